@@ -31,9 +31,6 @@ type Options struct {
 //
 // The client stays with the cluster that it first reached. Dial waits up to a second for the
 // remaining addresses, and returns ErrOtherCluster if they do not all lead to that cluster.
-//
-// Servers of release 0.2.0 do not support routing, Keys or Find, and round TTLs up to seconds.
-// Update fails on them, without any effect, if the key has siblings.
 func Dial(ctx context.Context, addrs []string, opts Options) (*Client, error) {
 	backend, err := netclient.Dial(ctx, netclient.Config{
 		Addrs: addrs, TLS: opts.TLS, Username: opts.Username, Password: opts.Password,

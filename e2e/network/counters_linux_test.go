@@ -12,6 +12,7 @@ import (
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/netns"
 	"unkai/e2e/internal/release"
+	"unkai/internal/api"
 )
 
 // counterCluster has four nodes, and can cut the last one off.
@@ -34,7 +35,8 @@ func (c counterCluster) heal() {
 	c.network.SetPartition(c.T)
 	c.AwaitReady(c.Members[3])
 	harness.Eventually(c.T, "the hints are delivered", func() error {
-		s, err := c.ReadStatus(c.Members[3])
+		var s api.Status
+		err := c.Members[3].GetJSON("/v1/status", &s) // The node may be too old for the command
 		if err == nil && s.Eventual.Hints > 0 {
 			return harness.ErrNotYet
 		}
@@ -75,8 +77,8 @@ func (c counterCluster) switchNodes(program string, nodes ...int) {
 	c.AwaitReplicasEqual()
 }
 
-// Counters of 0.7.0 keep their values, add up with those of this version in a mixed cluster, and survive a rollback.
-// After the upgrade, neither a reload nor an expiration during a partition changes a total.
+// Counters of 0.7.0 keep their values. After the upgrade, neither a reload nor an expiration during a partition changes
+// a total.
 func TestCountersInPartitionsAcrossReleases(t *testing.T) {
 	t.Parallel()
 	harness.RequireFullTier(t)
@@ -99,14 +101,14 @@ func TestCountersInPartitionsAcrossReleases(t *testing.T) {
 		c.expect("old", "13")
 		c.count(first, "reloaded", 0, 1000, 0)
 
-		c.switchNodes("", 2, 3)
-		c.cutOffLastNode()
-		c.count(first, "mixed", 1, 5, 0)
-		c.count(last, "mixed", 1, 5, 0)
-		c.heal()
-		c.expect("mixed", "11")
-
-		c.switchNodes("", 0, 1)
+		for _, m := range c.Members {
+			m.StopGracefully(t)
+			m.Program = ""
+		}
+		for i := range c.Members {
+			c.LaunchNode(i, "")
+		}
+		c.AwaitStable(4)
 		c.expect("old", "13")
 		c.cutOffLastNode()
 		c.reloadCounters(last)
@@ -114,11 +116,6 @@ func TestCountersInPartitionsAcrossReleases(t *testing.T) {
 		c.heal()
 		c.expect("reloaded", "1001")
 		c.expect("window", "10")
-
-		c.switchNodes(old, 0, 1, 2, 3)
-		for kind, want := range map[string]string{"old": "13", "mixed": "11", "window": "10"} {
-			c.expect(kind, want)
-		}
 	})
 }
 

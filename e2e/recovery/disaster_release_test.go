@@ -13,28 +13,10 @@ import (
 func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 	harness.RequireFullTier(t)
 	t.Parallel()
-	start := func(t *testing.T, old string) disasterCluster {
-		c := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "64"}}, t}
-		for i := range 3 {
-			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
-			c.StartNode(i, c.Members[0].Peer)
-		}
-		c.AwaitStable(3)
-		c.setAll(c.Members[0], "old")
-		c.RunWhenReady(c.Members[0], "repair")
-		c.SwitchBinary(2, "")
-		return c
-	}
-	release.ForEach(t, release.LastLevel4, func(t *testing.T, old string) {
-		c := start(t, old)
-		lost := c.loseNodes(0, 1)
-		c.AwaitCLIOutput(c.Members[2], "does not exit when it returns", "recover", lost, "--dry-run")
-		c.runRecover(c.Members[2], lost)
-		c.ExpectCLI(0, "releases before 0.4.0 cannot run", c.Members[2], "upgrade")
-	})
 	// Survivors of both releases recover together, and the older one can read the backups.
-	release.ForEach(t, release.All[5:], func(t *testing.T, old string) {
-		c, backup := start(t, old), t.TempDir()
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
+		c, backup := startReleaseCluster(t, old), t.TempDir()
+		c.SwitchBinary(2, "")
 		c.RunWhenReady(c.Members[2], "backup", backup)
 		c.check(exec.Command(old, "restore", backup, "--dry-run").Run())
 		lost := c.loseNodes(0)
@@ -52,19 +34,44 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 	})
 }
 
-func TestEarlierReleaseRecognizesNewerBackup(t *testing.T) {
+// The survivors of a recovery are killed while it runs, and restart with this version.
+func TestRecoveryOfEarlierReleaseContinues(t *testing.T) {
 	harness.RequireFullTier(t)
-	release.ForEach(t, release.LastLevel6, func(t *testing.T, old string) {
-		c, backup := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, t.TempDir()
-		c.GrowTo(1)
-		c.setAll(c.Members[0], "old")
-		c.RunWhenReady(c.Members[0], "backup", backup)
-		for _, args := range [][]string{{"restore", backup, "--dry-run"}, {"backup", backup, "--http", c.Members[0].HTTPAddr}} {
-			out, err := exec.Command(old, args...).CombinedOutput()
-			if err == nil || !strings.Contains(string(out), "needs a newer release") {
-				t.Errorf("unkai %s: %v:\n%s", args[0], err, out)
+	t.Parallel()
+	release.ForEach(t, release.WithRecovery, func(t *testing.T, old string) {
+		c := startReleaseCluster(t, old)
+		lost := c.loseNodes(0)
+		var command *harness.Process
+		harness.Eventually(t, "the recovery starts", func() error {
+			if command == nil || command.HasExited() { // The lost node may have seemed reachable
+				command = harness.StartProcess(t, "unkai recover", old, "recover", "--yes", lost, "--http", c.Members[1].HTTPAddr)
 			}
+			if !strings.Contains(c.Members[1].Output.String(), "suspending this node") {
+				return harness.ErrNotYet
+			}
+			return nil
+		})
+		c.loseNodes(1, 2)
+		command.Kill(t)
+		c.Members[1].Program = ""
+		c.Members[2].Program = ""
+		c.launchNodes(1, 2)
+		for _, m := range c.Members[1:] {
+			m.AwaitLog(t, `"msg":"serving"`)
+			c.expectAll(m, "old")
 		}
-		c.AwaitExitCode(0, c.Members[0], "restore", backup, "--dry-run")
 	})
+}
+
+// startReleaseCluster starts three nodes of a release, each of which has all keys.
+func startReleaseCluster(t *testing.T, program string) disasterCluster {
+	c := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "64"}}, t}
+	for i := range 3 {
+		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: program})
+		c.StartNode(i, c.Members[0].Peer)
+	}
+	c.AwaitStable(3)
+	c.setAll(c.Members[0], "old")
+	c.RunWhenReady(c.Members[0], "repair")
+	return c
 }

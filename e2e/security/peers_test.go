@@ -184,7 +184,7 @@ func TestKeyRotationAdmitsNoStranger(t *testing.T) {
 func TestUpgradeKeepsMembersAndGatewaysWithoutCredentials(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.LastLevel9, func(t *testing.T, old string) {
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		for _, requiresLogins := range []bool{true, false} {
 			t.Run(fmt.Sprint("logins=", requiresLogins), func(t *testing.T) {
 				testUpgrade(t, old, requiresLogins)

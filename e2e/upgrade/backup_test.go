@@ -16,9 +16,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// Backups of the previous release restore and can be updated. That release refuses the new format,
-// and its nodes work as source and target for everything but password hashes.
-func TestBackupsOfEarlierRelease(t *testing.T) {
+// The directories and streams of backup format 2 restore, and damage to them is found.
+func TestBackupsWithoutFileList(t *testing.T) {
 	harness.RequireFullTier(t)
 	t.Parallel()
 	release.ForEach(t, release.LastLevel3, func(t *testing.T, old string) {
@@ -63,24 +62,6 @@ func TestBackupsOfEarlierRelease(t *testing.T) {
 			t.Fatal(parts, err)
 		}
 		expectContains(harness.RunProgram(t, 1, current, "restore", dir, "--dry-run"), filepath.Base(parts[0])+": empty")
-		harness.RunProgram(t, 0, old, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes", "--http", source.HTTPAddr)
-		harness.RunProgram(t, 0, current, "backup", dir, "--http", source.HTTPAddr)
-		expectContains(harness.RunProgram(t, 0, old, "namespace", "list", "--http", restoreAndCheck(old, dir).HTTPAddr), "cart:")
-
-		expectContains(harness.RunProgram(t, 1, old, "restore", dir, "--dry-run"), "newer release")
-		expectContains(harness.RunProgram(t, 1, old, "backup", dir, "--http", source.HTTPAddr), "newer release")
-		saveStream(current)
-		expectContains(harness.RunProgram(t, 1, "sh", "-c", `"$0" restore - --dry-run <"$1"`, old, stream), "newer release")
-
-		harness.RunProgram(t, 0, old, "user", "add", "ops", "--can", "operate", "--http", source.HTTPAddr)
-		expectContains(harness.RunProgram(t, 1, current, "backup", dir, "--http", source.HTTPAddr), "lacks the password hashes of these users: ops")
-		target := start("")
-		expectContains(harness.RunProgram(t, 1, current, "restore", dir, "--endpoint", target.Addr), `cannot restore user "ops"`)
-
-		harness.RunProgram(t, 0, current, "user", "add", "ops", "--can", "operate", "--http", target.HTTPAddr)
-		dir = filepath.Join(t.TempDir(), "backup")
-		harness.RunProgram(t, 0, current, "backup", dir, "--http", target.HTTPAddr)
-		expectContains(harness.RunProgram(t, 1, current, "restore", dir, "--endpoint", start(old).Addr), "runs an older release")
 	})
 }
 
@@ -124,13 +105,13 @@ func (s *backupSubject) backUp(program, dir string, readers ...string) {
 
 var printedKey = regexp.MustCompile(`"key":"(\w+)","value":"(\w+)"`)
 
-// The directory of each release restores, and this release updates it through that release's node.
+// The directory of each release restores, and this release updates it after the upgrade.
 func TestBackupsOfEveryRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.All[1:] /* 0.1.0 has no backups */, func(t *testing.T, old string) {
+	release.ForEach(t, release.WithNamespaces, func(t *testing.T, old string) {
 		current, dir := harness.BinaryPath(t), filepath.Join(t.TempDir(), "backup")
-		config := harness.NewServerConfig(t, "memory", "--buckets", "16")
+		config := harness.NewServerConfig(t, "disk", "--buckets", "16")
 		config.Program = old
 		s := &backupSubject{t: t, node: config.Start(t), want: map[string]string{}}
 		s.changeKeys(1, "first")
@@ -143,6 +124,9 @@ func TestBackupsOfEveryRelease(t *testing.T) {
 		harness.RunProgram(t, 0, current, "restore", dir, "--endpoint", target.node.Addr)
 		target.backUp(current, t.TempDir(), current)
 
+		s.node.StopGracefully(t)
+		config.Program = ""
+		s.node = config.Start(t)
 		for _, value := range []string{"third", ""} {
 			s.changeKeys(30, value)
 			s.backUp(current, dir, current)
@@ -154,14 +138,9 @@ func TestBackupsOfEveryRelease(t *testing.T) {
 func TestBackupsDuringUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.LastLevel9, func(t *testing.T, old string) {
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		current, dir := harness.BinaryPath(t), filepath.Join(t.TempDir(), "backup")
-		c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
-		for range 3 {
-			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
-			c.StartNode(len(c.Members)-1, c.Members[0].Peer)
-		}
-		c.AwaitStable(3)
+		c := startCluster(t, old, 3, "--buckets", "16")
 		s := &backupSubject{t: t, node: c.Members[0].Process, want: map[string]string{}}
 		s.changeKeys(1, "first")
 		for upgraded := 0; upgraded <= 3; upgraded++ {

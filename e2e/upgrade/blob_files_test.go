@@ -12,9 +12,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// A node writes no blob file while it can be rolled back, because earlier releases cannot handle
-// them. After the upgrade is finished, it starts to write them without a restart.
-func TestBlobFilesWaitForUpgrade(t *testing.T) {
+// A store without blob files starts to use them, and keeps its large values.
+func TestOldStoreGetsBlobFiles(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.LastLevel3, func(t *testing.T, old string) {
@@ -42,13 +41,8 @@ func TestBlobFilesWaitForUpgrade(t *testing.T) {
 			}
 			return files
 		}
-		for _, program := range []string{"", "", old, ""} { // Each start flushes the previous writes
-			setValue(harness.Connect(t, m.Process))
-			if restart(program); len(listBlobFiles()) > 0 {
-				t.Fatalf("found %v before the upgrade was finished", listBlobFiles())
-			}
-		}
-		c.ChangeCluster(m, "upgrade", "finish", "--yes")
+		setValue(harness.Connect(t, m.Process))
+		restart("")
 		for conn := harness.Connect(t, m.Process); len(listBlobFiles()) == 0; setValue(conn) {
 			if len(values) > 1000 {
 				t.Fatal("found no blob file after writing several memtables")

@@ -16,25 +16,22 @@ func TestKeysOfEarlierReleaseExpire(t *testing.T) {
 	t.Parallel()
 	release.ForEach(t, release.All, func(t *testing.T, old string) {
 		s := harness.NewServerConfig(t, "disk", "--buckets", "16")
-		for round := range 2 { // The second round follows a rollback
-			s.Program = old
-			p := s.Start(t)
-			conn := harness.Connect(t, p)
-			conn.ExpectReply(t, fmt.Sprintf("set permanent%d 0 0 1\r\nx\r\n", round), "STORED")
-			for i := range 20 {
-				conn.ExpectReply(t, fmt.Sprintf("set key%d 0 1 1\r\nx\r\n", i), "STORED")
-			}
-			p.Kill(t)
-			s.Program = ""
-			p = s.Start(t)
-			conn = harness.Connect(t, p)
-			harness.Eventually(t, "the keys expire", func() error {
-				if items := conn.ReadStat(t, "curr_items"); items != fmt.Sprint(round+1) {
-					return fmt.Errorf("the store has %s items", items)
-				}
-				return nil
-			})
-			p.Kill(t)
+		s.Program = old
+		p := s.Start(t)
+		conn := harness.Connect(t, p)
+		conn.ExpectReply(t, "set permanent 0 0 1\r\nx\r\n", "STORED")
+		for i := range 20 {
+			conn.ExpectReply(t, fmt.Sprintf("set key%d 0 1 1\r\nx\r\n", i), "STORED")
 		}
+		p.Kill(t)
+		s.Program = ""
+		p = s.Start(t)
+		conn = harness.Connect(t, p)
+		harness.Eventually(t, "the keys expire", func() error {
+			if items := conn.ReadStat(t, "curr_items"); items != "1" {
+				return fmt.Errorf("the store has %s items", items)
+			}
+			return nil
+		})
 	})
 }

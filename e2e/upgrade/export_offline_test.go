@@ -10,13 +10,13 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// Each release and this version take turns on one directory, and are killed after a write.
-func TestOfflineExportAcrossRollback(t *testing.T) {
+// The export reads the directory of each release, also during an upgrade. The node is killed after each write.
+func TestOfflineExportOfEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.ForMixedClusters, func(t *testing.T, old string) {
+	release.ForEach(t, release.All, func(t *testing.T, old string) {
 		s := harness.NewServerConfig(t, "disk", "--buckets", "16")
-		for i, program := range []string{old, "", old, ""} {
+		for i, program := range append([]string{old}, listUpgradeSteps(old)...) {
 			s.Program = program
 			server := s.Start(t)
 			harness.Connect(t, server).ExpectReply(t, fmt.Sprintf("set k%d 0 0 1\r\nx\r\n", i), "STORED")

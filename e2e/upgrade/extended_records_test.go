@@ -10,9 +10,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// Until the upgrade is finished, the earlier release reads large values and extended TTLs that this one
-// has written. Afterwards, touches split those records and keep their values.
-func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
+// Touches split the records of a release without extended records, and keep their values.
+func TestOldRecordsAreExtended(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.LastLevel4, func(t *testing.T, old string) {
@@ -35,11 +34,8 @@ func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
 				conn.ExpectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}
 		}
-		for _, program := range []string{"", old, ""} {
-			writeAndRestart(program)
+		for range 3 {
+			writeAndRestart("")
 		}
-		c.ChangeCluster(m, "upgrade", "finish", "--yes")
-		writeAndRestart("")
-		writeAndRestart("")
 	})
 }

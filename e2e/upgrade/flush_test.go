@@ -13,7 +13,7 @@ import (
 func TestFlushAllSparesDatabasesBeforeFinish(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.LastLevel9, func(t *testing.T, old string) {
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)
 		c.SwitchBinary(0, "")
 		c.AwaitReady(node)

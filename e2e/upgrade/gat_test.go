@@ -13,7 +13,7 @@ import (
 func TestGatAcrossReleases(t *testing.T) {
 	harness.RequireFullTier(t)
 	t.Parallel()
-	release.ForEach(t, release.All[5:], func(t *testing.T, old string) {
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.GrowTo(3)
 		restartNode(c, 0, "", syscall.SIGTERM)

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"errors"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,34 +13,25 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// An unfinished upgrade is visible, and the new reports tolerate processes of 0.6.0, which lack them.
+// An unfinished upgrade is visible, and an old gateway blocks its end as soon as that gateway serves.
 func TestReportsDuringUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.LastLevel8, func(t *testing.T, old string) {
-		c := &harness.Cluster{T: t}
-		for i := range 2 {
-			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
-			c.StartNode(i, c.Members[0].Peer)
-		}
-		c.AwaitStable(2)
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
+		c := startCluster(t, old, 2)
 		c.SwitchBinary(0, "")
+		c.SwitchBinary(1, "")
 		c.AwaitStable(2)
 		first := c.Members[0]
-		args := []string{"gateway", "--join", first.Peer, "--listen", harness.FreeAddr(t), "--http", "off"}
-		oldGateway := harness.StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)
 		c.StartGateway(c.Members[1].Peer)
+		args := []string{"gateway", "--join", c.Members[1].Peer, "--listen", harness.FreeAddr(t), "--http", "off"}
+		oldGateway := &harness.Member{Process: harness.StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)}
+		oldGateway.AwaitLog(t, `"msg":"serving"`)
+		c.ExpectCLI(3, "gateways of an earlier release", first, "upgrade", "finish", "--yes")
 
 		c.AwaitCLIOutput(first, "the upgrade is not finished", "status")
 		c.AwaitCLIOutput(first, "gateways: 2", "nodes")
 		c.AwaitCLIOutput(first, "127.0.0.1  earlier 0.", "upgrade")
-		if out := c.MustRunCLI(first, "debug", filepath.Join(t.TempDir(), "report")); !strings.Contains(out, "not collected: node") {
-			t.Errorf("the old node is not reported as missing: %s", out)
-		}
-		addUser := []string{"user", "add", "backup", "--can", "backup"}
-		if out, err := c.RunCLI(first, addUser...); err == nil || !strings.Contains(out, "upgrade finish") {
-			t.Errorf("added a user that the old node cannot decode: %v: %s", err, out)
-		}
 
 		// The earlier release restores a snapshot.
 		backups := t.TempDir()
@@ -53,9 +43,7 @@ func TestReportsDuringUpgrade(t *testing.T) {
 
 		oldGateway.SendSignal(t, syscall.SIGTERM)
 		oldGateway.AwaitExit(t)
-		c.SwitchBinary(1, "")
-		c.AwaitStable(2)
-		harness.Eventually(t, "the nodes have recounted their gateways", func() error { // They do so at each heartbeat
+		harness.Eventually(t, "the nodes have noticed that the gateway is gone", func() error {
 			out, err := c.RunCLI(first, "upgrade")
 			if err == nil && strings.Contains(out, "gateways of an earlier release") {
 				err = errors.New(out)
@@ -63,7 +51,6 @@ func TestReportsDuringUpgrade(t *testing.T) {
 			return err
 		})
 		c.ChangeCluster(first, "upgrade", "finish", "--yes")
-		c.MustRunCLI(first, addUser...)
 		if out := c.MustRunCLI(first, "status"); strings.Contains(out, "upgrade") {
 			t.Errorf("the status mentions a finished upgrade: %s", out)
 		}

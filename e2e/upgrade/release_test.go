@@ -1,10 +1,8 @@
 package upgrade
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,8 +17,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// An earlier release and this version take turns on one data directory, after kills and after
-// graceful shutdowns. No acknowledged write is lost and no deleted key reappears.
+// This version continues with the data directory of each release, and takes turns with the previous one. Nodes are
+// killed or shut down. No acknowledged write is lost and no deleted key reappears.
 func TestDirectoryOfEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -30,7 +28,7 @@ func TestDirectoryOfEarlierRelease(t *testing.T) {
 		p := s.Start(t)
 		l := workload.NewPipelines(t, p)
 		for round := range 4 {
-			l.Graceful = round%4 > 1
+			l.Graceful = round > 1
 			l.RunUntil(t, p, seed+uint64(round), 2000, func() {
 				if l.Graceful {
 					p.SendSignal(t, syscall.SIGTERM)
@@ -41,7 +39,7 @@ func TestDirectoryOfEarlierRelease(t *testing.T) {
 			if code := p.AwaitExit(t); l.Graceful && code != 0 {
 				t.Fatalf("exit code %d", code)
 			}
-			if s.Program == "" {
+			if s.Program == "" && release.IsPrevious(old) {
 				s.Program = old
 			} else {
 				s.Program = ""
@@ -74,7 +72,7 @@ func TestNodeOfEarlierRelease(t *testing.T) {
 				stored = append(stored, conn.MustRequest(t, request))
 			}
 			before, unique := readIdentity(t, p), writeAndGetUnique(t, conn)
-			for _, program := range []string{"", old, ""} {
+			for _, program := range listUpgradeSteps(old) {
 				p.StopGracefully(t)
 				s.Program = program
 				p = s.Start(t)
@@ -130,7 +128,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if !testenv.IsThorough() {
 		t.Parallel()
 	}
-	release.ForEach(t, release.ForMixedClusters, func(t *testing.T, old string) {
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c := &harness.Cluster{T: t}
 		add := func() *harness.Member {
 			m := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old}
@@ -149,12 +147,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		c.CheckLinearizable(0, c.Endpoints(), func() {
 			restartNode(c, 0, "", syscall.SIGTERM)
-			if release.HasLowerFeatureLevel(old) {
-				out, err := c.RunCLI(c.Members[0], "upgrade", "finish", "--yes")
-				if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
-					t.Errorf("finished too early: %v: %s", err, out)
-				}
-			}
+			c.ExpectCLI(3, "runs an earlier release", c.Members[0], "upgrade", "finish", "--yes")
 			if testenv.IsThorough() {
 				fourth := add()
 				c.AwaitStable(4)
@@ -176,14 +169,13 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// startUpgradeClients starts pooled clients for three graceful restarts. No request may fail, but earlier
-// releases leave some in doubt.
+// startUpgradeClients starts pooled clients. No request may fail or be in doubt.
 func startUpgradeClients(c *harness.Cluster) (stop func()) {
 	pool := workload.StartPooledClients(c, true)
 	return func() {
 		pool.Stop()
-		if got, limit := pool.InDoubt.Load(), int64(workload.ClientsPerNode*3*len(c.Members)); got > limit {
-			c.T.Errorf("%d operations were in doubt; want at most %d, one per client and shutdown", got, limit)
+		if got := pool.InDoubt.Load(); got > 0 {
+			c.T.Errorf("%d operations were in doubt", got)
 		}
 	}
 }
@@ -192,7 +184,7 @@ func startUpgradeClients(c *harness.Cluster) (stop func()) {
 func TestBootstrapWithEarlierRelease(t *testing.T) {
 	t.Parallel()
 	harness.RequireFullTier(t)
-	release.ForEach(t, release.All[1:], func(t *testing.T, old string) { // The first release lacks --expect
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c := &harness.Cluster{T: t}
 		oldPeer, newPeer := harness.FreeAddr(t), harness.FreeAddr(t)
 		for _, node := range []struct{ program, peer, join string }{
@@ -220,26 +212,11 @@ func TestBootstrapWithEarlierRelease(t *testing.T) {
 func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	t.Parallel()
 	harness.RequireFullTier(t)
-	testenv.RequireProgram(t, "curl", "curl")
-	release.ForEach(t, release.All, func(t *testing.T, old string) {
-		if !release.HasLowerFeatureLevel(old) {
-			t.Skip("this version has added no feature level")
-		}
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		c.WriteKeys(10)
 		c.SwitchBinary(0, "")
-		expectTermsStatus := func(code string) { // Early releases cannot read stored terms
-			t.Helper()
-			out, err := exec.Command("curl", "-sS", "-o", "/dev/null", "-w", "%{http_code}", "-X", "PUT", "-d", "x", "-H", "Unkai-Terms: a=1", "http://"+m.HTTPAddr+"/v1/keys/k").CombinedOutput()
-			if err != nil || string(out) != code {
-				t.Errorf("PUT with index terms: got status %s, want %s: %v", out, code, err)
-			}
-		}
-		if slices.ContainsFunc(release.WithoutTerms, func(commit string) bool { return strings.Contains(old, commit) }) {
-			expectTermsStatus("501")
-		}
 		c.ChangeCluster(m, "upgrade", "finish", "--yes")
-		expectTermsStatus("204")
 		oldNode := harness.ServerConfig{Program: old, Store: "disk", Dir: filepath.Join(t.TempDir(), "data"), Addr: harness.FreeAddr(t), HTTPAddr: harness.FreeAddr(t), Options: []string{"--join", m.Peer}}
 		p := oldNode.StartAsync(t)
 		m.AwaitLog(t, "it runs an earlier release, and this cluster can no longer roll back")
@@ -254,11 +231,11 @@ func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	})
 }
 
-// This version can query keys that an earlier release indexed, and vice versa.
+// This version can query keys that an earlier release indexed. The previous release can do so after a rollback.
 func TestIndexesOfEarlierRelease(t *testing.T) {
 	harness.RequireFullTier(t)
 	t.Parallel()
-	release.ForEach(t, release.All[2:], func(t *testing.T, old string) {
+	release.ForEach(t, release.WithExplicitTerms, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		c.ChangeCluster(m, "index", "add", "s:", "user", "--wait")
 		put := func(key, value, terms string) {
@@ -289,7 +266,7 @@ func TestIndexesOfEarlierRelease(t *testing.T) {
 		put("s:1", `{"user":"ann"}`, "")
 		put("s:2", `{"user":"joe"}`, "")
 		put("s:3", "packed", "user=joe")
-		for i, program := range []string{"", old, ""} {
+		for i, program := range listUpgradeSteps(old) {
 			c.SwitchBinary(0, program)
 			key := fmt.Sprint("s:4", i)
 			put(key, `{"user":"bob"}`, "")
@@ -300,6 +277,26 @@ func TestIndexesOfEarlierRelease(t *testing.T) {
 			expectFound("", "user=bob")
 		}
 	})
+}
+
+// listUpgradeSteps returns the binaries that follow old: this version, with a rollback if that is possible.
+func listUpgradeSteps(old string) []string {
+	if release.IsPrevious(old) {
+		return []string{"", old, ""}
+	}
+	return []string{"", ""}
+}
+
+// startCluster starts a cluster whose nodes run the given binary.
+func startCluster(t *testing.T, program string, nodes int, flags ...string) *harness.Cluster {
+	t.Helper()
+	c := &harness.Cluster{T: t, Flags: flags}
+	for i := range nodes {
+		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: program})
+		c.StartNode(i, c.Members[0].Peer)
+	}
+	c.AwaitStable(nodes)
+	return c
 }
 
 // startSingleNode starts a cluster of one node that runs the given binary.

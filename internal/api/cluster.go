@@ -23,15 +23,14 @@ type ClusterInspector interface {
 type NodeList struct {
 	// Verdict includes the findings that the other nodes have about themselves.
 	Verdict
-	Cluster   string   `json:"cluster"`
-	Epoch     uint32   `json:"epoch"`
-	Quorum    Quorum   `json:"quorum"`
-	Buckets   int      `json:"buckets"`
-	Migrating int      `json:"moving"` // Buckets that are migrating to other replicas
-	Job       *Job     `json:"job,omitempty"`
-	Managers  []string `json:"managers"`
-	// FeatureLevel is 0 in the responses of releases before 0.5.0.
-	FeatureLevel int `json:"level"`
+	Cluster      string   `json:"cluster"`
+	Epoch        uint32   `json:"epoch"`
+	Quorum       Quorum   `json:"quorum"`
+	Buckets      int      `json:"buckets"`
+	Migrating    int      `json:"moving"` // Buckets that are migrating to other replicas
+	Job          *Job     `json:"job,omitempty"`
+	Managers     []string `json:"managers"`
+	FeatureLevel int      `json:"level"`
 	// AutoReplaceSeconds is how long a node may be down before it is replaced; 0 means never.
 	AutoReplaceSeconds float64         `json:"auto_replace_seconds"`
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"`
@@ -40,7 +39,7 @@ type NodeList struct {
 	ToleratedFailures int `json:"survives"`
 	// Gateways counts the gateways connected to the responding node. Gateways connect to all nodes.
 	Gateways int `json:"gateways"`
-	// GatewayList describes those gateways. Releases 0.2.0 and earlier omit it.
+	// GatewayList describes those gateways.
 	GatewayList []Gateway `json:"gateway_list,omitempty"`
 	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
 	LastBackupAt int64 `json:"last_backup_at,omitempty"`
@@ -104,8 +103,7 @@ type Node struct {
 	ClientAddresses ClientAddresses `json:"client_addresses,omitzero"`
 	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
 	RedisProblems []string `json:"redis_problems,omitempty"`
-	// Process is nil for a node before release 0.7.0.
-	Process *Process `json:"process,omitempty"`
+	Process       *Process `json:"process,omitempty"`
 	// ServedRate estimates the operations per second that the node has recently run for the clients of
 	// any node or gateway. Each operation counts on one node.
 	ServedRate float64 `json:"served_per_second,omitempty"`

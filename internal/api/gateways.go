@@ -11,7 +11,7 @@ import (
 type Gateway struct {
 	ID      string `json:"id"`      // Changes when the gateway restarts
 	Address string `json:"address"` // The IP address that it connects from
-	// Report is nil if the gateway runs 0.2.0 or earlier, or has not reported recently.
+	// Report is nil if the gateway has not reported recently.
 	Report *GatewayReport `json:"report,omitempty"`
 }
 
@@ -49,16 +49,12 @@ type GatewayReport struct {
 	// Problem says why the gateway does not serve its clients well, if so.
 	Problem string `json:"problem,omitempty"`
 
-	// Gateways before release 0.7.0 omit the remaining fields.
-
 	FeatureLevel int      `json:"level,omitempty"` // The highest that it supports
 	Process      *Process `json:"process,omitempty"`
 	// Latencies is what its clients have seen in the last few seconds.
 	Latencies Latencies `json:"latencies,omitzero"`
 	// Stopping marks the last report before a graceful shutdown.
 	Stopping bool `json:"stopping,omitempty"`
-
-	// Gateways before release 0.8.0 omit the remaining fields.
 
 	// Findings is never nil in a report of a later gateway. It holds at most [MaxProcessFindings].
 	Findings []Finding `json:"findings,omitzero"`

@@ -6,7 +6,6 @@ type History struct {
 	Nodes         []NodeHistory `json:"nodes"`
 	Unresponsive  []string      `json:"silent,omitempty"` // Nodes that did not respond
 	// Gateways is the sum of all gateways since the responding node started. Total adds the nodes.
-	// Releases 0.2.0 and earlier report neither.
 	Gateways *OperationHistory `json:"gateways,omitempty"`
 	Total    *OperationHistory `json:"total,omitempty"`
 }

@@ -9,6 +9,6 @@ type Identity struct {
 }
 
 // ClusterHeader is the response header with the cluster's fingerprint (package clusterid) in decimal. Responses for
-// single keys and those of releases before 0.4.0 lack it. It lets a client notice that an address leads to another
+// single keys lack it. It lets a client notice that an address leads to another
 // cluster.
 const ClusterHeader = "Unkai-Cluster"

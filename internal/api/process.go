@@ -32,7 +32,7 @@ type Setting struct {
 // SettingsList is the JSON of /v1/settings.
 type SettingsList struct {
 	Nodes []NodeSettings `json:"nodes"`
-	// Unresponsive lists the nodes that are down or run 0.6.0 or earlier.
+	// Unresponsive lists the nodes that are down.
 	Unresponsive []string `json:"unresponsive,omitempty"`
 }
 

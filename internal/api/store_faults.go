@@ -14,8 +14,7 @@ type StoreFaults struct {
 	Damage       string `json:"damage,omitempty"`
 	CorruptKeys  int64  `json:"keys,omitempty"`
 	MissingFiles int64  `json:"files,omitempty"`
-	// Buckets is a bitmap of the buckets with unreadable records. Releases 0.3.0 and earlier report only
-	// CorruptKeys, which may then be in any bucket.
+	// Buckets is a bitmap of the buckets with unreadable records.
 	Buckets topology.BucketSet `json:"buckets,omitempty"`
 	// BallotWarning reports that the node is running out of Paxos ballots; see DescribeBallotUsage. It affects
 	// no bucket.

@@ -86,7 +86,6 @@ func TestWarnings(t *testing.T) {
 	} {
 		top := newFiveNodeTopology(t)
 		c.change(top)
-		top.RaisedLevel = topology.MaxFeatureLevel
 		warnings := FindWarnings(&top.View, NewFaultTolerance(top, allExcept(), noneIsFull, nil))
 		if got := fmt.Sprint(ListWarnings(warnings, "")); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)

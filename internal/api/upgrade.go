@@ -30,7 +30,7 @@ type NodeRelease struct {
 	Node         string `json:"node"`
 	Peer         string `json:"peer"`              // Last known peer address
 	Name         string `json:"name,omitempty"`    // As in Node
-	Version      string `json:"version,omitempty"` // Empty if the node is unreachable or runs 0.1.0
+	Version      string `json:"version,omitempty"` // Empty if the node is unreachable
 	FeatureLevel int    `json:"level"`             // The highest that it supports; 0 if it is unreachable
 	// OldGateways counts the connected gateways that will be rejected once the upgrade is finished.
 	OldGateways int `json:"old_gateways,omitempty"`

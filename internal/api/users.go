@@ -16,7 +16,7 @@ type Users struct {
 // UserExport is the JSON of /v1/users?password_hashes=1. Backups store it.
 type UserExport struct {
 	Users
-	// PasswordHashes maps each username to its bcrypt hash. Releases 0.2.0 and earlier omit it.
+	// PasswordHashes maps each username to its bcrypt hash.
 	PasswordHashes map[string]string `json:"password_hashes,omitempty"`
 }
 

@@ -10,7 +10,7 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// Verdict is the health of a cluster, as one process sees it. Releases 0.7.0 and earlier omit it.
+// Verdict is the health of a cluster, as one process sees it.
 type Verdict struct {
 	Healthy bool `json:"healthy"`
 	// Summary has one line for a healthy cluster. Otherwise it has a line for each condition, and ends with the
@@ -157,61 +157,6 @@ func (ft *FaultTolerance) describeAvailability(findings []Finding) string {
 	}
 	return "all keys are available; " + ft.DescribeTolerance()
 }
-
-// EnsureVerdict derives the verdict of a status that an earlier release has sent.
-func (s *Status) EnsureVerdict() {
-	if s.Findings != nil {
-		return
-	}
-	findings := slices.Concat(s.ProcessFindings(), s.ClusterFindings())
-	if s.Problem != "" {
-		findings = append(findings, LegacyProblem.About(WholeCluster, "%s", s.Problem).WithRemedy(""))
-	}
-	if s.FaultTolerance != nil {
-		findings = append(findings, s.FaultTolerance.listLegacyProblems()...)
-	}
-	for _, text := range s.Warnings {
-		findings = append(findings, legacyWarning.About(WholeCluster, "%s", text).WithRemedy(""))
-	}
-	s.Verdict = NewVerdict(s.FaultTolerance, findings)
-}
-
-// EnsureVerdict derives the verdict of a list that an earlier release has sent. Afterwards, FaultTolerance is not nil.
-func (n *NodeList) EnsureVerdict() {
-	if n.FaultTolerance == nil {
-		ft := &FaultTolerance{Unavailable: n.Unavailable, Buckets: n.Buckets, Nodes: len(n.Nodes)}
-		ft.Writes.Nodes, ft.Reads.Nodes = n.ToleratedFailures, n.ToleratedFailures
-		for i := range n.Nodes {
-			if !n.Nodes[i].Alive {
-				ft.Unreachable = append(ft.Unreachable, n.Nodes[i].ID)
-			}
-		}
-		n.FaultTolerance = ft
-	}
-	if n.Findings == nil {
-		ft := n.FaultTolerance
-		n.Verdict = NewVerdict(ft, append(ft.ListFindings(), ft.listLegacyProblems()...))
-	}
-}
-
-func (ft *FaultTolerance) listLegacyProblems() (out []Finding) {
-	for _, text := range ft.GatewayProblems {
-		out = append(out, LegacyProblem.About(WholeCluster, "%s", text).WithRemedy(""))
-	}
-	return out
-}
-
-// The kinds for the plain texts that processes of release 0.7.0 and earlier report.
-var (
-	LegacyProblem = NewFindingKind(FindingKind{
-		Code: "legacy_problem", Severity: SeverityDegraded, Label: "PROBLEM",
-		Remedy: "check its log",
-	})
-	legacyWarning = NewFindingKind(FindingKind{
-		Code: "legacy_warning", Severity: SeverityWarning,
-		Remedy: "follow its advice",
-	})
-)
 
 // Confirmation is the query of /v1/status?confirm. The node then collects the findings of all nodes, and calls a
 // restart safe only if each of them agrees.

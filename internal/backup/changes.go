@@ -12,7 +12,7 @@ import (
 
 // This file writes a change file. It compares a part's stored keys with the cluster's, one window of hashes at a
 // time. A node omits the keys that match their fingerprints, but need not. The comparison here decides what is
-// written, so an update through a node of an earlier release also writes only the changes.
+// written, so an update writes only the changes.
 
 // KeyCounts compares the keys of a directory before and after an update.
 type KeyCounts struct {

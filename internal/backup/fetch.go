@@ -33,7 +33,7 @@ type Source struct {
 	// If it is 0, nothing is skipped.
 	GapTimeout time.Duration
 	Limiter    *RateLimiter
-	// WithCAS stores the CAS unique of each key, which release 0.4.0 cannot read.
+	// WithCAS stores the CAS unique of each key.
 	WithCAS bool
 	// WithStale marks the stale values, which release 0.8.0 cannot read.
 	WithStale bool
@@ -166,8 +166,7 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, key
 			return gaps.handleGap(node, g)
 		}
 	}
-	// A node of 0.7.0 or earlier continues to the end of the part. The request for that end reads the whole
-	// response, whose last frame may report a loss of data.
+	// The request for the end of the part reads the whole response, whose last frame may report a loss of data.
 	mayStopEarly := keys.last < partRange(q.Part, s.Parts).Last
 	for !keys.isDone || !mayStopEarly {
 		k, err := r.Next()

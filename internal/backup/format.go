@@ -44,7 +44,7 @@ const (
 	Format = 1
 	// storedFormat is the format of the directories and streams without CAS uniques.
 	storedFormat = 3
-	// casFormat adds CAS uniques. It is written from topology.BackupCASLevel.
+	// casFormat adds CAS uniques.
 	casFormat = 4
 	// staleFormat adds stale values. It is written from topology.StaleCopyLevel.
 	staleFormat  = 5

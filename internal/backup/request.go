@@ -13,28 +13,21 @@ import (
 type Request struct {
 	Part int
 	// FirstHash and LastHash limit the request to a range of the part. A LastHash of 0 means the end of the part.
-	// Nodes up to 0.7.0 ignore LastHash.
 	FirstHash, LastHash uint64
 	Prefix              []byte
 	// Fingerprints describes all keys that the client has in that range, in hash order. The node may omit the
-	// hashes whose keys match. Nodes up to 0.7.0 omit none.
+	// hashes whose keys match.
 	Fingerprints []Fingerprint
-	// RawValue asks for client-supplied index terms before each value. The first build of 0.2.0 does
-	// not set it.
-	RawValue bool
-	// WantsCAS asks for the CAS unique of each key. Releases up to 0.4.0 do not set it.
+	// WantsCAS asks for the CAS unique of each key.
 	WantsCAS bool
-	// WantsStale asks the node to mark stale values. Releases up to 0.8.0 neither set nor honor it.
+	// WantsStale asks the node to mark stale values. COMPAT(0.8.0): That release neither sets nor honors it.
 	WantsStale bool
 	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
-	// replicas. Nodes up to 0.3.0 ignore it.
+	// replicas.
 	AllowGaps bool
 	// KnowsDataLoss confirms that the client knows of the part's suspect and lost buckets.
 	// Without the confirmation, the node ends such a part with an error.
 	KnowsDataLoss bool
-	// MayDropHashTags means that the client has not confirmed that it saves the namespace setting HashTags. Release
-	// 0.6.0 drops the setting, and the requests of 0.7.0 look the same.
-	MayDropHashTags bool
 }
 
 // Hashes returns the requested range in a backup with the given number of parts.
@@ -48,13 +41,13 @@ func (q *Request) Hashes(parts int) Range {
 }
 
 // Encode encodes the request as an HTTP path and a body. The body is an empty part whose header has the
-// fingerprints, because earlier releases ignore unknown JSON keys but reject unknown frames.
+// fingerprints.
 func (q *Request) Encode() (path string, body []byte, err error) {
 	v := url.Values{
 		"part":      {strconv.Itoa(q.Part)},
 		"prefix":    {string(q.Prefix)},
 		"from":      {fmt.Sprintf("%x", q.FirstHash)},
-		"terms":     {"1"},
+		"terms":     {"1"}, // COMPAT(0.8.0)
 		"hash_tags": {"1"},
 	}
 	if q.LastHash != 0 {
@@ -80,8 +73,11 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 	return "/v1/backup?" + v.Encode(), b.Bytes(), err
 }
 
-// DecodeRequest decodes a request that Encode produced, in this release or an earlier one.
+// DecodeRequest decodes a request that Encode produced.
 func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
+	if !query.Has("hash_tags") { // The command would omit that setting of a namespace
+		return q, errors.New("the backup command is too old for this node: use the command of the node's release")
+	}
 	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
 		return q, fmt.Errorf("part: %q is not a number", query.Get("part"))
 	}
@@ -92,12 +88,10 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 		return q, err
 	}
 	q.Prefix = []byte(query.Get("prefix"))
-	q.RawValue = query.Has("terms")
 	q.WantsCAS = query.Has("cas")
 	q.WantsStale = query.Has("stale")
 	q.AllowGaps = query.Has("gaps")
 	q.KnowsDataLoss = query.Has("data_loss")
-	q.MayDropHashTags = !query.Has("hash_tags")
 	r, err := NewReader(body)
 	if errors.Is(err, io.EOF) {
 		return q, nil

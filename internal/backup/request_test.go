@@ -3,9 +3,11 @@ package backup
 import (
 	"bytes"
 	"math"
+	"net/http"
 	"net/url"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"unkai"
@@ -17,7 +19,7 @@ func TestRequestSurvivesEncoding(t *testing.T) {
 	for bits := range 1 << 5 {
 		has := func(bit int) bool { return bits>>bit&1 == 1 }
 		want := Request{
-			Part: 3, FirstHash: 0xab, Prefix: []byte("a&\xff"), Fingerprints: []Fingerprint{}, RawValue: true,
+			Part: 3, FirstHash: 0xab, Prefix: []byte("a&\xff"), Fingerprints: []Fingerprint{},
 			WantsCAS: has(0), AllowGaps: has(1), KnowsDataLoss: has(2),
 		}
 		if has(3) {
@@ -54,7 +56,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		{"part=1", body(make([]byte, fingerprintLen+1), ""), "fingerprints"},
 		{"part=1", body(encodeFingerprints([]Fingerprint{{Hash: 2}, {Hash: 1}}), ""), "fingerprints"},
 	} {
-		query, err := url.ParseQuery(test.query)
+		query, err := url.ParseQuery("hash_tags=1&" + test.query)
 		must(t, err)
 		if _, err := DecodeRequest(query, bytes.NewReader(test.body)); !hasText(err, test.want) {
 			t.Errorf("%q with the body %q: got %v, want %q", test.query, test.body, err, test.want)
@@ -106,5 +108,13 @@ func TestFingerprintWithoutValueDigestNeedsCAS(t *testing.T) {
 		if k.Item.Value = nil; f.Matches(k) != want {
 			t.Errorf("%s: want %t", word, want)
 		}
+	}
+}
+
+// Such a command would omit parts of the data without an error.
+func TestRequestOfOldCommandIsRefused(t *testing.T) {
+	_, err := DecodeRequest(url.Values{"part": {"0"}, "terms": {"1"}}, http.NoBody)
+	if err == nil || !strings.Contains(err.Error(), "too old") {
+		t.Errorf("got %v", err)
 	}
 }

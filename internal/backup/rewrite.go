@@ -114,7 +114,7 @@ func (p *partWriter) inspectExisting() {
 
 func (p *partWriter) WriteGap(g *Gap) error {
 	p.gaps = append(p.gaps, *g)
-	if p.accepted != nil { // A node of 0.7.0 or earlier can start a gap at the hash of the last key
+	if p.accepted != nil { // A gap in an old file can start at the hash of the last key
 		p.settled[p.accepted.Hash] = struct{}{}
 	}
 	return nil

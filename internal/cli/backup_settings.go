@@ -43,16 +43,13 @@ func checkSettings(s *backup.Settings) error {
 			"check 'unkai status', and repeat the backup"))
 }
 
-// checkHashes returns an error if a restore could not recreate some users. Nodes of release 0.2.0 and
-// earlier do not export password hashes, so a backup from them lists users without one.
-// One upgraded node is enough, because ReadClusterSettings tries the nodes until one exports all hashes.
+// checkHashes returns an error if a restore could not recreate some users.
 func checkHashes(s *backup.Settings) error {
 	names := s.UsersWithoutHash()
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\n"+
-		"nodes of older releases do not export hashes: upgrade one node and repeat the backup",
+	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\nrepeat the backup",
 		humanize.Printable(strings.Join(names, ", ")))
 }
 

@@ -99,9 +99,8 @@ func leadsToDefault(list, defaultAddress string) bool {
 }
 
 // loadConnectionFile returns the settings of the --config file, if any. UNKAI_CONFIG may be set for
-// a server on this machine, and scripts for release 0.2.0 and earlier expect client commands to ignore
-// it. Such a file therefore applies only if the command would otherwise miss that server. It also applies
-// to 'unkai health' without --http.
+// a server on this machine, and may not be meant for client commands. Such a file therefore applies only if the
+// command would otherwise miss that server. It also applies to 'unkai health' without --http.
 func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting, error) {
 	path := configPath(flags, app.env)
 	if path == "" {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
@@ -89,7 +91,10 @@ func serveKeyResponse(t *testing.T, status int, body string) string {
 		if status == 0 {
 			panic(http.ErrAbortHandler)
 		}
-		w.Header().Set("ETag", `"7"`)
+		w.Header().Set("Unkai-Version", "7")
+		if body == "no such key" {
+			w.Header().Set(api.CodeHeader, string(errcode.KeyNotFound))
+		}
 		w.Header().Set("Location", "/elsewhere")
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body) // The command under test reports a short response
@@ -110,7 +115,6 @@ func TestKeyCommandOutcomes(t *testing.T) {
 		{504, "in doubt: timed out", exitNoQuorum, exitInDoubt},
 		{503, "a proxy lost its upstream", exitNoQuorum, exitInDoubt},
 		{404, "no such key", exitNotFound, exitNotFound},
-		{404, "there is no such key", exitNotFound, exitNotFound}, // An earlier release
 		{404, "404 page not found", exitFailed, exitFailed},
 		{403, "permission denied", exitFailed, exitFailed},
 		{302, "", exitFailed, exitFailed},

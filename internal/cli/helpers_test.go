@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"flag"
 	"io"
 	"log/slog"
@@ -19,7 +20,9 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
@@ -172,6 +175,14 @@ func startFakeNode(t *testing.T, respond func(path, body string, before int) (in
 		f.sent = append(f.sent, r.Method+" "+r.URL.Path+" "+string(b))
 		f.mu.Unlock()
 		code, text := respond(r.Method+" "+r.URL.Path, string(b), before)
+		switch {
+		case code == http.StatusOK && r.URL.Path == "/v1/status", code == http.StatusOK && r.URL.Path == "/v1/nodes":
+			text = addVerdict(t, r.URL.Path, text)
+		case strings.Contains(text, errcode.TopologyChangedText):
+			w.Header().Set(api.CodeHeader, string(errcode.TopologyChanged))
+		case strings.Contains(text, errcode.CleanupPendingText):
+			w.Header().Set(api.CodeHeader, string(errcode.CleanupPending))
+		}
 		w.WriteHeader(code)
 		_, _ = w.Write([]byte(text)) // The command under test reports a short response
 	}))
@@ -192,7 +203,7 @@ func serveRoute(t *testing.T, path string, code int, body string) string {
 			t.Errorf("unexpected request for %s", r.URL)
 		}
 		w.WriteHeader(code)
-		_, _ = w.Write([]byte(body)) // The command under test reports a short response
+		_, _ = w.Write([]byte(addVerdict(t, path, body))) // The command under test reports a short response
 	}))
 	t.Cleanup(s.Close)
 	return strings.TrimPrefix(s.URL, "http://")
@@ -253,4 +264,49 @@ func sendMemcached(t *testing.T, address, request, end string) string {
 			return all.String()
 		}
 	}
+}
+
+// addVerdict completes a scripted status or node list with what a node derives from its other fields.
+func addVerdict(t *testing.T, path, text string) string {
+	var status api.Status
+	var list api.NodeList
+	var derived struct {
+		api.Verdict
+		FaultTolerance *api.FaultTolerance `json:"survival,omitempty"`
+	}
+	switch {
+	case strings.Contains(text, `"findings"`):
+		return text
+	case path == "/v1/status" && json.Unmarshal([]byte(text), &status) == nil:
+		derived.Verdict = api.NewVerdict(status.FaultTolerance, slices.Concat(status.ProcessFindings(), status.ClusterFindings()))
+	case path == "/v1/nodes" && json.Unmarshal([]byte(text), &list) == nil:
+		if list.FaultTolerance == nil {
+			list.FaultTolerance = deriveFaultTolerance(&list)
+			derived.FaultTolerance = list.FaultTolerance
+		}
+		derived.Verdict = api.NewVerdict(list.FaultTolerance, list.FaultTolerance.ListFindings())
+	default:
+		return text
+	}
+	fields, err := json.Marshal(derived)
+	if err != nil {
+		t.Error(err)
+	}
+	rest := strings.TrimPrefix(strings.TrimSpace(text), "{")
+	if rest == "}" {
+		return string(fields)
+	}
+	return strings.TrimSuffix(string(fields), "}") + "," + rest
+}
+
+func deriveFaultTolerance(list *api.NodeList) *api.FaultTolerance {
+	ft := &api.FaultTolerance{Unavailable: list.Unavailable, Buckets: list.Buckets, Nodes: len(list.Nodes)}
+	ft.Writes.Nodes = list.ToleratedFailures
+	ft.Reads.Nodes = list.ToleratedFailures
+	for i := range list.Nodes {
+		if !list.Nodes[i].Alive {
+			ft.Unreachable = append(ft.Unreachable, list.Nodes[i].ID)
+		}
+	}
+	return ft
 }

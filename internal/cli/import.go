@@ -147,7 +147,7 @@ func newLoadCommand(
 			}
 			if cfg.Overwrite && !opts.yes && isRedirectedByEnv(opts.sources, cfg.Endpoints) {
 				return usageError{fmt.Errorf(
-					"overwrite: %s selects the target, but release 0.2.0 used %s; pass --http, --endpoint or --yes",
+					"overwrite: %s selects the target, instead of %s; pass --http, --endpoint or --yes",
 					envName("http"), node.DefaultConfig().Listen)}
 			}
 		}
@@ -215,7 +215,7 @@ func checkImportFlags(cmd *cobra.Command, isSet func(name string) bool) error {
 }
 
 // isRedirectedByEnv reports whether only UNKAI_HTTP replaced the default endpoint by another one. A
-// script for release 0.2.0 may set that variable for the source of a backup, which must not be overwritten.
+// script may set that variable for the source of a backup, which must not be overwritten.
 func isRedirectedByEnv(sources settingSources, endpoints []string) bool {
 	isChosenByEnv := sources["http"] == envName("http") && sources.precedence("endpoint") < sources.precedence("http")
 	includesDefault := slices.Contains(endpoints, node.DefaultConfig().Listen) ||

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
-	"unkai/internal/core/errcode"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 
@@ -262,12 +261,6 @@ func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *ap
 	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
 	all, body, err := opts.client.ChangeNamespace(ctx, *req)
-	if req.HashTags != nil && errcode.IsUnknownField(err) {
-		return conflictError{topology.ErrHashTagsUnsupported}
-	}
-	if req.HasSettings() && errcode.IsUnknownField(err) {
-		return conflictError{topology.ErrSettingsUnsupported}
-	}
 	if err != nil {
 		return err
 	}

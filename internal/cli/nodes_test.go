@@ -96,7 +96,7 @@ func TestNodesWaitEndsAtRejectedLogin(t *testing.T) {
 					http.Error(w, "rejected", c.status)
 					return
 				}
-				_, _ = io.WriteString(w, ready) // The command reports a short response
+				_, _ = io.WriteString(w, addVerdict(t, "/v1/nodes", ready)) // The command reports a short response
 			}))
 			defer server.Close()
 			runExpecting(t, c.exitCode, "nodes", "--wait", "1", "--http", server.Listener.Addr().String())

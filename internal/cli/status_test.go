@@ -34,6 +34,7 @@ func TestStatus(t *testing.T) {
 		Store:              &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Bytes: 1536, Used: 5 << 20, Limit: 10 << 30, Full: true, Corrupt: 2},
 		Clients:            &api.ClientsStatus{Connections: 4, MaxConnections: 9, Counts: map[string]int64{"cmd_get": 4, "get_hits": 3, "get_misses": 1}},
 	}
+	full.Verdict = api.NewVerdict(nil, full.ProcessFindings())
 	body, err := json.Marshal(full)
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +49,7 @@ func TestStatus(t *testing.T) {
 			"auto-replace off", "10, 1.5 KiB of keys", "5.0 MiB of 10.0 GiB", "rejects writes that need more space", "corrupt records were detected 2 times", "4 of 9", "75.0 % hits",
 		}, nil},
 		{"starting", serveRoute(t, "/v1/status", 200, `{"ready":false,"state":"starting","version":"1"}`), 1, []string{"starting"}, []string{"is not serving: starting"}},
-		{"stray", serveRoute(t, "/v1/status", 200, `{"ready":true,"state":"serving","version":"1","problem":"of another cluster"}`), 0, []string{"PROBLEM", "of another cluster"}, nil},
+		{"no verdict", serveRoute(t, "/v1/status", 200, `{"ready":true,"state":"serving","findings":null}`), 1, nil, []string{"too old for this command"}},
 		{"survives", serveRoute(t, "/v1/status", 200, tolerantStatus), 0, []string{"tolerates 1 node failure with all buckets", "safe, one node at a time", "3 of 3 reachable; 1 more can fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB/s",
 			"within the last 2s", "3 records received, 4 sent, 5 keys"}, nil},
 		{"unverified", serveRoute(t, "/v1/status", 200, unverifiedStatus), 0, []string{"NOT VERIFIED", "bucket 17", "for 1m40s; 6 keys differed"}, nil},
@@ -83,15 +84,15 @@ func TestStatusExitCodeForClockSkewAndSplitClusters(t *testing.T) {
 		fields, stdout, stderr string
 		code                   int
 	}{
-		{`"problem":"clock skew","clock":{"verified":true,"offset_seconds":3600}`, "system clock +3600.000 s", "", 0},
-		{`"problem":"to merge the clusters","foreign_join_addresses":["db2:11011"]`, "to merge the clusters", "another cluster at db2:11011", 1},
+		{`"clock":{"verified":true,"offset_seconds":3600}`, "system clock +3600.000 s", "", 0},
+		{`"foreign_join_addresses":["db2:11011"]`, "serving", "another cluster at db2:11011", 1},
 	} {
 		s := newTestApp()
 		address := serveRoute(t, "/v1/status", 200, `{"ready":true,"state":"serving","version":"1",`+c.fields+`}`)
 		if code := s.run("status", "--verbose", "--http", address); code != c.code {
 			t.Errorf("%s: exit code %d, want %d", c.fields, code, c.code)
 		}
-		checkContains(t, "stdout", s.out.String(), "PROBLEM", c.stdout)
+		checkContains(t, "stdout", s.out.String(), c.stdout)
 		checkContains(t, "stderr", s.err.String(), c.stderr)
 	}
 }
@@ -123,7 +124,7 @@ func TestStatusShowsDisastersWithoutVerbose(t *testing.T) {
 		code   int
 		want   []string
 	}{
-		{healthy + `"warnings":["zone a"]`, 0, []string{"healthy: 3 nodes", "WARNING zone a"}},
+		{healthy + `"healthy":true,"summary":["healthy: 3 nodes"],"findings":[{"code":"c","severity":"warning","fact":"zone a"}]`, 0, []string{"healthy: 3 nodes", "WARNING zone a"}},
 		{healthy + `"store":{"damaged":2},"repair":{"healed":2}`, 0, []string{"healthy: 3 nodes", "0 keys remaining"}},
 		{healthy + `"data_loss":{"suspect_buckets":[1,2],"lost_buckets":[3]}`, 0, []string{"DATA LOSS", "2 suspect buckets", "1 lost bucket", "--lost-buckets --suspect-buckets", "--acknowledge"}},
 		{`"node":"n","damage":"no store"`, 1, []string{"DAMAGED node n: no store", "unkai recover"}},

@@ -10,7 +10,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
-	"unkai/internal/core/topology"
 )
 
 func newUpgradeCommand(app *app) *cobra.Command {
@@ -115,9 +114,6 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 	case u.FeatureLevel == u.NextLevel:
 		next = "no upgrade is pending"
 	}
-	if release := oldestRelease(u.FeatureLevel); release != "" && u.FeatureLevel < u.NextLevel {
-		next = fmt.Sprintf("releases before %s cannot run in this cluster\n%s", release, next)
-	}
 	return fmt.Sprintf("%s%s\n%s\n", t, gateways, next)
 }
 
@@ -132,14 +128,4 @@ func formatOldGateways(all []api.Gateway) string {
 		t.AddRow(humanize.Printable(all[i].Name()), all[i].Address, humanize.Printable(release))
 	}
 	return t.String()
-}
-
-// oldestRelease returns the first release that supports a feature level. A recovery can raise the
-// level beyond that of the release from which the upgrade started. The result is "" for an unknown
-// level, and for the levels from before release 0.3.0.
-func oldestRelease(level int) string {
-	if level < topology.BlobFileLevel {
-		return ""
-	}
-	return topology.DescribeLevel(level).Release
 }

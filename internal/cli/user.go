@@ -128,7 +128,6 @@ change also applies to open connections.`,
 		case !allKeys && !given("prefix") && !given("can"):
 			return usageError{errors.New("nothing to change: pass --can, --prefix or --all-keys")}
 		}
-		// Nodes of release 0.2.0 reset an omitted field, so the request always has both.
 		user, err := fetchUser(ctx, opts.client, args[0])
 		if err != nil {
 			return err

@@ -33,6 +33,6 @@ func verifyLocks(ctx context.Context, app *app, cfg verify.Config, asJSON bool) 
 	if err := app.printResult(asJSON, out, text); err != nil {
 		return err
 	}
-	return fmt.Errorf("an update was LOST: %w. Locks need strong keys, and release 0.5.0 or later at every endpoint",
+	return fmt.Errorf("an update was LOST: %w. Locks need strong keys",
 		r.Violation)
 }

@@ -58,11 +58,7 @@ type Config struct {
 }
 
 // Network is a gateway's interface to the nodes. peer.Transport implements it.
-type Network interface {
-	watch.Network
-	SupportsReads(unkai.NodeID) bool
-	SupportsPrograms(unkai.NodeID) bool
-}
+type Network = watch.Network
 
 // DefaultConfig returns the default settings. The caller must set Join.
 func DefaultConfig() Config {
@@ -335,7 +331,7 @@ func (gw *Gateway) openRouter() {
 		Timeout:   gw.cfg.RequestTimeout,
 		SlowLog:   &gw.slowLog,
 		Remote: func(id unkai.NodeID) coordinator.Replica {
-			if !gw.network.SupportsReads(id) {
+			if !gw.network.IsAlive(id) {
 				return nil
 			}
 			return replicas.Get(id)
@@ -425,21 +421,20 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 
 func (gw *Gateway) openFrontend() {
 	gw.clients = frontend.New(gw.cfg.ConfigureFrontend(gw.cfg.Prefix, frontend.Config{
-		Handler:       gw,
-		Flush:         gw.flush,
-		Audit:         gw.recordAudit,
-		OnFailure:     gw.recordFailure,
-		OnDelay:       gw.recordDelay,
-		Stats:         gw.statsSection,
-		Now:           gw.clock.Now,
-		TTLLead:       gw.clock.TTLLead,
-		MaxKeyLen:     unkai.MaxKeyLen - len(gw.cfg.Prefix),
-		Memory:        gw.memory,
-		NodeAddress:   func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
-		Guard:         gw.authenticator,
-		Lister:        (*prefixLister)(gw),
-		IsDistant:     func(key []byte) bool { return gw.router.Load().IsDistant(key) },
-		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
+		Handler:     gw,
+		Flush:       gw.flush,
+		Audit:       gw.recordAudit,
+		OnFailure:   gw.recordFailure,
+		OnDelay:     gw.recordDelay,
+		Stats:       gw.statsSection,
+		Now:         gw.clock.Now,
+		TTLLead:     gw.clock.TTLLead,
+		MaxKeyLen:   unkai.MaxKeyLen - len(gw.cfg.Prefix),
+		Memory:      gw.memory,
+		NodeAddress: func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
+		Guard:       gw.authenticator,
+		Lister:      (*prefixLister)(gw),
+		IsDistant:   func(key []byte) bool { return gw.router.Load().IsDistant(key) },
 
 		Namespaces:      func() *topology.NamespaceTable { return &gw.watcher.View().NamespaceTable },
 		NamespacePrefix: gw.cfg.Prefix,

@@ -28,14 +28,13 @@ func (gw *Gateway) serveRedis() error {
 		return nil
 	}
 	server := redis.New(gw.clients, redis.Config{
-		Settings:        gw.cfg.Redis,
-		Network:         gw.network,
-		Peers:           gw.health.Peers,
-		AcceptsPrograms: gw.network.SupportsPrograms,
-		Topology:        gw.watcher.View,
-		KeyPrefix:       gw.cfg.Prefix,
-		Timeout:         gw.cfg.RequestTimeout,
-		SlowLog:         &gw.slowLog,
+		Settings:  gw.cfg.Redis,
+		Network:   gw.network,
+		Peers:     gw.health.Peers,
+		Topology:  gw.watcher.View,
+		KeyPrefix: gw.cfg.Prefix,
+		Timeout:   gw.cfg.RequestTimeout,
+		SlowLog:   &gw.slowLog,
 	})
 	gw.process.Go(func(context.Context) {
 		listener := gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns)

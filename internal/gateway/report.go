@@ -68,7 +68,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 		Unreachable:   gw.listUnreachableNodes(),
 		RedisProblems: gw.clients.ListRedisProblems(),
 	}
-	if len(r.Findings) > 0 && r.Findings[0].Severity.IsProblem() { // For nodes before release 0.8.0
+	if len(r.Findings) > 0 && r.Findings[0].Severity.IsProblem() {
 		r.Problem = r.Findings[0].Text()
 	}
 	r.Reads, r.Writes, r.Failures = stats.CountOperations(gw.clients)

@@ -71,9 +71,9 @@ func (c *statsCache) get() *stats.Cluster {
 func (gw *Gateway) fetchStats(ctx context.Context) *stats.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	text, count, err := gw.watcher.Stats(ctx)
-	out := &stats.Cluster{Total: stats.Store{Items: count.Keys}}
-	if err == nil && text != nil {
+	text, err := gw.watcher.Stats(ctx)
+	out := new(stats.Cluster)
+	if err == nil {
 		err = json.Unmarshal(text, out)
 	}
 	if err != nil {

@@ -19,8 +19,6 @@ import (
 type fakeNetwork struct{ *peertest.Network }
 
 func (fakeNetwork) Discover(context.Context, string) (unkai.NodeID, error) { return 1, nil }
-func (fakeNetwork) SupportsReads(unkai.NodeID) bool                        { return true }
-func (fakeNetwork) SupportsPrograms(unkai.NodeID) bool                     { return true }
 
 // newFakeConfig returns the settings of a gateway whose Network leads to a cluster of one node.
 func newFakeConfig(t *testing.T) Config {

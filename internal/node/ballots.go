@@ -19,7 +19,7 @@ import (
 // counters to the data directory before it uses them. That bound is the ballot reservation.
 
 // lostBallotsMargin covers the ballots that this node may have sent to other replicas without storing
-// them: 64 reservations of release 0.4.0.
+// them: 64 of the largest reservations that a stored file can hold.
 // loadBallots skips this many counters when it rebuilds a reservation, so that none of them is used again.
 const lostBallotsMargin = 1 << 36
 

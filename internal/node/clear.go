@@ -75,8 +75,8 @@ func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 }
 
 // deleteThroughReplica passes each key to this node if it is a replica, and otherwise to the replica
-// at a position in the key's replica list. After a rejection it tries the next position, because nodes
-// of release 0.3.0 and earlier reject the request.
+// at a position in the key's replica list. A node that is starting or busy rejects the request, so it
+// then tries the next position.
 func (k *keyService) deleteThroughReplica(
 	ctx context.Context, top *topology.Topology, keys [][]byte, position int,
 ) (deleted int64, err error) {
@@ -96,7 +96,7 @@ func (k *keyService) deleteThroughReplica(
 		case errors.As(err, new(*peer.RemoteError)) && position+1 < copies:
 			resp.Deleted, err = k.deleteThroughReplica(ctx, top, byNode[id], position+1)
 		case err != nil:
-			err = fmt.Errorf("delete keys on node %v: %w; check that it is up and runs release 0.4.0 or later", id, err)
+			err = fmt.Errorf("delete keys on node %v: %w; check that it is up", id, err)
 		case resp.Error != "":
 			err = fmt.Errorf("delete keys on all replicas: %s", resp.Error)
 		}

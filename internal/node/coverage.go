@@ -47,7 +47,6 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 		Participant: d.cluster.recovery,
 		Remotes:     d.cluster.remotes,
 		ServingFunc: d.cluster.members.ServingFunc,
-		CanVerify:   func(id unkai.NodeID) bool { return d.cluster.port == nil || d.cluster.port.SupportsRecovery(id) },
 	}
 	for attempt := 0; ; attempt++ {
 		if err := d.cluster.members.Starter.Refresh(ctx); err != nil {

@@ -25,6 +25,7 @@ func (n *instance) listFindings() []api.Finding {
 		n.checkIgnoredSettings(),
 		n.cfg.CheckExposure(n.servers.authenticator, n.servers.listen, n.servers.redis, n.servers.http),
 		n.servers.checkPeerPort(),
+		n.members.CheckReleases(),
 		n.data.checkMount(),
 		checkHints(p.Eventual.HintBacklog()),
 		stats.CheckLookups(n.port),

@@ -82,13 +82,11 @@ func (n *instance) admitPeers(p *components) {
 
 // drainPeers moves peer traffic away from this node during a graceful shutdown:
 //
-//  1. Finish the operations that it coordinates. New ones wait briefly, because a node of release 0.5.0
-//     or earlier would run them without a handover. They are then rejected, and peers retry them on the
-//     next replica.
+//  1. Finish the operations that it coordinates. New ones wait until then. They are then rejected, and peers retry
+//     them on the next replica.
 //  2. Finish the rounds that other nodes have requested for repair.
 //  3. Announce the shutdown, after which peers treat this node as down.
-//  4. Wait briefly for peers to close their connections. Release 0.5.0 and earlier do not know the
-//     transport's final frame, so they would treat a request that crosses the close as lost.
+//  4. Wait briefly for peers to close their connections.
 //
 // A running operation can take until its own timeout. Every other wait is a fraction of the request timeout, so
 // that the held requests still get their responses in time.

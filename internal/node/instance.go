@@ -137,6 +137,9 @@ func (n *instance) open(ctx context.Context) (err error) {
 		// The transport would otherwise close the connections from before the join during the first requests.
 		n.port.ReopenEarlyConns()
 	}
+	if err := n.raiseOldLevel(ctx); err != nil {
+		return err
+	}
 	start := time.Now()
 	if err := n.data.openStore(ctx); err != nil {
 		return err
@@ -192,4 +195,12 @@ func (e *env) randomID() (uint64, error) {
 	var b [8]byte
 	_, err := rand.Read(b[:])
 	return binary.LittleEndian.Uint64(b[:]), err
+}
+
+func (n *instance) raiseOldLevel(ctx context.Context) error {
+	if !n.members.HasOldLevel() {
+		return nil
+	}
+	defer n.interruptOnFailure()()
+	return n.members.RaiseOldLevel(ctx, n.data.checkStoredEpoch, n.process.onWaiting)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"unkai"
+
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
@@ -92,8 +94,12 @@ func (n *instance) openNetwork() error {
 
 func (n *instance) newMembership(network peer.Network) (*membership.Membership, error) {
 	var lookup func(context.Context, string) []string // An injected Network has no DNS names
+	var countOldGateways func() int
+	var hasWrongVersion func(unkai.NodeID) bool
 	if n.port != nil {
 		lookup = listen.Lookup
+		countOldGateways = n.port.OldGatewayCount
+		hasWrongVersion = n.port.HasWrongVersion
 	}
 	return membership.New(membership.Config{
 		Resolve:          lookup,
@@ -115,6 +121,8 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		IsReady:          n.keys.isReady,
 		IsServing:        n.inbound.isOpen.Load,
 		Report:           n.keys.membershipReport,
+		CountOldGateways: countOldGateways,
+		HasWrongVersion:  hasWrongVersion,
 		RecordAlive:      n.data.advanceGeneration,
 		OnTopologyChange: n.onTopologyChange,
 		OnPhase:          n.process.setPhase,
@@ -196,17 +204,16 @@ func (n *instance) openStatus() {
 // newWatchServer creates the server through which gateways follow the topology, flush and list keys.
 func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 	return watch.NewServer(watch.ServerConfig{
-		UpdateSince:      n.members.UpdateSince,
-		MemberAddrs:      n.members.MemberAddrs,
-		Clock:            n.process.clock,
-		Stats:            n.status.ClusterStats,
-		BootID:           func() uint64 { return network.BootID(n.id) },
-		OnReport:         n.status.RecordGatewayReport,
-		Flush:            n.members.Flusher.Flush,
-		FlushDisabled:    n.cfg.DisableFlushAll,
-		Replicas:         &n.keys,
-		OnUnauditedFlush: n.auditGatewayFlush,
-		OnEvent:          n.process.events.Add,
+		UpdateSince:   n.members.UpdateSince,
+		MemberAddrs:   n.members.MemberAddrs,
+		Clock:         n.process.clock,
+		Stats:         n.status.ClusterStats,
+		BootID:        func() uint64 { return network.BootID(n.id) },
+		OnReport:      n.status.RecordGatewayReport,
+		Flush:         n.members.Flusher.Flush,
+		FlushDisabled: n.cfg.DisableFlushAll,
+		Replicas:      &n.keys,
+		OnEvent:       n.process.events.Add,
 		Lister: func() watch.Lister {
 			if !n.inbound.isOpen.Load() {
 				return nil
@@ -232,9 +239,6 @@ func (e *env) topologyNode() topology.Node {
 // membershipReport returns the node's part of a heartbeat. The components must be open.
 func (k *keyService) membershipReport() membership.Report {
 	r := membership.Report{StoreFull: k.components.Load().Engine.Stats().Full}
-	if k.cluster.port != nil {
-		r.OldGateways = k.cluster.port.OldGatewayCount()
-	}
 	if p := k.servingComponents(); p != nil && p.Frontend != nil {
 		r.Clients = p.Frontend.OpenConnections()
 	}

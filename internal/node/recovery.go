@@ -110,7 +110,7 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 	case n.data.hasLostMemory() || n.members.KnownTopology() == nil:
 		s.Condition, s.Reason = disaster.Empty, "the node has restarted without its data"
 	default:
-		s.IsUnchecked = !s.IsMemory
+		s.IsUnchecked = !s.IsMemory && !n.members.HasOldLevel() // Without a majority, such a node never opens its store
 	}
 	return s
 }
@@ -128,15 +128,7 @@ func (d *localData) inspectSnapshot() error {
 // runRecovery replaces the rest of the startup. It always returns an error, usually because the
 // next step needs a restart.
 func (n *instance) runRecovery(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		select {
-		case err := <-n.process.Failed():
-			n.process.interrupt(err)
-		case <-ctx.Done():
-		}
-	}()
+	defer n.interruptOnFailure()()
 	if n.members.KnownTopology() != nil {
 		n.process.onWaiting() // Lets Start return; without a topology, Node.Topology would return nil
 	}
@@ -150,6 +142,19 @@ func (n *instance) runRecovery(ctx context.Context) error {
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
 	return n.recovery.Run(ctx, n.data.newRecoveringStore(n.recovery.Pending().Buckets))
+}
+
+// interruptOnFailure makes a fatal error end a wait of the startup, until stop is called.
+func (n *instance) interruptOnFailure() (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		select {
+		case err := <-n.process.Failed():
+			n.process.interrupt(err)
+		case <-done:
+		}
+	}()
+	return func() { close(done) }
 }
 
 func logSalvage(log *slog.Logger, dir string, report disk.SalvageReport) {

@@ -71,11 +71,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Timestamp:       p.Eventual.Timestamp,
 		NeedsComparison: p.Eventual.NeedsComparison,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
-			// n.port is nil if Config.Network replaces the TCP transport, as in the simulation.
-			if n.port == nil || n.port.SupportsPairDigest(to) {
-				same, err = repair.PairDigestMethod.Call(ctx, n.rpc, to, digest)
-			}
-			return same, err
+			return repair.PairDigestMethod.Call(ctx, n.rpc, to, digest)
 		},
 	}
 	p.Sweeper = &sweep.Sweeper{

@@ -98,23 +98,22 @@ func (n *instance) newFrontend() *frontend.Server {
 		return nil
 	}
 	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("" /* keyPrefix */, frontend.Config{
-		Handler:       &n.keys,
-		Flush:         n.keys.flushForClient,
-		Audit:         n.process.events.Record,
-		Stats:         n.status.Stats,
-		Now:           n.process.clock.Now,
-		TTLLead:       n.process.clock.TTLLead,
-		Guard:         n.servers.authenticator,
-		OnFailure:     n.keys.recordFailure,
-		OnDelay:       n.keys.recordDelay,
-		NodeAddress:   n.servers.eventReporter.NodeAddress,
-		Memory:        n.memory,
-		Lister:        &n.keys,
-		IsDistant:     func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
-		Routes:        n.status.Routes,
-		Namespaces:    func() *topology.NamespaceTable { return &n.members.View().NamespaceTable },
-		ClusterID:     func() uint64 { return n.members.Topology().PublicID() },
-		SupportsTerms: func() bool { return n.members.Topology().SupportsExplicitTerms() },
+		Handler:     &n.keys,
+		Flush:       n.keys.flushForClient,
+		Audit:       n.process.events.Record,
+		Stats:       n.status.Stats,
+		Now:         n.process.clock.Now,
+		TTLLead:     n.process.clock.TTLLead,
+		Guard:       n.servers.authenticator,
+		OnFailure:   n.keys.recordFailure,
+		OnDelay:     n.keys.recordDelay,
+		NodeAddress: n.servers.eventReporter.NodeAddress,
+		Memory:      n.memory,
+		Lister:      &n.keys,
+		IsDistant:   func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
+		Routes:      n.status.Routes,
+		Namespaces:  func() *topology.NamespaceTable { return &n.members.View().NamespaceTable },
+		ClusterID:   func() uint64 { return n.members.Topology().PublicID() },
 	}))
 	return n.servers.frontend
 }
@@ -159,7 +158,6 @@ func (n *instance) serveClients() {
 			Network:          n.members.Network(),
 			Peers:            n.health.Peers,
 			Topology:         n.members.View,
-			AcceptsPrograms:  n.acceptsPrograms,
 			Timeout:          n.cfg.RequestTimeout,
 			SlowLog:          &n.keys.components.Load().SlowLog,
 			ServesStrongKeys: n.listeners.servesStrongKeys,
@@ -172,11 +170,6 @@ func (n *instance) serveClients() {
 		n.process.Go(s.sentinelDirectory.Run)
 		n.process.Go(s.switchSentinelPort)
 	}
-}
-
-// acceptsPrograms reports whether a node can run Redis commands and scripts as one operation.
-func (s *clusterServices) acceptsPrograms(id unkai.NodeID) bool {
-	return id == s.id || s.port == nil || s.port.SupportsPrograms(id)
 }
 
 // newInterpreter returns nil for a node without a frontend.

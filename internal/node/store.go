@@ -283,6 +283,23 @@ func (d *localData) diskConfig(buckets int) (disk.Config, error) {
 // the upper half of the number, which reveals an older copy of the topology.
 const epochShift = 32
 
+// checkStoredEpoch is the check of checkGeneration for a store that is not open yet.
+func (d *localData) checkStoredEpoch() error {
+	generation, err := d.dir.GenerationFile().Load()
+	if err != nil {
+		return err
+	}
+	return d.checkEpochOf(generation)
+}
+
+func (d *localData) checkEpochOf(generation uint64) error {
+	if generation>>epochShift > uint64(d.cluster.members.Topology().Epoch) {
+		return fmt.Errorf("%s is older than the store; put the right file back, or start the other nodes first",
+			d.dir.TopologyFile())
+	}
+	return nil
+}
+
 // checkGeneration rejects a topology that is older than the store, under which the node would drop
 // the buckets that it has received since. It then advances the generation.
 func (d *localData) checkGeneration() error {
@@ -297,9 +314,8 @@ func (d *localData) checkGeneration() error {
 	if engine.Generation() != last {
 		d.store.checkpoint = checkpoint{} // A later run may have changed the store and lost its generation
 	}
-	if engine.Generation()>>epochShift > uint64(d.cluster.members.Topology().Epoch) {
-		return fmt.Errorf("%s is older than the store; put the right file back, or start the other nodes first",
-			d.dir.TopologyFile())
+	if err := d.checkEpochOf(engine.Generation()); err != nil {
+		return err
 	}
 	return d.advanceGeneration()
 }

@@ -37,9 +37,7 @@ func (e *env) initialTopology() (topology.Topology, error) {
 			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
 	}
 	top.AutoReplaceAfter = c.AutoReplace.Milliseconds()
-	if c.FeatureLevel > topology.MinFeatureLevel {
-		top.RaisedLevel = c.FeatureLevel
-	}
+	top.RaisedLevel = c.FeatureLevel
 	if err := addInitialUsers(&top, c.InitialUsers); err != nil {
 		return topology.Topology{}, err
 	}

@@ -314,8 +314,6 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	i.remoteIP, _ = netip.ParseAddr(i.remoteHost) // See Config.Admit
 	_, usesTLS := hc.Conn.(*tls.Conn)
 	i.isPlaintext = !usesTLS
-	// A quiet connection uses occasional pings instead of continuous heartbeats.
-	i.quiet = i.gateway || i.remoteVersion >= pingVersion
 	t.mu.Lock()
 	if t.closed { // The dialer may already have sent requests, so it needs the final frame
 		i.closeWhenIdle()

@@ -175,7 +175,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 		return c
 	}
 	var good []byte // A valid hello from node 9
-	good = append(good, 0xea, 'u', 'n', 'k', 36, 0, 2, 2, 0, 0)
+	good = append(good, 0xea, 'u', 'n', 'k', 36, 0, 12, 12, 0, 0)
 	good = binary.LittleEndian.AppendUint64(good, 7)
 	good = binary.LittleEndian.AppendUint64(good, 9)
 	good = append(good, make([]byte, 16)...)
@@ -185,7 +185,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 		"GET / HTTP/1.1\r\n\r\n":                            "does not speak the Unkai peer protocol",
 		"\xeaxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx": "does not speak the Unkai peer protocol",
 		"\xeaunk\xff\xff":                                   "does not speak the Unkai peer protocol",
-		string(future):                                      "no common protocol version: this node supports 2 to 13, the other 200 to 201",
+		string(future):                                      "no common protocol version: this node supports 12 to 13, the other 200 to 201",
 		string(good) + "\xff\xff\xff\x7f":                   "invalid frame length",
 		string(good) + "\x0a\x00\x00\x00xxxxxxxxxxxxxxxx":   "checksum mismatch",
 	} {

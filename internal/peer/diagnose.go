@@ -159,3 +159,14 @@ func (t *Transport) DialError() (err error) {
 	}
 	return err
 }
+
+// HasWrongVersion reports whether the last dial of a node has failed with ErrWrongVersion. Calls report only that such
+// a node is unreachable.
+func (t *Transport) HasWrongVersion(id unkai.NodeID) bool {
+	r := (*t.peers.Load())[id]
+	if r == nil {
+		return false
+	}
+	last := r.lastDialError.Load()
+	return last != nil && errors.Is(*last, ErrWrongVersion)
+}

@@ -13,8 +13,7 @@ import (
 // data directory. The process that has connected first keeps the ID.
 type Duplicate struct {
 	Node unkai.NodeID
-	// Accepted and Rejected are the peer addresses of the processes. For 0.6.0 and earlier, only the host
-	// is known.
+	// Accepted and Rejected are the peer addresses of the processes.
 	Accepted, Rejected string
 }
 

@@ -6,7 +6,7 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// A rejection carries the code of its error as a suffix, which 0.2.0 and earlier treat as text.
+// A rejection carries the code of its error as a suffix.
 const (
 	codeOpen  = " [code="
 	codeClose = "]"

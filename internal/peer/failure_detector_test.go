@@ -1,11 +1,8 @@
 package peer
 
 import (
-	"context"
 	"net"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -53,67 +50,3 @@ func (l chanListener) Accept() (net.Conn, error) {
 }
 func (l chanListener) Close() error   { close(l); return nil }
 func (l chanListener) Addr() net.Addr { return &net.UnixAddr{} }
-
-// Nodes of the first release use a fixed timeout of 500 ms, so they must get three heartbeats in
-// that time even when idle. Their own heartbeats must keep the connection open.
-func TestFirstReleaseGetsHeartbeats(t *testing.T) {
-	for _, oldNodeDials := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			c, otherEnd := net.Pipe()
-			l, dialled := make(chanListener, 1), 0
-			p, err := Open(Config{Listener: l, Self: 2, ClusterID: func() uint64 { return 0 }, Dial: func(context.Context, string) (net.Conn, error) {
-				if dialled++; dialled > 1 {
-					return nil, net.ErrClosed
-				}
-				return otherEnd, nil
-			}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			p.Start()
-			h := hello{minVersion: oldestVersion, maxVersion: oldestVersion, self: 1, bootID: 1}
-			if oldNodeDials {
-				l <- otherEnd
-			} else {
-				p.SetAddr(1, "there")
-				if _, err := readHello(c); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if _, err := c.Write(h.appendTo(nil)); err != nil {
-				t.Fatal(err)
-			}
-			if oldNodeDials {
-				if _, err := readHello(c); err != nil {
-					t.Fatal(err)
-				}
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			var heartbeats sync.WaitGroup
-			heartbeats.Go(func() { // The old node sends heartbeats too
-				for ctx.Err() == nil {
-					_, _ = c.Write(appendFrame(nil, frame{typ: frameHeartbeat})) // Fails only once the connection is closed
-					time.Sleep(150 * time.Millisecond)
-				}
-			})
-			r := frameSource{src: c}
-			for last := time.Now(); ctx.Err() == nil; last = time.Now() {
-				if _, err := r.next(); err != nil {
-					t.Fatal(err)
-				}
-				if d := time.Since(last); d > 500*time.Millisecond/3 {
-					t.Fatalf("no frame arrived for %v", d)
-				}
-			}
-			if s := p.Stats(); s.IncomingConns+s.OutgoingConns != 1 || dialled > 1 {
-				t.Errorf("dialled %d times: %+v", dialled, s)
-			}
-			_ = c.Close()
-			heartbeats.Wait()
-			if err := p.Close(); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-}

@@ -38,7 +38,7 @@ const (
 	// pingID is the ID of a heartbeat that requests a heartbeat in return.
 	pingID = 1
 	// finalID marks the last frame of a listener that stops. It has executed no request to which it has not
-	// responded. 0.5.0 and earlier treat the frame as a plain heartbeat.
+	// responded.
 	finalID = 2
 )
 

@@ -83,10 +83,9 @@ type framedConn struct {
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
 	remoteVersion               uint8  // The other side's highest protocol version
 
-	// A quiet connection's other side can time out only after a ping. Pings are sent when a response is overdue and,
+	// The other side can time out only after a ping. Pings are sent when a response is overdue and,
 	// rarely, when the connection is idle. Idle gateway connections, of which there may be thousands, get no periodic
-	// pings. Connections to nodes older than pingVersion are not quiet: both sides send heartbeats continuously.
-	quiet         bool
+	// pings.
 	gateway       bool         // The dialer is a gateway
 	awaitingSince atomic.Int64 // Tick since which a response is due; 0 if none
 	pingedAt      atomic.Int64 // Backdated tick of the outstanding ping; 0 if none
@@ -123,9 +122,6 @@ func (fc *framedConn) recordHandshake(hc *establishedConn) {
 
 // writerHasWork reports whether the writer must send frames or exit. fc.mu must be held.
 func (fc *framedConn) writerHasWork() bool { return fc.queuedBytes != 0 || fc.closed || fc.draining }
-
-// expectsInput reports whether the other side owes input, so that its silence suggests a failure.
-func (fc *framedConn) expectsInput(pingedAt int64) bool { return !fc.quiet || pingedAt != 0 }
 
 // isQueueFull reports whether n more bytes exceed the limit. An empty queue accepts any frame.
 func (fc *framedConn) isQueueFull(n int) bool {
@@ -256,7 +252,7 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.readingSince.Store(0)
 	pingedAt := fc.pingedAt.Load()
 	silence := fc.unexplainedSilence(now, waitStart, pingedAt)
-	if silence > heartbeatTicks && fc.expectsInput(pingedAt) {
+	if silence > heartbeatTicks && pingedAt != 0 {
 		fc.detector.recordSilence(now, silence)
 	}
 	if pingedAt != 0 {
@@ -343,18 +339,18 @@ func (fc *framedConn) writeAll(out []byte) error {
 }
 
 // checkLiveness returns an error if the other node has timed out, and otherwise the ticks until the
-// next check. It also sends heartbeats and pings. A quiet connection is pinged soon if a response
+// next check. It also sends heartbeats and pings. A connection is pinged soon if a response
 // is due, and otherwise after pingAfter ticks without input.
 func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err error) {
 	readingSince, pingedAt := fc.readingSince.Load(), fc.pingedAt.Load()
-	if readingSince != 0 && fc.expectsInput(pingedAt) {
+	if readingSince != 0 && pingedAt != 0 {
 		if fc.exceedsTimeout(now, fc.unexplainedSilence(now, readingSince, pingedAt)) {
 			return 0, errUnresponsive
 		}
 	} else if fc.hasWriteTimedOut(now, readingSince) {
 		return 0, errWriteTimeout
 	}
-	if fc.expectsInput(pingedAt) || readingSince == 0 || fc.midFrame.Load() {
+	if pingedAt != 0 || readingSince == 0 || fc.midFrame.Load() {
 		// While the reader is busy or in the middle of a long frame, the other node's ping may be
 		// stuck behind that input. Send heartbeats without waiting for it.
 		if now-fc.lastWrite.Load() >= heartbeatTicks {
@@ -362,7 +358,7 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 		}
 		return 1, nil
 	}
-	// The connection is quiet and has no outstanding ping. Find when the next one is due.
+	// The connection has no outstanding ping. Find when the next one is due.
 	untilPing := int64(math.MaxInt64)
 	if !fc.gateway {
 		idleSince := max(readingSince, fc.detector.lastSeen.Load(), fc.detector.lastPing.Load()+pingStagger)
@@ -398,9 +394,9 @@ func (fc *framedConn) hasWriteTimedOut(now, readingSince int64) bool {
 }
 
 // sendPing asks the other node for a heartbeat. It backdates the ping by one heartbeat interval, so
-// that the timeout works as it does with continuous heartbeats.
+// that the timeout includes the silence before it.
 func (fc *framedConn) sendPing() {
-	if !fc.up.Load() || !fc.quiet {
+	if !fc.up.Load() {
 		return
 	}
 	if !fc.pingedAt.CompareAndSwap(0, fc.clock.currentTick()-heartbeatTicks) {
@@ -414,13 +410,10 @@ func (fc *framedConn) sendPing() {
 	}
 }
 
-// sendHeartbeat signals that this node is alive. On a quiet connection it also requests a heartbeat in return.
+// sendHeartbeat signals that this node is alive. It also requests a heartbeat in return.
 // Unlike sendPing, it does not start a timeout.
 func (fc *framedConn) sendHeartbeat() {
-	f := frame{typ: frameHeartbeat}
-	if fc.quiet {
-		f.id = pingID
-	}
+	f := frame{typ: frameHeartbeat, id: pingID}
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	if !fc.closed && fc.queuedBytes == 0 {

@@ -10,7 +10,7 @@ import (
 func TestRecentInputPreventsWriteTimeout(t *testing.T) {
 	const now = 10 * writeTimeoutTicks
 	for lastRead, want := range map[int64]error{now: nil, now - writeTimeoutTicks: errWriteTimeout} {
-		fc := framedConn{clock: newClock(), localDelay: new(failureDetector), detector: new(failureDetector), quiet: true}
+		fc := framedConn{clock: newClock(), localDelay: new(failureDetector), detector: new(failureDetector)}
 		fc.writingSince.Store(now - writeTimeoutTicks)
 		fc.lastRead.Store(lastRead)
 		if _, err := fc.checkLiveness(now, minPingInterval); !errors.Is(err, want) {

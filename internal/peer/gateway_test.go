@@ -109,7 +109,7 @@ func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 			if got, err := callSync(g, 2, peer.MsgOperations, "x", time.Minute); got != "x" || err != nil {
 				t.Errorf("%q, %v", got, err)
 			}
-			if got, err := callSync(g, 2, peer.MsgReads, "x", time.Minute); got != "x" || err != nil || !g.SupportsReads(2) {
+			if got, err := callSync(g, 2, peer.MsgReads, "x", time.Minute); got != "x" || err != nil {
 				t.Errorf("%q, %v", got, err)
 			}
 			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTopology, peer.MsgControl, peer.MsgBucketRPC} {

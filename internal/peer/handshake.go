@@ -16,27 +16,11 @@ import (
 // version and a cluster, and if each is the node that the other expects. A side without a cluster ID matches any
 // cluster. This file defines the message and those checks. dial.go and accept.go exchange the hellos.
 
-// Protocol versions. All use the same frame format.
-//
-//   - 3 only marks a later release than 2; see Config.MinProtocolVersion.
-//   - 4 adds MsgReads.
-//   - 5 replaces continuous heartbeats with pings; see framedConn.quiet.
-//   - 6 adds pair digests and gossip.
-//   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
-//   - 8 adds MsgRecovery, and the Lineage in the listener's hello.
-//   - 9 adds prepares and accepts without a value, sent from feature level 6 on.
-//   - 10 marks a release that supports feature level 7.
-//   - 11 adds MsgHandover, the final frame, operations with programs and, from feature level 8 on, offers.
-//   - 12 marks a release that supports feature level 9.
-//   - 13 marks a release that supports feature level 10.
+// The protocol versions of the previous release and of this one. Each feature level has its own, so that
+// Config.MinProtocolVersion can exclude the releases that lack a level.
 const (
-	oldestVersion     = 2
-	readsVersion      = 4
-	pingVersion       = 5
-	pairDigestVersion = 6
-	recoveryVersion   = 8
-	programsVersion   = 11
-	newestVersion     = 13
+	oldestVersion = 12
+	newestVersion = 13
 )
 
 // lane is the purpose of a connection.
@@ -75,7 +59,7 @@ type hello struct {
 	bootID                 uint64       // Chosen at random when the process starts
 	lineage                Lineage      // Sent only by the listener
 	// address is the dialer's peer address. With helloDuplicateID, the listener sends that of the process
-	// that keeps the ID. 0.6.0 and earlier send none.
+	// that keeps the ID.
 	address string
 }
 
@@ -103,10 +87,12 @@ const (
 // ErrOtherCluster means that the other node belongs to a different cluster.
 var ErrOtherCluster = errors.New("cluster ID mismatch")
 
+// ErrWrongVersion means that the releases of two processes cannot work together.
+var ErrWrongVersion = errors.New("no common protocol version")
+
 // Handshake errors.
 var (
 	errWrongProtocol = errors.New("the other side does not speak the Unkai peer protocol")
-	errWrongVersion  = errors.New("no common protocol version")
 	errWrongNode     = errors.New("unexpected node at this address")
 	errDuplicateID   = errors.New("two nodes have the same ID")
 	errSelfDial      = errors.New("the address belongs to this node")
@@ -209,13 +195,15 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 	case helloOK:
 		return nil
 	case helloWrongVersion:
-		if remote.maxVersion < local.minVersion {
-			return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d: it runs an earlier release, and this cluster "+
-				"can no longer roll back; upgrade that node",
-				errWrongVersion, local.minVersion, local.maxVersion, remote.minVersion, remote.maxVersion)
+		advice := "it runs a later release; upgrade this node"
+		if remote.maxVersion < oldestVersion {
+			advice = "its release is too old to run beside this one; stop all nodes and start this release on all, " +
+				"or first upgrade all to the previous release"
+		} else if remote.maxVersion < local.minVersion {
+			advice = "it runs an earlier release, and this cluster can no longer roll back; upgrade that node"
 		}
-		return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d",
-			errWrongVersion, local.minVersion, local.maxVersion, remote.minVersion, remote.maxVersion)
+		return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d: %s",
+			ErrWrongVersion, local.minVersion, local.maxVersion, remote.minVersion, remote.maxVersion, advice)
 	case helloWrongCluster:
 		return fmt.Errorf("%w: this node belongs to %016x, the other to %016x",
 			ErrOtherCluster, local.cluster, remote.cluster)

@@ -77,7 +77,7 @@ func (i *inbound) readRequests() error {
 		case frameResponse, frameRejection:
 			return errFrameType
 		case frameHeartbeat:
-			if i.gateway || f.id == pingID { // Gateways built before 0.2.0 send pings without pingID
+			if f.id == pingID {
 				i.handlePing()
 			}
 		}

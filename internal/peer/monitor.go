@@ -147,7 +147,7 @@ func (fc *framedConn) checkConn(ticks, pingAfter int64, cluster uint64, minVersi
 		err = ErrOtherCluster
 	}
 	if err == nil && fc.remoteVersion < minVersion {
-		err = errWrongVersion
+		err = ErrWrongVersion
 	}
 	if err != nil {
 		fc.closeWithError(err)

@@ -21,7 +21,7 @@ const (
 	MsgControl    Kind = 5  // Membership, status and operator requests
 	MsgBucketRPC  Kind = 6  // Repair, migration, listings and queries; see package bucketrpc
 	MsgWatch      Kind = 7  // A gateway watches the topology or requests a flush
-	MsgReads      Kind = 8  // Router to replica; see Transport.SupportsReads
+	MsgReads      Kind = 8  // Router to replica
 	MsgGossip     Kind = 9  // Between the members of a large cluster
 	MsgRecovery   Kind = 10 // Records that a recovery reads and writes
 	MsgHealth     Kind = 12 // A probe of a node that may be slow; see package health

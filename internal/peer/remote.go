@@ -45,7 +45,6 @@ type remote struct {
 	// Transport.SetPresumedBootID sets it to the boot ID that other nodes have seen.
 	presumedBootID atomic.Uint64
 
-	maxVersion     atomic.Uint32 // As of the last connection
 	stoppingBootID atomic.Uint64 // See Transport.MarkStopping
 	detector       *failureDetector
 
@@ -208,10 +207,6 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	if err == nil {
 		o.recordHandshake(c)
 		o.remoteBootID = c.remoteHello.bootID
-		r.maxVersion.Store(uint32(o.remoteVersion))
-		// If this process is a gateway, the node's hello repeats its gateway lane.
-		// 0.1.0 expects continuous heartbeats.
-		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion
 		o.gateway = r.transport.cfg.Gateway
 		r.detector.roundTrip.addSample(c.roundTrip)
 		r.detector.recordReconnect(r.transport.clock.currentTick(), o.remoteBootID)

@@ -12,8 +12,7 @@ import (
 )
 
 // The probes in this file are empty, and measure the round trip of a small connection. The other node's
-// reader responds without running a handler. 0.2.0 and earlier reject the unknown kind just as
-// promptly, so probes need no protocol version.
+// reader responds without running a handler.
 const (
 	msgProbe Kind = 0
 	probeID       = math.MaxUint64 // Matches no call slot

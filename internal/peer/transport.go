@@ -228,31 +228,6 @@ func (t *Transport) BootID(id unkai.NodeID) uint64 {
 	return 0
 }
 
-// SupportsReads reports whether a node is connected and supports MsgReads.
-func (t *Transport) SupportsReads(id unkai.NodeID) bool {
-	o := t.liveConn(id)
-	return o != nil && o.remoteVersion >= readsVersion
-}
-
-// SupportsPairDigest reports whether a node, when it was last connected, supported pair digests:
-// one digest of all buckets that two nodes share.
-func (t *Transport) SupportsPairDigest(id unkai.NodeID) bool {
-	r := (*t.peers.Load())[id]
-	return r != nil && r.maxVersion.Load() >= pairDigestVersion
-}
-
-// SupportsRecovery reports whether a node, when it was last connected, supported MsgRecovery.
-func (t *Transport) SupportsRecovery(id unkai.NodeID) bool {
-	r := (*t.peers.Load())[id]
-	return r != nil && r.maxVersion.Load() >= recoveryVersion
-}
-
-// SupportsPrograms reports whether a node, when it was last connected, accepted operations with programs.
-func (t *Transport) SupportsPrograms(id unkai.NodeID) bool {
-	r := (*t.peers.Load())[id]
-	return r != nil && r.maxVersion.Load() >= programsVersion
-}
-
 // liveConn returns the small-lane connection to a node, or nil if it is down or the node is
 // stopping.
 func (t *Transport) liveConn(id unkai.NodeID) *outbound {

@@ -23,7 +23,7 @@ func TestRaisingMinVersionDisconnectsOldNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.Start()
-		old := hello{minVersion: 2, maxVersion: 2, self: 1, bootID: 1}
+		old := hello{minVersion: 2, maxVersion: oldestVersion, self: 1, bootID: 1}
 		connect := func() (net.Conn, hello) {
 			c, serverEnd := net.Pipe()
 			l <- serverEnd
@@ -37,7 +37,7 @@ func TestRaisingMinVersionDisconnectsOldNodes(t *testing.T) {
 			return c, h
 		}
 		c, h := connect()
-		if h.status != helloOK || commonVersion(&h, &old) != 2 {
+		if h.status != helloOK || commonVersion(&h, &old) != oldestVersion {
 			t.Fatalf("%+v", h)
 		}
 		ended := make(chan struct{})
@@ -57,7 +57,7 @@ func TestRaisingMinVersionDisconnectsOldNodes(t *testing.T) {
 		if err := sendHeartbeats(20); err != nil {
 			t.Errorf("the old node was disconnected too early: %v", err)
 		}
-		minVersion.Store(3)
+		minVersion.Store(newestVersion)
 		if err := sendHeartbeats(20); err == nil {
 			t.Error("the old node is still connected")
 		}
@@ -85,7 +85,7 @@ func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.Start()
-		for i, maxVersion := range []uint8{pingVersion, pingVersion, newestVersion} {
+		for i, maxVersion := range []uint8{oldestVersion, oldestVersion, newestVersion} {
 			c, serverEnd := net.Pipe()
 			l <- serverEnd
 			h := hello{minVersion: oldestVersion, maxVersion: maxVersion, lane: laneGatewaySmall, self: 7 + unkai.NodeID(i), bootID: 1}

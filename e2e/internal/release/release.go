@@ -13,12 +13,11 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
 
 // All lists the commits of earlier releases, oldest first. This version opens their data
-// directories and works in one cluster with their nodes. CHANGELOG.md has the same list.
+// directories and backups. CHANGELOG.md has the same list.
 var All = []string{
 	"a458ef85b74aec073ffdeb4b8fd0154e4c40601d", // 0.1.0
 	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148", // 0.2.0
@@ -32,38 +31,30 @@ var All = []string{
 	"d51ce0e8fda7a55938cd88781052ca9889f98402", // 0.8.0
 }
 
-// These lists select releases from All. LastLevelN has one element, the last release with feature level N.
+// These lists select releases from All.
 var (
-	// WithoutTerms cannot store index terms that a client supplies.
-	WithoutTerms = All[:2]
-	// WithoutCheckpoints neither write nor remove store/CHECKPOINT.
-	WithoutCheckpoints = All[:4]
+	// Previous has the only release that works in one cluster with this version.
+	Previous = All[len(All)-1:]
+	// TooOld are upgraded by a full stop.
+	TooOld = All[:len(All)-1]
+	// WithNamespaces also have backups and always-writable keys.
+	WithNamespaces = All[1:]
+	// WithExplicitTerms store the index terms that a client supplies.
+	WithExplicitTerms = All[2:]
+	// WithRecovery have 'unkai recover'.
+	WithRecovery = All[5:]
 	// LastLevel3 lacks blob files, attempt IDs and backup format 3.
 	LastLevel3 = All[3:4]
-	// LastLevel4 cannot read extended records.
+	// LastLevel4 lacks extended records.
 	LastLevel4 = All[4:5]
-	// LastLevel6 lacks Redis collections and backup format 4.
-	LastLevel6 = All[5:6]
-	// LastLevel7 lacks Sentinel discovery.
-	LastLevel7 = All[6:7]
-	// LastLevel8 lacks hash tags.
-	LastLevel8 = All[7:8]
+	// BelowLevel9 leave a directory whose level must rise before a node serves.
+	BelowLevel9 = All[:8]
 	// LastWithoutCounterMarks adds up counters with different first values.
 	LastWithoutCounterMarks = All[8:9]
-	// LastLevel9 lacks flushes that spare keys.
-	LastLevel9 = All[9:10]
-	// ForMixedClusters are tested in one cluster with nodes of this version.
-	ForMixedClusters = []string{All[0], All[len(All)-1]}
 )
 
-// lastReleaseLevel is the feature level of the last release.
-const lastReleaseLevel = 9
-
-// HasLowerFeatureLevel reports whether a release's binary has a lower feature level than this version. An
-// upgrade from it then needs 'unkai upgrade finish'. program is a path from ForEach, which contains the commit.
-func HasLowerFeatureLevel(program string) bool {
-	return lastReleaseLevel < topology.MaxFeatureLevel || !strings.Contains(program, All[len(All)-1])
-}
+// IsPrevious reports whether program, a path from ForEach, is the previous release.
+func IsPrevious(program string) bool { return strings.Contains(program, Previous[0]) }
 
 // ForEach runs a test with the binary of each release. Outside the full tier, it uses only
 // the last one. The caller skips the test with -short or requires the full tier, because a build takes minutes.

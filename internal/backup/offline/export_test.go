@@ -39,7 +39,7 @@ func newTopology(t *testing.T, cluster uint64, quorum int) *topology.Topology {
 	for seat := unkai.Seat(2); seat <= 4; seat++ {
 		top.Nodes = append(top.Nodes, topology.Node{ID: idOf(seat), Seat: seat, Incarnation: 1, State: topology.Attached, Weight: 1})
 	}
-	top.MaxSeat, top.Epoch, top.FlushEpoch, top.RaisedLevel = 4, 9, 2, topology.MaxFeatureLevel
+	top.MaxSeat, top.Epoch, top.FlushEpoch = 4, 9, 2
 	for b := range top.ReplicaSets {
 		top.ReplicaSets[b].Replicas = []unkai.Seat{1, 2, 3}
 	}

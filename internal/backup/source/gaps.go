@@ -53,7 +53,7 @@ func (p *partWriter) checkDataLoss(first, buckets int) error {
 	loss := p.DataLoss()
 	if loss != nil && (slices.ContainsFunc(loss.Lost, inPart) || slices.ContainsFunc(loss.Suspect, inPart)) {
 		return errors.New(
-			"a recovery has left buckets suspect or lost: repeat the command, with release 0.4.0 or later")
+			"a recovery has left buckets suspect or lost: repeat the command")
 	}
 	return nil
 }

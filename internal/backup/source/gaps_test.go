@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,7 +19,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
-	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -229,7 +226,6 @@ func TestMinorityOfReplicasIsGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, path := &gapCluster{Cluster: nodetest.New(t, 3, 16)}, t.TempDir()
 		top := *c.Topology.Load()
-		top.RaisedLevel = topology.MaxFeatureLevel
 		top.Namespaces = []topology.Namespace{{R: 1, W: 1}}
 		c.SetTopology(t, top)
 		c.setAll(t, "outdated")
@@ -266,26 +262,6 @@ func TestMinorityOfReplicasIsGap(t *testing.T) {
 			}
 		}
 	})
-}
-
-// Release 0.6.0 would save the keys of the namespace, but not its setting.
-func TestOldCommandCannotDropHashTags(t *testing.T) {
-	c := nodetest.New(t, 1, 16)
-	top := *c.Topology.Load()
-	top.RaisedLevel = topology.MaxFeatureLevel
-	top.Namespaces = []topology.Namespace{{Prefix: []byte("limit:"), R: 1, W: 1}}
-	top.Namespaces[0].HashTags = true
-	c.SetTopology(t, top)
-	for prefix, isRefused := range map[string]bool{"": true, "limit:a": true, "cart:": false} {
-		q, err := backup.DecodeRequest(url.Values{"part": {"0"}, "prefix": {prefix}, "terms": {"1"}}, http.NoBody)
-		if err != nil {
-			t.Fatal(err)
-		}
-		err = (&source.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &q, io.Discard)
-		if (errcode.Of(err) == errcode.BadRequest) != isRefused {
-			t.Errorf("prefix %q: got %v", prefix, err)
-		}
-	}
 }
 
 // Keys may have adjacent hashes, so a window can consist of a single hash.

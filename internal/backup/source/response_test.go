@@ -263,7 +263,7 @@ func TestEachMemberOfGroupIsCompared(t *testing.T) {
 		c := &partCluster{t: t, Cluster: nodetest.New(t, 1, 16)}
 		c.server = &source.Server{Lister: c.Nodes[0].Lister}
 		top := *c.Topology.Load()
-		top.RaisedLevel, top.Namespaces = topology.MaxFeatureLevel, []topology.Namespace{{R: 1, W: 1}}
+		top.Namespaces = []topology.Namespace{{R: 1, W: 1}}
 		top.Namespaces[0].HashTags = true
 		c.SetTopology(t, top)
 		var stored []backup.Fingerprint
@@ -295,7 +295,7 @@ func TestDoubtfulBucketHasOneGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newPartCluster(t)
 		top := *c.Topology.Load()
-		top.RaisedLevel, top.Namespaces = topology.MaxFeatureLevel, []topology.Namespace{{R: 1, W: 1}}
+		top.Namespaces = []topology.Namespace{{R: 1, W: 1}}
 		c.SetTopology(t, top)
 		c.unique = 0
 		for i := range 3 {
@@ -318,11 +318,6 @@ func TestDoubtfulBucketHasOneGap(t *testing.T) {
 func TestRequestsAreChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 1, 16)
-		top := *c.Topology.Load()
-		top.RaisedLevel = topology.MaxFeatureLevel
-		top.Namespaces = []topology.Namespace{{Prefix: []byte("a:"), R: 1, W: 1}, {Prefix: []byte("b:"), R: 1, W: 1}}
-		top.Namespaces[0].HashTags = true
-		c.SetTopology(t, top)
 		loss := &api.DataLoss{Lost: []int{3}}
 		s := source.Server{Lister: c.Nodes[0].Lister, DataLoss: func() *api.DataLoss { return loss }}
 		for _, test := range []struct {
@@ -332,7 +327,6 @@ func TestRequestsAreChecked(t *testing.T) {
 			{backup.Request{Part: -1}, false},
 			{backup.Request{Part: 15}, true},
 			{backup.Request{Part: 16}, false},
-			{backup.Request{Prefix: []byte("b:"), MayDropHashTags: true}, true},
 			{backup.Request{Part: 3, KnowsDataLoss: true}, true},
 		} {
 			var b bytes.Buffer

@@ -7,7 +7,6 @@ package source
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -23,7 +22,6 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/observable"
-	"unkai/internal/core/topology"
 	"unkai/internal/query/listing"
 )
 
@@ -56,7 +54,7 @@ type Server struct {
 func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) error {
 	top := s.Topology()
 	parts := backup.PartCount(top.Buckets)
-	if err := checkRequest(q, top, parts); err != nil {
+	if err := checkRequest(q, parts); err != nil {
 		return err
 	}
 	buffered := bufio.NewWriterSize(w, 64<<10) // changes are many small frames
@@ -88,20 +86,12 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	return errors.Join(err, buffered.Flush())
 }
 
-func checkRequest(q *backup.Request, top *topology.Topology, parts int) error {
+func checkRequest(q *backup.Request, parts int) error {
 	if q.Part < 0 || q.Part >= parts {
 		return fmt.Errorf("invalid part %d: the backup has %d parts", q.Part, parts)
 	}
 	if hashes := q.Hashes(parts); hashes.First > hashes.Last {
 		return errcode.New(errcode.BadRequest, fmt.Sprintf("part %d does not have the requested hashes", q.Part))
-	}
-	for i := range top.Namespaces {
-		ns := &top.Namespaces[i]
-		overlaps := bytes.HasPrefix(ns.Prefix, q.Prefix) || bytes.HasPrefix(q.Prefix, ns.Prefix)
-		if q.MayDropHashTags && ns.HashTags && overlaps {
-			return errcode.New(errcode.BadRequest, fmt.Sprintf("namespace %q has --hash-tags, which older commands "+
-				"may omit: use the command of release 0.8.0 or later", ns.Prefix))
-		}
 	}
 	return nil
 }
@@ -249,9 +239,6 @@ func (p *partWriter) prefixes() [][]byte {
 func (p *partWriter) writeKey(k *unkai.Listed) error {
 	if !observable.RemovePlaceholders(k) {
 		return nil
-	}
-	if !p.RawValue {
-		listing.StripTerms(k)
 	}
 	return p.out.WriteKey(k)
 }

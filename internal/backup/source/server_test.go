@@ -17,7 +17,6 @@ import (
 	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
-	"unkai/internal/core/terms"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
 )
@@ -95,40 +94,6 @@ func TestIncrementalBackupMatchesCluster(t *testing.T) {
 			}
 			for range 5 {
 				change()
-			}
-		}
-	})
-}
-
-// A client that does not request raw values gets them without terms.
-func TestOldClientsGetValuesWithoutTerms(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.New(t, 3, 16)
-		key, space := []byte("k"), c.Nodes[0].Lister.Topology().Space()
-		for space.Bucket(space.Hash(key)) != 0 {
-			key = append(key, 'k')
-		}
-		raw := append(terms.AppendExplicit(nil, []byte("user=joe")), "value"...)
-		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: raw, Kept: true}}}
-		if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != unkai.OK {
-			t.Fatal(b.Results[0])
-		}
-		c.RebuildTrees(t)
-		for _, q := range []backup.Request{{}, {FirstHash: 1}, {RawValue: true}, {FirstHash: 1, RawValue: true}} {
-			want := "value"
-			if q.RawValue {
-				want = string(raw)
-			}
-			var part bytes.Buffer
-			if err := (&source.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &q, &part); err != nil {
-				t.Fatal(err)
-			}
-			r, err := backup.NewReader(&part)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if k, err := r.Next(); err != nil || string(k.Item.Value) != want {
-				t.Errorf("%+v: %+v, %v, want %q", q, k, err, want)
 			}
 		}
 	})

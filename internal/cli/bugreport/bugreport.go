@@ -144,7 +144,7 @@ func (c *Collector) listProcesses(ctx context.Context, status *api.Status) []pro
 		for _, g := range list.GatewayList {
 			p := process{id: g.ID, name: g.Name(), isGateway: true, client: c.Client}
 			if g.Report == nil || g.Report.Process == nil {
-				p.problem = "the gateway runs an earlier release, or has not reported"
+				p.problem = "the gateway has not reported"
 			}
 			all = append(all, p)
 		}

@@ -35,8 +35,7 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	return text + "\n"
 }
 
-// formatStatusStep formats the step of a status. If the status has none, it derives one from the other fields,
-// because release 0.4.0 and earlier send no step.
+// formatStatusStep formats the step of a status. If the status has none, it derives one from the other fields.
 func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	step := s.NextStep
 	if step == nil && s.FaultTolerance != nil && !s.Gateway {

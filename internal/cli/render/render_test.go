@@ -80,8 +80,7 @@ func TestNames(t *testing.T) {
 
 // Unprintable characters are quoted, so they cannot break a table.
 func TestTablesQuote(t *testing.T) {
-	n := &api.NodeList{Nodes: []api.Node{{ID: "01", Zone: "a\nb"}, {ID: "02", Zone: "Köln 1"}, {ID: "03", Zone: "\xff"}}}
-	n.EnsureVerdict()
+	n := newNodeList(api.Node{ID: "01", Zone: "a\nb"}, api.Node{ID: "02", Zone: "Köln 1"}, api.Node{ID: "03", Zone: "\xff"})
 	got := VerboseNodeList(n)
 	if strings.Count(got, "\n") != 6 || !strings.Contains(got, `"a\nb"  `) || !strings.Contains(got, " Köln 1  ") || !strings.Contains(got, `"\xff"  `) {
 		t.Errorf("%s", got)
@@ -93,10 +92,11 @@ func TestTablesQuote(t *testing.T) {
 
 // The storage engine and sync mode are shown only if they differ between nodes.
 func TestMixedStoresAreShown(t *testing.T) {
-	n := &api.NodeList{Nodes: []api.Node{
-		{ID: "01", Alive: true, Manager: true, Store: "disk", Sync: "always"}, {ID: "02"}, {ID: "03", Alive: true, Store: "disk", Sync: "always"},
-	}}
-	n.EnsureVerdict()
+	n := newNodeList(
+		api.Node{ID: "01", Alive: true, Manager: true, Store: "disk", Sync: "always"},
+		api.Node{ID: "02"},
+		api.Node{ID: "03", Alive: true, Store: "disk", Sync: "always"},
+	)
 	if got := VerboseNodeList(n); strings.Contains(got, "disk") {
 		t.Errorf("%s", got)
 	}
@@ -122,4 +122,9 @@ func TestProgressWithoutNewReplicas(t *testing.T) {
 	if got := formatMigrationSize(api.MigrationSize{}); got != "0 replicas, 0 B" {
 		t.Error(got)
 	}
+}
+
+func newNodeList(nodes ...api.Node) *api.NodeList {
+	tolerance := &api.FaultTolerance{Nodes: len(nodes)}
+	return &api.NodeList{Nodes: nodes, FaultTolerance: tolerance, Verdict: api.NewVerdict(tolerance, nil)}
 }

@@ -51,7 +51,7 @@ func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sampl
 	if sample.jobs, _, err = client.Jobs(ctx); err != nil {
 		return nil, err
 	}
-	// Release 0.1.0 does not report hot keys, so the other pages must work without them.
+	// Hot keys need a further permission, so the other pages must work without them.
 	hot, _, err := client.HotKeys(ctx)
 	sample.hotErr = err
 	if err == nil {

@@ -75,7 +75,7 @@ func makeSamples(nodes int) (prev, cur *Sample) {
 			Progress: 0.28, Planned: api.MigrationSize{Replicas: 736}, Migrated: api.MigrationSize{Replicas: 206, Bytes: 46 << 20}, SecondsLeft: 65,
 		}
 	}
-	cur.nodes.EnsureVerdict()
+	cur.nodes.Verdict = api.NewVerdict(cur.nodes.FaultTolerance, cur.nodes.FaultTolerance.ListFindings())
 	return prev, cur
 }
 

@@ -85,7 +85,7 @@ func (c Client) TLSConfig(always bool) (*tls.Config, error) {
 // Response is an HTTP response with any status.
 type Response struct {
 	Status int
-	Code   errcode.Code // of an error; inferred where the CLI needs it, because 0.2.0 and earlier send none
+	Code   errcode.Code // of an error
 	Body   []byte
 }
 
@@ -119,9 +119,6 @@ func (c Client) fetchOnce(ctx context.Context, method, path string, body []byte)
 	r, err := readResponse(resp)
 	if err != nil {
 		return Response{}, explainRequestError(c.Address, err)
-	}
-	if r.Code == "" && r.Status != http.StatusOK {
-		r.Code = errcode.InferFromHTTP(r.Status, string(r.Body))
 	}
 	if r.Code == errcode.TLSRequired {
 		return Response{}, c.tlsRequiredError()

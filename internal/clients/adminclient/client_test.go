@@ -14,7 +14,7 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-func TestPostPrefersCodesToPhrases(t *testing.T) {
+func TestPostReturnsTheCodeOfAnError(t *testing.T) {
 	for _, test := range []struct {
 		header, text string
 		want         errcode.Code
@@ -22,9 +22,6 @@ func TestPostPrefersCodesToPhrases(t *testing.T) {
 		{"topology_changed", "any wording", errcode.TopologyChanged},
 		{"cleanup_pending", "any wording", errcode.CleanupPending},
 		{"conflict", `zone "has changed" is unknown`, errcode.Conflict},
-		{"", "not now: the cluster has changed since the plan was made", errcode.TopologyChanged},
-		{"", "not now: a node has yet to forget what it held", errcode.CleanupPending},
-		{"", "not now: job 3 is running", errcode.Conflict},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(api.CodeHeader, test.header)
@@ -59,7 +56,7 @@ func TestAddresses(t *testing.T) {
 }
 
 func TestRawResponseKeepsUnknownKeys(t *testing.T) {
-	const body = `{"state":"serving","added_later":1}`
+	const body = `{"state":"serving","findings":[],"added_later":1}`
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }))
 	defer node.Close()
 	s, raw, err := Client{Address: node.URL}.Status(t.Context())

@@ -68,8 +68,6 @@ func (c Client) DeletePrefix(ctx context.Context, prefix string, report func(api
 
 func (c Client) explainDeleteStatus(r Response) error {
 	switch message := strings.TrimSpace(string(r.Body)); r.Status {
-	case http.StatusNotFound, http.StatusMethodNotAllowed:
-		return fmt.Errorf("the server at %s cannot delete a prefix: upgrade it to release 0.4.0 or later", c.Address)
 	case http.StatusBadRequest:
 		return InvalidError{errors.New(message)}
 	case http.StatusServiceUnavailable:

@@ -11,9 +11,6 @@ import (
 // Identify returns the ID and addresses of the node or gateway.
 func (c Client) Identify(ctx context.Context) (api.Identity, error) {
 	r, err := c.fetchOnce(ctx, http.MethodGet, "/v1/identity", nil)
-	if err == nil && r.Status == http.StatusNotFound { // 0.2.0 or earlier, where this needs the monitor permission
-		r, err = c.fetchOnce(ctx, http.MethodGet, "/v1/status", nil)
-	}
 	if err != nil {
 		return api.Identity{}, err
 	}

@@ -1,7 +1,6 @@
 package adminclient
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -99,12 +98,8 @@ func (c Client) DeleteKey(ctx context.Context, key string, cond Condition) error
 }
 
 func parseVersion(h http.Header) (cas uint64, ok bool) {
-	for _, name := range []string{"Unkai-Version", "ETag"} { // 0.2.0 sends only the ETag
-		if cas, err := strconv.ParseUint(strings.Trim(h.Get(name), `"`), 10, 64); err == nil {
-			return cas, true
-		}
-	}
-	return 0, false
+	cas, err := strconv.ParseUint(strings.Trim(h.Get("Unkai-Version"), `"`), 10, 64)
+	return cas, err == nil
 }
 
 // requestKey sends one request for a key, and returns the response only if it reports success. It traces
@@ -160,17 +155,15 @@ func (c Client) requestKey(
 	return r, resp.Header, nil
 }
 
-// explainKeyStatus uses statuses instead of codes, because 0.2.0 sends no codes.
+// explainKeyStatus also uses the status, because the response may come from a proxy.
 func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) error {
 	message := strings.TrimSpace(string(r.Body))
 	switch {
-	case r.Code == errcode.KeyNotFound,
-		strings.HasSuffix(message, "no such key") &&
-			(r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
+	case r.Code == errcode.KeyNotFound, r.Code == errcode.PreconditionFailed && strings.HasSuffix(message, "no such key"):
 		return ErrKeyNotFound
 	case r.Status == http.StatusPreconditionFailed:
 		return ErrCompareFailed
-	case cmp.Or(r.Code, errcode.InferFromHTTP(r.Status, message)) == errcode.TLSRequired:
+	case r.Code == errcode.TLSRequired:
 		return c.tlsRequiredError()
 	case r.Status == http.StatusBadRequest:
 		return InvalidError{errors.New(message)}

@@ -42,22 +42,26 @@ func (c Client) ProbedStatus(ctx context.Context, node string) (api.Status, []by
 	return c.getStatus(ctx, path)
 }
 
-// getStatus adds the verdict that an earlier release omits.
+// Nodes lists the nodes of the cluster.
+func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
+	list, raw, err := get[api.NodeList](ctx, c, "/v1/nodes")
+	if err == nil && (list.Findings == nil || list.FaultTolerance == nil) {
+		err = c.tooOldError()
+	}
+	return list, raw, err
+}
+
 func (c Client) getStatus(ctx context.Context, path string) (api.Status, []byte, error) {
 	s, raw, err := get[api.Status](ctx, c, path)
-	if err == nil {
-		s.EnsureVerdict()
+	if err == nil && s.Findings == nil {
+		err = c.tooOldError()
 	}
 	return s, raw, err
 }
 
-// Nodes lists the nodes of the cluster.
-func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
-	list, raw, err := get[api.NodeList](ctx, c, "/v1/nodes")
-	if err == nil {
-		list.EnsureVerdict()
-	}
-	return list, raw, err
+// tooOldError is for a response without a verdict, which would read as a cluster without faults.
+func (c Client) tooOldError() error {
+	return fmt.Errorf("the server at %s runs a release that is too old for this command: use that release's command", c.Address)
 }
 
 // GetJSON returns the response of any route that serves JSON.
@@ -275,7 +279,9 @@ func (c Client) RecordBackup(ctx context.Context) error {
 }
 
 // SyncSettings returns once the node has every committed change of the settings. That needs a majority of the
-// managers. isSupported is false for a node of release 0.8.0 or earlier.
+// managers.
+//
+// COMPAT(0.8.0): isSupported is false for a node of that release.
 func (c Client) SyncSettings(ctx context.Context) (isSupported bool, err error) {
 	r, err := c.fetch(ctx, http.MethodGet, "/v1/backup/sync", nil)
 	if err != nil || r.Status == http.StatusNotFound {

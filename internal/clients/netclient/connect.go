@@ -101,7 +101,7 @@ func (l credentials) logIn(dial func() (net.Conn, error), onNoUsers func()) (net
 			onNoUsers()
 		}
 		return dial()
-	case errors.Is(err, errBinaryOnly): // Release 0.2.0, which has just accepted the password
+	case errors.Is(err, errBinaryOnly): // It has accepted the password, but allows no text commands after SASL
 		return dialAndRun(dial, l.authenticateByText)
 	}
 	return c, err

@@ -13,6 +13,6 @@
 // [retrier] times the attempts at a call. A write is retried only if it was never sent, or if the server reported that
 // it had no effect.
 //
-// The extensions are Unkai's additions to the memcached protocol (docs/reference/PROTOCOL.md). Servers of release 0.2.0
-// and memcached lack them. They provide no routes, listings or siblings, and expiration times in whole seconds.
+// The extensions are Unkai's additions to the memcached protocol (docs/reference/PROTOCOL.md). memcached
+// lacks them. It provides no routes, listings or siblings, and expiration times in whole seconds.
 package netclient

@@ -17,7 +17,7 @@ import (
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
 	extended bool   // The protocol extensions are enabled
-	revision uint64 // Of the extensions; 0 before release 0.4.0
+	revision uint64 // Of the extensions; 0 without them
 	cluster  uint64 // The cluster's fingerprint, or 0 if unknown
 	isNode   bool   // False for a gateway, and if unknown
 	// time is the cluster time at readAt in Unix milliseconds, or 0 if unknown. The local wall clock

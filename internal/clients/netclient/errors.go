@@ -15,7 +15,7 @@ import (
 var ErrUnexpectedReply = errors.New("unexpected reply")
 
 // ErrOldServer means that a request needs the protocol extensions, which the server lacks.
-var ErrOldServer = errors.New("requires Unkai 0.3.0 or later on the server")
+var ErrOldServer = errors.New("requires an Unkai server")
 
 // ErrDenied matches ErrAuth, and the reply to a request that the user has no permission for.
 var ErrDenied = errors.New("access denied")

@@ -11,15 +11,13 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
-	"unkai/internal/core/routes"
 )
 
 func TestClientStaysWithItsCluster(t *testing.T) {
 	for name, handshake := range map[string]string{
-		"node":          "OK @1000 8",
-		"gateway":       "OK @1000 0 2 99",
-		"0.3.0 gateway": "OK @1000 0",
-		"memcached":     "ERROR",
+		"node":      "OK @1000 8",
+		"gateway":   "OK @1000 0 2 99",
+		"memcached": "ERROR",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			seeds := []string{"a:1", "b:1"}
@@ -53,11 +51,8 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 func TestDiscoveredServerMustIdentifyItselfBeforeLogin(t *testing.T) {
 	c := newClient(Config{Addrs: []string{"a:1"}})
 	defer c.cancel(errClosed)
-	for isUpgraded, want := range map[bool]error{false: nil, true: errUnidentified} {
-		c.view.Store(&view{table: &routes.Table{Fingerprints: isUpgraded}})
-		if err := c.newNode("b:1", true).checkBeforeLogin(0); !errors.Is(err, want) {
-			t.Errorf("upgraded %t: got %v, want %v", isUpgraded, err, want)
-		}
+	if err := c.newNode("b:1", true).checkBeforeLogin(0); !errors.Is(err, errUnidentified) {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -63,10 +63,9 @@ func (n *node) connect(ctx context.Context) (net.Conn, error) {
 	return nc, err
 }
 
-// checkBeforeLogin decides whether a server may receive the password. 0.3.0 and earlier send no
-// fingerprint, so a discovered node may omit it until the cluster has finished its upgrade.
+// checkBeforeLogin decides whether a server may receive the password. Every node sends a fingerprint.
 func (n *node) checkBeforeLogin(fingerprint uint64) error {
-	if n.isDiscovered && fingerprint == 0 && n.client.view.Load().table.Fingerprints {
+	if n.isDiscovered && fingerprint == 0 {
 		return errUnidentified
 	}
 	return n.client.cfg.Cluster.Check(n.addr, fingerprint)
@@ -93,17 +92,12 @@ func runHandshake(nc net.Conn, r *replyReader) error {
 		return err
 	}
 	line, err := r.readLine()
-	_, isOldServer := errors.AsType[*ServerError](err)
+	_, lacksExtensions := errors.AsType[*ServerError](err)
 	switch {
-	case isOldServer:
+	case lacksExtensions:
 		r.server, err = fetchStats(nc, r)
 	case err == nil:
 		r.server, err = parseHandshake(line)
-		if err == nil && r.server.revision == 0 && !r.server.isNode { // A gateway of release 0.3.0
-			var stats serverInfo
-			stats, err = fetchStats(nc, r)
-			r.server.cluster = stats.cluster
-		}
 	case errors.Is(err, io.EOF):
 		err = fmt.Errorf("%w; check the address and the TLS settings", err)
 	}

@@ -61,7 +61,7 @@ func ReadStats(c net.Conn, r *bufio.Reader, command string) (map[string]string, 
 }
 
 // ProbeValueSupport reports whether the server at addr stores siblings, and explicit index terms.
-// Release 0.1.0 and memcached store neither, and 0.2.0 stores terms only from commit 2b6d454.
+// memcached stores neither.
 func ProbeValueSupport(ctx context.Context, cfg *Config, addr string) (hasSiblings, hasTerms bool, err error) {
 	c, err := Connect(ctx, cfg, addr)
 	if err != nil {

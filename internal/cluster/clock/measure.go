@@ -16,7 +16,7 @@ type Reading struct {
 	Earliest int64 `json:"earliest,omitempty"`
 	Latest   int64 `json:"latest"`
 	Verified bool  `json:"verified,omitempty"`
-	// Lead is how far Clock.TTLBase is ahead of Latest. Releases before 0.8.0 omit it.
+	// Lead is how far Clock.TTLBase is ahead of Latest.
 	Lead int64 `json:"lead,omitempty"`
 }
 
@@ -55,15 +55,6 @@ func (r *Reading) toSample(sent, received int64) clocksync.Sample {
 // RecordReply records the reading in a node's reply to a request that was sent at a monotonic time.
 func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
 	c.recordSample(id, r.toSample(sent, c.Monotonic()))
-}
-
-// RecordTimestamp records a timestamp that a node took from its system clock at most maxAge
-// milliseconds before it replied. Nodes of 0.2.0 and earlier reveal no more than that.
-func (c *Clock) RecordTimestamp(id unkai.NodeID, sent, timestamp, maxAge int64) {
-	c.recordSample(id, clocksync.Sample{
-		MeasuredAt: sent,
-		System:     clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent},
-	})
 }
 
 func (c *Clock) recordSample(id unkai.NodeID, s clocksync.Sample) {

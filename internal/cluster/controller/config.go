@@ -52,7 +52,7 @@ type Config struct {
 	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The
-	// controller raises a shorter delay that release 0.1.0 allowed.
+	// controller raises a shorter delay in a stored topology.
 	MinAutoReplace time.Duration
 	Now            func() int64 // Unix time in milliseconds
 	Log            *slog.Logger

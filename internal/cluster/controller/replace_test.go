@@ -197,7 +197,6 @@ func TestAutoReplace(t *testing.T) {
 			h.expectBlocked("too few for 3 replicas of each key; node 0000000000000004 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000004'")
 		}},
 		{"a drained node with a pending handoff is also down", 5, 0, func(h *harness) {
-			h.top.RaisedLevel = topology.MaxFeatureLevel
 			h.top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
 			next, err := h.top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{5}}, nil, 1, 5)
 			if err != nil {

@@ -49,7 +49,7 @@ func (o *Operator) ChangeIndexes(ctx context.Context, req api.IndexRequest) (api
 }
 
 func classifyIndexError(err error) error {
-	return classifyError(err, topology.ErrIndexesUnsupported, topology.ErrIndexExists, topology.ErrIndexOverGroups)
+	return classifyError(err, topology.ErrIndexExists, topology.ErrIndexOverGroups)
 }
 
 // describeIndexes lists the secondary indexes of top. The topology only defines an index, and each node

@@ -235,8 +235,7 @@ func (o *Operator) parseNamespaceRequest(
 
 func classifyNamespaceError(err error) error {
 	return classifyError(err, topology.ErrMigrating, topology.ErrModeChanging, topology.ErrReplicasChanging,
-		topology.ErrNamespacesUnsupported, topology.ErrSettingsUnsupported,
-		topology.ErrHashTagsUnsupported, topology.ErrIndexOverGroups, topology.ErrFlushSplitsGroups)
+		topology.ErrIndexOverGroups, topology.ErrFlushSplitsGroups)
 }
 
 // commitModeChange commits a consistency mode change if no member has a key in the namespace.

@@ -188,7 +188,7 @@ func TestRepeatedRequestIsNoOp(t *testing.T) {
 // replication factor.
 func TestLoweringUnreachedReplicationFactor(t *testing.T) {
 	o, top := newTestOperator(t, 3, 0)
-	top.N, top.R, top.W, top.RaisedLevel = 5, 3, 3, 2
+	top.N, top.R, top.W = 5, 3, 3
 	for replicas, wantBlocked := range map[int]bool{2: false, 1: true} {
 		p, err := o.PlanJob(t.Context(), api.JobRequest{Kind: "replicas", Replicas: replicas})
 		if err != nil || (len(p.BlockingWarnings) > 0) != wantBlocked {

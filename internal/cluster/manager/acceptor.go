@@ -44,11 +44,10 @@ type response struct {
 	State           paxos.State `json:"state"`
 	Update          *update     `json:"news,omitempty"`
 	NeedsUpdateFrom *version    `json:"lacks,omitempty"`
-	// HasVoted reports to a fetch that the receiver has accepted a successor of the caller's topology. Releases before
-	// 0.9.0 omit it.
+	// HasVoted reports to a fetch that the receiver has accepted a successor of the caller's topology.
+	// COMPAT(0.8.0): That release omits it.
 	HasVoted bool `json:"has_voted,omitempty"`
-	// Forwarded reports that the receiver forwards the update to ForwardTo. Releases before 0.2.0's
-	// commit 2b6d454 do not.
+	// Forwarded reports that the receiver forwards the update to ForwardTo.
 	Forwarded bool   `json:"passes,omitempty"`
 	Error     string `json:"error,omitempty"`
 }

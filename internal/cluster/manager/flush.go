@@ -84,6 +84,9 @@ func (m *Manager) onFlushDue() {
 	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if err := t.CheckLevel(); err != nil {
+			return topology.Topology{}, err
+		}
 		now := m.earliestTime()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.

@@ -47,7 +47,7 @@ type bootstrapResponse struct {
 	Node  topology.Node `json:"node"`
 	OK    bool          `json:"ok"`
 	State paxos.State   `json:"state"` // before the request
-	// FeatureLevel is the highest level that the node supports. Releases 0.2.0 and earlier omit it.
+	// FeatureLevel is the highest level that the node supports.
 	FeatureLevel int `json:"level,omitempty"`
 }
 
@@ -227,27 +227,9 @@ func (b *bootstrapper) tryBootstrap(
 		return nil, errors.New("checking for an existing cluster")
 	// Mostly defer to the lowest ID, to avoid dueling proposers.
 	case responses[0].Node.ID != self && b.cfg.Rand()%8 != 0:
-		waitErr := fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID)
-		return nil, explainMixedReleases(waitErr, responses, b.addrs.book.PeerAddr)
+		return nil, fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID)
 	}
-	top, err := b.proposeFirstTopology(ctx, ids, responses, maxBallot)
-	return top, explainMixedReleases(err, responses, b.addrs.book.PeerAddr)
-}
-
-// explainMixedReleases adds the voters with a lower feature level to err. Releases before 0.3.0 propose
-// their own feature level, which a still older voter rejects. Paxos cannot withdraw a proposal that
-// some nodes have accepted, so only an upgrade of that voter completes the bootstrap.
-func explainMixedReleases(err error, responses []*bootstrapResponse, peerAddr func(unkai.NodeID) string) error {
-	var older []string
-	for _, resp := range responses {
-		if resp.FeatureLevel < topology.MaxFeatureLevel {
-			older = append(older, peerAddr(resp.Node.ID))
-		}
-	}
-	if err == nil || len(older) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w; if this persists, upgrade the nodes that run an earlier release: %s", err, formatList(older))
+	return b.proposeFirstTopology(ctx, ids, responses, maxBallot)
 }
 
 // proposeFirstTopology runs both Paxos phases, and returns the chosen topology if it includes this
@@ -262,7 +244,7 @@ func (b *bootstrapper) proposeFirstTopology(
 	var others []topology.Node
 	for _, resp := range responses {
 		// A voter rejects a topology of a level that it does not support.
-		first.RaisedLevel = min(first.RaisedLevel, max(resp.FeatureLevel, topology.BootstrapLevel))
+		first.RaisedLevel = min(first.RaisedLevel, resp.FeatureLevel)
 		if resp.Node.ID != b.cfg.Self.ID {
 			others = append(others, resp.Node)
 		}

@@ -12,9 +12,6 @@ import (
 // file passes to package clock.
 
 const (
-	// announcementAge is the maximum age, in milliseconds, of the timestamp with which a serving node last
-	// announced its address.
-	announcementAge = 3 * announceRounds * 1000
 	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures the clocks of all
 	// members, when it has to.
 	surveyRounds = 16
@@ -22,23 +19,6 @@ const (
 
 // The first measurement of a survey must outlast the last heartbeat round.
 const _ = uint64(clock.SampleLifetime*time.Millisecond - surveyRounds*heartbeatInterval)
-
-// recordClock measures a node's clock from its reply to a heartbeat that was sent at a monotonic time.
-func (hb *Heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {
-	if reply.Clock != nil {
-		hb.cfg.Clock.RecordReply(id, sent, reply.Clock)
-		return
-	}
-	// Releases 0.2.0 and earlier send no reading, but timestamp their address. The timestamp is stale while
-	// the node does not serve, and is only a counter after its clock was set back.
-	ownAddr, ok := reply.AddressBook[id.String()]
-	if !ok { // the reply omits addresses that this node already has
-		ownAddr = hb.addrs.book.Lookup(id)[id.String()]
-	}
-	if reply.toReadiness(0).serving && ownAddr.AnnouncedAt != 0 && ownAddr.AnnouncedAt != ownAddr.PrevAnnouncedAt+1 {
-		hb.cfg.Clock.RecordTimestamp(id, sent, ownAddr.AnnouncedAt, announcementAge)
-	}
-}
 
 // updateClock passes the members to the clock, and reschedules a delayed flush if the time has stepped.
 func (hb *Heartbeater) updateClock() {

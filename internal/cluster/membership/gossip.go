@@ -100,7 +100,7 @@ func (g *gossiper) gossipTargets() []unkai.NodeID {
 }
 
 func usesGossip(top *topology.Topology) bool {
-	return top != nil && top.FeatureLevel() >= topology.GossipLevel && len(top.Nodes) > maxSmallCluster
+	return top != nil && len(top.Nodes) > maxSmallCluster
 }
 
 // nowMillis returns the time for package gossip. It starts at 1, because that package uses 0 for "never".
@@ -158,7 +158,7 @@ func (g *gossiper) publishStatus(h *heartbeat) {
 	g.mu.Lock()
 	ownAddr := h.AddressBook[g.cfg.Self.ID.String()]
 	g.state.SetStatus(gossip.Status{
-		Epoch: h.Epoch, Serving: *h.Serving, Full: h.StoreFull, Clients: uint64(h.Clients),
+		Epoch: h.Epoch, Serving: h.Serving, Full: h.StoreFull, Clients: uint64(h.Clients),
 		Addr: gossip.Address{
 			Peer:            ownAddr.Peer,
 			Name:            ownAddr.HostPort,

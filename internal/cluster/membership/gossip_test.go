@@ -52,7 +52,6 @@ func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 		t.Fatal(err)
 	}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = topology.MaxFeatureLevel
 	for id := unkai.NodeID(2); len(top.Nodes) < members; id++ {
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)

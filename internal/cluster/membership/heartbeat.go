@@ -29,43 +29,28 @@ type heartbeat struct {
 	Brief     bool `json:"brief,omitempty"`
 	StoreFull bool `json:"full,omitempty"` // its store rejects writes that need more space
 	// BootID identifies the sender's process, and Serving reports whether that process serves.
-	// Builds from before release 0.1.0 send neither.
 	BootID  uint64 `json:"run,omitempty"`
-	Serving *bool  `json:"serves,omitempty"`
+	Serving bool   `json:"serves"`
 	// Stopping means that this process will not serve again. It overrides delayed heartbeats.
 	Stopping bool `json:"ends,omitempty"`
 	// Forecasts are the sender's planned automatic actions, if it is the leader.
 	Forecasts []api.Forecast `json:"prospects,omitempty"`
-	// Version is the sender's release. FeatureLevel is the highest level it supports. Release 0.1.0
-	// sends 0.
+	// Version is the sender's release. FeatureLevel is the highest level it supports.
 	Version      string `json:"version,omitempty"`
 	FeatureLevel int    `json:"level,omitempty"`
 	// Clients is the number of connected clients.
 	Clients int64 `json:"clients,omitempty"`
-	// OldGateways is the number of connected gateways that run an earlier release than the sender.
-	OldGateways int `json:"old_gateways,omitempty"`
-	// Clock is nil in heartbeats of 0.2.0 and earlier.
-	Clock *clock.Reading `json:"clock,omitempty"`
-	// Faults is nil in heartbeats of 0.3.0 and earlier.
-	Faults *api.StoreFaults `json:"faults,omitempty"`
-	// Unreachable lists the first members that a serving sender cannot reach. Releases 0.6.0 and earlier
-	// omit it.
+	// OldGateways is the number of connected gateways that run an earlier release than the sender. A brief
+	// heartbeat and its response omit it.
+	OldGateways int             `json:"old_gateways,omitempty"`
+	Clock       clock.Reading   `json:"clock"`
+	Faults      api.StoreFaults `json:"faults"`
+	// Unreachable lists the first members that a serving sender cannot reach.
 	Unreachable []unkai.NodeID `json:"unreachable,omitempty"`
 }
 
-// toReadiness returns the sender's readiness. Builds from before release 0.1.0 do not report it, so their
-// connected process counts as serving, as it does among those builds.
-func (h *heartbeat) toReadiness(connectedBootID uint64) readiness {
-	if h.Serving == nil {
-		return readiness{bootID: connectedBootID, serving: true, epoch: h.Epoch}
-	}
-	return readiness{
-		bootID:        h.BootID,
-		serving:       *h.Serving,
-		stopping:      h.Stopping,
-		announcesStop: h.FeatureLevel > 0, // release 0.1.0 does not set Stopping
-		epoch:         h.Epoch,
-	}
+func (h *heartbeat) toReadiness() readiness {
+	return readiness{bootID: h.BootID, serving: h.Serving, stopping: h.Stopping, epoch: h.Epoch}
 }
 
 const (
@@ -199,7 +184,6 @@ func (l *liveness) RefreshOwnStatus() {
 	l.peers.updatePeer(l.cfg.Self.ID, func(p *peerState) {
 		p.storeFull = r.StoreFull
 		p.clients = r.Clients
-		p.oldGateways = r.OldGateways
 	})
 }
 
@@ -251,9 +235,6 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 		// peer's topology if it is newer.
 		hb.catchUpWith(ctx, id, resp.Epoch)
 	}
-	if resp.Faults == nil && !h.Stopping {
-		hb.live.fetchLegacyFaults(ctx, id, resp.BootID)
-	}
 }
 
 // exchangeHeartbeats sends a heartbeat and returns the peer's. It records the peer's clock and faults.
@@ -261,21 +242,25 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	sent := hb.cfg.Clock.Monotonic()
 	resp, err := heartbeatMethod.CallRemote(ctx, hb.cfg.RPC, id, h)
+	if err == nil {
+		err = checkRelease(resp)
+	}
+	hb.recordCompatibility(id, err)
 	if err != nil {
 		return nil, err
 	}
-	hb.recordClock(id, sent, resp)
-	if resp.Faults != nil { // a peer often finds during a flush that it cannot save the topology
-		hb.live.peers.recordFaults(id, resp.BootID, *resp.Faults)
-	}
+	hb.cfg.Clock.RecordReply(id, sent, &resp.Clock)
+	// A peer often finds during a flush that it cannot save the topology.
+	hb.live.peers.recordFaults(id, resp.BootID, resp.Faults)
 	return resp, nil
 }
 
 // onHeartbeat serves a peer's heartbeat, and responds with this node's.
 func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
-	if h.Clock != nil {
-		hb.cfg.Clock.RecordRequest(from, h.Clock)
+	if err := checkRelease(h); err != nil {
+		return nil, err
 	}
+	hb.cfg.Clock.RecordRequest(from, &h.Clock)
 	if h.Epoch > 0 && hb.source.manager.Load() == nil {
 		hb.contactedBy.Store(uint64(from))
 	}
@@ -286,6 +271,9 @@ func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat,
 	}
 	resp := hb.briefHeartbeat()
 	resp.Brief = false
+	if !h.Brief {
+		resp.OldGateways = hb.countOldGateways()
+	}
 	if h.Brief || h.AddressBook == nil {
 		resp.AddressBook = hb.addrs.book.Lookup(hb.cfg.Self.ID, from)
 	} else {
@@ -298,6 +286,7 @@ func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat,
 func (hb *Heartbeater) fullHeartbeat() *heartbeat {
 	h := hb.briefHeartbeat()
 	h.AddressBook, h.Brief = hb.addrs.book.All(), false
+	h.OldGateways = hb.countOldGateways()
 	hb.addrs.removeNonMembers(h.AddressBook)
 	return h
 }
@@ -312,14 +301,13 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 		Brief:        true,
 		StoreFull:    own.storeFull,
 		BootID:       hb.network.BootID(self),
-		Serving:      &serving,
+		Serving:      serving,
 		Stopping:     hb.stopping.Load(),
 		Clients:      own.clients,
-		OldGateways:  own.oldGateways,
 		Version:      hb.cfg.Version,
 		FeatureLevel: topology.MaxFeatureLevel,
-		Clock:        hb.cfg.Clock.Read(),
-		Faults:       new(hb.live.ownFaults()),
+		Clock:        *hb.cfg.Clock.Read(),
+		Faults:       hb.live.ownFaults(),
 	}
 	if top := hb.source.Topology(); top != nil {
 		h.Epoch = top.Epoch
@@ -362,4 +350,12 @@ func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
 		}
 	}
 	return hb.addrs.book.Merge(h.AddressBook)
+}
+
+// countOldGateways counts at each call, because FinishUpgrade must see a gateway that has just connected.
+func (hb *Heartbeater) countOldGateways() int {
+	if hb.cfg.CountOldGateways == nil {
+		return 0
+	}
+	return hb.cfg.CountOldGateways()
 }

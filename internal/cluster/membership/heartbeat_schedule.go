@@ -87,7 +87,7 @@ func (h *heartbeat) concernsAllPeers() bool {
 	return len(h.Forecasts) > 0 || h.hasFaults()
 }
 
-func (h *heartbeat) hasFaults() bool { return h.Faults != nil && !h.Faults.IsZero() }
+func (h *heartbeat) hasFaults() bool { return !h.Faults.IsZero() }
 
 // needsBroadcast is like concernsAllPeers, for a large cluster. It omits the attaches that will start
 // within seconds. While the cluster forms, the leader would send a list of all nodes to all nodes.
@@ -112,7 +112,7 @@ type sentStatus struct {
 func (h *heartbeat) toSentStatus(bootID uint64) sentStatus {
 	return sentStatus{
 		peerBootID:   bootID,
-		serving:      h.Serving != nil && *h.Serving,
+		serving:      h.Serving,
 		stopping:     h.Stopping,
 		storeFull:    h.StoreFull,
 		hasForecasts: len(h.Forecasts) > 0,

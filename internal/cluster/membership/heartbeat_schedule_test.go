@@ -75,8 +75,7 @@ func TestForecastsReachAllPeers(t *testing.T) {
 func TestUrgentStatusIsSentImmediately(t *testing.T) {
 	m := connectParts(Config{})
 	m.network.Network = peertest.New(peertest.Node{BootID: 12}, 2)
-	serves := true
-	h := &heartbeat{Serving: new(bool)}
+	h := new(heartbeat)
 	expect := func(id unkai.NodeID, want bool) {
 		t.Helper()
 		if got := m.needsStatus(id, h); got != want {
@@ -95,7 +94,7 @@ func TestUrgentStatusIsSentImmediately(t *testing.T) {
 	expect(2, false)
 	h.Clients, h.Epoch = 5, 7
 	expect(2, false)
-	h.Serving = &serves
+	h.Serving = true
 	sendTwice()
 	h.StoreFull = true
 	sendTwice()

@@ -31,7 +31,7 @@ type joinMessage struct {
 	NeedsCoverage bool `json:"needs_coverage,omitempty"`
 	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
 	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
-	// BootID identifies the requesting process. Releases before 0.2.0's commit 24ab650 send 0.
+	// BootID identifies the requesting process.
 	BootID       uint64             `json:"run,omitempty"`
 	Topology     *topology.Topology `json:"topology,omitempty"`
 	RejectReason string             `json:"never,omitempty"`

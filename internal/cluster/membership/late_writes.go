@@ -17,7 +17,7 @@ import (
 // The first list comes from predictLateWrites. After an immediate flush, Flusher.Flush waits for the nodes and calls
 // protectLateWrites. A second topology change then adds the nodes that have missed the flush unexpectedly.
 //
-// From topology.FlushBoundsLevel, that change also records which nodes have confirmed the flush. Suppose that a
+// That change also records which nodes have confirmed the flush. Suppose that a
 // node writes at 10:05, confirms a flush, and misses another after the cluster time has stepped back to 10:00. By
 // its time, the flushed value now looks late. It stays hidden because its epoch precedes the confirmed flush.
 // See docs/decisions/clearing-a-prefix.md.
@@ -67,27 +67,26 @@ func (f *Flusher) protectLateWrites(
 	// Seats can share a bit of a SeatFilter. A bit is confirmed if none of its nodes has missed the flush.
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
 	flush := top.FlushOf(prefix)
-	if mustAmend := missed&^flush.Late.Seats != 0; mustAmend || top.RecordsFlushConfirmations() {
-		amended, err := f.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			var late causal.LateWrites
-			if mustAmend {
-				_, now := f.readFlushClock()
-				late = causal.LateWrites{
-					Seats: missed,
-					After: now + max(flushMargin-time.Since(start).Milliseconds(), 0),
-				}
-			}
-			return t.ConfirmFlush(flush.Epoch, confirmed, late), nil
-		})
-		if err != nil {
-			return err
-		}
+	mustAmend := missed&^flush.Late.Seats != 0
+	amended, err := f.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		var late causal.LateWrites
 		if mustAmend {
-			// Wait for the nodes outside missed, so that the managers among them have the amendment. A sweeper
-			// fetches their topology (RefreshTopology) before it drops flushed always-writable values.
-			f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed)
-			flush = amended.FlushOf(prefix)
+			_, now := f.readFlushClock()
+			late = causal.LateWrites{
+				Seats: missed,
+				After: now + max(flushMargin-time.Since(start).Milliseconds(), 0),
+			}
 		}
+		return t.ConfirmFlush(flush.Epoch, confirmed, late), nil
+	})
+	if err != nil {
+		return err
+	}
+	if mustAmend {
+		// Wait for the nodes outside missed, so that the managers among them have the amendment. A sweeper
+		// fetches their topology (RefreshTopology) before it drops flushed always-writable values.
+		f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed)
+		flush = amended.FlushOf(prefix)
 	}
 	if missed == 0 {
 		return nil

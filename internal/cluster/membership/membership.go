@@ -61,6 +61,10 @@ type Config struct {
 	OnPeerChange func()
 	// Report returns the status to send in heartbeats. Run and RefreshOwnStatus call it, possibly concurrently.
 	Report func() Report
+	// CountOldGateways returns the number of connected gateways that run an earlier release. It may be nil.
+	CountOldGateways func() int
+	// HasWrongVersion reports whether the handshake with a node fails because of its release. It may be nil.
+	HasWrongVersion func(unkai.NodeID) bool
 	// StoreFaults returns the faults of this node's store. It is also called before Run, and may be nil.
 	StoreFaults func() api.StoreFaults
 	// RecordAlive advances the store's generation, so that an earlier copy of it can be detected.
@@ -86,8 +90,6 @@ type Config struct {
 type Report struct {
 	StoreFull bool  // its store rejects writes that need more space
 	Clients   int64 // number of connected clients
-	// OldGateways is the number of connected gateways that run an earlier release than this node.
-	OldGateways int
 }
 
 // env is what all parts of a Membership share.

@@ -20,26 +20,23 @@ type peerTable struct {
 
 // peerState is what this node knows about one node, which may be itself.
 type peerState struct {
-	lastSeen      time.Time // when its last status arrived
-	readiness     readiness
-	storeFull     bool
-	clients       int64
-	faults        faultReport  // not set for this node
-	brokenLinks   []brokenLink // as of its heartbeat at brokenLinksAt
-	brokenLinksAt time.Time
-	// oldGateways is set only for this node. UpgradeStatus queries other nodes directly.
-	oldGateways int
-	lastSent    [2]sentStatus // the last two statuses sent to the peer, newest first
+	lastSeen       time.Time // when its last status arrived
+	readiness      readiness
+	storeFull      bool
+	clients        int64
+	faults         faultReport  // not set for this node
+	brokenLinks    []brokenLink // as of its heartbeat at brokenLinksAt
+	brokenLinksAt  time.Time
+	isIncompatible bool          // its release cannot run beside this one, as of the last heartbeat to it
+	lastSent       [2]sentStatus // the last two statuses sent to the peer, newest first
 }
 
 // readiness is a process's report of whether it serves.
 type readiness struct {
 	bootID   uint64
 	serving  bool
-	stopping bool // final; delayed earlier reports are ignored
-	// announcesStop means that the process sets stopping when it stops serving. Release 0.1.0 does not.
-	announcesStop bool
-	epoch         unkai.Epoch // its epoch at the time of the report
+	stopping bool        // final; delayed earlier reports are ignored
+	epoch    unkai.Epoch // its epoch at the time of the report
 }
 
 // nonMemberTTL is how long the status and address of a non-member are kept. It may be about to join.
@@ -78,7 +75,7 @@ func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, c
 		if sameProcess && (p.readiness.stopping || isUnchanged) {
 			return
 		}
-		if sameProcess && p.readiness.serving && status.announcesStop && !status.stopping {
+		if sameProcess && p.readiness.serving && !status.stopping {
 			return // A delayed report from before the process served
 		}
 		stopped = status.stopping || (sameProcess && p.readiness.serving)
@@ -190,14 +187,11 @@ type stopMarker interface {
 }
 
 // recordHeartbeatStatus records a peer's status. A process that stops serving is about to exit, so
-// it receives no more requests. If a delayed heartbeat of release 0.1.0 causes that by mistake,
-// the next one clears the mark.
+// it receives no more requests.
 func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
-	if h.Faults != nil {
-		l.peers.recordFaults(from, h.BootID, *h.Faults)
-	}
+	l.peers.recordFaults(from, h.BootID, h.Faults)
 	l.recordBrokenLinks(from, h.Unreachable)
-	l.recordPeerStatus(from, h.toReadiness(l.network.BootID(from)), h.StoreFull, h.Clients)
+	l.recordPeerStatus(from, h.toReadiness(), h.StoreFull, h.Clients)
 }
 
 func (l *liveness) recordPeerStatus(from unkai.NodeID, status readiness, full bool, clients int64) {

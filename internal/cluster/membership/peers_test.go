@@ -33,7 +33,7 @@ func TestReadinessIsPerProcess(t *testing.T) {
 	expect(1, 5, true) // the same process has been serving since epoch 5
 	expect(2, 9, false)
 	expect(0, 9, false)
-	if !s.recordStatus(2, readiness{bootID: 1, epoch: 7}, false, 0) || s.recordStatus(2, readiness{bootID: 2, epoch: 7}, false, 0) {
+	if !s.recordStatus(2, readiness{bootID: 1, stopping: true, epoch: 7}, false, 0) || s.recordStatus(2, readiness{bootID: 2, epoch: 7}, false, 0) {
 		t.Error("a stopping process is not distinguished from a starting one")
 	}
 	expect(1, 9, false)
@@ -51,28 +51,9 @@ func TestReadinessIsPerProcess(t *testing.T) {
 func TestDelayedHeartbeatIsNoShutdown(t *testing.T) {
 	var s peerTable
 	for _, isServing := range []bool{true, false} {
-		h := &heartbeat{BootID: 1, Serving: &isServing, FeatureLevel: topology.MaxFeatureLevel}
-		if s.recordStatus(2, h.toReadiness(1), false, 0) || !s.isServing(2, 1, 0) {
+		h := &heartbeat{BootID: 1, Serving: isServing}
+		if s.recordStatus(2, h.toReadiness(), false, 0) || !s.isServing(2, 1, 0) {
 			t.Errorf("the node counts as stopped after a report with serving=%t", isServing)
-		}
-	}
-}
-
-// Earlier releases do not report readiness, and count as serving while they are connected.
-func TestEarlierReleaseServesWhileConnected(t *testing.T) {
-	for text, want := range map[string]readiness{
-		`{"epoch":5,"book":null}`:                                              {bootID: 7, serving: true, epoch: 5},
-		`{"epoch":5,"book":null,"run":6,"serves":false}`:                       {bootID: 6, epoch: 5},
-		`{"epoch":5,"book":null,"run":6,"serves":true}`:                        {bootID: 6, serving: true, epoch: 5},
-		`{"epoch":5,"book":null,"serves":false}`:                               {epoch: 5}, // a quarantined node
-		string(marshalHeartbeat(t, &heartbeat{BootID: 6, Serving: new(bool)})): {bootID: 6},
-	} {
-		var h heartbeat
-		if err := json.Unmarshal([]byte(text), &h); err != nil {
-			t.Fatal(err)
-		}
-		if got := h.toReadiness(7); got != want {
-			t.Errorf("%s: %+v, want %+v", text, got, want)
 		}
 	}
 }
@@ -98,10 +79,10 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	expectLeader(3)
 	ready = true
 	expectLeader(2)
-	m.peers.recordStatus(1, (&heartbeat{Epoch: 5, BootID: 11, Serving: new(bool)}).toReadiness(11), false, 0)
+	m.peers.recordStatus(1, (&heartbeat{Epoch: 5, BootID: 11}).toReadiness(), false, 0)
 	expectLeader(2) // its store is being opened
-	m.peers.recordStatus(1, (&heartbeat{Epoch: 5}).toReadiness(11), false, 0)
-	expectLeader(1) // it runs an earlier release
+	m.peers.recordStatus(1, (&heartbeat{Epoch: 5, BootID: 11, Serving: true}).toReadiness(), false, 0)
+	expectLeader(1)
 	slow = 1
 	expectLeader(2)
 	slow = 0

@@ -31,17 +31,16 @@ func TestFlushFailsBeforeJoining(t *testing.T) {
 }
 
 // Nodes of the first release send and understand these encodings.
-func TestMessagesMatchFirstRelease(t *testing.T) {
-	serves := true
+func TestMessagesKeepTheirEncoding(t *testing.T) {
 	for name, c := range map[string]struct {
 		text    string
 		value   any
 		decoded any
 	}{
 		string(heartbeatMethod): {
-			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4}`,
+			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4,"clock":{"system":0,"latest":0},"faults":{}}`,
 			&heartbeat{
-				Epoch: 5, AddressBook: map[string]datadir.Address{"00000000000000a1": {Peer: "127.0.0.1:1", AnnouncedAt: 7, PrevAnnouncedAt: 6}}, StoreFull: true, BootID: 9, Serving: &serves,
+				Epoch: 5, AddressBook: map[string]datadir.Address{"00000000000000a1": {Peer: "127.0.0.1:1", AnnouncedAt: 7, PrevAnnouncedAt: 6}}, StoreFull: true, BootID: 9, Serving: true,
 				Forecasts: []api.Forecast{{Node: "n", Action: "replace", Seconds: 3}}, Clients: 4,
 			}, &heartbeat{},
 		},

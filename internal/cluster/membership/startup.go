@@ -305,7 +305,6 @@ func (st *Starter) rejoinCurrent(ctx context.Context) error {
 // the managers in the same order, so that one manager can combine their requests.
 func (st *Starter) requestIncarnation(ctx context.Context) error {
 	self, mgr := st.cfg.Self.ID, st.source.manager.Load()
-	// Releases below GossipLevel neither combine requests nor check LostIncarnation.
 	if top := mgr.Topology(); usesGossip(top) {
 		for _, id := range top.Managers {
 			if id == self {

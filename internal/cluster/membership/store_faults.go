@@ -1,19 +1,16 @@
 package membership
 
 import (
-	"context"
 	"slices"
 	"time"
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/peer/rpc"
 )
 
 // faultReport is what one process of a node last reported about its store.
 //
-// Gossip does not carry these reports, because 0.3.0 and earlier would reject the unknown fields.
-// Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
+// Gossip does not carry these reports. Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
 // gone. A healthy cluster sends no additional message.
 //
 // A report stops counting when its node restarts.
@@ -77,20 +74,4 @@ func (l *liveness) faultyPeers() (out []unkai.NodeID) {
 	}
 	slices.Sort(out)
 	return out
-}
-
-// legacyStats is the part of a node's statistics that shows corruption.
-type legacyStats struct {
-	CorruptKeys int64 `json:"damaged_keys"`
-}
-
-const legacyStatsMethod rpc.Method[rpc.Empty, *legacyStats] = "stats"
-
-// fetchLegacyFaults queries a node of 0.3.0 or earlier, whose heartbeats omit its faults.
-func (l *liveness) fetchLegacyFaults(ctx context.Context, id unkai.NodeID, bootID uint64) {
-	stats, err := legacyStatsMethod.CallRemote(ctx, l.cfg.RPC, id, rpc.Empty{})
-	if err != nil {
-		return // it is not serving or lacks the method; the next heartbeat retries
-	}
-	l.peers.recordFaults(id, bootID, api.StoreFaults{CorruptKeys: stats.CorruptKeys})
 }

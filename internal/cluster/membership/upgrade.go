@@ -15,14 +15,13 @@ import (
 )
 
 // In a rolling upgrade, the feature level stays as it is until all nodes run the new release and an operator
-// finishes the upgrade. Until then, any node can be rolled back. A recovery also raises a level that is below
-// topology.RecoveryLevel.
+// finishes the upgrade. Until then, any node can be rolled back. old_cluster.go handles earlier levels.
 
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.
 func (s *topologySource) MinProtocolVersion() uint8 {
 	if top := s.Topology(); top != nil {
-		return topology.DescribeLevel(top.FeatureLevel()).PeerProtocol
+		return topology.OldestPeerProtocol(top.FeatureLevel())
 	}
 	return 0
 }
@@ -54,20 +53,27 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 	return u, nil
 }
 
+// fetchRelease leaves the release empty if the node does not respond.
 func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.NodeRelease {
 	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id), Name: m.HostName(id)}
-	h := m.Heartbeater.fullHeartbeat()
-	if id != m.cfg.Self.ID {
-		h.AddressBook = nil
-		var err error
-		if h, err = m.Heartbeater.exchangeHeartbeats(ctx, id, h); err != nil {
-			return out
-		}
+	h, err := m.fetchHeartbeat(ctx, id)
+	if err != nil {
+		return out
 	}
 	out.Version = h.Version
-	out.FeatureLevel = max(h.FeatureLevel, topology.MinFeatureLevel)
+	out.FeatureLevel = h.FeatureLevel
 	out.OldGateways = h.OldGateways
 	return out
+}
+
+// fetchHeartbeat returns the current heartbeat of a node, which may be this one.
+func (m *Membership) fetchHeartbeat(ctx context.Context, id unkai.NodeID) (*heartbeat, error) {
+	h := m.Heartbeater.fullHeartbeat()
+	if id == m.cfg.Self.ID {
+		return h, nil
+	}
+	h.AddressBook = nil
+	return m.Heartbeater.exchangeHeartbeats(ctx, id, h)
 }
 
 // FinishUpgrade raises the cluster's feature level, provided that all nodes support the new one.

@@ -35,9 +35,6 @@ type Coverage struct {
 	Remotes     *replica.Remotes
 	// ServingFunc returns a function that reports whether a member of the topology is serving.
 	ServingFunc func(*topology.Topology) func(unkai.NodeID) bool
-	// CanVerify reports whether a node's release can be asked to read a bucket. If it cannot, the copies of
-	// that node count as intact without a verification.
-	CanVerify func(unkai.NodeID) bool
 
 	verified map[bucketCopy]bool      // Whether the last verification succeeded
 	failedAt map[bucketCopy]time.Time // When a verification last failed
@@ -67,7 +64,7 @@ func (c *Coverage) Check(ctx context.Context, top *topology.Topology) error {
 			if !isServing(id) || start.Sub(c.failedAt[key]) < reverifyDelay {
 				return false
 			}
-			if !c.verified[key] && c.CanVerify(id) {
+			if !c.verified[key] {
 				unverified = append(unverified, key)
 			}
 			return true

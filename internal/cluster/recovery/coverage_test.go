@@ -17,15 +17,14 @@ import (
 	"unkai/internal/test/peertest"
 )
 
-// newCoverage returns the Coverage of node 1. Node stopped does not serve, and node old cannot verify its copies.
-func newCoverage(n *testNode, stopped, old unkai.NodeID) *Coverage {
+// newCoverage returns the Coverage of node 1. Node stopped does not serve.
+func newCoverage(n *testNode, stopped unkai.NodeID) *Coverage {
 	return &Coverage{
 		Participant: n.Participant,
 		Remotes:     &replica.Remotes{Network: n.network, Timeout: time.Minute},
 		ServingFunc: func(*topology.Topology) func(unkai.NodeID) bool {
 			return func(id unkai.NodeID) bool { return id != stopped }
 		},
-		CanVerify: func(id unkai.NodeID) bool { return id != old },
 	}
 }
 
@@ -41,15 +40,14 @@ func (n *testNode) serveStore(id unkai.NodeID, isCorrupt bool) {
 // A store is covered if N-W+1 other replicas of each bucket serve and have read their copies.
 func TestCoverageNeedsVerifiedReplicas(t *testing.T) {
 	for name, c := range map[string]struct {
-		w            int
-		corrupt      []unkai.NodeID
-		stopped, old unkai.NodeID
-		wantErr      string
+		w       int
+		corrupt []unkai.NodeID
+		stopped unkai.NodeID
+		wantErr string
 	}{
 		"intact":            {w: 2},
 		"corrupt":           {w: 2, corrupt: []unkai.NodeID{3}, wantErr: "1 of its buckets"},
 		"not serving":       {w: 2, stopped: 3, wantErr: "16 of its buckets"},
-		"cannot verify":     {w: 2, corrupt: []unkai.NodeID{3}, old: 3},
 		"node 2 suffices":   {w: 3, corrupt: []unkai.NodeID{3}},
 		"node 3 suffices":   {w: 3, corrupt: []unkai.NodeID{2}},
 		"neither is intact": {w: 3, corrupt: []unkai.NodeID{2, 3}, wantErr: "1 of its buckets"},
@@ -60,7 +58,7 @@ func TestCoverageNeedsVerifiedReplicas(t *testing.T) {
 			for id := range n.peers {
 				n.serveStore(id, slices.Contains(c.corrupt, id))
 			}
-			checkError(t, newCoverage(n, c.stopped, c.old).Check(t.Context(), top), c.wantErr)
+			checkError(t, newCoverage(n, c.stopped).Check(t.Context(), top), c.wantErr)
 		})
 	}
 }
@@ -70,7 +68,7 @@ func TestCoverageRemembersVerifications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top := newTopology(t)
 		n := newNode(t, 1, top, state{}).addPeers(2, 3)
-		coverage := newCoverage(n, 0, 0)
+		coverage := newCoverage(n, 0)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		checkError(t, coverage.Check(ctx, top), "context canceled")
@@ -135,7 +133,7 @@ func TestHandOff(t *testing.T) {
 			if c.isCancelled {
 				cancel()
 			}
-			err := newCoverage(n, c.stopped, 0).HandOff(ctx, top, slices.Values(entries))
+			err := newCoverage(n, c.stopped).HandOff(ctx, top, slices.Values(entries))
 			checkError(t, err, c.wantErr)
 			if (stored.Load() == 1) != (err == nil) {
 				t.Errorf("the record was stored %d times", stored.Load())

@@ -83,7 +83,6 @@ func newTopology(t *testing.T, edits ...func(*topology.Topology)) *topology.Topo
 	top, err := top.Bootstrap(topology.Node{ID: 2, Weight: 1}, topology.Node{ID: 3, Weight: 1})
 	must(t, err)
 	top = top.ElectManagers()
-	top.RaisedLevel = topology.MaxFeatureLevel
 	top.Namespaces = []topology.Namespace{
 		{Prefix: []byte("e:"), R: 1, W: 1},
 		{Prefix: []byte("g:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{HashTags: true}},

@@ -96,7 +96,7 @@ func OpenJournal(dir *datadir.Directory) (j *Journal, installed bool, err error)
 // install rewrites the directory's files. It can be repeated after a crash.
 func (o *outcome) install(dir *datadir.Directory) error {
 	return errors.Join(
-		dir.RaiseFormat(topology.RecoveryLevel), // Releases before 0.4.0 would drop the topology's recovery ID
+		dir.RaiseFormat(topology.RecoveryLevel),
 		dir.BallotFile().Reserve(o.Counter),
 		dir.ResetAddressBook(o.Request.Survivors, o.Request.StartedAt),
 		dir.PaxosFile().Remove(),   // The acceptor state for the old topology's successor

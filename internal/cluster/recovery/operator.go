@@ -157,7 +157,7 @@ func (s *survey) checkLostNodes(lost []unkai.NodeID) error {
 		case isLost || s.reports[id] != nil:
 		case s.failures[id] != nil:
 			return fmt.Errorf(
-				"%w: node %v at %s cannot take part; if it runs a release before 0.4.0, upgrade it first: %w",
+				"%w: node %v at %s cannot take part: %w",
 				api.ErrConflict, id, s.addressOf(id), s.failures[id])
 		default:
 			missing = append(missing, fmt.Sprintf("%v (%s)", id, s.addressOf(id)))

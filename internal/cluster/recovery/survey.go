@@ -57,7 +57,6 @@ type report struct {
 	Quarantined bool               `json:"quarantined,omitempty"`
 	IsMemory    bool               `json:"memory,omitempty"`
 
-	// Release 0.4.0 sends none of these fields.
 	Starting  bool `json:"starting,omitempty"` // The preview may omit damage
 	CanCancel bool `json:"can_cancel,omitempty"`
 	Unchanged bool `json:"unchanged,omitempty"` // See disaster.Request

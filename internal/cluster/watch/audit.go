@@ -11,7 +11,7 @@ const (
 	// eventTimeout is short, because a gateway sends events one at a time and drops new ones when its
 	// queue is full.
 	eventTimeout = 2 * time.Second
-	// maxEventAttempts limits the nodes that ReportEvent tries. Releases 0.2.0 and earlier ignore events.
+	// maxEventAttempts limits the nodes that ReportEvent tries.
 	maxEventAttempts = 3
 )
 

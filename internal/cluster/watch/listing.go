@@ -29,7 +29,7 @@ type Lister interface {
 }
 
 // listResponse is the reply to a request with a List. It is encoded as listsVersion followed by
-// gob, because keys and values are binary. Releases without listing reply in JSON.
+// gob, because keys and values are binary.
 type listResponse struct {
 	Page  unkai.Page
 	Count unkai.Count
@@ -38,7 +38,7 @@ type listResponse struct {
 	// field name.
 	Wrong string
 
-	// AllReplicas confirms List.AllReplicas, which 0.3.0 and earlier ignore.
+	// COMPAT(0.8.0): A gateway of that release requires AllReplicas to confirm List.AllReplicas.
 	AllReplicas bool
 	Survey      bulkdelete.Survey
 	Deleted     int64
@@ -47,7 +47,7 @@ type listResponse struct {
 }
 
 const (
-	// listsVersion is the first byte of a listResponse. No JSON response starts with it.
+	// listsVersion is the first byte of a listResponse.
 	listsVersion = 1
 	// listTimeout limits one request, on the gateway and on the node.
 	listTimeout = 30 * time.Second
@@ -122,24 +122,21 @@ func (w *Watcher) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.C
 	return resp.Count, err
 }
 
-// Stats returns what ServerConfig.Stats returns on a node. A node of 0.2.0 returns
-// no statistics, and a count of all keys instead.
-func (w *Watcher) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
+// Stats returns what ServerConfig.Stats returns on a node.
+func (w *Watcher) Stats(ctx context.Context) ([]byte, error) {
 	resp, err := w.callList(ctx, request{List: &unkai.List{}, Count: true, Stats: true})
-	return resp.Stats, resp.Count, err
+	return resp.Stats, err
 }
 
 // SurveyNodes implements bulkdelete.Replicas.
-// Releases 0.3.0 and earlier treat this request and that of DeleteEverywhere as a listing. Last: 1 limits that
-// listing to two hashes, and callList discards its result.
 func (w *Watcher) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
-	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true, Last: 1}, Survey: true})
+	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true}, Survey: true})
 	return resp.Survey, err
 }
 
 // DeleteEverywhere implements bulkdelete.Replicas.
 func (w *Watcher) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
-	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true, Last: 1}, Delete: keys})
+	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true}, Delete: keys})
 	return resp.Deleted, err
 }
 
@@ -164,7 +161,7 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 			continue
 		}
 		if len(reply) == 0 || reply[0] != listsVersion {
-			err = fmt.Errorf("node %v runs an earlier release that cannot list keys for gateways", id)
+			err = fmt.Errorf("node %v has sent a listing in an unknown format", id)
 			continue
 		}
 		if err = gob.NewDecoder(bytes.NewReader(reply[1:])).Decode(&resp); err != nil {
@@ -172,13 +169,6 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 		}
 		if resp.Wrong != "" {
 			return listResponse{}, invalidQueryError(resp.Wrong)
-		}
-		if req.List.AllReplicas && !resp.AllReplicas {
-			resp = listResponse{} // Decoding the next response would keep these fields
-			err = fmt.Errorf(
-				"node %v runs a release that cannot delete always-writable keys by prefix; upgrade it first",
-				id)
-			continue
 		}
 		if resp.ReplicaError != "" {
 			return resp, errors.New(resp.ReplicaError)

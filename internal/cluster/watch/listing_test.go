@@ -25,7 +25,7 @@ func TestWatcherListsKeys(t *testing.T) {
 	server := func(l Lister) func(*peer.Request) {
 		return NewServer(ServerConfig{Lister: func() Lister { return l }}).Serve
 	}
-	old := func(r *peer.Request) { r.Respond([]byte(`{"since":1}`)) }
+	malformed := func(r *peer.Request) { r.Respond([]byte(`{"since":1}`)) }
 	busy, invalid := server(fakeLister{errors.New("busy")}), server(fakeLister{unkai.ErrQuestion})
 	list := func(prefix string, nodes ...func(*peer.Request)) (string, error) {
 		w := peertest.New(peertest.Node{})
@@ -49,13 +49,13 @@ func TestWatcherListsKeys(t *testing.T) {
 	}
 	healthy := server(fakeLister{})
 	for range 10 { // in any order
-		if got, err := list("x\x00", busy, old, healthy, server(nil)); got != "x\x00" || err != nil {
+		if got, err := list("x\x00", busy, malformed, healthy, server(nil)); got != "x\x00" || err != nil {
 			t.Errorf("%q %v", got, err)
 		}
 	}
 	for want, nodes := range map[string][]func(*peer.Request){
 		"no node of the cluster is reachable": nil,
-		"earlier release":                     {old},
+		"unknown format":                      {malformed},
 		"starting or stopping":                {server(nil)},
 		"busy":                                {busy},
 	} {
@@ -79,19 +79,5 @@ func TestReleasedListRequestIsAccepted(t *testing.T) {
 	s.Close()
 	if r.rejected || r.text == "" || r.text[0] != listsVersion {
 		t.Errorf("%+v", r)
-	}
-}
-
-// Release 0.3.0 ignores the unknown fields of a request, and responds with an ordinary page.
-func TestWatcherRequiresConfirmationOfAllReplicas(t *testing.T) {
-	page, err := encodeListResponse(&listResponse{Page: unkai.Page{Done: true}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	old := func(r *peer.Request) { r.Respond(page) }
-	watcher := NewWatcher(WatcherConfig{Network: peertest.New(peertest.Node{Serve: old}, 1)})
-	watcher.addrs[1] = "somewhere"
-	if _, err := watcher.SurveyNodes(t.Context()); err == nil || !strings.Contains(err.Error(), "upgrade") {
-		t.Errorf("got %v", err)
 	}
 }

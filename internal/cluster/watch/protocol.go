@@ -19,30 +19,26 @@ type request struct {
 	AddrsDigest uint64 `json:"places,omitempty"`
 	// FlushAt, if set, requests a flush_all at that time, in Unix milliseconds; 0 means now.
 	FlushAt *int64 `json:"flush,omitempty"`
-	// FlushPrefix, if set, requests a flush of one prefix. It requires topology.PrefixFlushLevel. It
-	// does not use FlushAt, so that 0.3.0 and earlier cannot mistake it for a flush of all keys.
+	// FlushPrefix, if set, requests a flush of one prefix.
 	FlushPrefix *prefixFlush `json:"flush_prefix,omitempty"`
-	// CheckFlush asks whether the node allows flush_all. Releases 0.3.0 and earlier treat it as a poll.
+	// CheckFlush asks whether the node allows flush_all.
 	CheckFlush bool `json:"check_flush,omitempty"`
-	// Audited means that the gateway logs the flush. Gateways of 0.2.0 and earlier do not.
+	// COMPAT(0.8.0): Audited tells that release that the gateway logs the flush.
 	Audited bool `json:"audited,omitempty"`
-	// Event, if set, is an audit event that the gateway has logged. Releases 0.2.0 and earlier treat
-	// the request as a poll.
+	// Event, if set, is an audit event that the gateway has logged.
 	Event *api.Event `json:"event,omitempty"`
 	// List, if set, requests a page of keys or, with Count, the number of keys.
 	List  *unkai.List `json:"list,omitempty"`
 	Count bool        `json:"count,omitempty"`
-	// Survey and Delete, sent with List.AllReplicas, call the methods of bulkdelete.Replicas. Releases
-	// 0.3.0 and earlier list keys instead.
+	// Survey and Delete, sent with List.AllReplicas, call the methods of bulkdelete.Replicas.
 	// Both serve a prefix delete: Survey requests the state of all nodes, and Delete removes keys on all replicas.
 	Survey bool     `json:"survey,omitempty"`
 	Delete [][]byte `json:"delete,omitempty"`
-	// NoWait requests an immediate reply, because the gateway needs the time. Releases 0.2.0 and earlier
-	// ignore it.
+	// NoWait requests an immediate reply, because the gateway needs the time.
 	NoWait bool `json:"no_wait,omitempty"`
-	// Stats, sent with Count, requests the cluster's statistics. Release 0.2.0 counts keys instead.
+	// Stats, sent with Count, requests the cluster's statistics.
 	Stats bool `json:"stats,omitempty"`
-	// Report, if set, delivers the gateway's counters. Releases 0.2.0 and earlier ignore it.
+	// Report, if set, delivers the gateway's counters.
 	Report *api.GatewayMessage `json:"report,omitempty"`
 }
 
@@ -63,11 +59,11 @@ type response struct {
 	FlushAllowed bool `json:"flush_allowed,omitempty"`
 	// EventStored acknowledges request.Event.
 	EventStored bool `json:"event_stored,omitempty"`
-	// Reply responds to request.Report. Releases before 0.7.0 omit it.
+	// Reply responds to request.Report.
 	Reply api.GatewayReply `json:"reply,omitzero"`
 	// StoppingBootID is set if this process of the node is stopping and must get no more requests.
 	StoppingBootID uint64 `json:"leaves,omitempty"`
-	// Clock is the node's time; 0.2.0 and earlier omit it. WaitedMillis is how long the request
+	// Clock is the node's time. WaitedMillis is how long the request
 	// waited at the node.
 	Clock        *clock.Reading `json:"clock,omitempty"`
 	WaitedMillis int64          `json:"held,omitempty"`

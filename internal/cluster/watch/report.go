@@ -10,7 +10,6 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/cluster/manager"
 	"unkai/internal/peer"
 )
 
@@ -77,11 +76,5 @@ func (w *Watcher) SendResult(ctx context.Context, to unkai.NodeID, result *api.G
 }
 
 func (w *Watcher) encodeReport(report *api.GatewayMessage) ([]byte, error) {
-	// A node of 0.2.0 or earlier treats the request as a poll without known addresses. It responds
-	// at once, and the known version keeps the topology out of the response.
-	known, err := manager.EncodeVersion(w.Topology())
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(request{KnownVersion: known, Report: report})
+	return json.Marshal(request{Report: report})
 }

@@ -30,8 +30,6 @@ type ServerConfig struct {
 	Flush func(scope topology.FlushScope, at int64) error
 	// FlushDisabled rejects a flush of all keys, and the check that precedes an unrestricted flush of fewer.
 	FlushDisabled bool
-	// OnUnauditedFlush, if set, receives the result of each flush that the gateway does not log.
-	OnUnauditedFlush func(gateway unkai.NodeID, at int64, err error, inDoubt bool)
 	// OnEvent, if set, receives the audit events of gateways.
 	OnEvent func(api.Event)
 	// Lister returns the key lister, or nil while the node is starting or stopping.
@@ -188,7 +186,7 @@ func (s *Server) handleFlush(r *peer.Request, req *request) {
 	go func() {
 		defer func() { <-s.flushSlots }()
 		var resp response
-		err := s.runFlush(r.From, req)
+		err := s.runFlush(req)
 		if err != nil && !errors.Is(err, manager.ErrInDoubt) {
 			r.RejectError(err) // another node may succeed
 			return
@@ -200,18 +198,14 @@ func (s *Server) handleFlush(r *peer.Request, req *request) {
 	}()
 }
 
-func (s *Server) runFlush(gateway unkai.NodeID, req *request) error {
+func (s *Server) runFlush(req *request) error {
 	if f := req.FlushPrefix; f != nil {
 		return s.cfg.Flush(f.FlushScope, f.At)
 	}
-	err := ErrFlushDisabled
-	if !s.cfg.FlushDisabled {
-		err = s.cfg.Flush(topology.FlushScope{}, *req.FlushAt)
+	if s.cfg.FlushDisabled {
+		return ErrFlushDisabled
 	}
-	if !req.Audited && s.cfg.OnUnauditedFlush != nil {
-		s.cfg.OnUnauditedFlush(gateway, *req.FlushAt, err, errors.Is(err, manager.ErrInDoubt))
-	}
-	return err
+	return s.cfg.Flush(topology.FlushScope{}, *req.FlushAt)
 }
 
 // completePolls responds to the pending polls that are outdated or have expired.

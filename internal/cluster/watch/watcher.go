@@ -324,6 +324,9 @@ func (w *Watcher) applyUpdate(known *topology.Topology, resp *response, sent int
 	if next == nil {
 		return nil
 	}
+	if err := next.CheckLevel(); err != nil {
+		return err
+	}
 	w.clusterID.CompareAndSwap(0, next.HandshakeID()) // The first response chooses the cluster.
 	if w.ClusterID() != next.HandshakeID() {
 		return peer.ErrOtherCluster // the request was sent before a cluster was chosen
@@ -375,7 +378,7 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), isUnusable)
 	replies := peer.FanOut(ctx, nodes, flushTimeout, func(ctx context.Context, id unkai.NodeID) *response {
 		resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true})
-		if err != nil || resp.Update != nil { // Releases 0.3.0 and earlier send the topology instead
+		if err != nil {
 			return nil
 		}
 		return resp

@@ -32,18 +32,11 @@ type Env struct {
 	// The counters that the node has skipped since then identify no change of the key. Context.withDot may
 	// therefore include them in one interval.
 	CompleteSince uint64
-	// Clock is the current time as a ballot counter. It is 0 until the cluster's feature level
-	// allows Version.Clock.
+	// Clock is the current time as a ballot counter.
 	Clock uint64
 	// Stable means that the node has every change of the key and that no node has been unreachable
 	// recently, so no increment is likely to be waiting on another node.
 	Stable bool
-	// RecordsRemovals means that the cluster's feature level allows Version.Removal, which describes the
-	// CRDT counters that deletes and flushes have removed.
-	RecordsRemovals bool
-	// StartsAnyCounter means that the cluster's feature level allows a counter to start on an absent key
-	// with a number other than 0.
-	StartsAnyCounter bool
 	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
 	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
 	HandedOff Context

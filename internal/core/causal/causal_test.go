@@ -32,7 +32,7 @@ func (n *node) apply(op unkai.Op) causal.Outcome {
 	*n.counter += unkai.Stride
 	env := causal.Env{
 		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
-		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, StartsAnyCounter: true, RecordsRemovals: true,
+		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable,
 	}
 	if n.editEnv != nil {
 		n.editEnv(&env)

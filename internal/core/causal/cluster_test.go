@@ -244,6 +244,10 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 		c.editEnv(&env)
 	}
 	out, _ := env.Apply(base, &op, nil)
+	// The reference model has no removed counters. TestIncrementsSurviveUnlessDeleteSawThem checks those.
+	for i := range out.Record.Versions {
+		out.Record.Versions[i].Removal = nil
+	}
 	c.logEvent("%d does %v %q %d until %d at %v, having seen %b: %+v", n.seat, op.Kind, op.Value, op.Delta, op.Expiry, env.Dot, seen, out.Result.Status)
 	if changed != out.Changed {
 		c.recordViolation("node %d: changed is %v, want %v", n.seat, out.Changed, changed)

@@ -96,7 +96,7 @@ func (w *counterWorld) apply(i int, op unkai.Op) unkai.Status {
 	}
 	env := causal.Env{
 		Now: w.now, Clock: register.ClockCounter(w.now), Dot: unkai.MakeBallot(w.dots, unkai.Seat(i+1)), Epoch: 1,
-		MaxValueLen: 30, CompleteSince: n.completeSince, RecordsRemovals: true, StartsAnyCounter: true,
+		MaxValueLen: 30, CompleteSince: n.completeSince,
 	}
 	before := w.readUnion(n.record)
 	out, _ := env.Apply(n.record, &op, nil)

@@ -27,7 +27,7 @@ func (env *Env) startCounter(r *Record, removal *Removal, op *unkai.Op, value []
 		return env.newCounter(r, removal, 0)
 	}
 	createsOnly := op.Kind == unkai.Add || op.Kind == unkai.Increment || op.Kind == unkai.Decrement
-	if !env.StartsAnyCounter || !createsOnly {
+	if !createsOnly {
 		return nil
 	}
 	n, ok := command.ParseNumber(value)

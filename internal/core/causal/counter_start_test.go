@@ -59,7 +59,7 @@ func applyAt(r causal.Record, seat unkai.Seat, millis int64, flush causal.Flush,
 		clock := register.ClockCounter(flushTime + millis)
 		env := causal.Env{
 			Now: flushTime + millis, Clock: clock, Dot: unkai.MakeBallot(max(clock, r.Seen.MaxCounter())+1, seat),
-			Epoch: max(flush.Epoch, 1), Flush: flush, MaxValueLen: 30, RecordsRemovals: true, StartsAnyCounter: true,
+			Epoch: max(flush.Epoch, 1), Flush: flush, MaxValueLen: 30,
 		}
 		out, _ := env.Apply(r, &op, nil)
 		r = out.Record
@@ -127,20 +127,6 @@ func TestOnlyFamiliesOfUnmarkedCountersAddUp(t *testing.T) {
 // withoutFamily returns an old counter that has the value 6 and has started with a set.
 func withoutFamily() causal.Record {
 	return applyAt(causal.Record{}, 4, -1600, causal.Flush{}, set("5"), incr(1))
-}
-
-func TestOnlyZeroStartsCounterAtLowFeatureLevel(t *testing.T) {
-	for first, want := range map[string][]string{"0": {"3"}, "1": {"3", "2"}} {
-		a, b := partitionedPair()
-		for i, n := range []*node{a, b} {
-			n.editEnv = func(env *causal.Env) { env.StartsAnyCounter = false }
-			n.applyOp(add(first))
-			n.applyOp(incr(uint64(i + 1)))
-		}
-		if mergeBothWays(t, a, b); !slices.Equal(a.values(), want) {
-			t.Errorf("from %s: got %q, want %q", first, a.values(), want)
-		}
-	}
 }
 
 // Three nodes start a rate limiter's counter, at any times and with any TTLs. A new window begins with a counter that

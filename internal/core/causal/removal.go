@@ -84,9 +84,6 @@ func (f Flush) removalOf(v *Version) *Removal {
 
 // collectRemoval returns the removal for a delete of live, or for a write to an absent key.
 func (env *Env) collectRemoval(r *Record, live []sibling) (m *Removal) {
-	if !env.RecordsRemovals {
-		return nil
-	}
 	for i := range r.Versions {
 		v := &r.Versions[i]
 		earlier := v.Removal

@@ -26,8 +26,8 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		var restartedAt [len(nodes)]uint64
 		apply := func(i int, op unkai.Op) {
 			counter++
-			env := causal.Env{MaxValueLen: 30, Dot: unkai.MakeBallot(counter, unkai.Seat(i+1)), RecordsRemovals: true}
-			env.StartsAnyCounter, env.Clock = true, counter
+			env := causal.Env{MaxValueLen: 30, Dot: unkai.MakeBallot(counter, unkai.Seat(i+1))}
+			env.Clock = counter
 			env.CompleteSince = restartedAt[i]
 			out, _ := env.Apply(nodes[i].record, &op, nil)
 			nodes[i].record = out.Record

@@ -12,7 +12,6 @@
 package command
 
 import (
-	"bytes"
 	"math"
 	"slices"
 	"strconv"
@@ -175,16 +174,6 @@ func IsPlainSet(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare 
 // nor expired.
 func IsReadOnly(op *unkai.Op) bool {
 	return op.Kind == unkai.Get && !op.Retouch && !op.Vivify && op.Recache == 0
-}
-
-// WritesKey reports whether one of ops may change the item of key.
-func WritesKey(ops []unkai.Op, key []byte) bool {
-	for i := range ops {
-		if !IsReadOnly(&ops[i]) && bytes.Equal(ops[i].Key, key) {
-			return true
-		}
-	}
-	return false
 }
 
 // NeedsValue reports whether the outcome of op depends on the bytes of the existing value. The size

@@ -42,7 +42,6 @@ type Request struct {
 	AwaitOthers bool `json:"await_others,omitempty"`
 	// Unchanged means that the directories are not snapshots despite Restored, as after a crash of nodes
 	// that still have --restored in their configuration.
-	// Release 0.4.0 ignores this field and the next, so they are set only if no survivor runs it.
 	Unchanged bool `json:"unchanged,omitempty"`
 	// Cancellable means that the survivors can return to their old topology until the merge begins.
 	Cancellable bool `json:"cancellable,omitempty"`

@@ -33,7 +33,6 @@ const (
 	UnknownHost         Code = "unknown_host"
 	TooManyLogins       Code = "too_many_logins"
 	Internal            Code = "internal"
-	UpgradeRequired     Code = "upgrade_required"
 	NotReady            Code = "not_ready"
 	Overloaded          Code = "overloaded"
 	Unavailable         Code = "unavailable"

@@ -2,7 +2,7 @@ package errcode
 
 import "strings"
 
-// Releases 0.5.0 and earlier send some of these texts without a code, and recognize errors by them. The texts must
+// COMPAT(0.8.0): That release sends some of these texts without a code, and recognizes errors by them. The texts must
 // not change.
 const (
 	CleanupPendingText   = "has yet to forget"
@@ -24,25 +24,4 @@ func InferFromPeer(text string) Code {
 		return FlushDisabled
 	}
 	return ""
-}
-
-// InferFromHTTP returns the code of an HTTP response that has none, or "".
-func InferFromHTTP(status int, body string) Code {
-	const badRequest, conflict = 400, 409
-	switch {
-	case status == badRequest && strings.Contains(body, TLSRequiredText):
-		return TLSRequired
-	case status != conflict:
-		return ""
-	case strings.Contains(body, TopologyChangedText):
-		return TopologyChanged
-	case strings.Contains(body, CleanupPendingText):
-		return CleanupPending
-	}
-	return Conflict
-}
-
-// IsUnknownField reports whether a server rejected a JSON request because its release predates one of the fields.
-func IsUnknownField(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "unknown field \"")
 }

@@ -26,7 +26,7 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, env: command.Env{Now: 1000, MaxValueLen: 1000}}
 	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	f.adopt(first.RaiseFeatureLevel(topology.HashTagLevel))
+	f.adopt(first, nil)
 	f.startChange("a:", true)
 	f.commitChange()
 	return f

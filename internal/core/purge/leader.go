@@ -48,7 +48,7 @@ func (l *Leader) OnPromised(next Round) (store unkai.Watermark) {
 
 // confirms reports whether the promises of r have made the comparison of the round before durable.
 func (r Round) confirms(last Round) bool {
-	// Nodes of 0.7.0 send no process ID. If one has restarted, r must at least renew its promise.
+	// A round with a lower watermark does not renew the promises of the last one.
 	renews := r.Watermark.Max(last.Watermark) == r.Watermark
 	return r.Placement == last.Placement && r.Promisers == last.Promisers && renews
 }

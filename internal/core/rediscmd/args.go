@@ -8,11 +8,10 @@ import (
 
 // Error replies that several commands share.
 var (
-	SyntaxError  = resp.Error("ERR syntax error")
-	NotInteger   = resp.Error("ERR value is not an integer or out of range")
-	TooLarge     = Unsupported(resp.ErrArgTooLarge.Error())
-	NoSuchKey    = resp.Error("ERR no such key")
-	NeedsUpgrade = Unsupported("lists, sets and sorted sets need 'unkai upgrade finish'")
+	SyntaxError = resp.Error("ERR syntax error")
+	NotInteger  = resp.Error("ERR value is not an integer or out of range")
+	TooLarge    = Unsupported(resp.ErrArgTooLarge.Error())
+	NoSuchKey   = resp.Error("ERR no such key")
 
 	wrongType = resp.Error("WRONGTYPE Operation against a key holding the wrong kind of value")
 )

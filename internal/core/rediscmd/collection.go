@@ -55,14 +55,10 @@ func requireType(flags uint32, run func(*collection, [][]byte) resp.Value) RunFu
 func (c *collection) all() span { return span{0, c.Len()} }
 
 // store replaces the members, and returns reply or an error. It deletes a key without members.
-// AllowsCollections is false while the cluster may have nodes that would treat a collection as a string.
 func (c *collection) store(value []byte, reply resp.Value) resp.Value {
-	switch {
-	case len(value) == 0:
+	if len(value) == 0 {
 		c.key.remove()
 		return reply
-	case !c.key.AllowsCollections:
-		return NeedsUpgrade
 	}
 	reply = c.key.update(value, reply)
 	if !reply.IsError() {

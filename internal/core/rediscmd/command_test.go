@@ -50,7 +50,7 @@ func FuzzCommands(f *testing.F) {
 }
 
 func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
-	k := &Key{Env: Env{Now: testNow, MaxValueLen: 2000, AllowsCollections: true}}
+	k := &Key{Env: Env{Now: testNow, MaxValueLen: 2000}}
 	if it.Exists() {
 		k.Load(&it)
 	}
@@ -120,7 +120,7 @@ func TestRandomMembersAreUniform(t *testing.T) {
 	for _, line := range []string{"SPOP k 2", "SRANDMEMBER k 2", "SRANDMEMBER k -2"} {
 		counts := map[string]int{}
 		for seed := range uint64(1000) {
-			k := &Key{Env: Env{Seed: seed, MaxValueLen: 100, AllowsCollections: true}}
+			k := &Key{Env: Env{Seed: seed, MaxValueLen: 100}}
 			run(k, "SADD k a b c d")
 			for _, member := range run(k, line).Elems {
 				counts[string(member.Bytes)]++

@@ -18,8 +18,6 @@ type Env struct {
 	Micros      int64 // The result of TIME, in Unix microseconds
 	MaxValueLen int
 	Seed        uint64 // For the commands that choose random members
-	// AllowsCollections is false while the cluster may have nodes that would treat a collection as a string.
-	AllowsCollections bool
 	// AwaitsBackup means that the cluster has lost data, which the merge of a backup may restore.
 	AwaitsBackup bool
 }

@@ -12,9 +12,8 @@ package round
 // MayOmitValue reports whether ReadLocal may omit a value that no operation needs. After a failure, the round uses
 // whole records. The new replicas of a migrating bucket would lack the value too.
 func (r *Round) MayOmitValue() bool {
-	isSupported := r.view.HasOneReplica() || r.view.top.SupportsOmittedValues()
 	mayBeMissing := r.tries > 0 || r.beliefs.SendsValue || r.view.Route.Migrating
-	return isSupported && !mayBeMissing
+	return !mayBeMissing
 }
 
 // omissibleVersion returns the version whose value the next request may omit, or the zero Version. With

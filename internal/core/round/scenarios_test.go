@@ -41,8 +41,6 @@ type shape struct {
 	isCache  bool
 	// minReplicas, if not 0, is the W of the key's namespace.
 	minReplicas int
-	// level is the feature level, or 0 for the highest.
-	level int
 }
 
 type change byte
@@ -115,11 +113,7 @@ func (s shape) firstTopology() *topology.Topology {
 		top = must(top.Attach(nodeIDs(1, s.attached)...))
 		top = s.applyChange(s.applyChange(top, switchReads), releaseOld)
 	}
-	level := s.level
-	if level == 0 {
-		level = topology.MaxFeatureLevel
-	}
-	next, err := top.RaiseFeatureLevel(level)
+	next, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if s.isCache || s.minReplicas > 0 {
 		settings := topology.NamespaceSettings{Evict: s.isCache, MaxBytes: 1 << 30}
 		next.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: read, W: max(write, s.minReplicas), NamespaceSettings: settings}}

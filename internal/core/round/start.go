@@ -66,17 +66,15 @@ func (r *Round) onLocalRecord(resp *Response) Action {
 }
 
 // pickShortcutBallot returns the ballot for a proposal without phase 1. Each operation needs a counter below it
-// for its CAS unique. With ballot ranges, replicas accept any ballot of the key's owner up to the heir. A round has
+// for its CAS unique. Replicas accept any ballot of the key's owner up to the heir. A round has
 // at most unkai.Stride operations, so the ballot stays in that range.
 func (r *Round) pickShortcutBallot() unkai.Ballot {
 	count := uint64(r.ops.Count)
 	switch {
 	case r.view.HasOneReplica():
 		return register.AdvanceBallot(r.highestCounter(), count, r.seat)
-	case r.local.isOwned && r.view.top.SupportsBallotRanges():
-		return register.AdvanceBallot(r.local.Ballot.Counter(), count, r.seat)
 	case r.local.isOwned:
-		return r.local.Ballot.Heir()
+		return register.AdvanceBallot(r.local.Ballot.Counter(), count, r.seat)
 	}
 	return r.nextBallot()
 }
@@ -237,7 +235,7 @@ func (r *Round) isNewKey() bool {
 	isAbsent := r.local.isKnown && r.local.Ballot == 0
 	isFirstTry := r.tries == 0 && !r.usesReserve
 	needsStoredPromise := r.ops.Replicates || r.needsFullReplica()
-	return isAbsent && isFirstTry && !needsStoredPromise && r.view.top.SupportsVolatilePromises()
+	return isAbsent && isFirstTry && !needsStoredPromise
 }
 
 func (r *Round) promiseLocally() Action {

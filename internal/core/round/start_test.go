@@ -5,13 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/round"
-	"unkai/internal/core/topology"
 )
-
-func (s shape) atLevel(level int) shape {
-	s.level = level
-	return s
-}
 
 var (
 	readsOneReplica = shape{replicas: 3, attached: 3, size: 3, readsOne: true}
@@ -38,7 +32,6 @@ func TestShortcuts(t *testing.T) {
 
 func TestNewKeys(t *testing.T) {
 	grows := shape{replicas: 3, attached: 2, size: 2}.with("m")
-	oldLevel := threeReplicas.atLevel(topology.VolatilePromiseLevel - 1)
 	runScripts(t, []script{
 		{"offer", "n", "local:o promise:o offer:.o- complete:o.. succeeded", setup{}},
 		{"rejected offer", "n", "local:o promise:o offer:.rr backoff local:o prepare", setup{}},
@@ -49,7 +42,6 @@ func TestNewKeys(t *testing.T) {
 		{"migration", "n", "local:o prepare+memory", setup{shape: grows, topology: 1}},
 		{"slow replica", "n", "local:o prepare+memory", setup{peers: "--s"}},
 		{"dead replica", "n", "local:o prepare+memory", setup{peers: "--d"}},
-		{"old feature level", "n", "local:o prepare", setup{shape: oldLevel}},
 		{"tombstone", "n", "local:t prepare", setup{}},
 		{"replication", "r", "local:o confirm:ovf prepare", setup{replicates: true}},
 		{"full replicas", "r", "local:o confirm:ovf prepare+memory:oFF prepare+reserve", setup{}},
@@ -67,7 +59,6 @@ func TestAcceptDuringMigration(t *testing.T) {
 }
 
 func TestOmittedValues(t *testing.T) {
-	const oldLevel = topology.OmittedValueLevel - 1
 	runScripts(t, []script{
 		{"touch", "t", "local:w accept+omit", setup{}},
 		{"touch after a read", "rt", "local:w accept+omit", setup{}},
@@ -76,8 +67,7 @@ func TestOmittedValues(t *testing.T) {
 			"touch of a newer value", "t", "local:v prepare+omit:vc- accept",
 			setup{shape: threeReplicas.with("p"), topology: 1},
 		},
-		{"old feature level", "t", "local:w accept", setup{shape: threeReplicas.atLevel(oldLevel)}},
-		{"sole replica", "t", "local:w alone+omit+reserve", setup{shape: oneReplica.atLevel(oldLevel)}},
+		{"sole replica", "t", "local:w alone+omit+reserve", setup{shape: oneReplica}},
 		{"migration", "t", "local:v prepare:vvvv accept", setup{shape: migration, topology: 1}},
 		{"second try", "t", "local:e retry local:w accept", setup{}},
 		{"write-back of a value that was read", "r", "local:v confirm:vof prepare+omit:vo- accept", setup{}},
@@ -135,12 +125,10 @@ func TestNextRoundUsesHigherBallot(t *testing.T) {
 	}
 }
 
-// An owner uses one counter for each operation. Replicas without ballot ranges accept only the heir.
+// An owner uses one counter for each operation.
 func TestOwnerStaysWithinItsPromise(t *testing.T) {
-	for level, want := range map[int]uint64{topology.BallotRangeLevel: 2, topology.BallotRangeLevel - 1: unkai.Stride} {
-		r := runScript(t, newCluster(threeReplicas.atLevel(level)), script{ops: "aa", words: "local:w accept"})
-		if got := r.Ballot().Counter() - storedCounter; got != want {
-			t.Errorf("level %d: the counter has advanced by %d, want %d", level, got, want)
-		}
+	r := runScript(t, newCluster(threeReplicas), script{ops: "aa", words: "local:w accept"})
+	if got := r.Ballot().Counter() - storedCounter; got != 2 {
+		t.Errorf("the counter has advanced by %d, want 2", got)
 	}
 }

@@ -27,7 +27,7 @@ type Notice struct {
 	TTL Millis
 }
 
-// Version orders the notices of one process. It is zero in the reports of release 0.5.0.
+// Version orders the notices of one process.
 type Version struct {
 	BootID uint64
 	Step   uint64 // How many times the process had called Detector.Step

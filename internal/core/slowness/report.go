@@ -82,7 +82,6 @@ type Report struct {
 	Suspect  unkai.NodeID // A node that the receiver should measure too, or 0
 	Load
 
-	// Release 0.5.0 sends zeros for the remaining fields.
 	Inactive  bool   // The sender is starting or stopping
 	Confirmed bool   // Enough other nodes find the sender slow, so the receiver can stop measuring it
 	Queue     Millis // How long the sender's goroutines wait for its own work

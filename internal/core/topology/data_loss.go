@@ -16,11 +16,10 @@ import (
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
-	// Epoch is the first epoch after the latest loss. It is 0 for a loss below BackupMergeLevel.
+	// Epoch is the first epoch after the latest loss. It is 0 for a loss below backupMergeLevel.
 	Epoch unkai.Epoch `json:"epoch,omitempty"`
 	// BackupMerged selects the operator's next step, and lets the sweeper expire the items that survived
 	// the loss. Until then the sweeper retains them, because the merge would mistake their tombstones for deletes.
-	// Releases 0.4.0 and earlier may drop it, because the sweeper retains no items while Epoch is 0.
 	BackupMerged bool `json:"backup_merged,omitempty"`
 	// OldestBackupAt is the time of the oldest backup whose merge has started, in Unix milliseconds, or 0. Its keys
 	// count as written since the loss, which the merge of a newer backup reports. Release 0.8.0 may drop it.
@@ -50,7 +49,7 @@ func (v *View) IsChangedSinceLoss(key []byte, lastWrite unkai.Epoch) bool {
 // addDataLoss records a loss that takes effect in epoch e. A bucket in both lists counts as lost.
 func (v *View) addDataLoss(suspect, lost []unkai.Bucket, e unkai.Epoch) {
 	l := v.DataLoss
-	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= BackupMergeLevel {
+	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= backupMergeLevel {
 		l.Epoch = e
 	}
 	allLost := NewBucketSet(slices.Concat(l.Lost.Buckets(), lost))

@@ -41,7 +41,7 @@ func TestRecoveryAccumulatesLosses(t *testing.T) {
 		{buckets{3, 4}, nil, buckets{1, 2, 4}, buckets{3}},
 		{nil, buckets{2}, buckets{1}, buckets{2, 3}},
 	} {
-		for _, level := range []int{BackupMergeLevel - 1, BackupMergeLevel} {
+		for _, level := range []int{backupMergeLevel - 1, backupMergeLevel} {
 			top := clusterOf(3, "123")
 			top.RaisedLevel = level
 			top.DataLoss = DataLoss{Suspect: NewBucketSet(buckets{1, 2}), Lost: NewBucketSet(buckets{3})}
@@ -54,7 +54,7 @@ func TestRecoveryAccumulatesLosses(t *testing.T) {
 			if !slices.Equal(suspect, test.wantSuspect) || !slices.Equal(lost, test.wantLost) {
 				t.Errorf("%+v: got %+v", test, loss)
 			}
-			canMerge := level == BackupMergeLevel
+			canMerge := level == backupMergeLevel
 			if hasLoss := test.suspect != nil || test.lost != nil; (loss.Epoch != 0) != (hasLoss && canMerge) {
 				t.Errorf("%+v, level %d: the loss has epoch %d", test, level, loss.Epoch)
 			}

@@ -130,16 +130,15 @@ func TestDeltaHeaderIsChecked(t *testing.T) {
 	}
 }
 
-// A delta holds a patch only if every node can read it, and its result is within the decoder's limit.
+// A delta holds a patch only if its result is within the decoder's limit.
 func TestDeltaHoldsPatchOnlyIfItCanBeApplied(t *testing.T) {
 	for _, test := range []struct {
-		level, nodes int
-		want         byte
-	}{{PatchLevel, 2, formatPatch}, {PatchLevel - 1, 2, formatDelta}, {PatchLevel, 9, formatDelta}} {
+		nodes int
+		want  byte
+	}{{2, formatPatch}, {9, formatDelta}} {
 		pair := []Topology{clusterOf(1, "1"), clusterOf(test.nodes, "1")}
 		pair[1].Epoch++
 		for i := range pair {
-			pair[i].RaisedLevel = test.level
 			for n := range pair[i].Nodes { // The long zone name makes the patch much shorter than the head.
 				pair[i].Nodes[n].Zone = strings.Repeat("z", 500)
 			}

@@ -49,10 +49,8 @@ func (t *Topology) EncodeDelta(base *Topology) []byte {
 		return nil
 	}
 	format, head := byte(formatDelta), t.seal.head
-	if base.FeatureLevel() >= PatchLevel {
-		if p := makePatch(base.seal.head, head); len(p) < len(head) && len(head) <= maxPatchedSize(base.seal.head, p) {
-			format, head = formatPatch, p
-		}
+	if p := makePatch(base.seal.head, head); len(p) < len(head) && len(head) <= maxPatchedSize(base.seal.head, p) {
+		format, head = formatPatch, p
 	}
 	changed := t.changedBuckets(base.ReplicaSets)
 	w := encoder{t: t, b: make([]byte, 0, len(head)+4*len(changed)+64)}

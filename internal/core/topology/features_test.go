@@ -2,41 +2,18 @@ package topology
 
 import "testing"
 
-func TestEachFeatureStartsAtItsLevel(t *testing.T) {
-	var top Topology
-	for name, feature := range map[string]struct {
-		isSupported func() bool
-		level       int
-	}{
-		"explicit terms":      {top.SupportsExplicitTerms, TermsLevel},
-		"version stamps":      {top.SupportsVersionStamps, StampLevel},
-		"removals":            {top.SupportsRemovals, RemovalLevel},
-		"counter starts":      {top.SupportsCounterStarts, CounterStartLevel},
-		"read quotas":         {top.SupportsReadQuotas, ReadQuotaLevel},
-		"expiry comparison":   {top.SupportsExpiryComparison, ExpiryComparisonLevel},
-		"omitted values":      {top.SupportsOmittedValues, OmittedValueLevel},
-		"ballot ranges":       {top.SupportsBallotRanges, BallotRangeLevel},
-		"programs":            {top.SupportsPrograms, ProgramLevel},
-		"deferred writes":     {top.SupportsDeferredWrites, ProgramLevel},
-		"volatile promises":   {top.SupportsVolatilePromises, VolatilePromiseLevel},
-		"flush confirmations": {top.RecordsFlushConfirmations, FlushBoundsLevel},
-	} {
-		for level, want := range map[int]bool{feature.level - 1: false, feature.level: true} {
-			if top.RaisedLevel = level; feature.isSupported() != want {
-				t.Errorf("%s at level %d: want %t", name, level, want)
-			}
+// A stored topology keeps its level, which is part of its digest. Only a change raises it.
+func TestEveryChangeRaisesAnOldLevel(t *testing.T) {
+	for level := range MaxFeatureLevel + 1 {
+		first := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
+		first.RaisedLevel = level
+		stored := reload(t)(first, nil)
+		if stored.RaisedLevel != level {
+			t.Errorf("level %d was stored as %d", level, stored.RaisedLevel)
 		}
-	}
-	if (*Topology)(nil).SupportsExplicitTerms() {
-		t.Error("a process without a topology supports explicit terms")
-	}
-}
-
-func TestOnlySupportedLevelsAreDescribed(t *testing.T) {
-	for level := -1; level <= MaxFeatureLevel+1; level++ {
-		isSupported := MinFeatureLevel <= level && level <= MaxFeatureLevel
-		if info := DescribeLevel(level); (info != LevelInfo{}) != isSupported {
-			t.Errorf("level %d: %+v", level, info)
+		next := mustSeal(t)(stored.Join(Node{ID: 2, Weight: 1}))
+		if want := max(level, MinFeatureLevel); next.FeatureLevel() != want {
+			t.Errorf("after level %d: got level %d, want %d", level, next.FeatureLevel(), want)
 		}
 	}
 }

@@ -25,7 +25,7 @@ const (
 // replica sets (see parseSet) repeat over the 16 buckets.
 func clusterOf(nodes int, sets ...string) Topology {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	top.Epoch, top.MaxSeat, top.RaisedLevel = clusterEpoch, 9, MaxFeatureLevel
+	top.Epoch, top.MaxSeat = clusterEpoch, 9
 	for id := 2; id <= nodes; id++ {
 		n := Node{ID: unkai.NodeID(id), Incarnation: 1, Seat: unkai.Seat(id), State: Attached, Weight: 1}
 		top.Nodes = append(top.Nodes, n)

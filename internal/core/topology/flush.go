@@ -59,7 +59,7 @@ const maxFlushPrefixLen = unkai.MaxKeyLen
 
 // Reasons why a prefix cannot be flushed.
 var (
-	ErrPrefixFlushUnsupported = errors.New(
+	ErrFlushPartsUnsupported = errors.New(
 		"the earlier release cannot flush only these keys: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
 	ErrTooManyPrefixFlushes = errors.New(
 		"the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
@@ -93,11 +93,11 @@ func (t *Topology) FlushKeys(scope FlushScope, at int64) (Topology, error) {
 // CheckFlush returns an error if FlushKeys would fail, or would raise the number of flushed
 // and scheduled prefixes above limit.
 func (v *View) CheckFlush(scope FlushScope, at int64, limit int) error {
-	switch level := v.FeatureLevel(); {
+	switch {
 	case scope.IsEverything():
 		return nil
-	case level < PrefixFlushLevel, level < FlushPartsLevel && len(scope.Parts) > 0:
-		return ErrPrefixFlushUnsupported
+	case v.FeatureLevel() < FlushPartsLevel && len(scope.Parts) > 0:
+		return ErrFlushPartsUnsupported
 	case !scope.isValid():
 		return fmt.Errorf("the prefix to flush must have at most %d bytes", maxFlushPrefixLen)
 	}

@@ -24,7 +24,7 @@ func randomScope(r *rand.Rand) FlushScope {
 
 // A key's flush epoch is that of the last flush that covered it, whichever flushes have spared it since.
 func TestSparedKeysKeepTheirFlushEpoch(t *testing.T) {
-	top, want := newFlushTopology(t, FlushPartsLevel), map[string]unkai.Epoch{}
+	top, want := newFlushTopology(t), map[string]unkai.Epoch{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
 		scope, before := randomScope(r), top.Epoch
@@ -54,7 +54,7 @@ func TestSparedKeysKeepTheirFlushEpoch(t *testing.T) {
 func TestScopeIsRestrictedToCaches(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 1000 {
-		next := newFlushTopology(t, FlushPartsLevel).cloneNext()
+		next := newFlushTopology(t).cloneNext()
 		var cachePrefixes []string
 		for _, name := range nestedNames {
 			if r.IntN(3) > 0 {
@@ -86,7 +86,7 @@ func TestScopeIsRestrictedToCaches(t *testing.T) {
 
 func TestDelayedFlushObeysCacheDeclaredSince(t *testing.T) {
 	for _, scope := range []FlushScope{{}, {Parts: []FlushPart{{Prefix: []byte("b"), IsSpared: true}}}} {
-		top := reload(t)(newFlushTopology(t, FlushPartsLevel).FlushKeys(scope, 5))
+		top := reload(t)(newFlushTopology(t).FlushKeys(scope, 5))
 		top = reload(t)(top.UpdateNamespace([]byte("cache:"), NamespaceUpdate{Evict: new(true)}, 0))
 		next, _ := top.RunDueFlushes(5)
 		due := reload(t)(next, nil)

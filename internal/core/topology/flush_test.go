@@ -13,10 +13,8 @@ import (
 	"unkai/internal/core/causal"
 )
 
-func newFlushTopology(t *testing.T, level int) *Topology {
-	top := New(7, 16, 1, 1, 1, Node{ID: 1, Weight: 1})
-	top.RaisedLevel = level
-	return reload(t)(top, nil)
+func newFlushTopology(t *testing.T) *Topology {
+	return reload(t)(New(7, 16, 1, 1, 1, Node{ID: 1, Weight: 1}), nil)
 }
 
 // reload returns a function that passes the result of a change through its encoding.
@@ -37,7 +35,7 @@ func reload(t *testing.T) func(Topology, error) *Topology {
 // A key's flush epoch is that of the last flush that covered it, whatever happens to namespaces.
 func TestFlushEpochMatchesModel(t *testing.T) {
 	names := []string{"a", "aa", "aab", "ab", "abb", "b", "ba", "c"}
-	top, want := newFlushTopology(t, PrefixFlushLevel), map[string]unkai.Epoch{}
+	top, want := newFlushTopology(t), map[string]unkai.Epoch{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		prefix := names[r.IntN(len(names))]
@@ -68,7 +66,7 @@ func TestFlushEpochMatchesModel(t *testing.T) {
 
 func TestDelayedFlushesAreIndependent(t *testing.T) {
 	a, b := []byte("a"), []byte("b")
-	top := newFlushTopology(t, PrefixFlushLevel)
+	top := newFlushTopology(t)
 	top = reload(t)(top.FlushKeys(FlushScope{Prefix: a}, 10))
 	top = reload(t)(top.FlushKeys(FlushScope{Prefix: b}, 30))
 	top = reload(t)(top.FlushKeys(FlushScope{Prefix: a}, 20)) // Replaces the first
@@ -89,10 +87,7 @@ func TestDelayedFlushesAreIndependent(t *testing.T) {
 }
 
 func TestPrefixFlushLimits(t *testing.T) {
-	if _, err := newFlushTopology(t, PrefixFlushLevel-1).FlushKeys(FlushScope{Prefix: []byte("a")}, 0); !errors.Is(err, ErrPrefixFlushUnsupported) {
-		t.Errorf("below the feature level: %v", err)
-	}
-	full := newFlushTopology(t, PrefixFlushLevel).cloneNext()
+	full := newFlushTopology(t).cloneNext()
 	full.PrefixFlushEpoch = full.Epoch
 	for i := range MaxPrefixFlushes {
 		full.FlushedPrefixes = append(full.FlushedPrefixes, FlushedPrefix{Prefix: fmt.Appendf(nil, "%0250d", i), Epoch: full.Epoch})
@@ -107,19 +102,17 @@ func TestPrefixFlushLimits(t *testing.T) {
 
 // The sweeper waits while a flush may be amended. A delayed flush is never confirmed, so it must not cause a wait.
 func TestOnlyUnconfirmedImmediateFlushIsAwaited(t *testing.T) {
-	for _, level := range []int{FlushBoundsLevel - 1, FlushBoundsLevel} {
-		for _, isDelayed := range []bool{false, true} {
-			for confirmed := unkai.Epoch(4); confirmed <= 6; confirmed++ {
-				var v View
-				v.RaisedLevel, v.WriteBounds = level, []causal.SeatBound{{Epoch: confirmed}}
-				flush := causal.Flush{Epoch: 5}
-				if isDelayed {
-					flush.Late.AnySeatFrom = 1
-				}
-				want := level == FlushBoundsLevel && !isDelayed && confirmed < flush.Epoch
-				if got := v.AwaitsConfirmation(flush); got != want {
-					t.Errorf("level %d, %+v, confirmed in epoch %d: got %t", level, flush, confirmed, got)
-				}
+	for _, isDelayed := range []bool{false, true} {
+		for confirmed := unkai.Epoch(4); confirmed <= 6; confirmed++ {
+			var v View
+			v.WriteBounds = []causal.SeatBound{{Epoch: confirmed}}
+			flush := causal.Flush{Epoch: 5}
+			if isDelayed {
+				flush.Late.AnySeatFrom = 1
+			}
+			want := !isDelayed && confirmed < flush.Epoch
+			if got := v.AwaitsConfirmation(flush); got != want {
+				t.Errorf("%+v, confirmed in epoch %d: got %t", flush, confirmed, got)
 			}
 		}
 	}

@@ -16,9 +16,6 @@ import (
 
 // Errors of hash tags.
 var (
-	// ErrHashTagsUnsupported reports that the cluster's feature level is too low for hash tags.
-	ErrHashTagsUnsupported = errors.New("release 0.6.0 does not support --hash-tags: upgrade all nodes and gateways, " +
-		"run 'unkai upgrade finish' and try again")
 	// ErrIndexOverGroups reports that an index would cover keys whose values it cannot see.
 	ErrIndexOverGroups = errors.New("an index cannot cover keys of a namespace with --hash-tags")
 	// ErrFlushSplitsGroups reports that a flush, which hides whole records, covers only some keys of a group.
@@ -201,8 +198,6 @@ func (t *Topology) checkGroups() error {
 // checkHashTags validates a namespace that has hash tags.
 func (v *View) checkHashTags(prefix []byte, mode Mode) error {
 	switch {
-	case v.FeatureLevel() < HashTagLevel:
-		return ErrHashTagsUnsupported
 	case mode != Strong:
 		return fmt.Errorf("namespace %q: --hash-tags requires strong keys; use --hash-tags=false, or quorums with R+W > N and W > N/2",
 			prefix)

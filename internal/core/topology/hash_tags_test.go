@@ -18,7 +18,7 @@ type taggedCluster struct {
 func newTaggedCluster(t *testing.T, prefixes ...string) *taggedCluster {
 	first := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	c := &taggedCluster{t: t}
-	c.adopt(first.RaiseFeatureLevel(HashTagLevel))
+	c.adopt(first, nil)
 	for _, prefix := range prefixes {
 		c.adopt(c.setHashTags(prefix, true))
 		c.commit()
@@ -123,9 +123,6 @@ func TestHashTagsRejectWhatCannotWork(t *testing.T) {
 	expect(ErrIndexOverGroups)(c.RemoveNamespace([]byte("a:plain:"), 0))
 
 	expect(nil)(newTaggedCluster(t, "").FlushKeys(FlushScope{Prefix: []byte("@redis:1:")}, 0)) // No group spans two databases
-	c = newTaggedCluster(t)
-	c.RaisedLevel = HashTagLevel - 1
-	expect(ErrHashTagsUnsupported)(c.setHashTags("a:", true))
 }
 
 func TestRecordPrefixes(t *testing.T) {

@@ -35,14 +35,11 @@ func mustSeal(t *testing.T) func(Topology, error) Topology {
 
 // A coordinator with the previous topology would take the node's hint store for a replica.
 func TestNewIncarnationFencesPreviousTopology(t *testing.T) {
-	for level, wantFence := range map[int]bool{SettingsLevel - 1: false, SettingsLevel: true} {
-		before := newThreeNodeCluster(t)
-		before = mustSeal(t)(before.RaiseFeatureLevel(level))
-		after := mustSeal(t)(before.StartNewIncarnation(3))
-		was, is := before.Route(0), after.Route(0)
-		if isFenced := is.Epoch > was.Epoch; isFenced != wantFence || is.ChangedEpoch != was.ChangedEpoch {
-			t.Errorf("level %d: the route changed from %+v to %+v", level, was, is)
-		}
+	before := newThreeNodeCluster(t)
+	after := mustSeal(t)(before.StartNewIncarnation(3))
+	was, is := before.Route(0), after.Route(0)
+	if is.Epoch <= was.Epoch || is.ChangedEpoch != was.ChangedEpoch {
+		t.Errorf("the route changed from %+v to %+v", was, is)
 	}
 }
 

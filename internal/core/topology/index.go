@@ -30,9 +30,6 @@ const MaxIndexes = 64
 
 // Errors of indexes.
 var (
-	// ErrIndexesUnsupported reports that the cluster's feature level is too low for indexes.
-	ErrIndexesUnsupported = errors.New(
-		"the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoIndex reports that the index does not exist.
 	ErrNoIndex = errors.New("no such index; see 'unkai index list'")
 	// ErrIndexExists reports that an index with the same prefix and field exists.
@@ -50,8 +47,6 @@ func (t *IndexTable) findIndex(prefix []byte, field string) int {
 func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 	index := Index{Number: t.LastIndexNumber + 1, Prefix: append([]byte{}, prefix...), Field: field}
 	switch err := index.validate(); {
-	case t.FeatureLevel() < IndexLevel:
-		return Topology{}, fmt.Errorf("topology: %w", ErrIndexesUnsupported)
 	case err != nil:
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	case t.findIndex(prefix, field) >= 0:
@@ -92,12 +87,9 @@ func (index *Index) validate() error {
 	return err
 }
 
-func (t *IndexTable) validateIndexes(level int) error {
+func (t *IndexTable) validateIndexes() error {
 	if len(t.Indexes) > MaxIndexes {
 		return fmt.Errorf("%d indexes exceed the maximum of %d", len(t.Indexes), MaxIndexes)
-	}
-	if t.LastIndexNumber > 0 && level < IndexLevel {
-		return ErrIndexesUnsupported
 	}
 	last := uint32(0)
 	for i := range t.Indexes {

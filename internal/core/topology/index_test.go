@@ -8,11 +8,7 @@ import (
 
 func TestIndexes(t *testing.T) {
 	first := New(42, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	if _, err := first.AddIndex(nil, "user"); !errors.Is(err, ErrIndexesUnsupported) {
-		t.Errorf("below the level: %v", err)
-	}
-	top := mustSeal(t)(first.RaiseFeatureLevel(IndexLevel))
-	top = mustSeal(t)(top.AddIndex([]byte("session:"), "user"))
+	top := mustSeal(t)(first.AddIndex([]byte("session:"), "user"))
 	if _, err := top.AddIndex([]byte("session:"), "user"); !errors.Is(err, ErrIndexExists) {
 		t.Errorf("twice: %v", err)
 	}
@@ -44,11 +40,10 @@ func TestIndexes(t *testing.T) {
 		t.Error("added more than MaxIndexes indexes")
 	}
 	for name, corrupt := range map[string]func(*Topology){
-		"duplicate number":        func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {1, nil, "b"}} },
-		"duplicate index":         func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {2, nil, "a"}} },
-		"unassigned number":       func(t *Topology) { t.Indexes = []Index{{t.LastIndexNumber + 1, nil, "a"}} },
-		"no field":                func(t *Topology) { t.Indexes = []Index{{1, nil, ""}} },
-		"a level without indexes": func(t *Topology) { t.RaisedLevel = 0 },
+		"duplicate number":  func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {1, nil, "b"}} },
+		"duplicate index":   func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {2, nil, "a"}} },
+		"unassigned number": func(t *Topology) { t.Indexes = []Index{{t.LastIndexNumber + 1, nil, "a"}} },
+		"no field":          func(t *Topology) { t.Indexes = []Index{{1, nil, ""}} },
 	} {
 		next := top.cloneNext()
 		if corrupt(&next); next.Seal() == nil {

@@ -46,8 +46,7 @@ type Job struct {
 	Outcome   JobOutcome `json:"outcome,omitempty"` // Already set while a cancelled job winds down
 	// UnresponsiveNodes are the nodes that caused AbandonJob to cancel the job.
 	UnresponsiveNodes []unkai.NodeID `json:"missed,omitempty"`
-	// ReturnedNode is the node whose return caused CancelAutoReplace to cancel the job. Release
-	// 0.1.0 lacks this field and treats that as a cancellation by an operator.
+	// ReturnedNode is the node whose return caused CancelAutoReplace to cancel the job.
 	ReturnedNode unkai.NodeID `json:"returned,omitempty"`
 	// HasDeferred is true if some buckets must start migrating later, for example because a target
 	// node has yet to delete its old copy.

@@ -28,35 +28,31 @@ import (
 // Only always-writable keys have such writes.
 func (v *View) KeepsLateWrites(prefix []byte) bool {
 	_, hasEventual := v.ModesOfPrefix(prefix)
-	return hasEventual && v.FeatureLevel() >= LateWritesLevel
+	return hasEventual
 }
-
-// RecordsFlushConfirmations reports whether the topology may have WriteBounds.
-func (f *Features) RecordsFlushConfirmations() bool { return f.FeatureLevel() >= FlushBoundsLevel }
 
 // ConfirmFlush is AmendFlush, and also records that the nodes of some seats know the flush. They write
 // in no earlier epoch again.
 func (t *Topology) ConfirmFlush(flushEpoch unkai.Epoch, informed causal.SeatFilter, late causal.LateWrites) Topology {
 	next := t.AmendFlush(flushEpoch, late)
-	if bounds := next.WriteBounds; t.RecordsFlushConfirmations() {
-		next.WriteBounds = bounds.Update(informed, func(s unkai.Seat) causal.SeatBound {
-			b := bounds.Find(s)
-			b.Epoch = max(b.Epoch, flushEpoch)
-			if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) {
-				// The epoch excludes all that any flush has removed.
-				b.After = 0
-				b.MissedEpoch = 0
-			}
-			return b
-		})
-	}
+	bounds := next.WriteBounds
+	next.WriteBounds = bounds.Update(informed, func(s unkai.Seat) causal.SeatBound {
+		b := bounds.Find(s)
+		b.Epoch = max(b.Epoch, flushEpoch)
+		if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) {
+			// The epoch excludes all that any flush has removed.
+			b.After = 0
+			b.MissedEpoch = 0
+		}
+		return b
+	})
 	return next
 }
 
 // AwaitsConfirmation reports whether a flush may still be amended. That stays true if its node has failed.
 func (v *View) AwaitsConfirmation(f causal.Flush) bool {
 	isConfirmed := slices.ContainsFunc(v.WriteBounds, func(b causal.SeatBound) bool { return b.Epoch >= f.Epoch })
-	return v.RecordsFlushConfirmations() && f.Late.AnySeatFrom == 0 && !isConfirmed
+	return f.Late.AnySeatFrom == 0 && !isConfirmed
 }
 
 // raiseWriteBounds records in WriteBounds that the seats in late.Seats may have missed the flush.
@@ -97,10 +93,8 @@ func (v *View) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal
 				to.Seats |= v.FlushOf(prefix).Late.Seats
 				to.AnySeatFrom = max(late.AnySeatFrom, v.findUnflushedEpoch(prefix, to.After))
 			}
-			if v.RecordsFlushConfirmations() {
-				to.Bounds = to.Bounds.Update(to.Seats&^known, v.WriteBounds.Find)
-				next.raiseWriteBounds(flushEpoch, to)
-			}
+			to.Bounds = to.Bounds.Update(to.Seats&^known, v.WriteBounds.Find)
+			next.raiseWriteBounds(flushEpoch, to)
 			next.LateWritesEpoch = next.Epoch // The set of flushed records changes; see LastFlushEpoch
 		}
 	}

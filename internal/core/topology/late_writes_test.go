@@ -50,9 +50,8 @@ func confirmation(epoch unkai.Epoch, informed unkai.Seat, missed ...unkai.Seat) 
 }
 
 // runFlushes applies the steps to a cluster in which only the keys with the prefix "s" are strong.
-func runFlushes(t *testing.T, level int, steps ...flushStep) *Topology {
+func runFlushes(t *testing.T, steps ...flushStep) *Topology {
 	first := clusterOf(3, "123")
-	first.RaisedLevel = level
 	first.Namespaces = []Namespace{withPrefix("", eventualNamespace), withPrefix("s", strongNamespace)}
 	top := sealed(t, first)
 	for _, step := range steps {
@@ -149,7 +148,7 @@ func TestFlushSparesOnlyLateWrites(t *testing.T) {
 			writes{{"a", 1, 10, 200}}, nil,
 		},
 	} {
-		top := runFlushes(t, FlushBoundsLevel, test.steps...)
+		top := runFlushes(t, test.steps...)
 		for _, w := range test.visible {
 			if w.isHidden(top) {
 				t.Errorf("%s: %+v is hidden", name, w)
@@ -159,17 +158,6 @@ func TestFlushSparesOnlyLateWrites(t *testing.T) {
 			if !w.isHidden(top) {
 				t.Errorf("%s: %+v is visible", name, w)
 			}
-		}
-	}
-}
-
-// A node of an earlier release would drop the late writes and their bounds from the topology.
-func TestLateWritesNeedTheirFeatureLevels(t *testing.T) {
-	for level := LateWritesLevel - 1; level <= FlushBoundsLevel; level++ {
-		top := runFlushes(t, level, immediateFlush("", 100, 2), confirmation(11, 1))
-		hasLateWrites, hasBounds := !top.LateWrites.IsZero(), len(top.WriteBounds)+len(top.LateWrites.Bounds) > 0
-		if hasLateWrites != (level >= LateWritesLevel) || hasBounds != (level >= FlushBoundsLevel) {
-			t.Errorf("level %d: %+v", level, top.FlushTable)
 		}
 	}
 }

@@ -33,11 +33,9 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 			return Topology{}, err
 		}
 		n.Incarnation++
-		if t.FeatureLevel() >= SettingsLevel { // Nodes of lower levels would drop the field.
-			// This raises the epoch of all buckets, so replicas reject a coordinator that has missed the change.
-			// Such a coordinator could mistake the node's hint store for a replica.
-			next.RouteFenceEpoch = next.Epoch
-		}
+		// This raises the epoch of all buckets, so replicas reject a coordinator that has missed the change.
+		// Such a coordinator could mistake the node's hint store for a replica.
+		next.RouteFenceEpoch = next.Epoch
 		if n.State != Leaving {
 			// A node that had buckets is reattached automatically.
 			n.ManualAttach = n.ManualAttach && n.State == Recognised

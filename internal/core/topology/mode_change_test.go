@@ -56,7 +56,7 @@ func TestNoKeyOutlivesModeChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{T: t, changesByEpoch: map[unkai.Epoch]int{}, members: map[unkai.NodeID]*member{}, lastID: 1}
 		top := New(1, 16, 2, 2, 2, Node{ID: 1, Weight: 1})
-		m.applyIfOK(top.RaiseFeatureLevel(NamespaceLevel))
+		m.applyIfOK(top, nil)
 		for range 3 {
 			m.joinNode()
 		}

@@ -130,9 +130,6 @@ var (
 		"the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
 	// ErrNoNamespace reports that the namespace does not exist.
 	ErrNoNamespace = errors.New("no such namespace")
-	// ErrNamespacesUnsupported reports that the cluster's feature level is too low for namespaces.
-	ErrNamespacesUnsupported = errors.New(
-		"the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNamespaceNotEmpty reports that a namespace has keys and so cannot change its mode.
 	ErrNamespaceNotEmpty = errors.New(
 		"the namespace contains keys: export and delete them, change the namespace, and then import them")
@@ -161,7 +158,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 		prev, ns = &t.Namespaces[pos], t.Namespaces[pos]
 	} else {
 		ns.R, ns.W = t.QuorumOf(prev)
-		ns.ClusterQuorum = t.FeatureLevel() >= SettingsLevel && (prev == nil || prev.ClusterQuorum)
+		ns.ClusterQuorum = prev == nil || prev.ClusterQuorum
 		ns.Siblings = prev != nil && prev.Siblings && u.R == 0 && u.W == 0
 	}
 	u.applyTo(&ns)
@@ -390,14 +387,12 @@ func (t *NamespaceTable) QuorumOf(ns *Namespace) (r, w int) {
 
 func (v *View) checkNamespace(ns *Namespace) error {
 	switch {
-	case v.FeatureLevel() < NamespaceLevel:
-		return ErrNamespacesUnsupported
 	case len(ns.Prefix) > unkai.MaxKeyLen:
 		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d",
 			len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
-	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W || v.FeatureLevel() < SettingsLevel):
+	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W):
 		return fmt.Errorf("namespace %q cannot follow the cluster's quorums", ns.Prefix)
 	}
 	if err := v.checkQuorumAndSettings(ns.Prefix, ns.R, ns.W, ns.NamespaceSettings); err != nil || ns.Change == nil {

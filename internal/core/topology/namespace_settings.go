@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 )
@@ -44,10 +43,6 @@ const (
 	// MaxMaxTTL is the highest NamespaceSettings.MaxTTL: ten years.
 	MaxMaxTTL = 3650 * 24 * 3600 * 1000
 )
-
-// ErrSettingsUnsupported reports that the cluster's feature level is too low for NamespaceSettings.
-var ErrSettingsUnsupported = errors.New("the earlier release does not support --max-ttl, --max-bytes, --evict, --home and --local: " +
-	"upgrade all nodes and gateways, run 'unkai upgrade finish' and try again")
 
 // HomeZone returns the zone that coordinates the keys of ns, or "" if there is none. A nil ns stands
 // for keys without a namespace.
@@ -110,8 +105,6 @@ func (v *View) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) erro
 	switch {
 	case s == NamespaceSettings{}:
 		return nil
-	case v.FeatureLevel() < SettingsLevel:
-		return ErrSettingsUnsupported
 	case s.MaxTTL != 0 && (s.MaxTTL < MinMaxTTL || s.MaxTTL > MaxMaxTTL):
 		return fmt.Errorf("namespace %q: the maximum TTL must be from 1 second to 3650 days, or 0 for no limit", prefix)
 	case s.MaxBytes < 0:

@@ -1,19 +1,18 @@
 package topology
 
 import (
-	"errors"
 	"reflect"
 	"strings"
 	"testing"
 )
 
-// newSettingsCluster returns a 3:2:2 cluster that supports namespace settings. Node 1 is in zone "a".
+// newSettingsCluster returns a 3:2:2 cluster with node 1 in zone "a".
 func newSettingsCluster(t *testing.T, nodes int) Topology {
 	t.Helper()
 	top := newNamespaceCluster(t, nodes)
-	next, err := top.RaiseFeatureLevel(SettingsLevel)
+	next := top.cloneNext()
 	next.Nodes[0].Zone = "a"
-	return mustSeal(t)(next, err)
+	return mustSeal(t)(next, nil)
 }
 
 // mustUpdate applies an update and commits any resulting mode change.
@@ -74,10 +73,6 @@ func TestInvalidNamespaceSettings(t *testing.T) {
 		if _, err := top.UpdateNamespace([]byte(c.prefix), c.update, 1); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v, want %q", c.update, err, c.want)
 		}
-	}
-	old := newNamespaceCluster(t, 1)
-	if _, err := old.UpdateNamespace([]byte("x"), NamespaceUpdate{Evict: new(true)}, 1); !errors.Is(err, ErrSettingsUnsupported) {
-		t.Errorf("before the upgrade is finished: %v", err)
 	}
 }
 

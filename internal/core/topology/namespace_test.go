@@ -18,7 +18,7 @@ import (
 func newNamespaceCluster(t *testing.T, nodes int) Topology {
 	t.Helper()
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
+	top = mustSeal(t)(top, nil)
 	var ids []unkai.NodeID
 	for id := unkai.NodeID(2); id <= unkai.NodeID(nodes); id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
@@ -131,11 +131,7 @@ func TestModeOf(t *testing.T) {
 // A cluster can start with all keys always-writable. Namespaces can still be strong, using
 // majorities, and the default can become strong while it has no keys.
 func TestAllKeysAlwaysWritable(t *testing.T) {
-	top := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
-	if err := top.Seal(); !errors.Is(err, ErrNamespacesUnsupported) {
-		t.Errorf("before the upgrade is finished: %v", err)
-	}
-	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
+	top := mustSeal(t)(New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1}), nil)
 	for id := unkai.NodeID(2); id <= 4; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
@@ -189,7 +185,7 @@ func TestAllKeysAlwaysWritable(t *testing.T) {
 // A single node can change N, R and W, but not the consistency mode of its keys.
 func TestSetQuorumKeepsMode(t *testing.T) {
 	eventual := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
-	eventual = mustSeal(t)(eventual.RaiseFeatureLevel(NamespaceLevel))
+	eventual = mustSeal(t)(eventual, nil)
 	eventual = mustSetNamespace(t, eventual, "stock:", 2, 2)
 	strong := newNamespaceCluster(t, 1)
 	for _, c := range []struct {
@@ -217,7 +213,7 @@ func TestSetQuorumKeepsMode(t *testing.T) {
 
 func TestSetQuorumKeepsSiblings(t *testing.T) {
 	top := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
-	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
+	top = mustSeal(t)(top, nil)
 	top = mustSeal(t)(top.SetSiblings(nil, true))
 	top = mustSeal(t)(top.SetQuorum(3, 1, 2))
 	if !top.DefaultNamespace().Siblings {
@@ -355,12 +351,8 @@ func TestInvalidNamespacesAreRejected(t *testing.T) {
 	if _, err := top.SetNamespace([]byte("caf\xe9:"), 1, 1, 1); err != nil {
 		t.Errorf("keys need not be UTF-8: %v", err)
 	}
-	early := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	if _, err := early.SetNamespace([]byte("cart:"), 1, 1, 1); err == nil || !strings.Contains(err.Error(), "unkai upgrade finish") {
-		t.Errorf("before the upgrade is finished: %v", err)
-	}
 	all := New(1, 16, 3, 1, 3, Node{ID: 1, Weight: 1})
-	all = mustSeal(t)(all.RaiseFeatureLevel(NamespaceLevel))
+	all = mustSeal(t)(all, nil)
 	if _, err := all.SetNamespace([]byte("stock:"), 2, 2, 1); err == nil || !strings.Contains(err.Error(), "at least the cluster's") {
 		t.Errorf("fewer accept than the cluster's W: %v", err)
 	}

@@ -14,7 +14,6 @@ import (
 // In a large cluster, the delta of a join describes only the new node.
 func TestJoinDeltaIsSmall(t *testing.T) {
 	top := New(1, 1024, 3, 2, 2, Node{ID: 1 << 60, Weight: 1})
-	top.RaisedLevel = PatchLevel
 	for i := range testenv.ByTier(64, 255) {
 		next, err := top.Join(Node{ID: unkai.NodeID(wire.Mix64(uint64(i)) >> 1), Weight: 1, Zone: "a"})
 		if err == nil {

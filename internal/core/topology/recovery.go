@@ -121,12 +121,13 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 	next := t.cloneNext()
 	next.prevSeal = nil
 	next.Epoch += epochGap
-	next.RaisedLevel = max(t.RaisedLevel, RecoveryLevel)
+	level := max(t.RaisedLevel, RecoveryLevel)
+	next.RaisedLevel = level
 	next.Recovery = s.Recovery
 	next.addDataLoss(s.Suspect, s.Lost, next.Epoch)
 	if len(s.Suspect) > 0 {
 		next.Recovery.CASEpoch = next.Epoch
-		next.Recovery.CASIsReversible = t.FeatureLevel() >= BackupMergeLevel
+		next.Recovery.CASIsReversible = t.FeatureLevel() >= backupMergeLevel
 		next.Recovery.CAS = uint64(unkai.MakeBallot(s.Counter, 0)) // No proposer has seat 0.
 	}
 	if next.Job != nil {
@@ -148,6 +149,7 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 			return nil, err
 		}
 		next.Job.Auto = true
+		next.RaisedLevel = level
 	}
 	return &next, next.Seal()
 }

@@ -86,7 +86,8 @@ func TestRenewEpochsDefersMigration(t *testing.T) {
 // awaited. The deletes in a bucket leave tombstones only if it may have lost data and a merge can use them.
 func TestRecoverRestoresReplicasAndRecordsLoss(t *testing.T) {
 	const suspect, lost, exact = 0, 1, 2
-	for _, level := range []int{topology.BackupMergeLevel - 1, topology.BackupMergeLevel} {
+	const backupMergeLevel = 7
+	for _, level := range []int{backupMergeLevel - 1, backupMergeLevel} {
 		for _, replicas := range [][]unkai.NodeID{{2}, {2, 3}} {
 			for _, awaitsOthers := range []bool{false, true} {
 				top := growCluster(t, newSingleNode(t, 3, 2, 2), 2, 3, 4)
@@ -107,7 +108,7 @@ func TestRecoverRestoresReplicasAndRecordsLoss(t *testing.T) {
 					t.Errorf("replicas %v, awaits others: %t: got the job %+v", replicas, awaitsOthers, next.Job)
 				}
 				for b := range unkai.Bucket(exact + 1) {
-					want := b != exact && level >= topology.BackupMergeLevel
+					want := b != exact && level >= backupMergeLevel
 					loss := &next.DataLoss
 					if loss.RecordsDeletes(b) != want || loss.Precedes(b, next.Epoch) != want ||
 						loss.Precedes(b, top.Epoch) {

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 )
@@ -12,10 +11,6 @@ import (
 // seen the change. R and W must therefore be majorities before and after, so that a set's quorums
 // depend only on its own size. See quorumSizes.
 func (t *Topology) setReplicationFactor(n int) (Topology, error) {
-	if t.FeatureLevel() < ReplicasLevel {
-		return Topology{}, errors.New("topology: the earlier release cannot change the replication factor: upgrade all nodes, run 'unkai " +
-			"upgrade finish' and try again")
-	}
 	majority := n/2 + 1
 	if err := CheckQuorum(n, majority, majority); err != nil {
 		return Topology{}, fmt.Errorf("topology: %w", err)

@@ -19,9 +19,8 @@ import (
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
-	// to other buckets does not disturb this one. Retiring a seat leaves it unchanged in 0.3.0 and
-	// earlier, and while the cluster's feature level is below SettingsLevel. A node must therefore also
-	// check that it is one of the Members.
+	// to other buckets does not disturb this one. A stored topology can have retired a seat without
+	// raising it. A node must therefore also check that it is one of the Members.
 	Epoch unkai.Epoch
 	// ChangedEpoch is the bucket's ReplicaSet.Epoch, which a flush does not raise. During a migration, only values
 	// accepted before it can be chosen without the other set.

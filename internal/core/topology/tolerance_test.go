@@ -288,7 +288,6 @@ func TestNamespaceTolerances(t *testing.T) {
 // Always-writable keys need one live node in any zone.
 func TestZonesOfAlwaysWritableKeys(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1, Zone: "a"})
-	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1, Zone: "b"}))
 	top = mustSetNamespace(t, top, "cart:", 1, 1)
 	zones := func(top *Topology) int {

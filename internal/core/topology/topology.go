@@ -73,6 +73,7 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 	for b := range t.ReplicaSets {
 		t.ReplicaSets[b] = ReplicaSet{Epoch: 1, Replicas: []unkai.Seat{1}}
 	}
+	t.RaisedLevel = MaxFeatureLevel
 	t.setDefaultQuorum(n, r, w)
 	return t
 }
@@ -80,8 +81,11 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 // cloneNext returns an unsealed copy with the next epoch. The copy still shares Namespaces, Users,
 // Indexes, the flushes and the seat lists with t, so callers must replace those instead of modifying
 // them.
+//
+// The copy has at least MinFeatureLevel. No change therefore needs to know what an older level lacks.
 func (t *Topology) cloneNext() Topology {
 	next := *t
+	next.RaisedLevel = max(t.RaisedLevel, MinFeatureLevel)
 	next.Epoch++
 	next.Nodes = slices.Clone(t.Nodes)
 	next.ReplicaSets = slices.Clone(t.ReplicaSets)

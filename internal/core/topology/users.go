@@ -45,10 +45,6 @@ const (
 
 // Errors of users.
 var (
-	// ErrUsersUnsupported reports that the cluster's feature level is too low for users.
-	ErrUsersUnsupported = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
-	// ErrBackupPermissionUnsupported reports that the cluster's feature level is too low for access.Backup.
-	ErrBackupPermissionUnsupported = errors.New("the earlier release does not support the backup permission: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrAdmittedHostsUnsupported reports that the cluster's feature level is too low for admitted hosts.
 	ErrAdmittedHostsUnsupported = errors.New("the earlier release admits every host: " +
 		"upgrade all nodes, run 'unkai upgrade finish' and try again")
@@ -78,10 +74,7 @@ func (t *UserTable) findUser(name string) (int, bool) {
 
 // SetUser adds a user, or replaces the user with the same name.
 func (t *Topology) SetUser(u User) (Topology, error) {
-	if t.FeatureLevel() < UserLevel {
-		return Topology{}, fmt.Errorf("topology: %w", ErrUsersUnsupported)
-	}
-	if err := u.validate(t.FeatureLevel()); err != nil {
+	if err := u.validate(); err != nil {
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	}
 	next := t.cloneNext()
@@ -180,7 +173,7 @@ func isValidUsername(name string) bool {
 }
 
 // validate checks a requested or existing user.
-func (u *User) validate(level int) error {
+func (u *User) validate() error {
 	length := 0
 	for _, p := range u.Prefixes {
 		length += len(p)
@@ -196,8 +189,6 @@ func (u *User) validate(level int) error {
 			u.Name, maxUsernameLen)
 	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)
-	case u.Permissions&access.Backup != 0 && level < BackupPermissionLevel:
-		return ErrBackupPermissionUnsupported
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
 		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes",
 			u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
@@ -211,9 +202,6 @@ func (t *UserTable) validateUsers(level int) error {
 	if len(t.Users) > MaxUsers {
 		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
-	if (len(t.Users) > 0 || t.AuthRequired) && level < UserLevel {
-		return ErrUsersUnsupported
-	}
 	if len(t.AdmittedHosts) > maxAdmittedHosts {
 		return fmt.Errorf("%d admitted hosts exceed the maximum of %d", len(t.AdmittedHosts), maxAdmittedHosts)
 	}
@@ -221,7 +209,7 @@ func (t *UserTable) validateUsers(level int) error {
 		return ErrAdmittedHostsUnsupported
 	}
 	for i := range t.Users {
-		if err := t.Users[i].validate(level); err != nil {
+		if err := t.Users[i].validate(); err != nil {
 			return err
 		}
 		if i > 0 && t.Users[i-1].Name >= t.Users[i].Name {

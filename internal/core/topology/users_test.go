@@ -55,18 +55,6 @@ func TestUserChangesAreCopiedAndEncoded(t *testing.T) {
 	}
 }
 
-// The earlier release does not know about users and would drop them.
-func TestUsersRequireFeatureLevel(t *testing.T) {
-	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	if _, err := top.SetUser(newUser("app", access.Read)); !errors.Is(err, ErrUsersUnsupported) {
-		t.Errorf("%v", err)
-	}
-	top.Users = []User{newUser("app", access.Read)}
-	if err := top.Seal(); !errors.Is(err, ErrUsersUnsupported) {
-		t.Errorf("%v", err)
-	}
-}
-
 func TestUserValidation(t *testing.T) {
 	top := newNamespaceCluster(t, 1)
 	for _, name := range []string{"", "@node", "a b", "a:b", "a\n", "a\x00", "\xff", "a\u00a0b", strings.Repeat("a", 65)} {

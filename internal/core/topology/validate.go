@@ -66,7 +66,7 @@ func (t *Topology) validate() error {
 	if err := t.validateNamespaces(); err != nil {
 		return err
 	}
-	if err := t.validateIndexes(t.FeatureLevel()); err != nil {
+	if err := t.validateIndexes(); err != nil {
 		return err
 	}
 	if err := t.checkGroups(); err != nil {

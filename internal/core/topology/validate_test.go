@@ -105,9 +105,6 @@ func listLimits(base *Topology) []limit {
 		{"W of a namespace", 1, 3, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{Prefix: text(1), R: 1, W: n}}
 		}},
-		{"level for namespaces", NamespaceLevel, unbounded, func(t *Topology, n int) {
-			t.RaisedLevel, t.Namespaces = n, []Namespace{{Prefix: text(1), R: 1, W: 1}}
-		}},
 		{"indexes", unbounded, MaxIndexes, func(t *Topology, n int) {
 			t.LastIndexNumber = uint32(n)
 			t.Indexes = numbered(n, func(i int, name []byte) Index {
@@ -116,9 +113,6 @@ func listLimits(base *Topology) []limit {
 		}},
 		{"index number", 1, 5, func(t *Topology, n int) {
 			t.LastIndexNumber, t.Indexes = 5, []Index{{Number: uint32(n), Field: "f"}}
-		}},
-		{"level for indexes", IndexLevel, unbounded, func(t *Topology, n int) {
-			t.RaisedLevel, t.LastIndexNumber = n, 1
 		}},
 		{"users", unbounded, MaxUsers, func(t *Topology, n int) {
 			t.Users = numbered(n, func(_ int, name []byte) User { return newUser(string(name), access.Read) })
@@ -132,7 +126,6 @@ func listLimits(base *Topology) []limit {
 		{"prefixes of a user", unbounded, maxPrefixes, func(t *Topology, n int) {
 			withUser(t, func(u *User) { u.Prefixes = numbered(n, func(_ int, name []byte) []byte { return name }) })
 		}},
-		{"level for users", UserLevel, unbounded, func(t *Topology, n int) { t.RaisedLevel, t.AuthRequired = n, true }},
 		{"prefix bytes of a user", unbounded, maxPrefixBytes, func(t *Topology, n int) {
 			withUser(t, func(u *User) { u.Prefixes = slices.Collect(slices.Chunk(text(n), unkai.MaxKeyLen)) })
 		}},
@@ -167,9 +160,6 @@ func listLimits(base *Topology) []limit {
 		}},
 		{"W that follows the cluster", 2, 2, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{R: 2, W: n, ClusterQuorum: true}}
-		}},
-		{"level for following the cluster", SettingsLevel, unbounded, func(t *Topology, n int) {
-			t.RaisedLevel, t.Namespaces = n, []Namespace{followingNamespace}
 		}},
 		{"R before a mode change", 1, 3, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{R: n, W: 1, Change: &ModeChange{R: 2, W: 2}}}

@@ -62,11 +62,10 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 // prepare, but a rival could leave it in doubt.
 //
 // A turn normally excludes rivals (package handover). Four cases remain:
-//   - Another replica precedes this node as the key's coordinator. It requests no permits if it runs a release
-//     before 0.6.0.
+//   - Another replica precedes this node as the key's coordinator.
 //   - The turn is contested.
 //   - This node is slow, so other nodes may not wait for its permit.
-//   - Another node, which may run such a release, was the last to write or prepare the local record. It does not
+//   - Another node was the last to write or prepare the local record. It does not
 //     count if it is down or slow, because a slow replica's missing permit makes the turn contested instead.
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)

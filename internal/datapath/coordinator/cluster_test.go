@@ -83,7 +83,6 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 		top = top.AdvanceMigrations(listBuckets(&top), nil, 1<<16, nil)
 		top = top.AdvanceMigrations(nil, listBuckets(&top), 1<<16, nil)
 	}
-	top.RaisedLevel = topology.MaxFeatureLevel
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}

@@ -176,7 +176,7 @@ func (h *singleNode) enableHashTags(t *testing.T, prefix string) {
 		h.top.Store(&next)
 		return &next
 	}
-	top := adopt(h.top.Load().RaiseFeatureLevel(topology.HashTagLevel))
+	top := adopt(h.top.Load().RaiseFeatureLevel(topology.MaxFeatureLevel))
 	top = adopt(top.UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{HashTags: new(true)}, 0))
 	adopt(top.CommitModeChange([]topology.KeyCount{{Node: self, Epoch: top.Epoch}}))
 }

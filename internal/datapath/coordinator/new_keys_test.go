@@ -7,7 +7,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/register"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 )
@@ -28,24 +27,21 @@ func (c *cluster) raiseMinBallots(t *testing.T, key string, nodes ...int) {
 
 // A purge overtakes a write on any set of replicas, at any moment.
 func TestPurgeLeavesNoNewKeyInDoubt(t *testing.T) {
-	for _, level := range []int{topology.CollectionsLevel, topology.MaxFeatureLevel} {
-		for _, purged := range [][]int{{0, 1, 2}, {0, 1}, {0, 2}, {1, 2}} {
-			for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 10 * time.Millisecond {
-				synctest.Test(t, func(t *testing.T) {
-					c := newCluster(t, 1, 0)
-					c.tops[0].Load().RaisedLevel = level
-					c.noTimeouts = true
-					c.syncDelay = 15 * time.Millisecond // A purge can follow the last promise
-					c.extraDelay = [clusterSize]time.Duration{1: 20 * time.Millisecond, 2: 60 * time.Millisecond}
-					key := c.keyOfFirstNode()
-					time.AfterFunc(delay, func() { c.raiseMinBallots(t, key, purged...) })
-					b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
-					if c.nodes[0].Do(&b); b.Results[0].Status != unkai.OK {
-						t.Errorf("level %d, purge on %v after %v: got %+v", level, purged, delay, b.Results[0])
-					}
-					time.Sleep(time.Second)
-				})
-			}
+	for _, purged := range [][]int{{0, 1, 2}, {0, 1}, {0, 2}, {1, 2}} {
+		for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 10 * time.Millisecond {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 1, 0)
+				c.noTimeouts = true
+				c.syncDelay = 15 * time.Millisecond // A purge can follow the last promise
+				c.extraDelay = [clusterSize]time.Duration{1: 20 * time.Millisecond, 2: 60 * time.Millisecond}
+				key := c.keyOfFirstNode()
+				time.AfterFunc(delay, func() { c.raiseMinBallots(t, key, purged...) })
+				b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
+				if c.nodes[0].Do(&b); b.Results[0].Status != unkai.OK {
+					t.Errorf("purge on %v after %v: got %+v", purged, delay, b.Results[0])
+				}
+				time.Sleep(time.Second)
+			})
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -124,18 +123,6 @@ func TestTouchSharesRoundWithTasksThatNeedValue(t *testing.T) {
 			t.Errorf("the get returned %d bytes, want %d", n, len(session))
 		}
 		c.wantItem(t, 1, key, session+"+", 3e9)
-	})
-}
-
-func TestTouchSendsValueBeforeUpgradeIsFinished(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, key := newSessionCluster(t)
-		c.tops[0].Load().RaisedLevel = topology.RecoveryLevel
-		c.takeValueBytes()
-		c.mustRun(t, 0, touch(key, 1e9))
-		if _, sent := c.takeValueBytes(); sent != 2*len(session) {
-			t.Errorf("sent %d bytes, want the value for both replicas", sent)
-		}
 	})
 }
 

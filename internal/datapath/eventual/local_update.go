@@ -159,25 +159,20 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 
 // newEnv returns the inputs for applying the operation to record. applyOp adds the dot.
 // Stable lets a CRDT counter collapse into a plain number, because other nodes are unlikely to hold unseen increments.
-// The cluster's feature level decides whether a record may hold removed counters, counters that start above 0 on an
-// absent key, and write times (Clock). After the cluster has lost data, RecordsDeletes and ChangedSinceLoss keep the
-// merge of a backup (op.UnlessDeleted) from restoring a key that was written, deleted or flushed since.
+// After the cluster has lost data, RecordsDeletes and ChangedSinceLoss keep the merge of a backup (op.UnlessDeleted)
+// from restoring a key that was written, deleted or flushed since.
 func (o *opState) newEnv(record *causal.Record) causal.Env {
 	bt, c := o.batch, o.batch.coord
 	env := causal.Env{
-		Now:              bt.now,
-		MaxValueLen:      c.cfg.MaxValue,
-		Epoch:            o.route.Epoch,
-		Flush:            bt.top.FlushOf(o.op.Key),
-		Stable:           o.canSkipFetch() && !o.isLocal && c.watch.stable.Load(),
-		RecordsRemovals:  bt.top.SupportsRemovals(),
-		StartsAnyCounter: bt.top.SupportsCounterStarts(),
-		RecordsDeletes:   bt.top.DataLoss.RecordsDeletes(o.bucket),
+		Now:            bt.now,
+		MaxValueLen:    c.cfg.MaxValue,
+		Epoch:          o.route.Epoch,
+		Flush:          bt.top.FlushOf(o.op.Key),
+		Stable:         o.canSkipFetch() && !o.isLocal && c.watch.stable.Load(),
+		Clock:          register.ClockCounter(c.cfg.WriteTime()),
+		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(o.bucket),
 	}
 	env.ChangedSinceLoss = o.op.UnlessDeleted && bt.top.IsChangedSinceLoss(o.op.Key, record.LastWriteEpoch())
-	if bt.top.SupportsVersionStamps() {
-		env.Clock = register.ClockCounter(c.cfg.WriteTime())
-	}
 	return env
 }
 

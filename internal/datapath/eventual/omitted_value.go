@@ -18,7 +18,7 @@ func (o *opState) mayOmitValue() bool {
 		return false
 	}
 	isReplica := o.localStore == o.batch.coord.cfg.Local
-	return isReplica && !o.route.Migrating && o.batch.top.SupportsOmittedValues()
+	return isReplica && !o.route.Migrating
 }
 
 // tryResendWithValue repeats a merge whose value the replica lacks, also after the operation has ended.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 )
 
 func TestTouchSendsValueOnlyWhereItIsMissing(t *testing.T) {
@@ -32,7 +31,6 @@ func TestTouchSendsValueOnlyWhereItIsMissing(t *testing.T) {
 		{"the replicas are preferred during a transition", func(_ *testing.T, c *cluster, _ *node) {
 			c.coordinatorOf(key, 0).order.inTransition.Store(true)
 		}, 2, 0},
-		{"the upgrade is not finished", func(_ *testing.T, c *cluster, _ *node) { c.top.RaisedLevel = topology.RecoveryLevel }, 2, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

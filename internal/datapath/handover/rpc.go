@@ -25,8 +25,7 @@ import (
 // The response is an 8-byte ballot counter, which lets the requester choose ballots above those of the receiver's
 // finished rounds. Readers ignore further bytes in both messages.
 //
-// The flags are written as 0 and ignored. Release 0.6.0 sets bit 0 while the sender finds itself slow, and does not
-// wait for the permit of such a sender.
+// The flags are written as 0 and ignored.
 type message struct {
 	bucket unkai.Bucket
 	ticket ticket
@@ -95,7 +94,7 @@ func (r *outboundRequest) send() {
 }
 
 // CallDone records the response. A rejection counts as a permit, because the other process holds none: it
-// is starting, has stopped, or runs release 0.5.0 or earlier.
+// is starting or has stopped.
 func (r *outboundRequest) CallDone(*peer.Call) {
 	c, b := r.claim, r.claim.bucket
 	b.table.inFlight.Add(-1)

@@ -16,7 +16,6 @@ import (
 
 // AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte fingerprint of
 // each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are little-endian.
-// Releases up to 0.3.0 reject the request.
 const AccessMethod rpc.Method[[]byte, []byte] = "cache_accesses"
 
 // The bytes per key in a request and in a response of AccessMethod.

@@ -21,7 +21,6 @@ import (
 func newCacheTopology(t *testing.T, maxBytes *int64) func() *topology.View {
 	t.Helper()
 	top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = topology.MaxFeatureLevel
 	top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{MaxBytes: maxBytes, Evict: new(true)}, 0)
 	if err == nil {
 		err = top.Seal()

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -116,15 +115,12 @@ func TestConditionalAcceptNeedsItsBase(t *testing.T) {
 // Either way the replica keeps the promise, also after a restart.
 func TestVolatilePromises(t *testing.T) {
 	for kind, rec := range storedKinds() {
-		for missing := range 6 { // The condition that does not hold, or 0
-			isEnabled, isSupported, isReserved := missing != 1, missing != 2, missing != 3
-			isSynced, isNewKey := missing != 4, missing != 5
+		for missing := range 5 { // The condition that does not hold, or 0
+			isEnabled, isReserved := missing != 1, missing != 2
+			isSynced, isNewKey := missing != 3, missing != 4
 			for _, usesPrepare := range []bool{true, false} {
 				t.Run(fmt.Sprint(kind, missing, usesPrepare), func(t *testing.T) {
 					f := newFixture(t)
-					if !isSupported {
-						f.setFeatureLevel(topology.VolatilePromiseLevel - 1)
-					}
 					if isEnabled {
 						f.EnableVolatilePromises(0, func(unkai.Ballot) bool { return isReserved })
 					}
@@ -151,10 +147,6 @@ func TestVolatilePromises(t *testing.T) {
 			}
 		}
 	}
-}
-
-func (f *fixture) setFeatureLevel(level int) {
-	f.changeTopology(func(next *topology.Topology) { next.RaisedLevel = level })
 }
 
 // expectPromise checks that the replica rejects the ballots below a counter.
@@ -203,11 +195,6 @@ func TestCeilingStaysLowWithoutLostPromises(t *testing.T) {
 		}
 		f.expect(c, f.Accept(c), OK, nil)
 	}
-
-	f.setFeatureLevel(topology.VolatilePromiseLevel - 1)
-	f.restart()
-	f.EnableVolatilePromises(100, isReserved)
-	f.accept("s", 1, "new")
 }
 
 // Drop deletes only a bucket that has moved away, and whose replicas are still those that the caller has seen.

@@ -36,18 +36,11 @@ func (e hungEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadRes
 
 func (hungEngine) Barrier(*store.Write) {}
 
-// A new coordinator of release 0.6.0 requests the lineage from the previous one. The key is blocked until the response.
-func TestLineageRequestDoesNotWaitForFsync(t *testing.T) {
+func TestReadOfVersionWaitsForFsync(t *testing.T) {
 	h := openOver(t, hungEngine{memoryEngine(t)})
 	version := h.call("k")
 	version.NoValue = true
 	if h.Read(version) {
 		t.Error("a read returned a version that is not durable")
-	}
-	c := h.call("k")
-	c.NoValue = true
-	c.WantLineage = true
-	if !h.Read(c) || c.Status != replica.OK {
-		t.Errorf("got status %d, want a response at once", c.Status)
 	}
 }

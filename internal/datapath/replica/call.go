@@ -47,9 +47,6 @@ type Call struct {
 
 	// MaxValueLen, unless it is 0, makes a local Read omit a longer value of a strong key.
 	MaxValueLen int
-	// WantLineage marks a Read with which releases up to 0.6.0 ask for the ancestors of this node's proposals. The
-	// response means "unknown". Its sender ignores the record, so the read does not wait for an fsync.
-	WantLineage bool
 	// AllowUnsynced makes a local Read return at once, even if the record is not durable yet.
 	AllowUnsynced bool
 	// Optional drops a request to another node if many are in flight; see peer.Call.
@@ -113,7 +110,6 @@ func (c *Call) Reset() {
 	c.Found = store.ReadResult{}
 	c.Err = nil
 	c.write = store.Write{}
-	c.WantLineage = false
 	c.Causal = nil
 	c.Reserved = false
 	c.ValueOf = Version{}

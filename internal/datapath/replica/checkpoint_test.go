@@ -62,7 +62,7 @@ func TestCheckpointWithOtherNamespacesRestoresOnlyTrees(t *testing.T) {
 // A restored tree is usable, and a rejected checkpoint restores nothing.
 func FuzzRestoreCheckpoint(f *testing.F) {
 	top := topology.New(7, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel, top.Namespaces = topology.MaxFeatureLevel, []topology.Namespace{{Prefix: []byte("a"), R: 2, W: 2}}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("a"), R: 2, W: 2}}
 	if err := top.Seal(); err != nil {
 		f.Fatal(err)
 	}

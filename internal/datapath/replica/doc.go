@@ -29,8 +29,7 @@
 //
 // # Invariants
 //
-//   - Read and Fetch wait for the fsync of the record that they return, unless the call sets AllowUnsynced or
-//     WantLineage.
+//   - Read and Fetch wait for the fsync of the record that they return, unless the call sets AllowUnsynced.
 //   - The purge of a strong key raises the bucket's minimum ballot. A delayed write therefore cannot resurrect a
 //     purged key.
 //   - A corrupt record is unknown, not absent. Reads of it fail until it is replaced, but a read of the head alone

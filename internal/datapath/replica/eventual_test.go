@@ -57,7 +57,7 @@ func TestFetchUnsyncedRecord(t *testing.T) {
 // alwaysWritable makes the keys with prefix "k" always-writable.
 func alwaysWritable(t *testing.T, top topology.Topology) topology.Topology {
 	t.Helper()
-	top.RaisedLevel, top.Namespaces = topology.MaxFeatureLevel, []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}

@@ -38,7 +38,7 @@ var baseTopology = sync.OnceValues(func() (*topology.Topology, error) {
 		node.ID, node.Seat = unkai.NodeID(top.MaxSeat), top.MaxSeat
 		top.Nodes = append(top.Nodes, node)
 	}
-	top.Epoch, top.RaisedLevel = baseEpoch, topology.MaxFeatureLevel
+	top.Epoch = baseEpoch
 	for b := range top.ReplicaSets {
 		top.ReplicaSets[b].Epoch = baseEpoch
 	}

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -36,7 +35,6 @@ func TestEarlierEpochSeesNoPurgeOfFlush(t *testing.T) {
 	} {
 		e := &overtakenEngine{Engine: memoryEngine(t), beforeRead: func() {}}
 		h := openOver(t, e)
-		h.top.Load().RaisedLevel = topology.MaxFeatureLevel
 		h.EnableVolatilePromises(0, func(unkai.Ballot) bool { return true })
 		h.accept(t, "k", "v", ballot(5), 0)
 		c := h.call("k")

@@ -222,7 +222,7 @@ func (s *Server) countValidReads(r wire.Reader, scratch *Call) (count int) {
 	buckets := s.Replica.topology().Buckets
 	for ; r.Len() > 0; count++ {
 		msg, err := readRequest(r.Next(int(r.U16())), scratch)
-		isPlainRead := err == nil && msg == msgRead && !scratch.WantLineage
+		isPlainRead := err == nil && msg == msgRead
 		if !isPlainRead || int(scratch.Bucket) >= buckets || count == MaxReadsPerMessage {
 			return 0
 		}

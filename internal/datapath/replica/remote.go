@@ -201,7 +201,7 @@ func (s *Server) Serve(req *peer.Request) {
 	if err == nil && int(in.Bucket) >= s.Replica.topology().Buckets {
 		err = wire.ErrMalformed
 	}
-	if s.OnGatewayRead != nil && (msg != msgRead || in.WantLineage) {
+	if s.OnGatewayRead != nil && msg != msgRead {
 		err = cmp.Or(err, errReadOnly)
 	}
 	if err != nil {

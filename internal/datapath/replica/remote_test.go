@@ -25,15 +25,14 @@ func TestGatewaysOnlyRead(t *testing.T) {
 	server := &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { reads++ }}
 	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}
 	for name, c := range map[string]struct {
-		send        func(*replica.Remote, *replica.Call) bool
-		wantLineage bool
-		want        replica.Status
+		send func(*replica.Remote, *replica.Call) bool
+		want replica.Status
 	}{
-		"read": {(*replica.Remote).Read, false, replica.OK}, "trace": {(*replica.Remote).Read, true, replica.Failed},
-		"prepare": {(*replica.Remote).Prepare, false, replica.Failed}, "accept": {(*replica.Remote).Accept, false, replica.Failed},
-		"fetch": {(*replica.Remote).Fetch, false, replica.Failed},
+		"read":    {(*replica.Remote).Read, replica.OK},
+		"prepare": {(*replica.Remote).Prepare, replica.Failed}, "accept": {(*replica.Remote).Accept, replica.Failed},
+		"fetch": {(*replica.Remote).Fetch, replica.Failed},
 	} {
-		call := &replica.Call{Epoch: top.Route(0).Epoch, Key: []byte("k"), Ballot: 1 << 30, NextBallot: 1<<30 + 1, WantLineage: c.wantLineage}
+		call := &replica.Call{Epoch: top.Route(0).Epoch, Key: []byte("k"), Ballot: 1 << 30, NextBallot: 1<<30 + 1}
 		if !c.send(remotes.Get(1), call) || call.Status != c.want {
 			t.Errorf("%s: %v, %v", name, call.Status, call.Err)
 		}

@@ -106,7 +106,7 @@ func (r *Local) admitLookup(c *Call, f *store.ReadResult) bool {
 }
 
 // Read reads a key's record. It reports whether the call has completed; if not, c.Done is notified
-// later. The returned record is durable, unless c.AllowUnsynced or c.WantLineage is set.
+// later. The returned record is durable, unless c.AllowUnsynced is set.
 func (r *Local) Read(c *Call) bool {
 	c.startOn(r)
 	top := r.topology()
@@ -142,7 +142,7 @@ func (r *Local) Read(c *Call) bool {
 	if isObserved && f.Record.Item.Exists() {
 		r.Observer.OnRead(c.Hash, c.Key)
 	}
-	if !f.Unsynced || c.AllowUnsynced || c.WantLineage {
+	if !f.Unsynced || c.AllowUnsynced {
 		c.Status = OK
 		return true
 	}

@@ -148,9 +148,8 @@ func TestServerRejectsInvalidReads(t *testing.T) {
 	f := newFixture(t)
 	server := &Server{Replica: f.Local}
 	for name, spoil := range map[string]func(*Call){
-		"bucket":  func(c *Call) { c.Bucket = numBuckets },
-		"key":     func(c *Call) { c.Key = nil },
-		"lineage": func(c *Call) { c.WantLineage = true },
+		"bucket": func(c *Call) { c.Bucket = numBuckets },
+		"key":    func(c *Call) { c.Key = nil },
 	} {
 		valid, invalid := f.call("s"), f.call("s")
 		spoil(invalid)

@@ -62,7 +62,7 @@ func (r *Local) hintLimit(b unkai.Bucket) RecordSize {
 }
 
 // admitSiblings returns an error if next must not replace stored. c.Causal.Record is next in encoded form.
-// A record that release 0.6.0 or earlier has let grow beyond the limit may still shrink or stay as it is.
+// A stored record that already exceeds the limit may still shrink or stay as it is.
 func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	limit := maxRecordSize
 	// A hint arrives in a plain merge from hinted handoff, or in a local update whose Mutate function merges it.

@@ -23,7 +23,7 @@ import (
 func (h *harness) setNamespaces(t *testing.T, prefixes ...string) {
 	t.Helper()
 	next := *h.top.Load()
-	next.RaisedLevel, next.Namespaces = topology.MaxFeatureLevel, nil
+	next.Namespaces = nil
 	for _, p := range slices.Sorted(slices.Values(prefixes)) {
 		ns := topology.Namespace{Prefix: []byte(p), R: 2, W: 2}
 		if strings.HasPrefix(p, "e") {
@@ -257,7 +257,6 @@ func TestUsageSurvivesUnrelatedChanges(t *testing.T) {
 
 func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	top := topology.New(7, 4096, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = topology.MaxFeatureLevel
 	for i := range topology.MaxNamespaces {
 		top.Namespaces = append(top.Namespaces, topology.Namespace{Prefix: fmt.Appendf(nil, "%03d:", i), R: 1, W: 1})
 	}

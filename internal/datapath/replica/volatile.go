@@ -17,7 +17,7 @@ import (
 // lastReserved is that bound from before this start. Call it before the first request.
 func (r *Local) EnableVolatilePromises(lastReserved uint64, isReserved func(unkai.Ballot) bool) {
 	r.isReserved = isReserved
-	if lastReserved == 0 || !r.topology().SupportsVolatilePromises() { // No earlier process made any
+	if lastReserved == 0 { // No earlier process made any
 		return
 	}
 	for i := range r.locks {
@@ -32,7 +32,7 @@ func (r *Local) canPromiseInMemory(c *Call, f *store.ReadResult) bool {
 	if !isDurablyAbsent || r.isReserved == nil {
 		return false
 	}
-	return r.topology().SupportsVolatilePromises() && r.isReserved(c.Ballot)
+	return r.isReserved(c.Ballot)
 }
 
 // PromiseIfAbsent promises c.Ballot in memory, and reports whether it did. If not, the caller can use

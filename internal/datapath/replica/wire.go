@@ -61,17 +61,14 @@ const (
 	flagNoValue = 1 << iota
 	flagFetched
 	flagTombstone
-	flagFull // The error is store.ErrFull
-	// flagLineage marks a Read in which releases up to 0.6.0 request the ancestors of this node's proposals.
-	// This release omits it from the response, which means that they are unknown.
-	flagLineage
-	flagReserved // See Call.Reserved; releases before 0.3.0 ignore it
-	flagCorrupt  // The error is store.ErrCorrupt; releases before 0.4.0 ignore it
-	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing. It requires
-	// feature level 6.
+	flagFull     // The error is store.ErrFull
+	_            // Unused
+	flagReserved // See Call.Reserved
+	flagCorrupt  // The error is store.ErrCorrupt
+	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing.
 	flagValueOf
 
-	// flagNewKey is Call.IsNewKey. It occurs only in requests, and requires feature level 8.
+	// flagNewKey is Call.IsNewKey. It occurs only in requests.
 	flagNewKey = flagTombstone
 )
 
@@ -86,9 +83,6 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	flags, access := byte(0), uint32(c.Access)
 	if c.NoValue && msg != msgAccept {
 		flags |= flagNoValue
-	}
-	if msg == msgRead && c.WantLineage {
-		flags |= flagLineage
 	}
 	if c.Reserved && msg.isPaxosPhase() {
 		flags |= flagReserved
@@ -200,7 +194,6 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	switch msg {
 	case msgRead, msgFetch:
 		c.Access = store.AccessTime(access)
-		c.WantLineage = msg == msgRead && flags&flagLineage != 0
 	case msgMerge:
 		reason := r.U8()
 		c.Causal = &CausalArgs{

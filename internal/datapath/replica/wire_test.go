@@ -18,7 +18,6 @@ func calls() []*Call {
 	return []*Call{
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), Access: 5},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true},
-		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true, WantLineage: true},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, NextBallot: 9, Reserved: true},
 		{Epoch: 3, Key: []byte("k"), Ballot: 8, NextBallot: 9, ValueOf: Version{7, 2}, Item: unkai.Item{CAS: 7}},
 		{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("k"), Ballot: 8, NextBallot: 9, Fetched: true, Accessed: 12,
@@ -91,7 +90,6 @@ func TestResponseRoundTrip(t *testing.T) {
 		{Status: OK, HighestBallot: 8, Found: found},
 		{Status: OK, HighestBallot: 8, Found: tombstone},
 		{Status: OK, HighestBallot: 8},
-		{Status: OK, HighestBallot: 8, Found: found, WantLineage: true},
 		{Status: Rejected, HighestBallot: 88},
 		{Status: Fenced, Epoch: 12},
 		{Status: Failed, Err: errors.New("no")},
@@ -193,11 +191,11 @@ func TestRequestHasOnlyFieldsOfItsType(t *testing.T) {
 		Watermark: unkai.Watermark{Counter: 3, Seat: 2},
 	}
 	full := &Call{
-		Key: key, NoValue: true, WantLineage: true, Reserved: true, IsNewKey: true, Fetched: true, ValueOf: valueOf,
+		Key: key, NoValue: true, Reserved: true, IsNewKey: true, Fetched: true, ValueOf: valueOf,
 		Access: 5, Accessed: 6, Ballot: 8, NextBallot: 9, Item: item, Causal: args,
 	}
 	for msg, want := range map[msgType]*Call{
-		msgRead:    {NoValue: true, WantLineage: true, Access: 5},
+		msgRead:    {NoValue: true, Access: 5},
 		msgFetch:   {NoValue: true, Access: 5},
 		msgPrepare: {NoValue: true, Reserved: true, IsNewKey: true, ValueOf: valueOf, Ballot: 8},
 		msgMerge:   {NoValue: true, ValueOf: valueOf, Causal: args},

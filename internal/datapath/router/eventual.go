@@ -37,7 +37,7 @@ func (f *fanout) extendForFailover(nc *nodeCall) {
 // attempts at a set share a write ID, so that a retry can cancel the earlier ones (causal.Attempt).
 // Only a plain set of an always-writable key gets one. Each router's write IDs start at a random number.
 func (f *fanout) attemptID(top *topology.View, i int) uint64 {
-	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) || !top.SupportsVersionStamps() {
+	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) {
 		return 0
 	}
 	if f.firstWrite == 0 { // Reserve one write ID for each operation of the batch

@@ -52,7 +52,7 @@ func mustRepeat(res unkai.Result) bool {
 
 // assignQuotas reserves an allowance for the operations that load a value and have no quota yet. It
 // starts at index next, and returns how many operations from there on may run.
-func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.Batch, next int) int {
+func (r *Router) assignQuotas(c *admission.Client, b *unkai.Batch, next int) int {
 	ops, reads := b.Ops[next:], 0
 	for i := range ops {
 		if ops[i].Quota == 0 && loadsValue(&ops[i]) {
@@ -73,18 +73,9 @@ func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.
 		}
 		share = max(allowance/reads, 1)
 	}
-	// Below feature level 8, only a plain read that no write of its key follows can be deferred.
-	defersAll := top.SupportsDeferredWrites() || r.isSingleNode(top)
 	for i := range ops {
-		switch op := &ops[i]; {
-		case !loadsValue(op):
-		case defersAll, top.SupportsReadQuotas() && command.IsReadOnly(op) && !command.WritesKey(ops[i+1:], op.Key):
+		if op := &ops[i]; loadsValue(op) {
 			op.Quota = cmp.Or(op.Quota, share)
-		case returnsValue(op) && !c.TryReserve(r.cfg.Gate.MaxValue()):
-			// Releases before 0.6.0 would return a value of any size.
-			return i
-		default:
-			op.Quota = 0
 		}
 	}
 	return len(ops)
@@ -98,7 +89,7 @@ func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *unk
 		b.Ops[next].Quota = 0
 		next++
 	}
-	last := next + r.assignQuotas(top, c, b, next)
+	last := next + r.assignQuotas(c, b, next)
 	if last == len(b.Results) {
 		b.Results = append(b.Results, coordinator.DeferredResult(r.cfg.Gate.MaxValue()))
 		return

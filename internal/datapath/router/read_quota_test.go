@@ -14,7 +14,6 @@ import (
 	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/wait"
-	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -89,40 +88,15 @@ func newDispatcher(top *topology.View, c *mapCoordinator) *router.Dispatcher {
 	}
 }
 
-// olderNode fails the test if it gets a quota that its feature level does not support.
-type olderNode struct {
-	router.Coordinator
-	t   *testing.T
-	top *topology.View
-}
-
-func (n olderNode) Do(b *unkai.Batch) {
-	for i, op := range b.Ops {
-		if op.Quota > 0 && (!n.top.SupportsReadQuotas() || command.WritesKey(b.Ops[i:], op.Key)) {
-			n.t.Errorf("operation %d has a quota at feature level %d", i, n.top.FeatureLevel())
-		}
-	}
-	n.Coordinator.Do(b)
-}
-
 // newMapRouter returns the router of a gateway whose three nodes share the coordinator c.
-func newMapRouter(t *testing.T, c router.Coordinator, level int) *router.Router {
-	return router.New(newGatewayConfig(t, c, level))
+func newMapRouter(t *testing.T, c router.Coordinator) *router.Router {
+	return router.New(newGatewayConfig(t, c))
 }
 
-func newGatewayConfig(t *testing.T, c router.Coordinator, level int) router.Config {
+func newGatewayConfig(t *testing.T, c router.Coordinator) router.Config {
 	top, members := threeNodes(t)
-	if level > top.FeatureLevel() {
-		raised, err := top.RaiseFeatureLevel(level)
-		if err = errors.Join(err, raised.Seal()); err != nil {
-			t.Fatal(err)
-		}
-		top = &raised
-	}
-	if m, ok := c.(*mapCoordinator); ok && top.SupportsDeferredWrites() {
+	if m, ok := c.(*mapCoordinator); ok {
 		c = newDispatcher(&top.View, m)
-	} else if ok {
-		c = olderNode{m, t, &top.View}
 	}
 	network := peertest.New(peertest.Node{Serve: startServer(t, c)}, members...)
 	return router.Config{Self: 99, Network: network, Timeout: time.Hour, Topology: func() *topology.View { return &top.View }}
@@ -134,10 +108,6 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 	const room, largeValue, keys = 1000, 6000, 200
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		level := topology.MaxFeatureLevel
-		if seed%5 == 0 {
-			level = 3 + 4*int(seed%2)
-		}
 		c, model := &mapCoordinator{values: map[string][]byte{}}, map[string][]byte{}
 		largePercent, writePercent := rng.IntN(100), rng.IntN(3)*20
 		for k := range keys {
@@ -147,7 +117,7 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 			}
 			c.values[fmt.Sprint(k)], model[fmt.Sprint(k)] = bytes.Repeat([]byte{byte(k)}, size), bytes.Repeat([]byte{byte(k)}, size)
 		}
-		rt, b := newMapRouter(t, c, level), unkai.Batch{Room: room}
+		rt, b := newMapRouter(t, c), unkai.Batch{Room: room}
 		var want [][]byte
 		for range 128 {
 			op, key := b.Add(), fmt.Sprint(rng.IntN(keys))
@@ -159,10 +129,7 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 				want = append(want, bytes.Clone(model[key]))
 			}
 		}
-		limit := 4*room + largeValue + 128    // Held, in flight, and the first read of a repetition
-		if level < topology.MaxFeatureLevel { // The account covers the largest values
-			limit *= 128
-		}
+		limit := 4*room + largeValue + 128 // Held, in flight, and the first read of a repetition
 		for first := 0; first < len(b.Ops); first = len(b.Results) {
 			if rt.Do(&b); len(b.Results) == first || len(b.Values)+b.HeldBytes() > limit {
 				t.Fatalf("seed %d: %d results with %d bytes, and %d held", seed, len(b.Results)-first, len(b.Values), b.HeldBytes())
@@ -197,7 +164,7 @@ func (c *shrinkingCoordinator) Do(b *unkai.Batch) {
 }
 
 func TestReadAfterDeferredReadIsNotOlder(t *testing.T) {
-	rt := newMapRouter(t, new(shrinkingCoordinator), topology.MaxFeatureLevel)
+	rt := newMapRouter(t, new(shrinkingCoordinator))
 	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("k")}, {Key: []byte("k")}}}
 	for len(b.Results) < len(b.Ops) {
 		rt.Do(&b)
@@ -222,7 +189,7 @@ func (redirectingReader) Do(b *unkai.Batch) {
 }
 
 func TestReadAfterRetriedReadIsNotOlder(t *testing.T) {
-	cfg := newGatewayConfig(t, &shrinkingCoordinator{version: 1}, topology.MaxFeatureLevel)
+	cfg := newGatewayConfig(t, &shrinkingCoordinator{version: 1})
 	cfg.Local = redirectingReader{}
 	rt, key := router.New(cfg), []byte("k")
 	b := unkai.Batch{Ops: []unkai.Op{{Key: key}, {Key: key}, {Key: key, Meta: true}}}
@@ -239,7 +206,7 @@ func TestReadAfterRetriedReadIsNotOlder(t *testing.T) {
 // A write that ran behind a deferred read must not be reported as not applied.
 func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
 	c := &mapCoordinator{values: map[string][]byte{"large": make([]byte, 1000)}}
-	rt := newMapRouter(t, c, topology.MaxFeatureLevel)
+	rt := newMapRouter(t, c)
 	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("small")}, {Key: []byte("large")}, {Kind: unkai.Append, Key: []byte("k"), Value: []byte("v")}}}
 	if rt.Do(&b); len(b.Results) != 1 || string(c.values["k"]) != "v" {
 		t.Fatalf("%d results, and the value is %q", len(b.Results), c.values["k"])
@@ -252,7 +219,7 @@ func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
 
 func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
 	value := make([]byte, unkai.MaxValueLen)
-	cfg := newGatewayConfig(t, &mapCoordinator{values: map[string][]byte{"largest": value, "k": value[:3<<19]}}, topology.MaxFeatureLevel)
+	cfg := newGatewayConfig(t, &mapCoordinator{values: map[string][]byte{"largest": value, "k": value[:3<<19]}})
 	rt, key := router.New(cfg), []byte("k")
 	b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("largest"), Retouch: true}, {Key: key}, {Key: key}}}
 	for len(b.Results) < len(b.Ops) {
@@ -278,15 +245,14 @@ func TestBurstOfLargeValuesWaitsForMemory(t *testing.T) {
 	} {
 		for _, keys := range []int{1, 8} {
 			t.Run(fmt.Sprint(name, keys), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { testBurst(t, topology.MaxFeatureLevel, small, 0, keys, ops) })
-				synctest.Test(t, func(t *testing.T) { testBurst(t, topology.MaxFeatureLevel, 0, small, keys, ops) })
-				synctest.Test(t, func(t *testing.T) { testBurst(t, 7, small, 0, keys, ops) })
+				synctest.Test(t, func(t *testing.T) { testBurst(t, small, 0, keys, ops) })
+				synctest.Test(t, func(t *testing.T) { testBurst(t, 0, small, keys, ops) })
 			})
 		}
 	}
 }
 
-func testBurst(t *testing.T, level int, gatewayBytes, nodeBytes int64, keys int, opsPerKey []unkai.Op) {
+func testBurst(t *testing.T, gatewayBytes, nodeBytes int64, keys int, opsPerKey []unkai.Op) {
 	const valueBytes, clients = 200_000, 50
 	c := &mapCoordinator{values: map[string][]byte{}, delay: time.Millisecond}
 	var ops []unkai.Op
@@ -297,7 +263,7 @@ func testBurst(t *testing.T, level int, gatewayBytes, nodeBytes int64, keys int,
 			ops = append(ops, op)
 		}
 	}
-	cfg := newGatewayConfig(t, c, level)
+	cfg := newGatewayConfig(t, c)
 	cfg.Gate = admission.New(admission.Config{Memory: account.New(gatewayBytes)})
 	nodeGate := admission.New(admission.Config{Memory: account.New(nodeBytes)})
 	server := router.NewServer(nodeGate, newDispatcher(cfg.Topology(), c), c.storedSize)
@@ -329,7 +295,7 @@ func testBurst(t *testing.T, level int, gatewayBytes, nodeBytes int64, keys int,
 
 func TestValueLargerThanAccountIsNotApplied(t *testing.T) {
 	c := &mapCoordinator{values: map[string][]byte{"k": make([]byte, 200_000)}}
-	cfg := newGatewayConfig(t, c, topology.MaxFeatureLevel)
+	cfg := newGatewayConfig(t, c)
 	cfg.Gate = admission.New(admission.Config{Memory: account.New(100_000)})
 	b := newBatch(1)
 	b.Ops[0].Retouch = true

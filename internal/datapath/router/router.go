@@ -202,7 +202,7 @@ func (r *Router) Distance(key []byte) time.Duration {
 // many such keys.
 func (r *Router) IsDistant(key []byte) bool {
 	top := r.cfg.Topology()
-	if r.cfg.Network == nil || !top.SupportsReadQuotas() {
+	if r.cfg.Network == nil {
 		return false
 	}
 	roundTrip := r.farthestReplica(top.LocateKey(key, new(unkai.Placement)))

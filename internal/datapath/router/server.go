@@ -89,8 +89,8 @@ func (s *Server) Serve(req *peer.Request) {
 	s.held = append(s.held, req)
 }
 
-// Drain waits for running requests, or until ctx is done. Later requests are held until Close. If they were
-// rejected at once, a node of release 0.5.0 or earlier would run them without a handover.
+// Drain waits for running requests, or until ctx is done. Later requests are held until Close, so that
+// the next coordinator does not start while this one still works.
 func (s *Server) Drain(ctx context.Context) {
 	s.mu.Lock()
 	if !s.draining {

@@ -35,26 +35,23 @@ const (
 	flagMeta
 	flagNoValue
 	flagNoBump
-	flagSiblings // Release 0.1.0 ignores it and has no siblings
+	flagSiblings
 	flagDeadline // This flag and the next are for always-writable keys only
 	flagBeside
-	// Op.Kept. Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms.
-	flagRawValue
-	flagAttempt // This flag and the next require feature level 4
+	flagRawValue // Op.Kept
+	flagAttempt
 	flagQuota
-	flagEvict // This flag and the next require feature level 4
+	flagEvict
 	flagBackground
-	// With flagDetectTouch, ReadExpiry replaces VivifyExpiry, which a Set does not use. Releases before
-	// 0.4.0 therefore run a plain compare-and-swap.
+	// With flagDetectTouch, ReadExpiry replaces VivifyExpiry, which a Set does not use.
 	flagDetectTouch
-	flagNoSize        // Releases before 0.4.0 ignore it
+	flagNoSize
 	flagCompareExpiry // Encoded like flagDetectTouch
 	// With flagKnownVersion, KnownBallot and KnownEpoch replace Delta and Initial, which a Get does not use.
-	// Releases before 0.5.0 therefore send the value.
 	flagKnownVersion
-	flagNoRedirect    // Releases before 0.5.0 ignore it
-	flagUnlessDeleted // Releases before 0.6.0 ignore it
-	flagWholeGroup    // This flag and the next require feature level 9
+	flagNoRedirect
+	flagUnlessDeleted
+	flagWholeGroup
 	flagMember
 	flagStaleValue // Op.Stale; requires feature level 10
 )
@@ -260,7 +257,7 @@ const (
 	flagSlowLogged
 	flagDeferred   // Only in response to a message with flagQuota
 	flagKnownValue // Only for an operation with flagKnownVersion
-	flagOverloaded // Releases before 0.6.0 ignore it
+	flagOverloaded
 	flagGroupTooLarge
 )
 

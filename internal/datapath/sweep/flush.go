@@ -10,8 +10,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file keeps the sweeper from removing the late writes (package causal) that must survive a flush from
-// topology.LateWritesLevel on.
+// This file keeps the sweeper from removing the late writes (package causal) that must survive a flush.
 
 // IsFlushed reports whether a flush has made a whole record obsolete. The record of an
 // always-writable key must include its causal metadata.

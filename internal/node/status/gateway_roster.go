@@ -36,7 +36,7 @@ var gatewayLost = api.NewFindingKind(api.FindingKind{
 	Remedy: "run 'unkai health' on its host, and read its log",
 })
 
-// rosterMethod returns a node's roster. Nodes before release 0.8.0 reject it.
+// rosterMethod returns a node's roster.
 const rosterMethod rpc.Method[rpc.Empty, map[unkai.NodeID]knownGateway] = "gateways"
 
 // gatewayRoster remembers the gateways that should be running. A gateway leaves it by a graceful shutdown, or when
@@ -54,7 +54,7 @@ type knownGateway struct {
 	Target string `json:"target,omitempty"` // For Prometheus
 	// IP is the address from which it connects to this node. It is empty in the rosters of 0.8.0.
 	IP string `json:"ip,omitempty"`
-	// CanProbe is false for releases before 0.8.0.
+	// COMPAT(0.8.0): That release probes only the gateways that have CanProbe.
 	CanProbe bool `json:"can_probe,omitempty"`
 	// HasStopped entries remain, so that the roster of a peer that has missed the shutdown cannot bring them back.
 	HasStopped bool `json:"stopped,omitempty"`
@@ -68,9 +68,6 @@ type knownGateway struct {
 
 // record notes a report. findAddress returns the gateway's IP address, and is called once for each gateway.
 func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findAddress func() string) {
-	if report.Process == nil { // Releases before 0.7.0 do not report a shutdown
-		return
-	}
 	r.mu.Lock()
 	g := r.byID[id]
 	isKnown := g != nil && g.isDirect
@@ -84,7 +81,7 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
 	g.IP = findAddress()
 	g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
-	g.CanProbe = report.Findings != nil
+	g.CanProbe = true
 	g.seenAt, g.isDirect = time.Now(), true
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -183,7 +180,7 @@ func (r *gatewayRoster) listProbed(connected map[unkai.NodeID]string) map[unkai.
 	for id, g := range r.export() {
 		_, isConnected := connected[id]
 		mayBeRunning := !g.HasStopped && (isConnected || g.Age < lostAfter)
-		if g.CanProbe && mayBeRunning {
+		if mayBeRunning {
 			out[id] = api.GatewayProcess(g.Host, g.Listen)
 		}
 	}
@@ -272,7 +269,7 @@ func (s *Reporter) mergePeerRoster(ctx context.Context, peers *prober) {
 	for {
 		if serving := peers.listServingPeers(); len(serving) > 0 {
 			other, err := rosterMethod.CallRemote(ctx, s.RPC, peers.nextPeer(serving), rpc.Empty{})
-			if err == nil || isUnknownMethod(err) {
+			if err == nil {
 				s.roster.merge(other)
 				return
 			}

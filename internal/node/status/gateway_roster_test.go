@@ -107,9 +107,8 @@ func TestRestartProbesGatewaysThatMayBeRunning(t *testing.T) {
 		2: {Host: "connected but overdue", CanProbe: true, Age: lostAfter},
 		3: {Host: "gone", CanProbe: true, Age: lostAfter},
 		4: {Host: "stopped", CanProbe: true, HasStopped: true},
-		5: {Host: "earlier release"},
 	})
-	got := r.listProbed(map[unkai.NodeID]string{2: "", 4: "", 5: ""})
+	got := r.listProbed(map[unkai.NodeID]string{2: "", 4: ""})
 	if len(got) != 2 || got[1] == "" || got[2] == "" {
 		t.Errorf("got %v, want gateways 1 and 2", got)
 	}

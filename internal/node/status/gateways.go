@@ -172,29 +172,11 @@ func (t *gatewayTable) listActive(connected map[unkai.NodeID]string) (out []acti
 func (t *gatewayTable) listFindings(connected map[unkai.NodeID]string) (out []api.Finding) {
 	for _, g := range t.listActive(connected) {
 		out = append(out, g.Findings...)
-		if g.Findings == nil {
-			out = append(out, g.listLegacyFindings()...)
-		}
 		for _, node := range g.Unreachable {
 			if since, ok := g.brokenSince[node]; ok && g.at.Sub(since) >= minBrokenLinkAge {
 				out = append(out, gatewayLinkBroken.About(g.process(), "it cannot reach node %s, which is running",
 					node))
 			}
-		}
-	}
-	return out
-}
-
-// listLegacyFindings derives the findings of a gateway before release 0.8.0.
-func (g *activeGateway) listLegacyFindings() (out []api.Finding) {
-	if g.Problem != "" {
-		out = append(out, api.LegacyProblem.About(g.process(), "%s", g.Problem))
-	}
-	if g.Process != nil {
-		expires, err := time.Parse(time.RFC3339, g.Process.CertificateExpires)
-		if err == nil && expires.Before(time.Now()) {
-			out = append(out, api.CertificateUnusable.About(g.process(), "the certificate expired on %s",
-				expires.Format(time.DateOnly)))
 		}
 	}
 	return out

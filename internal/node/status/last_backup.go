@@ -38,7 +38,7 @@ func (s *Reporter) SyncLastBackup(ctx context.Context) {
 	}
 }
 
-// exchangeLastBackup ignores nodes that are down or run release 0.2.0 or earlier.
+// exchangeLastBackup ignores nodes that are down.
 func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []unkai.NodeID) {
 	times := lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load())
 	for _, at := range times {

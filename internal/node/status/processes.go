@@ -16,7 +16,6 @@ import (
 // This file reports on the operating system processes of nodes: their version and resource usage for 'unkai
 // nodes', their settings, and their diagnostics for a bug report.
 
-// Nodes before release 0.7.0 reject these methods.
 const (
 	processMethod     rpc.Method[rpc.Empty, *processReport]    = "process"
 	settingsMethod    rpc.Method[rpc.Empty, *api.NodeSettings] = "settings"
@@ -34,7 +33,7 @@ type processReport struct {
 	ServedRate float64 `json:"served"`
 	// Down holds how long this node has seen other nodes down, by ID.
 	Down map[string]time.Duration `json:"down,omitempty"`
-	// Findings holds those about the node itself. Releases before 0.8.0 omit it.
+	// Findings holds those about the node itself.
 	Findings []api.Finding `json:"findings,omitempty"`
 }
 

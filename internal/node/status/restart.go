@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"unkai"
@@ -16,8 +15,7 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// restartMethod requests a node's own view of whether a restart is safe. Nodes before release 0.7.0 reject it, and
-// those before 0.8.0 ignore its arguments. See docs/decisions/health.md.
+// restartMethod requests a node's own view of whether a restart is safe. See docs/decisions/health.md.
 const restartMethod rpc.Method[restartRequest, restartView] = "restart_safe"
 
 const (
@@ -118,8 +116,6 @@ func (s *Reporter) queryNodes(ctx context.Context, top *topology.Topology, ids [
 	return cmp.Or(peer.FanOut(ctx, ids, timeout, func(ctx context.Context, id unkai.NodeID) string {
 		view, err := s.callRestart(ctx, id, req)
 		switch {
-		case isUnknownMethod(err): // The node runs 0.6.0 or earlier, and has responded
-			return ""
 		case view.Objection != "":
 			return fmt.Sprintf("node %v: %s", id, view.Objection)
 		case id == req.Node: // Its restart may be the remedy for anything else
@@ -257,15 +253,4 @@ func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, 
 	isUp := func(id unkai.NodeID) bool { return isReliable[id.String()] }
 	after := api.NewFaultTolerance(top, isUp, s.Members.IsFull, s.Members.StoreFaults())
 	return after.Unavailable == 0 && after.MinToleratedFailures() >= 0 && (!after.LacksSpace() || ft.LacksSpace())
-}
-
-// isUnknownMethod reports whether a node has rejected a call because its release lacks the method.
-func isUnknownMethod(err error) bool {
-	rejection, ok := errors.AsType[*peer.RemoteError](err)
-	if !ok {
-		return false
-	}
-	text := rejection.Error()
-	isFromFirstReleases := strings.HasSuffix(text, "not understood") // Up to 24ab650
-	return isFromFirstReleases || strings.HasSuffix(text, "unknown request")
 }

@@ -142,6 +142,9 @@ func (s *Reporter) notReadyReason() string {
 			reason = err.Error()
 		}
 	}
+	if findings := s.Members.CheckReleases(); len(findings) > 0 && s.Members.IsQuarantined() {
+		return reason + ": " + findings[0].Text()
+	}
 	if s.Port != nil && s.Members.IsQuarantined() {
 		if err, ok := errors.AsType[*peer.HandshakeError](s.Port.DialError()); ok {
 			reason += ": " + certs.ExplainError(err).Error()

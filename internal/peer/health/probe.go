@@ -42,7 +42,7 @@ func (m *Monitor) sendProbe(to unkai.NodeID) {
 	m.network.Call(to, &p.Call)
 }
 
-// CallDone records the response. 0.4.0 and earlier reject a probe, which still shows their latency.
+// CallDone records the response. A rejection still shows the node's latency.
 // It ignores a timeout, because the detector already counts the wait for a response as delay.
 func (p *probe) CallDone(*peer.Call) {
 	if p.Err != nil && !errors.As(p.Err, new(*peer.RemoteError)) {

@@ -141,11 +141,6 @@ func (d *Deleter) PredictUnreachable(ctx context.Context, prefix []byte) ([]unka
 	return s.Unreachable, err
 }
 
-// KeepsLateWrites reports whether the writes that unreachable nodes accept after a delete survive it.
-func (d *Deleter) KeepsLateWrites(prefix []byte) bool {
-	return d.cfg.Topology().KeepsLateWrites(d.addKeyPrefix(prefix))
-}
-
 func (d *Deleter) addKeyPrefix(prefix []byte) []byte {
 	return slices.Concat([]byte(d.cfg.KeyPrefix), prefix)
 }

@@ -102,33 +102,27 @@ func TestDeleterChoosesMethod(t *testing.T) {
 	migrating := fakeCluster{isMigrating: true}
 	failing := fakeCluster{replicaErr: errTimeout}
 	for name, tc := range map[string]struct {
-		level            int
 		cluster          fakeCluster
 		run              func(*Deleter) error
 		deleted, flushed []string
 		err              error
 	}{
-		"flush":                        {level: 6, run: flush(0), flushed: []string{"app:a"}},
-		"flush before upgrade":         {level: 5, run: flush(0), deleted: storedKeys[:2]},
-		"delayed flush before upgrade": {level: 5, run: flush(9), err: ErrNotStarted},
-		"filter":                       {level: 6, run: keepA1, deleted: storedKeys[1:3]},
-		"filter, node down":            {level: 6, cluster: down, run: keepA1, err: ErrNotStarted},
-		"strong, node down":            {level: 6, cluster: down, run: remove("a"), deleted: storedKeys[:2]},
-		"eventual, node down":          {level: 6, cluster: down, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"the same before upgrade":      {level: 5, cluster: down, run: remove("c"), err: ErrNotStarted},
-		"eventual":                     {level: 6, run: remove("c"), deleted: storedKeys[2:3]},
-		"hints":                        {level: 6, cluster: hints, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"hints before upgrade":         {level: 5, cluster: hints, run: remove("c"), err: ErrNotStarted},
-		"migration":                    {level: 6, cluster: migrating, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"migration before upgrade":     {level: 5, cluster: migrating, run: remove("c"), deleted: storedKeys[2:3], err: errBucketsMoved},
-		"replica fails":                {level: 6, cluster: failing, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"filter, replica fails":        {level: 6, cluster: failing, run: keepA1, deleted: storedKeys[1:2], err: errTimeout},
-		"brief failure":                {level: 6, cluster: fakeCluster{failures: 3}, run: remove("a"), deleted: storedKeys[:2]},
-		"lasting failure":              {level: 6, cluster: fakeCluster{failures: 1000}, run: remove("a"), err: errTimeout},
+		"flush":                 {run: flush(0), flushed: []string{"app:a"}},
+		"filter":                {run: keepA1, deleted: storedKeys[1:3]},
+		"filter, node down":     {cluster: down, run: keepA1, err: ErrNotStarted},
+		"strong, node down":     {cluster: down, run: remove("a"), deleted: storedKeys[:2]},
+		"eventual, node down":   {cluster: down, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"eventual":              {run: remove("c"), deleted: storedKeys[2:3]},
+		"hints":                 {cluster: hints, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"migration":             {cluster: migrating, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"replica fails":         {cluster: failing, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"filter, replica fails": {cluster: failing, run: keepA1, deleted: storedKeys[1:2], err: errTimeout},
+		"brief failure":         {cluster: fakeCluster{failures: 3}, run: remove("a"), deleted: storedKeys[:2]},
+		"lasting failure":       {cluster: fakeCluster{failures: 1000}, run: remove("a"), err: errTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &tc.cluster
-			if err := tc.run(c.newDeleter(t, tc.level)); !errors.Is(err, tc.err) || !slices.Equal(c.deleted, tc.deleted) || !slices.Equal(c.flushed, tc.flushed) {
+			if err := tc.run(c.newDeleter(t, topology.MinFeatureLevel)); !errors.Is(err, tc.err) || !slices.Equal(c.deleted, tc.deleted) || !slices.Equal(c.flushed, tc.flushed) {
 				t.Errorf("%s: deleted %q, flushed %q, error %v", name, c.deleted, c.flushed, err)
 			}
 		})

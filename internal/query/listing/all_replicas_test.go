@@ -13,7 +13,6 @@ func TestListingOfAllReplicasFindsOnlyCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 16)
 		top := *c.Topology.Load()
-		top.RaisedLevel = topology.MaxFeatureLevel
 		top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
 		c.SetTopology(t, top)
 		for _, n := range c.Nodes {

@@ -7,7 +7,6 @@ import (
 	"unkai"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
-	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
 
@@ -66,12 +65,6 @@ func digestValues(k *unkai.Listed) {
 	for i := range k.Siblings {
 		k.Siblings[i].Value = digestValue(k.Siblings[i].Value)
 	}
-}
-
-// handleKeyDigests serves a node of release 0.7.0 or earlier, which requests Merkle tree digests for a backup. The
-// empty list means that there are none, so that node lists all keys.
-func handleKeyDigests(*wire.Reader) ([]byte, error) {
-	return wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, 0), nil
 }
 
 type noRetriesKey struct{}

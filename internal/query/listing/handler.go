@@ -61,7 +61,6 @@ func (l *Lister) Close() {
 func (l *Lister) RegisterHandlers(mux bucketrpc.Mux) {
 	mux[bucketrpc.MsgQuery] = l.trackRequests(l.handleQuery)
 	mux[bucketrpc.MsgListKeys] = l.trackRequests(l.fenceScan(l.handleListKeys))
-	mux[bucketrpc.MsgKeyDigests] = handleKeyDigests
 }
 
 // trackRequests counts the running calls of handle, and rejects requests once the lister is closed.

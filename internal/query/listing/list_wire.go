@@ -30,8 +30,8 @@ import (
 const (
 	wantValues  = 1 << iota // Include the values in the response
 	countValues             // Count the values against the byte limit, even if they are omitted. Their lengths may then be 0.
-	omitSizes               // The lengths of the values may be 0. 0.3.0 and earlier ignore this flag.
-	wantDigests             // With wantValues: send ValueDigests. 0.7.0 and earlier ignore this flag.
+	omitSizes               // The lengths of the values may be 0.
+	wantDigests             // With wantValues: send ValueDigests.
 )
 
 // Flags of a record.

@@ -106,7 +106,7 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	}
 	if q.Values && !q.Kept {
 		for i := range page.Keys {
-			StripTerms(&page.Keys[i])
+			stripTerms(&page.Keys[i])
 		}
 	}
 	return page, err
@@ -135,8 +135,8 @@ func (l *Lister) newPager(q *unkai.List) pager {
 	return p
 }
 
-// StripTerms removes the client-supplied index terms from the front of a key's values.
-func StripTerms(listed *unkai.Listed) {
+// stripTerms removes the client-supplied index terms from the front of a key's values.
+func stripTerms(listed *unkai.Listed) {
 	_, listed.Item.Value = terms.SplitRawValue(listed.Item.Value)
 	listed.Size = len(listed.Item.Value)
 	for i := range listed.Siblings {

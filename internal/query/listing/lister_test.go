@@ -15,10 +15,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
-	"unkai/internal/peer"
-	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
 )
@@ -440,29 +437,4 @@ func joinValues(it *unkai.Item, others []unkai.Item) string {
 		out += " and " + string(o.Value)
 	}
 	return out
-}
-
-// Nodes of an older release do not know the RPC. A listing succeeds if enough other replicas do,
-// and otherwise fails immediately with advice to upgrade.
-func TestListWithOldReleaseNodes(t *testing.T) {
-	w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 4)), model: map[string]modelValue{}}
-	for range 100 {
-		w.writeRandomKey()
-	}
-	oldNodes, send := 0, w.Nodes[0].Send
-	w.Nodes[0].Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-		if bucketrpc.Kind(q[0]) >= bucketrpc.MsgListKeys && int(to) > 3-oldNodes {
-			return nil, &peer.RemoteError{Text: errcode.MalformedMessageText}
-		}
-		return send(ctx, to, q)
-	}
-	for oldNodes = range 3 {
-		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{})
-		if oldNodes < 2 && (err != nil || len(p.Keys) == 0) {
-			t.Errorf("with %d old nodes: %d keys, %v", oldNodes, len(p.Keys), err)
-		}
-		if oldNodes == 2 && (err == nil || !strings.Contains(err.Error(), "upgrade it first")) {
-			t.Errorf("with %d old nodes: %v", oldNodes, err)
-		}
-	}
 }

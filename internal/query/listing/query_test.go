@@ -64,12 +64,6 @@ func (w *modelCluster) addIndexes(fields ...string) {
 	w.t.Helper()
 	top := *w.Topology.Load()
 	var err error
-	if top.FeatureLevel() < topology.MaxFeatureLevel {
-		if top, err = top.RaiseFeatureLevel(topology.MaxFeatureLevel); err != nil {
-			w.t.Fatal(err)
-		}
-		w.SetTopology(w.t, top)
-	}
 	for _, f := range fields {
 		if top, err = w.Topology.Load().AddIndex(nil, f); err != nil {
 			w.t.Fatal(err)

@@ -20,7 +20,7 @@ import (
 //	4 topology epoch   8 first hash   8 last hash   4 max keys   4 max bytes
 //	list of prefixes, each encoded as a key
 //	list of conditions: 4 index number, list of ranges (24 first term, 24 last term)
-//	without conditions, from feature level 7: the prefix of the keys to omit, encoded as a key
+//	without conditions: the prefix of the keys to omit, encoded as a key
 //
 // The response, after the status, which is StatusUnknown while an index is being built:
 //

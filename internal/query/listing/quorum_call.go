@@ -10,7 +10,6 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/distance"
-	"unkai/internal/core/errcode"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -28,7 +27,6 @@ const (
 var (
 	errNotReplica  = errors.New("the node does not store the bucket in this topology")
 	errCorrupt     = errors.New("the node has corrupt records")
-	errOldRelease  = errors.New("the node runs a release that cannot list keys; upgrade it first")
 	errUnreachable = errors.New("the node appears to be down")
 )
 
@@ -67,8 +65,8 @@ func (l *Lister) newQuorumCall(
 	return p
 }
 
-// withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses. An old release and an invalid
-// query (unkai.ErrQuestion) are permanent failures. A context from WithoutRetries allows one attempt.
+// withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses. An invalid query
+// (unkai.ErrQuestion) is a permanent failure. A context from WithoutRetries allows one attempt.
 func withRetries(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
@@ -81,7 +79,7 @@ func withRetries(ctx context.Context, do func(context.Context) error) error {
 		if err != nil && prevErr != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return prevErr // The timeout interrupted this attempt, so its error is less informative
 		}
-		if err == nil || errors.Is(err, errOldRelease) || errors.Is(err, unkai.ErrQuestion) {
+		if err == nil || errors.Is(err, unkai.ErrQuestion) {
 			return err
 		}
 		if wait.Sleep(ctx, retryInterval) != nil {
@@ -184,9 +182,6 @@ func (p *quorumCall) callReplica(ctx context.Context, id unkai.NodeID, values bo
 	q := append(bucketrpc.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
 	reply, err := p.callNode(ctx, id, q)
 	if err != nil {
-		if errcode.Of(err) == errcode.MalformedMessage {
-			err = errOldRelease
-		}
 		return nil, err
 	}
 	in := wire.NewReader(reply)

@@ -9,7 +9,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/rediskey"
-	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -41,7 +40,7 @@ func (p *pager) canSearch() bool {
 	hasFilter := len(q.Prefixes)+len(q.Except) > 0
 	isKeysOnly := q.KeysOnly && !q.Values
 	needsBucketRequests := q.AllReplicas || len(q.Only) > 0
-	return hasFilter && isKeysOnly && !needsBucketRequests && p.View().FeatureLevel() >= topology.SparseListingLevel
+	return hasFilter && isKeysOnly && !needsBucketRequests
 }
 
 // searchNodes is like listRanges for as many buckets as the nodes search in one request. After an error

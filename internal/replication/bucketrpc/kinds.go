@@ -28,12 +28,12 @@ const (
 	MsgPending
 	MsgSummary
 	MsgTransferCompressed
-	MsgWatermark  // sent only if there are always-writable keys
-	MsgListKeys   // 0.1.0 rejects this kind and the next as malformed
-	MsgKeyDigests // sent only by 0.7.0 and earlier
-	MsgQuery      // covers all buckets of a node; needs feature level 2
-	_             // 0.7.0 and earlier send this kind only to each other
-	MsgPurge      // needs feature level 4
+	MsgWatermark // sent only if there are always-writable keys
+	MsgListKeys
+	_        // Unused
+	MsgQuery // covers all buckets of a node
+	_        // Unused
+	MsgPurge
 )
 
 // Status says whether a replica could serve a request about a bucket.

@@ -27,8 +27,8 @@ func TestEveryKindHasOneHandler(t *testing.T) {
 		}
 	}
 	for k := bucketrpc.MsgRoots; k <= bucketrpc.MsgPurge; k++ {
-		const retiredKind = bucketrpc.MsgPurge - 1 // Releases before 0.8.0 request their change journals with it
-		if k == retiredKind && handlers[k] == 0 {
+		isUnused := k == bucketrpc.MsgQuery-1 || k == bucketrpc.MsgQuery+1
+		if isUnused && handlers[k] == 0 {
 			continue
 		}
 		if handlers[k] != 1 {

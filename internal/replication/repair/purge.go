@@ -2,12 +2,10 @@ package repair
 
 import (
 	"context"
-	"math"
 	"slices"
 
 	"unkai"
 	"unkai/internal/core/quorum"
-	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
@@ -21,7 +19,7 @@ import (
 const (
 	purgeRefused = iota
 	purgeConfirmed
-	purgeSuperseded // The replica has a later record; sent from topology.LaterRecordLevel
+	purgeSuperseded // The replica has a later record
 )
 
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
@@ -47,14 +45,10 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		// A running Paxos round must not conclude from a missing record that the key never had a value.
 		r.Replica.AnnouncePurge(&tombstones[i])
 	}
-	fetch := r.fetchCanPurge
-	if r.View().FeatureLevel() < topology.LaterRecordLevel {
-		fetch = r.probeCanPurge
-	}
 	responses := make([][]byte, len(route.Members))
 	bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) error {
 		if id != r.Self {
-			responses[i] = fetch(ctx, id, b, route.Epoch, tombstones)
+			responses[i] = r.fetchCanPurge(ctx, id, b, route.Epoch, tombstones)
 		}
 		return nil // a failed call leaves its response short
 	})
@@ -95,33 +89,6 @@ func (r *Repairer) fetchCanPurge(
 	return responses
 }
 
-// probeCanPurge is fetchCanPurge for a replica that may run 0.5.0, which also confirms if it has a later
-// record. Two more probes detect that. One raises the tombstone's ballot by 1, and the other has the maximum epoch.
-// A replica with a later record confirms just the first, because records are ordered by epoch and then by ballot.
-// A replica with the tombstone refuses the first. A replica without a value ignores the epoch, and confirms the second.
-func (r *Repairer) probeCanPurge(
-	ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone,
-) []byte {
-	responses := r.fetchCanPurge(ctx, to, b, e, tombstones)
-	var probes []sweep.Tombstone
-	for _, t := range tombstones[:len(responses)] {
-		nextBallot, lastEpoch := t, t
-		nextBallot.Ballot++
-		lastEpoch.Epoch = math.MaxUint32
-		probes = append(probes, nextBallot, lastEpoch)
-	}
-	probed := r.fetchCanPurge(ctx, to, b, e, probes)
-	responses = responses[:len(probed)/2]
-	for i := range responses {
-		coversNextBallot := probed[2*i] == purgeConfirmed
-		coversLastEpoch := probed[2*i+1] == purgeConfirmed
-		if responses[i] == purgeConfirmed && coversNextBallot && !coversLastEpoch {
-			responses[i] = purgeSuperseded
-		}
-	}
-	return responses
-}
-
 func appendTombstones(request []byte, tombstones []sweep.Tombstone) []byte {
 	request = wire.AppendU32(request, uint32(len(tombstones)))
 	for _, t := range tombstones {
@@ -153,7 +120,7 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 		switch reason := r.Replica.CheckPurge(b, &tombstones[i]); {
 		case reason == sweep.NotBlocked:
 			out = append(out, purgeConfirmed)
-		case reason == sweep.BlockedByLaterRecord && r.View().FeatureLevel() >= topology.LaterRecordLevel:
+		case reason == sweep.BlockedByLaterRecord:
 			out = append(out, purgeSuperseded)
 		default:
 			out = append(out, purgeRefused)
@@ -169,9 +136,8 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 // the given epoch. The replicas' Merkle trees then stay equal. A replica that misses the request
 // purges the tombstones in its own sweep.
 func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []sweep.Tombstone) {
-	top := r.View()
-	route := top.Route(b)
-	if top.FeatureLevel() < topology.PurgeLevel || route.Epoch != epoch || len(route.Members) == 1 {
+	route := r.View().Route(b)
+	if route.Epoch != epoch || len(route.Members) == 1 {
 		return
 	}
 	for chunk := range slices.Chunk(tombstones, maxKeys) {

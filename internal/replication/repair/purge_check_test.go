@@ -7,7 +7,6 @@ import (
 	"unkai"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
-	"unkai/internal/core/wire"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
@@ -40,7 +39,6 @@ func TestCanPurgeCombinesResponses(t *testing.T) {
 		{nil, nil, sweep.BlockedByUnresponsive},
 	}
 	c, n := newLedCluster(t)
-	c.Topology.Load().RaisedLevel = topology.LaterRecordLevel
 	tombstones := []sweep.Tombstone{c.tombstone(t, c.keyInLeaf(0, 0), 1)}
 	var selected [4]int // By node
 	intercept(n, func(x *exchange) {
@@ -104,7 +102,6 @@ func TestCanPurgeNeedsStableReachableReplicas(t *testing.T) {
 		},
 	} {
 		c, n := newLedCluster(t)
-		c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
 		tombstone := c.tombstone(t, c.keyInLeaf(0, 0), 1, 2, 3)
 		var announced []uint64
 		n.Local.WatchPurges(func(hash uint64) { announced = append(announced, hash) })
@@ -119,66 +116,27 @@ func TestCanPurgeNeedsStableReachableReplicas(t *testing.T) {
 	}
 }
 
-// Release 0.5.0 reads "later record" as a confirmation, so a replica sends it only from its feature level on.
-func TestLaterRecordBlocksPurgeAtEveryLevel(t *testing.T) {
-	for level, want := range map[int]byte{topology.LaterRecordLevel - 1: 0, topology.LaterRecordLevel: 2} {
-		c, n := newLedCluster(t)
-		c.Topology.Load().RaisedLevel = level
-		c.setReplicas(t, 1, 2)
-		later, stale := c.keyInLeaf(0, 0), c.keyInLeaf(0, 1)
-		c.store(t, later, "v", 9, 2)
-		c.store(t, stale, "v", 4, 2)
-		var first []byte
-		intercept(n, func(x *exchange) {
-			if first == nil {
-				first = slices.Clone(x.response)
-			}
-		})
-		got := n.CanPurge(t.Context(), 0, []sweep.Tombstone{c.tombstone(t, later, 1), c.tombstone(t, stale, 1)})
-		if !slices.Equal(first, []byte{0, want, 0}) || got[0].Node != 2 || got[1].Node != 2 {
-			t.Errorf("level %d: got response %x and blockers %+v", level, first, got)
-		}
-	}
-}
-
-// Below that level, probes tell apart the states in which 0.5.0 confirms a purge.
-func TestProbesDetectLaterRecordOnOldRelease(t *testing.T) {
+func TestLaterRecordBlocksPurge(t *testing.T) {
 	c, n := newLedCluster(t)
-	c.Topology.Load().RaisedLevel = topology.LaterRecordLevel - 1
 	c.setReplicas(t, 1, 2)
-	tombstones := []sweep.Tombstone{c.tombstone(t, c.keyInLeaf(0, 0), 1)}
-	var first byte
-	var probes []byte
+	later, stale := c.keyInLeaf(0, 0), c.keyInLeaf(0, 1)
+	c.store(t, later, "v", 9, 2)
+	c.store(t, stale, "v", 4, 2)
+	var first []byte
 	intercept(n, func(x *exchange) {
-		in := wire.NewReader(x.request[bucketrpc.HeaderLen:])
-		if x.response = []byte{0, first}; in.U32() == 2 {
-			x.response = append([]byte{0}, probes...)
+		if first == nil {
+			first = slices.Clone(x.response)
 		}
 	})
-	for name, tc := range map[string]struct {
-		first  byte
-		probes []byte // For the next ballot and for the last epoch
-		want   sweep.BlockReason
-	}{
-		"same tombstone":       {1, []byte{0, 0}, sweep.NotBlocked},
-		"purged this one":      {1, []byte{0, 1}, sweep.NotBlocked},
-		"purged a later one":   {1, []byte{1, 1}, sweep.NotBlocked},
-		"later record":         {1, []byte{1, 0}, sweep.BlockedByLaterRecord},
-		"older record":         {0, []byte{0, 0}, sweep.BlockedByStaleReplica},
-		"write between probes": {0, []byte{1, 0}, sweep.BlockedByStaleReplica},
-		"probes fail":          {1, nil, sweep.BlockedByUnresponsive},
-	} {
-		first, probes = tc.first, tc.probes
-		if got := n.CanPurge(t.Context(), 0, tombstones)[0]; got.Reason != tc.want {
-			t.Errorf("%s: got %+v, want reason %d", name, got, tc.want)
-		}
+	got := n.CanPurge(t.Context(), 0, []sweep.Tombstone{c.tombstone(t, later, 1), c.tombstone(t, stale, 1)})
+	if !slices.Equal(first, []byte{0, 2, 0}) || got[0].Node != 2 || got[1].Node != 2 {
+		t.Errorf("got response %x and blockers %+v", first, got)
 	}
 }
 
 // A response after a failed request would be attributed to the wrong tombstones.
 func TestCanPurgeStopsAtFailedRequest(t *testing.T) {
 	c, n := newLedCluster(t)
-	c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
 	c.setReplicas(t, 1, 2)
 	tombstones := slices.Repeat([]sweep.Tombstone{c.tombstone(t, c.keyInLeaf(0, 0), 1, 2)}, 2*repair.MaxKeys+1)
 	requests := 0
@@ -194,14 +152,12 @@ func TestCanPurgeStopsAtFailedRequest(t *testing.T) {
 	}
 }
 
-func TestPurgeOnPeersNeedsLevelAndEpoch(t *testing.T) {
+func TestPurgeOnPeersNeedsCurrentEpoch(t *testing.T) {
 	for _, tc := range []struct {
-		level        int
 		isStale      bool
 		wantRequests int64
-	}{{topology.PurgeLevel - 1, false, 0}, {topology.PurgeLevel, true, 0}, {topology.PurgeLevel, false, 2}} {
+	}{{true, 0}, {false, 2}} {
 		c, n := newLedCluster(t)
-		c.Topology.Load().RaisedLevel = tc.level
 		tombstone := c.tombstone(t, c.keyInLeaf(0, 0), 1, 2, 3)
 		if tc.isStale {
 			c.setReplicas(t, 1, 2, 3)

@@ -7,13 +7,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/register"
-	"unkai/internal/core/topology"
-	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
-	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
 )
 
@@ -45,18 +41,17 @@ func (c *cluster) readWithout(t *testing.T, reader, down int) string {
 
 // A delete and an append have each reached one replica. The third has missed the key, and has purged others.
 func TestUnchosenTombstoneCausesNoMiss(t *testing.T) {
-	forEachPurgeRule(t, func(t *testing.T, c *cluster) {
-		c.acceptOn(t, "v", strideBallot(1, 1), 0, 1)
-		c.acceptOn(t, "", strideBallot(3, 2), 1)
-		c.acceptOn(t, "v+", strideBallot(5, 1), 0)
-		if err := c.Nodes[2].Local.RaiseMinBallot(c.NewCall("k").Bucket, strideBallot(4, 3)); err != nil {
-			t.Fatal(err)
-		}
-		c.sweepAll(t)
-		if first, second := c.readWithout(t, 1, 0), c.readWithout(t, 0, 2); first != second {
-			t.Errorf("two reads returned %q and %q", first, second)
-		}
-	})
+	c := newCluster(t, 3, 16)
+	c.acceptOn(t, "v", strideBallot(1, 1), 0, 1)
+	c.acceptOn(t, "", strideBallot(3, 2), 1)
+	c.acceptOn(t, "v+", strideBallot(5, 1), 0)
+	if err := c.Nodes[2].Local.RaiseMinBallot(c.NewCall("k").Bucket, strideBallot(4, 3)); err != nil {
+		t.Fatal(err)
+	}
+	c.sweepAll(t)
+	if first, second := c.readWithout(t, 1, 0), c.readWithout(t, 0, 2); first != second {
+		t.Errorf("two reads returned %q and %q", first, second)
+	}
 }
 
 // delayedPrepare is a replica that calls before when a prepare arrives.
@@ -73,31 +68,30 @@ func (d delayedPrepare) Prepare(c *replica.Call) bool {
 // A replica that has missed a delete returns the deleted value with its promise, and then accepts a later
 // value. The other replicas must still return the tombstone to the same prepare.
 func TestPurgeDuringPrepareRestoresNoValue(t *testing.T) {
-	forEachPurgeRule(t, func(t *testing.T, c *cluster) {
-		first := c.View().Route(c.NewCall("k").Bucket).Members[0] // It receives the prepare first
-		stale := int(first) - 1
-		others := []int{(stale + 1) % 3, (stale + 2) % 3}
-		c.acceptOn(t, "deleted", strideBallot(1, 1), 0, 1, 2)
-		c.acceptOn(t, "", strideBallot(3, 2), others...)
-		overtake := sync.OnceFunc(func() {
-			c.acceptOn(t, "later", strideBallot(100, 3), stale)
-			c.sweepAll(t)
-		})
-		appender := coordinator.New(coordinator.Config{
-			Self:       first,
-			Local:      c.Nodes[stale].Local,
-			Remote:     func(id unkai.NodeID) coordinator.Replica { return delayedPrepare{c.Nodes[id-1].Local, overtake} },
-			Topology:   c.View,
-			Now:        c.Now.Load,
-			MinCounter: 10 * unkai.Stride,
-			MaxValue:   100,
-			Timeout:    time.Minute,
-		})
-		r := nodetest.RunOps(appender, unkai.Op{Kind: unkai.Append, Key: []byte("k"), Value: []byte("+")})[0]
-		if got := c.readWithout(t, others[0], stale); got != "" {
-			t.Errorf("the append returned %v, and the key has the value %q", r.Status, got)
-		}
+	c := newCluster(t, 3, 16)
+	first := c.View().Route(c.NewCall("k").Bucket).Members[0] // It receives the prepare first
+	stale := int(first) - 1
+	others := []int{(stale + 1) % 3, (stale + 2) % 3}
+	c.acceptOn(t, "deleted", strideBallot(1, 1), 0, 1, 2)
+	c.acceptOn(t, "", strideBallot(3, 2), others...)
+	overtake := sync.OnceFunc(func() {
+		c.acceptOn(t, "later", strideBallot(100, 3), stale)
+		c.sweepAll(t)
 	})
+	appender := coordinator.New(coordinator.Config{
+		Self:       first,
+		Local:      c.Nodes[stale].Local,
+		Remote:     func(id unkai.NodeID) coordinator.Replica { return delayedPrepare{c.Nodes[id-1].Local, overtake} },
+		Topology:   c.View,
+		Now:        c.Now.Load,
+		MinCounter: 10 * unkai.Stride,
+		MaxValue:   100,
+		Timeout:    time.Minute,
+	})
+	r := nodetest.RunOps(appender, unkai.Op{Kind: unkai.Append, Key: []byte("k"), Value: []byte("+")})[0]
+	if got := c.readWithout(t, others[0], stale); got != "" {
+		t.Errorf("the append returned %v, and the key has the value %q", r.Status, got)
+	}
 }
 
 // unacknowledgedAccept is a replica whose responses to accepts are lost.
@@ -130,7 +124,6 @@ func TestPurgedProposalIsNotRepeated(t *testing.T) {
 			}
 			c.wantTombstones(t, 0, 0, 0)
 		})
-		c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
 		self := c.View().PrimaryCoordinator(c.View().LocateKey([]byte("k"), new(unkai.Placement)))
 		setter := coordinator.New(coordinator.Config{
 			Self:  self,
@@ -152,60 +145,13 @@ func TestPurgedProposalIsNotRepeated(t *testing.T) {
 
 // Repair replaces the tombstone that a later record blocks.
 func TestTombstonesOfDifferentBallotsArePurged(t *testing.T) {
-	forEachPurgeRule(t, func(t *testing.T, c *cluster) {
-		c.acceptOn(t, "", strideBallot(1, 1), 0)
-		c.acceptOn(t, "", strideBallot(3, 2), 1, 2)
-		c.sweepAll(t)
-		c.wantTombstones(t, 1, 1, 1)
-		c.RebuildTrees(t)
-		c.runPass(t)
-		c.sweepAll(t)
-		c.wantTombstones(t, 0, 0, 0)
-	})
-}
-
-// forEachPurgeRule runs a test after an upgrade, during one, and with peers that respond like 0.5.0.
-func forEachPurgeRule(t *testing.T, test func(*testing.T, *cluster)) {
-	for name, level := range map[string]int{
-		"upgraded":  topology.MaxFeatureLevel,
-		"upgrading": topology.CollectionsLevel,
-		"0.5.0":     topology.CollectionsLevel,
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 3, 16)
-			c.Topology.Load().RaisedLevel = level
-			if name == "0.5.0" {
-				c.respondLikeOldRelease(t)
-			}
-			test(t, c)
-		})
-	}
-}
-
-// respondLikeOldRelease makes each replica confirm a purge also if it has a later record.
-func (c *cluster) respondLikeOldRelease(t *testing.T) {
-	for _, n := range c.Nodes {
-		send := n.Send
-		n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
-			in := wire.NewReader(request)
-			if bucketrpc.Kind(in.U8()) != bucketrpc.MsgCanPurge {
-				return send(ctx, to, request)
-			}
-			peer := c.Nodes[to-1]
-			minBallot := peer.Local.MinBallot(unkai.Bucket(in.U16()))
-			in.U32() // The bucket's epoch
-			reply := []byte{byte(bucketrpc.StatusOK)}
-			for range in.U32() {
-				in.U64() // The hash
-				tombstone := register.State{Accepted: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32())}
-				rec := c.StoredRecord(t, peer, string(in.Key()))
-				confirms := !tombstone.IsNewerThan(rec.Epoch, rec.Ballot)
-				if rec.Ballot == 0 {
-					confirms = tombstone.Accepted <= max(minBallot, rec.Promise)
-				}
-				reply = append(reply, wire.FlagIf(confirms, 1))
-			}
-			return reply, in.Finish()
-		}
-	}
+	c := newCluster(t, 3, 16)
+	c.acceptOn(t, "", strideBallot(1, 1), 0)
+	c.acceptOn(t, "", strideBallot(3, 2), 1, 2)
+	c.sweepAll(t)
+	c.wantTombstones(t, 1, 1, 1)
+	c.RebuildTrees(t)
+	c.runPass(t)
+	c.sweepAll(t)
+	c.wantTombstones(t, 0, 0, 0)
 }

@@ -19,15 +19,10 @@ import (
 
 // deleteSteadily deletes keys for at least 30 seconds while all sweepers and repairers run. It returns the
 // number of requests of each kind.
-func deleteSteadily(t *testing.T, level int) (requests map[bucketrpc.Kind]int64) {
+func deleteSteadily(t *testing.T) (requests map[bucketrpc.Kind]int64) {
 	var counts [256]atomic.Int64
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		top, err := c.Topology.Load().RaiseFeatureLevel(level)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c.SetTopology(t, top)
 		c.RebuildTrees(t)
 		for _, n := range c.Nodes {
 			send := n.Send
@@ -66,18 +61,9 @@ func deleteSteadily(t *testing.T, level int) (requests map[bucketrpc.Kind]int64)
 }
 
 func TestPurgesStartNoRepairs(t *testing.T) {
-	separate, together := deleteSteadily(t, 3), deleteSteadily(t, topology.MaxFeatureLevel)
-	for _, kind := range []bucketrpc.Kind{bucketrpc.MsgDigests, bucketrpc.MsgListVersions, bucketrpc.MsgCanPurge, bucketrpc.MsgPurge} {
-		t.Logf("kind %d: %d requests at feature level 3, %d at level 4", kind, separate[kind], together[kind])
-	}
-	if separate[bucketrpc.MsgPurge] != 0 || separate[bucketrpc.MsgListVersions] == 0 {
-		t.Error("at feature level 3, each replica must purge separately, which repair notices")
-	}
-	if together[bucketrpc.MsgListVersions] != 0 {
-		t.Error("repair listed records although the replicas purge together")
-	}
-	if together[bucketrpc.MsgCanPurge] > separate[bucketrpc.MsgCanPurge]*2/3 {
-		t.Error("all replicas still collect their own confirmations")
+	requests := deleteSteadily(t)
+	if requests[bucketrpc.MsgPurge] == 0 || requests[bucketrpc.MsgListVersions] != 0 {
+		t.Errorf("the replicas must purge together, so that repair lists no records; got the requests %v", requests)
 	}
 }
 

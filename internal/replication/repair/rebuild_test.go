@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 )
@@ -55,7 +54,6 @@ func TestBucketsThatNeedScan(t *testing.T) {
 			wrap := func(e store.Engine) store.Engine { return snapshotEngine{e, tc.stats, countScan} }
 			c, n := newLedCluster(t, wrap)
 			if tc.hasNamespace {
-				c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
 				top, err := c.Topology.Load().SetNamespace([]byte("a"), 2, 2, 1)
 				if err != nil {
 					t.Fatal(err)

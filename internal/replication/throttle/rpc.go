@@ -27,8 +27,7 @@ type Report struct {
 	LatencyRatio  float64 `json:"strain"`
 	SlowReceiver  bool    `json:"slow"`
 	ReportedRatio float64 `json:"told"` // the client latency ratio that senders to this node pace by
-	// RebuildRatio replaces ReportedRatio for copies that restore a missing replica. Releases
-	// before 0.3.0 send neither it nor Rebuilding.
+	// RebuildRatio replaces ReportedRatio for copies that restore a missing replica.
 	RebuildRatio float64 `json:"rebuild_ratio,omitempty"`
 	Rebuilding   bool    `json:"rebuilding,omitempty"`
 }

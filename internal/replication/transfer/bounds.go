@@ -37,8 +37,7 @@ func (s *sender) sendBounds(ctx context.Context) error {
 	return nil
 }
 
-// encodeBounds returns one request for each part of the bounds that is not zero. The parts have separate kinds of
-// message, because release 0.1.0 has no watermark.
+// encodeBounds returns one request for each part of the bounds that is not zero.
 func (s *sender) encodeBounds(bounds purge.Bounds) (requests [][]byte) {
 	if bounds.MinBallot != 0 {
 		header := bucketrpc.NewRequest(bucketrpc.MsgMinBallot, s.bucket, s.route.Epoch)

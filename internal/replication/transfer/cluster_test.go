@@ -142,7 +142,6 @@ func (c *scriptedCluster) corruptAndRebuild(t *testing.T, key string) {
 func (c *scriptedCluster) makeAlwaysWritable(t *testing.T) {
 	t.Helper()
 	c.Now.Store(time.Now().AddDate(30, 0, 0).UnixMilli())
-	c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
 	top, err := c.Topology.Load().SetNamespace([]byte("cart"), 1, 1, c.Now.Load())
 	var counts []topology.KeyCount
 	for _, n := range top.Nodes {

@@ -24,7 +24,7 @@ const (
 /v1/backup/sync  wait until this node has the current settings
 `
 	// maxBackupRequestBytes limits the request body, which the node holds in memory. An update sends a few hundred
-	// KiB of fingerprints. Releases up to 0.7.0 send digests, which grow with the number of keys.
+	// KiB of fingerprints.
 	maxBackupRequestBytes = 64 << 20
 	// backupStallTimeout is how long a backup transfer may make no progress.
 	// It frees the connection of a client that has stopped, without limiting the duration of a backup.

@@ -97,25 +97,21 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 		unreachable, err := deleter.PredictUnreachable(r.Context(), q.prefix)
 		return api.DeleteEstimate{
 			KeyCount:      api.KeyCount{Count: n.Keys, Margin: n.Within},
-			DeleteWarning: newDeleteWarning(unreachable, deleter.KeepsLateWrites(q.prefix)),
+			DeleteWarning: newDeleteWarning(unreachable),
 		}, err
 	})
 	return nil
 }
 
-// newDeleteWarning describes the nodes that a delete does not reach. keepsLateWrites means that the cluster
-// keeps what such a node writes to the prefix after the delete. That requires topology.LateWritesLevel.
-func newDeleteWarning(unreachable []unkai.NodeID, keepsLateWrites bool) (w api.DeleteWarning) {
+// newDeleteWarning describes the nodes that a delete does not reach.
+func newDeleteWarning(unreachable []unkai.NodeID) (w api.DeleteWarning) {
 	for _, id := range unreachable {
 		w.Unreachable = append(w.Unreachable, id.String())
 	}
 	if len(unreachable) > 0 {
 		w.Warning = "unreachable or lagging nodes: " + strings.Join(w.Unreachable, ", ") +
-			". If such a node is still running, it serves the old always-writable keys until it reconnects. "
-		if !keepsLateWrites {
-			w.Warning += "Its writes to this prefix until then are lost, even those after the delete. "
-		}
-		w.Warning += "Stop it or move its clients to other nodes."
+			". If such a node is still running, it serves the old always-writable keys until it reconnects. " +
+			"Stop it or move its clients to other nodes."
 	}
 	return w
 }
@@ -134,12 +130,11 @@ func (s *Server) runDelete(w http.ResponseWriter, r *http.Request, deleter *bulk
 	if q.progress {
 		w.Header().Set("Content-Type", "application/x-ndjson")
 	}
-	keepsLateWrites := deleter.KeepsLateWrites(q.prefix)
 	err := deleter.Delete(r.Context(), q.prefix, func(p bulkdelete.Progress) {
 		state = api.DeleteProgress{
 			Deleted:       p.Deleted,
 			Fraction:      p.Fraction,
-			DeleteWarning: newDeleteWarning(p.Unreachable, keepsLateWrites),
+			DeleteWarning: newDeleteWarning(p.Unreachable),
 		}
 		if q.progress {
 			sendState()
@@ -148,11 +143,7 @@ func (s *Server) runDelete(w http.ResponseWriter, r *http.Request, deleter *bulk
 	event := auditEventOf(r)
 	event.Detail = fmt.Sprint("deleted=", state.Deleted)
 	if len(state.Unreachable) > 0 {
-		label := " discards_later_writes_on="
-		if keepsLateWrites {
-			label = " unreachable="
-		}
-		event.Detail += label + strings.Join(state.Unreachable, ",")
+		event.Detail += " unreachable=" + strings.Join(state.Unreachable, ",")
 	}
 	state.Done = err == nil
 	if err != nil {

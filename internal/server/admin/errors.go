@@ -34,7 +34,6 @@ var statusByCode = map[errcode.Code]int{
 	errcode.UnknownHost:         http.StatusMisdirectedRequest,
 	errcode.TooManyLogins:       http.StatusTooManyRequests,
 	errcode.Internal:            http.StatusInternalServerError,
-	errcode.UpgradeRequired:     http.StatusNotImplemented,
 	errcode.NotReady:            http.StatusServiceUnavailable,
 	errcode.Overloaded:          http.StatusServiceUnavailable,
 	errcode.Unavailable:         http.StatusServiceUnavailable,

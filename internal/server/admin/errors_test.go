@@ -47,7 +47,6 @@ func TestErrorsHaveCodes(t *testing.T) {
 		"412 precondition_failed":  sendRequest(keys, "PUT", keysPath+"changed", "v", "If-Match", `"1"`),
 		"413 value_too_large":      sendRequest(keys, "PUT", keysPath+"k", strings.Repeat("v", 1001)),
 		"415 unsupported_encoding": sendRequest(keys, "PUT", keysPath+"k", "v", "Content-Encoding", "gzip"),
-		"501 upgrade_required":     sendRequest(keys, "PUT", keysPath+"k", "v", termsHeader, "user=joe"),
 		"503 not_ready":            sendRequest(starting, "GET", "/readyz", ""),
 		"503 unavailable":          sendRequest(keys, "PUT", keysPath+"down", "v"),
 		"504 in_doubt":             sendRequest(keys, "PUT", keysPath+"doubt", "v"),

@@ -143,12 +143,6 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	// A deadline in the past interrupts the transfer.
 	session.AllowEviction(r.RemoteAddr, func() { s.setDeadlines(w, -time.Second, -time.Second) })
 	if r.Method == http.MethodPut {
-		if op.Kept && !clients.SupportsTerms() {
-			return httpError{
-				errcode.UpgradeRequired,
-				"not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade",
-			}
-		}
 		// op.Value already holds the explicit index terms, if any. The body follows them.
 		length := r.ContentLength
 		if length >= 0 {

@@ -73,9 +73,6 @@ type Config struct {
 	NodeAddress func(unkai.NodeID) string
 	// Lister lists keys. If it is nil, listing is unavailable.
 	Lister Lister
-	// SupportsTerms reports whether the cluster stores client-supplied index terms. nil means
-	// false.
-	SupportsTerms func() bool
 	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
 	Routes    func() *routes.Table
 	ClusterID func() uint64
@@ -117,9 +114,6 @@ func (s *Server) Config() Config { return s.cfg }
 
 // Limits returns the maximum key and value lengths.
 func (s *Server) Limits() (key, value int) { return s.cfg.MaxKeyLen, s.cfg.MaxValueLen }
-
-// SupportsTerms reports whether the cluster stores client-supplied index terms.
-func (s *Server) SupportsTerms() bool { return s.cfg.SupportsTerms != nil && s.cfg.SupportsTerms() }
 
 // Lister returns the key lister, or nil if listing is unavailable.
 func (s *Server) Lister() Lister { return s.cfg.Lister }

@@ -80,7 +80,7 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 	// A get needs op.Meta to win that right.
 	op.Meta = f.vivify || f.recache != 0
 	op.Siblings = f.siblings && f.value
-	op.Kept = op.Siblings && c.s.SupportsTerms()
+	op.Kept = op.Siblings
 	var tokens [maxFields][]byte
 	numFlags := splitFields(c.requests[len(c.requests)-1].flagTokens, &tokens)
 	if f.base64 { // The flag b only describes the key

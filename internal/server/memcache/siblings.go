@@ -14,25 +14,21 @@ import (
 // the value, and their length is a fourth token on the line. The line of a stale value ends with X.
 const (
 	maxSiblingsBlockLen = unkai.MaxValueLen // Bytes, including the header lines
-	badSiblings         = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY"
-	badTerms            = badSiblings + " TERMS" // Restore detects support for index terms by this text
+	// A restore recognizes a server that stores siblings and index terms by this text.
+	badSiblings = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY TERMS"
 )
 
 // parseSiblings parses the data block of ms with the V flag into items with raw values. If the block is invalid,
 // errText is the error reply.
 func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) {
 	base := c.s.TTLBase()
-	syntaxErr, maxTokens := badSiblings, 3
-	if c.s.SupportsTerms() {
-		syntaxErr, maxTokens = badTerms, 4
-	}
 	for len(block) > 0 {
 		line, rest, _ := bytes.Cut(block, []byte("\r\n"))
 		line, isStale := bytes.CutSuffix(line, []byte(" X"))
 		var f [maxFields][]byte
 		n := splitFields(line, &f)
-		if n < 3 || n > maxTokens || len(items) > unkai.MaxBeside {
-			return nil, syntaxErr
+		if n < 3 || n > 4 || len(items) > unkai.MaxBeside {
+			return nil, badSiblings
 		}
 		length, lengthOK := parseUint(f[0])
 		flags, flagsOK := parseUint(f[1])
@@ -42,12 +38,12 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 			var ok bool
 			termsLen, ok = parseUint(f[3])
 			if !ok || termsLen > length {
-				return nil, syntaxErr
+				return nil, badSiblings
 			}
 		}
 		isValidLine := lengthOK && flagsOK && expiryOK && flags <= math.MaxUint32
 		if !isValidLine || !startsWithValue(rest, length) {
-			return nil, syntaxErr
+			return nil, badSiblings
 		}
 		if length-termsLen > uint64(c.s.cfg.MaxValueLen) {
 			return nil, tooLarge
@@ -64,7 +60,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 		block = rest[length+2:]
 	}
 	if len(items) == 0 {
-		return nil, syntaxErr
+		return nil, badSiblings
 	}
 	return items, ""
 }

@@ -36,7 +36,7 @@ func TestSiblingsBlockIsValidated(t *testing.T) {
 
 // Appended or prepended data must carry no index terms, which would end up inside the value.
 func TestAppendWithSiblingsFlagDropsTerms(t *testing.T) {
-	c := startServer(t, func(c *frontend.Config) { c.SupportsTerms = func() bool { return true } }).dial(t)
+	c := startServer(t, nil).dial(t)
 	block := "6 0 0 3\r\na=1new\r\n"
 	for _, x := range []struct{ request, reply string }{
 		{"ms k 3\r\nold\r\n", "HD"},

@@ -19,15 +19,10 @@ func TestRepliesMatchRedis(t *testing.T) {
 		seed := *seedFlag + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newTestServer(t, allowNonAtomic)
-			comparison := redistest.Comparison{Seed: seed}
-			switch seed % 3 {
-			case 0:
-				comparison.OmitsCollections = true
-				s.setFeatureLevel(5)
-			case 1:
+			if seed%4 < 2 {
 				s.enablePrograms()
 			}
-			comparison.Run(t, s.dial(), redistest.Dial(t, addr))
+			redistest.Comparison{Seed: seed}.Run(t, s.dial(), redistest.Dial(t, addr))
 		})
 	}
 }

@@ -16,8 +16,7 @@ import (
 // a record only if they have the same hash tag in a namespace with that setting. The CROSSSLOT errors
 // reject requests that would lose their atomicity otherwise.
 
-// hashTagHint ends each CROSSSLOT error, until conn.explainCrossSlot replaces it. Nodes of release 0.7.0 send the
-// same text.
+// hashTagHint ends each CROSSSLOT error, until conn.explainCrossSlot replaces it.
 const hashTagHint = "give the keys one {tag} and run 'unkai namespace set PREFIX --hash-tags'"
 
 var (

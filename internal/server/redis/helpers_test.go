@@ -58,7 +58,7 @@ type testServer struct {
 
 func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *testServer {
 	s := &testServer{t: t, now: time.Now().UnixMilli(), items: map[string]unkai.Item{}}
-	s.setFeatureLevel(topology.CollectionsLevel)
+	s.setTopology(topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
 	shared := frontend.Config{
 		Handler:     s,
 		Lister:      s,
@@ -73,7 +73,6 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 	}
 	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.view, Timeout: time.Minute}
 	cfg.Network = new(peertest.Network)
-	cfg.AcceptsPrograms = func(unkai.NodeID) bool { return false }
 	for _, option := range options {
 		option(&shared, &cfg)
 	}
@@ -98,11 +97,6 @@ func (s *testServer) hasQueues() bool {
 }
 
 func allowNonAtomic(_ *frontend.Config, cfg *Config) { cfg.NonAtomic = true }
-
-func (s *testServer) setFeatureLevel(level int) {
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	s.setTopology(top.RaiseFeatureLevel(level))
-}
 
 func (s *testServer) view() *topology.View { return &s.top.Load().View }
 
@@ -137,6 +131,12 @@ func (s *testServer) pipe() *redistest.Client {
 }
 
 func (s *testServer) Do(b *unkai.Batch) {
+	if s.programs == nil && b.Ops[0].Kind == unkai.Program { // The server then uses its queues
+		for range b.Ops {
+			b.Results = append(b.Results, unkai.Result{Status: unkai.CannotRun})
+		}
+		return
+	}
 	s.batches.Add(1)
 	if b.Sender != nil {
 		s.batchesWithSender.Add(1)

@@ -18,6 +18,10 @@ type batchRecorder struct {
 func (r *batchRecorder) Do(b *unkai.Batch) {
 	var keys strings.Builder
 	for _, op := range b.Ops {
+		if op.Kind == unkai.Program { // The coordinator declines it, and the queue takes over
+			r.Handler.Do(b)
+			return
+		}
 		if op.Kind == unkai.Get {
 			keys.Write(op.Key)
 		} else {

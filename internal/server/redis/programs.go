@@ -7,7 +7,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
-	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
 )
@@ -91,10 +90,8 @@ func (s *Server) canRunInRound(procedures []*procedure) bool {
 	}
 	id := s.Peers.Load().KeyCoordinator(top, place)
 	bootID, ok := s.withoutScripts.Load(id)
-	if ok && bootID == s.Network.BootID(id) && slices.ContainsFunc(procedures, (*procedure).hasScript) {
-		return false
-	}
-	return top.SupportsPrograms() || s.AcceptsPrograms(id)
+	lacksScripts := ok && bootID == s.Network.BootID(id)
+	return !lacksScripts || !slices.ContainsFunc(procedures, (*procedure).hasScript)
 }
 
 // sendPrograms runs one operation for each of the first programs, and removes those that have finished.
@@ -141,7 +138,7 @@ func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
 		p.procedures = p.procedures[s.readOutput(res, sent):]
 	case res.Status == unkai.NeedsAllowance:
 		p.allowance = res.Size
-	case res.Status == unkai.CannotRun, lacksSpace(res), s.isRejectedByEarlierRelease(res):
+	case res.Status == unkai.CannotRun, lacksSpace(res):
 		if id := res.NodeWithoutScripts; id != 0 {
 			s.withoutScripts.Store(id, s.Network.BootID(id))
 		}
@@ -157,12 +154,6 @@ func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
 // the reads before that write, and its commit shows a cache how much to evict.
 func lacksSpace(res *unkai.Result) bool {
 	return res.Status == unkai.Failed && errors.Is(res.Err, store.ErrFull)
-}
-
-// isRejectedByEarlierRelease reports whether a failover may have reached a node before 0.6.0, which knows
-// no programs.
-func (s *Server) isRejectedByEarlierRelease(res *unkai.Result) bool {
-	return res.Status == unkai.Failed && !s.Topology().SupportsPrograms() && errors.As(res.Err, new(*peer.RemoteError))
 }
 
 // readOutput gives the first procedures their outcomes, and returns their number.

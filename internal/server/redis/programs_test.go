@@ -9,9 +9,7 @@ import (
 	"testing/synctest"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
 	"unkai/internal/store"
 	"unkai/internal/test/peertest"
@@ -19,10 +17,9 @@ import (
 
 const incrScript = "EVAL return(redis.call('incr',KEYS[1])) 1 k"
 
-// enablePrograms makes the server run procedures in rounds. Otherwise it uses its queues, as it does beside a
-// coordinator of an earlier release.
+// enablePrograms makes the server run procedures in rounds. Otherwise the coordinator cannot run them, and the server
+// uses its queues.
 func (s *testServer) enablePrograms() *testServer {
-	s.setFeatureLevel(topology.MaxFeatureLevel)
 	s.programs = NewInterpreter(s.front, InterpreterConfig{
 		Settings: Settings{Listen: ":0", Scripts: script.NewEngine()},
 		Self:     1,
@@ -87,11 +84,8 @@ func TestProgramRunsAtMostOnce(t *testing.T) {
 		{unkai.Result{Status: unkai.OK}, "-INDOUBT...", "$nil"}, // The output is malformed
 		{unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}, "-NOTAPPLIED...", "$nil"},
 		{unkai.Result{Status: unkai.Failed, Err: store.ErrFull}, ":1", `$"1"`},
-		{unkai.Result{Status: unkai.Failed, Err: &peer.RemoteError{}}, ":1", `$"1"`}, // From an earlier release
 	} {
-		s := newTestServer(t, func(_ *frontend.Config, cfg *Config) {
-			cfg.AcceptsPrograms = func(unkai.NodeID) bool { return true }
-		})
+		s := newTestServer(t).enablePrograms()
 		s.setIntercept(func(op *unkai.Op) *unkai.Result {
 			if op.Kind != unkai.Program {
 				return nil

@@ -68,16 +68,12 @@ func TestCommitNoticesTouch(t *testing.T) {
 	}
 }
 
-// An older node would ignore CompareExpiry, so EXPIRE must change the CAS unique.
-func TestExpireIsTouchOnlyAfterUpgrade(t *testing.T) {
-	for level, wantTouch := range map[int]bool{5: false, 6: true} {
-		s := newTestServer(t)
-		s.setFeatureLevel(level)
-		before := s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k")}).Item.CAS
-		s.pipe().Want("EXPIRE k 5; GETEX k EX 9; TTL k", ":9")
-		if after := s.apply(&unkai.Op{Key: []byte("k")}).Item.CAS; (after == before) != wantTouch {
-			t.Errorf("level %d: the CAS unique went from %d to %d", level, before, after)
-		}
+func TestExpireKeepsCASUnique(t *testing.T) {
+	s := newTestServer(t)
+	before := s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k")}).Item.CAS
+	s.pipe().Want("EXPIRE k 5; GETEX k EX 9; TTL k", ":9")
+	if after := s.apply(&unkai.Op{Key: []byte("k")}).Item.CAS; after != before {
+		t.Errorf("the CAS unique went from %d to %d", before, after)
 	}
 }
 

@@ -43,7 +43,6 @@ var refusals = []refusal{
 	{secondKey, "crossslot_atomic", remedyOneKey},
 	{rediscmd.TooLarge, "too_large", "raise --max-value or store less in one key"},
 	{groupTooLarge, "too_large", "raise --max-value or store less under one hash tag"},
-	{rediscmd.NeedsUpgrade, "needs_upgrade", "upgrade all nodes and gateways; then run 'unkai upgrade finish'"},
 	{notStrong, "always_writable", "move the key to a strong namespace"},
 	{eventualInMulti, "always_writable", remedyNonAtomic},
 	{notQueued, "in_transaction", "send the command outside MULTI"},

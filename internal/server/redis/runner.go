@@ -33,11 +33,10 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 func (r *procedureRunner) newEnv() rediscmd.Env {
 	top := r.topology()
 	return rediscmd.Env{
-		Now:               r.shared.Now(),
-		TTLLead:           r.shared.TTLLead(),
-		MaxValueLen:       r.shared.MaxValueLen,
-		Seed:              rand.Uint64(),
-		AllowsCollections: top.FeatureLevel() >= topology.CollectionsLevel,
-		AwaitsBackup:      top.DataLoss.Epoch != 0,
+		Now:          r.shared.Now(),
+		TTLLead:      r.shared.TTLLead(),
+		MaxValueLen:  r.shared.MaxValueLen,
+		Seed:         rand.Uint64(),
+		AwaitsBackup: top.DataLoss.Epoch != 0,
 	}
 }

@@ -48,7 +48,6 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/setting"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/rediscmd"
@@ -101,9 +100,6 @@ type Config struct {
 	Network  peer.Network
 	Peers    peers.Source
 	Topology func() *topology.View
-	// AcceptsPrograms reports whether a node runs a release that knows programs. It is used until the
-	// feature level shows that all do.
-	AcceptsPrograms func(unkai.NodeID) bool
 	// ServesStrongKeys, if set, returns false while clients of strong keys should use another node.
 	ServesStrongKeys func() bool
 	// Roles is nil without a Sentinel port.

@@ -215,13 +215,3 @@ func TestScriptsGetDistinctTimes(t *testing.T) {
 	const record = "EVAL redis.call('hset','k',table.concat(redis.call('time')),1) 0; "
 	newTestServer(t).dial().Want(strings.Repeat(record, 100)+"HLEN k", ":100")
 }
-
-func TestCollectionsNeedFinishedUpgrade(t *testing.T) {
-	s := newTestServer(t)
-	s.setFeatureLevel(topology.CollectionsLevel - 1)
-	c := s.pipe()
-	for _, request := range []string{"LPUSH k a", "SADD k a", "ZINCRBY k 1 a", "EVAL redis.call('zadd','k',1,'a') 0"} {
-		c.Want(request, "-UNSUPPORTED ERR lists, sets and sorted sets need 'unkai upgrade finish'...")
-	}
-	c.Want("EXISTS k", ":0")
-}

@@ -105,9 +105,9 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 }
 
 // canTouch reports whether an expiration time may change without a procedure. A touch would make the key's running
-// queue retry, and the commit of a node before 0.4.0 would not notice it.
+// queue retry.
 func (c *conn) canTouch(key []byte) bool {
-	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(c.s.recordID(key)) {
+	if !c.s.queues.isBusy(c.s.recordID(key)) {
 		return true
 	}
 	return c.s.isEventual(key) // It has no procedures that write

@@ -16,7 +16,7 @@ import (
 // value size, and procedures. Its output has one outcome for each procedure that has run.
 //
 // A program for a group has further fields: the keyContext of each procedure, the key of each watched version,
-// and the database of each call. Release 0.6.0 gets no such program, because groups need a later feature level.
+// and the database of each call.
 
 const (
 	// maxProgramBytes is the size at which a program takes no further procedure.

@@ -2,7 +2,6 @@ package sentinel
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -44,16 +43,13 @@ func (e *election) countVotes(id unkai.NodeID) (n int) {
 }
 
 // selectCandidate returns the offer to vote for, or the zero value. It runs before own is set. A master that
-// has a majority stays among equally fit nodes, so that a returning node causes no second switch. Release
-// 0.6.0 lacks that rule, so it applies only if all members can vote.
+// has a majority stays among equally fit nodes, so that a returning node causes no second switch.
 func (e *election) selectCandidate(members []member) offer {
 	var best, incumbent offer
-	canAllVote := true
 	for _, m := range members {
 		if !m.isUp() {
 			continue
 		}
-		canAllVote = canAllVote && m.hasRoles()
 		if compareOffers(m.offer, best) < 0 {
 			best = m.offer
 		}
@@ -63,7 +59,7 @@ func (e *election) selectCandidate(members []member) offer {
 	}
 	otherVotes := e.countVotes(e.current)
 	hasMajority := otherVotes > 0 && 2*(otherVotes+1) > e.eligible
-	if canAllVote && hasMajority && incumbent.rank() == best.rank() {
+	if hasMajority && incumbent.rank() == best.rank() {
 		return incumbent
 	}
 	return best
@@ -127,11 +123,7 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 	others := d.cfg.listReachablePeers()
 	agreements := peer.FanOut(ctx, others, callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
 		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
-		if err != nil {
-			// 0.6.0 and earlier lack the method, and must not block a switch.
-			return errors.As(err, new(*peer.RemoteError))
-		}
-		return !response.ReachesAny
+		return err == nil && !response.ReachesAny
 	})
 	supporters := 1 // This node
 	for _, agrees := range agreements {

@@ -53,7 +53,7 @@ type offer struct {
 	// Since is the cluster time at which Fitness last changed. It rises with each change.
 	Since int64 `json:"since"`
 
-	// Sequence rises with each change of the offer. Release 0.6.0 sets none of these fields.
+	// Sequence rises with each change of the offer.
 	Sequence uint64 `json:"sequence"`
 	// Vote is the node that it prefers, and Master is the one that it names. Each may be 0.
 	Vote   unkai.NodeID `json:"vote,omitempty"`

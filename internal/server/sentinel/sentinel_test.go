@@ -28,7 +28,7 @@ type testPort struct {
 	demotions int
 }
 
-// secondOffer is that of release 0.6.0, so node 1 decides alone.
+// secondOffer has no vote, so node 1 decides alone.
 var secondOffer = offer{BootID: 1, Name: "m", Redis: "[::2]:6379", Sentinel: "b:26379", Fitness: Fit, Since: 200}
 
 func newTestPort(t *testing.T) *testPort {
@@ -282,16 +282,6 @@ func TestUnfitProcessReplacesItsEarlierOffer(t *testing.T) {
 	p.recordOffer(2, starting.refreshView().self.offer)
 	if got := p.offers[2]; got.BootID != 2 || got.Fitness != Unfit {
 		t.Errorf("the offer is %+v", got)
-	}
-}
-
-// Release 0.6.0 always selects the oldest offer, and no vote changes that.
-func TestIncumbentYieldsWhileAnEarlierReleaseRuns(t *testing.T) {
-	oldest := offer{node: 1, Fitness: Fit, Since: 1}
-	incumbent := offer{node: 2, Fitness: Fit, Since: 2, Sequence: 1, Vote: 2}
-	e := election{current: 2, voters: []offer{incumbent}, eligible: 2}
-	if got := e.selectCandidate([]member{{oldest}, {incumbent}}); got.node != oldest.node {
-		t.Errorf("selected node %v", got.node)
 	}
 }
 

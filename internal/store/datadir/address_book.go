@@ -42,7 +42,7 @@ type Address struct {
 	// that the node has lost.
 	PrevAnnouncedAt int64 `json:"before,omitempty"`
 	// HostPort is a host name and port that locate the node after Peer has changed. It is empty if
-	// the node has none or runs release 0.1.0.
+	// the node has none.
 	HostPort string `json:"name,omitempty"`
 }
 
@@ -191,7 +191,7 @@ func (b *AddressBook) mergePeerLocked(id unkai.NodeID, a Address) {
 	if isOutdated || exceedsLimit || a.Peer == "" {
 		return
 	}
-	mayOmitHostPort := a.HostPort == "" && a.Peer == old.Peer // the sender may run release 0.1.0
+	mayOmitHostPort := a.HostPort == "" && a.Peer == old.Peer // An old address book has none
 	if mayOmitHostPort || len(a.HostPort) > maxHostPortLen {
 		a.HostPort = old.HostPort
 	}

@@ -65,7 +65,7 @@ type identity struct {
 // All directory formats have the same files. The format equals the cluster's feature level, so
 // that a release with a lower maximum level refuses to open the directory.
 const (
-	oldestFormat = topology.MinFeatureLevel
+	oldestFormat = topology.FirstFeatureLevel
 	newestFormat = topology.MaxFeatureLevel
 )
 
@@ -235,17 +235,25 @@ func (d *Directory) RaiseFormat(format int) error {
 	return err
 }
 
+// The first directory formats in which the store may write each of its formats. A recovery writes to a store before the
+// cluster raises the format of an old directory.
+const (
+	blobFileFormat       = 4
+	extendedRecordFormat = 6
+	duePageFormat        = 8
+)
+
 // AllowsBlobFiles reports whether the format keeps out the releases that cannot handle blob files in
 // the store.
-func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(topology.BlobFileLevel) }
+func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(blobFileFormat) }
 
 // AllowsExtendedRecords reports whether the format keeps out the releases that cannot read a
 // store.Extension.
-func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(topology.ExtendedRecordLevel) }
+func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(extendedRecordFormat) }
 
 // AllowsDuePages reports whether the format keeps out the releases that would ignore the pages of the store's
 // due index.
-func (d *Directory) AllowsDuePages() bool { return d.hasFormat(topology.DuePageLevel) }
+func (d *Directory) AllowsDuePages() bool { return d.hasFormat(duePageFormat) }
 
 func (d *Directory) hasFormat(format int64) bool { return d.durableFormat.Load() >= format }
 

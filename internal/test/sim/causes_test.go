@@ -56,7 +56,7 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 		cfg.Resize = cfg.Seed%5 == 0
 		cfg.ChangeRouting = cfg.Zones > 1
 		if cfg.Seed%4 < 2 {
-			cfg.FeatureLevel = topology.MaxFeatureLevel - 1
+			cfg.FeatureLevel = topology.MinFeatureLevel
 		}
 		if cfg.Seed%3 == 0 {
 			cfg.EventualW = 1

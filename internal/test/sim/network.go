@@ -114,12 +114,6 @@ func (e *endpoint) IsAlive(id unkai.NodeID) bool { return id != e.id && e.BootID
 // WatchLiveness implements peer.Network.
 func (e *endpoint) WatchLiveness(onChange func()) { e.onLivenessChange = onChange }
 
-// SupportsReads implements gateway.Network.
-func (e *endpoint) SupportsReads(id unkai.NodeID) bool { return e.IsAlive(id) }
-
-// SupportsPrograms implements gateway.Network.
-func (*endpoint) SupportsPrograms(unkai.NodeID) bool { return true }
-
 // BootID implements peer.Network.
 func (e *endpoint) BootID(id unkai.NodeID) uint64 {
 	if id == e.id {

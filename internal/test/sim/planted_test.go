@@ -171,8 +171,8 @@ var plantedBugs = []plantedBug{
 	}}, outage("outbound_partition")},
 	{"siblings are ordered by their dots", 10, []edit{{
 		"internal/datapath/eventual/local_update.go",
-		"	if bt.top.SupportsVersionStamps() {",
-		"	if !PLANTED && bt.top.SupportsVersionStamps() {",
+		"	env.ChangedSinceLoss = ",
+		"	if PLANTED {\n		env.Clock = 0\n	}\n	env.ChangedSinceLoss = ",
 	}}, outage("repeated_restarts")},
 	{"a fallback coordinator starts a counter entry for each increment and folds them", 10, []edit{
 		{

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/clients/adminclient"
-	"unkai/internal/core/topology"
 )
 
 // This file restores the settings of namespaces.
@@ -58,24 +57,10 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 	req.MaxBytes = nilIfZero(placeholder)
 	req.HashTags = nilIfZero(ns.HashTags) // It cannot change once the namespace has keys
 	err := applySetting(ctx, t, formatNamespace(*ns), t.admin.ChangeNamespace, req)
-	if placeholder == 0 {
-		return err
-	}
-	if err == nil {
+	if placeholder != 0 && err == nil {
 		t.placeholders[ns.Prefix] = placeholder
-		return nil
 	}
-	// A repeated restore leaves an existing namespace alone, so it could not add what this one omits.
-	if ns.HashTags || t.featureLevel >= topology.SettingsLevel {
-		return err
-	}
-	// Release 0.2.0 has no limits, but can still keep the consistency mode.
-	t.skipped = append(t.skipped, err)
-	req.MaxBytes = nil
-	if req.R == 0 && !req.HasSettings() { // The default namespace needs nothing else.
-		return nil
-	}
-	return applySetting(ctx, t, formatNamespace(*ns)+" without its settings", t.admin.ChangeNamespace, req)
+	return err
 }
 
 // restoreNamespaceSettings applies the routing options and eviction of the namespaces that a restore

@@ -87,7 +87,7 @@ func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
 			return nil, m.err
 		}
 		if err := m.selectRecords(ctx, m.readChunk()); err != nil {
-			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission and release 0.5.0 or later: %w",
+			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission: %w",
 				err)
 		}
 	}

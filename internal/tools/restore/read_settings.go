@@ -13,7 +13,7 @@ import (
 // This file reads the settings that a backup saves: namespaces, indexes, users and job settings.
 
 // ReadClusterSettings reads the cluster's settings from the first node that has the current ones, and exports all of
-// them. Nodes of release 0.2.0 and earlier omit password hashes. If no node can confirm its settings, the result has
+// them. If no node can confirm its settings, the result has
 // MayBeOutdated set.
 func ReadClusterSettings(
 	ctx context.Context, client adminclient.Client, nodes []string,

@@ -23,9 +23,12 @@ func startSettingsServer(t *testing.T, n int, isStalled bool, syncStatus int) st
 			w.WriteHeader(syncStatus)
 			_, err = w.Write([]byte("{}"))
 		case "/v1/status":
+			status.Verdict = api.NewVerdict(nil, nil)
 			err = json.NewEncoder(w).Encode(status)
 		case "/v1/nodes":
-			err = json.NewEncoder(w).Encode(api.NodeList{Nodes: make([]api.Node, 3)})
+			err = json.NewEncoder(w).Encode(api.NodeList{
+				Nodes: make([]api.Node, 3), FaultTolerance: new(api.FaultTolerance), Verdict: api.NewVerdict(nil, nil),
+			})
 		case "/v1/namespaces":
 			err = json.NewEncoder(w).Encode(api.NamespaceList{N: n})
 		default:

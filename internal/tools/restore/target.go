@@ -48,7 +48,6 @@ type Target struct {
 	Report func(line string)
 
 	admin         adminclient.Client // Client, but without a login whose user does not exist yet
-	featureLevel  int                // of the target; set by connect
 	skipped       []error            // settings that could not be restored, and that the keys do not depend on
 	cleanUp       func() error       // removes the temporary user; nil if there is none
 	temporaryUser string             // the same for each repetition of a restore
@@ -133,16 +132,11 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 	if err != nil {
 		return "", err
 	}
-	same := stats["unkai_cluster"] == all.Cluster
-	if stats["unkai_cluster"] == "" { // release 0.2.0 or earlier, whose gateways cannot be checked
-		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
-	}
-	if !same {
+	if stats["unkai_cluster"] != all.Cluster {
 		return "", fmt.Errorf(
 			"the HTTP address %s and --endpoint belong to different clusters: check --http and UNKAI_HTTP",
 			t.Client.Address)
 	}
-	t.featureLevel = all.FeatureLevel
 	return all.Cluster, nil
 }
 

@@ -14,7 +14,6 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/clients/adminclient"
-	"unkai/internal/core/errcode"
 )
 
 // An open cluster is one that does not require authentication. The limits of namespaces stay pending until the keys
@@ -42,7 +41,7 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
 				t.notef("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
-		case u.LacksHash(): // Nodes of release 0.2.0 do not export hashes
+		case u.LacksHash(): // The earliest backups have no hashes
 			t.skipped = append(t.skipped, fmt.Errorf(
 				"cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'",
 				u.Name))
@@ -56,10 +55,6 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 			}
 			what := fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ",")))
 			err := applySetting(ctx, t, what, t.admin.ChangeUser, req)
-			if errcode.IsUnknownField(err) {
-				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'",
-					u.Name, t.Client.Address)
-			}
 			if err != nil {
 				t.skipped = append(t.skipped, err)
 			}

@@ -208,7 +208,7 @@ function gatewaysPanel(d) {
   if (!list.length) return element('p.quiet', null, `${pluralize(d.gateways, 'gateway')}; details unknown`)
   const row = g => {
     const r = g.report, p99 = r?.process && Math.max(r.latencies?.reads?.p99_seconds || 0, r.latencies?.writes?.p99_seconds || 0)
-    const details = r ? [`${g.address}, version `, userText(r.version), `, up ${formatDuration(r.uptime_seconds)}`] : 'runs an earlier release or has not reported yet'
+    const details = r ? [`${g.address}, version `, userText(r.version), `, up ${formatDuration(r.uptime_seconds)}`] : 'has not reported recently'
     return element('tr', null,
       element('td', null, element('span.name', {title: r ? `listens on ${escapeInvisible(r.listen)}` : ''}, userText(gatewayName(g))), element('div.quiet', null, details)),
       figureCells(headings, r ? [...processFigures(r.reads_per_second + r.writes_per_second, p99, r.failures, r.process), number(r.connections)] : []))

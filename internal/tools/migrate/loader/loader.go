@@ -99,11 +99,10 @@ type Loader struct {
 	started     time.Time
 	support     serverSupport // Probed for the first record that needs more than one plain value
 
-	lacksCollections bool // The cluster cannot store Redis lists, sets and sorted sets
-	lacksStale       bool // The server cannot store a value as stale
-	namespaces       namespaceTable
-	memcached        string // The endpoint, if the server is a memcached
-	evictions        int64  // Of that memcached, before the first record
+	lacksStale bool // The server cannot store a value as stale
+	namespaces namespaceTable
+	memcached  string // The endpoint, if the server is a memcached
+	evictions  int64  // Of that memcached, before the first record
 
 	mu             sync.Mutex // Guards the following fields
 	counts         Counts
@@ -156,7 +155,6 @@ func (l *Loader) readEndpointStats(ctx context.Context, endpoint string) error {
 	r := bufio.NewReader(conn)
 	stats, err := readPlainStats(conn, r)
 	l.clock = parseClock(stats)
-	l.lacksCollections = lacksCollections(stats)
 	l.lacksStale = lacksStale(stats)
 	if stats["libevent"] != "" && stats["unkai_version"] == "" {
 		l.memcached, l.evictions = endpoint, parseStat(stats, "evictions")
@@ -189,9 +187,6 @@ func (l *Loader) Add(r *records.Record) error {
 	switch n := len(r.Key); {
 	case n == 0 || n > unkai.MaxKeyLen:
 		l.recordRejection(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
-		return l.err()
-	case l.lacksCollections && rediskey.IsCollection(r.Flags):
-		l.recordRejection(r.Key, "lists, sets and sorted sets need release 0.5.0 and 'unkai upgrade finish'")
 		return l.err()
 	case l.cfg.IsImport && !rediskey.IsString(r.Flags) && l.Namespace(r.Key).IsAlwaysWritable:
 		l.recordRejection(r.Key, "clients could not change this "+rediskey.TypeName(r.Flags)+

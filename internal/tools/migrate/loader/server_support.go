@@ -35,8 +35,7 @@ func fitsOneRequest(r *records.Record) bool {
 	return len(r.Siblings) <= unkai.MaxBeside && r.Size() <= maxMultiValueBytes
 }
 
-// supportFor returns how a record can be stored. Release 0.1.0 and memcached accept only one value,
-// without index terms.
+// supportFor returns how a record can be stored. memcached accepts only one value, without index terms.
 func (l *Loader) supportFor(r *records.Record) serverSupport {
 	isPlainValue := len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value)
 	if isPlainValue || !fitsOneRequest(r) {
@@ -60,14 +59,6 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 		}
 	}
 	return l.support
-}
-
-// lacksCollections reports whether stats come from an Unkai cluster that may have nodes which would treat
-// a Redis collection as a string.
-// The feature level states which features all nodes support. The statistic kai_node identifies Unkai.
-func lacksCollections(stats map[string]string) bool {
-	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // Release 0.4.0 and earlier do not report it
-	return stats["kai_node"] != "" && level < topology.CollectionsLevel
 }
 
 // lacksStale reports whether stats come from a server that would store a stale value as a valid one.
