@@ -217,7 +217,7 @@ const (
 	Miss                     // The item does not exist
 	Exists                   // The item's CAS unique did not match
 	NotStored                // The precondition of Add, Replace, Append or Prepend failed
-	NotNumber                // Increment or Decrement of a value that is not a number, or any edit of a Redis collection
+	NotNumber                // Arithmetic on a value that is not a number, or any edit of a Redis collection
 	TooLarge                 // The result would exceed the maximum value size
 	Failed                   // Failed and certainly had no effect ("not applied")
 	InDoubt                  // Failed, but may have taken effect ("in doubt")

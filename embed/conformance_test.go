@@ -319,7 +319,8 @@ func appendByte(current []client.Item) (item client.Item, _ error) {
 
 func testUnindexed(t *testing.T, tg target) {
 	ctx := t.Context()
-	for prefix, condition := range map[string]string{indexedPrefix + tg.prefix: "age=7", eventualPrefix + tg.prefix: "items=7"} {
+	for prefix, condition := range map[string]string{indexedPrefix + tg.prefix: "age=7",
+		eventualPrefix + tg.prefix: "items=7"} {
 		must(t, tg.Set(ctx, newItem(prefix+"a:plain", `{"age":7,"items":7}`)))
 		must(t, tg.Set(ctx, newItem(prefix+"a:other", `{}`)))
 		must(t, tg.Set(ctx, newItem(prefix+"b:compressed", "\x1f\x8b\x08")))

@@ -22,7 +22,8 @@ func TestBulkChangeKeepsConcurrentWrites(t *testing.T) {
 	export, rest, _ := strings.Cut(readRecipes(t, "MIGRATION.md", "### Change many keys")[0], " &&\njq")
 	runRecipe(t, n, dir, export, 0)
 	n.Want("INCR price:written; DEL price:deleted; PERSIST price:touched; INCRBY price:doubled 10; INCR price:{t}2; SET price:local2 11", "+OK")
-	runRecipe(t, n, dir, "jq"+rest, 1, "stored 4 keys", "price:deleted price:doubled price:local2 price:written price:{t}2")
+	runRecipe(t, n, dir, "jq"+rest, 1, "stored 4 keys",
+		"price:deleted price:doubled price:local2 price:written price:{t}2")
 	n.Want("MGET price:plain price:written price:deleted price:touched price:{t}1 price:{t}2 price:local1 price:local2",
 		`*[ $"20" $"11" $nil $"20" $"20" $"11" $"20" $"11" ]`)
 	n.Want("EXPIRETIME price:plain", ":4000000000")
@@ -30,7 +31,8 @@ func TestBulkChangeKeepsConcurrentWrites(t *testing.T) {
 
 	runRecipe(t, n, dir, `unkai export price:plain | jq -c '.expires = 4000000001' | unkai import json - --if-unchanged`, 0)
 	n.Want("EXPIRETIME price:plain", ":4000000001")
-	runRecipe(t, n, dir, `echo '{"key":"price:plain","value":"0"}' | unkai import json - --if-unchanged`, 1, "cas: missing")
+	runRecipe(t, n, dir, `echo '{"key":"price:plain","value":"0"}' | unkai import json - --if-unchanged`, 1,
+		"cas: missing")
 
 	runRecipe(t, n, dir, "unkai import json prices.jsonl --keep-existing", 0, "stored 1 key")
 	n.Want("MGET price:deleted price:written", `*[ $"10" $"11" ]`)

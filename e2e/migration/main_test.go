@@ -79,7 +79,8 @@ func (n *target) start(t *testing.T) {
 // run runs a command against the node, checks its exit code and output, and returns that on one line.
 func (n *target) run(t *testing.T, code int, command string, phrases ...string) string {
 	t.Helper()
-	out := harness.RunProgram(t, code, harness.BinaryPath(t), append(strings.Fields(command), "--http", n.node.HTTPAddr)...)
+	out := harness.RunProgram(t, code, harness.BinaryPath(t),
+		append(strings.Fields(command), "--http", n.node.HTTPAddr)...)
 	expectPhrases(t, out, phrases...)
 	return out
 }
@@ -170,7 +171,8 @@ func readAll(t *testing.T, addr string) map[string]string {
 			kinds := c.Pipeline(requests...)
 			requests = nil
 			for i, key := range keys {
-				requests = append(requests, slices.Insert(slices.Clone(reads[kinds[i]]), 1, key), []string{"PEXPIRETIME", key})
+				requests = append(requests, slices.Insert(slices.Clone(reads[kinds[i]]), 1, key),
+					[]string{"PEXPIRETIME", key})
 			}
 			replies := c.Pipeline(requests...)
 			for i, key := range keys {

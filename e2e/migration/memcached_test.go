@@ -92,7 +92,8 @@ func TestImportRepeatsAnLRUCrawlThatMissesKeys(t *testing.T) {
 		old := startScriptedMemcached(t, func(request string) string {
 			switch request {
 			case "stats":
-				return fmt.Sprintf("STAT version %s\r\nSTAT curr_items 2\r\nSTAT moves_to_warm %d\r\nEND", test.version, crawls)
+				return fmt.Sprintf("STAT version %s\r\nSTAT curr_items 2\r\nSTAT moves_to_warm %d\r\nEND",
+					test.version, crawls)
 			case "lru_crawler metadump hash":
 				return "BADCLASS invalid class id"
 			case "lru_crawler metadump all":
@@ -131,7 +132,8 @@ func TestWayBackToMemcachedLosesNoKeySilently(t *testing.T) {
 	from, file := startTarget(t), filepath.Join(t.TempDir(), "keys.jsonl")
 	moveBack := func(old *harness.Process, code int, phrase string) {
 		from.run(t, 0, "export --output "+file)
-		expectPhrases(t, harness.RunProgram(t, code, harness.BinaryPath(t), "import", "json", file, "--endpoint", old.Addr), phrase)
+		expectPhrases(t,
+			harness.RunProgram(t, code, harness.BinaryPath(t), "import", "json", file, "--endpoint", old.Addr), phrase)
 	}
 	old := harness.StartMemcached(t)
 	from.Want("SET near v EX 9000", "+OK")

@@ -94,7 +94,8 @@ func TestImportFindsDatabasesThatInfoOmits(t *testing.T) {
 	t.Parallel()
 	from := startRedis(t)
 	from.Want("SET a 1; SELECT 3; SET b 2", "+OK")
-	relay := startRelay(t, from.addr, func(line []byte) []byte { return bytes.Replace(line, []byte(":keys="), []byte(" Keys="), 1) })
+	relay := startRelay(t, from.addr,
+		func(line []byte) []byte { return bytes.Replace(line, []byte(":keys="), []byte(" Keys="), 1) })
 	to := startTarget(t)
 	to.run(t, 0, "import redis --check "+relay, "Sampled 2 of 2 keys")
 	to.run(t, 0, "import redis redis://"+relay+"/3", "stored 1 key")

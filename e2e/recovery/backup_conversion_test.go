@@ -43,7 +43,8 @@ func TestInterruptedUpdateAfterConversionKeepsAllKeys(t *testing.T) {
 	c.RunWhenReady(node, "backup", dir)
 	c.convertToHashTags(node)
 	var requests atomic.Int32
-	c.ExpectCLI(1, "did not finish", startBackupProxy(t, node, func() bool { return requests.Add(1) < 24 }), "backup", dir)
+	c.ExpectCLI(1, "did not finish", startBackupProxy(t, node, func() bool { return requests.Add(1) < 24 }), "backup",
+		dir)
 
 	target := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
 	target.GrowTo(1)

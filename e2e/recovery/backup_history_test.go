@@ -150,7 +150,8 @@ func TestMergeInWrongOrderIsReported(t *testing.T) {
 	})
 	c.ExpectCLI(2, "--merge", survivor, "recover", "--acknowledge")
 	c.ExpectCLI(0, "stored 200 keys", survivor, "restore", older, "--merge")
-	c.ExpectCLI(1, "200 of the keys, which a client or the merge of an older backup", survivor, "restore", newer, "--merge")
+	c.ExpectCLI(1, "200 of the keys, which a client or the merge of an older backup", survivor, "restore", newer,
+		"--merge")
 	c.ExpectCLI(0, "stored 0 keys", survivor, "restore", older, "--merge")
 	c.MustRunCLI(survivor, "restore", newer, "--prefix=key", "--overwrite")
 	c.expectAll(survivor, "tuesday")

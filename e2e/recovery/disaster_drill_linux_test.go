@@ -292,7 +292,8 @@ func (d *drill) makeMistake(rng *rand.Rand) {
 		func() { restore("--merge") },
 		func() { restore("--suspect-buckets") },
 		func() {
-			d.gaveUpBackup = strings.Contains(run("recover", "--acknowledge", "--yes"), "no backup was merged") || d.gaveUpBackup
+			d.gaveUpBackup = strings.Contains(run("recover", "--acknowledge", "--yes"), "no backup was merged") ||
+				d.gaveUpBackup
 		},
 		d.launchReplacement,
 		d.fillDisk,

@@ -30,7 +30,8 @@ func (c disasterCluster) expectKept(m *harness.Member, version string) {
 		c.t.Fatalf("the status names no kept files:\n%s", status)
 	}
 	out, err := exec.Command(harness.BinaryPath(c.t), strings.Fields(commands[len(commands)-1][1])...).Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && strings.Contains(string(exit.Stderr), "may lack the latest") {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok &&
+		strings.Contains(string(exit.Stderr), "may lack the latest") {
 		err = nil // One replica cannot know of later writes
 	}
 	if n := strings.Count(string(out), `"value":"`+version); err != nil || n != disasterKeys {

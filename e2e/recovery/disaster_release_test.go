@@ -44,7 +44,8 @@ func TestRecoveryOfEarlierReleaseContinues(t *testing.T) {
 		var command *harness.Process
 		harness.Eventually(t, "the recovery starts", func() error {
 			if command == nil || command.HasExited() { // The lost node may have seemed reachable
-				command = harness.StartProcess(t, "unkai recover", old, "recover", "--yes", lost, "--http", c.Members[1].HTTPAddr)
+				command = harness.StartProcess(t, "unkai recover", old, "recover", "--yes", lost, "--http",
+					c.Members[1].HTTPAddr)
 			}
 			if !strings.Contains(c.Members[1].Output.String(), "suspending this node") {
 				return harness.ErrNotYet

@@ -73,7 +73,8 @@ func TestSystemdDoesNotRepeatSavedBackup(t *testing.T) {
 	for name, redirect := range outputFailures {
 		t.Run(name, func(t *testing.T) {
 			j := newScheduledJob(t)
-			final := strings.Fields(findInFile(t, "packaging/unkai-backup.service", `RestartPreventExitStatus=(.*)`)[0][0])
+			final := strings.Fields(findInFile(t, "packaging/unkai-backup.service",
+				`RestartPreventExitStatus=(.*)`)[0][0])
 			for range 3 {
 				if slices.Contains(final, j.runScript("sh "+harness.RepoPath("packaging/backup.sh")+redirect)) {
 					break
@@ -98,7 +99,10 @@ func TestCronJobDoesNotRepeatSavedBackup(t *testing.T) {
 				if code == "0" {
 					container, code = "upload", j.runScript(upload)
 				}
-				matches := func(rule []string) bool { return rule[0] == container && (rule[2] == code) == (rule[1] == "In") }
+				matches := func(rule []string) bool {
+					return rule[0] == container &&
+						(rule[2] == code) == (rule[1] == "In")
+				}
 				if slices.ContainsFunc(rules, matches) {
 					break
 				}

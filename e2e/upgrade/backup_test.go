@@ -157,7 +157,8 @@ func TestBackupsDuringUpgrade(t *testing.T) {
 		}
 		c.MustRunCLI(c.Members[0], "upgrade", "finish", "--yes")
 		s.backUp(current, dir, current)
-		if out := harness.RunProgram(t, 1, old, "backup", dir, "--http", s.node.HTTPAddr); !strings.Contains(out, "newer release") {
+		out := harness.RunProgram(t, 1, old, "backup", dir, "--http", s.node.HTTPAddr)
+		if !strings.Contains(out, "newer release") {
 			t.Errorf("the old command has printed %q", out)
 		}
 	})

@@ -85,7 +85,8 @@ func choosePendingJoin(t *testing.T, managers []*harness.Member) unkai.NodeID {
 	next.RaisedLevel = base.RaisedLevel // The earlier release has proposed it
 	must(next.Seal())
 	ballot := paxos.Ballot{Counter: 1000, Node: base.Nodes[0].ID}
-	vote, err := json.Marshal(paxos.State{Epoch: next.Epoch, Promised: ballot, Accepted: ballot, Value: next.EncodeDelta(base)})
+	state := paxos.State{Epoch: next.Epoch, Promised: ballot, Accepted: ballot, Value: next.EncodeDelta(base)}
+	vote, err := json.Marshal(state)
 	must(err)
 	for _, m := range managers {
 		must(datadir.File(filepath.Join(m.Dir, "decree")).Save(vote))

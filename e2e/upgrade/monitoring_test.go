@@ -3,7 +3,6 @@ package upgrade
 import (
 	"errors"
 	"os/exec"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,7 +24,8 @@ func TestReportsDuringUpgrade(t *testing.T) {
 		first := c.Members[0]
 		c.StartGateway(c.Members[1].Peer)
 		args := []string{"gateway", "--join", c.Members[1].Peer, "--listen", harness.FreeAddr(t), "--http", "off"}
-		oldGateway := &harness.Member{Process: harness.StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)}
+		args = append(args, c.TimeoutFlags()...)
+		oldGateway := &harness.Member{Process: harness.StartProcess(t, "old gateway", old, args...)}
 		oldGateway.AwaitLog(t, `"msg":"serving"`)
 		c.ExpectCLI(3, "gateways of an earlier release", first, "upgrade", "finish", "--yes")
 

@@ -181,7 +181,8 @@ func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
 					c.lost, c.lostKeys = nil, map[string]bool{}
 				}
 				before, current := restoreValues(t, path), c.values()
-				r := &crashRecorder{path: path, rng: rand.New(rand.NewPCG(seed, 3)), durable: snapshot(t, path), synced: files{}}
+				r := &crashRecorder{path: path, rng: rand.New(rand.NewPCG(seed, 3)), durable: snapshot(t, path),
+					synced: files{}}
 				err := c.runRecorded(t, r, 1+rng.IntN(2*parts))
 				after := restoreValues(t, path)
 				for _, crash := range append(r.crashes, snapshot(t, path)) {

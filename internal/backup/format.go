@@ -29,12 +29,12 @@ const (
 	kindDigests    = 'S' // digests of a bucket's Merkle tree; skipped
 	kindRange      = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
 	kindKeys       = 'K' // keys; see WriteRange for their order
-	kindTerms      = 'T' // like K, with index terms before values; the first build of 0.2.0 rejects it
+	kindTerms      = 'T' // like K, with index terms before values
 	kindChanges    = 'C' // individually changed keys; a key without values was deleted
 	kindKeysCAS    = 'V' // like T, with a CAS unique after each key
 	kindChangesCAS = 'W' // like C, with a CAS unique after each key
 	kindKeysStale  = 'X' // like V, with a byte after each expiration time that is 1 for a stale value
-	kindGap        = 'G' // Gap as JSON; release 0.3.0 reports it as corruption and reads on
+	kindGap        = 'G' // Gap as JSON
 	kindProgress   = 'N' // all hashes below this one were sent; only nodes send it
 	kindFooter     = 'F' // Footer as JSON; the last frame
 	kindError      = 'E' // an error message from the node, instead of the remaining frames

@@ -79,7 +79,8 @@ func TestCommandsAfterDataLoss(t *testing.T) {
 	checkLines := func(want []string, code int, args ...string) {
 		t.Helper()
 		out, _ := newTestApp().mustRun(t, code, args...)
-		if got := slices.Sorted(strings.FieldsSeq(casFields.ReplaceAllString(out, ""))); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		if got := slices.Sorted(strings.FieldsSeq(casFields.ReplaceAllString(out, ""))); !slices.Equal(got,
+			slices.Sorted(slices.Values(want))) {
 			t.Errorf("%v printed %q, want %q", args, got, want)
 		}
 	}

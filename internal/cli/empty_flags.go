@@ -27,7 +27,8 @@ func rejectEmptyFlags(cmd *cobra.Command, _ []string) error {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		isAllowed := slices.Contains(emptyFlags, f.Name) || slices.Contains(emptyFlags, cmd.Name()+" "+f.Name)
 		if !isAllowed && isEmptyFlag(f) {
-			errs = append(errs, fmt.Errorf("%s: the value is empty; check the shell's variables, or omit --%[1]s", f.Name))
+			errs = append(errs,
+				fmt.Errorf("%s: the value is empty; check the shell's variables, or omit --%[1]s", f.Name))
 		}
 	})
 	if len(errs) > 0 {

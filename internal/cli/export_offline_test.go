@@ -35,7 +35,8 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 	if got := sortedOutput(t, "export", "--data", dir); len(got) != 2 || !slices.Equal(got, online) {
 		t.Errorf("got %q, want %q", got, online)
 	}
-	if got := sortedOutput(t, "export", "--data", dir, "cart:"); !slices.Equal(got, []string{`{"key":"cart:n","value":"7"}`}) {
+	if got := sortedOutput(t, "export", "--data", dir, "cart:"); !slices.Equal(got,
+		[]string{`{"key":"cart:n","value":"7"}`}) {
 		t.Errorf("got %s", got)
 	}
 	if err := os.RemoveAll(filepath.Join(dir, "store")); err != nil {

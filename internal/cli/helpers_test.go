@@ -278,7 +278,8 @@ func addVerdict(t *testing.T, path, text string) string {
 	case strings.Contains(text, `"findings"`):
 		return text
 	case path == "/v1/status" && json.Unmarshal([]byte(text), &status) == nil:
-		derived.Verdict = api.NewVerdict(status.FaultTolerance, slices.Concat(status.ProcessFindings(), status.ClusterFindings()))
+		derived.Verdict = api.NewVerdict(status.FaultTolerance,
+			slices.Concat(status.ProcessFindings(), status.ClusterFindings()))
 	case path == "/v1/nodes" && json.Unmarshal([]byte(text), &list) == nil:
 		if list.FaultTolerance == nil {
 			list.FaultTolerance = deriveFaultTolerance(&list)

@@ -160,7 +160,8 @@ func TestImportKumofsRefusesAMissingOption(t *testing.T) {
 	n := startNode(t)
 	args := []string{"import", "kumofs", "../tools/migrate/kumofs/testdata/kumofs-flags-only.tch"}
 	checkContains(t, "preview", runExpecting(t, exitOK, append(args, "--print")...), "binary data")
-	checkContains(t, "refusal", runExpecting(t, exitUsage, append(args, endpointFlag(n))...), "binary data", "--expire=false")
+	checkContains(t, "refusal", runExpecting(t, exitUsage, append(args, endpointFlag(n))...), "binary data",
+		"--expire=false")
 	if got := runExpecting(t, exitOK, "export", httpFlag(n)); got != "" {
 		t.Errorf("the import has stored %s", got)
 	}

@@ -201,12 +201,14 @@ func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, 
 // confirmLossOfKeys prints a warning if new settings can remove keys that the old ones keep. It then asks for
 // confirmation, unless --yes was passed.
 func confirmLossOfKeys(app *app, opts *clientOptions, keys string, before, after api.NamespaceSettings) error {
-	hasShorterTTL := after.MaxTTLSeconds != 0 && (before.MaxTTLSeconds == 0 || after.MaxTTLSeconds < before.MaxTTLSeconds)
+	hasShorterTTL := after.MaxTTLSeconds != 0 &&
+		(before.MaxTTLSeconds == 0 || after.MaxTTLSeconds < before.MaxTTLSeconds)
 	switch {
 	case after.Evict && !before.Evict:
 		app.printNote("%s, including existing keys, can be evicted after this change", keys)
 	case hasShorterTTL:
-		app.printNote("%s will expire at most %s after their next write", keys, humanize.ExactSeconds(after.MaxTTLSeconds))
+		app.printNote("%s will expire at most %s after their next write", keys,
+			humanize.ExactSeconds(after.MaxTTLSeconds))
 	default:
 		return nil
 	}

@@ -47,12 +47,14 @@ func TestEvictionOfExistingKeysNeedsConfirmation(t *testing.T) {
 
 func TestTTLLimitOfOtherKeysNeedsConfirmation(t *testing.T) {
 	n := startNode(t)
-	checkContains(t, "default", runExpecting(t, exitUsage, "namespace", "set", "", "--max-ttl", "1h", httpFlag(n)), "expire", "--yes")
+	checkContains(t, "default", runExpecting(t, exitUsage, "namespace", "set", "", "--max-ttl", "1h", httpFlag(n)),
+		"expire", "--yes")
 	runExpecting(t, exitOK, "namespace", "set", "session:", "--max-ttl", "1h", httpFlag(n))
 	runExpecting(t, exitOK, "namespace", "set", "session:keep:", "--max-ttl", "0", httpFlag(n))
 	runExpecting(t, exitOK, "namespace", "set", "session:brief:", "--max-ttl", "1m", httpFlag(n))
 	runExpecting(t, exitOK, "namespace", "remove", "session:brief:", httpFlag(n))
-	checkContains(t, "remove", runExpecting(t, exitUsage, "namespace", "remove", "session:keep:", httpFlag(n)), "expire", "--yes")
+	checkContains(t, "remove", runExpecting(t, exitUsage, "namespace", "remove", "session:keep:", httpFlag(n)),
+		"expire", "--yes")
 	runExpecting(t, exitOK, "namespace", "remove", "session:keep:", "--yes", httpFlag(n))
 }
 

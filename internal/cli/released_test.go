@@ -116,7 +116,8 @@ func addCommandNames(add func(string, ...any)) {
 	walk(newRootCommand(&app{}), "")
 	for name, code := range map[string]int{
 		"ok": exitOK, "failed": exitFailed, "usage": exitUsage, "conflict": exitConflict, "no-quorum": exitNoQuorum,
-		"unequal": exitUnverified, "removed": exitRemoved, "not-found": exitNotFound, "in-doubt": exitInDoubt, "siblings": exitSiblings,
+		"unequal": exitUnverified, "removed": exitRemoved, "not-found": exitNotFound,
+		"in-doubt": exitInDoubt, "siblings": exitSiblings,
 		"after-save": exitAfterSave, "signal": exitSignal,
 	} {
 		add("exit %d %s", code, name)

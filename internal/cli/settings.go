@@ -138,7 +138,8 @@ func applySettings(
 		case inFile:
 			text, where = e.text, e.location
 		case ok && slices.Contains(prefixSettings, name):
-			errs = append(errs, fmt.Errorf("%s: %s is empty, which would select all keys; set a prefix, or unset it", name, where))
+			errs = append(errs,
+				fmt.Errorf("%s: %s is empty, which would select all keys; set a prefix, or unset it", name, where))
 			continue
 		default:
 			continue

@@ -80,7 +80,8 @@ func TestNames(t *testing.T) {
 
 // Unprintable characters are quoted, so they cannot break a table.
 func TestTablesQuote(t *testing.T) {
-	n := newNodeList(api.Node{ID: "01", Zone: "a\nb"}, api.Node{ID: "02", Zone: "Köln 1"}, api.Node{ID: "03", Zone: "\xff"})
+	n := newNodeList(api.Node{ID: "01", Zone: "a\nb"}, api.Node{ID: "02", Zone: "Köln 1"},
+		api.Node{ID: "03", Zone: "\xff"})
 	got := VerboseNodeList(n)
 	if strings.Count(got, "\n") != 6 || !strings.Contains(got, `"a\nb"  `) || !strings.Contains(got, " Köln 1  ") || !strings.Contains(got, `"\xff"  `) {
 		t.Errorf("%s", got)

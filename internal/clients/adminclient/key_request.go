@@ -159,7 +159,8 @@ func (c Client) requestKey(
 func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) error {
 	message := strings.TrimSpace(string(r.Body))
 	switch {
-	case r.Code == errcode.KeyNotFound, r.Code == errcode.PreconditionFailed && strings.HasSuffix(message, "no such key"):
+	case r.Code == errcode.KeyNotFound,
+		r.Code == errcode.PreconditionFailed && strings.HasSuffix(message, "no such key"):
 		return ErrKeyNotFound
 	case r.Status == http.StatusPreconditionFailed:
 		return ErrCompareFailed

@@ -144,7 +144,8 @@ var releaseIncompatible = api.NewFindingKind(api.FindingKind{
 })
 
 func (m *Membership) isIncompatible(id unkai.NodeID) bool {
-	return m.peers.get(id).isIncompatible || m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
+	failsHandshake := m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
+	return failsHandshake || m.peers.get(id).isIncompatible
 }
 
 // CheckReleases reports a member whose release cannot run beside this one. Such a member counts as down.

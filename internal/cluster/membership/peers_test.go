@@ -33,7 +33,8 @@ func TestReadinessIsPerProcess(t *testing.T) {
 	expect(1, 5, true) // the same process has been serving since epoch 5
 	expect(2, 9, false)
 	expect(0, 9, false)
-	if !s.recordStatus(2, readiness{bootID: 1, stopping: true, epoch: 7}, false, 0) || s.recordStatus(2, readiness{bootID: 2, epoch: 7}, false, 0) {
+	if !s.recordStatus(2, readiness{bootID: 1, stopping: true, epoch: 7}, false, 0) ||
+		s.recordStatus(2, readiness{bootID: 2, epoch: 7}, false, 0) {
 		t.Error("a stopping process is not distinguished from a starting one")
 	}
 	expect(1, 9, false)

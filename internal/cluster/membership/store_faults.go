@@ -10,8 +10,8 @@ import (
 
 // faultReport is what one process of a node last reported about its store.
 //
-// Gossip does not carry these reports. Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
-// gone. A healthy cluster sends no additional message.
+// Gossip does not carry these reports. Instead, a node with faults sends heartbeats to all members, and they
+// poll it until the faults are gone. A healthy cluster sends no additional message.
 //
 // A report stops counting when its node restarts.
 type faultReport struct {

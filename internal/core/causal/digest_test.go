@@ -35,7 +35,8 @@ func countCollisions(chooseCounter func(uint64, unkai.Seat) uint64) (collisions 
 		for first := unkai.Seat(1); first < 16; first++ {
 			for second := first + 1; second < 16; second++ {
 				a, b := touchConcurrently(1+flushedAt,
-					unkai.MakeBallot(chooseCounter(clock, first), first), unkai.MakeBallot(chooseCounter(clock, second), second))
+					unkai.MakeBallot(chooseCounter(clock, first), first),
+					unkai.MakeBallot(chooseCounter(clock, second), second))
 				if a.Digest() == b.Digest() {
 					collisions++
 				}

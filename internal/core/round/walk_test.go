@@ -53,7 +53,8 @@ func walkClusters() (clusters []*cluster) {
 	readsOne := shape{replicas: 3, attached: 3, size: 3, readsOne: true}
 	writesAll := shape{replicas: 3, attached: 3, size: 3, minReplicas: 3}
 	grows := shape{replicas: 3, attached: 2, size: 2}
-	for _, s := range []shape{oneReplica, twoReplicas, threeReplicas, threeReplicas, threeReplicas, five, cache, readsOne, writesAll, grows} {
+	for _, s := range []shape{oneReplica, twoReplicas, threeReplicas, threeReplicas, threeReplicas, five, cache,
+		readsOne, writesAll, grows} {
 		for _, changes := range []string{"", "p", "f", "ff", "pf", "m", "m", "jfsr", "mf"} {
 			clusters = append(clusters, newCluster(s.with(changes)))
 		}

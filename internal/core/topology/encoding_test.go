@@ -263,7 +263,8 @@ func FuzzDecode(f *testing.F) {
 	f.Add(higher.EncodeDelta(high))
 	f.Add([]byte(`{"epoch":1}`))
 	with := *cur
-	with.Namespaces = []Namespace{{Prefix: []byte("a\xff"), R: 1, W: 1}, {Prefix: []byte("b"), R: 2, W: 2, Change: &ModeChange{R: 1, W: 1}}}
+	with.Namespaces = []Namespace{{Prefix: []byte("a\xff"), R: 1, W: 1},
+		{Prefix: []byte("b"), R: 2, W: 2, Change: &ModeChange{R: 1, W: 1}}}
 	if err := with.Seal(); err != nil {
 		f.Fatal(err)
 	}

@@ -174,7 +174,8 @@ func TestCheckPrefixFlushCountsEntries(t *testing.T) {
 		{"b", 0, 1, nil},
 		{"b", 7, 1, nil},
 	} {
-		if err := top.CheckFlush(FlushScope{Prefix: []byte(test.prefix)}, test.at, test.limit); !errors.Is(err, test.want) {
+		err := top.CheckFlush(FlushScope{Prefix: []byte(test.prefix)}, test.at, test.limit)
+		if !errors.Is(err, test.want) {
 			t.Errorf("%+v: got %v", test, err)
 		}
 	}

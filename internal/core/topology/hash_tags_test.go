@@ -122,7 +122,8 @@ func TestHashTagsRejectWhatCannotWork(t *testing.T) {
 	c.adopt(c.AddIndex([]byte("a:plain:"), "f"))
 	expect(ErrIndexOverGroups)(c.RemoveNamespace([]byte("a:plain:"), 0))
 
-	expect(nil)(newTaggedCluster(t, "").FlushKeys(FlushScope{Prefix: []byte("@redis:1:")}, 0)) // No group spans two databases
+	// No group spans two databases.
+	expect(nil)(newTaggedCluster(t, "").FlushKeys(FlushScope{Prefix: []byte("@redis:1:")}, 0))
 }
 
 func TestRecordPrefixes(t *testing.T) {

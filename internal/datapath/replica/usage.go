@@ -379,7 +379,8 @@ func (ts *Trees) updateUsageState() *usageState {
 	hadCounters := prev != nil && prev.layout.slots > 0
 	if next.layout.slots > 0 || hadCounters {
 		// A flush of all keys leaves every bucket empty, unless late writes survive it.
-		flushed := prev != nil && top.IsAllFlushedSince(prev.top.LastFlushEpoch()) && top.LateWritesEpoch < top.FlushEpoch
+		flushed := prev != nil && top.IsAllFlushedSince(prev.top.LastFlushEpoch()) &&
+			top.LateWritesEpoch < top.FlushEpoch
 		for i := range ts.buckets {
 			b := unkai.Bucket(i)
 			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), ts.replica.self)

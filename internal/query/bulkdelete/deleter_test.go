@@ -107,22 +107,27 @@ func TestDeleterChoosesMethod(t *testing.T) {
 		deleted, flushed []string
 		err              error
 	}{
-		"flush":                 {run: flush(0), flushed: []string{"app:a"}},
-		"filter":                {run: keepA1, deleted: storedKeys[1:3]},
-		"filter, node down":     {cluster: down, run: keepA1, err: ErrNotStarted},
-		"strong, node down":     {cluster: down, run: remove("a"), deleted: storedKeys[:2]},
-		"eventual, node down":   {cluster: down, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"eventual":              {run: remove("c"), deleted: storedKeys[2:3]},
-		"hints":                 {cluster: hints, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"migration":             {cluster: migrating, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
-		"replica fails":         {cluster: failing, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"flush":             {run: flush(0), flushed: []string{"app:a"}},
+		"filter":            {run: keepA1, deleted: storedKeys[1:3]},
+		"filter, node down": {cluster: down, run: keepA1, err: ErrNotStarted},
+		"strong, node down": {cluster: down, run: remove("a"), deleted: storedKeys[:2]},
+		"eventual, node down": {cluster: down, run: remove("c"), deleted: storedKeys[2:3],
+			flushed: []string{"app:c"}},
+		"eventual": {run: remove("c"), deleted: storedKeys[2:3]},
+		"hints": {cluster: hints, run: remove("c"), deleted: storedKeys[2:3],
+			flushed: []string{"app:c"}},
+		"migration": {cluster: migrating, run: remove("c"), deleted: storedKeys[2:3],
+			flushed: []string{"app:c"}},
+		"replica fails": {cluster: failing, run: remove("c"), deleted: storedKeys[2:3],
+			flushed: []string{"app:c"}},
 		"filter, replica fails": {cluster: failing, run: keepA1, deleted: storedKeys[1:2], err: errTimeout},
 		"brief failure":         {cluster: fakeCluster{failures: 3}, run: remove("a"), deleted: storedKeys[:2]},
 		"lasting failure":       {cluster: fakeCluster{failures: 1000}, run: remove("a"), err: errTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &tc.cluster
-			if err := tc.run(c.newDeleter(t, topology.MinFeatureLevel)); !errors.Is(err, tc.err) || !slices.Equal(c.deleted, tc.deleted) || !slices.Equal(c.flushed, tc.flushed) {
+			if err := tc.run(c.newDeleter(t, topology.MinFeatureLevel)); !errors.Is(err, tc.err) ||
+				!slices.Equal(c.deleted, tc.deleted) || !slices.Equal(c.flushed, tc.flushed) {
 				t.Errorf("%s: deleted %q, flushed %q, error %v", name, c.deleted, c.flushed, err)
 			}
 		})
@@ -154,7 +159,8 @@ func TestDeleteKeepsScheduledFlush(t *testing.T) {
 		top = &next
 		return errors.Join(err, next.Seal())
 	}
-	err := errors.Join(d.Flush(t.Context(), flushOf("cart:", 99)), d.Delete(t.Context(), []byte("cart:"), func(Progress) {}))
+	err := errors.Join(d.Flush(t.Context(), flushOf("cart:", 99)),
+		d.Delete(t.Context(), []byte("cart:"), func(Progress) {}))
 	if err != nil || top.NextFlushTime() != 99 || len(top.FlushedPrefixes) != 1 {
 		t.Errorf("scheduled %v, flushed %v, %v", top.ScheduledFlushes, top.FlushedPrefixes, err)
 	}

@@ -65,7 +65,10 @@ func (l *Lister) isUnreadable(top *topology.View, hash uint64, prefix []byte) (f
 	isLiveAndUnreadable := func(it unkai.Item) bool {
 		return (it.Expiry == 0 || it.Expiry > l.Now()) && !terms.IsIndexable(it.Value)
 	}
-	options := replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: []store.HashRange{{First: hash, Last: hash}}}
+	options := replica.ScanOptions{
+		Purpose: replica.ScanForListing,
+		Ranges:  []store.HashRange{{First: hash, Last: hash}},
+	}
 	err := l.Replica.Scan(b, options, func(e *store.Entry, _ bool) bool {
 		rec := &e.Record
 		switch {

@@ -44,7 +44,8 @@ func TestBackupFlushesEachWrite(t *testing.T) {
 	b := blockingSource{make(chan struct{})}
 	s := New(Config{Status: fixedStatus(servingStatus()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource { return b }})
 	addr, served := startServing(t, s)
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/v1/backup?part=0&hash_tags=1", http.NoBody)
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/v1/backup?part=0&hash_tags=1",
+		http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}

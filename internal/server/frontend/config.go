@@ -76,7 +76,8 @@ type Config struct {
 	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
 	Routes    func() *routes.Table
 	ClusterID func() uint64
-	// Namespaces, if set, returns the cluster's namespaces. Their prefixes include NamespacePrefix, a gateway's --prefix.
+	// Namespaces, if set, returns the cluster's namespaces. Their prefixes include NamespacePrefix, a gateway's
+	// --prefix.
 	Namespaces      func() *topology.NamespaceTable
 	NamespacePrefix string
 	// Version is the Unkai release, which stats reports.

@@ -177,7 +177,8 @@ func TestOptionalLogin(t *testing.T) {
 		"get a\r\nflush_all\r\nquit\r\n": "END\r\nOK\r\n",
 		"set a 0 0 8\r\nabc word\r\nget a\r\ndelete a\r\nset a 0 0 8\r\napp word\r\nget a\r\ndelete a\r\nquit\r\n": "STORED\r\nVALUE a 0 8\r\nabc word\r\nEND\r\nDELETED\r\nSTORED\r\nVALUE a 0 8\r\napp word\r\nEND\r\nDELETED\r\n",
 		login("app", "word") + "delete a\r\nquit\r\n":                                                              "STORED\r\nSERVER_ERROR not applied: user app may not write this key\r\n",
-		"set login 0 0 10\r\napp secret\r\ndelete login\r\nquit\r\n":                                               "CLIENT_ERROR authentication failure\r\nNOT_FOUND\r\n",
+		"set login 0 0 10\r\napp secret\r\n" +
+			"delete login\r\nquit\r\n": "CLIENT_ERROR authentication failure\r\nNOT_FOUND\r\n",
 		encodeRequests(sasl("app", "word"), frame{op: opDelete, key: "a"}, frame{op: opQuit}): encodeReplies(
 			frame{op: opSASLStart, value: "Authenticated"}, frame{op: opDelete, status: internalError, value: "not applied: user app may not write this key"}, frame{op: opQuit}),
 	} {

@@ -60,7 +60,8 @@ func (p *scriptedConn) SetReadDeadline(at time.Time) error {
 func serveInput(t *testing.T, in ...[]byte) string {
 	s := frontend.New(frontend.Config{
 		Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
-		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16, Flush: func(context.Context, bulkdelete.FlushRequest) error { return nil },
+		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16,
+		Flush: func(context.Context, bulkdelete.FlushRequest) error { return nil },
 		Stats: func(string) ([]frontend.Stat, bool) { return nil, false },
 	})
 	p := &scriptedConn{in: in}

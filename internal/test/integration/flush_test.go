@@ -60,7 +60,8 @@ func TestWriteAfterMissedFlushSurvives(t *testing.T) {
 	for name, clearCarts := range map[string]func(*testing.T, *node.Node) error{
 		"all": func(_ *testing.T, n *node.Node) error { return n.Flush(0) },
 		"prefix": func(_ *testing.T, n *node.Node) error {
-			return n.Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cart:")}})
+			return n.Deleter().Flush(t.Context(),
+				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cart:")}})
 		},
 		"delete": func(t *testing.T, n *node.Node) error {
 			return n.Deleter().Delete(t.Context(), []byte("cart:"), func(bulkdelete.Progress) {})
@@ -182,7 +183,8 @@ func TestDelayedFlushRevivesNoValue(t *testing.T) {
 	for name, flush := range map[string]func(*node.Node) error{
 		"all": func(n *node.Node) error { return n.Flush(0) },
 		"prefix": func(n *node.Node) error {
-			return n.Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cart:old")}})
+			return n.Deleter().Flush(t.Context(),
+				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cart:old")}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -226,7 +228,8 @@ func TestFlushOfOtherPrefixKeepsWriteQuorum(t *testing.T) {
 		var writers sync.WaitGroup
 		for range 3 {
 			writers.Go(func() { runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts) })
-			if err := all[0].Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
+			if err := all[0].Deleter().Flush(t.Context(),
+				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
 				t.Fatal(err)
 			}
 			writers.Wait()
@@ -263,7 +266,8 @@ func TestTombstonesArePurgedBetweenFlushes(t *testing.T) {
 		runOnCarts(t, all[0], unkai.Set, "old", numCarts)
 		runOnCarts(t, all[0], unkai.Delete, "old", numCarts)
 		pollUntil(t, "the purge", func() bool {
-			if err := all[0].Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
+			if err := all[0].Deleter().Flush(t.Context(),
+				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * time.Second)

@@ -68,7 +68,8 @@ func TestMergeRespectsRequestsSinceRecovery(t *testing.T) {
 		c.expectState(0, older, api.KeyCurrent)
 		c.expectState(0, newer, api.KeyOutdated)
 
-		if err := c.nodes[0].Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("key42")}}); err != nil {
+		if err := c.nodes[0].Deleter().Flush(t.Context(),
+			bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("key42")}}); err != nil {
 			t.Fatal(err)
 		}
 		c.expectState(0, missing[:1], api.KeyDeleted)

@@ -22,7 +22,8 @@ func TestFinishUpgrade(t *testing.T) {
 		b := startMember(t, node.StoreMemory, dirs[1], a.PeerAddr())
 		awaitSettled(t, 2, a, b)
 		u, err := b.Operator().UpgradeStatus(t.Context())
-		if err != nil || u.FeatureLevel != topology.MinFeatureLevel || u.NextLevel != topology.MaxFeatureLevel || len(u.Nodes) != 2 || len(u.Blockers()) > 0 {
+		if err != nil || u.FeatureLevel != topology.MinFeatureLevel || u.NextLevel != topology.MaxFeatureLevel ||
+			len(u.Nodes) != 2 || len(u.Blockers()) > 0 {
 			t.Fatalf("%+v, %v", u, err)
 		}
 		if _, err := a.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel + 1}); !errors.Is(err, api.ErrBadRequest) {

@@ -16,6 +16,8 @@ type Comparison struct {
 	Seed uint64
 	// IsGrouped gives all keys one hash tag, so Unkai needs --hash-tags. Otherwise it needs --redis-non-atomic.
 	IsGrouped bool
+	// OmitsCollections leaves out lists, sets and sorted sets.
+	OmitsCollections bool
 }
 
 // Run flushes both servers, and fails the test at the first reply that differs.
@@ -25,6 +27,9 @@ func (c Comparison) Run(t *testing.T, ours, theirs *Client) {
 	if c.IsGrouped {
 		collections = collections[:3] // The general commands of lists, sets and sorted sets
 		stream = 1
+	}
+	if c.OmitsCollections {
+		collections = nil
 	}
 	g := &generator{Rand: rand.New(rand.NewPCG(c.Seed, stream)), isGrouped: c.IsGrouped}
 	for _, g.templates = range append([][]string{keyTemplates}, collections...) {

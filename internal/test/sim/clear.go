@@ -165,7 +165,8 @@ func (sim *Simulation) clearPrefix(n *node.Node, stopped chan struct{}, prefix, 
 	done := make(chan error, 1)
 	sim.nodeGoroutines.Go(func() {
 		if method == "flush" {
-			done <- deleter.Flush(context.Background(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte(prefix)}})
+			done <- deleter.Flush(context.Background(),
+				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte(prefix)}})
 		} else {
 			done <- deleter.Delete(context.Background(), []byte(prefix), func(bulkdelete.Progress) {})
 		}

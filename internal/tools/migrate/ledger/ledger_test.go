@@ -18,7 +18,8 @@ func TestLedgerMatchesAMap(t *testing.T) {
 		key, e := r.IntN(keys), Entry{}
 		delete(model, key)
 		if r.IntN(4) > 0 {
-			e = Entry{CAS: 1 + r.Uint64N(1<<63), Expiry: r.Int64(), Content: r.Uint64(), Scan: uint16(step), Audit: 7, Evictable: step%2 == 0}
+			e = Entry{CAS: 1 + r.Uint64N(1<<63), Expiry: r.Int64(), Content: r.Uint64(), Scan: uint16(step), Audit: 7,
+				Evictable: step%2 == 0}
 			model[key] = e
 		}
 		if err := l.Put([]byte(strconv.Itoa(key)), e); err != nil {

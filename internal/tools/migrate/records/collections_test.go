@@ -42,7 +42,8 @@ func TestInvalidCollectionsAreExplained(t *testing.T) {
 		`"type":"stream","value":"a"`:             "type",
 		`"value":"a","cas":3.9876103584828621e17`: "string of digits",
 	} {
-		if _, err := parseLine([]byte(`{"key":"k",` + fields + `}`)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseLine([]byte(`{"key":"k",` + fields + `}`)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", fields, err, want)
 		}
 	}

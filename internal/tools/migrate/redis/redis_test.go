@@ -62,7 +62,8 @@ func replay(replies string) (count int, report Report, err error) {
 	defer client.Close()
 	go func() { _, _ = io.Copy(io.Discard, server) }()
 	r := &Reader{
-		Client:    &Client{conn: &conn{socket: client, in: bufio.NewReader(strings.NewReader(replies))}, pacing: unlimited},
+		Client: &Client{conn: &conn{socket: client, in: bufio.NewReader(strings.NewReader(replies))},
+			pacing: unlimited},
 		databases: []int{0},
 		cursor:    FirstCursor,
 		scanned:   map[int]int64{},
