@@ -60,8 +60,8 @@ type importSummary struct {
 	Conflicts []string `json:"different_keys,omitempty"` // The first of the keys that Different counts
 
 	// With --follow.
-	Extra          int64   `json:"extra,omitempty"` // The keys that only Unkai has, apart from Kept
-	Kept           int64   `json:"kept,omitempty"`  // The keys with a prefix of --keep-extra
+	Extra          int64   `json:"extra,omitempty"`      // The keys that only Unkai has, apart from KeptExtra
+	KeptExtra      int64   `json:"kept_extra,omitempty"` // The keys with a prefix of --keep-extra
 	CutoverSeconds float64 `json:"cutover_seconds,omitempty"`
 	CanSwitch      bool    `json:"can_switch,omitempty"`
 }
