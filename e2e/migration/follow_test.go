@@ -33,7 +33,8 @@ func randomWrite(r *rand.Rand, keys int) []string {
 	words := strings.Fields(writeTemplates[r.IntN(len(writeTemplates))])
 	for i := 1; i < len(words); i++ {
 		if !strings.HasPrefix(words[i], "redis.") {
-			words[i] = strings.NewReplacer("K", strconv.Itoa(r.IntN(keys/5)), "N", strconv.Itoa(100+r.IntN(20))).Replace(words[i])
+			words[i] = strings.NewReplacer("K", strconv.Itoa(r.IntN(keys/5)), "N",
+				strconv.Itoa(100+r.IntN(20))).Replace(words[i])
 		}
 	}
 	return words
@@ -115,7 +116,8 @@ func TestFollowCopiesEveryWrite(t *testing.T) {
 			from.Want("CLIENT KILL TYPE normal; EVAL for\ti,k\tin\tipairs(redis.call('KEYS','h:1*'))do\tredis.call('DEL',k)end 0", "$nil")
 			f.SendSignal(t, syscall.SIGCONT)
 		}},
-		{"FLUSHDB", keys, func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("SELECT 2; FLUSHDB", "+OK") }},
+		{"FLUSHDB", keys,
+			func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("SELECT 2; FLUSHDB", "+OK") }},
 		{"FLUSHALL", keys / 10, func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("FLUSHALL", "+OK") }},
 		{"SWAPDB", keys / 10, func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("SWAPDB 2 3", "+OK") }},
 		{"restart of the source", keys / 10, func(t *testing.T, from *source, _ *target, f follower) {
@@ -147,7 +149,8 @@ func TestFollowCopiesEveryWrite(t *testing.T) {
 				pause := time.Since(stoppedAt)
 				awaitShortTTLs(t, from.addr, to.addr)
 				t.Logf("%d keys are equal after a pause of %v", expectEqual(t, from.addr, to.addr), pause)
-				if pause -= harness.StallTime(stoppedAt, stoppedAt.Add(pause)); testenv.IsThorough() && pause > 5*time.Second {
+				if pause -= harness.StallTime(stoppedAt, stoppedAt.Add(pause)); testenv.IsThorough() &&
+					pause > 5*time.Second {
 					t.Errorf("the cutover took %v", pause)
 				}
 			})
@@ -173,9 +176,11 @@ func TestProceduresMoveInAndBack(t *testing.T) {
 		expectEqual(t, from.addr, to.addr)
 
 		to.Want("DECR stock", ":99")
-		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", from.addr)[0], 1, "db0:keys=")
+		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", from.addr)[0], 1,
+			"db0:keys=")
 		empty := startSource(t, program)
-		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", empty.addr)[0], 0, "errors: 0")
+		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", empty.addr)[0], 0,
+			"errors: 0")
 		expectEqual(t, to.addr, empty.addr)
 	})
 }
@@ -203,7 +208,8 @@ func TestFollowAsksBeforeItDestroysKeys(t *testing.T) {
 	from, to := startRedis(t), startTarget(t)
 	from.Want("MSET same 1 cart old new 1", "+OK")
 	to.Want("SET same 1; SET cart newer; SET other 1", "+OK")
-	startFollower(t, from.addr, to).expectExit(t, 2, "overwrites 1 key of Unkai: cart", "only Unkai has: other", "--keep-extra PREFIX", "--yes")
+	startFollower(t, from.addr, to).expectExit(t, 2, "overwrites 1 key of Unkai: cart", "only Unkai has: other",
+		"--keep-extra PREFIX", "--yes")
 	startFollower(t, from.addr, to, "--overwrite").expectExit(t, 2, "--yes")
 	to.Want("MGET cart other new", `*[ $"newer" $"1" $nil ]`)
 
@@ -292,7 +298,8 @@ func TestFollowWithLoginsGatewayAndNamespaces(t *testing.T) {
 	long := strings.Repeat("long", 40)
 	from.Want("MSET tag:{a}1 1 tag:{a}2 2 cart:1 x cart:2 y short:1 1 "+long+" 1", "+OK")
 	f := startFollower(t, "redis://mover:s3cret@"+from.addr, to).await(t, "caught up")
-	if args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", f.Cmd.Process.Pid)); runtime.GOOS == "linux" && (err != nil || strings.Contains(string(args), "s3cret")) {
+	if args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", f.Cmd.Process.Pid)); runtime.GOOS == "linux" &&
+		(err != nil || strings.Contains(string(args), "s3cret")) {
 		t.Errorf("other users see %q (error: %v)", args, err)
 	}
 	from.Want("INCR tag:{a}1; DEL tag:{a}2 cart:2; APPEND cart:1 z; INCR short:1; HSET tag:{a}h f 1", ":1")

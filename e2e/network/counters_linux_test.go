@@ -69,14 +69,6 @@ func (c counterCluster) expect(kind, want string) {
 	}
 }
 
-func (c counterCluster) switchNodes(program string, nodes ...int) {
-	for _, i := range nodes {
-		c.SwitchBinary(i, program)
-		c.AwaitReady(c.Members[i])
-	}
-	c.AwaitReplicasEqual()
-}
-
 // Counters of 0.7.0 keep their values. After the upgrade, neither a reload nor an expiration during a partition changes
 // a total.
 func TestCountersInPartitionsAcrossReleases(t *testing.T) {

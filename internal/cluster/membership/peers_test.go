@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,15 +89,6 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	ready = false
 	m.peers.recordStatus(1, readiness{bootID: 12, serving: true, epoch: 5}, false, 0)
 	expectLeader(3) // the report is not from the connected process
-}
-
-func marshalHeartbeat(t *testing.T, h *heartbeat) []byte {
-	t.Helper()
-	b, err := json.Marshal(h)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
 }
 
 // The address of a non-member is dropped, but only after the node has had time to join.

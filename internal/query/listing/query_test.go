@@ -62,10 +62,9 @@ func (w *modelCluster) randomQuery() testQuery {
 // addIndexes adds and builds an index for each field.
 func (w *modelCluster) addIndexes(fields ...string) {
 	w.t.Helper()
-	top := *w.Topology.Load()
-	var err error
 	for _, f := range fields {
-		if top, err = w.Topology.Load().AddIndex(nil, f); err != nil {
+		top, err := w.Topology.Load().AddIndex(nil, f)
+		if err != nil {
 			w.t.Fatal(err)
 		}
 		w.SetTopology(w.t, top)

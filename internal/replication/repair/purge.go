@@ -117,10 +117,10 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 	}
 	out := []byte{byte(bucketrpc.StatusOK)}
 	for i := range tombstones {
-		switch reason := r.Replica.CheckPurge(b, &tombstones[i]); {
-		case reason == sweep.NotBlocked:
+		switch r.Replica.CheckPurge(b, &tombstones[i]) {
+		case sweep.NotBlocked:
 			out = append(out, purgeConfirmed)
-		case reason == sweep.BlockedByLaterRecord:
+		case sweep.BlockedByLaterRecord:
 			out = append(out, purgeSuperseded)
 		default:
 			out = append(out, purgeRefused)

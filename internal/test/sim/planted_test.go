@@ -49,8 +49,8 @@ var plantedBugs = []plantedBug{
 	}}, clearRun},
 	{"a flush removes the later writes of a node that missed it", 40, []edit{{
 		"internal/core/topology/late_writes.go",
-		"	return hasEventual &&",
-		"	return !PLANTED && hasEventual &&",
+		"	return hasEventual\n",
+		"	return !PLANTED && hasEventual\n",
 	}}, clearRun},
 	{"a backup trusts a CAS unique that a client has chosen", 10, []edit{{
 		"internal/query/listing/backup.go",
