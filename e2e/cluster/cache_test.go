@@ -80,7 +80,7 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 	if out := deleteAsApp(0, "--prefix", "cache:a", "--yes"); !strings.Contains(out, "deleted 2 keys") {
 		t.Errorf("got %s", out)
 	}
-	node.AwaitLog(t, `"action":"delete prefix","target":"cache:…"`)
+	node.AwaitLog(t, `"action":"delete prefix","target":"cache:a"`) // A user has declared this prefix
 	c.ExpectListing(node, "cache:b1 cart")
 
 	c.MustRunCLI(node, "user", "add", "ops", "--can", "operate")

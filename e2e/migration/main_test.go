@@ -52,7 +52,10 @@ func (s *source) start(t *testing.T) {
 // forEachSource runs a test against Redis and Valkey.
 func forEachSource(t *testing.T, test func(t *testing.T, program string)) {
 	t.Run("redis", func(t *testing.T) { test(t, testenv.RequireProgram(t, "redis-server", "redis-server")) })
-	t.Run("valkey", func(t *testing.T) { test(t, harness.RequireCondaProgram(t, "valkey-server")) })
+	t.Run("valkey", func(t *testing.T) {
+		harness.RequireFullTier(t) // Only that tier installs Valkey
+		test(t, harness.RequireCondaProgram(t, "valkey-server"))
+	})
 }
 
 // target is a standalone node with a Redis port.
