@@ -11,7 +11,7 @@ import (
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
-	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 )
 
 // A node must not discard a damaged store or a former bucket on disk that may be the last copy of a key.
@@ -87,7 +87,7 @@ func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Covera
 	if err != nil {
 		return err
 	}
-	reader, err := disk.OpenReader(cfg)
+	reader, err := salvage.OpenReader(cfg.Files())
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 	"unkai/internal/store/memory"
 )
 
@@ -85,7 +86,7 @@ const (
 // those are safe to deliver.
 // hintLoss keeps a record of the loss until an operator acknowledges it.
 func (d *localData) salvageHints(cfg disk.Config) error {
-	reason, err := disk.FindDamage(cfg)
+	reason, err := salvage.FindDamage(cfg.Files())
 	if err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func (d *localData) salvageHints(cfg disk.Config) error {
 	}
 	report, err := disk.Salvage(cfg)
 	if err == nil && !report.Rebuilt { // Salvage has accepted the store in place, without reading the SSTables
-		reason, err = disk.FindDamage(cfg)
+		reason, err = salvage.FindDamage(cfg.Files())
 		if reason != "" || d.carried.mustRebuildHints {
 			report, err = disk.Rebuild(cfg)
 		}

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/disaster"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 )
 
 // spaceRetryDelay is the time between attempts to open or copy a store on a full disk.
@@ -94,10 +95,10 @@ func (s recoveringStore) openOrSalvage(ctx context.Context) error {
 		return err
 	}
 	s.setDamage(nil)
-	return s.salvageWith(func(cfg disk.Config) (disk.SalvageReport, error) {
+	return s.salvageWith(func(cfg disk.Config) (salvage.Report, error) {
 		if damage.isForeign {
 			if err := s.setAside(cfg); err != nil {
-				return disk.SalvageReport{}, err
+				return salvage.Report{}, err
 			}
 		}
 		return disk.Salvage(cfg)
@@ -123,7 +124,7 @@ func (s recoveringStore) Rebuild(ctx context.Context) (store.Engine, error) {
 // retryWhileFull repeats open as long as it fails for lack of disk space, and returns the store.
 func (s recoveringStore) retryWhileFull(ctx context.Context, open func(context.Context) error) (store.Engine, error) {
 	for {
-		if err := open(ctx); !disk.IsOutOfSpace(err) {
+		if err := open(ctx); !salvage.IsOutOfSpace(err) {
 			return s.opener.currentEngine(), err
 		}
 		const neededSpace = "more" // The amount is unknown
@@ -134,13 +135,13 @@ func (s recoveringStore) retryWhileFull(ctx context.Context, open func(context.C
 }
 
 // salvageWith runs salvage on the files of the closed store, and opens the result.
-func (s recoveringStore) salvageWith(salvage func(disk.Config) (disk.SalvageReport, error)) error {
+func (s recoveringStore) salvageWith(repair func(disk.Config) (salvage.Report, error)) error {
 	cfg, err := s.opener.diskConfig(s.buckets)
 	if err != nil {
 		return err
 	}
 	s.setPhase("recovering: salvaging the readable records of the store")
-	report, err := salvage(cfg)
+	report, err := repair(cfg)
 	if err != nil {
 		return err
 	}
@@ -154,7 +155,7 @@ func (d *localData) measureSpace() *recovery.Space {
 	if !d.hasStoreOnDisk() {
 		return nil
 	}
-	usage, err := disk.MeasureSpace(disk.Config{Dir: d.dir.StorePath()})
+	usage, err := salvage.MeasureSpace(disk.Config{Dir: d.dir.StorePath()}.Files())
 	if err != nil {
 		d.cfg.Log.Info("cannot check the free space for a recovery", "err", err)
 		return nil

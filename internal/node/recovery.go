@@ -12,7 +12,7 @@ import (
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 )
 
 // This file connects the node to package recovery.
@@ -157,7 +157,7 @@ func (n *instance) interruptOnFailure() (stop func()) {
 	return func() { close(done) }
 }
 
-func logSalvage(log *slog.Logger, dir string, report disk.SalvageReport) {
+func logSalvage(log *slog.Logger, dir string, report salvage.Report) {
 	log.Warn("salvaged the readable records of a damaged store",
 		"store", dir, "reason", report.Reason, "records", report.Records, "kept", report.SetAsideIn,
 		"hint", "check the disk; delete the kept files when you no longer need them")

@@ -11,6 +11,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 )
 
 // replacedStores tracks the replaced stores whose files the node has kept. Only an operator deletes those. The
@@ -33,14 +34,14 @@ func (r *replacedStores) load(storeDir string) error {
 	if err != nil {
 		return err
 	}
-	paths, err := disk.ListSetAside(disk.Config{Dir: storeDir})
+	paths, err := salvage.ListSetAside(disk.Config{Dir: storeDir}.Files())
 	r.paths.Store(&paths)
 	return err
 }
 
 // add moves the files of a closed store out of the way of a new one.
 func (r *replacedStores) add(cfg disk.Config) error {
-	path, err := disk.SetAside(cfg)
+	path, err := salvage.SetAside(cfg.Files())
 	if err != nil || path == "" {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 	"unkai/internal/store/memory"
 )
 
@@ -145,7 +146,7 @@ func (d *localData) openIfIntact() (*storeDamage, error) {
 // tryOpenEngine opens the store, or returns its damage.
 func (d *localData) tryOpenEngine(buckets int) (*storeDamage, error) {
 	err := d.openEngine(buckets)
-	switch damage, ok := errors.AsType[*disk.DamageError](err); {
+	switch damage, ok := errors.AsType[*salvage.DamageError](err); {
 	case !ok:
 		return nil, err
 	case damage.Missing:
@@ -164,7 +165,7 @@ func (d *localData) tryOpenEngine(buckets int) (*storeDamage, error) {
 // isForeignStore reports whether a store is known to belong to another cluster, whose ID seeds the
 // hashes of its keys. top may be nil.
 func isForeignStore(dir string, top *topology.Topology) bool {
-	reader, err := disk.OpenReader(disk.Config{Dir: dir})
+	reader, err := salvage.OpenReader(disk.Config{Dir: dir}.Files())
 	if err != nil {
 		return false
 	}
@@ -203,8 +204,8 @@ func (d *localData) openEmptyEngine(buckets int) error {
 	// a recovery gave up, or that the operator wants back.
 	remove := d.replaced.add // Moves the files aside and keeps them
 	if !d.cluster.members.Starter.IsStale() && d.journal.Condition() == disaster.Intact {
-		if isLastUsed, err := disk.IsLastUsed(cfg); err == nil && isLastUsed {
-			remove = disk.Discard
+		if isLastUsed, err := salvage.IsLastUsed(cfg.Files()); err == nil && isLastUsed {
+			remove = func(cfg disk.Config) error { return salvage.Discard(cfg.Files()) }
 		}
 	}
 	if err := remove(cfg); err != nil {

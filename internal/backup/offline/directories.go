@@ -11,6 +11,8 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/salvage"
 )
 
 // This file is the first step of Export, which reads the keys in the data directories of stopped nodes. It opens
@@ -74,7 +76,7 @@ func (x *exporter) addNote(format string, args ...any) {
 }
 
 func (x *exporter) openDir(path string) error {
-	if disk.HasDataFiles(disk.Config{Dir: path}) && !datadir.IsPartOfNode(path) {
+	if salvage.HasDataFiles(disk.Config{Dir: path}.Files()) && !datadir.IsPartOfNode(path) {
 		x.dirs = append(x.dirs, &nodeDir{path: path})
 		return nil
 	}
@@ -158,8 +160,8 @@ func (x *exporter) openStores(d *nodeDir) error {
 		stores = []disk.Config{records, hints}
 	}
 	for i, cfg := range stores {
-		reader, err := disk.OpenReader(cfg)
-		if errors.Is(err, disk.ErrNewerFormat) {
+		reader, err := salvage.OpenReader(cfg.Files())
+		if errors.Is(err, layout.ErrNewerFormat) {
 			return err
 		}
 		if err != nil {

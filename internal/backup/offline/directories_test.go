@@ -18,6 +18,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/layout"
 )
 
 func discard(*unkai.Listed) error { return nil }
@@ -135,7 +136,7 @@ func TestExportNamesDamagedFiles(t *testing.T) {
 
 	// A newer release may have written keys that this one would miss.
 	check(t, os.WriteFile(filepath.Join(path, "store", "marker.format-version.000099.099"), nil, 0o600))
-	if _, err := Export(t.Context(), Options{Dirs: []string{path}}, discard); !errors.Is(err, disk.ErrNewerFormat) {
+	if _, err := Export(t.Context(), Options{Dirs: []string{path}}, discard); !errors.Is(err, layout.ErrNewerFormat) {
 		t.Errorf("got %v for a newer store", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
-	"unkai/internal/store/disk"
+	"unkai/internal/store/disk/salvage"
 )
 
 // source reads one store in the data directory of a stopped node, in key order.
@@ -19,10 +19,10 @@ import (
 type source struct {
 	dir        *nodeDir
 	path       string
-	reader     *disk.Reader
+	reader     *salvage.Reader
 	isHints    bool
-	isMissing  bool              // Nothing is left of the store
-	next       disk.StoredRecord // The first record that the merge has not taken; valid if hasNext
+	isMissing  bool                 // Nothing is left of the store
+	next       salvage.StoredRecord // The first record that the merge has not taken; valid if hasNext
 	hasNext    bool
 	unreadable int // Records that were skipped
 
@@ -54,7 +54,7 @@ func (d *nodeDir) isAssigned(top *topology.Topology, b unkai.Bucket) bool {
 // findCondition describes the current bucket as far as it has been read. Any store but a replica may
 // lack records, and so counts as damaged.
 func (s *source) findCondition() disaster.Condition {
-	hasLoss := slices.ContainsFunc(s.reader.Losses(), func(l disk.Loss) bool {
+	hasLoss := slices.ContainsFunc(s.reader.Losses(), func(l salvage.Loss) bool {
 		return l.First <= s.bucket && s.bucket <= l.Last
 	})
 	switch {

@@ -14,6 +14,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 )
 
@@ -209,7 +210,7 @@ func TestDefaultReserve(t *testing.T) {
 	for capacity, want := range map[uint64]uint64{0: 256 << 20, 400: 100, 4 << 30: 256 << 20, 100 << 30: 1 << 30} {
 		mem := vfs.NewMem()
 		mem.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: capacity})
-		if got := defaultReserve(mem, ""); got != want {
+		if got := layout.DefaultReserve(mem, ""); got != want {
 			t.Errorf("a disk of %d bytes has a reserve of %d, want %d", capacity, got, want)
 		}
 	}

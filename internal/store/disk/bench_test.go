@@ -15,6 +15,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // benchKey returns the i-th key, its bucket and its hash.
@@ -240,7 +241,7 @@ func BenchmarkPebbleWriters(b *testing.B) {
 					var hash uint64
 					key, bucket, hash = benchKey(key, (x>>33)%keys)
 					r := benchRecord(unkai.Ballot(i+2)<<16, v)
-					pkey = appendRecordKey(pkey[:0], bucket, hash, key)
+					pkey = layout.AppendRecordKey(pkey[:0], bucket, hash, key)
 					rec = store.AppendRecord(rec[:0], key, &r)
 					if err := e.db.Set(pkey, rec, pebble.Sync); err != nil {
 						b.Error(err)

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
 )
@@ -48,10 +49,10 @@ func openEvacuatedStore(t *testing.T) *evacuatedStore {
 	check(t, s.db.Flush())
 	s.put("other", itemAt(1, minSplitBytes))
 	s.compactAll()
-	names, err := s.dir.list()
+	names, err := s.dir.List()
 	check(t, err)
 	s.fileID = pebblefmt.ClassifyFiles(names).Blobs[0]
-	data, err := s.files.UnsafeGetFileDataBuffer(s.dir.join(pebblefmt.BlobName(s.fileID)))
+	data, err := s.files.UnsafeGetFileDataBuffer(s.dir.Join(pebblefmt.BlobName(s.fileID)))
 	check(t, err)
 	data[bytes.Index(data, evacuatedRecords["corrupt"].Item.Value[:16])] ^= 1
 	s.reopen()
@@ -135,7 +136,7 @@ func TestEvacuationChecksKeysAgain(t *testing.T) {
 		key := bodyKeyOf(c.key)
 		var isSkipped bool
 		check(t, s.commits.runExclusive(func() (err error) {
-			isSkipped, err = s.reclaim.copyRecords([][]byte{key}, s.fileID, c.replaceCorrupt)
+			isSkipped, err = s.reclaim.newEvacuator().CopyRecords([][]byte{key}, s.fileID, c.replaceCorrupt)
 			return err
 		}))
 		if got := s.separatedKeys(); isSkipped != c.isSkipped || len(got) != 3 {
@@ -154,7 +155,7 @@ func TestCorruptBlobFileIsDeleted(t *testing.T) {
 			time.Sleep(2 * spaceSampleInterval)
 		}
 		time.Sleep(time.Second)
-		if s.dir.contains(pebblefmt.BlobName(s.fileID)) {
+		if hasFile(s.dir, pebblefmt.BlobName(s.fileID)) {
 			t.Error("the file remains")
 		}
 		s.expectRecord("intact", evacuatedRecords["intact"])
@@ -186,19 +187,19 @@ func TestOutcomesOfBlobRewrite(t *testing.T) {
 		{"I/O error", syscall.EIO, 0, false, false, outcome{pause: 2 * time.Second, failsEngine: true}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			e, dir := newEngine(testConfig(nil)), directory{fileSet{}.mount(t), "data"}
-			e.db.guard = &pebblefs.Guard{FS: dir.fs, Dir: dir.path, HasFailed: new(atomic.Bool)}
+			e, dir := newEngine(testConfig(nil)), layout.Directory{FS: fileSet{}.mount(t), Path: "data"}
+			e.db.guard = &pebblefs.Guard{FS: dir.FS, Dir: dir.Path, HasFailed: new(atomic.Bool)}
 			r := &blobRewriter{db: e.db, pause: time.Second}
 			if c.hasOutput {
-				check(t, dir.writeFile("output.blob", nil))
-				r.output = &rewriteOutput{name: dir.join("output.blob"), closeOnce: func() error { return nil }}
+				check(t, dir.WriteFile("output.blob", nil))
+				r.output = &rewriteOutput{name: dir.Join("output.blob"), closeOnce: func() error { return nil }}
 			}
 			info := pebble.BlobFileRewriteInfo{Err: c.err, Input: pebble.BlobFileInfo{BlobFileID: 7, ValueSize: 10}}
 			if info.Output.ValueSize = c.outputSize; c.isKnown {
 				info.Output.DiskFileNum = 8
 			}
 			r.onEnd(info)
-			got := outcome{0, r.corruptFile.Load() == 7, dir.contains("output.blob"), e.health.hasFailed.Load()}
+			got := outcome{0, r.corruptFile.Load() == 7, hasFile(dir, "output.blob"), e.health.hasFailed.Load()}
 			for ; r.isPaused(); time.Sleep(minRewritePause) {
 				r.limitPause(time.Minute) // It never extends a pause
 				got.pause += minRewritePause

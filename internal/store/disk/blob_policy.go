@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store/disk/layout"
 )
 
 // This file decides when Pebble separates, copies and rewrites large values. See docs/decisions/large-stores.md.
@@ -99,6 +101,6 @@ const minMigratedTableBytes = 4 << 10
 // A compaction can leave the header of one split record in an SSTable of its own. That SSTable must not make the next
 // compaction copy all separated values.
 func mayHoldLargeValues(t *pebble.TableInfo) bool {
-	hasRecords := t.Smallest.UserKey[0] <= recordSpace && t.Largest.UserKey[0] >= recordSpace
+	hasRecords := t.Smallest.UserKey[0] <= layout.RecordSpace && t.Largest.UserKey[0] >= layout.RecordSpace
 	return hasRecords && t.Size >= minMigratedTableBytes
 }

@@ -87,7 +87,7 @@ func checkRewritesAfterDamage(t *testing.T, duringScan bool, damage func(*blobSt
 			if err != nil {
 				t.Fatal(err)
 			}
-			if remains, err := s.e.reclaim.evacuateBlobFile(id, true); remains || err != nil {
+			if remains, err := s.e.reclaim.newEvacuator().Evacuate(t.Context(), id, true); remains || err != nil {
 				t.Fatalf("the evacuation left records: %t, %v", remains, err)
 			}
 		})

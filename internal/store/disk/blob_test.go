@@ -19,6 +19,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/storetest"
@@ -189,7 +190,7 @@ func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
 
 func TestTableWithOneHeaderNeedsNoMigration(t *testing.T) {
 	const oneHeaderBytes = 967
-	key := pebble.InternalKey{UserKey: appendRecordKey(nil, 0, 1, []byte("key"))}
+	key := pebble.InternalKey{UserKey: layout.AppendRecordKey(nil, 0, 1, []byte("key"))}
 	for size, want := range map[uint64]bool{oneHeaderBytes: false, 1 << 20: true} {
 		if got := mayHoldLargeValues(&pebble.TableInfo{Size: size, Smallest: key, Largest: key}); got != want {
 			t.Errorf("an SSTable of %d bytes: got %t, want %t", size, got, want)
@@ -404,7 +405,7 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 2000, 1))
 	s.compactAll()
-	from, to := bucketRange(3)
+	from, to := layout.BucketRange(3)
 	levels, err := s.e.db.SSTables(pebble.WithKeyRangeFilter(from, to))
 	if !slices.ContainsFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return bytes.Compare(t.Smallest.UserKey, from) < 0 }) {
 		t.Fatalf("no SSTable needs to be cut: %v", err)

@@ -1,12 +1,12 @@
 package disk
 
 import (
-	"encoding/binary"
 	"fmt"
 	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/store/disk/layout"
 )
 
 // bucketTable holds the state of each bucket apart from its records. Its slices are indexed by bucket.
@@ -33,10 +33,6 @@ func (t *bucketTable) hasMetadata(b unkai.Bucket) bool {
 	return t.minBallots[b].Load() != 0 || t.watermarks[b].Load() != nil
 }
 
-// A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store has none until
-// always-writable keys are used.
-const watermarkSize = 8 + 2
-
 // Watermark implements store.Engine.
 func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
 	if w := e.buckets.watermarks[b].Load(); w != nil {
@@ -48,8 +44,8 @@ func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
 // SetWatermark implements store.Engine. The caller keeps the watermark from decreasing (replica.Local.SetWatermark).
 func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	err := e.commits.runExclusive(func() error {
-		key := watermarkKey(b)
-		if err := e.commits.commitKey(key, encodeWatermark(key, w)); err != nil {
+		key := layout.WatermarkKey(b)
+		if err := e.commits.commitKey(key, layout.EncodeWatermark(key, w)); err != nil {
 			return err
 		}
 		if err := e.commits.forceSync(); err != nil {
@@ -62,21 +58,6 @@ func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 		return fmt.Errorf("setting the watermark of bucket %d: %w", b, err)
 	}
 	return nil
-}
-
-func encodeWatermark(key []byte, w unkai.Watermark) []byte {
-	v := binary.LittleEndian.AppendUint64(nil, w.Counter)
-	return appendChecksum(key, binary.LittleEndian.AppendUint16(v, uint16(w.Seat)))
-}
-
-func decodeWatermark(key, stored []byte) (unkai.Watermark, error) {
-	v, err := stripChecksum(key, stored)
-	if err != nil || len(v) != watermarkSize {
-		return unkai.Watermark{}, errCorruptMeta
-	}
-	return unkai.Watermark{
-		Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:])),
-	}, nil
 }
 
 // MinBallot implements store.Engine.
@@ -93,9 +74,9 @@ func (t *bucketTable) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
 // migrating bucket delete their copies after the new ones have confirmed the minimum ballot.
 func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	err := e.commits.runExclusive(func() error {
-		key := minBallotKey(b)
+		key := layout.MinBallotKey(b)
 		raised := max(e.buckets.minBallots[b].Load(), uint64(at))
-		if err := e.commits.commitKey(key, encodeNumbers(nil, key, raised)); err != nil {
+		if err := e.commits.commitKey(key, layout.EncodeNumbers(nil, key, raised)); err != nil {
 			return err
 		}
 		if err := e.commits.forceSync(); err != nil {

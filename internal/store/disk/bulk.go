@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // WriteNew stores the records of a bucket migration as runs. A runBuilder creates a run in three steps. It notes
@@ -179,22 +180,23 @@ func (rb *runBuilder) probePebble() (err error) {
 		defer e.db.testHookLoaded()
 	}
 	first, last := &rb.entries[0], &rb.entries[len(rb.entries)-1]
-	bounds := appendRecordKey(make([]byte, 0, 2*(recordKeyPrefixLen+maxKeyLength)+1), rb.bucket, first.Hash, first.Key)
+	bounds := layout.AppendRecordKey(make([]byte, 0, 2*(layout.RecordKeyPrefixLen+maxKeyLength)+1), rb.bucket,
+		first.Hash, first.Key)
 	n := len(bounds)
-	bounds = append(appendRecordKey(bounds, rb.bucket, last.Hash, last.Key), 0)
+	bounds = append(layout.AppendRecordKey(bounds, rb.bucket, last.Hash, last.Key), 0)
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: bounds[:n], UpperBound: bounds[n:]})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
-	var keyBuf [recordKeyPrefixLen + maxKeyLength]byte
+	var keyBuf [layout.RecordKeyPrefixLen + maxKeyLength]byte
 	valid := it.First()
 	for i := range rb.entries {
 		if !valid {
 			break
 		}
 		entry := &rb.entries[i]
-		key := appendRecordKey(keyBuf[:0], rb.bucket, entry.Hash, entry.Key)
+		key := layout.AppendRecordKey(keyBuf[:0], rb.bucket, entry.Hash, entry.Key)
 		c := bytes.Compare(it.Key(), key)
 		if c < 0 {
 			valid = it.SeekGE(key)
@@ -266,7 +268,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 		x.record = uint32(len(r.data))
 		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{}, maySplit)
 		x.end = uint32(len(r.data))
-		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true /* isNew */)
+		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true /* IsNew */)
 		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone
 		r.entries = append(r.entries, x)
 	}
@@ -316,12 +318,12 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 		s := &rb.e.mem.shards[shardOf(probe.mixed)]
 		s.invalidateLookups(probe.mixed)
 		s.writes++
-		c := countOfEntry(entry)
+		c := layout.CountOfEntry(entry)
 		s.counts.Add(c)
 		s.takenCounts.Add(c) // The run carries these counts into its commit group
 		r.counts.Add(c)
 	}
 	rb.e.bumpTermVersions(r.terms.entries)
-	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.terms.entries)*termKeySize)
+	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.terms.entries)*layout.TermKeySize)
 	rb.e.mem.pendingBytes.Add(r.weight)
 }

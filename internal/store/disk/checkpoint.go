@@ -9,12 +9,13 @@ import (
 	"io/fs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // A checkpoint holds state that the node has derived from the records, such as the Merkle trees. It spares
 // the start after a graceful shutdown a scan; see docs/decisions/starts.md.
 //
-// A checkpoint has two parts: its data in checkpointFile, and a seal under checkpointKey. The seal
+// A checkpoint has two parts: its data in layout.CheckpointFile, and a seal under checkpointKey. The seal
 // holds the store's generation and the SHA-256 hash of the data, and follows the node's last change of a
 // record. The checkpoint is used only if both parts match:
 //
@@ -22,13 +23,12 @@ import (
 //     to 0.2.0 ignore both parts.
 //   - A torn or corrupt file, or one from another store or another shutdown, has another hash.
 //   - A WAL that has lost its last writes has lost the seal too. Pebble's manifest can lose its tail while
-//     the seal survives, so dropTail removes checkpointFile before it truncates a torn file.
+//     the seal survives, so salvage.DropTail removes layout.CheckpointFile before it truncates a torn file.
 //
 // A checkpoint would hide unreadable records from repair. Open therefore removes the file if a blob
 // file is missing, and no checkpoint is saved after a read has found a corrupt record.
-const checkpointFile = "CHECKPOINT"
 
-var checkpointKey = metaKey("checkpoint")
+var checkpointKey = layout.MetaKey("checkpoint")
 
 func (e *Engine) sealCheckpoint(data []byte) []byte {
 	hash := sha256.Sum256(data)
@@ -39,7 +39,7 @@ func (e *Engine) sealCheckpoint(data []byte) []byte {
 // The checkpoint is valid until the generation changes.
 func (e *Engine) SaveCheckpoint(data []byte) error {
 	if err := e.writeCheckpoint(data); err != nil {
-		return fmt.Errorf("saving a checkpoint: %w", errors.Join(err, e.dir.remove(checkpointFile)))
+		return fmt.Errorf("saving a checkpoint: %w", errors.Join(err, e.dir.Remove(layout.CheckpointFile)))
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func (e *Engine) writeCheckpoint(data []byte) error {
 	case s.Corrupt > 0 || s.MissingFiles > 0:
 		return errors.New("the store has found corrupt records")
 	}
-	if err := errors.Join(e.dir.writeFile(checkpointFile, data), e.dir.sync()); err != nil {
+	if err := errors.Join(e.dir.WriteFile(layout.CheckpointFile, data), e.dir.Sync()); err != nil {
 		return err
 	}
 	return e.commits.runExclusive(func() error { return e.commits.commitKey(checkpointKey, e.sealCheckpoint(data)) })
@@ -62,14 +62,14 @@ func (e *Engine) writeCheckpoint(data []byte) error {
 
 // TakeCheckpoint implements store.Checkpointer. Call it before SetGeneration.
 func (e *Engine) TakeCheckpoint() ([]byte, error) {
-	data, err := e.dir.readFile(checkpointFile)
+	data, err := e.dir.ReadFile(layout.CheckpointFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err == nil {
 		err = e.checkSeal(data)
 	}
-	if err := errors.Join(err, e.dir.remove(checkpointFile)); err != nil {
+	if err := errors.Join(err, e.dir.Remove(layout.CheckpointFile)); err != nil {
 		return nil, fmt.Errorf("loading the checkpoint: %w", err)
 	}
 	return data, nil

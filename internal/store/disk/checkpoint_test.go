@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/layout"
 )
 
 // closeWithCheckpoint writes some records, saves data and closes the store. It returns a copy of
@@ -30,7 +32,7 @@ func TestCheckpointIsUsedOnlyIfTheStoreIsUnchanged(t *testing.T) {
 	cfg.Dir = fastTempDir(t)
 	saved := closeWithCheckpoint(t, mustOpen(t, cfg), "saved")
 	putFileBack := func(k *killedStore) {
-		if err := os.WriteFile(filepath.Join(k.cfg.Dir, checkpointFile), []byte("saved"), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(k.cfg.Dir, layout.CheckpointFile), []byte("saved"), 0o600); err != nil {
 			k.t.Fatal(err)
 		}
 	}
@@ -63,7 +65,7 @@ func TestCheckpointIsUsedOnlyIfTheStoreIsUnchanged(t *testing.T) {
 			putFileBack(k)
 		}},
 		{"torn file", "", func(_ *testing.T, k *killedStore) {
-			k.editFile(checkpointFile, func(b []byte) []byte { return b[:3] })
+			k.editFile(layout.CheckpointFile, func(b []byte) []byte { return b[:3] })
 		}},
 		{"truncated WAL", "", func(_ *testing.T, k *killedStore) {
 			k.editFile("*.log", func(b []byte) []byte { return b[:0] })
@@ -80,7 +82,7 @@ func TestCheckpointIsUsedOnlyIfTheStoreIsUnchanged(t *testing.T) {
 			if got, err := e.TakeCheckpoint(); string(got) != c.want {
 				t.Errorf("got %q and error %v, want %q", got, err, c.want)
 			}
-			if files := k.globFiles(checkpointFile); len(files) > 0 {
+			if files := k.globFiles(layout.CheckpointFile); len(files) > 0 {
 				t.Errorf("%v still exists", files)
 			}
 		})
@@ -107,13 +109,13 @@ func TestCheckpointIsSavedOnlyByHealthyStore(t *testing.T) {
 		"corrupt": func(on bool) { s.health.corruptRecords.Store(map[bool]int64{true: 1}[on]) },
 	} {
 		check(t, s.SaveCheckpoint([]byte("saved")))
-		synced := directory{s.files.CrashClone(vfs.CrashCloneCfg{}), s.cfg.Dir}
-		if got, err := synced.readFile(checkpointFile); string(got) != "saved" {
+		synced := layout.Directory{FS: s.files.CrashClone(vfs.CrashCloneCfg{}), Path: s.cfg.Dir}
+		if got, err := synced.ReadFile(layout.CheckpointFile); string(got) != "saved" {
 			t.Errorf("after a power failure, the checkpoint is %q: %v", got, err)
 		}
 		setFault(true)
-		if err := s.SaveCheckpoint([]byte("later")); err == nil || s.dir.contains(checkpointFile) {
-			t.Errorf("%s: got %v, and the file exists: %t", name, err, s.dir.contains(checkpointFile))
+		if err := s.SaveCheckpoint([]byte("later")); err == nil || hasFile(s.dir, layout.CheckpointFile) {
+			t.Errorf("%s: got %v, and the file exists: %t", name, err, hasFile(s.dir, layout.CheckpointFile))
 		}
 		setFault(false)
 	}

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/invariants"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // maxRetainedBatch is how much batch memory is kept for the next commit group. It fits a commit group
@@ -253,8 +254,8 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 	// A bucket's minimum ballot preserves the promise of a purged record, so it must become durable together with
 	// the purge.
 	for _, bucket := range c.purgedBuckets {
-		key := minBallotKey(bucket)
-		if err := b.Set(key, encodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()), nil); err != nil {
+		key := layout.MinBallotKey(bucket)
+		if err := b.Set(key, layout.EncodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()), nil); err != nil {
 			return fmt.Errorf("writing a bucket's minimum ballot: %w", err)
 		}
 	}
@@ -398,8 +399,8 @@ func (c *committer) recordPurge(b unkai.Bucket) {
 // putCounts adds c.total to a batch.
 func (c *committer) putCounts(b *pebble.Batch) error {
 	c.countsProvisional = false
-	c.countsBuf = appendCounts(c.countsBuf[:0], c.total)
-	if err := b.Set(countsKey, c.countsBuf, nil); err != nil {
+	c.countsBuf = layout.AppendCounts(c.countsBuf[:0], c.total)
+	if err := b.Set(layout.CountsKey, c.countsBuf, nil); err != nil {
 		return fmt.Errorf("writing record counts: %w", err)
 	}
 	return nil

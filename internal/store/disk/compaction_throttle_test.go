@@ -5,6 +5,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/layout"
 )
 
 // Throttling stops while flushes are behind, and resumes when they have caught up.
@@ -38,5 +40,5 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 
 func benchKeyOf(i uint64) []byte {
 	key, b, h := benchKey(nil, i)
-	return appendRecordKey(nil, b, h, key)
+	return layout.AppendRecordKey(nil, b, h, key)
 }

@@ -173,9 +173,9 @@ func TestIngestionIsRecognizedInCorruptTable(t *testing.T) {
 		p.flushKeys([]string{"c"}, 10)
 		p.close()
 		name := fmt.Sprintf("%06d.sst", p.listFiles().Tables[0])
-		data, err := p.dir.readFile(name)
+		data, err := p.dir.ReadFile(name)
 		data[10] ^= 1
-		check(t, errors.Join(err, p.dir.writeFile(name, data)))
+		check(t, errors.Join(err, p.dir.WriteFile(name, data)))
 		p.open()
 		if got, err := (&database{DB: p.DB}).wasIngested([]byte(c.key)); got != c.want || err != nil {
 			t.Errorf("%+v: got %t, %v", c, got, err)

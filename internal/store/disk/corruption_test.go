@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/test/testenv"
 )
 
@@ -36,7 +37,7 @@ func testCorruptRecord(t *testing.T, r store.Record) {
 		} else {
 			bad = bad[:len(bad)-1]
 		}
-		if err := setRawKey(e, appendRecordKey(nil, bucket, hash, key), bad); err != nil {
+		if err := setRawKey(e, layout.AppendRecordKey(nil, bucket, hash, key), bad); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 { // The second read checks that nothing wrong was cached
@@ -112,7 +113,8 @@ func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
 	mustClose(t, e) // Empties the cache
 	e = mustOpen(t, testConfig(mem))
 	for _, h := range all {
-		if err := setRawKey(e, appendRecordKey(nil, bucket, testHash(string(h.key)), h.key), h.data); err != nil {
+		err := setRawKey(e, layout.AppendRecordKey(nil, bucket, testHash(string(h.key)), h.key), h.data)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

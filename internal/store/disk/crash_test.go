@@ -14,6 +14,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
@@ -186,7 +187,7 @@ func checkCounts(t *testing.T, e *Engine) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.Add(countOfEntry(&r))
+			c.Add(layout.CountOfEntry(&r))
 		}
 	}
 	st := e.Stats()

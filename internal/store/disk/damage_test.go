@@ -18,7 +18,9 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/salvage"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
@@ -36,17 +38,17 @@ func check(t testing.TB, err error) {
 // readFileSet returns all files below "data". A directory has a trailing slash.
 func readFileSet(t *testing.T, mem vfs.FS) fileSet {
 	files := fileSet{}
-	for dirs := []directory{{mem, "data"}}; len(dirs) > 0; dirs = dirs[1:] {
-		names, err := dirs[0].list()
+	for dirs := []layout.Directory{{FS: mem, Path: "data"}}; len(dirs) > 0; dirs = dirs[1:] {
+		names, err := dirs[0].List()
 		check(t, err)
 		for _, name := range names {
-			path := dirs[0].join(name)
+			path := dirs[0].Join(name)
 			info, err := mem.Stat(path)
 			if check(t, err); info.IsDir() {
-				files[path+"/"], dirs = nil, append(dirs, dirs[0].child(name))
+				files[path+"/"], dirs = nil, append(dirs, dirs[0].Child(name))
 				continue
 			}
-			files[path], err = dirs[0].readFile(name)
+			files[path], err = dirs[0].ReadFile(name)
 			check(t, err)
 		}
 	}
@@ -55,11 +57,11 @@ func readFileSet(t *testing.T, mem vfs.FS) fileSet {
 
 func (files fileSet) mount(t *testing.T) *vfs.MemFS {
 	mem := vfs.NewCrashableMem()
-	check(t, directory{mem, "data"}.create())
+	check(t, layout.Directory{FS: mem, Path: "data"}.Create())
 	for path, data := range files {
-		dir := directory{mem, filepath.Dir(path)}
-		if check(t, dir.create()); !strings.HasSuffix(path, "/") {
-			check(t, errors.Join(dir.writeFile(filepath.Base(path), data), dir.sync()))
+		dir := layout.Directory{FS: mem, Path: filepath.Dir(path)}
+		if check(t, dir.Create()); !strings.HasSuffix(path, "/") {
+			check(t, errors.Join(dir.WriteFile(filepath.Base(path), data), dir.Sync()))
 		}
 	}
 	return mem
@@ -172,11 +174,11 @@ func (h *storeHistory) expectComplete(t *testing.T, cfg Config) {
 
 // openOrSalvage checks that damaged files either open with all writes, or stay unchanged and can be
 // salvaged. It returns the number of keys that lack their last write in the end.
-func (h *storeHistory) openOrSalvage(t *testing.T, files fileSet) (lost int, damage *DamageError) {
+func (h *storeHistory) openOrSalvage(t *testing.T, files fileSet) (lost int, damage *salvage.DamageError) {
 	mem := files.mount(t)
 	cfg := nodeConfig(mem, 1)
 	e, err := Open(cfg)
-	var report SalvageReport
+	var report salvage.Report
 	if errors.As(err, &damage) {
 		if !maps.EqualFunc(files, readFileSet(t, mem), bytes.Equal) {
 			t.Errorf("Open changed files and returned: %v", err)
@@ -310,7 +312,7 @@ func TestOneSignOfEarlierStoreIsEnough(t *testing.T) {
 		if err == nil {
 			mustClose(t, e)
 		}
-		if damage, ok := errors.AsType[*DamageError](err); !ok || !strings.Contains(damage.Reason, c.reason) {
+		if damage, ok := errors.AsType[*salvage.DamageError](err); !ok || !strings.Contains(damage.Reason, c.reason) {
 			t.Errorf("%s: got %v, want %q", c.sign, err, c.reason)
 		}
 	}
@@ -341,7 +343,8 @@ func TestSalvageReadsAroundDamage(t *testing.T) {
 func TestSalvageLeavesIntactStore(t *testing.T) {
 	h := newStoreHistory(t, true)
 	mem := h.files.mount(t)
-	if report, err := Salvage(nodeConfig(mem, 1)); err != nil || report != (SalvageReport{}) || !maps.EqualFunc(h.files, readFileSet(t, mem), bytes.Equal) {
+	report, err := Salvage(nodeConfig(mem, 1))
+	if err != nil || report != (salvage.Report{}) || !maps.EqualFunc(h.files, readFileSet(t, mem), bytes.Equal) {
 		t.Errorf("got %+v, %v", report, err)
 	}
 }
@@ -368,9 +371,9 @@ func recordCrashes(mem *vfs.MemFS, stride int64, f func(vfs.FS)) (crashes []*vfs
 // removes the old names of Salvage, which renames while no other goroutine runs.
 func cloneAfterKill(mem *vfs.MemFS) *vfs.MemFS {
 	clone := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
-	for _, name := range []string{salvageTemp, salvageBuilt, salvageInstalling} {
-		if dir := (directory{mem, "data/store"}); !dir.contains(name) {
-			_ = clone.RemoveAll(dir.join(name)) // It may not exist
+	for _, name := range []string{salvage.TempDir, salvage.BuiltDir, salvage.InstallingDir} {
+		if dir := (layout.Directory{FS: mem, Path: "data/store"}); !hasFile(dir, name) {
+			_ = clone.RemoveAll(dir.Join(name)) // It may not exist
 		}
 	}
 	return clone
@@ -398,9 +401,9 @@ func TestSalvageResumesAfterCrash(t *testing.T) {
 
 func TestDiscardIsAllOrNothing(t *testing.T) {
 	h := newStoreHistory(t, true)
-	discard := func(fsys vfs.FS) { check(t, Discard(nodeConfig(fsys, 1))) }
+	discard := func(fsys vfs.FS) { check(t, salvage.Discard(nodeConfig(fsys, 1).Files())) }
 	for _, mem := range recordCrashes(h.files.mount(t), faultStride(2), discard) {
-		if _, err := inspectStore(new(nodeConfig(mem, 1))); !isDamage(err) {
+		if _, err := salvage.Inspect(nodeConfig(mem, 1).Files()); !salvage.IsDamage(err) {
 			h.expectComplete(t, nodeConfig(mem, 1))
 		}
 		discard(mem)
@@ -424,7 +427,7 @@ func TestLostBlobFileCanBePutBack(t *testing.T) {
 	mem := lost.mount(t)
 	s := &blobStore{testClient: newTestClient(t, mustOpen(t, nodeConfig(mem, 1)))}
 	for _, id := range blobs {
-		_, err := s.e.reclaim.evacuateBlobFile(id, true)
+		_, err := s.e.reclaim.newEvacuator().Evacuate(t.Context(), id, true)
 		check(t, err)
 	}
 	if s.compactAll(); s.e.Stats().MissingFiles == 0 {
@@ -448,7 +451,7 @@ func BenchmarkSalvage(b *testing.B) {
 			mustClose(b, e)
 			defer measureCPU(b)()
 			for range b.N {
-				check(b, cfg.directory().removeByPrefix("MANIFEST"))
+				check(b, cfg.Files().Dir.RemoveByPrefix("MANIFEST"))
 				if r, err := Salvage(cfg); err != nil || r.Records-r.Unreadable != int64(perBucket*unkai.DefaultBuckets) {
 					b.Fatalf("%+v: %v", r, err)
 				}
@@ -470,7 +473,7 @@ func TestPebbleFileFormatsAreParsed(t *testing.T) {
 		}
 		return nil
 	})
-	check(t, s.e.commits.runExclusive(func() error { return s.e.db.exciseRange(bucketRange(droppedBucket)) }))
+	check(t, s.e.commits.runExclusive(func() error { return s.e.db.exciseRange(layout.BucketRange(droppedBucket)) }))
 	b, hash := locateKey("key2")
 	check(t, s.e.Purge(b, hash, []byte("key2"), s.ballots["key2"]))
 	var want, got [][]byte
@@ -481,7 +484,7 @@ func TestPebbleFileFormatsAreParsed(t *testing.T) {
 		}
 	}
 	s.restart(func() {
-		r, err := OpenReader(s.cfg)
+		r, err := salvage.OpenReader(s.cfg.Files())
 		check(t, err)
 		defer r.Close()
 		for rec, ok := r.Next(); ok; rec, ok = r.Next() {
@@ -501,18 +504,18 @@ func TestSyncedFileIsCreatedOnFullDisk(t *testing.T) {
 		s.cfg.SyncedFile = "synced"
 		s.disk.setFreeBytes(0)
 	})
-	if state, err := s.cfg.syncedFile().load(); err != nil || state.durable.commit == 0 {
+	if state, err := s.cfg.Files().Synced.Load(); err != nil || state.Durable.Commit == 0 {
 		t.Errorf("got %+v, %v", state, err)
 	}
 }
 
 // Messages list the files of a directory, so their order must not depend on the file system.
 func TestDirectoryIsListedInOrder(t *testing.T) {
-	dir := directory{vfs.Default, t.TempDir()}
+	dir := layout.Directory{FS: vfs.Default, Path: t.TempDir()}
 	for i := range 20 {
-		check(t, dir.child(fmt.Sprint(i*7%20)).create())
+		check(t, dir.Child(fmt.Sprint(i*7%20)).Create())
 	}
-	if names, err := dir.list(); len(names) != 20 || !slices.IsSorted(names) {
+	if names, err := dir.List(); len(names) != 20 || !slices.IsSorted(names) {
 		t.Errorf("got %v, %v", names, err)
 	}
 }

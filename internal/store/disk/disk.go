@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,9 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/pebblefs"
+	"unkai/internal/store/disk/salvage"
 )
 
 // FS is the file system that holds a store. Tests substitute their own.
@@ -46,18 +50,6 @@ func ParseSyncPolicy(name string) (SyncPolicy, error) {
 	}
 	return SyncAlways, fmt.Errorf("invalid sync policy %q: must be always, interval or off", name)
 }
-
-// Errors that Open returns.
-var (
-	// ErrInUse means that the store is already open.
-	ErrInUse = errors.New("the store is already open in this or another process")
-	// ErrNotAStore means that the directory contains other data.
-	ErrNotAStore = errors.New("the directory is not empty and does not contain an Unkai store")
-	// ErrNewerFormat means that a newer release wrote the store.
-	ErrNewerFormat = errors.New("the store was written by a newer version")
-	// ErrBucketCountMismatch means that the store was created with a different number of buckets.
-	ErrBucketCountMismatch = errors.New("the store has a different number of buckets")
-)
 
 // Config configures a store. Only Dir is required.
 type Config struct {
@@ -147,6 +139,32 @@ func (c *Config) setDefaults() {
 	}
 }
 
+// Files returns the store's files, for the functions of package salvage.
+func (c Config) Files() salvage.Files {
+	f := salvage.Files{Dir: layout.Directory{FS: c.FS, Path: c.Dir}, MinGeneration: c.MinGeneration, Buckets: c.Buckets,
+		BootID: c.testBootID}
+	if c.FS == nil {
+		f.Dir.FS = pebblefs.PrivateFS{FS: vfs.Default}
+		f.BootID = readBootID()
+	}
+	if c.SyncedFile != "" {
+		fsys := f.Dir.FS
+		f.Synced = layout.SyncedFile{
+			Dir: layout.Directory{FS: fsys, Path: fsys.PathDir(c.SyncedFile)}, Name: fsys.PathBase(c.SyncedFile),
+		}
+	}
+	return f
+}
+
+// readBootID returns the ID of this boot of the operating system, or nil if it is unknown.
+func readBootID() []byte {
+	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return nil
+	}
+	return id
+}
+
 // Engine implements store.Engine on top of Pebble. The package comment describes its parts.
 type Engine struct {
 	storage
@@ -159,7 +177,7 @@ type Engine struct {
 	convert *converter // Splits large records of an older format into a header and a body (the value)
 
 	cfg        Config
-	dir        directory
+	dir        layout.Directory
 	isNew      bool           // Open has created the store
 	extends    atomic.Bool    // Config.ExtendRecords has returned true
 	scratch    sync.Pool      // Of *[]byte, for records that are read but not returned
@@ -291,7 +309,7 @@ func (e *Engine) Close() error {
 		e.commits.position.syncState()
 		// This file marks a WAL that is written without fsyncs. If Open finds it after a reboot, it assumes a
 		// power failure.
-		err = e.dir.remove(unsyncedFile)
+		err = e.dir.Remove(layout.UnsyncedFile)
 	}
 	if !e.health.pebbleStuck.Load() { // A stuck Pebble may still write
 		err = errors.Join(err, e.commits.position.close(), e.db.lock.Close())

@@ -7,8 +7,8 @@
 // # Terms
 //
 // Package store defines records, barriers, due times, the due index, terms and the minimum ballot. It also defines
-// checkpoints ([store.Checkpointer]) and device-bound stores ([store.Engine.IsDeviceBound]). Package pebblefmt
-// describes Pebble's files. Memtables and compactions are Pebble's.
+// checkpoints ([store.Checkpointer]) and device-bound stores ([store.Engine.IsDeviceBound]). Package layout
+// defines the keys, and package pebblefmt describes Pebble's files. Memtables and compactions are Pebble's.
 //
 //   - A write is applied once readers can see it. It is pending until it is durable: first queued,
 //     and then in flight while the committer writes it.
@@ -24,7 +24,7 @@
 //   - A split record is stored as a header and a body, which holds the value. See split.go.
 //   - A separated value is one that Pebble stores in a blob file, outside the SSTables.
 //   - The store's position is its generation ([unkai/internal/store/datadir.GenerationFile]) and its commit
-//     number. It reveals an outdated store (position.go).
+//     number. It reveals an outdated store ([layout.Position]).
 //   - The reserve is the free disk space below which the store is full. The ballast (package pebblefs)
 //     holds a part of the reserve. Pressure measures how close the store is to rejecting all writes.
 //   - A space sample is a reading of the free space and of Pebble's metrics. spaceMonitor takes one
@@ -34,14 +34,13 @@
 //   - An evacuation writes the live values of a corrupt blob file again, so that Pebble can delete the file. See
 //     blob_evacuate.go.
 //   - A record or block is corrupt if it cannot be read. A store is damaged if it may lack a synced
-//     write. See DamageError. A salvage makes a damaged store usable with its readable records (salvage.go).
+//     write. A salvage makes a damaged store usable with its readable records. See package salvage.
 //
 // Some files introduce terms that their neighbors use:
-//   - position.go: the synced file. counts.go: provisional counts and their delta. drop.go: a bucket's drop count.
+//   - layout/position.go: the synced file. layout/counts.go: provisional counts and their delta.
 //   - due.go: recent entries. due_recent.go: their pages. due_backfill.go: backfills and orphans.
 //   - split.go: a body's stamp. bulk.go: version counters. pinned.go: pinned values and triggers.
-//   - shard.go: the weight of a write. garbage.go: an idle store. recovery.go: a torn tail. set_aside.go: the files of
-//     a replaced store.
+//   - shard.go: the weight of a write. garbage.go: an idle store. drop.go: a bucket's drop count.
 //
 // # Writes and reads
 //
@@ -80,7 +79,7 @@
 //     batch as the records, so a crash cannot separate them.
 //   - A body is written and deleted in the same batch as a header. A header in the memory tier
 //     lacks its body only if Pebble has that body.
-//   - Open changes no file of a store that may lack a synced write. See inspectStore and position.
+//   - Open changes no file of a store that may lack a synced write. See salvage.Inspect.
 //   - An unreadable record is reported as store.ErrCorrupt, never as absent.
 //   - An I/O error on the WAL or the manifest stops the store permanently. See pebblefs.Guard.
 //   - On a full disk, the ballast files provide the space for deletes. See spaceMonitor.

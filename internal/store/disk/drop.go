@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // A node drops a bucket after the bucket has migrated away. DropBucket blocks the bucket's writes, counts
@@ -99,15 +100,15 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 		dropped = e.commits.total
 		dropped.Sub(remaining)
 	}
-	from, to := bucketRange(b)
+	from, to := layout.BucketRange(b)
 	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
 	batch := e.db.NewBatch()
 	e.commits.total.Sub(dropped)
 	if err := errors.Join(
 		batch.DeleteRange(from, to, nil),
 		batch.DeleteRange(dueFrom, dueTo, nil),
-		batch.Delete(minBallotKey(b), nil),
-		batch.Delete(watermarkKey(b), nil),
+		batch.Delete(layout.MinBallotKey(b), nil),
+		batch.Delete(layout.WatermarkKey(b), nil),
 		e.commits.putCounts(batch),
 	); err != nil {
 		e.commits.total.Add(dropped)
@@ -140,7 +141,7 @@ func (d *database) countBucket(b unkai.Bucket) (store.Counts, error) {
 		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
 		case isLost:
-			c.Add(store.CountRecord(store.KindItem, len(rec.Key)+guessPayloadLen(lost.encodedLen)))
+			c.Add(store.CountRecord(store.KindItem, len(rec.Key)+layout.GuessPayloadLen(lost.encodedLen)))
 		case errors.Is(err, store.ErrCorrupt):
 			corruptErr = err
 		case err != nil:

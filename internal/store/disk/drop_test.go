@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/test/testenv"
 )
 
@@ -58,12 +59,12 @@ func TestDropWritesOnlyIfBucketIsNotEmpty(t *testing.T) {
 			}
 		}, true},
 		{"a corrupt record", func(t *testing.T, e *Engine) {
-			if err := setRawKey(e, appendRecordKey(nil, bucket, 7, key), []byte("?")); err != nil {
+			if err := setRawKey(e, layout.AppendRecordKey(nil, bucket, 7, key), []byte("?")); err != nil {
 				t.Fatal(err)
 			}
 		}, true},
 		{"a malformed key", func(t *testing.T, e *Engine) {
-			from, _ := bucketRange(bucket)
+			from, _ := layout.BucketRange(bucket)
 			if err := setRawKey(e, append(from, 255), nil); err != nil {
 				t.Fatal(err)
 			}

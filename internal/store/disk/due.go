@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // This file maintains the due index. It has one entry for each record whose store.DueTime is not NeverDue. The
@@ -28,7 +29,7 @@ const (
 )
 
 func appendDueKey(dst []byte, b unkai.Bucket, due int64, hash uint64, key []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(append(dst, dueSpace), uint64(b)<<48|uint64(due))
+	dst = binary.BigEndian.AppendUint64(append(dst, layout.DueSpace), uint64(b)<<48|uint64(due))
 	return append(binary.BigEndian.AppendUint64(dst, hash), key...)
 }
 
@@ -45,7 +46,7 @@ func splitDueKey(p []byte) (store.DueEntry, bool) {
 func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
 	const timePrefixLen = dueKeyPrefixLen - 8
 	lower = appendDueKey(nil, b, from, 0, nil)[:timePrefixLen]
-	upper = prefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
+	upper = layout.PrefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
 	return lower, upper
 }
 

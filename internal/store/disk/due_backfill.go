@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // This file repairs the due index. A backfill reads all records of a bucket and adds their entries. It is needed
@@ -29,7 +30,7 @@ type dueState struct {
 	sweptEpoch unkai.Epoch // No record remains that a flush or a mode change up to this epoch has hidden
 }
 
-var dueStateKey = metaKey("due")
+var dueStateKey = layout.MetaKey("due")
 
 const (
 	dueStateSize = 8 + 4 + 4
@@ -50,7 +51,7 @@ func (x *dueIndex) commitWithDueState(batch *pebble.Batch, s dueState) error {
 	v := binary.LittleEndian.AppendUint64(nil, s.generation)
 	v = binary.LittleEndian.AppendUint32(v, uint32(s.backfilled))
 	v = binary.LittleEndian.AppendUint32(v, uint32(s.sweptEpoch))
-	if err := batch.Set(dueStateKey, appendChecksum(dueStateKey, v), nil); err != nil {
+	if err := batch.Set(dueStateKey, layout.AppendChecksum(dueStateKey, v), nil); err != nil {
 		return err
 	}
 	if err := x.commits.commitBatch(batch); err != nil {
@@ -68,7 +69,7 @@ func (x *dueIndex) readDueState() (dueState, bool) {
 	if err != nil {
 		return dueState{}, false
 	}
-	v, err := stripChecksum(dueStateKey, stored)
+	v, err := layout.StripChecksum(dueStateKey, stored)
 	if err != nil || len(v) != dueStateSize {
 		return dueState{}, false
 	}
@@ -95,7 +96,7 @@ func (x *dueIndex) openDueIndex() error {
 	}
 	var err error
 	if hadIndex {
-		err = batch.DeleteRange([]byte{dueSpace}, []byte{dueSpace + 1}, nil)
+		err = batch.DeleteRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1}, nil)
 	}
 	if err == nil {
 		err = x.commitWithDueState(batch, s)
@@ -134,14 +135,14 @@ func (x *dueIndex) deleteCorruptDueIndex(cause error) error {
 	recent.deadPages = nil
 	batch, s := x.db.NewBatch(), x.currentDueState()
 	s.backfilled = 0
-	if err := batch.DeleteRange([]byte{dueSpace}, []byte{dueSpace + 1}, nil); err != nil {
+	if err := batch.DeleteRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1}, nil); err != nil {
 		return err
 	}
 	if err := x.commitWithDueState(batch, s); err != nil {
 		return err
 	}
 	// Also cut the range out of the SSTables, so that no compaction has to read its corrupt blocks.
-	return x.db.exciseRange([]byte{dueSpace}, []byte{dueSpace + 1})
+	return x.db.exciseRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1})
 }
 
 // HasDueIndex implements store.PersistentDueIndex.

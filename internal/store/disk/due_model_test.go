@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // dueModel holds the records of bucket 1, and the times of their entries in the due index.
@@ -226,7 +227,7 @@ func TestInvalidDueStateRebuildsIndex(t *testing.T) {
 	state, _, err := readKey(s.db, slices.Clone(dueStateKey), 0)
 	check(t, err)
 	for name, pair := range map[string][2][]byte{
-		"a short state":     {dueStateKey, appendChecksum(dueStateKey, slices.Clone(state[:dueStateSize-1]))},
+		"a short state":     {dueStateKey, layout.AppendChecksum(dueStateKey, slices.Clone(state[:dueStateSize-1]))},
 		"an unknown bucket": {duePageKey(99), pageEntry(unkai.Bucket(s.cfg.Buckets))},
 		"a truncated page":  {duePageKey(99), pageEntry(1)[:10]},
 	} {

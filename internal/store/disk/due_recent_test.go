@@ -13,12 +13,15 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // countDueKeys returns the pages and the single entries that the index has in Pebble.
 func countDueKeys(t *testing.T, e *Engine) (pages, entries int) {
 	t.Helper()
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: []byte{dueSpace}, UpperBound: []byte{dueSpace + 1}})
+	it, err := e.db.NewIter(&pebble.IterOptions{
+		LowerBound: []byte{layout.DueSpace}, UpperBound: []byte{layout.DueSpace + 1},
+	})
 	check(t, err)
 	for it.First(); it.Valid(); it.Next() {
 		if entry, _ := splitDueKey(it.Key()); entry.Due == store.NeverDue {

@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 func listDue(t *testing.T, e *Engine, b unkai.Bucket) (all []store.DueEntry) {
@@ -108,8 +109,8 @@ func TestDueIndexIsRebuiltAfterEarlierRelease(t *testing.T) {
 	// Release 0.2.0 advances the generation, and changes a record without its entry.
 	key, r := []byte("key-0"), expiringRecord(7777)
 	for _, kv := range [][2][]byte{
-		{generationKey, encodeNumbers(nil, generationKey, 2)},
-		{appendRecordKey(nil, 1, testHash("key-0"), key), store.AppendRecord(nil, key, &r)},
+		{layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, 2)},
+		{layout.AppendRecordKey(nil, 1, testHash("key-0"), key), store.AppendRecord(nil, key, &r)},
 	} {
 		if err := e.db.Set(kv[0], kv[1], pebble.Sync); err != nil {
 			t.Fatal(err)

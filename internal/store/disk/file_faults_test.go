@@ -18,7 +18,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/salvage"
 )
 
 // The tests in this file fail each file operation of the functions that work on a closed store.
@@ -52,7 +54,7 @@ func (files fileSet) pathsWithSuffix(suffix string) []string {
 // expectTinyRecords checks that a store is intact, and has the records of newTinyStore.
 func expectTinyRecords(t *testing.T, fs vfs.FS) {
 	t.Helper()
-	r, err := OpenReader(nodeConfig(fs, 1))
+	r, err := salvage.OpenReader(nodeConfig(fs, 1).Files())
 	check(t, err)
 	defer r.Close()
 	found := 0
@@ -139,13 +141,15 @@ func (c *handleCountingFS) Lock(name string) (io.Closer, error) {
 	}), nil
 }
 
-// callPath names the calls of this package that have led to a file operation. It omits the calls that a function in
+// callPath names the calls of the store that have led to a file operation. It omits the calls that a function in
 // opaque makes. It returns "" on a background goroutine, whose operations have no fixed order.
 func callPath(opaque []string) (path string) {
 	pcs := make([]uintptr, 64)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs)])
 	for frame, more := frames.Next(); more; frame, more = frames.Next() {
-		name, isOwn := strings.CutPrefix(frame.Function, "unkai/internal/store/disk.")
+		name, isOwn := strings.CutPrefix(frame.Function, "unkai/internal/store/disk")
+		pkg, name, _ := strings.Cut(name, ".")
+		isOwn = isOwn && slices.Contains([]string{"", "/layout", "/salvage"}, pkg)
 		switch {
 		case frame.Function == "testing.tRunner":
 			return path
@@ -209,26 +213,26 @@ func syncedFiles(t *testing.T, mem *vfs.MemFS) fileSet {
 // replacing its store.
 func TestReadFaultsAreNotDamage(t *testing.T) {
 	files := newTinyStore(t)
-	files["data/store/"+unsyncedFile] = []byte("boot")
+	files["data/store/"+layout.UnsyncedFile] = []byte("boot")
 	fileFaultSweep{
 		files: files, fault: errNoFiles,
 		run: func(cfg Config) error {
-			in, err := inspectStore(&cfg)
-			if err == nil && (len(in.lostBlobs) > 0 || in.synced.storeID == 0 || in.lostPower) {
+			in, err := salvage.Inspect(cfg.Files())
+			if err == nil && (len(in.LostBlobs) > 0 || in.Synced.StoreID == 0 || in.LostPower) {
 				t.Errorf("got %+v", in)
 			}
 			return err
 		},
 		verify: func(_ *vfs.MemFS, err error) {
-			if isDamage(err) || (err != nil && !errors.Is(err, errNoFiles)) {
+			if salvage.IsDamage(err) || (err != nil && !errors.Is(err, errNoFiles)) {
 				t.Error("the error is not the fault")
 			}
 		},
 	}.start(t)
 	fileFaultSweep{
-		files: files, fault: errNoFiles, opaque: []string{"inspectStore", "(*Reader).open"},
+		files: files, fault: errNoFiles, opaque: []string{"Inspect", "(*Reader).open"},
 		run: func(cfg Config) error {
-			isLast, err := IsLastUsed(cfg)
+			isLast, err := salvage.IsLastUsed(cfg.Files())
 			if !isLast && err == nil {
 				t.Error("the store is not the last one used")
 			}
@@ -246,12 +250,13 @@ func TestLostFilesAreDamage(t *testing.T) {
 		syscall.ENOENT: true, syscall.EIO: true, syscall.EBADMSG: true, syscall.EISDIR: true, syscall.EACCES: false,
 	} {
 		for _, part := range []string{"/MANIFEST", ".log", ".sst", ".blob"} {
-			reason, err := FindDamage(nodeConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-				if op.Kind == errorfs.OpOpen && strings.Contains(op.Path, part) {
-					return fault
-				}
-				return nil
-			})), 1))
+			reason, err := salvage.FindDamage(nodeConfig(errorfs.Wrap(mem,
+				errorfs.InjectorFunc(func(op errorfs.Op) error {
+					if op.Kind == errorfs.OpOpen && strings.Contains(op.Path, part) {
+						return fault
+					}
+					return nil
+				})), 1).Files())
 			if (reason != "") != isLost || errors.Is(err, fault) == isLost {
 				t.Errorf("%v for %s: got the damage %q and the error %v", fault, part, reason, err)
 			}
@@ -259,7 +264,7 @@ func TestLostFilesAreDamage(t *testing.T) {
 	}
 }
 
-// Discard and SetAside return an error, or have durably removed the store. SetAside loses no file.
+// Discard and salvage.SetAside return an error, or have durably removed the store. salvage.SetAside loses no file.
 func TestFaultsInDiscardAndSetAside(t *testing.T) {
 	files := newTinyStore(t)
 	kept := fileSet{"data/store/damaged-1/000001.sst": []byte("old"), "data/store/lost+found/x": []byte("x")}
@@ -268,8 +273,8 @@ func TestFaultsInDiscardAndSetAside(t *testing.T) {
 	files["data/store/salvage.built/marker.manifest.000001.MANIFEST-000001"] = nil
 	expectNoStore := func(mem *vfs.MemFS) {
 		after := syncedFiles(t, mem)
-		in, err := inspectStore(new(nodeConfig(after.mount(t), 0)))
-		if err != nil || !in.isNew || len(after.pathsWithSuffix("ballast-0")) > 0 {
+		in, err := salvage.Inspect(nodeConfig(after.mount(t), 0).Files())
+		if err != nil || !in.IsNew || len(after.pathsWithSuffix("ballast-0")) > 0 {
 			t.Errorf("the files %v remain: %v", after.pathsWithSuffix(""), err)
 		}
 		for path, data := range kept {
@@ -278,9 +283,9 @@ func TestFaultsInDiscardAndSetAside(t *testing.T) {
 			}
 		}
 	}
-	fileFaultSweep{files: files, fault: errNoFiles, run: Discard, verify: func(mem *vfs.MemFS, err error) {
+	fileFaultSweep{files: files, fault: errNoFiles, run: discard, verify: func(mem *vfs.MemFS, err error) {
 		if err != nil {
-			check(t, Discard(nodeConfig(mem, 1)))
+			check(t, salvage.Discard(nodeConfig(mem, 1).Files()))
 			mem = readFileSet(t, mem).mount(t) // The second call need not sync the changes of the first
 		}
 		expectNoStore(mem)
@@ -291,7 +296,7 @@ func TestFaultsInDiscardAndSetAside(t *testing.T) {
 
 	var setAsideIn string
 	setAside := func(cfg Config) (err error) {
-		setAsideIn, err = SetAside(cfg)
+		setAsideIn, err = salvage.SetAside(cfg.Files())
 		return err
 	}
 	fileFaultSweep{
@@ -305,7 +310,7 @@ func TestFaultsInDiscardAndSetAside(t *testing.T) {
 			}
 			expectNoStore(mem)
 			expectDataKept(t, files, syncedFiles(t, mem))
-			dirs, err := ListSetAside(nodeConfig(mem.CrashClone(vfs.CrashCloneCfg{}), 0))
+			dirs, err := salvage.ListSetAside(nodeConfig(mem.CrashClone(vfs.CrashCloneCfg{}), 0).Files())
 			if !slices.Equal(dirs, []string{"data/store/damaged-1", "data/store/damaged-2"}) || err != nil {
 				t.Errorf("got the directories %v, %v", dirs, err)
 			}
@@ -320,19 +325,20 @@ func TestFaultsInSalvage(t *testing.T) {
 	fileFaultSweep{
 		files: files, fault: errNoFiles,
 		opaque: []string{
-			"inspectStore", "OpenReader", "openEngine", "(*Engine).Close", "directory.lock", "directory.sync",
-			"directory.remove", "directory.removeByPrefix", "directory.create",
+			"Inspect", "OpenReader", "openEngine", "(*Engine).Close", "Directory.Lock", "Directory.Sync",
+			"Directory.Remove", "Directory.RemoveByPrefix", "Directory.Create",
 		},
 		run: func(cfg Config) error {
 			report, err := Salvage(cfg)
-			want := SalvageReport{report.Reason, true, int64(len(tinyRecords)), 0, "data/store/damaged-1"}
+			want := salvage.Report{Reason: report.Reason, Rebuilt: true, Records: int64(len(tinyRecords)),
+				Unreadable: 0, SetAsideIn: "data/store/damaged-1"}
 			if err == nil && report != want {
 				t.Errorf("got %+v", report)
 			}
 			return err
 		},
 		verify: func(mem *vfs.MemFS, err error) {
-			damaged, after := files.replaceMatching(salvageTemp, nil), syncedFiles(t, mem)
+			damaged, after := files.replaceMatching(salvage.TempDir, nil), syncedFiles(t, mem)
 			if err != nil {
 				expectDataKept(t, damaged, readFileSet(t, mem))
 				return
@@ -355,14 +361,14 @@ func TestFaultsInOpenWithTornTail(t *testing.T) {
 	number, _ := pebblefmt.ParseWALName(filepath.Base(wal))
 	end := pebblefmt.Log{Data: files[wal], Number: uint32(number)}.FindEnd()
 	files[wal] = files[wal][:end.Intact-5] // Cuts the seal of the checkpoint
-	files[wal+cutSuffix] = []byte("from an interrupted Open")
+	files[wal+salvage.CutSuffix] = []byte("from an interrupted Open")
 	files["data/store/incoming-1.sst"], files["data/store/salvage.tmp/x"] = nil, nil
 	delete(files, "data/synced")
 	fileFaultSweep{
 		files: files, fault: errNoFiles,
 		opaque: []string{
-			"inspectStore", "(*Engine).Close", "directory.lock", "directory.sync", "directory.readFile",
-			"directory.remove", "directory.removeByPrefix",
+			"Inspect", "(*Engine).Close", "Directory.Lock", "Directory.Sync", "Directory.ReadFile",
+			"Directory.Remove", "Directory.RemoveByPrefix",
 		},
 		run: func(cfg Config) error {
 			cfg.Sync = SyncOff
@@ -375,17 +381,17 @@ func TestFaultsInOpenWithTornTail(t *testing.T) {
 		verify: func(mem *vfs.MemFS, err error) {
 			after := syncedFiles(t, mem)
 			isTruncated := !bytes.Equal(after[wal], files[wal])
-			_, hasCheckpoint := after["data/store/"+checkpointFile]
-			if isTruncated && (hasCheckpoint || !bytes.Equal(after[wal+cutSuffix], files[wal])) {
+			_, hasCheckpoint := after["data/store/"+layout.CheckpointFile]
+			if isTruncated && (hasCheckpoint || !bytes.Equal(after[wal+salvage.CutSuffix], files[wal])) {
 				t.Errorf("the WAL is truncated, and the files are %v", after.pathsWithSuffix(""))
 			}
 			names := fmt.Sprint(after.pathsWithSuffix(""))
-			for _, name := range []string{incomingPrefix, salvageTemp, unsyncedFile} {
+			for _, name := range []string{incomingPrefix, salvage.TempDir, layout.UnsyncedFile} {
 				if err == nil && strings.Contains(names, name) {
 					t.Errorf("%s remains", name)
 				}
 			}
-			if isDamage(err) {
+			if salvage.IsDamage(err) {
 				t.Error("the fault is reported as damage")
 			}
 			expectTinyRecords(t, mem)
@@ -405,22 +411,25 @@ func TestLockErrorsKeepTheirCause(t *testing.T) {
 			return nil
 		}))))
 		isFull := fault == syscall.ENOSPC
-		if !errors.Is(err, fault) || errors.Is(err, ErrInUse) != isInUse || IsOutOfSpace(err) != isFull {
+		if !errors.Is(err, fault) || errors.Is(err, layout.ErrInUse) != isInUse || salvage.IsOutOfSpace(err) != isFull {
 			t.Errorf("%v: got %v", fault, err)
 		}
 	}
 }
 
-// A failed stat must not hide the subdirectory of an interrupted Salvage or SetAside.
+// A failed stat must not hide the subdirectory of an interrupted Salvage or salvage.SetAside.
 func TestFailedStatIsNotAMissingFile(t *testing.T) {
 	installing := fileSet{}
 	for path, data := range newTinyStore(t) {
-		installing[strings.Replace(path, "data/store/", "data/store/"+salvageInstalling+"/", 1)] = data
+		installing[strings.Replace(path, "data/store/", "data/store/"+salvage.InstallingDir+"/", 1)] = data
 	}
-	installing["data/store/"+lockFile] = nil
-	settingAside := fileSet{"data/store/1.sst": []byte("new"), "data/store/" + setAsideTemp + "/1.sst": []byte("old")}
+	installing["data/store/"+layout.LockFile] = nil
+	settingAside := fileSet{
+		"data/store/1.sst": []byte("new"), "data/store/" + salvage.SetAsideTemp + "/1.sst": []byte("old"),
+	}
 	failStat := errorfs.InjectorFunc(func(op errorfs.Op) error {
-		isSubdirectory := strings.Contains(op.Path, salvageInstalling) || strings.Contains(op.Path, setAsideTemp+"/")
+		isSubdirectory := strings.Contains(op.Path, salvage.InstallingDir) ||
+			strings.Contains(op.Path, salvage.SetAsideTemp+"/")
 		if op.Kind == errorfs.OpStat && isSubdirectory {
 			return syscall.EIO
 		}
@@ -431,9 +440,9 @@ func TestFailedStatIsNotAMissingFile(t *testing.T) {
 		run   func(Config) error
 	}{
 		"Salvage":    {installing, func(cfg Config) error { _, err := Salvage(cfg); return err }},
-		"OpenReader": {installing, func(cfg Config) error { _, err := OpenReader(cfg); return err }},
-		"Discard":    {installing, Discard},
-		"SetAside":   {settingAside, func(cfg Config) error { _, err := SetAside(cfg); return err }},
+		"OpenReader": {installing, func(cfg Config) error { _, err := salvage.OpenReader(cfg.Files()); return err }},
+		"Discard":    {installing, discard},
+		"SetAside":   {settingAside, func(cfg Config) error { _, err := salvage.SetAside(cfg.Files()); return err }},
 	} {
 		mem := c.files.mount(t)
 		if err := c.run(nodeConfig(errorfs.Wrap(mem, failStat), 1)); !errors.Is(err, syscall.EIO) {
@@ -443,8 +452,10 @@ func TestFailedStatIsNotAMissingFile(t *testing.T) {
 	}
 }
 
-func (d directory) contains(name string) bool {
-	exists, err := d.exists(name)
+func discard(cfg Config) error { return salvage.Discard(cfg.Files()) }
+
+func hasFile(d layout.Directory, name string) bool {
+	exists, err := d.Exists(name)
 	if err != nil {
 		panic(err)
 	}

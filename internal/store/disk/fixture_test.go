@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // smallConfig returns the configuration of a store that opens quickly.
@@ -132,10 +134,12 @@ func (s *smallStore) compactAll() {
 	check(s.t, s.db.Compact(s.t.Context(), []byte{0}, []byte{0xff}, false))
 }
 
-func recordKeyOf(key string) []byte { return appendRecordKey(nil, 1, testHash(key), []byte(key)) }
+func recordKeyOf(key string) []byte {
+	return layout.AppendRecordKey(nil, 1, testHash(key), []byte(key))
+}
 
 func bodyKeyOf(key string) []byte {
-	return appendBodyKey(nil, store.Location{Bucket: 1, Hash: testHash(key), Key: []byte(key)})
+	return layout.AppendBodyKey(nil, store.Location{Bucket: 1, Hash: testHash(key), Key: []byte(key)})
 }
 
 func isSameRecord(a, b store.Record) bool {
@@ -178,3 +182,10 @@ func runConcurrently(functions ...func()) {
 	}
 	running.Wait()
 }
+
+// quietLogger is the logger of a Pebble that a test opens directly.
+type quietLogger struct{}
+
+func (quietLogger) Infof(string, ...any)              {}
+func (quietLogger) Errorf(string, ...any)             {}
+func (quietLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }

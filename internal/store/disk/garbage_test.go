@@ -16,6 +16,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
@@ -187,7 +188,7 @@ func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
 			}
 			return nil
 		})
-		names, err := cfg.directory().list()
+		names, err := cfg.Files().Dir.List()
 		if err != nil || strings.Contains(fmt.Sprint(names), ".log.dbtmp") {
 			t.Errorf("an empty file has not replaced its WAL: %v, %v", names, err)
 		}
@@ -225,7 +226,7 @@ func TestFailedStoreKeepsWALs(t *testing.T) {
 // Larger disks allow larger files, but a compaction always fits into the default reserve.
 func TestCompactionFitsIntoReserve(t *testing.T) {
 	for capacity := uint64(32 << 20); capacity < 1<<44; capacity += capacity / 3 {
-		s, reserve := sizesForCapacity(capacity), int64(max(min(minReserve, capacity/4), capacity/100))
+		s, reserve := sizesForCapacity(capacity), int64(max(min(layout.MinReserve, capacity/4), capacity/100))
 		if largest := max(11*s.targetFileSize(bottomLevel), s.baseLevel+maxMemTables*int64(s.memTable)); largest > reserve {
 			t.Errorf("a compaction on a disk of %d bytes writes up to %d, but the reserve is %d", capacity, largest, reserve)
 		}

@@ -14,7 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/salvage"
 )
 
 // expectReason checks that err is nil for an empty reason, and otherwise contains the reason.
@@ -22,78 +24,6 @@ func expectReason(t *testing.T, name string, err error, reason string) {
 	t.Helper()
 	if (err == nil) != (reason == "") || !strings.Contains(fmt.Sprint(err), reason) {
 		t.Errorf("%s: got %v, want %q", name, err, reason)
-	}
-}
-
-// Each row changes a store that matches its synced file.
-func TestPositionIsComparedWithEvidence(t *testing.T) {
-	const older, foreign = "older copy", "another node"
-	withoutID := func(generation uint64) func(*inspection) {
-		return func(in *inspection) { in.meta.storeID, in.meta.position = 0, position{generation, 0} }
-	}
-	otherID := func(in *inspection) { in.meta.storeID++ }
-	lostCommit := func(in *inspection) { in.meta.position.commit-- }
-	reboot := func(in *inspection) { in.bootID = []byte("next boot") }
-	unknownBoot := func(in *inspection) { in.bootID, in.synced.boot = nil, 0 }
-	noSyncedFile := func(in *inspection) { in.synced = syncedState{} }
-	lostPower := func(in *inspection) { in.lostPower = true }
-	emptyWAL := func(in *inspection) { in.hasBatches = false }
-	type changes = []func(*inspection)
-	for _, c := range []struct {
-		name          string
-		changes       changes
-		minGeneration uint64
-		want          string
-	}{
-		{"intact", nil, 2, ""},
-		{"lost commit", changes{lostCommit}, 2, older},
-		{"unsynced commit lost in a reboot", changes{lostCommit, reboot}, 2, ""},
-		{"unsynced commit lost, and no boot ID", changes{lostCommit, unknownBoot}, 2, ""},
-		{"synced commit lost in a reboot", changes{lostCommit, lostCommit, reboot}, 2, older},
-		{"no synced file", changes{noSyncedFile}, 2, ""},
-		{"lost generation", changes{noSyncedFile}, 3, older},
-		{"generation lost in a power failure", changes{noSyncedFile, lostPower}, 3, ""},
-		{"other store", changes{otherID}, 2, foreign},
-		{"other store that is behind", changes{otherID, lostCommit}, 2, foreign},
-		{"recreated by an earlier release", changes{withoutID(2)}, 2, ""},
-		{"emptied", changes{withoutID(2), emptyWAL}, 2, older},
-		{"old copy from an earlier release", changes{withoutID(1)}, 0, older},
-		{"an earlier release has advanced the generation", changes{withoutID(3)}, 3, ""},
-		{"other store from an earlier release", changes{withoutID(3)}, 2, foreign},
-	} {
-		in := &inspection{bootID: []byte("boot"), hasBatches: true}
-		in.meta = metadata{storeID: 1, position: position{2, 10}}
-		in.synced = syncedState{1, hashBootID(in.bootID), position{2, 10}, position{2, 9}}
-		for _, change := range c.changes {
-			change(in)
-		}
-		expectReason(t, c.name, in.checkPosition(c.minGeneration), c.want)
-	}
-}
-
-func TestOnlyOwnConsistentStoreIsSalvagedInPlace(t *testing.T) {
-	for _, c := range []struct {
-		isConsistent      bool
-		syncedID, storeID uint64
-		tables, blobs     []uint64
-		want              bool
-	}{
-		{true, 1, 1, []uint64{5}, []uint64{6}, true},
-		{true, 0, 1, nil, nil, true},
-		{true, 1, 0, nil, nil, true},
-		{true, 1, 2, nil, nil, false},
-		{false, 1, 1, nil, nil, false},
-		{true, 1, 1, []uint64{5, 7}, nil, false},
-		{true, 1, 1, nil, []uint64{6, 7}, false},
-	} {
-		in := inspection{
-			isConsistent: c.isConsistent, synced: syncedState{storeID: c.syncedID}, meta: metadata{storeID: c.storeID},
-			files:    pebblefmt.Files{Tables: c.tables, Blobs: c.blobs},
-			manifest: &pebblefmt.Manifest{Sizes: map[uint64]int64{5: 1, 6: 1}},
-		}
-		if got := in.isSalvageableInPlace(); got != c.want {
-			t.Errorf("%+v: got %t", c, got)
-		}
 	}
 }
 
@@ -108,7 +38,7 @@ func TestDirectoryWithoutManifestMarker(t *testing.T) {
 		{"000002.log.dbtmp", "x", ""},
 		{"MANIFEST-000001", "x", ""},
 		{"ballast-0", "x", ""},
-		{lockFile, "", ""},
+		{layout.LockFile, "", ""},
 		{"lost+found/x", "x", ""},
 		{"damaged-1/000002.sst", "x", ""},
 		{"salvage.tmp/000002.sst", "x", ""},
@@ -118,9 +48,9 @@ func TestDirectoryWithoutManifestMarker(t *testing.T) {
 		{fmt.Sprintf("marker.format-version.000001.%03d", pebble.FormatNewest), "", ""},
 		{fmt.Sprintf("marker.format-version.000001.%03d", pebble.FormatNewest+1), "", "newer version"},
 	} {
-		in, err := inspectStore(new(nodeConfig(fileSet{"data/store/" + c.name: []byte(c.content)}.mount(t), 0)))
-		if expectReason(t, c.name, err, c.want); in.isNew != (c.want == "") {
-			t.Errorf("%s: the store is new: %t", c.name, in.isNew)
+		in, err := salvage.Inspect(nodeConfig(fileSet{"data/store/" + c.name: []byte(c.content)}.mount(t), 0).Files())
+		if expectReason(t, c.name, err, c.want); in.IsNew != (c.want == "") {
+			t.Errorf("%s: the store is new: %t", c.name, in.IsNew)
 		}
 	}
 }
@@ -131,7 +61,7 @@ func encodeWAL(number uint32, isClosed bool, records ...[]byte) (wal []byte) {
 	le := binary.LittleEndian
 	for _, record := range records {
 		body := append(le.AppendUint32([]byte{wholeRecord}, number), record...)
-		wal = le.AppendUint32(wal, pebblefmt.MaskChecksum(crc32.Checksum(body, castagnoli)))
+		wal = le.AppendUint32(wal, pebblefmt.MaskChecksum(crc32.Checksum(body, layout.Castagnoli)))
 		wal = append(le.AppendUint16(wal, uint16(len(record))), body...)
 	}
 	if isClosed {
@@ -141,7 +71,7 @@ func encodeWAL(number uint32, isClosed bool, records ...[]byte) (wal []byte) {
 }
 
 // encodeBatch returns a batch that sets keys, or deletes those with a nil value. With commit 0 it has no commit number.
-func encodeBatch(t *testing.T, seqNum, commit uint64, values rawMetadata) []byte {
+func encodeBatch(t *testing.T, seqNum, commit uint64, values layout.RawMetadata) []byte {
 	var b pebble.Batch
 	for key, value := range values {
 		if value == nil {
@@ -151,7 +81,7 @@ func encodeBatch(t *testing.T, seqNum, commit uint64, values rawMetadata) []byte
 		}
 	}
 	if commit > 0 {
-		check(t, b.Set(positionKey, encodeNumbers(nil, positionKey, 1, commit), nil))
+		check(t, b.Set(layout.PositionKey, layout.EncodeNumbers(nil, layout.PositionKey, 1, commit), nil))
 	}
 	repr := bytes.Clone(b.Repr())
 	binary.LittleEndian.PutUint64(repr, seqNum)
@@ -165,13 +95,14 @@ func TestWALsMustFormOneHistory(t *testing.T) {
 	cfg := nodeConfig(mem, 0)
 	mustClose(t, mustOpen(t, cfg))
 	base := readFileSet(t, mem).replaceMatching(".log", nil).replaceMatching("synced", nil)
-	initial := rawMetadata{
-		string(formatKey): encodeFormat(cfg.Buckets), string(countsKey): appendCounts(nil, store.Counts{}),
+	initial := layout.RawMetadata{
+		string(layout.FormatKey): layout.EncodeFormat(cfg.Buckets),
+		string(layout.CountsKey): layout.AppendCounts(nil, store.Counts{}),
 	}
 	first, oldFirst := encodeBatch(t, 10, 1, initial), encodeBatch(t, 10, 0, initial)
 	closed, oldClosed := encodeWAL(8, true, first), encodeWAL(8, true, oldFirst)
 	second := func(seqNum, commit uint64, key, value []byte) []byte {
-		return encodeWAL(9, false, encodeBatch(t, seqNum, commit, rawMetadata{string(key): value}))
+		return encodeWAL(9, false, encodeBatch(t, seqNum, commit, layout.RawMetadata{string(key): value}))
 	}
 	key, value := recordKeyOf("k"), []byte("v")
 	next, zeros := second(13, 2, key, value), make([]byte, 100)
@@ -196,20 +127,20 @@ func TestWALsMustFormOneHistory(t *testing.T) {
 		{"the older WAL has only padding", zeros, encodeWAL(9, false, first), "", 1},
 		{"the newer WAL is padded", closed, slices.Concat(next, zeros), "", 0},
 		{"the newer WAL is torn", closed, next[:len(next)-1], "", 1},
-		{"no counts", closed, second(13, 2, countsKey, nil), corrupt, 0},
-		{"no format", closed, second(13, 2, formatKey, nil), corrupt, 0},
-		{"a corrupt watermark", closed, second(13, 2, watermarkKey(1), value), corrupt, 0},
+		{"no counts", closed, second(13, 2, layout.CountsKey, nil), corrupt, 0},
+		{"no format", closed, second(13, 2, layout.FormatKey, nil), corrupt, 0},
+		{"a corrupt watermark", closed, second(13, 2, layout.WatermarkKey(1), value), corrupt, 0},
 	} {
 		files := maps.Clone(base)
 		files["data/store/000008.log"], files["data/store/000009.log"] = c.older, c.newer
-		in, err := inspectStore(new(nodeConfig(files.mount(t), 0)))
-		if expectReason(t, c.name, err, c.want); isDamage(err) != (err != nil) || len(in.tails) != c.tails {
-			t.Errorf("%s: got %d torn tails and %#v", c.name, len(in.tails), err)
+		in, err := salvage.Inspect(nodeConfig(files.mount(t), 0).Files())
+		if expectReason(t, c.name, err, c.want); salvage.IsDamage(err) != (err != nil) || len(in.Tails) != c.tails {
+			t.Errorf("%s: got %d torn tails and %#v", c.name, len(in.Tails), err)
 		}
 	}
 	base["data/store/000008.log"] = closed
-	_, err := inspectStore(new(nodeConfig(base.replaceMatching("marker.format", nil).mount(t), 0)))
-	if !isDamage(err) {
+	_, err := salvage.Inspect(nodeConfig(base.replaceMatching("marker.format", nil).mount(t), 0).Files())
+	if !salvage.IsDamage(err) {
 		t.Errorf("without a format marker: got %v", err)
 	}
 }
@@ -237,9 +168,9 @@ func TestUnlistedBlobFileMayReplaceLostOne(t *testing.T) {
 		if c.unlisted != nil {
 			changed["data/store/000999.blob"] = c.unlisted
 		}
-		in, err := inspectStore(new(nodeConfig(changed.mount(t), 1)))
-		if expectReason(t, c.name, err, c.want); (len(in.lostBlobs) == 1) != c.isLost {
-			t.Errorf("%s: the lost files are %v", c.name, in.lostBlobs)
+		in, err := salvage.Inspect(nodeConfig(changed.mount(t), 1).Files())
+		if expectReason(t, c.name, err, c.want); (len(in.LostBlobs) == 1) != c.isLost {
+			t.Errorf("%s: the lost files are %v", c.name, in.LostBlobs)
 		}
 	}
 }
@@ -260,25 +191,11 @@ func TestDamageErrorDescribesDamage(t *testing.T) {
 		{files.replaceMatching(table, fileSet{table: make([]byte, len(files[table]))}), "unreadable: ", false, true},
 		{files.replaceMatching("/MANIFEST", nil), " is missing", false, true},
 	} {
-		_, err := inspectStore(new(nodeConfig(c.files.mount(t), 1)))
+		_, err := salvage.Inspect(nodeConfig(c.files.mount(t), 1).Files())
 		expectReason(t, c.want, err, c.want)
-		if damage, ok := errors.AsType[*DamageError](err); !ok || damage.Missing != c.missing ||
+		if damage, ok := errors.AsType[*salvage.DamageError](err); !ok || damage.Missing != c.missing ||
 			damage.NeedsCopy != c.needsCopy {
 			t.Errorf("%s: got %#v", c.want, err)
-		}
-	}
-}
-
-// Only a marker from the running boot shows that the WAL cannot have lost unsynced pages.
-func TestUnsyncedMarkerRevealsPowerFailure(t *testing.T) {
-	for _, c := range []struct {
-		marker, bootID string
-		want           bool
-	}{{"boot", "boot", false}, {"boot", "next boot", true}, {"", "boot", true}, {"", "", true}} {
-		mem := fileSet{"data/" + unsyncedFile: []byte(c.marker)}.mount(t)
-		in := inspection{dir: directory{mem, "data"}, bootID: []byte(c.bootID)}
-		if err := in.checkUnsyncedMarker(); err != nil || in.lostPower != c.want {
-			t.Errorf("%+v: got %t, %v", c, in.lostPower, err)
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store/disk/layout"
 )
 
 // Releases up to 0.2.0 ingested received buckets as SSTables. This file recovers a store that crashed
@@ -36,5 +38,5 @@ func (c *committer) finalizeCounts() error {
 	if !c.countsProvisional || c.health.hasFailed.Load() {
 		return nil
 	}
-	return c.commitKey(countsKey, appendCounts(nil, c.total))
+	return c.commitKey(layout.CountsKey, layout.AppendCounts(nil, c.total))
 }

@@ -12,13 +12,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // appendProvisionalCounts encodes counts as releases up to 0.2.0 did before an ingestion.
 func appendProvisionalCounts(dst []byte, current, delta store.Counts, key []byte) []byte {
 	start := len(dst)
-	dst = append(appendPlainCounts(appendPlainCounts(dst, current), delta), key...)
-	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
+	dst = append(layout.AppendPlainCounts(layout.AppendPlainCounts(dst, current), delta), key...)
+	return append(dst[:start], layout.AppendChecksum(layout.CountsKey, dst[start:])...)
 }
 
 // listStrayFiles returns the SSTables that were never ingested.
@@ -54,7 +55,7 @@ func crashAfterIngestion(t *testing.T, ingested bool) *vfs.MemFS {
 		f, err := mem.Create(path, vfs.WriteCategoryUnspecified)
 		check(err)
 		w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: e.db.TableFormat()})
-		key, rec := appendRecordKey(nil, 3, hash, []byte("k")), benchRecord(1<<16, []byte("v"))
+		key, rec := layout.AppendRecordKey(nil, 3, hash, []byte("k")), benchRecord(1<<16, []byte("v"))
 		check(w.Set(key, store.AppendRecord(nil, []byte("k"), &rec)))
 		check(w.Close())
 		if accept {
@@ -65,7 +66,7 @@ func crashAfterIngestion(t *testing.T, ingested bool) *vfs.MemFS {
 	one := store.Counts{Items: 1, Bytes: 2}
 	ingest(1, true)
 	key := ingest(2, ingested)
-	check(e.db.Set(countsKey, appendProvisionalCounts(nil, one, one, key), pebble.Sync))
+	check(e.db.Set(layout.CountsKey, appendProvisionalCounts(nil, one, one, key), pebble.Sync))
 	dir, err := mem.OpenDir("store")
 	check(err)
 	check(dir.Sync())

@@ -17,6 +17,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // The tests in this file close or fail a store while it has work.
@@ -66,7 +67,7 @@ func expectStopped(s *smallStore, want error) {
 			s.t.Errorf("%s: got %v, want %v", name, err, want)
 		}
 	}
-	if s.buckets.hasMetadata(2) || s.Generation() != 0 || s.SweptEpoch() != 0 || s.dir.contains(checkpointFile) {
+	if s.buckets.hasMetadata(2) || s.Generation() != 0 || s.SweptEpoch() != 0 || hasFile(s.dir, layout.CheckpointFile) {
 		s.t.Error("a failed operation has an effect")
 	}
 }
@@ -188,7 +189,7 @@ func TestFatalErrorInPebbleStopsStore(t *testing.T) {
 	if err := s.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Errorf("Close returned %v", err)
 	}
-	if _, err := Open(s.cfg); !errors.Is(err, ErrInUse) {
+	if _, err := Open(s.cfg); !errors.Is(err, layout.ErrInUse) {
 		t.Fatalf("Open returned %v", err)
 	}
 	closeAbandonedPebble(t, s.Engine)
@@ -234,7 +235,8 @@ func TestCloseReleasesEverything(t *testing.T) {
 			check(t, done.wait())
 		}
 		expectStopped(s, store.ErrClosed)
-		if n := handles.open.Load(); n != 0 || s.mem.shards[0].cache.memory != nil || s.dir.contains(unsyncedFile) {
+		n := handles.open.Load()
+		if n != 0 || s.mem.shards[0].cache.memory != nil || hasFile(s.dir, layout.UnsyncedFile) {
 			t.Errorf("%d files are open, or the cache or the marker remains", n)
 		}
 		if err := s.Close(); !errors.Is(err, store.ErrClosed) {

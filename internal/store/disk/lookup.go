@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // These functions read one record from Pebble, after the memory tier has missed. To avoid allocations, the
@@ -30,7 +31,7 @@ func (d *database) loadStored(l lookup, dst []byte, start int) (_ []byte, err er
 	}
 	defer d.device.finishLookup(d.device.startLookup())
 	// A user key that looks like the key of a body is absent, because checkKey rejects its writes.
-	if len(dst) == start && !isBodyKey(l.Hash, l.Key) {
+	if len(dst) == start && !layout.IsBodyKey(l.Hash, l.Key) {
 		if whole, ok := d.trySeekWhole(l, dst); ok {
 			return whole, nil
 		}
@@ -38,7 +39,7 @@ func (d *database) loadStored(l lookup, dst []byte, start int) (_ []byte, err er
 	}
 	if err == nil && !l.HeadOnly && lacksBody(dst[start:]) {
 		defer d.bodies.release(d.bodies.reserve(l.Key, dst[start:]))
-		dst, _, err = readKey(d.DB, appendBodyKey(dst, l.Location), len(dst))
+		dst, _, err = readKey(d.DB, layout.AppendBodyKey(dst, l.Location), len(dst))
 	}
 	return dst, err
 }
@@ -55,10 +56,10 @@ func (d *database) trySeekWhole(l lookup, dst []byte) (_ []byte, ok bool) {
 		return dst, false
 	}
 	start := len(dst)
-	dst, found := seekKey(it.Iterator, appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
+	dst, found := seekKey(it.Iterator, layout.AppendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
 	if it.Error() == nil && lacksBody(dst[start:]) {
 		defer d.bodies.release(d.bodies.reserve(l.Key, dst[start:]))
-		dst, _ = seekKey(it.Iterator, appendBodyKey(dst, l.Location), len(dst))
+		dst, _ = seekKey(it.Iterator, layout.AppendBodyKey(dst, l.Location), len(dst))
 	}
 	if d.iterators.release(it) != nil {
 		return dst, false
@@ -79,11 +80,11 @@ func (d *database) appendHeader(l lookup, dst []byte) (_ []byte, err error) {
 	start, found := len(dst), false
 	seeks := l.expectMiss && d.filtersFit.Load()
 	if seeks {
-		dst, found, err = d.seekValue(appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
+		dst, found, err = d.seekValue(layout.AppendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
 	}
 	// A restored record shadows a corrupt block below it, but seekValue reads all levels.
 	if !seeks || err != nil {
-		dst, found, err = readKey(d.DB, appendRecordKey(dst[:start], l.Bucket, l.Hash, l.Key), start)
+		dst, found, err = readKey(d.DB, layout.AppendRecordKey(dst[:start], l.Bucket, l.Hash, l.Key), start)
 	}
 	switch {
 	case err != nil || !found:
@@ -118,7 +119,7 @@ var (
 // seekValue is like readKey but also uses the Bloom filters of the last level, which has most
 // blocks. It is slower for an existing key, but reads no data block there for an absent key.
 func (d *database) seekValue(dst []byte, start int) ([]byte, bool, error) {
-	if hash, _, _ := splitRecordKey(dst[start:]); d.memFilter.canSkipMemTables(hash) {
+	if hash, _, _ := layout.SplitRecordKey(dst[start:]); d.memFilter.canSkipMemTables(hash) {
 		it, err := d.iterators.acquire(d.DB, forMiss)
 		if err != nil {
 			return dst, false, err
@@ -142,7 +143,7 @@ func (d *database) separatedLen(w *store.Write) int {
 		return 0
 	}
 	defer func() { _ = it.Close() }() // The caller has already reported the record as corrupt
-	if !it.SeekPrefixGE(appendRecordKey(nil, w.Bucket, w.Hash, w.Key)) {
+	if !it.SeekPrefixGE(layout.AppendRecordKey(nil, w.Bucket, w.Hash, w.Key)) {
 		return 0
 	}
 	if value := it.LazyValue(); value.Fetcher != nil {

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store/disk/layout"
 )
 
 // memTableFilter finds the records that are not in Pebble's memtables, so that a lookup can skip
@@ -75,7 +77,7 @@ func (f *memTableFilter) stageBatch(b *pebble.Batch) {
 		if !ok {
 			return
 		}
-		if hash, _, isRecord := splitRecordKey(key); isRecord {
+		if hash, _, isRecord := layout.SplitRecordKey(key); isRecord {
 			f.staged = append(f.staged, hash)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // A lookup skips the memtables only if they hold nothing that affects the record.
@@ -17,7 +18,8 @@ func TestMemTableFilter(t *testing.T) {
 	expect := func(when, key string, wantFound bool) {
 		t.Helper()
 		b, hash := locateKey(key)
-		if _, found, err := s.e.db.seekValue(appendRecordKey(nil, b, hash, []byte(key)), 0); found != wantFound || err != nil {
+		_, found, err := s.e.db.seekValue(layout.AppendRecordKey(nil, b, hash, []byte(key)), 0)
+		if found != wantFound || err != nil {
 			t.Errorf("%s: %s found: %t, error: %v", when, key, found, err)
 		}
 	}
@@ -71,7 +73,8 @@ func TestPebbleFlushesTheReplayedWAL(t *testing.T) {
 	if f := &s.e.db.memFilter; !f.canSkipMemTables(testHash("old")) || f.canSkipMemTables(testHash("new")) {
 		t.Error("the filter does not tell the replayed record from the new one")
 	}
-	if _, found, err := s.e.db.seekValue(appendRecordKey(nil, 1, testHash("old"), []byte("old")), 0); !found || err != nil {
+	_, found, err := s.e.db.seekValue(layout.AppendRecordKey(nil, 1, testHash("old"), []byte("old")), 0)
+	if !found || err != nil {
 		t.Errorf("the replayed record is not in an SSTable: %v", err)
 	}
 }

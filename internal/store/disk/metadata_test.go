@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // A metadata value needs the right checksum and the right length.
@@ -16,20 +17,20 @@ func TestMetadataRejectsWrongValues(t *testing.T) {
 		key     []byte
 		isValid func(length int) bool
 	}{
-		{formatKey, func(n int) bool { return n >= 6 }}, // A later format may add fields
-		{generationKey, func(n int) bool { return n == 8 }},
-		{positionKey, func(n int) bool { return n == 16 }},
-		{countsKey, func(n int) bool { return n == 32 || n > 64 }}, // Provisional counts end with a key
-		{minBallotKey(3), func(n int) bool { return n == 8 }},
-		{watermarkKey(3), func(n int) bool { return n == 10 }},
+		{layout.FormatKey, func(n int) bool { return n >= 6 }}, // A later format may add fields
+		{layout.GenerationKey, func(n int) bool { return n == 8 }},
+		{layout.PositionKey, func(n int) bool { return n == 16 }},
+		{layout.CountsKey, func(n int) bool { return n == 32 || n > 64 }}, // Provisional counts end with a key
+		{layout.MinBallotKey(3), func(n int) bool { return n == 8 }},
+		{layout.WatermarkKey(3), func(n int) bool { return n == 10 }},
 	} {
 		decode := func(value []byte) error {
 			// An intact value must not hide the error, in whichever order the two are decoded.
-			_, err := rawMetadata{string(c.key): value, string(metaKey("unknown")): nil}.decode()
+			_, err := layout.RawMetadata{string(c.key): value, string(layout.MetaKey("unknown")): nil}.Decode()
 			return err
 		}
 		for length := range maxLen {
-			value := appendChecksum(c.key, incompressibleBytes(length))
+			value := layout.AppendChecksum(c.key, incompressibleBytes(length))
 			if err := decode(value); (err == nil) != c.isValid(length) {
 				t.Errorf("%q with %d bytes: got %v", c.key, length, err)
 			}
@@ -46,26 +47,15 @@ func TestMetadataRejectsWrongValues(t *testing.T) {
 	}
 }
 
-// A later release may add keys, also with the prefix of a bucket's key.
-func TestUnknownMetadataIsIgnored(t *testing.T) {
-	raw := rawMetadata{}
-	for _, key := range [][]byte{metaKey("x"), minBallotPrefix(), append(minBallotKey(1), 0), watermarkKey(1)[:11]} {
-		raw[string(key)] = []byte("unknown")
-	}
-	if m, err := raw.decode(); err != nil || len(m.minBallots)+len(m.watermarks) > 0 {
-		t.Errorf("got %+v, %v", m, err)
-	}
-}
-
 func TestKeysAreParsedOnlyIfComplete(t *testing.T) {
-	record, due := appendRecordKey(nil, 0x102, 7, nil), appendDueKey(nil, 1, 5, 7, nil)
-	term := appendTermKey(nil, new(store.TermEntry))
+	record, due := layout.AppendRecordKey(nil, 0x102, 7, nil), appendDueKey(nil, 1, 5, 7, nil)
+	term := layout.AppendTermKey(nil, new(store.TermEntry))
 	for n := range len(term) + 2 {
 		prefix := func(key []byte) []byte { return slices.Clip(append(slices.Clone(key), make([]byte, 40)...)[:n]) }
-		_, _, isRecord := splitRecordKey(prefix(record))
-		_, _, isOtherSpace := splitRecordKey(prefix(due))
+		_, _, isRecord := layout.SplitRecordKey(prefix(record))
+		_, _, isOtherSpace := layout.SplitRecordKey(prefix(due))
 		_, isDue := splitDueKey(prefix(due))
-		_, isTerm := splitTermKey(prefix(term))
+		_, isTerm := layout.SplitTermKey(prefix(term))
 		if isRecord != (n >= len(record)) || isOtherSpace || isDue != (n >= len(due)) || isTerm != (n == len(term)) {
 			t.Errorf("%d bytes: got %t, %t, %t and %t", n, isRecord, isOtherSpace, isDue, isTerm)
 		}
@@ -74,7 +64,8 @@ func TestKeysAreParsedOnlyIfComplete(t *testing.T) {
 		if n < 3 {
 			want = fallback
 		}
-		if got := bucketOf(prefix(record), fallback); got != want || bucketOf(prefix(due), fallback) != fallback {
+		got := layout.BucketOf(prefix(record), fallback)
+		if got != want || layout.BucketOf(prefix(due), fallback) != fallback {
 			t.Errorf("%d bytes: got bucket %d, want %d", n, got, want)
 		}
 	}
@@ -88,29 +79,23 @@ func TestKeyMayEqualItsHash(t *testing.T) {
 	}
 }
 
-func TestPrefixEnd(t *testing.T) {
-	for prefix, want := range map[string]string{"ab": "ac", "a\xff": "b", "a\xff\xff": "b", "\xff": ""} {
-		if got := prefixEnd([]byte(prefix)); string(got) != want {
-			t.Errorf("%q ends at %q, want %q", prefix, got, want)
-		}
-	}
-}
-
 // The synced file holds two copies of its state. It requires nothing of a store if both are corrupt.
 func TestSyncedFileSurvivesTornWrite(t *testing.T) {
-	first, second := syncedState{storeID: 1, acked: position{1, 3}}, syncedState{storeID: 1, acked: position{1, 2}}
-	torn := make([]byte, syncedStateSize)
+	first, second := layout.SyncedState{
+		StoreID: 1, Acked: layout.Position{Generation: 1, Commit: 3},
+	}, layout.SyncedState{StoreID: 1, Acked: layout.Position{Generation: 1, Commit: 2}}
+	torn := make([]byte, layout.SyncedStateSize)
 	for _, c := range []struct {
 		data []byte
-		want syncedState
+		want layout.SyncedState
 	}{
-		{slices.Concat(first.encode(nil), second.encode(nil)), first},
-		{slices.Concat(first.encode(nil), torn), first},
-		{slices.Concat(torn, second.encode(nil)), second},
-		{slices.Concat(torn, torn), syncedState{}},
+		{slices.Concat(first.Encode(nil), second.Encode(nil)), first},
+		{slices.Concat(first.Encode(nil), torn), first},
+		{slices.Concat(torn, second.Encode(nil)), second},
+		{slices.Concat(torn, torn), layout.SyncedState{}},
 	} {
 		cfg := nodeConfig(fileSet{"data/synced": c.data}.mount(t), 0)
-		if got, err := cfg.syncedFile().load(); got != c.want || err != nil {
+		if got, err := cfg.Files().Synced.Load(); got != c.want || err != nil {
 			t.Errorf("got %+v, %v, want %+v", got, err, c.want)
 		}
 	}

@@ -1,6 +1,8 @@
 package disk
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,17 +13,16 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
+	"unkai/internal/store/disk/salvage"
 )
 
-// formatVersion is the version of the key and value layout. Open rejects a store with a higher one.
-const formatVersion = 1
-
-// Open opens the store in cfg.Dir, and creates it if necessary. It returns a *DamageError if the
+// Open opens the store in cfg.Dir, and creates it if necessary. It returns a *salvage.DamageError if the
 // store may lack a synced write.
 //
-// Open checks the files before Pebble can change them (inspect.go), and drops the torn tails of its logs
-// (recovery.go). Pebble then replays the WAL. Open finally records the state that the next start must find
+// Open checks the files before Pebble can change them (salvage.Inspect), and drops the torn tails of its logs.
+// Pebble then replays the WAL. Open finally records the state that the next start must find
 // (position.go), and starts the background goroutines.
 func Open(cfg Config) (*Engine, error) { return openEngine(cfg, false /* acceptLoss */) }
 
@@ -39,7 +40,7 @@ func openEngine(cfg Config, acceptLoss bool) (*Engine, error) {
 	watched, closer := vfs.WithDiskHealthChecks(base, pebblefs.SlowDiskThreshold, nil, e.health.onSlowDisk)
 	e.db.fs = watched
 	e.db.stopHealthChecks = func() { _ = closer.Close() }
-	e.dir = directory{e.db.fs, cfg.Dir}
+	e.dir = layout.Directory{FS: e.db.fs, Path: cfg.Dir}
 	if err := e.openStore(acceptLoss); err != nil {
 		if e.health.hasFailed.Load() {
 			<-e.health.failedCh
@@ -67,7 +68,7 @@ func (e *Engine) cleanUpFailedOpen() error {
 func (e *Engine) openStore(acceptLoss bool) error {
 	dir, start := e.cfg.Dir, time.Now()
 	in, err := e.lockAndInspect(acceptLoss)
-	isAccepted := acceptLoss && isDamage(err) && in.isConsistent
+	isAccepted := acceptLoss && salvage.IsDamage(err) && in.IsConsistent
 	if err != nil && !isAccepted {
 		return err
 	}
@@ -79,7 +80,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	}
 	reserve := uint64(e.cfg.ReserveBytes)
 	if e.cfg.ReserveBytes <= 0 {
-		reserve = defaultReserve(e.db.fs, dir)
+		reserve = layout.DefaultReserve(e.db.fs, dir)
 	}
 	ballast, err := pebblefs.OpenBallast(e.db.fs, dir, reserve)
 	if err != nil {
@@ -102,13 +103,15 @@ func (e *Engine) openStore(acceptLoss bool) error {
 
 	e.db.guard.Unthrottled.Store(true) // Until the first space sample
 
-	e.isNew = in.isNew
+	e.isNew = in.IsNew
 	e.commits.position = positionTracker{
-		location: e.cfg.syncedFile(),
+		location: e.cfg.Files().Synced,
 		policy:   e.cfg.Sync,
 		log:      e.health.log,
 		ballast:  ballast,
-		state:    syncedState{storeID: in.meta.storeID, boot: hashBootID(in.bootID), acked: in.meta.position},
+		state: layout.SyncedState{
+			StoreID: in.Meta.StoreID, Boot: layout.HashBootID(in.BootID), Acked: in.Meta.Position,
+		},
 	}
 	if err := e.prepareFiles(in); err != nil {
 		return err
@@ -116,7 +119,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	if e.db.DB, err = e.db.openPebble(); err != nil {
 		return err
 	}
-	if err := e.loadMetadata(&in.meta); err != nil {
+	if err := e.loadMetadata(&in.Meta); err != nil {
 		return err
 	}
 	// The due index lists keys by the time at which they expire or need a purge.
@@ -156,79 +159,100 @@ func (e *Engine) openStore(acceptLoss bool) error {
 
 // lockAndInspect creates the directory and its lock file only if the store is not damaged. With acceptLoss, it
 // always takes the lock, because a damaged store may be opened.
-func (e *Engine) lockAndInspect(acceptLoss bool) (in *inspection, err error) {
-	hasLockFile, _ := e.dir.exists(lockFile) // After an error, the store is only inspected twice
+func (e *Engine) lockAndInspect(acceptLoss bool) (in *salvage.Inspection, err error) {
+	hasLockFile, _ := e.dir.Exists(layout.LockFile) // After an error, the store is only inspected twice
 	if !acceptLoss && !hasLockFile {
-		if in, err := inspectStore(&e.cfg); err != nil {
+		if in, err := salvage.Inspect(e.cfg.Files()); err != nil {
 			return in, err
 		}
 	}
-	if e.db.lock, err = e.dir.lock(); err != nil {
+	if e.db.lock, err = e.dir.Lock(); err != nil {
 		return nil, err
 	}
-	return inspectStore(&e.cfg)
+	return salvage.Inspect(e.cfg.Files())
 }
 
 // prepareFiles makes the changes that must precede Pebble's recovery.
-func (e *Engine) prepareFiles(in *inspection) error {
-	if err := errors.Join(e.dir.removeByPrefix(incomingPrefix), e.dir.removeByPrefix(salvageTemp)); err != nil {
+func (e *Engine) prepareFiles(in *salvage.Inspection) error {
+	if err := errors.Join(e.dir.RemoveByPrefix(incomingPrefix), e.dir.RemoveByPrefix(salvage.TempDir)); err != nil {
 		return fmt.Errorf("removing leftover files: %w", err)
 	}
-	for _, tail := range in.tails {
-		if err := dropTail(e.db.guard, tail, e.health.log); err != nil {
+	for _, tail := range in.Tails {
+		if err := salvage.DropTail(e.db.guard, tail, e.health.log); err != nil {
 			return err
 		}
 	}
-	e.db.blobFiles = pebblefs.NewBlobFS(e.db.guard, in.lostBlobs, e.db.rewrites.createOutput)
-	if len(in.lostBlobs) > 0 {
+	e.db.blobFiles = pebblefs.NewBlobFS(e.db.guard, in.LostBlobs, e.db.rewrites.createOutput)
+	if len(in.LostBlobs) > 0 {
 		e.health.log.Warn("blob files are missing; their keys are restored from other replicas when read",
-			"count", len(in.lostBlobs), "first", in.lostBlobs[0],
+			"count", len(in.LostBlobs), "first", in.LostBlobs[0],
 			"hint", "check the disk; if the files were moved, stop this node and move them back")
 	}
-	if len(in.lostBlobs) > 0 || in.meta.position.generation < e.cfg.MinGeneration {
+	if len(in.LostBlobs) > 0 || in.Meta.Position.Generation < e.cfg.MinGeneration {
 		// The checkpoint holds the Merkle trees of the last shutdown, which would hide the lost records from repair.
-		if err := e.dir.remove(checkpointFile); err != nil {
+		if err := e.dir.Remove(layout.CheckpointFile); err != nil {
 			return fmt.Errorf("removing the checkpoint: %w", err)
 		}
 	}
-	if in.meta.storeID == 0 || in.synced == (syncedState{}) { // The file is torn, or will not match the store's new ID
-		if err := e.commits.position.location.remove(); err != nil {
+	// The file is torn, or will not match the store's new ID.
+	if in.Meta.StoreID == 0 || in.Synced == (layout.SyncedState{}) {
+		if err := e.commits.position.location.Remove(); err != nil {
 			return err
 		}
 	}
-	if e.cfg.Sync == SyncAlways || in.lostPower {
+	if e.cfg.Sync == SyncAlways || in.LostPower {
 		return nil
 	}
 	// The marker holds the boot ID, by which the next Open tells a killed process from a power failure.
-	return markUnsynced(directory{e.db.guard, e.cfg.Dir}, in.bootID)
+	return markUnsynced(layout.Directory{FS: e.db.guard, Path: e.cfg.Dir}, in.BootID)
 }
 
 // loadMetadata publishes the stored metadata, or writes that of a new store.
-func (e *Engine) loadMetadata(m *metadata) error {
-	if m.version == 0 {
+func (e *Engine) loadMetadata(m *layout.Metadata) error {
+	if m.Version == 0 {
 		b := e.db.NewBatch()
-		if err := errors.Join(b.Set(formatKey, encodeFormat(e.cfg.Buckets), nil), e.commits.putCounts(b)); err != nil {
+		err := errors.Join(b.Set(layout.FormatKey, layout.EncodeFormat(e.cfg.Buckets), nil), e.commits.putCounts(b))
+		if err != nil {
 			return err
 		}
 		return e.commits.commitBatch(b)
 	}
-	e.commits.generation.Store(m.position.generation)
+	e.commits.generation.Store(m.Position.Generation)
 	for b := range e.cfg.Buckets {
-		e.buckets.minBallots[b].Store(uint64(m.minBallots[unkai.Bucket(b)]))
-		if w, ok := m.watermarks[unkai.Bucket(b)]; ok {
+		e.buckets.minBallots[b].Store(uint64(m.MinBallots[unkai.Bucket(b)]))
+		if w, ok := m.Watermarks[unkai.Bucket(b)]; ok {
 			e.buckets.watermarks[b].Store(&w)
 		}
 	}
 	return e.commits.readCounts()
 }
 
+// readCounts loads the stored counts and resolves a provisional delta.
+func (c *committer) readCounts() error {
+	stored, _, readErr := readKey(c.db, bytes.Clone(layout.CountsKey), 0)
+	delta, key, err := layout.DecodeCounts(stored, &c.total)
+	c.countsProvisional = key != nil
+	if c.countsProvisional {
+		var ingested bool
+		ingested, err = c.db.wasIngested(key)
+		if ingested {
+			c.total.Add(delta)
+		}
+	}
+	if err := cmp.Or(readErr, err); err != nil {
+		return fmt.Errorf("reading record counts: %w", err)
+	}
+	c.mem.baseCounts.Store(new(c.total))
+	return nil
+}
+
 // finishRecovery makes the store's state the one that the next Open expects. It replaces the
 // evidence of a power failure last, so that a crash does not turn an allowed loss into damage.
-func (e *Engine) finishRecovery(in *inspection) error {
+func (e *Engine) finishRecovery(in *salvage.Inspection) error {
 	// MinGeneration is the last generation that the node has recorded outside the store. An older store gets here
 	// if its loss is allowed: after a power failure without SyncAlways, or with acceptLoss.
 	isOutdated := e.Generation() < e.cfg.MinGeneration
-	if in.lostPower && (isOutdated || in.meta.position.isBefore(in.synced.acked)) {
+	if in.LostPower && (isOutdated || in.Meta.Position.IsBefore(in.Synced.Acked)) {
 		e.health.log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", e.cfg.Sync.String(),
 			"hint", "use --sync always to prevent this")
 	}
@@ -244,9 +268,9 @@ func (e *Engine) finishRecovery(in *inspection) error {
 	e.commits.position.syncState()
 	switch {
 	case e.cfg.Sync == SyncAlways:
-		return e.dir.remove(unsyncedFile)
-	case in.lostPower:
-		return markUnsynced(directory{e.db.guard, e.cfg.Dir}, in.bootID)
+		return e.dir.Remove(layout.UnsyncedFile)
+	case in.LostPower:
+		return markUnsynced(layout.Directory{FS: e.db.guard, Path: e.cfg.Dir}, in.BootID)
 	}
 	return nil
 }
@@ -266,7 +290,7 @@ func (e *Engine) SetGeneration(n uint64) error {
 func (e *Engine) commitGeneration(n uint64) error {
 	b, s := e.db.NewBatch(), e.currentDueState()
 	s.generation = n
-	if err := b.Set(generationKey, encodeNumbers(nil, generationKey, n), nil); err != nil {
+	if err := b.Set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, n), nil); err != nil {
 		return err
 	}
 	if err := e.commitWithDueState(b, s); err != nil {
@@ -278,3 +302,12 @@ func (e *Engine) commitGeneration(n uint64) error {
 
 // IsNew reports whether Open created the store.
 func (e *Engine) IsNew() bool { return e.isNew }
+
+// markUnsynced records that fsyncs of the WAL are skipped during this boot. Without a boot ID, the
+// marker counts as a power failure.
+func markUnsynced(dir layout.Directory, bootID []byte) error {
+	if err := errors.Join(dir.WriteFile(layout.UnsyncedFile, bootID), dir.Sync()); err != nil {
+		return fmt.Errorf("marking the WAL as unsynced: %w", err)
+	}
+	return nil
+}

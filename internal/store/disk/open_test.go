@@ -10,6 +10,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/salvage"
 )
 
 func TestOpenTwice(t *testing.T) {
@@ -19,7 +22,7 @@ func TestOpenTwice(t *testing.T) {
 			cfg.Dir = t.TempDir()
 		}
 		e := mustOpen(t, cfg)
-		if _, err := Open(cfg); !errors.Is(err, ErrInUse) {
+		if _, err := Open(cfg); !errors.Is(err, layout.ErrInUse) {
 			t.Errorf("%s: opened twice: %v", name, err)
 		}
 		mustClose(t, e)
@@ -31,7 +34,8 @@ func TestOpenRejectsDifferentBucketCount(t *testing.T) {
 	cfg := testConfig(vfs.NewMem())
 	mustClose(t, mustOpen(t, cfg))
 	cfg.Buckets *= 2
-	if _, err := Open(cfg); !errors.Is(err, ErrBucketCountMismatch) || !strings.Contains(err.Error(), "16, but 32 are configured") {
+	_, err := Open(cfg)
+	if !errors.Is(err, layout.ErrBucketCountMismatch) || !strings.Contains(err.Error(), "16, but 32 are configured") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -39,13 +43,13 @@ func TestOpenRejectsDifferentBucketCount(t *testing.T) {
 func TestOpenNewerFormat(t *testing.T) {
 	cfg := testConfig(vfs.NewMem())
 	e := mustOpen(t, cfg)
-	v := binary.LittleEndian.AppendUint16(nil, formatVersion+1)
+	v := binary.LittleEndian.AppendUint16(nil, layout.FormatVersion+1)
 	v = binary.LittleEndian.AppendUint32(v, uint32(cfg.Buckets))
-	if err := e.db.Set(formatKey, appendChecksum(formatKey, v), pebble.Sync); err != nil {
+	if err := e.db.Set(layout.FormatKey, layout.AppendChecksum(layout.FormatKey, v), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, e)
-	if _, err := Open(cfg); !errors.Is(err, ErrNewerFormat) {
+	if _, err := Open(cfg); !errors.Is(err, layout.ErrNewerFormat) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -57,7 +61,7 @@ func TestOpenRejectsOtherData(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(cfg.Dir, "thesis.txt"), []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(cfg); !errors.Is(err, ErrNotAStore) {
+		if _, err := Open(cfg); !errors.Is(err, salvage.ErrNotAStore) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -70,7 +74,7 @@ func TestOpenRejectsOtherData(t *testing.T) {
 		if err := errors.Join(db.Set([]byte("a"), []byte("b"), pebble.Sync), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(cfg); !errors.Is(err, ErrNotAStore) {
+		if _, err := Open(cfg); !errors.Is(err, salvage.ErrNotAStore) {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // The tests in this file change a store while an operation has released its shard's lock.
@@ -54,7 +55,7 @@ func TestReadDuringDropFindsNoCorruption(t *testing.T) {
 		_, err := s.head("k")
 		check(t, err)
 		unblock := s.blockBucket(1)
-		from, to := bucketRange(1)
+		from, to := layout.BucketRange(1)
 		check(t, s.db.DeleteRange(from, to, nil))
 		go func() {
 			s.expectRecord("k", store.Record{})

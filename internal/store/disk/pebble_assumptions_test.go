@@ -18,8 +18,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"unkai/internal/base/wait"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
+	"unkai/internal/store/disk/salvage"
 	"unkai/internal/test/testenv"
 )
 
@@ -148,7 +150,7 @@ type barePebble struct {
 	*pebble.DB
 	t              *testing.T
 	fs             *spyFS
-	dir            directory // Bypasses fs
+	dir            layout.Directory // Bypasses fs
 	options        *pebble.Options
 	allowsRewrites atomic.Bool
 }
@@ -156,7 +158,7 @@ type barePebble struct {
 // newBarePebble returns a closed database, whose options the test may change.
 func newBarePebble(t *testing.T) *barePebble {
 	mem := vfs.NewMem()
-	p := &barePebble{t: t, fs: &spyFS{FS: mem}, dir: directory{mem, "db"}}
+	p := &barePebble{t: t, fs: &spyFS{FS: mem}, dir: layout.Directory{FS: mem, Path: "db"}}
 	p.options = &pebble.Options{
 		FS:                 p.fs,
 		FormatMajorVersion: pebble.FormatValueSeparation,
@@ -181,7 +183,7 @@ func newBarePebble(t *testing.T) *barePebble {
 
 func (p *barePebble) open() {
 	p.t.Helper()
-	db, err := pebble.Open(p.dir.path, p.options)
+	db, err := pebble.Open(p.dir.Path, p.options)
 	check(p.t, err)
 	p.DB = db
 }
@@ -235,7 +237,7 @@ func (p *barePebble) awaitRewrites(n int64) {
 }
 
 func (p *barePebble) listFiles() pebblefmt.Files {
-	names, err := p.dir.list()
+	names, err := p.dir.List()
 	check(p.t, err)
 	return pebblefmt.ClassifyFiles(names)
 }
@@ -282,7 +284,7 @@ func TestPebbleOpensOnlyListedBlobFiles(t *testing.T) {
 		p.flushKeys([]string{"key"}, 1000)
 		p.close()
 		name := pebblefmt.BlobName(p.listFiles().Blobs[0])
-		check(t, p.dir.remove(name))
+		check(t, p.dir.Remove(name))
 		if isListed {
 			p.fs.extraNames = []string{name}
 		}
@@ -403,7 +405,7 @@ func TestPebbleCleanerDisablesWALRecycling(t *testing.T) {
 		}
 		p.TestOnlyWaitForCleaning()
 		p.close()
-		names, err := p.dir.list()
+		names, err := p.dir.List()
 		check(t, err)
 		isRecycled = slices.ContainsFunc(p.fs.takeOps(), func(op fileOp) bool { return op.kind == errorfs.OpReuseForWrite })
 		return isRecycled, names
@@ -556,20 +558,20 @@ func TestPebbleDurableIteratorReadsOnlySSTables(t *testing.T) {
 func TestPebbleReadOnlyOpenWritesNothing(t *testing.T) {
 	p := newBarePebble(t)
 	p.open()
-	p.flushKeys([]string{string(formatKey)}, 1)
-	check(t, p.Set(countsKey, nil, pebble.Sync))
+	p.flushKeys([]string{string(layout.FormatKey)}, 1)
+	check(t, p.Set(layout.CountsKey, nil, pebble.Sync))
 	p.close()
-	check(t, p.dir.writeFile(pebblefmt.TableName(999), []byte("unlisted")))
+	check(t, p.dir.WriteFile(pebblefmt.TableName(999), []byte("unlisted")))
 
-	readOnly := errorfs.Wrap(p.dir.fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	readOnly := errorfs.Wrap(p.dir.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if isWriteOp(op) {
 			t.Errorf("operation %v changes %s", op.Kind, op.Path)
 		}
 		return nil
 	}))
-	raw, err := readFlushedMetadata(directory{readOnly, p.dir.path})
+	raw, err := salvage.ReadFlushedMetadata(layout.Directory{FS: readOnly, Path: p.dir.Path})
 	check(t, err)
-	if _, ok := raw[string(formatKey)]; !ok || len(raw) != 1 {
+	if _, ok := raw[string(layout.FormatKey)]; !ok || len(raw) != 1 {
 		t.Errorf("got the metadata %q, want only the flushed key", raw)
 	}
 }

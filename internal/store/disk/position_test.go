@@ -14,6 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/salvage"
 )
 
 // The synced file may reach the disk before the unsynced WAL does. The start after the power failure
@@ -28,7 +31,8 @@ func TestPowerFailureIsNotDamage(t *testing.T) {
 		writeEach(t, e, 5, 100)
 		files := readFileSet(t, mem.CrashClone(vfs.CrashCloneCfg{})).replaceMatching("data/synced", readFileSet(t, mem))
 		mustClose(t, e)
-		if _, err := inspectStore(new(nodeConfig(files.mount(t), 3))); isDamage(err) != (cfg.Sync != SyncAlways) {
+		_, err := salvage.Inspect(nodeConfig(files.mount(t), 3).Files())
+		if salvage.IsDamage(err) != (cfg.Sync != SyncAlways) {
 			t.Errorf("%v, same boot: got %v", policies, err)
 		}
 		reboot := func(fsys vfs.FS) {
@@ -63,7 +67,7 @@ func TestLossAfterShutdownIsDamageUnderWeakPolicy(t *testing.T) {
 	mustClose(t, e)
 	cfg.FS = readFileSet(t, mem.CrashClone(vfs.CrashCloneCfg{})).replaceMatching("/store/", old).mount(t)
 	cfg.testBootID = []byte("next boot")
-	if _, err := Open(cfg); !isDamage(err) {
+	if _, err := Open(cfg); !salvage.IsDamage(err) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -81,9 +85,9 @@ func TestRollbackIsNotDamage(t *testing.T) {
 		})
 		check(t, err)
 		check(t, errors.Join(
-			db.Set(formatKey, encodeFormat(cfg.Buckets), nil),
-			db.Set(countsKey, appendCounts(nil, store.Counts{}), nil),
-			db.Set(generationKey, encodeNumbers(nil, generationKey, 2), nil),
+			db.Set(layout.FormatKey, layout.EncodeFormat(cfg.Buckets), nil),
+			db.Set(layout.CountsKey, layout.AppendCounts(nil, store.Counts{}), nil),
+			db.Set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, 2), nil),
 			db.Close(),
 		))
 		for range 2 {
@@ -103,7 +107,7 @@ func TestLastWriteIsMissedAfterKill(t *testing.T) {
 		writeEach(t, e, 3, 100)
 		k := killStore(t, e)
 		k.editFile("*.log", func(data []byte) []byte { return data[:slices.Max(recordOffsets(data))] })
-		if _, err := Open(k.cfg); !isDamage(err) {
+		if _, err := Open(k.cfg); !salvage.IsDamage(err) {
 			t.Errorf("truncate=%t: got %v", truncate, err)
 		}
 	}
@@ -113,19 +117,19 @@ func TestLastWriteIsMissedAfterKill(t *testing.T) {
 func TestSyncedFileFollowsCommits(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncOff} {
 		s := openSmallStore(t, func(cfg *Config) { cfg.Sync, cfg.SyncedFile = policy, "synced" })
-		load := func() syncedState {
-			state, err := s.cfg.syncedFile().load()
+		load := func() layout.SyncedState {
+			state, err := s.cfg.Files().Synced.Load()
 			check(t, err)
 			return state
 		}
-		opened := load().acked
+		opened := load().Acked
 		check(t, s.SetGeneration(7))
-		want := position{7, opened.commit + 1}
-		wantDurable := map[SyncPolicy]position{SyncAlways: want, SyncOff: opened}[policy]
-		if got := load(); got.acked != want || got.durable != wantDurable {
+		want := layout.Position{Generation: 7, Commit: opened.Commit + 1}
+		wantDurable := map[SyncPolicy]layout.Position{SyncAlways: want, SyncOff: opened}[policy]
+		if got := load(); got.Acked != want || got.Durable != wantDurable {
 			t.Errorf("%v: got %+v after a commit at %+v", policy, got, opened)
 		}
-		if mustClose(t, s.Engine); load().durable != want {
+		if mustClose(t, s.Engine); load().Durable != want {
 			t.Errorf("%v: got %+v after Close", policy, load())
 		}
 	}
@@ -135,8 +139,8 @@ func TestSyncedFileFollowsCommits(t *testing.T) {
 // that must not turn the allowed loss into damage.
 func TestRecoveryFromPowerFailureIsDurable(t *testing.T) {
 	files := newTinyStore(t)
-	files["data/store/"+unsyncedFile] = []byte("earlier boot")
-	files["data/synced"] = make([]byte, 3*syncedStateSize) // Torn
+	files["data/store/"+layout.UnsyncedFile] = []byte("earlier boot")
+	files["data/synced"] = make([]byte, 3*layout.SyncedStateSize) // Torn
 	for _, policy := range []SyncPolicy{SyncAlways, SyncOff} {
 		mem := files.mount(t)
 		cfg := nodeConfig(mem, 2)
@@ -147,14 +151,16 @@ func TestRecoveryFromPowerFailureIsDurable(t *testing.T) {
 			e = mustOpen(t, cfg)
 		})
 		synced := syncedFiles(t, mem)
-		marker, wantMarker := string(synced["data/store/"+unsyncedFile]), map[SyncPolicy]string{SyncOff: "boot"}[policy]
-		_, hasCheckpoint := synced["data/store/"+checkpointFile]
+		marker, wantMarker := string(synced["data/store/"+layout.UnsyncedFile]), map[SyncPolicy]string{
+			SyncOff: "boot",
+		}[policy]
+		_, hasCheckpoint := synced["data/store/"+layout.CheckpointFile]
 		if e.Generation() != 2 || hasCheckpoint || marker != wantMarker {
 			t.Errorf("%v: generation %d, marker %q, checkpoint %t", policy, e.Generation(), marker, hasCheckpoint)
 		}
 		mustClose(t, e)
 		for _, crashed := range append(crashes, synced.mount(t)) {
-			if _, err := inspectStore(new(nodeConfig(crashed, 2))); err != nil {
+			if _, err := salvage.Inspect(nodeConfig(crashed, 2).Files()); err != nil {
 				t.Errorf("%v: %v", policy, err)
 			}
 		}
@@ -166,18 +172,18 @@ func TestSyncedFileUsesBallast(t *testing.T) {
 	for fault, isWritten := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
 		mem := fileSet{"data/store/ballast-0": make([]byte, 4096)}.mount(t)
 		cfg := nodeConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if op.Kind == errorfs.OpFileWriteAt && (directory{mem, "data/store"}).contains("ballast-0") {
+			if op.Kind == errorfs.OpFileWriteAt && hasFile(layout.Directory{FS: mem, Path: "data/store"}, "ballast-0") {
 				return fault
 			}
 			return nil
 		})), 0)
 		ballast, err := pebblefs.OpenBallast(mem, cfg.Dir, 1<<20)
 		check(t, err)
-		tracker := positionTracker{location: cfg.syncedFile(), log: discardLog, ballast: ballast}
-		tracker.state.storeID = 1
+		tracker := positionTracker{location: cfg.Files().Synced, log: discardLog, ballast: ballast}
+		tracker.state.StoreID = 1
 		tracker.syncState()
 		cfg.FS = mem.CrashClone(vfs.CrashCloneCfg{})
-		if got, err := cfg.syncedFile().load(); (got.storeID == 1) != isWritten || err != nil {
+		if got, err := cfg.Files().Synced.Load(); (got.StoreID == 1) != isWritten || err != nil {
 			t.Errorf("%v: got %+v, %v", fault, got, err)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/salvage"
 	"unkai/internal/test/testenv"
 )
 
@@ -143,7 +144,7 @@ func (r *outageRecorder) runWorkload(t *testing.T, e *Engine, rng *rand.Rand) {
 func openAfterOutage(t *testing.T, cfg Config, o *outage) (*Engine, map[string]uint64) {
 	t.Helper()
 	if cfg.DropUnreadable { // A node checks its hint store first, and reports damage as a loss
-		if reason, err := FindDamage(cfg); reason != "" || err != nil {
+		if reason, err := salvage.FindDamage(cfg.Files()); reason != "" || err != nil {
 			t.Fatalf("after a power failure during the fsync of %s: damage %q, %v", o.during, reason, err)
 		}
 	}
@@ -260,7 +261,7 @@ func TestLostPageBeforeTheTrailer(t *testing.T) {
 		mustClose(t, e)
 
 		_, err := Open(nodeConfig(acknowledged.replaceMatching(wal, fileSet{wal: data}).mount(t), 0))
-		if _, isDamage := errors.AsType[*DamageError](err); !isDamage {
+		if _, isDamage := errors.AsType[*salvage.DamageError](err); !isDamage {
 			t.Fatalf("page %d of an acknowledged batch is lost, and Open returned %v", page, err)
 		}
 	}

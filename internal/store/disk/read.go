@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // A read first searches its key's shard (shard.go). After a miss, it reads Pebble without the shard's lock
@@ -163,7 +164,7 @@ func (e *Engine) loadIntoCache(s *shard, id keyID, r *recordRead) (isValid bool,
 		err = r.decodeResult(raw)
 	}
 	s.mu.Lock()
-	if errors.Is(err, errBodyMissing) {
+	if errors.Is(err, layout.ErrBodyMissing) {
 		e.buckets.awaitDrop(s, id.bucket) // A drop deletes the body before it changes the drop count
 	}
 	// Pebble had every write that was applied before version was read. After a later write, its header

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 )
 
@@ -170,7 +171,7 @@ func TestCloseReturnsDespiteStalledCompaction(t *testing.T) {
 		e, gate, failures := openStalledStore(t)
 		compacted := make(chan error, 1)
 		// Without a deletion, the compaction would only move the SSTable.
-		if err := e.db.Delete(appendRecordKey(nil, 1, 1000, []byte("k")), pebble.Sync); err != nil {
+		if err := e.db.Delete(layout.AppendRecordKey(nil, 1, 1000, []byte("k")), pebble.Sync); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

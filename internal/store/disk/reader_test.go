@@ -19,13 +19,15 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/salvage"
 )
 
 // encodeTable returns an SSTable with one block for each key. The keys must be sorted.
 func encodeTable(t *testing.T, seqNum pebble.SeqNum, keys, values [][]byte) []byte {
-	dir := directory{vfs.NewMem(), ""}
-	f, err := dir.fs.Create("table", vfs.WriteCategoryUnspecified)
+	dir := layout.Directory{FS: vfs.NewMem(), Path: ""}
+	f, err := dir.FS.Create("table", vfs.WriteCategoryUnspecified)
 	check(t, err)
 	w := sstable.NewRawWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{
 		TableFormat: pebble.FormatValueSeparation.MaxTableFormat(), BlockSize: 1,
@@ -34,17 +36,17 @@ func encodeTable(t *testing.T, seqNum pebble.SeqNum, keys, values [][]byte) []by
 		check(t, w.Add(pebble.MakeInternalKey(key, seqNum, pebble.InternalKeyKindSet), values[i], false))
 	}
 	check(t, w.Close())
-	data, err := dir.readFile("table")
+	data, err := dir.ReadFile("table")
 	check(t, err)
 	return data
 }
 
-func readAll(t *testing.T, cfg Config) (*Reader, []StoredRecord) {
+func readAll(t *testing.T, cfg Config) (*salvage.Reader, []salvage.StoredRecord) {
 	t.Helper()
-	r, err := OpenReader(cfg)
+	r, err := salvage.OpenReader(cfg.Files())
 	check(t, err)
 	t.Cleanup(r.Close)
-	var all []StoredRecord
+	var all []salvage.StoredRecord
 	for rec, ok := r.Next(); ok; rec, ok = r.Next() {
 		all = append(all, rec)
 	}
@@ -105,9 +107,9 @@ func TestReaderOfIntactStoreFollowsWriteOrder(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 	if r.Buckets() != s.cfg.Buckets || r.MinBallot(2) != 7 || r.Watermark(3) != historyWatermark {
-		t.Errorf("got the metadata %+v", r.meta)
+		t.Errorf("got the metadata %+v", r.Metadata())
 	}
-	if reason, err := FindDamage(cfg); reason != "" || err != nil {
+	if reason, err := salvage.FindDamage(cfg.Files()); reason != "" || err != nil {
 		t.Errorf("got the damage %q, %v", reason, err)
 	}
 }
@@ -131,7 +133,8 @@ func TestReaderChecksBucketCountOfDamagedStore(t *testing.T) {
 	handles := &handleCountingFS{FS: newTinyStore(t).replaceMatching("/MANIFEST", nil).mount(t)}
 	cfg := nodeConfig(handles, 1)
 	cfg.Buckets++
-	if _, err := OpenReader(cfg); !errors.Is(err, ErrBucketCountMismatch) || handles.open.Load() != 0 {
+	_, err := salvage.OpenReader(cfg.Files())
+	if !errors.Is(err, layout.ErrBucketCountMismatch) || handles.open.Load() != 0 {
 		t.Errorf("got %v, and %d files are open", err, handles.open.Load())
 	}
 }
@@ -140,10 +143,10 @@ func TestReaderChecksBucketCountOfDamagedStore(t *testing.T) {
 func TestReaderReportsLostBuckets(t *testing.T) {
 	var keys, values [][]byte
 	for b := range unkai.Bucket(5) {
-		keys = append(keys, appendRecordKey(nil, b, 1, []byte("k")))
+		keys = append(keys, layout.AppendRecordKey(nil, b, 1, []byte("k")))
 	}
 	for hash := range uint64(3) {
-		keys = append(keys, appendTermKey(nil, new(new(store.Term).Entry(hash))))
+		keys = append(keys, layout.AppendTermKey(nil, new(new(store.Term).Entry(hash))))
 	}
 	for i := range keys {
 		values = append(values, itemAt(uint64(30*i+1), 30).Item.Value)
@@ -151,11 +154,11 @@ func TestReaderReportsLostBuckets(t *testing.T) {
 	table := encodeTable(t, 10, keys, values)
 	for _, c := range []struct {
 		corruptKey int
-		want       []Loss
+		want       []salvage.Loss
 	}{
-		{0, []Loss{{"000001.sst is corrupt", 0, 1}}},
-		{3, []Loss{{"000001.sst is corrupt", 2, 4}}},
-		{4, []Loss{{"000001.sst is corrupt", 3, math.MaxUint16}}},
+		{0, []salvage.Loss{{Reason: "000001.sst is corrupt", First: 0, Last: 1}}},
+		{3, []salvage.Loss{{Reason: "000001.sst is corrupt", First: 2, Last: 4}}},
+		{4, []salvage.Loss{{Reason: "000001.sst is corrupt", First: 3, Last: math.MaxUint16}}},
 		{6, nil},
 	} {
 		data := bytes.Clone(table)
@@ -172,7 +175,7 @@ func TestReaderReportsLostBuckets(t *testing.T) {
 	}
 }
 
-// Open accepts a store with a corrupt value or block. FindDamage finds them, and Rebuild removes the block.
+// Open accepts a store with a corrupt value or block. salvage.FindDamage finds them, and Rebuild removes the block.
 func TestFindDamageReadsAllRecords(t *testing.T) {
 	s := openSmallStore(t, func(cfg *Config) { *cfg = withInlineValues(*cfg) })
 	for i := range uint64(8) {
@@ -185,15 +188,15 @@ func TestFindDamageReadsAllRecords(t *testing.T) {
 	cfg.FS = handles
 	expectDamage := func(want string) {
 		t.Helper()
-		got, err := FindDamage(cfg)
+		got, err := salvage.FindDamage(cfg.Files())
 		if !strings.HasSuffix(got, want) || (got == "") != (want == "") || err != nil || handles.open.Load() != 0 {
 			t.Errorf("got %q, %v and %d open files, want %q", got, err, handles.open.Load(), want)
 		}
 	}
-	names, err := s.dir.list()
+	names, err := s.dir.List()
 	check(t, err)
 	name := pebblefmt.TableName(pebblefmt.ClassifyFiles(names).Tables[0])
-	table, err := s.files.UnsafeGetFileDataBuffer(s.dir.join(name))
+	table, err := s.files.UnsafeGetFileDataBuffer(s.dir.Join(name))
 	check(t, err)
 	table[len(table)/2] ^= 1
 	expectDamage(".sst is corrupt")
@@ -228,8 +231,8 @@ func TestRebuildCopiesEverything(t *testing.T) {
 	cfg := s.cfg
 	cfg.ReserveBytes = 1000
 	s.files.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 999, TotalBytes: 1 << 40})
-	if _, err := Rebuild(cfg); !IsOutOfSpace(err) || s.dir.contains(salvageTemp) {
-		t.Errorf("on a full disk: got %v, and the copy remains: %t", err, s.dir.contains(salvageTemp))
+	if _, err := Rebuild(cfg); !salvage.IsOutOfSpace(err) || hasFile(s.dir, salvage.TempDir) {
+		t.Errorf("on a full disk: got %v, and the copy remains: %t", err, hasFile(s.dir, salvage.TempDir))
 	}
 	s.files.TestingSetDiskUsage(vfs.DiskUsage{})
 	_, err := Rebuild(cfg)
@@ -251,18 +254,19 @@ func TestSalvageInPlace(t *testing.T) {
 	files := newTinyStore(t)
 	mem := files.replaceMatching(".log", nil).mount(t)
 	report, err := Salvage(nodeConfig(mem, 1))
-	if want := (SalvageReport{Reason: report.Reason, Records: 3}); report != want || report.Reason == "" || err != nil {
+	want := (salvage.Report{Reason: report.Reason, Records: 3})
+	if report != want || report.Reason == "" || err != nil {
 		t.Errorf("got %+v, %v", report, err)
 	}
-	_, err = inspectStore(new(nodeConfig(mem, 1)))
-	if err != nil || len(syncedFiles(t, mem).pathsWithSuffix(checkpointFile)) > 0 {
+	_, err = salvage.Inspect(nodeConfig(mem, 1).Files())
+	if err != nil || len(syncedFiles(t, mem).pathsWithSuffix(layout.CheckpointFile)) > 0 {
 		t.Errorf("the store is still damaged, or has its checkpoint: %v", err)
 	}
 	report, err = Rebuild(nodeConfig(files.replaceMatching(".sst", nil).mount(t), 1))
 	if !strings.HasSuffix(report.Reason, ".sst is missing") || err != nil {
 		t.Errorf("Rebuild reports %+v, %v", report, err)
 	}
-	if _, err := openEngine(nodeConfig(files.replaceMatching(".sst", nil).mount(t), 1), true); !isDamage(err) {
+	if _, err := openEngine(nodeConfig(files.replaceMatching(".sst", nil).mount(t), 1), true); !salvage.IsDamage(err) {
 		t.Errorf("a store without its SSTable was accepted in place: %v", err)
 	}
 }
@@ -280,27 +284,27 @@ func TestMeasureSpace(t *testing.T) {
 		name      string
 		files     fileSet
 		available uint64
-		want      SpaceUsage
+		want      salvage.SpaceUsage
 	}{
-		{"too little space", files, 900, SpaceUsage{120, 957, 123 + reserve - 957}},
-		{"enough space", files, 2000, SpaceUsage{120, 2057, 0}},
-		{"the copy exists", resumable, 900, SpaceUsage{120, 957, 0}},
-		{"no directory", nil, 900, SpaceUsage{0, 900, 0}},
+		{"too little space", files, 900, salvage.SpaceUsage{Data: 120, Free: 957, CopyShortfall: 123 + reserve - 957}},
+		{"enough space", files, 2000, salvage.SpaceUsage{Data: 120, Free: 2057, CopyShortfall: 0}},
+		{"the copy exists", resumable, 900, salvage.SpaceUsage{Data: 120, Free: 957, CopyShortfall: 0}},
+		{"no directory", nil, 900, salvage.SpaceUsage{Data: 0, Free: 900, CopyShortfall: 0}},
 	} {
 		mem := c.files.mount(t)
 		mem.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: c.available, TotalBytes: capacity})
-		got, err := MeasureSpace(nodeConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		got, err := salvage.MeasureSpace(nodeConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind != errorfs.OpGetDiskUsage {
 				return nil
 			}
 			_, err := mem.Stat(op.Path) // A real file system needs an existing path
 			return err
-		})), 0))
+		})), 0).Files())
 		if got != c.want || err != nil {
 			t.Errorf("%s: got %+v, %v, want %+v", c.name, got, err, c.want)
 		}
 	}
-	if IsOutOfSpace(syscall.EIO) {
+	if salvage.IsOutOfSpace(syscall.EIO) {
 		t.Error("more space is expected to fix an I/O error")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // awaitSample lets the space monitor take a sample, and finish the work that it starts. It needs virtual time.
@@ -188,12 +189,12 @@ func TestRewriteStepEndsAtItsLimits(t *testing.T) {
 		size              uint64
 		want              bool
 	}{
-		{separated, bottomLevel, recordSpace, recordSpace, minMigratedTableBytes, true},
-		{separated, bottomLevel, recordSpace, recordSpace, minMigratedTableBytes - 1, false},
-		{separated, bottomLevel, metaSpace, metaSpace, 1 << 20, false},
-		{separated, bottomLevel, termSpace, dueSpace, 1 << 20, false},
-		{separated, bottomLevel - 1, metaSpace, dueSpace, 1 << 20, false},
-		{inline, bottomLevel, metaSpace, dueSpace, 1 << 20, false},
+		{separated, bottomLevel, layout.RecordSpace, layout.RecordSpace, minMigratedTableBytes, true},
+		{separated, bottomLevel, layout.RecordSpace, layout.RecordSpace, minMigratedTableBytes - 1, false},
+		{separated, bottomLevel, layout.MetaSpace, layout.MetaSpace, 1 << 20, false},
+		{separated, bottomLevel, layout.TermSpace, layout.DueSpace, 1 << 20, false},
+		{separated, bottomLevel - 1, layout.MetaSpace, layout.DueSpace, 1 << 20, false},
+		{inline, bottomLevel, layout.MetaSpace, layout.DueSpace, 1 << 20, false},
 	} {
 		lower := pebble.TableInfo{Size: c.size}
 		lower.Smallest.UserKey, lower.Largest.UserKey = []byte{c.smallest}, []byte{c.largest}

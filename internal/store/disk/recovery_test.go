@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/salvage"
 )
 
 // killedStore is a copy of the files of a store whose process was killed.
@@ -197,7 +199,7 @@ func TestCorruptLastRecordOfClosedWALIsRejected(t *testing.T) {
 // After a reboot a gap may be a page that was never synced.
 func TestGapAfterPowerFailureIsReported(t *testing.T) {
 	k := writeAndKill(t, SyncInterval, false)
-	k.editFile(unsyncedFile, func([]byte) []byte { return []byte("another boot") })
+	k.editFile(layout.UnsyncedFile, func([]byte) []byte { return []byte("another boot") })
 	if items := k.mustWarn(k.editFile("*.log", flipBit(10, 500))); items != 10 {
 		t.Errorf("%d items are left", items)
 	}
@@ -280,11 +282,11 @@ func TestKeptFilesAreLimited(t *testing.T) {
 func TestOldestKeptFilesAreRemoved(t *testing.T) {
 	files := fileSet{}
 	for _, name := range []string{"000001.log", "MANIFEST-000002", "000003.log", "MANIFEST-000004", "000005.log"} {
-		files["data/"+name+cutSuffix] = nil
+		files["data/"+name+salvage.CutSuffix] = nil
 	}
-	dir := directory{files.mount(t), "data"}
-	check(t, pruneCutFiles(dir, dir.join("000006.log.cut")))
-	if got, err := dir.list(); !slices.Equal(got, []string{"000005.log.cut", "MANIFEST-000004.cut"}) {
+	dir := layout.Directory{FS: files.mount(t), Path: "data"}
+	check(t, salvage.PruneCutFiles(dir, dir.Join("000006.log.cut")))
+	if got, err := dir.List(); !slices.Equal(got, []string{"000005.log.cut", "MANIFEST-000004.cut"}) {
 		t.Errorf("got %v, %v", got, err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // A write is conditional, and must also update the counts and the indexes. It therefore reads the
@@ -43,7 +44,7 @@ func decodeState(key, raw []byte, withBody bool) (recordState, error) {
 	}
 	state.mayHaveBody = x.ValueLen > 0
 	if state.mayHaveBody && withBody {
-		if err := attachBody(&r, x, body); err != nil {
+		if err := layout.AttachBody(&r, x, body); err != nil {
 			return state, err
 		}
 	}
@@ -130,7 +131,7 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 	if readErr != nil && len(raw) == 0 && op.removesCorrupt(w) {
 		state.mayHaveBody = true
 		if n := e.db.separatedLen(w); n > 0 {
-			state.kind, state.payloadLen = store.KindItem, guessPayloadLen(n)
+			state.kind, state.payloadLen = store.KindItem, layout.GuessPayloadLen(n)
 		}
 	}
 	state.raw = nil // It aliases the scratch buffer
@@ -157,7 +158,7 @@ func (n *replacement) payloadLen() int { return n.record.Len() + int(n.extension
 
 // pendingWeight returns the write's contribution to memoryTier.pendingBytes.
 func (n *replacement) pendingWeight(key []byte) int64 {
-	return int64(len(key) + n.record.Len() + len(n.pendingBody) + len(n.terms)*termKeySize + writeOverhead)
+	return int64(len(key) + n.record.Len() + len(n.pendingBody) + len(n.terms)*layout.TermKeySize + writeOverhead)
 }
 
 // keepValue takes the value from old. For opRewrite, it takes the whole record.

@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // Scans read Pebble directly, and not the pending writes or the cache. All but PeekHeads first wait until the
@@ -132,7 +133,7 @@ func (d *database) iterateRecords(
 	view pebble.Reader, b unkai.Bucket, ranges []store.HashRange, withBodies bool,
 ) storedScan {
 	return func(yield func(*storedEntry, error) bool) {
-		from, to := bucketRange(b)
+		from, to := layout.BucketRange(b)
 		it, err := view.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 		if err != nil {
 			yield(new(storedEntry), d.health.reportReadError(nil, err))
@@ -141,17 +142,17 @@ func (d *database) iterateRecords(
 		defer func() { _ = it.Close() }() // it.Error is checked below
 		c := recordCursor{view: view, it: it, withBodies: withBodies}
 		for _, r := range ranges {
-			c.buf = appendRecordKey(c.buf[:0], b, r.First, nil)
+			c.buf = layout.AppendRecordKey(c.buf[:0], b, r.First, nil)
 			for it.SeekGE(c.buf); it.Valid(); c.advance() {
 				if d.health.hasFailed.Load() {
 					yield(new(storedEntry), store.ErrFailed)
 					return
 				}
-				hash, key, _ := splitRecordKey(it.Key())
+				hash, key, _ := layout.SplitRecordKey(it.Key())
 				if hash > r.Last {
 					break
 				}
-				if isBodyKey(hash, key) {
+				if layout.IsBodyKey(hash, key) {
 					continue
 				}
 				if err = c.decodeEntry(); err != nil {
@@ -190,7 +191,7 @@ func (c *recordCursor) advance() {
 func (c *recordCursor) decodeEntry() error {
 	e := &c.entry
 	var ok bool
-	e.Hash, e.Key, ok = splitRecordKey(c.it.Key())
+	e.Hash, e.Key, ok = layout.SplitRecordKey(c.it.Key())
 	if !ok {
 		return fmt.Errorf("invalid key length %d", len(c.it.Key()))
 	}
@@ -207,7 +208,7 @@ func (c *recordCursor) decodeEntry() error {
 	c.buf = append(c.buf, c.it.Key()...)
 	c.buf = binary.BigEndian.AppendUint64(c.buf, e.Hash)
 	header, bodyKey := c.buf[:len(raw)], c.buf[len(raw):]
-	e.Key = slices.Clip(bodyKey[recordKeyPrefixLen : len(bodyKey)-bodySuffixLen])
+	e.Key = slices.Clip(bodyKey[layout.RecordKeyPrefixLen : len(bodyKey)-layout.BodySuffixLen])
 	if e.extension, err = e.Record.DecodeExtended(e.Key, header); err != nil {
 		return err
 	}
@@ -219,7 +220,7 @@ func (c *recordCursor) decodeEntry() error {
 	} else {
 		body, err = c.readValue()
 	}
-	return cmp.Or(err, attachBody(&e.Record, e.extension, body))
+	return cmp.Or(err, layout.AttachBody(&e.Record, e.extension, body))
 }
 
 func (c *recordCursor) readValue() ([]byte, error) {
@@ -236,7 +237,3 @@ type lostValueError struct {
 	error
 	encodedLen int
 }
-
-// guessPayloadLen estimates store.Record.Len of a separated record from its encoded length. Use it
-// only for statistics. It is too high by the size of the record's optional fields.
-func guessPayloadLen(encodedLen int) int { return encodedLen - store.EncodedLen(&store.Record{}) }

@@ -9,22 +9,24 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"unkai/internal/store/disk/salvage"
 )
 
 func TestSetAsideKeepsFilesAcrossCrash(t *testing.T) {
 	h := newStoreHistory(t, true)
 	setAside := func(fsys vfs.FS) {
-		_, err := SetAside(nodeConfig(fsys, 1))
+		_, err := salvage.SetAside(nodeConfig(fsys, 1).Files())
 		check(t, err)
 	}
 	for _, mem := range recordCrashes(h.files.mount(t), faultStride(2), setAside) {
-		if _, err := inspectStore(new(nodeConfig(mem, 1))); !isDamage(err) {
+		if _, err := salvage.Inspect(nodeConfig(mem, 1).Files()); !salvage.IsDamage(err) {
 			h.expectComplete(t, nodeConfig(mem, 1))
 			continue
 		}
 		setAside(mem)
 		mustClose(t, mustOpen(t, nodeConfig(mem, 0)))
-		kept, err := ListSetAside(nodeConfig(mem, 0))
+		kept, err := salvage.ListSetAside(nodeConfig(mem, 0).Files())
 		check(t, err)
 		after := readFileSet(t, mem)
 		for path, data := range h.files {
@@ -52,13 +54,13 @@ func TestIsLastUsed(t *testing.T) {
 		"moving aside":   {own.replaceMatching("damaged-", fileSet{"data/store/damaged-new/": nil}), false},
 		"no files":       {nil, false},
 	} {
-		if got, err := IsLastUsed(nodeConfig(c.files.mount(t), 1)); got != c.want || err != nil {
+		if got, err := salvage.IsLastUsed(nodeConfig(c.files.mount(t), 1).Files()); got != c.want || err != nil {
 			t.Errorf("%s: got %v, %v", name, got, err)
 		}
 	}
 }
 
-// After a crash, SetAside finishes its work. It never mixes the files of two stores.
+// After a crash, salvage.SetAside finishes its work. It never mixes the files of two stores.
 func TestSetAsideResumes(t *testing.T) {
 	for _, c := range []struct {
 		before, after []string
@@ -74,7 +76,7 @@ func TestSetAsideResumes(t *testing.T) {
 			files["data/store/"+name] = nil
 		}
 		mem := files.mount(t)
-		got, err := SetAside(nodeConfig(mem, 0))
+		got, err := salvage.SetAside(nodeConfig(mem, 0).Files())
 		after := syncedFiles(t, mem).pathsWithSuffix(".sst")
 		isAt := func(path, name string) bool { return path == "data/store/"+name }
 		if strings.TrimPrefix(got, "data/store/") != c.want || err != nil || !slices.EqualFunc(after, c.after, isAt) {
@@ -92,8 +94,8 @@ func TestStoreIsRemovedInOrder(t *testing.T) {
 		files[dir+marker], files[dir+"000001.sst"] = nil, nil
 	}
 	for name, remove := range map[string]func(Config) error{
-		"Discard":  Discard,
-		"SetAside": func(cfg Config) error { _, err := SetAside(cfg); return err },
+		"Discard":  discard,
+		"SetAside": func(cfg Config) error { _, err := salvage.SetAside(cfg.Files()); return err },
 	} {
 		mem := files.mount(t)
 		check(t, remove(nodeConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -1,6 +1,10 @@
 package disk
 
-import "github.com/cockroachdb/pebble/v2/vfs"
+import (
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/layout"
+)
 
 // sizes holds Pebble's size options, in bytes.
 type sizes struct {
@@ -25,16 +29,16 @@ const minDiskForDefaults = 4 << 30
 
 // sizesForCapacity scales the sizes down for a smaller disk, for two reasons.
 //
-// A compaction's output must fit into the reserve. From 1 GiB on, the reserve is 1% of the disk or minReserve (256
-// MiB), whichever is larger. A compaction rewrites the base level, or one SSTable and about ten that it overlaps in
-// the next level.
+// A compaction's output must fit into the reserve. From 1 GiB on, the reserve is 1% of the disk or layout.MinReserve
+// (256 MiB), whichever is larger. A compaction rewrites the base level, or one SSTable and about ten that it overlaps
+// in the next level.
 //
 // Below minDiskForDefaults, the WAL and the flushes would use most of the space. The SSTables then start
 // from smaller sizes, and all sizes halve with the capacity. Compactions therefore also fit below 1 GiB,
-// where the reserve is a quarter of the disk (defaultReserve).
+// where the reserve is a quarter of the disk (layout.DefaultReserve).
 func sizesForCapacity(capacity uint64) sizes {
 	s := defaultSizes
-	reserve := max(int64(capacity/100), minReserve)
+	reserve := max(int64(capacity/100), layout.MinReserve)
 	s.maxTable = min(s.maxTable, reserve/16)
 	s.baseLevel = min(s.baseLevel, reserve/4)
 	if capacity < minDiskForDefaults {

@@ -63,8 +63,6 @@ const (
 	// reserve, so that fast writes cannot use up the reserve between two samples.
 	spaceSampleInterval = 250 * time.Millisecond
 	spaceSampleBytes    = 16 << 20
-	// minReserve is the space that flushes and compactions need. The ballast is half of it.
-	minReserve = 2 * pebblefs.MaxBallastSize
 
 	throttleStep = 50 * time.Millisecond // Delay of a commit group at full pressure
 	// The delays add up to one second, which is half of the default request timeout.
@@ -234,15 +232,6 @@ func (m *spaceMonitor) sampleDisk() {
 	if err := m.ballast.Refill(d.AvailBytes); err != nil && !pebblefs.IsDiskFull(err) {
 		m.warn("failed to reserve disk space for deletes", "err", err, "hint", diskHint)
 	}
-}
-
-// defaultReserve returns 1% of the disk, but at least the smaller of minReserve and a quarter of the disk.
-func defaultReserve(fs vfs.FS, dir string) uint64 {
-	d, err := fs.GetDiskUsage(dir)
-	if err != nil {
-		return minReserve
-	}
-	return max(min(minReserve, d.TotalBytes/4), d.TotalBytes/100)
 }
 
 // SetFilesMissing makes the engine reject all writes as if it were full, because a restart would not find them. The

@@ -3,13 +3,13 @@ package disk
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/core/causal"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // Once Config.ExtendRecords allows it, a record with a large value is normally split into a header and a
@@ -22,15 +22,7 @@ import (
 //
 // In memory, the body follows the header. It may be omitted once Pebble has it.
 
-const (
-	minSplitBytes = minSeparatedBytes // Of the value; every body then goes to a blob file
-	stampSize     = 8
-)
-
-var (
-	errBodyMissing  = fmt.Errorf("%w: the value is missing", store.ErrCorrupt)
-	errBodyMismatch = fmt.Errorf("%w: the value does not match its header", store.ErrCorrupt)
-)
+const minSplitBytes = minSeparatedBytes // Of the value; every body then goes to a blob file
 
 // shouldSplit reports whether r has a large value. A record with siblings stays whole, because its
 // due time cannot be derived from a header.
@@ -55,21 +47,9 @@ func appendStored(dst, key []byte, r *store.Record, x store.Extension, maySplit 
 	start, stamp := len(dst), uint64(r.Ballot+r.Promise)
 	dst = binary.LittleEndian.AppendUint64(dst, stamp) // A local array would escape to the heap
 	x.ValueLen = uint32(len(r.Item.Value))
-	x.BodyChecksum = crc32.Update(crc32.Checksum(dst[start:], castagnoli), castagnoli, r.Item.Value)
+	x.BodyChecksum = crc32.Update(crc32.Checksum(dst[start:], layout.Castagnoli), layout.Castagnoli, r.Item.Value)
 	dst = store.AppendExtended(dst[:start], key, r, x)
 	return append(binary.LittleEndian.AppendUint64(dst, stamp), r.Item.Value...)
-}
-
-// attachBody verifies a body and makes r's value alias it.
-func attachBody(r *store.Record, x store.Extension, body []byte) error {
-	switch {
-	case len(body) == 0:
-		return errBodyMissing
-	case len(body) != stampSize+int(x.ValueLen) || crc32.Checksum(body, castagnoli) != x.BodyChecksum:
-		return errBodyMismatch
-	}
-	r.Item.Value = body[stampSize:]
-	return nil
 }
 
 // decodeStored decodes a stored record into r, which then aliases raw. Without withBody, a split
@@ -78,7 +58,7 @@ func decodeStored(r *store.Record, key, raw []byte, withBody bool) (store.Extens
 	header, body := store.CutHeader(raw)
 	x, err := r.DecodeExtended(key, header)
 	if err == nil && withBody && x.ValueLen > 0 {
-		err = attachBody(r, x, body)
+		err = layout.AttachBody(r, x, body)
 	}
 	return x, err
 }
@@ -100,13 +80,13 @@ const (
 // putStored adds a stored record to a batch. If raw is empty, it deletes the record.
 func putStored(b *pebble.Batch, at store.Location, raw []byte, change bodyChange) error {
 	header, body := store.CutHeader(raw)
-	keyLen := recordKeyPrefixLen + len(at.Key)
+	keyLen := layout.RecordKeyPrefixLen + len(at.Key)
 	op := deferPut(b, keyLen, header)
-	appendRecordKey(op.Key[:0], at.Bucket, at.Hash, at.Key)
+	layout.AppendRecordKey(op.Key[:0], at.Bucket, at.Hash, at.Key)
 	err := op.Finish()
 	if change != bodyUnchanged {
-		op = deferPut(b, keyLen+bodySuffixLen, body)
-		appendBodyKey(op.Key[:0], at)
+		op = deferPut(b, keyLen+layout.BodySuffixLen, body)
+		layout.AppendBodyKey(op.Key[:0], at)
 		err = errors.Join(err, op.Finish())
 	}
 	return err

@@ -20,6 +20,8 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/salvage"
 	"unkai/internal/test/testenv"
 )
 
@@ -136,7 +138,7 @@ func (s *splitStore) checkAll() {
 		records++
 		keys += 1 + min(int(entry.extension.ValueLen), 1)
 	}
-	from, to := bucketRange(1)
+	from, to := layout.BucketRange(1)
 	it, err := s.e.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	check(s.t, err)
 	for it.First(); it.Valid(); it.Next() {
@@ -150,7 +152,7 @@ func (s *splitStore) checkAll() {
 }
 
 // rebuild copies the store through a Reader.
-func (s *splitStore) rebuild() SalvageReport {
+func (s *splitStore) rebuild() salvage.Report {
 	mustClose(s.t, s.e)
 	report, err := Rebuild(s.cfg)
 	check(s.t, err)
@@ -272,7 +274,7 @@ func TestBodyChangesDuringRead(t *testing.T) {
 func TestHeaderWithoutItsBody(t *testing.T) {
 	// All such values of one length have the same CRC.
 	selfChecked := func(b byte) store.Record {
-		return store.Record{Item: unkai.Item{Value: appendChecksum(nil, bytes.Repeat([]byte{b}, 1000))}}
+		return store.Record{Item: unkai.Item{Value: layout.AppendChecksum(nil, bytes.Repeat([]byte{b}, 1000))}}
 	}
 	for _, isMissing := range []bool{true, false} {
 		s := openSplitStore(t)
@@ -280,7 +282,7 @@ func TestHeaderWithoutItsBody(t *testing.T) {
 		for _, key := range keys {
 			s.startWrite(key, selfChecked(1), false)
 			s.awaitWrites()
-			bodyKey := appendBodyKey(nil, s.locate(key))
+			bodyKey := layout.AppendBodyKey(nil, s.locate(key))
 			older, _, err := readKey(s.e.db, bytes.Clone(bodyKey), 0)
 			check(t, err)
 			s.startWrite(key, selfChecked(2), false)
@@ -325,7 +327,7 @@ func TestSalvageReportsBodyWithoutHeader(t *testing.T) {
 	s := openSplitStore(t)
 	s.set("k", 1000, 0)
 	s.awaitWrites()
-	check(t, s.e.db.Delete(appendRecordKey(nil, 1, testHash("k"), []byte("k")), pebble.Sync))
+	check(t, s.e.db.Delete(layout.AppendRecordKey(nil, 1, testHash("k"), []byte("k")), pebble.Sync))
 	s.rebuild()
 	if _, err := s.get("k"); !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"unkai/internal/store/disk/layout"
 )
 
 func TestReusedIteratorSeesTheLastFlush(t *testing.T) {
@@ -27,7 +29,7 @@ func TestReusedIteratorSeesTheLastFlush(t *testing.T) {
 		for use := range numIteratorUses {
 			it, err := pool.acquire(s.e.db.DB, use)
 			check(t, err)
-			if !it.SeekPrefixGE(appendBodyKey(nil, s.locate(key))) {
+			if !it.SeekPrefixGE(layout.AppendBodyKey(nil, s.locate(key))) {
 				t.Errorf("the iterator for use %d lacks %q", use, key)
 			}
 			check(t, pool.release(it)) // Close fails if the pool leaks it
@@ -68,7 +70,8 @@ func TestValuesBypassBlockCache(t *testing.T) {
 	it, err := s.e.db.iterators.acquire(s.e.db.DB, forRecord)
 	check(t, err)
 	for i := range keys {
-		if body, _ := seekKey(it.Iterator, appendBodyKey(nil, s.locate(fmt.Sprint(i))), 0); len(body) != stampSize+blockSize {
+		body, _ := seekKey(it.Iterator, layout.AppendBodyKey(nil, s.locate(fmt.Sprint(i))), 0)
+		if len(body) != layout.StampSize+blockSize {
 			t.Errorf("the body of key %d has %d bytes", i, len(body))
 		}
 	}

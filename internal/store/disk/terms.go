@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // termIndex stores the entries of the secondary indexes. An entry is a Pebble key without a value, which
@@ -35,7 +36,7 @@ type termSet struct {
 	entries []store.TermEntry
 }
 
-// addRecord adds a record's entries. isNew means that the value is stored or indexed for the first time.
+// addRecord adds a record's entries. IsNew means that the value is stored or indexed for the first time.
 // It lets the indexer update its counters, and does not affect the entries.
 func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew bool) {
 	if ts.indexer == nil {
@@ -63,7 +64,7 @@ func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
 		// An error means that the copy in memory is incomplete or corrupt.
 		if _, err := decodeStored(&r, w.Key, old.raw, true /* withBody */); err == nil {
 			oldTerms := termSet{indexer: ts.indexer}
-			oldTerms.addRecord(w.Hash, w.Key, &r, false /* isNew */)
+			oldTerms.addRecord(w.Hash, w.Key, &r, false /* IsNew */)
 			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))
 		}
 	}
@@ -85,8 +86,8 @@ func (x *termIndex) bumpTermVersions(entries []store.TermEntry) {
 
 func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
 	for i := range entries {
-		op := b.SetDeferred(termKeySize, 0)
-		appendTermKey(op.Key[:0], &entries[i])
+		op := b.SetDeferred(layout.TermKeySize, 0)
+		layout.AppendTermKey(op.Key[:0], &entries[i])
 		if err := op.Finish(); err != nil {
 			return fmt.Errorf("writing an index entry: %w", err)
 		}
@@ -132,7 +133,7 @@ func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 			scanErr = entryErr
 			continue
 		}
-		ts.addRecord(t.Hash, t.Key, &t.Record, true /* isNew */)
+		ts.addRecord(t.Hash, t.Key, &t.Record, true /* IsNew */)
 		if len(ts.entries) >= termBatchSize {
 			if err = flush(); err != nil {
 				break
@@ -159,7 +160,7 @@ func (x *termIndex) ScanCandidates(from store.Candidate, last store.Term) iter.S
 	return func(yield func(store.Candidate, error) bool) {
 		first, end := from.Term.Entry(from.Hash), last.Entry(math.MaxUint64)
 		it, err := x.db.NewIter(&pebble.IterOptions{
-			LowerBound: appendTermKey(nil, &first), UpperBound: append(appendTermKey(nil, &end), 0),
+			LowerBound: layout.AppendTermKey(nil, &first), UpperBound: append(layout.AppendTermKey(nil, &end), 0),
 		})
 		if err != nil {
 			yield(store.Candidate{}, x.health.reportReadError(nil, err))
@@ -167,7 +168,7 @@ func (x *termIndex) ScanCandidates(from store.Candidate, last store.Term) iter.S
 		}
 		defer func() { _ = it.Close() }() // it.Error is checked below
 		for it.First(); it.Valid(); it.Next() {
-			entry, ok := splitTermKey(it.Key())
+			entry, ok := layout.SplitTermKey(it.Key())
 			if x.health.hasFailed.Load() || !ok {
 				break
 			}
@@ -200,7 +201,7 @@ func (x *termIndex) RemoveTerms(stale []store.Candidate) (skipped []store.Candid
 					skipped = append(skipped, chunk[i])
 					continue
 				}
-				if err := batch.Delete(appendTermKey(nil, &entry), nil); err != nil {
+				if err := batch.Delete(layout.AppendTermKey(nil, &entry), nil); err != nil {
 					return err
 				}
 			}
@@ -219,7 +220,7 @@ func (x *termIndex) RemoveTerms(stale []store.Candidate) (skipped []store.Candid
 func (x *termIndex) DropIndex(index uint32) error {
 	first, last := store.TermBounds(index)
 	low, high := first.Entry(0), last.Entry(math.MaxUint64)
-	from, to := appendTermKey(nil, &low), append(appendTermKey(nil, &high), 0)
+	from, to := layout.AppendTermKey(nil, &low), append(layout.AppendTermKey(nil, &high), 0)
 	err := x.commits.runExclusive(func() error {
 		batch := x.db.NewBatch()
 		if err := batch.DeleteRange(from, to, nil); err != nil {

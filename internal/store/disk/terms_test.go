@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
@@ -314,7 +315,7 @@ func TestBackfillTermsInBatches(t *testing.T) {
 func TestMalformedIndexEntryIsCorrupt(t *testing.T) {
 	s := openSmallStore(t)
 	entry := (&store.Term{Index: 1}).Entry(1)
-	check(t, setRawKey(s.Engine, append(appendTermKey(nil, &entry), 0), nil))
+	check(t, setRawKey(s.Engine, append(layout.AppendTermKey(nil, &entry), 0), nil))
 	if found, err := countCandidates(s.Engine); found != 0 || !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("found %d candidates: %v", found, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // BenchmarkCopy transfers buckets into an empty store as a joining node does. Buckets are written
@@ -69,7 +70,7 @@ func benchCopy(b *testing.B, size, buckets, records int) {
 	}
 	n := float64(b.N) * float64(buckets) * float64(records)
 	rec := benchRecord(1<<16, value[:size])
-	bytes := n * float64(recordKeyPrefixLen+len(copyKey(0, 0))+store.EncodedLen(&rec))
+	bytes := n * float64(layout.RecordKeyPrefixLen+len(copyKey(0, 0))+store.EncodedLen(&rec))
 	b.ReportMetric(float64(cpuTime)/n, "cpu-ns/record")
 	b.ReportMetric(float64(written)/bytes, "write-amp")
 	b.ReportMetric(float64(files)/float64(b.N), "tables")

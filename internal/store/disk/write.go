@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 )
 
 // Writes and purges of single records go through applyWrite. WriteNew has its own path (bulk.go). Under the
@@ -143,7 +144,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	terms := termSet{indexer: e.indexer.Load()}
 	if op == opReplace && !w.KeepValue {
-		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* isNew */)
+		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* IsNew */)
 	}
 	// An extension describes how a record is stored, for example apart from its value. Release 0.3.0 cannot read one.
 	next := replacement{record: w.Record, mayExtend: e.mayExtendRecords(), lastAccess: w.LastAccess}
@@ -275,3 +276,14 @@ func newWaiter() waiter { return make(waiter, 1) }
 func (d waiter) WriteDone(w *store.Write) { d <- w.Err }
 
 func (d waiter) wait() error { return <-d }
+
+// checkKey returns an error if a user key cannot be stored.
+func checkKey(hash uint64, key []byte) error {
+	switch {
+	case len(key) > maxKeyLength:
+		return fmt.Errorf("key of %d bytes is longer than %d", len(key), maxKeyLength)
+	case layout.IsBodyKey(hash, key):
+		return fmt.Errorf("%w: the key ends with its own hash", store.ErrInvalidRecord)
+	}
+	return nil
+}

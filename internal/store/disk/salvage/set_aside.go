@@ -1,4 +1,4 @@
-package disk
+package salvage
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
 )
@@ -17,40 +18,40 @@ import (
 // The other replicas cover only the store that the node used last. Any other store may hold keys that a recovery
 // gave up, or that the operator wants back.
 
-// setAsideTemp collects the files until SetAside has moved all of them.
-const setAsideTemp = setAsidePrefix + "new"
+// SetAsideTemp collects the files until SetAside has moved all of them.
+const SetAsideTemp = setAsidePrefix + "new"
 
 // SetAside is like Discard, but moves the files into a subdirectory that only an operator deletes. It
 // returns that directory, or "" if there were no files. It can be repeated after a crash.
-func SetAside(cfg Config) (setAsideIn string, err error) {
-	dir := cfg.directory()
-	lock, err := dir.lock()
+func SetAside(f Files) (setAsideIn string, err error) {
+	dir := f.Dir
+	lock, err := dir.Lock()
 	if err == nil {
 		setAsideIn, err = moveFilesAside(dir)
 		err = errors.Join(err, lock.Close())
 	}
 	if err != nil {
-		return "", fmt.Errorf("setting aside the store in %s: %w", cfg.Dir, err)
+		return "", fmt.Errorf("setting aside the store in %s: %w", f.Dir.Path, err)
 	}
-	return setAsideIn, cfg.syncedFile().remove()
+	return setAsideIn, f.Synced.Remove()
 }
 
-func moveFilesAside(dir directory) (setAsideIn string, err error) {
-	if err := dir.removeByPrefix(pebblefs.BallastPrefix); err != nil {
+func moveFilesAside(dir layout.Directory) (setAsideIn string, err error) {
+	if err := dir.RemoveByPrefix(pebblefs.BallastPrefix); err != nil {
 		return "", err
 	}
-	names, err := dir.list()
+	names, err := dir.List()
 	if err != nil {
 		return "", err
 	}
-	isResuming := slices.Contains(names, setAsideTemp)
+	isResuming := slices.Contains(names, SetAsideTemp)
 	names = slices.DeleteFunc(names, outlivesStore) // The lock file, lost+found and damaged-* stay
 	if len(names) == 0 && !isResuming {
 		return "", nil
 	}
-	target := dir.child(setAsideTemp)
+	target := dir.Child(SetAsideTemp)
 	for _, name := range names {
-		isTaken, err := target.exists(name)
+		isTaken, err := target.Exists(name)
 		if isTaken { // Another store has arrived since a crash
 			_, err = setAsideDirectory(dir, target)
 		}
@@ -58,7 +59,7 @@ func moveFilesAside(dir directory) (setAsideIn string, err error) {
 			return "", err
 		}
 	}
-	if err := target.create(); err != nil {
+	if err := target.Create(); err != nil {
 		return "", err
 	}
 	// The markers move first, so that a part of the files never opens as a store.
@@ -67,47 +68,47 @@ func moveFilesAside(dir directory) (setAsideIn string, err error) {
 			if strings.HasPrefix(name, pebblefmt.ManifestMarkerPrefix) != wantMarkers {
 				continue
 			}
-			if err := dir.fs.Rename(dir.join(name), target.join(name)); err != nil {
+			if err := dir.FS.Rename(dir.Join(name), target.Join(name)); err != nil {
 				return "", err
 			}
 		}
-		if err := errors.Join(target.sync(), dir.sync()); err != nil {
+		if err := errors.Join(target.Sync(), dir.Sync()); err != nil {
 			return "", err
 		}
 	}
 	setAsideIn, err = setAsideDirectory(dir, target)
-	return setAsideIn, errors.Join(err, dir.sync())
+	return setAsideIn, errors.Join(err, dir.Sync())
 }
 
 // setAsideDirectory renames source to the first unused path of the form damaged-N in dir, and returns that path.
-func setAsideDirectory(dir, source directory) (string, error) {
+func setAsideDirectory(dir, source layout.Directory) (string, error) {
 	for n := 1; ; n++ {
 		name := setAsidePrefix + strconv.Itoa(n)
-		isTaken, err := dir.exists(name)
+		isTaken, err := dir.Exists(name)
 		if err != nil {
 			return "", err
 		}
 		if !isTaken {
-			return dir.join(name), dir.fs.Rename(source.path, dir.join(name))
+			return dir.Join(name), dir.FS.Rename(source.Path, dir.Join(name))
 		}
 	}
 }
 
-// ListSetAside returns the directories into which SetAside and Salvage have moved files.
-func ListSetAside(cfg Config) (paths []string, err error) {
-	dir := cfg.directory()
-	names, err := dir.list()
+// ListSetAside returns the directories into which SetAside and Run have moved files.
+func ListSetAside(f Files) (paths []string, err error) {
+	dir := f.Dir
+	names, err := dir.List()
 	for _, name := range names {
 		if strings.HasPrefix(name, setAsidePrefix) {
-			paths = append(paths, dir.join(name))
+			paths = append(paths, dir.Join(name))
 		}
 	}
 	return paths, err
 }
 
 // HasDataFiles reports whether a directory directly contains SSTables or WALs.
-func HasDataFiles(cfg Config) bool {
-	names, _ := cfg.directory().list() // An unreadable directory has none
+func HasDataFiles(f Files) bool {
+	names, _ := f.Dir.List() // An unreadable directory has none
 	files := pebblefmt.ClassifyFiles(names)
 	return len(files.Tables)+len(files.WALs) > 0
 }
@@ -115,24 +116,24 @@ func HasDataFiles(cfg Config) bool {
 // IsLastUsed reports whether the files of a closed store are known to be those that its node used last.
 // They may be corrupt. It is false for an older copy, for another node's store, and if the directory
 // contains a further store.
-func IsLastUsed(cfg Config) (bool, error) {
-	r, err := OpenReader(cfg)
+func IsLastUsed(f Files) (bool, error) {
+	r, err := OpenReader(f)
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
-	dir := cfg.directory()
-	names, err := dir.list()
+	dir := f.Dir
+	names, err := dir.List()
 	if err != nil {
 		return false, err
 	}
 	hasNestedStore := slices.ContainsFunc(names, func(name string) bool {
-		if name == setAsideTemp {
+		if name == SetAsideTemp {
 			return true
 		}
-		return !outlivesStore(name) && HasDataFiles(Config{FS: cfg.FS, Dir: dir.join(name)})
+		return !outlivesStore(name) && HasDataFiles(Files{Dir: dir.Child(name)})
 	})
-	synced, err := cfg.syncedFile().load()
-	isSameStore := synced.storeID != 0 && r.meta.storeID == synced.storeID
-	return isSameStore && !r.meta.position.isBefore(synced.acked) && !hasNestedStore, err
+	synced, err := f.Synced.Load()
+	isSameStore := synced.StoreID != 0 && r.meta.StoreID == synced.StoreID
+	return isSameStore && !r.meta.Position.IsBefore(synced.Acked) && !hasNestedStore, err
 }

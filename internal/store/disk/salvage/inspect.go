@@ -1,4 +1,4 @@
-package disk
+package salvage
 
 import (
 	"bytes"
@@ -13,24 +13,28 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
 )
 
 // Pebble takes most corruption of a log for its end, and deletes the files that its manifest does not
-// list. Open therefore inspects the files before Pebble can change them. It checks that they are
+// list. Inspect therefore reads the files before Pebble can change them. It checks that they are
 // consistent with each other. It then compares the store's position with the evidence outside the
-// directory: Config.SyncedFile and Config.MinGeneration. See position.go.
+// directory: Files.Synced and Files.MinGeneration. See [layout.Position].
 
-// DamageError means that a store may lack a synced write, or that its files cannot be opened. Open
-// has changed nothing, so it succeeds once the right files are back. Discard and Salvage accept the
+// ErrNotAStore means that the directory contains other data.
+var ErrNotAStore = errors.New("the directory is not empty and does not contain an Unkai store")
+
+// DamageError means that a store may lack a synced write, or that its files cannot be opened. Inspect
+// has changed nothing, so the store opens once the right files are back. Discard and Run accept the
 // loss instead.
 type DamageError struct {
 	// Missing means that there is no store at all, although one is expected.
 	Missing bool
 	// Reason is one short sentence for the operator.
 	Reason string
-	// NeedsCopy means that Salvage must copy the records; see MeasureSpace.
+	// NeedsCopy means that Run must copy the records; see MeasureSpace.
 	NeedsCopy bool
 
 	cause error
@@ -45,79 +49,72 @@ func (e *DamageError) Error() string {
 
 func damaged(reason string) error { return &DamageError{Reason: reason} }
 
-// isLostFile reports whether an error is about a file's existence or content. Other errors, such
-// as a lack of permissions or file descriptors, do not indicate damage.
-func isLostFile(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) ||
-		errors.Is(err, syscall.EBADMSG) || errors.Is(err, syscall.EISDIR)
-}
-
 // classifyFileError converts the error for a lost file to a DamageError.
 func classifyFileError(name string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return damaged(name + " is missing")
-	case isLostFile(err):
+	case layout.IsLostFile(err):
 		return &DamageError{Reason: name + " is unreadable", cause: err}
 	}
 	return err
 }
 
-// inspection is the result of checking a store without changing it.
-type inspection struct {
-	dir      directory
-	bootID   []byte      // Of the running operating system; nil if unknown
-	synced   syncedState // The content of Config.SyncedFile
+// Inspection is the result of checking a store without changing it.
+type Inspection struct {
+	dir      layout.Directory
+	BootID   []byte             // Of the running operating system; nil if unknown
+	Synced   layout.SyncedState // The content of Files.Synced
 	files    pebblefmt.Files
 	manifest *pebblefmt.Manifest
-	meta     metadata // As of the end of the WAL
+	Meta     layout.Metadata // As of the end of the WAL
 
-	isNew        bool       // There is no store yet
-	isConsistent bool       // The files are one state of a store, but maybe not the expected one
-	lostPower    bool       // The last run did not sync the WAL, and ended with its boot
+	IsNew        bool       // There is no store yet
+	IsConsistent bool       // The files are one state of a store, but maybe not the expected one
+	LostPower    bool       // The last run did not sync the WAL, and ended with its boot
 	hasBatches   bool       // The WAL is not empty
-	tails        []tornTail // Must be dropped before Pebble opens the store
-	lostBlobs    []string   // Blob files that are missing or have the wrong size
+	Tails        []TornTail // Must be dropped before Pebble opens the store
+	LostBlobs    []string   // Blob files that are missing or have the wrong size
 }
 
-// inspectStore checks that a store's files are consistent, and that it has every write that cfg
+// Inspect checks that a store's files are consistent, and that it has every write that f
 // requires. With a DamageError, it also returns what it has found so far.
-func inspectStore(cfg *Config) (in *inspection, err error) {
-	in = &inspection{dir: cfg.directory(), bootID: cfg.readBootID()}
+func Inspect(f Files) (in *Inspection, err error) {
+	in = &Inspection{dir: f.Dir, BootID: f.BootID}
 	defer func() {
 		if damage, ok := errors.AsType[*DamageError](err); ok {
 			damage.NeedsCopy = !damage.Missing && !in.isSalvageableInPlace()
 		}
 	}()
-	if in.synced, err = cfg.syncedFile().load(); err != nil {
+	if in.Synced, err = f.Synced.Load(); err != nil {
 		return in, err
 	}
-	names, err := in.dir.list()
+	names, err := in.dir.List()
 	if err != nil {
 		return in, fmt.Errorf("checking for an existing store: %w", err)
 	}
 	in.files = pebblefmt.ClassifyFiles(names)
 	switch {
 	case in.files.Format > uint64(pebble.FormatNewest):
-		return in, fmt.Errorf("%w: Pebble format %d", ErrNewerFormat, in.files.Format)
-	case slices.Contains(names, salvageBuilt) || slices.Contains(names, salvageInstalling):
+		return in, fmt.Errorf("%w: Pebble format %d", layout.ErrNewerFormat, in.files.Format)
+	case slices.Contains(names, BuiltDir) || slices.Contains(names, InstallingDir):
 		return in, damaged("the recovery of the store was interrupted")
 	case in.files.CurrentManifest == "":
-		return in, in.checkAbsentStore(names, cfg.MinGeneration > 0 || in.synced != syncedState{})
+		return in, in.checkAbsentStore(names, f.MinGeneration > 0 || in.Synced != layout.SyncedState{})
 	}
-	if err := in.checkFiles(cfg.Buckets); err != nil {
+	if err := in.checkFiles(f.Buckets); err != nil {
 		return in, err
 	}
-	in.isConsistent = true
-	return in, in.checkPosition(cfg.MinGeneration)
+	in.IsConsistent = true
+	return in, in.checkPosition(f.MinGeneration)
 }
 
-// checkAbsentStore checks a directory without a manifest marker. It sets isNew if a store may be
+// checkAbsentStore checks a directory without a manifest marker. It sets IsNew if a store may be
 // created there.
-func (in *inspection) checkAbsentStore(names []string, isExpected bool) error {
+func (in *Inspection) checkAbsentStore(names []string, isExpected bool) error {
 	hasData := len(in.files.Tables)+len(in.files.Blobs) > 0
 	for _, number := range in.files.WALs {
-		info, err := in.dir.fs.Stat(in.dir.join(pebblefmt.WALName(number)))
+		info, err := in.dir.FS.Stat(in.dir.Join(pebblefmt.WALName(number)))
 		hasData = hasData || err != nil || info.Size() > 0
 	}
 	switch {
@@ -131,20 +128,20 @@ func (in *inspection) checkAbsentStore(names []string, isExpected bool) error {
 			return fmt.Errorf("%w: found %q", ErrNotAStore, name)
 		}
 	}
-	in.isNew = true
+	in.IsNew = true
 	return nil
 }
 
 // checkFiles checks that the manifest, the SSTables, the blob files and the WALs fit together. It sets
 // in.meta.
-func (in *inspection) checkFiles(buckets int) error {
+func (in *Inspection) checkFiles(buckets int) error {
 	for _, check := range []func() error{in.checkUnsyncedMarker, in.checkManifest, in.checkTables, in.checkBlobs} {
 		if err := check(); err != nil {
 			return err
 		}
 	}
-	raw, err := readFlushedMetadata(in.dir)
-	if _, isSystem := errors.AsType[syscall.Errno](err); isSystem && !isLostFile(err) {
+	raw, err := ReadFlushedMetadata(in.dir)
+	if _, isSystem := errors.AsType[syscall.Errno](err); isSystem && !layout.IsLostFile(err) {
 		return err
 	}
 	if err != nil {
@@ -153,8 +150,8 @@ func (in *inspection) checkFiles(buckets int) error {
 	if err := in.checkWALs(raw); err != nil {
 		return err
 	}
-	in.meta, err = raw.decode()
-	if err := in.meta.checkFormat(buckets); err != nil {
+	in.Meta, err = raw.Decode()
+	if err := in.Meta.CheckFormat(buckets); err != nil {
 		return err
 	}
 	hasData := in.hasBatches || len(in.files.Tables)+len(in.files.Blobs) > 0
@@ -164,26 +161,26 @@ func (in *inspection) checkFiles(buckets int) error {
 		return damaged("the format marker is missing")
 	case len(raw) == 0 && in.hasBatches:
 		return ErrNotAStore
-	case err != nil || in.meta.version == 0 || !in.meta.hasCounts:
+	case err != nil || in.Meta.Version == 0 || !in.Meta.HasCounts:
 		return &DamageError{Reason: "the store's metadata is corrupt", cause: err}
 	}
 	return nil
 }
 
-// checkUnsyncedMarker sets lostPower. unsyncedFile exists while the WAL is written without syncs, and holds the
+// checkUnsyncedMarker sets LostPower. layout.UnsyncedFile exists while the WAL is written without syncs, and holds the
 // writer's boot ID. After a reboot, such a WAL may have holes or lack the last generation without being damaged.
-func (in *inspection) checkUnsyncedMarker() error {
-	boot, err := in.dir.readFile(unsyncedFile)
+func (in *Inspection) checkUnsyncedMarker() error {
+	boot, err := in.dir.ReadFile(layout.UnsyncedFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	in.lostPower = len(boot) == 0 || !bytes.Equal(boot, in.bootID)
-	return classifyFileError(unsyncedFile, err)
+	in.LostPower = len(boot) == 0 || !bytes.Equal(boot, in.BootID)
+	return classifyFileError(layout.UnsyncedFile, err)
 }
 
-func (in *inspection) checkManifest() error {
+func (in *Inspection) checkManifest() error {
 	name := in.files.CurrentManifest
-	data, err := in.dir.readFile(name)
+	data, err := in.dir.ReadFile(name)
 	if err != nil {
 		return classifyFileError(name, err)
 	}
@@ -193,7 +190,7 @@ func (in *inspection) checkManifest() error {
 		return corruptLogError(name, end)
 	}
 	if end.Dropped > 0 {
-		in.tails = append(in.tails, tornTail{name, end})
+		in.Tails = append(in.Tails, TornTail{name, end})
 	}
 	return nil
 }
@@ -202,8 +199,8 @@ func corruptLogError(name string, end pebblefmt.LogEnd) error {
 	return damaged(fmt.Sprintf("%s is corrupt at offset %d", name, end.Intact))
 }
 
-func (in *inspection) checkSize(name string, number uint64) error {
-	info, err := in.dir.fs.Stat(in.dir.join(name))
+func (in *Inspection) checkSize(name string, number uint64) error {
+	info, err := in.dir.FS.Stat(in.dir.Join(name))
 	if err != nil {
 		return classifyFileError(name, err)
 	}
@@ -213,7 +210,7 @@ func (in *inspection) checkSize(name string, number uint64) error {
 	return nil
 }
 
-func (in *inspection) checkTables() error {
+func (in *Inspection) checkTables() error {
 	for _, number := range slices.Sorted(maps.Keys(in.manifest.Tables)) {
 		file := in.manifest.Tables[number].File
 		if err := in.checkSize(pebblefmt.TableName(file), file); err != nil {
@@ -225,42 +222,43 @@ func (in *inspection) checkTables() error {
 
 // checkBlobs finds the lost blob files. The store opens without them, unless the manifest may have
 // lost the edit that replaced one. Pebble would then delete the replacement.
-func (in *inspection) checkBlobs() error {
+func (in *Inspection) checkBlobs() error {
 	for _, blob := range in.manifest.Blobs {
 		name := pebblefmt.BlobName(blob.File)
-		if err := in.checkSize(name, blob.File); isDamage(err) {
-			in.lostBlobs = append(in.lostBlobs, name)
+		if err := in.checkSize(name, blob.File); IsDamage(err) {
+			in.LostBlobs = append(in.LostBlobs, name)
 		} else if err != nil {
 			return err
 		}
 	}
-	if len(in.lostBlobs) == 0 {
+	if len(in.LostBlobs) == 0 {
 		return nil
 	}
-	slices.Sort(in.lostBlobs)
+	slices.Sort(in.LostBlobs)
 	for _, number := range in.files.Blobs {
 		name := pebblefmt.BlobName(number)
-		if !in.manifest.Mentions(number) && pebblefs.VerifyBlobFile(in.dir.fs, in.dir.join(name)) == nil {
-			return damaged(fmt.Sprintf("%s is lost, and the manifest does not list %s", in.lostBlobs[0], name))
+		if !in.manifest.Mentions(number) && pebblefs.VerifyBlobFile(in.dir.FS, in.dir.Join(name)) == nil {
+			return damaged(fmt.Sprintf("%s is lost, and the manifest does not list %s", in.LostBlobs[0], name))
 		}
 	}
 	return nil
 }
 
-func isDamage(err error) bool {
+// IsDamage reports whether err contains a DamageError.
+func IsDamage(err error) bool {
 	_, ok := errors.AsType[*DamageError](err)
 	return ok
 }
 
 // isSalvageableInPlace reports whether the store only lacks its last writes. The files of another
 // node or incarnation are preserved, because a recovery may overwrite their records.
-func (in *inspection) isSalvageableInPlace() bool {
-	isForeign := in.synced.storeID != 0 && in.meta.storeID != 0 && in.synced.storeID != in.meta.storeID
-	return in.isConsistent && !isForeign && !in.hasUnlistedFiles()
+func (in *Inspection) isSalvageableInPlace() bool {
+	isForeign := in.Synced.StoreID != 0 && in.Meta.StoreID != 0 && in.Synced.StoreID != in.Meta.StoreID
+	return in.IsConsistent && !isForeign && !in.hasUnlistedFiles()
 }
 
 // hasUnlistedFiles reports whether Pebble would delete files that a lost edit may have added.
-func (in *inspection) hasUnlistedFiles() bool {
+func (in *Inspection) hasUnlistedFiles() bool {
 	return slices.ContainsFunc(slices.Concat(in.files.Tables, in.files.Blobs), func(file uint64) bool {
 		return !in.manifest.Mentions(file)
 	})
@@ -268,8 +266,8 @@ func (in *inspection) hasUnlistedFiles() bool {
 
 // checkWALs checks that the unflushed batches follow the SSTables without a hole, and applies them
 // to raw.
-func (in *inspection) checkWALs(raw rawMetadata) error {
-	lastCommit := raw.lastCommit()
+func (in *Inspection) checkWALs(raw layout.RawMetadata) error {
+	lastCommit := raw.LastCommit()
 	nextSeqNum := max(in.manifest.LastSeqNum+1, pebblefmt.FirstSeqNum)
 	for i, number := range in.files.WALs {
 		if number < in.manifest.MinUnflushedWAL {
@@ -282,7 +280,7 @@ func (in *inspection) checkWALs(raw rawMetadata) error {
 		}
 		for batch := range wal.Records() {
 			header, ok := batchrepr.ReadHeader(batch)
-			commit, err := raw.applyBatch(batch)
+			commit, err := raw.ApplyBatch(batch)
 			if !ok || err != nil {
 				return &DamageError{Reason: name + " contains an invalid batch", cause: err}
 			}
@@ -303,9 +301,9 @@ func (in *inspection) checkWALs(raw rawMetadata) error {
 
 // readWAL returns the intact part of a WAL. Only the newest may end with a torn write. An older one
 // was closed and synced before the next was created, unless it has no records.
-func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, error) {
+func (in *Inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, error) {
 	name := pebblefmt.WALName(number)
-	data, err := in.dir.readFile(name)
+	data, err := in.dir.ReadFile(name)
 	wal := pebblefmt.Log{Data: data, Number: uint32(number)}
 	if err != nil {
 		return wal, classifyFileError(name, err)
@@ -313,12 +311,12 @@ func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, erro
 	end := wal.FindEnd()
 	isCutShort := !isNewest && !end.Closed
 	hasRecords := end.Intact+end.Dropped > 0
-	hasUnexplainedHole := end.Continued && !in.lostPower
+	hasUnexplainedHole := end.Continued && !in.LostPower
 	if (isCutShort && hasRecords) || hasUnexplainedHole {
 		return wal, corruptLogError(name, end)
 	}
 	if end.Dropped > 0 || (isCutShort && len(data) > 0) {
-		in.tails = append(in.tails, tornTail{name, end})
+		in.Tails = append(in.Tails, TornTail{name, end})
 	}
 	wal.Data = data[:end.Intact]
 	return wal, nil
@@ -329,17 +327,17 @@ func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, erro
 // The synced file holds the store's ID and two positions. The store must have reached the acknowledged one within the
 // same boot, and the durable one otherwise. minGeneration is the last generation that the node has stored. A store
 // that release 0.3.0 or earlier created has neither an ID nor commit numbers until a later release writes to it.
-func (in *inspection) checkPosition(minGeneration uint64) error {
-	have, want := in.meta.position, in.synced.requiredPosition(in.bootID)
+func (in *Inspection) checkPosition(minGeneration uint64) error {
+	have, want := in.Meta.Position, in.Synced.RequiredPosition(in.BootID)
 	// After a rollback, release 0.3.0 or earlier may have replaced the store without updating the file.
-	isOutdated := in.synced.acked.generation < minGeneration
-	isRecreated := in.meta.storeID == 0 && in.hasBatches && have.generation == in.synced.acked.generation
-	lacksCommits := have.isBefore(want) && !isRecreated
-	lacksGeneration := have.generation < minGeneration && !in.lostPower
+	isOutdated := in.Synced.Acked.Generation < minGeneration
+	isRecreated := in.Meta.StoreID == 0 && in.hasBatches && have.Generation == in.Synced.Acked.Generation
+	lacksCommits := have.IsBefore(want) && !isRecreated
+	lacksGeneration := have.Generation < minGeneration && !in.LostPower
 	isBehind := lacksCommits || lacksGeneration
-	hasOtherID := in.synced.storeID != 0 && in.synced.storeID != in.meta.storeID
+	hasOtherID := in.Synced.StoreID != 0 && in.Synced.StoreID != in.Meta.StoreID
 	// A store without an ID is foreign only if nothing else explains the difference.
-	isMissingIDExplained := in.meta.storeID == 0 && (isBehind || isOutdated || isRecreated)
+	isMissingIDExplained := in.Meta.StoreID == 0 && (isBehind || isOutdated || isRecreated)
 	switch {
 	case hasOtherID && !isMissingIDExplained:
 		return damaged("the store belongs to another node or an earlier incarnation")
@@ -352,7 +350,8 @@ func (in *inspection) checkPosition(minGeneration uint64) error {
 // isLeftoverFile reports whether an interrupted store creation may have left the file.
 func isLeftoverFile(file string) bool {
 	ownPrefixes := []string{
-		"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, pebblefs.BallastPrefix, salvageTemp,
+		"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", layout.UnsyncedFile, pebblefs.BallastPrefix,
+		TempDir,
 	}
 	for _, p := range ownPrefixes {
 		if strings.HasPrefix(file, p) {

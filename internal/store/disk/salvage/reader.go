@@ -1,9 +1,8 @@
-package disk
+package salvage
 
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 )
 
@@ -23,8 +23,8 @@ import (
 // Offline backups and the salvage of a damaged store (salvage.go) are among its users.
 type Reader struct {
 	scanner  *pebblefmt.Scanner
-	damage   *DamageError // Nil if Open would accept the store
-	meta     metadata
+	damage   *DamageError // Nil if disk.Open would accept the store
+	meta     layout.Metadata
 	next     []pebblefmt.Version   // Of the first key that is not in sameHash
 	sameHash [][]pebblefmt.Version // Of the remaining keys with the current hash
 }
@@ -49,28 +49,27 @@ type Loss struct {
 	First, Last unkai.Bucket
 }
 
-// OpenReader opens a store for reading. It uses Dir, FS, MinGeneration and SyncedFile, and checks
-// Buckets if that is set. The caller must call Close.
-func OpenReader(cfg Config) (*Reader, error) {
+// OpenReader opens a store for reading. The caller must call Close.
+func OpenReader(f Files) (*Reader, error) {
 	r := new(Reader)
-	if err := r.open(&cfg); err != nil {
-		return nil, fmt.Errorf("reading the store in %s: %w", cfg.Dir, err)
+	if err := r.open(f); err != nil {
+		return nil, fmt.Errorf("reading the store in %s: %w", f.Dir.Path, err)
 	}
 	return r, nil
 }
 
-func (r *Reader) open(cfg *Config) error {
-	if _, err := inspectStore(cfg); err != nil && !errors.As(err, &r.damage) {
+func (r *Reader) open(f Files) error {
+	if _, err := Inspect(f); err != nil && !errors.As(err, &r.damage) {
 		return err
 	}
-	dir := cfg.directory()
+	dir := f.Dir
 	// An interrupted salvage may have left its complete result in a subdirectory.
 	salvaged, err := findSalvagedStore(dir)
 	if err != nil {
 		return err
 	}
 	if salvaged != "" {
-		dir = dir.child(salvaged)
+		dir = dir.Child(salvaged)
 	}
 	scan, err := readLogs(dir)
 	if err != nil {
@@ -79,15 +78,15 @@ func (r *Reader) open(cfg *Config) error {
 	// In a damaged store, also read the files that the manifest does not list. Some of them may be obsolete.
 	scan.ReadUnlisted = r.damage != nil
 	r.scanner = pebblefmt.NewScanner(scan)
-	raw := rawMetadata{}
-	for r.next = r.scanner.Next(); r.isBefore(recordSpace); r.next = r.scanner.Next() {
+	raw := layout.RawMetadata{}
+	for r.next = r.scanner.Next(); r.isBefore(layout.RecordSpace); r.next = r.scanner.Next() {
 		r.scanner.ReadValue(&r.next[0], func(value []byte) bool {
 			raw[string(r.next[0].Key)] = value
 			return true
 		})
 	}
-	r.meta, _ = raw.decode() // inspectStore has reported corrupt values
-	if err := r.meta.checkFormat(cfg.Buckets); err != nil {
+	r.meta, _ = raw.Decode() // Inspect has reported corrupt values
+	if err := r.meta.CheckFormat(f.Buckets); err != nil {
 		r.Close()
 		return err
 	}
@@ -95,12 +94,12 @@ func (r *Reader) open(cfg *Config) error {
 }
 
 // readLogs reads what is left of the manifest and of the unflushed WALs.
-func readLogs(dir directory) (pebblefmt.ScanConfig, error) {
-	names, err := dir.list()
-	scan := pebblefmt.ScanConfig{FS: dir.fs, Dir: dir.path, Files: pebblefmt.ClassifyFiles(names)}
+func readLogs(dir layout.Directory) (pebblefmt.ScanConfig, error) {
+	names, err := dir.List()
+	scan := pebblefmt.ScanConfig{FS: dir.FS, Dir: dir.Path, Files: pebblefmt.ClassifyFiles(names)}
 	read := func(name string) []byte {
-		data, readErr := dir.readFile(name)
-		if !isLostFile(readErr) {
+		data, readErr := dir.ReadFile(name)
+		if !layout.IsLostFile(readErr) {
 			err = cmp.Or(err, readErr)
 		}
 		return data
@@ -111,7 +110,7 @@ func readLogs(dir directory) (pebblefmt.ScanConfig, error) {
 	} else if len(scan.Files.Manifests) > 0 {
 		manifest = read(pebblefmt.ManifestName(slices.Max(scan.Files.Manifests)))
 	}
-	scan.Manifest, _ = pebblefmt.ParseManifest(manifest) // inspectStore has reported the error
+	scan.Manifest, _ = pebblefmt.ParseManifest(manifest) // Inspect has reported the error
 	for _, number := range scan.Files.WALs {
 		if number >= scan.Manifest.MinUnflushedWAL {
 			scan.WALs = append(scan.WALs, pebblefmt.Log{Data: read(pebblefmt.WALName(number)), Number: uint32(number)})
@@ -121,14 +120,14 @@ func readLogs(dir directory) (pebblefmt.ScanConfig, error) {
 }
 
 // checkAccess opens each data file, so that a lack of permissions is not taken for lost data.
-func checkAccess(dir directory, names []string) error {
+func checkAccess(dir layout.Directory, names []string) error {
 	for _, name := range names {
 		if strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob") {
-			f, err := dir.fs.Open(dir.join(name))
+			f, err := dir.FS.Open(dir.Join(name))
 			if err == nil {
 				err = f.Close()
 			}
-			if err != nil && !isLostFile(err) {
+			if err != nil && !layout.IsLostFile(err) {
 				return err
 			}
 		}
@@ -141,17 +140,20 @@ func (r *Reader) isBefore(space byte) bool {
 	return len(r.next) > 0 && bytes.Compare(r.next[0].Key, []byte{space}) < 0
 }
 
-// Damage returns the error that Open would return, or nil.
+// Damage returns the error that disk.Open would return, or nil.
 func (r *Reader) Damage() *DamageError { return r.damage }
 
 // Buckets returns the store's bucket count, or 0 if that is lost.
-func (r *Reader) Buckets() int { return r.meta.buckets }
+func (r *Reader) Buckets() int { return r.meta.Buckets }
+
+// Metadata returns the store's readable metadata.
+func (r *Reader) Metadata() *layout.Metadata { return &r.meta }
 
 // MinBallot returns a bucket's minimum ballot.
-func (r *Reader) MinBallot(b unkai.Bucket) unkai.Ballot { return r.meta.minBallots[b] }
+func (r *Reader) MinBallot(b unkai.Bucket) unkai.Ballot { return r.meta.MinBallots[b] }
 
 // Watermark returns a bucket's watermark.
-func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.watermarks[b] }
+func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.Watermarks[b] }
 
 // Next returns the next record, or false at the end.
 func (r *Reader) Next() (rec StoredRecord, ok bool) {
@@ -160,8 +162,8 @@ func (r *Reader) Next() (rec StoredRecord, ok bool) {
 		return rec, false
 	}
 	key := ownerKey(r.sameHash[0])
-	rec = StoredRecord{Bucket: bucketOf(key, 0), IsUnreadable: true, pebbleKey: key}
-	rec.Hash, rec.Key, _ = splitRecordKey(key)
+	rec = StoredRecord{Bucket: layout.BucketOf(key, 0), IsUnreadable: true, pebbleKey: key}
+	rec.Hash, rec.Key, _ = layout.SplitRecordKey(key)
 	var x store.Extension
 	if len(r.sameHash[0][0].Key) == len(key) { // Otherwise only the body is left
 		x = r.readHeader(&rec, r.sameHash[0])
@@ -183,11 +185,11 @@ func (r *Reader) fillSameHash() {
 	if len(r.sameHash) > 0 {
 		return
 	}
-	for ; r.isBefore(termSpace); r.next = r.scanner.Next() {
-		if len(r.sameHash) > 0 && !bytes.HasPrefix(r.next[0].Key, r.sameHash[0][0].Key[:recordKeyPrefixLen]) {
+	for ; r.isBefore(layout.TermSpace); r.next = r.scanner.Next() {
+		if len(r.sameHash) > 0 && !bytes.HasPrefix(r.next[0].Key, r.sameHash[0][0].Key[:layout.RecordKeyPrefixLen]) {
 			break
 		}
-		if _, _, ok := splitRecordKey(r.next[0].Key); ok {
+		if _, _, ok := layout.SplitRecordKey(r.next[0].Key); ok {
 			r.sameHash = append(r.sameHash, slices.Clone(r.next))
 		}
 	}
@@ -199,8 +201,8 @@ func (r *Reader) fillSameHash() {
 // ownerKey returns the Pebble key of the record that some versions are part of.
 func ownerKey(versions []pebblefmt.Version) []byte {
 	p := versions[0].Key
-	if hash, key, _ := splitRecordKey(p); isBodyKey(hash, key) {
-		return p[:len(p)-bodySuffixLen]
+	if hash, key, _ := layout.SplitRecordKey(p); layout.IsBodyKey(hash, key) {
+		return p[:len(p)-layout.BodySuffixLen]
 	}
 	return p
 }
@@ -239,7 +241,7 @@ func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (ex
 func (r *Reader) readBody(rec *StoredRecord, x store.Extension, versions []pebblefmt.Version) {
 	for i := 0; i < len(versions) && rec.body == nil; i++ {
 		r.scanner.ReadValue(&versions[i], func(body []byte) bool {
-			matches := attachBody(&rec.Record, x, body) == nil
+			matches := layout.AttachBody(&rec.Record, x, body) == nil
 			if matches {
 				rec.body = body
 			}
@@ -255,11 +257,12 @@ func (r *Reader) readBody(rec *StoredRecord, x store.Extension, versions []pebbl
 // Losses returns the unreadable parts of SSTables, at least up to the last record of Next.
 func (r *Reader) Losses() (losses []Loss) {
 	for _, l := range r.scanner.Losses() {
-		if bytes.Compare(l.First, []byte{termSpace}) >= 0 {
+		if bytes.Compare(l.First, []byte{layout.TermSpace}) >= 0 {
 			continue
 		}
 		loss := Loss{
-			Reason: l.File + " is corrupt", First: bucketOf(l.First, 0), Last: bucketOf(l.Last, math.MaxUint16),
+			Reason: l.File + " is corrupt", First: layout.BucketOf(l.First, 0),
+			Last: layout.BucketOf(l.Last, math.MaxUint16),
 		}
 		if errors.Is(l.Err, fs.ErrNotExist) {
 			loss.Reason = l.File + " is missing"
@@ -269,13 +272,45 @@ func (r *Reader) Losses() (losses []Loss) {
 	return losses
 }
 
-// bucketOf returns the bucket of a Pebble key, or fallback if it is outside the records.
-func bucketOf(key []byte, fallback unkai.Bucket) unkai.Bucket {
-	if len(key) < 3 || key[0] != recordSpace {
-		return fallback
-	}
-	return unkai.Bucket(binary.BigEndian.Uint16(key[1:]))
-}
-
 // Close closes the store's files.
 func (r *Reader) Close() { r.scanner.Close() }
+
+// Copied describes the records that CopyKeys has copied.
+type Copied struct {
+	Counts     store.Counts
+	Unreadable int64 // Keys that got a placeholder
+}
+
+// CopyKeys calls setKey for the Pebble keys of the records and of the secondary index entries, in key order.
+// A key whose value is lost gets a placeholder, which reads as corrupt and not as absent. With dropUnreadable,
+// CopyKeys omits such a key.
+func (r *Reader) CopyKeys(dropUnreadable bool, setKey func(key, value []byte) error) (c Copied, err error) {
+	for rec, ok := r.Next(); ok; rec, ok = r.Next() {
+		if rec.IsUnreadable && dropUnreadable {
+			continue
+		}
+		count := layout.CountOfEntry(&rec.Entry)
+		if rec.IsUnreadable {
+			size := max(rec.encodedLen, store.MaxRecordOverhead)
+			rec.encoded = encodePlaceholder(rec.pebbleKey, size)
+			count = store.CountRecord(store.KindItem, len(rec.Key)+layout.GuessPayloadLen(size))
+			c.Unreadable++
+		}
+		c.Counts.Add(count)
+		err := setKey(rec.pebbleKey, rec.encoded)
+		if err == nil && rec.body != nil { // A split record has its value under a second key
+			location := store.Location{Bucket: rec.Bucket, Hash: rec.Hash, Key: rec.Key}
+			err = setKey(layout.AppendBodyKey(nil, location), rec.body)
+		}
+		if err != nil {
+			return c, err
+		}
+	}
+	// The secondary index entries sort between the records and the due index. They have no values.
+	for ; r.isBefore(layout.DueSpace); r.next = r.scanner.Next() {
+		if err := setKey(r.next[0].Key, nil); err != nil {
+			return c, err
+		}
+	}
+	return c, nil
+}

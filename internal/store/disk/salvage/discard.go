@@ -1,4 +1,4 @@
-package disk
+package salvage
 
 import (
 	"errors"
@@ -6,25 +6,26 @@ import (
 	"slices"
 	"strings"
 
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 )
 
 // Discard deletes a closed store, which may be damaged, and its synced file. It keeps the directory,
-// which may be a mount point, and the files that Salvage and SetAside have set aside.
-// Afterwards, Open creates a new store if cfg.MinGeneration is 0.
+// which may be a mount point, and the files that Run and SetAside have set aside.
+// Afterwards, disk.Open creates a new store if f.MinGeneration is 0.
 // A node uses it to rejoin empty, and then copies its data from the other replicas.
 //
 // After a crash, the store is intact, damaged or deleted. It never opens with a part of its data.
-func Discard(cfg Config) error {
-	if err := discardFiles(&cfg); err != nil {
-		return fmt.Errorf("discarding the store in %s: %w", cfg.Dir, err)
+func Discard(f Files) error {
+	if err := discardFiles(f); err != nil {
+		return fmt.Errorf("discarding the store in %s: %w", f.Dir.Path, err)
 	}
 	return nil
 }
 
-func discardFiles(cfg *Config) (err error) {
-	dir := cfg.directory()
-	lock, err := dir.lock()
+func discardFiles(f Files) (err error) {
+	dir := f.Dir
+	lock, err := dir.Lock()
 	if err != nil {
 		return err
 	}
@@ -33,33 +34,35 @@ func discardFiles(cfg *Config) (err error) {
 	if err != nil {
 		return err
 	}
-	if salvaged != "" { // Salvage must not resume with a part of its files
-		if err := removeMarkers(dir.child(salvaged)); err != nil {
+	if salvaged != "" { // Run must not resume with a part of its files
+		if err := removeMarkers(dir.Child(salvaged)); err != nil {
 			return err
 		}
 	}
 	if err := removeMarkers(dir); err != nil {
 		return err
 	}
-	names, err := dir.list()
+	names, err := dir.List()
 	if err != nil {
 		return err
 	}
 	for _, name := range slices.DeleteFunc(names, outlivesStore) {
-		if err := dir.fs.RemoveAll(dir.join(name)); err != nil {
+		if err := dir.FS.RemoveAll(dir.Join(name)); err != nil {
 			return err
 		}
 	}
-	if err := dir.sync(); err != nil {
+	if err := dir.Sync(); err != nil {
 		return err
 	}
-	return cfg.syncedFile().remove()
+	return f.Synced.Remove()
 }
 
 // outlivesStore reports whether a file stays in the directory when the store is replaced.
 func outlivesStore(name string) bool {
-	return name == lockFile || name == lostAndFound || strings.HasPrefix(name, setAsidePrefix)
+	return name == layout.LockFile || name == layout.LostAndFound || strings.HasPrefix(name, setAsidePrefix)
 }
 
 // removeMarkers removes the manifest markers, without which the other files are not a store.
-func removeMarkers(dir directory) error { return dir.removeByPrefix(pebblefmt.ManifestMarkerPrefix) }
+func removeMarkers(dir layout.Directory) error {
+	return dir.RemoveByPrefix(pebblefmt.ManifestMarkerPrefix)
+}
