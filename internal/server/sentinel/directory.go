@@ -62,9 +62,6 @@ type offer struct {
 	HasBadAddress bool `json:"has_bad_address"`
 }
 
-// hasRoles reports whether the node's release votes, and reports the role of a replica.
-func (o offer) hasRoles() bool { return o.Sequence > 0 }
-
 // rank is higher for a better master. It orders by fitness, and then puts a node with a bad address last.
 func (o offer) rank() int {
 	if o.HasBadAddress && o.Fitness != Unfit {
@@ -299,11 +296,8 @@ func (d *Directory) listOthers() (others []member) {
 
 // castVote sets this node's vote, and returns it with those of the others.
 func (d *Directory) castVote(others []member) election {
-	e := election{current: d.view.master.node, eligible: 1}
+	e := election{current: d.view.master.node, eligible: 1 + len(others)}
 	for _, m := range others {
-		if m.hasRoles() {
-			e.eligible++
-		}
 		if !m.hasLapsed && m.Vote != 0 {
 			e.voters = append(e.voters, m.offer)
 		}
@@ -315,7 +309,7 @@ func (d *Directory) castVote(others []member) election {
 	}
 	e.own = d.own
 	for _, m := range others {
-		if m.hasRoles() && m.hasLapsed && compareOffers(m.offer, best) < 0 {
+		if m.hasLapsed && compareOffers(m.offer, best) < 0 {
 			e.rivals = append(e.rivals, m.node)
 		}
 	}

@@ -143,8 +143,7 @@ func (d *Directory) selectRole(id []byte) (_ role, isFinal bool) {
 	}
 	var peers []unkai.NodeID
 	for _, other := range v.others {
-		// Skip the nodes that have become unreachable or restarted, and those whose release does not assign roles.
-		if !other.hasLapsed && other.hasRoles() {
+		if !other.hasLapsed { // Otherwise the node has become unreachable or restarted
 			peers = append(peers, other.node)
 		}
 	}
@@ -163,7 +162,7 @@ func (d *Directory) selectRole(id []byte) (_ role, isFinal bool) {
 		return roleMaster, true
 	case atMaster.IsConnected, hasReplicaElsewhere: // The multiplexer uses several nodes
 		return roleReplica, true
-	case atMaster.HasResponded, !v.master.hasRoles(): // Its connection to the master may yet open
+	case atMaster.HasResponded: // Its connection to the master may yet open
 		return roleStandalone, false
 	}
 	return rolePresumedReplica, false

@@ -82,7 +82,7 @@ var exchanges = [][2]string{
 	{"SENTINEL MASTER other", "-ERR No such master with that name"},
 	{"SENTINEL MASTER", "-ERR wrong number..."},
 	{"SENTINEL SENTINELS m", `*[ *[ $"name" $"` + formatRunID(2) + `" $"ip" $"b" $"port" $"26379"...`},
-	{"SENTINEL SLAVES m", "*[ ]"},
+	{"SENTINEL SLAVES m", `*[ *[ $"name" $"[::2]:6379"...`},
 	{"SENTINEL FAILOVER m", "-ERR unknown subcommand 'FAILOVER'"},
 	{"GET k", "-ERR unknown command 'GET'; this is a Sentinel port..."},
 	{"UNSUBSCRIBE", `*[ $"unsubscribe" $nil :0 ]`},
@@ -125,6 +125,7 @@ func TestSlowMasterIsTheLastResort(t *testing.T) {
 	expectSwitch("m a 6379 ::2 6379")
 	p.bootID.Add(1) // Node 2 restarts
 	p.refreshView()
+	p.askWitnesses(t.Context())
 	expectSwitch("m ::2 6379 a 6379")
 	p.setFitness(Unfit)
 	p.dial(t).Want("SENTINEL MASTERS", "!EOF")
@@ -142,11 +143,11 @@ func TestReplicasAndTheirEvents(t *testing.T) {
 		flags    string
 		events   []string
 	}{
-		{Fit, "b:26379", "slave", []string{`"+slave" $"slave [::2]:6379 ::2 6379 @ m a 6379"`}},
+		{Fit, "b:26379", "slave", nil},
 		{LastResort, "b:26379", "s_down,slave,disconnected", []string{`"+sdown" $"slave `}},
 		{Unfit, "b:26379", "s_down,slave,disconnected", []string{`"+sdown" $"sentinel ` + formatRunID(2) + ` b 26379 @ m a 6379"`}},
 		{Fit, "b:26379", "slave", []string{`"-sdown" $"slave `, `"-sdown" $"sentinel `}},
-		{Fit, "c:26379", "slave", []string{`"+slave"`, `"+sentinel"`}},
+		{Fit, "c:26379", "slave", []string{`"+slave" $"slave [::2]:6379 ::2 6379 @ m a 6379"`, `"+sentinel"`}},
 	} {
 		second.Sequence++
 		second.Fitness = step.fitness

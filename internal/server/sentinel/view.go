@@ -22,8 +22,7 @@ func (m member) servesClients() bool { return !m.hasLapsed && m.Fitness == Fit }
 // looksLike reports whether clients see no difference between two states.
 func (m member) looksLike(other member) bool {
 	hasSameIdentity := m.node == other.node && m.Redis == other.Redis && m.Sentinel == other.Sentinel
-	return hasSameIdentity && m.hasRoles() == other.hasRoles() &&
-		m.isUp() == other.isUp() && m.servesClients() == other.servesClients()
+	return hasSameIdentity && m.isUp() == other.isUp() && m.servesClients() == other.servesClients()
 }
 
 func (v view) hasMaster() bool { return v.master.node != 0 }
@@ -42,8 +41,8 @@ func (v view) looksLike(other view) bool {
 
 func (v view) listMembers() []member { return append([]member{v.self}, v.others...) }
 
-// listReplicas returns the members other than the master whose release can report the role of a replica
-// (hasRoles). It includes those that are down, because StackExchange.Redis reads the list only once.
+// listReplicas returns the members other than the master. It includes those that are down, because
+// StackExchange.Redis reads the list only once.
 func (v view) listReplicas() []member {
-	return slices.DeleteFunc(v.listMembers(), func(m member) bool { return m.node == v.master.node || !m.hasRoles() })
+	return slices.DeleteFunc(v.listMembers(), func(m member) bool { return m.node == v.master.node })
 }
