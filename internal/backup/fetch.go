@@ -33,9 +33,7 @@ type Source struct {
 	// If it is 0, nothing is skipped.
 	GapTimeout time.Duration
 	Limiter    *RateLimiter
-	// WithCAS stores the CAS unique of each key.
-	WithCAS bool
-	// WithStale marks the stale values, which release 0.8.0 cannot read.
+	// WithStale marks the stale values. COMPAT(0.8.0): That release cannot read the marks.
 	WithStale bool
 	// WindowSize, if not 0, replaces maxFingerprints. Tests use it to get several requests for a small part.
 	WindowSize int
@@ -94,7 +92,6 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 	hashes := q.Hashes(s.Parts)
 	keys := &assembler{to: to, next: hashes.First, last: hashes.Last}
 	q.FirstHash = hashes.First
-	q.WantsCAS = s.WithCAS
 	q.WantsStale = s.WithStale
 	gaps := &gapFilter{source: s, request: &q, to: to}
 	if err := gaps.writeDataLoss(); err != nil {
@@ -166,9 +163,7 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, key
 			return gaps.handleGap(node, g)
 		}
 	}
-	// The request for the end of the part reads the whole response, whose last frame may report a loss of data.
-	mayStopEarly := keys.last < partRange(q.Part, s.Parts).Last
-	for !keys.isDone || !mayStopEarly {
+	for {
 		k, err := r.Next()
 		switch {
 		case errors.Is(err, io.EOF):
@@ -182,17 +177,13 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, key
 			return err
 		}
 	}
-	return nil
 }
 
 func (s *Source) windowSize() int { return cmp.Or(s.WindowSize, maxFingerprints) }
 
 func (s *Source) chooseFormat() int {
-	switch {
-	case s.WithStale:
+	if s.WithStale {
 		return staleFormat
-	case s.WithCAS:
-		return casFormat
 	}
-	return storedFormat
+	return casFormat
 }

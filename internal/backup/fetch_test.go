@@ -126,8 +126,6 @@ func TestFetchRetriesFromFirstMissingHash(t *testing.T) {
 		{"hang", 0, "0", "", "no data for 20s"},
 		{"forbidden", 0, "0", "", "forbidden"},
 		{"refused, interrupt", 0, "0 0", "", "interrupted"},
-		// A node of 0.7.0 sends the rest of the part. Its last frame matters only to a request for that end.
-		{"0..max 9:a=x 10:b=x error", 9, "0", "9:a=x", ""},
 		{"0..max max:a=x 0..max max:a=x error, forbidden", 0, "0 max", "max:a=x", "forbidden"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -169,9 +167,8 @@ func TestDataLossIsReportedInItsOwnPart(t *testing.T) {
 	hashes := BucketRange(3, 8)
 	s.Parts, s.DataLoss = 4, []Gap{{First: hashes.First, Last: hashes.Last, Bucket: 3, Cause: GapLost}}
 	for part := range s.Parts {
-		s.WithCAS = part%2 == 0
 		s.Send = func(_ context.Context, _ string, q *Request) (io.ReadCloser, error) {
-			if q.KnowsDataLoss != (part == 1) || q.WantsCAS != s.WithCAS {
+			if q.KnowsDataLoss != (part == 1) {
 				t.Errorf("got the request %+v", q)
 			}
 			return respond(""), nil

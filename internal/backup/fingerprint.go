@@ -32,7 +32,7 @@ func (f *Fingerprint) Matches(k *unkai.Listed) bool {
 	if k.Item.Won && !k.Item.Stale { // Only the value shows whether the item is a placeholder
 		return false
 	}
-	if len(k.Item.Value) == 0 { // The CAS unique identifies the value, if the backup stores uniques
+	if len(k.Item.Value) == 0 { // The CAS unique identifies the value
 		return k.Item.CAS != 0
 	}
 	digests := slices.Clip(k.Item.Value)

@@ -42,7 +42,7 @@ const (
 	// Format is the format in which nodes send parts. Backups in formats 1 and 2 store them
 	// unchanged.
 	Format = 1
-	// storedFormat is the format of the directories and streams without CAS uniques.
+	// storedFormat adds IDs, checksums and the list of files. It is only read.
 	storedFormat = 3
 	// casFormat adds CAS uniques.
 	casFormat = 4

@@ -88,7 +88,6 @@ func (c *historyCluster) newSource() *backup.Source {
 		Parts:        16,
 		Nodes:        []string{"0", "1", "2"},
 		RetryTimeout: time.Hour,
-		WithCAS:      true,
 		WithStale:    true,
 		WindowSize:   1 + c.rng.IntN(12),
 	}

@@ -18,8 +18,6 @@ type Request struct {
 	// Fingerprints describes all keys that the client has in that range, in hash order. The node may omit the
 	// hashes whose keys match.
 	Fingerprints []Fingerprint
-	// WantsCAS asks for the CAS unique of each key.
-	WantsCAS bool
 	// WantsStale asks the node to mark stale values. COMPAT(0.8.0): That release neither sets nor honors it.
 	WantsStale bool
 	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
@@ -48,13 +46,11 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 		"prefix":    {string(q.Prefix)},
 		"from":      {fmt.Sprintf("%x", q.FirstHash)},
 		"terms":     {"1"}, // COMPAT(0.8.0)
+		"cas":       {"1"}, // COMPAT(0.8.0)
 		"hash_tags": {"1"},
 	}
 	if q.LastHash != 0 {
 		v.Set("to", fmt.Sprintf("%x", q.LastHash))
-	}
-	if q.WantsCAS {
-		v.Set("cas", "1")
 	}
 	if q.WantsStale {
 		v.Set("stale", "1")
@@ -88,7 +84,6 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 		return q, err
 	}
 	q.Prefix = []byte(query.Get("prefix"))
-	q.WantsCAS = query.Has("cas")
 	q.WantsStale = query.Has("stale")
 	q.AllowGaps = query.Has("gaps")
 	q.KnowsDataLoss = query.Has("data_loss")

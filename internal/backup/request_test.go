@@ -20,7 +20,7 @@ func TestRequestSurvivesEncoding(t *testing.T) {
 		has := func(bit int) bool { return bits>>bit&1 == 1 }
 		want := Request{
 			Part: 3, FirstHash: 0xab, Prefix: []byte("a&\xff"), Fingerprints: []Fingerprint{},
-			WantsCAS: has(0), AllowGaps: has(1), KnowsDataLoss: has(2),
+			WantsStale: has(0), AllowGaps: has(1), KnowsDataLoss: has(2),
 		}
 		if has(3) {
 			want.LastHash = math.MaxUint64

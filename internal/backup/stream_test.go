@@ -114,9 +114,9 @@ func TestStreamSettings(t *testing.T) {
 }
 
 func TestStreamRecordsKeysAndGaps(t *testing.T) {
-	for withCAS, format := range map[bool]int{false: storedFormat, true: casFormat} {
+	for withStale, format := range map[bool]int{false: casFormat, true: staleFormat} {
 		s := newScriptedSource("0..max 1:a=x unavailable/10..19 20:b=y")
-		s.WithCAS = withCAS
+		s.WithStale = withStale
 		var stream bytes.Buffer
 		must(t, s.WriteStream(t.Context(), &stream, []byte("prefix"), nil))
 		manifest, err := NewReader(bytes.NewReader(stream.Bytes()))

@@ -425,7 +425,6 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 		RetryTimeout: backupRetryTimeout,
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},
-		WithCAS:      true,
 		WithStale:    true,
 		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
 	}

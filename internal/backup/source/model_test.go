@@ -55,26 +55,29 @@ func (w *modelCluster) backUp(path string) int64 {
 		w.t.Fatal(err)
 	}
 	top := w.Topology.Load()
-	source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(top.Buckets), Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute, WithCAS: true, Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
-		path, body, err := q.Encode()
-		if err != nil {
-			return nil, err
-		}
-		u, err := url.Parse(path)
-		if err != nil {
-			return nil, err
-		}
-		decoded, err := backup.DecodeRequest(u.Query(), bytes.NewReader(body))
-		if err != nil {
-			return nil, err
-		}
-		if w.onRequest != nil {
-			w.onRequest()
-		}
-		var b bytes.Buffer
-		err = (&source.Server{Lister: w.Nodes[node[0]-'0'].Lister}).WritePart(ctx, &decoded, &b)
-		return io.NopCloser(&b), err
-	}}
+	source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID),
+		Parts: backup.PartCount(top.Buckets),
+		Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute,
+		Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+			path, body, err := q.Encode()
+			if err != nil {
+				return nil, err
+			}
+			u, err := url.Parse(path)
+			if err != nil {
+				return nil, err
+			}
+			decoded, err := backup.DecodeRequest(u.Query(), bytes.NewReader(body))
+			if err != nil {
+				return nil, err
+			}
+			if w.onRequest != nil {
+				w.onRequest()
+			}
+			var b bytes.Buffer
+			err = (&source.Server{Lister: w.Nodes[node[0]-'0'].Lister}).WritePart(ctx, &decoded, &b)
+			return io.NopCloser(&b), err
+		}}
 	run := &backup.Updater{Source: source, Dir: to, Workers: 1}
 	if err := errors.Join(run.Update(w.t.Context()), to.Close()); err != nil {
 		w.t.Fatal(err)

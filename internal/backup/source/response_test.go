@@ -69,6 +69,7 @@ func (c *partCluster) set(i, size int) {
 	if c.server.RunBatch(&b); b.Results[0].Status != unkai.OK {
 		c.t.Fatal(b.Results[0])
 	}
+	k.Item.CAS = b.Results[0].Item.CAS
 	synctest.Wait()
 }
 
@@ -129,9 +130,9 @@ func (c *partCluster) names(indexes ...int) (names []string) {
 	return names
 }
 
-// fingerprintOf describes a key without flags, siblings and a CAS unique, as docs/reference/FORMATS.md defines it.
+// fingerprintOf describes a key without flags and siblings, as docs/reference/FORMATS.md defines it.
 func fingerprintOf(k *unkai.Listed) backup.Fingerprint {
-	head := append(wire.AppendKey(nil, k.Key), make([]byte, 8+4+8)...)
+	head := append(wire.AppendU64(wire.AppendKey(nil, k.Key), k.Item.CAS), make([]byte, 4+8)...)
 	values := wire.AppendU64(nil, ring.Digest(k.Item.Value))
 	return backup.Fingerprint{Hash: k.Hash, Head: ring.Digest(head), Values: ring.Digest(values)}
 }
@@ -271,7 +272,9 @@ func TestEachMemberOfGroupIsCompared(t *testing.T) {
 		hash := top.Space().Hash(name)
 		for _, key := range []string{"{t}a", "{t}b", "{t}c"} {
 			c.server.RunBatch(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: name, Member: key, NewCAS: 7}}})
-			stored = append(stored, fingerprintOf(&unkai.Listed{Key: []byte(key), Hash: hash}))
+			stored = append(stored, fingerprintOf(&unkai.Listed{
+				Key: []byte(key), Hash: hash, Item: unkai.Item{CAS: 7},
+			}))
 		}
 		for changed := range len(stored) + 1 {
 			q, want := &backup.Request{Part: int(top.Space().Bucket(hash)), Fingerprints: slices.Clone(stored)}, 0

@@ -69,9 +69,6 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	if err == nil {
 		// A recovery replaces CAS uniques, but the merge of a backup needs their original counters.
 		out.ConvertCAS = top.Recovery.RevertCAS
-		if !q.WantsCAS {
-			out.ConvertCAS = func(uint64) uint64 { return 0 }
-		}
 		out.OmitsStale = !q.WantsStale
 		hashes := q.Hashes(parts)
 		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}

@@ -48,11 +48,14 @@ func TestIncrementalBackupMatchesCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			top := c.Nodes[0].Lister.Topology()
-			source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(buckets), Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute, WithCAS: true, Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
-				var b bytes.Buffer
-				err := (&source.Server{Lister: c.Nodes[node[0]-'0'].Lister}).WritePart(ctx, q, &b)
-				return io.NopCloser(&b), err
-			}}
+			source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID),
+				Parts: backup.PartCount(buckets),
+				Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute,
+				Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+					var b bytes.Buffer
+					err := (&source.Server{Lister: c.Nodes[node[0]-'0'].Lister}).WritePart(ctx, q, &b)
+					return io.NopCloser(&b), err
+				}}
 			run := &backup.Updater{Source: source, Dir: to, Workers: 1}
 			if err := errors.Join(run.Update(t.Context()), to.Close()); err != nil {
 				t.Fatal(err)
