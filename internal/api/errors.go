@@ -17,10 +17,10 @@ var (
 	// ErrConflict means that the current state of the cluster does not allow the request.
 	ErrConflict = errcode.New(errcode.Conflict, "not now")
 	// ErrTopologyChanged is an ErrConflict: the plan that the caller confirmed is out of date.
-	ErrTopologyChanged = errcode.Wrap(errcode.TopologyChanged, fmt.Errorf("%w: the cluster %s since the plan was made",
-		ErrConflict, errcode.TopologyChangedText))
+	ErrTopologyChanged = errcode.Wrap(errcode.TopologyChanged,
+		fmt.Errorf("%w: the cluster has changed since the plan was made", ErrConflict))
 	// ErrCleanupPending is an ErrConflict that ends when nodes have dropped the buckets that the last job moved.
 	ErrCleanupPending = errcode.Wrap(errcode.CleanupPending, fmt.Errorf(
-		"%w: a target node %s its old copies of these buckets; retry when it is up and has deleted them",
-		ErrConflict, errcode.CleanupPendingText))
+		"%w: a target node has yet to forget its old copies of these buckets; retry when it is up and has deleted them",
+		ErrConflict))
 )

@@ -7,11 +7,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
-	"unkai/internal/core/errcode"
-	"unkai/internal/core/wire"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
@@ -72,22 +69,6 @@ func TestUnreachableNodeErrorsGiveAdvice(t *testing.T) {
 			t.Errorf("%s: exit code %d", behavior, code)
 		}
 		checkContains(t, behavior, s.err.String(), "pass a node's --http address, not its --listen or --peer address")
-	}
-}
-
-// Releases up to 24ab650 match on these texts, so servers must keep sending them.
-func TestPhrasesThatEarlierReleasesMatch(t *testing.T) {
-	for _, test := range []struct{ text, prefix, phrase string }{
-		{api.ErrBadRequest.Error() + ": ", "bad request: ", ""},
-		{api.ErrConflict.Error() + ": ", "not now: ", ""},
-		{api.ErrTopologyChanged.Error(), "not now: ", "has changed"},
-		{api.ErrCleanupPending.Error(), "not now: ", "has yet to forget"},
-		{errcode.TLSRequiredText, "", "this port speaks TLS: ask by https://"},
-		{wire.ErrMalformed.Error(), "", "a message between nodes is not well formed"},
-	} {
-		if !strings.HasPrefix(test.text, test.prefix) || !strings.Contains(test.text, test.phrase) {
-			t.Errorf("%q must start with %q and contain %q", test.text, test.prefix, test.phrase)
-		}
 	}
 }
 

@@ -178,9 +178,9 @@ func startFakeNode(t *testing.T, respond func(path, body string, before int) (in
 		switch {
 		case code == http.StatusOK && r.URL.Path == "/v1/status", code == http.StatusOK && r.URL.Path == "/v1/nodes":
 			text = addVerdict(t, r.URL.Path, text)
-		case strings.Contains(text, errcode.TopologyChangedText):
+		case strings.Contains(text, "has changed"):
 			w.Header().Set(api.CodeHeader, string(errcode.TopologyChanged))
-		case strings.Contains(text, errcode.CleanupPendingText):
+		case strings.Contains(text, api.ErrCleanupPending.Error()):
 			w.Header().Set(api.CodeHeader, string(errcode.CleanupPending))
 		}
 		w.WriteHeader(code)
@@ -266,11 +266,12 @@ func sendMemcached(t *testing.T, address, request, end string) string {
 	}
 }
 
-// addVerdict completes a scripted status or node list with what a node derives from its other fields.
+// addVerdict adds the verdict to a scripted status or node list that has none. A node list also gets an empty
+// "survival" if it has none.
 func addVerdict(t *testing.T, path, text string) string {
 	var status api.Status
 	var list api.NodeList
-	var derived struct {
+	var added struct {
 		api.Verdict
 		FaultTolerance *api.FaultTolerance `json:"survival,omitempty"`
 	}
@@ -278,18 +279,17 @@ func addVerdict(t *testing.T, path, text string) string {
 	case strings.Contains(text, `"findings"`):
 		return text
 	case path == "/v1/status" && json.Unmarshal([]byte(text), &status) == nil:
-		derived.Verdict = api.NewVerdict(status.FaultTolerance,
-			slices.Concat(status.ProcessFindings(), status.ClusterFindings()))
-	case path == "/v1/nodes" && json.Unmarshal([]byte(text), &list) == nil:
-		if list.FaultTolerance == nil {
-			list.FaultTolerance = deriveFaultTolerance(&list)
-			derived.FaultTolerance = list.FaultTolerance
-		}
-		derived.Verdict = api.NewVerdict(list.FaultTolerance, list.FaultTolerance.ListFindings())
-	default:
+		findings := slices.Concat(status.ProcessFindings(), status.ClusterFindings())
+		added.Verdict = api.NewVerdict(status.FaultTolerance, findings)
+	case path != "/v1/nodes" || json.Unmarshal([]byte(text), &list) != nil:
 		return text
+	case list.FaultTolerance == nil:
+		added.FaultTolerance = new(api.FaultTolerance)
+		added.Verdict = api.NewVerdict(nil, nil)
+	default:
+		added.Verdict = api.NewVerdict(list.FaultTolerance, list.FaultTolerance.ListFindings())
 	}
-	fields, err := json.Marshal(derived)
+	fields, err := json.Marshal(added)
 	if err != nil {
 		t.Error(err)
 	}
@@ -298,16 +298,4 @@ func addVerdict(t *testing.T, path, text string) string {
 		return string(fields)
 	}
 	return strings.TrimSuffix(string(fields), "}") + "," + rest
-}
-
-func deriveFaultTolerance(list *api.NodeList) *api.FaultTolerance {
-	ft := &api.FaultTolerance{Unavailable: list.Unavailable, Buckets: list.Buckets, Nodes: len(list.Nodes)}
-	ft.Writes.Nodes = list.ToleratedFailures
-	ft.Reads.Nodes = list.ToleratedFailures
-	for i := range list.Nodes {
-		if !list.Nodes[i].Alive {
-			ft.Unreachable = append(ft.Unreachable, list.Nodes[i].ID)
-		}
-	}
-	return ft
 }

@@ -13,7 +13,8 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-const nodesJSON = `{"cluster":"c1","epoch":7,"quorum":{"n":3,"r":2,"w":2},"buckets":1024,"moving":12,"survives":1,"nodes":[
+const nodesJSON = `{"cluster":"c1","epoch":7,"quorum":{"n":3,"r":2,"w":2},"buckets":1024,"moving":12,"survives":1,
+"survival":{"writes":{"nodes":1},"reads":{"nodes":1},"away":["00000000000000bb"],"nodes":5,"buckets":1024},"nodes":[
 {"id":"00000000000000aa","peer":"10.0.0.1:11011","zone":"z1","weight":1,"state":"attached","manager":true,"alive":true,"epoch":7,"replicas":1024,"present":1000,"joining":20,"leaving":4,"ideal":1250.5,"coordinates":342,"items":5,"bytes":2048,"connections":3},
 {"id":"00000000000000bb","peer":"10.0.0.2:11011","weight":2,"state":"attached","alive":false,"problem":"no answer","link":{"up":false}},
 {"id":"00000000000000cc","state":"attached","alive":true,"link":{"up":true,"round_trip_seconds":0.0012345,"open":17}},
@@ -29,7 +30,8 @@ func TestNodes(t *testing.T) {
 		"00000000000000aa", "z1", "342", "2.0 KiB", "manager", "attached, down", "no answer", "1000+20-4", "80 %", "1.23ms", "17", "down",
 		"drained, but still has 1 client\n", "drained, but still has 24 clients")
 	s = newTestApp()
-	if code := s.run("nodes", "--json", "--http", serveRoute(t, "/v1/nodes", 200, `{"unavailable":3,"buckets":16}`)); code != 4 {
+	const unavailable = `{"survival":{"unavailable":3,"buckets":16}}`
+	if code := s.run("nodes", "--json", "--http", serveRoute(t, "/v1/nodes", 200, unavailable)); code != 4 {
 		t.Errorf("exit code %d with unavailable buckets", code)
 	}
 	checkContains(t, "stderr", s.err.String(), "3 of 16 buckets are unavailable")

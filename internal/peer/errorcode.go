@@ -22,13 +22,12 @@ func (req *Request) RejectError(err error) {
 	req.Reject(reason)
 }
 
-// decodeRejection splits a rejection into its text and its code. Without a suffix, it infers the code
-// from the text.
+// decodeRejection splits a rejection into its text and its code. Without a suffix, the code is "".
 func decodeRejection(rejection string) (text string, code errcode.Code) {
 	rest, closed := strings.CutSuffix(rejection, codeClose)
 	i := strings.LastIndex(rest, codeOpen)
 	if !closed || i < 0 {
-		return rejection, errcode.InferFromPeer(rejection)
+		return rejection, ""
 	}
 	return rest[:i], errcode.Code(rest[i+len(codeOpen):])
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/core/errcode"
 	corewire "unkai/internal/core/wire"
 )
 
@@ -32,8 +31,5 @@ func TestErrorCodeSurvivesForwarding(t *testing.T) {
 	}
 	if got := forward(errors.New("plain [text]")); got.ErrorCode() != "" || !strings.HasSuffix(got.Error(), "plain [text]") {
 		t.Errorf("code %q, text %q", got.ErrorCode(), got)
-	}
-	if old := (&RemoteError{"a message between nodes is not well formed"}); errcode.Of(old) != errcode.MalformedMessage {
-		t.Error("the rejection from an earlier release is not recognized")
 	}
 }

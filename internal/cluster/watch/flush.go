@@ -16,7 +16,7 @@ import (
 const flushTimeout = manager.FlushTimeout + 2*time.Second
 
 // ErrFlushDisabled is a node's rejection of a flush because of its configuration.
-var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, errcode.FlushDisabledText)
+var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, "flush_all is disabled on this node")
 
 // ErrNotSent means that no node accepted the flush.
 var ErrNotSent = errors.New("could not send the flush to any node")

@@ -17,17 +17,3 @@ func TestErrorsMatchByCode(t *testing.T) {
 		}
 	}
 }
-
-// The texts are spelled out because releases have sent them.
-func TestInferFromPeer(t *testing.T) {
-	for text, want := range map[string]Code{
-		"overloaded: too many operations at once; try again later": Overloaded,
-		"a message between nodes is not well formed":               MalformedMessage,
-		"flush_all is disabled on this node":                       FlushDisabled,
-		"timeout":                                                  "",
-	} {
-		if got := InferFromPeer("node 2: " + text); got != want {
-			t.Errorf("%q: got %q, want %q", text, got, want)
-		}
-	}
-}

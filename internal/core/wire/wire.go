@@ -9,7 +9,7 @@ import (
 )
 
 // ErrMalformed means that a message is truncated, too long, or has an invalid field.
-var ErrMalformed = errcode.New(errcode.MalformedMessage, errcode.MalformedMessageText)
+var ErrMalformed = errcode.New(errcode.MalformedMessage, "a message between nodes is not well formed")
 
 // Reader decodes a message. After a failure all reads return zero values, so callers can check once
 // at the end. Returned slices alias the message.

@@ -45,7 +45,7 @@ import (
 )
 
 // ErrOverloaded is the error of a rejected operation.
-var ErrOverloaded = errcode.New(errcode.Overloaded, errcode.OverloadedText)
+var ErrOverloaded = errcode.New(errcode.Overloaded, "overloaded: too many operations at once; try again later")
 
 // ErrNoMemory is the error of a request or reply for which the account has no space.
 var ErrNoMemory = errors.New("not enough buffer memory for a value of this size")

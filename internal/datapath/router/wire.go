@@ -422,7 +422,7 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 
 // decodeError returns an error with the given text that matches the errors in flags.
 func decodeError(text string, flags uint64) error {
-	err := errcode.New(errcode.InferFromPeer(text), text)
+	err := errors.New(text)
 	if flags&flagFull != 0 {
 		err = replica.RemoteFullError(text)
 	}

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/core/errcode"
 	"unkai/internal/store"
 )
 
@@ -37,11 +36,8 @@ func TestWireFormatIsStable(t *testing.T) {
 	}
 }
 
-func TestOverloadIsRecognizedByFlagOrEarlierText(t *testing.T) {
+func TestOverloadIsRecognizedByFlag(t *testing.T) {
 	if !isOverload(decodeError("another text", flagError|flagOverloaded)) {
 		t.Error("the flag is not recognized")
-	}
-	if !isOverload(decodeError(errcode.OverloadedText, flagError)) {
-		t.Error("the text of an earlier release is not recognized")
 	}
 }

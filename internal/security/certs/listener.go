@@ -17,7 +17,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"unkai/internal/base/loglimit"
-	"unkai/internal/core/errcode"
 )
 
 // handshakeTimeout is generous because a machine may be busy, and because MaxHandshakes already
@@ -189,7 +188,7 @@ const recordHandshake = 0x16
 // httpPrefixes are the first five bytes of plaintext HTTP requests.
 var httpPrefixes = []string{"GET /", "HEAD ", "POST ", "PUT /", "DELET"}
 
-const tlsRequiredResponse = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\n" + errcode.TLSRequiredText + "\n"
+const tlsRequiredResponse = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\nthis port speaks TLS: ask by https://\n"
 
 // peekFirstByte waits for the first byte without consuming it.
 func peekFirstByte(c net.Conn) (first byte, err error) {
