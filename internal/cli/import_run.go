@@ -88,7 +88,7 @@ func (summary *importSummary) checkComplete() error {
 		{summary.NoPrefix, "%d records do not start with --key-prefix: it must match -k of kumo-gateway"},
 		{summary.Mismatched - summary.NoPrefix, "%d records are corrupt, too large, or do not match --flags and --expire"},
 		{summary.WithoutSiblings, "%d keys lost their siblings: create their always-writable namespace first"},
-		{summary.WithoutTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
+		{summary.WithoutTerms, "%d keys lost their index terms: the target is not Unkai, or the key has too many values"},
 		{summary.WithoutExpiry, "%d keys never expire, because memcached has no dates after 2038: edit their expires"},
 		{summary.Evicted, "memcached has evicted %d keys: raise its -m, and run the command again"},
 	} {

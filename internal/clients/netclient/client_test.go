@@ -72,13 +72,13 @@ func (f *fakeCluster) pickReply(addr, line string, generation int) string {
 	case f.paused[addr], generation != f.generation:
 		return pause
 	case command == "extensions" && addr == f.foreign:
-		return cmp.Or(f.handshake, "OK @1000 8")
+		return cmp.Or(f.handshake, "OK @1000 8 4 0")
 	case command == "stats" && f.handshake == "ERROR":
 		return "END"
 	case command == "stats":
 		return "STAT unkai_cluster 8\r\nEND"
 	case command == "extensions":
-		return "OK @1000 7"
+		return "OK @1000 7 4 0"
 	case command == "mn":
 		return "MN"
 	case command == "routes":

@@ -26,12 +26,10 @@ type serverInfo struct {
 	readAt time.Time
 }
 
-// The revisions of the extensions that added a flag.
-const (
-	touchRevision     = 2 // X keeps a compare-and-swap from undoing a touch
-	mergeRevision     = 3 // U makes an add skip a key that was deleted since a data loss
-	unindexedRevision = 4 // list reports the values that an index cannot read
-)
+// unindexedRevision is the revision of the extensions from which list reports the values that an index cannot read.
+//
+// COMPAT(0.8.0): That release has revision 3.
+const unindexedRevision = 4
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.
 func (s *serverInfo) now() int64 {
@@ -113,10 +111,10 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	if op.Compare && op.Kind != unkai.Get {
 		out = appendNumber(out, " C", op.CAS)
 	}
-	if op.UnlessDeleted && s.revision >= mergeRevision {
+	if op.UnlessDeleted && s.extended {
 		out = append(out, " U"...)
 	}
-	if op.DetectTouch && s.revision >= touchRevision {
+	if op.DetectTouch && s.extended {
 		out = s.appendExpiry(append(out, " X"...), op.ReadExpiry)
 	}
 	if hasExpiry {

@@ -15,7 +15,7 @@ import (
 
 func TestClientStaysWithItsCluster(t *testing.T) {
 	for name, handshake := range map[string]string{
-		"node":      "OK @1000 8",
+		"node":      "OK @1000 8 4 0",
 		"gateway":   "OK @1000 0 2 99",
 		"memcached": "ERROR",
 	} {

@@ -114,18 +114,16 @@ func fetchStats(nc net.Conn, r *replyReader) (serverInfo, error) {
 	return r.readStats()
 }
 
-// parseHandshake parses "OK TIME CLUSTER_ID [REVISION FINGERPRINT]".
+// parseHandshake parses "OK TIME CLUSTER_ID REVISION FINGERPRINT".
 func parseHandshake(line []byte) (serverInfo, error) {
 	f := bytes.Fields(line)
-	if len(f) < 3 || string(f[0]) != "OK" {
+	if len(f) < 5 || string(f[0]) != "OK" {
 		return serverInfo{}, unexpectedReplyError(line)
 	}
 	var p numberParser
 	s := serverInfo{extended: true, time: p.parseTime(f[1]), readAt: time.Now()}
-	if len(f) >= 5 {
-		s.revision = p.parseUint(f[3], 64)
-		s.cluster = p.parseUint(f[4], 64)
-	}
+	s.revision = p.parseUint(f[3], 64)
+	s.cluster = p.parseUint(f[4], 64)
 	if id := p.parseUint(f[2], 64); id != 0 {
 		s.isNode = true
 		s.cluster = clusterid.Fingerprint(id)

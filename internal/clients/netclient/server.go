@@ -2,13 +2,11 @@ package netclient
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strings"
-	"time"
 )
 
 // This file has the requests that tools send to one particular server.
@@ -58,22 +56,4 @@ func ReadStats(c net.Conn, r *bufio.Reader, command string) (map[string]string, 
 		stats[name] = value
 	}
 	return nil, fmt.Errorf("the reply to %s has more than %d lines", command, maxStatsLines)
-}
-
-// ProbeValueSupport reports whether the server at addr stores siblings, and explicit index terms.
-// memcached stores neither.
-func ProbeValueSupport(ctx context.Context, cfg *Config, addr string) (hasSiblings, hasTerms bool, err error) {
-	c, err := Connect(ctx, cfg, addr)
-	if err != nil {
-		return false, false, err
-	}
-	defer closeWithoutAlert(c)
-	if err := c.SetDeadline(time.Now().Add(connectTimeout)); err != nil {
-		return false, false, err
-	}
-	// Every known server rejects a V request without values, each with its own message. The negative
-	// TTL keeps any other server from storing it.
-	reply, err := sendTextRequest(c, "ms unkai-several-values 0 V ME T-1\r\n\r\n")
-	hasSiblings = strings.HasPrefix(reply, "CLIENT_ERROR bad values")
-	return hasSiblings, hasSiblings && strings.Contains(reply, "TERMS"), err
 }

@@ -42,7 +42,7 @@ const (
 const lastMemcachedExpiry = math.MaxInt32 * 1000
 
 // addRecord adds a write of as much of a record as the server supports. The result is valid until the next call.
-func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) *request {
+func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *request {
 	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {
 		req.valueCount = 1 + len(r.Siblings)
@@ -56,7 +56,7 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 		req.termsDropped = req.termsDropped || len(explicitTerms) > 0
 		req.expiryExtended = req.expiryExtended || isUnwritableExpiry(r.Siblings[i].Expiry)
 	}
-	req.termsDropped = req.termsDropped && support != supportTerms
+	req.termsDropped = req.termsDropped && !withAllValues
 	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
 	req.op.Stale = r.Stale
 	if overwrite || r.ReplacesCAS != 0 {
@@ -69,16 +69,16 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	case req.op.Compare && r.HasReadExpiry:
 		req.op.DetectTouch, req.op.ReadExpiry = true, r.ReadExpiry
 	}
-	if support <= supportOneValue {
+	if !withAllValues {
 		req.op.Value = b.copyBytes(value)
 		b.items = append(b.items, req)
 		return &b.items[len(b.items)-1]
 	}
-	req.op.Kept, req.op.Value = true, b.copyRawValue(r.Value, support)
+	req.op.Kept, req.op.Value = true, b.copyBytes(r.Value)
 	neverExpires := r.Expiry == 0
 	for _, it := range r.Siblings {
 		req.op.Beside = append(req.op.Beside, unkai.Item{
-			Value:  b.copyRawValue(it.Value, support),
+			Value:  b.copyBytes(it.Value),
 			Flags:  it.Flags,
 			Expiry: toWritableExpiry(it.Expiry),
 			Stale:  it.Stale,
@@ -99,14 +99,6 @@ func (b *batch) copyBytes(data []byte) []byte {
 	from := len(b.bytes)
 	b.bytes = append(b.bytes, data...)
 	return slices.Clip(b.bytes[from:])
-}
-
-// copyRawValue is copyBytes, but drops the index terms if the server cannot store them.
-func (b *batch) copyRawValue(raw []byte, support serverSupport) []byte {
-	if explicit, value := terms.SplitRawValue(raw); len(explicit) > 0 && support != supportTerms {
-		raw = append(terms.AppendExplicit(nil, nil), value...)
-	}
-	return b.copyBytes(raw)
 }
 
 // toWritableExpiry returns an expiration time that every server accepts.

@@ -97,8 +97,8 @@ type Loader struct {
 	stall       atomic.Pointer[error] // See Stall
 	lastSuccess atomic.Int64          // A duration since started
 	started     time.Time
-	support     serverSupport // Probed for the first record that needs more than one plain value
 
+	isUnkai    bool // Otherwise the server is memcached
 	lacksStale bool // The server cannot store a value as stale
 	namespaces namespaceTable
 	memcached  string // The endpoint, if the server is a memcached
@@ -156,10 +156,11 @@ func (l *Loader) readEndpointStats(ctx context.Context, endpoint string) error {
 	stats, err := readPlainStats(conn, r)
 	l.clock = parseClock(stats)
 	l.lacksStale = lacksStale(stats)
-	if stats["libevent"] != "" && stats["unkai_version"] == "" {
+	_, l.isUnkai = stats["unkai_version"]
+	if stats["libevent"] != "" && !l.isUnkai {
 		l.memcached, l.evictions = endpoint, parseStat(stats, "evictions")
 	}
-	if stats["unkai_version"] == "" {
+	if !l.isUnkai {
 		return err
 	}
 	stats, err = netclient.ReadStats(conn, r, "stats namespaces")
@@ -213,7 +214,7 @@ func (l *Loader) Add(r *records.Record) error {
 		w.pending = l.batchPool.Get().(*batch)
 	}
 	w.pending.keys[hash] = struct{}{}
-	req := w.pending.addRecord(r, l.cfg.Overwrite, l.supportFor(r))
+	req := w.pending.addRecord(r, l.cfg.Overwrite, l.needsAllValues(r))
 	req.isComparing = l.cfg.DryRun
 	if l.memcached != "" && req.op.Expiry > lastMemcachedExpiry {
 		req.op.Expiry, req.expiryDropped, req.expiryExtended = 0, true, false

@@ -26,6 +26,7 @@ type fakeCluster struct {
 	mu       sync.Mutex
 	items    map[string]string // Maps a key to "FLAGS|VALUE"
 	requests int
+	isUnkai  bool
 	skew     time.Duration // Offset of the servers' clock
 	// override can replace the response to the nth request; stored is whether the item is stored
 	// anyway. The response "close" closes the connection.
@@ -71,7 +72,14 @@ func (s *fakeCluster) startServer(t *testing.T) (endpoint string, stop func()) {
 
 func (s *fakeCluster) handleRequest(r *bufio.Reader, w io.Writer) bool {
 	line, err := r.ReadString('\n')
+	if line == "stats namespaces\r\n" {
+		_, err = io.WriteString(w, "END\r\n")
+		return err == nil
+	}
 	if line == "stats\r\n" {
+		if s.isUnkai {
+			_, _ = io.WriteString(w, "STAT unkai_version 0.9.0\r\n") // The next write reports an error
+		}
 		_, err = fmt.Fprintf(w, "STAT time %d\r\nEND\r\n", time.Now().Add(s.skew).Unix())
 		return err == nil
 	}
@@ -274,24 +282,16 @@ func TestLoaderStopsWhenCanceled(t *testing.T) {
 
 func TestTermsAreStoredIfSupported(t *testing.T) {
 	r := newRecord("k", string(terms.AppendExplicit(nil, []byte("user=joe")))+"one")
-	for response, want := range map[string]string{
-		"CLIENT_ERROR bad values: LENGTH FLAGS EXPIRY TERMS": " V ME|11 0 0 8\r\nuser=joeone\r\n",
-		"CLIENT_ERROR bad values: LENGTH FLAGS EXPIRY":       " V ME|3 0 0\r\none\r\n",
-		"CLIENT_ERROR invalid flag":                          "ME|one",
-	} {
-		s := &fakeCluster{items: map[string]string{}, override: func(_ int, key string) (string, bool) {
-			if key == "unkai-several-values" {
-				return response, false
-			}
-			return "HD", true
-		}}
+	for isUnkai, want := range map[bool]string{true: " V ME|11 0 0 8\r\nuser=joeone\r\n", false: "ME|one"} {
+		s := &fakeCluster{items: map[string]string{}, isUnkai: isUnkai}
+		s.override = func(int, string) (string, bool) { return "HD", true }
 		endpoint, _ := s.startServer(t)
 		l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, r)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if n := l.Counts(); n.Stored != 1 || s.items["k"] != strings.TrimPrefix(want, " ") {
-			t.Errorf("%s: %+v, %q", response, n, s.items)
+			t.Errorf("Unkai is %t: %+v, %q", isUnkai, n, s.items)
 		}
 	}
 }
@@ -307,19 +307,15 @@ func TestSiblingsAreStoredIfSupported(t *testing.T) {
 	}
 	const all = " V ME|3 5 0\r\none\r\n4 0 1893456001\r\na\r\nb\r\n0 0 0\r\n\r\n"
 	for _, c := range []struct {
-		name, probeResponse, response, stored string
-		withoutSiblings                       int64
+		name, response, stored string
+		withoutSiblings        int64
 	}{
-		{"all", "CLIENT_ERROR bad values: each", "HD V3", all, 0},
-		{"a strong key", "CLIENT_ERROR bad values: each", "HD V1", all, 2},
-		{"an earlier release", "CLIENT_ERROR invalid flag", "HD", "F5 ME|one", 2},
+		{"all", "HD V3", all, 0},
+		{"a strong key", "HD V1", all, 2},
+		{"memcached", "HD", "F5 ME|one", 2},
 	} {
-		s := &fakeCluster{items: map[string]string{}, override: func(_ int, key string) (string, bool) {
-			if key == "unkai-several-values" {
-				return c.probeResponse, false
-			}
-			return c.response, true
-		}}
+		s := &fakeCluster{items: map[string]string{}, isUnkai: c.name != "memcached"}
+		s.override = func(int, string) (string, bool) { return c.response, true }
 		endpoint, _ := s.startServer(t)
 		l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, withSiblings("k1"), withSiblings("k2"))
 		if err != nil {
@@ -334,10 +330,7 @@ func TestSiblingsAreStoredIfSupported(t *testing.T) {
 // Only the response to the write that stored a record says whether its siblings were kept.
 func TestUnconfirmedSiblingsAreReported(t *testing.T) {
 	attempts := 0
-	s := &fakeCluster{items: map[string]string{}, override: func(_ int, key string) (string, bool) {
-		if key == "unkai-several-values" {
-			return "CLIENT_ERROR bad values: each", false
-		}
+	s := &fakeCluster{items: map[string]string{}, isUnkai: true, override: func(int, string) (string, bool) {
 		if attempts++; attempts == 1 {
 			return "close", true
 		}
