@@ -128,11 +128,7 @@ change also applies to open connections.`,
 		case !allKeys && !given("prefix") && !given("can"):
 			return usageError{errors.New("nothing to change: pass --can, --prefix or --all-keys")}
 		}
-		user, err := fetchUser(ctx, opts.client, args[0])
-		if err != nil {
-			return err
-		}
-		req := api.UserRequest{Action: "allow", Name: user.Name, Permissions: user.Permissions, Prefixes: user.Prefixes}
+		req := api.UserRequest{Action: "allow", Name: args[0]}
 		if given("can") {
 			req.Permissions = can
 		}

@@ -34,20 +34,3 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	}
 	return text + "\n"
 }
-
-// formatStatusStep formats the step of a status. If the status has none, it derives one from the other fields.
-func formatStatusStep(s *api.Status, names Names, terminal bool) string {
-	step := s.NextStep
-	if step == nil && s.FaultTolerance != nil && !s.Gateway {
-		step = (&api.Situation{FaultTolerance: s.FaultTolerance, LacksNodes: true}).ChooseNextStep()
-	}
-	switch {
-	case step != nil:
-	case s.Damage != "":
-		step = api.NewRecoverStep(nil, nil)
-	case s.DataLoss != nil:
-		step = s.DataLoss.NextStep()
-		step.Command = "unkai restore BACKUP --lost-buckets --suspect-buckets"
-	}
-	return formatStep(step, names, terminal)
-}

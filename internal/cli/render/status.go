@@ -69,7 +69,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	if s.Job != nil {
 		b.WriteString(RunningJob(s.Job, names))
 	}
-	b.WriteString(formatStatusStep(s, names, terminal))
+	b.WriteString(formatStep(s.NextStep, names, terminal))
 	return Wrap(summarizeStatus(s, names), "  ") + "\n" + b.String()
 }
 

@@ -127,24 +127,22 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	if isRefusal(err) { // Only a node that has a cluster refuses
 		st.bootstrap.voter.recordClusterSeen()
 	}
-	if err != nil && !errors.Is(err, rpc.ErrEmptyResponse) {
+	if err != nil {
 		return nil, err
 	}
-	if h != nil {
-		err := st.heartbeats.applyHeartbeat(id, h)
-		// ErrStaleCopy means that the peer knows a later announcement of this node's address, for example from when
-		// this node's clock was ahead. A node that rejoins as an empty incarnation can safely announce itself again.
-		if rejoin && errors.Is(err, datadir.ErrStaleCopy) {
-			err = st.addrs.AnnounceAddress()
-		}
-		if err != nil {
-			return nil, err
-		}
+	err = st.heartbeats.applyHeartbeat(id, h)
+	// ErrStaleCopy means that the peer knows a later announcement of this node's address, for example from when
+	// this node's clock was ahead. A node that rejoins as an empty incarnation can safely announce itself again.
+	if rejoin && errors.Is(err, datadir.ErrStaleCopy) {
+		err = st.addrs.AnnounceAddress()
+	}
+	if err != nil {
+		return nil, err
 	}
 	top, err := st.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
 	if err != nil {
 		// A peer with an epoch belongs to a cluster. Suspend voting, so that this node does not bootstrap a second one.
-		if h != nil && h.Epoch > 0 {
+		if h.Epoch > 0 {
 			st.bootstrap.voter.recordClusterSeen()
 		}
 		return nil, err

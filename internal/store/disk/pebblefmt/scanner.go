@@ -139,7 +139,7 @@ func (s *Scanner) readWAL(wal Log, tables map[uint64]Table) (versions []Version)
 // until the next call. It is empty at the end.
 //
 // An older version is not a substitute for an unreadable one. Next returns all versions because one whose
-// SeqNum was reset may be the newest if obsolete files are read too. disk.Reader chooses by their content.
+// SeqNum was reset may be the newest if obsolete files are read too. salvage.Reader chooses by their content.
 func (s *Scanner) Next() []Version {
 	s.versions = s.versions[:0]
 	for len(s.versions) == 0 && len(s.runs) > 0 {
