@@ -174,7 +174,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 }
 
 func isAllowedForGateways(k Kind) bool {
-	return k == MsgOperations || k == MsgReads || k == MsgWatch || k == MsgHealth
+	return k == MsgOperations || k == MsgReads || k == MsgWatch || k == MsgHealth || k == MsgHold
 }
 
 // isDiagnostic reports whether a stalled connection serves a kind. The handlers of these kinds have

@@ -26,6 +26,7 @@ const (
 	MsgRecovery   Kind = 10 // Records that a recovery reads and writes
 	MsgHealth     Kind = 12 // A probe of a node that may be slow; see package health
 	MsgHandover   Kind = 13 // Between coordinators; see package handover
+	MsgHold       Kind = 14 // Router to replica; see package hold
 )
 
 // Message size limits.

@@ -1,0 +1,177 @@
+package hold
+
+import (
+	"time"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+)
+
+// exchange is one request to each of several nodes. It belongs to one goroutine, which need not wait for all responses.
+type exchange struct {
+	requests  []request
+	responses chan response // Nil if all requests have completed at once; never full
+}
+
+// request is the part of an exchange for one node.
+type request struct {
+	to     unkai.NodeID
+	hashes []uint64
+	status status
+}
+
+type response struct {
+	index  int // Into exchange.requests
+	status status
+}
+
+// newExchange returns the requests that give each replica the hashes of its keys.
+func newExchange(keys []Key) (x exchange) {
+	for i := range keys {
+		members := keys[i].place.Route.Members
+		if i > 0 && keys[i].hash == keys[i-1].hash {
+			continue
+		}
+		for _, id := range members {
+			if id == 0 { // A retired seat
+				continue
+			}
+			r := x.find(id)
+			if r == nil {
+				x.requests = append(x.requests, request{to: id, hashes: make([]uint64, 0, len(keys)-i)})
+				r = &x.requests[len(x.requests)-1]
+			}
+			r.hashes = append(r.hashes, keys[i].hash)
+		}
+	}
+	return x
+}
+
+func (x *exchange) find(id unkai.NodeID) *request {
+	for i := range x.requests {
+		if x.requests[i].to == id && id != 0 {
+			return &x.requests[i]
+		}
+	}
+	return nil
+}
+
+// start sends m to each node, with that node's hashes.
+func (x *exchange) start(c *Client, m message, timeout time.Duration) {
+	for i := range x.requests {
+		r := &x.requests[i]
+		m.hashes = r.hashes
+		r.status = statusPending
+		if r.to == c.cfg.Self && m.kind != msgAwait {
+			r.status, _ = c.cfg.Table.handle(&m, true /* isLocal */) // The status reports an error too
+			continue
+		}
+		if x.responses == nil {
+			x.responses = make(chan response, len(x.requests))
+		}
+		if r.to == c.cfg.Self {
+			x.awaitLocally(c.cfg.Table, i)
+		} else {
+			c.send(r.to, m.encode(), timeout, &call{index: i, responses: x.responses})
+		}
+	}
+}
+
+func (x *exchange) awaitLocally(t *Table, i int) {
+	responses := x.responses
+	t.await(x.requests[i].hashes, func(err error) {
+		if err != nil {
+			responses <- response{i, statusFailed}
+		} else {
+			responses <- response{i, statusOK}
+		}
+	})
+}
+
+// extraRoundTrips lets a call's timeout allow for a new connection to a distant node.
+const extraRoundTrips = 8
+
+// call is a request in flight. If responses is nil, its response is ignored.
+type call struct {
+	peer.Call
+	index     int
+	responses chan<- response
+}
+
+func (c *Client) send(to unkai.NodeID, body []byte, timeout time.Duration, out *call) {
+	out.Kind = peer.MsgHold
+	out.Body = body
+	out.Timeout = timeout + extraRoundTrips*c.cfg.Network.RoundTrip(to)
+	out.Peers = c.cfg.Peers
+	out.Done = out
+	c.cfg.Network.Call(to, &out.Call)
+}
+
+// CallDone implements peer.Callback.
+func (c *call) CallDone(*peer.Call) {
+	switch {
+	case c.responses == nil:
+	case c.Err != nil:
+		c.responses <- response{c.index, statusFailed}
+	default:
+		c.responses <- response{c.index, readStatus(c.Reply)}
+	}
+}
+
+// receive records the next response. If the deadline passes first, all pending requests fail.
+func (x *exchange) receive(deadline <-chan time.Time) {
+	select {
+	case r := <-x.responses:
+		x.requests[r.index].status = r.status
+	case <-deadline:
+		for i := range x.requests {
+			if x.requests[i].status == statusPending {
+				x.requests[i].status = statusFailed
+			}
+		}
+	}
+}
+
+// awaitQuorum waits until it is known whether the members of a route that respond with statusOK meet a rule.
+func (x *exchange) awaitQuorum(route *topology.Route, rule *quorum.Rule, deadline <-chan time.Time) bool {
+	for {
+		var ok, pending quorum.Mask
+		for i, id := range route.Members {
+			switch r := x.find(id); {
+			case r == nil:
+			case r.status == statusOK:
+				ok = ok.With(i)
+			case r.status == statusPending:
+				pending = pending.With(i)
+			}
+		}
+		if rule.IsMet(ok) {
+			return true
+		}
+		if !rule.IsMet(ok | pending) {
+			return false
+		}
+		x.receive(deadline)
+	}
+}
+
+// awaitCoordinator waits for the response of the node that runs all operations on an always-writable key. If that
+// node fails, the next one takes its place, as it does for the operations.
+func (x *exchange) awaitCoordinator(c *Client, top *topology.View, place topology.Place, deadline <-chan time.Time) {
+	view, zone := c.cfg.Peers.Load(), top.HomeZone(place.Namespace)
+	var failed []unkai.NodeID
+	for {
+		switch r := x.find(view.Coordinator(top, zone, place.Route, failed)); {
+		case r == nil:
+			return
+		case r.status == statusPending:
+			x.receive(deadline)
+		case r.status == statusFailed:
+			failed = append(failed, r.to)
+		default:
+			return
+		}
+	}
+}

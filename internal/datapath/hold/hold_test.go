@@ -1,0 +1,264 @@
+package hold
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
+)
+
+// cluster has three replicas of every key. Its owner and its reader are gateways with separate networks.
+type cluster struct {
+	top           *topology.View
+	tables        map[unkai.NodeID]*Table
+	owner, reader *Client
+	ownerLinks    *peertest.Network
+	readerLinks   *peertest.Network
+}
+
+func newCluster(t *testing.T) *cluster {
+	const buckets = 16
+	top := topology.New(42, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	var err error
+	for id := unkai.NodeID(2); id <= 3 && err == nil; id++ {
+		top, err = top.Join(topology.Node{ID: id, Weight: 1})
+	}
+	if err == nil {
+		top, err = top.Attach(2, 3)
+	}
+	var all []unkai.Bucket
+	for b := range unkai.Bucket(buckets) {
+		all = append(all, b)
+	}
+	for range buckets {
+		top = top.AdvanceMigrations(all, nil, buckets, func(unkai.Bucket) int64 { return 0 })
+		top = top.AdvanceMigrations(nil, all, buckets, nil)
+	}
+	if err = errors.Join(err, top.Seal()); err != nil {
+		t.Fatal(err)
+	}
+	c := &cluster{top: &top.View, tables: map[unkai.NodeID]*Table{}}
+	view := func() *topology.View { return c.top }
+	newClient := func(self unkai.NodeID) (*Client, *peertest.Network) {
+		network := peertest.New(peertest.Node{}, 1, 2, 3)
+		for id, node := range network.Nodes {
+			node.Serve = func(req *peer.Request) { c.tables[id].Serve(req) }
+			c.tables[id] = NewTable(view)
+		}
+		return NewClient(Config{Self: self, Network: network, Topology: view, Timeout: 2 * time.Second}), network
+	}
+	c.owner, c.ownerLinks = newClient(98)
+	c.reader, c.readerLinks = newClient(99)
+	return c
+}
+
+func (c *cluster) locate(names ...string) (keys []Key) {
+	for _, name := range names {
+		keys = append(keys, Locate(c.top, []byte(name), new(unkai.Placement)))
+	}
+	return keys
+}
+
+func (c *cluster) place(t *testing.T, names ...string) *Hold {
+	h, held := c.owner.Place(c.top, c.locate(names...))
+	if held != len(names) {
+		t.Errorf("%d of %d keys are held", held, len(names))
+	}
+	return h
+}
+
+// expectWait checks how long a reader of a key waits.
+func (c *cluster) expectWait(t *testing.T, name string, want time.Duration) {
+	t.Helper()
+	start := time.Now()
+	c.reader.Await(c.top, c.locate(name), func(int) { t.Error("the wait has failed") })
+	if got := time.Since(start); got != want {
+		t.Errorf("the reader of %s waited for %v, want %v", name, got, want)
+	}
+}
+
+// cutOff makes all further calls on a network fail, as if its process were dead.
+func cutOff(network *peertest.Network, ids ...unkai.NodeID) {
+	for _, id := range ids {
+		network.Nodes[id].Err = peer.ErrUnreachable
+	}
+}
+
+func run(t *testing.T, test func(t *testing.T, c *cluster)) {
+	synctest.Test(t, func(t *testing.T) { test(t, newCluster(t)) })
+}
+
+func TestReaderWaitsForRenewedHold(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		h := c.place(t, "a", "b")
+		isIntact := make(chan bool, 1)
+		time.AfterFunc(3*lease+1, func() { isIntact <- h.Release() })
+		c.expectWait(t, "other", 0)
+		c.expectWait(t, "b", 3*lease+1)
+		if !<-isIntact {
+			t.Error("the hold was broken")
+		}
+		for id, table := range c.tables {
+			if !table.IsEmpty() {
+				t.Errorf("node %v still has a hold", id)
+			}
+		}
+	})
+}
+
+func TestLaterHoldDoesNotDelayReader(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		first, second := c.place(t, "a"), make(chan *Hold, 1)
+		time.AfterFunc(time.Millisecond, func() {
+			second <- c.place(t, "a")
+			first.Release()
+		})
+		c.expectWait(t, "a", time.Millisecond)
+		(<-second).Release()
+	})
+}
+
+// The owner's writes are in doubt only if a reader has passed its hold.
+func TestHoldOfSilentOwnerEndsWithItsLease(t *testing.T) {
+	for _, hasReader := range []bool{true, false} {
+		run(t, func(t *testing.T, c *cluster) {
+			h := c.place(t, "a", "b")
+			h.renewal.Stop()
+			if hasReader {
+				c.expectWait(t, "b", lease)
+			}
+			time.Sleep(2 * lease)
+			if isIntact := h.Release(); isIntact == hasReader {
+				t.Errorf("with a reader: %t; intact: %t", hasReader, isIntact)
+			}
+		})
+	}
+}
+
+func TestHoldNeedsWriteQuorum(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		cutOff(c.ownerLinks, 1)
+		h := c.place(t, "a")
+		cutOff(c.readerLinks, 2)
+		time.AfterFunc(time.Millisecond, func() { h.Release() })
+		c.expectWait(t, "a", time.Millisecond) // Node 1 alone does not end the wait
+		synctest.Wait()
+
+		cutOff(c.ownerLinks, 2)
+		h, held := c.owner.Place(c.top, c.locate("a", "b"))
+		if h.Release(); held != 0 {
+			t.Errorf("one replica holds %d keys", held)
+		}
+		cutOff(c.readerLinks, 1)
+		failures := 0
+		c.reader.Await(c.top, c.locate("a", "b"), func(int) { failures++ })
+		if failures != 2 {
+			t.Errorf("%d waits have failed with one replica, want 2", failures)
+		}
+	})
+}
+
+func TestLateReplicaDoesNotConfirmHold(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.ownerLinks.Nodes[3].Delay = time.Millisecond
+		h := c.place(t, "a")
+		time.Sleep(lease + 2*time.Millisecond)
+		c.tables[1].Close()
+		if h.Release() {
+			t.Error("the hold counts as intact")
+		}
+	})
+}
+
+func TestRestartedReplicaHoldsEveryKey(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.tables[1].RecordRestart()
+		if c.tables[1].Lookup(7) == 0 {
+			t.Error("a key has no tag")
+		}
+		c.expectWait(t, "a", 0) // The other two have not lost a hold
+		cutOff(c.readerLinks, 2)
+		c.expectWait(t, "a", lease)
+		if !c.tables[1].IsEmpty() {
+			t.Error("the table is not empty after the lease")
+		}
+	})
+}
+
+func TestMigrationWaitsForOlderHolds(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		old := *c.top
+		old.Epoch = 1
+		h, held := c.owner.Place(&old, c.locate("a"))
+		if held != 0 || !c.tables[1].HasOlderHolds(c.top) {
+			t.Errorf("an outdated owner holds %d keys, or does not delay a migration", held)
+		}
+		h.Release()
+		defer c.place(t, "a").Release()
+		if c.tables[1].HasOlderHolds(c.top) {
+			t.Error("a current hold delays a migration")
+		}
+	})
+}
+
+func TestDrainWaitsForHolds(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		h, start := c.place(t, "a"), time.Now()
+		time.AfterFunc(time.Millisecond, func() { h.Release() })
+		c.tables[1].Drain(context.Background())
+		if waited := time.Since(start); waited != time.Millisecond {
+			t.Errorf("the drain took %v", waited)
+		}
+		synctest.Wait()
+		defer c.place(t, "a").Release()
+		if !c.tables[1].IsEmpty() {
+			t.Error("a drained table has accepted a hold")
+		}
+	})
+}
+
+func TestTableForgetsDeadOwners(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.place(t, "a").renewal.Stop()
+		time.Sleep(maxAge + lease)
+		c.place(t, "b").Release()
+		if !c.tables[1].IsEmpty() {
+			t.Error("the hold remains")
+		}
+	})
+}
+
+func TestIndexTellsHoldsApart(t *testing.T) {
+	const a, sameSlot = 5, 5 + numSlots
+	var x index
+	expect := func(hash uint64, want Tag) {
+		t.Helper()
+		if got := x.lookup(hash); got != want {
+			t.Errorf("hash %d has the tag %d, want %d", hash, got, want)
+		}
+	}
+	x.add(7, []uint64{a})
+	expect(a, 7)
+	expect(sameSlot, 0)
+	x.add(several-1, []uint64{sameSlot})
+	expect(a, several)
+	x.remove(7, []uint64{a})
+	expect(a, 0)
+	expect(sameSlot, several-1)
+}
+
+func FuzzReadMessage(f *testing.F) {
+	f.Add((&message{kind: msgPlace, id: 1, epoch: 2, hashes: []uint64{3, 4}}).encode())
+	f.Add((&message{kind: msgAwait, hashes: []uint64{3}}).encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if m, err := readMessage(b); err == nil && string(m.encode()) != string(b) {
+			t.Errorf("%x decodes to %+v", b, m)
+		}
+	})
+}

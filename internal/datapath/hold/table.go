@@ -1,0 +1,335 @@
+package hold
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+)
+
+const (
+	// lease is how long a hold delays replies after the last message from its owner.
+	lease = 500 * time.Millisecond
+	// maxAge is how long after its lease a table keeps a hold that no wait has broken. A paused owner can then still
+	// confirm its writes.
+	maxAge = time.Minute
+	// maxKeys limits the keys of all holds in a table. Beyond it, owners run their writes one at a time.
+	maxKeys = 1<<countBits - 1
+)
+
+var (
+	errFull    = errors.New("too many keys are held")
+	errStopped = errors.New("this node is starting or stopping")
+)
+
+// Table has the holds on the keys of one node. It implements peer.Handler, and is safe for concurrent use.
+type Table struct {
+	topology func() *topology.View // Returns nil until the node is a member
+	index    index
+	// isNew is set for one lease after a restart. The previous process may have had holds, so every key counts as held.
+	isNew atomic.Bool
+
+	mu         sync.Mutex // Guards the fields below, and the entries
+	entries    map[id]*entry
+	keys       int // Of all entries
+	sweptAt    time.Time
+	isDraining bool // New holds are rejected
+	isClosed   bool // New waits are rejected too
+}
+
+// entry is a hold in one table.
+type entry struct {
+	id      id
+	hashes  []uint64
+	epoch   unkai.Epoch // Of the topology in which the owner has chosen the replicas
+	expires time.Time   // The end of the lease, or zero if this process is the owner
+	waits   []*wait
+	timer   *time.Timer // Breaks the hold; nil until it has a wait
+}
+
+// wait is a request that ends when some holds have ended.
+type wait struct {
+	holds int // That have not ended
+	done  func(error)
+}
+
+// restartID identifies the entry that stands for the holds of the node's previous process.
+const restartID id = 0
+
+// NewTable returns an empty table.
+func NewTable(top func() *topology.View) *Table {
+	return &Table{topology: top, entries: map[id]*entry{}}
+}
+
+// RecordRestart makes every key count as held for one lease. Call it before the node serves.
+func (t *Table) RecordRestart() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := &entry{id: restartID, expires: time.Now().Add(lease)}
+	t.entries[e.id] = e
+	t.isNew.Store(true)
+	t.scheduleBreak(e)
+}
+
+// IsEmpty reports whether no key is held. A nil table is empty.
+func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.isNew.Load()) }
+
+// Lookup returns the tag of the holds on a key, or 0 if it has none. It takes no lock, and may report a hold on
+// another key. Call it after reading the key's record.
+func (t *Table) Lookup(hash uint64) Tag {
+	switch {
+	case t.IsEmpty():
+		return 0
+	case t.isNew.Load():
+		return several
+	}
+	return t.index.lookup(hash)
+}
+
+// HasOlderHolds reports whether a hold may be missing from the replicas that a topology has added. A migration must
+// not switch to those replicas yet.
+func (t *Table) HasOlderHolds(top *topology.View) bool {
+	now := time.Now()
+	isOlder := false
+	t.update(func() (ended []*wait) {
+		for _, e := range t.entries {
+			switch {
+			case e.id != restartID && !isOutdated(top, e):
+			case e.isExpired(now):
+				ended = append(ended, t.remove(e)...)
+			default:
+				isOlder = true
+			}
+		}
+		return ended
+	})
+	return isOlder
+}
+
+// isOutdated reports whether the replicas of a key have changed since the hold's owner chose them.
+func isOutdated(top *topology.View, e *entry) bool {
+	if top.Epoch <= e.epoch {
+		return false
+	}
+	return slices.ContainsFunc(e.hashes, func(hash uint64) bool {
+		return top.Route(top.Space().Bucket(hash)).ChangedEpoch > e.epoch
+	})
+}
+
+func (e *entry) isExpired(now time.Time) bool { return !e.expires.IsZero() && !now.Before(e.expires) }
+
+// Drain rejects new holds, and waits until the others have ended or ctx is done. Their owners may need this node to
+// confirm them.
+func (t *Table) Drain(ctx context.Context) {
+	t.mu.Lock()
+	t.isDraining = true
+	t.mu.Unlock()
+	done := make(chan error, 1)
+	t.addWait(func(e *entry) bool { return e.id != restartID }, func(err error) { done <- err })
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// Close fails all current and future waits.
+func (t *Table) Close() {
+	var ended []*wait
+	t.mu.Lock()
+	t.isDraining, t.isClosed = true, true
+	for _, e := range t.entries {
+		ended = append(ended, t.remove(e)...)
+	}
+	t.mu.Unlock()
+	for _, w := range ended {
+		w.done(errStopped)
+	}
+}
+
+// Serve implements peer.Handler.
+func (t *Table) Serve(req *peer.Request) {
+	m, err := readMessage(req.Body)
+	if err != nil {
+		req.RejectError(err)
+		return
+	}
+	if m.kind == msgAwait {
+		t.await(m.hashes, func(err error) { respond(req, statusOK, err) })
+		return
+	}
+	s, err := t.handle(&m, false /* isLocal */)
+	respond(req, s, err)
+}
+
+func respond(req *peer.Request, s status, err error) {
+	if err != nil {
+		req.RejectError(err)
+	} else {
+		req.Respond(statusBodies[s])
+	}
+}
+
+// handle runs a request other than msgAwait. It keeps m.hashes.
+func (t *Table) handle(m *message, isLocal bool) (status, error) {
+	switch m.kind {
+	case msgPlace:
+		return t.place(m, isLocal)
+	case msgRenew:
+		t.renew(m.id)
+		return statusOK, nil
+	default:
+		return t.release(m.id), nil
+	}
+}
+
+func (t *Table) place(m *message, isLocal bool) (status, error) {
+	e := &entry{id: m.id, hashes: m.hashes, epoch: m.epoch}
+	if !isLocal {
+		now := time.Now()
+		e.expires = now.Add(lease)
+		t.sweep(now)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	top := t.topology() // Under the lock, so that HasOlderHolds sees every hold that an older topology has admitted
+	switch {
+	case t.isDraining || top == nil:
+		return statusFailed, errStopped
+	case t.keys+len(e.hashes) > maxKeys:
+		return statusFailed, errFull
+	case t.entries[e.id] == nil:
+		t.entries[e.id] = e
+		t.keys += len(e.hashes)
+		t.index.add(e.id.tag(), e.hashes)
+	}
+	if isOutdated(top, e) {
+		return statusOutdated, nil
+	}
+	return statusOK, nil
+}
+
+// sweep removes the holds of dead owners from time to time.
+func (t *Table) sweep(now time.Time) {
+	t.update(func() (ended []*wait) {
+		if now.Sub(t.sweptAt) < maxAge {
+			return nil
+		}
+		t.sweptAt = now
+		for _, e := range t.entries {
+			if e.isExpired(now.Add(-maxAge)) {
+				ended = append(ended, t.remove(e)...)
+			}
+		}
+		return ended
+	})
+}
+
+func (t *Table) renew(id id) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e := t.entries[id]; e != nil && !e.expires.IsZero() {
+		e.expires = time.Now().Add(lease)
+	}
+}
+
+func (t *Table) release(id id) status {
+	s := statusBroken
+	t.update(func() []*wait {
+		e := t.entries[id]
+		if e == nil {
+			return nil
+		}
+		s = statusOK
+		return t.remove(e)
+	})
+	return s
+}
+
+// await calls done when the current holds on some keys have ended. Later holds do not delay it.
+func (t *Table) await(hashes []uint64, done func(error)) {
+	hashes = slices.DeleteFunc(hashes, func(hash uint64) bool { return t.Lookup(hash) == 0 })
+	slices.Sort(hashes)
+	isAwaited := func(hash uint64) bool {
+		_, found := slices.BinarySearch(hashes, hash)
+		return found
+	}
+	t.addWait(func(e *entry) bool {
+		return len(hashes) > 0 && (e.id == restartID || slices.ContainsFunc(e.hashes, isAwaited))
+	}, done)
+}
+
+// addWait calls done when the matching holds have ended.
+func (t *Table) addWait(matches func(*entry) bool, done func(error)) {
+	w := &wait{done: done}
+	t.mu.Lock()
+	for _, e := range t.entries {
+		if matches(e) {
+			w.holds++
+			e.waits = append(e.waits, w)
+			t.scheduleBreak(e)
+		}
+	}
+	isClosed, isDone := t.isClosed, w.holds == 0
+	t.mu.Unlock()
+	if isClosed {
+		done(errStopped)
+	} else if isDone {
+		done(nil)
+	}
+}
+
+// scheduleBreak makes a hold end with its lease. t.mu must be held.
+func (t *Table) scheduleBreak(e *entry) {
+	if e.timer != nil || e.expires.IsZero() {
+		return
+	}
+	e.timer = time.AfterFunc(time.Until(e.expires), func() {
+		t.update(func() []*wait {
+			switch {
+			case t.entries[e.id] != e:
+			case e.isExpired(time.Now()):
+				return t.remove(e)
+			default: // It was renewed
+				e.timer.Reset(time.Until(e.expires))
+			}
+			return nil
+		})
+	})
+}
+
+// update runs change under the lock, and then completes the waits that it has ended.
+func (t *Table) update(change func() []*wait) {
+	t.mu.Lock()
+	ended := change()
+	t.mu.Unlock()
+	for _, w := range ended {
+		w.done(nil)
+	}
+}
+
+// remove ends a hold, and returns the waits that have no other hold left. t.mu must be held.
+func (t *Table) remove(e *entry) (ended []*wait) {
+	delete(t.entries, e.id)
+	t.keys -= len(e.hashes)
+	if e.id == restartID {
+		t.isNew.Store(false)
+	} else {
+		t.index.remove(e.id.tag(), e.hashes)
+	}
+	if e.timer != nil {
+		e.timer.Stop()
+	}
+	for _, w := range e.waits {
+		w.holds--
+		if w.holds == 0 {
+			ended = append(ended, w)
+		}
+	}
+	return ended
+}
