@@ -239,6 +239,9 @@ type Result struct {
 	HasKnownValue bool
 	// Flushed is true if the key had an item that a flush_all invalidated.
 	Flushed bool
+	// Hold, if not 0, means that the reply must wait for another pipeline (see internal/datapath/hold). The router
+	// waits and clears it, unless the batch is CallerOrdered.
+	Hold uint32
 	// Item is the item that a Get found, or the item after a write. Item.Value holds a Get's value or a
 	// Program's output, and is valid only until the batch is reused.
 	Item Item
@@ -280,7 +283,7 @@ func (r *Result) ValueBytes() int {
 
 // Batch is a sequence of operations, typically the pipelined requests of one connection, and their
 // results in the same order. Ops on the same key take effect in order. Ops on different keys are
-// independent.
+// independent, unless Order says otherwise.
 //
 // The zero value is an empty batch, and Reset prepares a batch for reuse. A Batch is not safe for
 // concurrent use.
@@ -299,7 +302,22 @@ type Batch struct {
 	Last NodeID
 	// Sender is the source of the operations, or nil if it is unknown.
 	Sender BatchSender
+	// Order is the order among the writes to different keys. Only Unkai's own servers set it.
+	Order Order
+	// OnAdmit, if not nil, is called each time that admission control lets some operations start. An error rejects
+	// all pending operations. Only Unkai's own servers set it.
+	OnAdmit func() error
 }
+
+// Order is the order in which the writes of a batch become visible.
+type Order uint8
+
+// The orders of a batch.
+const (
+	Unordered     Order = iota
+	InOrder             // A client that has seen a write also sees the earlier ones
+	CallerOrdered       // The caller places the holds for its writes, and waits for those in Result.Hold
+)
 
 // BatchSender is what admission control needs to know about the sender of a batch.
 type BatchSender interface {

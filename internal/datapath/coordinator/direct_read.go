@@ -107,6 +107,7 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 		t.group = newSharedGroup(groupcmd.Env{Env: env, Topology: read.Topology()}, item, t)
 	}
 	t.result.Flushed = isFlushed
+	t.result.Hold = t.hold
 	t.result.Fetched = found.Fetched
 	t.result.Accessed = found.LastAccess
 	t.state = taskDone
@@ -206,6 +207,7 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 	q.mu.Lock()
 	action, member := t.read.OnTally(&q.tally)
 	lastResponder := q.lastResponder
+	t.hold = q.hold
 	q.mu.Unlock()
 	if action == round.ReadMore {
 		return !c.readMore(q) || w.finishQuorumRead(q)

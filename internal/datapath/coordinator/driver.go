@@ -8,6 +8,7 @@ import (
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/handover"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 )
 
@@ -55,6 +56,7 @@ type runningRound struct {
 	awaited awaitedEvent
 	serving *task // The round's tasks, in order
 	turn    handover.Turn
+	hold    hold.Tag // Of the responses in all phases
 
 	// These belong to the view of the current try.
 	place     placeInView

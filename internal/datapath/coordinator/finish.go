@@ -38,7 +38,7 @@ func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	switch {
 	case d.serving == nil:
 	case outcome == round.Succeeded:
-		d.reportPromise()
+		d.completeResults()
 	case outcome == round.Split:
 		d.taskLimit = 1
 		c.requeueTasks(d, d.serving)
@@ -50,9 +50,11 @@ func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	return c.endRound(w, d)
 }
 
-// reportPromise gives the tasks of EnsureReplicated the last ballot that a prepare quorum has promised.
-func (d *driver) reportPromise() {
+// completeResults adds the holds that the replicas have reported. It also gives the tasks of EnsureReplicated the last
+// ballot that a prepare quorum has promised.
+func (d *driver) completeResults() {
 	for t := d.serving; t != nil; t = t.next {
+		t.result.Hold = d.hold
 		if t.promised != nil {
 			*t.promised = d.state.Promised()
 		}

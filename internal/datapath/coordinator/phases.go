@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"unkai/internal/core/round"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -127,6 +128,7 @@ func (d *driver) onTally() bool {
 	q.mu.Lock()
 	q.examined = q.tally // The round reads a copy, because later responses still change q.tally
 	d.failure.replicaErr = q.err
+	d.hold = hold.Merge(d.hold, q.hold)
 	lastResponder := q.lastResponder
 	q.mu.Unlock()
 

@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/round"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/store"
 )
 
@@ -38,6 +39,7 @@ type task struct {
 	// while it waits for several.
 	read       round.Read
 	quorumCall *quorumCall
+	hold       hold.Tag // Of the responses to the direct read
 	// blocksKey is set while the task is a direct read in flight or waits for one. See read_order.go.
 	blocksKey bool
 	follower  *task

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 )
 
@@ -49,6 +50,8 @@ type quorumState struct {
 	isDecided     bool  // The leader has been notified, so further responses are only recorded
 	isReleased    bool  // The leader no longer needs the call
 	err           error // The first error of a replica that is more specific than ErrTooFewReplicas
+
+	hold hold.Tag // Of all responses so far; also guarded by mu
 }
 
 // method selects the method of Replica that a quorumCall uses.
@@ -167,6 +170,9 @@ func (q *quorumCall) onResponse(req *request) (decides bool) {
 	}
 	q.pending--
 	q.tally.Record(req.member, &resp)
+	if req.Status == replica.OK {
+		q.hold = hold.Merge(q.hold, req.Hold)
+	}
 	hasError := req.Status == replica.Failed || req.Status == replica.Unknown
 	if hasError && (q.err == nil || errors.Is(q.err, ErrTooFewReplicas)) {
 		q.err = req.Err

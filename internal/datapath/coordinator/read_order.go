@@ -136,6 +136,7 @@ func (g *sharedGroup) serveRead(t *task) bool {
 		t.result.Item.Value = nil
 	}
 	t.result.Flushed = g.first.Flushed
+	t.result.Hold = g.first.Hold
 	t.result.Fetched = g.first.Fetched
 	t.result.Accessed = g.first.Accessed
 	return true

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/store"
 )
 
@@ -96,6 +97,8 @@ type Call struct {
 	Err           error
 	// Installed reports whether a successful Install changed the record.
 	Installed bool
+	// Hold is the tag of another node's holds on the key, if Status is OK.
+	Hold hold.Tag
 
 	replica *Local        // The replica that executes the call
 	write   store.Write   // The call's write or barrier. The engine owns it until the callback.
@@ -125,6 +128,7 @@ func (c *Call) startOn(r *Local) {
 	c.Status = Pending
 	c.Err = nil
 	c.HighestBallot = 0
+	c.Hold = 0
 	c.replica = r
 }
 

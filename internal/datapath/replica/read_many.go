@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/peer"
 	"unkai/internal/store"
 )
@@ -109,6 +110,7 @@ func (out *outboundReads) completeCalls() {
 // inboundReads is a msgReadMany that is being served.
 type inboundReads struct {
 	request *peer.Request
+	holds   *hold.Table
 	call    *Call // Reused until a read completes asynchronously
 
 	mu       sync.Mutex // Guards the fields below
@@ -132,6 +134,7 @@ func (s *Server) serveReads(req *peer.Request) {
 		return
 	}
 	in.request = req
+	in.holds = s.Holds
 	in.pending = count + 1
 	in.budget = budget
 	timer := s.startTimer()
@@ -232,6 +235,7 @@ func (s *Server) countValidReads(r wire.Reader, scratch *Call) (count int) {
 
 // OnCallDone appends one read's result to the response.
 func (in *inboundReads) OnCallDone(c *Call) {
+	c.Hold = in.holds.Lookup(c.Hash)
 	in.mu.Lock()
 	if item := &c.Found.Record.Item; c.Status == OK && len(item.Value) <= in.budget {
 		in.budget -= len(item.Value)
@@ -255,7 +259,7 @@ func (in *inboundReads) finishOneAndUnlock() {
 		return
 	}
 	in.request.Respond(in.response)
-	in.request = nil
+	in.request, in.holds = nil, nil
 	in.response = in.response[:0]
 	in.call.Reset()
 	if cap(in.response)+cap(in.call.Buf) > maxPooledBuffer {

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/distance"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/peer"
 )
@@ -134,6 +135,8 @@ type Server struct {
 	Replica *Local
 	// Hints returns the node's hint store, or nil if it has none yet.
 	Hints func() *Hints
+	// Holds tags the responses. It may be nil.
+	Holds *hold.Table
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
 	// OnRead, if set, is called for each message with reads.
@@ -178,6 +181,7 @@ type inboundCall struct {
 	Call
 	msg     msgType
 	request *peer.Request
+	holds   *hold.Table
 }
 
 var inboundPool = sync.Pool{New: func() any { return new(inboundCall) }}
@@ -194,6 +198,7 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	in := inboundPool.Get().(*inboundCall)
 	in.request = req
+	in.holds = s.Holds
 	in.Done = in
 	in.Buf = in.Buf[:0]
 	in.Item = unkai.Item{}
@@ -253,6 +258,7 @@ func (s *Server) runCall(in *inboundCall) {
 }
 
 func (in *inboundCall) OnCallDone(*Call) {
+	in.Hold = in.holds.Lookup(in.Hash)
 	buf := responsePool.Get().(*[]byte)
 	*buf = appendResponse((*buf)[:0], in.msg, &in.Call)
 	in.request.Respond(*buf)
@@ -265,7 +271,7 @@ func (in *inboundCall) OnCallDone(*Call) {
 var responsePool = sync.Pool{New: func() any { return new([]byte) }}
 
 func (in *inboundCall) returnToPool() {
-	in.request = nil
+	in.request, in.holds = nil, nil
 	in.Reset()
 	if cap(in.Buf) > maxPooledBuffer {
 		in.Buf = nil

@@ -29,6 +29,7 @@ import (
 // Response:
 //
 //	1 status, 4 epoch, 8 highest ballot, 1 flags
+//	flagHold puts Call.Hold in place of the epoch
 //	Failed or Unknown adds: error text
 //	OK to Fetch adds: 4 access time, 8 watermark, record (if any)
 //	OK to Read or Prepare adds:
@@ -62,7 +63,7 @@ const (
 	flagFetched
 	flagTombstone
 	flagFull     // The error is store.ErrFull
-	_            // Unused
+	flagHold     // Only in a response with the status OK; requires feature level 10
 	flagReserved // See Call.Reserved
 	flagCorrupt  // The error is store.ErrCorrupt
 	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing.
@@ -237,9 +238,12 @@ const maxErrorText = 200
 // record.
 func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	dst = append(dst, byte(c.Status))
-	dst = wire.AppendU32(dst, uint32(c.Epoch))
+	flags, epochOrHold := byte(0), uint32(c.Epoch)
+	if c.Status == OK && c.Hold != 0 {
+		flags, epochOrHold = flagHold, c.Hold
+	}
+	dst = wire.AppendU32(dst, epochOrHold)
 	dst = wire.AppendU64(dst, uint64(c.HighestBallot))
-	flags := byte(0)
 	if c.Err != nil {
 		if errors.Is(c.Err, store.ErrFull) {
 			flags |= flagFull
@@ -287,7 +291,7 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
 	c.Status = Status(r.U8())
-	epoch := unkai.Epoch(r.U32())
+	epochOrHold := r.U32()
 	highest := unkai.Ballot(r.U64())
 	flags := r.U8()
 	if r.Failed() || c.Status < OK || c.Status > Unknown {
@@ -298,7 +302,11 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	}
 	c.HighestBallot = highest
 	if c.Status == Fenced {
-		c.Epoch = epoch
+		c.Epoch = unkai.Epoch(epochOrHold)
+	}
+	c.Hold = 0
+	if c.Status == OK && flags&flagHold != 0 {
+		c.Hold = epochOrHold
 	}
 	if c.Status == Failed || c.Status == Unknown {
 		text := r.Rest()
