@@ -21,6 +21,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/monitor/activity"
@@ -116,6 +117,7 @@ type Gateway struct {
 	transport *peer.Transport // nil if Config.Network is set
 	health    *health.Monitor
 	watcher   *watch.Watcher // Follows the topology, and sends requests other than key operations
+	holds     *hold.Client
 
 	// router is nil until the cluster is found. gate and clientListener are set before it, so a goroutine
 	// that has loaded a router may use them.
@@ -310,6 +312,13 @@ func (gw *Gateway) openWatcher() error {
 	})
 	gw.health.SetMembers(health.Members{Topology: gw.watcher.Topology, IsAlive: gw.network.IsAlive})
 	watcher.Store(gw.watcher)
+	gw.holds = hold.NewClient(hold.Config{
+		Self:     gw.id,
+		Network:  gw.network,
+		Topology: gw.watcher.View,
+		Peers:    gw.health.Peers,
+		Timeout:  gw.cfg.RequestTimeout,
+	})
 	return nil
 }
 
@@ -356,6 +365,7 @@ func (gw *Gateway) openRouter() {
 		Peers:    gw.health.Peers,
 		Timeout:  gw.cfg.RequestTimeout,
 		Gate:     gw.gate,
+		Holds:    gw.holds,
 		SlowLog:  &gw.slowLog,
 	}))
 }
@@ -422,6 +432,7 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 func (gw *Gateway) openFrontend() {
 	gw.clients = frontend.New(gw.cfg.ConfigureFrontend(gw.cfg.Prefix, frontend.Config{
 		Handler:     gw,
+		Holds:       gw.holds,
 		Flush:       gw.flush,
 		Audit:       gw.recordAudit,
 		OnFailure:   gw.recordFailure,

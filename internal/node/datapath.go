@@ -109,6 +109,7 @@ func (n *instance) openRouter(p *components) {
 		Strong:         p.Limiter.Wrap(p.Coordinator),
 		Eventual:       p.Limiter.Wrap(p.Eventual),
 		OnNamespaceOps: p.KeyCounter.RecordOps,
+		Holds:          n.holdTable,
 		StoredSize:     func(key []byte) int { return n.peekStoredSize(p.Replica, key) },
 		Latencies:      &p.Latencies,
 		OnClientOps:    p.HotKeys.RecordOps,
@@ -124,6 +125,7 @@ func (n *instance) openRouter(p *components) {
 		Peers:    n.health.Peers,
 		Timeout:  n.cfg.RequestTimeout,
 		Gate:     p.Gate,
+		Holds:    n.holds,
 		SlowLog:  &p.SlowLog,
 		Rand:     n.cfg.Rand,
 	})

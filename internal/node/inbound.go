@@ -52,12 +52,14 @@ func (n *instance) admitPeers(p *components) {
 	in.replicas.open(&replica.Server{
 		OnRead:          p.Gate.RecordSmallRequest,
 		Replica:         p.Replica,
+		Holds:           n.holdTable,
 		Hints:           p.Eventual.Hints,
 		OnNewerTopology: n.members.NotifyNewerTopology,
 	})
 	in.reads.open(&replica.Server{
 		OnRead:    p.Gate.RecordSmallRequest,
 		Replica:   p.Replica,
+		Holds:     n.holdTable,
 		Latencies: &p.GatewayReads,
 		OnGatewayRead: func(c *replica.Call) {
 			p.Throttle.RecordClientRead()
@@ -84,7 +86,7 @@ func (n *instance) admitPeers(p *components) {
 //
 //  1. Finish the operations that it coordinates. New ones wait until then. They are then rejected, and peers retry
 //     them on the next replica.
-//  2. Finish the rounds that other nodes have requested for repair.
+//  2. Finish the rounds that other nodes have requested for repair, and let their holds end.
 //  3. Announce the shutdown, after which peers treat this node as down.
 //  4. Wait briefly for peers to close their connections.
 //
@@ -99,6 +101,7 @@ func (n *instance) drainPeers(ctx context.Context) {
 	runWithTimeout(ctx, limit/8, in.operationServer.Drain)
 	in.operationServer.Close()
 	runWithTimeout(ctx, limit/4, n.keys.components.Load().Turns.Close)
+	runWithTimeout(ctx, limit/2, n.holdTable.Drain)
 	in.isOpen.Store(false)
 	in.watchServer.AnnounceShutdown()
 	runWithTimeout(ctx, limit/4, n.members.Heartbeater.AnnounceShutdown)

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/node/status"
@@ -71,6 +72,8 @@ type clusterServices struct {
 	recovery  *recovery.Participant
 	health    *health.Monitor
 	remotes   *replica.Remotes
+	holds     *hold.Client
+	holdTable *hold.Table
 	jobs      *jobs.Operator
 	status    *status.Reporter
 	selfCheck *status.SelfCheck

@@ -45,7 +45,14 @@ func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, e
 	if err := k.cluster.members.CheckServing(); err != nil {
 		return unkai.Page{}, err
 	}
-	return k.components.Load().Lister.ListPage(ctx, q)
+	page, err := k.components.Load().Lister.ListPage(ctx, q)
+	if err == nil {
+		err = k.cluster.holds.AwaitListed(page.Keys)
+	}
+	if err != nil {
+		return unkai.Page{}, err
+	}
+	return page, nil
 }
 
 // EstimateCount estimates the number of keys as listing.Lister does.

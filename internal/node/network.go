@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
@@ -77,6 +78,7 @@ func (n *instance) openNetwork() error {
 	m.ConnectPeers()
 	// A replica call gets less time than its coordinator, which has 3/4 of RequestTimeout.
 	n.remotes = &replica.Remotes{Network: n.clientNetwork(), Peers: n.health.Peers, Timeout: n.cfg.RequestTimeout / 2}
+	n.openHolds()
 	n.openJobs()
 	n.registerHandlers()
 	n.openStatus()
@@ -135,6 +137,23 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 
 		ListHostsToKeep:   n.listHostsToKeep,
 		ListOpenProcesses: func(ctx context.Context) []api.Finding { return n.status.ListOpenProcesses(ctx) },
+	})
+}
+
+// openHolds creates the table of holds, which needs no store, and the client that places them.
+func (n *instance) openHolds() {
+	n.holdTable = hold.NewTable(n.members.View)
+	if top := n.members.Topology(); top != nil && len(top.Nodes) > 1 {
+		n.holdTable.RecordRestart()
+	}
+	n.members.Network().Handle(peer.MsgHold, n.holdTable)
+	n.holds = hold.NewClient(hold.Config{
+		Self:     n.id,
+		Table:    n.holdTable,
+		Network:  n.members.Network(),
+		Topology: n.members.View,
+		Peers:    n.health.Peers,
+		Timeout:  n.cfg.RequestTimeout,
 	})
 }
 

@@ -121,6 +121,9 @@ func (k *keyService) handleProgress(
 	if top == nil || p == nil || top.Epoch < req.Epoch {
 		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)
 	}
+	if k.cluster.holdTable.HasOlderHolds(&top.View) {
+		return nil, errors.New("a pipeline that began before the last change of replicas is still running")
+	}
 	resp := &controller.TransferProgress{
 		Epoch:      top.Epoch,
 		Dropped:    p.Migrator.DroppedBuckets(),

@@ -99,6 +99,7 @@ func (n *instance) newFrontend() *frontend.Server {
 	}
 	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("" /* keyPrefix */, frontend.Config{
 		Handler:     &n.keys,
+		Holds:       n.holds,
 		Flush:       n.keys.flushForClient,
 		Audit:       n.process.events.Record,
 		Stats:       n.status.Stats,

@@ -38,6 +38,7 @@ func (n *instance) close(ctx context.Context) error {
 	n.drainPeers(ctx)
 	n.inbound.close()
 	if n.members != nil {
+		n.holdTable.Close()
 		n.rpc.Close()
 		n.members.CloseHandlers()
 		n.recovery.Records.Close()

@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
@@ -21,6 +22,8 @@ type Dispatcher struct {
 	// OnNamespaceOps, if not nil, receives completed client operations while the cluster has namespaces.
 	OnNamespaceOps func(top *topology.View, ops []unkai.Op)
 
+	// Holds tags the results of clients. It may be nil.
+	Holds *hold.Table
 	// StoredSize returns the size of a key's local record, or 0.
 	StoredSize func(key []byte) int
 	// Latencies measures how long the batches of clients take.
@@ -72,6 +75,9 @@ func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 	d.Dispatch(b)
 	if mayWrite && d.Reclaim != nil {
 		d.retryAfterReclaim(b, first)
+	}
+	if !d.Holds.IsEmpty() {
+		d.tagResults(b.Ops[first:], b.Results[first:])
 	}
 	took := d.Latencies.End(timer)
 	if took >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {

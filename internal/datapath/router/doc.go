@@ -13,6 +13,9 @@
 //  5. Hold the results behind an operation whose value exceeded its quota. Reserve its size, and
 //     repeat it (read_quota.go).
 //
+// A hold covers these steps for writes that must become visible in order, and a result that reveals another
+// pipeline's write waits for that pipeline (order.go).
+//
 // # Terms
 //
 //   - An operation is pending while it has no result in unkai.Batch.Results.

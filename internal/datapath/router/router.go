@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 )
@@ -56,6 +57,8 @@ type Config struct {
 	Timeout time.Duration
 	// Gate admits the batches. If it is nil, the router creates one.
 	Gate *admission.Gate
+	// Holds orders the writes of a batch (order.go). If it is nil, they have no order.
+	Holds *hold.Client
 	// SlowLog, if set, receives slow operations that their coordinator did not log.
 	SlowLog *activity.SlowLog
 	// Rand, if not nil, replaces the random number generator.
@@ -122,10 +125,10 @@ func (r *Router) Do(b *unkai.Batch) {
 		memberKeys = addressGroups(top, b.Ops[first:])
 	}
 	if sender, ok := b.Sender.(admission.Sender); ok {
-		r.admitBatch(sender.Admission(), b)
+		r.runInOrder(sender.Admission(), b)
 	} else {
 		c := r.clients.Get().(*admission.Client)
-		r.admitBatch(c, b)
+		r.runInOrder(c, b)
 		c.Reset()
 		r.clients.Put(c)
 	}
@@ -136,8 +139,9 @@ func (r *Router) Do(b *unkai.Batch) {
 // During a lasting overload, the client then gets the rejection instead of waiting indefinitely.
 const maxRequeues = 2
 
-// admitBatch runs slices of b as the gate admits them, until the first pending operation has a result.
-func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
+// admitBatch runs slices of b as the gate admits them, until the first pending operation has a result. It returns the
+// holds that it has placed.
+func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.Hold) {
 	gate := r.cfg.Gate
 	first, values := len(b.Results), b.Values
 	for requeues := 0; len(b.Results) == first; {
@@ -145,7 +149,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 			requeues++
 			if requeues > maxRequeues {
 				b.Reject(b.Held[0].Err)
-				return
+				return holds
 			}
 		}
 		// This pass covers the first n held results, and their repeated operations need bytes of memory.
@@ -153,19 +157,35 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 		n, bytes := planRepetition(b.Held, cmp.Or(b.Room, window))
 		if !gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout())) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)
-			return
+			return holds
 		}
 		var repeated []int
+		var err error
 		gate.Clients.Run(c, b, 0 /* age */, func(b *unkai.Batch) {
+			if b.OnAdmit != nil {
+				err = b.OnAdmit()
+			}
+			if err != nil {
+				return
+			}
 			resetOps(b)
 			top := r.cfg.Topology()
 			if n > 0 {
-				repeated = r.repeatOps(top, c, b, min(n, len(b.Ops)-first), bytes)
+				b.Ops = b.Ops[:min(first+n, len(b.Ops))]
+			}
+			if h := r.placeHold(top, b); h != nil {
+				holds = append(holds, h)
+			}
+			if n > 0 {
+				repeated = r.repeatOps(top, c, b, len(b.Ops)-first, bytes)
 			} else {
 				r.runWithinQuotas(top, c, b)
 				holdResults(b, first)
 			}
 		})
+		if err != nil {
+			b.Reject(err)
+		}
 		if repeated != nil {
 			releaseResults(b, func(i int) bool { return slices.Contains(repeated, i) })
 		}
@@ -174,6 +194,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 		}
 		c.HoldValues(len(b.Values) - len(values) + b.HeldBytes())
 	}
+	return holds
 }
 
 func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }

@@ -333,7 +333,8 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 		dst = wire.AppendBytes(dst, []byte(text[:min(len(text), maxErrorText)]))
 	}
 	dst = wire.AppendBytes(dst, res.Item.Value)
-	numbers := [...]uint64{res.Item.CAS, uint64(res.Item.Flags), uint64(res.Size), number, uint64(res.Accessed)}
+	flagsAndHold := uint64(res.Item.Flags) | uint64(res.Hold)<<32 // Releases before 0.9.0 ignore the hold
+	numbers := [...]uint64{res.Item.CAS, flagsAndHold, uint64(res.Size), number, uint64(res.Accessed)}
 	for _, n := range numbers {
 		dst = binary.AppendUvarint(dst, n)
 	}
@@ -392,7 +393,8 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	}
 	res.Item.Value = r.Bytes()
 	res.Item.CAS = r.Uvarint()
-	res.Item.Flags = uint32(r.Uvarint())
+	flagsAndHold := r.Uvarint()
+	res.Item.Flags, res.Hold = uint32(flagsAndHold), uint32(flagsAndHold>>32)
 	res.Size = int(r.Uvarint())
 	res.Number = r.Uvarint()
 	res.Accessed = uint32(r.Uvarint())

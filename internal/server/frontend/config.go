@@ -10,6 +10,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/routes"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 )
@@ -42,6 +43,8 @@ type Lister interface {
 // Config configures a Server. Handler, Flush, Stats and Now are required.
 type Config struct {
 	Handler Handler
+	// Holds orders the writes that a protocol runs in several batches. It may be nil.
+	Holds *hold.Client
 	// IsDistant, if set, reports whether a batch of reads that starts with key waits for another data
 	// center. Such a batch may have up to 1,024 operations instead of 128.
 	IsDistant func(key []byte) bool

@@ -1,6 +1,10 @@
 package frontend
 
-import "time"
+import (
+	"time"
+
+	"unkai"
+)
 
 // MaxReplyDelay is how long finished replies wait for the later requests of their pipeline.
 const MaxReplyDelay = 10 * time.Millisecond
@@ -19,6 +23,10 @@ type execState struct {
 // if the connection must close.
 func (c *Conn) Execute(reply func(i int)) bool {
 	c.Batch.Sender = c
+	c.Batch.Order = unkai.InOrder
+	if c.IsUnordered {
+		c.Batch.Order = unkai.Unordered
+	}
 	// The handler may complete only some operations per call, to bound the memory for values.
 	for next := len(c.Batch.Results); next < len(c.Batch.Ops); {
 		c.freeReplyBuffers() // HasEnded reports a failed write
@@ -80,6 +88,11 @@ func (c *Conn) HasEnded() bool {
 	}
 	return hasEnded
 }
+
+// MayReleaseLock reports whether each delete, cas or script of the connection must wait for all earlier writes.
+//
+// COMPAT(0.8.0): Until the upgrade is finished, nothing else keeps the release of a lock behind the writes before it.
+func (c *Conn) MayReleaseLock() bool { return c.HasAdded && !c.s.cfg.Holds.IsEnabled() }
 
 // RunCommand runs a command that calls into the node. A panic in it ends the process.
 func (c *Conn) RunCommand(command func()) {

@@ -33,14 +33,13 @@ type conn struct {
 	*workspace    // nil while waiting for input
 	s             *server
 	protocol      protocol
-	extended      bool          // The client has sent "extensions on"
-	login         loginState    // See auth.go
-	afterSASL     bool          // The next request chooses the protocol, so that text clients can log in with SASL
-	isLongBatch   bool          // The current batch counts in server.longBatches
-	scanned       int           // Length of the prefix of the input known to have no newline
-	noMemoryReply request       // Sent if the buffer cannot grow to Need; if quiet, the connection closes
-	pendingGet    keyList       // A multi-key get that continues in the next batch
-	stages        stageSplitter // See order.go
+	extended      bool       // The client has sent "extensions on"
+	login         loginState // See auth.go
+	afterSASL     bool       // The next request chooses the protocol, so that text clients can log in with SASL
+	isLongBatch   bool       // The current batch counts in server.longBatches
+	scanned       int        // Length of the prefix of the input known to have no newline
+	noMemoryReply request    // Sent if the buffer cannot grow to Need; if quiet, the connection closes
+	pendingGet    keyList    // A multi-key get that continues in the next batch
 }
 
 // workspace holds the state of a batch. It is pooled, so that an idle connection has none.

@@ -8,14 +8,13 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// The handler runs the operations of a batch concurrently, and orders only those on one key. A lock needs more: its
-// release must not overtake the writes that it protects. A connection therefore divides its batch into stages, and
-// runs one stage at a time. docs/CONSISTENCY.md states the rule. A lock here is a key that a client creates with
-// add, and releases with delete or cas. An extended connection has no stages.
+// The handler makes the writes of a batch visible in order, but runs them concurrently. A lock needs two more things.
+// The reads that it protects must follow its acquisition, and its release must not start before the other writes have
+// a result. A connection therefore divides its batch into stages, and runs one stage at a time. An extended connection
+// has no stages.
 
 // orderClass is a set of commands, with one bit for each class. Consecutive operations of one class share a
-// stage, unless one may release a lock. A command is conditional if its effect depends on the stored item, as
-// with add, cas and incr.
+// stage. A command is conditional if its effect depends on the stored item, as with add, cas and incr.
 type orderClass uint32
 
 const (
@@ -53,19 +52,15 @@ func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
 	return class, writeClasses &^ class
 }
 
-// stageSplitter divides the batches of one connection into stages.
-type stageSplitter struct {
-	locks frontend.RecentLocks // The keys of the last four adds, which may be locks
-}
-
 // findStageEnd returns how many of ops may run concurrently. The caller must run them all.
-func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
+func (c *conn) findStageEnd(ops []unkai.Op) int {
 	var running orderClass // The classes in the stage so far
 	hasOneKey := true      // The handler then keeps the order itself
 	for i := range ops {
 		op := &ops[i]
 		class, waitsFor := classifyOp(op)
-		if running&class != 0 && s.mayReleaseLock(op, class) {
+		isDeleteOrCAS := class == classDelete || (op.Compare && op.Kind != unkai.Get)
+		if isDeleteOrCAS && c.MayReleaseLock() { // COMPAT(0.8.0)
 			waitsFor = writeClasses
 		}
 		hasOneKey = hasOneKey && bytes.Equal(op.Key, ops[0].Key)
@@ -73,17 +68,9 @@ func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
 			return i
 		}
 		running |= class
-		if op.Kind == unkai.Add {
-			s.locks.Add(op.Key)
-		}
+		c.HasAdded = c.HasAdded || op.Kind == unkai.Add
 	}
 	return len(ops)
-}
-
-func (s *stageSplitter) mayReleaseLock(op *unkai.Op, class orderClass) bool {
-	isCAS := op.Compare && op.Kind != unkai.Get
-	isRelease := class == classDelete || isCAS
-	return isRelease && s.locks.MayContain(op.Key)
 }
 
 // executeStages is frontend.Conn.Execute, one stage at a time.
@@ -91,6 +78,7 @@ func (s *stageSplitter) mayReleaseLock(op *unkai.Op, class orderClass) bool {
 func (c *conn) executeStages(reply func(i int)) bool {
 	ops := c.Batch.Ops
 	// A cluster-aware client shares a connection among callers that each wait for their replies.
+	c.IsUnordered = c.extended
 	if c.extended || len(ops) == 0 {
 		return c.Execute(reply)
 	}
@@ -105,7 +93,7 @@ func (c *conn) executeStages(reply func(i int)) bool {
 		if end > 0 {
 			flushedAt = c.flushIfDelayed(flushedAt)
 		}
-		end += c.stages.findStageEnd(ops[end:])
+		end += c.findStageEnd(ops[end:])
 		c.Batch.Ops = ops[:end] // Execute skips the operations that already have results
 		ok = c.Execute(reply)
 	}

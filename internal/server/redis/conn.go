@@ -36,8 +36,6 @@ type conn struct {
 	parser resp.Parser
 	multi  *transaction // nil outside MULTI
 	watch  *watch       // nil without WATCH
-	// locks holds the last keys of SET NX. A delete that releases such a lock waits for earlier pipelined deletes.
-	locks frontend.RecentLocks
 
 	fixedRole fixedRole // Master or replica, as reported to StackExchange.Redis (multiplexer.go)
 }

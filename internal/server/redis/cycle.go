@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/resp"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/server/frontend"
 )
 
@@ -37,6 +38,7 @@ type cycleBatches struct {
 func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 	b := qs.batches.Get().(*cycleBatches)
 	b.reads.Sender = sender
+	b.reads.Order, b.writes.Order = unkai.CallerOrdered, unkai.CallerOrdered
 	start := time.Now()
 	for _, q := range running {
 		q.cycleStart = start
@@ -86,6 +88,7 @@ var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBuffe
 // prepareWrite applies q's procedures to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *unkai.Op, read *unkai.Result) {
+	q.hold = read.Hold
 	rec, err := qs.loadRecord(op, &read.Item, qs.shared.MaxValueLen)
 	if err != nil {
 		q.failProcedures(len(q.procedures), &unkai.Result{Status: unkai.Failed, Err: err})
@@ -133,6 +136,7 @@ func (qs *queues) commit(b *cycleBatches) {
 		qs.shared.Handler.Do(&b.writes)
 	}
 	for i, q := range b.writers {
+		q.hold = hold.Merge(q.hold, b.writes.Results[i].Hold)
 		switch res := &b.writes.Results[i]; {
 		case res.Status == expectedStatus(&b.writes.Ops[i]):
 			q.finish(q.applied)

@@ -8,10 +8,11 @@ import (
 	"unkai"
 )
 
-// The data path orders only the operations on one key. A lock needs more: the requests that it protects
-// must follow its acquisition and precede its release. A connection therefore runs its steps in stages,
-// one at a time. The steps of a stage run concurrently and can share an fsync. They either use one record, or
-// are all of one kind.
+// Writes that run together become visible in order (package hold). A lock needs two more things. The requests that it
+// protects must follow its acquisition, and its release must not start before they have a result. A connection
+// therefore runs its steps in stages, one at a time. The steps of a stage run concurrently and can share an fsync. They
+// either use one record, or are all of one kind. A stage has no write operations beside procedures on other records,
+// because these run first.
 //
 // The locks are those of applications, which take one with SET NX.
 
@@ -19,7 +20,7 @@ import (
 // Fast stages therefore share one write to the socket.
 const maxReplyDelay = time.Millisecond
 
-// stepKind identifies the steps that may overtake each other. The zero value stands for the operations that
+// stepKind identifies the steps that may run concurrently. The zero value stands for the operations that
 // read, or that change a value or TTL unconditionally.
 type stepKind struct {
 	op        unkai.Kind // Of a delete or a conditional operation
@@ -65,16 +66,11 @@ func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
 }
 
 // joinStage reports whether a step may run together with the pending ones. Otherwise the caller must call
-// startStage. c.locks holds the last keys that the connection tried to create with SET NX. A step that may remove
-// one of them counts as another kind, so that the release of a lock waits for the pending steps on other keys.
-// c.locks is a [frontend.RecentLocks], and so holds only a few keys. The release of an older lock can run
-// concurrently with steps of the same kind.
+// startStage.
 func (c *conn) joinStage(key []byte, kind stepKind) bool {
-	if kind.op == unkai.Add {
-		c.locks.Add(key)
-	}
+	c.HasAdded = c.HasAdded || kind.op == unkai.Add
 	mayRemove := kind.op == unkai.Delete || kind.procedure != nil
-	return c.stage.add(key, kind, mayRemove && c.locks.MayContain(key))
+	return c.stage.add(key, kind, mayRemove && c.MayReleaseLock()) // COMPAT(0.8.0)
 }
 
 // joinStageWithOp is joinStage for an operation. An EXPIRE counts as a part of the preceding command on

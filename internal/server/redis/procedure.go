@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/server/frontend"
 )
 
@@ -86,6 +87,7 @@ type procedure struct {
 	waited    time.Duration // Until its latest cycle, and for the earlier procedures of that cycle
 	ran       time.Duration // In its latest cycle
 	memory    reservation   // For the reply
+	hold      hold.Tag      // Of the holds that the reply must wait for
 	outcome
 }
 

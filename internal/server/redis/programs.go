@@ -37,10 +37,15 @@ type programBatch struct {
 
 var programBatches = sync.Pool{New: func() any { return new(programBatch) }}
 
-// runProcedures returns when all procedures have an outcome.
-func (s *Server) runProcedures(sender unkai.BatchSender, procedures []*procedure) {
+// runProcedures returns when all procedures have an outcome, or when h has failed and none has had an effect. h may be
+// nil.
+func (s *Server) runProcedures(sender unkai.BatchSender, procedures []*procedure, h *stageHold) {
 	b := programBatches.Get().(*programBatch)
 	b.Sender = sender
+	b.Order = unkai.CallerOrdered
+	if h != nil {
+		b.OnAdmit = h.place
+	}
 	b.groupByKey(procedures)
 	b.programs = slices.DeleteFunc(b.programs, func(p program) bool {
 		needsQueue := !s.canRunInRound(p.procedures)
@@ -52,10 +57,11 @@ func (s *Server) runProcedures(sender unkai.BatchSender, procedures []*procedure
 	for len(b.programs) > 0 {
 		s.sendPrograms(b)
 	}
-	if len(b.queued) > 0 {
+	if len(b.queued) > 0 && h.place() == nil {
 		s.queues.run(sender, b.queued)
 	}
 	b.Sender = nil
+	b.OnAdmit = nil
 	b.queued = nil
 	if cap(b.encoded)+cap(b.Values) <= maxProgramBatch {
 		programBatches.Put(b)
@@ -165,6 +171,7 @@ func (s *Server) readOutput(res *unkai.Result, sent []*procedure) int {
 	}
 	for _, proc := range sent[:n] {
 		proc.logged = res.Noted
+		proc.hold = res.Hold
 		proc.memory.bytes = sizeOf(proc.reply)
 		proc.budget.Add(proc.memory.charged())
 	}

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
 )
@@ -43,6 +44,7 @@ type queue struct {
 	procedures []*procedure // They precede arrived
 	applied    int          // The first procedures, whose outcome depends on the running commit
 	cycleStart time.Time
+	hold       hold.Tag // Of the cycle's read and write
 }
 
 func newQueues(front *frontend.Server, cfg Config) *queues {
@@ -160,6 +162,7 @@ func (q *queue) hasSeveralSenders() bool {
 // finish returns the first n procedures to their connections.
 func (q *queue) finish(n int) {
 	for _, proc := range q.procedures[:n] {
+		proc.hold = q.hold
 		proc.done.Done()
 	}
 	clear(q.procedures[:n])

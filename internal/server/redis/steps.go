@@ -118,8 +118,7 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	op := c.Batch.Add()
 	plan, failure := c.planCommand(op, cmd, args)
 	id := c.s.recordID(op.Key)
-	isInStage := (plan == planOp || plan == planTouchProcedure) && c.joinStageWithOp(id, op)
-	if plan == planOp && isInStage {
+	if plan == planOp && c.joinStageWithOp(id, op) {
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 		return
 	}
@@ -134,10 +133,12 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 		*c.Batch.Add() = planned
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 	case planTouchProcedure:
-		if !isInStage {
-			c.startStage(id, stepKind{})
+		proc := newProcedure(id, call{cmd: cmd, args: args, db: c.db})
+		if len(c.procedures) > 0 && bytes.Equal(id, c.stage.lastKey) { // See joinStageWithOp
+			c.appendProcedure(proc)
+		} else {
+			c.addProcedure(proc)
 		}
-		c.appendProcedure(newProcedure(id, call{cmd: cmd, args: args, db: c.db}))
 	case planProcedure:
 		c.addProcedure(newProcedure(id, call{cmd: cmd, args: args, db: c.db}))
 	}
@@ -176,7 +177,7 @@ func (c *conn) runSteps() {
 			}
 		}
 		start := c.s.front.Uptime()
-		c.RunCommand(func() { c.s.runProcedures(c.Conn, c.procedures) })
+		c.RunCommand(func() { c.s.runInOrder(c.Conn, c.procedures) })
 		c.countProcedures(c.s.front.Uptime() - start)
 	}
 	pending := c.deliverFinished(c.steps)

@@ -1,0 +1,116 @@
+package router_test
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/hold"
+	"unkai/internal/datapath/router"
+	"unkai/internal/test/peertest"
+)
+
+// addHolds gives a gateway's router three nodes with tables.
+func addHolds(t *testing.T, cfg *router.Config) (tables []*hold.Table, network *peertest.Network) {
+	top := *cfg.Topology()
+	top.RaisedLevel = topology.MaxFeatureLevel
+	view := func() *topology.View { return &top }
+	network = peertest.New(peertest.Node{}, 1, 2, 3)
+	for _, node := range network.Nodes {
+		tables = append(tables, hold.NewTable(view))
+		node.Serve = tables[len(tables)-1].Serve
+	}
+	cfg.Holds = hold.NewClient(hold.Config{Self: cfg.Self, Network: network, Topology: view, Timeout: time.Hour})
+	if !cfg.Holds.IsEnabled() {
+		t.Fatal("holds are disabled")
+	}
+	return tables, network
+}
+
+// Between two calls, a connection may wait for a client that reads nothing. No hold remains then, and so the writes
+// that have run must be the first ones, whichever were deferred. The same applies if no hold can be placed.
+func TestNoWriteIsOvertakenBetweenCalls(t *testing.T) {
+	const keys, largeValue = 40, 60_000
+	for seed := range uint64(40) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		c := &mapCoordinator{values: map[string][]byte{}}
+		want := map[string][]byte{}
+		for i := range keys {
+			key, size := fmt.Sprint("k", i), rng.IntN(2)*largeValue
+			c.values[key], want[key] = make([]byte, size), make([]byte, size)
+		}
+		cfg := newGatewayConfig(t, c)
+		tables, network := addHolds(t, &cfg)
+		if seed%4 == 0 {
+			network.Nodes[1].Serve, network.Nodes[2].Serve = nil, nil
+		}
+		rt := router.New(cfg)
+		b := &unkai.Batch{Order: unkai.InOrder, Room: 1000}
+		for i := range 60 {
+			op := b.Add()
+			op.Key = fmt.Append(nil, "k", rng.IntN(keys))
+			if rng.IntN(3) > 0 {
+				op.Kind, op.Value = unkai.Append, fmt.Appendf(nil, "<%d>", i)
+			}
+		}
+		for next := 0; next < len(b.Ops); b.Values = b.Values[:0] {
+			rt.Do(b)
+			for ; next < len(b.Results); next++ {
+				op, res := &b.Ops[next], &b.Results[next]
+				key := string(op.Key)
+				want[key] = append(want[key], op.Value...)
+				if res.Err != nil || (op.Kind == unkai.Get && !bytes.Equal(res.Item.Value, want[key])) {
+					t.Fatalf("seed %d: operation %d returned %d bytes: %v", seed, next, len(res.Item.Value), res.Err)
+				}
+			}
+			for _, table := range tables {
+				if !table.IsEmpty() {
+					t.Fatalf("seed %d: a hold remains", seed)
+				}
+			}
+			expectWritesInOrder(t, c, b.Ops)
+		}
+	}
+}
+
+func expectWritesInOrder(t *testing.T, c *mapCoordinator, ops []unkai.Op) {
+	t.Helper()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	firstMissing := -1
+	for i, op := range ops {
+		switch hasRun := bytes.Contains(c.values[string(op.Key)], op.Value); {
+		case op.Kind != unkai.Append:
+		case hasRun && firstMissing >= 0:
+			t.Fatalf("write %d has overtaken write %d", i, firstMissing)
+		case !hasRun && firstMissing < 0:
+			firstMissing = i
+		}
+	}
+}
+
+// A write whose hold the replicas cannot confirm is in doubt, although it has taken effect.
+func TestWritesOfBrokenHoldAreInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newGatewayConfig(t, &mapCoordinator{values: map[string][]byte{}, delay: time.Second})
+		tables, _ := addHolds(t, &cfg)
+		time.AfterFunc(time.Millisecond, func() {
+			tables[0].Close()
+			tables[1].Close()
+		})
+		b := &unkai.Batch{Order: unkai.InOrder, Ops: []unkai.Op{
+			{Kind: unkai.Set, Key: []byte("a")}, {Kind: unkai.Set, Key: []byte("b")}, {Key: []byte("c")},
+		}}
+		router.New(cfg).Do(b)
+		for i, want := range []unkai.Status{unkai.InDoubt, unkai.InDoubt, unkai.OK} {
+			if got := b.Results[i]; got.Status != want {
+				t.Errorf("operation %d has the status %d, want %d: %v", i, got.Status, want, got.Err)
+			}
+		}
+	})
+}

@@ -1,0 +1,202 @@
+package router
+
+import (
+	"bytes"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
+	"unkai/internal/datapath/hold"
+)
+
+// This file makes the writes of a batch with unkai.InOrder become visible in order; see package hold. A hold begins
+// after admission, so that no reader waits for a queued batch. It ends before Router.Do returns, because the caller
+// may then wait for its client.
+
+// runInOrder completes at least one pending operation of b.
+func (r *Router) runInOrder(c *admission.Client, b *unkai.Batch) {
+	first, values := len(b.Results), len(b.Values)
+	holds := r.admitBatch(c, b)
+	if len(holds) > 0 && len(b.Held) > 0 {
+		r.repeatOvertaken(c, b, values)
+	}
+	for _, h := range holds {
+		r.releaseHold(h, b, first)
+	}
+	if b.Order != unkai.CallerOrdered {
+		r.awaitHolds(b, first)
+	}
+}
+
+// isTouchingRead reports whether op is a read that changes at most the TTL or the right to recache. Such reads have
+// no order among themselves, because any number of their values may wait for memory.
+func isTouchingRead(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.Vivify }
+
+// isPendingWrite reports whether the ith pending operation of b is a write that has yet to run.
+func isPendingWrite(b *unkai.Batch, i int) bool {
+	return !command.IsReadOnly(&b.Ops[len(b.Results)+i]) && (i >= len(b.Held) || mustRepeat(b.Held[i]))
+}
+
+// needsHold reports whether the pending writes of b must be ordered, and have more than one key.
+func needsHold(b *unkai.Batch) bool {
+	ops := b.Ops[len(b.Results):]
+	if b.Order != unkai.InOrder || len(ops) == 1 {
+		return false
+	}
+	var firstKey []byte
+	hasSeveralKeys, hasOrder := false, false
+	for i := 0; i < len(ops) && (!hasSeveralKeys || !hasOrder); i++ {
+		if !isPendingWrite(b, i) {
+			continue
+		}
+		if firstKey == nil {
+			firstKey = ops[i].Key
+		}
+		hasSeveralKeys = hasSeveralKeys || !bytes.Equal(ops[i].Key, firstKey)
+		hasOrder = hasOrder || !isTouchingRead(&ops[i])
+	}
+	return hasSeveralKeys && hasOrder
+}
+
+// placeHold returns a hold on the pending writes of b, or nil if they need none. It ends b.Ops before the first write
+// that is not held, unless that is the first write of all.
+func (r *Router) placeHold(top *topology.View, b *unkai.Batch) *hold.Hold {
+	if !needsHold(b) || !r.cfg.Holds.IsEnabled() {
+		return nil
+	}
+	ops := b.Ops[len(b.Results):]
+	keys := make([]hold.Key, 0, len(ops))
+	for i := range ops {
+		if isPendingWrite(b, i) {
+			keys = append(keys, hold.Locate(top, ops[i].Key, &ops[i].Placement))
+		}
+	}
+	h, held := r.cfg.Holds.Place(top, keys)
+	for i, writes := 0, 0; held < len(keys) && i < len(ops); i++ {
+		if isPendingWrite(b, i) {
+			writes++
+		}
+		if writes > max(held, 1) {
+			b.Ops = b.Ops[:len(b.Results)+i]
+			break
+		}
+	}
+	return h
+}
+
+// findOvertaken returns the indexes of the held results that must be repeated before their hold ends. They are the
+// writes that precede a write which has run, and the earlier operations on their keys.
+func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
+	keys := map[string]bool{}
+	precedesWrite, precedesTouch := false, false
+	for i, res := range slices.Backward(held) {
+		op := &ops[i]
+		isWrite := !command.IsReadOnly(op)
+		isOvertaken := isWrite && (precedesWrite || (precedesTouch && !isTouchingRead(op)))
+		switch {
+		case mustRepeat(res) && (isOvertaken || keys[string(op.Key)]):
+			keys[string(op.Key)] = true
+			indexes = append(indexes, i)
+		case res.Status == unkai.Failed:
+			continue
+		}
+		precedesTouch = precedesTouch || isWrite
+		precedesWrite = precedesWrite || (isWrite && !isTouchingRead(op))
+	}
+	slices.Reverse(indexes)
+	return indexes
+}
+
+// repeatOvertaken completes the operations of findOvertaken. The client cannot take their values in the meantime, so
+// they fail once those fill a quarter of the account. This call's values begin at b.Values[values].
+func (r *Router) repeatOvertaken(c *admission.Client, b *unkai.Batch, values int) {
+	ops := b.Ops[len(b.Results):]
+	indexes := findOvertaken(ops, b.Held)
+	rest := unkai.Batch{Order: unkai.CallerOrdered, Sender: b.Sender}
+	for _, i := range indexes {
+		rest.Ops = append(rest.Ops, ops[i])
+		rest.Held = append(rest.Held, b.Held[i])
+	}
+	restClient := r.clients.Get().(*admission.Client)
+	for next := 0; next < len(rest.Ops); {
+		if int64(b.HeldBytes()) > r.cfg.Gate.Memory.Size()/4 {
+			r.cfg.Gate.Clients.Reject(&rest, admission.ErrNoMemory)
+		} else {
+			r.admitBatch(restClient, &rest)
+		}
+		for ; next < len(rest.Results); next++ {
+			b.Held[indexes[next]] = rest.Results[next]
+			copyValues(&b.Held[indexes[next]], bytes.Clone)
+		}
+		rest.Values = rest.Values[:0]
+		c.HoldValues(len(b.Values) - values + b.HeldBytes())
+	}
+	restClient.Reset()
+	r.clients.Put(restClient)
+	releaseResults(b, func(int) bool { return false })
+}
+
+// resultOf returns the result of operation i, which may be held.
+func resultOf(b *unkai.Batch, i int) *unkai.Result {
+	if i < len(b.Results) {
+		return &b.Results[i]
+	}
+	return &b.Held[i-len(b.Results)]
+}
+
+// releaseHold ends a hold on the operations from index first on.
+func (r *Router) releaseHold(h *hold.Hold, b *unkai.Batch, first int) {
+	isIntact, tag := h.Release(), h.Tag()
+	for i := first; i < len(b.Results)+len(b.Held); i++ {
+		op, res := &b.Ops[i], resultOf(b, i)
+		if res.Hold == tag {
+			res.Hold = 0
+		}
+		if isIntact || res.Err != nil || command.IsReadOnly(op) {
+			continue
+		}
+		if !r.cfg.Topology().Locate(op).IsEventual {
+			*res = unkai.Result{Status: unkai.InDoubt, Err: hold.ErrBroken}
+		}
+	}
+}
+
+// awaitHolds delays the results from index first on that may reveal a held write.
+func (r *Router) awaitHolds(b *unkai.Batch, first int) {
+	var indexes []int
+	for i := first; i < len(b.Results)+len(b.Held); i++ {
+		res := resultOf(b, i)
+		if res.Hold != 0 && res.Err == nil && !command.IsPlainSet(&b.Ops[i]) {
+			indexes = append(indexes, i)
+		}
+		res.Hold = 0
+	}
+	if len(indexes) == 0 || r.cfg.Holds == nil {
+		return
+	}
+	top := r.cfg.Topology()
+	keys := make([]hold.Key, len(indexes))
+	for k, i := range indexes {
+		keys[k] = hold.Locate(top, b.Ops[i].Key, &b.Ops[i].Placement)
+	}
+	r.cfg.Holds.Await(top, keys, func(k int) {
+		res := resultOf(b, indexes[k])
+		*res = unkai.Result{Status: unkai.InDoubt, Err: hold.ErrHeld}
+		if command.IsReadOnly(&b.Ops[indexes[k]]) {
+			res.Status = unkai.Failed
+		}
+	})
+}
+
+// tagResults adds this node's holds to results. The coordinator has added those of the other replicas.
+func (d *Dispatcher) tagResults(ops []unkai.Op, results []unkai.Result) {
+	top := d.Topology()
+	for i := range results {
+		if op := &ops[i]; !command.IsPlainSet(op) { // Its result reveals nothing
+			top.Locate(op)
+			results[i].Hold = hold.Merge(results[i].Hold, d.Holds.Lookup(op.Placement.Hash))
+		}
+	}
+}
