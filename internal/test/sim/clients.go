@@ -128,7 +128,11 @@ func (sim *Simulation) runClients(d time.Duration) {
 			clients.Go(func() { sim.runCartClient(ctx, i) })
 		}
 	}
-	if len(sim.gatewayPorts) > 0 {
+	if len(sim.gatewayPorts) > 0 && sim.cfg.Pipelines {
+		for i := range numPipelineWriters {
+			clients.Go(func() { sim.runPipelineWriter(ctx, i) })
+		}
+	} else if len(sim.gatewayPorts) > 0 {
 		for i := range numPortClients {
 			clients.Go(func() { sim.runPortClient(ctx, i) })
 		}

@@ -246,9 +246,9 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 	if e.sim.cfg.LargeCluster && !e.sim.canReach(e, q.to) {
 		e.sim.bus.scheduleAfter(e.sim.detectionDelay(), &event{name: "update link", from: e.id, to: q.to, do: func() { e.sim.updateLink(e, q.to) }})
 	}
-	// Never duplicate client operations: they are not idempotent, and a real connection does not
+	// Never duplicate client operations or holds: they are not idempotent, and a real connection does not
 	// repeat them.
-	if ev.kind != peer.MsgOperations && e.sim.chancePerMille(e.sim.network.Duplicate) {
+	if ev.kind != peer.MsgOperations && ev.kind != peer.MsgHold && e.sim.chancePerMille(e.sim.network.Duplicate) {
 		copied := *ev
 		copied.name, copied.do = "duplicate", arrive(false)
 		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, q.to)+time.Duration(e.sim.bus.rng.IntN(int(2*time.Second))), &copied)

@@ -24,6 +24,8 @@ type plantedBug struct {
 	args     []string // Test flags that select the simulation
 }
 
+var pipelinesRun = []string{"-test.run", "^TestPipelinesKeepOrder$"}
+
 var clearRun = []string{"-test.run", "TestClearPrefix"}
 
 var (
@@ -67,6 +69,26 @@ var plantedBugs = []plantedBug{
 		"	if c.extended ||",
 		"	if PLANTED || c.extended ||",
 	}}, []string{"-test.run", "^TestLocksProtectUpdates$"}},
+	{"the writes of a pipeline overlap without a hold", 5, []edit{{
+		"internal/datapath/router/order.go",
+		"	if !needsHold(b) ||",
+		"	if PLANTED || !needsHold(b) ||",
+	}}, pipelinesRun},
+	{"the scripts of a pipeline overlap without a hold", 5, []edit{{
+		"internal/server/redis/holds.go",
+		"	if len(procedures) == 1 ||",
+		"	if PLANTED || len(procedures) == 1 ||",
+	}}, pipelinesRun},
+	{"a read ignores the holds of other nodes", 5, []edit{{
+		"internal/datapath/coordinator/quorum_call.go",
+		"	if req.Status == replica.OK {",
+		"	if !PLANTED && req.Status == replica.OK {",
+	}}, pipelinesRun},
+	{"a pipeline waits for others before it releases its hold", 5, []edit{{
+		"internal/datapath/router/order.go",
+		"	for _, h := range holds {",
+		"	if PLANTED && b.Order == unkai.InOrder {\n		r.awaitHolds(b, first)\n	}\n	for _, h := range holds {",
+	}}, pipelinesRun},
 	{"a write is acknowledged by W-1 replicas", 20, []edit{{
 		"internal/core/round/accept.go",
 		"case t.isAccepted(t.ok):",

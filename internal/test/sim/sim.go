@@ -70,6 +70,8 @@ type Config struct {
 	Ports bool
 	// Groups makes the clients of the ports use keys with hash tags (groups.go). It requires Ports.
 	Groups bool
+	// Pipelines replaces the clients of the ports with those of pipelines.go. It requires Ports.
+	Pipelines bool
 	// PlannedWork replaces the random faults with graceful restarts and an upgrade. It requires Ports.
 	PlannedWork bool
 	// Degraded, if set, replaces the random faults and the operator with slow nodes that stay slow.
