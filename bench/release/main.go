@@ -39,7 +39,8 @@ type row struct {
 }
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
-	only := f.String("only", "single,cluster,web1,web3,touch,fairness,etcd,device,overwrite,scaling,idle",
+	only := f.String("only", "single,cluster,web1,web3,touch,pipelines1,pipelines3,counters1,counters3,"+
+		"fairness,etcd,device,overwrite,scaling,idle",
 		"comma-separated groups of rows to measure")
 	f.StringVar(&b.oldPath, "old", "", "path of the binary to compare with; by default the last release is built")
 	f.IntVar(&b.Keys, "keys", 100_000, "number of keys in memory; web uses a fifth, touch and etcd a twentieth")
