@@ -49,8 +49,14 @@ func TestOversizedSetRemovesCachedValue(t *testing.T) {
 		for request, isRemoved := range map[string]bool{
 			"SET KEY BIG": true, "SET KEY BIG EX 60": true, "SET KEY BIG XX GET": true, "SETEX KEY 60 BIG": true,
 			"PSETEX KEY 60000 BIG": true, "GETSET KEY BIG": true, "MSET other BIG KEY v": true,
-			"MULTI; SET KEY BIG; EXEC": true,
-			"SET KEY BIG EX 60 NX":     false, "SETNX KEY BIG": false, "APPEND KEY BIG": false,
+			"MULTI; SET KEY BIG; EXEC":                                                             true,
+			"EVAL return(redis.call('set',KEYS[1],ARGV[1])) 1 KEY BIG":                             true,
+			"EVAL return(redis.pcall('setex',KEYS[1],60,string.rep('x',2000))) 1 KEY":              true,
+			"EVAL redis.call('set',KEYS[1],string.rep('x',2000)) 1 KEY":                            true,
+			"EVAL redis.call('del',KEYS[2])redis.call('set',KEYS[1],string.rep('x',2000)) 2 KEY o": true,
+			"EVAL return(redis.call('append',KEYS[1],string.rep('x',2000))) 1 KEY":                 false,
+
+			"SET KEY BIG EX 60 NX": false, "SETNX KEY BIG": false, "APPEND KEY BIG": false,
 		} {
 			for _, test := range []struct {
 				site      flushSite
@@ -58,13 +64,28 @@ func TestOversizedSetRemovesCachedValue(t *testing.T) {
 				isRemoved bool
 			}{{direct, "cache:k", isRemoved}, {gateway, "k", isRemoved}, {direct, "durable", false}} {
 				pipeline := "SET KEY old; " + request + "; GET KEY"
-				pipeline = strings.NewReplacer("KEY", test.key, "BIG", strings.Repeat("x", size)).Replace(pipeline)
+				pipeline = strings.NewReplacer("KEYS", "KEYS", "KEY", test.key, "BIG", strings.Repeat("x", size)).Replace(pipeline)
 				replies := test.site.redis.Send(pipeline)
 				last := len(replies) - 1
 				if !strings.HasPrefix(replies[last-1], "-") || (replies[last] == "$nil") != test.isRemoved {
 					t.Errorf("%s with %d bytes and the key %s: got %.100q", request, size, test.key, replies)
 				}
 			}
+		}
+	}
+}
+
+func TestOversizedScriptRemovesCachedMember(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c, node, direct := startFlushCluster(t, "--max-value", "1KiB")
+	c.MustRunCLI(node, "namespace", "set", "cache:", "--evict", "--max-bytes", "1GB", "--hash-tags", "--yes")
+	for _, size := range []string{"900", "2000"} { // The first exceeds only the group's limit
+		direct.redis.Want("SET cache:{g}a old; SET cache:{g}b "+strings.Repeat("x", 500), "+OK")
+		script := "EVAL return(redis.call('set',KEYS[1],string.rep('x'," + size + "))) 1 cache:{g}a"
+		replies := direct.redis.Send(script + "; EXISTS cache:{g}a; EXISTS cache:{g}b")
+		if !strings.HasPrefix(replies[0], "-") || replies[1] != ":0" || replies[2] != ":1" {
+			t.Errorf("with %s bytes: got %q", size, replies)
 		}
 	}
 }

@@ -163,8 +163,8 @@ func (s *scriptCall) findKey(runner scriptRunner, now int64) resp.Value {
 	return reply
 }
 
-// runScript runs the script of c on rec, and adds to proc.work. A script that fails changes nothing. TIME
-// returns now.
+// runScript runs the script of c on rec, and adds to proc.work. A script that fails changes nothing, except
+// that an oversized value removes a cache's old one, as it does outside a script. TIME returns now.
 //
 // rec.group is set if the record holds a group. rec.runCommand then returns errOtherRecord for a key outside that
 // group. For a record with a single key, runScript makes the check.
@@ -173,6 +173,7 @@ func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord,
 	before := rec.takeSnapshot()
 	var violation error // The script must not catch it and commit half of its work
 	usedKey := false
+	var outdated [][]byte // Keys whose new value was too large
 	reply, ok := runner.run(s, func(args [][]byte) resp.Value {
 		cmd, reply := lookupInScript(args, now)
 		switch {
@@ -188,6 +189,9 @@ func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord,
 			violation = errNotStrong
 		default:
 			reply, violation = rec.runCommand(proc, call{cmd: cmd, args: args, db: c.db})
+			rejected := rec.listRejectedOverwrites(args, reply, violation)
+			rec.removeOldValues(proc, c.db, rejected)
+			outdated = append(outdated, rejected...)
 		}
 		if violation != nil {
 			return stopScript
@@ -197,6 +201,7 @@ func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord,
 	})
 	if !ok || violation != nil {
 		rec.restore(&before)
+		rec.removeOldValues(proc, c.db, outdated)
 	}
 	switch {
 	case violation == nil:

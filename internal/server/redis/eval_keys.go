@@ -44,6 +44,9 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		c.addReply(reply)
 		return true
 	}
+	for _, args := range tx.requests {
+		c.removeIfOversized(args)
+	}
 	// In an ordered transaction, a request runs after the earlier ones have succeeded. An unordered one is faster,
 	// but can reorder its keys and continue after a failed command.
 	tx.isOrdered = slices.ContainsFunc(tx.requests, func(args [][]byte) bool { return !c.isCacheRemoval(args) })

@@ -1,12 +1,16 @@
 package redis
 
 import (
+	"bytes"
+	"errors"
 	"slices"
 
 	"unkai/internal/core/access"
 	"unkai/internal/core/command"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
 )
 
 // listOverwrites returns the keys that a request would have overwritten, whatever their values. It also returns the
@@ -23,6 +27,10 @@ func listOverwrites(args [][]byte) (keys, values [][]byte) {
 		}
 	case "setex", "psetex":
 		return args[1:2], args[3:]
+	case "eval", "evalsha": // The script has not run, so each of its keys counts
+		if n, ok := rediscmd.ParseInt(args[2]); ok && n > 0 {
+			return args[3:][:min(n, int64(len(args)-3))], nil
+		}
 	case "mset":
 		for pair := range slices.Chunk(args[1:], 2) {
 			keys = append(keys, pair[0])
@@ -52,5 +60,29 @@ func (c *conn) removeOldValues(names [][]byte) {
 			c.runSteps()
 			c.runOp(command.RemoveOldValue(key))
 		}
+	}
+}
+
+// listRejectedOverwrites returns the keys of a script's command if it would have overwritten them in a cache, but was
+// rejected for the size of a value. reply and err are the result of runCommand.
+func (rec *loadedRecord) listRejectedOverwrites(args [][]byte, reply resp.Value, err error) [][]byte {
+	isTooLarge := reply.IsError() && bytes.Equal(reply.Bytes, rediscmd.TooLarge.Bytes)
+	if !isTooLarge && !errors.Is(err, hashtag.ErrTooLarge) {
+		return nil
+	}
+	isEvictable := rec.group == nil && rec.front.IsEvictable(rec.key)
+	if !isEvictable && (rec.group == nil || !rec.group.top.IsEvictable(rec.key)) {
+		return nil
+	}
+	keys, _ := listOverwrites(args)
+	return keys
+}
+
+// removeOldValues deletes the keys from listRejectedOverwrites.
+func (rec *loadedRecord) removeOldValues(proc *procedure, db int, names [][]byte) {
+	for _, name := range names {
+		args := [][]byte{[]byte("del"), name}
+		// It fails only beyond the procedure's limit on work, and then changes nothing.
+		_, _ = rec.runCommand(proc, call{cmd: rediscmd.Lookup(args[0]), args: args, db: db})
 	}
 }

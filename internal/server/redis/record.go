@@ -7,6 +7,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/terms"
+	"unkai/internal/server/frontend"
 )
 
 // Commands run on an in-memory copy of the record (loadRecord). newWrite then turns all their changes into one
@@ -81,12 +82,13 @@ type loadedRecord struct {
 	// item is the record as one key. If the record holds a group, procedures change group instead.
 	item  loadedKey
 	group *loadedGroup
+	front *frontend.Server // Of the process that runs the procedures
 }
 
 // loadRecord returns the state for the record that op has read or runs on. item is the zero Item if the record
 // is absent. Procedures may store values of up to maxValueLen bytes.
 func (r *procedureRunner) loadRecord(op *unkai.Op, item *unkai.Item, maxValueLen int) (*loadedRecord, error) {
-	rec := &loadedRecord{key: op.Key}
+	rec := &loadedRecord{key: op.Key, front: r.front}
 	rec.item.Env = r.newEnv()
 	rec.item.MaxValueLen = min(rec.item.MaxValueLen, maxValueLen)
 	rec.item.load(item)
