@@ -27,6 +27,7 @@ import (
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
 	"unkai/internal/test/testenv"
+	"unkai/internal/test/topologytest"
 )
 
 var updateOutcomes = flag.Bool("update-outcomes", false, "rewrite the tables in testdata/failures")
@@ -77,11 +78,7 @@ func (s *faultyStore) Do(b *unkai.Batch) {
 
 // serve returns the addresses of the Redis port and the memcached port.
 func (s *faultyStore) serve(t *testing.T) (addrs []string) {
-	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top, err := first.RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err = errors.Join(err, top.Seal()); err != nil {
-		t.Fatal(err)
-	}
+	top := *topologytest.New(topologytest.Shape{ClusterID: 1, Nodes: 1})
 	front := frontend.New(frontend.Config{
 		Handler:     s,
 		Stats:       func(string) ([]frontend.Stat, bool) { return nil, true },

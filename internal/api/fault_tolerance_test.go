@@ -7,34 +7,15 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 // newFiveNodeTopology returns five nodes in four zones; nodes 4 and 5 share a zone.
 func newFiveNodeTopology(t *testing.T) *topology.Topology {
 	t.Helper()
-	zone := []string{"", "a", "b", "c", "d", "d"}
-	top := topology.New(7, 64, 3, 2, 2, topology.Node{ID: 1, Weight: 1, Zone: "a"})
-	commit := func(next topology.Topology, err error) {
-		t.Helper()
-		if err == nil {
-			err = next.Seal()
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		top = next
-	}
-	for id := unkai.NodeID(2); id <= 5; id++ {
-		commit(top.Join(topology.Node{ID: id, Weight: 1, Zone: zone[id]}))
-	}
-	commit(top.Attach(2, 3, 4, 5))
-	var all []unkai.Bucket
-	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	commit(top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 }), nil)
-	commit(top.AdvanceMigrations(nil, all, 1<<16, nil), nil)
-	return &top
+	return topologytest.New(topologytest.Shape{
+		ClusterID: 7, Buckets: 64, Nodes: 5, Zones: []string{"a", "b", "c", "d", "d"},
+	})
 }
 
 func TestDescribeReflectsNodeStates(t *testing.T) {
@@ -212,9 +193,6 @@ func TestRemediesForLostReplicas(t *testing.T) {
 // Namespaces whose R and W differ from the cluster's get their own line.
 func TestDescribeNamespaceTolerance(t *testing.T) {
 	top := applyChanges(t, newFiveNodeTopology(t),
-		func(top *topology.Topology) (topology.Topology, error) {
-			return top.RaiseFeatureLevel(topology.MaxFeatureLevel)
-		},
 		func(top *topology.Topology) (topology.Topology, error) {
 			return top.SetNamespace([]byte("cart:"), 1, 2, 1)
 		},

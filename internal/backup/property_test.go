@@ -31,10 +31,7 @@ type historyCluster struct {
 
 func newHistoryCluster(t *testing.T, seed uint64) *historyCluster {
 	c := &historyCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(seed, 1))}
-	top, err := c.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err != nil {
-		t.Fatal(err)
-	}
+	top := *c.Topology.Load()
 	top.Namespaces = []topology.Namespace{
 		{Prefix: []byte("cart:"), R: 1, W: 1},
 		{Prefix: []byte("group:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{HashTags: true}},

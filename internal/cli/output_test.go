@@ -26,7 +26,8 @@ func TestDefaultOutputFitsTerminal(t *testing.T) {
 		case "GET /v1/nodes":
 			return 200, all
 		case "GET /v1/status":
-			return 200, `{"ready":true,"state":"serving","store":{"kind":"disk"},"survival":` + dead + `,"prospects":[{"node":"00000000000000bb","do":"replace","by":"00000000000000dd","seconds":75}],
+			return 200, `{"ready":true,"state":"serving","store":{"kind":"disk"},"survival":` + dead + `,
+"prospects":[{"node":"00000000000000bb","do":"replace","by":"00000000000000dd","seconds":75}],
 "next_step":{"text":"start 00000000000000bb; if it is permanently lost, start an empty node with --join to replace it"}}`
 		case "GET /v1/locate":
 			return 200, `{"key":"cart:7","bucket":5,"replicas":["00000000000000aa","00000000000000bb","00000000000000cc"],"joining":["00000000000000aa","00000000000000dd","00000000000000cc"],"coordinator":"00000000000000aa"}`

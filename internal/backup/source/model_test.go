@@ -36,7 +36,6 @@ type modelCluster struct {
 func newModelCluster(t *testing.T, seed uint64) *modelCluster {
 	w := &modelCluster{t: t, rng: rand.New(rand.NewPCG(seed, 1)), model: map[string]unkai.Item{}}
 	w.Cluster = nodetest.New(t, 3, 16)
-	w.mustSetTopology(w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel))
 	return w
 }
 

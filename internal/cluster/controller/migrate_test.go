@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 // A reachable node that has not reported may have clients. An unreachable node has none.
@@ -36,27 +37,10 @@ func TestSummarizeClients(t *testing.T) {
 
 // Detaching a dead node is a rebuild. An attach is not, even while an old replica restarts.
 func TestIsRebuildJob(t *testing.T) {
-	must := func(top topology.Topology, err error) topology.Topology {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return top
-	}
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= 5; id++ {
-		top = must(top.Join(topology.Node{ID: id, Weight: 1}))
-	}
-	all := make([]unkai.Bucket, top.Buckets)
-	for b := range all {
-		all[b] = unkai.Bucket(b)
-	}
-	top = must(top.Attach(2, 3, 4))
-	top = top.AdvanceMigrations(all, nil, top.Buckets, nil)
-	top = top.AdvanceMigrations(nil, all, top.Buckets, nil)
+	top := topologytest.New(topologytest.Shape{ClusterID: 1, Nodes: 5, Attached: 4})
 	for kind, id := range map[topology.ChangeKind]unkai.NodeID{topology.KindDetach: 4, topology.KindAttach: 5} {
-		job := must(top.StartJob(topology.Change{Kind: kind, Nodes: []unkai.NodeID{id}}, nil, 1))
-		if got, want := isRebuildJob(&job, []unkai.NodeID{4}), kind == topology.KindDetach; got != want {
+		job := topologytest.Seal(top.StartJob(topology.Change{Kind: kind, Nodes: []unkai.NodeID{id}}, nil, 1))
+		if got, want := isRebuildJob(job, []unkai.NodeID{4}), kind == topology.KindDetach; got != want {
 			t.Errorf("%s while node 4 is down: got %v, want %v", kind, got, want)
 		}
 	}

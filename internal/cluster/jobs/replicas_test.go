@@ -9,10 +9,7 @@ import (
 
 func TestReplicasWarningCountsMissingNodes(t *testing.T) {
 	top := topology.New(7, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	top, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err == nil {
-		err = top.Seal()
-	}
+	err := top.Seal()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 // scenario is what stays the same during one search.
@@ -68,16 +69,6 @@ type epoch struct {
 	isFenced, isCopied, canRelease [1 << maxNodes]bool
 }
 
-func must(top topology.Topology, err error) *topology.Topology {
-	if err == nil {
-		err = top.Seal()
-	}
-	if err != nil {
-		panic(err)
-	}
-	return &top
-}
-
 func nodeIDs(from, to int) (ids []unkai.NodeID) {
 	for i := from; i < to; i++ {
 		ids = append(ids, unkai.NodeID(i+1))
@@ -105,41 +96,28 @@ func (s shape) firstTopology() *topology.Topology {
 	if s.readsOne {
 		read, write = 1, s.replicas
 	}
-	top := must(topology.New(42, 16, s.replicas, read, write, topology.Node{ID: 1, Weight: 1}), nil)
-	for _, id := range nodeIDs(1, s.size) {
-		top = must(top.Join(topology.Node{ID: id, Weight: 1}))
-	}
-	if s.attached > 1 {
-		top = must(top.Attach(nodeIDs(1, s.attached)...))
-		top = s.applyChange(s.applyChange(top, switchReads), releaseOld)
-	}
-	next, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	next := *topologytest.New(topologytest.Shape{
+		N: s.replicas, R: read, W: write, Nodes: s.size, Attached: max(s.attached, 1),
+	})
 	if s.isCache || s.minReplicas > 0 {
 		settings := topology.NamespaceSettings{Evict: s.isCache, MaxBytes: 1 << 30}
 		next.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: read, W: max(write, s.minReplicas), NamespaceSettings: settings}}
 	}
-	return must(next, err)
+	return topologytest.Seal(next, nil)
 }
 
 func (s shape) applyChange(top *topology.Topology, c change) *topology.Topology {
-	var all []unkai.Bucket
-	for b := range unkai.Bucket(top.Buckets) {
-		all = append(all, b)
-	}
 	switch c {
 	case flushAll:
-		return must(top.Flush(), nil)
+		return topologytest.Seal(top.Flush(), nil)
 	case flushOther:
-		if top.CheckFlush(topology.FlushScope{Prefix: []byte("other")}, 0, 1) != nil { // The feature level is too low
-			return must(top.ScheduleFlush(1), nil)
-		}
-		return must(top.FlushKeys(topology.FlushScope{Prefix: []byte("other")}, 0))
+		return topologytest.Seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("other")}, 0))
 	case startJoin:
-		return must(top.Attach(nodeIDs(s.attached, s.size)...))
+		return topologytest.Seal(top.Attach(nodeIDs(s.attached, s.size)...))
 	case switchReads:
-		return must(top.AdvanceMigrations(all, nil, top.Buckets, nil), nil)
+		return topologytest.SwitchBuckets(top)
 	}
-	return must(top.AdvanceMigrations(nil, all, top.Buckets, nil), nil)
+	return topologytest.ReleaseBuckets(top)
 }
 
 // pickKey returns a key that takes part in the migration, if there is one. If any key leaves the first node, it is

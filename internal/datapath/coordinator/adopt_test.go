@@ -62,8 +62,7 @@ func TestAdoptedRoundWaitsForStragglers(t *testing.T) {
 			2: scriptedReplica{onPrepare(true, 300*time.Millisecond), onAccept},
 			3: scriptedReplica{onPrepare(false, 400*time.Millisecond), onAccept},
 		}
-		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+		node := c.Nodes[0].NewCoordinator(coordinator.Config{
 			Remote: func(to unkai.NodeID) coordinator.Replica { return peers[to] },
 		})
 		results := make(chan unkai.Result, 3)

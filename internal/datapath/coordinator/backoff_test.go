@@ -18,9 +18,9 @@ func TestSlowCoordinatorsStopOutbiddingEachOther(t *testing.T) {
 			c.noTimeouts = true
 			c.syncDelay = 100 * time.Millisecond
 			var clients sync.WaitGroup
-			for _, node := range c.nodes[:2] {
+			for _, node := range c.Nodes[:2] {
 				clients.Go(func() {
-					if runOps(node, incr("n"))[0].Err != nil {
+					if runOps(node.Coordinator, incr("n"))[0].Err != nil {
 						failures.Add(1)
 					}
 				})

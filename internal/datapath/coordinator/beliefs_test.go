@@ -95,7 +95,7 @@ func TestOnlyCeilingRaisesBallotsOfOtherKeys(t *testing.T) {
 func TestOfferNeedsLocalPromise(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		node := c.newNode(1, noDelay)
-		c.locals[0].EnableVolatilePromises(1<<30, node.IsReserved)
+		c.Nodes[0].Local.EnableVolatilePromises(1<<30, node.IsReserved)
 		if res := runOps(node, addOp(key))[0]; res.Status != unkai.OK || node.Stats().Prepared == 0 {
 			t.Errorf("got %s and %+v, want a prepare", formatResult(res), node.Stats())
 		}
@@ -105,7 +105,7 @@ func TestOfferNeedsLocalPromise(t *testing.T) {
 // A node that stops hands over its keys. The next coordinator learns of its ballots, and the router tries that one.
 func TestStoppingNodeHandsOverItsKeys(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-		tables := newTurnTables(c.tops[:3])
+		tables := newTurnTables(c.Nodes[:3])
 		newNode := func(id unkai.NodeID) *coordinator.Coordinator {
 			return c.newNode(id, noDelay, func(cfg *coordinator.Config) { cfg.Turns = tables[id-1] })
 		}
@@ -118,7 +118,7 @@ func TestStoppingNodeHandsOverItsKeys(t *testing.T) {
 			t.Errorf("on the stopping node: got %s", formatResult(res))
 		}
 		res = runOps(newNode(2), incr(key))[0]
-		bucket := c.tops[0].Load().LocateKey([]byte(key), new(unkai.Placement)).Bucket
+		bucket := c.Nodes[0].KnownTopology().LocateKey([]byte(key), new(unkai.Placement)).Bucket
 		if got := tables[1].PeerCounter(bucket); res.Number != 2 || got < promised.Counter() {
 			t.Errorf("the next node returned %d, and knows of the counter %d; want %d",
 				res.Number, got, promised.Counter())

@@ -18,18 +18,17 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 	"unkai/internal/tools/check"
 )
 
 // cluster is four coordinators with their replicas, on a network that delays and loses messages.
 // Initially three of the replicas store all keys.
 type cluster struct {
-	tops       [clusterSize]atomic.Pointer[topology.Topology] // Each node's view
-	now        atomic.Int64
+	*nodetest.Cluster
 	engines    []*fakeEngine
-	locals     []*replica.Local
-	nodes      []*coordinator.Coordinator
 	calls      atomic.Int64
 	prepares   atomic.Int64
 	valueBytes atomic.Int64 // Sent between nodes
@@ -54,50 +53,25 @@ const callTimeout = 200 * time.Millisecond
 
 func newCluster(t *testing.T, seed uint64, loss float64) *cluster {
 	t.Helper()
-	return newClusterOf(t, seed, loss, 2, 3)
+	return newClusterOf(t, seed, loss, 3)
 }
 
 // flushAll installs a flush_all epoch on all nodes.
 func (c *cluster) flushAll(t *testing.T) {
 	t.Helper()
-	c.publish(t, c.tops[0].Load().Flush())
+	c.SetTopology(t, c.Nodes[0].KnownTopology().Flush())
 }
 
-// newClusterOf returns a cluster in which node 1 and the given nodes store the data.
-func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeID) *cluster {
+// newClusterOf returns a cluster in which the first nodes store the data.
+func newClusterOf(t *testing.T, seed uint64, loss float64, attached int) *cluster {
 	t.Helper()
-	c := &cluster{rng: rand.New(rand.NewPCG(seed, 99)), loss: loss}
-	c.now.Store(1_000_000)
-	top := topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= clusterSize; id++ {
-		var err error
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if len(others) > 0 {
-		var err error
-		if top, err = top.Attach(others...); err != nil {
-			t.Fatal(err)
-		}
-		top = top.AdvanceMigrations(listBuckets(&top), nil, 1<<16, nil)
-		top = top.AdvanceMigrations(nil, listBuckets(&top), 1<<16, nil)
-	}
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range clusterSize {
-		c.tops[i].Store(&top)
-		e := newFakeEngine()
-		c.engines = append(c.engines, e)
-		c.locals = append(c.locals, replica.New(e, unkai.NodeID(i+1), viewOf(c.tops[i].Load)))
-	}
-	for i := range clusterSize {
-		id := unkai.NodeID(i + 1)
+	c := &cluster{rng: rand.New(rand.NewPCG(seed, 99)), loss: loss, engines: newFakeEngines(clusterSize)}
+	top := topologytest.New(topologytest.Shape{Nodes: clusterSize, Attached: attached})
+	c.Cluster = nodetest.NewReplicas(top, c.engines)
+	for i, n := range c.Nodes {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)))
 		var mu sync.Mutex
-		c.nodes = append(c.nodes, coordinator.New(coordinator.Config{
-			Self: id, Local: c.locals[i], Topology: viewOf(c.tops[i].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+		n.Coordinator = n.NewCoordinator(coordinator.Config{
 			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
 			Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
 				state := peertest.StateIf(c.reportedStalled[id-1].Load(), peers.Stalled)
@@ -108,10 +82,17 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 				defer mu.Unlock()
 				return rng.Uint64()
 			},
-		}))
-		c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
+		})
+		n.Local.EnableVolatilePromises(0, n.Coordinator.IsReserved)
 	}
 	return c
+}
+
+func newFakeEngines(count int) (engines []*fakeEngine) {
+	for range count {
+		engines = append(engines, newFakeEngine())
+	}
+	return engines
 }
 
 // remote is a replica behind the network.
@@ -146,7 +127,7 @@ func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.C
 		time.Sleep(after)
 		done := make(callDone, 1)
 		q.Done = done
-		if !do(r.c.locals[r.to], q) {
+		if !do(r.c.Nodes[r.to].Local, q) {
 			<-done
 		}
 		r.c.valueBytes.Add(int64(len(q.Item.Value) + len(q.Found.Record.Item.Value)))
@@ -213,7 +194,7 @@ func runOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 
 // keyOfFirstNode returns a key that node 1 coordinates.
 func (c *cluster) keyOfFirstNode() string {
-	top := c.tops[0].Load()
+	top := c.Nodes[0].KnownTopology()
 	for i := 0; ; i++ {
 		key := "k" + strconv.Itoa(i)
 		if sp := top.Space(); top.Route(sp.Bucket(sp.Hash([]byte(key)))).Members[0] == 1 {
@@ -227,7 +208,7 @@ func (c *cluster) keyOfFirstNode() string {
 func TestOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		node := c.nodes[0]
+		node := c.Nodes[0].Coordinator
 		for name, op := range map[string]unkai.Op{"set": set("k", "v"), "incr": incr("n"), "append": {Kind: unkai.Append, Key: []byte("a"), Value: []byte("x"), Vivify: true}} {
 			runOps(node, op) // The first write may need phase 1
 			time.Sleep(time.Second)
@@ -252,7 +233,8 @@ func TestOneRoundTrip(t *testing.T) {
 		if n := c.calls.Load() - calls - node.Stats().Hedged; n != 10 {
 			t.Errorf("10 reads took %d calls, want 10", n)
 		}
-		if res := runOps(c.nodes[1], get("n"), get("absent")); formatResult(res[0]) != "ok 11" || formatResult(res[1]) != "miss" {
+		res := runOps(c.Nodes[1].Coordinator, get("n"), get("absent"))
+		if formatResult(res[0]) != "ok 11" || formatResult(res[1]) != "miss" {
 			t.Errorf("another coordinator: %s, %s", formatResult(res[0]), formatResult(res[1]))
 		}
 	})
@@ -263,14 +245,16 @@ func TestFlushRemovesInDoubtWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
-		if res := runOps(c.nodes[0], set(key, "old")); res[0].Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "old")); res[0].Status != unkai.OK {
 			t.Fatal(res[0])
 		}
 		time.Sleep(time.Second)
 		c.cut[0][1], c.cut[0][2] = true, true
 		appended := make(chan unkai.Result)
 		go func() {
-			appended <- runOps(c.nodes[0], unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("+x")})[0]
+			appended <- runOps(c.Nodes[0].Coordinator, unkai.Op{
+				Kind: unkai.Append, Key: []byte(key), Value: []byte("+x"),
+			})[0]
 		}()
 		time.Sleep(callTimeout / 2) // Only the local replica has accepted the append
 		c.flushAll(t)
@@ -278,7 +262,7 @@ func TestFlushRemovesInDoubtWrite(t *testing.T) {
 		c.cut[0][1] = false
 		c.mu.Unlock()
 		t.Log((<-appended).Status)
-		if res := runOps(c.nodes[0], get(key)); formatResult(res[0]) != "miss" {
+		if res := runOps(c.Nodes[0].Coordinator, get(key)); formatResult(res[0]) != "miss" {
 			t.Errorf("after the flush: %s", formatResult(res[0]))
 		}
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
@@ -295,17 +279,17 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
 			key := c.keyOfFirstNode()
-			next := c.tops[0].Load().Flush()
+			next := c.Nodes[0].KnownTopology().Flush()
 			settings := topology.NamespaceSettings{Evict: test.isCache, MaxBytes: 1 << 30}
 			next.Namespaces = []topology.Namespace{{Prefix: []byte(key), R: 2, W: 2, NamespaceSettings: settings}}
 			if err := next.Seal(); err != nil {
 				t.Fatal(err)
 			}
-			runOps(c.nodes[0], set(key, "old"))
+			runOps(c.Nodes[0].Coordinator, set(key, "old"))
 			time.Sleep(time.Second)
 			start := func(op unkai.Op) chan unkai.Result {
 				done := make(chan unkai.Result, 1)
-				go func() { done <- runOps(c.nodes[0], op)[0] }()
+				go func() { done <- runOps(c.Nodes[0].Coordinator, op)[0] }()
 				synctest.Wait()
 				return done
 			}
@@ -320,8 +304,8 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 			c.mu.Unlock()
 			<-earlier
 			time.Sleep(callTimeout / 2)
-			for i := range c.tops {
-				c.tops[i].Store(&next)
+			for i := range c.Nodes {
+				c.Nodes[i].OwnTopology.Store(&next)
 			}
 			c.mu.Lock()
 			c.dropResponses = false
@@ -332,7 +316,7 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 			if test.followsGet && formatResult(<-read) != "miss" {
 				t.Error("the get before the set did not miss")
 			}
-			if res := runOps(c.nodes[0], get(key)); formatResult(res[0]) != "miss" {
+			if res := runOps(c.Nodes[0].Coordinator, get(key)); formatResult(res[0]) != "miss" {
 				t.Errorf("after the flush: %s", formatResult(res[0]))
 			}
 			time.Sleep(10 * time.Second) // Let delayed messages arrive
@@ -346,20 +330,22 @@ func TestFlushDoesNotFailObservedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
-		if res := runOps(c.nodes[0], set(key, "old")); res[0].Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "old")); res[0].Status != unkai.OK {
 			t.Fatal(res[0])
 		}
 		time.Sleep(time.Second)
 		c.dropResponses = true
 		appended := make(chan unkai.Result)
 		go func() {
-			appended <- runOps(c.nodes[0], unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("+x")})[0]
+			appended <- runOps(c.Nodes[0].Coordinator, unkai.Op{
+				Kind: unkai.Append, Key: []byte(key), Value: []byte("+x"),
+			})[0]
 		}()
 		time.Sleep(callTimeout / 2)
 		c.mu.Lock()
 		c.dropResponses = false
 		c.mu.Unlock()
-		if res := runOps(c.nodes[1], get(key)); formatResult(res[0]) != "ok old+x" {
+		if res := runOps(c.Nodes[1].Coordinator, get(key)); formatResult(res[0]) != "ok old+x" {
 			t.Fatalf("another coordinator: %s", formatResult(res[0]))
 		}
 		c.flushAll(t)
@@ -374,15 +360,15 @@ func TestFlushDoesNotFailObservedWrite(t *testing.T) {
 func TestMissReportsFlushedItem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		runOps(c.nodes[0], set("a", "old"), set("b", "old"))
+		runOps(c.Nodes[0].Coordinator, set("a", "old"), set("b", "old"))
 		c.flushAll(t)
 		vivify := get("b")
 		vivify.Vivify = true
-		res := runOps(c.nodes[0], get("a"), get("none"), vivify)
+		res := runOps(c.Nodes[0].Coordinator, get("a"), get("none"), vivify)
 		if !res[0].Flushed || res[0].Status != unkai.Miss || res[1].Flushed || !res[2].Flushed || !res[2].Created {
 			t.Errorf("after the flush: %+v", res)
 		}
-		if res := runOps(c.nodes[0], get("b")); res[0].Flushed {
+		if res := runOps(c.Nodes[0].Coordinator, get("b")); res[0].Flushed {
 			t.Errorf("the new item: %+v", res[0])
 		}
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
@@ -394,24 +380,24 @@ func TestMissReportsFlushedItem(t *testing.T) {
 func TestSetInStaleEpochSurvivesFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		top, key := c.tops[0].Load(), c.keyOfFirstNode()
-		runOps(c.nodes[0], set(key, "old"))
+		top, key := c.Nodes[0].KnownTopology(), c.keyOfFirstNode()
+		runOps(c.Nodes[0].Coordinator, set(key, "old"))
 		time.Sleep(time.Second)
 		next := top.Flush()
 		if err := next.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		c.tops[1].Store(&next)
-		c.tops[2].Store(&next)
+		c.Nodes[1].OwnTopology.Store(&next)
+		c.Nodes[2].OwnTopology.Store(&next)
 		stored := make(chan unkai.Result)
-		go func() { stored <- runOps(c.nodes[0], set(key, "new"))[0] }()
+		go func() { stored <- runOps(c.Nodes[0].Coordinator, set(key, "new"))[0] }()
 		time.Sleep(20 * time.Millisecond)
-		c.tops[0].Store(&next)
+		c.Nodes[0].OwnTopology.Store(&next)
 		if res := <-stored; res.Status != unkai.OK {
 			t.Errorf("got %v, want OK", res)
 		}
-		for i, n := range c.nodes[:3] {
-			if res := runOps(n, get(key)); formatResult(res[0]) != "ok new" {
+		for i, n := range c.Nodes[:3] {
+			if res := runOps(n.Coordinator, get(key)); formatResult(res[0]) != "ok new" {
 				t.Errorf("at node %d afterwards: %s", i+1, formatResult(res[0]))
 			}
 		}
@@ -424,7 +410,7 @@ func TestSetInStaleEpochSurvivesFlush(t *testing.T) {
 func TestProposalFromEarlierEpochIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		top := c.tops[0].Load()
+		top := c.Nodes[0].KnownTopology()
 		hash := top.Space().Hash([]byte("k"))
 		b := unkai.MakeBallot(1<<40, 3)
 		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte("k"), Callback: make(writeDone, 1)}
@@ -434,13 +420,13 @@ func TestProposalFromEarlierEpochIsIgnored(t *testing.T) {
 			t.Fatal(w.Err)
 		}
 		c.cut[0][2], c.cut[1][2] = true, true
-		if res := runOps(c.nodes[0], set("k", "v")); res[0].Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set("k", "v")); res[0].Status != unkai.OK {
 			t.Fatal(res[0])
 		}
 		c.cut[0][2], c.cut[1][2] = false, false
 		for i := range 3 {
 			for _, op := range []unkai.Op{get("k"), {Kind: unkai.Get, Key: []byte("k"), Retouch: true}} {
-				if res := runOps(c.nodes[i], op); formatResult(res[0]) != "ok v" {
+				if res := runOps(c.Nodes[i].Coordinator, op); formatResult(res[0]) != "ok v" {
 					t.Errorf("node %d: %s", i, formatResult(res[0]))
 				}
 			}
@@ -459,10 +445,10 @@ func TestBallotIsNotReusedAfterLocalFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := "k"
-		top := c.tops[0].Load()
+		top := c.Nodes[0].KnownTopology()
 		sp := top.Space()
 		first := int(top.Route(sp.Bucket(sp.Hash([]byte(key)))).Members[0]) - 1
-		node := c.nodes[first]
+		node := c.Nodes[first].Coordinator
 		c.engines[first].markFull()
 		one := runOps(node, set(key, "one"))[0]
 		time.Sleep(time.Second)
@@ -492,7 +478,8 @@ func TestOneOfTwoReplicasCannotReportMiss(t *testing.T) {
 		c := newClusterOf(t, 1, 0, 2)
 		c.cut[1][0] = true
 		for _, op := range []unkai.Op{{Kind: unkai.Touch, Key: []byte("k")}, {Kind: unkai.Delete, Key: []byte("k")}, get("k")} {
-			if res := runOps(c.nodes[1], op); res[0].Status != unkai.Failed && res[0].Status != unkai.InDoubt {
+			res := runOps(c.Nodes[1].Coordinator, op)
+			if res[0].Status != unkai.Failed && res[0].Status != unkai.InDoubt {
 				t.Errorf("%v: %v", op.Kind, res[0])
 			}
 		}
@@ -505,7 +492,7 @@ func TestOneOfTwoReplicasCannotReportMiss(t *testing.T) {
 func TestCoordinatorCatchesUpWithHigherBallots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		top := c.tops[0].Load()
+		top := c.Nodes[0].KnownTopology()
 		hash := top.Space().Hash([]byte("k"))
 		bucket := top.Space().Bucket(hash)
 		for _, i := range []int{1, 2} {
@@ -514,7 +501,7 @@ func TestCoordinatorCatchesUpWithHigherBallots(t *testing.T) {
 				Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: []byte("k"),
 				Ballot: unkai.MakeBallot(1<<40, 2), Done: done,
 			}
-			if !c.locals[i].Prepare(q) {
+			if !c.Nodes[i].Local.Prepare(q) {
 				<-done
 			}
 			if q.Status != replica.OK {
@@ -522,7 +509,8 @@ func TestCoordinatorCatchesUpWithHigherBallots(t *testing.T) {
 			}
 		}
 		for _, op := range []unkai.Op{incr("k"), get("k"), {Kind: unkai.Append, Key: []byte("k"), Value: []byte("1"), Vivify: true}} {
-			if res := runOps(c.nodes[0], op); res[0].Status == unkai.Failed || res[0].Status == unkai.InDoubt {
+			res := runOps(c.Nodes[0].Coordinator, op)
+			if res[0].Status == unkai.Failed || res[0].Status == unkai.InDoubt {
 				t.Errorf("%v: %v", op.Kind, res[0])
 			}
 		}
@@ -591,7 +579,7 @@ func runRandomWorkload(t *testing.T, s uint64, history *check.History, fault fun
 					node = r.IntN(clusterSize)
 				}
 				end := history.StartOp(client, op)
-				res := runOps(c.nodes[node], op)[0]
+				res := runOps(c.Nodes[node].Coordinator, op)[0]
 				switch res.Status {
 				case unkai.Failed:
 					failed.Add(1)
@@ -627,7 +615,7 @@ func runRandomWorkload(t *testing.T, s uint64, history *check.History, fault fun
 // at a different time.
 func (c *cluster) migrateBuckets(t *testing.T, r *rand.Rand) {
 	pause := func(ms int) { time.Sleep(time.Duration(r.IntN(ms)) * time.Millisecond) }
-	current := c.tops[0].Load()
+	current := c.Nodes[0].KnownTopology()
 	step := func(next topology.Topology, err error) {
 		if err == nil {
 			err = next.Seal()
@@ -638,7 +626,7 @@ func (c *cluster) migrateBuckets(t *testing.T, r *rand.Rand) {
 		}
 		current = &next
 		for _, i := range r.Perm(clusterSize) {
-			c.tops[i].Store(current)
+			c.Nodes[i].OwnTopology.Store(current)
 			pause(300)
 		}
 	}
@@ -651,15 +639,15 @@ func (c *cluster) migrateBuckets(t *testing.T, r *rand.Rand) {
 	// Two of the three current replicas copy their keys.
 	for _, i := range r.Perm(3)[:2] {
 		for failed := true; failed; {
-			c.locals[i].WaitForInFlight()
+			c.Nodes[i].Local.WaitForInFlight()
 			var keys [][]byte
-			if err := c.locals[i].ScanBucket(0, func(e *store.Entry) bool {
+			if err := c.Nodes[i].Local.ScanBucket(0, func(e *store.Entry) bool {
 				keys = append(keys, append([]byte(nil), e.Key...))
 				return true
 			}); err != nil {
 				t.Error(err)
 			}
-			failed = c.nodes[i].EnsureReplicated(keys) != nil
+			failed = c.Nodes[i].Coordinator.EnsureReplicated(keys) != nil
 			pause(50)
 		}
 	}

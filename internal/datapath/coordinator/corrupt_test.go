@@ -21,23 +21,23 @@ func TestReadSucceedsWhileRepairCompetes(t *testing.T) {
 			c.noTimeouts = true
 			key := c.keyOfFirstNode()
 			corrupt, behind, intact := seed%3, (seed+1)%3, (seed+2)%3
-			runOps(c.nodes[0], set(key, "old"))
+			runOps(c.Nodes[0].Coordinator, set(key, "old"))
 			time.Sleep(time.Second)
 			c.cut[intact][behind] = true
-			runOps(c.nodes[intact], set(key, "new"))
+			runOps(c.Nodes[intact].Coordinator, set(key, "new"))
 			time.Sleep(time.Second)
 			synctest.Wait()
 			c.cut[intact][behind] = false
 			c.engines[corrupt].corrupt = true
 
 			var repairs sync.WaitGroup
-			for _, n := range c.nodes[1:3] {
+			for _, n := range c.Nodes[1:3] {
 				repairs.Go(func() {
 					time.Sleep(time.Duration(seed%10) * time.Millisecond)
-					_, _ = n.EnsureKeyReplicated([]byte(key)) // Only the read must succeed
+					_, _ = n.Coordinator.EnsureKeyReplicated([]byte(key)) // Only the read must succeed
 				})
 			}
-			if res := runOps(c.nodes[0], get(key))[0]; formatResult(res) != "ok new" {
+			if res := runOps(c.Nodes[0].Coordinator, get(key))[0]; formatResult(res) != "ok new" {
 				t.Errorf("seed %d: got %s (%v)", seed, formatResult(res), res.Err)
 			}
 			repairs.Wait()

@@ -44,7 +44,7 @@ type operationCost struct{ peerCalls, peerBytes, storeWrites, allocations int }
 func TestCostPerOperation(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
 	layout := newCluster(t, 1, 0)
-	top, key := layout.tops[0].Load, layout.keyOfFirstNode()
+	top, key := layout.Nodes[0].KnownTopology, layout.keyOfFirstNode()
 	network := &countingNetwork{servers: map[unkai.NodeID]*replica.Server{}}
 	for id := unkai.NodeID(1); id <= 3; id++ {
 		e, err := memory.Open(memory.Config{Buckets: top().Buckets})
@@ -66,7 +66,7 @@ func TestCostPerOperation(t *testing.T) {
 		Local:    network.servers[1].Replica,
 		Remote:   func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
 		Topology: viewOf(top),
-		Now:      layout.now.Load,
+		Now:      layout.Now.Load,
 		MaxValue: 1 << 20,
 		Timeout:  time.Minute,
 	})

@@ -23,7 +23,7 @@ func TestDelayedWriteChecksItsCondition(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, 0)
 				key := cl.keyOfFirstNode()
-				first := runOps(cl.nodes[0], set(key, "first"))[0]
+				first := runOps(cl.Nodes[0].Coordinator, set(key, "first"))[0]
 				if first.Status != unkai.OK {
 					t.Fatal(first)
 				}
@@ -32,20 +32,21 @@ func TestDelayedWriteChecksItsCondition(t *testing.T) {
 				before.Compare, before.CAS = c.compare, first.Item.CAS
 				late.Compare, late.CAS = c.compare, first.Item.CAS
 				result := make(chan unkai.Result, 1)
-				go runOps(cl.nodes[0], before) // The late write queues behind this one
+				go runOps(cl.Nodes[0].Coordinator, before) // The late write queues behind this one
 				synctest.Wait()
-				go func() { result <- runOps(cl.nodes[0], late)[0] }()
+				go func() { result <- runOps(cl.Nodes[0].Coordinator, late)[0] }()
 				time.Sleep(250 * time.Millisecond)
 				newer := set(key, "newer")
 				newer.Compare, newer.CAS = c.compare, first.Item.CAS
-				if res := runOps(cl.nodes[1], newer)[0]; res.Status != unkai.OK {
+				if res := runOps(cl.Nodes[1].Coordinator, newer)[0]; res.Status != unkai.OK {
 					t.Fatal(res)
 				}
 				cl.isolateFirstNode(false)
 				if res := <-result; res.Status != c.status {
 					t.Errorf("the delayed write returned %v", res)
 				}
-				if res := runOps(cl.nodes[1], unkai.Op{Key: []byte(key)})[0]; string(res.Item.Value) != c.value {
+				res := runOps(cl.Nodes[1].Coordinator, unkai.Op{Key: []byte(key)})[0]
+				if string(res.Item.Value) != c.value {
 					t.Errorf("got value %q, want %q", res.Item.Value, c.value)
 				}
 				time.Sleep(10 * time.Second) // Let delayed messages arrive

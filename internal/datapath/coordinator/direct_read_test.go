@@ -25,7 +25,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		var requests int
 		var unresponsive, dead unkai.NodeID
 		reader := coordinator.New(coordinator.Config{
-			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
+			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == dead }),
 			Remote: func(id unkai.NodeID) coordinator.Replica {
 				if requests++; id == unresponsive {
@@ -47,13 +47,13 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		}
 		read("miss", 2)
 		put := set(c.keyOfFirstNode(), "v")
-		put.Expiry = c.now.Load() + 1000
-		if res := runOps(c.nodes[0], put)[0]; res.Status != unkai.OK {
+		put.Expiry = c.Now.Load() + 1000
+		if res := runOps(c.Nodes[0].Coordinator, put)[0]; res.Status != unkai.OK {
 			t.Fatal(res)
 		}
 		time.Sleep(time.Second) // all three hold it
 		read("ok v", 2)
-		members := c.tops[0].Load().Route(0).Members
+		members := c.Nodes[0].KnownTopology().Route(0).Members
 		for _, id := range members { // The hedged reads also return the item
 			unresponsive = id
 			read("ok v", 3)
@@ -65,25 +65,25 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		c.mu.Lock()
 		c.cut[0] = [clusterSize]bool{false, true, true, true}
 		c.mu.Unlock()
-		if res := runOps(c.nodes[0], set(c.keyOfFirstNode(), "half"))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.Nodes[0].Coordinator, set(c.keyOfFirstNode(), "half"))[0]; res.Status != unkai.InDoubt {
 			t.Fatal(res)
 		}
 		read("elsewhere", 3) // Only one replica has the value, so it may not be chosen
 		c.mu.Lock()
 		c.cut[0] = [clusterSize]bool{}
 		c.mu.Unlock()
-		if res := runOps(c.nodes[0], put)[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, put)[0]; res.Status != unkai.OK {
 			t.Fatal(res)
 		}
 		time.Sleep(time.Second)
 		read("ok v", 2)
-		c.now.Add(2000) // Reading an expired item must write a tombstone
+		c.Now.Add(2000) // Reading an expired item must write a tombstone
 		read("elsewhere", 2)
 		if res := runOps(reader, set(c.keyOfFirstNode(), "w"))[0]; !errors.Is(res.Err, coordinator.ErrNotReplica) {
 			t.Errorf("a change: %+v", res)
 		}
 		reader = coordinator.New(coordinator.Config{
-			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
+			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Peers:  peertest.PeersWith(clusterSize, peers.Down, func(unkai.NodeID) bool { return true }),
 			Remote: c.localReplica,
 		})
@@ -111,18 +111,18 @@ func (f distantReplica) Read(c *replica.Call) bool {
 func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		if res := runOps(c.nodes[0], set(c.keyOfFirstNode(), "v"))[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set(c.keyOfFirstNode(), "v"))[0]; res.Status != unkai.OK {
 			t.Fatal(res)
 		}
 		time.Sleep(time.Second) // all three hold it
 		const trip = 10 * time.Millisecond
 		distant := func(id unkai.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
 		reader := coordinator.New(coordinator.Config{
-			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
+			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Remote: distant,
 		})
-		owner := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second, Remote: distant,
+		owner := c.Nodes[0].NewCoordinator(coordinator.Config{
+			Remote: distant,
 		})
 		for name, node := range map[string]*coordinator.Coordinator{"a node without a replica": reader, "the coordinator": owner} {
 			start := time.Now()
@@ -150,15 +150,15 @@ func TestReadWithNoRedirectRunsItsOwnRound(t *testing.T) {
 			}
 		}
 		cutOff(1)
-		runOps(c.nodes[0], set(key, "v"))
+		runOps(c.Nodes[0].Coordinator, set(key, "v"))
 		time.Sleep(time.Second)
 		cutOff(0) // It still appears to be alive
 		op := get(key)
-		if res := runOps(c.nodes[1], op)[0]; !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
+		if res := runOps(c.Nodes[1].Coordinator, op)[0]; !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
 			t.Errorf("got %s, want a redirect", formatResult(res))
 		}
 		op.NoRedirect = true
-		if got := formatResult(runOps(c.nodes[1], op)[0]); got != "ok v" {
+		if got := formatResult(runOps(c.Nodes[1].Coordinator, op)[0]); got != "ok v" {
 			t.Errorf("got %s, want the value", got)
 		}
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
@@ -169,15 +169,15 @@ func TestReadKeepsNoValueAboveItsQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
-		runOps(c.nodes[0], set(key, "12345"))
+		runOps(c.Nodes[0].Coordinator, set(key, "12345"))
 		time.Sleep(time.Second)
 		op := get(key)
 		op.Quota = 4
-		if res := runOps(c.nodes[0], op)[0]; !errors.Is(res.Err, coordinator.ErrDeferred) || res.Size != 5 {
+		if res := runOps(c.Nodes[0].Coordinator, op)[0]; !errors.Is(res.Err, coordinator.ErrDeferred) || res.Size != 5 {
 			t.Errorf("got %s with size %d, want a deferred read of 5 bytes", formatResult(res), res.Size)
 		}
 		for _, op.Quota = range []int{0, 5} {
-			if got := formatResult(runOps(c.nodes[0], op)[0]); got != "ok 12345" {
+			if got := formatResult(runOps(c.Nodes[0].Coordinator, op)[0]); got != "ok 12345" {
 				t.Errorf("quota %d: got %s, want the value", op.Quota, got)
 			}
 		}
@@ -215,7 +215,7 @@ func TestWhereReadRuns(t *testing.T) {
 	} {
 		withReplicas(t, tc.replicas, func(t *testing.T, c *cluster, key string) {
 			write := set(key, "v")
-			write.Expiry = c.now.Load() + 1
+			write.Expiry = c.Now.Load() + 1
 			runOps(c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
 				if to == tc.stale && kind == acceptCall {
 					call.Status, call.Err = replica.Failed, errLost
@@ -224,7 +224,7 @@ func TestWhereReadRuns(t *testing.T) {
 			}), write)
 			want := "ok v"
 			if tc.isExpired {
-				c.now.Add(1)
+				c.Now.Add(1)
 				want = "miss"
 			}
 			tc.op.Key = write.Key

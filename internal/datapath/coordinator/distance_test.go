@@ -26,13 +26,14 @@ type site struct {
 
 func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
 	cfg := coordinator.Config{
-		Self: self, Topology: viewOf(s.cluster.tops[0].Load), Now: s.cluster.now.Load, MaxValue: 1 << 20, Timeout: 1500 * time.Millisecond,
+		Self: self, Topology: s.cluster.Nodes[0].View, Now: s.cluster.Now.Load, MaxValue: 1 << 20,
+		Timeout:   1500 * time.Millisecond,
 		Peers:     peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == s.down }),
 		RoundTrip: func(id unkai.NodeID) time.Duration { return s.roundTrips[id] },
 		Remote:    func(id unkai.NodeID) coordinator.Replica { return siteLink{s, id} },
 	}
 	if self <= clusterSize {
-		cfg.Local = s.cluster.locals[self-1]
+		cfg.Local = s.cluster.Nodes[self-1].Local
 	}
 	return coordinator.New(cfg)
 }
@@ -65,7 +66,7 @@ func (l siteLink) send(c *replica.Call, do func(*replica.Local, *replica.Call) b
 	sent.Done = done
 	go func() {
 		time.Sleep(roundTrip/2 + distance.SlowStart(len(sent.Item.Value), roundTrip))
-		if !do(l.cluster.locals[l.to-1], sent) {
+		if !do(l.cluster.Nodes[l.to-1].Local, sent) {
 			<-done
 		}
 		time.Sleep(roundTrip/2 + distance.SlowStart(len(sent.Found.Record.Item.Value), roundTrip))
@@ -178,9 +179,9 @@ func TestFallbackCoordinatorWritesBlindly(t *testing.T) {
 	for down, wantTrips := range map[unkai.NodeID]time.Duration{0: 2, 1: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 20 * ms, 2: 20 * ms, 3: 20 * ms}}
-			key, top := s.cluster.keyOfFirstNode(), s.cluster.tops[0].Load()
+			key, top := s.cluster.keyOfFirstNode(), s.cluster.Nodes[0].KnownTopology()
 			runTimed(s.newCoordinator(1), set(key, "old"))
-			s.cluster.now.Add(1000)
+			s.cluster.Now.Add(1000)
 			s.down = down
 			fallback := s.newCoordinator(top.Route(top.Space().Bucket(top.Space().Hash([]byte(key)))).Members[1])
 			if res, latency := runTimed(fallback, set(key, "new")); res[0].Status != unkai.OK || latency != wantTrips*20*ms {

@@ -9,15 +9,16 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 // runOnCache is runOnThreeReplicas for a key in a cache namespace.
 func runOnCache(t *testing.T, test func(t *testing.T, c *scriptedCluster, key string)) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
-		top := c.tops[0].Load().Flush()
+		top := c.Nodes[0].KnownTopology().Flush()
 		settings := topology.NamespaceSettings{Evict: true, MaxBytes: 1 << 30}
 		top.Namespaces = []topology.Namespace{{Prefix: []byte(key), R: 2, W: 2, NamespaceSettings: settings}}
-		c.publish(c.seal(top, nil), 0, 1, 2)
+		c.publish(topologytest.Seal(top, nil), 0, 1, 2)
 		c.run(0, set(key, "10"))
 		c.pass(time.Second)
 		test(t, c, key)

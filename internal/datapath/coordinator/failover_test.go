@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/peer"
+	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
 )
 
@@ -32,7 +32,7 @@ func TestFailoverLeavesNoDoubt(t *testing.T) {
 			for client := range clients {
 				go func() {
 					for n := client; !stop.Load(); n++ {
-						node, ops := c.nodes[current.Load()], []unkai.Op{incr(key)}
+						node, ops := c.Nodes[current.Load()].Coordinator, []unkai.Op{incr(key)}
 						if n%4 == 0 {
 							ops = append(ops, set(key+"'", strconv.Itoa(n)), unkai.Op{Kind: unkai.Touch, Key: []byte(key + "'")})
 						}
@@ -55,7 +55,7 @@ func TestFailoverLeavesNoDoubt(t *testing.T) {
 			for range clients {
 				<-ended
 			}
-			value, err := strconv.ParseInt(string(runOps(c.nodes[0], get(key))[0].Item.Value), 10, 64)
+			value, err := strconv.ParseInt(string(runOps(c.Nodes[0].Coordinator, get(key))[0].Item.Value), 10, 64)
 			if err != nil || value != acknowledged.Load() {
 				t.Errorf("%d increments were acknowledged, but the counter is %d: %v", acknowledged.Load(), value, err)
 			}
@@ -68,8 +68,8 @@ func TestFailoverLeavesNoDoubt(t *testing.T) {
 // it from using its old promise, because those messages would then hide what became of the proposal.
 func TestReturningTurnLeavesNoDoubt(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
-		c.turns = newTurnTables(c.tops[:])
-		for i := range c.nodes {
+		c.turns = newTurnTables(c.Nodes)
+		for i := range c.Nodes {
 			c.startCoordinator(i)
 		}
 		c.run(0, incr(key))
@@ -90,8 +90,8 @@ func TestReturningTurnLeavesNoDoubt(t *testing.T) {
 }
 
 // newTurnTables returns the handover of nodes that are a millisecond apart.
-func newTurnTables(tops []atomic.Pointer[topology.Topology]) []*handover.Table {
-	tables := make([]*handover.Table, len(tops))
+func newTurnTables(nodes []*nodetest.Node) []*handover.Table {
+	tables := make([]*handover.Table, len(nodes))
 	for i := range tables {
 		self := unkai.NodeID(i + 1)
 		network := &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{}}
@@ -104,7 +104,7 @@ func newTurnTables(tops []atomic.Pointer[topology.Topology]) []*handover.Table {
 		tables[i] = handover.New(handover.Config{
 			Self:     self,
 			Network:  network,
-			Topology: viewOf(tops[i].Load),
+			Topology: nodes[i].View,
 			Timeout:  time.Second / 3,
 		})
 	}
@@ -113,17 +113,11 @@ func newTurnTables(tops []atomic.Pointer[topology.Topology]) []*handover.Table {
 
 // takeTurns gives the first three nodes new coordinators, with a handover between them.
 func (c *cluster) takeTurns() {
-	for i, turns := range newTurnTables(c.tops[:3]) {
-		c.nodes[i] = coordinator.New(coordinator.Config{
-			Self:     unkai.NodeID(i + 1),
-			Local:    c.locals[i],
-			Remote:   func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
-			Turns:    turns,
-			Topology: viewOf(c.tops[i].Load),
-			Now:      c.now.Load,
-			MaxValue: 1 << 20,
-			Timeout:  time.Second,
+	for i, turns := range newTurnTables(c.Nodes[:3]) {
+		c.Nodes[i].Coordinator = c.Nodes[i].NewCoordinator(coordinator.Config{
+			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Turns:  turns,
 		})
-		c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
+		c.Nodes[i].Local.EnableVolatilePromises(0, c.Nodes[i].Coordinator.IsReserved)
 	}
 }

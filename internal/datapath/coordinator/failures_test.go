@@ -146,8 +146,8 @@ func TestOnlyPurgeOfItsKeyLeavesAttemptInDoubt(t *testing.T) {
 				}
 				return delayRemote(10*ms)(to, kind, call)
 			})
-			purge := &sweep.Tombstone{Hash: c.tops[0].Load().Space().Hash([]byte(key)) ^ tc.otherHash}
-			time.AfterFunc(tc.at, func() { c.locals[0].AnnouncePurge(purge) })
+			purge := &sweep.Tombstone{Hash: c.Nodes[0].KnownTopology().Space().Hash([]byte(key)) ^ tc.otherHash}
+			time.AfterFunc(tc.at, func() { c.Nodes[0].Local.AnnouncePurge(purge) })
 			time.AfterFunc(16*ms, func() { c.raiseMinBallots(t, key, 0, 1, 2) })
 			if res := runOps(node, deleteOp(key), addOp(key))[1]; res.Status != tc.want {
 				t.Errorf("a purge %s: got %s", tc.name, formatResult(res))
@@ -197,13 +197,13 @@ func TestConcurrentUseOfOneKey(t *testing.T) {
 			}
 			return 25 * ms // The delay of a hedge
 		}, func(cfg *coordinator.Config) { cfg.Timeout = 100 * ms })
-		purge := &sweep.Tombstone{Hash: c.tops[0].Load().Space().Hash([]byte(key))}
+		purge := &sweep.Tombstone{Hash: c.Nodes[0].KnownTopology().Space().Hash([]byte(key))}
 		var acknowledged, inDoubt [16]uint64
 		var wg sync.WaitGroup
 		for client := range acknowledged {
 			wg.Go(func() {
 				for i := range 12 {
-					c.locals[0].AnnouncePurge(purge)
+					c.Nodes[0].Local.AnnouncePurge(purge)
 					switch runOps(node, incr(key), get(key), get("cold"), addOp(string(rune('a'+i))))[0].Status {
 					case unkai.OK:
 						acknowledged[client]++

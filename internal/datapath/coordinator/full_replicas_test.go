@@ -36,7 +36,7 @@ func withFullCluster(t *testing.T, test func(t *testing.T, c *cluster, key strin
 // expectResult runs an operation at a node and waits until all its messages have arrived.
 func (c *cluster) expectResult(t *testing.T, node int, op unkai.Op, want string) {
 	t.Helper()
-	if got := formatResult(runOps(c.nodes[node], op)[0]); got != want {
+	if got := formatResult(runOps(c.Nodes[node].Coordinator, op)[0]); got != want {
 		t.Errorf("operation %d at node %d: %s, want %s", op.Kind, node, got, want)
 	}
 	time.Sleep(time.Second)
@@ -57,8 +57,9 @@ func TestFullQuorumRejectsWritesEarly(t *testing.T) {
 					c.engines[i].setFull(true, true)
 					c.reportedFull[i].Store(true)
 				}
-				c.now.Add(1000)
-				if res := runOps(c.nodes[0], set(key, value))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
+				c.Now.Add(1000)
+				res := runOps(c.Nodes[0].Coordinator, set(key, value))[0]
+				if res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
 					t.Errorf("set: %s", formatResult(res))
 				}
 				c.expectReadAndDelete(t, key, "ok old")
@@ -80,7 +81,7 @@ func TestFullQuorumWithoutReserveServesReads(t *testing.T) {
 	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
 		c.engines[1].setFull(true, false)
 		c.engines[2].setFull(true, false)
-		if res := runOps(c.nodes[0], set(key, "new"))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "new"))[0]; res.Status != unkai.InDoubt {
 			t.Errorf("set: %s", formatResult(res))
 		}
 		for range 3 {
@@ -95,13 +96,13 @@ func TestFullQuorumWithThreeVersionsServesReads(t *testing.T) {
 		c.engines[2].setFull(true, false)
 		c.expectResult(t, 0, set(key, "acknowledged"), "ok")
 		c.engines[1].setFull(true, false)
-		if res := runOps(c.nodes[0], set(key, "in doubt"))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "in doubt"))[0]; res.Status != unkai.InDoubt {
 			t.Errorf("set: %s", formatResult(res))
 		}
 		time.Sleep(time.Second)
 		c.engines[1].setFull(true, true)
 		c.engines[2].setFull(true, true)
-		got := formatResult(runOps(c.nodes[0], get(key))[0])
+		got := formatResult(runOps(c.Nodes[0].Coordinator, get(key))[0])
 		if got != "ok acknowledged" && got != "ok in doubt" {
 			t.Errorf("get: %s", got)
 		}
@@ -114,7 +115,7 @@ func TestOneFullReplicaKeepsItsReserve(t *testing.T) {
 	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
 		c.engines[0].setFull(true, true)
 		c.reportedFull[0].Store(true)
-		c.now.Add(1000)
+		c.Now.Add(1000)
 		c.expectResult(t, 0, set(key, "a longer value"), "ok")
 		c.expectResult(t, 0, get(key), "ok a longer value")
 		if got := c.engines[0].records[key].Item.Value; string(got) != "old" {
@@ -131,7 +132,7 @@ func TestFullDisksAreLinearizable(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := rand.New(rand.NewPCG(s, 9))
 				runRandomWorkload(t, s, &history, func(c *cluster) {
-					c.now.Add(100)
+					c.Now.Add(100)
 					for i, e := range c.engines {
 						full := r.IntN(3) == 0
 						e.setFull(full, r.IntN(2) == 0)
@@ -154,7 +155,7 @@ func TestFullQuorumServesTouches(t *testing.T) {
 				c.engines[i].setFull(true, true)
 				c.reportedFull[i].Store(true)
 			}
-			c.now.Add(1000)
+			c.Now.Add(1000)
 			c.expectResult(t, 0, unkai.Op{Key: []byte(key), Retouch: true, Expiry: 1e9}, "ok old")
 		})
 	}
@@ -176,8 +177,7 @@ func (h *singleNode) enableHashTags(t *testing.T, prefix string) {
 		h.top.Store(&next)
 		return &next
 	}
-	top := adopt(h.top.Load().RaiseFeatureLevel(topology.MaxFeatureLevel))
-	top = adopt(top.UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{HashTags: new(true)}, 0))
+	top := adopt(h.top.Load().UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{HashTags: new(true)}, 0))
 	adopt(top.CommitModeChange([]topology.KeyCount{{Node: self, Epoch: top.Epoch}}))
 }
 

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/round"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 // A set reaches only its own replica, and another coordinator completes it. A client reads it. A flush and two
@@ -25,7 +26,7 @@ func TestWriteDoesNotReturnAfterFlush(t *testing.T) {
 		})
 		stored := c.start(0, set(key, "secret"))
 		c.pass(time.Millisecond)
-		c.now.Add(1000)
+		c.Now.Add(1000)
 		c.run(1, touch(key, 1<<42))
 		c.pass(40 * time.Millisecond)
 		if got := c.read(1, key); got != "ok secret" {
@@ -59,7 +60,7 @@ func TestWriteAfterFlushIsNotLost(t *testing.T) {
 			written := c.start(0, newOp(key))
 			c.pass(10 * time.Millisecond)
 			c.publish(flush, 0)
-			c.now.Add(1000)
+			c.Now.Add(1000)
 			if res := c.run(1, unkai.Op{Kind: unkai.Add, Key: []byte(key), Value: []byte("700")}); res.Status != unkai.OK {
 				t.Fatalf("add: %s", formatResult(res))
 			}
@@ -107,9 +108,9 @@ func TestChosenWriteIsNotAppliedAgain(t *testing.T) {
 // A key's only replica moves from node 0 to node 1, while node 0 has an increment in doubt. Node 0 is then a
 // second proposer.
 func TestSoleReplicaLosesNoUpdate(t *testing.T) {
-	runScripted(t, 1, nil, func(t *testing.T, c *scriptedCluster) {
-		joining := c.seal(c.tops[0].Load().Attach(2))
-		leaving := c.switchBuckets(joining)
+	runScripted(t, 1, 1, func(t *testing.T, c *scriptedCluster) {
+		joining := topologytest.Seal(c.Nodes[0].KnownTopology().Attach(2))
+		leaving := topologytest.SwitchBuckets(joining)
 		key := findKey(joining, 1, 2)
 		c.publish(joining, 0, 1)
 		c.run(0, set(key, "10"))
@@ -127,7 +128,7 @@ func TestSoleReplicaLosesNoUpdate(t *testing.T) {
 		})
 		first := c.start(0, incr(key))
 		c.pass(50 * time.Millisecond)
-		c.publish(c.releaseBuckets(leaving), 0, 1)
+		c.publish(topologytest.ReleaseBuckets(leaving), 0, 1)
 		c.pass(150 * time.Millisecond) // Node 0 has prepared again, and its second accept is about to arrive
 		results := []unkai.Result{c.run(1, incr(key)), <-first}
 		if results[0].Status != unkai.OK || results[0].Number == results[1].Number && results[1].Status == unkai.OK {
@@ -150,7 +151,7 @@ func TestReadIgnoresLaterFlush(t *testing.T) {
 
 // A round has read a key's only replica, and is then paused. A flush completes, and a get joins the round.
 func TestLateOperationGetsNoEarlierRecord(t *testing.T) {
-	runScripted(t, 1, nil, func(t *testing.T, c *scriptedCluster) {
+	runScripted(t, 1, 1, func(t *testing.T, c *scriptedCluster) {
 		c.run(0, set("k", "text"))
 		c.setScript(func(message) fate { return fate{responseDelay: 10 * time.Millisecond} })
 		refused := c.start(0, incr("k"))
@@ -172,7 +173,7 @@ func TestLateOperationHasItsOwnRetries(t *testing.T) {
 		flush := c.nextFlush()
 		c.publish(flush, 0)
 		first := c.start(0, incr(key))
-		for c.nodes[0].Stats().Retried < round.MaxTries-1 {
+		for c.Nodes[0].Coordinator.Stats().Retried < round.MaxTries-1 {
 			time.Sleep(time.Millisecond)
 		}
 		second := c.start(0, incr(key))

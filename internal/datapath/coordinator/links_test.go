@@ -12,6 +12,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 // interceptor sees a copy of each call before its replica does. It may respond instead, by setting the status.
@@ -70,22 +71,22 @@ type option func(*coordinator.Config)
 func (c *cluster) newNode(self unkai.NodeID, intercept interceptor, options ...option) *coordinator.Coordinator {
 	cfg := coordinator.Config{
 		Self:     self,
-		Remote:   func(to unkai.NodeID) coordinator.Replica { return link{c.locals[to-1], to, intercept} },
-		Topology: viewOf(c.tops[0].Load),
-		Now:      c.now.Load,
+		Remote:   func(to unkai.NodeID) coordinator.Replica { return link{c.Nodes[to-1].Local, to, intercept} },
+		Topology: c.Nodes[0].View,
+		Now:      c.Now.Load,
 		MaxValue: 1 << 20,
 		Timeout:  time.Second,
 		Rand:     func() uint64 { return 1 },
 	}
 	if self != gateway {
-		cfg.Local = link{c.locals[self-1], self, intercept}
+		cfg.Local = link{c.Nodes[self-1].Local, self, intercept}
 	}
 	for _, set := range options {
 		set(&cfg)
 	}
 	node := coordinator.New(cfg)
 	if self != gateway {
-		c.locals[self-1].EnableVolatilePromises(0, node.IsReserved)
+		c.Nodes[self-1].Local.EnableVolatilePromises(0, node.IsReserved)
 	}
 	return node
 }
@@ -111,8 +112,8 @@ var (
 func withReplicas(t *testing.T, count int, test func(t *testing.T, c *cluster, key string)) {
 	synctest.Test(t, func(t *testing.T) {
 		members := []unkai.NodeID{1, 2, 3}[:count]
-		c := newClusterOf(t, 1, 0, members[1:]...)
-		test(t, c, findKey(c.tops[0].Load(), members...))
+		c := newClusterOf(t, 1, 0, len(members))
+		test(t, c, findKey(c.Nodes[0].KnownTopology(), members...))
 		time.Sleep(time.Hour) // Let delayed messages arrive
 	})
 }
@@ -125,24 +126,13 @@ func startOps(node *coordinator.Coordinator, ops ...unkai.Op) <-chan []unkai.Res
 	return done
 }
 
-// publish gives a new topology to all nodes.
-func (c *cluster) publish(t *testing.T, top topology.Topology) {
-	t.Helper()
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range c.tops {
-		c.tops[i].Store(&top)
-	}
-}
-
 // loseData starts an epoch in which all buckets may have lost data. The records stay.
 func (c *cluster) loseData(t *testing.T) {
 	t.Helper()
-	next := c.tops[0].Load().SetDataLoss(topology.DataLoss{})
+	next := c.Nodes[0].KnownTopology().SetDataLoss(topology.DataLoss{})
 	next.RouteFenceEpoch = next.Epoch
-	next.DataLoss = topology.DataLoss{Suspect: topology.NewBucketSet(listBuckets(&next)), Epoch: next.Epoch}
-	c.publish(t, next)
+	next.DataLoss = topology.DataLoss{Suspect: topology.NewBucketSet(topologytest.AllBuckets(&next)), Epoch: next.Epoch}
+	c.SetTopology(t, next)
 }
 
 func (c *cluster) storedValue(node unkai.NodeID, key string) string {

@@ -15,15 +15,15 @@ import (
 // setNamespaceW requires writes to keys with the prefix to reach w replicas.
 func (c *cluster) setNamespaceW(t *testing.T, prefix string, w int) {
 	t.Helper()
-	next, err := c.tops[0].Load().SetNamespace([]byte(prefix), 1, w, 0)
+	next, err := c.Nodes[0].KnownTopology().SetNamespace([]byte(prefix), 1, w, 0)
 	if err == nil {
 		err = next.Seal()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range c.tops {
-		c.tops[i].Store(&next)
+	for i := range c.Nodes {
+		c.Nodes[i].OwnTopology.Store(&next)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestNamespaceWriteReachesRequiredReplicas(t *testing.T) {
 			acknowledged := 0
 			for i := range 60 {
 				// Switch coordinators every few operations.
-				res := runOps(c.nodes[i/7%3], incr("k"))[0]
+				res := runOps(c.Nodes[i/7%3].Coordinator, incr("k"))[0]
 				if res.Status != unkai.OK {
 					continue
 				}
@@ -65,8 +65,7 @@ func TestTooFewReplicasForANamespace(t *testing.T) {
 	c := newCluster(t, 1, 0)
 	c.setNamespaceW(t, "k", 3)
 	down := false
-	node := coordinator.New(coordinator.Config{
-		Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+	node := c.Nodes[0].NewCoordinator(coordinator.Config{
 		Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == 3 && down }),
 		Remote: func(id unkai.NodeID) coordinator.Replica {
 			if id == 3 && down {

@@ -129,15 +129,17 @@ func TestBatchesMatchModel(t *testing.T) {
 }
 
 func runModel(t *testing.T, c *cluster, key string, intercept interceptor, batches int) {
-	engine, err := memory.Open(memory.Config{Buckets: c.tops[0].Load().Buckets, Now: c.now.Load}) // It tracks accesses
+	engine, err := memory.Open(memory.Config{
+		Buckets: c.Nodes[0].KnownTopology().Buckets, Now: c.Now.Load,
+	}) // It tracks accesses
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = engine.Close() })
-	c.locals[0] = replica.New(engine, 1, viewOf(c.tops[0].Load))
+	c.Nodes[0].Local = replica.New(engine, 1, c.Nodes[0].View)
 	node := c.newNode(1, intercept)
 	locate := func(key string) (cache unkai.Placement, first unkai.NodeID) {
-		first = c.tops[0].Load().LocateKey([]byte(key), &cache).Route.Members[0]
+		first = c.Nodes[0].KnownTopology().LocateKey([]byte(key), &cache).Route.Members[0]
 		return cache, first
 	}
 	keys := []string{key, "other"}
@@ -147,7 +149,7 @@ func runModel(t *testing.T, c *cluster, key string, intercept interceptor, batch
 	m := keyModel{keys: map[string]*modelKey{keys[0]: {}, keys[1]: {}}}
 	rng := rand.New(rand.NewPCG(firstSeed(), 0))
 	for batch := range batches {
-		m.now = c.now.Add(rng.Int64N(1000))
+		m.now = c.Now.Add(rng.Int64N(1000))
 		switch rng.IntN(20) {
 		case 0:
 			c.flushAll(t)

@@ -17,9 +17,9 @@ func addOp(key string) unkai.Op {
 
 // raiseMinBallots acts like a purge of recent tombstones on some nodes.
 func (c *cluster) raiseMinBallots(t *testing.T, key string, nodes ...int) {
-	bucket := c.tops[0].Load().LocateKey([]byte(key), new(unkai.Placement)).Bucket
+	bucket := c.Nodes[0].KnownTopology().LocateKey([]byte(key), new(unkai.Placement)).Bucket
 	for _, i := range nodes {
-		if err := c.locals[i].RaiseMinBallot(bucket, unkai.MakeBallot(1<<30, 2)); err != nil {
+		if err := c.Nodes[i].Local.RaiseMinBallot(bucket, unkai.MakeBallot(1<<30, 2)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -37,7 +37,7 @@ func TestPurgeLeavesNoNewKeyInDoubt(t *testing.T) {
 				key := c.keyOfFirstNode()
 				time.AfterFunc(delay, func() { c.raiseMinBallots(t, key, purged...) })
 				b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
-				if c.nodes[0].Do(&b); b.Results[0].Status != unkai.OK {
+				if c.Nodes[0].Coordinator.Do(&b); b.Results[0].Status != unkai.OK {
 					t.Errorf("purge on %v after %v: got %+v", purged, delay, b.Results[0])
 				}
 				time.Sleep(time.Second)
@@ -59,7 +59,7 @@ func TestPurgeAndShutdownLeaveNoNewKeyInDoubt(t *testing.T) {
 			defer c.mu.Unlock()
 			c.cut[0][1] = true
 		})
-		if res := runOps(c.nodes[0], addOp(key))[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, addOp(key))[0]; res.Status != unkai.OK {
 			t.Errorf("got status %d: %v", res.Status, res.Err)
 		}
 		time.Sleep(time.Second)
@@ -70,8 +70,8 @@ func TestRestartedReplicaSoonAcceptsNewKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		c.noTimeouts = true
-		c.locals[2] = replica.New(c.engines[2], 3, viewOf(c.tops[2].Load))
-		c.locals[2].EnableVolatilePromises(1<<30, c.nodes[2].IsReserved)
+		c.Nodes[2].Local = replica.New(c.engines[2], 3, c.Nodes[2].View)
+		c.Nodes[2].Local.EnableVolatilePromises(1<<30, c.Nodes[2].Coordinator.IsReserved)
 		for i, key := range []string{"below the ceiling", "above it"} {
 			c.mustRun(t, 0, addOp(key))
 			if got := c.engines[2].writes; (got > 0) != (i > 0) {
@@ -86,8 +86,8 @@ func TestCeilingNearEndOfBallotsIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		c.noTimeouts = true
-		c.locals[2] = replica.New(c.engines[2], 3, viewOf(c.tops[2].Load))
-		c.locals[2].EnableVolatilePromises(register.MaxSharedCounter, c.nodes[2].IsReserved)
+		c.Nodes[2].Local = replica.New(c.engines[2], 3, c.Nodes[2].View)
+		c.Nodes[2].Local.EnableVolatilePromises(register.MaxSharedCounter, c.Nodes[2].Coordinator.IsReserved)
 		c.extraDelay[2] = 100 * time.Millisecond
 		for _, key := range []string{"first", "second"} {
 			if cas := c.mustRun(t, 0, addOp(key))[0].Item.CAS; unkai.Ballot(cas).Counter() > register.MaxSharedCounter {
@@ -104,15 +104,11 @@ func TestLateOfferLeavesItsBatchAlone(t *testing.T) {
 		c.noTimeouts = true
 		c.extraDelay[1] = 100 * time.Millisecond
 		c.cut[0][2] = true
-		impatient := coordinator.New(coordinator.Config{
-			Self:     1,
-			Local:    c.locals[0],
-			Remote:   func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
-			Topology: viewOf(c.tops[0].Load),
-			Now:      c.now.Load,
-			Timeout:  50 * time.Millisecond,
+		impatient := c.Nodes[0].NewCoordinator(coordinator.Config{
+			Remote:  func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
+			Timeout: 50 * time.Millisecond,
 		})
-		c.locals[0].EnableVolatilePromises(0, impatient.IsReserved)
+		c.Nodes[0].Local.EnableVolatilePromises(0, impatient.IsReserved)
 		key := c.keyOfFirstNode()
 		b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
 		if impatient.Do(&b); b.Results[0].Status != unkai.InDoubt {

@@ -29,7 +29,7 @@ func newSessionCluster(t *testing.T) (*cluster, string) {
 // mustRun runs ops on a node, and waits for the stragglers.
 func (c *cluster) mustRun(t *testing.T, node int, ops ...unkai.Op) []unkai.Result {
 	t.Helper()
-	results := runOps(c.nodes[node], ops...)
+	results := runOps(c.Nodes[node].Coordinator, ops...)
 	time.Sleep(time.Second)
 	synctest.Wait()
 	for i, res := range results {
@@ -134,7 +134,7 @@ func TestDistantReplicaCatchesUpWithHotKey(t *testing.T) {
 		c.mustRun(t, 0, set(key, "new"))
 		c.cut[0][2], c.extraDelay[2] = false, 80*time.Millisecond
 		for i := range int64(200) {
-			runOps(c.nodes[0], touch(key, 1e9+i))
+			runOps(c.Nodes[0].Coordinator, touch(key, 1e9+i))
 		}
 		if _, value, _ := c.engines[2].Get(0, 0, []byte(key), nil, store.NoAccess); string(value) != "new" {
 			t.Errorf("the distant replica still has %.10q", value)
@@ -195,7 +195,7 @@ func TestReplicaGetsMissingValue(t *testing.T) {
 				})
 				runOps(node, set(key, "v"))
 				if !canAttach {
-					c.locals[0].StopBackgroundReads()
+					c.Nodes[0].Local.StopBackgroundReads()
 				}
 				unreachable = map[bool]unkai.NodeID{true: 2}[isNeeded]
 				for i := range int64(2) {

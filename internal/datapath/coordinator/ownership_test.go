@@ -18,7 +18,7 @@ func TestKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 		"complete write": {func(*cluster, string) {}, false},
 		"only the local replica accepted": {func(c *cluster, key string) {
 			c.cut[0][1], c.cut[0][2] = true, true
-			go runOps(c.nodes[0], set(key, "new"))
+			go runOps(c.Nodes[0].Coordinator, set(key, "new"))
 			synctest.Wait()
 			c.engines[0].rejectWrites(store.ErrBusy, 0) // No later prepare replaces the promise
 			time.Sleep(time.Minute)
@@ -28,16 +28,11 @@ func TestKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 		}, true},
 		"only the other replicas accepted": {func(c *cluster, key string) {
 			c.engines[0].rejectWrites(store.ErrBusy, 1)
-			runOps(c.nodes[0], set(key, "new"))
+			runOps(c.Nodes[0].Coordinator, set(key, "new"))
 		}, true},
 		"restart": {func(c *cluster, key string) {
-			c.nodes[0] = coordinator.New(coordinator.Config{
-				Self:       1,
-				Local:      c.locals[0],
+			c.Nodes[0].Coordinator = c.Nodes[0].NewCoordinator(coordinator.Config{
 				Remote:     func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
-				Topology:   viewOf(c.tops[0].Load),
-				Now:        c.now.Load,
-				Timeout:    time.Second,
 				MinCounter: c.engines[0].records[key].Ballot.Counter(),
 			})
 		}, true},
@@ -45,9 +40,9 @@ func TestKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, key := newSessionCluster(t)
 			tc.disturb(c, key)
-			before := c.nodes[0].Stats()
+			before := c.Nodes[0].Coordinator.Stats()
 			c.mustRun(t, 0, touch(key, 1e9))
-			after := c.nodes[0].Stats()
+			after := c.Nodes[0].Coordinator.Stats()
 			if prepared := after.Prepared > before.Prepared; prepared != tc.prepares {
 				t.Errorf("%s: prepared: %v, want %v", name, prepared, tc.prepares)
 			}
@@ -66,13 +61,13 @@ func (fullNamespace) IsEvictable([]byte) bool       { return false }
 func TestRefusedSetIsNotBlindWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, key := newSessionCluster(t)
-		c.mustRun(t, 0, touch(key, c.now.Load()+1000))
+		c.mustRun(t, 0, touch(key, c.Now.Load()+1000))
 		c.engines[0].rejectWrites(store.ErrBusy, 1)
 		c.mustRun(t, 0, set(key, "new"))
-		c.now.Add(2000) // Only the coordinator's stale item expires
+		c.Now.Add(2000) // Only the coordinator's stale item expires
 		larger := set(key, session+session)
 		larger.Limits = fullNamespace{}
-		if res := runOps(c.nodes[0], larger)[0]; res.Status != unkai.Failed {
+		if res := runOps(c.Nodes[0].Coordinator, larger)[0]; res.Status != unkai.Failed {
 			t.Errorf("got %s, want a refusal", formatResult(res))
 		}
 		if got := formatResult(c.mustRun(t, 0, get(key))[0]); got != "ok new" {

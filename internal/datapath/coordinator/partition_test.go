@@ -17,10 +17,9 @@ import (
 func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
 	for name, change := range map[string]func(string) unkai.Op{"set": func(k string) unkai.Op { return set(k, "v") }, "incr": incr} {
 		c := newCluster(t, 1, 0)
-		top := c.tops[0].Load()
+		top := c.Nodes[0].KnownTopology()
 		partitioned := false
-		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+		node := c.Nodes[0].NewCoordinator(coordinator.Config{
 			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool {
 				return id != 1 && partitioned
 			}),
@@ -62,8 +61,9 @@ func TestNoValueReadReturnsNoValue(t *testing.T) {
 	key := c.keyOfFirstNode()
 	head := get(key)
 	head.NoValue = true
-	res := runOps(c.nodes[0], set(key, "v"))
-	if res = append(res, runOps(c.nodes[0], head)...); res[0].Status != unkai.OK || res[1].Status != unkai.OK || res[1].Size != 1 || res[1].Item.Value != nil {
+	res := runOps(c.Nodes[0].Coordinator, set(key, "v"))
+	if res = append(res, runOps(c.Nodes[0].Coordinator, head)...); res[0].Status != unkai.OK ||
+		res[1].Status != unkai.OK || res[1].Size != 1 || res[1].Item.Value != nil {
 		t.Errorf("%+v", res)
 	}
 }
@@ -73,9 +73,9 @@ func TestNoValueReadReturnsNoValue(t *testing.T) {
 func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 	for name, change := range map[string]func(string) unkai.Op{"2": incr, "new": func(k string) unkai.Op { return set(k, "new") }} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newClusterOf(t, 1, 0, 2, 3, 4)
-			key, after := c.keyOfFirstNode(), *c.tops[0].Load()
-			if res := runOps(c.nodes[0], set(key, "1")); res[0].Status != unkai.OK {
+			c := newClusterOf(t, 1, 0, 4)
+			key, after := c.keyOfFirstNode(), *c.Nodes[0].KnownTopology()
+			if res := runOps(c.Nodes[0].Coordinator, set(key, "1")); res[0].Status != unkai.OK {
 				t.Fatal(res[0])
 			}
 			time.Sleep(time.Second)
@@ -93,17 +93,18 @@ func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := 1; i < clusterSize; i++ {
-				c.tops[i].Store(&after)
+				c.Nodes[i].OwnTopology.Store(&after)
 			}
 			result := make(chan unkai.Result)
-			go func() { result <- runOps(c.nodes[0], change(key))[0] }()
+			go func() { result <- runOps(c.Nodes[0].Coordinator, change(key))[0] }()
 			synctest.Wait()
-			c.tops[0].Store(&after)
+			c.Nodes[0].OwnTopology.Store(&after)
 			if res := <-result; res.Status != unkai.OK {
 				t.Errorf("got %v, want OK", res)
 			}
-			for _, n := range c.nodes[1:] {
-				if res := runOps(n, get(key)); formatResult(res[0]) != "ok "+name && !errors.Is(res[0].Err, coordinator.ErrNeedsCoordinator) {
+			for _, n := range c.Nodes[1:] {
+				res := runOps(n.Coordinator, get(key))
+				if formatResult(res[0]) != "ok "+name && !errors.Is(res[0].Err, coordinator.ErrNeedsCoordinator) {
 					t.Errorf("afterwards %s: %v", formatResult(res[0]), res[0].Err)
 				}
 			}
@@ -113,4 +114,4 @@ func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 }
 
 // localReplica returns a node's replica without the simulated network.
-func (c *cluster) localReplica(id unkai.NodeID) coordinator.Replica { return c.locals[id-1] }
+func (c *cluster) localReplica(id unkai.NodeID) coordinator.Replica { return c.Nodes[id-1].Local }

@@ -136,7 +136,7 @@ func TestSurvivingAttemptKeepsItsOperationsAndItem(t *testing.T) {
 			isLost := false
 			switch {
 			case accepts == 2 && kind == acceptCall && to == 3:
-				c.locals[2].Accept(cloneCall(call))
+				c.Nodes[2].Local.Accept(cloneCall(call))
 				isLost = true
 			case accepts == 2 && kind == prepareCall:
 				isLost = to == 3

@@ -20,12 +20,12 @@ func (c *cluster) enableHashTags(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range c.tops {
-			c.tops[i].Store(&top)
+		for i := range c.Nodes {
+			c.Nodes[i].OwnTopology.Store(&top)
 		}
 		return &top
 	}
-	top := publish(c.tops[0].Load().UpdateNamespace(nil, topology.NamespaceUpdate{HashTags: new(true)}, 0))
+	top := publish(c.Nodes[0].KnownTopology().UpdateNamespace(nil, topology.NamespaceUpdate{HashTags: new(true)}, 0))
 	var counts []topology.KeyCount
 	for _, id := range top.NodeIDs() {
 		counts = append(counts, topology.KeyCount{Node: id, Epoch: top.Epoch})
@@ -37,7 +37,7 @@ func (c *cluster) enableHashTags(t *testing.T) {
 func (c *cluster) inGroups(ops ...unkai.Op) []unkai.Op {
 	for i := range ops {
 		ops[i].Member = string(ops[i].Key)
-		ops[i].Key = c.tops[0].Load().GroupOf(ops[i].Key)
+		ops[i].Key = c.Nodes[0].KnownTopology().GroupOf(ops[i].Key)
 	}
 	return ops
 }
@@ -46,7 +46,7 @@ func TestReadsOfOneGroupShareRoundTripButNotResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		c.enableHashTags(t)
-		runTimed(c.nodes[0], c.inGroups(set("{t}a", "1"), set("{t}b", "22"))...)
+		runTimed(c.Nodes[0].Coordinator, c.inGroups(set("{t}a", "1"), set("{t}b", "22"))...)
 		const roundTrip = 20 * ms
 		s := &site{cluster: c, roundTrips: map[unkai.NodeID]time.Duration{1: roundTrip, 2: roundTrip, 3: roundTrip}}
 		for noValue, want := range map[bool][]string{

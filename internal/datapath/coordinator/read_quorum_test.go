@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 // The choice does not depend on the order of the members, prefers near ones, and avoids dead ones if
@@ -70,19 +71,7 @@ func TestReadsWithoutAReplicaAreEven(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	top, err := top.Attach(joined...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []unkai.Bucket
-	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
-	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
+	top = *topologytest.FinishMigrations(topologytest.Seal(top.Attach(joined...)))
 	noisy := func(unkai.NodeID) time.Duration { return time.Duration(rng.IntN(3000)) * time.Microsecond }
 	coord, reads := &Coordinator{cfg: Config{Self: 2, RoundTrip: noisy}}, map[unkai.NodeID]int{}
 	for range keys {

@@ -111,7 +111,7 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 		newReader := func(options ...option) *coordinator.Coordinator {
 			return c.newNode(gateway, nil, append(options, func(cfg *coordinator.Config) {
 				cfg.Remote = func(to unkai.NodeID) coordinator.Replica {
-					return batchLink{link{c.locals[to-1], to, noDelay}, onMessage}
+					return batchLink{link{c.Nodes[to-1].Local, to, noDelay}, onMessage}
 				}
 			})...)
 		}

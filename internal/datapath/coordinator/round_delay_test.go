@@ -101,7 +101,7 @@ func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
 			for client := range 40 {
 				clients.Go(func() {
 					for i := range 30 {
-						switch res := runOps(c.nodes[0], incr(key))[0]; res.Status {
+						switch res := runOps(c.Nodes[0].Coordinator, incr(key))[0]; res.Status {
 						case unkai.OK:
 							acknowledged.Add(1)
 							if _, isRepeated := counts.LoadOrStore(res.Number, true); isRepeated {

@@ -13,17 +13,16 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/nodetest"
+	"unkai/internal/test/topologytest"
 )
 
 // scriptedCluster is three coordinators with their replicas. A script decides the fate of each call, so a test
 // can produce one exact interleaving. Nodes are numbered from 0.
 type scriptedCluster struct {
+	*nodetest.Cluster
 	t       *testing.T
-	tops    [3]atomic.Pointer[topology.Topology]
-	now     atomic.Int64
-	engines [3]*fakeEngine
-	nodes   [3]*coordinator.Coordinator
-	locals  [3]*replica.Local
+	engines []*fakeEngine
 	turns   []*handover.Table // By default all nil, so that the coordinators compete
 	script  atomic.Pointer[func(message) fate]
 }
@@ -49,22 +48,15 @@ type fate struct {
 	losesRequest, losesResponse bool
 }
 
-// runScripted runs a test in virtual time. Each key has n replicas, on node 0 and the attached node IDs.
-func runScripted(t *testing.T, n int, attached []unkai.NodeID, test func(*testing.T, *scriptedCluster)) {
+// runScripted runs a test in virtual time. Each key has n replicas, on the first attached nodes.
+func runScripted(t *testing.T, n, attached int, test func(*testing.T, *scriptedCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &scriptedCluster{t: t, turns: make([]*handover.Table, 3)}
-		c.now.Store(1_800_000_000_000)
+		c := &scriptedCluster{t: t, turns: make([]*handover.Table, 3), engines: newFakeEngines(3)}
+		top := topologytest.New(topologytest.Shape{N: n, Nodes: 3, Attached: attached})
+		c.Cluster = nodetest.NewReplicas(top, c.engines)
+		c.Now.Store(1_800_000_000_000)
 		c.setScript(func(message) fate { return fate{} })
-		top := c.seal(topology.New(42, 16, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1}), nil)
-		top = c.seal(top.Join(topology.Node{ID: 2, Weight: 1}))
-		top = c.seal(top.Join(topology.Node{ID: 3, Weight: 1}))
-		if len(attached) > 0 {
-			top = c.releaseBuckets(c.switchBuckets(c.seal(top.Attach(attached...))))
-		}
-		c.publish(c.seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel)), 0, 1, 2)
-		for i := range c.nodes {
-			c.engines[i] = newFakeEngine()
-			c.locals[i] = replica.New(c.engines[i], unkai.NodeID(i+1), viewOf(c.tops[i].Load))
+		for i := range c.Nodes {
 			c.startCoordinator(i)
 		}
 		test(t, c)
@@ -74,8 +66,8 @@ func runScripted(t *testing.T, n int, attached []unkai.NodeID, test func(*testin
 
 // runOnThreeReplicas runs a test with a key that has the value "10", and whose replicas are in the nodes' order.
 func runOnThreeReplicas(t *testing.T, test func(t *testing.T, c *scriptedCluster, key string)) {
-	runScripted(t, 3, []unkai.NodeID{2, 3}, func(t *testing.T, c *scriptedCluster) {
-		key := findKey(c.tops[0].Load(), 1, 2, 3)
+	runScripted(t, 3, 3, func(t *testing.T, c *scriptedCluster) {
+		key := findKey(c.Nodes[0].KnownTopology(), 1, 2, 3)
 		c.run(0, set(key, "10"))
 		c.pass(time.Second)
 		test(t, c, key)
@@ -83,18 +75,13 @@ func runOnThreeReplicas(t *testing.T, test func(t *testing.T, c *scriptedCluster
 }
 
 func (c *scriptedCluster) startCoordinator(i int) {
-	c.nodes[i] = coordinator.New(coordinator.Config{
-		Self:     unkai.NodeID(i + 1),
-		Turns:    c.turns[i],
-		Local:    scriptedLocal{c.locals[i], c, i},
-		Remote:   func(to unkai.NodeID) coordinator.Replica { return scriptedLink{c, i, int(to) - 1} },
-		Topology: viewOf(c.tops[i].Load),
-		Now:      c.now.Load,
-		MaxValue: 1 << 20,
-		Timeout:  time.Second,
-		Rand:     func() uint64 { return uint64(i) },
+	c.Nodes[i].Coordinator = c.Nodes[i].NewCoordinator(coordinator.Config{
+		Turns:  c.turns[i],
+		Local:  scriptedLocal{c.Nodes[i].Local, c, i},
+		Remote: func(to unkai.NodeID) coordinator.Replica { return scriptedLink{c, i, int(to) - 1} },
+		Rand:   func() uint64 { return uint64(i) },
 	})
-	c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
+	c.Nodes[i].Local.EnableVolatilePromises(0, c.Nodes[i].Coordinator.IsReserved)
 }
 
 func (c *scriptedCluster) setScript(script func(message) fate) { c.script.Store(&script) }
@@ -104,43 +91,17 @@ func (c *scriptedCluster) fateOf(m message) fate { return (*c.script.Load())(m) 
 // pass advances the virtual time and the nodes' clock.
 func (c *scriptedCluster) pass(d time.Duration) {
 	time.Sleep(d)
-	c.now.Add(d.Milliseconds())
-}
-
-func (c *scriptedCluster) seal(top topology.Topology, err error) *topology.Topology {
-	c.t.Helper()
-	if err == nil {
-		err = top.Seal()
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return &top
+	c.Now.Add(d.Milliseconds())
 }
 
 func (c *scriptedCluster) publish(top *topology.Topology, nodes ...int) {
 	for _, i := range nodes {
-		c.tops[i].Store(top)
+		c.Nodes[i].OwnTopology.Store(top)
 	}
 }
 
 func (c *scriptedCluster) nextFlush() *topology.Topology {
-	return c.seal(c.tops[0].Load().Flush(), nil)
-}
-
-func (c *scriptedCluster) switchBuckets(top *topology.Topology) *topology.Topology {
-	return c.seal(top.AdvanceMigrations(listBuckets(top), nil, top.Buckets, nil), nil)
-}
-
-func (c *scriptedCluster) releaseBuckets(top *topology.Topology) *topology.Topology {
-	return c.seal(top.AdvanceMigrations(nil, listBuckets(top), top.Buckets, nil), nil)
-}
-
-func listBuckets(top *topology.Topology) (all []unkai.Bucket) {
-	for b := range unkai.Bucket(top.Buckets) {
-		all = append(all, b)
-	}
-	return all
+	return topologytest.Seal(c.Nodes[0].KnownTopology().Flush(), nil)
 }
 
 // findKey returns a key whose route has the given members.
@@ -155,7 +116,7 @@ func findKey(top *topology.Topology, members ...unkai.NodeID) string {
 
 func (c *scriptedCluster) run(node int, op unkai.Op) unkai.Result {
 	op.NoRedirect = true
-	return runOps(c.nodes[node], op)[0]
+	return runOps(c.Nodes[node].Coordinator, op)[0]
 }
 
 func (c *scriptedCluster) start(node int, op unkai.Op) <-chan unkai.Result {
@@ -233,7 +194,7 @@ func (l scriptedLink) send(kind callKind, call *replica.Call, execute func(*repl
 	go func() {
 		time.Sleep(time.Millisecond + f.requestDelay)
 		if !f.losesRequest {
-			execute(l.c.locals[l.to], request)
+			execute(l.c.Nodes[l.to].Local, request)
 		}
 		time.Sleep(time.Millisecond + f.responseDelay)
 		if f.losesRequest || f.losesResponse {

@@ -17,11 +17,10 @@ import (
 
 // newFirstNode returns a new coordinator for node 1, whose replicas respond after the given delays.
 func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coordinator.Coordinator {
-	return coordinator.New(coordinator.Config{
-		Self:  1,
-		Local: slowReplica{Local: c.locals[0], after: delays[0]},
+	return c.Nodes[0].NewCoordinator(coordinator.Config{
+		Local: slowReplica{Local: c.Nodes[0].Local, after: delays[0]},
 		Remote: func(to unkai.NodeID) coordinator.Replica {
-			return slowReplica{Local: c.locals[to-1], after: delays[to-1]}
+			return slowReplica{Local: c.Nodes[to-1].Local, after: delays[to-1]}
 		},
 		Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
 			if c.reportedStalled[id-1].Load() {
@@ -29,16 +28,12 @@ func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coor
 			}
 			return peers.Peer{State: peertest.StateIf(id == slow, peers.Slow)}
 		}),
-		Topology: viewOf(c.tops[0].Load),
-		Now:      c.now.Load,
-		MaxValue: 1 << 20,
-		Timeout:  time.Second,
 	})
 }
 
 // writeWithoutFirstNode stores a key on nodes 2 and 3, at a ballot that node 1 has not seen.
 func (c *cluster) writeWithoutFirstNode(key string) {
-	top, ballot := c.tops[0].Load(), unkai.MakeBallot(1<<40, 2)
+	top, ballot := c.Nodes[0].KnownTopology(), unkai.MakeBallot(1<<40, 2)
 	hash := top.Space().Hash([]byte(key))
 	for _, e := range c.engines[1:3] {
 		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte(key), Callback: make(writeDone, 1)}
@@ -84,7 +79,7 @@ func TestRoundsDoNotWaitForOwnDisk(t *testing.T) {
 		key := c.keyOfFirstNode()
 		c.engines[0].setManualSync(true)
 		for _, op := range []unkai.Op{set(key, "1"), incr(key), incr(key), {Kind: unkai.Add, Key: []byte(key)}} {
-			if res := runOps(c.nodes[0], op)[0]; res.Err != nil {
+			if res := runOps(c.Nodes[0].Coordinator, op)[0]; res.Err != nil {
 				t.Errorf("%v: %v", op.Kind, res.Err)
 			}
 		}
@@ -96,9 +91,9 @@ func TestRoundsDoNotWaitForOwnDisk(t *testing.T) {
 // flushWithout starts an epoch that one node does not adopt, as if its disk hung.
 func (c *cluster) flushWithout(t *testing.T, node unkai.NodeID) {
 	t.Helper()
-	stale := c.tops[node-1].Load()
+	stale := c.Nodes[node-1].KnownTopology()
 	c.flushAll(t)
-	c.tops[node-1].Store(stale)
+	c.Nodes[node-1].OwnTopology.Store(stale)
 }
 
 func TestReadResolvesDisagreementBesideStaleReplica(t *testing.T) {
@@ -192,18 +187,14 @@ func (r refusingReplica) refuse(c *replica.Call) bool {
 // responds after the delay, and has a connection that is too busy for optional requests.
 func (c *cluster) newNodeWithRefusals(delay time.Duration, node2Refuses func(*replica.Call) bool) *coordinator.Coordinator {
 	replicas := map[unkai.NodeID]coordinator.Replica{
-		2: refusingReplica{slowReplica{Local: c.locals[1], after: time.Millisecond}, node2Refuses},
-		3: refusingReplica{slowReplica{Local: c.locals[2], after: delay}, func(call *replica.Call) bool { return call.Optional }},
+		2: refusingReplica{slowReplica{Local: c.Nodes[1].Local, after: time.Millisecond}, node2Refuses},
+		3: refusingReplica{
+			slowReplica{Local: c.Nodes[2].Local, after: delay}, func(call *replica.Call) bool { return call.Optional },
+		},
 	}
-	return coordinator.New(coordinator.Config{
-		Self:     1,
-		Local:    c.locals[0],
-		Remote:   func(to unkai.NodeID) coordinator.Replica { return replicas[to] },
-		Peers:    peertest.PeersWith(clusterSize, peers.Slow, func(id unkai.NodeID) bool { return id == 3 }),
-		Topology: viewOf(c.tops[0].Load),
-		Now:      c.now.Load,
-		MaxValue: 1 << 20,
-		Timeout:  time.Second,
+	return c.Nodes[0].NewCoordinator(coordinator.Config{
+		Remote: func(to unkai.NodeID) coordinator.Replica { return replicas[to] },
+		Peers:  peertest.PeersWith(clusterSize, peers.Slow, func(id unkai.NodeID) bool { return id == 3 }),
 	})
 }
 
@@ -266,11 +257,9 @@ func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
-			node := coordinator.New(coordinator.Config{
-				Self:  1,
-				Local: c.locals[0],
+			node := c.Nodes[0].NewCoordinator(coordinator.Config{
 				Remote: func(to unkai.NodeID) coordinator.Replica {
-					return slowReplica{Local: c.locals[to-1], after: 3 * time.Second}
+					return slowReplica{Local: c.Nodes[to-1].Local, after: 3 * time.Second}
 				},
 				Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
 					if id == 1 {
@@ -278,10 +267,6 @@ func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
 					}
 					return others
 				}),
-				Topology: viewOf(c.tops[0].Load),
-				Now:      c.now.Load,
-				MaxValue: 1 << 20,
-				Timeout:  time.Second,
 			})
 			if res := runOps(node, set(c.keyOfFirstNode(), "v"))[0]; (res.Status == unkai.OK) != isStored {
 				t.Errorf("beside %+v: got %s", others, formatResult(res))

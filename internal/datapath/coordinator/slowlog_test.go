@@ -54,10 +54,13 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 		var slow activity.SlowLog
 		var stall time.Duration // Simulates a pause before the operation starts to wait
 		var readDelay time.Duration
-		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: slowStore{c.locals[0], &readDelay}, Topology: viewOf(c.tops[0].Load),
-			Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
-			Remote: func(to unkai.NodeID) coordinator.Replica { return slowReplica{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
+		node := c.Nodes[0].NewCoordinator(coordinator.Config{
+			Local: slowStore{c.Nodes[0].Local, &readDelay},
+			Now:   func() int64 { return time.Now().UnixMilli() },
+			Remote: func(to unkai.NodeID) coordinator.Replica {
+				return slowReplica{c.Nodes[to-1].Local, wait[to],
+					stall}
+			}, SlowLog: &slow,
 		})
 		key := c.keyOfFirstNode()
 		do := func(op unkai.Op, wantLogged bool) {

@@ -10,8 +10,8 @@ import (
 // A write that waits for its turn has proposed nothing, so its timeout is timely and leaves no doubt.
 func TestTimeoutWhileWaitingForTurn(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
-		c.turns = newTurnTables(c.tops[:])
-		for i := range c.nodes {
+		c.turns = newTurnTables(c.Nodes)
+		for i := range c.Nodes {
 			c.startCoordinator(i)
 		}
 		c.setScript(func(m message) fate {

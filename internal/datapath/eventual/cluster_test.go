@@ -21,6 +21,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 // cluster is a set of nodes without a real network. Nodes on different sides of a partition cannot
@@ -80,40 +81,13 @@ func newCluster(t *testing.T, size, r, w int) *cluster {
 
 // seal panics on an error, which is a mistake in the test.
 func seal(top topology.Topology, err error) *topology.Topology {
-	if err == nil {
-		err = top.Seal()
-	}
-	if err != nil {
-		panic(err)
-	}
-	return &top
+	return topologytest.Seal(top, err)
 }
 
 func newTopology(size, r, w int) *topology.Topology {
-	top := seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
-	var ids []unkai.NodeID
-	for id := unkai.NodeID(2); int(id) <= size; id++ {
-		top = seal(top.Join(topology.Node{ID: id, Weight: 1}))
-		ids = append(ids, id)
-	}
-	top = seal(top.Attach(ids...))
-	var all []unkai.Bucket
-	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	top = seal(top.AdvanceMigrations(all, nil, top.Buckets, nil), nil)
-	top = seal(top.AdvanceMigrations(nil, all, top.Buckets, nil), nil)
-	top = seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
+	top := topologytest.New(topologytest.Shape{Nodes: size})
 	for _, prefix := range []string{"c", "g", "h", "k"} {
-		top = seal(top.SetNamespace([]byte(prefix), r, w, now()))
-		if top.ChangingNamespace() == nil {
-			continue
-		}
-		var counts []topology.KeyCount
-		for _, n := range top.Nodes {
-			counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
-		}
-		top = seal(top.CommitModeChange(counts))
+		top = topologytest.AddNamespace(top, prefix, r, w, now())
 	}
 	return top
 }

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/topologytest"
 )
 
 // cartCluster is a cluster whose keys with the prefix "cart:" are always-writable. It implements
@@ -30,13 +31,7 @@ func newCartCluster(t *testing.T, size int, wrap ...func(store.Engine) store.Eng
 	t.Helper()
 	c := cartCluster{nodetest.New(t, size, 16, wrap...), t}
 	c.Now.Store(1_800_000_000_000)
-	c.change(c.top().RaiseFeatureLevel(topology.MaxFeatureLevel))
-	c.change(c.top().SetNamespace([]byte("cart:"), 1, 1, 1))
-	var none []topology.KeyCount
-	for _, id := range c.top().NodeIDs() {
-		none = append(none, topology.KeyCount{Node: id, Epoch: c.top().Epoch})
-	}
-	c.change(c.top().CommitModeChange(none))
+	c.Topology.Store(topologytest.AddNamespace(c.top(), "cart:", 1, 1, 1))
 	c.RebuildTrees(t)
 	return c
 }

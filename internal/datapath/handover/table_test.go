@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/testenv"
+	"unkai/internal/test/topologytest"
 )
 
 // In any order of messages, only one node runs rounds for a key, and every round runs. That also holds while the
@@ -308,31 +309,14 @@ func TestCloseWaitsForRounds(t *testing.T) {
 
 // threeNodes returns a sealed topology. Node 3 is in the zone "home".
 func threeNodes(t *testing.T, buckets int) topology.Topology {
-	top := topology.New(1, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top, err := top.Join(topology.Node{ID: 2, Weight: 1}, topology.Node{ID: 3, Weight: 1, Zone: "home"})
-	seal(t, &top, err)
-	top, err = top.Attach(2, 3)
-	seal(t, &top, err)
-	return finishMigrations(t, top)
+	t.Helper()
+	return *topologytest.New(topologytest.Shape{ClusterID: 1, Buckets: buckets, Zones: []string{"", "", "home"}})
 }
 
 // withoutNode returns the topology after a job that has removed a node from all buckets.
 func withoutNode(t *testing.T, top topology.Topology, id unkai.NodeID) topology.Topology {
-	top, err := top.Detach(id)
-	seal(t, &top, err)
-	return finishMigrations(t, top)
-}
-
-func finishMigrations(t *testing.T, top topology.Topology) topology.Topology {
-	all := make([]unkai.Bucket, top.Buckets)
-	for b := range all {
-		all[b] = unkai.Bucket(b)
-	}
-	top = top.AdvanceMigrations(all, nil, len(all), nil)
-	seal(t, &top, nil)
-	top = top.AdvanceMigrations(nil, all, len(all), nil)
-	seal(t, &top, nil)
-	return top
+	t.Helper()
+	return *topologytest.FinishMigrations(topologytest.Seal(top.Detach(id)))
 }
 
 // seal seals the result of a change, which has returned err.

@@ -88,9 +88,7 @@ func TestReplicaEnforcesConsistencyMode(t *testing.T) {
 		}
 	}
 	before := strong()
-	next, err := h.top.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-	h.applyTopology(t, next, err)
-	next, err = h.top.Load().SetNamespace([]byte("cart:"), 1, 1, 1)
+	next, err := h.top.Load().SetNamespace([]byte("cart:"), 1, 1, 1)
 	h.applyTopology(t, next, err)
 	finishModeChange()
 	checkMode(writable, strong, before)

@@ -29,7 +29,6 @@ func TestSweepKeepsWriteAfterModeChange(t *testing.T) {
 		top = &next
 	}
 	apply(*top, nil)
-	apply(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
 	r, key := New(e, 1, func() *topology.View { return &top.View }), []byte("cart:1")
 	hash := top.Space().Hash(key)
 	b := top.Space().Bucket(hash)

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 func newEmptyEngine(t *testing.T) *memory.Engine {
@@ -157,27 +158,7 @@ func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 // threeNodes returns a topology in which three nodes store every bucket.
 func threeNodes(t *testing.T) *topology.Topology {
 	t.Helper()
-	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= 3; id++ {
-		var err error
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	top, err := top.Attach(2, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := make([]unkai.Bucket, top.Buckets)
-	for b := range all {
-		all[b] = unkai.Bucket(b)
-	}
-	top = top.AdvanceMigrations(all, nil, len(all), nil)
-	top = top.AdvanceMigrations(nil, all, len(all), nil)
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	return &top
+	return topologytest.New(topologytest.Shape{ClusterID: 7})
 }
 
 // A record may come from a replica that has not swept since the flush.

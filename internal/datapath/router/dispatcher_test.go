@@ -11,6 +11,7 @@ import (
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 // okCoordinator completes every operation immediately.
@@ -36,23 +37,9 @@ func (slowCoordinator) Do(b *unkai.Batch) {
 // A write waits for its namespace's mode change, and fails if the change takes too long.
 func TestWriteWaitsForModeChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		seal := func(top topology.Topology, err error) *topology.Topology {
-			t.Helper()
-			if err == nil {
-				err = top.Seal()
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			return &top
-		}
-		stable := seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
-		stable = seal(stable.RaiseFeatureLevel(topology.MaxFeatureLevel))
+		stable := topologytest.New(topologytest.Shape{Nodes: 1})
 		for _, prefix := range []string{"c", "d"} {
-			stable = seal(stable.SetNamespace([]byte(prefix), 1, 1, 1))
-			if stable.ChangingNamespace() != nil {
-				stable = seal(stable.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: stable.Epoch}}))
-			}
+			stable = topologytest.AddNamespace(stable, prefix, 1, 1, 1)
 		}
 		var top atomic.Pointer[topology.Topology]
 		d := &Dispatcher{Topology: func() *topology.View { return &top.Load().View }, Strong: okCoordinator{}, Eventual: okCoordinator{}}
@@ -63,7 +50,7 @@ func TestWriteWaitsForModeChange(t *testing.T) {
 			}
 			return b.Results[1]
 		}
-		top.Store(seal(stable.RemoveNamespace([]byte("c"), 2)))
+		top.Store(topologytest.Seal(stable.RemoveNamespace([]byte("c"), 2)))
 		if res := set(); res.Status != unkai.Failed {
 			t.Errorf("write during a long mode change: %+v", res)
 		}
@@ -104,19 +91,8 @@ func (remoteWriteCoordinator) Do(b *unkai.Batch) {
 
 // The slow log needs the last node even if the dispatcher runs the operations in another batch.
 func TestDispatcherKeepsLastNode(t *testing.T) {
-	seal := func(top topology.Topology, err error) *topology.Topology {
-		t.Helper()
-		if err == nil {
-			err = top.Seal()
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		return &top
-	}
-	top := seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
-	top = seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
-	top = seal(top.SetNamespace([]byte("c"), 1, 1, 1))
+	top := topologytest.New(topologytest.Shape{Nodes: 1})
+	top = topologytest.Seal(top.SetNamespace([]byte("c"), 1, 1, 1))
 	d := &Dispatcher{
 		Topology: func() *topology.View { return &top.View },
 		Strong:   remoteWriteCoordinator{},

@@ -133,10 +133,7 @@ type twoDistances struct {
 func newTwoDistances(t *testing.T) *twoDistances {
 	t.Helper()
 	const coordinatorID, distantID = 1, 4
-	top, err := newTopology(t, 4).RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err != nil {
-		t.Fatal(err)
-	}
+	top := *newTopology(t, 4)
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 2, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 type noQuorumCoordinator struct{}
@@ -126,29 +127,7 @@ func TestReadSurvivesCoordinatorThatDoesNotServe(t *testing.T) {
 // newTopology returns a topology with three replicas of each bucket on the nodes 1 to lastID.
 func newTopology(t *testing.T, lastID unkai.NodeID) *topology.Topology {
 	t.Helper()
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var joined []unkai.NodeID
-	for id := unkai.NodeID(2); id <= lastID; id++ {
-		joined = append(joined, id)
-		var err error
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	top, err := top.Attach(joined...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []unkai.Bucket
-	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
-	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	return &top
+	return topologytest.New(topologytest.Shape{ClusterID: 1, Nodes: int(lastID)})
 }
 
 // threeNodes returns a three-node topology and the replicas of the key "k".

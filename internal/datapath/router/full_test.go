@@ -26,11 +26,8 @@ func (fullReplica) Do(b *unkai.Batch) {
 // cause.
 func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
 	base, members := threeNodes(t)
-	top, err := base.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	top, err := base.Join(topology.Node{ID: 4, Weight: 1})
 	if err != nil {
-		t.Fatal(err)
-	}
-	if top, err = top.Join(topology.Node{ID: 4, Weight: 1}); err != nil {
 		t.Fatal(err)
 	}
 	top.Nodes[3].State = topology.Attached // It stores no bucket

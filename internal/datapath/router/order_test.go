@@ -48,27 +48,7 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 }
 
 func newThreeNodeTopology(t *testing.T) *topology.Topology {
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := range unkai.NodeID(2) {
-		var err error
-		if top, err = top.Join(topology.Node{ID: id + 2, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	top, err := top.Attach(2, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []unkai.Bucket
-	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
-	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	return &top
+	return newTopology(t, 3)
 }
 
 // fallbackCoordinator finds that the replicas differ, and considers another node the coordinator.

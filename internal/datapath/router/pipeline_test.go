@@ -37,10 +37,7 @@ func (c *singleKeyCoordinator) Do(b *unkai.Batch) {
 func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	t.Helper()
 	base, members := threeNodes(t)
-	top, err := base.RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err != nil {
-		t.Fatal(err)
-	}
+	top := *base
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)

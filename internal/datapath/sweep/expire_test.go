@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 // expiryTimes runs the sweeper for d, and returns when it has called Expire, relative to the start.
@@ -229,7 +230,7 @@ func TestHiddenItemsOfAllBucketsArePurgedInOneCycle(t *testing.T) {
 // loseData makes testBucket wait for a backup. The loss follows currentEpoch.
 func (f *fixture) loseData(isMerged bool) (loss unkai.Epoch) {
 	loss = currentEpoch() + 1
-	f.top.Store(seal(f.top.Load().SetDataLoss(topology.DataLoss{
+	f.top.Store(topologytest.Seal(f.top.Load().SetDataLoss(topology.DataLoss{
 		Suspect: topology.NewBucketSet([]unkai.Bucket{testBucket}), Epoch: loss, BackupMerged: isMerged,
 	}), nil))
 	return loss

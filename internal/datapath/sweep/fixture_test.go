@@ -18,6 +18,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 const (
@@ -30,41 +31,18 @@ const (
 
 var errInjected = errors.New("injected failure")
 
-// seal panics on an error, which is a mistake in the test.
-func seal(top topology.Topology, err error) *topology.Topology {
-	if err == nil {
-		err = top.Seal()
-	}
-	if err != nil {
-		panic(err)
-	}
-	return &top
-}
-
 // baseTopology has three nodes that store every bucket. Keys with the prefix "cart:" are always-writable, and the
 // prefixes "old" and "cart:old" are flushed.
 var baseTopology = sync.OnceValue(func() *topology.Topology {
-	top := seal(topology.New(7, numBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
-	top = seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
-	top = seal(top.Join(topology.Node{ID: 2, Weight: 1}))
-	top = seal(top.Join(topology.Node{ID: 3, Weight: 1}))
-	top = seal(top.Attach(2, 3))
-	var all []unkai.Bucket
-	for b := range unkai.Bucket(numBuckets) {
-		all = append(all, b)
-	}
-	top = seal(top.AdvanceMigrations(all, nil, numBuckets, nil), nil)
-	top = seal(top.AdvanceMigrations(nil, all, numBuckets, nil), nil)
-	top = seal(top.SetNamespace([]byte("cart:"), 1, 1, 1))
-	counts := []topology.KeyCount{{Node: 1, Epoch: top.Epoch}, {Node: 2, Epoch: top.Epoch}, {Node: 3, Epoch: top.Epoch}}
-	top = seal(top.CommitModeChange(counts))
-	top = seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("old")}, 0))
-	return seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("cart:old")}, 0))
+	top := topologytest.New(topologytest.Shape{ClusterID: 7, Buckets: numBuckets})
+	top = topologytest.AddNamespace(top, "cart:", 1, 1, 1)
+	top = topologytest.Seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("old")}, 0))
+	return topologytest.Seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("cart:old")}, 0))
 })
 
 // nextFlush flushes a prefix that no key has. Every bucket then needs a scan.
 var nextFlush = sync.OnceValue(func() *topology.Topology {
-	return seal(baseTopology().FlushKeys(topology.FlushScope{Prefix: []byte("unused")}, 0))
+	return topologytest.Seal(baseTopology().FlushKeys(topology.FlushScope{Prefix: []byte("unused")}, 0))
 })
 
 // A call is a request of the sweeper that can fail.

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 const flushTime = 1_800_000_000_000
@@ -25,8 +26,8 @@ func writtenAt(millis int64) causal.Version {
 
 // A record is obsolete only if none of its versions may have followed the flush.
 func TestIsFlushedSparesLateWrites(t *testing.T) {
-	flushed := seal(baseTopology().Flush(), nil)
-	amended := seal(flushed.AmendFlush(flushed.Epoch, lateWrites), nil)
+	flushed := topologytest.Seal(baseTopology().Flush(), nil)
+	amended := topologytest.Seal(flushed.AmendFlush(flushed.Epoch, lateWrites), nil)
 	early, late := writtenAt(flushTime-1000), writtenAt(flushTime+1000)
 	undecodable := eventual(writtenAt(flushTime-2000), early)
 	undecodable.CausalMeta = undecodable.CausalMeta[:len(undecodable.CausalMeta)-1]
@@ -55,10 +56,11 @@ func TestIsFlushedSparesLateWrites(t *testing.T) {
 // for the amendment of the flush, and asks at most once per pass.
 func TestFlushIsConfirmedBeforeValuesAreDropped(t *testing.T) {
 	const never, ms = time.Hour, time.Millisecond
-	flushed := seal(baseTopology().Flush(), nil)
-	confirmed := seal(flushed.ConfirmFlush(flushed.Epoch, causal.SeatFilter(0).With(2), causal.LateWrites{}), nil)
-	amended := seal(flushed.ConfirmFlush(flushed.Epoch, causal.SeatFilter(0).With(2), lateWrites), nil)
-	reflushed := seal(confirmed.Flush(), nil)
+	flushed := topologytest.Seal(baseTopology().Flush(), nil)
+	confirmed := topologytest.Seal(flushed.ConfirmFlush(flushed.Epoch, causal.SeatFilter(0).With(2),
+		causal.LateWrites{}), nil)
+	amended := topologytest.Seal(flushed.ConfirmFlush(flushed.Epoch, causal.SeatFilter(0).With(2), lateWrites), nil)
+	reflushed := topologytest.Seal(confirmed.Flush(), nil)
 	late := writtenAt(flushTime + 1000)
 	for name, tc := range map[string]struct {
 		version       causal.Version

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 func (f *fixture) block(blocker PurgeBlocker) {
@@ -284,9 +285,9 @@ func TestTombstoneAfterDataLossStays(t *testing.T) {
 // The status stops naming a blocker once its cause has ended.
 func TestBlockersClear(t *testing.T) {
 	base := baseTopology()
-	migrating := seal(seal(base.Join(topology.Node{ID: 4, Weight: 10})).Attach(4))
-	lostReplica := seal(base.StartNewIncarnation(3))
-	lostData := seal(base.SetDataLoss(topology.DataLoss{
+	migrating := topologytest.Seal(topologytest.Seal(base.Join(topology.Node{ID: 4, Weight: 10})).Attach(4))
+	lostReplica := topologytest.Seal(base.StartNewIncarnation(3))
+	lostData := topologytest.Seal(base.SetDataLoss(topology.DataLoss{
 		Lost: topology.NewBucketSet([]unkai.Bucket{testBucket}), Epoch: base.Epoch + 1,
 	}), nil)
 	for _, tc := range []struct {

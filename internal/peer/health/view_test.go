@@ -9,34 +9,13 @@ import (
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 // newTopology returns a cluster whose nodes 1, 2 and 3 each store all buckets.
 func newTopology(t *testing.T) *topology.Topology {
 	t.Helper()
-	const buckets = 16
-	top := topology.New(42, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var err error
-	for _, id := range []unkai.NodeID{2, 3} {
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if top, err = top.Attach(2, 3); err != nil {
-		t.Fatal(err)
-	}
-	var all []unkai.Bucket
-	for b := range unkai.Bucket(buckets) {
-		all = append(all, b)
-	}
-	for range buckets {
-		top = top.AdvanceMigrations(all, nil, buckets, func(unkai.Bucket) int64 { return 0 })
-		top = top.AdvanceMigrations(nil, all, buckets, nil)
-	}
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	return &top
+	return topologytest.New(topologytest.Shape{})
 }
 
 // inputs holds what the Monitor of node 1 knows about the others. Each field names one node, or none.

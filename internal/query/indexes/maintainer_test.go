@@ -107,11 +107,6 @@ func newFixture(t *testing.T) *fixture {
 		f.engine = &faultyEngine{Engine: e}
 		return f.engine
 	})
-	top, err := f.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.SetTopology(t, top)
 	f.openMaintainer(false)
 	return f
 }
@@ -480,10 +475,7 @@ func TestCorruptIndexesAreRebuilt(t *testing.T) {
 func TestTimeLeftFollowsBuildRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 1, 256)
-		top, err := c.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-		if err == nil {
-			top, err = addUserIndex(&top)
-		}
+		top, err := addUserIndex(c.Topology.Load())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/topologytest"
 )
 
 // modelCluster is a cluster together with a simple model of its contents.
@@ -362,21 +362,7 @@ func TestListResolvesWritesInDoubt(t *testing.T) {
 }
 
 func (w *modelCluster) addEventualNamespace(prefix string) {
-	top, err := w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err == nil {
-		top, err = top.SetNamespace([]byte(prefix), 1, 1, w.Now.Load())
-	}
-	var counts []topology.KeyCount
-	for _, n := range top.Nodes {
-		counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
-	}
-	if err == nil {
-		top, err = top.CommitModeChange(counts)
-	}
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.SetTopology(w.t, top)
+	w.Topology.Store(topologytest.AddNamespace(w.Topology.Load(), prefix, 1, 1, w.Now.Load()))
 }
 
 // For keys written on both sides of a partition, a listing returns the same siblings as a read, in

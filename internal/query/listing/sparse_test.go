@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/test/nodetest"
 )
 
@@ -17,11 +16,6 @@ func TestSparseListingNeedsFewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 256)
 		lister := c.Nodes[0].Lister
-		top, err := lister.Topology().RaiseFeatureLevel(topology.MaxFeatureLevel)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c.SetTopology(t, top)
 		var requests atomic.Int64
 		send := lister.Send
 		lister.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
@@ -41,6 +35,7 @@ func TestSparseListingNeedsFewRequests(t *testing.T) {
 			q := unkai.List{Prefixes: [][]byte{[]byte(prefix)}, Except: []byte(except), KeysOnly: true, Limit: 20}
 			for page := (unkai.Page{}); !page.Done; q.First = page.Next {
 				requests.Store(0)
+				var err error
 				if page, err = lister.ListPage(t.Context(), &q); err != nil || requests.Load() > 10 {
 					t.Fatalf("a page of %q took %d requests: %v", prefix, requests.Load(), err)
 				}

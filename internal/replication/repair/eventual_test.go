@@ -9,8 +9,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
-	"unkai/internal/core/topology"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 // Replicas that were written to during a partition converge and keep every concurrent value.
@@ -18,21 +18,8 @@ func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		c.Now.Store(time.Now().AddDate(30, 0, 0).UnixMilli())
-		top, err := c.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-		if err == nil {
-			top, err = top.SetNamespace([]byte("cart:"), 1, 1, c.Now.Load())
-		}
-		var counts []topology.KeyCount
-		for _, n := range top.Nodes {
-			counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
-		}
-		if err == nil {
-			top, err = top.CommitModeChange(counts)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		c.SetTopology(t, top)
+		top := topologytest.AddNamespace(c.Topology.Load(), "cart:", 1, 1, c.Now.Load())
+		c.Topology.Store(top)
 		r := rand.New(rand.NewPCG(1, 2))
 		writersByKey := map[string]int{} // bit mask of the nodes that wrote the key
 		for writer := range 3 {

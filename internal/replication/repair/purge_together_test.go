@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
@@ -70,11 +69,6 @@ func TestPurgesStartNoRepairs(t *testing.T) {
 // The receiver purges only the very tombstone that was confirmed, and only in that epoch.
 func TestPurgeOnPeersSparesOtherRecords(t *testing.T) {
 	c := newCluster(t, 3, 16)
-	top, err := c.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.SetTopology(t, top)
 	call := c.NewCall("k")
 	c.Accept(t, c.Nodes[1], "k", "", 2<<20)
 	c.Accept(t, c.Nodes[2], "k", "v", 3<<20)

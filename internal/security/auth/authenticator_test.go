@@ -19,6 +19,7 @@ import (
 
 	"unkai/internal/core/access"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 // harness is an Authenticator with a mutable topology and a fake hash function that counts its
@@ -44,10 +45,7 @@ func newHarness(t *testing.T, cfg Config) *harness {
 		return nil
 	}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	h.top.Store(&top)
-	h.changeTopology(func(t *topology.Topology) (topology.Topology, error) {
-		return t.RaiseFeatureLevel(topology.MaxFeatureLevel)
-	})
+	h.top.Store(topologytest.Seal(top, nil))
 	return h
 }
 

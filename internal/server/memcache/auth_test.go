@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/topologytest"
 )
 
 // testUsers manages the users in a test server's topology.
@@ -55,10 +56,7 @@ func startAuthServer(t testing.TB, configure func(*frontend.Config)) (*testServe
 	t.Helper()
 	p := &testUsers{t: t}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	p.top.Store(&top)
-	p.update(func(t *topology.Topology) (topology.Topology, error) {
-		return t.RaiseFeatureLevel(topology.MaxFeatureLevel)
-	})
+	p.top.Store(topologytest.Seal(top, nil))
 	h := startServer(t, func(c *frontend.Config) {
 		c.Guard = auth.New(auth.Config{Topology: p.top.Load})
 		if configure != nil {

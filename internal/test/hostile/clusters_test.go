@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 const buckets = 16
@@ -32,16 +33,6 @@ type shape struct {
 	namespace topology.Namespace
 }
 
-func must(top topology.Topology, err error) *topology.Topology {
-	if err == nil {
-		err = top.Seal()
-	}
-	if err != nil {
-		panic(err)
-	}
-	return &top
-}
-
 func nodeIDs(from, to int) (ids []unkai.NodeID) {
 	for i := from; i < to; i++ {
 		ids = append(ids, unkai.NodeID(i+1))
@@ -57,29 +48,24 @@ func completeMigrations(top *topology.Topology, except int) *topology.Topology {
 			moved = append(moved, unkai.Bucket(b))
 		}
 	}
-	top = must(top.AdvanceMigrations(moved, nil, buckets, nil), nil)
-	return must(top.AdvanceMigrations(nil, moved, buckets, nil), nil)
+	top = topologytest.Seal(top.AdvanceMigrations(moved, nil, buckets, nil), nil)
+	return topologytest.Seal(top.AdvanceMigrations(nil, moved, buckets, nil), nil)
 }
 
 func newCluster(s shape) *cluster {
-	top := must(topology.New(42, buckets, s.replicas, s.replicas/2+1, s.replicas/2+1, topology.Node{ID: 1, Weight: 1}), nil)
-	for _, id := range nodeIDs(1, s.size) {
-		top = must(top.Join(topology.Node{ID: id, Weight: 1}))
-	}
-	if s.attached > 1 {
-		top = completeMigrations(must(top.Attach(nodeIDs(1, s.attached)...)), -1)
-	}
-	next, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	next := *topologytest.New(topologytest.Shape{
+		Buckets: buckets, N: s.replicas, Nodes: s.size, Attached: max(s.attached, 1),
+	})
 	if s.namespace.W != 0 {
 		s.namespace.Prefix = []byte("k")
 		next.Namespaces = []topology.Namespace{s.namespace}
 	}
-	c := &cluster{first: must(next, err)}
+	c := &cluster{first: topologytest.Seal(next, nil)}
 	target := c.first
 	if s.detaches {
-		target = must(c.first.Detach(unkai.NodeID(s.size)))
+		target = topologytest.Seal(c.first.Detach(unkai.NodeID(s.size)))
 	} else if s.migrates {
-		target = must(c.first.Attach(nodeIDs(s.attached, s.size)...))
+		target = topologytest.Seal(c.first.Attach(nodeIDs(s.attached, s.size)...))
 	}
 	for i := 0; c.key == nil || (s.migrates && !target.Route(c.bucket).Joining); i++ {
 		c.key = []byte("k" + strconv.Itoa(i))

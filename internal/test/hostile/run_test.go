@@ -18,6 +18,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 var (
@@ -373,12 +374,12 @@ func (r *run) migrate() {
 		}
 	}
 	moved := []unkai.Bucket{r.bucket}
-	switched := must(r.migration.AdvanceMigrations(moved, nil, buckets, nil), nil)
+	switched := topologytest.Seal(r.migration.AdvanceMigrations(moved, nil, buckets, nil), nil)
 	r.publish(switched, func(informed []unkai.Seat) bool { return switched.CanRelease(r.bucket, informed) })
-	r.publish(must(switched.AdvanceMigrations(nil, moved, buckets, nil), nil), atOnce)
+	r.publish(topologytest.Seal(switched.AdvanceMigrations(nil, moved, buckets, nil), nil), atOnce)
 }
 
 // startEpoch starts a new epoch that leaves the key as it is.
 func (r *run) startEpoch() {
-	r.publish(must(r.newest.Load().FlushKeys(topology.FlushScope{Prefix: []byte("other")}, 0)), atOnce)
+	r.publish(topologytest.Seal(r.newest.Load().FlushKeys(topology.FlushScope{Prefix: []byte("other")}, 0)), atOnce)
 }

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/topologytest"
 )
 
 // This file holds the faults of always-writable keys that last long: a partition that outlasts a job, and background
@@ -123,7 +124,7 @@ func (r *run) removeDrainedNode() {
 	}
 	r.logf("node %d is removed", drained.id)
 	r.cutOff.Store(uint64(drained.id))
-	r.newest.Store(must(next, nil))
+	r.newest.Store(topologytest.Seal(next, nil))
 	for _, n := range r.nodes {
 		n.learn(r.newest.Load())
 	}

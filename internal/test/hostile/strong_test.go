@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
+	"unkai/internal/test/topologytest"
 )
 
 func strongClusters() []*cluster {
@@ -202,7 +203,7 @@ func formatResult(res *unkai.Result) string {
 
 func (h *history) flush() {
 	position := h.start('f')
-	top := must(h.run.newest.Load().Flush(), nil)
+	top := topologytest.Seal(h.run.newest.Load().Flush(), nil)
 	h.run.publish(top, top.IsFenced)
 	h.run.logf("the flush %d ends", position)
 	h.finish(position, unkai.Result{Status: unkai.OK})

@@ -1,8 +1,9 @@
-// Package nodetest provides small in-process clusters, without a network, for tests of repair,
-// bucket transfer and listing.
+// Package nodetest builds small in-process clusters, without a network. [New] starts all components of the nodes.
+// [NewReplicas] starts only their replicas, for a test that connects the coordinators through its own network.
 package nodetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,11 +32,12 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
-// Cluster is a set of nodes that share one topology and call each other directly.
+// Cluster is a set of nodes that call each other directly.
 type Cluster struct {
-	Topology  atomic.Pointer[topology.Topology]
+	Topology  atomic.Pointer[topology.Topology] // Of every node without an OwnTopology
 	Nodes     []*Node
 	Migrators []*transfer.Migrator // indexed like Nodes
 	Bytes     atomic.Int64
@@ -65,7 +67,37 @@ type Node struct {
 	OnLostAccept atomic.Pointer[func()]
 	// Describe, if set, supplies this node's view of the reachable nodes.
 	Describe func(unkai.NodeID) peers.Peer
+	// OwnTopology, if set, replaces the cluster's topology in the node's replica and coordinators.
+	OwnTopology atomic.Pointer[topology.Topology]
+
+	cluster *Cluster
 }
+
+// KnownTopology returns the topology that the node's replica and coordinators use.
+func (n *Node) KnownTopology() *topology.Topology {
+	return cmp.Or(n.OwnTopology.Load(), n.cluster.Topology.Load())
+}
+
+// View returns the view of KnownTopology.
+func (n *Node) View() *topology.View { return &n.KnownTopology().View }
+
+// NewCoordinator returns a coordinator of strong keys on this node. It fills in the unset fields of cfg that every
+// coordinator needs, except Remote.
+func (n *Node) NewCoordinator(cfg coordinator.Config) *coordinator.Coordinator {
+	cfg.Self = n.ID
+	cfg.Topology = n.View
+	if cfg.Local == nil {
+		cfg.Local = n.Local
+	}
+	if cfg.Now == nil {
+		cfg.Now = n.cluster.Now.Load
+	}
+	cfg.MaxValue = cmp.Or(cfg.MaxValue, maxValue)
+	cfg.Timeout = cmp.Or(cfg.Timeout, time.Second)
+	return coordinator.New(cfg)
+}
+
+const maxValue = 1 << 20
 
 // SwappableEngine lets a test wrap a store that is already open, while no other goroutine uses it.
 type SwappableEngine struct{ store.Engine }
@@ -74,36 +106,46 @@ type SwappableEngine struct{ store.Engine }
 // sets WrapEngine.
 func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engine) *Cluster {
 	t.Helper()
-	c := &Cluster{}
+	c := newCluster(topologytest.New(topologytest.Shape{Buckets: buckets, N: size}))
 	if len(wrap) > 0 {
 		c.WrapEngine = wrap[0]
 	}
-	c.Now.Store(1_000_000)
-	top := topology.New(42, buckets, size, size/2+1, size/2+1, topology.Node{ID: 1, Weight: 1})
-	var ids []unkai.NodeID
-	for id := unkai.NodeID(2); int(id) <= size; id++ {
-		var err error
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-		ids = append(ids, id)
-	}
-	top, err := top.Attach(ids...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []unkai.Bucket
-	for b := range buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	// Switch all buckets to the new replicas, then release the old ones. There is no data to copy.
-	top = top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
-	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
-	c.SetTopology(t, top)
 	for i := range size {
 		c.addNode(t, unkai.NodeID(i+1), buckets)
 	}
 	return c
+}
+
+// NewReplicas returns a cluster with a node for each engine, from node 1 on. The nodes have only their replicas.
+func NewReplicas[E store.Engine](top *topology.Topology, engines []E) *Cluster {
+	c := newCluster(top)
+	for i, e := range engines {
+		c.Nodes = append(c.Nodes, c.newNode(unkai.NodeID(i+1), e))
+	}
+	return c
+}
+
+func newCluster(top *topology.Topology) *Cluster {
+	c := &Cluster{}
+	c.Now.Store(1_000_000)
+	c.Topology.Store(top)
+	return c
+}
+
+func (c *Cluster) newNode(id unkai.NodeID, e store.Engine) *Node {
+	n := &Node{ID: id, Engine: e, cluster: c}
+	n.Local = replica.New(e, id, n.View)
+	return n
+}
+
+func openMemory(t testing.TB, buckets int) store.Engine {
+	t.Helper()
+	e, err := memory.Open(memory.Config{Buckets: buckets})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = e.Close() })
+	return e
 }
 
 // SetTopology seals a topology and installs it on all nodes.
@@ -113,6 +155,9 @@ func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 		t.Fatal(err)
 	}
 	c.Topology.Store(&top)
+	for _, n := range c.Nodes {
+		n.OwnTopology.Store(nil)
+	}
 }
 
 // maxNodes exceeds the size of every test's cluster.
@@ -134,31 +179,21 @@ func (c *Cluster) newPeerSource(n *Node) peers.Source {
 // calls to c.Nodes[to-1]. Restart passes an existing id and moves the new node into place.
 func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	t.Helper()
-	e, err := memory.Open(memory.Config{Buckets: buckets})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = e.Close() })
-	n := &Node{ID: id, Engine: e}
+	e := openMemory(t, buckets)
 	if c.WrapEngine != nil {
-		n.Engine = c.WrapEngine(n.Engine)
+		e = c.WrapEngine(e)
 	}
-	n.Local = replica.New(n.Engine, id, c.View)
+	n := c.newNode(id, e)
 	view := c.newPeerSource(n)
-	n.Coordinator = coordinator.New(coordinator.Config{
-		Self: id, Local: n.Local, Topology: c.View, Now: c.Now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+	n.Coordinator = n.NewCoordinator(coordinator.Config{
 		Remote: func(to unkai.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
 		Peers:  view,
 	})
-	hintStore, err := memory.Open(memory.Config{Buckets: buckets})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = hintStore.Close() })
-	n.HintEngine = &SwappableEngine{hintStore}
+	n.HintEngine = &SwappableEngine{openMemory(t, buckets)}
 	n.Eventual = eventual.New(eventual.Config{
-		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return n.HintEngine, nil }, MaxHintBytes: 1 << 20, Topology: c.View, Now: c.Now.Load,
-		MaxValue: 1 << 20, Timeout: time.Second, OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
+		Self: id, Local: n.Local, Topology: n.View, Now: c.Now.Load, MaxValue: maxValue, Timeout: time.Second,
+		OpenHintStore: func() (store.Engine, error) { return n.HintEngine, nil }, MaxHintBytes: 1 << 20,
+		OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
 		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
 		Peers:  view,
 	})
