@@ -118,17 +118,17 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		env.stampVersion(&v, &r.Seen, Attempt(op.Attempt))
 		switch {
 		case v.Tombstone:
-			v.Removal = env.collectRemoval(&r, live)
+			v.LegacyRemoval = env.collectRemoval(&r, live)
 		case len(live) == 0:
 			// A new counter inherits the removal. A partitioned node's further increments of the removed
-			// counter can then add up with it (removal.go).
+			// counter can then add up with it (legacy_removal.go).
 			removal := env.collectRemoval(&r, nil)
-			v.Counter = env.startCounter(&r, removal, op, out.Item.Value)
-			if v.Counter != nil {
-				v.Removal = removal
+			v.Legacy = env.startLegacy(&r, removal, op, out.Item.Value)
+			if v.Legacy != nil {
+				v.LegacyRemoval = removal
 			}
 		case op.Kind == unkai.Increment || op.Kind == unkai.Decrement:
-			env.applyArithmetic(&v, &target, &r.Seen, op, &outcome.Result)
+			env.applyLegacyArithmetic(&v, &target, &r.Seen, op, &outcome.Result)
 		}
 		if keepsSiblings {
 			versions = env.replaceSibling(versions, &target, &winner, v)
@@ -191,7 +191,7 @@ func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) R
 		versions = append(versions, v)
 		seen = seen.withDot(dot, env.CompleteSince)
 	}
-	winner.Counter = nil
+	winner.Legacy = nil
 	return Record{Versions: append(versions, winner), Seen: seen.withDot(env.Dot, env.CompleteSince)}
 }
 
@@ -210,7 +210,7 @@ func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 		}
 		if slices.ContainsFunc(first, isExpiredVersion) {
 			tombstone := first[0].asTombstone()
-			tombstone.Dot, tombstone.Removal = env.Dot, first[0].Removal // The next counter inherits the removal
+			tombstone.Dot, tombstone.LegacyRemoval = env.Dot, first[0].LegacyRemoval // The next counter inherits the removal
 			out = append(out, tombstone)
 		} else {
 			out = append(out, first...)
@@ -247,13 +247,13 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 		v.Dot = env.Dot
 		v.Item = visible[0].item
 		v.Item.Expiry = it.Expiry
-		v.Counter = visible[0].counter
+		v.Legacy = visible[0].legacy
 		if live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
-			if v.Counter != nil && live[0].oldest == live[0].newest.ValueDot {
+			if v.Legacy != nil && live[0].oldest == live[0].newest.ValueDot {
 				// The winner is a single value, not a sum of concurrent ones. If this node's entry covers the
 				// new dot, its next increment needs no new entry.
-				v.Counter = env.extendEntry(v.Counter, seen)
+				v.Legacy = env.extendEntry(v.Legacy, seen)
 			}
 		}
 		out = append(out, v)

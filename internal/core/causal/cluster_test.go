@@ -246,7 +246,7 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	out, _ := env.Apply(base, &op, nil)
 	// The reference model has no removed counters. TestIncrementsSurviveUnlessDeleteSawThem checks those.
 	for i := range out.Record.Versions {
-		out.Record.Versions[i].Removal = nil
+		out.Record.Versions[i].LegacyRemoval = nil
 	}
 	c.logEvent("%d does %v %q %d until %d at %v, having seen %b: %+v", n.seat, op.Kind, op.Value, op.Delta, op.Expiry, env.Dot, seen, out.Result.Status)
 	if changed != out.Changed {
@@ -261,7 +261,7 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	index := len(c.changes)
 	if after[0].isCounter && op.Kind == unkai.Set {
 		// The counter's origin depends on which versions were purged.
-		after[0].origin = fmt.Sprint("instead of ", out.Record.Versions[0].Counter.Origin)
+		after[0].origin = fmt.Sprint("instead of ", out.Record.Versions[0].Legacy.Origin)
 	}
 	c.changes = append(c.changes, &change{dot: env.Dot, seen: seen, after: after, delta: delta, acked: true})
 	before := *n

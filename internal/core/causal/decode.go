@@ -70,7 +70,7 @@ func Decode(h Head, meta []byte) (Record, error) {
 		}
 		v.readStamp(in, extras)
 		if flags&metaCounter != 0 {
-			v.Counter = readCounter(in)
+			v.Legacy = readLegacy(in)
 		}
 		r.Versions = single.version[:]
 	} else {
@@ -139,7 +139,7 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 	}
 	v.readStamp(in, flags)
 	if flags&versionCounter != 0 {
-		v.Counter = readCounter(in)
+		v.Legacy = readLegacy(in)
 	}
 }
 
@@ -152,7 +152,7 @@ func (v *Version) readStamp(in *wire.Reader, flags byte) {
 		v.Clock = in.U64()
 	}
 	if flags&versionRemoval != 0 {
-		v.Removal = readRemoval(in)
+		v.LegacyRemoval = readLegacyRemoval(in)
 	}
 	got := v.stampFlags() &^ versionRemoval
 	if got != flags&(versionAttempt|versionClock) || (got != 0 && v.Tombstone) {
@@ -171,12 +171,12 @@ func readRetries(in *wire.Reader) []Retry {
 	return retries
 }
 
-func readCounter(in *wire.Reader) *Counter {
-	return &Counter{Origin: Dot(in.U64()), Base: int64(in.U64()), Entries: readEntries(in)}
+func readLegacy(in *wire.Reader) *LegacyCounter {
+	return &LegacyCounter{Origin: Dot(in.U64()), Base: int64(in.U64()), Entries: readEntries(in)}
 }
 
-func readRemoval(in *wire.Reader) *Removal {
-	m := &Removal{Until: in.U64()}
+func readLegacyRemoval(in *wire.Reader) *LegacyRemoval {
+	m := &LegacyRemoval{Until: in.U64()}
 	for range in.ListLen(8, maxRemovedOrigins) {
 		m.Origins = append(m.Origins, Dot(in.U64()))
 	}
@@ -184,15 +184,15 @@ func readRemoval(in *wire.Reader) *Removal {
 	return m
 }
 
-func readEntries(in *wire.Reader) []CounterEntry {
+func readEntries(in *wire.Reader) []LegacyEntry {
 	n := int(in.U16())
 	if n > in.Len()/entrySize {
 		in.Fail()
 		return nil
 	}
-	entries := make([]CounterEntry, n)
+	entries := make([]LegacyEntry, n)
 	for i := range entries {
-		entries[i] = CounterEntry{readInterval(in), int64(in.U64())}
+		entries[i] = LegacyEntry{readInterval(in), int64(in.U64())}
 	}
 	return entries
 }
@@ -237,13 +237,13 @@ func (v *Version) isCanonical(seen *Context) bool {
 		return false
 	case v.Tombstone == v.Item.Exists():
 		return false
-	case v.Counter != nil && !areCanonical(v.Counter.Entries):
+	case v.Legacy != nil && !areCanonical(v.Legacy.Entries):
 		return false
 	}
-	return v.Removal == nil || areCanonical(v.Removal.Entries)
+	return v.LegacyRemoval == nil || areCanonical(v.LegacyRemoval.Entries)
 }
 
-func areCanonical(entries []CounterEntry) bool {
+func areCanonical(entries []LegacyEntry) bool {
 	for n, e := range entries {
 		isSorted := n == 0 || compareEntries(entries[n-1], e) < 0
 		if !isSorted || e.First > e.Last {

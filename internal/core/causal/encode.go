@@ -144,9 +144,9 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 			dst = wire.AppendU64(dst, uint64(v.ValueDot))
 		}
 		dst = v.appendStamp(dst)
-		if v.Counter != nil {
+		if v.Legacy != nil {
 			flags |= metaCounter
-			dst = v.Counter.appendTo(dst)
+			dst = v.Legacy.appendTo(dst)
 		}
 	}
 	dst[flagsPos] = flags
@@ -170,7 +170,7 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 		return v.appendStamp(append(dst, versionTombstone|v.stampFlags()))
 	}
 	flags := wire.FlagIf(v.Item.Stale, versionStale) | wire.FlagIf(v.Item.Won, versionWon) | v.stampFlags() |
-		wire.FlagIf(v.Counter != nil, versionCounter) |
+		wire.FlagIf(v.Legacy != nil, versionCounter) |
 		wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
 	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, v.Item.Flags)
@@ -181,15 +181,15 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 		dst = append(dst, v.Item.Value...)
 	}
 	dst = v.appendStamp(dst)
-	if v.Counter != nil {
-		dst = v.Counter.appendTo(dst)
+	if v.Legacy != nil {
+		dst = v.Legacy.appendTo(dst)
 	}
 	return dst
 }
 
 func (v *Version) stampFlags() byte {
 	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock) |
-		wire.FlagIf(v.Removal != nil, versionRemoval)
+		wire.FlagIf(v.LegacyRemoval != nil, versionRemoval)
 }
 
 // appendStamp appends the version's attempt, clock and removal, each only if it is set.
@@ -200,7 +200,7 @@ func (v *Version) appendStamp(dst []byte) []byte {
 	if v.Clock != 0 {
 		dst = wire.AppendU64(dst, v.Clock)
 	}
-	if m := v.Removal; m != nil {
+	if m := v.LegacyRemoval; m != nil {
 		dst = wire.AppendU64(dst, m.Until)
 		dst = wire.AppendU32(dst, uint32(len(m.Origins)))
 		for _, origin := range m.Origins {
@@ -211,13 +211,13 @@ func (v *Version) appendStamp(dst []byte) []byte {
 	return dst
 }
 
-func (c *Counter) appendTo(dst []byte) []byte {
+func (c *LegacyCounter) appendTo(dst []byte) []byte {
 	dst = wire.AppendU64(dst, uint64(c.Origin))
 	dst = wire.AppendU64(dst, uint64(c.Base))
 	return appendEntries(dst, c.Entries)
 }
 
-func appendEntries(dst []byte, entries []CounterEntry) []byte {
+func appendEntries(dst []byte, entries []LegacyEntry) []byte {
 	dst = wire.AppendU16(dst, uint16(len(entries)))
 	for _, e := range entries {
 		dst = appendInterval(dst, e.Interval)

@@ -40,7 +40,7 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	for _, name := range []string{"a delete", "a counter", "a value beside a delete"} {
 		r := out[name]
 		r.Versions = append([]causal.Version(nil), r.Versions...)
-		r.Versions[0].Removal = &causal.Removal{Until: 9, Origins: []causal.Dot{7}, Entries: out["a counter"].Versions[0].Counter.Entries}
+		r.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 9, Origins: []causal.Dot{7}, Entries: out["a counter"].Versions[0].Legacy.Entries}
 		out[name+" with a removal"] = r
 	}
 	several := set("one")
@@ -121,18 +121,18 @@ func listDefects(r *causal.Record) map[string]func() {
 	defects := editList("versions", &r.Versions)
 	maps.Copy(defects, editList("intervals", &r.Seen.Intervals))
 	maps.Copy(defects, editList("retries", &r.Seen.Retries))
-	addEntries := func(name string, entries *[]causal.CounterEntry) {
+	addEntries := func(name string, entries *[]causal.LegacyEntry) {
 		maps.Copy(defects, editList(name, entries))
 		if len(*entries) > 0 {
 			defects["empty "+name] = func() { (*entries)[0].Last = (*entries)[0].First - 1 }
 		}
 	}
 	v := &r.Versions[0]
-	if v.Counter != nil {
-		addEntries("counter entries", &v.Counter.Entries)
+	if v.Legacy != nil {
+		addEntries("counter entries", &v.Legacy.Entries)
 	}
-	if v.Removal != nil {
-		addEntries("removal entries", &v.Removal.Entries)
+	if v.LegacyRemoval != nil {
+		addEntries("removal entries", &v.LegacyRemoval.Entries)
 	}
 	const unseenSeat = 9
 	addIntervals := func(intervals ...causal.Interval) func() {

@@ -81,8 +81,8 @@ func (c *cluster) fingerprint(positions []int) uint64 {
 			maphash.WriteComparable(&h, i)
 		}
 		for _, v := range r.Versions {
-			if add(uint64(v.Epoch)); v.Counter != nil {
-				for _, e := range v.Counter.Entries {
+			if add(uint64(v.Epoch)); v.Legacy != nil {
+				for _, e := range v.Legacy.Entries {
 					maphash.WriteComparable(&h, e)
 				}
 			}

@@ -60,17 +60,17 @@ var plantedBugs = []struct {
 	{"one counter entry for each node", rules{onWrite: func(r *causal.Record, d causal.Dot) {
 		r.Versions = slices.Clone(r.Versions)
 		for i := range r.Versions {
-			if v := &r.Versions[i]; v.Counter != nil {
-				c := *v.Counter
+			if v := &r.Versions[i]; v.Legacy != nil {
+				c := *v.Legacy
 				c.Entries = nil
-				for _, e := range v.Counter.Entries {
+				for _, e := range v.Legacy.Entries {
 					if n := len(c.Entries); n > 0 && c.Entries[n-1].Seat == e.Seat {
 						c.Entries[n-1].Last, c.Entries[n-1].Sum = e.Last, c.Entries[n-1].Sum+e.Sum
 					} else {
 						c.Entries = append(c.Entries, e)
 					}
 				}
-				v.Counter = &c
+				v.Legacy = &c
 			}
 		}
 	}}, ""},

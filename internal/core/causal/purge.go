@@ -71,7 +71,7 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		case shouldStrip(&v):
 			removal := flush.removalOf(&v)
 			v = v.asTombstone()
-			v.Removal = removal
+			v.LegacyRemoval = removal
 		}
 		out.Versions = append(out.Versions, v)
 	}

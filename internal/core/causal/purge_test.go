@@ -71,7 +71,7 @@ func TestPurgeRemovesOnlyCoveredDeadVersions(t *testing.T) {
 func TestTombstoneStaysUntilWatermarkReachesItsRemoval(t *testing.T) {
 	for until, want := range map[uint64]string{purgeWatermark.Counter: "", purgeWatermark.Counter + 1: "t"} {
 		r := parseRecord("t")
-		r.Versions[0].Removal = &causal.Removal{Until: until}
+		r.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: until}
 		if purged, _ := r.Purge(purgeWatermark, causal.Flush{}); formatVersions(purged) != want {
 			t.Errorf("removal until %d: got %q, want %q", until, formatVersions(purged), want)
 		}

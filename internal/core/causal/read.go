@@ -11,9 +11,9 @@ import (
 // siblings. Env.Apply and Record.Siblings both take these steps:
 //
 //  1. Skip tombstones and the values that the key's last flush hides (flush.go).
-//  2. Combine the versions of each value, and the counters with the same origin (counter.go).
-//  3. Add up the families of counters that release 0.7.0 has written (family.go).
-//  4. Add a removed counter's concurrent increments to the number that has replaced it (removal.go).
+//  2. Combine the versions of each value, and the counters with the same origin (legacy_counter.go).
+//  3. Add up the families of counters that release 0.7.0 has written (legacy_family.go).
+//  4. Add a removed counter's concurrent increments to the number that has replaced it (legacy_removal.go).
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
@@ -22,17 +22,17 @@ type sibling struct {
 	writtenAt uint64   // the latest Version.writtenAt
 	epoch     unkai.Epoch
 	item      unkai.Item
-	counter   *Counter // Merged entries; nil if the value is not a counter
-	removal   *Removal // The counters that deletes and flushes have removed from the key (removal.go)
-	absorbed  []Dot    // The origins of the other counters whose increments it includes
-	restart   restart  // Of the record
+	legacy    *LegacyCounter // Merged entries; nil if the value is not a counter
+	removal   *LegacyRemoval // The counters that deletes and flushes have removed from the key (legacy_removal.go)
+	absorbed  []Dot          // The origins of the other counters whose increments it includes
+	restart   restart        // Of the record
 }
 
 // hasVersion reports whether v belongs to s. If a node missed the flush and started a counter after it, counterOf
 // gives that counter the origin that the other nodes use.
 func (s *sibling) hasVersion(v *Version, flush Flush) bool {
-	if s.counter != nil && v.Counter != nil && !s.restart.separates(s.counter, v.Counter) {
-		if origin := flush.counterOf(v).Origin; origin == s.counter.Origin || slices.Contains(s.absorbed, origin) {
+	if s.legacy != nil && v.Legacy != nil && !s.restart.separates(s.legacy, v.Legacy) {
+		if origin := flush.counterOf(v).Origin; origin == s.legacy.Origin || slices.Contains(s.absorbed, origin) {
 			return true
 		}
 	}
@@ -75,8 +75,8 @@ next:
 			writtenAt: v.writtenAt(),
 			epoch:     v.Epoch,
 			item:      v.Item,
-			counter:   flush.counterOf(v),
-			removal:   v.Removal,
+			legacy:    flush.counterOf(v),
+			removal:   v.LegacyRemoval,
 			restart:   at,
 		})
 	}
@@ -96,14 +96,14 @@ next:
 // addVersion adds a version that sorts after the previous ones. The latest expiration time wins,
 // because the client that set it expects the value to last that long.
 func (s *sibling) addVersion(v *Version) {
-	s.removal = s.removal.mergedWith(v.Removal)
+	s.removal = s.removal.mergedWith(v.LegacyRemoval)
 	it := v.Item
 	it.Won = it.Won || s.item.Won // A client has won the right to recache (memcached's meta protocol)
 	it.Expiry = laterExpiry(it.Expiry, s.item.Expiry)
-	if s.counter != nil {
-		s.counter = s.counter.mergedWith(v.Counter)
+	if s.legacy != nil {
+		s.legacy = s.legacy.mergedWith(v.Legacy)
 		if s.oldest != v.ValueDot {
-			it.Value = formatNumber(s.counter.total(), it.Value) // Keeps the value's explicit index terms
+			it.Value = formatNumber(s.legacy.total(), it.Value) // Keeps the value's explicit index terms
 		}
 	}
 	s.newest = v

@@ -10,15 +10,15 @@
 //   - A [Dot] identifies one change, and a [Context] is the set of dots that a record has seen.
 //   - A value is what one write has stored. A touch or an expiration makes a new [Version] of the same value.
 //   - A sibling is one of a key's concurrent values, as a client reads it. Concurrent counters can add up to one
-//     sibling (counter.go).
+//     sibling (legacy_counter.go).
 //   - The winner is the sibling that a plain read returns (read.go).
 //   - No context needs to list the dots that a [unkai.Watermark] covers.
 //   - A late write follows a flush that its node had missed, and survives that flush (flush.go).
 //   - A [Retry] cancels the earlier attempts at a set (retry.go).
-//   - A [Removal] describes the counters that deletes and flushes have removed (removal.go).
+//   - A [Removal] describes the counters that deletes and flushes have removed (legacy_removal.go).
 //   - A stored record consists of a [Head] and its causal metadata (encode.go).
-//   - [Counter] defines a counter's origin, base and entries. counter_start.go defines marks and restarts, and
-//     family.go the families of release 0.7.0.
+//   - [Counter] defines a counter's origin, base and entries. legacy_start.go defines marks and restarts, and
+//     legacy_family.go the families of release 0.7.0.
 //   - The proposer of a dot is the node with its seat. An [Interval] is a range of one proposer's dots.
 //
 // [Env.Apply] runs a client's operation on a record (apply.go). receive.go merges the records that other nodes send.
@@ -49,10 +49,10 @@ type Version struct {
 	Item      unkai.Item
 	// Counter is the CRDT state of a number, or nil. Concurrent counters add up if they have the same
 	// origin, which identifies the number from which they started.
-	Counter *Counter
+	Legacy *LegacyCounter
 	// Removal lists the increments that a recent delete or flush of a number has removed, or is nil. A
-	// partitioned node's other increments add up with the key's next number (removal.go).
-	Removal *Removal
+	// partitioned node's other increments add up with the key's next number (legacy_removal.go).
+	LegacyRemoval *LegacyRemoval
 	// Attempt is the attempt that wrote the value if a retry may cancel it, or else 0. When the router
 	// retries a set at another node, Merge turns the values of earlier attempts into tombstones.
 	Attempt Attempt

@@ -34,7 +34,7 @@ type handedOffContexts struct {
 // remember adds the context of a hint. It skips counters, whose increments must survive a later set of 0.
 func (h *handedOffContexts) remember(hint *store.Entry) {
 	record, err := store.DecodeCausal(&hint.Record)
-	if err != nil || slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return v.Counter != nil }) {
+	if err != nil || slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return v.Legacy != nil }) {
 		return
 	}
 	// The copy keeps the hint's values from staying in memory.

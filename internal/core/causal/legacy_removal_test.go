@@ -71,7 +71,7 @@ func TestOnlyNumbersLeaveRemovals(t *testing.T) {
 		"0": true, "9223372036854775807": true, "9223372036854775808": false, "": false, "text": false, "-1": false,
 	} {
 		n, _ := partitionedPair(set(value), del)
-		if removal := n.record.Versions[0].Removal; (removal != nil) != isCounter {
+		if removal := n.record.Versions[0].LegacyRemoval; (removal != nil) != isCounter {
 			t.Errorf("the delete of %q left the removal %+v", value, removal)
 		}
 	}
@@ -86,7 +86,7 @@ func TestRemovalKeepsLimitedNumberOfCounters(t *testing.T) {
 			b.applyOp(del)
 			b.applyOp(add("0"))
 		}
-		if origins := b.record.Versions[0].Removal.Origins; !slices.IsSorted(origins) {
+		if origins := b.record.Versions[0].LegacyRemoval.Origins; !slices.IsSorted(origins) {
 			t.Errorf("the origins %v are not sorted", origins)
 		}
 		if mergeBothWays(t, a, b); !slices.Equal(a.values(), want) {
@@ -98,9 +98,9 @@ func TestRemovalKeepsLimitedNumberOfCounters(t *testing.T) {
 func TestRemovalKeepsLimitedNumberOfEntries(t *testing.T) {
 	for earlier, want := range map[int]int{4095: 4096, 4096: 1} {
 		n, _ := partitionedPair(set("0"), incr(1))
-		n.record.Versions[0].Removal = &causal.Removal{Until: 1, Entries: makeEntries(2, earlier)}
+		n.record.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 1, Entries: makeEntries(2, earlier)}
 		n.applyOp(del)
-		if got := len(n.record.Versions[0].Removal.Entries); got != want {
+		if got := len(n.record.Versions[0].LegacyRemoval.Entries); got != want {
 			t.Errorf("a delete after %d removed entries keeps %d, want %d", earlier, got, want)
 		}
 	}
@@ -110,11 +110,11 @@ func TestRemovalEndsAtWatermark(t *testing.T) {
 	for _, op := range []unkai.Op{incr(1), del} {
 		n, _ := partitionedPair(add("0"), incr(9), del)
 		watermark := unkai.Watermark{Counter: *n.counter, Seat: n.seat}
-		origin := n.record.Versions[0].Removal.Origins[0]
+		origin := n.record.Versions[0].LegacyRemoval.Origins[0]
 		n.applyOp(add("0"))
 		n.record = n.record.WithWatermark(watermark)
 		n.applyOp(op)
-		if m := n.record.Versions[0].Removal; m != nil && slices.Contains(m.Origins, origin) {
+		if m := n.record.Versions[0].LegacyRemoval; m != nil && slices.Contains(m.Origins, origin) {
 			t.Errorf("%v has kept the removal %+v", op.Kind, m)
 		}
 	}
@@ -128,7 +128,7 @@ func TestOnlyAnotherNumberAbsorbsIncrements(t *testing.T) {
 		b.applyOp(set("text"))
 		mergeBothWays(t, a, b)
 		versions := a.record.Versions
-		versions[holder].Removal = &causal.Removal{Until: 1, Origins: []causal.Dot{versions[0].Counter.Origin}}
+		versions[holder].LegacyRemoval = &causal.LegacyRemoval{Until: 1, Origins: []causal.Dot{versions[0].Legacy.Origin}}
 		if got := a.values(); !slices.Equal(got, []string{"text", "5"}) {
 			t.Errorf("with a removal in version %d: got %q", holder, got)
 		}

@@ -76,7 +76,7 @@ func move(delta int) unkai.Op {
 func TestEntriesShowBothDirections(t *testing.T) {
 	var walk func(n node, counter uint64, history string)
 	walk = func(n node, counter uint64, history string) {
-		checkEntries(t, n.record.Versions[0].Counter.Entries, history)
+		checkEntries(t, n.record.Versions[0].Legacy.Entries, history)
 		if len(history) == 6 {
 			return
 		}
@@ -100,10 +100,10 @@ func TestEntriesShowBothDirections(t *testing.T) {
 	walk(*n, *n.counter, "0")
 }
 
-func checkEntries(t *testing.T, entries []causal.CounterEntry, history string) {
+func checkEntries(t *testing.T, entries []causal.LegacyEntry, history string) {
 	t.Helper()
-	hasRisen := slices.ContainsFunc(entries, func(e causal.CounterEntry) bool { return e.Sum > 0 })
-	hasFallen := slices.ContainsFunc(entries, func(e causal.CounterEntry) bool { return e.Sum < 0 })
+	hasRisen := slices.ContainsFunc(entries, func(e causal.LegacyEntry) bool { return e.Sum > 0 })
+	hasFallen := slices.ContainsFunc(entries, func(e causal.LegacyEntry) bool { return e.Sum < 0 })
 	if hasRisen != strings.Contains(history, "+") || hasFallen != strings.Contains(history, "-") {
 		t.Fatalf("after %q, the entries are %+v", history, entries)
 	}
@@ -131,7 +131,7 @@ func TestWatermarkCombinesEntriesOfRestarts(t *testing.T) {
 		}
 		n.record = n.record.WithWatermark(watermark)
 		n.applyOp(incr(100))
-		entries := n.record.Versions[0].Counter.Entries
+		entries := n.record.Versions[0].Legacy.Entries
 		if mergeBothWays(t, n, other); n.winnerValue() != "114" || len(entries) != wantEntries {
 			t.Errorf("lost an increment: %t: got %s from %+v", hasLostIncrement, n.winnerValue(), entries)
 		}
@@ -179,9 +179,9 @@ func TestEntriesCombineAlikeInEveryRecord(t *testing.T) {
 }
 
 // makeEntries returns entries of a seat that add nothing.
-func makeEntries(seat unkai.Seat, count int) (entries []causal.CounterEntry) {
+func makeEntries(seat unkai.Seat, count int) (entries []causal.LegacyEntry) {
 	for i := range uint64(count) {
-		entries = append(entries, causal.CounterEntry{Interval: causal.Interval{Seat: seat, First: i + 1, Last: i + 1}})
+		entries = append(entries, causal.LegacyEntry{Interval: causal.Interval{Seat: seat, First: i + 1, Last: i + 1}})
 	}
 	return entries
 }
@@ -194,16 +194,16 @@ func TestCounterCollapsesAtItsLimits(t *testing.T) {
 	}{{254, true, false}, {255, true, true}, {4095, false, false}, {4096, false, true}} {
 		n, _ := partitionedPair(set("0"))
 		v := &n.record.Versions[0]
-		v.Counter = &causal.Counter{Origin: v.Dot, Entries: makeEntries(2, c.entries)}
-		v.Counter.Entries[0].Sum = -5 // Concurrent decrements have exceeded the value
-		v.Removal = &causal.Removal{Until: 1}
+		v.Legacy = &causal.LegacyCounter{Origin: v.Dot, Entries: makeEntries(2, c.entries)}
+		v.Legacy.Entries[0].Sum = -5 // Concurrent decrements have exceeded the value
+		v.LegacyRemoval = &causal.LegacyRemoval{Until: 1}
 		n.stable = c.isStable
 		res := n.applyOp(incr(7))
 		want := map[bool]uint64{false: 2, true: 7}[c.collapses]
 		v = &n.record.Versions[0]
-		if res.Number != want || (v.Counter == nil) != c.collapses || (v.Removal == nil) != c.collapses {
+		if res.Number != want || (v.Legacy == nil) != c.collapses || (v.LegacyRemoval == nil) != c.collapses {
 			t.Errorf("%+v: got %d, has a counter: %t, has a removal: %t",
-				c, res.Number, v.Counter != nil, v.Removal != nil)
+				c, res.Number, v.Legacy != nil, v.LegacyRemoval != nil)
 		}
 	}
 }

@@ -3,11 +3,11 @@ package causal
 import "slices"
 
 // Release 0.7.0 added up counters with different first values, which could count an increment twice. This file keeps
-// the values of the records that it wrote. It applies only to counters without a mark (counter_start.go).
+// the values of the records that it wrote. It applies only to counters without a mark (legacy_start.go).
 
 // family identifies the counters that have started on the same absent key, whatever their first values.
 // Any other counter is alone in its family.
-func (c *Counter) family() Dot {
+func (c *LegacyCounter) family() Dot {
 	if c.Origin&hashBit == 0 {
 		return c.Origin
 	}
@@ -15,11 +15,11 @@ func (c *Counter) family() Dot {
 }
 
 // hasCounted reports whether the number was incremented or decremented.
-func (c *Counter) hasCounted() bool {
+func (c *LegacyCounter) hasCounted() bool {
 	return len(c.Entries) > 0 && c.Entries[len(c.Entries)-1].Seat != startSeat
 }
 
-func (s *sibling) hasFamily() bool { return s.counter != nil && !s.counter.isMarked() }
+func (s *sibling) hasFamily() bool { return s.legacy != nil && !s.legacy.isMarked() }
 
 // joinFamilies adds up the siblings of each family in which one has counted. The highest first value counts once.
 func joinFamilies(all []sibling) []sibling {
@@ -28,9 +28,9 @@ func joinFamilies(all []sibling) []sibling {
 		if !s.hasFamily() {
 			continue
 		}
-		family := s.counter.family()
-		isRelated := func(o sibling) bool { return o.hasFamily() && o.counter.family() == family }
-		if !slices.ContainsFunc(all[i:], func(o sibling) bool { return isRelated(o) && o.counter.hasCounted() }) {
+		family := s.legacy.family()
+		isRelated := func(o sibling) bool { return o.hasFamily() && o.legacy.family() == family }
+		if !slices.ContainsFunc(all[i:], func(o sibling) bool { return isRelated(o) && o.legacy.hasCounted() }) {
 			continue
 		}
 		for j := len(all) - 1; j > i; j-- {
@@ -47,14 +47,14 @@ func joinFamilies(all []sibling) []sibling {
 // drops, so that hasVersion still matches its versions. s.oldest need not be the lowest dot: by differing from
 // newest.ValueDot, it marks a sum of several values.
 func (s *sibling) joinCounter(o *sibling) {
-	higher, lower := s.counter, o.counter
+	higher, lower := s.legacy, o.legacy
 	if lower.Base > higher.Base {
 		higher, lower = lower, higher
 	}
-	s.counter = higher.mergedWith(lower)
+	s.legacy = higher.mergedWith(lower)
 	s.absorbed = append(s.absorbed, lower.Origin)
 	s.removal = s.removal.mergedWith(o.removal)
 	s.oldest = o.oldest
-	s.item.Value = formatNumber(s.counter.total(), s.item.Value)
+	s.item.Value = formatNumber(s.legacy.total(), s.item.Value)
 	s.item.Expiry = laterExpiry(s.item.Expiry, o.item.Expiry)
 }

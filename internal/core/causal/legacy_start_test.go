@@ -69,7 +69,7 @@ func applyAt(r causal.Record, seat unkai.Seat, millis int64, flush causal.Flush,
 
 // withoutMarks returns a record of one counter as release 0.7.0 would have written it.
 func withoutMarks(r causal.Record) causal.Record {
-	start := &r.Versions[0].Counter.Entries[0]
+	start := &r.Versions[0].Legacy.Entries[0]
 	start.Last = start.First
 	return r
 }
