@@ -38,7 +38,7 @@ func DueTime(r *Record) int64 {
 		return NeverDue
 	case kind != KindItem:
 		return DueNow
-	case causal.NeedsSweep(r.CausalMeta): // It has several versions or retry entries
+	case causal.NeedsSweep(r.CausalMeta): // It has several versions, or awaits a watermark
 		return siblingsDueTime(r)
 	}
 	return ExpiryDueTime(r.Item.Expiry)
@@ -53,11 +53,11 @@ func ExpiryDueTime(expiry int64) int64 {
 }
 
 // siblingsDueTime returns the earliest expiration time of a causal record's versions. It returns
-// DueNow if a watermark may make a part obsolete: a tombstone, a retry entry, or a version that a
-// flush may separate from the others.
+// DueNow if a watermark may make a part obsolete: a tombstone, a retry entry, surplus counter state,
+// or a version that a flush may separate from the others.
 func siblingsDueTime(r *Record) int64 {
 	decoded, err := DecodeCausal(r)
-	if err != nil || len(decoded.Seen.Retries) > 0 {
+	if err != nil || len(decoded.Seen.Retries) > 0 || decoded.AwaitedCounter() != 0 {
 		return DueNow
 	}
 	due := NeverDue

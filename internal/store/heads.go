@@ -49,7 +49,7 @@ func (w *Write) Validate() error {
 }
 
 // mayKeepValue reports whether the rest of the write allows KeepValue.
-// causal.NeedsSweep is true for a record that has several versions or lists retried writes.
+// causal.NeedsSweep is true for a record that has several versions or awaits a watermark.
 func (w *Write) mayKeepValue() bool {
 	isItemWithoutValue := w.Record.Kind() == KindItem && len(w.Record.Item.Value) == 0
 	return isItemWithoutValue && !causal.NeedsSweep(w.Record.CausalMeta) && !w.ReplaceCorrupt

@@ -34,9 +34,10 @@ type Env struct {
 	CompleteSince uint64
 	// Clock is the current time as a ballot counter.
 	Clock uint64
-	// Stable means that the node has every change of the key and that no node has been unreachable
-	// recently, so no increment is likely to be waiting on another node.
-	Stable bool
+	// COMPAT(0.8.0): WritesLegacy means that the cluster is below feature level 10, so counters must have the legacy
+	// format. A record that already has the new one shows that the level has risen. Stable means that the node has
+	// every change of the key and that no node has been unreachable recently. A legacy counter may then collapse.
+	WritesLegacy, Stable bool
 	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
 	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
 	HandedOff Context
@@ -72,7 +73,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	}
 	read := findReadSibling(live, op) // Before expired siblings change the positions
 	versions, expired := r.Versions, false
-	if slices.ContainsFunc(live, env.isExpired) {
+	if r.HasExpiredVersion(env.Flush, env.Now) {
 		versions = env.expireValues(r.Versions, live)
 		expired = true
 		unexpired := Record{Versions: versions}
@@ -110,29 +111,29 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	case !outcome.Changed:
 		return outcome, scratch
 	case !out.Changed, staysAbsent && !mustRecordDelete:
-		// The only change is the removal of expired values.
+		// The only change is that of expireValues.
 	case len(live) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
 		versions = env.touchValues(&r.Seen, versions, live, op, out.Item)
 	default:
 		v := Version{Dot: env.Dot, ValueDot: env.Dot, Epoch: env.Epoch, Tombstone: !out.Item.Exists(), Item: out.Item}
 		env.stampVersion(&v, &r.Seen, Attempt(op.Attempt))
-		switch {
-		case v.Tombstone:
-			v.LegacyRemoval = env.collectRemoval(&r, live)
-		case len(live) == 0:
-			// A new counter inherits the removal. A partitioned node's further increments of the removed
-			// counter can then add up with it (legacy_removal.go).
-			removal := env.collectRemoval(&r, nil)
-			v.Legacy = env.startLegacy(&r, removal, op, out.Item.Value)
-			if v.Legacy != nil {
-				v.LegacyRemoval = removal
-			}
-		case op.Kind == unkai.Increment || op.Kind == unkai.Decrement:
-			env.applyLegacyArithmetic(&v, &target, &r.Seen, op, &outcome.Result)
+		w := write{op: op, keepsSiblings: keepsSiblings}
+		if len(live) > 0 {
+			w.target = &target
+		}
+		if env.WritesLegacy && !r.HasCounters() {
+			env.writeLegacy(&v, &r, live, w, &outcome.Result)
+		} else {
+			env.writeCounter(&v, &r, w, &outcome.Result)
 		}
 		if keepsSiblings {
-			versions = env.replaceSibling(versions, &target, &winner, v)
-			outcome.Result.Item.CAS = (&Record{Versions: versions}).CAS()
+			r.Versions = env.replaceSibling(versions, &target, &winner, v)
+			if r.HasCounters() {
+				r.convertVersions()
+				r.reviseCounters(func(*Counter) bool { return false })
+			}
+			versions = r.Versions
+			outcome.Result.Item.CAS = r.CAS()
 			break
 		}
 		versions = []Version{v}
@@ -178,7 +179,7 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 }
 
 // recordWithSiblings returns the record for a write that also stores op.Beside, as the restore of a backup does.
-// Those siblings get the dots before the winner's. All values are stored without a Counter, including the winner.
+// Those siblings get the dots before the winner's. All values are stored as plain ones, including the winner.
 func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) Record {
 	siblings := op.Beside
 	versions := make([]Version, 0, len(siblings)+1)
@@ -197,26 +198,53 @@ func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) R
 
 func (env *Env) isExpired(s sibling) bool { return s.item.Expiry != 0 && s.item.Expiry <= env.Now }
 
-// expireValues replaces each expired value with a tombstone. The tombstone is a version of the same
-// value, so the value survives if another node touched it concurrently.
+// expireValues replaces each value that has an expired version. A sibling expires at the latest expiration time of its
+// versions. If that time has passed, the value becomes a tombstone. The tombstone is a version of the same value, so
+// the value survives if another node touched it concurrently. Otherwise the value gets that time.
 func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 	out := make([]Version, 0, len(versions))
 	for len(versions) > 0 {
-		var first []Version
-		first, versions = splitFirstValue(versions)
-		isExpiredVersion := func(v Version) bool {
-			expiresVersion := func(s sibling) bool { return env.isExpired(s) && s.hasVersion(&v, env.Flush) }
-			return !v.Tombstone && slices.ContainsFunc(live, expiresVersion)
+		var value Record
+		value.Versions, versions = splitFirstValue(versions)
+		visible := value.appendSiblings(nil, env.Flush)
+		i := -1
+		if len(visible) > 0 {
+			i = slices.IndexFunc(live, func(s sibling) bool { return s.hasVersion(visible[0].newest, env.Flush) })
 		}
-		if slices.ContainsFunc(first, isExpiredVersion) {
-			tombstone := first[0].asTombstone()
-			tombstone.Dot, tombstone.LegacyRemoval = env.Dot, first[0].LegacyRemoval // The next counter inherits the removal
-			out = append(out, tombstone)
-		} else {
-			out = append(out, first...)
+		switch {
+		case i >= 0 && env.isExpired(live[i]):
+			out = append(out, env.expiredVersion(&visible[0], &value.Versions[0], live[i].item.Expiry))
+		case i >= 0 && value.HasExpiredVersion(env.Flush, env.Now):
+			out = append(out, env.renewedVersion(&visible[0], live[i].item.Expiry))
+		default:
+			out = append(out, value.Versions...)
 		}
 	}
 	return out
+}
+
+// expiredVersion returns the tombstone of a single value with the first version first.
+func (env *Env) expiredVersion(value *sibling, first *Version, expiry int64) Version {
+	tombstone := first.asTombstone()
+	tombstone.Dot = env.Dot
+	tombstone.LegacyRemoval = first.LegacyRemoval // The next legacy counter inherits it
+	if value.counter != nil {
+		c := *value.counter
+		c.ExpiredAt = expiry
+		tombstone.Counter = &c
+		tombstone.Clock = value.newest.Clock // A flush must still be able to tell whether the counter is late
+	}
+	return tombstone
+}
+
+// renewedVersion returns a new version of a single value, with another expiration time.
+func (env *Env) renewedVersion(value *sibling, expiry int64) Version {
+	v := *value.newest
+	v.Dot = env.Dot
+	v.Item = value.item
+	v.Item.Expiry = expiry
+	v.Counter, v.Legacy = value.counter, value.legacy
+	return v
 }
 
 // splitFirstValue separates the versions of the first value from the others.
@@ -243,16 +271,12 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 			out = append(out, value.Versions...)
 			continue
 		}
-		v := *visible[0].newest
-		v.Dot = env.Dot
-		v.Item = visible[0].item
-		v.Item.Expiry = it.Expiry
-		v.Legacy = visible[0].legacy
+		v := env.renewedVersion(&visible[0], it.Expiry)
 		if live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
 			if v.Legacy != nil && live[0].oldest == live[0].newest.ValueDot {
-				// The winner is a single value, not a sum of concurrent ones. If this node's entry covers the
-				// new dot, its next increment needs no new entry.
+				// COMPAT(0.8.0): The winner is a single value, not a sum of concurrent ones. If this node's entry
+				// covers the new dot, its next increment needs no new entry.
 				v.Legacy = env.extendEntry(v.Legacy, seen)
 			}
 		}

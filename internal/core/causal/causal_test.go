@@ -23,6 +23,7 @@ type node struct {
 	clock         uint64 // See causal.Env
 	completeSince uint64
 	stable        bool
+	writesLegacy  bool
 	editEnv       func(*causal.Env) // May be nil
 }
 
@@ -32,7 +33,7 @@ func (n *node) apply(op unkai.Op) causal.Outcome {
 	*n.counter += unkai.Stride
 	env := causal.Env{
 		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
-		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable,
+		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, WritesLegacy: n.writesLegacy,
 	}
 	if n.editEnv != nil {
 		n.editEnv(&env)
@@ -45,8 +46,13 @@ func (n *node) apply(op unkai.Op) causal.Outcome {
 func (n *node) winnerValue() string { return string(winnerOf(&n.record, n.flushEpoch).Value) }
 
 // partitionedPair returns two partitioned nodes that start with the same record.
-func partitionedPair(before ...unkai.Op) (a, b *node) {
-	a = &node{seat: 1, counter: new(uint64), now: 1000, epoch: 1}
+func partitionedPair(before ...unkai.Op) (a, b *node) { return newPair(false, before) }
+
+// legacyPair is like partitionedPair, for nodes below feature level 10.
+func legacyPair(before ...unkai.Op) (a, b *node) { return newPair(true, before) }
+
+func newPair(writesLegacy bool, before []unkai.Op) (a, b *node) {
+	a = &node{seat: 1, counter: new(uint64), now: 1000, epoch: 1, writesLegacy: writesLegacy}
 	for _, op := range before {
 		a.applyOp(op)
 	}
@@ -122,12 +128,19 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"a stand-in reloads 1", nil, ops{add("0"), incr(1)}, ops{add("1")}, "1", 2},
 		{"a stand-in resets", nil, ops{add("100"), decr(1)}, ops{set("0")}, "0", 2},
 		{"one deletes and starts again", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, add("0")}, "5", 1},
-		{"one deletes and starts lower", ops{set("10")}, ops{incr(5)}, ops{del, add("1")}, "6", 1},
+		{"one deletes and starts lower", ops{set("10")}, ops{incr(5)}, ops{del, add("1")}, "1", 2},
 		{"one deletes and restocks", ops{add("100"), decr(9)}, ops{decr(5)}, ops{del, add("100")}, "95", 1},
 		{"one deletes and reloads", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, add("14")}, "14", 2},
 		{"one deletes and reloads 1", ops{add("0")}, ops{incr(1)}, ops{del, add("1")}, "1", 2},
-		{"one deletes and reloads 0", ops{add("10"), decr(9)}, ops{decr(1)}, ops{del, add("0")}, "0", 2},
-		{"one deletes and reloads the first value", ops{add("10"), decr(5)}, ops{incr(5)}, ops{del, add("10")}, "10", 2},
+		{"one deletes and reloads 0", ops{add("10"), decr(9)}, ops{decr(1)}, ops{del, add("0")}, "0", 1},
+		{"one deletes and starts at the first value", ops{add("10"), decr(5)}, ops{incr(5)}, ops{del, add("10")}, "15", 1},
+		{"one deletes a number and restocks", ops{set("100")}, ops{decr(5)}, ops{del, add("100")}, "95", 1},
+		{"one deletes a number and starts at 0", ops{set("10"), incr(9)}, ops{incr(5)}, ops{del, add("0")}, "5", 1},
+		{"one only deletes", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del}, "5", 1},
+		{"one resets", ops{add("0"), incr(9)}, ops{incr(5)}, ops{set("0"), incr(2)}, "7", 1},
+		{"both reset", ops{add("0"), incr(9)}, ops{del, add("0"), incr(5)}, ops{del, add("0"), incr(5)}, "10", 1},
+		{"the remainder of a removed counter loses", ops{add("0"), incr(9)}, ops{del, add("14")}, ops{incr(5)}, "14", 2},
+		{"a touch doesn't revive a counter", ops{add("0"), incr(9)}, ops{del}, ops{touch(9000)}, "", 0},
 		{"one deletes and reloads with set", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, set("14")}, "14", 2},
 		{"both add numbers that are no counters", nil, ops{add("17")}, ops{add("42")}, "42", 2},
 		{"a set does not join an unseen counter", nil, ops{add("100"), decr(5)}, ops{set("100")}, "100", 2},
@@ -142,17 +155,17 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"both add a number with a leading zero", nil, ops{add("07")}, ops{add("07")}, "07", 2},
 		{"one begins after an expiration", nil, ops{set("x"), touch(1000), get, hit}, ops{hit}, "2", 1},
 		{"one begins on an expired value", nil, ops{withExpiry(set("x"), 1000), hit}, ops{hit}, "2", 1},
-		{"one begins after an unseen delete", nil, ops{set("x"), del, hit}, ops{hit}, "1", 2},
+		{"one begins after an unseen delete", nil, ops{set("x"), del, hit}, ops{hit}, "2", 1},
 		{"one deletes and counts again", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, add("0"), incr(2)}, "7", 1},
 		{"one deletes and starts higher", ops{add("100")}, ops{decr(5)}, ops{del, add("200")}, "200", 2},
 		{"one starts again beside a text", ops{add("0")}, ops{set("x")}, ops{del, add("0")}, "0", 2},
 		{"one counts up to the limit", ops{set(number(limit - 1))}, ops{incr(1)}, ops{decr(6)}, number(limit - 6), 1},
-		{"one counts beyond it", ops{set(number(limit - 1))}, ops{incr(2)}, ops{decr(6)}, number(limit - 7), 2},
+		{"one counts beyond it", ops{set(number(limit - 1))}, ops{incr(2)}, ops{decr(6)}, number(limit + 1), 2},
 		{"both count from the limit", ops{set(number(limit))}, ops{decr(1)}, ops{decr(2)}, number(limit - 3), 1},
 		{"both begin at the limit", nil, ops{addLimit, decr(1)}, ops{addLimit, decr(2)}, number(limit - 3), 1},
 		{"both begin beyond it", nil, ops{addBeyond}, ops{addBeyond}, number(limit + 1), 2},
 		{"the sum stops at the limit", ops{set("0")}, ops{incr(limit)}, ops{incr(limit)}, number(limit), 1},
-		{"an increment exceeds the limit", ops{set("0")}, ops{incr(limit + 1)}, ops{incr(1)}, "1", 2},
+		{"an increment exceeds the limit", ops{set("0")}, ops{incr(limit + 1)}, ops{incr(1)}, number(limit + 1), 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			merge := func(earlier, later ops) (winner string, values int) {
@@ -175,6 +188,57 @@ func TestMergeAfterPartition(t *testing.T) {
 				t.Errorf("in the other order, got %q with %d values", got, n)
 			}
 		})
+	}
+}
+
+// The later expiration time wins, also against an increment that has replaced the touched version. The increment counts
+// even if its side has seen it expire.
+func TestTouchSurvivesConcurrentIncrement(t *testing.T) {
+	for _, create := range [][]unkai.Op{{add("60")}, {set("60")}, {add("0"), incr(60)}, {set("50"), incr(10)}} {
+		for choice := range 8 {
+			wasLegacy, expiresFirst, expiry := choice&1 != 0, choice&2 != 0, []int64{0, 9000}[choice>>2]
+			a, b := newPair(wasLegacy, append(create, touch(2000)))
+			a.writesLegacy, b.writesLegacy = false, false
+			a.applyOp(incr(5))
+			b.applyOp(touch(expiry))
+			if expiresFirst {
+				a.now = 3000
+				a.applyOp(get)
+			}
+			mergeBothWays(t, a, b)
+			a.now = 3000
+			expect := func(when string) {
+				t.Helper()
+				if got := a.record.UnexpiredSiblings(causal.Flush{}, a.now); len(got) != 1 ||
+					string(got[0].Value) != "65" || got[0].Expiry != expiry {
+					t.Fatalf("%+v, choice %d, %s: got %+v", create, choice, when, got)
+				}
+			}
+			expect("merged")
+			a.applyOp(get)
+			if expect("read"); a.record.HasExpiredVersion(causal.Flush{}, a.now) {
+				t.Errorf("choice %d: the read has left work for the sweeper: %+v", choice, a.record)
+			}
+			a.record, _ = a.record.Purge(unkai.Watermark{Counter: *a.counter, Seat: 2}, causal.Flush{})
+			expect("purged")
+			mergeBothWays(t, a, b)
+			expect("merged with an old copy")
+		}
+	}
+}
+
+// A counter with too many lanes becomes the plain number that clients have read.
+func TestCounterCollapsesAtLaneLimit(t *testing.T) {
+	n, _ := partitionedPair(add("0"))
+	for lanes := 1; lanes <= 4096; lanes++ {
+		n.completeSince = *n.counter + 1
+		n.applyOp(incr(1))
+		if isCounter := n.record.Versions[0].IsCounter(); isCounter != (lanes < 4096) {
+			t.Fatalf("after an increment of %d lanes, the number is a counter: %t", lanes, isCounter)
+		}
+	}
+	if res := n.applyOp(incr(1)); res.Number != 4097 {
+		t.Errorf("got %d, want 4097", res.Number)
 	}
 }
 

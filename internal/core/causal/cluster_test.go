@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/register"
 )
 
 // member is a node of the model, with its state of the model's single key.
@@ -169,6 +170,9 @@ func (c *cluster) checkCAS(n *member) {
 	if len(n.record.Versions) < 2 {
 		return
 	}
+	if slices.ContainsFunc(n.record.Versions, func(v causal.Version) bool { return v.Tombstone && v.Counter != nil }) {
+		return // An expired counter can be part of a sum
+	}
 	values := slices.DeleteFunc(slices.Clone(n.record.Versions), func(v causal.Version) bool { return v.Tombstone })
 	values = slices.CompactFunc(values, func(a, b causal.Version) bool { return a.ValueDot == b.ValueDot })
 	if untouched := (causal.Record{Versions: values}); untouched.CAS() != n.record.CAS() {
@@ -237,16 +241,21 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
 	n.maxCounter = 1 + max(n.maxCounter, base.Seen.MaxCounter(), n.minCounter, c.clock-min(n.counterLag, c.clock))
 	env := causal.Env{
-		Now: c.now - n.clockLag, MaxValueLen: 100, Dot: unkai.MakeBallot(n.maxCounter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch}, CompleteSince: n.completeSince,
+		Now: toMillis(c.now - n.clockLag), MaxValueLen: 100, Dot: unkai.MakeBallot(n.maxCounter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch}, CompleteSince: n.completeSince,
 	}
-	after, delta, changed := c.history.applyOp(seen, &op, env)
+	if op.Expiry != 0 {
+		op.Expiry = toMillis(op.Expiry)
+	}
+	startedAt := register.ClockCounter(max(env.Now, c.lastPurgeableExpiry()))
+	want := c.history.applyOp(seen, &op, env, startedAt)
+	changed := want != nil
 	if c.editEnv != nil {
 		c.editEnv(&env)
 	}
 	out, _ := env.Apply(base, &op, nil)
-	// The reference model has no removed counters. TestIncrementsSurviveUnlessDeleteSawThem checks those.
-	for i := range out.Record.Versions {
-		out.Record.Versions[i].LegacyRemoval = nil
+	// Env.Clock would also decide the order of siblings, which the reference model derives from the dots.
+	if v := out.Record.Versions; changed && op.Kind == unkai.Set && v[0].Counter != nil {
+		v[0].Counter.StartedAt = startedAt
 	}
 	c.logEvent("%d does %v %q %d until %d at %v, having seen %b: %+v", n.seat, op.Kind, op.Value, op.Delta, op.Expiry, env.Dot, seen, out.Result.Status)
 	if changed != out.Changed {
@@ -259,11 +268,8 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 		c.onWrite(&out.Record, env.Dot)
 	}
 	index := len(c.changes)
-	if after[0].isCounter && op.Kind == unkai.Set {
-		// The counter's origin depends on which versions were purged.
-		after[0].origin = fmt.Sprint("instead of ", out.Record.Versions[0].Legacy.Origin)
-	}
-	c.changes = append(c.changes, &change{dot: env.Dot, seen: seen, after: after, delta: delta, acked: true})
+	want.dot, want.seen, want.acked = env.Dot, seen, true
+	c.changes = append(c.changes, want)
 	before := *n
 	n.record = out.Record
 	c.markSeen(n, seen|1<<index)
@@ -277,6 +283,23 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 		}
 	}
 	return true
+}
+
+// toMillis converts the model's time. Each of its units changes register.ClockCounter.
+func toMillis(t int64) int64 { return modelStart + 16*t }
+
+// lastPurgeableExpiry returns the last expiration time of the counters whose tombstones a watermark covers. A watermark
+// trails the clock by seconds, so no node's clock is behind that time.
+func (c *cluster) lastPurgeableExpiry() (last int64) {
+	for e, ch := range c.changes {
+		isCovered := slices.ContainsFunc(c.members, func(m member) bool { return m.watermark.Covers(ch.dot) })
+		for _, v := range ch.after {
+			if isCovered && v.tombstone && v.madeBy == e {
+				last = max(last, v.expiry)
+			}
+		}
+	}
+	return last
 }
 
 func (c *cluster) randomOp() unkai.Op {

@@ -43,6 +43,8 @@ type Context struct {
 	// Retries lists the changes above the watermark that retried a write, in ascending order.
 	// Merge turns the values of their earlier attempts into tombstones (retry.go).
 	Retries []Retry
+	// Removals lists the increments that were removed above the watermark (removal.go).
+	Removals Removals
 }
 
 // Has reports whether d is in the context.
@@ -91,6 +93,7 @@ func (c Context) withWatermark(w unkai.Watermark) Context {
 	}
 	c.Watermark = w
 	c.Retries = retriesAbove(c.Retries, w)
+	c.Removals = c.Removals.above(w)
 	below := func(i Interval) bool { return i.First <= coveredCounter(w, i.Seat) }
 	if !slices.ContainsFunc(c.Intervals, below) {
 		return c
@@ -110,7 +113,8 @@ func (c Context) withWatermark(w unkai.Watermark) Context {
 func (c Context) Union(d Context) Context {
 	c, d = c.withWatermark(d.Watermark), d.withWatermark(c.Watermark)
 	c.Retries = unionRetries(c.Retries, d.Retries)
-	d.Retries = c.Retries
+	c.Removals = c.Removals.union(d.Removals)
+	d.Retries, d.Removals = c.Retries, c.Removals
 	a, b := c.Intervals, d.Intervals
 	switch {
 	case containsAll(a, b):

@@ -2,6 +2,7 @@ package causal
 
 import (
 	"bytes"
+	"slices"
 
 	"unkai"
 	"unkai/internal/core/wire"
@@ -19,7 +20,7 @@ func Decode(h Head, meta []byte) (Record, error) {
 	var extras byte
 	if flags&metaExtras != 0 {
 		extras = in.U8()
-		if extras == 0 || extras&^(extraRetries|versionAttempt|versionClock|versionRemoval) != 0 {
+		if extras == 0 || extras&^(recordExtras|versionAttempt|versionClock|versionRemoval) != 0 {
 			in.Fail()
 		}
 	}
@@ -59,6 +60,9 @@ func Decode(h Head, meta []byte) (Record, error) {
 	if extras&extraRetries != 0 {
 		r.Seen.Retries = readRetries(in)
 	}
+	if extras&extraRemovals != 0 {
+		r.Seen.Removals = readRemovals(in)
+	}
 	if flags&metaVersions == 0 {
 		v := &single.version[0]
 		*v = Version{Dot: h.Ballot, ValueDot: h.Ballot, Epoch: h.Epoch, Tombstone: h.Tombstone, Item: h.Item}
@@ -70,23 +74,23 @@ func Decode(h Head, meta []byte) (Record, error) {
 		}
 		v.readStamp(in, extras)
 		if flags&metaCounter != 0 {
-			v.Legacy = readLegacy(in)
+			v.readCounter(in, extras)
 		}
 		r.Versions = single.version[:]
 	} else {
-		if flags&(metaValueDot|metaCounter) != 0 || extras&^extraRetries != 0 {
+		if flags&(metaValueDot|metaCounter) != 0 || extras&^recordExtras != 0 {
 			in.Fail()
 		}
 		n := readListLen(in, versionSize, MaxVersions)
 		r.Versions = make([]Version, n)
 		for i := range r.Versions {
-			r.Versions[i].decodeFrom(in, &h)
+			r.Versions[i].decodeFrom(in, &h, extras)
 		}
 	}
 	if err := in.Finish(); err != nil {
 		return Record{}, err
 	}
-	if !r.isCanonical() || !h.isEqual(r.Head()) {
+	if r.extraFlags() != extras&recordExtras || !r.isCanonical() || !h.isEqual(r.Head()) {
 		return Record{}, wire.ErrMalformed
 	}
 	return r, nil
@@ -104,12 +108,17 @@ func readListLen(in *wire.Reader, size, limit int) int {
 
 func readInterval(in *wire.Reader) Interval {
 	first := unkai.Ballot(in.U64())
-	last := uint64(in.U32())
-	last |= uint64(in.U16()) << 32
-	return Interval{first.Seat(), first.Counter(), last}
+	return Interval{first.Seat(), first.Counter(), readU48(in)}
 }
 
-func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
+func readU48(in *wire.Reader) uint64 {
+	low := uint64(in.U32())
+	return low | uint64(in.U16())<<32
+}
+
+func readPrefix(in *wire.Reader) Prefix { return Prefix{readU48(in), int64(in.U64())} }
+
+func (v *Version) decodeFrom(in *wire.Reader, h *Head, extras byte) {
 	v.Dot = Dot(in.U64())
 	v.ValueDot = Dot(in.U64())
 	v.Epoch = unkai.Epoch(in.U32())
@@ -117,7 +126,10 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 	if flags&versionTombstone != 0 {
 		v.Tombstone = true
 		v.readStamp(in, flags)
-		if flags&^versionRemoval != versionTombstone {
+		if flags&versionCounter != 0 {
+			v.readCounter(in, extras)
+		}
+		if flags&(versionStale|versionWon|versionInHead) != 0 {
 			in.Fail()
 		}
 		return
@@ -139,11 +151,11 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 	}
 	v.readStamp(in, flags)
 	if flags&versionCounter != 0 {
-		v.Legacy = readLegacy(in)
+		v.readCounter(in, extras)
 	}
 }
 
-// readStamp reads the output of appendStamp. An attempt or a clock must not be 0, and a tombstone has neither.
+// readStamp reads the output of appendStamp. An attempt or a clock must not be 0.
 func (v *Version) readStamp(in *wire.Reader, flags byte) {
 	if flags&versionAttempt != 0 {
 		v.Attempt = Attempt(in.U64())
@@ -155,7 +167,7 @@ func (v *Version) readStamp(in *wire.Reader, flags byte) {
 		v.LegacyRemoval = readLegacyRemoval(in)
 	}
 	got := v.stampFlags() &^ versionRemoval
-	if got != flags&(versionAttempt|versionClock) || (got != 0 && v.Tombstone) {
+	if got != flags&(versionAttempt|versionClock) {
 		in.Fail()
 	}
 }
@@ -169,6 +181,50 @@ func readRetries(in *wire.Reader) []Retry {
 		in.Fail()
 	}
 	return retries
+}
+
+func readRemovals(in *wire.Reader) Removals {
+	removals := make(Removals, in.ListLen(removalSize, maxRemovals))
+	for i := range removals {
+		first := Dot(in.U64())
+		removals[i] = Removal{first.Seat(), first.Counter(), readPrefix(in), Dot(in.U64())}
+	}
+	return removals
+}
+
+// readCounter reads the output of appendCounter. extras holds the record's extra flags.
+func (v *Version) readCounter(in *wire.Reader, extras byte) {
+	if extras&extraCounters == 0 {
+		v.Legacy = readLegacy(in)
+		return
+	}
+	flags := in.U8()
+	readIf := func(flag byte) uint64 {
+		if flags&flag == 0 {
+			return 0
+		}
+		return in.U64()
+	}
+	c := newCounter()
+	c.Origin = Dot(readIf(counterOrigin))
+	c.Base = int64(readIf(counterBase))
+	c.Start = Dot(in.U64())
+	c.StartedAt = in.U64()
+	c.ExpiredAt = int64(readIf(counterExpired))
+	c.IsRevised = flags&counterRevised != 0
+	n := in.ListLen(entrySize, in.Len())
+	c.Lanes = slices.Grow(c.Lanes, n)[:n]
+	for i := range c.Lanes {
+		first := Dot(in.U64())
+		c.Lanes[i] = Lane{Seat: first.Seat(), First: first.Counter(), Added: readPrefix(in)}
+		if flags&counterRemovedPrefixes != 0 {
+			c.Lanes[i].Removed = readPrefix(in)
+		}
+	}
+	if c.flags() != flags {
+		in.Fail()
+	}
+	v.Counter = c
 }
 
 func readLegacy(in *wire.Reader) *LegacyCounter {
@@ -218,10 +274,19 @@ func (r *Record) isCanonical() bool {
 			return false
 		}
 	}
+	for n, m := range r.Seen.Removals {
+		previous := &r.Seen.Removals[max(n-1, 0)]
+		isSorted := n == 0 || previous.Seat < m.Seat || (compareRemovals(*previous, m) < 0 && previous.Last < m.Last)
+		if !isSorted || m.First > m.Last || r.Seen.Watermark.Covers(m.Until) {
+			return false
+		}
+	}
+	hasCounters := r.HasCounters()
 	for n := range r.Versions {
 		v := &r.Versions[n]
 		isSorted := n == 0 || compareVersions(&r.Versions[n-1], v) < 0
-		if !isSorted || !v.isCanonical(&r.Seen) {
+		mixesFormats := hasCounters && v.isLegacy()
+		if !isSorted || mixesFormats || !v.isCanonical(&r.Seen) {
 			return false
 		}
 	}
@@ -237,10 +302,28 @@ func (v *Version) isCanonical(seen *Context) bool {
 		return false
 	case v.Tombstone == v.Item.Exists():
 		return false
+	case v.Tombstone && (v.Attempt != 0 || v.Legacy != nil), v.isBareTombstone() && v.Clock != 0:
+		return false
+	case v.Counter != nil && !v.Counter.isCanonical(v.Tombstone, seen):
+		return false
 	case v.Legacy != nil && !areCanonical(v.Legacy.Entries):
 		return false
 	}
 	return v.LegacyRemoval == nil || areCanonical(v.LegacyRemoval.Entries)
+}
+
+// isCanonical reports whether a counter is valid in a record with the given context.
+func (c *Counter) isCanonical(isExpired bool, seen *Context) bool {
+	for n := range c.Lanes {
+		l, previous := &c.Lanes[n], &c.Lanes[max(n-1, 0)]
+		isLater := previous.First < l.First && previous.Added.Last < l.Added.Last
+		isSorted := n == 0 || previous.Seat < l.Seat || (previous.Seat == l.Seat && isLater)
+		if !isSorted || l.firstLive() > l.Added.Last {
+			return false
+		}
+	}
+	_, hasRemovedIncrements := seen.Removals.applyTo(c.Lanes)
+	return !hasRemovedIncrements && isExpired == (c.ExpiredAt != 0)
 }
 
 func areCanonical(entries []LegacyEntry) bool {

@@ -61,7 +61,7 @@ func TestDecodeAcceptsOnlyCanonicalMeta(t *testing.T) {
 		dot := wire.AppendU64(nil, uint64(h.Ballot))
 		interval := wire.AppendU64(slices.Clone(dot), h.Ballot.Counter())[:14]
 		zeros := make([]byte, 8)
-		const hasRetries, unknownExtra, hasAttempt = 0x01, 0x02, 0x20
+		const hasRetries, unknownExtra, hasAttempt = 0x01, 0x10, 0x20
 		for _, field := range [][]byte{
 			{0}, {unknownExtra}, {hasAttempt}, append([]byte{hasAttempt}, zeros...), {hasRetries, 0, 0, 0, 0},
 			zeros[:4], zeros, dot, interval,
@@ -113,6 +113,7 @@ func TestDigestGolden(t *testing.T) {
 	all := sampleRecords(t)
 	for name, want := range map[string]uint64{
 		"one write": 0x4000001, "a touch": 0xa6a1c4788a654512, "a value beside a delete": 0xc4055f3efe53841f,
+		"a revised counter": 0xa8e722b9a0056b9e,
 	} {
 		if r := all[name]; r.Digest() != want {
 			t.Errorf("%s: got %#x, want %#x", name, r.Digest(), want)

@@ -8,8 +8,8 @@ import (
 )
 
 // Head is the part of a record that the store keeps in the same form as for a strong key. The rest
-// is the causal metadata. Item ignores flushes, and does not add up all counters. A get must therefore decode a
-// record that has several versions (HasMultipleVersions).
+// is the causal metadata. Item ignores flushes, and does not add up all legacy counters. A get must therefore decode
+// a record that has several versions (HasMultipleVersions).
 type Head struct {
 	Ballot unkai.Ballot // The newest dot
 	Digest uint64       // see Record.Digest
@@ -23,8 +23,13 @@ type Head struct {
 func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var buf [4]sibling
-	// Every release must compute the same head, so it ignores restarts, families and removals.
-	if all := r.combineVersions(buf[:0], Flush{}, 0); len(all) > 0 {
+	var all []sibling
+	if hasCounter(r.Versions) {
+		all = r.appendWithCounters(buf[:0], Flush{})
+	} else { // Every release must compute the same head, so it ignores legacy restarts, families and removals
+		all = r.combineVersions(buf[:0], Flush{}, 0)
+	}
+	if len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
 		return h
 	}
@@ -44,21 +49,28 @@ func (r *Record) Head() Head {
 //	14     one interval; or a 4-byte count and the intervals; omitted if just the newest dot
 //	4      number of retries, if any; for each:
 //	8+8      attempt, dot
+//	4      number of removals, if any; for each:
+//	14+8+8   interval, sum, Until
 //	       for a single version, the fields that are not in the head:
 //	8        value dot, unless it is the newest dot
 //	8+8      attempt, clock; each omitted if 0
-//	...      removal, counter
+//	...      legacy removal, counter
 //	4      or the number of versions; for each:
 //	8+8      dot, value dot
-//	4+1      epoch, flags; a tombstone has only a removal after them
+//	4+1      epoch, flags; a tombstone omits the next two lines
 //	4+8+8    client flags, expiration time, CAS unique
 //	4+...    value, unless it equals the head's
 //	8+8      attempt, clock; each omitted if 0
-//	...      removal, counter
+//	...      legacy removal, counter
 //
-// A counter is its origin and base (8 bytes each), a 2-byte count, and the entries. An entry is an
-// interval and an 8-byte sum. A removal (feature level 8 and later) is Until (8 bytes), a 4-byte count,
-// the origins, a 2-byte count and the entries.
+// Removals and counters need feature level 10. A counter is its flags (1 byte), origin, base, start, start time and
+// expiration time (8 bytes each; origin and base omitted if 0, the expiration time unless it has expired), a 4-byte
+// count, and the lanes. A lane is an interval and a sum (14+8 bytes). If any lane has a removed prefix, each is
+// followed by that prefix (6+8 bytes).
+//
+// Without extraCounters, a counter is a legacy one: its origin and base (8 bytes each), a 2-byte count, and the
+// entries. An entry is an interval and an 8-byte sum. A legacy removal (feature level 8 and later) is Until (8 bytes),
+// a 4-byte count, the origins, a 2-byte count and the entries.
 const (
 	metaWatermark = 1 << iota
 	metaNewestDot
@@ -70,8 +82,24 @@ const (
 	metaExtras
 )
 
-// The extra flags hold extraRetries and, for a single version, versionAttempt, versionClock and versionRemoval.
-const extraRetries = 1
+// The extra flags. For a single version, they also hold versionAttempt, versionClock and versionRemoval.
+const (
+	extraRetries = 1 << iota
+	extraRemovals
+	extraCounters        // Some version has a Counter
+	extraAwaitsWatermark // Record.AwaitedCounter is not 0
+
+	recordExtras = extraRetries | extraRemovals | extraCounters | extraAwaitsWatermark
+)
+
+// The flags of a counter.
+const (
+	counterOrigin = 1 << iota
+	counterBase
+	counterExpired
+	counterRevised
+	counterRemovedPrefixes
+)
 
 // The flags of a version.
 const (
@@ -91,6 +119,7 @@ const (
 	retrySize    = 16
 	versionSize  = 21
 	entrySize    = intervalSize + 8
+	removalSize  = entrySize + 8
 )
 
 // AppendCausalMeta appends the causal metadata of a record with head h. The record must have
@@ -99,7 +128,7 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 	flagsPos := len(dst)
 	dst = append(dst, 0)
 	flags := byte(0)
-	extras := wire.FlagIf(len(r.Seen.Retries) > 0, extraRetries)
+	extras := r.extraFlags()
 	if len(r.Versions) == 1 {
 		extras |= r.Versions[0].stampFlags()
 	}
@@ -131,6 +160,13 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 			dst = wire.AppendU64(dst, uint64(retry.Dot))
 		}
 	}
+	if len(r.Seen.Removals) > 0 {
+		dst = wire.AppendU32(dst, uint32(len(r.Seen.Removals)))
+		for _, m := range r.Seen.Removals {
+			dst = appendPrefix(wire.AppendU64(dst, uint64(unkai.MakeBallot(m.First, m.Seat))), m.Prefix)
+			dst = wire.AppendU64(dst, uint64(m.Until))
+		}
+	}
 	if len(r.Versions) > 1 {
 		flags |= metaVersions
 		dst = wire.AppendU32(dst, uint32(len(r.Versions)))
@@ -143,14 +179,21 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 			flags |= metaValueDot
 			dst = wire.AppendU64(dst, uint64(v.ValueDot))
 		}
-		dst = v.appendStamp(dst)
-		if v.Legacy != nil {
-			flags |= metaCounter
-			dst = v.Legacy.appendTo(dst)
-		}
+		dst = v.appendCounter(v.appendStamp(dst))
+		flags |= wire.FlagIf(v.IsCounter(), metaCounter)
 	}
 	dst[flagsPos] = flags
 	return dst
+}
+
+// extraFlags returns the extra flags that describe the whole record.
+func (r *Record) extraFlags() byte {
+	flags := wire.FlagIf(len(r.Seen.Retries) > 0, extraRetries)
+	if !r.HasCounters() {
+		return flags
+	}
+	return flags | wire.FlagIf(len(r.Seen.Removals) > 0, extraRemovals) |
+		wire.FlagIf(hasCounter(r.Versions), extraCounters) | wire.FlagIf(r.AwaitedCounter() != 0, extraAwaitsWatermark)
 }
 
 // dotInterval returns the interval that contains only d.
@@ -158,8 +201,15 @@ func dotInterval(d Dot) Interval { return Interval{d.Seat(), d.Counter(), d.Coun
 
 func appendInterval(dst []byte, i Interval) []byte {
 	dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(i.First, i.Seat)))
-	dst = wire.AppendU32(dst, uint32(i.Last))
-	return wire.AppendU16(dst, uint16(i.Last>>32))
+	return appendU48(dst, i.Last)
+}
+
+func appendU48(dst []byte, n uint64) []byte {
+	return wire.AppendU16(wire.AppendU32(dst, uint32(n)), uint16(n>>32))
+}
+
+func appendPrefix(dst []byte, p Prefix) []byte {
+	return wire.AppendU64(appendU48(dst, p.Last), uint64(p.Sum))
 }
 
 func (v *Version) appendTo(dst []byte, h *Head) []byte {
@@ -167,10 +217,11 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 	dst = wire.AppendU64(dst, uint64(v.ValueDot))
 	dst = wire.AppendU32(dst, uint32(v.Epoch))
 	if v.Tombstone {
-		return v.appendStamp(append(dst, versionTombstone|v.stampFlags()))
+		dst = append(dst, versionTombstone|v.stampFlags()|wire.FlagIf(v.IsCounter(), versionCounter))
+		return v.appendCounter(v.appendStamp(dst))
 	}
 	flags := wire.FlagIf(v.Item.Stale, versionStale) | wire.FlagIf(v.Item.Won, versionWon) | v.stampFlags() |
-		wire.FlagIf(v.Legacy != nil, versionCounter) |
+		wire.FlagIf(v.IsCounter(), versionCounter) |
 		wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
 	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, v.Item.Flags)
@@ -180,9 +231,50 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 		dst = wire.AppendU32(dst, uint32(len(v.Item.Value)))
 		dst = append(dst, v.Item.Value...)
 	}
-	dst = v.appendStamp(dst)
-	if v.Legacy != nil {
-		dst = v.Legacy.appendTo(dst)
+	return v.appendCounter(v.appendStamp(dst))
+}
+
+// appendCounter appends the version's counter, if it has one.
+func (v *Version) appendCounter(dst []byte) []byte {
+	switch {
+	case v.Counter != nil:
+		return v.Counter.appendTo(dst)
+	case v.Legacy != nil:
+		return v.Legacy.appendTo(dst)
+	}
+	return dst
+}
+
+func (c *Counter) flags() byte {
+	flags := wire.FlagIf(c.Origin != 0, counterOrigin) | wire.FlagIf(c.Base != 0, counterBase) |
+		wire.FlagIf(c.ExpiredAt != 0, counterExpired) | wire.FlagIf(c.IsRevised, counterRevised)
+	for i := range c.Lanes {
+		flags |= wire.FlagIf(c.Lanes[i].Removed != Prefix{}, counterRemovedPrefixes)
+	}
+	return flags
+}
+
+func (c *Counter) appendTo(dst []byte) []byte {
+	flags := c.flags()
+	dst = append(dst, flags)
+	if c.Origin != 0 {
+		dst = wire.AppendU64(dst, uint64(c.Origin))
+	}
+	if c.Base != 0 {
+		dst = wire.AppendU64(dst, uint64(c.Base))
+	}
+	dst = wire.AppendU64(dst, uint64(c.Start))
+	dst = wire.AppendU64(dst, c.StartedAt)
+	if c.ExpiredAt != 0 {
+		dst = wire.AppendU64(dst, uint64(c.ExpiredAt))
+	}
+	dst = wire.AppendU32(dst, uint32(len(c.Lanes)))
+	for i := range c.Lanes {
+		l := &c.Lanes[i]
+		dst = appendPrefix(wire.AppendU64(dst, uint64(unkai.MakeBallot(l.First, l.Seat))), l.Added)
+		if flags&counterRemovedPrefixes != 0 {
+			dst = appendPrefix(dst, l.Removed)
+		}
 	}
 	return dst
 }

@@ -17,8 +17,9 @@ import (
 // sampleRecords returns records of every shape, built through real operations.
 func sampleRecords(t testing.TB) map[string]causal.Record {
 	out := map[string]causal.Record{}
+	writesLegacy := true
 	addMerged := func(name string, before, a, b []unkai.Op) {
-		x, y := partitionedPair(before...)
+		x, y := newPair(writesLegacy, before)
 		for _, op := range a {
 			x.applyOp(op)
 		}
@@ -43,6 +44,15 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 		r.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 9, Origins: []causal.Dot{7}, Entries: out["a counter"].Versions[0].Legacy.Entries}
 		out[name+" with a removal"] = r
 	}
+	writesLegacy = false
+	addMerged("lanes", ops{set("5"), incr(1)}, nil, nil)
+	addMerged("lanes on both sides", ops{add("0")}, ops{incr(1)}, ops{incr(2), incr(3), touch(7000)})
+	addMerged("two lanes", ops{add("0")}, nil, ops{incr(2)})
+	addMerged("a reset", ops{add("0"), incr(9), set("0")}, nil, nil)
+	addMerged("two removals", ops{add("0")}, nil, ops{incr(2), del})
+	addMerged("a revised counter", ops{add("7"), incr(9)}, ops{incr(5)}, ops{del})
+	addMerged("an expired counter", ops{add("0"), touch(1000), get}, nil, nil)
+	addMerged("an expired counter beside a touch", ops{add("0")}, ops{incr(1), touch(1000), get}, ops{touch(7000)})
 	several := set("one")
 	several.Beside = []unkai.Item{{Value: []byte("two"), Flags: 1}, {Value: []byte("one")}}
 	addMerged("values stored at once", ops{set("old")}, ops{several}, nil)
@@ -90,7 +100,7 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 		}
 		hasSeveral := len(r.Versions) > 1
 		if causal.HasMultipleVersions(meta) != hasSeveral ||
-			causal.NeedsSweep(meta) != (hasSeveral || len(r.Seen.Retries) > 0) {
+			causal.NeedsSweep(meta) != (hasSeveral || len(r.Seen.Retries) > 0 || r.AwaitedCounter() != 0) {
 			t.Errorf("%s: the flags in %x misdescribe %+v", name, meta, r)
 		}
 		if causal.NeedsSweep(meta[:1]) != hasSeveral {
@@ -121,6 +131,7 @@ func listDefects(r *causal.Record) map[string]func() {
 	defects := editList("versions", &r.Versions)
 	maps.Copy(defects, editList("intervals", &r.Seen.Intervals))
 	maps.Copy(defects, editList("retries", &r.Seen.Retries))
+	maps.Copy(defects, editList("removals", (*[]causal.Removal)(&r.Seen.Removals)))
 	addEntries := func(name string, entries *[]causal.LegacyEntry) {
 		maps.Copy(defects, editList(name, entries))
 		if len(*entries) > 0 {
@@ -128,6 +139,15 @@ func listDefects(r *causal.Record) map[string]func() {
 		}
 	}
 	v := &r.Versions[0]
+	if c := v.Counter; c != nil {
+		maps.Copy(defects, editList("lanes", (*[]causal.Lane)(&c.Lanes)))
+		defects["removed lane"] = func() { c.Lanes[0].Removed = c.Lanes[0].Added }
+		defects["both formats"] = func() { v.LegacyRemoval = &causal.LegacyRemoval{} }
+		defects["unapplied removal"] = func() {
+			l := c.Lanes[0]
+			r.Seen.Removals = causal.Removals{{Seat: l.Seat, First: l.First, Prefix: l.Added, Until: v.Dot}}
+		}
+	}
 	if v.Legacy != nil {
 		addEntries("counter entries", &v.Legacy.Entries)
 	}
@@ -146,7 +166,7 @@ func listDefects(r *causal.Record) map[string]func() {
 	defects["unsorted seats"] = addIntervals(
 		causal.Interval{Seat: unseenSeat + 1, First: high, Last: high},
 		causal.Interval{Seat: unseenSeat, First: high, Last: high})
-	if v.Tombstone {
+	if v.Tombstone && v.Counter == nil {
 		defects["tombstone with a write time"] = func() { v.Clock = 1 }
 	}
 	defects["no value dot"] = func() { v.ValueDot = 0 }
@@ -189,6 +209,16 @@ func TestCausalMetaGolden(t *testing.T) {
 			"0100 0100000800000000 000800000000 0100000000000000"},
 		{"a delete with a removal", "84 80 0100000400000000 000800000000 0900000000000000 01000000 0700000000000000" +
 			"0100 0100000800000000 000800000000 0100000000000000"},
+		{"lanes", "a4 04 0100000400000000 000800000000" +
+			"03 0100000400000000 0500000000000000 0100000400000000 0004000000000000" +
+			"01000000 0100000800000000 000800000000 0100000000000000"},
+		{"a reset", "a4 06 0100000400000000 000c00000000" +
+			"01000000 0100000400000000 000800000000 0900000000000000 0100000c00000000" +
+			"10 0100000c00000000 0000000000000000" +
+			"01000000 0100000400000000 000c00000000 0900000000000000 000800000000 0900000000000000"},
+		{"an expired counter", "b4 04 0100000400000000 000c00000000 0100000400000000" +
+			"04 0100000400000000 0000000000000000 e803000000000000" +
+			"01000000 0100000400000000 000400000000 0000000000000000"},
 		{"an attempt", "82 20 002a000000000000"},
 		{"a retry", "82 21 01000000 012a000000000000 0100000400000000 012a000000000000"},
 		{"ahead of the clock", "82 40 0700000000000000"},

@@ -80,9 +80,12 @@ func (c *cluster) fingerprint(positions []int) uint64 {
 		for _, i := range r.Seen.Intervals {
 			maphash.WriteComparable(&h, i)
 		}
+		for _, m := range r.Seen.Removals {
+			maphash.WriteComparable(&h, m)
+		}
 		for _, v := range r.Versions {
-			if add(uint64(v.Epoch)); v.Legacy != nil {
-				for _, e := range v.Legacy.Entries {
+			if add(uint64(v.Epoch)); v.Counter != nil {
+				for _, e := range v.Counter.Lanes {
 					maphash.WriteComparable(&h, e)
 				}
 			}
@@ -225,6 +228,10 @@ var configurations = []configuration{
 	{"a repair that comes late", 2, 0, [][]action{
 		{writeAction(0, set("a")), repairAction(0, 1), writeAction(0, del), advanceTime(0)},
 		watermarkActions(2, 2),
+	}},
+	{"a reset beside an increment", 2, 0, [][]action{
+		{writeAction(0, set("5"), 1), writeAction(0, incr(1), 1), writeAction(0, set("0"), 1), writeAction(0, incr(2), 1)},
+		{writeAction(1, incr(4), 0), writeAction(1, touch(3000), 0), writeAction(1, del, 0)},
 	}},
 	{"counting on two nodes", 1, 1, [][]action{
 		{writeAction(0, set("5"), 1), writeAction(0, incr(1)), writeAction(0, touch(3000)), writeAction(0, incr(2), 1)},

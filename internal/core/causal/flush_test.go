@@ -22,6 +22,7 @@ func applyNearFlush(r causal.Record, seat unkai.Seat, millis int64, op unkai.Op)
 	now := flushTime + millis
 	dot := unkai.MakeBallot(register.ClockCounter(now+time.Hour.Milliseconds()), seat) // As after a restart
 	env := causal.Env{Now: now, Clock: register.ClockCounter(now), MaxValueLen: 30, Dot: dot, Epoch: 1}
+	env.WritesLegacy = true
 	if seat != lateSeat {
 		env.Epoch = missedFlush.Epoch
 		env.Flush = missedFlush

@@ -2,22 +2,13 @@ package causal
 
 import (
 	"cmp"
-	"math"
 	"slices"
-	"strconv"
-
-	"unkai/internal/core/command"
-	"unkai/internal/core/terms"
 )
 
-// This file makes concurrent increments and decrements of a number add up. For example, a key holds 10, and nodes A
-// and B concurrently add 2 and 3. Both counters have the same origin and the base 10, so a read returns 10+2+3.
-//
-// The rule: two numbers add up only if neither's first value can include an increment of the other. Otherwise they
-// stay siblings. The rule holds if both continue the same write, or if both have started on an absent key with the same
-// first value (legacy_start.go). legacy_removal.go applies it to a counter that was deleted and created again.
+// This file reads legacy counters (legacy_convert.go). Two of them add up if both continue the same write, or if both
+// have started on an absent key with the same first value (legacy_start.go).
 
-// Counter is a CRDT counter. Concurrent counters with the same origin add up.
+// LegacyCounter is a counter in the format of releases up to 0.8.0. Concurrent counters with the same origin add up.
 type LegacyCounter struct {
 	// Origin is the change that wrote Base, the plain number from which counting started. If the
 	// counter has started on an absent key, Origin is a hash (hashBit) of Base and of the key's last
@@ -59,29 +50,12 @@ func mergeEntries(a, b []LegacyEntry) []LegacyEntry {
 // total returns the counter's value. It is negative if concurrent decrements exceeded the value.
 // The result does not depend on the order of the entries, even on overflow.
 func (c *LegacyCounter) total() int64 {
-	up, down := uint64(0), uint64(0)
-	add := func(n int64) {
-		if n >= 0 {
-			up = saturatingAdd(up, uint64(n))
-		} else {
-			down = saturatingAdd(down, -uint64(n))
-		}
-	}
-	add(c.Base)
+	var sum saturatingSum
+	sum.add(c.Base)
 	for _, e := range c.Entries {
-		add(e.Sum)
+		sum.add(e.Sum)
 	}
-	if up >= down {
-		return int64(min(up-down, math.MaxInt64))
-	}
-	return -int64(min(down-up, math.MaxInt64))
-}
-
-func saturatingAdd(a, b uint64) uint64 {
-	if a > math.MaxUint64-b {
-		return math.MaxUint64
-	}
-	return a + b
+	return sum.result()
 }
 
 // asLegacy returns the version's counter, or the one that an increment would start. It returns nil if
@@ -90,27 +64,14 @@ func (v *Version) asLegacy() *LegacyCounter {
 	if v.Legacy != nil {
 		return v.Legacy
 	}
-	_, value := terms.SplitRawValue(v.Item.Value)
-	n, ok := command.ParseNumber(value)
-	if !ok || n > math.MaxInt64 {
+	n, ok := parseNumber(v.Item.Value)
+	if !ok {
 		return nil
 	}
-	c := &LegacyCounter{Origin: v.ValueDot, Base: int64(n)}
-	if v.Attempt != 0 { // A retried set has a dot per attempt, but all attempts must share one origin
-		c.Origin = Dot(mixHash(2, v.Attempt.writeID()) | hashBit)
-	}
-	return c
+	return &LegacyCounter{Origin: v.writeID(), Base: n}
 }
 
 func (s *sibling) asLegacy() *LegacyCounter { return cmp.Or(s.legacy, s.newest.asLegacy()) }
-
-// formatNumber returns max(n, 0) as a raw value with the explicit index terms of value.
-func formatNumber(n int64, value []byte) (out []byte) {
-	if explicit, _ := terms.SplitRawValue(value); len(explicit) > 0 {
-		out = terms.AppendExplicit(nil, explicit)
-	}
-	return strconv.AppendInt(out, max(n, 0), 10)
-}
 
 // directions reports whether some entries have raised and whether they have lowered a counter.
 func directions(entries []LegacyEntry) (hasRisen, hasFallen bool) {
@@ -120,3 +81,6 @@ func directions(entries []LegacyEntry) (hasRisen, hasFallen bool) {
 	}
 	return hasRisen, hasFallen
 }
+
+// maxEntries limits the entries of a counter and of a removal.
+const maxEntries = 4096

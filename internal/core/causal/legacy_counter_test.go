@@ -18,7 +18,7 @@ func TestCounterStaysExactAcrossRestartsAndWatermarks(t *testing.T) {
 	const first, steps = 1 << 20, 60
 	for seed := range testenv.ByTier[uint64](200, 20_000) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		start, _ := partitionedPair(set(strconv.Itoa(first)))
+		start, _ := legacyPair(set(strconv.Itoa(first)))
 		nodes := []node{*start, *start, *start}
 		nodes[1].seat, nodes[2].seat = 2, 3
 		var seen [3]uint64
@@ -72,7 +72,7 @@ func move(delta int) unkai.Op {
 }
 
 // A counter's entries show whether it has risen and whether it has fallen. One node needs at most three entries for
-// that. A restart adds another, which the node can later combine only with an entry of the same direction.
+// that. A restart adds another.
 func TestEntriesShowBothDirections(t *testing.T) {
 	var walk func(n node, counter uint64, history string)
 	walk = func(n node, counter uint64, history string) {
@@ -96,7 +96,7 @@ func TestEntriesShowBothDirections(t *testing.T) {
 			walk(next, *next.counter, history+string(event))
 		}
 	}
-	n, _ := partitionedPair(set("50"), incr(0))
+	n, _ := legacyPair(set("50"), incr(0))
 	walk(*n, *n.counter, "0")
 }
 
@@ -114,70 +114,6 @@ func checkEntries(t *testing.T, entries []causal.LegacyEntry, history string) {
 	}
 }
 
-// The watermark lets a node combine the entries of its restarts. The last one stays apart while another node may hold
-// a longer version of it.
-func TestWatermarkCombinesEntriesOfRestarts(t *testing.T) {
-	for hasLostIncrement, wantEntries := range map[bool]int{false: 1, true: 3} {
-		n, other := partitionedPair(set("0"))
-		for range 4 {
-			n.completeSince = *n.counter + unkai.Stride
-			n.applyOp(incr(1))
-		}
-		stored, watermark := n.record, unkai.Watermark{Counter: *n.counter - 1, Seat: n.seat}
-		n.applyOp(incr(10))
-		other.record = n.record
-		if hasLostIncrement {
-			n.record, n.completeSince = stored, *n.counter
-		}
-		n.record = n.record.WithWatermark(watermark)
-		n.applyOp(incr(100))
-		entries := n.record.Versions[0].Legacy.Entries
-		if mergeBothWays(t, n, other); n.winnerValue() != "114" || len(entries) != wantEntries {
-			t.Errorf("lost an increment: %t: got %s from %+v", hasLostIncrement, n.winnerValue(), entries)
-		}
-	}
-}
-
-// A touch extends an entry, and a second node copies it. A third node's increment then replaces the touched version.
-func TestEntryThatReplacedTouchHasExtendedStaysApart(t *testing.T) {
-	n, copier := partitionedPair(set("0"), incr(1))
-	watermark := unkai.Watermark{Counter: *n.counter + unkai.Stride, Seat: 3}
-	n.completeSince = watermark.Counter
-	n.applyOp(incr(10))
-	third := *n
-	third.seat = 3
-	n.applyOp(touch(9000))
-	copier.record = n.record
-	copier.applyOp(incr(100))
-	third.applyOp(incr(1000))
-	mergeBothWays(t, n, &third)
-	n.record = n.record.WithWatermark(watermark)
-	n.applyOp(incr(10000))
-	if mergeBothWays(t, n, copier); n.winnerValue() != "11111" {
-		t.Errorf("got %s, want each increment once", n.winnerValue())
-	}
-}
-
-// A node combines its entries, loses that record, and combines them again beside the entries of another node.
-func TestEntriesCombineAlikeInEveryRecord(t *testing.T) {
-	other, n := partitionedPair(set("5000"))
-	for _, delta := range []int{-1, 10, 100} {
-		n.completeSince = *n.counter + unkai.Stride
-		n.applyOp(move(delta))
-	}
-	n.record = n.record.WithWatermark(unkai.Watermark{Counter: *n.counter, Seat: n.seat})
-	other.record = n.record
-	other.applyOp(incr(2000))
-	other.applyOp(decr(2000))
-	n.applyOp(incr(1000))
-	lost := *n
-	n.record, n.completeSince = other.record, *n.counter
-	n.applyOp(incr(10000))
-	if mergeBothWays(t, n, &lost); n.winnerValue() != "16109" {
-		t.Errorf("got %s, want each change once", n.winnerValue())
-	}
-}
-
 // makeEntries returns entries of a seat that add nothing.
 func makeEntries(seat unkai.Seat, count int) (entries []causal.LegacyEntry) {
 	for i := range uint64(count) {
@@ -192,7 +128,7 @@ func TestCounterCollapsesAtItsLimits(t *testing.T) {
 		entries             int
 		isStable, collapses bool
 	}{{254, true, false}, {255, true, true}, {4095, false, false}, {4096, false, true}} {
-		n, _ := partitionedPair(set("0"))
+		n, _ := legacyPair(set("0"))
 		v := &n.record.Versions[0]
 		v.Legacy = &causal.LegacyCounter{Origin: v.Dot, Entries: makeEntries(2, c.entries)}
 		v.Legacy.Entries[0].Sum = -5 // Concurrent decrements have exceeded the value

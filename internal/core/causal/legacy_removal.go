@@ -5,10 +5,9 @@ import (
 	"slices"
 )
 
-// This file handles increments that are concurrent with the delete or flush of a number. For example, a client deletes
-// a counter at 5 and creates it again at 0, while a partitioned node raises it to 7. The merged record reads as 2.
+// This file reads the increments of a legacy counter (legacy_convert.go) that are concurrent with its delete or flush.
 
-// Removal describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
+// LegacyRemoval describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
 // and then the next number. If a partitioned node has continued such a counter, the increments that the
 // removal lacks add up with that number.
 type LegacyRemoval struct {

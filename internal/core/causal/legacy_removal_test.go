@@ -27,7 +27,7 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		apply := func(i int, op unkai.Op) {
 			counter++
 			env := causal.Env{MaxValueLen: 30, Dot: unkai.MakeBallot(counter, unkai.Seat(i+1))}
-			env.Clock = counter
+			env.Clock, env.WritesLegacy = counter, true
 			env.CompleteSince = restartedAt[i]
 			out, _ := env.Apply(nodes[i].record, &op, nil)
 			nodes[i].record = out.Record
@@ -70,7 +70,7 @@ func TestOnlyNumbersLeaveRemovals(t *testing.T) {
 	for value, isCounter := range map[string]bool{
 		"0": true, "9223372036854775807": true, "9223372036854775808": false, "": false, "text": false, "-1": false,
 	} {
-		n, _ := partitionedPair(set(value), del)
+		n, _ := legacyPair(set(value), del)
 		if removal := n.record.Versions[0].LegacyRemoval; (removal != nil) != isCounter {
 			t.Errorf("the delete of %q left the removal %+v", value, removal)
 		}
@@ -80,7 +80,7 @@ func TestOnlyNumbersLeaveRemovals(t *testing.T) {
 // A removal describes at most 64 counters. The late increments of an earlier one become a sibling.
 func TestRemovalKeepsLimitedNumberOfCounters(t *testing.T) {
 	for deletes, want := range map[int][]string{64: {"5"}, 65: {"0", "14"}} {
-		a, b := partitionedPair(add("0"), incr(9))
+		a, b := legacyPair(add("0"), incr(9))
 		a.applyOp(incr(5))
 		for range deletes {
 			b.applyOp(del)
@@ -97,7 +97,7 @@ func TestRemovalKeepsLimitedNumberOfCounters(t *testing.T) {
 
 func TestRemovalKeepsLimitedNumberOfEntries(t *testing.T) {
 	for earlier, want := range map[int]int{4095: 4096, 4096: 1} {
-		n, _ := partitionedPair(set("0"), incr(1))
+		n, _ := legacyPair(set("0"), incr(1))
 		n.record.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 1, Entries: makeEntries(2, earlier)}
 		n.applyOp(del)
 		if got := len(n.record.Versions[0].LegacyRemoval.Entries); got != want {
@@ -108,7 +108,7 @@ func TestRemovalKeepsLimitedNumberOfEntries(t *testing.T) {
 
 func TestRemovalEndsAtWatermark(t *testing.T) {
 	for _, op := range []unkai.Op{incr(1), del} {
-		n, _ := partitionedPair(add("0"), incr(9), del)
+		n, _ := legacyPair(add("0"), incr(9), del)
 		watermark := unkai.Watermark{Counter: *n.counter, Seat: n.seat}
 		origin := n.record.Versions[0].LegacyRemoval.Origins[0]
 		n.applyOp(add("0"))
@@ -123,7 +123,7 @@ func TestRemovalEndsAtWatermark(t *testing.T) {
 // A record from another node may have any removal. It must not make a read fail or lose a value.
 func TestOnlyAnotherNumberAbsorbsIncrements(t *testing.T) {
 	for holder := range 2 {
-		a, b := partitionedPair(add("0"))
+		a, b := legacyPair(add("0"))
 		a.applyOp(incr(5))
 		b.applyOp(set("text"))
 		mergeBothWays(t, a, b)

@@ -5,9 +5,8 @@ import (
 	"unkai/internal/core/register"
 )
 
-// This file handles counters that start on an absent key. A node that finds no key cannot tell whether the key is new,
-// so the client may be reloading a total that includes other nodes' increments. Only counters with the same first value
-// therefore get the same origin.
+// This file reads the legacy counters (legacy_convert.go) that have started on an absent key. Those with the same first
+// value have the same origin.
 //
 // An expired key is like one that never existed, so every window of a rate limiter has the same origin. The start
 // times keep the increments of an earlier window out of a later one (Record.lastRestart).

@@ -20,7 +20,7 @@ func TestUnmarkedCountersKeepTheirValues(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		nodes, dots := make([]node, 4), new(uint64)
 		for i := range nodes {
-			nodes[i] = node{seat: unkai.Seat(i + 1), counter: dots, now: 1000, epoch: 1}
+			nodes[i] = node{seat: unkai.Seat(i + 1), counter: dots, now: 1000, epoch: 1, writesLegacy: true}
 		}
 		var highestFirst, added uint64
 		for range 20 {
@@ -59,7 +59,7 @@ func applyAt(r causal.Record, seat unkai.Seat, millis int64, flush causal.Flush,
 		clock := register.ClockCounter(flushTime + millis)
 		env := causal.Env{
 			Now: flushTime + millis, Clock: clock, Dot: unkai.MakeBallot(max(clock, r.Seen.MaxCounter())+1, seat),
-			Epoch: max(flush.Epoch, 1), Flush: flush, MaxValueLen: 30,
+			Epoch: max(flush.Epoch, 1), Flush: flush, MaxValueLen: 30, WritesLegacy: true,
 		}
 		out, _ := env.Apply(r, &op, nil)
 		r = out.Record
@@ -93,7 +93,7 @@ func TestOnlyFamiliesOfUnmarkedCountersAddUp(t *testing.T) {
 		return applyAt(causal.Record{}, seat, 0, causal.Flush{}, ops...)
 	}
 	unmarked := func(seat unkai.Seat, ops ...unkai.Op) causal.Record { return withoutMarks(marked(seat, ops...)) }
-	withoutStart, _ := partitionedPair(add("17"))
+	withoutStart, _ := legacyPair(add("17"))
 	type records = []causal.Record
 	for _, c := range []struct {
 		name   string

@@ -13,15 +13,30 @@ import (
 
 // COMPAT(0.8.0): This file writes counters in the format of feature level 9 (Env.WritesLegacy).
 
+// writeLegacy sets the counter and the removal of v, the new value of r.
+func (env *Env) writeLegacy(v *Version, r *Record, live []sibling, w write, res *unkai.Result) {
+	switch {
+	case v.Tombstone:
+		v.LegacyRemoval = env.collectRemoval(r, live)
+	case w.target == nil:
+		// A new counter inherits the removal. A partitioned node's further increments of the removed
+		// counter can then add up with it (legacy_removal.go).
+		removal := env.collectRemoval(r, nil)
+		v.Legacy = env.startLegacy(r, removal, w.op, v.Item.Value)
+		if v.Legacy != nil {
+			v.LegacyRemoval = removal
+		}
+	case w.op.Kind == unkai.Increment || w.op.Kind == unkai.Decrement:
+		env.applyLegacyArithmetic(v, w.target, &r.Seen, w.op, res)
+	}
+}
+
 // A counter has one entry per proposer, and another for each time that the proposer restarted or
 // dropped the key. With too many entries it collapses into a plain number. Increments that another
 // node holds at that moment become a sibling and do not add up. So from foldEntries on, a counter
 // collapses only if Env.Stable is set; at maxEntries it collapses regardless.
 // Env.Stable means that no increment is likely to be waiting on another node.
-const (
-	foldEntries = 255
-	maxEntries  = 4096
-)
+const foldEntries = 255
 
 // applyLegacyArithmetic attaches a counter to v, the result of an incr or decr on winner. A number that
 // does not fit in an int64 stays plain. v inherits winner's removal, which lists the increments of deleted counters.
@@ -40,11 +55,7 @@ func (env *Env) applyLegacyArithmetic(v *Version, winner *sibling, seen *Context
 		v.LegacyRemoval = winner.removal
 	}
 	if v.Legacy != nil && total < 0 { // command.Env.Apply saw 0, so correct its result
-		v.Item.Value = formatNumber(total+delta, v.Item.Value)
-		res.Number = uint64(max(total+delta, 0))
-		res.Item = v.Item
-		_, res.Item.Value = terms.SplitRawValue(v.Item.Value)
-		res.Size = len(res.Item.Value)
+		correctResult(v, res, total+delta)
 	}
 }
 
@@ -56,27 +67,14 @@ func (env *Env) addDelta(c *LegacyCounter, seen *Context, delta int64) *LegacyCo
 	if shouldFold || overflows {
 		return nil
 	}
-	seat, covered := env.Dot.Seat(), coveredCounter(seen.Watermark, env.Dot.Seat())
+	seat := env.Dot.Seat()
 	next := LegacyEntry{Interval{seat, env.Dot.Counter(), env.Dot.Counter()}, delta}
 	out := make([]LegacyEntry, 0, len(c.Entries)+1)
 	at := 0
-	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
-		e := c.Entries[at]
-		// The watermark covers the dots that all replicas have merged. If it covers all before e, the previous entry
-		// is final and none is missing in between. The two can then be combined, unless another record has a longer
-		// version of e. A merge with that record would count the overlap twice.
-		n := len(out)
-		followsOwnEntry := e.Seat == seat && n > 0 && out[n-1].Seat == seat
-		canCombine := followsOwnEntry && e.First <= covered+1 && env.hasLatestEntry(seen, c.Entries[at:])
-		// Every record must combine the same entries, so the decision depends on no entry but these two.
-		// Opposite entries stay apart until the counter collapses, because sibling.canAbsorb needs both directions.
-		if canCombine && !areOpposite(out[n-1].Sum, e.Sum) {
-			out[n-1].Last = e.Last
-			out[n-1].Sum += e.Sum
-		} else {
-			out = append(out, e)
-		}
+	for at < len(c.Entries) && c.Entries[at].Seat <= seat {
+		at++
 	}
+	out = append(out, c.Entries[:at]...)
 	n := len(out)
 	if n > 0 && out[n-1].Seat == seat && env.canExtendEntry(seen, out[n-1].Last) && canAddToLast(out, delta) {
 		out[n-1].Last = next.Last
@@ -87,15 +85,6 @@ func (env *Env) addDelta(c *LegacyCounter, seen *Context, delta int64) *LegacyCo
 		out = append(out, next)
 	}
 	return &LegacyCounter{Origin: c.Origin, Base: c.Base, Entries: append(out, c.Entries[at:]...)}
-}
-
-// hasLatestEntry reports whether no record has a longer version of the first entry, which is this proposer's. That
-// holds if the proposer has made no later change, or if the watermark covers all dots before its next entry.
-func (env *Env) hasLatestEntry(seen *Context, entries []LegacyEntry) bool {
-	e := &entries[0]
-	hasNext := len(entries) > 1 && entries[1].Seat == e.Seat
-	isFinal := hasNext && entries[1].First <= coveredCounter(seen.Watermark, e.Seat)+1
-	return isFinal || env.canExtendEntry(seen, e.Last)
 }
 
 func areOpposite(a, b int64) bool { return (a > 0 && b < 0) || (a < 0 && b > 0) }

@@ -10,16 +10,24 @@ import (
 //
 // A version that only one side holds survives if the other side has not seen its dot. The exception
 // is a value that the other side has seen and holds no version of. That value was replaced or
-// deleted, and a touch does not resurrect it.
+// deleted, and a touch does not resurrect it. An increment does not count as such a replacement.
+//
+// The counters of the result lose what either side has removed (removal.go). The order can decide only whether the
+// tombstone of a touched and flushed counter stays, which no read sees.
 func Merge(a, b Record) Record {
-	r := Record{Versions: mergeVersions(&a, &b), Seen: a.Seen.Union(b.Seen)}
+	hasCounters := a.HasCounters() || b.HasCounters()
+	r := Record{Versions: mergeVersions(&a, &b, hasCounters), Seen: a.Seen.Union(b.Seen)}
 	r.tombstoneCanceled()
+	if hasCounters {
+		r.convertVersions()
+		r.reviseCounters(func(c *Counter) bool { return a.hasRemovedStart(c) || b.hasRemovedStart(c) })
+	}
 	return r
 }
 
 // mergeVersions returns the versions that both records hold, and those that one holds and the other
 // should adopt. It allocates a new list only if the result differs from both inputs.
-func mergeVersions(a, b *Record) []Version {
+func mergeVersions(a, b *Record, hasCounters bool) []Version {
 	var buf [8]*Version
 	survivors := buf[:0]
 	equalsA, equalsB := true, true // Whether survivors matches each input so far
@@ -35,7 +43,7 @@ func mergeVersions(a, b *Record) []Version {
 		}
 		switch {
 		case order < 0:
-			if b.isNewVersion(&a.Versions[i]) {
+			if b.isNewVersion(&a.Versions[i], hasCounters) {
 				survivors = append(survivors, &a.Versions[i])
 				equalsB = false
 			} else {
@@ -43,21 +51,17 @@ func mergeVersions(a, b *Record) []Version {
 			}
 			i++
 		case order > 0:
-			if a.isNewVersion(&b.Versions[j]) {
+			if a.isNewVersion(&b.Versions[j], hasCounters) {
 				survivors = append(survivors, &b.Versions[j])
 				equalsA = false
 			} else {
 				equalsB = false
 			}
 			j++
-		default: // A flushed or canceled version may be a tombstone on one side only
-			v, w := &a.Versions[i], &b.Versions[j]
-			if w.Tombstone && !v.Tombstone {
-				v = w
-				equalsA = false
-			} else if v.Tombstone && !w.Tombstone {
-				equalsB = false
-			}
+		default:
+			v := mergeCopies(a, b, &a.Versions[i], &b.Versions[j])
+			equalsA = equalsA && (v == &a.Versions[i] || isSameCopy(v, &a.Versions[i]))
+			equalsB = equalsB && (v == &b.Versions[j] || isSameCopy(v, &b.Versions[j]))
 			survivors = append(survivors, v)
 			i++
 			j++
@@ -76,13 +80,49 @@ func mergeVersions(a, b *Record) []Version {
 	return out
 }
 
+// mergeCopies combines the copies v and w that a and b have of a version. A flushed or canceled version may be a bare
+// tombstone on one side only. A counter may be revised, or converted on one side only.
+func mergeCopies(a, b *Record, v, w *Version) *Version {
+	switch {
+	case isSameCopy(v, w), v.isBareTombstone():
+		return v
+	case w.isBareTombstone(), v.Counter == nil:
+		return w
+	case w.Counter == nil:
+		return v
+	}
+	c := *v.Counter
+	c.Start = min(c.Start, w.Counter.Start)
+	c.StartedAt = min(c.StartedAt, w.Counter.StartedAt)
+	// The removal of a lane may have left the context, and the other copy may be older than that.
+	isRemoved := func(l Lane) bool { return a.hasRemovedLane(l) || b.hasRemovedLane(l) }
+	c.Lanes = slices.DeleteFunc(slices.Clone(c.Lanes.Join(w.Counter.Lanes)), isRemoved)
+	joined := v.withRevision(c)
+	return &joined
+}
+
+func isSameCopy(v, w *Version) bool {
+	return v.Tombstone == w.Tombstone && v.Counter.isEqual(w.Counter)
+}
+
+func (v *Version) isBareTombstone() bool { return v.Tombstone && v.Counter == nil }
+
 func compareVersions(v, w *Version) int {
 	return cmp.Or(cmp.Compare(v.ValueDot, w.ValueDot), cmp.Compare(v.Dot, w.Dot))
 }
 
-// isNewVersion reports whether r should adopt v, which it does not hold.
-func (r *Record) isNewVersion(v *Version) bool {
-	return !r.Seen.Has(v.Dot) && (r.hasValue(v.ValueDot) || !r.Seen.Has(v.ValueDot))
+// isNewVersion reports whether r should adopt v, which it does not hold. hasCounters means that the merged record may
+// use the rules of a Counter. Between legacy records, the merge must equal that of earlier releases.
+func (r *Record) isNewVersion(v *Version, hasCounters bool) bool {
+	switch {
+	case r.Seen.Has(v.Dot):
+		return false
+	case !r.Seen.Has(v.ValueDot):
+		return true
+	case v.Counter != nil && len(v.Counter.Lanes) > 0:
+		return r.continuesCounter(v)
+	}
+	return r.hasValue(v.ValueDot) || (hasCounters && r.continuesCounter(v))
 }
 
 func (r *Record) hasValue(value Dot) bool {

@@ -57,23 +57,25 @@ var plantedBugs = []struct {
 			}
 		}
 	}}, ""},
-	{"one counter entry for each node", rules{onWrite: func(r *causal.Record, d causal.Dot) {
+	{"one lane for each node", rules{onWrite: func(r *causal.Record, d causal.Dot) {
 		r.Versions = slices.Clone(r.Versions)
 		for i := range r.Versions {
-			if v := &r.Versions[i]; v.Legacy != nil {
-				c := *v.Legacy
-				c.Entries = nil
-				for _, e := range v.Legacy.Entries {
-					if n := len(c.Entries); n > 0 && c.Entries[n-1].Seat == e.Seat {
-						c.Entries[n-1].Last, c.Entries[n-1].Sum = e.Last, c.Entries[n-1].Sum+e.Sum
+			if v := &r.Versions[i]; v.Counter != nil {
+				c := *v.Counter
+				c.Lanes = nil
+				for _, l := range v.Counter.Lanes {
+					if n := len(c.Lanes); n > 0 && c.Lanes[n-1].Seat == l.Seat {
+						added := &c.Lanes[n-1].Added
+						added.Last, added.Sum = l.Added.Last, added.Sum+l.Added.Sum-l.Removed.Sum
 					} else {
-						c.Entries = append(c.Entries, e)
+						c.Lanes = append(c.Lanes, l)
 					}
 				}
-				v.Legacy = &c
+				v.Counter = &c
 			}
 		}
 	}}, ""},
+	{"a reset without a removal", rules{onWrite: func(r *causal.Record, _ causal.Dot) { r.Seen.Removals = nil }}, ""},
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {

@@ -31,11 +31,21 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 // watermark and the last flush. It reports whether the record changed. The caller
 // must delete a record that has no versions left. Replicas purge without coordination.
 //
-// A partitioned node may have incremented a number that a delete or flush has removed ([Removal]). The tombstone
-// therefore stays until the watermark also reaches the time of the delete or flush (Removal.Until). The replicas
-// have merged that node's increments by then.
+// A partitioned node may have incremented a number that a delete or flush has removed. The last tombstone therefore
+// stays until the watermark also covers the record's removals. The replicas have merged that node's increments by then.
 func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
-	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !flush.removalOf(v).isNeeded(w) }
+	changed := false
+	if r.HasCounters() {
+		r, changed = r.RemoveFlushed(flush, w)
+	}
+	hasCounters := r.HasCounters()
+	legacyRemovalOf := func(v *Version) *LegacyRemoval {
+		if hasCounters {
+			return nil
+		}
+		return flush.removalOf(v)
+	}
+	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !legacyRemovalOf(v).isNeeded(w) }
 	purgeable, hasLive := 0, false
 	for i := range r.Versions {
 		v := &r.Versions[i]
@@ -48,19 +58,23 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 	}
 	out := r.WithWatermark(w)
 	if purgeable == len(r.Versions) {
-		if len(out.Seen.Intervals) == 0 {
+		if len(out.Seen.Intervals) == 0 && len(out.Seen.Removals) == 0 {
 			return Record{}, true
 		}
 		purgeable = 0 // The record replaced a change that may still arrive
 	}
 	// If no live value remains, flushed values become tombstones. That frees their space before w covers them.
 	shouldStrip := func(v *Version) bool { return !hasLive && !v.Tombstone }
-	changed := purgeable > 0
+	endsWait := hasCounters && r.AwaitedCounter() != 0 && out.AwaitedCounter() == 0
+	changed = changed || purgeable > 0 || endsWait
 	for i := range r.Versions {
 		changed = changed || shouldStrip(&r.Versions[i])
 	}
 	if !changed {
 		return r, false
+	}
+	if hasCounters && purgeable > 0 {
+		r = r.withExpiredIncrements(flush)
 	}
 	out.Versions = make([]Version, 0, len(r.Versions)-purgeable)
 	for _, v := range r.Versions {
@@ -69,7 +83,7 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		case purgeable > 0 && dead && isCovered(&v):
 			continue
 		case shouldStrip(&v):
-			removal := flush.removalOf(&v)
+			removal := legacyRemovalOf(&v)
 			v = v.asTombstone()
 			v.LegacyRemoval = removal
 		}

@@ -11,50 +11,82 @@ import (
 // siblings. Env.Apply and Record.Siblings both take these steps:
 //
 //  1. Skip tombstones and the values that the key's last flush hides (flush.go).
-//  2. Combine the versions of each value, and the counters with the same origin (legacy_counter.go).
-//  3. Add up the families of counters that release 0.7.0 has written (legacy_family.go).
-//  4. Add a removed counter's concurrent increments to the number that has replaced it (legacy_removal.go).
+//  2. Combine the versions of each value.
+//  3. Add up counters (counter_read.go). A record of an earlier release uses the legacy rules instead.
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
-	newest    *Version // By ValueDot, then Dot
-	oldest    Dot      // First ValueDot; differs from newest's if several values add up
+	newest    *Version // By ValueDot, then Dot; of a sum, the version that supplies the flags
 	writtenAt uint64   // the latest Version.writtenAt
 	epoch     unkai.Epoch
 	item      unkai.Item
-	legacy    *LegacyCounter // Merged entries; nil if the value is not a counter
-	removal   *LegacyRemoval // The counters that deletes and flushes have removed from the key (legacy_removal.go)
-	absorbed  []Dot          // The origins of the other counters whose increments it includes
-	restart   restart        // Of the record
+	counter   *Counter // The sum of the versions' counters, or nil
+	values    []Dot    // The ValueDots that counter includes; may be nil if there is one
+
+	// The state of a legacy counter.
+	oldest   Dot            // First ValueDot; differs from newest's if several values add up
+	legacy   *LegacyCounter // Merged entries
+	removal  *LegacyRemoval // The counters that deletes and flushes have removed from the key
+	absorbed []Dot          // The origins of the other counters whose increments it includes
+	restart  restart        // Of the record
 }
 
-// hasVersion reports whether v belongs to s. If a node missed the flush and started a counter after it, counterOf
-// gives that counter the origin that the other nodes use.
+func siblingOf(v *Version) sibling {
+	return sibling{
+		newest: v, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter, oldest: v.ValueDot,
+	}
+}
+
+// asCounter returns the sibling's counter, or the one that an increment would continue, or nil.
+func (s *sibling) asCounter() *Counter {
+	switch {
+	case s.counter != nil:
+		return s.counter
+	case s.legacy != nil:
+		return convertCounter(s.legacy, s.newest.ValueDot)
+	}
+	return s.newest.asCounter()
+}
+
+// removedRank is 1 for the remainder of a removed counter, and 0 for any other sibling.
+func (s *sibling) removedRank() int {
+	if s.counter != nil && s.counter.Start == 0 {
+		return 1
+	}
+	return 0
+}
+
+// hasVersion reports whether v belongs to s. If a node missed the flush and started a legacy counter after it,
+// counterOf gives that counter the origin that the other nodes use.
 func (s *sibling) hasVersion(v *Version, flush Flush) bool {
 	if s.legacy != nil && v.Legacy != nil && !s.restart.separates(s.legacy, v.Legacy) {
 		if origin := flush.counterOf(v).Origin; origin == s.legacy.Origin || slices.Contains(s.absorbed, origin) {
 			return true
 		}
 	}
-	return s.newest.ValueDot == v.ValueDot
+	return s.newest.ValueDot == v.ValueDot || slices.Contains(s.values, v.ValueDot)
 }
 
 // compare orders siblings newest first. The epoch takes precedence, so that the winner stays the
-// same when others are flushed.
+// same when others are flushed. The remainder of a removed counter is not a total, so it follows the value that has
+// replaced that counter.
 func (s sibling) compare(o sibling) int {
-	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.writtenAt, s.writtenAt),
-		cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
+	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(s.removedRank(), o.removedRank()),
+		cmp.Compare(o.writtenAt, s.writtenAt), cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
 }
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
+	if hasCounter(r.Versions) {
+		return r.appendWithCounters(dst, flush)
+	}
 	out := r.combineVersions(dst, flush, r.lastRestart(flush))
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
 	added = absorbRemoved(added)
 	return out[:len(dst)+len(added)]
 }
 
-// combineVersions is appendSiblings without steps 3 and 4.
+// combineVersions takes steps 1 and 2. It also adds up the legacy counters that have the same origin.
 func (r *Record) combineVersions(dst []sibling, flush Flush, at restart) []sibling {
 	start := len(dst)
 next:
@@ -69,28 +101,24 @@ next:
 				continue next
 			}
 		}
-		dst = append(dst, sibling{
-			newest:    v,
-			oldest:    v.ValueDot,
-			writtenAt: v.writtenAt(),
-			epoch:     v.Epoch,
-			item:      v.Item,
-			legacy:    flush.counterOf(v),
-			removal:   v.LegacyRemoval,
-			restart:   at,
-		})
+		dst = append(dst, siblingOf(v))
+		s := &dst[len(dst)-1]
+		s.legacy, s.removal, s.restart = flush.counterOf(v), v.LegacyRemoval, at
 	}
-	all := dst[start:]
-	if len(all) > 1 {
-		slices.SortFunc(all, sibling.compare)
-	}
-	if len(all) > 0 && len(r.Versions) > 1 { // A single version already has the record's CAS unique
-		cas := r.CAS()
-		for i := range all {
-			all[i].item.CAS = cas
-		}
-	}
+	r.orderSiblings(dst[start:])
 	return dst
+}
+
+// orderSiblings sorts the record's siblings, and gives them its CAS unique.
+func (r *Record) orderSiblings(all []sibling) {
+	if len(all) == 0 || len(r.Versions) == 1 { // A single version already has the record's CAS unique
+		return
+	}
+	slices.SortFunc(all, sibling.compare)
+	cas := r.CAS()
+	for i := range all {
+		all[i].item.CAS = cas
+	}
 }
 
 // addVersion adds a version that sorts after the previous ones. The latest expiration time wins,
@@ -130,27 +158,43 @@ func (r *Record) Siblings(dst []unkai.Item, flush Flush) []unkai.Item {
 	return dst
 }
 
+// UnexpiredSiblings is like Siblings, but omits those that have expired.
+func (r *Record) UnexpiredSiblings(flush Flush, now int64) []unkai.Item {
+	hasExpired := func(it unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= now }
+	return slices.DeleteFunc(r.Siblings(nil, flush), hasExpired)
+}
+
 // CAS returns the record's CAS unique: that of its only value, a hash of several values, or 0 if
 // there is none. It depends on values and not versions, so a touch does not change it. It includes
-// flushed values, so it does not depend on whether the node knows of the flush.
+// flushed values, so it does not depend on whether the node knows of the flush. It also includes expired counters and
+// revisions, which can change a sum.
 func (r *Record) CAS() uint64 {
 	var last *Version
 	var h uint64
-	values := 0
+	values, hasLive := 0, false
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		isSameValue := last != nil && last.ValueDot == v.ValueDot
-		if v.Tombstone || isSameValue {
+		if v.isBareTombstone() {
 			continue
 		}
-		last = v
+		isSameValue := last != nil && last.ValueDot == v.ValueDot
+		if !isSameValue || last.Tombstone {
+			last = v
+		}
+		hasLive = hasLive || !v.Tombstone
+		if isSameValue {
+			continue
+		}
 		h = mixHash(h, uint64(v.ValueDot))
+		if v.isRevised() {
+			h = mixHash(h, v.Counter.digest())
+		}
 		values++
 	}
-	switch values {
-	case 0:
+	switch {
+	case !hasLive:
 		return 0
-	case 1:
+	case values == 1:
 		return last.Item.CAS
 	}
 	return h | hashBit // The bit distinguishes a hash from a dot
@@ -160,8 +204,9 @@ func (r *Record) CAS() uint64 {
 func HasMultipleVersions(meta []byte) bool { return len(meta) > 0 && meta[0]&metaVersions != 0 }
 
 // NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not show: expiring
-// siblings, tombstones, or entries that cancel the earlier attempts of a retried write (retry.go).
+// siblings, tombstones, entries that cancel the earlier attempts of a retried write (retry.go), or counter state that
+// awaits a watermark (Record.AwaitedCounter).
 func NeedsSweep(meta []byte) bool {
-	hasRetries := len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0
-	return HasMultipleVersions(meta) || hasRetries
+	awaitsWatermark := len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&(extraRetries|extraAwaitsWatermark) != 0
+	return HasMultipleVersions(meta) || awaitsWatermark
 }

@@ -1,6 +1,10 @@
 package causal
 
-import "unkai"
+import (
+	"slices"
+
+	"unkai"
+)
 
 // MergeReason is why a node sends its record to another.
 type MergeReason uint8
@@ -48,7 +52,7 @@ func (r Receiver) Receive(stored Record, in Incoming) (next Record, ok bool) {
 		}
 		base = stored // This replica may have lost the record, so its absence must not count as a delete
 	}
-	next = Merge(base, in.Record)
+	next = r.Merge(base, in.Record)
 	// Do not restore tombstones that this replica has purged and others still hold.
 	if len(stored.Versions) == 0 {
 		if remaining, _ := next.Purge(r.Watermark, r.Flush); len(remaining.Versions) == 0 {
@@ -58,14 +62,26 @@ func (r Receiver) Receive(stored Record, in Incoming) (next Record, ok bool) {
 	return next, true
 }
 
+// Merge is like the function Merge, but also applies the flush to counters. A late increment replaces a flushed version
+// and includes its increments. The merge is the last moment at which a node can tell them apart.
+func (r Receiver) Merge(a, b Record) Record {
+	merged := Merge(a, b)
+	isVisibleCounter := func(v Version) bool { return v.Counter != nil && !r.Flush.Hides(&v) }
+	if r.Flush.Late.IsZero() || !slices.ContainsFunc(merged.Versions, isVisibleCounter) {
+		return merged
+	}
+	until := r.Flush.removalDot(&merged, r.Promised.Max(r.Watermark))
+	return merged.withoutFlushed(r.Flush, slices.Concat(a.Versions, b.Versions), until)
+}
+
 // Fetched holds the records that a coordinator has read from other nodes, each merged.
 type Fetched struct{ FromReplicas, FromHints Record }
 
 // MergeFetched returns the record to which a coordinator applies an operation. It follows the rules of Receive: the
-// watermark w applies to hints, but not to the records of replicas.
-func MergeFetched(stored Record, fetched *Fetched, w unkai.Watermark) Record {
-	merged := Merge(stored, fetched.FromReplicas)
-	withHints := Merge(merged.WithWatermark(w), fetched.FromHints)
+// watermark applies to hints, but not to the records of replicas.
+func (r Receiver) MergeFetched(stored Record, fetched *Fetched) Record {
+	merged := r.Merge(stored, fetched.FromReplicas)
+	withHints := r.Merge(merged.WithWatermark(r.Watermark), fetched.FromHints)
 	if len(withHints.Versions) == 0 && len(merged.Versions) == 0 {
 		return merged // An absent record may have been lost, so it must not claim to have seen anything
 	}

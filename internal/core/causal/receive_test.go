@@ -70,13 +70,13 @@ func TestWatermarkAppliesOnlyToFetchedHints(t *testing.T) {
 		{"purged hint", causal.Record{}, causal.Fetched{FromHints: old}, ""},
 		{"hint of a delete", old, causal.Fetched{FromHints: deleted}, ""},
 	} {
-		r := causal.MergeFetched(c.stored, &c.fetched, watermark)
+		r := (causal.Receiver{Watermark: watermark}).MergeFetched(c.stored, &c.fetched)
 		if got := string(winnerOf(&r, 0).Value); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
 	// The record may have been lost, so its absence must not delete the values of other replicas.
-	if r := causal.MergeFetched(causal.Record{}, new(causal.Fetched), watermark); !reflect.ValueOf(r).IsZero() {
+	if r := (causal.Receiver{Watermark: watermark}).MergeFetched(causal.Record{}, new(causal.Fetched)); !reflect.ValueOf(r).IsZero() {
 		t.Errorf("an absent record became %+v", r)
 	}
 }

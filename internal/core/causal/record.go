@@ -10,15 +10,16 @@
 //   - A [Dot] identifies one change, and a [Context] is the set of dots that a record has seen.
 //   - A value is what one write has stored. A touch or an expiration makes a new [Version] of the same value.
 //   - A sibling is one of a key's concurrent values, as a client reads it. Concurrent counters can add up to one
-//     sibling (legacy_counter.go).
+//     sibling (counter_read.go).
 //   - The winner is the sibling that a plain read returns (read.go).
 //   - No context needs to list the dots that a [unkai.Watermark] covers.
 //   - A late write follows a flush that its node had missed, and survives that flush (flush.go).
 //   - A [Retry] cancels the earlier attempts at a set (retry.go).
-//   - A [Removal] describes the counters that deletes and flushes have removed (legacy_removal.go).
 //   - A stored record consists of a [Head] and its causal metadata (encode.go).
-//   - [Counter] defines a counter's origin, base and entries. legacy_start.go defines marks and restarts, and
-//     legacy_family.go the families of release 0.7.0.
+//   - [Counter] defines a counter's first value, origin and start. It keeps its increments in a [Lane] per proposer.
+//   - A [Removal] describes the increments that a delete, a flush or an overwrite has observed (removal.go).
+//   - A version is revised when a removal changes its counter. It keeps its dots.
+//   - A legacy counter has the format of releases up to 0.8.0 (legacy_convert.go).
 //   - The proposer of a dot is the node with its seat. An [Interval] is a range of one proposer's dots.
 //
 // [Env.Apply] runs a client's operation on a record (apply.go). receive.go merges the records that other nodes send.
@@ -26,7 +27,6 @@ package causal
 
 import (
 	"cmp"
-	"slices"
 
 	"unkai"
 	"unkai/internal/core/wire"
@@ -47,11 +47,10 @@ type Version struct {
 	// Tombstone means that the value was deleted, has expired or was flushed.
 	Tombstone bool
 	Item      unkai.Item
-	// Counter is the CRDT state of a number, or nil. Concurrent counters add up if they have the same
-	// origin, which identifies the number from which they started.
-	Legacy *LegacyCounter
-	// Removal lists the increments that a recent delete or flush of a number has removed, or is nil. A
-	// partitioned node's other increments add up with the key's next number (legacy_removal.go).
+	// Counter is the state of a number that has started as a counter or was incremented, or nil.
+	Counter *Counter
+	// Legacy and LegacyRemoval take the place of Counter and Context.Removals in a record of an earlier release.
+	Legacy        *LegacyCounter
 	LegacyRemoval *LegacyRemoval
 	// Attempt is the attempt that wrote the value if a retry may cancel it, or else 0. When the router
 	// retries a set at another node, Merge turns the values of earlier attempts into tombstones.
@@ -63,6 +62,10 @@ type Version struct {
 
 // writtenAt returns the write time as a ballot counter.
 func (v *Version) writtenAt() uint64 { return cmp.Or(v.Clock, v.ValueDot.Counter()) }
+
+func (v *Version) isRevised() bool { return v.Counter != nil && v.Counter.IsRevised }
+
+func (v *Version) hasExpired(now int64) bool { return v.Item.Expiry != 0 && v.Item.Expiry <= now }
 
 func (v *Version) asTombstone() Version {
 	return Version{Dot: v.Dot, ValueDot: v.ValueDot, Epoch: v.Epoch, Tombstone: true}
@@ -113,13 +116,14 @@ const hashBit = 1 << 63
 // contexts can differ only by changes that no longer matter. The digest is usually the newest dot,
 // and otherwise a hash. Records store it and releases compare it, so it must not change.
 //
-// A single version has the same digest before and after a flush has turned it into a tombstone. No client sees either.
+// A single version that is not revised has the same digest before and after a flush has turned it into a tombstone. No
+// client sees either.
 // The hash relies on RenewalCounter.
 func (r *Record) Digest() uint64 {
 	if len(r.Versions) == 0 {
 		return 0
 	}
-	if v := &r.Versions[0]; len(r.Versions) == 1 && v.Dot == v.ValueDot {
+	if v := &r.Versions[0]; len(r.Versions) == 1 && v.Dot == v.ValueDot && !v.isRevised() {
 		return uint64(v.Dot)
 	}
 	h := uint64(len(r.Versions))
@@ -131,14 +135,27 @@ func (r *Record) Digest() uint64 {
 		if v.Tombstone {
 			h++
 		}
+		if v.Counter != nil && (v.Tombstone || v.Counter.IsRevised) {
+			h = mixHash(mixHash(h, 0), v.Counter.digest())
+		}
 	}
 	return h | hashBit
 }
 
 // MayRenew reports whether op may create a new version of an existing value, by a touch or an expiration.
 func (r *Record) MayRenew(op *unkai.Op, now int64) bool {
-	hasExpired := func(v Version) bool { return v.Item.Expiry != 0 && v.Item.Expiry <= now }
-	return op.Kind == unkai.Get || op.Kind == unkai.Touch || slices.ContainsFunc(r.Versions, hasExpired)
+	return op.Kind == unkai.Get || op.Kind == unkai.Touch || r.HasExpiredVersion(Flush{}, now)
+}
+
+// HasExpiredVersion reports whether a version that the flush does not hide has expired. Any operation then changes the
+// record, including a read.
+func (r *Record) HasExpiredVersion(flush Flush, now int64) bool {
+	for i := range r.Versions {
+		if v := &r.Versions[i]; v.hasExpired(now) && !flush.Hides(v) {
+			return true
+		}
+	}
+	return false
 }
 
 // RenewalCounter returns the first counter from n on with which a seat may renew a value (MayRenew). It has the

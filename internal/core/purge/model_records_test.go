@@ -124,7 +124,7 @@ func (w *world) mergeFetched(n int, f fetch) recordID {
 		if f.from == hintStore {
 			fetched = causal.Fetched{FromHints: *c.b.get()}
 		}
-		return causal.MergeFetched(*c.a.get(), &fetched, c.watermark.watermark()), true
+		return causal.Receiver{Watermark: c.watermark.watermark()}.MergeFetched(*c.a.get(), &fetched), true
 	})
 	return merged
 }

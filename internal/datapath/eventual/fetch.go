@@ -61,8 +61,18 @@ func (o *opState) mergeFetched(req *request) {
 		merged = &o.peerRecords.FromReplicas
 	}
 	if record, err := store.DecodeCausal(&req.Found.Record); err == nil {
-		*merged = causal.Merge(*merged, record)
+		*merged = o.receiver().Merge(*merged, record)
 	}
+}
+
+// receiver returns the state with which the operation merges fetched records.
+func (o *opState) receiver() causal.Receiver {
+	local := o.batch.coord.cfg.Local
+	r := causal.Receiver{Promised: local.PromisedWatermark(o.bucket), Flush: o.batch.top.FlushOf(o.op.Key)}
+	if o.localStore != nil {
+		r.Watermark = o.localStore.Watermark(o.bucket)
+	}
+	return r
 }
 
 // countFetched returns the number of responses with status OK, even if mergeFetched could not decode them.

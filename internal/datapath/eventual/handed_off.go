@@ -34,15 +34,17 @@ type handedOffContexts struct {
 // remember adds the context of a hint. It skips counters, whose increments must survive a later set of 0.
 func (h *handedOffContexts) remember(hint *store.Entry) {
 	record, err := store.DecodeCausal(&hint.Record)
-	if err != nil || slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return v.Legacy != nil }) {
+	if err != nil || slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return v.IsCounter() }) {
 		return
 	}
 	// The copy keeps the hint's values from staying in memory.
-	seen := causal.Context{Intervals: slices.Clone(record.Seen.Intervals), Watermark: record.Seen.Watermark}
-	if merged := seen.Union(h.lookUp(hint.Key)); len(merged.Intervals) <= maxHandedOffIntervals {
+	seen := causal.Context{
+		Watermark: record.Seen.Watermark, Intervals: slices.Clone(record.Seen.Intervals), Removals: record.Seen.Removals,
+	}
+	if merged := seen.Union(h.lookUp(hint.Key)); countEntries(&merged) <= maxHandedOffIntervals {
 		seen = merged
 	}
-	if len(seen.Intervals) > maxHandedOffIntervals {
+	if countEntries(&seen) > maxHandedOffIntervals {
 		return // An earlier entry stays valid
 	}
 	h.mu.Lock()
@@ -53,8 +55,11 @@ func (h *handedOffContexts) remember(hint *store.Entry) {
 		h.recentBytes = 0
 	}
 	h.recent[string(hint.Key)] = seen
-	h.recentBytes += handedOffEntryBytes + len(hint.Key) + handedOffIntervalBytes*len(seen.Intervals)
+	h.recentBytes += handedOffEntryBytes + len(hint.Key) + handedOffIntervalBytes*countEntries(&seen)
 }
+
+// countEntries returns the size of a context in intervals. A removal takes the space of two.
+func countEntries(c *causal.Context) int { return len(c.Intervals) + 2*len(c.Removals) }
 
 // lookUp returns the remembered context of a key, or an empty one.
 func (h *handedOffContexts) lookUp(key []byte) causal.Context {

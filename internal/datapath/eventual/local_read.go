@@ -13,11 +13,11 @@ import (
 // This file serves a read from the local record, and copies the outcome of any operation to the client's result.
 // A read that has fetched other nodes' records, or finds an expired item, runs as an update (local_update.go).
 
-// tryLocalRead serves a plain read from the local record. It returns false if the item has expired,
+// tryLocalRead serves a plain read from the local record. It returns false if any version has expired,
 // which requires an update.
 //
 // Read returns false if it must wait for the record's fsync. handleResponse then sets the result, and leaves an
-// expired item to the sweeper.
+// expired version to the sweeper.
 func (o *opState) tryLocalRead() bool {
 	bt := o.batch
 	req := bt.newRequest(o, 0)
@@ -59,10 +59,12 @@ func (o *opState) setReadResult(req *request) bool {
 	res.Flushed = flushed && rec.Item.Exists()
 	res.Fetched, res.Accessed = req.Found.Fetched, req.Found.LastAccess
 	o.publishResult()
-	return !out.Changed
+	record := &o.outcome.Record // Empty unless it has several versions
+	hasExpiredSibling := len(record.Versions) > 0 && record.HasExpiredVersion(o.batch.top.FlushOf(o.op.Key), o.batch.now)
+	return !out.Changed && !hasExpiredSibling
 }
 
-// readWinner decodes a record with several versions, and returns the first sibling that is not flushed.
+// readWinner decodes a record with several versions, and returns its first visible sibling.
 func (o *opState) readWinner(rec *store.Record) (unkai.Item, error) {
 	record, err := store.DecodeCausal(rec)
 	if err != nil {
@@ -70,12 +72,17 @@ func (o *opState) readWinner(rec *store.Record) (unkai.Item, error) {
 	}
 	o.outcome.Record = record
 	o.localStore.RecordSiblings(&o.localReq.Call, &record, rec) // Reports a key that nears its sibling limits
-	siblings := record.Siblings(nil, o.batch.top.FlushOf(o.op.Key))
+	siblings := o.visibleSiblings()
 	if len(siblings) == 0 {
 		return unkai.Item{}, nil
 	}
 	o.reportConflict(siblings)
 	return siblings[0], nil
+}
+
+// visibleSiblings returns the siblings of the outcome that are neither flushed nor expired.
+func (o *opState) visibleSiblings() []unkai.Item {
+	return o.outcome.Record.UnexpiredSiblings(o.batch.top.FlushOf(o.op.Key), o.batch.now)
 }
 
 // reportConflict counts a read that has found more than one sibling.
@@ -102,7 +109,7 @@ func (o *opState) publishResult() {
 	if o.result.Status != unkai.OK || !o.wantsSiblings() {
 		return
 	}
-	if siblings := o.outcome.Record.Siblings(nil, o.batch.top.FlushOf(o.op.Key)); len(siblings) > 1 {
+	if siblings := o.visibleSiblings(); len(siblings) > 1 {
 		o.result.Siblings = siblings[1:] // The first is the item itself
 		for i := range o.result.Siblings {
 			it := &o.result.Siblings[i]
@@ -116,12 +123,11 @@ func (o *opState) publishResult() {
 
 // narrowCAS gives a result that omits siblings the CAS unique of the winner alone.
 func (o *opState) narrowCAS() {
-	record := &o.outcome.Record
-	if len(record.Versions) < 2 || o.result.Status != unkai.OK {
+	if len(o.outcome.Record.Versions) < 2 || o.result.Status != unkai.OK {
 		return
 	}
 	hasSeenAll := len(o.op.Beside) > 0 || (o.op.Kind == unkai.Get && o.wantsSiblings())
-	if siblings := record.Siblings(nil, o.batch.top.FlushOf(o.op.Key)); len(siblings) > 1 && !hasSeenAll {
+	if siblings := o.visibleSiblings(); len(siblings) > 1 && !hasSeenAll {
 		o.result.Item.CAS = causal.SiblingCAS(siblings[0].CAS, 0, len(siblings))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
 	"unkai/internal/core/register"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -69,8 +70,8 @@ func (o *opState) applyLocally() {
 	}
 	o.publishResult()
 	isFetchingRead := o.fetched && o.op.Kind == unkai.Get && !bt.repairOnly
-	if record := &o.outcome.Record; isFetchingRead && len(record.Versions) > 1 {
-		o.reportConflict(record.Siblings(nil, bt.top.FlushOf(o.op.Key)))
+	if isFetchingRead && len(o.outcome.Record.Versions) > 1 {
+		o.reportConflict(o.visibleSiblings())
 	}
 	switch {
 	case o.written:
@@ -125,7 +126,7 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	record, watermark := old, o.localStore.Watermark(o.bucket)
 	if o.fetched {
-		record = causal.MergeFetched(old, &o.peerRecords, watermark)
+		record = o.receiver().MergeFetched(old, &o.peerRecords)
 		if len(record.Versions) == 0 && !command.IsBlindWrite(o.op) && o.mayBeHiddenByCorruption() {
 			o.err = errOnlyCorruptCopies
 			return old, false
@@ -158,7 +159,6 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 }
 
 // newEnv returns the inputs for applying the operation to record. applyOp adds the dot.
-// Stable lets a CRDT counter collapse into a plain number, because other nodes are unlikely to hold unseen increments.
 // After the cluster has lost data, RecordsDeletes and ChangedSinceLoss keep the merge of a backup (op.UnlessDeleted)
 // from restoring a key that was written, deleted or flushed since.
 func (o *opState) newEnv(record *causal.Record) causal.Env {
@@ -168,10 +168,12 @@ func (o *opState) newEnv(record *causal.Record) causal.Env {
 		MaxValueLen:    c.cfg.MaxValue,
 		Epoch:          o.route.Epoch,
 		Flush:          bt.top.FlushOf(o.op.Key),
-		Stable:         o.canSkipFetch() && !o.isLocal && c.watch.stable.Load(),
 		Clock:          register.ClockCounter(c.cfg.WriteTime()),
 		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(o.bucket),
 	}
+	// COMPAT(0.8.0): Both fields decide how a legacy counter is written.
+	env.WritesLegacy = bt.top.FeatureLevel() < topology.CounterLanesLevel
+	env.Stable = o.canSkipFetch() && !o.isLocal && c.watch.stable.Load()
 	env.ChangedSinceLoss = o.op.UnlessDeleted && bt.top.IsChangedSinceLoss(o.op.Key, record.LastWriteEpoch())
 	return env
 }

@@ -25,6 +25,8 @@ const (
 	idleWatchInterval = time.Second
 	// pauseThreshold is the shortest pause after which other nodes may have declared this one dead.
 	pauseThreshold = 100 * time.Millisecond
+	// COMPAT(0.8.0): Only legacy counters use it (causal.Env.Stable).
+	//
 	// stableAfter is how long every node must be reachable before hinted handoff and repair are
 	// assumed to be complete.
 	// A counter with many entries may then collapse into a plain number (causal.Env.Stable).

@@ -153,7 +153,8 @@ func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, boo
 	}
 	receiver := causal.Receiver{Watermark: r.engine.Watermark(c.Bucket), Promised: r.PromisedWatermark(c.Bucket)}
 	receiver.IsHintStore = r.hints != nil
-	if len(stored.Versions) == 0 { // Receive needs the flush only then, and the lookup searches the prefixes
+	needsFlush := len(stored.Versions) == 0 || stored.HasCounters() || incoming.HasCounters()
+	if needsFlush { // The lookup searches the prefixes
 		receiver.Flush = r.topology().FlushOf(c.Key)
 	}
 	in := causal.Incoming{Record: incoming, Reason: c.Causal.Reason, Compared: c.Causal.Watermark}

@@ -27,10 +27,10 @@ func ItemVersion(f *store.ReadResult) Version {
 	return Version{f.Record.Ballot, f.Record.Epoch}
 }
 
-// soleVersion returns the version of an always-writable item without siblings and retries, and the
-// zero Version for any other record.
+// soleVersion returns the version of an always-writable item without siblings, retries and counter state, and
+// the zero Version for any other record. A removal can change a counter's value without changing its dot.
 func soleVersion(r *causal.Record) Version {
-	if len(r.Versions) != 1 || r.Versions[0].Tombstone || len(r.Seen.Retries) > 0 {
+	if len(r.Versions) != 1 || r.Versions[0].Tombstone || len(r.Seen.Retries) > 0 || r.HasCounters() {
 		return Version{}
 	}
 	return Version{r.Versions[0].ValueDot, r.Versions[0].Epoch}

@@ -106,8 +106,10 @@ func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) err
 func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal.Flush) bool {
 	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
 	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
-		remaining, changed := stored.Purge(r.engine.Watermark(b), flush)
-		return remaining, changed && len(remaining.Versions) > 0
+		watermark := r.engine.Watermark(b)
+		stored, hadFlushed := sweep.RemoveFlushed(r.topology(), stored, flush, watermark.Max(r.PromisedWatermark(b)))
+		remaining, changed := stored.Purge(watermark, flush)
+		return remaining, (hadFlushed || changed) && len(remaining.Versions) > 0
 	}}
 	if isDone := r.Update(c); !isDone {
 		return true // Applied, but not durable yet

@@ -23,10 +23,10 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 		w.incomplete = true
 		return
 	}
-	expired := false
+	expired, flush := false, w.top.FlushOf(e.Key)
 	for i := range stored.Versions {
 		switch expiry := stored.Versions[i].Item.Expiry; {
-		case expiry == 0:
+		case expiry == 0, flush.Hides(&stored.Versions[i]):
 		case expiry > w.now:
 			w.revisitAt(expiry)
 		case w.shouldExpire:
@@ -39,19 +39,20 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 		w.queueExpired(e)
 		return
 	}
+	stored, hadFlushed := RemoveFlushed(w.top, stored, flush, w.Schedule.engine.Watermark(w.bucket))
 	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushOf(e.Key))
 	switch {
 	case len(remaining.Versions) == 0:
 		w.garbage = append(w.garbage, eventualTombstone(e))
-	case changed:
-		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushOf(e.Key)) {
+	case hadFlushed || changed:
+		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), flush) {
 			w.incomplete = true
 		}
 	}
-	watermark := w.Schedule.engine.Watermark(w.bucket)
-	if n := countAwaitingWatermark(remaining.WithWatermark(watermark)); n > 0 {
+	remaining = remaining.WithWatermark(w.Schedule.engine.Watermark(w.bucket))
+	if n := countAwaitingWatermark(remaining); n > 0 {
 		w.pendingTombstones += n
-		w.maxCounter = max(w.maxCounter, remaining.MaxDot().Counter())
+		w.maxCounter = max(w.maxCounter, remaining.MaxDot().Counter(), remaining.AwaitedCounter())
 		w.revisitAt(store.DueNow)
 	}
 }
@@ -62,13 +63,16 @@ func eventualTombstone(e *store.Entry) Tombstone {
 }
 
 // countAwaitingWatermark counts the tombstones and retry entries (causal.Retry) of a record. Both stay until the
-// watermark covers them.
+// watermark covers them. A record that waits only to shrink its counter state counts as one.
 func countAwaitingWatermark(r causal.Record) int64 {
 	n := int64(len(r.Seen.Retries))
 	for i := range r.Versions {
 		if r.Versions[i].Tombstone {
 			n++
 		}
+	}
+	if n == 0 && r.AwaitedCounter() != 0 {
+		return 1
 	}
 	return n
 }

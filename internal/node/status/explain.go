@@ -156,7 +156,7 @@ func (s *Reporter) readReplicaState(
 			ID:        v.Dot.String(),
 			Tombstone: v.Tombstone,
 			Flushed:   top.FlushOf(key).Hides(&v),
-			Counter:   v.Legacy != nil,
+			Counter:   v.IsCounter() && !v.Tombstone,
 			Flags:     v.Item.Flags,
 			Expiry:    v.Item.Expiry,
 		}
