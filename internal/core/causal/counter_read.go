@@ -12,8 +12,7 @@ import (
 // so its client may reload a total that includes other nodes' increments. The rules are therefore:
 //
 //  1. Counters with the same first value add up ([Counter.Origin]).
-//  2. A counter whose start was removed adds its remaining increments to one that has started at 0, or on an absent
-//     key with the same number.
+//  2. A counter whose start was removed adds its remaining increments to a fresh start (isFreshStart).
 //  3. Neither rule applies to a counter that has expired before the other started. The rule compares two stored times,
 //     so all nodes read the same.
 
@@ -105,8 +104,8 @@ func joinSameFirstValues(groups []counterGroup) []counterGroup {
 	return out
 }
 
-// absorbRemainders applies rule 2, in place. The groups are sorted, so an absorbing group precedes the absorbed one,
-// and one with the same number is nearer than one that has started at 0.
+// absorbRemainders applies rule 2, in place. The groups are sorted, so an absorbing group precedes the absorbed one.
+// The nearest has the highest first value.
 func absorbRemainders(groups []counterGroup) []counterGroup {
 	for i := len(groups) - 1; i > 0; i-- {
 		remainder := &groups[i]
@@ -125,9 +124,15 @@ func absorbRemainders(groups []counterGroup) []counterGroup {
 }
 
 func (g *counterGroup) canAbsorb(remainder *counterGroup) bool {
-	c := &g.counter
-	isFreshStart := c.Origin == 0 && (c.Base == 0 || c.Base == remainder.counter.Base)
-	return isFreshStart && g.shown != nil && !g.precedes(remainder) && !remainder.precedes(g)
+	overlaps := !g.precedes(remainder) && !remainder.precedes(g)
+	return g.shown != nil && overlaps && isFreshStart(&g.counter, &remainder.counter)
+}
+
+// isFreshStart reports whether c has started to count again, instead of reloading the total of the removed counter old.
+// Its first value must be 0 or the old one. It can also be 1, if the old counter was higher and has not fallen since.
+func isFreshStart(c, old *Counter) bool {
+	staysAboveOne := old.Base > 1 && old.total() >= old.Base
+	return c.Origin == 0 && (c.Base == 0 || c.Base == old.Base || (c.Base == 1 && staysAboveOne))
 }
 
 // asSibling returns the sibling of a group that has a live version. The latest expiration time wins.
