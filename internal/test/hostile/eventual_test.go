@@ -32,12 +32,12 @@ func eventualClusters() []*cluster {
 	)
 }
 
-// Each history has one of three workloads, with its own guarantee. In all of them, the replicas must converge.
+// Each history has one of four workloads, with its own guarantee. In all of them, the replicas must converge.
 func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
 	acknowledged, changes, purged := 0, 0, 0
 	total := runHistories(t, testenv.Reduce(2000, 50), eventualClusters(), func(r *run) {
 		c := &cart{run: r}
-		pick(r, c.testTokens, c.testOverwrites, c.testCounter)()
+		pick(r, c.testTokens, c.testOverwrites, c.testCounter, c.testCounterResets)()
 		if r.hasWatermark() {
 			purged++
 		}
@@ -62,9 +62,10 @@ func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
 type cart struct {
 	run *run
 
-	mu      sync.Mutex
-	clock   int // Ticks when a change starts or ends
-	changes []*change
+	mu         sync.Mutex
+	clock      int // Ticks when a change starts or ends
+	changes    []*change
+	increments int // How many have started
 }
 
 type change struct {
@@ -355,30 +356,58 @@ func (c *cart) testOverwrites() {
 }
 
 // testCounter checks that increments add up. Each adds its own power of two, so the sum shows which have counted.
-func (c *cart) testCounter() {
-	var next uint64 = 1
-	final := c.runClients(func(home *node) {
-		c.mu.Lock()
-		delta := next
-		next *= 2
-		c.mu.Unlock()
-		c.do(home, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
-		c.change(home, unkai.Op{Kind: unkai.Increment, Delta: delta}, &change{written: strconv.FormatUint(delta, 10)})
-	})
+func (c *cart) testCounter() { c.checkCounter(c.runClients(c.increment)) }
+
+// testCounterResets checks that a delete or a reset removes exactly the increments that its client has read.
+func (c *cart) testCounterResets() {
+	c.checkCounter(c.runClients(func(home *node) {
+		if c.run.intN(3) > 0 {
+			c.increment(home)
+		} else if values, res := c.read(home); res.Status == unkai.OK {
+			op := pick(c.run, unkai.Op{Kind: unkai.Delete}, unkai.Op{Kind: unkai.Set, Value: []byte("0")})
+			op.Compare, op.CAS = true, res.Item.CAS
+			c.change(home, op, &change{deleted: values})
+		}
+	}))
+}
+
+func (c *cart) increment(home *node) {
+	c.mu.Lock()
+	delta := uint64(1) << c.increments
+	c.increments++
+	c.mu.Unlock()
+	c.do(home, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
+	c.change(home, unkai.Op{Kind: unkai.Increment, Delta: delta}, &change{written: strconv.FormatUint(delta, 10)})
+}
+
+// unionOfBits returns the increments that any of the values contains.
+func (c *cart) unionOfBits(values ...string) (union uint64) {
+	for _, value := range values {
+		n, err := strconv.ParseUint(strings.TrimSpace(value), 10, 64)
+		c.run.check(err)
+		union |= n
+	}
+	return union
+}
+
+func (c *cart) checkCounter(final []string) {
 	if len(final) > 1 {
 		c.run.t.Errorf("the counter has the siblings %q", final)
 	}
-	var sum uint64
-	if len(final) > 0 {
-		var err error
-		sum, err = strconv.ParseUint(strings.TrimSpace(final[0]), 10, 64)
-		c.run.check(err)
-	}
+	var acknowledged, mayCount, removed, mayBeRemoved uint64
 	for _, ch := range c.changes {
-		delta, err := strconv.ParseUint(ch.written, 10, 64)
-		c.run.check(err)
-		if hasCounted := sum&delta != 0; ch.ended != never && hasCounted != ch.isAcknowledged {
-			c.run.t.Errorf("the counter is %b, but the increment by %b was acknowledged: %t", sum, delta, ch.isAcknowledged)
+		added := c.unionOfBits(strings.Fields(ch.written)...)
+		if ch.ended != 0 {
+			mayCount |= added
+			mayBeRemoved |= c.unionOfBits(ch.deleted...)
 		}
+		if ch.isAcknowledged {
+			acknowledged |= added
+			removed |= c.unionOfBits(ch.deleted...)
+		}
+	}
+	sum, required, allowed := c.unionOfBits(final...), acknowledged&^mayBeRemoved, mayCount&^removed
+	if required&^sum != 0 || sum&^allowed != 0 {
+		c.run.t.Errorf("the counter is %b, want at least %b and at most %b", sum, required, allowed)
 	}
 }

@@ -107,13 +107,13 @@ func (d *cartChange) missedRetry(value string, versions []causal.Version) bool {
 func (k *keyHistory) checkCounter(values []string, since int) string {
 	low, high, anyAcked := int64(0), int64(0), false
 	for _, d := range k.changes {
-		if d.ended == 0 {
-			continue
+		switch {
+		case d.ended == 0:
+		case d.started <= since: // It may be lost or flushed, but the later changes must count
+			low, high = low+min(d.low, 0), high+max(d.high, 0)
+		default:
+			low, high, anyAcked = low+d.low, high+d.high, anyAcked || d.acknowledged
 		}
-		if d.started <= since {
-			return "" // Part of the count may be lost or flushed
-		}
-		low, high, anyAcked = low+d.low, high+d.high, anyAcked || d.acknowledged
 	}
 	if len(values) == 0 && !anyAcked {
 		return ""

@@ -196,18 +196,11 @@ var plantedBugs = []plantedBug{
 		"	env.ChangedSinceLoss = ",
 		"	if PLANTED {\n		env.Clock = 0\n	}\n	env.ChangedSinceLoss = ",
 	}}, outage("repeated_restarts")},
-	{"a fallback coordinator starts a counter entry for each increment and folds them", 10, []edit{
-		{
-			"internal/datapath/eventual/coordinator.go",
-			"	if state.lastStore != target {",
-			"	if PLANTED && target != c.cfg.Local || state.lastStore != target {",
-		},
-		{
-			"internal/datapath/eventual/local_update.go",
-			"o.canSkipFetch() && !o.isLocal &&",
-			"PLANTED || o.canSkipFetch() && !o.isLocal &&",
-		},
-	}, outage("long_fallback")},
+	{"a flush forgets the increments that it has removed", 10, []edit{{
+		"internal/core/causal/removal.go",
+		"	if len(starts) == 0 {",
+		"	if PLANTED || len(starts) == 0 {",
+	}}, removals},
 	{"the deadline of a set ignores network latency", 10, []edit{{
 		"internal/datapath/router/deadline.go",
 		"	ts := c.last + timestamp(",
@@ -262,6 +255,7 @@ var plantedBugs = []plantedBug{
 var (
 	randomFaults   = []string{"-test.run", "^TestRandomFaults$"}
 	alwaysWritable = []string{"-test.run", "^TestAlwaysWritable$"}
+	removals       = []string{"-test.run", "^TestRemovalsDuringPartition$"}
 	recoveries     = []string{"-test.run", "^TestRecovery$"}
 	listings       = []string{"-test.run", "^TestListingsAreLinearizable$"}
 )

@@ -15,7 +15,10 @@ const detectionTime = 5 * time.Second
 // without message faults, because it expects exact values.
 func (sim *Simulation) runRemovals() {
 	rng := rand.New(rand.NewPCG(sim.cfg.Seed, 7000))
-	for _, check := range []func(*removalRun){(*removalRun).checkFlushedCounters, (*removalRun).checkDeletedCounters, (*removalRun).checkTimeStep} {
+	for _, check := range []func(*removalRun){
+		(*removalRun).checkFlushedCounters, (*removalRun).checkDeletedCounters, (*removalRun).checkResetCounters,
+		(*removalRun).checkCountersThatStayFlushed, (*removalRun).checkTimeStep,
+	} {
 		order := rng.Perm(sim.cfg.Nodes)
 		r := &removalRun{sim: sim, rng: rng, isolated: sim.hosts[order[0]], majority: sim.hosts[order[1]]}
 		for range 24 {
@@ -71,10 +74,40 @@ func (r *removalRun) checkDeletedCounters() {
 	r.checkCounters(func() { r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Delete}) })
 }
 
+func (r *removalRun) checkResetCounters() {
+	r.checkCounters(func() {
+		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("0")})
+		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 10_000})
+		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Delete})
+	})
+}
+
+// checkCountersThatStayFlushed expects late increments without the flushed ones, although no client has written the
+// keys on the side of the flush.
+func (r *removalRun) checkCountersThatStayFlushed() {
+	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
+	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 100})
+	r.sim.awaitConvergence()
+	r.isolateNode()
+	r.flushAll()
+	time.Sleep(time.Duration(1+r.rng.IntN(60)) * time.Second) // The sweepers may remove the flushed values
+	want := make([]string, len(r.keys))
+	for i, key := range r.keys {
+		op := unkai.Op{Kind: unkai.Increment, Key: key, Delta: 50}
+		if isReplica := r.sim.mustExecute(r.isolated, op).Status == unkai.OK; isReplica {
+			want[i] = "50"
+		}
+	}
+	r.healNetwork()
+	for i, key := range r.keys {
+		r.sim.expectValue(r.majority, key, want[i])
+	}
+}
+
 // checkCounters expects a counter that was created again to have the isolated node's increments, and none
 // of the removed ones.
 //
-// A bucket's watermark covers the writes that all its replicas have merged. A counter may combine its entries below
+// A bucket's watermark covers the writes that all its replicas have merged. A counter may combine its lanes below
 // the watermark. A watermark advances while its bucket has tombstones and all nodes are reachable. The check therefore
 // writes expired items (Expiry 1) under other keys, which hash to most of the simulation's 16 buckets. The random
 // pause before the partition varies how far the watermarks advance.
