@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -15,14 +16,15 @@ import (
 )
 
 // A client that has read a pointer finds the record that another client has pipelined before it.
-// UNKAI_POINTERS sets the number of pointers, and UNKAI_STORE the store.
+// UNKAI_POINTERS sets the number of pointers, and UNKAI_STORE the store. An fsync hides most missing records, so the
+// default is the memory store.
 func TestPipelinedWritesBecomeVisibleInOrder(t *testing.T) {
 	testenv.SkipIfShort(t)
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache, redis").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "a library is missing (Debian: python3-pymemcache and python3-redis)")
 	}
-	pointers := harness.EnvInt("UNKAI_POINTERS", 5000)
+	pointers := harness.EnvInt("UNKAI_POINTERS", 10_000)
 	c := &harness.Cluster{T: t}
 	addrs := map[string][]string{} // By library: those of the nodes, and then of the gateway
 	start := func(launch func(flags []string) *harness.Member) {
@@ -32,10 +34,7 @@ func TestPipelinedWritesBecomeVisibleInOrder(t *testing.T) {
 		addrs["redis"] = append(addrs["redis"], redisAddr)
 	}
 	addNode := func(flags []string) *harness.Member {
-		c.Flags = append(flags, "--buckets", "16")
-		if store := os.Getenv("UNKAI_STORE"); store != "" {
-			c.Flags = append(c.Flags, "--store", store)
-		}
+		c.Flags = append(flags, "--buckets", "16", "--store", cmp.Or(os.Getenv("UNKAI_STORE"), "memory"))
 		c.GrowTo(len(c.Members) + 1)
 		return c.Members[len(c.Members)-1]
 	}

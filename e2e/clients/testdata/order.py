@@ -1,10 +1,11 @@
 """Usage: order.py pymemcache|redis WRITER_ADDRESS READER_ADDRESS POINTERS
 
-One process pipelines records, each followed by a pointer to it. Another reads the pointers, and then their records,
-until it has seen POINTERS new pointers. It prints "ok" if no record was missing.
+One process pipelines a new version of some records, and then of a pointer to each. Another reads the pointers, and then
+the records, until it has seen POINTERS new pointers. It prints "ok" if no record was missing.
 """
 import itertools
 import multiprocessing
+import random
 import sys
 import uuid
 
@@ -13,7 +14,7 @@ PAIRS = 60
 prefix = uuid.uuid4().hex[:8]
 records = [f"{prefix}:record:{i}" for i in range(PAIRS)]
 pointers = [f"{prefix}:pointer:{i}" for i in range(PAIRS)]
-keys = [key for pair in zip(records, pointers) for key in pair]
+keys = records + pointers
 
 
 def connect(address):
@@ -61,14 +62,16 @@ writer.start()
 _, read = connect(reader_address)
 previous, seen, missing = [0] * PAIRS, 0, 0
 while seen < int(wanted):
-    if not writer.is_alive():
-        sys.exit("the writer has failed")
+    # A read of all pointers would wait for the slowest node, so one pointer announces the version.
+    pointer = random.choice(pointers)
+    while (version := read([pointer])[0]) <= max(previous):
+        if not writer.is_alive():
+            sys.exit("the writer has failed")
+    missing += sum(found < version for found in read(records))
     versions = read(pointers)
-    new = [i for i in range(PAIRS) if versions[i] > previous[i]]
-    if new:
-        found = read([records[i] for i in new])
-        missing += sum(version < versions[i] for i, version in zip(new, found))
-    previous, seen = versions, seen + len(new)
+    missing += sum(found < max(versions) for found in read(records))
+    seen += sum(new > old for new, old in zip(versions, previous))
+    previous = versions
 print(f"{missing} of {seen} records were missing")
 if missing == 0:
     print("ok")
