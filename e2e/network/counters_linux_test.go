@@ -3,6 +3,7 @@ package network
 import (
 	"errors"
 	"fmt"
+	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -42,7 +43,17 @@ func (c counterCluster) heal() {
 		}
 		return err
 	})
-	c.AwaitReplicasEqual()
+	old := c.Members[0].Program
+	if old == "" {
+		c.AwaitReplicasEqual()
+		return
+	}
+	harness.Eventually(c.T, "the earlier release has repaired its replicas", func() error {
+		if out, err := exec.Command(old, "repair", "--http", c.Members[0].HTTPAddr).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
 }
 
 // count creates the counters of a kind at a node, and increments them.
@@ -51,7 +62,14 @@ func (c counterCluster) count(m *harness.Member, kind string, first, delta uint6
 	for k := range numCounters {
 		key := fmt.Sprint("cart:", kind, k)
 		c.check(client.Add(&memcache.Item{Key: key, Value: strconv.AppendUint(nil, first, 10), Expiration: ttl}))
-		_, err := client.Increment(key, delta)
+	}
+	c.increment(m, kind, delta)
+}
+
+func (c counterCluster) increment(m *harness.Member, kind string, delta uint64) {
+	client := c.clientOf(m)
+	for k := range numCounters {
+		_, err := client.Increment(fmt.Sprint("cart:", kind, k), delta)
 		c.check(err)
 	}
 }
@@ -102,10 +120,14 @@ func TestCountersInPartitionsAcrossReleases(t *testing.T) {
 		}
 		c.AwaitStable(4)
 		c.expect("old", "13")
+		c.ChangeCluster(first, "upgrade", "finish", "--yes")
+		c.expect("old", "13")
 		c.cutOffLastNode()
+		c.increment(first, "old", 1)
 		c.reloadCounters(last)
 		c.countInTwoWindows(first, last)
 		c.heal()
+		c.expect("old", "14")
 		c.expect("reloaded", "1001")
 		c.expect("window", "10")
 	})
