@@ -236,7 +236,8 @@ func TestCounterStaysExactAcrossUpgrade(t *testing.T) {
 }
 
 // Whatever release 0.8.0 has stored, and even if it is wrong, the next increment continues from the value that clients
-// have read. The replicas that still have the legacy record then read the same.
+// have read. The replicas that still have the legacy record then read the same. A merge with any other record
+// is valid.
 func TestConversionKeepsValue(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](2000, 60_000) {
 		w, rng := newRandomWorld(seed)
@@ -257,6 +258,12 @@ func TestConversionKeepsValue(t *testing.T) {
 			old := w.nodes[i]
 			w.nodes[i].writesLegacy = false
 			w.apply(i, incr(0))
+			for _, other := range w.nodes {
+				merged, reversed := causal.Merge(w.nodes[i].record, other.record), causal.Merge(other.record, w.nodes[i].record)
+				if _, err := causal.Decode(encodeRecord(merged)); err != nil || merged.Digest() != reversed.Digest() {
+					t.Fatalf("seed %d: node %d merges to %+v or %+v: %v", seed, i, merged, reversed, err)
+				}
+			}
 			replica := causal.Receiver{Flush: old.flush}.Merge(old.record, w.nodes[i].record)
 			for _, r := range []causal.Record{w.nodes[i].record, replica} {
 				got := r.Siblings(nil, old.flush)

@@ -6,7 +6,7 @@ import "slices"
 //
 // A record stays in that format, and reads as it did in those releases, until a write at feature level 10 replaces a
 // value or a merge adds a [Counter]. The other legacy files implement that read. An increment converts the sibling
-// that it has read, so the counter keeps its value. A merge converts each version by itself, so that all nodes reach
+// that it has read, so the counter keeps its value. A merge converts each version separately, so that all nodes reach
 // the same record.
 
 func (v *Version) isLegacy() bool { return v.Legacy != nil || v.LegacyRemoval != nil }

@@ -199,7 +199,6 @@ func (r Record) withoutFlushed(flush Flush, replaced []Version, until Dot) Recor
 			continue
 		}
 		starts = append(starts, v.ValueDot)
-		removals = append(removals, convertRemoval(v.LegacyRemoval, until)...)
 		c := v.asCounter()
 		if c == nil {
 			continue
@@ -219,6 +218,7 @@ func (r Record) withoutFlushed(flush Flush, replaced []Version, until Dot) Recor
 	r.Versions = slices.Clone(r.Versions)
 	for i := range r.Versions {
 		if v := &r.Versions[i]; flush.hidesNumber(v) {
+			removals = append(removals, convertRemoval(v.LegacyRemoval, until)...)
 			*v = v.asTombstone()
 		}
 	}

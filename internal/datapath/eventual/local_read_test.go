@@ -113,6 +113,31 @@ func TestReadThatChangesItemIsReplicated(t *testing.T) {
 	})
 }
 
+// No read returns an expired sibling, whether it is the winner or not. The read removes it from all replicas.
+func TestReadRemovesExpiredSibling(t *testing.T) {
+	for _, order := range [][]string{{"expiring", "lasting"}, {"lasting", "expiring"}} {
+		runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
+			for _, value := range order {
+				record := s.newRecord(1, value)
+				if value == "expiring" {
+					record.Versions[0].Item.Expiry = now() + 1000
+				}
+				for position := range 3 {
+					s.mergeInto(s.storeAt(position), record)
+				}
+			}
+			time.Sleep(time.Second)
+			s.trust()
+			if got := valuesOf(s.mustRun(unkai.Op{Siblings: true})); got != "lasting" {
+				t.Errorf("%q: got %q", order, got)
+			}
+			if got := s.valuesAt(0) + "/" + s.valuesAt(1); got != "lasting/lasting" {
+				t.Errorf("%q: the replicas have %q", order, got)
+			}
+		})
+	}
+}
+
 // After a restart, a read is what makes the status report a key that nears the limit on siblings.
 func TestReadReportsCrowdedKey(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {

@@ -423,7 +423,11 @@ func (f *fixture) TrimRecord(b unkai.Bucket, _ uint64, key []byte, flush causal.
 	if f.begin("TrimRecord", b) != nil {
 		return false
 	}
-	f.update(string(key), func(r causal.Record) (causal.Record, bool) { return r.Purge(f.watermark, flush) })
+	f.update(string(key), func(r causal.Record) (causal.Record, bool) {
+		r, hadFlushed := RemoveFlushed(&f.top.Load().View, r, flush, f.watermark)
+		r, changed := r.Purge(f.watermark, flush)
+		return r, hadFlushed || changed
+	})
 	return true
 }
 
