@@ -34,7 +34,8 @@ func TestPipelinedWritesBecomeVisibleInOrder(t *testing.T) {
 		addrs["redis"] = append(addrs["redis"], redisAddr)
 	}
 	addNode := func(flags []string) *harness.Member {
-		c.Flags = append(flags, "--buckets", "16", "--store", cmp.Or(os.Getenv("UNKAI_STORE"), "memory"))
+		store := cmp.Or(os.Getenv("UNKAI_STORE"), "memory")
+		c.Flags = append([]string{"--buckets", "16", "--store", store}, flags...)
 		c.GrowTo(len(c.Members) + 1)
 		return c.Members[len(c.Members)-1]
 	}

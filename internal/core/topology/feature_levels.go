@@ -25,6 +25,7 @@ const (
 	FlushPartsLevel     = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
 	CounterLanesLevel   = 10 // Always-writable counters are observed-reset counters (causal.Counter)
 	StaleCopyLevel      = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
+	OrderLevel          = 10 // The writes of a connection become visible in order (package hold)
 )
 
 // UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.

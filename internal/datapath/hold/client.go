@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/peers"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
@@ -183,11 +184,13 @@ func (c *Client) Await(top *topology.View, keys []Key, onFailure func(i int)) {
 	x := newExchange(keys)
 	x.start(c, message{kind: msgAwait}, timeout)
 	for i := range keys {
-		switch place := keys[i].place; {
+		place := keys[i].place
+		rule := quorum.Rule{Current: place.Route.Prepare.Current} // It intersects every write quorum
+		switch {
 		case place.IsEventual && place.IsLocal():
 		case place.IsEventual:
 			x.awaitCoordinator(c, top, place, deadline.C)
-		case !x.awaitQuorum(place.Route, &place.Route.Prepare, deadline.C): // It intersects every write quorum
+		case !x.awaitQuorum(place.Route, &rule, deadline.C):
 			onFailure(i)
 		}
 	}

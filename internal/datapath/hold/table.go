@@ -130,8 +130,8 @@ func (t *Table) Drain(ctx context.Context) {
 	t.mu.Lock()
 	t.isDraining = true
 	t.mu.Unlock()
-	done := make(chan error, 1)
-	t.addWait(func(e *entry) bool { return e.id != restartID }, func(err error) { done <- err })
+	done := make(chan struct{})
+	t.addWait(func(e *entry) bool { return e.id != restartID }, func(error) { close(done) })
 	select {
 	case <-done:
 	case <-ctx.Done():
