@@ -1,0 +1,138 @@
+package history
+
+import (
+	"slices"
+
+	"unkai"
+)
+
+// MaxRuns limits a history. A position in a run that the history has dropped makes the node an old copy. That
+// costs a refill, whereas trusting the position would let a copy escape by restarting often.
+const MaxRuns = 1024
+
+// History is a node's durable record of its own past. The zero value belongs to a node that has not run yet.
+type History struct {
+	Incarnation unkai.Incarnation `json:"incarnation,omitempty"` // Positions of earlier incarnations are void
+	Runs        []Span            `json:"runs,omitempty"`        // Oldest first
+	// Missing is a position that another node knows and the history lacks. It stays until the next incarnation.
+	Missing Position `json:"missing,omitzero"`
+}
+
+// Span is a run of the current incarnation. The last run has no End.
+type Span struct {
+	Number uint32   `json:"number"`
+	ID     uint32   `json:"id"`
+	End    Progress `json:"end,omitzero"`
+}
+
+// Self is what one process knows about its own node. A copy of a Self is independent of the original.
+//
+// Until BeginRun, the process continues the last run of its history. It can vote then, but has not opened its store.
+type Self struct {
+	History
+	// Progress is the node's current progress. Commit is 0 until the store is open.
+	Progress  Progress
+	isRunning bool     // This process has begun the last run
+	required  Position // The highest commit of the last run that another node has shown before BeginRun
+}
+
+// IsOldCopy reports whether the node must not use its data and its votes.
+func (s *Self) IsOldCopy() bool { return s.Missing != Position{} }
+
+// IsRunning reports whether this process has begun a run.
+func (s *Self) IsRunning() bool { return s.isRunning }
+
+// Position returns the position to report to a node from which this process has received that many positions.
+// An old copy reports none, so it cannot replace the evidence against it.
+func (s *Self) Position(received uint64) Position {
+	if len(s.Runs) == 0 || s.IsOldCopy() {
+		return Position{}
+	}
+	last := s.Runs[len(s.Runs)-1]
+	p := Position{Run: Run{s.Incarnation, last.Number, last.ID}, Progress: Progress{Votes: s.Progress.Votes}}
+	if s.isRunning {
+		p.Commit = s.Progress.Commit
+		p.Received = received
+	}
+	return p
+}
+
+// Check compares the history with a position that another node knows. This process has received that many positions
+// from that node.
+func (s *Self) Check(p Position, received uint64) {
+	if p.Incarnation < s.Incarnation || p == (Position{}) {
+		return
+	}
+	i := slices.IndexFunc(s.Runs, func(r Span) bool { return p.Run == Run{s.Incarnation, r.Number, r.ID} })
+	isContained := false
+	switch {
+	case i < 0:
+	case i < len(s.Runs)-1:
+		isContained = s.Runs[i].End.covers(p.Progress)
+	case s.isRunning:
+		isContained = s.Progress.covers(p.Progress) && received >= p.Received
+	default:
+		isContained = s.Progress.Votes >= p.Votes
+		s.required = p.merge(s.required)
+	}
+	if !isContained {
+		s.markMissing(p)
+	}
+}
+
+// CheckIncarnation compares the history with the node's incarnation in the topology. A later incarnation means that
+// another process has given up this node's data.
+func (s *Self) CheckIncarnation(current unkai.Incarnation) {
+	if s.Incarnation != 0 && current > s.Incarnation {
+		s.markMissing(Position{Run: Run{Incarnation: current}})
+	}
+}
+
+func (s *Self) markMissing(p Position) {
+	if p.Incarnation >= s.Missing.Incarnation {
+		s.Missing = p
+	}
+}
+
+// BeginRun ends the last run at the commit with which the store has opened, and begins a new one. It begins none if
+// the node proves to be an old copy. The caller must save the history before it reports a position.
+func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) {
+	s.CheckIncarnation(incarnation)
+	if s.required.Commit > openedAt {
+		s.markMissing(s.required)
+	}
+	if s.IsOldCopy() {
+		return
+	}
+	next := Span{Number: 1, ID: id}
+	runs := slices.Clone(s.Runs[max(0, len(s.Runs)-MaxRuns+1):])
+	if len(runs) > 0 {
+		last := &runs[len(runs)-1]
+		last.End = Progress{Commit: openedAt, Votes: s.Progress.Votes}
+		next.Number = last.Number + 1
+	}
+	s.Incarnation = max(s.Incarnation, incarnation)
+	s.Runs = append(runs, next)
+	s.isRunning = true
+}
+
+// Adopt installs the history of a copy on which BeginRun has succeeded. It repeats the checks that were made on s
+// while the copy was saved.
+func (s *Self) Adopt(saved *Self) {
+	required := s.required
+	s.Incarnation, s.Runs = saved.Incarnation, saved.Runs
+	s.isRunning, s.required = true, Position{}
+	s.Check(required, 0)
+}
+
+// StartEmpty records that the node has no data from before the given incarnation.
+func (s *Self) StartEmpty(incarnation unkai.Incarnation) {
+	isDisproved := s.Missing.Number == 0 && s.Missing.Incarnation <= incarnation // See CheckIncarnation
+	if s.Missing.Incarnation < incarnation || isDisproved {
+		s.Missing = Position{}
+	}
+	if incarnation > s.Incarnation {
+		s.Incarnation, s.Runs = incarnation, nil
+		s.isRunning, s.required = false, Position{}
+	}
+}

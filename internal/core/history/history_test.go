@@ -1,0 +1,197 @@
+package history
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"unkai/internal/core/wire"
+)
+
+// machine is a node with its disk and its process. events names each durable change, and is the model's truth.
+type machine struct {
+	self     Self
+	commit   uint64
+	events   []int
+	received uint64
+}
+
+func (m machine) clone() machine {
+	m.events = slices.Clone(m.events)
+	return m
+}
+
+// world has one machine, and another node that holds the evidence about it.
+type world struct {
+	t   *testing.T
+	rng *rand.Rand
+	machine
+	evidence    Evidence
+	shown       []Position
+	isConnected bool
+	reported    []int // The events behind the last recorded position
+	lastEvent   int
+	wasCopied   bool
+	isReverted  bool // A reverted process has not connected since
+}
+
+// restart starts a process on the machine's disk.
+func (w *world) restart() {
+	w.self = Self{History: w.self.History, Progress: Progress{Votes: w.self.Progress.Votes}}
+	w.received, w.isConnected = 0, false
+	if w.rng.IntN(2) == 0 {
+		w.connect() // Before the store is open
+	}
+	next := w.self
+	if next.BeginRun(1, w.rng.Uint32(), w.commit); next.IsOldCopy() {
+		w.self.Missing = next.Missing
+		return
+	}
+	w.self.Adopt(&next)
+	w.self.Progress.Commit = w.commit
+}
+
+func (w *world) connect() {
+	w.shown, w.isConnected, w.isReverted = w.evidence.Positions(), true, false
+	for _, p := range w.shown {
+		w.self.Check(p, w.received)
+	}
+}
+
+func (w *world) change() {
+	w.lastEvent++
+	w.events = append(w.events, w.lastEvent)
+	if w.rng.IntN(4) == 0 {
+		w.self.Progress.Votes++
+	} else {
+		w.commit++
+		w.self.Progress.Commit = w.commit
+	}
+}
+
+// respond sends the machine's position in response to a message.
+func (w *world) respond() {
+	w.received++
+	if p := w.self.Position(w.received); p != (Position{}) {
+		if !w.evidence.Record(p, w.shown) {
+			w.t.Fatal("the position of a checked process was rejected")
+		}
+		w.reported = slices.Clone(w.events)
+	}
+}
+
+func (w *world) check() {
+	hasReported := len(w.events) >= len(w.reported) && slices.Equal(w.events[:len(w.reported)], w.reported)
+	if w.isConnected && !hasReported && !w.self.IsOldCopy() {
+		w.t.Fatalf("a node with the events %v passed, although it has reported %v", w.events, w.reported)
+	}
+	if w.self.IsOldCopy() && !w.wasCopied {
+		w.t.Fatal("a node that was never copied is an old copy")
+	}
+}
+
+// A connected node that lacks a reported change is an old copy, whatever it has done while it was cut off. Crashes alone
+// never make it one.
+func TestOldCopiesAreDetected(t *testing.T) {
+	detected := 0
+	for seed := range uint64(3000) {
+		w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 0))}
+		w.restart()
+		snapshot := w.clone()
+		for step := 0; step < 60 && !w.self.IsOldCopy(); step++ {
+			switch choice := w.rng.IntN(20); {
+			case choice < 8:
+				w.change()
+			case choice < 12 && w.isConnected:
+				w.respond()
+			case choice < 14:
+				w.connect()
+			case choice < 16 && !w.isReverted: // No node can detect a revert whose process has ended
+				w.restart()
+			case choice == 16 && !w.isReverted:
+				snapshot = w.clone()
+			case choice == 17 && seed%4 != 0:
+				w.machine, w.wasCopied = snapshot.clone(), true
+				w.restart()
+			case choice == 18 && seed%4 != 0:
+				w.machine, w.wasCopied = snapshot.clone(), true
+				w.isConnected, w.isReverted = false, true
+			}
+			w.check()
+		}
+		if w.self.IsOldCopy() {
+			detected++
+		}
+	}
+	if detected < 1000 {
+		t.Errorf("only %d runs had an old copy", detected)
+	}
+}
+
+func TestEmptyIncarnationEndsTheEvidence(t *testing.T) {
+	var s Self
+	s.BeginRun(1, 7, 0)
+	fork := Position{Run: Run{Incarnation: 2, Number: 1, ID: 9}}
+	s.Check(fork, 0)
+	if s.StartEmpty(2); !s.IsOldCopy() {
+		t.Fatal("a node shares an incarnation with its copy")
+	}
+	s.StartEmpty(3)
+	s.Check(fork, 0)
+	if s.BeginRun(3, 8, 0); s.IsOldCopy() || s.Position(0).Run != (Run{3, 1, 8}) {
+		t.Fatalf("after a new incarnation, the node is %+v", s)
+	}
+	if s.CheckIncarnation(4); !s.IsOldCopy() {
+		t.Fatal("a node outlives its incarnation")
+	}
+}
+
+func TestDroppedRunIsNotTrusted(t *testing.T) {
+	var s Self
+	s.BeginRun(1, 0, 0)
+	first := s.Position(0)
+	for range MaxRuns - 1 {
+		s.BeginRun(1, 0, 0)
+	}
+	if s.Check(first, 0); s.IsOldCopy() {
+		t.Fatal("a full history lacks its first run")
+	}
+	s.BeginRun(1, 0, 0)
+	if s.Check(first, 0); !s.IsOldCopy() || len(s.Runs) != MaxRuns {
+		t.Fatalf("with %d runs, a dropped one was trusted", len(s.Runs))
+	}
+}
+
+func TestEvidenceNeedsACheckBeforeItIsReplaced(t *testing.T) {
+	at := func(number, id uint32, commit uint64) Position {
+		return Position{Run: Run{1, number, id}, Progress: Progress{Commit: commit}}
+	}
+	var e Evidence
+	e.Record(at(1, 1, 100), nil)
+	shownToCopy := e.Positions()
+	e.Record(at(1, 1, 105), nil)
+	if e.Record(at(2, 2, 100), shownToCopy) {
+		t.Error("a copy has replaced a position that it has not seen")
+	}
+	shown := e.Positions()
+	if !e.Record(at(2, 3, 105), shown) || e.Record(at(1, 1, 106), nil) {
+		t.Error("the original was not superseded by its checked copy")
+	}
+	if !e.Restore(at(1, 1, 107), at(1, 1, 0).Run) || e.Record(at(2, 3, 106), shown) {
+		t.Error("a position from before a crash was ignored")
+	}
+	if new(Evidence).Restore(at(1, 1, 107), at(2, 3, 0).Run) {
+		t.Error("a position that the node has accounted for was restored")
+	}
+}
+
+func FuzzPosition(f *testing.F) {
+	f.Add(AppendPosition(nil, Position{Run{1, 2, 3}, Progress{4, 5}, 6}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		p := ReadPosition(wire.NewReader(b))
+		encoded := AppendPosition(nil, p)
+		if got := ReadPosition(wire.NewReader(encoded)); got != p || len(encoded) > MaxPositionLen {
+			t.Fatalf("%+v became %+v in %d bytes", p, got, len(encoded))
+		}
+	})
+}
