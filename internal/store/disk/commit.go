@@ -183,11 +183,14 @@ func (c *committer) commitPending() bool {
 }
 
 // forceSync fsyncs the commits whose fsync the sync policy has skipped. An error has already failed the store.
+// Any goroutine may call it.
 func (c *committer) forceSync() error {
+	commit := c.position.acked.Load()
 	c.db.guard.WALs.SyncAll()
 	if c.health.hasFailed.Load() {
 		return store.ErrFailed
 	}
+	c.position.publishSynced(commit)
 	return nil
 }
 

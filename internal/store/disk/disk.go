@@ -178,7 +178,8 @@ type Engine struct {
 
 	cfg        Config
 	dir        layout.Directory
-	isNew      bool           // Open has created the store
+	isNew      bool // Open has created the store
+	opened     opened
 	extends    atomic.Bool    // Config.ExtendRecords has returned true
 	scratch    sync.Pool      // Of *[]byte, for records that are read but not returned
 	background sync.WaitGroup // The goroutines and drops that must end before Pebble closes

@@ -95,7 +95,7 @@
 //     See reclaimSpace.
 //   - converter.run splits the large records that were written below feature level 6.
 //   - watchReads stops the store if a disk read stalls.
-//   - pebblefs.WALSet.SyncLoop fsyncs the WAL under the SyncInterval policy.
+//   - A ticker fsyncs the WAL under the SyncInterval policy.
 //   - fail starts a goroutine that completes the pending writes with store.ErrFailed.
 //
 // # Lock order

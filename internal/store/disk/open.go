@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
-	"unkai/internal/store"
+	"unkai/internal/base/wait"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/disk/salvage"
@@ -113,6 +113,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 			StoreID: in.Meta.StoreID, Boot: layout.HashBootID(in.BootID), Acked: in.Meta.Position,
 		},
 	}
+	e.opened = opened{in.Meta.Position.Commit, in.Meta.Notes}
+	e.commits.position.acked.Store(e.opened.commit)
 	if err := e.prepareFiles(in); err != nil {
 		return err
 	}
@@ -147,7 +149,11 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	e.background.Go(func() { e.space.run(e.health.done, e.reclaim.reclaimSpace) })
 	e.background.Go(func() { e.convert.run(e.reclaim.ctx) }) // Splits large records that were stored whole
 	if e.cfg.Sync == SyncInterval {
-		e.background.Go(func() { e.db.guard.WALs.SyncLoop(e.cfg.SyncInterval, e.health.done) })
+		e.background.Go(func() {
+			for range wait.Ticks(e.health.done, e.cfg.SyncInterval) {
+				_ = e.commits.forceSync() // An error has failed the store
+			}
+		})
 	}
 	go e.commits.commitLoop()
 	go e.db.watchReads(e.db.stopReadWatch)
@@ -261,9 +267,8 @@ func (e *Engine) finishRecovery(in *salvage.Inspection) error {
 			return err
 		}
 	}
-	e.db.guard.WALs.SyncAll()
-	if e.health.hasFailed.Load() {
-		return store.ErrFailed
+	if err := e.commits.forceSync(); err != nil {
+		return err
 	}
 	e.commits.position.syncState()
 	switch {

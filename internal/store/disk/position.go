@@ -4,10 +4,12 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 )
@@ -23,6 +25,10 @@ type positionTracker struct {
 	log      *slog.Logger
 	ballast  *pebblefs.Ballast
 
+	acked    atomic.Uint64 // The last commit, for other goroutines
+	synced   atomic.Uint64 // The last fsynced commit
+	observer atomic.Pointer[store.CommitObserver]
+
 	state     layout.SyncedState
 	isStarted bool     // syncState has run; until then, the file keeps the previous run's state
 	isFailing bool     // The last write failed and was logged
@@ -35,6 +41,9 @@ func (t *positionTracker) stampBatch(b *pebble.Batch) error {
 	if t.state.StoreID == 0 {
 		t.state.StoreID = rand.Uint64() | 1 // Never 0
 	}
+	if err := t.addNotes(b); err != nil {
+		return err
+	}
 	t.buf = layout.EncodeNumbers(t.buf, layout.PositionKey, t.state.StoreID, t.state.Acked.Commit+1)
 	return b.Set(layout.PositionKey, t.buf, nil)
 }
@@ -42,6 +51,10 @@ func (t *positionTracker) stampBatch(b *pebble.Batch) error {
 // recordCommit must be called after a stamped batch is committed and before it is acknowledged.
 func (t *positionTracker) recordCommit() {
 	t.state.Acked.Commit++
+	t.acked.Store(t.state.Acked.Commit)
+	if t.policy == SyncAlways {
+		t.publishSynced(t.state.Acked.Commit)
+	}
 	t.recordState()
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"slices"
 
 	"unkai"
 	"unkai/internal/store"
@@ -38,6 +39,17 @@ var (
 	CountsKey     = MetaKey("counts")
 	GenerationKey = MetaKey("mark")
 )
+
+// notePrefix starts the key of a note (store.CommitObserver). Most commits write one, so the name is short.
+var notePrefix = MetaKey("n")
+
+// NoteKeys holds the key of each page of notes.
+var NoteKeys = func() (keys [256][]byte) {
+	for page := range keys {
+		keys[page] = append(slices.Clone(notePrefix), byte(page))
+	}
+	return keys
+}()
 
 // MetaKey returns the Pebble key of a metadata value.
 func MetaKey(name string) []byte { return append([]byte{MetaSpace}, name...) }

@@ -67,6 +67,7 @@ type Metadata struct {
 	HasCounts  bool
 	MinBallots map[unkai.Bucket]unkai.Ballot
 	Watermarks map[unkai.Bucket]unkai.Watermark
+	Notes      [][]byte // In no order
 }
 
 // Decode returns all valid values, even with an error.
@@ -94,6 +95,10 @@ func (m *Metadata) decodeValue(key, stored []byte) (err error) {
 		err = decodeNumbers(key, stored, &m.Position.Generation)
 	case bytes.Equal(key, PositionKey):
 		err = decodeNumbers(key, stored, &m.StoreID, &m.Position.Commit)
+	case len(key) == len(notePrefix)+1 && bytes.HasPrefix(key, notePrefix):
+		var note []byte
+		note, err = StripChecksum(key, stored)
+		m.Notes = append(m.Notes, note)
 	case bytes.Equal(key, CountsKey):
 		_, _, err = DecodeCounts(stored, new(store.Counts))
 		m.HasCounts = err == nil

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-
-	"unkai/internal/base/wait"
 )
 
 // WALSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
@@ -87,13 +85,6 @@ func (s *WALSet) SyncAll() {
 	s.mu.Unlock()
 	for _, l := range open {
 		_ = l.syncIfDirty() // Guard has already handled the error
-	}
-}
-
-// SyncLoop calls SyncAll periodically until done is closed.
-func (s *WALSet) SyncLoop(interval time.Duration, done <-chan struct{}) {
-	for range wait.Ticks(done, interval) {
-		s.SyncAll()
 	}
 }
 

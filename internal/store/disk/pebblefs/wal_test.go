@@ -10,14 +10,10 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-
-	"unkai/internal/monitor/latency"
 )
 
 type preallocateFile struct {
@@ -107,24 +103,6 @@ func TestWALFollowsSyncPolicy(t *testing.T) {
 			t.Errorf("seed %d: counted %d of %d fsyncs, or the file is still open", seed, g.Syncs.Load(), syncs)
 		}
 	}
-}
-
-func TestSyncLoopSyncsUntilItEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		disk := newTestDisk(t)
-		g := disk.newGuard()
-		g.SkipsSyncs = true
-		must(t, write(t, create(t, g, firstWAL, unspecified), 1))
-		disk.inject = func(string) error { time.Sleep(time.Millisecond); return nil }
-		done := make(chan struct{})
-		time.AfterFunc(1500*time.Millisecond, func() { close(done) })
-		g.WALs.SyncLoop(time.Second, done)
-		var durations latency.Snapshot
-		durations.Add(&g.SyncDurations)
-		if calls := disk.takeCalls("sync"); len(calls) != 1 || durations.Count() != 1 {
-			t.Errorf("the calls are %q, and %d durations were recorded", calls, durations.Count())
-		}
-	})
 }
 
 // A checkpoint's copy of a WAL is fsynced under every policy, and is not counted.

@@ -1,0 +1,21 @@
+package store
+
+// CommitCounter is an Engine that numbers its commits. Other nodes remember that number, and so detect an old copy
+// of the store (core/history). The numbers continue across restarts.
+type CommitCounter interface {
+	// Opened returns the last commit from before the engine was opened, and the last note of each page.
+	Opened() (commit uint64, notes [][]byte)
+	// ObserveCommits sets the observer, and reports the last fsynced commit to it. Call it at most once.
+	ObserveCommits(CommitObserver)
+}
+
+// CommitObserver follows the commits of a CommitCounter. Its methods must not block.
+type CommitObserver interface {
+	// NextNote appends a changed note to buf, or returns false if there is none. A note replaces the earlier one of
+	// its page. The engine stores the changed notes with each commit. A note is therefore durable no later than any
+	// write that follows its change.
+	NextNote(buf []byte) (page byte, note []byte, ok bool)
+	// OnSynced reports that a commit survives a power failure. It precedes the completion of the writes that have
+	// waited for that fsync. Concurrent calls may arrive out of order.
+	OnSynced(commit uint64)
+}

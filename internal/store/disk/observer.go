@@ -1,0 +1,53 @@
+package disk
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/base/atomicutil"
+	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
+)
+
+var _ store.CommitCounter = (*Engine)(nil)
+
+// opened is the state with which the store has opened.
+type opened struct {
+	commit uint64
+	notes  [][]byte
+}
+
+// Opened implements store.CommitCounter.
+func (e *Engine) Opened() (commit uint64, notes [][]byte) { return e.opened.commit, e.opened.notes }
+
+// ObserveCommits implements store.CommitCounter.
+func (e *Engine) ObserveCommits(o store.CommitObserver) {
+	t := &e.commits.position
+	t.observer.Store(&o)
+	o.OnSynced(t.synced.Load())
+}
+
+// addNotes adds the observer's changed notes to a batch.
+func (t *positionTracker) addNotes(b *pebble.Batch) error {
+	o := t.observer.Load()
+	if o == nil {
+		return nil
+	}
+	for {
+		page, note, ok := (*o).NextNote(t.buf[:0])
+		if !ok {
+			return nil
+		}
+		key := layout.NoteKeys[page]
+		t.buf = layout.AppendChecksum(key, note)
+		if err := b.Set(key, t.buf, nil); err != nil {
+			return err
+		}
+	}
+}
+
+func (t *positionTracker) publishSynced(commit uint64) {
+	atomicutil.StoreMax(&t.synced, commit)
+	if o := t.observer.Load(); o != nil {
+		(*o).OnSynced(commit)
+	}
+}
