@@ -48,6 +48,9 @@ type Copy struct {
 	// SeenLaterBy lists the survivors that saw the node running after this copy was made.
 	// The node may since have confirmed the purge of a tombstone to them (Copy.isLaterThan).
 	SeenLaterBy []unkai.NodeID
+	// HasMissedPurges means that the node's snapshot is late, and the node has ceased to be a replica since the
+	// restore. The replicas have then purged tombstones without it.
+	HasMissedPurges bool
 }
 
 const (
@@ -233,6 +236,7 @@ func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 		if !c.IsReplica && c.Digest == 0 {
 			continue
 		}
+		c.HasMissedPurges = !c.IsReplica && p.base.IsAwaited(s.Node)
 		if p.req.IsOutdated(s.Node) {
 			c.Condition = max(c.Condition, Outdated)
 		}

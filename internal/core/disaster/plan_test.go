@@ -120,6 +120,8 @@ func TestMissingRecordProvesDelete(t *testing.T) {
 		"the holder lost its WAL":    {holder: disaster.Copy{Condition: disaster.Damaged, SeenLaterBy: []unkai.NodeID{2}}, other: purgedUpTo(60, 5)},
 		"the holder never ran again": {holder: disaster.Copy{Condition: disaster.Outdated}, other: purgedUpTo(60, 5)},
 		"absent from a quorum":       {holder: outdated, quorum: 1, want: true},
+		"the holder missed purges": {holder: disaster.Copy{Condition: disaster.Damaged, HasMissedPurges: true},
+			other: purgedUpTo(60, 5), want: true},
 		"the holder is intact":       {quorum: 1},
 		"absent after a loss":        {holder: outdated},
 		"purged by a quorum":         {other: disaster.Copy{Summary: disaster.Summary{Bounds: purge.Bounds{MinBallot: 60}}, WitnessUpTo: 5}, quorum: 1, want: true},

@@ -72,10 +72,11 @@ func (c *Copy) mayHavePurged(version register.State) bool {
 }
 
 // isLaterThan reports whether all holders are snapshots of nodes that ran on, and so could have
-// confirmed a purge to c.
+// confirmed a purge to c, or if c has purged without them.
 func (c *Copy) isLaterThan(holders []*Copy) bool {
 	return !slices.ContainsFunc(holders, func(h *Copy) bool {
-		return h.Condition != Outdated || !slices.Contains(h.SeenLaterBy, c.Node)
+		hasRunOn := h.Condition == Outdated && slices.Contains(h.SeenLaterBy, c.Node)
+		return !hasRunOn && !h.HasMissedPurges
 	})
 }
 
