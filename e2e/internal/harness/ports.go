@@ -10,8 +10,10 @@ import (
 )
 
 var (
-	portsMu    sync.Mutex
-	portsTaken = map[int]bool{}
+	portsMu sync.Mutex
+	// reservations holds a UDP socket for each port that this process has handed out. The tests of other packages
+	// then skip that port, also while its server is down and its peers keep dialing it.
+	reservations []net.PacketConn
 )
 
 // FreeAddr returns an unused loopback address. The port is below the kernel's ephemeral range, so
@@ -25,15 +27,17 @@ func FreeAddr(t testing.TB) string {
 	defer syscall.ForkLock.RUnlock()
 	for range 1000 {
 		port := 12000 + rand.IntN(20000) // above the default ports, which unkai dev uses
-		if portsTaken[port] {
+		addr := "127.0.0.1:" + strconv.Itoa(port)
+		reservation, err := net.ListenPacket("udp", addr)
+		if err != nil {
 			continue
 		}
-		l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
+		reservations = append(reservations, reservation)
+		l, err := net.Listen("tcp", addr)
 		if err != nil {
 			continue
 		}
 		l.Close()
-		portsTaken[port] = true
 		return l.Addr().String()
 	}
 	t.Fatal("no free port")
