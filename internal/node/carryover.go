@@ -3,8 +3,11 @@ package node
 import (
 	"crypto/rand"
 	"errors"
+	"iter"
 	"sync/atomic"
 	"time"
+
+	"unkai"
 
 	"unkai/internal/security/audit"
 	"unkai/internal/store"
@@ -35,6 +38,30 @@ func (c *carryover) openStore(cfg memory.Config) (store.Engine, error) {
 	err := openOnce(&c.store, cfg)
 	c.hasStore.Store(err == nil)
 	return c.store, err
+}
+
+// listRecords yields the readable records of the memory store.
+func (c *carryover) listRecords(buckets int) iter.Seq[store.Entry] {
+	return func(yield func(store.Entry) bool) {
+		for b := range buckets {
+			for e, err := range c.store.Scan(unkai.Bucket(b)) {
+				if err == nil && !yield(e) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// dropStore discards the memory store, if there is one.
+func (c *carryover) dropStore() error {
+	engine := c.store
+	c.store = nil
+	c.hasStore.Store(false)
+	if engine == nil {
+		return nil
+	}
+	return engine.Close()
 }
 
 // openHints returns the memory store for hints.

@@ -24,6 +24,8 @@ type storeDamage struct {
 	isForeign bool // The store belongs to another cluster
 }
 
+var oldCopy = storeDamage{condition: disaster.Outdated, reason: "the data directory is an older copy"}
+
 // coverageInterval is the time between two checks of the other replicas.
 const coverageInterval = 500 * time.Millisecond
 
@@ -80,9 +82,22 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Coverage, damage *storeDamage) error {
 	top := d.cluster.members.KnownTopology()
 	needsHandoff := damage.condition != disaster.Empty && top.HasEventualKeys() && d.cfg.Engine == nil
-	if err := coverage.Check(ctx, top); err != nil || !needsHandoff {
+	err := coverage.Check(ctx, top)
+	if err != nil || !needsHandoff {
 		return err
 	}
+	if d.cfg.Store == StoreMemory {
+		err = coverage.HandOff(ctx, top, d.carried.listRecords(top.Buckets))
+	} else {
+		err = d.handOffDiskStore(ctx, coverage, top)
+	}
+	if err != nil {
+		return err
+	}
+	return coverage.Check(ctx, top)
+}
+
+func (d *localData) handOffDiskStore(ctx context.Context, coverage *recovery.Coverage, top *topology.Topology) error {
 	cfg, err := d.diskConfig(top.Buckets)
 	if err != nil {
 		return err
@@ -92,7 +107,7 @@ func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Covera
 		return err
 	}
 	defer reader.Close()
-	err = coverage.HandOff(ctx, top, func(yield func(store.Entry) bool) {
+	return coverage.HandOff(ctx, top, func(yield func(store.Entry) bool) {
 		for {
 			r, ok := reader.Next()
 			if !ok {
@@ -103,10 +118,6 @@ func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Covera
 			}
 		}
 	})
-	if err != nil {
-		return err
-	}
-	return coverage.Check(ctx, top)
 }
 
 // mayDropBucket reports whether this node may delete its former copy of a bucket. That copy may be

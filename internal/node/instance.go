@@ -130,6 +130,9 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if n.port != nil {
 		n.port.Start()
 	}
+	if err := n.awaitCallers(ctx); err != nil {
+		return err
+	}
 	if n.recovery.Pending() != nil || n.recovery.IsRestoring() {
 		return n.runRecovery(ctx)
 	}

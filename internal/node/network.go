@@ -18,6 +18,7 @@ import (
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
+	"unkai/internal/peer/positions"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/nsstats"
@@ -72,7 +73,7 @@ func (n *instance) openNetwork() error {
 	}
 	n.recovery = n.newParticipant(network)
 	if fenced, ok := network.(FencedNetwork); ok {
-		fenced.SetParticipant(n.recovery)
+		fenced.SetParticipant(n.recovery, n.trackedPositions())
 	}
 	isWired.Store(true)
 	m.ConnectPeers()
@@ -245,9 +246,10 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 // FencedNetwork is a Config.Network that emulates the peer handshake.
 // A disaster recovery changes the cluster's handshake ID, so the handshake rejects (fences) the nodes that took
 // no part.
-// The network gets this node's handshake ID from the Participant.
+// The network gets this node's handshake ID from the Participant. Unless the Tracker is nil, the network exchanges
+// positions.
 type FencedNetwork interface {
-	SetParticipant(*recovery.Participant)
+	SetParticipant(*recovery.Participant, *positions.Tracker)
 }
 
 // topologyNode returns the entry that this node requests for itself in the topology.

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -11,8 +12,10 @@ import (
 
 	"unkai"
 	"unkai/internal/base/setting"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/peers"
 	"unkai/internal/peer"
+	"unkai/internal/peer/positions"
 	"unkai/internal/security/certs"
 )
 
@@ -32,8 +35,14 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		MaxGateways: n.cfg.MaxGateways,
 		Memory:      n.memory,
 		Admit:       n.servers.admitPeer,
-		Lineage:     func(dialer unkai.NodeID) peer.Lineage { return n.recovery.Lineage(dialer) },
+		Lineage:     func(id unkai.NodeID, isGateway bool) peer.Lineage { return n.recovery.Lineage(id, isGateway) },
+		Expect:      func(id unkai.NodeID) peer.Expectation { return n.members.Expect(id) },
+		Positions:   n.trackedPositions,
 		OnMismatch:  func(m peer.Mismatch) { n.recovery.OnMismatch(m) },
+	}
+	cfg.OnForeignDial = func(d peer.ForeignDial) {
+		n.members.OnForeignDial(d)
+		n.recovery.OnForeignDial(d)
 	}
 	cfg.ClusterID = func() uint64 {
 		if isWired.Load() {
@@ -68,6 +77,25 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		return fmt.Errorf("open the peer port: %w", err)
 	}
 	return nil
+}
+
+// trackedPositions returns nil for a restoring node, whose peers may be snapshots from before other recoveries.
+func (n *instance) trackedPositions() *positions.Tracker {
+	if n.recovery.IsRestoring() {
+		return nil
+	}
+	return n.members.Positions()
+}
+
+// awaitCallers delays a node that would serve alone, until the members of a cluster that expects a node at its address
+// have dialed it. Their evidence stops the node at any time, but it should arrive before the first client.
+func (n *instance) awaitCallers(ctx context.Context) error {
+	_, port, _ := net.SplitHostPort(n.cfg.Peer)
+	if n.port == nil || port == "0" || !n.members.IsAlone() || n.recovery.Pending() != nil {
+		return nil
+	}
+	defer n.interruptOnFailure()()
+	return wait.Sleep(ctx, peer.CallerDelay)
 }
 
 // configurePeerTLS enables TLS between nodes, with the shared peer key if there is one and

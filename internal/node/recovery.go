@@ -45,7 +45,7 @@ func (n *instance) openJournal() error {
 		n.cfg.Restored = false
 		n.cfg.Log.Info("finished a recovery")
 	}
-	// With Restored, the node does not enter its old cluster. It waits for a new recovery, which lifts the fence.
+	// With Restored, the node does not enter its old cluster. Only an operator's recovery lifts the fence.
 	if journal.IsFenced() && !n.cfg.Restored {
 		return fmt.Errorf("%s: %w", n.cfg.DataDir, recovery.ErrFenced)
 	}
@@ -102,6 +102,8 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 	case damage != nil:
 		s.Condition, s.Reason = damage.condition, damage.reason
 		s.NeedsCopy = damage.needsCopy // A salvage must copy the records, which needs free space
+	case n.members.Positions().IsOldCopy() && !n.data.hasLostMemory():
+		s.Condition, s.Reason = oldCopy.condition, oldCopy.reason
 	case p != nil:
 		s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets())
 		if s.Corrupt != nil {

@@ -50,19 +50,43 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 		return err
 	}
 	if d.cluster.members.Starter.IsStale() {
-		// Before the store was replaced, a new announcement would have hidden that the directory is an older copy.
+		// Before the store was replaced, a new announcement would have made the old copy look recent.
 		return d.cluster.members.AnnounceAddress()
 	}
 	return nil
 }
 
 func (d *localData) openMemoryStore(ctx context.Context) error {
-	if d.hasLostMemory() { // A restart loses a memory store's Paxos promises
-		if err := d.cluster.members.Starter.Rejoin(ctx); err != nil {
+	starter := d.cluster.members.Starter
+	hasOldRecords := starter.IsStale() && d.carried.hasStore.Load()
+	if hasOldRecords {
+		if err := d.awaitCoverage(ctx, &oldCopy); err != nil {
+			return err
+		}
+		d.logReplacement()
+	}
+	if hasOldRecords || d.hasLostMemory() { // A restart loses a memory store's Paxos promises
+		if err := starter.Rejoin(ctx); err != nil {
+			return err
+		}
+		if err := errors.Join(d.carried.dropStore(), starter.RecordEmptyStore()); err != nil {
 			return err
 		}
 	}
-	return d.openEngine(d.cluster.members.Topology().Buckets)
+	if err := d.openEngine(d.cluster.members.Topology().Buckets); err != nil {
+		return err
+	}
+	return d.beginRun()
+}
+
+// beginRun adds this process to the node's history. The store must be open and unchanged.
+func (d *localData) beginRun() error {
+	counter, _ := d.store.engine.(store.CommitCounter)
+	unchecked, err := d.cluster.members.Starter.BeginRun(counter)
+	if d.cluster.port != nil {
+		d.cluster.port.Reconnect(unchecked)
+	}
+	return err
 }
 
 // hasLostMemory reports whether the node had a memory store in an earlier process, and has none yet.
@@ -94,7 +118,7 @@ func (d *localData) openDiskStore(ctx context.Context) error {
 		switch {
 		case err != nil:
 		case damage == nil && !hasRejoined:
-			return d.checkGeneration()
+			return d.useIntactStore()
 		case damage == nil: // It belongs to the old incarnation, but may have writes to hand off
 			err = errors.Join(d.journal.SetCondition(disaster.Outdated), d.closeEngine())
 		case covered == nil || *damage != *covered:
@@ -112,6 +136,16 @@ func (d *localData) openDiskStore(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+func (d *localData) useIntactStore() error {
+	if err := d.checkGeneration(); err != nil {
+		return err
+	}
+	if err := d.beginRun(); err != nil {
+		return err
+	}
+	return d.advanceGeneration()
 }
 
 // coverageLifetime is how long a node relies on one check of the other replicas.
@@ -135,7 +169,7 @@ func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 // condition persists a loss that opening the store would not reveal, for example after a salvage.
 func (d *localData) openIfIntact() (*storeDamage, error) {
 	if d.cluster.members.Starter.IsStale() {
-		return &storeDamage{condition: disaster.Outdated, reason: "the data directory is an older copy"}, nil
+		return &oldCopy, nil
 	}
 	if d.journal.Condition() != disaster.Intact {
 		return &storeDamage{condition: disaster.Damaged, reason: "the store belongs to an earlier incarnation"}, nil
@@ -174,15 +208,25 @@ func isForeignStore(dir string, top *topology.Topology) bool {
 	return ok && top != nil && top.Space().Hash(first.Key) != first.Hash
 }
 
-// replaceStore gives a new incarnation an empty store.
-func (d *localData) replaceStore() error {
+func (d *localData) logReplacement() {
 	d.cfg.Log.Warn(
 		"the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes",
 		"data", d.cfg.DataDir, "reason", d.process.Damage())
+}
+
+// replaceStore gives a new incarnation an empty store.
+func (d *localData) replaceStore() error {
+	d.logReplacement()
 	if err := d.openEmptyEngine(d.cluster.members.Topology().Buckets); err != nil {
 		return fmt.Errorf("drop this node's stale data: %w", err)
 	}
 	d.store.discarded = true
+	if err := d.cluster.members.Starter.RecordEmptyStore(); err != nil {
+		return err
+	}
+	if err := d.beginRun(); err != nil {
+		return err
+	}
 	return errors.Join(d.advanceGeneration(), d.journal.SetCondition(disaster.Intact))
 }
 
@@ -302,7 +346,7 @@ func (d *localData) checkEpochOf(generation uint64) error {
 }
 
 // checkGeneration rejects a topology that is older than the store, under which the node would drop
-// the buckets that it has received since. It then advances the generation.
+// the buckets that it has received since.
 func (d *localData) checkGeneration() error {
 	engine, ok := d.store.engine.(datadir.GenerationStore)
 	if !ok {
@@ -315,10 +359,7 @@ func (d *localData) checkGeneration() error {
 	if engine.Generation() != last {
 		d.store.checkpoint = checkpoint{} // A later run may have changed the store and lost its generation
 	}
-	if err := d.checkEpochOf(engine.Generation()); err != nil {
-		return err
-	}
-	return d.advanceGeneration()
+	return d.checkEpochOf(engine.Generation())
 }
 
 // advanceGeneration raises the store's generation, so that earlier copies of the store and of the
@@ -334,5 +375,21 @@ func (d *localData) advanceGeneration() error {
 	}
 	firstOfEpoch := uint64(d.cluster.members.Topology().Epoch) << epochShift
 	next := max(engine.Generation(), last, firstOfEpoch) + 1
-	return d.dir.GenerationFile().Set(engine, next)
+	if err := d.dir.GenerationFile().Set(engine, next); err != nil {
+		return err
+	}
+	if d.cfg.Sync != "off" {
+		return nil
+	}
+	// The node's position counts only fsynced commits, so a copy of any age could otherwise pass as current.
+	done := make(writeDone)
+	w := store.Write{ForceSync: true, Callback: done}
+	d.store.engine.Barrier(&w)
+	<-done
+	return w.Err
 }
+
+// writeDone is closed when a write completes.
+type writeDone chan struct{}
+
+func (d writeDone) WriteDone(*store.Write) { close(d) }

@@ -162,7 +162,8 @@ func (t *Transport) handleConn(raw net.Conn) {
 	c, first, err := t.readFirstByte(ctx, raw)
 	var hc *establishedConn
 	if err == nil {
-		hc, err = t.serverHandshake(&prefixedConn{Conn: c, prefix: []byte{first}}, t.isGateway(c))
+		_, usesTLS := c.(*tls.Conn)
+		hc, err = t.serverHandshake(&prefixedConn{Conn: c, prefix: []byte{first}}, t.isGateway(c), usesTLS)
 	}
 	// If stop fails, the timeout or Close has already closed the connection.
 	if !stop() {
@@ -232,7 +233,7 @@ func (pc *prefixedConn) Read(b []byte) (int, error) {
 
 // serverHandshake is the listener's side of the handshake. If it succeeds and the connection is
 // persistent, the dialer's ID is claimed and the caller must call releaseID.
-func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn, error) {
+func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establishedConn, error) {
 	remote, err := readHello(c)
 	if err != nil {
 		return nil, err
@@ -241,7 +242,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 	local := t.newHello()
 	// A disaster recovery changes the cluster ID. The lineage lists this cluster's other IDs for the dialer.
 	if t.cfg.Lineage != nil {
-		local.lineage = t.cfg.Lineage(remote.self)
+		local.lineage = t.cfg.Lineage(remote.self, remote.lane.isGateway())
 	}
 	if remote.lane.isGateway() {
 		local.lane = remote.lane
@@ -258,7 +259,22 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 	if local.status == helloDuplicateID {
 		local.address = t.recordDuplicate(&remote)
 	}
-	_, err = c.Write(local.appendTo(nil))
+	if t.isForeignDial(&local, &remote) && t.isTrusted(c, usesTLS, &remote) {
+		t.cfg.OnForeignDial(ForeignDial{remote.address, remote.cluster, remote.want, remote.expectation})
+	}
+	hc := &establishedConn{Conn: c, remoteHello: remote}
+	if persistent && sharesHistory(&local, &remote) {
+		hc.link = t.newLink(remote.self, remote.lane)
+	}
+	if hc.link != nil {
+		local.evidence = hc.link.Shown()
+		if len(remote.evidence) > 0 && t.isTrusted(c, usesTLS, &remote) {
+			err = hc.link.Check(remote.evidence)
+		}
+	}
+	if err == nil {
+		_, err = c.Write(local.appendTo(nil))
+	}
 	if local.status != helloOK {
 		return nil, fmt.Errorf("node %s: %w", remote.self, handshakeError(local.status, &local, &remote))
 	}
@@ -268,7 +284,15 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 		}
 		return nil, fmt.Errorf("sending the handshake: %w", err)
 	}
-	return &establishedConn{Conn: c, localHello: local, remoteHello: remote}, nil
+	hc.localHello = local
+	return hc, nil
+}
+
+// isForeignDial reports whether Config.OnForeignDial wants to know of a dialer.
+func (t *Transport) isForeignDial(local, remote *hello) bool {
+	isRejected := local.status == helloWrongCluster || local.status == helloWrongNode
+	expectsMember := remote.expectation.Majority > 0 && !remote.lane.isGateway()
+	return t.cfg.OnForeignDial != nil && isRejected && expectsMember && remote.cluster != local.cluster
 }
 
 // isPersistent reports whether the connection carries requests after the handshake.

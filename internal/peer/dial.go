@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"unkai/internal/peer/positions"
+
 	"unkai"
 )
 
@@ -20,7 +22,8 @@ import (
 type establishedConn struct {
 	net.Conn
 	localHello, remoteHello hello
-	roundTrip               time.Duration // Of the hellos; set only for the dialer
+	link                    *positions.Link // Nil unless the two sides exchange positions
+	roundTrip               time.Duration   // Of the hellos; set only for the dialer
 }
 
 // dial connects to addr. Unless want is 0, the node there must have that ID.
@@ -104,8 +107,9 @@ func (t *Transport) setUpConn(
 		l += laneGatewaySmall - laneSmall // The gateway lane with the same purpose
 	}
 	start := time.Now()
-	local, remote, err := t.clientHandshake(c, l, want)
-	return &establishedConn{Conn: c, localHello: local, remoteHello: remote, roundTrip: time.Since(start)}, err
+	hc, err := t.clientHandshake(c, l, want)
+	hc.roundTrip = time.Since(start)
+	return hc, err
 }
 
 func (t *Transport) clientTLS(addr string) *tls.Config {

@@ -19,8 +19,9 @@
 //     requests without a response were not executed.
 //   - A [remote] holds the state for one other node. [failureDetector] defines silences and dead nodes, and idle.go
 //     explains when a node without a connection is presumed alive.
-//   - A handshake can reveal a [Lineage], a [Mismatch] or a [Duplicate]. Instead of certificates, nodes can use a
-//     shared secret (shared_key.go), and gateways a key that is derived from it (gateway_key.go).
+//   - A handshake can reveal a [Lineage], a [Mismatch], a [Duplicate], a [ForeignDial] or an old copy (positions.go).
+//     Instead of certificates, nodes can use a shared secret (shared_key.go), and gateways a key that is derived
+//     from it (gateway_key.go).
 //
 // # Connections
 //

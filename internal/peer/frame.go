@@ -14,7 +14,7 @@ import (
 //	checksum  4  CRC-32C of everything after it
 //	body
 //	id        8  call ID; in a heartbeat, 0, pingID or finalID
-//	type      1
+//	type      1  in the low three bits; the others hold the advance (positions.go)
 //	kind      1
 //
 // TCP's own checksum misses one in 65,000 corrupt segments. The body comes first so that its
@@ -32,6 +32,12 @@ const (
 	frameResponse
 	frameRejection
 	frameHeartbeat // Shows only that the sender is alive
+	framePosition  // The sender's history.Position
+)
+
+const (
+	frameTypeBits = 3
+	maxAdvance    = 1<<(8-frameTypeBits) - 1
 )
 
 const (
@@ -45,8 +51,10 @@ const (
 type frame struct {
 	typ  frameType
 	kind Kind
-	id   uint64
-	body []byte
+	// advance is the number of commits since the sender's previous frame.
+	advance uint8
+	id      uint64
+	body    []byte
 	// ownsBody is set if the reader will not reuse the memory of body.
 	ownsBody bool
 }
@@ -72,7 +80,7 @@ func appendFrame(b []byte, f frame) []byte {
 
 func (f *frame) appendTrailer(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, f.id)
-	return append(b, byte(f.typ), byte(f.kind))
+	return append(b, byte(f.typ)|f.advance<<frameTypeBits, byte(f.kind))
 }
 
 func putHeader(b []byte, checksum uint32) {
@@ -128,12 +136,13 @@ func parseFrame(b []byte) (f frame, size int, ok bool, err error) {
 	}
 	tail := b[size-frameTrailerLen : size]
 	f = frame{
-		id:   binary.LittleEndian.Uint64(tail),
-		typ:  frameType(tail[8]),
-		kind: Kind(tail[9]),
-		body: b[frameHeaderLen : size-frameTrailerLen : size-frameTrailerLen],
+		id:      binary.LittleEndian.Uint64(tail),
+		typ:     frameType(tail[8] & (1<<frameTypeBits - 1)),
+		advance: tail[8] >> frameTypeBits,
+		kind:    Kind(tail[9]),
+		body:    b[frameHeaderLen : size-frameTrailerLen : size-frameTrailerLen],
 	}
-	if f.typ < frameRequest || f.typ > frameHeartbeat {
+	if f.typ < frameRequest || f.typ > framePosition {
 		return f, 0, false, errFrameType
 	}
 	return f, size, true, nil

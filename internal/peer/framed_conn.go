@@ -12,6 +12,7 @@ import (
 
 	"unkai/internal/base/account"
 	"unkai/internal/base/socket"
+	"unkai/internal/peer/positions"
 )
 
 // Liveness timeouts are counted in clock ticks, which do not advance while this process is paused.
@@ -82,6 +83,8 @@ type framedConn struct {
 
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
 	remoteVersion               uint8  // The other side's highest protocol version
+	// link is nil unless the two sides exchange positions. Sending needs mu.
+	link *positions.Link
 
 	// The other side can time out only after a ping. Pings are sent when a response is overdue and,
 	// rarely, when the connection is idle. Idle gateway connections, of which there may be thousands, get no periodic
@@ -118,6 +121,15 @@ func (fc *framedConn) recordHandshake(hc *establishedConn) {
 	fc.localCluster = hc.localHello.cluster
 	fc.remoteCluster = hc.remoteHello.cluster
 	fc.remoteVersion = hc.remoteHello.maxVersion
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	fc.link = hc.link
+	if fc.link != nil && fc.queuedBytes > 0 { // The position must precede the calls that were queued during the dial
+		queued := fc.sendBuf
+		fc.sendBuf = nil
+		fc.queuePosition(MsgControl, false /* isLarge */)
+		fc.sendBuf = append(fc.sendBuf, queued...)
+	}
 }
 
 // writerHasWork reports whether the writer must send frames or exit. fc.mu must be held.
@@ -131,6 +143,9 @@ func (fc *framedConn) isQueueFull(n int) bool {
 // queueFrame queues f. body is the result of prepareBody for f.body. Frames may be sent in any
 // order. fc.mu must be held.
 func (fc *framedConn) queueFrame(f frame, body preparedBody) {
+	if fc.link != nil {
+		f.advance = fc.queuePosition(f.kind, body.b != nil)
+	}
 	if body.b != nil {
 		fc.largeFrames = append(fc.largeFrames, body.finishFrame(f))
 	} else {
@@ -220,7 +235,13 @@ func (fc *framedConn) readFrames(onFrame func(frame) error, onDrained func() boo
 			if err != nil || !ok {
 				return onDrained(), err
 			}
-			if err := onFrame(f); err != nil {
+			if fc.link != nil {
+				err = fc.receivePosition(&f)
+			}
+			if err == nil {
+				err = onFrame(f)
+			}
+			if err != nil {
 				return false, err
 			}
 		}

@@ -10,6 +10,8 @@ import (
 
 	"unkai"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/history"
+	"unkai/internal/core/wire"
 )
 
 // Both sides start a connection with a hello. They keep the connection only if they share a protocol
@@ -42,7 +44,7 @@ func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewa
 // hello is the handshake message that each side sends first. Its layout is little-endian:
 //
 //	magic 4, length of the rest 2, minVersion 1, maxVersion 1, lane 1, status 1,
-//	cluster 8, self 8, want 8, bootID 8, and optionally the lineage and the address
+//	cluster 8, self 8, want 8, bootID 8, the lineage, the address and the history
 //
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
 // protocol from others on the same port.
@@ -61,6 +63,9 @@ type hello struct {
 	// address is the dialer's peer address. With helloDuplicateID, the listener sends that of the process
 	// that keeps the ID.
 	address string
+	// evidence holds the positions that the sender knows of the receiver.
+	evidence    []history.Position
+	expectation Expectation // Sent only by the dialer
 }
 
 const (
@@ -100,13 +105,13 @@ var (
 
 func (h *hello) appendTo(b []byte) []byte {
 	b = append(b, magic[:]...)
-	tail := h.lineage.appendTo(nil)
-	if h.address != "" && len(h.address) <= math.MaxUint8 {
-		if len(tail) == 0 { // The address follows the lineage, so send an empty one
-			tail = make([]byte, lineageHeaderLen)
-		}
-		tail = append(append(tail, byte(len(h.address))), h.address...)
+	address := h.address
+	if len(address) > math.MaxUint8 {
+		address = ""
 	}
+	tail := h.lineage.appendTo(nil)
+	tail = wire.AppendKey(tail, []byte(address))
+	tail = h.appendHistory(tail)
 	b = binary.LittleEndian.AppendUint16(b, uint16(helloBodyLen+len(tail)))
 	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), byte(h.status))
 	b = binary.LittleEndian.AppendUint64(b, h.cluster)
@@ -130,23 +135,18 @@ func readHello(r io.Reader) (h hello, err error) {
 		return h, fmt.Errorf("reading the handshake: %w", err)
 	}
 	lineage, rest := parseLineage(b[helloBodyLen:])
-	return hello{
+	in := wire.NewReader(rest)
+	h = hello{
 		minVersion: b[0], maxVersion: b[1], lane: lane(b[2]), status: helloStatus(b[3]),
 		cluster: binary.LittleEndian.Uint64(b[4:]),
 		self:    unkai.NodeID(binary.LittleEndian.Uint64(b[12:])),
 		want:    unkai.NodeID(binary.LittleEndian.Uint64(b[20:])),
 		bootID:  binary.LittleEndian.Uint64(b[28:]),
 		lineage: lineage,
-		address: parseAddress(rest),
-	}, nil
-}
-
-// parseAddress reads a length (1) and that many bytes. It returns "" if they are missing.
-func parseAddress(b []byte) string {
-	if len(b) == 0 || len(b) <= int(b[0]) {
-		return ""
+		address: humanize.ReplaceUnprintable(string(in.Key())),
 	}
-	return humanize.ReplaceUnprintable(string(b[1 : 1+int(b[0])]))
+	h.parseHistory(in.Rest())
+	return h, nil
 }
 
 func (t *Transport) newHello() hello {
@@ -225,22 +225,34 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 }
 
 // clientHandshake is the dialer's side of the handshake. Unless want is 0, the listener must have that ID.
-func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (local, remote hello, err error) {
-	local = t.newHello()
+func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (hc *establishedConn, err error) {
+	hc = &establishedConn{Conn: c, localHello: t.newHello()}
+	local, remote := &hc.localHello, &hc.remoteHello
 	local.lane, local.want = l, want
 	local.address = t.cfg.Address
-	if _, err = c.Write(local.appendTo(nil)); err != nil {
-		return local, remote, fmt.Errorf("sending the handshake: %w", err)
+	link := t.newLink(want, l)
+	if link != nil {
+		local.evidence = link.Shown()
 	}
-	if remote, err = readHello(c); err != nil {
-		return local, remote, err
+	if t.cfg.Expect != nil && want != 0 {
+		local.expectation = t.cfg.Expect(want)
+	}
+	if _, err = c.Write(local.appendTo(nil)); err != nil {
+		return hc, fmt.Errorf("sending the handshake: %w", err)
+	}
+	if *remote, err = readHello(c); err != nil {
+		return hc, err
 	}
 	status := remote.status
 	if status == helloOK {
-		status = checkHello(&local, &remote) // Both sides validate
+		status = checkHello(local, remote) // Both sides validate
 	}
 	if status == helloOK && want != 0 && remote.self != want {
 		status = helloWrongNode
 	}
-	return local, remote, handshakeError(status, &local, &remote)
+	if status == helloOK && link != nil && sharesHistory(local, remote) {
+		hc.link = link
+		return hc, link.Check(remote.evidence)
+	}
+	return hc, handshakeError(status, local, remote)
 }

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"unkai"
@@ -24,6 +25,7 @@ type Lineage struct {
 // Mismatch describes a listener that has rejected this process because of its cluster ID.
 type Mismatch struct {
 	Node    unkai.NodeID
+	Address string
 	Cluster uint64
 	Lineage
 	// IsMember means that the listener is a known node at its known address. Otherwise it may belong
@@ -35,7 +37,8 @@ func (t *Transport) reportMismatch(addr string, h *hello) {
 	if t.cfg.OnMismatch != nil {
 		r := (*t.peers.Load())[h.self]
 		t.cfg.OnMismatch(Mismatch{
-			Node: h.self, Cluster: h.cluster, Lineage: h.lineage, IsMember: r != nil && r.currentAddr() == addr,
+			Node: h.self, Address: addr, Cluster: h.cluster, Lineage: h.lineage,
+			IsMember: r != nil && r.currentAddr() == addr,
 		})
 	}
 }
@@ -50,19 +53,15 @@ func (l *Lineage) Admits(listener, dialer uint64) bool {
 }
 
 // maxFenced keeps a hello below maxHelloLen. It carries only the first maxFenced IDs of a longer list.
-const maxFenced = 64
+const maxFenced = 40
 
 const (
-	_ = uint64(maxHelloLen - helloBodyLen - (8 + 1 + 8*maxFenced))
+	_ = uint64(maxHelloLen - helloBodyLen - (8 + 1 + 8*maxFenced) - (1 + math.MaxUint8) - maxHistoryLen)
 	_ = uint64(maxFenced - disaster.MaxFenced)
 )
 
-// appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each). It omits an empty lineage,
-// for which hello.appendTo writes a header of zeros if another field follows.
+// appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each).
 func (l *Lineage) appendTo(b []byte) []byte {
-	if l.Alias == 0 && len(l.Fenced) == 0 {
-		return b
-	}
 	fenced := l.Fenced[:min(len(l.Fenced), maxFenced)]
 	b = append(binary.LittleEndian.AppendUint64(b, l.Alias), byte(len(fenced)))
 	for _, id := range fenced {

@@ -22,6 +22,10 @@ const (
 	// The backoff between dials of an unreachable node. A connection that outlasts the maximum resets it.
 	minRedialBackoff = 50 * time.Millisecond
 	maxRedialBackoff = time.Second
+	// maxRefusedBackoff applies to a node whose host refuses the connection, and so is up.
+	maxRefusedBackoff = 200 * time.Millisecond
+	// CallerDelay is the time after which the nodes that expect a member at a new listener's address have dialed it.
+	CallerDelay = 500 * time.Millisecond
 )
 
 // remote is the state for another node. It has a connection for small calls, which stays open
@@ -167,6 +171,10 @@ func (r *remote) maintainConn(o *outbound) {
 			continue
 		}
 		delay := backoff.Next()
+		if err := r.lastDialError.Load(); err != nil && errors.Is(*err, syscall.ECONNREFUSED) &&
+			!r.transport.cfg.Gateway {
+			delay = min(delay, maxRefusedBackoff)
+		}
 		timer := time.NewTimer(delay/2 + rand.N(delay/2))
 		select {
 		case <-r.ctx.Done():

@@ -20,6 +20,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
+	"unkai/internal/peer/positions"
 )
 
 // Config configures a Transport.
@@ -33,9 +34,15 @@ type Config struct {
 	ClusterID func() uint64
 	// Lineage, if set, returns the lineage to present to a dialer.
 	// A lineage lists other IDs of this cluster, whose ID changes in a disaster recovery.
-	Lineage func(dialer unkai.NodeID) Lineage
+	Lineage func(dialer unkai.NodeID, isGateway bool) Lineage
 	// OnMismatch, if set, is called when a dialed node has another cluster ID.
 	OnMismatch func(Mismatch)
+	// Expect, if set, describes this node's cluster to a node that it dials.
+	Expect func(listener unkai.NodeID) Expectation
+	// OnForeignDial, if set, is called when a dialer of another cluster expects a member at this address.
+	OnForeignDial func(ForeignDial)
+	// Positions, if set, returns the tracker for a new connection. With nil, the connection carries no positions.
+	Positions func() *positions.Tracker
 	// MinProtocolVersion, if set, raises the lowest accepted protocol version. When it rises,
 	// connections to nodes that lack that version are closed.
 	MinProtocolVersion func() uint8

@@ -50,7 +50,7 @@ func (l *locator) MemberAddrs() map[string]string {
 }
 
 // AnnounceAddress persists a new announcement of this node's address for heartbeats to spread. The
-// node must not hold stale data, because the new timestamp would hide that its data directory is an older copy.
+// node must not hold stale data, because the new timestamp would make it look recent in a recovery.
 func (l *locator) AnnounceAddress() error {
 	return l.book.AnnounceSelf(l.cfg.Address(), l.cfg.Clock.System())
 }
@@ -141,6 +141,7 @@ func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time
 		case time.Since(at) > nonMemberTTL:
 			delete(since, id)
 			l.book.Remove(id)
+			l.positions.Forget(id)
 		}
 	}
 }

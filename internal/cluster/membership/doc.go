@@ -6,8 +6,8 @@
 //   - A seed is a node at one of the --join addresses.
 //   - The address book holds each node's last announcement: its address and a timestamp. A node renews its
 //     announcement while it runs.
-//   - A data directory is stale if it is an older copy, such as a restored snapshot, and so lacks writes and Paxos
-//     promises. Only a peer can detect that: it knows a later announcement of the node than the directory does.
+//   - A data directory is stale if it is an old copy, such as a restored snapshot, and so lacks writes and Paxos
+//     promises. Package core/history defines the evidence, which each peer shows when it connects (old_copy.go).
 //   - A node that reaches no peer at a restart is in quarantine until one has confirmed that its directory is
 //     not stale.
 //   - Package peer defines boot IDs.
@@ -24,13 +24,14 @@
 //
 //  1. New loads the address book and registers the RPC handlers.
 //  2. EnterCluster checks with the peers whether the data directory is an older copy. If no peer
-//     responds, the node stays in quarantine until one does, unless it is the only member.
+//     responds, the node stays in quarantine until one does, unless it is alone (alone.go).
 //     A node without a topology skips the check. A node with a stale directory rejoins and drops its data.
 //  3. EnterCluster loads the stored topology. Without one, it joins through the --join addresses
 //     or creates a cluster, alone or together with the other seeds (--expect).
 //  4. A node that has lost data starts a new incarnation: in EnterCluster if its directory has
 //     no topology, and otherwise in Rejoin. It calls Refresh while it waits for other replicas.
-//  5. Run exchanges heartbeats, which carry status, addresses, epochs and clock readings.
+//  5. BeginRun checks the open store against the evidence, and adds this process to the node's history.
+//  6. Run exchanges heartbeats, which carry status, addresses, epochs and clock readings.
 //     A cluster of more than 16 nodes also uses gossip (core/gossip).
 //
 // # Invariants

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/history"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -45,6 +46,8 @@ type heartbeat struct {
 	OldGateways int             `json:"old_gateways,omitempty"`
 	Clock       clock.Reading   `json:"clock"`
 	Faults      api.StoreFaults `json:"faults"`
+	// Positions holds the last known position of each other node. A brief heartbeat and its response omit it.
+	Positions map[unkai.NodeID]history.Position `json:"positions,omitempty"`
 	// Unreachable lists the first members that a serving sender cannot reach.
 	Unreachable []unkai.NodeID `json:"unreachable,omitempty"`
 }
@@ -56,8 +59,7 @@ func (h *heartbeat) toReadiness() readiness {
 const (
 	// heartbeatInterval is the time between heartbeat rounds; see heartbeatDue.
 	heartbeatInterval = time.Second
-	// announceRounds is the number of heartbeat rounds between records that this node is alive. A
-	// copy of the data directory that is more recent than that may go undetected.
+	// announceRounds is the number of heartbeat rounds between records that this node is alive.
 	announceRounds = 10
 )
 
@@ -65,7 +67,7 @@ const (
 // normally contacts only a few peers, which heartbeat_schedule.go selects. A full heartbeat carries all known
 // addresses, and a brief one only the sender's.
 //
-// Heartbeats also reveal a stale data directory, and end a quarantine.
+// Heartbeats also pass on the positions of third nodes, and end a quarantine.
 type Heartbeater struct {
 	*env
 	live     *liveness
@@ -104,6 +106,9 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 			for _, addr := range hb.addrs.addressesToProbe() {
 				tryGo(slots, func() { _, _ = hb.callAddress(ctx, addr) }) // a later round retries
 			}
+		}
+		if len(others) == 0 && hb.IsQuarantined() {
+			tryGo(slots, func() { hb.leaveQuarantineIfAlone(ctx) })
 		}
 		hb.live.RefreshOwnStatus()
 		hb.updateClock()
@@ -167,15 +172,14 @@ func (hb *Heartbeater) probeDirectory() {
 	}
 }
 
-// recordAlive writes a new timestamp to the address book and a marker to the store, so that an
-// older copy of either can be detected.
+// recordAlive writes a new timestamp to the address book, a new generation to the store, and the history.
 func (hb *Heartbeater) recordAlive() error {
 	var err error
 	// During quarantine, peers must see the announcement from before this start.
 	if !hb.IsQuarantined() {
 		err = hb.addrs.AnnounceAddress()
 	}
-	return cmp.Or(err, hb.cfg.RecordAlive())
+	return cmp.Or(err, hb.cfg.RecordAlive(), hb.source.continueRun(), hb.positions.Save())
 }
 
 // RefreshOwnStatus copies Config.Report into this node's entry in the peer table.
@@ -273,6 +277,7 @@ func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat,
 	resp.Brief = false
 	if !h.Brief {
 		resp.OldGateways = hb.countOldGateways()
+		resp.Positions = hb.positions.ListLatest()
 	}
 	if h.Brief || h.AddressBook == nil {
 		resp.AddressBook = hb.addrs.book.Lookup(hb.cfg.Self.ID, from)
@@ -287,6 +292,7 @@ func (hb *Heartbeater) fullHeartbeat() *heartbeat {
 	h := hb.briefHeartbeat()
 	h.AddressBook, h.Brief = hb.addrs.book.All(), false
 	h.OldGateways = hb.countOldGateways()
+	h.Positions = hb.positions.ListLatest()
 	hb.addrs.removeNonMembers(h.AddressBook)
 	return h
 }
@@ -324,7 +330,7 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 func (hb *Heartbeater) AnnounceShutdown(ctx context.Context) {
 	hb.stopping.Store(true)
 	if !hb.IsQuarantined() && !hb.addrs.book.IsStaleCopy() {
-		hb.addrs.announceSelf() // any copy from before the shutdown is now detectably older
+		hb.addrs.announceSelf() // a recovery can then tell a copy from before the shutdown
 	}
 	others := hb.live.selectLivePeers(hb.source.Topology().NodeIDs())
 	h := hb.briefHeartbeat()
@@ -336,6 +342,11 @@ func (hb *Heartbeater) AnnounceShutdown(ctx context.Context) {
 
 // applyHeartbeat processes a peer's heartbeat, which may be a request or a response.
 func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
+	if len(h.Positions) > 0 && hb.source.KnownTopology() != nil {
+		if hb.positions.Relay(hb.cfg.Self.ID, h.Positions) != nil {
+			return nil // This node is an old copy, and is stopping
+		}
+	}
 	hb.live.recordHeartbeatStatus(from, h)
 	hb.admitter.rejoins.cancelSuperseded(from, h.BootID)
 	if top := hb.source.Topology(); top != nil {
@@ -349,7 +360,7 @@ func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
 			}
 		}
 	}
-	return hb.addrs.book.Merge(h.AddressBook)
+	return hb.addrs.mergeAddresses(h.AddressBook)
 }
 
 // countOldGateways counts at each call, because FinishUpgrade must see a gateway that has just connected.

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
+	"unkai/internal/peer/positions"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
 )
@@ -73,10 +74,9 @@ type Config struct {
 	OnTopologyChange func(*topology.Topology)
 	// OnPhase receives a description of what the node is waiting for during startup.
 	OnPhase func(string)
-	// OnFailure is called when the node must stop, because it was removed or its directory is
-	// stale.
+	// OnFailure is called when the node must stop, for example because it was removed.
 	OnFailure func(error)
-	// OnStale is called instead if a quarantined node learns that its directory is stale. It may then start again.
+	// OnStale is called when a node learns after its start that it is an old copy. It must then start again.
 	OnStale func()
 	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
 	Clock *clock.Clock
@@ -94,8 +94,9 @@ type Report struct {
 
 // env is what all parts of a Membership share.
 type env struct {
-	cfg     Config
-	network quarantine
+	cfg       Config
+	network   quarantine
+	positions positions.Tracker
 
 	lag          topologyLag
 	failedWrites failedWrites
@@ -184,7 +185,11 @@ func New(cfg Config) (*Membership, error) {
 	// Peers may send requests as soon as the network starts, so load the cluster ID and addresses
 	// now.
 	m.loadStoredTopology()
-	var err error
+	m.paxosFile = paxosFile{file: cfg.Dir.PaxosFile(), positions: &m.positions, log: cfg.Log}
+	err := m.loadHistory()
+	if err != nil {
+		return nil, err
+	}
 	isLoaded := false // ConnectPeers dials the stored addresses later
 	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id unkai.NodeID, addr string) {
 		if isLoaded && id != cfg.Self.ID {

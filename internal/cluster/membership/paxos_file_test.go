@@ -1,11 +1,15 @@
 package membership
 
 import (
+	"encoding/json"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
 
+	"unkai/internal/core/paxos"
+	"unkai/internal/peer/positions"
 	"unkai/internal/store/datadir"
 )
 
@@ -25,14 +29,20 @@ func TestVotesSurviveLossOfTheirFile(t *testing.T) {
 		"torn mirror":                   {func(f datadir.File) error { return os.Truncate(string(f.Mirror()), 9) }, accepted},
 		"reset by a recovery":           {datadir.File.Remove, ""},
 	} {
-		f := paxosFile{datadir.File(filepath.Join(t.TempDir(), "decree")), slog.New(slog.DiscardHandler)}
+		f := paxosFile{
+			file: datadir.File(filepath.Join(t.TempDir(), "decree")), positions: new(positions.Tracker),
+			log: slog.New(slog.DiscardHandler),
+		}
 		if err := f.Save([]byte(accepted)); err != nil {
 			t.Fatal(err)
 		}
 		if err := tc.change(f.file); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := f.Load(); string(got) != tc.want {
+		var state, want paxos.State
+		got, err := f.Load()
+		_, _ = json.Unmarshal(got, &state), json.Unmarshal([]byte(tc.want), &want) // Either may be empty
+		if !reflect.DeepEqual(state, want) {
 			t.Errorf("%s: got %s (%v), want %s", name, got, err, tc.want)
 		}
 	}

@@ -21,7 +21,7 @@ var ErrQuarantined = errors.New("this node is checking with other nodes whether 
 // not vote, propose, commit changes alone or serve clients until a peer has responded.
 type quarantine struct {
 	peer.Network
-	active atomic.Bool
+	state atomic.Int32
 	// missedEpoch is the epoch that a peer reported while this node was starting or quarantined. The node
 	// serves no clients before it has that topology, because it could serve flushed keys alone.
 	missedEpoch  atomic.Uint32
@@ -29,8 +29,17 @@ type quarantine struct {
 	servingSince atomic.Pointer[time.Time] // see HasJustStarted
 }
 
+// The values of quarantine.state.
+const (
+	quarantineOff   = iota
+	quarantineOn    // Ends when a peer has responded
+	quarantineFinal // The node must not use its state, and is about to stop
+)
+
+func (q *quarantine) isActive() bool { return q.state.Load() != quarantineOff }
+
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
-	if c.Kind != peer.MsgControl && q.active.Load() {
+	if c.Kind != peer.MsgControl && q.isActive() {
 		c.Reply, c.Err = c.Reply[:0], peer.ErrUnreachable
 		c.Done.CallDone(c)
 		return
@@ -38,10 +47,10 @@ func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
 	q.Network.Call(to, c)
 }
 
-func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.active.Load() && q.Network.IsAlive(id) }
+func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.isActive() && q.Network.IsAlive(id) }
 
 func (q *quarantine) BootID(id unkai.NodeID) uint64 {
-	if q.active.Load() {
+	if q.isActive() {
 		return 0
 	}
 	return q.Network.BootID(id)
@@ -62,7 +71,7 @@ type quarantineHandler struct {
 }
 
 func (h *quarantineHandler) Serve(r *peer.Request) {
-	if h.q.active.Load() {
+	if h.q.isActive() {
 		r.RejectError(ErrQuarantined)
 		return
 	}
@@ -87,7 +96,7 @@ func canConfirmDirectory(known *topology.Topology, sender unkai.NodeID, h *heart
 
 // IsQuarantined reports whether this node is waiting for a peer to confirm that its data directory
 // is current.
-func (e *env) IsQuarantined() bool { return e.network.active.Load() }
+func (e *env) IsQuarantined() bool { return e.network.isActive() }
 
 // MayServe reports whether this node has left the quarantine and follows the topology.
 func (s *topologySource) MayServe() bool { return s.hasCaughtUp() && !s.IsBehind() }
@@ -147,16 +156,19 @@ func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
 // no peer.
 func (hb *Heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
-	if !hb.network.active.Load() {
+	if hb.network.state.Load() != quarantineOn {
 		return
 	}
-	// Persist this node's address with a new timestamp, by which peers detect older copies of the directory.
-	// Doing so before the confirmation would hide that this directory is such a copy.
+	// A new timestamp before the confirmation would make an old copy look recent in a recovery.
 	if !hb.addrs.announceSelf() {
 		return
 	}
+	if err := hb.addrs.recordSeeds(); err != nil {
+		hb.cfg.Log.Warn("failed to leave the quarantine; retrying", "err", err, "hint", diskHint)
+		return
+	}
 	hb.markStarted()
-	if hb.network.active.Swap(false) {
+	if hb.network.state.CompareAndSwap(quarantineOn, quarantineOff) {
 		hb.cfg.OnPeerChange()
 		hb.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", confirmedBy.String())
 	}

@@ -18,6 +18,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/peer/positions"
 	"unkai/internal/store/datadir"
 )
 
@@ -50,6 +51,9 @@ type Starter struct {
 // EnterCluster makes this node a member of its previous cluster, a cluster that it joins, or a new
 // one. It returns once the topology includes this node, or the directory is known to be stale.
 func (st *Starter) EnterCluster(ctx context.Context) error {
+	if err := st.source.checkNotExpected(); err != nil {
+		return err
+	}
 	if err := st.checkDirectory(ctx); err != nil {
 		return err
 	}
@@ -60,7 +64,7 @@ func (st *Starter) EnterCluster(ctx context.Context) error {
 // peers and fetches the newest topology. It fails if the node must stop.
 func (st *Starter) Refresh(ctx context.Context) error {
 	if st.checkWithPeers(ctx) && st.IsQuarantined() {
-		if st.addrs.book.IsStaleCopy() {
+		if st.addrs.hasOldTimestamp() {
 			st.cfg.OnStale()
 			return datadir.ErrStaleCopy
 		}
@@ -102,33 +106,39 @@ func (st *Starter) fetchNewestTopology(ctx context.Context) {
 // drop the store's contents and then call AnnounceAddress.
 func (st *Starter) IsStale() bool { return st.stale }
 
-// checkDirectory uses the peers' address books to detect a stale data directory. It starts the
-// quarantine if no peer responds. A node without a topology skips the check.
+// checkDirectory lets the peers show their evidence about this node. It starts the quarantine if no peer
+// responds. A node without a topology skips the check.
 func (st *Starter) checkDirectory(ctx context.Context) error {
 	if _, err := os.Stat(string(st.cfg.Dir.TopologyFile())); err != nil {
-		return st.addrs.AnnounceAddress()
+		return errors.Join(st.addrs.recordSeeds(), st.addrs.AnnounceAddress())
 	}
 	st.cfg.OnPhase("checking with other nodes whether the data directory is current")
 	others := len(st.addrs.knownPeers()) + len(st.cfg.Join)
-	if others > 0 && !st.checkWithPeers(ctx) {
-		st.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
-			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
-				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
-		st.network.active.Store(true) // starts the quarantine; st.network is a wrapper of type quarantine
-		st.cfg.OnPeerChange()
-		// A new announcement would hide that the directory is stale, so the node keeps its old one.
-		st.addrs.book.KeepSelfEntry()
-		return nil
+	isConfirmed := others == 0 || st.checkWithPeers(ctx)
+	st.stale = st.addrs.hasOldTimestamp() || st.positions.Watch(st.onOldCopy)
+	switch {
+	case st.stale:
+		return st.positions.Save() // the node announces its address after it has dropped its data
+	case isConfirmed:
+		return errors.Join(st.addrs.recordSeeds(), st.addrs.AnnounceAddress())
 	}
-	st.stale = st.addrs.book.IsStaleCopy()
-	if st.stale {
-		return nil // the node announces its address after it has dropped its data
+	hint := "start another node; if all addresses have changed, pass a new one with --join; " +
+		"if the other nodes will never return, run 'unkai recover --lost NODE,…'"
+	if seeds := st.addrs.ListNewSeeds(); len(seeds) > 0 {
+		hint = "start the nodes at " + formatList(seeds) + "; if this node is the only member, remove them from --join"
 	}
-	return st.addrs.AnnounceAddress()
+	st.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
+		"hint", hint)
+	st.network.state.CompareAndSwap(quarantineOff, quarantineOn)
+	st.cfg.OnPeerChange()
+	// A new announcement would make an old copy look recent, so the node keeps its old one.
+	st.addrs.book.KeepSelfEntry()
+	return nil
 }
 
 // onStaleDirectory stops this node because a peer knows a later state of it. A quarantined node then
 // starts again.
+// COMPAT(0.8.0): See hasHistory.
 func (hb *Heartbeater) onStaleDirectory(err error) {
 	if hb.IsQuarantined() {
 		hb.cfg.OnStale()
@@ -222,7 +232,8 @@ func (st *Starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error 
 		anyUnfetched := slices.ContainsFunc(top.Nodes, func(n topology.Node) bool {
 			return n.ID != st.cfg.Self.ID && !slices.Contains(fetchedFrom, n.ID)
 		})
-		if slices.Equal(top.Managers, []unkai.NodeID{st.cfg.Self.ID}) && !anyUnfetched {
+		lacksMembers := len(top.Nodes) == 1 && st.positions.IsOldCopy() // The evidence has come from another node
+		if slices.Equal(top.Managers, []unkai.NodeID{st.cfg.Self.ID}) && !anyUnfetched && !lacksMembers {
 			// This node is the only manager, and has fetched its past decisions from every other
 			// node.
 			st.source.manager.Store(mgr)
@@ -271,7 +282,7 @@ func (st *Starter) Rejoin(ctx context.Context) error {
 	if err := st.rejoinStale(ctx, st.source.opened.Load()); err != nil {
 		return err
 	}
-	return st.activateManager(st.source.opened.Load())
+	return st.activateManager(ctx, st.source.opened.Load())
 }
 
 // rejoinCurrent implements Rejoin for a node whose manager may vote.
@@ -346,6 +357,7 @@ func (st *Starter) openManager(ctx context.Context) error {
 			}
 			initial = func() (topology.Topology, error) { return *top, nil }
 		}
+		initial = st.withEmptyHistory(initial)
 	}
 	if err := restoreTopologyFile(file, st.source.stored, st.cfg.Log); err != nil {
 		return err
@@ -353,7 +365,7 @@ func (st *Starter) openManager(ctx context.Context) error {
 	mgr, err := manager.Open(manager.Config{
 		Self:              st.cfg.Self.ID,
 		TopologyFile:      managerFile{file},
-		PaxosFile:         paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log},
+		PaxosFile:         &st.source.paxosFile,
 		Call:              newManagerCall(&st.network),
 		Now:               st.cfg.Clock.Now,
 		Earliest:          st.cfg.Clock.Earliest,
@@ -374,11 +386,11 @@ func (st *Starter) openManager(ctx context.Context) error {
 		return err
 	}
 	st.fetchNewestTopology(ctx)
-	return st.activateManager(mgr)
+	return st.activateManager(ctx, mgr)
 }
 
 // activateManager lets the manager vote and serve requests.
-func (st *Starter) activateManager(mgr *manager.Manager) error {
+func (st *Starter) activateManager(ctx context.Context, mgr *manager.Manager) error {
 	st.source.manager.Store(mgr)
 	top := mgr.Topology()
 	if _, ok := top.Node(st.cfg.Self.ID); !ok {
@@ -388,9 +400,7 @@ func (st *Starter) activateManager(mgr *manager.Manager) error {
 	st.source.drained.recordTopology(&top.Placement, st.cfg.Self.ID)
 	st.gossiper.updateConnections(top)
 	st.heartbeats.updateClock() // passes the members to the clock
-	if len(top.Nodes) == 1 {    // all other nodes in the address book have been removed
-		st.heartbeats.leaveQuarantine(st.cfg.Self.ID)
-	}
+	st.heartbeats.leaveQuarantineIfAlone(ctx)
 	return st.source.raiseDirectoryFormat(&top.View)
 }
 
@@ -407,6 +417,9 @@ func (st *Starter) onTopologyChange() {
 		st.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases",
 			"err", err,
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
+	}
+	if err := st.source.continueRun(); err != nil && !errors.Is(err, positions.ErrOldCopy) {
+		st.ReportFailedWrite(taskDataDirectory, err, st.heartbeats.recordAlive)
 	}
 	st.gossiper.stepNow.Notify()
 	st.cfg.OnTopologyChange(top)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,11 +28,14 @@ type topologySource struct {
 	*env
 	live *liveness
 
-	manager   atomic.Pointer[manager.Manager] // nil while the node must not vote
-	opened    atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
-	stored    *topology.Topology              // see loadStoredTopology
-	newerPeer chan unkai.NodeID               // a node that knows a newer topology
-	drained   drainTracker                    // distinguishes the end of a detach from other removals
+	manager    atomic.Pointer[manager.Manager] // nil while the node must not vote
+	opened     atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
+	stored     *topology.Topology              // see loadStoredTopology
+	newerPeer  chan unkai.NodeID               // a node that knows a newer topology
+	paxosFile  paxosFile
+	run        runStarter
+	onExpected sync.Once    // see OnForeignDial
+	drained    drainTracker // distinguishes the end of a detach from other removals
 }
 
 // Topology returns the newest topology that this node knows, or nil if there is none yet. It also returns nil
@@ -203,10 +207,15 @@ func (s *topologySource) KnownTopology() *topology.Topology {
 	return s.stored
 }
 
-// Close closes the manager.
+// Close closes the manager, and saves the evidence about the other nodes.
 func (s *topologySource) Close() error {
 	if mgr := s.opened.Load(); mgr != nil {
-		return mgr.Close()
+		err := mgr.Close()
+		if saveErr := s.positions.Save(); saveErr != nil { // The store's notes have the evidence that it relies on
+			s.cfg.Log.Warn("failed to record the last known positions of the other nodes", "err", saveErr, "hint",
+				diskHint)
+		}
+		return err
 	}
 	return nil
 }

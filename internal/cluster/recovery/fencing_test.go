@@ -30,7 +30,8 @@ func checkFenced(t *testing.T, top *topology.Topology, old, current *disaster.Re
 	t.Helper()
 	survivor := newNode(t, 1, finishRequest(t, top, current), state{})
 	lost := newNode(t, 3, finishRequest(t, top, old), state{})
-	lost.OnMismatch(peer.Mismatch{Node: 1, Cluster: survivor.HandshakeID(), Lineage: survivor.Lineage(3), IsMember: true})
+	lost.OnMismatch(peer.Mismatch{Node: 1, Cluster: survivor.HandshakeID(), Lineage: survivor.Lineage(3, false),
+		IsMember: true})
 	if got := lost.interruptions(); got != isFenced {
 		t.Errorf("the lost node's interruptions are %q, want %q", got, isFenced)
 	}

@@ -131,6 +131,7 @@ type testMembers struct {
 func (m *testMembers) StoreFaults() api.ClusterFaults              { return m.faults }
 func (m *testMembers) KnownTopology() *topology.Topology           { return m.top }
 func (m *testMembers) Addresses() map[unkai.NodeID]datadir.Address { return maps.Clone(m.book) }
+func (m *testMembers) ListNewSeeds() []string                      { return nil }
 func (m *testMembers) IsQuarantined() bool                         { return m.isQuarantined }
 func (m *testMembers) HasHeardFrom(id unkai.NodeID) bool           { return id != m.unheard }
 

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
+
+	"unkai"
 
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
@@ -48,6 +51,9 @@ type state struct {
 	// --restored. Unless the node is restoring, it reports this value for the next request (survey.go).
 	WasUnchanged bool `json:"was_unchanged,omitempty"`
 
+	// KnownNodes lists the members that the finished recoveries have known of, latest first. They fence no other node.
+	KnownNodes []unkai.NodeID `json:"known_nodes,omitempty"`
+
 	// Fenced means that the cluster was recovered without this node.
 	Fenced bool `json:"fenced,omitempty"`
 }
@@ -55,8 +61,9 @@ type state struct {
 // outcome is what a survivor installs.
 type outcome struct {
 	Request  *disaster.Request `json:"request"`
-	Topology []byte            `json:"topology"` // disaster.Plan.Next, encoded
-	Counter  uint64            `json:"counter"`  // The ballot counter above which all survivors continue
+	Topology []byte            `json:"topology"`          // disaster.Plan.Next, encoded
+	Counter  uint64            `json:"counter"`           // The ballot counter above which all survivors continue
+	Members  []unkai.NodeID    `json:"members,omitempty"` // Of the topology that the recovery has replaced
 }
 
 // hasMerged reports whether this node has merged its buckets for the current request.
@@ -88,9 +95,23 @@ func OpenJournal(dir *datadir.Directory) (j *Journal, installed bool, err error)
 		return nil, false, fmt.Errorf("finish a recovery: %w", err)
 	}
 	return j, true, j.update(func(s *state) bool {
-		*s = state{WasUnchanged: s.Outcome.Request.Unchanged}
+		*s = state{WasUnchanged: s.Outcome.Request.Unchanged, KnownNodes: s.listKnownNodes()}
 		return true
 	})
+}
+
+// maxKnownNodes limits state.KnownNodes.
+const maxKnownNodes = 4096
+
+// listKnownNodes returns the KnownNodes that follow s.Outcome.
+func (s *state) listKnownNodes() []unkai.NodeID {
+	known := slices.Clone(s.Outcome.Members)
+	for _, id := range s.KnownNodes {
+		if len(known) < maxKnownNodes && !slices.Contains(known, id) {
+			known = append(known, id)
+		}
+	}
+	return known
 }
 
 // install rewrites the directory's files. It can be repeated after a crash.
@@ -100,6 +121,7 @@ func (o *outcome) install(dir *datadir.Directory) error {
 		dir.BallotFile().Reserve(o.Counter),
 		dir.ResetAddressBook(o.Request.Survivors, o.Request.StartedAt),
 		dir.PaxosFile().Remove(),   // The acceptor state for the old topology's successor
+		dir.SeedsFile().Remove(),   // The lost nodes need not respond
 		dir.IndexesFile().Remove(), // Merged records were not indexed
 		dir.TopologyFile().Save(o.Topology),
 	)

@@ -55,6 +55,8 @@ type Members interface {
 	KnownTopology() *topology.Topology
 	Addresses() map[unkai.NodeID]datadir.Address
 	IsQuarantined() bool
+	// ListNewSeeds returns the --join addresses that suggest other members to a cluster's only member.
+	ListNewSeeds() []string
 	HasHeardFrom(unkai.NodeID) bool
 }
 
@@ -80,7 +82,7 @@ var (
 
 // Participant is one node's part in recoveries. It is safe for concurrent use.
 //
-// It accepts requests and reacts to handshakes. run.go has the steps of a recovery.
+// It accepts requests. run.go has the steps of a recovery, and fence.go the reactions to handshakes.
 //
 // The journal persists this node's progress across restarts. It gets an outcome, which holds the new topology,
 // once this node has merged its records. The outcome is committed once all survivors have merged theirs.
@@ -137,49 +139,6 @@ func (p *Participant) HandshakeID() uint64 {
 		return top.RestoreID()
 	default:
 		return top.HandshakeID()
-	}
-}
-
-// Lineage implements peer.Config.Lineage.
-// The lineage lists the handshake IDs that recoveries have replaced, from which a dialer learns that it is
-// fenced. A member whose snapshot started too late for a restore is awaited, and may connect with the
-// restore's ID.
-func (p *Participant) Lineage(dialer unkai.NodeID) (l peer.Lineage) {
-	top := p.cfg.Members.KnownTopology()
-	if top == nil || p.isRestoring {
-		return l
-	}
-	l.Fenced = top.Recovery.Fenced
-	if top.IsAwaited(dialer) {
-		l.Alias = top.RestoreID()
-	}
-	return l
-}
-
-// OnMismatch implements peer.Config.OnMismatch, which is called when a dialed node has another cluster ID.
-// Only a member at its known address can fence this node, so a copy of the cluster cannot stop the original.
-func (p *Participant) OnMismatch(m peer.Mismatch) {
-	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
-	isCopy := p.isRestoring && p.cfg.Members.Addresses()[p.cfg.Self].Peer != p.cfg.Address()
-	switch {
-	case top == nil || p.isInterrupted.Load():
-	case s.Request != nil && !s.Request.Includes(m.Node): // During a recovery, only survivors matter.
-	case s.Outcome != nil && m.Cluster == s.Outcome.Request.ID: // Another survivor has committed.
-		p.interruptAfter(p.commitOutcome(s.Outcome), ErrRestart)
-	case !m.IsMember || isCopy:
-	case p.isRestoring && s.Request == nil && m.Cluster == top.HandshakeID():
-		p.cfg.Log.Warn("ignoring --restored: other nodes of this cluster are running without it",
-			"hint", "remove the setting; to restore the whole cluster, stop all of its nodes first")
-		p.interruptAfter(nil, ErrRestart)
-	case !m.Fences(top.HandshakeID()):
-	case m.Alias != 0 && s.Request == nil: // The restored cluster awaits this node's snapshot.
-		p.interruptAfter(nil, ErrRestartRestored)
-	default:
-		err := p.cfg.Journal.update(func(s *state) bool {
-			*s = state{Condition: s.Condition, Corrupt: s.Corrupt, Fenced: true}
-			return true
-		})
-		p.interruptAfter(err, ErrFenced)
 	}
 }
 

@@ -55,8 +55,9 @@ func TestRestoringNodeStaysApartFromCluster(t *testing.T) {
 		if n.HandshakeID() != wantID {
 			t.Errorf("%s: the handshake ID is %d, want %d", name, n.HandshakeID(), wantID)
 		}
-		if !reflect.DeepEqual(n.Lineage(2), member) || !reflect.DeepEqual(n.Lineage(3), awaited) {
-			t.Errorf("%s: the lineage is %+v, and %+v for an awaited node", name, n.Lineage(2), n.Lineage(3))
+		if !reflect.DeepEqual(n.Lineage(2, false), member) || !reflect.DeepEqual(n.Lineage(3, false), awaited) {
+			t.Errorf("%s: the lineage is %+v, and %+v for an awaited node", name, n.Lineage(2, false),
+				n.Lineage(3, false))
 		}
 	}
 }

@@ -150,7 +150,9 @@ func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
 		return err
 	}
 	return p.cfg.Journal.advance(req, func(s *state) {
-		s.Outcome = &outcome{Request: req, Topology: plan.Next.Encode(), Counter: plan.Counter}
+		s.Outcome = &outcome{
+			Request: req, Topology: plan.Next.Encode(), Counter: plan.Counter, Members: plan.Base.NodeIDs(),
+		}
 	})
 }
 

@@ -9,10 +9,12 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/paxos"
+	"unkai/internal/peer"
 )
 
 const (
@@ -64,9 +66,22 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id unkai.NodeID) bool {
 		return s.reports[id] != nil
 	}))
-	switch {
+	silentSeeds := slices.DeleteFunc(p.cfg.Members.ListNewSeeds(), func(name string) bool {
+		err := s.dialed[name].err
+		return err == nil || errors.Is(err, peer.ErrOtherCluster)
+	})
+	switch fenced := s.find(func(r *report) bool { return r.IsFenced }); {
 	case s.latestRequest() != nil:
 		return errors.New("waiting for a running recovery")
+	case fenced != 0:
+		step := api.NewRecoverStep(absent, nil)
+		step.Text = "remove --restored, and start the recovered nodes; only if those are lost too, run the command"
+		return blockedError{fmt.Errorf("node %v is fenced, because 'unkai recover' continued without it", fenced), step}
+	case len(silentSeeds) > 0:
+		return blockedError{
+			fmt.Errorf("the snapshot has only one node, but --join also lists %s", humanize.ShortList(silentSeeds)),
+			&api.NextStep{Text: "start the nodes at those addresses; if they are gone, remove them from --join"},
+		}
 	case len(s.reports) == len(s.top.Nodes): // All members are present.
 	case managers >= paxos.Majority(len(s.top.Managers)) && waited >= gatherDelay: // Continue without the others.
 	default:

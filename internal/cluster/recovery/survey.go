@@ -56,6 +56,7 @@ type report struct {
 	Restoring   bool               `json:"restoring,omitempty"`
 	Quarantined bool               `json:"quarantined,omitempty"`
 	IsMemory    bool               `json:"memory,omitempty"`
+	IsFenced    bool               `json:"fenced,omitempty"`
 
 	Starting  bool `json:"starting,omitempty"` // The preview may omit damage
 	CanCancel bool `json:"can_cancel,omitempty"`
@@ -127,6 +128,7 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 		Restoring:   p.isRestoring,
 		Quarantined: p.cfg.Members.IsQuarantined(),
 		IsMemory:    status.IsMemory,
+		IsFenced:    p.cfg.Journal.IsFenced(),
 		Book:        p.cfg.Members.Addresses(),
 		Contacts:    p.contacts.list(),
 

@@ -24,6 +24,7 @@ const (
 	UnreadableTermLevel = 10 // Indexes list the values that they cannot read, and queries report them
 	FlushPartsLevel     = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
 	CounterLanesLevel   = 10 // Always-writable counters are observed-reset counters (causal.Counter)
+	HistoryLevel        = 10 // Nodes keep histories, which reveal old copies (core/history)
 	StaleCopyLevel      = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 	OrderLevel          = 10 // The writes of a connection become visible in order (package hold)
 )

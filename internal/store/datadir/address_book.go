@@ -14,9 +14,10 @@ import (
 // AddressBook holds the last known address of each node. It is persisted, so that the nodes find
 // each other after the whole cluster has been stopped.
 //
-// The book also detects an old copy of the data directory. A node announces its address with a new
-// timestamp every few seconds, and its peers remember the latest one. If a peer knows a later
-// timestamp than the node itself, the node's directory is stale.
+// A node announces its address with a new timestamp every few seconds. A recovery uses those timestamps to tell
+// which of two snapshots is later.
+//
+// COMPAT(0.8.0): Below topology.HistoryLevel, a directory is stale if a peer knows a later timestamp of its node.
 type AddressBook struct {
 	file      File
 	self      unkai.NodeID

@@ -2,7 +2,7 @@
 // book, and the small checksummed files in which other components persist their state.
 //
 // [Directory] lists the files, and [File] replaces one atomically. [reserveFile] keeps the space for that on a full
-// disk. Several parts reveal an older copy of the data: the announcements in the [AddressBook], the [GenerationFile], a
+// disk. Several parts reveal an older copy of the data: the history (core/history), the [GenerationFile], a
 // file's mirror (mirror.go) and the directory's stamp (stamp.go). [BallotFile] holds the ballot reservation. [Stopped]
 // reads the directory of a stopped node.
 //
@@ -34,6 +34,9 @@ import (
 //	beginning  the Paxos acceptor state for the first topology, during bootstrap
 //	ballots    the highest reserved ballot counter
 //	book       the last known addresses of the nodes
+//	history    this node's runs, and the last known positions of the other nodes
+//	seeds      the --join addresses with which the node has last served
+//	expected   evidence that this node's address belongs to another cluster's member
 //	indexes    the indexes that have been built
 //	mark       the store's last generation number
 //	synced     the store's last acknowledged commit; synced-hints is that of the hints
@@ -77,6 +80,9 @@ const (
 	bootstrapFile   = "beginning"
 	ballotsFile     = "ballots"
 	bookFile        = "book"
+	historyFile     = "history"
+	seedsFile       = "seeds"
+	expectedFile    = "expected"
 	indexesFile     = "indexes"
 	generationFile  = "mark"
 	syncedFile      = "synced"
@@ -280,6 +286,15 @@ func (d *Directory) BootstrapFile() File { return d.file(bootstrapFile) }
 
 // BallotFile returns the file that holds the ballot reservation.
 func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file(ballotsFile)} }
+
+// HistoryFile returns the file that holds this node's history and its evidence about other nodes.
+func (d *Directory) HistoryFile() File { return d.file(historyFile) }
+
+// SeedsFile returns the file that lists the --join addresses with which the node has last served.
+func (d *Directory) SeedsFile() File { return d.file(seedsFile) }
+
+// ExpectedFile returns the file that records that another cluster expects a member at this node's address.
+func (d *Directory) ExpectedFile() File { return d.file(expectedFile) }
 
 // IndexesFile returns the file that lists the built indexes.
 func (d *Directory) IndexesFile() File { return d.file(indexesFile) }

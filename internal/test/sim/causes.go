@@ -102,6 +102,11 @@ func (sim *Simulation) observeHost(h *host) {
 	if slices.ContainsFunc(sim.hosts, func(o *host) bool { return sim.cut[h.number][o.number] || sim.cut[o.number][h.number] }) {
 		h.markDisturbed(now)
 	}
+	if sim.cutOff != nil && sim.cutOff == h.endpoint { // As in a partition, both sides are disturbed
+		for _, o := range sim.hosts {
+			o.markDisturbed(now)
+		}
+	}
 	n, _ := h.runningNode()
 	isDown := n == nil || !n.IsReady()
 	if isDown {

@@ -138,7 +138,9 @@ func (sim *Simulation) newestTopology() (top *topology.Topology) {
 // hasRecovered reports whether every lost replica has been restored. Only then may another be lost:
 // an acknowledged write may be on only W replicas.
 func (sim *Simulation) hasRecovered() bool {
-	if sim.replicaLost && sim.describeUnsettled() == "" && sim.newestTopology().CountUnderReplicated() == 0 {
+	awaitsDetection := sim.resumed != nil && !sim.resumed.dead
+	if sim.replicaLost && !awaitsDetection && sim.describeUnsettled() == "" &&
+		sim.newestTopology().CountUnderReplicated() == 0 {
 		sim.replicaLost = false
 	}
 	return !sim.replicaLost

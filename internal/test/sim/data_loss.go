@@ -39,14 +39,13 @@ func (sim *Simulation) backUpHost(h *host) {
 	h.backup = c
 }
 
-// restoreOldBackup restarts a host from an old backup, and reports whether it could. The node must
+// restoreOldBackup restarts a host from a backup of any age, and reports whether it could. The node must
 // detect the rollback, provided that its peers have seen it since and are reachable.
 func (sim *Simulation) restoreOldBackup() bool {
-	const minAge = 15 * time.Second
 	i := slices.IndexFunc(sim.hosts, func(h *host) bool {
-		return h.endpoint != nil && h.backup.id == h.endpoint.id && time.Since(h.backup.at) >= minAge
+		return h.endpoint != nil && h.backup.id == h.endpoint.id
 	})
-	if i < 0 || slices.ContainsFunc(sim.hosts, (*host).isStalled) || !sim.canLoseHost() {
+	if i < 0 || slices.ContainsFunc(sim.hosts, (*host).isStalled) || sim.cutOff != nil || !sim.canLoseHost() {
 		return false
 	}
 	h := sim.hosts[i]
@@ -65,7 +64,7 @@ func (sim *Simulation) restoreOldBackup() bool {
 // tryWipeHost wipes h if the cluster can tolerate the loss, and reports whether it did.
 func (sim *Simulation) tryWipeHost(h *host) bool {
 	stalled := slices.ContainsFunc(sim.hosts, (*host).isStalled)
-	if h.endpoint == nil || sim.cfg.Memory || stalled || !sim.canLoseHost() {
+	if h.endpoint == nil || sim.cfg.Memory || stalled || sim.cutOff != nil || !sim.canLoseHost() {
 		return false
 	}
 	sim.replicaLost = true

@@ -18,6 +18,8 @@ type Disk struct {
 	terms      termSet
 	due        dueState
 	checkpoint []byte // Set only between a graceful shutdown and the next start
+	commit     uint64 // The number of fsyncs
+	notes      map[byte][]byte
 	// FakeSync makes the engine acknowledge writes that are not durable. It tests the simulation
 	// itself.
 	FakeSync bool
@@ -81,6 +83,9 @@ type Engine struct {
 	onBulkWrite       func()        // Called for each WriteNew that writes a record
 	onBulkInterrupted func()        // Called when a crash interrupts a WriteNew
 	openDelay         time.Duration // How long TakeCheckpoint takes
+	openedAt          uint64        // Disk.commit in Open
+	openedNotes       [][]byte
+	observer          store.CommitObserver
 	indexer           *store.Indexer
 	versions          *store.TermVersions
 }
@@ -106,6 +111,7 @@ func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine 
 		e.notify = func(_ []byte, done func()) { done() }
 	}
 	e.applied = *d.clone()
+	e.openedAt, e.openedNotes = d.commit, d.listNotes()
 	go e.runSyncer()
 	return e
 }
@@ -113,6 +119,7 @@ func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine 
 // clone copies d without its checkpoint, which an engine takes directly from Engine.disk.
 func (d *Disk) clone() *Disk {
 	c := &Disk{FakeSync: d.FakeSync, SkipSome: d.SkipSome, due: d.due, terms: maps.Clone(d.terms)}
+	c.commit, c.notes = d.commit, maps.Clone(d.notes)
 	for b, k := range d.buckets {
 		c.bucket(b).minBallot, c.bucket(b).watermark = k.minBallot, k.watermark
 		maps.Copy(c.bucket(b).records, k.records)

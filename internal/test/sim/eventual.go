@@ -53,6 +53,9 @@ func (sim *Simulation) newHintOpener(h *host, seed uint64, stopped chan struct{}
 			return nil, errCrashed
 		default:
 		}
+		if h.stopped != stopped { // The host runs a copy of this node
+			return nil, errCrashed
+		}
 		disk := h.hints
 		if sim.cfg.Memory {
 			disk = sim.newDisk()
@@ -140,7 +143,7 @@ func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk)
 		if all := causal.Merge(remaining, r); all.Digest() == remaining.Digest() || stopped && len(remaining.Versions) == 0 {
 			continue
 		}
-		sim.logf("LOST only host %d had the last changes of %s", h.number, key)
+		sim.logf("LOST the only copy of the last changes of %s", key)
 		sim.countFault("only copy lost")
 		sim.carts.markLost(key)
 		if sim.cfg.Clear {

@@ -65,6 +65,7 @@ func (sim *Simulation) injectRandomFault() {
 		{"long crash", map[bool]int{true: 10}[sim.cfg.AutoReplace > 0], func() { sim.retryFault("long crash", 20, sim.crashAndAddSpare) }},
 		{"shutdown", 12, func() { sim.shutDownHost(h) }},
 		{"slow", 12, func() { h.slowDown(randomSlowFault(r), sim.randomDuration(15*time.Second)) }},
+		{"fork", 8, func() { sim.forkHost(h) }},
 	}
 	total := 0
 	for i := range kinds {
@@ -218,6 +219,7 @@ func (sim *Simulation) healAll() {
 	if sim.watcher != nil { // Migrations continue, but their steps must trigger no more faults
 		sim.watcher.healed = true
 	}
+	sim.endFork()
 	sim.healPartitions()
 	for _, h := range sim.hosts {
 		h.stalledUntil = time.Time{}

@@ -71,6 +71,7 @@ func (e *Engine) Crash() {
 				continue
 			}
 			c.do(e.disk)
+			e.countCommit()
 		}
 	}
 	e.mu.Unlock()
@@ -125,6 +126,10 @@ func (e *Engine) runSyncer() {
 		}
 		waiters := e.persistChanges(n)
 		e.stats.Syncs++
+		e.countCommit()
+		if e.observer != nil {
+			e.observer.OnSynced(e.disk.commit)
+		}
 		e.mu.Unlock()
 		for _, t := range waiters {
 			e.notify(t.order, func() { completeWrite(t.w, nil) })

@@ -21,8 +21,12 @@ func (sim *Simulation) endpointOf(id unkai.NodeID) *endpoint {
 
 // isConnected reports whether messages pass between a and b in both directions.
 func (sim *Simulation) isConnected(a, b *endpoint) bool {
-	i, j := a.host.number, b.host.number
-	return !a.dead && !b.dead && !a.host.isStalled() && !b.host.isStalled() && !sim.cut[i][j] && !sim.cut[j][i]
+	return !a.dead && !b.dead && !a.host.isStalled() && !b.host.isStalled() && !sim.isCut(a, b) && !sim.isCut(b, a)
+}
+
+// isCut reports whether the network drops the messages from one process to another.
+func (sim *Simulation) isCut(from, to *endpoint) bool {
+	return sim.cut[from.host.number][to.host.number] || from != to && (sim.cutOff == from || sim.cutOff == to)
 }
 
 // recheckLinks simulates failure detection. It schedules an update for each link whose real state
@@ -86,7 +90,8 @@ func (e *endpoint) shakeHands(listener *endpoint) *peer.Mismatch {
 	if from == nil || to == nil {
 		return nil
 	}
-	m := peer.Mismatch{Node: listener.id, Cluster: to.HandshakeID(), Lineage: to.Lineage(e.id), IsMember: true}
+	m := peer.Mismatch{Node: listener.id, Cluster: to.HandshakeID(), Lineage: to.Lineage(e.id, e.isGateway),
+		IsMember: true}
 	if m.Admits(m.Cluster, from.HandshakeID()) {
 		return nil
 	}
@@ -109,6 +114,7 @@ func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {
 	e.onLivenessChange()
 	e.mu.Unlock()
 	if oldBootID != 0 && bootID == 0 {
+		delete(e.sessions, id)
 		e.failCalls(id)
 	}
 }

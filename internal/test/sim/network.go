@@ -11,7 +11,9 @@ import (
 
 	"unkai"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/history"
 	"unkai/internal/peer"
+	"unkai/internal/peer/positions"
 )
 
 // NetworkFaults describes message faults on links that are not partitioned.
@@ -36,6 +38,8 @@ type endpoint struct {
 	isGateway bool
 
 	participant atomic.Pointer[recovery.Participant] // Supplies the handshake
+	tracker     atomic.Pointer[positions.Tracker]
+	sessions    map[unkai.NodeID]*session // Those that this endpoint has dialed
 
 	mu       sync.Mutex
 	addrs    map[unkai.NodeID]string
@@ -68,6 +72,8 @@ type call struct {
 
 	connection connection
 	bytes      int
+	session    *session // Nil if the handshake has failed
+	position   history.Position
 
 	isDelivered bool
 	hasResponse bool
@@ -87,6 +93,7 @@ func (sim *Simulation) newEndpoint(h *host) *endpoint {
 		up:       map[unkai.NodeID]uint64{},
 		stopping: map[unkai.NodeID]uint64{},
 		inFlight: map[connection]connectionLoad{},
+		sessions: map[unkai.NodeID]*session{},
 
 		onLivenessChange: func() {},
 	}
@@ -106,7 +113,10 @@ var _ peer.Network = (*endpoint)(nil)
 func (e *endpoint) Handle(k peer.Kind, h peer.Handler) { e.handlers[k] = h }
 
 // SetParticipant implements node.FencedNetwork.
-func (e *endpoint) SetParticipant(p *recovery.Participant) { e.participant.Store(p) }
+func (e *endpoint) SetParticipant(p *recovery.Participant, t *positions.Tracker) {
+	e.participant.Store(p)
+	e.tracker.Store(t)
+}
 
 // IsAlive implements peer.Network.
 func (e *endpoint) IsAlive(id unkai.NodeID) bool { return id != e.id && e.BootID(id) != 0 }
@@ -237,6 +247,9 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 	e.sim.bus.messages++
 	e.pending = append(e.pending, q)
 	e.scheduleTimeout(q, 0)
+	if q.session = e.connect(e.sim.endpointOf(q.to)); q.session != nil {
+		q.position = positionAt(q.session.dialerLink)
+	}
 	arrive := func(respond bool) func() { return func() { e.deliverRequest(q, ev, respond) } }
 	if !e.losesMessage(q.to) {
 		ev.do = arrive(true)
@@ -275,12 +288,16 @@ func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 	case o == nil || o.dead || e.shakeHands(o) != nil:
 		e.finishCall(q, nil, peer.ErrConnLost)
 		return
-	case e.sim.cut[e.host.number][o.host.number], isDroppedForSize(e.host, o.host, ev.body):
+	case q.session == nil, e.sim.isCut(e, o), isDroppedForSize(e.host, o.host, ev.body):
 		return
 	case o.host.isStalled():
 		copied := *ev
 		copied.do = func() { e.deliverRequest(q, ev, respond) } // Not ev.do: this may be the duplicate of a lost ev
 		e.sim.bus.scheduleAfter(time.Until(o.host.stalledUntil)+e.sim.messageDelay(), &copied)
+		return
+	}
+	if q.session.listener != o || !q.session.receive(q.session.listenerLink, q.position) {
+		e.finishCall(q, nil, peer.ErrConnLost)
 		return
 	}
 	o.recordInput(e.id)
@@ -315,9 +332,14 @@ func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
 			return
 		}
 		a.q.hasResponse = true
+		position := positionAt(a.q.session.listenerLink)
 		ev.do = func() {
 			caller := a.q.from
-			if e.sim.cut[e.host.number][caller.host.number] || isDroppedForSize(e.host, caller.host, body) {
+			if e.sim.isCut(e, caller) || isDroppedForSize(e.host, caller.host, body) {
+				return
+			}
+			if !a.q.session.receive(a.q.session.dialerLink, position) {
+				caller.finishCall(a.q, nil, peer.ErrConnLost)
 				return
 			}
 			caller.recordInput(e.id)

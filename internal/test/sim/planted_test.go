@@ -120,15 +120,29 @@ var plantedBugs = []plantedBug{
 		"{\n	if PLANTED {\n		return v.ClusterID\n	}\n	return cmp.Or(v.Recovery.ID, v.ClusterID)\n}",
 	}}, recoveries},
 	{"a node does not persist that it is fenced", 10, []edit{{
-		"internal/cluster/recovery/participant.go",
+		"internal/cluster/recovery/fence.go",
 		"Fenced: true}",
 		"Fenced: !PLANTED}",
 	}}, recoveries},
 	{"a stale data directory is not detected", 80, []edit{{
-		"internal/cluster/membership/startup.go",
-		"st.stale = st.addrs.book.IsStaleCopy()",
-		"st.stale = !PLANTED && st.addrs.book.IsStaleCopy()",
+		"internal/core/history/history.go",
+		"	if !isContained {",
+		"	if !PLANTED && !isContained {",
 	}}, withFrequentFaults("backup,restore")},
+	{"a copy from the current run is not detected", 80, []edit{{
+		"internal/core/history/history.go",
+		"	if s.required.Commit > openedAt {",
+		"	if !PLANTED && s.required.Commit > openedAt {",
+	}, {
+		"internal/core/history/history.go",
+		"s.Runs[i].End.covers(p.Progress)",
+		"PLANTED || s.Runs[i].End.covers(p.Progress)",
+	}}, withFrequentFaults("backup,restore")},
+	{"a running node ignores the evidence against it", 80, []edit{{
+		"internal/peer/positions/tracker.go",
+		"	if !isOldCopy || onOldCopy == nil {",
+		"	if PLANTED && t.synced.Load() > 0 || !isOldCopy || onOldCopy == nil {",
+	}}, withFrequentFaults("fork")},
 	{"a node that lost its data keeps its incarnation", 60, []edit{{ // About one seed in 4 exposes it
 		"internal/cluster/membership/startup.go",
 		"st.joinCluster(ctx, !st.cfg.Dir.IsNew()",

@@ -159,7 +159,10 @@ type Simulation struct {
 	carts                cartHistory
 	clears               clearHistory
 	backups              backupState
-	replicaLost          bool // A replica was lost and is not yet known to be restored
+	replicaLost          bool      // A replica was lost and is not yet known to be restored
+	cutOff               *endpoint // The original of a fork, or nil
+	fork                 *fork     // Nil unless cutOff has a copy
+	resumed              *endpoint // The last original that has returned
 	endedJobs            map[int]topology.Job
 	faultsEnd            time.Time // End of faults and operator actions
 

@@ -1,0 +1,213 @@
+package recovery
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/internal/test/testenv"
+)
+
+const oldCopyLog = `"reason":"the data directory is an older copy"`
+
+// deleteAll deletes the keys through m, and waits until the given nodes have purged the tombstones.
+func (c disasterCluster) deleteAll(m *harness.Member, purgers ...*harness.Member) {
+	c.AwaitReady(m)
+	client := c.clientOf(m)
+	for i := range disasterKeys {
+		harness.MustSucceed(c.t, "a delete", func() error { return client.Delete(disasterKey(i)) })
+	}
+	for _, m := range purgers {
+		harness.Eventually(c.t, "the tombstones are purged", func() error {
+			if s := c.AwaitStatus(m).Store; s == nil || s.Tombstones+s.Items > 0 {
+				return fmt.Errorf("the store is %+v", s)
+			}
+			return nil
+		})
+	}
+}
+
+// expectRefill waits until node i has replaced its data, and checks the keys at all nodes after a repair.
+func (c disasterCluster) expectRefill(i int, version string) {
+	c.t.Helper()
+	c.Members[i].AwaitLog(c.t, oldCopyLog)
+	c.AwaitReady(c.Members[i])
+	c.AwaitStable(len(c.Members))
+	c.RunWhenReady(c.Members[i], "repair")
+	for _, m := range c.Members {
+		c.expectAll(m, version)
+	}
+}
+
+// expectExit waits until a node fails with a phrase.
+func (c disasterCluster) expectExit(m *harness.Member, phrase string) {
+	c.t.Helper()
+	code := m.AwaitExit(c.t)
+	if out := strings.Join(strings.Fields(m.Output.String()), " "); code == 0 || !strings.Contains(out, phrase) {
+		c.t.Fatalf("%s exited with %d, and without %q:\n%s", m.Name, code, phrase, m.Output.Tail())
+	}
+}
+
+// growFromOne returns a cluster of three with the version "new", and a copy of its first node from when that was the
+// only member. The first node is stopped, and has that copy as its directory.
+func growFromOne(t *testing.T) disasterCluster {
+	c := newDisasterCluster(t, 1)
+	c.stopNodes(0)
+	lone := harness.CopyDir(t, c.Members[0].Dir)
+	c.StartNode(0, "")
+	c.GrowTo(3)
+	c.setAll(c.Members[1], "new")
+	c.stopNodes(0)
+	c.Members[0].Dir = lone
+	return c
+}
+
+// A paused process stands for a machine that is cut off, or that is later reverted with its memory.
+func TestOldProcessReturnsAfterItsCopyHasRun(t *testing.T) {
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		testenv.SkipIfShort(t)
+		c := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "64", "--store", store}}, t}
+		c.GrowTo(3)
+		c.setAll(c.Members[0], "old")
+		original := c.Members[2]
+		original.SendSignal(t, syscall.SIGSTOP)
+		c.Members[2] = &harness.Member{Dir: harness.CopyDir(t, original.Dir)}
+		c.StartNode(2, "")
+		c.AwaitStable(3)
+		c.setAll(c.Members[0], "new")
+		c.stopNodes(2)
+		c.Members[2] = original
+		original.SendSignal(t, syscall.SIGCONT)
+		c.expectRefill(2, "new")
+	})
+}
+
+// The other nodes crash too, so only their stores have the evidence.
+func TestRecentCopyIsRefilled(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := newDisasterCluster(t, 3)
+	third := c.Members[2]
+	third.SendSignal(t, syscall.SIGSTOP)
+	recent := harness.CopyDir(t, third.Dir)
+	third.SendSignal(t, syscall.SIGCONT)
+	c.AwaitStable(3)
+	c.setAll(third, "new")
+	c.loseNodes(0, 1, 2)
+	third.Dir = recent
+	c.launchNodes(0, 1, 2)
+	c.expectRefill(2, "new")
+}
+
+func TestRecentCopyKeepsKeysDeleted(t *testing.T) {
+	harness.RequireFullTier(t) // It waits for a purge
+	c := newDisasterCluster(t, 3)
+	third := c.Members[2]
+	third.SendSignal(t, syscall.SIGSTOP)
+	recent := harness.CopyDir(t, third.Dir)
+	third.SendSignal(t, syscall.SIGCONT)
+	c.deleteAll(c.Members[0], c.Members...)
+	third.Kill(t)
+	third.Dir = recent
+	c.LaunchNode(2, "", "--restored")
+	c.expectRefill(2, "")
+}
+
+func TestRestoredCopyJoinsItsRunningCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := growFromOne(t)
+	c.LaunchNode(0, c.Members[1].Peer, "--restored")
+	c.expectRefill(0, "new")
+}
+
+// The copy cannot know of the other nodes until they return. They must not take its restore for their own.
+func TestRestoredCopyYieldsToItsReturningCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := growFromOne(t)
+	c.stopNodes(1, 2)
+	c.LaunchNode(0, "", "--restored")
+	c.expectAll(c.Members[0], "old")
+	c.launchNodes(1, 2)
+	c.expectExit(c.Members[0], "its cluster is still running")
+	c.expectAll(c.Members[1], "new")
+	c.expectAll(c.Members[2], "new")
+}
+
+func TestLateSnapshotKeepsKeysDeleted(t *testing.T) {
+	harness.RequireFullTier(t) // It waits for a restore without one node, and for a purge
+	c := newDisasterCluster(t, 3)
+	c.MustRunCLI(c.Members[0], "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+	c.stopNodes(0, 1, 2)
+	late := c.Members[2]
+	c.LaunchNode(0, "", "--restored")
+	c.LaunchNode(1, "", "--restored")
+	c.expectAll(c.Members[0], "old")
+	c.Members[2] = &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
+	c.StartNode(2, c.Members[0].Peer)
+	c.RunWhenReady(c.Members[0], "replace", late.Peer, c.Members[2].Peer, "--yes")
+	c.deleteAll(c.Members[0], c.Members...)
+	c.Members = append(c.Members, late)
+	c.LaunchNode(3, "")
+	c.Members[0].AwaitLog(t, `"recovery":2`)
+	late.AwaitLog(t, "finished a recovery")
+	c.RunWhenReady(c.Members[0], "repair")
+	c.expectAll(c.Members[0], "")
+}
+
+func TestRestoredFlagLiftsNoFence(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := newDisasterCluster(t, 3)
+	c.runRecover(c.Members[2], c.loseNodes(0, 1))
+	c.AwaitReady(c.Members[2])
+	c.launchNodes(0, 1)
+	c.expectExit(c.Members[0], "this node is fenced")
+	c.expectExit(c.Members[1], "this node is fenced")
+	c.stopNodes(2)
+	c.LaunchNode(0, "", "--restored")
+	c.LaunchNode(1, "", "--restored")
+	c.awaitStatusText(c.Members[0], "is fenced")
+	c.expectErrors(c.Members[0])
+}
+
+func TestLoneCopyWaitsForItsSeeds(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := growFromOne(t)
+	c.stopNodes(1, 2)
+	c.StartNode(0, c.Members[1].Peer)
+	c.expectErrors(c.Members[0])
+	c.launchNodes(1, 2)
+	c.expectRefill(0, "new")
+}
+
+func TestLoneCopyIsFoundByItsCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := growFromOne(t)
+	c.launchNodes(0)
+	c.expectRefill(0, "new")
+}
+
+func TestEmptyDirectoryFoundsNoSecondCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := newDisasterCluster(t, 3)
+	first, disk := c.Members[0], c.Members[0].Dir
+	c.stopNodes(0)
+	first.Dir = filepath.Join(t.TempDir(), "mount point")
+	c.launchNodes(0)
+	c.expectExit(first, "a running cluster expects another node")
+
+	c.stopNodes(1, 2) // The evidence outlasts the nodes that have shown it
+	c.launchNodes(0)
+	c.expectExit(first, "a running cluster expects another node")
+
+	c.check(os.Remove(filepath.Join(first.Dir, "expected")))
+	c.StartNode(0, "")
+	c.launchNodes(1, 2) // Nodes that return later stop the second cluster too
+	c.expectExit(first, "a running cluster expects another node")
+
+	first.Dir = disk
+	c.launchNodes(0)
+	c.expectAll(first, "old")
+}

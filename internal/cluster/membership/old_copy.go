@@ -1,0 +1,149 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer/positions"
+	"unkai/internal/store"
+	"unkai/internal/store/datadir"
+)
+
+// This file connects the node's history (package positions) to its startup. A node that is an old copy at its start
+// rejoins. A node that learns it later stops using its state at once, and restarts.
+
+// runStarter begins this process's run once the store is open and the feature level allows it.
+type runStarter struct {
+	openedAt atomic.Pointer[uint64] // The commit with which the store has opened; nil until then
+}
+
+// Positions returns the tracker that the peer network must use.
+func (e *env) Positions() *positions.Tracker { return &e.positions }
+
+// loadHistory reads the history of a node that has a topology.
+func (s *topologySource) loadHistory() error {
+	if s.stored == nil {
+		return nil
+	}
+	votes, err := s.paxosFile.countVotes()
+	if err != nil {
+		return fmt.Errorf("read the promise for the next topology: %w", err)
+	}
+	return s.positions.Load(s.cfg.Dir.HistoryFile(), s.stored.Recovery.Number, votes)
+}
+
+// hasHistory reports whether the nodes keep histories. top may be nil.
+// COMPAT(0.8.0): Below that level, the timestamps in the address book reveal an old copy.
+func hasHistory(top *topology.Topology) bool {
+	return top != nil && top.FeatureLevel() >= topology.HistoryLevel
+}
+
+// hasOldTimestamp reports whether a peer knows a later announcement of this node, and that makes it an old copy.
+// COMPAT(0.8.0): See hasHistory.
+func (l *locator) hasOldTimestamp() bool {
+	return !hasHistory(l.source.KnownTopology()) && l.book.IsStaleCopy()
+}
+
+// mergeAddresses stores the addresses of a heartbeat. Another process may have announced a later address of this
+// node, which this one then replaces.
+func (l *locator) mergeAddresses(book map[string]datadir.Address) error {
+	err := l.book.Merge(book)
+	if !errors.Is(err, datadir.ErrStaleCopy) || !hasHistory(l.source.KnownTopology()) {
+		return err
+	}
+	if l.IsQuarantined() {
+		return nil // The end of the quarantine announces the address
+	}
+	return l.AnnounceAddress()
+}
+
+// onOldCopy stops a node that has begun to use its state. The next instance finds the evidence in the history.
+func (st *Starter) onOldCopy() {
+	st.network.state.Store(quarantineFinal)
+	st.cfg.OnPeerChange()
+	st.cfg.Log.Warn("this node is an old copy, because other nodes know a later state of it; restarting to replace its data",
+		"data", st.cfg.DataDir, "hint", "if another process runs on a copy of this data directory, stop one of them")
+	if err := st.positions.Save(); err != nil {
+		st.cfg.OnFailure(errors.Join(positions.ErrOldCopy, err))
+		return
+	}
+	st.cfg.OnStale()
+}
+
+// ownIncarnation returns 0 if this node is not a member.
+func (e *env) ownIncarnation(top *topology.Topology) unkai.Incarnation {
+	n, _ := top.Node(e.cfg.Self.ID)
+	return n.Incarnation
+}
+
+// RecordEmptyStore must be called after Rejoin, once the node has dropped the data of its earlier incarnation.
+func (st *Starter) RecordEmptyStore() error { return st.startEmpty(st.source.Topology()) }
+
+func (st *Starter) startEmpty(top *topology.Topology) error {
+	if hasHistory(top) {
+		if err := st.positions.StartEmpty(st.ownIncarnation(top)); err != nil {
+			return err
+		}
+	}
+	return st.watchHistory()
+}
+
+// watchHistory must precede the use of the node's votes and data.
+func (st *Starter) watchHistory() error {
+	if st.positions.Watch(st.onOldCopy) {
+		st.onOldCopy()
+		return positions.ErrOldCopy
+	}
+	return nil
+}
+
+// BeginRun must be called when the store is open, before anything writes to it. counter is nil for a store that ends
+// with its process. BeginRun returns the nodes that must connect again.
+func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []unkai.NodeID, err error) {
+	var openedAt uint64
+	if counter != nil {
+		var notes [][]byte
+		openedAt, notes = counter.Opened()
+		top := st.source.Topology()
+		unchecked = st.positions.RestoreNotes(notes, func(id unkai.NodeID) bool {
+			_, isMember := top.Node(id)
+			return isMember
+		})
+	}
+	st.source.run.openedAt.Store(&openedAt)
+	if err := st.source.continueRun(); err != nil {
+		return nil, err
+	}
+	if counter != nil {
+		counter.ObserveCommits(&st.positions)
+	}
+	return unchecked, nil
+}
+
+// continueRun checks that this node still has its incarnation. It first begins the run if the feature level has
+// only now allowed that.
+func (s *topologySource) continueRun() error {
+	top, openedAt := s.Topology(), s.run.openedAt.Load()
+	if openedAt == nil || !hasHistory(top) {
+		return nil
+	}
+	return s.positions.BeginRun(s.ownIncarnation(top), uint32(s.cfg.Rand()), *openedAt)
+}
+
+// withEmptyHistory wraps the function that returns the first topology of a node without data.
+func (st *Starter) withEmptyHistory(initial func() (topology.Topology, error)) func() (topology.Topology, error) {
+	return func() (topology.Topology, error) {
+		top, err := initial()
+		if err != nil {
+			return top, err
+		}
+		if st.IsQuarantined() { // See OnForeignDial
+			return top, ErrAddressExpected
+		}
+		st.positions.Join(st.cfg.Dir.HistoryFile(), top.Recovery.Number)
+		return top, st.startEmpty(&top)
+	}
+}

@@ -1,0 +1,138 @@
+package peer
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/history"
+	"unkai/internal/core/wire"
+	"unkai/internal/peer/positions"
+)
+
+// Two nodes of one cluster check each other's history in their handshake (package positions). Each frame then carries
+// the commits that its sender has made since its previous frame. A position frame replaces that number at the start of
+// a connection, and if the number does not describe the change.
+
+// positionsVersion is the first protocol version with positions.
+// COMPAT(0.8.0): All versions have them afterwards.
+const positionsVersion = 13
+
+// newLink returns nil unless this node tracks positions.
+func (t *Transport) newLink(other unkai.NodeID, l lane) *positions.Link {
+	if t.cfg.Positions == nil || (l != laneSmall && l != laneBulk) {
+		return nil
+	}
+	if tracker := t.cfg.Positions(); tracker != nil {
+		return tracker.NewLink(other)
+	}
+	return nil
+}
+
+// sharesHistory reports whether the positions of two processes refer to the same cluster.
+func sharesHistory(a, b *hello) bool {
+	return a.cluster != 0 && a.cluster == b.cluster && commonVersion(a, b) >= positionsVersion
+}
+
+// isTrusted reports whether this node may act on a dialer's hello. Config.Admit otherwise applies only to requests.
+func (t *Transport) isTrusted(c net.Conn, usesTLS bool, dialer *hello) bool {
+	if usesTLS || t.cfg.Admit == nil {
+		return true
+	}
+	host, _ := netip.ParseAddr(remoteHost(c))
+	return t.cfg.Admit(dialer.self, false /* isGateway */, host) == nil
+}
+
+// queuePosition returns the advance of the frame that is queued next, after it has queued a position frame if
+// necessary. A large frame leaves the order of the others, so it cannot carry an advance. Control messages are rare,
+// and keep history.Position.Received current. fc.mu must be held.
+func (fc *framedConn) queuePosition(next Kind, isLarge bool) (advance uint8) {
+	if !isLarge && next != MsgControl {
+		if commits, ok := fc.link.Advance(maxAdvance); ok {
+			return uint8(commits)
+		}
+	}
+	if p := fc.link.Position(); p != (history.Position{}) {
+		var buf [history.MaxPositionLen]byte
+		f := frame{typ: framePosition, body: history.AppendPosition(buf[:0], p)}
+		fc.sendBuf = appendFrame(fc.sendBuf, f)
+		fc.queuedBytes += frameOverhead + len(f.body)
+	}
+	return 0
+}
+
+// receivePosition records the position that a frame carries. It must precede any other use of the frame.
+func (fc *framedConn) receivePosition(f *frame) error {
+	if f.typ != framePosition {
+		return fc.link.ReceiveAdvance(uint64(f.advance))
+	}
+	in := wire.NewReader(f.body)
+	p := history.ReadPosition(in)
+	if in.Failed() {
+		return errLength
+	}
+	return fc.link.Receive(p)
+}
+
+// Reconnect closes the connections with the given nodes, so that they check this node's evidence again.
+func (t *Transport) Reconnect(ids []unkai.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range t.in {
+		if !i.gateway && slices.Contains(ids, i.from) {
+			i.closeWithError(positions.ErrUnchecked)
+		}
+	}
+	for o := range t.out {
+		if slices.Contains(ids, o.remote.id) {
+			o.closeWithError(positions.ErrUnchecked)
+		}
+	}
+}
+
+// Expectation is a dialer's statement that the listener's address belongs to a member of its cluster.
+type Expectation struct {
+	// Managers lists the managers that the dialer can reach, including itself. Majority is the number that its cluster
+	// needs. Majority is 0 if the dialer expects no member.
+	Managers []unkai.NodeID
+	Majority int
+}
+
+// maxManagers limits Expectation.Managers in a hello.
+const maxManagers = 8
+
+// ForeignDial describes a node of another cluster that expects one of its members at this node's address.
+type ForeignDial struct {
+	Address string // Of the dialer
+	Cluster uint64
+	Want    unkai.NodeID // The expected member, which may have this node's ID
+	Expectation
+}
+
+// maxHistoryLen is the maximum length that appendHistory adds.
+const maxHistoryLen = 1 + 2*4 + history.MaxEvidence*history.MaxPositionLen + 8*maxManagers
+
+// appendHistory appends the evidence, the majority (1) and the managers. Each list starts with its length (4).
+func (h *hello) appendHistory(b []byte) []byte {
+	b = wire.AppendList(b, h.evidence, history.AppendPosition)
+	b = append(b, byte(h.expectation.Majority))
+	managers := h.expectation.Managers
+	return wire.AppendList(b, managers[:min(len(managers), maxManagers)], func(b []byte, id unkai.NodeID) []byte {
+		return wire.AppendU64(b, uint64(id))
+	})
+}
+
+// parseHistory leaves the fields empty if the hello lacks them.
+func (h *hello) parseHistory(b []byte) {
+	in := wire.NewReader(b)
+	evidence := wire.ReadList(in, 1, history.MaxEvidence, func() history.Position { return history.ReadPosition(in) })
+	majority := int(in.U8())
+	managers := wire.ReadList(in, 8, maxManagers, func() unkai.NodeID { return unkai.NodeID(in.U64()) })
+	if in.Failed() {
+		return
+	}
+	h.evidence = append(h.evidence, evidence...)
+	h.expectation.Managers = append(h.expectation.Managers, managers...)
+	h.expectation.Majority = majority
+}
