@@ -16,7 +16,8 @@ import (
 // A node that is alone in its topology, or has none, cannot ask another member whether it is current. Two facts show
 // that it may not be alone:
 //
-//   - Its --join has a new seed, which is an address that its directory has not served with.
+//   - Its --join has a new seed, which is an address that its directory has not served with, and that belongs
+//     to no removed member.
 //   - A node of another cluster expects one of its members at this node's address.
 
 // ErrAddressExpected means that this node would run a second cluster at the address of a member of the first.
@@ -33,6 +34,11 @@ func (l *locator) ListNewSeeds() []string {
 		return nil // The node has just been recovered, or has not served with this release
 	}
 	known := strings.Fields(string(text)) // Empty if the file is corrupt
+	for id, a := range l.book.AllByID() {
+		if slices.Contains(top.Removed, id) {
+			known = append(known, a.Peer, a.HostPort)
+		}
+	}
 	return slices.DeleteFunc(slices.Clone(l.cfg.Join), func(name string) bool { return slices.Contains(known, name) })
 }
 
