@@ -32,7 +32,8 @@ type pipelineRound struct{ rate, cpu float64 }
 
 // measurePipelines measures the throughput of pipelined writes, and of clients that wait for each reply.
 func (b *benchmark) measurePipelines(ctx context.Context) error {
-	l := pipelineLoad{name: "set", before: "set k", after: " 0 0 100\r\n" + strings.Repeat("x", 100) + "\r\n", reply: "STORED"}
+	l := pipelineLoad{name: "set", before: "set k", after: " 0 0 100\r\n" + strings.Repeat("x", 100) + "\r\n",
+		reply: "STORED"}
 	if b.servers[0].Kind == system.UnkaiRedis {
 		l = pipelineLoad{name: "INCR", before: "INCR k", after: "\r\n", reply: ":"}
 	}

@@ -44,7 +44,8 @@ func TestPipelinedWritesBecomeVisibleInOrder(t *testing.T) {
 			t.Run(name+"/"+library, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 4*harness.WaitTimeout)
 				defer cancel()
-				args := []string{"testdata/order.py", library, addrs[library][writer], addrs[library][reader], fmt.Sprint(pointers)}
+				args := []string{"testdata/order.py", library, addrs[library][writer], addrs[library][reader],
+					fmt.Sprint(pointers)}
 				out, err := exec.CommandContext(ctx, python, args...).CombinedOutput()
 				t.Logf("%s", out)
 				if err != nil || !strings.HasSuffix(string(out), "ok\n") {

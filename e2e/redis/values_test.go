@@ -64,7 +64,8 @@ func TestOversizedSetRemovesCachedValue(t *testing.T) {
 				isRemoved bool
 			}{{direct, "cache:k", isRemoved}, {gateway, "k", isRemoved}, {direct, "durable", false}} {
 				pipeline := "SET KEY old; " + request + "; GET KEY"
-				pipeline = strings.NewReplacer("KEYS", "KEYS", "KEY", test.key, "BIG", strings.Repeat("x", size)).Replace(pipeline)
+				pipeline = strings.NewReplacer("KEYS", "KEYS", "KEY", test.key, "BIG",
+					strings.Repeat("x", size)).Replace(pipeline)
 				replies := test.site.redis.Send(pipeline)
 				last := len(replies) - 1
 				if !strings.HasPrefix(replies[last-1], "-") || (replies[last] == "$nil") != test.isRemoved {

@@ -179,7 +179,7 @@ func (hb *Heartbeater) recordAlive() error {
 	if !hb.IsQuarantined() {
 		err = hb.addrs.AnnounceAddress()
 	}
-	return cmp.Or(err, hb.cfg.RecordAlive(), hb.source.continueRun(), hb.positions.Save())
+	return cmp.Or(err, hb.cfg.RecordAlive(), hb.source.ensureRun(), hb.positions.Save())
 }
 
 // RefreshOwnStatus copies Config.Report into this node's entry in the peer table.

@@ -3,7 +3,6 @@ package membership
 import (
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/core/topology"
@@ -14,11 +13,6 @@ import (
 
 // This file connects the node's history (package positions) to its startup. A node that is an old copy at its start
 // rejoins. A node that learns it later stops using its state at once, and restarts.
-
-// runStarter begins this process's run once the store is open and the feature level allows it.
-type runStarter struct {
-	openedAt atomic.Pointer[uint64] // The commit with which the store has opened; nil until then
-}
 
 // Positions returns the tracker that the peer network must use.
 func (e *env) Positions() *positions.Tracker { return &e.positions }
@@ -113,8 +107,8 @@ func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []unkai.Node
 			return isMember
 		})
 	}
-	st.source.run.openedAt.Store(&openedAt)
-	if err := st.source.continueRun(); err != nil {
+	st.source.openedAt.Store(&openedAt)
+	if err := st.source.ensureRun(); err != nil {
 		return nil, err
 	}
 	if counter != nil {
@@ -123,11 +117,10 @@ func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []unkai.Node
 	return unchecked, nil
 }
 
-// continueRun checks that this node still has its incarnation. It first begins the run if the feature level has
-// only now allowed that.
-func (s *topologySource) continueRun() error {
-	top, openedAt := s.Topology(), s.run.openedAt.Load()
-	if openedAt == nil || !hasHistory(top) {
+// ensureRun begins this process's run once the store is open and the feature level allows it.
+func (s *topologySource) ensureRun() error {
+	top, openedAt := s.Topology(), s.openedAt.Load()
+	if openedAt == nil || !hasHistory(top) || s.positions.IsRunning() {
 		return nil
 	}
 	return s.positions.BeginRun(s.ownIncarnation(top), uint32(s.cfg.Rand()), *openedAt)

@@ -418,7 +418,8 @@ func (st *Starter) onTopologyChange() {
 			"err", err,
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
 	}
-	if err := st.source.continueRun(); err != nil && !errors.Is(err, positions.ErrOldCopy) {
+	// COMPAT(0.8.0): The feature level may have risen.
+	if err := st.source.ensureRun(); err != nil && !errors.Is(err, positions.ErrOldCopy) {
 		st.ReportFailedWrite(taskDataDirectory, err, st.heartbeats.recordAlive)
 	}
 	st.gossiper.stepNow.Notify()

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"slices"
 
 	"unkai"
@@ -80,14 +81,6 @@ func (s *Self) Check(p Position, received uint64) {
 	}
 }
 
-// CheckIncarnation compares the history with the node's incarnation in the topology. A later incarnation means that
-// another process has given up this node's data.
-func (s *Self) CheckIncarnation(current unkai.Incarnation) {
-	if s.Incarnation != 0 && current > s.Incarnation {
-		s.markMissing(Position{Run: Run{Incarnation: current}})
-	}
-}
-
 func (s *Self) markMissing(p Position) {
 	if p.Incarnation >= s.Missing.Incarnation {
 		s.Missing = p
@@ -96,8 +89,9 @@ func (s *Self) markMissing(p Position) {
 
 // BeginRun ends the last run at the commit with which the store has opened, and begins a new one. It begins none if
 // the node proves to be an old copy. The caller must save the history before it reports a position.
+//
+// Only an empty history takes the given incarnation. Any other keeps its own, so that the evidence about it stays valid.
 func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) {
-	s.CheckIncarnation(incarnation)
 	if s.required.Commit > openedAt {
 		s.markMissing(s.required)
 	}
@@ -111,7 +105,7 @@ func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint6
 		last.End = Progress{Commit: openedAt, Votes: s.Progress.Votes}
 		next.Number = last.Number + 1
 	}
-	s.Incarnation = max(s.Incarnation, incarnation)
+	s.Incarnation = cmp.Or(s.Incarnation, incarnation)
 	s.Runs = append(runs, next)
 	s.isRunning = true
 }
@@ -127,8 +121,7 @@ func (s *Self) Adopt(saved *Self) {
 
 // StartEmpty records that the node has no data from before the given incarnation.
 func (s *Self) StartEmpty(incarnation unkai.Incarnation) {
-	isDisproved := s.Missing.Number == 0 && s.Missing.Incarnation <= incarnation // See CheckIncarnation
-	if s.Missing.Incarnation < incarnation || isDisproved {
+	if s.Missing.Incarnation < incarnation {
 		s.Missing = Position{}
 	}
 	if incarnation > s.Incarnation {

@@ -141,8 +141,9 @@ func TestEmptyIncarnationEndsTheEvidence(t *testing.T) {
 	if s.BeginRun(3, 8, 0); s.IsOldCopy() || s.Position(0).Run != (Run{3, 1, 8}) {
 		t.Fatalf("after a new incarnation, the node is %+v", s)
 	}
-	if s.CheckIncarnation(4); !s.IsOldCopy() {
-		t.Fatal("a node outlives its incarnation")
+	s.BeginRun(4, 9, 0)
+	if s.Check(Position{Run: Run{Incarnation: 3, Number: 2, ID: 10}}, 0); !s.IsOldCopy() {
+		t.Fatal("an incarnation that kept the data has voided the evidence")
 	}
 }
 

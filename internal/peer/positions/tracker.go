@@ -171,6 +171,13 @@ func (t *Tracker) IsOldCopy() bool {
 	return t.self.IsOldCopy()
 }
 
+// IsRunning reports whether this process has begun its run.
+func (t *Tracker) IsRunning() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.self.IsRunning()
+}
+
 // Watch reports whether this node is an old copy. If it is not, it may start to use its state. Later evidence then
 // calls onOldCopy, before the connection that has brought it carries anything else.
 func (t *Tracker) Watch(onOldCopy func()) (isOldCopy bool) {
@@ -215,14 +222,10 @@ func (t *Tracker) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt ui
 		if next.IsOldCopy() {
 			t.self.Missing = next.Missing
 		}
-		t.self.CheckIncarnation(incarnation)
 	})
 }
 
 func (t *Tracker) saveNewRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) (history.Self, error) {
-	if next := t.copySelf(); next.IsRunning() { // The usual case must not wait for a write of the file
-		return next, nil
-	}
 	t.saveMu.Lock()
 	defer t.saveMu.Unlock()
 	next := t.copySelf()

@@ -44,7 +44,8 @@ func TestObserverSeesOnlySyncedCommits(t *testing.T) {
 		crashed := mustOpen(t, cfg)
 		commit, notes := crashed.Opened()
 		if commit <= before || commit != o.synced.Load() || len(notes) != 1 || string(notes[0]) != "note" {
-			t.Errorf("%v: the store opened at commit %d with %q; it had reported %d", policy, commit, notes, o.synced.Load())
+			t.Errorf("%v: the store opened at commit %d with %q; it had reported %d", policy, commit, notes,
+				o.synced.Load())
 		}
 		mustClose(t, crashed)
 	}
