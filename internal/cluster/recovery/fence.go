@@ -55,7 +55,7 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 		p.interruptAfter(p.commitOutcome(s.Outcome), ErrRestart)
 	case isGathering && m.Cluster == top.HandshakeID() && !isCopy:
 		p.ignoreRestored()
-	case isGathering && m.Cluster == top.HandshakeID() && slices.Contains(p.cfg.Join, m.Address):
+	case isGathering && m.Cluster == top.HandshakeID() && slices.Contains(p.cfg.Members.ListNewSeeds(), m.Address):
 		p.interruptAfter(nil, fmt.Errorf("%w at the --join address %s; to rejoin it, remove --restored; "+
 			"to start a separate copy, pass --join with an address of the copy", ErrClusterIsRunning, m.Address))
 	case !m.IsMember || isCopy:

@@ -90,7 +90,7 @@ func (s *Self) markMissing(p Position) {
 // BeginRun ends the last run at the commit with which the store has opened, and begins a new one. It begins none if
 // the node proves to be an old copy. The caller must save the history before it reports a position.
 //
-// Only an empty history takes the given incarnation. Any other keeps its own, so that the evidence about it stays valid.
+// Only an empty history takes the given incarnation. Any other keeps its own, so that its evidence stays valid.
 func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) {
 	if s.required.Commit > openedAt {
 		s.markMissing(s.required)

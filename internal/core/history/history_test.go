@@ -90,8 +90,8 @@ func (w *world) check() {
 	}
 }
 
-// A connected node that lacks a reported change is an old copy, whatever it has done while it was cut off. Crashes alone
-// never make it one.
+// A connected node that lacks a reported change is an old copy, whatever it has done while it was cut off.
+// Crashes alone never make it one.
 func TestOldCopiesAreDetected(t *testing.T) {
 	detected := 0
 	for seed := range uint64(3000) {

@@ -128,7 +128,7 @@ func (sim *Simulation) startHost(h *host) {
 	}
 	cfg.Expect = sim.cfg.Expect
 	for i, o := range sim.hosts {
-		if cfg.Expect > 0 && i < sim.cfg.Nodes || cfg.Expect == 0 && o != h && (h.number > 0 || h.boot > 1) { // Host 0 bootstraps the cluster on its first boot
+		if cfg.Expect > 0 && i < sim.cfg.Nodes || cfg.Expect == 0 && sim.isSeedOf(h, o) {
 			cfg.Join = append(cfg.Join, o.addr)
 		}
 	}
@@ -177,6 +177,12 @@ func (sim *Simulation) startHost(h *host) {
 			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, n.Err()) })
 		}
 	})
+}
+
+// isSeedOf reports whether h's --join lists o. Host 0 creates the cluster on its first boot. If it is still alone at a
+// later one, it waits for each new seed, so it gets none that may never start.
+func (sim *Simulation) isSeedOf(h, o *host) bool {
+	return o != h && (h.number > 0 || h.boot > 1 && !o.isUnused())
 }
 
 func (sim *Simulation) newLogger(process string, h *host) *slog.Logger {
