@@ -122,13 +122,14 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 	case isConfirmed:
 		return errors.Join(st.addrs.recordSeeds(), st.addrs.AnnounceAddress())
 	}
-	hint := "start another node; if all addresses have changed, pass a new one with --join; " +
-		"if the other nodes will never return, run 'unkai recover --lost NODE,…'"
 	if seeds := st.addrs.ListNewSeeds(); len(seeds) > 0 {
-		hint = "start the nodes at " + formatList(seeds) + "; if this node is the only member, remove them from --join"
+		st.cfg.Log.Warn("waiting for the new --join addresses to confirm that this node is the only member",
+			"addresses", formatList(seeds), "hint", "start the nodes at those addresses, or remove them from --join")
+	} else {
+		st.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
+			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
+				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
 	}
-	st.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
-		"hint", hint)
 	st.network.state.CompareAndSwap(quarantineOff, quarantineOn)
 	st.cfg.OnPeerChange()
 	// A new announcement would make an old copy look recent, so the node keeps its old one.

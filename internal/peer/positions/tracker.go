@@ -232,7 +232,8 @@ func (t *Tracker) saveNewRun(incarnation unkai.Incarnation, id uint32, openedAt 
 	if next.IsRunning() {
 		return next, nil
 	}
-	if next.BeginRun(incarnation, id, openedAt); next.IsOldCopy() {
+	next.BeginRun(incarnation, id, openedAt)
+	if next.IsOldCopy() {
 		return next, nil
 	}
 	if err := t.saveWith(next.History); err != nil {
