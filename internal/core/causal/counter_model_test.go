@@ -226,9 +226,7 @@ func (w *counterWorld) count(i int) {
 	w.made++
 	n.added |= delta
 	after := w.readUnion(i)
-	for _, sibling := range before[1:] { // The increment replaces the other siblings
-		n.removed |= sibling &^ after &^ before[0]
-	}
+	n.removed |= n.added &^ delta &^ before[0] &^ after // It replaces the other siblings and the expired windows
 	if out.Result.Item.Expiry == 0 {
 		n.persisted |= after
 	}

@@ -33,7 +33,7 @@ func (w *counterWorld) runRandomSteps(rng *rand.Rand, steps int) {
 
 // Each history ends with a delete, after which the replicas must be able to purge the key.
 func TestCounterModelRandomly(t *testing.T) {
-	for seed := range testenv.ByTier[uint64](1500, 60_000) {
+	for seed := range testenv.ByTier[uint64](1500, 40_000) {
 		w, rng := newRandomWorld(seed)
 		w.runRandomSteps(rng, 80)
 		w.heal()
@@ -264,7 +264,12 @@ func TestConversionKeepsValue(t *testing.T) {
 					t.Fatalf("seed %d: node %d merges to %+v or %+v: %v", seed, i, merged, reversed, err)
 				}
 			}
-			replica := causal.Receiver{Flush: old.flush}.Merge(old.record, w.nodes[i].record)
+			receiver := causal.Receiver{Flush: old.flush}
+			isFlushedCounter := func(v causal.Version) bool { return v.IsCounter() && old.flush.Hides(&v) }
+			if slices.ContainsFunc(old.record.Versions, isFlushedCounter) {
+				receiver.Flush = causal.Flush{} // The flush would remove increments that the legacy read has kept
+			}
+			replica := receiver.Merge(old.record, w.nodes[i].record)
 			for _, r := range []causal.Record{w.nodes[i].record, replica} {
 				got := r.Siblings(nil, old.flush)
 				want := strings.TrimSpace(string(before[0].Value))

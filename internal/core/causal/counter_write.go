@@ -119,11 +119,12 @@ func correctResult(v *Version, res *unkai.Result, total int64) {
 func (env *Env) removeReplaced(r *Record, w write, kept Lanes) Lanes {
 	var removals []Removal
 	var longer []Lane
-	remove := func(l Lane) {
+	remove := func(v *Version, l Lane) {
 		i, isKept := kept.findOverlap(&l)
 		switch {
 		case !isKept:
 			removals = append(removals, removalOf(l, env.Dot))
+		case v.Legacy != nil: // A conversion must not change the value
 		case kept[i].First == l.First && kept[i].Added.Last < l.Added.Last:
 			longer = append(longer, l)
 		}
@@ -140,7 +141,7 @@ func (env *Env) removeReplaced(r *Record, w write, kept Lanes) Lanes {
 		}
 		if c := v.storedCounter(); c != nil {
 			for _, l := range c.Lanes {
-				remove(l)
+				remove(v, l)
 			}
 		}
 	}
