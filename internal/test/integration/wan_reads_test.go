@@ -125,8 +125,8 @@ func TestReadsAndPipelinesAcrossZones(t *testing.T) {
 					t.Errorf("%s: %s took %v, want at most %v", name, what, latency, limit)
 				}
 			}
-			// Two batches, each of which goes to the coordinators and on to a replica.
-			check("100 sets", conn.setPipelined(strong, size), 4*farthestZone+2*localHops)
+			// Two batches, each of which places a hold, and then goes to the coordinators and on to a replica.
+			check("100 sets", conn.setPipelined(strong, size), 2*nearestZone[zone]+4*farthestZone+2*localHops)
 			time.Sleep(time.Second) // The farthest replicas receive the values
 			oneTrip := nearestZone[zone] + localHops
 			for _, key := range strong[:6] {
