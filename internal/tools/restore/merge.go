@@ -47,7 +47,8 @@ type Merger struct {
 	expiring      keySample         // The backup's later expiration time may be newer than the cluster's
 	written       keySample         // An older backup may have supplied the cluster's value
 	followsOlder  bool              // The merge of an older backup has started before this one
-	ignoresExpiry bool              // The node runs release 0.8.0 or earlier
+	ignoresExpiry bool              // COMPAT(0.8.0): The node cannot compare expiration times
+	uncompared    int               // The keys that may therefore have kept an outdated expiration time
 	selected      []*records.Record // Not yet returned by Read
 	err           error             // Of Next
 }
@@ -132,6 +133,9 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		switch result := resp.Results[i]; {
 		case result.State == api.KeyCurrent:
 			m.Skipped++
+			if m.ignoresExpiry {
+				m.uncompared++
+			}
 			if result.MayPrecedeLoss {
 				m.expiring.addKey(r.Key)
 			}
@@ -168,10 +172,7 @@ func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.C
 		req.Keys[i].Observed, req.Keys[i].Expiries = 0, nil
 	}
 	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
-	if err == nil && !m.ignoresExpiry {
-		m.ignoresExpiry = true
-		m.Target.Report("this node cannot compare expiration times: upgrade it, and repeat the merge to restore changed TTLs")
-	}
+	m.ignoresExpiry = m.ignoresExpiry || err == nil
 	return resp, err
 }
 
@@ -193,8 +194,14 @@ func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 			"kept the cluster's value or TTL for %d of the keys, although the backup's may be newer; for example: %q\n"+
 				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s --yes'",
 			m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
-	case coversAllKeys:
+	case coversAllKeys && m.uncompared == 0:
 		err = m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{})
+	}
+	if m.uncompared > 0 {
+		err = errors.Join(err, fmt.Errorf(
+			"kept the cluster's TTL for %d of the keys, because a node of release 0.8.0 cannot compare it with the backup's\n"+
+				"upgrade the node at --http and repeat the command; to keep the TTLs, run '%s --yes'",
+			m.uncompared, api.AcknowledgeCommand))
 	}
 	if m.expiring.count > 0 {
 		err = errors.Join(err, fmt.Errorf(
