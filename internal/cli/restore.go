@@ -62,6 +62,9 @@ created. The exit code is 1 if the prefix or a named key matches nothing.
 Existing keys are kept unless you pass --overwrite, so you can repeat the
 command after an interruption. Expired keys are skipped.
 
+For another cluster, the command first sorts the keys in encrypted temporary
+files. They use at most half of the free space in $TMPDIR, or else in /var/tmp.
+
 Every file is checked against the backup's manifest. If the backup is corrupt,
 the command restores what is readable, names the bad files, and exits with
 code 1. --dry-run runs the same checks without connecting to a cluster. In a
@@ -162,7 +165,33 @@ func startRestore(
 			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
 		}
 	}
+	if !isPrinting(cmd) && from.selected == nil {
+		from.sortForTarget(ctx, app, cfg)
+	}
 	return from, nil
+}
+
+// sortForTarget makes the source return the keys in the order in which the target stores them. The keys keep their
+// order if the endpoints are gateways, which have no routing table.
+func (b *restoreSource) sortForTarget(ctx context.Context, app *app, cfg *loader.Config) {
+	table := loader.FindRoutes(ctx, cfg)
+	if table == nil || fmt.Sprintf("%016x", table.Seed) == b.Cluster { // The backup has the order of its own cluster
+		return
+	}
+	unsorted, lastProgress := b.read, time.Now()
+	next := func() (*records.Record, error) {
+		if time.Since(lastProgress) > importProgressInterval {
+			lastProgress = time.Now()
+			_, read := b.sorter.Progress()
+			app.showProgress(fmt.Sprintf("sorting the keys for this cluster: %d read", read))
+		}
+		return unsorted()
+	}
+	b.sorter = restore.NewSorter(next, table, restore.TempDir(), func(note string) {
+		app.showProgress("")
+		app.printNote("%s", note)
+	})
+	b.read = func() (*records.Record, error) { return b.sorter.Read(ctx) }
 }
 
 func isPrinting(cmd *cobra.Command) bool { return cmd.Flag("print").Value.String() == "true" }
@@ -295,7 +324,8 @@ type restoreSource struct {
 	selected  *backup.Ranges                  // the buckets to fill after a recovery; nil for all keys
 	placement *restore.Placement              // set with selected
 	merger    *restore.Merger                 // nil without --merge
-	read      func() (*records.Record, error) // readBackup, or the merger's Read
+	sorter    *restore.Sorter                 // nil if the keys keep the backup's order
+	read      func() (*records.Record, error) // readBackup, or the Read of the merger or sorter
 
 	corruption *backup.CorruptionError // set at the end of a corrupt backup
 	gaps       backup.GapReport        // the selected ranges that the backup lacks
@@ -346,6 +376,10 @@ func (b *restoreSource) readBackup(ctx context.Context) (*records.Record, error)
 
 func (b *restoreSource) Progress() (done, all int64) {
 	part, parts := b.Iterator.Progress()
+	if b.sorter != nil {
+		returned, read := b.sorter.Progress()
+		return int64(part) * returned, int64(parts) * read
+	}
 	return int64(part), int64(parts)
 }
 
@@ -371,6 +405,9 @@ func (b *restoreSource) CountSkipped(summary *importSummary) {
 // Close implements recordSource. It returns an error for everything that was not restored.
 func (b *restoreSource) Close() error {
 	errs := []error{b.Iterator.Close(), b.unmatched}
+	if b.sorter != nil {
+		b.sorter.Close()
+	}
 	if b.file != nil {
 		errs = append(errs, b.file.Close())
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/routes"
 )
 
 // ErrLoginRequired means that a server rejects clients without credentials.
@@ -48,4 +49,15 @@ func RequestStats(
 		maps.Copy(stats, reply)
 	}
 	return stats, c.RemoteAddr().String(), nil
+}
+
+// FindRoutes returns the routing table of the first endpoint that supplies one, or nil. It ignores errors, because
+// the Loader reports an endpoint that fails.
+func FindRoutes(ctx context.Context, cfg *Config) *routes.Table {
+	for _, endpoint := range cfg.Endpoints {
+		if table, err := netclient.FetchRoutes(ctx, &cfg.Client, endpoint); err == nil && table != nil {
+			return table
+		}
+	}
+	return nil
 }
