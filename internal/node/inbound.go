@@ -84,30 +84,23 @@ func (n *instance) admitPeers(p *components) {
 
 // drainPeers moves peer traffic away from this node during a graceful shutdown:
 //
-//  1. Finish the operations that it coordinates. New ones wait until then. They are then rejected, and peers retry
-//     them on the next replica.
+//  1. Finish the operations that it coordinates. It rejects new ones, and peers retry them on the next replica.
 //  2. Finish the rounds that other nodes have requested for repair, and let their holds end.
 //  3. Announce the shutdown, after which peers treat this node as down.
-//  4. Wait briefly for peers to close their connections.
 //
-// A running operation can take until its own timeout. Every other wait is a fraction of the request timeout, so
-// that the held requests still get their responses in time.
+// A running operation can take until its own timeout. Every other wait is a fraction of the request timeout.
 func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound
 	if !in.isOpen.Load() {
 		return
 	}
 	limit := n.cfg.RequestTimeout
-	runWithTimeout(ctx, limit/8, in.operationServer.Drain)
 	in.operationServer.Close()
 	runWithTimeout(ctx, limit/4, n.keys.components.Load().Turns.Close)
 	runWithTimeout(ctx, limit/2, n.holdTable.Drain)
 	in.isOpen.Store(false)
 	in.watchServer.AnnounceShutdown()
 	runWithTimeout(ctx, limit/4, n.members.Heartbeater.AnnounceShutdown)
-	if n.port != nil {
-		runWithTimeout(ctx, limit/20, n.port.WaitForDisconnects)
-	}
 }
 
 func runWithTimeout(ctx context.Context, d time.Duration, f func(context.Context)) {

@@ -363,7 +363,6 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	i.addStatsTo(&t.total)
 	t.attributeInboundTraffic(i)
 	t.mu.Unlock()
-	t.inboundClosed.Notify()
 	if t.ctx.Err() == nil {
 		logLevel := t.cfg.Log.Debug // The outbound connection already logs an unreachable node
 		if errors.Is(err, errLength) || errors.Is(err, errChecksum) || errors.Is(err, errFrameType) {

@@ -1,7 +1,6 @@
 package peer_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -35,14 +34,9 @@ func TestMarkStoppingClosesAfterCallsComplete(t *testing.T) {
 		if a.IsAlive(2) {
 			t.Error("a stopping node counts as alive")
 		}
-		start := time.Now()
 		time.Sleep(20 * time.Millisecond)
 		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); !errors.Is(err, peer.ErrUnreachable) {
 			t.Errorf("call to a stopping node: got %v, want ErrUnreachable", err)
-		}
-		b.WaitForDisconnects(t.Context())
-		if d := time.Since(start); d < 200*time.Millisecond || d > 250*time.Millisecond {
-			t.Errorf("WaitForDisconnects returned after %v", d)
 		}
 		for range cap(calls) {
 			if c := <-calls; c.Err != nil {
@@ -61,7 +55,7 @@ func TestMarkStoppingClosesAfterCallsComplete(t *testing.T) {
 	})
 }
 
-// WaitForDisconnects times out on a node that was not notified, which still gets its responses.
+// A node that was not notified of the shutdown still gets its responses.
 func TestReceivedRequestsGetResponsesDuringShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPipeNetwork()
@@ -75,13 +69,6 @@ func TestReceivedRequestsGetResponsesDuringShutdown(t *testing.T) {
 			a.Call(2, &peer.Call{Kind: peer.MsgOperations, Body: make([]byte, i), Timeout: time.Minute, Done: calls})
 		}
 		synctest.Wait()
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		start := time.Now()
-		b.WaitForDisconnects(ctx)
-		if d := time.Since(start); d != 100*time.Millisecond {
-			t.Errorf("WaitForDisconnects returned after %v", d)
-		}
 		if err := b.Close(); err != nil {
 			t.Error(err)
 		}

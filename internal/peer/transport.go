@@ -106,7 +106,6 @@ type Transport struct {
 
 	closeListener func() error  // May be called repeatedly
 	drainTimeout  time.Duration // How long Close waits for pending responses
-	inboundClosed wait.Signal   // Wakes WaitForDisconnects
 
 	ctx    context.Context // Canceled by Close
 	cancel context.CancelFunc
@@ -149,7 +148,6 @@ func Open(cfg Config) (*Transport, error) {
 		clock:         newClock(),
 		closeListener: func() error { return nil },
 		drainTimeout:  time.Second,
-		inboundClosed: wait.NewSignal(),
 		out:           map[*outbound]struct{}{},
 		in:            map[*inbound]struct{}{},
 		claims:        map[claimKey]*idClaim{},
@@ -301,25 +299,6 @@ func (t *Transport) MarkStopping(id unkai.NodeID, bootID uint64) {
 		}
 		if bootID != 0 {
 			t.clock.wakeMonitor()
-		}
-	}
-}
-
-// WaitForDisconnects closes the listener and waits until all inbound connections have closed or ctx
-// ends. Other nodes close theirs after they call MarkStopping for this node.
-func (t *Transport) WaitForDisconnects(ctx context.Context) {
-	_ = t.closeListener() // Close reports the error
-	for {
-		t.mu.Lock()
-		n := len(t.in)
-		t.mu.Unlock()
-		if n == 0 {
-			return
-		}
-		select {
-		case <-t.inboundClosed:
-		case <-ctx.Done():
-			return
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -27,13 +26,11 @@ type Server struct {
 	clock      localClock
 	queue      chan *peer.Request // Unbuffered, so only an idle worker takes a request
 	workers    atomic.Int64
-	stop       chan struct{} // Closed when draining is set
+	stop       chan struct{} // Closed by Close
 	running    sync.WaitGroup
 
-	mu       sync.Mutex      // Guards the fields below, and running.Go
-	draining bool            // No new worker starts
-	closed   bool            // New requests are rejected
-	held     []*peer.Request // Arrived after Drain and before Close
+	mu     sync.Mutex // Guards closed and running.Go
+	closed bool       // New requests are rejected
 }
 
 const (
@@ -77,52 +74,27 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.draining {
-		s.running.Go(func() { s.runWorker(req) })
-		return
-	}
-	s.workers.Add(-1)
 	if s.closed {
+		s.workers.Add(-1)
 		req.RejectError(errStopped)
 		return
 	}
-	s.held = append(s.held, req)
+	s.running.Go(func() { s.runWorker(req) })
 }
 
-// Drain waits for running requests, or until ctx is done. Later requests are held until Close, so that
-// the next coordinator does not start while this one still works.
-func (s *Server) Drain(ctx context.Context) {
+// Close rejects new requests, and waits for the running ones. The next coordinator of their keys needs this node's
+// permit (package handover), so it cannot compete with them.
+func (s *Server) Close() {
 	s.mu.Lock()
-	if !s.draining {
-		s.draining = true
+	if !s.closed {
+		s.closed = true
 		close(s.stop)
 	}
 	s.mu.Unlock()
-	done := make(chan struct{})
-	go func() {
-		s.running.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
+	s.running.Wait()
 }
 
-// Close rejects held and future requests, and waits for running ones.
-func (s *Server) Close() {
-	s.mu.Lock()
-	s.closed = true
-	held := s.held
-	s.held = nil
-	s.mu.Unlock()
-	for _, req := range held {
-		req.RejectError(errStopped)
-	}
-	s.Drain(context.Background())
-}
-
-// runWorker handles req, and then requests from s.queue until it is idle or the server drains.
+// runWorker handles req, and then requests from s.queue until it is idle or the server closes.
 func (s *Server) runWorker(req *peer.Request) {
 	defer s.workers.Add(-1)
 	var b unkai.Batch
