@@ -61,31 +61,13 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 // it already holds the key's promise (round.Round.OnTurn). A write that ignores the old value is safe without a
 // prepare, but a rival could leave it in doubt.
 //
-// A turn normally excludes rivals (package handover). Four cases remain:
+// A turn normally excludes rivals (package handover). Three cases remain:
 //   - Another replica precedes this node as the key's coordinator.
 //   - The turn is contested.
 //   - This node is slow, so other nodes may not wait for its permit.
-//   - Another node was the last to write or prepare the local record. It does not
-//     count if it is down or slow, because a slow replica's missing permit makes the turn contested instead.
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)
-	if isFallback || d.turn.IsContested() || c.cfg.Peers.Load().IsSlow(c.cfg.Self) {
-		return true
-	}
-	// The remaining candidate is the node that last proposed or prepared the local replica's record.
-	rec := &d.call.Found.Record
-	last := max(rec.Ballot, rec.Promise)
-	if last == 0 || last.Seat() == d.state.Ballot().Seat() {
-		return false
-	}
-	view := d.state.View()
-	for _, id := range view.Route.Members {
-		if n, ok := view.Topology().Node(id); ok && n.Seat == last.Seat() {
-			state := c.cfg.Peers.Load().State(id)
-			return state != peers.Down && !state.IsSlow()
-		}
-	}
-	return true
+	return isFallback || d.turn.IsContested() || c.cfg.Peers.Load().IsSlow(c.cfg.Self)
 }
 
 // peerCounter returns a ballot counter that other replicas may have promised for any key of a bucket.

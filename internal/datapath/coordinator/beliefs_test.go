@@ -30,10 +30,7 @@ func TestSetPreparesOnlyIfItMayHaveRival(t *testing.T) {
 	}{
 		{"new key", 1, 0, withPeers(), false},
 		{"own value", 1, 1, withPeers(), false},
-		{"value of a healthy node", 1, 3, withPeers(), true},
-		{"value of a dead node", 1, 3, withPeers(healthyPeer, healthyPeer, downPeer), false},
-		{"value of a slow node", 1, 3, withPeers(healthyPeer, healthyPeer, slowPeer), false},
-		{"value of a former replica", 1, 4, withPeers(), true},
+		{"value of another node", 1, 3, withPeers(), false},
 		{"slow primary", 1, 0, withPeers(slowPeer), true},
 		{"contested turn", 1, 0, withoutPermits, true},
 		{"fallback", 2, 0, withPeers(), true},
