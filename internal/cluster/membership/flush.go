@@ -81,12 +81,13 @@ func (f *Flusher) awaitEpoch(
 		if skip.Has(n.Seat) || (!isRetry && f.cfg.Peers.Load().CanSkip(id)) {
 			return false
 		}
-		for delay := 2 * time.Millisecond; ; delay *= 2 {
+		backoff := wait.Backoff{Min: 2 * time.Millisecond, Max: timeout}
+		for {
 			resp, err := f.heartbeats.exchangeHeartbeats(ctx, id, h)
 			if err == nil && resp.Epoch >= top.Epoch {
 				return true
 			}
-			if err != nil || wait.Sleep(ctx, delay) != nil {
+			if err != nil || wait.Sleep(ctx, backoff.Next()) != nil {
 				return false
 			}
 		}

@@ -21,13 +21,14 @@ import (
 func (m *Migrator) Run(ctx context.Context) {
 	m.init()
 	defer m.running.Wait()
-	for interval := minPollInterval; ctx.Err() == nil; {
+	backoff := wait.Backoff{Min: 2 * minPollInterval, Max: maxRetryInterval}
+	for ctx.Err() == nil {
 		pending := m.runPass(ctx)
+		interval := backoff.Next()
 		switch failed, busy := m.logFailures(); {
 		case pending || busy:
-			interval = min(2*interval, maxPollInterval)
-		case failed:
-			interval = min(2*interval, maxRetryInterval)
+			interval = min(interval, maxPollInterval)
+		case failed: // Retry after the backoff
 		case m.isIdle():
 			interval = idlePollInterval
 		default:
@@ -37,7 +38,7 @@ func (m *Migrator) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-m.changed:
-			interval = minPollInterval
+			backoff.Reset()
 		case <-time.After(interval):
 		}
 	}
@@ -78,7 +79,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 		return false
 	}
 	others := todo[own:]
-	if m.testTransfer == nil && len(others) > 0 { // most of these wait for their preferred sender
+	if len(others) > 0 { // most of these wait for their preferred sender
 		top = m.Topology()
 		ready := m.skipPendingElsewhere(ctx, &top.View, others)
 		pending = len(ready) < len(others)
@@ -115,7 +116,7 @@ func (m *Migrator) collectTasks(top *topology.View) (todo []transferTask) {
 		if time.Now().Before(s.retryAt) {
 			continue
 		}
-		if m.testTransfer == nil && m.hasUnreachableNewReplica(r) {
+		if m.hasUnreachableNewReplica(r) {
 			s.transferred = false
 		}
 		if !s.transferred {

@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/resp"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/server/frontend"
 )
@@ -21,9 +22,6 @@ const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
 	// It bounds the memory of a cycle with many queues.
 	cycleBytes = 128 << 10
-	// maxApplyTime is how long a cycle or a program applies a key's procedures before it leaves the rest to the
-	// next one. Slow procedures would otherwise delay the replies of all those before them.
-	maxApplyTime = 20 * time.Millisecond
 )
 
 // cycleBatches holds the operations of a cycle.
@@ -113,7 +111,7 @@ func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *unkai.Op, read *un
 func (qs *queues) applyProcedures(q *queue, rec *loadedRecord) {
 	start := time.Now()
 	var elapsed time.Duration
-	for q.applied = 0; q.applied < len(q.procedures) && elapsed <= maxApplyTime; {
+	for q.applied = 0; q.applied < len(q.procedures) && elapsed <= coordinator.MaxApplyTime; {
 		proc := q.procedures[q.applied]
 		proc.waited = max(q.cycleStart.Sub(proc.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(proc.arrival))
 		qs.apply(proc, rec, proc.budget)

@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
 )
@@ -57,7 +58,7 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 	}
 	start := time.Now()
 	for i := range procedures {
-		if i > 0 && (len(res.Item.Value) >= memory.limit || time.Since(start) > maxApplyTime) {
+		if i > 0 && (len(res.Item.Value) >= memory.limit || time.Since(start) > coordinator.MaxApplyTime) {
 			break
 		}
 		proc := &procedures[i]

@@ -59,7 +59,7 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"MULTI; INCR a; EXEC; MULTI; INCR b; EXEC":           "ab AB",
 		"SET a 1; INCR a; EXPIRE a 9; $incr a; GET a":        "a A",
 	} {
-		synctest.Test(t, func(t *testing.T) { // In real time, maxApplyTime can split a batch
+		synctest.Test(t, func(t *testing.T) { // In real time, coordinator.MaxApplyTime can split a batch
 			var recorder batchRecorder
 			s := newTestServer(t, allowNonAtomic, func(shared *frontend.Config, _ *Config) {
 				recorder.Handler = shared.Handler

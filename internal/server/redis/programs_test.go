@@ -30,7 +30,7 @@ func (s *testServer) enablePrograms() *testServer {
 }
 
 // expectOps checks the last reply of a pipeline, and the kinds of the operations that it causes. A pipeline
-// of several procedures needs virtual time, because maxApplyTime can split its operation.
+// of several procedures needs virtual time, because coordinator.MaxApplyTime can split its operation.
 func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
 	s.t.Helper()
 	var got []unkai.Kind

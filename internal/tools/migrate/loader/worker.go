@@ -65,7 +65,8 @@ func (w *worker) disconnect() {
 func (w *worker) storeBatch(b *batch) error {
 	start := time.Since(w.l.started) // time spent waiting for input does not count
 	firstEndpoint := w.endpointIndex % len(w.l.cfg.Endpoints)
-	for backoff := minBackoff; ; {
+	backoff := wait.Backoff{Min: minBackoff, Max: maxBackoff}
+	for {
 		b.dropExpired(w.l)
 		if len(b.items) == 0 {
 			return nil
@@ -83,7 +84,7 @@ func (w *worker) storeBatch(b *batch) error {
 		case len(b.items) < before || err == nil:
 			w.l.stall.Store(nil)
 			w.l.lastSuccess.Store(int64(time.Since(w.l.started)))
-			backoff = minBackoff
+			backoff.Reset()
 		case !hasNextEndpoint && w.l.timeWithoutSuccess(start) > w.l.cfg.RetryTimeout:
 			return fmt.Errorf("nothing could be stored for %v: %w", w.l.cfg.RetryTimeout, err)
 		}
@@ -93,10 +94,9 @@ func (w *worker) storeBatch(b *batch) error {
 		if len(b.items) == before {
 			w.l.stall.Store(&err)
 		}
-		if wait.Sleep(w.l.ctx, backoff) != nil {
+		if wait.Sleep(w.l.ctx, backoff.Next()) != nil {
 			return nil // Loader.err reports the cancellation
 		}
-		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
