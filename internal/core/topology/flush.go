@@ -154,6 +154,27 @@ func (v *View) runDueFlush(next *FlushTable, epoch unkai.Epoch, scope FlushScope
 	}
 }
 
+// cancelFlushesOfCaches cancels each delayed flush that covered a cache before the namespaces changed, and covers none
+// now. It would otherwise remove durable keys. runDueFlush restricts a flush that still covers a cache.
+func (v *View) cancelFlushesOfCaches(before []Namespace) {
+	scheduled := v.ScheduledFlushes
+	if v.FlushAt != 0 {
+		scheduled = slices.Concat(scheduled, []ScheduledFlush{{At: v.FlushAt}})
+	}
+	if len(scheduled) == 0 {
+		return
+	}
+	old := NamespaceTable{Namespaces: before, lookup: newNamespaceLookup(before)}
+	current := NamespaceTable{Namespaces: v.Namespaces, lookup: newNamespaceLookup(v.Namespaces)}
+	for _, s := range scheduled {
+		_, hadCache := old.RestrictToCaches(s.FlushScope)
+		_, hasCache := current.RestrictToCaches(s.FlushScope)
+		if hadCache && !hasCache {
+			v.unschedule(s.Prefix)
+		}
+	}
+}
+
 func (t *FlushTable) unschedule(prefix []byte) {
 	hasPrefix := func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) }
 	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), hasPrefix)

@@ -98,3 +98,35 @@ func TestDelayedFlushObeysCacheDeclaredSince(t *testing.T) {
 		}
 	}
 }
+
+// A delayed flush of a cache removes no key that has become durable.
+func TestDelayedFlushEndsWithItsCache(t *testing.T) {
+	cache, durable := NamespaceUpdate{Evict: new(true)}, NamespaceUpdate{Evict: new(false)}
+	update := func(prefix string, u NamespaceUpdate) func(*Topology) (Topology, error) {
+		return func(top *Topology) (Topology, error) { return top.UpdateNamespace([]byte(prefix), u, 0) }
+	}
+	remove := func(top *Topology) (Topology, error) { return top.RemoveNamespace([]byte("a:"), 0) }
+	for name, c := range map[string]struct {
+		cache, scope string
+		change       func(*Topology) (Topology, error)
+		isFlushed    bool // The key a:b:1
+	}{
+		"durable":               {"a:", "a:", update("a:", durable), false},
+		"removed":               {"a:", "a:", remove, false},
+		"durable part":          {"a:", "a:b:", update("a:b:", durable), false},
+		"all keys":              {"", "", update("", durable), false},
+		"other namespace":       {"a:", "a:", update("a:c:", durable), true},
+		"flush of durable keys": {"c:", "a:", update("c:", durable), true},
+	} {
+		top := reload(t)(newFlushTopology(t).UpdateNamespace([]byte(c.cache), cache, 0))
+		top = reload(t)(top.FlushKeys(FlushScope{Prefix: []byte(c.scope)}, 5))
+		top = reload(t)(c.change(top))
+		written := top.Epoch
+		if next, isDue := top.RunDueFlushes(5); isDue {
+			top = reload(t)(next, nil)
+		}
+		if got := top.IsFlushed([]byte("a:b:1"), written); got != c.isFlushed {
+			t.Errorf("%s: the key is flushed: %t", name, got)
+		}
+	}
+}

@@ -195,6 +195,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	if t.Mode(prev) == t.Mode(&ns) && !changesLayout(prev, &ns) {
 		next.Namespaces[pos] = ns
 		next.fenceEvictions(prev, &ns)
+		next.cancelFlushesOfCaches(t.Namespaces)
 		return next, nil
 	}
 	return next.startModeChange(pos, prev, ModeChange{
@@ -221,6 +222,7 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 	if t.Mode(parent) == t.Mode(&t.Namespaces[pos]) && !changesLayout(&t.Namespaces[pos], parent) {
 		next.dropNamespace(pos)
 		next.fenceEvictions(&t.Namespaces[pos], parent)
+		next.cancelFlushesOfCaches(t.Namespaces)
 		return next, nil
 	}
 	r, w := t.QuorumOf(parent)
@@ -333,6 +335,7 @@ func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 		NamespaceSettings: c.NamespaceSettings,
 	}
 	next := t.endModeChange(changed, !c.Removed)
+	next.cancelFlushesOfCaches(t.Namespaces)
 	next.ModeEpoch = next.Epoch
 	return next, nil
 }
