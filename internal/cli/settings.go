@@ -130,6 +130,7 @@ func applySettings(
 		f := flags.Lookup(name)
 		text, ok := env(envName(name))
 		where := envName(name)
+		defaultText, _ := env(envName("default-" + name))
 		switch e, inFile := file[name]; {
 		case f.Changed:
 			from[name] = "--" + name
@@ -141,6 +142,8 @@ func applySettings(
 			errs = append(errs,
 				fmt.Errorf("%s: %s is empty, which would select all keys; set a prefix, or unset it", name, where))
 			continue
+		case !ok && defaultText != "": // The container image sets these, so that a file can override its addresses
+			text, where = defaultText, envName("default-"+name)
 		default:
 			continue
 		}

@@ -209,3 +209,26 @@ func TestNamedValuesIgnoreCase(t *testing.T) {
 		t.Errorf("got %q, %v", s.mode, err)
 	}
 }
+
+// The container image sets such variables. They must not override a configuration file.
+func TestDefaultVariableHasLowestPrecedence(t *testing.T) {
+	file := writeTempFile(t, "listen = 'file'\n")
+	for want, env := range map[string]map[string]string{
+		"image":    {},
+		"file":     {"UNKAI_CONFIG": file},
+		"variable": {"UNKAI_LISTEN": "variable"},
+		"built-in": {"UNKAI_LISTEN": ""},
+	} {
+		env["UNKAI_DEFAULT_LISTEN"] = "image"
+		flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
+		flags.String(configFlag, "", "")
+		listen := flags.String("listen", "built-in", "")
+		_, err := loadSettings(flags, func(name string) (string, bool) {
+			value, ok := env[name]
+			return value, ok
+		})
+		if *listen != want || err != nil {
+			t.Errorf("got %q, %v, want %q", *listen, err, want)
+		}
+	}
+}

@@ -46,9 +46,9 @@ func (a *app) warnAboutUnknownVariables(log *slog.Logger, cmd *cobra.Command) {
 	}
 }
 
-// listVariables returns the variable of each flag of cmd and its subcommands.
+// listVariables returns the variables of each flag of cmd and its subcommands.
 func listVariables(cmd *cobra.Command) (out []string) {
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { out = append(out, envName(f.Name)) })
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { out = append(out, envName(f.Name), envName("default-"+f.Name)) })
 	for _, sub := range cmd.Commands() {
 		out = append(out, listVariables(sub)...)
 	}
