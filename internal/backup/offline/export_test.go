@@ -72,8 +72,6 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 	b := top.Space().Bucket(top.Space().Hash(key))
 	write := func(path, synced string, r store.Record, others map[string]store.Record) {
 		cfg := disk.Config{Dir: path, SyncedFile: synced, Buckets: testBuckets, CacheBytes: 1, ReserveBytes: 1, Log: slog.New(slog.DiscardHandler)}
-		cfg.SeparateValues = func() bool { return true }
-		cfg.ExtendRecords = cfg.SeparateValues
 		e, err := disk.Open(cfg)
 		check(t, err)
 		records := map[string]store.Record{}

@@ -3,13 +3,16 @@ package recovery
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 
 	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 )
 
@@ -60,7 +63,9 @@ func TestCommittedRecoveryIsInstalledOnce(t *testing.T) {
 	if book.PeerAddr(2) != peerAddress(2) {
 		t.Errorf("the address book lacks a survivor: %v", book.All())
 	}
-	if !dir.AllowsBlobFiles() {
+	identity, err := os.ReadFile(filepath.Join(filepath.Dir(dir.StorePath()), "node"))
+	must(t, err)
+	if !bytes.Contains(identity, fmt.Appendf(nil, `"format": %d`, topology.RecoveryLevel)) {
 		t.Error("the directory still has a format whose releases would drop the recovery's ID")
 	}
 }

@@ -239,11 +239,10 @@ func (e blockingDisk) Write(w *store.Write) {
 func TestSweeperMovesEntriesOfExtendedTTLs(t *testing.T) {
 	for _, responsible := range []bool{true, false} {
 		e, err := disk.Open(disk.Config{
-			Dir:           t.TempDir(),
-			Buckets:       buckets,
-			Sync:          disk.SyncOff,
-			ReserveBytes:  1,
-			ExtendRecords: func() bool { return true },
+			Dir:          t.TempDir(),
+			Buckets:      buckets,
+			Sync:         disk.SyncOff,
+			ReserveBytes: 1,
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -18,7 +18,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -54,8 +53,6 @@ type Directory struct {
 	identity identity
 	created  bool       // Open initialized the directory
 	formatMu sync.Mutex // guards identity.Format, the only field that changes
-	// durableFormat lets the store check the format without waiting for the fsync of RaiseFormat.
-	durableFormat atomic.Int64
 }
 
 // identity is the content of the identity file.
@@ -208,7 +205,6 @@ func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, err
 		return fmt.Errorf("%s belongs to a node with --store %s, not %s; choose another directory with --data",
 			d.path, d.identity.Store, kind)
 	}
-	d.durableFormat.Store(int64(d.identity.Format))
 	_, err = unkai.ParseNodeID(d.identity.Node)
 	return err
 }
@@ -221,7 +217,6 @@ func (d *Directory) saveIdentity() error {
 	if err != nil {
 		return fmt.Errorf("write the node identity: %w", err)
 	}
-	d.durableFormat.Store(int64(d.identity.Format))
 	return nil
 }
 
@@ -241,27 +236,16 @@ func (d *Directory) RaiseFormat(format int) error {
 	return err
 }
 
-// The first directory formats in which the store may write each of its formats. A recovery writes to a store before the
-// cluster raises the format of an old directory.
-const (
-	blobFileFormat       = 4
-	extendedRecordFormat = 6
-	duePageFormat        = 8
-)
+// allStoreFormats is the first directory format whose releases can read all formats of the store.
+const allStoreFormats = 8
 
-// AllowsBlobFiles reports whether the format keeps out the releases that cannot handle blob files in
-// the store.
-func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(blobFileFormat) }
-
-// AllowsExtendedRecords reports whether the format keeps out the releases that cannot read a
-// store.Extension.
-func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(extendedRecordFormat) }
-
-// AllowsDuePages reports whether the format keeps out the releases that would ignore the pages of the store's
-// due index.
-func (d *Directory) AllowsDuePages() bool { return d.hasFormat(duePageFormat) }
-
-func (d *Directory) hasFormat(format int64) bool { return d.durableFormat.Load() >= format }
+// AdmitsOldReleases reports whether a release that cannot read all formats of the store may still open the directory.
+// That is so only in a recovery, which opens the store before the cluster raises the format of an old directory.
+func (d *Directory) AdmitsOldReleases() bool {
+	d.formatMu.Lock()
+	defer d.formatMu.Unlock()
+	return d.identity.Format < allStoreFormats
+}
 
 // NodeID returns the ID of the node that owns the directory.
 func (d *Directory) NodeID() unkai.NodeID {

@@ -16,8 +16,8 @@ func TestFormat(t *testing.T) {
 		if err := d.RaiseFormat(c.raise); err != nil || d.identity.Format != c.want {
 			t.Errorf("%d: format %d, %v; want %d", i, d.identity.Format, err, c.want)
 		}
-		if got := d.AllowsDuePages(); got != (c.want >= 8) {
-			t.Errorf("%d: AllowsDuePages is %t in format %d", i, got, c.want)
+		if got := d.AdmitsOldReleases(); got != (c.want < 8) {
+			t.Errorf("%d: AdmitsOldReleases is %t in format %d", i, got, c.want)
 		}
 		if err := d.Close(); err != nil {
 			t.Fatal(err)

@@ -277,13 +277,12 @@ func BenchmarkLargeValues(b *testing.B) {
 	data := incompressibleBytes(1<<20 + size)
 	for _, isSplit := range []bool{false, true} {
 		e := mustOpen(b, Config{
-			Dir:            b.TempDir(),
-			CacheBytes:     16 << 20,
-			ReserveBytes:   1,
-			Sync:           SyncOff,
-			Log:            discardLog,
-			SeparateValues: always,
-			ExtendRecords:  func() bool { return isSplit },
+			Dir:          b.TempDir(),
+			CacheBytes:   16 << 20,
+			ReserveBytes: 1,
+			Sync:         SyncOff,
+			Log:          discardLog,
+			BasicFormats: !isSplit,
 		})
 		var next atomic.Uint64
 		write := func(b *testing.B, count int, keepValue bool) {

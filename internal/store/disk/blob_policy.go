@@ -49,7 +49,7 @@ type blobPolicy struct {
 // under its lock.
 func (d *database) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
-		Enabled:               d.cfg.SeparateValues(),
+		Enabled:               !d.cfg.BasicFormats,
 		MinimumSize:           minSeparatedBytes,
 		MaxBlobReferenceDepth: int(d.blobs.maxDepth.Load()),
 		TargetGarbageRatio:    math.Float64frombits(d.blobs.garbageRatio.Load()),

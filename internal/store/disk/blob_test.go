@@ -34,11 +34,11 @@ type blobStore struct {
 	cfg  Config
 }
 
-func openBlobStore(t *testing.T, separate func() bool) *blobStore {
+func openBlobStore(t *testing.T, separate bool) *blobStore {
 	s := &blobStore{mem: vfs.NewMem()}
 	s.disk = newSmallDisk(s.mem, 64<<20)
 	s.cfg = configOnDisk(s.disk)
-	s.cfg.CacheBytes, s.cfg.SeparateValues = 1, separate
+	s.cfg.CacheBytes, s.cfg.BasicFormats = 1, !separate
 	s.testClient = newTestClient(t, mustOpen(t, s.cfg))
 	t.Cleanup(func() { mustClose(t, s.e) })
 	return s
@@ -171,14 +171,13 @@ func (s *blobStore) awaitDataSize(limit int64) {
 // No blob file is written until it is allowed. Compactions then move the existing values.
 func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
 	testenv.SkipIfShort(t)
-	var allowed atomic.Bool
-	s := openBlobStore(t, allowed.Load)
+	s := openBlobStore(t, false)
 	s.setKeys(numberedKeys(0, 3000, 1))
 	s.compactAll()
 	if blobs, _ := s.listFiles(".blob"); len(blobs) > 0 {
 		t.Fatalf("the store wrote %v too early", blobs)
 	}
-	allowed.Store(true)
+	s.restart(func() { s.cfg.BasicFormats = false })
 	s.setKeys(numberedKeys(3000, 3400, 1))
 	s.compactAll()
 	if size := s.e.db.Metrics().Total().TablesSize; size > 400<<10 {
@@ -201,7 +200,7 @@ func TestTableWithOneHeaderNeedsNoMigration(t *testing.T) {
 // Compactions do not copy separated values, and UsedBytes includes them after a restart.
 func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.setKeys(numberedKeys(0, 6000, 1))
 	s.compactAll()
 	if total := s.e.db.Metrics().Total(); total.BlobBytesCompacted > total.BlobBytesFlushed || total.BlobBytesFlushed < 5<<20 {
@@ -216,7 +215,7 @@ func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
 // Values stay correct while their blob files are rewritten repeatedly, and garbage stays bounded.
 func TestBlobRewritesKeepValues(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
-	s, rng := openBlobStore(t, always), rand.New(rand.NewPCG(1, 2))
+	s, rng := openBlobStore(t, true), rand.New(rand.NewPCG(1, 2))
 	keys := numberedKeys(0, 2500, 1)
 	s.setKeys(keys)
 	for round := range seedCount(40, 6) {
@@ -261,7 +260,7 @@ func TestDamagedBlobFile(t *testing.T) {
 			if name != "value block" {
 				testenv.SkipIfShort(t)
 			}
-			s := openBlobStore(t, always)
+			s := openBlobStore(t, true)
 			s.setKeys(numberedKeys(0, 1500, 1))
 			s.compactAll()
 			blobs, _ := s.listFiles(".blob")
@@ -346,7 +345,7 @@ func (s *blobStore) restoreKeys(keys []string) {
 
 // A compaction that copies values fails if one is unreadable, and does not stop the store.
 func TestCompactionOfMissingValuesFails(t *testing.T) {
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.setKeys(numberedKeys(0, 1000, 1))
 	s.compactAll()
 	blobs, _ := s.listFiles(".blob")
@@ -381,7 +380,7 @@ func TestBlobDepth(t *testing.T) {
 
 // Dropping a bucket keeps the counts exact if its values are lost.
 func TestDropWithMissingBlobFile(t *testing.T) {
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.setKeys(numberedKeys(0, 1000, 1))
 	s.compactAll()
 	blobs, _ := s.listFiles(".blob")
@@ -402,7 +401,7 @@ func TestDropWithMissingBlobFile(t *testing.T) {
 
 // Cutting a range out of SSTables that reference blob files keeps the other values.
 func TestExciseWithSeparatedValues(t *testing.T) {
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.setKeys(numberedKeys(0, 2000, 1))
 	s.compactAll()
 	from, to := layout.BucketRange(3)
@@ -426,7 +425,7 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 // A rewrite that runs out of space leaves no file behind, and succeeds later.
 func TestFailedBlobRewriteIsRetried(t *testing.T) {
 	testenv.SkipIfShort(t)
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.disk.mu.Lock()
 	s.disk.size = 1 << 30 // Allows blob files of several buffers
 	s.disk.mu.Unlock()
@@ -486,7 +485,7 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 }
 
 func testEndOfBlobFileWaitsForSpace(t *testing.T, reserveBytes int64) {
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	var warnings lineCounter
 	s.restart(func() {
 		s.cfg.ReserveBytes = reserveBytes

@@ -244,7 +244,7 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 
 // encodeRun returns a run of the entries whose keys were found absent. It needs no lock.
 func (rb *runBuilder) encodeRun() *sortedRun {
-	maySplit := rb.e.mayExtendRecords()
+	maySplit := !rb.e.cfg.BasicFormats
 	size, n := 0, 0
 	for i := range rb.entries {
 		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {

@@ -68,15 +68,15 @@ func TestConverterRewritesLargeRecords(t *testing.T) {
 // Release 0.3.0 cannot read an extension, so no write or scan causes one before it is allowed.
 func TestNoExtensionBeforeItIsAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		isAllowed := false
-		s := openSmallStore(t, func(cfg *Config) { cfg.ExtendRecords = func() bool { return isAllowed } })
+		s := openSmallStore(t, func(cfg *Config) { cfg.BasicFormats = true })
 		r := itemAt(1, minSplitBytes)
 		for _, r.Item.Expiry = range []int64{5, 9} {
 			s.put("single", r)
 		}
 		_, done := s.startWriteNew("bulk", r)
 		check(t, done.wait())
-		for _, isAllowed = range []bool{false, true} {
+		for _, isAllowed := range []bool{false, true} {
+			s.reopen(func(cfg *Config) { cfg.BasicFormats = !isAllowed })
 			writes := s.Stats().Writes
 			check(t, lastError(s.ScanHeads(1, allHashes)))
 			awaitSample()

@@ -443,7 +443,7 @@ func TestLostBlobFileCanBePutBack(t *testing.T) {
 func BenchmarkSalvage(b *testing.B) {
 	for _, size := range []int{100, 1000} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
-			cfg := Config{Dir: b.TempDir(), Sync: SyncOff, Log: discardLog, SeparateValues: always}
+			cfg := Config{Dir: b.TempDir(), Sync: SyncOff, Log: discardLog}
 			e, perBucket := mustOpen(b, cfg), 1<<20/(size+20)
 			for bucket := range unkai.Bucket(unkai.DefaultBuckets) {
 				copyBucket(b, e, bucket, perBucket, size, incompressibleBytes(1<<20))
@@ -462,7 +462,7 @@ func BenchmarkSalvage(b *testing.B) {
 
 // The reader must agree with Pebble after blob file rewrites, purges and excises.
 func TestPebbleFileFormatsAreParsed(t *testing.T) {
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.setKeys(numberedKeys(0, 900, 1))
 	s.compactAll()
 	s.deleteKeys(slices.Concat(numberedKeys(0, 900, 3), numberedKeys(1, 900, 3)))
@@ -498,7 +498,7 @@ func TestPebbleFileFormatsAreParsed(t *testing.T) {
 
 // The first start after an upgrade creates the synced file.
 func TestSyncedFileIsCreatedOnFullDisk(t *testing.T) {
-	s := openBlobStore(t, always)
+	s := openBlobStore(t, true)
 	s.setKeys(numberedKeys(0, 10, 1))
 	s.restart(func() {
 		s.cfg.SyncedFile = "synced"

@@ -85,15 +85,9 @@ type Config struct {
 	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
 	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.
 	MaxOpenFiles int
-	// SeparateValues reports whether large values may be written to blob files, which 0.2.0 and
-	// earlier cannot handle. It is called before each flush and compaction. The default is never.
-	SeparateValues func() bool
-	// ExtendRecords reports whether records may have a store.Extension, which 0.3.0 and earlier cannot
-	// read. It is called before each write until it returns true. The default is never.
-	ExtendRecords func() bool
-	// WriteDuePages reports whether the due index may store entries in pages, which 0.5.0 and earlier would ignore.
-	// It is called before each commit. The default is never.
-	WriteDuePages func() bool
+	// BasicFormats writes only the formats that every release can read: no blob files, no store.Extension and no pages
+	// of the due index. The store still reads all formats.
+	BasicFormats bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64
@@ -127,9 +121,6 @@ func (c *Config) setDefaults() {
 	}
 	if c.CacheBytes <= 0 {
 		c.CacheBytes = defaultCacheBytes
-	}
-	if c.SeparateValues == nil {
-		c.SeparateValues = func() bool { return false }
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
@@ -180,7 +171,6 @@ type Engine struct {
 	dir        layout.Directory
 	isNew      bool // Open has created the store
 	opened     opened
-	extends    atomic.Bool    // Config.ExtendRecords has returned true
 	scratch    sync.Pool      // Of *[]byte, for records that are read but not returned
 	background sync.WaitGroup // The goroutines and drops that must end before Pebble closes
 }
@@ -239,14 +229,6 @@ func newEngine(cfg Config) *Engine {
 }
 
 var _ store.DiskEngine = (*Engine)(nil)
-
-// mayExtendRecords returns Config.ExtendRecords, and caches the result once it is true.
-func (e *Engine) mayExtendRecords() bool {
-	if !e.extends.Load() && e.cfg.ExtendRecords != nil && e.cfg.ExtendRecords() {
-		e.extends.Store(true)
-	}
-	return e.extends.Load()
-}
 
 // SyncDurations returns the latency of the WAL's fsyncs.
 func (e *Engine) SyncDurations() (s latency.Snapshot) {

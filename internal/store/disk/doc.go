@@ -54,9 +54,8 @@
 // A read checks the write buffers, the runs, the cache and the negative cache, in that order.
 // It then reads Pebble without the lock, and retries if the key was written during the lookup.
 //
-// Large records are stored in blob files once Config.SeparateValues allows it. See pebblefs.BlobFS and
-// blobRewriter for the errors that Pebble does not handle. Once Config.ExtendRecords allows it, they
-// are split into a header and a body.
+// Large records are split into a header and a body, and stored in blob files. See pebblefs.BlobFS and blobRewriter for
+// the errors that Pebble does not handle.
 //
 // # The four delays of a commit
 //

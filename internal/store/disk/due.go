@@ -20,7 +20,7 @@ import (
 // entry is written in the record's batch. Its time is the record's store.Extension.IndexedDue if that is set, and
 // otherwise the due time. See docs/decisions/deletes-and-expiration.md.
 //
-// Entries that are due soon are called recent. With Config.WriteDuePages, they stay in memory and are persisted in
+// Entries that are due soon are called recent. They stay in memory and are persisted in
 // shared pages (due_recent.go). A backfill rebuilds entries from the records (due_backfill.go).
 
 const (

@@ -84,12 +84,21 @@ func (m *dueModel) checkScan(from, to int64, limit int) error {
 	return nil
 }
 
+// setDueMemory sets whether the store has memory for recent entries. Without any, each new entry gets its own key.
+func setDueMemory(t *testing.T, e *Engine, hasMemory bool) {
+	check(t, e.commits.runExclusive(func() error {
+		e.commits.due.recent.freeBytes = -1 << 30
+		if hasMemory {
+			e.commits.due.recent.freeBytes = 1 << 30
+		}
+		return nil
+	}))
+}
+
 // Scans agree with a model, whether an entry is in a page, has its own key, or was reloaded by Open.
 func TestDueIndexMatchesModel(t *testing.T) {
-	var writesPages atomic.Bool
 	m := &dueModel{records: map[string]store.Record{}, entries: map[string]int64{}}
 	m.smallStore = openSmallStore(t, func(cfg *Config) {
-		cfg.WriteDuePages = writesPages.Load
 		cfg.Now = func() int64 { return 5 - recentHorizon.Milliseconds() } // The times up to 5 are recent
 		cfg.Sync = SyncOff
 	})
@@ -97,7 +106,7 @@ func TestDueIndexMatchesModel(t *testing.T) {
 	randomKey := func() string { return string(rune('a' + rng.IntN(8))) }
 	randomTime := func() int64 { return dueTimes[rng.IntN(len(dueTimes))] }
 	for step := range seedCount(20_000, 600) {
-		writesPages.Store(rng.IntN(2) == 0)
+		setDueMemory(t, m.Engine, rng.IntN(2) == 0)
 		switch n, key := rng.IntN(100), randomKey(); {
 		case n < 60:
 			withCommitsPaused(m.Engine, func() {
@@ -136,14 +145,12 @@ func TestDueIndexMatchesModel(t *testing.T) {
 
 // A page keeps the entries that were removed. Open must not load one that has its own key by now.
 func TestReloadedPageDoesNotDuplicateEntry(t *testing.T) {
-	var writesPages atomic.Bool
-	s := openSmallStore(t, func(cfg *Config) { cfg.WriteDuePages = writesPages.Load })
-	writesPages.Store(true)
+	s := openSmallStore(t)
 	withCommitsPaused(s.Engine, func() {
 		s.startWrite(newWrite("stays", store.Record{}, tombstoneAt(1)))
 		s.startWrite(newWrite("moves", store.Record{}, tombstoneAt(1)))
 	})
-	writesPages.Store(false)
+	setDueMemory(t, s.Engine, false)
 	s.put("moves", itemAt(2, 1))
 	s.put("moves", tombstoneAt(3))
 	if pages, entries := countDueKeys(t, s.Engine); pages+entries != 2 {
@@ -179,7 +186,7 @@ func corruptDueIndex(s *smallStore) {
 // A scan that meets a corrupt entry continues with the records. It repeats at most the entry before the corrupt one.
 func TestScanDueContinuesAfterCorruptEntry(t *testing.T) {
 	var now atomic.Int64
-	s := openSmallStore(t, func(cfg *Config) { cfg.Now, cfg.WriteDuePages = now.Load, nil })
+	s := openSmallStore(t, func(cfg *Config) { cfg.Now, cfg.BasicFormats = now.Load, true })
 	want := []store.DueEntry{
 		{Due: 2, Hash: 9}, {Due: 3, Hash: 4}, {Due: 3, Hash: 5}, {Due: 3, Hash: 1 << 60}, {Due: 4, Hash: 1},
 	}

@@ -60,7 +60,7 @@ func TestDuePagesAreBoundedAndRemoved(t *testing.T) {
 // Releases up to 0.5.0 would never sweep the keys in a page.
 func TestNoDuePagesBeforeUpgrade(t *testing.T) {
 	cfg := testConfig(vfs.NewMem())
-	cfg.WriteDuePages = func() bool { return false }
+	cfg.BasicFormats = true
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	writeExpiring(t, e, 1, 10)

@@ -45,10 +45,14 @@ func openSmallStore(t *testing.T, configure ...func(*Config)) *smallStore {
 }
 
 // reopen empties the caches and flushes the memtable.
-func (s *smallStore) reopen() {
+func (s *smallStore) reopen(configure ...func(*Config)) {
 	s.t.Helper()
 	mustClose(s.t, s.Engine)
-	s.Engine = mustOpen(s.t, s.cfg)
+	cfg := s.cfg
+	for _, f := range configure {
+		f(&cfg)
+	}
+	s.Engine = mustOpen(s.t, cfg)
 }
 
 // newWrite returns a write that replaces old with r. Its callback is a waiter.

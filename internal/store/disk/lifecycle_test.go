@@ -388,7 +388,7 @@ func TestConfigDefaults(t *testing.T) {
 	var cfg Config
 	cfg.setDefaults()
 	hasFileLimit := cfg.MaxOpenFiles >= MinOpenFiles && cfg.MaxOpenFiles <= MaxOpenFiles
-	if cfg.Buckets != unkai.DefaultBuckets || cfg.CacheBytes != 256<<20 || cfg.SeparateValues() || !hasFileLimit {
+	if cfg.Buckets != unkai.DefaultBuckets || cfg.CacheBytes != 256<<20 || cfg.BasicFormats || !hasFileLimit {
 		t.Errorf("got %+v", cfg)
 	}
 	if cfg.Log == nil || cfg.Now() == 0 || (runtime.GOOS == "linux" && readFileLimit() == 0) {

@@ -146,7 +146,7 @@ type replacement struct {
 	record      store.Record      // Zero for a purge
 	extension   store.Extension   // Has a ValueLen if the stored body is kept
 	pendingBody []byte            // That body, if Pebble may not have it yet
-	mayExtend   bool              // See Config.ExtendRecords
+	mayExtend   bool              // See Config.BasicFormats
 	due         int64             // Time of the entry in the due index
 	terms       []store.TermEntry // The secondary index entries to add
 	lastAccess  uint32

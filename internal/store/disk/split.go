@@ -12,7 +12,7 @@ import (
 	"unkai/internal/store/disk/layout"
 )
 
-// Once Config.ExtendRecords allows it, a record with a large value is normally split into a header and a
+// A record with a large value is normally split into a header and a
 // body, which Pebble stores under adjacent keys. An operation that does not need the value reads and writes
 // only the header. See docs/decisions/large-stores.md#split-records.
 //

@@ -31,7 +31,7 @@ type splitStore struct {
 	cfg       Config
 	e         *Engine
 	mem       *vfs.MemFS
-	extends   atomic.Bool
+	isBasic   bool // Config.BasicFormats of the next open
 	blobReads atomic.Int64
 	hashOf    func(string) uint64
 	records   map[string]store.Record
@@ -42,7 +42,6 @@ type splitStore struct {
 
 func openSplitStore(t *testing.T) *splitStore {
 	s := &splitStore{t: t, mem: vfs.NewCrashableMem(), hashOf: testHash, records: map[string]store.Record{}}
-	s.extends.Store(true)
 	s.open()
 	t.Cleanup(func() { mustClose(t, s.e) })
 	return s
@@ -55,7 +54,7 @@ func (s *splitStore) open() {
 		}
 		return nil
 	})))
-	s.cfg.ExtendRecords, s.cfg.MemTableBytes = s.extends.Load, 4<<20
+	s.cfg.BasicFormats, s.cfg.MemTableBytes = s.isBasic, 4<<20
 	s.e = mustOpen(s.t, s.cfg)
 }
 
@@ -65,6 +64,11 @@ func (s *splitStore) losePower() {
 	s.mem = s.mem.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(s.t, s.e)
 	s.open()
+}
+
+func (s *splitStore) setBasicFormats(isBasic bool) {
+	s.isBasic = isBasic
+	s.losePower()
 }
 
 func (s *splitStore) locate(key string) store.Location {
@@ -205,7 +209,9 @@ func TestSplitRecordsMatchModel(t *testing.T) {
 		s, rng := openSplitStore(t), rand.New(rand.NewPCG(seed, 1))
 		s.hashOf = func(string) uint64 { return math.MaxUint64 - 1 }
 		for step := range 1500 {
-			s.extends.Store(step > 200)
+			if step%200 == 0 { // A store may have records of both formats, whichever it writes
+				s.setBasicFormats(step%600 == 0)
+			}
 			key := strings.Repeat("k", 1+rng.IntN(6))
 			switch n, r := rng.IntN(200), s.records[key]; {
 			case n < 40:
@@ -352,7 +358,7 @@ func TestUserKeyCannotReachBody(t *testing.T) {
 // converts them, and later scans read no value.
 func TestRecordsAreSplitOnceAllowed(t *testing.T) {
 	s := openSplitStore(t)
-	s.extends.Store(false)
+	s.setBasicFormats(true)
 	for _, key := range numberedKeys(0, 1500, 1) {
 		s.set(key, 1000, 100)
 		s.touch(key, 200)
@@ -375,7 +381,7 @@ func TestRecordsAreSplitOnceAllowed(t *testing.T) {
 	if scanHeads(); countPlain() != len(s.records) {
 		t.Fatal("records were extended too early")
 	}
-	s.extends.Store(true)
+	s.setBasicFormats(false)
 	scanHeads()
 	eventually(t, func() error {
 		if n := countPlain(); n > 0 {

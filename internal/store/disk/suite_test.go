@@ -20,15 +20,14 @@ func testConfig(fs FS) Config {
 	if fs != nil {
 		fs = twoStepReuseFS{fs}
 	}
-	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog, SeparateValues: always, ExtendRecords: always, WriteDuePages: always}
+	return Config{
+		Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog,
+	}
 }
-
-func always() bool { return true }
 
 // withInlineValues returns the configuration of a store that 0.2.0 can still open.
 func withInlineValues(cfg Config) Config {
-	cfg.SeparateValues, cfg.ExtendRecords = nil, nil
-	cfg.WriteDuePages = nil
+	cfg.BasicFormats = true
 	return cfg
 }
 
