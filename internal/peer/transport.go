@@ -19,7 +19,6 @@ import (
 	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
-	"unkai/internal/base/wait"
 	"unkai/internal/peer/positions"
 )
 
