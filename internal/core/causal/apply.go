@@ -117,21 +117,10 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	default:
 		v := Version{Dot: env.Dot, ValueDot: env.Dot, Epoch: env.Epoch, Tombstone: !out.Item.Exists(), Item: out.Item}
 		env.stampVersion(&v, &r.Seen, Attempt(op.Attempt))
-		w := write{op: op, keepsSiblings: keepsSiblings}
-		if len(live) > 0 {
-			w.target = &target
-		}
-		if env.WritesLegacy && !r.HasCounters() {
-			env.writeLegacy(&v, &r, live, w, &outcome.Result)
-		} else {
-			env.writeCounter(&v, &r, w, &outcome.Result)
-		}
+		env.writeNumber(&v, &r, live, write{op, &target, keepsSiblings}, &outcome.Result)
 		if keepsSiblings {
 			r.Versions = env.replaceSibling(versions, &target, &winner, v)
-			if r.HasCounters() {
-				r.convertVersions()
-				r.reviseCounters(func(*Counter) bool { return false })
-			}
+			r.applyOwnRemovals()
 			versions = r.Versions
 			outcome.Result.Item.CAS = r.CAS()
 			break
@@ -149,6 +138,18 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	}
 	outcome.Record = Record{Versions: versions, Seen: r.Seen.withDot(env.Dot, env.CompleteSince)}
 	return outcome, scratch
+}
+
+// writeNumber sets the counter state of v, the new value of r, in the format that the feature level allows.
+func (env *Env) writeNumber(v *Version, r *Record, live []sibling, w write, res *unkai.Result) {
+	if len(live) == 0 {
+		w.target = nil
+	}
+	if env.WritesLegacy && !r.HasCounters() { // COMPAT(0.8.0)
+		env.writeLegacy(v, r, live, w, res)
+		return
+	}
+	env.writeCounter(v, r, w, res)
 }
 
 // Overwrites reports whether the client means op to replace any earlier value, including one that it has

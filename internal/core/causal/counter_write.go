@@ -153,6 +153,14 @@ func (env *Env) removeReplaced(r *Record, w write, kept Lanes) Lanes {
 	return kept
 }
 
+// applyOwnRemovals revises the siblings that a write has kept. They may share lanes with the one that it has replaced.
+func (r *Record) applyOwnRemovals() {
+	if r.HasCounters() {
+		r.convertVersions()
+		r.reviseCounters(func(*Counter) bool { return false })
+	}
+}
+
 // addIncrement returns the lanes with this change's increment. Together with the context's removals, they must be all
 // that the record knows of this node's lanes.
 //
