@@ -97,7 +97,7 @@ func (n *instance) drainPeers(ctx context.Context) {
 	limit := n.cfg.RequestTimeout
 	in.operationServer.Close()
 	runWithTimeout(ctx, limit/4, n.keys.components.Load().Turns.Close)
-	runWithTimeout(ctx, limit/2, n.holdTable.Drain)
+	runWithTimeout(ctx, limit/4, n.holdTable.Drain)
 	in.isOpen.Store(false)
 	in.watchServer.AnnounceShutdown()
 	runWithTimeout(ctx, limit/4, n.members.Heartbeater.AnnounceShutdown)
