@@ -177,6 +177,7 @@ func TestLoneCopyWaitsForItsSeeds(t *testing.T) {
 	c := growFromOne(t)
 	c.stopNodes(1, 2)
 	c.StartNode(0, c.Members[1].Peer)
+	c.awaitStatusText(c.Members[0], "start the nodes at")
 	c.expectErrors(c.Members[0])
 	c.launchNodes(1, 2)
 	c.expectRefill(0, "new")

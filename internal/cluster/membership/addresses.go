@@ -129,7 +129,7 @@ func (l *locator) WarnAddressReused() {
 
 // pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
 // would otherwise be dialed forever. It records in since when it first saw each one. A node that is
-// about to join announces its address again.
+// about to join announces its address again. The evidence about a node goes with its address.
 func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time.Time) {
 	for _, id := range l.knownPeers() {
 		at, tracked := since[id]
@@ -141,9 +141,14 @@ func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time
 		case time.Since(at) > nonMemberTTL:
 			delete(since, id)
 			l.book.Remove(id)
-			l.positions.Forget(id)
 		}
 	}
+	known := l.book.AllByID()
+	l.positions.Retain(func(id unkai.NodeID) bool {
+		_, isMember := top.Node(id)
+		_, hasAddress := known[id]
+		return isMember || hasAddress
+	})
 }
 
 func (l *locator) removeNonMembers(book map[string]datadir.Address) {

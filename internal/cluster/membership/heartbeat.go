@@ -342,10 +342,8 @@ func (hb *Heartbeater) AnnounceShutdown(ctx context.Context) {
 
 // applyHeartbeat processes a peer's heartbeat, which may be a request or a response.
 func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
-	if len(h.Positions) > 0 && hb.source.KnownTopology() != nil {
-		if hb.positions.Relay(hb.cfg.Self.ID, h.Positions) != nil {
-			return nil // This node is an old copy, and is stopping
-		}
+	if hb.source.relayPositions(h.Positions) != nil {
+		return nil // This node is an old copy, and is stopping
 	}
 	hb.live.recordHeartbeatStatus(from, h)
 	hb.admitter.rejoins.cancelSuperseded(from, h.BootID)

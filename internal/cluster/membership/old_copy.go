@@ -3,8 +3,10 @@ package membership
 import (
 	"errors"
 	"fmt"
+	"maps"
 
 	"unkai"
+	"unkai/internal/core/history"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/positions"
 	"unkai/internal/store"
@@ -52,6 +54,19 @@ func (l *locator) mergeAddresses(book map[string]datadir.Address) error {
 		return nil // The end of the quarantine announces the address
 	}
 	return l.AnnounceAddress()
+}
+
+// relayPositions stores the positions of members that a peer has passed on. It changes the map.
+func (s *topologySource) relayPositions(latest map[unkai.NodeID]history.Position) error {
+	top := s.KnownTopology()
+	if top == nil || len(latest) == 0 {
+		return nil
+	}
+	maps.DeleteFunc(latest, func(id unkai.NodeID, _ history.Position) bool {
+		_, isMember := top.Node(id)
+		return !isMember
+	})
+	return s.positions.Relay(s.cfg.Self.ID, latest)
 }
 
 // onOldCopy stops a node that has begun to use its state. The next instance finds the evidence in the history.

@@ -5,6 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/topology"
@@ -52,6 +53,10 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 	}
 	if !s.Ready && s.Uptime < connectSeconds {
 		return &api.NextStep{Text: "wait for this node to start"}
+	}
+	if seeds := a.Members.ListNewSeeds(); len(seeds) > 0 && a.Members.IsQuarantined() {
+		return &api.NextStep{Text: "start the nodes at " + humanize.ShortList(seeds) +
+			"; if this node is the only member, remove them from --join and restart it"}
 	}
 	// Both functions include nodes that run but do not serve. IsReachable excludes those that gossip has declared dead.
 	isRunning := a.Recovery.IsConnected

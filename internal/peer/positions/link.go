@@ -106,6 +106,9 @@ func (l *Link) ReceiveAdvance(commits uint64) error {
 // record adds l.received to the evidence. Tracker.mu must be held.
 func (l *Link) record() error {
 	s := l.subject
+	if s.isDropped {
+		return ErrUnchecked
+	}
 	if l.received.Number != 0 { // A node without a position has no history yet, or knows that it is an old copy
 		heard := s.evidence.Heard
 		isSameRun := len(heard) == 1 && heard[0].Run == l.received.Run

@@ -4,7 +4,7 @@
 // The history and the evidence are in one file. Evidence changes with almost every message, so the store also keeps
 // it as notes in its own commits (notes.go). A [Link] is the state of one connection.
 //
-// Tracker.saveMu is acquired before Tracker.mu, which is never held during I/O or a callback. The package starts no
+// Tracker.saveMu is acquired before Tracker.mu, which is never held during I/O or Watch's callback. The package starts no
 // goroutines.
 package positions
 
@@ -57,12 +57,13 @@ type Tracker struct {
 
 // subject is the state for another node.
 type subject struct {
-	id       unkai.NodeID
-	page     byte
-	evidence history.Evidence
-	savedRun history.Run   // The latest run in the file when this process started
-	received uint64        // The number of full positions that this process has received
-	version  atomic.Uint64 // Changes when the runs in evidence.Heard change
+	id        unkai.NodeID
+	page      byte
+	isDropped bool
+	evidence  history.Evidence
+	savedRun  history.Run   // The latest run in the file when this process started
+	received  uint64        // The number of full positions that this process has received
+	version   atomic.Uint64 // Changes when the runs in evidence.Heard change
 }
 
 // Load reads the file of a node that belongs to a cluster. votes is the number of its saved votes.
@@ -117,13 +118,17 @@ func (t *Tracker) subjectOf(id unkai.NodeID) *subject {
 	return s
 }
 
-// Forget drops the evidence about a node that has left the cluster.
-func (t *Tracker) Forget(id unkai.NodeID) {
+// Retain drops the evidence about all nodes but those that isKnown accepts. Their connections end.
+func (t *Tracker) Retain(isKnown func(unkai.NodeID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s := t.subjects[id]; s != nil {
-		t.notes.remove(s)
-		delete(t.subjects, id)
+	for id, s := range t.subjects {
+		if !isKnown(id) {
+			t.notes.remove(s)
+			delete(t.subjects, id)
+			s.isDropped = true
+			s.version.Add(1)
+		}
 	}
 }
 

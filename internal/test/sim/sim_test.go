@@ -160,6 +160,7 @@ var minCounts = eventCounts{
 	"attach: cancelled": 6, "detach: cancelled": 8, "detach dead: cancelled": 4, "replace: cancelled": 8,
 	"replace (automatic): done": 1, "drain while a node is down": 2, "paused across a leader change": 8,
 	"bulk write": 500, "bulk write interrupted": 15, "fault: crash half": 12, "fault: wiped": 6, "fault: restored": 1,
+	"fault: forked": 10, "fault: original resumed": 2,
 	"fault: spare replaces dead node": 3, "job abandoned for an unresponsive node": 1,
 	"pause": 100, "resume": 100, "throttle": 100, "cancel": 40, "repair": 40, "second job rejected": 80,
 }
