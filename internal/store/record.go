@@ -32,7 +32,7 @@ import (
 //
 // A promise of the [unkai.Ballot.Heir] takes only one bit.
 const (
-	versionPlain     = 1 // The only version that release 0.1.0 can read
+	versionPlain     = 1 // Without causal metadata or an extension
 	versionCausal    = 2
 	recordHeaderSize = 14 // Version, field bits, epoch and ballot
 	causalLenSize    = 4

@@ -93,9 +93,6 @@ type Record struct {
 	// If it is set, Ballot is the newest merged change and Promise is a checksum of all merged
 	// changes, so Promise can have any value. A write that is conditional on both therefore
 	// replaces exactly the state that the writer read.
-	//
-	// Release 0.1.0 cannot read such a record, so none is written below feature level 2. See
-	// docs/reference/FORMATS.md.
 	CausalMeta []byte
 }
 

@@ -89,7 +89,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		FS:                          fs,
 		Lock:                        d.lock,
 		Cache:                       blockCache,
-		FormatMajorVersion:          pebble.FormatValueSeparation, // Release 0.1.0 can read this format
+		FormatMajorVersion:          pebble.FormatValueSeparation, // A newer one would prevent a rollback
 		Logger:                      pebbleLogger{d.health},
 		EventListener:               d.newEventListener(),
 		MaxOpenFiles:                d.cfg.MaxOpenFiles,

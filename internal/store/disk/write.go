@@ -146,7 +146,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	if op == opReplace && !w.KeepValue {
 		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* IsNew */)
 	}
-	// An extension describes how a record is stored, for example apart from its value. Release 0.3.0 cannot read one.
+	// An extension describes how a record is stored, for example apart from its value.
 	next := replacement{record: w.Record, mayExtend: !e.cfg.BasicFormats, lastAccess: w.LastAccess}
 	if next.lastAccess == 0 && op == opReplace {
 		next.lastAccess = uint32(e.cfg.Now() / 1000)
