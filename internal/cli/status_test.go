@@ -127,9 +127,18 @@ func TestStatusShowsDisastersWithoutVerbose(t *testing.T) {
 	}{
 		{healthy + `"healthy":true,"summary":["healthy: 3 nodes"],"findings":[{"code":"c","severity":"warning","fact":"zone a"}]`, 0, []string{"healthy: 3 nodes", "WARNING zone a"}},
 		{healthy + `"store":{"damaged":2},"repair":{"healed":2}`, 0, []string{"healthy: 3 nodes", "0 keys remaining"}},
-		{healthy + `"data_loss":{"suspect_buckets":[1,2],"lost_buckets":[3]}`, 0, []string{"DATA LOSS", "2 suspect buckets", "1 lost bucket", "--lost-buckets --suspect-buckets", "--acknowledge"}},
-		{`"node":"n","damage":"no store"`, 1, []string{"DAMAGED node n: no store", "unkai recover"}},
-		{`"ready":true,"survival":{"nodes":3,"away":["n"],"damaged":[{"node":"n","reason":"no store"}]}`, 0, []string{"1 of 3 nodes is damaged: n", "DAMAGED node n: no store", "docs/RECOVERY.md"}},
+		{
+			healthy + `"data_loss":{"suspect_buckets":[1,2],"lost_buckets":[3]}`, 0,
+			[]string{"DATA LOSS", "2 suspect buckets", "1 lost bucket", "--acknowledge"},
+		},
+		{
+			`"node":"n","damage":"no store","next_step":{"text":"recover","command":"unkai recover"}`, 1,
+			[]string{"DAMAGED node n: no store", "next step: recover:", "unkai recover"},
+		},
+		{
+			`"ready":true,"survival":{"nodes":3,"away":["n"],"damaged":[{"node":"n","reason":"no store"}]}`, 0,
+			[]string{"1 of 3 nodes is damaged: n", "DAMAGED node n: no store"},
+		},
 		{`"ready":true,"survival":{"nodes":3,"unavailable":1,"corrupt":[{"node":"n","keys":5}]}`, 4, []string{"1 of 3 nodes is corrupt: n", "CORRUPT node n: 5 of its keys"}},
 	} {
 		s := newTestApp()
