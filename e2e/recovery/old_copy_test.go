@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/bradfitz/gomemcache/memcache"
+
 	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
@@ -94,12 +96,15 @@ func TestRecentCopyIsRefilled(t *testing.T) {
 	third.SendSignal(t, syscall.SIGSTOP)
 	recent := harness.CopyDir(t, third.Dir)
 	third.SendSignal(t, syscall.SIGCONT)
-	c.AwaitStable(3)
-	c.setAll(third, "new")
+	client := c.clientOf(third)
+	for i := range 20 {
+		harness.MustSucceed(t, "a set", func() error { return client.Set(&memcache.Item{Key: fmt.Sprint("later", i)}) })
+	}
 	c.loseNodes(0, 1, 2)
 	third.Dir = recent
 	c.launchNodes(0, 1, 2)
-	c.expectRefill(2, "new")
+	c.expectRefill(2, "old")
+	c.getItem(c.clientOf(third), "later0")
 }
 
 func TestRecentCopyKeepsKeysDeleted(t *testing.T) {
