@@ -259,7 +259,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	if local.status == helloDuplicateID {
 		local.address = t.recordDuplicate(&remote)
 	}
-	if t.isForeignDial(&local, &remote) && t.isTrusted(c, usesTLS, &remote) {
+	if t.isForeignDial(&local, &remote) && t.checkTrust(c, usesTLS, 0 /* id */) == nil {
 		t.cfg.OnForeignDial(ForeignDial{remote.address, remote.cluster, remote.want, remote.expectation})
 	}
 	hc := &establishedConn{Conn: c, remoteHello: remote}
@@ -268,9 +268,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	}
 	if hc.link != nil {
 		local.evidence = hc.link.Shown()
-		if len(remote.evidence) > 0 && t.isTrusted(c, usesTLS, &remote) {
-			err = hc.link.Check(remote.evidence)
-		}
+		err = t.checkEvidence(hc, usesTLS)
 	}
 	if err == nil {
 		_, err = c.Write(local.appendTo(nil))
@@ -282,7 +280,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 		if persistent {
 			t.releaseID(&remote)
 		}
-		return nil, fmt.Errorf("sending the handshake: %w", err)
+		return nil, fmt.Errorf("completing the handshake: %w", err)
 	}
 	hc.localHello = local
 	return hc, nil

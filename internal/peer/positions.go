@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -30,18 +31,34 @@ func (t *Transport) newLink(other unkai.NodeID, l lane) *positions.Link {
 	return nil
 }
 
-// sharesHistory reports whether the positions of two processes refer to the same cluster.
+// sharesHistory reports whether the positions of two processes can refer to the same cluster. A joining node has no
+// cluster yet, but keeps its connections once it has one.
 func sharesHistory(a, b *hello) bool {
-	return a.cluster != 0 && a.cluster == b.cluster && commonVersion(a, b) >= positionsVersion
+	isSameCluster := a.cluster == b.cluster || a.cluster == 0 || b.cluster == 0
+	return isSameCluster && commonVersion(a, b) >= positionsVersion
 }
 
-// isTrusted reports whether this node may act on a dialer's hello. Config.Admit otherwise applies only to requests.
-func (t *Transport) isTrusted(c net.Conn, usesTLS bool, dialer *hello) bool {
+// checkTrust returns an error unless this node may act on a dialer's hello. Config.Admit otherwise applies only to
+// requests. id is 0 for a dialer of another cluster, whose ID proves nothing.
+func (t *Transport) checkTrust(c net.Conn, usesTLS bool, id unkai.NodeID) error {
 	if usesTLS || t.cfg.Admit == nil {
-		return true
+		return nil
 	}
 	host, _ := netip.ParseAddr(remoteHost(c))
-	return t.cfg.Admit(dialer.self, false /* isGateway */, host) == nil
+	return t.cfg.Admit(id, false /* isGateway */, host)
+}
+
+// checkEvidence checks a dialer's evidence. It rejects a dialer that this node cannot trust, because that dialer would
+// take this node's next position as proof of the check.
+func (t *Transport) checkEvidence(hc *establishedConn, usesTLS bool) error {
+	evidence := hc.remoteHello.evidence
+	if len(evidence) > 0 {
+		if err := t.checkTrust(hc.Conn, usesTLS, hc.remoteHello.self); err != nil {
+			return fmt.Errorf("node %v knows a state of this node, which may be an old copy: %w", hc.remoteHello.self,
+				err)
+		}
+	}
+	return hc.link.Check(evidence)
 }
 
 // queuePosition returns the advance of the frame that is queued next, after it has queued a position frame if

@@ -3,6 +3,8 @@ package peer_test
 import (
 	"errors"
 	"io/fs"
+	"net/netip"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/history"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
 )
@@ -156,4 +159,89 @@ func TestNotesKeepEvidenceAcrossCrash(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A node keeps the connections with which it has joined its cluster.
+func TestConnectionFromBeforeJoinCarriesPositions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		member := startTracked(t, n.addHost("a"), 1, historyFile{}, 1, 7)
+		var tracker positions.Tracker
+		var clusterID atomic.Uint64
+		joiner := nodeAt(t, n.addHost("b"), 2, func(c *peer.Config, _ *peer.Transport) {
+			c.ClusterID = clusterID.Load
+			c.Positions = func() *positions.Tracker { return &tracker }
+		})
+		joiner.SetAddr(1, "a")
+		if _, err := callSync(joiner, 1, peer.MsgReplica, "x", time.Second); err != nil ||
+			len(tracker.ListLatest()) > 0 {
+			t.Fatalf("before the join: %v, with the evidence %v", err, tracker.ListLatest())
+		}
+		clusterID.Store(7)
+		tracker.OnSynced(3)
+		if err := tracker.BeginRun(1, 2, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := callSync(joiner, 1, peer.MsgReplica, "x", time.Second); err != nil {
+			t.Fatal(err)
+		}
+		ofMember, ofJoiner := tracker.ListLatest()[1], member.tracker.ListLatest()[2]
+		if ofMember.Commit != 7 || ofJoiner.Commit != 3 {
+			t.Errorf("the evidence is %+v and %+v", ofMember, ofJoiner)
+		}
+	})
+}
+
+// Evidence that a node cannot trust must survive the connection.
+func TestUntrustedEvidenceIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		a := startTracked(t, n.addHost("a"), 1, historyFile{}, 1, 0)
+		later := history.Position{Run: history.Run{Incarnation: 1, Number: 1, ID: 9}}
+		if err := a.tracker.Relay(1, map[unkai.NodeID]history.Position{2: later}); err != nil {
+			t.Fatal(err)
+		}
+		var tracker positions.Tracker
+		nodeAt(t, n.addHost("b"), 2, func(c *peer.Config, _ *peer.Transport) {
+			c.Positions = func() *positions.Tracker { return &tracker }
+			c.Admit = func(unkai.NodeID, bool, netip.Addr) error { return errors.New("stranger") }
+		})
+		a.SetAddr(2, "b")
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); !errors.Is(err, peer.ErrUnreachable) {
+			t.Errorf("the call ended with %v", err)
+		}
+		if tracker.IsOldCopy() {
+			t.Error("a stranger has made the node an old copy")
+		}
+	})
+}
+
+// voteDuringSave votes while the tracker saves a new run.
+type voteDuringSave struct {
+	historyFile
+	vote func()
+}
+
+func (f *voteDuringSave) Save(b []byte) error {
+	go f.vote()
+	for range 100 {
+		runtime.Gosched()
+	}
+	return f.historyFile.Save(b)
+}
+
+func TestVoteDuringStartIsInTheHistory(t *testing.T) {
+	var first, tracker positions.Tracker
+	file := &voteDuringSave{}
+	reported := make(chan history.Position)
+	file.vote = func() {
+		tracker.SetVotes(1)
+		reported <- tracker.NewLink(2).Position()
+	}
+	err := errors.Join(first.Load(&file.historyFile, 0, 0), first.BeginRun(1, 1, 0))
+	err = errors.Join(err, tracker.Load(file, 0, 0), tracker.BeginRun(1, 2, 0))
+	p := <-reported
+	if err = errors.Join(err, tracker.NewLink(2).Check([]history.Position{p})); err != nil || tracker.IsOldCopy() {
+		t.Errorf("the node lacks the position %+v that it has reported: %v", p, err)
+	}
 }

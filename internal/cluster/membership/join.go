@@ -139,6 +139,7 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	if err != nil {
 		return nil, err
 	}
+	rejoin = rejoin || st.positions.IsOldCopy() // The directory may be a copy from before the first topology
 	top, err := st.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
 	if err != nil {
 		// A peer with an epoch belongs to a cluster. Suspend voting, so that this node does not bootstrap a second one.

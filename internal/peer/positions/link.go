@@ -2,6 +2,7 @@ package positions
 
 import (
 	"errors"
+	"math"
 
 	"unkai"
 	"unkai/internal/core/history"
@@ -87,7 +88,9 @@ func (l *Link) Position() history.Position {
 func (l *Link) Receive(p history.Position) error {
 	l.tracker.mu.Lock()
 	defer l.tracker.mu.Unlock()
-	l.subject.received++
+	if !l.subject.isDropped { // The count must not pass Tracker.maxDropped
+		l.subject.received++
+	}
 	l.received = p
 	return l.record()
 }
@@ -108,6 +111,10 @@ func (l *Link) record() error {
 	s := l.subject
 	if s.isDropped {
 		return ErrUnchecked
+	}
+	if !l.tracker.hasCluster {
+		l.receivedVersion = math.MaxUint64 // A later message records the position
+		return nil
 	}
 	if l.received.Number != 0 { // A node without a position has no history yet, or knows that it is an old copy
 		heard := s.evidence.Heard

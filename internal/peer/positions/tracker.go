@@ -4,8 +4,8 @@
 // The history and the evidence are in one file. Evidence changes with almost every message, so the store also keeps
 // it as notes in its own commits (notes.go). A [Link] is the state of one connection.
 //
-// Tracker.saveMu is acquired before Tracker.mu, which is never held during I/O or Watch's callback. The package starts no
-// goroutines.
+// Tracker.saveMu is acquired before Tracker.mu, which is never held during I/O or Watch's callback. The package
+// starts no goroutines.
 package positions
 
 import (
@@ -48,11 +48,16 @@ type Tracker struct {
 
 	saveMu sync.Mutex // Orders the writes of the file
 
-	mu        sync.Mutex // Guards the fields below, notes.pages and each subject
-	recovery  int
-	self      history.Self
-	subjects  map[unkai.NodeID]*subject
-	onOldCopy func() // Nil unless Watch has set it
+	mu       sync.Mutex // Guards the fields below, notes.pages and each subject
+	recovery int
+	self     history.Self
+	subjects map[unkai.NodeID]*subject
+	// hasCluster is false for a joining node, whose connections may lead to any cluster. It records no evidence.
+	hasCluster bool
+	// maxDropped is the highest subject.received that Retain has dropped. A new subject starts there, because its
+	// node may remember the count of a dropped one.
+	maxDropped uint64
+	onOldCopy  func() // Nil unless Watch has set it
 }
 
 // subject is the state for another node.
@@ -78,11 +83,12 @@ func (t *Tracker) Load(file File, recovery int, votes uint64) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read this node's history: %w", err)
 	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hasCluster = true
 	if s.Recovery != recovery {
 		return nil
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	t.self.History = s.History
 	for id, evidence := range s.Evidence {
 		if other := t.subjectOf(id); other != nil {
@@ -107,7 +113,7 @@ func (t *Tracker) subjectOf(id unkai.NodeID) *subject {
 	if s := t.subjects[id]; s != nil {
 		return s
 	}
-	s := &subject{id: id}
+	s := &subject{id: id, received: t.maxDropped}
 	if !t.notes.add(s) {
 		return nil
 	}
@@ -126,6 +132,7 @@ func (t *Tracker) Retain(isKnown func(unkai.NodeID) bool) {
 		if !isKnown(id) {
 			t.notes.remove(s)
 			delete(t.subjects, id)
+			t.maxDropped = max(t.maxDropped, s.received)
 			s.isDropped = true
 			s.version.Add(1)
 		}
@@ -208,8 +215,11 @@ func (t *Tracker) update(change func()) error {
 	return ErrOldCopy
 }
 
-// SetVotes must be called after a vote is durable, and before another node learns of it.
+// SetVotes must be called after a vote is durable, and before another node learns of it. It waits for BeginRun,
+// because the run that ends must not report a vote beyond its end.
 func (t *Tracker) SetVotes(votes uint64) {
+	t.saveMu.Lock()
+	defer t.saveMu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.self.Progress.Votes = votes
@@ -247,6 +257,7 @@ func (t *Tracker) saveNewRun(incarnation unkai.Incarnation, id uint32, openedAt 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.self.Adopt(&next)
+	t.hasCluster = true
 	t.version.Add(1)
 	return next, nil
 }

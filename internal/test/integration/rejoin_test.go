@@ -351,3 +351,28 @@ func TestNodeCatchesUpBeforeItLeavesQuarantine(t *testing.T) {
 		awaitReadyz(t, last.HTTPAddr().String(), http.StatusOK, "ready")
 	})
 }
+
+// A removed node still has evidence about the members, after they have dropped theirs about it.
+func TestRemovedNodeMakesNoMemberAnOldCopy(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, withDefaults)
+		var cfg node.Config
+		down := startWith(t, func(c *node.Config) { withManualAttach(c); cfg = *c }, all[0].PeerAddr())
+		time.Sleep(15 * time.Second)
+		stop(t, down)
+		_, j := startJob(t, all[0], "detach", down.ID().String())
+		awaitJobEnd(t, all[0], j.ID)
+		time.Sleep(2 * time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+		defer cancel()
+		if _, err := startNode(ctx, t, cfg); !errors.Is(err, topology.ErrRemoved) {
+			t.Errorf("the removed node started with %v", err)
+		}
+		nodes := awaitSettled(t, 3, all...)
+		for _, n := range all {
+			if i := incarnationOf(t, nodes, n); i != 1 {
+				t.Errorf("node %v has incarnation %d", n.ID(), i)
+			}
+		}
+	})
+}

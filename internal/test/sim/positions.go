@@ -25,12 +25,14 @@ func (e *endpoint) connect(o *endpoint) *session {
 		return nil
 	}
 	from, to := e.tracker.Load(), o.tracker.Load()
-	isTracked := from != nil && to != nil && e.handshakeID() != 0 && e.handshakeID() == o.handshakeID()
-	if s := e.sessions[o.id]; s != nil && s.listener == o && isTracked == (s.dialerLink != nil) {
+	if s := e.sessions[o.id]; s != nil && s.listener == o {
 		return s
 	}
 	s := &session{dialer: e, listener: o}
-	if isTracked {
+	if e.shakeHands(o) != nil {
+		return s // deliverRequest rejects the request
+	}
+	if from != nil && to != nil {
 		if !e.sim.isConnected(e, o) {
 			return nil
 		}
@@ -42,8 +44,6 @@ func (e *endpoint) connect(o *endpoint) *session {
 	e.sessions[o.id] = s
 	return s
 }
-
-func (e *endpoint) handshakeID() uint64 { return e.participant.Load().HandshakeID() }
 
 // positionAt returns the position that a message carries if it is sent on link, which may be nil.
 func positionAt(link *positions.Link) history.Position {
