@@ -319,14 +319,6 @@ func withoutNode(t *testing.T, top topology.Topology, id unkai.NodeID) topology.
 	return *topologytest.FinishMigrations(topologytest.Seal(top.Detach(id)))
 }
 
-// seal seals the result of a change, which has returned err.
-func seal(t *testing.T, top *topology.Topology, err error) {
-	t.Helper()
-	if err := errors.Join(err, top.Seal()); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // Run requests the permits of exactly the scopes that this node coordinates, at the start and after each change.
 func TestRunPrefetchesPermits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

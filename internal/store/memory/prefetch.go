@@ -11,8 +11,8 @@ import (
 // pipeline of keys, Prefetch starts each kind of load for all keys together, so that their waits overlap.
 
 // Prefetch implements store.Engine. It loads the locks, then the hash table entries, and then
-// the records into the CPU cache. Get repeats the lookup. This saves about 9% of a node's CPU time
-// per get, with pipelines of 16 over 300,000 keys.
+// the records into the CPU cache. Get repeats the lookup.
+// docs/decisions/memory-engine.md records the gain.
 func (e *Engine) Prefetch(keys []store.Location) {
 	var places [store.PrefetchSize]struct {
 		p   *partition
