@@ -399,7 +399,8 @@ func TestExpiredSiblingIsRemoved(t *testing.T) {
 		{"get", "cart:swept", "--siblings"}, {"export", "cart:"}, {"find", "cart:", "state=expiring", "--values"},
 	} {
 		// 'unkai find' exits with an error if no key matches.
-		if out, _ := c.RunCLI(first, args...); strings.Contains(out, `expiring"`) || strings.Contains(out, `expiring\"`) {
+		out, _ := c.RunCLI(first, args...)
+		if strings.Contains(out, `expiring"`) || strings.Contains(out, `expiring\"`) {
 			t.Errorf("%s returns the expired sibling: %s", args[0], out)
 		}
 	}

@@ -241,7 +241,8 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
 	n.maxCounter = 1 + max(n.maxCounter, base.Seen.MaxCounter(), n.minCounter, c.clock-min(n.counterLag, c.clock))
 	env := causal.Env{
-		Now: toMillis(c.now - n.clockLag), MaxValueLen: 100, Dot: unkai.MakeBallot(n.maxCounter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch}, CompleteSince: n.completeSince,
+		Now: toMillis(c.now - n.clockLag), MaxValueLen: 100, Dot: unkai.MakeBallot(n.maxCounter, n.seat),
+		Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch}, CompleteSince: n.completeSince,
 	}
 	if op.Expiry != 0 {
 		op.Expiry = toMillis(op.Expiry)

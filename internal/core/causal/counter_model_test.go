@@ -396,7 +396,7 @@ func (w *counterWorld) heal() {
 	}
 }
 
-// advanceWatermark heals the cluster and runs the watermark rounds. Each replica stores the watermark in its next sweep.
+// advanceWatermark heals the cluster and runs the watermark rounds. A replica stores the result in its next sweep.
 func (w *counterWorld) advanceWatermark() {
 	w.heal()
 	counter := register.ClockCounter(w.now)

@@ -87,7 +87,8 @@ func (r *Record) groupCounters(flush Flush) (groups []counterGroup, others []Ver
 func joinSameFirstValues(groups []counterGroup) []counterGroup {
 	slices.SortStableFunc(groups, func(a, b counterGroup) int {
 		c, d := &a.counter, &b.counter
-		return cmp.Or(cmp.Compare(c.Origin, d.Origin), cmp.Compare(c.Base, d.Base), cmp.Compare(c.StartedAt, d.StartedAt))
+		return cmp.Or(cmp.Compare(c.Origin, d.Origin), cmp.Compare(c.Base, d.Base),
+			cmp.Compare(c.StartedAt, d.StartedAt))
 	})
 	out := groups[:0]
 	for _, g := range groups {

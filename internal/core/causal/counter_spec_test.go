@@ -259,7 +259,8 @@ func TestConversionKeepsValue(t *testing.T) {
 			w.nodes[i].writesLegacy = false
 			w.apply(i, incr(0))
 			for _, other := range w.nodes {
-				merged, reversed := causal.Merge(w.nodes[i].record, other.record), causal.Merge(other.record, w.nodes[i].record)
+				merged := causal.Merge(w.nodes[i].record, other.record)
+				reversed := causal.Merge(other.record, w.nodes[i].record)
 				if _, err := causal.Decode(encodeRecord(merged)); err != nil || merged.Digest() != reversed.Digest() {
 					t.Fatalf("seed %d: node %d merges to %+v or %+v: %v", seed, i, merged, reversed, err)
 				}

@@ -41,7 +41,8 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	for _, name := range []string{"a delete", "a counter", "a value beside a delete"} {
 		r := out[name]
 		r.Versions = append([]causal.Version(nil), r.Versions...)
-		r.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 9, Origins: []causal.Dot{7}, Entries: out["a counter"].Versions[0].Legacy.Entries}
+		entries := out["a counter"].Versions[0].Legacy.Entries
+		r.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 9, Origins: []causal.Dot{7}, Entries: entries}
 		out[name+" with a removal"] = r
 	}
 	writesLegacy = false

@@ -230,7 +230,10 @@ var configurations = []configuration{
 		watermarkActions(2, 2),
 	}},
 	{"a reset beside an increment", 2, 0, [][]action{
-		{writeAction(0, set("5"), 1), writeAction(0, incr(1), 1), writeAction(0, set("0"), 1), writeAction(0, incr(2), 1)},
+		{
+			writeAction(0, set("5"), 1), writeAction(0, incr(1), 1),
+			writeAction(0, set("0"), 1), writeAction(0, incr(2), 1),
+		},
 		{writeAction(1, incr(4), 0), writeAction(1, touch(3000), 0), writeAction(1, del, 0)},
 	}},
 	{"counting on two nodes", 1, 1, [][]action{

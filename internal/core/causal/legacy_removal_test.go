@@ -128,7 +128,8 @@ func TestOnlyAnotherNumberAbsorbsIncrements(t *testing.T) {
 		b.applyOp(set("text"))
 		mergeBothWays(t, a, b)
 		versions := a.record.Versions
-		versions[holder].LegacyRemoval = &causal.LegacyRemoval{Until: 1, Origins: []causal.Dot{versions[0].Legacy.Origin}}
+		origins := []causal.Dot{versions[0].Legacy.Origin}
+		versions[holder].LegacyRemoval = &causal.LegacyRemoval{Until: 1, Origins: origins}
 		if got := a.values(); !slices.Equal(got, []string{"text", "5"}) {
 			t.Errorf("with a removal in version %d: got %q", holder, got)
 		}

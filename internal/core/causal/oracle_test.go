@@ -276,7 +276,8 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedA
 	}
 	read := h.groupSiblings(all, env.Flush.Epoch, seen)
 	written := value{
-		madeBy: index, value: index, epoch: env.Epoch, text: string(op.Value), expiry: op.Expiry, origin: index, start: index,
+		madeBy: index, value: index, epoch: env.Epoch, text: string(op.Value), expiry: op.Expiry,
+		origin: index, start: index,
 	}
 	c := &change{}
 	switch {

@@ -76,7 +76,8 @@ func TestWatermarkAppliesOnlyToFetchedHints(t *testing.T) {
 		}
 	}
 	// The record may have been lost, so its absence must not delete the values of other replicas.
-	if r := (causal.Receiver{Watermark: watermark}).MergeFetched(causal.Record{}, new(causal.Fetched)); !reflect.ValueOf(r).IsZero() {
+	receiver := causal.Receiver{Watermark: watermark}
+	if r := receiver.MergeFetched(causal.Record{}, new(causal.Fetched)); !reflect.ValueOf(r).IsZero() {
 		t.Errorf("an absent record became %+v", r)
 	}
 }

@@ -39,7 +39,8 @@ func (h *handedOffContexts) remember(hint *store.Entry) {
 	}
 	// The copy keeps the hint's values from staying in memory.
 	seen := causal.Context{
-		Watermark: record.Seen.Watermark, Intervals: slices.Clone(record.Seen.Intervals), Removals: record.Seen.Removals,
+		Watermark: record.Seen.Watermark, Intervals: slices.Clone(record.Seen.Intervals),
+		Removals: record.Seen.Removals,
 	}
 	if merged := seen.Union(h.lookUp(hint.Key)); countEntries(&merged) <= maxHandedOffIntervals {
 		seen = merged

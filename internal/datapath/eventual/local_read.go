@@ -60,8 +60,10 @@ func (o *opState) setReadResult(req *request) bool {
 	res.Fetched, res.Accessed = req.Found.Fetched, req.Found.LastAccess
 	o.publishResult()
 	record := &o.outcome.Record // Empty unless it has several versions
-	hasExpiredSibling := len(record.Versions) > 0 && record.HasExpiredVersion(o.batch.top.FlushOf(o.op.Key), o.batch.now)
-	return !out.Changed && !hasExpiredSibling
+	if len(record.Versions) > 0 && record.HasExpiredVersion(o.batch.top.FlushOf(o.op.Key), o.batch.now) {
+		return false
+	}
+	return !out.Changed
 }
 
 // readWinner decodes a record with several versions, and returns its first visible sibling.
