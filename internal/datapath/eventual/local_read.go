@@ -29,6 +29,9 @@ func (o *opState) tryLocalRead() bool {
 		return true
 	}
 	if req.Status == replica.OK && !o.setReadResult(req) {
+		if len(o.outcome.Record.Versions) > 0 {
+			req.Buf = nil // The outcome refers to this buffer, and applyLocally returns it if the update fails
+		}
 		req.returnToPool()
 		o.localReq, o.local = nil, localIdle
 		return false

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -136,6 +137,40 @@ func TestReadRemovesExpiredSibling(t *testing.T) {
 			}
 		})
 	}
+}
+
+// failsSecondGet is a store whose second Get overwrites the caller's buffer and fails.
+type failsSecondGet struct {
+	store.Engine
+	calls int
+}
+
+func (e *failsSecondGet) Get(
+	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+) (store.ReadResult, []byte, error) {
+	if e.calls++; e.calls == 2 {
+		clear(dst[:cap(dst)])
+		return store.ReadResult{}, dst, errInjected
+	}
+	return e.Engine.Get(b, hash, key, dst, a)
+}
+
+// If the removal of an expired sibling fails, the read returns the value that it has found. That value must not be in
+// a buffer that another request reuses.
+func TestReadKeepsValueIfRemovalOfSiblingFails(t *testing.T) {
+	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
+		expiring := s.newRecord(1, "expiring")
+		expiring.Versions[0].Item.Expiry = now() + 1000
+		s.mergeInto(s.storeAt(0), expiring)
+		s.plant("lasting", 0)
+		time.Sleep(time.Second)
+		engine := &failsSecondGet{Engine: s.self.store}
+		s.self.cfg.Local = replica.New(engine, s.self.id, func() *topology.View { return &s.top.View })
+		s.trust()
+		if got := valuesOf(s.mustRun(unkai.Op{})); got != "lasting" || engine.calls != 2 {
+			t.Errorf("got %q after %d reads of the store", got, engine.calls)
+		}
+	})
 }
 
 // After a restart, a read is what makes the status report a key that nears the limit on siblings.
