@@ -145,7 +145,8 @@ func (env *Env) writeNumber(v *Version, r *Record, live []sibling, w write, res 
 	if len(live) == 0 {
 		w.target = nil
 	}
-	if env.WritesLegacy && !r.HasCounters() { // COMPAT(0.8.0)
+	hasNewFormat := r.HasCounters() || len(env.HandedOff.Removals) > 0
+	if env.WritesLegacy && !hasNewFormat { // COMPAT(0.8.0)
 		env.writeLegacy(v, r, live, w, res)
 		return
 	}
