@@ -313,3 +313,44 @@ func TestCounterSizeIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// The model cannot predict the value after an append, or while nodes differ in their feature level. Every record must
+// still be valid, and the replicas must converge.
+func TestCountersConvergeAfterAnyOperation(t *testing.T) {
+	for seed := range testenv.ByTier[uint64](400, 12_000) {
+		w, rng := newRandomWorld(seed)
+		if seed%5 < 3 {
+			w.useLegacyFormat()
+		}
+		for range 70 {
+			i := rng.IntN(len(w.nodes))
+			switch rng.IntN(30) {
+			case 0:
+				w.nodes[i].writesLegacy = false
+			case 1, 2, 3, 4, 5, 6, 7, 8:
+				ops := []unkai.Op{
+					del, set("0"), set("7"), add("1"), decr(3), incr(2), touch(w.now + modelTTL/2), touch(0), get,
+					{Kind: unkai.Append, Value: []byte("0")}, {Kind: unkai.Delete, Invalidate: true},
+				}
+				w.apply(i, ops[rng.IntN(len(ops))])
+			default:
+				w.randomStep(rng)
+			}
+			for _, n := range w.nodes {
+				if len(n.record.Versions) == 0 {
+					continue
+				}
+				if _, err := causal.Decode(encodeRecord(n.record)); err != nil {
+					t.Fatalf("seed %d: %v: %+v\n%s", seed, err, n.record, w.report())
+				}
+			}
+		}
+		w.heal()
+		want := fmt.Sprint(w.nodes[0].record.UnexpiredSiblings(w.flush, w.now))
+		for i := 1; i < w.standIn(); i++ {
+			if got := fmt.Sprint(w.nodes[i].record.UnexpiredSiblings(w.flush, w.now)); got != want {
+				t.Fatalf("seed %d: node %d reads %s, but node 0 reads %s:\n%s", seed, i, got, want, w.report())
+			}
+		}
+	}
+}
