@@ -58,7 +58,8 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 			head := n.record.Head()
 			decoded, err := causal.Decode(head, n.record.AppendCausalMeta(nil, &head))
 			want := strconv.FormatUint(base+n.seen&^n.removed, 10)
-			if got := decoded.Siblings(nil, causal.Flush{}); err != nil || len(got) != 1 || string(got[0].Value) != want {
+			got := decoded.Siblings(nil, causal.Flush{})
+			if err != nil || len(got) != 1 || string(got[0].Value) != want {
 				t.Fatalf("seed %d, step %d: got %+v, %v, want %s", seed, step, got, err, want)
 			}
 		}
