@@ -138,6 +138,8 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"one deletes a number and restocks", ops{set("100")}, ops{decr(5)}, ops{del, add("100")}, "95", 1},
 		{"one deletes a number and starts at 0", ops{set("10"), incr(9)}, ops{incr(5)}, ops{del, add("0")}, "5", 1},
 		{"one only deletes", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del}, "5", 1},
+		{"one only deletes a stock", ops{add("100"), decr(9)}, ops{decr(5)}, ops{del}, "95", 1},
+		{"one reloads the first value with set", ops{add("10"), decr(5)}, ops{incr(5)}, ops{del, set("10")}, "10", 2},
 		{"one resets", ops{add("0"), incr(9)}, ops{incr(5)}, ops{set("0"), incr(2)}, "7", 1},
 		{"both reset", ops{add("0"), incr(9)}, ops{del, add("0"), incr(5)}, ops{del, add("0"), incr(5)}, "10", 1},
 		{"a removed counter loses", ops{add("0"), incr(9)}, ops{del, add("14")}, ops{incr(5)}, "14", 2},
