@@ -52,7 +52,7 @@ func (k *keyCopies) resolveStrong(flush causal.Flush) ([]unkai.Item, disaster.Ve
 
 // resolveEventual returns the siblings of an always-writable key, winner first.
 func (k *keyCopies) resolveEventual(flush causal.Flush) ([]unkai.Item, disaster.Verdict) {
-	merged := k.ResolveEventual(k.causal)
+	merged := k.ResolveEventual(k.causal, flush)
 	return merged.Siblings(nil, flush), disaster.NotDeleted
 }
 

@@ -94,12 +94,13 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 		return compareStrong(&top.View, key, newest, cfg.Now()), nil
 	}
 	var merged causal.Record
+	receiver := causal.Receiver{Flush: top.FlushOf(key.Key)}
 	for _, record := range records {
 		decoded, err := store.DecodeCausal(record)
 		if err != nil {
 			return api.KeyComparison{}, err
 		}
-		merged = causal.Merge(merged, decoded)
+		merged = receiver.Merge(merged, decoded)
 	}
 	return compareEventual(&top.View, key, &merged, cfg.Now()), nil
 }

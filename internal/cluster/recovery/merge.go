@@ -108,7 +108,7 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 			return last, m.sendWrites(ctx, b, writes, 1 /* minBytes */)
 		}
 		if m.plan.Base.IsEventual(e.Key) {
-			e.Record, err = resolveEventual(bucket, records)
+			e.Record, err = resolveEventual(bucket, records, m.plan.Base.FlushOf(e.Key))
 			if err != nil {
 				return 0, fmt.Errorf("key %q: %w", e.Key, err)
 			}
@@ -218,14 +218,14 @@ func resolveStrong(bucket *disaster.Bucket, records []store.Record) store.Record
 	}
 }
 
-func resolveEventual(bucket *disaster.Bucket, records []store.Record) (_ store.Record, err error) {
+func resolveEventual(bucket *disaster.Bucket, records []store.Record, flush causal.Flush) (_ store.Record, err error) {
 	decoded := make([]causal.Record, len(records))
 	for i := range records {
 		if decoded[i], err = store.DecodeCausal(&records[i]); err != nil {
 			return store.Record{}, err
 		}
 	}
-	merged := bucket.ResolveEventual(decoded)
+	merged := bucket.ResolveEventual(decoded, flush)
 	record, _ := store.EncodeCausal(&merged, nil)
 	return record, nil
 }

@@ -89,12 +89,13 @@ func QuorumOf(top *topology.Topology, b unkai.Bucket) int {
 }
 
 // ResolveEventual merges the records of an always-writable key, of which there is one per copy. The
-// result has no versions if the key was deleted and its tombstone was purged.
+// result has no versions if the key was deleted and its tombstone was purged. flush is the key's last flush.
 //
 // Every replica has merged the acknowledged changes that a watermark covers. So an intact holder already reflects
 // the purged deletes, but another holder may predate those of a witness with a higher watermark. The merge with
 // WithWatermark drops the holder's versions below that watermark that the witness lacks.
-func (b *Bucket) ResolveEventual(records []causal.Record) (merged causal.Record) {
+func (b *Bucket) ResolveEventual(records []causal.Record, flush causal.Flush) (merged causal.Record) {
+	receiver := causal.Receiver{Watermark: b.Bounds().Watermark, Flush: flush}
 	for i, holder := range b.Copies {
 		r := records[i]
 		if len(r.Versions) == 0 {
@@ -103,10 +104,10 @@ func (b *Bucket) ResolveEventual(records []causal.Record) (merged causal.Record)
 		for j, witness := range b.Copies {
 			isAhead := witness.Watermark.Max(holder.Watermark) != holder.Watermark
 			if holder.Condition != Intact && witness.WitnessUpTo != 0 && isAhead {
-				r = causal.Merge(r, records[j].WithWatermark(witness.Watermark))
+				r = receiver.Merge(r, records[j].WithWatermark(witness.Watermark))
 			}
 		}
-		merged = causal.Merge(merged, r)
+		merged = receiver.Merge(merged, r)
 	}
 	return merged
 }
