@@ -219,9 +219,10 @@ var Groups = []Group{
 		{Name: "wait", Arity: 3, Class: Exclusive, Handle: runAlone(Session.RunWait)},
 		{Name: "memory", Arity: -2, Class: Exclusive, Subcommands: []string{"usage"},
 			Handle: Session.HandleMemoryUsage},
-		// Libraries recognize a standalone server by this text.
-		{Name: "cluster", Arity: -2, Class: Exclusive,
-			Handle: replyWith(resp.Error("ERR This instance has cluster support disabled"))},
+		{Name: "cluster", Arity: -2, Class: Exclusive, Handle: replyWith(clusterDisabled)},
+		{Name: "readonly", Arity: 1, Class: Exclusive, Handle: replyWith(clusterDisabled)},
+		{Name: "readwrite", Arity: 1, Class: Exclusive, Handle: replyWith(clusterDisabled)},
+		{Name: "asking", Arity: 1, Class: Exclusive, Handle: replyWith(clusterDisabled)},
 		{Name: "config", Arity: -2, Class: Exclusive, Subcommands: []string{"get"},
 			Handle: runAlone(Session.RunConfig)},
 		// Without COMMAND DOCS, redis-cli uses its own help.
@@ -229,3 +230,6 @@ var Groups = []Group{
 			Handle: Session.HandleCommandList},
 	}},
 }
+
+// clusterDisabled is the reply to the commands of Redis Cluster. Clients recognize a standalone server by its text.
+var clusterDisabled = resp.Error("ERR This instance has cluster support disabled")

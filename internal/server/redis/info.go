@@ -104,8 +104,8 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 
 	w.startSection("Errorstats")
 	for _, r := range c.s.front.Refusals() {
-		detail := fmt.Sprintf("count=%d,seconds_ago=%.0f,remedy=%s", r.Count, r.SecondsAgo, r.Remedy)
-		w.add("unkai_refused_"+r.Command+"_"+r.Reason, detail)
+		// Monitoring agents accept no field besides the count.
+		w.add("errorstat_refused_"+r.Command+"_"+r.Reason, fmt.Sprintf("count=%d", r.Count))
 	}
 
 	w.startSection("Cluster")

@@ -21,15 +21,15 @@ const (
 )
 
 // refusal describes an error for a request that Redis would serve. Such an error can pass through a script
-// or another node, so only the start of its text identifies it. The port counts refusals, so that INFO can
-// show an operator what an application lacks and how to remedy it.
+// or another node, so only the start of its text identifies it. The port counts refusals, so that the status
+// can show an operator what an application lacks and how to remedy it.
 type refusal struct {
 	start  resp.Value
 	reason string
 	remedy string
 }
 
-// refusals is searched in order. The remedies have no commas, which separate the fields of INFO.
+// refusals is searched in order.
 var refusals = []refusal{
 	{resp.Error(unknownCommandText), reasonUnknown, remedyUnknown},
 	{resp.Error(unknownSubcommandText), reasonUnknown, remedyUnknown},

@@ -34,8 +34,11 @@ func TestRefusalsAreCounted(t *testing.T) {
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if info := c.Do("INFO"); !strings.Contains(info, "unkai_refused_publish_unknown_command:count=2,") || !strings.Contains(info, "--redis-non-atomic") {
+	if info := c.Do("INFO"); !strings.Contains(info, `\nerrorstat_refused_publish_unknown_command:count=2\r\n`) {
 		t.Errorf("INFO is %s", info)
+	}
+	if refusals := fmt.Sprint(s.front.Refusals()); !strings.Contains(refusals, "--redis-non-atomic") {
+		t.Errorf("the refusals lack a remedy: %s", refusals)
 	}
 	for i := range 26 * 26 {
 		c.Do(fmt.Sprintf("%c%c", 'a'+i/26, 'a'+i%26))
@@ -71,5 +74,16 @@ func TestProbesOfStackExchangeAreNoRefusals(t *testing.T) {
 	c.Want("SENTINEL get-master-addr-by-name m; SUBSCRIBE redisson_lock__channel", "-ERR unknown command...")
 	if refusals := s.front.Refusals(); len(refusals) != 2 {
 		t.Errorf("got %v, want two", refusals)
+	}
+}
+
+func TestClusterCommandsReportStandaloneServer(t *testing.T) {
+	s := newTestServer(t)
+	c := s.dial()
+	for _, request := range []string{"CLUSTER INFO", "READONLY", "READWRITE", "ASKING"} {
+		c.Want(request, "-ERR This instance has cluster support disabled")
+	}
+	if refusals := s.front.Refusals(); len(refusals) > 0 {
+		t.Errorf("got %v", refusals)
 	}
 }

@@ -83,6 +83,7 @@ func (c *conn) runInfo([][]byte) resp.Value {
 		"unkai_version:" + c.front.Config().Version,
 		"redis_mode:sentinel",
 		"run_id:" + formatRunID(c.directory.cfg.Self),
+		fmt.Sprintf("uptime_in_seconds:%d", int64(c.front.Uptime().Seconds())),
 		"",
 		"# Sentinel",
 		"sentinel_masters:1",

@@ -104,6 +104,13 @@ func TestReplies(t *testing.T) {
 	}
 }
 
+// Telegraf drops a sentinel's measurement if it has no uptime.
+func TestInfoReportsUptime(t *testing.T) {
+	if info := newTestPort(t).dial(t).Do("INFO", "all"); !strings.Contains(info, "uptime_in_seconds:") {
+		t.Errorf("INFO is %s", info)
+	}
+}
+
 func TestSlowMasterIsTheLastResort(t *testing.T) {
 	p := newTestPort(t)
 	c := p.dial(t)
