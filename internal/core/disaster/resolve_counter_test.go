@@ -21,8 +21,8 @@ func TestMergeOmitsFlushedIncrements(t *testing.T) {
 		return out.Record
 	}
 	flushed := apply(causal.Record{}, 1, -3200, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
-	flushed = apply(flushed, 1, -1600, unkai.Op{Kind: unkai.Incr, Delta: 9})
-	late := apply(flushed, lateSeat, 1600, unkai.Op{Kind: unkai.Incr, Delta: 5})
+	flushed = apply(flushed, 1, -1600, unkai.Op{Kind: unkai.Increment, Delta: 9})
+	late := apply(flushed, lateSeat, 1600, unkai.Op{Kind: unkai.Increment, Delta: 5})
 	flush := causal.Flush{Epoch: 2, Late: causal.LateWrites{After: flushTime, AnySeatFrom: 1}}
 	b := disaster.Bucket{Copies: make([]disaster.Copy, 2)}
 	for _, records := range [][]causal.Record{{flushed, late}, {late, flushed}} {
