@@ -97,8 +97,8 @@ func TestRecentCopyIsRefilled(t *testing.T) {
 	recent := harness.CopyDir(t, third.Dir)
 	third.SendSignal(t, syscall.SIGCONT)
 	client := c.clientOf(third)
-	for i := range 20 {
-		harness.MustSucceed(t, "a set", func() error { return client.Set(&memcache.Item{Key: fmt.Sprint("later", i)}) })
+	for i := range 20 { // The pause may have closed the node's connections
+		harness.Eventually(t, "a set succeeds", func() error { return client.Set(&memcache.Item{Key: fmt.Sprint("later", i)}) })
 	}
 	c.loseNodes(0, 1, 2)
 	third.Dir = recent

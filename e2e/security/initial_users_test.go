@@ -1,8 +1,11 @@
 package security
 
 import (
+	"errors"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 func TestFilesOfInitCloseClusterThatRanAlone(t *testing.T) {
@@ -14,9 +17,22 @@ func TestFilesOfInitCloseClusterThatRanAlone(t *testing.T) {
 
 	hosts := []string{s.network.HostIP(0), s.network.HostIP(1), s.network.HostIP(2)}
 	s.run(0, "init", s.path("cluster"), "--nodes", strings.Join(hosts, ","))
+	var nodes []*harness.Member
 	for i, host := range hosts {
-		s.startNode(i, "--config", s.path("cluster/"+host+"/node.toml"))
-		s.expectRefusal(i, "authentication required", "get", "cart:1", "--tls-ca", s.path("cluster/ca.crt"))
+		nodes = append(nodes, s.launchNode(i, "--config", s.path("cluster/"+host+"/node.toml")))
+	}
+	for i, m := range nodes { // The first node serves once the others have responded
+		m.AwaitLog(t, serving)
+		harness.Eventually(t, "an anonymous client is refused", func() error {
+			out, err := s.try(i, "get", "cart:1", "--tls-ca", s.path("cluster/ca.crt"))
+			if err == nil || strings.Contains(out, "apples") {
+				t.Fatalf("node %d has served an anonymous client: %s", i, out)
+			}
+			if !strings.Contains(out, "authentication required") {
+				return errors.New(out)
+			}
+			return nil
+		})
 	}
 	asAdmin := "--config=" + s.path("cluster/operator.toml")
 	s.await(0, "apples", "get", "cart:1", asAdmin)
