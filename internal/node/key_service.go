@@ -47,7 +47,7 @@ func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, e
 	}
 	page, err := k.components.Load().Lister.ListPage(ctx, q)
 	if err == nil {
-		err = k.cluster.holds.AwaitListed(page.Keys)
+		err = k.cluster.holds.AwaitPage(q, &page)
 	}
 	if err != nil {
 		return unkai.Page{}, err

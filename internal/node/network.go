@@ -155,6 +155,8 @@ func (n *instance) openHolds() {
 		Topology: n.members.View,
 		Peers:    n.health.Peers,
 		Timeout:  n.cfg.RequestTimeout,
+
+		OnNewerTopology: n.members.NotifyNewerTopology,
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/peers"
-	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
@@ -33,6 +32,8 @@ type Config struct {
 	Network  peer.Network
 	Topology func() *topology.View
 	Peers    peers.Source
+	// OnNewerTopology, if not nil, is called with a node that has a newer topology. It must not block.
+	OnNewerTopology func(unkai.NodeID)
 	// Timeout is the request timeout.
 	Timeout time.Duration
 }
@@ -53,12 +54,15 @@ func NewClient(cfg Config) *Client {
 // IsEnabled reports whether the cluster supports holds. It is false for a nil Client.
 //
 // COMPAT(0.8.0): The nodes and gateways of that release neither store holds nor wait for them.
-func (c *Client) IsEnabled() bool {
-	if c == nil {
-		return false
-	}
-	top := c.cfg.Topology()
+func (c *Client) IsEnabled() bool { return c != nil && supportsHolds(c.cfg.Topology()) }
+
+func supportsHolds(top *topology.View) bool {
 	return top != nil && top.FeatureLevel() >= topology.OrderLevel
+}
+
+// MaxDuration returns how long the writes under a hold may take.
+func MaxDuration(requestTimeout time.Duration) time.Duration {
+	return (1 + peers.MaxExtensions) * requestTimeout
 }
 
 // Key is a record, as one topology locates it.
@@ -173,43 +177,4 @@ func (h *Hold) Release() (isIntact bool) {
 		}
 	}
 	return true
-}
-
-// Await waits until the current holds on keys have ended. It calls onFailure with the index of each key for which it
-// cannot confirm that. The caller must have released its own holds.
-func (c *Client) Await(top *topology.View, keys []Key, onFailure func(i int)) {
-	timeout := (1 + peers.MaxExtensions) * c.cfg.Timeout // The owner's writes may take this long
-	deadline := time.NewTimer(timeout)
-	defer deadline.Stop()
-	x := newExchange(keys)
-	x.start(c, message{kind: msgAwait}, timeout)
-	for i := range keys {
-		place := keys[i].place
-		rule := quorum.Rule{Current: place.Route.Prepare.Current} // It intersects every write quorum
-		switch {
-		case place.IsEventual && place.IsLocal():
-		case place.IsEventual:
-			x.awaitCoordinator(c, top, place, deadline.C)
-		case !x.awaitQuorum(place.Route, &rule, deadline.C):
-			onFailure(i)
-		}
-	}
-}
-
-// AwaitListed is Await for the keys of a listing. It returns ErrHeld if any wait fails.
-func (c *Client) AwaitListed(listed []unkai.Listed) (err error) {
-	if len(listed) == 0 || !c.IsEnabled() {
-		return nil
-	}
-	top := c.cfg.Topology()
-	keys := make([]Key, len(listed))
-	for i := range listed {
-		name := top.GroupOf(listed[i].Key)
-		if name == nil {
-			name = listed[i].Key
-		}
-		keys[i] = Locate(top, name, new(unkai.Placement))
-	}
-	c.Await(top, keys, func(int) { err = ErrHeld })
-	return err
 }

@@ -20,7 +20,8 @@
 //
 //   - No operation waits for a hold before it takes effect, and an owner releases its holds before it waits for
 //     others. Holds therefore cannot deadlock.
-//   - An owner sends nothing to its client while it has a hold, so a stalled client cannot prolong one.
+//   - An owner sends nothing to its client while it has a hold, and overdraws the memory account instead of
+//     waiting for the buffers of stalled clients.
 //   - If a hold may have been broken, its writes are in doubt.
 //
 // # Goroutines and locks

@@ -13,6 +13,8 @@ import (
 type exchange struct {
 	requests  []request
 	responses chan response // Nil if all requests have completed at once; never full
+	isWait    bool
+	newer     unkai.NodeID // A node that has reported a wait as outdated, or 0
 }
 
 // request is the part of an exchange for one node.
@@ -60,11 +62,12 @@ func (x *exchange) find(id unkai.NodeID) *request {
 
 // start sends m to each node, with that node's hashes.
 func (x *exchange) start(c *Client, m message, timeout time.Duration) {
+	x.isWait = m.kind.isWait()
 	for i := range x.requests {
 		r := &x.requests[i]
 		m.hashes = r.hashes
 		r.status = statusPending
-		if r.to == c.cfg.Self && m.kind != msgAwait {
+		if r.to == c.cfg.Self && !x.isWait {
 			r.status, _ = c.cfg.Table.handle(&m, true /* isLocal */) // The status reports an error too
 			continue
 		}
@@ -72,21 +75,20 @@ func (x *exchange) start(c *Client, m message, timeout time.Duration) {
 			x.responses = make(chan response, len(x.requests))
 		}
 		if r.to == c.cfg.Self {
-			x.awaitLocally(c.cfg.Table, i)
+			x.awaitLocally(c.cfg.Table, m, i)
 		} else {
 			c.send(r.to, m.encode(), timeout, &call{index: i, responses: x.responses})
 		}
 	}
 }
 
-func (x *exchange) awaitLocally(t *Table, i int) {
+func (x *exchange) awaitLocally(t *Table, m message, i int) {
 	responses := x.responses
-	t.await(x.requests[i].hashes, func(err error) {
+	t.await(&m, func(s status, err error) {
 		if err != nil {
-			responses <- response{i, statusFailed}
-		} else {
-			responses <- response{i, statusOK}
+			s = statusFailed
 		}
+		responses <- response{i, s}
 	})
 }
 
@@ -120,16 +122,20 @@ func (c *call) CallDone(*peer.Call) {
 	}
 }
 
-// receive records the next response. If the deadline passes first, all pending requests fail.
+// receive records the next response. If the deadline passes first or a wait is outdated, all pending requests fail.
 func (x *exchange) receive(deadline <-chan time.Time) {
 	select {
 	case r := <-x.responses:
 		x.requests[r.index].status = r.status
+		if !x.isWait || r.status != statusOutdated {
+			return
+		}
+		x.newer = x.requests[r.index].to
 	case <-deadline:
-		for i := range x.requests {
-			if x.requests[i].status == statusPending {
-				x.requests[i].status = statusFailed
-			}
+	}
+	for i := range x.requests {
+		if x.requests[i].status == statusPending {
+			x.requests[i].status = statusFailed
 		}
 	}
 }

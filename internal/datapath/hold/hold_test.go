@@ -11,10 +11,12 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 // cluster has three replicas of every key. Its owner and its reader are gateways with separate networks.
 type cluster struct {
+	whole         *topology.Topology
 	top           *topology.View
 	tables        map[unkai.NodeID]*Table
 	owner, reader *Client
@@ -40,10 +42,11 @@ func newCluster(t *testing.T) *cluster {
 		top = top.AdvanceMigrations(all, nil, buckets, func(unkai.Bucket) int64 { return 0 })
 		top = top.AdvanceMigrations(nil, all, buckets, nil)
 	}
+	top.RaisedLevel = topology.OrderLevel
 	if err = errors.Join(err, top.Seal()); err != nil {
 		t.Fatal(err)
 	}
-	c := &cluster{top: &top.View, tables: map[unkai.NodeID]*Table{}}
+	c := &cluster{whole: &top, top: &top.View, tables: map[unkai.NodeID]*Table{}}
 	view := func() *topology.View { return c.top }
 	newClient := func(self unkai.NodeID) (*Client, *peertest.Network) {
 		network := peertest.New(peertest.Node{}, 1, 2, 3)
@@ -187,6 +190,112 @@ func TestRestartedReplicaHoldsEveryKey(t *testing.T) {
 		c.expectWait(t, "a", lease)
 		if !c.tables[1].IsEmpty() {
 			t.Error("the table is not empty after the lease")
+		}
+	})
+}
+
+// The nodes of 0.8.0 would reject the wait that follows a tag.
+func TestRestartHoldsNoKeyBelowFeatureLevel(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.top.RaisedLevel = topology.OrderLevel - 1
+		table := c.tables[1]
+		table.RecordRestart()
+		if table.Lookup(7) != 0 || !table.IsEmpty() || table.HasOlderHolds(c.top) {
+			t.Error("a key is held before the upgrade has finished")
+		}
+		c.top.RaisedLevel = topology.OrderLevel
+		if table.Lookup(7) == 0 {
+			t.Error("a key has no tag after the upgrade")
+		}
+	})
+}
+
+func TestPageWaitsForHoldsInItsBuckets(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		space, key := c.top.Space(), c.locate("a")[0]
+		first, last := space.FirstHash(key.place.Bucket), space.LastHash(key.place.Bucket)
+		for name, test := range map[string]struct {
+			query unkai.List
+			page  unkai.Page
+			want  time.Duration
+		}{
+			"all keys":     {unkai.List{}, unkai.Page{Done: true}, time.Millisecond},
+			"its hash":     {unkai.List{First: key.hash}, unkai.Page{Next: key.hash + 1}, time.Millisecond},
+			"its range":    {unkai.List{Only: [][2]uint64{{first, last}}}, unkai.Page{Done: true}, time.Millisecond},
+			"earlier page": {unkai.List{}, unkai.Page{Next: first}, 0},
+			"later page":   {unkai.List{First: last + 1}, unkai.Page{Done: true}, 0},
+			"other range":  {unkai.List{Only: [][2]uint64{{0, first - 1}}}, unkai.Page{Done: true}, 0},
+		} {
+			h, start := c.place(t, "a"), time.Now()
+			time.AfterFunc(time.Millisecond, func() { h.Release() })
+			if err := c.reader.AwaitPage(&test.query, &test.page); err != nil || time.Since(start) != test.want {
+				t.Errorf("%s: waited for %v, want %v: %v", name, time.Since(start), test.want, err)
+			}
+			time.Sleep(2 * time.Millisecond)
+		}
+		cutOff(c.readerLinks, 1, 2)
+		if err := c.reader.AwaitPage(&unkai.List{}, &unkai.Page{Done: true}); !errors.Is(err, ErrHeld) {
+			t.Errorf("without a quorum: %v", err)
+		}
+	})
+}
+
+func TestPageOfAlwaysWritableKeysNeedsNoQuorum(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.top = &topologytest.AddNamespace(c.whole, "cart:", 1, 1, 0).View
+		q, page := &unkai.List{Prefixes: [][]byte{[]byte("cart:1")}}, &unkai.Page{Done: true}
+		h, start := c.place(t, "cart:1"), time.Now()
+		time.AfterFunc(time.Millisecond, func() { h.Release() })
+		if err := c.reader.AwaitPage(q, page); err != nil || time.Since(start) != time.Millisecond {
+			t.Errorf("waited for %v: %v", time.Since(start), err)
+		}
+		cutOff(c.readerLinks, 1, 2)
+		if err := c.reader.AwaitPage(q, page); err != nil {
+			t.Errorf("without a quorum: %v", err)
+		}
+	})
+}
+
+// In the reader's topology, node 1 is the only replica. The hold is at the other two.
+func TestOutdatedWaitRepeatsAtNewReplicas(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		old := topologytest.Seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
+		known := &old.View
+		c.reader.cfg.Topology = func() *topology.View { return known }
+		keys := []Key{Locate(known, []byte("a"), new(unkai.Placement))}
+		failures := 0
+		c.reader.Await(known, keys, func(int) { failures++ })
+		if failures != 1 {
+			t.Error("the wait has succeeded without the newer topology")
+		}
+
+		c.reader.cfg.OnNewerTopology = func(unkai.NodeID) { known = c.top }
+		cutOff(c.ownerLinks, 1)
+		h, start := c.place(t, "a"), time.Now()
+		time.AfterFunc(lease/2, func() { h.Release() })
+		c.reader.Await(known, keys, func(int) { t.Error("the wait has failed") })
+		if waited := time.Since(start); waited != lease/2 {
+			t.Errorf("the reader waited for %v, want %v", waited, lease/2)
+		}
+	})
+}
+
+func TestWaitFindsEveryHoldOnItsKeys(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		for i, names := range [][]string{{"a", "b", "a"}, {"b", "c"}, {"d"}} {
+			h := c.place(t, names...)
+			time.AfterFunc(time.Duration(i+1)*time.Millisecond, func() { h.Release() })
+		}
+		start := time.Now()
+		c.reader.Await(c.top, c.locate("a", "b", "a"), func(int) { t.Error("the wait has failed") })
+		if waited := time.Since(start); waited != 2*time.Millisecond {
+			t.Errorf("the reader waited for %v", waited)
+		}
+		c.expectWait(t, "d", time.Millisecond)
+		synctest.Wait()
+		c.place(t, "e").Release()
+		if table := c.tables[1]; len(table.byHash)+len(table.unindexed) > 0 {
+			t.Errorf("%d hashes and %d holds remain", len(table.byHash), len(table.unindexed))
 		}
 	})
 }

@@ -21,6 +21,8 @@ const (
 	maxAge = time.Minute
 	// maxKeys limits the keys of all holds in a table. Beyond it, owners run their writes one at a time.
 	maxKeys = 1<<countBits - 1
+	// MaxMemoryWait is the timeout with which an owner waits for memory when it can overdraw the account no further.
+	MaxMemoryWait = lease
 )
 
 var (
@@ -32,12 +34,16 @@ var (
 type Table struct {
 	topology func() *topology.View // Returns nil until the node is a member
 	index    index
-	// isNew is set for one lease after a restart. The previous process may have had holds, so every key counts as held.
+	// isNew is set for one lease after a restart. The previous process may have had holds; see holdsEveryKey.
 	isNew atomic.Bool
 
-	mu         sync.Mutex // Guards the fields below, and the entries
-	entries    map[id]*entry
-	keys       int // Of all entries
+	mu      sync.Mutex // Guards the fields below, and the entries
+	entries map[id]*entry
+	keys    int // Of all entries
+	// Each entry with keys is in one of these two. It moves to byHash at the next wait, so that a hold which
+	// ends before any wait costs no map operation per key.
+	unindexed  map[*entry]struct{}
+	byHash     map[uint64][]*entry
 	sweptAt    time.Time
 	isDraining bool // New holds are rejected
 	isClosed   bool // New waits are rejected too
@@ -64,7 +70,12 @@ const restartID id = 0
 
 // NewTable returns an empty table.
 func NewTable(top func() *topology.View) *Table {
-	return &Table{topology: top, entries: map[id]*entry{}}
+	return &Table{
+		topology:  top,
+		entries:   map[id]*entry{},
+		unindexed: map[*entry]struct{}{},
+		byHash:    map[uint64][]*entry{},
+	}
 }
 
 // RecordRestart makes every key count as held for one lease. Call it before the node serves.
@@ -77,8 +88,13 @@ func (t *Table) RecordRestart() {
 	t.scheduleBreak(e)
 }
 
+// holdsEveryKey reports whether the node's previous process may have had holds that still last.
+//
+// COMPAT(0.8.0): Below the feature level there are no holds, and that release rejects the wait that follows a tag.
+func (t *Table) holdsEveryKey() bool { return t.isNew.Load() && supportsHolds(t.topology()) }
+
 // IsEmpty reports whether no key is held. A nil table is empty.
-func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.isNew.Load()) }
+func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.holdsEveryKey()) }
 
 // Lookup returns the tag of the holds on a key, or 0 if it has none. It takes no lock, and may report a hold on
 // another key. Call it after reading the key's record.
@@ -86,7 +102,7 @@ func (t *Table) Lookup(hash uint64) Tag {
 	switch {
 	case t.IsEmpty():
 		return 0
-	case t.isNew.Load():
+	case t.holdsEveryKey():
 		return several
 	}
 	return t.index.lookup(hash)
@@ -100,7 +116,8 @@ func (t *Table) HasOlderHolds(top *topology.View) bool {
 	t.update(func() (ended []*wait) {
 		for _, e := range t.entries {
 			switch {
-			case e.id != restartID && !isOutdated(top, e):
+			case e.id == restartID && !supportsHolds(top):
+			case e.id != restartID && !isOutdated(top, e.epoch, e.hashes):
 			case e.isExpired(now):
 				ended = append(ended, t.remove(e)...)
 			default:
@@ -112,13 +129,13 @@ func (t *Table) HasOlderHolds(top *topology.View) bool {
 	return isOlder
 }
 
-// isOutdated reports whether the replicas of a key have changed since the hold's owner chose them.
-func isOutdated(top *topology.View, e *entry) bool {
-	if top.Epoch <= e.epoch {
+// isOutdated reports whether the replicas of a key have changed since an epoch.
+func isOutdated(top *topology.View, epoch unkai.Epoch, hashes []uint64) bool {
+	if top.Epoch <= epoch {
 		return false
 	}
-	return slices.ContainsFunc(e.hashes, func(hash uint64) bool {
-		return top.Route(top.Space().Bucket(hash)).ChangedEpoch > e.epoch
+	return slices.ContainsFunc(hashes, func(hash uint64) bool {
+		return top.Route(top.Space().Bucket(hash)).ChangedEpoch > epoch
 	})
 }
 
@@ -131,7 +148,7 @@ func (t *Table) Drain(ctx context.Context) {
 	t.isDraining = true
 	t.mu.Unlock()
 	done := make(chan struct{})
-	t.addWait(func(e *entry) bool { return e.id != restartID }, func(error) { close(done) })
+	t.addWait(t.matching(func(e *entry) bool { return e.id != restartID }), func(error) { close(done) })
 	select {
 	case <-done:
 	case <-ctx.Done():
@@ -159,8 +176,8 @@ func (t *Table) Serve(req *peer.Request) {
 		req.RejectError(err)
 		return
 	}
-	if m.kind == msgAwait {
-		t.await(m.hashes, func(err error) { respond(req, statusOK, err) })
+	if m.kind.isWait() {
+		t.await(&m, func(s status, err error) { respond(req, s, err) })
 		return
 	}
 	s, err := t.handle(&m, false /* isLocal */)
@@ -175,7 +192,7 @@ func respond(req *peer.Request, s status, err error) {
 	}
 }
 
-// handle runs a request other than msgAwait. It keeps m.hashes.
+// handle runs a request other than a wait. It keeps m.hashes.
 func (t *Table) handle(m *message, isLocal bool) (status, error) {
 	switch m.kind {
 	case msgPlace:
@@ -205,10 +222,11 @@ func (t *Table) place(m *message, isLocal bool) (status, error) {
 		return statusFailed, errFull
 	case t.entries[e.id] == nil:
 		t.entries[e.id] = e
+		t.unindexed[e] = struct{}{}
 		t.keys += len(e.hashes)
 		t.index.add(e.id.tag(), e.hashes)
 	}
-	if isOutdated(top, e) {
+	if isOutdated(top, e.epoch, e.hashes) {
 		return statusOutdated, nil
 	}
 	return statusOK, nil
@@ -251,30 +269,40 @@ func (t *Table) release(id id) status {
 	return s
 }
 
-// await calls done when the current holds on some keys have ended. Later holds do not delay it.
-func (t *Table) await(hashes []uint64, done func(error)) {
-	hashes = slices.DeleteFunc(hashes, func(hash uint64) bool { return t.Lookup(hash) == 0 })
-	slices.Sort(hashes)
-	isAwaited := func(hash uint64) bool {
-		_, found := slices.BinarySearch(hashes, hash)
-		return found
+// await calls done when the current holds on the keys or buckets of m have ended. Later holds do not delay it.
+func (t *Table) await(m *message, done func(status, error)) {
+	top := t.topology()
+	switch {
+	case top == nil:
+		done(statusFailed, errStopped)
+		return
+	case isOutdated(top, m.epoch, m.hashes): // A hold may be at the new replicas only
+		done(statusOutdated, nil)
+		return
 	}
-	t.addWait(func(e *entry) bool {
-		return len(hashes) > 0 && (e.id == restartID || slices.ContainsFunc(e.hashes, isAwaited))
-	}, done)
+	holds := t.onKeys(m.hashes)
+	if m.kind == msgAwaitBuckets && len(m.hashes) > 0 {
+		space := top.Space()
+		holds = t.inRange(slices.Min(m.hashes), space.LastHash(space.Bucket(slices.Max(m.hashes))))
+	}
+	t.addWait(func(add func(*entry)) {
+		holds(add)
+		if t.holdsEveryKey() {
+			add(t.entries[restartID])
+		}
+	}, func(err error) { done(statusOK, err) })
 }
 
-// addWait calls done when the matching holds have ended.
-func (t *Table) addWait(matches func(*entry) bool, done func(error)) {
+// addWait calls done when the selected holds have ended.
+func (t *Table) addWait(holds selector, done func(error)) {
 	w := &wait{done: done}
 	t.mu.Lock()
-	for _, e := range t.entries {
-		if matches(e) {
-			w.holds++
-			e.waits = append(e.waits, w)
-			t.scheduleBreak(e)
-		}
-	}
+	holds(func(e *entry) {
+		before := len(e.waits)
+		e.waits = appendOnce(e.waits, w)
+		w.holds += len(e.waits) - before
+		t.scheduleBreak(e)
+	})
 	isClosed, isDone := t.isClosed, w.holds == 0
 	t.mu.Unlock()
 	if isClosed {
@@ -321,6 +349,7 @@ func (t *Table) remove(e *entry) (ended []*wait) {
 		t.isNew.Store(false)
 	} else {
 		t.index.remove(e.id.tag(), e.hashes)
+		t.unindex(e)
 	}
 	if e.timer != nil {
 		e.timer.Stop()

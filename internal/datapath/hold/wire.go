@@ -9,9 +9,9 @@ import (
 // for the ID, 4 for the epoch, and 8 for each hash. The response is a status of 1 byte.
 type message struct {
 	kind   kind
-	id     id          // Except for msgAwait
-	epoch  unkai.Epoch // For msgPlace
-	hashes []uint64    // For msgPlace and msgAwait
+	id     id          // Except for a wait
+	epoch  unkai.Epoch // Of the topology in which the sender has chosen the replicas; for msgPlace and waits
+	hashes []uint64    // For msgPlace and waits
 }
 
 type kind uint8
@@ -21,13 +21,16 @@ const (
 	msgRenew
 	msgRelease
 	msgAwait
+	msgAwaitBuckets // Each hash stands for its bucket
 )
+
+func (k kind) isWait() bool { return k == msgAwait || k == msgAwaitBuckets }
 
 type status uint8
 
 const (
 	statusOK       status = iota
-	statusOutdated        // The hold is placed, but its owner has missed a change of the replicas
+	statusOutdated        // The sender has missed a change of the replicas. A hold is placed anyway.
 	statusBroken          // The released hold had already ended
 
 	// These are not sent.
@@ -62,8 +65,8 @@ func readMessage(b []byte) (m message, err error) {
 	for i := range m.hashes {
 		m.hashes[i] = r.U64()
 	}
-	lacksID := m.id == restartID && m.kind != msgAwait
-	if m.kind < msgPlace || m.kind > msgAwait || lacksID {
+	lacksID := m.id == restartID && !m.kind.isWait()
+	if m.kind < msgPlace || m.kind > msgAwaitBuckets || lacksID {
 		r.Fail()
 	}
 	return m, r.Finish()

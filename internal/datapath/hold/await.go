@@ -1,0 +1,149 @@
+package hold
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+)
+
+// topologyInterval is how often an outdated wait checks for a newer topology.
+const topologyInterval = 5 * time.Millisecond
+
+// Await waits until the current holds on keys have ended. It calls onFailure with the index of each key for which it
+// cannot confirm that. The caller must have released its own holds.
+func (c *Client) Await(top *topology.View, keys []Key, onFailure func(i int)) {
+	for _, i := range c.await(top, msgAwait, keys) {
+		onFailure(i)
+	}
+}
+
+// await returns the indexes of the keys whose wait has failed. It repeats an outdated wait with a newer topology.
+func (c *Client) await(top *topology.View, k kind, keys []Key) []int {
+	deadline := time.Now().Add(MaxDuration(c.cfg.Timeout))
+	for {
+		failed, newer := c.awaitOnce(top, k, keys, time.Until(deadline))
+		if newer == 0 {
+			return failed
+		}
+		top = c.awaitTopology(top.Epoch, newer, min(c.cfg.Timeout, time.Until(deadline)))
+		if top == nil {
+			return failed
+		}
+		keys = slices.Clone(keys)
+		for i := range keys {
+			keys[i].place.Route = top.Route(keys[i].place.Bucket)
+		}
+	}
+}
+
+// awaitOnce also returns a node that has reported the wait as outdated, or 0.
+func (c *Client) awaitOnce(
+	top *topology.View, k kind, keys []Key, timeout time.Duration,
+) (failed []int, newer unkai.NodeID) {
+	deadline := time.NewTimer(timeout)
+	defer deadline.Stop()
+	x := newExchange(keys)
+	x.start(c, message{kind: k, epoch: top.Epoch}, timeout)
+	for i := range keys {
+		place := keys[i].place
+		rule := quorum.Rule{Current: place.Route.Prepare.Current} // It intersects every write quorum
+		switch {
+		case place.IsEventual && place.IsLocal():
+		case place.IsEventual:
+			x.awaitCoordinator(c, top, place, deadline.C)
+		case !x.awaitQuorum(place.Route, &rule, deadline.C):
+			failed = append(failed, i)
+		}
+	}
+	return failed, x.newer
+}
+
+// awaitTopology returns a topology after the given epoch, which the node from has. It returns nil after the timeout.
+func (c *Client) awaitTopology(epoch unkai.Epoch, from unkai.NodeID, timeout time.Duration) *topology.View {
+	for start := time.Now(); time.Since(start) < timeout; time.Sleep(topologyInterval) {
+		if top := c.cfg.Topology(); top.Epoch > epoch {
+			return top
+		}
+		if c.cfg.OnNewerTopology != nil {
+			c.cfg.OnNewerTopology(from)
+		}
+	}
+	return nil
+}
+
+// AwaitPage waits for the current holds in the buckets that a page of a listing covers. The page's own keys would not
+// suffice, because an absent key can reveal a write too. It returns ErrHeld if the wait fails.
+func (c *Client) AwaitPage(q *unkai.List, page *unkai.Page) error {
+	if !c.IsEnabled() {
+		return nil
+	}
+	top := c.cfg.Topology()
+	places := placesOfPrefixes(top, q.Prefixes)
+	var keys []Key
+	for _, b := range coveredBuckets(top, q, page) {
+		for _, place := range places {
+			place.Bucket, place.Route = b, top.Route(b)
+			keys = append(keys, Key{top.Space().FirstHash(b), place})
+		}
+	}
+	if len(c.await(top, msgAwaitBuckets, keys)) > 0 {
+		return ErrHeld
+	}
+	return nil
+}
+
+// coveredBuckets returns the buckets that a page has listed, also in part.
+func coveredBuckets(top *topology.View, q *unkai.List, page *unkai.Page) (buckets []unkai.Bucket) {
+	end := cmp.Or(q.Last, math.MaxUint64)
+	if !page.Done {
+		end = max(page.Next, 1) - 1
+	}
+	ranges := q.Only
+	if len(ranges) == 0 {
+		ranges = [][2]uint64{{q.First, end}}
+	}
+	space := top.Space()
+	for _, r := range ranges {
+		first, last := max(r[0], q.First), min(r[1], end)
+		for b := int(space.Bucket(first)); first <= last && b <= int(space.Bucket(last)); b++ {
+			buckets = appendOnce(buckets, unkai.Bucket(b))
+		}
+	}
+	return buckets
+}
+
+// placesOfPrefixes returns a place without a bucket for each kind of key that a listing can cover. Strong keys are one
+// kind. Always-writable keys have one for each home zone, which determines their coordinator.
+func placesOfPrefixes(top *topology.View, prefixes [][]byte) (places []topology.Place) {
+	if len(prefixes) == 0 {
+		prefixes = [][]byte{nil}
+	}
+	add := func(place topology.Place) {
+		isKnown := slices.ContainsFunc(places, func(p topology.Place) bool {
+			return p.IsEventual == place.IsEventual && top.HomeZone(p.Namespace) == top.HomeZone(place.Namespace)
+		})
+		if !isKnown {
+			places = append(places, place)
+		}
+	}
+	for _, prefix := range prefixes {
+		hasStrong, hasEventual := top.ModesOfPrefix(prefix)
+		if hasStrong {
+			add(topology.Place{})
+		}
+		for i := 0; hasEventual && i < len(top.Namespaces); i++ {
+			ns := &top.Namespaces[i]
+			overlaps := bytes.HasPrefix(ns.Prefix, prefix) || ns == top.Namespace(prefix)
+			if overlaps && top.Mode(ns) == topology.Eventual && !ns.Local {
+				add(topology.Place{Namespace: ns, IsEventual: true})
+			}
+		}
+	}
+	return places
+}

@@ -1,0 +1,69 @@
+package hold
+
+import "slices"
+
+// This file finds the holds in a Table that a wait must outlast.
+
+// selector calls add for some holds, possibly more than once. It runs under Table.mu.
+type selector func(add func(*entry))
+
+func (t *Table) matching(matches func(*entry) bool) selector {
+	return func(add func(*entry)) {
+		for _, e := range t.entries {
+			if matches(e) {
+				add(e)
+			}
+		}
+	}
+}
+
+func (t *Table) inRange(first, last uint64) selector {
+	isInRange := func(hash uint64) bool { return first <= hash && hash <= last }
+	return t.matching(func(e *entry) bool { return slices.ContainsFunc(e.hashes, isInRange) })
+}
+
+func (t *Table) onKeys(hashes []uint64) selector {
+	return func(add func(*entry)) {
+		for _, hash := range hashes {
+			if t.index.lookup(hash) == 0 {
+				continue
+			}
+			t.indexEntries()
+			for _, e := range t.byHash[hash] {
+				add(e)
+			}
+		}
+	}
+}
+
+// indexEntries completes t.byHash. t.mu must be held.
+func (t *Table) indexEntries() {
+	for e := range t.unindexed {
+		delete(t.unindexed, e)
+		for _, hash := range e.hashes {
+			t.byHash[hash] = appendOnce(t.byHash[hash], e)
+		}
+	}
+}
+
+// unindex removes an entry from t.unindexed or t.byHash. t.mu must be held.
+func (t *Table) unindex(e *entry) {
+	if _, ok := t.unindexed[e]; ok {
+		delete(t.unindexed, e)
+		return
+	}
+	for _, hash := range e.hashes {
+		t.byHash[hash] = slices.DeleteFunc(t.byHash[hash], func(other *entry) bool { return other == e })
+		if len(t.byHash[hash]) == 0 {
+			delete(t.byHash, hash)
+		}
+	}
+}
+
+// appendOnce appends v unless it is already the last element.
+func appendOnce[T comparable](list []T, v T) []T {
+	if len(list) > 0 && list[len(list)-1] == v {
+		return list
+	}
+	return append(list, v)
+}
