@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
@@ -88,7 +89,8 @@ func (n *instance) admitPeers(p *components) {
 //  2. Finish the rounds that other nodes have requested for repair, and let their holds end.
 //  3. Announce the shutdown, after which peers treat this node as down.
 //
-// A running operation can take until its own timeout. Every other wait is a fraction of the request timeout.
+// A running operation can take until its own timeout, and so can a hold whose owner renews it. Every other wait is a
+// fraction of the request timeout.
 func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound
 	if !in.isOpen.Load() {
@@ -97,7 +99,7 @@ func (n *instance) drainPeers(ctx context.Context) {
 	limit := n.cfg.RequestTimeout
 	in.operationServer.Close()
 	runWithTimeout(ctx, limit/4, n.keys.components.Load().Turns.Close)
-	runWithTimeout(ctx, limit/4, n.holdTable.Drain)
+	runWithTimeout(ctx, hold.MaxDuration(limit), n.holdTable.Drain)
 	in.isOpen.Store(false)
 	in.watchServer.AnnounceShutdown()
 	runWithTimeout(ctx, limit/4, n.members.Heartbeater.AnnounceShutdown)
