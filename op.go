@@ -317,6 +317,7 @@ const (
 	Unordered     Order = iota
 	InOrder             // A client that has seen a write also sees the earlier ones
 	CallerOrdered       // The caller places the holds for its writes, and waits for those in Result.Hold
+	CallerHolding       // CallerOrdered, and a hold is in place, so the batch must not wait for memory
 )
 
 // BatchSender is what admission control needs to know about the sender of a batch.

@@ -69,14 +69,28 @@ func (c *Client) TryReserve(bytes int) bool {
 
 // Reserve waits for the memory to read values of a known size. The copies may exceed a small account.
 func (g *Gate) Reserve(c *Client, bytes int, timeout time.Duration) bool {
-	bytes = max(bytes-FreeBytes, 0)
-	available := int(g.Memory.Size() - c.Memory.Held())
-	charge := max(min(valueCopies*bytes, available), bytes)
+	charge := g.chargeFor(c, bytes)
 	if !c.Memory.Acquire(charge, timeout) {
 		return false
 	}
 	c.values += charge
 	return true
+}
+
+// TryOverdraw is Reserve for a batch that other clients wait for; see account.Holder.TryOverdraw.
+func (g *Gate) TryOverdraw(c *Client, bytes int) bool {
+	charge := g.chargeFor(c, bytes)
+	if !c.Memory.TryOverdraw(charge) {
+		return false
+	}
+	c.values += charge
+	return true
+}
+
+func (g *Gate) chargeFor(c *Client, bytes int) int {
+	bytes = max(bytes-FreeBytes, 0)
+	available := int(g.Memory.Size() - c.Memory.Held())
+	return max(min(valueCopies*bytes, available), bytes)
 }
 
 // Allowance returns the bytes that a number of admitted reads should reserve before they know their

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/router"
 	"unkai/internal/test/peertest"
@@ -111,6 +113,28 @@ func TestWritesOfBrokenHoldAreInDoubt(t *testing.T) {
 			if got := b.Results[i]; got.Status != want {
 				t.Errorf("operation %d has the status %d, want %d: %v", i, got.Status, want, got.Err)
 			}
+		}
+	})
+}
+
+// Stalled clients have the whole account, and its overdraft. The append is deferred for its size.
+func TestHoldDoesNotWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 4 << 20
+		cfg := newGatewayConfig(t, &mapCoordinator{values: map[string][]byte{"a": make([]byte, 100_000)}})
+		cfg.Gate = admission.New(admission.Config{Memory: account.New(size)})
+		addHolds(t, &cfg)
+		cfg.Gate.Memory.Add(size)
+		if !cfg.Gate.Memory.NewHolder(account.Shared, nil).Acquire(1, time.Second) {
+			t.Fatal("the account has no overdraft")
+		}
+		b := &unkai.Batch{Order: unkai.InOrder, Ops: []unkai.Op{
+			{Kind: unkai.Append, Key: []byte("a"), Value: []byte("+")}, {Kind: unkai.Set, Key: []byte("b")},
+		}}
+		start := time.Now()
+		router.New(cfg).Do(b)
+		if took := time.Since(start); took > 0 || len(b.Results) != 2 || b.Results[0].Err != nil {
+			t.Errorf("the batch took %v, and has the results %+v", took, b.Results)
 		}
 	})
 }

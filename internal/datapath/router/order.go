@@ -25,9 +25,19 @@ func (r *Router) runInOrder(c *admission.Client, b *unkai.Batch) {
 	for _, h := range holds {
 		r.releaseHold(h, b, first)
 	}
-	if b.Order != unkai.CallerOrdered {
+	if b.Order != unkai.CallerOrdered && b.Order != unkai.CallerHolding {
 		r.awaitHolds(b, first)
 	}
+}
+
+// reserve acquires the memory for values of a known size. A batch under a hold overdraws the account, because stalled
+// clients may have the memory, and readers wait for the hold.
+func (r *Router) reserve(c *admission.Client, bytes int, isHolding bool) bool {
+	gate := r.cfg.Gate
+	if isHolding {
+		return gate.TryOverdraw(c, bytes) || gate.Reserve(c, bytes, hold.MaxMemoryWait)
+	}
+	return gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout()))
 }
 
 // isTouchingRead reports whether op is a read that changes at most the TTL or the right to recache. Such reads have
@@ -114,7 +124,7 @@ func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
 func (r *Router) repeatOvertaken(c *admission.Client, b *unkai.Batch, values int) {
 	ops := b.Ops[len(b.Results):]
 	indexes := findOvertaken(ops, b.Held)
-	rest := unkai.Batch{Order: unkai.CallerOrdered, Sender: b.Sender}
+	rest := unkai.Batch{Order: unkai.CallerHolding, Sender: b.Sender}
 	for _, i := range indexes {
 		rest.Ops = append(rest.Ops, ops[i])
 		rest.Held = append(rest.Held, b.Held[i])

@@ -155,7 +155,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 		// This pass covers the first n held results, and their repeated operations need bytes of memory.
 		// If no result is held, n is 0 and the pass runs new operations.
 		n, bytes := planRepetition(b.Held, cmp.Or(b.Room, window))
-		if !gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout())) {
+		if !r.reserve(c, bytes, len(holds) > 0 || b.Order == unkai.CallerHolding) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)
 			return holds
 		}

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"slices"
 	"time"
 
 	"unkai"
@@ -43,6 +44,9 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		qs.takeArrived(q)
 		if q.hasSeveralSenders() { // One client that has gone must not fail the procedures of others
 			b.reads.Sender = nil
+		}
+		if slices.ContainsFunc(q.procedures, func(proc *procedure) bool { return proc.isHolding }) {
+			b.reads.Order, b.writes.Order = unkai.CallerHolding, unkai.CallerHolding
 		}
 		read := b.reads.Add()
 		read.Kept = true // The value includes its client-supplied index terms

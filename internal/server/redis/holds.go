@@ -10,8 +10,8 @@ import (
 )
 
 // The procedures of a stage can take several batches, and some run in queues. The router therefore cannot order them,
-// and this file uses package hold itself. The batches are unkai.CallerOrdered, so no queue waits for a hold, whose
-// owner may be waiting for that queue.
+// and this file uses package hold itself. The batches are unkai.CallerOrdered or CallerHolding, so no queue waits for
+// a hold, whose owner may be waiting for that queue.
 
 var errNotHeld = errors.New("the keys of the pipeline could not be held")
 
@@ -29,7 +29,9 @@ func (s *Server) newStageHold(procedures []*procedure) *stageHold {
 		return nil
 	}
 	first := slices.IndexFunc(procedures, (*procedure).mayWrite)
-	writesAnother := func(proc *procedure) bool { return !bytes.Equal(proc.key, procedures[first].key) && proc.mayWrite() }
+	writesAnother := func(proc *procedure) bool {
+		return !bytes.Equal(proc.key, procedures[first].key) && proc.mayWrite()
+	}
 	if first < 0 || !slices.ContainsFunc(procedures, writesAnother) {
 		return nil
 	}
@@ -56,7 +58,19 @@ func (h *stageHold) place() error {
 	if held < len(keys) {
 		h.err = errNotHeld
 	}
+	for _, proc := range h.procedures {
+		proc.isHolding = true
+	}
 	return h.err
+}
+
+// acquireMemory acquires n bytes for a batch. A batch under a hold overdraws the account, because stalled clients may
+// have the memory, and readers wait for the hold.
+func (s *Server) acquireMemory(memory overdraft, n int, order unkai.Order) bool {
+	if order == unkai.CallerHolding {
+		return memory.TryOverdraw(n) || memory.Acquire(n, hold.MaxMemoryWait)
+	}
+	return memory.Acquire(n, s.shared.MaxBufferWait)
 }
 
 func (h *stageHold) hasFailed() bool { return h != nil && h.err != nil }
@@ -67,6 +81,7 @@ func (h *stageHold) release() {
 	}
 	isIntact := h.hold.Release()
 	for _, proc := range h.procedures {
+		proc.isHolding = false
 		if proc.hold == h.hold.Tag() {
 			proc.hold = 0
 		}

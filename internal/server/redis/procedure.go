@@ -77,6 +77,7 @@ type procedure struct {
 
 	budget     overdraft  // Of its connection
 	keyContext keyContext // Of its connection; only a procedure on a group needs it
+	isHolding  bool       // Its stage has a hold in place
 
 	// A queue owns the remaining fields until it signals done.
 	arrival   time.Time

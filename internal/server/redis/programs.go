@@ -44,7 +44,10 @@ func (s *Server) runProcedures(sender unkai.BatchSender, procedures []*procedure
 	b.Sender = sender
 	b.Order = unkai.CallerOrdered
 	if h != nil {
-		b.OnAdmit = h.place
+		b.OnAdmit = func() error {
+			b.Order = unkai.CallerHolding
+			return h.place()
+		}
 	}
 	b.groupByKey(procedures)
 	b.programs = slices.DeleteFunc(b.programs, func(p program) bool {
@@ -116,7 +119,7 @@ func (s *Server) sendPrograms(b *programBatch) {
 	}
 	// A reply must not fail after its procedure has taken effect, so its memory is reserved first.
 	memory, n := b.programs[0].procedures[0].budget, frontend.ChargedBytes(replyBytes)
-	if memory.Acquire(n, s.shared.MaxBufferWait) {
+	if s.acquireMemory(memory, n, b.Order) {
 		defer memory.Release(n)
 	} else {
 		b.Reject(frontend.ErrNoBufferMemory)

@@ -1,0 +1,82 @@
+package redis
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/account"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/hold"
+	"unkai/internal/server/frontend"
+)
+
+// admitter calls Batch.OnAdmit as the router does, and then a hook.
+type admitter struct {
+	frontend.Handler
+	onBatch func(*unkai.Batch)
+}
+
+func (a *admitter) Do(b *unkai.Batch) {
+	if b.OnAdmit != nil {
+		if err := b.OnAdmit(); err != nil {
+			b.Reject(err)
+			return
+		}
+	}
+	a.onBatch(b)
+	if len(b.Results) < len(b.Ops) {
+		a.Handler.Do(b)
+	}
+}
+
+func withHolds(onBatch func(*unkai.Batch)) func(*frontend.Config, *Config) {
+	return func(shared *frontend.Config, cfg *Config) {
+		top := *cfg.Topology()
+		top.RaisedLevel = topology.OrderLevel
+		view := func() *topology.View { return &top }
+		shared.Handler = &admitter{shared.Handler, onBatch}
+		shared.Holds = hold.NewClient(hold.Config{Self: 1, Table: hold.NewTable(view), Topology: view})
+	}
+}
+
+// Stalled clients take the account and its overdraft between the two batches of a stage.
+func TestHeldStageDoesNotWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 4 << 20
+		var stalled *account.Holder
+		s := newTestServer(t, withMemory(size), withHolds(func(b *unkai.Batch) {
+			if stalled.Held() > 0 {
+				return
+			}
+			stalled.Add(size - 1)
+			stalled.Acquire(1, time.Second)
+			for range b.Ops {
+				b.Results = append(b.Results, unkai.Result{Status: unkai.NeedsAllowance, Size: 100_000})
+			}
+		})).enablePrograms()
+		stalled = s.front.Config().Memory.NewHolder(account.Client, nil)
+		defer func() { stalled.Add(-int(stalled.Held())) }()
+		c, start := s.pipe(), time.Now()
+		mustSend(t, c, "INCR a\r\nINCR b\r\n")
+		if a, b := c.Receive(), c.Receive(); a != ":1" || b != ":1" || time.Since(start) > 0 {
+			t.Errorf("got %q and %q after %v", a, b, time.Since(start))
+		}
+	})
+}
+
+// The router lets such a batch overdraw the account.
+func TestQueuesReportHoldToRouter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var last unkai.Order
+		c := newTestServer(t, withHolds(func(b *unkai.Batch) { last = b.Order })).pipe()
+		mustSend(t, c, "INCR a\r\nINCR b\r\n")
+		if a, b := c.Receive(), c.Receive(); a != ":1" || b != ":1" || last != unkai.CallerHolding {
+			t.Errorf("got %q and %q with the order %d", a, b, last)
+		}
+		if c.Want("INCR a", ":2"); last != unkai.CallerOrdered {
+			t.Errorf("a single command has the order %d", last)
+		}
+	})
+}
