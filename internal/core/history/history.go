@@ -106,7 +106,8 @@ func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint6
 		next.Number = last.Number + 1
 	}
 	s.Incarnation = cmp.Or(s.Incarnation, incarnation)
-	s.Runs = append(runs, next)
+	runs = append(runs, next)
+	s.Runs = runs
 	s.isRunning = true
 }
 
