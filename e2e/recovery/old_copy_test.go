@@ -98,7 +98,8 @@ func TestRecentCopyIsRefilled(t *testing.T) {
 	third.SendSignal(t, syscall.SIGCONT)
 	client := c.clientOf(third)
 	for i := range 20 { // The pause may have closed the node's connections
-		harness.Eventually(t, "a set succeeds", func() error { return client.Set(&memcache.Item{Key: fmt.Sprint("later", i)}) })
+		item := &memcache.Item{Key: fmt.Sprint("later", i)}
+		harness.Eventually(t, "a set succeeds", func() error { return client.Set(item) })
 	}
 	c.loseNodes(0, 1, 2)
 	third.Dir = recent
