@@ -152,7 +152,8 @@ func (s slowScripts) Lookup(sha string) redis.Script {
 	}
 }
 
-// The pipeline's worker leads the rounds of both keys, and another client waits for one of them.
+// The pipeline's worker leads the rounds of both keys, and another client waits for one of them. That client sends a
+// plain SET, because a reply that reveals the key waits for the pipeline's hold.
 func TestSlowScriptDelaysOnlyItsKey(t *testing.T) {
 	const roundTrip, pause = 20 * time.Millisecond, 800 * time.Millisecond
 	runVirtual(t, func(t *testing.T) {
@@ -168,9 +169,9 @@ func TestSlowScriptDelaysOnlyItsKey(t *testing.T) {
 		defer pipeline.Wait()
 		first, second := dialRedis(t, n), dialRedis(t, n)
 		pipeline.Go(func() { first.Want(script+key+"; "+script+"slow", ":1") })
-		time.Sleep(roundTrip / 2)
+		time.Sleep(roundTrip + roundTrip/2) // The hold takes the first round trip
 		start := time.Now()
-		if second.Want("INCR "+key, ":2"); time.Since(start) > 3*roundTrip {
+		if second.Want("SET "+key+" 5", "+OK"); time.Since(start) > 3*roundTrip {
 			t.Errorf("a command on another key took %v", time.Since(start))
 		}
 	})
