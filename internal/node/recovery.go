@@ -98,18 +98,19 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 	s := recovery.StoreStatus{IsMemory: n.cfg.Store == StoreMemory}
 	damage := n.process.damage.Load()
 	p := n.keys.components.Load()
+	hasNoData := n.data.hasLostMemory() || n.members.KnownTopology() == nil
 	switch {
 	case damage != nil:
 		s.Condition, s.Reason = damage.condition, damage.reason
 		s.NeedsCopy = damage.needsCopy // A salvage must copy the records, which needs free space
-	case n.members.Positions().IsOldCopy() && !n.data.hasLostMemory():
+	case n.members.Positions().IsOldCopy() && !hasNoData:
 		s.Condition, s.Reason = oldCopy.condition, oldCopy.reason
 	case p != nil:
 		s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets())
 		if s.Corrupt != nil {
 			s.Reason = "the store has corrupt records"
 		}
-	case n.data.hasLostMemory() || n.members.KnownTopology() == nil:
+	case hasNoData:
 		s.Condition, s.Reason = disaster.Empty, "the node has restarted without its data"
 	default:
 		s.IsUnchecked = !s.IsMemory && !n.members.HasOldLevel() // Without a majority, such a node never opens its store
