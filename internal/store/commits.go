@@ -11,9 +11,9 @@ type CommitCounter interface {
 
 // CommitObserver follows the commits of a CommitCounter. Its methods must not block.
 type CommitObserver interface {
-	// NextNote appends a changed note to buf, or returns false if there is none. A note replaces the earlier one of
-	// its page. The engine stores the changed notes with each commit. A note is therefore durable no later than any
-	// write that follows its change.
+	// NextNote appends the note that changed first to buf, or returns false if none has changed. A note replaces the
+	// earlier one of its page. The engine stores the changed notes with each commit. A note is therefore durable no
+	// later than any write that follows its change.
 	NextNote(buf []byte) (page byte, note []byte, ok bool)
 	// OnSynced reports that a commit survives a power failure. It precedes the completion of the writes that have
 	// waited for that fsync. Concurrent calls may arrive out of order.

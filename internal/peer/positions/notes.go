@@ -22,7 +22,7 @@ const subjectsPerPage = 8
 // notePages assigns the other nodes to the pages of the store's notes.
 type notePages struct {
 	pages      [][]*subject
-	changed    []byte      // Pages that the next commit must store
+	changed    []byte      // Pages that the next commit must store, in the order of their changes
 	hasChanged atomic.Bool // changed is not empty
 }
 
@@ -60,10 +60,9 @@ func (t *Tracker) NextNote(buf []byte) (page byte, note []byte, ok bool) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	last := len(n.changed) - 1
-	page = n.changed[last]
-	n.changed = n.changed[:last]
-	n.hasChanged.Store(last > 0)
+	page = n.changed[0]
+	n.changed = slices.Delete(n.changed, 0, 1)
+	n.hasChanged.Store(len(n.changed) > 0)
 	note = binary.AppendUvarint(buf, uint64(t.recovery))
 	for _, s := range n.pages[page] {
 		for _, p := range s.evidence.Heard {

@@ -26,13 +26,14 @@ func (e *Engine) ObserveCommits(o store.CommitObserver) {
 	o.OnSynced(t.synced.Load())
 }
 
-// addNotes adds the observer's changed notes to a batch.
+// addNotes adds the observer's changed notes to a batch. Notes can change as fast as it takes them. They come in the
+// order of their changes, so one call for each page reaches all that changed before the batch.
 func (t *positionTracker) addNotes(b *pebble.Batch) error {
 	o := t.observer.Load()
 	if o == nil {
 		return nil
 	}
-	for {
+	for range len(layout.NoteKeys) {
 		page, note, ok := (*o).NextNote(t.buf[:0])
 		if !ok {
 			return nil
@@ -43,6 +44,7 @@ func (t *positionTracker) addNotes(b *pebble.Batch) error {
 			return err
 		}
 	}
+	return nil
 }
 
 func (t *positionTracker) publishSynced(commit uint64) {

@@ -50,3 +50,21 @@ func TestObserverSeesOnlySyncedCommits(t *testing.T) {
 		mustClose(t, crashed)
 	}
 }
+
+// restlessObserver always has a changed note.
+type restlessObserver struct{ testObserver }
+
+func (*restlessObserver) NextNote(buf []byte) (page byte, note []byte, ok bool) {
+	return 0, append(buf, "note"...), true
+}
+
+func TestCommitEndsWhileNotesChange(t *testing.T) {
+	s := openSmallStore(t, func(*Config) {})
+	var o restlessObserver
+	s.ObserveCommits(&o)
+	before := o.synced.Load()
+	s.put("a", itemAt(1, 10))
+	if o.synced.Load() <= before {
+		t.Error("the write was not reported")
+	}
+}
