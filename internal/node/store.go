@@ -380,14 +380,7 @@ func (d *localData) advanceGeneration() error {
 		return nil
 	}
 	// The node's position counts only fsynced commits, so a copy of any age could otherwise pass as current.
-	done := make(writeDone)
-	w := store.Write{ForceSync: true, Callback: done}
-	d.store.engine.Barrier(&w)
-	<-done
-	return w.Err
+	done := make(store.Result, 1)
+	d.store.engine.Barrier(&store.Write{ForceSync: true, Callback: done})
+	return <-done
 }
-
-// writeDone is closed when a write completes.
-type writeDone chan struct{}
-
-func (d writeDone) WriteDone(*store.Write) { close(d) }

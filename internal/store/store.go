@@ -143,6 +143,12 @@ type Write struct {
 // WriteCallback is notified when a write completes.
 type WriteCallback interface{ WriteDone(*Write) }
 
+// Result is a WriteCallback that receives the error of each write. It needs a slot for each write in flight.
+type Result chan error
+
+// WriteDone implements WriteCallback.
+func (r Result) WriteDone(w *Write) { r <- w.Err }
+
 // AccessTime is the last-access time that a read records for a key, in Unix seconds, or NoAccess.
 type AccessTime uint32
 

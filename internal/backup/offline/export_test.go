@@ -59,10 +59,6 @@ type testNode struct {
 	isBare    bool   // Only the store is left
 }
 
-type doneChan chan error
-
-func (d doneChan) WriteDone(w *store.Write) { d <- w.Err }
-
 func (n testNode) create(t *testing.T, top *topology.Topology) string {
 	path, key := t.TempDir(), []byte("key")
 	dir, err := datadir.Open(path, "disk", func() (uint64, error) { return uint64(idOf(n.seat)), nil })
@@ -78,7 +74,7 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 		if maps.Copy(records, others); r.Promise != 0 {
 			records[string(key)] = r
 		}
-		done := make(doneChan, len(records))
+		done := make(store.Result, len(records))
 		for key, r := range records {
 			hash := top.Space().Hash([]byte(key))
 			b := top.Space().Bucket(hash)

@@ -237,7 +237,7 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Ep
 		l.Unlock()
 		return err
 	}
-	done := make(doneChan, 1)
+	done := make(store.Result, 1)
 	write := store.Write{
 		Bucket: corrupt.Bucket, Hash: hash, Key: c.Key, ReplaceCorrupt: true, Callback: done,
 		Record: store.Record{Promise: max(r.engine.MinBallot(corrupt.Bucket), promised, 1)},

@@ -116,7 +116,7 @@ func (r *Local) Sync() error { return r.StartSync()() }
 
 // SyncContext is like Sync, but stops waiting when ctx ends.
 func (r *Local) SyncContext(ctx context.Context) error {
-	done := make(doneChan, 1)
+	done := make(store.Result, 1)
 	r.engine.Barrier(&store.Write{ForceSync: true, Callback: done})
 	select {
 	case err := <-done:
@@ -135,7 +135,7 @@ func (r *Local) StartSync() (wait func() error) {
 func (r *Local) AwaitWrites() error { return r.startBarrier(new(store.Write))() }
 
 func (r *Local) startBarrier(w *store.Write) (wait func() error) {
-	done := make(doneChan, 1)
+	done := make(store.Result, 1)
 	w.Callback = done
 	r.engine.Barrier(w)
 	return func() error {
@@ -145,12 +145,6 @@ func (r *Local) startBarrier(w *store.Write) (wait func() error) {
 		return nil
 	}
 }
-
-// doneChan receives the result of a write or barrier.
-type doneChan chan error
-
-// WriteDone implements store.WriteCallback.
-func (d doneChan) WriteDone(w *store.Write) { d <- w.Err }
 
 // DurableMinBallot returns the ballot up to which the bucket's keys without a record are durably
 // known to be purged.

@@ -31,7 +31,7 @@ func newReplicaWithLeftover(t *testing.T) (*Local, store.Engine, func(ballot uin
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 400, Last: 500}}},
 	}
 	rec, _ := store.EncodeCausal(&record, nil)
-	done := make(doneChan, 1)
+	done := make(store.Result, 1)
 	e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte("key"), Record: rec, Callback: done})
 	if err := <-done; err != nil {
 		t.Fatal(err)

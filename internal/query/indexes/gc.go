@@ -251,15 +251,10 @@ func (m *Maintainer) throttleGC(ctx context.Context, bytes int) error {
 	return m.WaitForThrottle(ctx, bytes)
 }
 
-// barrierResult receives the result of a write barrier.
-type barrierResult chan error
-
-func (s barrierResult) WriteDone(w *store.Write) { s <- w.Err }
-
 // waitForWrites waits until scans see all earlier writes. Otherwise a collection could clear the
 // dirty bit of a write in flight and still read the old record.
 func (m *Maintainer) waitForWrites(ctx context.Context) error {
-	done := make(barrierResult, 1)
+	done := make(store.Result, 1)
 	m.Engine.Barrier(&store.Write{Callback: done})
 	select {
 	case err := <-done:
