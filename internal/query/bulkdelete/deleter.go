@@ -186,11 +186,11 @@ func (d *Deleter) runDelete(ctx context.Context, scope topology.FlushScope, repo
 	defer cancel()
 
 	del := &deletion{
-		Cluster:    d.cfg.Cluster,
-		scope:      scope,
-		isEventual: func(key []byte) bool { return d.cfg.Topology().IsEventual(key) },
-		report:     report,
-		query:      listPrefix(scope.Prefix),
+		Cluster:  d.cfg.Cluster,
+		scope:    scope,
+		topology: d.cfg.Topology,
+		report:   report,
+		query:    listPrefix(scope.Prefix),
 	}
 	if n := len(scope.Parts); n > 0 && scope.Parts[n-1].IsSpared { // No other part lies within the last
 		del.query.Except = scope.Parts[n-1].Prefix

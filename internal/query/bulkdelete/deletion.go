@@ -18,12 +18,12 @@ import (
 // the key would return after the delete. A [Survey] shows whether that is possible.
 type deletion struct {
 	Cluster
-	scope      topology.FlushScope
-	isEventual func(key []byte) bool
-	report     func(Progress)
-	query      unkai.List // Requests the next page
-	progress   Progress
-	done       bool // The last page is deleted
+	scope    topology.FlushScope
+	topology func() *topology.View
+	report   func(Progress)
+	query    unkai.List // Requests the next page
+	progress Progress
+	done     bool // The last page is deleted
 }
 
 var errBucketsMoved = errors.New("buckets migrated during the delete, so always-writable keys may remain; try again when the running job has finished")
@@ -78,7 +78,12 @@ func (d *deletion) deletePage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for batch := range slices.Chunk(page.Keys, batchKeys) {
+	keys := slices.DeleteFunc(page.Keys, func(k unkai.Listed) bool { return !d.scope.Covers(k.Key) })
+	keys, err = d.deleteLargeGroups(ctx, keys)
+	if err != nil {
+		return err
+	}
+	for batch := range slices.Chunk(keys, batchKeys) {
 		if err := d.deleteBatch(ctx, batch); err != nil {
 			return err
 		}
@@ -97,11 +102,9 @@ func (d *deletion) deletePage(ctx context.Context) error {
 func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error {
 	var ordinary, everywhere [][]byte
 	for i := range batch {
-		switch key := batch[i].Key; {
-		case !d.scope.Covers(key):
-		case d.query.AllReplicas && d.isEventual(key):
+		if key := batch[i].Key; d.query.AllReplicas && d.topology().IsEventual(key) {
 			everywhere = append(everywhere, key)
-		default:
+		} else {
 			ordinary = append(ordinary, key)
 		}
 	}
