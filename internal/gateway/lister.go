@@ -3,8 +3,10 @@ package gateway
 import (
 	"context"
 	"slices"
+	"time"
 
 	"unkai"
+	"unkai/internal/monitor/activity"
 )
 
 // prefixLister forwards key listings to the nodes. It adds the gateway's prefix to requests and
@@ -14,7 +16,11 @@ type prefixLister Gateway
 func (l *prefixLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	prefixed := *q
 	prefixed.Prefixes = l.addPrefix(q.Prefixes)
+	start := time.Now()
 	page, err := l.watcher.ListPage(ctx, &prefixed)
+	if err != nil { // The node that builds a page logs it if it is slow
+		l.slowLog.RecordListing(ctx, &prefixed, time.Since(start), activity.Timings{}, err)
+	}
 	for i := range page.Keys {
 		page.Keys[i].Key = page.Keys[i].Key[len(l.cfg.Prefix):]
 	}

@@ -3,8 +3,10 @@ package node
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"unkai"
+	"unkai/internal/monitor/activity"
 )
 
 // keyService passes requests to the components once they are open. It is the handler of the client servers
@@ -40,19 +42,29 @@ func (k *keyService) Do(b *unkai.Batch) {
 	k.components.Load().Router.Do(b)
 }
 
-// ListPage lists keys as listing.Lister does.
+// ListPage lists keys as listing.Lister does. The Lister logs its own delays and failures.
 func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	if err := k.cluster.members.CheckServing(); err != nil {
+		k.recordListing(ctx, q, 0, err)
 		return unkai.Page{}, err
 	}
 	page, err := k.components.Load().Lister.ListPage(ctx, q)
 	if err == nil {
+		start := time.Now()
 		err = k.cluster.holds.AwaitPage(q, &page)
+		k.recordListing(ctx, q, time.Since(start), err)
 	}
 	if err != nil {
 		return unkai.Page{}, err
 	}
 	return page, nil
+}
+
+// recordListing passes a wait or a failure outside the Lister to the slow log.
+func (k *keyService) recordListing(ctx context.Context, q *unkai.List, waited time.Duration, err error) {
+	if p := k.components.Load(); p != nil {
+		p.SlowLog.RecordListing(ctx, q, waited, activity.Timings{Queue: waited.Milliseconds()}, err)
+	}
 }
 
 // EstimateCount estimates the number of keys as listing.Lister does.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/peer"
@@ -80,4 +81,30 @@ func TestReleasedListRequestIsAccepted(t *testing.T) {
 	if r.rejected || r.text == "" || r.text[0] != listsVersion {
 		t.Errorf("%+v", r)
 	}
+}
+
+// blockingLister responds to queries, and holds listings until the server closes.
+type blockingLister struct{ fakeLister }
+
+func (blockingLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	if len(q.Where) == 0 {
+		<-ctx.Done()
+	}
+	return unkai.Page{Done: true}, ctx.Err()
+}
+
+func TestListingsOfGatewaysDoNotDelayQueries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(ServerConfig{Lister: func() Lister { return blockingLister{} }})
+		defer s.Close()
+		for range peer.MaxConcurrent {
+			s.Serve(peer.NewRequest(9, peer.MsgWatch, []byte(`{"list":{}}`), &reply{}))
+		}
+		query := &reply{}
+		s.Serve(peer.NewRequest(9, peer.MsgWatch, []byte(`{"list":{"Where":["a=1"]}}`), query))
+		synctest.Wait()
+		if query.rejected || query.text == "" {
+			t.Errorf("the query got %+v", query)
+		}
+	})
 }

@@ -53,7 +53,8 @@ type Server struct {
 	changed    wait.Signal
 	flushSlots chan struct{} // semaphore
 	lists      *peer.LimitedHandler
-	ctx        context.Context // canceled by Close
+	queries    *peer.LimitedHandler // separate from lists, whose workers can all be waiting for their turn
+	ctx        context.Context      // canceled by Close
 	cancel     func()
 
 	mu          sync.Mutex // guards the fields below
@@ -90,6 +91,7 @@ func NewServer(cfg ServerConfig) *Server {
 		waiting:    map[*peer.Request]pendingPoll{},
 	}
 	s.lists = peer.NewLimitedHandler(s.handleList)
+	s.queries = peer.NewLimitedHandler(s.handleList)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -128,6 +130,7 @@ func (s *Server) AnnounceShutdown() { s.completePolls(true) }
 func (s *Server) Close() {
 	s.cancel()
 	s.lists.Close()
+	s.queries.Close()
 	for range maxFlushes {
 		s.flushSlots <- struct{}{}
 	}
@@ -157,6 +160,10 @@ func (s *Server) Serve(r *peer.Request) {
 	}
 	if req.Report != nil {
 		sendResponse(r, &response{Reply: s.cfg.OnReport(r.From, req.Report)})
+		return
+	}
+	if req.List != nil && len(req.List.Where) > 0 {
+		s.queries.Serve(r)
 		return
 	}
 	if req.List != nil {

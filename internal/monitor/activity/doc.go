@@ -2,7 +2,7 @@
 // recorders:
 //
 //   - KeyTracker estimates the request rates of the hottest keys from a sample of operations.
-//   - SlowLog keeps the most recent slow and failed operations.
+//   - SlowLog keeps the most recent slow and failed operations, listings and queries.
 //   - History keeps one hour of periodic samples, which the caller supplies.
 //
 // # Invariants

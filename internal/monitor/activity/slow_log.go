@@ -3,6 +3,8 @@ package activity
 import (
 	"bytes"
 	"cmp"
+	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -47,7 +49,7 @@ type SlowOp struct {
 
 // Timings breaks down an operation's latency, as far as it is known. Durations are in milliseconds.
 type Timings struct {
-	Queue      int64        `json:"queue,omitempty"`    // Waiting for earlier operations on the key
+	Queue      int64        `json:"queue,omitempty"`    // Waiting for earlier operations on the key, or other pages
 	Store      int64        `json:"store,omitempty"`    // Local store: the read, or the write on a single node
 	Replicas   int64        `json:"replicas,omitempty"` // Waiting for a quorum
 	LastNode   unkai.NodeID `json:"last,omitempty"`     // The last replica to respond, or the remote coordinator
@@ -82,6 +84,48 @@ func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration
 		entry.Error = res.Err.Error()
 	}
 	s.Add(entry)
+}
+
+// The kinds of the entries for a page of keys. Their key is a prefix.
+const (
+	KindList  = "list"
+	KindQuery = "query"
+)
+
+// RecordListing logs the request for a page of keys if it was slow or has failed. An invalid query is no failure, and
+// neither is a request whose context has ended. The entry omits the conditions, because they hold parts of values.
+func (s *SlowLog) RecordListing(ctx context.Context, q *unkai.List, duration time.Duration, timings Timings, err error) {
+	hasFailed := err != nil && ctx.Err() == nil && !errors.Is(err, unkai.ErrQuestion)
+	if !hasFailed && duration < s.Threshold() {
+		return
+	}
+	entry := SlowOp{
+		EndedAt:  time.Now().UnixMilli(),
+		Key:      bytes.Clone(commonPrefix(q.Prefixes)),
+		Kind:     KindList,
+		Duration: duration.Milliseconds(),
+		Timings:  timings,
+	}
+	if len(q.Where) > 0 {
+		entry.Kind = KindQuery
+	}
+	if hasFailed {
+		entry.Error = err.Error()
+	}
+	s.Add(entry)
+}
+
+func commonPrefix(all [][]byte) []byte {
+	if len(all) == 0 {
+		return nil
+	}
+	common := all[0]
+	for _, prefix := range all[1:] {
+		for !bytes.HasPrefix(prefix, common) {
+			common = common[:len(common)-1]
+		}
+	}
+	return common
 }
 
 // Add appends an entry, which may be from another process.

@@ -1,8 +1,10 @@
 package activity
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -34,5 +36,25 @@ func TestSlowLogKeepsNewestOperations(t *testing.T) {
 	}
 	if s.SetThreshold(time.Millisecond); s.Threshold() != time.Millisecond {
 		t.Error(s.Threshold())
+	}
+}
+
+func TestSlowAndFailedListingsAreLogged(t *testing.T) {
+	var s SlowLog
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	errBusy := errors.New("busy")
+	query := &unkai.List{Prefixes: [][]byte{[]byte("cart:a"), []byte("cart:bb")}, Where: []string{"user=joe"}}
+	s.RecordListing(t.Context(), query, time.Millisecond, Timings{}, nil)
+	s.RecordListing(t.Context(), query, time.Millisecond, Timings{}, unkai.ErrQuestion)
+	s.RecordListing(ended, query, time.Millisecond, Timings{}, errBusy)
+	s.RecordListing(t.Context(), query, time.Second, Timings{}, nil)
+	s.RecordListing(t.Context(), &unkai.List{}, 0, Timings{}, errBusy)
+	var got []string
+	for _, op := range s.Recent() {
+		got = append(got, fmt.Sprintf("%s %q %d %s", op.Kind, op.Key, op.Duration, op.Error))
+	}
+	if want := []string{`list "" 0 busy`, `query "cart:" 1000 `}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -38,16 +38,13 @@ type purpose struct {
 // ListBackupPage is ListPage for a backup. It returns all siblings. It uses only the hash ranges, the prefixes and
 // the limits of q.
 func (l *Lister) ListBackupPage(ctx context.Context, q *unkai.List, content Content) (unkai.Page, error) {
-	if err := acquirePage(ctx, &l.activeBackupPages, MaxBackupPages); err != nil {
-		return unkai.Page{}, err
-	}
-	defer l.activeBackupPages.Add(-1)
 	p := l.newPager(&unkai.List{
 		First: q.First, Last: q.Last, Only: q.Only, Prefixes: q.Prefixes, Limit: q.Limit, Bytes: q.Bytes,
 		Values: true, Siblings: true,
 	})
 	p.purpose = purpose{isBackup: true, content: content}
-	return p.buildPage(ctx)
+	defer p.slot.release()
+	return p.buildInSlot(ctx, &l.backupPages, backupPageLimits)
 }
 
 // isIdentifiedByCAS reports whether a strong record's CAS unique is the ballot that wrote it. Ballots never repeat,

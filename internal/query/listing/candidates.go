@@ -53,10 +53,11 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer l.activeScans.Add(-1)
-	if l.activeScans.Add(1) > maxScans {
+	pool := l.acquireQuerySlot(&q)
+	if pool == nil {
 		return nil, errTooManyScans
 	}
+	defer pool.release()
 	if len(q.conditions) == 0 {
 		resp, err := l.searchBuckets(&q)
 		return l.encodeCandidates(&resp, q.epoch), err
@@ -90,6 +91,18 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 		_ = l.WaitForThrottle(ctx, read) // After a timeout, later callers wait longer instead
 	}
 	return l.encodeCandidates(&resp, q.epoch), nil
+}
+
+// acquireQuerySlot returns the pool in which it has taken a slot, or nil. It does not wait, because other replicas may
+// complete the requester's quorum. A query without conditions is a scan.
+func (l *Lister) acquireQuerySlot(q *queryRequest) *slotPool {
+	if len(q.conditions) > 0 && l.lookups.tryAcquire(maxLookups) {
+		return &l.lookups
+	}
+	if l.scans.tryAcquire(maxScans) {
+		return &l.scans
+	}
+	return nil
 }
 
 // encodeCandidates completes the response to a requester with the topology of epoch e.

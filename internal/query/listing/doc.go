@@ -41,6 +41,6 @@
 // # Concurrency
 //
 // The package has no background goroutines. A call starts one per bucket, replica or node, and waits
-// for them. Atomic counters limit the concurrent pages and scans. The only lock guards
-// broadQueryCache, and no other lock is taken while it is held.
+// for them. Slots limit the concurrent pages and scans (slots.go). Each slotPool and the broadQueryCache
+// have a lock, and no other lock is taken while one is held.
 package listing

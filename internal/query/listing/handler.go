@@ -24,10 +24,12 @@ import (
 
 const (
 	// maxScans limits concurrent scans. Up to maxWaitingScans further requests wait up to maxYield for their turn.
-	// Other requests are rejected, and their senders retry. Queries count against maxScans too, but are rejected
-	// without a wait.
+	// Other requests are rejected, and their senders retry.
 	maxScans        = 48
 	maxWaitingScans = 4
+	// maxLookups is the number of slots that only lookups in an index use. Further lookups take the free slots of
+	// scans.
+	maxLookups = 4
 	// maxScanned is the approximate limit on the bytes read for one response. Matching keys may be
 	// far apart.
 	maxScanned = 8 << 20
@@ -40,7 +42,9 @@ const (
 )
 
 // Scans must leave workers for transfers and repair.
-const _ = uint64(peer.MaxConcurrent - maxScans - maxWaitingScans - 1)
+const _ = uint64(peer.MaxConcurrent - maxScans - maxWaitingScans - maxLookups - 1)
+
+var scanLimits = slotLimits{running: maxScans, waiting: maxWaitingScans, wait: maxYield}
 
 var (
 	errTooManyScans = errors.New("this node is serving too many key scans; try again")
@@ -107,31 +111,12 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 	return s.appendResponse([]byte{byte(bucketrpc.StatusOK)}), err
 }
 
-// acquireScanSlot increments l.activeScans and returns true, unless too many scans are running.
-func (l *Lister) acquireScanSlot() bool {
-	if l.activeScans.Add(1) <= maxScans {
-		return true
-	}
-	l.activeScans.Add(-1)
-	defer l.waitingScans.Add(-1)
-	if l.waitingScans.Add(1) > maxWaitingScans {
-		return false
-	}
-	for start := time.Now(); l.activeScans.Add(1) > maxScans; time.Sleep(retryInterval) {
-		l.activeScans.Add(-1)
-		if time.Since(start) > maxYield {
-			return false
-		}
-	}
-	return true
-}
-
 // runScan calls read to fill s, then waits for the throttle and for the records to be durable.
 func (l *Lister) runScan(s *listScan, read func() error) error {
-	if !l.acquireScanSlot() {
+	if !l.scans.acquire(context.Background(), scanLimits) {
 		return errTooManyScans
 	}
-	defer l.activeScans.Add(-1)
+	defer l.scans.release()
 	s.top, s.covered = l.View(), s.hashes.Last
 	err := read()
 	slowestScan := time.Duration(s.read) * time.Second / minScanRate

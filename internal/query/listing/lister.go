@@ -15,6 +15,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/terms"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
@@ -31,23 +32,22 @@ type Lister struct {
 	Now      func() int64 // Unix milliseconds
 	// Indexes are this node's secondary indexes, or nil.
 	Indexes Indexes
+	// SlowLog receives the slow and failed pages of ListPage. It may be nil.
+	SlowLog *activity.SlowLog
 
-	activePages       atomic.Int64 // Pages being built for clients
-	activeBackupPages atomic.Int64
-	activeScans       atomic.Int64 // Store scans in progress
-	waitingScans      atomic.Int64 // Scans that wait for a slot
-	activeRequests    atomic.Int64 // Handler calls in progress
-	closed            atomic.Bool
-	broadQueries      broadQueryCache
-	localMux          bucketrpc.Mux // Serves this node's own requests
-	localMuxOnce      sync.Once
+	listingPages   slotPool // Also for broad queries
+	queryPages     slotPool
+	backupPages    slotPool
+	scans          slotPool     // Responses of this replica that read the store
+	lookups        slotPool     // Responses of this replica that read an index
+	activeRequests atomic.Int64 // Handler calls in progress
+	closed         atomic.Bool
+	broadQueries   broadQueryCache
+	localMux       bucketrpc.Mux // Serves this node's own requests
+	localMuxOnce   sync.Once
 }
 
 const (
-	// maxPages limits the pages built concurrently. Each uses a few MB.
-	maxPages = 4
-	// maxWait is how long a further page waits before it fails with ErrBusy.
-	maxWait = 2 * time.Second
 	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
 	// page. Distant replicas raise it by the distance factor, up to maxDistantBuckets.
 	maxBuckets        = 8
@@ -55,12 +55,6 @@ const (
 	// keysPerStep is the approximate number of keys requested at a time. Replicas read them and the
 	// lister merges them without yielding, which delays clients. The distance factor multiplies it.
 	keysPerStep = 1000
-	// pageTimeout ends a page even if it is nearly empty, as it can be for a rare prefix. The
-	// client continues with the next page.
-	pageTimeout = 3 * time.Second
-	// briefPageTimeout replaces pageTimeout if List.Brief is set. The clients of such listings have short
-	// timeouts.
-	briefPageTimeout = 200 * time.Millisecond
 
 	// The default and maximum number of keys in a page, and the same for its bytes.
 	defaultLimit = 10_000
@@ -73,10 +67,8 @@ const (
 const _ = uint64(peer.MaxBodyLen - maxBytes - maxLimit*keyOverhead)
 
 // MaxPageTime is the longest time that [Lister.ListPage] waits and works. A caller's timeout must exceed it.
-const MaxPageTime = maxWait + pageTimeout + retryTimeout
-
-// ErrBusy means that too many pages are being built.
-var ErrBusy = errors.New("too many concurrent key listings; try again")
+// A broad query waits for two slots.
+const MaxPageTime = 2*maxWait + pageTimeout + retryTimeout
 
 // ListPage returns the next page of a listing or query. Each returned key existed at some time
 // during the call. Within its hash range, the page reflects every write of a strong key that was
@@ -88,16 +80,19 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	if err != nil {
 		return unkai.Page{}, fmt.Errorf("%w: %w", unkai.ErrQuestion, err)
 	}
-	if err := acquirePage(ctx, &l.activePages, maxPages); err != nil {
-		return unkai.Page{}, err
-	}
-	defer l.activePages.Add(-1)
+	start := time.Now()
 	p := l.newPager(q)
+	defer p.slot.release()
 	var page unkai.Page
 	if len(where) > 0 {
 		page, err = (&queryPager{pager: p, where: where}).buildPage(ctx)
 	} else {
-		page, err = p.buildPage(ctx)
+		page, err = p.buildInSlot(ctx, &l.listingPages, clientPageLimits)
+	}
+	if l.SlowLog != nil {
+		took := time.Since(start)
+		timings := activity.Timings{Queue: p.slot.waited.Milliseconds(), Replicas: (took - p.slot.waited).Milliseconds()}
+		l.SlowLog.RecordListing(ctx, q, took, timings, err)
 	}
 	if q.KeysOnly && !q.Values {
 		for i := range page.Keys {
@@ -112,23 +107,9 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	return page, err
 }
 
-// acquirePage increments active, and waits while that would exceed limit.
-func acquirePage(ctx context.Context, active *atomic.Int64, limit int64) error {
-	for start := time.Now(); active.Add(1) > limit; {
-		active.Add(-1)
-		if time.Since(start) > maxWait {
-			return ErrBusy
-		}
-		if err := wait.Sleep(ctx, retryInterval); err != nil {
-			return ErrBusy
-		}
-	}
-	return nil
-}
-
 func (l *Lister) newPager(q *unkai.List) pager {
 	p := pager{
-		Lister: l, query: *q, space: l.View().Space(),
+		Lister: l, query: *q, space: l.View().Space(), slot: &pageSlot{isBrief: q.Brief},
 		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
 	}
 	p.query.Last = cmp.Or(p.query.Last, math.MaxUint64)
@@ -160,6 +141,7 @@ type pager struct {
 	purpose
 	query          unkai.List
 	space          ring.Space
+	slot           *pageSlot
 	limit, bytes   int // Remaining budget of the page
 	out            []unkai.Listed
 	distanceFactor int // Multiplies the size of a step if replicas are distant; at least 1
@@ -171,12 +153,12 @@ type bucketResult struct {
 	err     error
 }
 
-func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
-	p.distanceFactor = p.DistanceFactor(p.View().NodeIDs())
-	deadline := time.Now().Add(pageTimeout)
-	if p.query.Brief {
-		deadline = time.Now().Add(briefPageTimeout)
+// buildInSlot waits for a slot in pool, and builds the page. The caller releases the slot.
+func (p *pager) buildInSlot(ctx context.Context, pool *slotPool, limits slotLimits) (unkai.Page, error) {
+	if err := p.slot.acquire(ctx, pool, limits); err != nil {
+		return unkai.Page{}, err
 	}
+	p.distanceFactor = p.DistanceFactor(p.View().NodeIDs())
 	cursor := p.query.First
 	buckets := 1    // Number of buckets in the next step
 	if p.isBackup { // It lists a few buckets per request, so growing steps would each cost a round trip
@@ -198,14 +180,14 @@ func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 				break
 			}
 			next = searched
-			if time.Now().After(deadline) {
+			if p.slot.hasExpired() {
 				break
 			}
 		}
 		switch {
 		case next == 0:
 			return unkai.Page{Keys: p.out, Done: true}, nil
-		case p.isFull() || time.Now().After(deadline):
+		case p.isFull() || p.slot.hasExpired():
 			return unkai.Page{Keys: p.out, Next: next}, nil
 		}
 		cursor = next

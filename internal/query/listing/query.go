@@ -52,21 +52,16 @@ func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
 	return unkai.Page{Keys: f.out, Next: next, Done: next == 0, HasUnindexed: f.hasUnreadable}, nil
 }
 
-// fillPage adds matching keys until the page is full or pageTimeout elapses. It returns the hash at
+// fillPage adds matching keys until the page is full or its slot expires. It returns the hash at
 // which to continue, or 0 at the end.
 func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 	cacheKey := fmt.Sprintf("%d %q %q", f.limit, f.query.Where, f.query.Prefixes)
-	deadline := time.Now().Add(pageTimeout)
 	cursor := f.query.First
 	for {
 		if f.broadQueries.isBroad(cacheKey) {
-			return f.fillByFullScan(ctx, cursor, deadline)
+			return f.fillByFullScan(ctx, cursor)
 		}
-		var found candidateSet
-		err := withRetries(ctx, func(ctx context.Context) (err error) {
-			found, err = f.fetchCandidates(ctx, cursor)
-			return err
-		})
+		found, err := f.awaitCandidates(ctx, cursor)
 		if err != nil {
 			return 0, err
 		}
@@ -85,10 +80,29 @@ func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 			next = found.covered + 1
 		}
 		cursor = next
-		if f.isFull() || time.Now().After(deadline) {
+		if f.isFull() || f.slot.hasExpired() {
 			return cursor, nil
 		}
 	}
+}
+
+// awaitCandidates waits for a slot, and retries fetchCandidates. It releases the slot between attempts, so that a
+// query of an index that is being built does not delay other queries.
+func (f *queryPager) awaitCandidates(ctx context.Context, cursor uint64) (found candidateSet, err error) {
+	if err := f.slot.acquire(ctx, &f.queryPages, clientPageLimits); err != nil {
+		return found, err
+	}
+	err = withRetries(ctx, func(ctx context.Context) (err error) {
+		if err := f.slot.acquire(ctx, &f.queryPages, clientPageLimits); err != nil {
+			return err
+		}
+		found, err = f.fetchCandidates(ctx, cursor)
+		if err != nil {
+			f.slot.release()
+		}
+		return err
+	})
+	return found, err
 }
 
 // resolveConditions returns the index and the term ranges for each condition.
@@ -283,15 +297,15 @@ func (f *queryPager) keepMatchingSibling(listed *unkai.Listed) {
 }
 
 // fillByFullScan is like fillPage, but lists and filters all keys. It serves queries that are too
-// broad for an index.
-func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64, deadline time.Time) (next uint64, err error) {
+// broad for an index. Such a query costs as much as a listing, so it takes the slot of one.
+func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64) (next uint64, err error) {
 	for n := 2 * max(f.limit, 1); ; n = min(2*n, maxLimit) {
 		all := f.query
 		all.First = cursor
 		all.Values = true
 		all.Siblings = true
-		p := pager{Lister: f.Lister, query: all, space: f.space, limit: min(n, maxLimit), bytes: maxBytes}
-		page, err := p.buildPage(ctx)
+		p := pager{Lister: f.Lister, query: all, space: f.space, slot: f.slot, limit: min(n, maxLimit), bytes: maxBytes}
+		page, err := p.buildInSlot(ctx, &f.listingPages, clientPageLimits)
 		if err != nil {
 			return 0, err
 		}
@@ -303,7 +317,7 @@ func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64, deadline
 			f.addIfMatches(listed)
 		}
 		cursor = page.Next
-		if page.Done || f.isFull() || time.Now().After(deadline) {
+		if page.Done || f.isFull() || f.slot.hasExpired() {
 			return cursor, nil // 0 at the end
 		}
 	}

@@ -20,7 +20,7 @@ const (
 	// retryTimeout limits the retries for one bucket. It is long enough to detect a dead node and
 	// to propagate a new topology.
 	retryTimeout = 4 * time.Second
-	// retryInterval is short, because acquireScanSlot also polls at this interval while too many scans run.
+	// retryInterval is short, because a replica that has rejected a scan soon has a free slot again.
 	retryInterval = 20 * time.Millisecond
 )
 
