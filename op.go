@@ -254,7 +254,7 @@ type Result struct {
 	// ExpiryBefore is the item's expiration time before the operation. It is set even if the item
 	// had expired and the operation treated it as absent.
 	ExpiryBefore int64
-	// Number is the result of Increment or Decrement.
+	// Number is the result of Increment or Decrement. For a Program, it counts the transactions that WATCH aborted.
 	Number uint64
 	// NodeWithoutScripts is the coordinator's ID if the status is CannotRun because that node runs no
 	// scripts. Otherwise it is 0.

@@ -16,4 +16,8 @@ type HotKey struct {
 	Replicas []string `json:"replicas"` // Node IDs
 	// KeyBase64 is the exact key. It is set in addition to Key if that is not valid UTF-8.
 	KeyBase64 []byte `json:"key_base64,omitempty"`
+	// ConflictRate counts the conditional writes per second that fail because the key has changed.
+	ConflictRate float64 `json:"conflicts_per_second"`
+	// GroupHash is set if Key is the name of a hash tag's group. It is the hash of the group's keys, in hexadecimal.
+	GroupHash string `json:"group_hash,omitempty"`
 }

@@ -10,6 +10,7 @@ type SlowLog struct {
 }
 
 // SlowOperation is an entry of the slow log. Timings that are unknown or negligible are omitted.
+// For the kinds "list" and "query", Key is a prefix.
 type SlowOperation struct {
 	EndedAt int64   `json:"ended"`             // Unix milliseconds
 	Node    string  `json:"node"`              // The node that logged it, or "" for a gateway
@@ -33,6 +34,7 @@ type SlowOperation struct {
 	InDoubt     bool   `json:"in_doubt,omitempty"`
 	// KeyBase64 is the exact key. It is set in addition to Key if that is not valid UTF-8.
 	KeyBase64 []byte `json:"key_base64,omitempty"`
+	GroupHash string `json:"group_hash,omitempty"` // As in [HotKey]
 }
 
 // SlowLogRequest sets the slow log threshold on all nodes, until they restart.

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/monitor/activity"
 )
 
 func newSlowCommand(app *app) *cobra.Command {
@@ -21,10 +22,12 @@ func newSlowCommand(app *app) *cobra.Command {
 		Short: "List recent slow and failed operations",
 		Long: "List the recent slow and failed operations of all nodes and gateways, newest\n" +
 			"first. Those of gateways arrive within seconds. The latency has these parts:\n\n" +
-			"  queue     waiting for earlier operations on the same key\n" +
+			"  queue     waiting for earlier operations on the same key, or for other\n" +
+			"            listings\n" +
 			"  store     reading the key from the coordinator's store, or writing and\n" +
 			"            syncing it if the coordinator is the only replica\n" +
 			"  replicas  waiting for a quorum of replicas, including their fsyncs\n\n" +
+			"A page of a key listing or query appears as 'list PREFIX*' or 'query PREFIX*'.\n\n" +
 			"--above sets the threshold for recording an operation, on all nodes and\n" +
 			"gateways. A node resets the threshold to 100ms when it restarts.",
 		Example: "  unkai slow\n  unkai slow --above 20ms",
@@ -73,12 +76,13 @@ func formatSlowLog(s *api.SlowLog, names render.Names, now time.Time) string {
 		if now.Sub(ended) > 12*time.Hour {
 			layout = "Jan _2 " + layout
 		}
-		took, key := "", render.Truncate(humanize.Printable(op.Key), 40)
+		took, key := "", render.Truncate(render.ReportedKey(op.Key, op.KeyBase64, op.Hidden), 40)
 		if op.Seconds > 0 {
 			took = formatMillis(op.Seconds)
 		}
-		if op.Hidden {
-			key = render.HiddenKey
+		isPrefix := op.Kind == activity.KindList || op.Kind == activity.KindQuery
+		if isPrefix && !op.Hidden {
+			key += "*"
 		}
 		failed := ""
 		switch {

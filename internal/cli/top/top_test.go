@@ -57,7 +57,7 @@ func makeSamples(nodes int) (prev, cur *Sample) {
 		}}
 	}
 	cur.hot = &api.HotKeys{Keys: []api.HotKey{
-		{Key: "key:17", Rate: 123456, Replicas: []string{id(0), id(1), id(2)}}, {Key: "a\x1b[31m", Rate: 38, Replicas: []string{id(1)}},
+		{Key: "key:17", Rate: 123456, ConflictRate: 820, Replicas: []string{id(0), id(1), id(2)}}, {Key: "a\x1b[31m", Rate: 38, Replicas: []string{id(1)}},
 		{Key: strings.Repeat("鍵", 80), Rate: 8.5, Replicas: []string{id(0)}}, {Hidden: true, Rate: 1, Replicas: []string{id(2)}},
 	}}
 	cur.history = &api.History{SampleSeconds: 10}
@@ -167,10 +167,11 @@ func TestRates(t *testing.T) {
 // Hot keys are shown with their replicas, truncated and escaped.
 func TestTopHotKeys(t *testing.T) {
 	prev, cur := makeSamples(256)
+	cur.hot.Keys = append(cur.hot.Keys, api.HotKey{Key: "b\ufffd", KeyBase64: []byte("b\xfe")})
 	for _, width := range []int{80, 120} {
 		p := buildFrame(prev, cur, view{page: pageKeys}, width, 24)
 		text := strings.Join(p.lines, "\n")
-		checkContains(t, "the frame", text, "key:17", " 123k  10.0.0.1:11011 10.0.0.2:11011 10.0.0.3:11011\n", `"a\x1b[31m"`, "鍵…", "(hidden")
+		checkContains(t, "the frame", text, "key:17", " 123k          820  10.0.0.1:11011 10.0.0.2:11011 10.0.0", `"a\x1b[31m"`, "鍵…", "(hidden", `"b\xfe"`)
 		for _, line := range p.lines {
 			if render.Width(line) > width || strings.Contains(line, "\x1b") {
 				t.Errorf("%d columns: %q", width, line)

@@ -50,6 +50,8 @@ const helpText = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
 	"BUCKETS   buckets stored, +incoming, -outgoing\n" +
 	"FAILED/H  failed operations in the last hour\n" +
 	"RTT       round-trip time from the node at --http\n\n" +
+	"CONFLICTS/S counts the conditional writes of a hot key, such as cas or EXEC,\n" +
+	"that fail because another client has changed it. FAILED/S omits them.\n\n" +
 	"A wider terminal shows more columns. A figure that is unknown shows as -. Rates\n" +
 	"lag by up to 25 seconds if a node's HTTP address is unreachable from here.\n"
 

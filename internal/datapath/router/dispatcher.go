@@ -31,8 +31,8 @@ type Dispatcher struct {
 		Start(mayWrite bool) latency.BatchTimer
 		End(latency.BatchTimer) time.Duration
 	}
-	// OnClientOps receives the operations that Do has completed.
-	OnClientOps func([]unkai.Op)
+	// OnClientOps receives the operations that Do has completed, and their results.
+	OnClientOps func([]unkai.Op, []unkai.Result)
 	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until
 	// retry returns true or no more space can be freed.
 	Reclaim func(retry func() bool)
@@ -88,7 +88,7 @@ func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 		}
 		d.SlowLog.Record(&b.Ops[first], &b.Results[first], took, timings)
 	}
-	d.OnClientOps(b.Ops[first:len(b.Results)])
+	d.OnClientOps(b.Ops[first:len(b.Results)], b.Results[first:])
 }
 
 // Dispatch runs at least one operation that has no result yet, and records no latency. It splits a

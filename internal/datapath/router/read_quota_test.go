@@ -83,7 +83,7 @@ func newDispatcher(top *topology.View, c *mapCoordinator) *router.Dispatcher {
 		Strong:      c,
 		StoredSize:  c.storedSize,
 		Latencies:   untimed{},
-		OnClientOps: func([]unkai.Op) {},
+		OnClientOps: func([]unkai.Op, []unkai.Result) {},
 		SlowLog:     new(activity.SlowLog),
 	}
 }

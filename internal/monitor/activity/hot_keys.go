@@ -38,6 +38,7 @@ type counter struct {
 	key        []byte
 	samples    int
 	operations uint64
+	conflicts  uint64
 	upperBound uint64 // Includes the counts of the keys that had this counter before
 }
 
@@ -60,26 +61,38 @@ const (
 
 var seed = maphash.MakeSeed()
 
-// RecordOps samples completed operations.
-func (k *KeyTracker) RecordOps(ops []unkai.Op) {
+// RecordOps samples completed operations, which have the results at the same indexes.
+func (k *KeyTracker) RecordOps(ops []unkai.Op, results []unkai.Result) {
 	mask := k.sampleMask.Load()
 	for i := int(rand.Uint32() & mask); i < len(ops); i += int(mask) + 1 {
-		k.recordSample(ops[i].Key, uint64(mask)+1)
+		k.recordSample(ops[i].Key, uint64(mask)+1, countConflicts(&ops[i], &results[i]))
 	}
+}
+
+// countConflicts returns the number of conditional writes in op that have failed because the key had changed.
+func countConflicts(op *unkai.Op, res *unkai.Result) uint64 {
+	switch {
+	case op.Kind == unkai.Program && res.Status == unkai.OK:
+		return res.Number
+	case op.Kind != unkai.Get && res.Status == unkai.Exists:
+		return 1
+	}
+	return 0
 }
 
 // RecordRead samples a read that reached this node's replica without a coordinator.
 func (k *KeyTracker) RecordRead(key []byte) {
 	if mask := k.sampleMask.Load(); rand.Uint32()&mask == 0 {
-		k.recordSample(key, uint64(mask)+1)
+		k.recordSample(key, uint64(mask)+1, 0 /* conflicts */)
 	}
 }
 
-func (k *KeyTracker) recordSample(key []byte, operations uint64) {
+// recordSample counts one sample, which stands for weight operations.
+func (k *KeyTracker) recordSample(key []byte, weight, conflicts uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.rotateWindow(time.Now())
-	k.current.addSample(maphash.Bytes(seed, key), key, operations)
+	k.current.addSample(maphash.Bytes(seed, key), key, weight, weight*conflicts)
 	if k.current.samples >= k.nextHalving {
 		k.nextHalving += targetSamples
 		k.sampleMask.Store(2*k.sampleMask.Load() + 1)
@@ -111,7 +124,7 @@ func (s *sketch) reset(now time.Time) {
 
 // addSample counts operations on key with the Space-Saving algorithm. If all counters are in use, a
 // new key takes the one with the lowest upper bound, and inherits that bound.
-func (s *sketch) addSample(hash uint64, key []byte, operations uint64) {
+func (s *sketch) addSample(hash uint64, key []byte, operations, conflicts uint64) {
 	s.samples++
 	s.operations += operations
 	victim := 0
@@ -120,6 +133,7 @@ func (s *sketch) addSample(hash uint64, key []byte, operations uint64) {
 		if c.hash == hash && bytes.Equal(c.key, key) {
 			c.samples++
 			c.operations += operations
+			c.conflicts += conflicts
 			c.upperBound += operations
 			return
 		}
@@ -137,13 +151,15 @@ func (s *sketch) addSample(hash uint64, key []byte, operations uint64) {
 	c.key = append(c.key[:0], key...)
 	c.samples = 1
 	c.operations = operations
+	c.conflicts = conflicts
 	c.upperBound += operations
 }
 
-// HotKey is a key and its operations per second.
+// HotKey is a key with its operations and conflicts per second.
 type HotKey struct {
-	Key  []byte  `json:"key"`
-	Rate float64 `json:"rate"`
+	Key          []byte  `json:"key"`
+	Rate         float64 `json:"rate"`
+	ConflictRate float64 `json:"conflicts,omitempty"`
 }
 
 // Hottest returns the recent hot keys, hottest first.
@@ -159,13 +175,14 @@ func (k *KeyTracker) Hottest() []HotKey {
 			sum := all[string(c.key)]
 			sum.samples += c.samples
 			sum.operations += c.operations
+			sum.conflicts += c.conflicts
 			all[string(c.key)] = sum
 		}
 	}
 	out := []HotKey{}
 	for key, c := range all {
 		if c.samples >= minKeySamples && c.operations*maxCounters >= operations {
-			out = append(out, HotKey{[]byte(key), float64(c.operations) / seconds})
+			out = append(out, HotKey{[]byte(key), float64(c.operations) / seconds, float64(c.conflicts) / seconds})
 		}
 	}
 	return TopKeys(out, MaxHotKeys)

@@ -21,7 +21,7 @@ func keyNames(all []HotKey) (out []string) {
 func recordKeys(k *KeyTracker, times map[string]int) {
 	for key, n := range times {
 		for range n {
-			k.RecordOps([]unkai.Op{{Key: []byte(key)}})
+			k.RecordOps([]unkai.Op{{Key: []byte(key)}}, make([]unkai.Result, 1))
 		}
 	}
 }
@@ -50,6 +50,22 @@ func TestFewOperationsAreCountedExactly(t *testing.T) {
 	})
 }
 
+func TestConflictsAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var k KeyTracker
+		key := []byte("a")
+		for range 10 {
+			k.RecordOps(
+				[]unkai.Op{{Key: key, Kind: unkai.Set}, {Key: key, Kind: unkai.Program}, {Key: key, Kind: unkai.Increment}},
+				[]unkai.Result{{Status: unkai.Exists}, {Status: unkai.OK, Number: 2}, {Status: unkai.OK, Number: 99}})
+		}
+		time.Sleep(2 * time.Second)
+		if got := k.Hottest(); len(got) != 1 || got[0].ConflictRate != 15 {
+			t.Errorf("got %+v, want 15 conflicts per second", got)
+		}
+	})
+}
+
 // Among many cold keys, the tracker finds exactly the hot ones and their rates from a small sample.
 func TestHotKeysAreFoundAmongMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -64,7 +80,7 @@ func TestHotKeysAreFoundAmongMany(t *testing.T) {
 			if i%2 == 0 {
 				ops[7].Key = []byte("hot")
 			}
-			k.RecordOps(ops)
+			k.RecordOps(ops, make([]unkai.Result, batch))
 		}
 		time.Sleep(time.Second)
 		got := k.Hottest()
@@ -95,10 +111,11 @@ func BenchmarkRecordOps(b *testing.B) {
 			for i := range ops {
 				ops[i].Key = fmt.Appendf(nil, "key:%d", i)
 			}
+			results := make([]unkai.Result, batch)
 			b.ReportAllocs()
 			b.RunParallel(func(p *testing.PB) {
 				for p.Next() {
-					k.RecordOps(ops)
+					k.RecordOps(ops, results)
 				}
 			})
 		})

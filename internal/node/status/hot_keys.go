@@ -2,11 +2,15 @@ package status
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"math"
+	"slices"
 
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
 )
@@ -28,27 +32,36 @@ func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	if top == nil {
 		return api.HotKeys{}, jobs.ErrNoTopology
 	}
-	out, rates := api.HotKeys{Keys: []api.HotKey{}}, map[string]float64{}
+	out, rates := api.HotKeys{Keys: []api.HotKey{}}, map[string]activity.HotKey{}
 	ids := top.NodeIDs()
 	for i, keys := range hotKeysMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, rpc.Empty{}) {
 		if keys == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 		}
 		for _, k := range keys {
-			rates[string(k.Key)] += k.Rate
+			sum := rates[string(k.Key)]
+			k.Rate += sum.Rate
+			k.ConflictRate += sum.ConflictRate
+			rates[string(k.Key)] = k
 		}
 	}
-	all := make([]activity.HotKey, 0, len(rates))
-	for key, rate := range rates {
-		all = append(all, activity.HotKey{Key: []byte(key), Rate: rate})
-	}
-	for _, k := range activity.TopKeys(all, maxHotKeys) {
+	for _, k := range activity.TopKeys(slices.Collect(maps.Values(rates)), maxHotKeys) {
 		location := s.locateRecord(&top.View, k.Key) // The keys of a hash tag count as their group
 		out.Keys = append(out.Keys, api.HotKey{
-			Key:      string(k.Key),
-			Rate:     math.Round(10*k.Rate) / 10,
-			Replicas: location.Replicas,
+			Key:          string(k.Key),
+			Rate:         math.Round(10*k.Rate) / 10,
+			Replicas:     location.Replicas,
+			ConflictRate: math.Round(10*k.ConflictRate) / 10,
+			GroupHash:    formatGroupHash(&top.View, k.Key),
 		})
 	}
 	return out, nil
+}
+
+// formatGroupHash returns the api.HotKey.GroupHash of a record.
+func formatGroupHash(top *topology.View, record []byte) string {
+	if !top.IsGroupName(record) {
+		return ""
+	}
+	return fmt.Sprintf("%016x", top.Space().Hash(record))
 }

@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 )
 
@@ -57,18 +58,18 @@ func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) 
 			out.ThresholdSeconds = resp.Threshold.Seconds()
 		}
 		for j := range resp.Operations {
-			out.Operations = append(out.Operations, newSlowOperation(ids[i].String(), &resp.Operations[j]))
+			out.Operations = append(out.Operations, newSlowOperation(&top.View, ids[i].String(), &resp.Operations[j]))
 		}
 	}
 	for _, op := range s.gateways.slowLog.Recent() { // Gateways report to every node.
-		out.Operations = append(out.Operations, newSlowOperation("", &op))
+		out.Operations = append(out.Operations, newSlowOperation(&top.View, "", &op))
 	}
 	slices.SortStableFunc(out.Operations, func(a, b api.SlowOperation) int { return cmp.Compare(b.EndedAt, a.EndedAt) })
 	out.Operations = out.Operations[:min(len(out.Operations), maxSlowOperations)]
 	return out, nil
 }
 
-func newSlowOperation(node string, o *activity.SlowOp) api.SlowOperation {
+func newSlowOperation(top *topology.View, node string, o *activity.SlowOp) api.SlowOperation {
 	seconds := func(ms int64) float64 { return float64(ms) / 1000 }
 	out := api.SlowOperation{
 		EndedAt:        o.EndedAt,
@@ -83,6 +84,7 @@ func newSlowOperation(node string, o *activity.SlowOp) api.SlowOperation {
 		RoundTrips:     o.RoundTrips,
 		Error:          o.Error,
 		InDoubt:        o.InDoubt,
+		GroupHash:      formatGroupHash(top, o.Key),
 	}
 	switch {
 	case o.LastNode == 0:

@@ -44,8 +44,12 @@ func (s *Server) handleHotKeys(w http.ResponseWriter, r *http.Request) {
 	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
 		report, err := s.cfg.Cluster.HotKeys(r.Context())
 		for i := range report.Keys {
-			hide(&report.Keys[i].Key, &report.Keys[i].Hidden)
-			report.Keys[i].KeyBase64 = binaryKey(report.Keys[i].Key)
+			k := &report.Keys[i]
+			hide(&k.Key, &k.Hidden)
+			k.KeyBase64 = binaryKey(k.Key)
+			if k.Hidden {
+				k.GroupHash = ""
+			}
 		}
 		return report, err
 	})
@@ -60,6 +64,7 @@ func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
 			op.KeyBase64 = binaryKey(op.Key)
 			if op.Hidden {
 				op.Error = redactKey(op.Error)
+				op.GroupHash = ""
 			}
 		}
 		return report, err

@@ -68,6 +68,9 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 			return memory.requestMore(needed), write, false
 		}
 		res.Item.Value = appendOutcome(res.Item.Value, proc)
+		if proc.isAborted {
+			res.Number++
+		}
 		proc.memory.release(memory)
 	}
 	res.Status = unkai.OK

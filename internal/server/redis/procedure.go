@@ -94,11 +94,12 @@ type procedure struct {
 
 // outcome is the result of a procedure's latest run.
 type outcome struct {
-	reply  resp.Value // Valid if err is nil
-	wrote  bool
-	status unkai.Status
-	err    error
-	logged bool // The slow log already has the procedure
+	reply     resp.Value // Valid if err is nil
+	wrote     bool
+	status    unkai.Status
+	err       error
+	logged    bool // The slow log already has the procedure
+	isAborted bool // A watched key has changed
 }
 
 func newProcedure(key []byte, c call) *procedure { return &procedure{key: key, calls: []call{c}} }
@@ -164,7 +165,7 @@ func (r *procedureRunner) apply(proc *procedure, rec *loadedRecord, b budget) {
 		proc.fail(err)
 		return
 	case !isUnchanged:
-		proc.reply = resp.NullArray
+		proc.reply, proc.isAborted = resp.NullArray, true
 		return
 	}
 	before := rec.takeSnapshot()

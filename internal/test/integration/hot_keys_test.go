@@ -86,3 +86,61 @@ func TestHotKeysAndFailures(t *testing.T) {
 		pollAsUser(t, all[0], "/v1/history", "none:x", func() {}, func(got *api.History) bool { return len(got.Nodes) == 2 && got.Unresponsive == nil })
 	})
 }
+
+// A failed cas and an aborted EXEC are conflicts, on whichever node their clients are. The keys of a hash tag count
+// as one, which the report identifies by their hash.
+func TestHotKeysReportConflictsAndGroups(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 2, enableRedis)
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "t:", HashTags: new(true)})
+		writer := dial(t, all[0])
+		for i := range 20 {
+			n := all[i%2]
+			watcher := dialRedis(t, n)
+			watcher.Want("WATCH watched", "+OK")
+			for _, key := range []string{"swapped", "watched", "t:{joe}cart"} {
+				writer.expectReply("set "+key+" 0 0 1\r\nx\r\n", "STORED\r\n")
+			}
+			dial(t, n).expectReply("cas swapped 0 0 1 1\r\ny\r\n", "EXISTS\r\n")
+			watcher.Pipeline([]string{"MULTI"}, []string{"SET", "watched", "y"}, []string{"EXEC"})
+		}
+		got := map[string]api.HotKey{}
+		for _, k := range fetchReport[api.HotKeys](t, all[1], "/v1/hot").Keys {
+			got[k.Key] = k
+		}
+		if got["swapped"].ConflictRate == 0 || got["watched"].ConflictRate == 0 || got["t: {joe}"].ConflictRate != 0 {
+			t.Errorf("wrong conflicts: %+v", got)
+		}
+		hash := got["t: {joe}"].GroupHash
+		if hash == "" || got["swapped"].GroupHash != "" {
+			t.Fatalf("wrong groups: %+v", got)
+		}
+		page := fetchReport[api.KeyPage](t, all[1], "/v1/keys?after="+hash+"-"+hash)
+		if len(page.Keys) != 1 || page.Keys[0].Key != "t:{joe}cart" {
+			t.Errorf("the group's hash lists %+v", page)
+		}
+	})
+}
+
+func TestSlowLogHasListingsAndQueries(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		const roundTrip = 200 * time.Millisecond
+		n := startZonedClusterAt(t, roundTrip, roundTrip, roundTrip).nodes[0]
+		index := api.IndexRequest{Action: "add", Prefix: "user:", Field: "name"}
+		if _, err := n.Operator().ChangeIndexes(t.Context(), index); err != nil {
+			t.Fatal(err)
+		}
+		fetchBody(t, n, "/v1/keys?prefix=cart:")
+		fetchBody(t, n, "/v1/keys?prefix=user:&name=joe")
+		fetchBody(t, n, "/v1/keys?prefix=invalid:&name=joe") // The client's own mistake
+		var got []string
+		for _, op := range fetchReport[api.SlowLog](t, n, "/v1/slow").Operations {
+			if op.ReplicaSeconds >= roundTrip.Seconds() || op.Error != "" {
+				got = append(got, op.Kind+" "+op.Key)
+			}
+		}
+		if want := []string{"query user:", "list cart:"}; !slices.Equal(got, want) {
+			t.Errorf("the slow log has %q, want %q", got, want)
+		}
+	})
+}
