@@ -23,6 +23,8 @@ var (
 	summaryScript string
 	//go:embed page/overview.js
 	overviewScript string
+	//go:embed page/headline.js
+	headlineScript string
 	//go:embed page/tables.js
 	tablesScript string
 	//go:embed page/keys.js
@@ -35,7 +37,9 @@ var (
 // The style and script are inlined, so the policy does not have to allow any URL as a script.
 var pageHTML = strings.NewReplacer(
 	"<style>", "<style>\n"+pageStyle,
-	"<script>", "<script>\n"+domScript+requestsScript+summaryScript+overviewScript+tablesScript+keysScript+mainScript,
+	"<script>", "<script>\n"+strings.Join([]string{
+		domScript, requestsScript, summaryScript, overviewScript, headlineScript, tablesScript, keysScript, mainScript,
+	}, ""),
 ).Replace(pageMarkup)
 
 // pagePolicy is the Content-Security-Policy of the status page. It allows only the page's own

@@ -25,7 +25,13 @@ function protectAddresses(text) {
 }
 
 // render updates only the DOM nodes that differ, which preserves the selection, the focus and open details.
-function render(id, ...children) { patchChildren($(id), element('div', null, ...children)) }
+// The nodes are matched by position, so a choice and the details with a data-id are restored by their identity.
+function render(id, ...children) {
+  const root = $(id), choice = root.value, open = [...root.querySelectorAll('details[data-id][open]')].map(e => e.dataset.id)
+  patchChildren(root, element('div', null, ...children))
+  for (const e of root.querySelectorAll('details[data-id]')) e.open = open.includes(e.dataset.id)
+  if (root.options && root.value !== choice) root.selectedIndex = Math.max(0, [...root.options].findIndex(o => o.value === choice))
+}
 function patchChildren(old, next) {
   const to = [...next.childNodes]
   while (old.childNodes.length > to.length) old.lastChild.remove()
@@ -43,7 +49,11 @@ function patchChildren(old, next) {
 
 const number = n => n.toLocaleString('en', {maximumFractionDigits: n < 10 ? 1 : 0})
 const formatCompact = n => n >= 1e6 ? `${number(n / 1e6)} M` : n >= 1e4 ? `${number(n / 1e3)} k` : number(n)
-const escapeInvisible = text => text.replace(/\p{C}/gu, c => `\\u{${c.codePointAt(0).toString(16)}}`) // control and bidi characters
+// escapeInvisible escapes control and bidi characters. It keeps a joiner that follows a visible character outside
+// ASCII, because Persian and Indic words and emoji need it.
+const escapeInvisible = text => text.replace(/(?<![^\0-\x7f\p{C}])[\u200c\u200d]|[^\P{C}\u200c\u200d]/gu,
+  c => ({'\n': '\\n', '\r': '\\r', '\t': '\\t'})[c] || `\\u{${c.codePointAt(0).toString(16)}}`)
+const escapeWithinLines = text => text.replaceAll('\r\n', '\n').replace(/[^\t\n]+/g, escapeInvisible)
 const pluralize = (n, thing) => `${number(n)} ${thing}${n === 1 ? '' : 's'}`
 const formatPercent = x => `${Math.floor(100 * x)} %`
 const formatTime = ms => new Date(ms).toLocaleTimeString([], {hour: '2-digit', minute: '2-digit'})
@@ -70,8 +80,11 @@ const lowerBound = (n, partial, format = number) => !partial ? format(n) : n ? `
 const quiet = text => element('span.quiet', null, text)
 const note = (...text) => element('p.note', null, text)
 
-// userText shows a string that a client chose. Only a word that may not fit on a line can be broken.
-const userText = text => text ? element(/\S{25}/.test(escapeInvisible(text)) ? 'bdi.text.long' : 'bdi.text', null, escapeInvisible(text)) : ''
+// userText shows a name that a client chose, and userLines a text that may have several lines.
+// Only a word that may not fit on a line can be broken.
+const isolateText = text => text ? element(/\S{25}/.test(text) ? 'bdi.text.long' : 'bdi.text', null, text) : ''
+const userText = text => isolateText(escapeInvisible(text || ''))
+const userLines = text => isolateText(escapeWithinLines(text || ''))
 
 // table builds a table from rows of cells. A heading that starts with # marks a numeric column.
 // On a narrow screen, each row of a stacked table becomes a block.

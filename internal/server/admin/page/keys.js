@@ -18,28 +18,36 @@ function decodeUTF8(data, truncated) {
     return null
   }
 }
-const byteText = byteString => userText(decodeUTF8(toBytes(byteString), false) ?? byteString.replace(/[^ -~]/g, c => `\\x${hex(c.charCodeAt(0))}`))
+const byteText = (byteString, show = userText) => show(decodeUTF8(toBytes(byteString), false) ?? byteString.replace(/[^ -~]/g, c => `\\x${hex(c.charCodeAt(0))}`))
+const exactKey = entry => entry.key_base64 ? atob(entry.key_base64) : encodeUTF8(entry.key || '')
 const formatTTL = seconds => seconds ? formatDuration(seconds) : 'none'
 
-function keysLink({prefix, where = [], after, key}) {
-  const params = [['prefix', prefix], ...where.map(w => ['where', w]), ['after', after], ['key', key && percentEncode(key)]].filter(([, value]) => value)
+// With hash, the link lists only the keys with that hash, such as those of a hash tag.
+function keysLink({prefix, where = [], hash, after, key}) {
+  const params = [['prefix', prefix], ...where.map(w => ['where', w]), ['hash', hash], ['after', after], ['key', key && percentEncode(key)]].filter(([, value]) => value)
   return `#keys?${new URLSearchParams(params)}`
 }
 
 function parseKeysLink() {
   const params = new URLSearchParams(location.hash.replace(/^[^?]*/, ''))
-  return {prefix: params.get('prefix') || '', where: params.getAll('where'), after: params.get('after') || '', key: percentDecode(params.get('key') || '')}
+  return {prefix: params.get('prefix') || '', where: params.getAll('where'), hash: params.get('hash') || '', after: params.get('after') || '', key: percentDecode(params.get('key') || '')}
 }
 
 // fetchKeyPage collects one page of keys. A response may be empty although more keys follow.
-async function fetchKeyPage({prefix, where, after}) {
+async function fetchKeyPage({prefix, where, hash, after}) {
   const reserved = where.find(w => /^(prefix|limit|after|values|count)(=|$)/.test(w))
   if (reserved) throw new HTTPError(400, `The page cannot send the condition ${reserved}, because the HTTP API reserves that name. Use unkai find.`)
+  const fetchKeys = limit => {
+    const cursor = hash ? `${after || hash}-${hash}` : after
+    const params = [`prefix=${prefix}`, `limit=${limit}`, cursor && `after=${cursor}`, ...where].filter(Boolean)
+    return fetchJSON(`/v1/keys?${params.map(p => encodeURIComponent(p).replace('%3D', '=')).join('&')}`)
+  }
   const keys = []
-  for (let i = 0; i < maxRequestsPerPage && keys.length < pageSize && (i === 0 || after); i++) {
-    const params = [`prefix=${prefix}`, `limit=${pageSize - keys.length}`, after && `after=${after}`, ...where].filter(Boolean)
-    const page = await fetchJSON(`/v1/keys?${params.map(p => encodeURIComponent(p).replace('%3D', '=')).join('&')}`)
-    keys.push(...page.keys.map(k => ({...k, key: k.key_base64 ? atob(k.key_base64) : encodeUTF8(k.key)})))
+  for (let i = 0; i < maxRequestsPerPage && (i === 0 || after); i++) {
+    // A full response has a cursor even if no key follows. So a full page looks for one more key, and leaves it to the next page.
+    const isFull = keys.length >= pageSize, page = await fetchKeys(isFull ? 1 : pageSize - keys.length)
+    if (isFull && page.keys.length) break
+    keys.push(...page.keys.map(k => ({...k, key: exactKey(k)})))
     after = page.after
   }
   return {keys: keys.sort((a, b) => a.key < b.key ? -1 : 1), after}
@@ -52,6 +60,7 @@ function keyListPanel(state, page) {
   const link = after => keysLink({...state, after, key: ''}), previous = previousCursors.get(link(state.after))
   if (page.after) previousCursors.set(link(page.after), state.after)
   return [
+    state.hash && element('p.quiet', null, 'Only the keys of one hash tag are listed.'),
     page.keys.length > 0 && table(['Key', '#Size', '#TTL'], page.keys.map(k =>
       [element('a', {href: keysLink({...state, key: k.key}), ...k.key === state.key && {'aria-current': 'true'}}, byteText(k.key)), bytes(k.size), formatTTL(k.max_age)]), false),
     element('div.pages', null,
@@ -107,7 +116,7 @@ function decodeMembers(data, headings) {
       length += (byte & 127) * factor
     }
     at += length
-    return byteText(Array.from(data.subarray(at - length, at), b => String.fromCharCode(b)).join('')) || quiet('empty')
+    return byteText(Array.from(data.subarray(at - length, at), b => String.fromCharCode(b)).join(''), userLines) || quiet('empty')
   }
   while (at < data.length && rows.length < maxMembers) {
     const row = headings.map(heading => heading === '#Score' ? readScore() : readText())
@@ -132,7 +141,7 @@ function valuePanel({data, truncated, size, flags, ttl}) {
   const text = decodeUTF8(data, truncated), binary = text === null || /[\0-\x08\x0e-\x1f]/.test(text), shown = binary ? data.subarray(0, maxHexBytes) : data
   return [
     element('p', null, `${summary} · Flags: ${flags}${binary ? ' · binary' : ''}`),
-    !data.length ? note('The value is empty.') : binary ? element('pre.hex', {tabindex: 0}, hexDump(shown)) : element('pre', {tabindex: 0}, text.replace(/[^\t\n]+/g, escapeInvisible)),
+    !data.length ? note('The value is empty.') : binary ? element('pre.hex', {tabindex: 0}, hexDump(shown)) : element('pre', {tabindex: 0}, escapeWithinLines(text)),
     (truncated || shown.length < data.length) && note(`Showing the first ${bytes(shown.length)}. Use unkai get for the whole value.`),
   ]
 }
@@ -147,9 +156,11 @@ async function siblingsPanel(response) {
   })]
 }
 
+// A browser would resolve the keys "." and ".." as path segments, unless the slash is encoded.
+const requestKey = key => request(`/v1/keys${/^\.\.?$/.test(key) ? '%2F' : '/'}${percentEncode(key)}`)
+
 async function fetchValuePanel(key) {
-  // A browser would resolve the keys "." and ".." as path segments, unless the slash is encoded.
-  const r = await request(`/v1/keys${/^\.\.?$/.test(key) ? '%2F' : '/'}${percentEncode(key)}`), header = name => r.headers.get(name)
+  const r = await requestKey(key), header = name => r.headers.get(name)
   const details = [note(`CAS: ${(header('Unkai-Version') || 'unknown').replaceAll('"', '')}`), header('Unkai-Terms') && element('p.quiet', null, 'Index terms: ', byteText(header('Unkai-Terms')))]
   if (r.status === 300) return [await siblingsPanel(r), details]
   const {data, truncated} = await readAtMost(r, maxTextBytes)
@@ -174,13 +185,24 @@ async function showKeys() {
     fillSearchForm(state)
     render('key-list', loading())
   }
-  listing.page.then(page => keyListPanel(state, page), errorPanel).then(panel => renderIfCurrent('key-list', panel))
+  const shown = listing, showError = error => {
+    shown.hasFailed = true
+    return errorPanel(error)
+  }
+  listing.page.then(page => keyListPanel(state, page), showError).then(panel => renderIfCurrent('key-list', panel))
   $('value').hidden = !state.key
   if (!state.key) return render('value')
   const title = () => [element('h2', null, 'Value'), element('p.name', null, byteText(state.key))]
   render('value', title(), loading())
-  renderIfCurrent('value', title(), await fetchValuePanel(state.key).catch(errorPanel))
+  renderIfCurrent('value', title(), await fetchValuePanel(state.key).catch(showError))
   if (generation === keysGeneration) $('value').scrollIntoView({block: 'nearest'})
+}
+
+// retryKeys fetches the keys again unless they are on display, and the user may still see them.
+function retryKeys() {
+  if (listing && !listing.hasFailed && !loginError) return
+  listing = null
+  showKeys()
 }
 
 // refreshIndexHints lists the fields that a condition can use.

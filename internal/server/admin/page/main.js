@@ -1,97 +1,87 @@
 // Navigation and the refresh loop. The page polls only the routes of the visible view.
-const refreshInterval = 2000, staleAfter = 12000 // milliseconds
+const refreshInterval = 2000 // milliseconds
 const views = new Map([['overview', refreshOverview], ['keys', refreshIndexHints], ['configuration', refreshConfiguration], ['slow', refreshSlowLog], ['events', refreshEvents]])
 const currentView = () => [...views.keys()].find(name => location.hash.split('?')[0] === `#${name}`) || 'overview'
 
-function renderHeadline(level, title, ...text) {
-  $('health').className = `card ${level}`
-  render('health', element('span.sign', {'aria-hidden': 'true'}, {healthy: '✓', warn: '⚠', bad: '✕'}[level]), element('div', null, element('p.big', null, title), text.filter(Boolean).map(t => element('p', null, t))))
-  document.title = `${title} · Unkai`
+// overviewState is loading, rendered or unavailable. A rendered overview stays while the node does not respond.
+let overviewState = 'loading'
+function showOverview(state = overviewState) {
+  overviewState = state
+  $('overview-view').hidden = currentView() !== 'overview' || state !== 'rendered'
+  $('no-overview').hidden = currentView() !== 'overview' || state !== 'unavailable'
 }
 
-// markStale dims the data from the last successful refresh.
-function markStale() {
-  document.body.className = 'old'
-  document.title = 'No response · Unkai'
-  render('seen', `no response for ${formatDuration(Math.round((Date.now() - lastRefresh) / 1000))}`)
-}
-
-// renderFailure explains why the state of the cluster is unknown.
 function renderFailure(error) {
-  if (lastRefresh && !(error instanceof HTTPError)) return markStale()
-  $('overview-view').hidden = true
-  $('find').hidden = error.code === 401 || error.code === 403
-  document.body.className = ''
-  lastRefresh = 0
-  render('seen')
-  if (error.code === 401) renderHeadline('warn', 'Authentication required', 'Reload the page to enter a username and password.')
-  else if (error.code === 403) renderHeadline('warn', 'Cluster status is hidden', 'It requires the monitor permission. The Keys tab shows the keys that you may read. Open a private window to log in as another user.')
-  else renderHeadline('warn', error instanceof HTTPError ? 'This node is not ready' : 'No response', error.message)
+  const isOutage = error instanceof NoResponseError
+  if (!isOutage || overviewState === 'loading') showOverview('unavailable')
+  if (isOutage) renderNoResponse()
+  else renderRefusal(error)
 }
+
+// lastOutcome is how the last request for the nodes ended. A change can end the errors of the key browser.
+let lastOutcome = null
 
 async function refreshView(view) {
   const maxAge = view === 'overview' ? 0 : slowInterval()
   const nodes = await poll('/v1/nodes', maxAge, view) // Sent alone, so the browser prompts for credentials only once.
-  showPendingKeys()
-  const status = nodes.error ? nodes : await poll('/v1/status', maxAge), d = nodes.data
-  if (status.error) {
-    renderFailure(loginError || status.error)
-    if (view !== 'overview') await views.get(view)()
-    return
+  const outcome = nodes.error ? nodes.error.code || 'no response' : 'ok'
+  if (outcome !== lastOutcome && currentView() === 'keys') retryKeys()
+  lastOutcome = outcome
+  const status = nodes.error ? nodes : await poll('/v1/status', maxAge), d = status.error ? null : nodes.data
+  if (d) {
+    updateNodeNames(d.nodes)
+    rememberPages(d, status.data)
   }
-  updateNodeNames(d.nodes)
-  await views.get(view)(d, status.data)
-  renderHeadline(...summarizeHealth(d, status.data))
-  render('size', `${pluralize(d.survival.nodes, 'node')} · ${pluralize(d.quorum.n, 'replica')} of each key`)
-  render('seen', `reported by ${nodeName(status.data.node)}, ${new Date(nodes.fetchedAt).toLocaleTimeString()}`)
-  $('overview-view').hidden = currentView() !== 'overview'
+  if (d || view !== 'overview') await views.get(view)(d, status.data)
+  const error = loginError || outage || status.error
+  if (error) return renderFailure(error)
+  renderVerdict(d, status.data)
+  const keys = estimateUsage(d)
+  render('size', [pluralize(d.survival.nodes, 'node'), keys && `${keys.qualifier}${pluralize(keys.count, 'key')}`, `${pluralize(d.quorum.n, 'replica')} of each key`].filter(Boolean).join(' · '))
+  render('seen', `reported by ${ownName}, ${new Date(nodes.fetchedAt).toLocaleTimeString()}`)
+  showOverview(view === 'overview' ? 'rendered' : overviewState === 'rendered' ? 'rendered' : 'loading')
+  $('find').hidden = false
   document.body.className = ''
-  lastRefresh = Date.now()
 }
 
-let lastRefresh = 0, timer, refreshing = false
+let timer, refreshing = false
 async function refresh() {
   if (refreshing) return
   clearTimeout(timer)
   refreshing = true
-  const startedAt = Date.now(), view = currentView()
+  const startedAt = Date.now(), view = currentView(), earlierLoginError = loginError
   await refreshView(view).catch(renderFailure)
   refreshing = false
-  if (view !== currentView()) return refresh()
-  if (loginError) return renderFailure(loginError)
+  // After a failed login, one more refresh replaces all data with that error.
+  if (view !== currentView() || loginError !== earlierLoginError) return refresh()
   // Each refresh contacts all nodes, so spend at most a fifth of the time refreshing.
-  if (!document.hidden) timer = setTimeout(refresh, Math.min(staleAfter / 2, Math.max(refreshInterval, 4 * (Date.now() - startedAt))))
-}
-
-// The key browser waits for the page's first response, so that the browser has the credentials.
-let keysPending = false
-function showPendingKeys() {
-  if (!keysPending || !feeds.size) return
-  keysPending = false
-  if (currentView() === 'keys') showKeys()
+  if (!document.hidden && !loginError) timer = setTimeout(refresh, Math.min(staleAfter / 2, Math.max(refreshInterval, 4 * (Date.now() - startedAt))))
 }
 
 function navigate() {
   const view = currentView()
-  for (const name of views.keys()) $(`${name}-view`).hidden = name !== view || name === 'overview' // The overview appears once it is up to date.
+  for (const name of views.keys()) $(`${name}-view`).hidden = name !== view
+  showOverview()
   for (const a of document.querySelectorAll('nav a')) a.hash === `#${view}` ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current')
   if (view !== 'keys') listing = null
-  keysPending = true
-  showPendingKeys()
+  else if (lastOutcome) showKeys() // Before the first response, the browser may lack the credentials.
   refresh()
+}
+
+// describeLocation needs the read permission to know whether the key exists.
+async function describeLocation(key) {
+  const where = await fetchJSON(`/v1/locate?key=${encodeURIComponent(key)}`), names = ids => ids.map(id => nodeName(id)).join(', ')
+  const exists = await requestKey(encodeUTF8(key)).then(r => r.body.cancel().then(() => true), error => error.reason === 'key_not_found' ? false : null)
+  const link = element('a.name', {href: keysLink({prefix: key, key: encodeUTF8(key)})}, userText(key))
+  const start = exists === null ? ['If ', link, ' exists, it is'] : exists ? [link, ' is'] : [link, ' does not exist. It would be']
+  return [start, ` stored on ${names(where.replicas)}.`, where.joining && ` Its bucket is migrating to ${names(where.joining)}.`]
 }
 
 $('node-filter').addEventListener('change', refresh)
 $('find').addEventListener('submit', async event => {
   event.preventDefault()
   const key = $('key').value
-  if (!key) return render('found')
-  try {
-    const where = await fetchJSON(`/v1/locate?key=${encodeURIComponent(key)}`)
-    render('found', element('a.name', {href: keysLink({prefix: key, key: encodeUTF8(key)})}, userText(key)), ` is stored on ${where.replicas.map(id => nodeName(id)).join(', ')}${where.joining ? `, and is migrating to ${where.joining.map(id => nodeName(id)).join(', ')}` : ''}.`)
-  } catch (e) {
-    render('found', userText(e.message))
-  }
+  render('found', key && await describeLocation(key).catch(error => userLines(error.message)))
 })
 document.addEventListener('keydown', event => {
   if (event.key !== '/' || event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey || event.altKey) return
@@ -100,9 +90,10 @@ document.addEventListener('keydown', event => {
 })
 document.addEventListener('visibilitychange', () => {
   if (document.hidden) return clearTimeout(timer)
-  if (lastRefresh) lastRefresh = Date.now() // No refresh ran while the page was hidden.
+  if (outage) renderNoResponse()
+  else if (lastResponseAt && !loginError && Date.now() - lastResponseAt > staleAfter) renderOutdated()
   refresh()
 })
 addEventListener('hashchange', navigate)
-setInterval(() => lastRefresh && !document.hidden && Date.now() - lastRefresh > staleAfter && markStale(), 1000)
+setInterval(() => !document.hidden && isHanging() && renderFailure(new NoResponseError()), 1000)
 navigate()

@@ -15,12 +15,13 @@ const abbreviateList = names => names.length > 4 ? `${names.slice(0, 3).join(', 
 // describeJob returns the command that starts the job, or a phrase if verbose is set.
 function describeJob(job, verbose) {
   const all = (job.nodes || []).map((id, i) => nodeName(id, job.names?.[id] || job.peers?.[i])), targets = job.kind === 'replace' ? all.join(' with ') : abbreviateList(all)
-  if (!verbose) return job.kind === 'replicas' ? `replicas ${job.replicas}` : `${job.kind} ${targets}`
+  const zone = job.zone != null && (escapeInvisible(job.zone) || "''")
+  if (!verbose) return zone ? `rezone ${targets} ${zone}` : [job.kind, targets, job.weight || job.replicas].filter(Boolean).join(' ')
   switch (job.kind) {
     case 'attach': return `Moving data to ${targets}`
     case 'detach': return `Moving data off ${targets}`
     case 'replace': return `Replacing ${targets}`
-    case 'weigh': return `Changing the weight or zone of ${targets}`
+    case 'weigh': return zone ? `Moving ${targets} to zone ${zone}` : `Changing the weight of ${targets} to ${job.weight}`
     case 'rebalance': return 'Rebalancing data across nodes'
     case 'replicas': return `Changing the replication factor to ${job.replicas}`
   }
@@ -158,13 +159,20 @@ function recentJobsPanel(jobs) {
     [describeJob(j), formatDateTime(j.begun), formatDuration((j.ended - j.begun) / 1000 - (j.seconds_paused || 0)), bytes(j.moved.bytes), `${j.state}${j.auto ? ', automatic' : ''}`]))
 }
 
-// reportedKey shows the key of a hot key or slow operation.
-const reportedKey = entry => entry.hidden ? quiet('hidden: requires read permission') : userText(entry.key)
+// reportedKey links to the key of a hot key or slow operation. The name of a group is its scope, a space and its tag.
+function reportedKey(entry) {
+  if (entry.hidden) return quiet('hidden: requires read permission')
+  if (entry.operation === 'list' || entry.operation === 'query') return prefixLink(entry.key)
+  const key = exactKey(entry), scopeEnd = key.indexOf(' {')
+  if (!entry.group_hash) return key && element('a', {href: keysLink({prefix: !entry.key_base64 && entry.key, key})}, byteText(key))
+  return element('a', {href: keysLink({hash: entry.group_hash})}, 'keys with the tag ', byteText(key.slice(scopeEnd + 1)), scopeEnd > 0 && [' in ', byteText(key.slice(0, scopeEnd))])
+}
 
 function hotKeysPanel(hot) {
   if (!hot.keys.length) return element('p.quiet', null, 'No hot keys.')
+  const conflicts = k => k.conflicts_per_second > 0 && element('div.thin', null, `${number(k.conflicts_per_second)} conflicts/s`)
   return table(['Key', '#Ops/s'], hot.keys.slice(0, 8).map(k =>
-    [element('span', {title: `replicas: ${k.replicas.map(id => nodeName(id)).join(', ')}`}, reportedKey(k)), number(k.operations_per_second)]), false)
+    [[element('span', {title: `replicas: ${k.replicas.map(id => nodeName(id)).join(', ')}`}, reportedKey(k)), conflicts(k)], number(k.operations_per_second)]), false)
 }
 
 function clientPortsPanel(d) {
@@ -194,7 +202,7 @@ function groupRefusals(d) {
 function refusalsPanel(groups) {
   const maxGroups = 10
   const sources = g => element('div.quiet', null, 'At ', userText(abbreviateList(g.names)))
-  const entry = g => !g.command ? element('div', null, element('span.thin', null, userText(g.reason)), sources(g)) : element('details', null,
+  const entry = g => !g.command ? element('div', null, element('span.thin', null, userText(g.reason)), sources(g)) : element('details', {'data-id': `${g.command} ${g.reason}`},
     element('summary.inline', null, element('b', null, userText(g.command)), ` ${pluralize(g.count, 'time')}: `, userText(g.reason.replaceAll('_', ' '))),
     userText(g.remedy), sources(g))
   return [
@@ -232,13 +240,14 @@ function updateHistory(feed) {
 }
 
 // mergeSamples returns the samples of one node, or of all nodes and gateways if nodeID is empty.
-// Percentiles cannot be added, so it takes their maximum. A value of null is unknown.
+// Percentiles cannot be added, so it takes their maximum. A latency of null is unknown.
+// The counts of a partial sample are lower bounds.
 function mergeSamples(d, nodeID) {
   const nodes = hour.nodes.filter(n => !nodeID || n.node === nodeID), total = !nodeID && hour.total, sources = total ? [total] : nodes
   const length = Math.max(0, ...sources.map(n => n.reads.length)), all = []
   for (let back = length; back > 0; back--) {
     const partial = total ? total.partial.at(-back) : !nodeID && (d.gateways > 0 || hour.silent?.length > 0)
-    const count = key => sum(sources.map(n => n[key].at(-back) || 0)), rate = key => count(key) / hour.seconds || (partial ? null : 0)
+    const count = key => sum(sources.map(n => n[key].at(-back) || 0)), rate = key => count(key) / hour.seconds
     const high = key => Math.max(0, ...[...nodes, ...sources].map(n => n[key]?.at(-back) || 0)) / 1000 || null
     all.push({at: historyFetchedAt - 1000 * hour.seconds * (back - 1), partial, reads: rate('reads'), writes: rate('writes'), failed: count('failures'), read: high('read_p99_us'), write: high('write_p99_us')})
   }
@@ -250,21 +259,24 @@ const mean = list => sum(list) / list.length
 const worst = list => Math.max(...list) // Percentiles cannot be averaged.
 
 // chart plots two fields of the samples. If there are too many, join downsamples them.
+// An unknown value interrupts its line.
 function chart(samples, label, unit, keys, join) {
   const from = samples[0].at, to = samples.at(-1).at, step = Math.ceil(samples.length / 150)
   const lines = keys.map(k => {
-    const line = []
+    const segments = [[]]
     for (let i = 0; i < samples.length; i += step) {
       const some = samples.slice(i, i + step), known = some.map(s => s[k]).filter(v => v !== null)
-      if (known.length) line.push([some.at(-1).at, join(known)])
+      if (known.length) segments.at(-1).push([some.at(-1).at, join(known)])
+      else segments.push([])
     }
-    return line
+    return segments.filter(segment => segment.length)
   })
-  const top = Math.max(1, ...lines.flat().map(([, v]) => v)), digit = 10 ** Math.floor(Math.log10(top)), high = [1, 2, 5, 10].map(x => x * digit).find(x => x >= top)
+  const top = Math.max(1, ...lines.flat(2).map(([, v]) => v)), digit = 10 ** Math.floor(Math.log10(top)), high = [1, 2, 5, 10].map(x => x * digit).find(x => x >= top)
   const x = at => 58 + 242 * (at - from) / (to - from || 1), y = v => 75 - 65 * v / high
+  const polyline = (tag, points) => points.length === 1 ? polyline(`${tag}.dot`, [points[0], points[0]]) : element(tag, {points: points.map(([at, v]) => `${x(at).toFixed(1)},${y(v).toFixed(1)}`).join(' ')})
   return element('svg', {viewBox: '0 0 302 92', role: 'img', 'aria-label': label},
     [0, high / 2, high].map(v => [element('line', {x1: 58, x2: 300, y1: y(v), y2: y(v)}), element('text', {x: 53, y: y(v) + 3, 'text-anchor': 'end'}, formatCompact(v) + unit)]),
-    lines.map((line, i) => element(i ? 'polyline.b' : 'polyline', {points: line.map(([at, v]) => `${x(at).toFixed(1)},${y(v).toFixed(1)}`).join(' ')})),
+    lines.map((segments, i) => segments.map(points => polyline(i ? 'polyline.b' : 'polyline', points))),
     element('text', {x: 58, y: 89}, formatTime(from)), element('text', {x: 300, y: 89, 'text-anchor': 'end'}, 'now'))
 }
 
@@ -284,7 +296,8 @@ function describeConnections(d, nodeID) {
 function historyPanel(d, status) {
   const nodeID = $('node-filter').value, samples = mergeSamples(d, nodeID)
   if (!samples.length) return [element('p', null, element('b', null, 'Operations/s: unknown')), element('p.quiet', null, 'No samples yet. Nodes take one every 10 seconds.')]
-  const last = samples.at(-1), ms = (v, rate) => v === null ? (rate === 0 ? 'none' : 'unknown') : `${number(v)}\u00a0ms`
+  const last = samples.at(-1), ms = (v, rate) => v === null ? (rate === 0 && !last.partial ? 'none' : 'unknown') : `${number(v)}\u00a0ms`
+  const lastPartial = samples.findLast(s => s.partial)
   const trips = (status.links || []).filter(l => l.up && l.round_trip_seconds), slowest = trips.sort((a, b) => b.round_trip_seconds - a.round_trip_seconds)[0]
   return [
     element('p', null, element('span.key', null, element('b', null, '━ reads '), element('b', null, '╍ writes')), element('b', null, `Operations/s: ${lowerBound(last.reads + last.writes, last.partial)}`)),
@@ -295,6 +308,7 @@ function historyPanel(d, status) {
     element('p.quiet', null, describeConnections(d, nodeID)),
     slowest && element('p.quiet', null, `Highest round-trip time: ${formatLatency(slowest.round_trip_seconds)}, to ${nodeName(slowest.node)}`),
     last.partial ? note('A node or gateway is missing from these totals.') : d.gateways > 0 && note(nodeID ? 'Clients of gateways are not counted here.' : `Totals include ${pluralize(d.gateways, 'gateway')}.`),
+    !last.partial && lastPartial && note(`Until ${formatTime(lastPartial.at)}, a node or gateway may be missing from the totals.`),
   ]
 }
 

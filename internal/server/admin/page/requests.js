@@ -1,31 +1,56 @@
 // Requests to the node that served the page.
-class HTTPError extends Error { constructor(code, text) { super(text); this.code = code } }
+
+// An HTTPError is a refusal by the node. code is the status, and reason is the error code of the API.
+class HTTPError extends Error { constructor(code, text, reason) { super(text); this.code = code; this.reason = reason } }
+class NoResponseError extends Error {}
 
 // loginError is the first 401 response. The page sends no request after it, because each one would
 // make the browser prompt for a password again.
 let loginError = null
 
-// request sends a GET request. It throws an HTTPError unless the status is 200 or 300 (siblings).
-async function request(path) {
-  if (loginError) throw loginError
+// outage is the NoResponseError of the last request that has ended, or null if the node has responded to it.
+let outage = null, lastResponseAt = 0
+const pendingRequests = new Set(), staleAfter = 12000 // milliseconds
+
+// isHanging is false before the first response, which can wait for the login dialog.
+const isHanging = () => lastResponseAt > 0 && [...pendingRequests].some(r => Date.now() - Math.max(r.sentAt, lastResponseAt) > staleAfter)
+
+// fetchFromNode throws a NoResponseError unless the response is the node's own, or asks for a login.
+async function fetchFromNode(path) {
+  const pending = {sentAt: Date.now()}
+  pendingRequests.add(pending)
   // fetch rejects a URL that contains credentials, so resolve against the origin. The timeout
   // includes the time that the user spends in the login dialog. The key routes require Unkai-Page.
-  const r = await fetch(new URL(path, location.origin), {cache: 'no-store', headers: {'Unkai-Page': '1'}, signal: AbortSignal.timeout(60000)})
+  const r = await fetch(new URL(path, location.origin), {cache: 'no-store', headers: {'Unkai-Page': '1'}, signal: AbortSignal.timeout(60000)}).catch(() => null)
+  pendingRequests.delete(pending)
+  // The node never sends HTML on these routes, and gives each error a code.
+  const isFromProxy = r && r.status !== 401 && (r.headers.get('Content-Type')?.startsWith('text/html') || r.status >= 400 && !r.headers.has('Unkai-Error'))
+  outage = !r ? new NoResponseError('The connection failed.') : isFromProxy ? new NoResponseError(`A proxy responded instead, with status ${r.status}.`) : null
+  if (outage) throw outage
+  lastResponseAt = Date.now()
+  return r
+}
+
+// request sends a GET request. It throws an error unless the status is 200 or 300 (siblings).
+async function request(path) {
+  if (loginError) throw loginError
+  const r = await fetchFromNode(path)
   if (r.ok || r.status === 300) return r
-  const error = new HTTPError(r.status, (await r.text()).trim())
+  const error = new HTTPError(r.status, (await r.text()).trim(), r.headers.get('Unkai-Error'))
   if (r.status === 401) loginError = error
   throw error
 }
 const fetchJSON = async path => (await request(path)).json()
 
 // feeds holds the last result of each polled route: {data or error, fetchedAt, version}.
-const feeds = new Map()
+const feeds = new Map(), deniedInterval = 10000 // milliseconds
 
 // poll returns the result of a route. It fetches the route if the result is older than maxAge
-// milliseconds or if version has changed. It never repeats a request that was denied.
+// milliseconds or if version has changed. It repeats a denied request only once per deniedInterval.
 async function poll(path, maxAge, version) {
-  const old = feeds.get(path)
-  if (old && (old.error?.code === 403 || old.data && old.version === version && Date.now() - old.fetchedAt < maxAge)) return old
+  const old = feeds.get(path), age = Date.now() - old?.fetchedAt
+  const isCurrent = old?.error?.code === 403 ? age < deniedInterval : old?.data && old.version === version && age < maxAge
+  if (isCurrent && !loginError && !outage) return old
   const feed = await fetchJSON(path).then(data => ({data}), error => ({error}))
   feeds.set(path, Object.assign(feed, {fetchedAt: Date.now(), version}))
   return feed
@@ -37,7 +62,7 @@ const slowInterval = () => Math.max(10000, 100 * nodeNames.size)
 function errorPanel(error, permission) {
   if (error.code === 401) return element('p.thin', null, 'Authentication required. Reload the page to log in.')
   if (error.code === 403 && permission) return element('p.quiet', null, `This section requires the ${permission} permission.`)
-  return element('p.thin', null, error instanceof HTTPError ? '' : 'No response: ', userText(error.message))
+  return element('p.thin', null, error instanceof NoResponseError && 'No response. ', userLines(error.message))
 }
 
 const renderFeed = (id, feed, panel, permission = 'monitor') => render(id, feed.error ? errorPanel(feed.error, permission) : panel(feed.data))

@@ -29,6 +29,15 @@ function describeCertificates(d, status) {
   return left > 0 ? [`${formatDuration(left)} left`, `The first expires ${where}`, left < 30 * day] : ['Expired', `The first expired ${where}`, true]
 }
 
+// estimateUsage returns the number and size of all keys, or null. Each bucket has about the same share of them.
+function estimateUsage(d) {
+  const reporting = d.nodes.filter(hasReported), replicas = sum(reporting.map(n => n.present + n.leaving))
+  if (!replicas) return null
+  const total = field => sum(reporting.map(n => n[field])) * d.buckets / replicas
+  const isExact = !d.moving && replicas % d.buckets === 0 && Number.isInteger(total('items'))
+  return {count: Math.round(total('items')), size: total('bytes'), qualifier: isExact ? '' : 'about '}
+}
+
 const processHeadings = ['Ops/s', 'p99', 'Errors', 'CPU', 'Memory']
 
 // processFigures returns the texts below processHeadings. Each argument may be unknown.

@@ -7,15 +7,18 @@ const namespaceSettings = ns => [
   ns.home && `home ${escapeInvisible(ns.home)}`, ns.local && 'local', ns.hash_tags && 'hash tags',
 ].filter(Boolean).map(text => `, ${text}`).join('')
 
-function namespacesPanel(list) {
+// Nodes count the keys by namespace only if a namespace exists. Otherwise all keys are strong, and d has their number.
+function namespacesPanel(list, d) {
   const all = list.namespaces || [], counted = list.counted_seconds != null
+  const total = !counted && all.length === 1 && all[0].regime === 'strong' && d && estimateUsage(d)
   const count = (n, format) => counted ? lowerBound(n, list.silent?.length > 0, format) : 'unknown'
+  const counts = ns => total ? [total.qualifier + number(total.count), total.qualifier + bytes(total.size), '0'] : [count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings)]
   return [
     table(['Prefix', 'Consistency', 'Quorums', 'Tolerates', '#Keys', '#Size', '#With siblings'], all.map(ns => [
       ns.prefix || all.length === 1 ? prefixLink(ns.prefix) : 'all other keys', `${ns.regime}${ns.changing ? ' (changing)' : ''}${namespaceSettings(ns)}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
-      ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings),
+      ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), ...counts(ns),
     ])),
-    note(counted ? `Keys were counted ${formatDuration(list.counted_seconds)} ago.` : all.length > 1 ? 'The nodes have not counted all keys yet.' : 'Nodes count these keys only if a namespace exists.'),
+    counted ? note(`Keys were counted ${formatDuration(list.counted_seconds)} ago.`) : !total && d && note('The nodes have not counted all keys yet.'),
     unresponsiveNote(list.silent),
   ]
 }
@@ -67,7 +70,7 @@ function describeSlowOperation(op) {
     op.queue_seconds && `queue ${formatLatency(op.queue_seconds)}`, op.store_seconds && `store ${formatLatency(op.store_seconds)}`,
     op.replicas_seconds && `replicas ${formatLatency(op.replicas_seconds)}${op.last ? ` (slowest: ${nodeName(op.last)})` : ''}`, op.coordinator && `forwarded to ${nodeName(op.coordinator)}`,
   ]
-  return [op.failed && element('div.dead', null, op.in_doubt ? 'in doubt: ' : 'failed: ', userText(replaceNodeIDs(op.failed))), parts.filter(Boolean).join(', ')]
+  return [op.failed && element('div.dead', null, op.in_doubt ? 'in doubt: ' : 'failed: ', userLines(replaceNodeIDs(op.failed))), parts.filter(Boolean).join(', ')]
 }
 
 function slowLogPanel(log) {
@@ -75,7 +78,7 @@ function slowLogPanel(log) {
   return [
     all.length ? table(['Time', 'At', 'Operation', 'Key', '#Latency', 'Details'], all.slice(0, maxOperations).map(op =>
       [formatTimestamp(op.ended), op.gateway ? ['gateway ', userText(op.gateway)] : nodeName(op.node), op.operation, reportedKey(op), op.seconds ? formatLatency(op.seconds) : 'unknown', describeSlowOperation(op)])) : element('p.quiet', null, 'None recorded.'),
-    note(`Nodes and gateways record operations that fail or take more than ${formatLatency(log.above_seconds)}.`, all.length > maxOperations && ` These are the latest ${maxOperations}; unkai slow shows more.`),
+    note(`Nodes and gateways record operations, listings and queries that fail or take more than ${formatLatency(log.above_seconds)}.`, all.length > maxOperations && ` These are the latest ${maxOperations}; unkai slow shows more.`),
     unresponsiveNote(log.silent),
   ]
 }
@@ -88,7 +91,7 @@ function eventsPanel(list) {
     all.length ? table(['Time', 'Event', 'User', 'Client', 'Outcome', 'Node'], all.map(e => [
       formatTimestamp(e.time), [element('b', null, userText(e.action)), ' ', withNames(e.target), e.detail && e.detail !== nodeName(e.target) && element('div.quiet', null, withNames(e.detail))],
       e.kind === 'audit' && (userText(e.user) || quiet('anonymous')), [userText(e.client), e.gateway && element('div.quiet', null, 'via gateway ', userText(e.gateway))],
-      e.outcome && element(e.outcome === 'ok' ? 'span' : 'span.dead', null, e.outcome, e.error && [': ', userText(e.error)]), e.node && nodeName(e.node),
+      e.outcome && element(e.outcome === 'ok' ? 'span' : 'span.dead', null, e.outcome, e.error && [': ', userLines(e.error)]), e.node && nodeName(e.node),
     ])) : element('p.quiet', null, 'None recorded.'),
     list.audit_hidden && note('Audit events are hidden: they require the operate permission.'),
     unresponsiveNote(list.unresponsive),
@@ -101,7 +104,7 @@ const refreshEvents = () => refreshTable('event-log', '/v1/events', eventsPanel)
 function refreshConfiguration(d) {
   renderCard('client-ports', d && clientPortsPanel(d))
   return Promise.all([
-    refreshTable('settings', '/v1/settings', settingsPanel), refreshTable('namespaces', '/v1/namespaces', namespacesPanel),
+    refreshTable('settings', '/v1/settings', settingsPanel), refreshTable('namespaces', '/v1/namespaces', list => namespacesPanel(list, d)),
     refreshTable('indexes', '/v1/indexes', indexesPanel), refreshTable('users', '/v1/users', usersPanel, 'operate'),
   ])
 }
