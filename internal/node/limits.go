@@ -17,6 +17,8 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 		Topology:       s.members.View,
 		Engine:         p.Engine,
 		NamespaceBytes: p.Replica.Trees.NamespaceBytes,
+		MayHaveExpired: p.Replica.Sweeps.MayHaveExpired,
+		Peers:          s.health.Peers,
 		Route:          func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.
 		Now:            s.process.clock.TTLBase,
 		Earliest:       s.process.clock.Earliest,

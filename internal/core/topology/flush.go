@@ -240,12 +240,6 @@ func (t *FlushTable) replaceEntries(prefix []byte, entries []FlushedPrefix) {
 	t.FlushedPrefixes = slices.Insert(others, pos, entries...)
 }
 
-// IsAllFlushedSince reports whether a flush after epoch e has covered every key.
-func (t *FlushTable) IsAllFlushedSince(e unkai.Epoch) bool {
-	isSpared := func(f FlushedPrefix) bool { return f.Epoch <= e }
-	return t.FlushEpoch > e && !slices.ContainsFunc(t.FlushedPrefixes, isSpared)
-}
-
 // LastFlushEpoch returns the last epoch that changed which records are flushed.
 func (t *FlushTable) LastFlushEpoch() unkai.Epoch {
 	return max(t.FlushEpoch, t.PrefixFlushEpoch, t.LateWritesEpoch)

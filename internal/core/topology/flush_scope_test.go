@@ -27,26 +27,20 @@ func TestSparedKeysKeepTheirFlushEpoch(t *testing.T) {
 	top, want := newFlushTopology(t), map[string]unkai.Epoch{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
-		scope, before := randomScope(r), top.Epoch
+		scope := randomScope(r)
 		at := int64(r.IntN(2))
 		top = reload(t)(top.FlushKeys(scope, at))
 		if next, isDue := top.RunDueFlushes(at); isDue {
 			top = reload(t)(next, nil)
 		}
-		isAllCovered := true
 		for _, name := range nestedNames {
 			key := []byte(name + "!")
 			if scope.Covers(key) {
 				want[name] = top.Epoch
-			} else {
-				isAllCovered = false
 			}
 			if e := want[name]; top.IsFlushed(key, e) || e > 0 && !top.IsFlushed(key, e-1) {
 				t.Fatalf("after %+v, %s has flush epoch %d, want %d", scope, key, top.FlushEpochOf(key), e)
 			}
-		}
-		if top.IsAllFlushedSince(before) != isAllCovered {
-			t.Fatalf("%+v: IsAllFlushedSince is %t", scope, !isAllCovered)
 		}
 	}
 }

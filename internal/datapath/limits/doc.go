@@ -26,6 +26,7 @@
 //   - An eviction names the CAS unique and the expiration time of the chosen version, so it spares
 //     a key that was written or touched since. A set that a cache rejects for lack of space removes the key's old
 //     value without that check (handleRejections).
+//   - A cache's tombstones stay in proportion to its size while a node is down (tombstones.go).
 //   - The limiter reads records only while a namespace or the store is above its target, apart
 //     from one scan of the keys when a cache is half full.
 //

@@ -114,6 +114,7 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 	}
 	s := search{
 		matches:          func(key []byte) bool { return p.top.Namespace(key) == ns },
+		prefix:           ns.Prefix,
 		expiredOnly:      !ns.Evict,
 		hasWaitingWrites: requested > 0,
 		now:              l.cfg.Earliest(),
@@ -156,6 +157,7 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	stats := l.cfg.Engine.Stats()
 	l.accesses.growIfCrowded(stats.Items) // The table of recent accesses, which guides the choice of victims
 	l.backpressure.updateRate(&stats)
+	l.updateTombstoneFloor(&stats, len(p.caches))
 	excess := l.budget.computeExcess(time.Now(), &stats, l.cacheBytes(p))
 	busy = excess > 0 && !t.isBackingOff()
 	var freed int64
@@ -212,7 +214,7 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 	return freed, false
 }
 
-// cacheBytes returns the size of all caches on this node. It extrapolates from the counted buckets.
+// cacheBytes returns the size of all caches on this node. It extrapolates from the sampled buckets.
 func (l *Limiter) cacheBytes(p *plan) (total int64) {
 	for _, ns := range p.caches {
 		if local := l.cfg.NamespaceBytes(ns.Prefix); local.Buckets > 0 {
@@ -228,6 +230,7 @@ func (l *Limiter) completeSearch(p *plan, s *search) {
 	s.top = p.top
 	s.buckets = p.buckets
 	s.fetchAccesses = l.fetchAccesses
+	s.mayHaveExpired = l.cfg.MayHaveExpired
 	s.maxKnownBytes = maxKeySetBytes / (len(p.caches) + 1)
 }
 

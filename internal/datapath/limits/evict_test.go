@@ -42,7 +42,7 @@ func TestLimiterGoesIdle(t *testing.T) {
 		l := New(Config{
 			Self: 1, Topology: newCacheTopology(t, new(int64(100))), Engine: s, Earliest: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler),
 			NamespaceBytes: func([]byte) replica.LocalBytes {
-				return replica.LocalBytes{Bytes: size.Load(), Buckets: testBuckets, Complete: true}
+				return replica.LocalBytes{Bytes: size.Load(), Buckets: testBuckets}
 			},
 			Route: func(b *unkai.Batch) { panic("deleting " + string(b.Ops[0].Key)) },
 		})
@@ -89,7 +89,7 @@ func TestExpiredKeysAreRemovedBeforeEviction(t *testing.T) {
 				Self: 1, Topology: newCacheTopology(t, nil), Engine: &nearlyFullStore{s, s.Stats().Bytes},
 				Earliest: func() int64 { return 1e5 }, OnEvict: func([]byte) {}, Log: slog.New(slog.DiscardHandler),
 				NamespaceBytes: func([]byte) replica.LocalBytes {
-					return replica.LocalBytes{Bytes: cacheBytes, Buckets: testBuckets, Complete: true}
+					return replica.LocalBytes{Bytes: cacheBytes, Buckets: testBuckets}
 				},
 				Route: func(b *unkai.Batch) {
 					op, res := &b.Ops[len(b.Results)], unkai.Result{Status: unkai.Miss}

@@ -27,7 +27,8 @@ type keySet struct {
 
 	mu        sync.Mutex
 	keys      map[uint64]keyVersion // By hash
-	freeBytes int                   // The memory that keys may still take
+	usedBytes int                   // The memory of keys
+	maxBytes  int
 }
 
 // activate starts an empty set.
@@ -35,8 +36,15 @@ func (k *keySet) activate(maxBytes int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.keys = map[uint64]keyVersion{}
-	k.freeBytes = maxBytes
+	k.usedBytes, k.maxBytes = 0, maxBytes
 	k.isActive.Store(true)
+}
+
+// setLimit changes the memory that the keys may take. The next putKey applies it.
+func (k *keySet) setLimit(maxBytes int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.maxBytes = maxBytes
 }
 
 // putKey adds or updates a key. It copies v.key.
@@ -50,9 +58,9 @@ func (k *keySet) putKey(hash uint64, v keyVersion) {
 		v.key = old.key
 	} else {
 		v.key = bytes.Clone(v.key)
-		k.freeBytes -= len(v.key) + keySetOverhead
+		k.usedBytes += len(v.key) + keySetOverhead
 	}
-	if k.freeBytes < 0 {
+	if k.usedBytes > k.maxBytes || k.keys == nil {
 		k.keys = nil
 		k.isActive.Store(false)
 		return
@@ -68,13 +76,17 @@ func (k *keySet) removeKey(hash uint64, ballot unkai.Ballot) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if v, ok := k.keys[hash]; ok && v.ballot <= ballot {
-		delete(k.keys, hash)
-		k.freeBytes += len(v.key) + keySetOverhead
+		k.removeLocked(hash, v)
 	}
 }
 
-// sampleKeys returns up to n random keys.
-func (k *keySet) sampleKeys(n int) []candidate {
+func (k *keySet) removeLocked(hash uint64, v keyVersion) {
+	delete(k.keys, hash)
+	k.usedBytes -= len(v.key) + keySetOverhead
+}
+
+// sampleKeys returns up to n random keys. It removes the flushed keys that it finds.
+func (k *keySet) sampleKeys(s *search, n int) []candidate {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	sample := make([]candidate, 0, min(n, len(k.keys)))
@@ -82,7 +94,11 @@ func (k *keySet) sampleKeys(n int) []candidate {
 		if len(sample) == n {
 			break
 		}
-		sample = append(sample, candidate{keyVersion: v, hash: hash})
+		if s.isFlushed(v.key, v.epoch) {
+			k.removeLocked(hash, v)
+		} else {
+			sample = append(sample, candidate{keyVersion: v, hash: hash})
+		}
 	}
 	return sample
 }

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
@@ -24,6 +25,9 @@ type Config struct {
 	Engine store.Engine
 	// NamespaceBytes returns the local size of a key's namespace.
 	NamespaceBytes func(key []byte) replica.LocalBytes
+	// MayHaveExpired returns false if a bucket has no item that has expired by now. Nil means true.
+	MayHaveExpired func(b unkai.Bucket, now int64) bool
+	Peers          peers.Source
 	// Route runs at least one operation of a batch on its coordinator.
 	Route func(*unkai.Batch)
 	// Now and Earliest are the upper and the lower bound of the time, in Unix milliseconds.
@@ -60,6 +64,8 @@ type Limiter struct {
 	// isStoreTight means that the store may reject the next write.
 	isStoreTight atomic.Bool
 	backpressure backpressure
+	// tombstoneFloor is the size that each cache's tombstones may always have (tombstones.go).
+	tombstoneFloor atomic.Int64
 
 	// nextPass is closed at the end of the next pass that starts.
 	nextPass  atomic.Pointer[chan struct{}]
@@ -82,6 +88,7 @@ func New(cfg Config) *Limiter {
 	l := &Limiter{cfg: cfg, wake: wait.NewSignal(), accesses: newAccessTable()}
 	l.nextPass.Store(new(make(chan struct{})))
 	l.allowance.Store(unlimited)
+	l.tombstoneFloor.Store(unlimited)
 	return l
 }
 
@@ -117,7 +124,15 @@ func (l *namespaceLimits) MaxExpiry(key []byte) int64 {
 // AdmitGrowth implements unkai.Limits.
 func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 	ns := l.currentNamespace(key)
-	if ns == nil || ns.MaxBytes == 0 {
+	if ns == nil {
+		return nil
+	}
+	if ns.Evict {
+		if err := l.checkTombstones(l.top, ns, key); err != nil {
+			return err
+		}
+	}
+	if ns.MaxBytes == 0 {
 		return nil
 	}
 	used, share := l.measure(l.top, ns)
@@ -131,13 +146,17 @@ func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 func (l *namespaceLimits) IsEvictable(key []byte) bool { return l.cfg.Topology().IsEvictable(key) }
 
 // measure returns the size of a namespace on this node, and this node's share of its MaxBytes. The
-// share is unlimited until all buckets are counted, because a part of them is a poor sample.
+// share is unlimited on a node that counts no bucket.
 func (l *Limiter) measure(top *topology.View, ns *topology.Namespace) (used, share int64) {
 	local := l.cfg.NamespaceBytes(ns.Prefix)
-	if local.Buckets == 0 || !local.Complete {
+	if local.Buckets == 0 {
 		return local.Bytes, unlimited
 	}
-	return local.Bytes, int64(min(unlimited, float64(ns.MaxBytes)*float64(local.Buckets)/float64(top.Buckets)))
+	return local.Bytes, shareOf(top, ns, local)
+}
+
+func shareOf(top *topology.View, ns *topology.Namespace, local replica.LocalBytes) int64 {
+	return int64(min(unlimited, float64(ns.MaxBytes)*float64(local.Buckets)/float64(top.Buckets)))
 }
 
 // namespaceFullError matches store.ErrFull, so that clients get the error of a full store.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -27,9 +28,10 @@ type sampler struct {
 	// deactivates itself if the keys do not fit. It is the only field that other goroutines use.
 	known keySet
 
-	knownSince  time.Time    // When known was last activated
-	scope       samplerScope // At that time
-	bucketsLeft int          // Until the scan has completed a cycle
+	top         *topology.View // Of the last search
+	knownSince  time.Time      // When known was last activated
+	scope       samplerScope   // At that time
+	bucketsLeft int            // Until the scan has completed a cycle
 
 	nextBucket int         // Index in search.buckets
 	nextHash   uint64      // Where the scan continues in that bucket
@@ -42,14 +44,22 @@ type sampler struct {
 	hadOtherKeys bool        // See spareCollections
 }
 
-// samplerScope changes when a target has probably gained or lost keys without a write.
+// samplerScope changes when a target has probably gained or lost many keys without a write. It ignores the changes
+// of other prefixes, because writes may be rejected while a sampler restarts.
 type samplerScope struct {
-	buckets, namespaces, maxKnownBytes int
-	flushEpoch                         unkai.Epoch
+	buckets    int
+	namespaces int // With the target's prefix
+	flushEpoch unkai.Epoch
 }
 
 func scopeOf(s *search) samplerScope {
-	return samplerScope{len(s.buckets), len(s.top.Namespaces), s.maxKnownBytes, s.top.LastFlushEpoch()}
+	scope := samplerScope{buckets: len(s.buckets), flushEpoch: s.top.FlushEpochOf(s.prefix)}
+	for i := range s.top.Namespaces {
+		if bytes.HasPrefix(s.top.Namespaces[i].Prefix, s.prefix) {
+			scope.namespaces++
+		}
+	}
+	return scope
 }
 
 const (
@@ -98,12 +108,12 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	if len(s.buckets) == 0 {
 		return true, nil
 	}
-	shouldRetryKnown := !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval
-	if p.scope != scopeOf(s) || shouldRetryKnown {
+	p.followTopology(s)
+	if !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval {
 		p.restart(s)
 	}
 	if p.bucketsLeft <= 0 {
-		if sample := p.known.sampleKeys(maxSample); len(sample) > 0 {
+		if sample := p.known.sampleKeys(s, maxSample); len(sample) > 0 {
 			p.chooseVictims(s, sample, samplesPerVictim)
 			err = p.scanKeys(s, len(p.victims))
 			p.discardScanned()
@@ -118,7 +128,7 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	// evicting those is better than rejecting writes.
 	cannotWaitForScan := s.hasWaitingWrites && len(p.scanned) < maxSample
 	if p.known.isActive.Load() && (p.bucketsLeft == 0 || cannotWaitForScan) {
-		p.scanned = p.known.sampleKeys(maxSample)
+		p.scanned = p.known.sampleKeys(s, maxSample)
 	}
 	if len(p.scanned) < minSample && p.bucketsLeft > 0 {
 		return false, nil
@@ -135,15 +145,25 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 
 // loadKeys advances the first cycle by one step, so that the first eviction need not wait for it.
 func (p *sampler) loadKeys(s *search) error {
-	if p.scope != scopeOf(s) {
-		p.restart(s)
-	}
+	p.followTopology(s)
 	if p.bucketsLeft <= 0 || !p.known.isActive.Load() {
 		return nil
 	}
 	err := p.scanKeys(s, maxStepRecords)
 	p.discardScanned()
 	return err
+}
+
+// followTopology restarts the sampler if a new topology has changed its scope.
+func (p *sampler) followTopology(s *search) {
+	if p.top == s.top {
+		return
+	}
+	p.top = s.top
+	if p.scope != scopeOf(s) {
+		p.restart(s)
+	}
+	p.known.setLimit(s.maxKnownBytes)
 }
 
 // restart empties p.known, and starts a cycle that fills it.

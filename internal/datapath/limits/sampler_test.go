@@ -2,6 +2,7 @@ package limits
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"iter"
 	"math/rand/v2"
@@ -155,7 +156,7 @@ func newTestCache(t *testing.T, capacity int) *testCache {
 		Earliest: func() int64 { return 1 },
 		OnEvict:  func([]byte) {},
 		NamespaceBytes: func([]byte) replica.LocalBytes {
-			return replica.LocalBytes{Bytes: int64(len(c.keys) * testKeyLen), Buckets: testBuckets, Complete: true}
+			return replica.LocalBytes{Bytes: int64(len(c.keys) * testKeyLen), Buckets: testBuckets}
 		},
 		Route: func(b *unkai.Batch) {
 			key := b.Ops[len(b.Results)].Key
@@ -293,5 +294,49 @@ func TestCollectionsWithoutTTLAreEvictedLast(t *testing.T) {
 		if first := slices.Index(expiries, 0); len(expiries) != 1000 || first != 900 {
 			t.Errorf("evicted %d keys, and the first without a TTL after %d", len(expiries), first)
 		}
+	}
+}
+
+// A new topology makes a cache scan the store again only if it changes that cache's keys.
+func TestSamplerIgnoresOtherPrefixes(t *testing.T) {
+	s, q := newCountingStore(t)
+	s.add("cache:", 100, func(int) int64 { return 0 })
+	q.prefix, q.maxKnownBytes = []byte("cache:"), maxKeySetBytes
+	top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	flush := func(prefix string) (topology.Topology, error) {
+		return top.FlushKeys(topology.FlushScope{Prefix: []byte(prefix)}, 0)
+	}
+	addCache := func(prefix string) (topology.Topology, error) {
+		return top.UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{Evict: new(true)}, 0)
+	}
+	var p sampler
+	for _, step := range []struct {
+		change    func(string) (topology.Topology, error)
+		prefix    string
+		wantsScan bool
+	}{
+		{addCache, "cache:", true}, {flush, "other:", false}, {addCache, "other:", false},
+		{addCache, "cache:child:", true}, {flush, "cache:", true},
+	} {
+		next, err := step.change(step.prefix)
+		if err = errors.Join(err, next.Seal()); err != nil {
+			t.Fatal(err)
+		}
+		top, q.top, s.read = next, &next.View, 0
+		q.maxKnownBytes--
+		if err := p.loadKeys(q); err != nil || (s.read > 0) != step.wantsScan {
+			t.Errorf("after a change of %s: read %d records: %v", step.prefix, s.read, err)
+		}
+	}
+}
+
+// A rejected write makes a full namespace look for expired keys. That must not read the buckets that have none.
+func TestExpiredPickerSkipsBucketsWithoutExpiredKeys(t *testing.T) {
+	s, q := newCountingStore(t)
+	q.engine = earlyDueStore{s}
+	q.mayHaveExpired = func(unkai.Bucket, int64) bool { return false }
+	s.add("cache:", 200, func(int) int64 { return 1000 })
+	if _, exhausted, err := new(expiredPicker).pickVictims(q, 100); !exhausted || err != nil || s.read > 0 {
+		t.Errorf("read %d entries; exhausted: %t, %v", s.read, exhausted, err)
 	}
 }

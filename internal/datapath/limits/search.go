@@ -19,6 +19,7 @@ const maxStepRecords = 1 << 14
 // A pass gives its search to an expiredPicker, or to a sampler if live keys may be evicted.
 type search struct {
 	matches          func(key []byte) bool // Whether the key belongs to the target
+	prefix           []byte                // Of all such keys
 	expiredOnly      bool                  // No live key may be removed
 	hasWaitingWrites bool                  // Rejected writes wait for this pass
 
@@ -28,6 +29,8 @@ type search struct {
 	now     int64 // A lower bound of the time, in Unix milliseconds
 	// fetchAccesses sets the access field of candidates.
 	fetchAccesses func([]candidate)
+	// mayHaveExpired is Config.MayHaveExpired.
+	mayHaveExpired func(b unkai.Bucket, now int64) bool
 	// maxKnownBytes limits the memory of a keySet.
 	maxKnownBytes int
 }
@@ -88,15 +91,17 @@ func (s *search) isStored(c candidate) bool {
 
 // isVisible reports whether rec may hold an item that clients can read, apart from its expiration.
 func (s *search) isVisible(key []byte, rec *store.Record) bool {
-	if rec.Ballot == 0 || rec.Tombstone {
+	return rec.Ballot != 0 && !rec.Tombstone && !s.isFlushed(key, rec.Epoch)
+}
+
+// isFlushed reports whether a flush has certainly hidden a record of the given epoch.
+func (s *search) isFlushed(key []byte, epoch unkai.Epoch) bool {
+	if !s.top.IsFlushed(key, epoch) {
 		return false
-	}
-	if !s.top.IsFlushed(key, rec.Epoch) {
-		return true
 	}
 	// A late write comes from a node that missed the flush, and survives it. The header does not show whether
 	// a write is late, and a late write must remain evictable.
-	return !s.top.FlushOf(key).Late.IsZero() && s.top.IsEventual(key)
+	return s.top.FlushOf(key).Late.IsZero() || !s.top.IsEventual(key)
 }
 
 // expiredPicker finds expired keys in the due index, one bucket after another.
@@ -113,6 +118,9 @@ func (p *expiredPicker) pickVictims(s *search, wanted int64) (victims []candidat
 		p.nextBucket = (p.nextBucket + 1) % len(s.buckets)
 		p.emptyBuckets++
 		b := s.buckets[p.nextBucket]
+		if s.mayHaveExpired != nil && !s.mayHaveExpired(b, s.now) {
+			continue
+		}
 		for e, err := range s.engine.ScanDue(b, store.MinExpiry, s.now) {
 			if err != nil {
 				return nil, false, err

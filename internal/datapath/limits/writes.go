@@ -280,6 +280,9 @@ func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
 	if !errors.Is(err, store.ErrFull) { // Evictions of other records free no space in a group
 		return false
 	}
+	if _, ok := errors.AsType[tombstonesError](err); ok { // An eviction would add a tombstone
+		return false
+	}
 	t, size := &l.store, maxGrowth(op)
 	if full, ok := errors.AsType[namespaceFullError](err); ok {
 		size = max(size, full.growth) // Only the round knows how much a program writes

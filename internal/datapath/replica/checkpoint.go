@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"unkai"
 	"unkai/internal/core/merkle"
@@ -28,8 +29,11 @@ import (
 //	varint  records
 //	varint  each leaf
 //	varint  0 if the usage is not counted; otherwise 1 + the number of counters
-//	varint  bytes, keys and siblings of each counter
-const checkpointVersion = 1
+//	varint  bytes, keys, siblings and bytes of tombstones of each counter
+const checkpointVersion = 2
+
+// COMPAT(0.8.0): Its checkpoints lack the tombstones, so their counters only stand in until a scan.
+const previousCheckpointVersion = 1
 
 // Checkpoint permanently stops all writes, and returns the state that RestoreCheckpoint needs to avoid
 // a scan. Call it at a graceful shutdown, after the background tasks have ended.
@@ -89,11 +93,16 @@ func (t *tree) appendCheckpoint(dst []byte, layout *usageLayout) []byte {
 	if !t.usage.counted || t.usage.layout != layout {
 		return append(dst, 0)
 	}
-	dst = binary.AppendUvarint(dst, uint64(1+len(t.usage.counters)))
-	for _, u := range t.usage.counters {
-		dst = binary.AppendVarint(dst, u.Bytes)
-		dst = binary.AppendVarint(dst, u.Keys)
-		dst = binary.AppendVarint(dst, u.Siblings)
+	counters := t.usage.readCounters()
+	if !slices.ContainsFunc(counters, func(c tally) bool { return c != tally{} }) {
+		counters = nil
+	}
+	dst = binary.AppendUvarint(dst, uint64(1+len(counters)))
+	for _, c := range counters {
+		dst = binary.AppendVarint(dst, c.Bytes)
+		dst = binary.AppendVarint(dst, c.Keys)
+		dst = binary.AppendVarint(dst, c.Siblings)
+		dst = binary.AppendVarint(dst, c.tombstoneBytes)
 	}
 	return dst
 }
@@ -103,7 +112,7 @@ type savedBucket struct {
 	bucket   unkai.Bucket
 	digests  *merkle.Tree
 	counted  bool
-	counters usageCounters
+	counters []tally // Nil stands for zeros
 }
 
 var errMalformedCheckpoint = errors.New("the checkpoint is malformed")
@@ -113,7 +122,8 @@ var errMalformedCheckpoint = errors.New("the checkpoint is malformed")
 // restored. The counters are not restored if the namespaces have changed.
 func (ts *Trees) RestoreCheckpoint(data []byte) error {
 	in := wire.NewReader(data)
-	if version := in.U8(); version != checkpointVersion {
+	version := in.U8()
+	if version != checkpointVersion && version != previousCheckpointVersion {
 		return fmt.Errorf("the checkpoint has unknown version %d", version)
 	}
 	if in.U64() != ts.replica.topology().ClusterID || in.Uvarint() != uint64(len(ts.buckets)) {
@@ -122,7 +132,7 @@ func (ts *Trees) RestoreCheckpoint(data []byte) error {
 	identity := in.Bytes()
 	var saved []savedBucket
 	for in.Len() > 0 {
-		saved = append(saved, ts.readSavedBucket(in))
+		saved = append(saved, ts.readSavedBucket(in, version))
 	}
 	if in.Failed() {
 		return errMalformedCheckpoint
@@ -134,8 +144,8 @@ func (ts *Trees) RestoreCheckpoint(data []byte) error {
 		t.mu.Lock()
 		t.digests = *s.digests
 		t.built = true
-		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == layout.slots) {
-			t.setCounters(s.counters, true /* counted */)
+		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == len(layout.ledgers)) {
+			t.setCounters(s.counters, version == checkpointVersion /* isExact */)
 		}
 		t.mu.Unlock()
 	}
@@ -154,7 +164,7 @@ func (ts *Trees) InitTreesIfEmpty() {
 	}
 }
 
-func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
+func (ts *Trees) readSavedBucket(in *wire.Reader, version byte) (s savedBucket) {
 	s.bucket = unkai.Bucket(in.U16())
 	depth := int(in.U8())
 	records := in.Varint()
@@ -172,10 +182,13 @@ func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	if n > 1+uint64(in.Len()) {
 		in.Fail()
 	} else if n > 1 {
-		s.counters = make(usageCounters, n-1)
+		s.counters = make([]tally, n-1)
 	}
 	for i := range s.counters {
-		s.counters[i] = Usage{Bytes: in.Varint(), Keys: in.Varint(), Siblings: in.Varint()}
+		s.counters[i].Usage = Usage{Bytes: in.Varint(), Keys: in.Varint(), Siblings: in.Varint()}
+		if version == checkpointVersion {
+			s.counters[i].tombstoneBytes = in.Varint()
+		}
 	}
 	return s
 }

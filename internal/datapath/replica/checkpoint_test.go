@@ -52,7 +52,7 @@ func TestCheckpointWithOtherNamespacesRestoresOnlyTrees(t *testing.T) {
 	h.setNamespaces(t, "ab")
 	h.restart(t, checkpoint)
 	h.checkTrees(t)
-	if got := h.Trees.NamespaceBytes([]byte("ab")); got.Complete {
+	if got := h.Trees.NamespaceBytes([]byte("ab")); got.Bytes != 0 {
 		t.Errorf("got %+v before a scan", got)
 	}
 	h.rebuildIfNeeded(t)

@@ -83,7 +83,7 @@ func TestTreeIsReplacedConcurrently(t *testing.T) {
 		func(uint64) { bucket.invalidate() },
 		func(uint64) { bucket.resetToEmpty(4, 3) },
 		func(uint64) { bucket.tryDeepen(4, 4) },
-		func(uint64) { bucket.applyChange(1, []byte("key"), 0, 0) },
+		func(uint64) { bucket.applyPurge(&sweep.Tombstone{Hash: 1, Key: []byte("key")}) },
 		func(uint64) { bucket.trackOmitted(hashSet{1: {}}) },
 		func(uint64) { bucket.applyWrite(1, []byte("key"), &noRecord, &noRecord.Record, 0) },
 		func(uint64) { bucket.countListed(1) },

@@ -21,8 +21,8 @@
 //   - A leftover is a record from before its key's consistency mode changed. It reads as absent.
 //   - To install a record is to store a copy from another replica, for repair or migration (install.go).
 //   - A store is device-bound while many of its lookups wait for the disk (store.Engine.IsDeviceBound).
-//   - Usage counters count a bucket's keys and bytes per namespace. Their layout assigns the counters to the
-//     namespaces (usage.go).
+//   - Usage counters count a bucket's keys and bytes per namespace. A ledger holds those of one namespace, and a
+//     layout assigns the ledgers (usage.go).
 //   - A bucket's tree and counters come from a rebuild (tree_rebuild.go) or a checkpoint (checkpoint.go). The scrub
 //     verifies them (scrub.go, tree_check.go).
 //   - See also [purge.Bounds], [CrowdedKey], marked keys (scan.go) and omitted values (omitted_value.go).

@@ -1,12 +1,10 @@
 package replica
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"iter"
 	"math"
-	"slices"
 
 	"unkai"
 	"unkai/internal/core/causal"
@@ -55,6 +53,7 @@ func (r *Local) AnnouncePurge(t *sweep.Tombstone) {
 // PurgeRecords removes the records that have not changed since they were read. started is false if
 // a snapshot or a bulk install prevents purges. The caller must not hold a key lock.
 func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purged int, started bool, err error) {
+	r.Trees.syncUsage() // The counters must know of the flush that has hidden a record
 	t := &r.Trees.buckets[b]
 	if !t.tryBeginPurge() {
 		return 0, false, nil
@@ -69,8 +68,7 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 		case purgeErr == nil:
 			l := &r.locks[g.Hash%NumKeyLocks]
 			l.Lock() // The write of the purged record may not have updated the tree yet
-			// The Merkle tree covers the digest of an always-writable record, and the ballot of a strong one.
-			t.applyChange(g.Hash, g.Key, cmp.Or(g.Digest, g.Ballot), 0)
+			t.applyPurge(g)
 			l.Unlock()
 			purged++
 		case !errors.Is(purgeErr, store.ErrConflict):
@@ -85,16 +83,20 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 // PurgeConfirmed purges tombstones for which another replica has collected the confirmations of all
 // replicas. It skips keys whose record is not that tombstone.
 func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) error {
-	tombstones = slices.DeleteFunc(tombstones, func(g sweep.Tombstone) bool {
+	var stored []sweep.Tombstone
+	for _, g := range tombstones {
 		f, err := r.engine.Head(b, g.Hash, g.Key)
 		rec := &f.Record
 		isThatTombstone := err == nil && rec.Tombstone && rec.Ballot == g.Ballot && f.CausalMetaLen == 0
 		// A purge raises the minimum ballot to the record's promise. A very high one would leave no ballots for
 		// new keys.
-		return !isThatTombstone || rec.Promise.Counter() > sweep.MaxPurgedCounter
-	})
+		if isThatTombstone && rec.Promise.Counter() <= sweep.MaxPurgedCounter {
+			g.Epoch = rec.Epoch
+			stored = append(stored, g)
+		}
+	}
 	r.Sweeps.DelayPurge(b) // This node's sweeper need not repeat the other replica's work
-	if _, _, err := r.PurgeRecords(b, tombstones); err != nil {
+	if _, _, err := r.PurgeRecords(b, stored); err != nil {
 		return fmt.Errorf("purge tombstones of bucket %d: %w", b, err)
 	}
 	return nil

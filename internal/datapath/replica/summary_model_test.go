@@ -235,6 +235,24 @@ func (m *summaryModel) rebuildAll() {
 	}
 }
 
+// countTombstones returns the size of a namespace's unflushed records without a value, in this node's buckets.
+func (m *summaryModel) countTombstones(prefix string) (bytes int64) {
+	top := m.top.Load()
+	for _, r := range m.store.records {
+		ns := top.Namespace(r.Key)
+		isInNamespace := ns == nil && prefix == "" || ns != nil && string(ns.Prefix) == prefix
+		decoded, _ := store.DecodeCausal(&r.Record)
+		isDeleted := r.Record.Kind() == store.KindTombstone && len(decoded.Versions) == 0
+		if top.IsEventual(r.Key) {
+			isDeleted = len(decoded.Versions) > 0 && len(decoded.Siblings(nil, top.FlushOf(r.Key))) == 0
+		}
+		if isInNamespace && isDeleted && !top.IsFlushed(r.Key, r.Record.Epoch) && m.isMember(top.Route(r.bucket)) {
+			bytes += int64(2*len(r.Key) + tombstoneOverhead)
+		}
+	}
+	return bytes
+}
+
 // checkAll returns whether all usage is complete.
 func (m *summaryModel) checkAll() bool {
 	m.log("check")
@@ -247,17 +265,14 @@ func (m *summaryModel) checkAll() bool {
 	isComplete := m.checkUsage(everyBucket)
 	own := m.countUsage(func(b unkai.Bucket) bool { return m.isMember(top.Route(b)) })
 	for _, key := range []string{"a", "ab", "c", "e", "z"} {
-		want := LocalBytes{own[""].Bytes, ownBuckets, true}
+		prefix := ""
 		if ns := top.Namespace([]byte(key)); ns != nil {
-			want.Bytes = own[string(ns.Prefix)].Bytes
+			prefix = string(ns.Prefix)
 		}
+		want := LocalBytes{Bytes: own[prefix].Bytes, TombstoneBytes: m.countTombstones(prefix), Buckets: ownBuckets}
 		got := m.Trees.NamespaceBytes([]byte(key))
-		if m.mayBeStale {
-			want.Bytes = got.Bytes
-		}
-		isWrong := (got.Complete || isComplete) && got != want
-		isWrongPart := got.Bytes < 0 && !m.mayBeStale || got.Bytes > want.Bytes || got.Buckets == 0 && got.Bytes != 0
-		if isWrong || isWrongPart {
+		isLowerBound := got.Bytes <= want.Bytes && got.TombstoneBytes <= want.TombstoneBytes
+		if isComplete && got != want || !m.mayBeStale && !isLowerBound {
 			m.t.Fatalf("key %s: got %+v, want %+v", key, got, want)
 		}
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"iter"
 	"math/bits"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/rediskey"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -71,7 +73,7 @@ type tree struct {
 	hasOmitted  atomic.Bool  // Lets a promise skip mu when omitted is empty
 	usage       bucketUsage
 	surveyed    rediskey.DatabaseSet // The databases that were written during that scan
-	_           [46]byte             // Pads the struct to whole cache lines
+	_           [54]byte             // Pads the struct to whole cache lines
 }
 
 type hashSet map[uint64]struct{}
@@ -81,7 +83,7 @@ type keyVersion struct {
 	hash   uint64
 	ballot unkai.Ballot // The RecordVersion, or 0 if the key has no record
 	slot   int          // The counter that usage belongs to
-	usage  Usage
+	usage  tally
 }
 
 // RecordVersion returns the version that represents a record in the Merkle tree. Records of a key
@@ -115,10 +117,15 @@ func (t *tree) applyWrite(hash uint64, key []byte, old *store.ReadResult, next *
 	t.mu.Unlock()
 }
 
-func (t *tree) applyChange(hash uint64, key []byte, old, next unkai.Ballot) {
+// applyPurge records that a record has been purged.
+func (t *tree) applyPurge(g *sweep.Tombstone) {
 	t.mu.Lock()
-	t.applyChangeLocked(hash, key, old, next)
-	t.mu.Unlock()
+	defer t.mu.Unlock()
+	// The Merkle tree covers the digest of an always-writable record, and the ballot of a strong one.
+	t.applyChangeLocked(g.Hash, g.Key, cmp.Or(g.Digest, g.Ballot), 0)
+	if t.countsUsage {
+		t.countPurge(g)
+	}
 }
 
 func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot) {
@@ -218,7 +225,7 @@ func (t *tree) invalidateLocked() {
 	t.built = false
 	t.digests = merkle.Tree{}
 	t.afterSnapshot = nil
-	t.setCounters(nil, false /* counted */)
+	t.setCounters(nil, false /* isExact */)
 	t.updateTracking()
 	t.generation++
 }
@@ -232,11 +239,11 @@ func (t *tree) resetToEmpty(bucketBits uint, depth int) {
 		t.digests = *merkle.New(bucketBits, depth)
 		t.built = true
 		t.skippedCorrupt = false
+		t.setCounters(nil, true /* isExact */)
 	}
 	t.absent = rediskey.AllDatabases
 	t.omitted = nil
 	t.updateTracking()
-	t.setCounters(nil, true /* counted */)
 }
 
 // tryDeepen gives a tree at least minDepth levels if that needs no scan, because it is presized or

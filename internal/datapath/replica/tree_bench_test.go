@@ -167,10 +167,11 @@ func BenchmarkTreeChange(b *testing.B) {
 	}
 	hash := uint64(1)
 	key := []byte("key")
+	old, next := store.ReadResult{Record: store.Record{Ballot: 1 << 20}}, store.Record{Ballot: 2 << 20}
 	b.ReportAllocs()
 	for b.Loop() {
 		hash = hash*6364136223846793005 + 1442695040888963407
-		r.Trees.buckets[hash>>54].applyChange(hash, key, 1<<20, 2<<20)
+		r.Trees.buckets[hash>>54].applyWrite(hash, key, &old, &next, 0)
 	}
 }
 

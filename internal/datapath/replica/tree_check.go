@@ -21,10 +21,10 @@ type treeCheck struct {
 	generation int          // tree.generation before the scan; each invalidation of the tree increments it
 	before     []uint64     // The leaves before the scan
 	layout     *usageLayout // Nil if the usage is not counted
-	churn      Usage        // bucketUsage.churn before the scan
+	churn      tally        // bucketUsage.churn before the scan
 
 	digests  *merkle.Tree // Nil if there is nothing to check
-	counters usageCounters
+	counters []tally
 }
 
 // beginTreeCheck must be called before the scan starts.
@@ -38,6 +38,7 @@ func (ts *Trees) beginTreeCheck(b unkai.Bucket) *treeCheck {
 	}
 	if t.usage.counted {
 		c.layout, c.churn = t.usage.layout, t.usage.churn
+		c.counters = make([]tally, len(c.layout.ledgers))
 	}
 	return c
 }
@@ -48,7 +49,7 @@ func (c *treeCheck) addRecord(e *store.Entry) {
 	}
 	if c.layout != nil {
 		slot, u := c.layout.measureEntry(e.Key, &e.Record)
-		c.counters.add(c.layout, slot, u, 1)
+		c.counters[slot].add(u, 1)
 	}
 }
 
@@ -69,7 +70,10 @@ func (ts *Trees) endTreeCheck(c *treeCheck) bool {
 			return false
 		}
 	}
+	if c.layout == nil || c.layout != t.usage.layout {
+		return true
+	}
 	tolerance := t.usage.churn
 	tolerance.add(c.churn, -1)
-	return c.layout == nil || c.layout != t.usage.layout || c.counters.matches(c.layout, t.usage.counters, tolerance)
+	return slices.EqualFunc(c.counters, t.usage.readCounters(), func(a, b tally) bool { return a.isNear(b, tolerance) })
 }

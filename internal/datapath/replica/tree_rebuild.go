@@ -135,11 +135,11 @@ type rebuild struct {
 	// override the versions in the snapshot.
 	changed map[string]keyVersion
 	// startCounters is a copy of the bucket's counters from when the snapshot had been taken.
-	startCounters usageCounters
+	startCounters []tally
 
 	// The results of the scan. Most of them replace the fields of tree with the same names.
 	digests        *merkle.Tree
-	counters       usageCounters
+	counters       []tally
 	skippedCorrupt bool
 	omitted        hashSet
 	suspects       []hashedKey // The corrupt records whose keys are readable
@@ -156,8 +156,9 @@ func (ts *Trees) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	job.changed = t.duringSnapshot
-	if t.usage.layout == job.layout {
-		job.startCounters = slices.Clone(t.usage.counters)
+	if job.layout != nil && t.usage.layout == job.layout {
+		job.startCounters = t.usage.readCounters()
+		job.counters = make([]tally, len(job.startCounters))
 	} else {
 		job.layout = nil
 	}
@@ -231,7 +232,7 @@ func (job *rebuild) scanRecords(ctx context.Context, snapshot iter.Seq2[store.En
 func (job *rebuild) addVersion(v keyVersion) {
 	job.digests.Update(v.hash, 0, v.ballot)
 	if job.layout != nil {
-		job.counters.add(job.layout, v.slot, v.usage, 1)
+		job.counters[v.slot].add(v.usage, 1)
 	}
 }
 
@@ -251,19 +252,32 @@ func (job *rebuild) install() error {
 	t.skippedCorrupt = job.skippedCorrupt
 	t.listed = 0
 	t.updateTracking()
-	if job.layout != nil && job.layout == t.usage.layout {
-		// Add the changes since the snapshot.
-		job.counters.addAll(job.layout, t.usage.counters, 1)
-		job.counters.addAll(job.layout, job.startCounters, -1)
-		if t.usage.counted && !job.counters.matches(job.layout, t.usage.counters, Usage{}) {
-			wasWrong = true
-		}
-		t.setCounters(job.counters, true)
-	}
-	if wasWrong {
+	wereCountersCorrect := job.installCounters()
+	if wasWrong || !wereCountersCorrect {
 		t.corrections.Add(1)
 	}
 	return nil
+}
+
+// installCounters adds the changes since the snapshot to the scanned usage, and replaces the bucket's counters. A
+// later layout may have kept only some of the ledgers. It returns false if an exact counter was wrong.
+func (job *rebuild) installCounters() (wereCorrect bool) {
+	t := job.tree
+	if job.layout == nil || !t.countsUsage || job.layout.stride != t.usage.layout.stride {
+		return true
+	}
+	wereCorrect = true
+	for slot, l := range job.layout.ledgers {
+		current, scanned := l.counters[t.usage.index], job.counters[slot]
+		scanned.add(current.tally, 1)
+		scanned.add(job.startCounters[slot], -1)
+		if current.isExact && scanned != current.tally {
+			wereCorrect = false
+		}
+		t.usage.setCounter(l, scanned, true /* isExact */)
+	}
+	t.usage.updateCounted()
+	return wereCorrect
 }
 
 // estimateDepth returns the tree depth for an average bucket of this node.

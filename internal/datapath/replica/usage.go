@@ -1,33 +1,22 @@
 package replica
 
 import (
-	"bytes"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"unkai"
-	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
-// This file counts the keys and bytes of each namespace, for the namespace limits and the status. Each bucket has one
-// counter per namespace. Writes keep the counters current. Their starting values normally come from a scan
-// (tree_rebuild.go) or a checkpoint (checkpoint.go).
+// This file counts the keys and bytes of each namespace, for the namespace limits and the status. Each namespace has a
+// ledger with one counter per bucket, and a layout assigns the ledgers (usage_layout.go). Writes and purges keep the
+// counters current. Their starting values come from a scan (tree_rebuild.go) or a checkpoint (checkpoint.go).
 //
-// A slot is the index of a namespace's counter, and a layout assigns the slots. A new layout, for example after a
-// namespace is created, normally needs a new scan of each bucket. Under a layout, a bucket is:
-//
-//   - sampled if it has counters. All buckets are, unless the counters would need too much memory.
-//   - counted once all of its counters are correct: it has been scanned, or is known to be empty.
-//   - inherited if it is not counted yet, but has the previous layout's counters for the unchanged namespaces.
-//   - covered if it is counted, and this node is one of its current replicas.
-//   - inheriting if it is inherited, and this node is one of its current replicas.
-//
-// The layout keeps running totals over the covered and inheriting buckets, so that a write can check its
-// namespace's size without a lock.
+// A counter that still waits for its starting value has only the changes, so it is a lower bound. After a flush of
+// some of a namespace's keys, the earlier value stands in. A namespace therefore has a size at all times.
 
 // Usage is the data that a namespace holds. An expired item counts until it is replaced by a
 // tombstone. Tombstones and flushed items do not count.
@@ -37,283 +26,107 @@ type Usage struct {
 	Siblings int64 // Keys with siblings
 }
 
-func (u *Usage) add(o Usage, factor int64) {
-	u.Bytes += o.Bytes * factor
-	u.Keys += o.Keys * factor
-	u.Siblings += o.Siblings * factor
+// tally is the sum of some records of one namespace.
+type tally struct {
+	Usage
+	tombstoneBytes int64
 }
 
-// absolute returns u with every field made non-negative.
-func (u *Usage) absolute() Usage {
-	return Usage{max(u.Bytes, -u.Bytes), max(u.Keys, -u.Keys), max(u.Siblings, -u.Siblings)}
+func (t *tally) add(o tally, factor int64) {
+	t.Bytes += o.Bytes * factor
+	t.Keys += o.Keys * factor
+	t.Siblings += o.Siblings * factor
+	t.tombstoneBytes += o.tombstoneBytes * factor
 }
 
-// maxUsageCounters limits the counters of a node, one per bucket and namespace, to 48 MiB. Beyond
-// this limit, only some of the buckets are sampled.
-const maxUsageCounters = 2 << 20
-
-// usageLayout defines what the usage counters count. Slot 0 counts the keys without a namespace,
-// and slot i+1 those of top.Namespaces[i]. It is replaced when the prefixes or their consistency
-// modes change, and after a flush.
-//
-// A purge never changes a counter, because it removes only records that do not count.
-type usageLayout struct {
-	top *topology.View // The first topology that had this layout
-	// slots is the number of counters per bucket. It is 0 without namespaces.
-	slots int
-	// stride selects the sample: a bucket is sampled if its number is a multiple of stride.
-	stride int
-
-	// Totals over the covered buckets, which are the counted buckets of which this node is a
-	// current replica.
-	bytes   []atomic.Int64 // Per slot
-	covered atomic.Int64   // The number of those buckets
-
-	// source holds, for each slot, the slot of the previous layout that counted the same keys, or 0.
-	// These slots are inherited: they are correct before the buckets are scanned again. Their bytes
-	// also include the inheriting buckets, which are not yet covered.
-	source     []int
-	inheriting atomic.Int64 // The number of those buckets
-
-	// flushed marks the slots whose keys were all flushed since the previous layout. onlyFlushed means
-	// that nothing else has changed, so no bucket needs another scan.
-	flushed     []bool
-	onlyFlushed bool
+// absolute returns t with every field made non-negative.
+func (t tally) absolute() tally {
+	abs := func(n int64) int64 { return max(n, -n) }
+	return tally{Usage{abs(t.Bytes), abs(t.Keys), abs(t.Siblings)}, abs(t.tombstoneBytes)}
 }
 
-// newUsageLayout returns the layout for top. Unless enabled is set, it counts nothing.
-func newUsageLayout(top *topology.View, enabled bool) *usageLayout {
-	l := &usageLayout{top: top, stride: 1}
-	if enabled && top.HasNamespaces() {
-		l.slots = len(top.Namespaces) + 1
-		l.bytes = make([]atomic.Int64, l.slots)
-		l.source = make([]int, l.slots)
-		l.flushed = make([]bool, l.slots)
-	}
-	for top.Buckets/l.stride*l.slots > maxUsageCounters {
-		l.stride *= 2
-	}
-	return l
+// isNear reports whether no field differs from the one in o by more than tolerance.
+func (t tally) isNear(o, tolerance tally) bool {
+	t.add(o, -1)
+	diff := t.absolute()
+	isUsageNear := diff.Bytes <= tolerance.Bytes && diff.Keys <= tolerance.Keys && diff.Siblings <= tolerance.Siblings
+	return isUsageNear && diff.tombstoneBytes <= tolerance.tombstoneBytes
 }
 
-// isValidFor reports whether top counts every record as the layout does.
-func (l *usageLayout) isValidFor(top *topology.View) bool {
-	return l.top.LastFlushEpoch() == top.LastFlushEpoch() && l.hasSameNamespaces(top)
+// ledger counts the records of one namespace.
+type ledger struct {
+	scope    ledgerScope
+	counters []usageCounter // One for each sampled bucket, whose tree.mu guards it
+
+	// Totals over the buckets of which this node is a current replica. A write checks its limit without a lock.
+	bytes, tombstoneBytes atomic.Int64
 }
 
-func (l *usageLayout) hasSameNamespaces(top *topology.View) bool {
-	return l.top.ModeEpoch == top.ModeEpoch &&
-		slices.EqualFunc(l.top.Namespaces, top.Namespaces, func(a, b topology.Namespace) bool {
-			return bytes.Equal(a.Prefix, b.Prefix) && l.top.Mode(&a) == top.Mode(&b)
-		})
+type usageCounter struct {
+	tally
+	isExact bool // The counter has its starting value
 }
 
-// findInheritedSlots sets l.source for the namespaces that have the same keys as under prev.
-// NamespaceNumber returns the slot of the longest matching prefix. FlushEpoch rises with a flush of the empty prefix.
-func (l *usageLayout) findInheritedSlots(prev *usageState) {
-	old := prev.layout
-	if l.slots == 0 || old.slots == 0 || l.stride != old.stride || l.top.FlushEpoch != old.top.FlushEpoch {
-		return
+func (l *ledger) addToTotals(t tally, factor int64) {
+	if t.Bytes != 0 {
+		l.bytes.Add(t.Bytes * factor)
 	}
-	// A namespace loses keys to an added child, and gains the keys of a removed child. A child is a namespace
-	// with a longer prefix.
-	lostKeys := make([]bool, old.slots) // By old slot
-	// An old slot is usable if it is correct in each sampled bucket of which this node is a current replica. That
-	// requires that all of them were counted, or that the slot was itself inherited.
-	allCounted := int(old.covered.Load()) >= prev.sampled
-	for i := range l.top.Namespaces {
-		ns := &l.top.Namespaces[i]
-		from := old.top.NamespaceNumber(ns.Prefix)
-		switch {
-		case from == 0:
-		case !bytes.Equal(old.top.Namespaces[from-1].Prefix, ns.Prefix): // ns is an added child
-			lostKeys[from] = true
-		case old.top.Mode(&old.top.Namespaces[from-1]) == l.top.Mode(ns) && (allCounted || old.source[from] != 0):
-			l.source[i+1] = from
-		}
-	}
-	for i := range old.top.Namespaces {
-		prefix := old.top.Namespaces[i].Prefix
-		to := l.top.NamespaceNumber(prefix)
-		if to == 0 {
-			continue
-		}
-		isRemovedChild := !bytes.Equal(l.top.Namespaces[to-1].Prefix, prefix)
-		if lostKeys[i+1] || isRemovedChild {
-			l.source[to] = 0
-		}
-	}
-	l.findFlushedSlots(old)
-}
-
-// findFlushedSlots accounts for the prefixes that were flushed since the previous layout. A slot that has lost only
-// some of its keys must be counted again. Until then, its old count is an upper bound.
-func (l *usageLayout) findFlushedSlots(old *usageLayout) {
-	since := old.top.LastFlushEpoch()
-	if l.top.LateWritesEpoch > since { // Only a scan finds the keys that remain
-		return
-	}
-	for i := range l.top.Namespaces {
-		l.flushed[i+1] = l.top.FlushEpochOf(l.top.Namespaces[i].Prefix) > since
-	}
-	l.onlyFlushed = old.hasSameNamespaces(l.top)
-	for _, f := range l.top.FlushedPrefixes {
-		// The flush of a namespace has spared some of its keys. Its old count says nothing about them.
-		if slot := l.top.NamespaceNumber(f.Prefix); f.Epoch <= since && l.flushed[slot] {
-			l.flushed[slot] = false
-			l.source[slot] = 0
-			l.onlyFlushed = false
-		}
-	}
-	for _, f := range l.top.FlushedPrefixes {
-		if slot := l.top.NamespaceNumber(f.Prefix); f.Epoch > since && !l.flushed[slot] {
-			l.onlyFlushed = false
-		}
+	if t.tombstoneBytes != 0 {
+		l.tombstoneBytes.Add(t.tombstoneBytes * factor)
 	}
 }
 
-// dropFlushed returns a copy of a bucket's counters in which the flushed slots are zero.
-func (l *usageLayout) dropFlushed(old usageCounters) (out usageCounters) {
-	for slot, u := range old {
-		if !l.flushed[slot] {
-			out.add(l, slot, u, 1)
-		}
-	}
-	return out
-}
-
-// inheritCounters converts a bucket's counters from the previous layout.
-func (l *usageLayout) inheritCounters(old usageCounters) (out usageCounters) {
-	for slot, from := range l.source {
-		if from != 0 && old != nil && !l.flushed[slot] {
-			out.add(l, slot, old[from], 1)
-		}
-	}
-	return out
-}
-
-func (l *usageLayout) isSampled(b unkai.Bucket) bool { return l.slots > 0 && int(b)%l.stride == 0 }
-
-// measureRecord returns what a record adds to the counter in slot. rec may lack its value and its
-// causal metadata if the key is strong.
-func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, valueLen int, isCausal bool) Usage {
-	isEventual := slot > 0 && l.top.Mode(&l.top.Namespaces[slot-1]) == topology.Eventual
-	if isEventual != isCausal {
-		return Usage{} // Left over from a mode change
-	}
-	if causal.HasMultipleVersions(rec.CausalMeta) {
-		if decoded, err := store.DecodeCausal(rec); err == nil {
-			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushOf(key)))
-		}
-	}
-	if rec.Ballot == 0 || rec.Tombstone || sweep.IsFlushed(l.top, key, rec) {
-		return Usage{}
-	}
-	return Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}
-}
-
-// measureEntry is measureRecord for a complete record.
-func (l *usageLayout) measureEntry(key []byte, rec *store.Record) (slot int, u Usage) {
-	slot = l.top.NamespaceNumber(key)
-	return slot, l.measureRecord(slot, key, rec, len(rec.Item.Value), len(rec.CausalMeta) > 0)
-}
-
-func measureSiblings(key []byte, siblings []unkai.Item) Usage {
-	if len(siblings) == 0 {
-		return Usage{}
-	}
-	u := Usage{Keys: 1, Bytes: int64(len(key))}
-	for i := range siblings {
-		u.Bytes += int64(len(siblings[i].Value))
-	}
-	if len(siblings) > 1 {
-		u.Siblings = 1
-	}
-	return u
-}
-
-// usageCounters holds a Usage per slot. Nil stands for all zeros, so an empty bucket uses no
-// memory.
-type usageCounters []Usage
-
-func (c *usageCounters) add(l *usageLayout, slot int, u Usage, factor int64) {
-	if u == (Usage{}) {
-		return
-	}
-	if *c == nil {
-		*c = make(usageCounters, l.slots)
-	}
-	(*c)[slot].add(u, factor)
-}
-
-func (c *usageCounters) addAll(l *usageLayout, other usageCounters, factor int64) {
-	for slot, u := range other {
-		c.add(l, slot, u, factor)
-	}
-}
-
-// matches reports whether no counter differs from the one in other by more than tolerance. treeCheck compares
-// a scan with the counters, and tolerates the bucket's churn during that scan.
-func (c *usageCounters) matches(l *usageLayout, other usageCounters, tolerance Usage) bool {
-	diff := slices.Clone(*c)
-	diff.addAll(l, other, -1)
-	return !slices.ContainsFunc(diff, func(u Usage) bool {
-		u = u.absolute()
-		return u.Bytes > tolerance.Bytes || u.Keys > tolerance.Keys || u.Siblings > tolerance.Siblings
-	})
-}
-
-// bucketUsage holds the usage counters of one bucket. It is guarded by tree.mu.
+// bucketUsage connects one bucket to its counters. It is guarded by tree.mu, and is valid if tree.countsUsage is set.
 type bucketUsage struct {
-	layout *usageLayout
-	// counters follows every write. Until counted is set, it holds only the sum of those changes,
-	// except in the layout's inherited slots if inherited is set.
-	counters  usageCounters
-	churn     Usage // Sum of the absolute changes in all slots; see treeCheck
-	counted   bool  // All counters are correct
-	inherited bool  // The inherited slots are correct; never set together with counted
+	layout    *usageLayout
+	index     int   // In ledger.counters
+	churn     tally // Sum of the absolute changes in all slots; see treeCheck
+	counted   bool  // All counters are exact
 	isReplica bool  // This node is a current replica of the bucket
 }
 
-// isInTotal reports whether the layout's total for slot includes this bucket.
-func (u *bucketUsage) isInTotal(slot int) bool {
-	if !u.isReplica {
-		return false
+// addChange adds delta to the bucket's counter in l.
+func (u *bucketUsage) addChange(l *ledger, delta tally) {
+	l.counters[u.index].add(delta, 1)
+	if u.isReplica {
+		l.addToTotals(delta, 1)
 	}
-	return u.counted || (u.inherited && u.layout.source[slot] != 0)
 }
 
-// update calls change, and adjusts the layout's totals to the result.
-func (u *bucketUsage) update(change func()) {
-	u.addToTotals(-1)
-	change()
-	u.addToTotals(1)
+// setCounter replaces the bucket's counter in l.
+func (u *bucketUsage) setCounter(l *ledger, value tally, isExact bool) {
+	c := &l.counters[u.index]
+	value.add(c.tally, -1)
+	u.addChange(l, value)
+	c.isExact = isExact
 }
 
-// addToTotals adds the bucket to the layout's totals, or with a factor of -1 removes it.
-func (u *bucketUsage) addToTotals(factor int64) {
-	switch {
-	case !u.isReplica:
+// readCounters returns a copy of the bucket's counters, by slot.
+func (u *bucketUsage) readCounters() []tally {
+	tallies := make([]tally, len(u.layout.ledgers))
+	for slot, l := range u.layout.ledgers {
+		tallies[slot] = l.counters[u.index].tally
+	}
+	return tallies
+}
+
+func (u *bucketUsage) updateCounted() {
+	u.counted = !slices.ContainsFunc(u.layout.ledgers, func(l *ledger) bool { return !l.counters[u.index].isExact })
+}
+
+// setCounters replaces all counters of the bucket. Nil stands for zeros. The caller must hold t.mu.
+func (t *tree) setCounters(tallies []tally, isExact bool) {
+	if !t.countsUsage {
 		return
-	case u.counted:
-		u.layout.covered.Add(factor)
-	case u.inherited:
-		u.layout.inheriting.Add(factor)
 	}
-	for slot := range u.counters {
-		if u.isInTotal(slot) {
-			u.layout.bytes[slot].Add(u.counters[slot].Bytes * factor)
+	for slot, l := range t.usage.layout.ledgers {
+		var value tally
+		if tallies != nil {
+			value = tallies[slot]
 		}
+		t.usage.setCounter(l, value, isExact)
 	}
-}
-
-// setCounters replaces the counters. The caller must hold t.mu.
-func (t *tree) setCounters(counters usageCounters, counted bool) {
-	t.usage.update(func() {
-		t.usage.counters = counters
-		t.usage.counted = counted && t.countsUsage
-		t.usage.inherited = false
-	})
+	t.usage.counted = isExact
 }
 
 // countChange adds the replacement of old by next to the usage counters. The caller must hold t.mu
@@ -329,11 +142,18 @@ func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record
 		t.duringSnapshot[string(key)] = v
 	}
 	delta.add(l.measureRecord(slot, key, &old.Record, old.ValueLen, old.CausalMetaLen > 0), -1)
-	t.usage.counters.add(l, slot, delta, 1)
+	t.usage.addChange(l.ledgers[slot], delta)
 	t.usage.churn.add(delta.absolute(), 1)
-	if delta.Bytes != 0 && t.usage.isInTotal(slot) {
-		l.bytes[slot].Add(delta.Bytes)
+}
+
+// countPurge removes a purged record from the usage counters. It had no visible value, so it counted like a
+// tombstone. The caller must hold t.mu.
+func (t *tree) countPurge(g *sweep.Tombstone) {
+	old := store.ReadResult{Record: store.Record{Ballot: g.Ballot, Epoch: g.Epoch, Tombstone: true}}
+	if g.Digest != 0 {
+		old.CausalMetaLen = 1
 	}
+	t.countChange(g.Key, &old, &noRecord.Record, 0)
 }
 
 // usageState is the layout and the topology that the counters of all buckets follow.
@@ -368,23 +188,20 @@ func (ts *Trees) updateUsageState() *usageState {
 		return prev
 	}
 	next := &usageState{top: top}
-	if prev != nil && prev.layout.isValidFor(top) {
+	if prev != nil {
 		next.layout = prev.layout
-	} else {
-		next.layout = newUsageLayout(top, ts.replica.hints == nil) // A store of hints counts nothing
-		if prev != nil {
-			next.layout.findInheritedSlots(prev)
-		}
 	}
-	hadCounters := prev != nil && prev.layout.slots > 0
-	if next.layout.slots > 0 || hadCounters {
-		// A flush of all keys leaves every bucket empty, unless late writes survive it.
-		flushed := prev != nil && top.IsAllFlushedSince(prev.top.LastFlushEpoch()) &&
-			top.LateWritesEpoch < top.FlushEpoch
+	hadCounters := prev != nil && len(prev.layout.ledgers) > 0
+	var added []newLedger
+	if prev == nil || !prev.layout.isValidFor(top) {
+		isEnabled := ts.replica.hints == nil // A store of hints counts nothing
+		next.layout, added = newUsageLayout(top, isEnabled, next.layout)
+	}
+	if len(next.layout.ledgers) > 0 || hadCounters {
 		for i := range ts.buckets {
 			b := unkai.Bucket(i)
 			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), ts.replica.self)
-			ts.buckets[b].setUsageLayout(next.layout, next.layout.isSampled(b), isReplica, flushed)
+			ts.buckets[b].setUsageLayout(b, next.layout, added, isReplica)
 			if isReplica && next.layout.isSampled(b) {
 				next.sampled++
 			}
@@ -394,50 +211,50 @@ func (ts *Trees) updateUsageState() *usageState {
 	return next
 }
 
-// setUsageLayout switches the bucket to layout l. A new layout needs a scan, unless the bucket is
-// empty or was just flushed.
-func (t *tree) setUsageLayout(l *usageLayout, isSampled, isReplica, flushed bool) {
+// setUsageLayout switches bucket b to layout l, and starts its counters in the ledgers that l has added.
+func (t *tree) setUsageLayout(b unkai.Bucket, l *usageLayout, added []newLedger, isReplica bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.usage.layout == l && t.usage.isReplica == isReplica {
+	u := &t.usage
+	t.countsUsage = l.isSampled(b)
+	if !t.countsUsage {
+		*u = bucketUsage{}
 		return
 	}
-	t.usage.update(func() {
-		if t.usage.layout != l {
-			isEmpty := flushed || (t.built && t.digests.Records() == 0)
-			t.countsUsage = isSampled
-			t.usage = l.convertUsage(&t.usage, isSampled, isEmpty)
+	u.layout = l
+	u.index = int(b) / l.stride
+	u.counted = u.counted || len(added) == len(l.ledgers)
+	hasNoRecord := t.built && t.digests.Records() == 0
+	for _, next := range added {
+		isEmpty := next.isEmpty || hasNoRecord
+		var start tally
+		if !isEmpty && next.source != nil {
+			start = next.source.counters[u.index].tally
 		}
-		t.usage.isReplica = isReplica
-	})
-}
-
-// convertUsage returns a bucket's usage under l, given its usage under the previous layout.
-func (l *usageLayout) convertUsage(old *bucketUsage, isSampled, isEmpty bool) bucketUsage {
-	next := bucketUsage{layout: l, counted: isSampled && isEmpty}
-	// findInheritedSlots has checked the buckets of which this node was a current replica. Another inherited bucket
-	// may lack correct counters for the slots that l inherits.
-	canInherit := old.counted || (old.inherited && old.isReplica)
-	switch {
-	case l.onlyFlushed && old.counted:
-		next.counters = l.dropFlushed(old.counters)
-		next.counted = true
-	case isSampled && !next.counted && canInherit:
-		next.counters = l.inheritCounters(old.counters)
-		next.inherited = true
+		u.setCounter(next.ledger, start, isEmpty)
+		u.counted = u.counted && isEmpty
 	}
-	return next
+	if u.isReplica == isReplica {
+		return
+	}
+	u.isReplica = isReplica
+	factor := int64(-1)
+	if isReplica {
+		factor = 1
+	}
+	for _, ledger := range l.ledgers {
+		ledger.addToTotals(ledger.counters[u.index].tally, factor)
+	}
 }
 
 // LocalBytes is the size of a namespace on this node.
 type LocalBytes struct {
 	// Bytes is Usage.Bytes, summed over Buckets buckets. Keys are spread evenly, so the namespace
 	// holds about Bytes * Topology.Buckets / Buckets in the cluster, not counting replication.
-	Bytes   int64
-	Buckets int
-	// Complete is false while some buckets still have to be scanned, for example after a crash or
-	// after the namespace was created or its set of keys changed. Buckets may then be 0.
-	Complete bool
+	Bytes int64
+	// TombstoneBytes is about the space that its tombstones take in those buckets.
+	TombstoneBytes int64
+	Buckets        int
 }
 
 // NamespaceBytes returns the size of the namespace of key, which may be the namespace's prefix. It
@@ -445,15 +262,11 @@ type LocalBytes struct {
 // allocate, except on the first call after a topology change.
 func (ts *Trees) NamespaceBytes(key []byte) LocalBytes {
 	s := ts.syncUsage()
-	l := s.layout
-	if l.slots == 0 {
+	if len(s.layout.ledgers) == 0 {
 		return LocalBytes{}
 	}
-	slot, covered := l.top.NamespaceNumber(key), int(l.covered.Load())
-	if l.source[slot] != 0 {
-		covered += int(l.inheriting.Load())
-	}
-	return LocalBytes{Bytes: l.bytes[slot].Load(), Buckets: covered, Complete: covered >= s.sampled}
+	l := s.layout.ledgers[s.layout.top.NamespaceNumber(key)]
+	return LocalBytes{Bytes: max(l.bytes.Load(), 0), TombstoneBytes: max(l.tombstoneBytes.Load(), 0), Buckets: s.sampled}
 }
 
 // NamespaceUsage returns the usage of each namespace by prefix, summed over the buckets for which
@@ -462,30 +275,30 @@ func (ts *Trees) NamespaceBytes(key []byte) LocalBytes {
 // Without namespaces, nothing is counted.
 func (ts *Trees) NamespaceUsage(include func(unkai.Bucket) bool) (byPrefix map[string]Usage, complete bool) {
 	l := ts.syncUsage().layout
-	sums, complete := make([]Usage, l.slots), l.slots > 0
+	sums, complete := make([]tally, len(l.ledgers)), len(l.ledgers) > 0
 	for i := range ts.buckets {
 		if b := unkai.Bucket(i); !l.isSampled(b) || !include(b) {
 			continue
 		}
 		t := &ts.buckets[i]
 		t.mu.Lock()
-		if t.usage.layout == l && t.usage.counted {
-			for slot, u := range t.usage.counters {
-				sums[slot].add(u, int64(l.stride))
+		for slot, ledger := range l.ledgers {
+			c := &ledger.counters[i/l.stride]
+			if c.isExact {
+				sums[slot].add(c.tally, int64(l.stride))
 			}
-		} else {
-			complete = false
+			complete = complete && c.isExact
 		}
 		t.mu.Unlock()
 	}
 	byPrefix = map[string]Usage{}
-	for slot, u := range sums {
+	for slot, sum := range sums {
 		switch {
-		case u == (Usage{}):
+		case sum.Usage == (Usage{}):
 		case slot == 0:
-			byPrefix[""] = u // There is no default namespace, or this slot would be empty
+			byPrefix[""] = sum.Usage // There is no default namespace, or this slot would be empty
 		default:
-			byPrefix[string(l.top.Namespaces[slot-1].Prefix)] = u
+			byPrefix[string(l.top.Namespaces[slot-1].Prefix)] = sum.Usage
 		}
 	}
 	return byPrefix, complete

@@ -12,14 +12,31 @@ import (
 
 // A migration changes whether a node is a replica of a bucket, but keeps the layout.
 func TestUsageCoversBucketOnlyWhileNodeIsReplica(t *testing.T) {
-	var layout usageLayout
-	var bucket tree
-	bucket.usage.layout, bucket.usage.counted = &layout, true
-	for _, isReplica := range []bool{true, true, false, false, true} {
-		bucket.setUsageLayout(&layout, true, isReplica, false)
-		if covered := layout.covered.Load(); covered != map[bool]int64{true: 1}[isReplica] {
-			t.Errorf("replica: %t: the layout covers %d buckets", isReplica, covered)
+	f := newFixture(t)
+	f.accept("s", 5, "old")
+	whole := f.Trees.NamespaceBytes([]byte("s"))
+	for _, seat := range []unkai.Seat{1, 2, 2, 1} {
+		f.setReplicas(seat)
+		want := map[unkai.Seat]LocalBytes{1: whole, 2: {Buckets: numBuckets - 1}}[seat]
+		if got := f.Trees.NamespaceBytes([]byte("s")); got != want || whole.Bytes == 0 {
+			t.Errorf("at seat %d: got %+v, want %+v", seat, got, want)
 		}
+	}
+}
+
+// The scan for a new namespace takes effect although other prefixes are flushed during it.
+func TestUsageIsCountedDuringOtherFlushes(t *testing.T) {
+	f := newFixture(t)
+	f.accept("s", 5, "old")
+	f.setNamespaces(strongNamespace("a"), strongNamespace("s"))
+	f.store.before("All", func() {
+		f.flushPrefix("a1")
+		f.Trees.syncUsage()
+	})
+	f.must(f.Trees.RebuildTree(t.Context(), testBucket))
+	f.flushPrefix("a2")
+	if got := f.Trees.NamespaceBytes([]byte("s")); got.Bytes != int64(len(f.record("s").Key)+len("old")) {
+		t.Errorf("got %+v", got)
 	}
 }
 
@@ -50,7 +67,7 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 	type steps = []func(*fixture)
 	for name, test := range map[string]struct {
 		steps     steps
-		want      string // For the keys "a", "ab" and "c": the size is = as before, 0, or ? unknown
+		want      string // For the keys "a", "ab" and "c": the size is = as before, 0, or ? not counted yet
 		needsScan bool
 	}{
 		"same namespaces":         {steps{set("a", "ab", "c")}, "===", false},
@@ -63,7 +80,7 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 		"removed and added":       {steps{set(), count, set("a", "ab", "c")}, "???", true},
 		"flush":                   {steps{(*fixture).flush}, "000", false},
 		"flush and namespace":     {steps{(*fixture).flush, other}, "000", false},
-		"flush with late writes":  {steps{(*fixture).flush, amend}, "???", true},
+		"flush with late writes":  {steps{(*fixture).flush, amend}, "000", false},
 		"flush of a parent":       {steps{flush("a")}, "00=", false},
 		"flush of a child":        {steps{flush("ab")}, "=0=", false},
 		"flush of a part":         {steps{flush("c1")}, "===", true},
@@ -71,10 +88,10 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 		"flush before a recount":  {steps{other, count, flush("ab")}, "=0=", true},
 		"flush of old namespace":  {steps{flush("ab"), other}, "=0=", true},
 		"flush after late writes": {steps{amend, (*fixture).rebuild, flush("ab")}, "=0=", false},
-		"late writes after flush": {steps{flush("ab"), amend}, "===", true},
+		"late writes after flush": {steps{flush("ab"), amend}, "=0=", false},
 		"invalidated bucket":      {steps{other, count, invalidate, set("a", "ab", "c")}, "???", true},
 		"no namespaces":           {steps{flush("a"), set()}, "???", false},
-		"returned bucket":         {steps{move(2), other, count, set("a", "ab", "c"), count, move(1)}, "???", true},
+		"returned bucket":         {steps{move(2), other, count, set("a", "ab", "c"), count, move(1)}, "===", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, keys := newFixture(t), []string{"a", "ab", "c"}
@@ -87,17 +104,14 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 			}
 			var got strings.Builder
 			for _, key := range keys {
-				switch size := f.Trees.NamespaceBytes([]byte(key)); {
-				case !size.Complete:
-					got.WriteString("?")
-					f.Accept(f.acceptCall(key+"-new", 5, "new"))
-					if after := f.Trees.NamespaceBytes([]byte(key)); after != size {
-						t.Errorf("a write to an uncounted bucket changed the size from %+v to %+v", size, after)
-					}
-				case size.Bytes == int64(len(f.record(key).Key)+len("old")):
+				size, stored := f.Trees.NamespaceBytes([]byte(key)).Bytes, f.record(key)
+				switch {
+				case size == int64(len(stored.Key)+len("old")):
 					got.WriteString("=")
+				case size == 0 && (!f.top.Load().IsFlushed(stored.Key, stored.Record.Epoch) || !f.top.Load().HasNamespaces()):
+					got.WriteString("?")
 				default:
-					fmt.Fprint(&got, size.Bytes)
+					fmt.Fprint(&got, size)
 				}
 			}
 			if needsScan := f.Trees.NeedsRebuild(testBucket); got.String() != test.want || needsScan != test.needsScan {
@@ -114,9 +128,7 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 // The sample is as large as the memory limit allows.
 func TestUsageSampleFitsMemoryLimit(t *testing.T) {
 	for slots, want := range map[int]int{maxUsageCounters / 4096: 1, maxUsageCounters/4096 + 1: 2} {
-		top := newFixture(t).top.Load().View
-		top.Buckets, top.Namespaces = 4096, make([]topology.Namespace, slots-1)
-		if got := newUsageLayout(&top, true).stride; got != want {
+		if got := chooseStride(4096, slots); got != want {
 			t.Errorf("%d slots: got stride %d, want %d", slots, got, want)
 		}
 	}

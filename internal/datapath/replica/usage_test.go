@@ -112,8 +112,9 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 		t.Fatalf("got %v (complete: %t), want %v", got, complete, want)
 	}
 	for _, ns := range top.Namespaces {
-		if got, want := h.Trees.NamespaceBytes(ns.Prefix), (replica.LocalBytes{Bytes: want[string(ns.Prefix)].Bytes, Buckets: buckets, Complete: true}); got != want {
-			t.Fatalf("namespace %s: got %+v, want %+v", ns.Prefix, got, want)
+		got, want := h.Trees.NamespaceBytes(ns.Prefix), want[string(ns.Prefix)].Bytes
+		if got.Bytes != want || got.Buckets != buckets {
+			t.Fatalf("namespace %s: got %+v, want %d bytes", ns.Prefix, got, want)
 		}
 	}
 	return got
@@ -178,10 +179,9 @@ func TestUsageNeedsNoScan(t *testing.T) {
 	h.checkUsage(t)
 
 	h.setNamespaces(t, "e", "key", "key1")
-	if got := h.Trees.NamespaceBytes([]byte("key")); got.Complete || got.Buckets == buckets {
-		t.Fatalf("after a new prefix: %+v", got)
+	if h.rebuildIfNeeded(t) == 0 {
+		t.Fatal("no bucket was scanned after a new prefix")
 	}
-	h.rebuildIfNeeded(t)
 	h.checkUsage(t)
 
 	h.applyTopology(t, h.top.Load().Flush(), nil)
@@ -218,7 +218,7 @@ func TestUsageAfterPrefixFlush(t *testing.T) {
 		if got := h.Trees.NamespaceBytes([]byte("c")); got != before {
 			t.Errorf("the flush of %s changed another namespace from %+v to %+v", prefix, before, got)
 		}
-		if !h.Trees.NamespaceBytes([]byte("a")).Complete {
+		if h.Trees.NamespaceBytes([]byte("a")).Bytes == 0 && prefix != "a" {
 			t.Errorf("the flush of %s suspended the limit of a namespace", prefix)
 		}
 		if n := h.rebuildIfNeeded(t); (n > 0) != (i > 2) {
@@ -240,10 +240,10 @@ func TestUsageSurvivesUnrelatedChanges(t *testing.T) {
 	for i, prefixes := range [][]string{{"a", "b", "c", "c1"}, {"b", "c", "c1"}, {"", "b", "c"}} {
 		before := h.Trees.NamespaceBytes([]byte("b"))
 		h.setNamespaces(t, prefixes...)
-		if got := h.Trees.NamespaceBytes([]byte("b")); got != before || !got.Complete {
+		if got := h.Trees.NamespaceBytes([]byte("b")); got != before {
 			t.Fatalf("with namespaces %q: got %+v, want %+v", prefixes, got, before)
 		}
-		if got := h.Trees.NamespaceBytes([]byte("c")); got.Complete {
+		if got := h.Trees.NamespaceBytes([]byte("c")); got.Bytes != 0 {
 			t.Fatalf("with namespaces %q, the size of c is unknown, but got %+v", prefixes, got)
 		}
 		h.acceptWait(t, fmt.Sprint("b-new", i), ballot(1))
@@ -277,7 +277,7 @@ func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	for i := range keys {
 		h.acceptWait(t, fmt.Sprint("007:", i), ballot(1))
 	}
-	if got := h.Trees.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 || !got.Complete {
+	if got := h.Trees.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 {
 		t.Errorf("got %+v, want half of the buckets", got)
 	}
 	got, complete := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })

@@ -26,11 +26,12 @@ func (f *fixture) verify() (counters *VerifyCounters, isRebuilt bool) {
 // The scrub finds an error in the tree or in any one counter, however many writes have preceded it.
 func TestScrubFindsEachKindOfMismatch(t *testing.T) {
 	for name, spoil := range map[string]func(*tree){
-		"nothing":  func(*tree) {},
-		"tree":     func(t *tree) { t.digests.Update(1, ballot(1), ballot(2)) },
-		"bytes":    func(t *tree) { t.usage.counters[0].Bytes++ },
-		"keys":     func(t *tree) { t.usage.counters[0].Keys-- },
-		"siblings": func(t *tree) { t.usage.counters[1].Siblings++ },
+		"nothing":    func(*tree) {},
+		"tree":       func(t *tree) { t.digests.Update(1, ballot(1), ballot(2)) },
+		"bytes":      func(t *tree) { t.usage.layout.ledgers[0].counters[testBucket].Bytes++ },
+		"keys":       func(t *tree) { t.usage.layout.ledgers[0].counters[testBucket].Keys-- },
+		"siblings":   func(t *tree) { t.usage.layout.ledgers[1].counters[testBucket].Siblings++ },
+		"tombstones": func(t *tree) { t.usage.layout.ledgers[1].counters[testBucket].tombstoneBytes++ },
 	} {
 		for _, failsRebuild := range []bool{false, true} {
 			f := newFixture(t)

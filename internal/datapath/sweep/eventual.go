@@ -59,7 +59,8 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 
 // eventualTombstone identifies a record to purge. An always-writable record stores its digest in Promise.
 func eventualTombstone(e *store.Entry) Tombstone {
-	return Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Digest: e.Record.Promise}
+	rec := &e.Record
+	return Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: rec.Ballot, Epoch: rec.Epoch, Digest: rec.Promise}
 }
 
 // countAwaitingWatermark counts the tombstones and retry entries (causal.Retry) of a record. Both stay until the

@@ -170,6 +170,8 @@ type expiryCycle struct {
 func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []unkai.Bucket) (more bool) {
 	x.running.Add(1)
 	defer x.running.Add(-1)
+	x.markExpiring(buckets, 1)
+	defer x.markExpiring(buckets, -1)
 	x.results = make(chan bool, maxSweepWorkers)
 	for _, b := range buckets {
 		if ctx.Err() != nil {
@@ -192,6 +194,12 @@ func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []unkai.Bucket)
 	x.startChunks(ctx, 1)
 	x.awaitChunks(0)
 	return more && x.progressed
+}
+
+func (x *expiryCycle) markExpiring(buckets []unkai.Bucket, delta int32) {
+	for _, b := range buckets {
+		x.Schedule.buckets[b].expiring.Add(delta)
+	}
 }
 
 // startChunks starts chunks while at least minLen entries are queued. The older the backlog is,

@@ -29,6 +29,8 @@ type bucketSchedule struct {
 	// Lower bounds on the due times of the bucket's expiring records and of its other due records,
 	// or store.NeverDue. A sweep resets the bound first, and then lowers it for what it leaves.
 	expireDue, purgeDue atomic.Int64
+	// expiring counts the cycles that have reset expireDue, and may not have finished the entries that it covered.
+	expiring atomic.Int32
 	// scannedEpoch is the hidingEpoch at the start of the last complete scan, or 0.
 	scannedEpoch atomic.Uint32
 	scanFailed   atomic.Bool // The last scan had an error or left a record
@@ -89,6 +91,14 @@ func (s *Schedule) AddRecord(b unkai.Bucket, key []byte, rec *store.Record) {
 	case due != store.NeverDue:
 		lowerDueTime(&sched.expireDue, due)
 	}
+}
+
+// MayHaveExpired returns false if a bucket has no item that has expired by now, apart from those that the sweeper has
+// failed to read.
+func (s *Schedule) MayHaveExpired(b unkai.Bucket, now int64) bool {
+	sched := &s.buckets[b]
+	// A cycle may start or end between the loads.
+	return isDue(sched.expireDue.Load(), now) || sched.expiring.Load() > 0 || isDue(sched.expireDue.Load(), now)
 }
 
 // RequestLookup makes the sweeper look up a bucket's first index entries.
