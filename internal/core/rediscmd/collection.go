@@ -161,10 +161,14 @@ func (s span) at(i int, dir direction) int {
 
 // listMembers returns an array of n members, whose positions at supplies.
 func (c *collection) listMembers(n int, withScores bool, at func(int) int) resp.Value {
-	reply := resp.Array(make([]resp.Value, 0, n)...)
+	reply, scores := resp.Array(), 0
 	if withScores {
-		reply = resp.Pairs(make([]resp.Value, 0, 2*n)...)
+		reply, scores = resp.Pairs(), n
 	}
+	if !c.key.reserveElems(n+scores, scores) {
+		return resp.Null
+	}
+	reply.Elems = make([]resp.Value, 0, n+scores)
 	for i := range n {
 		position := at(i)
 		reply.Elems = append(reply.Elems, resp.Bulk(c.Member(position)))

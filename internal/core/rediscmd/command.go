@@ -176,7 +176,7 @@ func NewMetadataRead(key []byte) unkai.Op {
 }
 
 // Reply returns the reply to a request whose operation from ToOp has completed without an error.
-func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env) resp.Value {
+func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env, memory Memory) resp.Value {
 	switch {
 	case res.Status == unkai.TooLarge:
 		return TooLarge
@@ -184,6 +184,7 @@ func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env) resp.V
 		return c.reply(res)
 	}
 	k := Key{Env: env()}
+	k.Memory = memory
 	if res.Status == unkai.OK {
 		k.Load(&res.Item)
 	}

@@ -141,6 +141,9 @@ func runHGet(k *Key, args [][]byte) resp.Value {
 
 func runHMGet(k *Key, args [][]byte) resp.Value {
 	names := args[2:]
+	if !k.reserveElems(len(names), 0) {
+		return resp.Null
+	}
 	positions := make(map[string]int, len(names))
 	for i, name := range names {
 		positions[string(name)] = i
@@ -157,29 +160,32 @@ func runHMGet(k *Key, args [][]byte) resp.Value {
 	return resp.Array(values...)
 }
 
-func runHGetAll(k *Key, _ [][]byte) resp.Value {
-	pairs := make([]resp.Value, 0, 2*k.countFields())
-	for field := range k.fields {
-		pairs = append(pairs, resp.Bulk(field.Name), resp.Bulk(field.Value))
+// listFields returns the names of all fields, their values, or both.
+func (k *Key) listFields(withNames, withValues bool) []resp.Value {
+	n := int(k.countFields())
+	if withNames && withValues {
+		n *= 2
 	}
-	return resp.Map(pairs...)
+	if !k.reserveElems(n, 0) {
+		return nil
+	}
+	elems := make([]resp.Value, 0, n)
+	for field := range k.fields {
+		if withNames {
+			elems = append(elems, resp.Bulk(field.Name))
+		}
+		if withValues {
+			elems = append(elems, resp.Bulk(field.Value))
+		}
+	}
+	return elems
 }
 
-func runHKeys(k *Key, _ [][]byte) resp.Value {
-	names := make([]resp.Value, 0, k.countFields())
-	for field := range k.fields {
-		names = append(names, resp.Bulk(field.Name))
-	}
-	return resp.Array(names...)
-}
+func runHGetAll(k *Key, _ [][]byte) resp.Value { return resp.Map(k.listFields(true, true)...) }
 
-func runHVals(k *Key, _ [][]byte) resp.Value {
-	values := make([]resp.Value, 0, k.countFields())
-	for field := range k.fields {
-		values = append(values, resp.Bulk(field.Value))
-	}
-	return resp.Array(values...)
-}
+func runHKeys(k *Key, _ [][]byte) resp.Value { return resp.Array(k.listFields(true, false)...) }
+
+func runHVals(k *Key, _ [][]byte) resp.Value { return resp.Array(k.listFields(false, true)...) }
 
 func (k *Key) countFields() (n int64) {
 	for range k.fields {
@@ -211,13 +217,18 @@ func runHRandField(k *Key, args [][]byte) resp.Value {
 	if failure.IsError() {
 		return failure
 	}
-	fields := slices.Collect(k.fields)
-	picked := resp.Array()
-	for _, i := range k.pickRandom(len(fields), count) {
-		picked.Elems = append(picked.Elems, resp.Bulk(fields[i].Name))
-		if withValues {
-			picked = resp.Pairs(append(picked.Elems, resp.Bulk(fields[i].Value))...)
-		}
+	pairs := k.listFields(true, true)
+	positions := k.pickRandom(len(pairs)/2, count)
+	picked, width := resp.Array(), 1
+	if withValues {
+		picked, width = resp.Pairs(), 2
+	}
+	if !k.reserveElems(width*len(positions), 0) {
+		return resp.Null
+	}
+	picked.Elems = make([]resp.Value, 0, width*len(positions))
+	for _, i := range positions {
+		picked.Elems = append(picked.Elems, pairs[2*i:][:width]...)
 	}
 	if len(args) == 2 {
 		return firstOrNull(picked)

@@ -20,6 +20,7 @@ type Env struct {
 	Seed        uint64 // For the commands that choose random members
 	// AwaitsBackup means that the cluster has lost data, which the merge of a backup may restore.
 	AwaitsBackup bool
+	Memory       Memory // Nil means unlimited
 }
 
 // Time is a reading of the cluster time, in milliseconds. Now decides whether a time has passed. A TTL counts from

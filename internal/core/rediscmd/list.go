@@ -184,9 +184,13 @@ func runLPos(k *Key, args [][]byte) resp.Value {
 		return failure
 	}
 	return k.withCollection(listType, func(c *collection) resp.Value {
-		reply := resp.Array()
-		for _, position := range search.find(c, args[2]) {
-			reply.Elems = append(reply.Elems, resp.Int(int64(position)))
+		positions := search.find(c, args[2])
+		if !k.reserveElems(len(positions), 0) {
+			return resp.Null
+		}
+		reply := resp.Array(make([]resp.Value, len(positions))...)
+		for i, position := range positions {
+			reply.Elems[i] = resp.Int(int64(position))
 		}
 		if !hasCount {
 			return firstOrNull(reply)

@@ -58,7 +58,7 @@ func scanElements(elems []resp.Value, width int, args [][]byte) resp.Value {
 	case scan.Type != "":
 		return SyntaxError
 	}
-	var matches []resp.Value
+	matches := elems[:0] // They have their memory already
 	var matcher Matcher
 	for entry := range slices.Chunk(elems, width) {
 		if matcher.Matches(scan.Pattern, entry[0].Bytes) {

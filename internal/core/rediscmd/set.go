@@ -27,7 +27,10 @@ func runSAdd(c *collection, args [][]byte) resp.Value {
 func runSIsMember(c *collection, args [][]byte) resp.Value { return resp.Bool(c.Find(args[2]) >= 0) }
 
 func runSMIsMember(c *collection, args [][]byte) resp.Value {
-	var found []resp.Value
+	if !c.key.reserveElems(len(args)-2, 0) {
+		return resp.Null
+	}
+	found := make([]resp.Value, 0, len(args)-2)
 	for _, position := range c.findEach(args[2:]) {
 		found = append(found, resp.Bool(position >= 0))
 	}

@@ -163,6 +163,9 @@ func (c *collection) mergeScored(inserted []rediskey.Scored, removed []int) []by
 }
 
 func runZMScore(c *collection, args [][]byte) resp.Value {
+	if !c.key.reserveElems(len(args)-2, len(args)-2) {
+		return resp.Null
+	}
 	scores := make([]resp.Value, len(args)-2)
 	for i, position := range c.findEach(args[2:]) {
 		if position >= 0 {

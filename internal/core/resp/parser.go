@@ -2,6 +2,7 @@ package resp
 
 import (
 	"errors"
+	"slices"
 )
 
 const (
@@ -18,6 +19,9 @@ var (
 	ErrRequestTooLarge = errors.New("the request is too large; split it")
 )
 
+// errReported marks the rest of a request that has had its error.
+var errReported = errors.New("already reported")
+
 // ProtocolError means that the start of the next request is unknown, so the connection must close.
 type ProtocolError string
 
@@ -30,10 +34,20 @@ type Limits struct {
 	RequestLen int
 }
 
+// ManyArgs is the number of arguments from which a request reserves their memory.
+const ManyArgs = 1024
+
+// Memory is the budget for the arguments of requests.
+type Memory interface {
+	// ReserveArgs is called when a request has arrived, before its arguments are listed. An error rejects it.
+	ReserveArgs(n int) error
+}
+
 // Parser splits a client's input into requests. Its work is linear in the length of the input, however the input
 // is split across calls.
 type Parser struct {
 	Limits Limits
+	Memory Memory // May be nil
 
 	// The position in an incomplete request.
 	offset   int   // Bytes of the input that were examined
@@ -47,9 +61,11 @@ type Parser struct {
 
 // Parse appends the arguments of the first request in input to args. They may alias input, and an
 // empty request has none. The caller must remove n bytes from the input, also after an error.
+//
+// A request with too many arguments gets its error at its header. The rest of it counts as an empty request.
 func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err error) {
-	resumed := p.argsLeft > 0
-	if !resumed {
+	collect := false
+	if p.argsLeft == 0 {
 		if len(input) == 0 {
 			return args, 0, ErrIncomplete
 		}
@@ -60,29 +76,56 @@ func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err erro
 		if err != nil || count <= 0 {
 			return args, n, err
 		}
-		p.argsLeft, p.offset = count, n
+		p.argsLeft = count
 		if count > p.Limits.Args {
-			p.rejected = ErrRequestTooLarge
+			p.rejected = errReported
+			return args, n, ErrRequestTooLarge
 		}
+		p.offset = n
+		collect = count < ManyArgs
 	}
-	all, err := p.parseArgs(input, args, !resumed)
+	all, err := p.parseArgs(input, args, collect)
 	if err != nil && p.rejected == nil {
 		return args, 0, err
 	}
 	n, p.offset = p.offset, 0
-	if p.rejected != nil {
+	if err == nil && p.rejected == nil && !collect {
+		all, p.rejected = p.listArgs(input[:n], args)
+	}
+	if p.rejected == nil {
+		return all, n, nil
+	}
+	isReported := errors.Is(p.rejected, errReported)
+	if !isReported {
 		p.discarded.consume(input[:n])
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return args, n, err
-	case p.rejected != nil:
-		err, p.rejected = p.rejected, nil
-		return args, n, err
-	case resumed: // The input may have moved since the first arguments were examined
-		return p.Parse(input, args)
 	}
-	return all, n, nil
+	err, p.rejected = p.rejected, nil
+	if isReported {
+		return args, n, nil
+	}
+	return args, n, err
+}
+
+// listArgs appends the arguments of a request that parseArgs has checked. The input may have moved since it examined
+// the first ones.
+func (p *Parser) listArgs(request []byte, args [][]byte) ([][]byte, error) {
+	count, n, _ := parseHeader(request, "")
+	if count >= ManyArgs && p.Memory != nil {
+		if err := p.Memory.ReserveArgs(count); err != nil {
+			return args, err
+		}
+	}
+	args = slices.Grow(args, count)
+	for range count {
+		length, headerLen, _ := parseHeader(request[n:], "")
+		start := n + headerLen
+		args = append(args, request[start:start+length:start+length])
+		n = start + length + len("\r\n")
+	}
+	return args, nil
 }
 
 // parseArgs advances to the end of the request, or as far as the input allows.
@@ -165,7 +208,7 @@ func (p *Parser) RequestLen() int {
 // Reject makes Parse discard the incomplete request and then return reason. It returns false for an
 // inline request.
 func (p *Parser) Reject(reason error) bool {
-	if p.argsLeft > 0 {
+	if p.argsLeft > 0 && p.rejected == nil {
 		p.rejected = reason
 	}
 	return p.argsLeft > 0

@@ -38,7 +38,8 @@ var parserCases = map[string]string{
 	"*0\r\n*-1\r\n\r\n*1\r\n$0\r\n\r\n":                 "[]\n[]\n[]\n" + `[""]`,
 	` set a"b c" '\'\n' "\x41\n\q"` + "\n":              `["set" "ab c" "'\\n" "A\nq"]`,
 	"*2\r\n$11\r\nFLUSHALL\r\n \r\n$1\r\nx\r\nPING\r\n": ErrArgTooLarge.Error() + "\n" + `["PING"]`,
-	"*6\r\n" + strings.Repeat("$0\r\n\r\n", 6):          ErrRequestTooLarge.Error(),
+	"*6\r\n" + strings.Repeat("$0\r\n\r\n", 6):          ErrRequestTooLarge.Error() + "\n[]",
+	"*6\r\n": ErrRequestTooLarge.Error(),
 	"*3\r\n" + strings.Repeat("$9\r\n123456789\r\n", 3): ErrRequestTooLarge.Error(),
 	"*1\r\n$1\r\nab\r\nFLUSHALL\r\n":                    "Protocol error: the bulk length does not match the data",
 	"*1\r\n$-1\r\n":                                     "Protocol error: invalid bulk length",
@@ -77,4 +78,26 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("whole:\n%s\nsplit:\n%s", whole, split)
 		}
 	})
+}
+
+type argBudget int
+
+var errNoMemory = errors.New("no memory")
+
+func (b argBudget) ReserveArgs(n int) error {
+	if n > int(b) {
+		return errNoMemory
+	}
+	return nil
+}
+
+func TestManyArgumentsAreReservedFirst(t *testing.T) {
+	input := fmt.Appendf(nil, "*%d\r\n%s", ManyArgs, strings.Repeat("$1\r\nx\r\n", ManyArgs))
+	for budget, want := range map[argBudget]error{ManyArgs: nil, ManyArgs - 1: errNoMemory} {
+		p := Parser{Limits: Limits{Args: ManyArgs, ArgLen: 1, RequestLen: len(input)}, Memory: budget}
+		args, n, err := p.Parse(input, nil)
+		if !errors.Is(err, want) || n != len(input) || (cap(args) > 0) != (want == nil) {
+			t.Errorf("with %d: got %d arguments in %d bytes: %v", budget, len(args), n, err)
+		}
+	}
 }

@@ -42,6 +42,9 @@ type Value struct {
 	Elems []Value // The elements of an array, or the alternating keys and values of a map
 }
 
+// ValueSize is the memory of a Value, apart from its text and its elements.
+const ValueSize = 64
+
 // Frequent replies.
 var (
 	Null      = Value{}

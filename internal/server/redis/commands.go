@@ -111,7 +111,7 @@ func listCommands(args [][]byte) resp.Value {
 			return resp.Int(int64(len(names)))
 		case subcommand == "list" && len(args) == 2:
 			describe = resp.Bulk
-		case subcommand == "list", len(args) > manyArgs:
+		case subcommand == "list", len(args) > resp.ManyArgs:
 			return rediscmd.WrongArity("command|" + subcommand)
 		case len(args) > 2:
 			names = args[2:]

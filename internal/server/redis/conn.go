@@ -16,9 +16,7 @@ const (
 	maxRequestLen = 64 << 20
 	// minArgLimit leaves space for keys and scripts if the maximum value size is small.
 	minArgLimit = 1 << 20
-	// manyArgs is the number of arguments from which a request's bookkeeping counts against the
-	// account, at argOverhead bytes each.
-	manyArgs    = 1024
+	// argOverhead is the bookkeeping for each argument of a request with resp.ManyArgs.
 	argOverhead = 128
 )
 
@@ -42,16 +40,17 @@ type conn struct {
 
 // workspace holds the state of a batch. Workspaces are pooled, so an idle connection holds none.
 type workspace struct {
-	shared     frontend.Workspace
-	exchange   exchange     // Determines when and in which form replies are sent
-	args       [][]byte     // Of all requests
-	request    [][]byte     // The one that is being handled; only its name if the parser has discarded it
-	stage      stage        // Of steps
-	steps      []step       // Not run yet
-	procedures []*procedure // Of those steps
-	merger     *merger      // If set, it receives the replies in place of the client
-	memory     reservation
-	sources    map[string][]byte // The scripts that memory covers, by SHA-1
+	shared      frontend.Workspace
+	exchange    exchange     // Determines when and in which form replies are sent
+	args        [][]byte     // Of all requests
+	request     [][]byte     // The one that is being handled; only its name if the parser has discarded it
+	stage       stage        // Of steps
+	steps       []step       // Not run yet
+	procedures  []*procedure // Of those steps
+	merger      *merger      // If set, it receives the replies in place of the client
+	memory      reservation
+	replyMemory replyMemory
+	sources     map[string][]byte // The scripts that memory covers, by SHA-1
 
 	// countProcedures reuses these, because local variables would escape to the heap.
 	countedOp     unkai.Op
@@ -80,12 +79,13 @@ func (c *conn) Close() {
 
 func (c *conn) ProcessBatch() frontend.Progress {
 	defer c.memory.release(c.Conn)
+	defer c.replyMemory.release() // After a panic
 	c.UpdateGrant()
 	c.updateLimits()
 	c.args = c.args[:0]
 	c.exchange = exchange{}
 	p := frontend.Progress{Limit: frontend.MaxOps}
-	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < manyArgs && !c.IsOverdue() {
+	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < resp.ManyArgs && !c.IsOverdue() {
 		if len(c.Input()) == 0 || !c.parseRequest() {
 			p.NeedsInput = true
 			break
@@ -105,6 +105,7 @@ func (c *conn) ProcessBatch() frontend.Progress {
 
 func (c *conn) updateLimits() {
 	maxValue := c.s.shared.MaxValueLen
+	c.parser.Memory = c
 	c.parser.Limits = resp.Limits{
 		Args:       maxArgs,
 		ArgLen:     max(maxValue, minArgLimit),
@@ -127,8 +128,6 @@ func (c *conn) parseRequest() bool {
 	switch args := c.request; {
 	case err != nil:
 		return c.handleParseError(err)
-	case len(args) >= manyArgs && !c.memory.grow(c.Conn, len(args)*argOverhead):
-		c.rejectValid(noMemory)
 	case len(args) > 0:
 		c.Counts[frontend.RedisCommands]++
 		if c.s.shared.MaxValueLen < minArgLimit { // Otherwise the parser has enforced it
@@ -137,6 +136,14 @@ func (c *conn) parseRequest() bool {
 		c.dispatch(args)
 	}
 	return true
+}
+
+// ReserveArgs implements resp.Memory.
+func (c *conn) ReserveArgs(n int) error {
+	if !c.memory.grow(c.Conn, n*argOverhead) {
+		return frontend.ErrNoBufferMemory
+	}
+	return nil
 }
 
 func (c *conn) handleParseError(err error) (complete bool) {

@@ -230,7 +230,7 @@ func describeViolation(err error) resp.Value {
 		return tooMuchScriptWork
 	case errors.Is(err, errKeyDenied):
 		return resp.Error("NOPERM " + err.Error())
-	case errors.Is(err, errRunTimeout), errors.Is(err, hashtag.ErrTooLarge):
+	case errors.Is(err, errRunTimeout), errors.Is(err, hashtag.ErrTooLarge), errors.Is(err, frontend.ErrNoBufferMemory):
 		return notApplied(err)
 	}
 	return rediscmd.Unsupported(err.Error()) // The key's name is invalid

@@ -9,13 +9,9 @@ import (
 
 // This file counts the requests and replies of Redis clients against the frontend's account.
 
-const (
-	// freeBytes is the part of a reservation that does not count against the account, so that
-	// small requests work while it is exhausted.
-	freeBytes = 1 << 10
-	// valueOverhead is the size of a resp.Value.
-	valueOverhead = 64
-)
+// freeBytes is the part of a reservation that does not count against the account, so that
+// small requests work while it is exhausted.
+const freeBytes = 1 << 10
 
 // budget is a connection, an overdraft, or a program's allowance.
 type budget interface {
@@ -30,6 +26,38 @@ type overdraft struct{ *account.Holder }
 
 func (o overdraft) Reserve(bytes int) bool { return o.TryOverdraw(bytes) }
 func (o overdraft) Release(bytes int)      { o.Add(-bytes) }
+
+// replyMemory is the rediscmd.Memory of the running command. It never waits, because the command has other memory in
+// use. The zero value has no reservation.
+type replyMemory struct {
+	holder   *account.Holder
+	mayWait  bool // The caller can wait for the memory and repeat the command, so it takes only what is spare
+	reserved int
+	used     int // By the current run of the command. It exceeds reserved after a failure.
+}
+
+// Reserve implements rediscmd.Memory.
+func (m *replyMemory) Reserve(bytes int) bool {
+	m.used += bytes
+	missing := m.used - m.reserved
+	switch {
+	case missing <= 0:
+		return true
+	case m.mayWait && m.holder.TakeSpare(missing), !m.mayWait && m.holder.TryOverdraw(missing):
+		m.reserved = m.used
+		return true
+	}
+	return false
+}
+
+func (m *replyMemory) hasFailed() bool { return m.used > m.reserved }
+
+func (m *replyMemory) release() {
+	if m.used > 0 || m.reserved > 0 {
+		m.holder.Add(-m.reserved)
+		m.reserved, m.used = 0, 0
+	}
+}
 
 // reservation is memory that counts against the account. The zero value is empty.
 type reservation struct{ bytes int }
@@ -62,17 +90,9 @@ func (r *reservation) keep(b budget, v resp.Value) (resp.Value, bool) {
 }
 
 func sizeOf(v resp.Value) int {
-	n := valueOverhead + len(v.Bytes)
+	n := resp.ValueSize + len(v.Bytes)
 	for _, elem := range v.Elems {
 		n += sizeOf(elem)
-	}
-	return n
-}
-
-func countValues(v resp.Value) int {
-	n := 1
-	for _, elem := range v.Elems {
-		n += countValues(elem)
 	}
 	return n
 }

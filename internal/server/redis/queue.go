@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/base/account"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
@@ -26,7 +25,6 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // an always-writable key; see canRunInRound.
 type queues struct {
 	*procedureRunner
-	memory  overdraft // For the values of the running cycles
 	timeout time.Duration
 	slowLog *activity.SlowLog
 	batches sync.Pool // Of *cycleBatches
@@ -50,7 +48,6 @@ type queue struct {
 func newQueues(front *frontend.Server, cfg Config) *queues {
 	qs := &queues{
 		procedureRunner: newProcedureRunner(front, cfg.Scripts, cfg.Topology),
-		memory:          overdraft{front.Config().Memory.NewHolder(account.Shared, nil)},
 		timeout:         cfg.Timeout,
 		slowLog:         cfg.SlowLog,
 		byKey:           map[string]*queue{},

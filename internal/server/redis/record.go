@@ -80,16 +80,19 @@ func (k *loadedKey) newWrite() (op unkai.Op) {
 type loadedRecord struct {
 	key []byte // As in an operation
 	// item is the record as one key. If the record holds a group, procedures change group instead.
-	item  loadedKey
-	group *loadedGroup
-	front *frontend.Server // Of the process that runs the procedures
+	item   loadedKey
+	group  *loadedGroup
+	front  *frontend.Server // Of the process that runs the procedures
+	memory replyMemory      // For the running command. The procedure then reserves a copy of its reply.
 }
 
 // loadRecord returns the state for the record that op has read or runs on. item is the zero Item if the record
 // is absent. Procedures may store values of up to maxValueLen bytes.
 func (r *procedureRunner) loadRecord(op *unkai.Op, item *unkai.Item, maxValueLen int) (*loadedRecord, error) {
 	rec := &loadedRecord{key: op.Key, front: r.front}
+	rec.memory.holder = r.memory.Holder
 	rec.item.Env = r.newEnv()
+	rec.item.Memory = &rec.memory
 	rec.item.MaxValueLen = min(rec.item.MaxValueLen, maxValueLen)
 	rec.item.load(item)
 	if !op.WholeGroup {
@@ -148,10 +151,20 @@ func (rec *loadedRecord) matchesWatch(proc *procedure) (bool, error) {
 
 // runCommand applies a command, and adds to proc.work. If the record holds a single key, all keys of the
 // command must be that key. After an error, the caller must restore a snapshot.
-func (rec *loadedRecord) runCommand(proc *procedure, c call) (resp.Value, error) {
+func (rec *loadedRecord) runCommand(proc *procedure, c call) (reply resp.Value, err error) {
+	defer rec.memory.release()
 	if rec.group != nil {
-		return rec.group.run(proc, c)
+		reply, err = rec.group.run(proc, c)
+	} else {
+		reply, err = rec.runOnItem(proc, c)
 	}
+	if rec.memory.hasFailed() {
+		return resp.Null, frontend.ErrNoBufferMemory
+	}
+	return reply, err
+}
+
+func (rec *loadedRecord) runOnItem(proc *procedure, c call) (resp.Value, error) {
 	proc.work += len(rec.item.Value)
 	if proc.work > maxProcedureWork {
 		return resp.Null, errTooMuchWork

@@ -3,6 +3,7 @@ package redis
 import (
 	"math/rand/v2"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
@@ -15,6 +16,7 @@ type procedureRunner struct {
 	shared   frontend.Config
 	topology func() *topology.View
 	scripts  scriptRunner
+	memory   overdraft // For the running commands, and the values of the running cycles
 }
 
 func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *topology.View) *procedureRunner {
@@ -22,6 +24,7 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 		front:    front,
 		shared:   front.Config(),
 		topology: top,
+		memory:   overdraft{front.Config().Memory.NewHolder(account.Shared, nil)},
 		scripts: scriptRunner{
 			scripts: scripts,
 			running: make(chan struct{}, maxRunningScripts),

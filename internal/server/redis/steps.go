@@ -263,7 +263,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	c.Counts.RecordResult(op, res)
 	var reply resp.Value
 	if res.Err == nil {
-		reply = s.cmd.Reply(res, s.args, c.s.queues.newEnv)
+		reply = c.buildReply(s, res)
 	} else {
 		if !s.cmd.Writes() {
 			res.Status = unkai.Failed
@@ -271,14 +271,25 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 		c.s.front.RecordFailure(&c.Counts, op, res)
 		reply = describeFailure(res)
 	}
-	if len(reply.Elems) > 0 { // Only reads return elements. Their bytes belong to the batch.
-		var memory reservation
-		defer memory.release(c.Conn)
-		if !memory.grow(c.Conn, countValues(reply)*valueOverhead) {
-			reply = noMemory
-		}
-	}
 	c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
+	c.replyMemory.release()
+}
+
+// buildReply returns the reply for a result, and leaves its elements reserved in c.replyMemory. Their bytes belong to
+// the batch. Only reads return elements, so a failure is "not applied".
+func (c *conn) buildReply(s *step, res *unkai.Result) resp.Value {
+	m := &c.replyMemory
+	m.holder, m.mayWait = c.Admission().Memory, true
+	for {
+		reply := s.cmd.Reply(res, s.args, c.s.queues.newEnv, m)
+		if !m.hasFailed() {
+			return reply
+		}
+		if !c.Reserve(m.used - m.reserved) {
+			return noMemory
+		}
+		m.reserved, m.used = m.used, 0
+	}
 }
 
 // deliver passes a step's reply to the client, or to the merger that joins the replies of a request such as MGET.
