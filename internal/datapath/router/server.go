@@ -3,7 +3,6 @@ package router
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -25,18 +24,19 @@ type Server struct {
 	storedSize func(key []byte) int
 	clock      localClock
 	queue      chan *peer.Request // Unbuffered, so only an idle worker takes a request
-	workers    atomic.Int64
-	stop       chan struct{} // Closed by Close
+	stop       chan struct{}      // Closed by Close
 	running    sync.WaitGroup
 
-	mu     sync.Mutex // Guards closed and running.Go
-	closed bool       // New requests are rejected
+	mu           sync.Mutex // Guards the fields below and running.Go
+	closed       bool       // New requests are rejected
+	busy         int        // Requests that have a worker
+	busyBySender map[unkai.NodeID]int
 }
 
 const (
 	// maxWorkers limits the forwarded batches that run concurrently. Each has a goroutine, so further batches
-	// are rejected as overload.
-	maxWorkers = 4096
+	// are rejected as overload. A sender must leave as many workers free as it has, so one sender gets at most half.
+	maxWorkers = 8192
 	// workerIdleTimeout is how long a worker waits for another request before it exits.
 	// Steady traffic then reuses the workers, and a burst does not leave them running.
 	workerIdleTimeout = 10 * time.Second
@@ -51,35 +51,51 @@ const (
 // NewServer returns a Server that runs operations on local. See Dispatcher.StoredSize.
 func NewServer(gate *admission.Gate, local Coordinator, storedSize func(key []byte) int) *Server {
 	return &Server{
-		gate:       gate,
-		local:      local,
-		storedSize: storedSize,
-		clock:      newLocalClock(),
-		queue:      make(chan *peer.Request),
-		stop:       make(chan struct{}),
+		gate:         gate,
+		local:        local,
+		storedSize:   storedSize,
+		clock:        newLocalClock(),
+		queue:        make(chan *peer.Request),
+		stop:         make(chan struct{}),
+		busyBySender: map[unkai.NodeID]int{},
 	}
 }
 
 // Serve implements peer.Handler.
 func (s *Server) Serve(req *peer.Request) {
-	select {
-	case s.queue <- req:
-		return
-	default:
+	if err := s.assignWorker(req); err != nil {
+		req.RejectError(err)
 	}
-	if s.workers.Add(1) > maxWorkers {
-		s.workers.Add(-1)
-		req.RejectError(admission.ErrOverloaded)
-		return
-	}
+}
+
+// assignWorker passes req to an idle worker or a new one.
+func (s *Server) assignWorker(req *peer.Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		s.workers.Add(-1)
-		req.RejectError(errStopped)
-		return
+		return errStopped
 	}
-	s.running.Go(func() { s.runWorker(req) })
+	if s.busyBySender[req.From] >= maxWorkers-s.busy {
+		return admission.ErrOverloaded
+	}
+	s.busy++
+	s.busyBySender[req.From]++
+	select {
+	case s.queue <- req:
+	default:
+		s.running.Go(func() { s.runWorker(req) })
+	}
+	return nil
+}
+
+func (s *Server) releaseWorker(from unkai.NodeID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.busy--
+	s.busyBySender[from]--
+	if s.busyBySender[from] == 0 {
+		delete(s.busyBySender, from)
+	}
 }
 
 // Close rejects new requests, and waits for the running ones. The next coordinator of their keys needs this node's
@@ -96,7 +112,6 @@ func (s *Server) Close() {
 
 // runWorker handles req, and then requests from s.queue until it is idle or the server closes.
 func (s *Server) runWorker(req *peer.Request) {
-	defer s.workers.Add(-1)
 	var b unkai.Batch
 	var reply []byte
 	c := &admission.Client{Memory: s.gate.Memory.NewHolder(account.Forwarded, nil)}
@@ -104,7 +119,9 @@ func (s *Server) runWorker(req *peer.Request) {
 	defer idle.Stop()
 	for {
 		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
+		from := req.From
 		reply = s.handleRequest(c, req, &b, reply[:0])
+		s.releaseWorker(from)
 		c.Reset() // The peer's queue now counts the reply
 		// A reply omits deferred values, so b.Values can be larger.
 		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue {
