@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -50,7 +51,9 @@ func (h *gatedHandler) close() { h.target.Store(nil) }
 // admitPeers starts serving the peer requests that need the store.
 func (n *instance) admitPeers(p *components) {
 	in := &n.inbound
+	waitingValues := p.Gate.Memory.NewHolder(account.Forwarded, nil)
 	in.replicas.open(&replica.Server{
+		Memory:          waitingValues,
 		OnRead:          p.Gate.RecordSmallRequest,
 		Replica:         p.Replica,
 		Holds:           n.holdTable,
@@ -58,6 +61,7 @@ func (n *instance) admitPeers(p *components) {
 		OnNewerTopology: n.members.NotifyNewerTopology,
 	})
 	in.reads.open(&replica.Server{
+		Memory:    waitingValues,
 		OnRead:    p.Gate.RecordSmallRequest,
 		Replica:   p.Replica,
 		Holds:     n.holdTable,

@@ -15,8 +15,8 @@ const (
 	// memory, the resulting count equals maxCalls. With a lower count, a slow disk would leave small requests unread.
 	// Probes would wait behind them, and a healthy link would appear slow.
 	queueBytesPerRequest = maxQueuedBytes / maxCalls
-	// A stalled node admits fewer. Its open reads and prepares hold values until the disk recovers, and no byte
-	// limit counts those.
+	// A stalled node admits fewer. Its open reads and prepares hold values until the disk recovers, and the
+	// account counts only the large ones.
 	maxOpenWhileStalled = 1024
 )
 

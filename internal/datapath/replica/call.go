@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/store"
 )
@@ -100,6 +101,8 @@ type Call struct {
 	// Hold is the tag of another node's holds on the key, if Status is OK.
 	Hold hold.Tag
 
+	memory  *account.Holder // Set for the calls of peers; see chargeValue
+	charged int
 	replica *Local        // The replica that executes the call
 	write   store.Write   // The call's write or barrier. The engine owns it until the callback.
 	stage   atomic.Uint32 // See stageStarted

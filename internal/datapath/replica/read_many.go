@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/peer"
@@ -111,12 +112,14 @@ func (out *outboundReads) completeCalls() {
 type inboundReads struct {
 	request *peer.Request
 	holds   *hold.Table
+	memory  *account.Holder
 	call    *Call // Reused until a read completes asynchronously
 
 	mu       sync.Mutex // Guards the fields below
 	pending  int        // Reads without a response, plus one until all have started
 	budget   int        // Bytes left for values in the response
 	response []byte
+	charged  int // For the values of the response, if it waits
 }
 
 var inboundReadsPool = sync.Pool{New: func() any { return &inboundReads{call: new(Call)} }}
@@ -135,6 +138,7 @@ func (s *Server) serveReads(req *peer.Request) {
 	}
 	in.request = req
 	in.holds = s.Holds
+	in.memory = s.Memory
 	in.pending = count + 1
 	in.budget = budget
 	timer := s.startTimer()
@@ -167,6 +171,7 @@ func (s *Server) runReads(in *inboundReads, count int) {
 		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
 		c.Buf = c.Buf[:0]
 		c.Done = in
+		c.memory = s.Memory
 		c.Tag = i
 		// Neither load nor hold values that the response would omit.
 		c.NoValue = c.NoValue || s.exceedsBudget(c, budget)
@@ -193,6 +198,10 @@ func (s *Server) runReads(in *inboundReads, count int) {
 		s.OnNewerTopology(req.From)
 	}
 	in.mu.Lock()
+	if waiting := len(in.response) - in.charged; in.pending > 1 && in.memory != nil && waiting > freeWaitingBytes {
+		in.memory.Add(waiting)
+		in.charged += waiting
+	}
 	in.finishOneAndUnlock()
 }
 
@@ -242,6 +251,7 @@ func (in *inboundReads) OnCallDone(c *Call) {
 	} else {
 		item.Value = nil
 	}
+	in.charged += c.takeCharge()
 	b := wire.AppendU16(in.response, uint16(c.Tag))
 	b = wire.AppendU32(b, 0) // The length, which is set below
 	start := len(b)
@@ -259,6 +269,8 @@ func (in *inboundReads) finishOneAndUnlock() {
 		return
 	}
 	in.request.Respond(in.response)
+	in.memory.Add(-in.charged)
+	in.charged = 0
 	in.request, in.holds = nil, nil
 	in.response = in.response[:0]
 	in.call.Reset()

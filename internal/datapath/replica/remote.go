@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/wire"
@@ -137,6 +138,8 @@ type Server struct {
 	Hints func() *Hints
 	// Holds tags the responses. It may be nil.
 	Holds *hold.Table
+	// Memory is charged with the values that wait for an fsync. It may be nil.
+	Memory *account.Holder
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
 	// OnRead, if set, is called for each message with reads.
@@ -199,6 +202,7 @@ func (s *Server) Serve(req *peer.Request) {
 	in := inboundPool.Get().(*inboundCall)
 	in.request = req
 	in.holds = s.Holds
+	in.memory = s.Memory
 	in.Done = in
 	in.Buf = in.Buf[:0]
 	in.Item = unkai.Item{}
@@ -262,6 +266,7 @@ func (in *inboundCall) OnCallDone(*Call) {
 	buf := responsePool.Get().(*[]byte)
 	*buf = appendResponse((*buf)[:0], in.msg, &in.Call)
 	in.request.Respond(*buf)
+	in.memory.Add(-in.takeCharge())
 	if cap(*buf) <= maxPooledBuffer {
 		responsePool.Put(buf)
 	}

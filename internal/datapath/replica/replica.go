@@ -146,6 +146,9 @@ func (r *Local) Read(c *Call) bool {
 		c.Status = OK
 		return true
 	}
+	if !c.chargeValue(len(buf) - start) {
+		return true
+	}
 	// The call completes after the fsync, and the caller reuses its buffer before then. Copy the
 	// value.
 	copied := append([]byte(nil), buf[start:]...)
@@ -238,6 +241,10 @@ func (r *Local) tryPrepare(c *Call) bool {
 		l.promises.Promise(c.Key, c.Ballot)
 		l.Unlock()
 		return c.completeWith(OK, nil)
+	}
+	if !c.chargeValue(len(c.Found.Record.Item.Value)) {
+		l.Unlock()
+		return true
 	}
 	rec := c.Found.Record
 	rec.Promise = s.Promised

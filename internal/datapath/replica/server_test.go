@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/wire"
@@ -264,6 +265,34 @@ func TestLongReadManyRunsInBackground(t *testing.T) {
 				synctest.Wait()
 				f.expect(c, int(f.completed.Load()) == count, OK, nil)
 			})
+		}
+	}
+}
+
+// The values that wait for an fsync are charged until the response. Those that the account cannot take are refused.
+func TestWaitingValuesAreCharged(t *testing.T) {
+	const valueLen = 100 << 10
+	for name, send := range map[string]func(*Remote, *Call){
+		"read":      func(r *Remote, c *Call) { r.Read(c) },
+		"read many": func(r *Remote, c *Call) { r.ReadMany([]*Call{c}, valueLen) },
+		"prepare":   func(r *Remote, c *Call) { r.Prepare(c) },
+	} {
+		f, memory := newFixture(t), account.New(2*valueLen)
+		f.store.delaysSync = true
+		remote := connect(&Server{Replica: f.Local, Memory: memory.NewHolder(account.Forwarded, nil)})
+		var calls []*Call
+		for i := range 3 {
+			r := f.put(fmt.Sprint("s", i), strongRecord(5, strings.Repeat("v", valueLen)))
+			f.store.unsynced[string(r.Key)] = true
+			calls = append(calls, f.call(fmt.Sprint("s", i)))
+			calls[i].Ballot = ballot(9)
+			send(remote, calls[i])
+		}
+		waiting := memory.Used()
+		f.store.syncAll(nil)
+		if waiting != 2*valueLen || memory.Used() != 0 || calls[1].Status != OK || calls[2].Status != Failed {
+			t.Errorf("%s: %d bytes waited and %d remain; statuses %v and %v", name, waiting, memory.Used(),
+				calls[1].Status, calls[2].Status)
 		}
 	}
 }
