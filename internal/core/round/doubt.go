@@ -132,11 +132,16 @@ func (r *Round) findSurvivor(t *Tally) (index int, ok bool) {
 //
 // Purges of other keys raise the minimum ballot too. But a purge of this key needs the agreement of every replica,
 // unless a flush has started a new epoch. So the local replica can rule it out.
+//
+// A migration copies no flushed value, and raises the minimum ballots of the new replicas instead. Unlike a purge, it
+// does so also on a replica that still has an older value.
 func (r *Round) isOutranked(t *Tally, mayBePurged bool) bool {
 	first := r.doubt.firstBallot()
 	isOlder := t.newest.Ballot < first && t.newest.Epoch <= r.doubt.epoch
 	rulesOutPurge := r.local.isKnown && r.local.readEpoch == r.view.Route.Epoch && !mayBePurged
-	return isOlder && (t.purgedUpTo < first || rulesOutPurge)
+	hasMigrated := r.doubt.placementEpoch != r.view.placementEpoch()
+	mayBeLeftBehind := hasMigrated && r.view.IsFlushed(r.doubt.epoch) && t.maxMinBallot >= first
+	return isOlder && !mayBeLeftBehind && (t.purgedUpTo < first || rulesOutPurge)
 }
 
 // isUnseen reports whether the attempts have vanished because no other node can have learned of them.

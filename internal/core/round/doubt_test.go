@@ -150,6 +150,11 @@ func TestAttempts(t *testing.T) {
 		{"below a purge of other keys", "a", lost + "retry prepare:fpp accept", setup{}},
 		{"below a purge of its key", "a", lost + "purged retry prepare:fpp" + unknown, setup{}},
 		{"below a purge in a later epoch", "a", lost + "next retry prepare:fpp" + unknown, nextEpoch},
+		{"flushed in place", "a", lost + "next retry prepare:fmm accept", setup{shape: threeReplicas.with("f")}},
+		{
+			"flushed during a migration", "a", "local:w accept:ouu. next next retry prepare:fmmm" + unknown,
+			setup{shape: shape{replicas: 3, attached: 3, size: 4, changes: "jfsr"}},
+		},
 
 		{"unseen", "a", private + "prepare:ann accept:ooo succeeded", setup{}},
 		{"unseen on a late replica", "a", private + "prepare:-nn await:a.. accept", setup{}},

@@ -281,6 +281,9 @@ func (r *scriptRun) response(node int, letter byte) *round.Response {
 		resp.MinBallot = r.firstProposal
 	case 'v': // The value from before the round
 		hold(storedCounter, rivalSeat, oldEpoch)
+	case 'm': // That value, and a minimum ballot that a migration has raised to the first proposal
+		hold(storedCounter, rivalSeat, oldEpoch)
+		resp.MinBallot = r.firstProposal
 	case 'c': // That value, accepted in the current epoch
 		hold(storedCounter, rivalSeat, epoch)
 	case 't': // A tombstone that has replaced it

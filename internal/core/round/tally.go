@@ -48,6 +48,8 @@ type Tally struct {
 
 	// purgedUpTo is the highest ballot that a member without a value may have purged.
 	purgedUpTo unkai.Ballot
+	// maxMinBallot is the highest minimum ballot of any member that has promised.
+	maxMinBallot unkai.Ballot
 	// lacksAttempts holds the members that have accepted no attempt. Their promise now keeps them from doing so.
 	lacksAttempts quorum.Mask
 	// keepsAttemptPrivate holds the members that have an attempt, and whose last promise went to its proposer.
@@ -108,6 +110,7 @@ func (t *Tally) recordVersion(i int, rec *Record) {
 }
 
 func (t *Tally) recordPromise(i int, resp *Response) {
+	t.maxMinBallot = max(t.maxMinBallot, resp.MinBallot)
 	// A replica's ballots only rise, so it has accepted none above this one.
 	highest := resp.Record.Ballot
 	if highest == 0 {
