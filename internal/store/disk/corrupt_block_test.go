@@ -45,13 +45,20 @@ func newBlockStore(t *testing.T) *blockStore {
 	return b
 }
 
-// open corrupts the SSTable wherever find locates some bytes, and opens the store. The store must close all its files.
+// open corrupts the SSTables wherever find locates some bytes, and opens the store. The store must close all its files.
 func (b *blockStore) open(t *testing.T, find func(data, needle []byte) int, needles ...[]byte) *smallStore {
 	files := maps.Clone(b.files)
-	table := files.pathsWithSuffix(".sst")[0]
-	files[table] = bytes.Clone(files[table])
+	tables := files.pathsWithSuffix(".sst") // One for each key space, in key order
+	var all []byte
+	for _, table := range tables {
+		all = append(all, files[table]...)
+	}
 	for _, needle := range needles {
-		files[table][find(files[table], needle)] ^= 1
+		all[find(all, needle)] ^= 1
+	}
+	for _, table := range tables {
+		size := len(files[table])
+		files[table], all = all[:size:size], all[size:]
 	}
 	handles := &handleCountingFS{FS: files.mount(t)}
 	t.Cleanup(func() {

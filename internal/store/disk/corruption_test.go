@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -378,15 +379,14 @@ func TestDropOfCorruptBucketKeepsOtherBuckets(t *testing.T) {
 	}
 }
 
-// flipTableBitAt flips a bit at an offset of the large SSTable. It reports whether the offset
-// exists.
+// flipTableBitAt flips a bit at an offset of the concatenated SSTables. It reports whether the offset exists.
 func flipTableBitAt(t *testing.T, mem *vfs.MemFS, at int) bool {
 	t.Helper()
 	names, err := mem.List("store")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range names {
+	for _, name := range slices.Sorted(slices.Values(names)) {
 		if !strings.HasSuffix(name, ".sst") {
 			continue
 		}
@@ -398,6 +398,7 @@ func flipTableBitAt(t *testing.T, mem *vfs.MemFS, at int) bool {
 			data[at] ^= 4
 			return true
 		}
+		at -= len(data)
 	}
 	return false
 }

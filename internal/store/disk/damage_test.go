@@ -420,9 +420,9 @@ func TestLostBlobFileCanBePutBack(t *testing.T) {
 	names, err := h.files.mount(t).List("data/store")
 	check(t, err)
 	blobs, lost := pebblefmt.ClassifyFiles(names).Blobs, h.files.replaceMatching(".blob", nil)
-	for i, size := range []int{0, 5000} { // The third file is missing
+	for i := range 2 { // The first file is empty, the second is truncated, and the others are missing
 		path := "data/store/" + pebblefmt.BlobName(blobs[i])
-		lost[path] = h.files[path][:size]
+		lost[path] = h.files[path][:i*len(h.files[path])/2]
 	}
 	mem := lost.mount(t)
 	s := &blobStore{testClient: newTestClient(t, mustOpen(t, nodeConfig(mem, 1)))}

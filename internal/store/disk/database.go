@@ -15,6 +15,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 )
 
@@ -102,6 +103,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		FlushDelayDeleteRange:       10 * time.Second, // Frees a dropped bucket's space even if no more writes arrive
 	}
 	o.Experimental.ValueSeparationPolicy = d.valueSeparationPolicy
+	o.Experimental.SpanPolicyFunc = splitAtKeySpaces
 	o.Experimental.ReadSamplingMultiplier = -1 // Keys are hashed, so no range is read more than another
 	for i := range o.Levels {
 		o.TargetFileSizes[i] = d.sizes.targetFileSize(i)
@@ -111,6 +113,16 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		o.Levels[i].FilterPolicy = d.guard.ThrottleTables(bloom.FilterPolicy(bloomBitsPerKey))
 	}
 	return o
+}
+
+// splitAtKeySpaces ends each SSTable where its key space ends. Every commit writes metadata, and many write the due
+// index. An SSTable with those keys would overlap all records, even if its own are in a narrow range, as in a
+// restore. Each compaction would then rewrite the earlier records, and each lookup would search every such SSTable.
+func splitAtKeySpaces(first []byte) (_ pebble.SpanPolicy, end []byte, _ error) {
+	if len(first) == 0 {
+		return pebble.SpanPolicy{}, []byte{layout.MetaSpace}, nil
+	}
+	return pebble.SpanPolicy{}, layout.PrefixEnd(first[:1]), nil
 }
 
 // compactionConcurrency limits concurrent compactions. Each one needs extra disk space until it

@@ -42,8 +42,8 @@ func (f *stallFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.File.ReadAt(p, off)
 }
 
-// openStalledStore returns a store with cold caches and an SSTable too large for Open to read
-// completely. Reads block until gate is closed.
+// openStalledStore returns a store whose caches lack most blocks of its SSTable.
+// Reads block until gate is closed.
 func openStalledStore(t *testing.T) (e *Engine, gate chan struct{}, failures chan error) {
 	t.Helper()
 	fs := &stallFS{FS: vfs.NewMem()}
@@ -66,6 +66,10 @@ func openStalledStore(t *testing.T) (e *Engine, gate chan struct{}, failures cha
 	}
 	mustClose(t, e)
 	e = mustOpen(t, cfg)
+	// Concurrent reads of one block wait for each other, so load the SSTable's index first.
+	if _, _, err := e.Get(1, n-1, []byte("k"), nil, 0); err != nil {
+		t.Fatal(err)
+	}
 	gate = make(chan struct{})
 	fs.gate.Store(&gate)
 	return e, gate, failures

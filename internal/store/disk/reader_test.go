@@ -170,8 +170,8 @@ func TestReaderReportsLostBuckets(t *testing.T) {
 	}
 	files := newTinyStore(t)
 	r, _ := readAll(t, nodeConfig(files.replaceMatching(".sst", nil).mount(t), 1))
-	if got := r.Losses(); len(got) != 1 || !strings.HasSuffix(got[0].Reason, ".sst is missing") {
-		t.Errorf("without the SSTable: got %v", got)
+	if got := r.Losses(); len(got) != 2 || !strings.HasSuffix(got[1].Reason, ".sst is missing") {
+		t.Errorf("without the SSTables of the metadata and the records: got %v", got)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestFindDamageReadsAllRecords(t *testing.T) {
 	}
 	names, err := s.dir.List()
 	check(t, err)
-	name := pebblefmt.TableName(pebblefmt.ClassifyFiles(names).Tables[0])
+	name := pebblefmt.TableName(slices.Max(pebblefmt.ClassifyFiles(names).Tables)) // The records follow the metadata
 	table, err := s.files.UnsafeGetFileDataBuffer(s.dir.Join(name))
 	check(t, err)
 	table[len(table)/2] ^= 1

@@ -16,7 +16,7 @@ type sizes struct {
 	manifest     int64  // Pebble starts a new manifest at this size
 }
 
-// defaultSizes lets a flush write one SSTable and one blob file. Larger stores have more levels and
+// defaultSizes lets a flush write one SSTable of records and one blob file. Larger stores have more levels and
 // therefore larger SSTables.
 var defaultSizes = sizes{
 	memTable: 32 << 20, flushedTable: 64 << 20, baseTable: 8 << 20, maxTable: 512 << 20,
