@@ -44,7 +44,7 @@ func TestTombstonesOfCacheAreLimited(t *testing.T) {
 // A new limit takes effect although another tenant flushes its prefix all the time.
 func TestFlushesSuspendNoOtherLimit(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
-		n := startCluster(t, 1, withDefaults)[0]
+		n := startCluster(t, 1, func(c *node.Config) { c.FlushPrefix = "noisy:" })[0]
 		conn := dial(t, n)
 		setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "noisy:", Evict: new(true)})
 		setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "quiet:", MaxBytes: new(int64(10_000))})
