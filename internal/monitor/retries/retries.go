@@ -102,6 +102,16 @@ func (t *Tracker) Record(task Task, subject int, err error) {
 	}
 }
 
+// Retain ends the failures of a task on the subjects that no longer need it.
+func (t *Tracker) Retain(task Task, isNeeded func(subject int) bool) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.failures, func(w work, _ failure) bool { return w.task == task && !isNeeded(w.subject) })
+}
+
 // Failure is a task that keeps failing.
 type Failure struct {
 	Task  Task

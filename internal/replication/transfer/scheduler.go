@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -60,6 +61,9 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	m.init()
 	top := m.Topology()
 	m.dropFormerCopies(ctx, top)
+	m.Retries.Retain(retries.Migration, func(b int) bool {
+		return !isJobPaused(top) && top.Route(unkai.Bucket(b)).Joining
+	})
 	if isJobPaused(top) {
 		return false
 	}
@@ -193,7 +197,9 @@ func (m *Migrator) attemptTransfer(ctx context.Context, task transferTask) {
 		send = m.transferBounds
 	}
 	bytes, err := send(ctx, b, startEpoch)
-	m.Retries.Record(retries.Migration, int(b), err)
+	if !errors.Is(err, errStopped) {
+		m.Retries.Record(retries.Migration, int(b), err)
+	}
 	if err == nil {
 		m.markTransferred(b, bytes)
 		return
