@@ -5,9 +5,11 @@ groups:
   - name: unkai
     rules:
       # The other rules need metrics that only a serving process exports. Service discovery can also
-      # remove the targets, so this rule remembers a job for a day.
+      # remove the targets, so this rule remembers a job of nodes for a day. Only nodes export
+      # unkai_store_unusable. Gateways that have shut down gracefully do not count. Service discovery
+      # needs a minute to mark them, so a job that is known only by its targets gets that much longer.
       - alert: UnkaiDown
-        expr: (max by (job) (max_over_time(unkai_ready[1d])) or max by (job) (up{job=~"unkai.*"}) == 0) unless max by (job) (unkai_ready) == 1
+        expr: (max by (job) (max_over_time(unkai_store_unusable[1d])) or max by (job) (unkai_ready) or (max by (job) (max_over_time(up{job=~"unkai.*",stopped!="true"}[1m])) == 0 and max by (job) (up{stopped!="true"}) == 0)) unless max by (job) (unkai_ready) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -16,9 +18,11 @@ groups:
 
       # These three rules present the findings of `unkai status`. Route or silence one by its code label.
       # max_over_time keeps a finding that comes and goes from resetting the timer.
+      # A node that is cut off blames the others, so its view counts only if no node has a majority.
+      # UnkaiDegraded omits the consequences of other findings.
       # The process label has a node's ID, so the summary looks up its address, also if the node is down.
       - alert: UnkaiCritical
-        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="critical"}[30s]))
+        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="critical"}[30s]) unless on (job, instance, code, process) (max_over_time(unkai_finding_of_minority[30s]) and on (job) unkai_in_minority == 0))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -26,7 +30,7 @@ groups:
           description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
       - alert: UnkaiDegraded
-        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="degraded"}[1m]))
+        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="degraded"}[1m]) unless on (job, instance, code, process) max_over_time(unkai_finding_cause[1m]) unless on (job, instance, code, process) (max_over_time(unkai_finding_of_minority[1m]) and on (job) unkai_in_minority == 0))
         for: 3m
         labels: {severity: warning}
         annotations:
@@ -34,7 +38,7 @@ groups:
           description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
       - alert: UnkaiWarning
-        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="warning"}[1m]))
+        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="warning"}[1m]) unless on (job, instance, code, process) (max_over_time(unkai_finding_of_minority[1m]) and on (job) unkai_in_minority == 0))
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -52,7 +56,7 @@ groups:
           description: "If another node fails, some keys cannot be written. Do not restart any node. `unkai status` shows which node is down."
 
       - alert: UnkaiNotServing
-        expr: unkai_ready == 0 or up{job=~"unkai.*"} == 0
+        expr: unkai_ready == 0 or up{job=~"unkai.*",stopped!="true"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:

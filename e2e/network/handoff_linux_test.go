@@ -120,7 +120,7 @@ func TestRetiredNodeHandsOffAllWrites(t *testing.T) {
 func (c cartCluster) awaitFinding(m *harness.Member, code string) {
 	c.T.Helper()
 	harness.Eventually(c.T, "the status has the finding "+code, func() error {
-		out, _ := c.RunCLI(m, "status") // It exits with an error while the cluster is not healthy
+		out, _ := c.RunCLI(m, "status", "--all") // It exits with an error while the cluster is not healthy
 		if !strings.Contains(out, "["+code+"]") {
 			return fmt.Errorf("%w: %s", harness.ErrNotYet, out)
 		}

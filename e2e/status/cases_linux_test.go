@@ -47,12 +47,13 @@ func TestGatewayWithExpiredCertificate(t *testing.T) {
 	s.awaitNoFindings()
 
 	s.servers[gatewayHost].StopGracefully(t)
-	s.expectTarget(false)
-	for end := time.Now().Add(maxHiddenErrors); time.Now().Before(end); harness.Pause(time.Second) {
-		if status, err := s.readStatus(); err != nil || len(status.Findings) > 0 {
-			t.Fatalf("after a graceful shutdown of the gateway: %+v, %v", status.Findings, err)
-		}
+	s.awaitFinding("gateway_stopped", "")
+	s.expectTarget(true)
+	if code, _, reason := s.run("gateway", "remove", "--all"); code != 0 {
+		t.Fatal(reason)
 	}
+	s.expectTarget(false)
+	s.awaitNoFindings()
 }
 
 func TestSlowDisksFailOnlyWrites(t *testing.T) {

@@ -10,6 +10,8 @@ type ClockStatus struct {
 	Offset      float64       `json:"offset_seconds"`
 	SkewedPeers []ClockOffset `json:"skewed_peers,omitempty"`
 	Problem     string        `json:"problem,omitempty"`
+	// Findings holds the parts of Problem.
+	Findings []Finding `json:"-"`
 }
 
 // ClockOffset is how far another node's system clock is ahead of the cluster time.

@@ -99,6 +99,8 @@ type Node struct {
 	Limit       int64  `json:"limit"` // Maximum of Used; 0 means none
 	Connections int64  `json:"connections"`
 	Problem     string `json:"problem,omitempty"` // Why the node is not serving or is degraded
+	// Finding is the code of the first finding that Problem describes, if there is one.
+	Finding string `json:"finding,omitempty"`
 
 	ClientAddresses ClientAddresses `json:"client_addresses,omitzero"`
 	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.

@@ -9,14 +9,12 @@ import (
 
 	"unkai"
 	"unkai/internal/base/humanize"
-	"unkai/internal/core/topology"
 )
 
 // FaultTolerance describes the cluster's current availability and the failures that it tolerates,
 // as seen by the reporting node.
 //
-// Package topology counts the quorums (topology.Health). This file converts the result to JSON, and to the text of
-// 'unkai status'.
+// Package health/verdict computes it.
 type FaultTolerance struct {
 	// HasEventual reports whether the cluster can have both strong and always-writable keys. If so, Namespaces
 	// describes the latter, and the other tolerances apply to strong keys. It is false if all keys are
@@ -115,137 +113,6 @@ type ManagerQuorum struct {
 	CriticalZones []string `json:"needed_zones,omitempty"`
 }
 
-// maxListedBuckets limits Tolerance.Buckets, because an outage can affect thousands of buckets.
-const maxListedBuckets = 16
-
-// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes. A node that
-// reports that it cannot serve counts as down. A node that is at risk (EffectAtRisk) serves now but might
-// not return from a restart, so it counts towards availability but not towards fault tolerance.
-func NewFaultTolerance(
-	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults,
-) *FaultTolerance {
-	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
-	ft := computeFaultTolerance(top, isServing, isFull, faults)
-	members := FormatNodeIDs(top.NodeIDs())
-	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i Impairment) bool {
-		return !slices.Contains(members, i.Node)
-	})
-	atRisk := slices.DeleteFunc(ft.ImpairedNodes(EffectAtRisk), func(id string) bool {
-		return slices.Contains(ft.Unreachable, id)
-	})
-	if len(atRisk) > 0 {
-		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id.String()) }
-		ft.discountNodes(atRisk, computeFaultTolerance(top, isReliable, isFull, faults))
-	}
-	return ft
-}
-
-// CountAsReadable raises the availability of reads to that of withStalled, which counts the stalled nodes as up. Such
-// nodes cannot acknowledge writes in time, but still serve reads. They add no fault tolerance.
-func (ft *FaultTolerance) CountAsReadable(withStalled *FaultTolerance) {
-	ft.Reads.WithoutQuorum, ft.Reads.Buckets = withStalled.Reads.WithoutQuorum, withStalled.Reads.Buckets
-	if ft.Reads.WithoutQuorum == 0 {
-		ft.Reads.Nodes = max(ft.Reads.Nodes, 0)
-	}
-}
-
-// computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores impairments.
-func computeFaultTolerance(
-	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults,
-) *FaultTolerance {
-	isCorrupt := faults.isCorruptFunc()
-	health := top.HealthWithCorruption(isAlive, isCorrupt)
-	ft := &FaultTolerance{
-		HasEventual:   top.HasMixedModes(),
-		Writes:        newTolerance(&health, &health.Writes),
-		Reads:         newTolerance(&health, &health.Reads),
-		Zones:         health.Zones,
-		LostBuckets:   health.LostBuckets,
-		Unavailable:   health.CountUnavailable(),
-		Nodes:         len(top.Nodes),
-		Unreachable:   []string{},
-		CriticalNodes: FormatNodeIDs(health.CriticalNodes),
-		Buckets:       top.Buckets,
-		Migrating:     top.CountMigrating(),
-		Managers: ManagerQuorum{
-			Nodes:         FormatNodeIDs(top.Managers),
-			Alive:         health.ManagersAlive,
-			Spare:         health.ManagersSpare,
-			CriticalZones: health.ManagerZones,
-		},
-		CorruptBuckets: health.CorruptBuckets,
-	}
-	if slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.Zone != top.Nodes[0].Zone }) {
-		ft.CriticalZones = mergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones, ft.Managers.CriticalZones)
-	}
-	retired := top.RetiredNodes()
-	for _, n := range top.Nodes {
-		alive, f := isAlive(n.ID), faults[n.ID]
-		if alive && f.isCorrupt() {
-			ft.Corrupt = append(ft.Corrupt, CorruptNode{
-				Node:         n.ID.String(),
-				Keys:         f.CorruptKeys,
-				MissingFiles: f.MissingFiles,
-			})
-		}
-		switch {
-		case !alive && slices.Contains(retired, n.ID):
-			ft.HandoffPending = append(ft.HandoffPending, n.ID.String())
-			ft.Nodes--
-		case !alive:
-			ft.Unreachable = append(ft.Unreachable, n.ID.String())
-			if f.Damage != "" {
-				ft.Damaged = append(ft.Damaged, DamagedNode{Node: n.ID.String(), Reason: f.Damage})
-			}
-		case isFull(n.ID):
-			ft.Full = append(ft.Full, n.ID.String())
-		}
-	}
-	if len(ft.Full) > 0 {
-		acceptsWrites := func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }
-		withoutFull := top.HealthWithCorruption(acceptsWrites, isCorrupt)
-		growth := newTolerance(&withoutFull, &withoutFull.Writes)
-		ft.GrowingWrites = &growth
-		// A node is then also critical if writes of new data need it, because a full node cannot replace
-		// it.
-		if growth.WithoutQuorum == 0 {
-			ft.CriticalNodes = FormatNodeIDs(withoutFull.CriticalNodes)
-		}
-	}
-	ft.UnderReplicated = findUnderReplication(top, isAlive)
-	for _, n := range top.NamespaceTolerances(isAlive, isCorrupt) {
-		out := NamespaceTolerance{Mode: string(n.Mode), Nodes: n.Nodes, Disks: n.Disks}
-		if len(health.Zones) > 0 {
-			out.Zones = &n.Zones
-		}
-		for _, ns := range n.Namespaces {
-			out.Prefixes = append(out.Prefixes, string(ns.Prefix))
-		}
-		ft.Namespaces = append(ft.Namespaces, out)
-	}
-	for _, r := range health.Recoveries {
-		ft.Recoveries = append(ft.Recoveries, NodeRecovery{
-			Node:      r.Node.String(),
-			Buckets:   r.Buckets,
-			Recovered: r.Recovered,
-		})
-	}
-	ft.RestartSafe = len(ft.CriticalNodes) == 0 && ft.Unavailable == 0
-	return ft
-}
-
-// newTolerance converts src, which is health.Reads or health.Writes. It omits Zones if no zone is named.
-func newTolerance(health *topology.Health, src *topology.Tolerance) Tolerance {
-	out := Tolerance{Nodes: src.Nodes, CriticalZones: src.CriticalZones, WithoutQuorum: len(src.WithoutQuorum)}
-	if len(health.Zones) > 0 {
-		out.Zones = &src.Zones
-	}
-	for _, b := range src.WithoutQuorum[:min(len(src.WithoutQuorum), maxListedBuckets)] {
-		out.Buckets = append(out.Buckets, int(b))
-	}
-	return out
-}
-
 // FormatNodeIDs returns the IDs in the form that the API uses.
 func FormatNodeIDs(ids []unkai.NodeID) []string {
 	out := make([]string, len(ids))
@@ -255,8 +122,8 @@ func FormatNodeIDs(ids []unkai.NodeID) []string {
 	return out
 }
 
-// mergeZones returns the sorted union of the lists.
-func mergeZones(lists ...[]string) []string {
+// MergeZones returns the sorted union of the lists.
+func MergeZones(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
@@ -291,7 +158,7 @@ func (ft *FaultTolerance) DescribeTolerance() string {
 	return "tolerates " + humanize.Plural(max(0, ft.MinToleratedFailures()), "node failure")
 }
 
-// Describe returns the details of the fault tolerance, which ListFindings omits. Each line is a label and a text.
+// Describe returns the details of the fault tolerance, which the findings omit. Each line is a label and a text.
 func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	addLine := func(cond bool, label, format string, args ...any) {
 		if cond {
@@ -349,8 +216,8 @@ func (ft *FaultTolerance) describeRecoveries() (lines []string) {
 	return lines
 }
 
-// formatBucketCount formats n, and notes that only strong keys are affected if other keys exist.
-func (ft *FaultTolerance) formatBucketCount(n int) string {
+// FormatBucketCount formats n, and notes that only strong keys are affected if other keys exist.
+func (ft *FaultTolerance) FormatBucketCount(n int) string {
 	if ft.HasEventual {
 		return fmt.Sprintf("strong keys of %d", n)
 	}
@@ -361,9 +228,9 @@ func (ft *FaultTolerance) formatBucketCount(n int) string {
 func (ft *FaultTolerance) DescribeUnavailable() string {
 	if ft.Reads.WithoutQuorum == 0 && ft.Writes.WithoutQuorum > 0 {
 		return fmt.Sprintf("%s of %d buckets can be read, but not written",
-			ft.formatBucketCount(ft.Unavailable), ft.Buckets)
+			ft.FormatBucketCount(ft.Unavailable), ft.Buckets)
 	}
-	return fmt.Sprintf("%s of %d buckets are unavailable", ft.formatBucketCount(ft.Unavailable), ft.Buckets)
+	return fmt.Sprintf("%s of %d buckets are unavailable", ft.FormatBucketCount(ft.Unavailable), ft.Buckets)
 }
 
 func (ft *FaultTolerance) describeNodeFailures() string {
@@ -410,7 +277,7 @@ func (n *NamespaceTolerance) describeTolerance() string {
 
 func (ft *FaultTolerance) describeZoneFailures() string {
 	writes, reads := *ft.Writes.Zones, *ft.Reads.Zones
-	critical := mergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones)
+	critical := MergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones)
 	switch {
 	case len(critical) == len(ft.Zones):
 		return fmt.Sprintf("tolerates 0 failures of %d zones", len(ft.Zones))
@@ -460,4 +327,26 @@ func (m *ManagerQuorum) describeQuorum() string {
 		return reachable + ": one more failure would block topology changes"
 	}
 	return fmt.Sprintf("%s; %d more can fail without blocking topology changes", reachable, m.Spare)
+}
+
+// DescribeQuorumCause returns why buckets lack a quorum.
+func (ft *FaultTolerance) DescribeQuorumCause() string {
+	switch {
+	case len(ft.Corrupt)+len(ft.Damaged) > 0:
+		return "too few of their replicas are reachable and intact"
+	case slices.ContainsFunc(ft.Slow, func(n SlowNode) bool { return n.Stalled }):
+		return "too few of their replicas acknowledge writes in time"
+	}
+	return "too few of their replicas are reachable"
+}
+
+// LacksSpace reports whether full nodes leave some bucket without a quorum for writes of new data.
+func (ft *FaultTolerance) LacksSpace() bool {
+	return ft.GrowingWrites != nil && ft.GrowingWrites.WithoutQuorum > 0
+}
+
+// DescribeLackOfSpace returns a sentence for the case that LacksSpace reports.
+func (ft *FaultTolerance) DescribeLackOfSpace() string {
+	return fmt.Sprintf("%d of %d buckets reject new data until space is freed",
+		ft.GrowingWrites.WithoutQuorum, ft.Buckets)
 }

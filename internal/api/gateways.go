@@ -97,3 +97,14 @@ type ProbeResult struct {
 	ID    uint64 `json:"id"`
 	Error string `json:"error,omitempty"`
 }
+
+// RemoveGatewaysRequest is the JSON that removes stopped and lost gateways from the status.
+type RemoveGatewaysRequest struct {
+	Hosts []string `json:"hosts,omitempty"`
+	All   bool     `json:"all,omitempty"` // Instead of Hosts
+}
+
+// RemovedGateways is the response to a [RemoveGatewaysRequest].
+type RemovedGateways struct {
+	Removed []Subject `json:"removed"`
+}

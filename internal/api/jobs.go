@@ -201,6 +201,8 @@ type Job struct {
 	Rate float64 `json:"bytes_per_second,omitempty"`
 	// WaitReasons explains what a running job is waiting for.
 	WaitReasons []string `json:"waits,omitempty"`
+	// Blocked means that a running job needs a node or an operator to act, and not just more time.
+	Blocked bool `json:"blocked,omitempty"`
 	// Throttled lists the nodes that slow their transfers to protect clients or receivers.
 	Throttled []ThrottledNode `json:"slowed,omitempty"`
 	// RetiredNodes lists the nodes of an ended job that are now retired. See NodeList.Retired.

@@ -77,6 +77,8 @@ type ProcessInspector interface {
 	GatewayTargets(ctx context.Context) ([]TargetGroup, error)
 	// ConnectedGateways sends no request.
 	ConnectedGateways() []Gateway
+	// RemoveGateways makes all nodes stop expecting gateways that are stopped or lost.
+	RemoveGateways(ctx context.Context, req RemoveGatewaysRequest) (RemovedGateways, error)
 	// Diagnostics returns those of the node or gateway with the given ID, or of this node for "".
 	Diagnostics(ctx context.Context, id string) (*Diagnostics, error)
 }

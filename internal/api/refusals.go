@@ -10,9 +10,6 @@ import (
 // MaxRedisProblems limits Node.RedisProblems and GatewayReport.RedisProblems. Further problems are omitted.
 const MaxRedisProblems = 5
 
-// RefusalPrefix starts the refusals among those problems. The others are warnings.
-const RefusalPrefix = "refused "
-
 // Refusal counts the requests that a process has refused for one reason, although Redis would serve them.
 type Refusal struct {
 	// Command is in lower case, such as "mset" or "client|list". It is "other" if the name is not recorded.

@@ -1,5 +1,7 @@
 package api
 
+import "fmt"
+
 // RepairRequest is the JSON that starts an anti-entropy repair.
 type RepairRequest struct {
 	Bucket *int `json:"bucket,omitempty"` // nil means all buckets
@@ -44,4 +46,12 @@ type UnresponsiveNode struct {
 	Node   string `json:"node"`
 	Alive  bool   `json:"alive"` // It may still be repairing and respond later
 	Reason string `json:"why"`
+}
+
+// DescribeDifferences returns a clause about the last comparison, or "" if no key differed.
+func (r *RepairStatus) DescribeDifferences() string {
+	if r.Unreconciled == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; %d keys differed in the last comparison", r.Unreconciled)
 }

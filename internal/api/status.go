@@ -10,8 +10,8 @@
 //     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore. Package
 //     core/disaster defines exact, suspect and lost buckets.
 //
-// A [Status] is one process's report. Its [Finding] values decide its [Verdict], and a [Situation] decides the
-// [NextStep]. [FaultTolerance] and [UnderReplication] describe the replicas. An [Operator] previews a change as a
+// A [Status] is one process's report. Package health/verdict derives its [Verdict] from its [Finding] values.
+// [FaultTolerance] and [UnderReplication] describe the replicas. An [Operator] previews a change as a
 // [Plan] and runs it as a [Job]. A [Forecast] announces an automatic one.
 //
 // Many fields repeat the state of a component, whose package defines the terms: controller (auto-replace, spare nodes),
@@ -20,6 +20,7 @@
 package api
 
 import (
+	"cmp"
 	"time"
 
 	"unkai"
@@ -94,8 +95,11 @@ type Status struct {
 	NodeHealth NodeHealth `json:"-"`
 	// Host is a gateway's host name.
 	Host string `json:"-"`
-	// SplitProblem describes ForeignAddresses, and ends with the remedy.
-	SplitProblem string `json:"-"`
+	// Split is the finding about ForeignAddresses, or nil.
+	Split *Finding `json:"-"`
+	// IsInMinority is true while a node reaches at most half of the nodes, including itself. The other nodes
+	// may then be serving without it.
+	IsInMinority bool `json:"-"`
 	// DroppedLogLines counts the lines that a blocked log has lost.
 	DroppedLogLines int64 `json:"-"`
 	// RejectReason is why new clients should use another node although this one is ready, or "".
@@ -109,6 +113,14 @@ type Status struct {
 	Throttle        ThrottleStatus `json:"-"`
 	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
 	LastBackupAt int64 `json:"-"`
+}
+
+// Subject returns the subject of the findings about the reporting node or gateway.
+func (s *Status) Subject() Subject {
+	if s.Gateway {
+		return GatewaySubject(cmp.Or(s.Host, "on this host"), s.Addresses.Listen)
+	}
+	return NodeSubject(s.Node)
 }
 
 // ThrottleStatus describes how fast a node copies records to other nodes.
@@ -143,6 +155,8 @@ type TLSStatus struct {
 	Problem       string `json:"problem,omitempty"`
 	// IsUnusable means that others reject the certificate now, or may do so after a restart.
 	IsUnusable bool `json:"-"`
+	// ExcludesClients means that the certificate has expired, and that clients must use TLS.
+	ExcludesClients bool `json:"-"`
 }
 
 // Quorum is the effective replication factor, read quorum and write quorum.

@@ -16,8 +16,7 @@ type StoreFaults struct {
 	MissingFiles int64  `json:"files,omitempty"`
 	// Buckets is a bitmap of the buckets with unreadable records.
 	Buckets topology.BucketSet `json:"buckets,omitempty"`
-	// BallotWarning reports that the node is running out of Paxos ballots; see DescribeBallotUsage. It affects
-	// no bucket.
+	// BallotWarning reports that the node is running out of Paxos ballots. It affects no bucket.
 	BallotWarning string `json:"ballot_warning,omitempty"`
 	// HintLoss is why the node may have lost the writes that it held for unreachable replicas. It stays set
 	// until an operator acknowledges the loss. It affects no bucket.
@@ -29,15 +28,16 @@ type StoreFaults struct {
 
 // IsZero reports whether the node has nothing to report.
 func (f StoreFaults) IsZero() bool {
-	return f.Damage == "" && !f.isCorrupt() && f.BallotWarning == "" && f.HintLoss == "" && len(f.Impairments) == 0
+	return f.Damage == "" && !f.IsCorrupt() && f.BallotWarning == "" && f.HintLoss == "" && len(f.Impairments) == 0
 }
 
-func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
+// IsCorrupt reports whether the node has unreadable records.
+func (f StoreFaults) IsCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
 
 // affectsBucket reports whether the node counts as down for a bucket.
 func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 	if len(f.Buckets) == 0 {
-		return f.Damage != "" || f.isCorrupt()
+		return f.Damage != "" || f.IsCorrupt()
 	}
 	return f.Buckets.Has(b)
 }
@@ -45,7 +45,8 @@ func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 // ClusterFaults holds the reports of the nodes that have any fault.
 type ClusterFaults map[unkai.NodeID]StoreFaults
 
-func (c ClusterFaults) isCorruptFunc() topology.IsCorruptFunc {
+// IsCorruptFunc returns the predicate for the replicas that count as down, or nil if there are none.
+func (c ClusterFaults) IsCorruptFunc() topology.IsCorruptFunc {
 	if len(c) == 0 {
 		return nil
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"fmt"
+	"slices"
 )
 
 // UpgradeStatus is the JSON of /v1/upgrade: the progress of a rolling upgrade. The cluster keeps its old level, so
@@ -11,19 +12,11 @@ type UpgradeStatus struct {
 	FeatureLevel int           `json:"level"` // The level in use
 	NextLevel    int           `json:"next"`  // The level after finishing; equals FeatureLevel once finished
 	Nodes        []NodeRelease `json:"nodes"`
-	// OldGateways lists the connected gateways that are not known to support NextLevel.
+	// OldGateways lists the connected gateways that run an earlier release, or are not known to support NextLevel.
 	OldGateways []Gateway `json:"old_gateway_list,omitempty"`
-	// OpenProcesses holds the [NetworkOpen] finding of each node and gateway whose clients would lose their access.
+	// OpenProcesses holds the finding network_open of each node and gateway whose clients would lose their access.
 	OpenProcesses []Finding `json:"open_processes,omitempty"`
 }
-
-// NetworkOpen is about a process that serves anonymous clients on other hosts only because an upgrade is unfinished.
-//
-// COMPAT(0.8.0): that release serves every host.
-var NetworkOpen = NewFindingKind(FindingKind{
-	Code: "network_open", Severity: SeverityWarning,
-	Remedy: "give the clients logins and run 'unkai user require', or restart it with --trusted-network",
-})
 
 // NodeRelease describes the release that a node runs.
 type NodeRelease struct {
@@ -39,6 +32,23 @@ type NodeRelease struct {
 // FinishUpgradeRequest is the JSON that finishes an upgrade.
 type FinishUpgradeRequest struct {
 	FeatureLevel int `json:"level"` // UpgradeStatus.NextLevel
+}
+
+// IsEarlier reports whether a version precedes that of some node. Two releases can have the same feature level.
+func (u *UpgradeStatus) IsEarlier(version string) bool {
+	own := parseVersion(version)
+	return own != nil && slices.ContainsFunc(u.Nodes, func(n NodeRelease) bool {
+		return slices.Compare(own, parseVersion(n.Version)) < 0
+	})
+}
+
+// parseVersion returns the three numbers at the start of a version, or nil.
+func parseVersion(version string) []int {
+	numbers := make([]int, 3)
+	if _, err := fmt.Sscanf(version, "%d.%d.%d", &numbers[0], &numbers[1], &numbers[2]); err != nil {
+		return nil
+	}
+	return numbers
 }
 
 // Blockers returns a reason for each process that prevents finishing the upgrade.

@@ -22,6 +22,7 @@ import (
 // app holds the process's streams, environment and signals. Tests substitute their own.
 type app struct {
 	logs *logqueue.Queue // Set by the commands that run a server
+	args []string        // The command line, without the program
 
 	in            io.Reader
 	out, err      io.Writer
@@ -94,6 +95,7 @@ func (a *app) withSignals(
 
 // run executes the command line, prints any error, and returns the exit code.
 func (a *app) run(args []string) int {
+	a.args = args
 	root := newRootCommand(a)
 	root.SetArgs(append([]string{}, args...)) // nil would mean the arguments of the process
 	root.SetOut(a.out)

@@ -78,8 +78,9 @@ func runCheck(app *app, s *serverFlags, load func() error, check checkFunc) erro
 var listenSettings = []string{"listen", "redis", "sentinel", "peer", "http", "metrics"}
 
 // checkListenAddresses reports the addresses that a start could not bind even if no other process used
-// them. It binds only temporary ports, because the server may be running.
-func checkListenAddresses(f *pflag.FlagSet) error {
+// them. It binds only temporary ports, because the server may be running. A host name passes if its lookup outlasts
+// ctx, because a slow name server only delays a start.
+func checkListenAddresses(ctx context.Context, f *pflag.FlagSet) error {
 	var errs setting.Errors
 	bound := map[string]*net.TCPAddr{}
 	for _, name := range listenSettings {
@@ -88,7 +89,10 @@ func checkListenAddresses(f *pflag.FlagSet) error {
 		if flag == nil || flag.Value.String() == "" || strings.Contains(flag.Value.String(), "/") {
 			continue
 		}
-		at, err := probeAddress(flag.Value.String())
+		at, err := probeAddress(ctx, flag.Value.String())
+		if err != nil && ctx.Err() != nil && errors.As(err, new(*net.DNSError)) {
+			continue
+		}
 		if err != nil {
 			errs = append(errs, setting.Errorf(name, "cannot listen on %s: %w", flag.Value, err))
 			continue
@@ -102,7 +106,7 @@ func checkListenAddresses(f *pflag.FlagSet) error {
 }
 
 // probeAddress returns the first address that a listener would have.
-func probeAddress(address string) (*net.TCPAddr, error) {
+func probeAddress(ctx context.Context, address string) (*net.TCPAddr, error) {
 	host, service, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -110,6 +114,11 @@ func probeAddress(address string) (*net.TCPAddr, error) {
 	port, err := net.DefaultResolver.LookupPort(context.Background(), "tcp", service)
 	if err != nil {
 		return nil, err
+	}
+	if host != "" { // Unlike the lookup of listen.Open, this one observes ctx
+		if _, err := net.DefaultResolver.LookupHost(ctx, host); err != nil {
+			return nil, err
+		}
 	}
 	l, err := listen.Open(net.JoinHostPort(host, "0"))
 	if err != nil {

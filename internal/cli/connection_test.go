@@ -207,7 +207,7 @@ func TestReplicationFactorAboveNodeCount(t *testing.T) {
 	runExpecting(t, exitOK, "replicas", "5", "-y", "--wait", httpFlag(n))
 	checkContains(t, "status", runExpecting(t, exitOK, "status", httpFlag(n)), "5 replicas configured; each key has 1")
 	status := api.Status{Ready: true, State: "serving", Quorum: &api.Quorum{N: 1}, ConfiguredN: 3}
-	if got := render.Status(&status, nil, false, false); got != "serving\n" {
+	if got := render.Status(&status, nil, render.StatusOptions{}); got != "serving\n" {
 		t.Errorf("the default replication factor is shown: %q", got)
 	}
 }

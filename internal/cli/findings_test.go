@@ -7,10 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"unkai/internal/api"
+	"unkai/internal/health/finding"
 )
 
-// This package links every package that declares a finding.
 func TestEachFindingHasOneEntry(t *testing.T) {
 	text, err := os.ReadFile("../../docs/TROUBLESHOOTING.md")
 	if err != nil {
@@ -23,7 +22,7 @@ func TestEachFindingHasOneEntry(t *testing.T) {
 		entries[m]++
 	}
 	isValidCode := regexp.MustCompile(`^[a-z]+(_[a-z]+)*$`).MatchString
-	for _, kind := range api.FindingKinds() {
+	for _, kind := range finding.Kinds() {
 		entry := fmt.Sprintf("| `%s` | %s |", kind.Code, kind.Severity)
 		if entries[entry] != 1 {
 			t.Errorf("docs/TROUBLESHOOTING.md has %d rows that start with %s", entries[entry], entry)
@@ -31,6 +30,9 @@ func TestEachFindingHasOneEntry(t *testing.T) {
 		delete(entries, entry)
 		if kind.Remedy == "" || !isValidCode(kind.Code) {
 			t.Errorf("%q has an invalid code or no remedy", kind.Code)
+		}
+		if kind.Severity.IsProblem() && kind.Condition == "" {
+			t.Errorf("%q has no condition for the headline", kind.Code)
 		}
 	}
 	for entry := range entries {

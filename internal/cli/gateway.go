@@ -65,7 +65,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 				filesErr := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS)
 				app.describeMemory(nil).FitGateway(memoryLog, &cfg.ClientLimits)
 				cert, err := gateway.Check(cfg)
-				return cert, errors.Join(filesErr, checkListenAddresses(f), err)
+				return cert, errors.Join(filesErr, checkListenAddresses(cmd.Context(), f), err)
 			})
 		}
 		hangups := app.notifyHangups()
@@ -99,7 +99,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
 		})
 	}
-	cmd.AddCommand(newGatewayKeyCommand(app))
+	cmd.AddCommand(newGatewayKeyCommand(app), newGatewayRemoveCommand(app))
 	return cmd
 }
 

@@ -23,6 +23,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
+	"unkai/internal/health/verdict"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
@@ -279,15 +280,15 @@ func addVerdict(t *testing.T, path, text string) string {
 	case strings.Contains(text, `"findings"`):
 		return text
 	case path == "/v1/status" && json.Unmarshal([]byte(text), &status) == nil:
-		findings := slices.Concat(status.ProcessFindings(), status.ClusterFindings())
-		added.Verdict = api.NewVerdict(status.FaultTolerance, findings)
+		findings := slices.Concat(verdict.ListProcessFindings(&status), verdict.ListClusterFindings(&status))
+		added.Verdict = verdict.New(verdict.Input{Tolerance: status.FaultTolerance, Findings: findings, Advice: status.NextStep})
 	case path != "/v1/nodes" || json.Unmarshal([]byte(text), &list) != nil:
 		return text
 	case list.FaultTolerance == nil:
 		added.FaultTolerance = new(api.FaultTolerance)
-		added.Verdict = api.NewVerdict(nil, nil)
+		added.Verdict = verdict.New(verdict.Input{})
 	default:
-		added.Verdict = api.NewVerdict(list.FaultTolerance, list.FaultTolerance.ListFindings())
+		added.Verdict = verdict.New(verdict.Input{Tolerance: list.FaultTolerance, Findings: verdict.ListFaults(list.FaultTolerance)})
 	}
 	fields, err := json.Marshal(added)
 	if err != nil {

@@ -18,7 +18,7 @@ func TestDefaultOutputFitsTerminal(t *testing.T) {
 "slowed":[{"node":"00000000000000cc","bytes_per_second":4194304,"strain":2.31}]},"nodes":[
 {"id":"00000000000000aa","peer":"10.0.0.1:11011","zone":"rack-1","state":"attached","alive":true,"present":64,"items":1234567890,"used":10,"limit":1000,"connections":12},
 {"id":"00000000000000bb","peer":"10.0.0.2:11011","zone":"rack-2\u001b[31m","state":"attached","present":64,"prospect":{"node":"00000000000000bb","do":"replace","by":"00000000000000dd","seconds":75}},
-{"id":"00000000000000cc","peer":"10.0.0.3:11011","zone":"a zone with a long name","state":"attached","alive":true,"present":64,"problem":"FULL: it refuses growth","used":1000,"limit":1000},
+{"id":"00000000000000cc","peer":"10.0.0.3:11011","zone":"a zone with a long name","state":"attached","alive":true,"present":64,"finding":"store_full","problem":"FULL: it refuses growth","used":1000,"limit":1000},
 {"id":"00000000000000dd","peer":"10.0.0.4:11011","state":"recognised","alive":true,"joining":64}]}`
 	)
 	f := startFakeNode(t, func(path, _ string, _ int) (int, string) {
@@ -35,18 +35,15 @@ func TestDefaultOutputFitsTerminal(t *testing.T) {
 		return serveDetachJob(path, "", 0)
 	})
 	for command, want := range map[string]string{
-		"status": `1 of 3 nodes is down: 10.0.0.2:11011
-all keys are available; tolerates 0 node failures
-DOWN       node 10.0.0.2:11011: it does not serve; start it, or repair the
-           network [node_down]
+		"status": `DEGRADED: 1 of 3 nodes is down (10.0.0.2:11011)
+  next step: start 10.0.0.2:11011; if it is permanently lost, start an empty
+    node with --join to replace it
+  all keys are available; tolerates 0 node failures
 automatic  node 10.0.0.2:11011 will be replaced by node 10.0.0.4:11011
            automatically in 1m15s; watch it with 'unkai jobs'
            [change_pending]
-restart    not safe: every live node is needed for a quorum
-next step: start 10.0.0.2:11011; if it is permanently lost, start an empty node
-  with --join to replace it
 `,
-		"nodes": `1 of 3 nodes is down: 10.0.0.2:11011
+		"nodes": `DEGRADED: 1 of 3 nodes is down (10.0.0.2:11011)
 all keys are available; tolerates 0 node failures; gateways: 2
 job 4, running: replace 10.0.0.2:11011 with 10.0.0.4:11011
   [████████░░░░░░░░░░░░░░░░░░░░░░]  28 %  0 of 0 replicas, 0 B

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
+	"unkai/internal/health/verdict"
 
 	"github.com/spf13/cobra"
 )
@@ -149,7 +150,7 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	}
 	text := "\nrecovered\n" + render.BucketCounts(&result)
 	if len(result.Suspect)+len(result.Lost) > 0 {
-		text += render.NextStep(checkNextStep(ctx, opts, result.NextStep()))
+		text += render.NextStep(checkNextStep(ctx, opts, verdict.AdviseAfterLoss(&result.DataLoss)))
 	}
 	err = app.printResult(opts.json, result, text)
 	isAsPlanned := isSubset(result.Lost, plan.Lost) && isSubset(result.Suspect, slices.Concat(plan.Suspect, plan.Lost))

@@ -19,14 +19,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 	"unkai/internal/node"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
 	"unkai/internal/tools/bench"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // releasedNamesFile lists all names that programs outside this repository may depend on.
@@ -42,6 +43,7 @@ var compatibilityAdvice = map[string]string{
 	"route":    "the old route is answered by the same handler",
 	"json":     "rename the field of Go alone; where the key itself must change, give both",
 	"metric":   "rename the variable of Go alone; where the name itself must change, give both",
+	"finding":  "alerts are routed by it: rename the variable of Go alone",
 	"stats":    "give both names",
 	"file":     "a directory of an earlier release has to open: read the old name, too",
 }
@@ -53,6 +55,9 @@ func TestReleasedNames(t *testing.T) {
 	add := func(format string, args ...any) { current[fmt.Sprintf(format, args...)] = true }
 	addCommandNames(add)
 	addJSONNames(add)
+	for _, kind := range finding.Kinds() {
+		add("finding %s", kind.Code)
+	}
 	addAdminNames(t, add)
 	addNodeNames(t, add)
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+
+	"github.com/spf13/pflag"
 )
 
 // restartCheck is 'unkai status --restart-safe'. A rolling restart runs it before each node. A restart is
@@ -133,7 +134,7 @@ func (c *restartCheck) explainUnsafeRestart(s *api.Status, list *api.NodeList) s
 	case !ft.RestartSafe && s.Healthy:
 		return "the cluster " + ft.DescribeTolerance()
 	case !ft.RestartSafe:
-		summary := names.ReplaceIDs(strings.Join(s.Summary, "; "))
+		summary := names.ReplaceIDs(cmp.Or(s.Headline, strings.Join(s.Summary, "; "))) // COMPAT(0.8.0): no headline
 		return summary + "; run 'unkai status' for details; if restarting one node is the remedy, name it with --node"
 	case c.node != "": // Its report may be missing because it hangs
 		return ""

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/health/verdict"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/records"
 	"unkai/internal/tools/restore"
@@ -113,7 +114,7 @@ backup may be newer, and exits with code 1.`,
 		// Finish fails if some keys need the operator's decision. It records a complete merge in the cluster.
 		err := from.merger.Finish(cmd.Context(), coversAllKeys)
 		if err == nil && coversAllKeys {
-			nextStep := checkNextStep(cmd.Context(), &r.clientOptions, (&api.DataLoss{BackupMerged: true}).NextStep())
+			nextStep := checkNextStep(cmd.Context(), &r.clientOptions, verdict.AdviseAfterLoss(&api.DataLoss{BackupMerged: true}))
 			app.printErr("%s", render.NextStep(nextStep))
 		}
 		return err

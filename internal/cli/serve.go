@@ -25,8 +25,20 @@ import (
 // off is the value that disables a setting such as --http.
 const off = "off"
 
-func newServeCommand(app *app) *cobra.Command {
-	cfg := node.DefaultConfig()
+// serveCommand is 'unkai serve' with the settings that its flags fill in.
+type serveCommand struct {
+	*cobra.Command
+	app       *app
+	cfg       node.Config
+	shared    *serverFlags
+	usersFile string
+}
+
+func newServeCommand(app *app) *cobra.Command { return declareServe(app).Command }
+
+func declareServe(app *app) *serveCommand {
+	c := &serveCommand{app: app, cfg: node.DefaultConfig()}
+	cfg := &c.cfg
 	shared := newServerFlags(&cfg.Shared)
 	cmd := &cobra.Command{
 		Use:   "serve",
@@ -73,7 +85,7 @@ func newServeCommand(app *app) *cobra.Command {
 		"file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
 	shared.addTrustFlag(f)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
-	usersFile := f.String("initial-users", "",
+	f.StringVar(&c.usersFile, "initial-users", "",
 		"file with NAME:PERMISSIONS:BCRYPT_HASH lines; a new or open cluster gets these users, and requires authentication")
 	f.StringVar(&cfg.Zone, "zone", "",
 		"failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
@@ -102,59 +114,108 @@ func newServeCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets,
 		"number of buckets (partitions), a power of two; fixed when the data directory is created")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
+	cmd.RunE = func(*cobra.Command, []string) error { return c.run() }
+	c.Command, c.shared = cmd, shared
+	return c
+}
+
+// load applies the environment and the files to the parsed flags, and validates the result.
+func (c *serveCommand) load() error {
 	validate := func() (err error) {
-		applyMajorityQuorums(&cfg, shared.sources)
-		cfg.InitialUsers, err = readInitialUsers(*usersFile)
-		err = errors.Join(err, cfg.Validate(), checkDataDirLasts(cfg.DataDir))
-		return errors.Join(err, checkDataVariable(app, f, shared.sources, cfg.DataDir))
+		applyMajorityQuorums(&c.cfg, c.shared.sources)
+		c.cfg.InitialUsers, err = readInitialUsers(c.usersFile)
+		err = errors.Join(err, c.cfg.Validate(), checkDataDirLasts(c.cfg.DataDir))
+		return errors.Join(err, checkDataVariable(c.app, c.Flags(), c.shared.sources, c.cfg.DataDir))
 	}
-	load := func() error {
-		return shared.load(app, f, validate, &cfg.Sentinel.Listen)
+	return c.shared.load(c.app, c.Flags(), validate, &c.cfg.Sentinel.Listen)
+}
+
+// checkStart runs the steps after load that can fail a start, without their effects. ctx limits the lookups.
+func (c *serveCommand) checkStart(ctx context.Context, log *slog.Logger) (*certs.Status, error) {
+	c.cfg.Log = log
+	filesErr := resources.ReserveNodeFiles(&c.cfg)
+	listenErr := checkListenAddresses(ctx, c.Flags())
+	cert, err := node.Check(ctx, c.cfg)
+	return cert, errors.Join(filesErr, listenErr, err)
+}
+
+// checkRestart implements node.Config.CheckStart. A new command parses the arguments of this process, and reads the
+// files as they are now.
+func checkRestart(ctx context.Context, app *app) error {
+	root := &cobra.Command{}
+	c := declareServe(app)
+	root.AddCommand(c.Command)
+	_, args, err := root.Find(app.args)
+	if err == nil {
+		err = c.ParseFlags(args)
 	}
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if shared.check.enabled {
-			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
-				cfg.Log = log
-				app.warnAboutUnknownVariables(log, cmd)
-				filesErr := resources.ReserveNodeFiles(&cfg)
-				app.describeMemory(shared.sources).FitNode(memoryLog, &cfg)
-				warnAboutSettings(log, &cfg)
-				cert, err := node.Check(cfg)
-				return cert, errors.Join(filesErr, checkListenAddresses(f), err)
-			})
-		}
-		hangups := app.notifyHangups()
-		if err := load(); err != nil {
-			return err
-		}
-		log, err := shared.openLog(app)
-		if err != nil {
-			return err
-		}
-		cfg.Log, cfg.Version = log, version
-		app.warnAboutUnknownVariables(log, cmd)
-		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
-		defer stopReloading()
-		if err := resources.ReserveNodeFiles(&cfg); err != nil {
-			return err
-		}
-		file := cmp.Or(configPath(f, app.env), "none")
-		log.Info("starting",
-			"version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
-		app.describeMemory(shared.sources).FitNode(log, &cfg)
-		warnAboutSettings(log, &cfg)
-		cfg.Launch = describeLaunch(app, f)
-		cfg.GivenFlags = slices.Sorted(maps.Keys(shared.sources))
-		start := func(ctx context.Context) (server, error) {
-			n, err := app.startNode(ctx, cfg)
-			return n, explainDataDirError(app, cfg.DataDir, err)
-		}
-		return runServer(app, log, start, func(n server) {
-			warnAboutOpenPorts(log, &cfg.Shared, n)
-			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
+	if err == nil {
+		err = c.load()
+	}
+	if err != nil {
+		return err
+	}
+	_, err = c.checkStart(ctx, slog.New(slog.DiscardHandler))
+	return c.shared.sources.addSource(err)
+}
+
+// readsPipe reports whether a setting names a file that can be read only once.
+func (c *serveCommand) readsPipe() bool {
+	tls := &c.cfg.TLS
+	paths := []string{configPath(c.Flags(), c.app.env), c.usersFile, c.cfg.PeerKeyFile, tls.Cert, tls.Key, tls.CA}
+	return slices.ContainsFunc(paths, func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && !info.Mode().IsRegular()
+	})
+}
+
+func (c *serveCommand) run() error {
+	app, cfg, shared := c.app, &c.cfg, c.shared
+	if shared.check.enabled {
+		return runCheck(app, shared, c.load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
+			app.warnAboutUnknownVariables(log, c.Command)
+			app.describeMemory(shared.sources).FitNode(memoryLog, cfg)
+			warnAboutSettings(log, cfg)
+			return c.checkStart(c.Context(), log)
 		})
 	}
-	return cmd
+	hangups := app.notifyHangups()
+	if err := c.load(); err != nil {
+		return err
+	}
+	log, err := shared.openLog(app)
+	if err != nil {
+		return err
+	}
+	cfg.Log, cfg.Version = log, version
+	app.warnAboutUnknownVariables(log, c.Command)
+	stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
+	defer stopReloading()
+	if err := resources.ReserveNodeFiles(cfg); err != nil {
+		return err
+	}
+	file := cmp.Or(configPath(c.Flags(), app.env), "none")
+	log.Info("starting",
+		"version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
+	app.describeMemory(shared.sources).FitNode(log, cfg)
+	warnAboutSettings(log, cfg)
+	cfg.Launch = describeLaunch(app, c.Flags())
+	cfg.GivenFlags = slices.Sorted(maps.Keys(shared.sources))
+	readsPipe := c.readsPipe()
+	cfg.CheckStart = func(ctx context.Context) error {
+		if readsPipe { // The program that starts the next process supplies its input
+			return nil
+		}
+		return checkRestart(ctx, app)
+	}
+	start := func(ctx context.Context) (server, error) {
+		n, err := app.startNode(ctx, *cfg)
+		return n, explainDataDirError(app, cfg.DataDir, err)
+	}
+	return runServer(app, log, start, func(n server) {
+		warnAboutOpenPorts(log, &cfg.Shared, n)
+		printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
+	})
 }
 
 // applyMajorityQuorums sets the quorums that were not given, so that --n alone never makes keys always writable.

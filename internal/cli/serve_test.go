@@ -371,6 +371,44 @@ func TestServeRunsRealNode(t *testing.T) {
 	checkContains(t, "status", statusApp.out.String(), "serving", "memory", "of 16.0 MiB", "0 of 10", "epoch 1")
 }
 
+// A node reads these files only at its start.
+func TestRestartCheckRunsTheChecksOfAStart(t *testing.T) {
+	dir := t.TempDir()
+	config, users := filepath.Join(dir, "node.toml"), filepath.Join(dir, "users")
+	writeFiles := func(settings string) {
+		const admin = "admin:operate:$2a$04$......................pd4Pd4Pd4Pd4Pd4Pd4Pd4Pd4Pd4Pd4e\n"
+		settings = fmt.Sprintf("initial-users = %q\n%s\n", users, settings)
+		err := errors.Join(os.WriteFile(config, []byte(settings), 0o600), os.WriteFile(users, []byte(admin), 0o600))
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	writeFiles("")
+	s := newTestApp()
+	var check func(context.Context) error
+	s.start = func(_ context.Context, cfg node.Config) (server, error) {
+		check = cfg.CheckStart
+		return nil, errors.New("not started")
+	}
+	s.run("serve", "--config", config, "--data", filepath.Join(dir, "data"), "--max-connections", "10")
+	if check == nil {
+		t.Fatal(s.err.String())
+	}
+	for want, change := range map[string]func() error{
+		"<nil>":             func() error { return nil },
+		"initial-users":     func() error { return os.Remove(users) },
+		"node.toml":         func() error { return os.Remove(config) },
+		"wieght":            func() error { writeFiles("wieght = 2"); return nil },
+		"conflicts with --": func() error { writeFiles(`redis = "127.0.0.1:11211"`); return nil },
+	} {
+		writeFiles("")
+		if err := change(); err != nil {
+			t.Fatal(err)
+		}
+		checkContains(t, "the result", fmt.Sprint(check(t.Context())), want)
+	}
+}
+
 // useServer makes 'unkai serve' start p, and call onStart if it is not nil.
 func (s *testApp) useServer(p *fakeServer, onStart func()) {
 	p.done = make(chan struct{})

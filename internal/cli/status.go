@@ -13,29 +13,30 @@ import (
 )
 
 func newStatusCommand(app *app) *cobra.Command {
-	var verbose bool
+	var view render.StatusOptions
 	var restart restartCheck
 	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "status",
 		Short: "Show cluster health and fault tolerance",
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
-			"cluster takes one line. Otherwise the output shows which keys are unavailable,\n" +
-			"each finding with its remedy and code, the next command to run, and the progress\n" +
-			"of the running job. docs/TROUBLESHOOTING.md explains each code. A cluster is not\n" +
+			"cluster takes one line. Otherwise the first line gives the root cause, and the\n" +
+			"second the next step. The consequences, the other findings and the running job\n" +
+			"follow. docs/TROUBLESHOOTING.md explains each finding's code. A cluster is not\n" +
 			"healthy while any node or gateway keeps failing its clients' requests.\n\n" +
-			"--verbose adds the node's own details and the full fault tolerance by node and\n" +
-			"zone.\n\n" +
+			"--all lists each consequence. --verbose also adds the node's own details and\n" +
+			"the full fault tolerance by node and zone.\n\n" +
 			"--restart-safe exits with 0 only if any one node can restart now without making\n" +
-			"keys unavailable. Every node and gateway first tries new connections. Run it\n" +
-			"before each restart. --wait waits until a restart is safe. If the restart of one\n" +
-			"node is the remedy for its problem, name that node with --node.\n\n" +
+			"keys unavailable. Every node first runs the checks of a start, and every node\n" +
+			"and gateway tries new connections. Run it before each restart. --wait waits\n" +
+			"until a restart is safe. If the restart of one node is the remedy for its\n" +
+			"problem, name that node with --node.\n\n" +
 			"Exit codes:\n" +
 			"  0  the node is serving and all keys are available\n" +
 			"  1  the node is unreachable or not serving, or --join leads to another cluster\n" +
 			"  3  with --restart-safe: a restart is not safe\n" +
 			"  4  some keys are unavailable, or reject new data for lack of space",
 		Example: `  unkai status
-  unkai status --verbose
+  unkai status --all
   unkai status --restart-safe --wait && sudo systemctl restart unkai
   unkai status --restart-safe --node db2
   unkai status --http 127.0.0.1:11080 --json
@@ -50,14 +51,16 @@ func newStatusCommand(app *app) *cobra.Command {
 		}
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		return runStatus(ctx, app, opts, verbose)
+		return runStatus(ctx, app, opts, view)
 	})
 	restart.addFlags(cmd.Flags())
-	addVerboseFlag(cmd, &verbose)
+	cmd.Flags().BoolVar(&view.All, "all", false, "list every finding, including the consequences of others")
+	markCommandLineOnly(cmd.Flags(), "all")
+	addVerboseFlag(cmd, &view.Verbose)
 	return cmd
 }
 
-func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool) error {
+func runStatus(ctx context.Context, app *app, opts *clientOptions, view render.StatusOptions) error {
 	s, body, err := opts.client.ConfirmedStatus(ctx)
 	if err != nil {
 		return err
@@ -74,7 +77,8 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		}
 		// checkNextStep replaces the advice to give up a node if this machine can still connect to that node.
 		s.NextStep = checkNextStep(ctx, opts, s.NextStep)
-		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
+		view.Terminal = app.terminal
+		err = app.printf("%s", render.Status(&s, names, view))
 	}
 	if err == nil && !s.Ready {
 		err = fmt.Errorf("the node at %s is not serving: %s", opts.client.Address, s.State)

@@ -8,6 +8,8 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
+	"unkai/internal/health/finding"
+	"unkai/internal/health/verdict"
 	"unkai/internal/test/testenv"
 )
 
@@ -34,7 +36,7 @@ func TestStatus(t *testing.T) {
 		Store:              &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Bytes: 1536, Used: 5 << 20, Limit: 10 << 30, Full: true, Corrupt: 2},
 		Clients:            &api.ClientsStatus{Connections: 4, MaxConnections: 9, Counts: map[string]int64{"cmd_get": 4, "get_hits": 3, "get_misses": 1}},
 	}
-	full.Verdict = api.NewVerdict(nil, full.ProcessFindings())
+	full.Verdict = verdict.New(verdict.Input{Findings: verdict.ListProcessFindings(&full)})
 	body, err := json.Marshal(full)
 	if err != nil {
 		t.Fatal(err)
@@ -137,9 +139,9 @@ func TestStatusShowsDisastersWithoutVerbose(t *testing.T) {
 		},
 		{
 			`"ready":true,"survival":{"nodes":3,"away":["n"],"damaged":[{"node":"n","reason":"no store"}]}`, 0,
-			[]string{"1 of 3 nodes is damaged: n", "DAMAGED node n: no store"},
+			[]string{"1 of 3 nodes is damaged (n)", "DAMAGED node n: no store"},
 		},
-		{`"ready":true,"survival":{"nodes":3,"unavailable":1,"corrupt":[{"node":"n","keys":5}]}`, 4, []string{"1 of 3 nodes is corrupt: n", "CORRUPT node n: 5 of its keys"}},
+		{`"ready":true,"survival":{"nodes":3,"unavailable":1,"corrupt":[{"node":"n","keys":5}]}`, 4, []string{"1 of 3 nodes is corrupt (n), so", "CORRUPT node n: 5 of its keys"}},
 	} {
 		s := newTestApp()
 		if code := s.run("status", "--http", serveRoute(t, "/v1/status", 200, `{"state":"x",`+c.fields+`}`)); code != c.code {
@@ -147,4 +149,30 @@ func TestStatusShowsDisastersWithoutVerbose(t *testing.T) {
 		}
 		checkContains(t, "stdout", s.out.String(), c.want...)
 	}
+}
+
+func TestStatusFoldsConsequences(t *testing.T) {
+	const b, c = "00000000000000bb", "00000000000000cc"
+	none := api.Tolerance{Nodes: -1, WithoutQuorum: 64}
+	ft := &api.FaultTolerance{Nodes: 3, Unreachable: []string{b, c}, Writes: none, Reads: none, Buckets: 64, Unavailable: 64}
+	ft.Managers.Spare = -1
+	findings := append(verdict.ListFaults(ft),
+		finding.RequestsFailing.About(api.GatewaySubject("app1", ":11211"), "writes fail"),
+		finding.NotServing.About(api.NodeSubject("db1"), "it rejects clients"))
+	findings[0].Subject.Name, findings[1].Subject.Name = "db2", "db3"
+	advice := (&verdict.Situation{FaultTolerance: ft}).ChooseNextStep()
+	status := api.Status{Ready: true, State: "serving", FaultTolerance: ft}
+	status.Verdict = verdict.New(verdict.Input{Tolerance: ft, Findings: findings, Advice: advice})
+	const want = `UNAVAILABLE: 2 of 3 nodes are down (db2, db3), so no key has a quorum
+  next step: start db2, db3
+  if they are permanently lost, recover the survivors:
+    unkai recover --lost 00000000000000bb,00000000000000cc
+  as a result: 1 gateway is failing requests (app1); 1 of 3 nodes is not serving
+    (db1); 1 more (--all)
+`
+	if got := render.Status(&status, nil, render.StatusOptions{Terminal: true}); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+	checkContains(t, "--all", render.Status(&status, nil, render.StatusOptions{All: true}),
+		"node db2: it does not serve", "writes fail", "[no_quorum]", "[no_majority]", "[not_serving]")
 }

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/process/stats"
 	"unkai/internal/server/admin"
@@ -64,7 +65,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 		Version:       gw.cfg.Version,
 		Uptime:        uptime.Seconds(),
 		Connections:   gw.clients.OpenConnections(),
-		Findings:      api.SelectShared(gw.listFindings(&status)),
+		Findings:      finding.SelectShared(status.Subject(), gw.listFindings(&status)),
 		Unreachable:   gw.listUnreachableNodes(),
 		RedisProblems: gw.clients.ListRedisProblems(),
 	}

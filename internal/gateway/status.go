@@ -9,6 +9,8 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/health/finding"
+	"unkai/internal/health/verdict"
 	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
@@ -62,7 +64,7 @@ func (gw *Gateway) checkPlaintext() []api.Finding {
 	if !hasRule || !isExempt || !isReachable {
 		return nil
 	}
-	f := api.NetworkOpen.New("clients on other hosts need no TLS, until the upgrade is finished")
+	f := finding.NetworkOpen.New("clients on other hosts need no TLS, until the upgrade is finished")
 	return []api.Finding{f.WithRemedy(`restart it with --tls-optional "", or with --tls-optional listen,http`)}
 }
 
@@ -122,7 +124,7 @@ func (gw *Gateway) ownStatus() api.Status {
 	s.Addresses.Listen = gw.ClientAddr().String() // The configured port may be 0
 	s.Clock = new(gw.clock.Status())
 	s.ForeignAddresses = gw.watcher.ForeignAddresses()
-	s.SplitProblem = gw.watcher.Problem()
+	s.Split = gw.watcher.FindSplit()
 	s.Problem = stats.JoinProblems(&s)
 	s.Overload = gw.describeOverload()
 	return s
@@ -130,19 +132,19 @@ func (gw *Gateway) ownStatus() api.Status {
 
 // listFindings returns the findings about this gateway. Its reports carry them to the nodes.
 //
-// To add a finding, declare its kind with [api.NewFindingKind], add its check here, and give the code an entry in
+// To add a finding, declare its kind in package finding, add its check here, and give the code an entry in
 // docs/TROUBLESHOOTING.md.
 func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
-	out := slices.Concat(s.ProcessFindings(), gw.clientServer().ListFindings())
+	out := slices.Concat(verdict.ListProcessFindings(s), gw.clientServer().ListFindings())
 	if s.Ready {
 		out = append(out, stats.CheckLookups(gw.transport)...)
 		out = append(out, gw.cfg.CheckExposure(gw.authenticator, gw.listKeyPorts()...)...)
 		out = append(out, gw.checkPlaintext()...)
 	}
 	for _, f := range gw.retries.ListPersistent() {
-		out = append(out, api.TaskFailing.New("%s", f.Describe()))
+		out = append(out, finding.TaskFailing.New("%s", f.Describe()))
 	}
-	return api.Attribute(s.Process(), out)
+	return finding.Attribute(s.Subject(), out)
 }
 
 // status returns the gateway's status for /v1/status and the metrics.
@@ -151,11 +153,11 @@ func (gw *Gateway) status() api.Status {
 	findings := gw.listFindings(&s)
 	if s.Ready {
 		s.NodeHealth = stats.NodeHealth(gw.health.Findings())
-		findings = append(findings, s.NodeHealth.ListFindings()...)
+		findings = append(findings, verdict.ListNodeHealth(&s.NodeHealth)...)
 		gw.fillReadyStatus(&s)
 	}
-	s.Verdict = api.NewVerdict(nil, findings)
-	s.Warnings = api.ListWarnings(s.Findings, s.Process())
+	s.Verdict = verdict.New(verdict.Input{Findings: findings})
+	s.Warnings = finding.ListWarnings(s.Findings, s.Subject())
 	return s
 }
 

@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"net"
 	"time"
 
@@ -13,7 +15,8 @@ import (
 
 // Check runs the steps of Start that read the settings' files. It binds no port and changes no file,
 // so a node may be running with the same settings. It returns nil as the status without a certificate.
-func Check(cfg Config) (*certs.Status, error) {
+// ctx limits the lookups of host names.
+func Check(ctx context.Context, cfg Config) (*certs.Status, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -38,19 +41,30 @@ func Check(cfg Config) (*certs.Status, error) {
 		cfg.Log.Warn("this user cannot create the data directory", "err", err,
 			"hint", "create it for the node's user; the packaged service creates /var/lib/unkai itself")
 	}
-	return store.Status(), cfg.checkAdvertisedPeer()
+	return store.Status(), cfg.checkAdvertisedPeer(ctx)
+}
+
+// checkStart returns an error if a start of this node would fail now.
+func (n *instance) checkStart(ctx context.Context) error {
+	if n.cfg.CheckStart != nil {
+		return n.cfg.CheckStart(ctx)
+	}
+	cfg := n.cfg
+	cfg.Log = slog.New(slog.DiscardHandler) // The start has logged the warnings
+	_, err := Check(ctx, cfg)
+	return errors.Join(err, n.servers.checkListenNames(ctx))
 }
 
 // lookupTimeout outlasts a first name server that does not respond.
 const lookupTimeout = 10 * time.Second
 
 // checkAdvertisedPeer only warns of a name that does not resolve, because only other hosts need to resolve it.
-func (c *Config) checkAdvertisedPeer() error {
+func (c *Config) checkAdvertisedPeer(ctx context.Context) error {
 	host, _, err := net.SplitHostPort(c.AdvertisePeer)
 	if err != nil {
 		return nil // The setting is empty, because Validate has checked it
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	if _, err := net.DefaultResolver.LookupHost(ctx, host); err != nil {
 		c.Log.Warn("the host in --advertise-peer does not resolve", "err", err,

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/datapath/sweep"
+	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/node/status"
@@ -86,7 +87,7 @@ func (n *instance) storeFaults() api.StoreFaults {
 	if p == nil || !n.inbound.isOpen.Load() {
 		return out
 	}
-	out.BallotWarning = api.DescribeBallotUsage(p.Coordinator.BallotsUsed())
+	out.BallotWarning = verdict.DescribeBallotUsage(p.Coordinator.BallotsUsed())
 	if buckets := p.Replica.CorruptBuckets(); len(buckets) > 0 {
 		out.Buckets = topology.NewBucketSet(buckets)
 		out.CorruptKeys = p.Replica.Corrupt.Count()

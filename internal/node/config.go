@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -33,6 +34,10 @@ type Config struct {
 	Storage
 	Limits
 	Environment
+
+	// CheckStart returns an error if the program could not start this node again now. The restart check calls it,
+	// and ctx limits its lookups. If it is nil, that check passes these settings to [Check].
+	CheckStart func(ctx context.Context) error
 }
 
 // Identity holds the settings that describe the node itself.

@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/slowness"
+	"unkai/internal/health/finding"
 	"unkai/internal/monitor/failures"
 	"unkai/internal/process/stats"
 	"unkai/internal/server/frontend"
@@ -15,7 +16,7 @@ import (
 // listFindings returns what a serving node's components report about it. Every status includes the result, also that of
 // another node. The checks must be quick, and must not wait for the disk or the network.
 //
-// To add a finding, declare its kind with [api.NewFindingKind], add its check here, and give the code an entry in
+// To add a finding, declare its kind in package finding, add its check here, and give the code an entry in
 // docs/TROUBLESHOOTING.md.
 func (n *instance) listFindings() []api.Finding {
 	p := n.keys.components.Load()
@@ -40,7 +41,7 @@ type inProcessCalls struct {
 
 func (c *inProcessCalls) listFindings() []api.Finding {
 	if summary := c.failures.Summarize(c.total.Load); summary != nil {
-		return []api.Finding{frontend.NewFailureFinding(api.RequestsFailing, "in-process operations", summary)}
+		return []api.Finding{frontend.NewFailureFinding(finding.RequestsFailing, "in-process operations", summary)}
 	}
 	return nil
 }

@@ -7,26 +7,16 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/datapath/eventual"
-)
-
-var (
-	hintStoreFull = api.NewFindingKind(api.FindingKind{
-		Code: "hint_store_full", Severity: api.SeverityDegraded,
-		Remedy: "start the nodes that are down, or fix the network partition",
-	})
-	handoffRunning = api.NewFindingKind(api.FindingKind{
-		Code: "handoff", Severity: api.SeverityInfo, Label: "handoff",
-		Remedy: "keep the node running until it has delivered them",
-	})
+	"unkai/internal/health/finding"
 )
 
 func checkHints(backlog eventual.HintBacklog) (findings []api.Finding) {
 	if backlog.IsFull {
-		findings = append(findings, hintStoreFull.New(
+		findings = append(findings, finding.HintStoreFull.New(
 			"its hint store is full, so it rejects writes to always-writable keys whose replicas it cannot reach"))
 	}
 	if backlog.IsLasting {
-		findings = append(findings, handoffRunning.New("%s", describeHandoff(backlog)))
+		findings = append(findings, finding.Handoff.New("%s", describeHandoff(backlog)))
 	}
 	return findings
 }

@@ -59,17 +59,17 @@ func (n *instance) openNetwork() error {
 		ReusesSpace: n.cfg.Store == StoreMemory,
 	})
 	n.selfCheck = &status.SelfCheck{
-		Self:             n.id,
-		Members:          m,
-		Port:             n.port,
-		Certs:            n.servers.certs,
-		Retries:          &n.retries,
-		CheckPeerKey:     n.servers.checkPeerKey,
-		CheckFiles:       n.data.checkFiles,
-		CheckListenNames: n.servers.checkListenNames,
-		Address:          n.servers.peerAddress,
-		LoopbackNames:    n.servers.describeLoopbackNames(),
-		Log:              n.cfg.Log,
+		Self:          n.id,
+		Members:       m,
+		Port:          n.port,
+		Certs:         n.servers.certs,
+		Retries:       &n.retries,
+		CheckPeerKey:  n.servers.checkPeerKey,
+		CheckFiles:    n.data.checkFiles,
+		CheckStart:    n.checkStart,
+		Address:       n.servers.peerAddress,
+		LoopbackNames: n.servers.describeLoopbackNames(),
+		Log:           n.cfg.Log,
 	}
 	n.recovery = n.newParticipant(network)
 	if fenced, ok := network.(FencedNetwork); ok {

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 )
@@ -41,14 +42,9 @@ func (n *instance) listHostsToKeep(ctx context.Context) []string {
 	return n.status.ListGatewayHosts(ctx)
 }
 
-var peerPortOpen = api.NewFindingKind(api.FindingKind{
-	Code: "peer_port_open", Severity: api.SeverityWarning,
-	Remedy: "give all nodes --peer-key or --tls-ca, without \"peer\" in --tls-optional",
-})
-
 func (s *servers) checkPeerPort() []api.Finding {
 	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.authenticator.TrustsPeers() {
 		return nil
 	}
-	return []api.Finding{peerPortOpen.New("the peer port accepts plaintext, so another host could imitate a member")}
+	return []api.Finding{finding.PeerPortOpen.New("the peer port accepts plaintext, so another host could imitate a member")}
 }

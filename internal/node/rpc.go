@@ -1,17 +1,16 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"unkai"
-	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/core/disaster"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/limits"
+	"unkai/internal/health/verdict"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/server/listen"
@@ -100,15 +99,17 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		r.RedisProblems = p.Frontend.ListRedisProblems()
 	}
 	notServing := n.members.CheckServing()
-	switch o := p.describeOverload(); {
+	switch o, split := p.describeOverload(), n.members.SplitDetector.FindSplit(); {
 	case notServing != nil:
 		r.State = notServing.Error()
 	case s.Full:
 		r.State = "FULL: rejects writes that need more space"
 	case o != nil:
 		r.State = "OVERLOADED: " + o.Describe()
+	case split != nil:
+		r.State = split.Text()
 	default:
-		r.State = cmp.Or(n.members.SplitDetector.Problem(), api.DescribeBallotUsage(p.Coordinator.BallotsUsed()))
+		r.State = verdict.DescribeBallotUsage(p.Coordinator.BallotsUsed())
 	}
 	return r, nil
 }

@@ -12,11 +12,8 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 )
-
-// listenLookupTimeout leaves a restart check time to respond. A lookup that takes longer passes, because a slow name
-// server only delays a start.
-const listenLookupTimeout = 250 * time.Millisecond
 
 // namedPort is an open port whose setting has a host name.
 type namedPort struct {
@@ -36,16 +33,14 @@ func (s *servers) listNamedPorts() []namedPort {
 	return slices.DeleteFunc(all, func(p namedPort) bool { return p.listener == nil || !hasRemoteHostName(p.configured) })
 }
 
-// checkListenNames returns an error if a restart could not bind a port, because its host name does not resolve.
-func (s *servers) checkListenNames() error {
-	ctx, cancel := context.WithTimeout(context.Background(), listenLookupTimeout)
-	defer cancel()
+// checkListenNames returns an error if a start could not bind a port, because its host name does not resolve. A lookup
+// that outlasts ctx passes.
+func (s *servers) checkListenNames(ctx context.Context) error {
 	for _, port := range s.listNamedPorts() {
 		host, _, _ := net.SplitHostPort(port.configured) // hasRemoteHostName has parsed it
 		_, err := net.DefaultResolver.LookupHost(ctx, host)
 		if failure, ok := errors.AsType[*net.DNSError](err); ok && !failure.IsTimeout {
-			const remedy = "repair the name, or change the setting and rely on 'unkai serve --check' for this restart"
-			return fmt.Errorf("--%s %s does not resolve: %w; %s", port.flag, port.configured, err, remedy)
+			return fmt.Errorf("--%s %s does not resolve: %w", port.flag, port.configured, err)
 		}
 	}
 	return nil
@@ -128,17 +123,12 @@ func (s *clusterServices) warnIgnoredSettings() {
 	}
 }
 
-var settingIgnored = api.NewFindingKind(api.FindingKind{
-	Code: "setting_ignored", Severity: api.SeverityWarning,
-	Remedy: "run that command, or change the setting",
-})
-
 // checkIgnoredSettings omits a default value, which the operator may never have set.
 func (s *clusterServices) checkIgnoredSettings() (out []api.Finding) {
 	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
 		if !i.isDefault {
 			const fact = "%s %s is ignored, because this node is a member with %s, until you run '%s'"
-			out = append(out, settingIgnored.New(fact, i.flag, i.configured, i.actual, i.command))
+			out = append(out, finding.SettingIgnored.New(fact, i.flag, i.configured, i.actual, i.command))
 		}
 	}
 	return append(out, s.cfg.checkClusterSettings(s.members.Topology())...)
@@ -148,7 +138,7 @@ func (s *clusterServices) checkIgnoredSettings() (out []api.Finding) {
 func (c *ClusterConfig) checkClusterSettings(top *topology.Topology) (out []api.Finding) {
 	add := func(setting, actual, action string) {
 		const fact = "%s is ignored, because the cluster has %s, until you %s"
-		out = append(out, settingIgnored.New(fact, setting, actual, action))
+		out = append(out, finding.SettingIgnored.New(fact, setting, actual, action))
 	}
 	if c.isGiven("buckets") && c.Buckets != top.Buckets {
 		add(fmt.Sprint("--buckets ", c.Buckets), fmt.Sprint(top.Buckets), "run 'unkai restore' in a new one")
@@ -168,15 +158,10 @@ func (c *ClusterConfig) checkClusterSettings(top *topology.Topology) (out []api.
 
 func (c *ClusterConfig) isGiven(flag string) bool { return slices.Contains(c.GivenFlags, flag) }
 
-var dataVolatile = api.NewFindingKind(api.FindingKind{
-	Code: "data_volatile", Severity: api.SeverityWarning,
-	Remedy: "stop the node, move the directory to a disk, and change --data",
-})
-
 // checkMount reports a disk store whose fsyncs persist nothing.
 func (d *localData) checkMount() []api.Finding {
 	if d.cfg.Store != StoreDisk || !d.mount.IsInMemory() {
 		return nil
 	}
-	return []api.Finding{dataVolatile.New("the data directory is on %s, so a reboot deletes it", d.mount.Type)}
+	return []api.Finding{finding.DataVolatile.New("the data directory is on %s, so a reboot deletes it", d.mount.Type)}
 }

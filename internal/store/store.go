@@ -65,6 +65,8 @@ var (
 	// ErrFull means that the write would grow the store beyond its limit. Reads still work. Tombstones work
 	// until the space reserved for deletes runs low. Other writes resume once space is free.
 	ErrFull = errcode.New(errcode.StoreFull, "store is full")
+	// ErrNamespaceFull accompanies ErrFull if a namespace has reached its limit, and eviction cannot help.
+	ErrNamespaceFull = errcode.New(errcode.NamespaceFull, "namespace is full")
 	// ErrBusy means that too many writes are waiting to become durable. The write was not applied.
 	ErrBusy = errors.New("store is overloaded")
 	// ErrClosed means that the engine was closed.

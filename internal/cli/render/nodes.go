@@ -10,6 +10,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
+	"unkai/internal/health/finding"
 )
 
 // NodeList formats a table of nodes, those that need attention first, with notes below it. It wraps
@@ -17,11 +18,14 @@ import (
 func NodeList(n *api.NodeList, terminal bool) string {
 	var b strings.Builder
 	names := NamesOf(n.Nodes)
-	b.WriteString(Headline(&n.Verdict, names))
+	headline := Headline(&n.Verdict, names)
 	if n.Gateways > 0 {
-		fmt.Fprintf(&b, "; gateways: %d", n.Gateways)
+		headline += fmt.Sprintf("; gateways: %d", n.Gateways)
 	}
-	b.WriteString("\n")
+	if terminal {
+		headline = Wrap(headline, "  ")
+	}
+	b.WriteString(headline + "\n")
 	if n.Job != nil {
 		b.WriteString(RunningJob(n.Job, names))
 	}
@@ -106,15 +110,15 @@ const (
 func NodeState(m *api.Node, j *api.Job) string {
 	switch {
 	// Alive is also false for a slow node that did not send its report in time.
-	case strings.HasPrefix(m.Problem, "SLOW"):
+	case m.Finding == finding.NodeSlow.Code:
 		return stateSlow
 	case !m.Alive:
 		return stateDead
-	case strings.HasPrefix(m.Problem, "FULL"):
+	case m.Finding == finding.StoreFull.Code:
 		return stateFull
-	case strings.HasPrefix(m.Problem, "DAMAGED"):
+	case m.Finding == finding.StoreDamaged.Code:
 		return stateDamaged
-	case strings.HasPrefix(m.Problem, "CORRUPT"):
+	case m.Finding == finding.RecordsCorrupt.Code:
 		return stateCorrupt
 	case m.Problem != "":
 		return stateProblem

@@ -7,6 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
+	"unkai/internal/health/verdict"
 )
 
 func TestBytes(t *testing.T) {
@@ -51,15 +52,15 @@ func TestHeadline(t *testing.T) {
 	}{
 		{api.FaultTolerance{Nodes: 3, Writes: one, Reads: one}, "healthy: 3 nodes, tolerates 1 node failure"},
 		{api.FaultTolerance{Nodes: 1, Writes: none, Reads: one}, "healthy: 1 node, tolerates 0 node failures"},
-		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}}, "1 of 3 nodes is down: 10.0.0.2:11011\nall keys are available; tolerates 0 node failures"},
-		{api.FaultTolerance{Nodes: 3, Unreachable: []string{a, b}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are down: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets are unavailable"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}}, "DEGRADED: 1 of 3 nodes is down (10.0.0.2:11011)\nall keys are available; tolerates 0 node failures"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{a, b}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "UNAVAILABLE: 2 of 3 nodes are down (10.0.0.1:11011, 10.0.0.2:11011), so 5 of 64 buckets are unavailable"},
 		{api.FaultTolerance{Nodes: 9, Unreachable: []string{"1", "2", "3", "4", "5"}, Full: []string{c}, HasEventual: true, Writes: one, Reads: one},
-			"1 of 9 nodes is full: 10.0.0.3:11011\n5 of 9 nodes are down: 1, 2, 3 and 2 more\nall strong keys are available; tolerates 1 node failure"},
+			"DEGRADED: 5 of 9 nodes are down (1, 2, 3 and 2 more)\nall strong keys are available; tolerates 1 node failure"},
 		{api.FaultTolerance{Nodes: 3, Writes: one, Reads: one, Namespaces: []api.NamespaceTolerance{{Nodes: 2}, {Nodes: 0}}}, "healthy: 3 nodes, tolerates 0 node failures"},
-		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
-		{api.FaultTolerance{Nodes: 3, Buckets: 64, UnderReplicated: &api.UnderReplication{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "UNAVAILABLE: 1 of 3 nodes is down (10.0.0.2:11011), so some keys are unavailable"},
+		{api.FaultTolerance{Nodes: 3, Buckets: 64, UnderReplicated: &api.UnderReplication{Buckets: 7}, Writes: one, Reads: one}, "DEGRADED: some buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
 	} {
-		if got := Headline(new(api.NewVerdict(&test.s, test.s.ListFindings())), names); got != test.want {
+		if got := Headline(new(verdict.New(verdict.Input{Tolerance: &test.s, Findings: verdict.ListFaults(&test.s)})), names); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)
 		}
 	}
@@ -86,7 +87,7 @@ func TestTablesQuote(t *testing.T) {
 	if strings.Count(got, "\n") != 6 || !strings.Contains(got, `"a\nb"  `) || !strings.Contains(got, " Köln 1  ") || !strings.Contains(got, `"\xff"  `) {
 		t.Errorf("%s", got)
 	}
-	if got := Status(&api.Status{Zone: "a\nb"}, nil, false, true); !strings.Contains(got, `"a\nb"`+"\n") {
+	if got := Status(&api.Status{Zone: "a\nb"}, nil, StatusOptions{Verbose: true}); !strings.Contains(got, `"a\nb"`+"\n") {
 		t.Errorf("%s", got)
 	}
 }
@@ -127,5 +128,5 @@ func TestProgressWithoutNewReplicas(t *testing.T) {
 
 func newNodeList(nodes ...api.Node) *api.NodeList {
 	tolerance := &api.FaultTolerance{Nodes: len(nodes)}
-	return &api.NodeList{Nodes: nodes, FaultTolerance: tolerance, Verdict: api.NewVerdict(tolerance, nil)}
+	return &api.NodeList{Nodes: nodes, FaultTolerance: tolerance, Verdict: verdict.New(verdict.Input{Tolerance: tolerance})}
 }

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/health/finding"
 	"unkai/internal/node"
 )
 
@@ -22,38 +24,62 @@ const (
 	maxRefusals   = 10
 )
 
+// StatusOptions selects the parts of a status.
+type StatusOptions struct {
+	// Terminal wraps the lines. Scripts get whole lines, because they search them for phrases.
+	Terminal bool
+	// All lists every finding, including the consequences. Verbose also adds the process's details.
+	All, Verbose bool
+}
+
 func summarizeStatus(s *api.Status, names Names) string {
 	switch {
 	case !s.Ready && s.FaultTolerance != nil:
-		return "this node is not serving\n" + Headline(&s.Verdict, names)
+		return "this node is not serving\n" + formatCause(&s.Verdict, names)
 	case !s.Ready:
 		return s.State
 	case s.Gateway:
 		up := sliceutil.Count(s.Links, func(l api.Link) bool { return l.Up })
-		return fmt.Sprintf("gateway, connected to %d of %s", up, humanize.Plural(len(s.Links), "node"))
+		text := fmt.Sprintf("gateway, connected to %d of %s", up, humanize.Plural(len(s.Links), "node"))
+		return strings.TrimSuffix(text+"\n"+formatCause(&s.Verdict, names), "\n")
 	case s.FaultTolerance == nil:
 		return s.State
 	}
-	return Headline(&s.Verdict, names)
+	return formatCause(&s.Verdict, names)
 }
 
-// headlineLabels lists the fault tolerance lines that the headline makes redundant.
-var headlineLabels = []string{"tolerates", "zones", "managers", "migrating"}
+// formatVerdict returns the root cause, the next step and the folded consequences.
+func formatVerdict(s *api.Status, names Names, opts StatusOptions) string {
+	wrap := func(text, indent string) string {
+		if opts.Terminal {
+			return Wrap(text, indent)
+		}
+		return text
+	}
+	text := wrap(summarizeStatus(s, names), "  ") + "\n" + formatStep(s.NextStep, names, "  ", opts.Terminal)
+	if folded := formatConsequences(&s.Verdict, names); folded != "" && !opts.All {
+		text += wrap("  "+folded, "    ") + "\n"
+	}
+	if s.Availability != "" {
+		text += wrap("  "+humanize.Printable(s.Availability), "    ") + "\n"
+	}
+	return text
+}
 
-// Status formats a node's status: a summary, its findings and, if verbose, all details. It wraps the labeled
-// lines only for a terminal, because scripts search them for phrases.
-func Status(s *api.Status, names Names, terminal, verbose bool) string {
+// These labels of fault tolerance lines need --all, or else --verbose.
+var (
+	allLabels     = []string{"waits for", "space", "restart"}
+	verboseLabels = []string{"tolerates", "zones", "managers", "migrating"}
+)
+
+// Status formats a node's status: the verdict, the findings and the details that opts selects.
+func Status(s *api.Status, names Names, opts StatusOptions) string {
+	opts.All = opts.All || opts.Verbose
+	names = addSubjectNames(names, s.Findings)
 	var b strings.Builder
-	w := &statusWriter{
-		table:    tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0),
-		names:    names,
-		terminal: terminal,
-		verbose:  verbose,
-	}
+	w := &statusWriter{table: tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), names: names, StatusOptions: opts}
 	w.addProcess(s)
-	for _, f := range s.Findings {
-		w.write(f.Label(), names.ReplaceIDs(f.Describe())+" ["+f.Code+"]")
-	}
+	w.addFindings(s)
 	w.addSettings(s)
 	w.addStore(s)
 	w.addClients(s)
@@ -69,21 +95,20 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	if s.Job != nil {
 		b.WriteString(RunningJob(s.Job, names))
 	}
-	b.WriteString(formatStep(s.NextStep, names, terminal))
-	return Wrap(summarizeStatus(s, names), "  ") + "\n" + b.String()
+	return formatVerdict(s, names, opts) + b.String()
 }
 
-// statusWriter writes the labeled lines below the summary of a status.
+// statusWriter writes the labeled lines below the verdict.
 type statusWriter struct {
-	table             *tabwriter.Writer
-	names             Names
-	terminal, verbose bool
+	StatusOptions
+	table *tabwriter.Writer
+	names Names
 }
 
 // write adds a line that is always shown.
 func (w *statusWriter) write(label, text string) {
 	text = statusIndent + humanize.Printable(text)
-	if w.terminal {
+	if w.Terminal {
 		text = Wrap(text, statusIndent)
 	}
 	for part := range strings.SplitSeq(text, "\n") {
@@ -94,7 +119,7 @@ func (w *statusWriter) write(label, text string) {
 
 // detail adds a line that only --verbose shows.
 func (w *statusWriter) detail(label, format string, args ...any) {
-	if w.verbose {
+	if w.Verbose {
 		w.write(label, fmt.Sprintf(format, args...))
 	}
 }
@@ -106,6 +131,20 @@ func (w *statusWriter) addProcess(s *api.Status) {
 		w.detail("gateway", "unkai %s", s.Version)
 	} else {
 		w.detail("node", "%s, unkai %s", s.Node, s.Version)
+	}
+}
+
+// addFindings omits what the verdict has already said, unless w.All is set.
+func (w *statusWriter) addFindings(s *api.Status) {
+	for _, f := range s.Findings {
+		isInVerdict := f.CausedBy != "" || (f.Code == s.Cause && finding.NodeDown.Matches(f))
+		if isInVerdict && !w.All {
+			continue
+		}
+		if step := s.NextStep; step != nil && f.Remedy == cmp.Or(step.Action, step.Text) {
+			f.Remedy = ""
+		}
+		w.write(finding.Label(f), w.names.ReplaceIDs(f.Describe())+" ["+f.Code+"]")
 	}
 }
 
@@ -136,7 +175,7 @@ func (w *statusWriter) addSettings(s *api.Status) {
 	w.detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d",
 		s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
 	// A small cluster with the default replication factor keeps its one-line summary.
-	if s.ConfiguredN > s.Quorum.N && (w.verbose || s.ConfiguredN != node.DefaultConfig().N) {
+	if s.ConfiguredN > s.Quorum.N && (w.Verbose || s.ConfiguredN != node.DefaultConfig().N) {
 		w.write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join",
 			s.ConfiguredN, s.Quorum.N))
 	}
@@ -167,7 +206,7 @@ func (w *statusWriter) addClients(s *api.Status) {
 	w.detail("failures", "%d operations", c.Failures)
 	for i, r := range c.RedisRefusals {
 		isRecent := r.SecondsAgo < time.Hour.Seconds()
-		if w.verbose || (i < maxRefusals && isRecent) {
+		if w.Verbose || (i < maxRefusals && isRecent) {
 			w.write("refused", formatRefusal(r))
 		}
 	}
@@ -179,7 +218,8 @@ func (w *statusWriter) addFaultTolerance(s *api.Status) {
 	}
 	for _, line := range s.FaultTolerance.Describe() {
 		label, text := line[0], line[1]
-		if w.verbose || (!s.Healthy && !slices.Contains(headlineLabels, label)) {
+		isFolded := slices.Contains(verboseLabels, label) || (!w.All && slices.Contains(allLabels, label))
+		if w.Verbose || (!s.Healthy && !isFolded) {
 			w.write(label, w.names.ReplaceIDs(text))
 		}
 	}

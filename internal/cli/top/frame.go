@@ -337,7 +337,8 @@ func formatNodeDetails(cur *Sample, id string, names render.Names) string {
 	}
 	if s := cur.statuses[id]; s != nil {
 		// The verbose status for a terminal, from its "state" row on. The text above replaces the earlier rows.
-		_, details, _ := strings.Cut(render.Status(s, names, true /* terminal */, true /* verbose */), "\nstate ")
+		text := render.Status(s, names, render.StatusOptions{Terminal: true, Verbose: true})
+		_, details, _ := strings.Cut(text, "\nstate ")
 		return text + "\nstate " + details
 	}
 	return text + "\nNo details: " + noStatusReason + "\n"

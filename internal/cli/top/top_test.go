@@ -14,6 +14,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/health/verdict"
 
 	"github.com/gdamore/tcell/v3"
 	"github.com/gdamore/tcell/v3/vt"
@@ -75,7 +76,7 @@ func makeSamples(nodes int) (prev, cur *Sample) {
 			Progress: 0.28, Planned: api.MigrationSize{Replicas: 736}, Migrated: api.MigrationSize{Replicas: 206, Bytes: 46 << 20}, SecondsLeft: 65,
 		}
 	}
-	cur.nodes.Verdict = api.NewVerdict(cur.nodes.FaultTolerance, cur.nodes.FaultTolerance.ListFindings())
+	cur.nodes.Verdict = verdict.New(verdict.Input{Tolerance: cur.nodes.FaultTolerance, Findings: verdict.ListFaults(cur.nodes.FaultTolerance)})
 	return prev, cur
 }
 
@@ -218,5 +219,5 @@ func TestScreenHandlesKeysUntilQuit(t *testing.T) {
 		}
 		shown += "\n"
 	}
-	checkContains(t, "the terminal", shown, "1 of 3 nodes is down: 10.0.0.2:11011", "READS/S   client reads", "q quit")
+	checkContains(t, "the terminal", shown, "1 of 3 nodes is down (10.0.0.2:11011)", "READS/S   client reads", "q quit")
 }

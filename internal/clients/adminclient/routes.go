@@ -170,6 +170,13 @@ func (c Client) AcknowledgeLoss(ctx context.Context) (api.DataLoss, []byte, erro
 	return post[api.DataLoss](ctx, c, "/v1/recover/acknowledge", struct{}{})
 }
 
+// RemoveGateways removes stopped and lost gateways from the status.
+func (c Client) RemoveGateways(
+	ctx context.Context, req api.RemoveGatewaysRequest,
+) (api.RemovedGateways, []byte, error) {
+	return post[api.RemovedGateways](ctx, c, "/v1/gateways/remove", req)
+}
+
 // Namespaces lists the namespaces.
 func (c Client) Namespaces(ctx context.Context) (api.NamespaceList, []byte, error) {
 	return get[api.NamespaceList](ctx, c, "/v1/namespaces")

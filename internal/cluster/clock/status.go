@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/clocksync"
+	"unkai/internal/health/finding"
 )
 
 const (
@@ -107,6 +108,7 @@ func (c *Clock) Status() api.ClockStatus {
 	var wrong []string
 	if f.isSkewed() {
 		wrong = append(wrong, "the system clock is "+describeOffset(f.offset)+" and is ignored")
+		out.Findings = append(out.Findings, finding.ClockWrong.New("%s", wrong[0]).WithRemedy(c.chooseHint()))
 	}
 	for _, id := range c.members {
 		offset, ok := f.peers[id]
@@ -114,6 +116,8 @@ func (c *Clock) Status() api.ClockStatus {
 			continue
 		}
 		out.SkewedPeers = append(out.SkewedPeers, api.ClockOffset{Node: id.String(), Offset: float64(offset) / 1000})
+		skew := finding.ClockWrong.About(api.NodeSubject(id.String()), "its clock is %s", describeOffset(offset))
+		out.Findings = append(out.Findings, skew.WithRemedy(skewHint).AsBrief())
 		if len(out.SkewedPeers) <= maxNamed {
 			wrong = append(wrong, fmt.Sprintf("the clock of node %v is %s", id, describeOffset(offset)))
 		}
@@ -123,7 +127,9 @@ func (c *Clock) Status() api.ClockStatus {
 	}
 	switch {
 	case f.unverified:
-		wrong = append(wrong, "no majority of clocks agrees on the time, so keys may expire late")
+		const fact = "no majority of clocks agrees on the time, so keys may expire late"
+		wrong = append(wrong, fact)
+		out.Findings = append(out.Findings, finding.ClockWrong.About(api.WholeCluster, fact).WithRemedy(unverifiedHint))
 		out.Problem = strings.Join(wrong, "; ") + ": " + unverifiedHint
 	case len(wrong) > 0:
 		out.Problem = "clock skew: " + strings.Join(wrong, "; ") + ": " + c.chooseHint()

@@ -247,12 +247,11 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 	if j.PausedAt != 0 {
 		out.PausedSeconds += float64(max(0, now-j.PausedAt)) / 1000
 	}
-	var stuck bool
-	out.WaitReasons, stuck = o.waitReasons(top)
+	out.WaitReasons, out.Blocked = o.waitReasons(top)
 	o.tracker.recordSample(&top.JobTable, now)
 	workPerMilli, bytesPerMilli := o.tracker.recentSpeed(j, now)
 	out.Rate = bytesPerMilli * 1000
-	if out.State == api.JobRunning && !stuck && workPerMilli > 0 {
+	if out.State == api.JobRunning && !out.Blocked && workPerMilli > 0 {
 		moved, planned := workUnits(j)
 		out.SecondsLeft = float64(planned-moved) / workPerMilli / 1000
 	}

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/verdict"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
 )
@@ -57,7 +58,7 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 		ago := float64(o.cfg.Now()-oldest) / 1000
 		out.CountAgeSeconds = &ago
 	}
-	tolerance := api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults())
+	tolerance := verdict.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults())
 	out.Namespaces = DescribeNamespaces(&top.View, tolerance, totals)
 	return out
 }

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 )
 
 // This file detects three kinds of [api.Impairment]: writes to the data directory fail (failedWrites), the node
@@ -22,7 +23,6 @@ const (
 	taskTopology      = "topology"
 	taskVotes         = "votes"
 	taskDataDirectory = "data_directory"
-	taskPeers         = "peers"
 )
 
 // failedWrites holds the writes to the data directory that have failed, until a retry succeeds. The zero
@@ -159,7 +159,7 @@ func (l *topologyLag) describe() error {
 	case l.behindAt.Load() == 0:
 		return nil
 	case l.err == nil:
-		return fmt.Errorf("it cannot follow the topology and is stuck at epoch %d; check its disk and its log", l.epoch)
+		return fmt.Errorf("it cannot follow the topology and is stuck at epoch %d", l.epoch)
 	}
 	return fmt.Errorf("it cannot follow the topology: %w", l.err)
 }
@@ -245,21 +245,19 @@ func (l *liveness) listImpairments() (out []api.Impairment) {
 	writes := l.failedWrites.list()
 	for _, task := range slices.Sorted(maps.Keys(writes)) {
 		if task != taskTopology { // The lag covers it
-			reason := fmt.Sprintf("it cannot write to its data directory: %v; %s", writes[task].err, diskHint)
-			out = append(out, api.Impairment{Node: self, Task: task, Effect: api.EffectAtRisk, Reason: reason})
+			fact := fmt.Sprintf("it cannot write to its data directory: %v", writes[task].err)
+			i := finding.DirectoryUnwritable.NewImpairment(self, api.EffectAtRisk, fact)
+			i.Task = task
+			out = append(out, i)
 		}
 	}
 	brokenLinks := l.peers.listLastingBrokenLinks()
 	for _, id := range slices.Sorted(maps.Keys(brokenLinks)) {
 		if l.IsReachable(id) && l.IsReachable(brokenLinks[id]) {
-			reason := fmt.Sprintf("it cannot reach node %v, which is running; check the network and the log of both",
-				brokenLinks[id])
-			out = append(out, api.Impairment{
-				Node:   id.String(),
-				Task:   taskPeers,
-				Effect: api.EffectAtRisk,
-				Reason: reason,
-			})
+			fact := fmt.Sprintf("it cannot reach node %v, which is running", brokenLinks[id])
+			i := finding.LinkBroken.NewImpairment(id.String(), api.EffectAtRisk, fact)
+			i.Peer = brokenLinks[id].String()
+			out = append(out, i)
 		}
 	}
 	return out

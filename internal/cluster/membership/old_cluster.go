@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"unkai"
-
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
 
@@ -138,11 +138,6 @@ func (hb *Heartbeater) recordCompatibility(id unkai.NodeID, err error) {
 	}
 }
 
-var releaseIncompatible = api.NewFindingKind(api.FindingKind{
-	Code: "release_incompatible", Severity: api.SeverityWarning,
-	Remedy: "start this release on all nodes; with --store memory, first upgrade all to the previous release",
-})
-
 func (m *Membership) isIncompatible(id unkai.NodeID) bool {
 	failsHandshake := m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
 	return failsHandshake || m.peers.get(id).isIncompatible
@@ -159,5 +154,5 @@ func (m *Membership) CheckReleases() []api.Finding {
 	if i < 0 {
 		return nil
 	}
-	return []api.Finding{releaseIncompatible.New("the release of node %v cannot work with this one", ids[i])}
+	return []api.Finding{finding.ReleaseIncompatible.New("the release of node %v cannot work with this one", ids[i])}
 }

@@ -3,13 +3,14 @@ package membership
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
 
@@ -115,12 +116,12 @@ func (d *SplitDetector) IsOutnumbered() bool {
 	return len(d.ForeignAddresses()) >= len(d.source.Topology().Nodes)
 }
 
-// Problem describes what is wrong with this node although it serves, or returns "".
-func (d *SplitDetector) Problem() string {
+// FindSplit returns the finding about ForeignAddresses, or nil if there are none.
+func (d *SplitDetector) FindSplit() *api.Finding {
 	addresses := d.ForeignAddresses()
 	if len(addresses) == 0 {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s",
-		formatList(addresses), d.cfg.DataDir, mergeHint)
+	const fact = "--join leads to another cluster at %s, which does not share the keys in %s"
+	return new(finding.ForeignCluster.New(fact, formatList(addresses), d.cfg.DataDir).WithRemedy(mergeHint))
 }

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
+	"unkai/internal/health/verdict"
 )
 
 // A node that needs an operator to continue a recovery does not exit, because it could then not receive the
@@ -84,7 +85,7 @@ func (p *Participant) NextStep() *api.NextStep {
 	}
 	if p.pending != nil && time.Since(*p.connectedAt.Load()) > restartGrace {
 		if down := slices.DeleteFunc(p.pending.SurvivorIDs(), p.IsConnected); len(down) > 0 {
-			return api.NewRecoverStep(api.FormatNodeIDs(down), api.FormatNodeIDs(p.listLostNodes()))
+			return verdict.NewRecoverStep(api.FormatNodeIDs(down), api.FormatNodeIDs(p.listLostNodes()))
 		}
 	}
 	if step := p.anyObstacle.Load(); step != nil {

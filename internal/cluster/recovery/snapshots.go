@@ -14,6 +14,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/paxos"
+	"unkai/internal/health/verdict"
 	"unkai/internal/peer"
 )
 
@@ -74,7 +75,7 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	case s.latestRequest() != nil:
 		return errors.New("waiting for a running recovery")
 	case fenced != 0:
-		step := api.NewRecoverStep(absent, nil)
+		step := verdict.NewRecoverStep(absent, nil)
 		step.Text = "remove --restored, and start the recovered nodes; only if those are lost too, run the command"
 		return blockedError{fmt.Errorf("node %v is fenced, because 'unkai recover' continued without it", fenced), step}
 	case len(silentSeeds) > 0:
@@ -87,7 +88,7 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	default:
 		return blockedError{
 			fmt.Errorf("%d of %d nodes have started with --restored", len(s.reports), len(s.top.Nodes)),
-			api.NewRecoverStep(absent, nil),
+			verdict.NewRecoverStep(absent, nil),
 		}
 	}
 	if err := s.checkSpace(); err != nil {
@@ -104,7 +105,7 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	}
 	if len(plan.Lost) > 0 && s.find(func(r *report) bool { return !r.IsMemory }) != 0 {
 		return blockedError{
-			fmt.Errorf("no snapshot holds %d of the buckets", len(plan.Lost)), api.NewRecoverStep(nil, absent),
+			fmt.Errorf("no snapshot holds %d of the buckets", len(plan.Lost)), verdict.NewRecoverStep(nil, absent),
 		}
 	}
 	if first := s.find(func(r *report) bool { return r.Restoring }); first != p.cfg.Self {

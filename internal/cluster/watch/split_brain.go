@@ -3,12 +3,13 @@ package watch
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
 
@@ -60,11 +61,12 @@ func (w *Watcher) ForeignAddresses() []string {
 	return nil
 }
 
-// Problem describes what is wrong with the --join addresses, or returns "".
-func (w *Watcher) Problem() string {
+// FindSplit returns the finding about ForeignAddresses, or nil if there are none.
+func (w *Watcher) FindSplit() *api.Finding {
 	addresses := w.ForeignAddresses()
 	if len(addresses) == 0 {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("--join leads to another cluster at %s: %s", strings.Join(addresses, ", "), foreignHint)
+	f := finding.ForeignCluster.New("--join leads to another cluster at %s", strings.Join(addresses, ", "))
+	return new(f.WithRemedy(foreignHint))
 }

@@ -46,6 +46,7 @@ const (
 	Deferred         Code = "deferred"
 	FlushDisabled    Code = "flush_disabled"
 	MalformedMessage Code = "malformed_message"
+	NamespaceFull    Code = "namespace_full"
 	NeedsCoordinator Code = "needs_coordinator"
 	NotReplica       Code = "not_replica"
 	RequestExpired   Code = "request_expired"

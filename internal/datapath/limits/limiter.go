@@ -166,7 +166,7 @@ type namespaceFullError struct {
 	awaitsEviction bool  // The write will fit once the cache has evicted keys
 }
 
-// Error starts with "namespace" only if eviction cannot help. That is part of the protocol.
+// COMPAT(0.8.0): that release needs Error to start with "namespace" only if eviction cannot help.
 func (e namespaceFullError) Error() string {
 	kind := "namespace"
 	if e.awaitsEviction {
@@ -176,6 +176,10 @@ func (e namespaceFullError) Error() string {
 }
 
 func (namespaceFullError) Unwrap() error { return store.ErrFull }
+
+func (e namespaceFullError) Is(target error) bool {
+	return target == store.ErrNamespaceFull && !e.awaitsEviction
+}
 
 // IsQuota tells the dispatcher that freeing space in the store does not help.
 func (namespaceFullError) IsQuota() bool { return true }

@@ -259,6 +259,7 @@ const (
 	flagKnownValue // Only for an operation with flagKnownVersion
 	flagOverloaded
 	flagGroupTooLarge
+	flagNamespaceFull // Releases before 0.9.0 ignore it
 )
 
 // errorFlags lists the errors whose codes a result carries.
@@ -266,6 +267,7 @@ var errorFlags = [...]struct {
 	flag uint64
 	err  error
 }{
+	{flagNamespaceFull, store.ErrNamespaceFull}, // First, so that clients get the code of ErrFull
 	{flagFull, store.ErrFull},
 	{flagNotReplica, coordinator.ErrNotReplica},
 	{flagNeedsCoordinator, coordinator.ErrNeedsCoordinator},

@@ -95,6 +95,13 @@ func (m *Meter) IsFailing() bool {
 	return m.findSeries(time.Now()) != nil
 }
 
+// IsIdle reports whether no recorded failure can still become part of a series.
+func (m *Meter) IsIdle() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.slots) == 0 || time.Since(m.slots[len(m.slots)-1].last) > maxPause
+}
+
 // findSeries returns the slots that count, or nil unless their failures are lasting and have not ended.
 // m.mu must be held.
 func (m *Meter) findSeries(now time.Time) []slot {

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 )
 
 // memberCounts counts the other members by their peer addresses. The counts show whether a listen address
@@ -28,18 +29,13 @@ func (c *SelfCheck) countMembers() (counts memberCounts) {
 	return counts
 }
 
-var loopbackAddress = api.NewFindingKind(api.FindingKind{
-	Code: "loopback_address", Severity: api.SeverityDegraded, Tasks: []string{"address"},
-	Remedy: "map the name to this host's network address in /etc/hosts, or configure that address, and restart the node",
-})
-
 // listAddressWarnings reports LoopbackNames while this node has no peers. Peers on other hosts make it an
 // impairment, and peers on this host show that it is intended.
 func (c *SelfCheck) listAddressWarnings(isReady bool) []api.Finding {
 	if c.LoopbackNames == "" || (isReady && c.countMembers() != (memberCounts{})) {
 		return nil
 	}
-	f := loopbackAddress.New("%s", c.LoopbackNames)
+	f := finding.LoopbackAddress.New("%s", c.LoopbackNames)
 	f.Severity = api.SeverityWarning
 	return []api.Finding{f}
 }

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/verdict"
 )
 
 // connectSeconds is how long a starting node may take to reach the others.
@@ -17,7 +18,7 @@ const connectSeconds = 2
 
 // Advisor chooses the operator's next step after a failure. Set all fields. 'unkai status' prints that
 // step. A running recovery has its own step. Otherwise the Advisor describes the cluster in an
-// api.Situation, which selects one.
+// verdict.Situation, which selects one.
 type Advisor struct {
 	Members  *membership.Membership
 	Recovery *recovery.Participant
@@ -25,26 +26,25 @@ type Advisor struct {
 	ReplacedStores func() []string
 }
 
-func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
-	replacedStores := a.ReplacedStores()
-	step := a.Recovery.NextStep()
+// advise returns the step for nodes that are down or have lost data, or nil. isUrgent means that the step precedes
+// every other, because a recovery runs or this node waits for its peers.
+func (a *Advisor) advise(s *api.Status) (step *api.NextStep, isUrgent bool) {
+	step = a.Recovery.NextStep()
+	isUrgent = step != nil || !s.Ready
 	if step == nil {
-		step = a.chooseNextStep(s, replacedStores)
+		step = a.chooseNextStep(s)
 	}
 	if step != nil {
+		step = new(*step) // A recovery shares its step
 		step.GivesUp = a.addAddresses(step.GivesUp)
 	}
-	return api.RecoveryAdvice{
-		NextStep:          step,
-		ReplacedStores:    replacedStores,
-		CancelledRecovery: a.Recovery.LastCancelled(),
-	}
+	return step, isUrgent
 }
 
 // chooseNextStep returns the most urgent step while no recovery runs, or nil if none is needed.
 // A recovery merges the records of the surviving nodes after a disaster. A quarantined node waits for a peer to
 // confirm that its data directory is current.
-func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.NextStep {
+func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 	top := a.Members.KnownTopology()
 	if top == nil {
 		return &api.NextStep{
@@ -63,24 +63,25 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 	if s.Ready {
 		isRunning = a.Members.IsReachable
 	}
-	situation := api.Situation{
+	situation := verdict.Situation{
 		FaultTolerance: s.FaultTolerance,
 		DataLoss:       s.DataLoss,
 		HasJob:         top.Job != nil,
 		Forecasts:      s.Forecasts,
 		Self:           s.Node,
-		ReplacedStores: replacedStores,
+		ReplacedStores: s.ReplacedStores,
+		JobIsBlocked:   s.Job != nil && s.Job.Blocked,
 	}
 	// Recompute with starting nodes counted as up, because they need no operator. s.FaultTolerance may be nil
 	// unless s.Ready is set.
 	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 {
 		faults := a.Members.StoreFaults()
 		isUp := func(id unkai.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }
-		situation.FaultTolerance = api.NewFaultTolerance(top, isUp, a.Members.IsFull, faults)
+		situation.FaultTolerance = verdict.NewFaultTolerance(top, isUp, a.Members.IsFull, faults)
 	}
 	if down := situation.DownNodes(); a.Members.IsQuarantined() && len(down) > 0 {
 		// HandoffPending is a field of FaultTolerance. It lists the unreachable nodes whose buckets have moved.
-		return api.NewRecoverStep(down, situation.HandoffPending)
+		return verdict.NewRecoverStep(down, situation.HandoffPending)
 	}
 	attached := 0
 	for _, n := range top.Nodes {
@@ -107,19 +108,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 			Text:    "check the disk of each node that has lost hints, and then accept the loss",
 			Command: api.AcknowledgeCommand,
 		}
-	case len(s.NodeHealth.Impaired) > 0:
-		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#findings"}
-	case 2*len(s.NodeHealth.Slow) > attached:
-		return &api.NextStep{Text: "find the cause that the slow nodes share, such as their storage; keep them running"}
-	case len(s.NodeHealth.Slow) > 0 && len(s.NodeHealth.Failing) > 0:
-		return &api.NextStep{
-			Text: "check the disks and the load of all nodes, because requests fail despite the other replicas",
-		}
-	case len(s.NodeHealth.Slow) > 0:
-		return &api.NextStep{
-			Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it",
-		}
-	case s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0:
+	case s.FaultTolerance != nil && len(s.FaultTolerance.DownNodes()) > 0:
 		return &api.NextStep{Text: "wait for the nodes that are starting or stopping"}
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
+	"unkai/internal/health/verdict"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 )
@@ -50,7 +52,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	addProcesses(out.Nodes, reports)
 	status := s.unjudgedStatus()
 	status.FaultTolerance = out.FaultTolerance
-	s.judge(&status, s.collectFindings(top.NodeIDs(), reports))
+	problems := groupProblemsByNode(s.judge(&status, s.collectFindings(top.NodeIDs(), reports)))
 	out.Verdict = status.Verdict
 	coordinated := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
@@ -68,7 +70,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		n.Incarnation = uint32(member.Incarnation)
 		n.Manager = slices.Contains(top.Managers, member.ID)
 		n.CoordinatedBuckets = coordinated[member.ID]
-		n.Problem = describeProblem(n, out.FaultTolerance)
+		describeProblems(n, problems[n.ID])
 		counts := bucketCounts[i]
 		n.Replicas = counts.Current + counts.Joining + counts.Leaving
 		n.Present = counts.Current
@@ -94,29 +96,39 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	return out, nil
 }
 
-// describeProblem combines the problem that a node has reported with the faults of its store.
-func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
-	for _, d := range ft.Damaged {
-		if d.Node == n.ID {
-			return "DAMAGED: " + d.Reason + "; run 'unkai status' for the next step"
+// unlistedKinds are the findings that leave a node's row as it is. The row already shows that a node is down or why it
+// does not serve, and the other kinds do not keep a node from serving.
+var unlistedKinds = []*finding.Kind{
+	finding.NodeDown, finding.NotServing, finding.ForeignCluster,
+	finding.ReplicasUnverified, finding.ClockWrong, finding.HintsLost,
+}
+
+// groupProblemsByNode returns the problems of each node by its ID, the lowest rank first.
+func groupProblemsByNode(findings []api.Finding) map[string][]api.Finding {
+	findings = verdict.Merge(findings)
+	slices.SortStableFunc(findings, func(a, b api.Finding) int {
+		return finding.KindOf(a).Rank() - finding.KindOf(b).Rank()
+	})
+	out := map[string][]api.Finding{}
+	for _, f := range findings {
+		isListed := f.Severity.IsProblem() && !slices.Contains(unlistedKinds, finding.KindOf(f))
+		if f.Subject.Kind == api.SubjectNode && isListed {
+			out[f.Subject.ID] = append(out[f.Subject.ID], f)
 		}
 	}
-	for _, c := range ft.Corrupt {
-		if c.Node == n.ID {
-			return strings.TrimPrefix(n.Problem+"; CORRUPT: "+c.Describe(), "; ")
-		}
+	return out
+}
+
+// describeProblems replaces the state that a node has reported by its findings, if it has any.
+func describeProblems(n *api.Node, findings []api.Finding) {
+	if len(findings) == 0 {
+		return
 	}
-	for _, f := range ft.NodeHealth.ListFindings() {
-		if f.Process == api.NodeProcess(n.ID) && (n.Problem == "" || !n.Alive) {
-			return f.Label() + ": " + f.Text()
-		}
+	texts := make([]string, len(findings))
+	for i, f := range findings {
+		texts[i] = finding.Label(f) + ": " + f.Text()
 	}
-	for _, slow := range ft.Slow { // The slowness may be the cause of the node's own problem
-		if f := slow.Finding(); slow.Node == n.ID && !strings.Contains(n.Problem, f.Fact) {
-			return n.Problem + "; " + f.Label() + ": " + f.Text()
-		}
-	}
-	return n.Problem
+	n.Finding, n.Problem = findings[0].Code, strings.Join(texts, "; ")
 }
 
 // countLiveReplicas groups the buckets by how many of their replicas serve.

@@ -5,16 +5,17 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
+	"unkai/internal/health/verdict"
 )
 
 func TestNodeWithAnotherProblemIsStillCalledSlow(t *testing.T) {
-	ft := new(api.FaultTolerance)
-	ft.Slow = []api.SlowNode{{Node: "a", Cause: "disk"}}
-	for _, own := range []string{"", "it is stuck at epoch 8", "its disk is slow"} {
-		n := &api.Node{ID: "a", Alive: true}
-		n.Problem = own
-		if got := describeProblem(n, ft); !strings.HasPrefix(got, own) || strings.Count(got, "its disk is slow") != 1 {
-			t.Errorf("with the problem %q: %s", own, got)
-		}
+	slow := verdict.DescribeSlowNode(api.SlowNode{Node: "a", Cause: "disk"})
+	stale := finding.TopologyStale.About(slow.Subject, "it is stuck at epoch 8")
+	n := &api.Node{ID: "a", Alive: true}
+	describeProblems(n, groupProblemsByNode([]api.Finding{slow, stale, slow})["a"])
+	namesBoth := strings.Contains(n.Problem, stale.Fact) && strings.Count(n.Problem, slow.Fact) == 1
+	if n.Finding != stale.Code || !namesBoth {
+		t.Errorf("got %q: %s", n.Finding, n.Problem)
 	}
 }

@@ -15,53 +15,60 @@ func reportTo(r *gatewayRoster, id unkai.NodeID, host string, isStopping bool) {
 	r.record(id, report, func() string { return host })
 }
 
-// expectRoster checks the severities of the findings, and the targets.
+// expectRoster checks the findings and the targets.
 func expectRoster(t *testing.T, r *gatewayRoster, want string) {
 	t.Helper()
 	var got []string
 	for _, f := range r.listFindings() {
-		got = append(got, string(f.Severity))
+		got = append(got, f.Code+"/"+string(f.Severity))
 	}
 	for _, group := range r.listTargets() {
-		got = append(got, group.Targets...)
+		got = append(got, group.Targets[0]+group.Labels[stoppedLabel])
 	}
 	if fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
 }
 
-func TestLostGatewayStaysVisible(t *testing.T) {
+func TestMissingGatewaysStayVisible(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, restarted := new(gatewayRoster), new(gatewayRoster)
 		reportTo(first, 1, "lost", false)
 		reportTo(first, 2, "stopped", false)
 		reportTo(first, 2, "stopped", true)
-		expectRoster(t, first, "[lost:11091]")
-		time.Sleep(lostAfter)
+		expectRoster(t, first, "[lost:11091 stopped:11091true]")
+		time.Sleep(missingAfter)
 		restarted.merge(first.export())
-		expectRoster(t, restarted, "[critical lost:11091]")
-		time.Sleep(lostWarningAfter)
-		expectRoster(t, restarted, "[warning lost:11091]")
-		time.Sleep(lostGatewayTTL)
+		expectRoster(t, restarted, "[gateway_lost/degraded gateway_stopped/degraded lost:11091 stopped:11091true]")
+		time.Sleep(missingProblemTime)
+		expectRoster(t, restarted, "[gateway_lost/warning lost:11091]")
+		time.Sleep(rosterTTL)
 		expectRoster(t, restarted, "[]")
 	})
 }
 
 func TestLostGatewayEnds(t *testing.T) {
-	for name, end := range map[string]func(r *gatewayRoster){
-		"it returns":  func(r *gatewayRoster) { reportTo(r, 1, "app", false) },
-		"it restarts": func(r *gatewayRoster) { reportTo(r, 2, "app", false) },
-		"a peer has seen it stop": func(r *gatewayRoster) {
+	viaPeer := func(change func(*gatewayRoster)) func(*gatewayRoster) {
+		return func(r *gatewayRoster) {
 			other := new(gatewayRoster)
-			reportTo(other, 1, "app", true)
+			other.merge(r.export())
+			change(other)
 			r.merge(other.export())
-		},
+		}
+	}
+	returns := func(r *gatewayRoster) { reportTo(r, 1, "app", false) }
+	restarts := func(r *gatewayRoster) { reportTo(r, 2, "app", false) }
+	isRemoved := func(r *gatewayRoster) { r.remove([]unkai.NodeID{1}) }
+	for name, end := range map[string]func(r *gatewayRoster){
+		"it returns":  returns,
+		"it restarts": restarts, "a peer sees it restart": viaPeer(restarts),
+		"it is removed": isRemoved, "a peer removes it": viaPeer(isRemoved),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r, stale := new(gatewayRoster), new(gatewayRoster)
 			reportTo(r, 1, "app", false)
 			reportTo(stale, 1, "app", false)
-			time.Sleep(lostAfter)
+			time.Sleep(missingAfter)
 			end(r)
 			r.merge(stale.export())
 			if findings := r.listFindings(); len(findings) > 0 {
@@ -71,12 +78,28 @@ func TestLostGatewayEnds(t *testing.T) {
 	}
 }
 
+func TestRemovedGatewayThatReturnsIsListedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, cutOff := new(gatewayRoster), new(gatewayRoster)
+		reportTo(r, 1, "app", false)
+		time.Sleep(missingAfter)
+		r.remove([]unkai.NodeID{1})
+		cutOff.merge(r.export())
+		expectRoster(t, cutOff, "[]")
+		reportTo(r, 1, "app", false)
+		r.merge(cutOff.export())
+		cutOff.merge(r.export())
+		expectRoster(t, r, "[app:11091]")
+		expectRoster(t, cutOff, "[gateway_link_broken/degraded app:11091]")
+	})
+}
+
 func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 	for failure, want := range map[string]string{"": "", "no route": "gateway app (:1): no route", "silent": "gateway app (:1) does not respond"} {
 		synctest.Test(t, func(t *testing.T) {
 			gateways := map[unkai.NodeID]string{}
 			for id := range unkai.NodeID(1000) {
-				gateways[id] = api.GatewayProcess("app", ":1")
+				gateways[id] = api.GatewaySubject("app", ":1").String()
 			}
 			var q gatewayProbes
 			outcome := make(chan string)
@@ -104,12 +127,12 @@ func TestRestartProbesGatewaysThatMayBeRunning(t *testing.T) {
 	var r gatewayRoster
 	r.merge(map[unkai.NodeID]knownGateway{
 		1: {Host: "known from a peer", CanProbe: true},
-		2: {Host: "connected but overdue", CanProbe: true, Age: lostAfter},
-		3: {Host: "gone", CanProbe: true, Age: lostAfter},
+		2: {Host: "connected but overdue", CanProbe: true, Age: missingAfter},
+		3: {Host: "gone", CanProbe: true, Age: missingAfter},
 		4: {Host: "stopped", CanProbe: true, HasStopped: true},
 	})
 	got := r.listProbed(map[unkai.NodeID]string{2: "", 4: ""})
-	if len(got) != 2 || got[1] == "" || got[2] == "" {
-		t.Errorf("got %v, want gateways 1 and 2", got)
+	if len(got) != 1 || got[1] == "" {
+		t.Errorf("got %v, want gateway 1", got)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/health/finding"
 	"unkai/internal/monitor/activity"
 )
 
@@ -27,11 +28,6 @@ const (
 	// minBrokenLinkAge exceeds the time in which a gateway reconnects to a node that has restarted.
 	minBrokenLinkAge = 3 * time.Second
 )
-
-var gatewayLinkBroken = api.NewFindingKind(api.FindingKind{
-	Code: "gateway_link_broken", Severity: api.SeverityDegraded, Label: "GATEWAY", Condition: "cut off from a node",
-	Remedy: "check the network, the certificates and its log",
-})
 
 // gatewayTable holds the last report of each gateway, and the history of their sum. Gateways report
 // to every node, so each node's table covers the whole cluster. The zero value is ready to use.
@@ -92,7 +88,7 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing fu
 	if t.reports == nil {
 		t.reports = map[unkai.NodeID]receivedReport{}
 	}
-	r.Findings = limitFindings(r.Findings, api.GatewayProcess(r.Host, r.Listen))
+	r.Findings = limitFindings(r.Findings, api.GatewaySubject(r.Host, r.Listen))
 	received := receivedReport{GatewayReport: r, at: time.Now(), brokenSince: map[string]time.Time{}}
 	for _, node := range broken {
 		received.brokenSince[node] = cmp.Or(previous.brokenSince[node], received.at)
@@ -107,14 +103,19 @@ func truncate(text string, limit int) string {
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), limit)], ""))
 }
 
-// limitFindings returns a bounded copy of a gateway's findings, all of which concern process. nil stays nil.
-func limitFindings(findings []api.Finding, process string) []api.Finding {
+// limitFindings returns a bounded copy of a gateway's findings, which can concern only that gateway or a namespace.
+// nil stays nil.
+func limitFindings(findings []api.Finding, gateway api.Subject) []api.Finding {
 	findings = slices.Clone(findings[:min(len(findings), api.MaxProcessFindings)])
 	for i, f := range findings {
-		findings[i] = api.Finding{
-			Code: limitText(f.Code), Severity: api.Severity(limitText(string(f.Severity))), Process: process,
-			Fact: truncate(f.Fact, maxFindingText), Remedy: truncate(f.Remedy, maxFindingText),
+		subject := gateway
+		if f.Subject.Kind == api.SubjectNamespace {
+			subject = api.NamespaceSubject(limitText(f.Subject.ID))
 		}
+		findings[i] = api.Finding{
+			Code: limitText(f.Code), Severity: api.Severity(limitText(string(f.Severity))),
+			Fact: truncate(f.Fact, maxFindingText), Remedy: truncate(f.Remedy, maxFindingText),
+		}.WithSubject(subject)
 	}
 	return findings
 }
@@ -154,29 +155,28 @@ type activeGateway struct {
 	receivedReport
 }
 
-func (g *activeGateway) process() string { return api.GatewayProcess(g.Host, g.Listen) }
+func (g *activeGateway) subject() api.Subject { return api.GatewaySubject(g.Host, g.Listen) }
 
 // listActive returns the gateways that are neither lost nor stopping, sorted by ID.
 func (t *gatewayTable) listActive(connected map[unkai.NodeID]string) (out []activeGateway) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(connected)) {
-		if r, ok := t.reports[id]; ok && time.Since(r.at) < lostAfter && !r.Stopping {
+		if r, ok := t.reports[id]; ok && time.Since(r.at) < missingAfter && !r.Stopping {
 			out = append(out, activeGateway{id, r})
 		}
 	}
 	return out
 }
 
-// listFindings returns what the gateways report about themselves, and the nodes that they cannot reach.
-func (t *gatewayTable) listFindings(connected map[unkai.NodeID]string) (out []api.Finding) {
-	for _, g := range t.listActive(connected) {
-		out = append(out, g.Findings...)
-		for _, node := range g.Unreachable {
-			if since, ok := g.brokenSince[node]; ok && g.at.Sub(since) >= minBrokenLinkAge {
-				out = append(out, gatewayLinkBroken.About(g.process(), "it cannot reach node %s, which is running",
-					node))
-			}
+// listFindings returns what the gateway reports about itself, and the nodes that it cannot reach.
+func (g *activeGateway) listFindings() []api.Finding {
+	out := slices.Clone(g.Findings)
+	for _, node := range g.Unreachable {
+		if since, ok := g.brokenSince[node]; ok && g.at.Sub(since) >= minBrokenLinkAge {
+			f := finding.GatewayLinkBroken.About(g.subject(), "it cannot reach node %s, which is running", node)
+			f.Peer = node
+			out = append(out, f)
 		}
 	}
 	return out

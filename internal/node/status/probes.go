@@ -9,30 +9,11 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 )
 
 // The prober finds the faults that would otherwise show only after a restart; see [peer.Transport.ProbeHandshake].
 // SelfCheck.Run calls step once per second.
-
-var (
-	newConnectionsFail = api.NewFindingKind(api.AtRisk(api.FindingKind{
-		Code: "new_connections_fail", Tasks: []string{"connections"},
-		Remedy: "check firewalls, certificates, DNS and the limit on open files",
-	}))
-	peerKeyChanged = api.NewFindingKind(api.AtRisk(api.FindingKind{
-		Code: "peer_key_unusable", Tasks: []string{"peer_key"},
-		Remedy: "put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key",
-	}))
-	certificateMisplaced = api.NewFindingKind(api.AtRisk(api.FindingKind{
-		Code: "certificate_misplaced", Tasks: []string{"certificate_name"},
-		Remedy: "copy this host's own certificate and settings to it",
-	}))
-	// A wrong address is not a risk, because only a restart can correct it.
-	addressWrong = api.NewFindingKind(api.FindingKind{
-		Code: "address_wrong", Severity: api.SeverityDegraded, Tasks: []string{"advertised_address"},
-		Remedy: "correct --advertise-peer, and restart the node",
-	})
-)
 
 const (
 	// probeInterval is the time between probes while they succeed. Otherwise each step probes.
@@ -72,7 +53,7 @@ func (p *prober) step(ctx context.Context) {
 	}
 	found := p.checkCredentials(ctx)
 	if node, reason := p.probeConnection(ctx); node != 0 {
-		found = append(found, newConnectionsFail.NewImpairment(node.String(), api.EffectAtRisk, reason))
+		found = append(found, finding.NewConnectionsFail.NewImpairment(node.String(), api.EffectAtRisk, reason))
 	}
 	p.probes.impairments.Store(&found)
 	if p.suspect == 0 && len(found) == 0 {
@@ -84,7 +65,7 @@ func (p *prober) step(ctx context.Context) {
 func (p *prober) checkCredentials(ctx context.Context) (found []api.Impairment) {
 	self := p.Self.String()
 	if err := p.CheckPeerKey(); err != nil {
-		found = append(found, peerKeyChanged.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
+		found = append(found, finding.PeerKeyUnusable.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
 			"it could not restart: %v",
 			err)))
 	}
@@ -92,10 +73,10 @@ func (p *prober) checkCredentials(ctx context.Context) (found []api.Impairment) 
 	p.probes.hasWrongAddress.Store(owner != 0)
 	if owner != 0 {
 		fact := fmt.Sprintf("it advertises the address %s, which leads to node %v", p.Address(), owner)
-		return append(found, addressWrong.NewImpairment(self, api.EffectDegraded, fact))
+		return append(found, finding.AddressWrong.NewImpairment(self, api.EffectDegraded, fact))
 	}
 	if err := p.Certs.CheckHost(p.listHosts()); err != nil {
-		found = append(found, certificateMisplaced.NewImpairment(self, api.EffectAtRisk, err.Error()))
+		found = append(found, finding.CertificateMisplaced.NewImpairment(self, api.EffectAtRisk, err.Error()))
 	}
 	return found
 }

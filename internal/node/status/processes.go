@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer/rpc"
 )
 
@@ -33,7 +34,7 @@ type processReport struct {
 	ServedRate float64 `json:"served"`
 	// Down holds how long this node has seen other nodes down, by ID.
 	Down map[string]time.Duration `json:"down,omitempty"`
-	// Findings holds those about the node itself.
+	// Findings holds those about the node itself, and about the gateways that cannot reach the caller.
 	Findings []api.Finding `json:"findings,omitempty"`
 }
 
@@ -51,12 +52,12 @@ func (s *Reporter) uptime() time.Duration {
 	return time.Duration(s.Clock.Monotonic()) * time.Millisecond
 }
 
-func (s *Reporter) handleProcess(unkai.NodeID, rpc.Empty) (*processReport, error) {
+func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport, error) {
 	r := &processReport{
 		Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()),
 		Down:    s.outages.durations(),
 	}
-	r.Findings = s.listSharedFindings()
+	r.Findings = append(s.listSharedFindings(), s.listRelayedFindings(from)...)
 	if s.Metrics != off {
 		r.Process.Metrics = s.Metrics
 	}
@@ -70,7 +71,8 @@ func (s *Reporter) handleProcess(unkai.NodeID, rpc.Empty) (*processReport, error
 func (s *Reporter) collectFindings(ids []unkai.NodeID, reports []*processReport) (out []api.Finding) {
 	for i, r := range reports {
 		if r != nil && ids[i] != s.Self {
-			out = append(out, r.Findings...)
+			// COMPAT(0.8.0): that release sets no subject.
+			out = append(out, finding.Attribute(api.NodeSubject(ids[i].String()), r.Findings)...)
 		}
 	}
 	return out

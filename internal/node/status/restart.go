@@ -11,6 +11,8 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
+	"unkai/internal/health/verdict"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 )
@@ -38,6 +40,9 @@ type restartView struct {
 	IsSafe bool        `json:"safe"`
 	// Objection explains a false IsSafe, unless the node's status does.
 	Objection string `json:"objection,omitempty"`
+	// Clients counts the node's client connections, and FreeSlots the further ones that it would accept.
+	Clients   int64  `json:"clients,omitempty"`
+	FreeSlots *int64 `json:"free_slots,omitempty"`
 }
 
 // Confirm completes a status with requests to the other nodes. It adds their findings, and clears RestartSafe unless
@@ -57,17 +62,19 @@ func (s *Reporter) Confirm(ctx context.Context, status *api.Status, c api.Confir
 	}
 	ids := top.NodeIDs()
 	reports := processMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{})
-	s.judge(status, s.collectFindings(ids, reports))
+	findings := s.judge(status, s.collectFindings(ids, reports))
 	if req.Node != 0 || ft.RestartSafe {
-		ft.RestartUnconfirmed = s.findObjection(ctx, top, status, req)
+		ft.RestartUnconfirmed = s.findObjection(ctx, top, ft, verdict.Merge(findings), req)
 		ft.RestartSafe = ft.RestartUnconfirmed == ""
 	}
 	return nil
 }
 
 // findObjection runs the cheap checks first, because a script repeats the request until it succeeds.
-func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, status *api.Status, req restartRequest) string {
-	down := slices.Concat(status.FaultTolerance.Unreachable, status.FaultTolerance.HandoffPending)
+func (s *Reporter) findObjection(
+	ctx context.Context, top *topology.Topology, ft *api.FaultTolerance, findings []api.Finding, req restartRequest,
+) string {
+	down := slices.Concat(ft.Unreachable, ft.HandoffPending)
 	var up, skip []unkai.NodeID
 	for _, id := range top.NodeIDs() {
 		isDown := slices.Contains(down, id.String())
@@ -80,55 +87,88 @@ func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, st
 	}
 	// A node that does not serve is no loss to the gateways. Its peers must still agree that it does not serve.
 	isIdle := req.Node != 0 && !s.servingFunc(top, s.Members.StoreFaults())(req.Node)
-	if objection := findBlockingFinding(status.Findings, req.Node); objection != "" && !isIdle {
+	restarting := ""
+	if req.Node != 0 {
+		restarting = req.Node.String()
+	}
+	if blocker, isBlocked := verdict.FindRestartBlocker(findings, restarting); isBlocked && !isIdle {
+		return blocker.Describe()
+	}
+	views := s.queryNodes(ctx, top, up, restartRequest{Node: req.Node}, callTimeout)
+	if objection := cmp.Or(findFirstObjection(views), checkConnectionSlots(views, req.Node)); objection != "" {
 		return objection
 	}
-	if objection := s.queryNodes(ctx, top, up, restartRequest{Node: req.Node}, callTimeout); objection != "" || !req.Probe {
-		return objection
+	if !req.Probe {
+		return ""
 	}
-	if objection := s.queryNodes(ctx, top, up, req, peer.DefaultCallTimeout); objection != "" || isIdle {
+	views = s.queryNodes(ctx, top, up, req, peer.DefaultCallTimeout)
+	if objection := findFirstObjection(views); objection != "" || isIdle {
 		return objection
 	}
 	gateways := s.roster.listProbed(s.connectedGateways())
 	return s.gatewayProbes.run(ctx, gateways, api.ProbeRequest{Skip: skip, Restarting: req.Node})
 }
 
-// findBlockingFinding returns a finding that the quorums do not reflect, or "". Failing requests show that the checks
-// have missed something, unless the node that would restart has a problem that may explain them. That node's own
-// failures are a symptom: they do not block its restart, but they explain no others.
-func findBlockingFinding(findings []api.Finding, node unkai.NodeID) string {
-	isOwn := func(f api.Finding) bool { return node != 0 && f.Process == api.NodeProcess(node.String()) }
-	mayBeRemedy := slices.ContainsFunc(findings, func(f api.Finding) bool {
-		isSymptom := f.Kind() == api.RequestsFailing || f.Kind() == api.ConnectionsFailing
-		return isOwn(f) && f.Severity.IsProblem() && !isSymptom
+// nodeView is one node's response to a restart check. Its Objection names that node, and covers every reason.
+type nodeView struct {
+	id unkai.NodeID
+	restartView
+}
+
+func (s *Reporter) queryNodes(
+	ctx context.Context, top *topology.Topology, ids []unkai.NodeID, req restartRequest, timeout time.Duration,
+) []nodeView {
+	return peer.FanOut(ctx, ids, timeout, func(ctx context.Context, id unkai.NodeID) nodeView {
+		view, err := s.callRestart(ctx, id, req)
+		switch {
+		case view.Objection != "":
+			view.Objection = fmt.Sprintf("node %v: %s", id, view.Objection)
+		case id == req.Node: // Its restart may be the remedy for anything else
+		case err != nil:
+			view.Objection = fmt.Sprintf("node %v does not respond", id)
+		case !view.IsSafe:
+			view.Objection = fmt.Sprintf("node %v reports a problem; run 'unkai status' at that node", id)
+		case view.Epoch < top.Epoch:
+			view.Objection = fmt.Sprintf("node %v does not have the current topology yet", id)
+		}
+		return nodeView{id, view}
 	})
-	for _, f := range findings {
-		isFailing := f.Kind() == api.RequestsFailing && !isOwn(f) && !mayBeRemedy
-		if isFailing || (f.Kind() == api.CertificateUnusable && f.IsAboutGateway()) {
-			return f.Describe()
+}
+
+func findFirstObjection(views []nodeView) string {
+	for _, v := range views {
+		if v.Objection != "" {
+			return v.Objection
 		}
 	}
 	return ""
 }
 
-// queryNodes returns the first objection of a node, or "".
-func (s *Reporter) queryNodes(ctx context.Context, top *topology.Topology, ids []unkai.NodeID, req restartRequest, timeout time.Duration) string {
-	return cmp.Or(peer.FanOut(ctx, ids, timeout, func(ctx context.Context, id unkai.NodeID) string {
-		view, err := s.callRestart(ctx, id, req)
-		switch {
-		case view.Objection != "":
-			return fmt.Sprintf("node %v: %s", id, view.Objection)
-		case id == req.Node: // Its restart may be the remedy for anything else
+// checkConnectionSlots objects if the other nodes could not accept the clients of the node that restarts, which is 0
+// for any one.
+func checkConnectionSlots(views []nodeView, restarting unkai.NodeID) string {
+	var free int64
+	for _, v := range views {
+		if v.FreeSlots == nil && v.id != restarting { // COMPAT(0.8.0): that release does not report them
 			return ""
-		case err != nil:
-			return fmt.Sprintf("node %v does not respond", id)
-		case !view.IsSafe:
-			return fmt.Sprintf("node %v reports a problem; run 'unkai status' at that node", id)
-		case view.Epoch < top.Epoch:
-			return fmt.Sprintf("node %v does not have the current topology yet", id)
 		}
-		return ""
-	})...)
+		free += v.countFreeSlots()
+	}
+	for _, v := range views {
+		mayRestart := restarting == 0 || v.id == restarting
+		if elsewhere := free - v.countFreeSlots(); mayRestart && v.Clients > elsewhere {
+			const text = "node %v has %d clients, but the other nodes accept only %d more; raise their --max-connections"
+			return fmt.Sprintf(text, v.id, v.Clients, elsewhere)
+		}
+	}
+	return ""
+}
+
+func (v *restartView) countFreeSlots() int64 {
+	if v.FreeSlots == nil {
+		return 0
+	}
+	return *v.FreeSlots
 }
 
 // callRestart observes ctx also for this node, whose handler may wait for a disk that hangs.
@@ -165,6 +205,9 @@ func (s *Reporter) viewRestart(req restartRequest) restartView {
 	top := s.Members.Topology()
 	ft := s.faultTolerance(top)
 	view := restartView{Epoch: top.Epoch}
+	if c := s.ownStatus().Clients; c != nil {
+		view.Clients, view.FreeSlots = c.Connections, new(max(0, int64(c.MaxConnections)-c.Connections))
+	}
 	if req.Node == 0 && !ft.RestartSafe {
 		return view
 	}
@@ -179,7 +222,8 @@ func (s *Reporter) viewRestart(req restartRequest) restartView {
 func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, req restartRequest) error {
 	isServing := s.servingFunc(top, s.Members.StoreFaults())
 	if req.Node == 0 || req.Node == s.Self {
-		if err := cmp.Or(s.SelfCheck.checkStart(), findUnwritableDirectory(ft, s.Self)); err != nil {
+		isThorough := req.Probe || req.Node == s.Self
+		if err := cmp.Or(s.SelfCheck.checkStart(isThorough), findUnwritableDirectory(ft, s.Self)); err != nil {
 			return fmt.Errorf("it could not start again: %w", err)
 		}
 	}
@@ -198,7 +242,7 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {
 		for _, id := range remaining {
 			if slices.Contains(g.Unreachable, id.String()) {
-				return fmt.Errorf("%s cannot reach node %v", g.process(), id)
+				return fmt.Errorf("%s cannot reach node %v", g.subject(), id)
 			}
 		}
 	}
@@ -230,7 +274,7 @@ func (s *Reporter) probeIdleNode(req restartRequest, remaining []unkai.NodeID) e
 
 func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
 	for _, i := range ft.Impaired {
-		if f := i.Finding(); i.Node == self.String() && f.Kind() == api.DirectoryUnwritable {
+		if f := finding.FromImpairment(i); i.Node == self.String() && finding.DirectoryUnwritable.Matches(f) {
 			return errors.New(f.Fact)
 		}
 	}
@@ -245,12 +289,12 @@ func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, 
 		isReliable[id.String()] = true
 	}
 	for _, i := range ft.Impaired {
-		kind := i.Finding().Kind()
-		if i.Effect == api.EffectAtRisk && kind != newConnectionsFail && kind != api.LinkBroken {
+		kind := finding.KindOf(finding.FromImpairment(i))
+		if i.Effect == api.EffectAtRisk && kind != finding.NewConnectionsFail && kind != finding.LinkBroken {
 			delete(isReliable, i.Node)
 		}
 	}
 	isUp := func(id unkai.NodeID) bool { return isReliable[id.String()] }
-	after := api.NewFaultTolerance(top, isUp, s.Members.IsFull, s.Members.StoreFaults())
+	after := verdict.NewFaultTolerance(top, isUp, s.Members.IsFull, s.Members.StoreFaults())
 	return after.Unavailable == 0 && after.MinToleratedFailures() >= 0 && (!after.LacksSpace() || ft.LacksSpace())
 }

@@ -14,29 +14,10 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/health/finding"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
-)
-
-// The kinds of the impairments that this file reports.
-var (
-	duplicateNode = api.NewFindingKind(api.AtRisk(api.FindingKind{
-		Code: "duplicate_node", Tasks: []string{"identity"},
-		Remedy: "stop the process that runs on a copy of the data directory",
-	}))
-	filesMissing = api.NewFindingKind(api.AtRisk(api.FindingKind{
-		Code: "files_missing", Tasks: []string{"files"},
-		Remedy: "keep it running, take a backup now, and then replace the node",
-	}))
-	redisAddressUnreachable = api.NewFindingKind(api.FindingKind{
-		Code: "redis_address_unreachable", Severity: api.SeverityDegraded, Tasks: []string{"redis_address"},
-		Remedy: "check the client network or --advertise-redis",
-	})
-	tooManySiblings = api.NewFindingKind(api.FindingKind{
-		Code: "too_many_siblings", Severity: api.SeverityDegraded, Tasks: []string{"siblings"},
-		Remedy: "merge them with 'unkai get --siblings' and 'unkai set'",
-	})
 )
 
 // SelfCheck finds the impairments that the membership does not see itself. Heartbeats carry impairments to the
@@ -51,9 +32,9 @@ type SelfCheck struct {
 	CheckPeerKey func() error
 	// CheckFiles returns an error if a restart would not find the node's data. It may wait for the disk.
 	CheckFiles func() error
-	// CheckListenNames returns an error if a restart could not resolve a host name on which the node listens.
-	CheckListenNames func() error
-	Address          func() string // The address for other nodes
+	// CheckStart runs the checks of a start on the settings as they are now.
+	CheckStart func(context.Context) error
+	Address    func() string // The address for other nodes
 	// CheckRedisAddress returns an error if Sentinel clients cannot reach this node. It is nil without a Sentinel port.
 	CheckRedisAddress func() error
 	// LoopbackNames describes the listen addresses whose host names resolve to loopback addresses.
@@ -71,33 +52,33 @@ func (c *SelfCheck) ListImpairments() []api.Impairment {
 	out := c.probes.list()
 	self := c.Self.String()
 	if err := c.filesError.Load(); err != nil {
-		out = append(out, filesMissing.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
+		out = append(out, finding.FilesMissing.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
 			"a restart would lose its data: %v",
 			*err)))
 	}
 	if cert := c.Certs.Status(); cert != nil && cert.IsUnusable {
-		out = append(out, api.CertificateUnusable.NewImpairment(self, api.EffectAtRisk, cert.Problem))
+		out = append(out, finding.CertificateUnusable.NewImpairment(self, api.EffectAtRisk, cert.Problem))
 	}
 	if c.Port != nil {
 		for _, d := range c.Port.Duplicates() {
 			fact := fmt.Sprintf("two processes use its ID: the one at %s serves, and the one at %s is rejected",
 				d.Accepted, d.Rejected)
-			out = append(out, duplicateNode.NewImpairment(d.Node.String(), api.EffectAtRisk, fact))
+			out = append(out, finding.DuplicateNode.NewImpairment(d.Node.String(), api.EffectAtRisk, fact))
 		}
 	}
 	if c.LoopbackNames != "" && c.countMembers().onOtherHosts > 0 {
-		out = append(out, loopbackAddress.NewImpairment(self, api.EffectDegraded, c.LoopbackNames))
+		out = append(out, finding.LoopbackAddress.NewImpairment(self, api.EffectDegraded, c.LoopbackNames))
 	}
 	addDegraded := func(task, reason, key string) {
 		out = append(out, api.Impairment{Node: self, Task: task, Effect: api.EffectDegraded, Reason: reason, Key: key})
 	}
 	if c.CheckRedisAddress != nil {
 		if err := c.CheckRedisAddress(); err != nil {
-			addDegraded(redisAddressUnreachable.Tasks[0], err.Error(), "")
+			addDegraded(finding.RedisAddressUnreachable.Tasks[0], err.Error(), "")
 		}
 	}
 	if key := c.crowded.Load(); key != nil {
-		addDegraded(tooManySiblings.Tasks[0], key.Describe(), key.Key)
+		addDegraded(finding.TooManySiblings.Tasks[0], key.Describe(), key.Key)
 	}
 	for _, f := range c.Retries.ListPersistent() {
 		addDegraded(f.Task.Name, f.Describe(), "")
@@ -105,8 +86,13 @@ func (c *SelfCheck) ListImpairments() []api.Impairment {
 	return out
 }
 
-// checkStart returns an error if this node could not start again. Unlike ListImpairments, it reads the files now.
-func (c *SelfCheck) checkStart() error {
+// startLookupTimeout leaves a restart check time to respond. A lookup that takes longer passes, because a slow name
+// server only delays a start.
+const startLookupTimeout = 250 * time.Millisecond
+
+// checkStart returns an error if this node could not start again. Unlike ListImpairments, it reads the files now. It
+// compares them with what the running node uses, and with isThorough it also runs the checks of a start.
+func (c *SelfCheck) checkStart(isThorough bool) error {
 	if err := c.CheckFiles(); err != nil {
 		return err
 	}
@@ -114,7 +100,12 @@ func (c *SelfCheck) checkStart() error {
 	if c.probes.hasWrongAddress.Load() { // The certificate should not name that host
 		others = nil
 	}
-	return cmp.Or(c.Certs.CheckFiles(host, others), c.CheckPeerKey(), c.CheckListenNames())
+	if err := cmp.Or(c.Certs.CheckFiles(host, others), c.CheckPeerKey()); err != nil || !isThorough {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), startLookupTimeout)
+	defer cancel()
+	return c.CheckStart(ctx)
 }
 
 // Run probes the connections and logs each change of the impairments, until ctx ends.

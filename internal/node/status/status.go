@@ -6,9 +6,10 @@
 //
 // # Terms
 //
-//   - Package api defines findings, impairments and the next step. To judge a status is to set its [api.Verdict].
+//   - Package api defines findings, impairments and the next step. To judge a status is to set its [api.Verdict],
+//     which package verdict computes.
 //   - Package slowness defines slow and stalled nodes, and package membership the quarantine.
-//   - The [Advisor] chooses the next step, and the [SelfCheck] finds this node's impairments.
+//   - The [Advisor] chooses the step after a failure of nodes, and the [SelfCheck] finds this node's impairments.
 //   - A split is another cluster at a --join address ([membership.SplitDetector]).
 //   - Nodes cannot call gateways. Each gateway sends reports, and receives requests in the replies.
 //   - The roster lists the gateways that should be running (gateway_roster.go).
@@ -33,11 +34,13 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
@@ -123,6 +126,7 @@ func (s *Reporter) RegisterHandlers() {
 	lastBackupMethod.Handle(s.RPC, s.handleLastBackup)
 	restartMethod.HandleBlocking(s.RPC, maxRestartChecks, s.handleRestart)
 	rosterMethod.Handle(s.RPC, s.handleRoster)
+	removeGatewaysMethod.Handle(s.RPC, s.handleRemoveGateways)
 	s.registerProcessHandlers()
 }
 
@@ -167,7 +171,20 @@ func (s *Reporter) unjudgedStatus() api.Status {
 	} else {
 		s.fillNotReadyStatus(&out)
 	}
+	out.IsInMinority = s.isInMinority()
 	return out
+}
+
+// isInMinority reports whether this node reaches at most half of the members, including itself. Retired nodes do
+// not count.
+func (s *Reporter) isInMinority() bool {
+	top := s.Members.Topology()
+	if top == nil {
+		return true
+	}
+	retired := top.RetiredNodes()
+	members := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(retired, id) })
+	return 2*sliceutil.Count(members, s.Members.IsReachable) <= len(members)
 }
 
 // ownStatus returns the parts of a status that describe this process.
@@ -184,6 +201,7 @@ func (s *Reporter) ownStatus() api.Status {
 		Sentinel: s.Sentinel,
 	}
 	out.ReplacedStores = s.Advisor.ReplacedStores()
+	out.CancelledRecovery = s.Advisor.Recovery.LastCancelled()
 	if out.Ready {
 		s.Sources().FillStatus(&out)
 		out.Clock = new(s.Clock.Status())
@@ -204,7 +222,6 @@ func (s *Reporter) fillNotReadyStatus(out *api.Status) {
 	if out.TLS != nil {
 		out.Problem = out.TLS.Problem
 	}
-	out.RecoveryAdvice = s.Advisor.advise(out)
 }
 
 // fillReadyStatus adds the view of the cluster. Later steps read what earlier ones
@@ -237,7 +254,6 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 	out.FaultTolerance = s.faultTolerance(top)
 	out.Links = s.peerLinks(&top.View)
 	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
-	out.RecoveryAdvice = s.Advisor.advise(out)
 
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
@@ -261,15 +277,16 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 func (s *Reporter) fillProblems(out *api.Status) {
 	splits := s.Members.SplitDetector
 	out.ForeignAddresses = splits.ForeignAddresses()
-	out.SplitProblem = splits.Problem()
+	out.Split = splits.FindSplit()
 	out.RejectReason = s.RejectReason()
-	if out.RejectReason == "" && splits.IsOutnumbered() {
-		out.RejectReason = out.SplitProblem
+	if out.RejectReason == "" && out.Split != nil && splits.IsOutnumbered() {
+		out.RejectReason = out.Split.Text()
 	}
 	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
 	// If the quorums need a stalled node, writes fail through every node. Its clients then stay, because reads work.
 	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) && s.Health.Peers().CanSkip(s.Self) {
-		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Finding().Text() // Its own entry is first
+		own := out.NodeHealth.Slow[0] // Its own entry is first
+		out.RejectReason = "this node is slow: " + verdict.DescribeSlowNode(own).Text()
 	}
 	out.Problem = stats.JoinProblems(out)
 }
@@ -282,9 +299,9 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 	acknowledgesWrites := func(id unkai.NodeID) bool {
 		return isServing(id) && (nodes.Slow == nil || !nodes.IsStalled(id.String()))
 	}
-	ft := api.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
+	ft := verdict.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
 	if ft.Reads.WithoutQuorum > 0 && nodes.Slow != nil {
-		ft.CountAsReadable(api.NewFaultTolerance(top, isServing, s.Members.IsFull, faults))
+		verdict.CountAsReadable(ft, verdict.NewFaultTolerance(top, isServing, s.Members.IsFull, faults))
 	}
 	nodes.Impaired = ft.Impaired
 	ft.NodeHealth = nodes

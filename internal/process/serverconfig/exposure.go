@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 	"unkai/internal/security/auth"
 )
 
@@ -20,7 +21,7 @@ func (s *Shared) CheckExposure(a *auth.Authenticator, ports ...net.Listener) []a
 		return nil
 	}
 	const fact = "clients on other hosts need no login at %s, until the upgrade is finished"
-	return []api.Finding{api.NetworkOpen.New(fact, ports[i].Addr())}
+	return []api.Finding{finding.NetworkOpen.New(fact, ports[i].Addr())}
 }
 
 // IsRemotePort reports whether other hosts can reach a listener, which may be nil.

@@ -6,6 +6,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/slowness"
 	"unkai/internal/datapath/admission"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
 
@@ -39,11 +40,6 @@ func Overload(gate *admission.Gate, resource string) *api.Overload {
 	return &api.Overload{Resource: resource, Clients: gate.BusiestClients()}
 }
 
-var lookupsSlow = api.NewFindingKind(api.FindingKind{
-	Code: "dns_slow", Severity: api.SeverityWarning,
-	Remedy: "check the name servers in /etc/resolv.conf",
-})
-
 // CheckLookups reports slow lookups of the nodes' host names. port may be nil.
 func CheckLookups(port *peer.Transport) []api.Finding {
 	slow, ok := port.SlowLookup()
@@ -51,5 +47,5 @@ func CheckLookups(port *peer.Transport) []api.Finding {
 		return nil
 	}
 	const fact = "a lookup of %s took %v, which delays a restart"
-	return []api.Finding{lookupsSlow.New(fact, slow.Host, slow.Took.Round(time.Second))}
+	return []api.Finding{finding.LookupsSlow.New(fact, slow.Host, slow.Took.Round(time.Second))}
 }

@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/datapath/router"
+	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
@@ -37,6 +38,8 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *cert
 			FirstToExpire: cert.FirstToExpire,
 			Problem:       cert.Problem,
 			IsUnusable:    cert.IsUnusable,
+
+			ExcludesClients: cert.ExcludesClients,
 		}
 	}
 	return out
@@ -46,9 +49,13 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *cert
 // certificate.
 // Without any, it returns the reason why s rejects clients.
 func JoinProblems(s *api.Status) string {
-	all := []string{s.SplitProblem, s.Clock.Problem}
+	var all []string
+	if s.Split != nil {
+		all = append(all, s.Split.Text())
+	}
+	all = append(all, s.Clock.Problem)
 	if s.Rounds != nil {
-		all = append(all, api.DescribeBallotUsage(s.Rounds.BallotsUsed))
+		all = append(all, verdict.DescribeBallotUsage(s.Rounds.BallotsUsed))
 	}
 	if s.TLS != nil {
 		all = append(all, s.TLS.Problem)

@@ -193,6 +193,8 @@ type Status struct {
 	Problem       string // Empty if there is none
 	// IsUnusable means that others reject the certificate now, or may do so after a restart.
 	IsUnusable bool
+	// ExcludesClients means that the certificate has expired, and that the client port requires TLS.
+	ExcludesClients bool
 }
 
 // expiryWarningPeriod is how long before a certificate expires Status reports that as a problem.
@@ -211,6 +213,7 @@ func (s *Store) Status() *Status {
 		FirstToExpire: current.describeFirstToExpire(),
 		IsUnusable:    current.hasExpired() || reloadProblem != "",
 	}
+	out.ExcludesClients = current.hasExpired() && !s.settings.AllowsPlaintext(PortClients)
 	var problems []string
 	switch {
 	case current.hasExpired():

@@ -35,6 +35,9 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		}
 	case "POST /v1/backup/completed":
 		return api.Event{Action: "backup completed", Target: wholeCluster}
+	case "POST /v1/gateways/remove":
+		hosts := strings.Join(peekJSON[api.RemoveGatewaysRequest](r).Hosts, ",")
+		return api.Event{Action: "gateway remove", Target: cmp.Or(hosts, wholeCluster)}
 	case "POST /v1/users":
 		return describeUserRequest(peekJSON[api.UserRequest](r))
 	case "POST /v1/jobs":

@@ -16,16 +16,17 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/crypto/bcrypt"
-
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/verdict"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 	"unkai/internal/test/testenv"
+
+	"golang.org/x/crypto/bcrypt"
 )
 
 // longName is the host name of the third node. It is wider than a phone's screen.
@@ -61,7 +62,7 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 	list.Nodes[1].DownSeconds = 125
 	list.Nodes[0].ClientAddresses.Redis = "<i>db:6379"
 	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused Redis <i>MSET (several keys), 3 times: use SET"}}}, {Address: "10.0.1.2"}}
-	list.Verdict = api.NewVerdict(list.FaultTolerance, list.FaultTolerance.ListFindings())
+	list.Verdict = verdict.New(verdict.Input{Tolerance: list.FaultTolerance, Findings: verdict.ListFaults(list.FaultTolerance)})
 	return list, nil
 }
 
@@ -102,6 +103,8 @@ func (pageOperator) UpgradeStatus(context.Context) (api.UpgradeStatus, error) {
 
 // pageProcesses reports two nodes that differ in one setting.
 type pageProcesses struct{ api.ProcessInspector }
+
+func (pageProcesses) ConnectedGateways() []api.Gateway { return nil }
 
 func (pageProcesses) NodeSettings(context.Context) (api.SettingsList, error) {
 	store := api.Setting{Name: "store", Value: "disk", IsDefault: true}

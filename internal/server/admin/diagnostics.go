@@ -117,3 +117,8 @@ func (s *Server) handleNodeTargets(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handleGatewayTargets(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.GatewayTargets(r.Context()) })
 }
+
+func (s *Server) handleRemoveGateways(w http.ResponseWriter, r *http.Request) {
+	var req api.RemoveGatewaysRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Processes.RemoveGateways(r.Context(), req) })
+}

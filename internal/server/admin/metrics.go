@@ -240,7 +240,7 @@ var (
 		[]string{"purpose"}, nil)
 	evictedDesc = prometheus.NewDesc("unkai_connections_evicted_total", "Client connections closed to protect other clients, by cause: stalled, closed or pipeline. The log names the client.",
 		[]string{"cause"}, nil)
-	refusalsDesc = prometheus.NewDesc("unkai_redis_refusals_total", "Redis requests that were refused although Redis would serve them, by command and reason. 'unkai status' shows the remedy.",
+	refusalsDesc = prometheus.NewDesc("unkai_redis_refusals_total", "Redis requests that were refused although Redis would serve them, by command and reason. 'unkai nodes' shows the remedy.",
 		[]string{"command", "reason"}, nil)
 	resultsDesc = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.",
 		[]string{"command", "result"}, nil)
@@ -322,7 +322,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, i := range s.NodeHealth.Impaired {
 		send(impairedDesc, prometheus.GaugeValue, 1, i.Node, i.Task, string(i.Effect))
 	}
-	collectFindings(ch, s.Findings)
+	collectFindings(ch, &s)
 	if !s.Ready {
 		return
 	}

@@ -21,13 +21,41 @@ var impairedDesc = prometheus.NewDesc("unkai_node_impaired",
 var findingDesc = prometheus.NewDesc("unkai_finding", "1 for each finding that this process reports. The severity is critical, degraded, warning or info. docs/TROUBLESHOOTING.md explains each code.",
 	[]string{"code", "severity", "process"}, nil)
 
+var causeDesc = prometheus.NewDesc("unkai_finding_cause",
+	"1 for each finding that is the consequence of another one. cause is the code of the root cause.",
+	[]string{"code", "process", "cause"}, nil)
+
+var minorityDesc = prometheus.NewDesc("unkai_finding_of_minority",
+	"1 for each finding about others that this node reports while it reaches no majority, and so may be cut off.",
+	[]string{"code", "process"}, nil)
+
+var inMinorityDesc = prometheus.NewDesc("unkai_in_minority",
+	"1 if this node reaches at most half of the nodes, including itself, else 0. It is also exported while the node is not ready.", nil, nil)
+
 // collectFindings runs also while the process does not serve.
-func collectFindings(ch chan<- prometheus.Metric, findings []api.Finding) {
-	isSent := map[[3]string]bool{}
-	for _, f := range findings {
-		if labels := [3]string{f.Code, string(f.Severity), strings.ToValidUTF8(f.Process, "")}; !isSent[labels] {
-			isSent[labels] = true
-			ch <- prometheus.MustNewConstMetric(findingDesc, prometheus.GaugeValue, 1, labels[:]...)
+func collectFindings(ch chan<- prometheus.Metric, s *api.Status) {
+	if !s.Gateway {
+		ch <- prometheus.MustNewConstMetric(inMinorityDesc, prometheus.GaugeValue, float64(boolToInt(s.IsInMinority)))
+	}
+	type series struct {
+		desc   *prometheus.Desc
+		labels string
+	}
+	isSent := map[series]bool{}
+	send := func(desc *prometheus.Desc, labels ...string) {
+		if key := (series{desc, strings.Join(labels, "\x00")}); !isSent[key] {
+			isSent[key] = true
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, 1, labels...)
+		}
+	}
+	for _, f := range s.Findings {
+		process := strings.ToValidUTF8(f.Process, "")
+		send(findingDesc, f.Code, string(f.Severity), process)
+		if f.CausedBy != "" {
+			send(causeDesc, f.Code, process, f.CausedBy)
+		}
+		if s.IsInMinority && !f.Subject.Equals(s.Subject()) {
+			send(minorityDesc, f.Code, process)
 		}
 	}
 }

@@ -3,14 +3,15 @@ package admin
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"unkai/internal/process/stats"
 	"unkai/internal/server/frontend"
+
+	"github.com/prometheus/client_golang/prometheus"
 )
 
 var (
@@ -160,7 +161,7 @@ func TestMetricsWhileStarting(t *testing.T) {
 		if !strings.HasPrefix(name, "unkai_") || strings.HasPrefix(name, "unkai_info{") {
 			continue
 		}
-		if name != "unkai_ready" && name != "unkai_store_unusable" || v != 0 {
+		if !slices.Contains([]string{"unkai_ready", "unkai_store_unusable", "unkai_in_minority"}, name) || v != 0 {
 			t.Errorf("%s %v", name, v)
 		}
 	}

@@ -27,7 +27,9 @@ func allSeries(t *testing.T) series {
 	for _, severity := range []api.Severity{api.SeverityCritical, api.SeverityDegraded, api.SeverityWarning} {
 		node.Findings = append(node.Findings, api.Finding{Severity: severity})
 	}
-	all := series{"up": {}} // Prometheus generates this metric.
+	node.IsInMinority = true
+	node.Findings = append(node.Findings, api.Finding{Subject: node.Subject(), CausedBy: "c"})
+	all := series{"up": {"stopped": {"true"}}} // Prometheus generates this metric.
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
 	for _, s := range []api.Status{node, gateway} {
 		samples, _ := parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())

@@ -17,6 +17,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
+	"unkai/internal/health/finding"
+	"unkai/internal/health/verdict"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
@@ -175,6 +177,7 @@ const targetRouteList = `/v1/targets/nodes     Prometheus service discovery of t
 
 const processRouteList = `/v1/settings   the settings of each node, JSON
 /v1/debug      diagnostics of this node, or of the node or gateway ?id=…, JSON
+/v1/gateways/remove   POST: remove stopped and lost gateways from the status
 ` + targetRouteList
 
 // newMux registers the routes. A route's timeout is the write deadline of its response.
@@ -220,6 +223,7 @@ func (s *Server) newMux() http.Handler {
 		handle("GET /v1/settings", access.Monitor, defaultTimeout, s.handleSettings)
 		handle("GET /v1/targets/nodes", access.Monitor, defaultTimeout, s.handleNodeTargets)
 		handle("GET /v1/targets/gateways", access.Monitor, defaultTimeout, s.handleGatewayTargets)
+		handle("POST /v1/gateways/remove", access.Operate, defaultTimeout, s.handleRemoveGateways)
 		handle("GET /v1/debug", access.Operate, changeTimeout, s.handleDiagnostics)
 	}
 	if s.cfg.Events != nil {
@@ -286,8 +290,8 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	if status.Problem != "" {
 		problems = append(problems, status.Problem)
 	}
-	for _, f := range status.NodeHealth.ListFindings() { // The route needs no login, so it omits the clients' errors
-		problems = append(problems, fmt.Sprintf("%s is %s: %s", f.Process, strings.ToLower(f.Label()), f.Text()))
+	for _, f := range verdict.ListNodeHealth(&status.NodeHealth) { // The route needs no login, so it omits the clients' errors
+		problems = append(problems, fmt.Sprintf("%s is %s: %s", f.Process, strings.ToLower(finding.Label(f)), f.Text()))
 	}
 	switch {
 	case !status.Ready || status.RejectReason != "":

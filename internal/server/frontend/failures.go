@@ -1,10 +1,13 @@
 package frontend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"unkai"
@@ -12,14 +15,60 @@ import (
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
+	"unkai/internal/health/finding"
 	"unkai/internal/monitor/failures"
 	"unkai/internal/query/bulkdelete"
+	"unkai/internal/store"
 )
 
 // clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.
 type clientFailures struct {
 	reads, writes, connections failures.Meter
 	listings, flushes          callMeter
+	namespaces                 namespaceMeters
+}
+
+// maxFullNamespaces limits the namespaces that one server reports as full.
+const maxFullNamespaces = 8
+
+// namespaceMeters meters the writes that namespaces reject at their limits. The zero value is empty.
+type namespaceMeters struct {
+	mu       sync.Mutex
+	byPrefix map[string]*failures.Meter
+}
+
+// findMeter returns a namespace's meter, or nil if too many other namespaces are full.
+func (m *namespaceMeters) findMeter(prefix []byte) *failures.Meter {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if meter := m.byPrefix[string(prefix)]; meter != nil {
+		return meter
+	}
+	if len(m.byPrefix) >= maxFullNamespaces {
+		maps.DeleteFunc(m.byPrefix, func(_ string, meter *failures.Meter) bool { return meter.IsIdle() })
+	}
+	if len(m.byPrefix) >= maxFullNamespaces {
+		return nil
+	}
+	if m.byPrefix == nil {
+		m.byPrefix = map[string]*failures.Meter{}
+	}
+	meter := new(failures.Meter)
+	m.byPrefix[string(prefix)] = meter
+	return meter
+}
+
+// listFull returns the prefixes of the namespaces that keep rejecting writes, in order.
+func (m *namespaceMeters) listFull() (prefixes []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for prefix, meter := range m.byPrefix {
+		if meter.IsFailing() {
+			prefixes = append(prefixes, prefix)
+		}
+	}
+	slices.Sort(prefixes)
+	return prefixes
 }
 
 // callMeter meters a class of requests that are not operations, and so have no other count.
@@ -71,7 +120,7 @@ var clientMistakes = []error{
 func IsClientMistake(err error) bool {
 	var denied PermissionError
 	var invalid ClientError
-	if errors.As(err, &denied) || errors.As(err, &invalid) || exceedsQuota(err) {
+	if errors.As(err, &denied) || errors.As(err, &invalid) {
 		return true
 	}
 	for _, mistake := range clientMistakes {
@@ -83,22 +132,28 @@ func IsClientMistake(err error) bool {
 	return code == errcode.ValueTooLarge || code == errcode.FlushDisabled
 }
 
-// exceedsQuota reports whether a namespace has reached its --max-bytes, and eviction cannot help. Errors cross the
-// network as text, and the start of this one is part of the protocol.
-func exceedsQuota(err error) bool {
-	var full StoreFullError
-	return errors.As(err, &full) && strings.HasPrefix(err.Error(), `namespace "`)
-}
-
 // meterFailure counts a failed operation. op is nil for flush_all, which FlushKeys counts.
 func (s *Server) meterFailure(op *unkai.Op, err error) {
 	switch {
 	case op == nil || IsClientMistake(err):
+	case errors.Is(err, store.ErrNamespaceFull) && s.cfg.Namespaces != nil:
+		s.meterFullNamespace(op, err)
 	case op.Kind == unkai.Get:
 		s.failures.reads.Record(err, s.countReads)
 	default:
 		s.failures.writes.Record(err, s.countWrites)
 	}
+}
+
+// meterFullNamespace counts a write that its namespace has rejected. A cache rejects only a value that would not fit
+// even after evictions, which is the client's mistake.
+func (s *Server) meterFullNamespace(op *unkai.Op, err error) {
+	ns := s.cfg.Namespaces().Namespace(append([]byte(s.cfg.NamespacePrefix), op.Key...))
+	if ns == nil || ns.Evict {
+		return
+	}
+	meter := cmp.Or(s.failures.namespaces.findMeter(ns.Prefix), &s.failures.writes)
+	meter.Record(err, s.countWrites)
 }
 
 // meterRejection counts a connection that the server could not serve.
@@ -142,21 +197,25 @@ func (s *Server) IsRejectingClients() bool {
 }
 
 func (s *Server) listFailures() (out []api.Finding) {
-	add := func(kind *api.FindingKind, class string, summary *failures.Summary) {
+	add := func(kind *finding.Kind, class string, summary *failures.Summary) {
 		if summary != nil {
 			out = append(out, NewFailureFinding(kind, class, summary))
 		}
 	}
-	add(api.RequestsFailing, "writes", s.failures.writes.Summarize(s.countWrites))
-	add(api.RequestsFailing, "reads", s.failures.reads.Summarize(s.countReads))
-	add(api.RequestsFailing, "key listings and queries", s.failures.listings.Summarize(s.failures.listings.total.Load))
-	add(api.RequestsFailing, "flushes", s.failures.flushes.Summarize(s.failures.flushes.total.Load))
-	add(api.ConnectionsFailing, "new connections", s.failures.connections.Summarize(s.countConnections))
+	add(finding.RequestsFailing, "writes", s.failures.writes.Summarize(s.countWrites))
+	add(finding.RequestsFailing, "reads", s.failures.reads.Summarize(s.countReads))
+	add(finding.RequestsFailing, "key listings and queries", s.failures.listings.Summarize(s.failures.listings.total.Load))
+	add(finding.RequestsFailing, "flushes", s.failures.flushes.Summarize(s.failures.flushes.total.Load))
+	add(finding.ConnectionsFailing, "new connections", s.failures.connections.Summarize(s.countConnections))
+	for _, prefix := range s.failures.namespaces.listFull() {
+		const fact = "it has reached its --max-bytes, and rejects writes that need more space"
+		out = append(out, finding.NamespaceFull.About(api.NamespaceSubject(prefix), fact))
+	}
 	return out
 }
 
 // NewFailureFinding describes the failures of a class of requests, such as "writes".
-func NewFailureFinding(kind *api.FindingKind, class string, s *failures.Summary) api.Finding {
+func NewFailureFinding(kind *finding.Kind, class string, s *failures.Summary) api.Finding {
 	share := fmt.Sprintf("%d%%", 100*s.Failed/s.Total)
 	if 100*s.Failed < s.Total {
 		share = "below 1%"

@@ -7,6 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/health/finding"
 )
 
 // This file reports problems of client applications to the operator: connections that were rejected at the limit,
@@ -70,21 +71,6 @@ func (l *largeRecord) loadRecent() (key string, hash uint64, percent int) {
 	return l.key, l.hash, l.percent
 }
 
-var (
-	connectionsRejected = api.NewFindingKind(api.FindingKind{
-		Code: "connection_limit_reached", Severity: api.SeverityWarning,
-		Remedy: "raise --max-connections",
-	})
-	collectionLarge = api.NewFindingKind(api.FindingKind{
-		Code: "collection_large", Severity: api.SeverityWarning,
-		Remedy: "find it with 'redis-cli --memkeys', and shrink it or raise the limit",
-	})
-	groupLarge = api.NewFindingKind(api.FindingKind{
-		Code: "hash_tag_large", Severity: api.SeverityWarning,
-		Remedy: "shrink them, use more tags or raise the limit",
-	})
-)
-
 // describeLargeGroup omits the tag, which is a part of the keys. The listing of the group's hash shows each
 // user the keys that they may read.
 func describeLargeGroup(name string, hash uint64, percent int) api.Finding {
@@ -92,7 +78,7 @@ func describeLargeGroup(name string, hash uint64, percent int) api.Finding {
 	if scope, ok := hashtag.CutScope([]byte(name)); ok && len(scope) > 0 {
 		keys += fmt.Sprintf(" under %q", scope)
 	}
-	f := groupLarge.New("%s have reached %d%% of --max-value together", keys, percent)
+	f := finding.HashTagLarge.New("%s have reached %d%% of --max-value together", keys, percent)
 	return f.WithRemedy(fmt.Sprintf("list them with GET /v1/keys?after=%016x-%016x, and %s", hash, hash, f.Remedy))
 }
 
@@ -109,10 +95,10 @@ func (s *Server) listWarnings() (out []api.Finding) {
 	hasRejected := at != 0 && s.Uptime()-time.Duration(at) < rejectionTTL
 	if hasRejected && !s.failures.connections.IsFailing() { // listFailures reports the present
 		const fact = "clients were rejected at the limit of %d connections in the last minute"
-		out = append(out, connectionsRejected.New(fact, s.cfg.MaxConns))
+		out = append(out, finding.ConnectionLimitReached.New(fact, s.cfg.MaxConns))
 	}
 	if _, _, percent := s.largeCollection.loadRecent(); percent > 0 {
-		out = append(out, collectionLarge.New("a Redis hash or collection has reached %d%% of --max-value", percent))
+		out = append(out, finding.CollectionLarge.New("a Redis hash or collection has reached %d%% of --max-value", percent))
 	}
 	if name, hash, percent := s.largeGroup.loadRecent(); percent > 0 {
 		out = append(out, describeLargeGroup(name, hash, percent))
@@ -122,10 +108,10 @@ func (s *Server) listWarnings() (out []api.Finding) {
 
 // ListRedisProblems describes the warnings and the latest refusals, for the reports about the whole cluster.
 func (s *Server) ListRedisProblems() []string {
-	problems := api.ListWarnings(s.listWarnings(), "" /* self */)
+	problems := finding.ListWarnings(s.listWarnings(), api.Subject{} /* self */)
 	for _, r := range s.Refusals() {
 		if len(problems) < api.MaxRedisProblems && r.SecondsAgo < problemTTL.Seconds() {
-			problems = append(problems, api.RefusalPrefix+r.Describe()+": "+r.Remedy)
+			problems = append(problems, "refused "+r.Describe()+": "+r.Remedy)
 		}
 	}
 	return problems

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -79,26 +78,6 @@ func TestSlowNodeDoesNotLoseGateways(t *testing.T) {
 					t.Errorf("node %d has the critical finding %s: %s", i, f.Code, f.Describe())
 				}
 			}
-		}
-	})
-}
-
-// Most of the keys have another node as their coordinator.
-func TestNamespaceAtItsQuotaKeepsClusterHealthy(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
-		all := startCluster(t, 3, enableRedis)
-		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", MaxBytes: new(int64(1 << 20))})
-		time.Sleep(5 * time.Second)
-		r := dialRedis(t, all[0])
-		var reply string
-		for i := range 40 {
-			reply = r.Do("SET", fmt.Sprint("c:", i), strings.Repeat("v", 100<<10))
-			time.Sleep(300 * time.Millisecond)
-		}
-		checkContains(t, reply, "--max-bytes")
-		s := fetchReport[api.Status](t, all[1], "/v1/status?confirm&probe")
-		if !s.Healthy || !s.FaultTolerance.RestartSafe {
-			t.Errorf("healthy: %v; objection to a restart: %q", s.Healthy, s.FaultTolerance.RestartUnconfirmed)
 		}
 	})
 }

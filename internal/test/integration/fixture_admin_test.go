@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 	"unkai/internal/node"
 )
 
@@ -96,7 +97,7 @@ func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api
 		}
 		if s.FaultTolerance != nil && want(&s) {
 			for _, f := range s.Findings {
-				summary += f.Label() + ": " + f.Describe() + "\n"
+				summary += finding.Label(f) + ": " + f.Describe() + "\n"
 			}
 			for _, l := range s.FaultTolerance.Describe() {
 				summary += l[0] + ": " + l[1] + "\n"

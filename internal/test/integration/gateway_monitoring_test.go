@@ -92,7 +92,7 @@ func TestTargetsKeepProcessesThatAreDown(t *testing.T) {
 		}
 		c.wan.setCut(1, true)
 		time.Sleep(2 * time.Minute)
-		if count("nodes") != 6 || count("gateways") != 1 {
+		if count("nodes") != 6 || count("gateways") != 2 {
 			t.Errorf("after a shutdown and a partition, %d nodes and %d gateways are listed", count("nodes"), count("gateways"))
 		}
 		for _, m := range fetchNodes(t, n).Nodes {

@@ -22,6 +22,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/gateway"
+	"unkai/internal/health/finding"
 	"unkai/internal/node"
 	"unkai/internal/security/certs"
 	"unkai/internal/store"
@@ -309,7 +310,7 @@ func testNodeFault(t *testing.T, fault nodeFault) {
 	s, summary := awaitStatus(t, observer, func(s *api.Status) bool {
 		return slices.ContainsFunc(s.FaultTolerance.Impaired, func(i api.Impairment) bool { return i.Node == want.Node && i.Task == want.Task })
 	})
-	checkContains(t, summary, want.Finding().Label()+": node "+want.Node, want.Reason)
+	checkContains(t, summary, finding.Label(finding.FromImpairment(want))+": node "+want.Node, want.Reason)
 	checkContains(t, fetchBody(t, observer, "/metrics"), fmt.Sprintf("unkai_node_impaired{effect=%q,peer=%q,task=%q} 1", want.Effect, want.Node, want.Task))
 	isHarmless := want.Effect == api.EffectDegraded
 	if ft := s.FaultTolerance; s.Healthy || ft.Unavailable > 0 || (ft.ToleratedFailures() == 1) != isHarmless {

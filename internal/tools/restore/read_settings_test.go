@@ -8,6 +8,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/health/verdict"
 )
 
 // startSettingsServer returns the address of a node that reports the replication factor n. syncStatus is
@@ -23,11 +24,11 @@ func startSettingsServer(t *testing.T, n int, isStalled bool, syncStatus int) st
 			w.WriteHeader(syncStatus)
 			_, err = w.Write([]byte("{}"))
 		case "/v1/status":
-			status.Verdict = api.NewVerdict(nil, nil)
+			status.Verdict = verdict.New(verdict.Input{})
 			err = json.NewEncoder(w).Encode(status)
 		case "/v1/nodes":
 			err = json.NewEncoder(w).Encode(api.NodeList{
-				Nodes: make([]api.Node, 3), FaultTolerance: new(api.FaultTolerance), Verdict: api.NewVerdict(nil, nil),
+				Nodes: make([]api.Node, 3), FaultTolerance: new(api.FaultTolerance), Verdict: verdict.New(verdict.Input{}),
 			})
 		case "/v1/namespaces":
 			err = json.NewEncoder(w).Encode(api.NamespaceList{N: n})

@@ -8,6 +8,9 @@ tests:
       - {series: 'up{job="unkai-never-up",instance="n1"}', values: '_x5 0x20'}
       - {series: 'unkai_ready{job="unkai-not-ready",instance="n1"}', values: '1x4 0x20'}
       - {series: 'unkai_ready{job="unkai-vanished",instance="n1"}', values: '1x4 stale'}
+      - {series: 'unkai_store_unusable{job="unkai-vanished",instance="n1"}', values: '0x4 stale'}
+      - {series: 'unkai_ready{job="unkai-scaled-down",instance="g1"}', values: '1x4 stale'}
+      - {series: 'up{job="unkai-scaled-down",instance="g1",stopped="true"}', values: '_x5 0x20'}
       - {series: 'unkai_ready{job="unkai-degraded",instance="n1"}', values: '1x4 0x20'}
       - {series: 'unkai_ready{job="unkai-degraded",instance="n2"}', values: '1x25'}
       - {series: 'up{job="unkai-exporter",instance="n1"}', values: '1x25'}
@@ -238,4 +241,24 @@ tests:
           - exp_labels: {job: unkai, code: c, process: node n, severity: warning}
             exp_annotations:
               summary: "unkai: node n has the finding c"
+              description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+
+  # A node that is cut off raises no alert about the others, unless no node has a majority.
+  - interval: 15s
+    input_series:
+      - {series: 'unkai_finding{job="unkai",instance="a",code="no_quorum",severity="critical",process="cluster"}', values: 1x80}
+      - {series: 'unkai_finding_of_minority{job="unkai",instance="a",code="no_quorum",process="cluster"}', values: 1x80}
+      - {series: 'unkai_finding{job="unkai",instance="b",code="task_failing",severity="degraded",process="node b"}', values: 1x80}
+      - {series: 'unkai_finding_cause{job="unkai",instance="b",code="task_failing",process="node b",cause="node_down"}', values: 1x80}
+      - {series: 'unkai_in_minority{job="unkai",instance="a"}', values: 1x80}
+      - {series: 'unkai_in_minority{job="unkai",instance="b"}', values: 0x40 stale}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: UnkaiCritical, exp_alerts: []}
+      - {eval_time: 9m, alertname: UnkaiDegraded, exp_alerts: []}
+      - eval_time: 13m
+        alertname: UnkaiCritical
+        exp_alerts:
+          - exp_labels: {job: unkai, code: no_quorum, process: cluster, severity: critical}
+            exp_annotations:
+              summary: "unkai: cluster has the finding no_quorum"
               description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."

@@ -1,4 +1,4 @@
-package api
+package verdict
 
 import (
 	"slices"
@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 	"unkai/internal/test/topologytest"
 )
 
@@ -75,21 +77,21 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 // These cases do not occur in a small cluster.
 func TestDescribeRareStates(t *testing.T) {
 	two, one := 2, 1
-	for want, s := range map[string]FaultTolerance{
-		"writes tolerate 1 node failure, reads 2 node failures":          {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
-		"reads tolerate 0 node failures; some buckets cannot be written": {Writes: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
-		"writes tolerate 1 node failure; some buckets cannot be read":    {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+	for want, s := range map[string]api.FaultTolerance{
+		"writes tolerate 1 node failure, reads 2 node failures":          {Writes: api.Tolerance{Nodes: 1}, Reads: api.Tolerance{Nodes: 2}},
+		"reads tolerate 0 node failures; some buckets cannot be written": {Writes: api.Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+		"writes tolerate 1 node failure; some buckets cannot be read":    {Writes: api.Tolerance{Nodes: 1}, Reads: api.Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
 		"not safe: 5 nodes are each needed for a quorum":                 {CriticalNodes: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
 		"not safe: every live node is needed for a quorum":               {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
 		"3 buckets have no quorum even if all nodes return":              {LostBuckets: 3},
 		"not safe: some buckets are LOST, and no returning node":         {LostBuckets: 3, Unavailable: 3},
-		"not safe: first start or replace the nodes that are down":       {LostBuckets: 3, Unavailable: 4, Unreachable: []string{"n"}, Recoveries: []NodeRecovery{{"n", 1, 1}}},
+		"not safe: first start or replace the nodes that are down":       {LostBuckets: 3, Unavailable: 4, Unreachable: []string{"n"}, Recoveries: []api.NodeRecovery{{"n", 1, 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
-			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
+			Zones: []string{"a", "b", "c"}, Writes: api.Tolerance{Nodes: 1, Zones: &one}, Reads: api.Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
-			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Zones: &one, CriticalZones: []string{"b"}}, Reads: Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
+			Zones: []string{"a", "b", "c"}, Writes: api.Tolerance{Zones: &one, CriticalZones: []string{"b"}}, Reads: api.Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
 		"7 of 9 buckets are migrating to other replicas":                       {Migrating: 7, Buckets: 9},
-		"node n: its return restores 1 buckets; 2 more also need another node": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
+		"node n: its return restores 1 buckets; 2 more also need another node": {Recoveries: []api.NodeRecovery{{"n", 3, 1}}},
 	} {
 		found := false
 		for _, l := range describeAll(&s) {
@@ -149,7 +151,7 @@ func startJob(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.To
 // must work.
 func TestRemediesForLostReplicas(t *testing.T) {
 	never := func(unkai.NodeID) bool { return false }
-	underReplication := func(top *topology.Topology, down ...unkai.NodeID) *UnderReplication {
+	underReplication := func(top *topology.Topology, down ...unkai.NodeID) *api.UnderReplication {
 		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(down, id) }, never, nil).UnderReplicated
 	}
 	top := newFiveNodeTopology(t)
@@ -208,16 +210,18 @@ func TestDescribeNamespaceTolerance(t *testing.T) {
 	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
 		t.Errorf("missing: %s\n%v", want, s.Describe())
 	}
-	many := NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Mode: "strong", Nodes: -1}
-	if got, want := many.describeTolerance(), "a, b, c, d and 2 more (strong): some keys are unavailable"; got != want {
-		t.Errorf("%s, want %s", got, want)
+	many := api.NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Mode: "strong", Nodes: -1}
+	s.Namespaces = []api.NamespaceTolerance{many}
+	want = "a, b, c, d and 2 more (strong): some keys are unavailable"
+	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
+		t.Errorf("missing: %s\n%v", want, s.Describe())
 	}
 }
 
 // describeAll returns a label and a text for each finding and each detail.
-func describeAll(ft *FaultTolerance) (lines [][2]string) {
-	for _, f := range ft.ListFindings() {
-		lines = append(lines, [2]string{f.Label(), f.Describe()})
+func describeAll(ft *api.FaultTolerance) (lines [][2]string) {
+	for _, f := range ListFaults(ft) {
+		lines = append(lines, [2]string{finding.Label(f), f.Describe()})
 	}
 	return append(lines, ft.Describe()...)
 }

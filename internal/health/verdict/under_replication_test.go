@@ -1,4 +1,4 @@
-package api
+package verdict
 
 import (
 	"fmt"
@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 )
 
 func allExcept(down ...unkai.NodeID) func(unkai.NodeID) bool {
@@ -17,7 +19,7 @@ func allExcept(down ...unkai.NodeID) func(unkai.NodeID) bool {
 func noneIsFull(unkai.NodeID) bool { return false }
 
 func TestAdviceWithoutManagerQuorum(t *testing.T) {
-	s := FaultTolerance{Unreachable: []string{"a", "b"}, Managers: ManagerQuorum{Nodes: []string{"a", "b", "c"}, Spare: -1}}
+	s := api.FaultTolerance{Unreachable: []string{"a", "b"}, Managers: api.ManagerQuorum{Nodes: []string{"a", "b", "c"}, Spare: -1}}
 	if text := fmt.Sprint(describeAll(&s), (&Situation{FaultTolerance: &s}).ChooseNextStep()); !strings.Contains(text, "NO MAJORITY") || !strings.Contains(text, "unkai recover --lost a,b") {
 		t.Errorf("want advice to recover, got %s", text)
 	}
@@ -27,23 +29,23 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 	top := newFiveNodeTopology(t)
 	replicas := top.Route(9).Members
 	a, b := replicas[0], replicas[1]
-	corruptIn := func(bucket unkai.Bucket) (f StoreFaults) {
+	corruptIn := func(bucket unkai.Bucket) (f api.StoreFaults) {
 		f.Buckets = topology.NewBucketSet([]unkai.Bucket{bucket})
 		return f
 	}
 	for _, c := range []struct {
 		name         string
-		faults       ClusterFaults
+		faults       api.ClusterFaults
 		down         unkai.NodeID
 		unavailable  int
 		want, absent string
 	}{
-		{"one corrupt", ClusterFaults{a: corruptIn(9)}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
-		{"earlier release", ClusterFaults{a: {CorruptKeys: 3}}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
-		{"different buckets", ClusterFaults{a: corruptIn(9), b: corruptIn(10)}, 0, 0, "wait for the records", "NO QUORUM"},
-		{"same bucket", ClusterFaults{a: corruptIn(9), b: corruptIn(9)}, 0, 1, "keep every store", "LOST"},
-		{"corrupt and down", ClusterFaults{a: corruptIn(9)}, b, 1, "waits for node " + b.String(), "waits for node " + a.String()},
-		{"corrupt and damaged", ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1, "DAMAGED node " + b.String() + ": no store", "down"},
+		{"one corrupt", api.ClusterFaults{a: corruptIn(9)}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
+		{"earlier release", api.ClusterFaults{a: {CorruptKeys: 3}}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
+		{"different buckets", api.ClusterFaults{a: corruptIn(9), b: corruptIn(10)}, 0, 0, "wait for the records", "NO QUORUM"},
+		{"same bucket", api.ClusterFaults{a: corruptIn(9), b: corruptIn(9)}, 0, 1, "keep every store", "LOST"},
+		{"corrupt and down", api.ClusterFaults{a: corruptIn(9)}, b, 1, "waits for node " + b.String(), "waits for node " + a.String()},
+		{"corrupt and damaged", api.ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1, "DAMAGED node " + b.String() + ": no store", "down"},
 	} {
 		ft := NewFaultTolerance(top, allExcept(c.down), noneIsFull, c.faults)
 		text := fmt.Sprint(describeAll(ft), (&Situation{FaultTolerance: ft}).ChooseNextStep())
@@ -56,9 +58,9 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 func TestAlwaysWritableKeysNeedAnIntactReplica(t *testing.T) {
 	top := newFiveNodeTopology(t)
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
-	replicas, faults := top.Route(9).Members, ClusterFaults{}
+	replicas, faults := top.Route(9).Members, api.ClusterFaults{}
 	for i, id := range replicas {
-		faults[id] = StoreFaults{Damage: "no store"}
+		faults[id] = api.StoreFaults{Damage: "no store"}
 		ft := NewFaultTolerance(top, allExcept(replicas[:i+1]...), noneIsFull, faults)
 		if got, want := ft.Namespaces[0].Nodes, 1-i; got != want {
 			t.Errorf("with %d damaged replicas, the keys tolerate %d failures, want %d", i+1, got, want)
@@ -86,8 +88,8 @@ func TestWarnings(t *testing.T) {
 	} {
 		top := newFiveNodeTopology(t)
 		c.change(top)
-		warnings := FindWarnings(&top.View, NewFaultTolerance(top, allExcept(), noneIsFull, nil))
-		if got := fmt.Sprint(ListWarnings(warnings, "")); !strings.HasPrefix(got, c.want) {
+		warnings := ListTopologyWarnings(&top.View, NewFaultTolerance(top, allExcept(), noneIsFull, nil))
+		if got := fmt.Sprint(finding.ListWarnings(warnings, api.Subject{})); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}

@@ -1,0 +1,308 @@
+package finding
+
+import "unkai/internal/api"
+
+// This file lists the kinds in the order of their ranks. Each code is a released name, and has an entry in
+// docs/TROUBLESHOOTING.md. Only a kind that affects clients or endangers data is critical.
+
+// Data is in danger now.
+var (
+	DuplicateNode = declare(Kind{
+		Code: "duplicate_node", Severity: api.SeverityCritical, Label: "AT RISK",
+		Tasks:     []string{"identity"},
+		Condition: "{is} running twice",
+		Remedy:    "stop the process that runs on a copy of the data directory",
+	})
+	FilesMissing = declare(Kind{
+		Code: "files_missing", Severity: api.SeverityCritical, Label: "AT RISK",
+		Tasks:     []string{"files"},
+		Condition: "{has} lost {its} data files",
+		Remedy:    "keep it running, and take a backup now; then stop it, empty its data directory, start it, and run 'unkai status'",
+	})
+	ForeignCluster = declare(Kind{
+		Code: "foreign_cluster", Severity: api.SeverityCritical, Label: "PROBLEM",
+		Condition: "{is} configured to join another cluster",
+		Remedy:    "list only the nodes of this cluster in --join",
+	})
+)
+
+// Replicas are out of service or lost. The order is that of verdict.Situation.ChooseNextStep.
+var (
+	TopologyStale = declare(Kind{
+		Code: "topology_stale", Severity: api.SeverityDegraded, Label: "NOT SERVING",
+		Tasks:     []string{"topology"},
+		Condition: "cannot follow the topology",
+		Remedy:    "check its disk and its log; it then serves again automatically",
+	})
+	StoreDamaged = declare(Kind{
+		Code: "store_damaged", Severity: api.SeverityDegraded, Label: "DAMAGED",
+		Condition: "{is} damaged",
+		Remedy:    "keep its files, and follow the next step of 'unkai status'",
+	})
+	NodeDown = declare(Kind{
+		Code: "node_down", Severity: api.SeverityDegraded, Label: "DOWN",
+		Condition: "{is} down",
+		Remedy:    "start it, or repair the network",
+	})
+	RecordsCorrupt = declare(Kind{
+		Code: "records_corrupt", Severity: api.SeverityDegraded, Label: "CORRUPT",
+		Condition: "{is} corrupt",
+		Remedy:    "check its disk while it restores the records from other replicas",
+	})
+	BucketsLost = declare(Kind{
+		Code: "buckets_lost", Severity: api.SeverityCritical, Label: "LOST",
+		Condition: "too many replicas have lost their data",
+		Remedy:    "keep all files, and see docs/RECOVERY.md",
+	})
+	DataLoss = declare(Kind{
+		Code: "data_loss", Severity: api.SeverityDegraded, Label: "DATA LOSS",
+		Condition: "data may be lost",
+		Remedy:    "merge the newest backup, and then run '" + api.AcknowledgeCommand + "'",
+	})
+	ReplicasLost = declare(Kind{
+		Code: "replicas_lost", Severity: api.SeverityDegraded, Label: "REPLICAS LOST",
+		Condition: "some buckets have lost a replica",
+		Remedy:    "run 'unkai rebalance'",
+	})
+	HintsLost = declare(Kind{
+		Code: "hints_lost", Severity: api.SeverityDegraded, Label: "DATA LOSS",
+		Condition: "may have lost hints",
+		Remedy:    "check its disk, and then run '" + api.AcknowledgeCommand + "'",
+	})
+)
+
+// A running node or gateway has a fault.
+var (
+	StoreFull = declare(Kind{
+		Code: "store_full", Severity: api.SeverityDegraded, Label: "FULL",
+		Condition: "{is} full",
+		Remedy:    "delete keys, free up space or add nodes",
+	})
+	NamespaceFull = declare(Kind{
+		Code: "namespace_full", Severity: api.SeverityCritical, Label: "FULL",
+		Condition: "{is} full",
+		Remedy:    "delete some of its keys, or raise the limit with 'unkai namespace set PREFIX --max-bytes SIZE'",
+	})
+	DirectoryUnwritable = declare(Kind{
+		Code: "directory_unwritable", Severity: api.SeverityDegraded, Label: "AT RISK",
+		Tasks:     []string{"data_directory", "votes", "ballots"},
+		Condition: "cannot write to {its} data directory",
+		Remedy:    "check the disk's health, free space and permissions",
+	})
+	CertificateUnusable = declare(Kind{
+		Code: "certificate_unusable", Severity: api.SeverityDegraded, Label: "AT RISK",
+		Tasks:     []string{"certificate"},
+		Condition: "cannot use {its} certificate",
+		Remedy:    "replace the files, which are reloaded automatically",
+	})
+	CertificateMisplaced = declare(Kind{
+		Code: "certificate_misplaced", Severity: api.SeverityDegraded, Label: "AT RISK",
+		Tasks:     []string{"certificate_name"},
+		Condition: "{has} the certificate of another node",
+		Remedy:    "copy this host's own certificate and settings to it",
+	})
+	PeerKeyUnusable = declare(Kind{
+		Code: "peer_key_unusable", Severity: api.SeverityDegraded, Label: "AT RISK",
+		Tasks:     []string{"peer_key"},
+		Condition: "cannot use {its} peer key",
+		Remedy:    "put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key",
+	})
+	LinkBroken = declare(Kind{
+		Code: "link_broken", Severity: api.SeverityDegraded, Label: "AT RISK",
+		Tasks:     []string{"peers"},
+		Condition: "cannot reach a running node",
+		Remedy:    "check the network and the log of both",
+	})
+	NodeSlow = declare(Kind{
+		Code: "node_slow", Severity: api.SeverityDegraded, Label: "SLOW",
+		Condition: "{is} slow",
+		Remedy:    "check its disk, CPU and network",
+	})
+	NewConnectionsFail = declare(Kind{
+		Code: "new_connections_fail", Severity: api.SeverityDegraded, Label: "AT RISK",
+		Tasks:     []string{"connections"},
+		Condition: "{has} trouble with new peer connections",
+		Remedy:    "check firewalls, certificates, DNS and the limit on open files",
+	})
+	AddressWrong = declare(Kind{
+		Code: "address_wrong", Severity: api.SeverityDegraded,
+		Tasks:     []string{"advertised_address"},
+		Condition: "{is} advertising the address of another node",
+		Remedy:    "correct --advertise-peer, and restart the node",
+	})
+	LoopbackAddress = declare(Kind{
+		Code: "loopback_address", Severity: api.SeverityDegraded,
+		Tasks:     []string{"address"},
+		Condition: "{is} listening only on loopback",
+		Remedy:    "map the name to this host's network address in /etc/hosts, or configure that address, and restart the node",
+	})
+	RedisAddressUnreachable = declare(Kind{
+		Code: "redis_address_unreachable", Severity: api.SeverityDegraded,
+		Tasks:     []string{"redis_address"},
+		Condition: "{is} unreachable at {its} Redis address",
+		Remedy:    "check the client network or --advertise-redis",
+	})
+	ClockWrong = declare(Kind{
+		Code: "clock_wrong", Severity: api.SeverityDegraded, Label: "PROBLEM",
+		Condition: "{has} a wrong clock",
+		Remedy:    "synchronize the clocks",
+	})
+	Overloaded = declare(Kind{
+		Code: "overloaded", Severity: api.SeverityDegraded, Label: "OVERLOADED",
+		Condition: "{is} overloaded",
+		Remedy:    "reduce the load, or add capacity",
+	})
+	GatewayLinkBroken = declare(Kind{
+		Code: "gateway_link_broken", Severity: api.SeverityDegraded, Label: "GATEWAY",
+		Condition: "cannot reach a running node",
+		Remedy:    "check the network, the certificates and its log",
+	})
+	GatewayLost = declare(Kind{
+		Code: "gateway_lost", Severity: api.SeverityDegraded, Label: "GATEWAY",
+		Condition: "{is} lost",
+		Remedy:    "run 'unkai health' on its host, and read its log",
+	})
+	GatewayStopped = declare(Kind{
+		Code: "gateway_stopped", Severity: api.SeverityDegraded, Label: "GATEWAY",
+		Condition: "{is} stopped",
+		Remedy:    "start it, or run 'unkai gateway remove' if it is no longer needed",
+	})
+	ConnectionsFailing = declare(Kind{
+		Code: "connections_failing", Severity: api.SeverityCritical, Label: "FAILING",
+		Condition: "{is} rejecting connections",
+		Remedy:    "raise --max-connections or the limit on open files, or use smaller connection pools",
+	})
+	TooManySiblings = declare(Kind{
+		Code: "too_many_siblings", Severity: api.SeverityDegraded,
+		Tasks:     []string{"siblings"},
+		Condition: "{has} a key with too many siblings",
+		Remedy:    "merge them with 'unkai get --siblings' and 'unkai set'",
+	})
+)
+
+// These are usually the consequences of the kinds above.
+var (
+	NoQuorum = declare(Kind{
+		Code: "no_quorum", Severity: api.SeverityCritical, Label: "NO QUORUM",
+		Condition: "some keys have no quorum",
+		Remedy:    "fix the nodes that the other findings name",
+	})
+	NoSpace = declare(Kind{
+		Code: "no_space", Severity: api.SeverityCritical, Label: "FULL",
+		Condition: "some keys reject new data",
+		Remedy:    "free up space on the full nodes",
+	})
+	RequestsFailing = declare(Kind{
+		Code: "requests_failing", Severity: api.SeverityCritical, Label: "FAILING",
+		Condition: "{is} failing requests",
+		Remedy:    "look up the error in docs/TROUBLESHOOTING.md, run 'unkai slow', and check its log",
+	})
+	NotServing = declare(Kind{
+		Code: "not_serving", Severity: api.SeverityDegraded, Label: "NOT SERVING",
+		Condition: "{is} not serving",
+		Remedy:    "check its log if this persists",
+	})
+	NoMajority = declare(Kind{
+		Code: "no_majority", Severity: api.SeverityDegraded, Label: "NO MAJORITY",
+		Condition: "the topology cannot change",
+		Remedy:    "start the nodes that are down",
+	})
+	HintStoreFull = declare(Kind{
+		Code: "hint_store_full", Severity: api.SeverityDegraded,
+		Condition: "{has} a full hint store",
+		Remedy:    "start the nodes that are down, or fix the network partition",
+	})
+	ChangePending = declare(Kind{
+		Code: "change_pending", Severity: api.SeverityDegraded, Label: "automatic",
+		Condition: "an automatic job is pending",
+		Remedy:    "watch it with 'unkai jobs'",
+	})
+	// TaskFailing also covers the impairments of later releases.
+	TaskFailing = declare(Kind{
+		Code: "task_failing", Severity: api.SeverityDegraded,
+		Condition: "{has} a failing background task",
+		Remedy:    "check its disk and its log",
+	})
+	ReplicasUnverified = declare(Kind{
+		Code: "replicas_unverified", Severity: api.SeverityDegraded, Label: "NOT VERIFIED",
+		Condition: "cannot verify some replicas",
+		Remedy:    "run 'unkai repair' for the reason",
+	})
+)
+
+// Warnings and information leave a cluster healthy, so they need no condition.
+var (
+	ReleaseIncompatible = declare(Kind{
+		Code: "release_incompatible", Severity: api.SeverityWarning,
+		Remedy: "start this release on all nodes; with --store memory, first upgrade all to the previous release",
+	})
+	CertificateExpiring = declare(Kind{
+		Code: "certificate_expiring", Severity: api.SeverityWarning,
+		Remedy: "renew it; see docs/TLS.md#rotate-certificates",
+	})
+	DataVolatile = declare(Kind{
+		Code: "data_volatile", Severity: api.SeverityWarning,
+		Remedy: "stop the node, move the directory to a disk, and change --data",
+	})
+	ZoneCritical = declare(Kind{
+		Code: "zone_critical", Severity: api.SeverityWarning,
+		Remedy: "keep a replica in each of at least three zones; see docs/ZONES.md",
+	})
+	PeerPortOpen = declare(Kind{
+		Code: "peer_port_open", Severity: api.SeverityWarning,
+		Remedy: "give all nodes --peer-key or --tls-ca, without \"peer\" in --tls-optional",
+	})
+	// COMPAT(0.8.0): only an upgrade from that release has NetworkOpen.
+	NetworkOpen = declare(Kind{
+		Code: "network_open", Severity: api.SeverityWarning,
+		Remedy: "give the clients logins and run 'unkai user require', or restart it with --trusted-network",
+	})
+	UpgradeUnfinished = declare(Kind{
+		Code: "upgrade_unfinished", Severity: api.SeverityWarning,
+		Remedy: "run 'unkai upgrade' for the next step",
+	})
+	SettingIgnored = declare(Kind{
+		Code: "setting_ignored", Severity: api.SeverityWarning,
+		Remedy: "run that command, or change the setting",
+	})
+	LookupsSlow = declare(Kind{
+		Code: "dns_slow", Severity: api.SeverityWarning,
+		Remedy: "check the name servers in /etc/resolv.conf",
+	})
+	ConnectionLimitReached = declare(Kind{
+		Code: "connection_limit_reached", Severity: api.SeverityWarning,
+		Remedy: "raise --max-connections",
+	})
+	CollectionLarge = declare(Kind{
+		Code: "collection_large", Severity: api.SeverityWarning,
+		Remedy: "find it with 'redis-cli --memkeys', and shrink it or raise the limit",
+	})
+	HashTagLarge = declare(Kind{
+		Code: "hash_tag_large", Severity: api.SeverityWarning,
+		Remedy: "shrink them, use more tags or raise the limit",
+	})
+	FilesKept = declare(Kind{
+		Code: "files_kept", Severity: api.SeverityWarning, Label: "KEPT FILES",
+		Remedy: "read them with 'unkai export --data', and then delete the directory",
+	})
+	BallotsLow = declare(Kind{
+		Code: "ballots_low", Severity: api.SeverityWarning,
+		Remedy: "restore a backup into a new cluster",
+	})
+	IncarnationsLow = declare(Kind{
+		Code: "incarnations_low", Severity: api.SeverityWarning,
+		Remedy: "stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit",
+	})
+	EpochsLow = declare(Kind{
+		Code: "epochs_low", Severity: api.SeverityWarning,
+		Remedy: "flush less often, and restore a backup into a new cluster before the limit",
+	})
+	CorruptionDetected = declare(Kind{
+		Code: "corruption_detected", Severity: api.SeverityInfo, Label: "CORRUPT",
+		Remedy: "check its disk and its log",
+	})
+	Handoff = declare(Kind{
+		Code: "handoff", Severity: api.SeverityInfo, Label: "handoff",
+		Remedy: "keep the node running until it has delivered them",
+	})
+)

@@ -1,0 +1,153 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/base/humanize"
+)
+
+// This file selects the next step after nodes have failed or lost data. A recovery can lose data, so the
+// advice is to start the missing nodes first.
+
+// NewRecoverStep advises a recovery without the nodes that are down and those that are already given up.
+func NewRecoverStep(down, givenUp []string) *api.NextStep {
+	command := api.RecoverCommand(slices.Concat(down, givenUp))
+	if len(down) == 0 {
+		const text = "keep every store; put each damaged node's original files back and restart it; " +
+			"if they are gone, recover the remaining data"
+		return &api.NextStep{Text: text, Command: command}
+	}
+	return newGiveUpStep(down, "recover the survivors", command)
+}
+
+// newGiveUpStep advises to start the nodes that are down, or else to give them up with a command.
+func newGiveUpStep(down []string, action, command string) *api.NextStep {
+	subject := "it is"
+	if len(down) > 1 {
+		subject = "they are"
+	}
+	step := newStep("start "+humanize.ShortList(down), fmt.Sprintf("if %s permanently lost, %s", subject, action), command)
+	for _, id := range down {
+		step.GivesUp = append(step.GivesUp, api.RecoveryNode{Node: id, Condition: api.ConditionLost})
+	}
+	return step
+}
+
+// Situation is what decides the next step outside a recovery.
+type Situation struct {
+	// FaultTolerance should count the nodes that are starting as up.
+	*api.FaultTolerance
+	DataLoss *api.DataLoss
+	HasJob   bool
+	// JobIsBlocked means that the running job cannot finish without a node or an operator.
+	JobIsBlocked bool
+	Forecasts    []api.Forecast
+	// Self is the reporting node, and ReplacedStores lists its replaced stores.
+	Self           string
+	ReplacedStores []string
+	// Spare lists the running nodes that have no buckets.
+	Spare []string
+	// Unattached lists the nodes without buckets that are down.
+	Unattached []string
+	// LacksNodes means that fewer attached nodes are running than the replication factor needs.
+	LacksNodes bool
+	// HasShrunk means that the cluster was recovered and has lost members.
+	HasShrunk bool
+}
+
+// ChooseNextStep returns the step for the most urgent problem, or nil if no case applies. The cases are in
+// the order of urgency. Package node/status fills in the Situation.
+//
+// DownNodes omits damaged nodes, because they run.
+func (s *Situation) ChooseNextStep() *api.NextStep {
+	down := s.DownNodes()
+	switch {
+	case len(s.ImpairedNodes(api.EffectDown)) > 0:
+		return &api.NextStep{Text: "fix the cause on each node that is NOT SERVING; it then serves again automatically"}
+	case s.Unavailable > 0 || s.Managers.Spare < 0:
+		// Some buckets lack a quorum, or too few managers are up to change the topology. HandoffPending lists
+		// the unreachable nodes whose buckets have already moved to others.
+		return NewRecoverStep(down, s.HandoffPending)
+	case len(s.Damaged) > 0:
+		return &api.NextStep{
+			Text: "wait for the damaged node to copy its data from the other replicas; if this persists, see docs/RECOVERY.md",
+		}
+	case len(down) > 0:
+		return s.chooseReplacement(down)
+	case len(s.Corrupt) > 0:
+		return &api.NextStep{
+			Text: "wait for the records to be restored from other replicas; if this persists, see docs/RECOVERY.md#records-are-corrupt",
+		}
+	case s.DataLoss != nil:
+		return AdviseAfterLoss(s.DataLoss)
+	case s.UnderReplicated == nil:
+		return s.chooseGrowth()
+	case s.UnderReplicated.Command != "":
+		return &api.NextStep{Text: "re-create the lost replicas", Command: s.UnderReplicated.Command}
+	}
+	if i := slices.IndexFunc(s.Forecasts, func(f api.Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
+		f := &s.Forecasts[i]
+		if f.Node == s.Self && len(s.ReplacedStores) > 0 {
+			return &api.NextStep{
+				Text: "move " + strings.Join(s.ReplacedStores, " and ") + " to another disk, so that this node has space for its replicas",
+			}
+		}
+		const text = "node %s cannot receive its replicas: %s; fix that cause; " +
+			"'unkai status' at that node lists any old files that use its disk space"
+		return &api.NextStep{Text: fmt.Sprintf(text, f.Node, f.BlockedReason)}
+	}
+	return &api.NextStep{Text: s.UnderReplicated.Remedy}
+}
+
+// chooseReplacement handles nodes that are down while all buckets are available.
+func (s *Situation) chooseReplacement(down []string) *api.NextStep {
+	scheduled := slices.IndexFunc(s.Forecasts, func(f api.Forecast) bool {
+		return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == ""
+	})
+	switch {
+	case s.HasJob && !s.JobIsBlocked:
+		return newStep("start "+humanize.ShortList(down), "otherwise wait for the running job to end", "")
+	case s.HasJob:
+		return newGiveUpStep(down, "cancel the job that waits", "unkai job cancel")
+	case scheduled >= 0:
+		return &api.NextStep{Text: fmt.Sprintf("start %s; otherwise it %s", down[0], s.Forecasts[scheduled].Describe())}
+	case len(s.Unattached) > 0:
+		return newGiveUpStep(s.Unattached[:1], "remove it", "unkai detach "+s.Unattached[0])
+	case len(s.Spare) > 0:
+		return newGiveUpStep(down[:1], "replace it", "unkai replace "+down[0]+" "+s.Spare[0])
+	case s.LacksNodes:
+		return newGiveUpStep(down[:1], "start an empty node with --join to replace it", "")
+	}
+	return newGiveUpStep(down, "re-replicate the data on the other nodes", "unkai detach "+strings.Join(down, " "))
+}
+
+// chooseGrowth advises to add nodes to a cluster that a recovery has left smaller than its replication factor.
+func (s *Situation) chooseGrowth() *api.NextStep {
+	switch {
+	case !s.HasShrunk || !s.LacksNodes || s.HasJob:
+		return nil
+	case len(s.Spare) > 0:
+		return &api.NextStep{
+			Text:    "attach the empty nodes, unless that happens automatically",
+			Command: "unkai attach " + strings.Join(s.Spare, " "),
+		}
+	}
+	return &api.NextStep{Text: "start an empty node with --join, because there are fewer nodes than the replication factor"}
+}
+
+// AdviseAfterLoss returns what an operator does about a loss of data.
+func AdviseAfterLoss(l *api.DataLoss) *api.NextStep {
+	if l.BackupMerged {
+		return &api.NextStep{
+			Text:    "check the keys that 'unkai keys --suspect' lists, and then accept the loss",
+			Command: api.AcknowledgeCommand,
+		}
+	}
+	return &api.NextStep{
+		Text:    "if you have no backup, run '" + api.AcknowledgeCommand + "'; otherwise merge the newest one, which also returns the keys that were deleted between the backup and the recovery",
+		Command: api.MergeBackupCommand,
+	}
+}

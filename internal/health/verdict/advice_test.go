@@ -1,0 +1,47 @@
+package verdict
+
+import (
+	"strings"
+	"testing"
+
+	"unkai/internal/api"
+)
+
+func TestChooseNextStep(t *testing.T) {
+	healthy, oneDown := new(api.FaultTolerance), &api.FaultTolerance{Unreachable: []string{"a"}}
+	for want, s := range map[string]Situation{
+		"unkai recover": {FaultTolerance: &api.FaultTolerance{Unavailable: 3, LostBuckets: 3}},
+		"unkai recover --lost a,retired": {DataLoss: new(api.DataLoss), FaultTolerance: &api.FaultTolerance{
+			Unavailable:    1,
+			Unreachable:    []string{"a", "b"},
+			Damaged:        []api.DamagedNode{{Node: "b"}},
+			HandoffPending: []string{"retired"},
+		}},
+		"unkai replace a new":  {FaultTolerance: oneDown, Spare: []string{"new"}, DataLoss: new(api.DataLoss)},
+		"unkai job cancel":     {FaultTolerance: oneDown, HasJob: true, JobIsBlocked: true},
+		"unkai detach a":       {FaultTolerance: oneDown},
+		"":                     {FaultTolerance: oneDown, LacksNodes: true},
+		api.MergeBackupCommand: {FaultTolerance: healthy, DataLoss: new(api.DataLoss)},
+		api.AcknowledgeCommand: {FaultTolerance: healthy, DataLoss: &api.DataLoss{BackupMerged: true}},
+		"unkai attach new":     {FaultTolerance: healthy, HasShrunk: true, LacksNodes: true, Spare: []string{"new"}},
+	} {
+		if step := s.ChooseNextStep(); step == nil || step.Command != want {
+			t.Errorf("got %+v, want the command %q", step, want)
+		}
+	}
+	blocked := Situation{FaultTolerance: &api.FaultTolerance{UnderReplicated: &api.UnderReplication{Remedy: "wait"}}, Forecasts: []api.Forecast{{BlockedReason: "no space"}}}
+	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "no space") {
+		t.Errorf("a node that cannot be refilled has the step %+v", step)
+	}
+	blocked.ReplacedStores = []string{"store/damaged-1"}
+	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "move store/damaged-1") {
+		t.Errorf("a node whose kept store blocks its refill has the step %+v", step)
+	}
+	scheduled := Situation{FaultTolerance: oneDown, Spare: []string{"new"}, Forecasts: []api.Forecast{{Node: "a", Action: "replace", Seconds: 60}}}
+	if step := scheduled.ChooseNextStep(); step.Command != "" || !strings.Contains(step.Text, "automatically in 1m") {
+		t.Errorf("a node that will be replaced automatically has the step %+v", step)
+	}
+	if step := (&Situation{FaultTolerance: healthy, LacksNodes: true}).ChooseNextStep(); step != nil {
+		t.Errorf("a small, healthy cluster has the step %+v", step)
+	}
+}

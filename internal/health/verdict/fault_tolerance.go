@@ -1,0 +1,214 @@
+package verdict
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+)
+
+// maxListedBuckets limits Tolerance.Buckets, because an outage can affect thousands of buckets.
+const maxListedBuckets = 16
+
+// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes. A node that
+// reports that it cannot serve counts as down. A node that is at risk (EffectAtRisk) serves now but might
+// not return from a restart, so it counts towards availability but not towards fault tolerance.
+func NewFaultTolerance(
+	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults,
+) *api.FaultTolerance {
+	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
+	ft := computeFaultTolerance(top, isServing, isFull, faults)
+	members := api.FormatNodeIDs(top.NodeIDs())
+	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i api.Impairment) bool {
+		return !slices.Contains(members, i.Node)
+	})
+	atRisk := slices.DeleteFunc(ft.ImpairedNodes(api.EffectAtRisk), func(id string) bool {
+		return slices.Contains(ft.Unreachable, id)
+	})
+	if len(atRisk) > 0 {
+		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id.String()) }
+		discountNodes(ft, atRisk, computeFaultTolerance(top, isReliable, isFull, faults))
+	}
+	return ft
+}
+
+// CountAsReadable raises the availability of reads to that of withStalled, which counts the stalled nodes as up. Such
+// nodes cannot acknowledge writes in time, but still serve reads. They add no fault tolerance.
+func CountAsReadable(ft, withStalled *api.FaultTolerance) {
+	ft.Reads.WithoutQuorum, ft.Reads.Buckets = withStalled.Reads.WithoutQuorum, withStalled.Reads.Buckets
+	if ft.Reads.WithoutQuorum == 0 {
+		ft.Reads.Nodes = max(ft.Reads.Nodes, 0)
+	}
+}
+
+// computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores impairments.
+func computeFaultTolerance(
+	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults,
+) *api.FaultTolerance {
+	isCorrupt := faults.IsCorruptFunc()
+	health := top.HealthWithCorruption(isAlive, isCorrupt)
+	ft := &api.FaultTolerance{
+		HasEventual:   top.HasMixedModes(),
+		Writes:        newTolerance(&health, &health.Writes),
+		Reads:         newTolerance(&health, &health.Reads),
+		Zones:         health.Zones,
+		LostBuckets:   health.LostBuckets,
+		Unavailable:   health.CountUnavailable(),
+		Nodes:         len(top.Nodes),
+		Unreachable:   []string{},
+		CriticalNodes: api.FormatNodeIDs(health.CriticalNodes),
+		Buckets:       top.Buckets,
+		Migrating:     top.CountMigrating(),
+		Managers: api.ManagerQuorum{
+			Nodes:         api.FormatNodeIDs(top.Managers),
+			Alive:         health.ManagersAlive,
+			Spare:         health.ManagersSpare,
+			CriticalZones: health.ManagerZones,
+		},
+		CorruptBuckets: health.CorruptBuckets,
+	}
+	if slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.Zone != top.Nodes[0].Zone }) {
+		ft.CriticalZones = api.MergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones, ft.Managers.CriticalZones)
+	}
+	retired := top.RetiredNodes()
+	for _, n := range top.Nodes {
+		alive, f := isAlive(n.ID), faults[n.ID]
+		if alive && f.IsCorrupt() {
+			ft.Corrupt = append(ft.Corrupt, api.CorruptNode{
+				Node:         n.ID.String(),
+				Keys:         f.CorruptKeys,
+				MissingFiles: f.MissingFiles,
+			})
+		}
+		switch {
+		case !alive && slices.Contains(retired, n.ID):
+			ft.HandoffPending = append(ft.HandoffPending, n.ID.String())
+			ft.Nodes--
+		case !alive:
+			ft.Unreachable = append(ft.Unreachable, n.ID.String())
+			if f.Damage != "" {
+				ft.Damaged = append(ft.Damaged, api.DamagedNode{Node: n.ID.String(), Reason: f.Damage})
+			}
+		case isFull(n.ID):
+			ft.Full = append(ft.Full, n.ID.String())
+		}
+	}
+	if len(ft.Full) > 0 {
+		acceptsWrites := func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }
+		withoutFull := top.HealthWithCorruption(acceptsWrites, isCorrupt)
+		growth := newTolerance(&withoutFull, &withoutFull.Writes)
+		ft.GrowingWrites = &growth
+		// A node is then also critical if writes of new data need it, because a full node cannot replace
+		// it.
+		if growth.WithoutQuorum == 0 {
+			ft.CriticalNodes = api.FormatNodeIDs(withoutFull.CriticalNodes)
+		}
+	}
+	ft.UnderReplicated = findUnderReplication(top, isAlive)
+	for _, n := range top.NamespaceTolerances(isAlive, isCorrupt) {
+		out := api.NamespaceTolerance{Mode: string(n.Mode), Nodes: n.Nodes, Disks: n.Disks}
+		if len(health.Zones) > 0 {
+			out.Zones = &n.Zones
+		}
+		for _, ns := range n.Namespaces {
+			out.Prefixes = append(out.Prefixes, string(ns.Prefix))
+		}
+		ft.Namespaces = append(ft.Namespaces, out)
+	}
+	for _, r := range health.Recoveries {
+		ft.Recoveries = append(ft.Recoveries, api.NodeRecovery{
+			Node:      r.Node.String(),
+			Buckets:   r.Buckets,
+			Recovered: r.Recovered,
+		})
+	}
+	ft.RestartSafe = len(ft.CriticalNodes) == 0 && ft.Unavailable == 0
+	return ft
+}
+
+// newTolerance converts src, which is health.Reads or health.Writes. It omits Zones if no zone is named.
+func newTolerance(health *topology.Health, src *topology.Tolerance) api.Tolerance {
+	out := api.Tolerance{Nodes: src.Nodes, CriticalZones: src.CriticalZones, WithoutQuorum: len(src.WithoutQuorum)}
+	if len(health.Zones) > 0 {
+		out.Zones = &src.Zones
+	}
+	for _, b := range src.WithoutQuorum[:min(len(src.WithoutQuorum), maxListedBuckets)] {
+		out.Buckets = append(out.Buckets, int(b))
+	}
+	return out
+}
+
+// discountNodes lowers the fault tolerance to that of the other nodes, which reliable describes. The
+// availability stays as it is, because the nodes at risk still serve.
+func discountNodes(ft *api.FaultTolerance, atRisk []string, reliable *api.FaultTolerance) {
+	lowerTo(&ft.Writes, &reliable.Writes)
+	lowerTo(&ft.Reads, &reliable.Reads)
+	if ft.GrowingWrites != nil && reliable.GrowingWrites != nil {
+		lowerTo(ft.GrowingWrites, reliable.GrowingWrites)
+	}
+	for i := range ft.Namespaces {
+		n := &ft.Namespaces[i]
+		n.Nodes = lowerTolerance(n.Nodes, reliable.Namespaces[i].Nodes)
+		n.Zones = lowerZoneTolerance(n.Zones, reliable.Namespaces[i].Zones)
+	}
+	ft.Managers.Spare = lowerTolerance(ft.Managers.Spare, reliable.Managers.Spare)
+	critical := slices.Concat(ft.CriticalNodes, reliable.CriticalNodes, atRisk)
+	slices.Sort(critical)
+	ft.CriticalNodes = slices.Compact(critical)
+	ft.RestartSafe = false
+}
+
+func lowerTo(t, other *api.Tolerance) {
+	t.Nodes = lowerTolerance(t.Nodes, other.Nodes)
+	t.Zones = lowerZoneTolerance(t.Zones, other.Zones)
+	t.CriticalZones = api.MergeZones(t.CriticalZones, other.CriticalZones)
+}
+
+// lowerTolerance returns the smaller tolerance. It is negative only if current is, because a negative
+// tolerance means that keys are unavailable now.
+func lowerTolerance(current, limit int) int { return min(current, max(limit, 0)) }
+
+func lowerZoneTolerance(current, limit *int) *int {
+	switch {
+	case current == nil:
+		return nil
+	case limit == nil: // No zone has a reliable node
+		return new(lowerTolerance(*current, 0))
+	}
+	return new(lowerTolerance(*current, *limit))
+}
+
+// findUnderReplication returns nil if top has no under-replicated buckets.
+func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) bool) *api.UnderReplication {
+	out := &api.UnderReplication{Buckets: top.CountUnderReplicated()}
+	if out.Buckets == 0 {
+		return nil
+	}
+	var manualNodes []string // Waiting for an operator to attach them
+	willAutoAttach := false
+	for _, n := range top.Nodes {
+		if n.State != topology.Recognised || !isAlive(n.ID) { // Only a running, unattached node can help
+			continue
+		}
+		if n.ManualAttach {
+			manualNodes = append(manualNodes, n.ID.String())
+		} else {
+			willAutoAttach = true
+		}
+	}
+	switch {
+	case top.Job != nil:
+		out.Remedy = "wait for the running job to end"
+	case willAutoAttach:
+		out.Remedy = "wait for the new node to be attached automatically"
+	case len(manualNodes) > 0:
+		out.Command = "unkai attach " + strings.Join(manualNodes, " ")
+	default:
+		out.Command = "unkai rebalance"
+	}
+	out.Remedy = cmp.Or(out.Command, out.Remedy)
+	return out
+}
