@@ -94,7 +94,7 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 		switch {
 		case n.FeatureLevel == 0: // The node has not reported
 			release = "unreachable"
-		case n.FeatureLevel < u.NextLevel:
+		case n.FeatureLevel < u.NextLevel || u.IsEarlier(n.Version):
 			release = strings.TrimSpace("earlier " + n.Version)
 			old++
 		}
@@ -106,11 +106,13 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 	}
 	next := "all nodes run the same release; you can roll back until you run:\nunkai upgrade finish"
 	switch missing := u.Blockers(); {
-	case len(missing) > 0 && old > 0:
+	case old > 0:
 		next = fmt.Sprintf("%d of %d nodes run an earlier release: restart them one at a time with the new\n"+
 			"binary. You can roll back the same way", old, len(u.Nodes))
 	case len(missing) > 0:
 		next = render.Wrap(strings.Join(missing, "\n"), "  ")
+	case len(u.OldGateways) > 0:
+		next = "the gateways above run an earlier release: restart them with the new binary"
 	case u.FeatureLevel == u.NextLevel:
 		next = "no upgrade is pending"
 	}

@@ -59,3 +59,14 @@ func TestUpgrade(t *testing.T) {
 	}
 	checkContains(t, "stderr", s.err.String(), "it runs an earlier release")
 }
+
+func TestUpgradeShowsMixedReleasesOfOneLevel(t *testing.T) {
+	const current = `{"node":"aa","version":"0.10.0","level":2}`
+	for want, rest := range map[string]string{
+		"1 of 2 nodes run an earlier release": `,{"node":"bb","version":"0.9.1","level":2}]`,
+		"the gateways above":                  `],"old_gateway_list":[{"report":{"host":"app1","version":"0.9.1"}}]`,
+	} {
+		address := serveRoute(t, "/v1/upgrade", 200, `{"level":2,"next":2,"nodes":[`+current+rest+`}`)
+		checkContains(t, "the output", runExpecting(t, exitOK, "upgrade", "--http", address), want, "earlier 0.9.1")
+	}
+}

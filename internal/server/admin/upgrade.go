@@ -10,14 +10,17 @@ import (
 // These handlers serve /v1/upgrade. An operator finishes an upgrade by raising the feature level, once all nodes
 // run the new release.
 
-// handleUpgradeStatus reports the progress of a rolling upgrade. Until it is finished, the report also lists
-// the gateways that are not known to support the next feature level.
+// handleUpgradeStatus reports the progress of a rolling upgrade, including the gateways that still need it.
 func (s *Server) handleUpgradeStatus(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) {
 		u, err := s.cfg.Operator.UpgradeStatus(r.Context())
-		if s.cfg.Processes != nil && u.FeatureLevel < u.NextLevel {
-			isCurrent := func(g api.Gateway) bool { return g.Report != nil && g.Report.FeatureLevel >= u.NextLevel }
-			u.OldGateways = slices.DeleteFunc(s.cfg.Processes.ConnectedGateways(), isCurrent)
+		if s.cfg.Processes != nil {
+			u.OldGateways = slices.DeleteFunc(s.cfg.Processes.ConnectedGateways(), func(g api.Gateway) bool {
+				if g.Report == nil {
+					return u.FeatureLevel == u.NextLevel
+				}
+				return g.Report.FeatureLevel >= u.NextLevel && !u.IsEarlier(g.Report.Version)
+			})
 		}
 		return u, err
 	})
