@@ -30,14 +30,18 @@ const (
 )
 
 var plantedBugs = []plantedBug{
+	// The watermark passes writes that only a retired node holds.
 	omitSteps("a promise ignores former copies", "job", promiseList, "CheckFormerCopy"),
+	// A power loss undoes a tombstone that the others have purged.
 	omitSteps("a promise does not fsync", "power losses", promiseList, "SyncStore", "SyncHints"),
 	omitSteps("a promise ignores hints", "stand-in", promiseList, "CheckHints"),
 	omitSteps("a promise ignores running batches", "stand-in", promiseList, "AwaitBatches"),
 	omitSteps("a promise lets old writes in", "stand-in", promiseList, "RejectOldWrites"),
 	omitSteps("a promise reserves no dots", "stand-in and restart", promiseList, "ReserveDots"),
 	omitSteps("a promise does not fsync the hints", "stand-in and restart", promiseList, "SyncHints"),
+	// The handoff deletes a hint that it has delivered only to the dropped copy.
 	omitSteps("a drop ignores a running handoff", "job and deviation", dropList, "AwaitBatches"),
+	// A power loss removes the only copy.
 	omitSteps("a drop does not fsync its hints", "job and power loss", dropList, "SyncHints"),
 	{
 		"a removal ignores former copies", "job", "purge/steps.go",
