@@ -14,7 +14,7 @@ import (
 var extraDeviations = flag.Int("deviations", 0, "deviations to add to the bounds of the exhaustive search")
 
 // bounds describes a set of scenarios. The search combines every start state with every list of scripts, and tries
-// every schedule with at most the given number of deviations. docs/internals/TESTING.md summarizes them.
+// every schedule with at most the given number of deviations. docs/internals/TESTING.md describes the method.
 type bounds struct {
 	name string
 	shape
