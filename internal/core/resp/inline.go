@@ -51,6 +51,9 @@ func (p *Parser) parseInline(input []byte, args [][]byte) (_ [][]byte, n int, er
 		all = append(all, word)
 		line = bytes.TrimLeft(line, whiteSpace)
 	}
+	if err := p.reserveArgs(len(all) - len(args)); err != nil {
+		return args, end + 1, err
+	}
 	return all, end + 1, nil
 }
 

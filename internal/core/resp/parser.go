@@ -39,7 +39,8 @@ const ManyArgs = 1024
 
 // Memory is the budget for the arguments of requests.
 type Memory interface {
-	// ReserveArgs is called when a request has arrived, before its arguments are listed. An error rejects it.
+	// ReserveArgs is called when a request has arrived, and for an array before its arguments are listed.
+	// An error rejects it.
 	ReserveArgs(n int) error
 }
 
@@ -113,10 +114,8 @@ func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err erro
 // the first ones.
 func (p *Parser) listArgs(request []byte, args [][]byte) ([][]byte, error) {
 	count, n, _ := parseHeader(request, "")
-	if count >= ManyArgs && p.Memory != nil {
-		if err := p.Memory.ReserveArgs(count); err != nil {
-			return args, err
-		}
+	if err := p.reserveArgs(count); err != nil {
+		return args, err
 	}
 	args = slices.Grow(args, count)
 	for range count {
@@ -126,6 +125,13 @@ func (p *Parser) listArgs(request []byte, args [][]byte) ([][]byte, error) {
 		n = start + length + len("\r\n")
 	}
 	return args, nil
+}
+
+func (p *Parser) reserveArgs(count int) error {
+	if count < ManyArgs || p.Memory == nil {
+		return nil
+	}
+	return p.Memory.ReserveArgs(count)
 }
 
 // parseArgs advances to the end of the request, or as far as the input allows.

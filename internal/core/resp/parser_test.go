@@ -99,5 +99,8 @@ func TestManyArgumentsAreReservedFirst(t *testing.T) {
 		if !errors.Is(err, want) || n != len(input) || (cap(args) > 0) != (want == nil) {
 			t.Errorf("with %d: got %d arguments in %d bytes: %v", budget, len(args), n, err)
 		}
+		if _, _, err := p.Parse([]byte(strings.Repeat("x ", ManyArgs)+"\n"), nil); !errors.Is(err, want) {
+			t.Errorf("an inline request with %d: %v", budget, err)
+		}
 	}
 }
