@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -223,6 +224,11 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 // ballot, a round that resolves the outcome of an earlier proposal would conclude from this replica
 // that no value ever existed.
 func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Epoch, promised unkai.Ballot) error {
+	if promised != 0 && promised.Counter() <= sweep.MaxPurgedCounter { // Such a round reads only the minimum ballot
+		if err := r.RaiseMinBallot(corrupt.Bucket, promised); err != nil {
+			return err
+		}
+	}
 	c := Call{Bucket: corrupt.Bucket, Hash: hash, Key: []byte(corrupt.Key), Epoch: epoch}
 	l := r.lockKey(&c)
 	if !r.admitCall(r.topology(), &c) {

@@ -234,6 +234,9 @@ func TestReplaceWithEmpty(t *testing.T) {
 				if isMarked != test.isMarked || isRestored != (test.stored == empty) {
 					t.Errorf("marked: %t, restored: %t", isMarked, isRestored)
 				}
+				if got := f.MinBallot(testBucket); isRestored && got != ballot(9) {
+					t.Errorf("the minimum ballot is %v", got)
+				}
 				f.check()
 				if test.want == nil && f.isSweepDue() != isRestored {
 					t.Errorf("want a sweep: %t", isRestored)
