@@ -214,11 +214,11 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 	return freed, false
 }
 
-// cacheBytes returns the size of all caches on this node. It extrapolates from the sampled buckets.
+// cacheBytes returns the size of all caches on this node. It extrapolates from the counted buckets.
 func (l *Limiter) cacheBytes(p *plan) (total int64) {
 	for _, ns := range p.caches {
 		if local := l.cfg.NamespaceBytes(ns.Prefix); local.Buckets > 0 {
-			total += fraction(local.Bytes, float64(len(p.buckets))/float64(local.Buckets))
+			total += fraction(local.Bytes+local.UncountedBytes, float64(len(p.buckets))/float64(local.Buckets))
 		}
 	}
 	return total

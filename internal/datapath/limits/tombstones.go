@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -13,37 +14,51 @@ import (
 // Each eviction leaves a tombstone, and tombstones cannot be purged while a node is down. A cache would then fill the
 // store, however small it is. Only a new key adds a record, so a cache with too many tombstones accepts no new keys.
 
-// minTombstoneDivisor gives the part of the store that the caches' tombstones may always take together. It lets a
-// small, busy cache outlast a restart.
-const minTombstoneDivisor = 20
+// maxTombstoneFloor is what the caches' tombstones may always take together, if the store has the space. It lets a
+// small, busy cache outlast the restart of a node.
+const maxTombstoneFloor = 1 << 30
 
-// updateTombstoneFloor divides that part equally among the caches. A store without a limit has no other keys to protect.
+// updateTombstoneFloor divides that space equally among the caches. They must leave twice as much free.
 func (l *Limiter) updateTombstoneFloor(stats *store.Stats, caches int) {
-	floor := int64(unlimited)
+	floor := int64(maxTombstoneFloor)
 	if stats.LimitBytes > 0 {
-		floor = stats.LimitBytes / minTombstoneDivisor / int64(caches)
+		floor = min(floor, (stats.LimitBytes-stats.UsedBytes)/2)
 	}
-	l.tombstoneFloor.Store(floor)
+	l.tombstoneFloor.Store(floor / int64(caches))
 }
 
 // checkTombstones returns an error if a write would add a record to a cache that has too many tombstones.
 func (l *Limiter) checkTombstones(top *topology.View, ns *topology.Namespace, key []byte) error {
 	local := l.cfg.NamespaceBytes(ns.Prefix)
-	allowed := max(local.Bytes, shareOf(top, ns, local))
-	if local.TombstoneBytes <= allowed || local.TombstoneBytes <= l.tombstoneFloor.Load() {
-		return nil
-	}
-	view := l.cfg.Peers.Load()
-	if !slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return !view.Responds(p.ID) }) {
+	allowed := max(local.Bytes+local.UncountedBytes, shareOf(top, ns, local), l.tombstoneFloor.Load())
+	if local.TombstoneBytes <= allowed {
 		return nil
 	}
 	var placement unkai.Placement
-	bucket := top.LocateKey(key, &placement).Bucket
-	found, err := l.cfg.Engine.Head(bucket, placement.Hash, key)
+	record := key
+	if ns.HashTags && !hashtag.IsGroupName(key, len(ns.Prefix)) {
+		record = top.RecordOf(key)
+	}
+	place := top.LocateKey(record, &placement)
+	if !l.isPurgeBlocked(place) {
+		return nil
+	}
+	found, err := l.cfg.Engine.Head(place.Bucket, placement.Hash, record)
 	if err != nil || found.Record.Ballot != 0 {
 		return err
 	}
 	return tombstonesError{ns}
+}
+
+// isPurgeBlocked reports whether a node is missing that must confirm the purge of a key. For an always-writable key,
+// that is every node.
+func (l *Limiter) isPurgeBlocked(place topology.Place) bool {
+	view := l.cfg.Peers.Load()
+	isMissing := func(id unkai.NodeID) bool { return id == 0 || !view.Responds(id) }
+	if place.IsEventual && slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return isMissing(p.ID) }) {
+		return true
+	}
+	return slices.ContainsFunc(place.Route.Members, isMissing)
 }
 
 // tombstonesError matches store.ErrFull, like namespaceFullError.
@@ -51,7 +66,7 @@ type tombstonesError struct{ ns *topology.Namespace }
 
 func (e tombstonesError) Error() string {
 	return fmt.Sprintf("namespace %q is full of tombstones, which cannot be purged while a node is down; "+
-		"start or replace that node, or flush the cache", e.ns.Prefix)
+		"start or replace that node", e.ns.Prefix)
 }
 
 func (tombstonesError) Unwrap() error { return store.ErrFull }

@@ -235,7 +235,7 @@ func (m *summaryModel) rebuildAll() {
 	}
 }
 
-// countTombstones returns the size of a namespace's unflushed records without a value, in this node's buckets.
+// countTombstones returns the size of a namespace's records that wait for a purge, in this node's buckets.
 func (m *summaryModel) countTombstones(prefix string) (bytes int64) {
 	top := m.top.Load()
 	for _, r := range m.store.records {
@@ -246,7 +246,8 @@ func (m *summaryModel) countTombstones(prefix string) (bytes int64) {
 		if top.IsEventual(r.Key) {
 			isDeleted = len(decoded.Versions) > 0 && len(decoded.Siblings(nil, top.FlushOf(r.Key))) == 0
 		}
-		if isInNamespace && isDeleted && !top.IsFlushed(r.Key, r.Record.Epoch) && m.isMember(top.Route(r.bucket)) {
+		isReleased := top.IsFlushed(r.Key, r.Record.Epoch) && (!top.IsEventual(r.Key) || top.FlushOf(r.Key).Late.IsZero())
+		if isInNamespace && isDeleted && !isReleased && m.isMember(top.Route(r.bucket)) {
 			bytes += int64(2*len(r.Key) + tombstoneOverhead)
 		}
 	}

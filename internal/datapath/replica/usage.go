@@ -60,6 +60,8 @@ type ledger struct {
 
 	// Totals over the buckets of which this node is a current replica. A write checks its limit without a lock.
 	bytes, tombstoneBytes atomic.Int64
+	exactBuckets          atomic.Int64
+	inexactBytes          atomic.Int64 // The part of bytes from the other buckets
 }
 
 type usageCounter struct {
@@ -67,12 +69,24 @@ type usageCounter struct {
 	isExact bool // The counter has its starting value
 }
 
-func (l *ledger) addToTotals(t tally, factor int64) {
-	if t.Bytes != 0 {
-		l.bytes.Add(t.Bytes * factor)
+// addToTotals adds a change of a counter to the totals, or with a factor of -1 removes it.
+func (l *ledger) addToTotals(change tally, isExact bool, factor int64) {
+	if change.Bytes != 0 {
+		l.bytes.Add(change.Bytes * factor)
 	}
-	if t.tombstoneBytes != 0 {
-		l.tombstoneBytes.Add(t.tombstoneBytes * factor)
+	if change.tombstoneBytes != 0 {
+		l.tombstoneBytes.Add(change.tombstoneBytes * factor)
+	}
+	if !isExact {
+		l.inexactBytes.Add(change.Bytes * factor)
+	}
+}
+
+// addCounter is addToTotals for a whole counter.
+func (l *ledger) addCounter(c usageCounter, factor int64) {
+	l.addToTotals(c.tally, c.isExact, factor)
+	if c.isExact {
+		l.exactBuckets.Add(factor)
 	}
 }
 
@@ -87,18 +101,21 @@ type bucketUsage struct {
 
 // addChange adds delta to the bucket's counter in l.
 func (u *bucketUsage) addChange(l *ledger, delta tally) {
-	l.counters[u.index].add(delta, 1)
+	c := &l.counters[u.index]
+	c.add(delta, 1)
 	if u.isReplica {
-		l.addToTotals(delta, 1)
+		l.addToTotals(delta, c.isExact, 1)
 	}
 }
 
 // setCounter replaces the bucket's counter in l.
 func (u *bucketUsage) setCounter(l *ledger, value tally, isExact bool) {
-	c := &l.counters[u.index]
-	value.add(c.tally, -1)
-	u.addChange(l, value)
-	c.isExact = isExact
+	old, next := l.counters[u.index], usageCounter{value, isExact}
+	l.counters[u.index] = next
+	if u.isReplica {
+		l.addCounter(old, -1)
+		l.addCounter(next, 1)
+	}
 }
 
 // readCounters returns a copy of the bucket's counters, by slot.
@@ -243,7 +260,7 @@ func (t *tree) setUsageLayout(b unkai.Bucket, l *usageLayout, added []newLedger,
 		factor = 1
 	}
 	for _, ledger := range l.ledgers {
-		ledger.addToTotals(ledger.counters[u.index].tally, factor)
+		ledger.addCounter(ledger.counters[u.index], factor)
 	}
 }
 
@@ -252,6 +269,8 @@ type LocalBytes struct {
 	// Bytes is Usage.Bytes, summed over Buckets buckets. Keys are spread evenly, so the namespace
 	// holds about Bytes * Topology.Buckets / Buckets in the cluster, not counting replication.
 	Bytes int64
+	// UncountedBytes estimates what Bytes lacks while some buckets wait for their scan.
+	UncountedBytes int64
 	// TombstoneBytes is about the space that its tombstones take in those buckets.
 	TombstoneBytes int64
 	Buckets        int
@@ -266,7 +285,12 @@ func (ts *Trees) NamespaceBytes(key []byte) LocalBytes {
 		return LocalBytes{}
 	}
 	l := s.layout.ledgers[s.layout.top.NamespaceNumber(key)]
-	return LocalBytes{Bytes: max(l.bytes.Load(), 0), TombstoneBytes: max(l.tombstoneBytes.Load(), 0), Buckets: s.sampled}
+	local := LocalBytes{Bytes: max(l.bytes.Load(), 0), TombstoneBytes: max(l.tombstoneBytes.Load(), 0), Buckets: s.sampled}
+	if exact := l.exactBuckets.Load(); exact > 0 && exact < int64(s.sampled) {
+		perBucket := (local.Bytes - l.inexactBytes.Load()) / exact
+		local.UncountedBytes = max(perBucket*int64(s.sampled)-local.Bytes, 0)
+	}
+	return local
 }
 
 // NamespaceUsage returns the usage of each namespace by prefix, summed over the buckets for which

@@ -163,13 +163,14 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 			isDeleted = true
 		}
 	}
-	switch {
-	case isDeleted && !l.top.IsFlushed(key, rec.Epoch):
-		return tally{tombstoneBytes: int64(2*len(key) + tombstoneOverhead)}
-	case isDeleted || sweep.IsFlushed(l.top, key, rec):
+	if !isDeleted && !sweep.IsFlushed(l.top, key, rec) {
+		return tally{Usage: Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}}
+	}
+	// A flushed record needs no confirmation, unless it is always writable and some node has missed the flush.
+	if l.top.IsFlushed(key, rec.Epoch) && (!isCausal || l.top.FlushOf(key).Late.IsZero()) {
 		return tally{}
 	}
-	return tally{Usage: Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}}
+	return tally{tombstoneBytes: int64(2*len(key) + tombstoneOverhead)}
 }
 
 // measureEntry is measureRecord for a complete record.

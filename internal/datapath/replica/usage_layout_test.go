@@ -144,3 +144,16 @@ func TestUsageCountsCopyWithSameBallot(t *testing.T) {
 	f.expect(c, f.Install(c) && c.Installed, OK, nil)
 	f.check()
 }
+
+// The budget of a full store needs the size of a cache long before the scan has finished.
+func TestUncountedBucketsAreEstimated(t *testing.T) {
+	f := newFixture(t)
+	for b := range f.Trees.buckets {
+		f.Trees.buckets[b].invalidate()
+	}
+	f.accept("s", 5, "old")
+	f.must(f.Trees.RebuildTree(t.Context(), testBucket))
+	if got := f.Trees.NamespaceBytes([]byte("s")); got.Bytes == 0 || got.UncountedBytes != (numBuckets-1)*got.Bytes {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -11,24 +11,25 @@ import (
 
 // While a node is down, a cache's tombstones must not take the space of durable keys.
 func TestTombstonesOfCacheAreLimited(t *testing.T) {
-	for name, quorum := range map[string]int{"strong": 2, "always writable": 1} {
+	for name, req := range map[string]api.NamespaceRequest{
+		"strong": {R: 2, W: 2}, "always writable": {R: 1, W: 1}, "hash tags": {R: 2, W: 2, HashTags: new(true)},
+	} {
 		t.Run(name, func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
-				const storeBytes = 8 << 20
-				all := startCluster(t, 3, func(c *node.Config) { c.MemoryBytes = storeBytes })
-				setNamespace(t, all[0], api.NamespaceRequest{
-					Action: "set", Prefix: "c:", R: quorum, W: quorum, MaxBytes: new(int64(20_000)), Evict: new(true),
-				})
+				all := startCluster(t, 3, func(c *node.Config) { c.MemoryBytes = 8 << 20 })
+				req.Action, req.Prefix, req.MaxBytes, req.Evict = "set", "c:", new(int64(50_000)), new(true)
+				setNamespace(t, all[0], req)
 				time.Sleep(5 * time.Second)
 				stop(t, all[2])
 				conn := dial(t, all[0])
-				keyOf := func(i int) string { return paddedValue(fmt.Sprint("c:", i), 200) }
+				keyOf := func(i int) string { return "c:{" + paddedValue(fmt.Sprint(i), 200) + "}x" }
+				const maxKeys = 10_000 // Their tombstones would take half of the store
 				stored := 0
-				for stored < 2000 && conn.setSized(keyOf(stored), 0, 100) == "STORED" {
+				for stored < maxKeys && conn.setSized(keyOf(stored), 0, 100) == "STORED" {
 					stored++
 					time.Sleep(time.Millisecond)
 				}
-				if stored < 800 || stored == 2000 { // 900 tombstones take a twentieth of the store
+				if stored < 1000 || stored == maxKeys {
 					t.Fatalf("the cache accepted %d keys", stored)
 				}
 				conn.mustSetSized(keyOf(stored-1), 0, 200)
