@@ -19,16 +19,16 @@ import (
 
 // These tests run the manual's recipes for PHP in a web server, which discards all objects after each request.
 
-// readRecipe returns the code block of docs/CLIENTS.md that starts with firstLine.
-func readRecipe(t *testing.T, firstLine string) string {
+// readRecipe returns the code block of a page that starts with firstLine.
+func readRecipe(t *testing.T, page, firstLine string) string {
 	t.Helper()
-	manual, err := os.ReadFile(harness.RepoPath("docs/CLIENTS.md"))
+	manual, err := os.ReadFile(harness.RepoPath(page))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rest, found := strings.Cut(string(manual), "\n"+firstLine+"\n")
 	if !found {
-		t.Fatalf("docs/CLIENTS.md has no line %q", firstLine)
+		t.Fatalf("%s has no line %q", page, firstLine)
 	}
 	recipe, _, _ := strings.Cut(rest, "```")
 	return recipe
@@ -103,7 +103,7 @@ func TestClientPHPSessionsLoseNoUpdate(t *testing.T) {
 			c := &harness.Cluster{T: t}
 			c.GrowTo(3)
 			gateway := c.StartGateway(c.Members[0].Peer)
-			settings := readRecipe(t, "; Sessions with the "+extension+" extension")
+			settings := readRecipe(t, "docs/CLIENTS.md", "; Sessions with the "+extension+" extension")
 			settings = strings.ReplaceAll(settings, "127.0.0.1:11211", gateway.Addr)
 			var urls []string
 			for range workers {
@@ -150,7 +150,7 @@ func TestClientPHPPagesFailOver(t *testing.T) {
 		t.Run(extension, func(t *testing.T) {
 			c := &harness.Cluster{T: t}
 			c.GrowTo(3)
-			recipe := readRecipe(t, "// A list of nodes with the "+extension+" extension")
+			recipe := readRecipe(t, "docs/CONNECTING.md", "// A list of nodes with the "+extension+" extension")
 			for i, m := range c.Members {
 				host, port := m.HostPort(t)
 				recipe = strings.ReplaceAll(recipe, fmt.Sprintf("'db%d', 11211", i+1), "'"+host+"', "+port)
