@@ -28,7 +28,7 @@ type scriptedSite struct {
 }
 
 // healthyNodes is a response of /v1/nodes, in which %s stands for further nodes.
-const healthyNodes = `{"healthy": true, "health": "healthy", "headline": "all is well", "summary": ["healthy"], "findings": [],
+const healthyNodes = `{"healthy": true, "health": "healthy", "headline": "all is well", "findings": [],
 	"buckets": 64, "quorum": {"n": 2}, "answering": [],
 	"survival": {"nodes": 2, "away": [], "needed": [], "reads": {"nodes": 1}, "writes": {"nodes": 1}}, "nodes": [%s
 	{"id": "n1", "name": "db1:11011", "peer": "10.0.0.1:11011", "http": "[::]:11080", "listen": ":1", "alive": true,
@@ -224,16 +224,44 @@ func testNewNode(t *testing.T, b *browser) {
 	b.expectValue(t, `document.querySelector('#node-filter').value`, "n2")
 }
 
-// Counts, keys and jobs appear in a form that the user can recognize and use.
+// Causes, counts, keys and jobs appear in a form that the user can recognize and use.
 func TestPageNamesWhatItShows(t *testing.T) {
 	testenv.SkipIfShort(t)
 	b := startBrowser(t)
+	t.Run("verdict", func(t *testing.T) { testVerdict(t, b) })
 	t.Run("key count", func(t *testing.T) { testKeyCount(t, b) })
 	t.Run("locate", func(t *testing.T) { testLocate(t, b) })
 	t.Run("reported keys", func(t *testing.T) { testReportedKeys(t, b) })
 	t.Run("text", func(t *testing.T) { testUserText(t, b) })
 	t.Run("jobs", func(t *testing.T) { testJobNames(t, b) })
 	t.Run("last page", func(t *testing.T) { testLastPage(t, b) })
+}
+
+// The cause and the next step come first. The consequences stay folded until the user opens them.
+func testVerdict(t *testing.T, b *browser) {
+	const verdict = `"healthy": false, "health": "unavailable", "cause": "node_down",
+		"headline": "1 of 2 nodes is down (00000000000000bb), so no key has a quorum",
+		"next_step": {"action": "start 00000000000000bb", "fallback": "if it is lost, recover", "command": "unkai recover --lost 00000000000000bb"},
+		"consequences": ["1 gateway fails", "the topology cannot change", "a third effect"],
+		"job": {"kind": "attach", "state": "running", "blocked": true, "seconds_expected": 5, "progress": 0, "moved": {"bytes": 0}, "planned": {"bytes": 0}},
+		"findings": [
+			{"code": "node_down", "subject": {"kind": "node"}, "process": "node", "fact": "a repetition", "brief": true},
+			{"code": "gateway_lost", "subject": {"kind": "gateway", "id": "g2", "name": "<i>app2"}, "process": "gateway g2", "fact": "a second cause", "remedy": "start it"},
+			{"code": "requests_failing", "subject": {"kind": "gateway"}, "process": "gateway g1", "fact": "a symptom", "remedy": "wait", "caused_by": "node_down"}],`
+	_, rest, _ := strings.Cut(healthyNodes, "\n")
+	site := startHealthySite(t)
+	site.respond("/v1/nodes", "{"+verdict+fmt.Sprintf(rest, `{"id": "00000000000000bb", "name": "db3:11011", "peer": "", "present": 0},`))
+	b.open(t, site.url)
+	expectNoText(t, b.waitForText(t, "✕ <i>app2\nlost", "Blocked"), "as planned", "a symptom", "a repetition")
+	b.expectValue(t, `document.querySelector('#health > div').innerText.replace(/\n+/g, '|')`, strings.Join([]string{
+		"Unavailable: 1 of 2 nodes is down (db3:11011), so no key has a quorum",
+		"Next step: start db3:11011.",
+		"If it is lost, recover: unkai recover --lost 00000000000000bb",
+		"Gateway g2: a second cause; start it [gateway_lost]",
+		"As a result: 1 gateway fails; the topology cannot change; 1 more",
+	}, "|"))
+	b.evaluate(t, `[document.querySelector('#health summary').click(), refresh()][1]`)
+	b.waitForText(t, "a third effect", "Gateway g1: a symptom; wait [requests_failing]")
 }
 
 func testKeyCount(t *testing.T, b *browser) {

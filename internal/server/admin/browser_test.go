@@ -274,13 +274,6 @@ func testOverview(t *testing.T, b *browser) {
 func testDisasters(t *testing.T, b *browser) {
 	b.open(t, startPageSite(t, degradedCluster{nodes: 3, damage: "<i>no store"}, "ops").url)
 	b.waitForText(t, "1 of 3 nodes is damaged", "<i>no store; keep its files", "[store_damaged]", "A node cannot use its store")
-
-	// The page shows any finding and the next step as the server has sent them.
-	const verdict = `{healthy: true, summary: ['healthy'], findings: [{code: 'later', severity: 'warning', process: 'gateway g', fact: 'a fact', remedy: 'a remedy'}]}`
-	got := b.evaluate(t, `summarizeHealth(`+verdict+`, {next_step: {text: 'a step', command: 'unkai detach n2'}}).join('|')`)
-	if want := "warn|Healthy|Gateway g: a fact; a remedy [later].|Next step: a step: unkai detach n2"; !strings.Contains(got, want) {
-		t.Errorf("got %s, want %s", got, want)
-	}
 }
 
 func testTables(t *testing.T, b *browser) {

@@ -9,9 +9,39 @@ function renderHeadline(level, title, ...details) {
 
 const paragraph = (...text) => element('p', null, text)
 
-function renderVerdict(d, status) {
-  const [level, title, ...lines] = summarizeHealth(d, status)
-  renderHeadline(level, title, lines.filter(Boolean).map(line => paragraph(line)))
+const verdictText = text => userLines(replaceNodeIDs(text))
+const capitalize = text => text[0].toUpperCase() + text.slice(1)
+
+// A command keeps its node IDs, because a name can be ambiguous.
+function nextStepLines(step) {
+  const ending = step.command ? [': ', element('code', null, userText(step.command))] : '.'
+  const action = [element('b', null, 'Next step: '), verdictText(step.action || step.text)]
+  return step.fallback ? [paragraph(action, '.'), paragraph(verdictText(capitalize(step.fallback)), ending)] : paragraph(action, ending)
+}
+
+function findingsList(findings) {
+  const item = f => element('li', null, verdictText(`${capitalize(replaceNodeIDs(f.subject.kind === 'cluster' ? f.fact : `${f.process}: ${f.fact}`))}; ${f.remedy}`), ' ', quiet(`[${f.code}]`))
+  return findings.length > 0 && element('ul', null, findings.map(item))
+}
+
+// consequencesPanel folds the findings that end with their cause.
+function consequencesPanel(phrases, findings) {
+  const maxPhrases = 2, more = phrases.slice(maxPhrases)
+  const summary = ['As a result: ', verdictText(phrases.slice(0, maxPhrases).join('; ') || pluralize(findings.length, 'further finding')), more.length > 0 && `; ${more.length} more`]
+  if (!findings.length && !more.length) return phrases.length > 0 && paragraph(summary, '.')
+  return element('details', {'data-id': 'consequences'}, element('summary', null, summary), more.length > 0 && paragraph('Also: ', verdictText(more.join('; ')), '.'), findingsList(findings))
+}
+
+// renderVerdict shows the root cause, the next step, any other causes and warnings, and then the consequences.
+function renderVerdict(d) {
+  const causes = d.findings.filter(f => !f.caused_by && !(f.brief && f.code === d.cause))
+  const isHealthy = d.health === 'healthy', hasWarning = d.findings.some(f => f.severity === 'warning')
+  const level = isHealthy && !hasWarning ? 'healthy' : isHealthy || d.health === 'degraded' ? 'warn' : 'bad'
+  renderHeadline(level, `${capitalize(d.health)}: ${escapeInvisible(replaceNodeIDs(d.headline))}`,
+    d.next_step && nextStepLines(d.next_step),
+    !isHealthy && d.availability && paragraph(verdictText(capitalize(d.availability)), '.'),
+    findingsList(causes),
+    consequencesPanel(d.consequences || [], d.findings.filter(f => f.caused_by)))
 }
 
 // ownName is the name of the node that serves the page. otherPages has the name and URL of the other nodes, by ID.

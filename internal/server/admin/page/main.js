@@ -35,7 +35,7 @@ async function refreshView(view) {
   if (d || view !== 'overview') await views.get(view)(d, status.data)
   const error = loginError || outage || status.error
   if (error) return renderFailure(error)
-  renderVerdict(d, status.data)
+  renderVerdict(d)
   const keys = estimateUsage(d)
   render('size', [pluralize(d.survival.nodes, 'node'), keys && `${keys.qualifier}${pluralize(keys.count, 'key')}`, `${pluralize(d.quorum.n, 'replica')} of each key`].filter(Boolean).join(' · '))
   render('seen', `reported by ${ownName}, ${new Date(nodes.fetchedAt).toLocaleTimeString()}`)

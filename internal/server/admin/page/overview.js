@@ -1,4 +1,4 @@
-// The overview: health, fault tolerance, jobs, nodes, gateways and charts.
+// The overview: fault tolerance, jobs, nodes, gateways and charts.
 const maxRows = 40 // Larger clusters are drawn as a grid of cells.
 
 // A node is shown by its host name or address, or by its ID if two nodes share that.
@@ -26,16 +26,6 @@ function describeJob(job, verbose) {
     case 'replicas': return `Changing the replication factor to ${job.replicas}`
   }
   return `${job.kind} ${targets}`
-}
-
-// summarizeHealth presents the server's verdict. It returns the severity, the headline and lines of detail.
-function summarizeHealth(d, status) {
-  const toSentence = text => replaceNodeIDs(text[0].toUpperCase() + text.slice(1))
-  const describeFinding = f => `${toSentence(f.process === 'cluster' ? f.fact : `${f.process}: ${f.fact}`)}; ${replaceNodeIDs(f.remedy)} [${f.code}].`
-  const severities = d.findings.map(f => f.severity), step = status.next_step
-  const level = severities.includes('critical') ? 'bad' : d.healthy && !severities.includes('warning') ? 'healthy' : 'warn'
-  const [title, ...rest] = d.summary.map(toSentence)
-  return [level, title, ...rest.map(line => `${line}.`), ...d.findings.map(describeFinding), step && `Next step: ${replaceNodeIDs(step.text)}${step.command ? `: ${step.command}` : '.'}`]
 }
 
 function describeFaultTolerance(d) {
@@ -74,6 +64,7 @@ function activityPanel(d) {
 function describeTimeLeft(d, status) {
   const wait = d.nodes.map(n => n.prospect).find(p => p && p.seconds)
   const j = d.job
+  if (j?.blocked) return ['Blocked', 'The job cannot continue without help. See the next step above.', true]
   if (j && j.seconds_left) return [formatDuration(j.seconds_left), `until about ${formatTime(Date.now() + 1000 * j.seconds_left)}`]
   if (j) return [j.seconds_expected ? `About ${formatDuration(j.seconds_expected)} in total` : 'No estimate yet', j.state === 'paused' ? 'The job is paused.' : j.seconds_expected ? 'as planned' : '']
   if (wait) return [formatDuration(Math.max(1, wait.seconds)), 'until the job starts']
@@ -87,7 +78,7 @@ const byName = (a, b) => nodeName(a.id).localeCompare(nodeName(b.id), 'en', {num
 
 // nodeState returns a symbol, a label, a CSS class and a sort rank (0 is most urgent).
 function nodeState(n, d) {
-  if (!n.alive && !n.problem?.startsWith('SLOW')) return ['✕', n.down_seconds ? `down for ${formatDuration(n.down_seconds)}` : 'down', 'away', 0]
+  if (!n.alive && n.finding !== 'node_slow') return ['✕', n.down_seconds ? `down for ${formatDuration(n.down_seconds)}` : 'down', 'away', 0]
   if (n.problem) return ['!', replaceNodeIDs(n.problem), 'odd', 1]
   if (d.survival.needed.includes(n.id)) return ['▲', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
   if (n.joining) return ['◐', 'receiving data', 'odd', 3]
@@ -211,19 +202,26 @@ function refusalsPanel(groups) {
   ]
 }
 
+// missingGatewayStates describes the findings about gateways that have no connection to the cluster.
+const missingGatewayStates = {gateway_lost: 'lost: it has disappeared without a graceful shutdown', gateway_stopped: 'stopped'}
+const listMissingGateways = d => d.findings.filter(f => missingGatewayStates[f.code])
+
 function gatewaysPanel(d) {
-  const list = d.gateway_list || [], maxGateways = 100, headings = [...processHeadings, 'Clients']
-  if (!list.length) return element('p.quiet', null, `${pluralize(d.gateways, 'gateway')}; details unknown`)
+  const list = d.gateway_list || [], missing = listMissingGateways(d), maxGateways = 100, headings = [...processHeadings, 'Clients']
+  const missingRow = f => element(f.code === 'gateway_lost' ? 'tr.dead' : 'tr', null,
+    element('td', null, element('span.name', {title: escapeInvisible(f.subject.id)}, '✕\u00a0', userText(f.subject.name || f.subject.id)), element('div.quiet', null, missingGatewayStates[f.code])),
+    figureCells(headings, []))
+  if (!list.length && !missing.length) return element('p.quiet', null, `${pluralize(d.gateways, 'gateway')}; details unknown`)
   const row = g => {
     const r = g.report, p99 = r?.process && Math.max(r.latencies?.reads?.p99_seconds || 0, r.latencies?.writes?.p99_seconds || 0)
-    const details = r ? [`${g.address}, version `, userText(r.version), `, up ${formatDuration(r.uptime_seconds)}`] : 'has not reported recently'
+    const details = r ? [`${g.address}, version `, userText(r.version), `, up ${formatDuration(r.uptime_seconds)}`] : 'connected, but has not reported recently'
     return element('tr', null,
       element('td', null, element('span.name', {title: r ? `listens on ${escapeInvisible(r.listen)}` : ''}, userText(gatewayName(g))), element('div.quiet', null, details)),
       figureCells(headings, r ? [...processFigures(r.reads_per_second + r.writes_per_second, p99, r.failures, r.process), number(r.connections)] : []))
   }
   return [
     element('div.scroll', null, element('table.list.figures', null,
-      element('tr', null, element('th', null, 'Gateway'), headings.map(h => element('th.n', null, h))), list.slice(0, maxGateways).map(row))),
+      element('tr', null, element('th', null, 'Gateway'), headings.map(h => element('th.n', null, h))), missing.slice(0, maxGateways).map(missingRow), list.slice(0, maxGateways).map(row))),
     note('Errors counts from the start of each gateway.'),
     list.length > maxGateways && note(`and ${number(list.length - maxGateways)} more`),
   ]
@@ -335,7 +333,7 @@ async function refreshOverview(d, status) {
   render('left', timeLeft && texts(timeLeft))
   render('nodes', placementPanel(d, upgrade.data?.nodes || []), retiredNodesNote(d))
   renderCard('refusals', refusals.length > 0 && refusalsPanel(refusals))
-  renderCard('gateways', d.gateways > 0 && gatewaysPanel(d))
+  renderCard('gateways', (d.gateways > 0 || listMissingGateways(d).length > 0) && gatewaysPanel(d))
   renderCard('jobs', jobs.error ? errorPanel(jobs.error, 'monitor') : jobs.data.ended?.length > 0 && recentJobsPanel(jobs.data))
   renderFeed('rates', history, () => historyPanel(d, status))
   renderFeed('hot', hot, hotKeysPanel)
