@@ -247,12 +247,13 @@ func testVerdict(t *testing.T, b *browser) {
 		"findings": [
 			{"code": "node_down", "subject": {"kind": "node"}, "process": "node", "fact": "a repetition", "brief": true},
 			{"code": "gateway_lost", "subject": {"kind": "gateway", "id": "g2", "name": "<i>app2"}, "process": "gateway g2", "fact": "a second cause", "remedy": "start it"},
+			{"code": "not_serving", "severity": "critical", "subject": {"kind": "node", "id": "n1"}, "process": "n1", "fact": "f", "remedy": "r", "caused_by": "node_down"},
 			{"code": "requests_failing", "subject": {"kind": "gateway"}, "process": "gateway g1", "fact": "a symptom", "remedy": "wait", "caused_by": "node_down"}],`
 	_, rest, _ := strings.Cut(healthyNodes, "\n")
 	site := startHealthySite(t)
 	site.respond("/v1/nodes", "{"+verdict+fmt.Sprintf(rest, `{"id": "00000000000000bb", "name": "db3:11011", "peer": "", "present": 0},`))
 	b.open(t, site.url)
-	expectNoText(t, b.waitForText(t, "✕ <i>app2\nlost", "Blocked"), "as planned", "a symptom", "a repetition")
+	expectNoText(t, b.waitForText(t, "✕ <i>app2\nlost", "Blocked", "! db1:11011\nnot serving"), "as planned", "a symptom", "a repetition")
 	b.expectValue(t, `document.querySelector('#health > div').innerText.replace(/\n+/g, '|')`, strings.Join([]string{
 		"Unavailable: 1 of 2 nodes is down (db3:11011), so no key has a quorum",
 		"Next step: start db3:11011.",

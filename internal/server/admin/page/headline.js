@@ -54,11 +54,11 @@ function rememberPages(d, status) {
   otherPages = new Map(others.map(n => [n.id, {name: nodeName(n.id), url: n.http ? pageURL(n) : otherPages.get(n.id)?.url}]))
 }
 
-// pageURL returns nothing if the node has no HTTP port that this browser could reach.
+// pageURL returns nothing if the node's HTTP port is off, or on loopback while the cluster spans several hosts.
 function pageURL(n) {
   const hostOf = address => address.replace(/:\d+$/, ''), isLoopback = host => /^(127\.|\[::1\]$|localhost$)/.test(host)
   const host = hostOf(n.http), port = n.http.slice(host.length)
-  if (!port || isLoopback(host) && !(isLoopback(hostOf(n.peer)) && isLoopback(location.hostname))) return
+  if (!port || isLoopback(host) && !isLoopback(hostOf(n.peer))) return
   const isOwnHost = ['', '0.0.0.0', '[::]', hostOf(n.peer)].includes(host) // A certificate has the node's name.
   return `${n.process?.certificate_expires ? 'https' : 'http'}://${isOwnHost ? hostOf(n.name || n.peer) : host}${port}/`
 }

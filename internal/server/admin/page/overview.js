@@ -81,6 +81,8 @@ function nodeState(n, d) {
   if (!n.alive && n.finding !== 'node_slow') return ['✕', n.down_seconds ? `down for ${formatDuration(n.down_seconds)}` : 'down', 'away', 0]
   if (n.problem) return ['!', replaceNodeIDs(n.problem), 'odd', 1]
   if (d.survival.needed.includes(n.id)) return ['▲', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
+  const fault = d.findings.find(f => f.subject.id === n.id && ['critical', 'degraded'].includes(f.severity))
+  if (fault) return ['!', fault.code.replaceAll('_', ' '), 'odd', 1]
   if (n.joining) return ['◐', 'receiving data', 'odd', 3]
   return n.state === 'attached' ? ['✓', 'up', 'ok', 5] : ['◌', n.state === 'recognised' ? 'joined, no data yet' : n.state, 'odd', 4]
 }
