@@ -93,7 +93,8 @@ func TestPrefixOfHashTagIsDeletedInOneWrite(t *testing.T) {
 		c.StoreKeys(node, "t:{joe}new")
 		before := countOperations()
 		out := c.MustRunCLI(entry, "delete", "--prefix", "t:{joe}old:", "--yes")
-		if operations := countOperations() - before; operations > 10 || !strings.Contains(out, fmt.Sprint(keys, " keys")) {
+		operations := countOperations() - before
+		if operations > 10 || !strings.Contains(out, fmt.Sprint(keys, " keys")) {
 			t.Errorf("%s: %d operations, and the output %q", entry.Name, operations, out)
 		}
 		c.ExpectListing(node, "t:{joe}new")

@@ -34,8 +34,8 @@ func TestSlow(t *testing.T) {
 		t.Fatal(code, s.err.String())
 	}
 	checkContains(t, "stdout", s.out.String(), "take at least 100ms", "no response from ", "1.25s  set \"a\\x1b[31m\"\n", "50ms queue; 1.2s replicas, 2 round trips, last reply from ",
-		"120ms  get (hidden", "incr n  IN DOUBT\n", "the connection to that node broke", "FAILED", "which responded quickly",
-		"300ms  list cart:*\n")
+		"120ms  get (hidden", "incr n  IN DOUBT\n", "the connection to that node broke", "FAILED",
+		"which responded quickly", "300ms  list cart:*\n")
 	for line := range strings.Lines(s.out.String()) {
 		if render.Width(strings.TrimSuffix(line, "\n")) > render.Columns || strings.Contains(line, "\x1b") {
 			t.Errorf("%q", line)

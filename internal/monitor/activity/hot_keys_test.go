@@ -55,9 +55,9 @@ func TestConflictsAreCounted(t *testing.T) {
 		var k KeyTracker
 		key := []byte("a")
 		for range 10 {
-			k.RecordOps(
-				[]unkai.Op{{Key: key, Kind: unkai.Set}, {Key: key, Kind: unkai.Program}, {Key: key, Kind: unkai.Increment}},
-				[]unkai.Result{{Status: unkai.Exists}, {Status: unkai.OK, Number: 2}, {Status: unkai.OK, Number: 99}})
+			k.RecordOps([]unkai.Op{{Key: key, Kind: unkai.Set}}, []unkai.Result{{Status: unkai.Exists}})
+			k.RecordOps([]unkai.Op{{Key: key, Kind: unkai.Program}}, []unkai.Result{{Status: unkai.OK, Number: 2}})
+			k.RecordOps([]unkai.Op{{Key: key, Kind: unkai.Increment}}, []unkai.Result{{Status: unkai.OK, Number: 9}})
 		}
 		time.Sleep(2 * time.Second)
 		if got := k.Hottest(); len(got) != 1 || got[0].ConflictRate != 15 {

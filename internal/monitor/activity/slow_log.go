@@ -94,16 +94,16 @@ const (
 
 // RecordListing logs the request for a page of keys if it was slow or has failed. An invalid query is no failure, and
 // neither is a request whose context has ended. The entry omits the conditions, because they hold parts of values.
-func (s *SlowLog) RecordListing(ctx context.Context, q *unkai.List, duration time.Duration, timings Timings, err error) {
+func (s *SlowLog) RecordListing(ctx context.Context, q *unkai.List, took time.Duration, timings Timings, err error) {
 	hasFailed := err != nil && ctx.Err() == nil && !errors.Is(err, unkai.ErrQuestion)
-	if !hasFailed && duration < s.Threshold() {
+	if !hasFailed && took < s.Threshold() {
 		return
 	}
 	entry := SlowOp{
 		EndedAt:  time.Now().UnixMilli(),
 		Key:      bytes.Clone(commonPrefix(q.Prefixes)),
 		Kind:     KindList,
-		Duration: duration.Milliseconds(),
+		Duration: took.Milliseconds(),
 		Timings:  timings,
 	}
 	if len(q.Where) > 0 {

@@ -27,15 +27,15 @@ type groupCluster struct {
 const groupName = "a: {t}"
 
 // newGroupCluster stores the given number of keys with each prefix, which must have the tag t.
-func newGroupCluster(t *testing.T, keys int, sortedPrefixes ...string) *groupCluster {
+func newGroupCluster(t *testing.T, keys int, prefixes ...string) *groupCluster {
 	top := topologytest.New(topologytest.Shape{Buckets: 16, N: 1})
 	top = topologytest.Seal(top.UpdateNamespace([]byte("a:"), topology.NamespaceUpdate{HashTags: new(true)}, 0))
 	top = topologytest.Seal(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
 	var group hashtag.Group
-	for _, prefix := range sortedPrefixes {
+	for _, prefix := range prefixes {
 		for i := range keys {
 			item := unkai.Item{Value: []byte("v"), CAS: 1, Expiry: 5000}
-			group.Members = append(group.Members, hashtag.Member{Key: fmt.Appendf(nil, "%s%05d", prefix, i), Item: item})
+			group.Put(fmt.Appendf(nil, "%s%05d", prefix, i), item)
 		}
 	}
 	return &groupCluster{
@@ -103,7 +103,8 @@ func TestLargeGroupIsRewrittenOnce(t *testing.T) {
 		c.operations = 0
 		deleted := c.deletePrefix(step.prefix)
 		if deleted != keys || len(c.members()) != step.remaining || c.operations > 2 {
-			t.Errorf("%s: %d operations deleted %d keys and left %d", step.prefix, c.operations, deleted, len(c.members()))
+			t.Errorf("%s: %d operations deleted %d keys and left %d",
+				step.prefix, c.operations, deleted, len(c.members()))
 		}
 		for _, m := range c.members() {
 			if !bytes.HasPrefix(m.Key, []byte("a:{t}new:")) || m.Item.CAS != 1 || m.Item.Expiry != 5000 {

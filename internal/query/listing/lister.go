@@ -90,8 +90,8 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 		page, err = p.buildInSlot(ctx, &l.listingPages, clientPageLimits)
 	}
 	if l.SlowLog != nil {
-		took := time.Since(start)
-		timings := activity.Timings{Queue: p.slot.waited.Milliseconds(), Replicas: (took - p.slot.waited).Milliseconds()}
+		took, waited := time.Since(start), p.slot.waited
+		timings := activity.Timings{Queue: waited.Milliseconds(), Replicas: (took - waited).Milliseconds()}
 		l.SlowLog.RecordListing(ctx, q, took, timings, err)
 	}
 	if q.KeysOnly && !q.Values {

@@ -194,7 +194,8 @@ func testPermissionChanges(t *testing.T, b *browser) {
 	b.advanceClock(t, 10)
 	b.waitForText(t, "Fault tolerance", "cart:7")
 
-	for tab, secret := range map[string]string{"#keys?key=cart:both": "apples", "#configuration": "<i>joe", "#slow": "cart:<i>"} {
+	secrets := map[string]string{"#keys?key=cart:both": "apples", "#configuration": "<i>joe", "#slow": "cart:<i>"}
+	for tab, secret := range secrets {
 		site := startScriptedSite(t)
 		b.open(t, site.url+"/"+tab)
 		b.waitForText(t, secret, "reported by")
@@ -208,8 +209,10 @@ func testPermissionChanges(t *testing.T, b *browser) {
 // A new node has no history, so all earlier totals are partial. It also sorts before the other nodes.
 func testNewNode(t *testing.T, b *browser) {
 	site := startHealthySite(t)
-	site.respond("/v1/history", `{"seconds": 10, "nodes": [], "total": {"reads": [0, 0, 0, 0, 0, 0], "failures": [0, 0, 0, 0, 0, 0],
-		"writes": [0, 1000, 0, 0, 1000, 0], "write_p99_us": [0, 1000, 0, 0, 1000, 0], "partial": [true, true, true, true, true, false]}}`)
+	site.respond("/v1/history", `{"seconds": 10, "nodes": [], "total": {
+		"reads": [0, 0, 0, 0, 0, 0], "failures": [0, 0, 0, 0, 0, 0],
+		"writes": [0, 1000, 0, 0, 1000, 0], "write_p99_us": [0, 1000, 0, 0, 1000, 0],
+		"partial": [true, true, true, true, true, false]}}`)
 	b.open(t, site.url)
 	b.waitForText(t, "Operations/s: 0")
 	const heights = `[...document.querySelectorAll('svg[aria-label^=%s] polyline.b')]
@@ -241,19 +244,27 @@ func TestPageNamesWhatItShows(t *testing.T) {
 func testVerdict(t *testing.T, b *browser) {
 	const verdict = `"healthy": false, "health": "unavailable", "cause": "node_down",
 		"headline": "1 of 2 nodes is down (00000000000000bb), so no key has a quorum",
-		"next_step": {"action": "start 00000000000000bb", "fallback": "if it is lost, recover", "command": "unkai recover --lost 00000000000000bb"},
+		"next_step": {"action": "start 00000000000000bb", "fallback": "if it is lost, recover",
+			"command": "unkai recover --lost 00000000000000bb"},
 		"consequences": ["1 gateway fails", "the topology cannot change", "a third effect"],
-		"job": {"kind": "attach", "state": "running", "blocked": true, "seconds_expected": 5, "progress": 0, "moved": {"bytes": 0}, "planned": {"bytes": 0}},
+		"job": {"kind": "attach", "state": "running", "blocked": true, "seconds_expected": 5,
+			"progress": 0, "moved": {"bytes": 0}, "planned": {"bytes": 0}},
 		"findings": [
-			{"code": "node_down", "subject": {"kind": "node"}, "process": "node", "fact": "a repetition", "brief": true},
-			{"code": "gateway_lost", "subject": {"kind": "gateway", "id": "g2", "name": "<i>app2"}, "process": "gateway g2", "fact": "a second cause", "remedy": "start it"},
-			{"code": "not_serving", "severity": "critical", "subject": {"kind": "node", "id": "n1"}, "process": "n1", "fact": "f", "remedy": "r", "caused_by": "node_down"},
-			{"code": "requests_failing", "subject": {"kind": "gateway"}, "process": "gateway g1", "fact": "a symptom", "remedy": "wait", "caused_by": "node_down"}],`
+			{"code": "node_down", "subject": {"kind": "node"}, "process": "node",
+				"fact": "a repetition", "brief": true},
+			{"code": "gateway_lost", "subject": {"kind": "gateway", "id": "g2", "name": "<i>app2"},
+				"process": "gateway g2", "fact": "a second cause", "remedy": "start it"},
+			{"code": "not_serving", "severity": "critical", "subject": {"kind": "node", "id": "n1"},
+				"process": "n1", "fact": "f", "remedy": "r", "caused_by": "node_down"},
+			{"code": "requests_failing", "subject": {"kind": "gateway"}, "process": "gateway g1",
+				"fact": "a symptom", "remedy": "wait", "caused_by": "node_down"}],`
 	_, rest, _ := strings.Cut(healthyNodes, "\n")
 	site := startHealthySite(t)
-	site.respond("/v1/nodes", "{"+verdict+fmt.Sprintf(rest, `{"id": "00000000000000bb", "name": "db3:11011", "peer": "", "present": 0},`))
+	const downNode = `{"id": "00000000000000bb", "name": "db3:11011", "peer": "", "present": 0},`
+	site.respond("/v1/nodes", "{"+verdict+fmt.Sprintf(rest, downNode))
 	b.open(t, site.url)
-	expectNoText(t, b.waitForText(t, "✕ <i>app2\nlost", "Blocked", "! db1:11011\nnot serving"), "as planned", "a symptom", "a repetition")
+	visible := b.waitForText(t, "✕ <i>app2\nlost", "Blocked", "! db1:11011\nnot serving")
+	expectNoText(t, visible, "as planned", "a symptom", "a repetition")
 	b.expectValue(t, `document.querySelector('#health > div').innerText.replace(/\n+/g, '|')`, strings.Join([]string{
 		"Unavailable: 1 of 2 nodes is down (db3:11011), so no key has a quorum",
 		"Next step: start db3:11011.",
@@ -290,7 +301,8 @@ func testLocate(t *testing.T, b *browser) {
 func testReportedKeys(t *testing.T, b *browser) {
 	site := startHealthySite(t)
 	site.respond("/v1/hot", `{"keys": [
-		{"key": "cart:\ufffd/%?", "key_base64": "Y2FydDr/LyU/", "operations_per_second": 900, "conflicts_per_second": 738, "replicas": []},
+		{"key": "cart:\ufffd/%?", "key_base64": "Y2FydDr/LyU/", "operations_per_second": 900,
+			"conflicts_per_second": 738, "replicas": []},
 		{"key": "cart:\ufffd/%?", "key_base64": "Y2FydDr+LyU/", "operations_per_second": 2, "replicas": []},
 		{"key": "cart: {joe}", "group_hash": "00000000000000ab", "operations_per_second": 1, "replicas": []}]}`)
 	site.respond("/v1/slow", `{"above_seconds": 0.1, "operations": [{"ended": 1, "node": "n1", "operation": "list"}]}`)
@@ -331,8 +343,10 @@ func testUserText(t *testing.T, b *browser) {
 func testJobNames(t *testing.T, b *browser) {
 	site := startHealthySite(t)
 	site.respond("/v1/jobs", `{"ended": [
-		{"kind": "weigh", "nodes": ["n1"], "zone": "rack7", "begun": 1, "ended": 2, "moved": {"bytes": 0}, "state": "done"},
-		{"kind": "weigh", "nodes": ["n2"], "weight": 3, "begun": 1, "ended": 2, "moved": {"bytes": 0}, "state": "done"}]}`)
+		{"kind": "weigh", "nodes": ["n1"], "zone": "rack7", "begun": 1, "ended": 2,
+			"moved": {"bytes": 0}, "state": "done"},
+		{"kind": "weigh", "nodes": ["n2"], "weight": 3, "begun": 1, "ended": 2,
+			"moved": {"bytes": 0}, "state": "done"}]}`)
 	b.open(t, site.url)
 	b.waitForText(t, "rezone db1:11011 rack7", "weigh db2:11011 3")
 }
