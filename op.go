@@ -83,7 +83,8 @@ type Op struct {
 	CompareExpiry bool
 
 	// UnlessDeleted makes an Add return Miss if the key was deleted or flushed since the cluster's
-	// unacknowledged loss of data.
+	// unacknowledged loss of data. A compare-and-swap Set with it also stores an absent key that has not changed
+	// since that loss, because the compared item has then only expired.
 	UnlessDeleted bool
 
 	// Evict makes a Delete apply only if the key belongs to a cache namespace. With Compare, the

@@ -251,6 +251,12 @@ func applyTouch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	return unkai.OK, Effect{Changed: it.Expiry != before}
 }
 
+// IsMergeOfUnchangedKey reports whether op merges a backup into a key that has not changed since a loss of data.
+// The expiration time of such a key precedes the loss, so its expiration does not count as a client's delete.
+func (env Env) IsMergeOfUnchangedKey(op *unkai.Op) bool {
+	return op.UnlessDeleted && env.RecordsDeletes && !env.ChangedSinceLoss
+}
+
 func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	outdated := false
 	expiry := op.Expiry
@@ -262,10 +268,11 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 		if op.UnlessDeleted && env.ChangedSinceLoss {
 			return reject(unkai.Miss)
 		}
-	case op.Compare:
-		if !it.Exists() {
+	case op.Compare && !it.Exists():
+		if !env.IsMergeOfUnchangedKey(op) {
 			return reject(unkai.Miss)
 		}
+	case op.Compare:
 		outdated = op.CAS != it.CAS
 		storesAsStale := op.Invalidate && op.CAS != 0 && op.CAS < it.CAS
 		if outdated && !storesAsStale {

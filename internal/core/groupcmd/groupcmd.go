@@ -65,7 +65,7 @@ func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scrat
 	a := application{Env: env, record: record, scratch: scratch}
 	err := env.checkLayout(op)
 	if err == nil {
-		err = a.loadGroup()
+		err = a.loadGroup(op)
 	}
 	switch {
 	case err != nil:
@@ -119,21 +119,25 @@ type application struct {
 
 // loadGroup decodes the record, and removes what has expired.
 // A record that has expired, or was deleted since a loss of data, passes that delete on to the group that replaces it.
-func (a *application) loadGroup() (err error) {
+// The exception is an expiration that the merge of a backup finds first.
+func (a *application) loadGroup(op *unkai.Op) (err error) {
+	isExpirationDelete := !a.IsMergeOfUnchangedKey(op)
 	// An expired record may be an ordinary item from before the namespace had hash tags.
 	if a.record.Exists() && a.record.Expiry != 0 && a.record.Expiry <= a.Now {
 		*a.record = unkai.Item{}
 		a.isChanged = true
 	}
 	if !a.record.Exists() {
-		if a.isChanged || a.ChangedSinceLoss {
+		if (a.isChanged && isExpirationDelete) || a.ChangedSinceLoss {
 			a.recordDelete()
 		}
 		return nil
 	}
 	a.group, err = a.Topology.DecodeGroup(a.record)
 	if err == nil && a.group.RemoveExpired(a.Now) {
-		a.recordDelete()
+		if isExpirationDelete {
+			a.recordDelete()
+		}
 		a.storeGroup()
 	}
 	return err

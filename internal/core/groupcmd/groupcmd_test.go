@@ -184,3 +184,25 @@ func TestMergeReportsGroupWithExpiredMember(t *testing.T) {
 	f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}short", UnlessDeleted: true}, unkai.Miss, nil)
 	f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}lost", UnlessDeleted: true}, unkai.Miss, nil)
 }
+
+// A TTL in a record from before the loss is not a client's delete, so the merge restores the member.
+func TestMergeRestoresMemberThatExpiresAfterLoss(t *testing.T) {
+	for name, otherExpiry := range map[string]int64{"the group remains": 0, "the group expires": 1010} {
+		for _, kind := range []unkai.Kind{unkai.Add, unkai.Set} {
+			for isRewritten, want := range map[bool]unkai.Status{false: unkai.OK, true: unkai.Miss} {
+				t.Run(name, func(t *testing.T) {
+					f := newFixture(t)
+					old := f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}short", Expiry: 1010}, unkai.OK, nil)
+					f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}other", Expiry: otherExpiry}, unkai.OK, nil)
+					f.top.DataLoss.Epoch = f.top.Epoch
+					f.env.RecordsDeletes, f.env.ChangedSinceLoss, f.env.Now = true, isRewritten, 1010
+					restore := unkai.Op{Kind: kind, Member: "a:{t}short", UnlessDeleted: true}
+					restore.Compare, restore.CAS = kind == unkai.Set, old.Item.CAS
+					f.expect(restore, want, nil)
+					f.env.ChangedSinceLoss = true
+					f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}lost", UnlessDeleted: true}, want, nil)
+				})
+			}
+		}
+	}
+}
