@@ -61,6 +61,10 @@ func (k *BackupKey) MatchesExpiries(now int64, items ...unkai.Item) bool {
 // CompareResponse has one result for each key of a CompareRequest.
 type CompareResponse struct {
 	Results []KeyComparison `json:"results"`
+	// Now is the cluster time before the comparison, in Unix milliseconds.
+	//
+	// COMPAT(0.8.0): its nodes send neither Now nor KeyComparison.Expiry.
+	Now int64 `json:"now,omitempty"`
 }
 
 // KeyComparison is the state of a key in the cluster, relative to a backup.
@@ -68,8 +72,10 @@ type KeyComparison struct {
 	State KeyState `json:"state"`
 	// CAS is the unique with which a client can replace the value.
 	CAS uint64 `json:"cas,omitempty"`
+	// Expiry is the expiration time that was read with CAS. A touch changes only this field.
+	Expiry int64 `json:"expiry,omitempty"`
 	// MayPrecedeLoss qualifies KeyDeleted: the delete or the expired value may be older than the backup. It also
-	// qualifies KeyCurrent: the key expires earlier than in the backup, and that time may be the older one.
+	// qualifies KeyCurrent: the key expires earlier than in the backup or never, and that may be the older state.
 	MayPrecedeLoss bool `json:"may_precede_loss,omitempty"`
 	// IsWrittenSince qualifies KeyCurrent: the key differs from the backup, and was written since the loss.
 	IsWrittenSince bool `json:"written_since,omitempty"`

@@ -48,7 +48,7 @@ type KeyReader interface {
 func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	out := api.CompareResponse{Results: make([]api.KeyComparison, len(req.Keys))}
+	out := api.CompareResponse{Results: make([]api.KeyComparison, len(req.Keys)), Now: o.Participant.cfg.Now()}
 	isInvalid := func(k api.BackupKey) bool { return len(k.Key) == 0 || len(k.Key) > unkai.MaxKeyLen }
 	if slices.ContainsFunc(req.Keys, isInvalid) {
 		return out, fmt.Errorf("%w: a key must have 1 to %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
@@ -212,9 +212,10 @@ func compareExpiry(key api.BackupKey, it *unkai.Item, history touchHistory) (_ a
 	case untouched:
 		return api.KeyOutdated, false
 	case rewrittenSinceLoss:
+		// A later time is not reported, because each session that a client has renewed has one.
 		saved := key.Expiries[0]
-		expiresEarlier := it.Expiry != 0 && (saved == 0 || it.Expiry < saved)
-		return api.KeyCurrent, expiresEarlier
+		isRenewed := saved != 0 && it.Expiry > saved
+		return api.KeyCurrent, !isRenewed
 	default:
 		return api.KeyDifferent, false
 	}
@@ -228,7 +229,7 @@ func compareItem(
 	if r.Epoch >= top.Recovery.CASEpoch { // Any round after the recovery stores the replacement of the unique.
 		stored = unkai.Ballot(top.Recovery.RevertCAS(r.Item.CAS))
 	}
-	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
+	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS), Expiry: r.Item.Expiry}
 	isRecovered := hasReplacedUniques(top)
 	canOrder := coordinator.IsGeneratedCAS(top, key.CAS) && coordinator.IsGeneratedCAS(top, uint64(stored))
 	var isWrittenSince bool // Since the loss
@@ -273,17 +274,23 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 	if err != nil {
 		return api.KeyComparison{}, err
 	}
-	switch item := group.Get(member); {
-	case item.Exists(): // Its CAS unique is already the visible one, as in a record of the current epoch.
-		history := touchUnknown // A change of any member rewrites the record
-		if isLastChange(r, member) {
-			history = untouched
-		}
-		return compareItem(top, key, &store.Record{Ballot: r.Ballot, Epoch: top.Epoch, Item: item}, history, now), nil
-	case top.HasDeletesSinceLoss(&group):
+	item := group.Get(member)
+	switch {
+	case !item.Exists() && top.HasDeletesSinceLoss(&group):
 		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}, nil
+	case !item.Exists(), hasExpired(item, now) && !followsLoss(top, key.Key, r.Epoch):
+		return api.KeyComparison{State: api.KeyMissing}, nil
 	}
-	return api.KeyComparison{State: api.KeyMissing}, nil
+	history := touchUnknown // A change of any member rewrites the record
+	if isLastChange(r, member) {
+		history = untouched
+	}
+	// The member's CAS unique is already the visible one, as in a record of the current epoch.
+	out := compareItem(top, key, &store.Record{Ballot: r.Ballot, Epoch: top.Epoch, Item: item}, history, now)
+	if hasExpired(item, now) { // A client may have set its TTL since the loss
+		out = api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: out.State != api.KeyCurrent}
+	}
+	return out, nil
 }
 
 // isLastChange reports whether the round that stored a group also wrote the value of one of its members.
@@ -310,7 +317,7 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 	hasSameWrites := key.CAS == r.CAS() && (hasSeenBackup || len(key.Expiries) > 1) // Siblings have a hash as unique
 	isTouched := slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return v.Dot != v.ValueDot })
 	isTouchedSince := isRecovered && r.MaxDot().Counter() > unkai.Ballot(top.Recovery.CAS).Counter()
-	out := api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}
+	out := api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS(), Expiry: items[0].Expiry}
 	switch {
 	case key.Matches(items...), hasSeenBackup && !hasSameWrites:
 		out.State = api.KeyCurrent

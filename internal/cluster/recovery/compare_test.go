@@ -136,7 +136,8 @@ func TestCompareExpirationTimes(t *testing.T) {
 		"equal":                    {ballot(3), 1, 100, api.KeyCurrent},
 		"never touched":            {write.Ballot, 1, 200, api.KeyOutdated},
 		"touched before the loss":  {ballot(3), 1, 200, api.KeyDifferent},
-		"extended since the loss":  {ballot(10), 2, 0, api.KeyCurrent},
+		"extended since the loss":  {ballot(10), 2, 200, api.KeyCurrent},
+		"permanent since the loss": {ballot(10), 2, 0, api.KeyCurrent + ", perhaps before the loss"},
 		"shortened since the loss": {ballot(10), 2, 50, api.KeyCurrent + ", perhaps before the loss"},
 	} {
 		stored := write
@@ -167,6 +168,14 @@ func TestCompareMember(t *testing.T) {
 	h := recovered
 	h.recovery.CASIsReversible = true
 	view := viewAfter(newTopology(t), h)
+	oldCAS := strongValue(2, 1, "").Item.CAS
+	withExpiredMember := func(epoch unkai.Epoch, cas uint64) store.Record {
+		group, r := hashtag.Group{}, strongValue(2, epoch, "other")
+		group.Put([]byte("g:{a}other"), r.Item)
+		group.Put([]byte("g:{a}key"), unkai.Item{CAS: cas, Expiry: comparedAt})
+		r.Item.Flags, r.Item.Value = hashtag.Flags, group.Append(nil)
+		return r
+	}
 	for name, c := range map[string]struct {
 		stored store.Record
 		want   api.KeyState // Empty for an error
@@ -174,6 +183,9 @@ func TestCompareMember(t *testing.T) {
 		"member":           {groupOf("g:{a}key", 2), api.KeyOutdated},
 		"no member":        {groupOf("g:{a}other", 0), api.KeyMissing},
 		"deleted a member": {groupOf("g:{a}other", 2), mayPrecedeLoss},
+		"expired member":   {withExpiredMember(1, oldCAS), api.KeyMissing},
+		"expired, changed": {withExpiredMember(2, view.VisibleCAS(1, oldCAS)), mayPrecedeLoss},
+		"expired, written": {withExpiredMember(2, uint64(ballot(10))), api.KeyDeleted},
 		"no group":         {store.Record{}, api.KeyMissing},
 		"deleted group":    {tombstone(ballot(1), 2), mayPrecedeLoss},
 		"malformed group":  {strongValue(2, 1, "other"), ""},

@@ -70,7 +70,9 @@ func (d *disaster) mergeKey(saved api.BackupKey) {
 	case api.KeyMissing:
 		d.sim.mustExecute(d.survivors[0], unkai.Op{Kind: unkai.Add, Key: saved.Key, Value: []byte("2"), UnlessDeleted: true})
 	case api.KeyOutdated:
-		d.sim.mustExecute(d.survivors[0], unkai.Op{Kind: unkai.Set, Key: saved.Key, Value: []byte("2"), Compare: true, CAS: found.CAS})
+		d.sim.mustExecute(d.survivors[0], unkai.Op{
+			Kind: unkai.Set, Key: saved.Key, Value: []byte("2"), Compare: true, CAS: found.CAS, UnlessDeleted: true,
+		})
 	default:
 	}
 }

@@ -1,11 +1,13 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"unkai"
 	"unkai/internal/api"
@@ -44,7 +46,7 @@ type Merger struct {
 	mu            sync.Mutex        // Guards Deleted and absent while records are being stored
 	undecided     keySample         // Either value may be newer
 	absent        keySample         // The backup's value may be newer than the delete
-	expiring      keySample         // The backup's later expiration time may be newer than the cluster's
+	expiring      keySample         // The backup's expiration time may be newer than the cluster's
 	written       keySample         // An older backup may have supplied the cluster's value
 	followsOlder  bool              // The merge of an older backup has started before this one
 	ignoresExpiry bool              // COMPAT(0.8.0): The node cannot compare expiration times
@@ -129,9 +131,11 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	now := cmp.Or(resp.Now, time.Now().UnixMilli()) // COMPAT(0.8.0): its nodes send no time
 	for i, r := range chunk {
 		switch result := resp.Results[i]; {
-		case result.State == api.KeyCurrent:
+		// An expired record would delete the key, which needs proof that the record is newer.
+		case result.State == api.KeyCurrent, result.State == api.KeyDifferent && hasExpired(r, now):
 			m.Skipped++
 			if m.ignoresExpiry {
 				m.uncompared++
@@ -144,11 +148,12 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 			}
 		case result.State == api.KeyDeleted:
 			m.Deleted++
-			if result.MayPrecedeLoss {
+			if result.MayPrecedeLoss && !hasExpired(r, resp.Now) {
 				m.absent.addKey(r.Key)
 			}
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
-			r.ReplacesCAS = result.CAS // Unless it is 0, the loader replaces only the version that was compared
+			r.ReplacesCAS = result.CAS                                   // Unless it is 0, the loader replaces only the version that was compared
+			r.ReadExpiry, r.HasReadExpiry = result.Expiry, resp.Now != 0 // COMPAT(0.8.0)
 			m.selected = append(m.selected, r)
 		default:
 			m.Skipped++
@@ -156,6 +161,12 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		}
 	}
 	return nil
+}
+
+// hasExpired reports whether all values of a record have expired.
+func hasExpired(r *records.Record, now int64) bool {
+	isLive := func(it unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
+	return !isLive(r.Item) && !slices.ContainsFunc(r.Siblings, isLive)
 }
 
 // compareKeys sends a request.
@@ -177,7 +188,7 @@ func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.C
 }
 
 // RecordDeleted is loader.Config.OnDeleted. It reports the key, because a repair or migration since the
-// comparison looks like a client's delete.
+// comparison looks like a client's delete. So does an expiration in a record that has changed since the loss.
 func (m *Merger) RecordDeleted(key []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -205,7 +216,7 @@ func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 	}
 	if m.expiring.count > 0 {
 		err = errors.Join(err, fmt.Errorf(
-			"kept the earlier expiration time for %d of the keys, which a client or a repair has changed since the recovery; for example: %q\n"+
+			"kept an earlier expiration time or none for %d of the keys, which a client or a repair has changed since the recovery; for example: %q\n"+
 				"to restore a key, run 'unkai restore BACKUP --key KEY --overwrite'; to keep them, run '%s'",
 			m.expiring.count, m.expiring.examples, api.AcknowledgeCommand))
 	}

@@ -61,3 +61,44 @@ func TestMergeFailsIfTTLsWereNotCompared(t *testing.T) {
 		}
 	}
 }
+
+// The cluster's time is 100, and the merge has --overwrite.
+func TestMergeOfExpiredRecord(t *testing.T) {
+	for name, c := range map[string]struct {
+		state      api.KeyState
+		expiries   []int64
+		isSelected bool
+		isReported bool
+	}{
+		"may be older":           {api.KeyDifferent, []int64{100}, false, false},
+		"all siblings expired":   {api.KeyDifferent, []int64{100, 50}, false, false},
+		"one sibling remains":    {api.KeyDifferent, []int64{100, 0}, true, false},
+		"not yet expired":        {api.KeyDifferent, []int64{101}, true, false},
+		"known to be newer":      {api.KeyOutdated, []int64{100}, true, false},
+		"expired in both":        {api.KeyDeleted, []int64{100}, false, false},
+		"expired in the cluster": {api.KeyDeleted, []int64{101}, false, true},
+	} {
+		result := api.KeyComparison{State: c.state, CAS: 7, Expiry: 500, MayPrecedeLoss: c.state == api.KeyDeleted}
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			resp := api.CompareResponse{Results: []api.KeyComparison{result}, Now: 100}
+			_ = json.NewEncoder(w).Encode(resp) // The Merger reports a short response
+		}))
+		defer node.Close()
+		r := &records.Record{Key: []byte("k"), Item: unkai.Item{CAS: 1, Expiry: c.expiries[0]}}
+		for _, expiry := range c.expiries[1:] {
+			r.Siblings = append(r.Siblings, unkai.Item{CAS: 1, Expiry: expiry})
+		}
+		target := &Target{admin: adminclient.Client{Address: node.Listener.Addr().String()}}
+		m := &Merger{Target: target, PreferBackup: true}
+		if err := m.selectRecords(t.Context(), []*records.Record{r}); err != nil {
+			t.Fatal(err)
+		}
+		err := m.Finish(t.Context(), false /* coversAllKeys */)
+		if (len(m.selected) == 1) != c.isSelected || (err != nil) != c.isReported {
+			t.Errorf("%s: selected %d records, and got %v", name, len(m.selected), err)
+		}
+		if c.isSelected && (r.ReplacesCAS != 7 || r.ReadExpiry != 500 || !r.HasReadExpiry) {
+			t.Errorf("%s: the write has the wrong condition: %+v", name, r)
+		}
+	}
+}

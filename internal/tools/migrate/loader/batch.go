@@ -28,6 +28,7 @@ type request struct {
 	expiryExtended     bool // an expiration time was moved to unwritableEnd
 	expiryDropped      bool // the server cannot store the expiration time
 	isComparing        bool // The next attempt reads the key, to compare it with op
+	keepsTouch         bool // The next attempt replaces only the value; see worker.mayBeTouched
 }
 
 // The text protocol has no way to write the seconds from unwritableStart (the year 2100) up to unwritableEnd

@@ -179,6 +179,9 @@ func (l *Loader) Stall() error {
 	return nil
 }
 
+// isMerge reports whether the records are those of 'unkai restore --merge'.
+func (l *Loader) isMerge() bool { return l.cfg.OnDeleted != nil }
+
 // Clock returns the clock of the cluster.
 func (l *Loader) Clock() ServerClock { return l.clock }
 

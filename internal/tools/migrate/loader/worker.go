@@ -115,7 +115,7 @@ type fatalError struct{ error }
 var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")
 
 // sendBatch sends a batch and removes the records that got a final response. The error explains why
-// the others remain. It is nil if they only await a comparison.
+// the others remain. It is nil if they only await a comparison or a write that keeps a touch.
 func (w *worker) sendBatch(b *batch) error {
 	if w.client == nil {
 		cfg := w.l.cfg.Client
@@ -130,8 +130,8 @@ func (w *worker) sendBatch(b *batch) error {
 			w.sent.Ops = append(w.sent.Ops, unkai.Op{Kind: unkai.Get, Key: op.Key, Siblings: true, Kept: true})
 			continue
 		}
-		// The merge of a backup sets OnDeleted. It must not restore keys that were deleted since the loss of data.
-		op.UnlessDeleted = op.Kind == unkai.Add && w.l.cfg.OnDeleted != nil
+		// The merge of a backup must not restore keys that were deleted since the loss of data.
+		op.UnlessDeleted = w.l.isMerge() && !b.items[i].keepsTouch
 		w.sent.Ops = append(w.sent.Ops, *op)
 	}
 	defer func() { // Do not keep large values alive
@@ -148,6 +148,11 @@ func (w *worker) sendBatch(b *batch) error {
 		req, res := &b.items[i], &w.sent.Results[i]
 		if w.needsComparison(req, res) {
 			req.isComparing = true
+			keep = append(keep, *req)
+			continue
+		}
+		if w.mayBeTouched(req, res) {
+			req.keepsTouch, req.op.Expiry = true, req.op.ReadExpiry // See unkai.Op.DetectTouch
 			keep = append(keep, *req)
 			continue
 		}
@@ -178,6 +183,12 @@ func (w *worker) sendBatch(b *batch) error {
 func (w *worker) needsComparison(req *request, res *unkai.Result) bool {
 	mayHaveReplaced := res.Status == unkai.Exists && req.inDoubt && req.op.Kind == unkai.Set
 	return w.l.cfg.IsImport && (res.Status == unkai.NotStored || mayHaveReplaced)
+}
+
+// mayBeTouched reports whether the write of a merge may have failed only because a client has touched the key.
+// The backup's value is then still the newer one, and so is the client's expiration time.
+func (w *worker) mayBeTouched(req *request, res *unkai.Result) bool {
+	return w.l.isMerge() && res.Status == unkai.Exists && req.op.DetectTouch && req.op.Expiry != req.op.ReadExpiry
 }
 
 // countComparison is countResult for the read of a key.
@@ -219,11 +230,14 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt may have stored it
 		lostSiblings := req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount
 		w.l.reportStored(req, &res.Item, lostSiblings)
+	case res.Status == unkai.Miss && w.l.isMerge() && !w.l.clock.hasExpired(req.expiry):
+		w.l.cfg.OnDeleted(req.op.Key)
+	case res.Status == unkai.Miss && w.l.isMerge():
+		outcome.Kind = Expired
+		w.l.report(outcome)
 	case res.Status == unkai.NotStored, req.op.Compare && (res.Status == unkai.Exists || res.Status == unkai.Miss):
 		outcome.Kind = w.classifyFailedCondition(req, res.Status)
 		w.l.report(outcome)
-	case res.Status == unkai.Miss && req.op.UnlessDeleted:
-		w.l.cfg.OnDeleted(req.op.Key)
 	case res.Status == unkai.TooLarge:
 		w.l.recordRejection(req.op.Key, "the value is too large: raise --max-value on the nodes and gateways, or -I of memcached")
 	case res.Err == nil:
