@@ -13,24 +13,28 @@ import (
 // This file reads the settings that a backup saves: namespaces, indexes, users and job settings.
 
 // ReadClusterSettings reads the cluster's settings from the first node that has the current ones, and exports all of
-// them. If no node can confirm its settings, the result has
-// MayBeOutdated set.
+// them. If no node can confirm its settings, the result has MayBeOutdated set.
+//
+// COMPAT(0.8.0): Its nodes never confirm their settings. They are used if no other node does.
 func ReadClusterSettings(
 	ctx context.Context, client adminclient.Client, nodes []string,
-) (best *backup.Settings, firstErr error) {
+) (_ *backup.Settings, firstErr error) {
+	var best *settingsCandidate
 	unconfirmed := 0
 	for _, address := range nodes {
-		s, err := readCurrentSettings(ctx, client.At(address))
-		switch {
-		case err != nil:
+		c, err := readCandidate(ctx, client.At(address))
+		if err != nil {
 			firstErr = cmp.Or(firstErr, err)
-		case s.IsWhole():
-			return s, nil
-		case s.MayBeOutdated:
-			best = cmp.Or(best, s)
+			continue
+		}
+		if c.isConfirmed && c.settings.IsWhole() {
+			return c.settings, nil
+		}
+		if best == nil || c.isBetterThan(best) {
+			best = c
+		}
+		if !c.isConfirmed {
 			unconfirmed++
-		default:
-			best = s
 		}
 		if unconfirmed == maxUnconfirmedNodes {
 			break
@@ -39,43 +43,77 @@ func ReadClusterSettings(
 	if best == nil {
 		return nil, firstErr
 	}
-	return best, nil
+	return best.settings, nil
 }
 
 // maxUnconfirmedNodes limits the wait in a large cluster that has no majority of its managers.
 const maxUnconfirmedNodes = 5
 
-func readCurrentSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
+// settingsCandidate holds the settings of one node.
+type settingsCandidate struct {
+	settings    *backup.Settings
+	isConfirmed bool   // By a majority of the managers
+	epoch       uint32 // COMPAT(0.8.0): set only for a node of that release
+}
+
+func (c *settingsCandidate) isBetterThan(other *settingsCandidate) bool {
+	switch {
+	case c.isConfirmed != other.isConfirmed:
+		return c.isConfirmed
+	case c.settings.MayBeOutdated != other.settings.MayBeOutdated:
+		return other.settings.MayBeOutdated
+	case c.epoch != other.epoch:
+		return c.epoch > other.epoch
+	}
+	return c.settings.IsWhole()
+}
+
+func readCandidate(ctx context.Context, client adminclient.Client) (*settingsCandidate, error) {
 	syncCtx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
 	isSupported, err := client.SyncSettings(syncCtx)
+	c := &settingsCandidate{isConfirmed: isSupported && err == nil}
 	mayBeOutdated := err != nil
 	if !isSupported {
 		if err == nil {
-			mayBeOutdated, err = isStalled(syncCtx, client)
+			c.epoch, mayBeOutdated, err = inspectOldNode(syncCtx, client)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	s, err := ReadNodeSettings(ctx, client)
-	if err != nil {
+	if c.settings, err = ReadNodeSettings(ctx, client); err != nil {
 		return nil, err
 	}
-	s.MayBeOutdated = mayBeOutdated
-	return s, nil
+	c.settings.MayBeOutdated = mayBeOutdated
+	return c, nil
 }
 
-// isStalled reports whether a node cannot store the changes that other nodes commit.
+// inspectOldNode returns the epoch of a node. It reports whether the node may miss the changes that others commit,
+// because it is stalled or reaches no majority of the managers.
 //
 // COMPAT(0.8.0): its nodes cannot confirm their settings.
-func isStalled(ctx context.Context, client adminclient.Client) (bool, error) {
+func inspectOldNode(ctx context.Context, client adminclient.Client) (epoch uint32, mayBeOutdated bool, err error) {
 	status, _, err := client.Status(ctx)
-	if err != nil || status.FaultTolerance == nil || !status.FaultTolerance.IsStalled(status.Node) {
-		return false, err
+	if err != nil {
+		return 0, false, err
 	}
 	list, _, err := client.Nodes(ctx)
-	return len(list.Nodes) > 1, err
+	if err != nil || len(list.Nodes) <= 1 {
+		return status.Epoch, false, err
+	}
+	managers, reachable := 0, 0
+	for _, n := range list.Nodes {
+		if !n.Manager {
+			continue
+		}
+		managers++
+		if n.Alive {
+			reachable++
+		}
+	}
+	isStalled := status.FaultTolerance != nil && status.FaultTolerance.IsStalled(status.Node)
+	return status.Epoch, isStalled || reachable <= managers/2, nil
 }
 
 // ReadNodeSettings reads the cluster's settings from one node.
