@@ -65,6 +65,11 @@ type Manifest struct {
 // IsWhole reports whether the last run has read all keys and all settings.
 func (m *Manifest) IsWhole() bool { return m.Complete && !m.LacksSettings }
 
+// hasSameRun reports whether two manifests describe the same committed run of one backup.
+func (m *Manifest) hasSameRun(other *Manifest) bool {
+	return m.ID == other.ID && m.CommittedRun == other.CommittedRun && m.EndedAt == other.EndedAt
+}
+
 // hasSameSource reports whether two backups are of the same cluster and prefix.
 func (m *Manifest) hasSameSource(other *Manifest) bool {
 	return m.Cluster == other.Cluster && bytes.Equal(m.Prefix, other.Prefix)

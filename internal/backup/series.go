@@ -160,8 +160,7 @@ func (s *Series) Save(d *Directory) (string, error) {
 		return "", err
 	}
 	for i := range saved {
-		m := &saved[i].Manifest
-		if m.ID == d.Manifest.ID && m.CommittedRun == d.Manifest.CommittedRun && m.EndedAt == d.Manifest.EndedAt {
+		if saved[i].Manifest.hasSameRun(&d.Manifest) {
 			return saved[i].Path, nil
 		}
 	}

@@ -73,12 +73,14 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	newest := all[len(all)-1].Path
-	for _, dir := range damaged {
-		if dir > newest {
-			return nil, fmt.Errorf(
-				"the newest backup %s is damaged or unreadable\nname that backup, or the earlier one %s",
-				dir, newest)
+	newest := &all[len(all)-1]
+	if len(damaged) > 0 && !isOfLastRun(path, newest) {
+		for _, dir := range slices.Backward(damaged) {
+			if !isOlderSnapshot(dir, newest.Path) {
+				return nil, fmt.Errorf(
+					"the backup %s is damaged or unreadable, and may be the newest\nname that backup, or the intact one %s",
+					dir, newest.Path)
+			}
 		}
 	}
 	var choices []Snapshot // The newest of each source, which is a cluster and a key prefix
@@ -97,6 +99,24 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 	}
 	return nil, fmt.Errorf("%s holds backups of several clusters or prefixes; name one, such as the newest of each:%s",
 		path, list.String())
+}
+
+// isOfLastRun reports whether the last committed run of a series has saved x. No other snapshot is then newer.
+func isOfLastRun(series string, x *Snapshot) bool {
+	current, err := Open(filepath.Join(series, currentName), false /* write */)
+	return err == nil && current.Manifest.hasSameRun(&x.Manifest)
+}
+
+// isOlderSnapshot reports whether a snapshot without a usable manifest is known to precede an intact one.
+// Both its name and the run numbers of its files must show that. A wrong clock can lower the former, and lost files
+// the latter.
+func isOlderSnapshot(damaged, intact string) bool {
+	damagedFiles, damagedErr := (&Directory{path: damaged}).listFiles()
+	intactFiles, intactErr := (&Directory{path: intact}).listFiles()
+	if damagedErr != nil || intactErr != nil || len(damagedFiles) == 0 {
+		return false
+	}
+	return damaged < intact && lastRun(damagedFiles) < lastRun(intactFiles)
 }
 
 // rejectSnapshot returns an error if path is a snapshot of a series. A run would overwrite the state that it

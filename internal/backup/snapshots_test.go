@@ -237,3 +237,36 @@ func TestSnapshotsAreListedByTime(t *testing.T) {
 		t.Errorf("the error does not name the choices: %v", err)
 	}
 }
+
+// The names of snapshots come from a clock, so they cannot show that a damaged one is older.
+func TestDamagedSnapshotIsOrderedWithoutClock(t *testing.T) {
+	for name, c := range map[string]struct {
+		second, runs int // Of the damaged snapshot. The intact one has the second 5 and two runs
+		hasCurrent   bool
+		isSkipped    bool
+	}{
+		"older":                         {1, 1, false, true},
+		"newer":                         {9, 3, false, false},
+		"newer with a slow clock":       {1, 3, false, false},
+		"no key has changed":            {1, 2, false, false},
+		"no file is left":               {1, 0, false, false},
+		"newer without its last files":  {9, 1, false, false},
+		"older with a fast clock":       {9, 1, true, true},
+		"older, and no key has changed": {1, 2, true, true},
+	} {
+		s := openTestSeries(t)
+		scripts := slices.Repeat([]string{"0..max 1:a=1"}, 3)
+		intact, _ := newBackup(scripts[:2]...)
+		intact.overwrite(t, s.pathOf(snapshotAt(5)))
+		if c.hasCurrent {
+			intact.overwrite(t, s.pathOf(currentName))
+		}
+		damaged, _ := newBackup(scripts[:c.runs]...)
+		delete(damaged, manifestName)
+		delete(damaged, mirrorName)
+		path := damaged.overwrite(t, s.pathOf(snapshotAt(c.second)))
+		if _, err := ListSnapshotsForRestore(s.path); (err == nil) != c.isSkipped || (err != nil && !hasText(err, path)) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
