@@ -37,7 +37,7 @@ type RecoveryPlan struct {
 	Number int `json:"number"`
 	// Resumes means that the recovery has already started.
 	Resumes bool `json:"resumes,omitempty"`
-	// FinishesUpgrade means that the recovery raises the feature level.
+	// FinishesUpgrade means that the feature level is too old to serve, so the survivors raise it afterwards.
 	FinishesUpgrade bool           `json:"finishes_upgrade,omitempty"`
 	Nodes           []RecoveryNode `json:"nodes"`
 	Exact           int            `json:"exact_buckets"`

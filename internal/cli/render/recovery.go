@@ -49,9 +49,10 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	addNote(hasLostNodes && !p.FinishesUpgrade, "A lost node exits when it reaches a survivor. Lost nodes that reach only each other can still serve clients, "+
 		"so disable their services or keep them off the network.")
 	addNote(p.FinishesUpgrade,
-		"Afterwards you cannot roll back to a release before 0.4.0, and gateways of such a release cannot connect.")
+		"The cluster has the feature level of an old release, and the survivors raise it. "+
+			"You then cannot roll back to that release, and its gateways cannot connect.")
 	addNote(p.FinishesUpgrade && hasLostNodes,
-		"A lost node of such a release does not exit when it returns, and can still serve clients. "+
+		"A lost node of that release may not exit when it returns, and can still serve clients. "+
 			"Disable the services of all lost nodes, or keep them off the network.")
 	return fmt.Sprintf("%s\n%s\n%s", t, BucketCounts(p), notes.String())
 }

@@ -120,7 +120,7 @@ func (o *Operator) prepareRequest(
 		after = plan.Next
 	}
 	out.Number = after.Recovery.Number
-	out.FinishesUpgrade = after.FeatureLevel() > s.top.FeatureLevel()
+	out.FinishesUpgrade = out.Needed && s.top.FeatureLevel() < topology.MinFeatureLevel
 	out.DataLoss = api.NewDataLoss(after.DataLoss)
 	out.Exact = after.Buckets - len(out.Suspect) - len(out.Lost)
 	for _, id := range s.top.NodeIDs() {

@@ -62,6 +62,10 @@ func TestStartRecovery(t *testing.T) {
 			isDown3: true, in: lose3, edit: func(top *topology.Topology) { top.RaisedLevel, top.Namespaces = 0, nil },
 			want: "needed upgrades intact intact lost?",
 		},
+		"last old level": {
+			isDown3: true, in: lose3, edit: func(top *topology.Topology) { top.RaisedLevel = topology.MinFeatureLevel - 1 },
+			want: "needed upgrades intact intact lost?",
+		},
 		"lost quorum": {
 			edit: func(top *topology.Topology) { *top, _ = top.StartNewIncarnation(2, 3) },
 			want: "needed intact intact intact",
