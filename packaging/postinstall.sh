@@ -6,7 +6,7 @@ elif ! getent passwd unkai >/dev/null; then
   useradd --system --home-dir /var/lib/unkai --shell /usr/sbin/nologin unkai
 fi
 # These settings are for new installations. On an update they would break clients that use
-# flush_all, and a rollback to 0.2.0.
+# flush_all, or open a new port.
 for file in /etc/unkai.toml /etc/unkai-gateway.toml; do
   [ -e "$file.before-update" ] || continue
   for setting in disable-flush-all metrics; do

@@ -60,8 +60,7 @@ func (t *Transport) dialProbe(ctx context.Context, id unkai.NodeID, l lane) (*es
 	return c, nil
 }
 
-// probeLargeMessage is like ProbeHandshake, but also exchanges a large message. Releases before 0.8.0 respond with an
-// empty one.
+// probeLargeMessage is like ProbeHandshake, but also exchanges a large message.
 func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) error {
 	c, err := t.dialProbe(ctx, id, laneBulk)
 	if err != nil {
@@ -93,7 +92,7 @@ func exchangeProbe(c net.Conn, r *frameReader, size int) error {
 		switch {
 		case err != nil:
 			return err
-		case ok && f.typ != frameHeartbeat: // Early releases reject the request, which also shows that it has arrived
+		case ok && f.typ != frameHeartbeat: // Even a rejection shows that the request has arrived
 			return nil
 		case ok:
 			continue

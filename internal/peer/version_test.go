@@ -10,7 +10,20 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 )
+
+// A release that raises the feature levels must also raise their protocol versions.
+func TestFeatureLevelsMatchProtocolVersions(t *testing.T) {
+	for level, want := range map[int]uint8{
+		topology.MinFeatureLevel: oldestVersion,
+		topology.MaxFeatureLevel: newestVersion,
+	} {
+		if got := topology.OldestPeerProtocol(level); got != want {
+			t.Errorf("level %d requires protocol %d, want %d", level, got, want)
+		}
+	}
+}
 
 // Once a cluster can no longer roll back, nodes of the earlier release are disconnected and
 // rejected.

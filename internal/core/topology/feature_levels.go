@@ -30,6 +30,8 @@ const (
 )
 
 // UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.
+//
+// COMPAT(0.8.0): Each use has a branch for the previous level.
 const UntrustedNetworkLevel = 10
 
 // Every survivor of a recovery computes the same topology, also if an earlier release has begun that recovery.

@@ -24,7 +24,7 @@ const _ = uint64(peer.DefaultCallTimeout - promiseTimeout - 1)
 // PromiseResponse reports, for each requested bucket, whether the node promised the watermark.
 type PromiseResponse struct {
 	Granted []bool `json:"yes"`
-	// Process changes when the node restarts. Releases before 0.8.0 omit it.
+	// Process changes when the node restarts.
 	Process uint64 `json:"process,omitempty"`
 }
 

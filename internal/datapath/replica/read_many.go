@@ -13,7 +13,7 @@ import (
 	"unkai/internal/store"
 )
 
-// A msgReadMany carries the reads of many keys. It requires feature level 4.
+// A msgReadMany carries the reads of many keys.
 //
 //	Request:  1 type, 4 budget, and for each read: 2 length, a msgRead request
 //	Response: for each read, in any order: 2 index, 4 length, a msgRead response

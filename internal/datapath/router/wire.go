@@ -335,7 +335,7 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 		dst = wire.AppendBytes(dst, []byte(text[:min(len(text), maxErrorText)]))
 	}
 	dst = wire.AppendBytes(dst, res.Item.Value)
-	flagsAndHold := uint64(res.Item.Flags) | uint64(res.Hold)<<32 // Releases before 0.9.0 ignore the hold
+	flagsAndHold := uint64(res.Item.Flags) | uint64(res.Hold)<<32 // COMPAT(0.8.0): it ignores the hold
 	numbers := [...]uint64{res.Item.CAS, flagsAndHold, uint64(res.Size), number, uint64(res.Accessed)}
 	for _, n := range numbers {
 		dst = binary.AppendUvarint(dst, n)
@@ -362,7 +362,7 @@ func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
 	return dst
 }
 
-// These bits of a sibling follow its 32 client flags. Releases before 0.9.0 ignore them.
+// These bits of a sibling follow its 32 client flags. COMPAT(0.8.0): it ignores them.
 const (
 	siblingStale = 1 << (32 + iota)
 	siblingWon
