@@ -51,7 +51,7 @@ func TestDrainFailsNoRequest(t *testing.T) {
 	c.Members = append(c.Members, replacement)
 	c.StartNode(4, c.Members[0].Peer)
 	m := c.Members
-	pool := workload.StartPooledClients(c, false)
+	pool := workload.StartPooledClients(c)
 
 	id := startDrainJob(c, m[0], "replace", m[3].Peer, replacement.Peer)
 	c.AwaitCLIOutput(m[1], "drained, but still has ", "nodes")

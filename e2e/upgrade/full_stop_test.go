@@ -26,7 +26,9 @@ const fullStopKeys = 100
 func TestFullStopUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.TooOld, func(t *testing.T, old string) {
+	// The gate runs the last one, whose level must rise.
+	releases := slices.Concat(release.TooOld[len(release.BelowLevel9):], release.BelowLevel9)
+	release.ForEach(t, releases, func(t *testing.T, old string) {
 		c := startCluster(t, old, 3, "--buckets", "16")
 		c.WriteKeys(fullStopKeys)
 		killAll(c)
@@ -57,6 +59,34 @@ func TestFullStopUpgrade(t *testing.T) {
 				t.Errorf("%s has level %d; it has the chosen change: %t", m.Name, list.FeatureLevel, hasJoined)
 			}
 		}
+	})
+}
+
+// An old cluster rolls through the previous release, and never finishes that upgrade. The first node of this version
+// then raises the level while the others serve.
+func TestRollingUpgradeThroughPreviousRelease(t *testing.T) {
+	harness.RequireFullTier(t)
+	t.Parallel()
+	release.ForEach(t, release.BelowLevel9[len(release.BelowLevel9)-1:], func(t *testing.T, old string) {
+		release.ForEach(t, release.Previous, func(t *testing.T, previous string) {
+			c := startCluster(t, old, 3, "--buckets", "16")
+			c.WriteKeys(fullStopKeys)
+			rollTo := func(program string, wantLevel int) {
+				for i := range c.Members {
+					c.SwitchBinary(i, program)
+					c.AwaitStable(3)
+					c.CheckKeys(fullStopKeys)
+				}
+				var list api.NodeList
+				if err := c.Members[0].GetJSON("/v1/nodes", &list); err != nil || list.FeatureLevel != wantLevel {
+					t.Fatalf("%q has level %d, want %d (%v)", program, list.FeatureLevel, wantLevel, err)
+				}
+			}
+			rollTo(previous, topology.MinFeatureLevel-1)
+			rollTo("", topology.MinFeatureLevel)
+			c.ChangeCluster(c.Members[0], "upgrade", "finish", "--yes")
+			c.CheckKeys(fullStopKeys)
+		})
 	})
 }
 

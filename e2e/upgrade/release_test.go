@@ -123,6 +123,7 @@ func writeAndGetUnique(t *testing.T, conn *harness.Conn) (unique uint64) {
 // A cluster is upgraded one node at a time under load, and then rolled back. Buckets migrate while
 // versions are mixed. Operations stay linearizable and no data is lost. The upgrade uses graceful
 // shutdowns, and the rollback kills the nodes. The full tier adds pooled clients, which need an idle machine.
+// It also rolls back gracefully and upgrades again while they run.
 func TestRollingUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	if !testenv.IsThorough() {
@@ -143,7 +144,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.WriteKeys(300)
 		stopPool := func() {}
 		if testenv.IsThorough() {
-			stopPool = startUpgradeClients(c)
+			stopPool = workload.StartPooledClients(c).Stop
 		}
 		c.CheckLinearizable(0, c.Endpoints(), func() {
 			restartNode(c, 0, "", syscall.SIGTERM)
@@ -158,6 +159,15 @@ func TestRollingUpgrade(t *testing.T) {
 			restartNode(c, 1, "", syscall.SIGTERM)
 			restartNode(c, 2, "", syscall.SIGTERM)
 		})
+		if testenv.IsThorough() {
+			c.CheckLinearizable(0, c.Endpoints(), func() {
+				for _, program := range []string{old, ""} {
+					for i := range c.Members {
+						restartNode(c, i, program, syscall.SIGTERM)
+					}
+				}
+			})
+		}
 		stopPool()
 		c.CheckKeys(300)
 		c.CheckLinearizable(0, c.Endpoints(), func() {
@@ -167,17 +177,6 @@ func TestRollingUpgrade(t *testing.T) {
 		})
 		c.CheckKeys(300)
 	})
-}
-
-// startUpgradeClients starts pooled clients. No request may fail or be in doubt.
-func startUpgradeClients(c *harness.Cluster) (stop func()) {
-	pool := workload.StartPooledClients(c, true)
-	return func() {
-		pool.Stop()
-		if got := pool.InDoubt.Load(); got > 0 {
-			c.T.Errorf("%d operations were in doubt", got)
-		}
-	}
 }
 
 // Nodes of two releases create one cluster, at a level that both support.

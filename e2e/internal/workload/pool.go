@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,17 +16,14 @@ import (
 
 // PooledClients behave like a connection pool. Before each request they check whether the server
 // has closed the connection, and if so they connect to another node.
-// Tests use them to check that no request fails while nodes stop gracefully. An "in doubt" reply means that
-// the write may or may not have been applied.
+// Tests use them to check that no request fails while nodes stop gracefully. An "in doubt" reply is a failure.
 type PooledClients struct {
-	Sent    atomic.Int64 // All requests
-	Failed  atomic.Int64 // Requests with an error or a wrong reply; the first fails the test
-	InDoubt atomic.Int64 // "In doubt" replies, if they are allowed
+	Sent   atomic.Int64 // All requests
+	Failed atomic.Int64 // Requests with an error or a wrong reply; the first fails the test
 
-	t            testing.TB
-	quit         chan struct{}
-	wg           sync.WaitGroup
-	allowInDoubt bool
+	t    testing.TB
+	quit chan struct{}
+	wg   sync.WaitGroup
 }
 
 // maxSendDelay is the allowed time between checking a connection and sending a request. A node that
@@ -38,10 +34,9 @@ const maxSendDelay = 75 * time.Millisecond
 // ClientsPerNode is the size of a pool, relative to the cluster.
 const ClientsPerNode = 4
 
-// StartPooledClients starts ClientsPerNode clients for each node. With allowInDoubt, an "in doubt" reply
-// is no failure. Nodes of 0.1.0 cause such replies, because they drop forwarded requests when they stop.
-func StartPooledClients(c *harness.Cluster, allowInDoubt bool) *PooledClients {
-	pool := &PooledClients{t: c.T, quit: make(chan struct{}), allowInDoubt: allowInDoubt}
+// StartPooledClients starts ClientsPerNode clients for each node.
+func StartPooledClients(c *harness.Cluster) *PooledClients {
+	pool := &PooledClients{t: c.T, quit: make(chan struct{})}
 	addrs := c.Endpoints()
 	for i := range ClientsPerNode * len(addrs) {
 		pool.wg.Go(func() {
@@ -105,10 +100,6 @@ func (pool *PooledClients) sendRequests(nc net.Conn, i int) {
 		}
 		if err != nil && late {
 			return
-		}
-		if pool.allowInDoubt && strings.HasPrefix(line, "SERVER_ERROR in doubt") {
-			pool.InDoubt.Add(1)
-			continue
 		}
 		if pool.Failed.Add(1) == 1 {
 			pool.t.Errorf("%q: got %q, %v", request, line, err)
