@@ -265,7 +265,8 @@ func TestDamagedSnapshotIsOrderedWithoutClock(t *testing.T) {
 		delete(damaged, manifestName)
 		delete(damaged, mirrorName)
 		path := damaged.overwrite(t, s.pathOf(snapshotAt(c.second)))
-		if _, err := ListSnapshotsForRestore(s.path); (err == nil) != c.isSkipped || (err != nil && !hasText(err, path)) {
+		_, err := ListSnapshotsForRestore(s.path)
+		if (err == nil) != c.isSkipped || (err != nil && !hasText(err, path)) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

@@ -63,7 +63,8 @@ func TestStartRecovery(t *testing.T) {
 			want: "needed upgrades intact intact lost?",
 		},
 		"last old level": {
-			isDown3: true, in: lose3, edit: func(top *topology.Topology) { top.RaisedLevel = topology.MinFeatureLevel - 1 },
+			isDown3: true, in: lose3,
+			edit: func(top *topology.Topology) { top.RaisedLevel = topology.MinFeatureLevel - 1 },
 			want: "needed upgrades intact intact lost?",
 		},
 		"lost quorum": {

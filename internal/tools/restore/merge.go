@@ -152,8 +152,9 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 				m.absent.addKey(r.Key)
 			}
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
-			r.ReplacesCAS = result.CAS                                   // Unless it is 0, the loader replaces only the version that was compared
-			r.ReadExpiry, r.HasReadExpiry = result.Expiry, resp.Now != 0 // COMPAT(0.8.0)
+			// Unless the CAS unique is 0, the loader replaces only the version that was compared.
+			r.ReplacesCAS, r.ReadExpiry = result.CAS, result.Expiry
+			r.HasReadExpiry = resp.Now != 0 // COMPAT(0.8.0)
 			m.selected = append(m.selected, r)
 		default:
 			m.Skipped++
