@@ -55,6 +55,8 @@ type GatewayReport struct {
 	Latencies Latencies `json:"latencies,omitzero"`
 	// Stopping marks the last report before a graceful shutdown.
 	Stopping bool `json:"stopping,omitempty"`
+	// Ephemeral means that the nodes should not expect the gateway to return after a graceful shutdown.
+	Ephemeral bool `json:"ephemeral,omitempty"`
 
 	// Findings is never nil in a report of a later gateway. It holds at most [MaxProcessFindings].
 	Findings []Finding `json:"findings,omitzero"`

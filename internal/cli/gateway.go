@@ -54,6 +54,8 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	shared.addTrustFlag(f)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
+	f.BoolVar(&cfg.Ephemeral, "ephemeral", false,
+		"leave the cluster's status at a graceful shutdown; for pods and autoscaled hosts, whose names do not return")
 	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
 	load := func() error { return shared.load(app, f, cfg.Validate) }

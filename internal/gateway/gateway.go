@@ -52,6 +52,8 @@ type Config struct {
 	HTTPKeys bool
 	// PlaintextIsLocal limits TLS.PlaintextPorts to the clients on trusted hosts.
 	PlaintextIsLocal bool
+	// Ephemeral makes a graceful shutdown remove the gateway from the cluster's status.
+	Ephemeral bool
 	// Prefix is prepended to every key. Clients do not see it.
 	Prefix string
 	// Network, if not nil, replaces the peer transport. The simulator uses it.

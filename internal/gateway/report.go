@@ -60,6 +60,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 		FeatureLevel:  topology.MaxFeatureLevel,
 		Process:       &process,
 		Latencies:     stats.ClientLatencies(gw.clients),
+		Ephemeral:     gw.cfg.Ephemeral,
 		Host:          status.Host,
 		Listen:        gw.clientListener.Addr().String(),
 		Version:       gw.cfg.Version,

@@ -52,6 +52,8 @@ spec:
           env:
             - {name: UNKAI_JOIN, value: "unkai-0.unkai:11011,unkai-1.unkai:11011,unkai-2.unkai:11011"}
             - {name: UNKAI_KEY, value: /etc/unkai/gateway.key}
+            # The next pod has another name, so the nodes must not wait for this one to return.
+            - {name: UNKAI_EPHEMERAL, value: "true"}
             # The image would serve keys over HTTP on the pod's address.
             - {name: UNKAI_HTTP, value: "off"}
             - {name: UNKAI_METRICS, value: ":11090"}

@@ -13,6 +13,8 @@ spec:
           env:
             - {name: UNKAI_JOIN, value: "unkai-0.unkai:11011,unkai-1.unkai:11011,unkai-2.unkai:11011"}
             - {name: UNKAI_KEY, value: /etc/unkai/gateway.key}
+            # The next pod has another name, so the nodes must not wait for this one to return.
+            - {name: UNKAI_EPHEMERAL, value: "true"}
             # The image listens on all interfaces. Only metrics and probes should be open to other pods.
             - {name: UNKAI_LISTEN, value: "127.0.0.1:11211"}
             - {name: UNKAI_HTTP, value: "off"}

@@ -28,8 +28,9 @@ const (
 )
 
 // gatewayRoster remembers the gateways that should be running. A gateway leaves it when another process takes its host
-// and address, when an operator removes it, or after a time. Nodes merge each other's rosters, so they agree on a
-// gateway that reaches only some of them, and the roster outlasts a rolling restart. The zero value is ready to use.
+// and address, when an operator removes it, when it shuts down with --ephemeral, or after a time. Nodes merge each
+// other's rosters, so they agree on a gateway that reaches only some of them, and the roster outlasts a rolling
+// restart. The zero value is ready to use.
 type gatewayRoster struct {
 	mu   sync.Mutex
 	byID map[unkai.NodeID]*knownGateway
@@ -65,13 +66,13 @@ func (g *knownGateway) reportsOnlyElsewhere() bool {
 
 // record notes a report. findAddress returns the gateway's IP address, and is called once for each gateway.
 func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findAddress func() string) {
-	now := time.Now()
+	now, isLeaving := time.Now(), report.Stopping && report.Ephemeral
 	r.mu.Lock()
 	g := r.byID[id]
 	isKnown := g != nil && g.isDirect
 	if isKnown {
 		g.seenAt, g.heardAt = now, now
-		g.HasStopped, g.IsRemoved = report.Stopping, false
+		g.HasStopped, g.IsRemoved = report.Stopping, isLeaving
 	}
 	r.mu.Unlock()
 	if isKnown {
@@ -80,7 +81,7 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
 	g.IP = findAddress()
 	g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
-	g.CanProbe = true
+	g.CanProbe, g.IsRemoved = true, isLeaving
 	g.seenAt, g.heardAt, g.isDirect = now, now, true
 	r.mu.Lock()
 	defer r.mu.Unlock()

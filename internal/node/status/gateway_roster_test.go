@@ -47,6 +47,20 @@ func TestMissingGatewaysStayVisible(t *testing.T) {
 	})
 }
 
+func TestEphemeralGatewayLeavesAtItsShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := new(gatewayRoster)
+		for id, host := range map[unkai.NodeID]string{1: "crashed", 2: "stopped"} {
+			report := &api.GatewayReport{Host: host, Process: &api.Process{Metrics: ":11091"}, Ephemeral: true}
+			r.record(id, report, func() string { return host })
+			report.Stopping = host == "stopped"
+			r.record(id, report, nil)
+		}
+		time.Sleep(missingAfter)
+		expectRoster(t, r, "[gateway_lost/degraded crashed:11091]")
+	})
+}
+
 func TestLostGatewayEnds(t *testing.T) {
 	viaPeer := func(change func(*gatewayRoster)) func(*gatewayRoster) {
 		return func(r *gatewayRoster) {
