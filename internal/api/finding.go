@@ -14,7 +14,7 @@ type Finding struct {
 	Severity Severity `json:"severity"`
 	// COMPAT(0.8.0): Subject is empty in the findings of that release.
 	Subject Subject `json:"subject,omitzero"`
-	// Peer is the node that the subject cannot reach, if the finding concerns a link.
+	// Peer is the running node that cannot be reached, if the finding concerns a link.
 	Peer string `json:"peer,omitempty"`
 	// CausedBy is the code of the root cause, if the finding is the consequence of another one.
 	CausedBy string `json:"caused_by,omitempty"`

@@ -21,6 +21,34 @@ type clock struct {
 	start  time.Time
 	last   atomic.Pointer[clockState]
 	wakeup wait.Signal // Wakes the monitor goroutine early
+
+	lastPause atomic.Pointer[pause] // nil until the first one
+}
+
+// pause is a time in which the monitor goroutine was due, but did not run. Both values are on the scale of clock.now.
+type pause struct{ start, end int64 }
+
+// findPause returns the pause that lasts until now, or nil unless the peers may have closed their connections by then.
+func (s *clockState) findPause(now int64) *pause {
+	due := s.wokeAt + s.sleepTicks*int64(tick)
+	if now-due < maxTimeoutTicks*int64(tick) {
+		return nil
+	}
+	return &pause{due, now}
+}
+
+// LastPause returns the end and the length of this process's last pause that outlasted the peers' timeouts. Both are
+// zero if there was none.
+func (t *Transport) LastPause() (end time.Time, length time.Duration) {
+	// The caller may run before the monitor goroutine has recorded the pause.
+	p := t.clock.last.Load().findPause(t.clock.now())
+	if p == nil {
+		p = t.clock.lastPause.Load()
+	}
+	if p == nil {
+		return end, 0
+	}
+	return t.clock.start.Add(time.Duration(p.end)), time.Duration(p.end - p.start)
 }
 
 // clockState is the state of the clock when the monitor goroutine last woke.
@@ -54,6 +82,9 @@ func (c *clock) currentTick() int64 {
 func (c *clock) advance(early bool) (now, ticks, late int64) {
 	state := c.last.Load()
 	now = c.now()
+	if p := state.findPause(now); p != nil {
+		c.lastPause.Store(p)
+	}
 	passed := (now - state.wokeAt) / int64(tick)
 	ticks = state.ticks + state.sleepTicks
 	wokeAt := now

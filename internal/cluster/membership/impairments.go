@@ -230,6 +230,27 @@ func (t *peerTable) listLastingBrokenLinks() map[unkai.NodeID]unkai.NodeID {
 	return out
 }
 
+// recordOneWayLink notes whether a heartbeat has come from a peer to which this node has no connection. It must
+// precede recordBrokenLinks, which stores the time of the heartbeat.
+func (l *liveness) recordOneWayLink(from unkai.NodeID, status readiness) {
+	isOneWay := l.network.BootID(from) == 0 && !status.stopping
+	l.peers.updatePeer(from, func(p *peerState) {
+		switch {
+		case !isOneWay:
+			p.oneWaySince = time.Time{}
+		case p.oneWaySince.IsZero() || time.Since(p.brokenLinksAt) >= minBrokenLinkAge:
+			p.oneWaySince = time.Now()
+		}
+	})
+}
+
+// IsOneWay reports whether a peer keeps sending heartbeats, although this node cannot connect to it.
+func (l *liveness) IsOneWay(id unkai.NodeID) bool {
+	p := l.peers.get(id)
+	isLasting := !p.oneWaySince.IsZero() && p.brokenLinksAt.Sub(p.oneWaySince) >= minBrokenLinkAge
+	return isLasting && time.Since(p.brokenLinksAt) < minBrokenLinkAge && l.network.BootID(id) == 0
+}
+
 // listImpairments returns what this node cannot do, and which peers cannot reach each other.
 func (l *liveness) listImpairments() (out []api.Impairment) {
 	self := l.cfg.Self.ID.String()

@@ -27,6 +27,7 @@ type peerState struct {
 	faults         faultReport  // not set for this node
 	brokenLinks    []brokenLink // as of its heartbeat at brokenLinksAt
 	brokenLinksAt  time.Time
+	oneWaySince    time.Time     // since when its heartbeats arrive although this node cannot connect to it
 	isIncompatible bool          // its release cannot run beside this one, as of the last heartbeat to it
 	lastSent       [2]sentStatus // the last two statuses sent to the peer, newest first
 }
@@ -190,6 +191,7 @@ type stopMarker interface {
 // it receives no more requests.
 func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
 	l.peers.recordFaults(from, h.BootID, h.Faults)
+	l.recordOneWayLink(from, h.toReadiness())
 	l.recordBrokenLinks(from, h.Unreachable)
 	l.recordPeerStatus(from, h.toReadiness(), h.StoreFull, h.Clients)
 }

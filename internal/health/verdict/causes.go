@@ -105,8 +105,10 @@ func (x problemIndex) findRoot(f api.Finding) api.Finding {
 // faults, because they affect every process.
 func (x problemIndex) listCauses(f api.Finding) []api.Finding {
 	switch {
-	case finding.NodeDown.Matches(f): // If another node still reaches it, it is running
-		return x.selectFirst(kinds{finding.LinkBroken}, func(c api.Finding) bool { return c.Peer == f.Subject.ID })
+	case finding.NodeDown.Matches(f): // It is running if another node reaches it, or hears from it
+		return x.selectFirst(kinds{finding.LinkBroken, finding.NewConnectionsFail}, func(c api.Finding) bool {
+			return c.Peer == f.Subject.ID
+		})
 	case finding.ClockWrong.Matches(f) && f.Subject.Kind == api.SubjectCluster: // Too few clocks can be compared
 		return x.selectFirst(kinds{finding.NodeDown}, isShared)
 	}

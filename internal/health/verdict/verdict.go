@@ -81,6 +81,7 @@ func Merge(findings []api.Finding) []api.Finding {
 			if f.Severity.Rank() < out[at].Severity.Rank() {
 				out[at].Severity = f.Severity
 			}
+			out[at].Peer = max(out[at].Peer, f.Peer) // Any one will do, but the order must not matter
 			if len(facts[at]) < maxFacts && !slices.Contains(facts[at], f.Fact) {
 				facts[at] = append(facts[at], f.Fact)
 				out[at].Fact = strings.Join(facts[at], "; ")

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
@@ -19,12 +20,15 @@ import (
 )
 
 // Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired nodes separately.
-// Nodes fails only if this node has no topology yet.
+// Nodes fails only if this node has no topology yet, or is reconnecting after a pause.
 func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()
 	if top == nil {
 		return api.NodeList{}, fmt.Errorf("%w: %s", jobs.ErrNoTopology, s.notReadyReason())
+	}
+	if reason := s.describeReconnection(); reason != "" {
+		return api.NodeList{}, errcode.New(errcode.NotReady, "not ready: "+reason)
 	}
 	out := api.NodeList{
 		Cluster:        fmt.Sprintf("%016x", top.PublicID()),

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"unkai"
 	"unkai/internal/api"
@@ -18,8 +19,22 @@ func (s *Reporter) listOwnFindings(status *api.Status) []api.Finding {
 	out := slices.Concat(verdict.ListProcessFindings(status), s.SelfCheck.listAddressWarnings(status.Ready))
 	if status.Ready {
 		out = append(out, s.ListFindings()...)
+		out = append(out, s.checkDiskLag(status)...)
 	}
 	return finding.Attribute(status.Subject(), out)
+}
+
+// checkDiskLag reports a slow disk while any process fails requests. If all disks are equally slow, no node is an
+// outlier, and nothing else would name the cause.
+func (s *Reporter) checkDiskLag(status *api.Status) []api.Finding {
+	if !s.Health.IsDiskLagging() || status.NodeHealth.IsStalled(status.Node) {
+		return nil
+	}
+	gatewaysFail := slices.ContainsFunc(s.listGatewayFindings(), finding.RequestsFailing.Matches)
+	if len(status.NodeHealth.Failing) == 0 && !gatewaysFail {
+		return nil
+	}
+	return []api.Finding{verdict.DescribeSlowNode(api.SlowNode{Node: status.Node, Cause: "disk"})}
 }
 
 // listSharedFindings returns this node's part of another node's verdict. The other node knows whether this one serves.
@@ -39,17 +54,37 @@ func (s *Reporter) judge(status *api.Status, ofPeers []api.Finding) []api.Findin
 	if status.Ready {
 		top, faults := s.Members.Topology(), s.Members.StoreFaults()
 		findings = slices.Concat(findings, verdict.ListTopologyWarnings(&top.View, ft),
-			verdict.ListBallotWarnings(faults), s.listGatewayFindings())
+			verdict.ListBallotWarnings(faults), s.listGatewayFindings(), s.listOneWayPeers())
 	}
 	s.nameNodes(findings)
 	in := verdict.Input{Tolerance: ft, Findings: findings}
 	in.Advice, in.AdviceIsUrgent = s.Advisor.advise(status)
+	if !status.Ready && s.describeReconnection() != "" {
+		in.Advice = &api.NextStep{Text: "wait a few seconds, or run the command at another node"}
+	}
 	status.Verdict = verdict.New(in)
 	status.Warnings = finding.ListWarnings(status.Findings, status.Subject())
 	if ft != nil {
 		ft.GatewayProblems = listGatewayProblems(status.Findings)
 	}
 	return findings
+}
+
+// listOneWayPeers reports the members that count as down only because this node cannot connect to them.
+func (s *Reporter) listOneWayPeers() (out []api.Finding) {
+	top := s.Members.Topology()
+	if top == nil {
+		return nil
+	}
+	for _, id := range top.NodeIDs() {
+		if len(out) < api.MaxProcessFindings && s.Members.IsOneWay(id) {
+			const fact = "it is running, but node %v cannot connect to it"
+			f := finding.NewConnectionsFail.About(api.NodeSubject(id.String()), fact, s.Self)
+			f.Peer = id.String()
+			out = append(out, f)
+		}
+	}
+	return out
 }
 
 // nameNodes adds the addresses to the subjects that are nodes.
@@ -78,7 +113,11 @@ func (s *Reporter) listGatewayFindings() (out []api.Finding) {
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {
 		out = append(out, g.listFindings()...)
 	}
-	return append(out, s.roster.listFindings()...)
+	var grace time.Duration
+	if start, length := s.findRecentPause(); length > 0 {
+		grace = time.Since(start)
+	}
+	return append(out, s.roster.listFindings(grace)...)
 }
 
 // maxRelayedFindings limits the result of listRelayedFindings.

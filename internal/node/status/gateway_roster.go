@@ -217,11 +217,13 @@ func (r *gatewayRoster) listProbed(connected map[unkai.NodeID]string) map[unkai.
 	return out
 }
 
-// listFindings returns the findings about the gateways that do not report to this node.
-func (r *gatewayRoster) listFindings() (out []api.Finding) {
+// listFindings returns the findings about the gateways that do not report to this node. grace is the recent time in
+// which this node could not receive reports.
+func (r *gatewayRoster) listFindings(grace time.Duration) (out []api.Finding) {
 	for _, g := range r.listExpected() {
 		age := g.Age.Round(time.Second)
 		switch {
+		case grace > 0 && time.Since(g.seenAt) < missingAfter+grace:
 		case g.Age < missingAfter && g.reportsOnlyElsewhere():
 			f := finding.GatewayLinkBroken.About(g.subject(), "it reports to other nodes, but not to this one")
 			out = append(out, f.AsBrief())

@@ -19,7 +19,7 @@ func reportTo(r *gatewayRoster, id unkai.NodeID, host string, isStopping bool) {
 func expectRoster(t *testing.T, r *gatewayRoster, want string) {
 	t.Helper()
 	var got []string
-	for _, f := range r.listFindings() {
+	for _, f := range r.listFindings(0 /* grace */) {
 		got = append(got, f.Code+"/"+string(f.Severity))
 	}
 	for _, group := range r.listTargets() {
@@ -38,6 +38,9 @@ func TestMissingGatewaysStayVisible(t *testing.T) {
 		reportTo(first, 2, "stopped", true)
 		expectRoster(t, first, "[lost:11091 stopped:11091true]")
 		time.Sleep(missingAfter)
+		if findings := first.listFindings(missingAfter); len(findings) > 0 {
+			t.Errorf("after a pause of the node: %v", findings)
+		}
 		restarted.merge(first.export())
 		expectRoster(t, restarted, "[gateway_lost/degraded gateway_stopped/degraded lost:11091 stopped:11091true]")
 		time.Sleep(missingProblemTime)
@@ -85,7 +88,7 @@ func TestLostGatewayEnds(t *testing.T) {
 			time.Sleep(missingAfter)
 			end(r)
 			r.merge(stale.export())
-			if findings := r.listFindings(); len(findings) > 0 {
+			if findings := r.listFindings(0 /* grace */); len(findings) > 0 {
 				t.Errorf("%s: %v", name, findings)
 			}
 		})

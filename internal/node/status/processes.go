@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -34,7 +35,8 @@ type processReport struct {
 	ServedRate float64 `json:"served"`
 	// Down holds how long this node has seen other nodes down, by ID.
 	Down map[string]time.Duration `json:"down,omitempty"`
-	// Findings holds those about the node itself, and about the gateways that cannot reach the caller.
+	// Findings holds those about the node itself, the gateways that cannot reach the caller, and the peers to which
+	// the node cannot connect.
 	Findings []api.Finding `json:"findings,omitempty"`
 }
 
@@ -57,7 +59,7 @@ func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport
 		Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()),
 		Down:    s.outages.durations(),
 	}
-	r.Findings = append(s.listSharedFindings(), s.listRelayedFindings(from)...)
+	r.Findings = slices.Concat(s.listSharedFindings(), s.listRelayedFindings(from), s.listOneWayPeers())
 	if s.Metrics != off {
 		r.Process.Metrics = s.Metrics
 	}

@@ -144,6 +144,8 @@ func (s *Reporter) notReadyReason() string {
 	if reason == "" {
 		if err := s.Members.CheckServing(); err != nil {
 			reason = err.Error()
+		} else {
+			reason = s.describeReconnection()
 		}
 	}
 	if findings := s.Members.CheckReleases(); len(findings) > 0 && s.Members.IsQuarantined() {

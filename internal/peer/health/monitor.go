@@ -71,9 +71,10 @@ type Monitor struct {
 	changes  atomic.Uint64 // Counts the calls of NotifyChange
 	viewMu   sync.Mutex
 
-	diskLatency atomic.Int64 // In milliseconds
-	lacksCPU    atomic.Bool
-	disruptions atomic.Uint32 // Rises when requests change the nodes that they avoid; see Disruptions
+	diskLatency   atomic.Int64 // In milliseconds
+	isDiskLagging atomic.Bool
+	lacksCPU      atomic.Bool
+	disruptions   atomic.Uint32 // Rises when requests change the nodes that they avoid; see Disruptions
 
 	slowBusyPeers []unkai.NodeID // Of the last step; only Run uses it
 
@@ -106,6 +107,13 @@ func (m *Monitor) now() time.Duration { return time.Since(m.start) }
 func (m *Monitor) DiskLatency() time.Duration {
 	return time.Duration(m.diskLatency.Load()) * time.Millisecond
 }
+
+// IsDiskLagging reports whether this node's disk is slow enough to make writes time out. Unlike a slow node's verdict,
+// that does not depend on the other nodes.
+func (m *Monitor) IsDiskLagging() bool { return m.isDiskLagging.Load() }
+
+// maxCommitsPerWrite covers both phases of a round, each of which may wait for an earlier commit.
+const maxCommitsPerWrite = 4
 
 // LacksCPU reports whether the goroutines of this process wait long for a CPU.
 func (m *Monitor) LacksCPU() bool { return m.lacksCPU.Load() }
@@ -230,6 +238,7 @@ func (m *Monitor) measure(src Sources, top *topology.Placement, in *slowness.Inp
 	in.Disk = slowness.NoDisk
 	if src.Disk != nil {
 		in.Disk = src.Disk.DiskLatency().Milliseconds()
+		m.isDiskLagging.Store(maxCommitsPerWrite*in.Disk >= in.RequestTimeout)
 	}
 	if src.Load != nil {
 		in.Load = src.Load()

@@ -1,0 +1,44 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+)
+
+// The peers close their connections to a process that is paused, as by SIGSTOP or the migration of a virtual machine.
+// When it continues, it knows nothing about them until it has connected again.
+
+// reconnectTime is how long after a pause a node attributes missing peers and reports to itself.
+const reconnectTime = 10 * time.Second
+
+// findRecentPause returns when a pause of this process began and how long it was, or 0 if none has ended within
+// reconnectTime.
+func (s *Reporter) findRecentPause() (start time.Time, length time.Duration) {
+	if s.Port == nil {
+		return start, 0
+	}
+	end, length := s.Port.LastPause()
+	if time.Since(end) >= reconnectTime {
+		return start, 0
+	}
+	return end.Add(-length), length
+}
+
+// describeReconnection returns why this node cannot judge its peers yet, or "". A peer that was already down before
+// the pause does not count.
+func (s *Reporter) describeReconnection() string {
+	start, length := s.findRecentPause()
+	top := s.Members.Topology()
+	if length == 0 || top == nil || s.Phase() != "" {
+		return ""
+	}
+	outages, isServing := s.outages.durations(), s.Members.ServingFunc(top)
+	isMissing := func(id unkai.NodeID) bool { return !isServing(id) && outages[id.String()] < time.Since(start) }
+	if !slices.ContainsFunc(top.NodeIDs(), isMissing) {
+		return ""
+	}
+	return fmt.Sprintf("reconnecting to its peers after a pause of %v", length.Round(time.Second))
+}
