@@ -56,6 +56,23 @@ func TestGatewayWithExpiredCertificate(t *testing.T) {
 	s.awaitNoFindings()
 }
 
+// The peers close their connections to a frozen node. It must not blame them when it continues.
+func TestFrozenNodeDoesNotBlameItsPeers(t *testing.T) {
+	s := newSite(t)
+	s.startServers()
+	s.servers[0].SendSignal(t, syscall.SIGSTOP)
+	harness.Pause(15 * time.Second)
+	s.servers[0].SendSignal(t, syscall.SIGCONT)
+	blame := regexp.MustCompile(`down|lost|quorum|unavailable|cannot reach`)
+	for start := time.Now(); time.Since(start) < 10*time.Second; harness.Pause(200 * time.Millisecond) {
+		code, out, _ := s.run("status", "--all")
+		if code == 4 || blame.MatchString(strings.ReplaceAll(out, "needed for a quorum", "")) {
+			t.Errorf("after %v, with the exit code %d:\n%s", time.Since(start), code, out)
+		}
+	}
+	s.awaitNoFindings()
+}
+
 func TestSlowDisksFailOnlyWrites(t *testing.T) {
 	s := startSite(t)
 	wrongClaim := regexp.MustCompile("healthy|cannot be read|replace")
@@ -63,6 +80,7 @@ func TestSlowDisksFailOnlyWrites(t *testing.T) {
 		start := time.Now()
 		heal := s.delayFsyncs(delay, 0, 1, 2)
 		s.awaitFinding("requests_failing", "writes")
+		s.awaitFinding("node_slow", "its disk is slow")
 		for end := time.Now().Add(maxHiddenErrors); time.Now().Before(end); harness.Pause(time.Second) {
 			if _, out, _ := s.run("status"); wrongClaim.MatchString(out) {
 				t.Fatalf("each fsync takes %v, and the status is:\n%s", delay, out)
@@ -180,6 +198,19 @@ func TestRestartTriesNewConnections(t *testing.T) {
 	s.expectUnsafeRestart("a new connection to node")
 	heal()
 	s.awaitSafeRestart()
+}
+
+// After its restart, the node reaches its peers, but they cannot reach it. To start it would not help.
+func TestNodeBehindFirewallIsNotCalledDown(t *testing.T) {
+	s := newSite(t)
+	s.startServers()
+	s.servers[2].StopGracefully(t)
+	heal := s.dropPackets(2, "-p tcp --dport 11011 --syn")
+	s.launch(2)
+	s.awaitFinding("new_connections_fail", "it is running")
+	s.expectCause("new_connections_fail", 0, 1)
+	heal()
+	s.awaitNoFindings()
 }
 
 func TestRestartOfHungNodeIsApproved(t *testing.T) {

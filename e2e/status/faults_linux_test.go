@@ -25,7 +25,26 @@ type fault struct {
 	name   string
 	uses   []string
 	inject func(s *site) (heal func())
+	// steps has the codes that may name the fault in a headline. Each maps to a pattern for the next step, which
+	// must describe what heal does.
+	steps steps
 }
+
+type steps map[string]string
+
+var (
+	// A node that the first one cannot reach counts as down, unless another node reports that it runs.
+	unreachable = "start |check the network"
+	startNode   = steps{"node_down": "start "}
+	checkDisks  = steps{"node_slow": "device|storage"}
+	freeSpace   = steps{"store_full": "free up space"}
+	checkLink   = steps{"link_broken": "network", "node_down": unreachable}
+	// A link that loses large packets stalls or breaks the connections.
+	checkMTU = steps{
+		"node_slow": "network", "link_broken": "network", "gateway_link_broken": "network",
+		"new_connections_fail": "firewalls", "node_down": unreachable,
+	}
+)
 
 func (f fault) needs(resource string) bool { return slices.Contains(f.uses, resource) }
 
@@ -34,31 +53,43 @@ var faults = []fault{
 	{"node 2 crashes", []string{"process 2"}, func(s *site) func() {
 		s.servers[2].Kill(s.t)
 		return func() { s.launch(2) }
-	}},
+	}, startNode},
 	{"node 1 is paused", []string{"process 1"}, func(s *site) func() {
 		s.servers[1].SendSignal(s.t, syscall.SIGSTOP)
 		return func() { s.servers[1].SendSignal(s.t, syscall.SIGCONT) }
-	}},
+	}, steps{"node_down": "start |check whether it is stalled"}},
 	{"the disk of node 2 is slow", []string{"process 2"}, func(s *site) func() {
 		return s.delayFsyncs(1500*time.Millisecond, 2)
-	}},
+	}, checkDisks},
 	{"each fsync takes 0.95 s", []string{"process 1", "process 2"}, func(s *site) func() {
 		return s.delayFsyncs(950*time.Millisecond, 0, 1, 2)
-	}},
+	}, checkDisks},
 	{"each fsync takes 1.5 s", []string{"process 1", "process 2"}, func(s *site) func() {
 		return s.delayFsyncs(1500*time.Millisecond, 0, 1, 2)
-	}},
-	{"the disk of node 2 is full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(2) }},
-	{"all disks are full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(0, 1, 2) }},
-	{"nodes 1 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(1)) }},
-	{"nodes 0 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(0)) }},
-	{"large packets to node 2 are lost", nil, func(s *site) func() { return s.dropLargePackets(2) }},
-	{"node 2 accepts no new peer", nil, func(s *site) func() { return s.dropPackets(2, "-p tcp --dport 11011 --syn") }},
-	{"the gateway cannot reach node 2", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(gatewayHost)) }},
-	{"the gateway is cut off", nil, func(s *site) func() { return s.dropPackets(gatewayHost, "-p tcp --sport 11011") }},
-	{"the gateway opens no new connection", nil, (*site).blockGatewayDials},
-	{"the gateway's certificate expires", nil, (*site).expireGatewayCertificate},
-	{"the gateway is at its connection limit", nil, (*site).useUpGatewayConnections},
+	}, checkDisks},
+	{"the disk of node 2 is full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(2) }, freeSpace},
+	{"all disks are full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(0, 1, 2) }, freeSpace},
+	{"nodes 1 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(1)) }, checkLink},
+	{"nodes 0 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(0)) }, checkLink},
+	{"large packets to node 2 are lost", nil, func(s *site) func() { return s.dropLargePackets(2) }, checkMTU},
+	{"node 2 accepts no new peer", nil, func(s *site) func() {
+		return s.dropPackets(2, "-p tcp --dport 11011 --syn")
+	}, steps{"new_connections_fail": "firewalls"}},
+	{"the gateway cannot reach node 2", nil, func(s *site) func() {
+		return s.dropPackets(2, "-s "+s.ip(gatewayHost))
+	}, steps{"gateway_link_broken": "network"}},
+	{"the gateway is cut off", nil, func(s *site) func() {
+		return s.dropPackets(gatewayHost, "-p tcp --sport 11011")
+	}, steps{"gateway_lost": "reconnect the gateway"}},
+	{"the gateway opens no new connection", nil, (*site).blockGatewayDials, steps{"gateway_link_broken": "network"}},
+	{
+		"the gateway's certificate expires", nil, (*site).expireGatewayCertificate,
+		steps{"certificate_unusable": "replace the files"},
+	},
+	{
+		"the gateway is at its connection limit", nil, (*site).useUpGatewayConnections,
+		steps{"connections_failing": "smaller connection pools"},
+	},
 }
 
 // dropPackets drops the incoming packets of a host that match an iptables rule.

@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -19,10 +20,13 @@ const (
 	settleTime = 5 * time.Second
 )
 
-// The test knows nothing about the effect of a fault. It judges the status only by what the clients have seen.
+// The test knows nothing about the effect of a fault. It judges the status and the alerts by what the clients have
+// seen, and the headline by what it has injected.
 // UNKAI_E2E_PAIRS sets the number of pairs.
 func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 	s := startSite(t)
+	s.startPrometheus()
+	s.awaitScrapes(len(s.servers))
 	random := harness.NewRand(harness.Seed(t), 0)
 	for pairs := harness.EnvInt("UNKAI_E2E_PAIRS", 10); pairs > 0 && !t.Failed(); {
 		order := random.Perm(len(faults))
@@ -40,12 +44,11 @@ func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 		for end := time.Now().Add(faultDuration); time.Now().Before(end); harness.Pause(time.Second) {
 			s.judgeStatus(injectedAt)
 		}
+		s.judgeAlerts(injectedAt, first, second)
 		if node := 1 + random.IntN(2); !s.isUsedBy(node, first, second) {
 			s.restartIfApproved(node, "--node", s.ip(node))
 		}
-		for _, heal := range heals {
-			heal()
-		}
+		s.followSteps([]fault{first, second}, heals)
 		s.awaitClients()
 		s.awaitNoFindings()
 	}
@@ -77,6 +80,74 @@ func (s *site) judgeStatus(injectedAt time.Time) {
 		harness.Pause(clientTimeout) // A read that has started by now may still fail
 		if s.findClient("reads through node 0").firstError(start.Add(-settleTime)) == nil {
 			s.t.Errorf("all reads work, but the status is %q with %+v", status.Summary, status.Findings)
+		}
+	}
+}
+
+// judgeAlerts checks that a critical alert fires only if clients have failed. No fault endangers data. The clients that
+// connect directly to a crashed or paused node do not count, because a real client has other nodes.
+func (s *site) judgeAlerts(injectedAt time.Time, faults ...fault) {
+	s.t.Helper()
+	haveClientsFailed := func() bool {
+		return slices.ContainsFunc(s.clients, func(c *client) bool {
+			for node := range nodeCount {
+				isStopped := slices.ContainsFunc(faults, func(f fault) bool {
+					return f.needs(fmt.Sprint("process ", node)) && f.steps["node_down"] != ""
+				})
+				if isStopped && strings.HasSuffix(c.name, s.entryName(node)) {
+					return false
+				}
+			}
+			return c.firstError(injectedAt.Add(settleTime)) != nil
+		})
+	}
+	for end := time.Now().Add(criticalDelay); !haveClientsFailed(); harness.Pause(time.Second) {
+		alerts := slices.DeleteFunc(s.listAlerts(), func(a alert) bool { return !a.isCritical() })
+		if len(alerts) == 0 { // One from the previous pair ends before the deadline
+			return
+		}
+		if time.Now().After(end) {
+			s.t.Fatalf("no client has failed, but the critical alerts are %v", alerts)
+		}
+	}
+}
+
+// followSteps repairs the faults in the order in which the headline names them. Some faults have no finding until a
+// node restarts, so it repairs the rest once the cluster is healthy.
+func (s *site) followSteps(faults []fault, heals []func()) {
+	s.t.Helper()
+	for len(faults) > 0 {
+		at := s.awaitNamedFault(faults)
+		heals[at]()
+		faults, heals = slices.Delete(faults, at, at+1), slices.Delete(heals, at, at+1)
+	}
+}
+
+// awaitNamedFault returns the fault whose repair is the next step, or the first one if the cluster is healthy. The
+// findings of an earlier repair or restart need some time to end.
+func (s *site) awaitNamedFault(faults []fault) int {
+	s.t.Helper()
+	for end := time.Now().Add(2 * maxHiddenErrors); ; harness.Pause(time.Second) {
+		status, err := s.readStatus()
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		if status.Healthy {
+			return 0
+		}
+		_, out, _ := s.run("status") // The command corrects the step by what its own host can reach
+		_, step, _ := strings.Cut(out, "next step: ")
+		step, _, _ = strings.Cut(step, "\n")
+		at := slices.IndexFunc(faults, func(f fault) bool {
+			pattern := f.steps[status.Cause]
+			return pattern != "" && regexp.MustCompile(pattern).MatchString(step)
+		})
+		if at >= 0 {
+			s.t.Logf("the status leads to the repair of %q:\n%s", faults[at].name, out)
+			return at
+		}
+		if time.Now().After(end) {
+			s.t.Fatalf("the status names none of the faults:\n%s", out)
 		}
 	}
 }

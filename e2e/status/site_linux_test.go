@@ -25,7 +25,7 @@ const (
 	gatewayConns = 20
 )
 
-// site is three nodes, a gateway and HAProxy. All commands go to the first node.
+// site is three nodes, a gateway and HAProxy. By default, commands go to the first node.
 type site struct {
 	t       *testing.T
 	network *netns.Network
@@ -35,6 +35,8 @@ type site struct {
 	servers []*harness.Process // By host
 	haproxy string             // Its address
 	clients []*client
+	// prometheus has only its HTTP address. It is nil until startPrometheus.
+	prometheus *harness.Process
 }
 
 // newSite prepares the hosts, and starts no process.
@@ -150,8 +152,13 @@ func (s *site) findClient(name string) *client {
 // run runs a command against the first node, and returns its exit code and its output.
 func (s *site) run(args ...string) (code int, stdout, stderr string) {
 	s.t.Helper()
+	return s.runAt(0, args...)
+}
+
+func (s *site) runAt(node int, args ...string) (code int, stdout, stderr string) {
+	s.t.Helper()
 	var errText strings.Builder
-	cmd := exec.Command(harness.BinaryPath(s.t), append(args, "--http", s.servers[0].HTTPAddr)...)
+	cmd := exec.Command(harness.BinaryPath(s.t), append(args, "--http", s.servers[node].HTTPAddr)...)
 	cmd.Stderr = &errText
 	out, err := cmd.Output()
 	if err != nil && !errors.As(err, new(*exec.ExitError)) {
@@ -161,8 +168,10 @@ func (s *site) run(args ...string) (code int, stdout, stderr string) {
 }
 
 // readStatus returns an error if the first node does not respond.
-func (s *site) readStatus() (status api.Status, err error) {
-	_, out, stderr := s.run("status", "--json")
+func (s *site) readStatus() (api.Status, error) { return s.readStatusAt(0) }
+
+func (s *site) readStatusAt(node int) (status api.Status, err error) {
+	_, out, stderr := s.runAt(node, "status", "--json")
 	if err := json.Unmarshal([]byte(out), &status); err != nil {
 		return status, fmt.Errorf("%w: %s", err, stderr)
 	}
