@@ -281,14 +281,16 @@ func addVerdict(t *testing.T, path, text string) string {
 		return text
 	case path == "/v1/status" && json.Unmarshal([]byte(text), &status) == nil:
 		findings := slices.Concat(verdict.ListProcessFindings(&status), verdict.ListClusterFindings(&status))
-		added.Verdict = verdict.New(verdict.Input{Tolerance: status.FaultTolerance, Findings: findings, Advice: status.NextStep})
+		added.Verdict = verdict.New(verdict.Input{Tolerance: status.FaultTolerance, Findings: findings,
+			Advice: status.NextStep})
 	case path != "/v1/nodes" || json.Unmarshal([]byte(text), &list) != nil:
 		return text
 	case list.FaultTolerance == nil:
 		added.FaultTolerance = new(api.FaultTolerance)
 		added.Verdict = verdict.New(verdict.Input{})
 	default:
-		added.Verdict = verdict.New(verdict.Input{Tolerance: list.FaultTolerance, Findings: verdict.ListFaults(list.FaultTolerance)})
+		added.Verdict = verdict.New(verdict.Input{Tolerance: list.FaultTolerance,
+			Findings: verdict.ListFaults(list.FaultTolerance)})
 	}
 	fields, err := json.Marshal(added)
 	if err != nil {

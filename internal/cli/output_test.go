@@ -18,7 +18,8 @@ func TestDefaultOutputFitsTerminal(t *testing.T) {
 "slowed":[{"node":"00000000000000cc","bytes_per_second":4194304,"strain":2.31}]},"nodes":[
 {"id":"00000000000000aa","peer":"10.0.0.1:11011","zone":"rack-1","state":"attached","alive":true,"present":64,"items":1234567890,"used":10,"limit":1000,"connections":12},
 {"id":"00000000000000bb","peer":"10.0.0.2:11011","zone":"rack-2\u001b[31m","state":"attached","present":64,"prospect":{"node":"00000000000000bb","do":"replace","by":"00000000000000dd","seconds":75}},
-{"id":"00000000000000cc","peer":"10.0.0.3:11011","zone":"a zone with a long name","state":"attached","alive":true,"present":64,"finding":"store_full","problem":"FULL: it refuses growth","used":1000,"limit":1000},
+{"id":"00000000000000cc","peer":"10.0.0.3:11011","zone":"a zone with a long name","state":"attached",
+"alive":true,"present":64,"finding":"store_full","problem":"FULL: it refuses growth","used":1000,"limit":1000},
 {"id":"00000000000000dd","peer":"10.0.0.4:11011","state":"recognised","alive":true,"joining":64}]}`
 	)
 	f := startFakeNode(t, func(path, _ string, _ int) (int, string) {

@@ -114,7 +114,8 @@ backup may be newer, and exits with code 1.`,
 		// Finish fails if some keys need the operator's decision. It records a complete merge in the cluster.
 		err := from.merger.Finish(cmd.Context(), coversAllKeys)
 		if err == nil && coversAllKeys {
-			nextStep := checkNextStep(cmd.Context(), &r.clientOptions, verdict.AdviseAfterLoss(&api.DataLoss{BackupMerged: true}))
+			advice := verdict.AdviseAfterLoss(&api.DataLoss{BackupMerged: true})
+			nextStep := checkNextStep(cmd.Context(), &r.clientOptions, advice)
 			app.printErr("%s", render.NextStep(nextStep))
 		}
 		return err

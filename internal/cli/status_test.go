@@ -154,7 +154,8 @@ func TestStatusShowsDisastersWithoutVerbose(t *testing.T) {
 func TestStatusFoldsConsequences(t *testing.T) {
 	const b, c = "00000000000000bb", "00000000000000cc"
 	none := api.Tolerance{Nodes: -1, WithoutQuorum: 64}
-	ft := &api.FaultTolerance{Nodes: 3, Unreachable: []string{b, c}, Writes: none, Reads: none, Buckets: 64, Unavailable: 64}
+	ft := &api.FaultTolerance{Nodes: 3, Unreachable: []string{b, c}, Writes: none, Reads: none, Buckets: 64,
+		Unavailable: 64}
 	ft.Managers.Spare = -1
 	findings := append(verdict.ListFaults(ft),
 		finding.RequestsFailing.About(api.GatewaySubject("app1", ":11211"), "writes fail"),

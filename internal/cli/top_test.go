@@ -28,7 +28,8 @@ func TestTopPrintsOneSnapshot(t *testing.T) {
 	if code := s.run("top", "--http", startTopNode(t).address); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	checkContains(t, "stdout", s.out.String(), "1 of 5 nodes is down (10.0.0.2:11011)\n", "detach 10.0.0.2:11011\n", "0 reads/s, 0 writes/s, 0 failed/s, from 1 of 5 nodes", "10.0.0.2:11011    ✕ down", "cart:7      41\n")
+	checkContains(t, "stdout", s.out.String(), "1 of 5 nodes is down (10.0.0.2:11011)\n", "detach 10.0.0.2:11011\n",
+		"0 reads/s, 0 writes/s, 0 failed/s, from 1 of 5 nodes", "10.0.0.2:11011    ✕ down", "cart:7      41\n")
 	s = newTestApp()
 	if code := s.run("top", "--http", "off"); code != 2 {
 		t.Errorf("exit code %d", code)

@@ -46,5 +46,6 @@ func (s *servers) checkPeerPort() []api.Finding {
 	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.authenticator.TrustsPeers() {
 		return nil
 	}
-	return []api.Finding{finding.PeerPortOpen.New("the peer port accepts plaintext, so another host could imitate a member")}
+	const fact = "the peer port accepts plaintext, so another host could imitate a member"
+	return []api.Finding{finding.PeerPortOpen.New(fact)}
 }

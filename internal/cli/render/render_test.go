@@ -60,7 +60,8 @@ func TestHeadline(t *testing.T) {
 		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "UNAVAILABLE: 1 of 3 nodes is down (10.0.0.2:11011), so some keys are unavailable"},
 		{api.FaultTolerance{Nodes: 3, Buckets: 64, UnderReplicated: &api.UnderReplication{Buckets: 7}, Writes: one, Reads: one}, "DEGRADED: some buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
 	} {
-		if got := Headline(new(verdict.New(verdict.Input{Tolerance: &test.s, Findings: verdict.ListFaults(&test.s)})), names); got != test.want {
+		v := verdict.New(verdict.Input{Tolerance: &test.s, Findings: verdict.ListFaults(&test.s)})
+		if got := Headline(&v, names); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)
 		}
 	}
@@ -87,7 +88,8 @@ func TestTablesQuote(t *testing.T) {
 	if strings.Count(got, "\n") != 6 || !strings.Contains(got, `"a\nb"  `) || !strings.Contains(got, " Köln 1  ") || !strings.Contains(got, `"\xff"  `) {
 		t.Errorf("%s", got)
 	}
-	if got := Status(&api.Status{Zone: "a\nb"}, nil, StatusOptions{Verbose: true}); !strings.Contains(got, `"a\nb"`+"\n") {
+	verbose := StatusOptions{Verbose: true}
+	if got := Status(&api.Status{Zone: "a\nb"}, nil, verbose); !strings.Contains(got, `"a\nb"`+"\n") {
 		t.Errorf("%s", got)
 	}
 }
@@ -128,5 +130,6 @@ func TestProgressWithoutNewReplicas(t *testing.T) {
 
 func newNodeList(nodes ...api.Node) *api.NodeList {
 	tolerance := &api.FaultTolerance{Nodes: len(nodes)}
-	return &api.NodeList{Nodes: nodes, FaultTolerance: tolerance, Verdict: verdict.New(verdict.Input{Tolerance: tolerance})}
+	return &api.NodeList{Nodes: nodes, FaultTolerance: tolerance,
+		Verdict: verdict.New(verdict.Input{Tolerance: tolerance})}
 }

@@ -76,7 +76,8 @@ func makeSamples(nodes int) (prev, cur *Sample) {
 			Progress: 0.28, Planned: api.MigrationSize{Replicas: 736}, Migrated: api.MigrationSize{Replicas: 206, Bytes: 46 << 20}, SecondsLeft: 65,
 		}
 	}
-	cur.nodes.Verdict = verdict.New(verdict.Input{Tolerance: cur.nodes.FaultTolerance, Findings: verdict.ListFaults(cur.nodes.FaultTolerance)})
+	cur.nodes.Verdict = verdict.New(verdict.Input{Tolerance: cur.nodes.FaultTolerance,
+		Findings: verdict.ListFaults(cur.nodes.FaultTolerance)})
 	return prev, cur
 }
 

@@ -29,7 +29,8 @@ func newGiveUpStep(down []string, action, command string) *api.NextStep {
 	if len(down) > 1 {
 		subject = "they are"
 	}
-	step := newStep("start "+humanize.ShortList(down), fmt.Sprintf("if %s permanently lost, %s", subject, action), command)
+	fallback := fmt.Sprintf("if %s permanently lost, %s", subject, action)
+	step := newStep("start "+humanize.ShortList(down), fallback, command)
 	for _, id := range down {
 		step.GivesUp = append(step.GivesUp, api.RecoveryNode{Node: id, Condition: api.ConditionLost})
 	}
@@ -88,7 +89,8 @@ func (s *Situation) ChooseNextStep() *api.NextStep {
 	case s.UnderReplicated.Command != "":
 		return &api.NextStep{Text: "re-create the lost replicas", Command: s.UnderReplicated.Command}
 	}
-	if i := slices.IndexFunc(s.Forecasts, func(f api.Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
+	isBlocked := func(f api.Forecast) bool { return f.BlockedReason != "" }
+	if i := slices.IndexFunc(s.Forecasts, isBlocked); i >= 0 && !s.HasJob {
 		f := &s.Forecasts[i]
 		if f.Node == s.Self && len(s.ReplacedStores) > 0 {
 			return &api.NextStep{
@@ -135,7 +137,9 @@ func (s *Situation) chooseGrowth() *api.NextStep {
 			Command: "unkai attach " + strings.Join(s.Spare, " "),
 		}
 	}
-	return &api.NextStep{Text: "start an empty node with --join, because there are fewer nodes than the replication factor"}
+	return &api.NextStep{
+		Text: "start an empty node with --join, because there are fewer nodes than the replication factor",
+	}
 }
 
 // AdviseAfterLoss returns what an operator does about a loss of data.

@@ -29,7 +29,10 @@ func TestChooseNextStep(t *testing.T) {
 			t.Errorf("got %+v, want the command %q", step, want)
 		}
 	}
-	blocked := Situation{FaultTolerance: &api.FaultTolerance{UnderReplicated: &api.UnderReplication{Remedy: "wait"}}, Forecasts: []api.Forecast{{BlockedReason: "no space"}}}
+	blocked := Situation{
+		FaultTolerance: &api.FaultTolerance{UnderReplicated: &api.UnderReplication{Remedy: "wait"}},
+		Forecasts:      []api.Forecast{{BlockedReason: "no space"}},
+	}
 	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "no space") {
 		t.Errorf("a node that cannot be refilled has the step %+v", step)
 	}
@@ -37,7 +40,8 @@ func TestChooseNextStep(t *testing.T) {
 	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "move store/damaged-1") {
 		t.Errorf("a node whose kept store blocks its refill has the step %+v", step)
 	}
-	scheduled := Situation{FaultTolerance: oneDown, Spare: []string{"new"}, Forecasts: []api.Forecast{{Node: "a", Action: "replace", Seconds: 60}}}
+	scheduled := Situation{FaultTolerance: oneDown, Spare: []string{"new"},
+		Forecasts: []api.Forecast{{Node: "a", Action: "replace", Seconds: 60}}}
 	if step := scheduled.ChooseNextStep(); step.Command != "" || !strings.Contains(step.Text, "automatically in 1m") {
 		t.Errorf("a node that will be replaced automatically has the step %+v", step)
 	}

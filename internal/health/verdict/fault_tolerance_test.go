@@ -78,20 +78,30 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 func TestDescribeRareStates(t *testing.T) {
 	two, one := 2, 1
 	for want, s := range map[string]api.FaultTolerance{
-		"writes tolerate 1 node failure, reads 2 node failures":          {Writes: api.Tolerance{Nodes: 1}, Reads: api.Tolerance{Nodes: 2}},
-		"reads tolerate 0 node failures; some buckets cannot be written": {Writes: api.Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
-		"writes tolerate 1 node failure; some buckets cannot be read":    {Writes: api.Tolerance{Nodes: 1}, Reads: api.Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
-		"not safe: 5 nodes are each needed for a quorum":                 {CriticalNodes: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
-		"not safe: every live node is needed for a quorum":               {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
-		"3 buckets have no quorum even if all nodes return":              {LostBuckets: 3},
-		"not safe: some buckets are LOST, and no returning node":         {LostBuckets: 3, Unavailable: 3},
-		"not safe: first start or replace the nodes that are down":       {LostBuckets: 3, Unavailable: 4, Unreachable: []string{"n"}, Recoveries: []api.NodeRecovery{{"n", 1, 1}}},
+		"writes tolerate 1 node failure, reads 2 node failures": {Writes: api.Tolerance{Nodes: 1},
+			Reads: api.Tolerance{Nodes: 2}},
+		"reads tolerate 0 node failures; some buckets cannot be written": {Writes: api.Tolerance{Nodes: -1,
+			WithoutQuorum: 1}, Unavailable: 1},
+		"writes tolerate 1 node failure; some buckets cannot be read": {Writes: api.Tolerance{Nodes: 1},
+			Reads: api.Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+		"not safe: 5 nodes are each needed for a quorum": {CriticalNodes: []string{"1", "2", "3", "4", "5"},
+			Nodes: 7},
+		"not safe: every live node is needed for a quorum": {CriticalNodes: []string{"1"},
+			Unreachable: []string{"2"}, Nodes: 2},
+		"3 buckets have no quorum even if all nodes return":      {LostBuckets: 3},
+		"not safe: some buckets are LOST, and no returning node": {LostBuckets: 3, Unavailable: 3},
+		"not safe: first start or replace the nodes that are down": {LostBuckets: 3, Unavailable: 4,
+			Unreachable: []string{"n"}, Recoveries: []api.NodeRecovery{{Node: "n", Buckets: 1, Recovered: 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
-			Zones: []string{"a", "b", "c"}, Writes: api.Tolerance{Nodes: 1, Zones: &one}, Reads: api.Tolerance{Nodes: 1, Zones: &two}},
+			Zones: []string{"a", "b", "c"}, Writes: api.Tolerance{Nodes: 1, Zones: &one},
+			Reads: api.Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
-			Zones: []string{"a", "b", "c"}, Writes: api.Tolerance{Zones: &one, CriticalZones: []string{"b"}}, Reads: api.Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
-		"7 of 9 buckets are migrating to other replicas":                       {Migrating: 7, Buckets: 9},
-		"node n: its return restores 1 buckets; 2 more also need another node": {Recoveries: []api.NodeRecovery{{"n", 3, 1}}},
+			Zones: []string{"a", "b", "c"}, Writes: api.Tolerance{Zones: &one, CriticalZones: []string{"b"}},
+			Reads: api.Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
+		"7 of 9 buckets are migrating to other replicas": {Migrating: 7, Buckets: 9},
+		"node n: its return restores 1 buckets; 2 more also need another node": {
+			Recoveries: []api.NodeRecovery{{Node: "n", Buckets: 3, Recovered: 1}},
+		},
 	} {
 		found := false
 		for _, l := range describeAll(&s) {

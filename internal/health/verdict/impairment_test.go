@@ -26,16 +26,20 @@ func TestImpairmentsLowerFaultTolerance(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			faults := api.ClusterFaults{}
 			for _, id := range test.nodes {
-				faults[id] = api.StoreFaults{Impairments: []api.Impairment{{Node: id.String(), Task: "task", Effect: test.effect, Reason: "reason"}}}
+				faults[id] = api.StoreFaults{Impairments: []api.Impairment{{Node: id.String(), Task: "task",
+					Effect: test.effect, Reason: "reason"}}}
 			}
-			ft := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, func(unkai.NodeID) bool { return false }, faults)
-			if ft.ToleratedFailures() != test.tolerates || ft.RestartSafe != test.restartSafe || (ft.Unavailable > 0) != (test.tolerates < 0) {
+			ft := NewFaultTolerance(top, allExcept(), noneIsFull, faults)
+			if ft.ToleratedFailures() != test.tolerates || ft.RestartSafe != test.restartSafe ||
+				(ft.Unavailable > 0) != (test.tolerates < 0) {
 				t.Errorf("got %+v", ft)
 			}
-			if got := ft.ImpairedNodes(test.effect); !slices.Equal(got, api.FormatNodeIDs(test.nodes)) || len(ft.DownNodes()) > 0 {
+			if got := ft.ImpairedNodes(test.effect); !slices.Equal(got, api.FormatNodeIDs(test.nodes)) ||
+				len(ft.DownNodes()) > 0 {
 				t.Errorf("%v are impaired, and %v are down", got, ft.DownNodes())
 			}
-			if isCritical := slices.Contains(ft.CriticalNodes, test.nodes[0].String()); isCritical != (test.effect == api.EffectAtRisk) {
+			isCritical := slices.Contains(ft.CriticalNodes, test.nodes[0].String())
+			if isCritical != (test.effect == api.EffectAtRisk) {
 				t.Errorf("the critical nodes are %v", ft.CriticalNodes)
 			}
 			if step := (&Situation{FaultTolerance: ft}).ChooseNextStep(); step != nil && step.Command != "" {
@@ -48,7 +52,8 @@ func TestImpairmentsLowerFaultTolerance(t *testing.T) {
 func TestReportsOfOneImpairmentAreMerged(t *testing.T) {
 	observed := api.Impairment{Node: "c", Task: "connections", Effect: api.EffectAtRisk}
 	own := api.Impairment{Node: "b", Task: "repair", Effect: api.EffectDegraded}
-	faults := api.ClusterFaults{1: {Impairments: []api.Impairment{own, observed}}, 2: {Impairments: []api.Impairment{observed}}}
+	faults := api.ClusterFaults{1: {Impairments: []api.Impairment{own, observed}},
+		2: {Impairments: []api.Impairment{observed}}}
 	if got := faults.ListImpairments(); !slices.Equal(got, []api.Impairment{observed, own}) {
 		t.Errorf("got %+v", got)
 	}

@@ -19,7 +19,8 @@ func allExcept(down ...unkai.NodeID) func(unkai.NodeID) bool {
 func noneIsFull(unkai.NodeID) bool { return false }
 
 func TestAdviceWithoutManagerQuorum(t *testing.T) {
-	s := api.FaultTolerance{Unreachable: []string{"a", "b"}, Managers: api.ManagerQuorum{Nodes: []string{"a", "b", "c"}, Spare: -1}}
+	s := api.FaultTolerance{Unreachable: []string{"a", "b"},
+		Managers: api.ManagerQuorum{Nodes: []string{"a", "b", "c"}, Spare: -1}}
 	if text := fmt.Sprint(describeAll(&s), (&Situation{FaultTolerance: &s}).ChooseNextStep()); !strings.Contains(text, "NO MAJORITY") || !strings.Contains(text, "unkai recover --lost a,b") {
 		t.Errorf("want advice to recover, got %s", text)
 	}
@@ -42,10 +43,13 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 	}{
 		{"one corrupt", api.ClusterFaults{a: corruptIn(9)}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
 		{"earlier release", api.ClusterFaults{a: {CorruptKeys: 3}}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
-		{"different buckets", api.ClusterFaults{a: corruptIn(9), b: corruptIn(10)}, 0, 0, "wait for the records", "NO QUORUM"},
+		{"different buckets", api.ClusterFaults{a: corruptIn(9), b: corruptIn(10)}, 0, 0, "wait for the records",
+			"NO QUORUM"},
 		{"same bucket", api.ClusterFaults{a: corruptIn(9), b: corruptIn(9)}, 0, 1, "keep every store", "LOST"},
-		{"corrupt and down", api.ClusterFaults{a: corruptIn(9)}, b, 1, "waits for node " + b.String(), "waits for node " + a.String()},
-		{"corrupt and damaged", api.ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1, "DAMAGED node " + b.String() + ": no store", "down"},
+		{"corrupt and down", api.ClusterFaults{a: corruptIn(9)}, b, 1, "waits for node " + b.String(),
+			"waits for node " + a.String()},
+		{"corrupt and damaged", api.ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1,
+			"DAMAGED node " + b.String() + ": no store", "down"},
 	} {
 		ft := NewFaultTolerance(top, allExcept(c.down), noneIsFull, c.faults)
 		text := fmt.Sprint(describeAll(ft), (&Situation{FaultTolerance: ft}).ChooseNextStep())

@@ -65,7 +65,8 @@ func TestHeadlineNamesTheRootCause(t *testing.T) {
 			"unavailable: 1 of 3 nodes is down (b) and 1 of 3 nodes is slow (c), so no key has a quorum", "start b", 2,
 		},
 		{
-			threeNodes("c"), []api.Finding{aboutNode(finding.ReplicasUnverified, "a"), aboutNode(finding.TaskFailing, "b")},
+			threeNodes("c"), []api.Finding{aboutNode(finding.ReplicasUnverified, "a"),
+				aboutNode(finding.TaskFailing, "b")},
 			"degraded: 1 of 3 nodes is down (c)", "start c", 2,
 		},
 		{
@@ -93,7 +94,8 @@ func TestHeadlineNamesTheRootCause(t *testing.T) {
 			"degraded: 1 gateway is stopped (app1)", "start or reconnect the gateway on app1", 0,
 		},
 		{
-			threeNodes(), []api.Finding{api.Finding{Code: "later", Severity: "fatal", Remedy: "upgrade"}.WithSubject(app)},
+			threeNodes(), []api.Finding{api.Finding{Code: "later", Severity: "fatal",
+				Remedy: "upgrade"}.WithSubject(app)},
 			"critical: 1 gateway has the finding later (app1)", "upgrade", 0,
 		},
 	} {
@@ -104,8 +106,10 @@ func TestHeadlineNamesTheRootCause(t *testing.T) {
 				step = v.NextStep.Text
 			}
 			isRightStep := strings.HasPrefix(step, c.step) && (step == "") == v.Healthy
-			if got := fmt.Sprint(v.Health, ": ", v.Headline); got != c.headline || !isRightStep || len(v.Consequences) != c.consequences {
-				t.Errorf("want %q, the step %q and %d consequences\ngot  %q, %q, %q", c.headline, c.step, c.consequences, got, step, v.Consequences)
+			got := fmt.Sprint(v.Health, ": ", v.Headline)
+			if got != c.headline || !isRightStep || len(v.Consequences) != c.consequences {
+				t.Errorf("want %q, the step %q and %d consequences\ngot  %q, %q, %q", c.headline, c.step,
+					c.consequences, got, step, v.Consequences)
 			}
 			slices.Reverse(c.findings)
 		}
@@ -129,7 +133,8 @@ func TestNoDecisionReadsAMessage(t *testing.T) {
 	}
 	for _, first := range finding.Kinds() {
 		for _, second := range finding.Kinds() {
-			if a, b := decide("", first, second), decide("unkai SLOW: a; b", first, second); a != b || strings.Contains(a, "{") {
+			a, b := decide("", first, second), decide("unkai SLOW: a; b", first, second)
+			if a != b || strings.Contains(a, "{") {
 				t.Errorf("%s and %s:\n%s\n%s", first.Code, second.Code, a, b)
 			}
 		}
@@ -182,7 +187,8 @@ func TestFindingsDoNotGrowWithTheCluster(t *testing.T) {
 	if len(v.Findings) != maxFindingsPerCode+1 || !strings.HasSuffix(v.Findings[maxFindingsPerCode].Fact, ": 992") {
 		t.Errorf("got %+v", v.Findings)
 	}
-	if !strings.HasPrefix(v.Headline, "1000 gateways are lost (") || v.NextStep.Command != "unkai gateway remove --all" {
+	if !strings.HasPrefix(v.Headline, "1000 gateways are lost (") ||
+		v.NextStep.Command != "unkai gateway remove --all" {
 		t.Errorf("got %q and %+v", v.Headline, v.NextStep)
 	}
 }
@@ -219,12 +225,14 @@ func TestFindRestartBlocker(t *testing.T) {
 		findings []api.Finding
 		want     api.Finding
 	}{
-		"own failures":                     {[]api.Finding{own, aboutNode(finding.ConnectionsFailing, "a")}, api.Finding{}},
-		"failures of another process":      {[]api.Finding{own, other}, other},
-		"a fault that may explain all":     {[]api.Finding{own, aboutNode(finding.DirectoryUnwritable, "a"), other}, api.Finding{}},
+		"own failures":                {[]api.Finding{own, aboutNode(finding.ConnectionsFailing, "a")}, api.Finding{}},
+		"failures of another process": {[]api.Finding{own, other}, other},
+		"a fault that may explain all": {[]api.Finding{own, aboutNode(finding.DirectoryUnwritable, "a"), other},
+			api.Finding{}},
 		"another node rejects connections": {[]api.Finding{aboutNode(finding.NodeSlow, "a"), rejecting}, rejecting},
-		"a gateway rejects connections":    {[]api.Finding{finding.ConnectionsFailing.About(app, "full")}, api.Finding{}},
-		"a gateway is lost":                {[]api.Finding{finding.GatewayLost.About(app, "lost")}, api.Finding{}},
+		"a gateway rejects connections": {[]api.Finding{finding.ConnectionsFailing.About(app, "full")},
+			api.Finding{}},
+		"a gateway is lost": {[]api.Finding{finding.GatewayLost.About(app, "lost")}, api.Finding{}},
 	} {
 		if got, _ := FindRestartBlocker(tc.findings, "a"); got != tc.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)

@@ -290,7 +290,8 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	if status.Problem != "" {
 		problems = append(problems, status.Problem)
 	}
-	for _, f := range verdict.ListNodeHealth(&status.NodeHealth) { // The route needs no login, so it omits the clients' errors
+	// The route needs no login, so it omits the clients' errors.
+	for _, f := range verdict.ListNodeHealth(&status.NodeHealth) {
 		problems = append(problems, fmt.Sprintf("%s is %s: %s", f.Process, strings.ToLower(finding.Label(f)), f.Text()))
 	}
 	switch {

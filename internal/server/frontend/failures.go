@@ -204,7 +204,8 @@ func (s *Server) listFailures() (out []api.Finding) {
 	}
 	add(finding.RequestsFailing, "writes", s.failures.writes.Summarize(s.countWrites))
 	add(finding.RequestsFailing, "reads", s.failures.reads.Summarize(s.countReads))
-	add(finding.RequestsFailing, "key listings and queries", s.failures.listings.Summarize(s.failures.listings.total.Load))
+	listings := &s.failures.listings
+	add(finding.RequestsFailing, "key listings and queries", listings.Summarize(listings.total.Load))
 	add(finding.RequestsFailing, "flushes", s.failures.flushes.Summarize(s.failures.flushes.total.Load))
 	add(finding.ConnectionsFailing, "new connections", s.failures.connections.Summarize(s.countConnections))
 	for _, prefix := range s.failures.namespaces.listFull() {

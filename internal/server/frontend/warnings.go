@@ -98,7 +98,8 @@ func (s *Server) listWarnings() (out []api.Finding) {
 		out = append(out, finding.ConnectionLimitReached.New(fact, s.cfg.MaxConns))
 	}
 	if _, _, percent := s.largeCollection.loadRecent(); percent > 0 {
-		out = append(out, finding.CollectionLarge.New("a Redis hash or collection has reached %d%% of --max-value", percent))
+		const fact = "a Redis hash or collection has reached %d%% of --max-value"
+		out = append(out, finding.CollectionLarge.New(fact, percent))
 	}
 	if name, hash, percent := s.largeGroup.loadRecent(); percent > 0 {
 		out = append(out, describeLargeGroup(name, hash, percent))

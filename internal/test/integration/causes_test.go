@@ -25,7 +25,8 @@ func expectVerdict(t *testing.T, health api.Health, cause string, nodes ...*node
 		previous := s.Headline
 		s = fetchReport[api.Status](t, n, "/v1/status?confirm")
 		if s.Health != health || s.Cause != cause || (i > 0 && s.Headline != previous) {
-			t.Fatalf("node %d: want %s with the cause %q and the headline %q, got %+v", i, health, cause, previous, s.Verdict)
+			t.Fatalf("node %d: want %s with the cause %q and the headline %q, got %+v", i, health, cause, previous,
+				s.Verdict)
 		}
 	}
 	return s
@@ -207,7 +208,8 @@ func TestJoiningNodeDiesDuringItsJob(t *testing.T) {
 		stop(t, all[3])
 		time.Sleep(45 * time.Second)
 		s := expectVerdict(t, api.HealthDegraded, "node_down", all[:3]...)
-		if !s.Job.Blocked || s.NextStep.Action != "start "+all[3].ID().String() || s.NextStep.Command != "unkai job cancel" {
+		if !s.Job.Blocked || s.NextStep.Action != "start "+all[3].ID().String() ||
+			s.NextStep.Command != "unkai job cancel" {
 			t.Fatalf("got %+v and %+v", s.Job, s.NextStep)
 		}
 		controlJob(t, all[0], api.JobAction{Action: "cancel"})
