@@ -107,7 +107,7 @@ func (x problemIndex) listCauses(f api.Finding) []api.Finding {
 	switch {
 	case finding.NodeDown.Matches(f): // It is running if another node reaches it, or hears from it
 		return x.selectFirst(kinds{finding.LinkBroken, finding.NewConnectionsFail}, func(c api.Finding) bool {
-			return c.Peer == f.Subject.ID
+			return c.Peer == f.Subject.ID || (finding.LinkBroken.Matches(c) && c.Subject.Equals(f.Subject))
 		})
 	case finding.ClockWrong.Matches(f) && f.Subject.Kind == api.SubjectCluster: // Too few clocks can be compared
 		return x.selectFirst(kinds{finding.NodeDown}, isShared)

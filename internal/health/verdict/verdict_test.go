@@ -90,6 +90,10 @@ func TestHeadlineNamesTheRootCause(t *testing.T) {
 			"degraded: 2 of 3 nodes cannot reach a running node (a, c)", "check the network", 0,
 		},
 		{
+			threeNodes("c"), []api.Finding{brokenLink("c", "a")},
+			"degraded: 1 of 3 nodes cannot reach a running node (c)", "check the network", 1,
+		},
+		{
 			threeNodes(), []api.Finding{finding.GatewayStopped.About(app, "fact")},
 			"degraded: 1 gateway is stopped (app1)", "start or reconnect the gateway on app1", 0,
 		},
