@@ -123,9 +123,11 @@ type Gateway struct {
 
 	// router is nil until the cluster is found. gate and clientListener are set before it, so a goroutine
 	// that has loaded a router may use them.
-	router  atomic.Pointer[router.Router]
-	gate    *admission.Gate
-	deleter *bulkdelete.Deleter
+	router atomic.Pointer[router.Router]
+	// isServing is set once all client ports accept connections.
+	isServing atomic.Bool
+	gate      *admission.Gate
+	deleter   *bulkdelete.Deleter
 
 	// The listener and the server of a disabled port are nil.
 	clientListener  net.Listener // For memcached clients
@@ -228,6 +230,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	if err := gw.serveRedis(); err != nil {
 		return err
 	}
+	gw.isServing.Store(true)
 	gw.process.Go(gw.runReporter)
 	gw.process.Go(gw.serveDiagnostics)
 	gw.process.Go(gw.serveProbes)

@@ -81,7 +81,7 @@ func (gw *Gateway) notReadyReason() string {
 	switch {
 	case gw.process.IsStopping():
 		return "stopping"
-	case gw.router.Load() == nil:
+	case !gw.isServing.Load():
 		return "looking for the cluster" + gw.describeConnectError()
 	case gw.countReachableNodes() == 0:
 		return "no node of the cluster can be reached" + gw.describeConnectError()
