@@ -254,6 +254,8 @@ func testVerdict(t *testing.T, b *browser) {
 				"fact": "a repetition", "brief": true},
 			{"code": "gateway_lost", "subject": {"kind": "gateway", "id": "g2", "name": "<i>app2"},
 				"process": "gateway g2", "fact": "a second cause", "remedy": "start it"},
+			{"code": "gateway_lost", "subject": {"kind": "cluster"}, "process": "cluster",
+				"fact": "further processes with this finding: 1", "remedy": "start it", "caused_by": "node_down"},
 			{"code": "not_serving", "severity": "critical", "subject": {"kind": "node", "id": "n1"},
 				"process": "n1", "fact": "f", "remedy": "r", "caused_by": "node_down"},
 			{"code": "requests_failing", "subject": {"kind": "gateway"}, "process": "gateway g1",

@@ -206,7 +206,8 @@ function refusalsPanel(groups) {
 
 // missingGatewayStates describes the findings about gateways that have no connection to the cluster.
 const missingGatewayStates = {gateway_lost: 'lost: it has disappeared without a graceful shutdown', gateway_stopped: 'stopped'}
-const listMissingGateways = d => d.findings.filter(f => missingGatewayStates[f.code])
+// A finding about the cluster counts the gateways that the list omits.
+const listMissingGateways = d => d.findings.filter(f => missingGatewayStates[f.code] && f.subject.kind === 'gateway')
 
 function gatewaysPanel(d) {
   const list = d.gateway_list || [], missing = listMissingGateways(d), maxGateways = 100, headings = [...processHeadings, 'Clients']
