@@ -59,7 +59,7 @@ type FaultTolerance struct {
 	// return.
 	RestartSafe bool `json:"restart_safe"`
 	// RestartUnconfirmed is set if RestartSafe is false only because a node or gateway has not confirmed it.
-	// It names that process and the reason. Only /v1/status?confirm queries the nodes.
+	// It names that process and the reason. Only /v1/status?confirm and /v1/nodes query the nodes.
 	RestartUnconfirmed string        `json:"restart_unconfirmed,omitempty"`
 	Managers           ManagerQuorum `json:"managers"`
 	Buckets            int           `json:"buckets"`

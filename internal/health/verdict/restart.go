@@ -18,6 +18,15 @@ func FindRestartBlocker(findings []api.Finding, node string) (blocker api.Findin
 	explainNothing := kinds{
 		finding.RequestsFailing, finding.ConnectionsFailing, finding.ReplicasUnverified, finding.ClockWrong,
 	}
+	// If several nodes are slow or overloaded, they share a cause that the restart of one would not remove.
+	for _, kind := range (kinds{finding.NodeSlow, finding.Overloaded}) {
+		isOfOtherNode := func(f api.Finding) bool {
+			return kind.Matches(f) && f.Subject.Kind == api.SubjectNode && !isOwn(f)
+		}
+		if slices.ContainsFunc(findings, isOfOtherNode) {
+			explainNothing = append(explainNothing, kind)
+		}
+	}
 	mayBeRemedy := slices.ContainsFunc(findings, func(f api.Finding) bool {
 		return isOwn(f) && f.Severity.IsProblem() && !slices.Contains(explainNothing, finding.KindOf(f))
 	})

@@ -236,6 +236,13 @@ func TestFindRestartBlocker(t *testing.T) {
 		"another node rejects connections": {[]api.Finding{aboutNode(finding.NodeSlow, "a"), rejecting}, rejecting},
 		"a gateway rejects connections": {[]api.Finding{finding.ConnectionsFailing.About(app, "full")},
 			api.Finding{}},
+		"only this node is slow": {[]api.Finding{aboutNode(finding.NodeSlow, "a"), other}, api.Finding{}},
+		"another node is slow too": {
+			[]api.Finding{aboutNode(finding.NodeSlow, "a"), aboutNode(finding.NodeSlow, "b"), other}, other,
+		},
+		"another node is overloaded too": {
+			[]api.Finding{aboutNode(finding.Overloaded, "a"), aboutNode(finding.Overloaded, "b"), other}, other,
+		},
 		"a gateway is lost": {[]api.Finding{finding.GatewayLost.About(app, "lost")}, api.Finding{}},
 	} {
 		if got, _ := FindRestartBlocker(tc.findings, "a"); got != tc.want {

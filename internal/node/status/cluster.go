@@ -56,7 +56,12 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	addProcesses(out.Nodes, reports)
 	status := s.unjudgedStatus()
 	status.FaultTolerance = out.FaultTolerance
-	problems := groupProblemsByNode(s.judge(&status, s.collectFindings(top.NodeIDs(), reports)))
+	findings := s.judge(&status, s.collectFindings(top.NodeIDs(), reports))
+	blocker, isBlocked := verdict.FindRestartBlocker(verdict.Merge(findings), "" /* node */)
+	if ft := out.FaultTolerance; isBlocked && ft.RestartSafe {
+		ft.RestartSafe, ft.RestartUnconfirmed = false, blocker.Describe()
+	}
+	problems := groupProblemsByNode(findings)
 	out.Verdict = status.Verdict
 	coordinated := map[unkai.NodeID]int{}
 	for b := range top.Buckets {

@@ -233,18 +233,19 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 	if req.Node != 0 && !isServing(req.Node) {
 		return s.probeIdleNode(req, remaining)
 	}
-	if req.Node == s.Self && len(remaining) > 0 { // The remaining nodes decide, because this one's view may be at fault
-		return nil
-	}
-	if req.Node != 0 && !s.keepsQuorums(top, ft, remaining) {
-		return fmt.Errorf("the nodes that it can rely on have no quorum without node %v", req.Node)
-	}
+	// The node that restarts checks this too, because a gateway may report to no other node.
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {
 		for _, id := range remaining {
 			if slices.Contains(g.Unreachable, id.String()) {
 				return fmt.Errorf("%s cannot reach node %v", g.subject(), id)
 			}
 		}
+	}
+	if req.Node == s.Self && len(remaining) > 0 { // The remaining nodes decide, because this one's view may be at fault
+		return nil
+	}
+	if req.Node != 0 && !s.keepsQuorums(top, ft, remaining) {
+		return fmt.Errorf("the nodes that it can rely on have no quorum without node %v", req.Node)
 	}
 	if !req.Probe || s.Port == nil {
 		return nil

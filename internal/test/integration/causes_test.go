@@ -39,15 +39,15 @@ func findRestartObjection(t *testing.T, n, restarting *node.Node) string {
 	return fetchReport[api.Status](t, n, path).FaultTolerance.RestartUnconfirmed
 }
 
-// startGatewayAt starts a gateway that cannot connect to the address blocked, which may be empty.
-func startGatewayAt(t *testing.T, listen, join, blocked string) (stop func()) {
+// startGatewayAt starts a gateway that cannot connect to the blocked addresses.
+func startGatewayAt(t *testing.T, listen, join string, blocked ...string) (stop func()) {
 	t.Helper()
 	network := envOf(t).network
 	cfg := gateway.DefaultConfig()
 	cfg.Join, cfg.Listen, cfg.HTTP = []string{join}, listen, ""
 	cfg.Bind, cfg.Log = network.Listen, slog.New(slog.DiscardHandler)
 	cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-		if address == blocked {
+		if slices.Contains(blocked, address) {
 			return nil, syscall.EHOSTUNREACH
 		}
 		return network.Dial(ctx, address)
@@ -72,7 +72,7 @@ func TestStoppedGatewayStaysVisible(t *testing.T) {
 		}
 		removal := api.RemoveGatewaysRequest{Hosts: []string{host}}
 		for _, isRemoved := range []bool{false, true} {
-			stopGateway := startGatewayAt(t, "127.0.0.1:11211", all[0].PeerAddr(), "")
+			stopGateway := startGatewayAt(t, "127.0.0.1:11211", all[0].PeerAddr())
 			time.Sleep(5 * time.Second)
 			expectVerdict(t, api.HealthHealthy, "", all...)
 			if code, text := post(t, all[0], "/v1/gateways/remove", removal, nil); code != http.StatusConflict {
@@ -113,6 +113,18 @@ func TestNodesAgreeOnGatewayThatMissesOneOfThem(t *testing.T) {
 	})
 }
 
+func TestRestartSparesTheOnlyNodeThatAGatewayReaches(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, withDefaults)
+		stopGateway := startGatewayAt(t, "127.0.0.1:11211", all[0].PeerAddr(), all[1].PeerAddr(), all[2].PeerAddr())
+		defer stopGateway()
+		time.Sleep(time.Minute)
+		for _, n := range all {
+			checkContains(t, findRestartObjection(t, n, all[0]), "cannot reach node")
+		}
+	})
+}
+
 func TestRestartNeedsFreeConnectionSlots(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		const limit = 4
@@ -123,6 +135,21 @@ func TestRestartNeedsFreeConnectionSlots(t *testing.T) {
 			}
 		}
 		checkContains(t, findRestartObjection(t, all[1], all[0]), "accept only 1 more")
+	})
+}
+
+func TestNodeListAdvisesNoRestartThatTheCheckRefuses(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, func(cfg *node.Config) { cfg.MaxConns = 1 })
+		dial(t, all[0]).set("k", "v")
+		for range 10 {
+			dial(t, all[0])
+			time.Sleep(time.Second)
+		}
+		ft := fetchReport[api.NodeList](t, all[1], "/v1/nodes").FaultTolerance
+		if ft.RestartSafe || !strings.Contains(ft.RestartUnconfirmed, "new connections") {
+			t.Errorf("got %t and %q", ft.RestartSafe, ft.RestartUnconfirmed)
+		}
 	})
 }
 

@@ -34,7 +34,7 @@ function describeFaultTolerance(d) {
   if (n < 0) return ['Tolerates no failure', 'Some keys are already unavailable. Keep the running nodes up.']
   if (n > 0) {
     const zones = s.writes.zones == null ? 0 : Math.min(s.writes.zones, s.reads.zones)
-    return [`Tolerates ${pluralize(n, 'node failure')}`, `${zones ? `It also tolerates losing ${zones} of ${s.zones.length} zones. ` : ''}${s.restart_safe ? 'Restart nodes one at a time.' : ''}`]
+    return [`Tolerates ${pluralize(n, 'node failure')}`, `${zones ? `It also tolerates losing ${zones} of ${s.zones.length} zones. ` : ''}${s.restart_safe ? 'Restart nodes one at a time.' : s.restart_unconfirmed ? 'Do not restart nodes now.' : ''}`]
   }
   if (free.length) return [free.length > 3 ? `Tolerates losing any 1 of ${pluralize(free.length, 'node')}` : `Tolerates losing only ${free.join(' or ')}`, `Losing one of the ${s.needed.length} nodes marked below makes some keys unavailable.`]
   return [s.away.length ? 'Tolerates no further failure' : 'Tolerates no node failure', d.quorum.n === 1 ? 'Each key has one replica.' : 'If a node fails now, some keys become unavailable. Keep the running nodes up.']
@@ -132,7 +132,7 @@ function placementPanel(d, releases) {
   }
   const zones = Map.groupBy ? Map.groupBy(all, a => a.n.zone || '') : all.reduce((m, a) => m.set(a.n.zone || '', [...(m.get(a.n.zone || '') || []), a]), new Map())
   const order = [...zones].sort(([a], [b]) => a.localeCompare(b, 'en', {numeric: true}))
-  const kinds = [['away', '✕', 'down'], ['needed', '▲', 'must stay up'], ['odd', '', 'see below'], ['ok', '', 'safe to restart']]
+  const kinds = [['away', '✕', 'down'], ['needed', '▲', 'must stay up'], ['odd', '', 'see below'], ['ok', '', d.survival.restart_unconfirmed ? 'up' : 'safe to restart']]
   const flagged = all.filter(a => a.s[3] < 5 && a.s[2] !== 'needed' || a.n.alive && (isNearlyFull(a.n) || (latest.get(a.n.id) || {}).failed))
   return [
     order.map(([zone, list]) => element('div.zone', null, element('p', {title: zone}, zone || 'no zone'), element('div.cells', null, list.sort((a, b) => byName(a.n, b.n)).map(({n, s}) =>
