@@ -19,6 +19,8 @@ type NodeHealth struct {
 	Overloaded []string `json:"overloaded,omitempty"`
 	// Failing lists the nodes that keep failing their clients' requests or connections.
 	Failing []string `json:"failing,omitempty"`
+	// HasFullNamespace means that a namespace keeps rejecting the writes of some node's clients.
+	HasFullNamespace bool `json:"-"`
 	// GatewayProblems describes the first findings about gateways, for programs that predate [Verdict].
 	GatewayProblems []string `json:"gateway_problems,omitempty"`
 }

@@ -35,15 +35,17 @@ func (n *instance) listFindings() []api.Finding {
 
 // inProcessCalls meters the operations of a program that embeds the node. They bypass the frontend.
 type inProcessCalls struct {
-	total    atomic.Int64
-	failures failures.Meter
+	total      atomic.Int64
+	failures   failures.Meter
+	namespaces frontend.NamespaceMeters
 }
 
 func (c *inProcessCalls) listFindings() []api.Finding {
+	out := c.namespaces.ListFindings()
 	if summary := c.failures.Summarize(c.total.Load); summary != nil {
-		return []api.Finding{frontend.NewFailureFinding(finding.RequestsFailing, "in-process operations", summary)}
+		out = append(out, frontend.NewFailureFinding(finding.RequestsFailing, "in-process operations", summary))
 	}
-	return nil
+	return out
 }
 
 // doInProcess is Do for a program that embeds the node.
@@ -53,14 +55,23 @@ func (k *keyService) doInProcess(b *unkai.Batch) {
 	k.inProcess.total.Add(int64(len(b.Results) - first))
 	for i := first; i < len(b.Results); i++ {
 		if err := b.Results[i].Err; err != nil && !frontend.IsClientMistake(err) {
-			k.inProcess.failures.Record(err, k.inProcess.total.Load)
+			k.meterInProcessFailure(b.Ops[i].Key, err)
 		}
 	}
+}
+
+func (k *keyService) meterInProcessFailure(key []byte, err error) {
+	c := &k.inProcess
+	if frontend.IsNamespaceLimit(err) && c.namespaces.Record(k.cluster.members.View().Namespace(key), err, c.total.Load) {
+		return
+	}
+	c.failures.Record(err, c.total.Load)
 }
 
 // describeLoad returns the flags that health reports spread to all nodes. The components must be open.
 func (k *keyService) describeLoad() slowness.Load {
 	p := k.components.Load()
 	isFailing := k.inProcess.failures.IsFailing() || (p.Frontend != nil && p.Frontend.IsFailing())
-	return slowness.Load{Overloaded: p.Gate.IsOverloaded(), Failing: isFailing}
+	isFull := k.inProcess.namespaces.HasFullNamespace() || (p.Frontend != nil && p.Frontend.HasFullNamespace())
+	return slowness.Load{Overloaded: p.Gate.IsOverloaded(), Failing: isFailing, NamespaceFull: isFull}
 }

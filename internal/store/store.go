@@ -67,6 +67,8 @@ var (
 	ErrFull = errcode.New(errcode.StoreFull, "store is full")
 	// ErrNamespaceFull accompanies ErrFull if a namespace has reached its limit, and eviction cannot help.
 	ErrNamespaceFull = errcode.New(errcode.NamespaceFull, "namespace is full")
+	// ErrTooManyTombstones accompanies ErrFull if a cache accepts no new keys until a missing node returns.
+	ErrTooManyTombstones = errcode.New(errcode.TooManyTombstones, "cache has too many tombstones")
 	// ErrBusy means that too many writes are waiting to become durable. The write was not applied.
 	ErrBusy = errors.New("store is overloaded")
 	// ErrClosed means that the engine was closed.

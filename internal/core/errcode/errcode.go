@@ -42,15 +42,16 @@ const (
 
 // Codes that only nodes and gateways see.
 const (
-	Corrupt          Code = "corrupt"
-	Deferred         Code = "deferred"
-	FlushDisabled    Code = "flush_disabled"
-	MalformedMessage Code = "malformed_message"
-	NamespaceFull    Code = "namespace_full"
-	NeedsCoordinator Code = "needs_coordinator"
-	NotReplica       Code = "not_replica"
-	RequestExpired   Code = "request_expired"
-	TooFewReplicas   Code = "too_few_replicas"
+	Corrupt           Code = "corrupt"
+	Deferred          Code = "deferred"
+	FlushDisabled     Code = "flush_disabled"
+	MalformedMessage  Code = "malformed_message"
+	NamespaceFull     Code = "namespace_full"
+	NeedsCoordinator  Code = "needs_coordinator"
+	NotReplica        Code = "not_replica"
+	RequestExpired    Code = "request_expired"
+	TooFewReplicas    Code = "too_few_replicas"
+	TooManyTombstones Code = "too_many_tombstones"
 )
 
 type codedError struct {

@@ -62,6 +62,8 @@ func (v Verdict) IsSlow() bool { return v.Cause != None }
 type Load struct {
 	Overloaded bool // The node rejects or delays requests, or a backlog has made it slow
 	Failing    bool // Requests or connections of its clients keep failing
+	// NamespaceFull means that a namespace keeps rejecting the writes of its clients. Releases before 0.9.0 ignore it.
+	NamespaceFull bool
 }
 
 // Finding is what a process knows about a node that is slow or reports a [Load].
@@ -94,10 +96,13 @@ type Report struct {
 func (r *Report) flags() []*bool {
 	return []*bool{
 		&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Overloaded, &r.Failing, &r.Inactive, &r.Confirmed,
+		&r.NamespaceFull,
 	}
 }
 
-func (n *Notice) flags() []*bool { return []*bool{&n.Stalled, &n.Overloaded, &n.Failing} }
+func (n *Notice) flags() []*bool {
+	return []*bool{&n.Stalled, &n.Overloaded, &n.Failing, &n.NamespaceFull}
+}
 
 func packFlags(flags []*bool) (bits byte) {
 	for i, flag := range flags {

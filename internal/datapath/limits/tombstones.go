@@ -71,6 +71,8 @@ func (e tombstonesError) Error() string {
 
 func (tombstonesError) Unwrap() error { return store.ErrFull }
 
+func (tombstonesError) Is(target error) bool { return target == store.ErrTooManyTombstones }
+
 // IsQuota tells the dispatcher that freeing space in the store does not help.
 func (tombstonesError) IsQuota() bool { return true }
 

@@ -3,6 +3,7 @@ package router
 import (
 	"encoding/binary"
 	"errors"
+	"strings"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -259,7 +260,8 @@ const (
 	flagKnownValue // Only for an operation with flagKnownVersion
 	flagOverloaded
 	flagGroupTooLarge
-	flagNamespaceFull // Releases before 0.9.0 ignore it
+	flagNamespaceFull     // Releases before 0.9.0 ignore it
+	flagTooManyTombstones // Likewise
 )
 
 // errorFlags lists the errors whose codes a result carries.
@@ -267,7 +269,9 @@ var errorFlags = [...]struct {
 	flag uint64
 	err  error
 }{
-	{flagNamespaceFull, store.ErrNamespaceFull}, // First, so that clients get the code of ErrFull
+	// These two precede ErrFull, so that clients get its code.
+	{flagNamespaceFull, store.ErrNamespaceFull},
+	{flagTooManyTombstones, store.ErrTooManyTombstones},
 	{flagFull, store.ErrFull},
 	{flagNotReplica, coordinator.ErrNotReplica},
 	{flagNeedsCoordinator, coordinator.ErrNeedsCoordinator},
@@ -429,6 +433,10 @@ func decodeError(text string, flags uint64) error {
 	err := errors.New(text)
 	if flags&flagFull != 0 {
 		err = replica.RemoteFullError(text)
+		// COMPAT(0.8.0): that release marks a full namespace only by the start of the text.
+		if flags&flagTooManyTombstones == 0 && strings.HasPrefix(text, `namespace "`) {
+			flags |= flagNamespaceFull
+		}
 	}
 	for _, e := range errorFlags {
 		if flags&e.flag != 0 {

@@ -132,6 +132,25 @@ func TestResultRoundTrip(t *testing.T) {
 	}
 }
 
+// COMPAT(0.8.0): that release sets only flagFull.
+func TestFullNamespaceOfEarlierRelease(t *testing.T) {
+	for _, c := range []struct {
+		text   string
+		flags  uint64
+		isFull bool
+	}{
+		{`namespace "a:" is full: its --max-bytes is 1`, flagFull, true},
+		{`cache namespace "a:" is full: its --max-bytes is 1`, flagFull, false},
+		{"store is full", flagFull, false},
+		{`namespace "a:" is full of tombstones`, flagFull | flagTooManyTombstones, false},
+	} {
+		err := decodeError(c.text, c.flags)
+		if errors.Is(err, store.ErrNamespaceFull) != c.isFull || !errors.Is(err, store.ErrFull) {
+			t.Errorf("%s: want ErrFull, and ErrNamespaceFull to be %t", c.text, c.isFull)
+		}
+	}
+}
+
 func FuzzOperations(f *testing.F) {
 	for _, op := range everyOp() {
 		f.Add(appendOp([]byte{wireVersion}, &op, false, 0))

@@ -197,6 +197,11 @@ var (
 		Condition: "{is} failing requests",
 		Remedy:    "look up the error in docs/TROUBLESHOOTING.md, run 'unkai slow', and check its log",
 	})
+	TooManyTombstones = declare(Kind{
+		Code: "too_many_tombstones", Severity: api.SeverityCritical, Label: "FULL",
+		Condition: "{is} rejecting new keys",
+		Remedy:    "start or replace the nodes that are down",
+	})
 	NotServing = declare(Kind{
 		Code: "not_serving", Severity: api.SeverityDegraded, Label: "NOT SERVING",
 		Condition: "{is} not serving",

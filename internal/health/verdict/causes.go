@@ -54,6 +54,7 @@ var explanations = map[*finding.Kind]explanation{
 		shared: obstacles,
 	},
 	finding.HintStoreFull:       {shared: obstacles},
+	finding.TooManyTombstones:   {shared: slices.Concat(outages, kinds{finding.LinkBroken})},
 	finding.ZoneCritical:        {shared: outages},
 	finding.DirectoryUnwritable: {own: kinds{finding.FilesMissing, finding.StoreFull}},
 	finding.RecordsCorrupt:      {own: kinds{finding.FilesMissing}},

@@ -105,6 +105,8 @@ func (g group) describe(nodes int) string {
 	switch {
 	case len(names) == 0 && g.kind() == finding.ClockWrong:
 		return "no majority of the clocks agrees on the time"
+	case len(names) == 0 && g.kind() == finding.NamespaceFull:
+		return "a namespace is full"
 	case len(names) == 0 && singular.Replace(condition) != condition:
 		return "the cluster " + singular.Replace(condition)
 	case len(names) == 0:
@@ -138,7 +140,7 @@ func describeAvailability(ft *api.FaultTolerance, problems []group) string {
 	affectsClients := func(g group) bool {
 		return slices.Contains(kinds{
 			finding.RequestsFailing, finding.ConnectionsFailing, finding.NamespaceFull, finding.Overloaded,
-			finding.GatewayLost, finding.GatewayStopped,
+			finding.TooManyTombstones, finding.GatewayLost, finding.GatewayStopped,
 		}, g.kind())
 	}
 	switch {

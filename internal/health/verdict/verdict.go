@@ -65,6 +65,9 @@ func Merge(findings []api.Finding) []api.Finding {
 		if finding.ConnectionsFailing.Matches(f) { // One flag of a health report covers requests and connections
 			isDetailed[key{finding.RequestsFailing.Code, f.Subject.String()}] = true
 		}
+		if finding.NamespaceFull.Matches(f) { // The flag names no namespace
+			isDetailed[key{f.Code, api.WholeCluster.String()}] = true
+		}
 	}
 	positions := map[key]int{}
 	var out []api.Finding

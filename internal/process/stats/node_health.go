@@ -23,6 +23,7 @@ func NodeHealth(findings []slowness.Finding) (h api.NodeHealth) {
 		if f.Failing {
 			h.Failing = append(h.Failing, id)
 		}
+		h.HasFullNamespace = h.HasFullNamespace || f.NamespaceFull
 	}
 	return h
 }

@@ -1,13 +1,9 @@
 package frontend
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
-	"sync"
 	"sync/atomic"
 
 	"unkai"
@@ -18,57 +14,13 @@ import (
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/failures"
 	"unkai/internal/query/bulkdelete"
-	"unkai/internal/store"
 )
 
 // clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.
 type clientFailures struct {
 	reads, writes, connections failures.Meter
 	listings, flushes          callMeter
-	namespaces                 namespaceMeters
-}
-
-// maxFullNamespaces limits the namespaces that one server reports as full.
-const maxFullNamespaces = 8
-
-// namespaceMeters meters the writes that namespaces reject at their limits. The zero value is empty.
-type namespaceMeters struct {
-	mu       sync.Mutex
-	byPrefix map[string]*failures.Meter
-}
-
-// findMeter returns a namespace's meter, or nil if too many other namespaces are full.
-func (m *namespaceMeters) findMeter(prefix []byte) *failures.Meter {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if meter := m.byPrefix[string(prefix)]; meter != nil {
-		return meter
-	}
-	if len(m.byPrefix) >= maxFullNamespaces {
-		maps.DeleteFunc(m.byPrefix, func(_ string, meter *failures.Meter) bool { return meter.IsIdle() })
-	}
-	if len(m.byPrefix) >= maxFullNamespaces {
-		return nil
-	}
-	if m.byPrefix == nil {
-		m.byPrefix = map[string]*failures.Meter{}
-	}
-	meter := new(failures.Meter)
-	m.byPrefix[string(prefix)] = meter
-	return meter
-}
-
-// listFull returns the prefixes of the namespaces that keep rejecting writes, in order.
-func (m *namespaceMeters) listFull() (prefixes []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for prefix, meter := range m.byPrefix {
-		if meter.IsFailing() {
-			prefixes = append(prefixes, prefix)
-		}
-	}
-	slices.Sort(prefixes)
-	return prefixes
+	namespaces                 NamespaceMeters
 }
 
 // callMeter meters a class of requests that are not operations, and so have no other count.
@@ -136,24 +88,16 @@ func IsClientMistake(err error) bool {
 func (s *Server) meterFailure(op *unkai.Op, err error) {
 	switch {
 	case op == nil || IsClientMistake(err):
-	case errors.Is(err, store.ErrNamespaceFull) && s.cfg.Namespaces != nil:
-		s.meterFullNamespace(op, err)
+	case IsNamespaceLimit(err) && s.cfg.Namespaces != nil:
+		ns := s.cfg.Namespaces().Namespace(append([]byte(s.cfg.NamespacePrefix), op.Key...))
+		if !s.failures.namespaces.Record(ns, err, s.countWrites) {
+			s.failures.writes.Record(err, s.countWrites)
+		}
 	case op.Kind == unkai.Get:
 		s.failures.reads.Record(err, s.countReads)
 	default:
 		s.failures.writes.Record(err, s.countWrites)
 	}
-}
-
-// meterFullNamespace counts a write that its namespace has rejected. A cache rejects only a value that would not fit
-// even after evictions, which is the client's mistake.
-func (s *Server) meterFullNamespace(op *unkai.Op, err error) {
-	ns := s.cfg.Namespaces().Namespace(append([]byte(s.cfg.NamespacePrefix), op.Key...))
-	if ns == nil || ns.Evict {
-		return
-	}
-	meter := cmp.Or(s.failures.namespaces.findMeter(ns.Prefix), &s.failures.writes)
-	meter.Record(err, s.countWrites)
 }
 
 // meterRejection counts a connection that the server could not serve.
@@ -191,6 +135,9 @@ func (s *Server) IsFailing() bool {
 	return operationsFail || callsFail || f.connections.IsFailing()
 }
 
+// HasFullNamespace reports whether a namespace keeps rejecting the writes of the server's clients at its --max-bytes.
+func (s *Server) HasFullNamespace() bool { return s.failures.namespaces.HasFullNamespace() }
+
 // IsRejectingClients reports whether the server keeps rejecting connections, and still has no free slot.
 func (s *Server) IsRejectingClients() bool {
 	return s.failures.connections.IsFailing() && s.OpenConnections() >= int64(s.cfg.MaxConns)
@@ -208,11 +155,7 @@ func (s *Server) listFailures() (out []api.Finding) {
 	add(finding.RequestsFailing, "key listings and queries", listings.Summarize(listings.total.Load))
 	add(finding.RequestsFailing, "flushes", s.failures.flushes.Summarize(s.failures.flushes.total.Load))
 	add(finding.ConnectionsFailing, "new connections", s.failures.connections.Summarize(s.countConnections))
-	for _, prefix := range s.failures.namespaces.listFull() {
-		const fact = "it has reached its --max-bytes, and rejects writes that need more space"
-		out = append(out, finding.NamespaceFull.About(api.NamespaceSubject(prefix), fact))
-	}
-	return out
+	return append(out, s.failures.namespaces.ListFindings()...)
 }
 
 // NewFailureFinding describes the failures of a class of requests, such as "writes".

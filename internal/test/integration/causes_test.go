@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
@@ -193,11 +194,32 @@ func TestFullNamespaceIsReported(t *testing.T) {
 		if s.Headline != `1 namespace is full ("c:")` || len(s.Findings) != 1 {
 			t.Errorf("got %+v", s.Verdict)
 		}
+		if s := fetchReport[api.Status](t, all[1], "/v1/status"); s.Headline != "a namespace is full" {
+			t.Errorf("the plain status of another node: %+v", s.Verdict)
+		}
 		if objection := findRestartObjection(t, all[1], all[2]); objection != "" {
 			t.Error(objection)
 		}
 		time.Sleep(time.Minute)
 		expectVerdict(t, api.HealthHealthy, "", all...)
+	})
+}
+
+func TestFullNamespaceOfEmbeddingProgramBlocksNoRestart(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, withDefaults)
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", MaxBytes: new(int64(1 << 20))})
+		time.Sleep(5 * time.Second)
+		for i := range 40 {
+			var b unkai.Batch
+			*b.Add() = unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "c:", i), Value: make([]byte, 100<<10)}
+			all[0].Do(&b)
+			time.Sleep(300 * time.Millisecond)
+		}
+		expectVerdict(t, api.HealthCritical, "namespace_full", all...)
+		if objection := findRestartObjection(t, all[1], all[2]); objection != "" {
+			t.Error(objection)
+		}
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/health/verdict"
 	"unkai/internal/node"
 )
 
@@ -36,6 +37,16 @@ func TestTombstonesOfCacheAreLimited(t *testing.T) {
 				conn.mustSetSized("durable", 0, 500_000)
 				if conn.has(keyOf(0)) {
 					t.Error("an evicted key has returned")
+				}
+				for i := range 40 {
+					conn.setSized(keyOf(maxKeys+i), 0, 100)
+					time.Sleep(300 * time.Millisecond)
+				}
+				s := expectVerdict(t, api.HealthCritical, "node_down", all[:2]...)
+				checkContains(t, s.NextStep.Action, "start "+all[2].ID().String())
+				checkContains(t, fmt.Sprint(s.Consequences), `rejecting new keys ("c:")`)
+				if blocker, isBlocked := verdict.FindRestartBlocker(s.Findings, "" /* node */); isBlocked {
+					t.Errorf("restarts are blocked by %+v", blocker)
 				}
 			})
 		})
