@@ -105,9 +105,21 @@ func (gw *Gateway) countReachableNodes() int {
 	return sliceutil.Count(gw.watcher.Topology().NodeIDs(), gw.network.IsAlive)
 }
 
+// certificateStatus returns nil without a certificate. It also considers the clients on other hosts, which may need TLS
+// although local ones do not.
+func (gw *Gateway) certificateStatus() *certs.Status {
+	cert := gw.certs.Status()
+	if cert == nil || !cert.HasExpired || !gw.cfg.PlaintextIsLocal {
+		return cert
+	}
+	isReachable := slices.ContainsFunc(gw.listKeyPorts(), serverconfig.IsRemotePort)
+	cert.ExcludesClients = cert.ExcludesClients || (isReachable && !gw.authenticator.TrustsNetwork())
+	return cert
+}
+
 // ownStatus returns the parts of a status from which the gateway's own findings follow.
 func (gw *Gateway) ownStatus() api.Status {
-	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
+	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certificateStatus())
 	s.Gateway = true
 	s.Host, _ = os.Hostname() // On error, the nodes still know the IP address
 	s.Addresses = api.Addresses{

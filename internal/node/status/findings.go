@@ -20,8 +20,21 @@ func (s *Reporter) listOwnFindings(status *api.Status) []api.Finding {
 	if status.Ready {
 		out = append(out, s.ListFindings()...)
 		out = append(out, s.checkDiskLag(status)...)
+		out = append(out, listRejectedCertificates(s.SelfCheck.probes.list(), s.Certs.AllClientsNeedTLS())...)
 	}
 	return finding.Attribute(status.Subject(), out)
+}
+
+// listRejectedCertificates makes the certificate of another node critical if the clients need TLS. The server cannot
+// count the clients that reject it.
+func listRejectedCertificates(impairments []api.Impairment, clientsNeedTLS bool) (out []api.Finding) {
+	for _, i := range impairments {
+		if f := finding.FromImpairment(i); clientsNeedTLS && finding.CertificateMisplaced.Matches(f) {
+			f.Severity = api.SeverityCritical
+			out = append(out, f)
+		}
+	}
+	return out
 }
 
 // checkDiskLag reports a slow disk while any process fails requests. If all disks are equally slow, no node is an

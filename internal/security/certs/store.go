@@ -193,7 +193,9 @@ type Status struct {
 	Problem       string // Empty if there is none
 	// IsUnusable means that others reject the certificate now, or may do so after a restart.
 	IsUnusable bool
-	// ExcludesClients means that the certificate has expired, and that the client port requires TLS.
+	HasExpired bool
+	// ExcludesClients means that the certificate has expired, and that the client port requires TLS. It disregards
+	// Settings.RequiresTLS, because the Store does not know which hosts can reach that port.
 	ExcludesClients bool
 }
 
@@ -213,7 +215,8 @@ func (s *Store) Status() *Status {
 		FirstToExpire: current.describeFirstToExpire(),
 		IsUnusable:    current.hasExpired() || reloadProblem != "",
 	}
-	out.ExcludesClients = current.hasExpired() && !s.settings.AllowsPlaintext(PortClients)
+	out.HasExpired = current.hasExpired()
+	out.ExcludesClients = out.HasExpired && s.AllClientsNeedTLS()
 	var problems []string
 	switch {
 	case current.hasExpired():
@@ -227,6 +230,9 @@ func (s *Store) Status() *Status {
 	out.Problem = strings.Join(problems, "; ")
 	return out
 }
+
+// AllClientsNeedTLS reports whether the client port accepts no plaintext. s may be nil.
+func (s *Store) AllClientsNeedTLS() bool { return s != nil && !s.settings.AllowsPlaintext(PortClients) }
 
 // SubjectNames returns a certificate's DNS names and IP addresses, or its subject if it has
 // neither.
