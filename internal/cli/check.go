@@ -57,12 +57,12 @@ func runCheck(app *app, s *serverFlags, load func() error, check checkFunc) erro
 	if cert != nil {
 		report.Certificate = cert.Name
 		report.CertificateExpires = cert.Expires.UTC()
-		switch {
-		case !cert.Expires.After(time.Now()):
-			err = errors.Join(err, setting.Errorf("tls-cert", "%s", cert.Problem))
-		case cert.Problem != "":
+		if cert.Problem != "" && !cert.HasExpired {
 			report.Warnings = append(report.Warnings, cert.Problem)
 		}
+	}
+	if expiryErr := checkExpiry(cert); expiryErr != nil {
+		err = errors.Join(err, expiryErr)
 	}
 	report.Valid = err == nil
 	if err != nil {
@@ -72,6 +72,15 @@ func runCheck(app *app, s *serverFlags, load func() error, check checkFunc) erro
 		report.Errors = strings.Split(err.Error(), "\n")
 	}
 	return errors.Join(app.printResult(s.check.json, report, formatCheck(&report)), err)
+}
+
+// checkExpiry returns an error if a certificate has expired. A server would start with it, but could not serve.
+// cert may be nil.
+func checkExpiry(cert *certs.Status) error {
+	if cert != nil && cert.HasExpired {
+		return setting.Errorf("tls-cert", "%s", cert.Problem)
+	}
+	return nil
 }
 
 // listenSettings are the settings that hold a listen address.

@@ -43,9 +43,23 @@ func (c enumFlag) Type() string { return strings.Join(c.allowed, "|") }
 
 func addEnumFlag(cmd *cobra.Command, value *string, name, usage string, allowed ...string) {
 	cmd.Flags().Var(enumFlag{value, allowed}, name, usage)
-	err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp))
-	if err != nil {
-		panic(err) // Unreachable: the flag exists
+}
+
+// registerEnumCompletions adds shell completion to the enum flags of cmd and its subcommands. Cobra keeps these flags
+// in a global map forever, so addEnumFlag must not do it: each restart check declares a new command.
+func registerEnumCompletions(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		enum, isEnum := f.Value.(enumFlag)
+		if !isEnum {
+			return
+		}
+		complete := cobra.FixedCompletions(enum.allowed, cobra.ShellCompDirectiveNoFileComp)
+		if err := cmd.RegisterFlagCompletionFunc(f.Name, complete); err != nil {
+			panic(err) // Unreachable: the flag exists
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		registerEnumCompletions(sub)
 	}
 }
 

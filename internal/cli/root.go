@@ -63,6 +63,7 @@ func newRootCommand(a *app) *cobra.Command {
 	root.SetUsageFunc(printUsage)
 	wrapArgErrors(root)
 	hideUnusedYesFlags(root)
+	registerEnumCompletions(root)
 	return root
 }
 

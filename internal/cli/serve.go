@@ -141,7 +141,7 @@ func (c *serveCommand) checkStart(ctx context.Context, log *slog.Logger) (*certs
 
 // checkRestart implements node.Config.CheckStart. A new command parses the arguments of this process, and reads the
 // files as they are now.
-func checkRestart(ctx context.Context, app *app) error {
+func checkRestart(ctx context.Context, app *app, running *node.Config) error {
 	root := &cobra.Command{}
 	c := declareServe(app)
 	root.AddCommand(c.Command)
@@ -155,8 +155,8 @@ func checkRestart(ctx context.Context, app *app) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.checkStart(ctx, slog.New(slog.DiscardHandler))
-	return c.shared.sources.addSource(err)
+	cert, err := c.checkStart(ctx, slog.New(slog.DiscardHandler))
+	return c.shared.sources.addSource(errors.Join(err, checkExpiry(cert), running.CheckKeepsData(&c.cfg)))
 }
 
 // readsPipe reports whether a setting names a file that can be read only once.
@@ -206,7 +206,7 @@ func (c *serveCommand) run() error {
 		if readsPipe { // The program that starts the next process supplies its input
 			return nil
 		}
-		return checkRestart(ctx, app)
+		return checkRestart(ctx, app, cfg)
 	}
 	start := func(ctx context.Context) (server, error) {
 		n, err := app.startNode(ctx, *cfg)

@@ -15,6 +15,8 @@ import (
 
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
+	"unkai/internal/store/datadir"
+	"unkai/internal/test/testenv"
 )
 
 // fakeServer is a server whose behavior the test controls.
@@ -406,6 +408,55 @@ func TestRestartCheckRunsTheChecksOfAStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		checkContains(t, "the result", fmt.Sprint(check(t.Context())), want)
+	}
+}
+
+func TestRestartCheckRejectsSettingsThatCannotServe(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, id := range map[string]uint64{"data": 1, "moved": 1, "other": 3} {
+		d, err := datadir.Open(filepath.Join(dir, name), node.StoreDisk, func() (uint64, error) { return id, nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := d.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	useData := func(name string) string { return fmt.Sprintf("data = %q\n", filepath.Join(dir, name)) }
+	cert, key := testenv.WriteExpiredCertificate(t)
+	write("node.toml", useData("data"))
+	s := newTestApp()
+	var check func(context.Context) error
+	s.start = func(_ context.Context, cfg node.Config) (server, error) {
+		check = cfg.CheckStart
+		return nil, errors.New("not started")
+	}
+	s.run("serve", "--config", filepath.Join(dir, "node.toml"), "--max-connections", "10")
+	if check == nil {
+		t.Fatal(s.err.String())
+	}
+	for _, c := range []struct{ settings, want string }{
+		{useData("moved"), "<nil>"},
+		{useData("dtaa"), "does not hold this node's data"},
+		{useData("other"), "does not hold this node's data"},
+		{useData("data") + fmt.Sprintf("tls-cert = %q\ntls-key = %q\n", cert, key), "expired on"},
+	} {
+		write("node.toml", c.settings)
+		checkContains(t, c.settings, fmt.Sprint(check(t.Context())), c.want)
+	}
+}
+
+// Cobra never frees a flag that has a completion function, and each restart check declares a command.
+func TestDeclaringServeRegistersNoCompletion(t *testing.T) {
+	c := declareServe(newTestApp().app)
+	if _, isRegistered := c.GetFlagCompletionFunc("sync"); isRegistered {
+		t.Error("--sync has a completion function")
 	}
 }
 

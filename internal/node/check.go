@@ -44,6 +44,14 @@ func Check(ctx context.Context, cfg Config) (*certs.Status, error) {
 	return store.Status(), cfg.checkAdvertisedPeer(ctx)
 }
 
+// CheckKeepsData returns an error if a node that runs with c would not find its data after a restart with next.
+func (c *Config) CheckKeepsData(next *Config) error {
+	if err := datadir.CheckSameNode(next.DataDir, c.DataDir, c.Store); err != nil {
+		return setting.Errorf("data", "%w", err)
+	}
+	return nil
+}
+
 // checkStart returns an error if a start of this node would fail now.
 func (n *instance) checkStart(ctx context.Context) error {
 	if n.cfg.CheckStart != nil {

@@ -110,3 +110,21 @@ func CheckCreatable(path string) error {
 	}
 	return nil
 }
+
+// CheckSameNode returns an error unless the directory at path belongs to the same node as that at current. It takes no
+// lock.
+func CheckSameNode(path, current, kind string) error {
+	if filepath.Clean(path) == filepath.Clean(current) {
+		return nil
+	}
+	own, other := &Directory{path: current}, &Directory{path: path}
+	createNone := func() (uint64, error) { return 0, errIsNew }
+	if err := own.loadOrCreateIdentity(kind, createNone); err != nil {
+		return err
+	}
+	err := other.loadOrCreateIdentity(kind, createNone)
+	if errors.Is(err, errIsNew) || (err == nil && other.NodeID() != own.NodeID()) {
+		return fmt.Errorf("%s does not hold this node's data, which is in %s; correct the setting", path, current)
+	}
+	return err
+}
