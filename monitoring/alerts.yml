@@ -8,13 +8,14 @@ groups:
       # remove the targets, so this rule remembers a job of nodes for a day. Only nodes export
       # unkai_store_unusable. Gateways that have shut down gracefully do not count. Service discovery
       # needs a minute to mark them, so a job that is known only by its targets gets that much longer.
+      # A node that is down keeps its last targets, so a stopped gateway may also appear without the mark.
       - alert: UnkaiDown
-        expr: (max by (job) (max_over_time(unkai_store_unusable[1d])) or max by (job) (unkai_ready) or (max by (job) (max_over_time(up{job=~"unkai.*",stopped!="true"}[1m])) == 0 and max by (job) (up{stopped!="true"}) == 0)) unless max by (job) (unkai_ready) == 1
+        expr: (max by (job) (max_over_time(unkai_store_unusable[1d])) or max by (job) (unkai_ready) or (max by (job) (max_over_time(up{job=~"unkai.*",stopped!="true"}[1m])) == 0 and max by (job) (up unless on (job, instance) up{stopped="true"}) == 0)) unless max by (job) (unkai_ready) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: no process is serving clients"
-          description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+          description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs. If you have terminated all gateways, run `unkai gateway remove --all`."
 
       # These three rules present the findings of `unkai status`. Route or silence one by its code label.
       # max_over_time keeps a finding that comes and goes from resetting the timer.
@@ -56,7 +57,7 @@ groups:
           description: "If another node fails, some keys cannot be written. Do not restart any node. `unkai status` shows which node is down."
 
       - alert: UnkaiNotServing
-        expr: unkai_ready == 0 or up{job=~"unkai.*",stopped!="true"} == 0
+        expr: unkai_ready == 0 or (up{job=~"unkai.*"} == 0 unless on (job, instance) up{stopped="true"})
         for: 2m
         labels: {severity: warning}
         annotations:

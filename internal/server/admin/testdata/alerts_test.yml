@@ -11,6 +11,11 @@ tests:
       - {series: 'unkai_store_unusable{job="unkai-vanished",instance="n1"}', values: '0x4 stale'}
       - {series: 'unkai_ready{job="unkai-scaled-down",instance="g1"}', values: '1x4 stale'}
       - {series: 'up{job="unkai-scaled-down",instance="g1",stopped="true"}', values: '_x5 0x20'}
+      - {series: 'up{job="unkai-stale-list",instance="g1"}', values: '1x4 0x20'}
+      - {series: 'up{job="unkai-stale-list",instance="g1",stopped="true"}', values: '_x5 0x20'}
+      - {series: 'up{job="unkai-terminated",instance="g1"}', values: '1x4 0x20'}
+      - {series: 'up{job="unkai-terminated",instance="g2",stopped="true"}', values: '0x25'}
+      - {series: 'up{job="unkai-removed",instance="g1"}', values: '1x4 0x10 stale'}
       - {series: 'unkai_ready{job="unkai-degraded",instance="n1"}', values: '1x4 0x20'}
       - {series: 'unkai_ready{job="unkai-degraded",instance="n2"}', values: '1x25'}
       - {series: 'up{job="unkai-exporter",instance="n1"}', values: '1x25'}
@@ -22,15 +27,19 @@ tests:
           - exp_labels: {severity: critical, job: unkai-never-up}
             exp_annotations:
               summary: "unkai-never-up: no process is serving clients"
-              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs. If you have terminated all gateways, run `unkai gateway remove --all`."
           - exp_labels: {severity: critical, job: unkai-not-ready}
             exp_annotations:
               summary: "unkai-not-ready: no process is serving clients"
-              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs. If you have terminated all gateways, run `unkai gateway remove --all`."
+          - exp_labels: {severity: critical, job: unkai-terminated}
+            exp_annotations:
+              summary: "unkai-terminated: no process is serving clients"
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs. If you have terminated all gateways, run `unkai gateway remove --all`."
           - exp_labels: {severity: critical, job: unkai-vanished}
             exp_annotations:
               summary: "unkai-vanished: no process is serving clients"
-              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs. If you have terminated all gateways, run `unkai gateway remove --all`."
 
   - interval: 1m
     input_series:
@@ -51,6 +60,8 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'up{job="unkai",instance="n1"}', values: '1x4 0x10'}
+      - {series: 'up{job="unkai-stale-list",instance="g1"}', values: '1x4 0x10'}
+      - {series: 'up{job="unkai-stale-list",instance="g1",stopped="true"}', values: '_x5 0x10'}
       - {series: 'unkai_ready{job="unkai",instance="n2"}', values: '1x20'}
     alert_rule_test:
       - {eval_time: 6m, alertname: UnkaiNotServing, exp_alerts: []}
