@@ -47,6 +47,8 @@ type knownGateway struct {
 	CanProbe bool `json:"can_probe,omitempty"`
 	// HasStopped means that it has shut down gracefully, or that IsRemoved is set.
 	HasStopped bool `json:"stopped,omitempty"`
+	// IsEphemeral means that it is not expected to return after a graceful shutdown.
+	IsEphemeral bool `json:"ephemeral,omitempty"`
 	// IsRemoved entries remain, so that the roster of a peer that has missed the removal cannot bring them back.
 	IsRemoved bool `json:"removed,omitempty"`
 	// Age replaces heardAt between nodes, whose clocks may differ.
@@ -66,13 +68,13 @@ func (g *knownGateway) reportsOnlyElsewhere() bool {
 
 // record notes a report. findAddress returns the gateway's IP address, and is called once for each gateway.
 func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findAddress func() string) {
-	now, isLeaving := time.Now(), report.Stopping && report.Ephemeral
+	now := time.Now()
 	r.mu.Lock()
 	g := r.byID[id]
 	isKnown := g != nil && g.isDirect
 	if isKnown {
 		g.seenAt, g.heardAt = now, now
-		g.HasStopped, g.IsRemoved = report.Stopping, isLeaving
+		g.HasStopped, g.IsRemoved = report.Stopping, false
 	}
 	r.mu.Unlock()
 	if isKnown {
@@ -81,7 +83,7 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
 	g.IP = findAddress()
 	g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
-	g.CanProbe, g.IsRemoved = true, isLeaving
+	g.CanProbe, g.IsEphemeral = true, report.Ephemeral
 	g.seenAt, g.heardAt, g.isDirect = now, now, true
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,6 +116,16 @@ func (r *gatewayRoster) findLatest() map[api.Subject]unkai.NodeID {
 		}
 	}
 	return latest
+}
+
+// findLastHeard returns the gateway that has reported last, or 0. r.mu must be held.
+func (r *gatewayRoster) findLastHeard() (last unkai.NodeID) {
+	for id, g := range r.byID {
+		if last == 0 || cmp.Or(g.heardAt.Compare(r.byID[last].heardAt), cmp.Compare(id, last)) > 0 {
+			last = id
+		}
+	}
+	return last
 }
 
 // export returns a copy of the roster, after it has dropped the expired entries.
@@ -154,6 +166,7 @@ func (g *knownGateway) merge(other *knownGateway) {
 	case lead > -doubtAfter:
 		g.HasStopped, g.IsRemoved = g.HasStopped || other.HasStopped, g.IsRemoved || other.IsRemoved
 	}
+	g.IsEphemeral = g.IsEphemeral || other.IsEphemeral
 	if lead > 0 {
 		g.heardAt = other.heardAt
 	}
@@ -166,15 +179,18 @@ type expectedGateway struct {
 }
 
 // listExpected returns the latest process at each host and address, unless it was removed or has stopped long ago.
-// The running ones come first.
+// An ephemeral gateway that has stopped remains only until another one reports, because its replacement may be unable
+// to start. The running ones come first.
 func (r *gatewayRoster) listExpected() (out []expectedGateway) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	last := r.findLastHeard()
 	for _, id := range r.findLatest() {
 		g := *r.byID[id]
 		g.Age = time.Since(g.heardAt)
 		hasExpired := g.Age > rosterTTL || (g.HasStopped && g.Age >= missingProblemTime)
-		if !g.IsRemoved && !hasExpired {
+		hasLeft := g.HasStopped && g.IsEphemeral && id != last
+		if !g.IsRemoved && !hasExpired && !hasLeft {
 			out = append(out, expectedGateway{id, g})
 		}
 	}
@@ -228,6 +244,10 @@ func (r *gatewayRoster) listFindings(grace time.Duration) (out []api.Finding) {
 			f := finding.GatewayLinkBroken.About(g.subject(), "it reports to other nodes, but not to this one")
 			out = append(out, f.AsBrief())
 		case g.Age < missingAfter:
+		case g.HasStopped && g.IsEphemeral:
+			f := finding.GatewayStopped.About(g.subject(), "it shut down %v ago, and no other gateway is running", age)
+			f.Severity = api.SeverityWarning
+			out = append(out, f)
 		case g.HasStopped:
 			const fact = "it shut down %v ago, and has not started again"
 			out = append(out, finding.GatewayStopped.About(g.subject(), fact, age))

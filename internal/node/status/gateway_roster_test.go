@@ -53,15 +53,42 @@ func TestMissingGatewaysStayVisible(t *testing.T) {
 func TestEphemeralGatewayLeavesAtItsShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := new(gatewayRoster)
-		for id, host := range map[unkai.NodeID]string{1: "crashed", 2: "stopped"} {
-			report := &api.GatewayReport{Host: host, Process: &api.Process{Metrics: ":11091"}, Ephemeral: true}
-			r.record(id, report, func() string { return host })
-			report.Stopping = host == "stopped"
-			r.record(id, report, nil)
-		}
+		reportEphemeral(r, 1, "stopped", true)
+		time.Sleep(time.Second)
+		reportEphemeral(r, 2, "crashed", false)
 		time.Sleep(missingAfter)
 		expectRoster(t, r, "[gateway_lost/degraded crashed:11091]")
 	})
+}
+
+func reportEphemeral(r *gatewayRoster, id unkai.NodeID, host string, isStopping bool) {
+	report := &api.GatewayReport{Host: host, Process: &api.Process{Metrics: ":11091"}, Ephemeral: true}
+	r.record(id, report, func() string { return host })
+	report.Stopping = isStopping
+	r.record(id, report, nil)
+}
+
+func TestLastEphemeralGatewayLeavesAWarning(t *testing.T) {
+	for _, c := range []struct {
+		end  func(r *gatewayRoster)
+		want string
+	}{
+		{func(r *gatewayRoster) { reportEphemeral(r, 3, "next", false) }, "[next:11091]"},
+		{func(r *gatewayRoster) { r.remove([]unkai.NodeID{1}) }, "[]"},
+		{func(*gatewayRoster) { time.Sleep(missingProblemTime) }, "[]"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			first, r := new(gatewayRoster), new(gatewayRoster)
+			reportEphemeral(first, 2, "earlier", true)
+			time.Sleep(time.Second)
+			reportEphemeral(first, 1, "last", true)
+			time.Sleep(missingAfter)
+			r.merge(first.export())
+			expectRoster(t, r, "[gateway_stopped/warning last:11091true]")
+			c.end(r)
+			expectRoster(t, r, c.want)
+		})
+	}
 }
 
 func TestLostGatewayEnds(t *testing.T) {
