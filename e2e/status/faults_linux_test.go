@@ -34,7 +34,8 @@ type steps map[string]string
 
 var (
 	// A node that the first one cannot reach counts as down, unless another node reports that it runs.
-	unreachable = "start |check the network"
+	// To start it would not help, so the step must also name the network.
+	unreachable = "check the network"
 	startNode   = steps{"node_down": "start "}
 	checkDisks  = steps{"node_slow": "device|storage"}
 	freeSpace   = steps{"store_full": "free up space"}

@@ -202,7 +202,10 @@ type Job struct {
 	// WaitReasons explains what a running job is waiting for.
 	WaitReasons []string `json:"waits,omitempty"`
 	// Blocked means that a running job needs a node or an operator to act, and not just more time.
+	// A pause does not set it.
 	Blocked bool `json:"blocked,omitempty"`
+	// WaitsForDownNode means that some buckets cannot migrate until an unreachable node returns.
+	WaitsForDownNode bool `json:"-"`
 	// Throttled lists the nodes that slow their transfers to protect clients or receivers.
 	Throttled []ThrottledNode `json:"slowed,omitempty"`
 	// RetiredNodes lists the nodes of an ended job that are now retired. See NodeList.Retired.

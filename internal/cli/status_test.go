@@ -165,7 +165,7 @@ func TestStatusFoldsConsequences(t *testing.T) {
 	status := api.Status{Ready: true, State: "serving", FaultTolerance: ft}
 	status.Verdict = verdict.New(verdict.Input{Tolerance: ft, Findings: findings, Advice: advice})
 	const want = `UNAVAILABLE: 2 of 3 nodes are down (db2, db3), so no key has a quorum
-  next step: start db2, db3
+  next step: start db2, db3, or check the network if they are running
   if they are permanently lost, recover the survivors:
     unkai recover --lost 00000000000000bb,00000000000000cc
   as a result: 1 gateway is failing requests (app1); 1 of 3 nodes is not serving

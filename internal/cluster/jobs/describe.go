@@ -247,7 +247,7 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 	if j.PausedAt != 0 {
 		out.PausedSeconds += float64(max(0, now-j.PausedAt)) / 1000
 	}
-	out.WaitReasons, out.Blocked = o.waitReasons(top)
+	out.WaitReasons, out.Blocked, out.WaitsForDownNode = o.waitReasons(top)
 	o.tracker.recordSample(&top.JobTable, now)
 	workPerMilli, bytesPerMilli := o.tracker.recentSpeed(j, now)
 	out.Rate = bytesPerMilli * 1000
@@ -259,8 +259,8 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 }
 
 // waitReasons lists what the running job is waiting for. stuck is true if the job needs a node or
-// an operator to act, and not just more time.
-func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool) {
+// an operator to act, and not just more time or to be resumed.
+func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck, waitsForDownNode bool) {
 	addReason := func(cond bool, format string, args ...any) {
 		if cond {
 			out = append(out, fmt.Sprintf(format, args...))
@@ -272,7 +272,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 		stuck = stuck || cond
 	}
 	addBlocker(2*alive <= len(top.Managers), "a majority of the managers: %d of %d are up", alive, len(top.Managers))
-	addBlocker(top.Job.Paused, "'unkai job resume': the job is paused")
+	addReason(top.Job.Paused, "'unkai job resume': the job is paused")
 	lost := top.CountLost()
 	addReason(lost > 0, "%d buckets that have permanently lost their quorum; see 'unkai detach --give-up-lost'", lost)
 	full := FullReceivers(&top.Placement, o.cfg.Nodes.IsFull)
@@ -347,7 +347,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 				o.formatNode(m.ID), len(top.PendingDeletes(m.Seat)), autoCancelNote(top, unreachable))
 		}
 	}
-	return append(out, o.drainWaitReasons(top)...), stuck
+	return append(out, o.drainWaitReasons(top)...), stuck, lackingReplicas+unstartable > 0 && len(unreachable) > 0
 }
 
 // autoCancelNote returns a note on the auto-cancel timeout if the running job is automatic and

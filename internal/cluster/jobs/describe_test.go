@@ -30,7 +30,7 @@ func TestWaitReasonsListDeferredBuckets(t *testing.T) {
 	top := topology.New(1, 16, 2, 1, 2, topology.Node{ID: 1, Weight: 1})
 	apply := newApplier(t, &top)
 	reasons := func() []string {
-		all, _ := o.waitReasons(&top)
+		all, _, _ := o.waitReasons(&top)
 		return all
 	}
 	mentionsDeferred := func() bool {

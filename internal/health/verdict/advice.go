@@ -14,7 +14,7 @@ import (
 
 // NewRecoverStep advises a recovery without the nodes that are down and those that are already given up.
 func NewRecoverStep(down, givenUp []string) *api.NextStep {
-	command := api.RecoverCommand(slices.Concat(down, givenUp))
+	command := api.RecoverCommand(slices.Concat(slices.Sorted(slices.Values(down)), givenUp))
 	if len(down) == 0 {
 		const text = "keep every store; put each damaged node's original files back and restart it; " +
 			"if they are gone, recover the remaining data"
@@ -25,16 +25,24 @@ func NewRecoverStep(down, givenUp []string) *api.NextStep {
 
 // newGiveUpStep advises to start the nodes that are down, or else to give them up with a command.
 func newGiveUpStep(down []string, action, command string) *api.NextStep {
-	subject := "it is"
-	if len(down) > 1 {
-		subject = "they are"
-	}
-	fallback := fmt.Sprintf("if %s permanently lost, %s", subject, action)
-	step := newStep("start "+humanize.ShortList(down), fallback, command)
-	for _, id := range down {
+	fallback := fmt.Sprintf("if %s permanently lost, %s", choosePronoun(down), action)
+	step := newStep(adviseStart(down), fallback, command)
+	for _, id := range slices.Sorted(slices.Values(down)) {
 		step.GivesUp = append(step.GivesUp, api.RecoveryNode{Node: id, Condition: api.ConditionLost})
 	}
 	return step
+}
+
+// adviseStart covers a crash and a network partition, which look the same to the other nodes.
+func adviseStart(down []string) string {
+	return fmt.Sprintf("start %s, or check the network if %s running", humanize.ShortList(down), choosePronoun(down))
+}
+
+func choosePronoun(nodes []string) string {
+	if len(nodes) > 1 {
+		return "they are"
+	}
+	return "it is"
 }
 
 // Situation is what decides the next step outside a recovery.
@@ -43,9 +51,11 @@ type Situation struct {
 	*api.FaultTolerance
 	DataLoss *api.DataLoss
 	HasJob   bool
-	// JobIsBlocked means that the running job cannot finish without a node or an operator.
-	JobIsBlocked bool
-	Forecasts    []api.Forecast
+	// Job is the zero value unless a job runs and the reporting node serves.
+	Job api.Job
+	// Names holds the names of the nodes by their IDs. Steps list nodes in that order, as the headline does.
+	Names     map[string]string
+	Forecasts []api.Forecast
 	// Self is the reporting node, and ReplacedStores lists its replaced stores.
 	Self           string
 	ReplacedStores []string
@@ -65,6 +75,7 @@ type Situation struct {
 // DownNodes omits damaged nodes, because they run.
 func (s *Situation) ChooseNextStep() *api.NextStep {
 	down := s.DownNodes()
+	slices.SortStableFunc(down, func(a, b string) int { return strings.Compare(s.Names[a], s.Names[b]) })
 	switch {
 	case len(s.ImpairedNodes(api.EffectDown)) > 0:
 		return &api.NextStep{Text: "fix the cause on each node that is NOT SERVING; it then serves again automatically"}
@@ -110,12 +121,17 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 		return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == ""
 	})
 	switch {
-	case s.HasJob && !s.JobIsBlocked:
-		return newStep("start "+humanize.ShortList(down), "otherwise wait for the running job to end", "")
-	case s.HasJob:
+	// Any other job may be re-replicating the data of a node that is down, and must not be cancelled.
+	case s.Job.WaitsForDownNode && s.Job.State != api.JobCancelling:
 		return newGiveUpStep(down, "cancel the job that waits", "unkai job cancel")
+	case s.Job.State == api.JobPaused:
+		return newStep(adviseStart(down), "otherwise resume the paused job", "unkai job resume")
+	case s.Job.Blocked:
+		return newStep(adviseStart(down), "otherwise see what the running job waits for", "unkai jobs")
+	case s.HasJob:
+		return newStep(adviseStart(down), "otherwise wait for the running job to end", "")
 	case scheduled >= 0:
-		return &api.NextStep{Text: fmt.Sprintf("start %s; otherwise it %s", down[0], s.Forecasts[scheduled].Describe())}
+		return &api.NextStep{Text: adviseStart(down[:1]) + "; otherwise it " + s.Forecasts[scheduled].Describe()}
 	case len(s.Unattached) > 0:
 		return newGiveUpStep(s.Unattached[:1], "remove it", "unkai detach "+s.Unattached[0])
 	case len(s.Spare) > 0:
@@ -123,7 +139,8 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 	case s.LacksNodes:
 		return newGiveUpStep(down[:1], "start an empty node with --join to replace it", "")
 	}
-	return newGiveUpStep(down, "re-replicate the data on the other nodes", "unkai detach "+strings.Join(down, " "))
+	command := "unkai detach " + strings.Join(slices.Sorted(slices.Values(down)), " ")
+	return newGiveUpStep(down, "re-replicate the data on the other nodes", command)
 }
 
 // chooseGrowth advises to add nodes to a cluster that a recovery has left smaller than its replication factor.

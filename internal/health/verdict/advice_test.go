@@ -18,7 +18,9 @@ func TestChooseNextStep(t *testing.T) {
 			HandoffPending: []string{"retired"},
 		}},
 		"unkai replace a new":  {FaultTolerance: oneDown, Spare: []string{"new"}, DataLoss: new(api.DataLoss)},
-		"unkai job cancel":     {FaultTolerance: oneDown, HasJob: true, JobIsBlocked: true},
+		"unkai job cancel":     {FaultTolerance: oneDown, HasJob: true, Job: api.Job{Blocked: true, WaitsForDownNode: true}},
+		"unkai job resume":     {FaultTolerance: oneDown, HasJob: true, Job: api.Job{State: api.JobPaused}},
+		"unkai jobs":           {FaultTolerance: oneDown, HasJob: true, Job: api.Job{Blocked: true}},
 		"unkai detach a":       {FaultTolerance: oneDown},
 		"":                     {FaultTolerance: oneDown, LacksNodes: true},
 		api.MergeBackupCommand: {FaultTolerance: healthy, DataLoss: new(api.DataLoss)},
@@ -47,5 +49,12 @@ func TestChooseNextStep(t *testing.T) {
 	}
 	if step := (&Situation{FaultTolerance: healthy, LacksNodes: true}).ChooseNextStep(); step != nil {
 		t.Errorf("a small, healthy cluster has the step %+v", step)
+	}
+}
+
+func TestStepListsNodesByNameAndCoversAPartition(t *testing.T) {
+	s := Situation{FaultTolerance: threeNodes("b", "c"), Names: map[string]string{"b": "db3", "c": "db2"}}
+	if step := s.ChooseNextStep(); step.Action != "start c, b, or check the network if they are running" {
+		t.Errorf("got %+v", step)
 	}
 }

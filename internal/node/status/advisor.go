@@ -70,7 +70,9 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 		Forecasts:      s.Forecasts,
 		Self:           s.Node,
 		ReplacedStores: s.ReplacedStores,
-		JobIsBlocked:   s.Job != nil && s.Job.Blocked,
+	}
+	if s.Job != nil {
+		situation.Job = *s.Job
 	}
 	// Recompute with starting nodes counted as up, because they need no operator. s.FaultTolerance may be nil
 	// unless s.Ready is set.
@@ -84,7 +86,9 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 		return verdict.NewRecoverStep(down, situation.HandoffPending)
 	}
 	attached := 0
+	situation.Names = map[string]string{}
 	for _, n := range top.Nodes {
+		situation.Names[n.ID.String()] = nameNode(a.Members, n.ID)
 		switch {
 		case n.State == topology.Attached && isRunning(n.ID):
 			attached++

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
 )
@@ -108,9 +109,13 @@ func (s *Reporter) nameNodes(findings []api.Finding) {
 			continue
 		}
 		if id, err := unkai.ParseNodeID(subject.ID); err == nil {
-			subject.Name = cmp.Or(s.Members.HostName(id), s.Members.PeerAddr(id))
+			subject.Name = nameNode(s.Members, id)
 		}
 	}
+}
+
+func nameNode(m *membership.Membership, id unkai.NodeID) string {
+	return cmp.Or(m.HostName(id), m.PeerAddr(id))
 }
 
 func listGatewayProblems(findings []api.Finding) (out []string) {

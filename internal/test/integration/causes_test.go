@@ -163,7 +163,7 @@ func TestStoppedNodeOutranksItsConsequences(t *testing.T) {
 		isFolded := slices.ContainsFunc(s.Findings, func(f api.Finding) bool {
 			return f.Code == "replicas_unverified" && f.CausedBy == "node_down"
 		})
-		if s.NextStep.Action != "start "+all[2].ID().String() || !isFolded {
+		if !strings.HasPrefix(s.NextStep.Action, "start "+all[2].ID().String()) || !isFolded {
 			t.Errorf("got %+v and %+v", s.NextStep, s.Findings)
 		}
 		checkContains(t, fetchBody(t, all[0], "/metrics"), "unkai_in_minority 0")
@@ -251,13 +251,34 @@ func TestPausedJobIsNoFailure(t *testing.T) {
 	})
 }
 
+func TestPausedDetachOfDeadNodeIsNotCancelled(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 4, withDefaults)
+		setKeys(t, all[0], "k", 300, 0, 1000)
+		stop(t, all[3])
+		time.Sleep(15 * time.Second)
+		setThrottle(t, all[0], 1)
+		startJob(t, all[0], "detach", all[3].ID().String())
+		time.Sleep(5 * time.Second)
+		if s := fetchReport[api.Status](t, all[0], "/v1/status"); s.Job.Blocked || s.NextStep.Command != "" {
+			t.Errorf("while it runs: %+v and %+v", s.Job, s.NextStep)
+		}
+		controlJob(t, all[0], api.JobAction{Action: "pause"})
+		time.Sleep(5 * time.Second)
+		s := fetchReport[api.Status](t, all[0], "/v1/status")
+		if s.Job.Blocked || s.NextStep.Command != "unkai job resume" {
+			t.Errorf("while it is paused: %+v and %+v", s.Job, s.NextStep)
+		}
+	})
+}
+
 func TestJoiningNodeDiesDuringItsJob(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		all, job := startSlowAttach(t)
 		stop(t, all[3])
 		time.Sleep(45 * time.Second)
 		s := expectVerdict(t, api.HealthDegraded, "node_down", all[:3]...)
-		if !s.Job.Blocked || s.NextStep.Action != "start "+all[3].ID().String() ||
+		if !s.Job.Blocked || !strings.HasPrefix(s.NextStep.Action, "start "+all[3].ID().String()) ||
 			s.NextStep.Command != "unkai job cancel" {
 			t.Fatalf("got %+v and %+v", s.Job, s.NextStep)
 		}
