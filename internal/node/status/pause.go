@@ -35,10 +35,18 @@ func (s *Reporter) describeReconnection() string {
 	if length == 0 || top == nil || s.Phase() != "" {
 		return ""
 	}
-	outages, isServing := s.outages.durations(), s.Members.ServingFunc(top)
-	isMissing := func(id unkai.NodeID) bool { return !isServing(id) && outages[id.String()] < time.Since(start) }
-	if !slices.ContainsFunc(top.NodeIDs(), isMissing) {
+	if !hasLostPeer(top.NodeIDs(), s.Members.IsReachable, s.outages.durations(), time.Since(start)) {
 		return ""
 	}
 	return fmt.Sprintf("reconnecting to its peers after a pause of %v", length.Round(time.Second))
+}
+
+// hasLostPeer reports whether a member has become unreachable within a period. A pause cannot explain a member that is
+// connected but does not serve.
+func hasLostPeer(
+	members []unkai.NodeID, isReachable func(unkai.NodeID) bool, outages map[string]time.Duration, period time.Duration,
+) bool {
+	return slices.ContainsFunc(members, func(id unkai.NodeID) bool {
+		return !isReachable(id) && outages[id.String()] < period
+	})
 }

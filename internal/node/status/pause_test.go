@@ -1,0 +1,28 @@
+package status
+
+import (
+	"testing"
+	"time"
+
+	"unkai"
+)
+
+func TestPauseExplainsOnlyNewOutages(t *testing.T) {
+	const member unkai.NodeID = 1
+	for _, c := range []struct {
+		isReachable bool
+		outage      time.Duration
+		want        bool
+	}{
+		{true, 0, false},
+		{false, 0, true},
+		{false, time.Second, true},
+		{false, time.Minute, false},
+	} {
+		isReachable := func(unkai.NodeID) bool { return c.isReachable }
+		outages := map[string]time.Duration{member.String(): c.outage}
+		if got := hasLostPeer([]unkai.NodeID{member}, isReachable, outages, 5*time.Second); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
+	}
+}
