@@ -39,8 +39,7 @@ func newAddIndexCommand(app *app) *cobra.Command {
 			"on the index fail until it is built. Use 'unkai index list' to see the\n" +
 			"progress, 'unkai job throttle' to slow the build, and 'unkai index remove' to\n" +
 			"cancel it.\n\n" +
-			"The exit code is 3 if the index already exists and you omit --if-not-exists, or\n" +
-			"if the cluster first needs 'unkai upgrade finish'.",
+			"The exit code is 3 if the index already exists and you omit --if-not-exists.",
 		Example: "  unkai index add session: user --wait\n  unkai index add cart: items.article\n  unkai index add '' city",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
