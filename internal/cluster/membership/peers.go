@@ -139,6 +139,12 @@ func (l *liveness) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	}
 }
 
+// HasReportedNotServing reports whether a peer is reachable, and its current process has said that it does not serve.
+func (l *liveness) HasReportedNotServing(id unkai.NodeID) bool {
+	p, bootID := l.peers.get(id).readiness, l.liveBootID(id)
+	return bootID != 0 && p.bootID == bootID && !p.serving
+}
+
 // InServiceFunc is like ServingFunc, but is false for a node that is slow or does not follow the topology,
 // and for this node while it starts or stops.
 func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {

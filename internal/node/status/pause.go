@@ -35,18 +35,20 @@ func (s *Reporter) describeReconnection() string {
 	if length == 0 || top == nil || s.Phase() != "" {
 		return ""
 	}
-	if !hasLostPeer(top.NodeIDs(), s.Members.IsReachable, s.outages.durations(), time.Since(start)) {
+	// A pause can hide a peer's restart or a new topology, but it cannot explain that peer's own report.
+	isServing := s.Members.ServingFunc(top)
+	isKnown := func(id unkai.NodeID) bool { return isServing(id) || s.Members.HasReportedNotServing(id) }
+	if !hasLostPeer(top.NodeIDs(), isKnown, s.outages.durations(), time.Since(start)) {
 		return ""
 	}
 	return fmt.Sprintf("reconnecting to its peers after a pause of %v", length.Round(time.Second))
 }
 
-// hasLostPeer reports whether a member has become unreachable within a period. A pause cannot explain a member that is
-// connected but does not serve.
+// hasLostPeer reports whether a member whose state is unknown was reachable within a period.
 func hasLostPeer(
-	members []unkai.NodeID, isReachable func(unkai.NodeID) bool, outages map[string]time.Duration, period time.Duration,
+	members []unkai.NodeID, isKnown func(unkai.NodeID) bool, outages map[string]time.Duration, period time.Duration,
 ) bool {
 	return slices.ContainsFunc(members, func(id unkai.NodeID) bool {
-		return !isReachable(id) && outages[id.String()] < period
+		return !isKnown(id) && outages[id.String()] < period
 	})
 }

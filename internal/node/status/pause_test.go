@@ -10,18 +10,18 @@ import (
 func TestPauseExplainsOnlyNewOutages(t *testing.T) {
 	const member unkai.NodeID = 1
 	for _, c := range []struct {
-		isReachable bool
-		outage      time.Duration
-		want        bool
+		isKnown bool
+		outage  time.Duration
+		want    bool
 	}{
 		{true, 0, false},
 		{false, 0, true},
 		{false, time.Second, true},
 		{false, time.Minute, false},
 	} {
-		isReachable := func(unkai.NodeID) bool { return c.isReachable }
+		isKnown := func(unkai.NodeID) bool { return c.isKnown }
 		outages := map[string]time.Duration{member.String(): c.outage}
-		if got := hasLostPeer([]unkai.NodeID{member}, isReachable, outages, 5*time.Second); got != c.want {
+		if got := hasLostPeer([]unkai.NodeID{member}, isKnown, outages, 5*time.Second); got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}
 	}
