@@ -106,6 +106,10 @@ type pageProcesses struct{ api.ProcessInspector }
 
 func (pageProcesses) ConnectedGateways() []api.Gateway { return nil }
 
+func (pageProcesses) RemoveGateways(context.Context, api.RemoveGatewaysRequest) (api.RemovedGateways, error) {
+	return api.RemovedGateways{}, nil
+}
+
 func (pageProcesses) NodeSettings(context.Context) (api.SettingsList, error) {
 	store := api.Setting{Name: "store", Value: "disk", IsDefault: true}
 	return api.SettingsList{Nodes: []api.NodeSettings{

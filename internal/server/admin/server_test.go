@@ -372,3 +372,18 @@ func TestClusterRoutes(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovingGatewaysRequiresOperate(t *testing.T) {
+	s := newPageServer(t, degradedCluster{nodes: 3})
+	for user, want := range map[string]int{"": 401, "app": 403, "watcher": 403, "ops": 200} {
+		r := httptest.NewRequest("POST", "/v1/gateways/remove", strings.NewReader(`{"all":true}`))
+		r.Header.Set("Content-Type", "application/json")
+		if user != "" {
+			r.SetBasicAuth(user, "secret")
+		}
+		w := httptest.NewRecorder()
+		if s.http.Handler.ServeHTTP(w, r); w.Code != want {
+			t.Errorf("user %q: got %d %s, want %d", user, w.Code, w.Body, want)
+		}
+	}
+}
