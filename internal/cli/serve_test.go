@@ -415,7 +415,7 @@ func TestRestartCheckRejectsSettingsThatCannotServe(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		path := filepath.Join(dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -454,7 +454,7 @@ func TestRestartCheckRejectsSettingsThatCannotServe(t *testing.T) {
 
 // Cobra never frees a flag that has a completion function, and each restart check declares a command.
 func TestDeclaringServeRegistersNoCompletion(t *testing.T) {
-	c := declareServe(newTestApp().app)
+	c := declareServe(new(app))
 	if _, isRegistered := c.GetFlagCompletionFunc("sync"); isRegistered {
 		t.Error("--sync has a completion function")
 	}

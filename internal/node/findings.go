@@ -62,8 +62,10 @@ func (k *keyService) doInProcess(b *unkai.Batch) {
 
 func (k *keyService) meterInProcessFailure(key []byte, err error) {
 	c := &k.inProcess
-	if frontend.IsNamespaceLimit(err) && c.namespaces.Record(k.cluster.members.View().Namespace(key), err, c.total.Load) {
-		return
+	if frontend.IsNamespaceLimit(err) {
+		if ns := k.cluster.members.View().Namespace(key); c.namespaces.Record(ns, err, c.total.Load) {
+			return
+		}
 	}
 	c.failures.Record(err, c.total.Load)
 }

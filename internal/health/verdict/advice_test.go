@@ -18,7 +18,7 @@ func TestChooseNextStep(t *testing.T) {
 			HandoffPending: []string{"retired"},
 		}},
 		"unkai replace a new":  {FaultTolerance: oneDown, Spare: []string{"new"}, DataLoss: new(api.DataLoss)},
-		"unkai job cancel":     {FaultTolerance: oneDown, HasJob: true, Job: api.Job{Blocked: true, WaitsForDownNode: true}},
+		"unkai job cancel":     {FaultTolerance: oneDown, HasJob: true, Job: api.Job{WaitsForDownNode: true}},
 		"unkai job resume":     {FaultTolerance: oneDown, HasJob: true, Job: api.Job{State: api.JobPaused}},
 		"unkai jobs":           {FaultTolerance: oneDown, HasJob: true, Job: api.Job{Blocked: true}},
 		"unkai detach a":       {FaultTolerance: oneDown},

@@ -57,8 +57,8 @@ func listNodeFaults(ft *api.FaultTolerance) (out []api.Finding) {
 
 const storeFullFact = "it rejects writes that need more space, but serves reads and deletes"
 
-// ListNodeHealth returns the findings about the nodes that run but do not serve well. Those about overload, failures and
-// namespaces are brief, because only the affected node has the details.
+// ListNodeHealth returns the findings about the nodes that run but do not serve well. Those about overload, failures
+// and namespaces are brief, because only the affected node has the details.
 func ListNodeHealth(h *api.NodeHealth) (out []api.Finding) {
 	for _, i := range h.Impaired {
 		out = append(out, finding.FromImpairment(i))
