@@ -141,15 +141,14 @@ func TestRestartNeedsFreeConnectionSlots(t *testing.T) {
 
 func TestNodeListAdvisesNoRestartThatTheCheckRefuses(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
-		all := startCluster(t, 3, func(cfg *node.Config) { cfg.MaxConns = 1 })
-		dial(t, all[0]).set("k", "v")
-		for range 10 {
-			rejected, err := envOf(t).network.Dial(t.Context(), all[0].ClientAddr().String())
+		all := startCluster(t, 3, func(cfg *node.Config) { cfg.MaxConns = 4 })
+		for range 15 { // The node rejects the later ones
+			conn, err := envOf(t).network.Dial(t.Context(), all[0].ClientAddr().String())
 			if err != nil {
 				t.Fatal(err)
 			}
+			t.Cleanup(func() { _ = conn.Close() })
 			time.Sleep(time.Second)
-			_ = rejected.Close() // The node has closed it
 		}
 		ft := fetchReport[api.NodeList](t, all[1], "/v1/nodes").FaultTolerance
 		if ft.RestartSafe || !strings.Contains(ft.RestartUnconfirmed, "new connections") {
