@@ -141,7 +141,7 @@ func TestClosedConnectionLosesItsSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := io.ReadAll(s.dial().Conn); err != nil || string(out) != limitNotice || len(s.front.ListFindings()) != 1 {
-		t.Errorf("got %v, %v and the warnings %q", out, err, s.front.ListFindings())
+		t.Errorf("got %q, %v and the warnings %v", out, err, s.front.ListFindings())
 	}
 	if err := errors.Join(tcp.SetLinger(0), c.Close()); err != nil {
 		t.Fatal(err)
