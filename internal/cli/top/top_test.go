@@ -173,7 +173,8 @@ func TestTopHotKeys(t *testing.T) {
 	for _, width := range []int{80, 120} {
 		p := buildFrame(prev, cur, view{page: pageKeys}, width, 24)
 		text := strings.Join(p.lines, "\n")
-		checkContains(t, "the frame", text, "key:17", " 123k          820  10.0.0.1:11011 10.0.0.2:11011 10.0.0", `"a\x1b[31m"`, "鍵…", "(hidden", `"b\xfe"`)
+		checkContains(t, "the frame", text, "key:17", " 123k          820  10.0.0.1:11011 10.0.0.2:11011 10.0.0",
+			`"a\x1b[31m"`, "鍵…", "(hidden", `"b\xfe"`)
 		for _, line := range p.lines {
 			if render.Width(line) > width || strings.Contains(line, "\x1b") {
 				t.Errorf("%d columns: %q", width, line)

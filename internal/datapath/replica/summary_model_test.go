@@ -246,7 +246,8 @@ func (m *summaryModel) countTombstones(prefix string) (bytes int64) {
 		if top.IsEventual(r.Key) {
 			isDeleted = len(decoded.Versions) > 0 && len(decoded.Siblings(nil, top.FlushOf(r.Key))) == 0
 		}
-		isReleased := top.IsFlushed(r.Key, r.Record.Epoch) && (!top.IsEventual(r.Key) || top.FlushOf(r.Key).Late.IsZero())
+		hasLateWrites := top.IsEventual(r.Key) && !top.FlushOf(r.Key).Late.IsZero()
+		isReleased := top.IsFlushed(r.Key, r.Record.Epoch) && !hasLateWrites
 		if isInNamespace && isDeleted && !isReleased && m.isMember(top.Route(r.bucket)) {
 			bytes += int64(2*len(r.Key) + tombstoneOverhead)
 		}

@@ -285,7 +285,8 @@ func (ts *Trees) NamespaceBytes(key []byte) LocalBytes {
 		return LocalBytes{}
 	}
 	l := s.layout.ledgers[s.layout.top.NamespaceNumber(key)]
-	local := LocalBytes{Bytes: max(l.bytes.Load(), 0), TombstoneBytes: max(l.tombstoneBytes.Load(), 0), Buckets: s.sampled}
+	local := LocalBytes{Bytes: max(l.bytes.Load(), 0), Buckets: s.sampled}
+	local.TombstoneBytes = max(l.tombstoneBytes.Load(), 0)
 	if exact := l.exactBuckets.Load(); exact > 0 && exact < int64(s.sampled) {
 		perBucket := (local.Bytes - l.inexactBytes.Load()) / exact
 		local.UncountedBytes = max(perBucket*int64(s.sampled)-local.Bytes, 0)

@@ -105,10 +105,11 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 			var got strings.Builder
 			for _, key := range keys {
 				size, stored := f.Trees.NamespaceBytes([]byte(key)).Bytes, f.record(key)
+				top := f.top.Load()
 				switch {
 				case size == int64(len(stored.Key)+len("old")):
 					got.WriteString("=")
-				case size == 0 && (!f.top.Load().IsFlushed(stored.Key, stored.Record.Epoch) || !f.top.Load().HasNamespaces()):
+				case size == 0 && (!top.IsFlushed(stored.Key, stored.Record.Epoch) || !top.HasNamespaces()):
 					got.WriteString("?")
 				default:
 					fmt.Fprint(&got, size)

@@ -105,7 +105,8 @@ func (s *Situation) ChooseNextStep() *api.NextStep {
 		f := &s.Forecasts[i]
 		if f.Node == s.Self && len(s.ReplacedStores) > 0 {
 			return &api.NextStep{
-				Text: "move " + strings.Join(s.ReplacedStores, " and ") + " to another disk, so that this node has space for its replicas",
+				Text: "move " + strings.Join(s.ReplacedStores, " and ") +
+					" to another disk, so that this node has space for its replicas",
 			}
 		}
 		const text = "node %s cannot receive its replicas: %s; fix that cause; " +

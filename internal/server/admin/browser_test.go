@@ -62,7 +62,9 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 	list.Nodes[1].DownSeconds = 125
 	list.Nodes[0].ClientAddresses.Redis = "<i>db:6379"
 	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused Redis <i>MSET (several keys), 3 times: use SET"}}}, {Address: "10.0.1.2"}}
-	list.Verdict = verdict.New(verdict.Input{Tolerance: list.FaultTolerance, Findings: verdict.ListFaults(list.FaultTolerance)})
+	list.Verdict = verdict.New(verdict.Input{
+		Tolerance: list.FaultTolerance, Findings: verdict.ListFaults(list.FaultTolerance),
+	})
 	return list, nil
 }
 
