@@ -51,9 +51,11 @@ func later(a, b Position) Position {
 func (e *Evidence) Record(p Position, shown []Position) bool {
 	for _, known := range e.Heard {
 		wasShown := func(s Position) bool { return s.Run == known.Run && s.covers(known.Progress) }
-		if known.Run == p.Run {
+		switch {
+		case known.Run == p.Run:
 			p = p.merge(known)
-		} else if !slices.ContainsFunc(shown, wasShown) {
+		case known.Incarnation < p.Incarnation: // Self.Check would ignore it
+		case !slices.ContainsFunc(shown, wasShown):
 			return false
 		}
 	}

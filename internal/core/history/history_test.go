@@ -186,6 +186,24 @@ func TestEvidenceNeedsACheckBeforeItIsReplaced(t *testing.T) {
 	}
 }
 
+// A node votes during its start, after the others have shown their evidence, and then rejoins. A rejection would close
+// its connections just when the first requests of clients use them.
+func TestNewIncarnationKeepsItsConnections(t *testing.T) {
+	var e Evidence
+	before := Position{Run: Run{1, 1, 1}, Progress: Progress{Votes: 5}}
+	e.Record(before, nil)
+	shown := e.Positions()
+	before.Votes++
+	e.Record(before, shown)
+
+	if !e.Record(Position{Run: Run{2, 1, 2}}, shown) {
+		t.Error("the new incarnation must connect again")
+	}
+	if e.Record(before, shown) {
+		t.Error("the old incarnation has replaced a position that it has not seen")
+	}
+}
+
 func FuzzPosition(f *testing.F) {
 	f.Add(AppendPosition(nil, Position{Run{1, 2, 3}, Progress{4, 5}, 6}))
 	f.Fuzz(func(t *testing.T, b []byte) {
