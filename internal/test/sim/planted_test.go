@@ -137,6 +137,10 @@ var plantedBugs = []plantedBug{
 		"internal/core/history/history.go",
 		"s.Runs[i].End.covers(p.Progress)",
 		"PLANTED || s.Runs[i].End.covers(p.Progress)",
+	}, {
+		"internal/core/history/history.go",
+		"isContained = s.Progress.Votes >= p.Votes",
+		"isContained = PLANTED || s.Progress.Votes >= p.Votes",
 	}}, withFrequentFaults("backup,restore")},
 	{"a running node ignores the evidence against it", 80, []edit{{
 		"internal/peer/positions/tracker.go",
