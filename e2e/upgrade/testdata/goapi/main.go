@@ -21,7 +21,7 @@ var (
 	_ func(testing.TB, *embed.Options) *embed.Node = embedtest.NewNode
 	_ func(testing.TB, int) []*embed.Node          = embedtest.NewCluster
 	_                                              = client.New(backend(nil))
-	_                                              = client.Item{"key", nil, 0, 0, time.Time{}, 0}
+	_                                              = client.Item{Key: "key", Value: nil, Flags: 0, TTL: 0, Expires: time.Time{}, CAS: 0}
 	_                                              = client.Options{TLS: nil, DisableRouting: true}
 	_                                              = embed.Options{HTTP: "", Peer: "", Join: nil, PeerKeyFile: "", TLSCertFile: "", TLSKeyFile: "", TLSCAFile: ""}
 	_                                              = embed.Options{DisableFlushAll: true, MaxValueBytes: 1, OpenTimeout: time.Second, Logger: slog.Default()}
