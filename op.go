@@ -45,10 +45,6 @@ type Op struct {
 	// operation reads or replaces all of the group's keys. Only Unkai's own servers set it.
 	WholeGroup bool
 
-	// Allowance is the memory that the sender of a Program has reserved for the key's value and for each
-	// reply, in bytes. Zero selects a small default, which needs no reservation.
-	Allowance uint32
-
 	Key   []byte
 	Value []byte
 
@@ -175,8 +171,8 @@ type Op struct {
 	// another node. The router assigns it. It is 0 if the Set is never retried.
 	Attempt uint64
 
-	// Quota is an operation's share of the memory for its batch's values, in bytes. The router assigns it,
-	// and repeats the operations whose values exceed the sum of the quotas. Zero means no limit.
+	// Quota is the memory that the router has reserved for the operation's values, in bytes. Operations that run
+	// together share the sum of their quotas, and one whose value does not fit is deferred. Zero means no limit.
 	Quota int
 
 	// Limits, if not nil, restricts what the operation may store. The coordinating node sets it, and
@@ -224,11 +220,8 @@ const (
 	InDoubt                  // Failed, but may have taken effect ("in doubt")
 )
 
-// The outcomes of a Program that has had no effect.
-const (
-	NeedsAllowance Status = InDoubt + 1 + iota // The key's value or a reply needs an Op.Allowance of Result.Size
-	CannotRun                                  // The coordinator cannot run the program, so its sender must
-)
+// CannotRun is the outcome of a Program that the coordinator cannot run. It has had no effect, so its sender runs it.
+const CannotRun Status = InDoubt + 1
 
 // Result is the response to an Op.
 type Result struct {
@@ -280,104 +273,4 @@ func (r *Result) ValueBytes() int {
 		n += len(r.Siblings[i].Value)
 	}
 	return n
-}
-
-// Batch is a sequence of operations, typically the pipelined requests of one connection, and their
-// results in the same order. Ops on the same key take effect in order. Ops on different keys are
-// independent, unless Order says otherwise.
-//
-// The zero value is an empty batch, and Reset prepares a batch for reuse. A Batch is not safe for
-// concurrent use.
-type Batch struct {
-	Ops     []Op
-	Results []Result
-	// Room is a soft limit on the bytes that one call adds to Values. Execution stops early once it is
-	// reached, but always returns at least one result. Zero leaves the limit to the router.
-	Room int
-	// Values is the buffer that backs the values in Results.
-	Values []byte
-	// Held is the router's state for the operations that directly follow those in Results. They may have
-	// run, but their results wait behind an operation whose value did not fit into memory.
-	Held []Result
-	// Last is the node that the batch most recently waited for, or 0 if there was none.
-	Last NodeID
-	// Sender is the source of the operations, or nil if it is unknown.
-	Sender BatchSender
-	// Order is the order among the writes to different keys. Only Unkai's own servers set it.
-	Order Order
-	// OnAdmit, if not nil, is called each time that admission control lets some operations start. An error rejects
-	// all pending operations. Only Unkai's own servers set it.
-	OnAdmit func() error
-}
-
-// Order is the order in which the writes of a batch become visible.
-type Order uint8
-
-// The orders of a batch.
-const (
-	Unordered     Order = iota
-	InOrder             // A client that has seen a write also sees the earlier ones
-	CallerOrdered       // The caller places the holds for its writes, and waits for those in Result.Hold
-	CallerHolding       // CallerOrdered, and a hold is in place, so the batch must not wait for memory
-)
-
-// BatchSender is what admission control needs to know about the sender of a batch.
-type BatchSender interface {
-	// Host identifies the sender to an operator.
-	Host() string
-	// ExpectsReplies reports whether the sender would notice that the operations were rejected.
-	ExpectsReplies() bool
-	// HasClosed reports whether the sender has closed its connection.
-	HasClosed() bool
-}
-
-// Add appends a zero Op to the batch and returns a pointer to it. The caller must fill it in before
-// the next call to Add.
-func (b *Batch) Add() *Op {
-	if len(b.Ops) < cap(b.Ops) {
-		b.Ops = b.Ops[:len(b.Ops)+1]
-		b.Ops[len(b.Ops)-1] = Op{}
-	} else {
-		b.Ops = append(b.Ops, Op{})
-	}
-	return &b.Ops[len(b.Ops)-1]
-}
-
-// Keep copies v into b.Values and returns the copy.
-func (b *Batch) Keep(v []byte) []byte {
-	if len(v) == 0 {
-		return v
-	}
-	start := len(b.Values)
-	b.Values = append(b.Values, v...)
-	return b.Values[start:len(b.Values):len(b.Values)]
-}
-
-// HeldBytes returns the total size of the values in b.Held.
-func (b *Batch) HeldBytes() (n int) {
-	for i := range b.Held {
-		n += b.Held[i].ValueBytes()
-	}
-	return n
-}
-
-// Reject fails the pending operations with err, as not applied. A held write keeps its result,
-// because it has already run.
-func (b *Batch) Reject(err error) {
-	for i := 0; len(b.Results) < len(b.Ops); i++ {
-		res := Result{Status: Failed, Err: err}
-		if i < len(b.Held) && b.Held[i].Status != Failed {
-			res = b.Held[i]
-		}
-		b.Results = append(b.Results, res)
-	}
-	b.Held = nil
-}
-
-// Reset empties the batch but keeps its buffers for reuse.
-func (b *Batch) Reset() {
-	b.Ops = b.Ops[:0]
-	b.Results = b.Results[:0]
-	b.Values = b.Values[:0]
-	b.Held = nil
 }

@@ -91,9 +91,7 @@ func (b *backend) isStandalone() bool { return len(b.node.Topology().Nodes) == 1
 // runAndUnlock runs all operations of batch, and releases the caller's read lock on b.calls.
 func (b *backend) runAndUnlock(batch *unkai.Batch) {
 	defer b.calls.RUnlock()
-	for len(batch.Results) < len(batch.Ops) {
-		b.node.Do(batch) // Each call appends at least one result
-	}
+	batch.Run(b.node.Do)
 }
 
 // cloneBatch returns a copy of the operations that may outlive the caller's keys and values.

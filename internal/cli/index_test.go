@@ -16,9 +16,7 @@ func TestIndexCommandsOnRealNode(t *testing.T) {
 		{Kind: unkai.Set, Key: []byte("s:1"), Value: []byte(`{"user":"joe","count":3}`)},
 		{Kind: unkai.Set, Key: []byte("s:2"), Value: []byte(`{"user":"ann","count":5}`)},
 	}}
-	for len(b.Results) < len(b.Ops) {
-		n.Do(&b)
-	}
+	b.Run(n.Do)
 	run := func(want int, args ...string) (out, stderr string) {
 		t.Helper()
 		return newTestApp().mustRun(t, want, append(args, httpFlag(n))...)
@@ -74,9 +72,7 @@ func TestIndexCommandsOnRealNode(t *testing.T) {
 	for i := range 2000 { // Give every bucket some bytes to throttle
 		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("u:" + strconv.Itoa(i)), Value: []byte("{}")})
 	}
-	for len(b.Results) < len(b.Ops) {
-		n.Do(&b)
-	}
+	b.Run(n.Do)
 	run(exitOK, "index", "add", "u:", "user")
 	out, _ = run(exitOK, "index", "list")
 	checkContains(t, "list", out, "unkai job throttle 0")

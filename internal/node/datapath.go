@@ -33,19 +33,18 @@ func (n *instance) openReplica(p *components) {
 	n.data.restoreTrees(p)
 }
 
-// peekStoredSize returns the size of a key's local record, or 0. It assumes the maximum rather than
-// wait for a slow disk.
-// The dispatcher compares the size with the memory that the router has reserved for the operation.
-func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
-	var placement unkai.Placement
-	place := n.members.View().LocateKey(key, &placement)
-	if !slices.Contains(place.Route.Members, n.id) {
-		return 0
+// storedSizeFunc returns the sizes of the local records. It assumes the maximum rather than wait for a slow disk.
+func (n *instance) storedSizeFunc(local *replica.Local) coordinator.SizeFunc {
+	return func(op *unkai.Op) int {
+		place := n.members.View().Locate(op)
+		if !slices.Contains(place.Route.Members, n.id) {
+			return 0
+		}
+		if n.health.Peers().IsSlow(n.id) {
+			return n.cfg.MaxValue
+		}
+		return local.PeekSize(place.Bucket, op.Placement.Hash, op.Key)
 	}
-	if n.health.Peers().IsSlow(n.id) {
-		return n.cfg.MaxValue
-	}
-	return local.PeekSize(place.Bucket, placement.Hash, key)
 }
 
 // openCoordinators creates the coordinators of both consistency modes, and the counters and limits
@@ -63,6 +62,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 	p.Coordinator = coordinator.New(coordinator.Config{
 		Self:            n.id,
 		Local:           p.Replica,
+		StoredSize:      n.storedSizeFunc(p.Replica),
 		Prefetch:        p.Engine.Prefetch,
 		Topology:        n.members.View,
 		Peers:           n.health.Peers,
@@ -110,7 +110,6 @@ func (n *instance) openRouter(p *components) {
 		Eventual:       p.Limiter.Wrap(p.Eventual),
 		OnNamespaceOps: p.KeyCounter.RecordOps,
 		Holds:          n.holdTable,
-		StoredSize:     func(key []byte) int { return n.peekStoredSize(p.Replica, key) },
 		Latencies:      &p.Latencies,
 		OnClientOps:    p.HotKeys.RecordOps,
 		SlowLog:        &p.SlowLog,

@@ -16,6 +16,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 	return eventual.New(eventual.Config{
 		Self:            n.id,
 		Local:           p.Replica,
+		StoredSize:      n.storedSizeFunc(p.Replica),
 		OpenHintStore:   n.data.openHints,
 		MaxHintBytes:    n.data.hintLimit(),
 		Topology:        n.members.View,

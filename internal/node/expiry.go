@@ -35,16 +35,12 @@ func (n *instance) expireKeys(keys [][]byte) {
 	for _, k := range keys {
 		*b.Add() = unkai.Op{Key: k, NoValue: true, NoSize: true, NoBump: true, Background: true}
 	}
-	for len(b.Results) < len(b.Ops) {
-		n.inbound.local.Dispatch(&b)
-	}
+	n.inbound.local.Dispatch(&b)
 	var redirected unkai.Batch // For example, keys with another home zone
 	for i := range b.Results {
 		if errors.Is(b.Results[i].Err, coordinator.ErrNeedsCoordinator) {
 			*redirected.Add() = b.Ops[i]
 		}
 	}
-	for len(redirected.Results) < len(redirected.Ops) {
-		n.keys.Do(&redirected)
-	}
+	redirected.Run(n.keys.Do)
 }

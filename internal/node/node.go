@@ -32,8 +32,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 // ID returns the node's ID.
 func (n *Node) ID() unkai.NodeID { return n.current.Load().id }
 
-// Do executes operations for an in-process client. Each call appends at least one result to b.
-// The caller must repeat the call until every operation has a result.
+// Do executes operations for an in-process client. Pass it to unkai.Batch.Run, because one call may complete only
+// some of them.
 func (n *Node) Do(b *unkai.Batch) {
 	if err := n.withOpenInstance(func(in *instance) { in.keys.doInProcess(b) }); err != nil {
 		b.Reject(err)

@@ -59,6 +59,8 @@ type Env struct {
 	// It means that the key was written, deleted or flushed since the cluster lost data. The merge of a backup
 	// must not restore such a key.
 	ChangedSinceLoss bool
+	// Budget limits the memory of a program. It may be nil.
+	Budget Budget
 }
 
 // Apply applies op to old, which is the zero Item if the key is absent. It may append a new value

@@ -2,27 +2,24 @@ package command
 
 import "unkai"
 
-// An Interpreter runs a program on the key's item, and returns its output and at most one ordinary write. It may
-// run only the first commands, and the sender then sends the rest again. A program whose value or reply exceeds
-// [unkai.Op.Allowance] has no effect. Its result is unkai.NeedsAllowance with a larger allowance to try, or
-// unkai.CannotRun if none would be enough.
+// MaxProgramBytes limits the value and the output of a program, so that the output fits into one message. The sender
+// runs larger procedures itself.
+const MaxProgramBytes = 8 << 20
 
-// DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
-const DefaultAllowance = 16 << 10
-
-// MaxAllowance is the upper bound of unkai.Op.Allowance: a value and a reply of the maximum size.
-const MaxAllowance = 2 * unkai.MaxValueLen
-
-// Allowance returns the maximum size of a program's value, and of each reply in its output.
-func Allowance(op *unkai.Op) int {
-	return int(max(op.Allowance, DefaultAllowance))
+// Budget is the memory that one operation may use for its values.
+type Budget interface {
+	// Cover reports whether the operation may hold this many bytes in total. If it may not, it must have no effect.
+	Cover(bytes int) bool
 }
 
-// Interpreter runs programs. It may run one several times, and at most one of those runs takes effect.
+// Interpreter runs a program on the key's item, and returns its output and at most one ordinary write. It may run only
+// the first commands, and the sender then sends the rest again. It may run one program several times, and at most one
+// of those runs takes effect.
 type Interpreter interface {
-	// Run runs op's program on a raw item. If hasWrite is set, the result is valid only after write.
-	Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool)
-	// MayRunLong reports whether op's program can take much longer than a plain operation.
+	// Run runs op's program on a raw item. If hasWrite is set, the result is valid only after write. A nil budget
+	// has no limit.
+	Run(op *unkai.Op, item unkai.Item, budget Budget) (res unkai.Result, write unkai.Op, hasWrite bool)
+	// MayRunLong reports whether op's program can take much longer than a plain operation, even on a small value.
 	MayRunLong(op *unkai.Op) bool
 }
 
@@ -38,7 +35,7 @@ func (env Env) ApplyProgram(
 	if expired {
 		*it = unkai.Item{}
 	}
-	output, write, hasWrite := in.Run(op, *it)
+	output, write, hasWrite := in.Run(op, *it, env.Budget)
 	var effect Effect
 	if hasWrite {
 		write.Limits = op.Limits

@@ -225,7 +225,7 @@ func (a *application) runProgram(op *unkai.Op, res *unkai.Result) error {
 		*res = unkai.Result{Status: unkai.CannotRun}
 		return nil
 	}
-	output, write, hasWrite := a.Programs.Run(op, *a.record)
+	output, write, hasWrite := a.Programs.Run(op, *a.record, a.Budget)
 	if hasWrite {
 		write.Limits = op.Limits
 		if err := a.applyToWhole(&write, res); err != nil {

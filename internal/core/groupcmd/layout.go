@@ -39,7 +39,7 @@ func LayoutDigest(top *topology.View, name []byte) uint64 {
 // from that of top. Programs and listings have none: the coordinator resolves the keys of a program, and a listing
 // uses only the members that it finds.
 func CheckSenderLayout(top *topology.View, op *unkai.Op) error {
-	if op.Delta != 0 && op.Delta != LayoutDigest(top, op.Key) {
+	if op.Kind != unkai.Program && op.Delta != 0 && op.Delta != LayoutDigest(top, op.Key) {
 		return ErrLayoutChanged
 	}
 	return nil

@@ -93,9 +93,9 @@ func (g *Gate) chargeFor(c *Client, bytes int) int {
 	return max(min(valueCopies*bytes, available), bytes)
 }
 
-// Allowance returns the bytes that a number of admitted reads should reserve before they know their
+// FairShare returns the bytes that a number of admitted operations should reserve before they know their
 // sizes. All operations in flight share a third of the account, which is below the limit of TryReserve.
-func (g *Gate) Allowance(reads int) int {
+func (g *Gate) FairShare(reads int) int {
 	running := max(cost(g.Clients.inFlight.Load()).ops(), int64(reads))
 	return int(g.Memory.Size() / 3 / valueCopies * int64(reads) / running)
 }

@@ -1,9 +1,6 @@
 package admission
 
-import (
-	"unkai"
-	"unkai/internal/core/command"
-)
+import "unkai"
 
 // This file measures the work of a batch, which a Lane limits.
 
@@ -30,14 +27,11 @@ func (c cost) writeBytes() int64 { return int64(c >> opsBits) }
 // units returns the work, in small operations.
 func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
-// costOf returns the cost of one operation. A program counts with the largest value that it may write.
+// costOf returns the cost of one operation.
 func costOf(op *unkai.Op) cost {
 	bytes := len(op.Value)
 	for i := range op.Beside {
 		bytes += len(op.Beside[i].Value)
-	}
-	if op.Kind == unkai.Program && op.Allowance > 0 {
-		bytes = max(bytes, command.Allowance(op))
 	}
 	if bytes < largeValue {
 		return 1

@@ -20,7 +20,7 @@
 //     pipelined large writes while the process also serves small requests. Each of these classes has its own queue.
 //   - A queue sheds load by serving its newest ticket first and rejecting old ones early.
 //   - The account counts the bytes in the buffers of the process. Each Client is charged for its values.
-//   - Reads reserve an allowance before they know their sizes ([Gate.Allowance]). [Gate.baseLatency] is the latency
+//   - Operations reserve memory before they know their sizes ([Gate.FairShare]). [Gate.baseLatency] is the latency
 //     without queueing. stats.go detects an overload ([pressure]), and connections.go paces the listeners.
 //
 // A point in time is a time.Duration since the start of the Gate (Gate.now).

@@ -97,9 +97,7 @@ func (l *Lane) Run(c *Client, b *unkai.Batch, age time.Duration, run Runner) {
 		slice = t.cost
 	}
 	c.rejections = 0
-	b.Ops = all[:first+int(slice.ops())]
-	run(b)
-	b.Ops = all
+	b.WithPrefix(first+int(slice.ops()), run)
 	l.inFlight.Add(-uint64(slice))
 	if t != nil || l.waiting.Load() > 0 {
 		l.finish(t)

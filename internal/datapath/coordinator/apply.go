@@ -95,7 +95,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 		invariants.Fail("the round of key %q accesses a task that its batch may have abandoned", d.key)
 	}
 	top := d.state.View().Topology()
-	env := command.Env{Now: d.place.now, CAS: unique, MaxValueLen: c.cfg.MaxValue}
+	env := command.Env{Now: d.place.now, CAS: unique, MaxValueLen: c.cfg.MaxValue, Budget: t}
 	// After a bucket has lost data, the merge of a backup must not restore a key that was deleted since. Even the
 	// delete of an absent key then leaves a tombstone, which makes an Add with UnlessDeleted miss.
 	env.RecordsDeletes = top.DataLoss.RecordsDeletes(d.place.bucket)
@@ -204,7 +204,7 @@ func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
 
 // copyResultValue copies the value of a Get out of the round's buffers. Values for the leader's own batch go into
 // that batch, and those for other batches into new memory. A program keeps its output, and any other result has its
-// value cleared. A value that exceeds the batch's quotas is deferred.
+// value cleared.
 func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
@@ -212,7 +212,7 @@ func (t *task) copyResultValue(leader *worker) {
 	case t.op.Kind == unkai.Program: // The output has its own memory
 		t.result.Item.Value = v
 	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
-	case !t.chargeValue(len(v)) && !t.result.Won: // Another read would not win the right to recache
+	case !t.Cover(len(v)) && t.mayDeferLate():
 		*t.result = DeferredResult(len(v))
 	case t.worker == leader:
 		b := leader.batch

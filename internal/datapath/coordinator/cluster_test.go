@@ -186,9 +186,7 @@ func (c *cluster) randomDelay() time.Duration {
 
 func runOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
-	for len(b.Results) < len(b.Ops) {
-		c.Do(&b)
-	}
+	b.Run(c.Do)
 	return b.Results
 }
 

@@ -45,6 +45,8 @@ type LocalReplica interface {
 type Config struct {
 	Self  unkai.NodeID
 	Local LocalReplica
+	// StoredSize sizes the operations that need a round. It may be nil.
+	StoredSize SizeFunc
 	// Prefetch tells the local store which records will be read next. It may be nil.
 	Prefetch func([]store.Location)
 	// Remote returns another node's replica, or nil if there is no connection to it. A single-node
@@ -190,9 +192,7 @@ func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
 	for _, k := range keys {
 		*b.Add() = unkai.Op{Kind: unkai.Get, Key: k, NoValue: true, NoBump: true}
 	}
-	for len(b.Results) < len(b.Ops) {
-		c.runBatch(&b, promised)
-	}
+	c.runBatch(&b, promised)
 	for i := range b.Results {
 		if err := b.Results[i].Err; err != nil {
 			return fmt.Errorf("replicate %q: %w", keys[i], err)
@@ -279,9 +279,15 @@ func (c *Coordinator) startTask(w *worker, t *task) {
 	c.queueTask(w, t)
 }
 
-// queueTask runs an operation in its key's next round.
+// queueTask runs an operation in its key's next round, unless the budget defers it.
 // joinRound returns the driver if t starts a round. This worker must then run that round.
 func (c *Coordinator) queueTask(w *worker, t *task) {
+	size, ok := w.budget.Admit(t.op, c.cfg.StoredSize)
+	if !ok {
+		w.completeRead(t, w.budget.Defer(t.op, size))
+		return
+	}
+	t.covered = size
 	t.state = taskQueued
 	if d := c.joinRound(c.stripeFor(t.hash), t); d != nil {
 		c.leadDriver(w, d)

@@ -45,9 +45,7 @@ func newSingleNode(timeout time.Duration) *singleNode {
 
 func (h *singleNode) runOps(ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
-	for len(b.Results) < len(b.Ops) {
-		h.Do(&b)
-	}
+	b.Run(h.Do)
 	return b.Results
 }
 

@@ -80,7 +80,7 @@ func (c *Coordinator) finishSoleRead(w *worker, t *task, read *round.Read, call 
 func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *replica.Call) bool {
 	found := &call.Found
 	if t.op.Quota > 0 && call.IsValueOmitted() {
-		return w.completeRead(t, DeferredResult(found.ValueLen))
+		return w.completeRead(t, w.budget.Defer(t.op, found.ValueLen))
 	}
 	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
 	var item unkai.Item
@@ -121,7 +121,7 @@ func readFromGroup(env groupcmd.Env, record unkai.Item, t *task) command.Effect 
 	return effect.Effect
 }
 
-// completeRead ends a direct read with res. It returns true, so that its callers can return it.
+// completeRead ends a task that is in no round. It returns true, so that its callers can return it.
 func (w *worker) completeRead(t *task, res unkai.Result) bool {
 	*t.result = res
 	t.state = taskDone

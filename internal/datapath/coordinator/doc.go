@@ -14,13 +14,13 @@
 //   - A driver's leader is the worker that currently runs it.
 //   - A stripe is one slot of the hash table of drivers (stripe.go).
 //   - A direct read is a [round.Read]. Its follower is the batch's next task on the same key.
-//   - A read is deferred if its value exceeds the batch's quotas ([unkai.Op.Quota]). It returns only the size, and
-//     the router repeats it.
+//   - An operation is deferred if its value exceeds the batch's [Budget]. It returns only the size, and the router
+//     repeats it.
 //   - A quorum call is the messages of one phase, or of one direct read (quorum_call.go).
 //   - Other goroutines notify a worker with an [event]. A hot key's next round can wait for its writers ([roundDelay]).
 //
 // A plain read needs no round if a quorum holds the same version (direct_read.go). Such reads go to the nearest
-// replicas (read_replicas.go), share one message per node (read_quota.go), and precede later operations on
+// replicas (read_replicas.go), share one message per node (read_messages.go), and precede later operations on
 // their key (read_order.go).
 //
 // # Invariants

@@ -115,9 +115,7 @@ func runWithDiskFaults(t *testing.T, s uint64, history *check.History) {
 					*b.Add() = op
 					ends = append(ends, history.StartOp(client, op))
 				}
-				for len(b.Results) < len(b.Ops) {
-					h.Do(&b)
-				}
+				b.Run(h.Do)
 				for i, res := range b.Results {
 					if res.Status == unkai.OK && res.Item.CAS != 0 {
 						seen[string(b.Ops[i].Key)] = res.Item.CAS

@@ -12,6 +12,9 @@ import (
 // Slow ones would otherwise delay the results of all those before them.
 const MaxApplyTime = 20 * time.Millisecond
 
+// maxQuickValue is the size up to which a command takes about as long as a plain operation.
+const maxQuickValue = 64 << 10
+
 // hasLongProgram reports whether a round needs its own goroutine, because it may run for long and its worker has
 // other keys to serve.
 func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
@@ -19,7 +22,7 @@ func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
 		return false
 	}
 	for t := d.serving; t != nil; t = t.next {
-		if t.op.Kind == unkai.Program && c.cfg.Programs.MayRunLong(t.op) {
+		if t.op.Kind == unkai.Program && (t.covered > maxQuickValue || c.cfg.Programs.MayRunLong(t.op)) {
 			return true
 		}
 	}

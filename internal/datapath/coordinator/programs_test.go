@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/command"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -24,7 +25,7 @@ func newProgram(op unkai.Op, duration time.Duration) unkai.Op {
 	return op
 }
 
-func (in *interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool) {
+func (in *interpreter) Run(op *unkai.Op, item unkai.Item, _ command.Budget) (res unkai.Result, write unkai.Op, hasWrite bool) {
 	if !in.isFast.Load() {
 		time.Sleep(time.Duration(op.Delta))
 	}

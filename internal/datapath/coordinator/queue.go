@@ -20,13 +20,14 @@ import (
 // The task itself belongs to the batch's worker, which is not reused after a timeout. A leader can therefore still
 // read state and next of an abandoned task.
 type task struct {
-	op     *unkai.Op
-	result *unkai.Result
-	worker *worker
-	hash   uint64
-	index  int
-	state  uint32 // Atomic once another goroutine can reach the task
-	next   *task  // In a driver's queue or round
+	op      *unkai.Op
+	result  *unkai.Result
+	worker  *worker
+	hash    uint64
+	index   int
+	covered int    // The bytes that the task has taken from its batch's Budget
+	state   uint32 // Atomic once another goroutine can reach the task
+	next    *task  // In a driver's queue or round
 
 	// opState belongs to package round.
 	opState round.OpState

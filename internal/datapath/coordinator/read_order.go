@@ -91,8 +91,8 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 		next.result.Fetched = true
 		next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
 	}
-	if size := len(next.result.Item.Value); size > 0 && !next.chargeValue(size) { // Each reply copies it
-		*next.result = DeferredResult(size) // It exceeds the batch's memory quota, so the router repeats the read
+	if size := len(next.result.Item.Value); !next.Cover(size) { // Each reply copies it
+		*next.result = w.budget.Defer(next.op, size)
 	}
 	w.onTaskDone(next)
 	return true

@@ -33,7 +33,8 @@ type worker struct {
 	call         *replica.Call // For the next direct read of a key with a single replica
 	blockedKeys  hashFilter    // Keys whose later tasks may have to wait for a direct read (read_order.go)
 	outbox       []readMessage // Reads that flushReads has yet to send
-	budget       atomic.Int64  // Bytes left of the reads' summed memory quotas, for any goroutine (read_quota.go)
+	budget       Budget
+	lastWrite    int           // Index of the last task that writes; valid only if a task has a quota
 	waitStart    time.Time     // Zero until all tasks have been started
 	nextHedge    time.Duration // Earliest quorumCall.hedgeAt
 	slow         bool          // The batch has exceeded the slow log threshold
@@ -81,8 +82,10 @@ func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
 	w.tasks = w.tasks[:n]
 	w.waitStart = time.Time{}
 	w.nextHedge = never
-	if budget := SumQuotas(b.Ops[len(b.Results):]); budget > 0 {
-		w.budget.Store(budget)
+	ops := b.Ops[len(b.Results):]
+	w.budget.Start(ops, b.Ops, b.Results)
+	if w.budget.hasQuotas {
+		w.lastWrite = findLastWrite(ops)
 	}
 }
 

@@ -34,6 +34,7 @@ type batch struct {
 	draining     bool          // Responses must not trigger new requests
 	refetchStart time.Time     // Shared by all awaitFetches calls; zero until the first
 	pendingNodes []pendingNode // The nodes that owe a response to a fetch
+	budget       coordinator.Budget
 
 	repairOnly  bool // EnsureReplicated: merge the replicas' records and apply no operation
 	allReplicas bool // DeleteEverywhere: read and wait for every replica
@@ -139,9 +140,7 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	bt.now = c.cfg.Now()
 	self, ok := bt.top.Node(c.cfg.Self)
 	if !ok {
-		for len(b.Results) < len(b.Ops) {
-			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica})
-		}
+		b.Reject(coordinator.ErrNotReplica)
 		bt.returnToPool()
 		return
 	}
@@ -220,10 +219,15 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 
 // startOps initializes the state of each operation, and fetches the keys that need it.
 func (bt *batch) startOps(states []*opState, ops []unkai.Op, results []unkai.Result) {
+	earlier := bt.client.Results[:len(bt.client.Results)-len(results)]
+	bt.budget.Start(ops, bt.client.Ops, earlier)
 	fetching := false
 	for i, o := range states {
 		results[i] = unkai.Result{}
 		o.startOp(&ops[i], &results[i])
+		if size, ok := bt.budget.Admit(o.op, bt.coord.cfg.StoredSize); !ok && o.result.Status == unkai.Unanswered {
+			*o.result = bt.budget.Defer(o.op, size)
+		}
 		if o.result.Status == unkai.Unanswered && !o.canSkipFetch() {
 			fetching = bt.fetchFromPeers(o) || fetching
 		}

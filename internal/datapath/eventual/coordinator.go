@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
@@ -30,6 +31,8 @@ type Peer interface {
 type Config struct {
 	Self  unkai.NodeID
 	Local *replica.Local // This node's replica
+	// StoredSize sizes the operations that have a quota. It may be nil.
+	StoredSize coordinator.SizeFunc
 	// OpenHintStore opens the engine for hints, of which the node stores up to MaxHintBytes. It is
 	// called when a namespace is always-writable or is changing its mode, and again after a failure.
 	OpenHintStore func() (store.Engine, error)

@@ -173,9 +173,7 @@ func TestLongBatch(t *testing.T) {
 			}
 			op.Value = fmt.Append(nil, i/10)
 		}
-		for len(b.Results) < len(b.Ops) {
-			c.nodes[0].Do(&b)
-		}
+		b.Run(c.nodes[0].Do)
 		for i, r := range b.Results {
 			if r.Err != nil || i >= 5 && r.Status != unkai.OK {
 				t.Fatalf("%d: %+v", i, r)

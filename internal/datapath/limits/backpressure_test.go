@@ -70,7 +70,7 @@ func TestPipelineIsChargedOnceForEachWrite(t *testing.T) {
 			*b.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: make([]byte, size-len(key))}
 		}
 		start := time.Now()
-		runAll(l.Wrap(acceptingCoordinator{}).Do, &b)
+		l.Wrap(acceptingCoordinator{}).Do(&b)
 		if got, want := time.Since(start).Round(time.Millisecond), 100*time.Millisecond; got != want {
 			t.Errorf("the pipeline took %v, want %v", got, want)
 		}

@@ -283,7 +283,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 			}
 		}
 	}
-	runAll(l.cfg.Route, &b)
+	b.Run(l.cfg.Route)
 	if s.expiredOnly && slices.ContainsFunc(victims, s.isStored) {
 		time.Sleep(tombstoneDelay)
 	}

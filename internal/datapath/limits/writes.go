@@ -15,7 +15,7 @@ import (
 // This file applies the namespace limits to the batches that this node coordinates. A write that lacks space asks
 // Limiter.Run to free some, waits for its next pass, and is retried.
 
-// Coordinator runs at least one of the operations of a batch that have no result yet.
+// Coordinator runs all operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
 // maxWait limits how long a batch waits for space. It is well below the time within which a
@@ -32,21 +32,29 @@ type limitedCoordinator struct {
 	next Coordinator
 }
 
-// Do implements Coordinator. If space is short, it shortens the batch, delays it, and retries the rejected writes.
+// Do implements Coordinator. If space is short, it runs the batch in parts, delays them, and retries the rejected
+// writes.
 func (c *limitedCoordinator) Do(b *unkai.Batch) {
-	p := c.currentPlan()
-	if !p.hasLimits {
+	if !c.currentPlan().hasLimits {
 		c.next.Do(b)
 		return
 	}
-	first, all := len(b.Results), b.Ops
-	growth, cacheGrowth, tight := c.attachLimits(p, all[first:])
+	b.Run(c.runPart)
+}
+
+// runPart runs as many of the pending operations as may claim space together.
+func (c *limitedCoordinator) runPart(b *unkai.Batch) {
+	p := c.currentPlan()
+	first := len(b.Results)
+	pending := b.Ops[first:]
+	growth, cacheGrowth, tight := c.attachLimits(p, pending)
+	part := pending
 	if tight {
-		b.Ops = all[:first+countUntilKeyRepeats(all[first:])]
+		part = part[:countUntilKeyRepeats(part)]
 	}
-	b.Ops = b.Ops[:first+c.countConcurrentWrites(p, b.Ops[first:])]
-	if len(b.Ops) < len(all) { // A later call is charged for the remaining operations.
-		growth, cacheGrowth, _ = c.attachLimits(p, b.Ops[first:])
+	part = part[:c.countConcurrentWrites(p, part)]
+	if len(part) < len(pending) { // A later part is charged for the remaining operations.
+		growth, cacheGrowth, _ = c.attachLimits(p, part)
 	}
 	var deadline time.Time
 	if delay := c.backpressure.reserveDelay(cacheGrowth); delay > 0 {
@@ -56,11 +64,10 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 	if growth > 0 && len(p.caches) > 0 {
 		c.waitForAllowance(growth, &deadline)
 	}
-	c.next.Do(b)
-	b.Ops = all
+	b.WithPrefix(first+len(part), c.next.Do)
 	c.handleRejections(p, b, first, &deadline)
-	for i := first; i < len(all); i++ {
-		all[i].Limits = nil
+	for i := range pending {
+		pending[i].Limits = nil
 	}
 }
 
@@ -122,10 +129,8 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 		}
 		isFirst := growth == 0
 		growth += maxGrowth(op)
-		// A short script can write a value as large as command.Allowance. Unlike maxGrowth, that includes the
-		// default for a program that has reserved no memory.
-		if op.Kind == unkai.Program {
-			growth += int64(command.Allowance(op))
+		if op.Kind == unkai.Program { // A short script can write a value as large as its quota
+			growth += int64(op.Quota)
 		}
 		if growth > allowed && !isFirst {
 			return i
@@ -134,8 +139,7 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 	return len(ops)
 }
 
-// maxGrowth returns the most that op can add to the size of its namespace. Op.Allowance is the memory
-// reserved for a program's value, and is unrelated to the limiter's allowance.
+// maxGrowth returns the most that op can add to the size of its namespace.
 func maxGrowth(op *unkai.Op) int64 {
 	const maxDigits = 20 // Of a uint64
 	switch op.Kind {
@@ -144,7 +148,7 @@ func maxGrowth(op *unkai.Op) int64 {
 	case unkai.Increment, unkai.Decrement:
 		return int64(len(op.Key) + maxDigits)
 	case unkai.Program: // An estimate. The round checks the real size.
-		return int64(len(op.Key) + max(len(op.Value), int(min(op.Allowance, unkai.MaxValueLen))))
+		return int64(len(op.Key) + len(op.Value))
 	case unkai.Get:
 		if !op.Vivify {
 			return 0
@@ -217,7 +221,7 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 		for _, i := range retry {
 			*again.Add() = b.Ops[i]
 		}
-		runAll(c.next.Do, &again)
+		c.next.Do(&again)
 		for j, i := range retry {
 			b.Results[i] = again.Results[j] // Only a get that creates an item has a value, which again keeps alive.
 		}
@@ -232,7 +236,9 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 			removal.Limits = op.Limits
 		}
 	}
-	runAll(c.next.Do, &removals)
+	if len(removals.Ops) > 0 {
+		c.next.Do(&removals)
+	}
 }
 
 // rejection is an operation that failed for lack of space.
@@ -298,11 +304,4 @@ func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
 	}
 	t.requested.Add(size)
 	return true
-}
-
-// runAll completes all operations of b.
-func runAll(do func(*unkai.Batch), b *unkai.Batch) {
-	for len(b.Results) < len(b.Ops) {
-		do(b)
-	}
 }

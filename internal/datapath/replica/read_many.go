@@ -25,10 +25,6 @@ import (
 // part of the wire format.
 const MaxReadsPerMessage = 1024
 
-// TightBudget is the budget below which reads look up their sizes first. Their sender then lacks memory,
-// so many reads are likely to find large values at the same time.
-const TightBudget = 64 << 10
-
 // IsValueOmitted reports whether a successful read returned the size of a value without the value.
 func (c *Call) IsValueOmitted() bool { return len(c.Found.Record.Item.Value) < c.Found.ValueLen }
 
@@ -174,7 +170,7 @@ func (s *Server) runReads(in *inboundReads, count int) {
 		c.memory = s.Memory
 		c.Tag = i
 		// Neither load nor hold values that the response would omit.
-		c.NoValue = c.NoValue || s.exceedsBudget(c, budget)
+		c.NoValue = c.NoValue || budget < 0
 		c.MaxValueLen = max(budget, 1) // 0 would mean no limit
 		if s.OnGatewayRead != nil {
 			s.OnGatewayRead(c)
@@ -205,15 +201,6 @@ func (s *Server) runReads(in *inboundReads, count int) {
 	in.finishOneAndUnlock()
 }
 
-// exceedsBudget reports whether the value of a read is known not to fit. It looks up the size only if the budget
-// is tight.
-func (s *Server) exceedsBudget(c *Call, budget int) bool {
-	if budget < 0 {
-		return true
-	}
-	return budget < TightBudget && s.Replica.PeekSize(c.Bucket, c.Hash, c.Key) > budget
-}
-
 // prefetchReads loads the records of the next valid reads in r. It overwrites scratch.
 func (s *Server) prefetchReads(r wire.Reader, scratch *Call, budget int) {
 	next := make([]store.Location, 0, store.PrefetchSize)
@@ -223,7 +210,7 @@ func (s *Server) prefetchReads(r wire.Reader, scratch *Call, budget int) {
 			Bucket:   scratch.Bucket,
 			Hash:     scratch.Hash,
 			Key:      scratch.Key,
-			HeadOnly: scratch.NoValue || budget < TightBudget,
+			HeadOnly: scratch.NoValue || budget < tightLimit,
 		})
 	}
 	s.Replica.engine.Prefetch(next)

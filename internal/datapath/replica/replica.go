@@ -114,13 +114,8 @@ func (r *Local) Read(c *Call) bool {
 		return true
 	}
 	start := len(c.Buf)
-	f, buf := &c.Found, c.Buf
-	var err error
-	if c.NoValue {
-		*f, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
-	} else {
-		*f, buf, err = r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
-	}
+	f := &c.Found
+	buf, err := r.loadRecord(c)
 	if err != nil {
 		if errors.Is(err, store.ErrCorrupt) && !r.Corrupt.hasKey(c.Bucket, c.Key) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
@@ -133,7 +128,7 @@ func (r *Local) Read(c *Call) bool {
 	if c.Causal == nil && f.CausalMetaLen > 0 {
 		*f, buf = hideLeftover(f), buf[:start]
 	}
-	if c.MaxValueLen > 0 && f.ValueLen > c.MaxValueLen {
+	if c.exceedsLimit() {
 		f.Record.Item.Value, buf = nil, c.Buf
 	}
 	c.Buf = buf
@@ -161,6 +156,25 @@ func (r *Local) Read(c *Call) bool {
 	}
 	return r.awaitDurable(c, (*readCallback)(c))
 }
+
+// tightLimit is the Call.MaxValueLen below which a read looks up the size first. Its sender then lacks memory, so
+// many reads are likely to find large values at the same time.
+const tightLimit = 64 << 10
+
+// loadRecord reads a record into c.Found, and returns c.Buf with the value appended.
+func (r *Local) loadRecord(c *Call) (buf []byte, err error) {
+	isTight := c.MaxValueLen > 0 && c.MaxValueLen < tightLimit
+	if c.NoValue || isTight {
+		c.Found, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
+		if c.NoValue || err != nil || c.exceedsLimit() {
+			return c.Buf, err
+		}
+	}
+	c.Found, buf, err = r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
+	return buf, err
+}
+
+func (c *Call) exceedsLimit() bool { return c.MaxValueLen > 0 && c.Found.ValueLen > c.MaxValueLen }
 
 // PeekSize returns the bytes that a read of a key would load, or 0 if the record is unreadable.
 func (r *Local) PeekSize(b unkai.Bucket, hash uint64, key []byte) int {

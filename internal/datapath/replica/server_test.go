@@ -200,7 +200,7 @@ func TestReadManyFailsCallsAfterInvalidEntry(t *testing.T) {
 // The server responds when all records are durable. The values fit the budget in any order of completion, and a
 // failed read uses none of it.
 func TestReadManyKeepsBudget(t *testing.T) {
-	const valueLen = TightBudget
+	const valueLen = tightLimit
 	for _, test := range []struct {
 		unsynced, budget int // The index of the unsynced record; the budget in values
 		failing          int

@@ -14,15 +14,15 @@ import (
 // This file chooses how a batch reaches its coordinators. If this process can run all operations, the router calls
 // the local coordinator directly. Otherwise a fanout sends each node its operations (fanout.go).
 
-// routeOps runs at least one pending operation of b, and none from index last on. It calls the local
-// coordinator directly if that can run them all. It uses a fanout otherwise, and for rerouted operations.
-func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
-	if r.isSingleNode(top) { // On a single node, last is len(b.Ops); see assignQuotas
+// routeOps runs the pending operations of b. It calls the local coordinator directly if that can run them all. It
+// uses a fanout otherwise, and for rerouted operations.
+func (r *Router) routeOps(top *topology.View, b *unkai.Batch) {
+	if r.isSingleNode(top) {
 		r.cfg.Local.Do(b)
 		return
 	}
-	first := len(b.Results)
-	ops := b.Ops[first:last]
+	first, last := len(b.Results), len(b.Ops)
+	ops := b.Ops[first:]
 	// Operations on a key must take effect in order, so a batch with a write sends its reads to the
 	// coordinators too.
 	readOnly := true
@@ -35,14 +35,10 @@ func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
 	direct := readOnly && r.canReadDirectly(ops)
 	start := time.Now() // Local time counts against the timeout
 	if r.isAllLocal(top, ops, readOnly, direct) {
-		all := b.Ops
-		b.Ops = all[:last]
 		r.cfg.Local.Do(b)
-		b.Ops = all
 		if !slices.ContainsFunc(b.Results[first:], shouldReroute) {
 			return
 		}
-		last = len(b.Results)
 	} else {
 		b.Results = slices.Grow(b.Results, last-first)[:last]
 		clear(b.Results[first:])

@@ -33,7 +33,7 @@ func (a responseChan) SendResponse(_ *peer.Request, reply []byte, _ bool) {
 func TestServerRejectsExpiredRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local, responses := &countingCoordinator{}, make(responseChan, 1)
-		s := NewServer(admission.New(admission.Config{}), local, func([]byte) int { return 0 })
+		s := NewServer(admission.New(admission.Config{}), local, func(*unkai.Op) int { return 0 })
 		defer s.Close()
 		send := func(last timestamp, delay time.Duration) (unkai.Result, timestamp) {
 			t.Helper()

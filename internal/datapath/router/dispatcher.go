@@ -24,8 +24,6 @@ type Dispatcher struct {
 
 	// Holds tags the results of clients. It may be nil.
 	Holds *hold.Table
-	// StoredSize returns the size of a key's local record, or 0.
-	StoredSize func(key []byte) int
 	// Latencies measures how long the batches of clients take.
 	Latencies interface {
 		Start(mayWrite bool) latency.BatchTimer
@@ -49,22 +47,12 @@ const (
 	modePollInterval = 5 * time.Millisecond
 )
 
-// Do implements Coordinator. It dispatches a batch, and records its latency if a client sent it.
-//
-// An operation is oversized if its stored value exceeds the memory that the router has reserved. Do returns the
-// size instead of running it, so that the router can reserve more and repeat it.
+// Do implements Coordinator. It dispatches a batch, and reports that of a client to the metrics and the slow log.
 func (d *Dispatcher) Do(b *unkai.Batch) {
 	if isBackground(b) {
 		d.Dispatch(b)
-	} else if sizes := d.findOversized(b.Ops[len(b.Results):]); sizes != nil {
-		d.doExcept(b, sizes)
-	} else {
-		d.doAndRecord(b)
+		return
 	}
-}
-
-// doAndRecord dispatches a client's batch, and reports it to the metrics and the slow log.
-func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 	first := len(b.Results)
 	mayWrite := false
 	for i := first; i < len(b.Ops) && !mayWrite; i++ {
@@ -91,7 +79,7 @@ func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 	d.OnClientOps(b.Ops[first:len(b.Results)], b.Results[first:])
 }
 
-// Dispatch runs at least one operation that has no result yet, and records no latency. It splits a
+// Dispatch runs the operations that have no result yet, and records no latency. It splits a
 // batch with keys of both modes into parts, and runs them in order.
 func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 	top := d.Topology()

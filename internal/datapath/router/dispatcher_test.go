@@ -45,9 +45,7 @@ func TestWriteWaitsForModeChange(t *testing.T) {
 		d := &Dispatcher{Topology: func() *topology.View { return &top.Load().View }, Strong: okCoordinator{}, Eventual: okCoordinator{}}
 		set := func() unkai.Result {
 			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("d")}, {Kind: unkai.Set, Key: []byte("cart")}}}
-			for len(b.Results) < len(b.Ops) {
-				d.Dispatch(&b)
-			}
+			b.Run(d.Dispatch)
 			return b.Results[1]
 		}
 		top.Store(topologytest.Seal(stable.RemoveNamespace([]byte("c"), 2)))

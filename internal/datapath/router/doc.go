@@ -10,8 +10,8 @@
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise send each node one request with its operations, concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxPasses or the timeout.
-//  5. Hold the results behind an operation whose value exceeded its quota. Reserve its size, and
-//     repeat it (read_quota.go).
+//  5. Hold the results behind an operation that its coordinator has deferred. Reserve its size, and
+//     repeat it (quota.go).
 //
 // A hold covers these steps for writes that must become visible in order, and a result that reveals another
 // pipeline's write waits for that pipeline (order.go).
@@ -20,13 +20,11 @@
 //
 //   - An operation is pending while it has no result in unkai.Batch.Results.
 //   - A fanout is the state of steps 3 and 4. A pass is one run of step 3, and a [nodeCall] is its request to one node.
-//   - Each operation has a quota ([unkai.Op.Quota]). Operations that run together share the sum of their quotas. An
-//     operation is deferred if its value does not fit.
+//   - An operation that loads a value has a quota ([unkai.Op.Quota]). [coordinator.Budget] defines its deferral.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
-//   - Package admission defines the gate and its slices. The quotas divide an allowance ([admission.Gate.Allowance]).
+//   - Package admission defines the gate and its slices.
 //   - A write's deadline is a [timestamp] on the receiver's clock, which a clock probe estimates (clock_probe.go).
-//   - See also oversized operations (dispatcher.go), known values (known_value.go), and the readdressing of a group's
-//     members (groups.go).
+//   - See also known values (known_value.go), and the readdressing of a group's members (groups.go).
 //
 // # Invariants
 //

@@ -399,9 +399,7 @@ func (nc *nodeCall) runLocally() (remaining []int) {
 		*op = f.batch.Ops[i]
 		op.Attempt = f.attemptID(top, i)
 	}
-	for len(b.Results) < len(b.Ops) {
-		f.router.cfg.Local.Do(b)
-	}
+	f.router.cfg.Local.Do(b)
 	for k, i := range nc.ops {
 		if f.handleResult(i, nc.to, b.Results[k]) {
 			remaining = append(remaining, i)
@@ -471,7 +469,7 @@ func (nc *nodeCall) setTimeout() {
 	}
 }
 
-// readResponse processes the node's response. more reports that the response was partial, so the
+// readResponse processes the node's response. more reports that it answered a clock probe, so the
 // call must be sent again. retry lists the operations for the next pass.
 func (nc *nodeCall) readResponse() (more bool, retry []int) {
 	f := nc.fanout
@@ -490,7 +488,6 @@ func (nc *nodeCall) readResponse() (more bool, retry []int) {
 		r.Fail()
 	}
 	done, remoteTime := 0, timestamp(0)
-	hasDeferred := false
 	for r.Len() > 0 && done < len(nc.ops) {
 		i := nc.ops[done]
 		var res unkai.Result
@@ -505,7 +502,6 @@ func (nc *nodeCall) readResponse() (more bool, retry []int) {
 			break
 		}
 		remoteTime = cmp.Or(ts, remoteTime)
-		hasDeferred = hasDeferred || mustRepeat(res)
 		if f.handleResult(i, nc.to, res) {
 			retry = append(retry, i)
 		}
@@ -519,10 +515,7 @@ func (nc *nodeCall) readResponse() (more bool, retry []int) {
 		nc.Err = wire.ErrMalformed
 		return false, append(retry, f.handleCallFailure(nc)...)
 	}
-	if !hasDeferred {
-		return len(nc.ops) > 0, retry
-	}
-	for _, i := range nc.ops { // They must not overtake the deferred operation
+	for _, i := range nc.ops { // COMPAT(0.8.0): Its response omits the operations that it has not started
 		if f.handleResult(i, nc.to, coordinator.DeferredResult(0)) {
 			retry = append(retry, i)
 		}

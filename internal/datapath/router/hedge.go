@@ -165,7 +165,7 @@ func (f *fanout) hedgeDueCalls() (answered int) {
 		results := reads.Results[:len(nc.ops)]
 		reads.Results = reads.Results[len(nc.ops):]
 		silence, connected := f.router.cfg.Network.Silence(nc.to)
-		hasFailed := func(res unkai.Result) bool { return res.Err != nil && !isDeferred(res) }
+		hasFailed := func(res unkai.Result) bool { return res.Err != nil && !coordinator.IsDeferred(&res) }
 		failed := slices.ContainsFunc(results, hasFailed)
 		if failed {
 			continue

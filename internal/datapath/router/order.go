@@ -49,9 +49,9 @@ func isPendingWrite(b *unkai.Batch, i int) bool {
 	return !command.IsReadOnly(&b.Ops[len(b.Results)+i]) && (i >= len(b.Held) || mustRepeat(b.Held[i]))
 }
 
-// needsHold reports whether the pending writes of b must be ordered, and have more than one key.
-func needsHold(b *unkai.Batch) bool {
-	ops := b.Ops[len(b.Results):]
+// needsHold reports whether the writes among ops, the first pending operations of b, must be ordered and have more
+// than one key.
+func needsHold(b *unkai.Batch, ops []unkai.Op) bool {
 	if b.Order != unkai.InOrder || len(ops) == 1 {
 		return false
 	}
@@ -70,13 +70,13 @@ func needsHold(b *unkai.Batch) bool {
 	return hasSeveralKeys && hasOrder
 }
 
-// placeHold returns a hold on the pending writes of b, or nil if they need none. It ends b.Ops before the first write
-// that is not held, unless that is the first write of all.
-func (r *Router) placeHold(top *topology.View, b *unkai.Batch) *hold.Hold {
-	if !needsHold(b) || !r.cfg.Holds.IsEnabled() {
-		return nil
+// placeHold returns a hold on the pending writes before index end, or nil if they need none. It also returns the end
+// of the operations that may run. That is the first write that is not held, unless it is the first write of all.
+func (r *Router) placeHold(top *topology.View, b *unkai.Batch, end int) (*hold.Hold, int) {
+	ops := b.Ops[len(b.Results):end]
+	if !needsHold(b, ops) || !r.cfg.Holds.IsEnabled() {
+		return nil, end
 	}
-	ops := b.Ops[len(b.Results):]
 	keys := make([]hold.Key, 0, len(ops))
 	for i := range ops {
 		if isPendingWrite(b, i) {
@@ -89,11 +89,10 @@ func (r *Router) placeHold(top *topology.View, b *unkai.Batch) *hold.Hold {
 			writes++
 		}
 		if writes > max(held, 1) {
-			b.Ops = b.Ops[:len(b.Results)+i]
-			break
+			return h, len(b.Results) + i
 		}
 	}
-	return h
+	return h, end
 }
 
 // findOvertaken returns the indexes of the held results that must be repeated before their hold ends. They are the

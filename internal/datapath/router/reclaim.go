@@ -42,9 +42,7 @@ func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
 		for _, i := range indexes {
 			*retry.Add() = b.Ops[i]
 		}
-		for len(retry.Results) < len(retry.Ops) {
-			d.Dispatch(&retry)
-		}
+		d.Dispatch(&retry)
 		b.Last = retry.Last
 		for k, i := range indexes {
 			b.Results[i] = retry.Results[k]

@@ -47,9 +47,9 @@ func TestResultsSurviveBufferReuse(t *testing.T) {
 
 // startServer returns the handler of a node whose operations run on c.
 func startServer(t testing.TB, c router.Coordinator) func(*peer.Request) {
-	storedSize := func([]byte) int { return 0 }
-	if d, ok := c.(*router.Dispatcher); ok {
-		storedSize = d.StoredSize
+	storedSize := func(*unkai.Op) int { return 0 }
+	if m, ok := c.(*mapCoordinator); ok {
+		storedSize = m.storedSize
 	}
 	s := router.NewServer(admission.New(admission.Config{}), c, storedSize)
 	t.Cleanup(s.Close)

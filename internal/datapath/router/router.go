@@ -16,17 +16,18 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 )
 
-// Coordinator runs at least one of the operations of a batch that have no result yet.
+// Coordinator runs all operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
 // Router sends the operations of a batch to the coordinators of their keys, and returns the results in order. A
 // read of a strong key can run in this process instead. This file takes a batch through admission control.
-// read_quota.go then limits the memory of its values, and batch.go routes it.
+// quota.go then limits the memory of its values, and batch.go routes it.
 //
 // Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be shared.
 type Router struct {
@@ -103,7 +104,8 @@ func (r *Router) Stats() Stats {
 // Stop makes the router reject new batches. Running batches continue.
 func (r *Router) Stop() { r.stopped.Store(true) }
 
-// Do completes at least one of the operations of b that have no result yet.
+// Do completes at least one of the operations of b that have no result yet; see unkai.Batch.Run. No stage below it
+// returns a partial result.
 func (r *Router) Do(b *unkai.Batch) {
 	if r.stopped.Load() {
 		b.Reject(errStopped)
@@ -115,7 +117,7 @@ func (r *Router) Do(b *unkai.Batch) {
 	}
 	if isBackground(b) { // The running writes may be waiting for these evictions, so they bypass the gate.
 		resetOps(b)
-		r.routeOps(r.cfg.Topology(), b, len(b.Ops))
+		r.routeOps(r.cfg.Topology(), b)
 		return
 	}
 	// The operations on a group's keys are routed by the group's name,
@@ -145,7 +147,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 	gate := r.cfg.Gate
 	first, values := len(b.Results), b.Values
 	for requeues := 0; len(b.Results) == first; {
-		if len(b.Held) > 0 && !isDeferred(b.Held[0]) { // Its coordinator was overloaded
+		if len(b.Held) > 0 && !coordinator.IsDeferred(&b.Held[0]) { // Its coordinator was overloaded
 			requeues++
 			if requeues > maxRequeues {
 				b.Reject(b.Held[0].Err)
@@ -170,18 +172,20 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 			}
 			resetOps(b)
 			top := r.cfg.Topology()
+			end := len(b.Ops)
 			if n > 0 {
-				b.Ops = b.Ops[:min(first+n, len(b.Ops))]
+				end = min(end, first+n)
 			}
-			if h := r.placeHold(top, b); h != nil {
+			h, end := r.placeHold(top, b, end)
+			if h != nil {
 				holds = append(holds, h)
 			}
 			if n > 0 {
-				repeated = r.repeatOps(top, c, b, len(b.Ops)-first, bytes)
-			} else {
-				r.runWithinQuotas(top, c, b)
-				holdResults(b, first)
+				repeated = r.repeatOps(top, c, b, end-first, bytes)
+				return
 			}
+			b.WithPrefix(end, func(b *unkai.Batch) { r.runWithinQuotas(top, c, b) })
+			holdResults(b, first)
 		})
 		if err != nil {
 			b.Reject(err)

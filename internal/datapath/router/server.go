@@ -1,7 +1,6 @@
 package router
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -16,12 +15,12 @@ import (
 // Create one with NewServer.
 //
 // Serve must not block its connection, so it passes each request to a worker goroutine. The worker reserves
-// memory for the values, waits for admission, and runs the batch on the local coordinator. A response may
-// cover only the first operations, and the sender then repeats the rest.
+// memory for the values, waits for admission, and runs the batch on the local coordinator. A response
+// covers all operations.
 type Server struct {
 	gate       *admission.Gate
 	local      Coordinator
-	storedSize func(key []byte) int
+	storedSize coordinator.SizeFunc
 	clock      localClock
 	queue      chan *peer.Request // Unbuffered, so only an idle worker takes a request
 	stop       chan struct{}      // Closed by Close
@@ -48,8 +47,8 @@ const (
 	congestionPollInterval = 10 * time.Millisecond
 )
 
-// NewServer returns a Server that runs operations on local. See Dispatcher.StoredSize.
-func NewServer(gate *admission.Gate, local Coordinator, storedSize func(key []byte) int) *Server {
+// NewServer returns a Server that runs operations on local.
+func NewServer(gate *admission.Gate, local Coordinator, storedSize coordinator.SizeFunc) *Server {
 	return &Server{
 		gate:         gate,
 		local:        local,
@@ -154,8 +153,7 @@ func (s *Server) handleRequest(c *admission.Client, req *peer.Request, b *unkai.
 	return reply
 }
 
-// runSlices runs b as the gate admits it, up to the first slice with a deferred operation. The sender
-// repeats the remaining operations.
+// runSlices runs b as the gate admits it.
 func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batch) {
 	if isBackground(b) { // A node started the batch itself, for example to evict keys
 		s.local.Do(b)
@@ -163,66 +161,48 @@ func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batc
 	}
 	b.Sender = (*sender)(req)
 	start := coordinator.Uptime()
-	n, ok := s.awaitMemory(c, req, b.Ops, start+s.gate.MaxForwardedWait())
-	if !ok {
+	if !s.awaitMemory(c, req, b.Ops, start+s.gate.MaxForwardedWait()) {
 		s.gate.Forwarded.Reject(b, admission.ErrOverloaded)
 		return
 	}
-	all := b.Ops
-	b.Ops = all[:n]
-	for len(b.Results) < n && !slices.ContainsFunc(b.Results, isDeferred) {
-		s.gate.Forwarded.Run(c, b, coordinator.Uptime()-start, s.local.Do)
-	}
-	b.Ops = all
+	b.Run(func(b *unkai.Batch) { s.gate.Forwarded.Run(c, b, coordinator.Uptime()-start, s.local.Do) })
 }
 
-// awaitMemory reserves memory for the first n operations, once their sender reads its responses. These
+// awaitMemory reserves the quotas of ops in this process too, once their sender reads its responses. These
 // would otherwise pile up in its queue.
-func (s *Server) awaitMemory(
-	c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration,
-) (n int, ok bool) {
+func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration) bool {
 	for {
-		// Look up the real sizes only if the account cannot spare the largest possible ones.
-		n, bytes := measureValues(ops, func([]byte) int { return s.gate.MaxValue() })
-		if n < len(ops) || !c.TryReserve(bytes) {
-			n, bytes = measureValues(ops, s.storedSize)
-			if !s.gate.Reserve(c, bytes, deadline-coordinator.Uptime()) {
-				return 0, false
-			}
+		// Most quotas far exceed their values, so only the stored sizes are worth a wait.
+		ok := c.TryReserve(sumValues(ops, func(*unkai.Op) int { return s.gate.MaxValue() }))
+		ok = ok || s.gate.Reserve(c, sumValues(ops, s.storedSize), deadline-coordinator.Uptime())
+		if !ok {
+			return false
 		}
 		if !req.IsCongested() {
-			return n, true
+			return true
 		}
 		c.HoldValues(0) // Release the reservation during the wait
 		for req.IsCongested() {
 			if coordinator.Uptime() > deadline {
-				return 0, false
+				return false
 			}
 			time.Sleep(congestionPollInterval)
 		}
 	}
 }
 
-// measureValues returns how many operations one response covers, and the size of the values that they load.
-func measureValues(ops []unkai.Op, sizeOf func(key []byte) int) (n, bytes int) {
-	budget := int(coordinator.SumQuotas(ops))
-	for ; n < len(ops); n++ {
-		op := &ops[n]
-		if !loadsValue(op) {
-			continue
+// sumValues returns the size of the values that ops can load within their quotas.
+func sumValues(ops []unkai.Op, sizeOf coordinator.SizeFunc) int {
+	limited, unlimited := 0, 0
+	for i := range ops {
+		switch op := &ops[i]; {
+		case op.Quota > 0:
+			limited += sizeOf(op)
+		case loadsValue(op):
+			unlimited += sizeOf(op)
 		}
-		size := sizeOf(op.Key)
-		if op.Quota > 0 {
-			size = min(size, budget)
-			budget -= size
-		}
-		// The sender reserves one window for values of known size, and one for the others (read_quota.go).
-		if bytes > 0 && size > 0 && bytes+size > 2*window {
-			break
-		}
-		bytes += size
 	}
-	return n, bytes
+	return unlimited + min(limited, int(coordinator.SumQuotas(ops)))
 }
 
 // sender is the unkai.BatchSender of a forwarded batch.
@@ -247,7 +227,11 @@ func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
 		if b.Ops[i].Until != 0 {
 			ts = s.clock.now()
 		}
-		reply = appendResult(reply, &b.Results[i], ts)
+		res := &b.Results[i]
+		if b.Ops[i].Kind == unkai.Program && coordinator.IsDeferred(res) {
+			res = encodeDeferredProgram(res)
+		}
+		reply = appendResult(reply, res, ts)
 	}
 	return reply
 }

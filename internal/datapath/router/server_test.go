@@ -29,7 +29,7 @@ func (c *rejectionCounter) SendResponse(_ *peer.Request, _ []byte, rejected bool
 func TestSenderLeavesWorkersForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local := make(blockedCoordinator)
-		s := NewServer(admission.New(admission.Config{}), local, func([]byte) int { return 0 })
+		s := NewServer(admission.New(admission.Config{}), local, func(*unkai.Op) int { return 0 })
 		defer s.Close()
 		defer close(local)
 		body := appendOp([]byte{wireVersion}, &unkai.Op{Key: []byte("k"), Background: true}, false, 0)

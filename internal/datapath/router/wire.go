@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"strings"
@@ -103,9 +104,6 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flags |= flagKnownVersion
 		delta, initial = uint64(op.KnownBallot), uint64(op.KnownEpoch)
 	}
-	if op.Kind == unkai.Program { // Its allowance replaces Delta, which it does not use
-		delta = uint64(op.Allowance)
-	}
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -149,10 +147,6 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 		op.KnownBallot, op.KnownEpoch = unkai.Ballot(op.Delta), unkai.Epoch(op.Initial)
 		op.Delta, op.Initial = 0, 0
 	}
-	if op.Kind == unkai.Program {
-		op.Allowance = uint32(min(op.Delta, command.MaxAllowance))
-		op.Delta = 0
-	}
 	op.Expiry = r.Varint()
 	op.VivifyExpiry = r.Varint()
 	op.Recache = r.Varint()
@@ -172,6 +166,10 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	}
 	if flags&flagQuota != 0 {
 		op.Quota = int(min(r.Uvarint(), maxQuota))
+	}
+	if op.Kind == unkai.Program { // COMPAT(0.8.0): It sends a program's quota in Delta, or none at all
+		op.Quota = cmp.Or(max(op.Quota, int(min(op.Delta, maxQuota))), admission.FreeBytes)
+		op.Delta = 0
 	}
 	if flags&flagMember != 0 {
 		op.Member = string(r.Key())
@@ -291,20 +289,22 @@ const maxErrorText = 200
 
 // encodeOutcome returns the status and the number that stand for res in a message.
 func encodeOutcome(res *unkai.Result) (status unkai.Status, number uint64) {
-	switch res.Status {
-	case unkai.NeedsAllowance:
-		return unkai.TooLarge, 0
-	case unkai.CannotRun:
+	if res.Status == unkai.CannotRun {
 		return unkai.NotStored, uint64(res.NodeWithoutScripts)
 	}
 	return res.Status, res.Number
 }
 
-// decodeProgramOutcome reverses encodeOutcome for the result of a program.
+// encodeDeferredProgram returns the result that stands for a deferred program in a message.
+func encodeDeferredProgram(res *unkai.Result) *unkai.Result {
+	return &unkai.Result{Status: unkai.TooLarge, Size: res.Size}
+}
+
+// decodeProgramOutcome reverses both encodings for the result of a program.
 func decodeProgramOutcome(res *unkai.Result) {
 	switch res.Status {
 	case unkai.TooLarge:
-		res.Status = unkai.NeedsAllowance
+		*res = coordinator.DeferredResult(res.Size)
 	case unkai.NotStored:
 		res.Status = unkai.CannotRun
 		res.NodeWithoutScripts = unkai.NodeID(res.Number)

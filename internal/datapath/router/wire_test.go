@@ -56,7 +56,6 @@ func TestOpRoundTrip(t *testing.T) {
 		}
 	}
 	op.Until, op.Quota = 0, 0   // Until is local to a process, and only a plain read has a Quota
-	op.Allowance = 0            // Only a program has one
 	op.VivifyExpiry = 0         // ReadExpiry takes its place; everyOp covers it
 	op.Delta, op.Initial = 0, 0 // Likewise for KnownBallot and KnownEpoch
 	b.Reset()
@@ -65,23 +64,25 @@ func TestOpRoundTrip(t *testing.T) {
 	}
 }
 
-// Nodes of 0.6.0 have no separate fields and statuses for programs.
+// Messages have no separate fields and statuses for programs.
 func TestProgramKeepsItsWireFormat(t *testing.T) {
-	op := unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: []byte("p"), Allowance: 100}
+	op := unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: []byte("p"), Delta: 100}
 	message := appendOp([]byte{wireVersion}, &op, false, 0)
 	if want := "\x01\x0a\x00\x01k\x01p\x00\x00\x00\x64\x00\x00\x00\x00"; string(message) != want {
 		t.Errorf("got %q, want %q", message, want)
 	}
 	var b unkai.Batch
+	op.Quota, op.Delta = 100, 0
 	if err := readOps(message, &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
 		t.Errorf("got %+v, %v", b.Ops, err)
 	}
 	for _, c := range []struct{ result, encoded unkai.Result }{
-		{unkai.Result{Status: unkai.NeedsAllowance, Size: 9}, unkai.Result{Status: unkai.TooLarge, Size: 9}},
+		{coordinator.DeferredResult(9), unkai.Result{Status: unkai.TooLarge, Size: 9}},
 		{unkai.Result{Status: unkai.CannotRun, NodeWithoutScripts: 7}, unkai.Result{Status: unkai.NotStored, Number: 7}},
 	} {
 		var got unkai.Result
-		readResult(wire.NewReader(appendResult(nil, &c.result, 0)), &got)
+		response := new(Server).appendResults(nil, &unkai.Batch{Ops: []unkai.Op{op}, Results: []unkai.Result{c.result}})
+		readResult(wire.NewReader(response[1:]), &got)
 		if !reflect.DeepEqual(got, c.encoded) {
 			t.Errorf("%+v is encoded as %+v", c.result, got)
 		}

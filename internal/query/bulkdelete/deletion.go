@@ -125,9 +125,7 @@ func (d *deletion) deleteKeys(keys [][]byte) (failed [][]byte, err error) {
 	for _, key := range keys {
 		*b.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
 	}
-	for len(b.Results) < len(b.Ops) {
-		d.Do(&b)
-	}
+	b.Run(d.Do)
 	for i := range b.Results {
 		switch res := &b.Results[i]; res.Status {
 		case unkai.OK:

@@ -331,9 +331,7 @@ func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure 
 		op.Kept = bl.query.Values
 		readWholeGroup(bl.top, op)
 	}
-	for len(b.Results) < len(b.Ops) {
-		bl.RunBatch(&b)
-	}
+	b.Run(bl.RunBatch)
 	for i := range b.Results {
 		listed, r := &keys[indexes[i]], &b.Results[i]
 		switch r.Status {

@@ -237,9 +237,7 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 		}
 		readWholeGroup(top, op)
 	}
-	for len(b.Results) < len(b.Ops) {
-		f.RunBatch(&b)
-	}
+	b.Run(f.RunBatch)
 	existing := make([]unkai.Listed, 0, len(keys))
 	for i := range b.Results {
 		switch r := &b.Results[i]; r.Status {

@@ -111,9 +111,7 @@ func (id *identity) executePermitted(handler Handler, b *unkai.Batch) {
 		b.Results = append(b.Results, *id.DeniedResult(required + " this key"))
 		return
 	}
-	b.Ops = all[:last]
-	handler.Do(b)
-	b.Ops = all
+	b.WithPrefix(last, handler.Do)
 }
 
 // DeniedResult returns the result for an action that the client has no permission for.

@@ -27,43 +27,51 @@ func (c *Conn) Execute(reply func(i int)) bool {
 	if c.IsUnordered {
 		c.Batch.Order = unkai.Unordered
 	}
-	// The handler may complete only some operations per call, to bound the memory for values.
-	for next := len(c.Batch.Results); next < len(c.Batch.Ops); {
-		c.freeReplyBuffers() // HasEnded reports a failed write
-		if c.HasEnded() {
-			return false
-		}
-		c.callHandler(next)
-		for ; next < len(c.Batch.Results); next++ {
-			if c.s.Detail.Enabled.Load() {
-				c.s.Detail.record(&c.Batch.Ops[next], &c.Batch.Results[next])
-			}
-			reply(next)
-			if c.isAborted || !c.FlushIfFull() {
-				return false
-			}
-			res := &c.Batch.Results[next] // It must not keep a buffer that is no longer charged
-			res.Item.Value = nil
-			res.Siblings = nil
-		}
-		// Timely replies keep a client from giving up, and reveal whether it has.
-		hasMoreWork := next < len(c.Batch.Ops) || !c.in.isEmpty()
-		isDelayed := c.exec.handlerTime >= MaxReplyDelay && hasMoreWork
-		if !c.FlushValues() {
-			return false
-		}
-		if isDelayed && !c.Flush() {
-			return false
-		}
-		c.Batch.Values = c.Batch.Values[:0]
+	if len(c.Batch.Results) < len(c.Batch.Ops) && !c.prepareCall() {
+		return false
 	}
-	return !c.writer.hasFailed
+	ok := c.Batch.Stream(c.callHandler, func(first int) bool { return c.sendResults(first, reply) })
+	return ok && !c.writer.hasFailed
 }
 
-// callHandler completes one or more operations, starting at index first. It records their latency and
-// charges their values to the memory account.
-func (c *Conn) callHandler(first int) {
+// prepareCall reports whether the connection may run more operations.
+func (c *Conn) prepareCall() bool {
+	c.freeReplyBuffers() // HasEnded reports a failed write
+	return !c.HasEnded()
+}
+
+// sendResults replies to the operations from index first on that have a result. It returns false if the connection must
+// close.
+func (c *Conn) sendResults(first int, reply func(i int)) bool {
 	b := &c.Batch
+	for i := first; i < len(b.Results); i++ {
+		res := &b.Results[i]
+		if c.s.Detail.Enabled.Load() {
+			c.s.Detail.record(&b.Ops[i], res)
+		}
+		reply(i)
+		if c.isAborted || !c.FlushIfFull() {
+			return false
+		}
+		res.Item.Value = nil // It must not keep a buffer that is no longer charged
+		res.Siblings = nil
+	}
+	// Timely replies keep a client from giving up, and reveal whether it has.
+	hasPendingOps := len(b.Results) < len(b.Ops)
+	isDelayed := c.exec.handlerTime >= MaxReplyDelay && (hasPendingOps || !c.in.isEmpty())
+	if !c.FlushValues() {
+		return false
+	}
+	if isDelayed && !c.Flush() {
+		return false
+	}
+	return !hasPendingOps || c.prepareCall()
+}
+
+// callHandler completes one or more pending operations. It records their latency and
+// charges their values to the memory account.
+func (c *Conn) callHandler(b *unkai.Batch) {
+	first := len(b.Results)
 	start := c.s.Uptime()
 	c.exec.inHandler = true
 	if c.Grant == nil {

@@ -94,10 +94,9 @@ func (c *conn) executeStages(reply func(i int)) bool {
 			flushedAt = c.flushIfDelayed(flushedAt)
 		}
 		end += c.findStageEnd(ops[end:])
-		c.Batch.Ops = ops[:end] // Execute skips the operations that already have results
-		ok = c.Execute(reply)
+		// Execute skips the operations that already have results.
+		c.Batch.WithPrefix(end, func(*unkai.Batch) { ok = c.Execute(reply) })
 	}
-	c.Batch.Ops = ops
 	return ok
 }
 

@@ -55,12 +55,9 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 			read.Delta = groupcmd.LayoutDigest(qs.topology(), read.Key)
 		}
 	}
-	for i := 0; i < len(running); {
-		// Do may stop early so that the caller can free the values. The next call continues with the first
-		// operation that has no result.
-		qs.shared.Handler.Do(&b.reads)
+	b.reads.Stream(qs.shared.Handler.Do, func(first int) bool {
 		qs.memory.Add(len(b.reads.Values))
-		for ; i < len(b.reads.Results); i++ {
+		for i := first; i < len(b.reads.Results); i++ {
 			if read := &b.reads.Results[i]; read.Err != nil {
 				running[i].failProcedures(len(running[i].procedures), &unkai.Result{
 					Status: unkai.Failed,
@@ -76,8 +73,8 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		}
 		qs.commit(b) // The new values may alias the old ones
 		qs.memory.Release(len(b.reads.Values))
-		b.reads.Values = b.reads.Values[:0]
-	}
+		return true
+	})
 	b.reads.Sender = nil
 	b.reads.Reset()
 	if cap(b.reads.Values) <= 2*cycleBytes {
@@ -134,9 +131,7 @@ func (qs *queues) applyProcedures(q *queue, rec *loadedRecord) {
 
 // commit runs the prepared writes and finishes their procedures, except after a conflict.
 func (qs *queues) commit(b *cycleBatches) {
-	for len(b.writes.Results) < len(b.writes.Ops) {
-		qs.shared.Handler.Do(&b.writes)
-	}
+	b.writes.Run(qs.shared.Handler.Do)
 	for i, q := range b.writers {
 		q.hold = hold.Merge(q.hold, b.writes.Results[i].Hold)
 		switch res := &b.writes.Results[i]; {

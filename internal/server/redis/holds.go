@@ -64,15 +64,6 @@ func (h *stageHold) place() error {
 	return h.err
 }
 
-// acquireMemory acquires n bytes for a batch. A batch under a hold overdraws the account, because stalled clients may
-// have the memory, and readers wait for the hold.
-func (s *Server) acquireMemory(memory overdraft, n int, order unkai.Order) bool {
-	if order == unkai.CallerHolding {
-		return memory.TryOverdraw(n) || memory.Acquire(n, hold.MaxMemoryWait)
-	}
-	return memory.Acquire(n, s.shared.MaxBufferWait)
-}
-
 func (h *stageHold) hasFailed() bool { return h != nil && h.err != nil }
 
 func (h *stageHold) release() {

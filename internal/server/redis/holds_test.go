@@ -3,10 +3,8 @@ package redis
 import (
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"unkai"
-	"unkai/internal/base/account"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/server/frontend"
@@ -39,31 +37,6 @@ func withHolds(onBatch func(*unkai.Batch)) func(*frontend.Config, *Config) {
 		shared.Handler = &admitter{shared.Handler, onBatch}
 		shared.Holds = hold.NewClient(hold.Config{Self: 1, Table: hold.NewTable(view), Topology: view})
 	}
-}
-
-// Stalled clients take the account and its overdraft between the two batches of a stage.
-func TestHeldStageDoesNotWaitForMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const size = 4 << 20
-		var stalled *account.Holder
-		s := newTestServer(t, withMemory(size), withHolds(func(b *unkai.Batch) {
-			if stalled.Held() > 0 {
-				return
-			}
-			stalled.Add(size - 1)
-			stalled.Acquire(1, time.Second)
-			for range b.Ops {
-				b.Results = append(b.Results, unkai.Result{Status: unkai.NeedsAllowance, Size: 100_000})
-			}
-		})).enablePrograms()
-		stalled = s.front.Config().Memory.NewHolder(account.Client, nil)
-		defer func() { stalled.Add(-int(stalled.Held())) }()
-		c, start := s.pipe(), time.Now()
-		mustSend(t, c, "INCR a\r\nINCR b\r\n")
-		if a, b := c.Receive(), c.Receive(); a != ":1" || b != ":1" || time.Since(start) > 0 {
-			t.Errorf("got %q and %q after %v", a, b, time.Since(start))
-		}
-	})
 }
 
 // The router lets such a batch overdraw the account.

@@ -37,10 +37,12 @@ func NewInterpreter(front *frontend.Server, cfg InterpreterConfig) *Interpreter 
 }
 
 // MayRunLong implements command.Interpreter.
-func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) || op.Allowance > 0 }
+func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) }
 
 // Run implements command.Interpreter. The output has the outcomes of the first procedures, and at least one.
-func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool) {
+func (in *Interpreter) Run(
+	op *unkai.Op, item unkai.Item, budget command.Budget,
+) (res unkai.Result, write unkai.Op, hasWrite bool) {
 	if hasScripts(op.Value) && in.Listen == "" {
 		return unkai.Result{Status: unkai.CannotRun, NodeWithoutScripts: in.Self}, write, false
 	}
@@ -48,30 +50,26 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 	if err != nil { // For example, a command of a later release
 		return unkai.Result{Status: unkai.CannotRun}, write, false
 	}
-	memory := &allowance{limit: command.Allowance(op)}
-	if len(item.Value) > memory.limit {
-		return memory.requestMore(len(item.Value)), write, false
-	}
 	rec, err := in.runner.loadRecord(op, &item, maxValueLen)
 	if err != nil {
 		return unkai.Result{Status: unkai.Failed, Err: err}, write, false
 	}
+	memory := &programMemory{budget: budget}
 	start := time.Now()
 	for i := range procedures {
-		if i > 0 && (len(res.Item.Value) >= memory.limit || time.Since(start) > coordinator.MaxApplyTime) {
+		if i > 0 && (len(res.Item.Value) >= maxProgramBatch || time.Since(start) > coordinator.MaxApplyTime) {
 			break
 		}
 		proc := &procedures[i]
 		proc.deadline = start.Add(in.Timeout)
 		in.runner.apply(proc, rec, memory)
-		if needed := max(memory.used, rec.size()); needed > memory.limit {
-			return memory.requestMore(needed), write, false
+		if needed := max(memory.used, rec.size()); !memory.cover(needed) {
+			return requestMemory(needed), write, false
 		}
 		res.Item.Value = appendOutcome(res.Item.Value, proc)
 		if proc.isAborted {
 			res.Number++
 		}
-		proc.memory.release(memory)
 	}
 	res.Status = unkai.OK
 	if rec.changes() == 0 {
@@ -80,31 +78,33 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 	return res, rec.newWrite(), true
 }
 
-// allowance is the budget for the replies of one program. A failed reservation stays counted.
-// The record's value must fit within the same limit. A program that exceeds it has no effect, and the sender
-// repeats it with a larger allowance.
-type allowance struct{ limit, used int }
-
-func (a *allowance) Reserve(bytes int) bool {
-	a.used += bytes
-	return a.used <= a.limit
+// programMemory charges the replies of one program to its operation. A failed reservation stays counted.
+type programMemory struct {
+	budget command.Budget // Nil means unlimited
+	used   int
 }
 
-func (a *allowance) Release(bytes int) { a.used -= bytes }
+func (m *programMemory) Reserve(bytes int) bool {
+	m.used += bytes
+	return m.cover(m.used)
+}
 
-// maxAllowance keeps an output within one message. The sender's queue runs larger procedures.
-const maxAllowance = 8 << 20
+func (m *programMemory) Release(bytes int) { m.used -= bytes }
 
-const _ = uint64(peer.MaxBodyLen - maxAllowance)
+func (m *programMemory) cover(bytes int) bool {
+	if bytes > command.MaxProgramBytes {
+		return false
+	}
+	return bytes <= freeBytes || m.budget == nil || m.budget.Cover(bytes)
+}
 
-// requestMore returns the result of a program that needs more bytes. The allowance at least doubles, which
-// bounds the number of attempts.
-func (a *allowance) requestMore(bytes int) unkai.Result {
-	if bytes > maxAllowance {
+const _ = uint64(peer.MaxBodyLen - 2*command.MaxProgramBytes)
+
+// requestMemory returns the result of a program that has stopped at a need of this many bytes. It asks for twice as
+// much, which bounds the number of attempts.
+func requestMemory(bytes int) unkai.Result {
+	if bytes > command.MaxProgramBytes {
 		return unkai.Result{Status: unkai.CannotRun}
 	}
-	return unkai.Result{
-		Status: unkai.NeedsAllowance,
-		Size:   min(max(bytes+command.DefaultAllowance, 2*a.limit), maxAllowance),
-	}
+	return coordinator.DeferredResult(min(2*bytes, command.MaxProgramBytes))
 }

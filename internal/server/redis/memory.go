@@ -13,7 +13,7 @@ import (
 // small requests work while it is exhausted.
 const freeBytes = 1 << 10
 
-// budget is a connection, an overdraft, or a program's allowance.
+// budget is a connection, an overdraft, or a programMemory.
 type budget interface {
 	Reserve(bytes int) bool
 	Release(bytes int)

@@ -6,8 +6,6 @@ import (
 	"sync"
 
 	"unkai"
-	"unkai/internal/core/command"
-	"unkai/internal/server/frontend"
 	"unkai/internal/store"
 )
 
@@ -24,7 +22,6 @@ const maxProgramBatch = 256 << 10
 type program struct {
 	procedures []*procedure
 	sent       int // The first procedures, which the operation in flight holds
-	allowance  int // See unkai.Op.Allowance. Admission control counts it like the value of a write.
 }
 
 // programBatch is the reusable memory of runProcedures.
@@ -105,31 +102,20 @@ func (s *Server) canRunInRound(procedures []*procedure) bool {
 
 // sendPrograms runs one operation for each of the first programs, and removes those that have finished.
 func (s *Server) sendPrograms(b *programBatch) {
-	bytes, replyBytes := 0, 0
-	for i := 0; i < len(b.programs) && bytes < maxProgramBatch && int64(replyBytes) <= s.shared.Memory.Size()/4; i++ {
+	for i := 0; i < len(b.programs) && len(b.encoded)+i*freeBytes < maxProgramBatch; i++ {
 		p, start := &b.programs[i], len(b.encoded)
 		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.shared.MaxValueLen)
 		op := b.Add()
 		op.Kind = unkai.Program
 		addressRecord(op, p.procedures[0].key)
 		op.Value = b.encoded[start:]
-		op.Allowance = uint32(p.allowance)
-		bytes += len(op.Value) + max(p.allowance, freeBytes)
-		replyBytes += command.Allowance(op)
 	}
-	// A reply must not fail after its procedure has taken effect, so its memory is reserved first.
-	memory, n := b.programs[0].procedures[0].budget, frontend.ChargedBytes(replyBytes)
-	if s.acquireMemory(memory, n, b.Order) {
-		defer memory.Release(n)
-	} else {
-		b.Reject(frontend.ErrNoBufferMemory)
-	}
-	for len(b.Results) < len(b.Ops) {
-		s.shared.Handler.Do(&b.Batch)
-	}
-	for i := range b.Results {
-		s.finishProgram(b, &b.programs[i], &b.Results[i])
-	}
+	b.Stream(s.shared.Handler.Do, func(first int) bool {
+		for i := first; i < len(b.Results); i++ {
+			s.finishProgram(b, &b.programs[i], &b.Results[i])
+		}
+		return true
+	})
 	b.programs = slices.DeleteFunc(b.programs, func(p program) bool { return len(p.procedures) == 0 })
 	b.encoded = b.encoded[:0]
 	clear(b.Ops)
@@ -138,15 +124,13 @@ func (s *Server) sendPrograms(b *programBatch) {
 }
 
 // finishProgram handles the result of an operation. Procedures that have not run remain in p, or move to b.queued.
-// After NeedsAllowance, CannotRun or Failed, the program has had no effect, so it is safe to run again. After
+// After CannotRun or Failed, the program has had no effect, so it is safe to run again. After
 // InDoubt it may have had one, so the sent procedures fail.
 func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
 	sent := p.procedures[:p.sent]
 	switch {
 	case res.Status == unkai.OK:
 		p.procedures = p.procedures[s.readOutput(res, sent):]
-	case res.Status == unkai.NeedsAllowance:
-		p.allowance = res.Size
 	case res.Status == unkai.CannotRun, lacksSpace(res):
 		if id := res.NodeWithoutScripts; id != 0 {
 			s.withoutScripts.Store(id, s.Network.BootID(id))

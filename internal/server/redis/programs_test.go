@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"unkai"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
 	"unkai/internal/server/redis/script"
 	"unkai/internal/store"
@@ -65,13 +66,38 @@ func TestNodeWithoutRedisPortRunsNoScript(t *testing.T) {
 	})
 }
 
-func TestLargeProgramRunsOnceWithItsAllowance(t *testing.T) {
+func TestLargeProgramRunsOnce(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
-	s.expectOps("SETRANGE k 99999 x", ":100000", unkai.Program, unkai.Program)
-	s.expectOps("APPEND k y", ":100001", unkai.Program, unkai.Program)
-	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, unkai.Program, unkai.Program)
+	s.expectOps("SETRANGE k 99999 x", ":100000", unkai.Program)
+	s.expectOps("APPEND k y", ":100001", unkai.Program)
+	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, unkai.Program)
 	s.expectOps("GET n", `$"1"`, unkai.Get)
 	s.expectOps("APPEND k "+strings.Repeat("z", 300_000), ":400001", unkai.Get, unkai.Set)
+}
+
+// fixedBudget is a command.Budget with a size.
+type fixedBudget int
+
+func (b fixedBudget) Cover(bytes int) bool { return bytes <= int(b) }
+
+// A program whose value or reply exceeds its budget has no effect, and asks for a budget with which it succeeds.
+func TestProgramBeyondItsBudgetIsDeferred(t *testing.T) {
+	in := newTestServer(t).enablePrograms().programs
+	source := []byte("redis.call('incr','k') return string.rep('x',50000)")
+	for name, c := range map[string]call{
+		"value": {args: bytes.Fields([]byte("setrange k 49999 x"))},
+		"reply": {script: &scriptCall{source: source, keyName: []byte("k")}},
+	} {
+		op := &unkai.Op{Kind: unkai.Program, Key: []byte("k")}
+		op.Value, _ = appendProgram(nil, []*procedure{{calls: []call{c}}}, 1<<20)
+		res, _, hasWrite := in.Run(op, unkai.Item{}, fixedBudget(10_000))
+		if !coordinator.IsDeferred(&res) || hasWrite {
+			t.Fatalf("%s: got %+v", name, res)
+		}
+		if res, _, hasWrite = in.Run(op, unkai.Item{}, fixedBudget(res.Size)); res.Status != unkai.OK || !hasWrite {
+			t.Errorf("%s: the repetition returned %+v", name, res)
+		}
+	}
 }
 
 func TestProgramRunsAtMostOnce(t *testing.T) {

@@ -25,8 +25,8 @@
 // items. Package script runs Lua. Package sentinel chooses the master that [Roles] reports. Package frontend defines
 // drains, refusals and the rejecter. Package groupcmd defines a group's layout.
 //
-// Procedures run on a [loadedRecord]. Their memory comes from a [budget]: the connection, an [overdraft] or a program's
-// [allowance].
+// Procedures run on a [loadedRecord]. Their memory comes from a [budget]: the connection, an [overdraft] or a
+// [programMemory].
 //
 // # Invariants
 //

@@ -171,15 +171,6 @@ func TestMultiGetMayExceedAccount(t *testing.T) {
 	}
 }
 
-// A write whose reply cannot have memory fails before it takes effect.
-func TestProgramReservesItsReplyFirst(t *testing.T) {
-	s := newTestServer(t, withMemory(200_000))
-	s.enablePrograms()
-	c := s.pipe()
-	c.Want("EVAL return{redis.call('incr',KEYS[1]),('a'):rep(3e5)} 1 k", "-"+string(noMemory.Bytes))
-	c.Want("INCR k", ":1")
-}
-
 func TestLockOutlivesSkippedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, withMemory(5<<20))

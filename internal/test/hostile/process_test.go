@@ -291,9 +291,7 @@ func (p *process) recordProposal() {
 func (p *process) do(ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
 	p.operations.Add(1)
-	for len(b.Results) < len(b.Ops) {
-		p.dispatcher.Dispatch(&b)
-	}
+	b.Run(p.dispatcher.Dispatch)
 	if p.operations.Add(-1) == 0 {
 		p.hasProposed.Store(false)
 	}

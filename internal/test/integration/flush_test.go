@@ -40,9 +40,7 @@ func runOnCarts(t *testing.T, n *node.Node, kind unkai.Kind, group string, want 
 	for i := range numCarts {
 		*b.Add() = unkai.Op{Kind: kind, Key: fmt.Append(nil, "cart:", group, i)}
 	}
-	for len(b.Results) < len(b.Ops) {
-		n.Do(&b)
-	}
+	b.Run(n.Do)
 	got := 0
 	for _, res := range b.Results {
 		if res.Err != nil {

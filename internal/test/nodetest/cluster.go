@@ -410,9 +410,7 @@ func (c *Cluster) DifferingBuckets() (n int) {
 // RunOps runs operations on a coordinator and returns their results.
 func RunOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
-	for len(b.Results) < len(b.Ops) {
-		c.Do(&b)
-	}
+	b.Run(c.Do)
 	return b.Results
 }
 

@@ -195,9 +195,7 @@ func executeOps(n batchDoer, stopped chan struct{}, ops []unkai.Op) []unkai.Resu
 	done := make(chan []unkai.Result, 1)
 	go func() {
 		b := &unkai.Batch{Ops: ops, Room: len(ops) % 2} // A Room of one byte defers reads
-		for len(b.Results) < len(b.Ops) {
-			n.Do(b)
-		}
+		b.Run(n.Do)
 		done <- b.Results
 	}()
 	select {

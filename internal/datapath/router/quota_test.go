@@ -2,7 +2,6 @@ package router_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -18,13 +17,12 @@ import (
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
 
-// mapCoordinator stores values in a map. Like the real one, it defers a read after it has found the value.
+// mapCoordinator stores values in a map. Like the real ones, it lets a Budget admit each operation.
 type mapCoordinator struct {
 	delay time.Duration
 
@@ -39,8 +37,14 @@ type mapCoordinator struct {
 func (c *mapCoordinator) Do(b *unkai.Batch) {
 	c.mu.Lock()
 	c.retained = max(c.retained, cap(b.Values))
-	budget, loaded := int(coordinator.SumQuotas(b.Ops[len(b.Results):])), 0
+	var budget coordinator.Budget
+	loaded := 0
+	budget.Start(b.Ops[len(b.Results):], b.Ops, b.Results)
 	for _, op := range b.Ops[len(b.Results):] {
+		if size, ok := budget.Admit(&op, func(op *unkai.Op) int { return len(c.values[string(op.Key)]) }); !ok {
+			b.Results = append(b.Results, budget.Defer(&op, size))
+			continue
+		}
 		res, value := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}, c.values[string(op.Key)]
 		if op.Retouch {
 			c.touches++
@@ -49,8 +53,6 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 		case op.Kind == unkai.Append:
 			c.values[string(op.Key)] = append(value, op.Value...)
 		case op.Kind != unkai.Get:
-		case op.Quota > 0 && loaded+len(value) > budget && len(value) > 0:
-			res = coordinator.DeferredResult(len(value))
 		default:
 			res.Item.Value = b.Keep(value)
 			loaded += len(value)
@@ -66,27 +68,16 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 	c.loaded -= loaded
 }
 
-func (c *mapCoordinator) storedSize(key []byte) int {
+func (c *mapCoordinator) storedSize(op *unkai.Op) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.values[string(key)])
+	return len(c.values[string(op.Key)])
 }
 
 type untimed struct{}
 
 func (untimed) Start(bool) (t latency.BatchTimer)    { return t }
 func (untimed) End(latency.BatchTimer) time.Duration { return 0 }
-
-func newDispatcher(top *topology.View, c *mapCoordinator) *router.Dispatcher {
-	return &router.Dispatcher{
-		Topology:    func() *topology.View { return top },
-		Strong:      c,
-		StoredSize:  c.storedSize,
-		Latencies:   untimed{},
-		OnClientOps: func([]unkai.Op, []unkai.Result) {},
-		SlowLog:     new(activity.SlowLog),
-	}
-}
 
 // newMapRouter returns the router of a gateway whose three nodes share the coordinator c.
 func newMapRouter(t *testing.T, c router.Coordinator) *router.Router {
@@ -95,9 +86,6 @@ func newMapRouter(t *testing.T, c router.Coordinator) *router.Router {
 
 func newGatewayConfig(t *testing.T, c router.Coordinator) router.Config {
 	top, members := threeNodes(t)
-	if m, ok := c.(*mapCoordinator); ok {
-		c = newDispatcher(&top.View, m)
-	}
 	network := peertest.New(peertest.Node{Serve: startServer(t, c)}, members...)
 	return router.Config{Self: 99, Network: network, Timeout: time.Hour, Topology: func() *topology.View { return &top.View }}
 }
@@ -166,9 +154,7 @@ func (c *shrinkingCoordinator) Do(b *unkai.Batch) {
 func TestReadAfterDeferredReadIsNotOlder(t *testing.T) {
 	rt := newMapRouter(t, new(shrinkingCoordinator))
 	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("k")}, {Key: []byte("k")}}}
-	for len(b.Results) < len(b.Ops) {
-		rt.Do(&b)
-	}
+	b.Run(rt.Do)
 	if first, second := b.Results[0].Item.CAS, b.Results[1].Item.CAS; first <= 1 || second < first {
 		t.Errorf("read versions %d and %d", first, second)
 	}
@@ -193,9 +179,7 @@ func TestReadAfterRetriedReadIsNotOlder(t *testing.T) {
 	cfg.Local = redirectingReader{}
 	rt, key := router.New(cfg), []byte("k")
 	b := unkai.Batch{Ops: []unkai.Op{{Key: key}, {Key: key}, {Key: key, Meta: true}}}
-	for len(b.Results) < len(b.Ops) {
-		rt.Do(&b)
-	}
+	b.Run(rt.Do)
 	for i, res := range b.Results { // The coordinator serves each read once, in order
 		if want := uint64(2 + i); res.Item.CAS != want {
 			t.Errorf("read %d returned version %d, want %d", i, res.Item.CAS, want)
@@ -222,9 +206,7 @@ func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
 	cfg := newGatewayConfig(t, &mapCoordinator{values: map[string][]byte{"largest": value, "k": value[:3<<19]}})
 	rt, key := router.New(cfg), []byte("k")
 	b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("largest"), Retouch: true}, {Key: key}, {Key: key}}}
-	for len(b.Results) < len(b.Ops) {
-		rt.Do(&b)
-	}
+	b.Run(rt.Do)
 	for i, want := range []int{unkai.MaxValueLen, 3 << 19, 3 << 19} {
 		if res := b.Results[i]; len(res.Item.Value) != want {
 			t.Errorf("read %d returned %d bytes and %v, want %d bytes", i, len(res.Item.Value), res.Err, want)
@@ -266,7 +248,7 @@ func testBurst(t *testing.T, gatewayBytes, nodeBytes int64, keys int, opsPerKey 
 	cfg := newGatewayConfig(t, c)
 	cfg.Gate = admission.New(admission.Config{Memory: account.New(gatewayBytes)})
 	nodeGate := admission.New(admission.Config{Memory: account.New(nodeBytes)})
-	server := router.NewServer(nodeGate, newDispatcher(cfg.Topology(), c), c.storedSize)
+	server := router.NewServer(nodeGate, c, c.storedSize)
 	for _, node := range cfg.Network.(*peertest.Network).Nodes {
 		node.Serve = server.Serve
 	}
@@ -302,18 +284,5 @@ func TestValueLargerThanAccountIsNotApplied(t *testing.T) {
 	router.New(cfg).Do(b)
 	if checkRejected(t, b, "memory"); c.touches > 0 {
 		t.Error("the operation took effect")
-	}
-}
-
-func TestLargeWriteDefersOnlyReadsOfItsKey(t *testing.T) {
-	top, _ := threeNodes(t)
-	b := unkai.Batch{Ops: []unkai.Op{
-		{Key: []byte("a"), Kind: unkai.Set, Value: make([]byte, 1000)},
-		{Key: []byte("other"), Retouch: true, Quota: 10},
-		{Key: []byte("a"), Retouch: true, Quota: 10},
-	}}
-	newDispatcher(&top.View, new(mapCoordinator)).Do(&b)
-	if b.Results[1].Err != nil || !errors.Is(b.Results[2].Err, coordinator.ErrDeferred) {
-		t.Errorf("got %+v", b.Results)
 	}
 }

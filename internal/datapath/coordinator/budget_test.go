@@ -139,3 +139,51 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 		}
 	})
 }
+
+// The values "a" to "c" have 10 bytes. A write never passes a deferred operation on its key.
+func TestBudgetDefersOperationsBeforeTheirRounds(t *testing.T) {
+	gat := func(key string) unkai.Op { return unkai.Op{Key: []byte(key), Quota: 5, Retouch: true} }
+	long := "01234567890123456789"
+	type ops = []unkai.Op
+	withReplicas(t, 3, func(t *testing.T, c *cluster, _ string) {
+		node := c.newNode(1, delayRemote(ms), func(cfg *coordinator.Config) {
+			cfg.StoredSize = func(op *unkai.Op) int {
+				return c.Nodes[0].Local.PeekSize(cfg.Topology().Locate(op).Bucket, op.Placement.Hash, op.Key)
+			}
+		})
+		for _, tc := range []struct {
+			name     string
+			ops      ops
+			deferred string
+		}{
+			{"a write behind a round", ops{gat("a"), gat("b"), set("b", "x"), set("c", "x")}, "-dd-"},
+			{"a write behind a direct read", ops{getWithQuota("a", 5), set("a", "x"), set("c", "x")}, "dd-"},
+			{"a value that the batch writes", ops{set("new", long), gat("a"), gat("new"), set("new", "x")}, "--dd"},
+		} {
+			runOps(node, set("a", long[:10]), set("b", long[:10]), set("c", long[:10]))
+			time.Sleep(10 * ms) // The last replica catches up
+			got := ""
+			for _, res := range runOps(node, tc.ops...) {
+				got += map[bool]string{true: "d", false: "-"}[coordinator.IsDeferred(&res)]
+			}
+			if got != tc.deferred {
+				t.Errorf("%s: got %s, want %s", tc.name, got, tc.deferred)
+			}
+			if res := runOps(node, unkai.Op{Key: []byte("a")}, unkai.Op{Key: []byte("b")}); describeReads(res) != "vv" {
+				t.Errorf("%s: a deferred write has taken effect", tc.name)
+			}
+		}
+	})
+}
+
+// A batch can reach the coordinator in parts.
+func TestBudgetRemembersDeferralsOfEarlierParts(t *testing.T) {
+	ops := []unkai.Op{getWithQuota("a", 1), set("a", "x"), set("b", "x")}
+	var budget coordinator.Budget
+	budget.Start(ops[1:], ops, []unkai.Result{coordinator.DeferredResult(10)})
+	_, admitsSameKey := budget.Admit(&ops[1], nil)
+	_, admitsOtherKey := budget.Admit(&ops[2], nil)
+	if admitsSameKey || !admitsOtherKey {
+		t.Errorf("the writes are admitted: %t for the same key, and %t for another", admitsSameKey, admitsOtherKey)
+	}
+}

@@ -2,33 +2,12 @@ package coordinator
 
 import (
 	"unkai"
-	"unkai/internal/core/errcode"
 	"unkai/internal/datapath/replica"
 )
 
-// Reads with an unkai.Op.Quota all run at once, because their memory is limited in bytes. The reads
-// that go to one node share a message, whose budget is the sum of their quotas. Values from the
-// local replica and from rounds count against worker.budget, the sum of all quotas in the batch.
-//
-// A read whose value exceeds the remaining budget returns ErrDeferred.
-
-// ErrDeferred means that a value did not fit into the quotas of its batch. Result.Size is the size
-// of the value, or 0 if it is unknown. The router repeats the read with a larger quota, so clients
-// never see this error.
-var ErrDeferred = errcode.New(errcode.Deferred, "value exceeds the read quota")
-
-// DeferredResult returns the result of a read whose value of the given size was not returned.
-func DeferredResult(size int) unkai.Result {
-	return unkai.Result{Status: unkai.Failed, Err: ErrDeferred, Size: size}
-}
-
-// SumQuotas returns the bytes that the reads among ops may hold together.
-func SumQuotas(ops []unkai.Op) (sum int64) {
-	for i := range ops {
-		sum += int64(ops[i].Quota)
-	}
-	return sum
-}
+// Direct reads with a quota all run at once, because their memory is limited in bytes. The reads that go to one node
+// share a message, whose budget is the sum of their quotas. Values from the local replica count against the batch's
+// Budget.
 
 // batchReader is a Replica that serves many reads in one message; see replica.Remote.ReadMany.
 type batchReader interface {
@@ -96,19 +75,13 @@ func (w *worker) readLocalWithinBudget(call *replica.Call, quota int) bool {
 	if quota == 0 || call.NoValue {
 		return w.c.cfg.Local.Read(call)
 	}
-	call.MaxValueLen = int(w.budget.Load())
+	call.MaxValueLen = int(w.budget.left.Load())
 	call.NoValue = call.MaxValueLen <= 0
 	done := w.c.cfg.Local.Read(call)
 	call.MaxValueLen = 0 // Calls are reused
 	// A pending call has already set Found, and waits only for the record's fsync.
 	if !call.NoValue && (!done || call.Status == replica.OK) {
-		w.budget.Add(-int64(call.Found.ValueLen))
+		w.budget.left.Add(-int64(call.Found.ValueLen))
 	}
 	return done
-}
-
-// chargeValue counts a value that a round found for t. It returns false if the value exceeds the budget
-// of t's batch. The round's leader calls it, on any goroutine.
-func (t *task) chargeValue(size int) bool {
-	return t.op.Quota == 0 || t.worker.budget.Add(-int64(size)) >= 0
 }

@@ -14,13 +14,11 @@ import (
 	"unkai/internal/datapath/coordinator"
 )
 
-// The router sends all operations of a batch at once, before it knows the sizes of their values. It
-// reserves an allowance and divides it among them (unkai.Op.Quota). An operation whose value does not fit
-// is deferred: it has no effect, and returns the size. The router returns the results before it, and holds
-// the later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations.
-//
-// The allowance is a part of the process's buffer memory (admission.Gate.Allowance). Each call takes the batch
-// through admission control; see Router.admitBatch.
+// The router sends all operations of a batch at once, before it knows the sizes of their values. It reserves a part
+// of the account (admission.Gate.FairShare), and divides it among them (unkai.Op.Quota). The coordinator defers an
+// operation whose value does not fit (coordinator.Budget). The router returns the results before it, and holds the
+// later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations; see
+// Router.admitBatch.
 
 const (
 	// window limits the values of one call, apart from the first. The batch reserves memory for them, which
@@ -40,61 +38,54 @@ func loadsValue(op *unkai.Op) bool {
 	return returnsValue(op) || isConcatenation || op.Kind == unkai.Program || op.UsesGroup()
 }
 
-func isDeferred(res unkai.Result) bool {
-	return res.Err != nil && errors.Is(res.Err, coordinator.ErrDeferred)
-}
-
 // mustRepeat reports whether an operation has not started for lack of memory, or because its coordinator
 // is overloaded. A coordinator lets a burst wait only briefly, so the rest waits in this process.
 func mustRepeat(res unkai.Result) bool {
-	return res.Status == unkai.Failed && res.Err != nil && (isDeferred(res) || isOverload(res.Err))
+	return res.Status == unkai.Failed && res.Err != nil && (coordinator.IsDeferred(&res) || isOverload(res.Err))
 }
 
-// assignQuotas reserves an allowance for the operations that load a value and have no quota yet. It
-// starts at index next, and returns how many operations from there on may run.
-func (r *Router) assignQuotas(c *admission.Client, b *unkai.Batch, next int) int {
-	ops, reads := b.Ops[next:], 0
+// assignQuotas reserves memory for those of ops that load a value and have no quota yet. ops are the last operations
+// of b.
+func (r *Router) assignQuotas(c *admission.Client, b *unkai.Batch, ops []unkai.Op) {
+	loads := 0
 	for i := range ops {
 		if ops[i].Quota == 0 && loadsValue(&ops[i]) {
-			reads++
+			loads++
 		}
 	}
-	share := 0
-	if reads > 0 {
-		allowance := r.cfg.Gate.Allowance(reads)
-		isAlone := len(b.Results) == len(b.Ops)-1 && b.Room == 0
-		if maxValue := r.cfg.Gate.MaxValue(); isAlone && allowance >= maxValue && c.TryReserve(maxValue) {
-			return 1
-		}
-		// A batch may hold admission.FreeBytes without a reservation.
-		allowance = min(max(allowance, admission.FreeBytes), cmp.Or(b.Room, window))
-		if !c.TryReserve(allowance) {
-			allowance = admission.FreeBytes
-		}
-		share = max(allowance/reads, 1)
+	if loads == 0 {
+		return
+	}
+	bytes, maxValue := r.cfg.Gate.FairShare(loads), r.cfg.Gate.MaxValue()
+	isAlone := len(b.Results) == len(b.Ops)-1 && b.Room == 0
+	if isAlone && isBounded(&ops[0]) && bytes >= maxValue && c.TryReserve(maxValue) {
+		return
+	}
+	// A batch may hold admission.FreeBytes without a reservation.
+	bytes = min(max(bytes, admission.FreeBytes), cmp.Or(b.Room, window))
+	if !c.TryReserve(bytes) {
+		bytes = admission.FreeBytes
 	}
 	for i := range ops {
 		if op := &ops[i]; loadsValue(op) {
-			op.Quota = cmp.Or(op.Quota, share)
+			op.Quota = cmp.Or(op.Quota, max(bytes/loads, 1))
 		}
 	}
-	return len(ops)
 }
 
-// runWithinQuotas completes or defers at least one pending operation of b. An operation that has a quota
-// also has the memory for it. If the first one does, it loses its quota, so that it cannot be deferred again.
+// isBounded reports whether op needs no more memory than the largest value. A program's output can be larger.
+func isBounded(op *unkai.Op) bool { return op.Kind != unkai.Program }
+
+// runWithinQuotas completes or defers the pending operations of b. An operation that has a quota also has the memory
+// for it. If the first one does, it loses its quota, so that it cannot be deferred again.
 func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *unkai.Batch) {
-	next := len(b.Results)
-	if b.Ops[next].Quota > 0 {
-		b.Ops[next].Quota = 0
-		next++
+	ops := b.Ops[len(b.Results):]
+	if ops[0].Quota > 0 && isBounded(&ops[0]) {
+		ops[0].Quota = 0
+		ops = ops[1:]
 	}
-	last := next + r.assignQuotas(c, b, next)
-	if last == len(b.Results) {
-		b.Results = append(b.Results, coordinator.DeferredResult(r.cfg.Gate.MaxValue()))
-		return
-	}
-	r.routeOps(top, b, last)
+	r.assignQuotas(c, b, ops)
+	r.routeOps(top, b)
 }
 
 // holdResults moves the results from the first operation that must be repeated to b.Held.
@@ -183,6 +174,9 @@ func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *unkai.Bat
 			op := repeated.Add()
 			*op = b.Ops[len(b.Results)+i]
 			op.Quota = res.Size
+			if op.Kind == unkai.Program { // COMPAT(0.8.0): It reads a program's quota from Delta
+				op.Delta = uint64(res.Size)
+			}
 			indexes = append(indexes, i)
 		}
 	}
