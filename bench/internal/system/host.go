@@ -30,12 +30,12 @@ func (c Config) host(node int) Host {
 	return c.Hosts[node]
 }
 
-// chooseAddrs returns the client addresses of all nodes, then their admin and peer addresses.
+// chooseAddrs returns the client addresses of all nodes, then their admin, peer and Redis addresses.
 func (c Config) chooseAddrs() (addrs []string, _ error) {
 	if c.Hosts == nil {
-		return child.FreeAddrs(3 * c.Nodes)
+		return child.FreeAddrs(4 * c.Nodes)
 	}
-	for _, port := range []string{"7001", "7002", "7003"} {
+	for _, port := range []string{"7001", "7002", "7003", "7004"} {
 		for _, host := range c.Hosts {
 			addrs = append(addrs, net.JoinHostPort(host.IP, port))
 		}

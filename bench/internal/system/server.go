@@ -81,6 +81,7 @@ type Server struct {
 	peers   []string      // Address of each node for the other nodes
 	clients []load.Client // Client i uses node i % Nodes
 	gateway []string      // The memcached and the Redis address of UnkaiGateway
+	redis   []string      // The Redis address of each node of UnkaiAllPorts
 	closers []func()
 	cgroups []string
 
@@ -98,7 +99,8 @@ func (s *Server) Start(ctx context.Context) error {
 		return err
 	}
 	if s.Addrs == nil {
-		s.Addrs, s.Admin, s.peers = addrs[:s.Nodes], addrs[s.Nodes:2*s.Nodes], addrs[2*s.Nodes:]
+		s.Addrs, s.Admin, s.peers = addrs[:s.Nodes], addrs[s.Nodes:2*s.Nodes], addrs[2*s.Nodes:3*s.Nodes]
+		s.redis = addrs[3*s.Nodes:]
 	}
 	if err := s.Kind.start(ctx, s); err != nil {
 		return err
@@ -126,7 +128,7 @@ func (s *Server) Kill() (err error) {
 	for _, dir := range s.cgroups {
 		err = errors.Join(err, removeCgroup(dir))
 	}
-	*s = Server{Config: s.Config, Dir: s.Dir, Addrs: s.Addrs, Admin: s.Admin, peers: s.peers}
+	*s = Server{Config: s.Config, Dir: s.Dir, Addrs: s.Addrs, Admin: s.Admin, peers: s.peers, redis: s.redis}
 	return err
 }
 
