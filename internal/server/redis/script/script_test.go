@@ -258,19 +258,3 @@ func FuzzLibrary(f *testing.F) {
 		checkNoInternalError(t, e, reply)
 	})
 }
-
-func BenchmarkRateLimiter(b *testing.B) {
-	_, run, err := NewEngine().Load([]byte(`
-		local count = redis.call('incr', KEYS[1])
-		if count == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end
-		return {count, redis.call('pttl', KEYS[1])}`))
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.ReportAllocs()
-	for b.Loop() {
-		if reply, ok := run(testKeys, testArgs, func([][]byte) resp.Value { return resp.Int(2) }); !ok {
-			b.Fatal(reply)
-		}
-	}
-}
