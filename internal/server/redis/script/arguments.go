@@ -15,7 +15,7 @@ func (a arguments) at(i int) value {
 	if i < len(a.values) {
 		return a.values[i]
 	}
-	return nil
+	return nilValue
 }
 
 func (a arguments) from(i int) []value { return a.values[min(i, len(a.values)):] }
@@ -54,7 +54,7 @@ func (a arguments) integer(i int) int {
 }
 
 func (a arguments) integerOr(i, fallback int) int {
-	if a.at(i) == nil {
+	if a.at(i).isNil() {
 		return fallback
 	}
 	return a.integer(i)
@@ -69,23 +69,23 @@ func (a arguments) text(i int) text {
 }
 
 func (a arguments) textOr(i int, fallback text) text {
-	if a.at(i) == nil {
+	if a.at(i).isNil() {
 		return fallback
 	}
 	return a.text(i)
 }
 
 func (a arguments) table(i int) *table {
-	t, ok := a.at(i).(*table)
-	if !ok {
+	t := a.at(i).table()
+	if t == nil {
 		a.failType(i, "table")
 	}
 	return t
 }
 
 func (a arguments) function(i int) *function {
-	f, ok := a.at(i).(*function)
-	if !ok {
+	f := a.at(i).function()
+	if f == nil {
 		a.failType(i, "function")
 	}
 	return f

@@ -126,7 +126,8 @@ type compiler struct {
 	depth       int         // The current nesting in the whole script
 	deepest     int
 	loops       int // Number of enclosing loops
-	line        int
+	line        int // Of the latest node
+	cost        int // The instructions of the current statement; see compileSequence
 	variadic    bool
 	usesVarargs bool // The function contains the expression ...
 }
@@ -136,23 +137,38 @@ type variable struct {
 	name     string
 	slot     int
 	isUsed   bool
-	captured bool // The slot holds a *cell. This is final only when compilation ends.
+	captured bool          // The slot holds a *cell. This is final only when compilation ends.
+	readers  []*expression // They read the slot directly until the variable is captured
+}
+
+// capture moves the variable into a cell, also for the code that is already compiled.
+func (v *variable) capture() {
+	v.captured = true
+	for _, reader := range v.readers {
+		reader.isInSlot = false
+	}
+	v.readers = nil
 }
 
 // bind creates a new instance of the variable.
 func (v *variable) bind(m *machine, initial value) {
-	if v.captured {
-		m.chargeMemory(slotBytes)
-		initial = &cell{initial}
-	}
 	m.stack[m.base+v.slot] = initial
+	if v.captured {
+		v.moveToCell(m)
+	}
+}
+
+func (v *variable) moveToCell(m *machine) {
+	m.chargeMemory(slotBytes)
+	slot := &m.stack[m.base+v.slot]
+	*slot = (&cell{*slot}).toValue()
 }
 
 // locate returns the variable's address, which is valid until the next push.
 func (v *variable) locate(m *machine) *value {
 	slot := &m.stack[m.base+v.slot]
 	if v.captured {
-		return &(*slot).(*cell).value
+		return &slot.cell().value
 	}
 	return slot
 }
@@ -216,7 +232,7 @@ func (c *compiler) resolve(name string) (v *variable, upvalue int) {
 		c.fail(fmt.Sprintf("function has more than %d upvalues", maxUpvalues))
 	}
 	c.chargeMemory(slotBytes)
-	v.captured = true
+	v.capture()
 	c.upvalues = append(c.upvalues, v)
 	return v, len(c.upvalues) - 1
 }
@@ -228,15 +244,16 @@ type prototype struct {
 	// further arguments, unless the body also uses "...".
 	arg      *variable
 	fillsArg bool
-	body     statement
+	variadic bool
+	body     block
 	slots    int
-	nesting  int
+	nesting  int // Depth of the body's syntax, which determines the Go stack that a call is charged for
 }
 
 func (c *compiler) compileBody(parameters *ast.ParList, body []ast.Stmt) *prototype {
 	c.variadic = parameters.HasVargs
 	c.deepest = c.depth
-	p := &prototype{parameters: c.declare(parameters.Names...)}
+	p := &prototype{parameters: c.declare(parameters.Names...), variadic: c.variadic}
 	var arg *variable
 	if c.variadic && c.parent != nil {
 		arg = c.declare("arg")[0]
@@ -252,36 +269,44 @@ func (c *compiler) compileBody(parameters *ast.ParList, body []ast.Stmt) *protot
 }
 
 func (p *prototype) instantiate(upvalues []*cell) *function {
-	body := func(m *machine, args arguments) {
+	return &function{prototype: p, upvalues: upvalues}
+}
+
+// run replaces the arguments in stack[base:] with the function's results. The arguments become its first local
+// variables in place. A surplus argument is harmless there, because every other variable is bound before its use.
+func (p *prototype) run(m *machine, base int) {
+	m.base = base
+	if p.variadic { // The further arguments must stay intact, so the variables start above them.
+		args := m.stack[base:]
+		named := min(len(args), len(p.parameters))
 		m.base = len(m.stack)
-		m.upvalues = upvalues
-		m.varargs = args.from(len(p.parameters))
-		m.resize(m.base + p.slots)
-		for i, parameter := range p.parameters {
-			parameter.bind(m, args.at(i))
-		}
-		if p.arg != nil {
-			p.arg.bind(m, p.packVarargs(m))
-		}
-		p.body(m)
-		m.remove(m.base, m.base+p.slots)
+		m.varargs = args[named:]
+		m.pushAll(args[:named]...)
 	}
-	return &function{nesting: p.nesting, body: body}
+	m.resize(m.base + p.slots)
+	for _, parameter := range p.parameters {
+		if parameter.captured {
+			parameter.moveToCell(m)
+		}
+	}
+	if p.arg != nil {
+		p.arg.bind(m, p.packVarargs(m))
+	}
+	p.body.run(m)
+	m.remove(base, m.base+p.slots)
 }
 
 func (p *prototype) packVarargs(m *machine) value {
 	if !p.fillsArg {
-		return nil
+		return nilValue
 	}
 	t := m.newTable()
-	for _, v := range m.varargs {
-		t.extend(m, v)
-	}
-	t.set(m, text("n"), number(len(m.varargs)))
-	return t
+	t.setElements(m, m.varargs)
+	t.set(m, text("n").toValue(), number(len(m.varargs)).toValue())
+	return t.toValue()
 }
 
-func (c *compiler) compileClosure(node *ast.FunctionExpr) expression {
+func (c *compiler) compileClosure(node *ast.FunctionExpr) computation {
 	inner := &compiler{
 		meter:   c.meter,
 		replies: c.replies,
@@ -303,9 +328,9 @@ func (c *compiler) compileClosure(node *ast.FunctionExpr) expression {
 			if inherited[i] >= 0 {
 				cells[i] = m.upvalues[inherited[i]]
 			} else {
-				cells[i] = m.stack[m.base+v.slot].(*cell)
+				cells[i] = m.stack[m.base+v.slot].cell()
 			}
 		}
-		return p.instantiate(cells)
+		return p.instantiate(cells).toValue()
 	}
 }

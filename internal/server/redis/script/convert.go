@@ -10,7 +10,7 @@ func (m *machine) newStringList(elements [][]byte) *table {
 	m.chargeMemory(len(elements) * slotBytes)
 	t.array = make([]value, len(elements))
 	for i, element := range elements {
-		t.array[i] = m.copyToText(element)
+		t.array[i] = m.copyToText(element).toValue()
 	}
 	return t
 }
@@ -18,7 +18,7 @@ func (m *machine) newStringList(elements [][]byte) *table {
 // newTagged returns {ok=...} or {err=...}, which stand for a status and an error.
 func (m *machine) newTagged(tag, message text) *table {
 	t := m.newTable()
-	t.set(m, tag, message)
+	t.set(m, tag.toValue(), message.toValue())
 	return t
 }
 
@@ -26,22 +26,24 @@ func (m *machine) newTagged(tag, message text) *table {
 func (m *machine) decodeResult(result resp.Value) value {
 	switch result.Kind {
 	case resp.KindStatus:
-		return m.newTagged("ok", m.copyToText(result.Bytes))
+		return m.newTagged("ok", m.copyToText(result.Bytes)).toValue()
 	case resp.KindError:
-		return m.newTagged("err", m.copyToText(result.Bytes))
+		return m.newTagged("err", m.copyToText(result.Bytes)).toValue()
 	case resp.KindInt:
-		return number(result.Int)
+		return number(result.Int).toValue()
 	case resp.KindBulk, resp.KindText, resp.KindDouble:
-		return m.copyToText(result.Bytes)
+		return m.copyToText(result.Bytes).toValue()
 	case resp.KindArray, resp.KindMap, resp.KindSet, resp.KindPairs:
 		t := m.newTable()
-		for _, element := range result.Elems {
-			t.extend(m, m.decodeResult(element))
+		m.chargeMemory(len(result.Elems) * slotBytes)
+		t.array = make([]value, len(result.Elems))
+		for i, element := range result.Elems {
+			t.array[i] = m.decodeResult(element)
 		}
-		return t
+		return t.toValue()
 	case resp.KindNull, resp.KindNullArray:
 	}
-	return boolean(false)
+	return boolean(false).toValue()
 }
 
 // replyEncoder converts a script's result to a reply. The reply outlives the run's memory
@@ -61,17 +63,17 @@ func (e *replyEncoder) charge(bytes int) {
 
 func (e *replyEncoder) encode(v value, depth int) resp.Value {
 	checkNesting(depth) // This also stops a cyclic table.
-	switch v := v.(type) {
-	case boolean:
-		if v {
+	switch v.kind() {
+	case kindBoolean:
+		if isTrue(v) {
 			return resp.Int(1)
 		}
-	case number:
-		return resp.Int(v.truncate())
-	case text:
-		return e.encodeText(resp.KindBulk, v)
-	case *table:
-		return e.encodeTable(v, depth)
+	case kindNumber:
+		return resp.Int(v.number().truncate())
+	case kindText:
+		return e.encodeText(resp.KindBulk, v.text())
+	case kindTable:
+		return e.encodeTable(v.table(), depth)
 	}
 	return resp.Null
 }
@@ -92,12 +94,12 @@ func (e *replyEncoder) encodeTable(t *table, depth int) resp.Value {
 		return e.encodeText(resp.KindStatus, message)
 	}
 	for _, tag := range resp3Tags {
-		if len(t.entries) > 0 && t.get(e.m, tag) != nil {
+		if !t.getField(tag).isNil() {
 			refuse("the RESP3 type '" + string(tag) + "'")
 		}
 	}
 	length := 0
-	for length < len(t.array) && t.array[length] != nil {
+	for length < len(t.array) && !t.array[length].isNil() {
 		length++
 	}
 	e.charge(length * slotBytes)

@@ -12,7 +12,7 @@
 // Lua errors and exceeded limits unwind the Go stack as panics, which never leave the package.
 //
 // The [Engine] caches compiled scripts. source.go rewrites a script for the parser, and the [compiler] turns its syntax
-// tree into [expression] and [statement] closures. Those compute with [value] and [table] on the machine's stack. The
+// tree into [computation] and [statement] closures. Those compute with [value] and [table] on the machine's stack. The
 // lib_*.go files are the Lua library, whose functions receive [arguments]. limits.go has the [meter], and the [budget]
 // from which each run reserves its memory. convert.go translates between Lua values and Redis replies.
 package script
@@ -142,7 +142,7 @@ func (p *program) run(keys, args [][]byte, call func([][]byte) resp.Value) (repl
 	}()
 	m.keys = m.newStringList(keys)
 	m.args = m.newStringList(args)
-	result := m.callForValue(p.main)
+	result := m.callForValue(p.main.toValue())
 	encoder := replyEncoder{m: m, remaining: maxReply + m.largestResult}
 	return encoder.encode(result, 0), true
 }

@@ -13,101 +13,145 @@ import (
 // The parser reserves goto, which Lua 5.1 does not. That name is replaced before parsing, and compiler.alias
 // restores it. compiler.replies tracks whether the script can observe the result of a command (replyUsage).
 
-// expression is compiled code that yields one value.
-type expression func(m *machine) value
+// computation is compiled code that yields one value.
+type computation func(m *machine) value
+
+// expression is a computation with what the compiler knows about it.
+type expression struct {
+	compute  computation
+	isInSlot bool   // It is a local variable that no closure captures
+	slot     uint8  // Below maxLocals
+	constant value  // Nil unless it is a constant
+	origin   string // Its description in a type error. Only compileOperand sets it.
+}
+
+// evaluate is small enough to be inlined, so that reading a local variable needs no call.
+func (e *expression) evaluate(m *machine) value {
+	if e.isInSlot {
+		return m.stack[m.base+int(e.slot)]
+	}
+	return e.compute(m)
+}
 
 // expressionList is compiled code that pushes any number of values.
 type expressionList func(m *machine)
 
-func (c *compiler) compileExpression(node ast.Expr) expression {
+// compileExpression adds one instruction per node to the cost of the current statement.
+func (c *compiler) compileExpression(node ast.Expr) *expression {
 	c.enter(node)
 	defer c.leave()
-	line := node.Line()
-	evaluate := c.compileUnmetered(node)
-	return func(m *machine) value {
-		m.chargeInstructions(1)
-		m.line = line
-		return evaluate(m)
-	}
-}
-
-func (c *compiler) compileUnmetered(node ast.Expr) expression {
+	c.cost++
 	switch node := node.(type) {
 	case *ast.NilExpr:
-		return constant(nil)
+		return constant(nilValue)
 	case *ast.TrueExpr:
-		return constant(boolean(true))
+		return constant(boolean(true).toValue())
 	case *ast.FalseExpr:
-		return constant(boolean(false))
+		return constant(boolean(false).toValue())
 	case *ast.StringExpr:
-		return constant(text(c.alias.restore(node.Value)))
+		return constant(text(c.alias.restore(node.Value)).toValue())
 	case *ast.NumberExpr:
 		n, ok := parseNumber(node.Value)
 		if !ok {
 			c.fail("malformed number near '" + node.Value + "'")
 		}
-		return constant(n)
+		return constant(n.toValue())
 	case *ast.IdentExpr:
 		return c.compileName(node.Value)
 	case *ast.AttrGetExpr:
-		object := c.compileOperand(node.Object)
-		key := c.compileExpression(node.Key)
-		return func(m *machine) value { return m.index(object.evaluate(m), object.origin, key(m)) }
+		return c.compileIndex(node)
 	case *ast.TableExpr:
-		return c.compileTable(node)
+		return computed(c.compileTable(node))
 	case *ast.FunctionExpr:
-		return c.compileClosure(node)
+		return computed(c.compileClosure(node))
 	case *ast.FuncCallExpr:
 		return keepFirst(c.compileCall(node))
 	case *ast.Comma3Expr:
 		return keepFirst(c.compileVarargs())
 	}
-	return c.compileOperator(node)
+	return computed(c.compileOperator(node))
 }
 
-func constant(v value) expression { return func(*machine) value { return v } }
+// compileSeparately compiles an expression that does not run exactly once per execution of its statement. The
+// caller must charge the cost at each evaluation.
+func (c *compiler) compileSeparately(node ast.Expr) (e *expression, cost int) {
+	before := c.cost
+	e = c.compileExpression(node)
+	cost = c.cost - before
+	c.cost = before
+	return e, cost
+}
 
-func keepFirst(pushValues expressionList) expression {
-	return func(m *machine) value {
+func computed(compute computation) *expression { return &expression{compute: compute} }
+
+func constant(v value) *expression {
+	e := &expression{constant: v}
+	e.compute = func(*machine) value { return e.constant }
+	return e
+}
+
+func keepFirst(pushValues expressionList) *expression {
+	return computed(func(m *machine) value {
 		base := len(m.stack)
 		pushValues(m)
 		return m.popFirst(base)
-	}
+	})
 }
 
-func (c *compiler) compileName(name string) expression {
+func (c *compiler) compileName(name string) *expression {
 	local, upvalue := c.resolve(name)
 	switch {
 	case upvalue >= 0:
-		return func(m *machine) value { return m.upvalues[upvalue].value }
+		return computed(func(m *machine) value { return m.upvalues[upvalue].value })
 	case local != nil:
-		return func(m *machine) value { return *local.locate(m) }
+		e := computed(func(m *machine) value { return *local.locate(m) })
+		e.isInSlot = !local.captured
+		e.slot = uint8(local.slot)
+		local.readers = append(local.readers, e)
+		return e
 	case name == "KEYS":
-		return func(m *machine) value { return m.keys }
+		return computed(func(m *machine) value { return m.keys.toValue() })
 	case name == "ARGV":
-		return func(m *machine) value { return m.args }
+		return computed(func(m *machine) value { return m.args.toValue() })
 	case name == "_G":
 		c.replies.recordGlobal(name)
-		return (*machine).loadGlobalTable
-	case globals[name] != nil:
+		return computed((*machine).loadGlobalTable)
+	case !globals[name].isNil():
 		c.replies.recordGlobal(name)
 		return constant(globals[name])
 	}
 	name = c.alias.restore(name)
-	return func(m *machine) value {
+	line := c.line
+	return computed(func(m *machine) value {
+		m.line = line
 		m.failGlobal(name)
-		return nil
+		return nilValue
+	})
+}
+
+func (c *compiler) compileIndex(node *ast.AttrGetExpr) *expression {
+	object := c.compileOperand(node.Object)
+	key := c.compileExpression(node.Key)
+	// Only a library is a constant table. It is read-only, so a member such as redis.call is constant too.
+	if library := object.constant.table(); library != nil {
+		if member := library.getField(key.constant.text()); !member.isNil() {
+			return constant(member)
+		}
 	}
+	line := c.line
+	return computed(func(m *machine) value {
+		container := object.evaluate(m)
+		k := key.evaluate(m)
+		m.line = line
+		return m.index(container, object.origin, k)
+	})
 }
 
-// operand is an expression with a description for type errors.
-type operand struct {
-	evaluate expression
-	origin   string
-}
-
-func (c *compiler) compileOperand(node ast.Expr) operand {
-	return operand{c.compileExpression(node), c.describeOrigin(node)}
+// compileOperand compiles an expression with a description for type errors.
+func (c *compiler) compileOperand(node ast.Expr) *expression {
+	e := c.compileExpression(node)
+	e.origin = c.describeOrigin(node)
+	return e
 }
 
 func (c *compiler) describeOrigin(node ast.Expr) string {
@@ -131,31 +175,51 @@ func (c *compiler) describeOrigin(node ast.Expr) string {
 
 // compileList pushes one value for each expression, except that the last may yield any number.
 func (c *compiler) compileList(nodes []ast.Expr) expressionList {
-	parts := make([]expressionList, len(nodes))
+	singles := make([]*expression, 0, len(nodes))
+	var pushRest expressionList
 	for i, node := range nodes {
-		parts[i] = c.compileListElement(node, i == len(nodes)-1)
+		if i == len(nodes)-1 && isMultiple(node) {
+			pushRest = c.compileMultiple(node)
+		} else {
+			singles = append(singles, c.compileExpression(node))
+		}
 	}
-	if len(parts) == 1 {
-		return parts[0]
+	switch {
+	case len(nodes) == 1 && pushRest != nil:
+		return pushRest
+	case len(nodes) == 1:
+		only := singles[0]
+		return func(m *machine) { m.push(only.evaluate(m)) }
 	}
 	return func(m *machine) {
-		for _, pushPart := range parts {
-			pushPart(m)
+		for _, e := range singles {
+			m.push(e.evaluate(m))
+		}
+		if pushRest != nil {
+			pushRest(m)
 		}
 	}
 }
 
-func (c *compiler) compileListElement(node ast.Expr, last bool) expressionList {
-	if call, ok := node.(*ast.FuncCallExpr); ok && last && !call.AdjustRet {
-		c.enter(node)
-		defer c.leave()
-		return c.compileCall(call)
+// isMultiple reports whether an expression yields any number of values at the end of a list.
+func isMultiple(node ast.Expr) bool {
+	switch node := node.(type) {
+	case *ast.FuncCallExpr:
+		return !node.AdjustRet
+	case *ast.Comma3Expr:
+		return !node.AdjustRet
 	}
-	if varargs, ok := node.(*ast.Comma3Expr); ok && last && !varargs.AdjustRet {
+	return false
+}
+
+func (c *compiler) compileMultiple(node ast.Expr) expressionList {
+	call, ok := node.(*ast.FuncCallExpr)
+	if !ok {
 		return c.compileVarargs()
 	}
-	evaluate := c.compileExpression(node)
-	return func(m *machine) { m.push(evaluate(m)) }
+	c.enter(node)
+	defer c.leave()
+	return c.compileCall(call)
 }
 
 func (c *compiler) compileVarargs() expressionList {
@@ -163,11 +227,11 @@ func (c *compiler) compileVarargs() expressionList {
 		c.fail("cannot use '...' outside a vararg function near '...'")
 	}
 	c.usesVarargs = true
-	return func(m *machine) { m.push(m.varargs...) }
+	return func(m *machine) { m.pushAll(m.varargs...) }
 }
 
 func (c *compiler) compileCall(node *ast.FuncCallExpr) expressionList {
-	var callee operand
+	var callee *expression
 	if node.Func != nil {
 		callee = c.compileOperand(node.Func)
 	} else {
@@ -175,6 +239,7 @@ func (c *compiler) compileCall(node *ast.FuncCallExpr) expressionList {
 	}
 	pushArguments := c.compileList(node.Args)
 	line := node.Line()
+	c.line = line // An operation on the result reports the line of the call
 	return func(m *machine) {
 		base := len(m.stack)
 		f := callee.evaluate(m)
@@ -184,48 +249,60 @@ func (c *compiler) compileCall(node *ast.FuncCallExpr) expressionList {
 	}
 }
 
-// compileMethod returns an operand that also pushes the receiver as the first argument.
-func (c *compiler) compileMethod(node *ast.FuncCallExpr) operand {
+// compileMethod returns an expression that also pushes the receiver as the first argument.
+func (c *compiler) compileMethod(node *ast.FuncCallExpr) *expression {
 	receiver := c.compileOperand(node.Receiver)
 	method := c.alias.restore(node.Method)
-	name := value(text(method))
-	evaluate := func(m *machine) value {
+	name := text(method).toValue()
+	line := c.line
+	compute := func(m *machine) value {
 		self := receiver.evaluate(m)
 		m.push(self)
+		m.line = line
 		return m.index(self, receiver.origin, name)
 	}
-	return operand{evaluate, "method '" + method + "'"}
+	return &expression{compute: compute, origin: "method '" + method + "'"}
 }
 
-func (c *compiler) compileTable(node *ast.TableExpr) expression {
-	keys := make([]expression, len(node.Fields)) // Nil for a positional field
-	values := make([]expressionList, len(node.Fields))
+// tableField is a field in a table constructor.
+type tableField struct {
+	key   *expression // Nil for a positional field
+	value *expression
+	line  int
+}
+
+func (c *compiler) compileTable(node *ast.TableExpr) computation {
+	fields := make([]tableField, 0, len(node.Fields))
+	var pushRest expressionList
 	for i, field := range node.Fields {
+		var key *expression
 		if field.Key != nil {
-			keys[i] = c.compileExpression(field.Key)
+			key = c.compileExpression(field.Key)
+		} else if i == len(node.Fields)-1 && isMultiple(field.Value) {
+			pushRest = c.compileMultiple(field.Value)
+			break
 		}
-		values[i] = c.compileListElement(field.Value, field.Key == nil && i == len(node.Fields)-1)
+		v := c.compileExpression(field.Value)
+		fields = append(fields, tableField{key, v, c.line})
 	}
 	return func(m *machine) value {
 		t := m.newTable()
 		base := len(m.stack)
-		for i, pushValue := range values {
-			if keys[i] == nil {
-				pushValue(m)
+		for _, field := range fields {
+			if field.key == nil {
+				m.push(field.value.evaluate(m))
 				continue
 			}
-			key := keys[i](m)
-			pushValue(m)
-			t.set(m, key, m.popFirst(len(m.stack)-1))
+			key := field.key.evaluate(m)
+			v := field.value.evaluate(m)
+			m.line = field.line
+			t.set(m, key, v)
 		}
-		for i, v := range m.stack[base:] {
-			if i < len(t.array) {
-				t.array[i] = v
-			} else {
-				t.extend(m, v)
-			}
+		if pushRest != nil {
+			pushRest(m)
 		}
+		t.setElements(m, m.stack[base:])
 		m.resize(base)
-		return t
+		return t.toValue()
 	}
 }

@@ -23,15 +23,19 @@ var baseMembers = mergeMembers(map[string]functionBody{
 	"assert":         baseAssert,
 	"collectgarbage": baseCollectgarbage,
 	"error":          baseError,
-	"gcinfo":         func(m *machine, _ arguments) { m.push(number(m.allocated >> 10)) },
+	"gcinfo":         func(m *machine, _ arguments) { m.push(number(m.allocated >> 10).toValue()) },
 	"getmetatable":   baseGetmetatable,
-	"ipairs":         func(m *machine, args arguments) { m.push(ipairsIterator, args.table(0), number(0)) },
-	"load":           baseLoad,
-	"loadstring":     baseLoadstring,
-	"pairs":          func(m *machine, args arguments) { m.push(pairsIterator, args.table(0), nil) },
-	"pcall":          basePcall,
+	"ipairs": func(m *machine, args arguments) {
+		m.pushAll(ipairsIterator.toValue(), args.table(0).toValue(), number(0).toValue())
+	},
+	"load":       baseLoad,
+	"loadstring": baseLoadstring,
+	"pairs": func(m *machine, args arguments) {
+		m.pushAll(pairsIterator.toValue(), args.table(0).toValue(), nilValue)
+	},
+	"pcall": basePcall,
 	"rawequal": func(m *machine, args arguments) {
-		m.push(boolean(m.isRawEqual(args.required(0), args.required(1))))
+		m.push(boolean(m.isRawEqual(args.required(0), args.required(1))).toValue())
 	},
 	"rawget":       func(m *machine, args arguments) { m.push(args.table(0).get(m, args.required(1))) },
 	"rawset":       baseRawset,
@@ -39,22 +43,22 @@ var baseMembers = mergeMembers(map[string]functionBody{
 	"setmetatable": baseSetmetatable,
 	"tonumber":     baseTonumber,
 	"tostring":     baseTostring,
-	"type":         func(m *machine, args arguments) { m.push(text(typeOf(args.required(0)))) },
+	"type":         func(m *machine, args arguments) { m.push(text(typeOf(args.required(0))).toValue()) },
 	"unpack":       baseUnpack,
 	"xpcall":       baseXpcall,
 }, map[string]value{
-	"_VERSION":  text("Lua 5.1"),
-	"bit":       bitLibrary,
-	"cjson":     jsonLibrary,
-	"cmsgpack":  msgpackLibrary,
-	"coroutine": coroutineLibrary,
-	"math":      mathLibrary,
-	"next":      pairsIterator,
-	"redis":     redisLibrary,
-	"server":    redisLibrary, // Valkey's name
-	"string":    stringLibrary,
-	"struct":    structLibrary,
-	"table":     tableLibrary,
+	"_VERSION":  text("Lua 5.1").toValue(),
+	"bit":       bitLibrary.toValue(),
+	"cjson":     jsonLibrary.toValue(),
+	"cmsgpack":  msgpackLibrary.toValue(),
+	"coroutine": coroutineLibrary.toValue(),
+	"math":      mathLibrary.toValue(),
+	"next":      pairsIterator.toValue(),
+	"redis":     redisLibrary.toValue(),
+	"server":    redisLibrary.toValue(), // Valkey's name
+	"string":    stringLibrary.toValue(),
+	"struct":    structLibrary.toValue(),
+	"table":     tableLibrary.toValue(),
 })
 
 var (
@@ -66,7 +70,7 @@ func mergeMembers(functions map[string]functionBody, constants map[string]value)
 	members := map[string]value{}
 	maps.Copy(members, constants)
 	for name, body := range functions {
-		members[name] = &function{name: name, body: body}
+		members[name] = (&function{name: name, body: body}).toValue()
 	}
 	return members
 }
@@ -75,7 +79,7 @@ func newLibrary(functions map[string]functionBody, constants map[string]value) *
 	members := mergeMembers(functions, constants)
 	library := &table{readOnly: true}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		library.addEntry(text(name), members[name])
+		library.addEntry(text(name).toValue(), members[name])
 	}
 	return library
 }
@@ -84,7 +88,7 @@ func baseAssert(m *machine, args arguments) {
 	if !isTrue(args.required(0)) {
 		m.fail(string(args.textOr(1, "assertion failed!")))
 	}
-	m.push(args.values...)
+	m.pushAll(args.values...)
 }
 
 func baseError(m *machine, args arguments) {
@@ -97,9 +101,9 @@ func baseError(m *machine, args arguments) {
 // tryCall pushes true and the results of a call, unless the call throws an error.
 func (m *machine) tryCall(callee value, args []value) (ok bool) {
 	return m.try(func() {
-		m.push(boolean(true))
+		m.push(boolean(true).toValue())
 		base := len(m.stack)
-		m.push(args...)
+		m.pushAll(args...)
 		m.call(callee, "", base)
 	})
 }
@@ -110,12 +114,12 @@ func basePcall(m *machine, args arguments) {
 	}
 	cause := m.thrown
 	// Redis passes the error of a command as a string.
-	if t, ok := cause.(*table); ok {
+	if t := cause.table(); t != nil {
 		if message, ok := t.getText("err"); ok {
-			cause = message
+			cause = message.toValue()
 		}
 	}
-	m.push(boolean(false), cause)
+	m.pushAll(boolean(false).toValue(), cause)
 }
 
 func baseXpcall(m *machine, args arguments) {
@@ -123,9 +127,9 @@ func baseXpcall(m *machine, args arguments) {
 	if m.tryCall(args.at(0), nil) {
 		return
 	}
-	var result value = text("error in error handling")
+	result := text("error in error handling").toValue()
 	m.try(func() { result = m.callForValue(handler, m.thrown) })
-	m.push(boolean(false), result)
+	m.pushAll(boolean(false).toValue(), result)
 }
 
 func baseRawset(m *machine, args arguments) {
@@ -137,11 +141,11 @@ func baseRawset(m *machine, args arguments) {
 func baseCollectgarbage(m *machine, args arguments) {
 	switch option := args.textOr(0, "collect"); option {
 	case "count":
-		m.push(number(m.allocated) / 1024)
+		m.push((number(m.allocated) / 1024).toValue())
 	case "step":
-		m.push(boolean(true))
+		m.push(boolean(true).toValue())
 	case "collect", "stop", "restart", "setpause", "setstepmul":
-		m.push(number(0))
+		m.push(number(0).toValue())
 	default:
 		args.fail(0, "invalid option '"+string(option)+"'")
 	}
@@ -150,21 +154,28 @@ func baseCollectgarbage(m *machine, args arguments) {
 func baseNext(m *machine, args arguments) {
 	key, v := args.table(0).next(m, args.at(1))
 	m.push(key)
-	if key != nil {
+	if !key.isNil() {
 		m.push(v)
 	}
 }
 
 func nextElement(m *machine, args arguments) {
-	key := value(args.number(1) + 1)
-	if v := args.table(0).get(m, key); v != nil {
-		m.push(key, v)
+	position := args.number(1) + 1
+	m.pushElement(args.table(0), position)
+}
+
+// pushElement pushes a position and its element, unless that is nil.
+func (m *machine) pushElement(t *table, position number) {
+	key := position.toValue()
+	if v := t.get(m, key); !v.isNil() {
+		m.push(key)
+		m.push(v)
 	}
 }
 
 func baseSelect(m *machine, args arguments) {
-	if s, isText := args.at(0).(text); isText && strings.HasPrefix(string(s), "#") {
-		m.push(number(len(args.values) - 1))
+	if strings.HasPrefix(string(args.at(0).text()), "#") {
+		m.push(number(len(args.values) - 1).toValue())
 		return
 	}
 	first := args.integer(0)
@@ -174,7 +185,7 @@ func baseSelect(m *machine, args arguments) {
 	if first < 1 {
 		args.fail(0, "index out of range")
 	}
-	m.push(args.from(first)...)
+	m.pushAll(args.from(first)...)
 }
 
 func baseTonumber(m *machine, args arguments) {
@@ -182,7 +193,7 @@ func baseTonumber(m *machine, args arguments) {
 	switch base := args.integerOr(1, 10); {
 	case base == 10:
 		if n, ok := m.toNumber(args.required(0)); ok {
-			result = n
+			result = n.toValue()
 		}
 	case base < 2 || base > 36:
 		args.fail(1, "base out of range")
@@ -190,7 +201,7 @@ func baseTonumber(m *machine, args arguments) {
 		digits := string(args.text(0))
 		m.chargeInstructions(len(digits))
 		if n, ok := parseUnsigned(digits, base); ok {
-			result = number(n)
+			result = number(n).toValue()
 		}
 	}
 	m.push(result)
@@ -198,17 +209,17 @@ func baseTonumber(m *machine, args arguments) {
 
 // baseTostring returns only the type of a table or function, because an address would reveal the heap.
 func baseTostring(m *machine, args arguments) {
-	if handler := m.findHandler(args.at(0), "__tostring"); handler != nil {
+	if handler := m.findHandler(args.at(0), "__tostring"); !handler.isNil() {
 		m.push(m.callForValue(handler, args.at(0)))
 		return
 	}
-	switch v := args.required(0).(type) {
-	case boolean:
-		m.push(text(strconv.FormatBool(bool(v))))
-	case number, text:
-		m.push(args.text(0))
+	switch v := args.required(0); v.kind() {
+	case kindBoolean:
+		m.push(text(strconv.FormatBool(isTrue(v))).toValue())
+	case kindNumber, kindText:
+		m.push(args.text(0).toValue())
 	default:
-		m.push(text(typeOf(v)))
+		m.push(text(typeOf(v)).toValue())
 	}
 }
 
@@ -216,6 +227,6 @@ func baseUnpack(m *machine, args arguments) {
 	t := args.table(0)
 	last := args.integerOr(2, t.length())
 	for i := args.integerOr(1, 1); i <= last; i++ {
-		m.push(t.get(m, number(i)))
+		m.push(t.get(m, number(i).toValue()))
 	}
 }

@@ -25,7 +25,7 @@ var bitLibrary = newLibrary(map[string]functionBody{
 // bits returns a rounded argument modulo 2^32. The addition moves it to the low bits of the mantissa.
 func (a arguments) bits(i int) uint32 { return uint32(math.Float64bits(float64(a.number(i)) + 3<<51)) }
 
-func (m *machine) pushBits(x uint32) { m.push(number(int32(x))) }
+func (m *machine) pushBits(x uint32) { m.push(number(int32(x)).toValue()) }
 
 func wrapShift(shift func(uint32, int) uint32) functionBody {
 	return func(m *machine, args arguments) { m.pushBits(shift(args.bits(0), int(args.bits(1)%32))) }
@@ -48,5 +48,5 @@ func bitTohex(m *machine, args arguments) {
 	if digits < 0 {
 		format, digits = "%08X", -digits
 	}
-	m.push(text(fmt.Sprintf(format, args.bits(0))[8-min(digits, 8):]))
+	m.push(text(fmt.Sprintf(format, args.bits(0))[8-min(digits, 8):]).toValue())
 }

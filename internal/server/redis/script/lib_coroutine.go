@@ -4,10 +4,10 @@ import "iter"
 
 // coroutineLibrary is Lua 5.1's "coroutine" table.
 var coroutineLibrary = newLibrary(map[string]functionBody{
-	"create":  func(m *machine, args arguments) { m.push(m.newCoroutine(args)) },
+	"create":  func(m *machine, args arguments) { m.push(m.newCoroutine(args).toValue()) },
 	"resume":  coroutineResume,
 	"running": coroutineRunning,
-	"status":  func(m *machine, args arguments) { m.push(args.coroutine(0).status) },
+	"status":  func(m *machine, args arguments) { m.push(args.coroutine(0).status.toValue()) },
 	"wrap":    coroutineWrap,
 	"yield":   coroutineYield,
 }, nil)
@@ -31,14 +31,12 @@ type coroutine struct {
 	stop     func()
 }
 
-func (*coroutine) typeName() string { return "thread" }
-
 // runEnded is the panic value that unwinds a suspended coroutine.
 type runEnded struct{}
 
 func (a arguments) coroutine(i int) *coroutine {
-	co, ok := a.at(i).(*coroutine)
-	if !ok {
+	co := a.at(i).coroutine()
+	if co == nil {
 		a.fail(i, "coroutine expected")
 	}
 	return co
@@ -56,8 +54,8 @@ func (m *machine) newCoroutine(args arguments) *coroutine {
 		}()
 		co.suspend = suspend
 		co.hasError = !m.try(func() {
-			m.push(co.passed...)
-			m.call(body, "", 0)
+			m.pushAll(co.passed...)
+			m.call(body.toValue(), "", 0)
 		})
 		co.passed = m.stack
 	})
@@ -69,7 +67,7 @@ func (m *machine) newCoroutine(args arguments) *coroutine {
 // The machine embeds the running thread, so replacing m.thread switches m.stack, the call frame and m.coroutine.
 func (m *machine) resumeCoroutine(co *coroutine, values []value) (results []value, ok bool) {
 	if co.status != statusSuspended {
-		return []value{"cannot resume " + co.status + " coroutine"}, false
+		return []value{("cannot resume " + co.status + " coroutine").toValue()}, false
 	}
 	m.chargeInstructions(slowInstructions)
 	caller := m.thread
@@ -108,37 +106,37 @@ func (m *machine) stopCoroutines() {
 
 func coroutineResume(m *machine, args arguments) {
 	results, ok := m.resumeCoroutine(args.coroutine(0), args.from(1))
-	m.push(boolean(ok))
-	m.push(results...)
+	m.push(boolean(ok).toValue())
+	m.pushAll(results...)
 }
 
 func coroutineWrap(m *machine, args arguments) {
 	co := m.newCoroutine(args)
-	m.push(&function{body: func(m *machine, args arguments) {
+	m.push((&function{body: func(m *machine, args arguments) {
 		results, ok := m.resumeCoroutine(co, args.values)
 		if !ok {
 			baseError(m, arguments{m, args.callee, results})
 		}
-		m.push(results...)
-	}})
+		m.pushAll(results...)
+	}}).toValue())
 }
 
 func coroutineYield(m *machine, args arguments) {
 	co := m.coroutine
 	if co == nil {
-		m.throw(text("attempt to yield across metamethod/C-call boundary"))
+		m.throw(text("attempt to yield across metamethod/C-call boundary").toValue())
 	}
 	co.passed = args.values
 	if !co.suspend(struct{}{}) {
 		panic(runEnded{})
 	}
-	m.push(co.passed...)
+	m.pushAll(co.passed...)
 }
 
 func coroutineRunning(m *machine, _ arguments) {
 	if m.coroutine == nil {
-		m.push(nil)
+		m.push(nilValue)
 	} else {
-		m.push(m.coroutine)
+		m.push(m.coroutine.toValue())
 	}
 }

@@ -3,13 +3,10 @@ package script
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
-
-// directivePattern matches what follows a % in a format.
-var directivePattern = regexp.MustCompile(`(?s)^([-+ #0]*)(\d*)(\.\d*)?(.?)`)
 
 // The limits of Lua for a directive.
 const (
@@ -37,7 +34,7 @@ func stringFormat(m *machine, args arguments) {
 		literal, rest, found := strings.Cut(format, "%")
 		out.write(text(literal))
 		if !found {
-			m.push(out.text())
+			m.push(out.text().toValue())
 			return
 		}
 		m.chargeInstructions(slowInstructions)
@@ -57,15 +54,34 @@ func stringFormat(m *machine, args arguments) {
 }
 
 func parseDirective(m *machine, format string) (d directive, length int) {
-	parts := directivePattern.FindStringSubmatch(format[:min(len(format), len("-+ #099.99f"))])
-	d = directive{parts[1], parts[2], parts[3], parts[4]}
+	format = format[:min(len(format), len("-+ #099.99f"))]
+	rest := format
+	cut := func(n int) (prefix string) {
+		prefix, rest = rest[:n], rest[n:]
+		return prefix
+	}
+	d.flags = cut(len(rest) - len(strings.TrimLeft(rest, "-+ #0")))
+	d.width = cut(countDigits(rest))
+	if strings.HasPrefix(rest, ".") {
+		d.precision = cut(1 + countDigits(rest[1:]))
+	}
+	_, verbLen := utf8.DecodeRuneInString(rest)
+	d.verb = cut(verbLen)
 	switch {
 	case len(d.flags) > maxFlags:
 		m.fail("invalid format (repeated flags)")
 	case len(d.width) > maxWidthDigits, len(d.precision) > 1+maxWidthDigits:
 		m.fail("invalid format (width or precision too long)")
 	}
-	return d, len(parts[0])
+	return d, len(format) - len(rest)
+}
+
+// countDigits returns the number of digits at the start of s.
+func countDigits(s string) (count int) {
+	for count < len(s) && isDigit(s[count]) {
+		count++
+	}
+	return count
 }
 
 func (d directive) write(out *textBuilder, args arguments, i int) {
@@ -154,7 +170,10 @@ func (d directive) pad(s text) text {
 	return padding + s
 }
 
-func parseWidth(digits string) int {
-	width, _ := strconv.Atoi(digits) // It fails only without digits, which means 0.
+// parseWidth returns 0 for no digits.
+func parseWidth(digits string) (width int) {
+	for i := range len(digits) {
+		width = 10*width + int(digits[i]-'0')
+	}
 	return width
 }

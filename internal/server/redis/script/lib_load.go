@@ -10,10 +10,14 @@ import (
 func baseLoadstring(m *machine, args arguments) { m.pushCompiled(args.text(0)) }
 
 func baseLoad(m *machine, args arguments) {
-	reader := args.function(0)
+	reader := args.function(0).toValue()
 	source := textBuilder{m: m}
 	succeeded := m.try(func() {
-		for piece := m.callForValue(reader); piece != nil && piece != text(""); piece = m.callForValue(reader) {
+		for {
+			piece := m.callForValue(reader)
+			if piece.isNil() || piece.equals(text("").toValue()) {
+				return
+			}
 			s, ok := m.toText(piece)
 			if !ok {
 				m.fail("reader function must return a string")
@@ -24,7 +28,7 @@ func baseLoad(m *machine, args arguments) {
 	if succeeded {
 		m.pushCompiled(source.text())
 	} else {
-		m.push(nil, m.thrown)
+		m.pushAll(nilValue, m.thrown)
 	}
 }
 
@@ -39,11 +43,11 @@ func (m *machine) pushCompiled(source text) {
 	p, _, err := compileChunk(m.copyToBytes(source), &m.meter)
 	switch _, isInvalid := errors.AsType[syntaxError](err); {
 	case isInvalid:
-		m.push(nil, text(strings.TrimPrefix(err.Error(), compileError)))
+		m.pushAll(nilValue, text(strings.TrimPrefix(err.Error(), compileError)).toValue())
 	case err != nil:
 		panic(err)
 	default:
-		m.push(p.main)
+		m.push(p.main.toValue())
 	}
 }
 
@@ -60,11 +64,11 @@ func (m *machine) loadGlobalTable() value {
 	if m.globalTable == nil {
 		m.chargeMemory(2 * len(globals) * entryBytes)
 		t := newLibrary(nil, globals)
-		t.addEntry(text("KEYS"), m.keys)
-		t.addEntry(text("ARGV"), m.args)
-		t.addEntry(text("_G"), t)
+		t.addEntry(text("KEYS").toValue(), m.keys.toValue())
+		t.addEntry(text("ARGV").toValue(), m.args.toValue())
+		t.addEntry(text("_G").toValue(), t.toValue())
 		t.metatable = globalsMetatable
 		m.globalTable = t
 	}
-	return m.globalTable
+	return m.globalTable.toValue()
 }

@@ -22,7 +22,7 @@ var mathLibrary = newLibrary(map[string]functionBody{
 	"fmod":  mathFmod,
 	"frexp": mathFrexp,
 	"ldexp": func(m *machine, args arguments) {
-		m.push(number(math.Ldexp(float64(args.number(0)), args.integer(1))))
+		m.push(number(math.Ldexp(float64(args.number(0)), args.integer(1))).toValue())
 	},
 	"log":        wrapUnary(preciseLog),
 	"log10":      wrapUnary(preciseLog10),
@@ -40,12 +40,12 @@ var mathLibrary = newLibrary(map[string]functionBody{
 	"tan":        wrapUnary(math.Tan),
 	"tanh":       wrapUnary(math.Tanh),
 }, map[string]value{
-	"huge": number(math.Inf(1)),
-	"pi":   number(math.Pi),
+	"huge": number(math.Inf(1)).toValue(),
+	"pi":   number(math.Pi).toValue(),
 })
 
 func wrapUnary(f func(float64) float64) functionBody {
-	return func(m *machine, args arguments) { m.push(number(f(float64(args.number(0))))) }
+	return func(m *machine, args arguments) { m.push(number(f(float64(args.number(0)))).toValue()) }
 }
 
 func selectExtreme(isBetter func(a, b number) bool) functionBody {
@@ -56,17 +56,19 @@ func selectExtreme(isBetter func(a, b number) bool) functionBody {
 				best = n
 			}
 		}
-		m.push(best)
+		m.push(best.toValue())
 	}
 }
 
 func wrapBinary(f func(x, y float64) float64) functionBody {
-	return func(m *machine, args arguments) { m.push(number(f(float64(args.number(0)), float64(args.number(1))))) }
+	return func(m *machine, args arguments) {
+		m.push(number(f(float64(args.number(0)), float64(args.number(1)))).toValue())
+	}
 }
 
 func mathFrexp(m *machine, args arguments) {
 	fraction, exponent := math.Frexp(float64(args.number(0)))
-	m.push(number(fraction), number(exponent))
+	m.pushAll(number(fraction).toValue(), number(exponent).toValue())
 }
 
 func mathFmod(m *machine, args arguments) {
@@ -76,7 +78,7 @@ func mathFmod(m *machine, args arguments) {
 	_, xBits := math.Frexp(x)
 	_, yBits := math.Frexp(y)
 	m.chargeInstructions(max(xBits-yBits, 0))
-	m.push(number(math.Mod(x, y)))
+	m.push(number(math.Mod(x, y)).toValue())
 }
 
 func mathModf(m *machine, args arguments) {
@@ -84,7 +86,7 @@ func mathModf(m *machine, args arguments) {
 	if math.IsInf(whole, 0) {
 		fraction = math.Copysign(0, whole)
 	}
-	m.push(number(whole), number(fraction))
+	m.pushAll(number(whole).toValue(), number(fraction).toValue())
 }
 
 // rand48 is the generator of POSIX, so that a seed yields the same numbers as in Redis.
@@ -105,7 +107,7 @@ func mathRandom(m *machine, args arguments) {
 	low := 1.0
 	switch len(args.values) {
 	case 0:
-		m.push(number(fraction))
+		m.push(number(fraction).toValue())
 		return
 	case 1:
 	case 2:
@@ -118,5 +120,5 @@ func mathRandom(m *machine, args arguments) {
 	if low > high {
 		args.fail(last, "interval is empty")
 	}
-	m.push(number(low + math.Floor(fraction*(high-low+1))))
+	m.push(number(low + math.Floor(fraction*(high-low+1))).toValue())
 }

@@ -14,8 +14,8 @@ var msgpackLibrary = newLibrary(map[string]functionBody{
 	},
 	"unpack_one": func(m *machine, args arguments) { m.unpackMessages(args.text(0), 1, args.integerOr(1, 0)) },
 }, map[string]value{
-	"_NAME":    text("cmsgpack"),
-	"_VERSION": text("lua-cmsgpack 0.4.0"),
+	"_NAME":    text("cmsgpack").toValue(),
+	"_VERSION": text("lua-cmsgpack 0.4.0").toValue(),
 })
 
 // maxPackedDepth is the depth at which Redis packs a table as nil.
@@ -70,17 +70,15 @@ func msgpackPack(m *machine, args arguments) {
 	for _, v := range args.values {
 		e.encode(v, 0)
 	}
-	m.push(e.text())
+	m.push(e.text().toValue())
 }
-
-func (e *msgpackEncoder) writeTag(tag byte) { e.write(text([]byte{tag})) }
 
 // writeNarrowest writes n in the first form from tag on that holds it exactly.
 func (e *msgpackEncoder) writeNarrowest(tag byte, n number) {
 	for ; ; tag++ {
 		f := describeOperand(tag)
 		if encoded := f.encodeNumber(n); f.size == 8 || f.decodeNumber(encoded) == n {
-			e.writeTag(tag)
+			e.writeByte(tag)
 			e.write(encoded)
 			return
 		}
@@ -89,29 +87,29 @@ func (e *msgpackEncoder) writeNarrowest(tag byte, n number) {
 
 func (e *msgpackEncoder) writeLength(n, fixLimit int, fixTag, wideTag byte) {
 	if n < fixLimit {
-		e.writeTag(fixTag + byte(n))
+		e.writeByte(fixTag + byte(n))
 	} else {
 		e.writeNarrowest(wideTag, number(n))
 	}
 }
 
 func (e *msgpackEncoder) encode(v value, depth int) {
-	switch v := v.(type) {
-	case boolean:
-		if v {
-			e.writeTag(tagTrue)
+	switch v.kind() {
+	case kindBoolean:
+		if isTrue(v) {
+			e.writeByte(tagTrue)
 		} else {
-			e.writeTag(tagFalse)
+			e.writeByte(tagFalse)
 		}
-	case number:
-		e.encodeNumber(v)
-	case text:
-		e.writeLength(len(v), 32, tagFixString, tagString8)
-		e.write(v)
-	case *table:
-		e.encodeTable(v, depth)
+	case kindNumber:
+		e.encodeNumber(v.number())
+	case kindText:
+		e.writeLength(len(v.text()), 32, tagFixString, tagString8)
+		e.write(v.text())
+	case kindTable:
+		e.encodeTable(v.table(), depth)
 	default:
-		e.writeTag(tagNil)
+		e.writeByte(tagNil)
 	}
 }
 
@@ -124,13 +122,13 @@ func (e *msgpackEncoder) encodeNumber(n number) {
 	case whole > math.MaxInt8:
 		e.writeNarrowest(tagUint8, n)
 	default:
-		e.writeTag(byte(whole))
+		e.writeByte(byte(whole))
 	}
 }
 
 func (e *msgpackEncoder) encodeTable(t *table, depth int) {
 	if depth == maxPackedDepth {
-		e.writeTag(tagNil)
+		e.writeByte(tagNil)
 		return
 	}
 	count := 0
@@ -170,14 +168,14 @@ func (m *machine) unpackMessages(data text, limit, offset int) {
 	if limit == 0 && offset == 0 {
 		limit = math.MaxInt
 	} else {
-		m.push(number(-1))
+		m.push(number(-1).toValue())
 	}
 	d := msgpackDecoder{m, data[offset:]}
 	for ; d.rest != "" && limit > 0; limit-- {
 		m.push(d.decode(0))
 	}
 	if d.rest != "" {
-		m.stack[base] = number(len(data) - len(d.rest))
+		m.stack[base] = number(len(data) - len(d.rest)).toValue()
 	}
 }
 
@@ -194,21 +192,21 @@ func (d *msgpackDecoder) decode(depth int) value {
 	d.m.chargeInstructions(1)
 	switch tag := d.readBytes(1)[0]; {
 	case tag < tagFixMap || tag >= tagFixNegative:
-		return number(int8(tag))
+		return number(int8(tag)).toValue()
 	case tag < tagFixString:
-		return d.decodeTable(int(tag%16), tag < tagFixArray, depth)
+		return d.decodeTable(int(tag%16), tag < tagFixArray, depth).toValue()
 	case tag < tagNil:
-		return d.readBytes(int(tag - tagFixString))
+		return d.readBytes(int(tag - tagFixString)).toValue()
 	case tag == tagNil:
-		return nil
+		return nilValue
 	case tag == tagFalse || tag == tagTrue:
-		return boolean(tag == tagTrue)
+		return boolean(tag == tagTrue).toValue()
 	case tag >= tagArray16:
-		return d.decodeTable(int(d.readOperand(tag)), tag >= tagMap16, depth)
+		return d.decodeTable(int(d.readOperand(tag)), tag >= tagMap16, depth).toValue()
 	case tag >= tagString8:
-		return d.readBytes(int(d.readOperand(tag)))
+		return d.readBytes(int(d.readOperand(tag))).toValue()
 	default:
-		return d.readOperand(tag)
+		return d.readOperand(tag).toValue()
 	}
 }
 

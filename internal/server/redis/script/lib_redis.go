@@ -14,29 +14,29 @@ import (
 // Redis's replication and debugger exist so that scripts which use them still run.
 var redisLibrary = newLibrary(map[string]functionBody{
 	"acl_check_cmd":      refuseCall("redis.acl_check_cmd"),
-	"breakpoint":         func(m *machine, _ arguments) { m.push(boolean(false)) },
+	"breakpoint":         func(m *machine, _ arguments) { m.push(boolean(false).toValue()) },
 	"call":               redisCall,
 	"debug":              func(*machine, arguments) {}, // As in Redis without its debugger
 	"error_reply":        redisErrorReply,
 	"log":                func(*machine, arguments) {}, // Clients must not write to the server's log.
 	"pcall":              func(m *machine, args arguments) { m.pushResult(m.runCommand(args.values)) },
-	"replicate_commands": func(m *machine, _ arguments) { m.push(boolean(true)) },
+	"replicate_commands": func(m *machine, _ arguments) { m.push(boolean(true).toValue()) },
 	"set_repl":           func(*machine, arguments) {}, // Every write is replicated.
 	"setresp":            redisSetresp,
 	"sha1hex":            redisSha1hex,
-	"status_reply":       func(m *machine, args arguments) { m.push(m.newTagged("ok", args.text(0))) },
+	"status_reply":       func(m *machine, args arguments) { m.push(m.newTagged("ok", args.text(0)).toValue()) },
 }, map[string]value{
-	"LOG_DEBUG":         number(0),
-	"LOG_NOTICE":        number(2),
-	"LOG_VERBOSE":       number(1),
-	"LOG_WARNING":       number(3),
-	"REDIS_VERSION":     text(rediscmd.Version),
-	"REDIS_VERSION_NUM": number(rediscmd.VersionNumber),
-	"REPL_ALL":          number(3),
-	"REPL_AOF":          number(1),
-	"REPL_NONE":         number(0),
-	"REPL_REPLICA":      number(2),
-	"REPL_SLAVE":        number(2),
+	"LOG_DEBUG":         number(0).toValue(),
+	"LOG_NOTICE":        number(2).toValue(),
+	"LOG_VERBOSE":       number(1).toValue(),
+	"LOG_WARNING":       number(3).toValue(),
+	"REDIS_VERSION":     text(rediscmd.Version).toValue(),
+	"REDIS_VERSION_NUM": number(rediscmd.VersionNumber).toValue(),
+	"REPL_ALL":          number(3).toValue(),
+	"REPL_AOF":          number(1).toValue(),
+	"REPL_NONE":         number(0).toValue(),
+	"REPL_REPLICA":      number(2).toValue(),
+	"REPL_SLAVE":        number(2).toValue(),
 })
 
 func redisCall(m *machine, args arguments) {
@@ -53,7 +53,7 @@ func redisErrorReply(m *machine, args arguments) {
 	if !strings.Contains(message, " ") {
 		message = "ERR " + message
 	}
-	m.push(m.newTagged("err", text(message)))
+	m.push(m.newTagged("err", text(message)).toValue())
 }
 
 func redisSetresp(m *machine, args arguments) {
@@ -64,7 +64,7 @@ func redisSetresp(m *machine, args arguments) {
 
 func redisSha1hex(m *machine, args arguments) {
 	m.chargeMemory(objectBytes)
-	m.push(text(hashSource(m.copyToBytes(args.text(0)))))
+	m.push(text(hashSource(m.copyToBytes(args.text(0)))).toValue())
 }
 
 // runCommand runs a command for redis.call or redis.pcall. If a limit is exceeded, it panics with a limitError,
@@ -80,11 +80,11 @@ func (m *machine) runCommand(args []value) resp.Value {
 	m.chargeMemory(len(args) * slotBytes)
 	command := make([][]byte, len(args))
 	for i, arg := range args {
-		switch arg := arg.(type) {
-		case text:
-			command[i] = m.copyToBytes(arg)
-		case number:
-			command[i] = formatArgument(arg)
+		switch arg.kind() {
+		case kindText:
+			command[i] = m.copyToBytes(arg.text())
+		case kindNumber:
+			command[i] = formatArgument(arg.number())
 		default:
 			return resp.Error("ERR Lua redis lib command arguments must be strings or integers")
 		}

@@ -19,13 +19,15 @@ var stringFunctions = map[string]functionBody{
 	"gfind":   stringGmatch,
 	"gmatch":  stringGmatch,
 	"gsub":    stringGsub,
-	"len":     func(m *machine, args arguments) { m.push(number(len(args.text(0)))) },
+	"len":     func(m *machine, args arguments) { m.push(number(len(args.text(0))).toValue()) },
 	"lower":   transformBytes(func(b []byte) { flipCase(b, 'A', 'Z') }),
 	"match":   stringMatch,
 	"rep":     stringRep,
 	"reverse": transformBytes(slices.Reverse[[]byte]),
-	"sub":     func(m *machine, args arguments) { m.push(args.text(0).slice(args.integer(1), args.integerOr(2, -1))) },
-	"upper":   transformBytes(func(b []byte) { flipCase(b, 'a', 'z') }),
+	"sub": func(m *machine, args arguments) {
+		m.push(args.text(0).slice(args.integer(1), args.integerOr(2, -1)).toValue())
+	},
+	"upper": transformBytes(func(b []byte) { flipCase(b, 'a', 'z') }),
 }
 
 // resolve converts a position that may count from the end to one that counts from 1.
@@ -56,7 +58,7 @@ func transformBytes(transform func([]byte)) functionBody {
 	return func(m *machine, args arguments) {
 		b := m.copyToBytes(args.text(0))
 		transform(b)
-		m.push(m.copyToText(b))
+		m.push(m.copyToText(b).toValue())
 	}
 }
 
@@ -74,7 +76,7 @@ func stringByte(m *machine, args arguments) {
 	first := args.integerOr(1, 1)
 	s := args.text(0).slice(first, args.integerOr(2, first))
 	for i := range len(s) {
-		m.push(number(s[i]))
+		m.push(number(s[i]).toValue())
 	}
 }
 
@@ -87,7 +89,7 @@ func stringChar(m *machine, args arguments) {
 		}
 		b[i] = byte(code)
 	}
-	m.push(m.copyToText(b))
+	m.push(m.copyToText(b).toValue())
 }
 
 func stringRep(m *machine, args arguments) {
@@ -95,7 +97,7 @@ func stringRep(m *machine, args arguments) {
 	count := max(args.integer(1), 0)
 	// chargeMemory aborts the script with a panic if its allocations would exceed maxMemory.
 	m.chargeMemory(int(min(int64(len(s))*int64(count), maxMemory+1)))
-	m.push(text(strings.Repeat(string(s), count)))
+	m.push(text(strings.Repeat(string(s), count)).toValue())
 }
 
 // startOffset returns the offset at which string.find or string.match starts.
@@ -111,10 +113,10 @@ func stringFind(m *machine, args arguments) {
 		p.plain = true
 	}
 	if !p.search(startOffset(p.subject, args)) {
-		m.push(nil)
+		m.push(nilValue)
 		return
 	}
-	m.push(number(p.start+1), number(p.end))
+	m.pushAll(number(p.start+1).toValue(), number(p.end).toValue())
 	if len(p.captures) > 0 {
 		p.pushCaptures()
 	}
@@ -124,7 +126,7 @@ func stringMatch(m *machine, args arguments) {
 	if p := newMatcher(args); p.search(startOffset(p.subject, args)) {
 		p.pushCaptures()
 	} else {
-		m.push(nil)
+		m.push(nilValue)
 	}
 }
 
@@ -133,18 +135,18 @@ func stringGmatch(m *machine, args arguments) {
 	p.anchored = false
 	offset := 0
 	m.chargeMemory(objectBytes)
-	m.push(&function{body: func(*machine, arguments) {
+	m.push((&function{body: func(*machine, arguments) {
 		if p.search(offset) {
 			offset = p.nextOffset()
 			p.pushCaptures()
 		}
-	}})
+	}}).toValue())
 }
 
 func stringGsub(m *machine, args arguments) {
 	p := newMatcher(args)
-	switch args.at(2).(type) {
-	case text, number, *table, *function:
+	switch args.at(2).kind() {
+	case kindText, kindNumber, kindTable, kindFunction:
 	default:
 		args.fail(2, "string/function/table expected")
 	}
@@ -163,16 +165,16 @@ func stringGsub(m *machine, args arguments) {
 		count++
 	}
 	out.write(p.subject[copied:])
-	m.push(out.text(), number(count))
+	m.pushAll(out.text().toValue(), number(count).toValue())
 }
 
 func (p *matcher) writeReplacement(out *textBuilder, args arguments) {
 	m := p.m
 	var replacement value
-	switch source := args.at(2).(type) {
-	case *table:
+	switch source := args.at(2); source.kind() {
+	case kindTable:
 		replacement = m.index(source, "" /* origin */, p.capture(0))
-	case *function:
+	case kindFunction:
 		base := len(m.stack)
 		p.pushCaptures()
 		m.call(source, "" /* origin */, base)
@@ -182,7 +184,7 @@ func (p *matcher) writeReplacement(out *textBuilder, args arguments) {
 		return
 	}
 	if !isTrue(replacement) {
-		replacement = p.subject[p.start:p.end]
+		replacement = p.subject[p.start:p.end].toValue()
 	}
 	s, ok := m.toText(replacement)
 	if !ok {

@@ -165,7 +165,7 @@ func structPack(m *machine, args arguments) {
 		}
 		next++
 	}
-	m.push(out.text())
+	m.push(out.text().toValue())
 }
 
 func structUnpack(m *machine, args arguments) {
@@ -190,21 +190,21 @@ func structUnpack(m *machine, args arguments) {
 		switch rest := data[offset:]; f.option {
 		case 'x':
 		case 'c':
-			m.push(rest[:f.size])
+			m.push(rest[:f.size].toValue())
 		case 's':
 			s, _, found := strings.Cut(string(rest), "\x00")
 			m.chargeScan(text(s))
 			if !found {
 				m.fail("unfinished string in data")
 			}
-			m.push(text(s))
+			m.push(text(s).toValue())
 			f.size = len(s) + 1
 		default:
-			m.push(f.decodeNumber(rest))
+			m.push(f.decodeNumber(rest).toValue())
 		}
 		offset += f.size
 	}
-	m.push(number(offset + 1))
+	m.push(number(offset + 1).toValue())
 }
 
 func structSize(m *machine, args arguments) {
@@ -218,5 +218,5 @@ func structSize(m *machine, args arguments) {
 		}
 		size += f.measurePadding(size) + f.size
 	}
-	m.push(number(size))
+	m.push(number(size).toValue())
 }

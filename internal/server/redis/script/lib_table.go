@@ -10,7 +10,7 @@ var tableLibrary = newLibrary(map[string]functionBody{
 	"concat":   tableConcat,
 	"foreach":  tableForeach,
 	"foreachi": tableForeachi,
-	"getn":     func(m *machine, args arguments) { m.push(number(args.table(0).length())) },
+	"getn":     func(m *machine, args arguments) { m.push(number(args.table(0).length()).toValue()) },
 	"insert":   tableInsert,
 	"maxn":     tableMaxn,
 	"remove":   tableRemove,
@@ -24,7 +24,7 @@ func tableConcat(m *machine, args arguments) {
 	last := args.integerOr(3, t.length())
 	out := textBuilder{m: m}
 	for i := args.integerOr(2, 1); i <= last; i++ {
-		element := t.get(m, number(i))
+		element := t.get(m, number(i).toValue())
 		s, ok := m.toText(element)
 		if !ok {
 			m.fail(fmt.Sprintf("invalid value (%s) at index %d in table for 'concat'", typeOf(element), i))
@@ -34,7 +34,7 @@ func tableConcat(m *machine, args arguments) {
 			out.write(separator)
 		}
 	}
-	m.push(out.text())
+	m.push(out.text().toValue())
 }
 
 func tableInsert(m *machine, args arguments) {
@@ -42,15 +42,15 @@ func tableInsert(m *machine, args arguments) {
 	end := number(t.length() + 1)
 	switch len(args.values) {
 	case 2:
-		t.set(m, end, args.at(1))
+		t.set(m, end.toValue(), args.at(1))
 	case 3:
 		position := number(args.number(1).truncate())
 		// Each set charges an instruction, so the script's limit bounds this loop for a very negative
 		// position.
 		for i := end; i > position; i-- {
-			t.set(m, i, t.get(m, i-1))
+			t.set(m, i.toValue(), t.get(m, (i-1).toValue()))
 		}
-		t.set(m, position, args.at(2))
+		t.set(m, position.toValue(), args.at(2))
 	default:
 		m.fail("wrong number of arguments to 'insert'")
 	}
@@ -66,7 +66,7 @@ func tableRemove(m *machine, args arguments) {
 	m.chargeInstructions(last - position)
 	m.push(t.array[position-1])
 	copy(t.array[position-1:], t.array[position:last])
-	t.array[last-1] = nil
+	t.array[last-1] = nilValue
 }
 
 func tableSort(m *machine, args arguments) {
@@ -77,7 +77,7 @@ func tableSort(m *machine, args arguments) {
 	elements := t.array[:t.length()]
 	sort.Slice(elements, func(i, j int) bool {
 		m.chargeInstructions(1)
-		if less := args.at(1); less != nil {
+		if less := args.at(1); !less.isNil() {
 			return isTrue(m.callForValue(less, elements[i], elements[j]))
 		}
 		return m.isLess(elements[i], elements[j])
@@ -87,18 +87,18 @@ func tableSort(m *machine, args arguments) {
 func tableMaxn(m *machine, args arguments) {
 	var highest number
 	for key := range args.table(0).all(m) {
-		if n, ok := key.(number); ok {
-			highest = max(highest, n)
+		if key.isNumber() {
+			highest = max(highest, key.number())
 		}
 	}
-	m.push(highest)
+	m.push(highest.toValue())
 }
 
 func tableForeach(m *machine, args arguments) {
 	t := args.table(0)
-	visit := args.function(1)
+	visit := args.function(1).toValue()
 	for key, v := range t.all(m) {
-		if result := m.callForValue(visit, key, v); result != nil {
+		if result := m.callForValue(visit, key, v); !result.isNil() {
 			m.push(result)
 			return
 		}
@@ -107,10 +107,10 @@ func tableForeach(m *machine, args arguments) {
 
 func tableForeachi(m *machine, args arguments) {
 	t := args.table(0)
-	visit := args.function(1)
+	visit := args.function(1).toValue()
 	// A table's array never shrinks, so the index stays valid if visit changes the table.
 	for i := range t.length() {
-		if result := m.callForValue(visit, number(i+1), t.array[i]); result != nil {
+		if result := m.callForValue(visit, number(i+1).toValue(), t.array[i]); !result.isNil() {
 			m.push(result)
 			return
 		}

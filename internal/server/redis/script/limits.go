@@ -33,6 +33,7 @@ const (
 
 // Upper estimates of memory use in bytes. They include the spare capacity of slices, maps and stacks.
 const (
+	valueBytes         = 16       // A value in a slice without spare capacity
 	slotBytes          = 64       // A value in an array, on the stack or in a reply
 	entryBytes         = 192      // A key and value in a table
 	objectBytes        = 96       // An empty table or a closure

@@ -140,7 +140,7 @@ func TestChargesCoverLiveMemory(t *testing.T) {
 			return resp.OK
 		}
 		var run sync.WaitGroup
-		run.Go(func() { m.callForValue(p.main) }) // A new goroutine has a small stack.
+		run.Go(func() { m.callForValue(p.main.toValue()) }) // A new goroutine has a small stack.
 		run.Wait()
 		m.stopCoroutines()
 		if m.commands != 1 || live > m.allocated {

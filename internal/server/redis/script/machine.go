@@ -42,7 +42,7 @@ type frame struct {
 	base     int // Position of the first local variable in the stack
 	upvalues []*cell
 	varargs  []value
-	line     int
+	line     int // Set before each operation that can throw an error
 	calls    int // Number of active calls
 	nesting  int // Sum of their functions' syntax depths, which estimates the Go stack in use
 }
@@ -50,45 +50,73 @@ type frame struct {
 // cell holds a local variable that a closure captures. It takes the variable's place in the stack.
 type cell struct{ value value }
 
-func (*cell) typeName() string { return "upvalue" }
+// function is a Lua closure or a library function.
+type function struct {
+	name      string       // For errors about arguments
+	body      functionBody // Nil for a Lua closure
+	prototype *prototype   // Nil for a library function
+	upvalues  []*cell
+}
 
-// push may move the stack. Slices of the old stack remain valid for reading.
-func (m *machine) push(values ...value) {
-	m.chargeInstructions(len(values))
-	if need := len(m.stack) + len(values); need > cap(m.stack) {
+// functionBody pushes the results of a call on the machine's stack.
+type functionBody func(m *machine, args arguments)
+
+// reserveSlots charges for pushing count values, and makes space for them. It may move the stack. Slices of the
+// old stack remain valid for reading.
+func (m *machine) reserveSlots(count int) {
+	m.chargeInstructions(count)
+	if need := len(m.stack) + count; need > cap(m.stack) {
 		need = max(need, 8) // The stack of a lock or a rate limiter fits in twice that
 		m.chargeMemory(need * slotBytes)
 		m.stack = append(make([]value, 0, 2*need), m.stack...)
 	}
+}
+
+func (m *machine) push(v value) {
+	if len(m.stack) < cap(m.stack) {
+		m.chargeInstructions(1)
+	} else {
+		m.reserveSlots(1)
+	}
+	m.stack = append(m.stack, v)
+}
+
+func (m *machine) pushAll(values ...value) {
+	m.reserveSlots(len(values))
 	m.stack = append(m.stack, values...)
 }
 
 // resize drops values or pushes nils until the stack has the given size.
 func (m *machine) resize(size int) {
 	for len(m.stack) < size {
-		m.push(nil)
+		m.push(nilValue)
 	}
 	m.stack = m.stack[:size]
 }
 
 // remove deletes stack[from:to].
 func (m *machine) remove(from, to int) {
-	m.chargeInstructions(len(m.stack) - to)
-	m.stack = append(m.stack[:from], m.stack[to:]...)
+	rest := m.stack[to:]
+	m.chargeInstructions(len(rest))
+	for i, v := range rest { // Faster than copy for the usual single result
+		m.stack[from+i] = v
+	}
+	m.stack = m.stack[:from+len(rest)]
 }
 
 // popFirst drops stack[base:] and returns the first of those values, or nil.
-func (m *machine) popFirst(base int) value {
-	m.resize(base + 1)
-	first := m.stack[base]
+func (m *machine) popFirst(base int) (first value) {
+	if base < len(m.stack) {
+		first = m.stack[base]
+	}
 	m.resize(base)
 	return first
 }
 
 // call replaces the arguments in stack[base:] with the results of the callee.
 func (m *machine) call(callee value, origin string, base int) {
-	f, ok := callee.(*function)
-	if !ok {
+	f := callee.function()
+	if f == nil {
 		f = m.prepareCallHandler(callee, origin, base)
 	}
 	const callNesting = 3 // Covers this function and a library function
@@ -97,22 +125,32 @@ func (m *machine) call(callee value, origin string, base int) {
 	if m.calls > maxCallDepth {
 		panic(errCallDepth)
 	}
-	m.nesting += callNesting + f.nesting
+	m.nesting += callNesting
+	if f.prototype != nil {
+		m.nesting += f.prototype.nesting
+	}
 	if m.nesting > m.deepest {
 		m.chargeMemory((m.nesting - m.deepest) * nestingBytes)
 		m.deepest = m.nesting
 	}
 	m.chargeInstructions(1)
-	top := len(m.stack)
-	f.body(m, arguments{m, f, m.stack[base:top:top]})
-	m.remove(base, top)
+	if f.prototype != nil {
+		m.upvalues = f.upvalues
+		f.prototype.run(m, base)
+	} else {
+		top := len(m.stack)
+		f.body(m, arguments{m, f, m.stack[base:top:top]})
+		m.remove(base, top)
+	}
 	m.frame = caller
 }
 
 // callForValue returns the first result of a call.
 func (m *machine) callForValue(callee value, args ...value) value {
 	base := len(m.stack)
-	m.push(args...)
+	for _, v := range args {
+		m.push(v)
+	}
 	m.call(callee, "", base)
 	return m.popFirst(base)
 }
@@ -145,7 +183,7 @@ func (m *machine) try(f func()) (ok bool) {
 // fail throws a message that starts with the current line.
 func (m *machine) fail(message string) {
 	m.chargeMemory(objectBytes + len(message))
-	m.throw(text(chunkName + ":" + strconv.Itoa(m.line) + ": " + message))
+	m.throw(text(chunkName + ":" + strconv.Itoa(m.line) + ": " + message).toValue())
 }
 
 // failOperand reports an operand of the wrong type. Its origin is empty, or like "local 'x'".
@@ -159,11 +197,12 @@ func (m *machine) failOperand(action, origin string, v value) {
 
 // describeThrown returns the text of the error reply for an uncaught error.
 func (m *machine) describeThrown() text {
-	switch v := m.thrown.(type) {
-	case text:
-		return "ERR " + v[:min(len(v), maxErrorText)]
-	case *table:
-		if s, ok := v.getText("err"); ok {
+	switch m.thrown.kind() {
+	case kindText:
+		s := m.thrown.text()
+		return "ERR " + s[:min(len(s), maxErrorText)]
+	case kindTable:
+		if s, ok := m.thrown.table().getText("err"); ok {
 			return s[:min(len(s), maxErrorText)]
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // not accept its operands, the closure tries their metatables before it throws an error. The length operator
 // ignores metatables. A comparison uses a handler only if both operands share it. An operand's origin describes it
 // in that error, for example by its variable's name.
-func (c *compiler) compileOperator(node ast.Expr) expression {
+func (c *compiler) compileOperator(node ast.Expr) computation {
 	switch node := node.(type) {
 	case *ast.LogicalOpExpr:
 		return c.compileLogical(node)
@@ -22,19 +22,18 @@ func (c *compiler) compileOperator(node ast.Expr) expression {
 	case *ast.UnaryLenOpExpr:
 		return c.compileLength(node)
 	case *ast.RelationalOpExpr:
-		left := c.compileExpression(node.Lhs)
-		right := c.compileExpression(node.Rhs)
-		holds := relations[node.Operator]
-		return func(m *machine) value { return boolean(holds(m, left(m), right(m))) }
+		return c.compileRelation(node)
 	case *ast.UnaryNotOpExpr:
-		evaluate := c.compileExpression(node.Expr)
-		return func(m *machine) value { return boolean(!isTrue(evaluate(m))) }
+		o := c.compileExpression(node.Expr)
+		return func(m *machine) value { return boolean(!isTrue(o.evaluate(m))).toValue() }
 	case *ast.UnaryMinusOpExpr:
 		o := c.compileOperand(node.Expr)
+		line := c.line
 		return func(m *machine) value {
 			v := o.evaluate(m)
+			m.line = line
 			if n, ok := m.toNumber(v); ok {
-				return -n
+				return (-n).toValue()
 			}
 			return m.callArithmeticHandler("__unm", v, v, o.origin, v)
 		}
@@ -42,26 +41,35 @@ func (c *compiler) compileOperator(node ast.Expr) expression {
 	panic(syntaxError{c.line, "unsupported expression"})
 }
 
-func (c *compiler) compileLogical(node *ast.LogicalOpExpr) expression {
+func (c *compiler) compileLogical(node *ast.LogicalOpExpr) computation {
 	left := c.compileExpression(node.Lhs)
-	right := c.compileExpression(node.Rhs)
+	right, cost := c.compileSeparately(node.Rhs)
 	decisive := node.Operator == "or"
 	return func(m *machine) value {
-		if v := left(m); isTrue(v) == decisive {
+		if v := left.evaluate(m); isTrue(v) == decisive {
 			return v
 		}
-		return right(m)
+		m.chargeInstructions(cost)
+		return right.evaluate(m)
 	}
 }
 
-var arithmetic = map[string]func(a, b float64) float64{
-	"+": func(a, b float64) float64 { return a + b },
-	"-": func(a, b float64) float64 { return a - b },
-	"*": func(a, b float64) float64 { return a * b },
-	"/": func(a, b float64) float64 { return a / b },
-	// The conversion prevents a fused multiply-add, whose result depends on the CPU.
-	"%": func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) },
-	"^": precisePow, // math.Pow can differ from the C library by several bits
+// calculate applies an arithmetic operator.
+func calculate(operator byte, a, b number) number {
+	switch operator {
+	case '+':
+		return a + b
+	case '-':
+		return a - b
+	case '*':
+		return a * b
+	case '/':
+		return a / b
+	case '%':
+		// The outer conversion prevents a fused multiply-add, whose result depends on the CPU.
+		return a - number(number(math.Floor(float64(a/b)))*b)
+	}
+	return number(precisePow(float64(a), float64(b))) // math.Pow can differ from the C library by several bits
 }
 
 var arithmeticEvents = map[string]text{
@@ -73,14 +81,14 @@ var arithmeticEvents = map[string]text{
 	"^": "__pow",
 }
 
-func (c *compiler) compileArithmetic(node *ast.ArithmeticOpExpr) expression {
+func (c *compiler) compileArithmetic(node *ast.ArithmeticOpExpr) computation {
 	left := c.compileOperand(node.Lhs)
 	right := c.compileOperand(node.Rhs)
-	apply := arithmetic[node.Operator]
+	operator := node.Operator[0]
+	line := c.line
 	event := arithmeticEvents[node.Operator]
-	return func(m *machine) value {
-		a := left.evaluate(m)
-		b := right.evaluate(m)
+	coerce := func(m *machine, a, b value) value {
+		m.line = line
 		x, ok := m.toNumber(a)
 		if !ok {
 			return m.callArithmeticHandler(event, a, b, left.origin, a)
@@ -89,7 +97,18 @@ func (c *compiler) compileArithmetic(node *ast.ArithmeticOpExpr) expression {
 		if !ok {
 			return m.callArithmeticHandler(event, a, b, right.origin, b)
 		}
-		return number(apply(float64(x), float64(y)))
+		return calculate(operator, x, y).toValue()
+	}
+	return func(m *machine) value {
+		a := left.evaluate(m)
+		b := right.evaluate(m)
+		switch {
+		case !a.isNumber() || !b.isNumber():
+			return coerce(m, a, b)
+		case operator == '+': // The most common operator saves the call.
+			return (a.number() + b.number()).toValue()
+		}
+		return calculate(operator, a.number(), b.number()).toValue()
 	}
 }
 
@@ -100,6 +119,19 @@ func (m *machine) callArithmeticHandler(event text, a, b value, origin string, i
 		m.failOperand("perform arithmetic on", origin, invalid)
 	}
 	return result
+}
+
+func (c *compiler) compileRelation(node *ast.RelationalOpExpr) computation {
+	left := c.compileExpression(node.Lhs)
+	right := c.compileExpression(node.Rhs)
+	holds := relations[node.Operator]
+	line := c.line
+	return func(m *machine) value {
+		a := left.evaluate(m)
+		b := right.evaluate(m)
+		m.line = line
+		return boolean(holds(m, a, b)).toValue()
+	}
 }
 
 var relations = map[string]func(m *machine, a, b value) bool{
@@ -120,6 +152,9 @@ func (m *machine) isEqual(a, b value) bool {
 }
 
 func (m *machine) isLessOrEqual(a, b value) bool {
+	if a.isNumber() && b.isNumber() {
+		return a.number() <= b.number()
+	}
 	if holds, ok := m.callComparison("__le", a, b); ok {
 		return holds
 	}
@@ -130,24 +165,19 @@ func (m *machine) isLessOrEqual(a, b value) bool {
 }
 
 func (m *machine) isRawEqual(a, b value) bool {
-	x, _ := a.(text)
-	if y, _ := b.(text); len(x) == len(y) {
-		m.chargeScan(x)
+	if s := a.text(); len(s) == len(b.text()) {
+		m.chargeScan(s)
 	}
-	return a == b
+	return a.equals(b)
 }
 
 func (m *machine) isLess(a, b value) bool {
-	switch a := a.(type) {
-	case number:
-		if b, ok := b.(number); ok {
-			return a < b
-		}
-	case text:
-		if b, ok := b.(text); ok {
-			m.chargeScan(a)
-			return a < b
-		}
+	switch {
+	case a.isNumber() && b.isNumber():
+		return a.number() < b.number()
+	case a.has(kindText) && b.has(kindText):
+		m.chargeScan(a.text())
+		return a.text() < b.text()
 	}
 	if holds, ok := m.callComparison("__lt", a, b); ok {
 		return holds
@@ -161,42 +191,67 @@ func (m *machine) isLess(a, b value) bool {
 }
 
 // compileConcat joins a chain such as a .. b .. c in one allocation.
-func (c *compiler) compileConcat(node *ast.StringConcatOpExpr) expression {
-	var operands []operand
+func (c *compiler) compileConcat(node *ast.StringConcatOpExpr) computation {
+	var operands []*expression
 	var last ast.Expr
 	for more := true; more; node, more = last.(*ast.StringConcatOpExpr) {
 		operands = append(operands, c.compileOperand(node.Lhs))
 		last = node.Rhs
 	}
 	operands = append(operands, c.compileOperand(last))
+	line := c.line
 	return func(m *machine) value {
 		base := len(m.stack)
 		for _, o := range operands {
 			m.push(o.evaluate(m))
 		}
-		parts := make([]string, len(operands))
-		for i, v := range m.stack[base:] {
-			s, ok := m.toText(v)
-			if !ok {
-				return m.concatPairwise(operands, base)
-			}
-			m.chargeMemory(len(s))
-			parts[i] = string(s)
+		m.line = line
+		joined, ok := m.join(m.stack[base:])
+		if !ok {
+			return m.concatPairwise(operands, base)
 		}
 		m.resize(base)
-		return text(strings.Join(parts, ""))
+		return joined.toValue()
 	}
 }
 
+// join concatenates strings and numbers. It reports false if a part is neither.
+func (m *machine) join(parts []value) (joined text, ok bool) {
+	size := 0
+	for _, v := range parts {
+		switch v.kind() {
+		case kindText:
+			m.chargeMemory(len(v.text()))
+			size += len(v.text())
+		case kindNumber:
+			m.chargeMemory(maxNumberLen)
+			size += maxNumberLen
+		default:
+			return "", false
+		}
+	}
+	var out strings.Builder
+	out.Grow(size)
+	for _, v := range parts {
+		if v.isNumber() {
+			var scratch [maxNumberLen]byte
+			out.Write(m.appendNumber(scratch[:0], v.number()))
+		} else {
+			out.WriteString(string(v.text()))
+		}
+	}
+	return text(out.String()), true
+}
+
 // concatPairwise pops stack[base:] and joins the values from the right, so that __concat can apply.
-func (m *machine) concatPairwise(operands []operand, base int) value {
+func (m *machine) concatPairwise(operands []*expression, base int) value {
 	right := m.popFirst(len(m.stack) - 1)
 	for i := len(operands) - 2; i >= 0; i-- {
 		left := m.popFirst(base + i)
 		a, isLeftText := m.toText(left)
 		if b, ok := m.toText(right); ok && isLeftText {
 			m.chargeMemory(len(a) + len(b))
-			right = a + b
+			right = (a + b).toValue()
 			continue
 		}
 		switch result, ok := m.callBinaryHandler("__concat", left, right); {
@@ -211,17 +266,19 @@ func (m *machine) concatPairwise(operands []operand, base int) value {
 	return right
 }
 
-func (c *compiler) compileLength(node *ast.UnaryLenOpExpr) expression {
+func (c *compiler) compileLength(node *ast.UnaryLenOpExpr) computation {
 	o := c.compileOperand(node.Expr)
+	line := c.line
 	return func(m *machine) value {
-		switch v := o.evaluate(m).(type) {
-		case text:
-			return number(len(v))
-		case *table:
-			return number(v.length())
+		switch v := o.evaluate(m); v.kind() {
+		case kindText:
+			return number(len(v.text())).toValue()
+		case kindTable:
+			return number(v.table().length()).toValue()
 		default:
+			m.line = line
 			m.failOperand("get length of", o.origin, v)
-			return nil
+			return nilValue
 		}
 	}
 }

@@ -200,7 +200,8 @@ func (p *matcher) matchCaptured(at, i int, rest text, depth int) bool {
 	if i < 0 || i >= len(p.captures) || p.captures[i].end == spanOpen {
 		p.m.fail("invalid capture index")
 	}
-	s, isText := p.capture(i).(text)
+	captured := p.capture(i)
+	s, isText := captured.text(), captured.has(kindText)
 	p.m.chargeScan(s)
 	return isText && strings.HasPrefix(string(p.subject[at:]), string(s)) && p.match(at+len(s), rest, depth)
 }
@@ -331,15 +332,15 @@ func isInClass(c, name byte) bool {
 func (p *matcher) capture(i int) value {
 	switch {
 	case i == 0 && len(p.captures) == 0:
-		return p.subject[p.start:p.end]
+		return p.subject[p.start:p.end].toValue()
 	case i >= len(p.captures):
 		p.m.fail("invalid capture index")
 	case p.captures[i].end == spanOpen:
 		p.m.fail("unfinished capture")
 	case p.captures[i].end == spanPosition:
-		return number(p.captures[i].start + 1)
+		return number(p.captures[i].start + 1).toValue()
 	}
-	return p.subject[p.captures[i].start:p.captures[i].end]
+	return p.subject[p.captures[i].start:p.captures[i].end].toValue()
 }
 
 func (p *matcher) pushCaptures() {

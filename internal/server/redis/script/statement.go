@@ -22,41 +22,42 @@ const (
 	flowReturn
 )
 
-// afterLoop returns the flow of a loop that its body has ended.
-func (f flow) afterLoop() flow {
-	if f == flowBreak {
-		return flowNext
-	}
-	return f
+// block is a sequence of statements.
+type block []meteredStatement
+
+// meteredStatement is a statement with the cost of its expressions. One charge per statement is much faster than
+// one per node. The cost excludes nested blocks, and expressions that may run more or less often than once.
+type meteredStatement struct {
+	run  statement
+	cost int
 }
 
-func (c *compiler) compileBlock(nodes []ast.Stmt) statement {
+func (b block) run(m *machine) flow {
+	m.chargeInstructions(1)
+	for _, s := range b {
+		m.chargeInstructions(s.cost)
+		if f := s.run(m); f != flowNext {
+			return f
+		}
+	}
+	return flowNext
+}
+
+func (c *compiler) compileBlock(nodes []ast.Stmt) block {
 	defer c.closeScope(len(c.scope))
 	return c.compileSequence(nodes)
 }
 
-func (c *compiler) compileSequence(nodes []ast.Stmt) statement {
-	statements := make([]statement, len(nodes))
+func (c *compiler) compileSequence(nodes []ast.Stmt) block {
+	enclosingCost := c.cost
+	statements := make(block, len(nodes))
 	for i, node := range nodes {
-		statements[i] = c.compileStatement(node)
+		c.cost = 0
+		statements[i].run = c.compileStatement(node)
+		statements[i].cost = c.cost
 	}
-	return func(m *machine) flow {
-		m.chargeInstructions(1)
-		for _, run := range statements {
-			if f := run(m); f != flowNext {
-				return f
-			}
-		}
-		return flowNext
-	}
-}
-
-// compileLoopBody leaves the body's scope open, because the condition of repeat belongs to it.
-func (c *compiler) compileLoopBody(nodes []ast.Stmt) statement {
-	c.loops++
-	body := c.compileSequence(nodes)
-	c.loops--
-	return body
+	c.cost = enclosingCost
+	return statements
 }
 
 func (c *compiler) compileStatement(node ast.Stmt) statement {
@@ -70,7 +71,7 @@ func (c *compiler) compileStatement(node ast.Stmt) statement {
 	case *ast.FuncDefStmt:
 		return c.compileDefinition(node)
 	case *ast.DoBlockStmt:
-		return c.compileBlock(node.Stmts)
+		return c.compileBlock(node.Stmts).run
 	case *ast.IfStmt:
 		return c.compileIf(node)
 	case *ast.WhileStmt:
@@ -86,7 +87,7 @@ func (c *compiler) compileStatement(node ast.Stmt) statement {
 		// A script that discards the reply of every redis.call may run as a transaction (replies.go).
 		c.recordCallStatement(node.Expr.(*ast.FuncCallExpr))
 		return func(m *machine) flow {
-			call(m)
+			call.compute(m)
 			return flowNext
 		}
 	case *ast.ReturnStmt:
@@ -110,9 +111,17 @@ func (c *compiler) compileLocal(node *ast.LocalAssignStmt) statement {
 		v := c.declare(node.Names...)[0]
 		closure := c.compileExpression(node.Exprs[0])
 		return func(m *machine) flow {
-			v.bind(m, nil)
-			f := closure(m)
+			v.bind(m, nilValue)
+			f := closure.compute(m)
 			*v.locate(m) = f
+			return flowNext
+		}
+	}
+	if len(node.Names) == 1 && len(node.Exprs) == 1 {
+		initial := c.compileAssignedValue(node.Exprs[0])
+		v := c.declare(node.Names...)[0]
+		return func(m *machine) flow {
+			v.bind(m, initial.evaluate(m))
 			return flowNext
 		}
 	}
@@ -135,8 +144,53 @@ func (c *compiler) compileDefinition(node *ast.FuncDefStmt) statement {
 	return c.compileAssignment([]ast.Expr{name}, []ast.Expr{node.Func})
 }
 
-// compileAssignment evaluates the targets' tables and keys and all values before it assigns any.
+// compileAssignedValue compiles the only value of an assignment. The value bypasses the stack, and the assignment
+// costs one instruction in place of the push.
+func (c *compiler) compileAssignedValue(node ast.Expr) *expression {
+	c.cost++
+	return c.compileExpression(node)
+}
+
+func (c *compiler) compileFieldAssignment(field *ast.AttrGetExpr, right ast.Expr) statement {
+	object := c.compileOperand(field.Object)
+	key := c.compileExpression(field.Key)
+	assigned := c.compileAssignedValue(right)
+	line := c.line
+	return func(m *machine) flow {
+		container := object.evaluate(m)
+		k := key.evaluate(m)
+		v := assigned.evaluate(m)
+		m.line = line
+		m.assignField(container, object.origin, k, v)
+		return flowNext
+	}
+}
+
+func (c *compiler) compileLocalAssignment(local *variable, right ast.Expr) statement {
+	assigned := c.compileAssignedValue(right)
+	return func(m *machine) flow {
+		v := assigned.evaluate(m) // It may move the stack, so it must precede locate.
+		*local.locate(m) = v
+		return flowNext
+	}
+}
+
 func (c *compiler) compileAssignment(left, right []ast.Expr) statement {
+	if len(left) == 1 && len(right) == 1 {
+		switch node := left[0].(type) {
+		case *ast.AttrGetExpr:
+			return c.compileFieldAssignment(node, right[0])
+		case *ast.IdentExpr:
+			if local, upvalue := c.resolve(node.Value); local != nil && upvalue < 0 {
+				return c.compileLocalAssignment(local, right[0])
+			}
+		}
+	}
+	return c.compileGeneralAssignment(left, right)
+}
+
+// compileGeneralAssignment evaluates the targets' tables and keys and all values before it assigns any.
+func (c *compiler) compileGeneralAssignment(left, right []ast.Expr) statement {
 	var operands []ast.Expr
 	targets := make([]target, len(left))
 	for i, node := range left {
@@ -149,9 +203,11 @@ func (c *compiler) compileAssignment(left, right []ast.Expr) statement {
 	}
 	firstValue := len(operands)
 	pushOperands := c.compileList(append(operands, right...))
+	line := c.line
 	return func(m *machine) flow {
 		base := len(m.stack)
 		pushOperands(m)
+		m.line = line
 		m.resize(base + firstValue + len(targets))
 		for i, assign := range slices.Backward(targets) {
 			assign(m, m.stack[base:], m.stack[base+firstValue+i])
@@ -187,97 +243,9 @@ func (c *compiler) compileIf(node *ast.IfStmt) statement {
 	then := c.compileBlock(node.Then)
 	otherwise := c.compileBlock(node.Else)
 	return func(m *machine) flow {
-		if isTrue(condition(m)) {
-			return then(m)
+		if isTrue(condition.evaluate(m)) {
+			return then.run(m)
 		}
-		return otherwise(m)
-	}
-}
-
-func (c *compiler) compileWhile(node *ast.WhileStmt) statement {
-	defer c.closeScope(len(c.scope))
-	condition := c.compileExpression(node.Condition)
-	body := c.compileLoopBody(node.Stmts)
-	return func(m *machine) flow {
-		for isTrue(condition(m)) {
-			if f := body(m); f != flowNext {
-				return f.afterLoop()
-			}
-		}
-		return flowNext
-	}
-}
-
-func (c *compiler) compileRepeat(node *ast.RepeatStmt) statement {
-	defer c.closeScope(len(c.scope))
-	body := c.compileLoopBody(node.Stmts)
-	condition := c.compileExpression(node.Condition)
-	return func(m *machine) flow {
-		for {
-			if f := body(m); f != flowNext || isTrue(condition(m)) {
-				return f.afterLoop()
-			}
-		}
-	}
-}
-
-func (c *compiler) compileNumericFor(node *ast.NumberForStmt) statement {
-	defer c.closeScope(len(c.scope))
-	evalFirst := c.compileLoopBound(node.Init, "initial value")
-	evalLimit := c.compileLoopBound(node.Limit, "limit")
-	evalStep := func(*machine) number { return 1 }
-	if node.Step != nil {
-		evalStep = c.compileLoopBound(node.Step, "step")
-	}
-	counter := c.declare(node.Name)[0]
-	body := c.compileLoopBody(node.Stmts)
-	return func(m *machine) flow {
-		first := evalFirst(m)
-		limit := evalLimit(m)
-		step := evalStep(m)
-		for i := first; (step > 0 && i <= limit) || (step <= 0 && i >= limit); i += step {
-			counter.bind(m, i)
-			if f := body(m); f != flowNext {
-				return f.afterLoop()
-			}
-		}
-		return flowNext
-	}
-}
-
-func (c *compiler) compileLoopBound(node ast.Expr, role string) func(*machine) number {
-	bound := c.compileExpression(node)
-	return func(m *machine) number {
-		n, ok := m.toNumber(bound(m))
-		if !ok {
-			m.fail("'for' " + role + " must be a number")
-		}
-		return n
-	}
-}
-
-func (c *compiler) compileGenericFor(node *ast.GenericForStmt) statement {
-	defer c.closeScope(len(c.scope))
-	pushIterator := c.compileList(node.Exprs)
-	variables := c.declare(node.Names...)
-	body := c.compileLoopBody(node.Stmts)
-	return func(m *machine) flow {
-		base := len(m.stack)
-		pushIterator(m)
-		control := m.popFirst(base + 2)
-		state := m.popFirst(base + 1)
-		iterator := m.popFirst(base)
-		for {
-			m.push(state, control)
-			m.call(iterator, "", base)
-			bindAll(m, variables, base)
-			control = *variables[0].locate(m)
-			if control == nil {
-				return flowNext
-			}
-			if f := body(m); f != flowNext {
-				return f.afterLoop()
-			}
-		}
+		return otherwise.run(m)
 	}
 }

@@ -12,9 +12,11 @@ import (
 //
 // The methods charge their work to the machine that runs the script.
 type table struct {
-	array     []value       // The keys from 1 to len(array)
-	entries   []entry       // Has no value for the keys from 1 to len(array)+1
-	positions map[value]int // Indexes entries by key
+	array   []value // The keys from 1 to len(array)
+	entries []entry // Has no value for the keys from 1 to len(array)+1
+	// index is a hash table with linear probing, or nil for few entries (table_index.go). A slot holds a
+	// position in entries plus 1, or 0. Its length is a power of two, and at least half of its slots are 0.
+	index     []int32
 	metatable *table
 	readOnly  bool // Set for libraries, which all runs share
 }
@@ -31,20 +33,28 @@ func (m *machine) newTable() *table {
 	return &table{}
 }
 
+// newTableWithFields returns a table with alternating keys and values. The keys are strings, and may repeat.
+func (m *machine) newTableWithFields(fields []value) *table {
+	t := m.newTable()
+	m.chargeMemory(len(fields) * valueBytes) // set charges nothing for a repeated key
+	t.entries = make([]entry, 0, len(fields)/2)
+	for i := 0; i < len(fields); i += 2 {
+		t.set(m, fields[i], fields[i+1])
+	}
+	return t
+}
+
 // arrayIndex returns the index that key would have in an array, or math.MaxInt.
 func arrayIndex(key value) int {
-	if n, ok := key.(number); ok && n >= 1 && n <= maxMemory && n == number(int(n)) {
+	if n := key.number(); key.isNumber() && n >= 1 && n <= maxMemory && n == number(int(n)) {
 		return int(n) - 1
 	}
 	return math.MaxInt
 }
 
 func (t *table) findEntry(m *machine, key value) (int, bool) {
-	if s, ok := key.(text); ok {
-		m.chargeScan(s)
-	}
-	i, ok := t.positions[key]
-	return i, ok
+	m.chargeScan(key.text())
+	return t.locate(key)
 }
 
 func (t *table) get(m *machine, key value) value {
@@ -54,37 +64,42 @@ func (t *table) get(m *machine, key value) value {
 	if i, ok := t.findEntry(m, key); ok {
 		return t.entries[i].value
 	}
-	return nil
+	return nilValue
 }
 
-// getText returns a field that holds a string. The name is a constant, so the lookup is free.
-func (t *table) getText(name text) (s text, ok bool) {
-	if i, found := t.positions[name]; found {
-		s, ok = t.entries[i].value.(text)
+// getField returns the value of a field. The name is a constant, so the lookup is free.
+func (t *table) getField(name text) value {
+	if i, ok := t.locate(name.toValue()); ok {
+		return t.entries[i].value
 	}
-	return s, ok
+	return nilValue
+}
+
+// getText returns a field that holds a string.
+func (t *table) getText(name text) (s text, ok bool) {
+	v := t.getField(name)
+	return v.text(), v.has(kindText)
 }
 
 func (t *table) set(m *machine, key, v value) {
 	m.chargeInstructions(1)
-	n, _ := key.(number)
 	switch i := arrayIndex(key); {
 	case t.readOnly:
 		m.fail(readOnlyMessage)
-	case key == nil:
-		m.fail("table index is nil")
-	case math.IsNaN(float64(n)):
-		m.fail("table index is NaN")
 	case i < len(t.array):
 		t.array[i] = v
-	case i == len(t.array) && v != nil:
+	case i == len(t.array) && !v.isNil():
 		t.extend(m, v)
+	case key.isNil():
+		m.fail("table index is nil")
+	case key.isNumber() && math.IsNaN(float64(key.number())):
+		m.fail("table index is NaN")
 	default:
 		if i, ok := t.findEntry(m, key); ok {
 			t.entries[i].value = v
-		} else if v != nil {
+		} else if !v.isNil() {
 			m.chargeMemory(entryBytes)
-			if t.positions == nil {
+			if len(t.entries) == 0 {
 				m.chargeMemory(entryBytes)
 			}
 			t.addEntry(key, v)
@@ -92,12 +107,21 @@ func (t *table) set(m *machine, key, v value) {
 	}
 }
 
-func (t *table) addEntry(key, v value) {
-	if t.positions == nil {
-		t.positions = map[value]int{}
+// setElements sets the keys from 1 to len(elements). An element may be nil.
+func (t *table) setElements(m *machine, elements []value) {
+	if len(t.array) == 0 && len(t.entries) == 0 {
+		m.chargeMemory(len(elements) * slotBytes)
+		t.array = make([]value, len(elements))
+		copy(t.array, elements)
+		return
 	}
-	t.positions[key] = len(t.entries)
-	t.entries = append(t.entries, entry{key, v})
+	for i, v := range elements {
+		if i < len(t.array) {
+			t.array[i] = v
+		} else {
+			t.extend(m, v)
+		}
+	}
 }
 
 // extend appends v, which may be nil, to the array. Entries that now adjoin the array move into it.
@@ -105,55 +129,71 @@ func (t *table) extend(m *machine, v value) {
 	for {
 		m.chargeMemory(slotBytes)
 		t.array = append(t.array, v)
-		i, ok := t.positions[number(len(t.array)+1)]
-		if !ok || t.entries[i].value == nil {
+		i, ok := t.locate(number(len(t.array) + 1).toValue())
+		if !ok || t.entries[i].value.isNil() {
 			return
 		}
 		v = t.entries[i].value
-		t.entries[i].value = nil
+		t.entries[i].value = nilValue
 	}
 }
 
 // length implements the # operator.
 func (t *table) length() int {
 	n := len(t.array)
-	if n == 0 || t.array[n-1] != nil {
+	if n == 0 || !t.array[n-1].isNil() {
 		return n
 	}
-	return sort.Search(n, func(i int) bool { return t.array[i] == nil })
+	return sort.Search(n, func(i int) bool { return t.array[i].isNil() })
+}
+
+// cursor is the progress of a traversal. The zero value is its start.
+type cursor struct {
+	element int // The next index in the array
+	entry   int // The next position among the entries. Once it is positive, the array is finished.
+}
+
+// advance returns the next key and value of a traversal. It returns a nil key after the last.
+func (t *table) advance(m *machine, c *cursor) (key, v value) {
+	for c.entry == 0 && c.element < len(t.array) {
+		m.chargeInstructions(1)
+		c.element++
+		if v := t.array[c.element-1]; !v.isNil() {
+			return number(c.element).toValue(), v
+		}
+	}
+	for c.entry < len(t.entries) {
+		m.chargeInstructions(1)
+		c.entry++
+		if e := &t.entries[c.entry-1]; !e.value.isNil() {
+			return e.key, e.value
+		}
+	}
+	return nilValue, nilValue
 }
 
 // next returns the entry after key, or the first for nil. It returns a nil key after the last.
 func (t *table) next(m *machine, key value) (nextKey, v value) {
-	position := 0
+	var c cursor
 	if i := arrayIndex(key); i < len(t.array) {
-		position = i + 1
+		c.element = i + 1
 	} else if i, ok := t.findEntry(m, key); ok {
-		position = len(t.array) + i + 1
-	} else if key != nil {
-		m.throw(text("invalid key to 'next'"))
+		c.entry = i + 1
+	} else if !key.isNil() {
+		m.throw(text("invalid key to 'next'").toValue())
 	}
-	for ; position < len(t.array); position++ {
-		m.chargeInstructions(1)
-		if t.array[position] != nil {
-			return number(position + 1), t.array[position]
-		}
-	}
-	for _, e := range t.entries[position-len(t.array):] {
-		m.chargeInstructions(1)
-		if e.value != nil {
-			return e.key, e.value
-		}
-	}
-	return nil, nil
+	return t.advance(m, &c)
 }
 
 // all iterates over the keys and values in the order of next.
 func (t *table) all(m *machine) iter.Seq2[value, value] {
 	return func(yield func(key, v value) bool) {
-		key, v := t.next(m, nil)
-		for key != nil && yield(key, v) {
-			key, v = t.next(m, key)
+		var c cursor
+		for {
+			key, v := t.advance(m, &c)
+			if key.isNil() || !yield(key, v) {
+				return
+			}
 		}
 	}
 }

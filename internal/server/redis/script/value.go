@@ -1,14 +1,60 @@
 package script
 
 import (
-	"errors"
 	"math"
-	"strconv"
-	"strings"
+	"unsafe"
 )
 
-// value is a Lua value: nil, boolean, number, text, *table, *function, *coroutine or jsonNull.
-type value interface{ typeName() string }
+// value is a Lua value. The zero value is nil. Unlike an interface, it holds a number or a string without an
+// allocation, as slog.Value does.
+//
+// A number has the pointer &numberTag and the bits of its float64. Any other value has its kind in the lowest
+// byte of bits. The higher bytes hold a boolean, or the length of a string. The pointer refers to the bytes of a
+// string, or to an object. Only this file uses the fields, and it checks the kind before it converts a pointer.
+type value struct {
+	_       [0]func() // Forbids ==, which would compare strings by their address
+	pointer unsafe.Pointer
+	bits    uint64
+}
+
+// kind is the type of a value.
+type kind uint8
+
+const (
+	kindNil kind = iota
+	kindBoolean
+	kindNumber
+	kindText
+	kindTable
+	kindFunction
+	kindCoroutine
+	kindJSONNull
+	kindCell
+)
+
+var typeNames = [...]string{
+	kindNil:       "nil",
+	kindBoolean:   "boolean",
+	kindNumber:    "number",
+	kindText:      "string",
+	kindTable:     "table",
+	kindFunction:  "function",
+	kindCoroutine: "thread",
+	kindJSONNull:  "userdata",
+	kindCell:      "upvalue",
+}
+
+const (
+	kindBits  = 8
+	falseBits = uint64(kindBoolean)
+	trueBits  = falseBits | 1<<kindBits
+)
+
+var (
+	numberTag byte // Only its address matters
+	nilValue  value
+	jsonNull  = value{bits: uint64(kindJSONNull)} // cjson.null
+)
 
 type (
 	boolean bool
@@ -16,183 +62,86 @@ type (
 	text    string
 )
 
-// function is a Lua closure or a library function.
-type function struct {
-	name    string // For errors about arguments
-	nesting int    // Depth of the body's syntax, which determines the Go stack that a call is charged for
-	body    functionBody
+func (b boolean) toValue() value {
+	if b {
+		return value{bits: trueBits}
+	}
+	return value{bits: falseBits}
 }
 
-// functionBody pushes the results of a call on the machine's stack.
-type functionBody func(m *machine, args arguments)
-
-func (boolean) typeName() string   { return "boolean" }
-func (number) typeName() string    { return "number" }
-func (text) typeName() string      { return "string" }
-func (*table) typeName() string    { return "table" }
-func (*function) typeName() string { return "function" }
-
-func typeOf(v value) string {
-	if v == nil {
-		return "nil"
-	}
-	return v.typeName()
+func (n number) toValue() value {
+	return value{pointer: unsafe.Pointer(&numberTag), bits: math.Float64bits(float64(n))}
 }
 
-func isTrue(v value) bool { return v != nil && v != boolean(false) }
-
-// toNumber converts a number or a numeric string. Like the other conversions, it charges its work to the run's limits.
-func (m *machine) toNumber(v value) (number, bool) {
-	if s, ok := v.(text); ok {
-		m.chargeInstructions(len(s))
-		n, ok := parseNumber(string(s))
-		m.chargeMagnitude(n)
-		if ok && (n == 0 || !n.isFinite()) && strings.ContainsAny(string(s), "eE") {
-			m.chargeMagnitude(math.MaxFloat64) // The exponent may have been out of range.
-		}
-		return n, ok
-	}
-	n, ok := v.(number)
-	return n, ok
+func (s text) toValue() value {
+	data := unsafe.StringData(string(s))
+	return value{pointer: unsafe.Pointer(data), bits: uint64(len(s))<<kindBits | uint64(kindText)}
 }
 
-// toText converts a string or a number.
-func (m *machine) toText(v value) (text, bool) {
-	if n, ok := v.(number); ok {
-		m.chargeInstructions(slowInstructions)
-		return text(n.format(14)), true // Lua's format is %.14g
+func (t *table) toValue() value { return value{pointer: unsafe.Pointer(t), bits: uint64(kindTable)} }
+func (f *function) toValue() value {
+	return value{pointer: unsafe.Pointer(f), bits: uint64(kindFunction)}
+}
+func (co *coroutine) toValue() value {
+	return value{pointer: unsafe.Pointer(co), bits: uint64(kindCoroutine)}
+}
+func (c *cell) toValue() value { return value{pointer: unsafe.Pointer(c), bits: uint64(kindCell)} }
+
+func (v value) kind() kind {
+	if v.isNumber() {
+		return kindNumber
 	}
-	s, ok := v.(text)
-	return s, ok
+	return kind(v.bits)
 }
 
-// chargeMagnitude charges for an exact decimal conversion, which is slow for extreme exponents. The
-// charge is a few instructions for an integer, and about 2,000 at the limits of a float64.
-func (m *machine) chargeMagnitude(n number) {
-	_, exponent := math.Frexp(float64(n))
-	m.chargeInstructions(exponent * exponent / 512)
+func typeOf(v value) string { return typeNames[v.kind()] }
+
+func isTrue(v value) bool { return v.pointer != nil || v.bits > falseBits }
+
+func (v value) isNil() bool    { return v.pointer == nil && v.bits == 0 }
+func (v value) isNumber() bool { return v.pointer == unsafe.Pointer(&numberTag) }
+
+// has reports whether v has the kind k, which must not be kindNumber.
+func (v value) has(k kind) bool { return kind(v.bits) == k && !v.isNumber() }
+
+// number returns the number in v. The result has no meaning for another kind.
+func (v value) number() number { return number(math.Float64frombits(v.bits)) }
+
+// text returns the string in v, or "" for another kind.
+func (v value) text() text {
+	if !v.has(kindText) {
+		return ""
+	}
+	return text(unsafe.String((*byte)(v.pointer), v.bits>>kindBits))
 }
 
-func (m *machine) copyToText(b []byte) text {
-	m.chargeMemory(len(b))
-	return text(b)
+// object returns the pointer in v, or nil unless v has the kind k.
+func (v value) object(k kind) unsafe.Pointer {
+	if !v.has(k) {
+		return nil
+	}
+	return v.pointer
 }
 
-func (m *machine) copyToBytes(s text) []byte {
-	m.chargeMemory(len(s))
-	return []byte(s)
-}
+// These methods return nil for a value of another kind.
 
-const whitespace = " \t\n\v\f\r"
+func (v value) table() *table         { return (*table)(v.object(kindTable)) }
+func (v value) function() *function   { return (*function)(v.object(kindFunction)) }
+func (v value) coroutine() *coroutine { return (*coroutine)(v.object(kindCoroutine)) }
+func (v value) cell() *cell           { return (*cell)(v.object(kindCell)) }
 
-// parseNumber accepts the syntax of C's strtod. Unlike strtod, strconv.ParseFloat rejects a sign before
-// "nan", can accept underscores, and requires an exponent in a hexadecimal number.
-func parseNumber(s string) (number, bool) {
-	s = strings.Trim(string(text(s).beforeNUL()), whitespace)
-	if unsigned, isNegative := cutSign(s); strings.EqualFold(unsigned, "nan") {
-		return newNaN(isNegative), true
-	}
-	if strings.Contains(s, "_") {
-		return 0, false
-	}
-	if strings.ContainsAny(s, "xX") && !strings.ContainsAny(s, "pP") {
-		s += "p0"
-	}
-	f, err := strconv.ParseFloat(s, 64)
-	return number(f), err == nil || errors.Is(err, strconv.ErrRange)
-}
+// address identifies an object. It is 0 for a boolean and for cjson.null.
+func (v value) address() uintptr { return uintptr(v.pointer) }
 
-func cutSign(s string) (rest string, isNegative bool) {
-	if strings.HasPrefix(s, "-") {
-		return s[1:], true
-	}
-	return strings.TrimPrefix(s, "+"), false
-}
-
-func newNaN(isNegative bool) number {
-	if isNegative {
-		return number(math.Copysign(math.NaN(), -1))
-	}
-	return number(math.NaN())
-}
-
-// parseUnsigned works like strtoul in C: a negative number wraps around, and a large one saturates.
-func parseUnsigned(s string, base int) (uint64, bool) {
-	digits, isNegative := cutSign(strings.Trim(string(text(s).beforeNUL()), whitespace))
-	digits = strings.ToLower(digits)
-	if base == 16 {
-		digits = strings.TrimPrefix(digits, "0x")
-	}
-	if digits == "" || strings.Trim(digits, "0123456789abcdefghijklmnopqrstuvwxyz"[:base]) != "" {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(digits, base, 64) // It can only be out of range
-	if isNegative && err == nil {
-		return -n, true
-	}
-	return n, true
-}
-
-// format works like %g in C.
-func (n number) format(digits int) string {
-	if math.IsNaN(float64(n)) && math.Signbit(float64(n)) {
-		return "-nan"
-	}
-	s := strconv.FormatFloat(float64(n), 'g', digits, 64)
-	if !n.isFinite() {
-		return strings.ToLower(strings.TrimPrefix(s, "+"))
-	}
-	return s
-}
-
-func (n number) isFinite() bool { return math.Abs(float64(n)) <= math.MaxFloat64 }
-
-// truncate drops the fraction. Out of range, it returns what Redis does on x86-64.
-func (n number) truncate() int64 {
-	if math.Abs(float64(n)) < 1<<63 {
-		return int64(n)
-	}
-	return math.MinInt64
-}
-
-// truncateUnsigned is truncate for the unsigned conversions of string.format.
-func (n number) truncateUnsigned() uint64 {
+// equals is Lua's rawequal. It charges nothing.
+func (v value) equals(other value) bool {
 	switch {
-	case n >= 1<<64:
-		return 0
-	case n >= 1<<63:
-		return uint64(n)
+	case v.isNumber():
+		return other.isNumber() && v.number() == other.number()
+	case v.bits != other.bits:
+		return false
+	case v.pointer == other.pointer:
+		return true
 	}
-	return uint64(n.truncate())
-}
-
-// textBuilder builds a string of unknown length within the memory limit.
-type textBuilder struct {
-	m       *machine
-	builder strings.Builder
-}
-
-func (b *textBuilder) write(s text) {
-	b.m.chargeInstructions(1)
-	if b.builder.Len()+len(s) > b.builder.Cap() {
-		b.m.chargeMemory(2*b.builder.Cap() + len(s)) // The capacity that Grow chooses
-		b.builder.Grow(len(s))
-	}
-	b.builder.WriteString(string(s))
-}
-
-func (b *textBuilder) text() text { return text(b.builder.String()) }
-
-func (b *textBuilder) writeQuoted(s text, escapes *[256]text) {
-	b.write(`"`)
-	copied := 0
-	for i := range len(s) {
-		if escape := escapes[s[i]]; escape != "" {
-			b.write(s[copied:i])
-			b.write(escape)
-			copied = i + 1
-		}
-	}
-	b.write(s[copied:])
-	b.write(`"`)
+	return v.has(kindText) && other.has(kindText) && v.text() == other.text()
 }

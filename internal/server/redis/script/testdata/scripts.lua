@@ -243,3 +243,13 @@ return {tostring(select(2, math.modf(1/0))), tostring(select(2, math.modf(-3))),
 math.randomseed(42); return {math.random(1000), math.random(5, 1000), tostring(math.random())}
 math.randomseed(-7.5); return {math.random(1000), math.random(1000)}
 return {bit.tohex(-1, -4), bit.tobit(2^32 + 1), bit.band(1.5, 3), bit.band(2.5, 3), bit.lshift(1, 33), bit.tobit('0x10')}
+-- The evaluator's fast paths
+local a = 1; local function get() return a end; local b = a + 1; a = a + b; return {a, b, get()}
+local s = 0; for i = 1, 3 do s = s + i; local f = function() s = s * 2 end; f() end; return s
+local function f(a, b) local c; local d = c; return {a or 0, b or 0, c or 0, d or 0} end; return {f(1), f(1, 2, 3, 4, 5)}
+local function f(a, b, ...) a = 7; local g = function() return b end; return {a, g() or 0, select('#', ...), ...} end; return {f(1), f(1, 2, 3, 4)}
+local t = {}; for i = 1, 100 do t['k' .. i] = i; t[i + 0.5] = i; t[-i] = i end; t[0] = 1; t[true] = 2; t[false] = 3; t[t] = 4; local z = 0; return {t.k1, t['k' .. 100], t[77.5], t[-9], t[-z], t[true], t[false], t[t], t.k101 == nil}
+local t = {}; for i = 50, 1, -1 do t[i] = i end; local s = 0; for k, v in pairs(t) do s = s + v; t[k] = nil end; return {s, next(t) == nil}
+local t, s = {1, 2, 3}, 0; for k, v in next, t, 1 do s = s + v end; for i, v in ipairs(t) do i = 5; s = s + v end; return s
+return {'' == ('a'):sub(2), ('ab'):sub(1, 1) == 'a', ('ab'):sub(1, 1) == 'ab', 0 == false, 0 == nil, '' and 1, 0 and 1, 0/0 == 0/0, 5e-324 == false, 1.5e-323 == ''}
+return {19.99 .. '', -0.5 .. '', 0.0001 .. '', 0.00001 .. '', 1e14 .. '', 99999999999999 .. '', 0.1 + 0.2 .. '', tostring(tonumber('-0')), tostring(tonumber('.5')), tostring(tonumber('.'))}
