@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/access"
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/rediscmd"
@@ -46,22 +47,28 @@ type scriptCall struct {
 // scriptRunner runs scripts. The port and the node's Interpreter each have one.
 type scriptRunner struct {
 	scripts Scripts
-	running chan struct{} // A semaphore
+	memory  *account.Holder // For the scripts that are compiling or running
+	running chan struct{}   // A semaphore
 	clock   *microClock
 }
 
-// run compiles the script again if the cache has evicted it.
+func (r scriptRunner) load(source []byte) (sha string, run Script, err error) {
+	return r.scripts.Load(source, r.memory)
+}
+
+// run compiles the script again if the cache has evicted it. call must not wait for memory, because other scripts
+// may be waiting for this one.
 func (r scriptRunner) run(s *scriptCall, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
 	r.running <- struct{}{}
 	defer func() { <-r.running }()
 	run := r.scripts.Lookup(s.sha)
 	if run == nil {
 		var err error
-		if _, run, err = r.scripts.Load(s.source); err != nil {
+		if _, run, err = r.load(s.source); err != nil {
 			return resp.Error(err.Error()), false
 		}
 	}
-	return run(s.keys, s.args, call)
+	return run(s.keys, s.args, r.memory, call)
 }
 
 // HandleEval handles EVAL, EVALSHA and their read-only variants.
@@ -116,7 +123,7 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	if !strings.HasPrefix(cmd.Name, "evalsha") {
 		var err error
 		s.source = args[1]
-		if s.sha, _, err = c.s.Scripts.Load(s.source); err != nil {
+		if s.sha, _, err = c.s.queues.scripts.load(s.source); err != nil {
 			return nil, resp.Error(err.Error())
 		}
 		_, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha)
@@ -256,7 +263,7 @@ func (c *conn) RunScriptCommand(args [][]byte) resp.Value {
 	}
 	switch name := rediscmd.Keyword(args[1]); {
 	case name == "load" && len(args) == 3:
-		sha, _, err := c.s.Scripts.Load(args[2])
+		sha, _, err := c.s.queues.scripts.load(args[2])
 		if err != nil {
 			return resp.Error(err.Error())
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -93,19 +94,51 @@ func extractError(reply resp.Value) resp.Value {
 }
 
 // collectCommands runs a script, and queues its commands in tx. It spoils tx if memory runs out.
-// lookupInScript answers invalid and stateless commands, so each queued command has a key.
+//
+// A running script must not wait for memory, and neither may commands that are not charged. If memory is scarce,
+// collectCommands therefore drops the commands, waits for their size, and runs the script again.
 func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value, ok bool) {
-	return c.s.queues.scripts.run(s, func(args [][]byte) resp.Value {
+	memory := c.Admission().Memory
+	list := c.listCommands(s)
+	expected := list.size
+	if !tx.memory.grow(spareMemory{memory}, expected) {
+		if !tx.memory.grow(c.Conn, expected) {
+			tx.spoiled = true
+			return resp.Null, false
+		}
+		list = c.listCommands(s) // A script that uses math.random may need more this time.
+		tx.spoiled = !tx.memory.grow(overdraft{memory}, max(list.size-expected, 0))
+	}
+	tx.requests = list.requests
+	return list.reply, list.ok
+}
+
+// spareMemory is the budget that never waits, and leaves half of the account free.
+type spareMemory struct{ *account.Holder }
+
+func (s spareMemory) Reserve(bytes int) bool { return s.TakeSpare(bytes) }
+func (s spareMemory) Release(bytes int)      { s.Add(-bytes) }
+
+// commandList is the outcome of a script that ignores replies.
+type commandList struct {
+	requests [][][]byte
+	size     int // Of the requests, in bytes
+	reply    resp.Value
+	ok       bool
+}
+
+// listCommands runs a script without executing its commands. The run's own charge covers them until it ends.
+// lookupInScript answers invalid and stateless commands, so each listed command has a key.
+func (c *conn) listCommands(s *scriptCall) (list commandList) {
+	list.reply, list.ok = c.s.queues.scripts.run(s, func(args [][]byte) resp.Value {
 		if cmd, reply := lookupInScript(args, s.keyTime); cmd == nil {
 			return reply
 		}
-		tx.spoiled = !tx.memory.grow(c.Conn, measureRequest(args))
-		if tx.spoiled {
-			return stopScript
-		}
-		tx.requests = append(tx.requests, args)
+		list.size += measureRequest(args)
+		list.requests = append(list.requests, args)
 		return resp.Null
 	})
+	return list
 }
 
 // combineRemovals joins consecutive removals from one collection, because each would rewrite all of it.

@@ -26,8 +26,8 @@ type wrappedScripts struct {
 	wrap func(Script) Script
 }
 
-func (w wrappedScripts) Load(source []byte) (string, Script, error) {
-	sha, run, err := w.Scripts.Load(source)
+func (w wrappedScripts) Load(source []byte, memory *account.Holder) (string, Script, error) {
+	sha, run, err := w.Scripts.Load(source, memory)
 	return sha, w.wrap(run), err
 }
 
@@ -41,8 +41,8 @@ func (w wrappedScripts) Lookup(sha string) Script {
 // delayPing makes a script's PING take one second.
 func delayPing(_ *frontend.Config, cfg *Config) {
 	cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
-		return func(keys, args [][]byte, call func([][]byte) resp.Value) (resp.Value, bool) {
-			return run(keys, args, func(command [][]byte) resp.Value {
+		return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+			return run(keys, args, memory, func(command [][]byte) resp.Value {
 				if string(command[0]) == "ping" {
 					time.Sleep(time.Second)
 				}
@@ -100,8 +100,8 @@ func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
 	s := newTestServer(t, func(_ *frontend.Config, cfg *Config) {
 		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
 			compiled = append(compiled, weak.Make(&run))
-			return func(keys, args [][]byte, call func([][]byte) resp.Value) (resp.Value, bool) {
-				return run(keys, args, call)
+			return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+				return run(keys, args, memory, call)
 			}
 		}}
 	})

@@ -27,6 +27,7 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 		memory:   overdraft{front.Config().Memory.NewHolder(account.Shared, nil)},
 		scripts: scriptRunner{
 			scripts: scripts,
+			memory:  front.Config().Memory.NewHolder(account.Shared, nil),
 			running: make(chan struct{}, maxRunningScripts),
 			clock:   new(microClock),
 		},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
 	"unkai/internal/node"
 	"unkai/internal/server/redis"
@@ -143,8 +144,8 @@ type slowScripts struct {
 
 func (s slowScripts) Lookup(sha string) redis.Script {
 	run := s.Scripts.Lookup(sha)
-	return func(keys, args [][]byte, call func([][]byte) resp.Value) (resp.Value, bool) {
-		reply, ok := run(keys, args, call)
+	return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+		reply, ok := run(keys, args, memory, call)
 		if ok && string(keys[0]) == "slow" {
 			time.Sleep(s.pause)
 		}

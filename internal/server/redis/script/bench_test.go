@@ -63,14 +63,14 @@ var benchmarkScripts = []struct {
 func BenchmarkScript(b *testing.B) {
 	for _, test := range benchmarkScripts {
 		b.Run(test.name, func(b *testing.B) {
-			_, run, err := NewEngine().Load([]byte(test.source))
+			_, run, err := NewEngine().Load([]byte(test.source), testMemory)
 			if err != nil {
 				b.Fatal(err)
 			}
 			args := [][]byte{[]byte(test.arg)}
 			b.ReportAllocs()
 			for b.Loop() {
-				if reply, ok := run(testKeys, args, func([][]byte) resp.Value { return resp.Int(2) }); !ok {
+				if reply, ok := run(testKeys, args, testMemory, func([][]byte) resp.Value { return resp.Int(2) }); !ok {
 					b.Fatal(reply)
 				}
 			}

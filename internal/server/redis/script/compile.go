@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"unkai/internal/base/account"
+
 	"github.com/yuin/gopher-lua/ast"
 	"github.com/yuin/gopher-lua/parse"
 )
@@ -28,12 +30,12 @@ func (e syntaxError) Error() string {
 }
 
 // compile returns a script's program, and its estimated size in bytes.
-func compile(source []byte, b *budget) (p *program, size int, err error) {
+func compile(source []byte, b *budget, memory *account.Holder) (p *program, size int, err error) {
 	body, isReadOnly, err := cutShebang(source)
 	if err != nil {
 		return nil, 0, err
 	}
-	usage := b.reserve()
+	usage := b.admit(memory)
 	defer usage.release()
 	if p, size, err = compileChunk(body, &usage); err == nil {
 		p.isReadOnly = isReadOnly

@@ -13,8 +13,8 @@
 //
 // The [Engine] caches compiled scripts. source.go rewrites a script for the parser, and the [compiler] turns its syntax
 // tree into [computation] and [statement] closures. Those compute with [value] and [table] on the machine's stack. The
-// lib_*.go files are the Lua library, whose functions receive [arguments]. limits.go has the [meter], and the [budget]
-// from which each run reserves its memory. convert.go translates between Lua values and Redis replies.
+// lib_*.go files are the Lua library, whose functions receive [arguments]. limits.go has the [meter], and memory.go
+// charges its bytes to the process's account. convert.go translates between Lua values and Redis replies.
 package script
 
 import (
@@ -24,19 +24,23 @@ import (
 	"fmt"
 	"strings"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
 )
 
-// Script runs a compiled script. It is safe for concurrent use, and may wait for the memory budget.
+// Script runs a compiled script. It is safe for concurrent use. It charges memory until it returns, and may
+// wait for other scripts, but never for the account.
 //
 // The function call executes a command. It must not block or run another script. If it returns an
 // error that starts with LimitExceeded, the run ends even inside pcall.
 // If ok is false, the script failed and the caller must discard the effects of its commands.
 //
 // Script is an alias, so that a caller can declare the type without linking this package.
-type Script = func(keys, args [][]byte, call func(command [][]byte) resp.Value) (reply resp.Value, ok bool)
+type Script = func(
+	keys, args [][]byte, memory *account.Holder, call func(command [][]byte) resp.Value,
+) (reply resp.Value, ok bool)
 
-// Engine holds the script cache and the memory budget of a process. It is safe for concurrent use.
+// Engine holds the script cache of a process, and limits its concurrent runs. It is safe for concurrent use.
 type Engine struct {
 	budget *budget
 	cache  *cache
@@ -50,15 +54,15 @@ func NewEngine() *Engine {
 	}
 }
 
-// Load compiles and caches a script. The text of an error is a Redis error reply.
-func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
+// Load compiles and caches a script. It charges memory as a run does. The text of an error is a Redis error reply.
+func (e *Engine) Load(source []byte, memory *account.Holder) (sha string, run Script, err error) {
 	if len(source) > maxSource {
 		return "", nil, errSource
 	}
 	if entry := e.cache.findBySource(source); entry != nil {
 		return entry.sha, entry.run, nil
 	}
-	p, size, err := compile(source, e.budget)
+	p, size, err := compile(source, e.budget, memory)
 	if err != nil {
 		return "", nil, err
 	}
@@ -121,9 +125,11 @@ type program struct {
 	budget         *budget
 }
 
-func (p *program) run(keys, args [][]byte, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
+func (p *program) run(
+	keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value,
+) (reply resp.Value, ok bool) {
 	m := &machine{
-		meter:      p.budget.reserve(),
+		meter:      p.budget.admit(memory),
 		execute:    call,
 		isReadOnly: p.isReadOnly,
 	}

@@ -69,7 +69,7 @@ func FuzzJSON(f *testing.F) {
 		if len(source) > 10_000 || !utf8.ValidString(source) || strings.Count(source, "[")+strings.Count(source, "{") > maxNesting {
 			t.Skip()
 		}
-		m := &machine{meter: newBudget().reserve()}
+		m := &machine{meter: newBudget().admit(testMemory)}
 		var got value
 		ok := m.try(func() { got = m.callForValue(jsonLibrary.getField("decode"), text(source).toValue()) })
 		isValid := json.Valid([]byte(source))

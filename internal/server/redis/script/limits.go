@@ -3,6 +3,7 @@ package script
 import (
 	"fmt"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/rediscmd"
 )
 
@@ -22,14 +23,8 @@ const (
 	maxErrorText    = 4 << 10
 )
 
-// The limits of an engine. Running scripts use at most 64 MiB together: smallRuns times smallMemory, plus
-// largeRuns times maxMemory.
-const (
-	smallMemory = 256 << 10
-	smallRuns   = 64
-	largeRuns   = 3
-	cacheBytes  = 16 << 20 // For the cache of compiled scripts
-)
+// cacheBytes limits an engine's cache of compiled scripts.
+const cacheBytes = 16 << 20
 
 // Upper estimates of memory use in bytes. They include the spare capacity of slices, maps and stacks.
 const (
@@ -83,39 +78,14 @@ func checkNesting(depth int) {
 	}
 }
 
-// budget is the memory that concurrent runs share. Every run holds a small reservation. A run that
-// outgrows it waits for a large one, which covers maxMemory. The holder of a large reservation never
-// waits again, so there is no deadlock, and a script's result does not depend on other scripts.
-type budget struct {
-	small chan struct{}
-	large chan struct{}
-}
-
-func newBudget() *budget {
-	return &budget{
-		small: make(chan struct{}, smallRuns),
-		large: make(chan struct{}, largeRuns),
-	}
-}
-
-// reserve waits for a small reservation. The caller must release the meter.
-func (b *budget) reserve() meter {
-	b.small <- struct{}{}
-	return meter{budget: b}
-}
-
-// meter counts the resources of one run or compilation.
+// meter counts the resources of one run or compilation. memory.go manages its reservation.
 type meter struct {
 	budget       *budget
+	memory       *account.Holder
 	instructions int
-	allocated    int // Above smallMemory only with a large reservation
-}
-
-func (m *meter) release() {
-	if m.allocated > smallMemory {
-		<-m.budget.large
-	}
-	<-m.budget.small
+	allocated    int
+	reserved     int  // Charged to memory. It is between allocated and maxMemory.
+	mayOverdraw  bool // The meter holds budget.overdraft
 }
 
 func (m *meter) chargeInstructions(n int) {
@@ -130,11 +100,8 @@ func (m *meter) chargeScan(s text) { m.chargeInstructions(len(s) / bytesPerInstr
 
 // chargeMemory must precede the allocation, unless its size has a small bound.
 func (m *meter) chargeMemory(bytes int) {
-	if bytes > maxMemory-m.allocated {
-		panic(errMemory)
-	}
-	if m.allocated <= smallMemory && m.allocated+bytes > smallMemory {
-		m.budget.large <- struct{}{}
+	if bytes > m.reserved-m.allocated {
+		m.reserve(bytes)
 	}
 	m.allocated += bytes
 }

@@ -6,9 +6,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	"unkai/internal/core/resp"
 	"unkai/internal/test/testenv"
@@ -129,12 +127,12 @@ func TestChargesCoverLiveMemory(t *testing.T) {
 		"local function f(n) return n == 0 and redis.call('measure') or pcall(f, n - 1) end f(400)",
 	} {
 		b := newBudget()
-		p, _, err := compile([]byte(source), b)
+		p, _, err := compile([]byte(source), b, testMemory)
 		if err != nil {
 			t.Fatal(err)
 		}
 		live := -measureLiveBytes()
-		m := &machine{meter: b.reserve()}
+		m := &machine{meter: b.admit(testMemory)}
 		m.execute = func([][]byte) resp.Value {
 			live += measureLiveBytes()
 			return resp.OK
@@ -153,7 +151,7 @@ func TestCacheSizeCoversLiveMemory(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
 	for _, statement := range []string{"a=a ", "a=####a ", "a'''''''' ", "a=function()a=a end "} {
 		before := measureLiveBytes()
-		main, size, err := compile([]byte("local a "+strings.Repeat(statement, 1500)), newBudget())
+		main, size, err := compile([]byte("local a "+strings.Repeat(statement, 1500)), newBudget(), testMemory)
 		if live := measureLiveBytes() - before; err != nil || live > size {
 			t.Errorf("%s: %d bytes are live, but the size is %d; error %v", statement, live, size, err)
 		}
@@ -161,36 +159,8 @@ func TestCacheSizeCoversLiveMemory(t *testing.T) {
 	}
 }
 
-func TestLargeRunsWaitForTheBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e := NewEngine()
-		_, run, err := e.Load([]byte(withLongString + "redis.call('hold')"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		var admitted atomic.Int32
-		resume := make(chan struct{})
-		for range 10 {
-			go run(nil, nil, func([][]byte) resp.Value {
-				admitted.Add(1)
-				<-resume
-				return resp.OK
-			})
-		}
-		synctest.Wait()
-		if _, ok := evaluate(e, "return 1"); !ok || admitted.Load() != largeRuns {
-			t.Errorf("small script succeeded: %v; %d large runs hold memory", ok, admitted.Load())
-		}
-		close(resume)
-		synctest.Wait()
-		if admitted.Load() != 10 {
-			t.Errorf("%d runs finished", admitted.Load())
-		}
-	})
-}
-
-// The test reruns itself in a process that the kernel limits to 384 MiB of data. Without the shared
-// budget, its 64 concurrent scripts would hold 1 GiB.
+// The test reruns itself in a process that the kernel limits to 384 MiB of data. Without the
+// account, its 64 concurrent scripts would hold 1 GiB.
 func TestLimitsUnderMemoryCap(t *testing.T) {
 	testenv.SkipIfShort(t)
 	testenv.SkipAllocsUnderRace(t)
@@ -205,7 +175,7 @@ func TestLimitsUnderMemoryCap(t *testing.T) {
 		return
 	}
 	e := NewEngine()
-	_, hold, err := e.Load([]byte("local s = ('a'):rep(16e6) for i = 1, 100 do redis.call('yield') end"))
+	_, hold, err := e.Load([]byte("local s = ('a'):rep(16e6) for i = 1, 100 do redis.call('yield') end"), testMemory)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,7 +186,7 @@ func TestLimitsUnderMemoryCap(t *testing.T) {
 	var runs sync.WaitGroup
 	for i := range testenv.ByTier(64, 640) {
 		runs.Go(func() {
-			if got, ok := hold(nil, nil, yield); !ok {
+			if got, ok := hold(nil, nil, testMemory, yield); !ok {
 				t.Error(got)
 			}
 			test := excessiveScripts[i%len(excessiveScripts)]

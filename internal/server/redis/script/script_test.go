@@ -11,14 +11,16 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
 var (
-	testKeys = [][]byte{[]byte("k")}
-	testArgs = [][]byte{[]byte("5"), []byte("b")}
+	testMemory = account.New(64<<20).NewHolder(account.Shared, nil)
+	testKeys   = [][]byte{[]byte("k")}
+	testArgs   = [][]byte{[]byte("5"), []byte("b")}
 )
 
 // executeFake responds to the tests' commands as an empty Redis does.
@@ -41,11 +43,11 @@ func executeFake(command [][]byte) resp.Value {
 }
 
 func evaluate(e *Engine, source string) (resp.Value, bool) {
-	_, run, err := e.Load([]byte(source))
+	_, run, err := e.Load([]byte(source), testMemory)
 	if err != nil {
 		return resp.Error(err.Error()), false
 	}
-	return run(testKeys, testArgs, executeFake)
+	return run(testKeys, testArgs, testMemory, executeFake)
 }
 
 func readScripts(t testing.TB) (scripts []string) {
@@ -122,7 +124,7 @@ func TestNamesMatchRedis(t *testing.T) {
 // A script with several keys gets no real replies, so it must have no way to observe them.
 func TestIndirectCallsObserveReplies(t *testing.T) {
 	for _, global := range []string{"type", "_G", "load", "loadstring", "xpcall", "coroutine"} {
-		p, _, err := compile([]byte("redis.call('ping') return "+global), newBudget())
+		p, _, err := compile([]byte("redis.call('ping') return "+global), newBudget(), testMemory)
 		if err != nil || p.ignoresReplies != (global == "type") {
 			t.Errorf("%s: %+v, %v", global, p, err)
 		}
@@ -218,7 +220,7 @@ func checkNoInternalError(t *testing.T, e *Engine, reply resp.Value) {
 	if strings.HasPrefix(reply.String(), "-"+internalError) {
 		t.Fatal(reply)
 	}
-	if len(e.budget.small)+len(e.budget.large) != 0 {
+	if len(e.budget.runs)+len(e.budget.overdraft) != 0 {
 		t.Fatal("a reservation was not released")
 	}
 }
@@ -245,7 +247,7 @@ func FuzzLibrary(f *testing.F) {
 				if f == string.dump then f = nil end -- It would end the run
 				pcall(f, a, b, n) pcall(f, a, b, a) pcall(f, a, n, b) pcall(f, n, b) pcall(f, {a, b}, n, b)
 			end
-		end`))
+		end`), testMemory)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -254,7 +256,7 @@ func FuzzLibrary(f *testing.F) {
 	f.Add("\x82\xa1a\xcd\x01\x00\x01\xdc\x00\x01\xc0", "(%b())%f[a]%1", 0.0)
 	f.Add(`{"a":[1,null]}`, "2", -1.0)
 	f.Fuzz(func(t *testing.T, a, b string, n float64) {
-		reply, _ := run(nil, [][]byte{[]byte(a), []byte(b), fmt.Append(nil, n)}, executeFake)
+		reply, _ := run(nil, [][]byte{[]byte(a), []byte(b), fmt.Append(nil, n)}, testMemory, executeFake)
 		checkNoInternalError(t, e, reply)
 	})
 }
