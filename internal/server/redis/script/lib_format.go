@@ -60,7 +60,7 @@ func parseDirective(m *machine, format string) (d directive, length int) {
 		prefix, rest = rest[:n], rest[n:]
 		return prefix
 	}
-	d.flags = cut(len(rest) - len(strings.TrimLeft(rest, "-+ #0")))
+	d.flags = cut(countFlags(rest))
 	d.width = cut(countDigits(rest))
 	if strings.HasPrefix(rest, ".") {
 		d.precision = cut(1 + countDigits(rest[1:]))
@@ -76,6 +76,14 @@ func parseDirective(m *machine, format string) (d directive, length int) {
 	return d, len(format) - len(rest)
 }
 
+// countFlags returns the number of flags at the start of s.
+func countFlags(s string) (count int) {
+	for count < len(s) && strings.IndexByte("-+ #0", s[count]) >= 0 {
+		count++
+	}
+	return count
+}
+
 // countDigits returns the number of digits at the start of s.
 func countDigits(s string) (count int) {
 	for count < len(s) && isDigit(s[count]) {
@@ -84,7 +92,7 @@ func countDigits(s string) (count int) {
 	return count
 }
 
-func (d directive) write(out *textBuilder, args arguments, i int) {
+func (d *directive) write(out *textBuilder, args arguments, i int) {
 	switch d.verb {
 	case "s":
 		s := args.text(i)
@@ -112,9 +120,9 @@ func (d directive) write(out *textBuilder, args arguments, i int) {
 	}
 }
 
-func (d directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
+func (d *directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
 
-func (d directive) formatSign(isNegative bool) string {
+func (d *directive) formatSign(isNegative bool) string {
 	switch {
 	case isNegative:
 		return "-"
@@ -126,7 +134,7 @@ func (d directive) formatSign(isNegative bool) string {
 	return ""
 }
 
-func (d directive) formatUnsigned(n uint64) text {
+func (d *directive) formatUnsigned(n uint64) text {
 	prefix := ""
 	if d.has("#") && n != 0 && strings.EqualFold(d.verb, "x") {
 		prefix = "0" + d.verb
@@ -135,7 +143,7 @@ func (d directive) formatUnsigned(n uint64) text {
 }
 
 // formatInteger pads digits by the rules of C, which differ from those of package fmt.
-func (d directive) formatInteger(prefix, digits string) text {
+func (d *directive) formatInteger(prefix, digits string) text {
 	minDigits := 1
 	switch {
 	case d.precision != "":
@@ -150,7 +158,7 @@ func (d directive) formatInteger(prefix, digits string) text {
 	return d.pad(text(prefix + strings.Repeat("0", max(minDigits-len(digits), 0)) + digits))
 }
 
-func (d directive) formatFloat(n number) text {
+func (d *directive) formatFloat(n number) text {
 	if n.isFinite() {
 		return text(fmt.Sprintf("%"+d.flags+d.width+cmp.Or(d.precision, ".6")+d.verb, float64(n)))
 	}
@@ -162,8 +170,12 @@ func (d directive) formatFloat(n number) text {
 }
 
 // pad counts the width in bytes, unlike package fmt.
-func (d directive) pad(s text) text {
-	padding := text(strings.Repeat(" ", max(parseWidth(d.width)-len(s), 0)))
+func (d *directive) pad(s text) text {
+	missing := parseWidth(d.width) - len(s)
+	if missing <= 0 {
+		return s
+	}
+	padding := text(strings.Repeat(" ", missing))
 	if d.has("-") {
 		return s + padding
 	}
