@@ -71,8 +71,12 @@ func (c *compiler) compileNumericFor(node *ast.NumberForStmt) statement {
 		step := evalStep(m)
 		for i := first; (step > 0 && i <= limit) || (step <= 0 && i >= limit); i += step {
 			counter.bind(m, i.toValue())
-			if f := body.run(m); f != flowNext {
-				return f.afterLoop()
+			m.chargeInstructions(1)
+			for _, s := range body { // This repeats block.run, whose call would be a large part of a short iteration.
+				m.chargeInstructions(s.cost)
+				if f := s.run(m); f != flowNext {
+					return f.afterLoop()
+				}
 			}
 		}
 		return flowNext
