@@ -18,8 +18,8 @@ func TestRunningScriptsCountAgainstAccount(t *testing.T) {
 	s := newTestServer(t, func(shared *frontend.Config, cfg *Config) {
 		shared.Memory = a
 		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
-			return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
-				return run(keys, args, memory, func(command [][]byte) resp.Value {
+			return func(keys, args [][]byte, h *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+				return run(keys, args, h, func(command [][]byte) resp.Value {
 					charges <- a.Used()
 					return call(command)
 				})

@@ -25,14 +25,19 @@ var benchmarkScripts = []struct {
 	arg    string
 }{
 	{"Additions", "local s = 0 for i = 1, 1000 do s = s + i end return s", ""},
-	{"JSONObjects", recodeJSON, newDocument(`{"id":%[1]d,"name":"user %[1]d","price":%[1]d.25,"tags":["a","b"],"ok":true}`)},
+	{"JSONObjects", recodeJSON,
+		newDocument(`{"id":%[1]d,"name":"user %[1]d","price":%[1]d.25,"tags":["a","b"],"ok":true}`)},
 	{"JSONNumbers", recodeJSON, newDocument(`%d.5`)},
 	{"JSONEscapes", recodeJSON, newDocument(`"App\\Jobs\\Send%d: \"caf\u00e9\" https:\/\/example.com\/"`)},
 	{"JSONFields", recodeJSON, "{" + strings.Trim(newDocument(`"field%[1]d":"value %[1]d"`), "[]") + "}"},
 	{"Calls", "local function f(n) if n < 2 then return n end return f(n - 1) + f(n - 2) end return f(12)", ""},
 	{"Concat", "local s = '' for i = 1, 100 do s = s .. i .. ',' end return #s", ""},
-	{"Format", "local t = {} for i = 1, 100 do t[#t + 1] = string.format('%s:%d', 'k', i) end return #table.concat(t)", ""},
-	{"Patterns", "local n = 0 for w in ARGV[1]:gmatch('%a+') do n = n + #w end return n", strings.Repeat("some words, ", 50)},
+	{"Format", `
+		local t = {}
+		for i = 1, 100 do t[#t + 1] = string.format('%s:%d', 'k', i) end
+		return #table.concat(t)`, ""},
+	{"Patterns", "local n = 0 for w in ARGV[1]:gmatch('%a+') do n = n + #w end return n",
+		strings.Repeat("some words, ", 50)},
 	{"Array", `
 		local t, s = {}, 0
 		for i = 1, 200 do table.insert(t, i * 7919 % 200) end

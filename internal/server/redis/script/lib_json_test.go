@@ -60,13 +60,15 @@ func FuzzJSON(f *testing.F) {
 	for _, seed := range []string{
 		` {"a" : [1, -2.5e+3, 0.1, -0, null, true, false, {}, [ ]], "a\n\u00e9\ud83d\ude00\/": "é", "":1, "":2} `,
 		`{"a":1,"b":2,"c":3,"d":4,"e":5,"f":6,"g":7,"h":8,"i":9,"j":10,"a":11}`,
-		``, `[1,]`, `[,1]`, `[1 2]`, `{"a":1,}`, `{"a" 1}`, `{1:1}`, `[1}`, `01`, `1.`, `.5`, `-`, `+1`, `1e`, `tru`, `nullx`,
+		``, `[1,]`, `[,1]`, `[1 2]`, `{"a":1,}`, `{"a" 1}`, `{1:1}`, `[1}`,
+		`01`, `1.`, `.5`, `-`, `+1`, `1e`, `tru`, `nullx`,
 		`"a`, "\"\n\"", `"\x"`, `"\u12"`, `"\u+123"`, `"\u1_23"`, `"\`, "1\x00", "\f1", `"\ud800\u0041"`,
 	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, source string) {
-		if len(source) > 10_000 || !utf8.ValidString(source) || strings.Count(source, "[")+strings.Count(source, "{") > maxNesting {
+		brackets := strings.Count(source, "[") + strings.Count(source, "{")
+		if len(source) > 10_000 || !utf8.ValidString(source) || brackets > maxNesting {
 			t.Skip()
 		}
 		m := &machine{meter: newBudget().admit(testMemory)}

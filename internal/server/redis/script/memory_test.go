@@ -84,7 +84,7 @@ func TestLargeRunsTakeSpareMemoryOrTakeTurns(t *testing.T) {
 			close(resume)
 			synctest.Wait()
 			if succeeded.Load() != runs || memory.Held() != 0 {
-				t.Errorf("%s: %d runs succeeded, and %d bytes remain charged", test.name, succeeded.Load(), memory.Held())
+				t.Errorf("%s: %d runs succeeded; %d bytes are charged", test.name, succeeded.Load(), memory.Held())
 			}
 		})
 	}
