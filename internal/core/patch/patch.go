@@ -1,0 +1,131 @@
+// Package patch describes a value by its difference from an earlier one, its base. An edit of a large value can then
+// be sent and logged in a few bytes. See docs/decisions/patches.md.
+//
+// A patch is a sequence of pieces. A piece copies a range of the base, and then adds a literal. Its encoding is
+// three unsigned varints and the literal: the range's offset and length, and the literal's length.
+package patch
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/wire"
+)
+
+// ErrMalformed means that a patch is invalid, or does not fit its base.
+var ErrMalformed = errors.New("the patch is malformed")
+
+type piece struct {
+	offset, length int
+	literal        []byte
+}
+
+func (p *piece) size() int { return p.length + len(p.literal) }
+
+func (p *piece) appendTo(dst []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(p.offset))
+	dst = binary.AppendUvarint(dst, uint64(p.length))
+	return wire.AppendBytes(dst, p.literal)
+}
+
+// maxValueLen leaves space for the index terms that precede a value.
+const maxValueLen = 2 * unkai.MaxValueLen
+
+// readPiece decodes the next piece of a patch.
+func readPiece(r *wire.Reader) piece {
+	offset, length := r.Uvarint(), r.Uvarint()
+	if max(offset, length) > maxValueLen {
+		r.Fail()
+	}
+	return piece{offset: int(offset), length: int(length), literal: r.Bytes()}
+}
+
+// measure checks a patch for a base of the given length, and returns the length of its result.
+func measure(patch []byte, baseLen int) (size int, _ error) {
+	for r := wire.NewReader(patch); r.Len() > 0; {
+		p := readPiece(r)
+		size += p.size()
+		if r.Failed() || p.offset+p.length > baseLen || size > maxValueLen {
+			return 0, ErrMalformed
+		}
+	}
+	return size, nil
+}
+
+// Apply appends the result of a patch to dst, whose free space must not overlap base.
+func Apply(dst, base, patch []byte) ([]byte, error) {
+	size, err := measure(patch, len(base))
+	if err != nil {
+		return dst, err
+	}
+	dst = slices.Grow(dst, size)
+	for r := wire.NewReader(patch); r.Len() > 0; {
+		p := readPiece(r)
+		dst = append(dst, base[p.offset:p.offset+p.length]...)
+		dst = append(dst, p.literal...)
+	}
+	return dst, nil
+}
+
+// Compose appends a patch that has the effect of first and then second. Its cost does not depend on the values.
+func Compose(dst, first, second []byte) ([]byte, error) {
+	size, err := measure(first, maxValueLen)
+	if err == nil {
+		_, err = measure(second, size)
+	}
+	if err != nil {
+		return dst, err
+	}
+	w := writer{patch: dst}
+	for r := wire.NewReader(second); r.Len() > 0; {
+		p := readPiece(r)
+		w.addRangeOf(first, p.offset, p.offset+p.length)
+		w.addLiteral(p.literal)
+	}
+	return w.finish(), nil
+}
+
+// writer encodes a patch. It joins adjacent ranges and adjacent literals.
+type writer struct {
+	patch []byte
+	last  piece // Not encoded yet; it owns its literal
+}
+
+func (w *writer) addRange(offset, length int) {
+	switch {
+	case length == 0:
+	case len(w.last.literal) == 0 && w.last.offset+w.last.length == offset:
+		w.last.length += length
+	default:
+		w.patch = w.finish()
+		w.last = piece{offset: offset, length: length, literal: w.last.literal[:0]}
+	}
+}
+
+func (w *writer) addLiteral(literal []byte) { w.last.literal = append(w.last.literal, literal...) }
+
+// addRangeOf adds the bytes from start to end of a valid patch's result.
+func (w *writer) addRangeOf(patch []byte, start, end int) {
+	for r := wire.NewReader(patch); r.Len() > 0 && end > 0; {
+		p := readPiece(r)
+		from, to := clamp(start, p.length), clamp(end, p.length)
+		w.addRange(p.offset+from, to-from)
+		w.addLiteral(p.literal[clamp(start-p.length, len(p.literal)):clamp(end-p.length, len(p.literal))])
+		start -= p.size()
+		end -= p.size()
+	}
+}
+
+func clamp(n, limit int) int { return min(max(n, 0), limit) }
+
+// len returns the length of the patch so far, without the numbers of its last piece.
+func (w *writer) len() int { return len(w.patch) + len(w.last.literal) }
+
+func (w *writer) finish() []byte {
+	if w.last.size() == 0 {
+		return w.patch
+	}
+	return w.last.appendTo(w.patch)
+}
