@@ -16,19 +16,25 @@ type Extension struct {
 	ValueLen uint32
 	// BodyChecksum identifies the body of a split record, which holds the value.
 	BodyChecksum uint32
+	// Patch, if not empty, turns the value in the body into that of the record (package patch). BodyLen is then the
+	// length of the former. Both require feature level 10.
+	Patch   []byte
+	BodyLen uint32
 }
 
 // Bits of the version byte that announce the fields of an Extension, and the sizes of those fields.
 const (
 	extendedDue   = 0x10
 	extendedSplit = 0x20
-	extendedBits  = extendedDue | extendedSplit
+	extendedPatch = 0x40
+	extendedBits  = extendedDue | extendedSplit | extendedPatch
 
 	indexedDueSize = 6
 	bodyRefSize    = 4 + 4
+	patchRefSize   = 4 + 2
 
-	// MaxHeaderLen is the maximum length of a split record's header, without its causal metadata.
-	MaxHeaderLen = MaxRecordOverhead + indexedDueSize + bodyRefSize
+	// MaxHeaderLen is the maximum length of a split record's header, without its causal metadata and its patch.
+	MaxHeaderLen = MaxRecordOverhead + indexedDueSize + bodyRefSize + patchRefSize
 )
 
 // extensionLen returns the size of the fields that a version byte announces.
@@ -39,11 +45,14 @@ func extensionLen(version byte) (n int) {
 	if version&extendedSplit != 0 {
 		n += bodyRefSize
 	}
+	if version&extendedPatch != 0 {
+		n += patchRefSize
+	}
 	return n
 }
 
 // appendTo appends the fields to the record that starts at dst[start].
-func (x Extension) appendTo(dst []byte, start int) []byte {
+func (x *Extension) appendTo(dst []byte, start int) []byte {
 	le := binary.LittleEndian
 	if x.IndexedDue != 0 {
 		dst[start] |= extendedDue
@@ -53,10 +62,14 @@ func (x Extension) appendTo(dst []byte, start int) []byte {
 		dst[start] |= extendedSplit
 		dst = le.AppendUint32(le.AppendUint32(dst, x.ValueLen), x.BodyChecksum)
 	}
+	if len(x.Patch) > 0 {
+		dst[start] |= extendedPatch
+		dst = le.AppendUint16(le.AppendUint32(dst, x.BodyLen), uint16(len(x.Patch)))
+	}
 	return dst
 }
 
-// decodeExtension decodes the first extensionLen(version) bytes of b.
+// decodeExtension decodes the first extensionLen(version) bytes of b. They do not include the patch.
 func decodeExtension(version byte, b []byte) (x Extension) {
 	le := binary.LittleEndian
 	if version&extendedDue != 0 {
@@ -66,17 +79,34 @@ func decodeExtension(version byte, b []byte) (x Extension) {
 	if version&extendedSplit != 0 {
 		x.ValueLen = le.Uint32(b)
 		x.BodyChecksum = le.Uint32(b[4:])
+		b = b[bodyRefSize:]
+	}
+	if version&extendedPatch != 0 {
+		x.BodyLen = le.Uint32(b)
 	}
 	return x
 }
 
 // isValidFor reports whether the decoded fields agree with the version byte and the record.
-func (x Extension) isValidFor(version byte, r *Record) bool {
+func (x *Extension) isValidFor(version byte, r *Record) bool {
 	hasValidDue := version&extendedDue == 0 || x.IndexedDue >= MinExpiry
 	omitsValue := x.ValueLen > 0 && len(r.Item.Value) == 0
 	hasValidSplit := version&extendedSplit == 0 || omitsValue
-	return r.Kind() == KindItem && hasValidDue && hasValidSplit
+	isPatchable := version&extendedSplit != 0 && len(r.CausalMeta) == 0
+	hasValidPatch := version&extendedPatch == 0 || (isPatchable && len(x.Patch) > 0)
+	return r.Kind() == KindItem && hasValidDue && hasValidSplit && hasValidPatch
 }
+
+// StoredLen returns the length of the value in the body.
+func (x *Extension) StoredLen() int {
+	if len(x.Patch) > 0 {
+		return int(x.BodyLen)
+	}
+	return int(x.ValueLen)
+}
+
+// HasPatch reports whether b starts with a header that has a patch. It does not verify the record.
+func HasPatch(b []byte) bool { return IsSplit(b) && b[0]&extendedPatch != 0 }
 
 // peekExtension returns the extension of an encoded record. It does not verify the record.
 func peekExtension(b []byte) Extension {
@@ -96,8 +126,12 @@ func CutHeader(b []byte) (header, rest []byte) {
 		return b, nil
 	}
 	n := int64(recordHeaderSize + optionalLen(b[0], b[1]))
-	if HasCausalMeta(b) && n <= int64(len(b)) {
+	switch {
+	case n > int64(len(b)):
+	case HasCausalMeta(b):
 		n += int64(binary.LittleEndian.Uint32(b[n-causalLenSize:]))
+	case HasPatch(b):
+		n += int64(binary.LittleEndian.Uint16(b[n-2:]))
 	}
 	n = min(n+checksumSize, int64(len(b)))
 	return b[:n], b[n:]

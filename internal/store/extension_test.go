@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"hash/crc32"
+	"reflect"
 	"testing"
 
 	"unkai"
@@ -24,9 +25,19 @@ func TestExtensionFormat(t *testing.T) {
 	}
 }
 
+func TestPatchFormat(t *testing.T) {
+	r := Record{Ballot: 2, Promise: 2, Epoch: 1, Item: unkai.Item{CAS: 2}}
+	b := AppendExtended(nil, nil, &r, Extension{ValueLen: 7, BodyChecksum: 8, Patch: []byte{1, 7, 0}, BodyLen: 9})
+	const want = "6100" + "01000000" + "0200000000000000" + "07000000" + "08000000" + "09000000" + "0300" + "010700"
+	if got := hex.EncodeToString(b[:len(b)-checksumSize]); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 // The functions that do not verify a record accept any bytes, and agree with the decoder.
 func FuzzDecodeExtended(f *testing.F) {
-	for _, x := range []Extension{{IndexedDue: 5}, {ValueLen: 600, BodyChecksum: 1}, {IndexedDue: MaxDue, ValueLen: 1}} {
+	patched := Extension{ValueLen: 600, Patch: []byte{0, 1, 0}, BodyLen: 700}
+	for _, x := range []Extension{{IndexedDue: 5}, {ValueLen: 600, BodyChecksum: 1}, {IndexedDue: MaxDue, ValueLen: 1}, patched} {
 		for _, meta := range [][]byte{nil, {0}} {
 			b := AppendExtended(nil, nil, &Record{Ballot: 2, Promise: 3, Item: unkai.Item{Expiry: 9}, CausalMeta: meta}, x)
 			f.Add(b[:len(b)-checksumSize])
@@ -48,7 +59,7 @@ func FuzzDecodeExtended(f *testing.F) {
 		if want := cmp.Or(x.IndexedDue, DueTime(&r)); len(r.CausalMeta) == 0 && due != want {
 			t.Errorf("%x is indexed at %d, want %d", b, due, want)
 		}
-		if again, err := new(Record).DecodeExtended(nil, AppendExtended(nil, nil, &r, x)); err != nil || again != x {
+		if again, err := new(Record).DecodeExtended(nil, AppendExtended(nil, nil, &r, x)); err != nil || !reflect.DeepEqual(again, x) {
 			t.Errorf("%+v became %+v: %v", x, again, err)
 		}
 	})

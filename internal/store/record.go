@@ -22,6 +22,7 @@ import (
 //	8     expiration time, unless 0
 //	6     Extension.IndexedDue, if the version has the bit 0x10
 //	4, 4  Extension.ValueLen and BodyChecksum, if it has the bit 0x20; the value is then omitted
+//	4, 2  Extension.BodyLen and the length of Patch, if it has the bit 0x40; the patch replaces the value
 //	4     length of the causal metadata, never 0 (version 2 only)
 //	...   value
 //	...   causal metadata (version 2 only)
@@ -151,6 +152,7 @@ func AppendExtended(dst, key []byte, r *Record, x Extension) []byte {
 	if x.ValueLen == 0 {
 		dst = append(dst, r.Item.Value...)
 	}
+	dst = append(dst, x.Patch...)
 	dst = append(dst, r.CausalMeta...)
 	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, dst[start:])
 	return binary.LittleEndian.AppendUint32(dst, checksum)
@@ -167,8 +169,8 @@ func DecodeRecord(key, b []byte) (r Record, err error) {
 
 // Decode is like DecodeRecord but decodes into r. After an error, r is undefined.
 func (r *Record) Decode(key, b []byte) error {
-	x, err := r.DecodeExtended(key, b)
-	if err == nil && x != (Extension{}) {
+	_, err := r.DecodeExtended(key, b)
+	if err == nil && b[0]&extendedBits != 0 {
 		return fmt.Errorf("%w: unknown format version %d", ErrCorrupt, b[0])
 	}
 	return err
@@ -211,6 +213,11 @@ func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 		rest = rest[causalLenSize:]
 		r.CausalMeta = rest[valueLen:]
 		rest = rest[:valueLen:valueLen]
+	}
+	if version&extendedPatch != 0 {
+		if header, _ := CutHeader(b); len(header) == len(b) {
+			x.Patch, rest = rest, nil
+		}
 	}
 	if len(rest) > 0 || r.Kind() == KindItem {
 		r.Item.Value = rest

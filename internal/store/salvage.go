@@ -26,5 +26,8 @@ func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 	r.Promise = max(r.Ballot, 1) // The record exists, so its kind is not KindNone
 	inlineLen := max(0, len(rest)-optionalLen(b[0], b[1]))
 	bodyLen := int(min(peekExtension(b).ValueLen, unkai.MaxValueLen))
+	if HasPatch(b) {
+		inlineLen = 0
+	}
 	return r.Kind(), inlineLen + bodyLen
 }

@@ -119,7 +119,10 @@ type Write struct {
 	// consistency mode. It may fail with ErrCorrupt if the value is corrupt; otherwise such a value
 	// stays corrupt. The engine need not index the value again.
 	KeepValue bool
-	Record    Record
+	// Patch, if not empty, turns the value of the replaced item into that of Record (package patch). Both must be
+	// strong items. An engine may store it in place of the value. A corrupt value may then stay corrupt.
+	Patch  []byte
+	Record Record
 	// Fetched and LastAccess set the key's access metadata. A LastAccess of 0 means the time of the
 	// write.
 	Fetched    bool

@@ -23,10 +23,10 @@ func newBodyBudget(limit int64) bodyBudget {
 // A small body needs no reservation. A body above the limit takes the whole budget.
 func (b bodyBudget) reserve(key, header []byte) int64 {
 	x, err := decodeStored(new(store.Record), key, header, false /* withBody */)
-	if err != nil || x.ValueLen <= maxUncachedBlock { // The caller reports a corrupt header
+	if err != nil || x.StoredLen() <= maxUncachedBlock { // The caller reports a corrupt header
 		return 0
 	}
-	size := min(int64(x.ValueLen), b.limit)
+	size := min(int64(x.StoredLen()), b.limit)
 	_ = b.bytes.Acquire(context.Background(), size) // It fails only with its context
 	return size
 }

@@ -197,6 +197,9 @@ func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 // usualCausalMetaLen covers the causal metadata of a value that one node has written and touched.
 const usualCausalMetaLen = 48
 
+// minBodyWithPatchRoom is the size from which the space for a patch adds at most 3 % to an entry.
+const minBodyWithPatchRoom = 32 * maxPatchLen
+
 // entrySize leaves space for the longest header before a body, so that replaceHeader works in place.
 func entrySize(key, header, body []byte) int {
 	n := len(header)
@@ -204,6 +207,9 @@ func entrySize(key, header, body []byte) int {
 		room := store.MaxHeaderLen
 		if store.HasCausalMeta(header) {
 			room += usualCausalMetaLen
+		}
+		if store.HasPatch(header) || len(body) >= minBodyWithPatchRoom {
+			room += maxPatchLen
 		}
 		n = max(n, room) + len(body)
 	}

@@ -3,6 +3,7 @@ package disk
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -81,7 +82,7 @@ func TestNoExtensionBeforeItIsAllowed(t *testing.T) {
 			check(t, lastError(s.ScanHeads(1, allHashes)))
 			awaitSample()
 			for entry, err := range s.scanStored(1, allHashes, false) {
-				if isExtended := entry.extension != (store.Extension{}); isExtended != isAllowed || err != nil {
+				if isExtended := !reflect.ValueOf(entry.extension).IsZero(); isExtended != isAllowed || err != nil {
 					t.Errorf("allowed is %t, and %s has %+v: %v", isAllowed, entry.Key, entry.extension, err)
 				}
 			}

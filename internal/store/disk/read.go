@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"unkai"
 	"unkai/internal/store"
@@ -21,7 +22,7 @@ func (e *Engine) Get(
 	if err := e.readRecord(&r); err != nil {
 		return store.ReadResult{}, dst, err
 	}
-	if len(r.buf) > r.start {
+	if len(r.buf) > r.start && !r.hasPayload {
 		r.compactPayload()
 	}
 	return r.result, r.buf, nil
@@ -43,6 +44,8 @@ type recordRead struct {
 	access store.AccessTime
 	buf    []byte // Receives the stored record from start on, unless at.HeadOnly is set
 	start  int
+	// hasPayload means that buf has received the value and the causal metadata instead.
+	hasPayload bool
 
 	result    store.ReadResult // With at.HeadOnly, its value and causal metadata are invalid
 	extension store.Extension
@@ -51,6 +54,7 @@ type recordRead struct {
 // resetResult discards the outcome of an attempt.
 func (r *recordRead) resetResult() {
 	r.buf = r.buf[:r.start]
+	r.hasPayload = false
 	r.result = store.ReadResult{}
 	r.extension = store.Extension{}
 }
@@ -64,6 +68,28 @@ func (r *recordRead) decodeResult(raw []byte) (err error) {
 	return err
 }
 
+// copySplit reads a split record from the memory tier. It copies the value only once.
+func (r *recordRead) copySplit(header, body []byte) (err error) {
+	rec := &r.result.Record
+	r.extension, err = rec.DecodeExtended(r.at.Key, header)
+	if err == nil {
+		r.buf, err = layout.AppendValue(r.buf, r.extension, body)
+	}
+	if err != nil {
+		return err
+	}
+	end := len(r.buf)
+	r.buf = append(r.buf, rec.CausalMeta...)
+	rec.Item.Value = r.buf[r.start:end:end]
+	if len(rec.CausalMeta) > 0 {
+		rec.CausalMeta = slices.Clip(r.buf[end:])
+	}
+	r.result.ValueLen = len(rec.Item.Value)
+	r.result.CausalMetaLen = len(rec.CausalMeta)
+	r.hasPayload = true
+	return nil
+}
+
 // compactPayload replaces the stored record in r.buf with its value and causal metadata.
 func (r *recordRead) compactPayload() {
 	rec := &r.result.Record
@@ -71,14 +97,15 @@ func (r *recordRead) compactPayload() {
 		r.buf = append(r.buf, rec.CausalMeta...)
 		rec.CausalMeta = r.buf[len(r.buf)-len(rec.CausalMeta):]
 	}
-	end := r.start + copy(r.buf[r.start:], rec.Item.Value)
+	end := r.start + len(rec.Item.Value)
+	r.buf = append(r.buf[:r.start], rec.Item.Value...) // A patched value can be longer than its record
 	rec.Item.Value = r.buf[r.start:end:end]
 	if len(rec.CausalMeta) > 0 {
 		metaStart := end
-		end += copy(r.buf[metaStart:], rec.CausalMeta)
+		end += len(rec.CausalMeta)
+		r.buf = append(r.buf, rec.CausalMeta...)
 		rec.CausalMeta = r.buf[metaStart:end:end]
 	}
-	r.buf = r.buf[:end]
 }
 
 // readRecord reads a record from the memory tier, and whatever that lacks from Pebble. For a split record, the
@@ -99,14 +126,15 @@ func (e *Engine) readRecord(r *recordRead) error {
 		// pending write, for which Pebble may have no copy yet.
 		raw, isKnown := e.mem.findRecord(s, id, r)
 		usesCache := !r.result.Unsynced
-		if !r.at.HeadOnly {
+		header, body := store.CutHeader(raw)
+		needsBody := !r.at.HeadOnly && store.IsSplit(raw)
+		if needsBody && len(body) == 0 {
+			body = s.cache.findBody(id, r.at.Key)
+			isKnown = len(body) > 0
+			usesCache = true
+		}
+		if !r.at.HeadOnly && len(body) == 0 {
 			r.buf = append(r.buf, raw...)
-			if lacksBody(raw) {
-				body := s.cache.findBody(id, r.at.Key)
-				r.buf = append(r.buf, body...)
-				isKnown = len(body) > 0
-				usesCache = true
-			}
 		}
 		if !isKnown {
 			isValid, err := e.loadIntoCache(s, id, r)
@@ -123,9 +151,11 @@ func (e *Engine) readRecord(r *recordRead) error {
 		var err error
 		if r.at.HeadOnly && len(raw) > 0 {
 			err = r.decodeResult(raw)
+		} else if needsBody {
+			err = r.copySplit(header, body)
 		}
 		s.mu.Unlock()
-		if len(r.buf) > r.start {
+		if len(r.buf) > r.start && !needsBody {
 			err = r.decodeResult(r.buf[r.start:])
 		}
 		if err == nil {

@@ -135,7 +135,7 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 		}
 	}
 	state.raw = nil // It aliases the scratch buffer
-	if op.keepsValue(w) {
+	if op.keepsValue(w) || len(w.Patch) > 0 {
 		state.raw = bytes.Clone(raw)
 	}
 	return state, cmp.Or(readErr, err)
@@ -158,7 +158,8 @@ func (n *replacement) payloadLen() int { return n.record.Len() + int(n.extension
 
 // pendingWeight returns the write's contribution to memoryTier.pendingBytes.
 func (n *replacement) pendingWeight(key []byte) int64 {
-	return int64(len(key) + n.record.Len() + len(n.pendingBody) + len(n.terms)*layout.TermKeySize + writeOverhead)
+	stored := n.record.Len() + len(n.extension.Patch) + len(n.pendingBody)
+	return int64(len(key) + stored + len(n.terms)*layout.TermKeySize + writeOverhead)
 }
 
 // keepValue takes the value from old. For opRewrite, it takes the whole record.
@@ -174,7 +175,8 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 	if op == opRewrite {
 		n.record = r
 	}
-	n.extension = store.Extension{ValueLen: x.ValueLen, BodyChecksum: x.BodyChecksum}
+	n.extension = x
+	n.extension.IndexedDue = 0
 	if !old.isCached {
 		n.pendingBody = body
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"unkai"
+	"unkai/internal/core/patch"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/salvage"
@@ -83,6 +85,8 @@ func (s *splitStore) startWrite(key string, r store.Record, keepValue bool) {
 	w := &store.Write{Bucket: 1, Hash: s.hashOf(key), Key: []byte(key), ExpectedBallot: old.Ballot, ExpectedPromise: old.Promise, Record: r, Callback: &s.pending}
 	if w.KeepValue = keepValue; keepValue {
 		w.Record.Item.Value = nil
+	} else {
+		w.Patch = patch.Diff(nil, old.Item.Value, r.Item.Value)
 	}
 	s.records[key], s.writes = r, append(s.writes, w)
 	s.pending.Add(1)
@@ -110,6 +114,14 @@ func (s *splitStore) touch(key string, expiry int64) {
 	r := s.records[key]
 	r.Item.Expiry = expiry
 	s.startWrite(key, r, true)
+}
+
+// edit replaces some bytes of a key's value.
+func (s *splitStore) edit(key string, at, removed int, inserted string) {
+	r := s.records[key]
+	value := r.Item.Value
+	r.Item.Value = slices.Concat(value[:at], []byte(inserted), value[min(at+removed, len(value)):])
+	s.startWrite(key, r, false)
 }
 
 func (s *splitStore) remove(key string) { s.startWrite(key, store.Record{Tombstone: true}, false) }
@@ -201,6 +213,32 @@ func TestCostPerOperation(t *testing.T) {
 	}
 }
 
+// A store writes the whole value only when the header is full, or when the value has shrunk.
+func TestEditsWriteLittleMoreThanTheirPatches(t *testing.T) {
+	const size, edits = 100_000, 100
+	s, rng := openSplitStore(t), rand.New(rand.NewPCG(1, 1))
+	s.set("k", size, 0)
+	s.losePower()
+	before := s.e.space.totalWritten.Load()
+	for range edits {
+		s.edit("k", rng.IntN(size), 3, "new")
+		s.awaitWrites()
+		s.checkKey("k")
+	}
+	if written := s.e.space.totalWritten.Load() - before; written > edits*size/20 {
+		t.Errorf("%d edits wrote %d bytes", edits, written)
+	}
+	s.losePower()
+	s.checkAll()
+	s.edit("k", 0, size/2, "")
+	s.awaitWrites()
+	for entry := range s.e.scanStored(1, allHashes, false) {
+		if stored := entry.extension.StoredLen(); stored != size/2 {
+			t.Errorf("a value of %d bytes keeps a body of %d", size/2, stored)
+		}
+	}
+}
+
 // Random operations on both formats agree with a model. The keys share a hash and are prefixes of each
 // other, so other records lie between a header and its body.
 func TestSplitRecordsMatchModel(t *testing.T) {
@@ -216,6 +254,8 @@ func TestSplitRecordsMatchModel(t *testing.T) {
 			switch n, r := rng.IntN(200), s.records[key]; {
 			case n < 40:
 				s.set(key, []int{10, 511, 512, 3000, 40_000}[rng.IntN(5)], rng.Int64N(8)*100)
+			case n < 85 && r.Len() > 1000:
+				s.edit(key, rng.IntN(r.Len()), rng.IntN(1<<rng.IntN(11)), strings.Repeat("e", rng.IntN(150)))
 			case n < 110 && r.Kind() == store.KindItem:
 				s.touch(key, rng.Int64N(8)*100)
 			case n < 140:
@@ -372,7 +412,7 @@ func TestRecordsAreSplitOnceAllowed(t *testing.T) {
 	}
 	countPlain := func() (n int) {
 		for entry, err := range s.e.scanStored(1, allHashes, false) {
-			if check(t, err); entry.extension == (store.Extension{}) {
+			if check(t, err); reflect.ValueOf(entry.extension).IsZero() {
 				n++
 			}
 		}

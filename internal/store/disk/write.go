@@ -184,6 +184,9 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 		e.bumpTermVersions(terms.entries) // Keeps a concurrent index cleanup from removing these entries
 		next.terms = terms.entries
 	}
+	if len(w.Patch) > 0 && !w.ReplaceCorrupt {
+		next.tryPatch(w, &old)
+	}
 	if op == opRewrite {
 		s.keepAccess(id, w, &next)
 	}
@@ -205,7 +208,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	if old.kind != store.KindNone {
 		// Estimate the garbage for reclaim.go. A separately stored value that is kept (ValueLen) is not garbage.
-		replacedLen := len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead
+		replacedLen := len(w.Key) + max(old.payloadLen-int(next.extension.ValueLen), 0) + store.MaxRecordOverhead
 		e.mem.replacedBytes.Add(int64(replacedLen))
 	}
 	s.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"unkai/internal/core/patch"
 	"unkai/internal/store"
 )
 
@@ -16,14 +17,40 @@ var (
 	errBodyMismatch = fmt.Errorf("%w: the value does not match its header", store.ErrCorrupt)
 )
 
-// AttachBody verifies a body and makes r's value alias it.
-func AttachBody(r *store.Record, x store.Extension, body []byte) error {
+// AttachBody verifies a body and sets r's value. The value aliases the body, unless x has a patch.
+func AttachBody(r *store.Record, x store.Extension, body []byte) (err error) {
+	if len(x.Patch) > 0 {
+		r.Item.Value, err = AppendValue(nil, x, body)
+		return err
+	}
+	if err := verifyBody(x, body); err != nil {
+		return err
+	}
+	r.Item.Value = body[StampSize:]
+	return nil
+}
+
+// AppendValue verifies a body, and appends the value of its record to dst.
+func AppendValue(dst []byte, x store.Extension, body []byte) ([]byte, error) {
+	if err := verifyBody(x, body); err != nil {
+		return dst, err
+	}
+	if len(x.Patch) == 0 {
+		return append(dst, body[StampSize:]...), nil
+	}
+	patched, err := patch.Apply(dst, body[StampSize:], x.Patch)
+	if err != nil || len(patched)-len(dst) != int(x.ValueLen) {
+		return dst, errBodyMismatch
+	}
+	return patched, nil
+}
+
+func verifyBody(x store.Extension, body []byte) error {
 	switch {
 	case len(body) == 0:
 		return ErrBodyMissing
-	case len(body) != StampSize+int(x.ValueLen) || crc32.Checksum(body, Castagnoli) != x.BodyChecksum:
+	case len(body) != StampSize+x.StoredLen() || crc32.Checksum(body, Castagnoli) != x.BodyChecksum:
 		return errBodyMismatch
 	}
-	r.Item.Value = body[StampSize:]
 	return nil
 }
