@@ -145,6 +145,11 @@ type Op struct {
 	// a client sees the value without its explicit index terms.
 	Kept bool
 
+	// KnownEpoch and KnownBallot, if not 0, identify a record whose value the caller or the router of a Get has. See
+	// Result.HasKnownValue. Only Unkai's own servers set them.
+	KnownEpoch  Epoch
+	KnownBallot Ballot
+
 	// State of the data path. A caller leaves these fields zero.
 
 	// Background marks an operation that a node started itself, such as an eviction. It is not
@@ -152,11 +157,6 @@ type Op struct {
 	Background bool
 	// NoRedirect lets another replica run the round that a read needs, because the key's coordinator has not.
 	NoRedirect bool
-
-	// KnownEpoch and KnownBallot, if not 0, identify a record whose value the router of a Get has read
-	// from its own replica. See Result.HasKnownValue.
-	KnownEpoch  Epoch
-	KnownBallot Ballot
 
 	// Member is the caller's key, if that key is stored in a group. The router sets it, and replaces Key
 	// with the name of the group's record until the operation has completed.
@@ -228,14 +228,18 @@ type Result struct {
 	Status Status
 	// Noted is true if a node has already recorded this operation in its log of slow operations.
 	Noted bool
-	// HasKnownValue means that the item has the value of Op.KnownBallot. The router then supplies
-	// Item.Value and Size.
+	// HasKnownValue means that the item has the value of Op.KnownBallot. Item.Value and Size are then
+	// left to the component that has set that field.
 	HasKnownValue bool
 	// Flushed is true if the key had an item that a flush_all invalidated.
 	Flushed bool
 	// Hold, if not 0, means that the reply must wait for another pipeline (see internal/datapath/hold). The router
 	// waits and clears it, unless the batch is CallerOrdered.
 	Hold uint32
+	// Ballot and Epoch identify the record that a Get has found, if this process has read it without a round. They are
+	// otherwise 0, and always for a key in a group or an always-writable key.
+	Ballot Ballot
+	Epoch  Epoch
 	// Item is the item that a Get found, or the item after a write. Item.Value holds a Get's value or a
 	// Program's output, and is valid only until the batch is reused.
 	Item Item

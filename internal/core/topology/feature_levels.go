@@ -27,6 +27,8 @@ const (
 	HistoryLevel        = 10 // Nodes keep histories, which reveal old copies (core/history)
 	StaleCopyLevel      = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 	OrderLevel          = 10 // The writes of a connection become visible in order (package hold)
+	PatchLevel          = 10 // An edit of a large value is sent and stored as a patch (core/patch)
+	KnownReadLevel      = 10 // A read omits a value that its caller has (unkai.Op.KnownBallot)
 )
 
 // UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.

@@ -135,8 +135,10 @@ func (c *Coordinator) readLocal(d *driver) bool {
 	}
 	d.addressCall(call, d.key)
 	call.NoValue = d.state.MayOmitValue() && !needs.needsValue && !d.rereads
+	call.ValueOf = replica.Version{}
 	call.AllowUnsynced = !d.state.NeedsDurableRead()
 	call.Access = needs.access
+	d.growReadBuffer(needs.valueLen)
 	call.Buf = call.Buf[:0]
 	call.Done = d
 	// mayBePurged tells the round whether the local replica has agreed to purge the key since this read began.

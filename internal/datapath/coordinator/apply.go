@@ -8,6 +8,7 @@ import (
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/patch"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -68,6 +69,9 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 		c.counters.shared.Add(int64(count - 1))
 	}
 	d.proposal = a.proposal
+	if patch.MaxLen(a.item.Value) > 0 && !effect.KeepsValue() {
+		d.findPatch(a.base)
+	}
 	d.state.OnEffect(effect)
 	return true
 }

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/datapath/replica"
 )
 
 // This file executes round.Save and round.Restore. A later try overwrites the tasks' results, so the driver keeps a
@@ -34,6 +35,7 @@ func (d *driver) restoreAttempt() bool {
 	}
 	found := d.loadBase()
 	loadVisibleItem(&d.proposal.item, &d.state.View().Visibility, &found.Record)
+	d.proposal.patchBase = replica.Version{}
 	d.proposal.fetched = found.Fetched
 	d.proposal.accessed = found.LastAccess
 	for t := d.serving; t != nil; t = t.next {

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -127,10 +128,11 @@ func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.C
 		time.Sleep(after)
 		done := make(callDone, 1)
 		q.Done = done
+		sent := len(q.Item.Value) + len(q.Patch)
 		if !do(r.c.Nodes[r.to].Local, q) {
 			<-done
 		}
-		r.c.valueBytes.Add(int64(len(q.Item.Value) + len(q.Found.Record.Item.Value)))
+		r.c.valueBytes.Add(int64(sent + len(q.Found.Record.Item.Value)))
 		if q.Status == replica.OK {
 			time.Sleep(r.c.syncDelay)
 		}
@@ -167,6 +169,9 @@ func cloneCall(call *replica.Call) *replica.Call {
 		Reserved: call.Reserved, ValueOf: call.ValueOf, IsNewKey: call.IsNewKey,
 	}
 	q.Item.Value = append([]byte(nil), call.Item.Value...)
+	if len(call.Patch) > 0 { // As in a message
+		q.Item.Value, q.Patch = nil, slices.Clone(call.Patch)
+	}
 	return q
 }
 

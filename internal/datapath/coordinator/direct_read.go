@@ -36,6 +36,7 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	call.Hash = t.hash
 	call.Key = t.op.Key
 	call.NoValue = !t.needsValue()
+	call.ValueOf = t.knownVersion()
 	call.Access = store.AccessTimeOf(t.op, w.now)
 	call.Buf = w.batch.Values
 	call.Done = w
@@ -79,7 +80,8 @@ func (c *Coordinator) finishSoleRead(w *worker, t *task, read *round.Read, call 
 // applyRead applies a direct read to the record in call.
 func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *replica.Call) bool {
 	found := &call.Found
-	if t.op.Quota > 0 && call.IsValueOmitted() {
+	isKnown := call.HasKnownValue()
+	if t.op.Quota > 0 && call.IsValueOmitted() && !isKnown {
 		return w.completeRead(t, w.budget.Defer(t.op, found.ValueLen))
 	}
 	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
@@ -105,6 +107,10 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 	}
 	if t.follower != nil && t.op.UsesGroup() {
 		t.group = newSharedGroup(groupcmd.Env{Env: env, Topology: read.Topology()}, item, t)
+	}
+	if t.result.Status == unkai.OK && !t.op.UsesGroup() {
+		t.result.HasKnownValue = isKnown
+		t.result.Ballot, t.result.Epoch = found.Record.Ballot, found.Record.Epoch
 	}
 	t.result.Flushed = isFlushed
 	t.result.Hold = t.hold
@@ -193,6 +199,7 @@ func (c *Coordinator) sendReads(q *quorumCall, members quorum.Mask) bool {
 		req.Bucket = bucket
 		req.Hash = t.hash
 		req.Key = t.op.Key
+		req.ValueOf = t.knownVersion()
 		req.Access = store.NoAccess
 		req.NoValue = !withValue.Has(req.member) || !t.needsValue()
 		if !req.NoValue {

@@ -48,6 +48,8 @@ type driver struct {
 	// staged holds the value of an accept that goes to the remaining replicas first, and later to the others,
 	// because this node's replica is migrating away (round.CompleteAccept).
 	staged []byte
+	// patch turns the value of version proposal.patchBase into the proposed one.
+	patch []byte
 }
 
 // runningRound is the part of a driver that belongs to one round. It is zero between rounds.
@@ -84,9 +86,10 @@ type placeInView struct {
 
 // proposal is the item that an accept sends, with its access metadata.
 type proposal struct {
-	item     unkai.Item
-	fetched  bool
-	accessed uint32
+	item      unkai.Item
+	fetched   bool
+	accessed  uint32
+	patchBase replica.Version // Zero unless driver.patch is valid
 }
 
 // awaitedEvent is what has woken a driver when its leader next runs it.
@@ -227,6 +230,7 @@ func (d *driver) returnToPool() {
 	d.taskLimit = 0
 	d.memory = round.Memory{}
 	d.call.Reset()
+	d.releaseReadBuffer()
 	if max(cap(d.call.Buf), cap(d.scratch[0]), cap(d.scratch[1]), cap(d.staged)) > maxPooledBytes {
 		d.call = replica.Call{}
 		d.scratch = [2][]byte{}

@@ -65,6 +65,7 @@ func (m *keyModel) apply(op *unkai.Op, unique uint64) unkai.Result {
 
 // withoutUndefined clears the fields of a result that a client must ignore.
 func withoutUndefined(op *unkai.Op, res unkai.Result, hasAccess bool) unkai.Result {
+	res.Ballot, res.Epoch = 0, 0 // Only a read without a round has them
 	if op.Kind == unkai.Touch || op.Kind == unkai.Delete || (op.NoValue && op.NoSize) {
 		res.Size = 0
 	}

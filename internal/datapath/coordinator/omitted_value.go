@@ -5,6 +5,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/patch"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -13,7 +15,7 @@ import (
 // file decides what the tasks need, and supplies a value that a replica turns out to lack.
 //
 // A touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf). For a get, the
-// router may already have read the value from its own replica.
+// router may already have read the value from its own replica. An edit of a large value sends a patch.
 
 // needsValue reports whether t needs more than the header of its key's record.
 // t.promised is set for the tasks of EnsureReplicated.
@@ -24,10 +26,31 @@ func (t *task) needsValue() bool {
 	return t.promised != nil || command.NeedsValue(t.op) || recordsAccess
 }
 
-// knowsValueOf reports whether the router of t has the value of found.
+// knownVersion returns the version whose value the caller of t has, or the zero Version. A group's record holds other
+// values than that of the caller's key.
+func (t *task) knownVersion() replica.Version {
+	if t.op.KnownBallot == 0 || t.op.UsesGroup() {
+		return replica.Version{}
+	}
+	return replica.Version{Ballot: t.op.KnownBallot, Epoch: t.op.KnownEpoch}
+}
+
+// knowsValueOf reports whether the caller of t has the value of found.
 func (t *task) knowsValueOf(found *store.ReadResult) bool {
-	known := replica.Version{Ballot: t.op.KnownBallot, Epoch: t.op.KnownEpoch}
+	known := t.knownVersion()
 	return !known.IsZero() && known == replica.ItemVersion(found)
+}
+
+// findPatch lets the round's accept refer to its base, if the proposed value differs little from it. A round that
+// has not loaded the base's value finds no patch.
+func (d *driver) findPatch(base *store.ReadResult) {
+	if d.state.View().Topology().FeatureLevel() < topology.PatchLevel {
+		return
+	}
+	d.patch = patch.Diff(d.patch, base.Record.Item.Value, d.proposal.item.Value)
+	if len(d.patch) > 0 {
+		d.proposal.patchBase = replica.ItemVersion(base)
+	}
 }
 
 // mustReadAgain reports whether the local read has omitted a value that is needed after all: by a

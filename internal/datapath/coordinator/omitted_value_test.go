@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -208,4 +209,42 @@ func TestReplicaGetsMissingValue(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A replica that has missed an edit cannot apply the next patch, and gets the whole value.
+func TestEditOfLargeValueSendsPatch(t *testing.T) {
+	for _, isNeeded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, key := newSessionCluster(t)
+			c.takeValueBytes()
+			c.cut[0][2] = true
+			c.mustRun(t, 0, appendOp(key, "a"))
+			if _, sent := c.takeValueBytes(); sent > 100 {
+				t.Errorf("an append sent %d bytes", sent)
+			}
+			c.wantItem(t, 1, key, session+"a", 0)
+			c.cut[0][2], c.cut[0][1] = false, isNeeded
+			c.mustRun(t, 0, appendOp(key, "b"))
+			c.wantItem(t, 2, key, session+"ab", 0)
+		})
+	}
+}
+
+func TestGetOmitsOnlyTheValueThatItsCallerHas(t *testing.T) {
+	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
+		writer := c.newNode(1, noDelay)
+		for name, reader := range map[string]*coordinator.Coordinator{"node": writer, "gateway": c.newNode(gateway, noDelay)} {
+			runOps(writer, set(key, "old"))
+			first := runOps(reader, get(key))[0]
+			known := unkai.Op{Key: []byte(key), Quota: 100, KnownBallot: first.Ballot, KnownEpoch: first.Epoch}
+			results := runOps(reader, known, getWithQuota(key, 100))
+			if res := results[0]; !res.HasKnownValue || len(res.Item.Value) > 0 || string(results[1].Item.Value) != "old" {
+				t.Errorf("%s: got %+v for the known version", name, results)
+			}
+			runOps(writer, set(key, "new"))
+			if res := runOps(reader, known)[0]; res.HasKnownValue || string(res.Item.Value) != "new" {
+				t.Errorf("%s: got %+v after a write", name, res)
+			}
+		}
+	})
 }

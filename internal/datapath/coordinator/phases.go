@@ -117,8 +117,11 @@ func (d *driver) fillAccept(call *replica.Call) {
 	call.Fetched = d.proposal.fetched
 	call.Accessed = d.proposal.accessed
 	call.ValueOf = replica.Version(request.ValueOf)
+	call.Patch = nil
 	if !call.ValueOf.IsZero() {
 		call.Item.Value = nil
+	} else if !d.proposal.patchBase.IsZero() && !d.sendsValue {
+		call.ValueOf, call.Patch = d.proposal.patchBase, d.patch
 	}
 }
 

@@ -79,6 +79,7 @@ func (d *driver) enqueueTask(t *task) {
 type localReadNeeds struct {
 	access     store.AccessTime
 	needsValue bool
+	valueLen   int // As the budget has found it, or 0
 }
 
 func (needs *localReadNeeds) addTask(t *task, now int64) {
@@ -87,6 +88,7 @@ func (needs *localReadNeeds) addTask(t *task, now int64) {
 	}
 	if t.needsValue() && t.op.KnownBallot == 0 { // See mustReadAgain for a router that has the value
 		needs.needsValue = true
+		needs.valueLen = max(needs.valueLen, t.covered)
 	}
 }
 

@@ -80,7 +80,7 @@ func (w *worker) readLocalWithinBudget(call *replica.Call, quota int) bool {
 	done := w.c.cfg.Local.Read(call)
 	call.MaxValueLen = 0 // Calls are reused
 	// A pending call has already set Found, and waits only for the record's fsync.
-	if !call.NoValue && (!done || call.Status == replica.OK) {
+	if !call.NoValue && (!done || call.Status == replica.OK) && !call.HasKnownValue() {
 		w.budget.left.Add(-int64(call.Found.ValueLen))
 	}
 	return done

@@ -106,7 +106,8 @@ func isSimilarRead(a, b *unkai.Op) bool {
 	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize &&
 		a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
 	hasSameEffect := a.Meta == b.Meta && a.NoBump == b.NoBump && a.Compare == b.Compare && a.CAS == b.CAS
-	return command.IsReadOnly(b) && hasSameRecord && hasSameOutput && hasSameEffect
+	knowsSameValue := a.KnownBallot == b.KnownBallot && a.KnownEpoch == b.KnownEpoch
+	return command.IsReadOnly(b) && knowsSameValue && hasSameRecord && hasSameOutput && hasSameEffect
 }
 
 // sharedGroup is the record of a group that a direct read has found. Each follower must look up its own key in it.

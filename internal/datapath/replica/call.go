@@ -63,9 +63,12 @@ type Call struct {
 	Fetched    bool
 	Accessed   uint32
 
-	// ValueOf, unless it is zero, is a record whose value need not be sent. Prepare omits the value if
+	// ValueOf, unless it is zero, is a record whose value need not be sent. Read and Prepare omit the value if
 	// the replica has that record. Accept and Merge give its value to their item, which has none.
 	ValueOf Version
+	// Patch, if not empty, turns the value of ValueOf into that of an Accept's item. The item then has its value, and
+	// a request to another node carries only the patch.
+	Patch []byte
 
 	// IsNewKey means that the coordinator has no value for the key. Prepare may then keep its promise in
 	// memory, and Accept requires that the replica has no value either; see round.Offer.
@@ -119,6 +122,7 @@ func (c *Call) Reset() {
 	c.Causal = nil
 	c.Reserved = false
 	c.ValueOf = Version{}
+	c.Patch = nil
 	c.AllowUnsynced = false
 	c.Optional = false
 	c.IsNewKey = false

@@ -5,12 +5,13 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/patch"
 	"unkai/internal/store"
 )
 
 // A write that leaves the value unchanged, such as a touch, can omit the value from its messages. It sends the
 // value's Version in Call.ValueOf instead. A replica that lacks that version fails with ErrValueMissing, and the
-// sender repeats the call with the value (AttachValue).
+// sender repeats the call with the value (AttachValue). An edit of a large value works the same way, with a Call.Patch.
 
 // Version identifies an accepted record of a key, and so its value. For an always-writable key, it
 // holds the dot and the epoch of the value. The zero Version identifies none.
@@ -50,6 +51,21 @@ func (r *Local) canKeepValue(c *Call, f *store.ReadResult) bool {
 
 func (r *Local) isKnownCorrupt(c *Call) bool {
 	return r.Corrupt.Count() > 0 && r.Corrupt.hasKey(c.Bucket, c.Key)
+}
+
+// HasKnownValue reports whether a Read has found the version of Call.ValueOf.
+func (c *Call) HasKnownValue() bool { return !c.ValueOf.IsZero() && ItemVersion(&c.Found) == c.ValueOf }
+
+// applyPatch gives an Accept's item the result of its patch, and reports whether the stored value was readable. The
+// caller holds the key's lock.
+func (r *Local) applyPatch(c *Call) bool {
+	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf[:0], store.NoAccess)
+	if err != nil || ItemVersion(&f) != c.ValueOf { // The sender's whole value then replaces a corrupt one
+		return false
+	}
+	c.Buf = buf[:0]
+	c.Item.Value, err = patch.Apply(nil, f.Record.Item.Value, c.Patch)
+	return err == nil && len(c.Item.Value) > 0
 }
 
 // OmitValue makes a Merge refer to the value that an Update has left unchanged. The call then owns its record,
@@ -113,7 +129,11 @@ func (r *Local) readForPrepare(c *Call) (store.ReadResult, []byte, error) {
 // not block.
 func (r *Local) AttachValue(c *Call, done func(ok bool)) {
 	base := c.ValueOf
+	if len(c.Patch) > 0 { // Only the proposed version has the value
+		base = Version{c.Ballot, c.Epoch}
+	}
 	c.ValueOf = Version{}
+	c.Patch = nil
 	if !r.backgroundReads.tryStart() {
 		done(false)
 		return

@@ -177,7 +177,7 @@ func (s *Server) runReads(in *inboundReads, count int) {
 		}
 		epoch := c.Epoch
 		done := s.Replica.Read(c)
-		if !c.NoValue && (!done || c.Status == OK) {
+		if !c.NoValue && (!done || c.Status == OK) && !c.HasKnownValue() {
 			budget -= c.Found.ValueLen // A pending read has already set it, and only waits for the fsync
 		}
 		if !done {

@@ -128,7 +128,7 @@ func (r *Local) Read(c *Call) bool {
 	if c.Causal == nil && f.CausalMetaLen > 0 {
 		*f, buf = hideLeftover(f), buf[:start]
 	}
-	if c.exceedsLimit() {
+	if c.omitsValue() {
 		f.Record.Item.Value, buf = nil, c.Buf
 	}
 	c.Buf = buf
@@ -164,9 +164,11 @@ const tightLimit = 64 << 10
 // loadRecord reads a record into c.Found, and returns c.Buf with the value appended.
 func (r *Local) loadRecord(c *Call) (buf []byte, err error) {
 	isTight := c.MaxValueLen > 0 && c.MaxValueLen < tightLimit
-	if c.NoValue || isTight {
+	if c.NoValue || isTight || !c.ValueOf.IsZero() {
 		c.Found, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
-		if c.NoValue || err != nil || c.exceedsLimit() {
+		// Only a read of the value records an access. That is due once per second.
+		isRecorded := c.Access == store.NoAccess || (c.Found.Fetched && c.Found.LastAccess == uint32(c.Access))
+		if c.NoValue || err != nil || c.exceedsLimit() || (c.HasKnownValue() && isRecorded) {
 			return c.Buf, err
 		}
 	}
@@ -175,6 +177,8 @@ func (r *Local) loadRecord(c *Call) (buf []byte, err error) {
 }
 
 func (c *Call) exceedsLimit() bool { return c.MaxValueLen > 0 && c.Found.ValueLen > c.MaxValueLen }
+
+func (c *Call) omitsValue() bool { return c.exceedsLimit() || c.HasKnownValue() }
 
 // PeekSize returns the bytes that a read of a key would load, or 0 if the record is unreadable.
 func (r *Local) PeekSize(b unkai.Bucket, hash uint64, key []byte) int {
@@ -273,7 +277,7 @@ func (r *Local) tryPrepare(c *Call) bool {
 // tryAccept is one try of Accept. It also promises c.NextBallot, unless that is 0. It has three special cases:
 //
 //   - A conditional accept requires that the replica still holds the value of ballot c.Base, or none if that is 0.
-//   - With c.ValueOf, the request omits the value, and the replica must have it in that version of the record.
+//   - With c.ValueOf, the request omits the value or has only a patch. The replica must have that version.
 //   - A corrupt record is replaced only in a later epoch than that of its detection, because no lost promise
 //     belongs to such an epoch (corrupt.go).
 func (r *Local) tryAccept(c *Call) bool {
@@ -314,8 +318,13 @@ func (r *Local) tryAccept(c *Call) bool {
 		l.Unlock()
 		return r.awaitDurable(c, (*writeCallback)(c))
 	}
-	keepValue := !c.ValueOf.IsZero()
-	if keepValue && (restore || ItemVersion(&f) != c.ValueOf || !r.canKeepValue(c, &f)) {
+	hasBase := !c.ValueOf.IsZero() && !restore && ItemVersion(&f) == c.ValueOf && r.canKeepValue(c, &f)
+	omitsValue := !c.ValueOf.IsZero() && len(c.Item.Value) == 0
+	keepValue := omitsValue && len(c.Patch) == 0
+	if omitsValue && hasBase && !keepValue {
+		hasBase = r.applyPatch(c)
+	}
+	if omitsValue && !hasBase {
 		l.Unlock()
 		return c.completeWith(Failed, ErrValueMissing)
 	}
@@ -327,6 +336,10 @@ func (r *Local) tryAccept(c *Call) bool {
 		ReplaceCorrupt: restore,
 		Fetched:        c.Fetched,
 		LastAccess:     c.Accessed,
+	}
+	// The coordinator may have learned of the level first, and the directory's format follows this node's topology.
+	if hasBase && len(c.Patch) > 0 && r.topology().FeatureLevel() >= topology.PatchLevel {
+		c.write.Patch = c.Patch
 	}
 	return r.writeAndUnlock(c, l, &f)
 }

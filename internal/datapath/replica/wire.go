@@ -75,9 +75,10 @@ const (
 
 // The flags of an item.
 const (
-	itemExists = 1 << iota
-	itemStale  // The value was invalidated (memcached's meta protocol)
-	itemWon    // A client has won the right to recache the item
+	itemExists  = 1 << iota
+	itemStale   // The value was invalidated (memcached's meta protocol)
+	itemWon     // A client has won the right to recache the item
+	itemPatched // Call.Patch takes the place of the value; requires topology.PatchLevel
 )
 
 func appendRequest(dst []byte, msg msgType, c *Call) []byte {
@@ -91,7 +92,7 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	if c.IsNewKey && msg.isPaxosPhase() {
 		flags |= flagNewKey
 	}
-	if !c.ValueOf.IsZero() && msg.isWrite() {
+	if !c.ValueOf.IsZero() && msg != msgFetch {
 		flags |= flagValueOf
 	}
 	if msg == msgAccept { // In other calls, these fields are stale from an earlier use
@@ -128,11 +129,14 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 		return dst
 	}
 	dst = wire.AppendU64(dst, uint64(c.NextBallot))
-	return appendItem(dst, &c.Item)
+	return appendItem(dst, &c.Item, c.Patch)
 }
 
-func appendItem(dst []byte, it *unkai.Item) []byte {
-	flags := byte(0)
+func appendItem(dst []byte, it *unkai.Item, patch []byte) []byte {
+	flags, value := byte(0), it.Value
+	if len(patch) > 0 {
+		flags, value = itemPatched, patch
+	}
 	if it.Exists() {
 		flags |= itemExists
 	}
@@ -146,11 +150,11 @@ func appendItem(dst []byte, it *unkai.Item) []byte {
 	dst = wire.AppendU64(dst, it.CAS)
 	dst = wire.AppendU32(dst, it.Flags)
 	dst = wire.AppendU64(dst, uint64(it.Expiry))
-	return append(dst, it.Value...)
+	return append(dst, value...)
 }
 
 // readItem decodes an item from the rest of the message. Its value aliases the message.
-func readItem(r *wire.Reader) (it unkai.Item) {
+func readItem(r *wire.Reader) (it unkai.Item, patch []byte) {
 	flags := r.U8()
 	it.CAS = r.U64()
 	it.Flags = r.U32()
@@ -165,7 +169,10 @@ func readItem(r *wire.Reader) (it unkai.Item) {
 	if len(it.Value) == 0 {
 		it.Value = nil
 	}
-	return it
+	if flags&itemPatched != 0 {
+		patch, it.Value = it.Value, nil
+	}
+	return it, patch
 }
 
 // readRequest decodes a request into c. The key and value alias b.
@@ -185,7 +192,8 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	c.Access = store.NoAccess
 	c.Accessed = 0
 	c.ValueOf = Version{}
-	if flags&flagValueOf != 0 && msg.isWrite() {
+	c.Patch = nil
+	if flags&flagValueOf != 0 && msg != msgFetch {
 		c.ValueOf = Version{unkai.Ballot(r.U64()), unkai.Epoch(r.U32())}
 		if c.ValueOf.IsZero() {
 			r.Fail()
@@ -214,7 +222,10 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 		c.Accessed = access
 		ballot = unkai.Ballot(r.U64())
 		next = unkai.Ballot(r.U64())
-		c.Item = readItem(r)
+		c.Item, c.Patch = readItem(r)
+		if len(c.Patch) > 0 && c.ValueOf.IsZero() {
+			r.Fail()
+		}
 	default:
 		r.Fail()
 	}
@@ -283,7 +294,7 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	if msg == msgPrepare {
 		dst = wire.AppendU64(dst, uint64(c.MinBallot))
 	}
-	return appendItem(dst, &f.Record.Item)
+	return appendItem(dst, &f.Record.Item, nil /* patch */)
 }
 
 // readResponse decodes the output of appendResponse into c, and copies the value to c.Buf. It fails
@@ -350,8 +361,9 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	if msg == msgPrepare {
 		minBallot = unkai.Ballot(r.U64())
 	}
-	f.Record.Item = readItem(r)
-	if r.Failed() {
+	var patch []byte
+	f.Record.Item, patch = readItem(r)
+	if r.Failed() || len(patch) > 0 {
 		return wire.ErrMalformed
 	}
 	if err := ValidateBallots(f.Record.Ballot, f.Record.Promise, minBallot); err != nil {

@@ -179,6 +179,19 @@ func FuzzMessages(f *testing.F) {
 
 var singleMessages = []msgType{msgRead, msgPrepare, msgAccept, msgMerge, msgFetch}
 
+func TestAcceptCarriesPatchInPlaceOfValue(t *testing.T) {
+	sent := &Call{Key: []byte("k"), Ballot: 8, Item: unkai.Item{CAS: 7, Value: []byte("v")}, Patch: []byte("p")}
+	got := new(Call)
+	if _, err := readRequest(appendRequest(nil, msgAccept, sent), got); err == nil {
+		t.Error("a patch without a base is valid")
+	}
+	sent.ValueOf = Version{7, 2}
+	_, err := readRequest(appendRequest(nil, msgAccept, sent), got)
+	if sent.Item.Value = nil; err != nil || !reflect.DeepEqual(got, sent) {
+		t.Errorf("got %+v and %v", got, err)
+	}
+}
+
 // flagsOffset is the position of the flags in a request.
 const flagsOffset = 15
 
@@ -195,7 +208,7 @@ func TestRequestHasOnlyFieldsOfItsType(t *testing.T) {
 		Access: 5, Accessed: 6, Ballot: 8, NextBallot: 9, Item: item, Causal: args,
 	}
 	for msg, want := range map[msgType]*Call{
-		msgRead:    {NoValue: true, Access: 5},
+		msgRead:    {NoValue: true, Access: 5, ValueOf: valueOf},
 		msgFetch:   {NoValue: true, Access: 5},
 		msgPrepare: {NoValue: true, Reserved: true, IsNewKey: true, ValueOf: valueOf, Ballot: 8},
 		msgMerge:   {NoValue: true, ValueOf: valueOf, Causal: args},

@@ -63,6 +63,9 @@ func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
 // attachKnownValue completes a result whose value the coordinator has omitted. It reports whether the
 // router had sent a version.
 func (f *fanout) attachKnownValue(i int, res *unkai.Result) bool {
+	if f.batch.Ops[i].KnownBallot != 0 { // The caller has the value
+		return true
+	}
 	v := f.findKnownValue(i)
 	if v == nil || v.version.IsZero() {
 		return false

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/patch"
 	"unkai/internal/store"
 )
 
@@ -114,6 +115,13 @@ func (e *Engine) applyWrite(w *store.Write) error {
 			return prev.corruptionError(key)
 		}
 		next.Item.Value = prev.record.Item.Value
+	}
+	if len(w.Patch) > 0 { // As the disk engine does, so that clients notice a wrong patch
+		var err error
+		next.Item.Value, err = patch.Apply(nil, prev.record.Item.Value, w.Patch)
+		if err != nil {
+			panic(fmt.Sprintf("key %q: %v", w.Key, err))
+		}
 	}
 	if e.full && !w.UseReserve && needsMoreSpace(&prev.record, &next) {
 		return fmt.Errorf("simulated disk: %w", store.ErrFull)

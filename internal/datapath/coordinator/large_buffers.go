@@ -1,0 +1,28 @@
+package coordinator
+
+import "sync"
+
+// largeBuffers holds the buffers of rounds that have read a large value. Allocating one costs more than the read. They
+// have their own pool, so that the garbage collector frees them as soon as only small values are in use.
+var largeBuffers sync.Pool // Of *[]byte
+
+// maxLargeBuffer limits the buffers in the pool.
+const maxLargeBuffer = 2 << 20
+
+// growReadBuffer prepares the driver for the local read of a value of about this size.
+func (d *driver) growReadBuffer(size int) {
+	if size <= maxPooledBytes || cap(d.call.Buf) >= size {
+		return
+	}
+	if buf, ok := largeBuffers.Get().(*[]byte); ok && cap(*buf) >= size {
+		d.call.Buf = *buf
+	}
+}
+
+// releaseReadBuffer passes a large buffer to the next round that needs one.
+func (d *driver) releaseReadBuffer() {
+	if size := cap(d.call.Buf); size > maxPooledBytes && size <= maxLargeBuffer {
+		largeBuffers.Put(new(d.call.Buf))
+		d.call.Buf = nil
+	}
+}
