@@ -23,7 +23,7 @@ func (c *Conn) FlushValues() bool { return len(c.largeValues) == 0 || c.Flush() 
 
 // Flush sends the pending replies. After a failed write it discards them, sets Quit and returns false.
 func (c *Conn) Flush() bool {
-	if c.writer.hasFailed || len(c.Out) == 0 {
+	if c.writer.hasFailed || c.replyBytes() == 0 {
 		c.resetReplies()
 		return !c.writer.hasFailed
 	}
