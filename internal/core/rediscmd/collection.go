@@ -1,6 +1,7 @@
 package rediscmd
 
 import (
+	"bytes"
 	"slices"
 	"strconv"
 
@@ -8,8 +9,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file holds what the commands for Redis lists, sets and sorted sets share. Such a collection is a single
-// encoded value (rediskey.Collection). A command addresses members by position, and stores a whole new value.
+// This file holds what the commands for Redis lists, sets, sorted sets and hashes share. Such a collection is a
+// single encoded value (rediskey.Collection). A command addresses members by position, and stores a whole new value.
 
 // maxRepeatedPicks limits a reply whose size does not depend on the collection.
 // Without it, one short request with a negative count could exhaust the memory.
@@ -18,7 +19,7 @@ const maxRepeatedPicks = 1 << 16
 
 var notPositive = resp.Error("ERR value is out of range, must be positive")
 
-// collection is the list, set or sorted set of a key at the start of a command. That of an absent key is
+// collection is the list, set, sorted set or hash of a key at the start of a command. That of an absent key is
 // empty. A command ends with at most one change.
 type collection struct {
 	rediskey.Collection
@@ -37,6 +38,9 @@ func (s span) len() int { return s.end - s.start }
 func (k *Key) withCollection(flags uint32, run func(c *collection) resp.Value) resp.Value {
 	if k.Exists && k.Flags != flags {
 		return wrongType
+	}
+	if k.decoded != nil {
+		return run(&collection{Collection: *k.decoded, key: k})
 	}
 	decoded, err := rediskey.DecodeCollection(flags, k.Value)
 	if err != nil {
@@ -75,7 +79,7 @@ func (c *collection) splice(s span, inserted []byte, reply resp.Value) resp.Valu
 	case len(inserted) == 0 && s.start == 0: // A sliding window needs no copy
 		return c.store(c.Slice(s.end, c.Len()), reply)
 	}
-	return c.store(slices.Concat(c.Slice(0, s.start), inserted, c.Slice(s.end, c.Len())), reply)
+	return c.store(bytes.Join([][]byte{c.Slice(0, s.start), inserted, c.Slice(s.end, c.Len())}, nil), reply)
 }
 
 // removeAt removes the members at distinct positions, and returns reply or an error.
@@ -84,24 +88,31 @@ func (c *collection) removeAt(positions []int, reply resp.Value) resp.Value {
 		return reply
 	}
 	slices.Sort(positions)
-	value := make([]byte, 0, len(c.key.Value))
-	return c.store(c.appendExcept(value, c.all(), positions), reply)
+	return c.store(bytes.Join(c.appendExcept(nil, c.all(), positions), nil), reply)
 }
 
-// appendExcept appends the encoded members of a span, except those at the sorted positions.
-func (c *collection) appendExcept(value []byte, s span, positions []int) []byte {
+// appendExcept appends the parts of the encoding that hold a span, except the members at the sorted positions.
+// bytes.Join turns parts into a value, because it does not clear the memory first.
+func (c *collection) appendExcept(parts [][]byte, s span, positions []int) [][]byte {
 	i, _ := slices.BinarySearch(positions, s.start)
 	for ; i < len(positions) && positions[i] < s.end; i++ {
-		value = append(value, c.Slice(s.start, positions[i])...)
+		parts = append(parts, c.Slice(s.start, positions[i]))
 		s.start = positions[i] + 1
 	}
-	return append(value, c.Slice(s.start, s.end)...)
+	return append(parts, c.Slice(s.start, s.end))
 }
 
-// findEach returns the position of each member in a set or sorted set, or -1.
+// maxSearches is the number of members up to which a search for each is faster than one pass with a map.
+const maxSearches = 8
+
+// findEach returns the position of each member in a set, sorted set or hash, or -1.
 func (c *collection) findEach(members [][]byte) []int {
-	if len(members) == 1 {
-		return []int{c.Find(members[0])}
+	positions := make([]int, len(members))
+	if len(members) <= maxSearches || c.IsIndexed() {
+		for i, member := range members {
+			positions[i] = c.Find(member)
+		}
+		return positions
 	}
 	found := make(map[string]int, len(members))
 	for _, member := range members {
@@ -112,7 +123,6 @@ func (c *collection) findEach(members [][]byte) []int {
 			found[string(member)] = i
 		}
 	}
-	positions := make([]int, len(members))
 	for i, member := range members {
 		positions[i] = found[string(member)]
 	}
@@ -221,6 +231,9 @@ func (e *Env) pickRandom(n int, count int64) (positions []int) {
 	for ; count < 0 && n > 0; count++ {
 		positions = append(positions, e.nextRandom(n))
 	}
+	if count == 1 && n > 0 {
+		return []int{e.nextRandom(n)}
+	}
 	for i := 0; i < n && count > 0; i++ {
 		if int64(e.nextRandom(n-i)) < count {
 			positions = append(positions, i)
@@ -267,7 +280,7 @@ func runRandMember(flags uint32) RunFunc {
 
 func runLen(c *collection, _ [][]byte) resp.Value { return resp.Int(int64(c.Len())) }
 
-// runRemove is SREM and ZREM.
+// runRemove is SREM, ZREM and HDEL.
 func runRemove(c *collection, args [][]byte) resp.Value {
 	positions := slices.DeleteFunc(c.findEach(args[2:]), func(i int) bool { return i < 0 })
 	slices.Sort(positions)

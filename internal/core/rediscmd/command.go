@@ -8,9 +8,9 @@
 // with the command's name, and then its key if it has one. A ToOp function translates a simple request into one
 // unkai.Op, and a reply function converts that operation's result.
 //
-// A run function changes an in-memory [Key], and reads its other inputs from an [Env]. Lists, sets and sorted sets
-// share [collection], which addresses members by position ([span], [direction]). Package rediskey encodes collections
-// and hashes. A command's [Class] says what it acts on. Commands that are not pure functions call the connection's
+// A run function changes an in-memory [Key], and reads its other inputs from an [Env]. Lists, sets, sorted sets and
+// hashes share [collection], which addresses members by position ([span], [direction]). Package rediskey encodes
+// them. A command's [Class] says what it acts on. Commands that are not pure functions call the connection's
 // [Session].
 package rediscmd
 
@@ -20,6 +20,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
 
@@ -170,13 +171,19 @@ func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	return true
 }
 
+// ParsesValue reports whether the command is a read whose Run needs the key's value, as those of collections do.
+func (c *Command) ParsesValue() bool { return c.reply == nil && !c.ignoresValue && !c.Writes() }
+
 // NewMetadataRead returns a read for which no replica loads the value.
 func NewMetadataRead(key []byte) unkai.Op {
 	return unkai.Op{Key: key, NoValue: true, NoSize: true, NoBump: true}
 }
 
-// Reply returns the reply to a request whose operation from ToOp has completed without an error.
-func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env, memory Memory) resp.Value {
+// Reply returns the reply to a request whose operation from ToOp has completed without an error. decoded, if
+// not nil, is the item's value. It requires ParsesValue.
+func (c *Command) Reply(
+	res *unkai.Result, decoded *rediskey.Collection, args [][]byte, env func() Env, memory Memory,
+) resp.Value {
 	switch {
 	case res.Status == unkai.TooLarge:
 		return TooLarge
@@ -187,6 +194,9 @@ func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env, memory
 	k.Memory = memory
 	if res.Status == unkai.OK {
 		k.Load(&res.Item)
+	}
+	if decoded != nil {
+		k.Value, k.decoded = decoded.Value(), decoded
 	}
 	return c.Run(&k, args)
 }

@@ -2,95 +2,68 @@ package rediscmd
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
 
-// This file implements the commands for Redis hashes, except the increments (numbers.go). A hash is a single value
-// with rediskey.HashFlags, so a write stores all fields again.
+// This file implements the commands for Redis hashes, except the increments (numbers.go). A hash is a collection
+// (collection.go) whose members are the names of its fields, in the order of insertion.
 
-// checkHash returns an error unless the key is a valid hash or absent.
-func (k *Key) checkHash() (failure resp.Value) {
-	if k.Exists && k.Flags != rediskey.HashFlags {
-		return wrongType
-	}
-	for rest := k.Value; len(rest) > 0; {
-		var err error
-		if _, rest, err = rediskey.CutField(rest); err != nil {
-			return resp.Error("ERR " + err.Error())
-		}
-	}
-	return resp.Null
+func requireHash(run func(*collection, [][]byte) resp.Value) RunFunc {
+	return requireType(hashType, run)
 }
 
-func requireHash(run RunFunc) RunFunc {
-	return func(k *Key, args [][]byte) resp.Value {
-		if failure := k.checkHash(); failure.IsError() {
-			return failure
-		}
-		return run(k, args)
+// fieldAt returns the value at a position, which may be -1.
+func (c *collection) fieldAt(position int) resp.Value {
+	if position < 0 {
+		return resp.Null
 	}
+	return resp.Bulk(c.FieldValue(position))
 }
 
-// fields iterates over a hash that has passed checkHash, in the order of insertion.
-func (k *Key) fields(yield func(rediskey.Field) bool) {
-	for rest := k.Value; len(rest) > 0; {
-		var field rediskey.Field
-		field, rest, _ = rediskey.CutField(rest)
-		if !yield(field) {
-			return
-		}
+// setField stores a field at its position, or at the end if that is -1. It returns reply or an error.
+func (c *collection) setField(position int, name, value []byte, reply resp.Value) resp.Value {
+	replaced := span{position, position + 1}
+	if position < 0 {
+		replaced = span{c.Len(), c.Len()}
 	}
+	return c.splice(replaced, rediskey.AppendHash(nil, rediskey.Field{Name: name, Value: value}), reply)
 }
 
 // setFields stores alternating names and values. It returns the number of new fields or an error.
-func (k *Key) setFields(pairs ...[]byte) resp.Value {
-	pending := make(map[string][]byte, len(pairs)/2)
-	size := len(k.Value)
+func (c *collection) setFields(pairs [][]byte) resp.Value {
+	names := make([][]byte, 0, len(pairs)/2)
 	for pair := range slices.Chunk(pairs, 2) {
-		pending[string(pair[0])] = pair[1]
-		size += len(pair[0]) + len(pair[1]) + 4
+		names = append(names, pair[0])
 	}
-	hash := make([]byte, 0, size)
-	for field := range k.fields {
-		if value, ok := pending[string(field.Name)]; ok {
-			field.Value = value
-			delete(pending, string(field.Name))
+	changed := map[int]rediskey.Field{} // By position; new fields follow the existing ones
+	added := map[string]int{}
+	for i, position := range c.findEach(names) {
+		if position < 0 {
+			if _, ok := added[string(names[i])]; !ok {
+				added[string(names[i])] = c.Len() + len(added)
+			}
+			position = added[string(names[i])]
 		}
-		hash = rediskey.AppendHash(hash, field)
+		changed[position] = rediskey.Field{Name: names[i], Value: pairs[2*i+1]}
 	}
-	added := len(pending)
-	for pair := range slices.Chunk(pairs, 2) {
-		if value, ok := pending[string(pair[0])]; ok {
-			hash = rediskey.AppendHash(hash, rediskey.Field{Name: pair[0], Value: value})
-			delete(pending, string(pair[0]))
-		}
+	parts, next := make([][]byte, 0, 2*len(changed)+1), 0
+	for _, position := range slices.Sorted(maps.Keys(changed)) {
+		parts = append(parts, c.Slice(next, min(position, c.Len())), rediskey.AppendHash(nil, changed[position]))
+		next = min(position+1, c.Len())
 	}
-	reply := k.update(hash, resp.Int(int64(added)))
-	if !reply.IsError() {
-		k.Flags = rediskey.HashFlags
-	}
-	return reply
-}
-
-// setField stores one field, and returns reply or an error.
-func (k *Key) setField(name, value []byte, reply resp.Value) resp.Value {
-	if failure := k.setFields(name, value); failure.IsError() {
-		return failure
-	}
-	return reply
+	parts = append(parts, c.Slice(next, c.Len()))
+	return c.store(bytes.Join(parts, nil), resp.Int(int64(len(added))))
 }
 
 func runHSet(k *Key, args [][]byte) resp.Value {
 	if len(args)%2 != 0 {
 		return WrongArity(Keyword(args[0]))
 	}
-	if failure := k.checkHash(); failure.IsError() {
-		return failure
-	}
-	return k.setFields(args[2:]...)
+	return k.withCollection(hashType, func(c *collection) resp.Value { return c.setFields(args[2:]) })
 }
 
 func runHMSet(k *Key, args [][]byte) resp.Value {
@@ -100,138 +73,90 @@ func runHMSet(k *Key, args [][]byte) resp.Value {
 	return resp.OK
 }
 
-func runHSetNX(k *Key, args [][]byte) resp.Value {
-	if runHGet(k, args).Kind != resp.KindNull {
+func runHSetNX(c *collection, args [][]byte) resp.Value {
+	if c.Find(args[2]) >= 0 {
 		return resp.Int(0)
 	}
-	return k.setFields(args[2:]...)
+	return c.setField(-1, args[2], args[3], resp.Int(1))
 }
 
-func runHDel(k *Key, args [][]byte) resp.Value {
-	names := make(map[string]bool, len(args)-2)
-	for _, name := range args[2:] {
-		names[string(name)] = true
-	}
-	var removed int64
-	hash := make([]byte, 0, len(k.Value))
-	for field := range k.fields {
-		if names[string(field.Name)] {
-			removed++
-		} else {
-			hash = rediskey.AppendHash(hash, field)
-		}
-	}
-	switch {
-	case len(hash) == 0:
-		k.remove()
-	case removed > 0:
-		return k.update(hash, resp.Int(removed))
-	}
-	return resp.Int(removed)
-}
+func runHGet(c *collection, args [][]byte) resp.Value { return c.fieldAt(c.Find(args[2])) }
 
-func runHGet(k *Key, args [][]byte) resp.Value {
-	for field := range k.fields {
-		if bytes.Equal(field.Name, args[2]) {
-			return resp.Bulk(field.Value)
-		}
-	}
-	return resp.Null
-}
-
-func runHMGet(k *Key, args [][]byte) resp.Value {
+func runHMGet(c *collection, args [][]byte) resp.Value {
 	names := args[2:]
-	if !k.reserveElems(len(names), 0) {
+	if !c.key.reserveElems(len(names), 0) {
 		return resp.Null
 	}
-	positions := make(map[string]int, len(names))
-	for i, name := range names {
-		positions[string(name)] = i
-	}
 	values := make([]resp.Value, len(names))
-	for field := range k.fields {
-		if i, ok := positions[string(field.Name)]; ok {
-			values[i] = resp.Bulk(field.Value)
-		}
-	}
-	for i, name := range names { // A name may be repeated
-		values[i] = values[positions[string(name)]]
+	for i, position := range c.findEach(names) {
+		values[i] = c.fieldAt(position)
 	}
 	return resp.Array(values...)
 }
 
-// listFields returns the names of all fields, their values, or both.
-func (k *Key) listFields(withNames, withValues bool) []resp.Value {
-	n := int(k.countFields())
+// listFields returns the names of n fields, their values, or both. at supplies their positions.
+func (c *collection) listFields(n int, withNames, withValues bool, at func(int) int) []resp.Value {
+	length := n
 	if withNames && withValues {
-		n *= 2
+		length *= 2
 	}
-	if !k.reserveElems(n, 0) {
+	if !c.key.reserveElems(length, 0) {
 		return nil
 	}
-	elems := make([]resp.Value, 0, n)
-	for field := range k.fields {
+	elems := make([]resp.Value, 0, length)
+	for i := range n {
 		if withNames {
-			elems = append(elems, resp.Bulk(field.Name))
+			elems = append(elems, resp.Bulk(c.Member(at(i))))
 		}
 		if withValues {
-			elems = append(elems, resp.Bulk(field.Value))
+			elems = append(elems, c.fieldAt(at(i)))
 		}
 	}
 	return elems
 }
 
-func runHGetAll(k *Key, _ [][]byte) resp.Value { return resp.Map(k.listFields(true, true)...) }
-
-func runHKeys(k *Key, _ [][]byte) resp.Value { return resp.Array(k.listFields(true, false)...) }
-
-func runHVals(k *Key, _ [][]byte) resp.Value { return resp.Array(k.listFields(false, true)...) }
-
-func (k *Key) countFields() (n int64) {
-	for range k.fields {
-		n++
-	}
-	return n
+func (c *collection) listAllFields(withNames, withValues bool) []resp.Value {
+	return c.listFields(c.Len(), withNames, withValues, func(i int) int { return i })
 }
 
-func runHLen(k *Key, _ [][]byte) resp.Value { return resp.Int(k.countFields()) }
-
-func runHExists(k *Key, args [][]byte) resp.Value {
-	return resp.Bool(runHGet(k, args).Kind != resp.KindNull)
+func runHGetAll(c *collection, _ [][]byte) resp.Value {
+	return resp.Map(c.listAllFields(true, true)...)
 }
 
-func runHStrLen(k *Key, args [][]byte) resp.Value {
-	return resp.Int(int64(len(runHGet(k, args).Bytes)))
+func runHKeys(c *collection, _ [][]byte) resp.Value {
+	return resp.Array(c.listAllFields(true, false)...)
 }
 
-func runHScan(k *Key, args [][]byte) resp.Value {
-	return scanElements(runHGetAll(k, args).Elems, 2, args)
+func runHVals(c *collection, _ [][]byte) resp.Value {
+	return resp.Array(c.listAllFields(false, true)...)
+}
+
+func runHExists(c *collection, args [][]byte) resp.Value { return resp.Bool(c.Find(args[2]) >= 0) }
+
+func runHStrLen(c *collection, args [][]byte) resp.Value {
+	return resp.Int(int64(len(runHGet(c, args).Bytes)))
+}
+
+func runHScan(c *collection, args [][]byte) resp.Value {
+	return scanElements(runHGetAll(c, args).Elems, 2, args)
 }
 
 func runHRandField(k *Key, args [][]byte) resp.Value {
 	withValues := len(args) == 4 && Keyword(args[3]) == "withvalues"
 	count, failure := parsePicks(args, withValues)
-	if !failure.IsError() {
-		failure = k.checkHash()
-	}
 	if failure.IsError() {
 		return failure
 	}
-	pairs := k.listFields(true, true)
-	positions := k.pickRandom(len(pairs)/2, count)
-	picked, width := resp.Array(), 1
-	if withValues {
-		picked, width = resp.Pairs(), 2
-	}
-	if !k.reserveElems(width*len(positions), 0) {
-		return resp.Null
-	}
-	picked.Elems = make([]resp.Value, 0, width*len(positions))
-	for _, i := range positions {
-		picked.Elems = append(picked.Elems, pairs[2*i:][:width]...)
-	}
-	if len(args) == 2 {
-		return firstOrNull(picked)
-	}
-	return picked
+	return k.withCollection(hashType, func(c *collection) resp.Value {
+		positions := k.pickRandom(c.Len(), count)
+		picked := resp.Array()
+		if withValues {
+			picked = resp.Pairs()
+		}
+		picked.Elems = c.listFields(len(positions), true, withValues, func(i int) int { return positions[i] })
+		if len(args) == 2 {
+			return firstOrNull(picked)
+		}
+		return picked
+	})
 }

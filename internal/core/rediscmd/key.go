@@ -45,6 +45,8 @@ type Key struct {
 	Updated bool
 	// Replaced means that the loaded item was deleted or overwritten, and not just modified.
 	Replaced bool
+
+	decoded *rediskey.Collection // Of Value, or nil; only Command.Reply sets it, and only for a read
 }
 
 // Load sets the key's item.

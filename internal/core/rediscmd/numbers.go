@@ -69,18 +69,18 @@ func runHIncrBy(k *Key, args [][]byte) resp.Value {
 	if !ok {
 		return NotInteger
 	}
-	if failure := k.checkHash(); failure.IsError() {
-		return failure
-	}
-	n, ok := ParseInt(numberText(runHGet(k, args)))
-	if !ok {
-		return resp.Error("ERR hash value is not an integer")
-	}
-	n, ok = addInts(n, delta)
-	if !ok {
-		return overflow
-	}
-	return k.setField(args[2], strconv.AppendInt(nil, n, 10), resp.Int(n))
+	return k.withCollection(hashType, func(c *collection) resp.Value {
+		position := c.Find(args[2])
+		n, ok := ParseInt(numberText(c.fieldAt(position)))
+		if !ok {
+			return resp.Error("ERR hash value is not an integer")
+		}
+		n, ok = addInts(n, delta)
+		if !ok {
+			return overflow
+		}
+		return c.setField(position, args[2], strconv.AppendInt(nil, n, 10), resp.Int(n))
+	})
 }
 
 // parseFloat returns nil unless text is a decimal number in range, or infinity.
@@ -137,16 +137,16 @@ func runHIncrByFloat(k *Key, args [][]byte) resp.Value {
 	case delta.IsInf():
 		return resp.Error("ERR value is NaN or Infinity")
 	}
-	if failure := k.checkHash(); failure.IsError() {
-		return failure
-	}
-	n := parseFloat(numberText(runHGet(k, args)))
-	if n == nil {
-		return resp.Error("ERR hash value is not a float")
-	}
-	sum := addFloats(n, delta)
-	if sum == nil {
-		return notFinite
-	}
-	return k.setField(args[2], sum, resp.Bulk(sum))
+	return k.withCollection(hashType, func(c *collection) resp.Value {
+		position := c.Find(args[2])
+		n := parseFloat(numberText(c.fieldAt(position)))
+		if n == nil {
+			return resp.Error("ERR hash value is not a float")
+		}
+		sum := addFloats(n, delta)
+		if sum == nil {
+			return notFinite
+		}
+		return c.setField(position, args[2], sum, resp.Bulk(sum))
+	})
 }

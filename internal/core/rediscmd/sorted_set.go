@@ -147,19 +147,19 @@ func (o *zaddOptions) addMembers(c *collection, members [][]byte, scores []float
 
 // mergeScored returns the encoding of the sorted set after a change. It ignores the position -1.
 func (c *collection) mergeScored(inserted []rediskey.Scored, removed []int) []byte {
-	const maxOverhead = 12 // A length and a score
 	slices.SortFunc(inserted, rediskey.Scored.Compare)
 	slices.Sort(removed)
-	value := make([]byte, 0, len(c.key.Value)+len(inserted[0].Member)+maxOverhead)
+	parts := make([][]byte, 0, 2*len(inserted)+len(removed)+1)
 	rest := c.all()
 	for _, entry := range inserted {
 		next := rest.start + sort.Search(rest.len(), func(i int) bool {
 			return entry.Compare(rediskey.Scored{Member: c.Member(rest.start + i), Score: c.Score(rest.start + i)}) < 0
 		})
-		value = rediskey.AppendScored(c.appendExcept(value, span{rest.start, next}, removed), entry)
+		parts = c.appendExcept(parts, span{rest.start, next}, removed)
+		parts = append(parts, rediskey.AppendScored(nil, entry))
 		rest.start = next
 	}
-	return c.appendExcept(value, rest, removed)
+	return bytes.Join(c.appendExcept(parts, rest, removed), nil)
 }
 
 func runZMScore(c *collection, args [][]byte) resp.Value {

@@ -18,6 +18,7 @@ const (
 	write     = access.Write
 	readWrite = read | write
 
+	hashType      = rediskey.HashFlags
 	listType      = rediskey.ListFlags
 	setType       = rediskey.SetFlags
 	sortedSetType = rediskey.SortedSetFlags
@@ -102,7 +103,7 @@ var Groups = []Group{
 		{Name: "hset", Arity: -4, Permission: readWrite, Run: runHSet},
 		{Name: "hmset", Arity: -4, Permission: readWrite, Run: runHMSet},
 		{Name: "hsetnx", Arity: 4, Permission: readWrite, Run: requireHash(runHSetNX)},
-		{Name: "hdel", Arity: -3, Permission: readWrite, Run: requireHash(runHDel)},
+		{Name: "hdel", Arity: -3, Permission: readWrite, Run: requireHash(runRemove)},
 		{Name: "hincrby", Arity: 4, Permission: readWrite, Run: runHIncrBy},
 		{Name: "hincrbyfloat", Arity: 4, Permission: readWrite, Run: runHIncrByFloat},
 		{Name: "hget", Arity: 3, Permission: read, Run: requireHash(runHGet)},
@@ -110,7 +111,7 @@ var Groups = []Group{
 		{Name: "hgetall", Arity: 2, Permission: read, Run: requireHash(runHGetAll)},
 		{Name: "hkeys", Arity: 2, Permission: read, Run: requireHash(runHKeys)},
 		{Name: "hvals", Arity: 2, Permission: read, Run: requireHash(runHVals)},
-		{Name: "hlen", Arity: 2, Permission: read, Run: requireHash(runHLen)},
+		{Name: "hlen", Arity: 2, Permission: read, Run: requireHash(runLen)},
 		{Name: "hexists", Arity: 3, Permission: read, Run: requireHash(runHExists)},
 		{Name: "hstrlen", Arity: 3, Permission: read, Run: requireHash(runHStrLen)},
 		{Name: "hrandfield", Arity: -2, Permission: read, Run: runHRandField},

@@ -15,13 +15,15 @@ const scoreLen = 8
 // ErrMalformedCollection means that a memcached client stored something else under a collection's flags.
 var ErrMalformedCollection = errors.New("the value is not a valid list, set or sorted set")
 
-// Collection gives access by position to an encoded list, set or sorted set. The encoding is a sequence
+// Collection gives access by position to an encoded list, set, sorted set or hash. The encoding is a sequence
 // of members, each preceded by its length as an unsigned varint. In a sorted set, each member is followed
-// by its score as a big-endian float64, and the order is that of Scored.Compare.
+// by its score as a big-endian float64, and the order is that of Scored.Compare. The members of a hash are the names
+// of its fields, each followed by its value (AppendHash).
 type Collection struct {
 	Flags   uint32
 	value   []byte
-	offsets []uint32 // Of each member, and of the end
+	offsets []uint32     // Of each member, and of the end
+	index   *memberIndex // Nil unless the collection comes from Indexed
 }
 
 // Scored is a member of a sorted set.
@@ -54,22 +56,45 @@ func AppendScored(value []byte, s Scored) []byte {
 // DecodeCollection returns a Collection that aliases value.
 func DecodeCollection(flags uint32, value []byte) (Collection, error) {
 	const usualMemberLen = 16
-	trailer := 0
-	if flags == SortedSetFlags {
-		trailer = scoreLen
-	}
 	offsets := make([]uint32, 1, 2+len(value)/usualMemberLen)
+	strings, trailer := 1, 0 // Of each entry
+	switch flags {
+	case SortedSetFlags:
+		trailer = scoreLen
+	case HashFlags:
+		strings = 2
+	}
 	for at := 0; at < len(value); {
-		size, n := binary.Uvarint(value[at:])
-		at += n + trailer
-		if n <= 0 || at > len(value) || size > uint64(len(value)-at) {
-			return Collection{}, ErrMalformedCollection
+		for range strings {
+			if at < len(value) && value[at] < 0x80 { // Most lengths take one byte
+				at += 1 + int(value[at])
+			} else {
+				at = skipString(value, at)
+			}
 		}
-		at += int(size)
+		at += trailer
 		offsets = append(offsets, uint32(at))
 	}
-	return Collection{Flags: flags, value: value, offsets: offsets}, nil
+	switch end := offsets[len(offsets)-1]; {
+	case int(end) == len(value):
+		return Collection{Flags: flags, value: value, offsets: offsets}, nil
+	case flags == HashFlags:
+		return Collection{}, ErrMalformedHash
+	}
+	return Collection{}, ErrMalformedCollection
 }
+
+// skipString returns the end of the string that starts at an offset. The result exceeds len(value) if there is none.
+func skipString(value []byte, at int) int {
+	_, rest, err := cutString(value[min(at, len(value)):])
+	if err != nil {
+		return len(value) + 1
+	}
+	return len(value) - len(rest)
+}
+
+// Value returns the encoded collection.
+func (c *Collection) Value() []byte { return c.value }
 
 // Len returns the number of members.
 func (c *Collection) Len() int { return len(c.offsets) - 1 }
@@ -82,8 +107,18 @@ func (c *Collection) Slice(start, end int) []byte {
 
 // Member returns the member at a position.
 func (c *Collection) Member(i int) []byte {
-	member, _, _ := cutString(c.value[c.offsets[i]:]) // DecodeCollection has checked it
+	encoded := c.value[c.offsets[i]:]
+	if end := 1 + int(encoded[0]); end <= 0x80 {
+		return encoded[1:end:end]
+	}
+	member, _, _ := cutString(encoded) // DecodeCollection has checked it
 	return member
+}
+
+// FieldValue returns the value at a position of a hash.
+func (c *Collection) FieldValue(i int) []byte {
+	field, _, _ := CutField(c.value[c.offsets[i]:]) // DecodeCollection has checked it
+	return field.Value
 }
 
 // Score returns the score at a position of a sorted set.
@@ -93,8 +128,15 @@ func (c *Collection) Score(i int) float64 {
 
 // Find returns the first position of a member, or -1.
 func (c *Collection) Find(member []byte) int {
-	for i := range c.Len() {
-		if bytes.Equal(c.Member(i), member) {
+	if c.index != nil {
+		return c.index.find(c, member)
+	}
+	encoded := wire.AppendBytes(make([]byte, 0, 64), member)
+	last := len(encoded) - 1
+	for i, offset := range c.offsets[:c.Len()] {
+		// Members tend to share their first bytes, so the last one rules out most of them.
+		candidate := c.value[offset:]
+		if last < len(candidate) && candidate[last] == encoded[last] && bytes.HasPrefix(candidate, encoded) {
 			return i
 		}
 	}

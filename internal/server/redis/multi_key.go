@@ -1,20 +1,15 @@
 package redis
 
 import (
-	"errors"
-
 	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
 
-// merger collects the replies to the steps of a request with several keys. Such a request, MGET for example, runs
+// merger collects the replies to the steps of a request with several keys. Such a request, DEL for example, runs
 // as one step per key, because each key may have other replicas.
 type merger struct {
-	steps          int
-	isArray        bool // Each reply is an array of one element, and the result joins them
-	isStreaming    bool // See mergeReply
 	memory         reservation
 	replies        []resp.Value
 	failure        resp.Value // The first error
@@ -32,15 +27,12 @@ func (m *merger) add(reply resp.Value, mayHaveWritten bool) {
 // runMerged runs n steps, which addStep adds one at a time, and replies with their merged replies.
 // It stops at the first failure.
 func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) resp.Value) {
-	c.runWithMerger(&merger{steps: n}, addStep, merge)
-}
-
-func (c *conn) runWithMerger(m *merger, addStep func(i int), merge func([]resp.Value) resp.Value) {
+	m := &merger{replies: make([]resp.Value, 0, n)}
 	c.runSteps()
 	defer m.memory.release(c.Conn)
-	c.collectReplies(m, addStep)
+	c.collectReplies(m, n, addStep)
 	switch {
-	case c.Quit, m.isStreaming: // The client is gone, or has its reply
+	case c.Quit: // The client is gone
 	case !m.failure.IsError():
 		c.addReply(merge(m.replies))
 	case m.mayHaveWritten:
@@ -53,47 +45,26 @@ func (c *conn) runWithMerger(m *merger, addStep func(i int), merge func([]resp.V
 	}
 }
 
-// mergeReply keeps the reply to a step. If memory is scarce, it sends an array as its elements arrive. A
-// failure must then close the connection, because libraries take an error in an array for a miss.
+// mergeReply keeps the reply to a step.
 func (c *conn) mergeReply(m *merger, reply *resp.Value, mayHaveWritten bool) {
-	isLarge := m.memory.bytes+sizeOf(*reply) > frontend.SmallBuffer
-	hasFailed := m.failure.IsError() || reply.IsError()
-	canStartStream := m.isArray && !m.isStreaming && !hasFailed
-	if canStartStream && isLarge && c.s.shared.Memory.IsScarce() {
-		m.isStreaming = true
-		c.Out = resp.AppendHeader(c.Out, '*', int64(m.steps))
-		for i := 0; i < len(m.replies) && c.FlushIfFull(); i++ {
-			c.writeReply(&m.replies[i].Elems[0])
-		}
-		c.FlushValues()
-		m.replies = nil
-		m.memory.release(c.Conn)
-	}
-	switch {
-	case c.IsAborted():
-	case m.failure.IsError():
+	if m.failure.IsError() {
 		m.add(resp.Null, mayHaveWritten)
-	case !m.isStreaming:
-		kept, ok := m.memory.keep(c.Conn, *reply)
-		if !ok {
-			kept = noMemory
-		}
-		m.add(kept, mayHaveWritten)
-	case reply.IsError():
-		c.CloseOnFailure(errors.New(string(reply.Bytes)))
-	default:
-		c.writeReply(&reply.Elems[0])
+		return
 	}
+	kept, ok := m.memory.keep(c.Conn, *reply)
+	if !ok {
+		kept = noMemory
+	}
+	m.add(kept, mayHaveWritten)
 }
 
-// collectReplies runs the steps of m. While c.merger is set, runSteps passes each reply to mergeReply instead of
+// collectReplies runs the n steps of m. While c.merger is set, runSteps passes each reply to mergeReply instead of
 // the client, so the steps of earlier requests must have run. addStep itself runs the pending steps if the new
 // one needs another stage.
-func (c *conn) collectReplies(m *merger, addStep func(i int)) {
-	m.replies = make([]resp.Value, 0, m.steps)
+func (c *conn) collectReplies(m *merger, n int, addStep func(i int)) {
 	c.merger = m
-	for i := 0; i < m.steps && !m.failure.IsError() && !c.Quit; i++ {
-		if c.MustInterrupt() && i > 0 && !m.isStreaming {
+	for i := 0; i < n && !m.failure.IsError() && !c.Quit; i++ {
+		if c.MustInterrupt() && i > 0 {
 			m.failure = notApplied(frontend.ErrDraining)
 			break
 		}
@@ -121,6 +92,9 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	case cmd.Handle != nil:
 		cmd.Handle(c, args)
 		return
+	case cmd.Name == "mget":
+		c.runMGet(args)
+		return
 	case cmd.Merge == nil:
 		c.addReply(notSplit)
 		return
@@ -140,6 +114,5 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 			return
 		}
 	}
-	m := &merger{steps: len(requests), isArray: cmd.Name == "mget"}
-	c.runWithMerger(m, func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
+	c.runMerged(len(requests), func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
 }

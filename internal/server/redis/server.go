@@ -118,11 +118,12 @@ type Config struct {
 // Server is the state that Redis connections share.
 type Server struct {
 	Config
-	front      *frontend.Server
-	shared     frontend.Config
-	queues     *queues
-	workspaces sync.Pool            // Of *workspace
-	timeSource func() rediscmd.Time // readTime, bound once so that no command allocates it
+	front       *frontend.Server
+	shared      frontend.Config
+	queues      *queues
+	collections *collectionCache
+	workspaces  sync.Pool            // Of *workspace
+	timeSource  func() rediscmd.Time // readTime, bound once so that no command allocates it
 	// withoutScripts maps the ID of each node that has refused a script to its boot ID.
 	withoutScripts sync.Map
 }
@@ -135,6 +136,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 	s := &Server{Config: cfg, front: front, shared: front.Config()}
 	s.timeSource = s.readTime
 	s.queues = newQueues(front, cfg)
+	s.collections = newCollectionCache(s.shared.Memory.Size())
 	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace(), sources: map[string][]byte{}} }
 	return s
 }

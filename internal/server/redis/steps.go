@@ -30,6 +30,7 @@ type step struct {
 	args      [][]byte
 	procedure *procedure
 	reply     *resp.Value
+	cached    *cachedCollection // For cmd's key, if any
 }
 
 func (c *conn) addReply(reply resp.Value) {
@@ -118,8 +119,12 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	op := c.Batch.Add()
 	plan, failure := c.planCommand(op, cmd, args)
 	id := c.s.recordID(op.Key)
+	var cached *cachedCollection
+	if plan == planOp && cmd.ParsesValue() {
+		cached = c.s.offerCached(op)
+	}
 	if plan == planOp && c.joinStageWithOp(id, op) {
-		c.steps = append(c.steps, step{cmd: cmd, args: args})
+		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
 		return
 	}
 	// Take the operation out of the batch, which startStage would run.
@@ -131,7 +136,7 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	case planOp:
 		c.startStage(id, classifyOp(&planned))
 		*c.Batch.Add() = planned
-		c.steps = append(c.steps, step{cmd: cmd, args: args})
+		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
 	case planTouchProcedure:
 		proc := newProcedure(id, call{cmd: cmd, args: args, db: c.db})
 		if len(c.procedures) > 0 && bytes.Equal(id, c.stage.lastKey) { // See joinStageWithOp
@@ -263,7 +268,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	c.Counts.RecordResult(op, res)
 	var reply resp.Value
 	if res.Err == nil {
-		reply = c.buildReply(s, res)
+		reply = c.buildReply(s, op, res)
 	} else {
 		if !s.cmd.Writes() {
 			res.Status = unkai.Failed
@@ -276,12 +281,16 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 }
 
 // buildReply returns the reply for a result, and leaves its elements reserved in c.replyMemory. Their bytes belong to
-// the batch. Only reads return elements, so a failure is "not applied".
-func (c *conn) buildReply(s *step, res *unkai.Result) resp.Value {
+// the batch or to the cache of collections. Only reads return elements, so a failure is "not applied".
+func (c *conn) buildReply(s *step, op *unkai.Op, res *unkai.Result) resp.Value {
+	var decoded *rediskey.Collection
+	if s.cmd.ParsesValue() {
+		decoded = c.s.resolveCached(s.cached, op.Key, res)
+	}
 	m := &c.replyMemory
 	m.holder, m.mayWait = c.Admission().Memory, true
 	for {
-		reply := s.cmd.Reply(res, s.args, c.s.queues.newEnv, m)
+		reply := s.cmd.Reply(res, decoded, s.args, c.s.queues.newEnv, m)
 		if !m.hasFailed() {
 			return reply
 		}
@@ -292,7 +301,7 @@ func (c *conn) buildReply(s *step, res *unkai.Result) resp.Value {
 	}
 }
 
-// deliver passes a step's reply to the client, or to the merger that joins the replies of a request such as MGET.
+// deliver passes a step's reply to the client, or to the merger that joins the replies of a request such as DEL.
 // If one step fails and any may have written, the merger reports the request as partly applied.
 func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool) {
 	if c.merger == nil {

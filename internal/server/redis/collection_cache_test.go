@@ -1,0 +1,96 @@
+package redis
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/test/peertest"
+)
+
+// enableVersions makes gets return versions and omit known values, as a coordinator does. It counts the values that
+// they return.
+func (s *testServer) enableVersions() (loads *int) {
+	top := *s.top.Load()
+	top.RaisedLevel = topology.KnownReadLevel
+	s.setTopology(top, nil)
+	loads = new(int)
+	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		res := s.apply(op)
+		if op.Kind != unkai.Get || res.Status != unkai.OK {
+			return res
+		}
+		res.Ballot, res.Epoch = unkai.Ballot(res.Item.CAS), 1
+		if res.HasKnownValue = op.KnownBallot == res.Ballot; res.HasKnownValue {
+			res.Item.Value = nil
+		} else {
+			*loads++
+		}
+		return res
+	})
+	return loads
+}
+
+// repeatMembers returns n copies of a format, in which each %[1]d is the copy's number.
+func repeatMembers(format string, n int) string {
+	var text strings.Builder
+	for i := range n {
+		fmt.Fprintf(&text, format, i)
+	}
+	return text.String()
+}
+
+func TestReadsOfUnchangedCollectionLoadItTwice(t *testing.T) {
+	for _, tc := range []struct{ create, member, read, reply, edit, editedReply string }{
+		{"HSET k", " f%[1]d v%[1]d", "HGET k f7", `$"v7"`, "HSET k f7 new", `$"new"`},
+		{"SADD k", " m%d", "SMISMEMBER k m7 x", "*[ :1 :0 ]", "SREM k m7", "*[ :0 :0 ]"},
+		{"ZADD k", " %[1]d m%[1]d", "ZRANK k m7", ":7", "ZREM k m0", ":6"},
+		{"RPUSH k", " m%d", "LINDEX k 7", `$"m7"`, "DEL k", "$nil"},
+	} {
+		s := newTestServer(t).enablePrograms()
+		loads, c := s.enableVersions(), s.pipe()
+		c.Want(tc.create+repeatMembers(tc.member, 1000), ":1000")
+		for range 5 {
+			c.Want(tc.read, tc.reply)
+		}
+		if c.Want("STRLEN k", "-WRONGTYPE..."); *loads != 2 {
+			t.Errorf("%s loaded the value %d times", tc.read, *loads)
+		}
+		c.Want(tc.edit+"; "+tc.read, tc.editedReply)
+	}
+}
+
+// Replicas that are all restored from snapshots can give a new value an old version.
+func TestRestartedReplicasInvalidateCachedCollections(t *testing.T) {
+	s := newTestServer(t).enablePrograms()
+	s.enableVersions()
+	c, fields := s.pipe(), repeatMembers(" f%[1]d v%[1]d", 1000)
+	c.Want("HSET k f old"+fields+"; HGET k f", `$"old"`)
+	c.Want("HGET k f", `$"old"`)
+	item := s.items["k"]
+	item.Value = []byte(strings.Replace(string(item.Value), "old", "new", 1))
+	s.items["k"] = item
+	s.server.Network = peertest.New(peertest.Node{BootID: 2}, 1)
+	c.Want("HGET k f", `$"new"`)
+}
+
+func TestCollectionCacheKeepsItsLimit(t *testing.T) {
+	const accountSize = 4 << 20
+	s := newTestServer(t, withMemory(accountSize)).enablePrograms()
+	s.enableVersions()
+	c, members := s.pipe(), repeatMembers(" m%d", 2000)
+	for i := range 40 {
+		c.Want(fmt.Sprint("SADD k", i, members), ":2000")
+		c.Want(fmt.Sprint("SCARD k", i), ":2000")
+		c.Want(fmt.Sprint("SCARD k", i), ":2000")
+	}
+	total := 0
+	for key, e := range s.server.collections.byKey {
+		total += e.size(key)
+	}
+	if limit := accountSize / cacheDivisor; total != s.server.collections.bytes || total > limit || total < limit/2 {
+		t.Errorf("the cache holds %d bytes and counts %d, with a limit of %d", total, s.server.collections.bytes, limit)
+	}
+}
