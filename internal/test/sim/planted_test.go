@@ -39,6 +39,19 @@ var plantedBugs = []plantedBug{
 		"if c.cfg.Turns != nil &&",
 		"if !PLANTED && c.cfg.Turns != nil &&",
 	}}, plannedRun},
+	{"a replica applies a patch to another version", 40, []edit{{
+		"internal/core/patch/diff.go", // The simulation's short values get patches only with invariants
+		"case invariants.Enabled && len(value) > 0:",
+		"case (PLANTED || invariants.Enabled) && len(value) > 0:",
+	}, {
+		"internal/datapath/replica/replica.go",
+		"!restore && ItemVersion(&f) == c.ValueOf &&",
+		"!restore && (PLANTED && len(c.Patch) > 0 || ItemVersion(&f) == c.ValueOf) &&",
+	}, {
+		"internal/datapath/replica/omitted_value.go",
+		"if err != nil || ItemVersion(&f) != c.ValueOf {",
+		"if err != nil || !PLANTED && ItemVersion(&f) != c.ValueOf {",
+	}}, randomFaults},
 	{"a Redis command in doubt runs again", 20, []edit{{
 		"internal/server/redis/programs.go",
 		"	case res.Status == unkai.CannotRun,",
