@@ -5,6 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/peers"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 )
 
@@ -16,11 +17,15 @@ func (s *clusterServices) countsKeys(b unkai.Bucket) bool {
 	return s.health.Peers().FirstUp(s.members.View().Route(b)) == s.id
 }
 
-// findExpiryLeader returns the node that expires the items of a bucket. It follows the cluster's home zone, because
+// findExpiryLeader returns the node that expires the items of a bucket. It follows the cluster's home, because
 // a tombstone from another node would cost the coordinator's next write a prepare.
+//
+// The leader expires always-writable keys itself, so it does not follow the home node if the cluster has such keys.
+// It then redirects the strong keys (expireKeys).
 func (s *clusterServices) findExpiryLeader(b unkai.Bucket) peers.Peer {
 	top, view := s.members.View(), s.health.Peers()
-	return view.Peer(view.Leader(top, top.HomeZone(nil), top.Route(b), s.id))
+	home := top.HomeOf(topology.Place{IsEventual: top.HasEventualKeys()})
+	return view.Peer(view.Leader(top, home, top.Route(b), s.id))
 }
 
 func (s *clusterServices) shouldExpire(b unkai.Bucket) bool { return s.findExpiryLeader(b).ID == s.id }

@@ -19,21 +19,23 @@ func (s State) asCoordinator() State {
 
 // Coordinator returns the node that runs the operations on a key, or 0 if all candidates are down. The candidates
 // are the current replicas that are not in tried. It prefers a healthy one to a slow one, and a slow one to a stalled
-// one. Among equals, it returns the first in the key's home zone, or else the first. An empty zone prefers none.
-func (v *View) Coordinator(top *topology.View, zone string, route *topology.Route, tried []unkai.NodeID) unkai.NodeID {
+// one. Among equals, it returns the first at the key's home, or else the first.
+func (v *View) Coordinator(
+	top *topology.View, home topology.Home, route *topology.Route, tried []unkai.NodeID,
+) unkai.NodeID {
 	var best unkai.NodeID
-	bestState, isBestInZone := Down, true
+	bestState, isBestAtHome := Down, true
 	for _, id := range route.CurrentReplicas() {
 		state := v.State(id).asCoordinator()
 		if state > bestState || slices.Contains(tried, id) {
 			continue
 		}
-		isInZone := zone == "" || top.ZoneOf(id) == zone
-		if state == Healthy && isInZone {
+		isAtHome := top.IsAtHome(home, id)
+		if state == Healthy && isAtHome {
 			return id
 		}
-		if state < bestState || (isInZone && !isBestInZone) {
-			best, bestState, isBestInZone = id, state, isInZone
+		if state < bestState || (isAtHome && !isBestAtHome) {
+			best, bestState, isBestAtHome = id, state, isAtHome
 		}
 	}
 	return best
@@ -41,7 +43,7 @@ func (v *View) Coordinator(top *topology.View, zone string, route *topology.Rout
 
 // KeyCoordinator is Coordinator for a key's place. The keys of a local namespace have one coordinator per zone instead.
 func (v *View) KeyCoordinator(top *topology.View, place topology.Place) unkai.NodeID {
-	return v.Coordinator(top, top.HomeZone(place.Namespace), place.Route, nil)
+	return v.Coordinator(top, top.HomeOf(place), place.Route, nil)
 }
 
 // Equals returns the current replicas that rank with a node as coordinators, except for those in tried.
@@ -57,15 +59,15 @@ func (v *View) Equals(route *topology.Route, id unkai.NodeID, tried []unkai.Node
 
 // Leader returns the node that runs a bucket's background work, as node self sees it. It is 0 if there is none.
 //
-// The current replicas are in the order of coordinators for zone. The leader is the first healthy one. However, node
+// The current replicas are in the order of coordinators for home. The leader is the first healthy one. However, node
 // self gives way only to a node in a better state, and only once all later replicas know that it is slow.
 //
 // Some replica therefore leads, whatever the nodes believe about each other's speed. The first replica that has not
 // given way is known to follow only nodes that have. It finds those slow, so it leads. Two nodes may lead at once,
 // which is safe.
-func (v *View) Leader(top *topology.View, zone string, route *topology.Route, self unkai.NodeID) unkai.NodeID {
+func (v *View) Leader(top *topology.View, home topology.Home, route *topology.Route, self unkai.NodeID) unkai.NodeID {
 	var buf [maxInlineReplicas]unkai.NodeID
-	order := appendInOrder(buf[:0], top, zone, route)
+	order := appendInOrder(buf[:0], top, home, route)
 	first := v.findFirstInLine(order, self)
 	if first < 0 {
 		return 0
@@ -87,9 +89,9 @@ func (v *View) Leader(top *topology.View, zone string, route *topology.Route, se
 }
 
 // IsFirstInLine reports whether node self leads a bucket, or would if it were healthy.
-func (v *View) IsFirstInLine(top *topology.View, zone string, route *topology.Route, self unkai.NodeID) bool {
+func (v *View) IsFirstInLine(top *topology.View, home topology.Home, route *topology.Route, self unkai.NodeID) bool {
 	var buf [maxInlineReplicas]unkai.NodeID
-	order := appendInOrder(buf[:0], top, zone, route)
+	order := appendInOrder(buf[:0], top, home, route)
 	first := v.findFirstInLine(order, self)
 	return first >= 0 && order[first] == self
 }
@@ -111,14 +113,14 @@ func (v *View) findFirstInLine(order []unkai.NodeID, self unkai.NodeID) int {
 	return slices.IndexFunc(order, func(id unkai.NodeID) bool { return id == self || v.State(id) == Healthy })
 }
 
-// appendInOrder appends the current replicas, starting with those in zone.
-func appendInOrder(order []unkai.NodeID, top *topology.View, zone string, route *topology.Route) []unkai.NodeID {
-	if zone == "" {
+// appendInOrder appends the current replicas, starting with those at home.
+func appendInOrder(order []unkai.NodeID, top *topology.View, home topology.Home, route *topology.Route) []unkai.NodeID {
+	if home == (topology.Home{}) {
 		return append(order, route.CurrentReplicas()...)
 	}
-	for _, wantsZone := range [...]bool{true, false} {
+	for _, wantsHome := range [...]bool{true, false} {
 		for _, id := range route.CurrentReplicas() {
-			if isInZone := top.ZoneOf(id) == zone; isInZone == wantsZone {
+			if top.IsAtHome(home, id) == wantsHome {
 				order = append(order, id)
 			}
 		}

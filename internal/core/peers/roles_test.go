@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/peers"
+	"unkai/internal/core/topology"
 )
 
 // Each of three running replicas finds each replica healthy, slow or stalled. In all combinations some replica leads,
@@ -21,22 +22,22 @@ func TestBucketAlwaysHasLeader(t *testing.T) {
 		}
 		allAgree := beliefs[0] == beliefs[1] && beliefs[1] == beliefs[2]
 		wantsOne := allAgree && slices.Contains(beliefs[0][:], peers.Healthy)
-		for _, zone := range []string{"", "b"} {
-			if leaders := c.listLeaders(beliefs, zone); len(leaders) == 0 || wantsOne && len(leaders) > 1 {
-				t.Fatalf("with zone %q and the beliefs %v, the leaders are %v", zone, beliefs, leaders)
+		for _, home := range []topology.Home{{}, {Zone: "b"}, {Node: 3}} {
+			if leaders := c.listLeaders(beliefs, home); len(leaders) == 0 || wantsOne && len(leaders) > 1 {
+				t.Fatalf("with home %v and the beliefs %v, the leaders are %v", home, beliefs, leaders)
 			}
 		}
 	}
 }
 
-func (c *cluster) listLeaders(beliefs [3][3]peers.State, zone string) (leaders []unkai.NodeID) {
+func (c *cluster) listLeaders(beliefs [3][3]peers.State, home topology.Home) (leaders []unkai.NodeID) {
 	for self, id := range c.route.Members {
 		var list []peers.Peer
 		for other, state := range beliefs[self] {
 			isUnaware := beliefs[self][self].IsSlow() && !beliefs[other][self].IsSlow()
 			list = append(list, peers.Peer{ID: c.route.Members[other], State: state, Unaware: isUnaware})
 		}
-		if peers.New(nil, list).Leader(&c.top.View, zone, c.route, id) == id {
+		if peers.New(nil, list).Leader(&c.top.View, home, c.route, id) == id {
 			leaders = append(leaders, id)
 		}
 	}
@@ -47,8 +48,8 @@ func TestChoicesDoNotAllocate(t *testing.T) {
 	c := newCluster(t, 3, []string{"a", "b", "c"})
 	view := peers.New(&c.top.Placement, []peers.Peer{{ID: 1, State: peers.Slow}, {ID: 2}, {ID: 3}})
 	allocs := testing.AllocsPerRun(10, func() {
-		view.Coordinator(&c.top.View, "c", c.route, nil)
-		view.Leader(&c.top.View, "c", c.route, 1)
+		view.Coordinator(&c.top.View, topology.Home{Zone: "c"}, c.route, nil)
+		view.Leader(&c.top.View, topology.Home{Zone: "c"}, c.route, 1)
 		view.Replicas(c.route).Optional(c.route, 0)
 	})
 	if allocs != 0 {

@@ -18,6 +18,7 @@ import (
 //	cluster NODES [zones=A,B,…]      starts a healthy cluster. The scripts look at a bucket on nodes 1, 2 and 3.
 //	attach                           starts to migrate buckets to a new node.
 //	view [at=NODE] NODE=WORD,… …     replaces the view of one node, or of all. A word is a state or a flag of a Peer.
+//	home-node N                      sets the home node.
 //	coordinator [zone=Z] [tried=N,…] prints the coordinator of a key.
 //	leader [zone=Z]                  prints the bucket's leader as each running replica sees it.
 //	replicas [failed=N,…] [copies=K] prints the replicas of a request. With copies, its key is always-writable.
@@ -87,10 +88,12 @@ func (c *cluster) execute(cmd script.Command) string {
 		*c = *newCluster(cmd.T, cmd.Int(cmd.Words[0]), strings.Split(cmd.Options["zones"], ","))
 	case "attach":
 		c.attach(cmd.T, "")
+	case "home-node":
+		c.top.HomeNode = unkai.NodeID(cmd.Int(cmd.Words[0]))
 	case "view":
 		c.setViews(cmd)
 	case "coordinator":
-		return formatNode(view.Coordinator(&c.top.View, cmd.Options["zone"], c.route, parseNodes(cmd, "tried")))
+		return formatNode(view.Coordinator(&c.top.View, c.top.StrongHome(cmd.Options["zone"]), c.route, parseNodes(cmd, "tried")))
 	case "leader":
 		return c.formatLeaders(cmd.Options["zone"])
 	case "replicas":
@@ -154,7 +157,7 @@ func (c *cluster) formatLeaders(zone string) string {
 		if state := view.State(id); state == peers.Down || state == peers.Starting {
 			continue
 		}
-		switch leader := view.Leader(&c.top.View, zone, c.route, id); {
+		switch leader := view.Leader(&c.top.View, c.top.StrongHome(zone), c.route, id); {
 		case leader == id:
 			fmt.Fprintf(&out, "%d leads\n", id)
 		case view.Peer(leader).Full:

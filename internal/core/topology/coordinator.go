@@ -1,16 +1,66 @@
 package topology
 
 import (
+	"fmt"
+
 	"unkai"
 	"unkai/internal/core/ring"
 )
 
+// Home selects the replicas that come first in a key's order of coordinators. At most one field is set. The zero
+// value selects all replicas, which keeps the bucket's order.
+type Home struct {
+	Zone string
+	Node unkai.NodeID
+}
+
+// HomeOf returns the home of a key. A home zone takes precedence over the home node.
+//
+// The home node applies only to strong keys, which are linearizable with any coordinator. An always-writable key can
+// have stale reads when its coordinator changes.
+func (v *View) HomeOf(p Place) Home {
+	zone := v.HomeZone(p.Namespace)
+	if p.IsEventual {
+		return Home{Zone: zone}
+	}
+	return v.StrongHome(zone)
+}
+
+// StrongHome returns the home of the strong keys with the given home zone, which may be empty.
+func (v *View) StrongHome(zone string) Home {
+	if zone != "" {
+		return Home{Zone: zone}
+	}
+	return Home{Node: v.HomeNode}
+}
+
+// IsAtHome reports whether home selects a node.
+func (t *NodeTable) IsAtHome(home Home, id unkai.NodeID) bool {
+	if home.Node != 0 {
+		return id == home.Node
+	}
+	return home.Zone == "" || t.ZoneOf(id) == home.Zone
+}
+
+// SetHomeNode makes a member the home node. The ID 0 removes the home node.
+func (t *Topology) SetHomeNode(id unkai.NodeID) (Topology, error) {
+	if t.FeatureLevel() < HomeNodeLevel { // COMPAT(0.8.0): Its routers would choose other coordinators
+		return Topology{}, fmt.Errorf("topology: a home node requires feature level %d", HomeNodeLevel)
+	}
+	if _, isMember := t.Node(id); id != 0 && !isMember {
+		return Topology{}, fmt.Errorf("topology: node %v is not a member", id)
+	}
+	next := t.cloneNext()
+	next.HomeNode = id
+	return next, nil
+}
+
 // Coordinator returns the first node in the key's order of coordinators for which usable is true, or
-// 0 if there is none. The order holds the route's current replicas, starting with those in the key's
-// home zone. It depends only on the topology, so routers that agree on usable choose the same node. The keys of a
+// 0 if there is none. The order holds the route's current replicas, starting with those at the key's
+// home. It depends only on the topology, so routers that agree on usable choose the same node. The keys of a
 // local namespace have one order per zone instead (Place.IsLocal).
 func (v *View) Coordinator(p Place, usable func(unkai.NodeID) bool) unkai.NodeID {
-	return v.CoordinatorInZone(v.HomeZone(p.Namespace), p.Route, usable)
+	return v.CoordinatorAt(v.HomeOf(p), p.Route, usable)
 }
 
 // PrimaryCoordinator returns the node that coordinates the key while all replicas are up.
@@ -18,13 +68,14 @@ func (v *View) PrimaryCoordinator(p Place) unkai.NodeID {
 	return v.Coordinator(p, func(unkai.NodeID) bool { return true })
 }
 
-// CoordinatorInZone is like Coordinator, but prefers the given zone. An empty zone prefers none.
-func (t *NodeTable) CoordinatorInZone(zone string, r *Route, usable func(unkai.NodeID) bool) unkai.NodeID {
-	var inZone func(unkai.NodeID) bool
-	if zone != "" {
-		inZone = func(id unkai.NodeID) bool { return t.ZoneOf(id) == zone }
+// CoordinatorAt is like Coordinator, but prefers the given home.
+func (t *NodeTable) CoordinatorAt(home Home, r *Route, usable func(unkai.NodeID) bool) unkai.NodeID {
+	var isAtHome func(unkai.NodeID) bool
+	if home != (Home{}) {
+		isAtHome = func(id unkai.NodeID) bool { return t.IsAtHome(home, id) }
 	}
-	i := ring.PickCoordinator(r.CurrentReplicas(), inZone, func(id unkai.NodeID) bool { return id != 0 && usable(id) })
+	isUsable := func(id unkai.NodeID) bool { return id != 0 && usable(id) }
+	i := ring.PickCoordinator(r.CurrentReplicas(), isAtHome, isUsable)
 	if i < 0 {
 		return 0
 	}

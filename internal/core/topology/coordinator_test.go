@@ -55,3 +55,38 @@ func TestCoordinatorsStartInTheHomeZone(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestHomeNodeAppliesToStrongKeysWithoutHomeZone(t *testing.T) {
+	top := newSettingsCluster(t, 3)
+	top.Nodes[0].Zone = "a"
+	top = mustUpdate(t, top, "a:", NamespaceUpdate{Home: new("a")})
+	top = mustUpdate(t, top, "cart:", NamespaceUpdate{R: 1, W: 1})
+	id := top.Nodes[2].ID
+	top, err := top.SetHomeNode(id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	decoded, err := Decode(top.Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for key, want := range map[string]Home{"k": {Node: id}, "a:k": {Zone: "a"}, "cart:k": {}} {
+		if got := decoded.HomeOf(decoded.Locate(&unkai.Op{Key: []byte(key)})); got != want {
+			t.Errorf("%s: got %v, want %v", key, got, want)
+		}
+	}
+}
+
+func TestHomeNodeRequiresMemberAndFeatureLevel(t *testing.T) {
+	top := newSettingsCluster(t, 3)
+	if _, err := top.SetHomeNode(12345); err == nil {
+		t.Error("an unknown node became the home node")
+	}
+	top.RaisedLevel = HomeNodeLevel - 1 // COMPAT(0.8.0): The previous level has no home node
+	if _, err := top.SetHomeNode(top.Nodes[0].ID); err == nil {
+		t.Error("the previous feature level accepted a home node")
+	}
+}

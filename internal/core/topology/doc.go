@@ -32,6 +32,7 @@
 //     buckets, and lost_replicas.go explains when an operator gives up replicas.
 //   - [NamespaceSettings] defines caches, home zones and local namespaces. tolerance.go defines failure domains, and
 //     [Health] the fault tolerance.
+//   - A key's [Home] is its home zone or the home node. It decides which replica coordinates the key.
 //   - A topology travels whole or as a delta (encoding.go), which can hold a patch of the head (patch.go). Nodes
 //     compare topologies by their digests (digest.go).
 //   - Package controller explains auto-replace, and package causal late writes.

@@ -318,10 +318,11 @@ func (t *Topology) encodeHead() ([]byte, error) {
 		NamespaceTable // The fields above shadow its N, R and W
 		UserTable
 		IndexTable
-		Recovery Recovery `json:"recovery,omitzero"`
-		DataLoss DataLoss `json:"data_loss,omitzero"`
+		Recovery Recovery     `json:"recovery,omitzero"`
+		DataLoss DataLoss     `json:"data_loss,omitzero"`
+		HomeNode unkai.NodeID `json:"home_node,omitempty"`
 	}{
 		t.Epoch, t.ClusterID, t.Buckets, t.N, t.R, t.W, t.Nodes, t.Managers, t.MaxSeat, t.FlushTable, t.Removed,
-		t.JobTable, t.Features, t.NamespaceTable, t.UserTable, t.IndexTable, t.Recovery, t.DataLoss,
+		t.JobTable, t.Features, t.NamespaceTable, t.UserTable, t.IndexTable, t.Recovery, t.DataLoss, t.HomeNode,
 	})
 }

@@ -26,6 +26,7 @@ const (
 	CounterLanesLevel   = 10 // Always-writable counters are observed-reset counters (causal.Counter)
 	HistoryLevel        = 10 // Nodes keep histories, which reveal old copies (core/history)
 	StaleCopyLevel      = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
+	HomeNodeLevel       = 10 // One node can coordinate all strong keys that it stores (View.HomeNode)
 	OrderLevel          = 10 // The writes of a connection become visible in order (package hold)
 	PatchLevel          = 10 // An edit of a large value is sent and stored as a patch (core/patch)
 	KnownReadLevel      = 10 // A read omits a value that its caller has (unkai.Op.KnownBallot)

@@ -14,7 +14,7 @@ func TestHeadKeepsAllKeysInOrder(t *testing.T) {
 		`"namespaces":[{"prefix":"Yw==","r":1,"w":1}],"regimes":22,"cache_epoch":23,"users":[{"name":"u","can":"read"}],"users_only":true,` +
 		`"admitted_hosts":["10.0.0.7"],` +
 		`"indexes":[{"number":24,"prefix":"ZA==","field":"f"}],"index_numbers":25,` +
-		`"recovery":{"id":26,"number":27,"fenced":[28]},"data_loss":{"lost":"AQ=="}}`
+		`"recovery":{"id":26,"number":27,"fenced":[28]},"data_loss":{"lost":"AQ=="},"home_node":29}`
 	top, err := decodeHead([]byte(text))
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,9 @@ type View struct {
 	Buckets   int         `json:"buckets"`
 	Recovery  Recovery    `json:"recovery,omitzero"`  // The last recovery from a permanently lost quorum, if any
 	DataLoss  DataLoss    `json:"data_loss,omitzero"` // The buckets in which an operator has accepted a loss
+	// HomeNode coordinates the strong keys that it stores and that have no home zone (HomeOf). It is 0 if there is
+	// none, and it may have left the cluster. Package homing sets it.
+	HomeNode unkai.NodeID `json:"home_node,omitempty"`
 
 	NodeTable      // The members
 	NamespaceTable // The settings of key prefixes
@@ -62,5 +65,5 @@ func (v *View) lookUpKey(key []byte) unkai.Placement {
 }
 
 // IsLocal reports whether the key is served in the zone of each client. Such a key has one coordinator
-// per zone. Any other key has a single coordinator, preferably in the home zone of its namespace.
+// per zone. Any other key has a single coordinator, preferably at its [Home].
 func (p Place) IsLocal() bool { return p.Namespace != nil && p.Namespace.Local }

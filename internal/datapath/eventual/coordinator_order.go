@@ -141,5 +141,5 @@ func (o *opState) isPreferred(id unkai.NodeID) bool {
 		return true
 	}
 	isEither := func(other unkai.NodeID) bool { return other == id || other == c.cfg.Self }
-	return o.batch.top.CoordinatorInZone(o.home, o.route, isEither) == id
+	return o.batch.top.CoordinatorAt(topology.Home{Zone: o.home}, o.route, isEither) == id
 }

@@ -21,7 +21,7 @@ func (c *Coordinator) isFastPeer(id unkai.NodeID) bool {
 // coordinates reports whether routers send this node the keys with a home zone, and it is not slow.
 func (c *Coordinator) coordinates(top *topology.View, zone string, route *topology.Route) bool {
 	view := c.cfg.Peers.Load()
-	return view.Coordinator(top, zone, route, nil) == c.cfg.Self && !view.IsSlow(c.cfg.Self)
+	return view.Coordinator(top, topology.Home{Zone: zone}, route, nil) == c.cfg.Self && !view.IsSlow(c.cfg.Self)
 }
 
 // isOptional reports whether the operation gets a number of copies without a node, which is slow.

@@ -14,6 +14,8 @@ import (
 // Each scope has its own permits, because the coordinators of different home zones would otherwise keep
 // taking the bucket from each other. Nodes with different topologies may assign a key to different homes,
 // so a scope also identifies that assignment, which is its layout.
+//
+// The home node is not part of a scope. A change of it moves the keys without a home zone together, as a failover does.
 type scope struct {
 	layout uint64 // See homeLayout.digest
 	home   string

@@ -156,13 +156,14 @@ func (t *Table) prefetchPermits(b *bucket) {
 	b.mu.Lock()
 	b.observeRoute(route)
 	b.mu.Unlock()
-	for _, home := range layout.homes {
+	for _, zone := range layout.homes {
+		home := top.StrongHome(zone)
 		if len(route.Members) == 1 || t.cfg.Peers.Load().Coordinator(top, home, route, nil) != t.cfg.Self {
 			continue
 		}
 		var out effects
 		b.mu.Lock()
-		c := b.findClaim(layout.scopeOf(home))
+		c := b.findClaim(layout.scopeOf(zone))
 		c.drawTicket()
 		c.collectPermits(true /* shouldRetry */, &out)
 		b.unlockAndRun(&out)

@@ -166,10 +166,10 @@ func (x *exchange) awaitQuorum(route *topology.Route, rule *quorum.Rule, deadlin
 // awaitCoordinator waits for the response of the node that runs all operations on an always-writable key. If that
 // node fails, the next one takes its place, as it does for the operations.
 func (x *exchange) awaitCoordinator(c *Client, top *topology.View, place topology.Place, deadline <-chan time.Time) {
-	view, zone := c.cfg.Peers.Load(), top.HomeZone(place.Namespace)
+	view, home := c.cfg.Peers.Load(), top.HomeOf(place)
 	var failed []unkai.NodeID
 	for {
-		switch r := x.find(view.Coordinator(top, zone, place.Route, failed)); {
+		switch r := x.find(view.Coordinator(top, home, place.Route, failed)); {
 		case r == nil:
 			return
 		case r.status == statusPending:

@@ -42,7 +42,7 @@ func (r *Router) pickReplica(
 	if place.IsEventual && place.IsLocal() {
 		return r.pickNearbyReplica(top, view, place.Route, tried)
 	}
-	return view.Coordinator(top, top.HomeZone(place.Namespace), place.Route, tried)
+	return view.Coordinator(top, top.HomeOf(place), place.Route, tried)
 }
 
 // pickHedgeNode returns the node at which to repeat a read, or 0 if all candidates are slow or down.

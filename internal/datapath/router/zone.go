@@ -20,7 +20,7 @@ func (r *Router) pickNearbyReplica(
 	top *topology.View, view *peers.View, route *topology.Route, tried []unkai.NodeID,
 ) unkai.NodeID {
 	zone := r.ownZone(top)
-	id := view.Coordinator(top, zone, route, tried)
+	id := view.Coordinator(top, topology.Home{Zone: zone}, route, tried)
 	if id == 0 || zone == "" || top.ZoneOf(id) == zone {
 		return id
 	}

@@ -41,11 +41,12 @@ func (s *Reporter) locateRecord(top *topology.View, key []byte) api.Location {
 	bucket := top.Space().Bucket(hash)
 	r := top.Route(bucket)
 	out := api.Location{Key: string(key), Hash: fmt.Sprintf("%016x", hash), Bucket: int(bucket), Epoch: uint32(r.Epoch)}
-	zone := top.HomeZone(top.Namespace(key))
-	if ns := top.Namespace(key); ns != nil && ns.Local {
-		zone = top.ZoneOf(s.Self)
+	place := top.LocateKey(key, new(unkai.Placement))
+	home := top.HomeOf(place)
+	if place.IsLocal() {
+		home = topology.Home{Zone: top.ZoneOf(s.Self)}
 	}
-	if id := s.Health.Peers().Coordinator(top, zone, r, nil); id != 0 {
+	if id := s.Health.Peers().Coordinator(top, home, r, nil); id != 0 {
 		out.Coordinator = id.String()
 	}
 	for i, id := range r.Members {

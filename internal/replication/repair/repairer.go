@@ -156,9 +156,9 @@ const (
 func (r *Repairer) findRole(top *topology.View, route *topology.Route, isRequested bool) role {
 	view := r.Peers.Load()
 	switch {
-	case view.Leader(top, "", route, r.Self) == r.Self:
+	case view.Leader(top, topology.Home{}, route, r.Self) == r.Self:
 		return roleLeader
-	case view.State(r.Self) != peers.Slow || !view.IsFirstInLine(top, "", route, r.Self):
+	case view.State(r.Self) != peers.Slow || !view.IsFirstInLine(top, topology.Home{}, route, r.Self):
 		return roleNone
 	case isRequested:
 		return roleLeader
