@@ -58,7 +58,7 @@ type Config struct {
 	Find bool
 	// EventualW, if not 0, creates an always-writable namespace with this W and R=1.
 	EventualW int
-	// ChangeRouting changes the home zones of namespaces and, with faults, makes the always-writable
+	// ChangeRouting changes the home zones and the home node and, with faults, makes the always-writable
 	// one local at times. It requires Zones.
 	ChangeRouting bool
 	// Outages, if not empty, replace the random faults, the operator and the clients. They require

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
 
@@ -25,12 +26,14 @@ const (
 	// change plus a repair pass, so that changes find coordinators that skip the fetch.
 	routingChangePause = 6 * time.Second
 	routingTimeout     = 5 * time.Second
+	maxHomeNodePause   = 3 * time.Second
 	numFreshReaders    = 24
 )
 
 // startRoutingClients starts the clients of Config.ChangeRouting.
 func (sim *Simulation) startRoutingClients(ctx context.Context, clients *sync.WaitGroup) {
 	clients.Go(func() { sim.changeRouting(ctx) })
+	clients.Go(func() { sim.changeHomeNode(ctx) })
 	if sim.cfg.NoFaults && sim.cfg.EventualW > 0 {
 		for i := range numFreshReaders {
 			clients.Go(func() { sim.checkFreshReads(ctx, i) })
@@ -67,6 +70,27 @@ func (sim *Simulation) changeRouting(ctx context.Context) {
 		}
 		if sim.countAction(action); req.Local != nil && *req.Local {
 			sim.countAction("set local")
+		}
+	}
+}
+
+// changeHomeNode lets random nodes claim the home node until ctx ends, as Sentinel masters would. They have no Sentinel
+// port, so each releases it again after a second, unless a fault or another claim comes first.
+func (sim *Simulation) changeHomeNode(ctx context.Context) {
+	r := rand.New(rand.NewPCG(sim.cfg.Seed, 0x40de))
+	for wait.Sleep(ctx, time.Duration(r.Int64N(int64(maxHomeNodePause)))) == nil {
+		n := sim.pickRunningNode(r)
+		if n == nil {
+			continue
+		}
+		callCtx, cancel := context.WithTimeout(ctx, routingTimeout)
+		err := n.ChangeTopology(callCtx, func(t *topology.Topology) (topology.Topology, error) {
+			return t.SetHomeNode(n.ID())
+		})
+		cancel()
+		sim.logf("ROUTING home node %v: %v", n.ID(), err)
+		if err == nil {
+			sim.countAction("set home node")
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// While home zones and local namespaces come and go under random faults, strong keys stay
-// linearizable. Always-writable keys lose no update, deleted values never return, and counters are
+// While home zones, home nodes and local namespaces come and go under random faults, strong keys
+// stay linearizable. Always-writable keys lose no update, deleted values never return, and counters are
 // exact.
 func TestRoutingChanges(t *testing.T) {
 	testenv.SkipIfShort(t)
-	minimums := eventCounts{"set home": 1, "set local": 1}
+	minimums := eventCounts{"set home": 1, "set local": 1, "set home node": 1}
 	runWithCoverage(t, countRuns(1, 10), minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := eventualConfig(s)
 		cfg.Nodes, cfg.Clients, cfg.ClientPause = max(cfg.Nodes, 3), 4, 100*time.Millisecond
