@@ -116,7 +116,7 @@ func (n *instance) openRouter(p *components) {
 		Reclaim:        p.Sweeper.Reclaim,
 	}
 	p.Router = router.New(router.Config{
-		Local:    n.inbound.local,
+		Local:    n.homing.Counter.Wrap(n.inbound.local),
 		Replica:  p.Replica,
 		Self:     n.id,
 		Topology: n.members.View,

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/base/mounts"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/cluster/homing"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
@@ -37,6 +38,7 @@ type instance struct {
 	inbound   inbound
 	servers   servers
 	listeners listenerSwitch
+	homing    *homing.Selector
 }
 
 // env is what all parts of an instance share.

@@ -84,6 +84,7 @@ func (n *instance) openNetwork() error {
 	n.registerHandlers()
 	n.openStatus()
 	n.openSentinel() // For clients that find their server through Redis Sentinel
+	n.openHoming()
 	in := &n.inbound
 	in.watchServer = n.newWatchServer(network)
 	m.Network().Handle(peer.MsgReplica, &in.replicas)

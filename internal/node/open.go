@@ -129,6 +129,7 @@ func (n *instance) startTasks(p *components) {
 		p.Limiter.Run,
 		p.Router.Run,
 		p.Turns.Run,
+		n.homing.Run,
 		p.Coordinator.RunReservations,
 		func(ctx context.Context) { n.runHealthMonitor(ctx, p) },
 	} {

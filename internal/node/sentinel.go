@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/cluster/homing"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/sentinel"
@@ -44,6 +45,25 @@ func (n *instance) openSentinel() {
 		Log:          n.cfg.Log,
 	})
 	n.selfCheck.CheckRedisAddress = s.sentinelDirectory.AddressError
+}
+
+// openHoming creates the component that makes the Sentinel master the home node. Every node needs it, because the
+// master requests the counts of all members.
+func (n *instance) openHoming() {
+	cfg := homing.Config{
+		Self:           n.id,
+		RPC:            n.rpc,
+		Topology:       n.members.Topology,
+		ChangeTopology: n.members.ChangeTopology,
+		Peers:          n.health.Peers,
+		IsReady:        n.keys.isReady,
+		Forwarded:      func() int64 { return n.keys.components.Load().Router.Stats().Forwarded },
+		Log:            n.cfg.Log,
+	}
+	if d := n.servers.sentinelDirectory; d != nil {
+		cfg.IsMaster = d.IsMaster
+	}
+	n.homing = homing.New(cfg)
 }
 
 // listMembers accepts a nil topology, because peers can send requests before this node has loaded its own.

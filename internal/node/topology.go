@@ -96,6 +96,7 @@ func (n *instance) onTopologyChange(*topology.Topology) {
 		p.Turns.NotifyChange()
 		p.Indexes.NotifyChange()
 		p.Controller.NotifyChange()
+		n.homing.NotifyChange()
 	}
 	n.inbound.watchServer.NotifyChange()
 }

@@ -215,6 +215,9 @@ func (s *sender) Host() string {
 	return "node " + s.From.String()
 }
 
+// ForwardedBy returns the node or gateway that has received the batch from its client.
+func (s *sender) ForwardedBy() (id unkai.NodeID, isGateway bool) { return s.From, s.FromGateway }
+
 func (*sender) ExpectsReplies() bool { return true }
 func (*sender) HasClosed() bool      { return false }
 

@@ -331,6 +331,9 @@ func (d *Directory) setView(next view) {
 	}
 }
 
+// IsMaster reports whether this node names itself as the master.
+func (d *Directory) IsMaster() bool { return d.refreshView().isMaster() }
+
 // WatchAvailability yields whether there is a master, at once and after each change of the view, until ctx ends.
 func (d *Directory) WatchAvailability(ctx context.Context) iter.Seq[bool] {
 	return func(yield func(bool) bool) {

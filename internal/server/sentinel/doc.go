@@ -9,7 +9,8 @@
 // # Terms
 //
 //   - A sentinel is a node with a Sentinel port. A Sentinel group is the sentinels with the same master name.
-//   - The master is the node to which the sentinels refer clients. It is only an entry point.
+//   - The master is the node to which the sentinels refer clients. It is an entry point, and package homing
+//     may also make it the home node.
 //   - An offer is what a sentinel reports to the others: its addresses, its fitness and its vote. It lapses
 //     when its node becomes unreachable.
 //   - A view is a snapshot of the Sentinel group and its master.

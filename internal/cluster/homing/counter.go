@@ -1,0 +1,100 @@
+package homing
+
+import (
+	"sync"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/router"
+)
+
+// Counter counts the client operations that this node has coordinated, and that a home node would attract.
+type Counter struct {
+	self     unkai.NodeID
+	topology func() *topology.Topology
+
+	mu       sync.Mutex // Guards the fields below
+	total    uint64
+	byOrigin map[unkai.NodeID]uint64
+}
+
+// counts are a Counter's totals since its node started.
+type counts struct {
+	Own    uint64 `json:"own"` // With the origin that has requested the counts
+	Others uint64 `json:"others"`
+}
+
+// forwarder is the unkai.BatchSender of a batch that another process has forwarded.
+type forwarder interface {
+	ForwardedBy() (id unkai.NodeID, isGateway bool)
+}
+
+// Wrap returns a coordinator that counts the operations that inner completes.
+func (c *Counter) Wrap(inner router.Coordinator) router.Coordinator { return &counted{c, inner} }
+
+type counted struct {
+	counter *Counter
+	inner   router.Coordinator
+}
+
+func (c *counted) Do(b *unkai.Batch) {
+	first := len(b.Results)
+	c.inner.Do(b)
+	c.counter.record(b.Sender, b.Ops[first:len(b.Results)])
+}
+
+func (c *Counter) record(sender unkai.BatchSender, ops []unkai.Op) {
+	top := &c.topology().View
+	if len(top.Nodes) == 1 {
+		return
+	}
+	var n uint64
+	for i := range ops {
+		if followsHomeNode(top, &ops[i]) {
+			n++
+		}
+	}
+	if n == 0 {
+		return
+	}
+	origin := c.findOrigin(sender)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.total += n
+	c.byOrigin[origin] += n
+}
+
+// followsHomeNode reports whether routers would send a client's operation to the home node. They send a read to its
+// coordinator if its batch has a write, and then set NoRedirect.
+func followsHomeNode(top *topology.View, op *unkai.Op) bool {
+	isDirectRead := command.IsReadOnly(op) && !op.NoRedirect
+	if isDirectRead || op.Background {
+		return false
+	}
+	if !top.HasNamespaces() {
+		return true
+	}
+	place := top.Locate(op)
+	return !place.IsEventual && top.HomeZone(place.Namespace) == ""
+}
+
+func (c *Counter) findOrigin(sender unkai.BatchSender) unkai.NodeID {
+	f, isForwarded := sender.(forwarder)
+	if !isForwarded {
+		return c.self
+	}
+	id, isGateway := f.ForwardedBy()
+	if isGateway { // Gateways come and go, so an entry for each would accumulate
+		return 0
+	}
+	return id
+}
+
+// countsFor separates the operations with one origin from the others.
+func (c *Counter) countsFor(origin unkai.NodeID) counts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	own := c.byOrigin[origin]
+	return counts{Own: own, Others: c.total - own}
+}

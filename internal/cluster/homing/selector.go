@@ -1,0 +1,189 @@
+package homing
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/core/homenode"
+	"unkai/internal/core/peers"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
+)
+
+const (
+	// pollInterval is the pause between two decisions. It bounds the rate of requests and of topology changes.
+	pollInterval = time.Second
+	// callTimeout limits the request for a member's counts.
+	callTimeout = 500 * time.Millisecond
+	// changeTimeout limits one topology change.
+	changeTimeout = 10 * time.Second
+)
+
+// countsMethod returns a member's counts, with the caller as their own origin.
+const countsMethod rpc.Method[struct{}, *counts] = "homing_counts"
+
+// errNoChange aborts a topology change that another one has made unnecessary.
+var errNoChange = errors.New("nothing to change")
+
+// Config connects a Selector to its node.
+type Config struct {
+	Self           unkai.NodeID
+	RPC            *rpc.Endpoint
+	Topology       func() *topology.Topology
+	ChangeTopology func(context.Context, func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+	Peers          peers.Source
+	// IsReady reports whether the node serves clients and follows the topology.
+	IsReady func() bool
+	// IsMaster reports whether the node is the Sentinel master. It is nil without a Sentinel port.
+	IsMaster func() bool
+	// Forwarded returns the number of operations that the node's router has sent to other nodes.
+	Forwarded func() int64
+	Log       *slog.Logger
+}
+
+// Selector claims and releases for one node.
+type Selector struct {
+	Counter Counter
+
+	cfg     Config
+	changed wait.Signal // See NotifyChange
+
+	// Only Run uses the fields below.
+	rule     homenode.Rule
+	previous map[unkai.NodeID]counts // The responses to the last poll
+	activity activity                // At the last poll
+}
+
+// activity changes whenever a client operation enters the cluster at this node, or is coordinated by it.
+type activity struct {
+	coordinated counts
+	forwarded   int64
+}
+
+// New must be called before the network starts.
+func New(cfg Config) *Selector {
+	s := &Selector{
+		Counter: Counter{self: cfg.Self, topology: cfg.Topology, byOrigin: map[unkai.NodeID]uint64{}},
+		cfg:     cfg,
+		changed: wait.NewSignal(),
+	}
+	countsMethod.Handle(cfg.RPC, func(from unkai.NodeID, _ struct{}) (*counts, error) {
+		return new(s.Counter.countsFor(from)), nil
+	})
+	return s
+}
+
+// NotifyChange signals a new topology. It does not block.
+func (s *Selector) NotifyChange() { s.changed.Notify() }
+
+// Run claims and releases until ctx ends. A node without a Sentinel port acts only if it is the home node, which it can
+// be after a restart with other settings.
+func (s *Selector) Run(ctx context.Context) {
+	for {
+		for s.cfg.IsMaster == nil && s.cfg.Topology().HomeNode != s.cfg.Self {
+			if !s.changed.Wait(ctx.Done(), nil) {
+				return
+			}
+		}
+		if wait.Sleep(ctx, pollInterval) != nil {
+			return
+		}
+		if decision := s.decide(ctx); decision != homenode.Keep {
+			s.commit(ctx, decision)
+		}
+	}
+}
+
+func (s *Selector) decide(ctx context.Context) homenode.Decision {
+	top, view := s.cfg.Topology(), s.cfg.Peers.Load()
+	if !s.cfg.IsReady() || !mayChange(top, view) {
+		return homenode.Keep
+	}
+	isHome := top.HomeNode == s.cfg.Self
+	if s.cfg.IsMaster != nil && s.cfg.IsMaster() {
+		return s.rule.Observe(s.poll(ctx, top, view), isHome)
+	}
+	s.previous = nil
+	if isHome {
+		return homenode.Release
+	}
+	return homenode.Keep
+}
+
+// mayChange reports whether the home node can change now, and without harm.
+//
+// A node whose disk hangs stops serving after a topology change, because it cannot store that. The change therefore
+// waits while a node is stalled. It also waits while the home node is slow, because a hung disk ends its time as the
+// master before it counts as stalled. Routers avoid such a home node anyway.
+func mayChange(top *topology.Topology, view *peers.View) bool {
+	if top.FeatureLevel() < topology.HomeNodeLevel { // COMPAT(0.8.0): Its nodes have no home node and no counts
+		return false
+	}
+	hasStalledNode := slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return p.State == peers.Stalled })
+	if hasStalledNode || view.IsSlow(top.HomeNode) {
+		return false
+	}
+	voters := 0
+	for _, id := range top.Managers {
+		if view.IsUp(id) {
+			voters++
+		}
+	}
+	return 2*voters > len(top.Managers)
+}
+
+// poll returns the operations that the members have coordinated since the last poll. It omits a member that has missed
+// either poll or has restarted in between, because a wrong sample only costs CPU time until the next one.
+func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *peers.View) (added homenode.Sample) {
+	current := activity{s.Counter.countsFor(s.cfg.Self), s.cfg.Forwarded()}
+	if current == s.activity { // The home node would not affect any client
+		return added
+	}
+	s.activity = current
+	ids := top.NodeIDs()
+	responses := map[unkai.NodeID]counts{}
+	for i, now := range countsMethod.CallAll(ctx, s.cfg.RPC, ids, view.IsUp, callTimeout, struct{}{}) {
+		if now == nil {
+			continue
+		}
+		responses[ids[i]] = *now
+		before, isKnown := s.previous[ids[i]]
+		if isKnown && now.Own >= before.Own && now.Others >= before.Others {
+			added.Own += now.Own - before.Own
+			added.Others += now.Others - before.Others
+		}
+	}
+	s.previous = responses
+	return added
+}
+
+// commit stores a claim or a release in the topology. After a failure, decide repeats a decision that still applies.
+func (s *Selector) commit(ctx context.Context, decision homenode.Decision) {
+	changeCtx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	isClaim := decision == homenode.Claim
+	_, err := s.cfg.ChangeTopology(changeCtx, func(t *topology.Topology) (topology.Topology, error) {
+		if isHome := t.HomeNode == s.cfg.Self; isHome == isClaim {
+			return topology.Topology{}, errNoChange
+		}
+		if isClaim {
+			return t.SetHomeNode(s.cfg.Self)
+		}
+		return t.SetHomeNode(0)
+	})
+	switch {
+	case errors.Is(err, errNoChange), ctx.Err() != nil:
+	case err != nil:
+		s.cfg.Log.Warn("failed to change the home node; retrying", "err", err,
+			"hint", "check that most managers are reachable; all keys remain available")
+	case isClaim:
+		s.cfg.Log.Info("this node is now the home node, because its clients send nearly all writes")
+	default:
+		s.cfg.Log.Info("this node is no longer the home node")
+	}
+}
