@@ -93,7 +93,8 @@ func (c *cluster) execute(cmd script.Command) string {
 	case "view":
 		c.setViews(cmd)
 	case "coordinator":
-		return formatNode(view.Coordinator(&c.top.View, c.top.StrongHome(cmd.Options["zone"]), c.route, parseNodes(cmd, "tried")))
+		home := c.top.StrongHome(cmd.Options["zone"])
+		return formatNode(view.Coordinator(&c.top.View, home, c.route, parseNodes(cmd, "tried")))
 	case "leader":
 		return c.formatLeaders(cmd.Options["zone"])
 	case "replicas":
