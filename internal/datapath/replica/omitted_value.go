@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/patch"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -55,6 +56,28 @@ func (r *Local) isKnownCorrupt(c *Call) bool {
 
 // HasKnownValue reports whether a Read has found the version of Call.ValueOf.
 func (c *Call) HasKnownValue() bool { return !c.ValueOf.IsZero() && ItemVersion(&c.Found) == c.ValueOf }
+
+// resolveValue decides how the store gets the value of an Accept that replaces f. It returns the fields KeepValue and
+// Patch of the write. ok is false if the replica lacks a value that the call refers to.
+func (r *Local) resolveValue(c *Call, f *store.ReadResult, restore bool) (keepValue bool, diff []byte, ok bool) {
+	if c.ValueOf.IsZero() {
+		return false, nil, true
+	}
+	hasBase := !restore && ItemVersion(f) == c.ValueOf && r.canKeepValue(c, f)
+	hasValue := len(c.Item.Value) > 0
+	switch {
+	case !hasBase:
+		return false, nil, hasValue
+	case len(c.Patch) == 0:
+		return true, nil, true
+	}
+	ok = hasValue || r.applyPatch(c)
+	// The coordinator may have learned of the level first, and the directory's format follows this node's topology.
+	if r.topology().FeatureLevel() < topology.PatchLevel {
+		return false, nil, ok
+	}
+	return false, c.Patch, ok
+}
 
 // applyPatch gives an Accept's item the result of its patch, and reports whether the stored value was readable. The
 // caller holds the key's lock.

@@ -168,7 +168,8 @@ func (r *Local) loadRecord(c *Call) (buf []byte, err error) {
 		c.Found, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
 		// Only a read of the value records an access. That is due once per second.
 		isRecorded := c.Access == store.NoAccess || (c.Found.Fetched && c.Found.LastAccess == uint32(c.Access))
-		if c.NoValue || err != nil || c.exceedsLimit() || (c.HasKnownValue() && isRecorded) {
+		isHeadEnough := c.NoValue || c.exceedsLimit() || (c.HasKnownValue() && isRecorded)
+		if err != nil || isHeadEnough {
 			return c.Buf, err
 		}
 	}
@@ -318,13 +319,8 @@ func (r *Local) tryAccept(c *Call) bool {
 		l.Unlock()
 		return r.awaitDurable(c, (*writeCallback)(c))
 	}
-	hasBase := !c.ValueOf.IsZero() && !restore && ItemVersion(&f) == c.ValueOf && r.canKeepValue(c, &f)
-	omitsValue := !c.ValueOf.IsZero() && len(c.Item.Value) == 0
-	keepValue := omitsValue && len(c.Patch) == 0
-	if omitsValue && hasBase && !keepValue {
-		hasBase = r.applyPatch(c)
-	}
-	if omitsValue && !hasBase {
+	keepValue, patch, ok := r.resolveValue(c, &f, restore)
+	if !ok {
 		l.Unlock()
 		return c.completeWith(Failed, ErrValueMissing)
 	}
@@ -333,13 +329,10 @@ func (r *Local) tryAccept(c *Call) bool {
 			Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item,
 		},
 		KeepValue:      keepValue,
+		Patch:          patch,
 		ReplaceCorrupt: restore,
 		Fetched:        c.Fetched,
 		LastAccess:     c.Accessed,
-	}
-	// The coordinator may have learned of the level first, and the directory's format follows this node's topology.
-	if hasBase && len(c.Patch) > 0 && r.topology().FeatureLevel() >= topology.PatchLevel {
-		c.write.Patch = c.Patch
 	}
 	return r.writeAndUnlock(c, l, &f)
 }

@@ -44,9 +44,9 @@ var plantedBugs = []plantedBug{
 		"case invariants.Enabled && len(value) > 0:",
 		"case (PLANTED || invariants.Enabled) && len(value) > 0:",
 	}, {
-		"internal/datapath/replica/replica.go",
-		"!restore && ItemVersion(&f) == c.ValueOf &&",
-		"!restore && (PLANTED && len(c.Patch) > 0 || ItemVersion(&f) == c.ValueOf) &&",
+		"internal/datapath/replica/omitted_value.go",
+		"!restore && ItemVersion(f) == c.ValueOf &&",
+		"!restore && (PLANTED && len(c.Patch) > 0 || ItemVersion(f) == c.ValueOf) &&",
 	}, {
 		"internal/datapath/replica/omitted_value.go",
 		"if err != nil || ItemVersion(&f) != c.ValueOf {",
