@@ -71,7 +71,7 @@ func (r *Local) resolveValue(c *Call, f *store.ReadResult, restore bool) (keepVa
 	case len(c.Patch) == 0:
 		return true, nil, true
 	}
-	ok = hasValue || r.applyPatch(c)
+	ok = hasValue || r.applyPatch(c, f.ValueLen+len(c.Patch))
 	// The coordinator may have learned of the level first, and the directory's format follows this node's topology.
 	if r.topology().FeatureLevel() < topology.PatchLevel {
 		return false, nil, ok
@@ -79,14 +79,17 @@ func (r *Local) resolveValue(c *Call, f *store.ReadResult, restore bool) (keepVa
 	return false, c.Patch, ok
 }
 
-// applyPatch gives an Accept's item the result of its patch, and reports whether the stored value was readable. The
-// caller holds the key's lock.
-func (r *Local) applyPatch(c *Call) bool {
-	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf[:0], store.NoAccess)
-	if err != nil || ItemVersion(&f) != c.ValueOf { // The sender's whole value then replaces a corrupt one
+// applyPatch gives an Accept's item the result of its patch. The caller holds the key's lock. It returns false if the
+// stored value is unreadable, or if the account cannot take the result until the fsync. The sender then sends the
+// whole value, which replaces a corrupt one and counts against the transport's limits.
+func (r *Local) applyPatch(c *Call, size int) bool {
+	if !c.chargeValue(size) {
 		return false
 	}
-	c.Buf = buf[:0]
+	f, _, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf[:0], store.NoAccess)
+	if err != nil || ItemVersion(&f) != c.ValueOf {
+		return false
+	}
 	c.Item.Value, err = patch.Apply(nil, f.Record.Item.Value, c.Patch)
 	return err == nil && len(c.Item.Value) > 0
 }

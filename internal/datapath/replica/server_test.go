@@ -276,8 +276,14 @@ func TestWaitingValuesAreCharged(t *testing.T) {
 		"read":      func(r *Remote, c *Call) { r.Read(c) },
 		"read many": func(r *Remote, c *Call) { r.ReadMany([]*Call{c}, valueLen) },
 		"prepare":   func(r *Remote, c *Call) { r.Prepare(c) },
+		"patch": func(r *Remote, c *Call) {
+			stored := strongRecord(5, "")
+			c.Item, c.ValueOf = unkai.Item{CAS: 9}, Version{stored.Ballot, stored.Epoch}
+			c.Patch = []byte("\x00\x01\x00") // It keeps one byte, and the charge is an upper bound
+			r.Accept(c)
+		},
 	} {
-		f, memory := newFixture(t), account.New(2*valueLen)
+		f, memory := newFixture(t), account.New(2*valueLen+100)
 		f.store.delaysSync = true
 		remote := connect(&Server{Replica: f.Local, Memory: memory.NewHolder(account.Forwarded, nil)})
 		var calls []*Call
@@ -290,7 +296,7 @@ func TestWaitingValuesAreCharged(t *testing.T) {
 		}
 		waiting := memory.Used()
 		f.store.syncAll(nil)
-		if waiting != 2*valueLen || memory.Used() != 0 || calls[1].Status != OK || calls[2].Status != Failed {
+		if waiting < 2*valueLen || memory.Used() != 0 || calls[1].Status != OK || calls[2].Status != Failed {
 			t.Errorf("%s: %d bytes waited and %d remain; statuses %v and %v", name, waiting, memory.Used(),
 				calls[1].Status, calls[2].Status)
 		}

@@ -2,8 +2,9 @@ package replica
 
 import "unkai/internal/datapath/admission"
 
-// A peer's read or prepare keeps its value until the record is durable. On a slow disk, many do so at once. These
-// values count against the process's account. The local coordinator has reserved the memory for its own calls.
+// A peer's read, prepare or patched accept keeps its value until the record is durable. On a slow disk, many do so at
+// once. These values count against the process's account.
+// The local coordinator has reserved the memory for its own calls.
 
 // freeWaitingBytes is the size up to which a waiting value is not charged. The transport limits the number of calls.
 const freeWaitingBytes = 4 << 10
