@@ -247,7 +247,7 @@ type Result struct {
 	// Their values are valid as long as Item.Value. After a write with Op.Beside they have no values.
 	Siblings []Item
 	// Size is the size of the item's value in bytes, even if the value is omitted. It is undefined
-	// after a Touch or a Delete.
+	// after a Touch or a Delete. For a Program, it is the number of bytes by which the value has grown.
 	Size int
 	// ExpiryBefore is the item's expiration time before the operation. It is set even if the item
 	// had expired and the operation treated it as absent.

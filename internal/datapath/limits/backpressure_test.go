@@ -60,6 +60,26 @@ func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
 	}
 }
 
+// growingCoordinator runs programs that each add 100 kB.
+type growingCoordinator struct{}
+
+func (growingCoordinator) Do(b *unkai.Batch) {
+	b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Size: 1e5})
+}
+
+func TestShortProgramIsChargedForItsGrowth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCacheLimiter(t, store.Stats{UsedBytes: 92e6, LimitBytes: 100e6}) // Allows 1 MB per second
+		start := time.Now()
+		for range 10 {
+			l.Wrap(growingCoordinator{}).Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Program, Key: []byte("cache:")}}})
+		}
+		if got, want := time.Since(start).Round(time.Millisecond), 900*time.Millisecond; got != want {
+			t.Errorf("ten programs took %v, want %v", got, want)
+		}
+	})
+}
+
 // A nearly full store runs a pipeline in parts, each of which ends before a key repeats.
 func TestPipelineIsChargedOnceForEachWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -57,18 +57,41 @@ func (c *limitedCoordinator) runPart(b *unkai.Batch) {
 		growth, cacheGrowth, _ = c.attachLimits(p, part)
 	}
 	var deadline time.Time
-	if delay := c.backpressure.reserveDelay(cacheGrowth); delay > 0 {
-		deadline = time.Now().Add(maxWait)
-		time.Sleep(delay)
-	}
-	if growth > 0 && len(p.caches) > 0 {
-		c.waitForAllowance(growth, &deadline)
-	}
+	c.paceWrites(p, growth, cacheGrowth, &deadline)
 	b.WithPrefix(first+len(part), c.next.Do)
+	growth, cacheGrowth = findExcessGrowth(p, part, b.Results[first:])
+	c.paceWrites(p, growth, cacheGrowth, &deadline)
 	c.handleRejections(p, b, first, &deadline)
 	for i := range pending {
 		pending[i].Limits = nil
 	}
+}
+
+// paceWrites slows a batch down to the pace of eviction.
+func (l *Limiter) paceWrites(p *plan, growth, cacheGrowth int64, deadline *time.Time) {
+	if delay := l.backpressure.reserveDelay(cacheGrowth); delay > 0 {
+		*deadline = time.Now().Add(maxWait)
+		time.Sleep(delay)
+	}
+	if growth > 0 && len(p.caches) > 0 {
+		l.waitForAllowance(growth, deadline)
+	}
+}
+
+// findExcessGrowth returns what programs have added to the store and to its caches beyond maxGrowth.
+func findExcessGrowth(p *plan, ops []unkai.Op, results []unkai.Result) (growth, cacheGrowth int64) {
+	for i := range ops {
+		op := &ops[i]
+		if op.Kind != unkai.Program || results[i].Status != unkai.OK {
+			continue
+		}
+		excess := max(int64(results[i].Size)-maxGrowth(op), 0)
+		growth += excess
+		if ns := p.top.Locate(op).Namespace; hasLimits(ns) && ns.Evict {
+			cacheGrowth += excess
+		}
+	}
+	return growth, cacheGrowth
 }
 
 // attachLimits sets Op.Limits where it is needed. It returns the most that ops can add to the store

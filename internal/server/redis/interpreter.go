@@ -72,6 +72,7 @@ func (in *Interpreter) Run(
 		}
 	}
 	res.Status = unkai.OK
+	res.Size = max(rec.size()-len(item.Value), 0)
 	if rec.changes() == 0 {
 		return res, write, false
 	}
