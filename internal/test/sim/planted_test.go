@@ -84,8 +84,8 @@ var plantedBugs = []plantedBug{
 	}}, []string{"-test.run", "^TestLocksProtectUpdates$"}},
 	{"the writes of a pipeline overlap without a hold", 5, []edit{{
 		"internal/datapath/router/order.go",
-		"	if !needsHold(b) ||",
-		"	if PLANTED || !needsHold(b) ||",
+		"	if !needsHold(b, ops) ||",
+		"	if PLANTED || !needsHold(b, ops) ||",
 	}}, pipelinesRun},
 	{"the scripts of a pipeline overlap without a hold", 5, []edit{{
 		"internal/server/redis/holds.go",
