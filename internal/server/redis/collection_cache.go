@@ -2,7 +2,9 @@ package redis
 
 import (
 	"hash/maphash"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/core/rediskey"
@@ -30,29 +32,34 @@ type valueID struct {
 	bootIDs uint64 // Their sum
 }
 
-// cachedCollection is immutable.
+// cachedCollection is immutable, except for users.
 type cachedCollection struct {
 	id valueID
 	// decoded is nil until a second read finds the same value. A collection that changes between its reads is thus
 	// never copied.
 	decoded *rediskey.Collection
+	bytes   int
+	users   atomic.Int32 // The steps that refer to it
 }
 
-func (e *cachedCollection) size(key string) int {
-	if e.decoded == nil {
-		return entryOverhead + len(key)
+// release ends the use of an entry from collectionCache.acquire. e may be nil.
+func (e *cachedCollection) release() {
+	if e != nil {
+		e.users.Add(-1)
 	}
-	return entryOverhead + len(key) + e.decoded.Size()
 }
 
-// collectionCache is safe for concurrent use. It evicts random entries, so a hit needs no write.
+// collectionCache is safe for concurrent use. It evicts random entries, so a hit needs no exclusive lock.
 type collectionCache struct {
 	limit int
 	seed  maphash.Seed
 
 	mu    sync.RWMutex // Guards the fields below
 	byKey map[string]*cachedCollection
-	bytes int
+	// retired holds the removed entries that are still in use. They count against the limit, because a stalled client
+	// can keep them for long.
+	retired []*cachedCollection
+	bytes   int
 }
 
 func newCollectionCache(accountSize int64) *collectionCache {
@@ -63,35 +70,57 @@ func newCollectionCache(accountSize int64) *collectionCache {
 	}
 }
 
-func (c *collectionCache) get(key []byte) *cachedCollection {
+// acquire returns a key's entry, or nil. The caller must release it.
+func (c *collectionCache) acquire(key []byte) *cachedCollection {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.byKey[string(key)]
+	e := c.byKey[string(key)]
+	if e != nil {
+		e.users.Add(1)
+	}
+	return e
 }
 
-// put replaces a key's entry, or removes it if e is nil.
+// put removes a key's entry, and adds e if it is not nil and fits.
 func (c *collectionCache) put(key string, e *cachedCollection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.retired = slices.DeleteFunc(c.retired, c.tryFreeLocked)
 	c.removeLocked(key)
 	if e == nil {
 		return
 	}
-	c.bytes += e.size(key)
+	e.bytes = entryOverhead + len(key)
+	if e.decoded != nil {
+		e.bytes += e.decoded.Size()
+	}
 	for other := range c.byKey {
-		if c.bytes <= c.limit {
+		if c.bytes+e.bytes <= c.limit {
 			break
 		}
 		c.removeLocked(other)
 	}
-	c.byKey[key] = e
+	if c.bytes+e.bytes <= c.limit {
+		c.bytes += e.bytes
+		c.byKey[key] = e
+	}
 }
 
 func (c *collectionCache) removeLocked(key string) {
-	if old := c.byKey[key]; old != nil {
-		c.bytes -= old.size(key)
-		delete(c.byKey, key)
+	old := c.byKey[key]
+	delete(c.byKey, key)
+	if old != nil && !c.tryFreeLocked(old) {
+		c.retired = append(c.retired, old)
 	}
+}
+
+// tryFreeLocked stops counting a removed entry, unless its collection is in use.
+func (c *collectionCache) tryFreeLocked(e *cachedCollection) bool {
+	isFree := e.decoded == nil || e.users.Load() == 0
+	if isFree {
+		c.bytes -= e.bytes
+	}
+	return isFree
 }
 
 // sumBootIDs returns valueID.bootIDs for a stored key.
@@ -102,20 +131,17 @@ func (s *Server) sumBootIDs(key []byte) (sum uint64) {
 	return sum
 }
 
-// offerCached returns the entry for a read's key, or nil. It puts the version of a cached value in op.
+// offerCached acquires the entry for a read's key, or nil. It puts the version of a cached value in op.
 func (s *Server) offerCached(op *unkai.Op) *cachedCollection {
-	e := s.collections.get(op.Key)
+	e := s.collections.acquire(op.Key)
 	if e != nil && e.decoded != nil && e.id.bootIDs == s.sumBootIDs(op.Key) {
 		op.KnownBallot, op.KnownEpoch = e.id.ballot, e.id.epoch
 	}
 	return e
 }
 
-// resolveCached returns the decoded value of a successful read, or nil if the cache lacks it. e comes from offerCached.
-func (s *Server) resolveCached(e *cachedCollection, key []byte, res *unkai.Result) *rediskey.Collection {
-	if res.HasKnownValue {
-		return e.decoded
-	}
+// updateCache records the value that a read has loaded. e comes from offerCached.
+func (s *Server) updateCache(e *cachedCollection, key []byte, res *unkai.Result) {
 	const maxIndexFactor = 8 // A member of two bytes takes sixteen in an entry
 	item := &res.Item
 	fits := len(item.Value) >= minCachedBytes && len(item.Value) <= s.collections.limit/maxIndexFactor
@@ -123,22 +149,23 @@ func (s *Server) resolveCached(e *cachedCollection, key []byte, res *unkai.Resul
 		if e != nil {
 			s.collections.put(string(key), nil)
 		}
-		return nil
+		return
 	}
 	if res.Ballot == 0 || s.Topology().FeatureLevel() < topology.KnownReadLevel {
-		return nil
+		return
 	}
 	next := &cachedCollection{id: valueID{res.Ballot, res.Epoch, s.sumBootIDs(key)}}
-	if latest := s.collections.get(key); latest != nil && latest.id == next.id {
-		if latest.decoded != nil { // Another connection has added it
-			return latest.decoded
+	latest := s.collections.acquire(key)
+	defer latest.release()
+	if latest != nil && latest.id == next.id {
+		if latest.decoded != nil { // Another read has added it
+			return
 		}
 		decoded, err := rediskey.DecodeCollection(item.Flags, item.Value)
 		if err != nil { // The command reports it
-			return nil
+			return
 		}
 		next.decoded = decoded.Indexed(s.collections.seed)
 	}
 	s.collections.put(string(key), next)
-	return next.decoded
 }

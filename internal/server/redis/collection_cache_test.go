@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
 )
@@ -87,10 +88,27 @@ func TestCollectionCacheKeepsItsLimit(t *testing.T) {
 		c.Want(fmt.Sprint("SCARD k", i), ":2000")
 	}
 	total := 0
-	for key, e := range s.server.collections.byKey {
-		total += e.size(key)
+	for _, e := range s.server.collections.byKey {
+		total += e.bytes
 	}
 	if limit := accountSize / cacheDivisor; total != s.server.collections.bytes || total > limit || total < limit/2 {
 		t.Errorf("the cache holds %d bytes and counts %d, with a limit of %d", total, s.server.collections.bytes, limit)
+	}
+}
+
+func TestReplacedCollectionCountsWhileItIsInUse(t *testing.T) {
+	decoded, err := rediskey.DecodeCollection(rediskey.ListFlags, rediskey.AppendMembers(nil, make([]byte, 6000)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cache := newCollectionCache(10_000 * cacheDivisor)
+	cache.put("k", &cachedCollection{decoded: &decoded})
+	used := cache.acquire([]byte("k"))
+	if cache.put("k", &cachedCollection{decoded: &decoded}); len(cache.byKey) > 0 {
+		t.Error("the cache exceeds its limit")
+	}
+	used.release()
+	if cache.put("k", &cachedCollection{decoded: &decoded}); len(cache.byKey) == 0 || len(cache.retired) > 0 {
+		t.Error("the released entry still counts")
 	}
 }

@@ -48,7 +48,7 @@ type workspace struct {
 	steps       []step       // Not run yet
 	procedures  []*procedure // Of those steps
 	merger      *merger      // If set, it receives the replies in place of the client
-	mgetBuffer  []byte       // Reused for small replies
+	mgetBuffer  []byte       // Empty; its memory holds the first part of a reply to MGET
 	memory      reservation
 	replyMemory replyMemory
 	sources     map[string][]byte // The scripts that memory covers, by SHA-1

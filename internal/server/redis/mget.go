@@ -18,14 +18,20 @@ import (
 
 // mgetReply is the reply to the running MGET.
 type mgetReply struct {
-	encoded     []byte // The part that has not been sent
+	full        [][]byte // The first parts that have not been sent. A large reply is never copied to grow.
+	encoded     []byte   // The last part
+	size        int      // Of the full parts
 	memory      reservation
 	isStreaming bool
 	failure     resp.Value // The first error
 }
 
-// maxElementOverhead is the length of a bulk string's header and trailer.
-const maxElementOverhead = 16
+const (
+	// maxElementOverhead is the length of a bulk string's header and trailer.
+	maxElementOverhead = 16
+	// maxSpareBytes limits the space that a part leaves for later elements.
+	maxSpareBytes = 256 << 10
+)
 
 func (c *conn) runMGet(args [][]byte) {
 	keys := make([][]byte, len(args)-1)
@@ -38,7 +44,10 @@ func (c *conn) runMGet(args [][]byte) {
 		}
 	}
 	c.runSteps()
-	r := mgetReply{encoded: resp.AppendHeader(c.mgetBuffer[:0], '*', int64(len(keys)))}
+	if c.mgetBuffer == nil {
+		c.mgetBuffer = make([]byte, 0, frontend.SmallBuffer)
+	}
+	r := mgetReply{encoded: resp.AppendHeader(c.mgetBuffer, '*', int64(len(keys)))}
 	defer func() { r.memory.release(c.Conn) }()
 	for first := 0; first < len(keys) && !r.failure.IsError() && !c.Quit; first += frontend.MaxOps {
 		if first > 0 && !r.isStreaming && c.MustInterrupt() {
@@ -53,9 +62,6 @@ func (c *conn) runMGet(args [][]byte) {
 		c.addReply(r.failure)
 	default:
 		c.sendEncoded(&r)
-	}
-	if cap(r.encoded) <= frontend.SmallBuffer {
-		c.mgetBuffer = r.encoded
 	}
 }
 
@@ -88,38 +94,43 @@ func (c *conn) addElement(r *mgetReply, res *unkai.Result) {
 	if res.Status == unkai.OK && rediskey.IsString(res.Item.Flags) {
 		element = resp.Bulk(res.Item.Value)
 	}
-	size := len(r.encoded) + len(element.Bytes) + maxElementOverhead
-	if !r.isStreaming && size > frontend.SmallBuffer && c.s.shared.Memory.IsScarce() {
+	needed := len(element.Bytes) + maxElementOverhead
+	fits := needed <= cap(r.encoded)-len(r.encoded)
+	if !r.isStreaming && !fits && c.s.shared.Memory.IsScarce() {
 		r.isStreaming = true
 		c.sendEncoded(r)
-		r.encoded = nil
 		r.memory.release(c.Conn)
 	}
 	if r.isStreaming {
 		c.writeReply(&element)
 		return
 	}
-	if size > cap(r.encoded) && !c.growEncoded(r, size) {
+	if !fits && !c.startPart(r, needed) {
 		r.failure = noMemory
 		return
 	}
 	r.encoded = element.Append(r.encoded, c.version)
 }
 
-// growEncoded makes space for size bytes, if the account has it.
-func (c *conn) growEncoded(r *mgetReply, size int) bool {
-	size = max(size, frontend.SmallBuffer, 2*len(r.encoded))
-	if !r.memory.grow(c.Conn, frontend.ChargedBytes(size)-r.memory.bytes) {
+// startPart makes space for at least n bytes, if the account has it.
+func (c *conn) startPart(r *mgetReply, n int) bool {
+	r.size += len(r.encoded)
+	n = max(n, min(r.size, maxSpareBytes), frontend.SmallBuffer)
+	if !r.memory.grow(c.Conn, n) {
 		return false
 	}
-	r.encoded = append(make([]byte, 0, size), r.encoded...)
+	r.full = append(r.full, r.encoded)
+	r.encoded = make([]byte, 0, n)
 	return true
 }
 
-// sendEncoded passes the buffered part of the reply to the connection. It returns when the buffer is free again.
+// sendEncoded passes the buffered parts of the reply to the connection. It returns when their memory is free again.
 func (c *conn) sendEncoded(r *mgetReply) {
+	for _, part := range r.full {
+		c.AppendValue(part)
+	}
 	c.AppendValue(r.encoded)
-	r.encoded = r.encoded[:0]
+	r.full, r.encoded = nil, nil
 	if c.FlushValues() {
 		c.FlushIfFull()
 	}

@@ -197,6 +197,9 @@ func (c *conn) resetSteps() {
 	for _, proc := range c.procedures {
 		proc.memory.release(c.Conn)
 	}
+	for i := range c.steps {
+		c.steps[i].cached.release()
+	}
 	clear(c.steps)
 	clear(c.procedures)
 	c.steps, c.procedures = c.steps[:0], c.procedures[:0]
@@ -220,6 +223,7 @@ func (c *conn) convertOpsToProcedures() {
 		s := &c.steps[i]
 		if s.cmd != nil {
 			if id := c.s.recordID(ops[0].Key); queued[string(id)] {
+				s.cached.release()
 				*s = step{procedure: newProcedure(id, call{cmd: s.cmd, args: s.args, db: c.db}), args: s.args}
 			} else {
 				c.Batch.Ops = append(c.Batch.Ops, ops[0])
@@ -284,8 +288,10 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 // the batch or to the cache of collections. Only reads return elements, so a failure is "not applied".
 func (c *conn) buildReply(s *step, op *unkai.Op, res *unkai.Result) resp.Value {
 	var decoded *rediskey.Collection
-	if s.cmd.ParsesValue() {
-		decoded = c.s.resolveCached(s.cached, op.Key, res)
+	if res.HasKnownValue && s.cached != nil {
+		decoded = s.cached.decoded
+	} else if s.cmd.ParsesValue() {
+		c.s.updateCache(s.cached, op.Key, res)
 	}
 	m := &c.replyMemory
 	m.holder, m.mayWait = c.Admission().Memory, true
