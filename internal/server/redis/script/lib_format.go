@@ -37,7 +37,7 @@ func stringFormat(m *machine, args arguments) {
 			m.push(out.text().toValue())
 			return
 		}
-		m.chargeInstructions(slowInstructions)
+		m.chargeInstructions(directiveInstructions)
 		if after, isEscape := strings.CutPrefix(rest, "%"); isEscape {
 			out.write("%")
 			format = after

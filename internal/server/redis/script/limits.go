@@ -40,8 +40,9 @@ const (
 
 // Costs in instructions.
 const (
-	bytesPerInstruction = 64 // To compare, hash or search a string
-	slowInstructions    = 20 // To throw an error or format a number
+	bytesPerInstruction   = 64 // To compare, hash or search a string
+	slowInstructions      = 20 // To throw an error or format a number
+	directiveInstructions = 16 // For one directive of string.format
 )
 
 // LimitExceeded starts the error reply for every limit.
