@@ -59,7 +59,10 @@ var explanations = map[*finding.Kind]explanation{
 	finding.DirectoryUnwritable: {own: kinds{finding.FilesMissing, finding.StoreFull}},
 	finding.RecordsCorrupt:      {own: kinds{finding.FilesMissing}},
 	finding.NewConnectionsFail:  {shared: badCredentials},
-	finding.LinkBroken:          {own: badCredentials, peer: badCredentials},
+	finding.LinkBroken: {
+		own:  badCredentials,
+		peer: slices.Concat(badCredentials, kinds{finding.NewConnectionsFail}),
+	},
 	finding.GatewayLinkBroken: {
 		own:  badCredentials,
 		peer: slices.Concat(badCredentials, kinds{finding.NewConnectionsFail, finding.NodeSlow}),

@@ -90,6 +90,10 @@ func TestHeadlineNamesTheRootCause(t *testing.T) {
 			"degraded: 2 of 3 nodes cannot reach a running node (a, c)", "check the network", 0,
 		},
 		{
+			threeNodes("c"), []api.Finding{brokenLink("a", "c"), aboutNode(finding.NewConnectionsFail, "c")},
+			"degraded: 1 of 3 nodes has trouble with new peer connections (c)", "check firewalls", 2,
+		},
+		{
 			threeNodes("c"), []api.Finding{brokenLink("c", "a")},
 			"degraded: 1 of 3 nodes cannot reach a running node (c)", "check the network", 1,
 		},
