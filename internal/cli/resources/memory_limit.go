@@ -33,10 +33,12 @@ const (
 	minBufferedValues = 4
 
 	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
-	// writeBufferFactor more, and its references to blob files as much as blobReferenceFactor more.
-	memTableCount       = 4
-	writeBufferFactor   = 5
-	blobReferenceFactor = 4
+	// writeBufferFactor more. Its file metadata grows with the data, to as much as fileMetadataFactor more. That is
+	// 5.2 for the SSTables' references to blob files, and the rest for the readers of the open files.
+	// See docs/decisions/large-stores.md.
+	memTableCount      = 4
+	writeBufferFactor  = 5
+	fileMetadataFactor = 6
 
 	// The sizes of the disk store do not limit a value that exceeds them. It holds valueCopies of such a value: in
 	// commit groups, in the Pebble batches that await a flush, and in the blocks of blob files. baseMemory covers
@@ -86,7 +88,7 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 	if !memory.KeepCacheSize {
 		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
 	}
-	const heapFactor = writeBufferFactor + blobReferenceFactor // On the Go heap even with cgo
+	const heapFactor = writeBufferFactor + fileMetadataFactor // On the Go heap even with cgo
 	// The memtables and what grows with them get a third of the memory that the cache leaves.
 	memTableBytes := (usable - cfg.CacheBytes) / (3 * (memTableCount + heapFactor))
 	cfg.MemTableBytes = fitSize(memTableBytes, minMemTableBytes, maxMemTableBytes)

@@ -32,7 +32,9 @@ func TestMemoryPlanIncludesBlobReferences(t *testing.T) {
 	for _, limit := range []int64{256 << 20, 1 << 30, 8 << 30} {
 		cfg := node.DefaultConfig()
 		plan := fitNodeMemory(&cfg, Memory{Limit: limit}, true)
-		if want := (writeBufferFactor+4)*cfg.MemTableBytes + cfg.BufferBytes + baseMemory; plan.liveHeap < want {
+		references := cfg.MemTableBytes / 10 * 52 // The store's limit on their number, and their measured size
+		want := writeBufferFactor*cfg.MemTableBytes + references + cfg.BufferBytes + baseMemory
+		if plan.liveHeap < want {
 			t.Errorf("limit %d: the planned heap is %d, want at least %d", limit, plan.liveHeap, want)
 		}
 	}
