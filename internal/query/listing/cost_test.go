@@ -65,3 +65,24 @@ func TestListingRequestsEachValueOnce(t *testing.T) {
 		t.Errorf("the scans have read %d bytes for %d bytes of values", read, keys*valueSize)
 	}
 }
+
+// BenchmarkListKeys lists pages of keys without values, as SCAN and DBSIZE do.
+func BenchmarkListKeys(b *testing.B) {
+	c := nodetest.New(b, 3, 128)
+	for i := range 25_000 {
+		for _, n := range c.Nodes {
+			c.Accept(b, n, fmt.Sprint("key", i), "value", 1<<20)
+		}
+	}
+	for _, limit := range []int{100, 10_000} {
+		b.Run(fmt.Sprint(limit), func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				page, err := c.Nodes[0].Lister.ListPage(b.Context(), &unkai.List{KeysOnly: true, Limit: limit})
+				if err != nil || len(page.Keys) != limit {
+					b.Fatalf("got %d keys and %v", len(page.Keys), err)
+				}
+			}
+		})
+	}
+}

@@ -270,7 +270,7 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 	for i := range results {
 		found += len(results[i].keys)
 	}
-	p.out = slices.Grow(p.out, min(found, max(p.limit, 0)+1))
+	p.reserve(found)
 	for i := range results {
 		for k := range results[i].keys {
 			listed := &results[i].keys[k]
@@ -289,6 +289,15 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 		return last + 1, nil
 	}
 	return 0, nil
+}
+
+// reserve makes space for n more keys, or for the rest of the page if that is less. It doubles the capacity, because
+// append grows a large slice by only a quarter, and would copy a page of many steps several times.
+func (p *pager) reserve(n int) {
+	rest := max(p.limit, 0) + 1
+	if min(n, rest) > cap(p.out)-len(p.out) {
+		p.out = slices.Grow(p.out, min(max(n, len(p.out)), rest))
+	}
 }
 
 func (p *pager) isFull() bool { return len(p.out) > 0 && (p.limit <= 0 || p.bytes <= 0) }

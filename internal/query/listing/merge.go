@@ -100,6 +100,7 @@ func (bl *bucketListing) listKeys(ctx context.Context) ([]unkai.Listed, uint64, 
 func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
 	m.covered = bl.last
 	var cursors []*recordCursor
+	mostRecords := 0
 	for i, reply := range bl.replies {
 		if !bl.responded.Has(i) {
 			continue
@@ -110,7 +111,9 @@ func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
 		}
 		cursors = append(cursors, r)
 		m.covered = min(m.covered, r.covered)
+		mostRecords = max(mostRecords, r.left+1)
 	}
+	m.keys = make([]unkai.Listed, 0, mostRecords) // The replicas usually have the same keys
 	for {
 		var smallest *record
 		for _, r := range cursors {
