@@ -16,7 +16,7 @@ import (
 	"strings"
 )
 
-var allLoads = []string{"gets", "sets", "sessions", "locks", "limiters"}
+var allLoads = []string{"gets", "sets", "sessions", "locks", "limiters", "mgets", "hgets", "hincrbys", "scripts"}
 
 // options are the flags.
 type options struct {

@@ -36,8 +36,8 @@ func TestParseEvents(t *testing.T) {
 	}
 }
 
-// The full tier builds the edited runtime. This test lets the gate notice a new version of Go.
-func TestEditsApplyToTheRuntime(t *testing.T) {
+// The full tier builds the edited files. This test lets the gate notice a change in one, as from a new version of Go.
+func TestEditsApply(t *testing.T) {
 	if _, err := writeOverlay(t.TempDir()); err != nil {
 		t.Error(err)
 	}

@@ -9,11 +9,13 @@ import (
 	"time"
 )
 
-// load is the traffic of one run. The loads imitate those of bench/peers and bench/sessions.
+// load is the traffic of one run. The loads imitate those of bench/peers, bench/sessions and bench/features.
 type load struct {
 	usesRedis bool
 	fill      []exchange // Sent before the measurement
 	measured  []exchange
+	// requests is the number of requests in measured, if the load has fewer than its constructor was asked for.
+	requests int
 	// removalTime is how long the measurement continues after the last response. The nodes must have
 	// removed all keys of the load by then.
 	removalTime time.Duration
@@ -26,6 +28,10 @@ var loads = map[string]func(*generator, int) load{
 	"sessions": (*generator).sessions,
 	"locks":    (*generator).locks,
 	"limiters": (*generator).limiters,
+	"mgets":    (*generator).mgets,
+	"hgets":    (*generator).hgets,
+	"hincrbys": (*generator).hincrbys,
+	"scripts":  (*generator).scripts,
 }
 
 const (
@@ -127,10 +133,13 @@ func (g *generator) sessions(requests int) load {
 	return load{usesRedis: true, fill: repeat(g.keys, g.setSession), measured: repeat(requests, next)}
 }
 
+func (g *generator) redisSet(key int) exchange {
+	return redisExchange("+OK\r\n", "SET", keyName(key), g.value(valueSize))
+}
+
 // withNewKeys returns a load whose keys are removed again. The store holds other keys too.
 func (g *generator) withNewKeys(measured []exchange) load {
-	set := func(key int) exchange { return redisExchange("+OK\r\n", "SET", keyName(key), g.value(valueSize)) }
-	return load{usesRedis: true, fill: repeat(g.keys, set), measured: measured, removalTime: removalTime}
+	return load{usesRedis: true, fill: repeat(g.keys, g.redisSet), measured: measured, removalTime: removalTime}
 }
 
 // locks acquires a new lock in one wave, and releases it in the next. Both count as one request.

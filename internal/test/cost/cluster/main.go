@@ -5,6 +5,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	cryptorand "crypto/rand"
 	"encoding/json"
@@ -102,7 +103,7 @@ func run(o options) error {
 	for name := range after {
 		after[name] -= before[name]
 	}
-	after["requests"] = int64(baseRequests * o.scale)
+	after["requests"] = int64(cmp.Or(l.requests, baseRequests*o.scale))
 	text, err := json.Marshal(after)
 	if err != nil {
 		return err
