@@ -71,9 +71,10 @@ func BinaryGet(key string) Request {
 	return Request{Memcached, append(header, key...), 1, (*Conn).skipBinary}
 }
 
-// REST returns an HTTP request.
+// REST returns an HTTP request. The administrative routes require its content type, and the others ignore it.
 func REST(method, path, body string) Request {
-	const format = "%s %s HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%s"
+	const format = "%s %s HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n" +
+		"Content-Length: %d\r\n\r\n%s"
 	return Request{HTTP, fmt.Appendf(nil, format, method, path, len(body), body), 1, (*Conn).skipHTTP}
 }
 
@@ -89,6 +90,15 @@ func Pipeline(requests ...Request) Request {
 
 // Times returns a pipeline that repeats r.
 func (r Request) Times(n int) Request { return Pipeline(slices.Repeat([]Request{r}, n)...) }
+
+// IsPipeline reports whether r has several replies.
+func (r Request) IsPipeline() bool { return r.replies > 1 }
+
+// Unread returns r for a client that never reads the replies.
+func (r Request) Unread() Request {
+	r.replies = 0
+	return r
+}
 
 // Numbers supplies the values of the placeholders. A function may be nil if no request has its placeholder.
 type Numbers struct{ Key, Member, Unique func() int }
