@@ -77,7 +77,7 @@ func tombstones() scenario {
 		nodes: 3,
 		flags: []string{"--store", "memory", "--memory", "8MiB"},
 		setup: []step{command("namespace set noisy: --max-bytes 1MiB --evict"), killLastNode},
-		noisy: noisyTenant{clients: 32, headStart: 30_000, requests: []wire.Request{set}},
+		noisy: noisyTenant{clients: 32, headStart: 45_000, requests: []wire.Request{set}},
 		quiet: ordinaryTenant,
 	}
 }

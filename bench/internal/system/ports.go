@@ -57,7 +57,7 @@ func (s *Server) RunCommand(ctx context.Context, args ...string) error {
 }
 
 // WriteKeys sends r to the first node once for each number below keys, in pipelines. The number replaces
-// [wire.Key], which r must contain once.
+// [wire.Key], which r may contain once.
 func (s *Server) WriteKeys(ctx context.Context, keys int, r wire.Request) (err error) {
 	const maxDepth = 100
 	c, err := s.Dial(ctx, 0, r.Protocol, 10*time.Minute)
@@ -65,13 +65,13 @@ func (s *Server) WriteKeys(ctx context.Context, keys int, r wire.Request) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	written := 0
+	numbered := 0
 	nextKey := func() int {
-		written++
-		return written - 1
+		numbered++
+		return numbered - 1
 	}
-	numbers := wire.Numbers{Key: nextKey, Unique: func() int { return written }}
-	for written < keys {
+	numbers := wire.Numbers{Key: nextKey, Unique: func() int { return numbered }}
+	for written := 0; written < keys; written += maxDepth {
 		depth := min(maxDepth, keys-written)
 		if err := c.Do(wire.NewOperation(numbers, r.Times(depth))); err != nil {
 			return err
