@@ -9,6 +9,7 @@ import (
 
 	"unkai/bench/internal/system"
 	"unkai/bench/internal/wire"
+	"unkai/internal/base/wait"
 )
 
 // scenario is one kind of noisy tenant, and the quiet tenant that it is most likely to harm.
@@ -31,6 +32,10 @@ func command(line string) step {
 // write sends a request once for each of n numbers, which replace [wire.Key].
 func write(n int, r wire.Request) step {
 	return func(ctx context.Context, s *system.Server) error { return s.WriteKeys(ctx, n, r) }
+}
+
+func pause(d time.Duration) step {
+	return func(ctx context.Context, _ *system.Server) error { return wait.Sleep(ctx, d) }
 }
 
 func filler(size int) string { return strings.Repeat("x", size) }
@@ -98,9 +103,9 @@ const (
 	namespacePrefix = "team" + wire.Key + ":"
 )
 
-// fillNamespaces creates namespaces with a limit of 100 kB, and stores keys of about 1 kB in each.
-func fillNamespaces(evict bool, keys int) []step {
-	settings := fmt.Sprintf(`{"do":"set","prefix":%q,"max_bytes":100000,"evict":%t}`, namespacePrefix, evict)
+// fillNamespaces creates namespaces with a limit, and stores keys of about 1 kB in each.
+func fillNamespaces(evict bool, maxBytes, keys int) []step {
+	settings := fmt.Sprintf(`{"do":"set","prefix":%q,"max_bytes":%d,"evict":%t}`, namespacePrefix, maxBytes, evict)
 	steps := []step{write(namespaces, wire.REST("POST", "/v1/namespaces", settings))}
 	for key := range keys {
 		steps = append(steps, write(namespaces, wire.Store("set", fmt.Sprint(namespacePrefix, key), filler(980))))
@@ -109,19 +114,21 @@ func fillNamespaces(evict bool, keys int) []step {
 }
 
 // flushes returns a scenario in which a tenant flushes its own empty cache.
-func flushes(name string, pause time.Duration) scenario {
+func flushes(name string, interval time.Duration) scenario {
 	return scenario{
 		name:  name,
 		flags: []string{"--flush-prefix", "noisy:"},
 		setup: []step{command("namespace set noisy: --evict")},
-		noisy: noisyTenant{clients: 1, pause: pause, requests: []wire.Request{wire.Text("flush_all")}},
+		noisy: noisyTenant{clients: 1, pause: interval, requests: []wire.Request{wire.Text("flush_all")}},
 	}
 }
 
 func flushBesideCaches() scenario {
 	s := flushes("flushes beside 100 full caches", time.Second)
-	s.setup = append(s.setup, fillNamespaces(true /* evict */, 94)...)
-	s.quiet = quietTenant{500, []wire.Request{wire.Store("set", namespacePrefix+wire.Unique, filler(980))}}
+	s.setup = append(s.setup, fillNamespaces(true /* evict */, 400_000, 384)...)
+	// New caches reject some writes without any flush, until the node has started to evict from all of them.
+	s.setup = append(s.setup, pause(8*time.Second))
+	s.quiet = quietTenant{800, []wire.Request{wire.Store("set", namespacePrefix+wire.Unique, filler(980))}}
 	return s
 }
 
@@ -176,7 +183,7 @@ func fullNamespaces() scenario {
 	set := wire.Store("set", namespacePrefix+wire.Unique, filler(5000))
 	return scenario{
 		name:  "writes to 100 full namespaces",
-		setup: fillNamespaces(false /* evict */, 98),
+		setup: fillNamespaces(false /* evict */, 100_000, 98),
 		noisy: noisyTenant{clients: 1, pause: 20 * time.Millisecond, isRejected: true, requests: []wire.Request{set}},
 		quiet: ordinaryTenant,
 	}
