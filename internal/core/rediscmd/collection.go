@@ -23,7 +23,8 @@ var notPositive = resp.Error("ERR value is out of range, must be positive")
 // empty. A command ends with at most one change.
 type collection struct {
 	rediskey.Collection
-	key *Key
+	key          *Key
+	isWholeReply bool // See asWholeReply
 }
 
 // span is a range of positions that excludes end.
@@ -171,22 +172,15 @@ func (s span) at(i int, dir direction) int {
 
 // listMembers returns an array of n members, whose positions at supplies.
 func (c *collection) listMembers(n int, withScores bool, at func(int) int) resp.Value {
-	reply, scores := resp.Array(), 0
-	if withScores {
-		reply, scores = resp.Pairs(), n
+	if !withScores {
+		return resp.Array(c.listElems(n, 0, func(i int) resp.Value { return resp.Bulk(c.Member(at(i))) })...)
 	}
-	if !c.key.reserveElems(n+scores, scores) {
-		return resp.Null
-	}
-	reply.Elems = make([]resp.Value, 0, n+scores)
-	for i := range n {
-		position := at(i)
-		reply.Elems = append(reply.Elems, resp.Bulk(c.Member(position)))
-		if withScores {
-			reply.Elems = append(reply.Elems, resp.Double(c.Score(position)))
+	return resp.Pairs(c.listElems(2*n, n, func(i int) resp.Value {
+		if i%2 == 0 {
+			return resp.Bulk(c.Member(at(i / 2)))
 		}
-	}
-	return reply
+		return resp.Double(c.Score(at(i / 2)))
+	})...)
 }
 
 func (c *collection) listSpan(s span, dir direction, withScores bool) resp.Value {

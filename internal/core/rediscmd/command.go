@@ -179,24 +179,30 @@ func NewMetadataRead(key []byte) unkai.Op {
 	return unkai.Op{Key: key, NoValue: true, NoSize: true, NoBump: true}
 }
 
-// Reply returns the reply to a request whose operation from ToOp has completed without an error. decoded, if
-// not nil, is the item's value. It requires ParsesValue.
-func (c *Command) Reply(
-	res *unkai.Result, decoded *rediskey.Collection, args [][]byte, env func() Env, memory Memory,
-) resp.Value {
+// ReplyOptions are the optional inputs of Command.Reply.
+type ReplyOptions struct {
+	Memory Memory
+	// Decoded is the item's value. It requires ParsesValue.
+	Decoded *rediskey.Collection
+	// Listing receives the elements of a long reply, which then has none of its own.
+	Listing *Listing
+}
+
+// Reply returns the reply to a request whose operation from ToOp has completed without an error.
+func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env, options ReplyOptions) resp.Value {
 	switch {
 	case res.Status == unkai.TooLarge:
 		return TooLarge
 	case c.reply != nil:
 		return c.reply(res)
 	}
-	k := Key{Env: env()}
-	k.Memory = memory
+	k := Key{Env: env(), decoded: options.Decoded, listing: options.Listing}
+	k.Memory = options.Memory
 	if res.Status == unkai.OK {
 		k.Load(&res.Item)
 	}
-	if decoded != nil {
-		k.Value, k.decoded = decoded.Value(), decoded
+	if k.decoded != nil {
+		k.Value = k.decoded.Value()
 	}
 	return c.Run(&k, args)
 }

@@ -72,7 +72,7 @@ func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
 	}
 	_, value := terms.SplitRawValue(it.Value)
 	opAfter := describeKey(&Key{Exists: it.Exists(), Value: value, Flags: it.Flags, Expiry: it.Expiry})
-	opReply := cmd.Reply(&res, nil, args, func() Env { return snapshot.Env }, nil)
+	opReply := cmd.Reply(&res, args, func() Env { return snapshot.Env }, ReplyOptions{})
 	if opReply.String() != reply.String() || opAfter != after {
 		t.Errorf("%q on %s: Run gives %q and %s, the operation gives %q and %s", args, before, reply, after, opReply, opAfter)
 	}

@@ -96,23 +96,16 @@ func runHMGet(c *collection, args [][]byte) resp.Value {
 
 // listFields returns the names of n fields, their values, or both. at supplies their positions.
 func (c *collection) listFields(n int, withNames, withValues bool, at func(int) int) []resp.Value {
-	length := n
+	width := 1
 	if withNames && withValues {
-		length *= 2
+		width = 2
 	}
-	if !c.key.reserveElems(length, 0) {
-		return nil
-	}
-	elems := make([]resp.Value, 0, length)
-	for i := range n {
-		if withNames {
-			elems = append(elems, resp.Bulk(c.Member(at(i))))
+	return c.listElems(n*width, 0, func(i int) resp.Value {
+		if withNames && i%width == 0 {
+			return resp.Bulk(c.Member(at(i / width)))
 		}
-		if withValues {
-			elems = append(elems, c.fieldAt(at(i)))
-		}
-	}
-	return elems
+		return c.fieldAt(at(i / width))
+	})
 }
 
 func (c *collection) listAllFields(withNames, withValues bool) []resp.Value {
@@ -120,15 +113,15 @@ func (c *collection) listAllFields(withNames, withValues bool) []resp.Value {
 }
 
 func runHGetAll(c *collection, _ [][]byte) resp.Value {
-	return resp.Map(c.listAllFields(true, true)...)
+	return resp.Map(c.asWholeReply().listAllFields(true, true)...)
 }
 
 func runHKeys(c *collection, _ [][]byte) resp.Value {
-	return resp.Array(c.listAllFields(true, false)...)
+	return resp.Array(c.asWholeReply().listAllFields(true, false)...)
 }
 
 func runHVals(c *collection, _ [][]byte) resp.Value {
-	return resp.Array(c.listAllFields(false, true)...)
+	return resp.Array(c.asWholeReply().listAllFields(false, true)...)
 }
 
 func runHExists(c *collection, args [][]byte) resp.Value { return resp.Bool(c.Find(args[2]) >= 0) }
@@ -138,7 +131,7 @@ func runHStrLen(c *collection, args [][]byte) resp.Value {
 }
 
 func runHScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(runHGetAll(c, args).Elems, 2, args)
+	return scanElements(c.listAllFields(true, true), 2, args)
 }
 
 func runHRandField(k *Key, args [][]byte) resp.Value {

@@ -46,7 +46,9 @@ type Key struct {
 	// Replaced means that the loaded item was deleted or overwritten, and not just modified.
 	Replaced bool
 
-	decoded *rediskey.Collection // Of Value, or nil; only Command.Reply sets it, and only for a read
+	// Only Command.Reply sets these, and only for a read. See ReplyOptions.
+	decoded *rediskey.Collection
+	listing *Listing
 }
 
 // Load sets the key's item.

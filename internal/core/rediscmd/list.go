@@ -81,7 +81,7 @@ func runLSet(c *collection, args [][]byte) resp.Value {
 }
 
 func runLRange(c *collection, s span) resp.Value {
-	return c.listSpan(s, forward, false /* withScores */)
+	return c.asWholeReply().listSpan(s, forward, false /* withScores */)
 }
 
 func runLTrim(c *collection, s span) resp.Value { return c.store(c.Slice(s.start, s.end), resp.OK) }

@@ -147,7 +147,7 @@ func (q *rangeQuery) listRange(c *collection, s span) resp.Value {
 	if q.count >= 0 {
 		s = s.takeEnd(q.count, q.dir)
 	}
-	return c.listSpan(s, q.dir, q.withScores)
+	return c.asWholeReply().listSpan(s, q.dir, q.withScores)
 }
 
 func runZRange(kind rangeKind, dir direction) RunFunc {

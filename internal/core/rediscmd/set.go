@@ -38,11 +38,11 @@ func runSMIsMember(c *collection, args [][]byte) resp.Value {
 }
 
 func runSMembers(c *collection, _ [][]byte) resp.Value {
-	return resp.Set(c.listSpan(c.all(), forward, false /* withScores */).Elems...)
+	return resp.Set(c.asWholeReply().listSpan(c.all(), forward, false /* withScores */).Elems...)
 }
 
 func runSScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(runSMembers(c, args).Elems, 1 /* width */, args)
+	return scanElements(c.listSpan(c.all(), forward, false /* withScores */).Elems, 1 /* width */, args)
 }
 
 func runSPop(k *Key, args [][]byte) resp.Value {

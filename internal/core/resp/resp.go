@@ -134,25 +134,25 @@ func (v Value) Append(dst []byte, version Version) []byte {
 		return AppendBulk(dst, v.Bytes)
 	case KindArray, KindMap, KindSet, KindPairs:
 	}
-	dst = v.AppendAggregateHeader(dst, version)
+	dst = v.AppendAggregateHeader(dst, len(v.Elems), version)
 	for i, elem := range v.Elems {
 		dst = elem.Append(v.AppendElementPrefix(dst, i, version), version)
 	}
 	return dst
 }
 
-// AppendAggregateHeader appends the line that precedes the elements of v.
-func (v Value) AppendAggregateHeader(dst []byte, version Version) []byte {
+// AppendAggregateHeader appends the line that precedes n elements of v.
+func (v Value) AppendAggregateHeader(dst []byte, n int, version Version) []byte {
 	switch {
 	case version != RESP3:
 	case v.Kind == KindSet:
-		return AppendHeader(dst, '~', int64(len(v.Elems)))
+		return AppendHeader(dst, '~', int64(n))
 	case v.Kind == KindPairs:
-		return AppendHeader(dst, '*', int64(len(v.Elems)/2))
+		return AppendHeader(dst, '*', int64(n/2))
 	case v.Kind == KindMap:
-		return AppendHeader(dst, '%', int64(len(v.Elems)/2))
+		return AppendHeader(dst, '%', int64(n/2))
 	}
-	return AppendHeader(dst, '*', int64(len(v.Elems)))
+	return AppendHeader(dst, '*', int64(n))
 }
 
 // AppendElementPrefix appends the header of a pair if element i starts one.

@@ -112,3 +112,23 @@ func TestReplacedCollectionCountsWhileItIsInUse(t *testing.T) {
 		t.Error("the released entry still counts")
 	}
 }
+
+// A transaction builds its replies, whereas a single read encodes the members as it sends them.
+func TestLongRepliesAreTheSameInsideAndOutsideTransactions(t *testing.T) {
+	for _, protocol := range []string{"2", "3"} {
+		c := newTestServer(t, withMemory(4<<20)).enablePrograms().dial()
+		c.Do("HELLO", protocol)
+		c.Want("HSET h"+repeatMembers(" f%[1]d v%[1]d", 200)+"; SADD s"+repeatMembers(" m%d", 200), ":200")
+		c.Want("ZADD z"+repeatMembers(" %[1]d.5 m%[1]d", 200)+"; RPUSH l"+repeatMembers(" m%d", 200), ":200")
+		for _, read := range []string{
+			"HGETALL h", "HKEYS h", "HVALS h", "SMEMBERS s", "LRANGE l 1 -2", "ZREVRANGE z 0 -1 WITHSCORES", "SSCAN s 0",
+		} {
+			c.Want("MULTI; "+read+"; EXEC", "*[ "+c.Do(strings.Fields(read)...)+" ]")
+		}
+		c.Want("RPUSH long"+strings.Repeat(" x", 20_000), ":20000")
+		for range 9 {
+			c.Do(strings.Fields("RPUSH long" + strings.Repeat(" x", 20_000))...)
+		}
+		c.Want("LRANGE long 0 -1", `*[ $"x" $"x"...`) // Built elements would exceed the account
+	}
+}

@@ -51,6 +51,7 @@ type workspace struct {
 	mgetBuffer  []byte       // Empty; its memory holds the first part of a reply to MGET
 	memory      reservation
 	replyMemory replyMemory
+	listing     rediscmd.Listing  // Of the reply that is being sent
 	sources     map[string][]byte // The scripts that memory covers, by SHA-1
 
 	// countProcedures reuses these, because local variables would escape to the heap.
@@ -188,7 +189,7 @@ func (c *conn) writeReply(v *resp.Value) {
 		c.AppendValue(v.Bytes)
 		c.Out = append(c.Out, "\r\n"...)
 	case resp.KindArray, resp.KindMap, resp.KindSet, resp.KindPairs:
-		c.Out = v.AppendAggregateHeader(c.Out, c.version)
+		c.Out = v.AppendAggregateHeader(c.Out, len(v.Elems), c.version)
 		for i := 0; i < len(v.Elems) && c.FlushIfFull(); i++ {
 			c.Out = v.AppendElementPrefix(c.Out, i, c.version)
 			c.writeReply(&v.Elems[i])
@@ -198,5 +199,16 @@ func (c *conn) writeReply(v *resp.Value) {
 		c.Out = v.Append(c.Out, c.version)
 	default:
 		c.Out = v.Append(c.Out, c.version)
+	}
+}
+
+// writeListing appends an aggregate whose elements are in c.listing, and empties that.
+func (c *conn) writeListing(aggregate resp.Value) {
+	listing := c.listing
+	c.listing = rediscmd.Listing{}
+	c.Out = aggregate.AppendAggregateHeader(c.Out, listing.Len, c.version)
+	for i := 0; i < listing.Len && c.FlushIfFull(); i++ {
+		c.Out = aggregate.AppendElementPrefix(c.Out, i, c.version)
+		c.writeReply(new(listing.At(i)))
 	}
 }

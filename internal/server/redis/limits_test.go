@@ -135,7 +135,7 @@ func TestRepliesAndSourcesCountAgainstBudget(t *testing.T) {
 		scripts = append(scripts, "EVALSHA "+strings.Trim(sha, `$"`)+" 1 k; ")
 	}
 	for _, request := range []string{
-		"HGETALL h",
+		"MULTI; HGETALL h; EXEC",
 		"HSCAN h 0",
 		"EVAL return(('a'):rep(3e5)) 0",
 		"COMMAND INFO" + strings.Repeat(" get", 500),

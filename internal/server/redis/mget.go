@@ -115,7 +115,9 @@ func (c *conn) addElement(r *mgetReply, res *unkai.Result) {
 // startPart makes space for at least n bytes, if the account has it.
 func (c *conn) startPart(r *mgetReply, n int) bool {
 	r.size += len(r.encoded)
-	n = max(n, min(r.size, maxSpareBytes), frontend.SmallBuffer)
+	if n <= maxSpareBytes/8 { // A part for several elements then wastes at most an eighth
+		n = max(8*n, min(r.size, maxSpareBytes), frontend.SmallBuffer)
+	}
 	if !r.memory.grow(c.Conn, n) {
 		return false
 	}

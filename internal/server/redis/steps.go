@@ -280,23 +280,31 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 		c.s.front.RecordFailure(&c.Counts, op, res)
 		reply = describeFailure(res)
 	}
-	c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
+	if c.listing.Len > 0 {
+		c.writeListing(reply)
+	} else {
+		c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
+	}
 	c.replyMemory.release()
 }
 
-// buildReply returns the reply for a result, and leaves its elements reserved in c.replyMemory. Their bytes belong to
-// the batch or to the cache of collections. Only reads return elements, so a failure is "not applied".
+// buildReply returns the reply for a result, and leaves its elements reserved in c.replyMemory or in c.listing.
+// Their bytes belong to the batch or to the cache of collections. Only reads return elements, so a failure is
+// "not applied".
 func (c *conn) buildReply(s *step, op *unkai.Op, res *unkai.Result) resp.Value {
-	var decoded *rediskey.Collection
+	m := &c.replyMemory
+	options := rediscmd.ReplyOptions{Memory: m}
+	if c.merger == nil {
+		options.Listing = &c.listing
+	}
 	if res.HasKnownValue && s.cached != nil {
-		decoded = s.cached.decoded
+		options.Decoded = s.cached.decoded
 	} else if s.cmd.ParsesValue() {
 		c.s.updateCache(s.cached, op.Key, res)
 	}
-	m := &c.replyMemory
 	m.holder, m.mayWait = c.Admission().Memory, true
 	for {
-		reply := s.cmd.Reply(res, decoded, s.args, c.s.queues.newEnv, m)
+		reply := s.cmd.Reply(res, s.args, c.s.queues.newEnv, options)
 		if !m.hasFailed() {
 			return reply
 		}
