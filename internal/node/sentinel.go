@@ -56,6 +56,7 @@ func (n *instance) openHoming() {
 		Topology:       n.members.Topology,
 		ChangeTopology: n.members.ChangeTopology,
 		Peers:          n.health.Peers,
+		Faults:         n.members.StoreFaults,
 		IsReady:        n.keys.isReady,
 		Forwarded:      func() int64 { return n.keys.components.Load().Router.Stats().Forwarded },
 		Log:            n.cfg.Log,

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/homenode"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer/rpc"
 )
 
@@ -37,6 +39,8 @@ type Config struct {
 	Topology       func() *topology.Topology
 	ChangeTopology func(context.Context, func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
 	Peers          peers.Source
+	// Faults returns what the running nodes report about themselves.
+	Faults func() api.ClusterFaults
 	// IsReady reports whether the node serves clients and follows the topology.
 	IsReady func() bool
 	// IsMaster reports whether the node is the Sentinel master. It is nil without a Sentinel port.
@@ -55,8 +59,8 @@ type Selector struct {
 
 	// Only Run uses the fields below.
 	rule     homenode.Rule
-	previous map[unkai.NodeID]counts // The responses to the last poll
-	activity activity                // At the last poll
+	previous map[unkai.NodeID]*counts // The last poll of each running member; nil without a response
+	activity activity                 // At the last poll
 }
 
 // activity changes whenever a client operation enters the cluster at this node, or is coordinated by it.
@@ -101,7 +105,7 @@ func (s *Selector) Run(ctx context.Context) {
 
 func (s *Selector) decide(ctx context.Context) homenode.Decision {
 	top, view := s.cfg.Topology(), s.cfg.Peers.Load()
-	if !s.cfg.IsReady() || !mayChange(top, view) {
+	if !s.cfg.IsReady() || !mayChange(top, view, s.cfg.Faults()) {
 		return homenode.Keep
 	}
 	isHome := top.HomeNode == s.cfg.Self
@@ -117,16 +121,21 @@ func (s *Selector) decide(ctx context.Context) homenode.Decision {
 
 // mayChange reports whether the home node can change now, and without harm.
 //
-// A node whose disk hangs stops serving after a topology change, because it cannot store that. The change therefore
-// waits while a node is stalled. It also waits while the home node is slow, because a hung disk ends its time as the
-// master before it counts as stalled. Routers avoid such a home node anyway.
-func mayChange(top *topology.Topology, view *peers.View) bool {
+// A node that cannot store a new topology stops serving. The change therefore waits while a node is stalled or cannot
+// write its files. It also waits while the home node is slow, because a hung disk ends its time as the master before it
+// counts as stalled. Routers avoid such a home node anyway.
+func mayChange(top *topology.Topology, view *peers.View, faults api.ClusterFaults) bool {
 	if top.FeatureLevel() < topology.HomeNodeLevel { // COMPAT(0.8.0): Its nodes have no home node and no counts
 		return false
 	}
 	hasStalledNode := slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return p.State == peers.Stalled })
 	if hasStalledNode || view.IsSlow(top.HomeNode) {
 		return false
+	}
+	for _, report := range faults {
+		if slices.ContainsFunc(report.Impairments, concernsFiles) {
+			return false
+		}
 	}
 	voters := 0
 	for _, id := range top.Managers {
@@ -137,8 +146,12 @@ func mayChange(top *topology.Topology, view *peers.View) bool {
 	return 2*voters > len(top.Managers)
 }
 
-// poll returns the operations that the members have coordinated since the last poll. It omits a member that has missed
-// either poll or has restarted in between, because a wrong sample only costs CPU time until the next one.
+func concernsFiles(i api.Impairment) bool {
+	kind := finding.KindOf(finding.FromImpairment(i))
+	return kind == finding.DirectoryUnwritable || kind == finding.FilesMissing
+}
+
+// poll returns the operations that the members have coordinated since the last poll.
 func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *peers.View) (added homenode.Sample) {
 	current := activity{s.Counter.countsFor(s.cfg.Self), s.cfg.Forwarded()}
 	if current == s.activity { // The home node would not affect any client
@@ -146,19 +159,31 @@ func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *peers
 	}
 	s.activity = current
 	ids := top.NodeIDs()
-	responses := map[unkai.NodeID]counts{}
-	for i, now := range countsMethod.CallAll(ctx, s.cfg.RPC, ids, view.IsUp, callTimeout, struct{}{}) {
-		if now == nil {
-			continue
-		}
-		responses[ids[i]] = *now
-		before, isKnown := s.previous[ids[i]]
-		if isKnown && now.Own >= before.Own && now.Others >= before.Others {
-			added.Own += now.Own - before.Own
-			added.Others += now.Others - before.Others
+	responses := map[unkai.NodeID]*counts{}
+	for i, response := range countsMethod.CallAll(ctx, s.cfg.RPC, ids, view.IsUp, callTimeout, struct{}{}) {
+		if response != nil || view.IsUp(ids[i]) {
+			responses[ids[i]] = response
 		}
 	}
+	added = subtractCounts(responses, s.previous)
 	s.previous = responses
+	return added
+}
+
+// subtractCounts returns the operations between two polls. The sample is empty if a running member has missed either
+// poll or has restarted in between, because the master's own clients would then seem to send everything.
+func subtractCounts(current, previous map[unkai.NodeID]*counts) (added homenode.Sample) {
+	for id, now := range current {
+		before := previous[id]
+		if now == nil || before == nil {
+			return homenode.Sample{}
+		}
+		if now.Own < before.Own || now.Others < before.Others {
+			return homenode.Sample{}
+		}
+		added.Own += now.Own - before.Own
+		added.Others += now.Others - before.Others
+	}
 	return added
 }
 

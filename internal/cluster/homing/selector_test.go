@@ -4,8 +4,11 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/homenode"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 )
 
 func TestMayChange(t *testing.T) {
@@ -28,12 +31,39 @@ func TestMayChange(t *testing.T) {
 		for i, state := range test.states {
 			list = append(list, peers.Peer{ID: top.Managers[i], State: state})
 		}
-		if got := mayChange(&top, peers.New(nil, list)); got != test.want {
+		if got := mayChange(&top, peers.New(nil, list), nil); got != test.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
+	healthy := peers.New(nil, []peers.Peer{{ID: 1}, {ID: 2}, {ID: 3}})
+	for kind, want := range map[*finding.Kind]bool{finding.DirectoryUnwritable: false, finding.LinkBroken: true} {
+		faults := api.ClusterFaults{3: {Impairments: []api.Impairment{kind.NewImpairment("3", api.EffectAtRisk, "")}}}
+		if got := mayChange(&top, healthy, faults); got != want {
+			t.Errorf("%s: got %t", kind.Code, got)
+		}
+	}
 	top.RaisedLevel-- // COMPAT(0.8.0): The previous level has no home node
-	if mayChange(&top, new(peers.View)) {
+	if mayChange(&top, new(peers.View), nil) {
 		t.Error("the home node may change at the previous feature level")
+	}
+}
+
+func TestSampleNeedsEveryRunningMember(t *testing.T) {
+	type poll = map[unkai.NodeID]*counts
+	first, second := poll{1: {Own: 10}, 2: {Others: 10}}, poll{1: {Own: 30}, 2: {Others: 40}}
+	missed := poll{1: {Own: 20}, 2: nil}
+	for name, test := range map[string]struct {
+		previous, current poll
+		want              homenode.Sample
+	}{
+		"all respond":         {first, second, homenode.Sample{Own: 20, Others: 30}},
+		"one is down":         {first, poll{1: {Own: 30}}, homenode.Sample{Own: 20}},
+		"one misses a poll":   {previous: first, current: missed},
+		"one missed the last": {previous: missed, current: second},
+		"one has restarted":   {previous: first, current: poll{1: {Own: 30}, 2: {Others: 1}}},
+	} {
+		if got := subtractCounts(test.current, test.previous); got != test.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
+		}
 	}
 }

@@ -65,7 +65,12 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	out.Verdict = status.Verdict
 	coordinated := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
-		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++
+		route := top.Route(unkai.Bucket(b))
+		if top.HomeNode != 0 && slices.Contains(route.CurrentReplicas(), top.HomeNode) {
+			coordinated[top.HomeNode]++
+		} else {
+			coordinated[route.Members[0]]++
+		}
 	}
 	bucketCounts := top.BucketCounts()
 	forecasts := m.Heartbeater.Forecasts()
