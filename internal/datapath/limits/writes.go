@@ -59,9 +59,9 @@ func (c *limitedCoordinator) runPart(b *unkai.Batch) {
 	var deadline time.Time
 	c.paceWrites(p, growth, cacheGrowth, &deadline)
 	b.WithPrefix(first+len(part), c.next.Do)
+	c.handleRejections(p, b, first, &deadline)
 	growth, cacheGrowth = findExcessGrowth(p, part, b.Results[first:])
 	c.paceWrites(p, growth, cacheGrowth, &deadline)
-	c.handleRejections(p, b, first, &deadline)
 	for i := range pending {
 		pending[i].Limits = nil
 	}
@@ -70,8 +70,10 @@ func (c *limitedCoordinator) runPart(b *unkai.Batch) {
 // paceWrites slows a batch down to the pace of eviction.
 func (l *Limiter) paceWrites(p *plan, growth, cacheGrowth int64, deadline *time.Time) {
 	if delay := l.backpressure.reserveDelay(cacheGrowth); delay > 0 {
-		*deadline = time.Now().Add(maxWait)
-		time.Sleep(delay)
+		if deadline.IsZero() {
+			*deadline = time.Now().Add(maxWait)
+		}
+		time.Sleep(min(delay, time.Until(*deadline)))
 	}
 	if growth > 0 && len(p.caches) > 0 {
 		l.waitForAllowance(growth, deadline)
