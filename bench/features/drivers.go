@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"unkai/bench/internal/system"
 	"unkai/bench/internal/wire"
 	"unkai/client"
@@ -107,18 +105,16 @@ func runCommands(lines ...string) driver {
 // scanAll is a driver whose operation follows SCAN's cursor to the end. Unlike a single page, that is the same work
 // on every server.
 func scanAll(ctx context.Context, s *session, _ int) ([]operation, error) {
-	addr := s.server.Addr(0, wire.Redis)
-	c := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: requestTimeout, MaxRetries: -1})
-	s.closers = append(s.closers, c)
+	scanner, err := s.server.NewScanner()
+	if err != nil {
+		return nil, err
+	}
+	s.closers = append(s.closers, scanner)
 	return []operation{func() error {
-		found := 0
-		keys := c.Scan(ctx, 0, "", 1000).Iterator()
-		for keys.Next(ctx) {
-			found++
-		}
-		if keys.Err() == nil && found < s.data.keys {
+		found, err := scanner.CountKeys(ctx)
+		if err == nil && found < s.data.keys {
 			return fmt.Errorf("SCAN returned %d of %d keys", found, s.data.keys)
 		}
-		return keys.Err()
+		return err
 	}}, nil
 }
