@@ -120,7 +120,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 		var err error
 		next.Item.Value, err = patch.Apply(nil, prev.record.Item.Value, w.Patch)
 		if err != nil {
-			panic(fmt.Sprintf("key %q: %v", w.Key, err))
+			next.Item.Value = []byte(err.Error())
 		}
 	}
 	if e.full && !w.UseReserve && needsMoreSpace(&prev.record, &next) {
