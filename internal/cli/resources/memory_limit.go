@@ -125,7 +125,8 @@ func fitBuffers(limits *lifecycle.ClientLimits, limit, offHeap, onHeap int64) me
 	}
 	heap := usableMemory(limit) - offHeap
 	limits.BufferBytes = fitSize((heap-onHeap)/4, minBufferedValues*int64(limits.MaxValue), maxBufferBytes)
-	live := onHeap + limits.BufferBytes + baseMemory
+	cachedCollections := limits.BufferBytes / 8 // The limit of a Redis port's cache
+	live := onHeap + limits.BufferBytes + cachedCollections + baseMemory
 	// A soft limit below the live heap would make the garbage collector run continuously.
 	return memoryPlan{limit: limit, offHeap: offHeap, liveHeap: live, heapLimit: max(heap, live)}
 }

@@ -20,7 +20,7 @@ const (
 	// file stays until every SSTable has copied its part. The maximum is about 60 GB of writes.
 	minBlobDepth = 64
 	maxBlobDepth = 2048
-	// memTableBytesPerReference limits the references of all SSTables. Each uses about 40 bytes of
+	// memTableBytesPerReference limits the references of all SSTables. Each uses about 52 bytes of
 	// heap, so together they use at most as much as four memtables.
 	memTableBytesPerReference = 10
 
