@@ -65,15 +65,21 @@ func DecodeCollection(flags uint32, value []byte) (Collection, error) {
 		strings = 2
 	}
 	for at := 0; at < len(value); {
+		first, last := at, at // The offsets of the entry's lengths
+		isShort := true       // Each length takes one byte
 		for range strings {
-			if at < len(value) && value[at] < 0x80 { // Most lengths take one byte
+			last = at
+			if at < len(value) && value[at] < 0x80 {
 				at += 1 + int(value[at])
 			} else {
-				at = skipString(value, at)
+				at, isShort = skipString(value, at), false
 			}
 		}
 		at += trailer
 		offsets = append(offsets, uint32(at))
+		if isShort {
+			offsets, at = appendSimilar(offsets, value, first, last, at)
+		}
 	}
 	switch end := offsets[len(offsets)-1]; {
 	case int(end) == len(value):
@@ -82,6 +88,17 @@ func DecodeCollection(flags uint32, value []byte) (Collection, error) {
 		return Collection{}, ErrMalformedHash
 	}
 	return Collection{}, ErrMalformedCollection
+}
+
+// appendSimilar skips the entries from offset at on that have the same lengths as the previous one, and appends their
+// ends. IDs and timestamps form such runs. The CPU can check their entries in parallel, because it knows the offsets.
+func appendSimilar(offsets []uint32, value []byte, first, last, at int) (_ []uint32, end int) {
+	size, distance := at-first, last-first
+	for at+size <= len(value) && value[at] == value[first] && value[at+distance] == value[last] {
+		at += size
+		offsets = append(offsets, uint32(at))
+	}
+	return offsets, at
 }
 
 // skipString returns the end of the string that starts at an offset. The result exceeds len(value) if there is none.

@@ -1,8 +1,12 @@
 package rediskey
 
 import (
+	"bytes"
 	"errors"
+	"hash/maphash"
+	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -71,6 +75,35 @@ func TestCollectionFormat(t *testing.T) {
 	for n := 1; n < len(value); n++ {
 		if _, err := DecodeCollection(SortedSetFlags, value[:n]); !errors.Is(err, ErrMalformedCollection) {
 			t.Errorf("%d bytes of a sorted set: got %v", n, err)
+		}
+	}
+}
+
+// Runs of equal lengths take a shortcut in the decoder.
+func TestDecodedHashHasItsFields(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	newString := func() []byte {
+		return bytes.Repeat([]byte{byte(rng.IntN(4))}, []int{1, 1, 1, 2, 2, 0, 200}[rng.IntN(7)])
+	}
+	for range 200 {
+		fields := make([]Field, rng.IntN(30))
+		for i := range fields {
+			fields[i] = Field{newString(), newString()}
+		}
+		value := AppendHash(nil, fields...)
+		c, err := DecodeCollection(HashFlags, value)
+		if err != nil || c.Len() != len(fields) {
+			t.Fatalf("%q has %d fields: %v", value, c.Len(), err)
+		}
+		indexed := c.Indexed(maphash.MakeSeed())
+		for i, field := range fields {
+			first := slices.IndexFunc(fields, func(f Field) bool { return bytes.Equal(f.Name, field.Name) })
+			if !bytes.Equal(c.FieldValue(i), field.Value) || c.Find(field.Name) != first || indexed.Find(field.Name) != first {
+				t.Fatalf("field %d of %q is wrong", i, value)
+			}
+		}
+		if _, err := DecodeCollection(HashFlags, append(value, 1, 'x')); err == nil {
+			t.Fatalf("%q is valid with a name that has no value", value)
 		}
 	}
 }
