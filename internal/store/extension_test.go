@@ -37,7 +37,9 @@ func TestPatchFormat(t *testing.T) {
 // The functions that do not verify a record accept any bytes, and agree with the decoder.
 func FuzzDecodeExtended(f *testing.F) {
 	patched := Extension{ValueLen: 600, Patch: []byte{0, 1, 0}, BodyLen: 700}
-	for _, x := range []Extension{{IndexedDue: 5}, {ValueLen: 600, BodyChecksum: 1}, {IndexedDue: MaxDue, ValueLen: 1}, patched} {
+	for _, x := range []Extension{
+		{IndexedDue: 5}, {ValueLen: 600, BodyChecksum: 1}, {IndexedDue: MaxDue, ValueLen: 1}, patched,
+	} {
 		for _, meta := range [][]byte{nil, {0}} {
 			b := AppendExtended(nil, nil, &Record{Ballot: 2, Promise: 3, Item: unkai.Item{Expiry: 9}, CausalMeta: meta}, x)
 			f.Add(b[:len(b)-checksumSize])
@@ -59,7 +61,8 @@ func FuzzDecodeExtended(f *testing.F) {
 		if want := cmp.Or(x.IndexedDue, DueTime(&r)); len(r.CausalMeta) == 0 && due != want {
 			t.Errorf("%x is indexed at %d, want %d", b, due, want)
 		}
-		if again, err := new(Record).DecodeExtended(nil, AppendExtended(nil, nil, &r, x)); err != nil || !reflect.DeepEqual(again, x) {
+		again, err := new(Record).DecodeExtended(nil, AppendExtended(nil, nil, &r, x))
+		if err != nil || !reflect.DeepEqual(again, x) {
 			t.Errorf("%+v became %+v: %v", x, again, err)
 		}
 	})

@@ -37,8 +37,10 @@ type Config struct {
 	Self           unkai.NodeID
 	RPC            *rpc.Endpoint
 	Topology       func() *topology.Topology
-	ChangeTopology func(context.Context, func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
-	Peers          peers.Source
+	ChangeTopology func(
+		context.Context, func(*topology.Topology) (topology.Topology, error),
+	) (*topology.Topology, error)
+	Peers peers.Source
 	// Faults returns what the running nodes report about themselves.
 	Faults func() api.ClusterFaults
 	// IsReady reports whether the node serves clients and follows the topology.

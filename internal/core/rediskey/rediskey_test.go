@@ -98,7 +98,8 @@ func TestDecodedHashHasItsFields(t *testing.T) {
 		indexed := c.Indexed(maphash.MakeSeed())
 		for i, field := range fields {
 			first := slices.IndexFunc(fields, func(f Field) bool { return bytes.Equal(f.Name, field.Name) })
-			if !bytes.Equal(c.FieldValue(i), field.Value) || c.Find(field.Name) != first || indexed.Find(field.Name) != first {
+			isFound := c.Find(field.Name) == first && indexed.Find(field.Name) == first
+			if !isFound || !bytes.Equal(c.FieldValue(i), field.Value) {
 				t.Fatalf("field %d of %q is wrong", i, value)
 			}
 		}

@@ -233,12 +233,14 @@ func TestEditOfLargeValueSendsPatch(t *testing.T) {
 func TestGetOmitsOnlyTheValueThatItsCallerHas(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		writer := c.newNode(1, noDelay)
-		for name, reader := range map[string]*coordinator.Coordinator{"node": writer, "gateway": c.newNode(gateway, noDelay)} {
+		readers := map[string]*coordinator.Coordinator{"node": writer, "gateway": c.newNode(gateway, noDelay)}
+		for name, reader := range readers {
 			runOps(writer, set(key, "old"))
 			first := runOps(reader, get(key))[0]
 			known := unkai.Op{Key: []byte(key), Quota: 100, KnownBallot: first.Ballot, KnownEpoch: first.Epoch}
 			results := runOps(reader, known, getWithQuota(key, 100))
-			if res := results[0]; !res.HasKnownValue || len(res.Item.Value) > 0 || string(results[1].Item.Value) != "old" {
+			isOmitted := results[0].HasKnownValue && len(results[0].Item.Value) == 0
+			if !isOmitted || string(results[1].Item.Value) != "old" {
 				t.Errorf("%s: got %+v for the known version", name, results)
 			}
 			runOps(writer, set(key, "new"))

@@ -25,7 +25,9 @@ func newProgram(op unkai.Op, duration time.Duration) unkai.Op {
 	return op
 }
 
-func (in *interpreter) Run(op *unkai.Op, item unkai.Item, _ command.Budget) (res unkai.Result, write unkai.Op, hasWrite bool) {
+func (in *interpreter) Run(
+	op *unkai.Op, item unkai.Item, _ command.Budget,
+) (res unkai.Result, write unkai.Op, hasWrite bool) {
 	if !in.isFast.Load() {
 		time.Sleep(time.Duration(op.Delta))
 	}

@@ -17,7 +17,6 @@ import (
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
@@ -73,11 +72,6 @@ func (c *mapCoordinator) storedSize(op *unkai.Op) int {
 	defer c.mu.Unlock()
 	return len(c.values[string(op.Key)])
 }
-
-type untimed struct{}
-
-func (untimed) Start(bool) (t latency.BatchTimer)    { return t }
-func (untimed) End(latency.BatchTimer) time.Duration { return 0 }
 
 // newMapRouter returns the router of a gateway whose three nodes share the coordinator c.
 func newMapRouter(t *testing.T, c router.Coordinator) *router.Router {

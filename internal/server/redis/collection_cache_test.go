@@ -121,7 +121,8 @@ func TestLongRepliesAreTheSameInsideAndOutsideTransactions(t *testing.T) {
 		c.Want("HSET h"+repeatMembers(" f%[1]d v%[1]d", 200)+"; SADD s"+repeatMembers(" m%d", 200), ":200")
 		c.Want("ZADD z"+repeatMembers(" %[1]d.5 m%[1]d", 200)+"; RPUSH l"+repeatMembers(" m%d", 200), ":200")
 		for _, read := range []string{
-			"HGETALL h", "HKEYS h", "HVALS h", "SMEMBERS s", "LRANGE l 1 -2", "ZREVRANGE z 0 -1 WITHSCORES", "SSCAN s 0",
+			"HGETALL h", "HKEYS h", "HVALS h", "SMEMBERS s", "LRANGE l 1 -2",
+			"ZREVRANGE z 0 -1 WITHSCORES", "SSCAN s 0",
 		} {
 			c.Want("MULTI; "+read+"; EXEC", "*[ "+c.Do(strings.Fields(read)...)+" ]")
 		}

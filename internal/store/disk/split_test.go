@@ -232,7 +232,8 @@ func TestEditsWriteLittleMoreThanTheirPatches(t *testing.T) {
 	s.checkAll()
 	s.edit("k", 0, size/2, "")
 	s.awaitWrites()
-	for entry := range s.e.scanStored(1, allHashes, false) {
+	for entry, err := range s.e.scanStored(1, allHashes, false) {
+		check(t, err)
 		if stored := entry.extension.StoredLen(); stored != size/2 {
 			t.Errorf("a value of %d bytes keeps a body of %d", size/2, stored)
 		}
