@@ -41,7 +41,9 @@ func (w wrappedScripts) Lookup(sha string) Script {
 // delayPing makes a script's PING take one second.
 func delayPing(_ *frontend.Config, cfg *Config) {
 	cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
-		return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+		return func(
+			keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value,
+		) (resp.Value, bool) {
 			return run(keys, args, memory, func(command [][]byte) resp.Value {
 				if string(command[0]) == "ping" {
 					time.Sleep(time.Second)
@@ -100,7 +102,9 @@ func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
 	s := newTestServer(t, func(_ *frontend.Config, cfg *Config) {
 		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
 			compiled = append(compiled, weak.Make(&run))
-			return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+			return func(
+				keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value,
+			) (resp.Value, bool) {
 				return run(keys, args, memory, call)
 			}
 		}}
