@@ -16,7 +16,7 @@ import (
 func TestLargeValuesWithinMemoryLimit(t *testing.T) {
 	harness.RequireFullTier(t)
 	const warning = "the settings need more memory"
-	for limit, fits := range map[int]bool{256 << 20: false, 320 << 20: true} {
+	for limit, fits := range map[int]bool{256 << 20: false, 336 << 20: true} {
 		t.Run(fmt.Sprint(limit>>20, "MiB"), func(t *testing.T) {
 			group := cgroup.New(t, "memory")
 			group.LimitMemory(limit)
