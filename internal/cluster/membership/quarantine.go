@@ -113,7 +113,7 @@ func (s *topologySource) CheckServing() error {
 		return nil
 	}
 	if err := s.lag.describe(); err != nil {
-		return fmt.Errorf("this node is not serving: %w", err)
+		return fmt.Errorf("this node is not serving: %w; check its disk and its log", err)
 	}
 	return ErrQuarantined
 }
