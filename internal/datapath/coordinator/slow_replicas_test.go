@@ -18,7 +18,7 @@ import (
 // newFirstNode returns a new coordinator for node 1, whose replicas respond after the given delays.
 func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coordinator.Coordinator {
 	return c.Nodes[0].NewCoordinator(coordinator.Config{
-		Local: slowReplica{Local: c.Nodes[0].Local, after: delays[0]},
+		Local: slowReplica{Local: c.Nodes[0].Local, after: delays[0], isOwn: true},
 		Remote: func(to unkai.NodeID) coordinator.Replica {
 			return slowReplica{Local: c.Nodes[to-1].Local, after: delays[to-1]}
 		},

@@ -16,6 +16,7 @@ import (
 type slowReplica struct {
 	*replica.Local
 	after, stall time.Duration
+	isOwn        bool // The replica is in the coordinator's process
 }
 
 func (l slowReplica) Read(c *replica.Call) bool    { return l.respondLater(c, l.Local.Read) }
@@ -25,6 +26,9 @@ func (l slowReplica) Accept(c *replica.Call) bool  { return l.respondLater(c, l.
 func (l slowReplica) respondLater(c *replica.Call, do func(*replica.Call) bool) bool {
 	time.Sleep(l.stall)
 	q := cloneCall(c)
+	if l.isOwn { // Only a message omits the value of a call that has a patch
+		q.Item.Value = append([]byte(nil), c.Item.Value...)
+	}
 	time.AfterFunc(l.after, func() {
 		do(q)
 		c.Status, c.Err, c.Found, c.HighestBallot = q.Status, q.Err, q.Found, q.HighestBallot
@@ -58,8 +62,7 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 			Local: slowStore{c.Nodes[0].Local, &readDelay},
 			Now:   func() int64 { return time.Now().UnixMilli() },
 			Remote: func(to unkai.NodeID) coordinator.Replica {
-				return slowReplica{c.Nodes[to-1].Local, wait[to],
-					stall}
+				return slowReplica{Local: c.Nodes[to-1].Local, after: wait[to], stall: stall}
 			}, SlowLog: &slow,
 		})
 		key := c.keyOfFirstNode()
