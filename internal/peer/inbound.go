@@ -164,7 +164,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	if f.kind != msgProbe {
 		i.stats.Served++
 	}
-	if f.kind == MsgReplica || f.kind == MsgReads {
+	if f.kind == MsgReplica || f.kind == MsgReads || f.kind == MsgHold {
 		i.batching = req
 	} else { // Other kinds may be slow, so do not delay their responses
 		i.batching = nil
@@ -218,7 +218,7 @@ func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
 	}
 	body := prepareBody(f.body)
 	i.mu.Lock()
-	if !i.closed {
+	if !i.closed && req.id != oneWayID {
 		i.queueFrame(f, body)
 	}
 	i.open--

@@ -77,6 +77,8 @@ type Call struct {
 	Done    Callback
 	// Optional makes the call fail with ErrBusy unless few calls to the node are in flight.
 	Optional bool
+	// OneWay lets the network omit the response. The call then succeeds as soon as its request is queued.
+	OneWay bool
 	// Peers, if set, starts the timeout again while the node is busy ([peers.View.IsBusy]). A call sets it if a timeout
 	// could leave a write in doubt.
 	Peers peers.Source

@@ -16,6 +16,8 @@ const (
 	// An optional call starts only below these limits, which bound what waits for a slow node.
 	maxCallsForOptional = 64
 	maxBytesForOptional = 256 << 10
+	// oneWayID is the ID of a request that needs no response. It matches no slot.
+	oneWayID = probeID - 1
 )
 
 // outbound is a connection dialed by this node. It carries this node's requests and their
@@ -89,6 +91,13 @@ func (o *outbound) startCall(c *Call) bool {
 	o.stats.Calls++
 	o.lastUsed = o.clock.currentTick()
 	o.remote.transport.recordClientCall(c.Kind, o.lastUsed)
+	if c.OneWay {
+		o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: oneWayID, body: c.Body}, body)
+		o.flushQueue(false /* direct */) // The caller has more urgent work, and another call may share the write
+		o.mu.Unlock()
+		c.completeCall(nil)
+		return true
+	}
 	o.nextDeadline = min(o.nextDeadline, deadline)
 	if c.expectsPromptResponse() {
 		o.addAwaited(o.lastUsed)

@@ -94,7 +94,8 @@ type Hold struct {
 func (c *Client) Place(top *topology.View, keys []Key) (h *Hold, held int) {
 	h = &Hold{client: c, id: id(max(wire.Mix64(c.lastID.Add(1)), 1)), placedAt: time.Now(), placed: newExchange(keys)}
 	x := &h.placed
-	x.start(c, message{kind: msgPlace, id: h.id, epoch: top.Epoch}, c.cfg.Timeout/2)
+	x.startWithSpares(c, message{kind: msgPlace, id: h.id, epoch: top.Epoch}, c.cfg.Timeout/2, keys)
+	defer x.dropSpares()
 	isSingleNode := len(top.Nodes) == 1 && len(x.requests) == 1 && x.requests[0].to == c.cfg.Self
 	if isSingleNode && x.requests[0].status == statusOK {
 		return h, len(keys) // A hold in this process has no lease
@@ -128,20 +129,21 @@ func (h *Hold) renew() {
 		h.renewal.Reset(renewInterval)
 	}
 	h.mu.Unlock()
-	if !isReleased {
-		h.notifyReplicas(msgRenew)
+	if isReleased {
+		return
+	}
+	for i := range h.placed.requests { // Including the spares, whose status Place may still change
+		h.notify(h.placed.requests[i].to, msgRenew)
 	}
 }
 
-// notifyReplicas sends a request to every node that may have the hold, and does not wait for the responses.
-func (h *Hold) notifyReplicas(k kind) {
+// notify sends a request to a node, and does not wait for the response.
+func (h *Hold) notify(to unkai.NodeID, k kind) {
 	c, m := h.client, message{kind: k, id: h.id}
-	for i := range h.placed.requests {
-		if to := h.placed.requests[i].to; to == c.cfg.Self {
-			_, _ = c.cfg.Table.handle(&m, true /* isLocal */) // Only msgPlace can fail
-		} else {
-			c.send(to, m.encode(), c.cfg.Timeout/2, new(call))
-		}
+	if to == c.cfg.Self {
+		_, _ = c.cfg.Table.handle(&m, true /* isLocal */) // Only msgPlace can fail
+	} else {
+		c.send(to, m.encode(), c.cfg.Timeout/2, new(call))
 	}
 }
 
@@ -158,7 +160,11 @@ func (h *Hold) Release() (isIntact bool) {
 	}
 	h.mu.Unlock()
 	if len(h.routes) == 0 || time.Since(h.placedAt) < lease {
-		h.notifyReplicas(msgRelease)
+		for _, r := range h.placed.requests {
+			if r.status != statusSpare {
+				h.notify(r.to, msgRelease)
+			}
+		}
 		return true
 	}
 	x := exchange{requests: make([]request, len(h.placed.requests))}

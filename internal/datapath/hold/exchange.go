@@ -15,6 +15,7 @@ type exchange struct {
 	responses chan response // Nil if all requests have completed at once; never full
 	isWait    bool
 	newer     unkai.NodeID // A node that has reported a wait as outdated, or 0
+	spares    *spares      // Nil unless a request may still be sent
 }
 
 // request is the part of an exchange for one node.
@@ -42,7 +43,7 @@ func newExchange(keys []Key) (x exchange) {
 			}
 			r := x.find(id)
 			if r == nil {
-				x.requests = append(x.requests, request{to: id, hashes: make([]uint64, 0, len(keys)-i)})
+				x.requests = append(x.requests, request{id, make([]uint64, 0, len(keys)-i), statusPending})
 				r = &x.requests[len(x.requests)-1]
 			}
 			r.hashes = append(r.hashes, keys[i].hash)
@@ -60,25 +61,42 @@ func (x *exchange) find(id unkai.NodeID) *request {
 	return nil
 }
 
-// start sends m to each node, with that node's hashes.
+// membersWith returns the members of a route whose requests have a status.
+func (x *exchange) membersWith(route *topology.Route, s status) (members quorum.Mask) {
+	for i, id := range route.Members {
+		if r := x.find(id); r != nil && r.status == s {
+			members = members.With(i)
+		}
+	}
+	return members
+}
+
+// start sends m to each node that is no spare.
 func (x *exchange) start(c *Client, m message, timeout time.Duration) {
 	x.isWait = m.kind.isWait()
 	for i := range x.requests {
-		r := &x.requests[i]
-		m.hashes = r.hashes
-		r.status = statusPending
-		if r.to == c.cfg.Self && !x.isWait {
-			r.status, _ = c.cfg.Table.handle(&m, true /* isLocal */) // The status reports an error too
-			continue
+		if x.requests[i].status != statusSpare {
+			x.sendRequest(c, i, m, timeout)
 		}
-		if x.responses == nil {
-			x.responses = make(chan response, len(x.requests))
-		}
-		if r.to == c.cfg.Self {
-			x.awaitLocally(c.cfg.Table, m, i)
-		} else {
-			c.send(r.to, m.encode(), timeout, &call{index: i, responses: x.responses})
-		}
+	}
+}
+
+// sendRequest sends m to the node of request i, with that node's hashes.
+func (x *exchange) sendRequest(c *Client, i int, m message, timeout time.Duration) {
+	r := &x.requests[i]
+	m.hashes = r.hashes
+	r.status = statusPending
+	if r.to == c.cfg.Self && !x.isWait {
+		r.status, _ = c.cfg.Table.handle(&m, true /* isLocal */) // The status reports an error too
+		return
+	}
+	if x.responses == nil {
+		x.responses = make(chan response, len(x.requests))
+	}
+	if r.to == c.cfg.Self {
+		x.awaitLocally(c.cfg.Table, m, i)
+	} else {
+		c.send(r.to, m.encode(), timeout, &call{index: i, responses: x.responses})
 	}
 }
 
@@ -95,7 +113,7 @@ func (x *exchange) awaitLocally(t *Table, m message, i int) {
 // extraRoundTrips lets a call's timeout allow for a new connection to a distant node.
 const extraRoundTrips = 8
 
-// call is a request in flight. If responses is nil, its response is ignored.
+// call is a request in flight. If responses is nil, it needs no response.
 type call struct {
 	peer.Call
 	index     int
@@ -107,6 +125,7 @@ func (c *Client) send(to unkai.NodeID, body []byte, timeout time.Duration, out *
 	out.Body = body
 	out.Timeout = timeout + extraRoundTrips*c.cfg.Network.RoundTrip(to)
 	out.Peers = c.cfg.Peers
+	out.OneWay = out.responses == nil
 	out.Done = out
 	c.cfg.Network.Call(to, &out.Call)
 }
@@ -122,9 +141,17 @@ func (c *call) CallDone(*peer.Call) {
 	}
 }
 
-// receive records the next response. If the deadline passes first or a wait is outdated, all pending requests fail.
+// receive records the next response, unless it first has to send to the spares. If the deadline passes or a wait is
+// outdated, all pending requests fail.
 func (x *exchange) receive(deadline <-chan time.Time) {
+	var overdue <-chan time.Time
+	if x.spares != nil {
+		overdue = x.spares.overdue.C
+	}
 	select {
+	case <-overdue:
+		x.sendToSpares()
+		return
 	case r := <-x.responses:
 		x.requests[r.index].status = r.status
 		if !x.isWait || r.status != statusOutdated {
@@ -143,23 +170,17 @@ func (x *exchange) receive(deadline <-chan time.Time) {
 // awaitQuorum waits until it is known whether the members of a route that respond with statusOK meet a rule.
 func (x *exchange) awaitQuorum(route *topology.Route, rule *quorum.Rule, deadline <-chan time.Time) bool {
 	for {
-		var ok, pending quorum.Mask
-		for i, id := range route.Members {
-			switch r := x.find(id); {
-			case r == nil:
-			case r.status == statusOK:
-				ok = ok.With(i)
-			case r.status == statusPending:
-				pending = pending.With(i)
-			}
-		}
-		if rule.IsMet(ok) {
+		ok := x.membersWith(route, statusOK)
+		switch {
+		case rule.IsMet(ok):
 			return true
-		}
-		if !rule.IsMet(ok | pending) {
+		case rule.IsMet(ok | x.membersWith(route, statusPending)):
+			x.receive(deadline)
+		case x.spares != nil:
+			x.sendToSpares()
+		default:
 			return false
 		}
-		x.receive(deadline)
 	}
 }
 

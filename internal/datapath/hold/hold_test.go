@@ -3,11 +3,13 @@ package hold
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/distance"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -165,6 +167,41 @@ func TestHoldNeedsWriteQuorum(t *testing.T) {
 			t.Errorf("%d waits have failed with one replica, want 2", failures)
 		}
 	})
+}
+
+func TestHoldUsesSparesOnlyIfNecessary(t *testing.T) {
+	for name, tc := range map[string]struct {
+		first peertest.Node
+		calls []unkai.NodeID
+		wait  time.Duration
+	}{
+		"healthy": {calls: []unkai.NodeID{1, 2}},
+		"distant": {first: peertest.Node{RoundTrip: 50 * time.Millisecond}, calls: []unkai.NodeID{2, 3}},
+		"failed":  {first: peertest.Node{Err: peer.ErrUnreachable}, calls: []unkai.NodeID{1, 2, 3}},
+		"overdue": {
+			first: peertest.Node{Delay: lease / 8}, calls: []unkai.NodeID{1, 2, 3},
+			wait: distance.HedgeDelay(time.Duration(0)),
+		},
+	} {
+		run(t, func(t *testing.T, c *cluster) {
+			tc.first.Serve = c.ownerLinks.Nodes[1].Serve
+			*c.ownerLinks.Nodes[1] = tc.first
+			start := time.Now()
+			h := c.place(t, "a", "b")
+			waited := time.Since(start)
+			calls := slices.Sorted(slices.Values(c.ownerLinks.Traffic().Called))
+			if !slices.Equal(calls, tc.calls) || waited != tc.wait {
+				t.Errorf("%s: called %v in %v, want %v in %v", name, calls, waited, tc.calls, tc.wait)
+			}
+			h.Release()
+			time.Sleep(lease / 4)
+			for id, table := range c.tables {
+				if !table.IsEmpty() {
+					t.Errorf("%s: node %v still has the hold", name, id)
+				}
+			}
+		})
+	}
 }
 
 func TestLateReplicaDoesNotConfirmHold(t *testing.T) {

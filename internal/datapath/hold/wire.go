@@ -36,6 +36,7 @@ const (
 	// These are not sent.
 	statusFailed
 	statusPending
+	statusSpare // The request has not been sent; see spares.go
 )
 
 var statusBodies = [...][]byte{{byte(statusOK)}, {byte(statusOutdated)}, {byte(statusBroken)}}
