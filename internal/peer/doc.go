@@ -35,9 +35,11 @@
 //  3. The handler responds, immediately or later, which queues a response frame.
 //  4. The caller's reader finds the slot and runs the call's Callback.
 //
+// A one-way call takes no slot, and the listener drops its response.
+//
 // # Invariants
 //
-//   - Every call completes exactly once. The goroutine that frees its slot completes it.
+//   - Every call completes exactly once. If it has a slot, the goroutine that frees the slot completes it.
 //   - The transport never retries a call. MayHaveExecuted is false only if the request was not
 //     sent, was rejected, or had no response before the listener's final frame.
 //   - Queues are bounded. A full sender fails calls with ErrBusy, and a full receiver stops reading.

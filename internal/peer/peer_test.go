@@ -142,6 +142,39 @@ func TestCallsAndResponses(t *testing.T) {
 	}
 }
 
+func TestOneWayCallHasNoResponse(t *testing.T) {
+	served := make(chan string, 1)
+	a, _ := startOnLoopback(t, 1, nil)
+	_, addr := startOnLoopback(t, 2, func(_ *peer.Config, p *peer.Transport) {
+		if p != nil {
+			p.Handle(peer.MsgHold, handlerFunc(func(req *peer.Request) {
+				served <- string(req.Body)
+				req.Respond([]byte("unwanted"))
+			}))
+		}
+	})
+	a.SetAddr(2, addr)
+	if _, err := callSync(a, 2, peer.MsgReplica, "connect", time.Minute); err != nil {
+		t.Fatal(err)
+	}
+
+	done := make(callChan, 1)
+	a.Call(2, &peer.Call{Kind: peer.MsgHold, Body: []byte("hello"), Timeout: time.Minute, OneWay: true, Done: done})
+	if c := <-done; c.Err != nil || len(c.Reply) != 0 {
+		t.Errorf("the call ended with %q, %v", c.Reply, c.Err)
+	}
+	if got := <-served; got != "hello" {
+		t.Errorf("the handler got %q", got)
+	}
+	// A response to the one-way call would precede the response to this one.
+	if got, err := callSync(a, 2, peer.MsgReplica, "next", time.Minute); got != "next" || err != nil {
+		t.Errorf("the next call ended with %q, %v", got, err)
+	}
+	if s := a.Stats(); s.Calls != 3 || s.Responses != 2 {
+		t.Errorf("counted %d calls and %d responses, want 3 and 2", s.Calls, s.Responses)
+	}
+}
+
 func TestMaxBodyLen(t *testing.T) {
 	a, _ := startOnLoopback(t, 1, nil)
 	_, addr := startOnLoopback(t, 2, nil)
