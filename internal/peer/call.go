@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 )
 
 // Network.Call and Handler.Serve must not block. This file has the adapters for code that does: CallSync
@@ -61,14 +62,14 @@ type queuedRequest struct {
 // goroutines and queues the rest.
 // An error from handle reaches the caller as a rejection (RemoteError), even if handle has had an effect.
 type LimitedHandler struct {
-	handle func(from unkai.NodeID, body []byte) ([]byte, error)
+	handle  func(from unkai.NodeID, body []byte) ([]byte, error)
+	workers *wait.Workers[*Request]
 
 	mu          sync.Mutex      // Guards the fields below
-	running     int             // Worker goroutines; at most MaxConcurrent
+	running     int             // Busy workers; at most MaxConcurrent
 	queue       []queuedRequest // Oldest first; empty unless all workers are running
 	queuedBytes int             // In the bodies of queue
 	closed      bool
-	idle        sync.Cond // Signaled when running drops to 0
 }
 
 const (
@@ -88,22 +89,20 @@ const overloadedText = "too many concurrent requests; try again"
 // NewLimitedHandler returns a LimitedHandler that calls handle for each request.
 func NewLimitedHandler(handle func(from unkai.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
 	l := &LimitedHandler{handle: handle}
-	l.idle.L = &l.mu
+	l.workers = wait.NewWorkers(func() func(*Request) { return l.runWorker })
 	return l
 }
 
 // Close rejects queued and future requests and waits for the running ones.
 func (l *LimitedHandler) Close() {
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	l.closed = true
 	for _, req := range l.queue {
 		req.RejectError(errStopped)
 	}
 	l.queue = nil
-	for l.running > 0 {
-		l.idle.Wait()
-	}
+	l.mu.Unlock()
+	l.workers.Close()
 }
 
 // Serve implements Handler.
@@ -115,7 +114,7 @@ func (l *LimitedHandler) Serve(req *Request) {
 		req.RejectError(errStopped)
 	case l.running < MaxConcurrent:
 		l.running++
-		go l.runWorker(req)
+		l.workers.Start(req)
 	case len(l.queue) < maxQueuedRequests && l.queuedBytes+len(req.Body) <= maxQueuedRequestBytes:
 		l.queue = append(l.queue, queuedRequest{req, time.Now()})
 		l.queuedBytes += len(req.Body)
@@ -153,8 +152,5 @@ func (l *LimitedHandler) dequeueOrExit() *Request {
 		req.Reject(overloadedText)
 	}
 	l.running--
-	if l.running == 0 {
-		l.idle.Broadcast()
-	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package wait waits for timers, wake-up signals and concurrent calls.
+// Package wait waits for timers, wake-up signals and concurrent calls. It also keeps goroutines that wait for jobs.
 package wait
 
 import (

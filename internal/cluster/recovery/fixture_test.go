@@ -249,6 +249,7 @@ func newNode(t *testing.T, self unkai.NodeID, top *topology.Topology, s state) *
 		Now:   func() int64 { return 5 },
 		Log:   slog.New(slog.DiscardHandler),
 	})
+	t.Cleanup(n.cfg.RPC.Close)
 	return n
 }
 
@@ -351,6 +352,8 @@ func (n *testNode) addPeers(ids ...unkai.NodeID) *testNode {
 			records:  newRecordServer(id, network),
 			report:   &report{Preview: disaster.Inventory{Node: id}, Address: peerAddress(id), CanCancel: true},
 		}
+		n.t.Cleanup(p.Close)
+		n.t.Cleanup(p.records.Close)
 		if top := n.members.top; top != nil {
 			p.report.Preview.Topology = top.Encode()
 		}

@@ -36,7 +36,7 @@ func (r *Router) routeOps(top *topology.View, b *unkai.Batch) {
 	start := time.Now() // Local time counts against the timeout
 	if r.isAllLocal(top, ops, readOnly, direct) {
 		r.cfg.Local.Do(b)
-		if !slices.ContainsFunc(b.Results[first:], shouldReroute) {
+		if !shouldRerouteAny(b.Results[first:]) {
 			return
 		}
 	} else {

@@ -76,8 +76,17 @@ type nodeCall struct {
 // CallDone passes the call to the goroutine that runs its fanout.
 func (nc *nodeCall) CallDone(*peer.Call) { nc.fanout.completed <- nc }
 
+func shouldRerouteAny(results []unkai.Result) bool {
+	for i := range results {
+		if shouldReroute(&results[i]) {
+			return true
+		}
+	}
+	return false
+}
+
 // shouldReroute reports whether a result indicates that another node should run the operation.
-func shouldReroute(r unkai.Result) bool {
+func shouldReroute(r *unkai.Result) bool {
 	if r.Err == nil || r.Status != unkai.Failed {
 		return false
 	}
@@ -87,7 +96,7 @@ func shouldReroute(r unkai.Result) bool {
 
 // lacksQuorum reports whether the coordinator reached too few replicas. Such an operation is
 // retried only on live nodes.
-func lacksQuorum(r unkai.Result) bool { return errors.Is(r.Err, coordinator.ErrTooFewReplicas) }
+func lacksQuorum(r *unkai.Result) bool { return errors.Is(r.Err, coordinator.ErrTooFewReplicas) }
 
 // run completes the operations in [first, last) that have no result or must be rerouted. The
 // timeout counts from start.
@@ -110,7 +119,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	for i := first; i < last; i++ {
 		if r := &b.Results[i]; r.Status == unkai.Unanswered {
 			pendingOps = append(pendingOps, i)
-		} else if shouldReroute(*r) {
+		} else if shouldReroute(r) {
 			f.markTried(i, router.cfg.Self)
 			pendingOps = append(pendingOps, i)
 		}
@@ -207,7 +216,7 @@ func (f *fanout) shouldAwaitTopology(i, pass int) bool {
 	if f.isHedge || len(f.tried[i]) == 0 {
 		return false
 	}
-	wasRedirected := shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i])
+	wasRedirected := shouldReroute(&f.batch.Results[i]) && !lacksQuorum(&f.batch.Results[i])
 	return wasRedirected && pass < maxPasses && time.Now().Before(f.deadline)
 }
 
@@ -280,7 +289,7 @@ func (f *fanout) shouldGiveUp(i int, node unkai.NodeID, pass int) bool {
 		return true
 	}
 	res := &f.batch.Results[i]
-	needsLiveNode := lacksQuorum(*res) || res.Status == unkai.InDoubt
+	needsLiveNode := lacksQuorum(res) || res.Status == unkai.InDoubt
 	if needsLiveNode && !f.peers.IsUp(node) {
 		return true
 	}
@@ -319,7 +328,7 @@ func (f *fanout) assignOps(top *topology.View, pendingOps []int, pass int) (post
 			continue
 		}
 		if f.shouldGiveUp(i, node, pass) {
-			if !lacksQuorum(*res) && (res.Status == unkai.Unanswered || shouldReroute(*res)) {
+			if !lacksQuorum(res) && (res.Status == unkai.Unanswered || shouldReroute(res)) {
 				*res = unkai.Result{Status: unkai.Failed, Err: errNoReplica}
 			}
 			continue
@@ -540,7 +549,7 @@ func (f *fanout) handleCallFailure(nc *nodeCall) (retry []int) {
 			}
 			continue
 		}
-		if _, inDoubt := f.inDoubt[i]; !inDoubt && !shouldReroute(f.batch.Results[i]) {
+		if _, inDoubt := f.inDoubt[i]; !inDoubt && !shouldReroute(&f.batch.Results[i]) {
 			f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: err}
 		}
 		f.markTried(i, nc.to)

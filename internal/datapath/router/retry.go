@@ -74,7 +74,7 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 		// The mismatch may be due to another write or to the first attempt.
 		f.batch.Results[i] = original
 		return false
-	case !shouldReroute(res):
+	case !shouldReroute(&res):
 		f.storeResult(i, res)
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/base/wait"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
@@ -22,11 +23,9 @@ type Server struct {
 	local      Coordinator
 	storedSize coordinator.SizeFunc
 	clock      localClock
-	queue      chan *peer.Request // Unbuffered, so only an idle worker takes a request
-	stop       chan struct{}      // Closed by Close
-	running    sync.WaitGroup
+	workers    *wait.Workers[*peer.Request]
 
-	mu           sync.Mutex // Guards the fields below and running.Go
+	mu           sync.Mutex // Guards the fields below and workers.Start
 	closed       bool       // New requests are rejected
 	busy         int        // Requests that have a worker
 	busyBySender map[unkai.NodeID]int
@@ -36,9 +35,6 @@ const (
 	// maxWorkers limits the forwarded batches that run concurrently. Each has a goroutine, so further batches
 	// are rejected as overload. A sender must leave as many workers free as it has, so one sender gets at most half.
 	maxWorkers = 8192
-	// workerIdleTimeout is how long a worker waits for another request before it exits.
-	// Steady traffic then reuses the workers, and a burst does not leave them running.
-	workerIdleTimeout = 10 * time.Second
 	// maxIdleBuffer limits the bytes that an idle worker retains.
 	// Each worker would otherwise keep the buffers of its largest request.
 	maxIdleBuffer = 32 << 10
@@ -49,15 +45,15 @@ const (
 
 // NewServer returns a Server that runs operations on local.
 func NewServer(gate *admission.Gate, local Coordinator, storedSize coordinator.SizeFunc) *Server {
-	return &Server{
+	s := &Server{
 		gate:         gate,
 		local:        local,
 		storedSize:   storedSize,
 		clock:        newLocalClock(),
-		queue:        make(chan *peer.Request),
-		stop:         make(chan struct{}),
 		busyBySender: map[unkai.NodeID]int{},
 	}
+	s.workers = wait.NewWorkers(s.newWorker)
+	return s
 }
 
 // Serve implements peer.Handler.
@@ -79,11 +75,7 @@ func (s *Server) assignWorker(req *peer.Request) error {
 	}
 	s.busy++
 	s.busyBySender[req.From]++
-	select {
-	case s.queue <- req:
-	default:
-		s.running.Go(func() { s.runWorker(req) })
-	}
+	s.workers.Start(req)
 	return nil
 }
 
@@ -101,22 +93,17 @@ func (s *Server) releaseWorker(from unkai.NodeID) {
 // permit (package handover), so it cannot compete with them.
 func (s *Server) Close() {
 	s.mu.Lock()
-	if !s.closed {
-		s.closed = true
-		close(s.stop)
-	}
+	s.closed = true
 	s.mu.Unlock()
-	s.running.Wait()
+	s.workers.Close()
 }
 
-// runWorker handles req, and then requests from s.queue until it is idle or the server closes.
-func (s *Server) runWorker(req *peer.Request) {
+// newWorker returns a function that handles one request at a time, and reuses its buffers.
+func (s *Server) newWorker() func(*peer.Request) {
 	var b unkai.Batch
 	var reply []byte
 	c := &admission.Client{Memory: s.gate.Memory.NewHolder(account.Forwarded, nil)}
-	idle := time.NewTimer(workerIdleTimeout)
-	defer idle.Stop()
-	for {
+	return func(req *peer.Request) {
 		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
 		from := req.From
 		reply = s.handleRequest(c, req, &b, reply[:0])
@@ -125,14 +112,6 @@ func (s *Server) runWorker(req *peer.Request) {
 		// A reply omits deferred values, so b.Values can be larger.
 		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue {
 			reply, b = nil, unkai.Batch{}
-		}
-		idle.Reset(workerIdleTimeout)
-		select {
-		case req = <-s.queue:
-		case <-idle.C:
-			return
-		case <-s.stop:
-			return
 		}
 	}
 }

@@ -3,6 +3,7 @@ package bucketrpc
 import (
 	"context"
 	"errors"
+	"math/bits"
 	"slices"
 	"sync"
 
@@ -18,8 +19,11 @@ import (
 func CallReplicas(members []unkai.NodeID, selected quorum.Mask, call func(i int, id unkai.NodeID) error) []error {
 	errs := make([]error, len(members))
 	var wg sync.WaitGroup
+	last := bits.Len64(uint64(selected)) - 1
 	for i, id := range members {
-		if selected.Has(i) {
+		if i == last { // A new goroutine would have to grow its stack
+			errs[i] = call(i, id)
+		} else if selected.Has(i) {
 			wg.Go(func() { errs[i] = call(i, id) })
 		}
 	}
