@@ -58,7 +58,7 @@ func TestCloseSendsPendingResponses(t *testing.T) {
 	p.Start()
 	c := dialRaw(t, l.Addr().String(), 1)
 	for id := range uint64(calls) {
-		if _, err := c.Write(appendFrame(nil, frame{typ: frameRequest, kind: MsgReplica, id: id})); err != nil {
+		if _, err := c.Write(appendFrame(nil, &frame{typ: frameRequest, kind: MsgReplica, id: id})); err != nil {
 			t.Fatal(err)
 		}
 		<-responded // The response is queued but mostly unsent
@@ -84,7 +84,7 @@ func TestCloseSendsPendingResponses(t *testing.T) {
 		t.Error("got an extra frame")
 	}
 	for range 20 {
-		if _, err := c.Write(appendFrame(nil, frame{typ: frameRequest, kind: MsgReplica})); err != nil {
+		if _, err := c.Write(appendFrame(nil, &frame{typ: frameRequest, kind: MsgReplica})); err != nil {
 			t.Fatalf("the connection was reset: %v", err)
 		}
 	}

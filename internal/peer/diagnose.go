@@ -83,18 +83,18 @@ func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) erro
 
 // exchangeProbe sends one request, and skips heartbeats until the response arrives.
 func exchangeProbe(c net.Conn, r *frameReader, size int) error {
-	probeFrame := frame{typ: frameRequest, kind: msgProbe, body: make([]byte, size)}
+	probeFrame := &frame{typ: frameRequest, kind: msgProbe, body: make([]byte, size)}
 	if _, err := c.Write(appendFrame(nil, probeFrame)); err != nil {
 		return err
 	}
 	for {
-		f, ok, err := r.next()
+		f, err := r.next()
 		switch {
 		case err != nil:
 			return err
-		case ok && f.typ != frameHeartbeat: // Even a rejection shows that the request has arrived
+		case f != nil && f.typ != frameHeartbeat: // Even a rejection shows that the request has arrived
 			return nil
-		case ok:
+		case f != nil:
 			continue
 		}
 		n, err := c.Read(r.freeSpace())

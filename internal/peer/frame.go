@@ -69,7 +69,7 @@ func (f *frame) keepBody(buf []byte) []byte {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func appendFrame(b []byte, f frame) []byte {
+func appendFrame(b []byte, f *frame) []byte {
 	start := len(b)
 	b = append(b, make([]byte, frameHeaderLen)...)
 	b = append(b, f.body...)
@@ -105,7 +105,7 @@ func prepareBody(body []byte) (p preparedBody) {
 	return p
 }
 
-func (p preparedBody) finishFrame(f frame) []byte {
+func (p preparedBody) finishFrame(f *frame) []byte {
 	b := f.appendTrailer(p.b)
 	putHeader(b, crc32.Update(p.checksum, castagnoli, b[len(p.b):]))
 	return b
@@ -117,35 +117,33 @@ var (
 	errFrameType = errors.New("unknown frame type")
 )
 
-// parseFrame decodes the frame at the start of b and returns its size. If the frame is incomplete,
+// parse decodes the frame at the start of b and returns its size. If the frame is incomplete,
 // ok is false and size is the number of bytes needed to continue. The body aliases b.
-func parseFrame(b []byte) (f frame, size int, ok bool, err error) {
+func (f *frame) parse(b []byte) (size int, ok bool, err error) {
 	if len(b) < 4 {
-		return f, frameOverhead, false, nil
+		return frameOverhead, false, nil
 	}
 	n := int(binary.LittleEndian.Uint32(b))
 	if n < frameTrailerLen || n > frameTrailerLen+MaxBodyLen {
-		return f, 0, false, fmt.Errorf("%w: %d", errLength, n)
+		return 0, false, fmt.Errorf("%w: %d", errLength, n)
 	}
 	size = frameHeaderLen + n
 	if len(b) < size {
-		return f, size, false, nil
+		return size, false, nil
 	}
 	if crc32.Checksum(b[frameHeaderLen:size], castagnoli) != binary.LittleEndian.Uint32(b[4:]) {
-		return f, 0, false, errChecksum
+		return 0, false, errChecksum
 	}
 	tail := b[size-frameTrailerLen : size]
-	f = frame{
-		id:      binary.LittleEndian.Uint64(tail),
-		typ:     frameType(tail[8] & (1<<frameTypeBits - 1)),
-		advance: tail[8] >> frameTypeBits,
-		kind:    Kind(tail[9]),
-		body:    b[frameHeaderLen : size-frameTrailerLen : size-frameTrailerLen],
-	}
+	f.id = binary.LittleEndian.Uint64(tail)
+	f.typ = frameType(tail[8] & (1<<frameTypeBits - 1))
+	f.advance = tail[8] >> frameTypeBits
+	f.kind = Kind(tail[9])
+	f.body = b[frameHeaderLen : size-frameTrailerLen : size-frameTrailerLen]
 	if f.typ < frameRequest || f.typ > framePosition {
-		return f, 0, false, errFrameType
+		return 0, false, errFrameType
 	}
-	return f, size, true, nil
+	return size, true, nil
 }
 
 const (
@@ -163,6 +161,7 @@ const (
 
 // frameReader splits a byte stream into frames. A declared length alone makes it allocate nothing.
 type frameReader struct {
+	current    frame // The result of next
 	buf        []byte
 	start, end int  // buf[start:end] is read but not yet parsed
 	filled     bool // The last read filled the buffer
@@ -172,12 +171,13 @@ type frameReader struct {
 // freeSpace returns the buffer for the next read. Call it after next has found no frame.
 func (r *frameReader) freeSpace() []byte { return r.buf[r.end:] }
 
-// next returns the next complete frame. If there is none, it makes space for more input, which
-// invalidates the bodies of earlier frames.
-func (r *frameReader) next() (f frame, ok bool, err error) {
-	f, size, ok, err := parseFrame(r.buf[r.start:r.end])
+// next returns the next complete frame, which is valid until the next call. If there is none, it returns nil and
+// makes space for more input, which invalidates the bodies of earlier frames.
+func (r *frameReader) next() (*frame, error) {
+	f := &r.current
+	size, ok, err := f.parse(r.buf[r.start:r.end])
 	if err != nil {
-		return f, false, err
+		return nil, err
 	}
 	if ok {
 		r.start += size
@@ -185,10 +185,11 @@ func (r *frameReader) next() (f frame, ok bool, err error) {
 		if f.ownsBody {
 			r.resizeBuffer(maxReadBuffer)
 		}
-		return f, true, nil
+		return f, nil
 	}
+	f.body = nil // An idle connection must not retain a large body
 	r.ensureSpace(size)
-	return f, false, nil
+	return nil, nil
 }
 
 // recordRead records that n bytes were read into freeSpace.

@@ -24,9 +24,9 @@ func sampleFrames() []frame {
 func encodeFrames(list []frame) (b []byte) {
 	for _, f := range list {
 		if p := prepareBody(f.body); p.b != nil {
-			b = append(b, p.finishFrame(f)...)
+			b = append(b, p.finishFrame(&f)...)
 		} else {
-			b = appendFrame(b, f)
+			b = appendFrame(b, &f)
 		}
 	}
 	return b
@@ -79,7 +79,7 @@ func TestOnlyLargeBodiesAreKeptWithoutCopy(t *testing.T) {
 	sizes := []int{1_000_000, 100, 600_000, 100_000, 3_000_000, 600_000, 100}
 	var stream []byte
 	for i, size := range sizes {
-		stream = appendFrame(stream, frame{typ: frameRequest, body: bytes.Repeat([]byte{byte(i)}, size)})
+		stream = appendFrame(stream, &frame{typ: frameRequest, body: bytes.Repeat([]byte{byte(i)}, size)})
 	}
 	r := frameSource{src: bytes.NewReader(stream)}
 	var kept [][]byte
@@ -115,7 +115,7 @@ func TestDeclaredLengthAllocatesNothing(t *testing.T) {
 }
 
 func TestReadBuffersGrowAndShrink(t *testing.T) {
-	small := appendFrame(nil, frame{typ: frameHeartbeat})
+	small := appendFrame(nil, &frame{typ: frameHeartbeat})
 	burst := bytes.Repeat(small, 4*maxReadBuffer/len(small))
 	var src bytes.Buffer
 	r := frameSource{src: &src}
@@ -195,7 +195,7 @@ func FuzzFrames(f *testing.F) {
 			if err != nil {
 				break
 			}
-			reencoded = appendFrame(reencoded, f)
+			reencoded = appendFrame(reencoded, &f)
 		}
 		if !bytes.HasPrefix(b, reencoded) {
 			t.Error("the decoded frames differ from the input")
@@ -225,8 +225,8 @@ func BenchmarkFrames(b *testing.B) {
 	body, buf := make([]byte, 200), []byte(nil)
 	for b.Loop() {
 		for range 2 {
-			buf = appendFrame(buf[:0], frame{typ: frameRequest, body: body})
-			if _, _, ok, err := parseFrame(buf); !ok || err != nil {
+			buf = appendFrame(buf[:0], &frame{typ: frameRequest, body: body})
+			if _, ok, err := new(frame).parse(buf); !ok || err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -241,13 +241,16 @@ type frameSource struct {
 
 func (s *frameSource) next() (frame, error) {
 	for {
-		f, ok, err := s.frameReader.next()
-		if ok || err != nil {
-			return f, err
+		f, err := s.frameReader.next()
+		if err != nil {
+			return frame{}, err
+		}
+		if f != nil {
+			return *f, nil
 		}
 		n, err := s.src.Read(s.freeSpace())
 		if s.recordRead(n); n == 0 && err != nil {
-			return f, s.wrapEOF(err)
+			return frame{}, s.wrapEOF(err)
 		}
 	}
 }

@@ -142,7 +142,7 @@ func (fc *framedConn) isQueueFull(n int) bool {
 
 // queueFrame queues f. body is the result of prepareBody for f.body. Frames may be sent in any
 // order. fc.mu must be held.
-func (fc *framedConn) queueFrame(f frame, body preparedBody) {
+func (fc *framedConn) queueFrame(f *frame, body preparedBody) {
 	if fc.link != nil {
 		f.advance = fc.queuePosition(f.kind, body.b != nil)
 	}
@@ -227,16 +227,16 @@ func (fc *framedConn) wakeReader() {
 // last frame of each read it calls onDrained, which reports whether it wrote to the connection.
 // After such a write, socket.ReadLoop can skip a read that would return EAGAIN.
 // Only time spent waiting for input counts toward the other node's timeout.
-func (fc *framedConn) readFrames(onFrame func(frame) error, onDrained func() bool) error {
+func (fc *framedConn) readFrames(onFrame func(*frame) error, onDrained func() bool) error {
 	var r frameReader
 	processFrames := func() (written bool, err error) {
 		for {
-			f, ok, err := r.next()
-			if err != nil || !ok {
+			f, err := r.next()
+			if f == nil {
 				return onDrained(), err
 			}
 			if fc.link != nil {
-				err = fc.receivePosition(&f)
+				err = fc.receivePosition(f)
 			}
 			if err == nil {
 				err = onFrame(f)
@@ -316,7 +316,7 @@ func (fc *framedConn) writeLoop() error {
 		if fc.queuedBytes == 0 { // Every admitted request has its response
 			fc.mu.Unlock()
 			// The final frame tells the dialer that its calls without a response were not executed.
-			final := appendFrame(nil, frame{typ: frameHeartbeat, id: finalID})
+			final := appendFrame(nil, &frame{typ: frameHeartbeat, id: finalID})
 			return cmp.Or(fc.writeAll(final), errDrained)
 		}
 		fc.writingBytes = fc.queuedBytes
@@ -426,7 +426,7 @@ func (fc *framedConn) sendPing() {
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	if !fc.closed { // Ping even if requests are queued, because their responses may be slow
-		fc.queueFrame(frame{typ: frameHeartbeat, id: pingID}, preparedBody{})
+		fc.queueFrame(&frame{typ: frameHeartbeat, id: pingID}, preparedBody{})
 		fc.flushQueue(true /* direct */)
 	}
 }
@@ -434,7 +434,7 @@ func (fc *framedConn) sendPing() {
 // sendHeartbeat signals that this node is alive. It also requests a heartbeat in return.
 // Unlike sendPing, it does not start a timeout.
 func (fc *framedConn) sendHeartbeat() {
-	f := frame{typ: frameHeartbeat, id: pingID}
+	f := &frame{typ: frameHeartbeat, id: pingID}
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	if !fc.closed && fc.queuedBytes == 0 {
@@ -458,7 +458,7 @@ func (fc *framedConn) sendPong() {
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	if !fc.closed && fc.queuedBytes == 0 {
-		fc.queueFrame(frame{typ: frameHeartbeat}, preparedBody{})
+		fc.queueFrame(&frame{typ: frameHeartbeat}, preparedBody{})
 		fc.flushQueue(true /* direct */)
 	}
 }

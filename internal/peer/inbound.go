@@ -37,6 +37,8 @@ type inbound struct {
 	remoteHost  string
 	remoteIP    netip.Addr
 	isPlaintext bool
+	// isTrusted means that Config.Admit has accepted a request of the current read. Only the reader uses it.
+	isTrusted bool
 
 	// Guarded by framedConn.mu.
 	open      int      // Requests without a response
@@ -70,7 +72,7 @@ func (i *inbound) drainIfDone() {
 
 // readRequests passes incoming requests to their handlers until the connection ends.
 func (i *inbound) readRequests() error {
-	return i.readFrames(func(f frame) error {
+	return i.readFrames(func(f *frame) error {
 		switch f.typ {
 		case frameRequest:
 			return i.dispatchRequest(f)
@@ -82,7 +84,19 @@ func (i *inbound) readRequests() error {
 			}
 		}
 		return nil
-	}, i.flushResponses)
+	}, func() bool {
+		i.isTrusted = false
+		return i.flushResponses()
+	})
+}
+
+// checkSender applies Config.Admit. The requests of one read have arrived together, so they share a success.
+func (i *inbound) checkSender() (err error) {
+	if admit := i.transport.cfg.Admit; !i.isTrusted && i.isPlaintext && admit != nil {
+		err = admit(i.from, i.gateway, i.remoteIP)
+		i.isTrusted = err == nil
+	}
+	return err
 }
 
 // flushResponses runs after the last frame of each read. Its flush is direct: if the writer goroutine is idle,
@@ -99,7 +113,7 @@ func (i *inbound) flushResponses() (written bool) {
 }
 
 // dispatchRequest passes a request to its handler, or rejects it. An error closes the connection.
-func (i *inbound) dispatchRequest(f frame) error {
+func (i *inbound) dispatchRequest(f *frame) error {
 	req, _ := i.transport.requests.Get().(*Request)
 	if req == nil {
 		req = new(Request)
@@ -110,8 +124,8 @@ func (i *inbound) dispatchRequest(f frame) error {
 	} else if err != nil && !errors.Is(err, errStalled) {
 		return err
 	}
-	if admit := i.transport.cfg.Admit; err == nil && admit != nil && i.isPlaintext && f.kind != msgProbe {
-		err = admit(i.from, i.gateway, i.remoteIP)
+	if err == nil && f.kind != msgProbe {
+		err = i.checkSender()
 	}
 	req.FromGateway = i.gateway
 	req.buf = f.keepBody(req.buf)
@@ -138,7 +152,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 
 // admitRequest blocks until the connection is below its limits, then counts the request as open.
 // After errStalled the request is open too, and the caller must reject it.
-func (i *inbound) admitRequest(req *Request, f frame) (err error) {
+func (i *inbound) admitRequest(req *Request, f *frame) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for !i.hasCapacity(len(f.body)) && !i.closed && !i.draining {
@@ -209,7 +223,7 @@ func (i *inbound) hasCapacity(bytes int) bool {
 
 // SendResponse implements Responder.
 func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
-	f := frame{typ: frameResponse, kind: req.Kind, id: req.id, body: reply}
+	f := &frame{typ: frameResponse, kind: req.Kind, id: req.id, body: reply}
 	if rejected {
 		f.typ = frameRejection
 	}

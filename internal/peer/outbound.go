@@ -92,7 +92,7 @@ func (o *outbound) startCall(c *Call) bool {
 	o.lastUsed = o.clock.currentTick()
 	o.remote.transport.recordClientCall(c.Kind, o.lastUsed)
 	if c.OneWay {
-		o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: oneWayID, body: c.Body}, body)
+		o.queueFrame(&frame{typ: frameRequest, kind: c.Kind, id: oneWayID, body: c.Body}, body)
 		o.flushQueue(false /* direct */) // The caller has more urgent work, and another call may share the write
 		o.mu.Unlock()
 		c.completeCall(nil)
@@ -105,7 +105,7 @@ func (o *outbound) startCall(c *Call) bool {
 	c.deadline, c.burst = deadline, o.burst
 	c.extensions = 0
 	id := o.allocSlot(c)
-	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: id, body: c.Body}, body)
+	o.queueFrame(&frame{typ: frameRequest, kind: c.Kind, id: id, body: c.Body}, body)
 	o.flushQueue(o.numAwaited <= 1) // With other calls in flight, more are likely, so let the writer collect them
 	o.mu.Unlock()
 	o.clock.wakeBy(deadline)
@@ -188,7 +188,7 @@ func (o *outbound) freeSlot(index uint32) *Call {
 	return c
 }
 
-func (o *outbound) handleResponse(f frame) {
+func (o *outbound) handleResponse(f *frame) {
 	if f.id == probeID {
 		o.handleProbeResponse()
 		return
@@ -325,7 +325,7 @@ func (o *outbound) readResponses() error {
 		o.remote.setPresumedBootID(0) // The connection now determines liveness
 	}
 	o.mu.Unlock()
-	err := o.readFrames(func(f frame) error {
+	err := o.readFrames(func(f *frame) error {
 		switch f.typ {
 		case frameResponse, frameRejection:
 			o.handleResponse(f)

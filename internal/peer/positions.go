@@ -72,7 +72,7 @@ func (fc *framedConn) queuePosition(next Kind, isLarge bool) (advance uint8) {
 	}
 	if p := fc.link.Position(); p != (history.Position{}) {
 		var buf [history.MaxPositionLen]byte
-		f := frame{typ: framePosition, body: history.AppendPosition(buf[:0], p)}
+		f := &frame{typ: framePosition, body: history.AppendPosition(buf[:0], p)}
 		fc.sendBuf = appendFrame(fc.sendBuf, f)
 		fc.queuedBytes += frameOverhead + len(f.body)
 	}

@@ -120,7 +120,7 @@ func (o *outbound) maybeProbe(now, interval int64) {
 	if !o.closed && !o.retired {
 		o.probeSentAt.Store(max(o.clock.now(), 1))
 		o.addAwaited(now) // An overdue probe triggers a ping, so a failure can show before a call is lost
-		o.queueFrame(frame{typ: frameRequest, kind: msgProbe, id: probeID}, preparedBody{})
+		o.queueFrame(&frame{typ: frameRequest, kind: msgProbe, id: probeID}, preparedBody{})
 		o.flushQueue(true)
 	}
 }

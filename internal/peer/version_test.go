@@ -61,7 +61,7 @@ func TestRaisingMinVersionDisconnectsOldNodes(t *testing.T) {
 		sendHeartbeats := func(n int) (err error) {
 			for range n {
 				time.Sleep(100 * time.Millisecond)
-				if _, err = c.Write(appendFrame(nil, frame{typ: frameHeartbeat})); err != nil {
+				if _, err = c.Write(appendFrame(nil, &frame{typ: frameHeartbeat})); err != nil {
 					break
 				}
 			}

@@ -87,7 +87,7 @@ func (m Method[Req, Resp]) CallAll(
 // roundTrip encodes req, passes it to send and decodes the response. Both are JSON objects keyed by
 // the method name. It returns ErrEmptyResponse if that key is missing or null.
 func (m Method[Req, Resp]) roundTrip(to unkai.NodeID, req Req, send func([]byte) ([]byte, error)) (Resp, error) {
-	var zero, resp Resp
+	var zero Resp
 	body, err := json.Marshal(map[string]Req{string(m): req})
 	if err != nil {
 		return zero, fmt.Errorf("encode a request to node %v: %w", to, err)
@@ -95,16 +95,13 @@ func (m Method[Req, Resp]) roundTrip(to unkai.NodeID, req Req, send func([]byte)
 	if body, err = send(body); err != nil {
 		return zero, err
 	}
-	var fields map[string]json.RawMessage
+	var fields map[string]*Resp
 	if err := json.Unmarshal(body, &fields); err != nil {
 		return zero, fmt.Errorf("node %v: %w", to, err)
 	}
-	body = fields[string(m)]
-	if len(body) == 0 || string(body) == "null" {
+	resp := fields[string(m)]
+	if resp == nil {
 		return zero, fmt.Errorf("node %v: %w", to, ErrEmptyResponse)
 	}
-	if err := json.Unmarshal(body, &resp); err != nil {
-		return zero, fmt.Errorf("node %v: %w", to, err)
-	}
-	return resp, nil
+	return *resp, nil
 }
