@@ -22,7 +22,8 @@ func newBodyBudget(limit int64) bodyBudget {
 // reserve waits until the body that belongs to a header may be loaded. It returns the argument for release.
 // A small body needs no reservation. A body above the limit takes the whole budget.
 func (b bodyBudget) reserve(key, header []byte) int64 {
-	x, err := decodeStored(new(store.Record), key, header, false /* withBody */)
+	var x store.Extension
+	err := decodeStored(new(store.Record), &x, key, header, false /* withBody */)
 	if err != nil || x.StoredLen() <= maxUncachedBlock { // The caller reports a corrupt header
 		return 0
 	}

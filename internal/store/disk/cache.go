@@ -89,23 +89,31 @@ func (c *cache) close() error {
 // cacheEntry is a view of one entry of the ring.
 type cacheEntry []byte
 
-func (ent cacheEntry) size() int      { return int(binary.LittleEndian.Uint32(ent) &^ entryPaddingBit) }
-func (ent cacheEntry) recordLen() int { return int(binary.LittleEndian.Uint32(ent[4:])) }
-func (ent cacheEntry) hash() uint64   { return binary.LittleEndian.Uint64(ent[8:]) }
-func (ent cacheEntry) ballot() unkai.Ballot {
-	return unkai.Ballot(binary.LittleEndian.Uint64(ent[16:]))
-}
+// size is also valid for padding, which can be shorter than the other fields.
+func (ent cacheEntry) size() int { return int(binary.LittleEndian.Uint32(ent) &^ entryPaddingBit) }
+
+// entryHeader holds the fields before an entry's key. Its fixed size saves a bounds check for each field.
+type entryHeader [entryHeaderSize]byte
+
+func (ent cacheEntry) header() *entryHeader { return (*entryHeader)(ent) }
+
+func (h *entryHeader) u32(at int) uint32 { return binary.LittleEndian.Uint32(h[at:]) }
+func (h *entryHeader) u64(at int) uint64 { return binary.LittleEndian.Uint64(h[at:]) }
+
+func (ent cacheEntry) recordLen() int          { return int(ent.header().u32(4)) }
+func (ent cacheEntry) hash() uint64            { return ent.header().u64(8) }
+func (ent cacheEntry) ballot() unkai.Ballot    { return unkai.Ballot(ent.header().u64(16)) }
 func (ent cacheEntry) promise() unkai.Ballot   { return store.PeekPromise(ent.record()) }
-func (ent cacheEntry) dropCount() uint32       { return binary.LittleEndian.Uint32(ent[24:]) }
-func (ent cacheEntry) lastAccess() uint32      { return binary.LittleEndian.Uint32(ent[28:]) }
-func (ent cacheEntry) setLastAccess(at uint32) { binary.LittleEndian.PutUint32(ent[28:], at) }
-func (ent cacheEntry) payloadLen() int         { return int(binary.LittleEndian.Uint32(ent[32:])) }
+func (ent cacheEntry) dropCount() uint32       { return ent.header().u32(24) }
+func (ent cacheEntry) lastAccess() uint32      { return ent.header().u32(28) }
+func (ent cacheEntry) setLastAccess(at uint32) { binary.LittleEndian.PutUint32(ent.header()[28:], at) }
+func (ent cacheEntry) payloadLen() int         { return int(ent.header().u32(32)) }
 func (ent cacheEntry) bucket() unkai.Bucket {
-	return unkai.Bucket(binary.LittleEndian.Uint16(ent[36:]))
+	return unkai.Bucket(binary.LittleEndian.Uint16(ent.header()[36:]))
 }
-func (ent cacheEntry) keyLen() int            { return int(ent[38]) }
-func (ent cacheEntry) hasFlag(flag byte) bool { return ent[39]&flag != 0 }
-func (ent cacheEntry) kind() store.Kind       { return store.Kind(ent[39] >> 6) }
+func (ent cacheEntry) keyLen() int            { return int(ent.header()[38]) }
+func (ent cacheEntry) hasFlag(flag byte) bool { return ent.header()[39]&flag != 0 }
+func (ent cacheEntry) kind() store.Kind       { return store.Kind(ent.header()[39] >> 6) }
 func (ent cacheEntry) key() []byte            { return ent[entryHeaderSize : entryHeaderSize+ent.keyLen()] }
 func (ent cacheEntry) record() []byte {
 	from := entryHeaderSize + ent.keyLen()
@@ -114,9 +122,9 @@ func (ent cacheEntry) record() []byte {
 
 func (ent cacheEntry) setFlag(flag byte, on bool) {
 	if on {
-		ent[39] |= flag
+		ent.header()[39] |= flag
 	} else {
-		ent[39] &^= flag
+		ent.header()[39] &^= flag
 	}
 }
 
@@ -137,11 +145,11 @@ type entryMeta struct {
 	fetched    bool
 }
 
-// findSlot returns the index slot of a key's entry, or -1. It removes an entry from before a drop of its
+// findEntry returns a key's entry and its index slot, or nil. It removes an entry from before a drop of its
 // bucket.
-func (c *cache) findSlot(id keyID, key []byte) int {
+func (c *cache) findEntry(id keyID, key []byte) (_ cacheEntry, slot int) {
 	if len(c.index) == 0 {
-		return -1
+		return nil, 0
 	}
 	tag := uint32(id.mixed)
 	mask := uint32(len(c.index) - 1)
@@ -153,12 +161,12 @@ func (c *cache) findSlot(id keyID, key []byte) int {
 		if ent.hash() == id.mixed && ent.bucket() == id.bucket && bytes.Equal(ent.key(), key) {
 			if ent.dropCount() != id.dropCount { // The bucket was dropped since
 				c.removeSlot(int(i))
-				return -1
+				return nil, 0
 			}
-			return int(i)
+			return ent, int(i)
 		}
 	}
-	return -1
+	return nil, 0
 }
 
 // entryAt returns the entry that an index slot refers to. The view extends to the end of the ring.
@@ -171,13 +179,13 @@ func (c *cache) entryAt(slot int) cacheEntry {
 // A write that changes the value includes the new body. Readers verify a body against the checksum in its header.
 func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 	header, body := store.CutHeader(record)
-	slot := c.findSlot(id, key)
-	if slot >= 0 && lacksBody(record) && c.entryAt(slot).replaceHeader(id, header, meta) {
+	ent, slot := c.findEntry(id, key)
+	if ent != nil && store.IsSplit(header) && len(body) == 0 && ent.replaceHeader(id, header, meta) {
 		return
 	}
 	size := entrySize(key, header, body)
-	if slot >= 0 {
-		if ent := c.entryAt(slot); size <= ent.size() && ent.size()-size <= maxEntrySlack {
+	if ent != nil {
+		if size <= ent.size() && ent.size()-size <= maxEntrySlack {
 			ent.writeRecord(id, key, record, meta, ent.size())
 			return
 		}
@@ -234,29 +242,30 @@ func (ent cacheEntry) replaceHeader(id keyID, header []byte, meta entryMeta) boo
 
 // findBody returns the cached body of a key, or nil.
 func (c *cache) findBody(id keyID, key []byte) (body []byte) {
-	if slot := c.findSlot(id, key); slot >= 0 {
-		_, body = store.CutHeader(c.entryAt(slot).record())
+	if ent, _ := c.findEntry(id, key); ent != nil {
+		_, body = store.CutHeader(ent.record())
 	}
 	return body
 }
 
 func (c *cache) removeRecord(id keyID, key []byte) {
-	if slot := c.findSlot(id, key); slot >= 0 {
+	if ent, slot := c.findEntry(id, key); ent != nil {
 		c.removeSlot(slot)
 	}
 }
 
 func (ent cacheEntry) writeRecord(id keyID, key, record []byte, meta entryMeta, size int) {
-	binary.LittleEndian.PutUint32(ent, uint32(size))
-	binary.LittleEndian.PutUint32(ent[4:], uint32(len(record)))
-	binary.LittleEndian.PutUint64(ent[8:], id.mixed)
-	binary.LittleEndian.PutUint64(ent[16:], uint64(meta.ballot))
-	binary.LittleEndian.PutUint32(ent[24:], id.dropCount)
-	binary.LittleEndian.PutUint32(ent[28:], meta.lastAccess)
-	binary.LittleEndian.PutUint32(ent[32:], uint32(meta.payloadLen))
-	binary.LittleEndian.PutUint16(ent[36:], uint16(id.bucket))
-	ent[38] = byte(len(key))
-	ent[39] = byte(meta.kind) << 6
+	h := ent.header()
+	binary.LittleEndian.PutUint32(h[0:], uint32(size))
+	binary.LittleEndian.PutUint32(h[4:], uint32(len(record)))
+	binary.LittleEndian.PutUint64(h[8:], id.mixed)
+	binary.LittleEndian.PutUint64(h[16:], uint64(meta.ballot))
+	binary.LittleEndian.PutUint32(h[24:], id.dropCount)
+	binary.LittleEndian.PutUint32(h[28:], meta.lastAccess)
+	binary.LittleEndian.PutUint32(h[32:], uint32(meta.payloadLen))
+	binary.LittleEndian.PutUint16(h[36:], uint16(id.bucket))
+	h[38] = byte(len(key))
+	h[39] = byte(meta.kind) << 6
 	ent.setFlag(flagFetched, meta.fetched)
 	copy(ent[entryHeaderSize:], key)
 	copy(ent[entryHeaderSize+len(key):], record)

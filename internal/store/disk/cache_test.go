@@ -64,15 +64,14 @@ func TestCacheModel(t *testing.T) {
 				clear(model)
 				continue
 			}
-			slot := c.findSlot(n, key)
+			e, slot := c.findEntry(n, key)
 			w, exists := model[i]
-			if slot < 0 && op >= 8 {
+			if e == nil && op >= 8 {
 				continue
 			}
-			if slot < 0 || !exists {
+			if e == nil || !exists {
 				t.Fatalf("seed %d, step %d: %s exists: %t, and is in slot %d", seed, step, key, exists, slot)
 			}
-			e := c.entryAt(slot)
 			e.setFlag(flagRecent, op >= 8)
 			header, _ := store.CutHeader(w.value)
 			isRight := bytes.Equal(e.record(), w.value) || bytes.Equal(e.record(), header)
@@ -101,7 +100,8 @@ func TestCacheUsesFirstSlot(t *testing.T) {
 	if got := c.findBody(id, key); !bytes.Equal(got, body) || c.live != 1 {
 		t.Errorf("the cache has %d entries, and a body of %d bytes", c.live, len(got))
 	}
-	if c.removeRecord(id, key); c.findSlot(id, key) >= 0 {
+	c.removeRecord(id, key)
+	if ent, _ := c.findEntry(id, key); ent != nil {
 		t.Error("the record was not removed")
 	}
 	check(t, c.close())
@@ -117,11 +117,11 @@ func TestCacheSecondChance(t *testing.T) {
 	c.putRecord(hot, []byte("hot"), make([]byte, 100), entryMeta{})
 	for i := range 10_000 {
 		c.putRecord(keyID{mixHash(0, uint64(i)), 0, 0}, fmt.Append(nil, i), make([]byte, 100), entryMeta{})
-		slot := c.findSlot(hot, []byte("hot"))
-		if slot < 0 {
+		ent, _ := c.findEntry(hot, []byte("hot"))
+		if ent == nil {
 			t.Fatalf("the hot key was evicted after %d insertions", i)
 		}
-		c.entryAt(slot).setFlag(flagRecent, true)
+		ent.setFlag(flagRecent, true)
 	}
 	if err := c.close(); err != nil {
 		t.Error(err)

@@ -317,12 +317,16 @@ func (c *committer) finishShards(mask uint64) {
 	}
 }
 
-// sortedEntry refers to a live pending entry of a commit group. sortKey is a prefix of its Pebble key.
-type sortedEntry struct {
-	sortKey uint64
-	shard   uint32
-	entry   uint32 // Index in the shard's in-flight buffer
-}
+// sortedEntry refers to a live pending entry of a commit group. From the top, it holds 32 bits of the key's hash, 6 of
+// the shard, and 26 of the index in the shard's in-flight buffer. An integer sorts several times faster than a struct.
+//
+// A bucket is the top of a hash, so the order is close to that of Pebble's keys. It affects only the speed.
+type sortedEntry uint64
+
+const entryIndexBits = 26 // A shard with more pending writes would take over 12 GiB
+
+func (e sortedEntry) shard() int { return int(e >> entryIndexBits % shardCount) }
+func (e sortedEntry) index() int { return int(e % (1 << entryIndexBits)) }
 
 // maxRetainedSortEntries limits the sort buffer that is kept between commit groups. One large commit group would
 // otherwise hold its memory permanently.
@@ -337,12 +341,11 @@ func (c *committer) sortGroup(mask uint64) []sortedEntry {
 		entries := c.mem.shards[s].inFlightBuffer().entries
 		for i := range entries {
 			if entry := &entries[i]; !entry.dead { // Do not copy the entry: Get updates its access fields concurrently
-				sortKey := uint64(entry.bucket)<<48 | entry.hash>>16
-				all = append(all, sortedEntry{sortKey: sortKey, shard: uint32(s), entry: uint32(i)})
+				all = append(all, sortedEntry(entry.hash>>32<<32|uint64(s)<<entryIndexBits|uint64(i)))
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b sortedEntry) int { return cmp.Compare(a.sortKey, b.sortKey) })
+	slices.Sort(all)
 	c.sortBuf = nil
 	if cap(all) <= maxRetainedSortEntries {
 		c.sortBuf = all
@@ -355,8 +358,8 @@ func (c *committer) sortGroup(mask uint64) []sortedEntry {
 func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 	sorted := c.sortGroup(mask)
 	for _, ref := range sorted {
-		p := c.mem.shards[ref.shard].inFlightBuffer()
-		entry := &p.entries[ref.entry]
+		p := c.mem.shards[ref.shard()].inFlightBuffer()
+		entry := &p.entries[ref.index()]
 		if invariants.Enabled {
 			p.checkEntry(entry)
 		}
@@ -377,8 +380,8 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 		horizon = cfg.Now() + recentHorizon.Milliseconds()
 	}
 	for _, ref := range sorted { // A second loop keeps the batch nearly sorted
-		p := c.mem.shards[ref.shard].inFlightBuffer()
-		entry := &p.entries[ref.entry]
+		p := c.mem.shards[ref.shard()].inFlightBuffer()
+		entry := &p.entries[ref.index()]
 		if err := c.due.moveRecentEntry(b, entry, p.keyOf(entry), horizon); err != nil {
 			return err
 		}

@@ -88,7 +88,8 @@ func TestTouchIgnoresCorruptCacheEntry(t *testing.T) {
 	old := itemAt(1, 20)
 	s.put("k", old)
 	s.withShard("k", func(shard *shard, id keyID) {
-		shard.cache.entryAt(shard.cache.findSlot(id, []byte("k"))).record()[20] ^= 1
+		cached, _ := shard.cache.findEntry(id, []byte("k"))
+		cached.record()[20] ^= 1
 	})
 	w := newWrite("k", old, itemAt(2, 0))
 	w.KeepValue = true

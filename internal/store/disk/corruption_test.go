@@ -173,8 +173,8 @@ func TestCorruptCacheEntryIsReadFromDisk(t *testing.T) {
 	}
 	s := &e.mem.shards[shardOf(mixHash(1, 9))]
 	s.mu.Lock()
-	slot := s.cache.findSlot(keyID{mixHash(1, 9), 0, 1}, key)
-	s.cache.entryAt(slot).record()[15] ^= 4
+	cached, _ := s.cache.findEntry(keyID{mixHash(1, 9), 0, 1}, key)
+	cached.record()[15] ^= 4
 	s.mu.Unlock()
 	f, v, err := e.Get(1, 9, key, nil, 0)
 	if err != nil || string(v) != "value" || f.Record.Ballot != 1<<16 {
@@ -312,7 +312,7 @@ func restoreOneRecord(t *testing.T, e *Engine, n int) {
 		}
 		s := &e.mem.shards[shardOf(mixHash(3, hash))]
 		s.mu.Lock()
-		s.cache.removeSlot(s.cache.findSlot(keyID{mixHash(3, hash), e.buckets.dropCounts[3].Load(), 3}, key))
+		s.cache.removeRecord(keyID{mixHash(3, hash), e.buckets.dropCounts[3].Load(), 3}, key)
 		s.mu.Unlock()
 		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(3<<16, nil), Callback: d})
 		if err := d.wait(); !errors.Is(err, store.ErrConflict) {

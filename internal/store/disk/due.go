@@ -219,7 +219,7 @@ func (x *dueIndex) mergeEntries(b unkai.Bucket, from, to int64, visit func(store
 	recent := x.commits.due.recent.copyEntries(b, from, to)
 	more := true
 	visitRecentBefore := func(end store.DueEntry) bool {
-		for ; more && len(recent) > 0 && compareDue(recent[0].DueEntry, end) < 0; recent = recent[1:] {
+		for ; more && len(recent) > 0 && compareDue(&recent[0].DueEntry, &end) < 0; recent = recent[1:] {
 			more = visit(recent[0].DueEntry)
 		}
 		return more
@@ -229,7 +229,7 @@ func (x *dueIndex) mergeEntries(b unkai.Bucket, from, to int64, visit func(store
 			return false
 		}
 		// A backfill also stores the entries that are in memory.
-		isAlsoRecent := len(recent) > 0 && compareDue(recent[0].DueEntry, entry) == 0
+		isAlsoRecent := len(recent) > 0 && compareDue(&recent[0].DueEntry, &entry) == 0
 		if !isAlsoRecent {
 			more = visit(entry)
 		}

@@ -204,7 +204,7 @@ func TestScanDueContinuesAfterCorruptEntry(t *testing.T) {
 		now.Store(c.now)
 		corruptDueIndex(s)
 		got := listDue(t, s.Engine, 1)
-		isEqual := func(a, b store.DueEntry) bool { return compareDue(a, b) == 0 }
+		isEqual := func(a, b store.DueEntry) bool { return compareDue(&a, &b) == 0 }
 		if !slices.EqualFunc(slices.CompactFunc(got, isEqual), want, isEqual) || s.HasDueIndex(1) == c.isReset {
 			t.Errorf("%+v: got %v, and the index exists: %t", c, got, s.HasDueIndex(1))
 		}

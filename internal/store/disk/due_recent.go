@@ -67,7 +67,7 @@ func duePageKey(id uint64) []byte {
 	return appendDueKey(make([]byte, 0, dueKeyPrefixLen), 0, store.NeverDue, id, nil)
 }
 
-func compareDue(a, b store.DueEntry) int {
+func compareDue(a, b *store.DueEntry) int {
 	if a.Due != b.Due {
 		return cmp.Compare(a.Due, b.Due)
 	}
@@ -82,7 +82,7 @@ func (r *recentBucket) findEntry(entry store.DueEntry) (int, bool) {
 	if n := len(r.entries); n == 0 || r.entries[n-1].Due < entry.Due {
 		return n, false
 	}
-	return sort.Find(len(r.entries), func(i int) int { return compareDue(entry, r.entries[i].DueEntry) })
+	return sort.Find(len(r.entries), func(i int) int { return compareDue(&entry, &r.entries[i].DueEntry) })
 }
 
 // tryAddEntry adds an entry to the current page, unless the memory is used up.

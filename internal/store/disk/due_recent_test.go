@@ -105,7 +105,7 @@ func TestDuePagesSurvivePowerLoss(t *testing.T) {
 			}
 		}
 		checkDueIndex(t, e)
-		if !slices.IsSortedFunc(listDue(t, e, 0), compareDue) {
+		if !slices.IsSortedFunc(listDue(t, e, 0), func(a, b store.DueEntry) int { return compareDue(&a, &b) }) {
 			t.Fatal("the entries are out of order")
 		}
 	}

@@ -88,6 +88,8 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 	entry.record = uint32(len(p.data))
 	if !entry.isPurge() {
 		p.data = appendStored(p.data, w.Key, &next.record, next.extension, next.mayExtend)
+	}
+	if len(next.pendingBody) > 0 {
 		p.data = append(p.data, next.pendingBody...)
 	}
 	entry.end = uint32(len(p.data))
@@ -115,7 +117,9 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 		}
 	}
 
-	p.terms = append(p.terms, next.terms...)
+	if len(next.terms) > 0 {
+		p.terms = append(p.terms, next.terms...)
+	}
 	p.weight += next.pendingWeight(w.Key)
 	p.pushWrite(w)
 }

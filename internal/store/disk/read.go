@@ -18,7 +18,10 @@ import (
 func (e *Engine) Get(
 	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
-	r := recordRead{at: store.Location{Bucket: b, Hash: hash, Key: key}, access: a, buf: dst, start: len(dst)}
+	var r recordRead
+	r.setKey(b, hash, key)
+	r.access = a
+	r.buf, r.start = dst, len(dst)
 	if err := e.readRecord(&r); err != nil {
 		return store.ReadResult{}, dst, err
 	}
@@ -30,7 +33,9 @@ func (e *Engine) Get(
 
 // Head implements store.Engine. It does not read the body of a split record.
 func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
-	r := recordRead{at: store.Location{Bucket: b, Hash: hash, Key: key, HeadOnly: true}}
+	var r recordRead
+	r.setKey(b, hash, key)
+	r.at.HeadOnly = true
 	if err := e.readRecord(&r); err != nil {
 		return store.ReadResult{}, err
 	}
@@ -51,6 +56,11 @@ type recordRead struct {
 	extension store.Extension
 }
 
+// setKey sets the fields in place. The compiler would build a composite literal elsewhere, and then copy it.
+func (r *recordRead) setKey(b unkai.Bucket, hash uint64, key []byte) {
+	r.at.Bucket, r.at.Hash, r.at.Key = b, hash, key
+}
+
 // resetResult discards the outcome of an attempt.
 func (r *recordRead) resetResult() {
 	r.buf = r.buf[:r.start]
@@ -62,8 +72,8 @@ func (r *recordRead) resetResult() {
 // decodeResult decodes a stored record into r.result, which then aliases raw.
 func (r *recordRead) decodeResult(raw []byte) (err error) {
 	rec := &r.result.Record
-	r.extension, err = decodeStored(rec, r.at.Key, raw, !r.at.HeadOnly)
-	r.result.ValueLen = valueLenOf(rec, r.extension)
+	err = decodeStored(rec, &r.extension, r.at.Key, raw, !r.at.HeadOnly)
+	r.result.ValueLen = valueLenOf(rec, &r.extension)
 	r.result.CausalMetaLen = len(rec.CausalMeta)
 	return err
 }
@@ -126,8 +136,11 @@ func (e *Engine) readRecord(r *recordRead) error {
 		// pending write, for which Pebble may have no copy yet.
 		raw, isKnown := e.mem.findRecord(s, id, r)
 		usesCache := !r.result.Unsynced
-		header, body := store.CutHeader(raw)
 		needsBody := !r.at.HeadOnly && store.IsSplit(raw)
+		var header, body []byte
+		if needsBody {
+			header, body = store.CutHeader(raw)
+		}
 		if needsBody && len(body) == 0 {
 			body = s.cache.findBody(id, r.at.Key)
 			isKnown = len(body) > 0

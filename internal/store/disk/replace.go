@@ -67,8 +67,7 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 		state.setRecord(entry.ballot, entry.promise, p.recordOf(entry))
 		return true
 	}
-	if slot := s.cache.findSlot(id, key); slot >= 0 {
-		entry := s.cache.entryAt(slot)
+	if entry, _ := s.cache.findEntry(id, key); entry != nil {
 		*state = recordState{
 			kind:       entry.kind(),
 			payloadLen: entry.payloadLen(),
@@ -202,8 +201,7 @@ func (s *shard) keepAccess(id keyID, w *store.Write, next *replacement) {
 		w.Fetched = entry.fetched
 		next.lastAccess = entry.lastAccess
 		next.skipsCache = entry.skipsCache && !entry.fetched
-	} else if slot := s.cache.findSlot(id, w.Key); slot >= 0 {
-		cached := s.cache.entryAt(slot)
+	} else if cached, _ := s.cache.findEntry(id, w.Key); cached != nil {
 		w.Fetched = cached.hasFlag(flagFetched)
 		next.lastAccess = cached.lastAccess()
 	} else {

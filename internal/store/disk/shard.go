@@ -105,8 +105,7 @@ func (m *memoryTier) findRecord(s *shard, id keyID, r *recordRead) (raw []byte, 
 		f.Unsynced = true
 		return raw, true
 	}
-	if slot := s.cache.findSlot(id, r.at.Key); slot >= 0 {
-		entry := s.cache.entryAt(slot)
+	if entry, _ := s.cache.findEntry(id, r.at.Key); entry != nil {
 		f.Fetched, f.LastAccess = entry.hasFlag(flagFetched), entry.lastAccess()
 		if r.access != store.NoAccess {
 			entry.setFlag(flagFetched|flagRecent, true)

@@ -54,19 +54,19 @@ func appendStored(dst, key []byte, r *store.Record, x store.Extension, maySplit 
 	return append(binary.LittleEndian.AppendUint64(dst, stamp), r.Item.Value...)
 }
 
-// decodeStored decodes a stored record into r, which then aliases raw. Without withBody, a split
+// decodeStored decodes a stored record into r and x, which then alias raw. Without withBody, a split
 // record gets no value.
-func decodeStored(r *store.Record, key, raw []byte, withBody bool) (store.Extension, error) {
+func decodeStored(r *store.Record, x *store.Extension, key, raw []byte, withBody bool) (err error) {
 	header, body := store.CutHeader(raw)
-	x, err := r.DecodeExtended(key, header)
+	*x, err = r.DecodeExtended(key, header)
 	if err == nil && withBody && x.ValueLen > 0 {
-		err = layout.AttachBody(r, x, body)
+		err = layout.AttachBody(r, *x, body)
 	}
-	return x, err
+	return err
 }
 
 // valueLenOf returns the length of a decoded record's value, which need not be attached.
-func valueLenOf(r *store.Record, x store.Extension) int {
+func valueLenOf(r *store.Record, x *store.Extension) int {
 	return max(len(r.Item.Value), int(x.ValueLen))
 }
 

@@ -62,7 +62,7 @@ func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
 	if len(ts.entries) > 0 && old.raw != nil && old.payloadLen <= store.MaxTermDiffLen {
 		var r store.Record
 		// An error means that the copy in memory is incomplete or corrupt.
-		if _, err := decodeStored(&r, w.Key, old.raw, true /* withBody */); err == nil {
+		if err := decodeStored(&r, new(store.Extension), w.Key, old.raw, true /* withBody */); err == nil {
 			oldTerms := termSet{indexer: ts.indexer}
 			oldTerms.addRecord(w.Hash, w.Key, &r, false /* IsNew */)
 			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))

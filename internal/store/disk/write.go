@@ -147,7 +147,10 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* IsNew */)
 	}
 	// An extension describes how a record is stored, for example apart from its value.
-	next := replacement{record: w.Record, mayExtend: !e.cfg.BasicFormats, lastAccess: w.LastAccess}
+	var next replacement // A composite literal would be copied
+	next.record = w.Record
+	next.mayExtend = !e.cfg.BasicFormats
+	next.lastAccess = w.LastAccess
 	if next.lastAccess == 0 && op == opReplace {
 		next.lastAccess = uint32(e.cfg.Now() / 1000)
 	}
