@@ -56,17 +56,16 @@ func measure(patch []byte, baseLen int) (size int, _ error) {
 
 // Apply appends the result of a patch to dst, whose free space must not overlap base.
 func Apply(dst, base, patch []byte) ([]byte, error) {
-	size, err := measure(patch, len(base))
-	if err != nil {
-		return dst, err
-	}
-	dst = slices.Grow(dst, size)
+	out := slices.Grow(dst, len(base)+len(patch)) // Enough unless the patch repeats a range
 	for r := wire.NewReader(patch); r.Len() > 0; {
 		p := readPiece(r)
-		dst = append(dst, base[p.offset:p.offset+p.length]...)
-		dst = append(dst, p.literal...)
+		if r.Failed() || p.offset+p.length > len(base) || len(out)-len(dst)+p.size() > maxValueLen {
+			return dst, ErrMalformed
+		}
+		out = append(out, base[p.offset:p.offset+p.length]...)
+		out = append(out, p.literal...)
 	}
-	return dst, nil
+	return out, nil
 }
 
 // Compose appends a patch that has the effect of first and then second. Its cost does not depend on the values.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 
 	"unkai/internal/core/wire"
 )
@@ -55,8 +56,7 @@ func AppendScored(value []byte, s Scored) []byte {
 
 // DecodeCollection returns a Collection that aliases value.
 func DecodeCollection(flags uint32, value []byte) (Collection, error) {
-	const usualMemberLen = 16
-	offsets := make([]uint32, 1, 2+len(value)/usualMemberLen)
+	offsets := make([]uint32, 1, 16)
 	strings, trailer := 1, 0 // Of each entry
 	switch flags {
 	case SortedSetFlags:
@@ -76,7 +76,7 @@ func DecodeCollection(flags uint32, value []byte) (Collection, error) {
 			}
 		}
 		at += trailer
-		offsets = append(offsets, uint32(at))
+		offsets = append(growOffsets(offsets, at, len(value)), uint32(at))
 		if isShort {
 			offsets, at = appendSimilar(offsets, value, first, last, at)
 		}
@@ -90,15 +90,34 @@ func DecodeCollection(flags uint32, value []byte) (Collection, error) {
 	return Collection{}, ErrMalformedCollection
 }
 
+// growOffsets makes space for another offset. It assumes that the entries after offset at have the same mean size as the
+// earlier ones. The result is seldom copied again, and takes at most half as much memory as the remaining value.
+func growOffsets(offsets []uint32, at, valueLen int) []uint32 {
+	if len(offsets) < cap(offsets) {
+		return offsets
+	}
+	const minMeanSize = 8
+	remaining := max(valueLen-at, 0) / max(at/len(offsets), minMeanSize)
+	return slices.Grow(offsets, 1+remaining)
+}
+
 // appendSimilar skips the entries from offset at on that have the same lengths as the previous one, and appends their
-// ends. IDs and timestamps form such runs. The CPU can check their entries in parallel, because it knows the offsets.
+// ends while offsets has space. IDs and timestamps form such runs. The CPU can check their entries in parallel, because
+// it knows the offsets.
 func appendSimilar(offsets []uint32, value []byte, first, last, at int) (_ []uint32, end int) {
 	size, distance := at-first, last-first
-	for at+size <= len(value) && value[at] == value[first] && value[at+distance] == value[last] {
-		at += size
-		offsets = append(offsets, uint32(at))
+	if at+size > len(value) { // Also if the previous entry is malformed
+		return offsets, at
 	}
-	return offsets, at
+	firstLen, lastLen := value[first], value[last]
+	free := offsets[len(offsets):cap(offsets)]
+	n := 0
+	for n < len(free) && at+size <= len(value) && value[at] == firstLen && value[at+distance] == lastLen {
+		at += size
+		free[n] = uint32(at)
+		n++
+	}
+	return offsets[:len(offsets)+n], at
 }
 
 // skipString returns the end of the string that starts at an offset. The result exceeds len(value) if there is none.
