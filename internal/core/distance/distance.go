@@ -9,6 +9,7 @@
 package distance
 
 import (
+	"math"
 	"math/bits"
 
 	"unkai"
@@ -37,13 +38,15 @@ func Nearest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip f
 		return candidates
 	}
 	var trips [64]D
-	shortest := D(-1)
+	shortest, longest := D(math.MaxInt64), D(0)
 	for m := candidates; m != 0; m &= m - 1 {
 		i := first(m)
 		trips[i] = roundTrip(ids[i])
-		if shortest < 0 || trips[i] < shortest {
-			shortest = trips[i]
-		}
+		shortest = min(shortest, trips[i])
+		longest = max(longest, trips[i])
+	}
+	if IsSimilar(shortest, longest) {
+		return candidates
 	}
 	var nearest quorum.Mask
 	for m := candidates; m != 0; m &= m - 1 {

@@ -15,6 +15,7 @@ var ErrMalformed = errcode.New(errcode.MalformedMessage, "a message between node
 // at the end. Returned slices alias the message.
 type Reader struct {
 	b      []byte
+	at     int // Offset of the next field. To advance it is cheaper than to shorten b.
 	failed bool
 }
 
@@ -22,17 +23,17 @@ type Reader struct {
 func NewReader(message []byte) *Reader { return &Reader{b: message} }
 
 // Fail marks the message as malformed.
-func (r *Reader) Fail() { r.failed, r.b = true, nil }
+func (r *Reader) Fail() { *r = Reader{failed: true} }
 
 // Failed reports whether the message was found to be malformed.
 func (r *Reader) Failed() bool { return r.failed }
 
 // Len returns the number of unread bytes.
-func (r *Reader) Len() int { return len(r.b) }
+func (r *Reader) Len() int { return len(r.b) - r.at }
 
 // Finish returns ErrMalformed if a read failed or bytes remain.
 func (r *Reader) Finish() error {
-	if r.failed || len(r.b) > 0 {
+	if r.failed || r.Len() > 0 {
 		return ErrMalformed
 	}
 	return nil
@@ -40,69 +41,80 @@ func (r *Reader) Finish() error {
 
 // Next reads n bytes.
 func (r *Reader) Next(n int) []byte {
-	if n < 0 || len(r.b) < n {
-		r.Fail()
-		return nil
+	if r.skip(n) {
+		return r.b[r.at-n : r.at : r.at]
 	}
-	out := r.b[:n:n]
-	r.b = r.b[n:]
-	return out
+	return nil
 }
 
 // Rest reads all remaining bytes.
-func (r *Reader) Rest() []byte { return r.Next(len(r.b)) }
+func (r *Reader) Rest() []byte { return r.Next(r.Len()) }
+
+// skip advances past a field of n bytes, and reports whether the message has it.
+func (r *Reader) skip(n int) bool {
+	if n < 0 || r.Len() < n {
+		r.Fail()
+		return false
+	}
+	r.at += n
+	return true
+}
 
 // U8 reads a byte.
 func (r *Reader) U8() byte {
-	if b := r.Next(1); b != nil {
-		return b[0]
+	if r.skip(1) {
+		return r.b[r.at-1]
 	}
 	return 0
 }
 
 // U16 reads 2 bytes.
 func (r *Reader) U16() uint16 {
-	if b := r.Next(2); b != nil {
-		return binary.LittleEndian.Uint16(b)
+	if r.skip(2) {
+		return binary.LittleEndian.Uint16(r.b[r.at-2 : r.at])
 	}
 	return 0
 }
 
 // U32 reads 4 bytes.
 func (r *Reader) U32() uint32 {
-	if b := r.Next(4); b != nil {
-		return binary.LittleEndian.Uint32(b)
+	if r.skip(4) {
+		return binary.LittleEndian.Uint32(r.b[r.at-4 : r.at])
 	}
 	return 0
 }
 
 // U64 reads 8 bytes.
 func (r *Reader) U64() uint64 {
-	if b := r.Next(8); b != nil {
-		return binary.LittleEndian.Uint64(b)
+	if r.skip(8) {
+		return binary.LittleEndian.Uint64(r.b[r.at-8 : r.at])
 	}
 	return 0
 }
 
 // Uvarint reads an unsigned varint.
 func (r *Reader) Uvarint() uint64 {
-	n, size := binary.Uvarint(r.b)
+	if r.at < len(r.b) && r.b[r.at] < 0x80 { // Most varints have one byte
+		r.at++
+		return uint64(r.b[r.at-1])
+	}
+	n, size := binary.Uvarint(r.b[r.at:])
 	if size <= 0 {
 		r.Fail()
 		return 0
 	}
-	r.b = r.b[size:]
+	r.at += size
 	return n
 }
 
 // Varint reads a signed varint.
 func (r *Reader) Varint() int64 {
-	n, size := binary.Varint(r.b)
+	n, size := binary.Varint(r.b[r.at:])
 	if size <= 0 {
 		r.Fail()
 		return 0
 	}
-	r.b = r.b[size:]
+	r.at += size
 	return n
 }
 
@@ -112,7 +124,7 @@ func (r *Reader) Key() []byte { return r.Next(int(r.U8())) }
 // Bytes reads a byte string with a varint length prefix. It returns nil for an empty string.
 func (r *Reader) Bytes() []byte {
 	n := r.Uvarint()
-	if n > uint64(len(r.b)) {
+	if n > uint64(r.Len()) {
 		r.Fail()
 	}
 	if n == 0 || r.failed {
@@ -125,7 +137,7 @@ func (r *Reader) Bytes() []byte {
 // elements of at least size bytes do not fit in the rest of the message.
 func (r *Reader) ListLen(size, maxLen int) int {
 	n := int(r.U32())
-	if n > maxLen || n > len(r.b)/size {
+	if n > maxLen || n > r.Len()/size {
 		r.Fail()
 		return 0
 	}

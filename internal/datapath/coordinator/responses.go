@@ -12,8 +12,11 @@ import (
 // This file translates the replicas' responses into the terms of package round.
 
 // responseOf returns the response to a completed call other than a successful prepare.
-func responseOf(call *replica.Call) round.Response {
-	return round.Response{Status: statusOf(call), Record: recordOf(&call.Found.Record), Promised: call.HighestBallot}
+func responseOf(call *replica.Call) (r round.Response) {
+	r.Status = statusOf(call)
+	r.Record = recordOf(&call.Found.Record)
+	r.Promised = call.HighestBallot
+	return r
 }
 
 // promiseOf returns the response to a successful prepare.

@@ -10,14 +10,12 @@ import (
 
 var errTooHigh = errors.New("ballot out of range")
 
-// ValidateBallots returns an error if a ballot from another node is implausibly high. A replica that promised it
+// ValidateBallot returns an error if a ballot from another node is implausibly high. A replica that promised it
 // would reject all lower ballots, and a purge would make it the bucket's minimum. Such a ballot would then block
 // all new keys of the bucket.
-func ValidateBallots(ballots ...unkai.Ballot) error {
-	for _, b := range ballots {
-		if b.Counter() > register.MaxCounter {
-			return fmt.Errorf("%w: %v", errTooHigh, b)
-		}
+func ValidateBallot(b unkai.Ballot) error {
+	if b.Counter() > register.MaxCounter {
+		return fmt.Errorf("%w: %v", errTooHigh, b)
 	}
 	return nil
 }

@@ -118,7 +118,9 @@ func (c *Call) Reset() {
 	c.Item = unkai.Item{}
 	c.Found = store.ReadResult{}
 	c.Err = nil
-	c.write = store.Write{}
+	if c.write.Callback != nil { // Most calls are reads or go to other nodes, and the struct is large
+		c.write = store.Write{}
+	}
 	c.Causal = nil
 	c.Reserved = false
 	c.ValueOf = Version{}

@@ -182,9 +182,10 @@ func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
 // inboundCall is another node's Call that this replica is serving. Such calls are pooled.
 type inboundCall struct {
 	Call
-	msg     msgType
-	request *peer.Request
-	holds   *hold.Table
+	msg      msgType
+	request  *peer.Request
+	holds    *hold.Table
+	response []byte
 }
 
 var inboundPool = sync.Pool{New: func() any { return new(inboundCall) }}
@@ -263,23 +264,17 @@ func (s *Server) runCall(in *inboundCall) {
 
 func (in *inboundCall) OnCallDone(*Call) {
 	in.Hold = in.holds.Lookup(in.Hash)
-	buf := responsePool.Get().(*[]byte)
-	*buf = appendResponse((*buf)[:0], in.msg, &in.Call)
-	in.request.Respond(*buf)
+	in.response = appendResponse(in.response[:0], in.msg, &in.Call)
+	in.request.Respond(in.response)
 	in.memory.Add(-in.takeCharge())
-	if cap(*buf) <= maxPooledBuffer {
-		responsePool.Put(buf)
-	}
 	in.returnToPool()
 }
-
-var responsePool = sync.Pool{New: func() any { return new([]byte) }}
 
 func (in *inboundCall) returnToPool() {
 	in.request, in.holds = nil, nil
 	in.Reset()
-	if cap(in.Buf) > maxPooledBuffer {
-		in.Buf = nil
+	if max(cap(in.Buf), cap(in.response)) > maxPooledBuffer {
+		in.Buf, in.response = nil, nil
 	}
 	inboundPool.Put(in)
 }

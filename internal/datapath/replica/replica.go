@@ -324,16 +324,18 @@ func (r *Local) tryAccept(c *Call) bool {
 		l.Unlock()
 		return c.completeWith(Failed, ErrValueMissing)
 	}
-	c.write = store.Write{
-		Record: store.Record{
-			Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item,
-		},
-		KeepValue:      keepValue,
-		Patch:          patch,
-		ReplaceCorrupt: restore,
-		Fetched:        c.Fetched,
-		LastAccess:     c.Accessed,
-	}
+	w := &c.write
+	*w = store.Write{} // The compiler would build a larger literal elsewhere, and then copy it
+	w.Record.Ballot = s.Accepted
+	w.Record.Promise = s.Promised
+	w.Record.Epoch = c.Epoch
+	w.Record.Tombstone = !c.Item.Exists()
+	w.Record.Item = c.Item
+	w.KeepValue = keepValue
+	w.Patch = patch
+	w.ReplaceCorrupt = restore
+	w.Fetched = c.Fetched
+	w.LastAccess = c.Accessed
 	return r.writeAndUnlock(c, l, &f)
 }
 

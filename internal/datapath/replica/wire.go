@@ -234,7 +234,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	if r.Finish() != nil || !hasValidKey || lacksBallot {
 		return 0, wire.ErrMalformed
 	}
-	if err := ValidateBallots(ballot, next); err != nil {
+	if err := ValidateBallot(max(ballot, next)); err != nil {
 		return 0, err
 	}
 	c.Ballot, c.NextBallot = ballot, next
@@ -308,7 +308,7 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	if r.Failed() || c.Status < OK || c.Status > Unknown {
 		return wire.ErrMalformed
 	}
-	if err := ValidateBallots(highest); err != nil {
+	if err := ValidateBallot(highest); err != nil {
 		return err
 	}
 	c.HighestBallot = highest
@@ -366,7 +366,7 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	if r.Failed() || len(patch) > 0 {
 		return wire.ErrMalformed
 	}
-	if err := ValidateBallots(f.Record.Ballot, f.Record.Promise, minBallot); err != nil {
+	if err := ValidateBallot(max(f.Record.Ballot, f.Record.Promise, minBallot)); err != nil {
 		return err
 	}
 	if msg == msgPrepare {
@@ -407,7 +407,7 @@ func readCausalRecord(b, key []byte, to *store.Record) error {
 		err = wire.ErrMalformed
 	}
 	if err == nil {
-		err = ValidateBallots(rec.Ballot)
+		err = ValidateBallot(rec.Ballot)
 	}
 	*to = rec
 	return err

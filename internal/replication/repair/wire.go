@@ -126,7 +126,7 @@ func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err 
 		return e, wire.ErrMalformed
 	}
 	if e.record, err = store.DecodeRecord(e.key, raw); err == nil {
-		err = replica.ValidateBallots(e.record.Ballot, e.record.Promise)
+		err = replica.ValidateBallot(max(e.record.Ballot, e.record.Promise))
 	}
 	return e, err
 }

@@ -45,7 +45,7 @@ func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.B
 		}
 		rec, err := store.DecodeRecord(key, raw)
 		if err == nil {
-			err = replica.ValidateBallots(rec.Ballot)
+			err = replica.ValidateBallot(rec.Ballot)
 		}
 		if err != nil {
 			return dst, err

@@ -21,13 +21,12 @@ type durations [unkai.Kinds]latency.Histogram
 // observeBatch records that each of ops took d. It passes a slow batch to the slow log (Config.OnDelay),
 // unless a lower layer has logged it.
 func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Result, d time.Duration) {
-	var counts [unkai.Kinds]int
+	runLen := 0 // Of adjacent operations of one kind
 	for i := range ops {
-		counts[ops[i].Kind]++
-	}
-	for kind, n := range counts {
-		if n > 0 {
-			s.observe(stripe, unkai.Kind(kind), d, n)
+		runLen++
+		if i+1 == len(ops) || ops[i+1].Kind != ops[i].Kind {
+			s.observe(stripe, ops[i].Kind, d, runLen)
+			runLen = 0
 		}
 	}
 	mayBeSlow := d >= slowlog.MinSlowThreshold && s.cfg.OnDelay != nil && len(ops) > 0

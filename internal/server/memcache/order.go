@@ -63,7 +63,7 @@ func (c *conn) findStageEnd(ops []unkai.Op) int {
 		if isDeleteOrCAS && c.MayReleaseLock() { // COMPAT(0.8.0)
 			waitsFor = writeClasses
 		}
-		hasOneKey = hasOneKey && bytes.Equal(op.Key, ops[0].Key)
+		hasOneKey = i == 0 || (hasOneKey && bytes.Equal(op.Key, ops[0].Key))
 		if running&waitsFor != 0 && !hasOneKey {
 			return i
 		}

@@ -1,19 +1,23 @@
 package memcache
 
-import "math"
+import (
+	"bytes"
+	"math"
+)
 
 // nextToken splits off the first token of a line. Only spaces separate tokens. The token is empty
 // at the end of the line.
 func nextToken(line []byte) (token, rest []byte) {
-	i := 0
-	for i < len(line) && line[i] == ' ' {
-		i++
+	start := 0
+	for start < len(line) && line[start] == ' ' {
+		start++
 	}
-	start := i
-	for i < len(line) && line[i] != ' ' {
-		i++
+	line = line[start:]
+	end := bytes.IndexByte(line, ' ')
+	if end < 0 {
+		end = len(line)
 	}
-	return line[start:i], line[i:]
+	return line[:end], line[end:]
 }
 
 // maxFields is the number of tokens that splitFields stores, which is enough for every caller.
