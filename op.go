@@ -42,7 +42,8 @@ type Op struct {
 	Kind Kind
 
 	// WholeGroup means that Key is the name of a group's record (see internal/core/hashtag), and that the
-	// operation reads or replaces all of the group's keys. Only Unkai's own servers set it.
+	// operation reads or replaces all of the group's keys. A Delete with a Value removes only the keys that the value
+	// lists (groupcmd.NewMemberDelete). Only Unkai's own servers set it.
 	WholeGroup bool
 
 	Key   []byte
@@ -253,6 +254,7 @@ type Result struct {
 	// had expired and the operation treated it as absent.
 	ExpiryBefore int64
 	// Number is the result of Increment or Decrement. For a Program, it counts the transactions that WATCH aborted.
+	// For a Delete of a list of members, it counts those that existed.
 	Number uint64
 	// NodeWithoutScripts is the coordinator's ID if the status is CannotRun because that node runs no
 	// scripts. Otherwise it is 0.

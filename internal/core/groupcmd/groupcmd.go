@@ -73,6 +73,8 @@ func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scrat
 		err = a.applyToMember(op, res)
 	case op.Kind == unkai.Program:
 		err = a.runProgram(op, res)
+	case op.Kind == unkai.Delete && len(op.Value) > 0:
+		err = a.deleteMembers(op, res)
 	default:
 		err = a.applyToWhole(op, res)
 	}

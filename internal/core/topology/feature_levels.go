@@ -29,6 +29,7 @@ const (
 	HomeNodeLevel       = 10 // One node can coordinate all strong keys that it stores (View.HomeNode)
 	OrderLevel          = 10 // The writes of a connection become visible in order (package hold)
 	PatchLevel          = 10 // An edit of a large value is sent and stored as a patch (core/patch)
+	MemberListLevel     = 10 // A delete of a group can list the members to remove (unkai.Op.WholeGroup)
 	KnownReadLevel      = 10 // A read omits a value that its caller has (unkai.Op.KnownBallot)
 )
 

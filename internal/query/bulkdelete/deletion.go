@@ -79,10 +79,7 @@ func (d *deletion) deletePage(ctx context.Context) error {
 		return err
 	}
 	keys := slices.DeleteFunc(page.Keys, func(k unkai.Listed) bool { return !d.scope.Covers(k.Key) })
-	keys, err = d.deleteLargeGroups(ctx, keys)
-	if err != nil {
-		return err
-	}
+	keys = d.deleteLargeGroups(ctx, keys)
 	for batch := range slices.Chunk(keys, batchKeys) {
 		if err := d.deleteBatch(ctx, batch); err != nil {
 			return err

@@ -17,11 +17,11 @@ import (
 // groupCluster stores one group of the namespace "a:", and applies operations to it as a coordinator does.
 type groupCluster struct {
 	Replicas
-	t          *testing.T
-	env        groupcmd.Env
-	record     unkai.Item
-	operations int
-	afterRead  func() // Runs after each read of the whole group, if set
+	t               *testing.T
+	env             groupcmd.Env
+	record          unkai.Item
+	operations      int
+	beforeOperation func() // May be nil
 }
 
 const groupName = "a: {t}"
@@ -31,6 +31,7 @@ func newGroupCluster(t *testing.T, keys int, prefixes ...string) *groupCluster {
 	top := topologytest.New(topologytest.Shape{Buckets: 16, N: 1})
 	top = topologytest.Seal(top.UpdateNamespace([]byte("a:"), topology.NamespaceUpdate{HashTags: new(true)}, 0))
 	top = topologytest.Seal(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
+	top.RaisedLevel = topology.MaxFeatureLevel
 	var group hashtag.Group
 	for _, prefix := range prefixes {
 		for i := range keys {
@@ -66,12 +67,11 @@ func (c *groupCluster) apply(op unkai.Op) (res unkai.Result) {
 }
 
 func (c *groupCluster) Do(b *unkai.Batch) {
-	op := b.Ops[len(b.Results)]
-	b.Results = append(b.Results, c.apply(op))
-	c.operations++
-	if op.Kind == unkai.Get && c.afterRead != nil {
-		c.afterRead()
+	if c.beforeOperation != nil {
+		c.beforeOperation()
 	}
+	b.Results = append(b.Results, c.apply(b.Ops[len(b.Results)]))
+	c.operations++
 }
 
 func (c *groupCluster) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
@@ -102,7 +102,7 @@ func TestLargeGroupIsRewrittenOnce(t *testing.T) {
 	}{{"a:{t}old:", keys}, {"a:{t}", 0}} {
 		c.operations = 0
 		deleted := c.deletePrefix(step.prefix)
-		if deleted != keys || len(c.members()) != step.remaining || c.operations > 2 {
+		if deleted != keys || len(c.members()) != step.remaining || c.operations != 1 {
 			t.Errorf("%s: %d operations deleted %d keys and left %d",
 				step.prefix, c.operations, deleted, len(c.members()))
 		}
@@ -114,24 +114,25 @@ func TestLargeGroupIsRewrittenOnce(t *testing.T) {
 	}
 }
 
-// The delete loses no concurrent write to another key of the group, and ends although each rewrite conflicts.
+// The delete loses no concurrent write to another key of the group, and such writes do not make it slower.
 func TestDeleteKeepsConcurrentWritesToGroup(t *testing.T) {
 	const keys = 1000
-	for _, maxWrites := range []int{1, keys} {
-		c := newGroupCluster(t, keys, "a:{t}old:")
-		writes := 0
-		c.afterRead = func() {
-			if writes < maxWrites {
-				c.apply(unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "a:{t}new:", writes)})
-				writes++
-			}
-		}
-		deleted := c.deletePrefix("a:{t}old:")
-		if deleted != keys || writes == 0 || len(c.members()) != writes {
-			t.Errorf("deleted %d keys, and left %d after %d writes", deleted, len(c.members()), writes)
-		}
-		if maxWrites == 1 && c.operations > batchKeys+4 {
-			t.Errorf("one conflict led to %d operations", c.operations)
-		}
+	c := newGroupCluster(t, keys, "a:{t}old:")
+	c.beforeOperation = func() {
+		c.apply(unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "a:{t}new:", c.operations)})
+	}
+	deleted := c.deletePrefix("a:{t}old:")
+	if deleted != keys || c.operations != 1 || len(c.members()) != c.operations {
+		t.Errorf("%d operations deleted %d keys and left %d", c.operations, deleted, len(c.members()))
+	}
+}
+
+// A coordinator of 0.8.0 would ignore the list of keys, and delete the whole group.
+func TestGroupIsDeletedKeyByKeyDuringUpgrade(t *testing.T) {
+	const keys = 100
+	c := newGroupCluster(t, keys, "a:{t}new:", "a:{t}old:")
+	c.env.Topology.RaisedLevel = topology.MemberListLevel - 1
+	if deleted := c.deletePrefix("a:{t}old:"); deleted != keys || c.operations != keys || len(c.members()) != keys {
+		t.Errorf("%d operations deleted %d keys and left %d", c.operations, deleted, len(c.members()))
 	}
 }

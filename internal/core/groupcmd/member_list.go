@@ -1,0 +1,42 @@
+package groupcmd
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/hashtag"
+	"unkai/internal/core/wire"
+)
+
+// NewMemberDelete returns an operation that deletes one or more keys of a group, and rewrites the group only once. It
+// requires topology.MemberListLevel, because an earlier coordinator would delete the whole group.
+func NewMemberDelete(name []byte, keys []unkai.Listed) unkai.Op {
+	op := unkai.Op{Kind: unkai.Delete, Key: name, WholeGroup: true}
+	for i := range keys {
+		op.Value = wire.AppendBytes(op.Value, keys[i].Key)
+	}
+	return op
+}
+
+// deleteMembers applies the result of NewMemberDelete.
+func (a *application) deleteMembers(op *unkai.Op, res *unkai.Result) error {
+	isListed := map[string]bool{}
+	for r := wire.NewReader(op.Value); r.Len() > 0; {
+		key := r.Bytes()
+		if r.Failed() {
+			return wire.ErrMalformed
+		}
+		if err := a.checkMember(op.Key, key, true /* isWrite */); err != nil {
+			return err
+		}
+		isListed[string(key)] = true
+	}
+	before := len(a.group.Members)
+	a.group.Members = slices.DeleteFunc(a.group.Members, func(m hashtag.Member) bool { return isListed[string(m.Key)] })
+	*res = unkai.Result{Status: unkai.OK, Number: uint64(before - len(a.group.Members))}
+	if res.Number > 0 || a.RecordsDeletes {
+		a.recordDelete()
+		a.storeGroup()
+	}
+	return nil
+}
