@@ -67,7 +67,9 @@ type summaryModel struct {
 	drops   int
 	// mayBeStale means that a flush may have changed part of a namespace, whose old size then stands in.
 	mayBeStale bool
-	steps      []string
+	// hasMissedFlush means that an estimate may stand in for the tombstones after each flush.
+	hasMissedFlush bool
+	steps          []string
 }
 
 var modelBuckets = []unkai.Bucket{testBucket, testBucket + 1}
@@ -145,6 +147,7 @@ func (m *summaryModel) flushSomething() {
 	m.log("flush", what)
 	switch {
 	case strings.HasSuffix(what, "late writes"):
+		m.hasMissedFlush = true
 		m.changeTopology(func(next *topology.Topology) {
 			if what != "late writes" {
 				*next = m.top.Load().Flush()
@@ -273,7 +276,7 @@ func (m *summaryModel) checkAll() bool {
 		}
 		want := LocalBytes{Bytes: own[prefix].Bytes, TombstoneBytes: m.countTombstones(prefix), Buckets: ownBuckets}
 		got := m.Trees.NamespaceBytes([]byte(key))
-		isLowerBound := got.Bytes <= want.Bytes && got.TombstoneBytes <= want.TombstoneBytes
+		isLowerBound := got.Bytes <= want.Bytes && (got.TombstoneBytes <= want.TombstoneBytes || m.hasMissedFlush)
 		if isComplete && got != want || !m.mayBeStale && !isLowerBound {
 			m.t.Fatalf("key %s: got %+v, want %+v", key, got, want)
 		}

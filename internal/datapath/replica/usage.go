@@ -245,8 +245,8 @@ func (t *tree) setUsageLayout(b unkai.Bucket, l *usageLayout, added []newLedger,
 	for _, next := range added {
 		isEmpty := next.isEmpty || hasNoRecord
 		var start tally
-		if !isEmpty && next.source != nil {
-			start = next.source.counters[u.index].tally
+		if !isEmpty {
+			start = next.estimateCounter(u.index)
 		}
 		u.setCounter(next.ledger, start, isEmpty)
 		u.counted = u.counted && isEmpty

@@ -31,6 +31,20 @@ type newLedger struct {
 	*ledger
 	isEmpty bool    // A flush has removed all keys of the namespace
 	source  *ledger // If not nil, it counted the same keys before some of them were flushed
+	// isHidden means that a flush has hidden all keys of source, but that their records may have to stay.
+	isHidden bool
+}
+
+// estimateCounter returns the value that stands in for a counter until its bucket has been scanned.
+func (l *newLedger) estimateCounter(index int) tally {
+	if l.source == nil {
+		return tally{}
+	}
+	old := l.source.counters[index].tally
+	if l.isHidden {
+		return tally{tombstoneBytes: old.tombstoneBytes + max(old.Keys, 0)*tombstoneOverhead}
+	}
+	return old
 }
 
 // newUsageLayout returns the layout for top, and those of its ledgers that prev lacks. prev may be nil. Unless enabled
@@ -56,8 +70,12 @@ func newUsageLayout(top *topology.View, enabled bool, prev *usageLayout) (l *usa
 		}
 		next := newLedger{ledger: &ledger{scope: scope, counters: make([]usageCounter, top.Buckets/l.stride)}}
 		next.isEmpty = prev != nil && scope.emptiedAt > prev.top.LastFlushEpoch()
-		if old != nil && old.scope.flushedAt == scope.flushedAt {
+		switch {
+		case old == nil:
+		case old.scope.flushedAt == scope.flushedAt:
 			next.source = old
+		case old.scope.isMissed || scope.isMissed: // A node that has missed one flush is likely to miss the next
+			next.source, next.isHidden, next.isEmpty = old, true, false
 		}
 		l.ledgers = append(l.ledgers, next.ledger)
 		added = append(added, next)
@@ -83,6 +101,8 @@ type ledgerScope struct {
 	flushedAt unkai.Epoch
 	// emptiedAt is an epoch before which all records are flushed, or 0.
 	emptiedAt unkai.Epoch
+	// isMissed means that the keys are always writable, and that a node has missed a flush of some of them.
+	isMissed bool
 }
 
 // describeSlots returns the scope of each slot.
@@ -95,6 +115,7 @@ func describeSlots(top *topology.View) []ledgerScope {
 		if isEventualSlot(top, slot) && !flush.Late.IsZero() { // Only a scan finds the keys that remain
 			s.history = wire.AppendU32(s.history, uint32(top.LateWritesEpoch))
 			s.emptiedAt = 0
+			s.isMissed = true
 		}
 	}
 	for slot := range scopes {

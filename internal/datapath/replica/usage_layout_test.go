@@ -127,6 +127,31 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 }
 
 // The sample is as large as the memory limit allows.
+// The records that a flush hides stay in the store while a node misses that flush. They count before any scan.
+func TestMissedFlushesKeepTombstoneCount(t *testing.T) {
+	f := newFixture(t)
+	f.setNamespaces(eventualNamespace("e"))
+	count := func() int64 { return f.Trees.NamespaceBytes([]byte("e")).TombstoneBytes }
+	missFlush := func() {
+		f.flush()
+		count()
+		f.changeTopology(func(next *topology.Topology) {
+			next.LateWrites, next.LateWritesEpoch = causal.LateWrites{Seats: 1 << 2}, next.Epoch
+		})
+		count()
+	}
+	missFlush()
+	for i := range int64(3) {
+		record := causalWrite(1, uint64(5+i), "value")
+		record.Versions[0].Epoch = f.top.Load().Epoch
+		f.merge(fmt.Sprint("e", i), record)
+		missFlush()
+		if got, want := count(), (i+1)*tombstoneOverhead; got < want {
+			t.Errorf("%d flushed keys count as %d bytes, want at least %d", i+1, got, want)
+		}
+	}
+}
+
 func TestUsageSampleFitsMemoryLimit(t *testing.T) {
 	for slots, want := range map[int]int{maxUsageCounters / 4096: 1, maxUsageCounters/4096 + 1: 2} {
 		if got := chooseStride(4096, slots); got != want {
