@@ -86,7 +86,7 @@ const (
 
 const overloadedText = "too many concurrent requests; try again"
 
-// NewLimitedHandler returns a LimitedHandler that calls handle for each request.
+// NewLimitedHandler returns a LimitedHandler that calls handle for each request. Close ends its idle goroutines.
 func NewLimitedHandler(handle func(from unkai.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
 	l := &LimitedHandler{handle: handle}
 	l.workers = wait.NewWorkers(func() func(*Request) { return l.runWorker })
@@ -132,13 +132,13 @@ func (l *LimitedHandler) runWorker(req *Request) {
 		} else {
 			req.Respond(reply)
 		}
-		req = l.dequeueOrExit()
+		req = l.dequeueOrFinish()
 	}
 }
 
-// dequeueOrExit returns the oldest queued request, rejecting those that have waited too long. If
+// dequeueOrFinish returns the oldest queued request, rejecting those that have waited too long. If
 // none is left, it counts the calling worker as finished and returns nil.
-func (l *LimitedHandler) dequeueOrExit() *Request {
+func (l *LimitedHandler) dequeueOrFinish() *Request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for len(l.queue) > 0 {

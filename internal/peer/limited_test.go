@@ -67,6 +67,7 @@ func TestLimitedHandlerRejectsStaleRequests(t *testing.T) {
 			time.Sleep(6 * time.Second)
 			return nil, nil
 		})
+		defer slow.Close()
 		n := newPipeNetwork()
 		a := startOnHost(t, n.addHost("a"), 1, nil)
 		startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})

@@ -72,8 +72,9 @@ type Config struct {
 	// IsGateway, if set, reports whether the other side authenticated as a gateway over TLS. Such a
 	// client cannot connect as a node.
 	IsGateway func(tls.ConnectionState) bool
-	// Admit, if set, is called for each request on a connection without TLS. An error rejects the request. The
-	// dialer's ID is not authenticated, and host is invalid if the connection has no IP address. Admit must not block.
+	// Admit, if set, checks each request on a connection without TLS. An error rejects the request, and a success also
+	// covers the others from the same read. The dialer's ID is not authenticated, and host is invalid if the connection
+	// has no IP address. Admit must not block.
 	Admit func(from unkai.NodeID, isGateway bool, host netip.Addr) error
 	// ZoneOf, if set, returns the zone of a node, or "" if it is unknown. It must not block or call
 	// the Transport. See ZoneTraffic.

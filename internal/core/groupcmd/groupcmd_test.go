@@ -206,3 +206,23 @@ func TestMergeRestoresMemberThatExpiresAfterLoss(t *testing.T) {
 		}
 	}
 }
+
+func TestDeleteOfListedMembers(t *testing.T) {
+	f := newFixture(t)
+	newDelete := func(keys ...string) unkai.Op {
+		var listed []unkai.Listed
+		for _, key := range keys {
+			listed = append(listed, unkai.Listed{Key: []byte(key)})
+		}
+		return NewMemberDelete([]byte(groupName), listed)
+	}
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1"}, unkai.OK, nil)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}2"}, unkai.OK, nil)
+	f.expect(newDelete(), unkai.OK, nil)
+	f.expect(newDelete("a:{t}2", "a:{other}2"), unkai.Failed, ErrLayoutChanged)
+	if res := f.expect(newDelete("a:{t}1", "a:{t}3"), unkai.OK, nil); res.Number != 1 {
+		t.Errorf("deleted %d members, want 1", res.Number)
+	}
+	f.expect(unkai.Op{Member: "a:{t}1"}, unkai.Miss, nil)
+	f.expect(unkai.Op{Member: "a:{t}2"}, unkai.OK, nil)
+}

@@ -8,24 +8,24 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// NewMemberDelete returns an operation that deletes one or more keys of a group, and rewrites the group only once. It
+// NewMemberDelete returns an operation that deletes some keys of a group, and rewrites the group only once. It
 // requires topology.MemberListLevel, because an earlier coordinator would delete the whole group.
 func NewMemberDelete(name []byte, keys []unkai.Listed) unkai.Op {
 	op := unkai.Op{Kind: unkai.Delete, Key: name, WholeGroup: true}
-	for i := range keys {
-		op.Value = wire.AppendBytes(op.Value, keys[i].Key)
-	}
+	// The value starts with the count, so an empty list does not delete the whole group.
+	op.Value = wire.AppendList(nil, keys, func(b []byte, k unkai.Listed) []byte { return wire.AppendBytes(b, k.Key) })
 	return op
 }
 
 // deleteMembers applies the result of NewMemberDelete.
 func (a *application) deleteMembers(op *unkai.Op, res *unkai.Result) error {
-	isListed := map[string]bool{}
-	for r := wire.NewReader(op.Value); r.Len() > 0; {
-		key := r.Bytes()
-		if r.Failed() {
-			return wire.ErrMalformed
-		}
+	r := wire.NewReader(op.Value)
+	keys := wire.ReadList(r, 1, len(op.Value), r.Bytes)
+	if err := r.Finish(); err != nil {
+		return err
+	}
+	isListed := make(map[string]bool, len(keys))
+	for _, key := range keys {
 		if err := a.checkMember(op.Key, key, true /* isWrite */); err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ var ErrMalformed = errcode.New(errcode.MalformedMessage, "a message between node
 // at the end. Returned slices alias the message.
 type Reader struct {
 	b      []byte
-	at     int // Offset of the next field. To advance it is cheaper than to shorten b.
+	at     int // Offset of the next field. Advancing it is cheaper than reslicing b.
 	failed bool
 }
 

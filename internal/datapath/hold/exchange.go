@@ -71,7 +71,7 @@ func (x *exchange) membersWith(route *topology.Route, s status) (members quorum.
 	return members
 }
 
-// start sends m to each node that is no spare.
+// start sends m to each node that is not a spare.
 func (x *exchange) start(c *Client, m message, timeout time.Duration) {
 	x.isWait = m.kind.isWait()
 	for i := range x.requests {

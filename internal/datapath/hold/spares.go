@@ -46,7 +46,7 @@ func (x *exchange) startWithSpares(c *Client, m message, timeout time.Duration, 
 	}
 }
 
-// selectNodes makes sure that the nodes that are no spares suffice for a key. An always-writable key needs all of its
+// selectNodes makes sure that the nodes that are not spares suffice for a key. An always-writable key needs all of its
 // replicas, because any of them can become its coordinator.
 func (x *exchange) selectNodes(c *Client, place topology.Place) {
 	route := place.Route

@@ -16,7 +16,8 @@ import (
 // counters current. Their starting values come from a scan (tree_rebuild.go) or a checkpoint (checkpoint.go).
 //
 // A counter that still waits for its starting value has only the changes, so it is a lower bound. After a flush of
-// some of a namespace's keys, the earlier value stands in. A namespace therefore has a size at all times.
+// some of a namespace's keys, the earlier value stands in. After a flush that a node may miss, it stands in for the
+// tombstones. A namespace therefore has a size at all times.
 
 // Usage is the data that a namespace holds. An expired item counts until it is replaced by a
 // tombstone. Tombstones and flushed items do not count.

@@ -31,7 +31,7 @@ type newLedger struct {
 	*ledger
 	isEmpty bool    // A flush has removed all keys of the namespace
 	source  *ledger // If not nil, it counted the same keys before some of them were flushed
-	// isHidden means that a flush has hidden all keys of source, but that their records may have to stay.
+	// isHidden means that a flush has hidden all keys of source. The store keeps their records while a node misses it.
 	isHidden bool
 }
 

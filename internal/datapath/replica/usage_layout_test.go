@@ -126,7 +126,6 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 	}
 }
 
-// The sample is as large as the memory limit allows.
 // The records that a flush hides stay in the store while a node misses that flush. They count before any scan.
 func TestMissedFlushesKeepTombstoneCount(t *testing.T) {
 	f := newFixture(t)
@@ -152,6 +151,7 @@ func TestMissedFlushesKeepTombstoneCount(t *testing.T) {
 	}
 }
 
+// The sample is as large as the memory limit allows.
 func TestUsageSampleFitsMemoryLimit(t *testing.T) {
 	for slots, want := range map[int]int{maxUsageCounters / 4096: 1, maxUsageCounters/4096 + 1: 2} {
 		if got := chooseStride(4096, slots); got != want {

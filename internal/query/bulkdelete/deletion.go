@@ -79,7 +79,10 @@ func (d *deletion) deletePage(ctx context.Context) error {
 		return err
 	}
 	keys := slices.DeleteFunc(page.Keys, func(k unkai.Listed) bool { return !d.scope.Covers(k.Key) })
-	keys = d.deleteLargeGroups(ctx, keys)
+	keys, err = d.deleteLargeGroups(ctx, keys)
+	if err != nil {
+		return err
+	}
 	for batch := range slices.Chunk(keys, batchKeys) {
 		if err := d.deleteBatch(ctx, batch); err != nil {
 			return err

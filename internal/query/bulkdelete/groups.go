@@ -1,7 +1,10 @@
 package bulkdelete
 
 import (
+	"bytes"
 	"context"
+	"fmt"
+	"slices"
 
 	"unkai"
 	"unkai/internal/core/groupcmd"
@@ -12,34 +15,47 @@ import (
 // time. This file removes many members with one operation.
 
 // maxMemberDeletes is the number of keys up to which a group's members are deleted individually. Those deletes share
-// a batch with other keys, whereas that operation takes a round trip of its own.
+// a batch with other keys, whereas the delete of a list takes a round trip of its own.
 const maxMemberDeletes = 64
 
 // deleteLargeGroups deletes the members of the groups that have many of the keys, which are in hash order. It returns
-// the other keys, including those of a failed operation. Their individual deletes retry and report any error.
-func (d *deletion) deleteLargeGroups(ctx context.Context, keys []unkai.Listed) (others []unkai.Listed) {
+// the other keys.
+func (d *deletion) deleteLargeGroups(ctx context.Context, keys []unkai.Listed) (others []unkai.Listed, err error) {
 	for len(keys) > 0 {
 		n := 1
 		for n < len(keys) && keys[n].Hash == keys[0].Hash {
 			n++
 		}
-		if n <= maxMemberDeletes || ctx.Err() != nil || !d.tryDeleteMembers(keys[:n]) {
-			others = append(others, keys[:n]...)
+		remaining := keys[:n]
+		if n > maxMemberDeletes {
+			err = withRetries(ctx, func() (err error) {
+				remaining, err = d.deleteMembers(remaining)
+				return err
+			})
 		}
+		if err != nil {
+			return nil, err
+		}
+		others = append(others, remaining...)
 		keys = keys[n:]
 	}
-	return others
+	return others, nil
 }
 
-// tryDeleteMembers deletes keys with one operation. It returns false if they may remain, or are not all in one group.
-func (d *deletion) tryDeleteMembers(keys []unkai.Listed) bool {
+// deleteMembers deletes keys with one operation if they are all in one group. It returns the keys that may remain.
+func (d *deletion) deleteMembers(keys []unkai.Listed) (remaining []unkai.Listed, err error) {
 	top := d.topology()
 	name := top.GroupOf(keys[0].Key)
-	if name == nil || top.FeatureLevel() < topology.MemberListLevel {
-		return false
+	isElsewhere := func(k unkai.Listed) bool { return !bytes.Equal(top.GroupOf(k.Key), name) }
+	if name == nil || slices.ContainsFunc(keys, isElsewhere) || top.FeatureLevel() < topology.MemberListLevel {
+		return keys, nil
 	}
 	b := unkai.Batch{Ops: []unkai.Op{groupcmd.NewMemberDelete(name, keys)}}
 	b.Run(d.Do)
-	d.progress.Deleted += int64(b.Results[0].Number)
-	return b.Results[0].Status == unkai.OK
+	res := &b.Results[0]
+	if res.Status != unkai.OK {
+		return keys, fmt.Errorf("delete the keys of a hash tag: %w", res.Err)
+	}
+	d.progress.Deleted += int64(res.Number)
+	return nil, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -22,6 +23,7 @@ type groupCluster struct {
 	record          unkai.Item
 	operations      int
 	beforeOperation func() // May be nil
+	failures        int    // The number of operations that fail at first
 }
 
 const groupName = "a: {t}"
@@ -70,7 +72,11 @@ func (c *groupCluster) Do(b *unkai.Batch) {
 	if c.beforeOperation != nil {
 		c.beforeOperation()
 	}
-	b.Results = append(b.Results, c.apply(b.Ops[len(b.Results)]))
+	res := unkai.Result{Status: unkai.Failed, Err: context.DeadlineExceeded}
+	if c.operations >= c.failures {
+		res = c.apply(b.Ops[len(b.Results)])
+	}
+	b.Results = append(b.Results, res)
 	c.operations++
 }
 
@@ -135,4 +141,15 @@ func TestGroupIsDeletedKeyByKeyDuringUpgrade(t *testing.T) {
 	if deleted := c.deletePrefix("a:{t}old:"); deleted != keys || c.operations != keys || len(c.members()) != keys {
 		t.Errorf("%d operations deleted %d keys and left %d", c.operations, deleted, len(c.members()))
 	}
+}
+
+func TestFailedDeleteOfGroupIsRepeatedAsWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 100
+		c := newGroupCluster(t, keys, "a:{t}old:")
+		c.failures = 2
+		if deleted := c.deletePrefix("a:{t}old:"); deleted != keys || c.operations != c.failures+1 {
+			t.Errorf("%d operations deleted %d keys", c.operations, deleted)
+		}
+	})
 }
