@@ -3,9 +3,12 @@ package redis
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 
 	"unkai/e2e/internal/harness"
@@ -42,4 +45,40 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	c.Want("AUTH ops wrong", "-WRONGPASS...")
 	c.Want("AUTH ops "+password, "+OK")
 	node.StopGracefully(t)
+}
+
+// The master coordinates the keys of its clients. After its crash, the next master does, and has every increment.
+func TestSentinelMasterBecomesHomeNode(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c := &harness.Cluster{T: t}
+	var data, sentinels []string
+	for i := range 3 {
+		data = append(data, harness.FreeAddr(t))
+		sentinels = append(sentinels, harness.FreeAddr(t))
+		c.Flags = []string{"--buckets", "16", "--redis", data[i], "--sentinel", sentinels[i]}
+		c.GrowTo(i + 1)
+	}
+	var increments [][]string
+	for i := range 200 {
+		increments = append(increments, []string{"INCR", fmt.Sprint("counter", i)})
+	}
+	count := 0
+	for master := range 2 {
+		harness.AwaitMasterAt(t, sentinels[2], data[master])
+		client := redistest.Dial(t, data[master])
+		harness.Eventually(t, "the master is the home node", func() error {
+			count++
+			for _, reply := range client.Pipeline(increments...) {
+				if reply != ":"+strconv.Itoa(count) {
+					t.Fatalf("increment %d returned %s", count, reply)
+				}
+			}
+			if !strings.Contains(c.Members[master].Output.String(), "this node is now the home node") {
+				return harness.ErrNotYet
+			}
+			return nil
+		})
+		c.Members[master].Kill(t)
+	}
 }
