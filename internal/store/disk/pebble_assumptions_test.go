@@ -510,10 +510,16 @@ func TestPebbleRewritesOneBlobFileAtATime(t *testing.T) {
 		t.Error("no rewrite has started")
 	}
 	p.startRewrites() // Gives Pebble the chance to start a second one
-	if n := p.Metrics().Compact.NumInProgress; n != 1 {
-		t.Errorf("%d compactions are in progress, want 1", n)
-	}
-	close(resume)
+	release := sync.OnceFunc(func() { close(resume) })
+	defer release()
+	// A compaction of SSTables may still be in progress. It ends by itself, whereas a second rewrite would block.
+	eventually(t, func() error {
+		if n := p.Metrics().Compact.NumInProgress; n != 1 {
+			return fmt.Errorf("%d compactions are in progress, want 1", n)
+		}
+		return nil
+	})
+	release()
 	p.awaitRewrites(files)
 }
 
