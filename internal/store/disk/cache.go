@@ -15,7 +15,7 @@ import (
 // gets a second chance at the tail. The cache holds no pointers and never allocates. The shard's
 // lock guards it.
 //
-// Entries are padded to a multiple of 8 bytes. Integers are little-endian:
+// An entry's size is a multiple of 8 bytes. Integers are little-endian:
 //
 //	4  entry size; the top bit marks padding up to the end of the ring
 //	4  record length
@@ -27,9 +27,9 @@ import (
 //	2  bucket
 //	1  key length
 //	1  flags
-//	   key, record
+//	   key, free space, record
 //
-// The entry of a split record may lack the body.
+// The record ends the entry, so a longer header does not move its body. The entry of a split record may lack the body.
 type cache struct {
 	memory []byte   // Backs index and ring
 	index  []uint64 // High half: hash tag; low half: offset/8+1; 0 if free
@@ -116,8 +116,8 @@ func (ent cacheEntry) hasFlag(flag byte) bool { return ent.header()[39]&flag != 
 func (ent cacheEntry) kind() store.Kind       { return store.Kind(ent.header()[39] >> 6) }
 func (ent cacheEntry) key() []byte            { return ent[entryHeaderSize : entryHeaderSize+ent.keyLen()] }
 func (ent cacheEntry) record() []byte {
-	from := entryHeaderSize + ent.keyLen()
-	return ent[from : from+ent.recordLen()]
+	end := ent.size()
+	return ent[end-ent.recordLen() : end]
 }
 
 func (ent cacheEntry) setFlag(flag byte, on bool) {
@@ -226,16 +226,13 @@ func entrySize(key, header, body []byte) int {
 
 // replaceHeader replaces the header before the entry's body, and reports whether it fitted.
 func (ent cacheEntry) replaceHeader(id keyID, header []byte, meta entryMeta) bool {
-	old, body := store.CutHeader(ent.record())
+	_, body := store.CutHeader(ent.record())
 	if len(body) == 0 || entrySize(ent.key(), header, body) > ent.size() {
 		return false
 	}
-	if len(header) != len(old) {
-		copy(ent[entryHeaderSize+ent.keyLen()+len(header):], body)
-	}
 	isRecent := ent.hasFlag(flagRecent)
-	ent.writeRecord(id, ent.key(), header, meta, ent.size())
-	binary.LittleEndian.PutUint32(ent[4:], uint32(len(header)+len(body)))
+	ent.writeFields(id, ent.key(), len(header)+len(body), meta, ent.size())
+	copy(ent.record(), header)
 	ent.setFlag(flagRecent, isRecent)
 	return true
 }
@@ -255,9 +252,15 @@ func (c *cache) removeRecord(id keyID, key []byte) {
 }
 
 func (ent cacheEntry) writeRecord(id keyID, key, record []byte, meta entryMeta, size int) {
+	ent.writeFields(id, key, len(record), meta, size)
+	copy(ent[size-len(record):], record)
+}
+
+// writeFields writes everything but the record.
+func (ent cacheEntry) writeFields(id keyID, key []byte, recordLen int, meta entryMeta, size int) {
 	h := ent.header()
 	binary.LittleEndian.PutUint32(h[0:], uint32(size))
-	binary.LittleEndian.PutUint32(h[4:], uint32(len(record)))
+	binary.LittleEndian.PutUint32(h[4:], uint32(recordLen))
 	binary.LittleEndian.PutUint64(h[8:], id.mixed)
 	binary.LittleEndian.PutUint64(h[16:], uint64(meta.ballot))
 	binary.LittleEndian.PutUint32(h[24:], id.dropCount)
@@ -268,7 +271,6 @@ func (ent cacheEntry) writeRecord(id keyID, key, record []byte, meta entryMeta, 
 	h[39] = byte(meta.kind) << 6
 	ent.setFlag(flagFetched, meta.fetched)
 	copy(ent[entryHeaderSize:], key)
-	copy(ent[entryHeaderSize+len(key):], record)
 }
 
 // removeSlot removes a slot's entry. Its space is reclaimed when the head reaches it.
