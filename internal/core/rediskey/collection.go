@@ -110,14 +110,19 @@ func appendSimilar(offsets []uint32, value []byte, first, last, at int) (_ []uin
 		return offsets, at
 	}
 	firstLen, lastLen := value[first], value[last]
+	// Both slices have the same length, so the loop needs no bounds checks.
+	lasts := value[at+distance : len(value)-size+distance+1]
+	firsts := value[at:][:len(lasts)]
 	free := offsets[len(offsets):cap(offsets)]
-	n := 0
-	for n < len(free) && at+size <= len(value) && value[at] == firstLen && value[at+distance] == lastLen {
-		at += size
-		free[n] = uint32(at)
-		n++
+	n, skipped := 0, uint(0)
+	for ; n < len(free) && skipped < uint(len(lasts)); n++ {
+		if firsts[skipped] != firstLen || lasts[skipped] != lastLen {
+			break
+		}
+		skipped += uint(size)
+		free[n] = uint32(at) + uint32(skipped)
 	}
-	return offsets[:len(offsets)+n], at
+	return offsets[:len(offsets)+n], at + int(skipped)
 }
 
 // skipString returns the end of the string that starts at an offset. The result exceeds len(value) if there is none.
@@ -168,11 +173,15 @@ func (c *Collection) Find(member []byte) int {
 		return c.index.find(c, member)
 	}
 	encoded := wire.AppendBytes(make([]byte, 0, 64), member)
-	last := len(encoded) - 1
+	// Members tend to share their first bytes, so the last two rule out most of them.
+	value, last, other := c.value, len(encoded)-1, max(len(encoded)-2, 0)
+	lastByte, otherByte := encoded[last], encoded[other]
 	for i, offset := range c.offsets[:c.Len()] {
-		// Members tend to share their first bytes, so the last one rules out most of them.
-		candidate := c.value[offset:]
-		if last < len(candidate) && candidate[last] == encoded[last] && bytes.HasPrefix(candidate, encoded) {
+		at := int(offset)
+		if at+last >= len(value) {
+			break
+		}
+		if (value[at+last]^lastByte)|(value[at+other]^otherByte) == 0 && bytes.HasPrefix(value[at:], encoded) {
 			return i
 		}
 	}

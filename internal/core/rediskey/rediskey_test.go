@@ -55,8 +55,17 @@ func FuzzDecodeHash(f *testing.F) {
 	f.Add([]byte("\x01a\x02bc\x00\x00"))
 	f.Fuzz(func(t *testing.T, hash []byte) {
 		fields, err := DecodeHash(hash)
+		c, collectionErr := DecodeCollection(HashFlags, hash)
+		if !errors.Is(collectionErr, err) {
+			t.Fatalf("the decoders return %v and %v", err, collectionErr)
+		}
 		if err != nil {
 			return
+		}
+		for i, field := range fields {
+			if !bytes.Equal(c.Member(i), field.Name) || !bytes.Equal(c.Member(c.Find(field.Name)), field.Name) {
+				t.Fatalf("the collection lacks field %d", i)
+			}
 		}
 		if again, err := DecodeHash(AppendHash(nil, fields...)); err != nil || !reflect.DeepEqual(again, fields) {
 			t.Fatalf("got %q, %v, want %q", again, err, fields)

@@ -94,9 +94,13 @@ func (r *Reader) U64() uint64 {
 
 // Uvarint reads an unsigned varint.
 func (r *Reader) Uvarint() uint64 {
-	if r.at < len(r.b) && r.b[r.at] < 0x80 { // Most varints have one byte
+	switch b, at := r.b, r.at; { // Most varints are short
+	case at < len(b) && b[at] < 0x80:
 		r.at++
-		return uint64(r.b[r.at-1])
+		return uint64(b[at])
+	case at+1 < len(b) && b[at+1] < 0x80:
+		r.at += 2
+		return uint64(b[at]&0x7f) | uint64(b[at+1])<<7
 	}
 	n, size := binary.Uvarint(r.b[r.at:])
 	if size <= 0 {
