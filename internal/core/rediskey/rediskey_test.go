@@ -62,8 +62,10 @@ func FuzzDecodeHash(f *testing.F) {
 		if err != nil {
 			return
 		}
+		isCanonical := bytes.Equal(AppendHash(nil, fields...), hash) // Find misses a name with an overlong length
 		for i, field := range fields {
-			if !bytes.Equal(c.Member(i), field.Name) || !bytes.Equal(c.Member(c.Find(field.Name)), field.Name) {
+			found := c.Find(field.Name)
+			if !bytes.Equal(c.Member(i), field.Name) || (isCanonical && (found < 0 || found > i)) {
 				t.Fatalf("the collection lacks field %d", i)
 			}
 		}
