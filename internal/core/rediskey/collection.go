@@ -90,8 +90,8 @@ func DecodeCollection(flags uint32, value []byte) (Collection, error) {
 	return Collection{}, ErrMalformedCollection
 }
 
-// growOffsets makes space for another offset. It assumes that the entries after offset at have the same mean size as the
-// earlier ones. The result is rarely copied again, and takes at most half as much memory as the remaining value.
+// growOffsets makes space for another offset. It assumes that the entries after offset at have the same mean size as
+// the earlier ones. The result is rarely copied again, and takes at most half as much memory as the remaining value.
 func growOffsets(offsets []uint32, at, valueLen int) []uint32 {
 	if len(offsets) < cap(offsets) {
 		return offsets
