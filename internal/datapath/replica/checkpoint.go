@@ -29,7 +29,7 @@ import (
 //	varint  records
 //	varint  each leaf
 //	varint  0 if the usage is not counted; otherwise 1 + the number of counters
-//	varint  bytes, keys, siblings and bytes of tombstones of each counter
+//	varint  bytes, keys, siblings, bytes of keys and bytes of tombstones of each counter
 const checkpointVersion = 2
 
 // COMPAT(0.8.0): Its checkpoints lack the tombstones, so their counters only stand in until a scan.
@@ -102,6 +102,7 @@ func (t *tree) appendCheckpoint(dst []byte, layout *usageLayout) []byte {
 		dst = binary.AppendVarint(dst, c.Bytes)
 		dst = binary.AppendVarint(dst, c.Keys)
 		dst = binary.AppendVarint(dst, c.Siblings)
+		dst = binary.AppendVarint(dst, c.keyBytes)
 		dst = binary.AppendVarint(dst, c.tombstoneBytes)
 	}
 	return dst
@@ -187,6 +188,7 @@ func (ts *Trees) readSavedBucket(in *wire.Reader, version byte) (s savedBucket) 
 	for i := range s.counters {
 		s.counters[i].Usage = Usage{Bytes: in.Varint(), Keys: in.Varint(), Siblings: in.Varint()}
 		if version == checkpointVersion {
+			s.counters[i].keyBytes = in.Varint()
 			s.counters[i].tombstoneBytes = in.Varint()
 		}
 	}

@@ -90,9 +90,9 @@ func TestRestoreCheckpointValidatesEachField(t *testing.T) {
 		isValid, isCounted bool
 	}{
 		"no counters":      {header, bucket(numBuckets-1, depth, 1), true, true},
-		"counters":         {header, bucket(numBuckets-1, depth, 3, 0, 0, 0, 0, 0, 0, 0, 0), true, true},
+		"counters":         {header, bucket(numBuckets-1, depth, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0), true, true},
 		"previous version": {previous, bucket(numBuckets-1, depth, 3, 0, 0, 0, 0, 0, 0), true, false},
-		"too few counters": {header, bucket(numBuckets-1, depth, 2, 0, 0, 0, 0), true, false},
+		"too few counters": {header, bucket(numBuckets-1, depth, 2, 0, 0, 0, 0, 0), true, false},
 		"not counted":      {header, bucket(numBuckets-1, depth, 0), true, false},
 		"deepest tree":     {header, bucket(numBuckets-1, testenv.Reduce(merkle.MaxDepth, 10), 0), true, false},
 		"version":          {changeHeader(0), nil, false, false},

@@ -30,6 +30,7 @@ type Usage struct {
 // tally is the sum of some records of one namespace.
 type tally struct {
 	Usage
+	keyBytes       int64 // The part of Bytes that is in the keys
 	tombstoneBytes int64
 }
 
@@ -37,13 +38,14 @@ func (t *tally) add(o tally, factor int64) {
 	t.Bytes += o.Bytes * factor
 	t.Keys += o.Keys * factor
 	t.Siblings += o.Siblings * factor
+	t.keyBytes += o.keyBytes * factor
 	t.tombstoneBytes += o.tombstoneBytes * factor
 }
 
 // absolute returns t with every field made non-negative.
 func (t tally) absolute() tally {
 	abs := func(n int64) int64 { return max(n, -n) }
-	return tally{Usage{abs(t.Bytes), abs(t.Keys), abs(t.Siblings)}, abs(t.tombstoneBytes)}
+	return tally{Usage{abs(t.Bytes), abs(t.Keys), abs(t.Siblings)}, abs(t.keyBytes), abs(t.tombstoneBytes)}
 }
 
 // isNear reports whether no field differs from the one in o by more than tolerance.
@@ -51,7 +53,7 @@ func (t tally) isNear(o, tolerance tally) bool {
 	t.add(o, -1)
 	diff := t.absolute()
 	isUsageNear := diff.Bytes <= tolerance.Bytes && diff.Keys <= tolerance.Keys && diff.Siblings <= tolerance.Siblings
-	return isUsageNear && diff.tombstoneBytes <= tolerance.tombstoneBytes
+	return isUsageNear && diff.keyBytes <= tolerance.keyBytes && diff.tombstoneBytes <= tolerance.tombstoneBytes
 }
 
 // ledger counts the records of one namespace.
@@ -94,8 +96,8 @@ func (l *ledger) addCounter(c usageCounter, factor int64) {
 // bucketUsage connects one bucket to its counters. It is guarded by tree.mu, and is valid if tree.countsUsage is set.
 type bucketUsage struct {
 	layout    *usageLayout
-	index     int   // In ledger.counters
 	churn     tally // Sum of the absolute changes in all slots; see treeCheck
+	index     int32 // In ledger.counters
 	counted   bool  // All counters are exact
 	isReplica bool  // This node is a current replica of the bucket
 }
@@ -240,7 +242,7 @@ func (t *tree) setUsageLayout(b unkai.Bucket, l *usageLayout, added []newLedger,
 		return
 	}
 	u.layout = l
-	u.index = int(b) / l.stride
+	u.index = int32(int(b) / l.stride)
 	u.counted = u.counted || len(added) == len(l.ledgers)
 	hasNoRecord := t.built && t.digests.Records() == 0
 	for _, next := range added {

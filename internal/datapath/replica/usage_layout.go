@@ -12,7 +12,7 @@ import (
 	"unkai/internal/store"
 )
 
-// maxUsageCounters limits the counters of a node, one per bucket and namespace, to 80 MiB. Beyond
+// maxUsageCounters limits the counters of a node, one per bucket and namespace, to 96 MiB. Beyond
 // this limit, only some of the buckets are sampled.
 const maxUsageCounters = 2 << 20
 
@@ -31,18 +31,19 @@ type newLedger struct {
 	*ledger
 	isEmpty bool    // A flush has removed all keys of the namespace
 	source  *ledger // If not nil, it counted the same keys before some of them were flushed
-	// isHidden means that a flush has hidden all keys of source. The store keeps their records while a node misses it.
+	// isHidden means that the keys of source count as tombstones until the scan. A flush has hidden all or most of
+	// them, and the store keeps their records if a node misses that flush.
 	isHidden bool
 }
 
 // estimateCounter returns the value that stands in for a counter until its bucket has been scanned.
-func (l *newLedger) estimateCounter(index int) tally {
+func (l *newLedger) estimateCounter(index int32) tally {
 	if l.source == nil {
 		return tally{}
 	}
 	old := l.source.counters[index].tally
 	if l.isHidden {
-		return tally{tombstoneBytes: old.tombstoneBytes + max(old.Keys, 0)*tombstoneOverhead}
+		return tally{tombstoneBytes: max(old.tombstoneBytes+measureTombstones(old.Keys, old.keyBytes), 0)}
 	}
 	return old
 }
@@ -74,7 +75,7 @@ func newUsageLayout(top *topology.View, enabled bool, prev *usageLayout) (l *usa
 		case old == nil:
 		case old.scope.flushedAt == scope.flushedAt:
 			next.source = old
-		case old.scope.isMissed || scope.isMissed: // A node that has missed one flush is likely to miss the next
+		case old.scope.isMissed || scope.isMissed: // The next flush is likely to have late writes too
 			next.source, next.isHidden, next.isEmpty = old, true, false
 		}
 		l.ledgers = append(l.ledgers, next.ledger)
@@ -101,7 +102,8 @@ type ledgerScope struct {
 	flushedAt unkai.Epoch
 	// emptiedAt is an epoch before which all records are flushed, or 0.
 	emptiedAt unkai.Epoch
-	// isMissed means that the keys are always writable, and that a node has missed a flush of some of them.
+	// isMissed means that the keys are always writable, and that the last flush of some of them has late writes.
+	// A node has missed that flush, or the flush was delayed.
 	isMissed bool
 }
 
@@ -168,6 +170,9 @@ func (l *usageLayout) isSampled(b unkai.Bucket) bool {
 // tombstoneOverhead is about what a store needs for a tombstone and its entry in the due index. Each also has the key.
 const tombstoneOverhead = 64
 
+// measureTombstones returns the size of count tombstones whose keys have keyBytes bytes in all.
+func measureTombstones(count, keyBytes int64) int64 { return count*tombstoneOverhead + 2*keyBytes }
+
 // measureRecord returns what a record adds to the counter in slot. rec may lack its value and its
 // causal metadata if the key is strong.
 func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, valueLen int, isCausal bool) tally {
@@ -179,19 +184,19 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 		if decoded, err := store.DecodeCausal(rec); err == nil {
 			siblings := decoded.Siblings(nil, l.top.FlushOf(key))
 			if len(siblings) > 0 {
-				return tally{Usage: measureSiblings(key, siblings)}
+				return tally{Usage: measureSiblings(key, siblings), keyBytes: int64(len(key))}
 			}
 			isDeleted = true
 		}
 	}
 	if !isDeleted && !sweep.IsFlushed(l.top, key, rec) {
-		return tally{Usage: Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}}
+		return tally{Usage: Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}, keyBytes: int64(len(key))}
 	}
 	// A flushed record needs no confirmation, unless it is always writable and some node has missed the flush.
 	if l.top.IsFlushed(key, rec.Epoch) && (!isCausal || l.top.FlushOf(key).Late.IsZero()) {
 		return tally{}
 	}
-	return tally{tombstoneBytes: int64(2*len(key) + tombstoneOverhead)}
+	return tally{tombstoneBytes: measureTombstones(1, int64(len(key)))}
 }
 
 // measureEntry is measureRecord for a complete record.

@@ -140,13 +140,18 @@ func TestMissedFlushesKeepTombstoneCount(t *testing.T) {
 		count()
 	}
 	missFlush()
-	for i := range int64(3) {
+	var want int64
+	for i := range 3 {
 		record := causalWrite(1, uint64(5+i), "value")
 		record.Versions[0].Epoch = f.top.Load().Epoch
-		f.merge(fmt.Sprint("e", i), record)
+		for j := range i + 1 { // One key is new, and the others replace flushed records
+			f.merge(fmt.Sprint("e", j), record)
+		}
+		newKey, _ := keyOf(fmt.Sprint("e", i))
+		want += int64(2*len(newKey) + tombstoneOverhead)
 		missFlush()
-		if got, want := count(), (i+1)*tombstoneOverhead; got < want {
-			t.Errorf("%d flushed keys count as %d bytes, want at least %d", i+1, got, want)
+		if got := count(); got != want {
+			t.Errorf("%d flushed keys count as %d bytes, want %d", i+1, got, want)
 		}
 	}
 }
