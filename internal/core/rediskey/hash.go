@@ -49,9 +49,11 @@ func DecodeHash(hash []byte) ([]Field, error) {
 	return fields, nil
 }
 
+// cutString rejects a length that is not in its shortest form. A string thus has one encoding, which Find compares.
 func cutString(b []byte) (s, rest []byte, err error) {
 	size, n := binary.Uvarint(b)
-	if n <= 0 || size > uint64(len(b)-n) {
+	isOverlong := n > 1 && b[n-1] == 0
+	if n <= 0 || isOverlong || size > uint64(len(b)-n) {
 		return nil, nil, ErrMalformedHash
 	}
 	b = b[n:]

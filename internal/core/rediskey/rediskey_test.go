@@ -53,6 +53,7 @@ func TestHashFormat(t *testing.T) {
 
 func FuzzDecodeHash(f *testing.F) {
 	f.Add([]byte("\x01a\x02bc\x00\x00"))
+	f.Add([]byte("\x81\x00a\x01v")) // An overlong length
 	f.Fuzz(func(t *testing.T, hash []byte) {
 		fields, err := DecodeHash(hash)
 		c, collectionErr := DecodeCollection(HashFlags, hash)
@@ -62,10 +63,10 @@ func FuzzDecodeHash(f *testing.F) {
 		if err != nil {
 			return
 		}
-		isCanonical := bytes.Equal(AppendHash(nil, fields...), hash) // Find misses a name with an overlong length
 		for i, field := range fields {
 			found := c.Find(field.Name)
-			if !bytes.Equal(c.Member(i), field.Name) || (isCanonical && (found < 0 || found > i)) {
+			isFound := found >= 0 && found <= i && bytes.Equal(c.Member(found), field.Name)
+			if !isFound || !bytes.Equal(c.Member(i), field.Name) {
 				t.Fatalf("the collection lacks field %d", i)
 			}
 		}
