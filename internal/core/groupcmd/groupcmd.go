@@ -1,7 +1,8 @@
 // Package groupcmd defines the effect of an operation on the record of a group, as package command does for
 // the item of a single key. Package hashtag defines groups.
 //
-// An operation addresses either one member (unkai.Op.Member) or the whole group (unkai.Op.WholeGroup).
+// An operation addresses either one member (unkai.Op.Member) or the whole group (unkai.Op.WholeGroup). A delete of
+// the whole group can be restricted to a list of members (NewMemberDelete).
 //
 // The layout is the mapping of keys to groups (layout.go).
 //

@@ -62,7 +62,7 @@ func (k *loadedKey) newWrite() (op unkai.Op) {
 	case !existed: // The procedures created the key and deleted it, so it must still be absent
 		op = rediscmd.NewMetadataRead(nil)
 	case !k.Exists:
-		op.Kind = unkai.Delete
+		op = unkai.Op{Kind: unkai.Delete}
 	case k.keepsTerms():
 		op.Value, op.Kept = k.rawValue(), true
 	}
