@@ -59,7 +59,7 @@ func TestRunOnExampleModule(t *testing.T) {
 	must(t, err)
 	tree := filepath.Join(s.dir, "tree")
 	for name, text := range map[string]string{
-		"go.mod": "module unkai\n\ngo 1.26\n", switchFile: string(switchSource),
+		"go.mod": "module unkai\n\ngo 1.27\n", switchFile: string(switchSource),
 		"example/a.go": exampleSource, "example/a_test.go": exampleTest,
 	} {
 		must(t, os.MkdirAll(filepath.Dir(filepath.Join(tree, name)), 0o700))
