@@ -184,8 +184,7 @@ func TestFinishedPartsAreSavedDuringRun(t *testing.T) {
 		result := make(chan error)
 		u.Dir = mustOpen(t, path, true)
 		go func() { result <- u.Update(t.Context()) }()
-		time.Sleep(10*time.Second + 2*checkpointInterval)
-		synctest.Wait()
+		synctest.Sleep(10*time.Second + 2*checkpointInterval)
 		saved := slices.Concat(mustOpen(t, path, false).Manifest.Files...)
 		if done, all, _, _ := u.Progress(); len(saved) != 2 || done != 2 || all != 4 {
 			t.Errorf("%d of %d parts are done, and the manifest lists %v", done, all, saved)

@@ -25,11 +25,11 @@ func (req *Request) RejectError(err error) {
 // decodeRejection splits a rejection into its text and its code. Without a suffix, the code is "".
 func decodeRejection(rejection string) (text string, code errcode.Code) {
 	rest, closed := strings.CutSuffix(rejection, codeClose)
-	i := strings.LastIndex(rest, codeOpen)
-	if !closed || i < 0 {
+	text, name, opened := strings.CutLast(rest, codeOpen)
+	if !closed || !opened {
 		return rejection, ""
 	}
-	return rest[:i], errcode.Code(rest[i+len(codeOpen):])
+	return text, errcode.Code(name)
 }
 
 // ErrorCode returns the code that the error had on the other node, or "" if it had none.

@@ -118,8 +118,7 @@ func TestSupersededProcessIsIgnored(t *testing.T) {
 		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); err == nil {
 			t.Error("the original's response was used")
 		}
-		time.Sleep(time.Second) // The next dial shows the evidence
-		synctest.Wait()
+		synctest.Sleep(time.Second) // The next dial shows the evidence
 		if !original.isOldCopy.Load() || copied.isOldCopy.Load() {
 			t.Error("the wrong process is an old copy")
 		}

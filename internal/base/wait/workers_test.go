@@ -23,8 +23,7 @@ func TestWorkersAreReusedUntilTheyRetire(t *testing.T) {
 			for range n {
 				w.Start(time.Second)
 			}
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			if int(finished.Load()) != n || created.Load() != wantCreated {
 				t.Errorf("%d workers finished %d jobs, want %d and %d", created.Load(), finished.Load(), wantCreated, n)
 			}

@@ -111,8 +111,7 @@ func TestManagerHandlesManyRejoins(t *testing.T) {
 		if len(others.responses) != 1 {
 			t.Error("the rejoins delay another RPC")
 		}
-		time.Sleep(peer.DefaultCallTimeout)
-		synctest.Wait()
+		synctest.Sleep(peer.DefaultCallTimeout)
 		if len(joins.responses) != many || m.Topology().Epoch > before+2 {
 			t.Errorf("%d of %d nodes were admitted in %d changes; rejections: %.3q", len(joins.responses), many, m.Topology().Epoch-before, joins.rejections)
 		}

@@ -195,8 +195,7 @@ func (r *recoveryOfTwo) start() {
 // respond changes the progress of node 2, and gives node 1 the time to react.
 func (r *recoveryOfTwo) respond(p progress) {
 	r.progress.Store(&p)
-	time.Sleep(2*pollInterval + time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(2*pollInterval + time.Millisecond)
 }
 
 // No record is merged before all survivors have taken their inventories, and no node commits before all have merged.

@@ -70,8 +70,7 @@ func (c *fakeCluster) withLock(f func()) {
 }
 
 func advanceTime(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func sendRequest(t *testing.T, s *Server, req request) *reply {

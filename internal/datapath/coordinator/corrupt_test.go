@@ -25,8 +25,7 @@ func TestReadSucceedsWhileRepairCompetes(t *testing.T) {
 			time.Sleep(time.Second)
 			c.cut[intact][behind] = true
 			runOps(c.Nodes[intact].Coordinator, set(key, "new"))
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			c.cut[intact][behind] = false
 			c.engines[corrupt].corrupt = true
 

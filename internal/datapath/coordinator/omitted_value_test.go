@@ -31,8 +31,7 @@ func newSessionCluster(t *testing.T) (*cluster, string) {
 func (c *cluster) mustRun(t *testing.T, node int, ops ...unkai.Op) []unkai.Result {
 	t.Helper()
 	results := runOps(c.Nodes[node].Coordinator, ops...)
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 	for i, res := range results {
 		if res.Status != unkai.OK {
 			t.Fatalf("%v: %s", ops[i].Kind, formatResult(res))

@@ -21,8 +21,7 @@ func TestKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 			go runOps(c.Nodes[0].Coordinator, set(key, "new"))
 			synctest.Wait()
 			c.engines[0].rejectWrites(store.ErrBusy, 0) // No later prepare replaces the promise
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			c.engines[0].rejectWrites(nil, 0)
 			c.cut[0][1], c.cut[0][2] = false, false
 		}, true},

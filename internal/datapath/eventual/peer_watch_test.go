@@ -28,8 +28,7 @@ func TestWatchIsIdleWithoutEventualKeys(t *testing.T) {
 			top.Store(current)
 			wakeups.Store(0)
 			before := n.disruptionCount()
-			time.Sleep(10 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(10 * time.Second)
 			return wakeups.Load(), n.disruptionCount() - before
 		}
 		observe(c.top) // The first observation of the nodes is a disruption

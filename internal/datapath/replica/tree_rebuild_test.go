@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"unkai/internal/core/merkle"
 	"unkai/internal/store"
@@ -149,8 +148,7 @@ func TestRebuildWaitsForPurges(t *testing.T) {
 			defer cancel()
 			f.duringPurge(func() {
 				go func() { result <- f.Trees.RebuildTree(ctx, testBucket) }()
-				time.Sleep(10 * purgePollInterval)
-				synctest.Wait()
+				synctest.Sleep(10 * purgePollInterval)
 				f.rebuild() // Returns at once, because one is running
 				if _, started, _ := f.PurgeRecords(testBucket, nil); started || f.store.calls["Snapshot"] > 0 {
 					t.Errorf("a purge started: %t; snapshots: %d", started, f.store.calls["Snapshot"])

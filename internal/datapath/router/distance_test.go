@@ -28,8 +28,7 @@ func newDistantGateway(t *testing.T) (*router.Router, *peertest.Network, unkai.N
 		network.Nodes[members[i]].Serve = startServer(t, &singleKeyCoordinator{value: value})
 	}
 	t.Cleanup(func() {
-		time.Sleep(network.Nodes[members[0]].Delay) // Lets an abandoned call end
-		synctest.Wait()
+		synctest.Sleep(network.Nodes[members[0]].Delay) // Lets an abandoned call end
 	})
 	return router.New(router.Config{
 		Self: 99, Network: network, Timeout: 2 * time.Second, Topology: func() *topology.View { return &top.View },
@@ -212,7 +211,6 @@ func TestHedgeAllowsForFarthestKey(t *testing.T) {
 		if called := c.network.Traffic().Called; len(called) != 1 || len(b.Results) != 2 {
 			t.Errorf("got %d results from nodes %v, want 2 from the coordinator", len(b.Results), called)
 		}
-		time.Sleep(longRoundTrip) // Lets an abandoned call end
-		synctest.Wait()
+		synctest.Sleep(longRoundTrip) // Lets an abandoned call end
 	})
 }

@@ -72,8 +72,7 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 			if logged := cfg.SlowLog.Recent(); test.want > 0 && (len(logged) != 1 || logged[0].LastNode != members[0]) {
 				t.Errorf("%s: the slow log has %+v, want one entry that names the coordinator", test.name, logged)
 			}
-			time.Sleep(timeout) // Lets an abandoned call end
-			synctest.Wait()
+			synctest.Sleep(timeout) // Lets an abandoned call end
 		})
 	}
 }

@@ -192,8 +192,7 @@ func TestSlowReceiverDoesNotBlockOtherBuckets(t *testing.T) {
 		var running sync.WaitGroup
 		running.Go(func() { m.Run(ctx) })
 		arrived := func() []unkai.Bucket {
-			time.Sleep(2 * maxPollInterval)
-			synctest.Wait()
+			synctest.Sleep(2 * maxPollInterval)
 			transferred, _ := m.TransferredBuckets()
 			return transferred
 		}

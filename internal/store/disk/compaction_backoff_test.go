@@ -123,8 +123,7 @@ func TestCompactionBackoffDoesNotBlockStore(t *testing.T) {
 		t.Run(where, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				e, put := openWithCorruptTable(t, fraction)
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				e.db.backoff.mu.Lock()
 				delayed, delay := len(e.db.backoff.retryJobs), e.db.backoff.delay
 				e.db.backoff.mu.Unlock()

@@ -357,8 +357,7 @@ func TestSyncIntervalBoundsLoss(t *testing.T) {
 			s := openSmallStore(t, func(cfg *Config) { cfg.Sync, cfg.SyncInterval = c.policy, c.interval })
 			s.put("k", itemAt(1, 1))
 			before := s.Stats().Syncs
-			time.Sleep(c.wait)
-			synctest.Wait()
+			synctest.Sleep(c.wait)
 			if got := s.Stats().Syncs - before; got != c.want {
 				t.Errorf("%+v: got %d fsyncs", c, got)
 			}

@@ -19,8 +19,7 @@ import (
 
 // awaitSample lets the space monitor take a sample, and finish the work that it starts. It needs virtual time.
 func awaitSample() {
-	time.Sleep(spaceSampleInterval)
-	synctest.Wait()
+	synctest.Sleep(spaceSampleInterval)
 }
 
 // A full store rejects the writes that would fill its memtable, so it flushes after each kind of delete. It also
