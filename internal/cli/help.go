@@ -101,6 +101,7 @@ func formatFlags(flags *pflag.FlagSet) string {
 		single := pflag.NewFlagSet("", pflag.ContinueOnError)
 		single.AddFlag(f)
 		name, description, _ := strings.Cut(strings.TrimSpace(single.FlagUsages()), "   ")
+		name = strings.TrimSuffix(name, "[=true|false]") // A switch is normally used without a value
 		b.WriteString(formatEntry(name, description, 26))
 	})
 	return b.String()
