@@ -114,6 +114,9 @@ linters:
       # A long string stays whole, so that a search for a message finds it.
       - linters: [lll]
         source: '"(?:[^"\\]|\\.){80,}"|`[^`]{80,}`'
+      # S2 is part of the peer protocol, so its successor cannot replace it without a new message type.
+      - linters: [staticcheck]
+        text: 'SA1019: .*compress/s2\.'
       - path: _test\.go
         linters: [revive]
         text: "package-comments|exported"
