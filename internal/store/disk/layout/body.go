@@ -32,17 +32,24 @@ func AttachBody(r *store.Record, x store.Extension, body []byte) (err error) {
 
 // AppendValue verifies a body, and appends the value of its record to dst.
 func AppendValue(dst []byte, x store.Extension, body []byte) ([]byte, error) {
+	// The copy comes first. It loads the body into the CPU's cache much faster than the checksum would.
+	appended, isCopied := appendUnverified(dst, x, body[min(StampSize, len(body)):])
 	if err := verifyBody(x, body); err != nil {
 		return dst, err
 	}
-	if len(x.Patch) == 0 {
-		return append(dst, body[StampSize:]...), nil
-	}
-	patched, err := patch.Apply(dst, body[StampSize:], x.Patch)
-	if err != nil || len(patched)-len(dst) != int(x.ValueLen) {
+	if !isCopied {
 		return dst, errBodyMismatch
 	}
-	return patched, nil
+	return appended, nil
+}
+
+// appendUnverified appends the value that results from stored and the record's patch, if that patch applies.
+func appendUnverified(dst []byte, x store.Extension, stored []byte) (_ []byte, ok bool) {
+	if len(x.Patch) == 0 {
+		return append(dst, stored...), true
+	}
+	patched, err := patch.Apply(dst, stored, x.Patch)
+	return patched, err == nil && len(patched)-len(dst) == int(x.ValueLen)
 }
 
 func verifyBody(x store.Extension, body []byte) error {
