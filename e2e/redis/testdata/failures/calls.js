@@ -3,7 +3,8 @@ const { randomUUID } = require('node:crypto');
 const { default: KeyvRedis } = require('@keyv/redis');
 const { KeyvValkey } = require('@keyv/valkey');
 const SlidingLimiter = require('async-ratelimiter');
-const { RedisStore: SessionStore } = require('connect-redis');
+// connect-redis exports only for import, which ignores NODE_PATH.
+const { RedisStore: SessionStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
 const IORedis = require('ioredis');
 const { Keyv } = require('keyv');
 const memjs = require('memjs');

@@ -5,7 +5,8 @@ const { default: KeyvRedis } = require('@keyv/redis');
 const { KeyvValkey } = require('@keyv/valkey');
 const SlidingLimiter = require('async-ratelimiter');
 const { Keyv } = require('keyv');
-const { RedisStore: SessionStore } = require('connect-redis');
+// connect-redis exports only for import, which ignores NODE_PATH.
+const { RedisStore: SessionStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
 const IORedis = require('ioredis');
 const { RedisStore: LimitStore } = require('rate-limit-redis');
 const { RateLimiterRedis } = require('rate-limiter-flexible');
