@@ -69,10 +69,6 @@ func (c *fakeCluster) withLock(f func()) {
 	f()
 }
 
-func advanceTime(d time.Duration) {
-	synctest.Sleep(d)
-}
-
 func sendRequest(t *testing.T, s *Server, req request) *reply {
 	t.Helper()
 	text, err := json.Marshal(req)
@@ -95,7 +91,7 @@ func TestLongPollWaitsForChange(t *testing.T) {
 		}
 		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
 		pending, start := sendRequest(t, s, same), time.Now()
-		advanceTime(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		if pending.text != "" {
 			t.Fatalf("nothing has changed: %s", pending.text)
 		}
@@ -108,13 +104,13 @@ func TestLongPollWaitsForChange(t *testing.T) {
 		c.withLock(func() { c.addrs = map[string]string{"a": "2"} })
 		same.KnownVersion = json.RawMessage("2")
 		pending = sendRequest(t, s, same)
-		advanceTime(checkInterval + time.Millisecond)
+		synctest.Sleep(checkInterval + time.Millisecond)
 		if !strings.Contains(pending.text, `"places":{"a":"2"}`) {
 			t.Errorf("an address has changed: %q", pending.text)
 		}
 		same.AddrsDigest = digestAddrs(c.addrs)
 		pending = sendRequest(t, s, same)
-		advanceTime(maxPollWait + 2*checkInterval)
+		synctest.Sleep(maxPollWait + 2*checkInterval)
 		if pending.text != "{}" || len(s.waiting) != 0 {
 			t.Errorf("after maxPollWait: response %q, %d polls pending", pending.text, len(s.waiting))
 		}
