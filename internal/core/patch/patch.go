@@ -78,18 +78,40 @@ func Compose(dst, first, second []byte) ([]byte, error) {
 		return dst, err
 	}
 	w := writer{patch: dst}
+	source := cursor{patch: first}
 	for r := wire.NewReader(second); r.Len() > 0; {
 		p := readPiece(r)
-		w.addRangeOf(first, p.offset, p.offset+p.length)
+		w.addRangeOf(&source, p.offset, p.offset+p.length)
 		w.addLiteral(p.literal)
 	}
 	return w.finish(), nil
 }
 
+// cursor is a position in a valid patch. Most patches copy ascending ranges, so a cursor decodes each piece once.
+type cursor struct {
+	patch   []byte
+	current piece
+	start   int // The offset of current in the patch's result
+	next    int // The offset of the following piece in patch
+}
+
+// seek moves to the piece that holds an offset of the patch's result. The offset must be within that result.
+func (c *cursor) seek(offset int) {
+	if offset < c.start {
+		*c = cursor{patch: c.patch}
+	}
+	for offset >= c.start+c.current.size() {
+		r := wire.NewReader(c.patch[c.next:])
+		c.start += c.current.size()
+		c.current = readPiece(r)
+		c.next = len(c.patch) - r.Len()
+	}
+}
+
 // writer encodes a patch. It joins adjacent ranges and adjacent literals.
 type writer struct {
 	patch []byte
-	last  piece // Not encoded yet; it owns its literal
+	last  piece // Not encoded yet; its literal may alias an input
 }
 
 func (w *writer) addRange(offset, length int) {
@@ -99,25 +121,29 @@ func (w *writer) addRange(offset, length int) {
 		w.last.length += length
 	default:
 		w.patch = w.finish()
-		w.last = piece{offset: offset, length: length, literal: w.last.literal[:0]}
+		w.last = piece{offset: offset, length: length}
 	}
 }
 
-func (w *writer) addLiteral(literal []byte) { w.last.literal = append(w.last.literal, literal...) }
-
-// addRangeOf adds the bytes from start to end of a valid patch's result.
-func (w *writer) addRangeOf(patch []byte, start, end int) {
-	for r := wire.NewReader(patch); r.Len() > 0 && end > 0; {
-		p := readPiece(r)
-		from, to := clamp(start, p.length), clamp(end, p.length)
-		w.addRange(p.offset+from, to-from)
-		w.addLiteral(p.literal[clamp(start-p.length, len(p.literal)):clamp(end-p.length, len(p.literal))])
-		start -= p.size()
-		end -= p.size()
+func (w *writer) addLiteral(literal []byte) {
+	if len(w.last.literal) == 0 {
+		w.last.literal = slices.Clip(literal) // A further literal then causes a copy
+		return
 	}
+	w.last.literal = append(w.last.literal, literal...)
 }
 
-func clamp(n, limit int) int { return min(max(n, 0), limit) }
+// addRangeOf adds the bytes from start to end of a patch's result.
+func (w *writer) addRangeOf(source *cursor, start, end int) {
+	for start < end {
+		source.seek(start)
+		p := &source.current
+		from, to := start-source.start, min(end-source.start, p.size())
+		w.addRange(p.offset+from, min(to, p.length)-min(from, p.length))
+		w.addLiteral(p.literal[max(from-p.length, 0):max(to-p.length, 0)])
+		start += to - from
+	}
+}
 
 // len returns the length of the patch so far, without the numbers of its last piece.
 func (w *writer) len() int { return len(w.patch) + len(w.last.literal) }
