@@ -138,7 +138,7 @@ func (c *Coordinator) readLocal(d *driver) bool {
 	call.ValueOf = replica.Version{}
 	call.AllowUnsynced = !d.state.NeedsDurableRead()
 	call.Access = needs.access
-	d.growReadBuffer(needs.valueLen)
+	d.growReadBuffer(needs)
 	call.Buf = call.Buf[:0]
 	call.Done = d
 	// mayBePurged tells the round whether the local replica has agreed to purge the key since this read began.

@@ -1,6 +1,8 @@
 package coordinator_test
 
 import (
+	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,5 +20,30 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 		h.Do(&b)
 	}); n != 0 {
 		t.Errorf("three gets: %v allocations", n)
+	}
+}
+
+// The budget does not find the size of the value for an operation without a quota.
+func TestRoundWithoutQuotaReusesLargeBuffer(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
+	const valueLen, runs = 100_000, 100
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", strings.Repeat("v", valueLen)))
+	getAndTouch := get("k")
+	getAndTouch.Retouch = true
+	b := unkai.Batch{Ops: []unkai.Op{getAndTouch}}
+
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range runs {
+		b.Results, b.Values = b.Results[:0], b.Values[:0]
+		h.Do(&b)
+		if got := len(b.Results[0].Item.Value); got != valueLen {
+			t.Fatalf("got %d of %d bytes: %v", got, valueLen, b.Results[0].Err)
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if perRun := (after.TotalAlloc - before.TotalAlloc) / runs; perRun > valueLen/2 {
+		t.Errorf("a read of %d bytes allocates %d", valueLen, perRun)
 	}
 }

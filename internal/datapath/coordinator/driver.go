@@ -42,6 +42,8 @@ type driver struct {
 
 	// The buffers outlast a round. call reads from the local replica, and writes to it if it is the only one.
 	call replica.Call
+	// previousReadLen is the length of the last local read of the driver's previous key. See growReadBuffer.
+	previousReadLen int
 	// scratch holds new values. The item may alias one buffer while the next value is built in the
 	// other, so any number of appends needs only two.
 	scratch [2][]byte

@@ -1,6 +1,9 @@
 package coordinator
 
-import "sync"
+import (
+	"cmp"
+	"sync"
+)
 
 // largeBuffers holds the buffers of rounds that have read a large value. Allocating one costs more than the read. They
 // have their own pool, so that the garbage collector frees them as soon as only small values are in use.
@@ -9,9 +12,11 @@ var largeBuffers sync.Pool // Of *[]byte
 // maxLargeBuffer limits the buffers in the pool.
 const maxLargeBuffer = 2 << 20
 
-// growReadBuffer prepares the driver for the local read of a value of about this size.
-func (d *driver) growReadBuffer(size int) {
-	if size <= maxPooledBytes || cap(d.call.Buf) >= size {
+// growReadBuffer prepares the driver for a local read. An operation that is alone in its batch usually has no quota, so
+// the budget has not found its size. The driver then expects the size of its previous read.
+func (d *driver) growReadBuffer(needs localReadNeeds) {
+	size := cmp.Or(needs.valueLen, d.previousReadLen)
+	if !needs.needsValue || size <= maxPooledBytes || cap(d.call.Buf) >= size {
 		return
 	}
 	if buf, ok := largeBuffers.Get().(*[]byte); ok && cap(*buf) >= size {
@@ -21,6 +26,7 @@ func (d *driver) growReadBuffer(size int) {
 
 // releaseReadBuffer passes a large buffer to the next round that needs one.
 func (d *driver) releaseReadBuffer() {
+	d.previousReadLen = len(d.call.Buf)
 	if size := cap(d.call.Buf); size > maxPooledBytes && size <= maxLargeBuffer {
 		largeBuffers.Put(new(d.call.Buf))
 		d.call.Buf = nil
