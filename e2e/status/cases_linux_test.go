@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -8,12 +9,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"unkai/e2e/internal/harness"
+	"unkai/internal/store/disk/pebblefmt"
 )
 
 // expectTarget checks whether the first node lists the gateway for Prometheus.
@@ -94,12 +97,21 @@ func TestSlowDisksFailOnlyWrites(t *testing.T) {
 	}
 }
 
-// awaitSSTable waits until a node has flushed a memtable.
+// awaitSSTable waits until a node has finished its first flush of a memtable. An SSTable's file appears earlier, and a
+// node stops if its files are deleted during the flush.
 func (s *site) awaitSSTable(node int) {
 	s.t.Helper()
-	harness.Eventually(s.t, "the node has an SSTable", func() error {
-		tables, err := filepath.Glob(filepath.Join(s.dataDir(node), "store", "*.sst"))
-		if err == nil && len(tables) == 0 {
+	harness.Eventually(s.t, "the node's manifest lists an SSTable", func() error {
+		paths, err := filepath.Glob(filepath.Join(s.dataDir(node), "store", "MANIFEST-*"))
+		if err != nil || len(paths) == 0 {
+			return cmp.Or(err, os.ErrNotExist)
+		}
+		data, err := os.ReadFile(slices.Max(paths))
+		if err != nil {
+			return err
+		}
+		manifest, err := pebblefmt.ParseManifest(data)
+		if err == nil && len(manifest.Tables) == 0 {
 			return os.ErrNotExist
 		}
 		return err
