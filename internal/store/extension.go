@@ -125,6 +125,12 @@ func CutHeader(b []byte) (header, rest []byte) {
 	if !IsSplit(b) {
 		return b, nil
 	}
+	n := min(headerLen(b), int64(len(b)))
+	return b[:n], b[n:]
+}
+
+// headerLen returns the length that the header of a split record declares. It exceeds len(b) if b is truncated.
+func headerLen(b []byte) int64 {
 	n := int64(recordHeaderSize + optionalLen(b[0], b[1]))
 	switch {
 	case n > int64(len(b)):
@@ -133,6 +139,5 @@ func CutHeader(b []byte) (header, rest []byte) {
 	case HasPatch(b):
 		n += int64(binary.LittleEndian.Uint16(b[n-2:]))
 	}
-	n = min(n+checksumSize, int64(len(b)))
-	return b[:n], b[n:]
+	return n + checksumSize
 }

@@ -214,10 +214,8 @@ func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 		r.CausalMeta = rest[valueLen:]
 		rest = rest[:valueLen:valueLen]
 	}
-	if version&extendedPatch != 0 {
-		if header, _ := CutHeader(b); len(header) == len(b) {
-			x.Patch, rest = rest, nil
-		}
+	if version&extendedPatch != 0 && headerLen(b) == int64(len(b)) {
+		x.Patch, rest = rest, nil
 	}
 	if len(rest) > 0 || r.Kind() == KindItem {
 		r.Item.Value = rest
