@@ -43,9 +43,10 @@ func (s *site) storeKeys() {
 type workload int
 
 const (
-	reads workload = iota
-	writes
-	reconnects // Each read uses a new connection
+	reads      workload = iota
+	writes              // They replace values of the same size, which a full node still accepts
+	inserts             // Each write has a new key
+	reconnects          // Each read uses a new connection
 )
 
 // client sends one kind of request to one address, and records the outcomes.
@@ -73,6 +74,8 @@ func startClient(t *testing.T, name, addr string, kind workload) *client {
 			request := []string{"GET", storedKey(i % storedKeys)}
 			if kind == writes {
 				request = []string{"SET", fmt.Sprint(name, i%20), strings.Repeat("v", valueBytes)}
+			} else if kind == inserts {
+				request = []string{"SET", fmt.Sprint(name, i), "v"}
 			}
 			start := time.Now()
 			err := conn.do(request)

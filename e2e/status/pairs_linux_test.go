@@ -25,6 +25,7 @@ const (
 // UNKAI_E2E_PAIRS sets the number of pairs.
 func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 	s := startSite(t)
+	s.clients = append(s.clients, startClient(t, "new keys through node 0", s.redisAddr(0), inserts))
 	s.startPrometheus()
 	s.awaitScrapes(len(s.servers))
 	random := harness.NewRand(harness.Seed(t), 0)
