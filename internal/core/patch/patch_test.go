@@ -99,8 +99,14 @@ func TestComposedPatchesHaveEffectOfAllEdits(t *testing.T) {
 // Two patches that apply in turn also compose, with the same result.
 func FuzzPatches(f *testing.F) {
 	f.Add([]byte("base value"), []byte("\x05\x05\x01 \x00\x04\x00"), []byte("\x02\x06\x02ab"))
+	descendingRanges := []byte("\x06\x04\x00\x04\x02\x02ab\x00\x03\x00")
+	f.Add([]byte("base value"), []byte("\x05\x05\x01 \x00\x04\x00"), descendingRanges)
 	f.Fuzz(func(t *testing.T, base, first, second []byte) {
+		inputs := slices.Concat(first, second)
 		composed, composeErr := Compose(nil, first, second)
+		if !bytes.Equal(slices.Concat(first, second), inputs) {
+			t.Fatal("Compose has changed its inputs")
+		}
 		middle, err := Apply(nil, base, first)
 		if err != nil {
 			return
