@@ -16,6 +16,7 @@ const maxLargeBuffer = 2 << 20
 // the budget has not found its size. The driver then expects the size of its previous read.
 func (d *driver) growReadBuffer(needs localReadNeeds) {
 	size := cmp.Or(needs.valueLen, d.previousReadLen)
+	d.previousReadLen = 0 // The key's later rounds keep the buffer of this one
 	if !needs.needsValue || size <= maxPooledBytes || cap(d.call.Buf) >= size {
 		return
 	}
