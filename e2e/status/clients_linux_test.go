@@ -71,10 +71,13 @@ func startClient(t *testing.T, name, addr string, kind workload) *client {
 		conn := &connection{addr: addr}
 		defer conn.close()
 		for i := 0; wait.Sleep(ctx, requestInterval) == nil; i++ {
-			request := []string{"GET", storedKey(i % storedKeys)}
-			if kind == writes {
+			var request []string
+			switch kind {
+			case reads, reconnects:
+				request = []string{"GET", storedKey(i % storedKeys)}
+			case writes:
 				request = []string{"SET", fmt.Sprint(name, i%20), strings.Repeat("v", valueBytes)}
-			} else if kind == inserts {
+			case inserts:
 				request = []string{"SET", fmt.Sprint(name, i), "v"}
 			}
 			start := time.Now()
