@@ -160,10 +160,14 @@ var plantedBugs = []plantedBug{
 		"	if !isOldCopy || onOldCopy == nil {",
 		"	if PLANTED && t.synced.Load() > 0 || !isOldCopy || onOldCopy == nil {",
 	}}, withFrequentFaults("fork")},
-	{"a node that lost its data keeps its incarnation", 60, []edit{{ // About one seed in 4 exposes it
+	{"a node that lost its data keeps its incarnation", 60, []edit{{
 		"internal/cluster/membership/startup.go",
 		"st.joinCluster(ctx, !st.cfg.Dir.IsNew()",
 		"st.joinCluster(ctx, !PLANTED && !st.cfg.Dir.IsNew()",
+	}, {
+		"internal/core/history/history.go", // The peers' evidence also reveals the loss
+		"	case i < 0:\n",
+		"	case i < 0:\n		isContained = PLANTED\n",
 	}}, withFrequentFaults("wipe")},
 	{"a tombstone is purged without confirmation from the replicas", 40, []edit{{
 		"internal/datapath/sweep/purge.go",
