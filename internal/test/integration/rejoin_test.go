@@ -111,24 +111,45 @@ func TestSingleNodeRejectsLostStore(t *testing.T) {
 	}
 }
 
-// A data directory that retains only the node ID is not treated as a new node.
-func TestNodeWithOnlyIDFileRejoins(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	all, dir := startDiskCluster(t)
-	dial(t, all[0]).fillKeys(0, 100)
-	stop(t, all[2])
-	for _, name := range []string{"store", "topology", "decree", "mark", "book", "ballots"} {
-		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+func removeAllButIDFile(t *testing.T, dir string) {
+	t.Helper()
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range entries {
+		if entry.Name() == "node" {
+			continue
+		}
+		if err := os.RemoveAll(filepath.Join(dir, entry.Name())); err != nil {
 			t.Fatal(err)
 		}
 	}
-	all[2] = startMember(t, node.StoreDisk, dir, all[0].PeerAddr())
-	if i := incarnationOf(t, awaitSettled(t, 3, all...), all[2]); i < 2 {
-		t.Errorf("incarnation %d", i)
+}
+
+// A data directory that retains only the node ID is not treated as a new node. The peers' evidence reveals the loss
+// too, but only at the levels at which nodes keep histories.
+func TestNodeWithOnlyIDFileRejoins(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	for _, level := range []int{topology.MinFeatureLevel, topology.MaxFeatureLevel} {
+		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
+			t.Parallel()
+			all := startCluster(t, 2, func(c *node.Config) { c.Store, c.FeatureLevel = node.StoreDisk, level })
+			dir := t.TempDir()
+			all = append(all, startMember(t, node.StoreDisk, dir, all[0].PeerAddr()))
+			awaitSettled(t, 3, all...)
+			dial(t, all[0]).fillKeys(0, 100)
+			stop(t, all[2])
+			removeAllButIDFile(t, dir)
+			all[2] = startMember(t, node.StoreDisk, dir, all[0].PeerAddr())
+			if i := incarnationOf(t, awaitSettled(t, 3, all...), all[2]); i < 2 {
+				t.Errorf("incarnation %d", i)
+			}
+			stop(t, all[1])
+			dial(t, all[2]).checkKeys(100)
+		})
 	}
-	stop(t, all[1])
-	dial(t, all[2]).checkKeys(100)
 }
 
 // The node also rejoins if its clock was ahead when it last reported to its peers.
@@ -146,11 +167,7 @@ func TestEmptiedNodeRejoinsAfterClockWasAhead(t *testing.T) {
 	last := ahead(time.Hour)
 	awaitSettled(t, 3, append(all, last)...)
 	stop(t, last)
-	for _, name := range []string{"store", "topology", "decree", "mark", "book", "ballots"} {
-		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	removeAllButIDFile(t, dir)
 	last = ahead(0)
 	if i := incarnationOf(t, awaitSettled(t, 3, append(all, last)...), last); i < 2 {
 		t.Errorf("incarnation %d", i)
