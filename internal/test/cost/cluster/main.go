@@ -39,6 +39,7 @@ func main() {
 	flag.IntVar(&o.nodes, "nodes", 3, "number of nodes")
 	flag.IntVar(&o.scale, "scale", 1, "multiplies the requests, keys, buckets and memtables; a power of two")
 	flag.Parse()
+	runtime.MemProfileRate = 0 // The number of samples varies between runs, and each unwinds a stack
 	if err := run(o); err != nil {
 		fmt.Fprintln(os.Stderr, "cluster:", err)
 		os.Exit(1)
