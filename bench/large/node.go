@@ -49,6 +49,11 @@ func (s *settings) measureNodes(ctx context.Context, env *harness.Env) (harness.
 	if err := env.CheckSpace(s.gigabytes); err != nil {
 		return nil, err
 	}
+	for i := range configs { // A missing program must not end the run after the first system's measurement
+		if err := env.Locate(ctx, &configs[i]); err != nil {
+			return nil, err
+		}
+	}
 	var runs nodeRuns
 	for _, config := range configs {
 		config.MemoryLimit = int64(s.memoryGiB * (1 << 30))
