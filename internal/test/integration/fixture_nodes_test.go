@@ -151,7 +151,11 @@ func startThreeMembers(t *testing.T, kind string) (dirs []string, all []*node.No
 
 // startDiskCluster starts three disk nodes and also returns the data directory of the last.
 func startDiskCluster(t *testing.T) (all []*node.Node, dir string) {
-	all = startCluster(t, 2, func(c *node.Config) { c.Store = node.StoreDisk })
+	return startDiskClusterAtLevel(t, topology.MaxFeatureLevel)
+}
+
+func startDiskClusterAtLevel(t *testing.T, level int) (all []*node.Node, dir string) {
+	all = startCluster(t, 2, func(c *node.Config) { c.Store, c.FeatureLevel = node.StoreDisk, level })
 	dir = t.TempDir()
 	all = append(all, startMember(t, node.StoreDisk, dir, all[0].PeerAddr()))
 	awaitSettled(t, 3, all...)

@@ -135,10 +135,7 @@ func TestNodeWithOnlyIDFileRejoins(t *testing.T) {
 	for _, level := range []int{topology.MinFeatureLevel, topology.MaxFeatureLevel} {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			t.Parallel()
-			all := startCluster(t, 2, func(c *node.Config) { c.Store, c.FeatureLevel = node.StoreDisk, level })
-			dir := t.TempDir()
-			all = append(all, startMember(t, node.StoreDisk, dir, all[0].PeerAddr()))
-			awaitSettled(t, 3, all...)
+			all, dir := startDiskClusterAtLevel(t, level)
 			dial(t, all[0]).fillKeys(0, 100)
 			stop(t, all[2])
 			removeAllButIDFile(t, dir)
