@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -63,6 +64,7 @@ func run(o options) (err error) {
 	if err != nil {
 		return err
 	}
+	fmt.Printf("The compiler was %s.\n\n", runtime.Version())
 	fmt.Print(measured.formatTable(loads, recorded))
 	if o.save != "" {
 		if err := measured.write(o.save); err != nil {
