@@ -154,6 +154,46 @@ func TestTemporaryFilesArePrivateAndVerified(t *testing.T) {
 	}
 }
 
+func TestTemporaryFilesAreSyncedInSteps(t *testing.T) {
+	s := newTestSorter(t, t.TempDir(), randomRecords(200), io.EOF)
+	synced := map[*os.File]int64{}
+	s.spool.fsync = func(file *os.File) error {
+		info, err := file.Stat()
+		if err != nil {
+			return err
+		}
+		if step := info.Size() - synced[file]; step < maxUnsyncedBytes {
+			t.Errorf("an fsync follows only %d bytes", step)
+		}
+		synced[file] = info.Size()
+		return nil
+	}
+	s.fillRun()
+	for i := range s.partitions {
+		f := &s.partitions[i].file
+		if unsynced := f.size - synced[f.file]; unsynced >= maxUnsyncedBytes {
+			t.Errorf("partition %d has %d bytes without an fsync", i, unsynced)
+		}
+	}
+	if len(synced) == 0 {
+		t.Error("no file was synced")
+	}
+}
+
+// A failed fsync ends the run, as a failed write does.
+func TestSorterKeepsRecordsAfterFailedSync(t *testing.T) {
+	input := randomRecords(200)
+	s := newTestSorter(t, t.TempDir(), input, io.EOF)
+	s.spool.fsync = func(*os.File) error { return errors.New("injected") }
+	got, err := s.readAll(t.Context())
+	if !errors.Is(err, io.EOF) || !reflect.DeepEqual(sortByPartition(got), sortByPartition(input)) {
+		t.Errorf("got %d of %d records and %v", len(got), len(input), err)
+	}
+	if len(s.notes) != 1 || !strings.Contains(s.notes[0], "injected") {
+		t.Errorf("got the notes %q", s.notes)
+	}
+}
+
 func TestSorterStopsWhenInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -12,6 +12,10 @@ import (
 // TempDir returns the directory for the files of a [Sorter]. It avoids /tmp, which often is in memory.
 func TempDir() string { return cmp.Or(os.Getenv("TMPDIR"), "/var/tmp") }
 
+// maxUnsyncedBytes limits the data of one file that only the page cache has. The kernel would otherwise write
+// gigabytes at once, and stall the fsyncs of a node on the same disk. The files of a [Sorter] total 64 MiB of such data.
+const maxUnsyncedBytes = 256 << 10
+
 // spool stores chunks of bytes in temporary files.
 //
 // The files hold the values of a backup, but may be on a less protected disk. They therefore have no names, and are
@@ -20,6 +24,7 @@ type spool struct {
 	dir       string
 	cipher    cipher.AEAD
 	freeSpace func(dir string) (int64, error)
+	fsync     func(*os.File) error
 	limit     int64  // The bytes that may still be written
 	limitErr  error  // Why the limit is unknown
 	sealed    []byte // Reused by appendChunk
@@ -30,6 +35,7 @@ type spoolFile struct {
 	file        *os.File
 	lengths     []int // Of the unread chunks, as stored
 	start, size int64 // The offsets of the first unread chunk, and of the end of the last one
+	syncedSize  int64 // The size at the last fsync
 }
 
 func newSpool(dir string) *spool {
@@ -43,7 +49,7 @@ func newSpool(dir string) *spool {
 	if err != nil {
 		panic(err) // The block is AES
 	}
-	return &spool{dir: dir, cipher: aead, freeSpace: readFreeSpace}
+	return &spool{dir: dir, cipher: aead, freeSpace: readFreeSpace, fsync: (*os.File).Sync}
 }
 
 // resetLimit allows the files to use half of the space that is free now. A node may store its data on the same disk.
@@ -52,7 +58,8 @@ func (s *spool) resetLimit() {
 	s.limit, s.limitErr = free/2, err
 }
 
-// appendChunk adds a chunk to a file. After an error, the file still has its earlier chunks.
+// appendChunk adds a chunk to a file. After an error, the file has only its earlier chunks.
+// If a failed fsync has lost one of them, takeChunk fails to authenticate it.
 func (s *spool) appendChunk(f *spoolFile, chunk []byte) error {
 	if s.limit < int64(len(chunk)) {
 		return cmp.Or(s.limitErr, fmt.Errorf("its files have used half of the free space in %s", s.dir))
@@ -71,8 +78,15 @@ func (s *spool) appendChunk(f *spoolFile, chunk []byte) error {
 	if _, err := f.file.WriteAt(s.sealed, f.size); err != nil {
 		return err
 	}
+	newSize := f.size + int64(len(s.sealed))
+	if newSize-f.syncedSize >= maxUnsyncedBytes {
+		if err := s.fsync(f.file); err != nil {
+			return err
+		}
+		f.syncedSize = newSize
+	}
 	f.lengths = append(f.lengths, len(s.sealed))
-	f.size += int64(len(s.sealed))
+	f.size = newSize
 	s.limit -= int64(len(s.sealed))
 	return nil
 }
