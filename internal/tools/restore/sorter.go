@@ -29,7 +29,7 @@ const (
 //
 // The Sorter distributes the records over partitions of the target's hash space, and returns one partition after the
 // other. Within a partition, they keep their order. It sorts in runs. A run ends with the input, or when its temporary
-// files cannot grow.
+// files cannot grow or an fsync fails.
 type Sorter struct {
 	next   func() (*records.Record, error)
 	table  *routes.Table
@@ -120,7 +120,7 @@ func (s *Sorter) fillRun() {
 func (s *Sorter) reportShortRun(cause error) {
 	if !s.hasReported {
 		s.report(fmt.Sprintf("the restore may be slower, because it cannot sort all keys at once: %v; "+
-			"set TMPDIR to a directory with more free space", cause))
+			"set TMPDIR to a working disk with more free space", cause))
 	}
 	s.hasReported = true
 }

@@ -185,6 +185,10 @@ func TestSorterKeepsRecordsAfterFailedSync(t *testing.T) {
 	input := randomRecords(200)
 	s := newTestSorter(t, t.TempDir(), input, io.EOF)
 	s.spool.fsync = func(*os.File) error { return errors.New("injected") }
+	s.fillRun()
+	if _, read := s.Progress(); read >= int64(len(input)) {
+		t.Errorf("the first run has all %d records", read)
+	}
 	got, err := s.readAll(t.Context())
 	if !errors.Is(err, io.EOF) || !reflect.DeepEqual(sortByPartition(got), sortByPartition(input)) {
 		t.Errorf("got %d of %d records and %v", len(got), len(input), err)

@@ -13,7 +13,8 @@ import (
 func TempDir() string { return cmp.Or(os.Getenv("TMPDIR"), "/var/tmp") }
 
 // maxUnsyncedBytes limits the data of one file that only the page cache has. The kernel would otherwise write
-// gigabytes at once, and stall the fsyncs of a node on the same disk. The files of a [Sorter] total 64 MiB of such data.
+// gigabytes at once, and stall the fsyncs of a node on the same disk.
+// All files of a [Sorter] have at most 64 MiB of such data.
 const maxUnsyncedBytes = 256 << 10
 
 // spool stores chunks of bytes in temporary files.
