@@ -29,6 +29,7 @@ var All = []string{
 	"6210e2c4e05346a3b0a5390a935f67ed03e559c4", // 0.6.0
 	"5ec4b9eb37c16b39ee68ee362eb10a1c150f7425", // 0.7.0
 	"d51ce0e8fda7a55938cd88781052ca9889f98402", // 0.8.0
+	"dc359fdfb6037252d3e35e708660348516a08a08", // 0.9.0
 }
 
 // These lists select releases from All.
