@@ -14,8 +14,6 @@ type UpgradeStatus struct {
 	Nodes        []NodeRelease `json:"nodes"`
 	// OldGateways lists the connected gateways that run an earlier release, or are not known to support NextLevel.
 	OldGateways []Gateway `json:"old_gateway_list,omitempty"`
-	// OpenProcesses holds the finding network_open of each node and gateway whose clients would lose their access.
-	OpenProcesses []Finding `json:"open_processes,omitempty"`
 }
 
 // NodeRelease describes the release that a node runs.
@@ -65,9 +63,6 @@ func (u *UpgradeStatus) Blockers() (reasons []string) {
 			reasons = append(reasons, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access",
 				n.Node, cmp.Or(n.Name, n.Peer), n.OldGateways))
 		}
-	}
-	for _, f := range u.OpenProcesses {
-		reasons = append(reasons, f.Describe())
 	}
 	return reasons
 }

@@ -41,8 +41,7 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 			"roll back. The cluster may then use formats that the earlier release cannot\n" +
 			"read. A node of that release can no longer join the cluster or open its data\n" +
 			"directories.\n\n" +
-			"The exit code is 3 if a node is unreachable or still runs the earlier release,\n" +
-			"or if clients on other hosts would lose their access.",
+			"The exit code is 3 if a node is unreachable or still runs the earlier release.",
 		Example: "  unkai upgrade finish\n  unkai upgrade finish --yes",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {

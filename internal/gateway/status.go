@@ -11,8 +11,8 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
-	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
+	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
@@ -54,19 +54,8 @@ func (gw *Gateway) listKeyPorts() []net.Listener {
 	return ports
 }
 
-// checkPlaintext returns a finding if finishing the upgrade would reject the plaintext clients on other hosts.
-//
-// COMPAT(0.8.0): that release accepts them by default.
-func (gw *Gateway) checkPlaintext() []api.Finding {
-	hasRule := gw.certs != nil && gw.cfg.PlaintextIsLocal
-	isExempt := gw.authenticator.TrustsNetwork() && !gw.cfg.TrustedNetwork
-	isReachable := slices.ContainsFunc(gw.listKeyPorts(), serverconfig.IsRemotePort)
-	if !hasRule || !isExempt || !isReachable {
-		return nil
-	}
-	f := finding.NetworkOpen.New("clients on other hosts need no TLS, until the upgrade is finished")
-	return []api.Finding{f.WithRemedy(`restart it with --tls-optional "", or with --tls-optional listen,http`)}
-}
+// isRemotePort reports whether other hosts can reach a listener, which may be nil.
+func isRemotePort(l net.Listener) bool { return l != nil && auth.IsRemote(l.Addr().String()) }
 
 // clientServer returns the server that runs key operations, or nil until the cluster is found.
 func (gw *Gateway) clientServer() *frontend.Server {
@@ -112,7 +101,7 @@ func (gw *Gateway) certificateStatus() *certs.Status {
 	if cert == nil || !cert.HasExpired || !gw.cfg.PlaintextIsLocal {
 		return cert
 	}
-	isReachable := slices.ContainsFunc(gw.listKeyPorts(), serverconfig.IsRemotePort)
+	isReachable := slices.ContainsFunc(gw.listKeyPorts(), isRemotePort)
 	cert.ExcludesClients = cert.ExcludesClients || (isReachable && !gw.authenticator.TrustsNetwork())
 	return cert
 }
@@ -150,8 +139,6 @@ func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
 	out := slices.Concat(verdict.ListProcessFindings(s), gw.clientServer().ListFindings())
 	if s.Ready {
 		out = append(out, stats.CheckLookups(gw.transport)...)
-		out = append(out, gw.cfg.CheckExposure(gw.authenticator, gw.listKeyPorts()...)...)
-		out = append(out, gw.checkPlaintext()...)
 	}
 	for _, f := range gw.retries.ListPersistent() {
 		out = append(out, finding.TaskFailing.New("%s", f.Describe()))

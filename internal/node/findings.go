@@ -24,7 +24,6 @@ func (n *instance) listFindings() []api.Finding {
 		p.Frontend.ListFindings(),
 		n.keys.inProcess.listFindings(),
 		n.checkIgnoredSettings(),
-		n.cfg.CheckExposure(n.servers.authenticator, n.servers.listen, n.servers.redis, n.servers.http),
 		n.servers.checkPeerPort(),
 		n.members.CheckReleases(),
 		n.data.checkMount(),

@@ -6,7 +6,6 @@ import (
 
 	"unkai"
 
-	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
@@ -136,9 +135,6 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Log:              n.cfg.Log,
 		StoreFaults:      n.storeFaults,
 		Retries:          &n.retries,
-
-		ListHostsToKeep:   n.listHostsToKeep,
-		ListOpenProcesses: func(ctx context.Context) []api.Finding { return n.status.ListOpenProcesses(ctx) },
 	})
 }
 

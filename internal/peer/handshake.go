@@ -21,7 +21,7 @@ import (
 // The protocol versions of the previous release and of this one. Each feature level has its own, so that
 // Config.MinProtocolVersion can exclude the releases that lack a level.
 const (
-	oldestVersion = 12
+	oldestVersion = 13
 	newestVersion = 13
 )
 

@@ -15,13 +15,10 @@ import (
 
 // A release that raises the feature levels must also raise their protocol versions.
 func TestFeatureLevelsMatchProtocolVersions(t *testing.T) {
-	for level, want := range map[int]uint8{
-		topology.MinFeatureLevel: oldestVersion,
-		topology.MaxFeatureLevel: newestVersion,
-	} {
-		if got := topology.OldestPeerProtocol(level); got != want {
-			t.Errorf("level %d requires protocol %d, want %d", level, got, want)
-		}
+	oldest := topology.OldestPeerProtocol(topology.MinFeatureLevel)
+	newest := topology.OldestPeerProtocol(topology.MaxFeatureLevel)
+	if oldest != oldestVersion || newest != newestVersion {
+		t.Errorf("the levels require protocols %d to %d, want %d to %d", oldest, newest, oldestVersion, newestVersion)
 	}
 }
 
@@ -70,7 +67,7 @@ func TestRaisingMinVersionDisconnectsOldNodes(t *testing.T) {
 		if err := sendHeartbeats(20); err != nil {
 			t.Errorf("the old node was disconnected too early: %v", err)
 		}
-		minVersion.Store(newestVersion)
+		minVersion.Store(oldestVersion + 1)
 		if err := sendHeartbeats(20); err == nil {
 			t.Error("the old node is still connected")
 		}

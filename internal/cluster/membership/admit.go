@@ -58,9 +58,6 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	if current == nil {
 		return nil, fmt.Errorf("the contacted node is not a member yet")
 	}
-	if err := current.CheckLevel(); err != nil {
-		return nil, err
-	}
 	// Finish before the caller times out. The request may already have waited in a queue.
 	ctx, cancel := context.WithTimeout(context.Background(), peer.DefaultCallTimeout-peer.MaxQueueWait)
 	defer cancel()

@@ -246,10 +246,6 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	sent := hb.cfg.Clock.Monotonic()
 	resp, err := heartbeatMethod.CallRemote(ctx, hb.cfg.RPC, id, h)
-	if err == nil {
-		err = checkRelease(resp)
-	}
-	hb.recordCompatibility(id, err)
 	if err != nil {
 		return nil, err
 	}
@@ -261,9 +257,6 @@ func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, 
 
 // onHeartbeat serves a peer's heartbeat, and responds with this node's.
 func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
-	if err := checkRelease(h); err != nil {
-		return nil, err
-	}
 	hb.cfg.Clock.RecordRequest(from, &h.Clock)
 	if h.Epoch > 0 && hb.source.manager.Load() == nil {
 		hb.contactedBy.Store(uint64(from))

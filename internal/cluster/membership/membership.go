@@ -38,10 +38,6 @@ type Config struct {
 	// Resolve returns all addresses of a host name and port. If it is nil, each name has one
 	// address.
 	Resolve func(ctx context.Context, name string) []string
-	// ListOpenProcesses, if set, returns api.UpgradeStatus.OpenProcesses.
-	ListOpenProcesses func(context.Context) []api.Finding
-	// ListHostsToKeep, if set, returns the hosts of the gateways that have no credentials.
-	ListHostsToKeep func(context.Context) []string
 	// InitialTopology returns the topology of a new cluster that contains only this node.
 	InitialTopology func() (topology.Topology, error)
 	// IsDurable means that the node keeps its data on a disk.

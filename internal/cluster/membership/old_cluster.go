@@ -22,9 +22,11 @@ import (
 // The level rises by an ordinary change. A node must not rewrite its own topology: the level is part of the digest,
 // and a pending decree is a delta against the stored topology. Until the change is committed, the earlier release
 // still opens the directory.
+//
+// The nodes raise the level only after a full stop. While the previous release runs, an operator has left its upgrade
+// unfinished, and may rely on a rollback or on the old defaults. Its 'unkai upgrade finish' must then raise the level.
 
-const phaseRaisingLevel = "waiting for the managers to raise the feature level of an earlier release: " +
-	"start this release on all nodes, but with --store memory roll back and first upgrade to the previous release"
+const phaseRaisingLevel = "waiting for the feature level of an earlier release to rise"
 
 // oldLevelWarnInterval is the time between the log entries of a node that waits for the level.
 const oldLevelWarnInterval = 10 * time.Second
@@ -34,8 +36,8 @@ const oldLevelWarnInterval = 10 * time.Second
 // checkEpoch must fail if the stored topology is older than the store. onWaiting is called if the first attempt fails.
 func (m *Membership) RaiseOldLevel(ctx context.Context, checkEpoch func() error, onWaiting func()) error {
 	var warnedAt time.Time
+	m.cfg.OnPhase(phaseRaisingLevel)
 	for m.HasOldLevel() {
-		m.cfg.OnPhase(phaseRaisingLevel)
 		if err := m.Starter.Refresh(ctx); err != nil {
 			return err
 		}
@@ -43,14 +45,14 @@ func (m *Membership) RaiseOldLevel(ctx context.Context, checkEpoch func() error,
 		if !m.HasOldLevel() {
 			break
 		}
+		m.cfg.OnPhase(fmt.Sprintf("%s: %v", phaseRaisingLevel, err))
 		if warnedAt.IsZero() {
 			onWaiting()
 		}
 		if time.Since(warnedAt) >= oldLevelWarnInterval {
 			warnedAt = time.Now()
 			m.cfg.Log.Warn("cannot raise the feature level of an earlier release yet; retrying", "err", err,
-				"hint", "stop all nodes and start this release on all; with --store memory that loses the data, "+
-					"so start the earlier release here again, and first upgrade all nodes to the previous release")
+				"hint", "the earlier release can still start on this data directory; see docs/UPGRADING.md")
 		}
 		if wait.Sleep(ctx, joinRetryDelay) != nil {
 			return ctx.Err()
@@ -75,17 +77,17 @@ func (m *Membership) proposeMinLevel(ctx context.Context, checkEpoch func() erro
 		return errors.New("this data directory is an older copy, so another manager must raise the level; " +
 			"if there is none, first start the earlier release on all nodes")
 	case m.IsQuarantined():
-		return errors.New("no other node responds")
+		return errors.New("no other node responds; start this release on all nodes")
 	}
 	if err := checkEpoch(); err != nil {
 		return err
 	}
-	if err := errors.Join(peer.FanOut(ctx, top.NodeIDs(), time.Second, m.checkMayRaiseLevel)...); err != nil {
+	if err := m.checkFullStop(ctx, top); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	_, err := m.manager.Load().ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.FeatureLevel() >= topology.MinFeatureLevel {
 			return topology.Topology{}, errNoChange
 		}
@@ -94,53 +96,34 @@ func (m *Membership) proposeMinLevel(ctx context.Context, checkEpoch func() erro
 	return err
 }
 
-// checkMayRaiseLevel returns an error if a higher level would cut off a process that still runs. With a memory store,
-// a node of an old release may hold the last copies.
-func (m *Membership) checkMayRaiseLevel(ctx context.Context, id unkai.NodeID) error {
-	h, err := m.fetchHeartbeat(ctx, id)
-	switch {
-	case m.isIncompatible(id):
-		return fmt.Errorf("node %v still runs a release that is too old", id)
-	case err != nil: // A member that is down cannot be detached while the cluster waits
-		return nil
-	case h.FeatureLevel == topology.MinFeatureLevel && h.OldGateways > 0: // COMPAT(0.8.0)
-		return fmt.Errorf("node %v has gateways of an earlier release; upgrade or stop them", id)
+// checkFullStop returns an error unless a majority of the managers runs this release, and no member is known to run
+// another. A member that is down is no obstacle, because it cannot be detached while the cluster waits.
+func (m *Membership) checkFullStop(ctx context.Context, top *topology.Topology) error {
+	ids := top.NodeIDs()
+	upgradedManagers := 0
+	for i, n := range peer.FanOut(ctx, ids, time.Second, m.fetchRelease) {
+		switch {
+		case m.isIncompatible(ids[i]): // With a memory store, it may hold the last copies
+			return fmt.Errorf("node %v still runs a release that is too old; stop all nodes and start this release on all, "+
+				"but with --store memory roll back and first upgrade to the previous release", n.Node)
+		case n.FeatureLevel == 0: // It is down
+		case n.Version != m.cfg.Version:
+			return fmt.Errorf("node %v runs release %s, and the upgrade to that release is not finished; "+
+				"run 'unkai upgrade finish' on that node", n.Node, n.Version)
+		case slices.Contains(top.Managers, ids[i]):
+			upgradedManagers++
+		}
+	}
+	if upgradedManagers <= len(top.Managers)/2 {
+		return fmt.Errorf("only %d of %d managers respond; start this release on all nodes",
+			upgradedManagers, len(top.Managers))
 	}
 	return nil
 }
 
-// checkRelease rejects the heartbeat of a node that is too old to run beside this one. Neither node then counts the
-// other as serving.
-//
-// COMPAT(0.8.0): The release before it has the same peer protocol, so the handshake cannot tell them apart.
-func checkRelease(h *heartbeat) error {
-	const excluded = "0.7.0"
-	if h.Version != excluded {
-		return nil
-	}
-	return fmt.Errorf("%w: release %s is too old to run beside this one; "+
-		"stop all nodes and start this release on all, or first upgrade all to 0.8.0", peer.ErrWrongVersion, excluded)
-}
-
-// recordCompatibility records whether a heartbeat has failed because of the peer's release, and logs the first failure.
-//
-// COMPAT(0.8.0): Only checkRelease causes that error.
-func (hb *Heartbeater) recordCompatibility(id unkai.NodeID, err error) {
-	isIncompatible := errors.Is(err, peer.ErrWrongVersion)
-	var wasIncompatible bool
-	hb.live.peers.updatePeer(id, func(p *peerState) {
-		wasIncompatible = p.isIncompatible
-		p.isIncompatible = isIncompatible
-	})
-	if isIncompatible && !wasIncompatible {
-		hb.cfg.Log.Warn("another node runs a release that cannot work with this one", "node", id.String(), "err", err,
-			"hint", "stop all nodes and start this release on all; with --store memory, first upgrade all to the previous release")
-	}
-}
-
+// isIncompatible reports whether the handshake with a node fails because of its release.
 func (m *Membership) isIncompatible(id unkai.NodeID) bool {
-	failsHandshake := m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
-	return failsHandshake || m.peers.get(id).isIncompatible
+	return m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
 }
 
 // CheckReleases reports a member whose release cannot run beside this one. Such a member counts as down.

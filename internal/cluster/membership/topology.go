@@ -68,7 +68,7 @@ func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology 
 }
 
 // ChangeTopology commits the topology that f derives from the newest one; see
-// manager.Manager.ChangeTopology.
+// manager.Manager.ChangeTopology. It refuses to change a topology of an old level, which only RaiseOldLevel may raise.
 func (s *topologySource) ChangeTopology(
 	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
 ) (*topology.Topology, error) {
@@ -78,6 +78,9 @@ func (s *topologySource) ChangeTopology(
 	mgr := s.manager.Load()
 	if mgr == nil {
 		return nil, errNotMember
+	}
+	if err := mgr.Topology().CheckLevel(); err != nil {
+		return nil, err
 	}
 	return mgr.ChangeTopology(ctx, f)
 }

@@ -47,9 +47,6 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 	for _, n := range u.Nodes {
 		u.NextLevel = max(u.NextLevel, n.FeatureLevel)
 	}
-	if u.FeatureLevel < topology.UntrustedNetworkLevel && m.cfg.ListOpenProcesses != nil {
-		u.OpenProcesses = m.cfg.ListOpenProcesses(ctx)
-	}
 	return u, nil
 }
 
@@ -88,10 +85,6 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 	case len(missing) > 0:
 		return u, fmt.Errorf("%w: %s", api.ErrConflict, strings.Join(missing, "\n"))
 	}
-	var hosts []string // COMPAT(0.8.0): that release has admitted the gateways of every host
-	if u.FeatureLevel < topology.UntrustedNetworkLevel && m.cfg.ListHostsToKeep != nil {
-		hosts = m.cfg.ListHostsToKeep(ctx)
-	}
 	_, err = m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		for _, id := range t.NodeIDs() {
 			if !slices.ContainsFunc(u.Nodes, func(n api.NodeRelease) bool { return n.Node == id.String() }) {
@@ -101,9 +94,7 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 		if t.FeatureLevel() >= f.FeatureLevel {
 			return topology.Topology{}, errNoChange
 		}
-		next, err := t.RaiseFeatureLevel(f.FeatureLevel)
-		next.AdmitHosts(hosts)
-		return next, err
+		return t.RaiseFeatureLevel(f.FeatureLevel)
 	})
 	if err != nil && !errors.Is(err, errNoChange) {
 		return u, err

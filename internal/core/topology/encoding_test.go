@@ -340,7 +340,7 @@ func TestRecordedEncodings(t *testing.T) {
 // The feature level can only rise, and later changes preserve it.
 func TestFeatureLevel(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	top.RaisedLevel = MinFeatureLevel
+	top.RaisedLevel = MaxFeatureLevel - 1
 	next, err := top.RaiseFeatureLevel(MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
@@ -353,7 +353,7 @@ func TestFeatureLevel(t *testing.T) {
 	if err != nil || read.FeatureLevel() != MaxFeatureLevel {
 		t.Errorf("%v, %v", read, err)
 	}
-	if _, err := read.RaiseFeatureLevel(MinFeatureLevel); err == nil {
+	if _, err := read.RaiseFeatureLevel(MaxFeatureLevel - 1); err == nil {
 		t.Error("lowered the feature level")
 	}
 	if next, err = read.RaiseFeatureLevel(MaxFeatureLevel + 1); err == nil {

@@ -13,7 +13,7 @@ package topology
 // and its next change raises that to MinFeatureLevel (Topology.cloneNext).
 const (
 	FirstFeatureLevel = 1
-	MinFeatureLevel   = 9
+	MinFeatureLevel   = 10
 	MaxFeatureLevel   = 10
 )
 
@@ -49,6 +49,6 @@ const (
 
 // OldestPeerProtocol returns the oldest version of the peer protocol that a member may use at a level.
 func OldestPeerProtocol(level int) uint8 {
-	const protocolOfMinLevel = 12
+	const protocolOfMinLevel = 13
 	return uint8(protocolOfMinLevel + max(level-MinFeatureLevel, 0))
 }

@@ -28,5 +28,6 @@ func (f *Features) CheckLevel() error {
 	if f.FeatureLevel() >= MinFeatureLevel {
 		return nil
 	}
-	return fmt.Errorf("the cluster still has feature level %d of an earlier release: upgrade its nodes first", f.FeatureLevel())
+	return fmt.Errorf("the cluster still has feature level %d of an earlier release: "+
+		"if its nodes run the previous release, run 'unkai upgrade finish'; otherwise upgrade them first", f.FeatureLevel())
 }

@@ -257,11 +257,6 @@ var (
 		Code: "peer_port_open", Severity: api.SeverityWarning,
 		Remedy: "give all nodes --peer-key or --tls-ca, without \"peer\" in --tls-optional",
 	})
-	// COMPAT(0.8.0): only an upgrade from that release has NetworkOpen.
-	NetworkOpen = declare(Kind{
-		Code: "network_open", Severity: api.SeverityWarning,
-		Remedy: "give the clients logins and run 'unkai user require', or restart it with --trusted-network",
-	})
 	UpgradeUnfinished = declare(Kind{
 		Code: "upgrade_unfinished", Severity: api.SeverityWarning,
 		Remedy: "run 'unkai upgrade' for the next step",

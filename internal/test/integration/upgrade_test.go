@@ -30,7 +30,9 @@ func TestFinishUpgrade(t *testing.T) {
 			t.Errorf("unknown feature level: %v", err)
 		}
 		stop(t, b)
-		if _, err := a.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel}); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), b.ID().String()) {
+		_, err = a.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel})
+		isPending := u.FeatureLevel < u.NextLevel // Not every release adds a level
+		if isPending != errors.Is(err, api.ErrConflict) || isPending && !strings.Contains(err.Error(), b.ID().String()) {
 			t.Errorf("with %v down: %v", b.ID(), err)
 		}
 		b = startMember(t, node.StoreMemory, dirs[1])
