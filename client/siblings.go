@@ -41,14 +41,10 @@ func (c *Client) addSiblings(ctx context.Context, item Item) (Item, error) {
 	if len(all) < 2 {
 		return item, nil
 	}
-	hasUniqueOfAll := item.CAS == all[0].CAS // COMPAT(0.8.0): That release returns the first item with this unique.
 	for i := range all {
 		all[i].CAS = causal.SiblingCAS(all[i].CAS, i, len(all))
 	}
 	own := slices.IndexFunc(all, func(it Item) bool { return it.CAS == item.CAS })
-	if hasUniqueOfAll {
-		own = 0
-	}
 	if own >= 0 {
 		item.Siblings = slices.Delete(all, own, own+1)
 	}

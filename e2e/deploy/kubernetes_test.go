@@ -128,7 +128,6 @@ func (d *deployment) testGatewayRollout(t *testing.T) {
 		run(t, "kubectl apply -k .")
 		awaitGateways(t)
 		run(t, unkai+"upgrade finish --yes")
-		run(t, unkai+"gateway remove --all") // COMPAT(0.8.0): its gateways lack --ephemeral
 	})
 	ip := run(t, "kubectl get"+gatewayPods+"-o jsonpath={.items[0].status.podIP}")
 	expectClosedPort(t, ip+":11080")

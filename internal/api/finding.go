@@ -12,8 +12,7 @@ type Finding struct {
 	// Code is a released name. Package health/finding declares the codes.
 	Code     string   `json:"code"`
 	Severity Severity `json:"severity"`
-	// COMPAT(0.8.0): Subject is empty in the findings of that release.
-	Subject Subject `json:"subject,omitzero"`
+	Subject  Subject  `json:"subject,omitzero"`
 	// Peer is the running node that cannot be reached, if the finding concerns a link.
 	Peer string `json:"peer,omitempty"`
 	// CausedBy is the code of the root cause, if the finding is the consequence of another one.

@@ -6,8 +6,6 @@ import (
 )
 
 // Verdict is the health of a cluster, as one process sees it. Package health/verdict computes it.
-//
-// COMPAT(0.8.0): that release sets only Healthy, Summary, Findings and NextStep.
 type Verdict struct {
 	Healthy bool   `json:"healthy"`
 	Health  Health `json:"health,omitempty"`

@@ -1,12 +1,10 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"unkai/internal/api"
@@ -134,8 +132,8 @@ func (c *restartCheck) explainUnsafeRestart(s *api.Status, list *api.NodeList) s
 	case !ft.RestartSafe && s.Healthy:
 		return "the cluster " + ft.DescribeTolerance()
 	case !ft.RestartSafe:
-		summary := names.ReplaceIDs(cmp.Or(s.Headline, strings.Join(s.Summary, "; "))) // COMPAT(0.8.0): no headline
-		return summary + "; run 'unkai status' for details; if restarting one node is the remedy, name it with --node"
+		const advice = "; run 'unkai status' for details; if restarting one node is the remedy, name it with --node"
+		return names.ReplaceIDs(s.Headline) + advice
 	case c.node != "": // Its report may be missing because it hangs
 		return ""
 	}

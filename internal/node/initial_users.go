@@ -43,7 +43,6 @@ func (c *Config) validateInitialUsers() error {
 	}
 	defaults := DefaultConfig()
 	top := topology.New(1, defaults.Buckets, defaults.N, defaults.R, defaults.W, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = c.FeatureLevel
 	return addInitialUsers(&top, c.InitialUsers)
 }
 

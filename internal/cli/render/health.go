@@ -18,7 +18,7 @@ func Headline(v *api.Verdict, names Names) string {
 
 func formatCause(v *api.Verdict, names Names) string {
 	lines := []string{strings.ToUpper(string(v.Health)) + ": " + v.Headline}
-	if v.Healthy || v.Headline == "" { // COMPAT(0.8.0): that release has no headline
+	if v.Healthy {
 		lines = append([]string{}, v.Summary...)
 	}
 	for i, line := range lines {

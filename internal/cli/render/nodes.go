@@ -108,7 +108,7 @@ const (
 
 // NodeState returns a node's state in one word. j is the running job or nil.
 func NodeState(m *api.Node, j *api.Job) string {
-	code := findFault(m)
+	code := m.Finding
 	switch {
 	// Alive is also false for a slow node that did not send its report in time.
 	case code == finding.NodeSlow.Code:
@@ -131,21 +131,6 @@ func NodeState(m *api.Node, j *api.Job) string {
 		return stateWaiting
 	}
 	return stateOK
-}
-
-// findFault returns the code of a node's most urgent fault, or "".
-func findFault(m *api.Node) string {
-	if m.Finding != "" {
-		return m.Finding
-	}
-	// COMPAT(0.8.0): that release sends no code, but starts the problem with the label.
-	kinds := []*finding.Kind{finding.NodeSlow, finding.StoreFull, finding.StoreDamaged, finding.RecordsCorrupt}
-	for _, kind := range kinds {
-		if strings.HasPrefix(m.Problem, kind.Label) {
-			return kind.Code
-		}
-	}
-	return ""
 }
 
 // SpaceUsed formats the percentage of a node's capacity that is in use.

@@ -133,10 +133,3 @@ func newNodeList(nodes ...api.Node) *api.NodeList {
 	return &api.NodeList{Nodes: nodes, FaultTolerance: tolerance,
 		Verdict: verdict.New(verdict.Input{Tolerance: tolerance})}
 }
-
-// COMPAT(0.8.0): that release sends no code.
-func TestSlowNodeOfEarlierReleaseIsNotDown(t *testing.T) {
-	if got := NodeState(&api.Node{Problem: "SLOW: its disk is slow"}, nil); got != stateSlow {
-		t.Errorf("got %q", got)
-	}
-}

@@ -38,7 +38,6 @@ type request struct {
 	results []unkai.Result // For a prefix of ops
 
 	command     string // Set instead of ops, together with readReply
-	oldCommand  string // COMPAT(0.8.0): If set, it replaces command for a server below unindexedRevision
 	isExtension bool   // Only a server with the extensions may receive command
 	readReply   func(*replyReader) error
 
@@ -230,11 +229,7 @@ func (c *conn) encodeQueued(out []byte, server *serverInfo) []byte {
 			c.finishRequest(req, ErrOldServer)
 			continue
 		}
-		command := req.command
-		if req.oldCommand != "" && server.revision < unindexedRevision {
-			command = req.oldCommand
-		}
-		out = append(out, command...)
+		out = append(out, req.command...)
 		for i := range req.ops {
 			out = server.appendOp(out, &req.ops[i])
 		}

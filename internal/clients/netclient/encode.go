@@ -17,7 +17,6 @@ import (
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
 	extended bool   // The protocol extensions are enabled
-	revision uint64 // Of the extensions; 0 without them
 	cluster  uint64 // The cluster's fingerprint, or 0 if unknown
 	isNode   bool   // False for a gateway, and if unknown
 	// time is the cluster time at readAt in Unix milliseconds, or 0 if unknown. The local wall clock
@@ -25,11 +24,6 @@ type serverInfo struct {
 	time   int64
 	readAt time.Time
 }
-
-// unindexedRevision is the revision of the extensions from which list reports the values that an index cannot read.
-//
-// COMPAT(0.8.0): That release has revision 3.
-const unindexedRevision = 4
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.
 func (s *serverInfo) now() int64 {

@@ -122,7 +122,6 @@ func parseHandshake(line []byte) (serverInfo, error) {
 	}
 	var p numberParser
 	s := serverInfo{extended: true, time: p.parseTime(f[1]), readAt: time.Now()}
-	s.revision = p.parseUint(f[3], 64)
 	s.cluster = p.parseUint(f[4], 64)
 	if id := p.parseUint(f[2], 64); id != 0 {
 		s.isNode = true

@@ -30,9 +30,10 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 			unkai.ErrQuestion)
 	}
 	params := url.Values{
-		"cursor": {strconv.FormatUint(q.First, 10)},
-		"where":  q.Where,
-		"limit":  {strconv.Itoa(q.Limit)},
+		"cursor":    {strconv.FormatUint(q.First, 10)},
+		"where":     q.Where,
+		"limit":     {strconv.Itoa(q.Limit)},
+		"unindexed": {"1"},
 	}
 	if len(q.Prefixes) == 1 {
 		params.Set("prefix", string(q.Prefixes[0]))
@@ -41,8 +42,6 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	if withValues {
 		params.Set("values", "1")
 	}
-	oldQuery := params.Encode()
-	params.Set("unindexed", "1")
 	query := params.Encode()
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -51,7 +50,6 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 		n := c.view.Load().pickAnyNode(retry.tried)
 		err := n.runCommand(ctx, listLane, &request{
 			command:     fmt.Sprintf("list %d\r\n%s\r\n", len(query), query),
-			oldCommand:  fmt.Sprintf("list %d\r\n%s\r\n", len(oldQuery), oldQuery),
 			isExtension: true,
 			readReply: func(r *replyReader) (err error) {
 				page, err = r.readPage(withValues)

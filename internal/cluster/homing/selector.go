@@ -127,9 +127,6 @@ func (s *Selector) decide(ctx context.Context) homenode.Decision {
 // write its files. It also waits while the home node is slow, because a hung disk ends its time as the master before it
 // counts as stalled. Routers avoid such a home node anyway.
 func mayChange(top *topology.Topology, view *peers.View, faults api.ClusterFaults) bool {
-	if top.FeatureLevel() < topology.HomeNodeLevel { // COMPAT(0.8.0): Its nodes have no home node and no counts
-		return false
-	}
 	hasStalledNode := slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return p.State == peers.Stalled })
 	if hasStalledNode || view.IsSlow(top.HomeNode) {
 		return false

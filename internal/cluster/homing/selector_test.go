@@ -13,7 +13,6 @@ import (
 
 func TestMayChange(t *testing.T) {
 	var top topology.Topology
-	top.RaisedLevel = topology.HomeNodeLevel
 	top.Managers = []unkai.NodeID{1, 2, 3}
 	top.HomeNode = 1
 	for name, test := range map[string]struct {
@@ -41,10 +40,6 @@ func TestMayChange(t *testing.T) {
 		if got := mayChange(&top, healthy, faults); got != want {
 			t.Errorf("%s: got %t", kind.Code, got)
 		}
-	}
-	top.RaisedLevel-- // COMPAT(0.8.0): The previous level has no home node
-	if mayChange(&top, new(peers.View), nil) {
-		t.Error("the home node may change at the previous feature level")
 	}
 }
 

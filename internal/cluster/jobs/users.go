@@ -200,5 +200,5 @@ func classifyUserError(err error) error {
 	if errors.Is(err, api.ErrConflict) {
 		return err
 	}
-	return classifyError(err, topology.ErrAdmittedHostsUnsupported, topology.ErrNoOperator, topology.ErrLastOperator)
+	return classifyError(err, topology.ErrNoOperator, topology.ErrLastOperator)
 }

@@ -45,7 +45,6 @@ type response struct {
 	Update          *update     `json:"news,omitempty"`
 	NeedsUpdateFrom *version    `json:"lacks,omitempty"`
 	// HasVoted reports to a fetch that the receiver has accepted a successor of the caller's topology.
-	// COMPAT(0.8.0): That release omits it.
 	HasVoted bool `json:"has_voted,omitempty"`
 	// Forwarded reports that the receiver forwards the update to ForwardTo.
 	Forwarded bool   `json:"passes,omitempty"`

@@ -33,7 +33,7 @@ type Flusher struct {
 // rejected it for that reason. The scope must pass topology.View.CheckFlush.
 func (f Flusher) Flush(scope topology.FlushScope, at int64) error {
 	if scope.IsEverything() {
-		return f.send(request{FlushAt: &at, Audited: true})
+		return f.send(request{FlushAt: &at})
 	}
 	return f.send(request{FlushPrefix: &prefixFlush{FlushScope: scope, At: at}})
 }

@@ -38,10 +38,8 @@ type listResponse struct {
 	// field name.
 	Wrong string
 
-	// COMPAT(0.8.0): A gateway of that release requires AllReplicas to confirm List.AllReplicas.
-	AllReplicas bool
-	Survey      bulkdelete.Survey
-	Deleted     int64
+	Survey  bulkdelete.Survey
+	Deleted int64
 	// ReplicaError is the error of a request that needs all replicas. Other nodes would fail too.
 	ReplicaError string
 }
@@ -74,7 +72,7 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, listTimeout)
 	defer cancel()
-	resp := listResponse{AllReplicas: req.List.AllReplicas}
+	var resp listResponse
 	var err error
 	switch {
 	case req.Survey:

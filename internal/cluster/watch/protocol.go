@@ -23,8 +23,6 @@ type request struct {
 	FlushPrefix *prefixFlush `json:"flush_prefix,omitempty"`
 	// CheckFlush asks whether the node allows flush_all.
 	CheckFlush bool `json:"check_flush,omitempty"`
-	// COMPAT(0.8.0): Audited tells that release that the gateway logs the flush.
-	Audited bool `json:"audited,omitempty"`
 	// Event, if set, is an audit event that the gateway has logged.
 	Event *api.Event `json:"event,omitempty"`
 	// List, if set, requests a page of keys or, with Count, the number of keys.

@@ -8,8 +8,7 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// NewMemberDelete returns an operation that deletes some keys of a group, and rewrites the group only once. It
-// requires topology.MemberListLevel, because an earlier coordinator would delete the whole group.
+// NewMemberDelete returns an operation that deletes some keys of a group, and rewrites the group only once.
 func NewMemberDelete(name []byte, keys []unkai.Listed) unkai.Op {
 	op := unkai.Op{Kind: unkai.Delete, Key: name, WholeGroup: true}
 	// The value starts with the count, so an empty list does not delete the whole group.

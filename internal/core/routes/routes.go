@@ -23,9 +23,6 @@ type Table struct {
 	// Namespaces is sorted by prefix, and the longest matching prefix applies to a key. It is empty
 	// if no namespace affects routing.
 	Namespaces []Namespace `json:"namespaces,omitempty"`
-	// COMPAT(0.8.0): Fingerprints tells that release's Go client that all members send the cluster's fingerprint
-	// before a login.
-	Fingerprints bool `json:"fingerprints,omitempty"`
 	// DiscoveryVersion is the version for "config get cluster". It increases when Nodes changes.
 	DiscoveryVersion int64 `json:"-"`
 }

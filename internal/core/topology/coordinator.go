@@ -44,9 +44,6 @@ func (t *NodeTable) IsAtHome(home Home, id unkai.NodeID) bool {
 
 // SetHomeNode makes a member the home node. The ID 0 removes the home node.
 func (t *Topology) SetHomeNode(id unkai.NodeID) (Topology, error) {
-	if t.FeatureLevel() < HomeNodeLevel { // COMPAT(0.8.0): Its routers would choose other coordinators
-		return Topology{}, fmt.Errorf("topology: a home node requires feature level %d", HomeNodeLevel)
-	}
 	if _, isMember := t.Node(id); id != 0 && !isMember {
 		return Topology{}, fmt.Errorf("topology: node %v is not a member", id)
 	}

@@ -80,13 +80,9 @@ func TestHomeNodeAppliesToStrongKeysWithoutHomeZone(t *testing.T) {
 	}
 }
 
-func TestHomeNodeRequiresMemberAndFeatureLevel(t *testing.T) {
+func TestHomeNodeMustBeMember(t *testing.T) {
 	top := newSettingsCluster(t, 3)
 	if _, err := top.SetHomeNode(12345); err == nil {
 		t.Error("an unknown node became the home node")
-	}
-	top.RaisedLevel = HomeNodeLevel - 1 // COMPAT(0.8.0): The previous level has no home node
-	if _, err := top.SetHomeNode(top.Nodes[0].ID); err == nil {
-		t.Error("the previous feature level accepted a home node")
 	}
 }

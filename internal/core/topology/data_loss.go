@@ -22,7 +22,7 @@ type DataLoss struct {
 	// the loss. Until then the sweeper retains them, because the merge would mistake their tombstones for deletes.
 	BackupMerged bool `json:"backup_merged,omitempty"`
 	// OldestBackupAt is the time of the oldest backup whose merge has started, in Unix milliseconds, or 0. Its keys
-	// count as written since the loss, which the merge of a newer backup reports. Release 0.8.0 may drop it.
+	// count as written since the loss, which the merge of a newer backup reports.
 	OldestBackupAt int64 `json:"oldest_backup_at,omitempty"`
 }
 

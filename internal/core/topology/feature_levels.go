@@ -21,16 +21,9 @@ const (
 //
 // Level 10, release 0.9.0.
 const (
-	UnreadableTermLevel = 10 // Indexes list the values that they cannot read, and queries report them
-	FlushPartsLevel     = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
-	CounterLanesLevel   = 10 // Always-writable counters are observed-reset counters (causal.Counter)
-	HistoryLevel        = 10 // Nodes keep histories, which reveal old copies (core/history)
-	StaleCopyLevel      = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
-	HomeNodeLevel       = 10 // One node can coordinate all strong keys that it stores (View.HomeNode)
-	OrderLevel          = 10 // The writes of a connection become visible in order (package hold)
-	PatchLevel          = 10 // An edit of a large value is sent and stored as a patch (core/patch)
-	MemberListLevel     = 10 // A delete of a group can list the members to remove (unkai.Op.WholeGroup)
-	KnownReadLevel      = 10 // A read omits a value that its caller has (unkai.Op.KnownBallot)
+	CounterLanesLevel = 10 // Always-writable counters are observed-reset counters (causal.Counter)
+	HistoryLevel      = 10 // Nodes keep histories, which reveal old copies (core/history)
+	StaleCopyLevel    = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 
 // UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.

@@ -57,13 +57,9 @@ const MaxPrefixFlushes = 4096
 
 const maxFlushPrefixLen = unkai.MaxKeyLen
 
-// Reasons why a prefix cannot be flushed.
-var (
-	ErrFlushPartsUnsupported = errors.New(
-		"the earlier release cannot flush only these keys: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
-	ErrTooManyPrefixFlushes = errors.New(
-		"the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
-)
+// ErrTooManyPrefixFlushes is the refusal of a flush that would exceed the limit of flushed prefixes.
+var ErrTooManyPrefixFlushes = errors.New(
+	"the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
 
 // Flush starts an epoch in which all earlier records count as deleted.
 func (t *Topology) Flush() Topology {
@@ -96,8 +92,6 @@ func (v *View) CheckFlush(scope FlushScope, at int64, limit int) error {
 	switch {
 	case scope.IsEverything():
 		return nil
-	case v.FeatureLevel() < FlushPartsLevel && len(scope.Parts) > 0:
-		return ErrFlushPartsUnsupported
 	case !scope.isValid():
 		return fmt.Errorf("the prefix to flush must have at most %d bytes", maxFlushPrefixLen)
 	}

@@ -9,7 +9,7 @@ import (
 type FlushScope struct {
 	Prefix []byte `json:"prefix"`
 	// Parts override Prefix for the keys that they match, and the longest match decides. They are sorted, and each
-	// starts with Prefix. Parts require FlushPartsLevel.
+	// starts with Prefix.
 	Parts []FlushPart `json:"parts,omitempty"`
 }
 
@@ -98,7 +98,7 @@ func (t *NamespaceTable) RestrictToCaches(s FlushScope) (FlushScope, bool) {
 		return FlushScope{}, false
 	}
 	if first, last := steps[0], steps[len(steps)-1]; bytes.HasPrefix(last.Prefix, first.Prefix) {
-		// One cache encloses all parts. On its own, it needs no parts, and so no FlushPartsLevel.
+		// One cache encloses all parts. On its own, it needs no parts.
 		return FlushScope{Prefix: first.Prefix, Parts: steps[1:]}, true
 	}
 	return caches, true

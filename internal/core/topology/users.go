@@ -18,7 +18,6 @@ type UserTable struct {
 	Users        []User `json:"users,omitempty"`
 	AuthRequired bool   `json:"users_only,omitempty"`
 	// AdmittedHosts are the sorted IP addresses and CIDR ranges that may run a node or gateway without credentials.
-	// It requires UntrustedNetworkLevel.
 	AdmittedHosts []string `json:"admitted_hosts,omitempty"`
 }
 
@@ -45,9 +44,6 @@ const (
 
 // Errors of users.
 var (
-	// ErrAdmittedHostsUnsupported reports that the cluster's feature level is too low for admitted hosts.
-	ErrAdmittedHostsUnsupported = errors.New("the earlier release admits every host: " +
-		"upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoUser reports that the user does not exist.
 	ErrNoUser = errors.New("no such user")
 	// ErrLastOperator reports that a change would leave no user who can manage users.
@@ -131,12 +127,8 @@ func (t *Topology) RequireAuthWith(users []User) (Topology, error) {
 	return next.SetAuthRequired(true)
 }
 
-// AdmitHosts adds to the AdmittedHosts of a topology that is not committed yet. It does nothing below
-// UntrustedNetworkLevel, where every host is admitted.
+// AdmitHosts adds to the AdmittedHosts of a topology that is not committed yet.
 func (t *Topology) AdmitHosts(hosts []string) {
-	if t.FeatureLevel() < UntrustedNetworkLevel {
-		return
-	}
 	all := slices.Concat(t.AdmittedHosts, hosts)
 	slices.Sort(all)
 	t.AdmittedHosts = slices.Compact(all)
@@ -144,13 +136,10 @@ func (t *Topology) AdmitHosts(hosts []string) {
 
 // SetAdmittedHosts replaces AdmittedHosts.
 func (t *Topology) SetAdmittedHosts(hosts []string) (Topology, error) {
-	if t.FeatureLevel() < UntrustedNetworkLevel {
-		return Topology{}, fmt.Errorf("topology: %w", ErrAdmittedHostsUnsupported)
-	}
 	next := t.cloneNext()
 	next.AdmittedHosts = nil
 	next.AdmitHosts(hosts)
-	return next, next.validateUsers(next.FeatureLevel())
+	return next, next.validateUsers()
 }
 
 // checkOperator returns an error if all administrators would be locked out.
@@ -198,15 +187,12 @@ func (u *User) validate() error {
 	return nil
 }
 
-func (t *UserTable) validateUsers(level int) error {
+func (t *UserTable) validateUsers() error {
 	if len(t.Users) > MaxUsers {
 		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
 	if len(t.AdmittedHosts) > maxAdmittedHosts {
 		return fmt.Errorf("%d admitted hosts exceed the maximum of %d", len(t.AdmittedHosts), maxAdmittedHosts)
-	}
-	if len(t.AdmittedHosts) > 0 && level < UntrustedNetworkLevel {
-		return ErrAdmittedHostsUnsupported
 	}
 	for i := range t.Users {
 		if err := t.Users[i].validate(); err != nil {

@@ -72,7 +72,7 @@ func (t *Topology) validate() error {
 	if err := t.checkGroups(); err != nil {
 		return err
 	}
-	return t.validateUsers(t.FeatureLevel())
+	return t.validateUsers()
 }
 
 // validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set stays valid,

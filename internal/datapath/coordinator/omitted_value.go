@@ -6,7 +6,6 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/patch"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -44,9 +43,6 @@ func (t *task) knowsValueOf(found *store.ReadResult) bool {
 // findPatch lets the round's accept refer to its base, if the proposed value differs little from it. A round that
 // has not loaded the base's value finds no patch.
 func (d *driver) findPatch(base *store.ReadResult) {
-	if d.state.View().Topology().FeatureLevel() < topology.PatchLevel {
-		return
-	}
 	d.patch = patch.Diff(d.patch, base.Record.Item.Value, d.proposal.item.Value)
 	if len(d.patch) > 0 {
 		d.proposal.patchBase = replica.ItemVersion(base)

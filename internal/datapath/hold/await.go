@@ -80,7 +80,7 @@ func (c *Client) awaitTopology(epoch unkai.Epoch, from unkai.NodeID, timeout tim
 // AwaitPage waits for the current holds in the buckets that a page of a listing covers. The page's own keys would not
 // suffice, because an absent key can reveal a write too. It returns ErrHeld if the wait fails.
 func (c *Client) AwaitPage(q *unkai.List, page *unkai.Page) error {
-	if !c.IsEnabled() {
+	if c == nil {
 		return nil
 	}
 	top := c.cfg.Topology()

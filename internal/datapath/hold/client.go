@@ -51,15 +51,6 @@ func NewClient(cfg Config) *Client {
 	return c
 }
 
-// IsEnabled reports whether the cluster supports holds. It is false for a nil Client.
-//
-// COMPAT(0.8.0): The nodes and gateways of that release neither store holds nor wait for them.
-func (c *Client) IsEnabled() bool { return c != nil && supportsHolds(c.cfg.Topology()) }
-
-func supportsHolds(top *topology.View) bool {
-	return top != nil && top.FeatureLevel() >= topology.OrderLevel
-}
-
 // MaxDuration returns how long the writes under a hold may take.
 func MaxDuration(requestTimeout time.Duration) time.Duration {
 	return (1 + peers.MaxExtensions) * requestTimeout

@@ -44,7 +44,6 @@ func newCluster(t *testing.T) *cluster {
 		top = top.AdvanceMigrations(all, nil, buckets, func(unkai.Bucket) int64 { return 0 })
 		top = top.AdvanceMigrations(nil, all, buckets, nil)
 	}
-	top.RaisedLevel = topology.OrderLevel
 	if err = errors.Join(err, top.Seal()); err != nil {
 		t.Fatal(err)
 	}
@@ -227,22 +226,6 @@ func TestRestartedReplicaHoldsEveryKey(t *testing.T) {
 		c.expectWait(t, "a", lease)
 		if !c.tables[1].IsEmpty() {
 			t.Error("the table is not empty after the lease")
-		}
-	})
-}
-
-// The nodes of 0.8.0 would reject the wait that follows a tag.
-func TestRestartHoldsNoKeyBelowFeatureLevel(t *testing.T) {
-	run(t, func(t *testing.T, c *cluster) {
-		c.top.RaisedLevel = topology.OrderLevel - 1
-		table := c.tables[1]
-		table.RecordRestart()
-		if table.Lookup(7) != 0 || !table.IsEmpty() || table.HasOlderHolds(c.top) {
-			t.Error("a key is held before the upgrade has finished")
-		}
-		c.top.RaisedLevel = topology.OrderLevel
-		if table.Lookup(7) == 0 {
-			t.Error("a key has no tag after the upgrade")
 		}
 	})
 }

@@ -89,9 +89,7 @@ func (t *Table) RecordRestart() {
 }
 
 // holdsEveryKey reports whether the node's previous process may have had holds that still last.
-//
-// COMPAT(0.8.0): Below the feature level there are no holds, and that release rejects the wait that follows a tag.
-func (t *Table) holdsEveryKey() bool { return t.isNew.Load() && supportsHolds(t.topology()) }
+func (t *Table) holdsEveryKey() bool { return t.isNew.Load() }
 
 // IsEmpty reports whether no key is held. A nil table is empty.
 func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.holdsEveryKey()) }
@@ -116,7 +114,6 @@ func (t *Table) HasOlderHolds(top *topology.View) bool {
 	t.update(func() (ended []*wait) {
 		for _, e := range t.entries {
 			switch {
-			case e.id == restartID && !supportsHolds(top):
 			case e.id != restartID && !isOutdated(top, e.epoch, e.hashes):
 			case e.isExpired(now):
 				ended = append(ended, t.remove(e)...)

@@ -166,7 +166,6 @@ type namespaceFullError struct {
 	awaitsEviction bool  // The write will fit once the cache has evicted keys
 }
 
-// COMPAT(0.8.0): that release needs Error to start with "namespace" only if eviction cannot help.
 func (e namespaceFullError) Error() string {
 	kind := "namespace"
 	if e.awaitsEviction {

@@ -32,9 +32,6 @@ import (
 //	varint  bytes, keys, siblings, bytes of keys and bytes of tombstones of each counter
 const checkpointVersion = 2
 
-// COMPAT(0.8.0): Its checkpoints lack the tombstones, so their counters only stand in until a scan.
-const previousCheckpointVersion = 1
-
 // Checkpoint permanently stops all writes, and returns the state that RestoreCheckpoint needs to avoid
 // a scan. Call it at a graceful shutdown, after the background tasks have ended.
 //
@@ -124,7 +121,7 @@ var errMalformedCheckpoint = errors.New("the checkpoint is malformed")
 func (ts *Trees) RestoreCheckpoint(data []byte) error {
 	in := wire.NewReader(data)
 	version := in.U8()
-	if version != checkpointVersion && version != previousCheckpointVersion {
+	if version != checkpointVersion {
 		return fmt.Errorf("the checkpoint has unknown version %d", version)
 	}
 	if in.U64() != ts.replica.topology().ClusterID || in.Uvarint() != uint64(len(ts.buckets)) {
@@ -133,7 +130,7 @@ func (ts *Trees) RestoreCheckpoint(data []byte) error {
 	identity := in.Bytes()
 	var saved []savedBucket
 	for in.Len() > 0 {
-		saved = append(saved, ts.readSavedBucket(in, version))
+		saved = append(saved, ts.readSavedBucket(in))
 	}
 	if in.Failed() {
 		return errMalformedCheckpoint
@@ -146,7 +143,7 @@ func (ts *Trees) RestoreCheckpoint(data []byte) error {
 		t.digests = *s.digests
 		t.built = true
 		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == len(layout.ledgers)) {
-			t.setCounters(s.counters, version == checkpointVersion /* isExact */)
+			t.setCounters(s.counters, true /* isExact */)
 		}
 		t.mu.Unlock()
 	}
@@ -165,7 +162,7 @@ func (ts *Trees) InitTreesIfEmpty() {
 	}
 }
 
-func (ts *Trees) readSavedBucket(in *wire.Reader, version byte) (s savedBucket) {
+func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	s.bucket = unkai.Bucket(in.U16())
 	depth := int(in.U8())
 	records := in.Varint()
@@ -187,10 +184,8 @@ func (ts *Trees) readSavedBucket(in *wire.Reader, version byte) (s savedBucket) 
 	}
 	for i := range s.counters {
 		s.counters[i].Usage = Usage{Bytes: in.Varint(), Keys: in.Varint(), Siblings: in.Varint()}
-		if version == checkpointVersion {
-			s.counters[i].keyBytes = in.Varint()
-			s.counters[i].tombstoneBytes = in.Varint()
-		}
+		s.counters[i].keyBytes = in.Varint()
+		s.counters[i].tombstoneBytes = in.Varint()
 	}
 	return s
 }

@@ -82,7 +82,6 @@ func TestRestoreCheckpointValidatesEachField(t *testing.T) {
 		out := append(binary.LittleEndian.AppendUint16(nil, uint16(b)), byte(depth), 0)
 		return slices.Concat(out, make([]byte, 1<<depth), usage)
 	}
-	previous := append([]byte{previousCheckpointVersion}, header[1:]...) // COMPAT(0.8.0)
 	const depth = merkle.MinDepth
 	valid := bucket(0, depth, 1)
 	for name, test := range map[string]struct {
@@ -91,7 +90,6 @@ func TestRestoreCheckpointValidatesEachField(t *testing.T) {
 	}{
 		"no counters":      {header, bucket(numBuckets-1, depth, 1), true, true},
 		"counters":         {header, bucket(numBuckets-1, depth, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0), true, true},
-		"previous version": {previous, bucket(numBuckets-1, depth, 3, 0, 0, 0, 0, 0, 0), true, false},
 		"too few counters": {header, bucket(numBuckets-1, depth, 2, 0, 0, 0, 0, 0), true, false},
 		"not counted":      {header, bucket(numBuckets-1, depth, 0), true, false},
 		"deepest tree":     {header, bucket(numBuckets-1, testenv.Reduce(merkle.MaxDepth, 10), 0), true, false},

@@ -6,7 +6,6 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/patch"
-	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -72,10 +71,6 @@ func (r *Local) resolveValue(c *Call, f *store.ReadResult, restore bool) (keepVa
 		return true, nil, true
 	}
 	ok = hasValue || r.applyPatch(c, f.ValueLen+len(c.Patch))
-	// The coordinator may have learned of the level first, and the directory's format follows this node's topology.
-	if r.topology().FeatureLevel() < topology.PatchLevel {
-		return false, nil, ok
-	}
 	return false, c.Patch, ok
 }
 

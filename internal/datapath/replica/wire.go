@@ -78,7 +78,7 @@ const (
 	itemExists  = 1 << iota
 	itemStale   // The value was invalidated (memcached's meta protocol)
 	itemWon     // A client has won the right to recache the item
-	itemPatched // Call.Patch takes the place of the value; requires topology.PatchLevel
+	itemPatched // Call.Patch takes the place of the value
 )
 
 func appendRequest(dst []byte, msg msgType, c *Call) []byte {

@@ -520,14 +520,9 @@ func (nc *nodeCall) readResponse() (more bool, retry []int) {
 		f.router.recordTimestamp(nc.to, remoteTime, nc.sentAt)
 	}
 	nc.ops = slices.Delete(nc.ops, 0, done)
-	if r.Failed() || done == 0 {
+	if r.Failed() || len(nc.ops) > 0 {
 		nc.Err = wire.ErrMalformed
 		return false, append(retry, f.handleCallFailure(nc)...)
-	}
-	for _, i := range nc.ops { // COMPAT(0.8.0): Its response omits the operations that it has not started
-		if f.handleResult(i, nc.to, coordinator.DeferredResult(0)) {
-			retry = append(retry, i)
-		}
 	}
 	return false, retry
 }

@@ -20,7 +20,6 @@ import (
 // addHolds gives a gateway's router three nodes with tables.
 func addHolds(t *testing.T, cfg *router.Config) (tables []*hold.Table, network *peertest.Network) {
 	top := *cfg.Topology()
-	top.RaisedLevel = topology.MaxFeatureLevel
 	view := func() *topology.View { return &top }
 	network = peertest.New(peertest.Node{}, 1, 2, 3)
 	for _, node := range network.Nodes {
@@ -28,9 +27,6 @@ func addHolds(t *testing.T, cfg *router.Config) (tables []*hold.Table, network *
 		node.Serve = tables[len(tables)-1].Serve
 	}
 	cfg.Holds = hold.NewClient(hold.Config{Self: cfg.Self, Network: network, Topology: view, Timeout: time.Hour})
-	if !cfg.Holds.IsEnabled() {
-		t.Fatal("holds are disabled")
-	}
 	return tables, network
 }
 

@@ -74,7 +74,7 @@ func needsHold(b *unkai.Batch, ops []unkai.Op) bool {
 // of the operations that may run. That is the first write that is not held, unless it is the first write of all.
 func (r *Router) placeHold(top *topology.View, b *unkai.Batch, end int) (*hold.Hold, int) {
 	ops := b.Ops[len(b.Results):end]
-	if !needsHold(b, ops) || !r.cfg.Holds.IsEnabled() {
+	if !needsHold(b, ops) || r.cfg.Holds == nil {
 		return nil, end
 	}
 	keys := make([]hold.Key, 0, len(ops))

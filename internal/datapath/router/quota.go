@@ -174,9 +174,6 @@ func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *unkai.Bat
 			op := repeated.Add()
 			*op = b.Ops[len(b.Results)+i]
 			op.Quota = res.Size
-			if op.Kind == unkai.Program { // COMPAT(0.8.0): It reads a program's quota from Delta
-				op.Delta = uint64(res.Size)
-			}
 			indexes = append(indexes, i)
 		}
 	}

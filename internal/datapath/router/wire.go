@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"strings"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -55,7 +54,7 @@ const (
 	flagUnlessDeleted
 	flagWholeGroup
 	flagMember
-	flagStaleValue // Op.Stale; requires feature level 10
+	flagStaleValue // Op.Stale
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -167,9 +166,8 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	if flags&flagQuota != 0 {
 		op.Quota = int(min(r.Uvarint(), maxQuota))
 	}
-	if op.Kind == unkai.Program { // COMPAT(0.8.0): It sends a program's quota in Delta, or none at all
-		op.Quota = cmp.Or(max(op.Quota, int(min(op.Delta, maxQuota))), admission.FreeBytes)
-		op.Delta = 0
+	if op.Kind == unkai.Program { // The retry of a program that is in doubt has no quota
+		op.Quota = cmp.Or(op.Quota, admission.FreeBytes)
 	}
 	if flags&flagMember != 0 {
 		op.Member = string(r.Key())
@@ -258,8 +256,8 @@ const (
 	flagKnownValue // Only for an operation with flagKnownVersion
 	flagOverloaded
 	flagGroupTooLarge
-	flagNamespaceFull     // Releases before 0.9.0 ignore it
-	flagTooManyTombstones // Likewise
+	flagNamespaceFull
+	flagTooManyTombstones
 )
 
 // errorFlags lists the errors whose codes a result carries.
@@ -339,7 +337,7 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 		dst = wire.AppendBytes(dst, []byte(text[:min(len(text), maxErrorText)]))
 	}
 	dst = wire.AppendBytes(dst, res.Item.Value)
-	flagsAndHold := uint64(res.Item.Flags) | uint64(res.Hold)<<32 // COMPAT(0.8.0): it ignores the hold
+	flagsAndHold := uint64(res.Item.Flags) | uint64(res.Hold)<<32
 	numbers := [...]uint64{res.Item.CAS, flagsAndHold, uint64(res.Size), number, uint64(res.Accessed)}
 	for _, n := range numbers {
 		dst = binary.AppendUvarint(dst, n)
@@ -366,7 +364,7 @@ func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
 	return dst
 }
 
-// These bits of a sibling follow its 32 client flags. COMPAT(0.8.0): it ignores them.
+// These bits of a sibling follow its 32 client flags.
 const (
 	siblingStale = 1 << (32 + iota)
 	siblingWon
@@ -433,10 +431,6 @@ func decodeError(text string, flags uint64) error {
 	err := errors.New(text)
 	if flags&flagFull != 0 {
 		err = replica.RemoteFullError(text)
-		// COMPAT(0.8.0): that release marks a full namespace only by the start of the text.
-		if flags&flagTooManyTombstones == 0 && strings.HasPrefix(text, `namespace "`) {
-			flags |= flagNamespaceFull
-		}
 	}
 	for _, e := range errorFlags {
 		if flags&e.flag != 0 {

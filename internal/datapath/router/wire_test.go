@@ -66,13 +66,12 @@ func TestOpRoundTrip(t *testing.T) {
 
 // Messages have no separate fields and statuses for programs.
 func TestProgramKeepsItsWireFormat(t *testing.T) {
-	op := unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: []byte("p"), Delta: 100}
+	op := unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: []byte("p"), Quota: 100}
 	message := appendOp([]byte{wireVersion}, &op, false, 0)
-	if want := "\x01\x0a\x00\x01k\x01p\x00\x00\x00\x64\x00\x00\x00\x00"; string(message) != want {
+	if want := "\x01\x0a\x80\x80\x01\x01k\x01p\x00\x00\x00\x00\x00\x00\x00\x00\x64"; string(message) != want {
 		t.Errorf("got %q, want %q", message, want)
 	}
 	var b unkai.Batch
-	op.Quota, op.Delta = 100, 0
 	if err := readOps(message, &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
 		t.Errorf("got %+v, %v", b.Ops, err)
 	}
@@ -129,25 +128,6 @@ func TestResultRoundTrip(t *testing.T) {
 		var text interface{ MemcacheText() string }
 		if errors.As(got.Err, &text) != errors.Is(err, store.ErrFull) {
 			t.Errorf("%v: only ErrFull should have a MemcacheText", err)
-		}
-	}
-}
-
-// COMPAT(0.8.0): that release sets only flagFull.
-func TestFullNamespaceOfEarlierRelease(t *testing.T) {
-	for _, c := range []struct {
-		text   string
-		flags  uint64
-		isFull bool
-	}{
-		{`namespace "a:" is full: its --max-bytes is 1`, flagFull, true},
-		{`cache namespace "a:" is full: its --max-bytes is 1`, flagFull, false},
-		{"store is full", flagFull, false},
-		{`namespace "a:" is full of tombstones`, flagFull | flagTooManyTombstones, false},
-	} {
-		err := decodeError(c.text, c.flags)
-		if errors.Is(err, store.ErrNamespaceFull) != c.isFull || !errors.Is(err, store.ErrFull) {
-			t.Errorf("%s: want ErrFull, and ErrNamespaceFull to be %t", c.text, c.isFull)
 		}
 	}
 }

@@ -41,10 +41,8 @@ type knownGateway struct {
 	Host   string `json:"host"`
 	Listen string `json:"listen"`
 	Target string `json:"target,omitempty"` // For Prometheus
-	// IP is the address from which it connects to this node. It is empty in the rosters of 0.8.0.
+	// IP is the address from which it connects to this node.
 	IP string `json:"ip,omitempty"`
-	// COMPAT(0.8.0): That release probes only the gateways that have CanProbe.
-	CanProbe bool `json:"can_probe,omitempty"`
 	// HasStopped means that it has shut down gracefully, or that IsRemoved is set.
 	HasStopped bool `json:"stopped,omitempty"`
 	// IsEphemeral means that it is not expected to return after a graceful shutdown.
@@ -83,7 +81,7 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
 	g.IP = findAddress()
 	g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
-	g.CanProbe, g.IsEphemeral = true, report.Ephemeral
+	g.IsEphemeral = report.Ephemeral
 	g.seenAt, g.heardAt, g.isDirect = now, now, true
 	r.mu.Lock()
 	defer r.mu.Unlock()

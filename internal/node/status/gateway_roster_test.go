@@ -170,10 +170,10 @@ func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 func TestRestartProbesGatewaysThatMayBeRunning(t *testing.T) {
 	var r gatewayRoster
 	r.merge(map[unkai.NodeID]knownGateway{
-		1: {Host: "known from a peer", CanProbe: true},
-		2: {Host: "connected but overdue", CanProbe: true, Age: missingAfter},
-		3: {Host: "gone", CanProbe: true, Age: missingAfter},
-		4: {Host: "stopped", CanProbe: true, HasStopped: true},
+		1: {Host: "known from a peer"},
+		2: {Host: "connected but overdue", Age: missingAfter},
+		3: {Host: "gone", Age: missingAfter},
+		4: {Host: "stopped", HasStopped: true},
 	})
 	got := r.listProbed(map[unkai.NodeID]string{2: "", 4: ""})
 	if len(got) != 1 || got[1] == "" {

@@ -11,7 +11,6 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
-	"unkai/internal/health/finding"
 	"unkai/internal/peer/rpc"
 )
 
@@ -73,8 +72,7 @@ func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport
 func (s *Reporter) collectFindings(ids []unkai.NodeID, reports []*processReport) (out []api.Finding) {
 	for i, r := range reports {
 		if r != nil && ids[i] != s.Self {
-			// COMPAT(0.8.0): that release sets no subject.
-			out = append(out, finding.Attribute(api.NodeSubject(ids[i].String()), r.Findings)...)
+			out = append(out, r.Findings...)
 		}
 	}
 	return out

@@ -41,8 +41,8 @@ type restartView struct {
 	// Objection explains a false IsSafe, unless the node's status does.
 	Objection string `json:"objection,omitempty"`
 	// Clients counts the node's client connections, and FreeSlots the further ones that it would accept.
-	Clients   int64  `json:"clients,omitempty"`
-	FreeSlots *int64 `json:"free_slots,omitempty"`
+	Clients   int64 `json:"clients,omitempty"`
+	FreeSlots int64 `json:"free_slots"`
 }
 
 // Confirm completes a status with requests to the other nodes. It adds their findings, and clears RestartSafe unless
@@ -149,26 +149,16 @@ func findFirstObjection(views []nodeView) string {
 func checkConnectionSlots(views []nodeView, restarting unkai.NodeID) string {
 	var free int64
 	for _, v := range views {
-		if v.FreeSlots == nil && v.id != restarting { // COMPAT(0.8.0): that release does not report them
-			return ""
-		}
-		free += v.countFreeSlots()
+		free += v.FreeSlots
 	}
 	for _, v := range views {
 		mayRestart := restarting == 0 || v.id == restarting
-		if elsewhere := free - v.countFreeSlots(); mayRestart && v.Clients > elsewhere {
+		if elsewhere := free - v.FreeSlots; mayRestart && v.Clients > elsewhere {
 			const text = "node %v has %d clients, but the other nodes accept only %d more; raise their --max-connections"
 			return fmt.Sprintf(text, v.id, v.Clients, elsewhere)
 		}
 	}
 	return ""
-}
-
-func (v *restartView) countFreeSlots() int64 {
-	if v.FreeSlots == nil {
-		return 0
-	}
-	return *v.FreeSlots
 }
 
 // callRestart observes ctx also for this node, whose handler may wait for a disk that hangs.
@@ -206,7 +196,7 @@ func (s *Reporter) viewRestart(req restartRequest) restartView {
 	ft := s.faultTolerance(top)
 	view := restartView{Epoch: top.Epoch}
 	if c := s.ownStatus().Clients; c != nil {
-		view.Clients, view.FreeSlots = c.Connections, new(max(0, int64(c.MaxConnections)-c.Connections))
+		view.Clients, view.FreeSlots = c.Connections, max(0, int64(c.MaxConnections)-c.Connections)
 	}
 	if req.Node == 0 && !ft.RestartSafe {
 		return view

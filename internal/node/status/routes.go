@@ -63,7 +63,6 @@ func (s *Reporter) Routes() *routes.Table {
 		return old
 	}
 	table := &routes.Table{Epoch: uint32(top.Epoch), Seed: top.ClusterID, Nodes: s.describeNodes(top)}
-	table.Fingerprints = true
 	if old != nil && old.Epoch == table.Epoch {
 		table.Buckets, table.Namespaces = old.Buckets, old.Namespaces
 	} else {

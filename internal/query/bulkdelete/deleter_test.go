@@ -59,9 +59,8 @@ func (c *fakeCluster) DeleteEverywhere(_ context.Context, keys [][]byte) (int64,
 	return 1, nil
 }
 
-func newTopology(t *testing.T, level int) *topology.Topology {
+func newTopology(t *testing.T) *topology.Topology {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = level
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("app:cart:"), R: 1, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -69,8 +68,8 @@ func newTopology(t *testing.T, level int) *topology.Topology {
 	return &top
 }
 
-func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
-	top := newTopology(t, level)
+func (c *fakeCluster) newDeleter(t *testing.T) *Deleter {
+	top := newTopology(t)
 	return New(Config{
 		Cluster:   c,
 		Topology:  func() *topology.View { return &top.View },
@@ -94,7 +93,11 @@ func TestDeleterChoosesMethod(t *testing.T) {
 		return func(d *Deleter) error { return d.Delete(context.Background(), []byte(prefix), func(Progress) {}) }
 	}
 	keepA1 := func(d *Deleter) error {
-		scope := topology.FlushScope{Parts: []topology.FlushPart{{Prefix: []byte("a1"), IsSpared: true}}}
+		tooLong := bytes.Repeat([]byte("z"), unkai.MaxKeyLen) // The topology cannot record the flush
+		scope := topology.FlushScope{Parts: []topology.FlushPart{
+			{Prefix: []byte("a1"), IsSpared: true},
+			{Prefix: tooLong, IsSpared: true},
+		}}
 		return d.Flush(context.Background(), FlushRequest{Scope: scope, NamesDatabase: true})
 	}
 	down := fakeCluster{survey: Survey{Unreachable: []unkai.NodeID{2}}}
@@ -126,7 +129,7 @@ func TestDeleterChoosesMethod(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &tc.cluster
-			if err := tc.run(c.newDeleter(t, topology.MinFeatureLevel)); !errors.Is(err, tc.err) ||
+			if err := tc.run(c.newDeleter(t)); !errors.Is(err, tc.err) ||
 				!slices.Equal(c.deleted, tc.deleted) || !slices.Equal(c.flushed, tc.flushed) {
 				t.Errorf("%s: deleted %q, flushed %q, error %v", name, c.deleted, c.flushed, err)
 			}
@@ -136,7 +139,7 @@ func TestDeleterChoosesMethod(t *testing.T) {
 
 func TestCloseInterruptsDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := (&fakeCluster{failures: 1000}).newDeleter(t, 6)
+		d := (&fakeCluster{failures: 1000}).newDeleter(t)
 		done := make(chan error, 1)
 		go func() { done <- d.Delete(t.Context(), []byte("a"), func(Progress) {}) }()
 		synctest.Wait()
@@ -151,8 +154,8 @@ func TestCloseInterruptsDelete(t *testing.T) {
 }
 
 func TestDeleteKeepsScheduledFlush(t *testing.T) {
-	d := (&fakeCluster{isMigrating: true}).newDeleter(t, 6)
-	top := newTopology(t, 6)
+	d := (&fakeCluster{isMigrating: true}).newDeleter(t)
+	top := newTopology(t)
 	d.cfg.Topology = func() *topology.View { return &top.View }
 	d.cfg.Flush = func(scope topology.FlushScope, at int64) error {
 		next, err := top.FlushKeys(scope, at)
@@ -171,8 +174,8 @@ func TestDeleteKeepsScheduledFlush(t *testing.T) {
 func TestDeleteAfterDataLossEndsWithFlush(t *testing.T) {
 	for prefix, want := range map[string]error{"a": nil, "tagged:a": errBackupMayHoldKeys} {
 		c := new(fakeCluster)
-		d := c.newDeleter(t, topology.MaxFeatureLevel)
-		top := newTopology(t, topology.MaxFeatureLevel)
+		d := c.newDeleter(t)
+		top := newTopology(t)
 		top.DataLoss = topology.DataLoss{Lost: topology.NewBucketSet([]unkai.Bucket{0}), Epoch: top.Epoch}
 		tagged := topology.Namespace{Prefix: []byte("app:tagged:"), R: 2, W: 2}
 		tagged.HashTags = true

@@ -61,17 +61,6 @@ func (d *Deleter) resolveScope(
 ) (scope topology.FlushScope, coversKeys bool, err error) {
 	top := d.cfg.Topology()
 	scope = req.Scope.Under([]byte(d.cfg.KeyPrefix))
-	// COMPAT(0.8.0): The topology cannot record the spared databases yet. While they are empty, flush_all takes one
-	// step and can be delayed, as in that release.
-	if top.FeatureLevel() < topology.FlushPartsLevel && !req.NamesDatabase && len(scope.Parts) > 0 {
-		hasKeys, err := d.hasKey(ctx, d.listOtherDatabases(), func([]byte) bool { return true })
-		if err != nil {
-			return scope, false, err
-		}
-		if !hasKeys {
-			scope.Parts = nil
-		}
-	}
 	// With --flush-prefix, the operator has chosen the scope, so only a cache within it counts.
 	relevant := topology.FlushScope{Prefix: []byte(d.cfg.KeyPrefix)}
 	if d.cfg.HasFlushPrefix {
@@ -93,15 +82,6 @@ func (d *Deleter) resolveScope(
 		err = ErrDurableKeys
 	}
 	return caches, coversKeys, err
-}
-
-// listOtherDatabases returns the listing of Redis's databases 1 to 15.
-func (d *Deleter) listOtherDatabases() unkai.List {
-	q := listPrefix(nil)
-	for db := 1; db < rediskey.Databases; db++ {
-		q.Prefixes = append(q.Prefixes, d.addKeyPrefix([]byte(rediskey.Prefix(db))))
-	}
-	return q
 }
 
 // hasKey reports whether a listing has a key that matches.

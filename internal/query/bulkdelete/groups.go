@@ -8,7 +8,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/groupcmd"
-	"unkai/internal/core/topology"
 )
 
 // The delete of a member rewrites its whole group (package hashtag), so one delete for each member takes quadratic
@@ -47,7 +46,7 @@ func (d *deletion) deleteMembers(keys []unkai.Listed) (remaining []unkai.Listed,
 	top := d.topology()
 	name := top.GroupOf(keys[0].Key)
 	isElsewhere := func(k unkai.Listed) bool { return !bytes.Equal(top.GroupOf(k.Key), name) }
-	if name == nil || slices.ContainsFunc(keys, isElsewhere) || top.FeatureLevel() < topology.MemberListLevel {
+	if name == nil || slices.ContainsFunc(keys, isElsewhere) {
 		return keys, nil
 	}
 	b := unkai.Batch{Ops: []unkai.Op{groupcmd.NewMemberDelete(name, keys)}}

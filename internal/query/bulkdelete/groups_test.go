@@ -33,7 +33,6 @@ func newGroupCluster(t *testing.T, keys int, prefixes ...string) *groupCluster {
 	top := topologytest.New(topologytest.Shape{Buckets: 16, N: 1})
 	top = topologytest.Seal(top.UpdateNamespace([]byte("a:"), topology.NamespaceUpdate{HashTags: new(true)}, 0))
 	top = topologytest.Seal(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
-	top.RaisedLevel = topology.MaxFeatureLevel
 	var group hashtag.Group
 	for _, prefix := range prefixes {
 		for i := range keys {
@@ -129,16 +128,6 @@ func TestDeleteKeepsConcurrentWritesToGroup(t *testing.T) {
 	}
 	deleted := c.deletePrefix("a:{t}old:")
 	if deleted != keys || c.operations != 1 || len(c.members()) != c.operations {
-		t.Errorf("%d operations deleted %d keys and left %d", c.operations, deleted, len(c.members()))
-	}
-}
-
-// A coordinator of 0.8.0 would ignore the list of keys, and delete the whole group.
-func TestGroupIsDeletedKeyByKeyDuringUpgrade(t *testing.T) {
-	const keys = 100
-	c := newGroupCluster(t, keys, "a:{t}new:", "a:{t}old:")
-	c.env.Topology.RaisedLevel = topology.MemberListLevel - 1
-	if deleted := c.deletePrefix("a:{t}old:"); deleted != keys || c.operations != keys || len(c.members()) != keys {
 		t.Errorf("%d operations deleted %d keys and left %d", c.operations, deleted, len(c.members()))
 	}
 }

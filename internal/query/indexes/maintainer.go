@@ -257,9 +257,6 @@ func (m *Maintainer) Step(ctx context.Context) (done bool, err error) {
 // repeatOutdatedBackfills starts the backfill of each index that may lack the entries of unreadable values.
 func (m *Maintainer) repeatOutdatedBackfills() {
 	top := m.Topology()
-	if top.FeatureLevel() < topology.UnreadableTermLevel {
-		return
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i := range m.states {

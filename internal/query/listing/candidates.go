@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -68,7 +67,7 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	top := l.View()
 	h, read, err := l.collectHashes(&q)
 	hasUnreadable := false
-	if err == nil && top.FeatureLevel() >= topology.UnreadableTermLevel {
+	if err == nil {
 		hasUnreadable, err = l.hasUnreadable(&q)
 	}
 	if err != nil {

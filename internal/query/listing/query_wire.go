@@ -106,8 +106,8 @@ type queryResponse struct {
 
 // The flags of a queryResponse.
 const (
-	flagTooMany    = 1 << iota
-	flagUnreadable // From topology.UnreadableTermLevel
+	flagTooMany = 1 << iota
+	flagUnreadable
 )
 
 func (resp *queryResponse) appendTo(b []byte) []byte {

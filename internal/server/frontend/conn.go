@@ -31,7 +31,6 @@ type Conn struct {
 	Skip           int    // Bytes of a rejected request that the protocol has yet to discard
 	HasQuietWrites bool   // The client expects no reply to some write of the batch
 	IsUnordered    bool   // The requests come from independent callers, so their writes need no order
-	HasAdded       bool   // The client has sent an add; see MayReleaseLock
 	AwaitsPushes   bool   // The idle timeout does not apply
 	LimitNotice    string // Sent if the connection exceeds Config.MaxConns
 

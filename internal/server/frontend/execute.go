@@ -97,11 +97,6 @@ func (c *Conn) HasEnded() bool {
 	return hasEnded
 }
 
-// MayReleaseLock reports whether each delete, cas or script of the connection must wait for all earlier writes.
-//
-// COMPAT(0.8.0): Until the upgrade is finished, nothing else keeps the release of a lock behind the writes before it.
-func (c *Conn) MayReleaseLock() bool { return c.HasAdded && !c.s.cfg.Holds.IsEnabled() }
-
 // RunCommand runs a command that calls into the node. A panic in it ends the process.
 func (c *Conn) RunCommand(command func()) {
 	c.exec.inHandler = true

@@ -53,22 +53,17 @@ func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
 }
 
 // findStageEnd returns how many of ops may run concurrently. The caller must run them all.
-func (c *conn) findStageEnd(ops []unkai.Op) int {
+func findStageEnd(ops []unkai.Op) int {
 	var running orderClass // The classes in the stage so far
 	hasOneKey := true      // The handler then keeps the order itself
 	for i := range ops {
 		op := &ops[i]
 		class, waitsFor := classifyOp(op)
-		isDeleteOrCAS := class == classDelete || (op.Compare && op.Kind != unkai.Get)
-		if isDeleteOrCAS && c.MayReleaseLock() { // COMPAT(0.8.0)
-			waitsFor = writeClasses
-		}
 		hasOneKey = i == 0 || (hasOneKey && bytes.Equal(op.Key, ops[0].Key))
 		if running&waitsFor != 0 && !hasOneKey {
 			return i
 		}
 		running |= class
-		c.HasAdded = c.HasAdded || op.Kind == unkai.Add
 	}
 	return len(ops)
 }
@@ -93,7 +88,7 @@ func (c *conn) executeStages(reply func(i int)) bool {
 		if end > 0 {
 			flushedAt = c.flushIfDelayed(flushedAt)
 		}
-		end += c.findStageEnd(ops[end:])
+		end += findStageEnd(ops[end:])
 		// Execute skips the operations that already have results.
 		c.Batch.WithPrefix(end, func(*unkai.Batch) { ok = c.Execute(reply) })
 	}

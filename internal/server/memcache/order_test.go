@@ -63,8 +63,8 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"release by touch":     {text("set a $;touch L -1;"), "a L"},
 		"release by decr":      {text("incr a 1;decr L 1;"), "a L"},
 		"release behind a get": {text("gat 9 a;get b;delete L;"), "ab L"},
-		"delete, then release": {text("add L $;delete a;delete b;delete L;"), "L a b L"}, // COMPAT(0.8.0): No holds
-		"cas, then release":    {text("add L $;cas a 0 0 1 7;x;cas L 0 -1 1 7;x;"), "L a L"},
+		"delete, then release": {text("add L $;delete a;delete b;delete L;"), "L abL"}, // The hold orders the deletes
+		"cas, then release":    {text("add L $;cas a 0 0 1 7;x;cas L 0 -1 1 7;x;"), "L aL"},
 		"acquire":              {text("add L $;get a b;"), "L ab"},
 		"acquire, then gat":    {text("add L $;gat 9 a;"), "L a"},
 		"meta":                 {text("ms L 1 ME;x;mg a v;ms a 1 q;x;md b;md L C7;"), "L aa b L"},

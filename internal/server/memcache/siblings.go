@@ -14,8 +14,7 @@ import (
 // the value, and their length is a fourth token on the line. The line of a stale value ends with X.
 const (
 	maxSiblingsBlockLen = unkai.MaxValueLen // Bytes, including the header lines
-	// COMPAT(0.8.0): Its restore recognizes a server that stores siblings and index terms by this text.
-	badSiblings = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY TERMS"
+	badSiblings         = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY TERMS"
 )
 
 // parseSiblings parses the data block of ms with the V flag into items with raw values. If the block is invalid,

@@ -8,7 +8,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/rediskey"
-	"unkai/internal/core/topology"
 )
 
 // A port keeps indexed copies of the large collections that its clients read. A read still asks a quorum, and sends
@@ -151,7 +150,7 @@ func (s *Server) updateCache(e *cachedCollection, key []byte, res *unkai.Result)
 		}
 		return
 	}
-	if res.Ballot == 0 || s.Topology().FeatureLevel() < topology.KnownReadLevel {
+	if res.Ballot == 0 {
 		return
 	}
 	next := &cachedCollection{id: valueID{res.Ballot, res.Epoch, s.sumBootIDs(key)}}

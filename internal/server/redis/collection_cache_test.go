@@ -7,16 +7,12 @@ import (
 
 	"unkai"
 	"unkai/internal/core/rediskey"
-	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
 )
 
 // enableVersions makes gets return versions and omit known values, as a coordinator does. It counts the values that
 // they return.
 func (s *testServer) enableVersions() (loads *int) {
-	top := *s.top.Load()
-	top.RaisedLevel = topology.KnownReadLevel
-	s.setTopology(top, nil)
 	loads = new(int)
 	s.setIntercept(func(op *unkai.Op) *unkai.Result {
 		res := s.apply(op)

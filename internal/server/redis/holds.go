@@ -25,7 +25,7 @@ type stageHold struct {
 
 // newStageHold returns nil unless the procedures write several records.
 func (s *Server) newStageHold(procedures []*procedure) *stageHold {
-	if len(procedures) == 1 || !s.shared.Holds.IsEnabled() {
+	if len(procedures) == 1 || s.shared.Holds == nil {
 		return nil
 	}
 	first := slices.IndexFunc(procedures, (*procedure).mayWrite)

@@ -32,7 +32,6 @@ func (a *admitter) Do(b *unkai.Batch) {
 func withHolds(onBatch func(*unkai.Batch)) func(*frontend.Config, *Config) {
 	return func(shared *frontend.Config, cfg *Config) {
 		top := *cfg.Topology()
-		top.RaisedLevel = topology.OrderLevel
 		view := func() *topology.View { return &top }
 		shared.Handler = &admitter{shared.Handler, onBatch}
 		shared.Holds = hold.NewClient(hold.Config{Self: 1, Table: hold.NewTable(view), Topology: view})

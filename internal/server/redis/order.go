@@ -54,12 +54,12 @@ type stage struct {
 }
 
 // add reports whether a step may join the stage. If it returns false, the stage is invalid.
-func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
+func (s *stage) add(key []byte, kind stepKind) bool {
 	if s.lastKey == nil {
 		s.kind = kind
 	} else {
 		s.severalKeys = s.severalKeys || !bytes.Equal(key, s.lastKey)
-		s.severalKinds = s.severalKinds || mayReleaseLock || !s.kind.matches(kind)
+		s.severalKinds = s.severalKinds || !s.kind.matches(kind)
 	}
 	s.lastKey = key
 	return !s.severalKeys || !s.severalKinds
@@ -67,11 +67,7 @@ func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
 
 // joinStage reports whether a step may run together with the pending ones. Otherwise the caller must call
 // startStage.
-func (c *conn) joinStage(key []byte, kind stepKind) bool {
-	c.HasAdded = c.HasAdded || kind.op == unkai.Add
-	mayRemove := kind.op == unkai.Delete || kind.procedure != nil
-	return c.stage.add(key, kind, mayRemove && c.MayReleaseLock()) // COMPAT(0.8.0)
-}
+func (c *conn) joinStage(key []byte, kind stepKind) bool { return c.stage.add(key, kind) }
 
 // joinStageWithOp is joinStage for an operation. An EXPIRE counts as a part of the preceding command on
 // its record, so that pairs of INCR and EXPIRE share a stage.

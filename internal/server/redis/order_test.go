@@ -48,7 +48,7 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"MULTI; SET a 1; DEL l; EXEC":        "a A l L",
 		"MULTI; GET l; SET a 1; DEL l; EXEC": "a A l L",
 		"SET l 1 NX; GET a":                  "L a",
-		"SET l 1 NX; DEL a; DEL b; DEL l":    "L A B L", // COMPAT(0.8.0): This server has no holds
+		"SET l 1 NX; DEL a; DEL b; DEL l":    "L ABL", // The hold orders the deletes
 		"DEL a; SET a 1; DEL l":              "AA L",
 
 		"GET a; SET b 1; HGETALL c; SETEX d 9 1; EXPIRE e 9": "aBcDE",

@@ -106,18 +106,6 @@ func TestOtherKeysMakeNoHomeNode(t *testing.T) {
 	})
 }
 
-// COMPAT(0.8.0): Its routers would not follow a home node.
-func TestNoHomeNodeDuringUpgrade(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
-		nodes := startSentinelTrio(t, func(cfg *node.Config) { cfg.FeatureLevel = topology.HomeNodeLevel - 1 })
-		epoch := nodes[0].Topology().Epoch
-		writeFor(t, 5*time.Second, "k", nodes[0])
-		if got := nodes[0].Topology().Epoch; got != epoch {
-			t.Errorf("the epoch changed from %d to %d", epoch, got)
-		}
-	})
-}
-
 func TestHomeNodeThatIsNotMasterReleases(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		c, sentinels := startSentinels(t)
