@@ -165,10 +165,7 @@ func (l *Loader) readEndpointStats(ctx context.Context, endpoint string) error {
 	}
 	stats, err = netclient.ReadStats(conn, r, "stats namespaces")
 	l.namespaces = parseNamespaces(stats)
-	if netclient.IsConnectionError(err) { // COMPAT(0.8.0): its servers reply with an error
-		return err
-	}
-	return nil
+	return err
 }
 
 // Stall returns why the Loader is retrying, or nil if its latest request has succeeded. It is safe for concurrent use.
