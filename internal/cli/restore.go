@@ -13,6 +13,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
+	"unkai/internal/base/scratch"
 	"unkai/internal/cli/render"
 	"unkai/internal/health/verdict"
 	"unkai/internal/tools/migrate/loader"
@@ -189,7 +190,7 @@ func (b *restoreSource) sortForTarget(ctx context.Context, app *app, cfg *loader
 		}
 		return unsorted()
 	}
-	b.sorter = restore.NewSorter(next, table, restore.TempDir(), func(note string) {
+	b.sorter = restore.NewSorter(next, table, scratch.Dir(), func(note string) {
 		app.showProgress("")
 		app.printNote("%s", note)
 	})

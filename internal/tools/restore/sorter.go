@@ -119,8 +119,7 @@ func (s *Sorter) fillRun() {
 
 func (s *Sorter) reportShortRun(cause error) {
 	if !s.hasReported {
-		s.report(fmt.Sprintf("the restore may be slower, because it cannot sort all keys at once: %v; "+
-			"set TMPDIR to a working disk with more free space", cause))
+		s.report(fmt.Sprintf("the restore may be slower, because it cannot sort all keys at once: %v", cause))
 	}
 	s.hasReported = true
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/base/scratch"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/routes"
 	"unkai/internal/tools/migrate/records"
@@ -142,7 +143,7 @@ func TestTemporaryFilesArePrivateAndVerified(t *testing.T) {
 	}
 	i := slices.IndexFunc(s.partitions[:], func(p partition) bool { return p.file.hasChunks() })
 	file := s.partitions[i].file.file
-	data, err := io.ReadAll(file)
+	data, err := io.ReadAll(io.NewSectionReader(file, 0, s.partitions[i].file.size))
 	if err != nil || len(data) == 0 || bytes.Contains(data, []byte("secret")) {
 		t.Fatalf("the file has %d bytes, which must be encrypted: %v", len(data), err)
 	}
@@ -154,37 +155,18 @@ func TestTemporaryFilesArePrivateAndVerified(t *testing.T) {
 	}
 }
 
-func TestTemporaryFilesAreSyncedInSteps(t *testing.T) {
-	s := newTestSorter(t, t.TempDir(), randomRecords(200), io.EOF)
-	synced := map[*os.File]int64{}
-	s.spool.fsync = func(file *os.File) error {
-		info, err := file.Stat()
-		if err != nil {
-			return err
-		}
-		if step := info.Size() - synced[file]; step < maxUnsyncedBytes {
-			t.Errorf("an fsync follows only %d bytes", step)
-		}
-		synced[file] = info.Size()
-		return nil
-	}
-	s.fillRun()
-	for i := range s.partitions {
-		f := &s.partitions[i].file
-		if unsynced := f.size - synced[f.file]; unsynced >= maxUnsyncedBytes {
-			t.Errorf("partition %d has %d bytes without an fsync", i, unsynced)
-		}
-	}
-	if len(synced) == 0 {
-		t.Error("no file was synced")
-	}
-}
-
-// A failed fsync ends the run, as a failed write does.
-func TestSorterKeepsRecordsAfterFailedSync(t *testing.T) {
+// A failed write or fsync ends the run.
+func TestSorterKeepsRecordsAfterFailedWrite(t *testing.T) {
 	input := randomRecords(200)
 	s := newTestSorter(t, t.TempDir(), input, io.EOF)
-	s.spool.fsync = func(*os.File) error { return errors.New("injected") }
+	broken, err := scratch.Create(t.TempDir(), maxUnsyncedBytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	broken.Close()
+	for i := range s.partitions {
+		s.partitions[i].file.file = broken
+	}
 	s.fillRun()
 	if _, read := s.Progress(); read >= int64(len(input)) {
 		t.Errorf("the first run has all %d records", read)
@@ -193,7 +175,7 @@ func TestSorterKeepsRecordsAfterFailedSync(t *testing.T) {
 	if !errors.Is(err, io.EOF) || !reflect.DeepEqual(sortByPartition(got), sortByPartition(input)) {
 		t.Errorf("got %d of %d records and %v", len(got), len(input), err)
 	}
-	if len(s.notes) != 1 || !strings.Contains(s.notes[0], "injected") {
+	if len(s.notes) != 1 || !strings.Contains(s.notes[0], os.ErrClosed.Error()) {
 		t.Errorf("got the notes %q", s.notes)
 	}
 }

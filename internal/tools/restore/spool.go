@@ -6,15 +6,12 @@ import (
 	"crypto/cipher"
 	"crypto/rand"
 	"fmt"
-	"os"
+
+	"unkai/internal/base/scratch"
 )
 
-// TempDir returns the directory for the files of a [Sorter]. It avoids /tmp, which often is in memory.
-func TempDir() string { return cmp.Or(os.Getenv("TMPDIR"), "/var/tmp") }
-
-// maxUnsyncedBytes limits the data of one file that only the page cache has. The kernel would otherwise write
-// gigabytes at once, and stall the fsyncs of a node on the same disk.
-// All files of a [Sorter] have at most 64 MiB of such data.
+// maxUnsyncedBytes limits the data of one file that only the page cache has. All files of a [Sorter] then have at
+// most 64 MiB of such data.
 const maxUnsyncedBytes = 256 << 10
 
 // spool stores chunks of bytes in temporary files.
@@ -25,7 +22,6 @@ type spool struct {
 	dir       string
 	cipher    cipher.AEAD
 	freeSpace func(dir string) (int64, error)
-	fsync     func(*os.File) error
 	limit     int64  // The bytes that may still be written
 	limitErr  error  // Why the limit is unknown
 	sealed    []byte // Reused by appendChunk
@@ -33,10 +29,9 @@ type spool struct {
 
 // spoolFile is a queue of chunks. The zero value is empty.
 type spoolFile struct {
-	file        *os.File
+	file        *scratch.File
 	lengths     []int // Of the unread chunks, as stored
 	start, size int64 // The offsets of the first unread chunk, and of the end of the last one
-	syncedSize  int64 // The size at the last fsync
 }
 
 func newSpool(dir string) *spool {
@@ -50,7 +45,7 @@ func newSpool(dir string) *spool {
 	if err != nil {
 		panic(err) // The block is AES
 	}
-	return &spool{dir: dir, cipher: aead, freeSpace: readFreeSpace, fsync: (*os.File).Sync}
+	return &spool{dir: dir, cipher: aead, freeSpace: readFreeSpace}
 }
 
 // resetLimit allows the files to use half of the space that is free now. A node may store its data on the same disk.
@@ -63,31 +58,22 @@ func (s *spool) resetLimit() {
 // If a failed fsync has lost one of them, takeChunk fails to authenticate it.
 func (s *spool) appendChunk(f *spoolFile, chunk []byte) error {
 	if s.limit < int64(len(chunk)) {
-		return cmp.Or(s.limitErr, fmt.Errorf("its files have used half of the free space in %s", s.dir))
+		return cmp.Or(s.limitErr, fmt.Errorf(
+			"its files have used half of the free space in %s; set TMPDIR to a directory with more", s.dir))
 	}
 	if f.file == nil {
-		file, err := os.CreateTemp(s.dir, "unkai-restore-")
+		file, err := scratch.Create(s.dir, maxUnsyncedBytes)
 		if err != nil {
 			return err
 		}
 		f.file = file
-		if err := os.Remove(file.Name()); err != nil { // The space is freed however the process ends
-			return err
-		}
 	}
 	s.sealed = s.cipher.Seal(s.sealed[:0], nil, chunk, nil)
 	if _, err := f.file.WriteAt(s.sealed, f.size); err != nil {
 		return err
 	}
-	newSize := f.size + int64(len(s.sealed))
-	if newSize-f.syncedSize >= maxUnsyncedBytes {
-		if err := s.fsync(f.file); err != nil {
-			return err
-		}
-		f.syncedSize = newSize
-	}
 	f.lengths = append(f.lengths, len(s.sealed))
-	f.size = newSize
+	f.size += int64(len(s.sealed))
 	s.limit -= int64(len(s.sealed))
 	return nil
 }
@@ -107,8 +93,6 @@ func (f *spoolFile) hasChunks() bool { return len(f.lengths) > 0 }
 
 // close frees the file's space, and leaves the file empty.
 func (f *spoolFile) close() {
-	if f.file != nil {
-		_ = f.file.Close() // Its content is no longer needed
-	}
+	f.file.Close()
 	*f = spoolFile{}
 }
