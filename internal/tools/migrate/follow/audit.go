@@ -24,10 +24,9 @@ const (
 	maxAuditInterval = 30 * time.Second
 )
 
-// audit is the state of a pass over the cluster.
+// audit is the state of a pass over the cluster. It sets IsAudited in the entries that it has listed or written.
 type audit struct {
-	// number marks the ledger's entries that the pass has listed or written.
-	number    uint16
+	number    int
 	cursor    uint64
 	isRunning bool
 	isSweep   bool // The ledger has keys that the source no longer has
@@ -37,6 +36,7 @@ type audit struct {
 }
 
 func (f *Follower) startAudit(isSweep bool) {
+	f.ledger.ClearAudited()
 	f.audit = audit{number: f.audit.number + 1, isRunning: true, isSweep: isSweep}
 }
 
@@ -135,7 +135,7 @@ func (f *Follower) auditKey(k *unkai.Listed) error {
 	var entry ledger.Entry
 	err := f.ledger.Update(k.Key, func(e *ledger.Entry) {
 		entry = *e
-		e.Audit = f.audit.number
+		e.IsAudited = true
 	})
 	switch {
 	case err != nil:
@@ -146,7 +146,7 @@ func (f *Follower) auditKey(k *unkai.Listed) error {
 		f.audit.extra.add(k.Key)
 	case entry.CAS != k.Item.CAS || entry.Expiry != k.Item.Expiry:
 		return &ConflictError{k.Key}
-	case entry.Scan != f.scan.number:
+	case !entry.IsScanned:
 		return f.submit(&write{key: redis.Key{Stored: k.Key}, old: entry})
 	}
 	return nil
@@ -159,8 +159,8 @@ func (f *Follower) finishAudit() error {
 	var evicted int64
 	err := f.ledger.UpdateAll(func(e *ledger.Entry) {
 		switch {
-		case e.Audit == f.audit.number:
-		case f.to.Clock().MayHaveExpired(e.Expiry) || e.Scan != f.scan.number:
+		case e.IsAudited:
+		case f.to.Clock().MayHaveExpired(e.Expiry) || !e.IsScanned:
 			*e = ledger.Entry{}
 		case e.Evictable: // The entry stays, so that each audit counts the key while the source has it
 			evicted++

@@ -126,10 +126,10 @@ func (f *Follower) findOverwrittenKeys(found *Sample) error {
 
 func (f *Follower) compareKey(key *redis.Key, different *Sample) error {
 	return f.ledger.Update(key.Stored, func(e *ledger.Entry) {
-		if e.CAS == 0 || e.Scan == f.scan.number { // SCAN can repeat a key
+		if e.CAS == 0 || e.IsScanned { // SCAN can repeat a key
 			return
 		}
-		e.Scan = f.scan.number
+		e.IsScanned = true
 		hasSameContent := e.Content == records.DigestContent(key.Record.Item)
 		if !hasSameContent || !f.to.HasSameExpiry(key.Stored, e.Expiry, key.Record.Expiry) {
 			different.add(key.Stored)
@@ -140,7 +140,7 @@ func (f *Follower) compareKey(key *redis.Key, different *Sample) error {
 func (f *Follower) findDeletedKeys(found *Sample) error {
 	return f.visitClusterKeys(false /* withValues */, func(k *unkai.Listed) error {
 		e, err := f.ledger.Get(k.Key)
-		if e.CAS != 0 && e.Scan != f.scan.number {
+		if e.CAS != 0 && !e.IsScanned {
 			found.add(k.Key)
 		}
 		return err

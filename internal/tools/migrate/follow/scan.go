@@ -11,10 +11,10 @@ import (
 // writes, so a larger one keeps the cluster busier.
 const keysPerStep = 16 << 10
 
-// scan is the state of a pass over the source.
+// scan is the state of a pass over the source. It sets IsScanned in the entries whose keys the source has had since
+// the pass started.
 type scan struct {
-	number    uint16 // Marks the ledger's entries whose keys the source has had since the pass started
-	databases []int  // The current one, and those after it
+	databases []int // The current one, and those after it
 	cursor    string
 	isFresh   bool // No page has been read yet
 }
@@ -24,6 +24,7 @@ func (s *scan) isRunning() bool { return len(s.databases) > 0 }
 // startScan abandons a running scan or audit.
 func (f *Follower) startScan() {
 	f.scan.databases, f.scan.cursor, f.scan.isFresh = f.source.Databases(), redis.FirstCursor, true
+	f.ledger.ClearScanned()
 	clear(f.uncopied)
 	f.shortened = shortenedKey{} // The scan writes each such key again, because its expiration time differs
 	f.updateStatus(func(s *Status) { s.Phase, s.Scanned = Copying, 0 })
@@ -32,9 +33,12 @@ func (f *Follower) startScan() {
 // nextPage returns the next names of a running scan.
 func (f *Follower) nextPage() (db int, names []string, err error) {
 	if f.scan.isFresh {
-		if err := f.beginMarking(); err != nil {
-			return 0, nil, err
+		counts, err := f.source.CountKeys()
+		if err != nil {
+			return 0, nil, sourceError{err}
 		}
+		f.updateStatus(func(s *Status) { s.SourceKeys = sum(counts) })
+		f.scan.isFresh = false
 	}
 	db = f.scan.databases[0]
 	names, cursor, err := f.source.Scan(db, f.scan.cursor)
@@ -47,22 +51,6 @@ func (f *Follower) nextPage() (db int, names []string, err error) {
 	}
 	f.updateStatus(func(s *Status) { s.Scanned += int64(len(names)) })
 	return db, names, nil
-}
-
-// beginMarking gives the scan a number that no entry has.
-func (f *Follower) beginMarking() error {
-	counts, err := f.source.CountKeys()
-	if err != nil {
-		return sourceError{err}
-	}
-	f.updateStatus(func(s *Status) { s.SourceKeys = sum(counts) })
-	f.scan.isFresh = false
-	f.scan.number++
-	if f.scan.number != 0 {
-		return nil
-	}
-	f.scan.number = 1
-	return f.ledger.UpdateAll(func(e *ledger.Entry) { e.Scan = 0 })
 }
 
 // advanceScan copies some pages. After the last one, it starts the audit that deletes what the scan has not seen.
@@ -79,7 +67,7 @@ func (f *Follower) advanceScan() (err error) {
 		return err
 	}
 	hasUnseenKeys := false
-	err = f.ledger.UpdateAll(func(e *ledger.Entry) { hasUnseenKeys = hasUnseenKeys || e.Scan != f.scan.number })
+	err = f.ledger.UpdateAll(func(e *ledger.Entry) { hasUnseenKeys = hasUnseenKeys || !e.IsScanned })
 	f.startAudit(hasUnseenKeys)
 	return err
 }

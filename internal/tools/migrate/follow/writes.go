@@ -71,7 +71,7 @@ func (f *Follower) copyKey(key *redis.Key, isTracked bool) error {
 		w.old = *e
 		if e.CAS != 0 {
 			isUnchanged = record != nil && e.Content == w.content && e.Expiry == record.Expiry
-			e.Scan = f.scan.number
+			e.IsScanned = true
 		}
 	})
 	if err != nil || isUnchanged {
@@ -202,8 +202,8 @@ func (f *Follower) newEntry(key []byte, cas uint64, expiry int64, content uint64
 		CAS:       cas,
 		Expiry:    expiry,
 		Content:   content,
-		Scan:      f.scan.number,
-		Audit:     f.audit.number,
+		IsScanned: true,
+		IsAudited: true,
 		Evictable: f.to.Namespace(key).IsCache,
 	}
 }

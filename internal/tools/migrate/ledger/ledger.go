@@ -1,7 +1,8 @@
 // Package ledger remembers which version of each key an import has stored, in a bounded amount of memory.
 //
 // A Ledger is a hash table of pages. The low bits of a key's ID select its page. When a page is full, the table
-// doubles, and each page splits in place. The first pages are in memory, and the others in an unlinked temporary file.
+// doubles, and each page splits in place. The first pages are in memory, and the others in a temporary file.
+// The marks of all entries stay in memory, at two bits for each slot, so that a pass over the keys writes nothing.
 package ledger
 
 import (
@@ -9,7 +10,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/maphash"
-	"os"
+
+	"unkai/internal/base/scratch"
 )
 
 const (
@@ -19,30 +21,45 @@ const (
 	pageBytes    = 4096
 	// defaultMemoryPages is 64 MiB, which holds about 700,000 keys.
 	defaultMemoryPages = 16 << 10
+	// maxUnsyncedBytes allows about a thousand changes for each fsync, because each is in another page.
+	maxUnsyncedBytes = 4 << 20
 
 	_ = uint(pageBytes - slotsPerPage*slotBytes)
 )
 
 // Entry describes the version of a key in the destination.
 type Entry struct {
-	CAS     uint64 // Never 0, which marks a free slot
-	Expiry  int64
-	Content uint64 // A digest of the value
-	// Scan and Audit number the latest passes over the source and over the destination that have seen the key.
-	Scan, Audit uint16
-	Evictable   bool
+	CAS       uint64 // Never 0, which marks a free slot
+	Expiry    int64
+	Content   uint64 // A digest of the value
+	Evictable bool
+	// IsScanned and IsAudited mark a key that the current pass over the source or the destination has seen.
+	IsScanned, IsAudited bool
+}
+
+// slotSet has a bit for each slot of a page. The bit of a free slot has no meaning.
+type slotSet [(slotsPerPage + 7) / 8]byte
+
+func (s *slotSet) has(i int) bool { return s[i/8]&(1<<(i%8)) != 0 }
+
+func (s *slotSet) set(i int, isMember bool) {
+	s[i/8] &^= 1 << (i % 8)
+	if isMember {
+		s[i/8] |= 1 << (i % 8)
+	}
 }
 
 // Ledger maps keys to entries. It stores only a 128-bit digest of each key, its ID. It is not safe for concurrent
 // use. After an error, its contents are undefined.
 type Ledger struct {
-	seeds       [2]maphash.Seed
-	pages       int // A power of two
-	memoryPages int
-	memory      [][]byte
-	file        *os.File // Created for the first page beyond memoryPages
-	buffer      []byte   // Holds one page of the file
-	entries     int64
+	seeds            [2]maphash.Seed
+	pages            int // A power of two
+	memoryPages      int
+	memory           [][]byte
+	scanned, audited []slotSet     // By page
+	file             *scratch.File // Created for the first page beyond memoryPages
+	buffer           []byte        // Holds one page of the file
+	entries          int64
 }
 
 // New returns an empty Ledger.
@@ -52,16 +69,20 @@ func New() *Ledger {
 		pages:       1,
 		memoryPages: defaultMemoryPages,
 		memory:      [][]byte{make([]byte, pageBytes)},
+		scanned:     make([]slotSet, 1),
+		audited:     make([]slotSet, 1),
 		buffer:      make([]byte, pageBytes),
 	}
 }
 
 // Close frees the temporary file.
-func (l *Ledger) Close() {
-	if l.file != nil {
-		_ = l.file.Close() // Its contents are no longer needed
-	}
-}
+func (l *Ledger) Close() { l.file.Close() }
+
+// ClearScanned clears IsScanned in all entries.
+func (l *Ledger) ClearScanned() { clear(l.scanned) }
+
+// ClearAudited clears IsAudited in all entries.
+func (l *Ledger) ClearAudited() { clear(l.audited) }
 
 // Len returns the number of entries.
 func (l *Ledger) Len() int64 { return l.entries }
@@ -108,7 +129,7 @@ func (l *Ledger) Get(key []byte) (Entry, error) {
 	if err != nil || !at.found {
 		return Entry{}, err
 	}
-	return decodeEntry(slotAt(at.page, at.slot)), nil
+	return l.readEntry(&at), nil
 }
 
 // Put sets the entry of a key. The zero Entry removes it.
@@ -127,10 +148,10 @@ func (l *Ledger) Update(key []byte, change func(*Entry)) error {
 	if err != nil {
 		return err
 	}
-	slot := slotAt(at.page, at.slot)
-	if !l.changeSlot(slot, change) {
+	if !l.changeEntry(&at, change) {
 		return nil
 	}
+	slot := slotAt(at.page, at.slot)
 	copy(slot, at.id[:])
 	return l.write(at.number, at.slot*slotBytes, slot)
 }
@@ -141,7 +162,7 @@ func (l *Ledger) UpdateAll(change func(*Entry)) error {
 		page, err := l.readPage(number)
 		isChanged := false
 		for i := 0; i < slotsPerPage && err == nil; i++ {
-			if slot := slotAt(page, i); !isFree(slot) && l.changeSlot(slot, change) {
+			if !isFree(slotAt(page, i)) && l.changeEntry(&location{number: number, page: page, slot: i}, change) {
 				isChanged = true
 			}
 		}
@@ -155,23 +176,34 @@ func (l *Ledger) UpdateAll(change func(*Entry)) error {
 	return nil
 }
 
-// changeSlot reports whether the entry has changed.
-func (l *Ledger) changeSlot(slot []byte, change func(*Entry)) bool {
-	old := decodeEntry(slot)
-	e := old
+func (l *Ledger) readEntry(at *location) Entry {
+	e := decodeEntry(slotAt(at.page, at.slot))
+	if e.CAS != 0 {
+		e.IsScanned, e.IsAudited = l.scanned[at.number].has(at.slot), l.audited[at.number].has(at.slot)
+	}
+	return e
+}
+
+// changeEntry reports whether the page has changed.
+func (l *Ledger) changeEntry(at *location, change func(*Entry)) bool {
+	e := l.readEntry(at)
 	change(&e)
 	if e.CAS == 0 {
 		e = Entry{}
 	}
+	l.scanned[at.number].set(at.slot, e.IsScanned)
+	l.audited[at.number].set(at.slot, e.IsAudited)
+	slot := slotAt(at.page, at.slot)
+	old := decodeEntry(slot)
+	encodeEntry(slot, e)
 	switch {
-	case e == old:
+	case decodeEntry(slot) == old:
 		return false
 	case old.CAS == 0:
 		l.entries++
 	case e.CAS == 0:
 		l.entries--
 	}
-	encodeEntry(slot, e)
 	return true
 }
 
@@ -198,6 +230,8 @@ func (l *Ledger) grow() error {
 			return err
 		}
 	}
+	// An entry keeps its slot in either half.
+	l.scanned, l.audited = append(l.scanned, l.scanned...), append(l.audited, l.audited...)
 	l.pages *= 2
 	return nil
 }
@@ -217,9 +251,7 @@ func (l *Ledger) write(number, offset int, data []byte) (err error) {
 		return nil
 	}
 	if l.file == nil {
-		if l.file, err = os.CreateTemp("", "unkai-ledger-"); err == nil {
-			err = os.Remove(l.file.Name())
-		}
+		l.file, err = scratch.Create(scratch.Dir(), maxUnsyncedBytes)
 	}
 	if err == nil {
 		_, err = l.file.WriteAt(data, int64(number-l.memoryPages)*pageBytes+int64(offset))
@@ -231,8 +263,7 @@ func explainFileError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("cannot record the copied keys: set TMPDIR to a directory with 200 bytes free for each key: %w",
-		err)
+	return fmt.Errorf("cannot record the copied keys, which takes up to 200 bytes each: %w", err)
 }
 
 func selectPage(id []byte, pages int) int {
@@ -249,9 +280,7 @@ func decodeEntry(slot []byte) Entry {
 		CAS:       binary.LittleEndian.Uint64(b),
 		Expiry:    int64(binary.LittleEndian.Uint64(b[8:])),
 		Content:   binary.LittleEndian.Uint64(b[16:]),
-		Scan:      binary.LittleEndian.Uint16(b[24:]),
-		Audit:     binary.LittleEndian.Uint16(b[26:]),
-		Evictable: b[28] != 0,
+		Evictable: b[24] != 0,
 	}
 }
 
@@ -260,10 +289,8 @@ func encodeEntry(slot []byte, e Entry) {
 	binary.LittleEndian.PutUint64(b, e.CAS)
 	binary.LittleEndian.PutUint64(b[8:], uint64(e.Expiry))
 	binary.LittleEndian.PutUint64(b[16:], e.Content)
-	binary.LittleEndian.PutUint16(b[24:], e.Scan)
-	binary.LittleEndian.PutUint16(b[26:], e.Audit)
-	b[28] = 0
+	b[24] = 0
 	if e.Evictable {
-		b[28] = 1
+		b[24] = 1
 	}
 }

@@ -18,8 +18,8 @@ func TestLedgerMatchesAMap(t *testing.T) {
 		key, e := r.IntN(keys), Entry{}
 		delete(model, key)
 		if r.IntN(4) > 0 {
-			e = Entry{CAS: 1 + r.Uint64N(1<<63), Expiry: r.Int64(), Content: r.Uint64(), Scan: uint16(step), Audit: 7,
-				Evictable: step%2 == 0}
+			e = Entry{CAS: 1 + r.Uint64N(1<<63), Expiry: r.Int64(), Content: r.Uint64(), Evictable: step%2 == 0,
+				IsScanned: r.IntN(2) == 0, IsAudited: r.IntN(2) == 0}
 			model[key] = e
 		}
 		if err := l.Put([]byte(strconv.Itoa(key)), e); err != nil {
@@ -27,7 +27,8 @@ func TestLedgerMatchesAMap(t *testing.T) {
 		}
 	}
 	dropOrMark := func(e *Entry) {
-		if e.Audit++; e.Evictable {
+		e.IsAudited = !e.IsAudited
+		if e.Evictable {
 			*e = Entry{}
 		}
 	}
@@ -63,5 +64,21 @@ func TestUnusableDirectoryIsExplained(t *testing.T) {
 	}
 	if err == nil || !strings.Contains(err.Error(), "TMPDIR") {
 		t.Errorf("got %v", err)
+	}
+}
+
+// A cutover marks every key while the application waits, and a write to the file may need an fsync.
+func TestMarksNeedNoFile(t *testing.T) {
+	l, key := New(), []byte("k")
+	if err := l.Put(key, Entry{CAS: 1}); err != nil {
+		t.Fatal(err)
+	}
+	at, _ := l.locate(key) // Its page is in memory
+	if l.changeEntry(&at, func(e *Entry) { e.IsScanned, e.IsAudited = true, true }) {
+		t.Error("the marks have changed the page")
+	}
+	l.ClearScanned()
+	if got, err := l.Get(key); err != nil || got != (Entry{CAS: 1, IsAudited: true}) {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }

@@ -27,6 +27,8 @@ const (
 	// maxLRUCrawls limits the attempts to find the keys that earlier crawls of the LRUs have missed.
 	maxLRUCrawls = 10
 	keyHeadBytes = 1 + 8 + 4
+	// maxUnsyncedKeyBytes is the step in which keyFile is fsynced.
+	maxUnsyncedKeyBytes = 2 << 20
 )
 
 var (
@@ -40,7 +42,7 @@ func (m *MemcachedReader) listKeys() error {
 		return fmt.Errorf("memcached %.20q does not mark the end of its key list: this requires 1.5.4 or later",
 			m.startStats["version"])
 	}
-	w := bufio.NewWriter(m.keyFile)
+	w := bufio.NewWriter(io.NewOffsetWriter(m.keyFile, 0))
 	save := func(k listedKey) error {
 		m.keysListed++
 		head := binary.LittleEndian.AppendUint64([]byte{byte(len(k.key))}, uint64(k.expiry))

@@ -8,14 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/scratch"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/observable"
 	"unkai/internal/tools/migrate/ledger"
@@ -35,7 +36,7 @@ type MemcachedReader struct {
 	expiryShift  int64             // milliseconds to add to every expiration time
 	startStats   map[string]string // From before the listing
 
-	keyFile    *os.File // Unlinked; each entry is a key length (1), an expiration time (8), a size (4) and a key
+	keyFile    *scratch.File // Each entry is a key length (1), an expiration time (8), a size (4) and a key
 	keyReader  *bufio.Reader
 	keysListed int64
 	keysRead   int64
@@ -89,10 +90,7 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 			m.Close()
 		}
 	}()
-	if m.keyFile, err = os.CreateTemp("", "unkai-keys-"); err != nil {
-		return m, err
-	}
-	if err := os.Remove(m.keyFile.Name()); err != nil {
+	if m.keyFile, err = scratch.Create(scratch.Dir(), maxUnsyncedKeyBytes); err != nil {
 		return m, err
 	}
 	m.startStats, err = readPlainStats(conn, m.r)
@@ -126,10 +124,9 @@ func (m *MemcachedReader) isOlderThan(version ...int) bool {
 
 // Rewind starts again with the first of the listed keys.
 func (m *MemcachedReader) Rewind() error {
-	m.keyReader, m.ready = bufio.NewReader(m.keyFile), nil
+	m.keyReader, m.ready = bufio.NewReader(io.NewSectionReader(m.keyFile, 0, math.MaxInt64)), nil
 	m.keysRead, m.Missing = 0, 0
-	_, err := m.keyFile.Seek(0, io.SeekStart)
-	return err
+	return nil
 }
 
 // UseClock converts expiration times to the destination's clock, so that each key keeps its TTL.
@@ -145,9 +142,7 @@ func (m *MemcachedReader) Close() {
 	if m.binaryConn != nil {
 		_ = m.binaryConn.Close()
 	}
-	if m.keyFile != nil {
-		_ = m.keyFile.Close()
-	}
+	m.keyFile.Close()
 }
 
 // Progress returns the numbers of keys read and listed.
