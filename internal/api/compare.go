@@ -23,8 +23,6 @@ type BackupKey struct {
 	CAS    uint64 `json:"cas,omitempty"` // 0 if the backup has none
 	Digest uint64 `json:"digest"`        // See DigestItems
 	// Observed is the [observable.Digest] of the key's items, and Expiries has their expiration times.
-	//
-	// COMPAT(0.8.0): its commands send neither, and its nodes reject both.
 	Observed uint64  `json:"observed,omitempty"`
 	Expiries []int64 `json:"expiries,omitempty"`
 }
@@ -40,9 +38,6 @@ func NewBackupKey(key []byte, items ...unkai.Item) BackupKey {
 
 // Matches reports whether no client could tell the backup's items from these.
 func (k *BackupKey) Matches(items ...unkai.Item) bool {
-	if k.Expiries == nil {
-		return k.Digest == DigestItems(items...)
-	}
 	return k.Observed == observable.Digest(items...)
 }
 
@@ -55,15 +50,13 @@ func (k *BackupKey) MatchesExpiries(now int64, items ...unkai.Item) bool {
 	pending := func(all []int64) []int64 {
 		return slices.DeleteFunc(slices.Sorted(slices.Values(all)), func(at int64) bool { return at != 0 && at <= now })
 	}
-	return k.Expiries == nil || slices.Equal(pending(k.Expiries), pending(current))
+	return slices.Equal(pending(k.Expiries), pending(current))
 }
 
 // CompareResponse has one result for each key of a CompareRequest.
 type CompareResponse struct {
 	Results []KeyComparison `json:"results"`
 	// Now is the cluster time before the comparison, in Unix milliseconds.
-	//
-	// COMPAT(0.8.0): its nodes send neither Now nor KeyComparison.Expiry.
 	Now int64 `json:"now,omitempty"`
 }
 

@@ -46,7 +46,7 @@ func TestSalvageKeysWithCAS(t *testing.T) {
 		"changes": func(w *Writer, k *unkai.Listed) error { return writeChange(w, k, false) },
 	} {
 		var stream bytes.Buffer
-		w, err := NewWriter(&stream, &Header{Format: casFormat, Parts: 1, ID: 1})
+		w, err := NewWriter(&stream, &Header{Format: newestFormat, Parts: 1, ID: 1})
 		err = errors.Join(err, w.WriteRange(Range{0, count}))
 		for i := range count {
 			fullFrame := unkai.Item{CAS: 7, Value: make([]byte, targetFrameSize)}

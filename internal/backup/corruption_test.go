@@ -399,7 +399,7 @@ func TestManifestNeedsItsChecksum(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Checksum, m.NewestRuns = "", make([]int, m.Parts)
-	for m.Format = 1; m.Format <= casFormat+1; m.Format++ {
+	for m.Format = 1; m.Format <= newestFormat; m.Format++ {
 		text, err := json.Marshal(m)
 		if err != nil {
 			t.Fatal(err)

@@ -22,19 +22,16 @@ func PartCount(buckets int) int { return min(maxParts, buckets) }
 
 // Source is the cluster that is backed up.
 type Source struct {
-	Cluster      string // cluster ID; a node of another cluster may now have one of the addresses
-	FeatureLevel int
-	Parts        int
-	Nodes        []string // tried round-robin, until a PermanentError
-	Send         func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
+	Cluster string // cluster ID; a node of another cluster may now have one of the addresses
+	Parts   int
+	Nodes   []string // tried round-robin, until a PermanentError
+	Send    func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
 	// RetryTimeout is how long to retry without progress.
 	RetryTimeout time.Duration
 	// GapTimeout is how long to wait for unavailable keys before skipping them. Only the first Gap waits that long.
 	// If it is 0, nothing is skipped.
 	GapTimeout time.Duration
 	Limiter    *RateLimiter
-	// WithStale marks the stale values. COMPAT(0.8.0): That release cannot read the marks.
-	WithStale bool
 	// WindowSize, if not 0, replaces maxFingerprints. Tests use it to get several requests for a small part.
 	WindowSize int
 	// DataLoss has a Gap for each bucket that a recovery left suspect or lost.
@@ -92,7 +89,6 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 	hashes := q.Hashes(s.Parts)
 	keys := &assembler{to: to, next: hashes.First, last: hashes.Last}
 	q.FirstHash = hashes.First
-	q.WantsStale = s.WithStale
 	gaps := &gapFilter{source: s, request: &q, to: to}
 	if err := gaps.writeDataLoss(); err != nil {
 		return err
@@ -180,10 +176,3 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, key
 }
 
 func (s *Source) windowSize() int { return cmp.Or(s.WindowSize, maxFingerprints) }
-
-func (s *Source) chooseFormat() int {
-	if s.WithStale {
-		return staleFormat
-	}
-	return casFormat
-}

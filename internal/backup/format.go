@@ -44,11 +44,8 @@ const (
 	Format = 1
 	// storedFormat adds IDs, checksums and the list of files. It is only read.
 	storedFormat = 3
-	// casFormat adds CAS uniques.
-	casFormat = 4
-	// staleFormat adds stale values. It is written from topology.StaleCopyLevel.
-	staleFormat  = 5
-	newestFormat = staleFormat
+	// newestFormat is the one that is written. Format 4 added CAS uniques, and this one adds stale values.
+	newestFormat = 5
 
 	// maxParts limits the parts of a backup; see PartCount. Readers reject a backup with more, so the limit is
 	// part of the format.
@@ -123,10 +120,6 @@ func (r Range) Contains(hash uint64) bool { return r.First <= hash && hash <= r.
 type Writer struct {
 	// ConvertCAS, if set, returns the unique to write for a key, or 0 to omit it.
 	ConvertCAS func(uint64) uint64
-	// OmitsStale writes stale values like valid ones.
-	//
-	// COMPAT(0.8.0): it cannot read kindKeysStale.
-	OmitsStale bool
 
 	w      io.Writer
 	frame  []byte // the unfinished frame
@@ -226,7 +219,7 @@ func (w *Writer) prepareFrame(k *unkai.Listed) error {
 	kind := byte(kindKeys)
 	fits := len(w.frame) > 0
 	switch {
-	case !w.OmitsStale && hasStaleValue(k):
+	case hasStaleValue(k):
 		kind = kindKeysStale
 		fits = fits && w.frame[0] == kindKeysStale
 	case w.chooseCAS(k) != 0:

@@ -85,7 +85,6 @@ func (c *historyCluster) newSource() *backup.Source {
 		Parts:        16,
 		Nodes:        []string{"0", "1", "2"},
 		RetryTimeout: time.Hour,
-		WithStale:    true,
 		WindowSize:   1 + c.rng.IntN(12),
 	}
 	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {

@@ -18,8 +18,6 @@ type Request struct {
 	// Fingerprints describes all keys that the client has in that range, in hash order. The node may omit the
 	// hashes whose keys match.
 	Fingerprints []Fingerprint
-	// WantsStale asks the node to mark stale values. COMPAT(0.8.0): That release neither sets nor honors it.
-	WantsStale bool
 	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
 	// replicas.
 	AllowGaps bool
@@ -45,15 +43,11 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 		"part":      {strconv.Itoa(q.Part)},
 		"prefix":    {string(q.Prefix)},
 		"from":      {fmt.Sprintf("%x", q.FirstHash)},
-		"terms":     {"1"}, // COMPAT(0.8.0)
-		"cas":       {"1"}, // COMPAT(0.8.0)
-		"hash_tags": {"1"},
+		"stale":     {"1"},
+		"hash_tags": {"1"}, // COMPAT(0.9.0): Its nodes reject a request without it
 	}
 	if q.LastHash != 0 {
 		v.Set("to", fmt.Sprintf("%x", q.LastHash))
-	}
-	if q.WantsStale {
-		v.Set("stale", "1")
 	}
 	if q.AllowGaps {
 		v.Set("gaps", "1")
@@ -71,7 +65,7 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 
 // DecodeRequest decodes a request that Encode produced.
 func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
-	if !query.Has("hash_tags") { // The command would omit that setting of a namespace
+	if !query.Has("stale") { // The command could not read a stale value
 		return q, errors.New("the backup command is too old for this node: use the command of the node's release")
 	}
 	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
@@ -84,7 +78,6 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 		return q, err
 	}
 	q.Prefix = []byte(query.Get("prefix"))
-	q.WantsStale = query.Has("stale")
 	q.AllowGaps = query.Has("gaps")
 	q.KnowsDataLoss = query.Has("data_loss")
 	r, err := NewReader(body)

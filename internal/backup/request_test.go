@@ -16,16 +16,16 @@ import (
 )
 
 func TestRequestSurvivesEncoding(t *testing.T) {
-	for bits := range 1 << 5 {
+	for bits := range 1 << 4 {
 		has := func(bit int) bool { return bits>>bit&1 == 1 }
 		want := Request{
 			Part: 3, FirstHash: 0xab, Prefix: []byte("a&\xff"), Fingerprints: []Fingerprint{},
-			WantsStale: has(0), AllowGaps: has(1), KnowsDataLoss: has(2),
+			AllowGaps: has(0), KnowsDataLoss: has(1),
 		}
-		if has(3) {
+		if has(2) {
 			want.LastHash = math.MaxUint64
 		}
-		if has(4) {
+		if has(3) {
 			want.Fingerprints = []Fingerprint{{1, 5, 6}, {1, 2, 3}, {2, 0, 0}}
 		}
 		path, body, err := want.Encode()
@@ -56,7 +56,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		{"part=1", body(make([]byte, fingerprintLen+1), ""), "fingerprints"},
 		{"part=1", body(encodeFingerprints([]Fingerprint{{Hash: 2}, {Hash: 1}}), ""), "fingerprints"},
 	} {
-		query, err := url.ParseQuery("hash_tags=1&" + test.query)
+		query, err := url.ParseQuery("stale=1&" + test.query)
 		must(t, err)
 		if _, err := DecodeRequest(query, bytes.NewReader(test.body)); !hasText(err, test.want) {
 			t.Errorf("%q with the body %q: got %v, want %q", test.query, test.body, err, test.want)
@@ -111,9 +111,9 @@ func TestFingerprintWithoutValueDigestNeedsCAS(t *testing.T) {
 	}
 }
 
-// Such a command would omit parts of the data without an error.
+// Such a command could not read every response.
 func TestRequestOfOldCommandIsRefused(t *testing.T) {
-	_, err := DecodeRequest(url.Values{"part": {"0"}, "terms": {"1"}}, http.NoBody)
+	_, err := DecodeRequest(url.Values{"part": {"0"}, "hash_tags": {"1"}}, http.NoBody)
 	if err == nil || !strings.Contains(err.Error(), "too old") {
 		t.Errorf("got %v", err)
 	}

@@ -26,7 +26,7 @@ const manifestPart = -1
 func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
 	id := newID()
 	h := Header{
-		Format:       s.chooseFormat(),
+		Format:       newestFormat,
 		Cluster:      s.Cluster,
 		Part:         manifestPart,
 		Parts:        s.Parts,

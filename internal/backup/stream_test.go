@@ -114,24 +114,21 @@ func TestStreamSettings(t *testing.T) {
 }
 
 func TestStreamRecordsKeysAndGaps(t *testing.T) {
-	for withStale, format := range map[bool]int{false: casFormat, true: staleFormat} {
-		s := newScriptedSource("0..max 1:a=x unavailable/10..19 20:b=y")
-		s.WithStale = withStale
-		var stream bytes.Buffer
-		must(t, s.WriteStream(t.Context(), &stream, []byte("prefix"), nil))
-		manifest, err := NewReader(bytes.NewReader(stream.Bytes()))
-		must(t, err)
-		it := NewStreamIterator("stream", &stream)
-		keys, corruption := listKeys(t, it)
-		if keys != "1:a=x 20:b=y" || !matchesProblems(corruption.Problems, "bucket 1: unavailable") {
-			t.Errorf("got %q and the problems %q", keys, corruption.Problems)
-		}
-		if manifest.Header.Format != format || it.Cluster != "a" || string(it.Prefix) != "prefix" || it.TakenAt == 0 {
-			t.Errorf("the manifest is %+v, and the iterator %+v", manifest.Header, it)
-		}
-		if s.StreamedKeys() != 2 || len(s.Gaps.Groups()) != 1 {
-			t.Errorf("the source reports %d keys and the gaps %+v", s.StreamedKeys(), s.Gaps.Groups())
-		}
+	s := newScriptedSource("0..max 1:a=x unavailable/10..19 20:b=y")
+	var stream bytes.Buffer
+	must(t, s.WriteStream(t.Context(), &stream, []byte("prefix"), nil))
+	manifest, err := NewReader(bytes.NewReader(stream.Bytes()))
+	must(t, err)
+	it := NewStreamIterator("stream", &stream)
+	keys, corruption := listKeys(t, it)
+	if keys != "1:a=x 20:b=y" || !matchesProblems(corruption.Problems, "bucket 1: unavailable") {
+		t.Errorf("got %q and the problems %q", keys, corruption.Problems)
+	}
+	if manifest.Header.Format != newestFormat || it.Cluster != "a" || string(it.Prefix) != "prefix" || it.TakenAt == 0 {
+		t.Errorf("the manifest is %+v, and the iterator %+v", manifest.Header, it)
+	}
+	if s.StreamedKeys() != 2 || len(s.Gaps.Groups()) != 1 {
+		t.Errorf("the source reports %d keys and the gaps %+v", s.StreamedKeys(), s.Gaps.Groups())
 	}
 }
 

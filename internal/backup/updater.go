@@ -123,7 +123,7 @@ func (u *Updater) startRun() error {
 	if m.ID == 0 {
 		m.ID = newID()
 	}
-	m.Format = max(m.Format, u.chooseFormat())
+	m.Format = newestFormat
 	m.Run = max(m.Run, lastRun(names), d.lastSavedRun) + 1
 	if u.RefusesDrop && m.Keys == 0 {
 		m.Keys = d.countKeys()
@@ -296,7 +296,7 @@ func (u *Updater) writeDraft(name fileName, fill func(*Writer) error) (manifestE
 	f := manifestEntry{Name: name.String(), ID: newID()}
 	file, err := u.Dir.createDraft(f.Name, u.slots, func(w io.Writer) error {
 		out, err := NewWriter(w, &Header{
-			Format:       u.chooseFormat(),
+			Format:       newestFormat,
 			Cluster:      u.Cluster,
 			Part:         name.part,
 			Parts:        u.Parts,

@@ -63,7 +63,6 @@ func TestManifestRecordsRuns(t *testing.T) {
 		for i, response := range []string{"error", "error", "", "error"} {
 			time.Sleep(time.Second)
 			u := &Updater{Source: newScriptedSource(response), Settings: &Settings{MayBeOutdated: i == 2}}
-			u.WithStale = i == 1
 			err := update(t, u, path)
 			isCommitted := response == ""
 			if now := time.Now().UnixMilli(); isCommitted {
@@ -72,7 +71,7 @@ func TestManifestRecordsRuns(t *testing.T) {
 			m := mustOpen(t, path, false).Manifest
 			hasTimes := m.StartedAt == want.StartedAt && m.EndedAt == want.EndedAt &&
 				m.LastCompleteAt == want.LastCompleteAt
-			isRight := m.ID == 1 && m.Run == 8+i && m.Format == min(casFormat+i, staleFormat) && m.Complete &&
+			isRight := m.ID == 1 && m.Run == 8+i && m.Format == newestFormat && m.Complete &&
 				m.IsWhole() == (i < 2)
 			if !isRight || !hasTimes || (err == nil) != isCommitted || (m.Staged == nil) != isCommitted {
 				t.Errorf("run %d: got %v and %+v", i, err, m)

@@ -18,7 +18,6 @@ import (
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
-	"unkai/internal/core/topology"
 
 	"github.com/spf13/cobra"
 )
@@ -176,8 +175,6 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if err != nil {
 		return err
 	}
-	// COMPAT(0.8.0): it must be able to restore the backup after a rollback.
-	from.WithStale = from.FeatureLevel >= topology.StaleCopyLevel
 	settings, err := readSettings(ctx, b.client, from)
 	if err != nil {
 		return err
@@ -419,13 +416,11 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 	}
 	s := &backup.Source{
 		Cluster:      all.Cluster,
-		FeatureLevel: all.FeatureLevel,
 		Parts:        backup.PartCount(all.Buckets),
 		Nodes:        adminclient.Addresses(client.Address, all.Nodes),
 		RetryTimeout: backupRetryTimeout,
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},
-		WithStale:    true,
 		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
 	}
 	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it

@@ -136,15 +136,15 @@ func TestCheckReportsTimeOfLastCompleteRun(t *testing.T) {
 	}
 }
 
-// The run that empties "current" saves no snapshot, because it gets the settings only from a stalled node.
+// The run that empties "current" saves no snapshot, because no majority confirms its settings.
 func TestIncompleteRunIsNoSnapshotAndHidesNoLoss(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()
 	storeNumberedKeys(t, n, 100)
 	full, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
 	sendMemcached(t, n.ClientAddr().String(), "flush_all", "OK")
-	stalled := startStalledProxy(t, n.HTTPAddr().String(), 2)
+	unconfirmed := startUnconfirmedProxy(t, n)
 	for range 2 {
-		runExpecting(t, exitFailed, "backup", dir, "--keep=1", "--http", stalled)
+		runExpecting(t, exitFailed, "backup", dir, "--keep=1", unconfirmed)
 		checkSnapshots(t, dir, full.SavedAs)
 	}
 	empty, stderr := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
@@ -255,7 +255,7 @@ func TestSingleBackupSurvivesLargeDrop(t *testing.T) {
 func TestSeriesWithoutSnapshotSurvivesLargeDrop(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()
 	storeNumberedKeys(t, n, 100)
-	runExpecting(t, exitFailed, "backup", dir, "--keep=1", "--http", startStalledProxy(t, n.HTTPAddr().String(), 2))
+	runExpecting(t, exitFailed, "backup", dir, "--keep=1", startUnconfirmedProxy(t, n))
 	deleteNumberedKeys(t, n, 0, 100)
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, "--keep=1", httpFlag(n)), "--allow-shrink")
 	runBackupJSON(t, dir, "--keep=1", "--allow-shrink", httpFlag(n))

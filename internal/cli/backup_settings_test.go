@@ -6,8 +6,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 
@@ -16,47 +14,34 @@ import (
 	"unkai/internal/node"
 )
 
-// startStalledProxy serves the API of a node of release 0.8.0 that is stalled, and whose peers are down.
-func startStalledProxy(t *testing.T, address string, peers int) string {
-	client := adminclient.Client{Address: address}
-	status, _, err := client.Status(t.Context())
+// startUnconfirmedProxy returns the flag for a proxy whose node reaches no majority of the managers.
+func startUnconfirmedProxy(t *testing.T, n *node.Node) string {
+	address := n.HTTPAddr().String()
+	list, _, err := adminclient.Client{Address: address}.Nodes(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	status.FaultTolerance = new(api.FaultTolerance)
-	status.FaultTolerance.Slow = []api.SlowNode{{Node: status.Node, Cause: "disk", Stalled: true}}
-	list, _, err := client.Nodes(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	list.Nodes = make([]api.Node, 1+peers)
+	list.Nodes = make([]api.Node, 1) // The command must not learn the node's own address
 
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address}))
-	mux.Handle("/v1/backup/sync", http.NotFoundHandler())
-	for path, body := range map[string]any{"/v1/status": status, "/v1/nodes": list} {
-		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Type", "application/json")
-			if err := json.NewEncoder(w).Encode(body); err != nil {
-				t.Error(err)
-			}
-		})
-	}
+	mux.HandleFunc("/v1/backup/sync", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "no majority", http.StatusServiceUnavailable)
+	})
+	mux.HandleFunc("/v1/nodes", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(list); err != nil {
+			t.Error(err)
+		}
+	})
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
+	return "--http=" + server.Listener.Addr().String()
 }
 
-// A stalled node may have missed a change of the settings, unless it is the only node.
 func TestBackupWithOutdatedSettingsFails(t *testing.T) {
-	address := startNode(t).HTTPAddr().String()
-	for peers, want := range map[int]int{0: exitOK, 2: exitFailed} {
-		app := newTestApp()
-		code := app.run("backup", filepath.Join(t.TempDir(), "backup"), "--json", "--http", startStalledProxy(t, address, peers))
-		if code != want || strings.Contains(app.err.String(), "stalled") != (want == exitFailed) {
-			t.Errorf("%d peers: exit code %d: %s", peers, code, app.err.String())
-		}
-	}
+	output := runExpecting(t, exitFailed, "backup", t.TempDir(), startUnconfirmedProxy(t, startNode(t)))
+	checkContains(t, "the error", output, "may be outdated")
 }
 
 // changeDuringBackup returns the flag for a proxy that runs a command before it forwards the first request for keys.

@@ -69,7 +69,6 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	if err == nil {
 		// A recovery replaces CAS uniques, but the merge of a backup needs their original counters.
 		out.ConvertCAS = top.Recovery.RevertCAS
-		out.OmitsStale = !q.WantsStale
 		hashes := q.Hashes(parts)
 		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}
 		p.position, p.last = hashes.First, hashes.Last
@@ -145,7 +144,6 @@ func (p *partWriter) writeDifferences(ctx context.Context) error {
 		for i := range page.Keys {
 			item := &page.Keys[i].Item
 			item.CAS = p.out.ConvertCAS(item.CAS)
-			item.Stale = item.Stale && p.WantsStale
 		}
 		for ranges := range slices.Chunk(findDifferences(page.Keys, selectHashes(stored, covered)), unkai.MaxOnly) {
 			if err := p.writeRanges(ctx, ranges); err != nil {

@@ -287,13 +287,7 @@ func (c Client) RecordBackup(ctx context.Context) error {
 
 // SyncSettings returns once the node has every committed change of the settings. That needs a majority of the
 // managers.
-//
-// COMPAT(0.8.0): isSupported is false for a node of that release.
-func (c Client) SyncSettings(ctx context.Context) (isSupported bool, err error) {
-	r, err := c.fetch(ctx, http.MethodGet, "/v1/backup/sync", nil)
-	if err != nil || r.Status == http.StatusNotFound {
-		return false, err
-	}
-	_, _, err = decodeResponse[struct{}](c.Address, r)
-	return true, err
+func (c Client) SyncSettings(ctx context.Context) error {
+	_, _, err := get[struct{}](ctx, c, "/v1/backup/sync")
+	return err
 }

@@ -51,8 +51,7 @@ const comparedAt = 5
 
 // savedKey returns a key of a backup, whose value is "saved".
 func savedKey(key string, cas unkai.Ballot) api.BackupKey {
-	digest := api.DigestItems(unkai.Item{Value: []byte("saved")})
-	return api.BackupKey{Key: []byte(key), CAS: uint64(cas), Digest: digest}
+	return api.NewBackupKey([]byte(key), unkai.Item{Value: []byte("saved"), CAS: uint64(cas)})
 }
 
 // mayPrecedeLoss is the result of describeState for KeyDeleted with MayPrecedeLoss.
@@ -101,7 +100,7 @@ func TestCompareStrong(t *testing.T) {
 		"given up after a recovery": {lostAgain, old, ballot(3), api.KeyDifferent},
 		"restarted empty":           {givenUpEmpty, old, ballot(3), api.KeyCurrent},
 		"expired":                   {recovered, expiresAt(comparedAt), ballot(2), api.KeyMissing},
-		"about to expire":           {recovered, expiresAt(comparedAt + 1), ballot(2), api.KeyCurrent},
+		"about to expire":           {recovered, expiresAt(comparedAt + 1), ballot(1), api.KeyCurrent},
 		"no record":                 {recovered, store.Record{}, ballot(2), api.KeyMissing},
 		"no record, flushed since":  {flushedSince, store.Record{}, ballot(2), api.KeyDeleted},
 		"deleted before":            {recovered, tombstone(ballot(1), 1), ballot(2), api.KeyMissing},
@@ -148,10 +147,6 @@ func TestCompareExpirationTimes(t *testing.T) {
 		key := api.NewBackupKey([]byte("key"), saved)
 		if got := describeState(compareStrong(view, key, &stored, comparedAt)); got != c.want {
 			t.Errorf("%s: the key is %s, want %s", name, got, c.want)
-		}
-		key.Observed, key.Expiries = 0, nil // As release 0.8.0 sends it
-		if got := describeState(compareStrong(view, key, &stored, comparedAt)); got != api.KeyCurrent {
-			t.Errorf("%s: without an expiration time, the key is %s", name, got)
 		}
 	}
 }

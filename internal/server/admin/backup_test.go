@@ -21,7 +21,7 @@ func TestBackupRejectsWebPages(t *testing.T) {
 	}})
 	for header, value := range map[string]string{"Origin": "http://example.com", "Sec-Fetch-Site": "same-origin"} {
 		w := httptest.NewRecorder()
-		r := httptest.NewRequest("POST", "/v1/backup?part=0&hash_tags=1", nil)
+		r := httptest.NewRequest("POST", "/v1/backup?part=0&stale=1", nil)
 		r.Header.Set(header, value)
 		s.http.Handler.ServeHTTP(w, r)
 		if w.Code != 403 || !strings.Contains(w.Body.String(), "web pages") {
@@ -44,7 +44,7 @@ func TestBackupFlushesEachWrite(t *testing.T) {
 	b := blockingSource{make(chan struct{})}
 	s := New(Config{Status: fixedStatus(servingStatus()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource { return b }})
 	addr, served := startServing(t, s)
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/v1/backup?part=0&hash_tags=1",
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/v1/backup?part=0&stale=1",
 		http.NoBody)
 	if err != nil {
 		t.Fatal(err)

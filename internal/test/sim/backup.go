@@ -155,7 +155,6 @@ func (j *backupJob) newSource() (*backup.Source, error) {
 		Send:         j.send,
 		RetryTimeout: 10 * time.Second,
 		GapTimeout:   2 * time.Second,
-		WithStale:    true,
 		WindowSize:   4 + j.randomInt(40),
 	}
 	for _, h := range j.sim.hosts {

@@ -1,17 +1,14 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/core/errcode"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -43,16 +40,14 @@ type Merger struct {
 	Skipped int64
 	Deleted int64
 
-	mu            sync.Mutex        // Guards Deleted and absent while records are being stored
-	undecided     keySample         // Either value may be newer
-	absent        keySample         // The backup's value may be newer than the delete
-	expiring      keySample         // The backup's expiration time may be newer than the cluster's
-	written       keySample         // An older backup may have supplied the cluster's value
-	followsOlder  bool              // The merge of an older backup has started before this one
-	ignoresExpiry bool              // COMPAT(0.8.0): The node cannot compare expiration times
-	uncompared    int               // The keys that may therefore have kept an outdated expiration time
-	selected      []*records.Record // Not yet returned by Read
-	err           error             // Of Next
+	mu           sync.Mutex        // Guards Deleted and absent while records are being stored
+	undecided    keySample         // Either value may be newer
+	absent       keySample         // The backup's value may be newer than the delete
+	expiring     keySample         // The backup's expiration time may be newer than the cluster's
+	written      keySample         // An older backup may have supplied the cluster's value
+	followsOlder bool              // The merge of an older backup has started before this one
+	selected     []*records.Record // Not yet returned by Read
+	err          error             // Of Next
 }
 
 // keySample counts keys and keeps the first few.
@@ -76,11 +71,7 @@ func (m *Merger) Start(ctx context.Context, backupAt int64) error {
 	if backupAt == 0 || m.followsOlder || oldest == backupAt {
 		return nil
 	}
-	err := m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{StartsBackupAt: backupAt})
-	if errcode.Of(err) == errcode.BadRequest { // COMPAT(0.8.0): its nodes reject the field
-		return nil
-	}
-	return err
+	return m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{StartsBackupAt: backupAt})
 }
 
 // Read returns the next selected record. After the last one, it returns the error of Next.
@@ -122,7 +113,7 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 	for _, r := range chunk {
 		req.Keys = append(req.Keys, api.NewBackupKey(r.Key, slices.Concat([]unkai.Item{r.Item}, r.Siblings)...))
 	}
-	resp, err := m.compareKeys(ctx, req)
+	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -131,15 +122,11 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := cmp.Or(resp.Now, time.Now().UnixMilli()) // COMPAT(0.8.0): its nodes send no time
 	for i, r := range chunk {
 		switch result := resp.Results[i]; {
 		// An expired record would delete the key, which needs proof that the record is newer.
-		case result.State == api.KeyCurrent, result.State == api.KeyDifferent && hasExpired(r, now):
+		case result.State == api.KeyCurrent, result.State == api.KeyDifferent && hasExpired(r, resp.Now):
 			m.Skipped++
-			if m.ignoresExpiry {
-				m.uncompared++
-			}
 			if result.MayPrecedeLoss {
 				m.expiring.addKey(r.Key)
 			}
@@ -153,8 +140,7 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 			}
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
 			// Unless the CAS unique is 0, the loader replaces only the version that was compared.
-			r.ReplacesCAS, r.ReadExpiry = result.CAS, result.Expiry
-			r.HasReadExpiry = resp.Now != 0 // COMPAT(0.8.0)
+			r.ReplacesCAS, r.ReadExpiry, r.HasReadExpiry = result.CAS, result.Expiry, true
 			m.selected = append(m.selected, r)
 		default:
 			m.Skipped++
@@ -168,24 +154,6 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 func hasExpired(r *records.Record, now int64) bool {
 	isLive := func(it unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
 	return !isLive(r.Item) && !slices.ContainsFunc(r.Siblings, isLive)
-}
-
-// compareKeys sends a request.
-//
-// COMPAT(0.8.0): its nodes reject the fields with which later ones compare expiration times.
-func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
-	if !m.ignoresExpiry {
-		resp, _, err := m.Target.admin.CompareKeys(ctx, req)
-		if errcode.Of(err) != errcode.BadRequest {
-			return resp, err
-		}
-	}
-	for i := range req.Keys {
-		req.Keys[i].Observed, req.Keys[i].Expiries = 0, nil
-	}
-	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
-	m.ignoresExpiry = m.ignoresExpiry || err == nil
-	return resp, err
 }
 
 // RecordDeleted is loader.Config.OnDeleted. It reports the key, because a repair or migration since the
@@ -206,14 +174,8 @@ func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 			"kept the cluster's value or TTL for %d of the keys, although the backup's may be newer; for example: %q\n"+
 				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s --yes'",
 			m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
-	case coversAllKeys && m.uncompared == 0:
+	case coversAllKeys:
 		err = m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{})
-	}
-	if m.uncompared > 0 {
-		err = errors.Join(err, fmt.Errorf(
-			"kept the cluster's TTL for %d of the keys, because a node of release 0.8.0 cannot compare it with the backup's\n"+
-				"upgrade the node at --http and repeat the command; to keep the TTLs, run '%s --yes'",
-			m.uncompared, api.AcknowledgeCommand))
 	}
 	if m.expiring.count > 0 {
 		err = errors.Join(err, fmt.Errorf(

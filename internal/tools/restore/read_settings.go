@@ -14,26 +14,23 @@ import (
 
 // ReadClusterSettings reads the cluster's settings from the first node that has the current ones, and exports all of
 // them. If no node can confirm its settings, the result has MayBeOutdated set.
-//
-// COMPAT(0.8.0): Its nodes never confirm their settings. They are used if no other node does.
 func ReadClusterSettings(
 	ctx context.Context, client adminclient.Client, nodes []string,
-) (_ *backup.Settings, firstErr error) {
-	var best *settingsCandidate
+) (best *backup.Settings, firstErr error) {
 	unconfirmed := 0
 	for _, address := range nodes {
-		c, err := readCandidate(ctx, client.At(address))
+		s, err := readCurrentSettings(ctx, client.At(address))
 		if err != nil {
 			firstErr = cmp.Or(firstErr, err)
 			continue
 		}
-		if c.isConfirmed && c.settings.IsWhole() {
-			return c.settings, nil
+		if s.IsWhole() {
+			return s, nil
 		}
-		if best == nil || c.isBetterThan(best) {
-			best = c
+		if best == nil || !s.MayBeOutdated {
+			best = s
 		}
-		if !c.isConfirmed {
+		if s.MayBeOutdated {
 			unconfirmed++
 		}
 		if unconfirmed == maxUnconfirmedNodes {
@@ -43,77 +40,26 @@ func ReadClusterSettings(
 	if best == nil {
 		return nil, firstErr
 	}
-	return best.settings, nil
+	return best, nil
 }
 
 // maxUnconfirmedNodes limits the wait in a large cluster that has no majority of its managers.
 const maxUnconfirmedNodes = 5
 
-// settingsCandidate holds the settings of one node.
-type settingsCandidate struct {
-	settings    *backup.Settings
-	isConfirmed bool   // By a majority of the managers
-	epoch       uint32 // COMPAT(0.8.0): set only for a node of that release
-}
-
-func (c *settingsCandidate) isBetterThan(other *settingsCandidate) bool {
-	switch {
-	case c.isConfirmed != other.isConfirmed:
-		return c.isConfirmed
-	case c.settings.MayBeOutdated != other.settings.MayBeOutdated:
-		return other.settings.MayBeOutdated
-	case c.epoch != other.epoch:
-		return c.epoch > other.epoch
-	}
-	return c.settings.IsWhole()
-}
-
-func readCandidate(ctx context.Context, client adminclient.Client) (*settingsCandidate, error) {
+// readCurrentSettings reads the settings of one node, after that has tried to confirm them with the managers.
+func readCurrentSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
 	syncCtx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
-	isSupported, err := client.SyncSettings(syncCtx)
-	c := &settingsCandidate{isConfirmed: isSupported && err == nil}
-	mayBeOutdated := err != nil
-	if !isSupported {
-		if err == nil {
-			c.epoch, mayBeOutdated, err = inspectOldNode(syncCtx, client)
-		}
-		if err != nil {
-			return nil, err
-		}
+	syncErr := client.SyncSettings(syncCtx)
+	if syncErr != nil && syncCtx.Err() != nil { // A node that hangs would delay the next request as long
+		return nil, syncErr
 	}
-	if c.settings, err = ReadNodeSettings(ctx, client); err != nil {
+	s, err := ReadNodeSettings(ctx, client)
+	if err != nil {
 		return nil, err
 	}
-	c.settings.MayBeOutdated = mayBeOutdated
-	return c, nil
-}
-
-// inspectOldNode returns the epoch of a node. It reports whether the node may miss the changes that others commit,
-// because it is stalled or reaches no majority of the managers.
-//
-// COMPAT(0.8.0): its nodes cannot confirm their settings.
-func inspectOldNode(ctx context.Context, client adminclient.Client) (epoch uint32, mayBeOutdated bool, err error) {
-	status, _, err := client.Status(ctx)
-	if err != nil {
-		return 0, false, err
-	}
-	list, _, err := client.Nodes(ctx)
-	if err != nil || len(list.Nodes) <= 1 {
-		return status.Epoch, false, err
-	}
-	managers, reachable := 0, 0
-	for _, n := range list.Nodes {
-		if !n.Manager {
-			continue
-		}
-		managers++
-		if n.Alive {
-			reachable++
-		}
-	}
-	isStalled := status.FaultTolerance != nil && status.FaultTolerance.IsStalled(status.Node)
-	return status.Epoch, isStalled || reachable <= managers/2, nil
+	s.MayBeOutdated = syncErr != nil
+	return s, nil
 }
 
 // ReadNodeSettings reads the cluster's settings from one node.
