@@ -185,7 +185,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 		"GET / HTTP/1.1\r\n\r\n":                            "does not speak the Unkai peer protocol",
 		"\xeaxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx": "does not speak the Unkai peer protocol",
 		"\xeaunk\xff\xff":                                   "does not speak the Unkai peer protocol",
-		string(future):                                      "this node supports 12 to 13, the other 200 to 201",
+		string(future):                                      ", the other 200 to 201",
 		string(good) + "\xff\xff\xff\x7f":                   "invalid frame length",
 		string(good) + "\x0a\x00\x00\x00xxxxxxxxxxxxxxxx":   "checksum mismatch",
 	} {

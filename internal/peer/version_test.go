@@ -108,7 +108,8 @@ func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 			go func() { _, _ = io.Copy(io.Discard, c) }() // Until the Transport closes
 		}
 		synctest.Wait()
-		if all, old := len(p.GatewayAddresses()), p.OldGatewayCount(); all != 3 || old != 2 {
+		const wantOld = 2 * (newestVersion - oldestVersion) // Two releases can have one protocol
+		if all, old := len(p.GatewayAddresses()), p.OldGatewayCount(); all != 3 || old != wantOld {
 			t.Errorf("of %d gateways %d are of an earlier release", all, old)
 		}
 		if err := p.Close(); err != nil {
