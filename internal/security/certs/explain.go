@@ -49,6 +49,9 @@ func ExplainError(err error) error {
 			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca",
 				SubjectNames(unknown.Cert), unknown.Cert.Issuer)
 		}
+	case errors.As(err, &host) && hasOnlyCommonName(host.Certificate):
+		text = fmt.Sprintf("the remote certificate for %s has no subjectAltName, which must include %s",
+			host.Certificate.Subject, host.Host)
 	case errors.As(err, &host):
 		text = fmt.Sprintf("the remote certificate is for %s, not for %s", SubjectNames(host.Certificate), host.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
