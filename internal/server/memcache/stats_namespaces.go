@@ -14,6 +14,9 @@ import (
 func (c *conn) listNamespaceStats() []frontend.Stat {
 	table, outer := c.s.cfg.Namespaces(), []byte(c.s.cfg.NamespacePrefix)
 	stats := []frontend.Stat{describeNamespace(table, nil, table.Namespace(outer))}
+	if len(outer) > 0 { // It counts toward the length at which a Redis key is shortened
+		stats = append(stats, frontend.Stat{Name: "gateway_prefix", Value: c.s.cfg.NamespacePrefix})
+	}
 	for i := range table.Namespaces {
 		prefix, isInside := bytes.CutPrefix(table.Namespaces[i].Prefix, outer)
 		if isInside && len(prefix) > 0 && c.mayUseKeysUnder(prefix) {
