@@ -14,7 +14,7 @@ func TestRepeatedFollowKeepsOnlyOtherApplications(t *testing.T) {
 	from, to := startRedis(t), startTarget(t)
 	from.Want("MSET sess:1 a sess:2 b", "+OK")
 	to.Want("SET blog:1 1; SET wiki:1 1", "+OK")
-	flags := []string{"--yes", "--keep-extra=blog:", "--keep-extra=wiki:"}
+	flags := from.confirm(t, "--keep-extra=blog:", "--keep-extra=wiki:")
 	startFollower(t, from.addr, to, flags...).await(t, "caught up").Kill(t)
 	from.Want("DEL sess:1", ":1")
 	f := startFollower(t, from.addr, to, flags...).await(t, "caught up")
@@ -30,31 +30,6 @@ func TestRepeatedFollowKeepsOnlyOtherApplications(t *testing.T) {
 
 	to.run(t, 2, "import redis --follow --keep-extra blog: --keep-extra= "+from.addr, "the value is empty")
 	to.run(t, 2, "import redis --keep-extra blog: "+from.addr, "requires --follow")
-}
-
-func TestFollowKeepsTheLastCopyAfterAnEmptyRestart(t *testing.T) {
-	t.Parallel()
-	from, to := startRedis(t), startTarget(t)
-	from.Want("MSET a 1 b 2 c 3", "+OK")
-	f := startFollower(t, from.addr, to, "--yes").await(t, "caught up")
-	from.process.Kill(t)
-	from.start(t)
-	f.cutOver(t, 1, "restarted with 0 of the 3 keys", "--allow-shrink")
-	to.Want("EXISTS a b c", ":3")
-
-	// A service manager repeats the same command.
-	startFollower(t, from.addr, to, "--yes").expectExit(t, 1, "has 0 keys, and Unkai has 3", "--allow-shrink")
-	to.Want("EXISTS a b c", ":3")
-
-	// The flag accepts the state at the start, but not the next restart.
-	f = startFollower(t, from.addr, to, "--yes", "--allow-shrink").await(t, "caught up")
-	to.Want("EXISTS a b c", ":0")
-	from.Want("MSET d 1 e 2 f 3", "+OK")
-	awaitReply(t, to.addr, "EXISTS d e f", ":3")
-	from.process.Kill(t)
-	from.start(t)
-	f.expectExit(t, 1, "restarted with 0 of the 3 keys")
-	to.Want("EXISTS d e f", ":3")
 }
 
 // startTargetWithNamespace returns a cluster of one node in which the prefix t: has the given settings.
@@ -83,7 +58,9 @@ func TestCutoverFailsIfItOutlastsAShortenedTTL(t *testing.T) {
 	t.Parallel()
 	from, to := startRedis(t), startTargetWithNamespace(t, "--max-ttl", "1s")
 	from.Want("SET t:permanent 1", "+OK")
-	startFollower(t, from.addr, to).await(t, "caught up").cutOver(t, 1, `"t:permanent"`, "--max-ttl")
+	f := startFollower(t, from.addr, to).await(t, "caught up")
+	expectPhrases(t, f.Output.String(), `Warning: "t:permanent" expires`, "the cutover would fail")
+	f.cutOver(t, 1, `redis: "t:permanent" expires`, "--max-ttl")
 }
 
 func TestCutoverCountsEvictedKeys(t *testing.T) {
@@ -98,8 +75,8 @@ func TestCutoverCountsEvictedKeys(t *testing.T) {
 			awaitReply(t, to.addr, "EXISTS "+key, ":1")
 		}
 	}
-	f.cutOver(t, 1, "All other keys are equal")
-	match := regexp.MustCompile(`evicted (\d+) keys`).FindStringSubmatch(f.Output.String())
+	f.await(t, "Warning: the caches of Unkai have evicted").cutOver(t, 1, "All other keys are equal")
+	match := regexp.MustCompile(`(?s).*evicted (\d+) keys`).FindStringSubmatch(f.Output.String())
 	if match == nil {
 		t.Fatalf("the output lacks the number of evicted keys:\n%s", f.Output)
 	}

@@ -120,12 +120,6 @@ func TestFollowCopiesEveryWrite(t *testing.T) {
 			func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("SELECT 2; FLUSHDB", "+OK") }},
 		{"FLUSHALL", keys / 10, func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("FLUSHALL", "+OK") }},
 		{"SWAPDB", keys / 10, func(_ *testing.T, from *source, _ *target, _ follower) { from.Want("SWAPDB 2 3", "+OK") }},
-		{"restart of the source", keys / 10, func(t *testing.T, from *source, _ *target, f follower) {
-			from.Want("SAVE; SET unsaved 1", "+OK")
-			from.process.Kill(t)
-			f.await(t, "waiting for the source")
-			from.start(t)
-		}},
 		{"restart of Unkai", keys / 10, func(t *testing.T, _ *source, to *target, f follower) {
 			to.node.Kill(t)
 			f.await(t, "waiting for Unkai")
@@ -178,10 +172,10 @@ func TestProceduresMoveInAndBack(t *testing.T) {
 		to.Want("DECR stock", ":99")
 		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", from.addr)[0], 1,
 			"db0:keys=")
-		empty := startSource(t, program)
-		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", empty.addr)[0], 0,
+		from.Want("FLUSHALL", "+OK")
+		runRecipe(t, to, dir, readRecipes(t, "MIGRATION.md", "### Move back", "10.0.0.9:6379", from.addr)[0], 0,
 			"errors: 0")
-		expectEqual(t, to.addr, empty.addr)
+		expectEqual(t, to.addr, from.addr)
 	})
 }
 
@@ -190,7 +184,8 @@ func TestCutoverFailsWhileClientsWrite(t *testing.T) {
 	from, to := startRedis(t), startTarget(t)
 	app := startApplication(t, from, 500)
 	for _, address := range []string{from.addr, "redis://" + from.addr + "/2"} {
-		startFollower(t, address, to, "--yes").await(t, "caught up").cutOver(t, 1, "clients still write to the source")
+		f := startFollower(t, address, to, from.confirm(t)...).await(t, "caught up")
+		f.cutOver(t, 1, "clients still write to the source")
 	}
 	// Writes to other databases do not concern this one.
 	from.Want("SELECT 1; SET s:1 kept", "+OK")
@@ -198,7 +193,7 @@ func TestCutoverFailsWhileClientsWrite(t *testing.T) {
 	to.Want("SELECT 1; GET s:1", `$"kept"`)
 
 	app.stop()
-	startFollower(t, from.addr, to, "--yes").await(t, "caught up").cutOver(t, 0)
+	startFollower(t, from.addr, to, from.confirm(t)...).await(t, "caught up").cutOver(t, 0)
 	awaitShortTTLs(t, from.addr, to.addr)
 	expectEqual(t, from.addr, to.addr)
 }
@@ -213,12 +208,12 @@ func TestFollowAsksBeforeItDestroysKeys(t *testing.T) {
 	startFollower(t, from.addr, to, "--overwrite").expectExit(t, 2, "--yes")
 	to.Want("MGET cart other new", `*[ $"newer" $"1" $nil ]`)
 
-	f := startFollower(t, from.addr, to, "--yes", "--keep-extra", "oth").await(t, "caught up")
+	f := startFollower(t, from.addr, to, from.confirm(t, "--keep-extra", "oth")...).await(t, "caught up")
 	from.Want("FLUSHALL; SET cart last", "+OK")
 	f.cutOver(t, 0, "left alone 1 key")
 	to.Want("MGET cart other new same", `*[ $"last" $"1" $nil $nil ]`)
 
-	startFollower(t, from.addr, to, "--yes").await(t, "caught up").cutOver(t, 0)
+	startFollower(t, from.addr, to, from.confirm(t)...).await(t, "caught up").cutOver(t, 0)
 	expectEqual(t, from.addr, to.addr)
 }
 
@@ -236,7 +231,7 @@ func TestFollowStopsWhenClientsWriteInUnkai(t *testing.T) {
 				continue
 			}
 			from.Want("SET k copied", "+OK")
-			f := startFollower(t, from.addr, to, "--yes").await(t, "caught up")
+			f := startFollower(t, from.addr, to, from.confirm(t)...).await(t, "caught up")
 			f.SendSignal(t, syscall.SIGSTOP)
 			to.Send(test.inUnkai)
 			if inRedis == "cutover" {
@@ -249,7 +244,7 @@ func TestFollowStopsWhenClientsWriteInUnkai(t *testing.T) {
 			to.Want(test.read, test.want)
 		}
 	}
-	f := startFollower(t, from.addr, to, "--yes").await(t, "caught up")
+	f := startFollower(t, from.addr, to, from.confirm(t)...).await(t, "caught up")
 	to.Want("SET created 1", "+OK")
 	from.Want("FLUSHALL", "+OK")
 	f.cutOver(t, 1, `"created"`, "--keep-extra")
@@ -260,9 +255,9 @@ func TestCutoverNamesWhatCannotBeCopied(t *testing.T) {
 	t.Parallel()
 	from, to := startRedis(t), startTarget(t)
 	from.Want("MSET grows 1 changes 1; XADD gone * a b", "$...")
-	f := startFollower(t, from.addr, to).await(t, "caught up")
+	f := startFollower(t, from.addr, to).await(t, "caught up, but the cutover would fail")
 	from.Want("SETRANGE grows 2000000 x; DEL changes gone; XADD changes * a b", "$...")
-	f.cutOver(t, 1, `"grows" in database 0`, "--max-value", "skipped 1 key of type stream")
+	f.cutOver(t, 1, `"grows" in database 0`, "--max-value", `"changes" in database 0`, "cannot copy 2 keys")
 	to.Want("EXISTS grows changes", ":0")
 }
 
@@ -295,7 +290,7 @@ func TestFollowWithLoginsGatewayAndNamespaces(t *testing.T) {
 	to.node, to.Client = gateway.Process, redistest.Dial(t, to.addr)
 
 	from.Want("ACL SETUSER mover on >s3cret ~* +@read +info +select +client|id +client|tracking +subscribe +ping &__redis__:invalidate", "+OK")
-	long := strings.Repeat("long", 40)
+	long := strings.Repeat("long", 62) // It fits into a key only without the gateway's prefix
 	from.Want("MSET tag:{a}1 1 tag:{a}2 2 cart:1 x cart:2 y short:1 1 "+long+" 1", "+OK")
 	f := startFollower(t, "redis://mover:s3cret@"+from.addr, to).await(t, "caught up")
 	if args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", f.Cmd.Process.Pid)); runtime.GOOS == "linux" &&
@@ -306,15 +301,10 @@ func TestFollowWithLoginsGatewayAndNamespaces(t *testing.T) {
 	f.cutOver(t, 0, "--max-ttl")
 	to.Want("MGET tag:{a}1 tag:{a}2 cart:1 cart:2 short:1 "+long, `*[ $"2" $nil $"xz" $nil $"2" $"1" ]`)
 
-	from.Want("HSET cart:hash f 1", ":1")
-	startFollower(t, from.addr, to).await(t, "caught up").cutOver(t, 1, "always writable")
-}
+	to.Want("DEL "+long, ":1")
+	harness.RunProgram(t, 0, harness.BinaryPath(t), "import", "redis", from.addr, "--yes", "--endpoint", to.node.Addr)
+	to.Want("GET "+long, `$"1"`)
 
-func TestFollowRefusesWhatCannotBeExact(t *testing.T) {
-	t.Parallel()
-	to := startTarget(t)
-	host, port, _ := net.SplitHostPort(startRedis(t).addr)
-	to.run(t, 1, "import redis --follow "+startRedis(t, "--replicaof", host, port).addr, "it is a replica")
-	to.run(t, 1, "import redis --follow "+startRedis(t, "--rename-command", "CLIENT", "").addr, "client tracking")
-	to.run(t, 2, "import memcached --follow "+harness.StartMemcached(t).Addr, "watch does not report incr")
+	from.Want("HSET cart:hash f 1", ":1")
+	startFollower(t, from.addr, to, from.confirm(t)...).await(t, "caught up").cutOver(t, 1, "always writable")
 }

@@ -38,7 +38,8 @@ func startSource(t *testing.T, program string, args ...string) *source {
 	testenv.SkipIfShort(t)
 	s := &source{addr: harness.FreeAddr(t)}
 	host, port, _ := net.SplitHostPort(s.addr)
-	s.command = append([]string{program, "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir()}, args...)
+	s.command = append([]string{program, "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir(),
+		"--repl-diskless-sync", "no"}, args...)
 	s.start(t)
 	return s
 }
@@ -119,7 +120,7 @@ func (f follower) await(t *testing.T, phrase string) follower {
 	t.Helper()
 	harness.Eventually(t, "the follower prints "+phrase, func() error {
 		hasExited := f.HasExited()
-		if strings.Contains(f.Output.String(), phrase) {
+		if strings.Contains(strings.Join(strings.Fields(f.Output.String()), " "), phrase) {
 			return nil
 		}
 		if hasExited {

@@ -42,7 +42,7 @@ func TestImportEvictsNothing(t *testing.T) {
 		}
 		from.Want(fmt.Sprint("CONFIG SET maxmemory ", from.readInfo(t, "used_memory")+1500<<10), "+OK")
 		imported, followed := startTarget(t), startTarget(t)
-		imported.run(t, 0, "import redis --check "+from.addr)
+		imported.run(t, 1, "import redis --check "+from.addr, "Sampled 305", "clients use EVAL")
 		if evicted := from.readInfo(t, "evicted_keys"); evicted > 0 {
 			t.Fatalf("the check has evicted %d keys", evicted)
 		}
@@ -62,6 +62,19 @@ func TestImportEvictsNothing(t *testing.T) {
 
 // startRelay forwards connections to a server, and lets edit change each line of its replies.
 func startRelay(t *testing.T, server string, edit func(line []byte) []byte) string {
+	return startRelayOfRequests(t, server, func([]byte) {}, edit)
+}
+
+// observer passes the data that is written to it to a function.
+type observer func([]byte)
+
+func (o observer) Write(p []byte) (int, error) {
+	o(p)
+	return len(p), nil
+}
+
+// startRelayOfRequests also calls before with the data from a client, and then forwards it.
+func startRelayOfRequests(t *testing.T, server string, before observer, edit func(line []byte) []byte) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +86,7 @@ func startRelay(t *testing.T, server string, edit func(line []byte) []byte) stri
 		if err != nil {
 			return
 		}
-		go func() { _, _ = io.Copy(upstream, client); _ = upstream.Close() }()
+		go func() { _, _ = io.Copy(upstream, io.TeeReader(client, before)); _ = upstream.Close() }()
 		for r := bufio.NewReader(upstream); err == nil; {
 			var line []byte
 			if line, err = r.ReadBytes('\n'); err == nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,8 @@ code 1.`,
 		return errors.Join(err, checkGaps("export", from), format.checkLosses())
 	})
 	cmd.Flags().Var(format, "format", "json or redis")
-	markCommandLineOnly(cmd.Flags(), "format")
+	cmd.Flags().StringArrayVar(&format.excluded, "exclude", nil, "omit the keys with this `prefix`; repeatable")
+	markCommandLineOnly(cmd.Flags(), "format", "exclude")
 	return cmd
 }
 
@@ -71,9 +73,11 @@ func rejectEmptyPrefix(_ *cobra.Command, args []string) error {
 	return nil
 }
 
-// exportFormat is the value of --format. It collects what that format cannot hold, from all parts of an export.
+// exportFormat is the value of --format, with those of --exclude. It collects what that format cannot hold, from all
+// parts of an export.
 type exportFormat struct {
-	isRedis bool
+	isRedis  bool
+	excluded []string
 
 	mu     sync.Mutex
 	losses map[string]*exportLoss // By what the keys lose
@@ -119,7 +123,10 @@ func (f *exportFormat) checkLosses() (err error) {
 		err = errors.Join(err, fmt.Errorf("the output has %s without %s, such as %.100q",
 			humanize.Plural(loss.keys, "key"), what, loss.example))
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("%w\nif Redis's clients do not need those keys, omit them with --exclude PREFIX", err)
+	}
+	return nil
 }
 
 // exportWriter receives the parts of a backup, and writes their keys. It collects each [backup.Gap].
@@ -137,6 +144,10 @@ func (e *exportWriter) WriteGap(g *backup.Gap) error {
 }
 
 func (e *exportWriter) WriteKey(k *unkai.Listed) error {
+	isPrefix := func(prefix string) bool { return bytes.HasPrefix(k.Key, []byte(prefix)) }
+	if slices.ContainsFunc(e.format.excluded, isPrefix) {
+		return nil
+	}
 	record := &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings, ReadExpiry: k.Item.Expiry}
 	var loss string
 	if e.format.isRedis {

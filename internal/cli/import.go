@@ -198,10 +198,8 @@ func checkImportFlags(cmd *cobra.Command, isSet func(name string) bool) error {
 	if isSet("follow") && cmd.Name() == "memcached" {
 		return errCannotFollowMemcached
 	}
-	for _, name := range []string{"keep-extra", "allow-shrink"} {
-		if cmd.Flags().Changed(name) && !isSet("follow") {
-			return usageError{fmt.Errorf("--%s requires --follow; without it, an import deletes nothing", name)}
-		}
+	if cmd.Flags().Changed("keep-extra") && !isSet("follow") {
+		return usageError{errors.New("--keep-extra requires --follow; without it, an import deletes nothing")}
 	}
 	for _, pair := range [][2]string{
 		{"follow", "print"}, {"follow", "check"}, {"follow", "keep-existing"},

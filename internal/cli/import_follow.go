@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/follow"
 	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/migrate/redis"
 )
 
 const (
@@ -24,23 +24,17 @@ const (
 	followLogInterval = 10 * time.Second
 )
 
-var (
-	errDoNotSwitch     = errors.New("do not switch the application to Unkai yet")
-	errSourceHasShrunk = errors.New("the source lacks most of Unkai's keys, so the command has not deleted them\n" +
-		"to keep them, save them with 'unkai export', and restore the source\n" +
-		"to delete them, run the command again with --yes --allow-shrink")
-)
+var errDoNotSwitch = errors.New("do not switch the application to Unkai yet")
 
 // followRun is one run of 'unkai import redis --follow'. While the follower runs, a second goroutine prints its
 // progress and handles the signals.
 type followRun struct {
-	app         *app
-	opts        *clientOptions
-	overwrite   bool // The operator has accepted that keys are overwritten
-	allowShrink bool // The operator has accepted that the source lacks most keys at the start
-	follower    *follow.Follower
-	cancel      context.CancelCauseFunc
-	cutover     chan struct{} // Closed by the first signal
+	app        *app
+	opts       *clientOptions
+	isRunNamed bool // The operator has passed --source-run
+	follower   *follow.Follower
+	cancel     context.CancelCauseFunc
+	cutover    chan struct{} // Closed by the first signal
 
 	isPrompting atomic.Bool // A signal then cancels the command
 	output      sync.Mutex  // Keeps the progress from overwriting a prompt
@@ -52,14 +46,11 @@ type followRun struct {
 	lastProgressAt time.Time
 }
 
-func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config, allowShrink bool) error {
-	r := &followRun{
-		app:         app,
-		opts:        opts,
-		overwrite:   cfg.Target.Overwrite,
-		allowShrink: allowShrink,
-		cutover:     make(chan struct{}),
-	}
+func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config) error {
+	r := &followRun{app: app, opts: opts, isRunNamed: cfg.Source.Run != "", cutover: make(chan struct{})}
+	// Ctrl-C also ends the other commands of a pipeline, such as tee, but the operator needs the cutover's result.
+	surviveBrokenPipes()
+	app.out, app.err = terminalFallback{app.out}, terminalFallback{app.err}
 	ctx, r.cancel = context.WithCancelCause(ctx)
 	defer r.cancel(nil)
 	cfg.Target.Connections, cfg.QuietPeriod, cfg.Confirm = importConnections, cutoverQuietPeriod, r.confirm
@@ -69,8 +60,9 @@ func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.
 	}
 	defer r.follower.Close()
 	if err := r.follower.Connect(ctx); err != nil {
-		return explainRedisError(cfg.Source.Addr, err, followPermissions)
+		return explainRedisError(cfg.Source.Addr, err)
 	}
+	r.printLine("mirroring run " + r.follower.SourceRun() + " of the source")
 	start, ended := time.Now(), make(chan struct{})
 	var supervisor sync.WaitGroup
 	supervisor.Go(func() { r.supervise(ended) })
@@ -81,7 +73,7 @@ func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	if isUsageError(err) || errors.Is(err, errDeclined) || errors.Is(err, errSourceHasShrunk) {
+	if isUsageError(err) || errors.Is(err, errDeclined) {
 		return err
 	}
 	return r.finish(err, time.Since(start))
@@ -136,15 +128,8 @@ func (r *followRun) printLine(text string) {
 
 // showStatus prints a line for each event that the operator must know of, and the progress.
 func (r *followRun) showStatus(s *follow.Status) {
-	if s.Phase == follow.Following && r.last.Phase != follow.Following && r.cutoverAt.IsZero() {
-		r.printLine("caught up: stop the application's writes, then press Ctrl-C or send SIGTERM")
-	}
-	if s.Uncopied > 0 && r.last.Uncopied == 0 {
-		r.printLine("Warning: the cutover will fail while a key cannot be copied, such as " + s.LastUncopied)
-	}
-	if s.Extra.Count > 0 && r.last.Extra.Count == 0 {
-		r.printLine(fmt.Sprintf("Warning: a client has created %q in Unkai. The cutover will fail unless you "+
-			"delete such keys, or start again with --keep-extra PREFIX.", s.Extra.Examples[0]))
+	if r.cutoverAt.IsZero() {
+		r.showReadiness(s)
 	}
 	line := formatFollowStatus(s)
 	hasChanged := s.Phase != r.last.Phase || (s.Problem == nil) != (r.last.Problem == nil)
@@ -155,6 +140,24 @@ func (r *followRun) showStatus(s *follow.Status) {
 	case r.output.TryLock():
 		r.app.showProgress(line)
 		r.output.Unlock()
+	}
+}
+
+// showReadiness reports whether a cutover can succeed, whenever that has changed.
+func (r *followRun) showReadiness(s *follow.Status) {
+	hasOtherObstacles := len(s.Obstacles) != len(r.last.Obstacles)
+	if hasOtherObstacles {
+		for _, obstacle := range s.Obstacles {
+			r.printLine("Warning: " + obstacle.Error())
+		}
+	}
+	switch {
+	case s.Phase != follow.Following:
+	case r.last.Phase == follow.Following && !hasOtherObstacles:
+	case len(s.Obstacles) > 0:
+		r.printLine("caught up, but the cutover would fail: keep the application running")
+	default:
+		r.printLine("caught up: stop the application's writes, then press Ctrl-C or send SIGTERM")
 	}
 }
 
@@ -178,43 +181,33 @@ func formatFollowStatus(s *follow.Status) string {
 	return "copying: " + scanned + lag
 }
 
-// confirm names what following would destroy, and asks the operator.
+// confirm names what following would change, and asks the operator.
 func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 	r.isPrompting.Store(true)
 	defer r.isPrompting.Store(false)
 	r.output.Lock()
 	defer r.output.Unlock()
 	r.app.showProgress("")
-	var b strings.Builder
-	switch {
-	case plan.IsRestart:
-		fmt.Fprintf(&b, "The source has restarted with %d of the %d keys that Unkai has copied.\n"+
-			"Following it would delete the others, of which Unkai may have the last copy.\n",
-			plan.Drop.After, plan.Drop.Before)
-	case plan.Drop != nil:
-		fmt.Fprintf(&b, "The source has %s, and Unkai has %d. Unkai may have the last copy.\n",
-			humanize.Plural(plan.Drop.After, "key"), plan.Drop.Before)
+	printKeys := func(format string, keys follow.Sample) {
+		if keys.Count > 0 {
+			r.app.printErr(format+":\n%s", humanize.Plural(keys.Count, "key"),
+				formatKeyList(keys.Examples, keys.Count, "  "))
+		}
 	}
-	if n := plan.Overwritten.Count; n > 0 {
-		fmt.Fprintf(&b, "Following overwrites %s of Unkai:\n%s",
-			humanize.Plural(n, "key"), formatKeyList(plan.Overwritten.Examples, n, "  "))
+	printKeys("Following adds %s that only the source has", plan.Added)
+	printKeys("Following overwrites %s of Unkai", plan.Overwritten)
+	printKeys("Following deletes %s that only Unkai has", plan.Deleted)
+	if plan.Deleted.Count > 0 {
+		r.app.printErr("To keep the keys of another application, pass --keep-extra PREFIX.\n")
 	}
-	if n := plan.Deleted.Count; n > 0 {
-		fmt.Fprintf(&b, "Following deletes %s that only Unkai has:\n%s",
-			humanize.Plural(n, "key"), formatKeyList(plan.Deleted.Examples, n, "  "))
-		b.WriteString("To keep the keys of another application, pass --keep-extra PREFIX.\n")
-	}
-	r.app.printErr("%s", b.String())
-	// No flag accepts a restart, because the operator passed the flags before it. --yes does not accept a drop at the
-	// start either, because a service manager may repeat the command after that restart.
-	isDropAccepted := plan.Drop == nil || (r.allowShrink && !plan.IsRestart)
-	onlyOverwrites := plan.Deleted.Count == 0
-	switch {
-	case !isDropAccepted && !r.app.terminal:
-		return errSourceHasShrunk
-	case !isDropAccepted:
-	case r.opts.yes, r.overwrite && onlyOverwrites:
+	// --yes alone is no confirmation, because a service manager may repeat the command after the source's restart.
+	if r.opts.yes && r.isRunNamed {
 		return nil
+	}
+	r.app.printErr("If the source has lost writes in a restart or a failover, Unkai may have their\n" +
+		"last copy. Save it with 'unkai export' first.\n")
+	if !r.app.terminal {
+		return usageError{fmt.Errorf("to accept these changes, pass --yes --source-run %s", r.follower.SourceRun())}
 	}
 	return confirmInterruptibly(ctx, r.app, "Continue?")
 }
@@ -232,37 +225,37 @@ func (r *followRun) finish(err error, elapsed time.Duration) error {
 		ExpiryShortened: s.Counts.ExpiryShortened,
 	}
 	summary.addRedisReport(&report)
+	summary.SourceRun, summary.Evicted, summary.CanSwitch = r.follower.SourceRun(), s.Evicted, err == nil
 	if !r.cutoverAt.IsZero() {
 		summary.CutoverSeconds = time.Since(r.cutoverAt).Seconds()
 	}
-	switch {
-	case errors.Is(err, follow.ErrSourceIsWritten):
-		err = fmt.Errorf("%w: find them with CLIENT LIST, and run the command again with --yes", err)
-	case errors.As(err, new(*follow.ConflictError)):
-		err = fmt.Errorf("%w, so following has stopped and has left that write\n"+
-			"stop that client, and run the command again", err)
-	case err == nil && s.Extra.Count > 0:
-		err = fmt.Errorf("clients have created %s in Unkai, such as %q: stop them, or pass --keep-extra PREFIX",
-			humanize.Plural(s.Extra.Count, "key"), s.Extra.Examples[0])
-	}
-	err = errors.Join(err, summary.checkComplete())
-	summary.Evicted = s.Evicted // After checkComplete, whose advice is for memcached
-	summary.CanSwitch = err == nil && s.Evicted == 0
 	text := formatImportSummary(&summary, nil /* rejections */, 0 /* listed */)
 	if s.Kept > 0 {
 		text += fmt.Sprintf("The command left alone %s with the prefixes of --keep-extra.\n",
 			humanize.Plural(s.Kept, "key"))
 	}
-	switch {
-	case summary.CanSwitch:
+	if summary.CanSwitch {
 		text += fmt.Sprintf("Unkai equals the source: %s. The cutover took %s.\nThe application can switch to Unkai.\n",
 			humanize.Plural(s.Keys, "key"), render.Duration(summary.CutoverSeconds))
-	case err == nil:
-		err = fmt.Errorf("the caches of Unkai have evicted %s of the source. All other keys are equal\n"+
-			"switch only if the application can recompute the evicted keys\n"+
-			"otherwise raise the caches' --max-bytes, and run the command again", humanize.Plural(s.Evicted, "key"))
-	default:
-		err = errors.Join(err, errDoNotSwitch)
 	}
-	return errors.Join(r.app.printResult(r.opts.json, summary, text), err)
+	return errors.Join(r.app.printResult(r.opts.json, summary, text), explainFollowError(err, &s))
+}
+
+// explainFollowError adds the next step, and whether the application may switch.
+func explainFollowError(err error, s *follow.Status) error {
+	switch {
+	case err == nil:
+		return nil
+	case s.Evicted > 0 && len(s.Obstacles) == 1 && errors.Is(err, s.Obstacles[0]):
+		return fmt.Errorf("%w\nAll other keys are equal. Switch only if the application can recompute the evicted ones",
+			err)
+	case errors.Is(err, redis.ErrOtherRun):
+		err = fmt.Errorf("%w\nUnkai keeps the keys that it had copied before\n%s", err, otherRunAdvice)
+	case errors.Is(err, follow.ErrSourceIsWritten):
+		err = fmt.Errorf("%w: find them with CLIENT LIST, and run the command again", err)
+	case errors.As(err, new(*follow.ConflictError)):
+		err = fmt.Errorf("%w, so following has stopped and has left that write\n"+
+			"stop that client, and run the command again", err)
+	}
+	return errors.Join(err, errDoNotSwitch)
 }

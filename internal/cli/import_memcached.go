@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -68,9 +69,10 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 
 // sourceOptions holds the --source-* flags.
 type sourceOptions struct {
-	login  string
-	useTLS bool
-	tls    certs.Files
+	login   string
+	useTLS  bool
+	tlsName string
+	tls     certs.Files
 }
 
 func (o *sourceOptions) bind(cmd *cobra.Command, server string) {
@@ -78,6 +80,7 @@ func (o *sourceOptions) bind(cmd *cobra.Command, server string) {
 	f.StringVar(&o.login, "source-login", "", "file with the NAME:PASSWORD for "+server)
 	f.BoolVar(&o.useTLS, "source-tls", false, "connect to "+server+" with TLS; implied by --source-tls-*")
 	f.StringVar(&o.tls.CA, "source-tls-ca", "", "PEM file with "+server+"'s CA; defaults to the system's CAs")
+	f.StringVar(&o.tlsName, "source-tls-name", "", "the `name` in "+server+"'s certificate; defaults to the host")
 	f.StringVar(&o.tls.Cert, "source-tls-cert", "", "PEM client certificate file for "+server)
 	f.StringVar(&o.tls.Key, "source-tls-key", "", "PEM private key file for --source-tls-cert")
 }
@@ -93,17 +96,24 @@ func (o *sourceOptions) loadConfig() (cfg netclient.Config, err error) {
 		}
 		cfg.Username, cfg.Password = l.Name, l.Password
 	}
-	if o.useTLS || o.tls != (certs.Files{}) {
+	if o.useTLS || o.tlsName != "" || o.tls != (certs.Files{}) {
 		if cfg.TLS, err = certs.ClientConfig(o.tls); err != nil {
-			return cfg, errors.New("source-" + renameTLSFlags(err))
+			return cfg, errors.New("source-" + explainSourceTLS(err))
 		}
+	}
+	if o.tlsName != "" {
+		certs.ExpectName(cfg.TLS, o.tlsName)
 	}
 	return cfg, nil
 }
 
-// renameTLSFlags returns the text of an error from package certs with the source's flag names.
-func renameTLSFlags(err error) string {
-	return strings.ReplaceAll(err.Error(), "--tls-", "--source-tls-")
+// explainSourceTLS returns the text of an error from package certs with the source's flag names.
+func explainSourceTLS(err error) string {
+	text := strings.ReplaceAll(err.Error(), "--tls-", "--source-tls-")
+	if errors.As(err, new(x509.HostnameError)) {
+		text += "\nIf it is the right server, pass the certificate's name as --source-tls-name"
+	}
+	return text
 }
 
 // explainSourceError adds advice to an error from opening the source. It does not wrap the errors for
@@ -119,7 +129,7 @@ func explainSourceError(address string, err error) error {
 	case errors.Is(err, netclient.ErrAuth):
 		return fmt.Errorf("%s: check the --source-login file", err.Error())
 	case reason != err: //nolint:errorlint // Tests identity, not wrapping
-		return fmt.Errorf("TLS handshake with %s failed: %s", address, renameTLSFlags(reason))
+		return fmt.Errorf("TLS handshake with %s failed: %s", address, explainSourceTLS(reason))
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, os.ErrDeadlineExceeded):
 		return fmt.Errorf("%w\nIf memcached uses TLS, pass --source-tls or --source-tls-ca FILE. A memcached that requires SASL (-S) cannot list its keys",
 			err)

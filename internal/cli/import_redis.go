@@ -19,15 +19,13 @@ import (
 	"unkai/internal/tools/migrate/redis"
 )
 
-// The permissions that the source's ACL user needs.
-const (
-	readPermissions   = "~* +@read +info +select"
-	followPermissions = readPermissions + " +client|id +client|tracking +subscribe +ping &__redis__:invalidate"
-)
+// otherRunAdvice omits the new run's ID, so that the operator sees what would change before confirming it.
+const otherRunAdvice = "check which server is the primary, and run the command for it without --source-run"
 
 func newImportRedisCommand(app *app) *cobra.Command {
 	var options sourceOptions
-	var check, follows, allowShrink bool
+	var check, follows bool
+	var run string
 	var keepPrefixes []string
 	var cmd *cobra.Command
 	opts := new(clientOptions)
@@ -38,14 +36,19 @@ func newImportRedisCommand(app *app) *cobra.Command {
 Valkey with their TTLs. Keys of other types are counted and skipped. Without
 --follow, the exit code is 1 if clients write to the source during the import.
 
---follow keeps copying the source's changes. First it names the keys of Unkai
-that it would overwrite or delete, and asks. To cut over, stop the application's
+--follow keeps copying the source's changes. If Unkai already has keys, it first
+names those that it would change, and asks. To cut over, stop the application's
 writes, and send SIGINT or SIGTERM. The command copies what is left, and exits
 with 0 only if both sides are equal.
 
+An import reads one run of the source: it stops if that server restarts, or if
+its role or its replicas change. --yes accepts the changes of --follow only with
+--source-run, so that a repeated command cannot copy a loss of data.
+
 --check imports nothing and needs no cluster. From the source's statistics and a
 sample of its keys, it lists what Unkai would refuse and the flags that you
-need. It exits with 1 if Unkai would refuse something despite those flags.
+need. It exits with 1 if Unkai would refuse something despite those flags, if
+--follow would fail, or if it cannot tell, as for scripts.
 
 ADDR is HOST:PORT or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]; rediss://
 selects TLS. All databases are imported unless the URL names one. For a Redis
@@ -72,19 +75,20 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 		if err != nil {
 			return nil, usageError{err}
 		}
+		source.Run = run
 		if follows { // newLoadCommand expects no source with --follow
 			limiter := &backup.RateLimiter{Rate: int64(*cmd.Flag("throttle").Value.(*byteSize))}
 			return nil, followRedis(ctx, app, opts, follow.Config{
 				Source: source, Target: *cfg, KeepPrefixes: keepPrefixes, Limiter: limiter,
-			}, allowShrink)
+			})
 		}
 		r, err := redis.Open(ctx, source)
 		if err != nil {
-			return nil, explainRedisError(source.Addr, err, readPermissions)
+			return nil, explainRedisError(source.Addr, err)
 		}
 		if check { // newLoadCommand expects no source with --check
 			defer r.Close()
-			return nil, printAssessment(app, r, source.Addr, opts.json)
+			return nil, printAssessment(ctx, app, r, source.Addr, opts.json)
 		}
 		return redisSource{r}, nil
 	})
@@ -93,9 +97,10 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 	cmd.Flags().BoolVar(&follows, "follow", false, "keep copying changes until SIGINT or SIGTERM starts the cutover")
 	cmd.Flags().StringArrayVar(&keepPrefixes, "keep-extra", nil,
 		"with --follow, leave another application's keys with this `prefix` alone; repeatable")
-	cmd.Flags().BoolVar(&allowShrink, "allow-shrink", false,
-		"with --follow, start although the source lacks most of Unkai's keys")
-	markCommandLineOnly(cmd.Flags(), "follow", "keep-extra", "allow-shrink")
+	cmd.Flags().StringVar(&run, "source-run", "", "read only the source's run with this `ID`, which --check prints")
+	cmd.Flags().Bool("allow-shrink", false, "no effect")
+	_ = cmd.Flags().MarkDeprecated("allow-shrink", "use --source-run") // The flag exists
+	markCommandLineOnly(cmd.Flags(), "follow", "keep-extra", "source-run", "allow-shrink")
 	return cmd
 }
 
@@ -139,27 +144,32 @@ func explainRedisDump(app *app, path string) error {
 }
 
 // explainRedisError adds advice. It does not wrap err, for which the CLI might print advice about Unkai.
-func explainRedisError(address string, err error, permissions string) error {
+func explainRedisError(address string, err error) error {
 	reply, _ := errors.AsType[redis.ServerError](err)
 	advice := ""
 	switch code, _, _ := strings.Cut(string(reply), " "); {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("no Redis is listening at %s (connection refused)", address)
+	case errors.Is(err, redis.ErrOtherRun):
+		advice = "\n" + otherRunAdvice
+	case errors.Is(err, redis.ErrNotFollowable): // It has its own advice
 	case code == "NOAUTH", code == "WRONGPASS":
 		advice = "\nPass --source-login with a file that contains NAME:PASSWORD or default:PASSWORD"
 	case code == "NOPERM":
-		advice = "\nThe Redis user needs the permissions " + permissions
+		advice = "\nThe Redis user needs the permissions " + redis.ReadPermissions
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET),
 		errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		advice = "\nCheck the address. Pass --source-tls or --source-tls-ca FILE if, and only if, Redis uses TLS"
 	}
-	return fmt.Errorf("cannot import from %s: %s%s", address, renameTLSFlags(certs.ExplainError(err)), advice)
+	return fmt.Errorf("cannot import from %s: %s%s", address, explainSourceTLS(certs.ExplainError(err)), advice)
 }
 
 // redisSource is the recordSource of a running Redis.
 type redisSource struct{ *redis.Reader }
 
-func (r redisSource) UseClock(destination loader.ServerClock) { r.ClockOffset = destination.Offset() }
+func (r redisSource) UseDestination(to *loader.Loader) {
+	r.ClockOffset, r.GatewayPrefix = to.Clock().Offset(), to.GatewayPrefix()
+}
 
 func (r redisSource) CountSkipped(summary *importSummary) { summary.addRedisReport(&r.Report) }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,16 +17,25 @@ import (
 // printAssessment implements 'unkai import redis --check', which stores nothing. It reports which commands and
 // sampled keys of a Redis server Unkai would refuse with its default limits. It returns an error unless the
 // server is compatible.
-func printAssessment(app *app, r *redis.Reader, address string, asJSON bool) error {
+func printAssessment(ctx context.Context, app *app, r *redis.Reader, address string, asJSON bool) error {
 	defaults := node.DefaultConfig()
-	a, err := r.Assess(defaults.MaxValue, defaults.MaxConns)
+	a, err := r.Assess(ctx, defaults.MaxValue, defaults.MaxConns)
 	if err != nil {
-		return explainRedisError(address, err, readPermissions)
+		return explainRedisError(address, err)
 	}
 	if err := app.printResult(asJSON, a, formatAssessment(a)); err != nil || a.Compatible {
 		return err
 	}
-	return errors.New("the check did not pass; keep the refused commands and keys in Redis, and see docs/REDIS.md")
+	var advice string
+	switch {
+	case len(a.Commands)+len(a.SkippedKeys) > 0:
+		advice = "keep the refused commands and keys in Redis, and see docs/REDIS.md"
+	case len(a.Obstacles) > 0:
+		advice = "remove the obstacles, and see docs/MIGRATION.md"
+	default:
+		advice = "run the application's tests against Unkai, and switch only if 'unkai nodes' lists no refusals"
+	}
+	return errors.New("the check did not pass; " + advice)
 }
 
 func formatAssessment(a *redis.Assessment) string {
@@ -41,8 +51,10 @@ func formatAssessment(a *redis.Assessment) string {
 	switch {
 	case len(a.Commands)+len(a.SkippedKeys) > 0:
 		b.WriteString("Unkai would refuse some of this server's commands or keys.\n")
-	case !a.Compatible:
-		b.WriteString("The check is incomplete.\n")
+	case len(a.Obstacles) > 0:
+		b.WriteString("An import with --follow would fail.\n")
+	case len(a.Unverified) > 0:
+		b.WriteString("The check cannot tell whether the application works with Unkai.\n")
 	case len(a.Flags) > 0:
 		b.WriteString("Found nothing that prevents a switch, if you set the flags below.\n")
 	default:
@@ -63,9 +75,11 @@ func formatAssessment(a *redis.Assessment) string {
 	for _, f := range a.Flags {
 		flags = append(flags, f.Flag+": "+f.Reason)
 	}
-	fmt.Fprintf(&b, "Sampled %d of %s.\n", a.Sampled, humanize.Plural(int(a.Keys), "key"))
+	fmt.Fprintf(&b, "Sampled %d of %s in run %s.\n", a.Sampled, humanize.Plural(int(a.Keys), "key"), a.Run)
 	addSection("Refused commands", formatCommandUses(a.Commands))
 	addSection("Refused keys", refused)
+	addSection("Obstacles to --follow", a.Obstacles)
+	addSection("To test with the application", a.Unverified)
 	addSection("Flags for nodes and gateways", flags)
 	addSection("Warnings", a.Warnings)
 	addSection("Refused commands that usually only tools send", formatCommandUses(a.ToolCommands))

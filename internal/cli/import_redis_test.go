@@ -137,13 +137,19 @@ func TestImportRedisConnections(t *testing.T) {
 		"ACL SETUSER narrow on >s3cret ~k +@read +info +select",
 		"ACL SETUSER noinfo on >s3cret ~* +@read")
 
-	cert := filepath.Join(dir, "cert")
-	key := filepath.Join(dir, "key")
-	request := "req -x509 -newkey ed25519 -nodes -subj /CN=old -addext subjectAltName=IP:127.0.0.1 -out " + cert + " -keyout " + key
-	if out, err := exec.Command(testenv.RequireProgram(t, "openssl", "openssl"), strings.Fields(request)...).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	// startEncrypted returns a server whose certificate has the common name "old", and the flags to trust it.
+	startEncrypted := func(extensions string) (address, flags string) {
+		cert, key := filepath.Join(t.TempDir(), "cert"), filepath.Join(t.TempDir(), "key")
+		request := "req -x509 -newkey ed25519 -nodes -subj /CN=old -out " + cert + " -keyout " + key + " " + extensions
+		openssl := exec.Command(testenv.RequireProgram(t, "openssl", "openssl"), strings.Fields(request)...)
+		if out, err := openssl.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return testenv.StartRedis(t, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", cert),
+			" --source-tls-ca " + cert + " --source-tls-cert " + cert + " --source-tls-key " + key
 	}
-	encrypted := testenv.StartRedis(t, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", cert)
+	encrypted, trust := startEncrypted("-addext subjectAltName=IP:127.0.0.1,DNS:far")
+	nameless, trustNameless := startEncrypted("")
 
 	for _, test := range []struct {
 		args   string
@@ -160,7 +166,13 @@ func TestImportRedisConnections(t *testing.T) {
 		{guarded, exitFailed, "--source-login"},
 		{encrypted, exitFailed, "--source-tls"},
 		{"rediss://" + encrypted, exitFailed, "--source-tls-ca"},
-		{encrypted + " --source-tls-ca " + cert + " --source-tls-cert " + cert + " --source-tls-key " + key, exitOK, ""},
+		{encrypted + trust, exitOK, ""},
+		{encrypted + trust + " --source-tls-name far", exitOK, ""},
+		{encrypted + trust + " --source-tls-name old", exitFailed, "not for old"},
+		{nameless + trustNameless, exitFailed, "no subjectAltName"},
+		{nameless + trustNameless + " --source-tls-name other", exitFailed, "as --source-tls-name"},
+		{nameless + trustNameless + " --source-tls-name old", exitOK, ""},
+		{nameless + trust + " --source-tls-name old", exitFailed, "not in --source-tls-ca"},
 		{testenv.StartRedis(t, "--cluster-enabled", "yes"), exitFailed, "Redis Cluster"},
 		{testenv.RefusingAddr(t), exitFailed, "no Redis is listening"},
 		{startNode(t).ClientAddr().String(), exitFailed, "Check the address"},
@@ -185,14 +197,14 @@ func TestImportRedisCheck(t *testing.T) {
 		}
 	}
 	sendRedis(t, old, "ZADD z 1 a", "SLOWLOG LEN", "CLIENT SETNAME app")
-	check(exitOK, "--json=false", "prevents a switch.", "zset: 1 key", "SLOWLOG LEN", "the keys of scripts")
+	check(exitOK, "--json=false", "prevents a switch.", "zset: 1 key", "SLOWLOG LEN", "the options of commands")
 	check(exitOK, "--json", `"compatible": true`, `"flags": []`) // The first check has used no refused command
 
 	sendRedis(t, old, "RENAME z y", "SETRANGE large 2500000 v", "SELECT 1", `EVAL "for i = 1, 15000 do redis.call('SET', i, i) end" 0`)
-	check(exitOK, "--json=false", "--redis-non-atomic: for RENAME", "--max-value 3MiB", `"large"`, "clients use EVAL", "outside the sample")
+	check(exitFailed, "--json=false", "--redis-non-atomic: for RENAME", "--max-value 3MiB", `"large"`, "clients use EVAL", "outside the sample")
 
 	sendRedis(t, old, "SELECT 3", "SET rl:fw:{a} 1", "SET rl:sw:{a}:exp 1", "SETRANGE rl:{b} 600000 v", "SETRANGE rl:{b}2 600000 v")
-	check(exitOK, "--json=false", "unkai namespace set '@redis:3:rl:' --hash-tags", `the keys with the tag "b" would exceed`)
+	check(exitFailed, "--json=false", "unkai namespace set '@redis:3:rl:' --hash-tags", `the keys with the tag "b" would exceed`)
 
 	sendRedis(t, old, "SELECT 2", "XADD x * a b", "PUBLISH c m", "CLIENT TRACKING off")
 	check(exitFailed, "--json=false", "PUBLISH: 1 call (pub/sub)", "CLIENT TRACKING", "stream: 1 key", `"x" in database 2`)

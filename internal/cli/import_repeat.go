@@ -49,7 +49,7 @@ func confirmRepeatedImport(ctx context.Context, app *app, from liveSource, cfg l
 	if to.IsEmpty() {
 		return to.Close()
 	}
-	from.UseClock(to.Clock())
+	from.UseDestination(to)
 	err = addRecords(app, from, to, new(importSummary), nil, func(elapsed time.Duration) string {
 		return "comparing  " + formatImportProgress(from, to.Counts(), elapsed)
 	})

@@ -60,6 +60,7 @@ type importSummary struct {
 	Conflicts []string `json:"different_keys,omitempty"` // The first of the keys that Different counts
 
 	// With --follow.
+	SourceRun      string  `json:"source_run,omitempty"`
 	Extra          int64   `json:"extra,omitempty"`      // The keys that only Unkai has, apart from KeptExtra
 	KeptExtra      int64   `json:"kept_extra,omitempty"` // The keys with a prefix of --keep-extra
 	CutoverSeconds float64 `json:"cutover_seconds,omitempty"`
@@ -176,7 +177,7 @@ func loadRecords(
 		return err
 	}
 	if isLive {
-		live.UseClock(to.Clock())
+		live.UseDestination(to)
 	}
 	start := time.Now()
 	summary := importSummary{}

@@ -28,8 +28,8 @@ type recordSource interface {
 // liveSource is a running server.
 type liveSource interface {
 	recordSource
-	// UseClock converts its TTLs to the destination's clock.
-	UseClock(destination loader.ServerClock)
+	// UseDestination adapts its records to the destination, such as their TTLs to its clock.
+	UseDestination(to *loader.Loader)
 	// Rewind starts again with the first record.
 	Rewind() error
 }
@@ -42,6 +42,8 @@ type memcachedSource struct {
 	copies    *ledger.Ledger
 	copiesErr error
 }
+
+func (m *memcachedSource) UseDestination(to *loader.Loader) { m.UseClock(to.Clock()) }
 
 // recordCopy is a loader.Config.OnOutcome.
 func (m *memcachedSource) recordCopy(o loader.Outcome) {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"os/signal"
@@ -30,6 +31,21 @@ func notifyStopSignals() (caught <-chan os.Signal, release func()) {
 // surviveBrokenPipes makes a write to a closed standard error fail with EPIPE. By default, Go ends the process.
 // Unlike signal.Ignore, it does not affect child processes.
 func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+
+// terminalFallback writes to the process's terminal once the reader of a pipe has exited. Without a terminal it
+// discards the output, and only the exit code has the result. It needs surviveBrokenPipes.
+type terminalFallback struct{ io.Writer }
+
+func (w terminalFallback) Write(p []byte) (int, error) {
+	if n, err := w.Writer.Write(p); !errors.Is(err, syscall.EPIPE) {
+		return n, err
+	}
+	if terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0); err == nil {
+		_, _ = terminal.Write(p) // There is no other place to report a failure
+		_ = terminal.Close()
+	}
+	return len(p), nil
+}
 
 // forwardDistinctSignals runs until released is closed. It always completes a signal's window,
 // because an unhandled duplicate would kill a command that is about to exit cleanly.

@@ -29,15 +29,21 @@ type audit struct {
 	number    int
 	cursor    uint64
 	isRunning bool
-	isSweep   bool // The ledger has keys that the source no longer has
+	isUrgent  bool // The follower has not caught up before it ends
 	resumeAt  time.Time
-	extra     Sample // So far
-	kept      int64  // So far
+	found     Findings // So far
 }
 
-func (f *Follower) startAudit(isSweep bool) {
+// Findings are the differences that an audit has found between the cluster and the ledger.
+type Findings struct {
+	Extra   Sample
+	Kept    int64 // The keys with one of Config.KeepPrefixes
+	Evicted int64 // The keys of the source that their caches lack
+}
+
+func (f *Follower) startAudit(isUrgent bool) {
 	f.ledger.ClearAudited()
-	f.audit = audit{number: f.audit.number + 1, isRunning: true, isSweep: isSweep}
+	f.audit = audit{number: f.audit.number + 1, isRunning: true, isUrgent: isUrgent}
 }
 
 // listPage returns the keys of one page that belong to the followed databases.
@@ -70,7 +76,7 @@ func findDatabase(stored []byte) (db int, isRedisKey bool) {
 // advanceAudit checks one page. No scan may be running.
 func (f *Follower) advanceAudit(limit int) error {
 	if !f.audit.isRunning {
-		f.startAudit(false /* isSweep */)
+		f.startAudit(false /* isUrgent */)
 	}
 	page, err := f.listPage(unkai.List{First: f.audit.cursor, Limit: limit})
 	for i := 0; i < len(page.Keys) && err == nil; i++ {
@@ -89,7 +95,7 @@ func (f *Follower) advanceAudit(limit int) error {
 // auditAtOnce runs a whole audit for a cutover, during which the application waits. It lists several ranges of
 // hashes concurrently. The follower must have caught up, so that the audit writes nothing.
 func (f *Follower) auditAtOnce() error {
-	f.startAudit(false /* isSweep */)
+	f.startAudit(false /* isUrgent */)
 	extra := ledger.New() // The last page of a range reaches into the next one, so a key can be listed twice
 	defer extra.Close()
 	var checking sync.Mutex
@@ -101,8 +107,9 @@ func (f *Follower) auditAtOnce() error {
 			if seen, err = extra.Get(keys[i].Key); err != nil || seen.CAS != 0 {
 				continue
 			}
-			before := f.audit.extra.Count + f.audit.kept
-			if err = f.auditKey(&keys[i]); err == nil && f.audit.extra.Count+f.audit.kept > before {
+			found := &f.audit.found
+			before := found.Extra.Count + found.Kept
+			if err = f.auditKey(&keys[i]); err == nil && found.Extra.Count+found.Kept > before {
 				err = extra.Put(keys[i].Key, ledger.Entry{CAS: 1})
 			}
 		}
@@ -141,9 +148,9 @@ func (f *Follower) auditKey(k *unkai.Listed) error {
 	case err != nil:
 		return err
 	case f.isKept(k.Key):
-		f.audit.kept++
+		f.audit.found.Kept++
 	case entry.CAS == 0:
-		f.audit.extra.add(k.Key)
+		f.audit.found.Extra.add(k.Key)
 	case entry.CAS != k.Item.CAS || entry.Expiry != k.Item.Expiry:
 		return &ConflictError{k.Key}
 	case !entry.IsScanned:
@@ -156,23 +163,20 @@ func (f *Follower) auditKey(k *unkai.Listed) error {
 // write of such a key fails with the name.
 func (f *Follower) finishAudit() error {
 	hasLostKeys := false
-	var evicted int64
 	err := f.ledger.UpdateAll(func(e *ledger.Entry) {
 		switch {
 		case e.IsAudited:
 		case f.to.Clock().MayHaveExpired(e.Expiry) || !e.IsScanned:
 			*e = ledger.Entry{}
 		case e.Evictable: // The entry stays, so that each audit counts the key while the source has it
-			evicted++
+			f.audit.found.Evicted++
 		default:
 			hasLostKeys = true
 			e.Content = ^e.Content
 		}
 	})
-	f.updateStatus(func(s *Status) {
-		s.Keys, s.Evicted = f.ledger.Len(), evicted
-		s.Extra, s.Kept = f.audit.extra, f.audit.kept
-	})
+	f.found = f.audit.found
+	f.updateStatus(func(s *Status) { s.Keys, s.Findings = f.ledger.Len(), f.found })
 	pause := min(time.Duration(f.audit.number)*time.Second, maxAuditInterval)
 	f.audit = audit{number: f.audit.number, resumeAt: time.Now().Add(pause)}
 	if hasLostKeys {

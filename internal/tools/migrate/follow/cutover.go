@@ -3,25 +3,27 @@ package follow
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"unkai/internal/base/wait"
 	"unkai/internal/tools/migrate/redis"
 )
 
-// maxCutoverAttempts limits the scans that flushes of other databases can cause during a cutover.
-const maxCutoverAttempts = 3
-
 // ErrSourceIsWritten means that the source has accepted a write during the cutover.
 var ErrSourceIsWritten = errors.New("clients still write to the source")
 
+func (f *Follower) isCuttingOver() bool { return !f.cutoverAt.IsZero() }
+
 // cutOver copies what is left. It then audits the whole cluster, and checks that the source has not changed during it.
+// Run calls it again after a lost connection. Each further attempt follows the start of a scan, so catchUp limits them.
 func (f *Follower) cutOver(ctx context.Context) error {
+	if !f.isCuttingOver() {
+		f.cutoverAt, f.scan.starts = time.Now(), 0
+	}
 	if f.shortened.key != nil { // Such keys may have expired. A new copy starts their TTLs at the cutover
 		f.startScan()
 	}
-	for range maxCutoverAttempts {
+	for {
 		if err := f.catchUp(); err != nil {
 			return err
 		}
@@ -40,6 +42,9 @@ func (f *Follower) cutOver(ctx context.Context) error {
 		if err := wait.Sleep(ctx, time.Until(start.Add(f.cfg.QuietPeriod))); err != nil {
 			return err
 		}
+		if err := f.source.AwaitReplicas(f.cutoverAt); err != nil {
+			return sourceError{err}
+		}
 		if err := f.copyChanges(); err != nil {
 			return err
 		}
@@ -49,26 +54,17 @@ func (f *Follower) cutOver(ctx context.Context) error {
 			return ErrSourceIsWritten
 		}
 		if f.isCaughtUp() {
-			return f.checkShortenedTTLs()
+			return errors.Join(f.Status().Obstacles...)
 		}
 	}
-	return ErrSourceIsWritten
-}
-
-// checkShortenedTTLs fails if the cluster may already have lost a key that the cutover has copied.
-func (f *Follower) checkShortenedTTLs() error {
-	if !f.to.Clock().MayHaveExpired(f.shortened.expiry) {
-		return nil
-	}
-	return fmt.Errorf("%q expires in Unkai before the application can use it: "+
-		"raise the --max-ttl of its namespace, and run the command again", f.shortened.key)
 }
 
 // catchUp runs at least one round, and finishes the scan and its audit.
 func (f *Follower) catchUp() error {
-	for {
+	for f.scan.starts <= maxScans {
 		if err := f.step(); err != nil || f.isCaughtUp() {
 			return err
 		}
 	}
+	return errEndlessScans
 }

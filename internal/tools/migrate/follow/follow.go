@@ -8,14 +8,21 @@
 //
 //   - The ledger holds the version of each key that the follower has stored, or that the operator has handed over
 //     to it (plan.go).
+//
 //   - A scan reads every key of the source (scan.go). An audit compares a listing of the cluster with the ledger
 //     (audit.go). The audit after a scan deletes the keys that the scan has not seen. Further audits run slowly,
 //     to notice other writers.
+//
 //   - An extra key exists in a followed database of the cluster, but not in the ledger. A kept key has one of
 //     Config.KeepPrefixes. It is neither extra nor in the ledger.
 //
+//   - An obstacle is a reason why a cutover would fail (obstacles.go).
+//
 // # Invariants
 //
+//   - The follower mirrors one run of one primary, and stops with [redis.ErrOtherRun] before it copies anything from
+//     another. It cannot know from which run the cluster's keys have come before its start, so it changes those only
+//     after the operator has confirmed it.
 //   - Every write is an add, or is conditional on the version in the ledger (writes.go). The follower therefore never
 //     overwrites or deletes a client's write.
 //   - A key differs between the two sides only if the tracker holds its name, or a scan or its audit is unfinished,
@@ -30,6 +37,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"sync"
 	"time"
@@ -70,15 +78,17 @@ type Follower struct {
 	tracker *redis.Tracker
 
 	activity      redis.Activity // From the latest round
-	runID         string         // Of the server that the ledger describes
 	usedDatabases map[int]bool   // Those in which the source or the ledger has had keys
 	scan          scan
 	audit         audit
+	found         Findings          // Of the latest complete audit
 	pending       map[string]*write // By stored key
 	pendingBytes  int
-	uncopied      map[keyID]redis.Key // The keys of the source that the cluster cannot hold
-	sourceWrites  int64               // The tracked changes that were not expirations
+	uncopied      map[keyID]*uncopiedKey
+	retryAt       time.Time // Of the uncopied keys
+	sourceWrites  int64     // The tracked changes that were not expirations
 	shortened     shortenedKey
+	cutoverAt     time.Time // Zero before the cutover
 
 	mu       sync.Mutex // Guards the following fields
 	outcomes []loader.Outcome
@@ -97,7 +107,7 @@ func New(ctx context.Context, cfg Config) (*Follower, error) {
 		ledger:        ledger.New(),
 		usedDatabases: map[int]bool{},
 		pending:       map[string]*write{},
-		uncopied:      map[keyID]redis.Key{},
+		uncopied:      map[keyID]*uncopiedKey{},
 	}
 	target := cfg.Target
 	target.IsImport, target.Overwrite = true, false
@@ -125,20 +135,20 @@ func (f *Follower) Connect(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err = source.CheckFollowable(); err == nil {
-		f.activity, err = source.ReadActivity()
-	}
-	if err == nil {
+	if f.activity, err = source.ReadActivity(); err == nil {
 		f.tracker, err = source.Track(ctx)
 	}
 	if err != nil {
 		source.Close()
 		return err
 	}
-	source.ClockOffset = f.to.Clock().Offset()
-	f.source = source
+	source.ClockOffset, source.GatewayPrefix = f.to.Clock().Offset(), f.to.GatewayPrefix()
+	f.source, f.cfg.Source.Run = source, source.Run()
 	return nil
 }
+
+// SourceRun returns the ID of the run that the Follower mirrors. Connect must have succeeded.
+func (f *Follower) SourceRun() string { return f.cfg.Source.Run }
 
 func (f *Follower) disconnect() {
 	if f.source != nil {
@@ -149,16 +159,15 @@ func (f *Follower) disconnect() {
 }
 
 // Run follows the source until cutover is closed, and then copies what is left. Connect must have succeeded.
-// If Run returns nil, the two sides are equal apart from what Result reports, and Status.Extra and Status.Evicted.
+// If Run returns nil, the two sides are equal.
 func (f *Follower) Run(ctx context.Context, cutover <-chan struct{}) error {
-	f.runID = f.source.RunID()
 	if err := f.adoptExistingKeys(ctx); err != nil {
 		return err
 	}
 	for {
 		err := f.runSession(ctx, cutover)
-		isSourceDown := errors.As(err, new(sourceError)) && !errors.Is(err, redis.ErrNotFollowable)
-		if !isSourceDown || ctx.Err() != nil {
+		isPermanent := errors.Is(err, redis.ErrOtherRun) || errors.Is(err, redis.ErrNotFollowable)
+		if !errors.As(err, new(sourceError)) || isPermanent || ctx.Err() != nil {
 			return err
 		}
 		f.disconnect()
@@ -176,9 +185,6 @@ func (f *Follower) runSession(ctx context.Context, cutover <-chan struct{}) erro
 			return sourceError{err}
 		}
 	}
-	if err := f.checkRestart(ctx); err != nil {
-		return err
-	}
 	f.startScan()
 	for {
 		select {
@@ -189,31 +195,16 @@ func (f *Follower) runSession(ctx context.Context, cutover <-chan struct{}) erro
 		if err := f.step(); err != nil {
 			return err
 		}
-		if f.isCaughtUp() {
-			if err := wait.Sleep(ctx, roundInterval); err != nil {
-				return err
-			}
+		if !f.isCaughtUp() {
+			continue
 		}
-	}
-}
-
-// checkRestart asks the operator before it follows a server that has restarted without most of its keys. The
-// cluster may then have their last copy.
-func (f *Follower) checkRestart(ctx context.Context) error {
-	if f.source.RunID() == f.runID {
-		return nil
-	}
-	drop, err := f.findDrop()
-	if err != nil {
-		return err
-	}
-	if drop != nil {
-		if err := f.cfg.Confirm(ctx, &Plan{Drop: drop, IsRestart: true}); err != nil {
+		if time.Since(f.scan.startedAt) > f.estimateCutover() {
+			f.scan.starts = 0
+		}
+		if err := wait.Sleep(ctx, roundInterval); err != nil {
 			return err
 		}
 	}
-	f.runID = f.source.RunID()
-	return nil
 }
 
 func sum(counts map[int]int64) (total int64) {
@@ -224,7 +215,7 @@ func sum(counts map[int]int64) (total int64) {
 }
 
 // isCaughtUp reports whether the tracker holds all differences that the source has caused.
-func (f *Follower) isCaughtUp() bool { return !f.scan.isRunning() && !f.audit.isSweep }
+func (f *Follower) isCaughtUp() bool { return !f.scan.isRunning() && !f.audit.isUrgent }
 
 // step copies the tracked changes, and then advances the scan or the audit. Alternating them keeps the tracker
 // from overflowing during a long scan.
@@ -235,7 +226,7 @@ func (f *Follower) step() error {
 	switch {
 	case f.scan.isRunning():
 		return f.advanceScan()
-	case f.audit.isSweep:
+	case f.audit.isUrgent:
 		return f.advanceAudit(fullAuditPage)
 	case time.Now().After(f.audit.resumeAt):
 		return f.advanceAudit(slowAuditPage)
@@ -251,13 +242,16 @@ func (f *Follower) copyChanges() error {
 		return sourceError{err}
 	}
 	activity, err := f.source.ReadActivity()
-	if err == nil {
-		err = f.source.CheckFollowable() // A failover makes it a replica
-	}
 	if err != nil {
 		return sourceError{err}
 	}
-	if changes.All || activity.HasUntrackedWritesSince(f.activity) {
+	needsScan := changes.IsIncomplete || activity.HasUntrackedWritesSince(f.activity)
+	if changes.HasFlush && !needsScan {
+		if needsScan, err = f.mayBeFlushed(changes.Names); err != nil {
+			return sourceError{err}
+		}
+	}
+	if needsScan {
 		f.startScan()
 	}
 	f.activity = activity
@@ -266,14 +260,39 @@ func (f *Follower) copyChanges() error {
 			return err
 		}
 	}
-	isCaughtUp := f.isCaughtUp()
+	if err := f.retryUncopied(); err != nil {
+		return err
+	}
+	isCaughtUp, obstacles := f.isCaughtUp(), f.listObstacles()
 	f.updateStatus(func(s *Status) {
-		s.Problem = nil
+		s.Problem, s.Obstacles = nil, obstacles
 		if isCaughtUp {
 			s.Phase, s.CurrentAt = Following, start
 		}
 	})
 	return nil
+}
+
+// mayBeFlushed reports whether a flush can have emptied a followed database. It has spared a database that still has
+// a key from before, which is one that the tracker has not named. taken has the names that came with the flush.
+func (f *Follower) mayBeFlushed(taken []string) (bool, error) {
+	for db := range f.usedDatabases {
+		names, _, err := f.source.Scan(db, redis.FirstCursor)
+		if err != nil {
+			return false, err
+		}
+		candidates := map[string]bool{}
+		for _, name := range names {
+			candidates[name] = true
+		}
+		for _, name := range taken {
+			delete(candidates, name)
+		}
+		if hasOldKey, err := f.tracker.HasUnchanged(maps.Keys(candidates)); !hasOldKey {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 // copyNamedKeys copies the names in every database, because the tracker does not say which one has changed.
@@ -285,10 +304,10 @@ func (f *Follower) copyNamedKeys(names []string) error {
 	for _, db := range f.source.Databases() {
 		switch {
 		case counts[db] > 0:
-			err = f.copyKeys(db, names, true /* isTracked */)
+			err = f.copyKeys(db, f.deferUncopied(db, names), true /* isTracked */)
 		case f.usedDatabases[db]:
 			for i := 0; i < len(names) && err == nil; i++ {
-				key := redis.NewAbsentKey(db, names[i])
+				key := f.source.NewAbsentKey(db, names[i])
 				err = f.copyKey(&key, true /* isTracked */)
 			}
 		}

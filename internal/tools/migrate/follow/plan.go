@@ -3,12 +3,10 @@ package follow
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"unkai"
-	"unkai/internal/backup"
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/records"
 	"unkai/internal/tools/migrate/redis"
@@ -32,18 +30,16 @@ func (s *Sample) add(key []byte) {
 	}
 }
 
-// Plan is what following would destroy in the cluster.
+// Plan is what following would change in a cluster that already has keys. If the source has lost writes, the cluster
+// may have their last copy.
 type Plan struct {
 	Overwritten Sample // Keys that differ from the source's
 	Deleted     Sample // Keys that the source lacks
-	// Drop is set if the source has fewer than half as many keys as the cluster, which may have their last copy.
-	Drop *backup.DropError
-	// IsRestart means that the source has restarted during the run. Only Drop is set then.
-	IsRestart bool
+	Added       Sample // Keys that the cluster lacks, perhaps because they were deleted
 }
 
-// adoptExistingKeys enters the cluster's keys in the ledger, once the operator has accepted the loss of those that
-// the source does not have in the same state. It writes nothing. A later write by a client is a conflict.
+// adoptExistingKeys enters the cluster's keys in the ledger, once the operator has accepted every difference from the
+// source. It writes nothing. A later write by a client is a conflict.
 func (f *Follower) adoptExistingKeys(ctx context.Context) error {
 	err := f.visitClusterKeys(true /* withValues */, func(k *unkai.Listed) error {
 		if f.isKept(k.Key) {
@@ -59,27 +55,14 @@ func (f *Follower) adoptExistingKeys(ctx context.Context) error {
 		return err
 	}
 	var plan Plan
-	if err := f.findOverwrittenKeys(&plan.Overwritten); err != nil {
+	if err := f.compareSource(&plan); err != nil {
 		return err
 	}
 	err = f.findDeletedKeys(&plan.Deleted)
-	if err != nil || plan.Overwritten.Count+plan.Deleted.Count == 0 {
-		return err
-	}
-	if plan.Drop, err = f.findDrop(); err != nil {
+	if err != nil || plan.Overwritten.Count+plan.Deleted.Count+plan.Added.Count == 0 {
 		return err
 	}
 	return f.cfg.Confirm(ctx, &plan)
-}
-
-// findDrop returns nil unless the source has fewer than half as many keys as the ledger.
-func (f *Follower) findDrop() (*backup.DropError, error) {
-	counts, err := f.source.CountKeys()
-	if err != nil {
-		return nil, sourceError{err}
-	}
-	drop, _ := errors.AsType[*backup.DropError](backup.CheckDrop(f.ledger.Len(), sum(counts)))
-	return drop, nil
 }
 
 // isKept reports whether a key of the cluster belongs to another application.
@@ -102,8 +85,8 @@ func (f *Follower) visitClusterKeys(withValues bool, visit func(*unkai.Listed) e
 	}
 }
 
-// findOverwrittenKeys scans the source, and marks the entries whose keys it has.
-func (f *Follower) findOverwrittenKeys(found *Sample) error {
+// compareSource scans the source, and marks the entries whose keys it has.
+func (f *Follower) compareSource(plan *Plan) error {
 	f.startScan()
 	f.updateStatus(func(s *Status) { s.Phase = Comparing })
 	for f.scan.isRunning() {
@@ -113,7 +96,7 @@ func (f *Follower) findOverwrittenKeys(found *Sample) error {
 		}
 		for key, err := range f.source.ReadKeys(db, names) {
 			if err == nil && key.Record != nil {
-				err = f.compareKey(key, found)
+				err = f.compareKey(key, plan)
 			}
 			if err != nil {
 				return fmt.Errorf("compare database %d: %w", db, err)
@@ -124,15 +107,18 @@ func (f *Follower) findOverwrittenKeys(found *Sample) error {
 	return nil
 }
 
-func (f *Follower) compareKey(key *redis.Key, different *Sample) error {
+func (f *Follower) compareKey(key *redis.Key, plan *Plan) error {
 	return f.ledger.Update(key.Stored, func(e *ledger.Entry) {
+		if e.CAS == 0 {
+			plan.Added.add(key.Stored)
+		}
 		if e.CAS == 0 || e.IsScanned { // SCAN can repeat a key
 			return
 		}
 		e.IsScanned = true
 		hasSameContent := e.Content == records.DigestContent(key.Record.Item)
 		if !hasSameContent || !f.to.HasSameExpiry(key.Stored, e.Expiry, key.Record.Expiry) {
-			different.add(key.Stored)
+			plan.Overwritten.add(key.Stored)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package follow
 
 import (
 	"fmt"
+	"time"
 
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/redis"
@@ -17,6 +18,10 @@ type scan struct {
 	databases []int // The current one, and those after it
 	cursor    string
 	isFresh   bool // No page has been read yet
+
+	starts    int // Since the cutover has begun, or else since there was time for one between two scans
+	startedAt time.Time
+	duration  time.Duration // Of the latest complete pass
 }
 
 func (s *scan) isRunning() bool { return len(s.databases) > 0 }
@@ -24,6 +29,8 @@ func (s *scan) isRunning() bool { return len(s.databases) > 0 }
 // startScan abandons a running scan or audit.
 func (f *Follower) startScan() {
 	f.scan.databases, f.scan.cursor, f.scan.isFresh = f.source.Databases(), redis.FirstCursor, true
+	f.scan.starts++
+	f.scan.startedAt = time.Now()
 	f.ledger.ClearScanned()
 	clear(f.uncopied)
 	f.shortened = shortenedKey{} // The scan writes each such key again, because its expiration time differs
@@ -66,8 +73,12 @@ func (f *Follower) advanceScan() (err error) {
 	if err := f.settleAfter(err); err != nil || f.scan.isRunning() {
 		return err
 	}
-	hasUnseenKeys := false
-	err = f.ledger.UpdateAll(func(e *ledger.Entry) { hasUnseenKeys = hasUnseenKeys || !e.IsScanned })
-	f.startAudit(hasUnseenKeys)
+	f.scan.duration = time.Since(f.scan.startedAt)
+	// Only an audit shows that a cache is too small. The operator must learn that before the application stops.
+	isUrgent := false
+	err = f.ledger.UpdateAll(func(e *ledger.Entry) {
+		isUrgent = isUrgent || !e.IsScanned || (e.Evictable && !f.isCuttingOver())
+	})
+	f.startAudit(isUrgent)
 	return err
 }

@@ -28,13 +28,11 @@ type Status struct {
 	Problem error
 	// Scanned counts the keys that the current scan has read, of about SourceKeys.
 	Scanned, SourceKeys int64
-	Keys                int64  // The followed keys in the cluster, including Evicted
-	Evicted             int64  // The keys of the source that the latest audit did not find in their caches
-	Uncopied            int    // The keys that the cluster cannot hold
-	LastUncopied        string // One of them, with the reason
-	Extra               Sample
-	Kept                int64 // The keys with one of Config.KeepPrefixes
-	Counts              loader.Counts
+	Keys                int64 // The followed keys in the cluster, including Evicted
+	Findings
+	// Obstacles are the reasons why a cutover would fail.
+	Obstacles []error
+	Counts    loader.Counts
 	// CurrentAt is the time up to which the cluster has every write of the source. It is zero before the first
 	// scan has ended.
 	CurrentAt time.Time
@@ -61,9 +59,9 @@ func (f *Follower) updateStatus(change func(*Status)) {
 
 // Result describes what the cluster lacks of the source, after Run has returned.
 func (f *Follower) Result() (report redis.Report) {
-	byName := func(a, b redis.Key) int { return cmp.Or(a.Database-b.Database, cmp.Compare(a.Name, b.Name)) }
+	byName := func(a, b *uncopiedKey) int { return cmp.Or(a.Database-b.Database, cmp.Compare(a.Name, b.Name)) }
 	for _, key := range slices.SortedFunc(maps.Values(f.uncopied), byName) {
-		report.AddSkipped(&key)
+		report.AddSkipped(&key.Key)
 	}
 	if f.source != nil {
 		report.Caveats, report.Unselected = f.source.Caveats(), f.source.CountUnselected()

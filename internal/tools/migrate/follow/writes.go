@@ -1,11 +1,9 @@
 package follow
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
+	"time"
 
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/loader"
@@ -13,14 +11,8 @@ import (
 	"unkai/internal/tools/migrate/redis"
 )
 
-const (
-	// maxPendingBytes limits the records that await their outcome.
-	maxPendingBytes = 16 << 20
-	// maxUncopied limits the memory for the keys that the cluster cannot hold.
-	maxUncopied = 200_000
-	// maxNameBytes exceeds what a message shows of a name.
-	maxNameBytes = 400
-)
+// maxPendingBytes limits the records that await their outcome.
+const maxPendingBytes = 16 << 20
 
 // errKeptPrefix rejects a key of the source. A later run would mistake its copy for another application's key, and
 // keep it after the source has deleted it.
@@ -31,13 +23,6 @@ type ConflictError struct{ Key []byte }
 
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("a client has changed or deleted %q in Unkai", e.Key)
-}
-
-// keyID identifies a key of the source, whose name can be very long.
-type keyID [sha256.Size]byte
-
-func identify(key *redis.Key) keyID {
-	return sha256.Sum256([]byte(strconv.Itoa(key.Database) + " " + key.Name))
 }
 
 // write is a change of one key that awaits its outcome.
@@ -84,22 +69,6 @@ func (f *Follower) copyKey(key *redis.Key, isTracked bool) error {
 	return f.submit(w)
 }
 
-// noteUncopied records whether the cluster can hold the current state of a key.
-func (f *Follower) noteUncopied(key *redis.Key) error {
-	switch {
-	case key.Err == nil && len(f.uncopied) > 0:
-		delete(f.uncopied, identify(key))
-	case key.Err != nil && len(f.uncopied) >= maxUncopied:
-		return fmt.Errorf("more than %d keys cannot be copied, such as %v: %w", maxUncopied, key, key.Err)
-	case key.Err != nil:
-		name := strings.Clone(key.Name[:min(len(key.Name), maxNameBytes)])
-		f.uncopied[identify(key)] = redis.Key{Database: key.Database, Name: name, Kind: key.Kind, Err: key.Err}
-		example := fmt.Sprintf("%v: %v", key, key.Err)
-		f.updateStatus(func(s *Status) { s.LastUncopied = example })
-	}
-	return nil
-}
-
 func (f *Follower) submit(w *write) error {
 	record := records.Record{Key: w.key.Stored, Delete: true}
 	if w.key.Record != nil {
@@ -141,8 +110,7 @@ func (f *Follower) settle() error {
 			}
 		}
 	}
-	keys, uncopied := f.ledger.Len(), len(f.uncopied)
-	f.updateStatus(func(s *Status) { s.Keys, s.Uncopied, s.Steps = keys, uncopied, s.Steps+1 })
+	f.updateStatus(func(s *Status) { s.Keys, s.Steps = f.ledger.Len(), s.Steps+1 })
 	return nil
 }
 
@@ -179,11 +147,11 @@ func (f *Follower) recordOutcome(w *write, o *loader.Outcome) error {
 	}
 }
 
-// shortenedKey is the first to expire of the keys whose TTL a namespace has shortened since the latest scan started.
-// Its key is nil if there is none.
+// shortenedKey has the shortest of the TTLs that a namespace has shortened since the latest scan started. Its key is
+// nil if there is none.
 type shortenedKey struct {
-	key    []byte
-	expiry int64
+	key []byte
+	ttl time.Duration
 }
 
 // noteShortened records whether a stored key expires before the source's expiration time.
@@ -191,9 +159,11 @@ func (f *Follower) noteShortened(o *loader.Outcome, wanted int64) {
 	expiresEarlier := o.Expiry != 0 && (wanted == 0 || o.Expiry < wanted)
 	// The loader does not know a namespace that was set after its start.
 	isLimited := f.to.Namespace(o.Key).HasMaxTTL || !f.to.HasSameExpiry(o.Key, o.Expiry, wanted)
-	isFirst := f.shortened.key == nil || o.Expiry < f.shortened.expiry
-	if expiresEarlier && isLimited && isFirst {
-		f.shortened = shortenedKey{o.Key, o.Expiry}
+	if !expiresEarlier || !isLimited {
+		return
+	}
+	if ttl := f.to.Clock().MinTTL(o.Expiry); f.shortened.key == nil || ttl < f.shortened.ttl {
+		f.shortened = shortenedKey{o.Key, ttl}
 	}
 }
 

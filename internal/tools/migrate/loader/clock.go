@@ -57,7 +57,12 @@ func (c ServerClock) Offset() time.Duration {
 
 // MayHaveExpired reports whether the server can consider an expiration time passed.
 func (c ServerClock) MayHaveExpired(expiry int64) bool {
-	return expiry != 0 && expiry <= c.now().Add(expiryTolerance).UnixMilli()
+	return expiry != 0 && c.MinTTL(expiry) <= 0
+}
+
+// MinTTL returns for how long the server certainly keeps a key with an expiration time.
+func (c ServerClock) MinTTL(expiry int64) time.Duration {
+	return time.UnixMilli(expiry).Sub(c.now().Add(expiryTolerance))
 }
 
 // hasExpired reports whether an expiration time has certainly passed. Uncertain cases are left to

@@ -16,8 +16,9 @@ type Namespace struct {
 
 // namespaceTable holds the reply to "stats namespaces".
 type namespaceTable struct {
-	byPrefix map[string]Namespace
-	lengths  []int // Of the prefixes, in ascending order
+	byPrefix      map[string]Namespace
+	lengths       []int // Of the prefixes, in ascending order
+	gatewayPrefix string
 }
 
 func parseNamespaces(stats map[string]string) namespaceTable {
@@ -36,8 +37,11 @@ func parseNamespaces(stats map[string]string) namespaceTable {
 			HasMaxTTL:        slices.Contains(settings, "max_ttl"),
 		}
 	}
-	return namespaceTable{byPrefix, slices.Sorted(maps.Keys(lengths))}
+	return namespaceTable{byPrefix, slices.Sorted(maps.Keys(lengths)), stats["gateway_prefix"]}
 }
+
+// GatewayPrefix returns what the endpoints prepend to every key.
+func (l *Loader) GatewayPrefix() string { return l.namespaces.gatewayPrefix }
 
 // Namespace returns the namespace that a key had when the Loader started. It is safe for concurrent use.
 func (l *Loader) Namespace(key []byte) Namespace {

@@ -10,7 +10,6 @@ import (
 // Activity is a reading of the counters that show whether a server has accepted writes. The counters cover all of
 // its databases, and ignore expirations.
 type Activity struct {
-	runID   string
 	changes string // Since the last save, or empty if the server does not report them
 	saves   string // Differs after a save, which resets changes
 
@@ -30,7 +29,6 @@ func (c *Client) ReadActivity() (Activity, error) {
 	}
 	calls := stats.countCalls()
 	a := Activity{
-		runID:      c.RunID(),
 		changes:    c.info["rdb_changes_since_last_save"],
 		saves:      c.info["rdb_saves"] + " " + c.info["rdb_last_save_time"],
 		hasCalls:   len(calls) > 0,
@@ -57,10 +55,7 @@ func (a Activity) IsKnown() bool { return a.changes != "" || a.hasCalls }
 // HasWritesSince reports whether the server may have changed a key since an earlier reading.
 func (a Activity) HasWritesSince(earlier Activity) bool {
 	hasWriteCalls := a.allCalls < earlier.allCalls || !maps.Equal(a.writeCalls, earlier.writeCalls)
-	switch {
-	case a.runID != earlier.runID:
-		return true
-	case a.changes == "" || a.saves != earlier.saves:
+	if a.changes == "" || a.saves != earlier.saves {
 		return hasWriteCalls || (!a.hasCalls && a.changes != "")
 	}
 	return a.changes != earlier.changes

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -28,8 +29,13 @@ const (
 
 // Assessment describes what would prevent the clients of a server from using Unkai. Its JSON is stable.
 type Assessment struct {
-	// Compatible means that Commands and SkippedKeys are empty, and that the commands are known.
-	Compatible bool         `json:"compatible"`
+	// Compatible means that Commands, SkippedKeys, Obstacles and Unverified are empty.
+	Compatible bool   `json:"compatible"`
+	Run        string `json:"source_run"`
+	// Obstacles would make a Tracker or a cutover fail.
+	Obstacles []string `json:"obstacles"`
+	// Unverified is what clients do that Unkai may refuse, depending on details that the source does not report.
+	Unverified []string     `json:"unverified"`
 	Keys       int64        `json:"keys"`
 	Sampled    int64        `json:"sampled"`
 	Commands   []CommandUse `json:"refused_commands"`
@@ -63,22 +69,29 @@ type NeededFlag struct {
 }
 
 // Assess reads the source's command statistics and a sample of its keys. It replaces the calls of Read.
-func (r *Reader) Assess(defaultMaxValue, defaultMaxConns int) (*Assessment, error) {
+func (r *Reader) Assess(ctx context.Context, defaultMaxValue, defaultMaxConns int) (*Assessment, error) {
 	a := &Assessment{
+		Run:          r.Run(),
+		Obstacles:    append([]string{}, r.Caveats()...),
+		Unverified:   []string{},
 		Keys:         r.total,
 		Commands:     []CommandUse{},
 		ToolCommands: []CommandUse{},
 		Examples:     []string{},
 		Types:        map[string]TypeUse{},
 		Flags:        []NeededFlag{},
-		Warnings:     append([]string{}, r.Report.Caveats...),
+		Warnings:     []string{},
 	}
 	info, err := r.conn.readInfo("all")
 	if err != nil {
 		return nil, err
 	}
-	calls := info.countCalls()
-	mayUseSeveralKeys := a.checkCommands(calls)
+	if tracker, err := r.Track(ctx); err != nil {
+		a.Obstacles = append(a.Obstacles, err.Error())
+	} else {
+		tracker.Close()
+	}
+	mayUseSeveralKeys := a.checkCommands(info.countCalls())
 	if err := a.checkSentinel(r.conn); err != nil {
 		return nil, err
 	}
@@ -91,19 +104,25 @@ func (r *Reader) Assess(defaultMaxValue, defaultMaxConns int) (*Assessment, erro
 	if mayUseSeveralKeys {
 		a.Warnings = append(a.Warnings, tags.listAdvice(defaultMaxValue)...)
 	}
-	a.Compatible = len(calls) > 0 && len(a.Commands) == 0 && len(a.SkippedKeys) == 0
+	a.Compatible = len(a.Commands)+len(a.SkippedKeys)+len(a.Obstacles)+len(a.Unverified) == 0
 	return a, nil
 }
 
-// countCalls returns the calls of each command, by a name such as "get" or "client|list".
+// countCalls returns the calls of each command, by a name such as "get" or "client|list". It omits those of
+// Trackers.
 func (info serverInfo) countCalls() map[string]int64 {
 	calls := map[string]int64{}
 	for field, text := range info {
 		name, isCommand := strings.CutPrefix(strings.ToLower(field), "cmdstat_")
-		if n, err := strconv.ParseInt(parseFields(text, ",", "=")["calls"], 10, 64); isCommand && err == nil && n > 0 {
+		if n, err := strconv.ParseInt(parseFields(text, ",", "=")["calls"], 10, 64); isCommand && err == nil {
 			calls[name] = n
 		}
 	}
+	trackers := calls[trackerSignature]
+	for _, name := range []string{trackerSignature, "client|tracking", "subscribe"} {
+		calls[name] -= trackers
+	}
+	maps.DeleteFunc(calls, func(_ string, n int64) bool { return n <= 0 })
 	return calls
 }
 
@@ -141,18 +160,16 @@ func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bo
 		})
 	}
 	if len(oneKeyOnly) > 0 {
-		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+
-			", which Unkai refuses with more than one key, "+
-			"unless the keys share a {tag} and you run 'unkai namespace set PREFIX --hash-tags'")
-	}
-	if calls["client|tracking"] > 0 && calls["subscribe"] > 0 {
-		a.Warnings = append(a.Warnings, "each run of --follow also counts as a call of CLIENT TRACKING and SUBSCRIBE")
+		a.Unverified = append(a.Unverified, "clients use "+strings.Join(oneKeyOnly, ", ")+
+			", and Redis does not report with how many keys. Unkai refuses more than one, unless the keys share a "+
+			"{tag} and you run 'unkai namespace set PREFIX --hash-tags'. Most locks and rate limiters use one key. "+
+			"Job queues, such as Laravel's, use several and do not work.")
 	}
 	if len(calls) == 0 {
-		a.Unseen = append(a.Unseen, "any command, because the source does not report INFO commandstats")
+		a.Unverified = append(a.Unverified, "any command, because the source does not report INFO commandstats")
 	}
 	a.Unseen = append(a.Unseen,
-		"the keys of scripts and transactions, the Lua functions of scripts, and the options of commands",
+		"the options of commands",
 		"commands sent to other servers, or before the last restart or CONFIG RESETSTAT")
 	return len(nonAtomic)+len(oneKeyOnly) > 0
 }

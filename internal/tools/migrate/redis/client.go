@@ -1,14 +1,14 @@
 // Package redis reads the keys of a running Redis or Valkey as records. It never writes to that server.
 //
 // The [Source] is the server that is read. A [Client] lists its keys, and reads them in chunks that fit into the
-// source's free memory (values.go, pacing.go). A [Reader] uses a Client to read every key once. A [Tracker] receives
-// the names of the keys that change. An [Assessment] lists what would keep the source's clients from using Unkai.
-// Package rediskey maps databases, hashes and collections to Unkai's items.
+// source's free memory (values.go, pacing.go). It fails after a restart or a failover (run.go). A [Reader] uses a
+// Client to read every key once. A [Tracker] receives the names of the keys that change. An [Assessment] lists what
+// would keep the source's clients from using Unkai. Package rediskey maps databases, hashes and collections to
+// Unkai's items.
 package redis
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -25,6 +25,8 @@ const FirstCursor = "0"
 type Client struct {
 	// ClockOffset is how far the destination's clock is ahead of the local one.
 	ClockOffset time.Duration
+	// GatewayPrefix is what the destination prepends to every key. It determines which names are shortened.
+	GatewayPrefix string
 
 	conn     *conn
 	source   Source
@@ -79,9 +81,13 @@ func (c *Client) start() error {
 // Close closes the connection.
 func (c *Client) Close() { c.conn.close() }
 
-// Refresh reads the server's INFO again, which has its free memory and its databases.
+// Refresh reads the server's INFO again, which has its free memory and its databases. If it succeeds, all
+// earlier replies have come from Source.Run.
 func (c *Client) Refresh() (err error) {
 	if c.info, err = c.conn.readInfo(); err != nil {
+		return err
+	}
+	if err := c.checkRun(); err != nil {
 		return err
 	}
 	c.pacing = pacing(c.info.freeMemory())
@@ -154,6 +160,7 @@ func (c *Client) Databases() []int {
 }
 
 // CountKeys returns the number of keys in each of Databases, including expired keys that the server has yet to delete.
+// It also calls Refresh.
 func (c *Client) CountKeys() (map[int]int64, error) {
 	databases, counts := c.Databases(), map[int]int64{}
 	var commands []string
@@ -175,7 +182,7 @@ func (c *Client) CountKeys() (map[int]int64, error) {
 			counts[databases[len(counts)]] = reply.Int
 		}
 	}
-	return counts, nil
+	return counts, c.Refresh()
 }
 
 // Scan returns a page of a database's keys, and the next cursor.
@@ -202,27 +209,9 @@ func (c *Client) Scan(db int, cursor string) (names []string, next string, err e
 	return names, string(reply.Elems[0].Bytes), nil
 }
 
-// RunID identifies the server's process. It changes with a restart or a failover.
-func (c *Client) RunID() string { return c.info["run_id"] }
-
 // Caveats returns the reasons why a copy of all keys in Databases is still incomplete.
 func (c *Client) Caveats() []string {
 	return c.info.listCaveats(slices.DeleteFunc(c.info.listDatabases(), func(db database) bool {
 		return !c.source.Selects(db.number)
 	}))
-}
-
-// ErrNotFollowable means that a copy of the server cannot be shown to be current.
-var ErrNotFollowable = errors.New("cannot follow the source")
-
-// CheckFollowable returns an error that wraps ErrNotFollowable, unless the server receives every write of its clients.
-func (c *Client) CheckFollowable() error {
-	switch {
-	case c.info["role"] == "slave":
-		return fmt.Errorf("%w: it is a replica, which can lag; pass the address of the primary", ErrNotFollowable)
-	case c.info["cluster_enabled"] == "1":
-		return fmt.Errorf("%w: keys can move between the nodes of a Redis Cluster; "+
-			"stop the writes, and import each primary without --follow", ErrNotFollowable)
-	}
-	return nil
 }

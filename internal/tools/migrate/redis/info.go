@@ -16,6 +16,7 @@ type serverInfo map[string]string
 type database struct {
 	number        int
 	keys          int64
+	keysWithTTL   int64
 	fieldTTLCount int64 // Hashes in which a field has its own TTL
 }
 
@@ -66,6 +67,7 @@ func (info serverInfo) listDatabases() (databases []database) {
 		databases = append(databases, database{
 			number:        number,
 			keys:          count("keys"),
+			keysWithTTL:   count("expires"),
 			fieldTTLCount: count("subexpiry") + count("keys_with_volatile_items"), // Redis and Valkey
 		})
 	}
@@ -81,6 +83,12 @@ func (info serverInfo) listCaveats(databases []database) (caveats []string) {
 	}
 	if info["master_link_status"] == "down" {
 		caveats = append(caveats, "the source is a replica without a link to its primary, so keys may be missing or outdated: import the primary")
+	}
+	for address, silence := range info.listReplicas() {
+		if silence > maxReplicaSilence {
+			caveats = append(caveats, fmt.Sprintf("the source's replica %s does not respond, "+
+				"so a failover may have made it the primary: check the replication", address))
+		}
 	}
 	for _, db := range databases {
 		if db.fieldTTLCount > 0 {

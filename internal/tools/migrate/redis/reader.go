@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"unkai/internal/tools/migrate/records"
 )
@@ -38,6 +39,7 @@ type Reader struct {
 	*Client
 	Report Report
 
+	startedAt time.Time
 	started   Activity
 	databases []int  // The current one, and those after it
 	cursor    string // Of the current database; empty after its last page
@@ -77,7 +79,8 @@ func (r *Reader) Rewind() error {
 	}
 	*r = Reader{
 		Client:    r.Client,
-		Report:    Report{Skipped: map[string]int64{}, Caveats: r.Caveats(), Unselected: r.CountUnselected()},
+		Report:    Report{Skipped: map[string]int64{}, Unselected: r.CountUnselected()},
+		startedAt: time.Now(),
 		started:   started,
 		databases: r.Databases(),
 		cursor:    FirstCursor,
@@ -169,6 +172,9 @@ func (r *Reader) scanPage(db int) error {
 
 // checkComplete adds a caveat unless the keys that were read are those that the source has now.
 func (r *Reader) checkComplete() error {
+	if err := r.AwaitReplicas(r.startedAt); err != nil {
+		return err
+	}
 	counts, err := r.CountKeys()
 	if err != nil {
 		return err
@@ -177,6 +183,7 @@ func (r *Reader) checkComplete() error {
 	if err != nil {
 		return err
 	}
+	r.Report.Caveats = r.Caveats()
 	addCaveat := func(format string, args ...any) {
 		r.Report.Caveats = append(r.Report.Caveats, fmt.Sprintf(format, args...))
 	}
@@ -188,8 +195,13 @@ func (r *Reader) checkComplete() error {
 			"run the command again with --follow")
 		return nil
 	}
+	// A replica or a paused server still counts the keys that have expired, which SCAN omits.
+	mayBeExpired := map[int]int64{}
+	for _, db := range r.info.listDatabases() {
+		mayBeExpired[db.number] = db.keysWithTTL
+	}
 	for _, db := range r.Databases() {
-		if counts[db] > r.scanned[db] && r.info["role"] != "slave" { // A replica counts the keys that have expired
+		if counts[db] > r.scanned[db]+mayBeExpired[db] {
 			addCaveat("database %d has %d keys, but SCAN returned only %d", db, counts[db], r.scanned[db])
 		}
 	}

@@ -20,6 +20,8 @@ type Source struct {
 	Password string
 	TLS      *tls.Config
 	Database int
+	// Run is the ID of the only run that may be read (run.go). If it is empty, that is the run at the first contact.
+	Run string
 }
 
 // Selects reports whether a database is to be read.

@@ -17,7 +17,7 @@ func TestTrackerBoundsItsMemory(t *testing.T) {
 			t.Fatalf("it holds %d names", len(tracker.names))
 		}
 	}
-	if !tracker.allChanged {
-		t.Error("it has dropped names without reporting that all keys have changed")
+	if !tracker.isIncomplete {
+		t.Error("it has dropped names without reporting it")
 	}
 }

@@ -42,8 +42,8 @@ type Key struct {
 }
 
 // NewAbsentKey returns a Key that does not exist.
-func NewAbsentKey(db int, name string) Key {
-	stored, _ := rediskey.Encode(db, []byte(name)) // An absent key needs no name in Unkai
+func (c *Client) NewAbsentKey(db int, name string) Key {
+	stored, _ := rediskey.EncodeUnder(c.GatewayPrefix, db, []byte(name)) // An absent key needs no name in Unkai
 	return Key{Database: db, Name: name, Stored: stored, Kind: kindAbsent}
 }
 
@@ -75,7 +75,9 @@ func (c *Client) ReadKeys(db int, names []string) iter.Seq2[*Key, error] {
 			keys, err := c.describeKeys(db, page)
 			for len(keys) > 0 && err == nil {
 				var count int
-				count, err = c.readChunk(keys)
+				if count, err = c.readChunk(keys); err == nil {
+					err = c.Refresh() // A server that has become a replica returns the keys of another
+				}
 				for i := 0; i < count && err == nil; i++ {
 					key := keys[i]
 					keys[i] = Key{} // Do not keep a page of values alive
@@ -110,7 +112,7 @@ func (c *Client) describeKeys(db int, names []string) ([]Key, error) {
 		key := &keys[i]
 		*key = Key{Database: db, Name: name, Kind: cmp.Or(string(reply.Bytes), "unknown")}
 		var nameErr error
-		key.Stored, nameErr = rediskey.Encode(db, []byte(name))
+		key.Stored, nameErr = rediskey.EncodeUnder(c.GatewayPrefix, db, []byte(name))
 		switch _, isSupported := supportedKinds[key.Kind]; {
 		case key.Kind == kindAbsent:
 		case err != nil || nameErr != nil:
