@@ -94,7 +94,8 @@ func TestCutoverEndsAlthoughOtherDatabasesAreCleared(t *testing.T) {
 	t.Parallel()
 	for command, code := range map[string]int{"FLUSHDB": 0, "SWAPDB 5 6": 1} {
 		from, to := startRedis(t, "--enable-debug-command", "yes"), startTarget(t)
-		from.Want("DEBUG POPULATE 17000; SELECT 5", "+OK") // A scan takes two rounds
+		keys := testenv.ByTier("100", "17000") // A scan of the latter takes two rounds
+		from.Want("DEBUG POPULATE "+keys+"; SELECT 5", "+OK")
 		var isClearing atomic.Bool
 		relay := startRelayOfRequests(t, from.addr, func(request []byte) {
 			if isClearing.Load() && bytes.Contains(request, []byte("commandstats")) { // Once in each round
