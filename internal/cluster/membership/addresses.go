@@ -55,6 +55,18 @@ func (l *locator) AnnounceAddress() error {
 	return l.book.AnnounceSelf(l.cfg.Address(), l.cfg.Clock.System())
 }
 
+// mergeAddresses stores the addresses of a heartbeat. Another process may have announced a later address of this
+// node, which this one then replaces.
+func (l *locator) mergeAddresses(book map[string]datadir.Address) error {
+	if err := l.book.Merge(book); err != nil {
+		return err
+	}
+	if l.book.IsSuperseded() && !l.IsQuarantined() { // The end of the quarantine announces the address
+		return l.AnnounceAddress()
+	}
+	return nil
+}
+
 // announceSelf announces this node's address and reports success. It logs a failure.
 func (l *locator) announceSelf() bool {
 	err := l.AnnounceAddress()

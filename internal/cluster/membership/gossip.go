@@ -159,12 +159,7 @@ func (g *gossiper) publishStatus(h *heartbeat) {
 	ownAddr := h.AddressBook[g.cfg.Self.ID.String()]
 	g.state.SetStatus(gossip.Status{
 		Epoch: h.Epoch, Serving: h.Serving, Full: h.StoreFull, Clients: uint64(h.Clients),
-		Addr: gossip.Address{
-			Peer:            ownAddr.Peer,
-			Name:            ownAddr.HostPort,
-			AnnouncedAt:     uint64(ownAddr.AnnouncedAt),
-			PrevAnnouncedAt: uint64(ownAddr.PrevAnnouncedAt),
-		},
+		Addr: gossip.Address{Peer: ownAddr.Peer, Name: ownAddr.HostPort, AnnouncedAt: uint64(ownAddr.AnnouncedAt)},
 	})
 	g.mu.Unlock()
 	if !g.live.isGossiping.Load() && usesGossip(g.source.Topology()) {
@@ -227,12 +222,7 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 		// Gossip about an earlier process may arrive after its successor has announced an address.
 		known := g.addrs.book.Lookup(id)[id.String()]
 		if p := e.Status.Addr; p.Peer != "" && p.Peer != known.Peer && int64(p.AnnouncedAt) > known.AnnouncedAt {
-			moved[id.String()] = datadir.Address{
-				Peer:            p.Peer,
-				HostPort:        p.Name,
-				AnnouncedAt:     int64(p.AnnouncedAt),
-				PrevAnnouncedAt: int64(p.PrevAnnouncedAt),
-			}
+			moved[id.String()] = datadir.Address{Peer: p.Peer, HostPort: p.Name, AnnouncedAt: int64(p.AnnouncedAt)}
 			g.network.SetAddr(id, p.Peer)
 		}
 		alive := e.State != gossip.Dead

@@ -107,11 +107,11 @@ func TestAllConnectionsArePinnedAfterClusterShrinks(t *testing.T) {
 func TestGossipedOldAddressIsIgnored(t *testing.T) {
 	m, p := newTestMember(t, 20)
 	const id = "0000000000000002"
-	if err := m.book.Merge(map[string]datadir.Address{id: {Peer: "new", AnnouncedAt: 20, PrevAnnouncedAt: 9}}); err != nil {
+	if err := m.book.Merge(map[string]datadir.Address{id: {Peer: "new", AnnouncedAt: 20}}); err != nil {
 		t.Fatal(err)
 	}
 	old, moved := gossip.Entry{ID: 2, BootID: 7, Version: 1, State: gossip.Accused, Accuser: 3}, map[string]datadir.Address{}
-	old.Status.Addr = gossip.Address{Peer: "old", AnnouncedAt: 9, PrevAnnouncedAt: 8}
+	old.Status.Addr = gossip.Address{Peer: "old", AnnouncedAt: 9}
 	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: old}, moved)
 	if p.addrs[2] != "new" || len(moved) > 0 {
 		t.Errorf("got address %q and pending writes %v, want the new address and none", p.addrs[2], moved)
@@ -133,13 +133,13 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 	m.isGossiping.Store(true)
 	top, moved := m.Topology(), map[string]datadir.Address{}
 	serves := func(id unkai.NodeID) bool { return m.ServingFunc(top)(id) }
-	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}}}
+	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9}}}
 	nonMember := e
 	nonMember.ID = 99
 	pending := map[unkai.NodeID]gossip.Entry{2: e, 99: nonMember}
 	p.Nodes[2] = &peertest.Node{BootID: 6} // the previous process
 	m.gossiper.applyEntries(pending, moved)
-	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}) {
+	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9}) {
 		t.Errorf("%+v, %+v, %+v", pending, p, moved)
 	}
 	p.Nodes[2] = &peertest.Node{BootID: 7}

@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -179,7 +178,7 @@ func (hb *Heartbeater) recordAlive() error {
 	if !hb.IsQuarantined() {
 		err = hb.addrs.AnnounceAddress()
 	}
-	return cmp.Or(err, hb.cfg.RecordAlive(), hb.source.ensureRun(), hb.positions.Save())
+	return cmp.Or(err, hb.cfg.RecordAlive(), hb.positions.Save())
 }
 
 // RefreshOwnStatus copies Config.Report into this node's entry in the peer table.
@@ -229,13 +228,11 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 		return // the connection state already reflects the failure
 	}
 	hb.live.peers.recordSent(id, h.toSentStatus(bootID))
-	if err := hb.applyHeartbeat(id, resp); errors.Is(err, datadir.ErrStaleCopy) {
-		hb.onStaleDirectory(err)
-	} else if err != nil {
+	if err := hb.applyHeartbeat(id, resp); err != nil {
 		hb.cfg.Log.Warn("failed to persist addresses received from another node",
 			"node", id.String(), "err", err, "hint", diskHint)
 	} else if !h.Brief && hb.IsQuarantined() && canConfirmDirectory(hb.source.KnownTopology(), id, resp) {
-		// The peer belongs to the cluster and knows no later announcement. Leave the quarantine, and fetch the
+		// The peer belongs to the cluster and knows no later state. Leave the quarantine, and fetch the
 		// peer's topology if it is newer.
 		hb.catchUpWith(ctx, id, resp.Epoch)
 	}
@@ -261,9 +258,7 @@ func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat,
 	if h.Epoch > 0 && hb.source.manager.Load() == nil {
 		hb.contactedBy.Store(uint64(from))
 	}
-	if err := hb.applyHeartbeat(from, h); errors.Is(err, datadir.ErrStaleCopy) {
-		hb.onStaleDirectory(err)
-	} else if err != nil {
+	if err := hb.applyHeartbeat(from, h); err != nil {
 		return nil, err
 	}
 	resp := hb.briefHeartbeat()
@@ -322,7 +317,7 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 // responses.
 func (hb *Heartbeater) AnnounceShutdown(ctx context.Context) {
 	hb.stopping.Store(true)
-	if !hb.IsQuarantined() && !hb.addrs.book.IsStaleCopy() {
+	if !hb.IsQuarantined() && !hb.positions.IsOldCopy() {
 		hb.addrs.announceSelf() // a recovery can then tell a copy from before the shutdown
 	}
 	others := hb.live.selectLivePeers(hb.source.Topology().NodeIDs())

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
-	"unkai/internal/store/datadir"
 )
 
 const joinMethod rpc.Method[joinMessage, *joinMessage] = "join"
@@ -130,13 +129,7 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	if err != nil {
 		return nil, err
 	}
-	err = st.heartbeats.applyHeartbeat(id, h)
-	// ErrStaleCopy means that the peer knows a later announcement of this node's address, for example from when
-	// this node's clock was ahead. A node that rejoins as an empty incarnation can safely announce itself again.
-	if rejoin && errors.Is(err, datadir.ErrStaleCopy) {
-		err = st.addrs.AnnounceAddress()
-	}
-	if err != nil {
+	if err := st.heartbeats.applyHeartbeat(id, h); err != nil {
 		return nil, err
 	}
 	rejoin = rejoin || st.positions.IsOldCopy() // The directory may be a copy from before the first topology

@@ -10,7 +10,6 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/positions"
 	"unkai/internal/store"
-	"unkai/internal/store/datadir"
 )
 
 // This file connects the node's history (package positions) to its startup. A node that is an old copy at its start
@@ -29,31 +28,6 @@ func (s *topologySource) loadHistory() error {
 		return fmt.Errorf("read the promise for the next topology: %w", err)
 	}
 	return s.positions.Load(s.cfg.Dir.HistoryFile(), s.stored.Recovery.Number, votes)
-}
-
-// hasHistory reports whether the nodes keep histories. top may be nil.
-// COMPAT(0.8.0): Below that level, the timestamps in the address book reveal an old copy.
-func hasHistory(top *topology.Topology) bool {
-	return top != nil && top.FeatureLevel() >= topology.HistoryLevel
-}
-
-// hasOldTimestamp reports whether a peer knows a later announcement of this node, and that makes it an old copy.
-// COMPAT(0.8.0): See hasHistory.
-func (l *locator) hasOldTimestamp() bool {
-	return !hasHistory(l.source.KnownTopology()) && l.book.IsStaleCopy()
-}
-
-// mergeAddresses stores the addresses of a heartbeat. Another process may have announced a later address of this
-// node, which this one then replaces.
-func (l *locator) mergeAddresses(book map[string]datadir.Address) error {
-	err := l.book.Merge(book)
-	if !errors.Is(err, datadir.ErrStaleCopy) || !hasHistory(l.source.KnownTopology()) {
-		return err
-	}
-	if l.IsQuarantined() {
-		return nil // The end of the quarantine announces the address
-	}
-	return l.AnnounceAddress()
 }
 
 // relayPositions stores the positions of members that a peer has passed on. It changes the map.
@@ -92,10 +66,8 @@ func (e *env) ownIncarnation(top *topology.Topology) unkai.Incarnation {
 func (st *Starter) RecordEmptyStore() error { return st.startEmpty(st.source.Topology()) }
 
 func (st *Starter) startEmpty(top *topology.Topology) error {
-	if hasHistory(top) {
-		if err := st.positions.StartEmpty(st.ownIncarnation(top)); err != nil {
-			return err
-		}
+	if err := st.positions.StartEmpty(st.ownIncarnation(top)); err != nil {
+		return err
 	}
 	return st.watchHistory()
 }
@@ -112,33 +84,23 @@ func (st *Starter) watchHistory() error {
 // BeginRun must be called when the store is open, before anything writes to it. counter is nil for a store that ends
 // with its process. BeginRun returns the nodes that must connect again.
 func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []unkai.NodeID, err error) {
+	top := st.source.Topology()
 	var openedAt uint64
 	if counter != nil {
 		var notes [][]byte
 		openedAt, notes = counter.Opened()
-		top := st.source.Topology()
 		unchecked = st.positions.RestoreNotes(notes, func(id unkai.NodeID) bool {
 			_, isMember := top.Node(id)
 			return isMember
 		})
 	}
-	st.source.openedAt.Store(&openedAt)
-	if err := st.source.ensureRun(); err != nil {
+	if err := st.positions.BeginRun(st.ownIncarnation(top), uint32(st.cfg.Rand()), openedAt); err != nil {
 		return nil, err
 	}
 	if counter != nil {
 		counter.ObserveCommits(&st.positions)
 	}
 	return unchecked, nil
-}
-
-// ensureRun begins this process's run once the store is open and the feature level allows it.
-func (s *topologySource) ensureRun() error {
-	top, openedAt := s.Topology(), s.openedAt.Load()
-	if openedAt == nil || !hasHistory(top) || s.positions.IsRunning() {
-		return nil
-	}
-	return s.positions.BeginRun(s.ownIncarnation(top), uint32(s.cfg.Rand()), *openedAt)
 }
 
 // withEmptyHistory wraps the function that returns the first topology of a node without data.

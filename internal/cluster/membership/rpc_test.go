@@ -38,10 +38,10 @@ func TestMessagesKeepTheirEncoding(t *testing.T) {
 		decoded any
 	}{
 		string(heartbeatMethod): {
-			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4,"clock":{"system":0,"latest":0},"faults":{}}`,
+			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4,"clock":{"system":0,"latest":0},"faults":{}}`,
 			&heartbeat{
 				Epoch: 5, AddressBook: map[string]datadir.Address{"00000000000000a1": {Peer: "127.0.0.1:1",
-					AnnouncedAt: 7, PrevAnnouncedAt: 6}}, StoreFull: true, BootID: 9, Serving: true,
+					AnnouncedAt: 7}}, StoreFull: true, BootID: 9, Serving: true,
 				Forecasts: []api.Forecast{{Node: "n", Action: "replace", Seconds: 3}}, Clients: 4,
 			}, &heartbeat{},
 		},

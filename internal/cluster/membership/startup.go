@@ -18,7 +18,6 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/peer/positions"
 	"unkai/internal/store/datadir"
 )
 
@@ -64,10 +63,6 @@ func (st *Starter) EnterCluster(ctx context.Context) error {
 // peers and fetches the newest topology. It fails if the node must stop.
 func (st *Starter) Refresh(ctx context.Context) error {
 	if st.checkWithPeers(ctx) && st.IsQuarantined() {
-		if st.addrs.hasOldTimestamp() {
-			st.cfg.OnStale()
-			return datadir.ErrStaleCopy
-		}
 		st.heartbeats.leaveQuarantine(st.cfg.Self.ID) // the ID is only logged
 	}
 	st.fetchNewestTopology(ctx)
@@ -115,7 +110,7 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 	st.cfg.OnPhase("checking with other nodes whether the data directory is current")
 	others := len(st.addrs.knownPeers()) + len(st.cfg.Join)
 	isConfirmed := others == 0 || st.checkWithPeers(ctx)
-	st.stale = st.addrs.hasOldTimestamp() || st.positions.Watch(st.onOldCopy)
+	st.stale = st.positions.Watch(st.onOldCopy)
 	switch {
 	case st.stale:
 		return st.positions.Save() // the node announces its address after it has dropped its data
@@ -132,27 +127,14 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 	}
 	st.network.state.CompareAndSwap(quarantineOff, quarantineOn)
 	st.cfg.OnPeerChange()
-	// A new announcement would make an old copy look recent, so the node keeps its old one.
-	st.addrs.book.KeepSelfEntry()
-	return nil
-}
-
-// onStaleDirectory stops this node because a peer knows a later state of it. A quarantined node then
-// starts again.
-// COMPAT(0.8.0): See hasHistory.
-func (hb *Heartbeater) onStaleDirectory(err error) {
-	if hb.IsQuarantined() {
-		hb.cfg.OnStale()
-	} else {
-		hb.cfg.OnFailure(err)
-	}
+	return nil // A new announcement would make an old copy look recent in a recovery
 }
 
 // peerLocator returns the ID of a peer to contact.
 type peerLocator func(context.Context) (unkai.NodeID, error)
 
-// checkWithPeers fetches the peers' last record of this node, first at known addresses and then by
-// host name and --join. It reports whether any peer responded.
+// checkWithPeers lets the peers show their evidence about this node. It tries the known addresses, and then
+// the host names and --join. It reports whether any peer responded.
 func (st *Starter) checkWithPeers(ctx context.Context) bool {
 	var known, named []peerLocator
 	for _, id := range st.addrs.knownPeers() {
@@ -418,10 +400,6 @@ func (st *Starter) onTopologyChange() {
 		st.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases",
 			"err", err,
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
-	}
-	// COMPAT(0.8.0): The feature level may have risen.
-	if err := st.source.ensureRun(); err != nil && !errors.Is(err, positions.ErrOldCopy) {
-		st.ReportFailedWrite(taskDataDirectory, err, st.heartbeats.recordAlive)
 	}
 	st.gossiper.stepNow.Notify()
 	st.cfg.OnTopologyChange(top)

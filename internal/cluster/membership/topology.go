@@ -33,9 +33,8 @@ type topologySource struct {
 	stored     *topology.Topology              // see loadStoredTopology
 	newerPeer  chan unkai.NodeID               // a node that knows a newer topology
 	paxosFile  paxosFile
-	openedAt   atomic.Pointer[uint64] // the commit with which the store has opened; nil until then
-	onExpected sync.Once              // see OnForeignDial
-	drained    drainTracker           // distinguishes the end of a detach from other removals
+	onExpected sync.Once    // see OnForeignDial
+	drained    drainTracker // distinguishes the end of a detach from other removals
 }
 
 // Topology returns the newest topology that this node knows, or nil if there is none yet. It also returns nil

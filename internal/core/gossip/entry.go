@@ -34,8 +34,8 @@ type Status struct {
 
 // Address is a member's network address; see datadir.Address. It is empty until one is announced.
 type Address struct {
-	Peer, Name                   string
-	AnnouncedAt, PrevAnnouncedAt uint64
+	Peer, Name  string
+	AnnouncedAt uint64
 }
 
 func (a *Address) hasValidLength() bool {
@@ -147,7 +147,8 @@ func (e *Entry) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(e.Status.Epoch))
 	b = binary.AppendUvarint(b, e.Status.Clients)
 	b = wire.AppendBytes(wire.AppendBytes(b, []byte(e.Status.Addr.Peer)), []byte(e.Status.Addr.Name))
-	b = binary.AppendUvarint(binary.AppendUvarint(b, e.Status.Addr.AnnouncedAt), e.Status.Addr.PrevAnnouncedAt)
+	b = binary.AppendUvarint(b, e.Status.Addr.AnnouncedAt)
+	b = append(b, 0) // An unused uvarint
 	if e.State == Accused {
 		b = wire.AppendU64(b, uint64(e.Accuser))
 	}
@@ -173,9 +174,8 @@ func decodeMessage(from unkai.NodeID, b []byte) (m message, err error) {
 		e.Status = Status{
 			Epoch: unkai.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint(),
 		}
-		e.Status.Addr = Address{
-			Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint(), PrevAnnouncedAt: r.Uvarint(),
-		}
+		e.Status.Addr = Address{Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint()}
+		r.Uvarint() // Unused
 		if e.State == Accused {
 			e.Accuser = unkai.NodeID(r.U64())
 		}

@@ -22,7 +22,6 @@ const (
 // Level 10, release 0.9.0.
 const (
 	CounterLanesLevel = 10 // Always-writable counters are observed-reset counters (causal.Counter)
-	HistoryLevel      = 10 // Nodes keep histories, which reveal old copies (core/history)
 	StaleCopyLevel    = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 

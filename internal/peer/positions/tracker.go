@@ -183,13 +183,6 @@ func (t *Tracker) IsOldCopy() bool {
 	return t.self.IsOldCopy()
 }
 
-// IsRunning reports whether this process has begun its run.
-func (t *Tracker) IsRunning() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.self.IsRunning()
-}
-
 // Watch reports whether this node is an old copy. If it is not, it may start to use its state. Later evidence then
 // calls onOldCopy, before the connection that has brought it carries anything else.
 func (t *Tracker) Watch(onOldCopy func()) (isOldCopy bool) {

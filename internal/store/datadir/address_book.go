@@ -16,8 +16,6 @@ import (
 //
 // A node announces its address with a new timestamp every few seconds. A recovery uses those timestamps to tell
 // which of two snapshots is later.
-//
-// COMPAT(0.8.0): Below topology.HistoryLevel, a directory is stale if a peer knows a later timestamp of its node.
 type AddressBook struct {
 	file      File
 	self      unkai.NodeID
@@ -30,7 +28,7 @@ type AddressBook struct {
 	needsSave   bool       // addrs has a change that the file must get
 	addrs       map[unkai.NodeID]Address
 	savedAt     map[unkai.NodeID]int64 // each node's AnnouncedAt as stored in the file
-	announced   bool                   // this process has announced or kept its own entry
+	announced   bool                   // this process has announced its address
 	seenByPeers int64                  // the latest AnnouncedAt of this node that a peer has reported
 }
 
@@ -39,9 +37,6 @@ type AddressBook struct {
 type Address struct {
 	Peer        string `json:"peer"`
 	AnnouncedAt int64  `json:"told"` // milliseconds since 1970, by that node's clock
-	// PrevAnnouncedAt is the previous AnnouncedAt. A peer that knows a later one has seen a state
-	// that the node has lost.
-	PrevAnnouncedAt int64 `json:"before,omitempty"`
 	// HostPort is a host name and port that locate the node after Peer has changed. It is empty if
 	// the node has none.
 	HostPort string `json:"name,omitempty"`
@@ -58,9 +53,6 @@ const (
 	// maxHostPortLen fits the longest DNS name and a port.
 	maxHostPortLen = 253 + len(":65535")
 )
-
-// ErrStaleCopy means that a peer knows a later announcement of this node than the node itself.
-var ErrStaleCopy = errors.New("the data directory is an older copy, or two nodes use copies of it: other nodes know a newer state of this node; if only this node uses it, start it again, and it will copy its data from the other nodes")
 
 // openBook loads the address book of node self. onAddress is called for every address that is
 // loaded, merged or removed.
@@ -97,11 +89,11 @@ func openBook(
 	return b, nil
 }
 
-// IsStaleCopy reports whether a peer knows a later announcement of this node than the book does.
-func (b *AddressBook) IsStaleCopy() bool {
+// IsSuperseded reports whether this process has announced its address, and a peer knows a later announcement.
+func (b *AddressBook) IsSuperseded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.seenByPeers > b.addrs[b.self].AnnouncedAt
+	return b.announced && b.seenByPeers > b.addrs[b.self].AnnouncedAt
 }
 
 // AnnounceSelf records this node's current address. The announcement supersedes all earlier ones,
@@ -118,9 +110,8 @@ func (b *AddressBook) saveAnnouncement(addr string, now int64) error {
 	defer b.saveMu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// Include the timestamps that peers have reported: a stale node has rejoined by now.
 	prev := max(b.addrs[b.self].AnnouncedAt, b.seenByPeers)
-	own := Address{Peer: addr, AnnouncedAt: max(now, prev+1), PrevAnnouncedAt: prev, HostPort: b.hostPort}
+	own := Address{Peer: addr, AnnouncedAt: max(now, prev+1), HostPort: b.hostPort}
 	// The announcement must be durable before peers see it.
 	if err := b.saveLocked(own); err != nil {
 		return err
@@ -130,17 +121,7 @@ func (b *AddressBook) saveAnnouncement(addr string, now int64) error {
 	return nil
 }
 
-// KeepSelfEntry replaces AnnounceSelf on a node that could not reach any peer at startup. The book
-// may be stale, so the node's own entry stays unchanged until a peer has checked it.
-func (b *AddressBook) KeepSelfEntry() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.announced = true
-}
-
-// Merge stores the addresses that are newer than the known ones. The keys are node IDs. It returns
-// ErrStaleCopy if it finds a later announcement of this node after this process has announced
-// itself.
+// Merge stores the other nodes' addresses that are newer than the known ones. The keys are node IDs.
 func (b *AddressBook) Merge(byID map[string]Address) error {
 	return errors.Join(b.mergeInMemory(byID), b.saveChanges())
 }
@@ -159,7 +140,6 @@ func (b *AddressBook) saveChanges() (err error) {
 func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	isStale := false
 	for idText, a := range byID {
 		id, err := unkai.ParseNodeID(idText)
 		if err != nil {
@@ -170,13 +150,9 @@ func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
 		}
 		if id == b.self {
 			b.seenByPeers = max(b.seenByPeers, a.AnnouncedAt)
-			isStale = b.announced && a.AnnouncedAt > b.addrs[id].AnnouncedAt
 			continue
 		}
 		b.mergePeerLocked(id, a)
-	}
-	if isStale {
-		return ErrStaleCopy
 	}
 	return nil
 }
@@ -195,11 +171,6 @@ func (b *AddressBook) mergePeerLocked(id unkai.NodeID, a Address) {
 	mayOmitHostPort := a.HostPort == "" && a.Peer == old.Peer // An old address book has none
 	if mayOmitHostPort || len(a.HostPort) > maxHostPortLen {
 		a.HostPort = old.HostPort
-	}
-	if isKnown && a.PrevAnnouncedAt != 0 && a.PrevAnnouncedAt < old.AnnouncedAt {
-		// The node is stale. The later timestamp makes it stop with ErrStaleCopy.
-		a.AnnouncedAt++
-		a.PrevAnnouncedAt = 0
 	}
 	b.addrs[id] = a
 	b.onAddress(id, a.Peer)
@@ -272,7 +243,7 @@ func (b *AddressBook) Lookup(ids ...unkai.NodeID) map[string]Address {
 }
 
 // NewerThan returns the addresses that are missing or older in owner's book. It always includes
-// owner's own address, so that owner can detect a stale directory.
+// owner's own address, so that owner can replace another process's announcement.
 func (b *AddressBook) NewerThan(other map[string]Address, owner unkai.NodeID) map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -31,98 +31,22 @@ func TestAnnouncementAdvancesWhenClockIsSetBack(t *testing.T) {
 	}
 }
 
-func TestBookDetectsStaleCopy(t *testing.T) {
+// Another process has announced the node with a clock that is ahead.
+func TestAnnouncementReplacesThatOfAnotherProcess(t *testing.T) {
 	dir := t.TempDir()
-	open := func(name string) *AddressBook {
-		b, err := openBook(File(filepath.Join(dir, name)), 7, "", func(unkai.NodeID, string) {})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return b
-	}
-	own := func(b *AddressBook) map[string]Address {
-		return map[string]Address{"0000000000000007": b.All()["0000000000000007"]}
-	}
-	b := open("book")
-	if err := b.AnnounceSelf("a:1", 1000); err != nil {
+	b, peer := mustOpenBook(t, filepath.Join(dir, "own"), 7), mustOpenBook(t, filepath.Join(dir, "peer"), 8)
+	later := map[string]Address{unkai.NodeID(7).String(): {Peer: "copy:1", AnnouncedAt: 5000}}
+	if err := errors.Join(b.AnnounceSelf("a:1", 1000), peer.Merge(later), b.Merge(later)); err != nil {
 		t.Fatal(err)
 	}
-	before, err := b.file.Load()
-	if err != nil {
+	if !b.IsSuperseded() {
+		t.Error("the later announcement was not noticed")
+	}
+	if err := errors.Join(b.AnnounceSelf("a:1", 1001), peer.Merge(b.All())); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.AnnounceSelf("a:1", 900); err != nil { // a periodic announcement
-		t.Fatal(err)
-	}
-	if err := b.Merge(own(b)); err != nil || b.IsStaleCopy() {
-		t.Errorf("after merging its own entry: error %v, stale %v", err, b.IsStaleCopy())
-	}
-	if err := File(filepath.Join(dir, "copy")).Save(before); err != nil {
-		t.Fatal(err)
-	}
-	restored := open("copy")
-	if err := restored.Merge(own(b)); err != nil || !restored.IsStaleCopy() {
-		t.Errorf("error %v, stale %v", err, restored.IsStaleCopy())
-	}
-	restored = open("copy")
-	if err := restored.AnnounceSelf("a:1", 5000); err != nil { // no peer was reachable
-		t.Fatal(err)
-	}
-	other, err := openBook(File(filepath.Join(dir, "other")), 8, "", func(unkai.NodeID, string) {})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, source := range []*AddressBook{b, restored} {
-		if err := other.Merge(source.All()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := restored.Merge(other.All()); !errors.Is(err, ErrStaleCopy) {
-		t.Errorf("got %v, want ErrStaleCopy", err)
-	}
-	restored = open("copy")
-	if err := restored.Merge(other.All()); err != nil || !restored.IsStaleCopy() {
-		t.Errorf("after another restart: error %v, stale %v", err, restored.IsStaleCopy())
-	}
-	for i := range int64(3) { // the node has rejoined
-		if err := restored.AnnounceSelf("a:1", 100+i); err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(other.Merge(restored.All()), restored.Merge(other.All())); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
-// A node that reaches no peer keeps its entry across restarts, so a later check still works.
-func TestIsolatedNodeDetectsStaleCopyLater(t *testing.T) {
-	dir := t.TempDir()
-	open := func(name string, self unkai.NodeID) *AddressBook {
-		return mustOpenBook(t, filepath.Join(dir, name), self)
-	}
-	b, other := open("book", 7), open("other", 8)
-	if err := b.AnnounceSelf("a:1", 1000); err != nil {
-		t.Fatal(err)
-	}
-	old, err := b.file.Load()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(b.AnnounceSelf("a:1", 2000), other.Merge(b.All())); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.file.Save(old); err != nil { // restore the old copy
-		t.Fatal(err)
-	}
-	for range 3 {
-		b = open("book", 7)
-		b.KeepSelfEntry()
-	}
-	if err := other.Merge(b.All()); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.Merge(other.All()); !errors.Is(err, ErrStaleCopy) {
-		t.Errorf("got %v, want ErrStaleCopy", err)
+	if b.IsSuperseded() || peer.PeerAddr(7) != "a:1" {
+		t.Errorf("the peer has the address %q", peer.PeerAddr(7))
 	}
 }
 
@@ -135,7 +59,6 @@ func TestIsolatedNodeKeepsOwnEntry(t *testing.T) {
 		t.Fatal(err)
 	}
 	b = open()
-	b.KeepSelfEntry()
 	if err := b.Merge(map[string]Address{unkai.NodeID(8).String(): {Peer: "b:1", AnnouncedAt: 3000}}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,28 +67,8 @@ func TestIsolatedNodeKeepsOwnEntry(t *testing.T) {
 		t.Error("the merged address was not persisted")
 	}
 	err := b.Merge(map[string]Address{unkai.NodeID(7).String(): {Peer: "a:1", AnnouncedAt: 2000}})
-	if err != nil || !b.IsStaleCopy() {
-		t.Errorf("after a restart: error %v, stale %v", err, b.IsStaleCopy())
-	}
-}
-
-func TestIsolatedNodeIsNotStaleAfterCrash(t *testing.T) {
-	dir := t.TempDir()
-	open := func(name string, self unkai.NodeID) *AddressBook {
-		return mustOpenBook(t, filepath.Join(dir, name), self)
-	}
-	b, other := open("book", 7), open("other", 8)
-	if err := errors.Join(b.AnnounceSelf("a:1", 1000), other.Merge(b.All())); err != nil {
-		t.Fatal(err)
-	}
-	b = open("book", 7)
-	b.KeepSelfEntry()
-	if err := other.Merge(b.All()); err != nil { // its heartbeat arrives, but the response is lost
-		t.Fatal(err)
-	}
-	b = open("book", 7)
-	if err := b.Merge(other.All()); err != nil || b.IsStaleCopy() {
-		t.Errorf("the book is wrongly reported stale: %v", err)
+	if own := b.AllByID()[7]; err != nil || own.AnnouncedAt != 1000 || b.IsSuperseded() {
+		t.Errorf("after a restart: error %v, own entry %+v", err, own)
 	}
 }
 

@@ -225,11 +225,6 @@ func (sim *Simulation) onNodeExit(h *host, stopped chan struct{}, err error) {
 	case errors.Is(err, node.ErrRestart):
 		sim.crashHost(h)
 		sim.restartInPlace(h, sim.randomDuration(100*time.Millisecond))
-	case errors.Is(err, datadir.ErrStaleCopy):
-		// The error advises a restart, after which the node copies its data from the other nodes.
-		sim.countFault("restart after failure")
-		sim.crashHost(h)
-		sim.scheduleRestart(h, 2*time.Second)
 	default:
 		sim.fail(fmt.Errorf("host %d stopped unexpectedly: %w", h.number, err))
 		sim.crashHost(h)
