@@ -7,16 +7,39 @@ import (
 	"unkai"
 )
 
-// MaxRuns limits a history. A position in a run that the history has dropped makes the node an old copy. That
-// costs a refill, whereas trusting the position would let a copy escape by restarting often.
+// MaxRuns limits a history; see History.trimRuns.
 const MaxRuns = 1024
 
 // History is a node's durable record of its own past. The zero value belongs to a node that has not run yet.
 type History struct {
 	Incarnation unkai.Incarnation `json:"incarnation,omitempty"` // Positions of earlier incarnations are void
 	Runs        []Span            `json:"runs,omitempty"`        // Oldest first
+	// Known is the number of the latest run that another node has shown in a check.
+	Known uint32 `json:"known,omitempty"`
 	// Missing is a position that another node knows and the history lacks. It stays until the next incarnation.
 	Missing Position `json:"missing,omitzero"`
+}
+
+// trimRuns returns a copy of the runs with room for another.
+//
+// A member that was down for long may still cite a run from before Runs[0], so Self.Check trusts such a position. A
+// copy must not escape in that way by restarting often. The oldest run is therefore dropped only if another node has
+// accepted a later one. Otherwise the node has been starting alone, and drops a run from the middle of those starts.
+// A position in that run still makes it an old copy.
+func (h *History) trimRuns() []Span {
+	runs := slices.Clone(h.Runs)
+	switch {
+	case len(runs) < MaxRuns:
+		return runs
+	case runs[0].Number < h.Known:
+		return runs[1:]
+	}
+	return slices.Delete(runs, MaxRuns/2, MaxRuns/2+1)
+}
+
+// startsAfter reports whether trimRuns has dropped a run from the start of the history.
+func (h *History) startsAfter(r Run) bool {
+	return r.Incarnation == h.Incarnation && len(h.Runs) > 0 && r.Number < h.Runs[0].Number
 }
 
 // Span is a run of the current incarnation. The last run has no End.
@@ -61,7 +84,7 @@ func (s *Self) Position(received uint64) Position {
 // Check compares the history with a position that another node knows. This process has received that many positions
 // from that node.
 func (s *Self) Check(p Position, received uint64) {
-	if p.Incarnation < s.Incarnation || p == (Position{}) {
+	if p.Incarnation < s.Incarnation || p == (Position{}) || s.startsAfter(p.Run) {
 		return
 	}
 	i := slices.IndexFunc(s.Runs, func(r Span) bool { return p.Run == Run{s.Incarnation, r.Number, r.ID} })
@@ -78,7 +101,9 @@ func (s *Self) Check(p Position, received uint64) {
 	}
 	if !isContained {
 		s.markMissing(p)
+		return
 	}
+	s.Known = max(s.Known, p.Number)
 }
 
 func (s *Self) markMissing(p Position) {
@@ -99,7 +124,7 @@ func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint6
 		return
 	}
 	next := Span{Number: 1, ID: id}
-	runs := slices.Clone(s.Runs[max(0, len(s.Runs)-MaxRuns+1):])
+	runs := s.trimRuns()
 	if len(runs) > 0 {
 		last := &runs[len(runs)-1]
 		last.End = Progress{Commit: openedAt, Votes: s.Progress.Votes}
@@ -126,7 +151,7 @@ func (s *Self) StartEmpty(incarnation unkai.Incarnation) {
 		s.Missing = Position{}
 	}
 	if incarnation > s.Incarnation {
-		s.Incarnation, s.Runs = incarnation, nil
+		s.Incarnation, s.Runs, s.Known = incarnation, nil, 0
 		s.isRunning, s.required = false, Position{}
 	}
 }

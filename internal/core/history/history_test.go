@@ -147,19 +147,43 @@ func TestEmptyIncarnationEndsTheEvidence(t *testing.T) {
 	}
 }
 
-func TestDroppedRunIsNotTrusted(t *testing.T) {
-	var s Self
-	s.BeginRun(1, 0, 0)
-	first := s.Position(0)
-	for range MaxRuns - 1 {
-		s.BeginRun(1, 0, 0)
+// A member is down while the node restarts more often than its history can hold.
+func TestCrashLoopMakesNoOldCopy(t *testing.T) {
+	for name, hasPeer := range map[string]bool{"with a peer": true, "alone": false} {
+		var s Self
+		var cited Position
+		for run := range uint32(4 * MaxRuns) {
+			last := s.Position(0)
+			isBeforeLoop := run <= MaxRuns+10
+			if isBeforeLoop {
+				cited = last
+			}
+			if hasPeer || isBeforeLoop {
+				s.Check(last, 0)
+			}
+			s.BeginRun(1, run, 0)
+		}
+		if s.Check(cited, 0); s.IsOldCopy() || len(s.Runs) != MaxRuns {
+			t.Errorf("%s: %d runs, and the missing position %+v", name, len(s.Runs), s.Missing)
+		}
 	}
-	if s.Check(first, 0); s.IsOldCopy() {
-		t.Fatal("a full history lacks its first run")
+}
+
+func TestCopyCannotEscapeByRestarting(t *testing.T) {
+	var original Self
+	original.BeginRun(1, 0, 0)
+	original.Check(original.Position(0), 0)
+	copied := original
+	for run := range uint32(3 * MaxRuns) {
+		copied.BeginRun(1, 2*run+1, 0)
 	}
-	s.BeginRun(1, 0, 0)
-	if s.Check(first, 0); !s.IsOldCopy() || len(s.Runs) != MaxRuns {
-		t.Fatalf("with %d runs, a dropped one was trusted", len(s.Runs))
+	original.Progress.Commit = 1
+	for run := range uint32(3 * MaxRuns) {
+		checked := copied
+		if checked.Check(original.Position(0), 0); !checked.IsOldCopy() {
+			t.Fatalf("the copy has trusted %+v", original.Position(0))
+		}
+		original.BeginRun(1, 2*run, 1)
 	}
 }
 
