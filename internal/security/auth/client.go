@@ -3,6 +3,7 @@ package auth
 import (
 	"bytes"
 	"crypto/tls"
+	"net/http"
 
 	"unkai/internal/api/clusterid"
 	"unkai/internal/core/access"
@@ -20,7 +21,7 @@ import (
 type Client struct {
 	auth        *Authenticator
 	source      string
-	isStranger  bool   // It is on another host, and has no verified certificate
+	distrust    error  // Why it counts as remote; nil if it is local or has a verified certificate
 	certificate string // common name of the verified client certificate
 	name        string // the user it authenticated as, even if that user was removed since
 	hash        string // Hash of the password it logged in with, or "" if it used its certificate
@@ -35,10 +36,26 @@ var startupGrant = access.Grant{Permissions: access.Monitor}
 
 // NewClient returns the state of a new connection. tlsState is nil without TLS.
 func (a *Authenticator) NewClient(remoteAddr string, tlsState *tls.ConnectionState) Client {
-	c := Client{auth: a, source: rateLimitSource(remoteAddr), isStranger: IsRemote(remoteAddr)}
+	return a.newClient(remoteAddr, tlsState, false /* isForwarded */)
+}
+
+// NewHTTPClient returns the state of one request.
+func (a *Authenticator) NewHTTPClient(r *http.Request) Client {
+	return a.newClient(r.RemoteAddr, r.TLS, isForwarded(r.Header))
+}
+
+func (a *Authenticator) newClient(remoteAddr string, tlsState *tls.ConnectionState, isForwarded bool) Client {
+	c := Client{auth: a, source: rateLimitSource(remoteAddr)}
+	switch {
+	case IsRemote(remoteAddr):
+		c.distrust = ErrUntrustedHost
+	case isForwarded:
+		c.distrust = errForwarded
+		c.source += " forwarded" // The failed logins of the proxy's clients must not lock out the local ones
+	}
 	if tlsState != nil && len(tlsState.VerifiedChains) > 0 {
 		c.certificate = tlsState.VerifiedChains[0][0].Subject.CommonName
-		c.isStranger = false
+		c.distrust = nil
 	}
 	c.refreshGrant(a.cfg.Topology())
 	return c
@@ -129,7 +146,7 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 			stripped := u.StripPrefix(p)
 			c.grant = &stripped
 		}
-	case c.auth.requiresAuth(top), c.name != "", c.isStranger && !c.auth.trustsNetwork(top):
+	case c.auth.requiresAuth(top), c.name != "", c.distrust != nil && !c.auth.trustsNetwork(top):
 		c.grant = &access.Grant{}
 	}
 }

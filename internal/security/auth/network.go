@@ -2,18 +2,41 @@ package auth
 
 import (
 	"errors"
+	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"unkai/internal/core/topology"
 )
 
 // A process trusts its own host, which it recognizes by a loopback address or a Unix socket. It trusts other hosts
-// only with Config.TrustedNetwork. An open cluster serves anonymous clients only on trusted hosts.
+// only with Config.TrustedNetwork. An open cluster serves anonymous clients only on trusted hosts. A request that a
+// proxy has forwarded may come from any host, so it counts as remote.
 
 // ErrUntrustedHost is why an open cluster rejects an anonymous client.
 var ErrUntrustedHost = errors.New("clients on other hosts must log in: run 'unkai user add' on a node's host, " +
 	"or start this server with --trusted-network")
+
+// errForwarded replaces ErrUntrustedHost for a request that a proxy has forwarded.
+var errForwarded = fmt.Errorf("a proxy has forwarded this request, and %w", ErrUntrustedHost)
+
+// proxyHeaders are the request headers that only a proxy adds, apart from those that start with X-Forwarded.
+var proxyHeaders = []string{
+	"Forwarded", "Via", "X-Real-Ip", "X-Client-Ip", "True-Client-Ip", "Cf-Connecting-Ip", "X-Envoy-External-Address",
+}
+
+// isForwarded ignores the headers' values, because the proxy's client may have chosen them.
+func isForwarded(header http.Header) bool {
+	for name := range header {
+		if strings.HasPrefix(name, "X-Forwarded") || slices.Contains(proxyHeaders, name) {
+			return true
+		}
+	}
+	return false
+}
 
 // IsRemote reports whether IP:PORT is the address of another host, or a listen address that other hosts can reach.
 func IsRemote(address string) bool {
@@ -54,10 +77,10 @@ func (a *Authenticator) RequiresLoginFrom(client net.Addr) bool {
 	return top != nil && (a.requiresAuth(top) || a.Distrusts(client))
 }
 
-// LoginReason returns ErrUntrustedHost if only its address makes the client need a login, and otherwise nil.
+// LoginReason returns ErrUntrustedHost if only its origin makes the client need a login, and otherwise nil.
 func (c *Client) LoginReason() error {
 	if c.NeedsLogin() && c.name == "" && !c.auth.requiresAuth(c.top) {
-		return ErrUntrustedHost
+		return c.distrust
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package auth
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
+	"net/http"
 	"testing"
 
 	"unkai/internal/core/access"
@@ -35,6 +37,26 @@ func TestOpenClusterTrustsOnlyItsOwnHost(t *testing.T) {
 			h.setAuthRequired(true)
 			if c.Grant() == nil || !c.NeedsLogin() || c.LoginReason() != nil {
 				t.Errorf("%+v, trusted network %v: required authentication does not apply", test, isTrusted)
+			}
+		}
+	}
+}
+
+func TestForwardedRequestIsRemote(t *testing.T) {
+	for _, isTrusted := range []bool{false, true} {
+		h := newHarness(t, Config{TrustedNetwork: isTrusted})
+		for _, address := range []string{"127.0.0.1:1", "[::1]:1", "@"} {
+			for name, isOfProxy := range map[string]bool{
+				"x-forwarded-for": true, "X-Forwarded-Proto": true, "Forwarded": true, "X-Real-IP": true, "Via": true,
+				"CF-Connecting-IP": true, "User-Agent": false,
+			} {
+				r := &http.Request{RemoteAddr: address, Header: http.Header{}}
+				r.Header.Set(name, "127.0.0.1")
+				c := h.NewHTTPClient(r)
+				want := isOfProxy && !isTrusted
+				if c.NeedsLogin() != want || errors.Is(c.LoginReason(), ErrUntrustedHost) != want {
+					t.Errorf("%s from %s, trusted network %v: got the grant %v", name, address, isTrusted, c.Grant())
+				}
 			}
 		}
 	}

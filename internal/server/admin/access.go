@@ -94,7 +94,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 	if grant, isKnown := r.Context().Value(grantKey{}).(*access.Grant); isKnown {
 		return grant, nil
 	}
-	client := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
+	client := s.cfg.Authenticator.NewHTTPClient(r)
 	name, password, hasCredentials := parseCredentials(r)
 	// A cluster without users ignores credentials, except those of the local user.
 	if hasCredentials && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
