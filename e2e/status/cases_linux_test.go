@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -9,14 +8,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/store/disk/pebblefmt"
 )
 
 // expectTarget checks whether the first node lists the gateway for Prometheus.
@@ -97,25 +94,25 @@ func TestSlowDisksFailOnlyWrites(t *testing.T) {
 	}
 }
 
-// awaitSSTable waits until a node has finished its first flush of a memtable. An SSTable's file appears earlier, and a
-// node stops if its files are deleted during the flush.
-func (s *site) awaitSSTable(node int) {
+// moveKeysToSSTable restarts a node, which flushes its WAL when it opens the store. The reads make it open the files.
+func (s *site) moveKeysToSSTable(node int) {
 	s.t.Helper()
-	harness.Eventually(s.t, "the node's manifest lists an SSTable", func() error {
-		paths, err := filepath.Glob(filepath.Join(s.dataDir(node), "store", "MANIFEST-*"))
-		if err != nil || len(paths) == 0 {
-			return cmp.Or(err, os.ErrNotExist)
+	s.restart(node)
+	s.awaitNoFindings()
+	if tables, err := filepath.Glob(filepath.Join(s.dataDir(node), "store", "*.sst")); len(tables) == 0 {
+		s.t.Fatalf("node %d has no SSTable: %v", node, err)
+	}
+	s.expectStoredKeys(node)
+}
+
+func (s *site) expectStoredKeys(node int) {
+	s.t.Helper()
+	for i := range storedKeys {
+		_, value, reason := s.runAt(node, "get", storedKey(i))
+		if strings.TrimSpace(value) != strings.Repeat("v", valueBytes) {
+			s.t.Errorf("%s has %d bytes at node %d: %s", storedKey(i), len(value), node, reason)
 		}
-		data, err := os.ReadFile(slices.Max(paths))
-		if err != nil {
-			return err
-		}
-		manifest, err := pebblefmt.ParseManifest(data)
-		if err == nil && len(manifest.Tables) == 0 {
-			return os.ErrNotExist
-		}
-		return err
-	})
+	}
 }
 
 // deleteDataFiles empties a data directory. It moves the files first, because the node changes them concurrently.
@@ -141,20 +138,36 @@ func (s *site) backUpStoredKeys() (code, keys int, reason string) {
 	return code, report.Keys, reason
 }
 
+// A node stops if its files are deleted while it flushes a memtable. The clients would fill memtables all the time, so
+// they start only when both nodes reject writes.
 func TestDeletedDataDirectories(t *testing.T) {
-	s := startSite(t)
-	s.awaitSSTable(1)
-	s.awaitSSTable(2)
+	s := newSite(t)
+	s.startServers()
+	s.storeKeys()
+	s.moveKeysToSSTable(1)
+	s.moveKeysToSSTable(2)
+	s.awaitSafeRestart()
 	s.deleteDataFiles(1)
 	s.expectUnsafeRestart("")
 	s.expectUnsafeRestart("could not start again", "--node", s.ip(1))
 	s.awaitFinding("files_missing", "is missing")
 	s.expectUnsafeRestart("no quorum without", "--node", s.ip(0))
-	s.awaitClients()
+	for host := range s.servers {
+		if code, _, reason := s.runAt(host, "set", "small", "v"); code != 0 {
+			t.Errorf("a write through %s fails: %s", s.entryName(host), reason)
+		}
+	}
 
 	s.deleteDataFiles(2)
+	s.awaitFinding("files_missing", s.dataDir(2))
+	s.startHAProxy()
+	reader := startClient(t, "reads through HAProxy", s.haproxy, reads)
+	s.clients = append(s.clients, reader)
+	s.awaitClients()
+	start := time.Now()
+	startClient(t, "writes through HAProxy", s.haproxy, writes)
 	s.awaitFinding("requests_failing", "writes")
-	if err := s.findClient("reads through HAProxy").firstError(time.Now().Add(-settleTime)); err != nil {
+	if err := reader.firstError(start); err != nil {
 		t.Error(err)
 	}
 
@@ -170,11 +183,7 @@ func TestDeletedDataDirectories(t *testing.T) {
 	if code, _, reason := s.run("recover", "--yes", "--lost", s.ip(1)+":11011,"+s.ip(2)+":11011"); code != 0 {
 		t.Fatalf("the recovery fails: %s", reason)
 	}
-	for i := range storedKeys {
-		if _, value, reason := s.run("get", storedKey(i)); strings.TrimSpace(value) != strings.Repeat("v", valueBytes) {
-			t.Errorf("%s has %d bytes after the recovery: %s", storedKey(i), len(value), reason)
-		}
-	}
+	s.expectStoredKeys(0)
 }
 
 // No client writes here, so the keys stay in the memtables, which the nodes can still read.
