@@ -11,6 +11,9 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"unkai/e2e/internal/harness"
+	"unkai/internal/core/history"
+	"unkai/internal/peer/positions"
+	"unkai/internal/store/datadir"
 	"unkai/internal/test/testenv"
 )
 
@@ -68,6 +71,13 @@ func growFromOne(t *testing.T) disasterCluster {
 	return c
 }
 
+// newClone returns a member on a copy of a directory, at another address.
+func (c disasterCluster) newClone(original *harness.Member) *harness.Member {
+	clone := c.newMember()
+	clone.Dir = harness.CopyDir(c.t, original.Dir)
+	return clone
+}
+
 // A paused process stands for a machine that is cut off, or that is later reverted with its memory.
 func TestOldProcessReturnsAfterItsCopyHasRun(t *testing.T) {
 	harness.ForEachStore(t, func(t *testing.T, store string) {
@@ -77,7 +87,7 @@ func TestOldProcessReturnsAfterItsCopyHasRun(t *testing.T) {
 		c.setAll(c.Members[0], "old")
 		original := c.Members[2]
 		original.SendSignal(t, syscall.SIGSTOP)
-		c.Members[2] = &harness.Member{Dir: harness.CopyDir(t, original.Dir)}
+		c.Members[2] = c.newClone(original)
 		c.StartNode(2, "")
 		c.AwaitStable(3)
 		c.setAll(c.Members[0], "new")
@@ -151,7 +161,8 @@ func TestLateSnapshotKeepsKeysDeleted(t *testing.T) {
 	c.LaunchNode(0, "", "--restored")
 	c.LaunchNode(1, "", "--restored")
 	c.expectAll(c.Members[0], "old")
-	c.Members[2] = &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
+	c.Members[2] = c.newMember()
+	c.Members[2].ManualAttach = true
 	c.StartNode(2, c.Members[0].Peer)
 	c.RunWhenReady(c.Members[0], "replace", late.Peer, c.Members[2].Peer, "--yes")
 	c.deleteAll(c.Members[0], c.Members...)
@@ -217,4 +228,122 @@ func TestEmptyDirectoryFoundsNoSecondCluster(t *testing.T) {
 	first.Dir = disk
 	c.launchNodes(0)
 	c.expectAll(first, "old")
+}
+
+func TestNodeReturnsFromBorrowedAddress(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := newDisasterCluster(t, 2)
+	c.stopNodes(1)
+	single := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
+	single.GrowTo(1)
+	node := single.Members[0]
+	single.setAll(node, "own")
+	single.stopNodes(0)
+	own := node.Peer
+	node.Peer = c.Members[1].Peer
+	single.launchNodes(0)
+	single.expectExit(node, "a running cluster expects another node")
+
+	node.Peer = own
+	single.StartNode(0, "")
+	single.expectAll(node, "own")
+}
+
+func TestRejectedClonesNeverTakeOver(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := newDisasterCluster(t, 3)
+	clones := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
+	for _, i := range []int{1, 2} {
+		c.stopNodes(i)
+		clones.Members = append(clones.Members, c.newClone(c.Members[i]))
+		c.StartNode(i, "")
+	}
+	c.AwaitStable(3)
+	c.setAll(c.Members[0], "new")
+	clones.launchNodes(0, 1)
+	for _, clone := range clones.Members {
+		harness.Eventually(t, "the status reports the clone", func() error {
+			out, _ := c.RunCLI(c.Members[0], "status", "--json")
+			if !strings.Contains(out, clone.Peer+" is rejected") {
+				return harness.ErrNotYet
+			}
+			return nil
+		})
+	}
+	for k, clone := range clones.Members {
+		c.stopNodes(k + 1)
+		harness.Eventually(t, "the clone is accepted, and withdraws", func() error {
+			out := clone.Output.String()
+			if strings.Contains(out, "older copy") || strings.Contains(out, "is an old copy") {
+				t.Fatalf("the clone takes the place of its original:\n%s", clone.Output.Tail())
+			}
+			if !strings.Contains(out, "this process has withdrawn") {
+				return harness.ErrNotYet
+			}
+			return nil
+		})
+		clones.awaitStatusText(clone, "duplicate")
+		clone.Kill(t)
+		clones.launchNodes(k)
+		clones.expectExit(clone, "this node is a duplicate")
+		c.StartNode(k+1, "")
+		c.AwaitStable(3)
+	}
+	c.expectAll(c.Members[2], "new")
+}
+
+// bufferFile is a positions.File in memory.
+type bufferFile struct{ text []byte }
+
+func (f *bufferFile) Load() ([]byte, error) { return f.text, nil }
+
+func (f *bufferFile) Save(text []byte) error {
+	f.text = text
+	return nil
+}
+
+// addStarts changes the history of a stopped node as a crash loop beside a running peer would.
+func (c disasterCluster) addStarts(m *harness.Member, starts int) {
+	file := datadir.File(filepath.Join(m.Dir, "history"))
+	text, err := file.Load()
+	c.check(err)
+	buffer := &bufferFile{text}
+	const progress = 1 << 40 // Covers whatever the last real run has reported
+	for id := range uint32(starts) {
+		var tracker positions.Tracker
+		c.check(tracker.Load(buffer, 0 /* recovery */, progress))
+		link := tracker.NewLink(1)
+		c.check(link.Check([]history.Position{link.Position()}))
+		c.check(tracker.BeginRun(1, id, progress))
+	}
+	c.check(file.Save(buffer.text))
+}
+
+func TestCrashLoopMakesNoOldCopy(t *testing.T) {
+	testenv.SkipIfShort(t)
+	c := newDisasterCluster(t, 3)
+	c.stopNodes(2)
+	for i := range 2 { // The two now cite later runs than the third node does
+		c.stopNodes(i)
+		c.StartNode(i, "")
+		c.AwaitReady(c.Members[i])
+	}
+	c.setAll(c.Members[0], "new")
+	c.stopNodes(0, 1)
+	for _, m := range c.Members[:2] {
+		c.addStarts(m, history.MaxRuns-2)
+	}
+	c.launchNodes(0, 1, 2)
+	harness.Eventually(t, "the third node has connected to both", func() error {
+		for _, m := range c.Members {
+			if out := m.Output.String(); strings.Contains(out, "older copy") || strings.Contains(out, "is an old copy") {
+				t.Fatalf("%s counts as an old copy:\n%s", m.Name, m.Output.Tail())
+			}
+		}
+		if l, err := c.Members[2].ListNodes(); err != nil || l.FaultTolerance < 1 {
+			return harness.ErrNotYet
+		}
+		return nil
+	})
+	c.expectAll(c.Members[2], "new")
 }

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
+	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 )
 
@@ -37,13 +38,11 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		Admit:       n.servers.admitPeer,
 		Lineage:     func(id unkai.NodeID, isGateway bool) peer.Lineage { return n.recovery.Lineage(id, isGateway) },
 		Expect:      func(id unkai.NodeID) peer.Expectation { return n.members.Expect(id) },
+		OnWithdraw:  func(accepted string) { n.members.OnWithdraw(accepted) },
 		Positions:   n.trackedPositions,
 		OnMismatch:  func(m peer.Mismatch) { n.recovery.OnMismatch(m) },
 	}
-	cfg.OnForeignDial = func(d peer.ForeignDial) {
-		n.members.OnForeignDial(d)
-		n.recovery.OnForeignDial(d)
-	}
+	cfg.OnForeignDial = n.onForeignDial
 	cfg.ClusterID = func() uint64 {
 		if isWired.Load() {
 			return n.recovery.HandshakeID()
@@ -79,6 +78,17 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 	return nil
 }
 
+// onForeignDial lets only an admitted dialer stop this node.
+func (n *instance) onForeignDial(d peer.ForeignDial) {
+	switch {
+	case d.IsAdmitted:
+		n.members.StopIfDisplacing(d)
+		n.recovery.OnForeignDial(d)
+	case d.IsSameCluster || n.members.IsDisplacing(d) || n.recovery.IsOutlivedBy(d):
+		n.members.PauseIfAlone(d)
+	}
+}
+
 // trackedPositions returns nil for a restoring node, whose peers may be snapshots from before other recoveries.
 func (n *instance) trackedPositions() *positions.Tracker {
 	if n.recovery.IsRestoring() {
@@ -95,6 +105,9 @@ func (n *instance) awaitCallers(ctx context.Context) error {
 		return nil
 	}
 	defer n.interruptOnFailure()()
+	if auth.IsRemote(n.servers.peer.Addr().String()) {
+		return wait.Sleep(ctx, peer.RemoteCallerDelay)
+	}
 	return wait.Sleep(ctx, peer.CallerDelay)
 }
 

@@ -238,6 +238,9 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	if err != nil {
 		return nil, err
 	}
+	if t.hasWithdrawn.Load() {
+		return nil, errWithdrawn
+	}
 	remote.address = cmp.Or(remote.address, remoteHost(c))
 	local := t.newHello()
 	// A disaster recovery changes the cluster ID. The lineage lists this cluster's other IDs for the dialer.
@@ -259,9 +262,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	if local.status == helloDuplicateID {
 		local.address = t.recordDuplicate(&remote)
 	}
-	if t.isForeignDial(&local, &remote) && t.checkTrust(c, usesTLS, 0 /* id */) == nil {
-		t.cfg.OnForeignDial(ForeignDial{remote.address, remote.cluster, remote.want, remote.expectation})
-	}
+	t.reportForeignDial(c, usesTLS, &local, &remote)
 	hc := &establishedConn{Conn: c, remoteHello: remote}
 	if persistent && sharesHistory(&local, &remote) {
 		hc.link = t.newLink(remote.self, remote.lane)
@@ -284,13 +285,6 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	}
 	hc.localHello = local
 	return hc, nil
-}
-
-// isForeignDial reports whether Config.OnForeignDial wants to know of a dialer.
-func (t *Transport) isForeignDial(local, remote *hello) bool {
-	isRejected := local.status == helloWrongCluster || local.status == helloWrongNode
-	expectsMember := remote.expectation.Majority > 0 && !remote.lane.isGateway()
-	return t.cfg.OnForeignDial != nil && isRejected && expectsMember && remote.cluster != local.cluster
 }
 
 // isPersistent reports whether the connection carries requests after the handshake.

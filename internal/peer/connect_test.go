@@ -338,3 +338,42 @@ func TestAbandonedHandshakeIsNotLogged(t *testing.T) {
 		t.Errorf("the log has %d lines", n)
 	}
 }
+
+func TestRejectedDuplicateNeverTakesOver(t *testing.T) {
+	for _, test := range []struct {
+		name           string
+		addressOfFirst string // What the first process advertises
+		rejectedFor    time.Duration
+		mustWithdraw   bool
+	}{
+		{"briefly", "first", time.Second, false},
+		{"until it is reported", "first", 4 * time.Second, true},
+		{"like a successor", "nowhere", 20 * time.Second, false},
+		{"for longer than a successor", "nowhere", time.Minute, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := newPipeNetwork()
+			var hasWithdrawn atomic.Bool
+			member := nodeAt(t, network.addHost("member"), 2, nil)
+			first := nodeAt(t, network.addHost("first"), 1, func(c *peer.Config, _ *peer.Transport) {
+				c.Address = test.addressOfFirst
+			})
+			second := nodeAt(t, network.addHost("second"), 1, func(c *peer.Config, _ *peer.Transport) {
+				c.OnWithdraw = func(string) { hasWithdrawn.Store(true) }
+			})
+			first.SetAddr(2, "member")
+			waitFor(t, "the first process to connect", func() bool { return first.IsAlive(2) })
+			second.SetAddr(2, "member")
+			synctest.Sleep(test.rejectedFor)
+			if err := first.Close(); err != nil {
+				t.Error(err)
+			}
+			member.SetAddr(1, "second")
+			synctest.Sleep(time.Minute)
+			isConnected := second.IsAlive(2) || member.IsAlive(1)
+			if isConnected == test.mustWithdraw || hasWithdrawn.Load() != test.mustWithdraw {
+				t.Errorf("rejected %s: connected %v, withdrawn %v", test.name, isConnected, hasWithdrawn.Load())
+			}
+		})
+	}
+}

@@ -250,6 +250,13 @@ func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (hc *
 	if status == helloOK && want != 0 && remote.self != want {
 		status = helloWrongNode
 	}
+	isRejectedByThird := status == helloDuplicateID && remote.self != local.self && !t.cfg.Gateway
+	if isRejectedByThird {
+		t.onRejectedAsDuplicate(remote.address)
+	}
+	if status == helloOK && t.hasWithdrawn.Load() {
+		return hc, errWithdrawn
+	}
 	if status == helloOK && link != nil && sharesHistory(local, remote) {
 		hc.link = link
 		return hc, link.Check(remote.evidence)

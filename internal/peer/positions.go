@@ -20,12 +20,20 @@ import (
 // COMPAT(0.8.0): All versions have them afterwards.
 const positionsVersion = 13
 
-// newLink returns nil unless this node tracks positions.
-func (t *Transport) newLink(other unkai.NodeID, l lane) *positions.Link {
-	if t.cfg.Positions == nil || (l != laneSmall && l != laneBulk) {
+// tracker returns nil unless this node tracks positions.
+func (t *Transport) tracker() *positions.Tracker {
+	if t.cfg.Positions == nil {
 		return nil
 	}
-	if tracker := t.cfg.Positions(); tracker != nil {
+	return t.cfg.Positions()
+}
+
+// newLink returns nil unless a connection on the lane carries positions.
+func (t *Transport) newLink(other unkai.NodeID, l lane) *positions.Link {
+	if l != laneSmall && l != laneBulk {
+		return nil
+	}
+	if tracker := t.tracker(); tracker != nil {
 		return tracker.NewLink(other)
 	}
 	return nil
@@ -119,12 +127,41 @@ type Expectation struct {
 // maxManagers limits Expectation.Managers in a hello.
 const maxManagers = 8
 
-// ForeignDial describes a node of another cluster that expects one of its members at this node's address.
+// ForeignDial describes a dialer that expects a member of its cluster at this node's address, and that this node does
+// not know as a member of its own.
 type ForeignDial struct {
-	Address string // Of the dialer
+	Address string // Of the dialer; only the host that the connection has come from, unless IsAdmitted
 	Cluster uint64
 	Want    unkai.NodeID // The expected member, which may have this node's ID
 	Expectation
+	// IsAdmitted means that the dialer has credentials, or that Config.Admit accepts its host. Any host can send the
+	// other dials, so they must have no lasting effect.
+	IsAdmitted bool
+	// IsSameCluster means that the dialer may have joined this node's cluster. Such a dialer is reported only if it is
+	// not admitted, because this node otherwise checks its evidence.
+	IsSameCluster bool
+}
+
+// reportForeignDial calls Config.OnForeignDial if it applies to a dialer.
+func (t *Transport) reportForeignDial(c net.Conn, usesTLS bool, local, remote *hello) {
+	expectsMember := remote.expectation.Majority > 0 && !remote.lane.isGateway()
+	if t.cfg.OnForeignDial == nil || !expectsMember {
+		return
+	}
+	d := ForeignDial{Address: remote.address, Cluster: remote.cluster, Want: remote.want, Expectation: remote.expectation}
+	isRejected := local.status == helloWrongCluster || local.status == helloWrongNode
+	switch {
+	case isRejected && remote.cluster != local.cluster:
+		d.IsAdmitted = t.checkTrust(c, usesTLS, 0 /* id */) == nil
+	case local.status == helloOK && t.checkTrust(c, usesTLS, remote.self) != nil:
+		d.IsSameCluster = true
+	default:
+		return
+	}
+	if !d.IsAdmitted {
+		d.Address = remoteHost(c)
+	}
+	t.cfg.OnForeignDial(d)
 }
 
 // maxHistoryLen is the maximum length that appendHistory adds.

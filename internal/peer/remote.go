@@ -22,10 +22,14 @@ const (
 	// The backoff between dials of an unreachable node. A connection that outlasts the maximum resets it.
 	minRedialBackoff = 50 * time.Millisecond
 	maxRedialBackoff = time.Second
-	// maxRefusedBackoff applies to a node whose host refuses the connection, and so is up.
-	maxRefusedBackoff = 200 * time.Millisecond
+	// maxAwaitBackoff applies to a node whose host refuses the connection or does not respond. A process that starts
+	// at its address must be dialed soon.
+	maxAwaitBackoff = 200 * time.Millisecond
 	// CallerDelay is the time after which the nodes that expect a member at a new listener's address have dialed it.
 	CallerDelay = 500 * time.Millisecond
+	// RemoteCallerDelay replaces CallerDelay for callers on other hosts. The listener's host may have just booted, and
+	// their last dial must then time out first.
+	RemoteCallerDelay = dialTimeout + CallerDelay
 )
 
 // remote is the state for another node. It has a connection for small calls, which stays open
@@ -171,9 +175,8 @@ func (r *remote) maintainConn(o *outbound) {
 			continue
 		}
 		delay := backoff.Next()
-		if err := r.lastDialError.Load(); err != nil && errors.Is(*err, syscall.ECONNREFUSED) &&
-			!r.transport.cfg.Gateway {
-			delay = min(delay, maxRefusedBackoff)
+		if err := r.lastDialError.Load(); err != nil && foundNoListener(*err) && !r.transport.cfg.Gateway {
+			delay = min(delay, maxAwaitBackoff)
 		}
 		timer := time.NewTimer(delay/2 + rand.N(delay/2))
 		select {
@@ -194,6 +197,12 @@ func (r *remote) maintainConn(o *outbound) {
 			return
 		}
 	}
+}
+
+// foundNoListener reports whether a dial was refused or has timed out before the handshake.
+func foundNoListener(err error) bool {
+	_, isHandshake := errors.AsType[*HandshakeError](err)
+	return !isHandshake && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, context.DeadlineExceeded))
 }
 
 // dialAndRun dials o, publishes it in holder and runs it until the connection ends. It then fails

@@ -38,8 +38,10 @@ type Config struct {
 	OnMismatch func(Mismatch)
 	// Expect, if set, describes this node's cluster to a node that it dials.
 	Expect func(listener unkai.NodeID) Expectation
-	// OnForeignDial, if set, is called when a dialer of another cluster expects a member at this address.
+	// OnForeignDial, if set, is called when a dialer that is no known member expects a member at this address.
 	OnForeignDial func(ForeignDial)
+	// OnWithdraw, if set, is called once if this process yields its ID to the one at the address accepted; see Duplicate.
+	OnWithdraw func(accepted string)
 	// Positions, if set, returns the tracker for a new connection. With nil, the connection carries no positions.
 	Positions func() *positions.Tracker
 	// MinProtocolVersion, if set, raises the lowest accepted protocol version. When it rises,
@@ -101,6 +103,7 @@ type Transport struct {
 	keepConnected atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
 
 	onLivenessChange atomic.Pointer[func()] // See WatchLiveness
+	hasWithdrawn     atomic.Bool            // See Duplicate
 	unreachableCalls atomic.Int64
 	lastClientCall   atomic.Int64 // Tick; see recordClientCall
 
@@ -122,6 +125,9 @@ type Transport struct {
 	rejectionLog loglimit.Limiter
 	total        Stats              // Excludes the counters of open connections
 	zoneTraffic  map[string]Traffic // By zone; see ZoneTraffic
+
+	ownRejections  rejections // Of this process as a duplicate
+	isCheckingTwin bool       // Stays true after a withdrawal
 }
 
 var _ Network = (*Transport)(nil)

@@ -1,12 +1,14 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 
 	"unkai"
 	"unkai/internal/core/paxos"
@@ -18,7 +20,8 @@ import (
 //
 //   - Its --join has a new seed, which is an address that its directory has not served with, and that belongs
 //     to no removed member.
-//   - A node of another cluster expects one of its members at this node's address.
+//   - A node that it does not know expects a member at its address. If that dialer is admitted, this node stops.
+//     Otherwise it only pauses while the dials continue, because any host could send them.
 
 // ErrAddressExpected means that this node would run a second cluster at the address of a member of the first.
 var ErrAddressExpected = errors.New("a running cluster expects another node at this node's peer address")
@@ -113,36 +116,74 @@ func (s *topologySource) IsAlone() bool {
 	return len(s.cfg.Join) == 0
 }
 
-// OnForeignDial stops a node that is alone at the address of another cluster's member. That member's disk is probably
-// not mounted. The evidence is durable, so that a restart does not serve while the other nodes are unreachable.
-func (s *topologySource) OnForeignDial(d peer.ForeignDial) {
-	if d.Want == s.cfg.Self.ID || len(s.cfg.Join) > 0 || !s.IsAlone() {
+// IsDisplacing reports whether this node is alone at the address of another node, which belongs to the dialer's
+// cluster. That member's disk is probably not mounted.
+func (s *topologySource) IsDisplacing(d peer.ForeignDial) bool {
+	return d.Want != s.cfg.Self.ID && len(s.cfg.Join) == 0 && s.IsAlone()
+}
+
+// pausePeriod is how long a dial pauses a node. Members dial at least every two seconds.
+const pausePeriod = 10 * time.Second
+
+// PauseIfAlone quarantines a node that has no other member, until a dialer that is not admitted has been silent for
+// pausePeriod. It stores nothing, and the node does not contact the dialer.
+func (s *topologySource) PauseIfAlone(d peer.ForeignDial) {
+	if !s.IsAlone() || s.positions.IsOldCopy() { // An old copy serves nothing, and needs the network to rejoin
+		return
+	}
+	const advice = "if that host has a node of this cluster, stop this node and mount its current disk, " +
+		"or start it on an empty directory with --join; otherwise block that host, or set --peer-key"
+	s.network.objection.Store(&objection{
+		reason: fmt.Errorf("this node may be a second cluster: a node on %s expects a member at its address", d.Address),
+		advice: advice,
+		until:  time.Now().Add(pausePeriod),
+	})
+	if s.network.state.CompareAndSwap(quarantineOff, quarantineOn) {
+		s.cfg.OnPeerChange()
+		s.cfg.Log.Error("not serving while a node on another host expects a member of its cluster at this address",
+			"from", d.Address, "data", s.cfg.DataDir, "hint", advice)
+	}
+}
+
+// StopIfDisplacing must get an admitted dialer. The evidence is durable, so that a restart at this address does not
+// serve while the other nodes are unreachable.
+func (s *topologySource) StopIfDisplacing(d peer.ForeignDial) {
+	if !s.IsDisplacing(d) {
 		return
 	}
 	s.onExpected.Do(func() {
 		s.network.state.Store(quarantineFinal)
-		evidence := fmt.Sprintf("the node at %s expects node %v", d.Address, d.Want)
+		evidence := fmt.Sprintf("the node at %s expects node %v%s", d.Address, d.Want, s.atOwnAddress())
 		err := s.cfg.Dir.ExpectedFile().Save([]byte(evidence + "\n"))
 		s.cfg.OnFailure(errors.Join(s.describeExpected(evidence), err))
 	})
 }
 
-// checkNotExpected returns the error of an earlier OnForeignDial, unless the node now has --join.
+// atOwnAddress returns the end of the evidence that concerns this node's address. A host name outlasts an IP address.
+func (s *topologySource) atOwnAddress() string {
+	return " at " + cmp.Or(s.cfg.Hostname, s.cfg.Address())
+}
+
+// checkNotExpected returns the error of an earlier StopIfDisplacing, unless the node now has --join or another address.
 func (s *topologySource) checkNotExpected() error {
 	file := s.cfg.Dir.ExpectedFile()
 	if len(s.cfg.Join) > 0 {
 		return file.Remove()
 	}
-	evidence, err := file.Load()
-	if errors.Is(err, fs.ErrNotExist) {
+	text, err := file.Load()
+	evidence := strings.TrimSpace(string(text))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err == nil && !strings.HasSuffix(evidence, s.atOwnAddress()):
 		return nil
 	}
-	return errors.Join(s.describeExpected(strings.TrimSpace(string(evidence))), err)
+	return errors.Join(s.describeExpected(evidence), err)
 }
 
 func (s *topologySource) describeExpected(evidence string) error {
 	return fmt.Errorf("%w: %s, but %s does not hold that node's data; mount its disk and start again; "+
 		"if the disk is lost, start on an empty directory with --join, and run 'unkai replace'; "+
-		"to run a separate cluster, stop the other one or change --peer, and delete %s",
+		"to run a separate cluster, change --peer, or stop the other cluster and delete %s",
 		ErrAddressExpected, evidence, s.cfg.DataDir, s.cfg.Dir.ExpectedFile())
 }

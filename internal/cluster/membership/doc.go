@@ -9,7 +9,7 @@
 //   - A data directory is stale if it is an old copy, such as a restored snapshot, and so lacks writes and Paxos
 //     promises. Package core/history defines the evidence, which each peer shows when it connects (old_copy.go).
 //   - A node that reaches no peer at a restart is in quarantine until one has confirmed that its directory is
-//     not stale.
+//     not stale. So is a node in whose place another process may run (alone.go, duplicate.go).
 //   - Package peer defines boot IDs.
 //   - To rejoin is to start a new, empty incarnation.
 //   - A heartbeat round is one pass of the heartbeat loop. It normally runs once per second.

@@ -169,6 +169,9 @@ func New(cfg Config) (*Membership, error) {
 		cfg.OnPeerChange = func() {}
 	}
 	m := connectParts(cfg)
+	if err := m.checkNotDuplicate(); err != nil { // Before the network makes a connection
+		return nil, err
+	}
 	m.peers.onChange = cfg.OnPeerChange
 	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
 	heartbeatMethod.Handle(cfg.RPC, m.Heartbeater.onHeartbeat)

@@ -110,7 +110,7 @@ func (st *Starter) withEmptyHistory(initial func() (topology.Topology, error)) f
 		if err != nil {
 			return top, err
 		}
-		if st.IsQuarantined() { // See OnForeignDial
+		if st.IsQuarantined() { // See StopIfDisplacing
 			return top, ErrAddressExpected
 		}
 		st.positions.Join(st.cfg.Dir.HistoryFile(), top.Recovery.Number)

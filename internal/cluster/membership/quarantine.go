@@ -19,9 +19,11 @@ var ErrQuarantined = errors.New("this node is checking with other nodes whether 
 // quarantine wraps the network of a node that reached no peer at startup and so may have a stale
 // data directory. While active, it passes only control messages such as heartbeats. The node does
 // not vote, propose, commit changes alone or serve clients until a peer has responded.
+// An objection also starts the quarantine, and keeps it from ending.
 type quarantine struct {
 	peer.Network
-	state atomic.Int32
+	state     atomic.Int32
+	objection atomic.Pointer[objection] // The latest, which may have expired
 	// missedEpoch is the epoch that a peer reported while this node was starting or quarantined. The node
 	// serves no clients before it has that topology, because it could serve flushed keys alone.
 	missedEpoch  atomic.Uint32
@@ -35,6 +37,38 @@ const (
 	quarantineOn    // Ends when a peer has responded
 	quarantineFinal // The node must not use its state, and is about to stop
 )
+
+// objection is evidence that another process runs in this node's place.
+type objection struct {
+	reason error
+	advice string    // The operator's next step
+	until  time.Time // When it expires, unless the quarantine is final
+}
+
+// currentObjection returns nil if there is none.
+func (q *quarantine) currentObjection() *objection {
+	o := q.objection.Load()
+	if o != nil && (q.state.Load() == quarantineFinal || time.Now().Before(o.until)) {
+		return o
+	}
+	return nil
+}
+
+// reason returns why the node is quarantined.
+func (q *quarantine) reason() error {
+	if o := q.currentObjection(); o != nil {
+		return o.reason
+	}
+	return ErrQuarantined
+}
+
+// QuarantineAdvice returns the operator's next step if another process may run in this node's place, and otherwise "".
+func (e *env) QuarantineAdvice() string {
+	if o := e.network.currentObjection(); o != nil && e.IsQuarantined() {
+		return o.advice
+	}
+	return ""
+}
 
 func (q *quarantine) isActive() bool { return q.state.Load() != quarantineOff }
 
@@ -72,7 +106,7 @@ type quarantineHandler struct {
 
 func (h *quarantineHandler) Serve(r *peer.Request) {
 	if h.q.isActive() {
-		r.RejectError(ErrQuarantined)
+		r.RejectError(h.q.reason())
 		return
 	}
 	if h.kind == peer.MsgOperations { // Client operations that another process has forwarded
@@ -115,7 +149,7 @@ func (s *topologySource) CheckServing() error {
 	if err := s.lag.describe(); err != nil {
 		return fmt.Errorf("this node is not serving: %w; check its disk and its log", err)
 	}
-	return ErrQuarantined
+	return s.network.reason()
 }
 
 // hasCaughtUp reports whether this node has left the quarantine and has the topology that it missed.
@@ -156,7 +190,7 @@ func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
 // no peer.
 func (hb *Heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
-	if hb.network.state.Load() != quarantineOn {
+	if hb.network.state.Load() != quarantineOn || hb.network.currentObjection() != nil {
 		return
 	}
 	// A new timestamp before the confirmation would make an old copy look recent in a recovery.

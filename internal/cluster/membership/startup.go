@@ -113,7 +113,8 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 	st.stale = st.positions.Watch(st.onOldCopy)
 	switch {
 	case st.stale:
-		return st.positions.Save() // the node announces its address after it has dropped its data
+		st.network.state.CompareAndSwap(quarantineOn, quarantineOff) // See PauseIfAlone
+		return st.positions.Save()                                   // the node announces its address after it has dropped its data
 	case isConfirmed:
 		return errors.Join(st.addrs.recordSeeds(), st.addrs.AnnounceAddress())
 	}

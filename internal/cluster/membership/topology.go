@@ -33,7 +33,7 @@ type topologySource struct {
 	stored     *topology.Topology              // see loadStoredTopology
 	newerPeer  chan unkai.NodeID               // a node that knows a newer topology
 	paxosFile  paxosFile
-	onExpected sync.Once    // see OnForeignDial
+	onExpected sync.Once    // see StopIfDisplacing
 	drained    drainTracker // distinguishes the end of a detach from other removals
 }
 
@@ -72,7 +72,7 @@ func (s *topologySource) ChangeTopology(
 	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
 ) (*topology.Topology, error) {
 	if s.IsQuarantined() {
-		return nil, ErrQuarantined
+		return nil, s.network.reason()
 	}
 	mgr := s.manager.Load()
 	if mgr == nil {

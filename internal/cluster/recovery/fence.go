@@ -70,16 +70,25 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 // OnForeignDial implements peer.Config.OnForeignDial, for a dialer that expects this node.
 func (p *Participant) OnForeignDial(d peer.ForeignDial) {
 	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
-	unknownManagers := sliceutil.Count(d.Managers, func(id unkai.NodeID) bool { return !p.wasKnown(id) })
 	switch {
 	case top == nil || p.isInterrupted.Load() || d.Want != p.cfg.Self || s.Request != nil:
 	case p.isRestoring && d.Cluster == top.HandshakeID():
 		p.ignoreRestored()
-	case slices.Contains(top.Recovery.Fenced, d.Cluster) && unknownManagers >= d.Majority:
+	case p.IsOutlivedBy(d):
 		p.fenceSelf(fmt.Errorf("this node was recovered from an old copy, and its cluster is still running at %s; "+
 			"save any new keys with 'unkai export --data DIR', and replace this node in that cluster: %w",
 			d.Address, topology.ErrRemoved))
 	}
+}
+
+// IsOutlivedBy reports whether a dialer belongs to the cluster from which this node was recovered, and that cluster
+// has a majority of managers that the recovery did not know.
+func (p *Participant) IsOutlivedBy(d peer.ForeignDial) bool {
+	top := p.cfg.Members.KnownTopology()
+	if top == nil || d.Want != p.cfg.Self || !slices.Contains(top.Recovery.Fenced, d.Cluster) {
+		return false
+	}
+	return sliceutil.Count(d.Managers, func(id unkai.NodeID) bool { return !p.wasKnown(id) }) >= d.Majority
 }
 
 func (p *Participant) ignoreRestored() {

@@ -51,6 +51,9 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 			Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data",
 		}
 	}
+	if advice := a.Members.QuarantineAdvice(); advice != "" {
+		return &api.NextStep{Text: advice}
+	}
 	if !s.Ready && s.Uptime < connectSeconds {
 		return &api.NextStep{Text: "wait for this node to start"}
 	}

@@ -35,7 +35,8 @@ import (
 //	book       the last known addresses of the nodes
 //	history    this node's runs, and the last known positions of the other nodes
 //	seeds      the --join addresses with which the node has last served
-//	expected   evidence that this node's address belongs to another cluster's member
+//	expected   evidence that an address of this node belongs to another cluster's member
+//	duplicate  the address of the process to which this directory has lost its node ID
 //	indexes    the indexes that have been built
 //	mark       the store's last generation number
 //	synced     the store's last acknowledged commit; synced-hints is that of the hints
@@ -80,6 +81,7 @@ const (
 	historyFile     = "history"
 	seedsFile       = "seeds"
 	expectedFile    = "expected"
+	duplicateFile   = "duplicate"
 	indexesFile     = "indexes"
 	generationFile  = "mark"
 	syncedFile      = "synced"
@@ -279,6 +281,9 @@ func (d *Directory) SeedsFile() File { return d.file(seedsFile) }
 
 // ExpectedFile returns the file that records that another cluster expects a member at this node's address.
 func (d *Directory) ExpectedFile() File { return d.file(expectedFile) }
+
+// DuplicateFile returns the file that records that a process on another directory has kept this node's ID.
+func (d *Directory) DuplicateFile() File { return d.file(duplicateFile) }
 
 // IndexesFile returns the file that lists the built indexes.
 func (d *Directory) IndexesFile() File { return d.file(indexesFile) }
