@@ -80,6 +80,7 @@ func TestClusterWithLoginsAdmitsNoStranger(t *testing.T) {
 	login := s.requireLogins()
 
 	stranger := s.expectStrangersRefused(strangerHost)
+	s.await(1, "unkai user admit-hosts "+s.network.HostIP(strangerHost), "status", login)
 	if !s.hasFinding(0, "peer_port_open", login) {
 		t.Error("the status does not report the open peer port")
 	}

@@ -24,6 +24,7 @@ func (n *instance) listFindings() []api.Finding {
 		p.Frontend.ListFindings(),
 		n.keys.inProcess.listFindings(),
 		n.checkIgnoredSettings(),
+		n.servers.checkRefusedNode(),
 		n.servers.checkPeerPort(),
 		n.members.CheckReleases(),
 		n.data.checkMount(),

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -21,11 +22,23 @@ func (s *servers) isPeerPortUnprotected() bool {
 	return s.peer != nil && (hasNoCredentials || s.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
+// refusal is a request of a node that this one did not admit.
+type refusal struct {
+	host netip.Addr
+	at   time.Time
+}
+
+// refusalPeriod is how long the status reports a refusal. A joining node retries twice per second.
+const refusalPeriod = 10 * time.Second
+
 // admitPeer implements peer.Config.Admit.
 func (s *servers) admitPeer(id unkai.NodeID, isGateway bool, host netip.Addr) error {
 	err := s.authenticator.AdmitPeer(id, isGateway, host)
 	if err == nil {
 		return nil
+	}
+	if !isGateway {
+		s.refusedNode.Store(&refusal{host, time.Now()})
 	}
 	if _, isDue := s.refusalLog.Allow(host.String(), 10*time.Minute); isDue {
 		s.cfg.Log.Warn("refused a node or gateway without credentials", "from", host.String(), "gateway", isGateway,
@@ -48,4 +61,16 @@ func (s *servers) checkPeerPort() []api.Finding {
 	}
 	const fact = "the peer port accepts plaintext, so another host could imitate a member"
 	return []api.Finding{finding.PeerPortOpen.New(fact)}
+}
+
+// checkRefusedNode reports a node that cannot join. A member that has lost its data directory has a new ID, so its host
+// needs to be admitted like any other.
+func (s *servers) checkRefusedNode() []api.Finding {
+	r := s.refusedNode.Load()
+	if r == nil || time.Since(r.at) > refusalPeriod {
+		return nil
+	}
+	f := finding.NodeRefused.New("a node on %v is refused, because it has no peer key and its host is not admitted", r.host)
+	remedy := fmt.Sprintf("if it belongs to this cluster, run 'unkai user admit-hosts %v'", r.host)
+	return []api.Finding{f.WithRemedy(remedy)}
 }

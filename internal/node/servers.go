@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -42,11 +43,12 @@ type servers struct {
 	ports
 	sentinelDirectory *sentinel.Directory // Tracks the Sentinel master; nil without a Sentinel port
 	authenticator     *auth.Authenticator
-	refusalLog        loglimit.Limiter     // For admitPeer
-	certs             *certs.Store         // Nil if no certificates are configured
-	peerKey           []byte               // The content of the peer key file at startup
-	frontend          *frontend.Server     // Serves all client ports; nil until the store is open
-	admin             *admin.RunningServer // Serves the HTTP port
+	refusalLog        loglimit.Limiter        // For admitPeer
+	refusedNode       atomic.Pointer[refusal] // The latest
+	certs             *certs.Store            // Nil if no certificates are configured
+	peerKey           []byte                  // The content of the peer key file at startup
+	frontend          *frontend.Server        // Serves all client ports; nil until the store is open
+	admin             *admin.RunningServer    // Serves the HTTP port
 	metricsServer     *admin.RunningServer
 	eventReporter     *status.EventReporter // Serves /v1/events
 }

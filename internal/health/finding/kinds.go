@@ -253,6 +253,10 @@ var (
 		Code: "zone_critical", Severity: api.SeverityWarning,
 		Remedy: "keep a replica in each of at least three zones; see docs/ZONES.md",
 	})
+	NodeRefused = declare(Kind{
+		Code: "node_refused", Severity: api.SeverityWarning,
+		Remedy: "if it belongs to this cluster, admit its host with 'unkai user admit-hosts'",
+	})
 	PeerPortOpen = declare(Kind{
 		Code: "peer_port_open", Severity: api.SeverityWarning,
 		Remedy: "give all nodes --peer-key or --tls-ca, without \"peer\" in --tls-optional",
