@@ -16,10 +16,6 @@ import (
 // the commits that its sender has made since its previous frame. A position frame replaces that number at the start of
 // a connection, and if the number does not describe the change.
 
-// positionsVersion is the first protocol version with positions.
-// COMPAT(0.8.0): All versions have them afterwards.
-const positionsVersion = 13
-
 // tracker returns nil unless this node tracks positions.
 func (t *Transport) tracker() *positions.Tracker {
 	if t.cfg.Positions == nil {
@@ -42,8 +38,7 @@ func (t *Transport) newLink(other unkai.NodeID, l lane) *positions.Link {
 // sharesHistory reports whether the positions of two processes can refer to the same cluster. A joining node has no
 // cluster yet, but keeps its connections once it has one.
 func sharesHistory(a, b *hello) bool {
-	isSameCluster := a.cluster == b.cluster || a.cluster == 0 || b.cluster == 0
-	return isSameCluster && commonVersion(a, b) >= positionsVersion
+	return a.cluster == b.cluster || a.cluster == 0 || b.cluster == 0
 }
 
 // checkTrust returns an error unless this node may act on a dialer's hello. Config.Admit otherwise applies only to
