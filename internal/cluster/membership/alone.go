@@ -125,23 +125,24 @@ func (s *topologySource) IsDisplacing(d peer.ForeignDial) bool {
 // pausePeriod is how long a dial pauses a node. Members dial at least every two seconds.
 const pausePeriod = 10 * time.Second
 
+const pauseHint = "if that host has a node of this cluster, stop this node and mount its current disk, " +
+	"or start it on an empty directory with --join; otherwise block that host, or set --peer-key"
+
 // PauseIfAlone quarantines a node that has no other member, until a dialer that is not admitted has been silent for
 // pausePeriod. It stores nothing, and the node does not contact the dialer.
 func (s *topologySource) PauseIfAlone(d peer.ForeignDial) {
 	if !s.IsAlone() || s.positions.IsOldCopy() { // An old copy serves nothing, and needs the network to rejoin
 		return
 	}
-	const advice = "if that host has a node of this cluster, stop this node and mount its current disk, " +
-		"or start it on an empty directory with --join; otherwise block that host, or set --peer-key"
 	s.network.objection.Store(&objection{
 		reason: fmt.Errorf("this node may be a second cluster: a node on %s expects a member at its address", d.Address),
-		advice: advice,
+		advice: pauseHint,
 		until:  time.Now().Add(pausePeriod),
 	})
 	if s.network.state.CompareAndSwap(quarantineOff, quarantineOn) {
 		s.cfg.OnPeerChange()
 		s.cfg.Log.Error("not serving while a node on another host expects a member of its cluster at this address",
-			"from", d.Address, "data", s.cfg.DataDir, "hint", advice)
+			"from", d.Address, "data", s.cfg.DataDir, "hint", pauseHint)
 	}
 }
 
