@@ -102,7 +102,8 @@ func (c disasterCluster) expectPause(m *harness.Member) {
 	m.AwaitLog(c.t, "rejected a peer connection")
 	out, err := c.RunCLI(m, "status")
 	out = strings.Join(strings.Fields(out), " ")
-	if err == nil || !strings.Contains(out, "may be a second cluster") || !strings.Contains(out, "mount its current disk") {
+	saysWhy := strings.Contains(out, "may be a second cluster") && strings.Contains(out, "mount its current disk")
+	if err == nil || !saysWhy {
 		c.t.Fatalf("unkai status: %v: %s", err, out)
 	}
 	c.expectErrors(m)

@@ -70,7 +70,7 @@ func (s *servers) checkRefusedNode() []api.Finding {
 	if r == nil || time.Since(r.at) > refusalPeriod {
 		return nil
 	}
-	f := finding.NodeRefused.New("a node on %v is refused, because it has no peer key and its host is not admitted", r.host)
+	const fact = "a node on %v is refused, because it has no peer key and its host is not admitted"
 	remedy := fmt.Sprintf("if it belongs to this cluster, run 'unkai user admit-hosts %v'", r.host)
-	return []api.Finding{f.WithRemedy(remedy)}
+	return []api.Finding{finding.NodeRefused.New(fact, r.host).WithRemedy(remedy)}
 }

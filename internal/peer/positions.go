@@ -143,7 +143,9 @@ func (t *Transport) reportForeignDial(c net.Conn, usesTLS bool, local, remote *h
 	if t.cfg.OnForeignDial == nil || !expectsMember {
 		return
 	}
-	d := ForeignDial{Address: remote.address, Cluster: remote.cluster, Want: remote.want, Expectation: remote.expectation}
+	d := ForeignDial{
+		Address: remote.address, Cluster: remote.cluster, Want: remote.want, Expectation: remote.expectation,
+	}
 	isRejected := local.status == helloWrongCluster || local.status == helloWrongNode
 	switch {
 	case isRejected && remote.cluster != local.cluster:

@@ -40,7 +40,7 @@ type Config struct {
 	Expect func(listener unkai.NodeID) Expectation
 	// OnForeignDial, if set, is called when a dialer that is no known member expects a member at this address.
 	OnForeignDial func(ForeignDial)
-	// OnWithdraw, if set, is called once if this process yields its ID to the one at the address accepted; see Duplicate.
+	// OnWithdraw, if set, is called once if this process yields its ID to the one at that address; see Duplicate.
 	OnWithdraw func(accepted string)
 	// Positions, if set, returns the tracker for a new connection. With nil, the connection carries no positions.
 	Positions func() *positions.Tracker

@@ -23,7 +23,7 @@ func (e *env) OnWithdraw(accepted string) {
 	}
 	e.cfg.Log.Error("another process runs as this node; this one will not take its place",
 		"other", accepted, "data", e.cfg.DataDir,
-		"hint", "stop the process that runs on a copy; if that is the other one, delete the file 'duplicate' here and restart")
+		"hint", "stop the process that runs on a copy; if that is the other one, delete the file 'duplicate' and restart")
 }
 
 // checkNotDuplicate returns an error if a process on this directory has withdrawn.

@@ -133,13 +133,16 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 	m.isGossiping.Store(true)
 	top, moved := m.Topology(), map[string]datadir.Address{}
 	serves := func(id unkai.NodeID) bool { return m.ServingFunc(top)(id) }
-	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9}}}
+	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{
+		Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9},
+	}}
 	nonMember := e
 	nonMember.ID = 99
 	pending := map[unkai.NodeID]gossip.Entry{2: e, 99: nonMember}
 	p.Nodes[2] = &peertest.Node{BootID: 6} // the previous process
 	m.gossiper.applyEntries(pending, moved)
-	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9}) {
+	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 ||
+		moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9}) {
 		t.Errorf("%+v, %+v, %+v", pending, p, moved)
 	}
 	p.Nodes[2] = &peertest.Node{BootID: 7}

@@ -113,8 +113,9 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 	st.stale = st.positions.Watch(st.onOldCopy)
 	switch {
 	case st.stale:
-		st.network.state.CompareAndSwap(quarantineOn, quarantineOff) // See PauseIfAlone
-		return st.positions.Save()                                   // the node announces its address after it has dropped its data
+		// An old copy needs the network to rejoin, so PauseIfAlone no longer applies.
+		st.network.state.CompareAndSwap(quarantineOn, quarantineOff)
+		return st.positions.Save() // the node announces its address after it has dropped its data
 	case isConfirmed:
 		return errors.Join(st.addrs.recordSeeds(), st.addrs.AnnounceAddress())
 	}

@@ -10,7 +10,8 @@ import (
 
 func sampleEntries() []Entry {
 	return []Entry{
-		{ID: 1, BootID: 7, Version: 3, Status: Status{Epoch: 1<<32 - 1, Serving: true, Full: true, Clients: 5, Addr: Address{"10.0.0.1:11011", "a.example:11011", 1 << 53}}},
+		{ID: 1, BootID: 7, Version: 3, Status: Status{Epoch: 1<<32 - 1, Serving: true, Full: true, Clients: 5,
+			Addr: Address{"10.0.0.1:11011", "a.example:11011", 1 << 53}}},
 		{ID: 2, BootID: 1 << 63, Version: maxVersion, State: Accused, Accuser: 1, Status: Status{Full: true}},
 		{ID: 1 << 63, Version: 1, State: Suspect},
 		{ID: 9, Version: 1, State: Dead},
