@@ -287,8 +287,9 @@ func TestRejectedClonesNeverTakeOver(t *testing.T) {
 		clones.launchNodes(k)
 		clones.expectExit(clone, "this node is a duplicate")
 		c.StartNode(k+1, "")
-		c.AwaitStable(3)
+		c.AwaitReady(c.Members[k+1])
 	}
+	c.AwaitStable(3)
 	c.expectAll(c.Members[2], "new")
 }
 
