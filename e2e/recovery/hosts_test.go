@@ -95,11 +95,11 @@ func TestOnSeparateHosts(t *testing.T) {
 	}
 }
 
-// expectPause waits until a lone node refuses a dialer, and checks that it then serves nothing and says why.
+// expectPause waits until a lone node has met its cluster, and checks that it then serves nothing and says why.
 func (c disasterCluster) expectPause(m *harness.Member) {
 	c.t.Helper()
 	m.AwaitLog(c.t, `"msg":"serving"`)
-	m.AwaitLog(c.t, "rejected a peer connection")
+	m.AwaitLog(c.t, "expects a member of its cluster at this address")
 	out, err := c.RunCLI(m, "status")
 	out = strings.Join(strings.Fields(out), " ")
 	saysWhy := strings.Contains(out, "may be a second cluster") && strings.Contains(out, "mount its current disk")
