@@ -175,7 +175,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 		return c
 	}
 	var good []byte // A valid hello from node 9
-	good = append(good, 0xea, 'u', 'n', 'k', 36, 0, 12, 12, 0, 0)
+	good = append(good, 0xea, 'u', 'n', 'k', 36, 0, 1, 199, 0, 0) // Any current protocol version
 	good = binary.LittleEndian.AppendUint64(good, 7)
 	good = binary.LittleEndian.AppendUint64(good, 9)
 	good = append(good, make([]byte, 16)...)
