@@ -34,10 +34,6 @@ type Env struct {
 	CompleteSince uint64
 	// Clock is the current time as a ballot counter.
 	Clock uint64
-	// COMPAT(0.8.0): WritesLegacy means that the cluster is below feature level 10, so counters must have the legacy
-	// format. A record that already has the new one shows that the level has risen. Stable means that the node has
-	// every change of the key and that no node has been unreachable recently. A legacy counter may then collapse.
-	WritesLegacy, Stable bool
 	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
 	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
 	HandedOff Context
@@ -113,11 +109,15 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	case !out.Changed, staysAbsent && !mustRecordDelete:
 		// The only change is that of expireValues.
 	case len(live) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
-		versions = env.touchValues(&r.Seen, versions, live, op, out.Item)
+		versions = env.touchValues(versions, live, op, out.Item)
 	default:
 		v := Version{Dot: env.Dot, ValueDot: env.Dot, Epoch: env.Epoch, Tombstone: !out.Item.Exists(), Item: out.Item}
 		env.stampVersion(&v, &r.Seen, Attempt(op.Attempt))
-		env.writeNumber(&v, &r, live, write{op, &target, keepsSiblings}, &outcome.Result)
+		w := write{op: op, keepsSiblings: keepsSiblings}
+		if len(live) > 0 {
+			w.target = &target
+		}
+		env.writeCounter(&v, &r, w, &outcome.Result)
 		if keepsSiblings {
 			r.Versions = env.replaceSibling(versions, &target, &winner, v)
 			r.applyOwnRemovals()
@@ -138,19 +138,6 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	}
 	outcome.Record = Record{Versions: versions, Seen: r.Seen.withDot(env.Dot, env.CompleteSince)}
 	return outcome, scratch
-}
-
-// writeNumber sets the counter state of v, the new value of r, in the format that the feature level allows.
-func (env *Env) writeNumber(v *Version, r *Record, live []sibling, w write, res *unkai.Result) {
-	if len(live) == 0 {
-		w.target = nil
-	}
-	hasNewFormat := r.HasCounters() || len(env.HandedOff.Removals) > 0
-	if env.WritesLegacy && !hasNewFormat { // COMPAT(0.8.0)
-		env.writeLegacy(v, r, live, w, res)
-		return
-	}
-	env.writeCounter(v, r, w, res)
 }
 
 // Overwrites reports whether the client means op to replace any earlier value, including one that it has
@@ -194,7 +181,6 @@ func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) R
 		versions = append(versions, v)
 		seen = seen.withDot(dot, env.CompleteSince)
 	}
-	winner.Legacy = nil
 	return Record{Versions: append(versions, winner), Seen: seen.withDot(env.Dot, env.CompleteSince)}
 }
 
@@ -229,7 +215,7 @@ func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 func (env *Env) expiredVersion(value *sibling, first *Version, expiry int64) Version {
 	tombstone := first.asTombstone()
 	tombstone.Dot = env.Dot
-	tombstone.LegacyRemoval = first.LegacyRemoval // The next legacy counter inherits it
+	tombstone.LegacyRemoval = first.LegacyRemoval // The next write converts it
 	if value.counter != nil {
 		c := *value.counter
 		c.ExpiredAt = expiry
@@ -261,7 +247,7 @@ func splitFirstValue(versions []Version) (first, others []Version) {
 // touchValues creates new versions of the live values. The winner gets the expiration time and the Won flag of the
 // item it. Its siblings get the expiration time if op sets one. Tombstones and flushed values are unchanged,
 // because another node may still touch their values.
-func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, op *unkai.Op, it unkai.Item) []Version {
+func (env *Env) touchValues(versions []Version, live []sibling, op *unkai.Op, it unkai.Item) []Version {
 	out := make([]Version, 0, len(versions))
 	touchesAll := op.Retouch || op.Kind != unkai.Get
 	for len(versions) > 0 {
@@ -276,11 +262,6 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 		v := env.renewedVersion(&visible[0], it.Expiry)
 		if live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
-			if v.Legacy != nil && live[0].oldest == live[0].newest.ValueDot {
-				// COMPAT(0.8.0): The winner is a single value, not a sum of concurrent ones. If this node's entry
-				// covers the new dot, its next increment needs no new entry.
-				v.Legacy = env.extendEntry(v.Legacy, seen)
-			}
 		}
 		out = append(out, v)
 	}

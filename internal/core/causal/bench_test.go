@@ -59,26 +59,22 @@ func BenchmarkSet(b *testing.B) {
 
 // BenchmarkIncrement takes the steps of an increment at its coordinator and at one other replica.
 func BenchmarkIncrement(b *testing.B) {
-	for _, format := range []string{"legacy", "lanes"} {
-		b.Run(format, func(b *testing.B) {
-			n, _ := newPair(format == "legacy", nil)
-			n.clock = unkai.Stride
-			n.applyOp(add("0"))
-			env := causal.Env{MaxValueLen: 100, Epoch: 1, WritesLegacy: n.writesLegacy}
-			head, meta := encodeRecord(n.record)
-			op, scratch := incr(1), make([]byte, 0, 100)
-			for counter := uint64(1 << 30); b.Loop(); counter++ {
-				env.Dot = unkai.MakeBallot(counter, 1)
-				old, _ := causal.Decode(head, meta)
-				out, _ := env.Apply(old, &op, scratch)
-				replica, _ := causal.Decode(head, meta)
-				head = out.Record.Head()
-				meta = out.Record.AppendCausalMeta(meta[:0], &head)
-				incoming, err := causal.Decode(head, meta)
-				if merged := causal.Merge(replica, incoming); err != nil || merged.Digest() != head.Digest {
-					b.Fatal(merged, err)
-				}
-			}
-		})
+	n, _ := partitionedPair()
+	n.clock = unkai.Stride
+	n.applyOp(add("0"))
+	env := causal.Env{MaxValueLen: 100, Epoch: 1}
+	head, meta := encodeRecord(n.record)
+	op, scratch := incr(1), make([]byte, 0, 100)
+	for counter := uint64(1 << 30); b.Loop(); counter++ {
+		env.Dot = unkai.MakeBallot(counter, 1)
+		old, _ := causal.Decode(head, meta)
+		out, _ := env.Apply(old, &op, scratch)
+		replica, _ := causal.Decode(head, meta)
+		head = out.Record.Head()
+		meta = out.Record.AppendCausalMeta(meta[:0], &head)
+		incoming, err := causal.Decode(head, meta)
+		if merged := causal.Merge(replica, incoming); err != nil || merged.Digest() != head.Digest {
+			b.Fatal(merged, err)
+		}
 	}
 }

@@ -22,8 +22,6 @@ type node struct {
 	flushEpoch    unkai.Epoch
 	clock         uint64 // See causal.Env
 	completeSince uint64
-	stable        bool
-	writesLegacy  bool
 	editEnv       func(*causal.Env) // May be nil
 }
 
@@ -33,7 +31,7 @@ func (n *node) apply(op unkai.Op) causal.Outcome {
 	*n.counter += unkai.Stride
 	env := causal.Env{
 		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
-		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, WritesLegacy: n.writesLegacy,
+		Clock: n.clock, CompleteSince: n.completeSince,
 	}
 	if n.editEnv != nil {
 		n.editEnv(&env)
@@ -46,13 +44,8 @@ func (n *node) apply(op unkai.Op) causal.Outcome {
 func (n *node) winnerValue() string { return string(winnerOf(&n.record, n.flushEpoch).Value) }
 
 // partitionedPair returns two partitioned nodes that start with the same record.
-func partitionedPair(before ...unkai.Op) (a, b *node) { return newPair(false, before) }
-
-// legacyPair is like partitionedPair, for nodes below feature level 10.
-func legacyPair(before ...unkai.Op) (a, b *node) { return newPair(true, before) }
-
-func newPair(writesLegacy bool, before []unkai.Op) (a, b *node) {
-	a = &node{seat: 1, counter: new(uint64), now: 1000, epoch: 1, writesLegacy: writesLegacy}
+func partitionedPair(before ...unkai.Op) (a, b *node) {
+	a = &node{seat: 1, counter: new(uint64), now: 1000, epoch: 1}
 	for _, op := range before {
 		a.applyOp(op)
 	}
@@ -198,10 +191,9 @@ func TestMergeAfterPartition(t *testing.T) {
 // even if its side has seen it expire.
 func TestTouchSurvivesConcurrentIncrement(t *testing.T) {
 	for _, create := range [][]unkai.Op{{add("60")}, {set("60")}, {add("0"), incr(60)}, {set("50"), incr(10)}} {
-		for choice := range 8 {
-			wasLegacy, expiresFirst, expiry := choice&1 != 0, choice&2 != 0, []int64{0, 9000}[choice>>2]
-			a, b := newPair(wasLegacy, append(create, touch(2000)))
-			a.writesLegacy, b.writesLegacy = false, false
+		for choice := range 4 {
+			expiresFirst, expiry := choice&1 != 0, []int64{0, 9000}[choice>>1]
+			a, b := partitionedPair(append(create, touch(2000))...)
 			a.applyOp(incr(5))
 			b.applyOp(touch(expiry))
 			if expiresFirst {

@@ -66,16 +66,6 @@ func (c *Context) Has(d Dot) bool {
 	return found
 }
 
-// lastCounter returns the highest counter of seat s above the watermark, or 0.
-func (c *Context) lastCounter(s unkai.Seat) (n uint64) {
-	for _, i := range c.Intervals {
-		if i.Seat == s {
-			n = i.Last
-		}
-	}
-	return n
-}
-
 // MaxCounter returns the highest counter in the context.
 func (c *Context) MaxCounter() uint64 {
 	n := c.Watermark.Counter

@@ -109,8 +109,7 @@ func saturatingAdd(a, b uint64) uint64 {
 	return a + b
 }
 
-// HasCounters reports whether the record has a [Counter] or a [Removal]. Only feature level 10 may create such a
-// record. It has no legacy counters.
+// HasCounters reports whether the record has a [Counter] or a [Removal]. Such a record has no legacy counters.
 func (r *Record) HasCounters() bool { return len(r.Seen.Removals) > 0 || hasCounter(r.Versions) }
 
 func hasCounter(versions []Version) bool {

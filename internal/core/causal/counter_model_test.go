@@ -48,7 +48,6 @@ type counterNode struct {
 	beforeFlush               increments // Made before flush. It has removed those that it has observed.
 	maxCounter, completeSince uint64
 	watermark, promised       unkai.Watermark
-	writesLegacy              bool
 }
 
 // workload is how the application uses its counter.
@@ -84,14 +83,6 @@ func (w *counterWorld) clone() *counterWorld {
 	other := *w
 	other.nodes = slices.Clone(w.nodes)
 	return &other
-}
-
-// useLegacyFormat makes all nodes write counters as release 0.8.0 does.
-func (w *counterWorld) useLegacyFormat() *counterWorld {
-	for i := range w.nodes {
-		w.nodes[i].writesLegacy = true
-	}
-	return w
 }
 
 func (w *counterWorld) standIn() int { return len(w.nodes) - 1 }
@@ -173,7 +164,7 @@ func (w *counterWorld) apply(i int, op unkai.Op) causal.Outcome {
 	n.maxCounter = max(clock, 1+max(record.Seen.MaxCounter(), n.promised.Counter, n.maxCounter))
 	env := causal.Env{
 		Now: w.now, Clock: clock, Dot: unkai.MakeBallot(n.maxCounter, unkai.Seat(i+1)), MaxValueLen: 30,
-		Epoch: max(n.flush.Epoch, 1), Flush: n.flush, CompleteSince: n.completeSince, WritesLegacy: n.writesLegacy,
+		Epoch: max(n.flush.Epoch, 1), Flush: n.flush, CompleteSince: n.completeSince,
 	}
 	out, _ := env.Apply(record, &op, nil)
 	if out.Changed {
@@ -357,9 +348,7 @@ func (w *counterWorld) sweep(i int) {
 	w.log("node %d sweeps below %v", i, w.watermark)
 	n := &w.nodes[i]
 	n.watermark = w.watermark
-	if !n.writesLegacy || n.record.HasCounters() {
-		n.record, _ = n.record.RemoveFlushed(n.flush, n.promised)
-	}
+	n.record, _ = n.record.RemoveFlushed(n.flush, n.promised)
 	if remaining, changed := n.record.Purge(n.watermark, n.flush); changed {
 		n.record = remaining
 	}

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
 	"unkai"
@@ -102,8 +101,8 @@ func TestCounterModelExhaustively(t *testing.T) {
 	t.Logf("%d sequences", sequences)
 }
 
-// legacyFaults are histories in which release 0.8.0 has returned a wrong value. Each has three replicas.
-var legacyFaults = map[string]func(*counterWorld){
+// hardHistories are too long for the exhaustive test, and rare among the random ones. Each has three replicas.
+var hardHistories = map[string]func(*counterWorld){
 	"two replicas flush different parts of a lane": func(w *counterWorld) {
 		w.count(1)
 		w.heal()
@@ -148,18 +147,12 @@ var legacyFaults = map[string]func(*counterWorld){
 	},
 }
 
-func TestCounterModelFindsLegacyFaults(t *testing.T) {
-	for name, history := range legacyFaults {
-		current, legacy := newCounterWorld(3, workload{}), newCounterWorld(3, workload{}).useLegacyFormat()
-		for _, w := range []*counterWorld{current, legacy} {
-			history(w)
-			w.heal()
-		}
-		if current.violation != "" {
-			t.Errorf("%s:\n%s", name, current.report())
-		}
-		if t.Logf("%s: %s", name, legacy.violation); legacy.violation == "" {
-			t.Errorf("%s: the model accepts the legacy counter", name)
+func TestCounterModelInHardHistories(t *testing.T) {
+	for name, history := range hardHistories {
+		w := newCounterWorld(3, workload{})
+		history(w)
+		if w.heal(); w.violation != "" {
+			t.Errorf("%s:\n%s", name, w.report())
 		}
 	}
 }
@@ -216,72 +209,6 @@ func TestEqualDigestsHaveEqualCounters(t *testing.T) {
 	}
 }
 
-// The nodes reach feature level 10 one at a time while they count. Anything can happen after that.
-func TestCounterStaysExactAcrossUpgrade(t *testing.T) {
-	for seed := range testenv.ByTier[uint64](1000, 40_000) {
-		w, rng := newRandomWorld(seed)
-		w.useLegacyFormat()
-		for _, i := range rng.Perm(len(w.nodes)) {
-			for range rng.IntN(15) {
-				w.countOrSend(rng)
-			}
-			w.nodes[i].writesLegacy = false
-		}
-		w.hasTTL = false // The end of a window is exact only for counters that have started with a TTL
-		w.runRandomSteps(rng, 40)
-		if w.heal(); w.violation != "" {
-			t.Fatalf("seed %d, %+v:\n%s", seed, w.workload, w.report())
-		}
-	}
-}
-
-// Whatever release 0.8.0 has stored, and even if it is wrong, the next increment continues from the value that clients
-// have read. The replicas that still have the legacy record then read the same. A merge with any other record
-// is valid.
-func TestConversionKeepsValue(t *testing.T) {
-	for seed := range testenv.ByTier[uint64](2000, 60_000) {
-		w, rng := newRandomWorld(seed)
-		w.useLegacyFormat()
-		for range 10 + rng.IntN(50) {
-			i := rng.IntN(len(w.nodes))
-			if rng.IntN(3) == 0 {
-				w.apply(i, []unkai.Op{del, add(firstValue(w.first)), set("0"), set("7")}[rng.IntN(4)])
-				continue
-			}
-			w.randomStep(rng)
-		}
-		for i := range w.nodes {
-			before, _ := w.read(i)
-			if len(before) == 0 {
-				continue
-			}
-			old := w.nodes[i]
-			w.nodes[i].writesLegacy = false
-			w.apply(i, incr(0))
-			for _, other := range w.nodes {
-				merged := causal.Merge(w.nodes[i].record, other.record)
-				reversed := causal.Merge(other.record, w.nodes[i].record)
-				if _, err := causal.Decode(encodeRecord(merged)); err != nil || merged.Digest() != reversed.Digest() {
-					t.Fatalf("seed %d: node %d merges to %+v or %+v: %v", seed, i, merged, reversed, err)
-				}
-			}
-			receiver := causal.Receiver{Flush: old.flush}
-			isFlushedCounter := func(v causal.Version) bool { return v.IsCounter() && old.flush.Hides(&v) }
-			if slices.ContainsFunc(old.record.Versions, isFlushedCounter) {
-				receiver.Flush = causal.Flush{} // The flush would remove increments that the legacy read has kept
-			}
-			replica := receiver.Merge(old.record, w.nodes[i].record)
-			for _, r := range []causal.Record{w.nodes[i].record, replica} {
-				got := r.Siblings(nil, old.flush)
-				want := strings.TrimSpace(string(before[0].Value))
-				if !r.HasCounters() || len(got) != 1 || strings.TrimSpace(string(got[0].Value)) != want {
-					t.Fatalf("seed %d: node %d reads %+v, want %s:\n%s", seed, i, got, want, w.report())
-				}
-			}
-		}
-	}
-}
-
 // A counter's size depends on its writers. Neither resets nor restarts make it grow. The watermark advances only when
 // the record waits for it.
 func TestCounterSizeIsBounded(t *testing.T) {
@@ -314,19 +241,14 @@ func TestCounterSizeIsBounded(t *testing.T) {
 	}
 }
 
-// The model cannot predict the value after an append, or while nodes differ in their feature level. Every record must
-// still be valid, and the replicas must converge.
+// The model cannot predict the value after an append. Every record must still be valid, and the replicas must
+// converge.
 func TestCountersConvergeAfterAnyOperation(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](400, 12_000) {
 		w, rng := newRandomWorld(seed)
-		if seed%5 < 3 {
-			w.useLegacyFormat()
-		}
 		for range 70 {
 			i := rng.IntN(len(w.nodes))
 			switch rng.IntN(30) {
-			case 0:
-				w.nodes[i].writesLegacy = false
 			case 1, 2, 3, 4, 5, 6, 7, 8:
 				ops := []unkai.Op{
 					del, set("0"), set("7"), add("1"), decr(3), incr(2), touch(w.now + modelTTL/2), touch(0), get,

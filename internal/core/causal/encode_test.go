@@ -17,9 +17,8 @@ import (
 // sampleRecords returns records of every shape, built through real operations.
 func sampleRecords(t testing.TB) map[string]causal.Record {
 	out := map[string]causal.Record{}
-	writesLegacy := true
 	addMerged := func(name string, before, a, b []unkai.Op) {
-		x, y := newPair(writesLegacy, before)
+		x, y := partitionedPair(before...)
 		for _, op := range a {
 			x.applyOp(op)
 		}
@@ -34,7 +33,10 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("a delete", ops{set("value"), del}, nil, nil)
 	addMerged("a touch", ops{set("value"), touch(9000)}, nil, nil)
 	addMerged("a counter", ops{set("5"), incr(1)}, nil, nil)
-	addMerged("a counter on both sides", ops{set("5")}, ops{incr(1)}, ops{decr(2), touch(7000)})
+	legacy := &out["a counter"].Versions[0]
+	entry := causal.LegacyEntry{Interval: causal.Interval{Seat: 1, First: 2 * unkai.Stride, Last: 2 * unkai.Stride}, Sum: 1}
+	legacy.Legacy = &causal.LegacyCounter{Origin: legacy.Counter.Origin, Base: 5, Entries: []causal.LegacyEntry{entry}}
+	legacy.Counter = nil
 	addMerged("siblings", nil, ops{set("one")}, ops{set("two")})
 	addMerged("equal siblings", nil, ops{set("one")}, ops{set("one")})
 	addMerged("a value beside a delete", ops{set("value")}, ops{del}, ops{set("two")})
@@ -45,7 +47,6 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 		r.Versions[0].LegacyRemoval = &causal.LegacyRemoval{Until: 9, Origins: []causal.Dot{7}, Entries: entries}
 		out[name+" with a removal"] = r
 	}
-	writesLegacy = false
 	addMerged("lanes", ops{set("5"), incr(1)}, nil, nil)
 	addMerged("lanes on both sides", ops{add("0")}, ops{incr(1)}, ops{incr(2), incr(3), touch(7000)})
 	addMerged("two lanes", ops{add("0")}, nil, ops{incr(2)})

@@ -4,8 +4,8 @@ import "slices"
 
 // Releases up to 0.8.0 have stored counters in another format, the legacy one. This file converts them.
 //
-// A record stays in that format, and reads as it did in those releases, until a write at feature level 10 replaces a
-// value or a merge adds a [Counter]. The other legacy files implement that read. An increment converts the sibling
+// A record stays in that format, and reads as it did in those releases, until a write replaces a value or a merge
+// adds a [Counter]. The other legacy files implement that read. An increment converts the sibling
 // that it has read, so the counter keeps its value. A merge converts each version separately, so that all nodes reach
 // the same record.
 

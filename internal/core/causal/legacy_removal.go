@@ -3,6 +3,8 @@ package causal
 import (
 	"cmp"
 	"slices"
+
+	"unkai"
 )
 
 // This file reads the increments of a legacy counter (legacy_convert.go) that are concurrent with its delete or flush.
@@ -21,6 +23,9 @@ type LegacyRemoval struct {
 // maxRemovedOrigins bounds the size of a Removal. A key that is removed more often before the watermark advances
 // drops its earlier counters. Their late increments become siblings instead of adding up.
 const maxRemovedOrigins = 64
+
+// isNeeded reports whether the watermark has yet to pass the removal, which may be nil.
+func (m *LegacyRemoval) isNeeded(w unkai.Watermark) bool { return m != nil && m.Until > w.Counter }
 
 // mergedWith returns the union of two removals, which may be nil. It returns o if that is too large.
 func (m *LegacyRemoval) mergedWith(o *LegacyRemoval) *LegacyRemoval {

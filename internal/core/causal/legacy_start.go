@@ -29,10 +29,7 @@ const startSeat unkai.Seat = 0
 
 // A mark is the difference between Last and First in an entry of startSeat. It tells what the origin derives from.
 // Releases before 0.8.0 write none, and keep those that they read.
-const (
-	markAfterFlush  = 1
-	markAfterDelete = 2
-)
+const markAfterDelete = 2 // The mark 1 means a flush
 
 // startedAt returns the counter's earliest start time, or 0 if it has none.
 func (c *LegacyCounter) startedAt() uint64 {

@@ -1,6 +1,9 @@
 package causal
 
-import "unkai"
+import (
+	"unkai"
+	"unkai/internal/core/register"
+)
 
 // This file applies a bucket's [unkai.Watermark] to a record. Package purge explains how the watermark advances.
 
@@ -39,13 +42,12 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		r, changed = r.RemoveFlushed(flush, w)
 	}
 	hasCounters := r.HasCounters()
-	legacyRemovalOf := func(v *Version) *LegacyRemoval {
-		if hasCounters {
-			return nil
-		}
-		return flush.removalOf(v)
+	// A flushed number that RemoveFlushed has not converted waits for the late increments instead.
+	awaitsLateWrites := !hasCounters && !flush.Late.IsZero() && w.Counter < register.ClockCounter(flush.Late.After)
+	isCovered := func(v *Version) bool {
+		isAwaited := v.LegacyRemoval.isNeeded(w) || (awaitsLateWrites && v.asCounter() != nil)
+		return w.Covers(v.Dot) && !isAwaited
 	}
-	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !legacyRemovalOf(v).isNeeded(w) }
 	purgeable, hasLive := 0, false
 	for i := range r.Versions {
 		v := &r.Versions[i]
@@ -83,7 +85,7 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		case purgeable > 0 && dead && isCovered(&v):
 			continue
 		case shouldStrip(&v):
-			removal := legacyRemovalOf(&v)
+			removal := v.LegacyRemoval
 			v = v.asTombstone()
 			v.LegacyRemoval = removal
 		}

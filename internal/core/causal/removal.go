@@ -244,8 +244,7 @@ func (f Flush) removalDot(r *Record, promised unkai.Watermark) Dot {
 }
 
 // RemoveFlushed turns the numbers that the flush hides into tombstones and removals, and reports whether there were
-// any. Its result needs feature level 10. promised is the highest watermark that this node has stored or promised for
-// the bucket.
+// any. promised is the highest watermark that this node has stored or promised for the bucket.
 func (r Record) RemoveFlushed(flush Flush, promised unkai.Watermark) (Record, bool) {
 	isHiddenNumber := func(v Version) bool { return flush.hidesNumber(&v) }
 	isVisibleLegacy := func(v Version) bool { return v.isLegacy() && !flush.Hides(&v) }

@@ -210,19 +210,3 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 		}
 	}
 }
-
-// A stand-in can receive a hint of feature level 10 before it learns of that level. The removals of that hint must not
-// end up in one record with a legacy counter, because Decode rejects such a record.
-func TestHandedOffRemovalsSelectCounterFormat(t *testing.T) {
-	standIn, replica := partitionedPair(add("0"), incr(9), del)
-	standIn.record, standIn.completeSince, standIn.writesLegacy = causal.Record{}, *standIn.counter, true
-	standIn.editEnv = func(env *causal.Env) { env.HandedOff = replica.record.Seen }
-	standIn.applyOp(set("0"))
-	if _, err := causal.Decode(encodeRecord(standIn.record)); err != nil {
-		t.Fatalf("%v: %+v", err, standIn.record)
-	}
-	standIn.applyOp(incr(5))
-	if mergeBothWays(t, standIn, replica); replica.winnerValue() != "5" {
-		t.Errorf("got %q, want 5", replica.winnerValue())
-	}
-}

@@ -7,7 +7,6 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
 	"unkai/internal/core/register"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -171,9 +170,6 @@ func (o *opState) newEnv(record *causal.Record) causal.Env {
 		Clock:          register.ClockCounter(c.cfg.WriteTime()),
 		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(o.bucket),
 	}
-	// COMPAT(0.8.0): Both fields decide how a legacy counter is written.
-	env.WritesLegacy = bt.top.FeatureLevel() < topology.CounterLanesLevel
-	env.Stable = o.canSkipFetch() && !o.isLocal && c.watch.stable.Load()
 	env.ChangedSinceLoss = o.op.UnlessDeleted && bt.top.IsChangedSinceLoss(o.op.Key, record.LastWriteEpoch())
 	return env
 }

@@ -242,21 +242,6 @@ func TestTouchUsesRenewalCounter(t *testing.T) {
 	})
 }
 
-// A counter may collapse only at a node that has every write of the key, and after a long time without an outage.
-func TestCounterIsStableOnlyAtSoleCoordinator(t *testing.T) {
-	c := newCluster(t, 3, 1, 1)
-	for flags := range 8 {
-		o := opState{
-			batch: &batch{coord: c.nodes[0].Coordinator, top: &c.top.View}, op: new(unkai.Op), route: c.top.Route(0),
-			trustsLocalRecord: flags&1 != 0, isLocal: flags&4 != 0,
-		}
-		c.nodes[0].watch.stable.Store(flags&2 != 0)
-		if got := o.newEnv(new(causal.Record)).Stable; got != (flags == 3) {
-			t.Errorf("flags %03b: got %t", flags, got)
-		}
-	}
-}
-
 // The merge of a backup restores a key unless a client has deleted it since the loss.
 func TestBackupDoesNotRestoreKeyDeletedSinceLoss(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {

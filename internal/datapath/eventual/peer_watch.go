@@ -7,7 +7,6 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
-	"unkai/internal/core/peers"
 )
 
 // A key's first reachable coordinator has made all writes to it, unless a failover happened. Until then
@@ -25,12 +24,6 @@ const (
 	idleWatchInterval = time.Second
 	// pauseThreshold is the shortest pause after which other nodes may have declared this one dead.
 	pauseThreshold = 100 * time.Millisecond
-	// COMPAT(0.8.0): Only legacy counters use it (causal.Env.Stable).
-	//
-	// stableAfter is how long every node must be reachable before hinted handoff and repair are
-	// assumed to be complete.
-	// A counter with many entries may then collapse into a plain number (causal.Env.Stable).
-	stableAfter = 10 * time.Minute
 	// missedWritesRecovery is how long after its store rejected a write a replica fetches local keys. Repair
 	// retries the write more often than that, so the time restarts while the store is full. The coordinator of a
 	// local key normally trusts its own record.
@@ -41,7 +34,6 @@ const (
 type peerWatch struct {
 	disruptions atomic.Uint32 // Pauses of this node and liveness changes of other nodes
 	roundTrip   atomic.Int64  // to the farthest reachable node, as a time.Duration
-	stable      atomic.Bool   // every node has been reachable for stableAfter
 	// recoveredMisses is the last value of Local.MissedWrites that lasted for missedWritesRecovery.
 	recoveredMisses atomic.Uint32
 }
@@ -49,7 +41,7 @@ type peerWatch struct {
 // WatchPeers observes the other nodes until the context ends.
 func (c *Coordinator) WatchPeers(ctx context.Context) {
 	wasAlive := map[unkai.NodeID]bool{}
-	last, lastOutage := time.Now(), time.Now()
+	last := time.Now()
 	misses, missedAt := uint32(0), time.Now()
 	interval := watchInterval
 	for wait.Sleep(ctx, interval) == nil {
@@ -77,9 +69,6 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 				wasAlive[n.ID] = alive
 				changed = true
 			}
-			if c.cfg.Peers.Load().State(n.ID) != peers.Healthy {
-				lastOutage = now
-			}
 			if alive {
 				farthest = max(farthest, c.cfg.RoundTrip(n.ID))
 			}
@@ -88,7 +77,6 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 			c.watch.disruptions.Add(1)
 		}
 		c.watch.roundTrip.Store(int64(farthest))
-		c.watch.stable.Store(now.Sub(lastOutage) >= stableAfter)
 	}
 }
 

@@ -80,8 +80,8 @@ func TestWatchCountsDisruptions(t *testing.T) {
 	})
 }
 
-// The timeout follows the farthest reachable node. The cluster is stable once all nodes were healthy for stableAfter.
-func TestWatchMeasuresDistanceAndStability(t *testing.T) {
+// The timeout follows the farthest reachable node.
+func TestWatchMeasuresDistance(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		strong := *s.top // The watch then wakes up rarely
 		strong.Namespaces = nil
@@ -91,20 +91,14 @@ func TestWatchMeasuresDistanceAndStability(t *testing.T) {
 		}
 		go s.self.WatchPeers(t.Context())
 		for i, step := range []struct {
-			state               peers.State
-			duration, roundTrip time.Duration
-			isStable            bool
-		}{
-			{peers.Down, time.Second, 10 * ms, false},
-			{peers.Healthy, stableAfter - time.Second, 30 * ms, false},
-			{peers.Healthy, time.Second, 30 * ms, true},
-			{peers.Slow, time.Second, 30 * ms, false},
-		} {
+			state     peers.State
+			roundTrip time.Duration
+		}{{peers.Down, 10 * ms}, {peers.Healthy, 30 * ms}, {peers.Slow, 30 * ms}} {
 			s.setState(2, step.state)
-			time.Sleep(step.duration)
+			time.Sleep(2 * idleWatchInterval)
 			timeout := s.self.peerTimeout()
-			if timeout != peerGrace+step.roundTrip || s.self.watch.stable.Load() != step.isStable {
-				t.Errorf("step %d: the timeout is %v; stable: %t", i, timeout, s.self.watch.stable.Load())
+			if timeout != peerGrace+step.roundTrip {
+				t.Errorf("step %d: the timeout is %v", i, timeout)
 			}
 		}
 	})

@@ -109,7 +109,7 @@ func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal
 	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
 	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
 		watermark := r.engine.Watermark(b)
-		stored, hadFlushed := sweep.RemoveFlushed(r.topology(), stored, flush, watermark.Max(r.PromisedWatermark(b)))
+		stored, hadFlushed := stored.RemoveFlushed(flush, watermark.Max(r.PromisedWatermark(b)))
 		remaining, changed := stored.Purge(watermark, flush)
 		return remaining, (hadFlushed || changed) && len(remaining.Versions) > 0
 	}}

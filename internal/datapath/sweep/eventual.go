@@ -39,7 +39,7 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 		w.queueExpired(e)
 		return
 	}
-	stored, hadFlushed := RemoveFlushed(w.top, stored, flush, w.Schedule.engine.Watermark(w.bucket))
+	stored, hadFlushed := stored.RemoveFlushed(flush, w.Schedule.engine.Watermark(w.bucket))
 	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushOf(e.Key))
 	switch {
 	case len(remaining.Versions) == 0:

@@ -424,7 +424,7 @@ func (f *fixture) TrimRecord(b unkai.Bucket, _ uint64, key []byte, flush causal.
 		return false
 	}
 	f.update(string(key), func(r causal.Record) (causal.Record, bool) {
-		r, hadFlushed := RemoveFlushed(&f.top.Load().View, r, flush, f.watermark)
+		r, hadFlushed := r.RemoveFlushed(flush, f.watermark)
 		r, changed := r.Purge(f.watermark, flush)
 		return r, hadFlushed || changed
 	})

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -29,18 +28,6 @@ func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
 	// A tombstone has no write time, and may have replaced a late value.
 	mustStay := func(v causal.Version) bool { return v.Tombstone || !flush.Hides(&v) }
 	return err != nil || slices.ContainsFunc(decoded.Versions, mustStay)
-}
-
-// RemoveFlushed is causal.Record.RemoveFlushed, if the feature level allows its result.
-//
-// COMPAT(0.8.0): Below that level, causal.Record.Purge describes the flushed counters in the legacy format.
-func RemoveFlushed(
-	top *topology.View, r causal.Record, flush causal.Flush, promised unkai.Watermark,
-) (_ causal.Record, changed bool) {
-	if top.FeatureLevel() < topology.CounterLanesLevel && !r.HasCounters() {
-		return r, false
-	}
-	return r.RemoveFlushed(flush, promised)
 }
 
 // maxAmendmentWait limits how long a pass waits for the amendment of a flush. That is the topology change which
