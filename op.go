@@ -102,6 +102,10 @@ type Op struct {
 	// Stale makes a Set, Add or Replace store its value as stale, for example to restore a backup.
 	Stale bool
 
+	// Restored marks the number of a Set or Add as a total that was copied from a backup or another server. An
+	// always-writable key then adds the increments of a counter that another node starts later.
+	Restored bool
+
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool
 

@@ -22,7 +22,7 @@ import (
 // Config.MinProtocolVersion can exclude the releases that lack a level.
 const (
 	oldestVersion = 13
-	newestVersion = 13
+	newestVersion = 14
 )
 
 // lane is the purpose of a connection.

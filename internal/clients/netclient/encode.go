@@ -44,9 +44,10 @@ func (s *serverInfo) readsClock(op *unkai.Op) bool {
 	return !s.extended && op.Kind == unkai.Get && op.Siblings
 }
 
-// writesAllValues reports whether a write uses the V flag, which stores siblings, index terms and stale values.
+// writesAllValues reports whether a write uses the V flag, which stores siblings, index terms, stale values and
+// restored totals.
 func writesAllValues(op *unkai.Op) bool {
-	return len(op.Beside) > 0 || op.Stale || (op.Kept && terms.HasMagicPrefix(op.Value))
+	return len(op.Beside) > 0 || op.Stale || op.Restored || (op.Kept && terms.HasMagicPrefix(op.Value))
 }
 
 var storeModes = [unkai.Kinds]string{unkai.Add: " ME", unkai.Replace: " MR", unkai.Append: " MA", unkai.Prepend: " MP"}

@@ -34,6 +34,9 @@ type Env struct {
 	CompleteSince uint64
 	// Clock is the current time as a ballot counter.
 	Clock uint64
+	// COMPAT(0.9.0): WritesLevel10 means that the cluster is below topology.LineageLevel. That release cannot read
+	// Version.Lineage, Version.InvalidatedBy or a restored counter.
+	WritesLevel10 bool
 	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
 	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
 	HandedOff Context
@@ -55,96 +58,101 @@ type Outcome struct {
 	Result   unkai.Result
 }
 
-// Apply applies op to the record's winning sibling, as command.Env.Apply does to an item. An
-// operation that replaces the winner replaces all siblings, unless it derives its value from one (swap.go).
+// Apply applies op to the siblings that it is based on (basis.go), as command.Env.Apply does to an item.
 //
-// A touch or an expiration creates a new version of the same value: it has a new Dot and the old ValueDot.
-// Record.Versions is sorted by ValueDot. A version counts as replaced if Seen has its dot and Versions lacks it.
+// A version counts as replaced if Seen has its dot and Versions lacks it.
 func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	var buf [4]sibling
-	live := r.appendSiblings(buf[:0], env.Flush)
-	var winner sibling // Zero if the key is absent
-	if len(live) > 0 {
-		winner = live[0]
-	}
-	read := findReadSibling(live, op) // Before expired siblings change the positions
-	versions, expired := r.Versions, false
+	r, changed := r.withoutSuperseded(env.Dot)
+	before := r.appendSiblings(buf[:0], env.Flush)
+	live := before
 	if r.HasExpiredVersion(env.Flush, env.Now) {
-		versions = env.expireValues(r.Versions, live)
-		expired = true
-		unexpired := Record{Versions: versions}
-		if remaining := unexpired.appendSiblings(nil, env.Flush); len(remaining) > 0 {
-			live, winner = remaining, remaining[0]
-		} else {
-			live = nil // command.Env.Apply gets the old winner and finds it expired
-		}
+		r.Versions, changed = env.expireValues(r.Versions, before), true
+		live = r.appendSiblings(nil, env.Flush)
 	}
-	target := winner
-	hasReadOne := read != nil && !env.isExpired(*read)
-	if hasReadOne {
-		target = *read
-		target.item.CAS = op.CAS
-	}
-	keepsSiblings := len(live) > 1 && replacesOneSibling(op, hasReadOne)
-	replacesHandedOff := len(env.HandedOff.Intervals) > 0 && Overwrites(op)
-	// The key may be absent here only because this node has handed off its value.
-	recordsDeletes := env.RecordsDeletes || replacesHandedOff
+	b := env.findBasis(op, before, live)
 	itemEnv := command.Env{
-		Now:              env.Now,
-		CAS:              uint64(env.Dot),
-		MaxValueLen:      env.MaxValueLen,
-		RecordsDeletes:   recordsDeletes,
+		Now:         env.Now,
+		CAS:         uint64(env.Dot),
+		MaxValueLen: env.MaxValueLen,
+		// The key may be absent here only because this node has handed off its value.
+		RecordsDeletes:   env.RecordsDeletes || env.replacesHandedOff(op),
 		ChangedSinceLoss: env.ChangedSinceLoss,
 	}
-	for i := 1; i < len(live) && !keepsSiblings; i++ {
+	for i := 1; i < len(live) && !b.keepsOthers; i++ {
 		itemEnv.UnseenBytes += len(live[i].item.Value) // Size limits credit a write for the siblings it replaces
 	}
-	out, scratch := itemEnv.Apply(target.item, op, scratch)
-	outcome := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}
-	staysAbsent := len(live) == 0 && !out.Item.Exists()
-	mustRecordDelete := recordsDeletes && op.Kind == unkai.Delete
-	switch {
-	case !outcome.Changed:
-		return outcome, scratch
-	case !out.Changed, staysAbsent && !mustRecordDelete:
-		// The only change is that of expireValues.
-	case len(live) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
-		versions = env.touchValues(versions, live, op, out.Item)
-	default:
-		v := Version{Dot: env.Dot, ValueDot: env.Dot, Epoch: env.Epoch, Tombstone: !out.Item.Exists(), Item: out.Item}
-		env.stampVersion(&v, &r.Seen, Attempt(op.Attempt))
-		w := write{op: op, keepsSiblings: keepsSiblings}
-		if len(live) > 0 {
-			w.target = &target
-		}
-		env.writeCounter(&v, &r, w, &outcome.Result)
-		if keepsSiblings {
-			r.Versions = env.replaceSibling(versions, &target, &winner, v)
-			r.applyOwnRemovals()
-			versions = r.Versions
-			outcome.Result.Item.CAS = r.CAS()
-			break
-		}
-		versions = []Version{v}
-		if replacesHandedOff {
-			r.Seen = r.Seen.Union(env.HandedOff)
-		}
-		if !v.Tombstone && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {
-			outcome.Record = env.recordWithSiblings(v, r.Seen, op)
-			outcome.Result.Item.CAS = outcome.Record.CAS()
-			outcome.Result.Siblings = make([]unkai.Item, len(op.Beside)) // Tells the client how many were stored
-			return outcome, scratch
-		}
+	out, scratch := itemEnv.Apply(b.target.item, op, scratch)
+	outcome := Outcome{Replaced: out.Replaced, Result: out.Result}
+	w := write{op: op, basis: b, item: out.Item}
+	if env.hasExpired(&out.Item) && len(op.Beside) == 0 {
+		w.item = unkai.Item{}
 	}
-	outcome.Record = Record{Versions: versions, Seen: r.Seen.withDot(env.Dot, env.CompleteSince)}
+	recordsMiss := out.Changed && itemEnv.RecordsDeletes && op.Kind == unkai.Delete && len(live) == 0
+	keepsValue := w.item.Exists() && out.KeepsValue(op)
+	switch {
+	case out.Result.Status != unkai.OK && !recordsMiss:
+	case keepsValue && w.invalidates() && env.WritesLevel10: // COMPAT(0.9.0): It needs a new value
+		w.keepsOthers = len(live) > 1
+		fallthrough
+	case !keepsValue:
+		env.writeValue(&r, &w, &outcome.Result)
+		changed = true
+	case out.Changed || (len(live) > 1 && !command.IsReadOnly(op)):
+		changed = env.renewValues(&r, &w, live, itemEnv) || changed
+	}
+	if changed {
+		r.Seen = r.Seen.withDot(env.Dot, env.CompleteSince)
+	}
+	if changed && w.item.Exists() && len(r.Versions) > 1 {
+		outcome.Result.Item.CAS = r.CAS()
+	}
+	outcome.Record, outcome.Changed = r, changed
 	return outcome, scratch
 }
 
-// Overwrites reports whether the client means op to replace any earlier value, including one that it has
-// not read.
-func Overwrites(op *unkai.Op) bool {
-	isPlainDelete := op.Kind == unkai.Delete && !op.Invalidate && !op.DropValue && !op.Evict
-	return (op.Kind == unkai.Set || isPlainDelete) && !op.Compare
+// write describes an operation that has succeeded on its target.
+type write struct {
+	op *unkai.Op
+	basis
+	item unkai.Item // The result, or zero after a removal
+}
+
+// invalidates reports whether a write that keeps the value marks it as stale.
+func (w *write) invalidates() bool { return w.op.Invalidate && w.op.Kind == unkai.Delete }
+
+func (env *Env) replacesHandedOff(op *unkai.Op) bool {
+	return len(env.HandedOff.Intervals) > 0 && Overwrites(op)
+}
+
+// writeValue replaces the basis of w with a new value or a tombstone.
+func (env *Env) writeValue(r *Record, w *write, res *unkai.Result) {
+	v := Version{Dot: env.Dot, ValueDot: env.Dot, Epoch: env.Epoch, Tombstone: !w.item.Exists(), Item: w.item}
+	env.stampVersion(&v, &r.Seen, Attempt(w.op.Attempt))
+	if !v.Tombstone && w.exists && isDerived(w.op) && !isArithmetic(w.op) {
+		v.Lineage = env.lineageOf(&w.target, &r.Seen)
+	}
+	env.writeCounter(&v, r, w, res)
+	var kept []Version
+	if w.keepsOthers {
+		isReplaced := func(other Version) bool { return w.target.hasVersion(&other, env.Flush) }
+		kept = slices.DeleteFunc(slices.Clone(r.Versions), isReplaced)
+		// The client must read its own write, even if the clock of the last winner's node was ahead.
+		if !v.Tombstone && env.Clock != 0 && v.writtenAt() < w.lastWrittenAt {
+			v.Clock = w.lastWrittenAt
+		}
+	}
+	if env.replacesHandedOff(w.op) {
+		r.Seen = r.Seen.Union(env.HandedOff)
+	}
+	if !v.Tombstone && len(w.op.Beside) > 0 && (w.op.Kind == unkai.Set || w.op.Kind == unkai.Add) {
+		kept = env.appendBeside(kept, &v, &r.Seen, w.op)
+		res.Siblings = make([]unkai.Item, len(w.op.Beside)) // Tells the client how many were stored
+	}
+	r.Versions = append(kept, v)
+	if w.keepsOthers {
+		r.applyOwnRemovals()
+	}
 }
 
 // stampVersion records a new value's write time and attempt. It adds a retry to seen.
@@ -167,103 +175,18 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	}
 }
 
-// recordWithSiblings returns the record for a write that also stores op.Beside, as the restore of a backup does.
-// Those siblings get the dots before the winner's. All values are stored as plain ones, including the winner.
-func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) Record {
-	siblings := op.Beside
-	versions := make([]Version, 0, len(siblings)+1)
-	for i := range siblings {
-		it := siblings[len(siblings)-1-i]
-		dot := unkai.MakeBallot(env.Dot.Counter()-uint64(len(siblings)-i), env.Dot.Seat())
+// appendBeside appends the versions of op.Beside, which a restore stores with the winner, and adds their dots to seen.
+// They get the dots before the winner's, and are plain values.
+func (env *Env) appendBeside(versions []Version, winner *Version, seen *Context, op *unkai.Op) []Version {
+	for i, it := range slices.Backward(op.Beside) {
+		dot := unkai.MakeBallot(env.Dot.Counter()-uint64(i+1), env.Dot.Seat())
 		it.CAS = uint64(dot)
 		it.Expiry = command.CapExpiry(op, it.Expiry)
 		v := Version{Dot: dot, ValueDot: dot, Epoch: env.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
 		versions = append(versions, v)
-		seen = seen.withDot(dot, env.CompleteSince)
+		*seen = seen.withDot(dot, env.CompleteSince)
 	}
-	return Record{Versions: append(versions, winner), Seen: seen.withDot(env.Dot, env.CompleteSince)}
+	return versions
 }
 
-func (env *Env) isExpired(s sibling) bool { return s.item.Expiry != 0 && s.item.Expiry <= env.Now }
-
-// expireValues replaces each value that has an expired version. A sibling expires at the latest expiration time of its
-// versions. If that time has passed, the value becomes a tombstone. The tombstone is a version of the same value, so
-// the value survives if another node touched it concurrently. Otherwise the value gets that time.
-func (env *Env) expireValues(versions []Version, live []sibling) []Version {
-	out := make([]Version, 0, len(versions))
-	for len(versions) > 0 {
-		var value Record
-		value.Versions, versions = splitFirstValue(versions)
-		visible := value.appendSiblings(nil, env.Flush)
-		i := -1
-		if len(visible) > 0 {
-			i = slices.IndexFunc(live, func(s sibling) bool { return s.hasVersion(visible[0].newest, env.Flush) })
-		}
-		switch {
-		case i >= 0 && env.isExpired(live[i]):
-			out = append(out, env.expiredVersion(&visible[0], &value.Versions[0], live[i].item.Expiry))
-		case i >= 0 && value.HasExpiredVersion(env.Flush, env.Now):
-			out = append(out, env.renewedVersion(&visible[0], live[i].item.Expiry))
-		default:
-			out = append(out, value.Versions...)
-		}
-	}
-	return out
-}
-
-// expiredVersion returns the tombstone of a single value with the first version first.
-func (env *Env) expiredVersion(value *sibling, first *Version, expiry int64) Version {
-	tombstone := first.asTombstone()
-	tombstone.Dot = env.Dot
-	tombstone.LegacyRemoval = first.LegacyRemoval // The next write converts it
-	if value.counter != nil {
-		c := *value.counter
-		c.ExpiredAt = expiry
-		tombstone.Counter = &c
-		tombstone.Clock = value.newest.Clock // A flush must still be able to tell whether the counter is late
-	}
-	return tombstone
-}
-
-// renewedVersion returns a new version of a single value, with another expiration time.
-func (env *Env) renewedVersion(value *sibling, expiry int64) Version {
-	v := *value.newest
-	v.Dot = env.Dot
-	v.Item = value.item
-	v.Item.Expiry = expiry
-	v.Counter, v.Legacy = value.counter, value.legacy
-	return v
-}
-
-// splitFirstValue separates the versions of the first value from the others.
-func splitFirstValue(versions []Version) (first, others []Version) {
-	n := 1
-	for n < len(versions) && versions[n].ValueDot == versions[0].ValueDot {
-		n++
-	}
-	return versions[:n], versions[n:]
-}
-
-// touchValues creates new versions of the live values. The winner gets the expiration time and the Won flag of the
-// item it. Its siblings get the expiration time if op sets one. Tombstones and flushed values are unchanged,
-// because another node may still touch their values.
-func (env *Env) touchValues(versions []Version, live []sibling, op *unkai.Op, it unkai.Item) []Version {
-	out := make([]Version, 0, len(versions))
-	touchesAll := op.Retouch || op.Kind != unkai.Get
-	for len(versions) > 0 {
-		var value Record
-		value.Versions, versions = splitFirstValue(versions)
-		visible := value.appendSiblings(nil, env.Flush)
-		isTouched := len(visible) > 0 && (touchesAll || live[0].hasVersion(visible[0].newest, env.Flush))
-		if !isTouched {
-			out = append(out, value.Versions...)
-			continue
-		}
-		v := env.renewedVersion(&visible[0], it.Expiry)
-		if live[0].hasVersion(&v, env.Flush) {
-			v.Item.Won = it.Won
-		}
-		out = append(out, v)
-	}
-	return out
-}
+func (env *Env) hasExpired(it *unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= env.Now }

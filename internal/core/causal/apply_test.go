@@ -58,6 +58,9 @@ func TestSingleNodeMatchesMemcached(t *testing.T) {
 			if want.Changed {
 				item = want.Item
 			}
+			if item.Expiry != 0 && item.Expiry <= now { // A result that has already expired is a removal
+				item = unkai.Item{}
+			}
 			r = got.Record
 			if !reflect.DeepEqual(got.Result, want.Result) || got.Changed != want.Changed || got.Replaced != want.Replaced ||
 				!reflect.DeepEqual(winnerOf(&r, 0), item) {

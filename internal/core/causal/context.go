@@ -66,6 +66,17 @@ func (c *Context) Has(d Dot) bool {
 	return found
 }
 
+// lastCounter returns the highest counter of seat s in the context.
+func (c *Context) lastCounter(s unkai.Seat) uint64 {
+	n := coveredCounter(c.Watermark, s)
+	for _, i := range c.Intervals {
+		if i.Seat == s {
+			n = i.Last
+		}
+	}
+	return n
+}
+
 // MaxCounter returns the highest counter in the context.
 func (c *Context) MaxCounter() uint64 {
 	n := c.Watermark.Counter

@@ -22,7 +22,7 @@ import (
 // Counter is the state of a number in one version.
 type Counter struct {
 	// Origin identifies the set that wrote Base, the first value. It is 0 if the counter has started at 0, or on an
-	// absent key. Counters with the same Origin and Base add up.
+	// absent key. It is restoredOrigin for a restored total. Counters with the same Origin and Base add up.
 	Origin Dot
 	Base   int64
 	// Start is a change that wrote the first value, or 0 once a removal has observed that change.
@@ -37,6 +37,11 @@ type Counter struct {
 	IsRevised bool
 	Lanes     Lanes
 }
+
+// restoredOrigin marks a Base that was copied from a backup or another server (unkai.Op.Restored). Such a total stands
+// for earlier increments, but counts once however often it is restored. No change has this dot, because no node has
+// the seat 0.
+const restoredOrigin Dot = 1 << 16
 
 // maxLanes limits the lanes of a counter. The increment that would exceed it writes a plain number.
 const maxLanes = 4096
@@ -77,7 +82,9 @@ func (c *Counter) digest() uint64 {
 // total returns the counter's value. It is negative if concurrent decrements have exceeded the value.
 func (c *Counter) total() int64 {
 	var sum saturatingSum
-	sum.add(c.Base)
+	if c.Origin != restoredOrigin || c.Start != 0 { // A removal observes a restored total, as it would its increments
+		sum.add(c.Base)
+	}
 	for i := range c.Lanes {
 		sum.add(c.Lanes[i].liveSum())
 	}

@@ -13,8 +13,10 @@ import (
 //
 //  1. Counters with the same first value add up ([Counter.Origin]).
 //  2. A counter whose start was removed adds its remaining increments to a fresh start (isFreshStart).
-//  3. Neither rule applies to a counter that has expired before the other started. The rule compares two stored times,
-//     so all nodes read the same.
+//  3. A fresh start adds its increments to a total that was restored before it, and so cannot include them.
+//  4. No rule applies to a counter that has expired before the other started.
+//
+// The rules compare only stored times, so all nodes read the same.
 
 // counterGroup is the versions that add up to one sibling.
 type counterGroup struct {
@@ -80,7 +82,7 @@ func (r *Record) groupCounters(flush Flush) (groups []counterGroup, others []Ver
 			others = append(others, *v)
 		}
 	}
-	return absorbRemainders(joinSameFirstValues(groups)), others
+	return absorbRemainders(joinRestored(joinSameFirstValues(groups))), others
 }
 
 // joinSameFirstValues applies rule 1, in place.
@@ -114,7 +116,7 @@ func absorbRemainders(groups []counterGroup) []counterGroup {
 			continue
 		}
 		for j := i - 1; j >= 0; j-- {
-			if groups[j].canAbsorb(remainder) {
+			if groups[j].canAbsorb(remainder) && isFreshStart(&groups[j].counter, &remainder.counter) {
 				groups[j].addIncrements(remainder)
 				groups = slices.Delete(groups, i, i+1)
 				break
@@ -124,12 +126,30 @@ func absorbRemainders(groups []counterGroup) []counterGroup {
 	return groups
 }
 
-func (g *counterGroup) canAbsorb(remainder *counterGroup) bool {
-	overlaps := !g.precedes(remainder) && !remainder.precedes(g)
-	return g.shown != nil && overlaps && isFreshStart(&g.counter, &remainder.counter)
+// joinRestored applies rule 3, in place. Fresh starts precede the restored totals.
+func joinRestored(groups []counterGroup) []counterGroup {
+	for i := len(groups) - 2; i >= 0; i-- {
+		fresh := &groups[i]
+		for j := len(groups) - 1; j > i; j-- {
+			total := &groups[j].counter
+			isRestored := total.Origin == restoredOrigin && total.Start != 0
+			isEarlier := total.StartedAt <= fresh.counter.StartedAt
+			if isRestored && isEarlier && groups[j].canAbsorb(fresh) && isFreshStart(&fresh.counter, total) {
+				groups[j].addIncrements(fresh)
+				groups = slices.Delete(groups, i, i+1)
+				break
+			}
+		}
+	}
+	return groups
 }
 
-// isFreshStart reports whether c has started to count again, instead of reloading the total of the removed counter old.
+// canAbsorb reports whether g is live, and satisfies rule 4 with o.
+func (g *counterGroup) canAbsorb(o *counterGroup) bool {
+	return g.shown != nil && !g.precedes(o) && !o.precedes(g)
+}
+
+// isFreshStart reports whether c has started to count again, instead of reloading the total of the counter old.
 // Its first value must be 0 or the old one. It can also be 1, if the old counter was higher and has not fallen since.
 func isFreshStart(c, old *Counter) bool {
 	staysAboveOne := old.Base > 1 && old.total() >= old.Base
@@ -150,7 +170,7 @@ func (g *counterGroup) asSibling() sibling {
 		s.writtenAt = max(s.writtenAt, v.writtenAt())
 		s.epoch = max(s.epoch, v.Epoch)
 		s.item.Expiry = laterExpiry(s.item.Expiry, v.Item.Expiry)
-		s.item.Won = s.item.Won || v.Item.Won
+		s.addInvalidation(v)
 	}
 	if isSum {
 		s.item.Value = formatNumber(g.counter.total(), s.item.Value)

@@ -11,18 +11,11 @@ import (
 
 // This file gives a new value its counter, and removes the counters that the value replaces.
 
-// write describes the change that creates a new value.
-type write struct {
-	op *unkai.Op
-	// target is the sibling to which op has applied, or nil if the key was absent.
-	target *sibling
-	// keepsSiblings means that the value replaces only target.
-	keepsSiblings bool
-}
+func isArithmetic(op *unkai.Op) bool { return op.Kind == unkai.Increment || op.Kind == unkai.Decrement }
 
 // writeCounter sets the counter of v, the new value of r. It adds the removals to the record's context.
-func (env *Env) writeCounter(v *Version, r *Record, w write, res *unkai.Result) {
-	if w.target != nil && (w.op.Kind == unkai.Increment || w.op.Kind == unkai.Decrement) {
+func (env *Env) writeCounter(v *Version, r *Record, w *write, res *unkai.Result) {
+	if !v.Tombstone && w.exists && isArithmetic(w.op) {
 		env.applyArithmetic(v, r, w, res)
 		return
 	}
@@ -30,7 +23,8 @@ func (env *Env) writeCounter(v *Version, r *Record, w write, res *unkai.Result) 
 	if v.Tombstone || len(w.op.Beside) > 0 {
 		return
 	}
-	base, ok := findFirstValue(w, v.Item.Value)
+	isRestored := w.op.Restored && !env.WritesLevel10
+	base, ok := findFirstValue(w.op, isRestored, v.Item.Value)
 	if !ok {
 		return
 	}
@@ -39,23 +33,22 @@ func (env *Env) writeCounter(v *Version, r *Record, w write, res *unkai.Result) 
 		base, delta = 0, base
 	}
 	v.Counter = &Counter{Base: base, Start: env.Dot, StartedAt: env.Clock}
-	if w.keepsSiblings { // A sibling may have continued this node's last lane
-		v.Counter.Lanes = Lanes{env.newLane(delta)}
-	} else {
-		v.Counter.Lanes = env.addIncrement(nil, &r.Seen, delta)
+	if isRestored && base != 0 {
+		v.Counter.Origin = restoredOrigin
 	}
+	v.Counter.Lanes = env.addIncrement(nil, r, w, delta)
 }
 
 // findFirstValue returns the first value of the counter that a write starts, if it starts one. A set of a number other
 // than 0 stays plain. Its node may only have missed the key, and the set must then replace the counter instead of
 // joining it.
-func findFirstValue(w write, raw []byte) (int64, bool) {
+func findFirstValue(op *unkai.Op, isRestored bool, raw []byte) (int64, bool) {
 	_, value := terms.SplitRawValue(raw)
 	if string(value) == "0" {
 		return 0, true
 	}
-	createsOnly := w.op.Kind == unkai.Add || w.op.Kind == unkai.Increment || w.op.Kind == unkai.Decrement
-	if !createsOnly {
+	createsOnly := op.Kind == unkai.Add || isArithmetic(op)
+	if !createsOnly && !isRestored {
 		return 0, false
 	}
 	n, ok := parseNumber(raw)
@@ -64,7 +57,7 @@ func findFirstValue(w write, raw []byte) (int64, bool) {
 
 // applyArithmetic continues the target's counter in v, the result of an incr or decr. A number that does not fit in an
 // int64 stays plain.
-func (env *Env) applyArithmetic(v *Version, r *Record, w write, res *unkai.Result) {
+func (env *Env) applyArithmetic(v *Version, r *Record, w *write, res *unkai.Result) {
 	old := w.target.asCounter()
 	if old == nil || !canAdd(old, w.op) {
 		env.removeReplaced(r, w, nil)
@@ -73,6 +66,9 @@ func (env *Env) applyArithmetic(v *Version, r *Record, w write, res *unkai.Resul
 	c := *old
 	c.IsRevised = false
 	if c.Start == 0 { // The client now counts from this first value, so the change counts as its start
+		if c.Origin == restoredOrigin {
+			c.Origin, c.Base = 0, 0
+		}
 		c.Start = env.Dot
 	}
 	if len(r.Versions) == 1 && r.Versions[0].Counter != nil {
@@ -88,7 +84,7 @@ func (env *Env) applyArithmetic(v *Version, r *Record, w write, res *unkai.Resul
 	if w.op.Kind == unkai.Decrement {
 		delta = -int64(min(w.op.Delta, uint64(max(total, 0))))
 	}
-	c.Lanes = env.addIncrement(c.Lanes, &r.Seen, delta)
+	c.Lanes = env.addIncrement(c.Lanes, r, w, delta)
 	v.Counter = &c
 	if total < 0 || len(r.Versions) > 1 { // command.Env.Apply may have seen another number
 		correctResult(v, res, c.total())
@@ -116,7 +112,7 @@ func correctResult(v *Version, res *unkai.Result, total int64) {
 //
 // It returns those lanes. If a replaced sibling has a longer version of one, the result has that version. The lane's
 // proposer would otherwise continue it from the shorter one, and two records would disagree about its prefixes.
-func (env *Env) removeReplaced(r *Record, w write, kept Lanes) Lanes {
+func (env *Env) removeReplaced(r *Record, w *write, kept Lanes) Lanes {
 	var removals []Removal
 	var longer []Lane
 	remove := func(v *Version, l Lane) {
@@ -131,7 +127,7 @@ func (env *Env) removeReplaced(r *Record, w write, kept Lanes) Lanes {
 	}
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		if w.keepsSiblings && !w.target.hasVersion(v, env.Flush) {
+		if w.keepsOthers && !w.target.hasVersion(v, env.Flush) {
 			continue
 		}
 		for _, m := range convertRemoval(v.LegacyRemoval, env.Dot) {
@@ -161,13 +157,14 @@ func (r *Record) applyOwnRemovals() {
 	}
 }
 
-// addIncrement returns the lanes with this change's increment. Together with the context's removals, they must be all
-// that the record knows of this node's lanes.
+// addIncrement returns the lanes with this change's increment. Together with the context's removals and the siblings
+// that w keeps, they must be all that the record knows of this node's lanes.
 //
 // The node continues its last lane if the record has that lane's last increment, also after a removal. Resets thus add
 // no lanes. The record has it if the node has lost no later change (Env.CompleteSince), or if the watermark covers
-// such changes.
-func (env *Env) addIncrement(lanes Lanes, seen *Context, delta int64) Lanes {
+// such changes. A lane must not grow past a later increment in a sibling, because a removal would then cover both.
+func (env *Env) addIncrement(lanes Lanes, r *Record, w *write, delta int64) Lanes {
+	seen := &r.Seen
 	seat, covered := env.Dot.Seat(), coveredCounter(seen.Watermark, env.Dot.Seat())
 	end, _ := slices.BinarySearchFunc(lanes, Lane{Seat: seat, First: math.MaxUint64}, compareLanes)
 	var last Lane
@@ -181,13 +178,23 @@ func (env *Env) addIncrement(lanes Lanes, seen *Context, delta int64) Lanes {
 		canContinue = m.Last > covered // A later part of the lane may have been purged otherwise
 	}
 	isComplete := env.CompleteSince <= max(last.Added.Last, covered)
-	if canContinue && isComplete && !sumOverflows(last.liveSum(), delta) {
+	isOvertaken := w.keepsOthers && r.hasIncrementAfter(seat, last.Added.Last)
+	if canContinue && isComplete && !isOvertaken && !sumOverflows(last.liveSum(), delta) {
 		last.Added = Prefix{env.Dot.Counter(), last.Added.Sum + delta}
 	} else {
 		last, at = env.newLane(delta), end
 	}
 	out := make(Lanes, 0, at+1+len(lanes)-end)
 	return append(append(append(out, lanes[:at]...), last), lanes[end:]...)
+}
+
+// hasIncrementAfter reports whether a version has an increment of the seat above a counter.
+func (r *Record) hasIncrementAfter(seat unkai.Seat, counter uint64) bool {
+	isLater := func(l Lane) bool { return l.Seat == seat && l.Added.Last > counter }
+	return slices.ContainsFunc(r.Versions, func(v Version) bool {
+		c := v.storedCounter()
+		return c != nil && slices.ContainsFunc(c.Lanes, isLater)
+	})
 }
 
 func (env *Env) newLane(delta int64) Lane {

@@ -87,6 +87,9 @@ func Decode(h Head, meta []byte) (Record, error) {
 			r.Versions[i].decodeFrom(in, &h, extras)
 		}
 	}
+	for i := 0; i < len(r.Versions) && extras&extraLineages != 0; i++ {
+		r.Versions[i].readLineage(in)
+	}
 	if err := in.Finish(); err != nil {
 		return Record{}, err
 	}
@@ -169,6 +172,13 @@ func (v *Version) readStamp(in *wire.Reader, flags byte) {
 	got := v.stampFlags() &^ versionRemoval
 	if got != flags&(versionAttempt|versionClock) {
 		in.Fail()
+	}
+}
+
+func (v *Version) readLineage(in *wire.Reader) {
+	v.InvalidatedBy = Dot(in.U64())
+	for range in.U8() {
+		v.Lineage = append(v.Lineage, readInterval(in))
 	}
 }
 
@@ -255,18 +265,8 @@ func readEntries(in *wire.Reader) []LegacyEntry {
 
 // isCanonical reports whether the record is sorted and satisfies its invariants.
 func (r *Record) isCanonical() bool {
-	for n, i := range r.Seen.Intervals {
-		if i.First > i.Last || i.First <= coveredCounter(r.Seen.Watermark, i.Seat) {
-			return false
-		}
-		if n == 0 {
-			continue
-		}
-		prev := r.Seen.Intervals[n-1]
-		touchesPrev := prev.Seat == i.Seat && i.First <= prev.Last+1
-		if prev.Seat > i.Seat || touchesPrev {
-			return false
-		}
+	if !areCanonicalIntervals(r.Seen.Intervals, r.Seen.Watermark) {
+		return false
 	}
 	for n, retry := range r.Seen.Retries {
 		isSorted := n == 0 || compareRetries(r.Seen.Retries[n-1], retry) < 0
@@ -293,6 +293,24 @@ func (r *Record) isCanonical() bool {
 	return true
 }
 
+// areCanonicalIntervals reports whether the intervals are sorted, apart from each other, and above w.
+func areCanonicalIntervals(all []Interval, w unkai.Watermark) bool {
+	for n, i := range all {
+		if i.First > i.Last || i.First <= coveredCounter(w, i.Seat) {
+			return false
+		}
+		if n == 0 {
+			continue
+		}
+		prev := all[n-1]
+		touchesPrev := prev.Seat == i.Seat && i.First <= prev.Last+1
+		if prev.Seat > i.Seat || touchesPrev {
+			return false
+		}
+	}
+	return true
+}
+
 // isCanonical reports whether a version is valid in a record with the given context.
 func (v *Version) isCanonical(seen *Context) bool {
 	switch {
@@ -300,7 +318,7 @@ func (v *Version) isCanonical(seen *Context) bool {
 		return false
 	case !seen.Has(v.Dot), !seen.Has(v.ValueDot), seen.Cancels(v.Attempt):
 		return false
-	case v.Tombstone == v.Item.Exists():
+	case v.Tombstone == v.Item.Exists(), !areCanonicalIntervals(v.Lineage, unkai.Watermark{}):
 		return false
 	case v.Tombstone && (v.Attempt != 0 || v.Legacy != nil), v.isBareTombstone() && v.Clock != 0:
 		return false

@@ -24,10 +24,11 @@ func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var buf [4]sibling
 	var all []sibling
-	if hasCounter(r.Versions) {
-		all = r.appendWithCounters(buf[:0], Flush{})
+	visible, _ := r.withoutSuperseded(0)
+	if hasCounter(visible.Versions) {
+		all = visible.appendWithCounters(buf[:0], Flush{})
 	} else { // Every release must compute the same head, so it ignores legacy restarts, families and removals
-		all = r.combineVersions(buf[:0], Flush{}, 0)
+		all = visible.combineVersions(buf[:0], Flush{}, 0)
 	}
 	if len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
@@ -62,6 +63,9 @@ func (r *Record) Head() Head {
 //	4+...    value, unless it equals the head's
 //	8+8      attempt, clock; each omitted if 0
 //	...      legacy removal, counter
+//	       with extraLineages (feature level 11), for each version:
+//	8+1      InvalidatedBy, number of intervals
+//	14       each interval of the lineage
 //
 // Removals and counters need feature level 10. A counter is its flags (1 byte), origin, base, start, start time and
 // expiration time (8 bytes each; origin and base omitted if 0, the expiration time unless it has expired), a 4-byte
@@ -88,8 +92,9 @@ const (
 	extraRemovals
 	extraCounters        // Some version has a Counter
 	extraAwaitsWatermark // Record.AwaitedCounter is not 0
+	extraLineages        // Some version has a Lineage or was invalidated
 
-	recordExtras = extraRetries | extraRemovals | extraCounters | extraAwaitsWatermark
+	recordExtras = extraRetries | extraRemovals | extraCounters | extraAwaitsWatermark | extraLineages
 )
 
 // The flags of a counter.
@@ -182,6 +187,9 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 		dst = v.appendCounter(v.appendStamp(dst))
 		flags |= wire.FlagIf(v.IsCounter(), metaCounter)
 	}
+	for i := 0; i < len(r.Versions) && extras&extraLineages != 0; i++ {
+		dst = r.Versions[i].appendLineage(dst)
+	}
 	dst[flagsPos] = flags
 	return dst
 }
@@ -189,6 +197,9 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 // extraFlags returns the extra flags that describe the whole record.
 func (r *Record) extraFlags() byte {
 	flags := wire.FlagIf(len(r.Seen.Retries) > 0, extraRetries)
+	for i := range r.Versions {
+		flags |= wire.FlagIf(len(r.Versions[i].Lineage) > 0 || r.Versions[i].InvalidatedBy != 0, extraLineages)
+	}
 	if !r.HasCounters() {
 		return flags
 	}
@@ -232,6 +243,14 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 		dst = append(dst, v.Item.Value...)
 	}
 	return v.appendCounter(v.appendStamp(dst))
+}
+
+func (v *Version) appendLineage(dst []byte) []byte {
+	dst = append(wire.AppendU64(dst, uint64(v.InvalidatedBy)), byte(len(v.Lineage)))
+	for _, i := range v.Lineage {
+		dst = appendInterval(dst, i)
+	}
+	return dst
 }
 
 // appendCounter appends the version's counter, if it has one.

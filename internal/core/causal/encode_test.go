@@ -18,10 +18,18 @@ import (
 func sampleRecords(t testing.TB) map[string]causal.Record {
 	out := map[string]causal.Record{}
 	addMerged := func(name string, before, a, b []unkai.Op) {
-		x, y := partitionedPair(before...)
-		for _, op := range a {
-			x.applyOp(op)
+		x, y := partitionedPair()
+		apply := func(ops []unkai.Op) {
+			for _, op := range ops {
+				if x.now = 999; op.Kind == unkai.Get { // A read finds that the time 1000 has come
+					x.now++
+				}
+				x.applyOp(op)
+			}
 		}
+		apply(before)
+		y.record = x.record
+		apply(a)
 		for _, op := range b {
 			y.applyOp(op)
 		}
@@ -34,7 +42,8 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("a touch", ops{set("value"), touch(9000)}, nil, nil)
 	addMerged("a counter", ops{set("5"), incr(1)}, nil, nil)
 	legacy := &out["a counter"].Versions[0]
-	entry := causal.LegacyEntry{Interval: causal.Interval{Seat: 1, First: 2 * unkai.Stride, Last: 2 * unkai.Stride}, Sum: 1}
+	const second = 2 * unkai.Stride
+	entry := causal.LegacyEntry{Interval: causal.Interval{Seat: 1, First: second, Last: second}, Sum: 1}
 	legacy.Legacy = &causal.LegacyCounter{Origin: legacy.Counter.Origin, Base: 5, Entries: []causal.LegacyEntry{entry}}
 	legacy.Counter = nil
 	addMerged("siblings", nil, ops{set("one")}, ops{set("two")})
@@ -55,6 +64,11 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("a revised counter", ops{add("7"), incr(9)}, ops{incr(5)}, ops{del})
 	addMerged("an expired counter", ops{add("0"), touch(1000), get}, nil, nil)
 	addMerged("an expired counter beside a touch", ops{add("0")}, ops{incr(1), touch(1000), get}, ops{touch(7000)})
+	edit := unkai.Op{Kind: unkai.Append, Value: []byte("+")}
+	addMerged("an edit", ops{withExpiry(set("one"), 1000), edit}, nil, nil)
+	addMerged("an edit beside a touch", ops{withExpiry(add("1"), 1000)}, ops{edit}, ops{touch(7000)})
+	addMerged("an expired edit beside a touch", ops{withExpiry(set("one"), 1000)}, ops{edit, get}, ops{touch(7000)})
+	addMerged("an invalidation", ops{set("one"), {Kind: unkai.Delete, Invalidate: true}}, nil, nil)
 	several := set("one")
 	several.Beside = []unkai.Item{{Value: []byte("two"), Flags: 1}, {Value: []byte("one")}}
 	addMerged("values stored at once", ops{set("old")}, ops{several}, nil)
@@ -141,6 +155,7 @@ func listDefects(r *causal.Record) map[string]func() {
 		}
 	}
 	v := &r.Versions[0]
+	maps.Copy(defects, editList("lineage", &v.Lineage))
 	if c := v.Counter; c != nil {
 		maps.Copy(defects, editList("lanes", (*[]causal.Lane)(&c.Lanes)))
 		defects["removed lane"] = func() { c.Lanes[0].Removed = c.Lanes[0].Added }
@@ -221,6 +236,8 @@ func TestCausalMetaGolden(t *testing.T) {
 		{"an expired counter", "b4 04 0100000400000000 000c00000000 0100000400000000" +
 			"04 0100000400000000 0000000000000000 e803000000000000" +
 			"01000000 0100000400000000 000400000000 0000000000000000"},
+		{"an edit", "84 10 0100000400000000 000800000000 0000000000000000 01 0100000400000000 000800000000"},
+		{"an invalidation", "94 10 0100000400000000 000800000000 0100000400000000 0100000800000000 00"},
 		{"an attempt", "82 20 002a000000000000"},
 		{"a retry", "82 21 01000000 012a000000000000 0100000400000000 012a000000000000"},
 		{"ahead of the clock", "82 40 0700000000000000"},

@@ -54,7 +54,8 @@ func TestCountersAcrossMissedFlush(t *testing.T) {
 
 	old := applyNearFlush(applyNearFlush(causal.Record{}, lateSeat, -2000, zero), lateSeat, -1000, incr(100))
 	expect("flushed", causal.Merge(current, old), "5")
-	expect("older than the flush", causal.Merge(current, applyNearFlush(old, lateSeat, 1000, incr(1))), "106") // The flush has not observed old
+	// The flush has not observed the increments of old.
+	expect("older than the flush", causal.Merge(current, applyNearFlush(old, lateSeat, 1000, incr(1))), "106")
 
 	reset := applyNearFlush(applyNearFlush(late, lateSeat, 5000, unkai.Op{Kind: unkai.Delete}), lateSeat, 6000, zero)
 	expect("reset", causal.Merge(merged, reset), "6")

@@ -289,10 +289,11 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedA
 		}
 	case op.Kind == unkai.Get || len(read) == 0:
 		return expiration
-	case op.Kind == unkai.Delete:
-		written.tombstone, written.text = true, ""
+	case op.Kind == unkai.Delete, op.Expiry != 0 && op.Expiry <= env.Now:
+		written.tombstone, written.text, written.expiry = true, "", 0
 	case op.Kind == unkai.Touch:
-		if read[0].expiry == op.Expiry {
+		read = slices.DeleteFunc(read, func(g group) bool { return g.expiry == op.Expiry })
+		if len(read) == 0 {
 			return expiration
 		}
 		for _, g := range read {
@@ -313,11 +314,15 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedA
 		if g.start >= 0 {
 			written.start = g.start
 		}
+		if len(read) > 1 { // It replaces only its sibling
+			c.after = slices.DeleteFunc(all, func(v value) bool { return slices.Contains(g.values, v) })
+			all = g.values
+		}
 	}
 	for _, v := range all {
 		c.removed |= v.counted &^ written.counted
 	}
-	c.after = []value{written}
+	c.after = append(c.after, written)
 	return c
 }
 

@@ -42,12 +42,7 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		r, changed = r.RemoveFlushed(flush, w)
 	}
 	hasCounters := r.HasCounters()
-	// A flushed number that RemoveFlushed has not converted waits for the late increments instead.
-	awaitsLateWrites := !hasCounters && !flush.Late.IsZero() && w.Counter < register.ClockCounter(flush.Late.After)
-	isCovered := func(v *Version) bool {
-		isAwaited := v.LegacyRemoval.isNeeded(w) || (awaitsLateWrites && v.asCounter() != nil)
-		return w.Covers(v.Dot) && !isAwaited
-	}
+	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && (hasCounters || !v.awaitsIncrements(w, flush)) }
 	purgeable, hasLive := 0, false
 	for i := range r.Versions {
 		v := &r.Versions[i]
@@ -92,4 +87,11 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		out.Versions = append(out.Versions, v)
 	}
 	return out, true
+}
+
+// awaitsIncrements reports whether a dead version must stay for a partitioned node's increments, in a record that has
+// no removals. That is a legacy tombstone, or a flushed number that RemoveFlushed has not converted.
+func (v *Version) awaitsIncrements(w unkai.Watermark, flush Flush) bool {
+	awaitsLateWrites := !flush.Late.IsZero() && w.Counter < register.ClockCounter(flush.Late.After)
+	return v.LegacyRemoval.isNeeded(w) || (awaitsLateWrites && v.asCounter() != nil)
 }

@@ -11,17 +11,18 @@ import (
 // siblings. Env.Apply and Record.Siblings both take these steps:
 //
 //  1. Skip tombstones and the values that the key's last flush hides (flush.go).
-//  2. Combine the versions of each value.
+//  2. Combine the versions of each value, and those that an edit has superseded (edit.go).
 //  3. Add up counters (counter_read.go). A record of an earlier release uses the legacy rules instead.
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
-	newest    *Version // By ValueDot, then Dot; of a sum, the version that supplies the flags
-	writtenAt uint64   // the latest Version.writtenAt
-	epoch     unkai.Epoch
-	item      unkai.Item
-	counter   *Counter // The sum of the versions' counters, or nil
-	values    []Dot    // The ValueDots that counter includes; may be nil if there is one
+	newest        *Version // By ValueDot, then Dot; of a sum, the version that supplies the flags
+	writtenAt     uint64   // the latest Version.writtenAt
+	epoch         unkai.Epoch
+	item          unkai.Item
+	invalidatedBy Dot      // The latest Version.InvalidatedBy
+	counter       *Counter // The sum of the versions' counters, or nil
+	values        []Dot    // The ValueDots that counter includes; may be nil if there is one
 
 	// The state of a legacy counter.
 	oldest   Dot            // First ValueDot; differs from newest's if several values add up
@@ -34,6 +35,7 @@ type sibling struct {
 func siblingOf(v *Version) sibling {
 	return sibling{
 		newest: v, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter, oldest: v.ValueDot,
+		invalidatedBy: v.InvalidatedBy,
 	}
 }
 
@@ -77,10 +79,11 @@ func (s sibling) compare(o sibling) int {
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
-	if hasCounter(r.Versions) {
-		return r.appendWithCounters(dst, flush)
+	visible, _ := r.withoutSuperseded(0)
+	if hasCounter(visible.Versions) {
+		return visible.appendWithCounters(dst, flush)
 	}
-	out := r.combineVersions(dst, flush, r.lastRestart(flush))
+	out := visible.combineVersions(dst, flush, visible.lastRestart(flush))
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
 	added = absorbRemoved(added)
 	return out[:len(dst)+len(added)]
@@ -126,7 +129,11 @@ func (r *Record) orderSiblings(all []sibling) {
 func (s *sibling) addVersion(v *Version) {
 	s.removal = s.removal.mergedWith(v.LegacyRemoval)
 	it := v.Item
-	it.Won = it.Won || s.item.Won // A client has won the right to recache (memcached's meta protocol)
+	s.addInvalidation(v)
+	it.Won = s.item.Won
+	if s.invalidatedBy != 0 {
+		it.Stale, it.CAS = s.item.Stale, s.item.CAS
+	}
 	it.Expiry = laterExpiry(it.Expiry, s.item.Expiry)
 	if s.legacy != nil {
 		s.legacy = s.legacy.mergedWith(v.Legacy)
@@ -138,6 +145,18 @@ func (s *sibling) addVersion(v *Version) {
 	s.writtenAt = max(s.writtenAt, v.writtenAt())
 	s.epoch = max(s.epoch, v.Epoch)
 	s.item = it
+}
+
+// addInvalidation merges the state of memcached's meta protocol. The last invalidation supplies the CAS unique, and
+// revokes any right to recache that a client has won without seeing it.
+func (s *sibling) addInvalidation(v *Version) {
+	switch {
+	case v.InvalidatedBy > s.invalidatedBy:
+		s.invalidatedBy = v.InvalidatedBy
+		s.item.Stale, s.item.Won, s.item.CAS = true, v.Item.Won, v.Item.CAS
+	case v.InvalidatedBy == s.invalidatedBy:
+		s.item.Won = s.item.Won || v.Item.Won
+	}
 }
 
 // laterExpiry returns the later of two expiration times. 0 means never.
@@ -167,20 +186,23 @@ func (r *Record) UnexpiredSiblings(flush Flush, now int64) []unkai.Item {
 // CAS returns the record's CAS unique: that of its only value, a hash of several values, or 0 if
 // there is none. It depends on values and not versions, so a touch does not change it. It includes
 // flushed values, so it does not depend on whether the node knows of the flush. It also includes expired counters and
-// revisions, which can change a sum.
+// revisions, which can change a sum, and the last invalidation.
 func (r *Record) CAS() uint64 {
 	var last *Version
 	var h uint64
+	var invalidatedBy Dot
 	values, hasLive := 0, false
-	for i := range r.Versions {
-		v := &r.Versions[i]
+	visible, _ := r.withoutSuperseded(0)
+	for i := range visible.Versions {
+		v := &visible.Versions[i]
 		if v.isBareTombstone() {
 			continue
 		}
 		isSameValue := last != nil && last.ValueDot == v.ValueDot
-		if !isSameValue || last.Tombstone {
+		if !isSameValue || last.Tombstone || v.InvalidatedBy > last.InvalidatedBy {
 			last = v
 		}
+		invalidatedBy = max(invalidatedBy, v.InvalidatedBy)
 		hasLive = hasLive || !v.Tombstone
 		if isSameValue {
 			continue
@@ -196,6 +218,8 @@ func (r *Record) CAS() uint64 {
 		return 0
 	case values == 1:
 		return last.Item.CAS
+	case invalidatedBy != 0:
+		h = mixHash(h, uint64(invalidatedBy))
 	}
 	return h | hashBit // The bit distinguishes a hash from a dot
 }

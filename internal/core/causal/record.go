@@ -8,7 +8,8 @@
 // # Terms
 //
 //   - A [Dot] identifies one change, and a [Context] is the set of dots that a record has seen.
-//   - A value is what one write has stored. A touch or an expiration makes a new [Version] of the same value.
+//   - A value is what one write has stored. A renewal, such as a touch, makes a new [Version] of the same value.
+//   - An edit computes a new value from an old one, and supersedes the concurrent renewals of the old one (edit.go).
 //   - A sibling is one of a key's concurrent values, as a client reads it. Concurrent counters can add up to one
 //     sibling (counter_read.go).
 //   - The winner is the sibling that a plain read returns (read.go).
@@ -22,7 +23,8 @@
 //   - A legacy counter has the format of releases up to 0.8.0 (legacy_convert.go).
 //   - The proposer of a dot is the node with its seat. An [Interval] is a range of one proposer's dots.
 //
-// [Env.Apply] runs a client's operation on a record (apply.go). receive.go merges the records that other nodes send.
+// [Env.Apply] runs a client's operation on a record (apply.go), by the rule in basis.go. receive.go merges the records
+// that other nodes send.
 package causal
 
 import (
@@ -36,7 +38,7 @@ import (
 // seen for the key. Its seat identifies the proposer, and its counter roughly follows the clock.
 type Dot = unkai.Ballot
 
-// Version is one state of a value. A change of the expiration time or of Item.Won creates a new version of the same
+// Version is one state of a value. A change that keeps the value's bytes and flags creates a new version of the same
 // value. Any other change creates a new value.
 type Version struct {
 	Dot      Dot // The change that created this version
@@ -58,6 +60,11 @@ type Version struct {
 	// Clock is the write time as a ballot counter, or 0 if ValueDot is close to that time. A
 	// restart moves a node's counters hours ahead, so dots alone cannot order siblings.
 	Clock uint64
+	// InvalidatedBy is the last change that has marked this value as stale, or 0.
+	InvalidatedBy Dot
+	// Lineage holds the dots of the values from which edits have computed this one, in the order of a Context
+	// (edit.go). It may also hold the value's own dots, and those of renewals.
+	Lineage []Interval
 }
 
 // writtenAt returns the write time as a ballot counter.
@@ -142,9 +149,10 @@ func (r *Record) Digest() uint64 {
 	return h | hashBit
 }
 
-// MayRenew reports whether op may create a new version of an existing value, by a touch or an expiration.
+// MayRenew reports whether op may create a new version of an existing value (renewal.go).
 func (r *Record) MayRenew(op *unkai.Op, now int64) bool {
-	return op.Kind == unkai.Get || op.Kind == unkai.Touch || r.HasExpiredVersion(Flush{}, now)
+	keepsValue := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Invalidate
+	return keepsValue || len(r.Versions) > 1 || r.HasExpiredVersion(Flush{}, now)
 }
 
 // HasExpiredVersion reports whether a version that the flush does not hide has expired. Any operation then changes the

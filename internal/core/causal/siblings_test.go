@@ -189,7 +189,8 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 		{"swap beside an expired winner", swap, 1, 3000, []string{"new@0"}},
 		{"append", unkai.Op{Kind: unkai.Append, Value: []byte("+")}, 0, 1000, []string{"two+@3000", "one@5000"}},
 		{"prepend", unkai.Op{Kind: unkai.Prepend, Value: []byte("+")}, 0, 1000, []string{"+two@3000", "one@5000"}},
-		{"delete", unkai.Op{Kind: unkai.Delete, Compare: true}, 0, 1000, nil},
+		{"delete", unkai.Op{Kind: unkai.Delete, Compare: true}, 0, 1000, []string{"one@5000"}},
+		{"delete of all", unkai.Op{Kind: unkai.Delete, Compare: true}, readAll, 1000, nil},
 	} {
 		a, b := partitionedPair(set("old"))
 		a.applyOp(withExpiry(set("one"), 5000))
@@ -207,6 +208,85 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 		mergeBothWays(t, a, b)
 		if got := b.describeSiblings(); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// The next command sees an invalidation, even if the key has siblings or another node has touched it later.
+func TestInvalidationChangesUnique(t *testing.T) {
+	for _, concurrent := range []unkai.Op{touch(9000), winRecache, incr(1)} {
+		for _, beside := range [][]unkai.Item{nil, {{Value: []byte("other")}}} {
+			create := withExpiry(set("10"), 2000)
+			create.Beside = beside
+			a, b := partitionedPair(create)
+			a.applyOp(unkai.Op{Kind: unkai.Delete, Invalidate: true})
+			unique := b.applyOp(concurrent).Item.CAS
+			mergeBothWays(t, a, b)
+			res := b.applyOp(unkai.Op{Meta: true})
+			if !res.Item.Stale || !res.Won || res.Item.CAS == unique {
+				t.Errorf("%v beside %d siblings: got %+v", concurrent.Kind, len(beside), res)
+			}
+		}
+	}
+}
+
+// A touch of any ancestor extends an edited value, and a series of edits takes no more space than one.
+func TestTouchExtendsSeriesOfEdits(t *testing.T) {
+	edit := unkai.Op{Kind: unkai.Append, Value: []byte("+")}
+	for touched := range 5 {
+		a, b := partitionedPair(withExpiry(set("x"), 2000))
+		for i := range 5 {
+			if i == touched {
+				b.record = a.record
+			}
+			a.applyOp(edit)
+			a.applyOp(touch(3000 + int64(i)))
+		}
+		if lineage := a.record.Versions[0].Lineage; len(lineage) != 1 {
+			t.Errorf("got the lineage %v", lineage)
+		}
+		unique := a.record.CAS()
+		b.applyOp(touch(9000))
+		mergeBothWays(t, a, b)
+		if got := a.describeSiblings(); !slices.Equal(got, []string{"x+++++@9000"}) || a.record.CAS() != unique {
+			t.Errorf("after a touch of edit %d: got %q", touched, got)
+		}
+	}
+}
+
+// One node edits two siblings in turn. Neither becomes an ancestor of the other.
+func TestLineageOmitsSiblings(t *testing.T) {
+	a, b := partitionedPair()
+	a.applyOp(withExpiry(set("a"), 2000))
+	b.applyOp(withExpiry(set("b"), 3000))
+	mergeBothWays(t, a, b)
+	for range 4 {
+		unique := causal.SiblingCAS(a.record.CAS(), 1, 2)
+		a.applyOp(unkai.Op{Kind: unkai.Append, Value: []byte("+"), Compare: true, CAS: unique})
+	}
+	if got := a.describeSiblings(); !slices.Equal(got, []string{"b++@3000", "a++@2000"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
+// COMPAT(0.9.0): Its nodes must be able to read every record until the upgrade is finished.
+func TestLevel10WritesNoNewFormat(t *testing.T) {
+	restore := add("7")
+	restore.Restored = true
+	for _, op := range []unkai.Op{{Kind: unkai.Append}, {Kind: unkai.Delete, Invalidate: true}, restore} {
+		a, b := partitionedPair()
+		if !op.Restored {
+			a.applyOp(withExpiry(set("one"), 2000))
+			b.applyOp(withExpiry(set("two"), 2000))
+			mergeBothWays(t, a, b)
+		}
+		a.editEnv = func(env *causal.Env) { env.WritesLevel10 = true }
+		a.applyOp(op)
+		isNew := func(v causal.Version) bool {
+			return v.Lineage != nil || v.InvalidatedBy != 0 || (v.Counter != nil && v.Counter.Origin != 0)
+		}
+		if slices.ContainsFunc(a.record.Versions, isNew) || (!op.Restored && len(a.values()) != 2) {
+			t.Errorf("%v: got %+v", op.Kind, a.record)
 		}
 	}
 }

@@ -14,15 +14,20 @@ package topology
 const (
 	FirstFeatureLevel = 1
 	MinFeatureLevel   = 10
-	MaxFeatureLevel   = 10
+	MaxFeatureLevel   = 11
 )
+
+// LineageLevel is of release 0.10.0. From it on, always-writable records describe edits, invalidations and restored
+// totals (package causal).
+//
+// COMPAT(0.9.0): Each use has a branch for the previous level.
+const LineageLevel = 11
 
 // COMPAT(0.8.0): Each use of these names has a branch for the previous level.
 //
 // Level 10, release 0.9.0.
 const (
-	CounterLanesLevel = 10 // Always-writable counters are observed-reset counters (causal.Counter)
-	StaleCopyLevel    = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
+	StaleCopyLevel = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 
 // UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.

@@ -7,6 +7,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
 	"unkai/internal/core/register"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -168,6 +169,7 @@ func (o *opState) newEnv(record *causal.Record) causal.Env {
 		Epoch:          o.route.Epoch,
 		Flush:          bt.top.FlushOf(o.op.Key),
 		Clock:          register.ClockCounter(c.cfg.WriteTime()),
+		WritesLevel10:  bt.top.FeatureLevel() < topology.LineageLevel,
 		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(o.bucket),
 	}
 	env.ChangedSinceLoss = o.op.UnlessDeleted && bt.top.IsChangedSinceLoss(o.op.Key, record.LastWriteEpoch())

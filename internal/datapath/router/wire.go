@@ -55,6 +55,7 @@ const (
 	flagWholeGroup
 	flagMember
 	flagStaleValue // Op.Stale
+	flagRestored
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -87,6 +88,7 @@ func opFlags(op *unkai.Op) uint64 {
 		flagIf(op.UnlessDeleted, flagUnlessDeleted) |
 		flagIf(op.WholeGroup, flagWholeGroup) |
 		flagIf(op.Stale, flagStaleValue) |
+		flagIf(op.Restored, flagRestored) |
 		flagIf(op.Member != "", flagMember)
 }
 
@@ -179,6 +181,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.RecacheLast = flags&flagRecacheLast != 0
 	op.Invalidate = flags&flagInvalidate != 0
 	op.Stale = flags&flagStaleValue != 0
+	op.Restored = flags&flagRestored != 0
 	op.DropValue = flags&flagDropValue != 0
 	op.Meta = flags&flagMeta != 0
 	op.NoValue = flags&flagNoValue != 0

@@ -83,6 +83,6 @@ func setSiblings(op *unkai.Op, items []unkai.Item) {
 	if op.Kind == unkai.Append || op.Kind == unkai.Prepend { // The item keeps its existing index terms
 		_, op.Value = terms.SplitRawValue(op.Value)
 	} else {
-		op.Kept = true
+		op.Kept, op.Restored = true, true
 	}
 }

@@ -76,6 +76,7 @@ func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *req
 		return &b.items[len(b.items)-1]
 	}
 	req.op.Kept, req.op.Value = true, b.copyBytes(r.Value)
+	req.op.Restored = true
 	neverExpires := r.Expiry == 0
 	for _, it := range r.Siblings {
 		req.op.Beside = append(req.op.Beside, unkai.Item{

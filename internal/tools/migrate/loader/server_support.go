@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"unkai"
+	"unkai/internal/core/command"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/tools/migrate/records"
@@ -21,9 +22,13 @@ func fitsOneRequest(r *records.Record) bool {
 
 // needsAllValues reports whether a record is written with its siblings and explicit index terms. memcached accepts
 // only one value. The Loader omits what the server cannot store, and reports that in Counts.
+//
+// The same request marks the number of an always-writable key as a restored total (unkai.Op.Restored).
 func (l *Loader) needsAllValues(r *records.Record) bool {
 	isPlainValue := len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value)
-	return l.isUnkai && !isPlainValue && fitsOneRequest(r)
+	_, isNumber := command.ParseNumber(r.Value)
+	isTotal := isNumber && l.Namespace(r.Key).IsAlwaysWritable
+	return l.isUnkai && (isTotal || !isPlainValue) && fitsOneRequest(r)
 }
 
 // lacksStale reports whether stats come from a server that would store a stale value as a valid one.
