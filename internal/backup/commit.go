@@ -36,16 +36,9 @@ func (u *Updater) finishRun() error {
 	if hasGaps && !u.Settings.HasSameLayout(u.Dir.Manifest.Settings) {
 		return errors.Join(ErrKeysMoved, u.clearStaged())
 	}
-	m, total := &u.Dir.Manifest, u.KeyCounts().Total
-	var peak int64
-	if u.RefusesDrop {
-		// A comparison with the last run alone would miss a delete that lasts for several runs.
-		peak = max(m.PeakKeys, m.Keys, total)
-	}
-	if err := CheckDrop(peak, total); err != nil {
+	if err := u.holdBeforeLosses(); err != nil {
 		return errors.Join(err, u.clearStaged())
 	}
-	m.PeakKeys = peak
 	return u.commit(!hasGaps)
 }
 

@@ -25,11 +25,12 @@ type Directory struct {
 	Manifest Manifest
 
 	path           string
-	lock           *os.File  // nil unless the directory is open for writing
-	mirrorChecksum string    // checksum of the manifest's second copy on disk
-	lastSavedRun   int       // the highest run number in its Series
-	problems       []Problem // found by Open
-	ignored        []string  // unlisted files that are harmless
+	lock           *os.File   // nil unless the directory is open for writing
+	mirrorChecksum string     // checksum of the manifest's second copy on disk
+	series         *Series    // nil for a single backup
+	saved          []Snapshot // of that Series, before the run
+	problems       []Problem  // found by Open
+	ignored        []string   // unlisted files that are harmless
 }
 
 const (
@@ -145,7 +146,7 @@ func (d *Directory) lockForWriting() error {
 	if d.lock, err = lockDirectory(d.path); err != nil {
 		return err
 	}
-	return d.removeFiles(temporary)
+	return errors.Join(d.removeFiles(temporary), os.RemoveAll(d.pathOf(scratchName)))
 }
 
 // lockDirectory excludes other writers until the returned file is closed.

@@ -2,11 +2,6 @@ package backup
 
 import "fmt"
 
-// IsLargeDrop reports whether fewer than half as many keys remain. Such a drop may be a mistake, so no command
-// deletes or replaces the copy from before it until an operator agrees. Keys that expire while others replace them
-// are no drop.
-func IsLargeDrop(before, after int64) bool { return 2*after < before }
-
 // DropError reports that a copy was not replaced because of a large drop in keys.
 type DropError struct{ Before, After int64 }
 
@@ -14,9 +9,10 @@ func (e *DropError) Error() string {
 	return fmt.Sprintf("most keys have gone: there were %d, and there are %d now", e.Before, e.After)
 }
 
-// CheckDrop returns a *DropError for a large drop (IsLargeDrop).
+// CheckDrop returns a *DropError if fewer than half as many keys remain. It protects an export and the target of an
+// import, whose commands know only these totals. A backup compares its keys instead (loss.go).
 func CheckDrop(before, after int64) error {
-	if IsLargeDrop(before, after) {
+	if 2*after < before {
 		return &DropError{Before: before, After: after}
 	}
 	return nil

@@ -32,6 +32,8 @@ type Source struct {
 	// If it is 0, nothing is skipped.
 	GapTimeout time.Duration
 	Limiter    *RateLimiter
+	// ClockOffset is how far the cluster time is ahead of this machine's clock.
+	ClockOffset time.Duration
 	// WindowSize, if not 0, replaces maxFingerprints. Tests use it to get several requests for a small part.
 	WindowSize int
 	// DataLoss has a Gap for each bucket that a recovery left suspect or lost.

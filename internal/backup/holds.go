@@ -1,117 +1,118 @@
 package backup
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+
+	"unkai/internal/base/sliceutil"
 )
 
-// A snapshot is held if it is the last one before a large drop in keys, which may be a mistake. Prune keeps a held
-// snapshot until an operator releases it. The hold follows from the key counts of the later snapshots. Those are
-// deleted in their turn, so Prune first records the hold as an empty file in the snapshot.
+// A run that finds a [Loss] holds the earlier backup before it commits. That backup becomes a snapshot with a mark,
+// and no run deletes it until an operator releases it. A single backup keeps its held snapshots in its own directory.
 
 const (
 	heldName     = "held"
-	releasedName = "released" // It overrides the key counts
+	releasedName = "released" // It overrides heldName
 
-	// MaxHeld limits the held snapshots of a series. A store whose size often changes would otherwise fill the disk.
+	// MaxHeld limits the held snapshots of a cluster, which could otherwise fill the disk.
 	MaxHeld = 32
 )
 
-// ErrTooManyHolds rejects a run in a series that has MaxHeld held snapshots. Only an operator may give one up.
-var ErrTooManyHolds = fmt.Errorf("%d or more backups are held", MaxHeld)
+// ErrTooManyHolds ends a run that needs a further hold. Only an operator may give one up.
+var ErrTooManyHolds = fmt.Errorf("%d backups are already held", MaxHeld)
 
-// findHolds sets IsHeld in snapshots, which are ordered from oldest to newest.
-func findHolds(all []Snapshot) {
-	for i := range all {
-		var history []*Snapshot
-		for j := range all[:i+1] {
-			if all[j].Manifest.hasSameSource(&all[i].Manifest) {
-				history = append(history, &all[j])
-			}
-		}
-		holdDecline(history)
-	}
-	for i := range all {
-		x := &all[i]
-		x.IsHeld = (x.IsHeld || exists(x.Path, heldName)) && !exists(x.Path, releasedName)
-	}
-}
-
-// holdDecline holds the last snapshot that has more than twice the keys of the newest one. A decline can last for
-// several runs, and any of its steps may be the mistake. It therefore also holds the snapshot before each step of a
-// tenth, from the start of the decline until half of the keys were gone.
-func holdDecline(history []*Snapshot) {
-	newest := len(history) - 1
-	hasLostMost := func(from, to int) bool { return history[from].HasMostKeysLostIn(&history[to].Manifest) }
-	precedesStep := func(i int) bool { return 10*history[i].Manifest.Keys > 11*history[i+1].Manifest.Keys }
-	last := newest - 1
-	for last >= 0 && !hasLostMost(last, newest) {
-		last--
-	}
-	if last < 0 {
+// startLossCounters prepares the comparisons of a run. Besides the backup that the run replaces, it compares the
+// newest snapshot of a series if that differs, because "current" may be incomplete or may have been deleted.
+func (u *Updater) startLossCounters() {
+	if !u.HoldsBeforeLoss {
 		return
 	}
-	history[last].IsHeld = true
-	for i := last - 1; i >= 0 && precedesStep(i); i-- {
-		history[i].IsHeld = true
-	}
-	for i := last + 1; i < newest && !hasLostMost(last, i); i++ {
-		history[i].IsHeld = history[i].IsHeld || precedesStep(i)
+	replaced := &Directory{path: u.Dir.path, Manifest: u.Dir.Manifest}
+	m := &replaced.Manifest
+	m.Run, m.Files, m.Staged = m.Run-1, slices.Clone(m.Files), nil
+	u.lossCounters = append(u.lossCounters, newLossCounter(replaced, u.Settings))
+	for _, x := range slices.Backward(u.Dir.saved) {
+		if !x.Manifest.hasSameSource(m) || x.Manifest.Parts != m.Parts {
+			continue
+		}
+		if !x.Manifest.hasSameRun(m) {
+			saved := &Directory{path: x.Path, Manifest: x.Manifest}
+			u.lossCounters = append(u.lossCounters, newLossCounter(saved, u.Settings))
+		}
+		return
 	}
 }
 
-// HasMostKeysLostIn reports whether a later backup of the same source has fewer than half as many keys.
-func (x *Snapshot) HasMostKeysLostIn(later *Manifest) bool {
-	return x.Manifest.hasSameSource(later) && IsLargeDrop(x.Manifest.Keys, later.Keys)
+// holdBeforeLosses holds each earlier backup whose keys the run has found lost.
+func (u *Updater) holdBeforeLosses() error {
+	for _, c := range u.lossCounters {
+		losses := c.listLosses()
+		if len(losses) == 0 {
+			continue
+		}
+		u.Losses = losses
+		if err := u.Dir.snapshots().hold(c.earlier); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// snapshots returns the Series that has the directory's snapshots. The directory must be open for writing.
+func (d *Directory) snapshots() *Series {
+	if d.series != nil {
+		return d.series
+	}
+	return &Series{path: d.path}
+}
+
+// hold marks the snapshot of a backup, and creates it if necessary.
+func (s *Series) hold(d *Directory) error {
+	all, err := ListSnapshots(s.path)
+	if err != nil {
+		return err
+	}
+	isOtherHold := func(x Snapshot) bool {
+		return x.IsHeld && x.Manifest.Cluster == d.Manifest.Cluster && !x.Manifest.hasSameRun(&d.Manifest)
+	}
+	if sliceutil.Count(all, isOtherHold) >= MaxHeld {
+		return ErrTooManyHolds
+	}
+	_, err = s.saveSnapshot(d, true /* isHeld */)
+	return err
+}
+
+// PruneReleased deletes the released snapshots of a single backup.
+func (d *Directory) PruneReleased() (PruneResult, error) {
+	all, err := ListSnapshots(d.path)
+	if err != nil {
+		return PruneResult{}, err
+	}
+	return d.snapshots().prune(all, func(i int) bool { return exists(all[i].Path, releasedName) })
 }
 
 // addMark durably creates an empty file in a snapshot.
 func addMark(snapshot, name string) error {
-	if exists(snapshot, name) {
-		return nil
-	}
 	if err := os.WriteFile(filepath.Join(snapshot, name), nil, 0o600); err != nil {
 		return err
 	}
 	return syncDir(snapshot)
 }
 
-// checkHolds returns ErrTooManyHolds if the snapshots of a cluster leave no room for another held one.
-func checkHolds(all []Snapshot, cluster string) error {
-	held := 0
-	for i := range all {
-		if all[i].IsHeld && all[i].Manifest.Cluster == cluster {
-			held++
-		}
-	}
-	if held >= MaxHeld {
-		return ErrTooManyHolds
-	}
-	return nil
-}
-
-// Release ends the hold of the snapshot with the given name in a series. Later runs delete it in its turn.
-func Release(series, name string) error {
-	all, err := ListSnapshots(series)
+// Release ends the hold of the snapshot with the given name in a directory. Later runs delete it in its turn.
+func Release(dir, name string) error {
+	all, err := ListSnapshots(dir)
 	if err != nil {
 		return err
 	}
 	i := slices.IndexFunc(all, func(x Snapshot) bool { return filepath.Base(x.Path) == name })
 	switch {
 	case i < 0:
-		return fmt.Errorf("%s has no backup named %q; --list shows the names", series, name)
+		return fmt.Errorf("%s has no backup named %q; --list shows the names", dir, name)
 	case !all[i].IsHeld && !exists(all[i].Path, releasedName):
 		return fmt.Errorf("%s is not held; --list shows the backups that are", all[i].Path)
 	}
-	if err := addMark(all[i].Path, releasedName); err != nil {
-		return err
-	}
-	if err := os.Remove(filepath.Join(all[i].Path, heldName)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return addMark(all[i].Path, releasedName)
 }

@@ -62,6 +62,7 @@ type Iterator struct {
 
 	input       input
 	readLock    *os.File // set by OpenIterator
+	reusesKey   bool     // see Reader.reusesKey
 	done, parts int
 	corruption  CorruptionError
 
@@ -137,6 +138,7 @@ func (it *Iterator) ensureOpen() bool {
 	if it.reader == nil {
 		return false
 	}
+	it.reader.reusesKey = it.reusesKey
 	it.reader.OnRange = func(r Range) error {
 		it.ranges = append(it.ranges, r)
 		return nil

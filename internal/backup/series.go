@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -15,16 +16,17 @@ import (
 // Series is a directory of backups. Each run updates the backup "current", and then saves a snapshot of it
 // if it is whole. A snapshot is a directory of hard links, named after the time at which the run ended.
 //
-// A snapshot has its name only while it is whole and durable. Prune deletes only complete snapshots
-// of the same cluster and prefix as "current". A Series ignores entries with other names. A backup is whole if
-// its last run has read all keys and settings (Manifest.IsWhole).
+// A snapshot has its name only while it is durable. It is whole unless it was held (holds.go). Prune deletes only
+// snapshots of the same cluster and prefix as "current". A Series ignores entries with other names. A backup is whole
+// if its last run has read all keys and settings (Manifest.IsWhole).
 type Series struct {
 	path string
 	lock *os.File
 }
 
 const (
-	currentName = "current"
+	// CurrentName is the backup that a run updates.
+	CurrentName = "current"
 	// scratchName holds a snapshot while it is being created or deleted.
 	scratchName = ".scratch"
 	// incompleteSuffix marks an incomplete backup of an earlier cluster, which is not a snapshot.
@@ -54,7 +56,7 @@ func OpenSeries(path string) (*Series, error) {
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return isBackupFile(e.Name()) }) {
 		return nil, fmt.Errorf(
 			"%s contains a single backup: to keep several, move it to NEW_DIR/%s and back up to NEW_DIR",
-			path, currentName)
+			path, CurrentName)
 	}
 	lock, err := lockDirectory(path)
 	if err != nil {
@@ -75,43 +77,34 @@ func (s *Series) pathOf(name string) string { return filepath.Join(s.path, name)
 // OpenCurrent opens the backup that a run updates, and first saves it if it is complete and has no
 // snapshot. If it belongs to another cluster, OpenCurrent keeps it and starts an empty one.
 func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
-	saved, err := ListSnapshots(s.path)
-	if err == nil {
-		err = checkHolds(saved, cluster)
-	}
-	if err != nil {
-		return nil, err
-	}
 	d, err := s.openBackupOf(cluster)
 	if err != nil {
 		return nil, err
 	}
-	for i := range saved {
-		d.lastSavedRun = max(d.lastSavedRun, saved[i].Manifest.Run)
+	d.series = s
+	if d.saved, err = ListSnapshots(s.path); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
 
 func (s *Series) openBackupOf(cluster string) (*Directory, error) {
-	d, err := Open(s.pathOf(currentName), true /* write */)
+	d, err := Open(s.pathOf(CurrentName), true /* write */)
 	if err != nil {
 		return nil, err
 	}
 	m := &d.Manifest
 	isWhole := m.IsWhole() && len(d.problems) == 0
 	if isWhole {
-		err := d.addMissingKeyCount()
-		if err == nil {
-			_, err = s.Save(d)
-		}
-		if err != nil {
+		if _, err := s.Save(d); err != nil {
 			return nil, errors.Join(err, d.Close())
 		}
 	}
 	if m.Parts < 1 || m.Cluster == cluster { // A new backup has no parts yet
 		return d, nil
 	}
-	if isWhole {
+	// A single backup that was moved here may contain held ones.
+	if nested, _ := listSnapshotPaths(d.path); isWhole && len(nested) == 0 {
 		err = s.remove(d.path)
 	} else {
 		aside := s.findFreePath(m.StartedAt, incompleteSuffix)
@@ -123,31 +116,7 @@ func (s *Series) openBackupOf(cluster string) (*Directory, error) {
 	if err := errors.Join(err, d.Close()); err != nil {
 		return nil, err
 	}
-	return Open(s.pathOf(currentName), true /* write */)
-}
-
-// addMissingKeyCount counts the readable keys of a backup of 0.6.0 or earlier. A snapshot without a count could never
-// be held.
-func (d *Directory) addMissingKeyCount() error {
-	m := &d.Manifest
-	if m.Keys > 0 {
-		return nil
-	}
-	m.Keys = d.countKeys()
-	if m.Keys == 0 {
-		return nil
-	}
-	return d.saveManifest()
-}
-
-// countKeys reads the backup, and returns the number of its readable keys.
-func (d *Directory) countKeys() (keys int64) {
-	for part, files := range d.Manifest.Files {
-		existing := partWriter{dir: d, part: part, existing: files}
-		existing.inspectExisting()
-		keys += existing.counts.Previous
-	}
-	return keys
+	return Open(s.pathOf(CurrentName), true /* write */)
 }
 
 // Save creates a snapshot of a complete backup unless one exists, and returns its path.
@@ -155,18 +124,31 @@ func (s *Series) Save(d *Directory) (string, error) {
 	if !d.Manifest.IsWhole() {
 		return "", fmt.Errorf("%s is incomplete", d.path)
 	}
+	return s.saveSnapshot(d, false /* isHeld */)
+}
+
+// saveSnapshot creates the snapshot of a backup unless it exists, and marks it if isHeld is set.
+func (s *Series) saveSnapshot(d *Directory, isHeld bool) (string, error) {
 	saved, err := ListSnapshots(s.path)
 	if err != nil {
 		return "", err
 	}
-	for i := range saved {
-		if saved[i].Manifest.hasSameRun(&d.Manifest) {
-			return saved[i].Path, nil
+	for _, x := range saved {
+		switch {
+		case !x.Manifest.hasSameRun(&d.Manifest):
+		case isHeld:
+			return x.Path, addMark(x.Path, heldName)
+		default:
+			return x.Path, nil
 		}
 	}
 	scratch := s.pathOf(scratchName)
-	path := s.findFreePath(d.Manifest.EndedAt, "")
+	path := s.findFreePath(cmp.Or(d.Manifest.EndedAt, d.Manifest.StartedAt), "")
 	err = linkBackup(d, scratch)
+	if err == nil && isHeld { // The files of the manifest describe the run in progress
+		held := &Directory{path: scratch, Manifest: d.Manifest}
+		err = errors.Join(held.saveManifest(), addMark(scratch, heldName))
+	}
 	if err == nil {
 		err = s.rename(scratch, path)
 	}
@@ -174,18 +156,6 @@ func (s *Series) Save(d *Directory) (string, error) {
 		return "", errors.Join(fmt.Errorf("save %s: %w", path, err), os.RemoveAll(scratch))
 	}
 	return path, nil
-}
-
-// CountSavedKeys returns the number of keys in the newest snapshot of a backup's cluster and prefix. It returns
-// 0 if there is none.
-func (s *Series) CountSavedKeys(d *Directory) (int64, error) {
-	saved, err := ListSnapshots(s.path)
-	for _, x := range slices.Backward(saved) {
-		if x.Manifest.hasSameSource(&d.Manifest) {
-			return x.Manifest.Keys, nil
-		}
-	}
-	return 0, err
 }
 
 // findFreePath returns an unused path for a time in Unix milliseconds.
@@ -222,40 +192,31 @@ func (s *Series) Prune(newest string, n int) (result PruneResult, err error) {
 	others := slices.Delete(all, i, i+1)
 	isForeign := func(x Snapshot) bool { return !x.Manifest.hasSameSource(&last.Manifest) }
 	own := slices.DeleteFunc(slices.Clone(others), isForeign)
-	result.Foreign = len(others) - len(own)
 	own = append(own, last) // In case it is ordered by a wrong clock (sortSnapshots)
-	findHolds(own)
-	var expired []Snapshot
-	for i, x := range own {
+	result, err = s.prune(own, func(i int) bool { return i < len(own)-n })
+	result.Foreign = len(all) - len(own)
+	return result, err
+}
+
+// prune deletes the snapshots whose indexes have expired, unless they are held or being read.
+func (s *Series) prune(all []Snapshot, hasExpired func(i int) bool) (result PruneResult, _ error) {
+	for i, x := range all {
 		if x.IsHeld {
-			if err := addMark(x.Path, heldName); err != nil {
-				return result, err
-			}
 			result.Held = append(result.Held, x)
 		}
-		if i < len(own)-n && !x.IsHeld {
-			expired = append(expired, x)
+		if x.IsHeld || !hasExpired(i) {
+			continue
 		}
-	}
-	for _, x := range expired {
-		if err := result.record(x, s.remove(x.Path)); err != nil {
+		switch err := s.remove(x.Path); {
+		case errors.Is(err, errBeingRead):
+			result.BeingRead = append(result.BeingRead, x.Path)
+		case err != nil:
 			return result, err
+		default:
+			result.Deleted = append(result.Deleted, x.Path)
 		}
 	}
 	return result, nil
-}
-
-// record adds the outcome of a snapshot's removal. It returns an error that must stop Prune.
-func (r *PruneResult) record(x Snapshot, removeErr error) error {
-	if errors.Is(removeErr, errBeingRead) {
-		r.BeingRead = append(r.BeingRead, x.Path)
-		return nil
-	}
-	if removeErr != nil {
-		return removeErr
-	}
-	r.Deleted = append(r.Deleted, x.Path)
-	return nil
 }
 
 // remove renames a backup before it deletes the files, so that a crash leaves no partial snapshot. It returns

@@ -111,34 +111,6 @@ func runWithKeys(t *testing.T, s *Series, keys int64, keep int) (remaining []int
 	return remaining
 }
 
-func TestPruneHoldsBackupsBeforeDrops(t *testing.T) {
-	for name, c := range map[string]struct {
-		keep       int
-		runs, want []int64
-	}{
-		"steady":                 {2, []int64{100, 60, 110, 90}, []int64{110, 90}},
-		"flush":                  {3, []int64{1001, 1000, 0, 0, 0, 0, 0}, []int64{1000, 0, 0, 0}},
-		"flush and refill":       {1, []int64{1000, 0, 900, 2000, 2001}, []int64{1000, 2001}},
-		"run during a flush":     {2, []int64{1000, 600, 0, 0, 0}, []int64{1000, 600, 0, 0}},
-		"drop over several runs": {2, []int64{1000, 600, 400, 401, 402}, []int64{1000, 600, 401, 402}},
-		"dips after a drop":      {2, []int64{1000, 400, 450, 350, 351, 352}, []int64{1000, 351, 352}},
-		"flush after a decline": {4, []int64{1010, 870, 750, 650, 0, 0, 0, 0},
-			[]int64{1010, 870, 750, 650, 0, 0, 0, 0}},
-		"tiny drop after a flush": {2, []int64{1000, 0, 3, 1, 1, 1}, []int64{1000, 3, 1, 1}},
-		"many drops": {1, []int64{100, 1, 101, 1, 500, 1, 102, 1, 103, 1},
-			[]int64{100, 101, 500, 102, 103, 1}},
-	} {
-		s := openTestSeries(t)
-		var got []int64
-		for _, keys := range c.runs {
-			got = runWithKeys(t, s, keys, c.keep)
-		}
-		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: the backups have %v keys, want %v", name, got, c.want)
-		}
-	}
-}
-
 func TestPruneSkipsBackupThatIsBeingRead(t *testing.T) {
 	s := openTestSeries(t)
 	runWithKeys(t, s, 10, 1)
@@ -227,18 +199,18 @@ func TestSeriesCheckVisitsEachOtherSnapshot(t *testing.T) {
 
 // Each history runs with a right clock, and with one that jumps. A new backup replaces "current" in the middle.
 func TestClockDoesNotChangeWhichBackupsAreKept(t *testing.T) {
-	run := func(seed uint64, clock func(run int) int64) (kept []int64) {
-		s, rng := openTestSeries(t), rand.New(rand.NewPCG(seed, 1))
+	run := func(clock func(run int) int64) (kept []int64) {
+		s := openTestSeries(t)
 		for run := range 12 {
 			if run == 7 {
-				must(t, os.RemoveAll(s.pathOf(currentName)))
+				must(t, os.RemoveAll(s.pathOf(CurrentName)))
 			}
 			d, err := s.OpenCurrent("a")
 			must(t, err)
 			u := &Updater{Source: newScriptedSource("0..max"), Dir: d, Workers: 1}
 			must(t, u.Update(t.Context()))
 			d.Manifest.StartedAt, d.Manifest.EndedAt = clock(run), clock(run)
-			d.Manifest.Keys = []int64{1000, 1000, 1000, 800, 100}[rng.IntN(5)] + int64(run)
+			d.Manifest.Keys = int64(run)
 			must(t, d.saveManifest())
 			path, err := s.Save(d)
 			must(t, err, d.Close())
@@ -254,8 +226,8 @@ func TestClockDoesNotChangeWhichBackupsAreKept(t *testing.T) {
 	}
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		want := run(seed, func(run int) int64 { return int64(run+1) * 1000 })
-		if got := run(seed, func(int) int64 { return 1000 * (1 + rng.Int64N(20)) }); !slices.Equal(got, want) {
+		want := run(func(run int) int64 { return int64(run+1) * 1000 })
+		if got := run(func(int) int64 { return 1000 * (1 + rng.Int64N(20)) }); !slices.Equal(got, want) {
 			t.Errorf("seed %d: kept %v, want %v", seed, got, want)
 		}
 	}

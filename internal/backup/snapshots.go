@@ -21,8 +21,8 @@ type Snapshot struct {
 	IsHeld   bool // See holds.go
 }
 
-// ListSnapshots returns the complete snapshots in a directory, oldest first. It omits those that Open
-// rejects or that lack a complete manifest. It does not verify their keys.
+// ListSnapshots returns the snapshots in a directory, oldest first. It omits those that Open rejects, and the
+// incomplete ones that were never held. It does not verify their keys.
 func ListSnapshots(path string) ([]Snapshot, error) {
 	all, _, err := scanSnapshots(path)
 	return all, err
@@ -35,14 +35,14 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 		return nil, nil, err
 	}
 	for _, dir := range paths {
-		if d, err := Open(dir, false /* write */); err == nil && d.Manifest.Complete {
-			all = append(all, Snapshot{Path: dir, Manifest: d.Manifest})
+		wasHeld, isReleased := exists(dir, heldName), exists(dir, releasedName)
+		if d, err := Open(dir, false /* write */); err == nil && (d.Manifest.Complete || wasHeld) {
+			all = append(all, Snapshot{Path: dir, Manifest: d.Manifest, IsHeld: wasHeld && !isReleased})
 		} else {
 			damaged = append(damaged, dir)
 		}
 	}
 	sortSnapshots(all)
-	findHolds(all)
 	return all, damaged, nil
 }
 
@@ -103,7 +103,7 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 
 // isOfLastRun reports whether the last committed run of a series has saved x. No other snapshot is then newer.
 func isOfLastRun(series string, x *Snapshot) bool {
-	current, err := Open(filepath.Join(series, currentName), false /* write */)
+	current, err := Open(filepath.Join(series, CurrentName), false /* write */)
 	return err == nil && current.Manifest.hasSameRun(&x.Manifest)
 }
 

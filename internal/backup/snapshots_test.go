@@ -68,7 +68,6 @@ func TestOpenCurrentKeepsEarlierRun(t *testing.T) {
 		cluster, want string
 	}{
 		"whole":                      {withKeys(1), "a", saved},
-		"without a count":            {withKeys(0), "a", saved},
 		"unfinished":                 {unfinished, "a", ""},
 		"lacks settings":             {func(m *Manifest) { m.LacksSettings = true }, "a", ""},
 		"has a problem":              {func(m *Manifest) { m.Reconstructed = true }, "a", ""},
@@ -76,12 +75,12 @@ func TestOpenCurrentKeepsEarlierRun(t *testing.T) {
 		"before a new cluster":       {unfinished, "b", aside},
 	} {
 		s := openTestSeries(t)
-		current := addBackup(t, s, currentName, 1, test.edit)
+		current := addBackup(t, s, CurrentName, 1, test.edit)
 		d, err := s.OpenCurrent(test.cluster)
 		must(t, err)
 		must(t, d.Close())
 		got := listEntries(t, s.path)
-		if got != test.want+currentName || (d.Manifest.Parts == 0) != (test.cluster == "b") {
+		if got != test.want+CurrentName || (d.Manifest.Parts == 0) != (test.cluster == "b") {
 			t.Errorf("%s: the series has %q, and the run gets %+v", name, got, d.Manifest)
 		}
 		if test.want != "" {
@@ -100,7 +99,7 @@ func TestOpenCurrentKeepsEarlierRun(t *testing.T) {
 func TestOpenCurrentLeavesBackupThatIsBeingRead(t *testing.T) {
 	for _, edit := range []func(*Manifest){withKeys(1), unfinished} {
 		s := openTestSeries(t)
-		current := addBackup(t, s, currentName, 1, edit)
+		current := addBackup(t, s, CurrentName, 1, edit)
 		it, err := OpenIterator(current)
 		must(t, err)
 		if _, err := s.OpenCurrent("b"); !errors.Is(err, errBeingRead) || !hasText(err, "repeat the command") {
@@ -120,7 +119,7 @@ func TestOpenCurrentReturnsEachFsyncError(t *testing.T) {
 	var synced []string
 	failEachCall(t, func(failure *fault) error {
 		s := openTestSeries(t)
-		current := addBackup(t, s, currentName, 1, withKeys(0))
+		current := addBackup(t, s, CurrentName, 1, withKeys(0))
 		synced = nil
 		replaceFsync(t, func(f *os.File) error {
 			synced = append(synced, strings.TrimPrefix(f.Name(), s.path))
@@ -156,8 +155,8 @@ func TestSaveCreatesOneSnapshotPerRun(t *testing.T) {
 		func(m *Manifest) { m.CommittedRun++ },
 		func(m *Manifest) { m.EndedAt++ },
 	} {
-		must(t, os.RemoveAll(s.pathOf(currentName)))
-		d := mustOpen(t, addBackup(t, s, currentName, 1, edit), false)
+		must(t, os.RemoveAll(s.pathOf(CurrentName)))
+		d := mustOpen(t, addBackup(t, s, CurrentName, 1, edit), false)
 		for range 2 {
 			want := s.pathOf(snapshotAt(1) + []string{"", ".2", ".3", ".4"}[i])
 			if got, err := s.Save(d); got != want || err != nil {
@@ -169,7 +168,7 @@ func TestSaveCreatesOneSnapshotPerRun(t *testing.T) {
 
 func TestSnapshotSharesFilesAndOmitsMissingOnes(t *testing.T) {
 	s := openTestSeries(t)
-	d := mustOpen(t, addBackup(t, s, currentName, 1), false)
+	d := mustOpen(t, addBackup(t, s, CurrentName, 1), false)
 	must(t, os.Remove(d.pathOf(mirrorName)))
 	path, err := s.Save(d)
 	must(t, err)
@@ -190,11 +189,6 @@ func TestSeriesTellsSourcesAndOtherEntriesApart(t *testing.T) {
 	incomplete := addSnapshot(t, s, 5, unfinished)
 	addBackup(t, s, "monday", 6)
 	createEntries(t, s.path, snapshotAt(7))
-	for want, m := range map[int64]Manifest{11: {Cluster: "a"}, 12: {Cluster: "b"}, 0: {Cluster: "c"}} {
-		if got, err := s.CountSavedKeys(&Directory{Manifest: m}); got != want || err != nil {
-			t.Errorf("cluster %s: got %d keys, %v; want %d", m.Cluster, got, err, want)
-		}
-	}
 	if _, damaged, err := scanSnapshots(s.path); err != nil || !slices.Equal(damaged, []string{incomplete}) {
 		t.Errorf("the damaged snapshots are %q (%v)", damaged, err)
 	}
@@ -215,10 +209,9 @@ func TestMissingSeriesIsAnError(t *testing.T) {
 	d := &Directory{Manifest: Manifest{Complete: true}}
 	_, listErr := ListSnapshotsForRestore(s.path)
 	_, saveErr := s.Save(d)
-	_, countErr := s.CountSavedKeys(d)
 	_, pruneErr := s.Prune(s.path, 1)
 	_, _, checkErr := new(SeriesCheck).Run(t.Context(), s.path, "")
-	for i, err := range []error{listErr, saveErr, countErr, pruneErr, checkErr, Release(s.path, snapshotAt(1))} {
+	for i, err := range []error{listErr, saveErr, pruneErr, checkErr, Release(s.path, snapshotAt(1))} {
 		if !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("call %d: got %v", i, err)
 		}
@@ -259,7 +252,7 @@ func TestDamagedSnapshotIsOrderedWithoutClock(t *testing.T) {
 		intact, _ := newBackup(scripts[:2]...)
 		intact.overwrite(t, s.pathOf(snapshotAt(5)))
 		if c.hasCurrent {
-			intact.overwrite(t, s.pathOf(currentName))
+			intact.overwrite(t, s.pathOf(CurrentName))
 		}
 		damaged, _ := newBackup(scripts[:c.runs]...)
 		delete(damaged, manifestName)

@@ -23,9 +23,9 @@ type Updater struct {
 	Settings *Settings
 	// ReadSettings, if set, replaces Settings after the last key was read.
 	ReadSettings func(context.Context) (*Settings, error)
-	// RefusesDrop makes a run fail with a *DropError instead of committing a large drop in keys. It protects a
-	// directory whose earlier state no snapshot holds.
-	RefusesDrop bool
+	// HoldsBeforeLoss makes a run hold the earlier backup if it finds a [Loss], and list those in Losses.
+	HoldsBeforeLoss bool
+	Losses          []*Loss
 	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
 	Workers int
 
@@ -35,6 +35,8 @@ type Updater struct {
 	slots     chan struct{}       // a semaphore for the Workers parts that may write at once
 	hasGaps   [maxParts]bool      // by part
 	counts    [maxParts]KeyCounts // by part
+
+	lossCounters []*lossCounter
 
 	mu         sync.Mutex // guards the following, and the manifest while parts are read
 	dirty      bool       // the manifest has unsaved changes
@@ -124,10 +126,11 @@ func (u *Updater) startRun() error {
 		m.ID = newID()
 	}
 	m.Format = newestFormat
-	m.Run = max(m.Run, lastRun(names), d.lastSavedRun) + 1
-	if u.RefusesDrop && m.Keys == 0 {
-		m.Keys = d.countKeys()
+	for i := range d.saved {
+		m.Run = max(m.Run, d.saved[i].Manifest.Run)
 	}
+	m.Run = max(m.Run, lastRun(names)) + 1
+	u.startLossCounters()
 	u.startedAt = time.Now().UnixMilli()
 	if m.Staged == nil {
 		m.Staged = make([][]manifestEntry, m.Parts)
@@ -161,6 +164,7 @@ func (u *Updater) updateParts(ctx context.Context) error {
 				stop(err)
 				return
 			}
+			u.countLosses(part)
 			u.done.Add(1)
 		})
 	}()
@@ -233,6 +237,17 @@ func (u *Updater) updatePart(ctx context.Context, part int) error {
 		return u.rewritePart(ctx, part, committed)
 	}
 	return err
+}
+
+// countLosses compares a part that updatePart has finished with the earlier backups.
+func (u *Updater) countLosses(part int) {
+	files := u.Dir.Manifest.Staged[part]
+	if len(files) == 0 {
+		files = u.Dir.Manifest.Files[part]
+	}
+	for _, c := range u.lossCounters {
+		c.countPart(part, u.Dir, files, time.Now().Add(u.ClockOffset).UnixMilli())
+	}
 }
 
 // writeChanges fetches the changes of a part into a change file, unless nothing differs.

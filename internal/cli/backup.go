@@ -44,15 +44,14 @@ backup. If DIR is -, the backup goes to standard output as one stream.
 If DIR already has a backup, the command compares its files with the cluster,
 and fetches only what differs. The result equals a full backup, and replaces the
 previous version in one step. Run the same command to resume an interrupted run.
-If fewer than half of the keys remain, the command leaves DIR unchanged and
-exits with code 1. Pass --allow-shrink if you have deleted them on purpose.
 
 --keep N keeps earlier versions. The command updates DIR/current, saves it as
 DIR/TIME if it is complete, and then deletes all but the last N of those. They
 share unchanged files. Backups of another cluster are never deleted.
 
-If fewer than half of the keys remain, --keep saves the new backup and warns. It
-holds the last backup before the drop until you pass --release.
+If many keys of a namespace have vanished, the command warns and holds the
+previous backup as DIR/TIME until you pass --release. It ignores expired keys
+and caches. Pass --allow-shrink if you have deleted the keys on purpose.
 
 If buckets are unavailable, the command saves all others and names the rest. DIR
 keeps its earlier data of those buckets, and of buckets that 'unkai recover' has
@@ -86,9 +85,9 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 	cmd.Flags().IntVar(&b.keep, "keep", 0, "keep this many complete backups in DIR, named by their times")
 	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
 	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
-	cmd.Flags().BoolVar(&b.list, "list", false, "only list the backups that --keep has saved in DIR")
+	cmd.Flags().BoolVar(&b.list, "list", false, "only list the kept and held backups in DIR")
 	cmd.Flags().StringVar(&b.release, "release", "", "only end the hold of the backup with this `name`")
-	cmd.Flags().BoolVar(&b.allowShrink, "allow-shrink", false, "replace the backup even if most keys have gone")
+	cmd.Flags().BoolVar(&b.allowShrink, "allow-shrink", false, "hold no backup, even if many keys have vanished")
 	markCommandLineOnly(cmd.Flags(), "list", "release", "allow-shrink")
 	return cmd
 }
@@ -139,7 +138,7 @@ type backupSummary struct {
 	// SavedAs and Deleted are the snapshots that --keep created and deleted.
 	SavedAs string   `json:"saved_as,omitempty"`
 	Deleted []string `json:"deleted,omitempty"`
-	// Held lists the snapshots that wait for --release, because most keys were gone afterwards.
+	// Held lists the snapshots that wait for --release, because many keys were gone afterwards.
 	Held []string `json:"held,omitempty"`
 	// Damaged lists the earlier snapshots that still have a file in Repaired.
 	Damaged []backup.DamagedSnapshot `json:"damaged,omitempty"`
@@ -261,27 +260,17 @@ func writeDirectory(
 		defer func() { err = errors.Join(err, series.Close()) }()
 		to, err = series.OpenCurrent(from.Cluster)
 	}
-	if errors.Is(err, backup.ErrTooManyHolds) {
-		return nil, fmt.Errorf("no backup was taken, because %w\n"+
-			"run 'unkai backup %s --list', and pass those that you do not need to --release", err, b.path)
-	}
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	var savedKeys int64
-	if series != nil {
-		if savedKeys, err = series.CountSavedKeys(to); err != nil {
-			return nil, err
-		}
-	}
 	run := &backup.Updater{
-		RefusesDrop: savedKeys == 0 && !b.allowShrink, // Otherwise a snapshot is held
-		Source:      from,
-		Dir:         to,
-		Prefix:      []byte(b.prefix),
-		Workers:     from.Concurrency(),
-		Settings:    settings,
+		HoldsBeforeLoss: !b.allowShrink,
+		Source:          from,
+		Dir:             to,
+		Prefix:          []byte(b.prefix),
+		Workers:         from.Concurrency(),
+		Settings:        settings,
 		ReadSettings: func(ctx context.Context) (*backup.Settings, error) {
 			return rereadSettings(ctx, b.client, from, settings)
 		},
@@ -290,21 +279,13 @@ func writeDirectory(
 	if err != nil {
 		return nil, err
 	}
-	// A run that saved no snapshot may already have removed keys from the directory.
-	summary.PreviousKeys = cmp.Or(savedKeys, summary.PreviousKeys)
-	summary.LostMostKeys = backup.IsLargeDrop(summary.PreviousKeys, summary.TotalKeys)
-	if series != nil && to.Manifest.IsWhole() {
-		err = saveSnapshot(app, series, to, b.keep, summary)
+	for _, l := range run.Losses {
+		printWarning(app, formatLoss(l))
 	}
-	if series != nil {
-		err = errors.Join(err, findSharedDamage(ctx, app, b.path, summary))
-	}
+	err = keepBackups(app, series, to, b.keep, summary)
+	err = errors.Join(err, findSharedDamage(ctx, app, b.path, summary))
 	text := formatBackupSummary(summary) + b.scope + formatClusterSettings(run.Settings)
-	printErr := app.printResult(b.json, summary, text)
-	if summary.LostMostKeys {
-		warnAboutLostKeys(app, summary, savedKeys > 0)
-	}
-	err = errors.Join(err, printErr)
+	err = errors.Join(err, app.printResult(b.json, summary, text))
 	if err != nil && summary.SavedAs != "" {
 		err = errors.Join(err, errAfterSave)
 	}
@@ -325,13 +306,15 @@ func formatBackupSummary(s *backupSummary) string {
 	return text
 }
 
-func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
-	advice := "This backup has replaced the previous one."
-	if keepsEarlier {
-		advice = "If that is a mistake, restore the held backup, which --list shows."
+func formatLoss(l *backup.Loss) string {
+	keys := "keys without a TTL"
+	if l.HasTTL {
+		keys = "unexpired keys with a TTL"
 	}
-	printWarning(app, fmt.Sprintf("most keys have gone: the previous backup had %d, and this one has %d. %s",
-		s.PreviousKeys, s.TotalKeys, advice))
+	if l.Namespace != "" {
+		keys += fmt.Sprintf(" in namespace %q", l.Namespace)
+	}
+	return fmt.Sprintf("%d of %d %s have vanished since the previous backup", l.Vanished, l.Expected, keys)
 }
 
 // updateDirectory runs the update, shows its progress, and reports the corrupt files that it found.
@@ -350,9 +333,9 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return nil, err
 	}
-	if drop := new(backup.DropError); errors.As(err, &drop) {
-		return nil, fmt.Errorf("%w\nthe backup is unchanged, and 'unkai restore' adds the missing keys from it\n"+
-			"if the drop was intended, repeat the command with --allow-shrink", err)
+	if errors.Is(err, backup.ErrTooManyHolds) {
+		return nil, fmt.Errorf("%s, but %w\nthe backup is unchanged: pass those of --list that you do not need "+
+			"to --release, or accept the loss with --allow-shrink", formatLoss(run.Losses[0]), err)
 	}
 	if errors.Is(err, backup.ErrKeysMoved) {
 		return nil, fmt.Errorf("%w\nthe directory is unchanged; to save the available keys, use a new directory\n%w",
@@ -372,6 +355,7 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 		TotalKeys:        counts.Total,
 		ChangedKeys:      counts.Changed,
 		RemovedKeys:      counts.Removed,
+		LostMostKeys:     len(run.Losses) > 0,
 		Repaired:         run.Repaired(),
 		UsersWithoutHash: run.Settings.UsersWithoutHash(),
 		Gaps:             run.Gaps.Groups(),
@@ -422,6 +406,9 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},
 		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
+	}
+	if status.Clock != nil {
+		s.ClockOffset = time.Until(time.UnixMilli(status.Clock.Time))
 	}
 	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it
 		s.Nodes = s.Nodes[:1]

@@ -75,7 +75,7 @@ func TestLastBackupBeforeFlushIsHeldUntilReleased(t *testing.T) {
 	full, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
 	sendMemcached(t, n.ClientAddr().String(), "flush_all", "OK")
 	checkContains(t, "the output", runExpecting(t, exitOK, "backup", dir, "--keep=1", httpFlag(n)),
-		"0 keys in total, 0 changed, 100 removed", "Warning: most keys have gone")
+		"0 keys in total, 0 changed, 100 removed", "Warning: 100 of 100 keys without a TTL")
 	empty, stderr := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
 	if checkContains(t, "the note", stderr, "--release"); !slices.Equal(empty.Held, []string{full.SavedAs}) {
 		t.Errorf("%+v", empty)
@@ -148,7 +148,7 @@ func TestIncompleteRunIsNoSnapshotAndHidesNoLoss(t *testing.T) {
 		checkSnapshots(t, dir, full.SavedAs)
 	}
 	empty, stderr := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
-	checkContains(t, "the warning", stderr, "the previous backup had 100")
+	checkContains(t, "the note", stderr, "holding "+full.SavedAs)
 	checkSnapshots(t, dir, full.SavedAs, empty.SavedAs)
 }
 
@@ -223,40 +223,35 @@ func deleteNumberedKeys(t *testing.T, n *node.Node, from, to int) {
 	sendMemcached(t, n.ClientAddr().String(), text.String()+"mn", "MN")
 }
 
-func TestSingleBackupSurvivesLargeDrop(t *testing.T) {
+func TestSingleBackupHoldsEarlierOne(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()
 	storeNumberedKeys(t, n, 100)
 	runBackupJSON(t, dir, httpFlag(n))
-	deleteNumberedKeys(t, n, 0, 100)
-	// An interrupted run has already seen some of the deletes.
-	failing := startRejectingProxy(t, n, func(r *http.Request) bool { return r.URL.Query().Get("part") == "15" })
-	newTestApp().run("backup", dir, failing)
-	for range 2 {
-		checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, httpFlag(n)),
-			"there were 100", "unchanged", "--allow-shrink")
-		checkContains(t, "the backup", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "100 keys")
+	deleteNumberedKeys(t, n, 0, 90)
+	shrunk, _ := runBackupJSON(t, dir, httpFlag(n))
+	if !shrunk.LostMostKeys || len(shrunk.Held) != 1 {
+		t.Fatalf("%+v", shrunk)
 	}
+	held, newest := shrunk.Held[0], filepath.Join(dir, "current")
+	checkContains(t, "the list", runExpecting(t, exitOK, "backup", dir, "--list"), "100   yes")
+	checkContains(t, "the check", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "10 keys", "1 other backup")
+	checkContains(t, "the error", runExpecting(t, exitFailed, "restore", dir, httpFlag(n)), held, newest)
+	checkContains(t, "the newest", runExpecting(t, exitOK, "restore", newest, httpFlag(n)), "stored 0 keys")
+	checkContains(t, "the held one", runExpecting(t, exitOK, "restore", held, httpFlag(n)), "stored 90 keys")
 
-	runExpecting(t, exitOK, "restore", dir, httpFlag(n))
+	runExpecting(t, exitOK, "backup", dir, "--release", held)
 	runBackupJSON(t, dir, httpFlag(n))
-	// A run during a long delete does not hide the drop.
-	deleteNumberedKeys(t, n, 0, 40)
-	runBackupJSON(t, dir, httpFlag(n))
-	deleteNumberedKeys(t, n, 40, 60)
-	runExpecting(t, exitFailed, "backup", dir, httpFlag(n))
-
-	if shrunk, _ := runBackupJSON(t, dir, "--allow-shrink", httpFlag(n)); shrunk.TotalKeys != 40 {
-		t.Errorf("%+v", shrunk)
-	}
-	runBackupJSON(t, dir, httpFlag(n))
+	deleteNumberedKeys(t, n, 0, 90)
+	runBackupJSON(t, dir, "--allow-shrink", httpFlag(n))
+	checkSnapshots(t, dir)
 }
 
 // Only "current" has the keys, because no run has saved a snapshot.
-func TestSeriesWithoutSnapshotSurvivesLargeDrop(t *testing.T) {
+func TestIncompleteBackupIsHeld(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()
 	storeNumberedKeys(t, n, 100)
 	runExpecting(t, exitFailed, "backup", dir, "--keep=1", startUnconfirmedProxy(t, n))
 	deleteNumberedKeys(t, n, 0, 100)
-	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, "--keep=1", httpFlag(n)), "--allow-shrink")
-	runBackupJSON(t, dir, "--keep=1", "--allow-shrink", httpFlag(n))
+	runBackupJSON(t, dir, "--keep=1", httpFlag(n))
+	checkContains(t, "the list", runExpecting(t, exitOK, "backup", dir, "--list"), "100   yes")
 }

@@ -14,7 +14,7 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// This file has what 'unkai backup' and 'unkai restore' do only for a [backup.Series].
+// This file has what 'unkai backup' and 'unkai restore' do with the snapshots in a directory.
 
 // errAfterSave marks the failure of a run that has saved its snapshot. A scheduled job must not repeat that run,
 // because each repetition would push out an earlier backup.
@@ -42,7 +42,7 @@ func manageSeries(app *app, b *backupOptions) error {
 		return err
 	}
 	if len(all) == 0 {
-		return fmt.Errorf("%s has no complete backups of 'unkai backup --keep'", b.path)
+		return fmt.Errorf("%s has no held backups, and no complete backups of --keep", b.path)
 	}
 	var result struct {
 		Backups []savedBackup `json:"backups"`
@@ -55,28 +55,33 @@ func manageSeries(app *app, b *backupOptions) error {
 		result.Backups = append(result.Backups, savedBackup{x.Path, takenAt, m.Cluster, m.Keys, x.IsHeld})
 		held := "no"
 		if x.IsHeld {
-			held = "yes, most keys were gone afterwards"
+			held = "yes, keys were lost afterwards"
 		}
 		table.AddRow(filepath.Base(x.Path), m.Cluster, m.Keys, held)
 	}
 	return app.printResult(b.json, result, table.String())
 }
 
-// saveSnapshot saves a complete backup, deletes the oldest ones, and records both in summary.
-func saveSnapshot(
+// keepBackups saves a whole backup of a series, deletes the backups that are no longer needed, and records both in
+// summary. series is nil for a single backup.
+func keepBackups(
 	app *app, series *backup.Series, current *backup.Directory, keep int, summary *backupSummary,
 ) (err error) {
-	summary.SavedAs, err = series.Save(current)
-	if err != nil {
-		return err
+	var pruned backup.PruneResult
+	switch {
+	case series == nil:
+		pruned, err = current.PruneReleased()
+	case current.Manifest.IsWhole():
+		if summary.SavedAs, err = series.Save(current); err != nil {
+			return err
+		}
+		pruned, err = series.Prune(summary.SavedAs, keep)
 	}
-	pruned, err := series.Prune(summary.SavedAs, keep)
 	summary.Deleted = pruned.Deleted
 	for _, x := range pruned.Held {
 		summary.Held = append(summary.Held, x.Path)
-		app.printNote("holding %s, the last backup before a large drop from %s; "+
-			"to release it, run 'unkai backup %s --release %s'",
-			x.Path, humanize.Plural(x.Manifest.Keys, "key"), filepath.Dir(x.Path), filepath.Base(x.Path))
+		app.printNote("holding %s, the last backup before a loss of keys; restore it if that was a mistake, "+
+			"and then run 'unkai backup %s --release %s'", x.Path, filepath.Dir(x.Path), filepath.Base(x.Path))
 	}
 	for _, path := range pruned.BeingRead {
 		app.printNote("keeping %s until a later run, because a restore is reading it", path)
@@ -116,31 +121,35 @@ func formatDamage(damaged []backup.DamagedSnapshot) string {
 	return strings.Join(lines, "\n")
 }
 
-// chooseSnapshot returns the newest backup of a series, or "" if the directory has none. It names the held backups.
-// If the newest still lacks most keys of one, the operator must choose, unless the command only checks the series.
-func chooseSnapshot(app *app, path string, isCheck bool) (string, error) {
+// chooseSnapshot returns the newest backup of a series, or "" if the directory has none.
+func chooseSnapshot(app *app, path string) (string, error) {
 	all, err := backup.ListSnapshotsForRestore(path)
 	if err != nil || len(all) == 0 {
 		return "", err
 	}
 	newest := all[len(all)-1]
-	var choices []string
-	for _, x := range all {
-		keys := humanize.Plural(x.Manifest.Keys, "key")
-		switch {
-		case !x.IsHeld:
-		case x.HasMostKeysLostIn(&newest.Manifest) && !isCheck:
-			choices = append(choices, fmt.Sprintf("%s (%s)", x.Path, keys))
-		default:
-			app.printNote("%s is the last backup before a large drop from %s", x.Path, keys)
-		}
-	}
-	if len(choices) > 0 {
-		keys := humanize.Plural(newest.Manifest.Keys, "key")
-		choices = append(choices, fmt.Sprintf("%s (%s, the newest)", newest.Path, keys))
-		return "", errors.New("most keys were gone before the newest backup was taken; name the backup to restore:\n" +
-			strings.Join(choices, "\n"))
-	}
 	app.printNote("using %s, the newest of %s", newest.Path, humanize.Plural(len(all), "backup"))
 	return newest.Path, nil
+}
+
+// checkHolds names the held backups in a directory. If mustChoose is set, it does so in an error, because the newest
+// backup may lack the keys that the operator wants.
+func checkHolds(app *app, from *restoreSource, mustChoose bool) error {
+	all, err := backup.ListSnapshots(from.dir)
+	var held []string
+	for _, x := range all {
+		if x.IsHeld {
+			held = append(held, x.Path+" (held)\n")
+			app.printNote("%s is the last backup before a loss of keys", x.Path)
+		}
+	}
+	if err != nil || len(held) == 0 || !mustChoose {
+		return err
+	}
+	newest := from.path
+	if newest == from.dir {
+		newest = filepath.Join(from.dir, backup.CurrentName)
+	}
+	return errors.New("keys were lost before the newest backup was taken; name the backup to restore:\n" +
+		strings.Join(held, "") + newest + " (the newest)")
 }

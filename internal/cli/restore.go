@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"time"
 
 	"unkai/internal/api"
@@ -50,8 +51,8 @@ func newRestoreCommand(app *app) *cobra.Command {
 		Short: "Restore keys and settings from a backup",
 		Long: `Restore a backup into any cluster. BACKUP is a backup directory, a file written
 by 'unkai backup -', or - for standard input. In a directory of
-'unkai backup --keep', the command uses the newest complete backup. If that has
-fewer than half the keys of a held backup, you must name one.
+'unkai backup --keep', the command uses the newest complete backup. If a backup
+is held, you must name one, unless you pass --key. DIR/current is the newest.
 
 The command first creates missing namespaces, indexes, users and settings, which
 requires the operate permission. It never changes an existing namespace or user.
@@ -131,7 +132,7 @@ func startRestore(
 	if err := rejectPrefixVariable(&r.clientOptions); err != nil {
 		return nil, err
 	}
-	from, err := openBackup(ctx, app, path, r.dryRun)
+	from, err := openBackup(ctx, app, path, !r.dryRun && len(r.keys) == 0)
 	if err != nil {
 		return nil, err
 	}
@@ -255,8 +256,8 @@ func (b *restoreSource) selectDamagedBuckets(
 	return nil
 }
 
-// openBackup opens a stream, a backup directory or a series. isCheck means that the command stores nothing.
-func openBackup(ctx context.Context, app *app, path string, isCheck bool) (*restoreSource, error) {
+// openBackup opens a stream, a backup directory or a series. See checkHolds for mustChoose.
+func openBackup(ctx context.Context, app *app, path string, mustChoose bool) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New(
@@ -271,10 +272,21 @@ func openBackup(ctx context.Context, app *app, path string, isCheck bool) (*rest
 		return nil, usageError{fmt.Errorf(
 			"%q is not a local path: pipe a download command, such as 'aws s3 cp URL -', into 'unkai restore -'",
 			path)}
+	case errors.Is(err, fs.ErrNotExist) && filepath.Base(path) == backup.CurrentName:
+		// The name selects a single backup itself, instead of one that it holds.
+		it, err := backup.OpenIterator(filepath.Dir(filepath.Clean(path)))
+		return &restoreSource{Iterator: it, path: path}, err
 	case err != nil:
 		return nil, err
 	case info.IsDir():
-		return openBackupDirectory(app, path, isCheck)
+		from, err := openBackupDirectory(app, path)
+		if err != nil {
+			return nil, err
+		}
+		if err := checkHolds(app, from, mustChoose); err != nil {
+			return nil, errors.Join(err, from.Close())
+		}
+		return from, nil
 	}
 	f, err := openInterruptibly(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
@@ -285,19 +297,19 @@ func openBackup(ctx context.Context, app *app, path string, isCheck bool) (*rest
 }
 
 // openBackupDirectory opens a backup, or the newest snapshot of a series.
-func openBackupDirectory(app *app, path string, isCheck bool) (*restoreSource, error) {
+func openBackupDirectory(app *app, path string) (*restoreSource, error) {
 	it, err := backup.OpenIterator(path)
 	if err == nil {
-		return &restoreSource{Iterator: it, path: path}, nil
+		return &restoreSource{Iterator: it, path: path, dir: path}, nil
 	}
-	newest, findErr := chooseSnapshot(app, path, isCheck)
+	newest, findErr := chooseSnapshot(app, path)
 	if newest == "" {
 		return nil, cmp.Or(findErr, err)
 	}
 	if it, err = backup.OpenIterator(newest); err != nil {
 		return nil, err
 	}
-	return &restoreSource{Iterator: it, path: newest, series: path}, nil
+	return &restoreSource{Iterator: it, path: newest, dir: path}, nil
 }
 
 func printBackupNotes(app *app, c *backup.Iterator) {
@@ -319,7 +331,7 @@ func printBackupNotes(app *app, c *backup.Iterator) {
 type restoreSource struct {
 	*backup.Iterator
 	path   string
-	series string // the directory from which the command has chosen path, or ""
+	dir    string // the directory that the operator has named, which may contain other backups; "" for a stream
 	keys   *keySelection
 	file   *os.File        // of a saved stream
 	target *restore.Target // nil if no settings are restored
@@ -498,7 +510,7 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 		summary += formatClusterSettings(s)
 		incomplete = checkSettings(s)
 	}
-	if from.series != "" {
+	if from.dir != "" {
 		line, err := checkOtherBackups(ctx, app, from, &result)
 		summary += line
 		incomplete = errors.Join(incomplete, err)
@@ -506,13 +518,13 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 	return errors.Join(app.printResult(asJSON, result, summary), incomplete)
 }
 
-// checkOtherBackups checks the rest of a series, and returns a line for the summary.
+// checkOtherBackups checks the other backups in the directory, and returns a line for the summary.
 func checkOtherBackups(
 	ctx context.Context, app *app, from *restoreSource, result *dryRunSummary,
 ) (line string, err error) {
 	app.showProgress("checking the other backups")
 	defer app.showProgress("")
-	result.OtherBackups, result.Damaged, err = new(backup.SeriesCheck).Run(ctx, from.series, from.path)
+	result.OtherBackups, result.Damaged, err = new(backup.SeriesCheck).Run(ctx, from.dir, from.path)
 	others := humanize.Plural(result.OtherBackups, "other backup")
 	switch {
 	case err != nil || result.OtherBackups == 0:
@@ -522,5 +534,5 @@ func checkOtherBackups(
 	}
 	line = fmt.Sprintf("%s checked, %d damaged\n", others, len(result.Damaged))
 	return line, fmt.Errorf("%s\n%s: earlier backups are corrupt",
-		formatDamage(result.Damaged), humanize.Printable(from.series))
+		formatDamage(result.Damaged), humanize.Printable(from.dir))
 }

@@ -1,0 +1,284 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/ring"
+	"unkai/internal/test/testenv"
+)
+
+const day = 24 * time.Hour
+
+// site is the cluster of a web site. It has the cache "cache:" and the small namespace "plan:".
+type site struct {
+	*fakeCluster
+	rng *rand.Rand
+}
+
+func newSite() site {
+	s := site{newCluster(0), rand.New(rand.NewPCG(1, 2))}
+	s.settings = &Settings{Namespaces: []Namespace{
+		{Prefix: "cache:", NamespaceSettings: NamespaceSettings{Evict: true}}, {Prefix: "plan:"},
+	}}
+	return s
+}
+
+// add stores n new keys. Unless ttl is 0, each expires at a random time within it.
+func (s site) add(prefix string, n int, ttl time.Duration) {
+	for range n {
+		k := unkai.Listed{Key: fmt.Append(nil, prefix, s.rng.Uint64())}
+		k.Hash = ring.Digest(k.Key)
+		if ttl != 0 {
+			k.Item.Expiry = time.Now().UnixMilli() + 1 + s.rng.Int64N(ttl.Milliseconds())
+		}
+		s.keys[k.Hash] = k
+	}
+}
+
+// remove deletes about a percentage of the keys with a prefix.
+func (s site) remove(prefix string, percent uint64) {
+	salt := s.rng.Uint64() | 1
+	maps.DeleteFunc(s.keys, func(hash uint64, k unkai.Listed) bool {
+		return strings.HasPrefix(string(k.Key), prefix) && (hash*salt>>32)%100 < percent
+	})
+}
+
+func (s site) passDay() {
+	time.Sleep(day)
+	now := time.Now().UnixMilli()
+	maps.DeleteFunc(s.keys, func(_ uint64, k unkai.Listed) bool { return k.Item.Expiry != 0 && k.Item.Expiry <= now })
+}
+
+// tryBackUp does what 'unkai backup' does, with --keep unless that is 0. It returns the held backups.
+func (s site) tryBackUp(t *testing.T, path string, keep int) ([]Snapshot, error) {
+	t.Helper()
+	u := &Updater{Source: s.source(), Settings: s.settings, Workers: 1, HoldsBeforeLoss: true}
+	if keep == 0 {
+		if err := update(t, u, path); err != nil {
+			return nil, err
+		}
+		pruned, err := u.Dir.PruneReleased()
+		return pruned.Held, err
+	}
+	series, err := OpenSeries(path)
+	must(t, err)
+	u.Dir, err = series.OpenCurrent(s.id)
+	must(t, err)
+	defer func() { must(t, u.Dir.Close(), series.Close()) }()
+	if err := u.Update(t.Context()); err != nil || !u.Dir.Manifest.IsWhole() {
+		return nil, err
+	}
+	newest, err := series.Save(u.Dir)
+	must(t, err)
+	pruned, err := series.Prune(newest, keep)
+	return pruned.Held, err
+}
+
+func (s site) mustBackUp(t *testing.T, path string, keep int) []Snapshot {
+	t.Helper()
+	held, err := s.tryBackUp(t, path, keep)
+	must(t, err)
+	return held
+}
+
+// checkHeld fails unless there is one held backup, and that is intact and has exactly the keys of want.
+func checkHeld(t *testing.T, what string, held []Snapshot, want map[string]string) {
+	t.Helper()
+	if len(held) != 1 {
+		t.Fatalf("%s: %d backups are held", what, len(held))
+	}
+	if got := restoreValues(t, held[0].Path); !maps.Equal(got, want) {
+		t.Fatalf("%s: the held backup has %d keys, want %d", what, len(got), len(want))
+	}
+}
+
+func (s site) values() map[string]string {
+	return (&convertingCluster{fakeCluster: s.fakeCluster}).values()
+}
+
+// inBothModes runs a test in virtual time, without --keep and with --keep 1.
+func inBothModes(t *testing.T, test func(t *testing.T, keep int)) {
+	for keep := range 2 {
+		t.Run(fmt.Sprint("keep=", keep), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, keep) })
+		})
+	}
+}
+
+// No run of an ordinary month holds a backup. On each day, a copy of the site also suffers a mistake, after which new
+// keys arrive and the backups continue.
+func TestMonthOfNightlyBackups(t *testing.T) {
+	mistakes := []struct {
+		prefix  string
+		percent uint64
+	}{{"", 100}, {"plan:", 100}, {"session:", 100}, {"user:", 90}}
+	inBothModes(t, func(t *testing.T, keep int) {
+		s, path := newSite(), t.TempDir()
+		s.add("user:", 200, 0)
+		s.add("plan:", 5, 0)
+		s.add("session:", 200, 7*day)
+		s.mustBackUp(t, path, keep)
+		for date := range 31 {
+			saved := s.values()
+			s.passDay()
+			s.remove("session:", 60) // Logouts
+			s.remove("user:", 2)
+			s.remove("cache:", 100)
+			traffic := []int{10, 10, 10, 10, 10, 2, 1}[date%7]
+			for i, mistake := range mistakes {
+				if testenv.ByTier(i != date%len(mistakes), false) {
+					continue
+				}
+				unlucky := site{&fakeCluster{id: s.id, settings: s.settings, keys: maps.Clone(s.keys)}, rand.New(rand.NewPCG(3, 4))}
+				unlucky.remove(mistake.prefix, mistake.percent)
+				unlucky.add("session:", 300, 7*day)
+				unlucky.add("user:", 300, 0)
+				copied := filepath.Join(t.TempDir(), "copy")
+				must(t, os.CopyFS(copied, os.DirFS(path)))
+				unlucky.mustBackUp(t, copied, keep)
+				checkHeld(t, fmt.Sprint("day ", date, mistake), unlucky.mustBackUp(t, copied, keep), saved)
+			}
+			s.add("session:", 20*traffic, 7*day)
+			s.add("visit:", 30*traffic, day)
+			s.add("cache:", 30*traffic, 0)
+			s.add("user:", traffic, 0)
+			if held := s.mustBackUp(t, path, keep); len(held) > 0 {
+				t.Fatalf("day %d: %s is held", date, held[0].Path)
+			}
+		}
+	})
+}
+
+func TestWhichLossesAreLarge(t *testing.T) {
+	for _, c := range []struct {
+		hasTTL                    bool
+		expected, vanished, added int64
+		want                      bool
+	}{
+		{false, 0, 0, 0, false},
+		{false, 1, 1, 0, true},
+		{false, 100, 50, 50, false},
+		{false, 100, 51, 1000, true},
+		{false, 100, 25, 0, false},
+		{false, 100, 26, 0, true},
+		{false, 100, 26, 1, false},
+		{false, 40, minVanished - 1, 0, false},
+		{false, 40, minVanished, 0, true},
+		{true, 100, 90, 0, false},
+		{true, 100, 91, 1000, true},
+		{true, minVanished - 1, minVanished - 1, 0, false},
+		{true, minVanished, minVanished, 0, true},
+	} {
+		if l := (Loss{KeyClass{HasTTL: c.hasTTL}, c.expected, c.vanished, c.added}); l.isLarge() != c.want {
+			t.Errorf("%+v: got %t", c, !c.want)
+		}
+	}
+}
+
+func TestHoldInUnusualRuns(t *testing.T) {
+	for name, lose := range map[string]func(t *testing.T, s site, path string, keep int){
+		"namespace removed with its keys": func(_ *testing.T, s site, _ string, _ int) {
+			s.remove("plan:", 100)
+			s.settings = nil
+		},
+		"run during a long delete": func(_ *testing.T, s site, _ string, _ int) { s.remove("user:", 40) },
+		"interrupted run": func(t *testing.T, s site, path string, keep int) {
+			s.remove("", 100)
+			u := &Updater{Source: s.source(), Settings: s.settings, HoldsBeforeLoss: true}
+			u.ReadSettings = func(context.Context) (*Settings, error) { return nil, context.Canceled }
+			if err := update(t, u, filepath.Join(path, []string{"", CurrentName}[keep])); err == nil {
+				t.Fatal("the run has finished")
+			}
+		},
+		"incomplete run": func(t *testing.T, s site, path string, keep int) {
+			s.remove("", 100)
+			s.settings.MayBeOutdated = true
+			s.mustBackUp(t, path, keep)
+			s.settings.MayBeOutdated = false
+		},
+		"current deleted": func(t *testing.T, s site, path string, _ int) {
+			s.remove("", 100)
+			must(t, os.RemoveAll(filepath.Join(path, CurrentName)))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, keep int) {
+				s, path := newSite(), t.TempDir()
+				s.add("user:", 200, 0)
+				s.add("plan:", 5, 0)
+				s.mustBackUp(t, path, keep)
+				saved := s.values()
+				s.passDay()
+				lose(t, s, path, keep)
+				checkHeld(t, name, s.mustBackUp(t, path, keep), saved)
+			})
+		})
+	}
+}
+
+// A machine whose clock is behind must not mistake expired keys for lost ones.
+func TestClusterTimeDecidesExpiration(t *testing.T) {
+	s, path := newSite(), t.TempDir()
+	s.add("session:", 100, day)
+	s.mustBackUp(t, path, 0)
+	clear(s.keys)
+	u := &Updater{Source: s.source(), HoldsBeforeLoss: true}
+	u.ClockOffset = day
+	if must(t, update(t, u, path)); len(u.Losses) > 0 {
+		t.Errorf("got %+v", u.Losses[0])
+	}
+}
+
+// No run gives up a hold. At the limit, only a run that needs another one fails.
+func TestHoldsHaveALimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, path := newSite(), t.TempDir()
+		replacePlans := func() ([]Snapshot, error) {
+			s.passDay()
+			s.remove("plan:", 100)
+			s.add("plan:", 1, 0)
+			return s.tryBackUp(t, path, 0)
+		}
+		for range MaxHeld + 1 {
+			_, err := replacePlans()
+			must(t, err)
+		}
+		held, saved := s.mustBackUp(t, path, 0), s.values()
+		if _, err := replacePlans(); !errors.Is(err, ErrTooManyHolds) || !maps.Equal(restoreValues(t, path), saved) {
+			t.Fatalf("got %v, or the backup has changed", err)
+		}
+		must(t, Release(path, filepath.Base(held[0].Path)))
+		if after := s.mustBackUp(t, path, 0); len(after) != MaxHeld || exists(held[0].Path, manifestName) {
+			t.Errorf("%d backups are held, or the released one remains", len(after))
+		}
+	})
+}
+
+// The hold must be durable before the run replaces the backup.
+func TestFailedFsyncLosesNoHold(t *testing.T) {
+	failEachCall(t, func(failure *fault) error {
+		replaceFsync(t, func(*os.File) error { return nil })
+		f, _ := newBackup("0..max 1:a=1")
+		path := f.write(t)
+		newUpdater := func() *Updater { return &Updater{Source: newScriptedSource("0..max"), HoldsBeforeLoss: true} }
+		replaceFsync(t, func(*os.File) error { return failure.next() })
+		err := update(t, newUpdater(), path)
+		replaceFsync(t, func(*os.File) error { return nil })
+		must(t, update(t, newUpdater(), path))
+		held, listErr := ListSnapshots(path)
+		must(t, listErr)
+		checkHeld(t, fmt.Sprint("fsync ", failure.at), held, map[string]string{"a": "1"})
+		return err
+	})
+}
