@@ -153,3 +153,36 @@ func TestHashTagsMergeAfterLoss(t *testing.T) {
 	c.ExpectCLI(1, "left 1 of the keys deleted", survivor, "restore", backup, "--merge")
 	client.Want("MGET g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a", `*[ $"new" $"client" $"new" $"new" $"new" $nil ]`)
 }
+
+// The survivor has the flush and the tombstones, because the other nodes cannot purge them while one is down.
+func TestDisasterMergeRevivesNoKnownDelete(t *testing.T) {
+	c, backup := newDisasterCluster(t, 3), t.TempDir()
+	first, survivor := c.Members[0], c.Members[2]
+	c.RunWhenReady(first, "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
+	c.MustRunCLI(first, "namespace", "set", "g:", "--hash-tags")
+	c.storeKeys(first, "flushed", 20, 0)
+	c.MustRunCLI(first, "backup", backup)
+	harness.Connect(t, first.Process).ExpectServed(t, "flush_all\r\n", "OK")
+	c.setAll(first, "new")
+	prefixes := []string{"deleted", "cart:", "g:{a}"}
+	for _, prefix := range prefixes {
+		c.storeKeys(first, prefix, 20, 0)
+	}
+	c.MustRunCLI(first, "set", "g:{a}kept", "v")
+	afterFlush := t.TempDir()
+	c.MustRunCLI(first, "backup", afterFlush)
+	c.stopNodes(1)
+	client := c.clientOf(survivor)
+	for _, prefix := range prefixes {
+		for i := range 20 {
+			c.check(client.Delete(fmt.Sprint(prefix, i)))
+		}
+	}
+	c.runRecover(survivor, c.loseNodes(0, 1))
+	c.AwaitReady(survivor)
+	c.ExpectCLI(0, "60 are deleted", survivor, "restore", afterFlush, "--merge")
+	c.ExpectCLI(0, "20 are deleted", survivor, "restore", backup, "--merge")
+	if keys := strings.Fields(c.MustRunCLI(survivor, "keys")); len(keys) != disasterKeys+1 {
+		t.Errorf("the cluster has %d keys, want %d", len(keys), disasterKeys+1)
+	}
+}

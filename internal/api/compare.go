@@ -67,6 +67,8 @@ type KeyComparison struct {
 	CAS uint64 `json:"cas,omitempty"`
 	// Expiry is the expiration time that was read with CAS. A touch changes only this field.
 	Expiry int64 `json:"expiry,omitempty"`
+	// FlushEpoch is the epoch of the last flush that covered the key, or 0.
+	FlushEpoch uint32 `json:"flush_epoch,omitempty"`
 	// MayPrecedeLoss qualifies KeyDeleted: the delete or the expired value may be older than the backup. It also
 	// qualifies KeyCurrent: the key expires earlier than in the backup or never, and that may be the older state.
 	MayPrecedeLoss bool `json:"may_precede_loss,omitempty"`
@@ -85,8 +87,8 @@ type KeyState string
 
 // The states of a key.
 const (
-	KeyMissing   KeyState = "missing"   // It has no value, and no sign of a removal after the loss
-	KeyDeleted   KeyState = "deleted"   // It was deleted, flushed or found expired after the loss
+	KeyMissing   KeyState = "missing"   // It has no value, and no sign of a removal after the backup
+	KeyDeleted   KeyState = "deleted"   // It was deleted, flushed or found expired after the backup
 	KeyCurrent   KeyState = "current"   // The cluster has the same value or a newer one
 	KeyOutdated  KeyState = "outdated"  // The backup has a newer value or expiration time
 	KeyDifferent KeyState = "different" // Either value may be newer

@@ -52,6 +52,9 @@ func (u *Updater) commit(isComplete bool) error {
 	}
 	u.describeRun(m)
 	m.Complete = isComplete
+	if isComplete {
+		m.FirstEpoch = u.firstEpoch
+	}
 	m.CommittedRun = m.Run
 	m.Reconstructed = false
 	m.Keys = u.KeyCounts().Total

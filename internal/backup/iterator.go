@@ -31,6 +31,10 @@ type CorruptionError struct {
 
 func (e *CorruptionError) Error() string { return fmt.Sprint("the backup is corrupt: ", e.Problems) }
 
+// Epochs bounds the topology epochs in which the keys of a backup were read. A bound is 0 if it is unknown. A stream
+// has no last epoch, because its manifest precedes its keys.
+type Epochs struct{ First, Last uint32 }
+
 // maxProblems bounds the memory for an endless stream of garbage. Above the limit, addProblem drops problems
 // and the iterator continues.
 const maxProblems = 10_000
@@ -47,6 +51,7 @@ type Iterator struct {
 	TakenAt int64
 	// KeysReadAt is the start of the last complete run, whose keys a run with Gaps keeps. Without one, it is StartedAt.
 	KeysReadAt int64
+	Epochs     Epochs
 	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
 	Settings *Settings
 	// Interrupted reports that the last update did not finish.
@@ -196,8 +201,11 @@ func (d *Directory) NewIterator() *Iterator {
 	if !m.Complete {
 		it.KeysReadAt = cmp.Or(m.LastCompleteAt, m.StartedAt)
 	}
+	it.Epochs.First = m.FirstEpoch
 	if m.hasUnfinishedFiles() {
 		it.TakenAt = m.LastCompleteAt
+	} else {
+		it.Epochs.Last = m.Settings.confirmedEpoch()
 	}
 	it.corruption.Problems = slices.Clone(d.problems)
 	// From format 3 on, the header of at least one file must match the manifest.

@@ -41,6 +41,8 @@ type Manifest struct {
 	LastCompleteAt int64 `json:"last_complete,omitempty"`
 	// Keys is the number of keys after the last run that ended, or 0 if 0.6.0 or earlier wrote the manifest.
 	Keys int64 `json:"keys,omitempty"`
+	// FirstEpoch is the Settings.Epoch at the start of the last complete run, or of the first run.
+	FirstEpoch uint32 `json:"first_epoch,omitempty"`
 	// LacksSettings means that Settings is incomplete or may be outdated.
 	LacksSettings bool `json:"lacks_settings,omitempty"`
 	// NewestRuns is the run that wrote each part's newest file, in formats 1 and 2.

@@ -21,6 +21,8 @@ type Settings struct {
 	Users        []User      `json:"users,omitempty"`
 	AuthRequired bool        `json:"auth_required"`
 
+	// Epoch is that of the topology when the settings were read, or 0 if 0.9.0 or earlier read them.
+	Epoch uint32 `json:"epoch,omitempty"`
 	// MayBeOutdated reports that no majority of the managers has confirmed these settings.
 	MayBeOutdated bool `json:"may_be_outdated,omitempty"`
 	// ManifestLost reports that the manifest was unreadable. Only AuthRequired is known then.
@@ -81,6 +83,14 @@ func (s *Settings) UsersWithoutHash() (names []string) {
 // IsWhole reports whether the settings are current, and have all password hashes. It is true for nil.
 func (s *Settings) IsWhole() bool {
 	return s == nil || (!s.MayBeOutdated && len(s.UsersWithoutHash()) == 0)
+}
+
+// confirmedEpoch returns Epoch if no later one was committed before the settings were read, and otherwise 0.
+func (s *Settings) confirmedEpoch() uint32 {
+	if s == nil || s.MayBeOutdated {
+		return 0
+	}
+	return s.Epoch
 }
 
 func (s *Settings) authRequired() bool { return s != nil && s.AuthRequired }

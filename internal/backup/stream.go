@@ -91,6 +91,7 @@ func NewStreamIterator(name string, r io.Reader) *Iterator {
 		it.Cluster = in.first.Cluster
 		it.Prefix = in.first.Prefix
 		it.Settings = in.first.Settings
+		it.Epochs.First = it.Settings.confirmedEpoch()
 		it.StartedAt = in.first.StartedAt
 		it.TakenAt, it.KeysReadAt = it.StartedAt, it.StartedAt
 	}

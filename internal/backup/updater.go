@@ -31,10 +31,11 @@ type Updater struct {
 
 	done, parts, keys, bytes atomic.Int64
 
-	startedAt int64               // Unix milliseconds
-	slots     chan struct{}       // a semaphore for the Workers parts that may write at once
-	hasGaps   [maxParts]bool      // by part
-	counts    [maxParts]KeyCounts // by part
+	startedAt  int64               // Unix milliseconds
+	firstEpoch uint32              // see Manifest.FirstEpoch
+	slots      chan struct{}       // a semaphore for the Workers parts that may write at once
+	hasGaps    [maxParts]bool      // by part
+	counts     [maxParts]KeyCounts // by part
 
 	lossCounters []*lossCounter
 
@@ -131,12 +132,13 @@ func (u *Updater) startRun() error {
 	}
 	m.Run = max(m.Run, lastRun(names)) + 1
 	u.startLossCounters()
-	u.startedAt = time.Now().UnixMilli()
+	u.startedAt, u.firstEpoch = time.Now().UnixMilli(), u.Settings.confirmedEpoch()
 	if m.Staged == nil {
 		m.Staged = make([][]manifestEntry, m.Parts)
 	}
 	if countPartsWithoutFiles(m.Files) == m.Parts {
 		u.describeRun(m)
+		m.FirstEpoch = u.firstEpoch
 	}
 	u.repaired = append(u.repaired, d.problems...)
 	d.problems = nil

@@ -237,6 +237,7 @@ func writeStream(
 		return checkSettings(fresh)
 	}
 	fresh.Throttle, fresh.AutoReplace = settings.Throttle, settings.AutoReplace // They affect neither keys nor logins
+	fresh.Epoch = settings.Epoch
 	if !reflect.DeepEqual(fresh, settings) {
 		return errors.New("the stream starts with settings that have changed since: repeat the backup")
 	}

@@ -75,11 +75,11 @@ directory of 'unkai backup --keep', it checks every backup.
 
 After 'unkai recover', --merge adds the keys that the suspect and lost buckets
 lack, and replaces the values and TTLs that are older than the backup's. It
-keeps settings, and the writes and deletes since the recovery. Keys that were
-deleted between the backup and the recovery return. If it is unknown which value
-or TTL is newer, the command keeps the cluster's and exits with code 1, unless
-you add --overwrite. It also names the other skipped keys whose state in the
-backup may be newer, and exits with code 1.`,
+keeps settings, and the writes, deletes and flushes that follow the backup. A
+deleted key returns only if no survivor has its tombstone. If it is unknown
+which value or TTL is newer, the command keeps the cluster's and exits with
+code 1, unless you add --overwrite. It also names the other skipped keys whose
+state in the backup may be newer, and exits with code 1.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
@@ -249,6 +249,7 @@ func (b *restoreSource) selectDamagedBuckets(
 	b.placement = loss.Placement
 	if r.merge {
 		b.merger = &restore.Merger{Target: target, Loss: loss.DataLoss, Next: b.read, PreferBackup: cfg.Overwrite}
+		b.merger.Epochs = b.Epochs
 		b.read = func() (*records.Record, error) { return b.merger.Read(ctx) }
 		cfg.OnDeleted = b.merger.RecordDeleted
 		cfg.Overwrite = false // Each record names the value that it may replace.

@@ -23,8 +23,8 @@ import (
 
 // After a loss, an operator can merge a backup into the cluster. For each key of the backup, this file decides
 // whether the cluster's value is current, outdated, different, missing or deleted. The merge must not undo a write
-// or delete that followed the loss (see topology.DataLoss). A recovery can replace the CAS uniques of strong keys,
-// so that a unique from before the loss no longer matches (topology.Recovery).
+// or delete that followed the backup, or the loss (see topology.DataLoss). A recovery can replace the CAS uniques of
+// strong keys, so that a unique from before the loss no longer matches (topology.Recovery).
 //
 // KeyOutdated means that the backup's value is newer. KeyDifferent means that either value may be newer.
 // The merge adds a key that is KeyMissing, and skips one that is KeyDeleted. It reports the latter to the operator
@@ -81,6 +81,15 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 	if err != nil {
 		return api.KeyComparison{}, err
 	}
+	out, err := compareRecords(&top.View, key, records, cfg.Now())
+	out.FlushEpoch = uint32(top.FlushEpochOf(top.RecordOf(key.Key)))
+	return out, err
+}
+
+// compareRecords compares a key with its records on the replicas.
+func compareRecords(
+	top *topology.View, key api.BackupKey, records []*store.Record, now int64,
+) (api.KeyComparison, error) {
 	if !top.IsEventual(key.Key) {
 		newest := records[0]
 		for _, r := range records[1:] {
@@ -89,9 +98,9 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 			}
 		}
 		if top.IsGrouped(key.Key) {
-			return compareMember(&top.View, key, newest, cfg.Now())
+			return compareMember(top, key, newest, now)
 		}
-		return compareStrong(&top.View, key, newest, cfg.Now()), nil
+		return compareStrong(top, key, newest, now), nil
 	}
 	var merged causal.Record
 	receiver := causal.Receiver{Flush: top.FlushOf(key.Key)}
@@ -102,7 +111,7 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 		}
 		merged = receiver.Merge(merged, decoded)
 	}
-	return compareEventual(&top.View, key, &merged, cfg.Now()), nil
+	return compareEventual(top, key, &merged, now), nil
 }
 
 // readRecords reads a strong key from a read quorum, and an always-writable key from all reachable replicas.
@@ -168,6 +177,24 @@ func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyCompari
 	return api.KeyComparison{State: api.KeyMissing}
 }
 
+// compareRemoval returns the state of a key that a change in epoch e has left absent, before the loss. isLater reports
+// whether that change follows the write of the backup's value, if the backup's unique identifies a write.
+func compareRemoval(top *topology.View, key api.BackupKey, e unkai.Epoch, isLater bool) api.KeyComparison {
+	switch {
+	case !coordinator.IsGeneratedCAS(top, key.CAS) || len(key.Expiries) > 1: // Siblings have a hash as unique
+		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}
+	case isLater: // After an earlier loss, a read may have renewed an outdated record
+		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: topology.MayFollowRecovery(e)}
+	}
+	return api.KeyComparison{State: api.KeyMissing}
+}
+
+// isLaterWrite reports whether the unique of a strong value shows that it has replaced the value with the unique saved.
+func isLaterWrite(top *topology.View, unique, saved uint64) bool {
+	canOrder := coordinator.IsGeneratedCAS(top, unique) && coordinator.IsGeneratedCAS(top, saved)
+	return canOrder && unkai.Ballot(unique).Counter() > unkai.Ballot(saved).Counter()
+}
+
 // compareStrong relies on the CAS uniques of a key rising with its writes. That does not hold for
 // uniques that clients have chosen, or across --give-up-lost, which discards lost replicas and replaces no uniques.
 //
@@ -182,6 +209,13 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 		// A read, a repair or a migration also rewrites an old record in the current epoch.
 		out := compareAbsent(top, key.Key, r.Epoch)
 		out.MayPrecedeLoss = out.State == api.KeyDeleted && !followsLoss(top, key.Key, top.FlushEpochOf(key.Key))
+		switch {
+		case out.State == api.KeyDeleted:
+		case r.Tombstone:
+			return compareRemoval(top, key, r.Epoch, r.Ballot > unkai.Ballot(key.CAS))
+		case r.Item.Flags != hashtag.Flags && isLaterWrite(top, r.Item.CAS, key.CAS): // It has expired since
+			return compareRemoval(top, key, r.Epoch, true /* isLater */)
+		}
 		return out
 	}
 	history := touchUnknown
@@ -261,7 +295,8 @@ func hasVisibleItem(top *topology.View, key []byte, r *store.Record, now int64) 
 }
 
 // compareMember is compareStrong for a key that is stored in the group r. A member has no tombstone. An absent one
-// therefore counts as deleted if any member may have been deleted since the loss, and is reported.
+// therefore counts as deleted if any member may have been deleted since the loss, and is reported. A group from
+// before the loss reflects every write below its ballot.
 func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now int64) (api.KeyComparison, error) {
 	member := key.Key
 	key.Key = top.GroupOf(member) // The group determines the bucket and the flushes.
@@ -275,10 +310,15 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 		return api.KeyComparison{}, err
 	}
 	item := group.Get(member)
+	isUnchanged := !followsLoss(top, key.Key, r.Epoch) // Since the loss
 	switch {
 	case !item.Exists() && top.HasDeletesSinceLoss(&group):
 		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}, nil
-	case !item.Exists(), hasExpired(item, now) && !followsLoss(top, key.Key, r.Epoch):
+	case !item.Exists() && isUnchanged:
+		return compareRemoval(top, key, r.Epoch, r.Ballot > unkai.Ballot(key.CAS)), nil
+	case hasExpired(item, now) && isUnchanged && isLaterWrite(top, top.Recovery.RevertCAS(item.CAS), key.CAS):
+		return compareRemoval(top, key, r.Epoch, true /* isLater */), nil
+	case !item.Exists(), hasExpired(item, now) && isUnchanged:
 		return api.KeyComparison{State: api.KeyMissing}, nil
 	}
 	history := touchUnknown // A change of any member rewrites the record
@@ -306,14 +346,20 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 		return hasExpired(it, now)
 	})
 	lastWrite := r.LastWriteEpoch()
+	hasSeenBackup := key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS))
 	if len(items) == 0 {
-		return compareAbsent(top, key.Key, lastWrite)
+		out := compareAbsent(top, key.Key, lastWrite)
+		if out.State == api.KeyDeleted || len(r.Versions) == 0 {
+			return out
+		}
+		// If the backup's own value has expired here, the backup may have a later touch.
+		isSavedValue := func(v causal.Version) bool { return v.ValueDot == causal.Dot(key.CAS) }
+		return compareRemoval(top, key, lastWrite, hasSeenBackup && !slices.ContainsFunc(r.Versions, isSavedValue))
 	}
 	isRecovered := hasReplacedUniques(top)
 	// CASEpoch is the epoch of the recovery. Unlike followsLoss, it applies to all buckets.
 	isWrittenSince := followsLoss(top, key.Key, lastWrite) || (isRecovered && lastWrite >= top.Recovery.CASEpoch)
 	restartedEmpty := !isRecovered && isInLostBucket(top, key.Key)
-	hasSeenBackup := key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS))
 	hasSameWrites := key.CAS == r.CAS() && (hasSeenBackup || len(key.Expiries) > 1) // Siblings have a hash as unique
 	isTouched := slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return v.Dot != v.ValueDot })
 	isTouchedSince := isRecovered && r.MaxDot().Counter() > unkai.Ballot(top.Recovery.CAS).Counter()

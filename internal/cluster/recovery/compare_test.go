@@ -76,6 +76,8 @@ func TestCompareStrong(t *testing.T) {
 	old := strongValue(2, 1, "other")
 	reversible, lostAgain := recovered, recovered
 	reversible.recovery.CASIsReversible, lostAgain.loss.Epoch = true, 3
+	lostMuchLater := recovered
+	lostMuchLater.loss.Epoch = 1 << 18
 	touched := withCAS(2, viewAfter(top, reversible).VisibleCAS(1, old.Item.CAS))
 	expiresAt := func(at int64) store.Record { return with(old, func(it *unkai.Item) { it.Expiry = at }) }
 	for name, c := range map[string]struct {
@@ -104,6 +106,10 @@ func TestCompareStrong(t *testing.T) {
 		"no record":                 {recovered, store.Record{}, ballot(2), api.KeyMissing},
 		"no record, flushed since":  {flushedSince, store.Record{}, ballot(2), api.KeyDeleted},
 		"deleted before":            {recovered, tombstone(ballot(1), 1), ballot(2), api.KeyMissing},
+		"deleted after the backup":  {recovered, tombstone(ballot(3), 1), ballot(2), api.KeyDeleted},
+		"deleted, no uniques":       {recovered, tombstone(ballot(3), 1), 0, mayPrecedeLoss},
+		"deleted between losses":    {lostMuchLater, tombstone(ballot(3), 1<<17), ballot(2), mayPrecedeLoss},
+		"replaced and expired":      {recovered, expiresAt(comparedAt), ballot(1), api.KeyDeleted},
 		"tombstone since":           {recovered, tombstone(ballot(1), 2), ballot(2), mayPrecedeLoss},
 		"flushed since":             {flushedSince, old, ballot(2), api.KeyDeleted},
 	} {
@@ -171,19 +177,23 @@ func TestCompareMember(t *testing.T) {
 		r.Item.Flags, r.Item.Value = hashtag.Flags, group.Append(nil)
 		return r
 	}
+	laterGroup := groupOf("g:{a}other", 0)
+	laterGroup.Ballot = ballot(4)
 	for name, c := range map[string]struct {
 		stored store.Record
 		want   api.KeyState // Empty for an error
 	}{
-		"member":           {groupOf("g:{a}key", 2), api.KeyOutdated},
-		"no member":        {groupOf("g:{a}other", 0), api.KeyMissing},
-		"deleted a member": {groupOf("g:{a}other", 2), mayPrecedeLoss},
-		"expired member":   {withExpiredMember(1, oldCAS), api.KeyMissing},
-		"expired, changed": {withExpiredMember(2, view.VisibleCAS(1, oldCAS)), mayPrecedeLoss},
-		"expired, written": {withExpiredMember(2, uint64(ballot(10))), api.KeyDeleted},
-		"no group":         {store.Record{}, api.KeyMissing},
-		"deleted group":    {tombstone(ballot(1), 2), mayPrecedeLoss},
-		"malformed group":  {strongValue(2, 1, "other"), ""},
+		"member":               {groupOf("g:{a}key", 2), api.KeyOutdated},
+		"no member":            {groupOf("g:{a}other", 0), api.KeyMissing},
+		"later group":          {laterGroup, api.KeyDeleted},
+		"replaced and expired": {withExpiredMember(1, uint64(ballot(4))), api.KeyDeleted},
+		"deleted a member":     {groupOf("g:{a}other", 2), mayPrecedeLoss},
+		"expired member":       {withExpiredMember(1, oldCAS), api.KeyMissing},
+		"expired, changed":     {withExpiredMember(2, view.VisibleCAS(1, oldCAS)), mayPrecedeLoss},
+		"expired, written":     {withExpiredMember(2, uint64(ballot(10))), api.KeyDeleted},
+		"no group":             {store.Record{}, api.KeyMissing},
+		"deleted group":        {tombstone(ballot(1), 2), mayPrecedeLoss},
+		"malformed group":      {strongValue(2, 1, "other"), ""},
 	} {
 		got, err := compareMember(view, savedKey("g:{a}key", ballot(3)), &c.stored, comparedAt)
 		if describeState(got) != c.want || (err != nil) != (c.want == "") {
@@ -198,25 +208,32 @@ func TestCompareEventual(t *testing.T) {
 	expired, deleted := causalValue(2, 1, "other"), causalValue(2, 2, "")
 	expired.Versions[0].Item.Expiry = comparedAt
 	deleted.Versions[0].Tombstone, deleted.Versions[0].Item = true, unkai.Item{}
+	deletedBefore := causalValue(2, 1, "")
+	deletedBefore.Versions[0].Tombstone = true
+	deletedBefore.Seen = deletedBefore.Seen.Union(causalValue(1, 1, "").Seen)
 	for name, c := range map[string]struct {
 		history history
 		stored  causal.Record
 		backup  unkai.Ballot
 		want    api.KeyState
 	}{
-		"unseen write":           {recovered, before, ballot(3), api.KeyDifferent},
-		"seen write":             {recovered, before, ballot(2), api.KeyCurrent},
-		"backup without uniques": {recovered, before, 0, api.KeyDifferent},
-		"equal values":           {recovered, causalValue(2, 1, "saved"), 0, api.KeyCurrent},
-		"no loss":                {history{}, since, ballot(3), api.KeyDifferent},
-		"written since the loss": {givenUp, since, ballot(3), api.KeyCurrent},
-		"since the recovery":     {acknowledged, since, ballot(3), api.KeyCurrent},
-		"restarted empty":        {givenUpEmpty, before, ballot(3), api.KeyCurrent},
-		"lost in a recovery":     {recoveredEmpty, before, ballot(3), api.KeyDifferent},
-		"no record":              {recovered, causal.Record{}, ballot(3), api.KeyMissing},
-		"expired":                {recovered, expired, ballot(3), api.KeyMissing},
-		"deleted since":          {recovered, deleted, ballot(3), api.KeyDeleted},
-		"flushed since":          {flushedSince, before, ballot(3), api.KeyDeleted},
+		"unseen write":              {recovered, before, ballot(3), api.KeyDifferent},
+		"seen write":                {recovered, before, ballot(2), api.KeyCurrent},
+		"backup without uniques":    {recovered, before, 0, api.KeyDifferent},
+		"equal values":              {recovered, causalValue(2, 1, "saved"), 0, api.KeyCurrent},
+		"no loss":                   {history{}, since, ballot(3), api.KeyDifferent},
+		"written since the loss":    {givenUp, since, ballot(3), api.KeyCurrent},
+		"since the recovery":        {acknowledged, since, ballot(3), api.KeyCurrent},
+		"restarted empty":           {givenUpEmpty, before, ballot(3), api.KeyCurrent},
+		"lost in a recovery":        {recoveredEmpty, before, ballot(3), api.KeyDifferent},
+		"no record":                 {recovered, causal.Record{}, ballot(3), api.KeyMissing},
+		"expired":                   {recovered, expired, ballot(3), api.KeyMissing},
+		"same write expired":        {recovered, expired, ballot(2), api.KeyMissing},
+		"deleted after the backup":  {recovered, deletedBefore, ballot(1), api.KeyDeleted},
+		"deleted before the backup": {recovered, deletedBefore, ballot(3), api.KeyMissing},
+		"deleted, no uniques":       {recovered, deletedBefore, 0, mayPrecedeLoss},
+		"deleted since":             {recovered, deleted, ballot(3), api.KeyDeleted},
+		"flushed since":             {flushedSince, before, ballot(3), api.KeyDeleted},
 	} {
 		got := compareEventual(viewAfter(top, c.history), savedKey("e:key", c.backup), &c.stored, comparedAt)
 		if describeState(got) != c.want || (got.State == api.KeyDifferent && got.CAS != c.stored.CAS()) {
@@ -292,7 +309,7 @@ func TestCompareKeysReadsEnoughReplicas(t *testing.T) {
 				}
 				return nil
 			}
-			got, err := o.CompareKeys(t.Context(), api.CompareRequest{Keys: []api.BackupKey{savedKey(c.key, 0)}})
+			got, err := o.CompareKeys(t.Context(), api.CompareRequest{Keys: []api.BackupKey{savedKey(c.key, ballot(2))}})
 			checkError(t, err, c.wantErr)
 			if got.Results[0].State != c.want {
 				t.Errorf("the key is %s, want %s", got.Results[0].State, c.want)

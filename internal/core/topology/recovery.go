@@ -112,6 +112,9 @@ const (
 	maxSeatGap = 256
 )
 
+// MayFollowRecovery reports whether an epoch is high enough to follow a recovery.
+func MayFollowRecovery(e unkai.Epoch) bool { return e > epochGap }
+
 // Recover returns the sealed topology in which the survivors continue. Their copies of each bucket
 // must be identical before any node uses it.
 func (t *Topology) Recover(s Survival) (*Topology, error) {

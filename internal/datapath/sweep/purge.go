@@ -278,8 +278,8 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 	epoch := w.Schedule.topology().Route(w.bucket).Epoch
 	var purgeable []Tombstone
 	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
-		// A tombstone written after a loss of data keeps the merge of a backup from restoring the deleted key.
-		if w.top.DataLoss.Precedes(w.bucket, w.tombstones[i].Epoch) {
+		// After a loss of data, a tombstone keeps the merge of a backup from restoring the deleted key.
+		if w.top.DataLoss.RecordsDeletes(w.bucket) {
 			blocker = PurgeBlocker{Reason: BlockedByDataLoss}
 		}
 		if blocker.Reason == NotBlocked {

@@ -266,7 +266,7 @@ func TestBlockedTombstonesAreCounted(t *testing.T) {
 	}
 }
 
-// A delete after a data loss must keep the merge of a backup from restoring the key.
+// A delete before or after a data loss must keep the merge of a backup from restoring the key.
 func TestTombstoneAfterDataLossStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -274,7 +274,7 @@ func TestTombstoneAfterDataLossStays(t *testing.T) {
 		f.put(testBucket, "key1", tombstone(loss-1))
 		f.put(testBucket, "key2", tombstone(loss))
 		f.mustSweep(testBucket)
-		f.expect("key1", "none")
+		f.expect("key1", "tombstone")
 		f.expect("key2", "tombstone")
 		if got := f.BlockedTombstones(); len(got) != 1 || got[0].Reason != BlockedByDataLoss {
 			t.Errorf("got %+v", got)

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/backup"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -32,6 +33,7 @@ const (
 type Merger struct {
 	Target *Target       // ReadDataLoss must have succeeded
 	Loss   *api.DataLoss // Its result
+	Epochs backup.Epochs // Of the backup
 	Next   func() (*records.Record, error)
 	// PreferBackup also selects a record if it is unknown which version is newer.
 	PreferBackup bool
@@ -123,7 +125,7 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, r := range chunk {
-		switch result := resp.Results[i]; {
+		switch result := m.applyFlush(resp.Results[i]); {
 		// An expired record would delete the key, which needs proof that the record is newer.
 		case result.State == api.KeyCurrent, result.State == api.KeyDifferent && hasExpired(r, resp.Now):
 			m.Skipped++
@@ -148,6 +150,21 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		}
 	}
 	return nil
+}
+
+// applyFlush corrects the comparison of a key whose last flush has removed the backup's value, or may have. The
+// cluster cannot tell that by itself, because the sweeper removes flushed records.
+func (m *Merger) applyFlush(c api.KeyComparison) api.KeyComparison {
+	isAfterBackup := m.Epochs.Last != 0 && c.FlushEpoch > m.Epochs.Last
+	switch {
+	case isAfterBackup && (c.State == api.KeyMissing || c.State == api.KeyDeleted):
+		return api.KeyComparison{State: api.KeyDeleted}
+	case isAfterBackup: // The cluster's value follows the flush
+		return api.KeyComparison{State: api.KeyCurrent}
+	case c.FlushEpoch > m.Epochs.First && c.State == api.KeyMissing:
+		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}
+	}
+	return c
 }
 
 // hasExpired reports whether all values of a record have expired.

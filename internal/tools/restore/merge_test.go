@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/backup"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/tools/migrate/records"
 )
@@ -49,6 +50,31 @@ func TestMergeOfExpiredRecord(t *testing.T) {
 		}
 		if c.isSelected && (r.ReplacesCAS != 7 || r.ReadExpiry != 500 || !r.HasReadExpiry) {
 			t.Errorf("%s: the write has the wrong condition: %+v", name, r)
+		}
+	}
+}
+
+func TestMergeOfFlushedKey(t *testing.T) {
+	known, firstOnly := backup.Epochs{First: 5, Last: 7}, backup.Epochs{First: 5}
+	for _, c := range []struct {
+		epochs      backup.Epochs
+		flush       uint32
+		state, want api.KeyState
+		isReported  bool
+	}{
+		{backup.Epochs{}, 0, api.KeyMissing, api.KeyMissing, false},
+		{backup.Epochs{}, 1, api.KeyMissing, api.KeyDeleted, true},
+		{known, 5, api.KeyMissing, api.KeyMissing, false},
+		{known, 7, api.KeyMissing, api.KeyDeleted, true},
+		{known, 7, api.KeyOutdated, api.KeyOutdated, false},
+		{known, 8, api.KeyMissing, api.KeyDeleted, false},
+		{known, 8, api.KeyDeleted, api.KeyDeleted, false},
+		{known, 8, api.KeyDifferent, api.KeyCurrent, false},
+		{firstOnly, 8, api.KeyMissing, api.KeyDeleted, true},
+	} {
+		got := (&Merger{Epochs: c.epochs}).applyFlush(api.KeyComparison{State: c.state, FlushEpoch: c.flush})
+		if got.State != c.want || got.MayPrecedeLoss != c.isReported {
+			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
 }

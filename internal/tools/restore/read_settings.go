@@ -87,6 +87,7 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 		Throttle:     jobs.Throttle,
 		AutoReplace:  jobs.AutoReplaceSeconds,
 		AuthRequired: users.AuthRequired,
+		Epoch:        jobs.Epoch,
 	}
 	for _, ns := range namespaces.Namespaces {
 		if ns.Prefix == "" {
