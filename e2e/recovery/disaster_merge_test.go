@@ -3,6 +3,7 @@ package recovery
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -185,4 +186,26 @@ func TestDisasterMergeRevivesNoKnownDelete(t *testing.T) {
 	if keys := strings.Fields(c.MustRunCLI(survivor, "keys")); len(keys) != disasterKeys+1 {
 		t.Errorf("the cluster has %d keys, want %d", len(keys), disasterKeys+1)
 	}
+}
+
+// The disk of a replaced node turns up after both members of the cluster are lost.
+func TestDisasterMergeIntoReplacedNode(t *testing.T) {
+	c, backup := newDisasterCluster(t, 2), t.TempDir()
+	manager, replaced := c.Members[0], c.Members[1]
+	oldID := c.NodeID(replaced)
+	replaced.Kill(t)
+	replacement := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
+	c.Members[1] = replacement
+	c.StartNode(1, manager.Peer)
+	c.RunWhenReady(manager, "replace", oldID, c.NodeID(replacement), "--yes", "--wait")
+	c.AwaitStable(2)
+	c.setAll(manager, "new")
+	c.MustRunCLI(manager, "backup", backup)
+	c.loseNodes(0, 1)
+	c.Members[1] = replaced
+	c.launchNodes(1)
+	c.runRecover(replaced, "--lost="+manager.Peer)
+	c.AwaitReady(replaced)
+	c.MustRunCLI(replaced, "restore", backup, "--merge")
+	c.expectAll(replaced, "new")
 }

@@ -146,11 +146,11 @@ func TestDisasterMismatchedSnapshots(t *testing.T) {
 	}
 }
 
-// The survivor of two nodes has every write.
+// The survivor of two nodes has every write, but cannot know that the manager has not replaced it.
 func TestDisasterOnlyManagerLost(t *testing.T) {
 	c := newDisasterCluster(t, 2)
-	if result := c.runRecover(c.Members[1], c.loseNodes(0)); result.Exact != 64 {
-		t.Errorf("the result is %+v, want 64 exact buckets", result)
+	if result := c.runRecover(c.Members[1], c.loseNodes(0)); len(result.Suspect) != 64 {
+		t.Errorf("the result is %+v, want 64 suspect buckets", result)
 	}
 	c.expectAll(c.Members[1], "old")
 }

@@ -100,7 +100,7 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 		replicas := p.chooseReplicas(b, &bucket)
 		// CoveringReplicas is N-W+1, so that many copies overlap every write quorum.
 		isIntactCopy := func(c Copy) bool { return c.Condition == Intact }
-		isCovered := sliceutil.Count(bucket.Copies, isIntactCopy) >= p.base.CoveringReplicas(b)
+		isCovered := sliceutil.Count(bucket.Copies, isIntactCopy) >= p.base.CoveringReplicas(b) && !p.mayBeReplaced()
 		awaited := len(replicas) - sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.IsReplica })
 		switch {
 		case isCovered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
@@ -117,6 +117,12 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	plan.Counter = s.Counter
 	plan.Next, err = p.base.Recover(s)
 	return plan, err
+}
+
+// mayBeReplaced reports whether the cluster may have continued without its only survivor. The other managers can
+// replace a node that is down, whose directory then looks as it would if the node had been a replica to the end.
+func (p *planner) mayBeReplaced() bool {
+	return len(p.survivors) == 1 && !slices.Equal(p.base.Managers, []unkai.NodeID{p.survivors[0].Node})
 }
 
 // NewestTopology returns the newest topology in the inventories.

@@ -80,7 +80,9 @@ func TestAnySurvivorsCanServe(t *testing.T) {
 				}
 			}
 			loss := plan.Next.DataLoss
-			if isExact := !loss.Suspect.Has(b) && !loss.Lost.Has(b); isExact != (intact >= top.Route(b).Prepare.Current.Required) {
+			mayBeReplaced := len(inventories) == 1 && !slices.Equal(top.Managers, req.SurvivorIDs())
+			isCovered := intact >= top.Route(b).Prepare.Current.Required && !mayBeReplaced
+			if isExact := !loss.Suspect.Has(b) && !loss.Lost.Has(b); isExact != isCovered {
 				t.Fatalf("bucket %d has %d intact replicas, but exact is %v", b, intact, isExact)
 			}
 		}

@@ -38,7 +38,7 @@ func (t *Target) ReadDataLoss(ctx context.Context, from *backup.Iterator) (*Data
 		return nil, fmt.Errorf("the node at %s is not serving: %s", t.admin.Address, status.State)
 	case status.DataLoss == nil:
 		return nil, errors.New("the cluster reports no lost or suspect buckets: it lists them only between 'unkai recover' and 'unkai recover --acknowledge'; " +
-			"without this flag, the command adds all keys that the cluster lacks")
+			"without this flag, the command adds all keys that the cluster lacks, and --overwrite replaces the others")
 	}
 	namespaces, _, err := t.admin.Namespaces(ctx)
 	if err != nil {
