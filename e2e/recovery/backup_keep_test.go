@@ -97,3 +97,17 @@ func TestDeletedValueLeavesKeptBackups(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreNamesKeysThatDiffer(t *testing.T) {
+	c, dir := newDisasterCluster(t, 1), t.TempDir()
+	node := c.Members[0]
+	c.MustRunCLI(node, "backup", dir)
+	c.ExpectCLI(0, "200 already existed", node, "restore", dir)
+	c.MustRunCLI(node, "set", "key7", "new")
+	for _, phrase := range []string{"1 differ", "key7", "--overwrite"} {
+		c.ExpectCLI(1, phrase, node, "restore", dir)
+	}
+	c.MustRunCLI(node, "restore", dir, "--keep-existing")
+	c.MustRunCLI(node, "restore", dir, "--overwrite")
+	c.expectAll(node, "old")
+}

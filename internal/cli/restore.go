@@ -34,6 +34,7 @@ type restoreOptions struct {
 	prefix                       string
 	keys                         []string
 	dryRun, keysOnly, allowStale bool
+	keepExisting                 bool
 	lostBuckets                  bool
 	suspectBuckets               bool
 	merge                        bool
@@ -63,7 +64,9 @@ the first key is stored.
 created. The exit code is 1 if the prefix or a named key matches nothing.
 
 Existing keys are kept unless you pass --overwrite, so you can repeat the
-command after an interruption. Expired keys are skipped.
+command after an interruption. The command names those that differ from the
+backup, which needs the read permission, and exits with code 1. To skip that
+comparison, pass --keep-existing. Expired keys are skipped.
 
 For another cluster, the command first sorts the keys in encrypted temporary
 files. They use at most half of the free space in $TMPDIR, or else in /var/tmp.
@@ -96,7 +99,8 @@ state in the backup may be newer, and exits with code 1.`,
 	f := cmd.Flags()
 	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
 	f.StringArrayVar(&r.keys, "key", nil, "restore only this `key`; repeat it for several keys")
-	markCommandLineOnly(f, "key")
+	f.BoolVar(&r.keepExisting, "keep-existing", false, "accept existing keys that differ from the backup")
+	markCommandLineOnly(f, "key", "keep-existing")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false,
@@ -149,6 +153,7 @@ func startRestore(
 			return nil, errors.Join(err, from.Close())
 		}
 	}
+	cfg.Compares = !r.keepExisting && from.selected == nil
 	if r.keysOnly || from.selected != nil {
 		from.Settings = nil
 	}

@@ -129,7 +129,8 @@ func nameTemporaryUser(from *backup.Iterator) string {
 func (t *Target) addTemporaryUser(ctx context.Context) (*adminclient.Login, error) {
 	l := &adminclient.Login{Name: t.temporaryUser, Password: rand.Text()}
 	t.notef("using temporary user %s, which is removed at the end", l.Name)
-	req := api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}
+	permissions := []string{"read", "write", "operate"}
+	req := api.UserRequest{Action: "add", Name: l.Name, Permissions: permissions, Password: l.Password}
 	if _, _, err := t.admin.ChangeUser(context.WithoutCancel(ctx), req); err != nil {
 		return nil, fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}

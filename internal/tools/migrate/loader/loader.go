@@ -34,8 +34,10 @@ type Config struct {
 	// Overwrite replaces existing keys.
 	Overwrite   bool
 	Connections int
-	// IsImport compares each record with an existing key, and rejects the records that no client could change.
-	// A restore leaves it unset, because it must store whatever the backup has.
+	// Compares reads each key that already exists, to count it as equal or different.
+	Compares bool
+	// IsImport implies Compares, and rejects the records that no client could change. A restore leaves it unset,
+	// because it must store whatever the backup has.
 	IsImport bool
 	// DryRun only compares the records with the keys. It needs IsImport.
 	DryRun bool
@@ -114,6 +116,7 @@ type Loader struct {
 
 // New starts a Loader. It fails if no endpoint responds.
 func New(ctx context.Context, cfg Config) (*Loader, error) {
+	cfg.Compares = cfg.Compares || cfg.IsImport
 	l := &Loader{cfg: cfg, seed: maphash.MakeSeed(), started: time.Now(), fullNamespaces: map[string]int{}}
 	l.batchPool.New = func() any { return &batch{keys: map[uint64]struct{}{}} }
 	for i := range cfg.Connections {

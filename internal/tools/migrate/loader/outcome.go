@@ -16,7 +16,7 @@ type OutcomeKind int
 const (
 	Stored    OutcomeKind = iota
 	Removed               // The key of a Record.Delete does not exist now
-	Equal                 // The key exists. With Config.IsImport, it has the record's contents
+	Equal                 // The key exists. With Config.Compares, it has the record's contents
 	Different             // The key has other contents, or another version than Record.ReplacesCAS
 	Absent                // The key does not exist, although Record.ReplacesCAS needs it; or a dry run would add it
 	Expired
@@ -51,10 +51,10 @@ func (l *Loader) report(o Outcome) {
 		l.counts.Existing++
 	case Different, Absent:
 		l.counts.Existing++
-		if l.cfg.IsImport {
+		if l.cfg.Compares {
 			l.counts.Different++
 		}
-		if l.cfg.IsImport && len(l.conflicts) < maxConflicts {
+		if l.cfg.Compares && len(l.conflicts) < maxConflicts {
 			l.conflicts = append(l.conflicts, string(o.Key))
 		}
 	case Expired:

@@ -182,7 +182,7 @@ func (w *worker) sendBatch(b *batch) error {
 // An earlier attempt that ended in doubt may have made it fail.
 func (w *worker) needsComparison(req *request, res *unkai.Result) bool {
 	mayHaveReplaced := res.Status == unkai.Exists && req.inDoubt && req.op.Kind == unkai.Set
-	return w.l.cfg.IsImport && (res.Status == unkai.NotStored || mayHaveReplaced)
+	return w.l.cfg.Compares && (res.Status == unkai.NotStored || mayHaveReplaced)
 }
 
 // mayBeTouched reports whether the write of a merge may have failed only because a client has touched the key.
@@ -255,7 +255,7 @@ func (w *worker) classifyFailedCondition(req *request, status unkai.Status) Outc
 		return Equal
 	case status == unkai.Exists:
 		return Different
-	case w.l.cfg.IsImport && w.l.clock.hasExpired(req.expiry):
+	case w.l.cfg.Compares && w.l.clock.hasExpired(req.expiry):
 		return Expired
 	}
 	return Absent
