@@ -111,3 +111,20 @@ func TestRestoreNamesKeysThatDiffer(t *testing.T) {
 	c.MustRunCLI(node, "restore", dir, "--overwrite")
 	c.expectAll(node, "old")
 }
+
+func TestRestoreNamesNewestBackupWithKey(t *testing.T) {
+	c, dir := newDisasterCluster(t, 1), t.TempDir()
+	node := c.Members[0]
+	var saved []string
+	for _, key := range []string{"key0", "key1", "key2", "key3"} {
+		c.MustRunCLI(node, "delete", key)
+		_, rest, _ := strings.Cut(c.MustRunCLI(node, "backup", dir, "--keep=4"), "saved as ")
+		saved = append(saved, strings.Fields(rest)[0])
+	}
+	for _, phrase := range []string{
+		`["key1"] is ` + saved[0] + ":", `["key3"] is ` + saved[2] + ":", `["key0"] in no other backup`,
+	} {
+		c.ExpectCLI(1, phrase, node, "restore", dir, "--key=key0", "--key=key1", "--key=key3")
+	}
+	c.ExpectCLI(0, "stored 1 key", node, "restore", saved[0], "--key=key1")
+}

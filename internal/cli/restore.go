@@ -61,7 +61,8 @@ If the backed-up cluster required authentication, the target requires it before
 the first key is stored.
 
 --prefix and --key select keys, and only their namespaces and indexes are
-created. The exit code is 1 if the prefix or a named key matches nothing.
+created. The exit code is 1 if the prefix or a named key matches nothing. For
+such a key, the command names the newest backup in the directory that has it.
 
 Existing keys are kept unless you pass --overwrite, so you can repeat the
 command after an interruption. The command names those that differ from the
@@ -147,6 +148,7 @@ func startRestore(
 	app.printErr("%s", formatPrefix(r.prefix))
 	printBackupNotes(app, from.Iterator)
 	from.OnGap = from.recordGap
+	from.findMissing = func() error { return findInOtherBackups(ctx, app, from) }
 	from.read = func() (*records.Record, error) { return from.readBackup(ctx) }
 	if r.merge || r.lostBuckets || r.suspectBuckets {
 		if err := from.selectDamagedBuckets(ctx, app, r, cfg); err != nil {
@@ -348,6 +350,9 @@ type restoreSource struct {
 	sorter    *restore.Sorter                 // nil if the keys keep the backup's order
 	read      func() (*records.Record, error) // readBackup, or the Read of the merger or sorter
 
+	findMissing func() error // findInOtherBackups
+
+	hasEnded   bool                    // the last key was read
 	corruption *backup.CorruptionError // set at the end of a corrupt backup
 	gaps       backup.GapReport        // the selected ranges that the backup lacks
 	unmatched  error                   // what --prefix or --key has not restored
@@ -380,7 +385,7 @@ func (b *restoreSource) readBackup(ctx context.Context) (*records.Record, error)
 			err = io.EOF
 		}
 		if errors.Is(err, io.EOF) {
-			b.unmatched = b.keys.check()
+			b.unmatched, b.hasEnded = b.keys.check(), true
 		}
 		if err != nil {
 			return nil, err
@@ -428,6 +433,9 @@ func (b *restoreSource) Close() error {
 	errs := []error{b.Iterator.Close(), b.unmatched}
 	if b.sorter != nil {
 		b.sorter.Close()
+	}
+	if b.hasEnded {
+		errs = append(errs, b.findMissing())
 	}
 	if b.file != nil {
 		errs = append(errs, b.file.Close())

@@ -2,11 +2,13 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/hashtag"
 )
@@ -58,20 +60,84 @@ func (s *keySelection) take(key []byte) bool {
 	return true
 }
 
+// listKeys returns the named keys that were found, or the others.
+func (s *keySelection) listKeys(isFound bool) []string {
+	all := slices.Sorted(maps.Keys(s.isFound))
+	return slices.DeleteFunc(all, func(key string) bool { return s.isFound[key] != isFound })
+}
+
 // check returns an error if a named key or the prefix has matched nothing. Call it after the backup's last key.
 func (s *keySelection) check() error {
-	const advice = "check the spelling, or name an earlier backup"
-	missing := slices.DeleteFunc(slices.Sorted(maps.Keys(s.isFound)), func(key string) bool { return s.isFound[key] })
-	switch {
+	switch missing := s.listKeys(false /* isFound */); {
 	case len(missing) > 0:
 		examples := missing[:min(len(missing), maxNamedExamples)]
 		text := fmt.Sprintf("the backup lacks %s: %q", humanize.Plural(len(missing), "named key"), examples)
 		if len(s.prefix) > 0 {
 			text += fmt.Sprintf(", or prefix %q excludes them", s.prefix)
 		}
-		return errors.New(text + "\n" + advice)
+		return errors.New(text)
 	case len(s.prefix) > 0 && s.matches == 0:
-		return fmt.Errorf("the backup has no key with prefix %q\n%s", s.prefix, advice)
+		return fmt.Errorf("the backup has no key with prefix %q\ncheck the spelling, or name an earlier backup",
+			s.prefix)
 	}
 	return nil
+}
+
+// findInOtherBackups returns an error that names the newest backup with each named key that from lacks. It returns
+// nil if from has them all.
+func findInOtherBackups(ctx context.Context, app *app, from *restoreSource) error {
+	missing := from.keys.listKeys(false /* isFound */)
+	if len(missing) == 0 {
+		return nil
+	}
+	var others []backup.Snapshot
+	var err error
+	if from.dir != "" {
+		if others, err = backup.ListSnapshots(from.dir); err != nil {
+			return err
+		}
+	}
+	others = slices.DeleteFunc(others, func(x backup.Snapshot) bool { return x.Path == from.path })
+	if len(others) == 0 {
+		return errors.New("check the spelling, or name an earlier backup")
+	}
+	defer app.showProgress("")
+	var findings []error
+	for _, x := range slices.Backward(others) {
+		app.showProgress("searching " + x.Path)
+		search := newKeySelection("", missing)
+		if err := search.scan(ctx, x.Path); err != nil {
+			findings = append(findings, fmt.Errorf("could not search all of %s: %w", x.Path, err))
+		}
+		if found := search.listKeys(true /* isFound */); len(found) > 0 {
+			findings = append(findings, fmt.Errorf("the newest backup with %q is %s: repeat the command with that path",
+				found[:min(len(found), maxNamedExamples)], x.Path))
+		}
+		missing = search.listKeys(false /* isFound */)
+		if len(missing) == 0 || ctx.Err() != nil {
+			return errors.Join(findings...)
+		}
+	}
+	return errors.Join(append(findings, fmt.Errorf("found %q in no other backup: check the spelling",
+		missing[:min(len(missing), maxNamedExamples)]))...)
+}
+
+// scan reads a backup until it has found all named keys.
+func (s *keySelection) scan(ctx context.Context, path string) (err error) {
+	it, err := backup.OpenIterator(path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	for ctx.Err() == nil && s.matches < int64(len(s.isFound)) {
+		k, err := it.Next()
+		if isEndOfInput(err) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		s.take(k.Key)
+	}
+	return ctx.Err()
 }
