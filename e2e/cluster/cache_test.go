@@ -40,7 +40,7 @@ func TestFlushPrefix(t *testing.T) {
 	c.MustRunCLI(node, "delete", "--prefix", "old:", "--yes")
 	harness.Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
 	c.StoreKeys(node, "cache:2")
-	c.MustRunCLI(node, "backup", backup)
+	c.MustRunCLI(node, "backup", backup, "--allow-shrink")
 	c.MustRunCLI(node, "namespace", "remove", "cache:")
 	c.ExpectListing(node, "cache:2 session:1")
 	restored := &harness.Member{Process: harness.NewServerConfig(t, "memory", "--buckets", "16").Start(t)}
