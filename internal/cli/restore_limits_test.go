@@ -27,7 +27,11 @@ func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
 	runExpecting(t, exitOK, "backup", dir, httpFlag(source), ops)
 	describe := func(n *node.Node) string {
 		s, err := restore.ReadNodeSettings(t.Context(), clientOf(n).WithLogin(&adminclient.Login{Name: "ops", Password: "secret1"}))
-		return fmt.Sprintf("%+v %v %s", s, err, sortedOutput(t, "export", httpFlag(n), ops))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Epoch = 0 // Each cluster has its own
+		return fmt.Sprintf("%+v %s", s, sortedOutput(t, "export", httpFlag(n), ops))
 	}
 	check := func(target *node.Node, login ...string) {
 		t.Helper()

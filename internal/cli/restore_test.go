@@ -71,6 +71,7 @@ func TestRestoreSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		s.Epoch = 0 // Each cluster has its own
 		return fmt.Sprintf("%+v", *s)
 	}
 	noKeys := func(t *testing.T, n *node.Node) {
