@@ -140,7 +140,8 @@ func TestMonthOfNightlyBackups(t *testing.T) {
 				if testenv.ByTier(i != date%len(mistakes), false) {
 					continue
 				}
-				unlucky := site{&fakeCluster{id: s.id, settings: s.settings, keys: maps.Clone(s.keys)}, rand.New(rand.NewPCG(3, 4))}
+				unlucky := newSite()
+				unlucky.keys, unlucky.rng = maps.Clone(s.keys), rand.New(rand.NewPCG(3, 4))
 				unlucky.remove(mistake.prefix, mistake.percent)
 				unlucky.add("session:", 300, 7*day)
 				unlucky.add("user:", 300, 0)

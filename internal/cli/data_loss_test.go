@@ -93,7 +93,8 @@ func TestCommandsAfterDataLoss(t *testing.T) {
 	checkLines(suspect, exitOK, "keys", "--suspect", damaged)
 	checkLines(nil, exitOK, "keys", "--suspect", httpFlag(n))
 	for range 2 {
-		checkContains(t, "backup", runExpecting(t, exitFailed, "backup", dir, "--allow-shrink", damaged), "4 lost buckets (the backup keeps the data of an earlier run): 1-3, 9")
+		output := runExpecting(t, exitFailed, "backup", dir, "--allow-shrink", damaged)
+		checkContains(t, "backup", output, "4 lost buckets (the backup keeps the data of an earlier run): 1-3, 9")
 		checkLines(wantBackup, exitFailed, "restore", dir, "--print")
 	}
 	checkContains(t, "export", runExpecting(t, exitFailed, "export", "--output", exported, damaged), "1-3, 9", ".partial-")
