@@ -192,12 +192,12 @@ func TestDisasterMergeRevivesNoKnownDelete(t *testing.T) {
 func TestDisasterMergeIntoReplacedNode(t *testing.T) {
 	c, backup := newDisasterCluster(t, 2), t.TempDir()
 	manager, replaced := c.Members[0], c.Members[1]
-	oldID := c.NodeID(replaced)
 	replaced.Kill(t)
 	replacement := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
 	c.Members[1] = replacement
 	c.StartNode(1, manager.Peer)
-	c.RunWhenReady(manager, "replace", oldID, c.NodeID(replacement), "--yes", "--wait")
+	c.AwaitExitCode(0, manager, "replace", replaced.Peer, replacement.Peer, "--dry-run")
+	c.MustRunCLI(manager, "replace", replaced.Peer, replacement.Peer, "--yes", "--wait")
 	c.AwaitStable(2)
 	c.setAll(manager, "new")
 	c.MustRunCLI(manager, "backup", backup)
