@@ -196,7 +196,7 @@ func TestDisasterMergeIntoReplacedNode(t *testing.T) {
 	replacement := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
 	c.Members[1] = replacement
 	c.StartNode(1, manager.Peer)
-	c.AwaitExitCode(0, manager, "replace", replaced.Peer, replacement.Peer, "--dry-run")
+	c.AwaitCLIOutput(manager, "down", "nodes")
 	c.MustRunCLI(manager, "replace", replaced.Peer, replacement.Peer, "--yes", "--wait")
 	c.AwaitStable(2)
 	c.setAll(manager, "new")
