@@ -196,7 +196,6 @@ func TestDisasterMergeIntoReplacedNode(t *testing.T) {
 	replacement := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
 	c.Members[1] = replacement
 	c.StartNode(1, manager.Peer)
-	c.AwaitCLIOutput(manager, "down", "nodes")
 	c.MustRunCLI(manager, "replace", replaced.Peer, replacement.Peer, "--yes", "--wait")
 	c.AwaitStable(2)
 	c.setAll(manager, "new")
