@@ -56,7 +56,6 @@ func (d *localData) openHints() (store.Engine, error) {
 		SyncedFile:      d.dir.HintsSyncedPath(),
 		Buckets:         buckets,
 		DropUnreadable:  true,
-		BasicFormats:    true, // This store may open before the directory has a current format
 		Sync:            policy,
 		CacheBytes:      hintCacheBytes,
 		MemTableBytes:   d.cfg.MemTableBytes,

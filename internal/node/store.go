@@ -298,7 +298,11 @@ func (d *localData) closeEngine() error {
 	return engine.Close()
 }
 
+// diskConfig returns the configuration of the store, and prepares the directory for the formats that the store writes.
 func (d *localData) diskConfig(buckets int) (disk.Config, error) {
+	if err := d.dir.RaiseFormat(topology.StoreFormatsLevel); err != nil {
+		return disk.Config{}, err
+	}
 	policy, err := disk.ParseSyncPolicy(d.cfg.Sync)
 	if err != nil {
 		return disk.Config{}, err
@@ -314,7 +318,6 @@ func (d *localData) diskConfig(buckets int) (disk.Config, error) {
 		MemTableBytes:   d.cfg.MemTableBytes,
 		MaxPendingBytes: d.cfg.BufferBytes,
 		MaxOpenFiles:    d.cfg.MaxStoreFiles,
-		BasicFormats:    d.dir.AdmitsOldReleases(),
 		OnFailure:       d.process.Fail,
 		Now:             d.cfg.Now,
 		Log:             d.cfg.Log,

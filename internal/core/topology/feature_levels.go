@@ -35,6 +35,11 @@ const (
 // COMPAT(0.8.0): Each use has a branch for the previous level.
 const UntrustedNetworkLevel = 10
 
+// StoreFormatsLevel is the first level whose releases read what the disk store writes on its own: blob files, extended
+// records and pages of the due index. A recovery opens the store before an old level has risen, so it raises the
+// directory's format to this one.
+const StoreFormatsLevel = 8
+
 // Every survivor of a recovery computes the same topology, also if an earlier release has begun that recovery.
 // Topology.Recover therefore still depends on these levels of stored topologies.
 const (

@@ -238,17 +238,6 @@ func (d *Directory) RaiseFormat(format int) error {
 	return err
 }
 
-// allStoreFormats is the first directory format whose releases can read all formats of the store.
-const allStoreFormats = 8
-
-// AdmitsOldReleases reports whether a release that cannot read all formats of the store may still open the directory.
-// That is so only in a recovery, which opens the store before the cluster raises the format of an old directory.
-func (d *Directory) AdmitsOldReleases() bool {
-	d.formatMu.Lock()
-	defer d.formatMu.Unlock()
-	return d.identity.Format < allStoreFormats
-}
-
 // NodeID returns the ID of the node that owns the directory.
 func (d *Directory) NodeID() unkai.NodeID {
 	id, err := unkai.ParseNodeID(d.identity.Node)

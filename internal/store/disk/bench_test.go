@@ -271,56 +271,53 @@ func runWorkers(workers, n int, f func(worker, n int)) {
 	}
 }
 
-// BenchmarkLargeValues compares whole and split records of 1 kB that are not in the record cache.
+// BenchmarkLargeValues reads and writes records of 1 kB that are not in the record cache.
 func BenchmarkLargeValues(b *testing.B) {
 	const keys, size = 500_000, 1000
 	data := incompressibleBytes(1<<20 + size)
-	for _, isSplit := range []bool{false, true} {
-		e := mustOpen(b, Config{
-			Dir:          b.TempDir(),
-			CacheBytes:   16 << 20,
-			ReserveBytes: 1,
-			Sync:         SyncOff,
-			Log:          discardLog,
-			BasicFormats: !isSplit,
-		})
-		var next atomic.Uint64
-		write := func(b *testing.B, count int, keepValue bool) {
-			runWorkers(64, count, func(_, n int) {
-				done := newWaiter()
-				w := &store.Write{Callback: done, KeepValue: keepValue}
-				for range n {
-					w.Key, w.Bucket, w.Hash = benchKey(w.Key, next.Add(1)*7919%keys)
-					old, err := e.Head(w.Bucket, w.Hash, w.Key)
-					w.ExpectedBallot, w.ExpectedPromise = old.Record.Ballot, old.Record.Promise
-					if w.Record = benchRecord(unkai.MakeBallot(next.Load(), 1), nil); !keepValue {
-						w.Record.Item.Value = data[w.Hash%(1<<20):][:size]
-					}
-					e.Write(w)
-					if err := errors.Join(err, done.wait()); err != nil {
-						b.Error(err)
-					}
+	e := mustOpen(b, Config{
+		Dir:          b.TempDir(),
+		CacheBytes:   16 << 20,
+		ReserveBytes: 1,
+		Sync:         SyncOff,
+		Log:          discardLog,
+	})
+	var next atomic.Uint64
+	write := func(b *testing.B, count int, keepValue bool) {
+		runWorkers(64, count, func(_, n int) {
+			done := newWaiter()
+			w := &store.Write{Callback: done, KeepValue: keepValue}
+			for range n {
+				w.Key, w.Bucket, w.Hash = benchKey(w.Key, next.Add(1)*7919%keys)
+				old, err := e.Head(w.Bucket, w.Hash, w.Key)
+				w.ExpectedBallot, w.ExpectedPromise = old.Record.Ballot, old.Record.Promise
+				if w.Record = benchRecord(unkai.MakeBallot(next.Load(), 1), nil); !keepValue {
+					w.Record.Item.Value = data[w.Hash%(1<<20):][:size]
 				}
-			})
-		}
-		write(b, keys, false)
-		b.Run(fmt.Sprintf("split=%t/get", isSplit), func(b *testing.B) {
-			defer measureCPU(b)()
-			var at store.Location
-			dst := make([]byte, 0, 2*size)
-			for range b.N {
-				at.Key, at.Bucket, at.Hash = benchKey(at.Key, rand.Uint64N(keys))
-				if f, _, err := e.Get(at.Bucket, at.Hash, at.Key, dst, 1); err != nil || f.ValueLen != size {
-					b.Fatal(f, err)
+				e.Write(w)
+				if err := errors.Join(err, done.wait()); err != nil {
+					b.Error(err)
 				}
 			}
 		})
-		for _, op := range []string{"overwrite", "touch"} {
-			b.Run(fmt.Sprintf("split=%t/%s", isSplit, op), func(b *testing.B) {
-				defer measureCPU(b)()
-				write(b, b.N, op == "touch")
-			})
-		}
-		mustClose(b, e)
 	}
+	write(b, keys, false)
+	b.Run("get", func(b *testing.B) {
+		defer measureCPU(b)()
+		var at store.Location
+		dst := make([]byte, 0, 2*size)
+		for range b.N {
+			at.Key, at.Bucket, at.Hash = benchKey(at.Key, rand.Uint64N(keys))
+			if f, _, err := e.Get(at.Bucket, at.Hash, at.Key, dst, 1); err != nil || f.ValueLen != size {
+				b.Fatal(f, err)
+			}
+		}
+	})
+	for _, op := range []string{"overwrite", "touch"} {
+		b.Run(op, func(b *testing.B) {
+			defer measureCPU(b)()
+			write(b, b.N, op == "touch")
+		})
+	}
+	mustClose(b, e)
 }

@@ -49,8 +49,8 @@ type blobPolicy struct {
 // under its lock.
 func (d *database) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
-		Enabled:               !d.cfg.BasicFormats,
-		MinimumSize:           minSeparatedBytes,
+		Enabled:               true,
+		MinimumSize:           d.cfg.minBlobBytes,
 		MaxBlobReferenceDepth: int(d.blobs.maxDepth.Load()),
 		TargetGarbageRatio:    math.Float64frombits(d.blobs.garbageRatio.Load()),
 	}

@@ -65,7 +65,7 @@ func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
 }
 
 func checkRewritesAfterDamage(t *testing.T, duringScan bool, damage func(*blobStore, string) error) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 3000, 1))
 	s.compactAll()
 	blobs, _ := s.listFiles(".blob")
@@ -112,7 +112,7 @@ func checkRewritesAfterDamage(t *testing.T, duringScan bool, damage func(*blobSt
 
 // Values survive any number of rewrites that fail with an I/O error.
 func TestReadErrorsDoNotDestroyValues(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 1500, 1))
 	s.compactAll()
 	blobs, _ := s.listFiles(".blob")
@@ -145,7 +145,7 @@ func TestReadErrorsDoNotDestroyValues(t *testing.T) {
 
 // A long pause ends early when the store becomes full.
 func TestFullStoreShortensRewritePause(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.e.db.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
 	s.disk.setFreeBytes(7 << 20)
 	eventually(t, func() error {
@@ -158,7 +158,7 @@ func TestFullStoreShortensRewritePause(t *testing.T) {
 
 // Pebble neither closes nor removes the output of a failed rewrite. An open file would keep its space.
 func TestFailedRewriteClosesItsOutput(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	isClosed := false
 	r := blobRewriter{db: s.e.db, output: &rewriteOutput{name: "output.blob", closeOnce: func() error {
 		isClosed = true

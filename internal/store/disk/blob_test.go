@@ -34,11 +34,11 @@ type blobStore struct {
 	cfg  Config
 }
 
-func openBlobStore(t *testing.T, separate bool) *blobStore {
+func openBlobStore(t *testing.T) *blobStore {
 	s := &blobStore{mem: vfs.NewMem()}
 	s.disk = newSmallDisk(s.mem, 64<<20)
 	s.cfg = configOnDisk(s.disk)
-	s.cfg.CacheBytes, s.cfg.BasicFormats = 1, !separate
+	s.cfg.CacheBytes = 1
 	s.testClient = newTestClient(t, mustOpen(t, s.cfg))
 	t.Cleanup(func() { mustClose(t, s.e) })
 	return s
@@ -168,16 +168,18 @@ func (s *blobStore) awaitDataSize(limit int64) {
 	})
 }
 
-// No blob file is written until it is allowed. Compactions then move the existing values.
-func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
+// Compactions move the large values of an old store to blob files.
+func TestInlineValuesAreSeparated(t *testing.T) {
 	testenv.SkipIfShort(t)
-	s := openBlobStore(t, false)
+	s := openBlobStore(t)
+	current := s.cfg
+	s.restart(func() { s.cfg = withInlineValues(current) })
 	s.setKeys(numberedKeys(0, 3000, 1))
 	s.compactAll()
 	if blobs, _ := s.listFiles(".blob"); len(blobs) > 0 {
 		t.Fatalf("the store wrote %v too early", blobs)
 	}
-	s.restart(func() { s.cfg.BasicFormats = false })
+	s.restart(func() { s.cfg = current })
 	s.setKeys(numberedKeys(3000, 3400, 1))
 	s.compactAll()
 	if size := s.e.db.Metrics().Total().TablesSize; size > 400<<10 {
@@ -200,7 +202,7 @@ func TestTableWithOneHeaderNeedsNoMigration(t *testing.T) {
 // Compactions do not copy separated values, and UsedBytes includes them after a restart.
 func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 6000, 1))
 	s.compactAll()
 	if total := s.e.db.Metrics().Total(); total.BlobBytesCompacted > total.BlobBytesFlushed || total.BlobBytesFlushed < 5<<20 {
@@ -215,7 +217,7 @@ func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
 // Values stay correct while their blob files are rewritten repeatedly, and garbage stays bounded.
 func TestBlobRewritesKeepValues(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
-	s, rng := openBlobStore(t, true), rand.New(rand.NewPCG(1, 2))
+	s, rng := openBlobStore(t), rand.New(rand.NewPCG(1, 2))
 	keys := numberedKeys(0, 2500, 1)
 	s.setKeys(keys)
 	for round := range seedCount(40, 6) {
@@ -260,7 +262,7 @@ func TestDamagedBlobFile(t *testing.T) {
 			if name != "value block" {
 				testenv.SkipIfShort(t)
 			}
-			s := openBlobStore(t, true)
+			s := openBlobStore(t)
 			s.setKeys(numberedKeys(0, 1500, 1))
 			s.compactAll()
 			blobs, _ := s.listFiles(".blob")
@@ -345,7 +347,7 @@ func (s *blobStore) restoreKeys(keys []string) {
 
 // A compaction that copies values fails if one is unreadable, and does not stop the store.
 func TestCompactionOfMissingValuesFails(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 1000, 1))
 	s.compactAll()
 	blobs, _ := s.listFiles(".blob")
@@ -380,7 +382,7 @@ func TestBlobDepth(t *testing.T) {
 
 // Dropping a bucket keeps the counts exact if its values are lost.
 func TestDropWithMissingBlobFile(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 1000, 1))
 	s.compactAll()
 	blobs, _ := s.listFiles(".blob")
@@ -401,7 +403,7 @@ func TestDropWithMissingBlobFile(t *testing.T) {
 
 // Cutting a range out of SSTables that reference blob files keeps the other values.
 func TestExciseWithSeparatedValues(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 2000, 1))
 	s.compactAll()
 	from, to := layout.BucketRange(3)
@@ -425,7 +427,7 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 // A rewrite that runs out of space leaves no file behind, and succeeds later.
 func TestFailedBlobRewriteIsRetried(t *testing.T) {
 	testenv.SkipIfShort(t)
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.disk.mu.Lock()
 	s.disk.size = 1 << 30 // Allows blob files of several buffers
 	s.disk.mu.Unlock()
@@ -485,7 +487,7 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 }
 
 func testEndOfBlobFileWaitsForSpace(t *testing.T, reserveBytes int64) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	var warnings lineCounter
 	s.restart(func() {
 		s.cfg.ReserveBytes = reserveBytes

@@ -244,7 +244,6 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 
 // encodeRun returns a run of the entries whose keys were found absent. It needs no lock.
 func (rb *runBuilder) encodeRun() *sortedRun {
-	maySplit := !rb.e.cfg.BasicFormats
 	size, n := 0, 0
 	for i := range rb.entries {
 		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {
@@ -266,7 +265,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 		x := runEntry{hash: entry.Hash, due: store.DueTime(&entry.Record), index: uint8(i), key: uint32(len(r.data))}
 		r.data = append(r.data, entry.Key...)
 		x.record = uint32(len(r.data))
-		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{}, maySplit)
+		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{})
 		x.end = uint32(len(r.data))
 		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true /* IsNew */)
 		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone

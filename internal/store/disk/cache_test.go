@@ -92,7 +92,7 @@ func TestCacheUsesFirstSlot(t *testing.T) {
 	c, err := newCache(0)
 	check(t, err)
 	id, key := keyID{}, []byte("k")
-	whole := appendStored(nil, key, new(itemAt(1, minSplitBytes)), store.Extension{}, true)
+	whole := appendStored(nil, key, new(itemAt(1, minSplitBytes)), store.Extension{})
 	header, body := store.CutHeader(whole)
 	for _, record := range [][]byte{[]byte("old"), whole, header} {
 		c.putRecord(id, key, record, entryMeta{})

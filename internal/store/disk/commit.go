@@ -374,11 +374,8 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 		}
 	}
 	// Due entries up to the horizon can stay in memory. The batch persists those in one value, a page, instead of
-	// one key each. Open reloads the pages. NeverDue is 0, so that horizon adds no entry to memory.
-	horizon := store.NeverDue
-	if cfg := c.db.cfg; !cfg.BasicFormats {
-		horizon = cfg.Now() + recentHorizon.Milliseconds()
-	}
+	// one key each. Open reloads the pages.
+	horizon := c.db.cfg.Now() + recentHorizon.Milliseconds()
 	for _, ref := range sorted { // A second loop keeps the batch nearly sorted
 		p := c.mem.shards[ref.shard()].inFlightBuffer()
 		entry := &p.entries[ref.index()]

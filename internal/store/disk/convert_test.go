@@ -3,7 +3,6 @@ package disk
 import (
 	"context"
 	"errors"
-	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -64,33 +63,6 @@ func TestConverterRewritesLargeRecords(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Release 0.3.0 cannot read an extension, so no write or scan causes one before it is allowed.
-func TestNoExtensionBeforeItIsAllowed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := openSmallStore(t, func(cfg *Config) { cfg.BasicFormats = true })
-		r := itemAt(1, minSplitBytes)
-		for _, r.Item.Expiry = range []int64{5, 9} {
-			s.put("single", r)
-		}
-		_, done := s.startWriteNew("bulk", r)
-		check(t, done.wait())
-		for _, isAllowed := range []bool{false, true} {
-			s.reopen(func(cfg *Config) { cfg.BasicFormats = !isAllowed })
-			writes := s.Stats().Writes
-			check(t, lastError(s.ScanHeads(1, allHashes)))
-			awaitSample()
-			for entry, err := range s.scanStored(1, allHashes, false) {
-				if isExtended := !reflect.ValueOf(entry.extension).IsZero(); isExtended != isAllowed || err != nil {
-					t.Errorf("allowed is %t, and %s has %+v: %v", isAllowed, entry.Key, entry.extension, err)
-				}
-			}
-			if (s.Stats().Writes > writes) != isAllowed {
-				t.Errorf("allowed is %t, and the scan caused %d writes", isAllowed, s.Stats().Writes-writes)
-			}
-		}
-	})
 }
 
 // The sweeper must be able to move due entries in a full store. Keys without an item are skipped.

@@ -115,11 +115,14 @@ func TestEmptyRecordIsCorrupt(t *testing.T) {
 // The counts stay exact if a record is lost with its blob file, whether or not the record is split.
 func TestCountsSurviveLostValues(t *testing.T) {
 	for _, isSplit := range []bool{false, true} {
-		s := openSmallStore(t, func(cfg *Config) { cfg.BasicFormats = !isSplit })
+		s := openSmallStore(t)
 		for i := range uint64(3) {
 			s.put(fmt.Sprint(i), itemAt(1, 1000))
 		}
-		s.reopen(func(cfg *Config) { cfg.BasicFormats = false }) // Flushes the values into a blob file
+		if !isSplit {
+			joinRecords(t, s.Engine)
+		}
+		s.reopen() // Flushes the values into a blob file
 		s.cfg.FS = errorfs.Wrap(s.cfg.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".blob") {
 				return syscall.EIO

@@ -462,7 +462,7 @@ func BenchmarkSalvage(b *testing.B) {
 
 // The reader must agree with Pebble after blob file rewrites, purges and excises.
 func TestPebbleFileFormatsAreParsed(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 900, 1))
 	s.compactAll()
 	s.deleteKeys(slices.Concat(numberedKeys(0, 900, 3), numberedKeys(1, 900, 3)))
@@ -498,7 +498,7 @@ func TestPebbleFileFormatsAreParsed(t *testing.T) {
 
 // The first start after an upgrade creates the synced file.
 func TestSyncedFileIsCreatedOnFullDisk(t *testing.T) {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 10, 1))
 	s.restart(func() {
 		s.cfg.SyncedFile = "synced"

@@ -85,9 +85,6 @@ type Config struct {
 	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
 	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.
 	MaxOpenFiles int
-	// BasicFormats writes only the formats that every release can read: no blob files, no store.Extension and no pages
-	// of the due index. The store still reads all formats.
-	BasicFormats bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64
@@ -98,6 +95,9 @@ type Config struct {
 	OnFailure func(error)
 	// Now returns the time in Unix milliseconds. It defaults to the system clock.
 	Now func() int64
+
+	// minBlobBytes defaults to minSeparatedBytes. Tests raise it to get large values in SSTables, as in an old store.
+	minBlobBytes int
 
 	testBootID []byte // The boot ID if FS is set
 }
@@ -114,6 +114,7 @@ const (
 )
 
 func (c *Config) setDefaults() {
+	c.minBlobBytes = cmp.Or(c.minBlobBytes, minSeparatedBytes)
 	c.MaxOpenFiles = cmp.Or(c.MaxOpenFiles, int(min(max(readFileLimit()/4, MinOpenFiles), MaxOpenFiles)))
 	c.Buckets = cmp.Or(c.Buckets, unkai.DefaultBuckets)
 	if c.SyncInterval <= 0 {

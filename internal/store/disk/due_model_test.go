@@ -186,7 +186,8 @@ func corruptDueIndex(s *smallStore) {
 // A scan that meets a corrupt entry continues with the records. It repeats at most the entry before the corrupt one.
 func TestScanDueContinuesAfterCorruptEntry(t *testing.T) {
 	var now atomic.Int64
-	s := openSmallStore(t, func(cfg *Config) { cfg.Now, cfg.BasicFormats = now.Load, true })
+	now.Store(-recentHorizon.Milliseconds()) // Each entry gets a Pebble key
+	s := openSmallStore(t, func(cfg *Config) { cfg.Now = now.Load })
 	want := []store.DueEntry{
 		{Due: 2, Hash: 9}, {Due: 3, Hash: 4}, {Due: 3, Hash: 5}, {Due: 3, Hash: 1 << 60}, {Due: 4, Hash: 1},
 	}

@@ -57,18 +57,6 @@ func TestDuePagesAreBoundedAndRemoved(t *testing.T) {
 	}
 }
 
-// Releases up to 0.5.0 would never sweep the keys in a page.
-func TestNoDuePagesBeforeUpgrade(t *testing.T) {
-	cfg := testConfig(vfs.NewMem())
-	cfg.BasicFormats = true
-	e := mustOpen(t, cfg)
-	defer mustClose(t, e)
-	writeExpiring(t, e, 1, 10)
-	if pages, entries := countDueKeys(t, e); pages != 0 || entries != 10 {
-		t.Errorf("got %d pages and %d single entries, want 0 and 10", pages, entries)
-	}
-}
-
 func TestDuePagesSurvivePowerLoss(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	e := mustOpen(t, testConfig(mem))

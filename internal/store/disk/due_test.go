@@ -57,7 +57,7 @@ func expiringRecord(expiry int64) store.Record {
 
 // withoutDuePages returns the configuration of a store that has a Pebble key for each index entry.
 func withoutDuePages(cfg Config) Config {
-	cfg.BasicFormats = true
+	cfg.Now = func() int64 { return -recentHorizon.Milliseconds() } // Every entry lies beyond the horizon
 	return cfg
 }
 

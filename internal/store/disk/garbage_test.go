@@ -27,7 +27,10 @@ func forEachLayout(t *testing.T, test func(*testing.T, *blobStore)) {
 			if !separate {
 				testenv.SkipIfShort(t)
 			}
-			s := openBlobStore(t, separate)
+			s := openBlobStore(t)
+			if !separate {
+				s.restart(func() { s.cfg = withInlineValues(s.cfg) })
+			}
 			s.setKeys(numberedKeys(0, 4000, 1))
 			s.compactAll()
 			test(t, s)
@@ -154,7 +157,7 @@ func TestFullStoreReclaimsSeparatedValues(t *testing.T) {
 
 // openFullBlobStore returns a store with 14,000 keys that rejects new values.
 func openFullBlobStore(t *testing.T) *blobStore {
-	s := openBlobStore(t, true)
+	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 14_000, 1))
 	s.compactAll()
 	s.awaitSamples()

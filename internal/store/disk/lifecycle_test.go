@@ -258,7 +258,7 @@ func TestCloseWaitsForUsersOfPebble(t *testing.T) {
 			return func() { close(finished) }
 		},
 		"the lookup of a large value": func(s *smallStore) func() {
-			header := appendStored(nil, []byte("k"), new(itemAt(1, maxUncachedBlock+1)), store.Extension{}, true)
+			header := appendStored(nil, []byte("k"), new(itemAt(1, maxUncachedBlock+1)), store.Extension{})
 			size := s.db.bodies.reserve([]byte("k"), header)
 			return func() { s.db.bodies.release(size) }
 		},
@@ -387,7 +387,7 @@ func TestConfigDefaults(t *testing.T) {
 	var cfg Config
 	cfg.setDefaults()
 	hasFileLimit := cfg.MaxOpenFiles >= MinOpenFiles && cfg.MaxOpenFiles <= MaxOpenFiles
-	if cfg.Buckets != unkai.DefaultBuckets || cfg.CacheBytes != 256<<20 || cfg.BasicFormats || !hasFileLimit {
+	if cfg.Buckets != unkai.DefaultBuckets || cfg.CacheBytes != 256<<20 || !hasFileLimit {
 		t.Errorf("got %+v", cfg)
 	}
 	if cfg.Log == nil || cfg.Now() == 0 || (runtime.GOOS == "linux" && readFileLimit() == 0) {

@@ -19,7 +19,7 @@ const (
 // tryPatch makes n keep the body of old, if the header has space for w's patch. If the header of old is not in memory
 // or is corrupt, the write stores its whole value.
 func (n *replacement) tryPatch(w *store.Write, old *recordState) {
-	if !n.mayExtend || !store.IsSplit(old.raw) || old.hasCausalMeta || len(n.record.CausalMeta) > 0 {
+	if !store.IsSplit(old.raw) || old.hasCausalMeta || len(n.record.CausalMeta) > 0 {
 		return
 	}
 	header, body := store.CutHeader(old.raw)

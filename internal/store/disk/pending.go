@@ -87,7 +87,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 	p.data = append(p.data, w.Key...)
 	entry.record = uint32(len(p.data))
 	if !entry.isPurge() {
-		p.data = appendStored(p.data, w.Key, &next.record, next.extension, next.mayExtend)
+		p.data = appendStored(p.data, w.Key, &next.record, next.extension)
 	}
 	if len(next.pendingBody) > 0 {
 		p.data = append(p.data, next.pendingBody...)

@@ -170,12 +170,9 @@ func openAfterOutage(t *testing.T, cfg Config, o *outage) (*Engine, map[string]u
 func TestPowerLossOfAnyUnsyncedPages(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	for name, configure := range map[string]func(*Config){
-		"store":     func(*Config) {},
-		"lazy sync": func(cfg *Config) { cfg.Sync = SyncOff },
-		"hint store": func(cfg *Config) {
-			*cfg = withInlineValues(*cfg)
-			cfg.DropUnreadable = true
-		},
+		"store":      func(*Config) {},
+		"lazy sync":  func(cfg *Config) { cfg.Sync = SyncOff },
+		"hint store": func(cfg *Config) { cfg.DropUnreadable = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range seedCount(100, 3) {

@@ -130,7 +130,7 @@ func (g *compactionGate) Create(name string, c vfs.DiskWriteCategory) (vfs.File,
 
 // startBlockedPass starts a rewrite pass over about ten SSTables, and blocks it until release is called.
 func startBlockedPass(t *testing.T) (s *blobStore, g *compactionGate, release func()) {
-	s = openBlobStore(t, true)
+	s = openBlobStore(t)
 	s.setKeys(numberedKeys(0, 800, 1))
 	s.compactAll()
 	g = &compactionGate{FS: s.cfg.FS, opened: make(chan struct{})}

@@ -145,7 +145,6 @@ type replacement struct {
 	record      store.Record      // Zero for a purge
 	extension   store.Extension   // Has a ValueLen if the stored body is kept
 	pendingBody []byte            // That body, if Pebble may not have it yet
-	mayExtend   bool              // See Config.BasicFormats
 	due         int64             // Time of the entry in the due index
 	terms       []store.TermEntry // The secondary index entries to add
 	lastAccess  uint32
@@ -187,7 +186,7 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 // The sweeper moves the entry when it comes due, so the index changes once per TTL instead of once per write.
 func (n *replacement) placeDueEntry(w *store.Write, op writeOp, old *recordState) {
 	n.due = store.DueTime(&n.record)
-	mayLeaveEntry := n.mayExtend && op == opReplace && !w.ReplaceCorrupt
+	mayLeaveEntry := op == opReplace && !w.ReplaceCorrupt
 	extendsTTL := old.due >= store.MinExpiry && n.due > old.due
 	if mayLeaveEntry && extendsTTL {
 		n.due = old.due

@@ -46,7 +46,7 @@ func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[s
 func (e *Engine) headEntries(b unkai.Bucket, entries storedScan) iter.Seq2[store.HeadEntry, error] {
 	return func(yield func(store.HeadEntry, error) bool) {
 		for entry, err := range entries {
-			if shouldSplit(entry.Key, &entry.Record) && !e.cfg.BasicFormats {
+			if shouldSplit(entry.Key, &entry.Record) {
 				e.convert.requestBucket(b)
 			}
 			head := entry.Head()

@@ -41,9 +41,9 @@ func lacksBody(raw []byte) bool {
 	return len(body) == 0
 }
 
-// appendStored appends the stored form of r to dst. With maySplit, it splits a large record.
-func appendStored(dst, key []byte, r *store.Record, x store.Extension, maySplit bool) []byte {
-	if !maySplit || !shouldSplit(key, r) {
+// appendStored appends the stored form of r to dst. It splits a large record.
+func appendStored(dst, key []byte, r *store.Record, x store.Extension) []byte {
+	if !shouldSplit(key, r) {
 		return store.AppendExtended(dst, key, r, x)
 	}
 	start, stamp := len(dst), uint64(r.Ballot+r.Promise)

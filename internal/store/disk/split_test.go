@@ -33,7 +33,6 @@ type splitStore struct {
 	cfg       Config
 	e         *Engine
 	mem       *vfs.MemFS
-	isBasic   bool // Config.BasicFormats of the next open
 	blobReads atomic.Int64
 	hashOf    func(string) uint64
 	records   map[string]store.Record
@@ -56,7 +55,7 @@ func (s *splitStore) open() {
 		}
 		return nil
 	})))
-	s.cfg.BasicFormats, s.cfg.MemTableBytes = s.isBasic, 4<<20
+	s.cfg.MemTableBytes = 4 << 20
 	s.e = mustOpen(s.t, s.cfg)
 }
 
@@ -68,8 +67,25 @@ func (s *splitStore) losePower() {
 	s.open()
 }
 
-func (s *splitStore) setBasicFormats(isBasic bool) {
-	s.isBasic = isBasic
+// joinRecords stores the records of bucket 1 whole, as releases before level 6 did. The store must be reopened.
+func joinRecords(t *testing.T, e *Engine) {
+	t.Helper()
+	b := e.db.NewBatch()
+	for entry, err := range e.scanStored(1, allHashes, true) {
+		check(t, err)
+		whole := store.AppendExtended(nil, entry.Key, &entry.Record, store.Extension{IndexedDue: entry.extension.IndexedDue})
+		check(t, b.Set(layout.AppendRecordKey(nil, 1, entry.Hash, entry.Key), whole, nil))
+		if entry.extension.ValueLen > 0 {
+			check(t, b.Delete(layout.AppendBodyKey(nil, store.Location{Bucket: 1, Hash: entry.Hash, Key: entry.Key}), nil))
+		}
+	}
+	check(t, e.commits.runExclusive(func() error { return errors.Join(b.Commit(nil), b.Close(), e.db.Flush()) }))
+}
+
+// useOldFormat reopens the store with whole records.
+func (s *splitStore) useOldFormat() {
+	s.awaitWrites()
+	joinRecords(s.t, s.e)
 	s.losePower()
 }
 
@@ -248,8 +264,8 @@ func TestSplitRecordsMatchModel(t *testing.T) {
 		s, rng := openSplitStore(t), rand.New(rand.NewPCG(seed, 1))
 		s.hashOf = func(string) uint64 { return math.MaxUint64 - 1 }
 		for step := range 1500 {
-			if step%200 == 0 { // A store may have records of both formats, whichever it writes
-				s.setBasicFormats(step%600 == 0)
+			if step%200 == 100 { // A store may have records of both formats
+				s.useOldFormat()
 			}
 			key := strings.Repeat("k", 1+rng.IntN(6))
 			switch n, r := rng.IntN(200), s.records[key]; {
@@ -395,15 +411,13 @@ func TestUserKeyCannotReachBody(t *testing.T) {
 	s.checkAll()
 }
 
-// Records keep the format of 0.3.0 until extensions are allowed. A scan of the heads then
-// converts them, and later scans read no value.
-func TestRecordsAreSplitOnceAllowed(t *testing.T) {
+// A scan of the heads converts the whole records of an old store, and later scans read no value.
+func TestWholeRecordsAreSplit(t *testing.T) {
 	s := openSplitStore(t)
-	s.setBasicFormats(true)
 	for _, key := range numberedKeys(0, 1500, 1) {
 		s.set(key, 1000, 100)
-		s.touch(key, 200)
 	}
+	s.useOldFormat()
 	scanHeads := func() {
 		for head, err := range s.e.ScanHeads(1, allHashes) {
 			if err != nil || head.ValueLen != 1000 {
@@ -419,10 +433,9 @@ func TestRecordsAreSplitOnceAllowed(t *testing.T) {
 		}
 		return n
 	}
-	if scanHeads(); countPlain() != len(s.records) {
-		t.Fatal("records were extended too early")
+	if countPlain() != len(s.records) {
+		t.Fatal("the records are not whole")
 	}
-	s.setBasicFormats(false)
 	scanHeads()
 	eventually(t, func() error {
 		if n := countPlain(); n > 0 {

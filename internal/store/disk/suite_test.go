@@ -3,6 +3,7 @@ package disk
 import (
 	"io"
 	"log/slog"
+	"math"
 	"os"
 	"testing"
 
@@ -25,9 +26,9 @@ func testConfig(fs FS) Config {
 	}
 }
 
-// withInlineValues returns the configuration of a store that 0.2.0 can still open.
+// withInlineValues returns the configuration of a store that keeps all values in its SSTables, as 0.2.0 did.
 func withInlineValues(cfg Config) Config {
-	cfg.BasicFormats = true
+	cfg.minBlobBytes = math.MaxInt32
 	return cfg
 }
 

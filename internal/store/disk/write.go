@@ -149,7 +149,6 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	// An extension describes how a record is stored, for example apart from its value.
 	var next replacement // A composite literal would be copied
 	next.record = w.Record
-	next.mayExtend = !e.cfg.BasicFormats
 	next.lastAccess = w.LastAccess
 	if next.lastAccess == 0 && op == opReplace {
 		next.lastAccess = uint32(e.cfg.Now() / 1000)
