@@ -12,6 +12,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/topology"
 
 	"github.com/spf13/pflag"
 )
@@ -116,6 +117,11 @@ func (c *restartCheck) check(ctx context.Context, client adminclient.Client) err
 	list, _, err := client.Nodes(ctx)
 	if err != nil {
 		return fmt.Errorf("%s: %w", unknown, err)
+	}
+	// A rolling upgrade runs this check with the new binary, whose first node could not serve at an old level.
+	features := topology.Features{RaisedLevel: list.FeatureLevel}
+	if err := features.CheckLevel(); err != nil {
+		return conflictError{fmt.Errorf("a restart with this release is not safe: %w", err)}
 	}
 	if reason := c.explainUnsafeRestart(&s, &list); reason != "" {
 		return conflictError{fmt.Errorf("a restart is not safe: %s", humanize.Printable(reason))}

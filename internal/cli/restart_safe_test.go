@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"testing"
 
+	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
 
@@ -12,7 +13,8 @@ func startRestartNode(t *testing.T, isSafe func(request int) bool, isPeerAlive b
 	t.Helper()
 	return startFakeNode(t, func(route, _ string, before int) (int, string) {
 		if route == "GET /v1/nodes" {
-			return http.StatusOK, fmt.Sprintf(`{"nodes": [{"id": "a", "alive": true}, {"id": "b", "peer": "db2:11011", "alive": %v}]}`, isPeerAlive)
+			const list = `{"level": %d, "nodes": [{"id": "a", "alive": true}, {"id": "b", "peer": "db2:11011", "alive": %v}]}`
+			return http.StatusOK, fmt.Sprintf(list, topology.MinFeatureLevel, isPeerAlive)
 		}
 		return http.StatusOK, fmt.Sprintf(`{"ready": true, "state": "serving", "survival": {"nodes": 3, "restart_safe": %v}}`, isSafe(before))
 	})
