@@ -1,8 +1,12 @@
 package upgrade
 
 import (
+	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +15,7 @@ import (
 
 	"unkai"
 	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 	"unkai/e2e/internal/release"
 	"unkai/internal/api"
 	"unkai/internal/core/paxos"
@@ -21,17 +26,16 @@ import (
 
 const fullStopKeys = 100
 
+// lastTooOld is the release before the previous one.
+var lastTooOld = release.TooOld[len(release.TooOld)-1:]
+
 // A cluster of each release restarts with this version. It has a member that is down, and a chosen change that no
 // node has learned. The nodes crash during the upgrade.
 func TestFullStopUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	// The gate runs the last one, whose level must rise.
-	releases := slices.Concat(release.TooOld[len(release.BelowLevel9):], release.BelowLevel9)
-	release.ForEach(t, releases, func(t *testing.T, old string) {
-		c := startCluster(t, old, 3, "--buckets", "16")
-		c.WriteKeys(fullStopKeys)
-		killAll(c)
+	forEachSaved(t, testenv.ByTier(lastTooOld, release.TooOld), func(t *testing.T, commit string) {
+		c := unpackCluster(t, commit, savedArchive(commit))
 		joined := choosePendingJoin(t, c.Members[:2])
 
 		survivors := &harness.Cluster{T: t, Members: c.Members[:2], Flags: c.Flags}
@@ -42,11 +46,10 @@ func TestFullStopUpgrade(t *testing.T) {
 			killAll(survivors)
 		}
 		launchAll(survivors, "")
-		survivors.CheckKeys(fullStopKeys)
+		c.expectKeys(survivors.Members...)
 
-		c.Members[2].Program = ""
 		c.StartNode(2, "")
-		c.CheckKeys(fullStopKeys)
+		c.expectKeys(c.Members...)
 		// At the latest, the next change reveals the chosen one.
 		c.ChangeCluster(c.Members[0], "namespace", "set", "new:", "--max-ttl", "1h", "--yes")
 		for _, m := range c.Members {
@@ -62,91 +65,132 @@ func TestFullStopUpgrade(t *testing.T) {
 	})
 }
 
-// An old cluster rolls through the previous release, and never finishes that upgrade. The first node of this version
-// then raises the level while the others serve.
-func TestRollingUpgradeThroughPreviousRelease(t *testing.T) {
-	harness.RequireFullTier(t)
+// A full stop from level 9 or lower switches on the rules for other hosts. Clients and gateways without credentials
+// learn what to do, and that step restores their access.
+func TestFullStopExplainsLostAccess(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.BelowLevel9[len(release.BelowLevel9)-1:], func(t *testing.T, old string) {
-		release.ForEach(t, release.Previous, func(t *testing.T, previous string) {
-			c := startCluster(t, old, 3, "--buckets", "16")
-			c.WriteKeys(fullStopKeys)
-			rollTo := func(program string, wantLevel int) {
-				for i := range c.Members {
-					c.SwitchBinary(i, program)
-					c.AwaitStable(3)
-					c.CheckKeys(fullStopKeys)
-				}
-				var list api.NodeList
-				if err := c.Members[0].GetJSON("/v1/nodes", &list); err != nil || list.FeatureLevel != wantLevel {
-					t.Fatalf("%q has level %d, want %d (%v)", program, list.FeatureLevel, wantLevel, err)
-				}
-			}
-			rollTo(previous, topology.MinFeatureLevel-1)
-			rollTo("", topology.MinFeatureLevel)
-			c.ChangeCluster(c.Members[0], "upgrade", "finish", "--yes")
-			c.CheckKeys(fullStopKeys)
-		})
+	const gatewayHost = savedNodes
+	network := netns.New(t, savedNodes+1)
+	distrusting := func(host int) []string { return []string{"ip", "netns", "exec", network.HostName(host)} }
+	var members []*harness.Member
+	for host := range savedNodes {
+		members = append(members, network.NewMember(t, host))
+		members[host].CommandPrefix = distrusting(host)
+	}
+	c := unpackCluster(t, release.LastTrustingHosts, savedArchive(release.LastTrustingHosts), members...)
+	launchAll(c.Cluster, "")
+	for _, m := range members {
+		m.AwaitLog(t, `"msg":"serving"`)
+	}
+	harness.Eventually(t, "a client learns what to do", func() error {
+		conn, err := net.Dial("tcp", members[0].Addr)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		_, writeErr := io.WriteString(conn, "get small0\r\nquit\r\n")
+		reply, readErr := bufio.NewReader(conn).ReadString('\n')
+		if !strings.Contains(reply, "start this server with --trusted-network") {
+			return errors.Join(harness.UnexpectedReply(reply), writeErr, readErr)
+		}
+		return nil
 	})
+	members[0].AwaitLog(t, "rejected an anonymous client on another host")
+	command := append(distrusting(gatewayHost), harness.BinaryPath(t), "gateway", "--join", members[0].Peer)
+	gateway := &harness.Member{Process: harness.StartProcess(t, "gateway", command[0], command[1:]...)}
+	gateway.AwaitLog(t, "unkai user admit-hosts "+network.HostIP(gatewayHost))
+
+	killAll(c.Cluster)
+	c.Flags = append(c.Flags, "--trusted-network")
+	launchAll(c.Cluster, "")
+	c.expectKeys(members...)
+	gateway.AwaitLog(t, `"msg":"serving"`)
 }
 
 // choosePendingJoin makes stopped managers accept the join of a node, as if its proposer had crashed before the commit.
 func choosePendingJoin(t *testing.T, managers []*harness.Member) unkai.NodeID {
 	const joined = unkai.NodeID(99)
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	var base *topology.Topology
 	for _, m := range managers {
 		text, err := datadir.File(filepath.Join(m.Dir, "topology")).Load()
-		must(err)
+		must(t, err)
 		stored, err := topology.Decode(text)
-		must(err)
+		must(t, err)
 		if base != nil && stored.Epoch != base.Epoch {
 			t.Fatalf("the managers have the epochs %d and %d", base.Epoch, stored.Epoch)
 		}
 		base = stored
 	}
 	next, err := base.Join(topology.Node{ID: joined, Weight: 1, ManualAttach: true})
-	must(err)
+	must(t, err)
 	next.RaisedLevel = base.RaisedLevel // The earlier release has proposed it
-	must(next.Seal())
+	must(t, next.Seal())
 	ballot := paxos.Ballot{Counter: 1000, Node: base.Nodes[0].ID}
 	state := paxos.State{Epoch: next.Epoch, Promised: ballot, Accepted: ballot, Value: next.EncodeDelta(base)}
 	vote, err := json.Marshal(state)
-	must(err)
+	must(t, err)
 	for _, m := range managers {
-		must(datadir.File(filepath.Join(m.Dir, "decree")).Save(vote))
+		must(t, datadir.File(filepath.Join(m.Dir, "decree")).Save(vote))
 	}
 	return joined
 }
 
-// One node has accepted writes while the others were down. It holds the only copy of some keys as hints.
+// This version delivers the hints of each release.
 func TestFullStopUpgradeDeliversHints(t *testing.T) {
 	harness.RequireFullTier(t)
 	t.Parallel()
 	release.ForEach(t, release.WithNamespaces, func(t *testing.T, old string) {
-		c := startCluster(t, old, 4, "--buckets", "16", "--r", "1", "--w", "1")
-		holder := c.Members[3]
-		killAll(&harness.Cluster{T: t, Members: c.Members[:3]})
-		for k := range fullStopKeys {
-			harness.Eventually(t, "the node accepts a write alone", func() error {
-				return expectReply(holder, fmt.Sprintf("set cart:%d 0 0 1\r\nv\r\n", k), "STORED")
-			})
-		}
-		holder.Kill(t)
-
+		c := startCluster(t, old, 4, "--r", "1", "--w", "1")
+		storeHints(t, c)
 		launchAll(c, "")
-		c.AwaitStable(4)
-		for k := range fullStopKeys {
-			harness.Eventually(t, "the key is delivered", func() error {
-				return expectReply(c.Members[0], fmt.Sprintf("mg cart:%d\r\n", k), "HD")
-			})
-		}
+		awaitHintedKeys(t, c)
 	})
+}
+
+// The previous release delivers the hints of this version, whose large values are in blob files.
+func TestRollbackDeliversHints(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
+		c := startCluster(t, old, 4, "--r", "1", "--w", "1")
+		holder := c.Members[3]
+		c.SwitchBinary(3, "")
+		c.AwaitReady(holder)
+		storeHints(t, c)
+		c.StartNode(3, "") // Flushes the log of the hints
+		harness.Eventually(t, "the hints have a blob file", func() error { return findBlobFile(holder, "hints") })
+		holder.Kill(t)
+		launchAll(c, old)
+		awaitHintedKeys(t, c)
+	})
+}
+
+// hintedValue is large enough to be split from its record.
+var hintedValue = strings.Repeat("v", 2000)
+
+// storeHints kills all four nodes. The last has accepted writes after the others, and holds the only copy of about a
+// quarter of those keys as hints.
+func storeHints(t *testing.T, c *harness.Cluster) {
+	holder := c.Members[3]
+	killAll(&harness.Cluster{T: t, Members: c.Members[:3]})
+	for k := range fullStopKeys {
+		request := fmt.Sprintf("set cart:%d 0 3000 %d\r\n%s\r\n", k, len(hintedValue), hintedValue)
+		harness.Eventually(t, "the node accepts a write alone", func() error {
+			return expectReply(holder, request, "STORED")
+		})
+	}
+	holder.Kill(t)
+}
+
+func awaitHintedKeys(t *testing.T, c *harness.Cluster) {
+	c.AwaitStable(4)
+	want := fmt.Sprintf("VA %d\n%s", len(hintedValue), hintedValue)
+	for k := range fullStopKeys {
+		harness.Eventually(t, "the key is delivered", func() error {
+			return expectReply(c.Members[0], fmt.Sprintf("mg cart:%d v\r\n", k), want)
+		})
+	}
 }
 
 // expectReply uses a new connection, because a node closes its clients when it loses its quorum.
@@ -166,19 +210,16 @@ func expectReply(m *harness.Member, request, want string) error {
 // An operator tries a rolling upgrade from a release that is too old. The new nodes say what to do, and change nothing
 // while an old node runs, so a rollback stays possible.
 func TestTooOldReleaseIsRefused(t *testing.T) {
-	testenv.SkipIfShort(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	release.ForEach(t, release.TooOld[7:], func(t *testing.T, old string) {
-		c := startCluster(t, old, 3, "--buckets", "16")
+	release.ForEach(t, lastTooOld, func(t *testing.T, old string) {
+		c := startCluster(t, old, 3)
 		c.WriteKeys(fullStopKeys)
 		upgraded := &harness.Cluster{T: t, Members: c.Members[:2], Flags: c.Flags}
 		killAll(upgraded)
 		launchAll(upgraded, "")
 		for _, m := range upgraded.Members {
-			m.AwaitLog(t, "too old")
-			if !strings.Contains(old, release.LastWithoutCounterMarks[0]) { // That release has the current level
-				m.AwaitLog(t, "still runs a release that is too old")
-			}
+			m.AwaitLog(t, "still runs a release that is too old")
 			harness.Eventually(t, "the status says what to do", func() error {
 				out, _ := c.RunCLI(m, "status") // It exits with an error
 				if !strings.Contains(strings.Join(strings.Fields(out), " "), "start this release on all") {
@@ -198,16 +239,14 @@ func TestTooOldReleaseIsRefused(t *testing.T) {
 func TestOldClusterWithoutMajorityRecovers(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.BelowLevel9, func(t *testing.T, old string) {
-		c := startCluster(t, old, 3, "--buckets", "16")
-		c.WriteKeys(fullStopKeys)
-		c.RunWhenReady(c.Members[0], "repair")
-		killAll(c)
+	firstAndLast := []string{release.TooOld[0], lastTooOld[0]}
+	forEachSaved(t, testenv.ByTier(firstAndLast, release.TooOld), func(t *testing.T, commit string) {
+		c := unpackCluster(t, commit, savedArchive(commit))
 		survivor := &harness.Cluster{T: t, Members: c.Members[:1], Flags: c.Flags}
 		launchAll(survivor, "")
 		c.Members[0].AwaitLog(t, "cannot raise the feature level")
 		c.AwaitExitCode(0, c.Members[0], "recover", "--yes", "--lost", c.Members[1].Peer+","+c.Members[2].Peer)
-		survivor.CheckKeys(fullStopKeys)
+		c.expectKeys(c.Members[0])
 	})
 }
 

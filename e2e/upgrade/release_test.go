@@ -14,6 +14,7 @@ import (
 	"unkai/e2e/internal/release"
 	"unkai/e2e/internal/workload"
 	"unkai/internal/api"
+	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
 
@@ -130,17 +131,7 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Parallel()
 	}
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
-		c := &harness.Cluster{T: t}
-		add := func() *harness.Member {
-			m := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old}
-			c.Members = append(c.Members, m)
-			c.StartNode(len(c.Members)-1, c.Members[0].Peer)
-			return m
-		}
-		for range 3 {
-			add()
-		}
-		c.AwaitStable(3)
+		c := startCluster(t, old, 3)
 		c.WriteKeys(300)
 		stopPool := func() {}
 		if testenv.IsThorough() {
@@ -148,9 +139,17 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		c.CheckLinearizable(0, c.Endpoints(), func() {
 			restartNode(c, 0, "", syscall.SIGTERM)
-			c.ExpectCLI(3, "runs an earlier release", c.Members[0], "upgrade", "finish", "--yes")
+			c.AwaitCLIOutput(c.Members[0], "2 of 3 nodes run an earlier release", "upgrade")
+			if addsLevel {
+				c.ExpectCLI(3, "runs an earlier release", c.Members[0], "upgrade", "finish", "--yes")
+			}
+			for _, m := range c.Members[:2] { // One of each release
+				c.AwaitCLIOutput(m, "a restart is safe", "status", "--restart-safe")
+			}
 			if testenv.IsThorough() {
-				fourth := add()
+				fourth := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old}
+				c.Members = append(c.Members, fourth)
+				c.StartNode(3, c.Members[0].Peer)
 				c.AwaitStable(4)
 				c.ChangeCluster(c.Members[0], "detach", fourth.Peer, "--yes", "--wait")
 				c.Members = c.Members[:3]
@@ -209,6 +208,9 @@ func TestBootstrapWithEarlierRelease(t *testing.T) {
 // After an upgrade is finished, the earlier release refuses to open the data directory. The cluster
 // rejects a new node of that release and logs why.
 func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
+	if !addsLevel {
+		t.Skip("this release adds no feature level")
+	}
 	t.Parallel()
 	harness.RequireFullTier(t)
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
@@ -286,10 +288,16 @@ func listUpgradeSteps(old string) []string {
 	return []string{"", ""}
 }
 
+// fewBuckets makes joins and repairs cheap.
+const fewBuckets = "--buckets=16"
+
+// addsLevel is false for a release that can always be rolled back, because it has no upgrade to finish.
+const addsLevel = topology.MinFeatureLevel < topology.MaxFeatureLevel
+
 // startCluster starts a cluster whose nodes run the given binary.
 func startCluster(t *testing.T, program string, nodes int, flags ...string) *harness.Cluster {
 	t.Helper()
-	c := &harness.Cluster{T: t, Flags: flags}
+	c := &harness.Cluster{T: t, Flags: append([]string{fewBuckets}, flags...)}
 	for i := range nodes {
 		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: program})
 		c.StartNode(i, c.Members[0].Peer)
@@ -301,8 +309,7 @@ func startCluster(t *testing.T, program string, nodes int, flags ...string) *har
 // startSingleNode starts a cluster of one node that runs the given binary.
 func startSingleNode(t *testing.T, program string) (*harness.Cluster, *harness.Member) {
 	t.Helper()
-	c := &harness.Cluster{T: t, Members: []*harness.Member{{Dir: filepath.Join(t.TempDir(), "data"), Program: program}}}
-	c.StartNode(0, "")
+	c := startCluster(t, program, 1)
 	return c, c.Members[0]
 }
 

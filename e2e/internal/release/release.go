@@ -44,37 +44,39 @@ var (
 	WithExplicitTerms = All[2:]
 	// WithRecovery have 'unkai recover'.
 	WithRecovery = All[5:]
-	// LastLevel3 lacks blob files, attempt IDs and backup format 3.
-	LastLevel3 = All[3:4]
-	// LastLevel4 lacks extended records.
-	LastLevel4 = All[4:5]
-	// BelowLevel9 leave a directory whose level must rise before a node serves.
-	BelowLevel9 = All[:8]
+	// WithHashTags store the keys of a hash tag as one record.
+	WithHashTags = All[8:]
+	// LastTrustingHosts serves other hosts without credentials.
+	LastTrustingHosts = All[9]
 	// LastWithoutCounterMarks adds up counters with different first values.
 	LastWithoutCounterMarks = All[8:9]
 )
 
-// IsPrevious reports whether program, a path from ForEach, is the previous release.
+// IsPrevious reports whether a commit, or a path from Find, is the previous release.
 func IsPrevious(program string) bool { return strings.Contains(program, Previous[0]) }
 
-// ForEach runs a test with the binary of each release. Outside the full tier, it uses only
-// the last one. The caller skips the test with -short or requires the full tier, because a build takes minutes.
+// ForEach runs a test with the binary of each release; see [Find].
 func ForEach(t *testing.T, releases []string, test func(t *testing.T, old string)) {
-	for i, commit := range releases {
-		t.Run(commit[:7], func(t *testing.T) {
-			if i < len(releases)-1 {
-				harness.RequireFullTier(t)
-			}
-			old, err := findRelease(commit)
-			if errors.Is(err, errNoHistory) {
-				testenv.SkipOrFailInCI(t, "%v", err)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			test(t, old)
-		})
+	for _, commit := range releases {
+		t.Run(commit[:7], func(t *testing.T) { test(t, Find(t, commit)) })
 	}
+}
+
+// Find returns the binary of a release. A build can take a minute, so any release but the previous one requires the
+// full tier. The caller skips the test with -short.
+func Find(t *testing.T, commit string) string {
+	t.Helper()
+	if !IsPrevious(commit) {
+		harness.RequireFullTier(t)
+	}
+	program, err := findRelease(commit)
+	if errors.Is(err, errNoHistory) {
+		testenv.SkipOrFailInCI(t, "%v", err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return program
 }
 
 var errNoHistory = errors.New("the sources of an earlier release are missing: the test needs a clone with full history")
@@ -102,7 +104,8 @@ func findRelease(commit string) (string, error) {
 	return program, buildRelease(commit, program)
 }
 
-// buildRelease builds the binary of a commit at the path program.
+// buildRelease builds the binary of a commit at the path program. The build inherits GOFLAGS. If those have -trimpath,
+// the packages that have not changed since the commit come from the caller's build cache.
 func buildRelease(commit, program string) error {
 	dir, err := os.MkdirTemp(harness.ScratchDir, commit)
 	if err != nil {
