@@ -1,9 +1,11 @@
 package manager
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 
+	"unkai"
 	"unkai/internal/core/topology"
 )
 
@@ -58,4 +60,24 @@ func ApplyUpdate(t *topology.Topology, data json.RawMessage) (*topology.Topology
 		}
 	}
 	return t, nil
+}
+
+// FetchSnapshot returns another node's topology, for a node that has no Manager yet.
+func FetchSnapshot(ctx context.Context, call CallFunc, from unkai.NodeID) (*topology.Topology, error) {
+	text, err := json.Marshal(request{Action: actionFetch})
+	if err != nil {
+		return nil, err
+	}
+	reply, err := call(ctx, from, text)
+	if err != nil {
+		return nil, err
+	}
+	var resp response
+	if err := json.Unmarshal(reply, &resp); err != nil {
+		return nil, err
+	}
+	if resp.Update == nil {
+		return nil, fmt.Errorf("node %v returned no topology: %s", from, resp.Error)
+	}
+	return topology.Decode(resp.Update.Snapshot)
 }

@@ -132,6 +132,10 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	if err := st.heartbeats.applyHeartbeat(id, h); err != nil {
 		return nil, err
 	}
+	if err := st.checkLevelBeforeJoin(ctx, id, h); err != nil {
+		st.bootstrap.voter.recordClusterSeen()
+		return nil, err
+	}
 	rejoin = rejoin || st.positions.IsOldCopy() // The directory may be a copy from before the first topology
 	top, err := st.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
 	if err != nil {

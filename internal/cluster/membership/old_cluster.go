@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/peer"
@@ -119,6 +120,19 @@ func (m *Membership) checkFullStop(ctx context.Context, top *topology.Topology) 
 			upgradedManagers, len(top.Managers))
 	}
 	return nil
+}
+
+// checkLevelBeforeJoin returns an error if a member, whose heartbeat is h, runs another release at an old level. That
+// release would admit this node, which could then not serve.
+func (st *Starter) checkLevelBeforeJoin(ctx context.Context, id unkai.NodeID, h *heartbeat) error {
+	if h.Epoch == 0 || h.Version == st.cfg.Version {
+		return nil
+	}
+	top, err := manager.FetchSnapshot(ctx, newManagerCall(&st.network), id)
+	if err != nil {
+		return err
+	}
+	return top.CheckLevel()
 }
 
 // isIncompatible reports whether the handshake with a node fails because of its release.
