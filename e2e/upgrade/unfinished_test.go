@@ -46,6 +46,9 @@ func TestUnfinishedUpgradeIsRefused(t *testing.T) {
 		"gateway", "--join", other.Peer, "--listen", harness.FreeAddr(t), "--http", "off")
 	(&harness.Member{Process: gateway}).AwaitLog(t, finish)
 	gateway.Kill(t)
+	joining := &harness.Member{Process: harness.NewServerConfig(t, "memory", "--join", other.Peer).StartAsync(t)}
+	joining.AwaitLog(t, finish)
+	joining.Kill(t)
 	c.expectKeys(other)
 	upgraded.Kill(t)
 	must(t, other.GetJSON("/v1/nodes", &after))
