@@ -122,7 +122,7 @@ func forEachSaved(t *testing.T, releases []string, test func(t *testing.T, commi
 // createArchive runs a cluster of a release, and saves its files.
 func createArchive(t *testing.T, commit, archive string) {
 	old, root := release.Find(t, commit), t.TempDir()
-	c := startCluster(t, old, savedNodes)
+	c := startCluster(t, old, savedNodes, harness.LongTimeoutFlag)
 	first := c.Members[0]
 	// A command fails until the cluster has finished the previous change.
 	runOld := func(args ...string) (out []byte) {
