@@ -246,6 +246,7 @@ func TestOldClusterWithoutMajorityRecovers(t *testing.T) {
 		launchAll(survivor, "")
 		c.Members[0].AwaitLog(t, "cannot raise the feature level")
 		c.AwaitExitCode(0, c.Members[0], "recover", "--yes", "--lost", c.Members[1].Peer+","+c.Members[2].Peer)
+		c.RunWhenReady(c.Members[0], "recover", "--acknowledge", "--yes")
 		c.expectKeys(c.Members[0])
 	})
 }
