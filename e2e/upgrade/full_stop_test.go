@@ -89,7 +89,7 @@ func TestFullStopExplainsLostAccess(t *testing.T) {
 			return err
 		}
 		defer conn.Close()
-		_, writeErr := io.WriteString(conn, "get small0\r\nquit\r\n")
+		_, writeErr := io.WriteString(conn, "delete absent\r\n") // A read only closes the connection
 		reply, readErr := bufio.NewReader(conn).ReadString('\n')
 		if !strings.Contains(reply, "start this server with --trusted-network") {
 			return errors.Join(harness.UnexpectedReply(reply), writeErr, readErr)
