@@ -30,11 +30,6 @@ const (
 	StaleCopyLevel = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 
-// UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.
-//
-// COMPAT(0.8.0): Each use has a branch for the previous level.
-const UntrustedNetworkLevel = 10
-
 // StoreFormatsLevel is the first level whose releases read what the disk store writes on its own: blob files, extended
 // records and pages of the due index. A recovery opens the store before an old level has risen, so it raises the
 // directory's format to this one.

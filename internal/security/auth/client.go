@@ -146,7 +146,7 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 			stripped := u.StripPrefix(p)
 			c.grant = &stripped
 		}
-	case c.auth.requiresAuth(top), c.name != "", c.distrust != nil && !c.auth.trustsNetwork(top):
+	case c.auth.requiresAuth(top), c.name != "", c.distrust != nil && !c.auth.TrustsNetwork():
 		c.grant = &access.Grant{}
 	}
 }

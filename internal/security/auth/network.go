@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"unkai/internal/core/topology"
 )
 
 // A process trusts its own host, which it recognizes by a loopback address or a Unix socket. It trusts other hosts
@@ -44,22 +42,10 @@ func IsRemote(address string) bool {
 	return err == nil && !at.Addr().IsLoopback()
 }
 
-func (a *Authenticator) trustsNetwork(top *topology.Topology) bool {
-	return a.cfg.TrustedNetwork || (top != nil && isUpgrading(top))
-}
-
-// isUpgrading reports whether a cluster still admits every host.
-//
-// COMPAT(0.8.0): that release has no --trusted-network, so its clients and gateways keep their access until the
-// upgrade is finished.
-func isUpgrading(top *topology.Topology) bool {
-	return top.FeatureLevel() < topology.UntrustedNetworkLevel
-}
-
 // ServesAnonymousHosts reports whether a client on another host needs no credentials.
 func (a *Authenticator) ServesAnonymousHosts() bool {
 	top := a.cfg.Topology()
-	return top != nil && !a.requiresAuth(top) && a.trustsNetwork(top)
+	return top != nil && !a.requiresAuth(top) && a.TrustsNetwork()
 }
 
 // Distrusts reports whether a client is on another host, and the network is not trusted.
@@ -69,7 +55,7 @@ func (a *Authenticator) Distrusts(client net.Addr) bool {
 }
 
 // TrustsNetwork reports whether the process treats other hosts like its own.
-func (a *Authenticator) TrustsNetwork() bool { return a.trustsNetwork(a.cfg.Topology()) }
+func (a *Authenticator) TrustsNetwork() bool { return a.cfg.TrustedNetwork }
 
 // RequiresLoginFrom reports whether a client at an address must authenticate.
 func (a *Authenticator) RequiresLoginFrom(client net.Addr) bool {

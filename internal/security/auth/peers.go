@@ -19,7 +19,7 @@ import (
 func (a *Authenticator) AdmitPeer(id unkai.NodeID, isGateway bool, host netip.Addr) error {
 	top := a.cfg.Topology()
 	isRemote := host.IsValid() && !host.IsLoopback()
-	isRestricted := top != nil && !isUpgrading(top) && !a.trustsPeers(top)
+	isRestricted := top != nil && !a.trustsPeers(top)
 	if !isRemote || !isRestricted {
 		return nil
 	}
