@@ -11,7 +11,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/core/history"
-	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
@@ -299,7 +298,7 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 		Stopping:     hb.stopping.Load(),
 		Clients:      own.clients,
 		Version:      hb.cfg.Version,
-		FeatureLevel: topology.MaxFeatureLevel,
+		FeatureLevel: hb.source.offeredLevel(),
 		Clock:        *hb.cfg.Clock.Read(),
 		Faults:       hb.live.ownFaults(),
 	}

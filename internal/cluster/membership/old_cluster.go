@@ -68,6 +68,15 @@ func (m *Membership) HasOldLevel() bool {
 	return top != nil && top.CheckLevel() != nil
 }
 
+// offeredLevel returns the highest level to which an operator may raise the cluster with this node in it. The previous
+// release finishes its upgrade only if no node offers more than its own level.
+func (s *topologySource) offeredLevel() int {
+	if top := s.KnownTopology(); top != nil && top.CheckLevel() != nil {
+		return topology.MinFeatureLevel
+	}
+	return topology.MaxFeatureLevel
+}
+
 // proposeMinLevel makes one attempt to raise the level.
 func (m *Membership) proposeMinLevel(ctx context.Context, checkEpoch func() error) error {
 	top := m.Topology()
