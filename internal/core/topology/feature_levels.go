@@ -23,12 +23,10 @@ const (
 // COMPAT(0.9.0): Each use has a branch for the previous level.
 const LineageLevel = 11
 
-// COMPAT(0.8.0): Each use of these names has a branch for the previous level.
+// StaleCopyLevel is of release 0.9.0. From it on, a write can store a stale value (unkai.Op.Stale).
 //
-// Level 10, release 0.9.0.
-const (
-	StaleCopyLevel = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
-)
+// COMPAT(0.9.0): A server of that release can still be at the level before.
+const StaleCopyLevel = 10
 
 // StoreFormatsLevel is the first level whose releases read what the disk store writes on its own: blob files, extended
 // records and pages of the due index. A recovery opens the store before an old level has risen, so it raises the
