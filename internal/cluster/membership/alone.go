@@ -173,10 +173,10 @@ func (s *topologySource) checkNotExpected() error {
 	}
 	text, err := file.Load()
 	evidence := strings.TrimSpace(string(text))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err == nil && !strings.HasSuffix(evidence, s.atOwnAddress()):
+	_, expectation, _ := strings.Cut(evidence, " expects node ")
+	hasAddress := strings.Contains(expectation, " at ") // Release 0.9.0 stored none
+	namesOtherAddress := hasAddress && !strings.HasSuffix(expectation, s.atOwnAddress())
+	if errors.Is(err, fs.ErrNotExist) || namesOtherAddress {
 		return nil
 	}
 	return errors.Join(s.describeExpected(evidence), err)
