@@ -135,7 +135,9 @@ func (env *Env) writeValue(r *Record, w *write, res *unkai.Result) {
 	env.writeCounter(&v, r, w, res)
 	var kept []Version
 	if w.keepsOthers {
-		isReplaced := func(other Version) bool { return w.target.hasVersion(&other, env.Flush) }
+		isReplaced := func(other Version) bool {
+			return w.target.hasVersion(&other, env.Flush) || w.target.newest.descendsFrom(&other)
+		}
 		kept = slices.DeleteFunc(slices.Clone(r.Versions), isReplaced)
 		// The client must read its own write, even if the clock of the last winner's node was ahead.
 		if !v.Tombstone && env.Clock != 0 && v.writtenAt() < w.lastWrittenAt {
@@ -150,6 +152,9 @@ func (env *Env) writeValue(r *Record, w *write, res *unkai.Result) {
 		res.Siblings = make([]unkai.Item, len(w.op.Beside)) // Tells the client how many were stored
 	}
 	r.Versions = append(kept, v)
+	if w.keepsOthers && len(v.Lineage) == 0 {
+		r.reduceLineages(func(*Version) []Interval { return w.target.newest.family() })
+	}
 	if w.keepsOthers {
 		r.applyOwnRemovals()
 	}

@@ -149,6 +149,31 @@ func containsAll(a, b []Interval) bool {
 	return true
 }
 
+// subtractIntervals returns the dots of a that b lacks. The result may alias a.
+func subtractIntervals(a, b []Interval) (out []Interval) {
+	if len(b) == 0 {
+		return a
+	}
+	for _, i := range a {
+		for len(b) > 0 && b[0].endsBefore(i) {
+			b = b[1:]
+		}
+		for _, o := range b {
+			if i.endsBefore(o) {
+				break
+			}
+			if i.First < o.First {
+				out = append(out, Interval{i.Seat, i.First, o.First - 1})
+			}
+			i.First = o.Last + 1
+		}
+		if i.First <= i.Last {
+			out = append(out, i)
+		}
+	}
+	return out
+}
+
 // mergeInterval appends i or extends the last interval with it. i must not start before the
 // existing intervals.
 func (c *Context) mergeInterval(i Interval) {

@@ -10,6 +10,9 @@ import (
 // keeps their touched versions. Those versions are superseded: a read takes only their expiration times.
 //
 // An edited value can expire before the touch arrives. Its tombstone supersedes nothing, so the touched value remains.
+//
+// Invariant: a lineage has no value that a known change has removed or overwritten. Merges and writes drop such
+// ancestors, so that a touch that arrives later ends as it would have at the node of that change.
 
 // maxLineage limits the intervals of a lineage. Beyond it, the oldest are dropped, and a touch of their values is lost.
 // An edit adds an interval only if its node has changed a sibling or restarted since its last one.
@@ -38,7 +41,11 @@ func (env *Env) lineageOf(parent *sibling, seen *Context) []Interval {
 	for _, value := range append([]Dot{parent.newest.ValueDot}, parent.values...) {
 		lineage = lineage.Union(Context{Intervals: []Interval{dotInterval(value)}})
 	}
-	all := env.addToLineage(lineage.Intervals, seen)
+	return limitLineage(env.addToLineage(lineage.Intervals, seen))
+}
+
+// limitLineage applies maxLineage, in place.
+func limitLineage(all []Interval) []Interval {
 	for len(all) > maxLineage {
 		oldest := slices.MinFunc(all, func(a, b Interval) int { return cmp.Compare(a.Last, b.Last) })
 		all = slices.DeleteFunc(all, func(i Interval) bool { return i == oldest })
@@ -51,6 +58,50 @@ func (env *Env) lineageOf(parent *sibling, seen *Context) []Interval {
 func (env *Env) addToLineage(lineage []Interval, seen *Context) []Interval {
 	lastChange := max(env.CompleteSince, seen.lastCounter(env.Dot.Seat()))
 	return Context{Intervals: lineage}.withDot(env.Dot, lastChange).Intervals
+}
+
+// dropRemovedAncestors removes the values that one side of a merge has removed from the lineages of the result.
+func (r *Record) dropRemovedAncestors(side *Record) {
+	r.reduceLineages(func(v *Version) []Interval {
+		isCopy := func(o Version) bool { return compareVersions(&o, v) == 0 }
+		if i := slices.IndexFunc(side.Versions, isCopy); i >= 0 {
+			return subtractIntervals(v.Lineage, side.Versions[i].Lineage)
+		}
+		return side.findRemoved(v.Lineage)
+	})
+}
+
+// findRemoved returns the dots of a lineage that the record has seen, and that none of its versions continues.
+func (r *Record) findRemoved(lineage []Interval) []Interval {
+	unseen := Context{Intervals: lineage}.withWatermark(r.Seen.Watermark).Intervals
+	removed := subtractIntervals(lineage, subtractIntervals(unseen, r.Seen.Intervals))
+	for i := range r.Versions {
+		v := &r.Versions[i]
+		removed = subtractIntervals(removed, v.family())
+		if v.Counter != nil {
+			removed = subtractIntervals(removed, []Interval{dotInterval(v.Counter.Start)})
+		}
+	}
+	return removed
+}
+
+// family returns the dots of the version's value and of its ancestors.
+func (v *Version) family() []Interval {
+	return Context{Intervals: v.Lineage}.Union(Context{Intervals: []Interval{dotInterval(v.ValueDot)}}).Intervals
+}
+
+// reduceLineages removes the dots that findRemoved returns from the lineage of each version.
+func (r *Record) reduceLineages(findRemoved func(*Version) []Interval) {
+	for i := range r.Versions {
+		v := &r.Versions[i]
+		if len(v.Lineage) == 0 {
+			continue
+		}
+		if left := subtractIntervals(v.Lineage, findRemoved(v)); !slices.Equal(left, v.Lineage) {
+			r.Versions = slices.Clone(r.Versions)
+			r.Versions[i].Lineage = limitLineage(left)
+		}
+	}
 }
 
 // withoutSuperseded returns the record without its superseded versions, and reports whether it had any. Their
@@ -91,13 +142,18 @@ func (r Record) withoutSuperseded(dot Dot) (_ Record, changed bool) {
 	return r, true
 }
 
-// freezeEditedCounters turns the touched counters that an edit has replaced into plain numbers. The edit has removed
-// their increments, so they would otherwise read as their first values if the edited value expires.
+// freezeEditedCounters turns the renewed counters that an edit has replaced into plain numbers or bare tombstones. The
+// edit has removed their increments, so they would otherwise read as their first values if the edited value expires.
 func (r *Record) freezeEditedCounters() {
 	for i, v := range r.Versions {
-		if v.IsCounter() && !v.Tombstone && v.Dot != v.ValueDot && r.hasDescendant(&v) {
-			r.Versions = slices.Clone(r.Versions)
-			r.Versions[i].Counter, r.Versions[i].Legacy = nil, nil
+		if !v.IsCounter() || v.Dot == v.ValueDot || !r.hasDescendant(&v) {
+			continue
 		}
+		v.Counter, v.Legacy = nil, nil
+		if v.Tombstone {
+			v.Clock = 0
+		}
+		r.Versions = slices.Clone(r.Versions)
+		r.Versions[i] = v
 	}
 }

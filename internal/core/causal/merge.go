@@ -10,13 +10,16 @@ import (
 //
 // A version that only one side holds survives if the other side has not seen its dot. The exception
 // is a value that the other side has seen and holds no version of. That value was replaced or
-// deleted, and a touch does not resurrect it. An increment or an edit does not count as such a replacement.
+// deleted, and a touch does not resurrect it. An increment or an edit does not count as such a replacement,
+// but it does not undo one that another node has made (edit.go).
 //
 // The counters of the result lose what either side has removed (removal.go). The order can decide only whether the
 // tombstone of a touched and flushed counter stays, which no read sees.
 func Merge(a, b Record) Record {
 	hasCounters := a.HasCounters() || b.HasCounters()
 	r := Record{Versions: mergeVersions(&a, &b, hasCounters), Seen: a.Seen.Union(b.Seen)}
+	r.dropRemovedAncestors(&a)
+	r.dropRemovedAncestors(&b)
 	r.tombstoneCanceled()
 	if hasCounters {
 		r.freezeEditedCounters()
@@ -118,7 +121,7 @@ func (r *Record) isNewVersion(v *Version, hasCounters bool) bool {
 	switch {
 	case r.Seen.Has(v.Dot):
 		return false
-	case !r.Seen.Has(v.ValueDot), !v.Tombstone && r.hasDescendant(v):
+	case !r.Seen.Has(v.ValueDot), r.hasDescendant(v):
 		return true
 	case v.Counter != nil && len(v.Counter.Lanes) > 0:
 		return r.continuesCounter(v)
