@@ -128,6 +128,24 @@ func TestFirstHostBootsWithoutItsDisk(t *testing.T) {
 	c.expectAll(first, "old")
 }
 
+// The members' dials reach the node before it has a cluster, and so before it can tell them from a stranger's.
+func TestEmptyDirectoryOnlyPausesForUnknownHosts(t *testing.T) {
+	harness.RequireFullTier(t) // It waits for the pause to end
+	useSeparateHosts(t, 2)
+	c := newDisasterCluster(t, 2)
+	first := c.Members[0]
+	c.stopNodes(0)
+	first.Dir = filepath.Join(t.TempDir(), "mount point")
+	c.launchNodes(0)
+	first.AwaitLog(t, "expects a member of its cluster at this address")
+	if _, err := c.RunCLI(first, "set", "lock", "mine"); err == nil {
+		t.Error("the node serves while its cluster dials it")
+	}
+
+	c.stopNodes(1)
+	c.setAll(first, "own")
+}
+
 func TestLoneCopyPausesForUnknownHosts(t *testing.T) {
 	harness.RequireFullTier(t)
 	useSeparateHosts(t, 3)

@@ -129,8 +129,8 @@ type ForeignDial struct {
 	Cluster uint64
 	Want    unkai.NodeID // The expected member, which may have this node's ID
 	Expectation
-	// IsAdmitted means that the dialer has credentials, or that Config.Admit accepts its host. Any host can send the
-	// other dials, so they must have no lasting effect.
+	// IsAdmitted means that the dialer has credentials, or that Config.Admit accepts its host. A node without a cluster
+	// admits no other host. Any host can send the other dials, so they must have no lasting effect.
 	IsAdmitted bool
 	// IsSameCluster means that the dialer may have joined this node's cluster. Such a dialer is reported only if it is
 	// not admitted, because this node otherwise checks its evidence.
@@ -149,7 +149,10 @@ func (t *Transport) reportForeignDial(c net.Conn, usesTLS bool, local, remote *h
 	isRejected := local.status == helloWrongCluster || local.status == helloWrongNode
 	switch {
 	case isRejected && remote.cluster != local.cluster:
-		d.IsAdmitted = t.checkTrust(c, usesTLS, 0 /* id */) == nil
+		// A node without a cluster accepts every host, so that it can create one. That is no reason to trust this one.
+		host, _ := netip.ParseAddr(remoteHost(c))
+		isUnknownHost := local.cluster == 0 && !usesTLS && host.IsValid() && !host.IsLoopback()
+		d.IsAdmitted = !isUnknownHost && t.checkTrust(c, usesTLS, 0 /* id */) == nil
 	case local.status == helloOK && t.checkTrust(c, usesTLS, remote.self) != nil:
 		d.IsSameCluster = true
 	default:

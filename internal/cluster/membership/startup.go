@@ -53,6 +53,9 @@ func (st *Starter) EnterCluster(ctx context.Context) error {
 	if err := st.source.checkNotExpected(); err != nil {
 		return err
 	}
+	if err := st.awaitEndOfPause(ctx); err != nil {
+		return err
+	}
 	if err := st.checkDirectory(ctx); err != nil {
 		return err
 	}
