@@ -58,6 +58,10 @@ type CompareResponse struct {
 	Results []KeyComparison `json:"results"`
 	// Now is the cluster time before the comparison, in Unix milliseconds.
 	Now int64 `json:"now,omitempty"`
+	// ReportsRemovals is always true.
+	//
+	// COMPAT(0.9.0): Its nodes omit it. They report a key as missing if it was deleted or flushed before the loss.
+	ReportsRemovals bool `json:"reports_removals"`
 }
 
 // KeyComparison is the state of a key in the cluster, relative to a backup.

@@ -49,6 +49,7 @@ func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	out := api.CompareResponse{Results: make([]api.KeyComparison, len(req.Keys)), Now: o.Participant.cfg.Now()}
+	out.ReportsRemovals = true
 	isInvalid := func(k api.BackupKey) bool { return len(k.Key) == 0 || len(k.Key) > unkai.MaxKeyLen }
 	if slices.ContainsFunc(req.Keys, isInvalid) {
 		return out, fmt.Errorf("%w: a key must have 1 to %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
@@ -189,10 +190,25 @@ func compareRemoval(top *topology.View, key api.BackupKey, e unkai.Epoch, isLate
 	return api.KeyComparison{State: api.KeyMissing}
 }
 
-// isLaterWrite reports whether the unique of a strong value shows that it has replaced the value with the unique saved.
-func isLaterWrite(top *topology.View, unique, saved uint64) bool {
-	canOrder := coordinator.IsGeneratedCAS(top, unique) && coordinator.IsGeneratedCAS(top, saved)
-	return canOrder && unkai.Ballot(unique).Counter() > unkai.Ballot(saved).Counter()
+// isLaterWrite reports whether the unique of a strong value shows that it has replaced the value with the unique other.
+func isLaterWrite(top *topology.View, unique, other uint64) bool {
+	canOrder := coordinator.IsGeneratedCAS(top, unique) && coordinator.IsGeneratedCAS(top, other)
+	return canOrder && unkai.Ballot(unique).Counter() > unkai.Ballot(other).Counter()
+}
+
+// compareExpired returns the state of a strong key whose value has the given unique and has expired, in a record that
+// has not changed since the loss. A client may have removed the backup's own value with a touch. That cannot be ordered
+// against the backup, which may have a later touch.
+func compareExpired(
+	top *topology.View, key api.BackupKey, e unkai.Epoch, unique uint64, isUntouched bool,
+) api.KeyComparison {
+	switch {
+	case isLaterWrite(top, unique, key.CAS):
+		return compareRemoval(top, key, e, true /* isLater */)
+	case isUntouched, isLaterWrite(top, key.CAS, unique):
+		return api.KeyComparison{State: api.KeyMissing}
+	}
+	return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}
 }
 
 // compareStrong relies on the CAS uniques of a key rising with its writes. That does not hold for
@@ -213,8 +229,9 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 		case out.State == api.KeyDeleted:
 		case r.Tombstone:
 			return compareRemoval(top, key, r.Epoch, r.Ballot > unkai.Ballot(key.CAS))
-		case r.Item.Flags != hashtag.Flags && isLaterWrite(top, r.Item.CAS, key.CAS): // It has expired since
-			return compareRemoval(top, key, r.Epoch, true /* isLater */)
+		case r.Item.Flags != hashtag.Flags:
+			isUntouched := r.Item.CAS == uint64(r.Ballot) || top.IsFlushed(key.Key, r.Epoch) // The merge orders a flush
+			return compareExpired(top, key, r.Epoch, r.Item.CAS, isUntouched)
 		}
 		return out
 	}
@@ -301,7 +318,11 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 	member := key.Key
 	key.Key = top.GroupOf(member) // The group determines the bucket and the flushes.
 	if !hasVisibleItem(top, key.Key, r, now) {
-		return compareStrong(top, key, r, now), nil
+		out := compareStrong(top, key, r, now)
+		isExpiredGroup := r.Item.Flags == hashtag.Flags && hasVisibleItem(top, key.Key, r, 0 /* before it expired */)
+		if out.State != api.KeyMissing || !isExpiredGroup {
+			return out, nil
+		}
 	}
 	record := r.Item
 	record.CAS = top.VisibleCAS(r.Epoch, record.CAS)
@@ -316,9 +337,9 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}, nil
 	case !item.Exists() && isUnchanged:
 		return compareRemoval(top, key, r.Epoch, r.Ballot > unkai.Ballot(key.CAS)), nil
-	case hasExpired(item, now) && isUnchanged && isLaterWrite(top, top.Recovery.RevertCAS(item.CAS), key.CAS):
-		return compareRemoval(top, key, r.Epoch, true /* isLater */), nil
-	case !item.Exists(), hasExpired(item, now) && isUnchanged:
+	case hasExpired(item, now) && isUnchanged:
+		return compareExpired(top, key, r.Epoch, top.Recovery.RevertCAS(item.CAS), isLastChange(r, member)), nil
+	case !item.Exists():
 		return api.KeyComparison{State: api.KeyMissing}, nil
 	}
 	history := touchUnknown // A change of any member rewrites the record
@@ -354,6 +375,10 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 		}
 		// If the backup's own value has expired here, the backup may have a later touch.
 		isSavedValue := func(v causal.Version) bool { return v.ValueDot == causal.Dot(key.CAS) }
+		isTouchOfSaved := func(v causal.Version) bool { return isSavedValue(v) && v.Dot != v.ValueDot }
+		if slices.ContainsFunc(r.Versions, isTouchOfSaved) { // See compareExpired
+			return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}
+		}
 		return compareRemoval(top, key, lastWrite, hasSeenBackup && !slices.ContainsFunc(r.Versions, isSavedValue))
 	}
 	isRecovered := hasReplacedUniques(top)

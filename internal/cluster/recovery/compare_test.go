@@ -80,6 +80,8 @@ func TestCompareStrong(t *testing.T) {
 	lostMuchLater.loss.Epoch = 1 << 18
 	touched := withCAS(2, viewAfter(top, reversible).VisibleCAS(1, old.Item.CAS))
 	expiresAt := func(at int64) store.Record { return with(old, func(it *unkai.Item) { it.Expiry = at }) }
+	expiredByTouch := expiresAt(comparedAt)
+	expiredByTouch.Ballot = ballot(3)
 	for name, c := range map[string]struct {
 		history history
 		stored  store.Record
@@ -102,6 +104,8 @@ func TestCompareStrong(t *testing.T) {
 		"given up after a recovery": {lostAgain, old, ballot(3), api.KeyDifferent},
 		"restarted empty":           {givenUpEmpty, old, ballot(3), api.KeyCurrent},
 		"expired":                   {recovered, expiresAt(comparedAt), ballot(2), api.KeyMissing},
+		"expired by a touch":        {recovered, expiredByTouch, ballot(2), mayPrecedeLoss},
+		"touched, then replaced":    {recovered, expiredByTouch, ballot(4), api.KeyMissing},
 		"about to expire":           {recovered, expiresAt(comparedAt + 1), ballot(1), api.KeyCurrent},
 		"no record":                 {recovered, store.Record{}, ballot(2), api.KeyMissing},
 		"no record, flushed since":  {flushedSince, store.Record{}, ballot(2), api.KeyDeleted},
@@ -177,23 +181,30 @@ func TestCompareMember(t *testing.T) {
 		r.Item.Flags, r.Item.Value = hashtag.Flags, group.Append(nil)
 		return r
 	}
+	touched := withExpiredMember(1, uint64(ballot(3)))
+	touched.Ballot = ballot(4)
+	expiredGroup, untouched := touched, touched
+	expiredGroup.Item.Expiry, untouched.Ballot = comparedAt, ballot(3)
 	laterGroup := groupOf("g:{a}other", 0)
 	laterGroup.Ballot = ballot(4)
 	for name, c := range map[string]struct {
 		stored store.Record
 		want   api.KeyState // Empty for an error
 	}{
-		"member":               {groupOf("g:{a}key", 2), api.KeyOutdated},
-		"no member":            {groupOf("g:{a}other", 0), api.KeyMissing},
-		"later group":          {laterGroup, api.KeyDeleted},
-		"replaced and expired": {withExpiredMember(1, uint64(ballot(4))), api.KeyDeleted},
-		"deleted a member":     {groupOf("g:{a}other", 2), mayPrecedeLoss},
-		"expired member":       {withExpiredMember(1, oldCAS), api.KeyMissing},
-		"expired, changed":     {withExpiredMember(2, view.VisibleCAS(1, oldCAS)), mayPrecedeLoss},
-		"expired, written":     {withExpiredMember(2, uint64(ballot(10))), api.KeyDeleted},
-		"no group":             {store.Record{}, api.KeyMissing},
-		"deleted group":        {tombstone(ballot(1), 2), mayPrecedeLoss},
-		"malformed group":      {strongValue(2, 1, "other"), ""},
+		"member":                 {groupOf("g:{a}key", 2), api.KeyOutdated},
+		"no member":              {groupOf("g:{a}other", 0), api.KeyMissing},
+		"later group":            {laterGroup, api.KeyDeleted},
+		"replaced and expired":   {withExpiredMember(1, uint64(ballot(4))), api.KeyDeleted},
+		"deleted a member":       {groupOf("g:{a}other", 2), mayPrecedeLoss},
+		"expired member":         {withExpiredMember(1, oldCAS), api.KeyMissing},
+		"expired by a touch":     {touched, mayPrecedeLoss},
+		"expired with its group": {expiredGroup, mayPrecedeLoss},
+		"expired, never touched": {untouched, api.KeyMissing},
+		"expired, changed":       {withExpiredMember(2, view.VisibleCAS(1, oldCAS)), mayPrecedeLoss},
+		"expired, written":       {withExpiredMember(2, uint64(ballot(10))), api.KeyDeleted},
+		"no group":               {store.Record{}, api.KeyMissing},
+		"deleted group":          {tombstone(ballot(1), 2), mayPrecedeLoss},
+		"malformed group":        {strongValue(2, 1, "other"), ""},
 	} {
 		got, err := compareMember(view, savedKey("g:{a}key", ballot(3)), &c.stored, comparedAt)
 		if describeState(got) != c.want || (err != nil) != (c.want == "") {
@@ -208,6 +219,9 @@ func TestCompareEventual(t *testing.T) {
 	expired, deleted := causalValue(2, 1, "other"), causalValue(2, 2, "")
 	expired.Versions[0].Item.Expiry = comparedAt
 	deleted.Versions[0].Tombstone, deleted.Versions[0].Item = true, unkai.Item{}
+	touched := causalValue(3, 1, "saved")
+	touched.Versions[0].ValueDot, touched.Versions[0].Item.Expiry = ballot(2), comparedAt
+	touched.Seen = touched.Seen.Union(before.Seen)
 	deletedBefore := causalValue(2, 1, "")
 	deletedBefore.Versions[0].Tombstone = true
 	deletedBefore.Seen = deletedBefore.Seen.Union(causalValue(1, 1, "").Seen)
@@ -228,6 +242,7 @@ func TestCompareEventual(t *testing.T) {
 		"lost in a recovery":        {recoveredEmpty, before, ballot(3), api.KeyDifferent},
 		"no record":                 {recovered, causal.Record{}, ballot(3), api.KeyMissing},
 		"expired":                   {recovered, expired, ballot(3), api.KeyMissing},
+		"expired by a touch":        {recovered, touched, ballot(2), mayPrecedeLoss},
 		"same write expired":        {recovered, expired, ballot(2), api.KeyMissing},
 		"deleted after the backup":  {recovered, deletedBefore, ballot(1), api.KeyDeleted},
 		"deleted before the backup": {recovered, deletedBefore, ballot(3), api.KeyMissing},

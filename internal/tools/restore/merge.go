@@ -68,6 +68,9 @@ func (s *keySample) addKey(key []byte) {
 // Start must be called before a record is stored. It records the time of the backup in the cluster, because the merge
 // of a newer one cannot tell the restored values from clients' writes.
 func (m *Merger) Start(ctx context.Context, backupAt int64) error {
+	if _, err := m.compareKeys(ctx, api.CompareRequest{}); err != nil { // COMPAT(0.9.0): Refuse before any change
+		return err
+	}
 	oldest := m.Loss.OldestBackupAt
 	m.followsOlder = oldest != 0 && oldest < backupAt
 	if backupAt == 0 || m.followsOlder || oldest == backupAt {
@@ -83,8 +86,7 @@ func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
 			return nil, m.err
 		}
 		if err := m.selectRecords(ctx, m.readChunk()); err != nil {
-			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission: %w",
-				err)
+			return nil, err
 		}
 	}
 	r := m.selected[0]
@@ -115,12 +117,9 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 	for _, r := range chunk {
 		req.Keys = append(req.Keys, api.NewBackupKey(r.Key, slices.Concat([]unkai.Item{r.Item}, r.Siblings)...))
 	}
-	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+	resp, err := m.compareKeys(ctx, req)
 	if err != nil {
 		return err
-	}
-	if len(resp.Results) != len(chunk) {
-		return fmt.Errorf("got %d results for %d keys", len(resp.Results), len(chunk))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -150,6 +149,21 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		}
 	}
 	return nil
+}
+
+// compareKeys returns one result for each key of the request.
+func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
+	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+	switch {
+	case err != nil:
+		return resp, fmt.Errorf("compare the backup with the cluster, which needs the operate permission: %w", err)
+	case !resp.ReportsRemovals: // COMPAT(0.9.0)
+		return resp, fmt.Errorf("the node at %s runs 0.9.0, so the merge could restore deleted keys: "+
+			"upgrade that node, or name an upgraded one with --http", m.Target.admin.Address)
+	case len(resp.Results) != len(req.Keys):
+		return resp, fmt.Errorf("got %d results for %d keys", len(resp.Results), len(req.Keys))
+	}
+	return resp, nil
 }
 
 // applyFlush corrects the comparison of a key whose last flush has removed the backup's value, or may have. The

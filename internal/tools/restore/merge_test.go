@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"unkai"
@@ -31,7 +32,7 @@ func TestMergeOfExpiredRecord(t *testing.T) {
 	} {
 		result := api.KeyComparison{State: c.state, CAS: 7, Expiry: 500, MayPrecedeLoss: c.state == api.KeyDeleted}
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			resp := api.CompareResponse{Results: []api.KeyComparison{result}, Now: 100}
+			resp := api.CompareResponse{Results: []api.KeyComparison{result}, Now: 100, ReportsRemovals: true}
 			_ = json.NewEncoder(w).Encode(resp) // The Merger reports a short response
 		}))
 		defer node.Close()
@@ -75,6 +76,24 @@ func TestMergeOfFlushedKey(t *testing.T) {
 		got := (&Merger{Epochs: c.epochs}).applyFlush(api.KeyComparison{State: c.state, FlushEpoch: c.flush})
 		if got.State != c.want || got.MayPrecedeLoss != c.isReported {
 			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}
+
+// COMPAT(0.9.0): Its nodes report deleted keys as missing.
+func TestMergeRefusesAnOldNode(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/recover/compare" {
+			t.Errorf("the merge has requested %s", r.URL.Path)
+		}
+		_, _ = w.Write([]byte(`{"results":[],"now":100}`)) // The Merger reports a short response
+	}))
+	defer node.Close()
+	target := &Target{admin: adminclient.Client{Address: node.Listener.Addr().String()}}
+	m := &Merger{Target: target, Loss: new(api.DataLoss)}
+	for _, err := range []error{m.Start(t.Context(), 1), m.selectRecords(t.Context(), nil)} {
+		if err == nil || !strings.Contains(err.Error(), "upgrade") {
+			t.Errorf("got %v", err)
 		}
 	}
 }
