@@ -29,6 +29,7 @@ type Client struct {
 	GatewayPrefix string
 
 	conn     *conn
+	dial     func() (*conn, error) // Opens another connection to the source
 	source   Source
 	info     serverInfo // From the latest call of Refresh
 	pacing   pacing
@@ -41,11 +42,12 @@ type Client struct {
 
 // Connect opens a Client. Cancelling ctx interrupts it.
 func Connect(ctx context.Context, source Source) (*Client, error) {
-	conn, err := dial(ctx, source)
+	dialSource := func() (*conn, error) { return dial(ctx, source) }
+	conn, err := dialSource()
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{conn: conn, source: source}
+	c := &Client{conn: conn, dial: dialSource, source: source}
 	if err := c.start(); err != nil {
 		c.Close()
 		return nil, err

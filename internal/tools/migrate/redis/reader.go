@@ -2,8 +2,12 @@ package redis
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
+	"os"
+	"sync"
 	"time"
 
 	"unkai/internal/tools/migrate/records"
@@ -195,15 +199,35 @@ func (r *Reader) checkComplete() error {
 			"run the command again with --follow")
 		return nil
 	}
-	// A replica or a paused server still counts the keys that have expired, which SCAN omits.
-	mayBeExpired := map[int]int64{}
+	keysWithTTL := map[int]int64{}
 	for _, db := range r.info.listDatabases() {
-		mayBeExpired[db.number] = db.keysWithTTL
+		keysWithTTL[db.number] = db.keysWithTTL
 	}
+	// SCAN deletes the expired keys that it finds, except on a replica or a paused server, which still counts them.
+	keepsExpired := sync.OnceValue(func() bool { return r.info["role"] == "slave" || r.isPaused() })
 	for _, db := range r.Databases() {
-		if counts[db] > r.scanned[db]+mayBeExpired[db] {
+		if omitted := counts[db] - r.scanned[db]; omitted > keysWithTTL[db] || (omitted > 0 && !keepsExpired()) {
 			addCaveat("database %d has %d keys, but SCAN returned only %d", db, counts[db], r.scanned[db])
 		}
 	}
 	return nil
+}
+
+// pauseTimeout is how long a server must postpone a command to count as paused.
+const pauseTimeout = time.Second
+
+// isPaused reports whether the server is known to be under CLIENT PAUSE WRITE, which the INFO of Redis 7 does not
+// show. Such a server postpones PFCOUNT, although that only reads. The command therefore needs its own connection.
+func (r *Reader) isPaused() bool {
+	probe, err := r.dial()
+	if err != nil {
+		return false
+	}
+	defer probe.close()
+	if probe.authenticate(r.source) != nil {
+		return false
+	}
+	probe.reader.timeout = pauseTimeout
+	_, err = probe.do("PFCOUNT", rand.Text()) // Of a key that does not exist
+	return errors.Is(err, os.ErrDeadlineExceeded)
 }

@@ -3,6 +3,7 @@ package redis
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -88,6 +89,45 @@ func TestBrokenConnectionIsAnError(t *testing.T) {
 	for size := range len(transcript) {
 		if _, _, err := replay(transcript[:size]); err == nil {
 			t.Errorf("no error after %q", transcript[:size])
+		}
+	}
+}
+
+// serveHiddenKey responds as a server whose SCAN omits its only key, which has a TTL.
+func serveHiddenKey(socket net.Conn, role string) {
+	defer socket.Close()
+	info := "role:" + role + "\nrdb_changes_since_last_save:0\n# Keyspace\ndb0:keys=1,expires=1"
+	replies := map[string]string{
+		"INFO":        fmt.Sprintf("$%d\r\n%s\r\n", len(info), info),
+		"PEXPIRETIME": ":-2\r\n",
+		"DBSIZE":      ":1\r\n",
+		"SCAN":        "*2\r\n$1\r\n0\r\n*0\r\n",
+		"PFCOUNT":     ":0\r\n",
+	}
+	for lines := bufio.NewScanner(socket); lines.Scan(); {
+		_, _ = io.WriteString(socket, replies[lines.Text()]) // The client reports a missing reply
+	}
+}
+
+func TestShortScanIsNoticed(t *testing.T) {
+	for role, want := range map[string]int{"master": 1, "slave": 0} {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer listener.Close()
+		go func() {
+			for socket, err := listener.Accept(); err == nil; socket, err = listener.Accept() {
+				go serveHiddenKey(socket, role)
+			}
+		}()
+		r, err := Open(t.Context(), Source{Addr: listener.Addr().String()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		if _, err := r.Read(); !errors.Is(err, io.EOF) || len(r.Report.Caveats) != want {
+			t.Errorf("%s: got %v and the caveats %q", role, err, r.Report.Caveats)
 		}
 	}
 }
