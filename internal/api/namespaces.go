@@ -16,6 +16,14 @@ type NamespaceList struct {
 	// counted yet or there are no namespaces. Unresponsive lists the nodes that reported no counts.
 	CountAgeSeconds *float64 `json:"counted_seconds"`
 	Unresponsive    []string `json:"silent"`
+	// Flushes has the last flush of each prefix that was flushed or spared. The longest prefix of a key applies.
+	Flushes []Flush `json:"flushes,omitempty"`
+}
+
+// Flush is the last flush that has covered the keys with a prefix. Epoch is 0 if none has.
+type Flush struct {
+	Prefix []byte `json:"prefix"`
+	Epoch  uint32 `json:"epoch"`
 }
 
 // Namespace describes the keys for which Prefix is the longest matching namespace prefix. Its Mode is strong if R+W

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 )
@@ -26,7 +27,11 @@ func (u *Updater) refreshSettings(ctx context.Context) error {
 	if !fresh.HasSameLayout(u.Settings) {
 		return errors.New("--hash-tags of a namespace has changed during the run")
 	}
+	hasNewFlush := !maps.Equal(fresh.flushes(), u.Settings.flushes())
 	u.Settings = fresh
+	if hasNewFlush {
+		u.recountLosses()
+	}
 	return nil
 }
 
@@ -36,9 +41,11 @@ func (u *Updater) finishRun() error {
 	if hasGaps && !u.Settings.HasSameLayout(u.Dir.Manifest.Settings) {
 		return errors.Join(ErrKeysMoved, u.clearStaged())
 	}
-	if err := u.holdBeforeLosses(); err != nil {
+	carried, err := u.holdBeforeLosses()
+	if err != nil {
 		return errors.Join(err, u.clearStaged())
 	}
+	u.Dir.Manifest.Shrinkage = carried
 	return u.commit(!hasGaps)
 }
 

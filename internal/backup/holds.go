@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/base/wait"
 )
 
 // A run that finds a [Loss] holds the earlier backup before it commits. That backup becomes a snapshot with a mark,
@@ -45,19 +46,52 @@ func (u *Updater) startLossCounters() {
 	}
 }
 
-// holdBeforeLosses holds each earlier backup whose keys the run has found lost.
-func (u *Updater) holdBeforeLosses() error {
+// recountLosses compares all parts again, with the flushes of the current Settings.
+func (u *Updater) recountLosses() {
+	for i, c := range u.lossCounters {
+		u.lossCounters[i] = newLossCounter(c.earlier, u.Settings)
+	}
+	wait.ForEachIndex(u.Parts, u.Workers, u.countLosses)
+}
+
+// holdBeforeLosses holds each earlier backup whose keys the run has found lost. It returns the Shrinkage of the run.
+func (u *Updater) holdBeforeLosses() (carried []Shrinkage, _ error) {
 	for _, c := range u.lossCounters {
-		losses := c.listLosses()
+		var losses []*Loss
+		losses, carried = c.judge() // The last counter has the longest history
 		if len(losses) == 0 {
 			continue
 		}
 		u.Losses = losses
-		if err := u.Dir.snapshots().hold(c.earlier); err != nil {
-			return err
+		for _, d := range append(u.findStartsOfLosses(losses), c.earlier) {
+			if err := u.Dir.snapshots().hold(d); err != nil {
+				return nil, err
+			}
 		}
 	}
-	return nil
+	return carried, nil
+}
+
+// findStartsOfLosses returns, for each loss that spans several runs, the last snapshot before it or else the oldest
+// one during it. The search ends at a held snapshot, which may be much older than the others.
+func (u *Updater) findStartsOfLosses(losses []*Loss) (starts []*Directory) {
+	for _, l := range losses {
+		var start *Directory
+		shrinkage := l.EarlierShrinkage
+		for _, x := range slices.Backward(u.Dir.saved) {
+			if !x.Manifest.hasSameSource(&u.Dir.Manifest) {
+				continue
+			}
+			if shrinkage == 0 || x.IsHeld {
+				break
+			}
+			start, shrinkage = &Directory{path: x.Path, Manifest: x.Manifest}, x.Manifest.shrinkageOf(l.KeyClass)
+		}
+		if start != nil {
+			starts = append(starts, start)
+		}
+	}
+	return starts
 }
 
 // snapshots returns the Series that has the directory's snapshots. The directory must be open for writing.

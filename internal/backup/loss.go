@@ -19,65 +19,118 @@ import (
 type Loss struct {
 	KeyClass
 	Expected, Vanished int64
+	// Flushed counts the vanished keys that a flush has covered since the earlier backup started.
+	Flushed int64
+	// EarlierShrinkage is the Shrinkage of the earlier backup.
+	EarlierShrinkage int64
 
 	added int64 // The keys that only the new backup has
 }
 
 // KeyClass is a set of keys that is judged on its own, so that a large one cannot hide the loss of a small one.
 type KeyClass struct {
-	Namespace string // The prefix, which is empty for the keys outside of namespaces
-	HasTTL    bool
+	Namespace string `json:"namespace,omitempty"` // The prefix, which is empty for the keys outside of namespaces
+	HasTTL    bool   `json:"ttl,omitempty"`
+}
+
+// Shrinkage is the number of vanished keys of a class that no new keys have made up for. It adds up over the runs
+// until one holds a backup, because each run may see only a small part of a long delete.
+type Shrinkage struct {
+	KeyClass
+	Keys int64 `json:"keys"`
+}
+
+func (m *Manifest) shrinkageOf(class KeyClass) int64 {
+	for _, s := range m.Shrinkage {
+		if s.KeyClass == class {
+			return s.Keys
+		}
+	}
+	return 0
 }
 
 // minVanished is the number of keys below which a proportion may be due to chance.
 const minVanished = 20
 
+func (l *Loss) shrinkage() int64 { return l.EarlierShrinkage + l.Vanished - l.added }
+
 // isLarge reports whether ordinary deletes are unlikely to explain the vanished keys.
 //
 // Users log out and empty their carts, so most keys with a TTL can vanish between two runs, but not almost all. Other
-// keys are meant to last. For those, a smaller loss also counts if no new keys make up for it, because a run may
-// see only the first half of a long delete.
+// keys are meant to last. A smaller loss also counts if no new keys make up for it.
 func (l *Loss) isLarge() bool {
-	if l.HasTTL {
-		return l.Vanished >= minVanished && 10*l.Vanished > 9*l.Expected
+	isMany, isShrinking := l.Vanished >= minVanished, l.Vanished > l.added
+	hasShrunkBy := func(divisor, minKeys int64) bool {
+		return isShrinking && l.shrinkage() >= minKeys && divisor*l.shrinkage() > l.Expected+l.EarlierShrinkage
 	}
-	hasShrunk := l.Vanished >= minVanished && 4*(l.Vanished-l.added) > l.Expected
-	return hasShrunk || 2*l.Vanished > l.Expected
+	switch {
+	case l.Flushed > 0:
+		return true
+	case l.HasTTL:
+		return (isMany && 10*l.Vanished > 9*l.Expected) || hasShrunkBy(2, minVanished)
+	case 2*l.Vanished > l.Expected:
+		return isMany || isShrinking // An application may replace a few keys every day
+	}
+	return hasShrunkBy(4, minVanished) || hasShrunkBy(2, 1)
+}
+
+// prefixTable maps a key to the value of its longest prefix.
+type prefixTable[V any] struct {
+	values  map[string]V
+	lengths []int // Of the prefixes, in ascending order
+}
+
+func newPrefixTable[V any](values map[string]V) prefixTable[V] {
+	var lengths []int
+	for prefix := range values {
+		lengths = append(lengths, len(prefix))
+	}
+	slices.Sort(lengths)
+	return prefixTable[V]{values, slices.Compact(lengths)}
+}
+
+// find returns zero values if no prefix matches.
+func (t prefixTable[V]) find(key []byte) (prefix []byte, value V) {
+	for _, n := range slices.Backward(t.lengths) {
+		prefix = key[:min(n, len(key))]
+		if value, exists := t.values[string(prefix)]; exists {
+			return prefix, value
+		}
+	}
+	return nil, value
 }
 
 // lossCounter compares the parts of an earlier backup with those of a run. It is safe for concurrent use.
 type lossCounter struct {
 	earlier *Directory
 	// isCache has the namespaces of both backups, so that a namespace counts even if it was removed with its keys.
-	isCache map[string]bool
-	lengths []int // Of those prefixes, in ascending order
+	isCache prefixTable[bool]
+	flushes prefixTable[uint32] // See Settings.Flushes
 
 	mu     sync.Mutex
 	counts map[KeyClass]*Loss
 }
 
 func newLossCounter(earlier *Directory, current *Settings) *lossCounter {
-	c := &lossCounter{earlier: earlier, isCache: map[string]bool{}, counts: map[KeyClass]*Loss{}}
+	isCache := map[string]bool{}
 	for _, s := range []*Settings{earlier.Manifest.Settings, current} {
 		for _, ns := range cmp.Or(s, new(Settings)).Namespaces {
-			c.isCache[ns.Prefix] = c.isCache[ns.Prefix] || ns.Evict
-			c.lengths = append(c.lengths, len(ns.Prefix))
+			isCache[ns.Prefix] = isCache[ns.Prefix] || ns.Evict
 		}
 	}
-	slices.Sort(c.lengths)
-	c.lengths = slices.Compact(c.lengths)
-	return c
+	return &lossCounter{
+		earlier: earlier,
+		isCache: newPrefixTable(isCache),
+		flushes: newPrefixTable(current.flushes()),
+		counts:  map[KeyClass]*Loss{},
+	}
 }
 
-// findNamespace returns the longest prefix of key that is a namespace.
-func (c *lossCounter) findNamespace(key []byte) (prefix []byte, isCache bool) {
-	for _, n := range slices.Backward(c.lengths) {
-		prefix = key[:min(n, len(key))]
-		if isCache, exists := c.isCache[string(prefix)]; exists {
-			return prefix, isCache
-		}
-	}
-	return nil, false
+// isFlushed reports whether a flush is known to have covered a key since the earlier backup started.
+func (c *lossCounter) isFlushed(key []byte) bool {
+	_, epoch := c.flushes.find(key)
+	started := c.earlier.Manifest.FirstEpoch
+	return started != 0 && epoch > started
 }
 
 // countPart compares one part with its new files in dir. now is the cluster time after those were read.
@@ -88,33 +141,40 @@ func (c *lossCounter) countPart(part int, dir *Directory, files []manifestEntry,
 	}
 	counts := map[KeyClass]*Loss{}
 	countOf := func(k *unkai.Listed) *Loss { // It returns nil for a key that may vanish
-		prefix, isCache := c.findNamespace(k.Key)
+		prefix, isCache := c.isCache.find(k.Key)
 		hasTTL := k.Item.Expiry != 0
 		if isCache || (hasTTL && k.Item.Expiry <= now) {
 			return nil
 		}
 		return findLoss(counts, KeyClass{string(prefix), hasTTL})
 	}
-	missing := map[uint64]*Loss{} // By the digest of the key
+	type expectedKey struct {
+		loss      *Loss
+		isFlushed bool
+	}
+	missing := map[uint64]expectedKey{} // By the digest of the key
 	c.earlier.visitKeys(part, earlierFiles, func(k *unkai.Listed) {
 		if l := countOf(k); l != nil {
 			l.Expected++
-			missing[ring.Digest(k.Key)] = l
+			missing[ring.Digest(k.Key)] = expectedKey{l, c.isFlushed(k.Key)}
 		}
 	})
 	if slices.Equal(files, earlierFiles) {
 		clear(missing)
 	} else {
 		dir.visitKeys(part, files, func(k *unkai.Listed) {
-			if digest := ring.Digest(k.Key); missing[digest] != nil {
+			if digest := ring.Digest(k.Key); missing[digest].loss != nil {
 				delete(missing, digest)
 			} else if l := countOf(k); l != nil {
 				l.added++
 			}
 		})
 	}
-	for _, l := range missing {
-		l.Vanished++
+	for _, k := range missing {
+		k.loss.Vanished++
+		if k.isFlushed {
+			k.loss.Flushed++
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,6 +182,7 @@ func (c *lossCounter) countPart(part int, dir *Directory, files []manifestEntry,
 		sum := findLoss(c.counts, class)
 		sum.Expected += l.Expected
 		sum.Vanished += l.Vanished
+		sum.Flushed += l.Flushed
 		sum.added += l.added
 	}
 }
@@ -135,13 +196,21 @@ func findLoss(counts map[KeyClass]*Loss, class KeyClass) *Loss {
 	return l
 }
 
-// listLosses returns the large losses, sorted by namespace. Call it after all parts are counted.
-func (c *lossCounter) listLosses() []*Loss {
-	large := slices.DeleteFunc(slices.Collect(maps.Values(c.counts)), func(l *Loss) bool { return !l.isLarge() })
-	slices.SortFunc(large, func(a, b *Loss) int {
+// judge returns the large losses and the shrinkage of the other classes, both sorted by namespace. Call it after all
+// parts are counted.
+func (c *lossCounter) judge() (large []*Loss, carried []Shrinkage) {
+	all := slices.SortedFunc(maps.Values(c.counts), func(a, b *Loss) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), cmp.Compare(b.Vanished, a.Vanished))
 	})
-	return large
+	for _, l := range all {
+		l.EarlierShrinkage = c.earlier.Manifest.shrinkageOf(l.KeyClass)
+		if l.isLarge() {
+			large = append(large, l)
+		} else if l.shrinkage() > 0 {
+			carried = append(carried, Shrinkage{l.KeyClass, l.shrinkage()})
+		}
+	}
+	return large, carried
 }
 
 // visitKeys passes the readable keys of a part's files to visit, which must not keep them.

@@ -169,6 +169,8 @@ func TestWhichLossesAreLarge(t *testing.T) {
 	}{
 		{false, 0, 0, 0, false},
 		{false, 1, 1, 0, true},
+		{false, 1, 1, 1, false},
+		{false, 10, 10, 9, true},
 		{false, 100, 50, 50, false},
 		{false, 100, 51, 1000, true},
 		{false, 100, 25, 0, false},
@@ -176,12 +178,14 @@ func TestWhichLossesAreLarge(t *testing.T) {
 		{false, 100, 26, 1, false},
 		{false, 40, minVanished - 1, 0, false},
 		{false, 40, minVanished, 0, true},
-		{true, 100, 90, 0, false},
+		{true, 100, 90, 40, false},
+		{true, 100, 89, 38, true},
 		{true, 100, 91, 1000, true},
 		{true, minVanished - 1, minVanished - 1, 0, false},
 		{true, minVanished, minVanished, 0, true},
 	} {
-		if l := (Loss{KeyClass{HasTTL: c.hasTTL}, c.expected, c.vanished, c.added}); l.isLarge() != c.want {
+		l := Loss{KeyClass: KeyClass{HasTTL: c.hasTTL}, Expected: c.expected, Vanished: c.vanished, added: c.added}
+		if l.isLarge() != c.want {
 			t.Errorf("%+v: got %t", c, !c.want)
 		}
 	}
@@ -228,6 +232,60 @@ func TestHoldInUnusualRuns(t *testing.T) {
 	}
 }
 
+// A flush holds the backup however few keys it has removed, unless it has spared the keys that have vanished.
+func TestFlushHoldsTheBackup(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after map[string]uint32 // The flushes at the start and at the end of the run
+		isHeld        bool
+	}{
+		"before the run":      {map[string]uint32{"": 6}, map[string]uint32{"": 6}, true},
+		"during the run":      {nil, map[string]uint32{"cart:": 6}, true},
+		"before the last run": {map[string]uint32{"": 5}, map[string]uint32{"": 5}, false},
+		"of other keys":       {nil, map[string]uint32{"": 6, "cart:": 0}, false},
+	} {
+		s, path := newSite(), t.TempDir()
+		s.settings.Epoch = 5
+		s.add("cart:", 100, 30*day)
+		s.mustBackUp(t, path, 0)
+		s.remove("cart:", 10)
+		s.add("cart:", 100, 30*day)
+		u := &Updater{Source: s.source(), Settings: &Settings{Epoch: 6, Flushes: c.before}, HoldsBeforeLoss: true}
+		u.ReadSettings = func(context.Context) (*Settings, error) { return &Settings{Epoch: 6, Flushes: c.after}, nil }
+		must(t, update(t, u, path))
+		held, err := ListSnapshots(path)
+		if must(t, err); (len(held) == 1) != c.isHeld {
+			t.Errorf("%s: %d backups are held", name, len(held))
+		}
+	}
+}
+
+// A runaway delete removes about a fifth of the remaining keys before each run.
+func TestLossOverSeveralRuns(t *testing.T) {
+	for _, c := range []struct {
+		ttl        time.Duration
+		keep, runs int
+		wantHeld   []int // By run
+	}{{0, 0, 3, []int{1}}, {0, 1, 3, []int{1}}, {0, 7, 3, []int{0, 1}}, {9999 * day, 7, 4, []int{0, 3}}} {
+		synctest.Test(t, func(t *testing.T) {
+			s, path := newSite(), t.TempDir()
+			s.add("user:", 1000, c.ttl)
+			var saved []map[string]string
+			var held []Snapshot
+			for range c.runs + 1 {
+				held, saved = s.mustBackUp(t, path, c.keep), append(saved, s.values())
+				time.Sleep(time.Minute)
+				s.remove("user:", 19)
+			}
+			if len(held) != len(c.wantHeld) {
+				t.Fatalf("%+v: %d backups are held", c, len(held))
+			}
+			for i, run := range c.wantHeld {
+				checkHeld(t, fmt.Sprint(c), held[i:i+1], saved[run])
+			}
+		})
+	}
+}
+
 // A machine whose clock is behind must not mistake expired keys for lost ones.
 func TestClusterTimeDecidesExpiration(t *testing.T) {
 	s, path := newSite(), t.TempDir()
@@ -248,7 +306,7 @@ func TestHoldsHaveALimit(t *testing.T) {
 		replacePlans := func() ([]Snapshot, error) {
 			s.passDay()
 			s.remove("plan:", 100)
-			s.add("plan:", 1, 0)
+			s.add("plan:", minVanished, 0)
 			return s.tryBackUp(t, path, 0)
 		}
 		for range MaxHeld + 1 {

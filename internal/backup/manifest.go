@@ -43,6 +43,8 @@ type Manifest struct {
 	Keys int64 `json:"keys,omitempty"`
 	// FirstEpoch is the Settings.Epoch at the start of the last complete run, or of the first run.
 	FirstEpoch uint32 `json:"first_epoch,omitempty"`
+	// Shrinkage lists the classes of keys that have shrunk up to the last committed run.
+	Shrinkage []Shrinkage `json:"shrinkage,omitempty"`
 	// LacksSettings means that Settings is incomplete or may be outdated.
 	LacksSettings bool `json:"lacks_settings,omitempty"`
 	// NewestRuns is the run that wrote each part's newest file, in formats 1 and 2.

@@ -23,6 +23,9 @@ type Settings struct {
 
 	// Epoch is that of the topology when the settings were read, or 0 if 0.9.0 or earlier read them.
 	Epoch uint32 `json:"epoch,omitempty"`
+	// Flushes has the epoch of the last flush by prefix. The longest prefix of a key applies. Only the run that has
+	// read it needs it, so it is not saved. Nodes of 0.9.0 report none.
+	Flushes map[string]uint32 `json:"-"`
 	// MayBeOutdated reports that no majority of the managers has confirmed these settings.
 	MayBeOutdated bool `json:"may_be_outdated,omitempty"`
 	// ManifestLost reports that the manifest was unreadable. Only AuthRequired is known then.
@@ -91,6 +94,13 @@ func (s *Settings) confirmedEpoch() uint32 {
 		return 0
 	}
 	return s.Epoch
+}
+
+func (s *Settings) flushes() map[string]uint32 {
+	if s == nil {
+		return nil
+	}
+	return s.Flushes
 }
 
 func (s *Settings) authRequired() bool { return s != nil && s.AuthRequired }

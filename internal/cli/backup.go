@@ -237,7 +237,7 @@ func writeStream(
 		return checkSettings(fresh)
 	}
 	fresh.Throttle, fresh.AutoReplace = settings.Throttle, settings.AutoReplace // They affect neither keys nor logins
-	fresh.Epoch = settings.Epoch
+	fresh.Epoch, fresh.Flushes = settings.Epoch, settings.Flushes
 	if !reflect.DeepEqual(fresh, settings) {
 		return errors.New("the stream starts with settings that have changed since: repeat the backup")
 	}
@@ -315,7 +315,13 @@ func formatLoss(l *backup.Loss) string {
 	if l.Namespace != "" {
 		keys += fmt.Sprintf(" in namespace %q", l.Namespace)
 	}
-	return fmt.Sprintf("%d of %d %s have vanished since the previous backup", l.Vanished, l.Expected, keys)
+	text := fmt.Sprintf("%d of %d %s have vanished since the previous backup", l.Vanished, l.Expected, keys)
+	if l.Flushed > 0 {
+		text += " (after a flush)"
+	} else if l.EarlierShrinkage > 0 {
+		text += fmt.Sprintf(" (and %d before it)", l.EarlierShrinkage)
+	}
+	return text
 }
 
 // updateDirectory runs the update, shows its progress, and reports the corrupt files that it found.

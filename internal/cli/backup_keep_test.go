@@ -246,6 +246,22 @@ func TestSingleBackupHoldsEarlierOne(t *testing.T) {
 	checkSnapshots(t, dir)
 }
 
+// The clients store most of the keys again, so only the flush shows the loss.
+func TestBackupBeforeFlushIsHeld(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	runBackupJSON(t, dir, httpFlag(n))
+	sendMemcached(t, n.ClientAddr().String(), "flush_all", "OK")
+	storeNumberedKeys(t, n, 99)
+	if flushed, _ := runBackupJSON(t, dir, httpFlag(n)); !flushed.LostMostKeys || len(flushed.Held) != 1 {
+		t.Fatalf("%+v", flushed)
+	}
+	deleteNumberedKeys(t, n, 0, 1)
+	if later, _ := runBackupJSON(t, dir, httpFlag(n)); later.LostMostKeys {
+		t.Errorf("the flush has counted twice: %+v", later)
+	}
+}
+
 // Only "current" has the keys, because no run has saved a snapshot.
 func TestIncompleteBackupIsHeld(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()

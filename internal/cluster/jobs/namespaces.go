@@ -39,7 +39,7 @@ func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
 	ids := top.NodeIDs()
 	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, ids, o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
-	out := api.NamespaceList{N: top.N, Unresponsive: []string{}}
+	out := api.NamespaceList{N: top.N, Unresponsive: []string{}, Flushes: listFlushes(&top.FlushTable)}
 	totals := map[string]nsstats.Stats{}
 	oldest := o.cfg.Now()
 	for i, r := range reports {
@@ -130,6 +130,16 @@ func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (
 	}
 	o.awaitPropagation(ctx, &top.View)
 	return o.describeNamespaces(ctx, top), nil
+}
+
+func listFlushes(t *topology.FlushTable) (flushes []api.Flush) {
+	if t.FlushEpoch != 0 {
+		flushes = append(flushes, api.Flush{Prefix: []byte{}, Epoch: uint32(t.FlushEpoch)})
+	}
+	for _, f := range t.FlushedPrefixes {
+		flushes = append(flushes, api.Flush{Prefix: f.Prefix, Epoch: uint32(f.Epoch)})
+	}
+	return flushes
 }
 
 func returnsSiblings(top *topology.View, prefix string) bool {

@@ -95,6 +95,7 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 		}
 	}
 	s.Namespaces = convertNamespaces(&namespaces)
+	s.Flushes = convertFlushes(namespaces.Flushes)
 	for _, x := range indexes.Indexes {
 		s.Indexes = append(s.Indexes, backup.Index{Prefix: x.Prefix, Field: x.Field})
 	}
@@ -108,6 +109,17 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 		})
 	}
 	return s, nil
+}
+
+func convertFlushes(flushes []api.Flush) map[string]uint32 {
+	if len(flushes) == 0 {
+		return nil
+	}
+	epochs := map[string]uint32{}
+	for _, f := range flushes {
+		epochs[string(f.Prefix)] = f.Epoch
+	}
+	return epochs
 }
 
 func isAlwaysWritable(n, r, w int) bool { return topology.ModeOf(n, r, w) == topology.Eventual }
