@@ -24,7 +24,7 @@ func startUnconfirmedProxy(t *testing.T, n *node.Node) string {
 	list.Nodes = make([]api.Node, 1) // The command must not learn the node's own address
 
 	mux := http.NewServeMux()
-	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address}))
+	mux.Handle("/", newTransparentProxy(address))
 	mux.HandleFunc("/v1/backup/sync", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "no majority", http.StatusServiceUnavailable)
 	})
@@ -71,4 +71,11 @@ func TestSettingsChangeDuringBackup(t *testing.T) {
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, convert), "--hash-tags")
 	checkContains(t, "the backup", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "0 namespaces")
 	checkContains(t, "the output", runExpecting(t, exitOK, "backup", dir, httpFlag(n)), "1 namespace")
+}
+
+// newTransparentProxy adds no X-Forwarded-For, with which the node would require a login.
+func newTransparentProxy(address string) *httputil.ReverseProxy {
+	return &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		r.SetURL(&url.URL{Scheme: "http", Host: address})
+	}}
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,7 +18,7 @@ import (
 
 // reportDataLoss returns the --http flag of a proxy that adds loss to the status of n.
 func reportDataLoss(t *testing.T, n *node.Node, loss *api.DataLoss) string {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.HTTPAddr().String()})
+	proxy := newTransparentProxy(n.HTTPAddr().String())
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/status" {

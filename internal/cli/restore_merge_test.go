@@ -5,9 +5,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"unkai/internal/api"
@@ -22,11 +21,12 @@ func changeAfterComparison(t *testing.T, n *node.Node, requests string) string {
 		loss.Suspect = append(loss.Suspect, b)
 	}
 	target := strings.TrimPrefix(reportDataLoss(t, n, loss), "--http=")
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: target})
+	proxy := newTransparentProxy(target)
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
+	var comparisons atomic.Int64
 	proxy.ModifyResponse = func(r *http.Response) error {
 		switch {
-		case strings.HasSuffix(r.Request.URL.Path, "/compare"):
+		case strings.HasSuffix(r.Request.URL.Path, "/compare") && comparisons.Add(1) > 1: // The first one has no keys
 			sendMemcached(t, n.ClientAddr().String(), requests+"mn", "MN")
 		case strings.HasSuffix(r.Request.URL.Path, "/merged"): // The node knows of no loss
 			err := r.Body.Close()

@@ -6,8 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -18,7 +16,7 @@ import (
 
 // startRejectingProxy returns the --http flag of a proxy for n that rejects some requests as invalid.
 func startRejectingProxy(t *testing.T, n *node.Node, rejects func(*http.Request) bool) string {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.HTTPAddr().String()})
+	proxy := newTransparentProxy(n.HTTPAddr().String())
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rejects(r) {
