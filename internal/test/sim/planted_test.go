@@ -352,14 +352,12 @@ func listBugs() (bugs []mutation.Bug) {
 }
 
 // seededRuntimeOverlay returns the build overlay that makes the Go runtime deterministic, so that a
-// commit always finds each bug with the same seed. The overlay is empty if this Go version is not
-// supported.
+// commit always finds each bug with the same seed.
 func seededRuntimeOverlay(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	var overlay struct{ Replace map[string]string }
 	if out, err := exec.Command("go", "run", "./seeded", dir).CombinedOutput(); err != nil {
-		t.Logf("runs are not deterministic with this Go version: %s", out)
-		return map[string]string{}
+		t.Fatalf("write the overlay: %v\n%s", err, out)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "overlay.json"))
 	if err == nil {

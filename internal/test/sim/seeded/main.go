@@ -86,7 +86,7 @@ func main() {
 }
 
 // writeOverlay writes patched copies of the Go runtime's files to dir, with an overlay.json for 'go
-// test -overlay'. It fails if the patches do not apply or compile with this version of Go.
+// test -overlay'. It fails if the patches do not apply to this version of Go.
 func writeOverlay(dir string) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -128,14 +128,5 @@ func writeOverlay(dir string) error {
 	if err != nil {
 		return err
 	}
-	name := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(name, overlay, 0o600); err != nil {
-		return err
-	}
-	// The edits may all apply and still not compile with this Go version.
-	build := exec.Command("go", "test", "-c", "-vet=off", "-overlay", name, "-o", os.DevNull, "unkai/internal/test/sim")
-	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("this version of Go does not build with the overlay: %w\n%s", err, out)
-	}
-	return nil
+	return os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600)
 }
