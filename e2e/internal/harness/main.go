@@ -18,6 +18,8 @@ var ScratchDir string
 // Main runs the tests of a package. It first waits until no other e2e package of this checkout runs.
 // Several packages together therefore load the machine no more than one does, and a test that does not
 // call t.Parallel runs alone. That wait counts towards the time that go test prints for the package.
+//
+// With -short, Main runs no test, because real processes are slow. The full tier passes -short to mean fewer rounds.
 func Main(m *testing.M) {
 	if err := runTests(m); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -32,6 +34,10 @@ func runTests(m *testing.M) error {
 		return err
 	}
 	flag.Parse()
+	if testing.Short() && !testenv.IsFull() {
+		fmt.Println("skipped: the tests of real processes are slow; omit -short")
+		return nil
+	}
 
 	notice := time.AfterFunc(10*time.Second, func() { fmt.Fprintln(os.Stderr, "waiting for the tests of another e2e package to end") })
 	unlock, err := LockDir(RepoPath("e2e"))

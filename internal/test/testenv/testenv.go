@@ -3,9 +3,12 @@
 package testenv
 
 import (
+	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -26,12 +29,35 @@ func ByTier[T any](usual, full T) T {
 	return usual
 }
 
-// SkipIfShort skips a slow test with -short, except in the full tier.
+// SkipIfShort skips a slow test with -short, except in the full tier. If UNKAI_SKIPPED names a file, it appends the
+// test's directory and name, so that the gate can then run exactly the tests that -short has omitted.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
-	if testing.Short() && !IsFull() {
-		t.Skip("slow; omit -short")
+	if !testing.Short() || IsFull() {
+		return
 	}
+	if list := os.Getenv("UNKAI_SKIPPED"); list != "" {
+		if err := appendSkipped(list, t.Name()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Skip("slow; omit -short")
+}
+
+// packageDir is the directory in which go test has started this process. A test may leave it.
+var packageDir, packageDirErr = os.Getwd()
+
+func appendSkipped(list, name string) error {
+	if packageDirErr != nil {
+		return packageDirErr
+	}
+	f, err := os.OpenFile(list, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	topLevel, _, _ := strings.Cut(name, "/")
+	_, err = fmt.Fprintf(f, "%s\t%s\n", packageDir, topLevel)
+	return errors.Join(err, f.Close())
 }
 
 // SkipIfShortUnlessRace is SkipIfShort for a slow test of concurrent code. The gate passes -short to
@@ -58,9 +84,9 @@ func SkipUnderRace(t *testing.T, reason string) {
 	}
 }
 
-// Reduce returns reduced with -short, and usual otherwise.
+// Reduce returns reduced under the race detector, which makes a test several times slower, and usual otherwise.
 func Reduce[T any](usual, reduced T) T {
-	if testing.Short() {
+	if raceEnabled {
 		return reduced
 	}
 	return usual
