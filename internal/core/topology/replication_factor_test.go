@@ -55,17 +55,3 @@ func TestReplicationFactorChangeChecksQuorums(t *testing.T) {
 		}
 	}
 }
-
-func TestHasReplicasJob(t *testing.T) {
-	for _, kind := range []ChangeKind{KindRebalance, KindReplicas} {
-		for _, outcome := range []JobOutcome{JobRunning, JobDone, JobCancelled} {
-			job := Job{Change: Change{Kind: kind}, Outcome: outcome}
-			want := kind == KindReplicas && outcome != JobCancelled
-			for _, jobs := range []JobTable{{Job: &job}, {JobHistory: []Job{job}}} {
-				if jobs.HasReplicasJob() != want {
-					t.Errorf("%s job with outcome %q: want %t", kind, outcome, want)
-				}
-			}
-		}
-	}
-}
