@@ -86,11 +86,16 @@ func fetchStatusAt(t *testing.T, httpAddr net.Addr) (s api.Status) {
 	return s
 }
 
+// backOff pauses a poll that began at start. The pause grows, because each status costs a call to every node.
+func backOff(start time.Time) {
+	time.Sleep(min(20*time.Millisecond+time.Since(start)/10, 250*time.Millisecond))
+}
+
 // awaitStatus polls until want accepts a node's status. It also returns the findings and the fault
 // tolerance as text.
 func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api.Status, summary string) {
 	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
+	for start := time.Now(); ; backOff(start) {
 		s = api.Status{}
 		if err := json.Unmarshal([]byte(fetchBody(t, n, "/v1/status")), &s); err != nil {
 			t.Fatal(err)
@@ -104,7 +109,7 @@ func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api
 			}
 			return s, summary
 		}
-		if time.Now().After(until) {
+		if time.Since(start) > testTimeout {
 			t.Fatalf("timed out; last fault tolerance: %+v", s.FaultTolerance)
 		}
 	}
@@ -131,11 +136,11 @@ func fetchNodes(t testing.TB, n *node.Node) api.NodeList {
 // awaitNodes polls the node list until want accepts it.
 func awaitNodes(t *testing.T, n *node.Node, want func(api.NodeList) bool) api.NodeList {
 	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
+	for start := time.Now(); ; backOff(start) {
 		switch all := fetchNodes(t, n); {
 		case want(all):
 			return all
-		case time.Now().After(until):
+		case time.Since(start) > testTimeout:
 			t.Fatalf("timed out; last node list: %+v", all)
 		}
 	}

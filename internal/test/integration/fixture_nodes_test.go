@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -165,32 +164,43 @@ func startDiskClusterAtLevel(t *testing.T, level int) (all []*node.Node, dir str
 // awaitSettled waits until want nodes are attached and no bucket is migrating.
 func awaitSettled(t *testing.T, want int, all ...*node.Node) api.NodeList {
 	t.Helper()
-	until := time.Now().Add(testTimeout)
-	for {
-		ready := true
-		var list api.NodeList
-		for _, n := range all {
-			if slices.ContainsFunc(all, (*node.Node).IsWaiting) {
-				ready = false
-				break
-			}
-			list = fetchNodes(t, n)
-			attached := 0
-			for _, m := range list.Nodes {
-				if m.State == "attached" && m.Replicas > 0 {
-					attached++
-				}
-			}
-			ready = ready && attached == want && list.Migrating == 0 && list.Job == nil && list.ToleratedFailures >= (min(want, 3)-1)/2 && list.Epoch == fetchNodes(t, all[0]).Epoch
-		}
-		if ready {
+	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
+		list, isSettled := fetchSettled(t, want, all)
+		if isSettled {
 			return list
 		}
 		if time.Now().After(until) {
-			t.Fatalf("want %d attached nodes, got %+v", want, list)
+			t.Fatalf("want %d attached nodes, got %+v", want, fetchNodes(t, all[0]))
 		}
-		time.Sleep(20 * time.Millisecond)
 	}
+}
+
+// fetchSettled returns the last node's list of nodes, if all of them agree that the cluster has settled.
+func fetchSettled(t *testing.T, want int, all []*node.Node) (list api.NodeList, isSettled bool) {
+	t.Helper()
+	// A list costs a call to every node, so the conditions that need none come first.
+	for _, n := range all {
+		if n.IsWaiting() || n.Topology().CountMigrating() > 0 {
+			return list, false
+		}
+	}
+	for i, n := range all {
+		previousEpoch := list.Epoch
+		list = fetchNodes(t, n)
+		attached := 0
+		for _, m := range list.Nodes {
+			if m.State == "attached" && m.Replicas > 0 {
+				attached++
+			}
+		}
+		isIdle := list.Migrating == 0 && list.Job == nil
+		isTolerant := list.ToleratedFailures >= (min(want, 3)-1)/2
+		hasSameEpoch := i == 0 || list.Epoch == previousEpoch
+		if attached != want || !isIdle || !isTolerant || !hasSameEpoch {
+			return list, false
+		}
+	}
+	return list, true
 }
 
 func startGateway(t *testing.T, n *node.Node, prefix string) *gateway.Gateway {
