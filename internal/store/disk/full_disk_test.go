@@ -164,8 +164,8 @@ func TestStoreWorksOnCompletelyFullDisk(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	for _, dataSize := range []int{4 << 20, 64 << 20} {
 		t.Run(fmt.Sprint(dataSize>>20, "MiB"), func(t *testing.T) {
-			if testing.Short() && dataSize > 4<<20 {
-				t.Skip("too slow under the race detector")
+			if dataSize > 4<<20 {
+				testenv.SkipUnderRace(t, "too slow")
 			}
 			d := newSmallDisk(vfs.NewMem(), 64<<20)
 			e := mustOpen(t, configOnDisk(d))
@@ -225,9 +225,7 @@ func TestBallastSurvivesCompetingWriter(t *testing.T) {
 // Many small values are deleted but not purged. At first their tombstones need more space than the
 // ballast has.
 func TestManyDeletesOnAFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it waits for compactions")
-	}
+	testenv.SkipIfShort(t)
 	d := newSmallDisk(vfs.NewMem(), 32<<20)
 	e := mustOpen(t, configOnDisk(d))
 	defer mustClose(t, e)
