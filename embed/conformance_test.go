@@ -16,6 +16,7 @@ import (
 
 	"unkai"
 	"unkai/client"
+	"unkai/internal/test/testenv"
 )
 
 // target is an implementation under test.
@@ -36,6 +37,7 @@ const (
 // TestConformance runs the same tests on a standalone embedded node, an embedded cluster member and
 // the network client.
 func TestConformance(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	t.Parallel()
 	standalone, c := openSmall(t, t.TempDir(), Options{}), startCluster(t)
 	for _, n := range []*Node{standalone, c.node, standalone} { // Repeating the setup has no effect

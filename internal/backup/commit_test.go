@@ -162,6 +162,7 @@ func restoreValues(t *testing.T, path string) map[string]string {
 // At every moment, a directory has each key that both its last complete run and the cluster have. That includes the
 // keys that the cluster has lost and not yet given up.
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier[uint64](3, 60) {
 		synctest.Test(t, func(t *testing.T) {
 			rng, path, scratch := rand.New(rand.NewPCG(seed, 2)), t.TempDir(), t.TempDir()

@@ -212,7 +212,7 @@ func frameOffsets(data []byte) []int {
 // never returns a wrong key or setting, and salvages all other parts. The next backup repairs the
 // directory.
 func TestCorruptDirectory(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	c, intact, others := newHistory(t, rng)
 	dir := t.TempDir()
@@ -267,6 +267,7 @@ func splitSections(stream []byte) (out [][]byte) {
 // After any corruption of a stream, a restore returns exactly the data or reports a problem. It
 // never returns a wrong key or setting, and salvages all other parts.
 func TestCorruptStream(t *testing.T) {
+	testenv.SkipIfShort(t)
 	rng, c, other := rand.New(rand.NewPCG(2, 2)), newCluster(300), newCluster(320)
 	c.settings, other.settings = &Settings{N: 3, AuthRequired: true}, &Settings{N: 5}
 	other.mutate(rng, 300)
@@ -316,6 +317,7 @@ func TestCorruptStream(t *testing.T) {
 
 // One bad byte costs the keys of one frame, not those of the whole file.
 func TestSalvageWithinFile(t *testing.T) {
+	testenv.SkipIfShort(t)
 	c, path := newCluster(300), t.TempDir()
 	inPart := 0
 	for i := range 300 {
@@ -430,7 +432,7 @@ func TestEachMissingPartIsReported(t *testing.T) {
 
 // An update can stop at any fsync. Each part is then restored in its old or its new state.
 func TestCrashDuringUpdate(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for _, format := range []int{2, storedFormat} {
 		rng := rand.New(rand.NewPCG(4, 4))
 		c, f, _ := newHistory(t, rng)
@@ -523,7 +525,7 @@ func (f files) downgrade(t *testing.T) files {
 // Formats 1 and 2 get the same guarantees, except against files from the same cluster and part.
 // An update converts them by rereading every key.
 func TestCorruptOldFormat(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	rng := rand.New(rand.NewPCG(5, 5))
 	c, current, others := newHistory(t, rng)
 	intact, foreign := current.downgrade(t), others[len(others)-1].downgrade(t)

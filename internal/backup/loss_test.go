@@ -119,6 +119,7 @@ func inBothModes(t *testing.T, test func(t *testing.T, keep int)) {
 // No run of an ordinary month holds a backup. On each day, a copy of the site also suffers a mistake, after which new
 // keys arrive and the backups continue.
 func TestMonthOfNightlyBackups(t *testing.T) {
+	testenv.SkipIfShort(t)
 	mistakes := []struct {
 		prefix  string
 		percent uint64

@@ -154,6 +154,7 @@ func distort(rng *rand.Rand, k unkai.Listed) unkai.Listed {
 
 // Whatever a directory holds, the next update leaves what a full backup does.
 func TestUpdateEqualsFullBackup(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier[uint64](8, 200) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

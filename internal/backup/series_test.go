@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 // saveRun records a run without keys in the current backup, and saves it if it is complete.
@@ -199,6 +201,7 @@ func TestSeriesCheckVisitsEachOtherSnapshot(t *testing.T) {
 
 // Each history runs with a right clock, and with one that jumps. A new backup replaces "current" in the middle.
 func TestClockDoesNotChangeWhichBackupsAreKept(t *testing.T) {
+	testenv.SkipIfShort(t)
 	run := func(clock func(run int) int64) (kept []int64) {
 		s := openTestSeries(t)
 		for run := range 12 {

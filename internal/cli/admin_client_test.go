@@ -16,6 +16,7 @@ import (
 // Every command gives advice, wrapped for a terminal, if no node responds or the server is not a
 // node.
 func TestUnreachableNodeErrorsGiveAdvice(t *testing.T) {
+	testenv.SkipIfShort(t)
 	closedAddr := testenv.RefusingAddr(t)
 	for _, args := range []string{
 		"status", "nodes", "jobs", "jobs --wait", "repair", "locate k", "explain k", "keys k", "keys --count", "plan detach a", "attach a --yes", "detach a", "replace a b --yes --json",

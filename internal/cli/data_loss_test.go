@@ -14,6 +14,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // reportDataLoss returns the --http flag of a proxy that adds loss to the status of n.
@@ -36,6 +37,7 @@ func reportDataLoss(t *testing.T, n *node.Node, loss *api.DataLoss) string {
 }
 
 func TestCommandsAfterDataLoss(t *testing.T) {
+	testenv.SkipIfShort(t)
 	n, dir := startNode(t), t.TempDir()
 	loss := &api.DataLoss{Lost: []int{1, 2, 3, 9}, Suspect: []int{0, 5, 6, 15}}
 	damaged := reportDataLoss(t, n, loss)

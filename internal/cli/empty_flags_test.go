@@ -7,10 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"unkai/internal/test/testenv"
 )
 
 // The test covers future flags too. The check precedes the command, so nothing connects or starts.
 func TestEmptyFlagsAreRejected(t *testing.T) {
+	testenv.SkipIfShort(t)
 	var checked []string
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {

@@ -45,6 +45,7 @@ func exportItems(t *testing.T, n *node.Node) (lines string, items map[string]unk
 }
 
 func TestImportedRedisKeysSurviveBackupAndExport(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const expiry = 4_000_000_000_000
 	long := strings.Repeat("a \xff", 200)
 	resemblesTerms := append(terms.AppendExplicit(nil, []byte("a=b")), 'v')

@@ -21,6 +21,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/server/admin"
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -32,6 +33,7 @@ const (
 // TestReferenceDocs checks that the generated part of each reference page matches the program.
 // With -update it rewrites that part.
 func TestReferenceDocs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, generate := range map[string]func(*testing.T) string{
 		"CLI.md":           generateCommands,
 		"CONFIGURATION.md": generateSettings,

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -33,6 +35,7 @@ func startRepairNode(t *testing.T, end string) *fakeNode {
 }
 
 func TestRepair(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, test := range []struct {
 		args, end string
 		code      int

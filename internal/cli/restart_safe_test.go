@@ -39,6 +39,7 @@ func TestRestartSafeFailsUnlessKnownToBeSafe(t *testing.T) {
 }
 
 func TestRestartSafeWaits(t *testing.T) {
+	testenv.SkipIfShort(t)
 	n := startRestartNode(t, func(request int) bool { return request == 2 }, true)
 	checkContains(t, "the output", runExpecting(t, exitOK, "status", "--restart-safe", "--wait", "--http", n.address), "a restart is safe")
 	checkContains(t, "the error", runExpecting(t, exitConflict, "status", "--restart-safe", "--wait", "--timeout=1ms", "--http", n.address), "waited 1ms")

@@ -10,11 +10,13 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/restore"
 )
 
 func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
+	testenv.SkipIfShort(t)
 	source, dir := startNode(t), t.TempDir()
 	runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=1", "--w=1", "--yes", httpFlag(source))
 	const permanent = "set s:1 0 0 1\r\nx\r\nset cart:1 0 0 1\r\nx\r\n"
@@ -65,6 +67,7 @@ func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
 }
 
 func TestImportContinuesAfterFullNamespace(t *testing.T) {
+	testenv.SkipIfShort(t)
 	n := startNode(t)
 	runExpecting(t, exitOK, "namespace", "set", "full:", "--max-bytes=1k", httpFlag(n))
 	// The node enforces the limit once it has counted its keys.

@@ -12,6 +12,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // startRejectingProxy returns the --http flag of a proxy for n that rejects some requests as invalid.
@@ -51,6 +52,7 @@ func TestRestoreNamedKeys(t *testing.T) {
 
 // The cluster cannot set --hash-tags while a node is down. It would accept the namespace without the setting.
 func TestRestoreStoresNoKeyWithoutHashTags(t *testing.T) {
+	testenv.SkipIfShort(t)
 	source, target, dir := startNode(t), startNode(t), t.TempDir()
 	runExpecting(t, exitOK, "namespace", "set", "limit:", "--hash-tags", httpFlag(source))
 	runExpecting(t, exitOK, "set", "limit:{a}1", "v", httpFlag(source))

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/core/errcode"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 	"unkai/internal/tools/restore"
 )
 
@@ -50,6 +51,7 @@ func usersOf(t *testing.T, n *node.Node) string {
 }
 
 func TestRestoreSettings(t *testing.T) {
+	testenv.SkipIfShort(t)
 	source, dir := startNode(t), filepath.Join(t.TempDir(), "backup")
 	runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=1", "--w=1", "--yes", httpFlag(source))
 	runExpecting(t, exitOK, "index", "add", "user:", "city", httpFlag(source))

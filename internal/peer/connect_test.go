@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"unkai/internal/peer"
+	"unkai/internal/test/testenv"
 )
 
 // logTo makes a Transport log to l.
@@ -154,6 +155,7 @@ func TestJoiningClusterReconnects(t *testing.T) {
 
 // An invalid connection is closed and logged without affecting other connections.
 func TestInvalidConnectionsAreRejected(t *testing.T) {
+	testenv.SkipIfShort(t)
 	var log logBuffer
 	b, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		logTo(&log)(cfg, p)
@@ -174,7 +176,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 		}
 		return c
 	}
-	var good []byte // A valid hello from node 9
+	var good []byte                                               // A valid hello from node 9
 	good = append(good, 0xea, 'u', 'n', 'k', 36, 0, 1, 199, 0, 0) // Any current protocol version
 	good = binary.LittleEndian.AppendUint64(good, 7)
 	good = binary.LittleEndian.AppendUint64(good, 9)

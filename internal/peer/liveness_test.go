@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/peer"
+	"unkai/internal/test/testenv"
 )
 
 // A frozen node is detected within a second, with or without calls. A node that is only idle stays
@@ -149,6 +150,7 @@ func TestReconnecting(t *testing.T) {
 
 // Unread requests do not accumulate without limit, and backpressure is not mistaken for a failure.
 func TestBackPressure(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		// The receiver admits as many requests as the caller may send, so some calls must time out first.
 		const maxCalls, abandoned = peer.MaxCalls, peer.MaxCalls - 1024

@@ -93,6 +93,7 @@ func (l *serialCaller) run(p *peer.Transport, addrs [2]string, r *rand.Rand, sto
 
 // Responses, timeouts, broken connections and Close race to complete the same calls.
 func TestEveryCallCompletesOnce(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	t.Run("many at once, broken in a write", func(t *testing.T) {
 		checkCallsCompleteOnce(t, 32, func(c net.Conn) net.Conn {
 			b := &breakingConn{Conn: c}

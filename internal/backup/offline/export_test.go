@@ -17,6 +17,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -149,6 +150,7 @@ func summarizeExport(t *testing.T, dirs ...string) (string, error) {
 }
 
 func TestExport(t *testing.T) {
+	testenv.SkipIfShort(t)
 	strong, eventual := newTopology(t, 1, 2), newTopology(t, 1, 1)
 	a, b, expired := item(2, 5, "a"), item(2, 6, "b"), item(2, 7, "c")
 	expired.Item.Expiry = testNow

@@ -22,6 +22,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // damage makes buckets and keys unreadable on all nodes.
@@ -170,6 +171,7 @@ func TestStreamSkipsOnlyUnreadableKeys(t *testing.T) {
 }
 
 func TestUpdateKeepsEarlierDataOfGaps(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, existing, fresh := newGapCluster(t, 16), t.TempDir(), t.TempDir()
 		check := func(path, readable, damaged string) {
@@ -223,6 +225,7 @@ func TestUnawareClientCannotReplaceLostBuckets(t *testing.T) {
 
 // A node that reaches no other replica must not replace a backup's always-writable keys with its own copy.
 func TestMinorityOfReplicasIsGap(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, path := &gapCluster{Cluster: nodetest.New(t, 3, 16)}, t.TempDir()
 		top := *c.Topology.Load()

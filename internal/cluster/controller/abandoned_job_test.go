@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/testenv"
 )
 
 // A replacement does not wait for the dead node, although that node has not deleted its copies.
@@ -66,6 +67,7 @@ func TestSurvivingNewNodeIsFilledAfterCancel(t *testing.T) {
 
 // A node that returns and fails again may share the cause of another node's failure.
 func TestReturnedNodeIsNoLongerAbandoned(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 4, 1)
 		h.startJob(attachChange(5), 0)

@@ -5,11 +5,13 @@ import (
 	"testing/synctest"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 // In a large cluster, announcements are forwarded along a tree. Every node receives them even if a
 // forwarder is down or runs a release that does not forward.
 func TestAnnouncementsAreForwarded(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		nodes               unkai.NodeID
 		cut, old, maxDirect int // maxDirect: announcements that node 1 may send itself

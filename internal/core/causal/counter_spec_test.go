@@ -32,6 +32,7 @@ func (w *counterWorld) runRandomSteps(rng *rand.Rand, steps int) {
 
 // Each history ends with a delete, after which the replicas must be able to purge the key.
 func TestCounterModelRandomly(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier[uint64](1500, 40_000) {
 		w, rng := newRandomWorld(seed)
 		w.runRandomSteps(rng, 80)
@@ -193,6 +194,7 @@ func TestCounterMergeLaws(t *testing.T) {
 
 // Repair compares digests. Records with equal digests must read the same.
 func TestEqualDigestsHaveEqualCounters(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier[uint64](500, 20_000) {
 		w, rng := newRandomWorld(seed)
 		byDigest := map[uint64]causal.Record{}
@@ -244,6 +246,7 @@ func TestCounterSizeIsBounded(t *testing.T) {
 // The model cannot predict the value after an append. Every record must still be valid, and the replicas must
 // converge.
 func TestCountersConvergeAfterAnyOperation(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier[uint64](400, 12_000) {
 		w, rng := newRandomWorld(seed)
 		for range 70 {

@@ -182,7 +182,7 @@ type configuration struct {
 }
 
 func (cfg *configuration) explore(r rules) (failed *cluster, states int) {
-	e := explorer{actors: cfg.actors, seen: map[uint64]bool{}, limit: testenv.Reduce(1<<20, 3000)}
+	e := explorer{actors: cfg.actors, seen: map[uint64]bool{}, limit: 1 << 20}
 	c := newCluster(cfg.replicas, cfg.others, r, func(int) int { return 0 })
 	for i := range c.members {
 		c.members[i].counterLag = 10
@@ -243,6 +243,7 @@ var configurations = []configuration{
 }
 
 func TestAllOrders(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, cfg := range configurations {
 		t.Run(cfg.name, func(t *testing.T) {
 			if strings.Contains(cfg.name, "beside a touch") && !testenv.IsFull() {

@@ -220,6 +220,7 @@ func (r *ruleTest) runPartitions(before ruleKey) {
 }
 
 func TestEveryCommandFollowsTheRule(t *testing.T) {
+	testenv.SkipIfShort(t)
 	commands := listCommands(t)
 	for name, before := range listRuleKeys() {
 		t.Run(name, func(t *testing.T) {

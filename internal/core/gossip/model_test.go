@@ -264,6 +264,7 @@ func (m *model) failOnFalseDeath(dead func(*process) bool) func() bool {
 }
 
 func TestKilledMembersAreDetected(t *testing.T) {
+	testenv.SkipIfShort(t)
 	m := newModel(t, 1, 256, 3, false)
 	m.runFor(3000, m.failOnFalseDeath(noProcess))
 	for _, p := range m.nodes[:16] {

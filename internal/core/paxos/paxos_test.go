@@ -130,6 +130,7 @@ func explore(t *testing.T, bug string, proposers, tries, losses int) *explorer {
 }
 
 func TestOneValueIsDecided(t *testing.T) {
+	testenv.SkipIfShort(t)
 	cases := []struct{ proposers, tries, losses int }{{2, 1, 1}, {2, 2, 0}, {3, 0, 0}}
 	for _, c := range testenv.ByTier(cases[:1], cases) {
 		x := explore(t, "", c.proposers, c.tries, c.losses)

@@ -160,7 +160,8 @@ func (b *bounds) walk(rng *rand.Rand) (violation string, hasWatermark bool) {
 
 // Random walks combine all events, in clusters that are too large for a search.
 func TestRandomWalks(t *testing.T) {
-	walks, withWatermark := uint64(testenv.Reduce(testenv.ByTier(500, 20_000), 50)), uint64(0)
+	testenv.SkipIfShort(t)
+	walks, withWatermark := testenv.ByTier[uint64](500, 20_000), uint64(0)
 	for seed := *firstSeed; seed < *firstSeed+walks; seed++ {
 		resetTable()
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/ring"
+	"unkai/internal/test/testenv"
 )
 
 // nodeID returns the i-th node's ID. The IDs are spread out like random ones.
@@ -151,6 +152,7 @@ func TestPlacementInvariants(t *testing.T) {
 // Adding or removing a node moves at most 1.1 times the replicas that nodes gain. Zones, or a node
 // that must be in most buckets, can force extra moves, so the limit is then 2 times.
 func TestChangesMoveFewReplicas(t *testing.T) {
+	testenv.SkipIfShort(t)
 	worst := 1.0
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := drawNodes(t, 4)

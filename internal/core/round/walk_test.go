@@ -141,9 +141,10 @@ func pickIdleStep(r *rand.Rand, steps []step, holdOdds int) step {
 }
 
 func TestRandomWalksAreLinearizable(t *testing.T) {
+	testenv.SkipIfShort(t)
 	count := *walkCount
 	if count == 0 {
-		count = testenv.ByTier(testenv.Reduce[uint64](200_000, 5_000), 3_000_000)
+		count = testenv.ByTier[uint64](200_000, 3_000_000)
 	}
 	clusters := walkClusters()
 	var final world

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/test/testenv"
 )
 
 // server completes 1,000 operations per second in order, and then takes a fixed time.
@@ -245,6 +246,7 @@ func TestFixedLatencyIsNotOverload(t *testing.T) {
 
 // Clients that retry twice get each reply before their timeout, and the rejections move among them.
 func TestPooledClientsAreRejectedInTime(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		var late, starved atomic.Int64

@@ -13,11 +13,13 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/testenv"
 )
 
 // A hot key repeatedly changes coordinators while writes are in flight. No node crashes and no
 // message is lost, so the coordinators take turns, and each write succeeds once.
 func TestFailoverLeavesNoDoubt(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const clients = 6
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {

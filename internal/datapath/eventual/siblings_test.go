@@ -12,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/testenv"
 )
 
 // replicasOf returns a key's replicas and one other node.
@@ -80,6 +81,7 @@ func TestStandInKeepsWritesThatItHasNotSeen(t *testing.T) {
 // Each replica in turn collects siblings while it reaches only one stand-in. The replicas can still merge
 // them all. The hint that does not fit waits until the key is overwritten.
 func TestSiblingsStayWithinTheLimit(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, valueSize := range map[string]int{"small": 10, "large": MaxValue} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testSiblingLimit(t, valueSize) })

@@ -3,6 +3,8 @@ package hold
 import (
 	"math/bits"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 // This file explores every schedule of an abstract model of holds. A pipeline writes a record and then a pointer. A
@@ -161,6 +163,7 @@ func exploreModel(flaw modelFlaw) (fault string, states int) {
 }
 
 func TestModelKeepsOrder(t *testing.T) {
+	testenv.SkipIfShort(t)
 	fault, states := exploreModel(noFlaw)
 	if fault != "" {
 		t.Errorf("the model has a %s", fault)

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/testenv"
 )
 
 // countingStore counts the entries that scans yield.
@@ -205,6 +206,7 @@ func (c *testCache) fetchRange(first, end int) (hits int) {
 }
 
 func TestHitRateMatchesLRU(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const capacity = 500
 		c, zipf := newTestCache(t, capacity), rand.NewZipf(rand.New(rand.NewPCG(1, 2)), 1.01, 1, 10*capacity)

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
+	"unkai/internal/test/testenv"
 )
 
 // countingStore counts reads, and imitates a store whose due index is persistent.
@@ -237,6 +238,7 @@ func (e blockingDisk) Write(w *store.Write) {
 // The disk engine leaves an entry in place when its TTL is extended. The sweeper must move the entry,
 // and return for it although no write schedules the bucket again.
 func TestSweeperMovesEntriesOfExtendedTTLs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, responsible := range []bool{true, false} {
 		e, err := disk.Open(disk.Config{
 			Dir:          t.TempDir(),

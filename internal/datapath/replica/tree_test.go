@@ -92,6 +92,7 @@ func (h *harness) checkTrees(t *testing.T) {
 
 // The trees match a scan after concurrent writes, promises, deletes, purges and rebuilds.
 func TestTreeMatchesScan(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		for b := range unkai.Bucket(buckets) {
 			if err := h.Trees.RebuildTree(t.Context(), b); err != nil {

@@ -123,6 +123,7 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 // The counters match a scan after concurrent writes, purges, rebuilds, flushes and changes of the
 // prefixes.
 func TestUsageMatchesScan(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		h.setNamespaces(t, "a", "e")
 		for round := range testenv.ByTier(7, 14) {
@@ -256,6 +257,7 @@ func TestUsageSurvivesUnrelatedChanges(t *testing.T) {
 }
 
 func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
+	testenv.SkipIfShort(t)
 	top := topology.New(7, 4096, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	for i := range topology.MaxNamespaces {
 		top.Namespaces = append(top.Namespaces, topology.Namespace{Prefix: fmt.Appendf(nil, "%03d:", i), R: 1, W: 1})

@@ -19,6 +19,7 @@ import (
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/testenv"
 )
 
 // mapCoordinator stores values in a map. Like the real ones, it lets a Budget admit each operation.
@@ -213,6 +214,7 @@ func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
 
 // A burst arrives before any process knows a size. The account of the gateway, or that of the nodes, is small.
 func TestBurstOfLargeValuesWaitsForMemory(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const small = 4 << 20
 	for name, ops := range map[string][]unkai.Op{
 		"get":              {{}},

@@ -227,6 +227,7 @@ func TestOnlyChangedFieldsTriggerGC(t *testing.T) {
 // If clients create stale entries faster than a throttled collection removes them, it runs
 // unthrottled. Otherwise the entries would use all memory.
 func TestGCIsUnthrottledWithManyStaleEntries(t *testing.T) {
+	testenv.SkipIfShort(t)
 	f := newFixture(t)
 	f.changeTopology(addUserIndex)
 	f.buildIndexes()
@@ -377,6 +378,7 @@ func TestFailedGCIsRetried(t *testing.T) {
 
 // A small index does not cause a full scan of a large store.
 func TestGCOfSmallIndexAvoidsFullScan(t *testing.T) {
+	testenv.SkipIfShort(t)
 	f := newFixture(t)
 	f.changeTopology(addUserIndex)
 	f.buildIndexes()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 // listGroups returns a listing of groups of keys that share a hash, with ten groups per page.
@@ -34,6 +35,7 @@ func listGroups(groups, size int) func(context.Context, *unkai.List) (unkai.Page
 }
 
 func TestMarginCoversGroups(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, c := range []struct{ groups, size, maxMisses int }{{100, 300, 0}, {1000, 300, 12}} {
 		const runs = 40 // More than 12 misses at a rate of 5% have a probability below 1e-7
 		misses := 0

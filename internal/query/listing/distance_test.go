@@ -7,10 +7,12 @@ import (
 
 	"unkai"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // A listing calls only the nearest other replica, and lists many buckets per round trip.
 func TestListingAcrossZones(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const keys, near, far = 4000, 70 * time.Millisecond, 250 * time.Millisecond
 		c := nodetest.New(t, 3, 1024)

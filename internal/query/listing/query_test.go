@@ -100,6 +100,7 @@ func (w *modelCluster) filterHistory(q *testQuery) {
 // A query returns the same keys as a full scan, despite concurrent writes, deletes, expiration,
 // stale replicas, bucket migration and index garbage collection.
 func TestQueryMatchesModel(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.Reduce[uint64](8, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 const farRoundTrip = 250 * time.Millisecond
@@ -27,6 +28,7 @@ func (c *cluster) checkCatchUp(t *testing.T, maxRoundTrips int) {
 }
 
 func TestDistantNodeCatchesUpOnSmallBuckets(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 512)
 		c.Fill(t, c.Nodes[:2], 2000, 10)
@@ -53,6 +55,7 @@ func TestDistantNodeCatchesUpOnLargeBucket(t *testing.T) {
 // While clients write, a node with many peers sends about as few repair requests as a node with
 // two. It still repairs a node that returns within seconds.
 func TestRequestsDoNotGrowWithPeers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, seconds = 13, 60
 		c := newCluster(t, nodes, 64)

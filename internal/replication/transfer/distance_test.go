@@ -12,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 const farRoundTrip = 250 * time.Millisecond
@@ -69,6 +70,7 @@ func waitUntilTransferred(t *testing.T, c *nodetest.Cluster) time.Duration {
 }
 
 func TestSmallBucketsShareRoundTrips(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startDistantAttach(t, 1024, 4000, 10)
 		if n := runUntilTransferred(t, c) / farRoundTrip; n > 25 {

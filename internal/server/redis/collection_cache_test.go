@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/testenv"
 )
 
 // enableVersions makes gets return versions and omit known values, as a coordinator does. It counts the values that
@@ -111,6 +112,7 @@ func TestReplacedCollectionCountsWhileItIsInUse(t *testing.T) {
 
 // A transaction builds its replies, whereas a single read encodes the members as it sends them.
 func TestLongRepliesAreTheSameInsideAndOutsideTransactions(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, protocol := range []string{"2", "3"} {
 		c := newTestServer(t, withMemory(4<<20)).enablePrograms().dial()
 		c.Do("HELLO", protocol)

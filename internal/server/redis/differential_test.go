@@ -14,6 +14,7 @@ import (
 var seedFlag = flag.Uint64("seed", 1, "the first seed of the comparisons with Redis")
 
 func TestRepliesMatchRedis(t *testing.T) {
+	testenv.SkipIfShort(t)
 	addr := testenv.StartRedis(t)
 	for i := range uint64(testenv.ByTier(6, 300)) {
 		seed := *seedFlag + i
@@ -29,6 +30,7 @@ func TestRepliesMatchRedis(t *testing.T) {
 
 // Every command, transaction and script on the keys of one tag has Redis's reply, without --redis-non-atomic.
 func TestRepliesOfGroupsMatchRedis(t *testing.T) {
+	testenv.SkipIfShort(t)
 	addr := testenv.StartRedis(t)
 	for i := range uint64(testenv.ByTier(4, 200)) {
 		seed := *seedFlag + i

@@ -40,6 +40,7 @@ func (s *blobStore) deleteMostKeys(count int, keep []string) {
 
 // A corrupt value that no replica restores stays corrupt, and does not block the other rewrites.
 func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
+	testenv.SkipIfShort(t)
 	flipBit := func(s *blobStore, path string) error {
 		data, err := s.mem.UnsafeGetFileDataBuffer(path)
 		if err == nil {
@@ -112,6 +113,7 @@ func checkRewritesAfterDamage(t *testing.T, duringScan bool, damage func(*blobSt
 
 // Values survive any number of rewrites that fail with an I/O error.
 func TestReadErrorsDoNotDestroyValues(t *testing.T) {
+	testenv.SkipIfShort(t)
 	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 1500, 1))
 	s.compactAll()

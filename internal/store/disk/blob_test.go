@@ -236,6 +236,7 @@ func TestBlobRewritesKeepValues(t *testing.T) {
 // A damaged blob file makes its records corrupt, never absent. Once they are restored, the file is
 // deleted.
 func TestDamagedBlobFile(t *testing.T) {
+	testenv.SkipIfShort(t)
 	flipBit := func(offset func(size int) int) func(*blobStore, string) error {
 		return func(s *blobStore, path string) error {
 			data, err := s.mem.UnsafeGetFileDataBuffer(path)

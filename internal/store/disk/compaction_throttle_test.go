@@ -7,10 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/test/testenv"
 )
 
 // Throttling stops while flushes are behind, and resumes when they have caught up.
 func TestThrottlingStopsWhenBehind(t *testing.T) {
+	testenv.SkipIfShort(t)
 	fs := &blockTablesFS{vfs.NewMem(), make(chan struct{})}
 	e := mustOpen(t, testConfig(fs))
 	defer mustClose(t, e)

@@ -187,7 +187,7 @@ func TestCorruptCacheEntryIsReadFromDisk(t *testing.T) {
 
 // TestCorruptSSTable flips bits throughout a flushed SSTable.
 func TestCorruptSSTable(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	mem := vfs.NewMem()
 	e := mustOpen(t, testConfig(mem))
 	const n = 2000
@@ -329,6 +329,7 @@ func restoreOneRecord(t *testing.T, e *Engine, n int) {
 // Whichever block is corrupt, a drop leaves the records of other buckets readable or corrupt, never
 // absent.
 func TestDropOfCorruptBucketKeepsOtherBuckets(t *testing.T) {
+	testenv.SkipIfShort(t)
 	mem := vfs.NewMem()
 	e := mustOpen(t, testConfig(mem))
 	const n = 200 // Records in each of three buckets

@@ -224,7 +224,7 @@ func holdsRecords(path string) bool {
 }
 
 func TestEveryFileWithEveryDamage(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for _, crash := range []bool{false, true} {
 		h, n := newStoreHistory(t, crash), 0
 		run := func(path, name string, files fileSet) {
@@ -256,6 +256,7 @@ func TestEveryFileWithEveryDamage(t *testing.T) {
 }
 
 func TestWrongStoreIsDamage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	h := newStoreHistory(t, false)
 	for _, c := range []struct {
 		name, reason string
@@ -380,7 +381,7 @@ func cloneAfterKill(mem *vfs.MemFS) *vfs.MemFS {
 }
 
 func TestSalvageResumesAfterCrash(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	h := newStoreHistory(t, true)
 	files := h.files.replaceMatching("MANIFEST", nil)
 	salvage := func(fsys vfs.FS) {
@@ -462,6 +463,7 @@ func BenchmarkSalvage(b *testing.B) {
 
 // The reader must agree with Pebble after blob file rewrites, purges and excises.
 func TestPebbleFileFormatsAreParsed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	s := openBlobStore(t)
 	s.setKeys(numberedKeys(0, 900, 1))
 	s.compactAll()

@@ -14,6 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/test/testenv"
 )
 
 // countDueKeys returns the pages and the single entries that the index has in Pebble.
@@ -58,6 +59,7 @@ func TestDuePagesAreBoundedAndRemoved(t *testing.T) {
 }
 
 func TestDuePagesSurvivePowerLoss(t *testing.T) {
+	testenv.SkipIfShort(t)
 	mem := vfs.NewCrashableMem()
 	e := mustOpen(t, testConfig(mem))
 	defer func() { mustClose(t, e) }()

@@ -14,6 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/test/testenv"
 )
 
 func listDue(t *testing.T, e *Engine, b unkai.Bucket) (all []store.DueEntry) {
@@ -165,6 +166,7 @@ func TestScanDueStartsAfterDeletedEntries(t *testing.T) {
 }
 
 func TestCorruptDueIndexFallsBackAndIsRebuilt(t *testing.T) {
+	testenv.SkipIfShort(t)
 	mem := vfs.NewMem()
 	e := mustOpen(t, withoutDuePages(testConfig(mem)))
 	const n = 1000

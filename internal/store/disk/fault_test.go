@@ -259,7 +259,7 @@ func TestFullAtEveryWrite(t *testing.T) {
 // TestFaultsInOpen fails each write of Open in turn, for a new and a crashed store. Open succeeds
 // or returns the cause, and a later Open succeeds.
 func TestFaultsInOpen(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	mem := vfs.NewCrashableMem()
 	e := mustOpen(t, testConfig(mem))
 	l := newLedger()

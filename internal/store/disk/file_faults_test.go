@@ -21,6 +21,7 @@ import (
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/salvage"
+	"unkai/internal/test/testenv"
 )
 
 // The tests in this file fail each file operation of the functions that work on a closed store.
@@ -320,6 +321,7 @@ func TestFaultsInDiscardAndSetAside(t *testing.T) {
 
 // Salvage returns an error, or has durably replaced the store. It loses no file.
 func TestFaultsInSalvage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	files := newTinyStore(t).replaceMatching("/MANIFEST", nil)
 	files["data/store/ballast-0"], files["data/store/salvage.tmp/000001.log"] = []byte("ballast"), nil
 	fileFaultSweep{
@@ -356,6 +358,7 @@ func TestFaultsInSalvage(t *testing.T) {
 
 // An Open that drops a torn tail keeps the original file, and never leaves the checkpoint beside the truncated one.
 func TestFaultsInOpenWithTornTail(t *testing.T) {
+	testenv.SkipIfShort(t)
 	files := newTinyStore(t)
 	wal := slices.Max(files.pathsWithSuffix(".log"))
 	number, _ := pebblefmt.ParseWALName(filepath.Base(wal))

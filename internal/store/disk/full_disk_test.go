@@ -125,6 +125,7 @@ func (client *testClient) checkAll() {
 
 // UsedBytes matches the real disk usage, and WAL files do not fill a small disk.
 func TestUsedBytesMatchesDiskUsage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	d := newSmallDisk(vfs.NewMem(), 64<<20)
 	e := mustOpen(t, configOnDisk(d))
 	defer mustClose(t, e)
@@ -161,7 +162,7 @@ func TestUsedBytesMatchesDiskUsage(t *testing.T) {
 // Another process has filled the disk completely. A small or full store can still read, delete and
 // reopen, and it accepts new data once the space is free.
 func TestStoreWorksOnCompletelyFullDisk(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for _, dataSize := range []int{4 << 20, 64 << 20} {
 		t.Run(fmt.Sprint(dataSize>>20, "MiB"), func(t *testing.T) {
 			if dataSize > 4<<20 {

@@ -63,6 +63,7 @@ func awaitFreshSample(t *testing.T, e *Engine) {
 
 // An idle store with plenty of free space returns the space of deleted values and dropped buckets.
 func TestIdleStoreReclaimsSpace(t *testing.T) {
+	testenv.SkipIfShort(t)
 	// A pass may start before the last deletes, and the store then tolerates their garbage. Each
 	// limit allows for that, and is still below the size of the live data before the deletes.
 	const (
@@ -179,6 +180,7 @@ func (s *blobStore) awaitFull(want bool) {
 
 // An idle store empties the WAL files that Pebble keeps for recycling, and can still reuse them.
 func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	cfg := testConfig(vfs.NewMem())
 	cfg.MemTableBytes = 512 << 10
 	s := &blobStore{cfg: cfg, testClient: newTestClient(t, mustOpen(t, cfg))}

@@ -34,6 +34,7 @@ func (s *blobStore) pinValues(change func()) {
 
 // Values that were deleted during a scan are freed after the scan, without another write.
 func TestIdleStoreReclaimsPinnedValues(t *testing.T) {
+	testenv.SkipIfShort(t)
 	forEachLayout(t, func(t *testing.T, s *blobStore) {
 		s.pinValues(func() { s.deleteKeys(numberedKeys(400, 4000, 1)) })
 		s.awaitDataSize(1500 << 10)

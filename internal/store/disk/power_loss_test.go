@@ -168,7 +168,7 @@ func openAfterOutage(t *testing.T, cfg Config, o *outage) (*Engine, map[string]u
 
 // The store opens after any series of power failures, including those during its recovery and shutdown.
 func TestPowerLossOfAnyUnsyncedPages(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for name, configure := range map[string]func(*Config){
 		"store":      func(*Config) {},
 		"lazy sync":  func(cfg *Config) { cfg.Sync = SyncOff },

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/salvage"
+	"unkai/internal/test/testenv"
 )
 
 // killedStore is a copy of the files of a store whose process was killed.
@@ -146,6 +147,7 @@ func skipWithoutBootID(t *testing.T) {
 }
 
 func TestCorruptWALIsRejected(t *testing.T) {
+	testenv.SkipIfShort(t)
 	skipWithoutBootID(t)
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		for _, first := range []bool{true, false} {

@@ -259,7 +259,7 @@ func TestEditsWriteLittleMoreThanTheirPatches(t *testing.T) {
 // Random operations on both formats agree with a model. The keys share a hash and are prefixes of each
 // other, so other records lie between a header and its body.
 func TestSplitRecordsMatchModel(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for seed := range uint64(seedCount(30, 2)) {
 		s, rng := openSplitStore(t), rand.New(rand.NewPCG(seed, 1))
 		s.hashOf = func(string) uint64 { return math.MaxUint64 - 1 }

@@ -32,11 +32,11 @@ func withInlineValues(cfg Config) Config {
 	return cfg
 }
 
-// seedCount returns all in the full tier, quick otherwise, and a third of that with -short.
+// seedCount returns all in the full tier, quick otherwise, and a third of that under the race detector.
 func seedCount(all, quick int) int { return testenv.Reduce(testenv.ByTier(quick, all), (quick+2)/3) }
 
 // faultStride returns the step between injected faults: 1 in the full test tier and quick
-// otherwise. With -short it takes a longer, odd step.
+// otherwise. Under the race detector it takes a longer, odd step.
 func faultStride(quick int) int64 { return int64(testenv.Reduce(testenv.ByTier(quick, 1), 2*quick+1)) }
 
 // twoStepReuseFS implements ReuseForWrite as a rename and an open. Pebble's in-memory version takes
@@ -126,7 +126,7 @@ func TestSuiteRealFiles(t *testing.T) {
 }
 
 func TestSuiteDurable(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
 			storetest.RunDurable(t, func(t *testing.T) func(t *testing.T) store.Engine {

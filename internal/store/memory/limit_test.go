@@ -186,6 +186,7 @@ func TestTouchesLeaveMemoryForDeletes(t *testing.T) {
 // A tombstone fits in the slot of its record. If it took a smaller slot above the limit instead,
 // scattered deletes would free no page and leave none for the touch of a long value.
 func TestScatteredDeletesLeaveTheReserve(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const limit, longSize = 32 << 20, 200_000
 	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()

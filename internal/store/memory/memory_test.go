@@ -22,6 +22,7 @@ func openEngine(t testing.TB, cfg Config) *Engine {
 }
 
 func TestEngine(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for name, cfg := range map[string]Config{
 		"16 partitions for each bucket": {Buckets: 16},
 		"4 buckets for each shard":      {Buckets: 1024},
@@ -43,7 +44,7 @@ func TestEngine(t *testing.T) {
 }
 
 func TestEngineWithCausalMeta(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
 		return openEngine(t, Config{Buckets: 16, LimitBytes: opts.LimitBytes})
 	}))

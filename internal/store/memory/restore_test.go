@@ -67,6 +67,7 @@ func (h *corruptionFixture) replaceCorrupt(value []byte) error {
 }
 
 func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
+	testenv.SkipIfShort(t)
 	withMeta := func(value, metaLen int) store.Record {
 		r := newWrite(0, nil, 0, 1<<16, make([]byte, value)).Record
 		r.Promise, r.CausalMeta = 1<<63, make([]byte, metaLen)

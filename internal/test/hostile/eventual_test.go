@@ -34,6 +34,7 @@ func eventualClusters() []*cluster {
 
 // Each history has one of four workloads, with its own guarantee. In all of them, the replicas must converge.
 func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	acknowledged, changes, purged := 0, 0, 0
 	total := runHistories(t, testenv.Reduce(2000, 50), eventualClusters(), func(r *run) {
 		c := &cart{run: r}

@@ -30,6 +30,7 @@ func strongClusters() []*cluster {
 }
 
 func TestStrongKeyIsLinearizable(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	competed, succeeded, operations := 0, 0, 0
 	total := runHistories(t, testenv.Reduce(5000, 100), strongClusters(), func(r *run) {
 		h := r.runStrongClients()

@@ -168,6 +168,7 @@ var minCounts = eventCounts{
 // Under random faults, each key is a linearizable register, and afterwards every node serves every
 // key.
 func TestRandomFaults(t *testing.T) {
+	testenv.SkipIfShort(t)
 	runs := countRuns(testenv.Reduce(6, 2), coverageRuns)
 	minimums := minCounts
 	if runs < coverageRuns {

@@ -97,6 +97,7 @@ func TestWrongValuesAreDetected(t *testing.T) {
 }
 
 func TestErrorsAreCountedByText(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	forEachDriver(t, func(t *testing.T, l Workload) {
 		f := newFakeServer()
 		f.override = func(n int, _, _ string) string {
@@ -254,6 +255,7 @@ func TestInterruptedOpenLoopReturnsPartialReport(t *testing.T) {
 // The server stalls once for 300 of 1000 ms. Measuring from the send time would show only one slow
 // request per connection (coordinated omission). The report must include every delayed request.
 func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	const stall, rate = 300 * time.Millisecond, 1000
 	forEachDriver(t, func(t *testing.T, l Workload) {
 		f := newFakeServer()
@@ -329,6 +331,7 @@ func TestSeveralEndpoints(t *testing.T) {
 }
 
 func TestProgress(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	f := newFakeServer()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

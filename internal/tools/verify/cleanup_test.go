@@ -12,6 +12,7 @@ import (
 )
 
 func TestKeysAreDeletedWhenTheFirstEndpointIsDown(t *testing.T) {
+	testenv.SkipIfShort(t)
 	up := startNode(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/clients/netclient"
+	"unkai/internal/test/testenv"
 	"unkai/internal/tools/verify"
 )
 
@@ -25,6 +26,7 @@ func (c *countingConn) Write(p []byte) (int, error) {
 }
 
 func TestRunDetectsUnrelatedClusters(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const clients = 12
 	a, b, c := startNode(t), startNode(t), startNode(t)
 	for name, endpoints := range map[string][]string{

@@ -20,7 +20,7 @@ import (
 // RunEventual passes on a correct node. It detects a node that loses acknowledged writes and a node
 // that diverges.
 func TestRunEventualDetectsLostWritesAndDivergence(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes = t.TempDir(), node.StoreMemory, 64<<20
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"

@@ -130,6 +130,7 @@ func TestRunWaitsForEndpointToStart(t *testing.T) {
 }
 
 func TestRunDetectsStaleRead(t *testing.T) {
+	testenv.SkipIfShort(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"testing/iotest"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 func TestLineEndings(t *testing.T) {
@@ -37,6 +38,7 @@ func (endlessLine) Read(p []byte) (int, error) {
 }
 
 func TestLongLinesUseBoundedMemory(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for start, test := range map[string]struct {
 		size, limit int64
 		err         string
