@@ -8,13 +8,11 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 // Client libraries authenticate with SASL. A forbidden key yields an error rather than a miss, and
 // so does every request with a wrong password.
 func TestLibrariesAuthenticate(t *testing.T) {
-	testenv.SkipIfShort(t)
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("word\n"), 0o600); err != nil {
 		t.Fatal(err)

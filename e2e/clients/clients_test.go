@@ -27,7 +27,6 @@ func runWithEachProtocol(t *testing.T, p *harness.Process, program string, args 
 }
 
 func TestClientPython(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	// Only Debian's interpreter sees Debian's Python packages.
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
@@ -58,7 +57,6 @@ func requireBmemcached(t testing.TB, python string) {
 }
 
 func TestClientPylibmc(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	python := requirePylibmc(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -77,7 +75,6 @@ func requirePHP(t testing.TB) string {
 }
 
 func TestClientPHP(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := requirePHP(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -96,7 +93,6 @@ func requireDalli(t testing.TB) string {
 }
 
 func TestClientDalli(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := requireDalli(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -117,7 +113,6 @@ func requireMemjs(t testing.TB) string {
 }
 
 func TestClientMemjs(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := requireMemjs(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -127,7 +122,6 @@ func TestClientMemjs(t *testing.T) {
 }
 
 func TestClientBmemcached(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	requireBmemcached(t, python)
@@ -138,7 +132,6 @@ func TestClientBmemcached(t *testing.T) {
 }
 
 func TestClientPerl(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	perl := testenv.RequireProgram(t, "perl", "perl")
 	for _, class := range []string{"Cache::Memcached", "Cache::Memcached::Fast"} {
@@ -155,7 +148,6 @@ func TestClientPerl(t *testing.T) {
 }
 
 func TestClientC(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	gcc := testenv.RequireProgram(t, "gcc", "gcc libc6-dev")
 	program := filepath.Join(t.TempDir(), "client")
@@ -172,7 +164,6 @@ func TestClientC(t *testing.T) {
 
 // memccapable is libmemcached's conformance test for servers.
 func TestClientMemccapable(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memccapable", "libmemcached-tools")
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -186,7 +177,6 @@ func TestClientMemccapable(t *testing.T) {
 
 // The command-line tools of libmemcached work over the binary protocol.
 func TestClientTools(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	testenv.RequireProgram(t, "memccat", "libmemcached-tools")
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {

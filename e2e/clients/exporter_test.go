@@ -13,7 +13,6 @@ import (
 
 // The Prometheus memcached exporter can scrape a node.
 func TestExporter(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memcached_exporter", "none; .ci/run tools installs it")
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {

@@ -11,7 +11,6 @@ import (
 
 // The recipes in docs/CACHES.md clear the cache and log no user out.
 func TestFrameworksClearOnlyTheirCache(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := harness.NewCacheCluster(t, 3)
 	c.AwaitReady(c.Members[1])

@@ -19,7 +19,6 @@ import (
 // UNKAI_POINTERS sets the number of pointers, and UNKAI_STORE the store. An fsync hides most missing records, so the
 // default is the memory store.
 func TestPipelinedWritesBecomeVisibleInOrder(t *testing.T) {
-	testenv.SkipIfShort(t)
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache, redis").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "a library is missing (Debian: python3-pymemcache and python3-redis)")

@@ -11,7 +11,6 @@ import (
 // The Rails session migration in docs/MIGRATION.md logs no user out, and a user who logs out stays
 // logged out.
 func TestRailsSessionMigration(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	ruby := requireDalli(t)
 	if err := exec.Command(ruby, "-e", "require 'action_dispatch'").Run(); err != nil {

@@ -13,7 +13,6 @@ import (
 
 // Client libraries, curl, the CLI and a gateway connect to a node over TLS. Plaintext is rejected.
 func TestTLS(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir := harness.CreateCertificates(t)
 	path := func(name string) string { return filepath.Join(dir, name) }

@@ -21,7 +21,6 @@ import (
 
 // PHP's getAllKeys() and memcdump list keys with "stats cachedump".
 func TestLibmemcachedListsAllKeys(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	php, memcdump := requirePHP(t), testenv.RequireProgram(t, "memcdump", "libmemcached-tools")
 	node := harness.NewServerConfig(t, "memory").Start(t)
@@ -56,7 +55,6 @@ http {
 
 // nginx sends its upstream's name as the Host, and weakens the ETag of a value that it compresses.
 func TestConditionalWriteBehindNginx(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := testenv.RequireProgram(t, "/usr/sbin/nginx", "nginx")
 	node := harness.NewServerConfig(t, "memory", "--http-hosts", "store").Start(t)

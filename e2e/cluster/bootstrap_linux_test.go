@@ -11,12 +11,10 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/netns"
-	"unkai/internal/test/testenv"
 )
 
 // Three hosts with the same configuration file bootstrap one cluster.
 func TestBootstrapFromSharedConfig(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	n := netns.New(t, 3)
 	var join []string

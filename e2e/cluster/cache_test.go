@@ -13,11 +13,9 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 func TestFlushPrefix(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := harness.NewCacheCluster(t, 1)
 	node, backup := c.Members[0], filepath.Join(t.TempDir(), "backup")
@@ -57,7 +55,6 @@ func TestFlushPrefix(t *testing.T) {
 }
 
 func TestClearingNeedsOnlyWritePermission(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := harness.NewCacheCluster(t, 1)
 	node, dir := c.Members[0], t.TempDir()

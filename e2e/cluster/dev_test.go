@@ -13,13 +13,11 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 // unkai dev runs a cluster that serves clients, survives a killed node, restarts it, and exits on
 // "quit".
 func TestDevCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := harness.BinaryPath(t)
 	in, stdin := io.Pipe()

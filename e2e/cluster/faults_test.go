@@ -13,7 +13,6 @@ import (
 // One node is killed and restarted, another is paused, and a fourth joins. Operations stay
 // linearizable and no data is lost.
 func TestClusterUnderFaults(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
@@ -55,7 +54,6 @@ func TestNoRequestFailsAfterFailover(t *testing.T) {
 
 // Acknowledged writes survive when all nodes are killed and restart at new addresses.
 func TestAllNodesRestartAtNewAddresses(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &harness.Cluster{T: t}
 	c.GrowTo(3)

@@ -14,7 +14,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
-	"unkai/internal/test/testenv"
 )
 
 const sessionKeys, sessionUsers = 400, 5
@@ -164,7 +163,6 @@ func TestQueriesUnderFaults(t *testing.T) {
 // The node that served the first pages of a key listing is killed. Other nodes continue from its
 // cursor, and each key is listed once.
 func TestListContinuesOnAnotherNode(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &harness.Cluster{T: t}
 	c.GrowTo(3)

@@ -51,7 +51,6 @@ func TestKillUnderLoad(t *testing.T) {
 // On SIGTERM or SIGINT under load, the server finishes the requests it accepted, truncates no
 // reply, exits with code 0 and loses no write.
 func TestStopUnderLoad(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/mount"
-	"unkai/internal/test/testenv"
 )
 
 // Only one process at a time can use a data directory.
@@ -81,7 +80,6 @@ func TestPortInUse(t *testing.T) {
 // With a full disk, a node rejects writes that need more space, but still serves reads and deletes.
 // It recovers automatically once space is free.
 func TestDiskFull(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	disk := mount.Tmpfs(t, 256<<20)
 	s := harness.NewServerConfig(t, "disk")
@@ -182,7 +180,6 @@ func TestDiskFilledByOtherProgram(t *testing.T) {
 // The disk suddenly has no free space at all. The server either rejects writes or exits with an
 // error. Every acknowledged write is present once space is free.
 func TestDiskSuddenlyFull(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	disk := mount.Tmpfs(t, 1<<30)
 	s := harness.NewServerConfig(t, "disk")
@@ -225,7 +222,6 @@ func TestDiskSuddenlyFull(t *testing.T) {
 
 // At its limit, the memory store rejects new values and evicts nothing. Deletes free space again.
 func TestMemoryFull(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	p := harness.NewServerConfig(t, "memory", "--memory", "64MB").Start(t)
 	conn := harness.Connect(t, p)

@@ -10,12 +10,10 @@ import (
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/mount"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 // A full store serves the requests that remove a part of a record or change its TTLs, although they rewrite it.
 func TestFullStoreServesRemovals(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint("memory, ", nodes, " nodes"), func(t *testing.T) {

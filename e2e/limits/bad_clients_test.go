@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 // bystander is a well-behaved client that runs while other clients misbehave.
@@ -194,7 +193,6 @@ func TestUnterminatedLines(t *testing.T) {
 // Clients that request large values and never read them block no other client, and the server
 // buffers a bounded amount for them.
 func TestSlowReaders(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	harness.ForEachStore(t, func(t *testing.T, store string) {
 		p := harness.NewServerConfig(t, store).Start(t)

@@ -38,7 +38,6 @@ func mustFetchStatus(t *testing.T, m *harness.Member) (s api.Status) {
 }
 
 func TestClientLimitIsReported(t *testing.T) {
-	testenv.SkipIfShort(t)
 	redisAddr := harness.FreeAddr(t)
 	p := harness.NewServerConfig(t, "memory", "--redis", redisAddr).Start(t)
 	runLockout(t, p, redisAddr, "long_pipeline", "too_many_clients")

@@ -12,7 +12,6 @@ import (
 
 // A container sees only its own cgroup, and the limit is on the parent.
 func TestMemoryLimitOfHiddenParentCgroup(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	unshare := testenv.RequireProgram(t, "unshare", "util-linux")
 	parent := cgroup.New(t, "memory")

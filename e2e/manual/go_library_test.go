@@ -15,7 +15,6 @@ import (
 // TestGoManual follows docs/GO.md in a module outside the source tree. It then passes the program's
 // data directory to "unkai serve" and back.
 func TestGoManual(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
 	page, err := os.ReadFile(harness.RepoPath("docs/GO.md"))

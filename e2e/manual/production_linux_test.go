@@ -39,7 +39,6 @@ const maxProductionCommands = 15
 
 // TestProductionGuide runs the manual's commands as they are written.
 func TestProductionGuide(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newSite(t)
 	guide := strings.Join(readShellBlocks(t, "PRODUCTION.md", "# Going to production"), "")

@@ -21,7 +21,6 @@ import (
 // TestQuickStart runs the commands of docs/QUICKSTART.md in one shell and compares their output
 // with the page. Only the ports differ.
 func TestQuickStart(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	testenv.RequireProgram(t, "curl", "curl")
 	testenv.RequireProgram(t, "redis-cli", "redis-tools")

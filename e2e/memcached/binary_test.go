@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 const binaryQuit, binaryFlush, binaryNoop, binaryVersion, binaryStat = 0x07, 0x08, 0x0a, 0x0b, 0x10
@@ -129,7 +128,6 @@ func firstDifference(a, b []string) int {
 // Unkai and memcached return the same replies, in the same order, to random requests of every
 // opcode.
 func TestGeneratedBinary(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	harness.ForEachStore(t, func(t *testing.T, store string) {
 		reference, subject := harness.StartMemcached(t), harness.NewServerConfig(t, store, "--sync", "interval").Start(t)

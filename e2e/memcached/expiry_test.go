@@ -6,12 +6,10 @@ import (
 	"time"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 // Items expire in real time: not before their TTL, and they do not reappear.
 func TestItemsExpireInRealTime(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		conn := harness.Connect(t, p)

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 // readsAccessTime reports whether a reply shows when a key was last used. Each replica tracks that on its own,
@@ -20,7 +19,6 @@ func readsAccessTime(c command) bool {
 // A single node never forwards an operation, and its reads never wait for another replica. This test compares
 // those paths with memcached. It has four nodes, so that the client's node is not a replica of some keys.
 func TestGeneratedInCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, hasHashTags := range map[string]bool{"plain": false, "hash-tags": true} {
 		t.Run(name, func(t *testing.T) {

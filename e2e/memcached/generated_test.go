@@ -488,7 +488,6 @@ func generatedCommands() int {
 }
 
 func TestGenerated(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, run := range []struct {
 		name, store string
@@ -512,7 +511,6 @@ func TestGenerated(t *testing.T) {
 
 // Two memcached servers agree, so the comparison has no false positives.
 func TestGeneratedHasNoFalsePositives(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	reference, subject := harness.StartMemcached(t), harness.StartMemcached(t)
 	// Make the servers' CAS uniques differ.

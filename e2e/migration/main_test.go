@@ -35,7 +35,6 @@ func startRedis(t *testing.T, args ...string) *source {
 }
 
 func startSource(t *testing.T, program string, args ...string) *source {
-	testenv.SkipIfShort(t)
 	s := &source{addr: harness.FreeAddr(t)}
 	host, port, _ := net.SplitHostPort(s.addr)
 	s.command = append([]string{program, "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir(),
@@ -68,7 +67,6 @@ type target struct {
 }
 
 func startTarget(t *testing.T) *target {
-	testenv.SkipIfShort(t)
 	n := &target{addr: harness.FreeAddr(t)}
 	n.config = harness.NewServerConfig(t, "disk", "--redis", n.addr, harness.LongTimeoutFlag)
 	n.start(t)

@@ -57,7 +57,6 @@ for number in range(int(sys.argv[2])):
 // keys work on both sides. After the partition heals, no write is lost, no deleted key reappears,
 // and all nodes agree.
 func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	const keys, increments = 10, 500
 	cart := newCartClient(t)

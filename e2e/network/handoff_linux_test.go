@@ -57,7 +57,6 @@ func (c cartCluster) countKeys(m *harness.Member, format string, count int) (fou
 // A partitioned node accepts writes, and is detached. The others delete keys, so their watermarks are ready to advance
 // when it returns. The test logs the rates of its handoff and of a bucket migration; see docs/BENCHMARKS.md.
 func TestRetiredNodeHandsOffAllWrites(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	keys := int(harness.EnvInt("UNKAI_E2E_HANDOFF_KEYS", testenv.ByTier[int64](5000, 60_000)))
 	const deletedKeys = 4000
@@ -131,7 +130,6 @@ func (c cartCluster) awaitFinding(m *harness.Member, code string) {
 // A node whose hint store is full says so in its status and its log. A delete still works there, and the finding ends
 // with the partition.
 func TestFullHintStoreIsReported(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := cartCluster{&harness.Cluster{T: t, Flags: []string{"--store", "memory", "--memory", "16MiB", "--buckets", "64"}}}
 	network := netns.New(t, 5)

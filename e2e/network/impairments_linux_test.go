@@ -233,14 +233,12 @@ func testHostFaults(t *testing.T, faults ...hostFault) {
 }
 
 func TestNodeWithoutInodesCountsAsDown(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	testHostFaults(t, missedFlush)
 }
 
 // The first node reaches both ends of the link, but stopping it would fail every request.
 func TestRestartIsUnsafeOnceALinkIsCut(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	testHostFaults(t, cutLink)
 }
@@ -254,7 +252,6 @@ func TestRestartSafeUnderHostFaults(t *testing.T) {
 
 // Debian maps the host's own name to 127.0.1.1.
 func TestLoopbackHostNameIsReported(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	unshare := testenv.RequireProgram(t, "unshare", "util-linux")
 	n := netns.New(t, 2)

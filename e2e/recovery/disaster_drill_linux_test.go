@@ -302,7 +302,6 @@ func (d *drill) makeMistake(rng *rand.Rand) {
 }
 
 func TestDisasterAdviceIsEnough(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, disaster := range disasters {
 		t.Run(disaster.name, func(t *testing.T) {

@@ -8,12 +8,10 @@ import (
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/mount"
 	"unkai/e2e/internal/netns"
-	"unkai/internal/test/testenv"
 )
 
 // A survivor finds out during the recovery that it must copy its store, and lacks the space.
 func TestDisasterRunsOutOfSpace(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	start := func(t *testing.T) (*drill, *harness.Process) {
 		d := newDrill(t)
@@ -70,7 +68,6 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 }
 
 func TestDisasterPartitionIsNoLoss(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, network := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, netns.New(t, 3)
 	network.StartNodes(c.Cluster)

@@ -14,7 +14,6 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 var replacedStorePattern = regexp.MustCompile(`'unkai (export --data \S+)'`)
@@ -41,7 +40,6 @@ func (c disasterCluster) expectKept(m *harness.Member, version string) {
 
 // Empty nodes take the addresses of the lost ones before the recovery, as in a StatefulSet.
 func TestDisasterReplacementsAlreadyRun(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3, "--peer-key", writeDisasterKey(t, "a"))
 	lost := c.loseNodes(0, 1)
 	for i := range 2 {
@@ -63,7 +61,6 @@ func writeDisasterKey(t *testing.T, letter string) string {
 
 // A node keeps a snapshot that starts beside running peers, and the store of another cluster.
 func TestDisasterUnexpectedStoresAreKept(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
 	snapshot := harness.CopyDir(t, c.Members[2].Dir)
@@ -103,7 +100,6 @@ func TestDisasterUnexpectedStoresAreKept(t *testing.T) {
 
 // The operator recovers without the stores, and later puts one back.
 func TestDisasterLateStoreIsKept(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
 	c.moveStores("store", "../away")
@@ -118,7 +114,6 @@ func TestDisasterLateStoreIsKept(t *testing.T) {
 }
 
 func TestDisasterWrongPeerKeyIsNoLoss(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3, "--peer-key", writeDisasterKey(t, "a"))
 	c.stopNodes(2)
 	c.LaunchNode(2, "", "--peer-key", writeDisasterKey(t, "b"))
@@ -131,7 +126,6 @@ func TestDisasterWrongPeerKeyIsNoLoss(t *testing.T) {
 
 // Each key gets its newest value, whether that is in the backup, on the survivor or written since.
 func TestDisasterBackupIsMerged(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	survivor, early, late := c.Members[2], t.TempDir(), t.TempDir()
 	set := func(m *harness.Member, value string, keys ...string) {
@@ -183,7 +177,6 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 }
 
 func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, all := range [][]int{{0}, {0, 1}} {
 		t.Run(fmt.Sprint(len(all)), func(t *testing.T) {
@@ -208,7 +201,6 @@ func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {
 
 // --restored stays in the configuration, and the replicas differ when the whole cluster restarts.
 func TestDisasterRestoredIsLeftOver(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	restart := func(stop func(...int), version string) int {
 		stop(2)
@@ -233,7 +225,6 @@ func TestDisasterRestoredIsLeftOver(t *testing.T) {
 
 // A copy of a running node has a store that is older than its other files.
 func TestDisasterSingleNodeFromRunningCopy(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 1)
 	c.stopNodes(0)
 	older := harness.CopyDir(t, filepath.Join(c.Members[0].Dir, "store"))

@@ -12,12 +12,10 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
-	"unkai/internal/test/testenv"
 )
 
 // No node gives up its store after a failed mount on all of them, not even with --restored.
 func TestDisasterStoresMissing(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
 	c.moveStores("store", "../away")
@@ -43,7 +41,6 @@ func TestDisasterStoresMissing(t *testing.T) {
 
 // A clean-up of *.log files deletes no other data, and the operator can accept what is left.
 func TestDisasterLogsDeleted(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, all := range [][]int{{0}, {0, 1, 2}} {
 		t.Run(fmt.Sprint(len(all)), func(t *testing.T) {
@@ -67,7 +64,6 @@ func TestDisasterLogsDeleted(t *testing.T) {
 
 // A replica that has lost the end of its WAL does not outvote the only other one with those writes.
 func TestDisasterWALTruncated(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
 	c.setAll(c.Members[0], "new")
@@ -84,7 +80,6 @@ func TestDisasterWALTruncated(t *testing.T) {
 
 // A copy that can reach the original neither writes to it nor stops it, and gets its own identity.
 func TestDisasterStagingCopy(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
 	staging := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
@@ -156,7 +151,6 @@ func TestDisasterOnlyManagerLost(t *testing.T) {
 }
 
 func TestDisasterMajorityLost(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	survivor, gateway := c.Members[2], c.StartGateway(c.Members[0].Peer)
 	c.expectAll(gateway, "old")
@@ -197,7 +191,6 @@ func TestDisasterMajorityLost(t *testing.T) {
 
 // A backup fills the buckets that have lost all replicas, and changes no other key.
 func TestDisasterBucketsLost(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 5)
 	survivor, backup := c.Members[4], t.TempDir()
 	c.RunWhenReady(survivor, "backup", backup)
@@ -216,7 +209,6 @@ func TestDisasterBucketsLost(t *testing.T) {
 
 // A recovery requires the operate permission, also on a node that does not serve, and is audited.
 func TestDisasterWithUsersAndTLS(t *testing.T) {
-	testenv.SkipIfShort(t)
 	dir := harness.CreateCertificates(t)
 	path := func(name string) string { return filepath.Join(dir, name) }
 	c := newDisasterCluster(t, 3, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", path("ca.crt"), "--tls-optional", "listen,http")
@@ -247,7 +239,6 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 
 // The only survivor of a disaster was down during a delete and a flush.
 func TestClearedKeysDoNotReturn(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := disasterCluster{harness.NewCacheCluster(t, 3), t}
 	first, last := c.Members[0], c.Members[2]

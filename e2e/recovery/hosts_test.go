@@ -8,7 +8,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/netns"
-	"unkai/internal/test/testenv"
 )
 
 // Every process on loopback is admitted. These tests give each node its own host and default settings, so a node
@@ -25,7 +24,6 @@ var hostPools sync.Map
 
 // useSeparateHosts gives each further member of the test a new host.
 func useSeparateHosts(t *testing.T, hosts int) *hostPool {
-	testenv.SkipIfShort(t)
 	pool := &hostPool{Network: netns.New(t, hosts)}
 	hostPools.Store(t, pool)
 	return pool

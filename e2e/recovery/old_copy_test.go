@@ -14,7 +14,6 @@ import (
 	"unkai/internal/core/history"
 	"unkai/internal/peer/positions"
 	"unkai/internal/store/datadir"
-	"unkai/internal/test/testenv"
 )
 
 const oldCopyLog = `"reason":"the data directory is an older copy"`
@@ -81,7 +80,6 @@ func (c disasterCluster) newClone(original *harness.Member) *harness.Member {
 // A paused process stands for a machine that is cut off, or that is later reverted with its memory.
 func TestOldProcessReturnsAfterItsCopyHasRun(t *testing.T) {
 	harness.ForEachStore(t, func(t *testing.T, store string) {
-		testenv.SkipIfShort(t)
 		c := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "64", "--store", store}}, t}
 		c.GrowTo(3)
 		c.setAll(c.Members[0], "old")
@@ -100,7 +98,6 @@ func TestOldProcessReturnsAfterItsCopyHasRun(t *testing.T) {
 
 // The other nodes crash too, so only their stores have the evidence.
 func TestRecentCopyIsRefilled(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	third := c.Members[2]
 	third.SendSignal(t, syscall.SIGSTOP)
@@ -133,7 +130,6 @@ func TestRecentCopyKeepsKeysDeleted(t *testing.T) {
 }
 
 func TestRestoredCopyJoinsItsRunningCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := growFromOne(t)
 	c.LaunchNode(0, c.Members[1].Peer, "--restored")
 	c.expectRefill(0, "new")
@@ -141,7 +137,6 @@ func TestRestoredCopyJoinsItsRunningCluster(t *testing.T) {
 
 // The copy cannot know of the other nodes until they return. They must not take its restore for their own.
 func TestRestoredCopyYieldsToItsReturningCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := growFromOne(t)
 	c.stopNodes(1, 2)
 	c.LaunchNode(0, "", "--restored")
@@ -175,7 +170,6 @@ func TestLateSnapshotKeepsKeysDeleted(t *testing.T) {
 }
 
 func TestRestoredFlagLiftsNoFence(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.runRecover(c.Members[2], c.loseNodes(0, 1))
 	c.AwaitReady(c.Members[2])
@@ -190,7 +184,6 @@ func TestRestoredFlagLiftsNoFence(t *testing.T) {
 }
 
 func TestLoneCopyWaitsForItsSeeds(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := growFromOne(t)
 	c.stopNodes(1, 2)
 	c.StartNode(0, c.Members[1].Peer)
@@ -201,14 +194,12 @@ func TestLoneCopyWaitsForItsSeeds(t *testing.T) {
 }
 
 func TestLoneCopyIsFoundByItsCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := growFromOne(t)
 	c.launchNodes(0)
 	c.expectRefill(0, "new")
 }
 
 func TestEmptyDirectoryFoundsNoSecondCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	first, disk := c.Members[0], c.Members[0].Dir
 	c.stopNodes(0)
@@ -231,7 +222,6 @@ func TestEmptyDirectoryFoundsNoSecondCluster(t *testing.T) {
 }
 
 func TestNodeReturnsFromBorrowedAddress(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 2)
 	c.stopNodes(1)
 	single := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
@@ -250,7 +240,6 @@ func TestNodeReturnsFromBorrowedAddress(t *testing.T) {
 }
 
 func TestRejectedClonesNeverTakeOver(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	clones := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
 	for _, i := range []int{1, 2} {
@@ -321,7 +310,6 @@ func (c disasterCluster) addStarts(m *harness.Member, starts int) {
 }
 
 func TestCrashLoopMakesNoOldCopy(t *testing.T) {
-	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
 	for i := range 2 { // The two now cite later runs than the third node does

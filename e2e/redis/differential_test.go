@@ -12,7 +12,6 @@ import (
 // The comparisons in internal/server/redis have no other replica to wait for, and forward no request. This one
 // sends the same kinds of request to each node of a cluster and to a gateway.
 func TestRepliesOfClusterMatchRedis(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, isGrouped := range map[string]bool{"plain": false, "hash-tags": true} {
 		t.Run(name, func(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 // flushSite is a server's two ports.
@@ -57,7 +56,6 @@ func (s flushSite) expectRefusal(t *testing.T, request string) {
 }
 
 func TestFlushAllSparesOtherDatabases(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, test := range map[string]struct{ namespace, gateway []string }{
 		"strong":           {},
@@ -89,7 +87,6 @@ func TestFlushAllSparesOtherDatabases(t *testing.T) {
 }
 
 func TestSparedDatabasesSurviveRestart(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, node, site := startFlushCluster(t)
 	site.redis.Want("SET page x; SELECT 2; SET lock x", "+OK")
@@ -104,7 +101,6 @@ func TestSparedDatabasesSurviveRestart(t *testing.T) {
 }
 
 func TestFlushSparesDurableKeysBesideCache(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, node, direct := startFlushCluster(t)
 	for _, prefix := range []string{"cache:", "pages:"} {
@@ -136,7 +132,6 @@ func TestFlushSparesDurableKeysBesideCache(t *testing.T) {
 }
 
 func TestOneNodeDisablesFlushesOfGateways(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16", "--disable-flush-all"}}
 	c.GrowTo(1)

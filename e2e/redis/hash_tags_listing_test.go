@@ -9,11 +9,9 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
-	"unkai/internal/test/testenv"
 )
 
 func TestHashTagsPagesKeepTheirLimit(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	node, client := harness.StartNodeWithRedisClient(t)
 	harness.RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)

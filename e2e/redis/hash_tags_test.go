@@ -31,7 +31,6 @@ func expectListed(c *harness.Cluster, node *harness.Member, prefix string, want 
 }
 
 func TestHashTagsInCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t, "--max-value", "64KiB")
 	first := c.Members[0]
@@ -117,7 +116,6 @@ func TestHashTagsInCluster(t *testing.T) {
 }
 
 func TestHashTagsListingAndFlushes(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	node, client := harness.StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:cache:")
 	harness.RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
@@ -153,7 +151,6 @@ func TestHashTagsListingAndFlushes(t *testing.T) {
 
 // An application ignores a failed write to its cache, so the old value would stay outdated.
 func TestHashTagsRejectedSetRemovesOnlyCachedValue(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	node, client := harness.StartNodeWithRedisClient(t, "--max-value", "64KiB")
 	for _, args := range [][]string{{"durable:"}, {"cache:", "--evict"}} {
@@ -173,7 +170,6 @@ func TestHashTagsRejectedSetRemovesOnlyCachedValue(t *testing.T) {
 }
 
 func TestHashTagsWithNamespaceLimits(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	node, client := harness.StartNodeWithRedisClient(t)
 	for _, args := range [][]string{{"full:"}, {"cache:", "--evict"}} {
@@ -217,7 +213,6 @@ func TestHashTagsWithNamespaceLimits(t *testing.T) {
 
 // A write that overlaps a change of the setting either fails, or can be read afterwards.
 func TestHashTagsChangeLosesNoWrite(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t)
 	first, gatewayAddr := c.Members[0], harness.FreeAddr(t)
@@ -245,7 +240,6 @@ func TestHashTagsChangeLosesNoWrite(t *testing.T) {
 }
 
 func TestHashTagsImportFromRedis(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	source := testenv.StartRedis(t)
 	redistest.Dial(t, source).Want("SELECT 1; HSET name rate 5; SET {name}:value 3 EX 9000; ZADD {name}:permits 1 a", ":1")
@@ -257,7 +251,6 @@ func TestHashTagsImportFromRedis(t *testing.T) {
 }
 
 func TestHashTagsInBackups(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	addr := harness.FreeAddr(t)
 	c := &harness.Cluster{T: t, Flags: []string{"--redis", addr, "--buckets", "16"}}

@@ -6,11 +6,9 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 func TestHashTagsWarningLeadsToTheGroup(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	node, client := harness.StartNodeWithRedisClient(t, "--max-value", "64KiB")
 	harness.RunUnkaiWithInput(t, "", "namespace", "set", "cart:", "--hash-tags", "--http", node.HTTPAddr)

@@ -64,7 +64,6 @@ func startPartitionableRedisCluster(t *testing.T, nodes int) (*harness.Cluster, 
 }
 
 func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
-	testenv.SkipIfShort(t)
 	const nodes, clientsPerNode, opsPerStep = 3, 3, 600
 	c, network := startPartitionableRedisCluster(t, nodes)
 

@@ -11,7 +11,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 func expectRedisReply(t *testing.T, c *redistest.Client, request, want string) {
@@ -20,7 +19,6 @@ func expectRedisReply(t *testing.T, c *redistest.Client, request, want string) {
 }
 
 func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	source, c := harness.StartNodeWithRedisClient(t)
 	key := strings.Repeat("long\xff\n", 100)
@@ -59,7 +57,6 @@ func TestRedisRefusesConditionsOnAlwaysWritableKeys(t *testing.T) {
 }
 
 func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir, peer, addr := harness.CreateCertificates(t), harness.FreeAddr(t), harness.FreeAddr(t)
 	node, direct := harness.StartNodeWithRedisClient(t, "--peer", peer)
@@ -107,7 +104,6 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 
 // This is the recipe in docs/CACHES.md, for strong and for always-writable keys.
 func TestRedisDatabaseAsCache(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, quorum := range []string{"2", "1"} {
 		node, c := harness.StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:", "--disable-flush-all")

@@ -8,7 +8,6 @@ import (
 	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 // A script's size is known only when it runs. The scripts of a pipeline still exceed --max-bytes by no
@@ -17,7 +16,6 @@ import (
 // The test uses one node. In a cluster, a replica that lags behind sees too much free space, so the
 // excess depends on timing. Package integration tests a cluster in virtual time.
 func TestPipelinedScriptsStayWithinMaxBytes(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	const maxBytes, valueSize, scripts = 1 << 20, 10_000, 400
 	node, client := harness.StartNodeWithRedisClient(t, "--buckets", "16")

@@ -13,11 +13,9 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir, data, sentinel := harness.CreateCertificates(t), harness.FreeAddr(t), harness.FreeAddr(t)
 	node := harness.NewServerConfig(t, "memory", "--redis", data, "--sentinel", sentinel, "--sentinel-name", "shop", "--advertise-redis", "db1.example:7000",
@@ -49,7 +47,6 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 
 // The master coordinates the keys of its clients. After its crash, the next master does, and has every increment.
 func TestSentinelMasterBecomesHomeNode(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &harness.Cluster{T: t}
 	var data, sentinels []string

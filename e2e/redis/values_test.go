@@ -5,11 +5,9 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/internal/test/testenv"
 )
 
 func TestMemcachedCannotEditOtherTypes(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, node, site := startFlushCluster(t)
 	c.MustRunCLI(node, "namespace", "set", "tagged:", "--hash-tags")
@@ -39,7 +37,6 @@ func TestMemcachedCannotEditOtherTypes(t *testing.T) {
 }
 
 func TestOversizedSetRemovesCachedValue(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	// The parser discards the larger value as it arrives, and passes the smaller one on.
 	for _, size := range []int{2 << 10, 3 << 20} {
@@ -77,7 +74,6 @@ func TestOversizedSetRemovesCachedValue(t *testing.T) {
 }
 
 func TestOversizedScriptRemovesCachedMember(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, node, direct := startFlushCluster(t, "--max-value", "1KiB")
 	c.MustRunCLI(node, "namespace", "set", "cache:", "--evict", "--max-bytes", "1GB", "--hash-tags", "--yes")
@@ -92,7 +88,6 @@ func TestOversizedScriptRemovesCachedMember(t *testing.T) {
 }
 
 func TestPatternsAndLongKeys(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, _, direct := startFlushCluster(t)
 	long := "page:" + strings.Repeat("x", 288) + ":user:7"

@@ -8,7 +8,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
-	"unkai/internal/test/testenv"
 )
 
 const notAdmitted = "has no peer key or certificate"
@@ -183,7 +182,6 @@ func TestKeyRotationAdmitsNoStranger(t *testing.T) {
 }
 
 func TestUpgradeKeepsMembersAndGatewaysWithoutCredentials(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		for _, requiresLogins := range []bool{true, false} {

@@ -10,7 +10,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
-	"unkai/internal/test/testenv"
 )
 
 // A counter that this version starts has an entry for its start time. The last release adds to it.
@@ -43,7 +42,6 @@ func TestCountersAcrossReleases(t *testing.T) {
 // Clients increment counters throughout an upgrade, a rollback, a second upgrade and its end. Each client uses its own
 // node, and stops only for that node's restart. No increment may fail, so the totals are exact.
 func TestCountersStayExactInRollingUpgrade(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c := startCluster(t, old, 3)

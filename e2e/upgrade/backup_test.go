@@ -10,7 +10,6 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
-	"unkai/internal/test/testenv"
 )
 
 // backupSubject is a cluster whose keys a test changes between backups.
@@ -55,7 +54,6 @@ var printedKey = regexp.MustCompile(`"key":"(\w+)","value":"(\w+)"`)
 
 // The commands of both releases take turns on one directory, while the nodes are upgraded one at a time.
 func TestBackupsDuringUpgrade(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		current, dir := harness.BinaryPath(t), filepath.Join(t.TempDir(), "backup")

@@ -32,7 +32,6 @@ var lastTooOld = release.TooOld[len(release.TooOld)-1:]
 // A cluster of each release restarts with this version. It has a member that is down, and a chosen change that no
 // node has learned. The nodes crash during the upgrade.
 func TestFullStopUpgrade(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachSaved(t, testenv.ByTier(lastTooOld, release.TooOld), func(t *testing.T, commit string) {
 		c := unpackCluster(t, commit, savedArchive(commit))
@@ -68,7 +67,6 @@ func TestFullStopUpgrade(t *testing.T) {
 // A full stop from level 9 or lower switches on the rules for other hosts. Clients and gateways without credentials
 // learn what to do, and that step restores their access.
 func TestFullStopExplainsLostAccess(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	const gatewayHost = savedNodes
 	network := netns.New(t, savedNodes+1)
@@ -150,7 +148,6 @@ func TestFullStopUpgradeDeliversHints(t *testing.T) {
 
 // The previous release delivers the hints of this version, whose large values are in blob files.
 func TestRollbackDeliversHints(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c := startCluster(t, old, 4, "--r", "1", "--w", "1")
@@ -237,7 +234,6 @@ func TestTooOldReleaseIsRefused(t *testing.T) {
 
 // Only one node of three has survived, so the managers cannot raise the level.
 func TestOldClusterWithoutMajorityRecovers(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	firstAndLast := []string{release.TooOld[0], lastTooOld[0]}
 	forEachSaved(t, testenv.ByTier(firstAndLast, release.TooOld), func(t *testing.T, commit string) {

@@ -7,12 +7,10 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
-	"unkai/internal/test/testenv"
 )
 
 // Gateways of either release serve through nodes of the other, and 'unkai upgrade' names the old ones.
 func TestGatewaysDuringUpgrade(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)

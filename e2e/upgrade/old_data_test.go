@@ -23,7 +23,6 @@ var update = flag.Bool("update", false, "replace the archives in testdata/releas
 // The data directories and backups of each release open with every key, and without the deleted ones. The gate reads
 // saved files, and the full tier has each release write new ones.
 func TestDataOfEveryRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachSaved(t, release.All, func(t *testing.T, commit string) {
 		archive := savedArchive(commit)

@@ -10,12 +10,10 @@ import (
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
 	"unkai/internal/test/redistest"
-	"unkai/internal/test/testenv"
 )
 
 // The Redis port of an upgraded node works while older nodes coordinate its keys.
 func TestRedisBesideEarlierRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c, first := startSingleNode(t, old)

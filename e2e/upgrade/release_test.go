@@ -21,7 +21,6 @@ import (
 // This version continues with the data directory of each release, and takes turns with the previous one. Nodes are
 // killed or shut down. No acknowledged write is lost and no deleted key reappears.
 func TestDirectoryOfEarlierRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.All, func(t *testing.T, old string) {
 		s, seed := harness.NewServerConfig(t, "disk"), harness.Seed(t)
@@ -126,7 +125,6 @@ func writeAndGetUnique(t *testing.T, conn *harness.Conn) (unique uint64) {
 // shutdowns, and the rollback kills the nodes. The full tier adds pooled clients, which need an idle machine.
 // It also rolls back gracefully and upgrades again while they run.
 func TestRollingUpgrade(t *testing.T) {
-	testenv.SkipIfShort(t)
 	if !testenv.IsThorough() {
 		t.Parallel()
 	}

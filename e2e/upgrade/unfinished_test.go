@@ -12,13 +12,11 @@ import (
 	"unkai/e2e/internal/release"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/test/testenv"
 )
 
 // A cluster runs the previous release, but has not finished that upgrade. This version names the missing step, and
 // changes nothing until an operator has taken it.
 func TestUnfinishedUpgradeIsRefused(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	const finish = "run 'unkai upgrade finish'"
 	previous := release.Find(t, release.Previous[0])

@@ -7,13 +7,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"unkai/internal/test/testenv"
 )
 
 // The disks of exited test processes are unmounted, and those of running ones are not.
 func TestStaleDisksAreUnmounted(t *testing.T) {
-	testenv.SkipIfShort(t)
 	liveDisk := Tmpfs(t, 1<<20)
 	exited := exec.Command("true")
 	if err := exited.Run(); err != nil {
