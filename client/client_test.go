@@ -21,7 +21,7 @@ func TestClientDoesNotImportTheServer(t *testing.T) {
 		"unkai/client", "unkai/internal/clients/netclient", "unkai/internal/api/clusterid", "unkai/internal/base/wait", "unkai/internal/core/",
 		"unkai/internal/base/humanize", "github.com/zeebo/xxh3", "github.com/klauspost/cpuid", "golang.org/x/sys",
 	}
-	for _, path := range strings.Fields(string(out)) {
+	for path := range strings.FieldsSeq(string(out)) {
 		if path != "unkai" && !slices.ContainsFunc(allowed, func(prefix string) bool { return strings.HasPrefix(path, prefix) }) {
 			t.Errorf("package client depends on %s", path)
 		}

@@ -16,7 +16,7 @@ func TestBulkChangeKeepsConcurrentWrites(t *testing.T) {
 	n, dir := startTarget(t), t.TempDir()
 	n.run(t, 0, "namespace set price:{ --hash-tags --yes")
 	n.run(t, 0, "namespace set price:local --r 1 --w 1 --yes")
-	for _, key := range strings.Fields("plain written deleted touched doubled {t}1 {t}2 local1 local2") {
+	for key := range strings.FieldsSeq("plain written deleted touched doubled {t}1 {t}2 local1 local2") {
 		n.Want("SET price:"+key+" 10 EXAT 4000000000", "+OK")
 	}
 	export, rest, _ := strings.Cut(readRecipes(t, "MIGRATION.md", "### Change many keys")[0], " &&\njq")

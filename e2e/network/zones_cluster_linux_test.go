@@ -41,7 +41,7 @@ type zoneClient struct {
 func startZonedCluster(t *testing.T, distances zoneDistances) *zonedCluster {
 	t.Helper()
 	const nodes = 2 * numZones
-	c := &zonedCluster{Cluster: harness.Cluster{T: t}, wan: newWAN(t, distances), distances: distances}
+	c := &zonedCluster{T: t, wan: newWAN(t, distances), distances: distances}
 	var peers []string
 	for i := range nodes {
 		peers = append(peers, c.address(i, 0))

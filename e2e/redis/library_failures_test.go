@@ -93,7 +93,7 @@ func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 		}
 	})
 	redisServer := redis.New(front, redis.Config{
-		Settings: redis.Settings{NonAtomic: true, Scripts: script.NewEngine()},
+		NonAtomic: true, Scripts: script.NewEngine(),
 		Topology: func() *topology.View { return &top.View },
 		Timeout:  harness.WaitTimeout,
 	})

@@ -82,7 +82,7 @@ type convertingCluster struct {
 // convert turns hash tags on or off for a third of the keys.
 func (c *convertingCluster) convert() {
 	hashTags := !c.settings.Namespaces[0].HashTags
-	c.settings = &Settings{Namespaces: []Namespace{{NamespaceSettings: NamespaceSettings{HashTags: hashTags}}}}
+	c.settings = &Settings{Namespaces: []Namespace{{HashTags: hashTags}}}
 	for _, k := range slices.Collect(maps.Values(c.keys)) {
 		if k.Item.Flags%3 == 0 {
 			delete(c.keys, k.Hash)

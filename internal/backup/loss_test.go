@@ -29,7 +29,7 @@ type site struct {
 func newSite() site {
 	s := site{newCluster(0), rand.New(rand.NewPCG(1, 2))}
 	s.settings = &Settings{Namespaces: []Namespace{
-		{Prefix: "cache:", NamespaceSettings: NamespaceSettings{Evict: true}}, {Prefix: "plan:"},
+		{Prefix: "cache:", Evict: true}, {Prefix: "plan:"},
 	}}
 	return s
 }

@@ -34,7 +34,7 @@ func newHistoryCluster(t *testing.T, seed uint64) *historyCluster {
 	top := *c.Topology.Load()
 	top.Namespaces = []topology.Namespace{
 		{Prefix: []byte("cart:"), R: 1, W: 1},
-		{Prefix: []byte("group:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{HashTags: true}},
+		{Prefix: []byte("group:"), R: 2, W: 2, HashTags: true},
 	}
 	c.SetTopology(t, top)
 	return c

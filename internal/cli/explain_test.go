@@ -38,7 +38,7 @@ func TestLocateAndExplain(t *testing.T) {
 func TestFormatVersions(t *testing.T) {
 	one, two := api.KeyVersion{ID: "7.1", Size: 3, Checksum: "aa"}, api.KeyVersion{ID: "9.2", Tombstone: true}
 	got := formatVersions(&api.Explanation{
-		Location: api.Location{Key: "cart:7", Bucket: 3, Epoch: 4, Coordinator: "a"},
+		Key: "cart:7", Bucket: 3, Epoch: 4, Coordinator: "a",
 		States: []api.ReplicaState{
 			{Node: "a", Promise: "1.1", Versions: []api.KeyVersion{one, two}},
 			{Node: "b", Promise: "0.0"},

@@ -215,14 +215,18 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 // finish prints the summary, and returns an error unless the application can switch.
 func (r *followRun) finish(err error, elapsed time.Duration) error {
 	s, report := r.follower.Status(), r.follower.Result()
-	summary := importSummary{Seconds: elapsed.Seconds(), Extra: s.Extra.Count, KeptExtra: s.Kept}
-	// The other counts describe single attempts, whereas the report has each key's last state.
-	summary.Counts = loader.Counts{
-		Stored:          s.Counts.Stored,
-		Removed:         s.Counts.Removed,
-		Bytes:           s.Counts.Bytes,
-		ExpiryExtended:  s.Counts.ExpiryExtended,
-		ExpiryShortened: s.Counts.ExpiryShortened,
+	summary := importSummary{
+		Seconds:   elapsed.Seconds(),
+		Extra:     s.Extra.Count,
+		KeptExtra: s.Kept,
+		// The other counts describe single attempts, whereas the report has each key's last state.
+		Counts: loader.Counts{
+			Stored:          s.Counts.Stored,
+			Removed:         s.Counts.Removed,
+			Bytes:           s.Counts.Bytes,
+			ExpiryExtended:  s.Counts.ExpiryExtended,
+			ExpiryShortened: s.Counts.ExpiryShortened,
+		},
 	}
 	summary.addRedisReport(&report)
 	summary.SourceRun, summary.Evicted, summary.CanSwitch = r.follower.SourceRun(), s.Evicted, err == nil

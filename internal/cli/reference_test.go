@@ -234,7 +234,7 @@ func fullStatus() api.Status {
 		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, ZoneTraffic: []api.ZoneTraffic{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
 		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
 		TLS: &api.TLSStatus{}, LastBackupAt: 1,
-		Verdict:      api.Verdict{Findings: []api.Finding{{CausedBy: "node_down"}}},
+		Findings:     []api.Finding{{CausedBy: "node_down"}},
 		IsInMinority: true,
 		NodeHealth:   api.NodeHealth{Slow: []api.SlowNode{{}}, Impaired: []api.Impairment{{}}},
 	}

@@ -162,8 +162,8 @@ func TestStatusFoldsConsequences(t *testing.T) {
 		finding.NotServing.About(api.NodeSubject("db1"), "it rejects clients"))
 	findings[0].Subject.Name, findings[1].Subject.Name = "db2", "db3"
 	advice := (&verdict.Situation{FaultTolerance: ft}).ChooseNextStep()
-	status := api.Status{Ready: true, State: "serving", FaultTolerance: ft}
-	status.Verdict = verdict.New(verdict.Input{Tolerance: ft, Findings: findings, Advice: advice})
+	status := api.Status{Ready: true, State: "serving", FaultTolerance: ft,
+		Verdict: verdict.New(verdict.Input{Tolerance: ft, Findings: findings, Advice: advice})}
 	const want = `UNAVAILABLE: 2 of 3 nodes are down (db2, db3), so no key has a quorum
   next step: start db2, db3, or check the network if they are running
   if they are permanently lost, recover the survivors:

@@ -155,23 +155,24 @@ func DefaultConfig() Config {
 	shared := serverconfig.Default()
 	shared.Log = slog.Default()
 	return Config{
-		Shared:    shared,
-		Identity:  Identity{DataDir: "unkai-data", Weight: 1, Attach: AttachAuto},
-		Addresses: Addresses{Peer: "127.0.0.1:11011"},
-		ClusterConfig: ClusterConfig{
-			N:              3,
-			R:              2,
-			W:              2,
-			Buckets:        unkai.DefaultBuckets,
-			FeatureLevel:   topology.MaxFeatureLevel,
-			MinAutoReplace: defaultMinAutoReplace,
-			DrainTimeout:   defaultDrainTimeout,
-		},
-		Storage: Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
-		Limits:  Limits{MaxGateways: 4096},
-		Environment: Environment{
-			Now: func() int64 { return time.Now().UnixMilli() },
-		},
+		Shared:         shared,
+		DataDir:        "unkai-data",
+		Weight:         1,
+		Attach:         AttachAuto,
+		Peer:           "127.0.0.1:11011",
+		N:              3,
+		R:              2,
+		W:              2,
+		Buckets:        unkai.DefaultBuckets,
+		FeatureLevel:   topology.MaxFeatureLevel,
+		MinAutoReplace: defaultMinAutoReplace,
+		DrainTimeout:   defaultDrainTimeout,
+		Store:          StoreDisk,
+		Sync:           "always",
+		CacheBytes:     256 << 20,
+		MemoryBytes:    1 << 30,
+		MaxGateways:    4096,
+		Now:            func() int64 { return time.Now().UnixMilli() },
 	}
 }
 

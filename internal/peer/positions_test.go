@@ -196,7 +196,7 @@ func TestUntrustedEvidenceIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPipeNetwork()
 		a := startTracked(t, n.addHost("a"), 1, historyFile{}, 1, 0)
-		later := history.Position{Run: history.Run{Incarnation: 1, Number: 1, ID: 9}}
+		later := history.Position{Incarnation: 1, Number: 1, ID: 9}
 		if err := a.tracker.Relay(1, map[unkai.NodeID]history.Position{2: later}); err != nil {
 			t.Fatal(err)
 		}

@@ -36,7 +36,7 @@ func TestForecastGivesActionAndBlocker(t *testing.T) {
 		checkForecast(5, 0, "")
 		h.nodes.loads[4].Limit = 1001
 		checkForecast(4, 2*time.Second, "cannot be attached automatically: node 0000000000000004 has too little free space for the data it would receive")
-		h.top.Job = &topology.Job{ID: 7, Change: topology.Change{Kind: topology.KindWeigh}}
+		h.top.Job = &topology.Job{ID: 7, Kind: topology.KindWeigh}
 		if got := h.buildForecasts(&h.top)[0].BlockedReason; got != "job 7 (weigh) must end first" {
 			t.Error(got)
 		}

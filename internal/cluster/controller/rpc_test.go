@@ -2,8 +2,6 @@ package controller
 
 import (
 	"testing"
-
-	"unkai/internal/core/topology"
 )
 
 // A node that may have records to hand off is never removed. Any other node is waited for until the
@@ -17,8 +15,8 @@ func TestIsDraining(t *testing.T) {
 		want                    bool
 	}{
 		{"drained", &NodeReport{Epoch: epoch}, false, true, false},
-		{"clients", &NodeReport{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, false, false, true},
-		{"clients, timed out", &NodeReport{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, true, true, false},
+		{"clients", &NodeReport{Epoch: epoch, Clients: 1}, false, false, true},
+		{"clients, timed out", &NodeReport{Epoch: epoch, Clients: 1}, true, true, false},
 		{"handoff pending", &NodeReport{Epoch: epoch, HandoffPending: true}, true, true, true},
 		{"old epoch", &NodeReport{Epoch: epoch - 1}, false, false, true},
 		{"old epoch, timed out", &NodeReport{Epoch: epoch - 1}, true, false, false},

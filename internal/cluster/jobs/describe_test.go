@@ -74,7 +74,7 @@ func TestUnevenShareWarningGivesReason(t *testing.T) {
 		{topology.KindWeigh, &topology.ZoneTolerance{}, "replicas must be in different zones, and the zones differ in total weight"},
 		{topology.KindWeigh, nil, "some buckets cannot move"},
 	} {
-		p := topology.Plan{Change: topology.Change{Kind: c.kind}, Nodes: []topology.NodeChange{share}, Zones: c.zones}
+		p := topology.Plan{Kind: c.kind, Nodes: []topology.NodeChange{share}, Zones: c.zones}
 		want := "node 0000000000000007 will store 40 % of the target for its weight: " + c.reason
 		if w := planWarnings(&top, &p, nil); !slices.Contains(w, want) {
 			t.Errorf("%s, zones %v: %q", c.kind, c.zones, w)

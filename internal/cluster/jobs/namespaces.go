@@ -102,14 +102,12 @@ func DescribeNamespaces(
 			ClusterQuorum: ns.ClusterQuorum,
 			Siblings:      ns.Siblings,
 			ModeChanging:  ns.Change != nil,
-			NamespaceSettings: api.NamespaceSettings{
-				MaxTTLSeconds: ns.MaxTTL / 1000,
-				MaxBytes:      ns.MaxBytes,
-				Evict:         ns.Evict,
-				Home:          ns.Home,
-				Local:         ns.Local,
-				HashTags:      ns.HashTags,
-			},
+			MaxTTLSeconds: ns.MaxTTL / 1000,
+			MaxBytes:      ns.MaxBytes,
+			Evict:         ns.Evict,
+			Home:          ns.Home,
+			Local:         ns.Local,
+			HashTags:      ns.HashTags,
 		}, top.Mode(ns))
 	}
 	return out

@@ -11,7 +11,7 @@ import (
 // stalled job is unknown.
 func TestSpeedUsesRecentSamples(t *testing.T) {
 	var p progressTracker
-	top := topology.Topology{JobTable: topology.JobTable{Job: &topology.Job{ID: 3}}}
+	top := topology.Topology{Job: &topology.Job{ID: 3}}
 	now := int64(1_000_000)
 	advance := func(seconds, replicas int) {
 		t.Helper()

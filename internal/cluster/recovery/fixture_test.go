@@ -85,7 +85,7 @@ func newTopology(t *testing.T, edits ...func(*topology.Topology)) *topology.Topo
 	top = top.ElectManagers()
 	top.Namespaces = []topology.Namespace{
 		{Prefix: []byte("e:"), R: 1, W: 1},
-		{Prefix: []byte("g:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{HashTags: true}},
+		{Prefix: []byte("g:"), R: 2, W: 2, HashTags: true},
 	}
 	for _, edit := range edits {
 		edit(&top)

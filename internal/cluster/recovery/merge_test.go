@@ -76,12 +76,12 @@ func newMergeOfThree(t *testing.T) *mergeOfThree {
 	must(t, m.engines[0].RaiseMinBallot(0, purgedBounds.MinBallot))
 	must(t, m.engines[0].SetWatermark(0, purgedBounds.Watermark))
 	bucket := disaster.Bucket{Quorum: 1, Copies: []disaster.Copy{
-		{Node: 1, IsReplica: true, WitnessUpTo: 9, Summary: disaster.Summary{Digest: 1, Bounds: purgedBounds}},
+		{Node: 1, IsReplica: true, WitnessUpTo: 9, Digest: 1, Bounds: purgedBounds},
 		{Node: 2, IsReplica: true, WitnessUpTo: 9, Condition: disaster.Outdated},
 		{Node: 3, Condition: disaster.Damaged},
 	}}
 	ofNode2 := disaster.Bucket{Copies: []disaster.Copy{
-		{Node: 2, IsReplica: true}, {Node: 3, Summary: disaster.Summary{Bounds: purgedBounds}},
+		{Node: 2, IsReplica: true}, {Node: 3, Bounds: purgedBounds},
 	}}
 	m.merger = merger{
 		records: m.Records, requestID: req.ID, onPhase: m.cfg.OnPhase, onObstacle: m.ownObstacle.Store,

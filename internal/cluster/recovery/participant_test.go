@@ -65,7 +65,7 @@ func TestRestoringNodeStaysApartFromCluster(t *testing.T) {
 // A handshake with another cluster ID stops a node only if it shows what has happened to the node's own cluster.
 func TestOnMismatch(t *testing.T) {
 	top := newTopology(t)
-	fencing := &peer.Mismatch{Node: 2, Cluster: 99, Lineage: peer.Lineage{Fenced: []uint64{clusterID}}, IsMember: true}
+	fencing := &peer.Mismatch{Node: 2, Cluster: 99, Fenced: []uint64{clusterID}, IsMember: true}
 	stranger := edited(fencing, func(m *peer.Mismatch) { m.IsMember = false })
 	awaiting := edited(fencing, func(m *peer.Mismatch) { m.Alias = top.RestoreID() })
 	unrelated := &peer.Mismatch{Node: 2, Cluster: 99, IsMember: true}

@@ -43,7 +43,7 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("a counter", ops{set("5"), incr(1)}, nil, nil)
 	legacy := &out["a counter"].Versions[0]
 	const second = 2 * unkai.Stride
-	entry := causal.LegacyEntry{Interval: causal.Interval{Seat: 1, First: second, Last: second}, Sum: 1}
+	entry := causal.LegacyEntry{Seat: 1, First: second, Last: second, Sum: 1}
 	legacy.Legacy = &causal.LegacyCounter{Origin: legacy.Counter.Origin, Base: 5, Entries: []causal.LegacyEntry{entry}}
 	legacy.Counter = nil
 	addMerged("siblings", nil, ops{set("one")}, ops{set("two")})

@@ -85,8 +85,8 @@ func (s *sibling) canAbsorb(c, old *LegacyCounter) bool {
 // sibling.hasVersion matches the continuation's versions. It also takes the continuation's oldest dot. That dot
 // need not be lower: by differing from newest.ValueDot, it marks a sum of several values (read.go).
 func absorbRemoved(all []sibling) []sibling {
-	for i := len(all) - 1; i >= 0; i-- {
-		old := all[i].legacy
+	for i, a := range slices.Backward(all) {
+		old := a.legacy
 		for j := range all {
 			s := &all[j]
 			if j == i || old == nil || s.removal == nil || !slices.Contains(s.removal.Origins, old.Origin) {
@@ -95,8 +95,8 @@ func absorbRemoved(all []sibling) []sibling {
 			if c := s.asLegacy(); c != nil && s.canAbsorb(c, old) {
 				s.legacy = c.mergedWith(&LegacyCounter{Entries: s.removal.subtractFrom(old)})
 				s.item.Value = formatNumber(s.legacy.total(), s.item.Value)
-				s.absorbed = slices.Concat(s.absorbed, all[i].absorbed, []Dot{old.Origin})
-				s.oldest = all[i].oldest
+				s.absorbed = slices.Concat(s.absorbed, a.absorbed, []Dot{old.Origin})
+				s.oldest = a.oldest
 				all = slices.Delete(all, i, i+1)
 				break
 			}

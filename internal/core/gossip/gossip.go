@@ -137,7 +137,7 @@ func (m *member) resetTimeouts(now int64) {
 // New returns a Gossip that knows no other members.
 func New(cfg Config) *Gossip {
 	g := &Gossip{cfg: cfg, timeoutFactor: 1, members: map[unkai.NodeID]*member{}, early: map[unkai.NodeID]Entry{}}
-	g.self = &member{Entry: Entry{ID: cfg.Self, BootID: cfg.BootID, Version: max(cfg.InitialVersion, 1)}}
+	g.self = &member{ID: cfg.Self, BootID: cfg.BootID, Version: max(cfg.InitialVersion, 1)}
 	g.members[cfg.Self] = g.self
 	g.digest = g.self.digest()
 	return g
@@ -152,7 +152,7 @@ func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
 	for _, n := range ring {
 		m := g.members[n.ID]
 		if m == nil {
-			m = &member{Entry: Entry{ID: n.ID}, hash: wire.Mix64(uint64(n.ID))}
+			m = &member{ID: n.ID, hash: wire.Mix64(uint64(n.ID))}
 		}
 		members[n.ID] = m
 		if m == g.self {

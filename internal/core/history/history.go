@@ -73,7 +73,7 @@ func (s *Self) Position(received uint64) Position {
 		return Position{}
 	}
 	last := s.Runs[len(s.Runs)-1]
-	p := Position{Run: Run{s.Incarnation, last.Number, last.ID}, Progress: Progress{Votes: s.Progress.Votes}}
+	p := Position{Run: Run{s.Incarnation, last.Number, last.ID}, Votes: s.Progress.Votes}
 	if s.isRunning {
 		p.Commit = s.Progress.Commit
 		p.Received = received

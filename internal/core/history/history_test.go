@@ -131,7 +131,7 @@ func TestOldCopiesAreDetected(t *testing.T) {
 func TestEmptyIncarnationEndsTheEvidence(t *testing.T) {
 	var s Self
 	s.BeginRun(1, 7, 0)
-	fork := Position{Run: Run{Incarnation: 2, Number: 1, ID: 9}}
+	fork := Position{Incarnation: 2, Number: 1, ID: 9}
 	s.Check(fork, 0)
 	if s.StartEmpty(2); !s.IsOldCopy() {
 		t.Fatal("a node shares an incarnation with its copy")
@@ -142,7 +142,7 @@ func TestEmptyIncarnationEndsTheEvidence(t *testing.T) {
 		t.Fatalf("after a new incarnation, the node is %+v", s)
 	}
 	s.BeginRun(4, 9, 0)
-	if s.Check(Position{Run: Run{Incarnation: 3, Number: 2, ID: 10}}, 0); !s.IsOldCopy() {
+	if s.Check(Position{Incarnation: 3, Number: 2, ID: 10}, 0); !s.IsOldCopy() {
 		t.Fatal("an incarnation that kept the data has voided the evidence")
 	}
 }
@@ -189,7 +189,7 @@ func TestCopyCannotEscapeByRestarting(t *testing.T) {
 
 func TestEvidenceNeedsACheckBeforeItIsReplaced(t *testing.T) {
 	at := func(number, id uint32, commit uint64) Position {
-		return Position{Run: Run{1, number, id}, Progress: Progress{Commit: commit}}
+		return Position{Run: Run{1, number, id}, Commit: commit}
 	}
 	var e Evidence
 	e.Record(at(1, 1, 100), nil)
@@ -214,7 +214,7 @@ func TestEvidenceNeedsACheckBeforeItIsReplaced(t *testing.T) {
 // its connections just when the first requests of clients use them.
 func TestNewIncarnationKeepsItsConnections(t *testing.T) {
 	var e Evidence
-	before := Position{Run: Run{1, 1, 1}, Progress: Progress{Votes: 5}}
+	before := Position{Run: Run{1, 1, 1}, Votes: 5}
 	e.Record(before, nil)
 	shown := e.Positions()
 	before.Votes++

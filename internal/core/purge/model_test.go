@@ -225,7 +225,7 @@ func (b *bounds) start() world {
 	w.epoch, w.left = 1, b.budget
 	w.topologies[1] = topology{changed: 1, cluster: only(b.nodes) - 1, current: only(b.replicas) - 1}
 	for n := range b.nodes {
-		w.nodes[n] = node{epoch: 1, isLazy: b.lazy.has(n), volatile: volatile{droppedIn: 1}}
+		w.nodes[n] = node{epoch: 1, isLazy: b.lazy.has(n), droppedIn: 1}
 	}
 	return w
 }

@@ -50,7 +50,7 @@ func FuzzCommands(f *testing.F) {
 }
 
 func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
-	k := &Key{Env: Env{Now: testNow, MaxValueLen: 2000}}
+	k := &Key{Now: testNow, MaxValueLen: 2000}
 	if it.Exists() {
 		k.Load(&it)
 	}
@@ -80,7 +80,7 @@ func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
 
 // Redis 7.0 lacks some of these commands, and its clock cannot be fixed.
 func TestReplies(t *testing.T) {
-	k := &Key{Env: Env{Now: testNow, MaxValueLen: 4}}
+	k := &Key{Now: testNow, MaxValueLen: 4}
 	for _, step := range [][2]string{
 		{"SET k a IFEQ a", "$-1"},
 		{"SET k a PX 1499", "+OK"},
@@ -121,7 +121,7 @@ func TestRandomMembersAreUniform(t *testing.T) {
 	for _, line := range []string{"SPOP k 2", "SRANDMEMBER k 2", "SRANDMEMBER k -2"} {
 		counts := map[string]int{}
 		for seed := range uint64(1000) {
-			k := &Key{Env: Env{Seed: seed, MaxValueLen: 100}}
+			k := &Key{Seed: seed, MaxValueLen: 100}
 			run(k, "SADD k a b c d")
 			for _, member := range run(k, line).Elems {
 				counts[string(member.Bytes)]++

@@ -64,7 +64,7 @@ func (s shape) asCache() shape {
 // searchBounds trades the number of deviations against the number of start states and scripts.
 var searchBounds = []bounds{
 	{
-		name: "one replica", shape: oneReplica.with("f"), events: events{sweeps: 1, restarts: 1},
+		name: "one replica", shape: oneReplica.with("f"), sweeps: 1, restarts: 1,
 		alphabet: "adtr", fullAlphabet: allOps, nodes: []int{0, 0}, deviations: 2,
 	},
 	{
@@ -96,7 +96,7 @@ var searchBounds = []bounds{
 		alphabet: "adr", fullAlphabet: allOps, lengths: []int{3}, deviations: 2,
 	},
 	{
-		name: "flush", shape: threeReplicas.with("f"), events: events{sweeps: 1},
+		name: "flush", shape: threeReplicas.with("f"), sweeps: 1,
 		alphabet: "ar", fullAlphabet: "asdr", deviations: 2,
 	},
 	{
@@ -104,27 +104,27 @@ var searchBounds = []bounds{
 		starts: 1, alphabet: "sr", fullAlphabet: allOps, deviations: 1,
 	},
 	{
-		name: "purge", shape: threeReplicas, events: events{sweeps: 1},
+		name: "purge", shape: threeReplicas, sweeps: 1,
 		alphabet: "ad", fullAlphabet: "asndr", deviations: 2,
 	},
 	{
-		name: "purge with one client", shape: threeReplicas, events: events{sweeps: 2},
+		name: "purge with one client", shape: threeReplicas, sweeps: 2,
 		alphabet: "adr", fullAlphabet: allOps, lengths: []int{2}, deviations: 2,
 	},
 	{
-		name: "purge after failed writes", shape: threeReplicas, events: events{sweeps: 2, otherPurges: 1},
+		name: "purge after failed writes", shape: threeReplicas, sweeps: 2, otherPurges: 1,
 		starts: 2, alphabet: "ar", fullAlphabet: "adr", deviations: 1,
 	},
 	{
-		name: "restart and repair", shape: threeReplicas, events: events{restarts: 1, repairs: 1},
+		name: "restart and repair", shape: threeReplicas, restarts: 1, repairs: 1,
 		alphabet: "a", fullAlphabet: "asdr", deviations: 2,
 	},
 	{
-		name: "full replicas", shape: threeReplicas, events: events{fills: 1},
+		name: "full replicas", shape: threeReplicas, fills: 1,
 		starts: 1, alphabet: "atr", fullAlphabet: allOps, deviations: 1,
 	},
 	{
-		name: "reserved space", shape: threeReplicas, events: events{fills: 1}, hasReserve: true,
+		name: "reserved space", shape: threeReplicas, fills: 1, hasReserve: true,
 		starts: 1, alphabet: "adr", fullAlphabet: allOps, deviations: 1,
 	},
 	{
@@ -136,12 +136,12 @@ var searchBounds = []bounds{
 		starts: 1, alphabet: "asx", fullAlphabet: allOps + "x", lengths: []int{2}, deviations: 1,
 	},
 	{
-		name: "shared round with a rival", shape: threeReplicas, events: events{abandons: 1}, roundSize: 2,
+		name: "shared round with a rival", shape: threeReplicas, abandons: 1, roundSize: 2,
 		alphabet: "anr", fullAlphabet: allOps, lengths: []int{2, 1}, deviations: 1,
 	},
 	{
 		name: "shared round on a cache", shape: threeReplicas.asCache().with("f"), learnsAtOnce: true,
-		events: events{abandons: 1}, roundSize: 3,
+		abandons: 1, roundSize: 3,
 		alphabet: "asr", fullAlphabet: "asdr", lengths: []int{3, 1}, deviations: 1,
 	},
 	{
@@ -342,7 +342,7 @@ func explore(t *testing.T, b bounds) {
 	}
 	s := search{seen: map[uint64]int{}}
 	for _, writes := range generateStarts(b.attached, b.starts) {
-		start := world{core: core{scenario: sc, remaining: b.events}}
+		start := world{scenario: sc, remaining: b.events}
 		for _, write := range writes {
 			start.runPastWrite(write)
 		}

@@ -22,7 +22,7 @@ func (n *node) state() register.State { return n.storedState().WithVolatilePromi
 func (n *node) sync() { n.durable = n.stored }
 
 func (r *record) describe() round.Record {
-	return round.Record{Version: round.Version{Ballot: r.Accepted, Epoch: r.Epoch}, CAS: r.cas}
+	return round.Record{Ballot: r.Accepted, Epoch: r.Epoch, CAS: r.cas}
 }
 
 func (r *record) isTombstone() bool { return r.Accepted != 0 && r.cas == 0 }

@@ -272,7 +272,7 @@ func (r *scriptRun) response(node int, letter byte) *round.Response {
 	resp := new(round.Response)
 	hold := func(counter uint64, seat unkai.Seat, e unkai.Epoch) {
 		b := unkai.MakeBallot(counter, seat)
-		resp.Record = round.Record{Version: round.Version{Ballot: b, Epoch: e}, CAS: uint64(b)}
+		resp.Record = round.Record{Ballot: b, Epoch: e, CAS: uint64(b)}
 		resp.Promised = b.Heir()
 	}
 	switch letter {

@@ -67,7 +67,7 @@ func newWalk(r *rand.Rand, clusters []*cluster) *world {
 	c := pick(r, clusters...)
 	sc := newScenario(c, optimist{}, pick(r, 2, 4, round.MaxTries))
 	sc.hasReserve = r.IntN(2) == 0
-	w := &world{core: core{scenario: sc}}
+	w := &world{scenario: sc}
 	for range r.IntN(3) {
 		reached := quorum.Mask(1 + r.Uint64N(uint64(quorum.FirstN(c.attached))))
 		w.runPastWrite(pastWrite{pick(r, opAppend, opSet, opDelete), r.IntN(c.attached), pick(r, reached, quorum.FirstN(c.attached))})

@@ -3,6 +3,7 @@ package routes
 
 import (
 	"errors"
+	"slices"
 
 	"unkai"
 	"unkai/internal/core/hashtag"
@@ -40,9 +41,9 @@ type Namespace struct {
 
 // Namespace returns the routing settings of key, or the zero value if it has none.
 func (t *Table) Namespace(key []byte) Namespace {
-	for i := len(t.Namespaces) - 1; i >= 0; i-- { // The longest match comes last
-		if p := t.Namespaces[i].Prefix; len(p) <= len(key) && string(key[:len(p)]) == p {
-			return t.Namespaces[i]
+	for _, ns := range slices.Backward(t.Namespaces) { // The longest match comes last
+		if p := ns.Prefix; len(p) <= len(key) && string(key[:len(p)]) == p {
+			return ns
 		}
 	}
 	return Namespace{}

@@ -40,7 +40,7 @@ func TestSlowNodeReceivesFewProbes(t *testing.T) {
 			if got := m.measureCost(6, m.run); got.received > 40 {
 				t.Errorf("a node received %d probes per second", got.received)
 			}
-			expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: cause}})
+			expectFindings(t, m.machines, Finding{Node: 1, Cause: cause})
 		})
 	}
 }
@@ -63,9 +63,9 @@ func TestNoticesReachAllProcesses(t *testing.T) {
 	for range 8 {
 		m.run(1200)
 		expectFindings(t, m.machines,
-			Finding{Node: 10, Verdict: Verdict{Cause: Disk}},
-			Finding{Node: 100, Verdict: Verdict{Cause: Link}},
-			Finding{Node: 200, Load: Load{Overloaded: true}})
+			Finding{Node: 10, Cause: Disk},
+			Finding{Node: 100, Cause: Link},
+			Finding{Node: 200, Overloaded: true})
 	}
 	m.entries = nil
 	m.machines[9].isDisconnected = true // Its notice must expire
@@ -149,7 +149,7 @@ func TestBusyNodeCanHaveSlowLink(t *testing.T) {
 	m := newModel(3)
 	m.machines[0].conditions = conditions{queue: 30, link: 200}
 	m.run(1500)
-	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: Link}, Load: Load{Overloaded: true}})
+	expectFindings(t, m.machines, Finding{Node: 1, Cause: Link, Overloaded: true})
 }
 
 func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {

@@ -99,7 +99,7 @@ func TestOnlyRepeatedHiccupsMakeNodeSlow(t *testing.T) {
 	expectFindings(t, m.machines)
 	hiccup()
 	hiccup()
-	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: Disk}})
+	expectFindings(t, m.machines, Finding{Node: 1, Cause: Disk})
 }
 
 func TestNodeThatReachesNoPeerBlamesItself(t *testing.T) {
@@ -182,7 +182,7 @@ func TestReportOfRelease050(t *testing.T) {
 }
 
 func FuzzReport(f *testing.F) {
-	f.Add(Report{Disk: 7, Starved: true, Self: Verdict{Disk, true}, Suspect: 3, Load: Load{Failing: true}}.AppendTo(nil))
+	f.Add(Report{Disk: 7, Starved: true, Self: Verdict{Disk, true}, Suspect: 3, Failing: true}.AppendTo(nil))
 	f.Add(Report{Queue: 9, Notices: []Notice{{Finding{Node: 2, Verdict: Verdict{CPU, true}}, Version{5, 6}, 700}}}.AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := DecodeReport(b)

@@ -108,11 +108,11 @@ func (m *model) stepDetector(from *machine) Plan {
 	in := Input{
 		Now:            m.now,
 		RequestTimeout: m.timeout,
-		Scheduling:     Scheduling{Lag: from.lag, QueueTime: from.queue, CPUTime: from.queue / 3},
-		Disk:           from.disk,
-		Load:           from.load,
-		Members:        m.members,
-		IsActive:       slices.Contains(m.entries, from),
+		Lag:            from.lag, QueueTime: from.queue, CPUTime: from.queue / 3,
+		Disk:     from.disk,
+		Load:     from.load,
+		Members:  m.members,
+		IsActive: slices.Contains(m.entries, from),
 	}
 	for _, to := range m.machines[:len(m.members)] {
 		if latency := from.sumDelays() + to.sumDelays() + to.disk; in.IsActive && latency > MinDelay && to != from && from.canReach(to) {

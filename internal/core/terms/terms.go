@@ -9,6 +9,7 @@ package terms
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -83,11 +84,9 @@ func ParsePath(field string) (Path, error) {
 		return nil, fmt.Errorf("invalid field name %q: must not contain spaces or any of = < > &", field)
 	}
 	p := Path(strings.Split(field, "."))
-	for _, key := range p {
-		if key == "" {
-			return nil, fmt.Errorf("invalid field name %q: empty component; write nested fields like address.city",
-				field)
-		}
+	if slices.Contains(p, "") {
+		return nil, fmt.Errorf("invalid field name %q: empty component; write nested fields like address.city",
+			field)
 	}
 	return p, nil
 }

@@ -147,7 +147,7 @@ func TestRecoverySortsTheMembers(t *testing.T) {
 // A recovery cancels the running job, and a rebalance finishes its work.
 func TestRecoveryReplacesTheJob(t *testing.T) {
 	top := clusterOf(3, "123")
-	top.Job, top.LastJobID = &Job{ID: 1, Change: Change{Kind: KindWeigh}}, 1
+	top.Job, top.LastJobID = &Job{ID: 1, Kind: KindWeigh}, 1
 	next := mustRecover(t, &top, survivalOf(&top, 1, 2, 3))
 	if h := next.JobHistory; len(h) != 1 || h[0].Outcome != JobCancelled || h[0].EndedAt != 7 {
 		t.Errorf("got the history %+v", h)

@@ -88,7 +88,7 @@ func TestMinWriteReplicas(t *testing.T) {
 // A dead node stays a member after it is drained if it may hold the only copy of a write.
 func TestDrainedNodeStaysForItsWrites(t *testing.T) {
 	jobFor := func(id unkai.NodeID, givesUp bool, outcome JobOutcome) *Job {
-		return &Job{Change: Change{Kind: KindDetach, Nodes: nodeList{id}, GiveUpLost: givesUp}, Outcome: outcome}
+		return &Job{Kind: KindDetach, Nodes: nodeList{id}, GiveUpLost: givesUp, Outcome: outcome}
 	}
 	for _, test := range []struct {
 		name  string

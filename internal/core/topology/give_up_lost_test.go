@@ -94,7 +94,7 @@ func TestGiveUpLeavingSet(t *testing.T) {
 	for b := range top.ReplicaSets {
 		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
 	}
-	top.Job, top.LastJobID = &Job{ID: 1, Change: Change{Kind: KindRebalance}, Outcome: JobCancelled}, 1
+	top.Job, top.LastJobID = &Job{ID: 1, Kind: KindRebalance, Outcome: JobCancelled}, 1
 	c := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}, GiveUpLost: true}
 	p, err := top.Plan(c, []NodeLoad{{Node: 1}, {Node: 2}})
 	if err != nil || p.GivenUpBuckets != 0 {

@@ -50,7 +50,7 @@ func TestReplaceJobRecordsRetiredSeatsOfItsNewNode(t *testing.T) {
 	for _, outcome := range []JobOutcome{JobRunning, JobCancelled} {
 		for lost := range unkai.NodeID(3) {
 			top := clusterOf(4, "123")
-			top.Job = &Job{Change: Change{Kind: KindReplace, Nodes: nodeList{1, 2}}, Outcome: outcome}
+			top.Job = &Job{Kind: KindReplace, Nodes: nodeList{1, 2}, Outcome: outcome}
 			var want []unkai.Seat
 			if lost+1 == 2 && outcome == JobRunning {
 				want = []unkai.Seat{2}

@@ -48,7 +48,7 @@ func TestDefaultNamespaceExistsOnlyWithAnEffect(t *testing.T) {
 
 func TestWhatBlocksNamespaceChanges(t *testing.T) {
 	top := clusterOf(3, "123")
-	top.Job = &Job{Change: Change{Kind: KindRebalance}}
+	top.Job = &Job{Kind: KindRebalance}
 	if _, err := top.SetNamespace([]byte("a"), 1, 0, 1); !hasErrorText(err, "from 1 to N") {
 		t.Errorf("without W: %v", err)
 	}

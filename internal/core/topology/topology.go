@@ -63,13 +63,15 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 	first.Seat = 1
 	first.State = Attached
 	first.ManualAttach = false
-	t := Topology{Placement: Placement{
-		View: View{
-			Epoch: 1, ClusterID: cluster, Buckets: buckets, NodeTable: NodeTable{Nodes: []Node{first}, MaxSeat: 1},
-		},
+	t := Topology{
+		Epoch:       1,
+		ClusterID:   cluster,
+		Buckets:     buckets,
+		Nodes:       []Node{first},
+		MaxSeat:     1,
 		ReplicaSets: make([]ReplicaSet, buckets),
 		Managers:    []unkai.NodeID{first.ID},
-	}}
+	}
 	for b := range t.ReplicaSets {
 		t.ReplicaSets[b] = ReplicaSet{Epoch: 1, Replicas: []unkai.Seat{1}}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func newUser(name string, perms access.Permission) User {
-	return User{Name: name, Grant: access.Grant{Permissions: perms}, PasswordHash: "$"}
+	return User{Name: name, Permissions: perms, PasswordHash: "$"}
 }
 
 // Requiring authentication or removing a user must leave a user who can undo it.

@@ -38,7 +38,7 @@ func withUser(t *Topology, edit func(*User)) {
 func listLimits(base *Topology) []limit {
 	epoch, maxSeat := int(base.Epoch), int(base.MaxSeat)
 	text := func(n int) []byte { return bytes.Repeat([]byte("x"), n) }
-	tagged := Namespace{R: 2, W: 2, NamespaceSettings: NamespaceSettings{HashTags: true}}
+	tagged := Namespace{R: 2, W: 2, HashTags: true}
 	limits := []limit{
 		{"removed nodes", unbounded, maxRemoved, func(t *Topology, n int) {
 			t.Removed = slices.Grow(t.Removed, n)[:n]
@@ -140,20 +140,20 @@ func listLimits(base *Topology) []limit {
 			t.FlushedPrefixes = []FlushedPrefix{{Prefix: []byte("a"), Epoch: 1}, {Prefix: []byte{byte(n)}, Epoch: 1}}
 		}},
 		{"scheduled prefix length", 1, unkai.MaxKeyLen, func(t *Topology, n int) {
-			t.ScheduledFlushes = []ScheduledFlush{{FlushScope: FlushScope{Prefix: text(n)}, At: 1}}
+			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
 		}},
 		{"time of a scheduled flush", 1, unbounded, func(t *Topology, n int) {
-			t.ScheduledFlushes = []ScheduledFlush{{FlushScope: FlushScope{Prefix: text(1)}, At: int64(n)}}
+			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(1), At: int64(n)}}
 		}},
 		{"maximum TTL", MinMaxTTL, MaxMaxTTL, func(t *Topology, n int) {
-			t.Namespaces = []Namespace{{R: 1, W: 1, NamespaceSettings: NamespaceSettings{MaxTTL: int64(n)}}}
+			t.Namespaces = []Namespace{{R: 1, W: 1, MaxTTL: int64(n)}}
 		}},
 		{"prefix length with hash tags", unbounded, hashtag.MaxPrefixLen, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{withPrefix(string(text(n)), tagged)}
 		}},
 		{"scheduled prefix length with hash tags", unbounded, 1, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{withPrefix("x", tagged)}
-			t.ScheduledFlushes = []ScheduledFlush{{FlushScope: FlushScope{Prefix: text(n)}, At: 1}}
+			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
 		}},
 		{"R that follows the cluster", 2, 2, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{R: n, W: 2, ClusterQuorum: true}}

@@ -44,7 +44,7 @@ func statusOf(call *replica.Call) round.Status {
 }
 
 func recordOf(rec *store.Record) round.Record {
-	out := round.Record{Version: round.Version{Ballot: rec.Ballot, Epoch: rec.Epoch}}
+	out := round.Record{Ballot: rec.Ballot, Epoch: rec.Epoch}
 	if rec.Ballot != 0 && !rec.Tombstone {
 		out.CAS = rec.Item.CAS
 	}

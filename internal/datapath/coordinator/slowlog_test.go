@@ -96,12 +96,12 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 			t.Fatalf("%+v", all)
 		}
 		for i, want := range []activity.SlowOp{
-			{Kind: "set", Duration: 180, Timings: activity.Timings{Store: 30, Replicas: 150, LastNode: 2,
-				RoundTrips: 1}},
-			{Kind: "set", Duration: 170, Timings: activity.Timings{Replicas: 170, LastNode: 2, RoundTrips: 1}},
-			{Kind: "get", Duration: 150, Timings: activity.Timings{Replicas: 150, LastNode: 2, RoundTrips: 1}},
-			{Kind: "set", Duration: 250, Timings: activity.Timings{Queue: 100, Replicas: 150, LastNode: 2, RoundTrips: 1}},
-			{Kind: "set", Duration: 150, Timings: activity.Timings{Replicas: 150, LastNode: 2, RoundTrips: 1}},
+			{Kind: "set", Duration: 180, Store: 30, Replicas: 150, LastNode: 2,
+				RoundTrips: 1},
+			{Kind: "set", Duration: 170, Replicas: 170, LastNode: 2, RoundTrips: 1},
+			{Kind: "get", Duration: 150, Replicas: 150, LastNode: 2, RoundTrips: 1},
+			{Kind: "set", Duration: 250, Queue: 100, Replicas: 150, LastNode: 2, RoundTrips: 1},
+			{Kind: "set", Duration: 150, Replicas: 150, LastNode: 2, RoundTrips: 1},
 		} {
 			if got := all[i]; got.Kind != want.Kind || got.Duration != want.Duration || got.Timings != want.Timings || string(got.Key) != key {
 				t.Errorf("operation %d from the end: %+v, want %+v", i, got, want)

@@ -5,7 +5,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -23,7 +22,7 @@ func TestReadOfUndecodableSiblingsFails(t *testing.T) {
 	var result unkai.Result
 	read := newOpState(&batch{coord: c.nodes[0].Coordinator, top: c.nodes[0].cfg.Topology(), client: new(unkai.Batch)})
 	read.startOp(&unkai.Op{Key: []byte("key")}, &result)
-	read.setReadResult(&request{Call: replica.Call{Found: store.ReadResult{Record: stored, CausalMetaLen: len(stored.CausalMeta)}}})
+	read.setReadResult(&request{Found: store.ReadResult{Record: stored, CausalMetaLen: len(stored.CausalMeta)}})
 	if read.setFinalStatus(); result.Status != unkai.Failed {
 		t.Errorf("got %+v, want a failure", result)
 	}

@@ -145,8 +145,8 @@ func (c *cluster) startRound(id unkai.NodeID) *round { return c.startRoundIn(id,
 func withHomes(epoch unkai.Epoch, homes ...string) *topology.View {
 	top := &topology.View{Epoch: epoch}
 	for i, home := range homes {
-		ns := topology.Namespace{Prefix: []byte(strconv.Itoa(i))}
-		ns.Home = home
+		ns := topology.Namespace{Prefix: []byte(strconv.Itoa(i)),
+			Home: home}
 		top.Namespaces = append(top.Namespaces, ns)
 	}
 	return top

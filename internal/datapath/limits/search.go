@@ -127,7 +127,7 @@ func (p *expiredPicker) pickVictims(s *search, wanted int64) (victims []candidat
 			}
 			read++
 			// An entry is earlier than its record if the TTL has been extended.
-			c := candidate{keyVersion: keyVersion{key: e.Key, bucket: b}, hash: e.Hash}
+			c := candidate{key: e.Key, bucket: b, hash: e.Hash}
 			if !s.matches(e.Key) || !s.reload(&c) || !s.hasExpired(c.expiry) {
 				continue
 			}

@@ -190,7 +190,7 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 		}
 	}
 	if !isDeleted && !sweep.IsFlushed(l.top, key, rec) {
-		return tally{Usage: Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}, keyBytes: int64(len(key))}
+		return tally{Keys: 1, Bytes: int64(len(key) + valueLen), keyBytes: int64(len(key))}
 	}
 	// A flushed record needs no confirmation, unless it is always writable and some node has missed the flush.
 	if l.top.IsFlushed(key, rec.Epoch) && (!isCausal || l.top.FlushOf(key).Late.IsZero()) {

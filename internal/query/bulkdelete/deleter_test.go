@@ -177,8 +177,8 @@ func TestDeleteAfterDataLossEndsWithFlush(t *testing.T) {
 		d := c.newDeleter(t)
 		top := newTopology(t)
 		top.DataLoss = topology.DataLoss{Lost: topology.NewBucketSet([]unkai.Bucket{0}), Epoch: top.Epoch}
-		tagged := topology.Namespace{Prefix: []byte("app:tagged:"), R: 2, W: 2}
-		tagged.HashTags = true
+		tagged := topology.Namespace{Prefix: []byte("app:tagged:"), R: 2, W: 2,
+			HashTags: true}
 		top.Namespaces = append(top.Namespaces, tagged)
 		d.cfg.Topology = func() *topology.View { return &top.View }
 		err := d.Delete(t.Context(), []byte(prefix), func(Progress) {})

@@ -83,7 +83,7 @@ func (l *Lister) searchBuckets(q *queryRequest) (queryResponse, error) {
 	top := l.View()
 	space, databases := top.Space(), q.findDatabases()
 	resp := queryResponse{epoch: top.Epoch, covered: q.last}
-	search := keySearch{keyLookup: keyLookup{queryRequest: q, queryResponse: &resp}, start: time.Now()}
+	search := keySearch{queryRequest: q, queryResponse: &resp, start: time.Now()}
 	l.Replica.WaitForInFlight() // The scan must see the writes admitted under an earlier topology
 	for i := int(space.Bucket(q.first)); i <= int(space.Bucket(q.last)) && !search.ended; i++ {
 		b := unkai.Bucket(i)

@@ -60,7 +60,7 @@ func (h *harness) changeTopology(f func(*topology.Topology) (topology.Topology, 
 
 func (h *harness) setUser(name, password string, permissions access.Permission, prefixes ...string) {
 	h.t.Helper()
-	u := topology.User{Name: name, Grant: access.Grant{Permissions: permissions}}
+	u := topology.User{Name: name, Permissions: permissions}
 	if password != "" {
 		u.PasswordHash = "#" + password
 	}

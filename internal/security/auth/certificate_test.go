@@ -18,8 +18,8 @@ func TestRemovedUserDoesNotFallBackToMorePermissions(t *testing.T) {
 		t.Fatal(err)
 	}
 	admin := topology.User{Name: "admin", Grant: access.FullAccess}
-	reader := topology.User{Name: "reader", Grant: access.Grant{Permissions: access.Read}, PasswordHash: string(hash)}
-	top := &topology.Topology{UserTable: topology.UserTable{Users: []topology.User{admin, reader}}}
+	reader := topology.User{Name: "reader", Permissions: access.Read, PasswordHash: string(hash)}
+	top := &topology.Topology{Users: []topology.User{admin, reader}}
 	auth := New(Config{Topology: func() *topology.Topology { return top }})
 	connect := func(name string) Client {
 		chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: name}}}
@@ -29,7 +29,7 @@ func TestRemovedUserDoesNotFallBackToMorePermissions(t *testing.T) {
 	if err := byPassword.Login("reader", "secret"); err != nil {
 		t.Fatal(err)
 	}
-	top = &topology.Topology{UserTable: topology.UserTable{Users: []topology.User{admin}}}
+	top = &topology.Topology{Users: []topology.User{admin}}
 	for name, c := range map[string]*Client{"certificate": &byCertificate, "password with another user's certificate": &byPassword} {
 		if grant := c.Grant(); !c.NeedsLogin() {
 			t.Errorf("%s: the connection has %+v", name, grant)

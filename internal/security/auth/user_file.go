@@ -57,7 +57,7 @@ func parseUser(line string) (topology.User, error) {
 	if err != nil {
 		return topology.User{}, err
 	}
-	return topology.User{Name: fields[0], Grant: access.Grant{Permissions: permissions}, PasswordHash: fields[2]}, nil
+	return topology.User{Name: fields[0], Permissions: permissions, PasswordHash: fields[2]}, nil
 }
 
 // MatchesHash reports whether hash belongs to password.

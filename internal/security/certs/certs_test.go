@@ -366,10 +366,10 @@ func TestSettings(t *testing.T) {
 		"all":               {Settings{Files: Files{"c", "k", "a"}, RequireClientCert: true, PlaintextPorts: []string{PortPeers}}, ""},
 		"plaintext clients": {Settings{Files: Files{"c", "k", "a"}, RequireClientCert: true, PlaintextPorts: []string{PortClients}}, "tls-client-cert: clients without TLS"},
 		"plaintext HTTP":    {Settings{Files: Files{"c", "k", "a"}, RequireClientCert: true, PlaintextPorts: []string{PortHTTP}}, "tls-client-cert: clients without TLS"},
-		"a key":             {Settings{Files: Files{Key: "k"}}, "tls-key: "},
-		"an authority":      {Settings{Files: Files{CA: "k"}}, "tls-ca: "},
-		"no authority":      {Settings{Files: Files{Cert: "c"}, RequireClientCert: true}, "tls-client-cert: "},
-		"unknown port":      {Settings{Files: Files{Cert: "c"}, PlaintextPorts: []string{"htpp"}}, "tls-optional: \"htpp\" must be one of listen, http, peer"},
+		"a key":             {Settings{Key: "k"}, "tls-key: "},
+		"an authority":      {Settings{CA: "k"}, "tls-ca: "},
+		"no authority":      {Settings{Cert: "c", RequireClientCert: true}, "tls-client-cert: "},
+		"unknown port":      {Settings{Cert: "c", PlaintextPorts: []string{"htpp"}}, "tls-optional: \"htpp\" must be one of listen, http, peer"},
 	} {
 		if err := c.s.Validate(PortClients, PortHTTP, PortPeers); (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %v", name, err)

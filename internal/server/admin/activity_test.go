@@ -44,10 +44,10 @@ func TestOnlyReadersSeeTheKeyOfAnImpairment(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	top := &topology.Topology{UserTable: topology.UserTable{AuthRequired: true, Users: []topology.User{
+	top := &topology.Topology{AuthRequired: true, Users: []topology.User{
 		{Name: "ops", Grant: access.FullAccess, PasswordHash: string(hash)},
-		{Name: "watcher", Grant: access.Grant{Permissions: access.Monitor}, PasswordHash: string(hash)},
-	}}}
+		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
+	}}
 	status := servingStatus()
 	status.FaultTolerance.Impaired = []api.Impairment{{Node: "a", Task: "siblings", Key: "session:1"}}
 	status.NodeHealth = status.FaultTolerance.NodeHealth
@@ -121,10 +121,10 @@ func TestOnlyReadersSeeBinaryKeysInBase64(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	top := &topology.Topology{UserTable: topology.UserTable{AuthRequired: true, Users: []topology.User{
+	top := &topology.Topology{AuthRequired: true, Users: []topology.User{
 		{Name: "ops", Grant: access.FullAccess, PasswordHash: string(hash)},
-		{Name: "watcher", Grant: access.Grant{Permissions: access.Monitor}, PasswordHash: string(hash)},
-	}}}
+		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
+	}}
 	s := New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: binaryKeyCluster{}, Operator: fakeCluster{},
 		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Log: slog.New(slog.DiscardHandler),

@@ -170,11 +170,11 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	top := &topology.Topology{UserTable: topology.UserTable{AuthRequired: true, Users: []topology.User{
-		{Name: "app", Grant: access.Grant{Permissions: access.Read, Prefixes: [][]byte{[]byte("cart:")}}, PasswordHash: string(hash)},
+	top := &topology.Topology{AuthRequired: true, Users: []topology.User{
+		{Name: "app", Permissions: access.Read, Prefixes: [][]byte{[]byte("cart:")}, PasswordHash: string(hash)},
 		{Name: "ops", Grant: access.FullAccess, PasswordHash: string(hash)},
-		{Name: "watcher", Grant: access.Grant{Permissions: access.Monitor}, PasswordHash: string(hash)},
-	}}}
+		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
+	}}
 	log, items := slog.New(slog.DiscardHandler), newItemStore()
 	clients := frontend.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *unkai.Op) unkai.Result {
 		if op.Kind != unkai.Get {

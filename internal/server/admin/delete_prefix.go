@@ -96,7 +96,7 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 		}
 		unreachable, err := deleter.PredictUnreachable(r.Context(), q.prefix)
 		return api.DeleteEstimate{
-			KeyCount:      api.KeyCount{Count: n.Keys, Margin: n.Within},
+			Count: n.Keys, Margin: n.Within,
 			DeleteWarning: newDeleteWarning(unreachable),
 		}, err
 	})

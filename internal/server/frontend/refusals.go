@@ -44,7 +44,7 @@ func (r *refusalCounts) findEntry(command, reason string) *refusalEntry {
 	case len(r.entries) >= maxRefusals && command != OtherCommand:
 		return r.findEntry(OtherCommand, reason)
 	}
-	r.entries = append(r.entries, refusalEntry{Refusal: api.Refusal{Command: command, Reason: reason}})
+	r.entries = append(r.entries, refusalEntry{Command: command, Reason: reason})
 	return &r.entries[len(r.entries)-1]
 }
 

@@ -118,8 +118,7 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 		if closing {
 			return nil
 		}
-		var ne net.Error
-		if !errors.As(err, &ne) {
+		if _, ok := errors.AsType[net.Error](err); !ok {
 			return fmt.Errorf("accept a connection: %w", err)
 		}
 		// Most likely out of file descriptors, which resolves when a client disconnects.

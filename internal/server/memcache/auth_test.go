@@ -38,7 +38,7 @@ func (p *testUsers) setUser(name, password string, permissions access.Permission
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	u := topology.User{Name: name, Grant: access.Grant{Permissions: permissions}, PasswordHash: string(hash)}
+	u := topology.User{Name: name, Permissions: permissions, PasswordHash: string(hash)}
 	for _, prefix := range prefixes {
 		u.Prefixes = append(u.Prefixes, []byte(prefix))
 	}

@@ -61,7 +61,7 @@ func (c *conn) rejectValid(reply resp.Value) {
 }
 
 func runStateless(cmd *rediscmd.Command, args [][]byte, micros int64) resp.Value {
-	return cmd.Run(&rediscmd.Key{Env: rediscmd.Env{Micros: micros}}, args)
+	return cmd.Run(&rediscmd.Key{Micros: micros}, args)
 }
 
 // RunAlone implements rediscmd.Session. It calls run after the connection's earlier requests have finished.

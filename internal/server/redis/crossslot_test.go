@@ -16,7 +16,7 @@ func matchCrossSlot(err resp.Value) string {
 func TestCrossSlotErrorsSayWhatIsMissing(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
 	top := *s.top.Load()
-	top.Namespaces = []topology.Namespace{{Prefix: []byte("on:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{HashTags: true}}}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("on:"), R: 2, W: 2, HashTags: true}}
 	s.setTopology(top, nil)
 	const script = "EVAL redis.call('incr',KEYS[1]);return(redis.call('incr',KEYS[2])) 2 "
 	for request, want := range map[string]string{

@@ -71,7 +71,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		MaxConns:    100,
 		MaxValueLen: 1 << 20,
 	}
-	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.view, Timeout: time.Minute}
+	cfg := Config{Scripts: script.NewEngine(), Topology: s.view, Timeout: time.Minute}
 	cfg.Network = new(peertest.Network)
 	for _, option := range options {
 		option(&shared, &cfg)

@@ -101,7 +101,7 @@ func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
 	const prefix, entries = "shop-database-shop-cache-", 1000
 	s := newTestServer(t)
 	top := *s.top.Load()
-	top.Namespaces = []topology.Namespace{{Prefix: []byte("@redis:1:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{Evict: true, MaxBytes: 1 << 30}}}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("@redis:1:"), R: 2, W: 2, Evict: true, MaxBytes: 1 << 30}}
 	s.setTopology(top, nil)
 	c := s.pipe()
 	c.Want("SELECT 1", "+OK")

@@ -22,7 +22,7 @@ const incrScript = "EVAL return(redis.call('incr',KEYS[1])) 1 k"
 // uses its queues.
 func (s *testServer) enablePrograms() *testServer {
 	s.programs = NewInterpreter(s.front, InterpreterConfig{
-		Settings: Settings{Listen: ":0", Scripts: script.NewEngine()},
+		Listen: ":0", Scripts: script.NewEngine(),
 		Self:     1,
 		Topology: s.view,
 		Timeout:  s.server.Timeout,

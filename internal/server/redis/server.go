@@ -144,7 +144,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 // NewConn returns the protocol state of a new connection.
 func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
 	fc.LimitNotice = limitNotice
-	return &conn{Handshake: Handshake{Conn: fc, guard: s.shared.Guard, mode: modeStandalone, version: resp.RESP2}, s: s}
+	return &conn{Conn: fc, guard: s.shared.Guard, mode: modeStandalone, version: resp.RESP2, s: s}
 }
 
 // isEventual reports whether a stored key or a record ID is always-writable.

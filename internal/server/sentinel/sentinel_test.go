@@ -36,19 +36,17 @@ func newTestPort(t *testing.T) *testPort {
 	p := &testPort{front: frontend.New(frontend.Config{Log: log, MaxConns: 10})}
 	p.bootID.Store(1)
 	p.Directory = NewDirectory(Config{
-		Cluster: Cluster{
-			Self:        1,
-			RPC:         rpc.NewEndpoint(1, peertest.New(peertest.Node{})),
-			Members:     func() []unkai.NodeID { return []unkai.NodeID{1, 2} },
-			IsReachable: func(unkai.NodeID) bool { return true },
-			BootID:      func(unkai.NodeID) uint64 { return p.bootID.Load() },
-		},
-		Name:      "m",
-		Redis:     "a:6379",
-		Fitness:   func() Fitness { return Fitness(p.fitness.Load()) },
-		OnDemoted: func() { p.demotions++ },
-		Now:       func() int64 { return 100 },
-		Log:       log,
+		Self:        1,
+		RPC:         rpc.NewEndpoint(1, peertest.New(peertest.Node{})),
+		Members:     func() []unkai.NodeID { return []unkai.NodeID{1, 2} },
+		IsReachable: func(unkai.NodeID) bool { return true },
+		BootID:      func(unkai.NodeID) uint64 { return p.bootID.Load() },
+		Name:        "m",
+		Redis:       "a:6379",
+		Fitness:     func() Fitness { return Fitness(p.fitness.Load()) },
+		OnDemoted:   func() { p.demotions++ },
+		Now:         func() int64 { return 100 },
+		Log:         log,
 	})
 	p.recordOffer(2, secondOffer)
 	p.setFitness(Fit)
@@ -283,8 +281,8 @@ func FuzzRequests(f *testing.F) {
 func TestUnfitProcessReplacesItsEarlierOffer(t *testing.T) {
 	p := newTestPort(t)
 	starting := NewDirectory(Config{
-		Cluster: Cluster{Self: 2, RPC: rpc.NewEndpoint(2, peertest.New(peertest.Node{})), Members: p.cfg.Members, IsReachable: p.cfg.IsReachable, BootID: p.cfg.BootID},
-		Name:    "m", Fitness: func() Fitness { return Unfit }, Log: p.cfg.Log,
+		Self: 2, RPC: rpc.NewEndpoint(2, peertest.New(peertest.Node{})), Members: p.cfg.Members, IsReachable: p.cfg.IsReachable, BootID: p.cfg.BootID,
+		Name: "m", Fitness: func() Fitness { return Unfit }, Log: p.cfg.Log,
 	})
 	p.bootID.Store(2)
 	p.recordOffer(2, starting.refreshView().self.offer)

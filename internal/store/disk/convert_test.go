@@ -34,7 +34,7 @@ func TestConverterRewritesLargeRecords(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var got [][]uint64
-			conv := &converter{storage: storage{space: newSampledDisk(t).spaceMonitor}}
+			conv := &converter{space: newSampledDisk(t).spaceMonitor}
 			conv.space.maxPending = 8 * 2 * minSplitBytes // A batch takes an eighth
 			conv.scanStored = func(_ unkai.Bucket, ranges []store.HashRange, _ bool) storedScan {
 				return func(yield func(*storedEntry, error) bool) {

@@ -54,9 +54,7 @@ func (l *ledger) copyAcked() map[string]unkai.Ballot {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := make(map[string]unkai.Ballot, len(l.acked))
-	for k, b := range l.acked {
-		m[k] = b
-	}
+	maps.Copy(m, l.acked)
 	return m
 }
 

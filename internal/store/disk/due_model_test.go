@@ -271,7 +271,7 @@ func TestOnlyCompleteBackfillCounts(t *testing.T) {
 		s.dueIndex.scanStored = func(unkai.Bucket, []store.HashRange, bool) storedScan {
 			return func(yield func(*storedEntry, error) bool) {
 				for hash := range uint64(c.records) {
-					yield(&storedEntry{Entry: store.Entry{Hash: hash, Record: tombstoneAt(1)}}, nil)
+					yield(&storedEntry{Hash: hash, Record: tombstoneAt(1)}, nil)
 				}
 				if err := c.atEnd(); err != nil && !yield(new(storedEntry), err) {
 					want = err

@@ -87,7 +87,7 @@ func TestFullStoreStartsPassOnlyIfUseful(t *testing.T) {
 		{true, 1, 0, 0, false},
 		{false, 0, shortfall, 0, false},
 	} {
-		r := &reclaimer{storage: storage{space: &spaceMonitor{reserve: 100}, db: new(database)}}
+		r := &reclaimer{space: &spaceMonitor{reserve: 100}, db: new(database)}
 		r.space.free.Store(100)
 		r.space.full.Store(c.isFull)
 		r.space.pressure.Store(c.pressure)
@@ -149,7 +149,7 @@ func TestRewriteStepEndsAtItsLimits(t *testing.T) {
 	}{{"d", 1000}, {"c", 1000}, {"b", 100}, {"a", 1000}} {
 		p.flushKeys([]string{table.key}, table.valueLen)
 	}
-	r := &reclaimer{storage: storage{db: &database{DB: p.DB}}}
+	r := &reclaimer{db: &database{DB: p.DB}}
 	var tables []pebble.SSTableInfo
 	eventually(t, func() error {
 		levels, err := p.SSTables()

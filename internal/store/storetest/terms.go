@@ -20,7 +20,7 @@ import (
 
 // extractWords indexes a record by the words of its value. Capitalized words go to a second index.
 func extractWords(dst []store.Term, e store.Entry) []store.Term {
-	for _, w := range bytes.Fields(e.Record.Item.Value) {
+	for w := range bytes.FieldsSeq(e.Record.Item.Value) {
 		dst = append(dst, wordTerm(string(w)))
 	}
 	return dst

@@ -45,8 +45,8 @@ func startServer(ctx context.Context, spec ServerSpec, dir string) (_ *server, e
 		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
 	s := &server{
-		name:         spec.Name,
-		ServerConfig: ServerConfig{Listen: addrs[0], HTTP: addrs[1], Peer: addrs[2], Dir: dir},
+		name:   spec.Name,
+		Listen: addrs[0], HTTP: addrs[1], Peer: addrs[2], Dir: dir,
 	}
 	if spec.TLS {
 		if s.tls, err = s.generateCert(); err != nil {

@@ -53,11 +53,11 @@ type session struct {
 
 func newSession(l *Workload, number int, r *requestEncoder, z *zipf, w *worker) *session {
 	return &session{
-		number:      number,
-		workload:    l,
-		worker:      w,
-		generator:   newGenerator(l, z, number),
-		replyParser: replyParser{requestEncoder: r, verify: l.Verify},
+		number:         number,
+		workload:       l,
+		worker:         w,
+		generator:      newGenerator(l, z, number),
+		requestEncoder: r, verify: l.Verify,
 	}
 }
 

@@ -36,7 +36,7 @@ func TestMergeOfExpiredRecord(t *testing.T) {
 			_ = json.NewEncoder(w).Encode(resp) // The Merger reports a short response
 		}))
 		defer node.Close()
-		r := &records.Record{Key: []byte("k"), Item: unkai.Item{CAS: 1, Expiry: c.expiries[0]}}
+		r := &records.Record{Key: []byte("k"), CAS: 1, Expiry: c.expiries[0]}
 		for _, expiry := range c.expiries[1:] {
 			r.Siblings = append(r.Siblings, unkai.Item{CAS: 1, Expiry: expiry})
 		}

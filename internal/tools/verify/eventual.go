@@ -56,7 +56,7 @@ func RunEventual(ctx context.Context, cfg Config) (report EventualReport, _ erro
 	if len(cfg.HTTPAddrs) == 0 || cfg.Clients < 1 {
 		return EventualReport{}, errors.New("verify: no HTTP addresses or no clients")
 	}
-	v := &eventualVerifier{verifier: verifier{cfg: cfg}}
+	v := &eventualVerifier{cfg: cfg}
 	defer func() { report.CleanupErr = v.deleteTestKeys() }()
 	if err := v.initCounters(); err != nil {
 		return EventualReport{}, err

@@ -141,8 +141,8 @@ func buildTable(t *testing.T, blockSize int, writes ...write) []byte {
 			}))
 		case h != nil:
 			must(t, w.AddWithBlobHandle(key, blob.InlineHandle{
-				InlineHandlePreface: blob.InlineHandlePreface{ValueLen: h.ValueLen},
-				HandleSuffix:        blob.HandleSuffix{BlockID: h.BlockID, ValueID: h.ValueID},
+				ValueLen: h.ValueLen,
+				BlockID:  h.BlockID, ValueID: h.ValueID,
 			}, 0, false))
 		default:
 			must(t, w.Add(key, []byte(e.value), false))

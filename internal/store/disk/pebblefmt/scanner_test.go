@@ -85,7 +85,7 @@ func TestScannerMergesRandomSources(t *testing.T) {
 			sources = append(sources, addRandomSource(t, rng, &cfg, seqNums))
 		}
 		var want []string
-		for _, key := range strings.Split("abcdef", "") {
+		for key := range strings.SplitSeq("abcdef", "") {
 			var history []write
 			for _, s := range sources {
 				if !s.contains(key) {

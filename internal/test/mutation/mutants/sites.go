@@ -75,7 +75,7 @@ func findSites(ctx context.Context, root string, patterns []string) ([]site, err
 			continue
 		}
 		var parsed []*ast.File
-		for _, name := range strings.Fields(fields[4]) {
+		for name := range strings.FieldsSeq(fields[4]) {
 			file, err := parser.ParseFile(files, filepath.Join(dir, name), nil, parser.SkipObjectResolution)
 			if err != nil {
 				return nil, err

@@ -46,7 +46,7 @@ func (f *Follower) noteUncopied(key *redis.Key) error {
 	case key.Err != nil:
 		name := strings.Clone(key.Name[:min(len(key.Name), maxNameBytes)])
 		f.uncopied[identify(key.Database, key.Name)] = &uncopiedKey{
-			Key: redis.Key{Database: key.Database, Name: name, Kind: key.Kind, Err: key.Err},
+			Database: key.Database, Name: name, Kind: key.Kind, Err: key.Err,
 		}
 	}
 	return nil

@@ -155,7 +155,7 @@ func loadRecords(t *testing.T, cfg Config, recs ...*records.Record) (*Loader, er
 }
 
 func newRecord(key, value string) *records.Record {
-	return &records.Record{Key: []byte(key), Item: unkai.Item{Value: []byte(value)}}
+	return &records.Record{Key: []byte(key), Value: []byte(value)}
 }
 
 // Despite errors and disconnects, every record is stored and existing keys are unchanged.

@@ -112,7 +112,7 @@ func (l *Loader) HasSameExpiry(key []byte, stored, wanted int64) bool {
 // isSameAs reports whether a read of a key has found what the request would write.
 func (l *Loader) isSameAs(req *request, read *unkai.Result) bool {
 	op := &req.op
-	first := records.Record{Item: unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}}
+	first := records.Record{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}
 	if !op.Kept {
 		first.SetPlainValue(op.Value)
 	}

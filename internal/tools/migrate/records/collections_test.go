@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/rediskey"
 )
 
@@ -56,7 +55,7 @@ func FuzzCollections(f *testing.F) {
 	f.Add(rediskey.AppendScored(nil, rediskey.Scored{Member: []byte("m"), Score: math.NaN()}))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		for _, flags := range flagsOfType {
-			want := &Record{Key: []byte("DEL"), Item: unkai.Item{Flags: flags}}
+			want := &Record{Key: []byte("DEL"), Flags: flags}
 			want.SetPlainValue(value)
 			line := AppendJSON(nil, want)
 			got, err := parseLine(bytes.TrimSpace(line))

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"unkai"
 	"unkai/internal/test/testenv"
 )
 
@@ -61,7 +60,7 @@ func TestLongLinesUseBoundedMemory(t *testing.T) {
 }
 
 func TestLongValueAndLastExpiryRoundTrip(t *testing.T) {
-	want := &Record{Key: []byte("k"), Item: unkai.Item{Value: bytes.Repeat([]byte(" \x01 "), 300<<10), Expiry: math.MaxInt64}}
+	want := &Record{Key: []byte("k"), Value: bytes.Repeat([]byte(" \x01 "), 300<<10), Expiry: math.MaxInt64}
 	got, errs := readAll(t, string(AppendJSON(nil, want)))
 	if len(got) != 1 || !bytes.Equal(got[0].Value, want.Value) || got[0].Expiry != maxExpiry {
 		t.Errorf("%d records, errors %q", len(got), errs)

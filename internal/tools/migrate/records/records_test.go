@@ -36,11 +36,11 @@ func readAll(t *testing.T, file string) (out []*Record, errs []string) {
 func TestRoundTripInAllEncodings(t *testing.T) {
 	expiry := int64(1893456000123)
 	want := []*Record{
-		{Key: []byte("cart:7"), Item: unkai.Item{Value: []byte("2 \"Äpfel\"\r\n\x00\u0085<&>")}},
-		{Key: []byte("a b\xff"), Item: unkai.Item{Value: []byte{0, 0xff}, Flags: 1<<32 - 1, Expiry: expiry}},
-		{Key: []byte("c"), Item: unkai.Item{Value: []byte{}}, Siblings: []unkai.Item{{Value: []byte("x"), Flags: 1}, {Value: []byte("\xfe"), Expiry: expiry}}},
+		{Key: []byte("cart:7"), Value: []byte("2 \"Äpfel\"\r\n\x00\u0085<&>")},
+		{Key: []byte("a b\xff"), Value: []byte{0, 0xff}, Flags: 1<<32 - 1, Expiry: expiry},
+		{Key: []byte("c"), Value: []byte{}, Siblings: []unkai.Item{{Value: []byte("x"), Flags: 1}, {Value: []byte("\xfe"), Expiry: expiry}}},
 	}
-	want = append(want, &Record{Key: []byte("d"), Item: unkai.Item{Value: append(terms.AppendExplicit(nil, []byte(`user="joe"`)), "v"...)}})
+	want = append(want, &Record{Key: []byte("d"), Value: append(terms.AppendExplicit(nil, []byte(`user="joe"`)), "v"...)})
 	var b []byte
 	for _, r := range want {
 		b = AppendJSON(b, r)
@@ -132,8 +132,7 @@ func FuzzRead(f *testing.F) {
 		r := NewReader(bytes.NewReader(file))
 		for {
 			rec, err := r.Read()
-			var line *LineError
-			if errors.As(err, &line) {
+			if _, ok := errors.AsType[*LineError](err); ok {
 				continue
 			}
 			if err != nil {
@@ -154,7 +153,7 @@ func FuzzAppend(f *testing.F) {
 		if len(key) == 0 || len(key) > unkai.MaxKeyLen || expiry != 0 && (expiry < 946684800000 || expiry > 253402300799000) {
 			return
 		}
-		rec := &Record{Key: key, Item: unkai.Item{Value: value, Flags: flags, Expiry: expiry}}
+		rec := &Record{Key: key, Value: value, Flags: flags, Expiry: expiry}
 		text := AppendJSON(nil, rec)
 		got, err := NewReader(bytes.NewReader(text)).Read()
 		if err != nil || !bytes.Equal(got.Key, key) || !bytes.Equal(got.Value, value) || got.Flags != flags || got.Expiry != expiry || !json.Valid(text) {
