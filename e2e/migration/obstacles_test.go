@@ -169,7 +169,8 @@ func TestWayBackCanOmitMemcachedKeys(t *testing.T) {
 	from.Want("SET cart 1", "+OK")
 	harness.Connect(t, from.node).MustRequest(t, "set php:a 4 0 1\r\n1\r\nset py:a 1 0 1\r\n1\r\n")
 	from.run(t, 1, "export --format redis --exclude php:", `"py:a"`, "--exclude PREFIX")
-	if out := from.run(t, 0, "export --format redis --exclude php: --exclude py:", "cart"); strings.Contains(out, ":a") {
-		t.Errorf("the export has excluded keys: %s", out)
+	exported := from.run(t, 0, "export --format redis --exclude php: --exclude py:", "cart")
+	if strings.Contains(exported, ":a") {
+		t.Errorf("the export has excluded keys: %s", exported)
 	}
 }

@@ -102,7 +102,8 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 				continue // The key has no replica on this side
 			}
 			for range increments / 100 {
-				for reply := range strings.SplitSeq(conn.MustRequest(t, strings.Repeat(fmt.Sprintf("incr hits:%d 1\r\n", i), 100)), "\n") {
+				replies := conn.MustRequest(t, strings.Repeat(fmt.Sprintf("incr hits:%d 1\r\n", i), 100))
+				for reply := range strings.SplitSeq(replies, "\n") {
 					hits[i].recordReply(reply)
 				}
 			}

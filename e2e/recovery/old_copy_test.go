@@ -325,7 +325,8 @@ func TestCrashLoopMakesNoOldCopy(t *testing.T) {
 	c.launchNodes(0, 1, 2)
 	harness.Eventually(t, "the third node has connected to both", func() error {
 		for _, m := range c.Members {
-			if out := m.Output.String(); strings.Contains(out, "older copy") || strings.Contains(out, "is an old copy") {
+			if out := m.Output.String(); strings.Contains(out, "older copy") ||
+				strings.Contains(out, "is an old copy") {
 				t.Fatalf("%s counts as an old copy:\n%s", m.Name, m.Output.Tail())
 			}
 		}

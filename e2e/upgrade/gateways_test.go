@@ -15,7 +15,8 @@ func TestGatewaysDuringUpgrade(t *testing.T) {
 	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)
 		addr, httpAddr := harness.FreeAddr(t), harness.FreeAddr(t)
-		args := append([]string{"gateway", "--join", node.Peer, "--listen", addr, "--http", httpAddr}, c.TimeoutFlags()...)
+		args := append([]string{"gateway", "--join", node.Peer, "--listen", addr, "--http", httpAddr},
+			c.TimeoutFlags()...)
 		oldGateway := &harness.Member{Process: harness.StartProcess(t, "old gateway", old, args...)}
 		oldGateway.Addr, oldGateway.HTTPAddr = addr, httpAddr
 		useGateway := func(gateway *harness.Member) {

@@ -202,10 +202,12 @@ func TestImportRedisCheck(t *testing.T) {
 	check(exitOK, "--json", `"compatible": true`, `"flags": []`) // The first check has used no refused command
 
 	sendRedis(t, old, "RENAME z y", "SETRANGE large 2500000 v", "SELECT 1", `EVAL "for i = 1, 15000 do redis.call('SET', i, i) end" 0`)
-	check(exitFailed, "--json=false", "--redis-non-atomic: for RENAME", "--max-value 3MiB", `"large"`, "clients use EVAL", "outside the sample")
+	check(exitFailed, "--json=false", "--redis-non-atomic: for RENAME", "--max-value 3MiB", `"large"`,
+		"clients use EVAL", "outside the sample")
 
 	sendRedis(t, old, "SELECT 3", "SET rl:fw:{a} 1", "SET rl:sw:{a}:exp 1", "SETRANGE rl:{b} 600000 v", "SETRANGE rl:{b}2 600000 v")
-	check(exitFailed, "--json=false", "unkai namespace set '@redis:3:rl:' --hash-tags", `the keys with the tag "b" would exceed`)
+	check(exitFailed, "--json=false", "unkai namespace set '@redis:3:rl:' --hash-tags",
+		`the keys with the tag "b" would exceed`)
 
 	sendRedis(t, old, "SELECT 2", "XADD x * a b", "PUBLISH c m", "CLIENT TRACKING off")
 	check(exitFailed, "--json=false", "PUBLISH: 1 call (pub/sub)", "CLIENT TRACKING", "stream: 1 key", `"x" in database 2`)

@@ -22,7 +22,8 @@ const (
 	nonVerifierStatus = `{"ready":true,"state":"serving","repair":{"oldest_seconds":0,"oldest_bucket":null}}`
 	forecastStatus    = `{"ready":true,"state":"serving","auto_replace_seconds":1800,"prospects":[{"node":"ab","do":"replace","seconds":61},{"node":"cd","do":"attach","why":"no room"}]}`
 	noSpaceStatus     = `{"ready":true,"state":"serving","survival":{"nodes":1,"buckets":64,"full":["a"],"growth":{"nodes":-1,"without_quorum":64}}}`
-	laterStatus       = `{"ready":true,"state":"serving","survival":{},"health":"critical","headline":"1 gateway is lost: g",
+	laterStatus       = `{"ready":true,"state":"serving","survival":{},"health":"critical",
+"headline":"1 gateway is lost: g",
 "findings":[{"code":"later","severity":"critical","process":"gateway g","fact":"a fact","remedy":"a remedy"}]}`
 	noQuorumStatus = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":-1,"without_quorum":5,"buckets":[1,2,3,4,5]},"buckets":64,"unavailable":5}}`
 )

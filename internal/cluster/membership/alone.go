@@ -136,7 +136,8 @@ func (s *topologySource) PauseIfAlone(d peer.ForeignDial) {
 		return
 	}
 	s.network.objection.Store(&objection{
-		reason: fmt.Errorf("this node may be a second cluster: a node on %s expects a member at its address", d.Address),
+		reason: fmt.Errorf("this node may be a second cluster: a node on %s expects a member at its address",
+			d.Address),
 		advice: pauseHint,
 		until:  time.Now().Add(pausePeriod),
 	})

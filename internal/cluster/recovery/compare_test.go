@@ -324,7 +324,8 @@ func TestCompareKeysReadsEnoughReplicas(t *testing.T) {
 				}
 				return nil
 			}
-			got, err := o.CompareKeys(t.Context(), api.CompareRequest{Keys: []api.BackupKey{savedKey(c.key, ballot(2))}})
+			got, err := o.CompareKeys(t.Context(),
+				api.CompareRequest{Keys: []api.BackupKey{savedKey(c.key, ballot(2))}})
 			checkError(t, err, c.wantErr)
 			if got.Results[0].State != c.want {
 				t.Errorf("the key is %s, want %s", got.Results[0].State, c.want)

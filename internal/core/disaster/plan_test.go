@@ -111,7 +111,8 @@ func TestNewestTopologyMayBeOnlyAccepted(t *testing.T) {
 func TestMissingRecordProvesDelete(t *testing.T) {
 	outdated := disaster.Copy{Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}}
 	purgedUpTo := func(ballot unkai.Ballot, epoch unkai.Epoch) disaster.Copy {
-		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}, MinBallot: ballot, WitnessUpTo: epoch}
+		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}, MinBallot: ballot,
+			WitnessUpTo: epoch}
 	}
 	for name, c := range map[string]struct {
 		holder, other disaster.Copy

@@ -369,7 +369,8 @@ func TestSettings(t *testing.T) {
 		"a key":             {Settings{Key: "k"}, "tls-key: "},
 		"an authority":      {Settings{CA: "k"}, "tls-ca: "},
 		"no authority":      {Settings{Cert: "c", RequireClientCert: true}, "tls-client-cert: "},
-		"unknown port":      {Settings{Cert: "c", PlaintextPorts: []string{"htpp"}}, "tls-optional: \"htpp\" must be one of listen, http, peer"},
+		"unknown port": {Settings{Cert: "c", PlaintextPorts: []string{"htpp"}},
+			"tls-optional: \"htpp\" must be one of listen, http, peer"},
 	} {
 		if err := c.s.Validate(PortClients, PortHTTP, PortPeers); (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %v", name, err)

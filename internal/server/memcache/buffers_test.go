@@ -132,7 +132,8 @@ func TestWaitingConnectionsHoldNothing(t *testing.T) {
 func testWaitingConnection(t *testing.T, otherBytes int) {
 	value := strings.Repeat("v", 100_000)
 	s := frontend.New(frontend.Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
-	w := &hookedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"), []byte("mg k v\r\n")}}
+	w := &hookedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"),
+		[]byte("mg k v\r\n")}}
 	c := newConn(s, w)
 	s.Config().Memory.Add(otherBytes)
 	waited := 0

@@ -281,7 +281,8 @@ func FuzzRequests(f *testing.F) {
 func TestUnfitProcessReplacesItsEarlierOffer(t *testing.T) {
 	p := newTestPort(t)
 	starting := NewDirectory(Config{
-		Self: 2, RPC: rpc.NewEndpoint(2, peertest.New(peertest.Node{})), Members: p.cfg.Members, IsReachable: p.cfg.IsReachable, BootID: p.cfg.BootID,
+		Self: 2, RPC: rpc.NewEndpoint(2, peertest.New(peertest.Node{})), Members: p.cfg.Members,
+		IsReachable: p.cfg.IsReachable, BootID: p.cfg.BootID,
 		Name: "m", Fitness: func() Fitness { return Unfit }, Log: p.cfg.Log,
 	})
 	p.bootID.Store(2)

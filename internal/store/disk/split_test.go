@@ -73,10 +73,12 @@ func joinRecords(t *testing.T, e *Engine) {
 	b := e.db.NewBatch()
 	for entry, err := range e.scanStored(1, allHashes, true) {
 		check(t, err)
-		whole := store.AppendExtended(nil, entry.Key, &entry.Record, store.Extension{IndexedDue: entry.extension.IndexedDue})
+		whole := store.AppendExtended(nil, entry.Key, &entry.Record,
+			store.Extension{IndexedDue: entry.extension.IndexedDue})
 		check(t, b.Set(layout.AppendRecordKey(nil, 1, entry.Hash, entry.Key), whole, nil))
 		if entry.extension.ValueLen > 0 {
-			check(t, b.Delete(layout.AppendBodyKey(nil, store.Location{Bucket: 1, Hash: entry.Hash, Key: entry.Key}), nil))
+			check(t, b.Delete(layout.AppendBodyKey(nil, store.Location{Bucket: 1, Hash: entry.Hash, Key: entry.Key}),
+				nil))
 		}
 	}
 	check(t, e.commits.runExclusive(func() error { return errors.Join(b.Commit(nil), b.Close(), e.db.Flush()) }))

@@ -30,9 +30,11 @@ func TestFinishUpgrade(t *testing.T) {
 			t.Errorf("unknown feature level: %v", err)
 		}
 		stop(t, b)
-		_, err = a.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel})
+		_, err = a.Operator().FinishUpgrade(t.Context(),
+			api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel})
 		isPending := u.FeatureLevel < u.NextLevel // Not every release adds a level
-		if isPending != errors.Is(err, api.ErrConflict) || isPending && !strings.Contains(err.Error(), b.ID().String()) {
+		if isPending != errors.Is(err, api.ErrConflict) ||
+			isPending && !strings.Contains(err.Error(), b.ID().String()) {
 			t.Errorf("with %v down: %v", b.ID(), err)
 		}
 		b = startMember(t, node.StoreMemory, dirs[1])

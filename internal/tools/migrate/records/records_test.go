@@ -38,9 +38,11 @@ func TestRoundTripInAllEncodings(t *testing.T) {
 	want := []*Record{
 		{Key: []byte("cart:7"), Value: []byte("2 \"Äpfel\"\r\n\x00\u0085<&>")},
 		{Key: []byte("a b\xff"), Value: []byte{0, 0xff}, Flags: 1<<32 - 1, Expiry: expiry},
-		{Key: []byte("c"), Value: []byte{}, Siblings: []unkai.Item{{Value: []byte("x"), Flags: 1}, {Value: []byte("\xfe"), Expiry: expiry}}},
+		{Key: []byte("c"), Value: []byte{}, Siblings: []unkai.Item{{Value: []byte("x"), Flags: 1},
+			{Value: []byte("\xfe"), Expiry: expiry}}},
 	}
-	want = append(want, &Record{Key: []byte("d"), Value: append(terms.AppendExplicit(nil, []byte(`user="joe"`)), "v"...)})
+	want = append(want, &Record{Key: []byte("d"),
+		Value: append(terms.AppendExplicit(nil, []byte(`user="joe"`)), "v"...)})
 	var b []byte
 	for _, r := range want {
 		b = AppendJSON(b, r)
