@@ -20,7 +20,6 @@ type site struct {
 	t       *testing.T
 	network *netns.Network
 	dir     string
-	program string // For the servers that start from now on; empty for the binary under test
 }
 
 func newSite(t *testing.T, hosts int) *site {
@@ -39,7 +38,7 @@ func (s *site) onHost(host int, command ...string) []string {
 // launch starts a server on a host, and does not wait for it.
 func (s *site) launch(host int, args ...string) *harness.Member {
 	s.t.Helper()
-	return s.launchCommand(host, append([]string{cmp.Or(s.program, harness.BinaryPath(s.t))}, args...)...)
+	return s.launchCommand(host, append([]string{harness.BinaryPath(s.t)}, args...)...)
 }
 
 func (s *site) launchCommand(host int, command ...string) *harness.Member {

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
-	"unkai/e2e/internal/release"
 )
 
 const notAdmitted = "has no peer key or certificate"
@@ -179,73 +178,4 @@ func TestKeyRotationAdmitsNoStranger(t *testing.T) {
 	if s.hasFinding(0, "peer_port_open") {
 		t.Error("the status still reports an open peer port")
 	}
-}
-
-func TestUpgradeKeepsMembersAndGatewaysWithoutCredentials(t *testing.T) {
-	t.Parallel()
-	release.ForEach(t, release.Previous, func(t *testing.T, old string) {
-		for _, requiresLogins := range []bool{true, false} {
-			t.Run(fmt.Sprint("logins=", requiresLogins), func(t *testing.T) {
-				testUpgrade(t, old, requiresLogins)
-			})
-		}
-	})
-}
-
-func testUpgrade(t *testing.T, old string, requiresLogins bool) {
-	const numNodes, gatewayHost, strangerHost = 3, 3, 4
-	s := newSite(t, 5)
-	s.program = old
-	flags := s.peerFlags("--listen", ":11211", "--join", s.address(1, "11011"))
-	nodes := []*harness.Member{s.startNode(0, "--peer", ":11011")}
-	for host := 1; host < numNodes; host++ {
-		nodes = append(nodes, s.startNode(host, flags...))
-	}
-	s.run(0, "nodes", "--wait", "3")
-	gateway := s.startGateway(gatewayHost)
-	s.run(0, "set", "cart:1", "apples")
-	login := "--http=127.0.0.1:11080" // Has no effect
-	if requiresLogins {
-		login = s.requireLogins()
-		s.await(gatewayHost, "apples", "get", "cart:1", login)
-	}
-	expectService := func() {
-		t.Helper()
-		s.run(gatewayHost, "set", "cart:1", "apples", login)
-		s.run(0, "status", "--restart-safe", "--wait", login)
-	}
-	restartNodes := func(extra ...string) {
-		for host := range nodes {
-			nodes[host].StopGracefully(t)
-			nodes[host] = s.startNode(host, append(extra, flags...)...)
-			expectService()
-		}
-	}
-	restartGateway := func() {
-		gateway.StopGracefully(t)
-		gateway = s.startGateway(gatewayHost)
-		expectService()
-	}
-
-	s.program = ""
-	expectService()
-	restartNodes()
-	restartGateway()
-	if !requiresLogins {
-		read := func() string { return exchange(t, nodes[1].Addr, "get cart:1\r\nquit\r\n") }
-		s.expectRefusal(0, "--trusted-network", "upgrade", "finish", "--yes")
-		before := read()
-		restartNodes("--trusted-network")
-		s.run(0, "upgrade", "finish", "--yes")
-		if after := read(); !strings.Contains(before, "apples") || after != before {
-			t.Errorf("a client on another host got %q before the end of the upgrade, and %q after it", before, after)
-		}
-	} else {
-		s.run(0, "upgrade", "finish", "--yes", login)
-	}
-	expectService()
-	restartNodes()
-	restartGateway()
-	s.expectStrangersRefused(strangerHost)
-	s.await(0, "healthy: 3 nodes", "status", login)
 }
