@@ -1,4 +1,4 @@
 // Package network tests clusters whose nodes run in separate network namespaces: partitions,
 // always-writable keys and their hints, faults of a single host, and distant zones. All its tests need
-// Linux and root. Outside the full tier, none runs with -short.
+// Linux and root.
 package network

@@ -63,7 +63,7 @@ func ForEach(t *testing.T, releases []string, test func(t *testing.T, old string
 }
 
 // Find returns the binary of a release. A build can take a minute, so any release but the previous one requires the
-// full tier. The caller skips the test with -short.
+// full tier.
 func Find(t *testing.T, commit string) string {
 	t.Helper()
 	if !IsPrevious(commit) {
