@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"unkai/bench/internal/harness"
-	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
 )
 
@@ -51,7 +50,7 @@ func TestWorstRatioComesFirst(t *testing.T) {
 	newRow := func(name string, rates map[string]int) row {
 		r := row{Name: name, Peer: valkey, Results: harness.Results{}}
 		for server, rate := range rates {
-			r.Results[server] = []system.Result{{Tally: load.Tally{Succeeded: rate}, Elapsed: time.Second}}
+			r.Results[server] = []system.Result{{Succeeded: rate, Elapsed: time.Second}}
 		}
 		return r
 	}

@@ -69,7 +69,7 @@ func MainWithArgs(name string, b Benchmark, args []string) {
 
 // Run runs a benchmark with the command-line arguments args, and prints its report to out.
 func Run(ctx context.Context, name string, b Benchmark, args []string, out io.Writer) (err error) {
-	e := &Env{Conditions: Conditions{Command: "go run ./" + name + " " + strings.Join(args, " "), LoadBefore: LoadAverage()}}
+	e := &Env{Command: "go run ./" + name + " " + strings.Join(args, " "), LoadBefore: LoadAverage()}
 	f := flag.NewFlagSet(name, flag.ContinueOnError)
 	f.StringVar(&e.unkai, "unkai", "", "path of the unkai binary; by default it is built from the checkout")
 	f.StringVar(&e.Dir, "dir", os.TempDir(), "parent of the data directories; must be on a disk")

@@ -13,7 +13,7 @@ import (
 )
 
 func TestKillRemovesCgroupOfServerThatHasForked(t *testing.T) {
-	s := &Server{Config: Config{MemoryLimit: 64 << 20}}
+	s := &Server{MemoryLimit: 64 << 20}
 	enter, err := s.createMemoryCgroup()
 	dirs := s.cgroups
 	t.Cleanup(func() {

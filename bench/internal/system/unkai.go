@@ -147,7 +147,7 @@ func connectGateway(ctx context.Context, s *Server, _ int) (load.Client, error) 
 
 // connectPort connects to addr as to a single server, so that the client sends no WAIT.
 func (s *Server) connectPort(ctx context.Context, addr string, connect connectFunc) (load.Client, error) {
-	port := &Server{Config: Config{Nodes: 1, Timeout: s.timeout()}, Addrs: []string{addr}}
+	port := &Server{Nodes: 1, Timeout: s.timeout(), Addrs: []string{addr}}
 	defer func() { s.closers = append(s.closers, port.closers...) }()
 	return connect(ctx, port, 0)
 }
