@@ -185,7 +185,7 @@ func TestWhichLossesAreLarge(t *testing.T) {
 		{true, minVanished - 1, minVanished - 1, 0, false},
 		{true, minVanished, minVanished, 0, true},
 	} {
-		l := Loss{KeyClass: KeyClass{HasTTL: c.hasTTL}, Expected: c.expected, Vanished: c.vanished, added: c.added}
+		l := Loss{HasTTL: c.hasTTL, Expected: c.expected, Vanished: c.vanished, added: c.added}
 		if l.isLarge() != c.want {
 			t.Errorf("%+v: got %t", c, !c.want)
 		}

@@ -11,7 +11,6 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/follow"
-	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/redis"
 )
 
@@ -220,13 +219,11 @@ func (r *followRun) finish(err error, elapsed time.Duration) error {
 		Extra:     s.Extra.Count,
 		KeptExtra: s.Kept,
 		// The other counts describe single attempts, whereas the report has each key's last state.
-		Counts: loader.Counts{
-			Stored:          s.Counts.Stored,
-			Removed:         s.Counts.Removed,
-			Bytes:           s.Counts.Bytes,
-			ExpiryExtended:  s.Counts.ExpiryExtended,
-			ExpiryShortened: s.Counts.ExpiryShortened,
-		},
+		Stored:          s.Counts.Stored,
+		Removed:         s.Counts.Removed,
+		Bytes:           s.Counts.Bytes,
+		ExpiryExtended:  s.Counts.ExpiryExtended,
+		ExpiryShortened: s.Counts.ExpiryShortened,
 	}
 	summary.addRedisReport(&report)
 	summary.SourceRun, summary.Evicted, summary.CanSwitch = r.follower.SourceRun(), s.Evicted, err == nil
