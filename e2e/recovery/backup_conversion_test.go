@@ -3,14 +3,13 @@ package recovery
 import (
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"unkai/e2e/internal/harness"
+	"unkai/internal/test/testenv"
 )
 
 // convertToHashTags follows the manual. Most keys move to another part of a backup.
@@ -25,7 +24,7 @@ func (c disasterCluster) convertToHashTags(m *harness.Member) {
 // startBackupProxy forwards to a node's HTTP port. It asks allow about each request for a part, and rejects the
 // others. The command also sends requests directly to the nodes.
 func startBackupProxy(t *testing.T, m *harness.Member, allow func() bool) *harness.Member {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: m.HTTPAddr})
+	proxy := testenv.NewTransparentProxy(m.HTTPAddr)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/backup" && !allow() {
 			http.Error(w, "rejected by the test", http.StatusForbidden)

@@ -263,7 +263,7 @@ func TestHashTagsInBackups(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "backup")
 	c.MustRunCLI(source, "backup", dir)
 	client.Want("INCR g:{t}a; DEL g:{t}deleted g:{gone}", ":2")
-	c.MustRunCLI(source, "backup", dir)
+	c.MustRunCLI(source, "backup", dir, "--allow-shrink") // Two of the three keys without a TTL are gone
 	online := harness.RunUnkaiWithInput(t, "", "export", "g:", "--http", source.HTTPAddr)
 	source.StopGracefully(t)
 	offline := harness.RunUnkaiWithInput(t, "", "export", "g:{", "--data", source.Dir)

@@ -4,14 +4,13 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"sync"
 	"testing"
 
 	"unkai/internal/api"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // startUnconfirmedProxy returns the flag for a proxy whose node reaches no majority of the managers.
@@ -24,7 +23,7 @@ func startUnconfirmedProxy(t *testing.T, n *node.Node) string {
 	list.Nodes = make([]api.Node, 1) // The command must not learn the node's own address
 
 	mux := http.NewServeMux()
-	mux.Handle("/", newTransparentProxy(address))
+	mux.Handle("/", testenv.NewTransparentProxy(address))
 	mux.HandleFunc("/v1/backup/sync", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "no majority", http.StatusServiceUnavailable)
 	})
@@ -71,11 +70,4 @@ func TestSettingsChangeDuringBackup(t *testing.T) {
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, convert), "--hash-tags")
 	checkContains(t, "the backup", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "0 namespaces")
 	checkContains(t, "the output", runExpecting(t, exitOK, "backup", dir, httpFlag(n)), "1 namespace")
-}
-
-// newTransparentProxy adds no X-Forwarded-For, with which the node would require a login.
-func newTransparentProxy(address string) *httputil.ReverseProxy {
-	return &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
-		r.SetURL(&url.URL{Scheme: "http", Host: address})
-	}}
 }

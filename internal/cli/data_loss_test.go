@@ -19,7 +19,7 @@ import (
 
 // reportDataLoss returns the --http flag of a proxy that adds loss to the status of n.
 func reportDataLoss(t *testing.T, n *node.Node, loss *api.DataLoss) string {
-	proxy := newTransparentProxy(n.HTTPAddr().String())
+	proxy := testenv.NewTransparentProxy(n.HTTPAddr().String())
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/status" {

@@ -11,6 +11,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // changeAfterComparison returns the --http flag of a proxy that reports all buckets of n as suspect. It sends a
@@ -21,7 +22,7 @@ func changeAfterComparison(t *testing.T, n *node.Node, requests string) string {
 		loss.Suspect = append(loss.Suspect, b)
 	}
 	target := strings.TrimPrefix(reportDataLoss(t, n, loss), "--http=")
-	proxy := newTransparentProxy(target)
+	proxy := testenv.NewTransparentProxy(target)
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	var comparisons atomic.Int64
 	proxy.ModifyResponse = func(r *http.Response) error {

@@ -17,7 +17,7 @@ import (
 
 // startRejectingProxy returns the --http flag of a proxy for n that rejects some requests as invalid.
 func startRejectingProxy(t *testing.T, n *node.Node, rejects func(*http.Request) bool) string {
-	proxy := newTransparentProxy(n.HTTPAddr().String())
+	proxy := testenv.NewTransparentProxy(n.HTTPAddr().String())
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rejects(r) {

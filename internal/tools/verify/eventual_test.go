@@ -5,8 +5,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -39,7 +37,7 @@ func TestRunEventualDetectsLostWritesAndDivergence(t *testing.T) {
 	}
 	nodeAddr := n.HTTPAddr().String()
 	var puts atomic.Int64
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodeAddr})
+	proxy := testenv.NewTransparentProxy(nodeAddr)
 	lossy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut && puts.Add(1)%10 == 0 {
 			w.WriteHeader(http.StatusNoContent)
