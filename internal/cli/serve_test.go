@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -283,16 +284,19 @@ func TestServeLimitsMemory(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(own))
 	for _, c := range []struct {
 		env  map[string]string
-		want int64
-	}{{map[string]string{"GOMEMLIMIT": "5GiB"}, own}, {nil, 64<<18 + 576<<20}} {
+		want []int64
+	}{
+		{map[string]string{"GOMEMLIMIT": "5GiB"}, []int64{own}},
+		{nil, []int64{592 << 20, 608 << 20}}, // With and without cgo
+	} {
 		s, p := newTestApp(), new(fakeServer)
 		s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 		s.env = c.env
 		if code := s.run("serve", "--cache", "64MiB"); code != 0 {
 			t.Fatalf("exit code %d\n%s", code, s.err.String())
 		}
-		if got := debug.SetMemoryLimit(-1); got != c.want {
-			t.Errorf("%v: the limit is %d, want %d", c.env, got, c.want)
+		if got := debug.SetMemoryLimit(-1); !slices.Contains(c.want, got) {
+			t.Errorf("%v: the limit is %d, want one of %d", c.env, got, c.want)
 		}
 	}
 }
