@@ -89,7 +89,8 @@ func TestRedactedRoutesAuthenticateOnce(t *testing.T) {
 	}
 	s := New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: fakeCluster{}, Operator: fakeCluster{},
-		Authenticator: auth.New(auth.Config{Topology: getTopology}), Log: slog.New(slog.DiscardHandler),
+		Authenticator: auth.New(auth.Config{Topology: getTopology, TrustedNetwork: true}),
+		Log:           slog.New(slog.DiscardHandler),
 	})
 	countLookups := func(path string) int {
 		lookups = 0
