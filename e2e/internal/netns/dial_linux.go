@@ -19,12 +19,12 @@ func dialOn(namespace, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer own.Close()
+	defer func() { _ = own.Close() }() // only read
 	other, err := os.Open(filepath.Join("/run/netns", namespace))
 	if err != nil {
 		return nil, err
 	}
-	defer other.Close()
+	defer func() { _ = other.Close() }() // only read
 	if err := unix.Setns(int(other.Fd()), unix.CLONE_NEWNET); err != nil {
 		return nil, err
 	}

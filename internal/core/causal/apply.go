@@ -151,7 +151,8 @@ func (env *Env) writeValue(r *Record, w *write, res *unkai.Result) {
 		kept = env.appendBeside(kept, &v, &r.Seen, w.op)
 		res.Siblings = make([]unkai.Item, len(w.op.Beside)) // Tells the client how many were stored
 	}
-	r.Versions = append(kept, v)
+	kept = append(kept, v)
+	r.Versions = kept
 	if w.keepsOthers && len(v.Lineage) == 0 {
 		r.reduceLineages(func(*Version) []Interval { return w.target.newest.family() })
 	}

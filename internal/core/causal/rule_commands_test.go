@@ -74,7 +74,7 @@ func (c *specCommand) describe() string {
 		if hasExpired(it.Expiry, ruleStart) {
 			it = unkai.Item{Expiry: 1}
 		}
-		text += fmt.Sprint(out.Result.Status, out.Changed, it.Exists(), it.Value, it.Expiry, it.Stale, it.Won)
+		text += fmt.Sprint(out.Result.Status, out.Changed, it.Exists(), it.Expiry, it.Stale, it.Won, string(it.Value))
 	}
 	return text
 }
