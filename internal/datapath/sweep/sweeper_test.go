@@ -247,7 +247,9 @@ func TestSweepReturnsEachFailure(t *testing.T) {
 				f.top.Store(nextFlush())
 			}
 			skipped := map[bool]int{true: 1}[tc.call == "ScanDue" && tc.key == "expired"] // That of the purge
-			var calls atomic.Int64                                                        // The sweeper purges locally and on the peers at the same time
+
+			// The sweeper purges locally and on the peers at the same time.
+			var calls atomic.Int64
 			f.on(tc.call, func() error {
 				if calls.Add(1) == int64(1+skipped) {
 					return errInjected
