@@ -167,7 +167,7 @@ func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.C
 }
 
 // applyFlush corrects the comparison of a key whose last flush has removed the backup's value, or may have. The
-// cluster cannot tell that by itself, because the sweeper removes flushed records.
+// cluster alone cannot tell that, because the sweeper removes flushed records.
 func (m *Merger) applyFlush(c api.KeyComparison) api.KeyComparison {
 	isAfterBackup := m.Epochs.Last != 0 && c.FlushEpoch > m.Epochs.Last
 	switch {
