@@ -1,8 +1,23 @@
 // Command cost counts what a request costs: instructions, simulated cache misses, allocations, messages,
 // system calls and bytes. It runs whole nodes on a fixed schedule under valgrind, so the counts do not depend
-// on the load of the machine. It needs Linux on amd64. See docs/decisions/cost.md.
+// on the load of the machine. It needs Linux on amd64. docs/internals/TESTING.md explains its use.
 //
 //	go run ./internal/test/cost --check internal/test/cost/recorded.json
+//
+// One process runs all nodes with the disk store, over loopback TCP and real files. Callgrind counts the
+// instructions and system calls, and simulates two levels of CPU cache. Timers and the sizes of batches would
+// follow the speed of the machine, so four things fix the schedule:
+//
+//   - With Go's build tag faketime, the clock advances only when no goroutine can run and no socket is ready.
+//   - A build overlay removes the runtime's monitor thread and fixes its random seed, so one thread runs without
+//     preemption.
+//   - Requests come in waves, in which each connection sends one. The clients check every response.
+//   - Garbage collection and the heap profile are off, because one collection would outweigh most changes. The
+//     allocations are counted instead.
+//
+// Callgrind is slow, so a run has few requests. The buckets are therefore few and the memtables small, so that it
+// still includes flushes and purges of a usual size. The overlay also lowers the sampling of hot keys to its steady
+// rate. Runs of locks and limiters continue until the nodes have removed every key.
 package main
 
 import (
