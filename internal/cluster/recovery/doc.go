@@ -47,6 +47,28 @@
 //   - No node uses the new topology before all buckets are merged.
 //   - A store's condition is durable before a salvage hides it.
 //
+// # Fencing
+//
+// A listener sends the handshake IDs that its own has replaced. A node that finds its ID among them exits
+// permanently, and a gateway adopts the new one. Only a member at its known address can stop a node, so a copy of a
+// cluster cannot stop the original. A recovery fences only the members that it knew of, and a lost node that
+// reaches no survivor at its old address may still serve. --restored does not lift a fence.
+//
+// A survivor cannot tell a lost node from a partitioned one, so the command also dials the lost nodes from the
+// operator's machine. Any listener counts as that node unless it shows another ID.
+//
+// # After a loss
+//
+// N-W+1 intact replicas have every acknowledged write only while they are still the bucket's replicas. In a cluster
+// of two, the manager can replace the other node without leaving a sign in that node's directory. A sole survivor's
+// buckets are therefore suspect unless it was the only manager.
+//
+// Until a loss is acknowledged, its buckets purge no tombstone, and each delete leaves one even if the key is
+// absent. The merge of a backup skips the keys that were deleted since the loss. The sweeper therefore expires no
+// surviving strong item before the merge, unless space is short. An earlier tombstone also wins if its ballot or
+// causal context shows that it follows the backup's value. A flush leaves no tombstone, so a backup records the
+// epochs in which it ran, and the merge compares them with the epoch of the flush.
+//
 // # Goroutines and locks
 //
 // Run and GatherSnapshots run during a node's startup, and wait for the goroutines that they start.

@@ -229,7 +229,7 @@ func isFreshStart(v, old specValue) bool {
 	return v.origin == fresh && (v.first == 0 || v.first == old.first || (v.first == 1 && staysAboveOne))
 }
 
-// sumRules report whether the increments of o add to v, as the table in docs/decisions/counters.md says.
+// sumRules report whether the increments of o add to v, by the rules in counter_read.go.
 var sumRules = []func(v, o specValue) bool{
 	func(v, o specValue) bool {
 		return v.origin == o.origin && v.first == o.first && v.writtenAt > o.writtenAt

@@ -14,6 +14,28 @@
 //   - A node reports a position only after it is durable, so a crash never makes it an old copy.
 //   - A copy cannot catch up with evidence. It starts its own run, which ends the previous one.
 //   - A node drops a position from its evidence only after the other node has checked it.
+//
+// # Limits
+//
+// A node is an old copy only if another node can show it. These cases escape the check:
+//
+//   - All nodes are restored at once, so the evidence is restored too.
+//   - All holders of the evidence are unreachable. The copy serves until one returns, or until a node that has
+//     heard from one does.
+//   - Without a peer key, the evidence comes from a host that the copy does not admit. A copy that is alone only
+//     pauses while that host dials it. Copies that confirm each other reject the host, and log that they may be
+//     old.
+//   - No message has followed the missing commit. The copy then equals a node that crashed before that commit. The
+//     write is still on W-1 other replicas, and repair spreads it.
+//   - The copy lacks only hints, which have no position. It is then at most ten seconds old, because the store
+//     commits that often.
+//   - The copy lacks only writes that a lazy sync policy had not fsynced, as after a power failure.
+//   - A process is reverted with its memory to less than a heartbeat ago, or ends before it connects. It is then
+//     detected only if it has fewer commits than the evidence.
+//   - The copy has started [MaxRuns] times beside members that lack the evidence against it.
+//
+// If two copies of a directory have both run, each can lack a position of the other. The node is then refilled from
+// the other replicas.
 package history
 
 import (

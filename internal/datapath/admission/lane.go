@@ -46,7 +46,7 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // admits a slice with one atomic instruction (tryAdmit). Otherwise the slice gets a ticket, and its
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 //
-// docs/decisions/admission.md gives the reasons for the rules and their values.
+// docs/decisions/admission.md gives the reasons for the rules.
 //
 // A batch that waits too long fails with ErrOverloaded (isLate).
 type Lane struct {

@@ -28,6 +28,19 @@
 //     it was slow (bucket.slowGrantee). It does not wait for a node whose last response timed out.
 //   - Nothing is persisted. A new process holds no permits.
 //
+// # Limits
+//
+// A permit carries the highest ballot counter that its sender has used in the bucket, and the next coordinator
+// starts above it. It would otherwise use an old promise, and its predecessor's late messages could leave that
+// write in doubt.
+//
+// The round of a former replica can still end in doubt, because a node does not wait for it in these cases:
+//
+//   - The former replica has left the cluster, or left the bucket before this node started.
+//   - A later migration has removed another replica from the bucket.
+//   - The former replica is slow, but not busy.
+//   - The bucket now has one replica.
+//
 // # Goroutines and locks
 //
 // bucket.mu guards the state of one bucket. Messages are sent and rounds are resumed after it is

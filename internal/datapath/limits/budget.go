@@ -39,7 +39,15 @@ const (
 // converts the limit into a capacity for keys and values, whose size falls at once. The conversion
 // uses the size of the data at the time when the most space was in use.
 //
-// docs/decisions/namespace-limits.md lists the rules by which the budget shrinks and grows.
+// These rules adjust the budget:
+//
+//   - Expired keys of any namespace are removed before anything is evicted.
+//   - The budget shrinks when the space in use reaches a new peak, or the disk stays full. It grows slowly once the
+//     store has had room for a while.
+//   - If a disk empties and fills again, the conversion is measured again, because newer data may compress less.
+//   - If the memory store rejects a write, more is evicted, because its free slots have the wrong size.
+//   - If other data fills most of the store, the caches keep half of the remaining room. Nothing is evicted if the
+//     store would be full without them.
 //
 // Limiter.Run evicts the bytes by which the caches exceed the budget.
 type storeBudget struct {

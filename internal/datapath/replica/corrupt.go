@@ -20,6 +20,24 @@ import (
 // the corrupt record. An always-writable key has no promises, and an Update can replace its record at once
 // (CausalArgs.ReplaceCorrupt). See docs/decisions/recovery.md.
 //
+// Invariant: while a key is recorded with the epoch e, this replica has promised and accepted nothing for it in a
+// later epoch. Prepares and reads of the key fail until it is restored. Nothing can then depend on the lost state:
+//
+//   - A proposal up to e that this replica has promised is rejected by the replicas in the new epoch. If it is
+//     still in flight, it reaches each of them before their new promise and is reported with it, or is rejected.
+//   - A value that this replica and W-1 others have accepted is found by the next round, which asks N-W+1 of the
+//     N-1 others.
+//   - A blind write belongs to the new epoch, so it follows everything that was chosen earlier.
+//   - A value that repair copies here is on W others in the new epoch. A later value that was chosen with this
+//     replica would be on W-1 others, and the two sets would overlap.
+//   - A value that is chosen in the new epoch before the restore did not need this replica, which has only missed a
+//     write.
+//   - If the record was a tombstone that the others have purged, no replica holds anything older
+//     (ReplaceWithEmpty).
+//
+// With N=3 and W=2, the promises would be safe without a new epoch. With N=W, this replica alone is a prepare
+// quorum.
+//
 // repair.Restorer requests a new epoch for the buckets in this set, and then restores their keys.
 type CorruptSet struct {
 	mu sync.Mutex // Guards full, detectedAt and the changes of count

@@ -19,6 +19,27 @@
 //   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
 //   - expire.go defines a bucket's followers, and blockers.go the blockers of a purge. The [Backlog] shows how far the
 //     sweeper is behind. Package replica defines leftovers.
+//
+// # Why a purge is safe
+//
+// Let T be the tombstone of a strong key, with the ballot t. A replica purges T when every other replica has just
+// confirmed that it durably holds T, or that it has no record of the key and a minimum ballot or promise of at
+// least t. The bucket must not be migrating, and all replicas must be in its current epoch. The purge applies only
+// if the record is still T, and raises the bucket's minimum ballot to the record's promise in the same write.
+//
+// Invariant: once one replica has purged T, no replica holds or will accept anything older than T for that key. The
+// confirmations establish this for all replicas, so the others may purge T without collecting their own. It keeps
+// holding because a record can only be replaced by a later one, purged by this rule, or lost with its disk, which
+// starts a new epoch. The minimum ballot rejects a delayed accept or repair, and a power failure that undoes the
+// purge leaves T in place.
+//
+// A later record is no confirmation, so T then stays until a write or repair replaces it. Two kinds of record need
+// no confirmation: the minimum ballot covers one that holds only a promise, and every replica in the bucket's epoch
+// knows that a flushed one is gone.
+//
+// A missing record does not prove that a proposal has failed, because its value may have been chosen, deleted and
+// purged. A replica without a record therefore returns its minimum ballot with its promise, and package round
+// treats the proposal as in doubt if that covers it.
 package sweep
 
 import (

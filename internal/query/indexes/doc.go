@@ -32,6 +32,10 @@
 //   - While this node has an item or tombstone of a strong key, a stale entry of that key is removed only when no
 //     other replica holds an older record.
 //
+// A write adds no entry for a term that the previous record had, because that entry still exists. The removal of an
+// entry must therefore not race with a write. Each written entry increments a counter, and a removal applies only
+// if that counter has not changed.
+//
 // # Concurrency
 //
 // One goroutine calls Run, or Step and CollectGarbage. Only it changes the list of indexes, so it may

@@ -25,6 +25,10 @@
 //  2. merges the responses key by key (bucketListing);
 //  3. reads a key as a client would if it is not known to be chosen, is corrupt, or appears expired.
 //
+// A record is known to be chosen if W replicas hold its ballot and none holds a later one. An acknowledged delete
+// is on at least one of the responding replicas, unless no replica holds anything older. A key is absent if no
+// response has an item, so partly purged tombstones need no read.
+//
 // # Queries
 //
 // A query sends one request to each reachable node, which returns candidates from its local indexes.

@@ -31,6 +31,17 @@
 //   - No write is in flight between two steps, so the ledger is exact when a listing is read.
 //
 // One goroutine runs the steps. The loader's workers only append to Follower.outcomes.
+//
+// # The source
+//
+// A run is one process of the source, with one role, replication ID and set of replicas. The follower reads INFO
+// after it has read keys and before it copies them. The replicas count because Sentinel demotes the old primary
+// last. A partitioned primary does not even notice that a replica has gone, so a cutover waits for an
+// acknowledgment from each.
+//
+// A name does not include its database, so the follower reads it in each database that has keys. Two PINGs on the
+// tracking connection show that the names of all acknowledged writes have arrived. That connection is a subscriber,
+// so Redis limits its buffer if the follower stalls.
 package follow
 
 import (
