@@ -99,7 +99,8 @@ type connection struct {
 	conn *redistest.Client
 }
 
-// do sends a request. If the server has closed an idle connection, it uses a new one; see docs/decisions/draining.md.
+// do sends a request. If the server has closed an idle connection, it uses a new one;
+// see docs/decisions/requests.md#closing-a-connection.
 func (c *connection) do(request []string) error {
 	wasOpen := c.conn != nil
 	err := c.send(request)

@@ -1,7 +1,7 @@
 package api
 
 // ClockStatus describes the cluster time of a node or gateway, and the clocks that differ from it. See
-// docs/decisions/cluster-time.md.
+// docs/decisions/deletes-and-expiration.md#cluster-time.
 type ClockStatus struct {
 	Time int64 `json:"time"` // Unix milliseconds
 	// Verified is true once a majority of the nodes' clocks has agreed on the time.

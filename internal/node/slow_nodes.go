@@ -9,7 +9,7 @@ import (
 )
 
 // runHealthMonitor looks for slow nodes until ctx ends. A slow node responds much later than the others,
-// and requests avoid it. See docs/decisions/slow-nodes.md.
+// and requests avoid it. See docs/decisions/failure-detection.md#slow-nodes.
 func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	src := health.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,

@@ -1,4 +1,4 @@
-// Package pace limits the share of time that a background loop works. See docs/decisions/pacing.md.
+// Package pace limits the share of time that a background loop works. See docs/decisions/replication.md#pacing.
 package pace
 
 import "time"

@@ -1,6 +1,6 @@
 // Package socket reads and writes connections with as few system calls as the kernel allows. It
 // issues non-blocking calls directly, bypassing the Go scheduler's system call bookkeeping.
-// docs/decisions/networking.md records the gain.
+// docs/decisions/requests.md#connections records the gain.
 //
 // [Receiver] reads and [Sender] writes. closed.go inspects a socket without reading from it. The other files hold the
 // code for each platform and for the race detector.

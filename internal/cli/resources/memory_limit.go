@@ -35,7 +35,7 @@ const (
 	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
 	// writeBufferFactor more. Its file metadata grows with the data, to as much as fileMetadataFactor more. That is
 	// 5.2 for the SSTables' references to blob files, and the rest for the readers of the open files.
-	// See docs/decisions/large-stores.md.
+	// See docs/decisions/storage.md#memory-beyond-the-cache.
 	memTableCount      = 4
 	writeBufferFactor  = 5
 	fileMetadataFactor = 6

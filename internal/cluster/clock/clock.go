@@ -31,7 +31,8 @@ const (
 // Clock holds the cluster time of one process. It is safe for concurrent use.
 //
 // The Clock collects measurements of the other nodes' clocks (measure.go), and package clocksync computes the offset
-// from them. The offset is an interval, which is wide while the clocks disagree. See docs/decisions/cluster-time.md.
+// from them. The offset is an interval, which is wide while the clocks disagree.
+// See docs/decisions/deletes-and-expiration.md#cluster-time.
 type Clock struct {
 	system   func() int64
 	log      *slog.Logger

@@ -11,7 +11,7 @@ import (
 )
 
 // A drained node stays a member for up to Config.DrainTimeout, because the memcached protocol cannot redirect its
-// clients. It stays longer while it may have always-writable records to hand off. See docs/decisions/jobs.md.
+// clients. It stays longer while it may have always-writable records to hand off. See docs/decisions/topology.md#jobs.
 
 // drainCheckTimeout limits a poll's wait for the report of a drained node.
 // A node that misses it counts as still draining.

@@ -15,7 +15,7 @@ import (
 
 const (
 	// While nodes have clients, 1/waveDivisor of the buckets migrate at once. Requests to a
-	// migrating bucket cost more (docs/decisions/jobs.md), but each wave costs a topology change.
+	// migrating bucket cost more (docs/decisions/topology.md#jobs), but each wave costs a topology change.
 	// A job that restores missing replicas starts all buckets at once.
 	waveDivisor = 16
 	// minWaveSize keeps a cluster with few buckets from needing a topology change for each one.

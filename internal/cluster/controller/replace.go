@@ -15,7 +15,7 @@ import (
 )
 
 // With auto-replace on, the leader replaces a dead node. The leader acts only on a single failure, because several
-// may be a network partition. See docs/decisions/jobs.md.
+// may be a network partition. See docs/decisions/topology.md#jobs.
 
 // replaceDeadNode starts a job that re-replicates a dead node's buckets, either to a spare or to
 // the remaining nodes.

@@ -1,5 +1,5 @@
 // Package homing makes the Sentinel master the home node (topology.View.HomeNode) while its clients send nearly all
-// writes. docs/decisions/sentinel.md gives the reasons.
+// writes. docs/decisions/redis.md#the-home-node gives the reasons.
 //
 // Each node counts the operations that it coordinates, by their origin ([Counter]). The master collects the counts,
 // and package homenode decides. The master then commits the decision to the topology ([Selector]).

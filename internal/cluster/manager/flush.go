@@ -11,7 +11,7 @@ import (
 )
 
 // This file commits flushes ([topology.FlushTable]). A scheduled flush is stored in the topology until it is due.
-// It must not remove late writes ([causal.LateWrites]); see docs/decisions/clearing-a-prefix.md.
+// It must not remove late writes ([causal.LateWrites]); see docs/decisions/deletes-and-expiration.md#late-writes.
 //
 // Config.PredictLateWrites selects the unreachable nodes.
 

@@ -20,7 +20,7 @@ import (
 // That change also records which nodes have confirmed the flush. Suppose that a
 // node writes at 10:05, confirms a flush, and misses another after the cluster time has stepped back to 10:00. By
 // its time, the flushed value now looks late. It stays hidden because its epoch precedes the confirmed flush.
-// See docs/decisions/clearing-a-prefix.md.
+// See docs/decisions/deletes-and-expiration.md#late-writes.
 
 const (
 	// flushMargin separates LateWrites.After from the request and from the response, in milliseconds. It

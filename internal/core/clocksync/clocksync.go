@@ -1,5 +1,5 @@
 // Package clocksync decides what time it is in a cluster in which a minority of the system
-// clocks may be wrong. See docs/decisions/cluster-time.md.
+// clocks may be wrong. See docs/decisions/deletes-and-expiration.md#cluster-time.
 //
 // Every clock is described by its offset from the local monotonic clock, in milliseconds. An
 // offset stays valid while time passes, and when the local system clock jumps.

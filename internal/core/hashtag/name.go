@@ -1,5 +1,5 @@
 // Package hashtag defines how a namespace with the setting HashTags stores its keys. All keys with the
-// same tag share one record, so that one round changes them atomically. docs/decisions/hash-tags.md gives
+// same tag share one record, so that one round changes them atomically. docs/decisions/namespaces.md#hash-tags gives
 // the reasons.
 //
 // # Terms

@@ -1,4 +1,4 @@
-// Package history decides whether a node's state is an old copy. See docs/decisions/old-copies.md.
+// Package history decides whether a node's state is an old copy. See docs/decisions/recovery.md#old-copies.
 //
 // # Terms
 //

@@ -1,5 +1,5 @@
 // Package patch describes a value by its difference from an earlier one, its base. An edit of a large value can then
-// be sent and logged in a few bytes. See docs/decisions/patches.md.
+// be sent and logged in a few bytes. See docs/decisions/redis.md#large-collections.
 //
 // A patch is a sequence of pieces. A piece copies a range of the base, and then adds a literal. Its encoding is
 // three unsigned varints and the literal: the range's offset and length, and the literal's length.

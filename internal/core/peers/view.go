@@ -7,8 +7,8 @@
 //   - [View.CanSkip] applies that rule to work that spans all buckets.
 //
 // Each node and gateway builds its own View (package health), so two processes can disagree. Safety does not
-// depend on a View, and no View changes the size of a quorum. See docs/decisions/slow-nodes.md. The scripts in
-// testdata show each rule.
+// depend on a View, and no View changes the size of a quorum. See docs/decisions/failure-detection.md#who-does-what.
+// The scripts in testdata show each rule.
 package peers
 
 import (

@@ -4,7 +4,7 @@ import "slices"
 
 // A Detector has one gauge for its own disk, and one for each peer that it measures. Each step compares the
 // delay with that of other nodes, and raises or drains a score. The score turns the noisy measurements into
-// a stable verdict. docs/decisions/slow-nodes.md gives the reasons.
+// a stable verdict. docs/decisions/failure-detection.md#slow-nodes gives the reasons.
 
 const (
 	// MinDelay is the longest delay that never counts as slow.

@@ -1,5 +1,5 @@
 // Package slowness decides which nodes are slow. It compares each node with the others, because no
-// fixed threshold suits every disk and network. See docs/decisions/slow-nodes.md.
+// fixed threshold suits every disk and network. See docs/decisions/failure-detection.md#slow-nodes.
 //
 // A node judges its own disk, and every process judges the response times of its peers. They
 // exchange the results in probes, so that they agree on the coordinator of a key.

@@ -37,7 +37,7 @@
 //     compare topologies by their digests (digest.go).
 //   - Package controller explains auto-replace, and package causal late writes.
 //
-// A job migrates each bucket in these steps (see docs/decisions/bucket-migration.md):
+// A job migrates each bucket in these steps (see docs/decisions/replication.md#bucket-migration):
 //
 //  1. Queued: ReplicaSet.Queued names the target set. Quorums are unchanged.
 //  2. Joining: writes need quorums of the old and the new set while existing data is copied.

@@ -12,7 +12,7 @@ import (
 // A flush must not hide the late writes of a node that has missed it (package causal). The node that requests a
 // flush therefore amends it with the seats that have missed it (causal.LateWrites), and confirms it for the seats
 // that know it (FlushTable.WriteBounds). A delayed flush has no response that could wait for confirmations, so it
-// allows late writes from any seat. See docs/decisions/clearing-a-prefix.md.
+// allows late writes from any seat. See docs/decisions/deletes-and-expiration.md#late-writes.
 //
 // The bounds keep a value that an earlier flush has removed from counting as late.
 //

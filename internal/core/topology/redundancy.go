@@ -10,7 +10,7 @@ import (
 // bucket. See IsRebuildingBucket.
 //
 // Such a copy is paced with a weaker latency goal, because a second failure could make keys unavailable;
-// see docs/decisions/pacing.md.
+// see docs/decisions/replication.md#pacing.
 func (t *Topology) IsRebuilding(isUp func(unkai.NodeID) bool) bool {
 	isDown := t.seatIsDownFunc(isUp)
 	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return t.restoresReplica(&s, isDown) })

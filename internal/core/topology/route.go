@@ -14,7 +14,7 @@ import (
 //
 // During a migration, Route.Write.Joining holds the joining set, and after the switch the leaving set. Writes need
 // the leaving set because old replicas that have missed the switch could otherwise serve a stale value. See
-// docs/decisions/bucket-migration.md.
+// docs/decisions/replication.md#bucket-migration.
 
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {

@@ -13,7 +13,7 @@ import (
 )
 
 // This file chooses the replicas of a direct read by distance, and hedges slow reads. See
-// docs/decisions/distance.md.
+// docs/decisions/requests.md#reads-across-distances.
 //
 // A direct read requests the value from one replica, the value source, and only the version from the others.
 

@@ -1,5 +1,5 @@
 // Package handover keeps reachable coordinators from competing for a strong key. Competing rounds are
-// safe, but they can leave a write in doubt. docs/decisions/handover.md gives the reasons.
+// safe, but they can leave a write in doubt. docs/decisions/strong-keys.md#coordinators-take-turns gives the reasons.
 //
 // A round needs a Turn before it prepares or proposes, unless its key has only one replica. A node has the turn for
 // a bucket while it holds a permit from each other replica. It keeps a permit until that replica requests one

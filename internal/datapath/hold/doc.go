@@ -1,5 +1,5 @@
-// Package hold makes the overlapping writes of a connection become visible in order. docs/decisions/order.md gives
-// the reasons for the design.
+// Package hold makes the overlapping writes of a connection become visible in order.
+// docs/decisions/requests.md#order-on-a-connection gives the reasons for the design.
 //
 // A process runs such writes in three steps:
 //

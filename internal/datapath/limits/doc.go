@@ -1,5 +1,5 @@
 // Package limits enforces the limits of namespaces on one node, and evicts the keys of cache
-// namespaces. See docs/decisions/namespace-limits.md.
+// namespaces. See docs/decisions/namespaces.md#size-limits.
 //
 // Limiter.Wrap attaches the limits to the operations that this node coordinates, and core/command
 // applies them. Limiter.Run deletes keys through the router, so an eviction is an ordinary

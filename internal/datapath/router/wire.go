@@ -214,7 +214,7 @@ func isWellFormed(op *unkai.Op) bool {
 }
 
 // maxOps limits the operations in one request, and so the memory that its decoding takes. It equals the
-// length of a connection's longest batch; see docs/decisions/distance.md.
+// length of a connection's longest batch; see docs/decisions/requests.md#reads-across-distances.
 // The receiver rejects a longer request as malformed.
 const maxOps = 1024
 

@@ -1,5 +1,5 @@
 // Package bulkdelete removes all keys with a prefix, on a node or a gateway. See
-// docs/decisions/clearing-a-prefix.md.
+// docs/decisions/deletes-and-expiration.md#deleting-a-prefix.
 //
 // There are two methods. A flush of the prefix ([topology.FlushTable]) takes one topology change. A delete lists
 // the keys and deletes them. If it cannot check every replica of always-writable keys, it falls back to a flush

@@ -13,7 +13,7 @@ import (
 
 // A request to a distant node takes longer, so a sender needs more of them in flight to reach the same
 // throughput. This file computes that factor for migration, repair and listings. It also limits the bytes
-// in flight to each receiver. See docs/decisions/bucket-migration.md.
+// in flight to each receiver. See docs/decisions/replication.md#bucket-migration.
 
 const (
 	// distanceUnit is about what a bucket RPC takes in one data center, including its fsync.

@@ -1,6 +1,6 @@
 // Package repair implements anti-entropy repair with Merkle trees (Repairer), restores corrupt
 // records (Restorer), and checks with the other replicas whether tombstones may be purged. See
-// docs/decisions/repair.md and docs/decisions/recovery.md.
+// docs/decisions/replication.md#anti-entropy-repair and docs/decisions/recovery.md.
 //
 // [peers.View.Leader] chooses a bucket's leader. Every 1 to 10
 // seconds (see passSchedule), each node runs a pass over the buckets that it leads:

@@ -45,7 +45,7 @@ type PositionFile interface {
 
 const (
 	// passPeriod is the target duration of a full pass.
-	// A pass that is spread over this time needs no adaptive pacing; see docs/decisions/pacing.md.
+	// A pass that is spread over this time needs no adaptive pacing; see docs/decisions/replication.md#pacing.
 	passPeriod = 3 * 24 * time.Hour
 	// The scrubber pauses after each chunkBytes. minPause limits it to 8 MiB/s, so large
 	// stores take longer than passPeriod. maxPause keeps a scan from staying open for long.

@@ -2,7 +2,7 @@
 // listings and backups. Without clients or slow receivers, a copy runs at full speed. With clients,
 // the goal is to keep their p99 latency below twice its baseline. Copies that restore a missing
 // replica have their own limit, which only keeps clients from timing out. See
-// docs/decisions/pacing.md.
+// docs/decisions/replication.md#pacing.
 //
 // A Pacer repeats these steps every 100 ms to 1 s:
 //

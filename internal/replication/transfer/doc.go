@@ -1,5 +1,5 @@
 // Package transfer copies migrating buckets to their new replicas, and drops the buckets that a
-// node no longer stores. docs/decisions/bucket-migration.md gives the reasons.
+// node no longer stores. docs/decisions/replication.md#bucket-migration gives the reasons.
 //
 // Every current replica of a migrating bucket tries to confirm that each of its records, or a later
 // version, is durable on a quorum of the joining set. Once enough replicas have confirmed that

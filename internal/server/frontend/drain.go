@@ -31,7 +31,7 @@ const (
 	// pauseTimeout is how long a trickle of input can be one pipeline. redis-rb writes each request separately.
 	pauseTimeout = 500 * time.Millisecond
 	// These two leave time for one request of the default timeout within a graceful shutdown.
-	// See docs/decisions/draining.md.
+	// See docs/decisions/requests.md#closing-a-connection.
 	drainTimeout       = 2 * time.Second
 	transactionTimeout = 4 * time.Second
 	// DeliveryTimeout is how long a shutdown waits for clients that do not read their replies.

@@ -9,7 +9,8 @@ import (
 	"unkai/internal/store/disk/layout"
 )
 
-// This file decides when Pebble separates, copies and rewrites large values. See docs/decisions/large-stores.md.
+// This file decides when Pebble separates, copies and rewrites large values.
+// See docs/decisions/storage.md#large-values.
 
 const (
 	// minSeparatedBytes is the size from which a record is stored in a blob file. Compactions then

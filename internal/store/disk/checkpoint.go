@@ -13,7 +13,7 @@ import (
 )
 
 // A checkpoint holds state that the node has derived from the records, such as the Merkle trees. It spares
-// the start after a graceful shutdown a scan; see docs/decisions/starts.md.
+// the start after a graceful shutdown a scan; see docs/decisions/storage.md#starting-without-a-scan.
 //
 // A checkpoint has two parts: its data in layout.CheckpointFile, and a seal under checkpointKey. The seal
 // holds the store's generation and the SHA-256 hash of the data, and follows the node's last change of a

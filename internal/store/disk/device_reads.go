@@ -8,7 +8,7 @@ import (
 )
 
 // While the store is device-bound (store.Engine.IsDeviceBound), its lookups run concurrently, so that their waits
-// overlap. See docs/decisions/large-stores.md.
+// overlap. See docs/decisions/storage.md#large-values.
 
 const (
 	// A lookup that waited for the device adds waitScore to deviceReads.score, and any other lookup

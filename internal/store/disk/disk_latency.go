@@ -6,7 +6,7 @@ import (
 )
 
 // The node uses DiskLatency to detect that its disk is slow or hangs. See
-// docs/decisions/slow-nodes.md.
+// docs/decisions/failure-detection.md#slow-nodes.
 
 const (
 	// minWriteRate is the rate in bytes per second that a healthy disk exceeds. The time that a large

@@ -1,5 +1,5 @@
 // Package disk is the durable storage engine. It keeps records in Pebble, an LSM tree, and adds
-// group commit and a record cache. docs/decisions/disk-engine.md gives the reasons for the design.
+// group commit and a record cache. docs/decisions/storage.md gives the reasons for the design.
 //
 // An Engine consists of health, spaceMonitor, database, memoryTier, bucketTable, committer, dueIndex,
 // termIndex, reclaimer and converter. Each part refers only to the types before it.

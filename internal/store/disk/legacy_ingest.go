@@ -10,7 +10,7 @@ import (
 
 // Releases up to 0.2.0 ingested received buckets as SSTables. This file recovers a store that crashed
 // during or after such an ingestion. The store may hold unused files and provisional counts: a
-// delta that applies only if a given key exists. See docs/decisions/disk-engine.md#group-commit.
+// delta that applies only if a given key exists. See docs/decisions/storage.md#group-commit.
 
 // incomingPrefix starts the names of SSTables that were written but not ingested.
 const incomingPrefix = "incoming-"

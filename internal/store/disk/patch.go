@@ -7,7 +7,7 @@ import (
 
 // A write with a store.Write.Patch keeps the body of a split record, and stores the patch in the header. The header
 // holds one patch for all edits since the body was written, so a read needs no further lookup. The write that would
-// exceed the header's space stores a new body. See docs/decisions/patches.md.
+// exceed the header's space stores a new body. See docs/decisions/redis.md#large-collections.
 
 const (
 	// maxPatchLen keeps a header in its SSTable.

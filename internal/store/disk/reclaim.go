@@ -16,7 +16,7 @@ import (
 
 // The reclaimer frees the space of replaced and deleted values. It acts after each space sample. A rewrite pass
 // compacts one range of keys per step. Each step runs as a job on its own goroutine, and only one job runs at a
-// time. garbage.go decides how much garbage a store tolerates. See docs/decisions/space-reclaim.md.
+// time. garbage.go decides how much garbage a store tolerates. See docs/decisions/storage.md#reclaiming-disk-space.
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
 // rejects most writes, so the memtable would otherwise never fill and the disk would stay full.

@@ -14,7 +14,7 @@ import (
 
 // A record with a large value is normally split into a header and a
 // body, which Pebble stores under adjacent keys. An operation that does not need the value reads and writes
-// only the header. See docs/decisions/large-stores.md#split-records.
+// only the header. See docs/decisions/storage.md#split-records.
 //
 // The body is an 8-byte stamp followed by the value, and the header holds the body's checksum. The
 // stamp derives from the ballots of the write. Without it, all values of one length that end with

@@ -12,7 +12,7 @@ import (
 
 // Prefetch implements store.Engine. It loads the locks, then the hash table entries, and then
 // the records into the CPU cache. Get repeats the lookup.
-// docs/decisions/memory-engine.md records the gain.
+// docs/decisions/storage.md#the-memory-engine records the gain.
 func (e *Engine) Prefetch(keys []store.Location) {
 	var places [store.PrefetchSize]struct {
 		p   *partition
