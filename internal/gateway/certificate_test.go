@@ -8,12 +8,13 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
+	"unkai/internal/server/listen"
 	"unkai/internal/test/testenv"
 )
 
 // addressedListener only has an address.
 type addressedListener struct {
-	net.Listener
+	listen.PausableListener
 	ip string
 }
 
@@ -37,9 +38,10 @@ func TestExpiredCertificateExcludesClientsOnOtherHosts(t *testing.T) {
 		{"0.0.0.0", false, false, false},
 		{"0.0.0.0", true, true, false},
 	} {
-		gw := &Gateway{certs: store, clientListener: addressedListener{ip: c.ip}}
+		gw := new(Gateway)
+		gw.ports.Certs, gw.ports.Memcached = store, addressedListener{ip: c.ip}
 		gw.cfg.PlaintextIsLocal = c.plaintextIsLocal
-		gw.authenticator = auth.New(auth.Config{
+		gw.ports.Auth = auth.New(auth.Config{
 			Topology: func() *topology.Topology { return &top }, TrustedNetwork: c.isTrusted,
 		})
 		if got := gw.certificateStatus().ExcludesClients; got != c.want {

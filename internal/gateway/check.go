@@ -16,7 +16,8 @@ func Check(cfg Config) (*certs.Status, error) {
 		return nil, err
 	}
 	defer store.Close()
-	gw := &Gateway{cfg: cfg, certs: store}
+	gw := &Gateway{cfg: cfg}
+	gw.ports.Certs = store
 	if err := gw.configurePeerTLS(new(peer.Config)); err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 // adds the prefix itself.
 type unprefixed Gateway
 
-func (u *unprefixed) Do(b *unkai.Batch) { u.router.Load().Do(b) }
+func (u *unprefixed) Do(b *unkai.Batch) { u.ports.Router.Do(b) }
 
 func (u *unprefixed) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	return u.watcher.ListPage(ctx, q)

@@ -12,9 +12,6 @@
 //  3. Wait until the watcher has fetched a topology from one of the Join addresses.
 //  4. Open the client port or Unix socket, create the router, and serve clients.
 //
-// Gateway.router is nil until step 4. The admin server runs earlier, so its callbacks check the
-// router before they use the topology.
-//
 // # Key prefix
 //
 // With Config.Prefix, the gateway prepends the prefix to every key and strips it from listings.

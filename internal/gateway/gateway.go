@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +19,6 @@ import (
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/watch"
-	"unkai/internal/core/topology"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -28,6 +27,7 @@ import (
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
+	"unkai/internal/process/clientside"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
@@ -35,10 +35,10 @@ import (
 	"unkai/internal/security/audit"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
+	"unkai/internal/server/redis"
 )
 
 // Config configures a gateway.
@@ -77,11 +77,11 @@ func (c *Config) Validate() error {
 	for _, addr := range c.Join {
 		errs.AddIf(!isHostPort(addr), "join", "%q is not HOST:PORT, the --peer address of a node", addr)
 	}
-	errs.AddIf(!isHostPort(c.Listen) && !isSocketPath(c.Listen), "listen",
+	errs.AddIf(!isHostPort(c.Listen) && !clientside.IsSocketPath(c.Listen), "listen",
 		"%q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
 	errs.AddIf(!isHostPort(c.HTTP) && c.HTTP != "", "http", "%q is not HOST:PORT, as in %s",
 		c.HTTP, DefaultConfig().HTTP)
-	errs.AddIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode",
+	errs.AddIf(c.SocketMode != "" && !clientside.IsSocketPath(c.Listen), "socket-mode",
 		"requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
 	errs = append(errs, modeErr, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP))
@@ -102,8 +102,6 @@ func isHostPort(addr string) bool {
 	return err == nil
 }
 
-func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
-
 // Gateway is a running gateway. It serves clients as a node does, but stores nothing.
 type Gateway struct {
 	cfg       Config
@@ -113,7 +111,6 @@ type Gateway struct {
 	process   *lifecycle.Process
 	retries   retries.Tracker  // Background work that keeps failing
 	memory    *account.Account // Limits the buffers for large requests and replies
-	certs     *certs.Store     // nil without certificates
 
 	network   Network
 	transport *peer.Transport // nil if Config.Network is set
@@ -121,23 +118,12 @@ type Gateway struct {
 	watcher   *watch.Watcher // Follows the topology, and sends requests other than key operations
 	holds     *hold.Client
 
-	// router is nil until the cluster is found. gate and clientListener are set before it, so a goroutine
-	// that has loaded a router may use them.
-	router atomic.Pointer[router.Router]
-	// isServing is set once all client ports accept connections.
+	ports   clientside.Ports
+	socket  net.Listener // Replaces ports.Memcached if Listen is a path
+	deleter *bulkdelete.Deleter
+	// isServing is set once all client ports accept connections. The HTTP server starts earlier, so its callbacks
+	// check this before they use the router or the topology.
 	isServing atomic.Bool
-	gate      *admission.Gate
-	deleter   *bulkdelete.Deleter
-
-	// The listener and the server of a disabled port are nil.
-	clientListener  net.Listener // For memcached clients
-	redisListener   listen.PausableListener
-	httpListener    net.Listener
-	metricsListener net.Listener
-	authenticator   *auth.Authenticator
-	clients         *frontend.Server // Serves memcached and Redis clients, and the keys of the HTTP API
-	admin           *admin.RunningServer
-	metricsServer   *admin.RunningServer
 
 	events     *audit.Log
 	unreported chan api.Event // Audit events to send to a node
@@ -182,15 +168,11 @@ func newGateway(cfg Config) *Gateway {
 
 // open binds the listeners, waits for the first topology from the cluster, and starts serving
 // clients. It does not clean up after an error.
-func (gw *Gateway) open(ctx context.Context) (err error) {
+func (gw *Gateway) open(ctx context.Context) error {
 	if gw.cfg.PlaintextIsLocal { // No port serves before the authenticator exists
-		gw.cfg.TLS.RequiresTLS = func(client net.Addr) bool { return gw.authenticator.Distrusts(client) }
+		gw.cfg.TLS.RequiresTLS = func(client net.Addr) bool { return gw.ports.Auth.Distrusts(client) }
 	}
-	if gw.certs, err = certs.Open(gw.cfg.TLS, gw.cfg.Log); err != nil {
-		return err
-	}
-	pausedListener, err := gw.bindListeners()
-	if err != nil {
+	if err := gw.ports.Bind(&gw.cfg.Shared, gw.process); err != nil {
 		return err
 	}
 	gw.id = unkai.NodeID(rand.Uint64() | 1) // 0 is not a valid ID
@@ -198,12 +180,12 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	gw.deleter = gw.newDeleter()
-	gw.authenticator = auth.New(auth.Config{
+	gw.ports.Auth = auth.New(auth.Config{
 		Topology:       gw.watcher.Topology,
 		Prefix:         gw.cfg.Prefix,
 		TrustedNetwork: gw.cfg.TrustedNetwork,
 	})
-	gw.openFrontend()
+	gw.openClientSide()
 	gw.openAdmin()
 	gw.process.Go(gw.watcher.Run)
 	gw.process.Go(gw.reportEvents)
@@ -217,17 +199,8 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 
-	clientListener, err := gw.openClientPort(pausedListener)
-	if err != nil {
-		return err
-	}
 	gw.openRouter()
-	gw.process.Go(func(context.Context) {
-		if err := gw.clients.Serve(clientListener, memcache.New(gw.clients)); err != nil {
-			gw.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
-		}
-	})
-	if err := gw.serveRedis(); err != nil {
+	if err := gw.serveClients(); err != nil {
 		return err
 	}
 	gw.isServing.Store(true)
@@ -237,67 +210,30 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.process.Go(func(ctx context.Context) {
 		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout})
 	})
-	gw.process.Go(gw.router.Load().Run)
+	gw.process.Go(gw.ports.Router.Run)
 	top := gw.watcher.Topology()
 	gw.cfg.Log.Info("serving",
-		"listen", gw.clientListener.Addr().String(),
-		"http", listen.FormatAddr(gw.httpListener),
-		"metrics", listen.FormatAddr(gw.metricsListener),
-		"redis", listen.FormatAddr(gw.redisListener),
+		"listen", gw.ClientAddr().String(),
+		"http", listen.FormatAddr(gw.ports.HTTP),
+		"metrics", listen.FormatAddr(gw.ports.Metrics),
+		"redis", listen.FormatAddr(gw.ports.Redis),
 		"cluster", fmt.Sprintf("%016x", top.PublicID()),
 		"nodes", len(top.Nodes),
 		"prefix", gw.cfg.Prefix)
 	return nil
 }
 
-// bindListeners binds the TCP ports. The client ports are paused: their addresses are reserved, but they
-// refuse connections. It returns the memcached listener, or nil if that is a Unix socket.
-func (gw *Gateway) bindListeners() (listen.PausableListener, error) {
-	if gw.cfg.HTTP != "" {
-		l, err := gw.cfg.OpenListener(gw.cfg.HTTP)
-		if err != nil {
-			return nil, fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
-		}
-		gw.httpListener = l
-	}
-	if gw.cfg.Metrics != "" {
-		l, err := gw.cfg.OpenListener(gw.cfg.Metrics)
-		if err != nil {
-			return nil, fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
-		}
-		gw.metricsListener = l
-	}
-	if err := gw.bindRedis(); err != nil {
-		return nil, err
-	}
-	if isSocketPath(gw.cfg.Listen) {
-		return nil, nil
-	}
-	l, err := gw.cfg.OpenListener(gw.cfg.Listen)
-	if err != nil {
-		return nil, fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
-	}
-	l.Pause()
-	gw.clientListener = l
-	return l, nil
-}
-
-// openClientPort lets memcached clients connect, and returns the listener to serve. It creates the Unix
-// socket, or resumes the listener that bindListeners has returned. Only a TCP port uses TLS.
-func (gw *Gateway) openClientPort(paused listen.PausableListener) (net.Listener, error) {
-	if isSocketPath(gw.cfg.Listen) {
+// serveClients lets clients connect. It creates the Unix socket only now, because a socket cannot be paused.
+func (gw *Gateway) serveClients() (err error) {
+	if clientside.IsSocketPath(gw.cfg.Listen) {
 		mode, _ := parseSocketMode(gw.cfg.SocketMode) // Validate has checked it
-		l, err := listenUnix(gw.cfg.Listen, mode)
-		if err != nil {
-			return nil, fmt.Errorf("listen for memcached clients: %w; choose another path with --listen", err)
+		if gw.socket, err = listenUnix(gw.cfg.Listen, mode); err != nil {
+			return fmt.Errorf("listen for memcached clients: %w; choose another path with --listen", err)
 		}
-		gw.clientListener = l
-		return l, nil
+		gw.ports.Serve("memcached", gw.socket, memcache.New(gw.ports.Frontend))
 	}
-	if err := paused.Resume(); err != nil {
-		return nil, fmt.Errorf("listen for memcached clients: %w", err)
-	}
-	return gw.certs.WrapListener(gw.clientListener, certs.PortClients, gw.cfg.MaxConns), nil
+	gw.ports.ServeClients(redis.Config{})
+	return gw.ports.Resume()
 }
 
 // openWatcher creates the network, the health monitor and the watcher.
@@ -327,7 +263,7 @@ func (gw *Gateway) openWatcher() error {
 	return nil
 }
 
-// openRouter creates the gate that admits client requests, and the router that sends them to the nodes.
+// openRouter creates the router that sends client requests to the nodes.
 func (gw *Gateway) openRouter() {
 	// A local coordinator reads directly from the replicas, which saves a hop.
 	replicas := &replica.Remotes{
@@ -351,28 +287,7 @@ func (gw *Gateway) openRouter() {
 			return replicas.Get(id)
 		},
 	})
-	gw.gate = admission.New(admission.Config{
-		IsGateway:   true,
-		Timeout:     gw.cfg.RequestTimeout,
-		Memory:      gw.memory,
-		MaxValue:    gw.cfg.MaxValue,
-		Distance:    func(key []byte) time.Duration { return gw.router.Load().Distance(key) },
-		DiskLatency: gw.health.DiskLatency,
-		LacksCPU:    gw.health.LacksCPU,
-	})
-	listen.SetPacer(gw.clientListener, gw.gate)
-	listen.SetPacer(gw.redisListener, gw.gate)
-	gw.router.Store(router.New(router.Config{
-		Local:    reader,
-		Self:     gw.id,
-		Topology: gw.watcher.View,
-		Network:  gw.health.Sample(gw.network),
-		Peers:    gw.health.Peers,
-		Timeout:  gw.cfg.RequestTimeout,
-		Gate:     gw.gate,
-		Holds:    gw.holds,
-		SlowLog:  &gw.slowLog,
-	}))
+	gw.ports.OpenRouter(router.Config{Local: reader, Network: gw.health.Sample(gw.network)})
 }
 
 // openNetwork opens the connections to the nodes. The caller sets watcher before the first dial.
@@ -415,12 +330,12 @@ func (gw *Gateway) openNetwork(watcher *atomic.Pointer[watch.Watcher]) (err erro
 // the certificates.
 func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 	if gw.cfg.KeyFile == "" {
-		if gw.certs.HasCA() {
+		if gw.ports.Certs.HasCA() {
 			hosts := make([]string, len(gw.cfg.Join))
 			for i, addr := range gw.cfg.Join {
 				hosts[i], _, _ = net.SplitHostPort(addr) // Validate has checked the address.
 			}
-			c.TLSForHost = gw.certs.GatewayConfig(hosts)
+			c.TLSForHost = gw.ports.Certs.GatewayConfig(hosts)
 		}
 		return nil
 	}
@@ -434,27 +349,26 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 	return nil
 }
 
-func (gw *Gateway) openFrontend() {
-	gw.clients = frontend.New(gw.cfg.ConfigureFrontend(gw.cfg.Prefix, frontend.Config{
+func (gw *Gateway) openClientSide() {
+	gw.ports.Open(clientside.Cluster{
+		Self:      gw.id,
+		IsGateway: true,
+		KeyPrefix: gw.cfg.Prefix,
+		Network:   gw.network,
+		Topology:  gw.watcher.View,
+		Health:    gw.health,
+		Clock:     gw.clock,
+		Holds:     gw.holds,
+		Memory:    gw.memory,
+		SlowLog:   &gw.slowLog,
+	}, frontend.Config{
 		Handler:     gw,
-		Holds:       gw.holds,
 		Flush:       gw.flush,
 		Audit:       gw.recordAudit,
-		OnFailure:   gw.recordFailure,
-		OnDelay:     gw.recordDelay,
 		Stats:       gw.statsSection,
-		Now:         gw.clock.Now,
-		TTLLead:     gw.clock.TTLLead,
-		MaxKeyLen:   unkai.MaxKeyLen - len(gw.cfg.Prefix),
-		Memory:      gw.memory,
-		NodeAddress: func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
-		Guard:       gw.authenticator,
+		NodeAddress: gw.watcher.PeerAddr,
 		Lister:      (*prefixLister)(gw),
-		IsDistant:   func(key []byte) bool { return gw.router.Load().IsDistant(key) },
-
-		Namespaces:      func() *topology.NamespaceTable { return &gw.watcher.View().NamespaceTable },
-		NamespacePrefix: gw.cfg.Prefix,
-	}))
+	})
 }
 
 func systemTime() int64 { return time.Now().UnixMilli() }
@@ -462,7 +376,7 @@ func systemTime() int64 { return time.Now().UnixMilli() }
 // Do implements frontend.Handler. It adds the prefix to the keys of the operations that have no result yet, and
 // restores the client's keys before it returns.
 func (gw *Gateway) Do(b *unkai.Batch) {
-	r := gw.router.Load() // Non-nil, because it is set before clients are served.
+	r := gw.ports.Router
 	if gw.cfg.Prefix == "" {
 		r.Do(b)
 		return
@@ -494,18 +408,18 @@ func (gw *Gateway) logFailure(err error) {
 }
 
 // ClientAddr returns the address for memcached clients.
-func (gw *Gateway) ClientAddr() net.Addr { return gw.clientListener.Addr() }
-
-// HTTPAddr returns the admin address, or nil if HTTP is disabled.
-func (gw *Gateway) HTTPAddr() net.Addr {
-	if gw.httpListener == nil {
-		return nil
-	}
-	return gw.httpListener.Addr()
+func (gw *Gateway) ClientAddr() net.Addr {
+	return cmp.Or[net.Listener](gw.socket, gw.ports.Memcached).Addr()
 }
 
+// RedisAddr returns the address for Redis clients, or nil if that port is disabled.
+func (gw *Gateway) RedisAddr() net.Addr { return listen.AddrOf(gw.ports.Redis) }
+
+// HTTPAddr returns the admin address, or nil if HTTP is disabled.
+func (gw *Gateway) HTTPAddr() net.Addr { return listen.AddrOf(gw.ports.HTTP) }
+
 // ServesAnonymousHosts reports whether a client on another host needs no credentials.
-func (gw *Gateway) ServesAnonymousHosts() bool { return gw.authenticator.ServesAnonymousHosts() }
+func (gw *Gateway) ServesAnonymousHosts() bool { return gw.ports.Auth.ServesAnonymousHosts() }
 
 // Done returns a channel that is closed when the gateway has stopped.
 func (gw *Gateway) Done() <-chan struct{} { return gw.process.Done() }
@@ -519,19 +433,12 @@ func (gw *Gateway) Stop(ctx context.Context) error { return gw.process.Stop(ctx)
 
 // close releases everything that open acquired. It also handles a partly opened gateway.
 func (gw *Gateway) close(ctx context.Context) error {
-	var errs []error
-	if gw.clients != nil {
+	if gw.deleter != nil {
 		gw.deleter.Close()
-		errs = append(errs, gw.clients.Shutdown(ctx))
 	}
-	if gw.router.Load() == nil && gw.clientListener != nil { // the memcached server does not own the listener yet
-		errs = append(errs, gw.clientListener.Close())
-	}
-	if gw.router.Load() == nil && gw.redisListener != nil {
-		errs = append(errs, gw.redisListener.Close())
-	}
+	errs := []error{gw.ports.CloseClients(ctx)}
 	gw.process.StopTasks()
-	if gw.router.Load() != nil { // report the last operations
+	if gw.isServing.Load() { // Report the last operations
 		last := gw.newReport(&api.GatewayReport{})
 		last.Stopping = true
 		gw.sendReport(context.WithoutCancel(ctx), last) // Otherwise the nodes would report this gateway as lost
@@ -539,7 +446,5 @@ func (gw *Gateway) close(ctx context.Context) error {
 	if gw.transport != nil {
 		errs = append(errs, gw.transport.Close())
 	}
-	errs = append(errs, admin.Stop(gw.admin, gw.httpListener), admin.Stop(gw.metricsServer, gw.metricsListener))
-	gw.certs.Close()
-	return errors.Join(errs...)
+	return errors.Join(append(errs, gw.ports.Close())...)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/watch"
@@ -52,28 +51,28 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 	status := gw.ownStatus()
 	uptime := time.Since(gw.startedAt)
 	gw.usage.Sample(uptime)
-	process := gw.usage.Describe(gw.cfg.Version, uptime, &gw.cfg.Launch, gw.certs.Status())
-	if gw.metricsListener != nil {
-		process.Metrics = gw.metricsListener.Addr().String()
+	process := gw.usage.Describe(gw.cfg.Version, uptime, &gw.cfg.Launch, gw.ports.Certs.Status())
+	if gw.ports.Metrics != nil {
+		process.Metrics = gw.ports.Metrics.Addr().String()
 	}
 	r := &api.GatewayReport{
 		FeatureLevel:  topology.MaxFeatureLevel,
 		Process:       &process,
-		Latencies:     stats.ClientLatencies(gw.clients),
+		Latencies:     stats.ClientLatencies(gw.ports.Frontend),
 		Ephemeral:     gw.cfg.Ephemeral,
 		Host:          status.Host,
-		Listen:        gw.clientListener.Addr().String(),
+		Listen:        gw.ClientAddr().String(),
 		Version:       gw.cfg.Version,
 		Uptime:        uptime.Seconds(),
-		Connections:   gw.clients.OpenConnections(),
+		Connections:   gw.ports.Frontend.OpenConnections(),
 		Findings:      finding.SelectShared(status.Subject(), gw.listFindings(&status)),
 		Unreachable:   gw.listUnreachableNodes(),
-		RedisProblems: gw.clients.ListRedisProblems(),
+		RedisProblems: gw.ports.Frontend.ListRedisProblems(),
 	}
 	if len(r.Findings) > 0 && r.Findings[0].Severity.IsProblem() {
 		r.Problem = r.Findings[0].Text()
 	}
-	r.Reads, r.Writes, r.Failures = stats.CountOperations(gw.clients)
+	r.Reads, r.Writes, r.Failures = stats.CountOperations(gw.ports.Frontend)
 	if seconds := r.Uptime - previous.Uptime; seconds > 0 {
 		r.ReadRate = float64(r.Reads-previous.Reads) / seconds
 		r.WriteRate = float64(r.Writes-previous.Writes) / seconds
@@ -128,24 +127,4 @@ func (gw *Gateway) serveDiagnostics(ctx context.Context) {
 	}
 }
 
-// recordFailure adds a failed operation to the slow log, unless it has an entry here or on a node.
-func (gw *Gateway) recordFailure(op *unkai.Op, res *unkai.Result) {
-	if !res.Noted {
-		gw.logOperation(op, res, 0)
-	}
-}
-
-// recordDelay logs a slow operation whose time went to neither the router nor a coordinator.
-func (gw *Gateway) recordDelay(op *unkai.Op, res *unkai.Result, took time.Duration) {
-	if took >= gw.slowLog.Threshold() {
-		gw.logOperation(op, res, took)
-	}
-}
-
-// logOperation logs the whole key, because a node checks that against the viewer's permissions.
-func (gw *Gateway) logOperation(op *unkai.Op, res *unkai.Result, took time.Duration) {
-	whole := unkai.Op{Kind: op.Kind, Key: append([]byte(gw.cfg.Prefix), op.Key...)}
-	gw.slowLog.Record(&whole, res, took, activity.Timings{})
-}
-
-func (gw *Gateway) describeOverload() *api.Overload { return stats.Overload(gw.gate, "nodes") }
+func (gw *Gateway) describeOverload() *api.Overload { return stats.Overload(gw.ports.Gate, "nodes") }

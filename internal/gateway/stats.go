@@ -93,7 +93,7 @@ func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 			out.AddStore(&cluster.Total)
 			out = append(out, cluster.General...)
 		}
-		out.AddProcess(gw.id, &top.View, stats.Operations(gw.router.Load()))
+		out.AddProcess(gw.id, &top.View, stats.Operations(gw.ports.Router))
 		out.Add("unkai_nodes_away", len(top.Nodes)-gw.countReachableNodes())
 	case "settings":
 		if cluster := gw.clusterStats.get(); cluster != nil {
@@ -103,14 +103,14 @@ func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 		out.Add("prefix", gw.cfg.Prefix)
 		out.AddEvictionSetting(&top.View)
 		out.Add("buckets", top.Buckets)
-		out.Add("http", listen.FormatAddr(gw.httpListener))
+		out.Add("http", listen.FormatAddr(gw.ports.HTTP))
 	case "items":
 		if cluster := gw.clusterStats.get(); cluster != nil {
 			out.AddItems(&cluster.Total)
 		}
 	case "slabs":
 		if cluster := gw.clusterStats.get(); cluster != nil {
-			out.AddSlabs(&cluster.Total, gw.clients.Stats().Commands)
+			out.AddSlabs(&cluster.Total, gw.ports.Frontend.Stats().Commands)
 		}
 	case "cluster":
 		if cluster := gw.clusterStats.get(); cluster != nil {

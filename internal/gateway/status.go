@@ -11,6 +11,7 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
+	"unkai/internal/process/clientside"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
@@ -21,35 +22,26 @@ import (
 
 // openAdmin starts the HTTP servers that are enabled.
 func (gw *Gateway) openAdmin() {
-	if gw.metricsListener != nil {
-		cfg := gw.cfg.ConfigureAdmin(admin.Config{Status: gw.status})
-		l := gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns)
-		gw.metricsServer = admin.StartMetrics(l, cfg, gw.process.Fail)
+	cfg := admin.Config{
+		Status:  gw.status,
+		Clients: gw.clientServer,
+		Deleter: gw.servingDeleter,
+		Audit:   gw.recordAudit,
+		Events:  gw.listEvents,
 	}
-	if gw.httpListener != nil {
-		cfg := gw.cfg.ConfigureAdmin(admin.Config{
-			Status:        gw.status,
-			Clients:       gw.clientServer,
-			Deleter:       gw.servingDeleter,
-			Authenticator: gw.authenticator,
-			Audit:         gw.recordAudit,
-			Events:        gw.listEvents,
-		})
-		if !gw.cfg.servesKeysOverHTTP() {
-			cfg.KeysRefusal = "this gateway serves keys only on its Unix socket; start it with --http-keys to change that"
-		}
-		l := gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns)
-		gw.admin = admin.Start(l, cfg, gw.process.Fail)
+	if !gw.cfg.servesKeysOverHTTP() {
+		cfg.KeysRefusal = "this gateway serves keys only on its Unix socket; start it with --http-keys to change that"
 	}
+	gw.ports.ServeHTTP(cfg)
 }
 
-func (c *Config) servesKeysOverHTTP() bool { return c.HTTPKeys || !isSocketPath(c.Listen) }
+func (c *Config) servesKeysOverHTTP() bool { return c.HTTPKeys || !clientside.IsSocketPath(c.Listen) }
 
 // listKeyPorts returns the listeners that serve keys. That of a disabled port is nil.
 func (gw *Gateway) listKeyPorts() []net.Listener {
-	ports := []net.Listener{gw.clientListener, gw.redisListener}
+	ports := []net.Listener{gw.ports.Memcached, gw.ports.Redis}
 	if gw.cfg.servesKeysOverHTTP() {
-		ports = append(ports, gw.httpListener)
+		ports = append(ports, gw.ports.HTTP)
 	}
 	return ports
 }
@@ -59,10 +51,10 @@ func isRemotePort(l net.Listener) bool { return l != nil && auth.IsRemote(l.Addr
 
 // clientServer returns the server that runs key operations, or nil until the cluster is found.
 func (gw *Gateway) clientServer() *frontend.Server {
-	if gw.router.Load() == nil {
+	if !gw.isServing.Load() {
 		return nil
 	}
-	return gw.clients
+	return gw.ports.Frontend
 }
 
 // notReadyReason returns why the gateway is not serving, or "".
@@ -97,12 +89,12 @@ func (gw *Gateway) countReachableNodes() int {
 // certificateStatus returns nil without a certificate. It also considers the clients on other hosts, which may need TLS
 // although local ones do not.
 func (gw *Gateway) certificateStatus() *certs.Status {
-	cert := gw.certs.Status()
+	cert := gw.ports.Certs.Status()
 	if cert == nil || !cert.HasExpired || !gw.cfg.PlaintextIsLocal {
 		return cert
 	}
 	isReachable := slices.ContainsFunc(gw.listKeyPorts(), isRemotePort)
-	cert.ExcludesClients = cert.ExcludesClients || (isReachable && !gw.authenticator.TrustsNetwork())
+	cert.ExcludesClients = cert.ExcludesClients || (isReachable && !gw.ports.Auth.TrustsNetwork())
 	return cert
 }
 
@@ -113,8 +105,8 @@ func (gw *Gateway) ownStatus() api.Status {
 	s.Host, _ = os.Hostname() // On error, the nodes still know the IP address
 	s.Addresses = api.Addresses{
 		Listen: gw.cfg.Listen,
-		HTTP:   listen.FormatAddr(gw.httpListener),
-		Redis:  listen.FormatAddr(gw.redisListener),
+		HTTP:   listen.FormatAddr(gw.ports.HTTP),
+		Redis:  listen.FormatAddr(gw.ports.Redis),
 	}
 	if !s.Ready {
 		if s.TLS != nil {
@@ -167,8 +159,8 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 	s.Buckets = top.Buckets
 	s.Quorum = &api.Quorum{N: n, R: r, W: w}
 	s.ConfiguredN = top.N
-	s.Clients = stats.Clients(gw.clients, gw.cfg.MaxConns)
-	s.Operations = stats.Operations(gw.router.Load())
+	s.Clients = stats.Clients(gw.ports.Frontend, gw.cfg.MaxConns)
+	s.Operations = stats.Operations(gw.ports.Router)
 	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 	for _, f := range gw.retries.ListPersistent() {
 		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{
@@ -180,10 +172,10 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 		s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Describe(), "; ")
 	}
 	// A node stays ready at its limit. A load balancer would close its connections, and overload the other nodes.
-	if gw.clients.IsRejectingClients() {
+	if gw.ports.Frontend.IsRejectingClients() {
 		s.RejectReason = "new clients are rejected at the connection limit; raise --max-connections"
 	}
 	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.network.IsAlive)))
-	s.ClientLatencies = stats.ClientLatencies(gw.clients)
+	s.ClientLatencies = stats.ClientLatencies(gw.ports.Frontend)
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "" /* ownZone */)
 }

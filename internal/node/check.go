@@ -25,7 +25,7 @@ func Check(ctx context.Context, cfg Config) (*certs.Status, error) {
 		return nil, err
 	}
 	defer store.Close()
-	s := servers{env: &env{cfg: cfg}, certs: store}
+	s := servers{env: &env{cfg: cfg}, Certs: store}
 	if err := s.configurePeerTLS(new(peer.Config)); err != nil {
 		return nil, err
 	}

@@ -11,8 +11,8 @@ import (
 // port is "".
 func (s *servers) clientAddresses() api.ClientAddresses {
 	return api.ClientAddresses{
-		Memcached: s.advertiseAddress(s.cfg.Listen, s.listen),
-		Redis:     cmp.Or(s.cfg.Sentinel.AdvertiseRedis, s.advertiseAddress(s.cfg.Redis.Listen, s.redis)),
+		Memcached: s.advertiseAddress(s.cfg.Listen, s.Memcached),
+		Redis:     cmp.Or(s.cfg.Sentinel.AdvertiseRedis, s.advertiseAddress(s.cfg.Redis.Listen, s.Redis)),
 		Sentinel:  cmp.Or(s.cfg.Sentinel.AdvertiseSentinel, s.advertiseAddress(s.cfg.Sentinel.Listen, s.sentinel)),
 	}
 }

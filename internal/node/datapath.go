@@ -2,10 +2,8 @@ package node
 
 import (
 	"slices"
-	"time"
 
 	"unkai"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
@@ -16,20 +14,12 @@ import (
 
 // This file creates the data path from the bottom up: the replica, the coordinators and the router.
 
-// openReplica creates the local replica and the gate that admits client requests.
+// openReplica creates the local replica.
 func (n *instance) openReplica(p *components) {
 	p.Replica = replica.New(p.Engine, n.id, n.members.View)
 	// Presized Merkle trees are deeper than needed, so a bucket can grow without a scan to rebuild its tree.
 	// A memory store scans quickly, and the CPU cache misses of deeper trees would slow it down.
 	p.Replica.Trees.Presize = n.cfg.Store == StoreDisk
-	p.Gate = admission.New(admission.Config{
-		Timeout:     n.cfg.RequestTimeout,
-		Memory:      n.memory,
-		MaxValue:    n.cfg.MaxValue,
-		Distance:    func(key []byte) time.Duration { return p.Router.Distance(key) },
-		DiskLatency: n.health.DiskLatency,
-		LacksCPU:    n.health.LacksCPU,
-	})
 	n.data.restoreTrees(p)
 }
 
@@ -115,17 +105,11 @@ func (n *instance) openRouter(p *components) {
 		SlowLog:        &p.SlowLog,
 		Reclaim:        p.Sweeper.Reclaim,
 	}
-	p.Router = router.New(router.Config{
-		Local:    n.homing.Counter.Wrap(n.inbound.local),
-		Replica:  p.Replica,
-		Self:     n.id,
-		Topology: n.members.View,
-		Network:  n.clientNetwork(),
-		Peers:    n.health.Peers,
-		Timeout:  n.cfg.RequestTimeout,
-		Gate:     p.Gate,
-		Holds:    n.holds,
-		SlowLog:  &p.SlowLog,
-		Rand:     n.cfg.Rand,
+	n.servers.OpenRouter(router.Config{
+		Local:   n.homing.Counter.Wrap(n.inbound.local),
+		Replica: p.Replica,
+		Network: n.clientNetwork(),
+		Rand:    n.cfg.Rand,
 	})
+	p.Router = n.servers.Router
 }

@@ -23,7 +23,6 @@ import (
 	"unkai/internal/peer/rpc"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/audit"
-	"unkai/internal/security/certs"
 	"unkai/internal/server/listen"
 	"unkai/internal/store/datadir"
 )
@@ -104,9 +103,6 @@ func newInstance(cfg Config, carried *carryover) *instance {
 // outdated. Peer and HTTP requests can therefore arrive while keys.components is nil. A recovery or --restored
 // replaces the startup from EnterCluster on, and ends with an error that usually requests a restart.
 func (n *instance) open(ctx context.Context) (err error) {
-	if n.servers.certs, err = certs.Open(n.cfg.TLS, n.cfg.Log); err != nil {
-		return err
-	}
 	if err := n.servers.bindListeners(); err != nil {
 		return err
 	}
@@ -163,7 +159,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.process.setPhase("") // The startup is complete
-	if n.servers.listen != nil {
+	if n.servers.Memcached != nil {
 		if err := n.listeners.updateListener(); err != nil {
 			return err
 		}
@@ -178,11 +174,11 @@ func (n *instance) logServing(start time.Time) {
 	s := n.keys.components.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
-		"listen", listen.FormatAddr(n.servers.listen),
+		"listen", listen.FormatAddr(n.servers.Memcached),
 		"peer", n.servers.peerAddress(),
-		"http", listen.FormatAddr(n.servers.http),
-		"metrics", listen.FormatAddr(n.servers.metrics),
-		"redis", listen.FormatAddr(n.servers.redis),
+		"http", listen.FormatAddr(n.servers.HTTP),
+		"metrics", listen.FormatAddr(n.servers.Metrics),
+		"redis", listen.FormatAddr(n.servers.Redis),
 		"sentinel", listen.FormatAddr(n.servers.sentinel),
 		"data", n.cfg.DataDir,
 		"store", n.cfg.Store,

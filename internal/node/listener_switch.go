@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -66,7 +65,7 @@ type listenerSwitch struct {
 
 // run updates the listener periodically until ctx ends.
 func (s *listenerSwitch) run(ctx context.Context) {
-	if s.n.servers.listen == nil {
+	if s.n.servers.Memcached == nil {
 		return
 	}
 	for delay := minCheckInterval; wait.Sleep(ctx, delay) == nil; delay = s.checkInterval() {
@@ -101,14 +100,12 @@ func (s *listenerSwitch) updateListener() error {
 		s.current = latest
 		s.since = time.Now()
 	}
-	l := s.n.servers.listen
+	l := s.n.servers.Memcached
 	stable := time.Since(s.since) >= availabilityDebounce
 	switch {
 	case s.current == availableAll, s.current == availableSome && stable:
-		for _, l := range s.n.servers.clientListeners() {
-			if err := l.Resume(); err != nil {
-				return fmt.Errorf("listen for clients: %w", err)
-			}
+		if err := s.n.servers.Resume(); err != nil {
+			return err
 		}
 		s.resumed = true
 		if s.warned {
@@ -118,7 +115,7 @@ func (s *listenerSwitch) updateListener() error {
 	case !s.resumed && l.IsPaused() && time.Since(s.since) < availabilityStartupGrace:
 		// The listeners are still paused from the startup, and it is too early to warn.
 	case s.current == availableNone && stable && !s.warned && hasStarted:
-		for _, l := range s.n.servers.clientListeners() {
+		for _, l := range s.n.servers.KeyListeners() {
 			l.Pause()
 		}
 		s.warned = true
@@ -128,8 +125,8 @@ func (s *listenerSwitch) updateListener() error {
 		}
 	}
 	if s.warned { // Each check repeats this, because a connection can be admitted just after the pause
-		for _, l := range s.n.servers.clientListeners() {
-			s.n.servers.frontend.DrainClients(l)
+		for _, l := range s.n.servers.KeyListeners() {
+			s.n.servers.Frontend.DrainClients(l)
 		}
 	}
 	return nil
@@ -177,7 +174,7 @@ func (s *listenerSwitch) computeReach() reach {
 
 // rejectReason returns why this cluster member refuses new clients, or "" if it accepts them.
 func (s *servers) rejectReason() string {
-	if s.listen != nil && s.listen.IsPaused() {
+	if s.Memcached != nil && s.Memcached.IsPaused() {
 		return isolatedReason
 	}
 	return ""

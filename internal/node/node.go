@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/security/audit"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/listen"
 )
 
 // Node is one running node. Its supervisor runs one instance of the node's components at a time, and
@@ -81,27 +82,20 @@ func (n *Node) TTLBase() int64 { return n.current.Load().process.clock.TTLBase()
 
 // ServesAnonymousHosts reports whether a client on another host needs no credentials.
 func (n *Node) ServesAnonymousHosts() bool {
-	return n.current.Load().servers.authenticator.ServesAnonymousHosts()
+	return n.current.Load().servers.Auth.ServesAnonymousHosts()
 }
 
 // ClientAddr is the address for memcached clients, or nil if it is disabled.
-func (n *Node) ClientAddr() net.Addr { return listenerAddr(n.current.Load().servers.listen) }
+func (n *Node) ClientAddr() net.Addr { return listen.AddrOf(n.current.Load().servers.Memcached) }
 
 // RedisAddr returns the address for Redis clients, or nil if that port is disabled.
-func (n *Node) RedisAddr() net.Addr { return listenerAddr(n.current.Load().servers.redis) }
+func (n *Node) RedisAddr() net.Addr { return listen.AddrOf(n.current.Load().servers.Redis) }
 
 // SentinelAddr returns the address for Sentinel clients, or nil if that port is disabled.
-func (n *Node) SentinelAddr() net.Addr { return listenerAddr(n.current.Load().servers.sentinel) }
+func (n *Node) SentinelAddr() net.Addr { return listen.AddrOf(n.current.Load().servers.sentinel) }
 
 // HTTPAddr is the address of the admin API, or nil if it is disabled.
-func (n *Node) HTTPAddr() net.Addr { return listenerAddr(n.current.Load().servers.http) }
+func (n *Node) HTTPAddr() net.Addr { return listen.AddrOf(n.current.Load().servers.HTTP) }
 
 // PeerAddr is the address for other nodes.
 func (n *Node) PeerAddr() string { return n.current.Load().servers.peerAddress() }
-
-func listenerAddr(l net.Listener) net.Addr {
-	if l == nil {
-		return nil
-	}
-	return l.Addr()
-}

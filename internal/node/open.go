@@ -22,7 +22,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		return err
 	}
 	p := &components{Engine: n.data.store.engine}
-	p.Frontend = n.newFrontend()
+	n.openClientSide(p)
 	n.openReplica(p)
 	n.openCoordinators(p, minCounter, n.newBallotReserver().reserve)
 	p.Throttle = n.newPacer(p)
@@ -95,7 +95,7 @@ var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 // startTasks starts the client servers and the background loops. They run until the instance closes.
 func (n *instance) startTasks(p *components) {
 	n.serveClients()
-	if n.servers.http != nil || n.servers.metrics != nil { // Only those ports report the result
+	if n.servers.HTTP != nil || n.servers.Metrics != nil { // Only those ports report the result
 		n.process.Go(n.status.SyncLastBackup)
 	}
 	restorer := &repair.Restorer{

@@ -33,7 +33,7 @@ const refusalPeriod = 10 * time.Second
 
 // admitPeer implements peer.Config.Admit.
 func (s *servers) admitPeer(id unkai.NodeID, isGateway bool, host netip.Addr) error {
-	err := s.authenticator.AdmitPeer(id, isGateway, host)
+	err := s.Auth.AdmitPeer(id, isGateway, host)
 	if err == nil {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (n *instance) listHostsToKeep(ctx context.Context) []string {
 }
 
 func (s *servers) checkPeerPort() []api.Finding {
-	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.authenticator.TrustsPeers() {
+	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.Auth.TrustsPeers() {
 		return nil
 	}
 	const fact = "the peer port accepts plaintext, so another host could imitate a member"

@@ -116,12 +116,12 @@ func (n *instance) awaitCallers(ctx context.Context) error {
 func (s *servers) configurePeerTLS(c *peer.Config) error {
 	c.AllowPlaintext = s.cfg.TLS.AllowsPlaintext(certs.PortPeers)
 	if s.cfg.PeerKeyFile == "" {
-		if !s.certs.HasCA() {
+		if !s.Certs.HasCA() {
 			return nil
 		}
 		var err error
-		c.TLS, err = s.certs.PeerConfig()
-		c.IsGateway = s.certs.IsGateway
+		c.TLS, err = s.Certs.PeerConfig()
+		c.IsGateway = s.Certs.IsGateway
 		return err
 	}
 	text, err := os.ReadFile(s.cfg.PeerKeyFile)

@@ -62,8 +62,8 @@ func (n *instance) registerHandlers() {
 func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
 	r := &controller.NodeReport{
 		State:  n.process.Phase(),
-		Listen: listen.FormatAddr(n.servers.listen),
-		HTTP:   listen.FormatAddr(n.servers.http),
+		Listen: listen.FormatAddr(n.servers.Memcached),
+		HTTP:   listen.FormatAddr(n.servers.HTTP),
 	}
 	r.ClientAddresses = n.servers.clientAddresses()
 	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()

@@ -40,7 +40,7 @@ func (n *instance) openSentinel() {
 		Sentinel:     addresses.Sentinel,
 		IsTranslated: n.cfg.Sentinel.AdvertiseRedis != "",
 		Fitness:      n.assessFitness,
-		OnDemoted:    func() { s.frontend.DrainClients(s.redis) },
+		OnDemoted:    func() { s.Frontend.DrainClients(s.Redis) },
 		Now:          n.cfg.Now,
 		Log:          n.cfg.Log,
 	})
@@ -85,7 +85,7 @@ func (s *servers) redisRoles() redis.Roles {
 
 // assessFitness reports how well this node could serve as the master.
 func (n *instance) assessFitness() sentinel.Fitness {
-	if !n.listeners.servesStrongKeys() || n.servers.redis.IsPaused() || n.members.SplitDetector.IsOutnumbered() {
+	if !n.listeners.servesStrongKeys() || n.servers.Redis.IsPaused() || n.members.SplitDetector.IsOutnumbered() {
 		return sentinel.Unfit
 	}
 	if self, _ := n.members.Topology().Node(n.id); self.State == topology.Leaving || n.health.Peers().IsSlow(n.id) {
@@ -100,7 +100,7 @@ func (s *servers) switchSentinelPort(ctx context.Context) {
 	for hasMaster := range s.sentinelDirectory.WatchAvailability(ctx) {
 		if !hasMaster {
 			s.sentinel.Pause()
-			s.frontend.DrainClients(s.sentinel)
+			s.Frontend.DrainClients(s.sentinel)
 		} else if err := s.sentinel.Resume(); err != nil {
 			s.process.Fail(fmt.Errorf("listen for Sentinel clients: %w", err))
 			return

@@ -2,137 +2,70 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net"
-	"slices"
 	"sync/atomic"
-	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/core/command"
-	"unkai/internal/core/topology"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/node/status"
+	"unkai/internal/process/clientside"
 	"unkai/internal/security/auth"
-	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
-	"unkai/internal/server/memcache"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/sentinel"
 )
 
-// ports holds the node's listeners. That of a disabled port is nil.
-type ports struct {
-	listen   listen.PausableListener // For memcached clients; named after --listen
-	redis    listen.PausableListener
-	sentinel listen.PausableListener
-	http     listen.PausableListener
-	metrics  listen.PausableListener
-	peer     listen.PausableListener
-}
-
-// servers holds the node's listeners and its client and HTTP servers.
+// servers holds the node's client side, and the two ports that a gateway lacks.
 type servers struct {
 	*env
-	ports
-	sentinelDirectory *sentinel.Directory // Tracks the Sentinel master; nil without a Sentinel port
-	authenticator     *auth.Authenticator
+	clientside.Ports
+	sentinel, peer    listen.PausableListener // Nil if the port is disabled
+	sentinelDirectory *sentinel.Directory     // Tracks the Sentinel master; nil without a Sentinel port
 	refusalLog        loglimit.Limiter        // For admitPeer
 	refusedNode       atomic.Pointer[refusal] // The latest
-	certs             *certs.Store            // Nil if no certificates are configured
 	peerKey           []byte                  // The content of the peer key file at startup
-	frontend          *frontend.Server        // Serves all client ports; nil until the store is open
-	admin             *admin.RunningServer    // Serves the HTTP port
-	metricsServer     *admin.RunningServer
-	eventReporter     *status.EventReporter // Serves /v1/events
+	eventReporter     *status.EventReporter   // Serves /v1/events
 }
 
-// bindListeners binds all ports. It runs early, so that an address in use is reported before the
-// data directory is touched, and readiness probes work while the store opens.
+// bindListeners binds all ports, before the data directory is touched.
 func (s *servers) bindListeners() (err error) {
-	if s.cfg.Listen != "" {
-		if s.listen, err = s.cfg.OpenListener(s.cfg.Listen); err != nil {
-			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
-		}
-		s.listen.Pause()
+	if err := s.Bind(&s.cfg.Shared, s.process.Process); err != nil {
+		return err
 	}
-	if s.cfg.Redis.Listen != "" {
-		if s.redis, err = s.cfg.OpenListener(s.cfg.Redis.Listen); err != nil {
-			return fmt.Errorf("listen for Redis clients: %w; choose another address with --redis", err)
-		}
-		s.redis.Pause()
-	}
-	if s.cfg.Sentinel.Listen != "" {
-		if s.sentinel, err = s.cfg.OpenListener(s.cfg.Sentinel.Listen); err != nil {
-			return fmt.Errorf("listen for Sentinel clients: %w; choose another address with --sentinel", err)
-		}
-		s.sentinel.Pause()
-	}
-	if s.cfg.HTTP != "" {
-		if s.http, err = s.cfg.OpenListener(s.cfg.HTTP); err != nil {
-			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or use --http off", err)
-		}
-	}
-	if s.cfg.Metrics != "" {
-		if s.metrics, err = s.cfg.OpenListener(s.cfg.Metrics); err != nil {
-			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
-		}
+	if s.sentinel, err = s.BindPaused(s.cfg.Sentinel.Listen, "Sentinel clients", "--sentinel"); err != nil {
+		return err
 	}
 	if s.cfg.Network == nil {
-		if s.peer, err = s.cfg.OpenListener(s.cfg.Peer); err != nil {
-			return fmt.Errorf("listen for other nodes: %w; choose another address with --peer", err)
-		}
+		s.peer, err = s.cfg.OpenListener(s.cfg.Peer, "other nodes", "--peer")
 	}
-	return nil
+	return err
 }
 
-// newFrontend creates the server for clients. It also runs the key operations of the HTTP API, so it
-// is nil only if the memcached and HTTP ports are both disabled. The Redis port requires it; see Config.
-// The frontend is the part that all client protocols share, such as connection limits and buffers.
-func (n *instance) newFrontend() *frontend.Server {
-	if n.servers.listen == nil && n.servers.http == nil {
-		return nil
-	}
-	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("" /* keyPrefix */, frontend.Config{
+// openClientSide creates the frontend, and the gate that admits client requests.
+func (n *instance) openClientSide(p *components) {
+	n.servers.Open(clientside.Cluster{
+		Self:     n.id,
+		Network:  n.members.Network(),
+		Topology: n.members.View,
+		Health:   n.health,
+		Clock:    n.process.clock,
+		Holds:    n.holds,
+		Memory:   n.memory,
+		SlowLog:  &p.SlowLog,
+	}, frontend.Config{
 		Handler:     &n.keys,
-		Holds:       n.holds,
 		Flush:       n.keys.flushForClient,
 		Audit:       n.process.events.Record,
 		Stats:       n.status.Stats,
-		Now:         n.process.clock.Now,
-		TTLLead:     n.process.clock.TTLLead,
-		Guard:       n.servers.authenticator,
-		OnFailure:   n.keys.recordFailure,
-		OnDelay:     n.keys.recordDelay,
 		NodeAddress: n.servers.eventReporter.NodeAddress,
-		Memory:      n.memory,
 		Lister:      &n.keys,
-		IsDistant:   func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
 		Routes:      n.status.Routes,
-		Namespaces:  func() *topology.NamespaceTable { return &n.members.View().NamespaceTable },
 		ClusterID:   func() uint64 { return n.members.Topology().PublicID() },
-	}))
-	return n.servers.frontend
-}
-
-// recordFailure adds a failed operation to the slow log, unless a coordinator already has.
-func (k *keyService) recordFailure(op *unkai.Op, res *unkai.Result) {
-	if p := k.components.Load(); p != nil && !res.Noted {
-		p.SlowLog.Record(op, res, 0, activity.Timings{})
-	}
-}
-
-// recordDelay logs a slow operation whose time went to neither the router nor a coordinator.
-func (k *keyService) recordDelay(op *unkai.Op, res *unkai.Result, took time.Duration) {
-	if p := k.components.Load(); p != nil && took >= p.SlowLog.Threshold() {
-		p.SlowLog.Record(op, res, took, activity.Timings{})
-	}
+	})
+	p.Frontend, p.Gate = n.servers.Frontend, n.servers.Gate
 }
 
 func (n *instance) collectDiagnostics(ctx context.Context) *api.Diagnostics {
@@ -143,33 +76,9 @@ func (n *instance) collectDiagnostics(ctx context.Context) *api.Diagnostics {
 // listenerSwitch or switchSentinelPort resumes them.
 func (n *instance) serveClients() {
 	s := &n.servers
-	serve := func(name string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {
-		listen.SetPacer(l, n.keys.components.Load().Gate)
-		n.process.Go(func(context.Context) {
-			wrapped := s.certs.WrapListener(l, certs.PortClients, n.cfg.MaxConns)
-			if err := s.frontend.Serve(wrapped, newProtocol); err != nil {
-				n.process.Fail(fmt.Errorf("serve %s clients: %w", name, err))
-			}
-		})
-	}
-	if s.listen != nil {
-		serve("memcached", s.listen, memcache.New(s.frontend))
-	}
-	if s.redis != nil {
-		server := redis.New(s.frontend, redis.Config{
-			Settings:         n.cfg.Redis,
-			Network:          n.members.Network(),
-			Peers:            n.health.Peers,
-			Topology:         n.members.View,
-			Timeout:          n.cfg.RequestTimeout,
-			SlowLog:          &n.keys.components.Load().SlowLog,
-			ServesStrongKeys: n.listeners.servesStrongKeys,
-			Roles:            s.redisRoles(),
-		})
-		serve("Redis", s.redis, server.NewConn)
-	}
+	s.ServeClients(redis.Config{ServesStrongKeys: n.listeners.servesStrongKeys, Roles: s.redisRoles()})
 	if s.sentinel != nil {
-		serve("Sentinel", s.sentinel, sentinel.New(s.frontend, s.sentinelDirectory))
+		s.Serve("Sentinel", s.sentinel, sentinel.New(s.Frontend, s.sentinelDirectory))
 		n.process.Go(s.sentinelDirectory.Run)
 		n.process.Go(s.switchSentinelPort)
 	}
@@ -188,28 +97,12 @@ func (s *clusterServices) newInterpreter(front *frontend.Server) command.Interpr
 	})
 }
 
-// clientListeners returns the enabled listeners for memcached and Redis clients.
-func (s *servers) clientListeners() []listen.PausableListener {
-	return slices.DeleteFunc([]listen.PausableListener{s.redis, s.listen}, func(l listen.PausableListener) bool {
-		return l == nil
-	})
-}
-
 // closeClients finishes the client requests in flight and closes the connections.
-func (s *servers) closeClients(ctx context.Context) (err error) {
-	if s.frontend != nil {
-		if s.sentinelDirectory != nil {
-			s.sentinelDirectory.Announce(ctx) // The clients must find another master when they reconnect
-		}
-		return s.frontend.Shutdown(ctx)
+func (s *servers) closeClients(ctx context.Context) error {
+	if s.Frontend != nil && s.sentinelDirectory != nil {
+		s.sentinelDirectory.Announce(ctx) // The clients must find another master when they reconnect
 	}
-	if s.sentinel != nil {
-		err = s.sentinel.Close()
-	}
-	for _, l := range s.clientListeners() {
-		err = errors.Join(err, l.Close())
-	}
-	return err
+	return s.CloseClients(ctx)
 }
 
 // openAuthenticator creates the authenticator. It writes a login file, so that any process that can
@@ -221,7 +114,7 @@ func (n *instance) openAuthenticator() {
 			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
 	}
-	n.servers.authenticator = auth.New(auth.Config{
+	n.servers.Auth = auth.New(auth.Config{
 		Topology:       n.members.KnownTopology,
 		LocalPassword:  key,
 		TrustedNetwork: n.cfg.TrustedNetwork,
@@ -232,39 +125,24 @@ func (n *instance) openAuthenticator() {
 // openAdmin starts the HTTP servers that are enabled.
 func (n *instance) openAdmin() {
 	s := &n.servers
-	nodeAddrs := []string{n.cfg.Peer, n.cfg.AdvertisePeer}
-	if s.metrics != nil {
-		cfg := n.cfg.ConfigureAdmin(admin.Config{
-			Status:      n.status.Status,
-			Processes:   n.status,
-			ListenAddrs: nodeAddrs,
-		})
-		l := s.certs.WrapMetricsListener(s.metrics, admin.MaxMetricsConns)
-		s.metricsServer = admin.StartMetrics(l, cfg, n.process.Fail)
-	}
-	if s.http != nil {
-		cfg := n.cfg.ConfigureAdmin(admin.Config{
-			Status:        n.status.Status,
-			Confirm:       n.status.Confirm,
-			Cluster:       n.status,
-			Processes:     n.status,
-			Operator:      n.jobs,
-			Recoverer:     n.keys.recoveryOperator(),
-			Audit:         n.process.events.Record,
-			FormatNode:    s.eventReporter.FormatNode,
-			Events:        s.eventReporter.Events,
-			Clients:       n.keys.clientServer,
-			Deleter:       n.keys.servingDeleter,
-			Backup:        n.keys.backupSource,
-			Authenticator: s.authenticator,
-			OpenPeerPort:  s.isPeerPortUnprotected(),
-			RecordBackup:  n.status.RecordBackup,
-			SyncTopology:  n.members.SyncTopology,
-			ListenAddrs:   nodeAddrs,
-		})
-		l := s.certs.WrapListener(s.http, certs.PortHTTP, admin.MaxConns)
-		s.admin = admin.Start(l, cfg, n.process.Fail)
-	}
+	s.ServeHTTP(admin.Config{
+		Status:       n.status.Status,
+		Confirm:      n.status.Confirm,
+		Cluster:      n.status,
+		Processes:    n.status,
+		Operator:     n.jobs,
+		Recoverer:    n.keys.recoveryOperator(),
+		Audit:        n.process.events.Record,
+		FormatNode:   s.eventReporter.FormatNode,
+		Events:       s.eventReporter.Events,
+		Clients:      n.keys.clientServer,
+		Deleter:      n.keys.servingDeleter,
+		Backup:       n.keys.backupSource,
+		OpenPeerPort: s.isPeerPortUnprotected(),
+		RecordBackup: n.status.RecordBackup,
+		SyncTopology: n.members.SyncTopology,
+		ListenAddrs:  []string{n.cfg.Peer, n.cfg.AdvertisePeer},
+	})
 }
 
 // backupSource returns nil unless the node is ready.
@@ -284,8 +162,4 @@ func (k *keyService) clientServer() *frontend.Server {
 		return nil
 	}
 	return k.components.Load().Frontend
-}
-
-func (s *servers) closeAdmin() error {
-	return errors.Join(admin.Stop(s.admin, s.http), admin.Stop(s.metricsServer, s.metrics))
 }

@@ -24,11 +24,11 @@ type namedPort struct {
 func (s *servers) listNamedPorts() []namedPort {
 	all := []namedPort{
 		{"peer", s.cfg.Peer, s.peer},
-		{"listen", s.cfg.Listen, s.listen},
-		{"redis", s.cfg.Redis.Listen, s.redis},
+		{"listen", s.cfg.Listen, s.Memcached},
+		{"redis", s.cfg.Redis.Listen, s.Redis},
 		{"sentinel", s.cfg.Sentinel.Listen, s.sentinel},
-		{"http", s.cfg.HTTP, s.http},
-		{"metrics", s.cfg.Metrics, s.metrics},
+		{"http", s.cfg.HTTP, s.HTTP},
+		{"metrics", s.cfg.Metrics, s.Metrics},
 	}
 	return slices.DeleteFunc(all, func(p namedPort) bool { return p.listener == nil || !hasRemoteHostName(p.configured) })
 }

@@ -68,7 +68,6 @@ func (n *instance) close(ctx context.Context) error {
 	if n.data.dir != nil {
 		errs = append(errs, n.data.dir.Close())
 	}
-	errs = append(errs, n.servers.closeAdmin())
-	n.servers.certs.Close()
+	errs = append(errs, n.servers.Close())
 	return errors.Join(errs...)
 }

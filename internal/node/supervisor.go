@@ -193,10 +193,10 @@ func (s *servers) pinPorts(cfg *Config) {
 			*address = net.JoinHostPort(host, port)
 		}
 	}
-	pin(&cfg.Listen, s.listen)
-	pin(&cfg.Redis.Listen, s.redis)
+	pin(&cfg.Listen, s.Memcached)
+	pin(&cfg.Redis.Listen, s.Redis)
 	pin(&cfg.Sentinel.Listen, s.sentinel)
-	pin(&cfg.HTTP, s.http)
-	pin(&cfg.Metrics, s.metrics)
+	pin(&cfg.HTTP, s.HTTP)
+	pin(&cfg.Metrics, s.Metrics)
 	pin(&cfg.Peer, s.peer)
 }

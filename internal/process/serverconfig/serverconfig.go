@@ -1,23 +1,21 @@
 // Package serverconfig declares the settings that a node and a gateway both have. node.Config and
 // gateway.Config embed them.
 //
-// This package holds a shared setting's field, its default, its validation and its copy into the
-// configuration of the client or HTTP server. A new setting therefore needs only a flag in
-// internal/cli/server.go besides.
+// This package holds a shared setting's field, its default and its validation. Package clientside passes it to the
+// servers, and its flag is in internal/cli/server.go.
 package serverconfig
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 
-	"unkai/internal/datapath/admission"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
-	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/redis"
 )
@@ -80,38 +78,19 @@ func (s *Shared) ValidatePortSettings(tlsPorts ...string) error {
 	)
 }
 
-// ConfigureFrontend returns cfg with the fields that come from the settings. keyPrefix is a gateway's
-// --prefix, or "".
-func (s *Shared) ConfigureFrontend(keyPrefix string, cfg frontend.Config) frontend.Config {
-	cfg.MaxConns = s.MaxConns
-	cfg.MaxValueLen = s.MaxValue
-	cfg.IdleTimeout = s.IdleTimeout
-	cfg.MaxBufferWait = admission.MaxWait(s.RequestTimeout)
-	cfg.DisableFlushAll = s.RejectsFlushAll()
-	cfg.FlushPrefix = s.ClientFlushPrefix(keyPrefix)
-	cfg.Version = s.Version
-	cfg.Log = s.Log
-	return cfg
-}
-
-// ConfigureAdmin returns cfg with the fields that come from the settings. The shared listen addresses
-// precede those that cfg already has.
-func (s *Shared) ConfigureAdmin(cfg admin.Config) admin.Config {
-	cfg.Hosts = s.HTTPHosts
-	cfg.TrustedNetwork = s.TrustedNetwork
-	cfg.ListenAddrs = append([]string{s.HTTP, s.Metrics, s.Listen}, cfg.ListenAddrs...)
-	cfg.Log = s.Log
-	return cfg
-}
-
-// OpenListener binds an address, with Bind if that is set.
-func (s *Shared) OpenListener(address string) (listen.PausableListener, error) {
-	if s.Bind != nil {
-		return s.Bind(address)
+// OpenListener binds an address, with Bind if that is set. It returns nil if the address is empty. An error names
+// the port's purpose and the flag that sets its address.
+func (s *Shared) OpenListener(address, purpose, flag string) (l listen.PausableListener, err error) {
+	switch {
+	case address == "":
+		return nil, nil
+	case s.Bind != nil:
+		l, err = s.Bind(address)
+	default:
+		l, err = listen.Open(address)
 	}
-	l, err := listen.Open(address)
 	if err != nil {
-		return nil, err // Avoid a non-nil interface that holds a nil pointer
+		return nil, fmt.Errorf("listen for %s: %w; choose another address with %s", purpose, err, flag)
 	}
 	return l, nil
 }

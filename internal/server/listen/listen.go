@@ -328,3 +328,11 @@ func FormatAddr(l net.Listener) string {
 	}
 	return l.Addr().String()
 }
+
+// AddrOf returns the address of a listener, or nil for the nil listener of a disabled port.
+func AddrOf(l net.Listener) net.Addr {
+	if l == nil {
+		return nil
+	}
+	return l.Addr()
+}
