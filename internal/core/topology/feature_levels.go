@@ -23,6 +23,11 @@ const (
 // COMPAT(0.9.0): Each use has a branch for the previous level.
 const LineageLevel = 11
 
+// HeldNamesLevel is of release 0.10.0. From it on, a hold names its keys, so that listings of other keys skip it.
+//
+// COMPAT(0.9.0): Its nodes reject such a message.
+const HeldNamesLevel = 11
+
 // StaleCopyLevel is of release 0.9.0. From it on, a write can store a stale value (unkai.Op.Stale).
 //
 // COMPAT(0.9.0): A server of that release can still be at the level before.

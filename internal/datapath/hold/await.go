@@ -10,24 +10,22 @@ import (
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
 )
-
-// topologyInterval is how often an outdated wait checks for a newer topology.
-const topologyInterval = 5 * time.Millisecond
 
 // Await waits until the current holds on keys have ended. It calls onFailure with the index of each key for which it
 // cannot confirm that. The caller must have released its own holds.
 func (c *Client) Await(top *topology.View, keys []Key, onFailure func(i int)) {
-	for _, i := range c.await(top, msgAwait, keys) {
+	for _, i := range c.await(top, message{kind: msgAwait}, keys) {
 		onFailure(i)
 	}
 }
 
 // await returns the indexes of the keys whose wait has failed. It repeats an outdated wait with a newer topology.
-func (c *Client) await(top *topology.View, k kind, keys []Key) []int {
-	deadline := time.Now().Add(MaxDuration(c.cfg.Timeout))
+func (c *Client) await(top *topology.View, m message, keys []Key) []int {
+	deadline := time.Now().Add(c.maxAge() + lease) // It outlasts every current hold
 	for {
-		failed, newer := c.awaitOnce(top, k, keys, time.Until(deadline))
+		failed, newer := c.awaitOnce(top, m, keys, time.Until(deadline))
 		if newer == 0 {
 			return failed
 		}
@@ -44,19 +42,21 @@ func (c *Client) await(top *topology.View, k kind, keys []Key) []int {
 
 // awaitOnce also returns a node that has reported the wait as outdated, or 0.
 func (c *Client) awaitOnce(
-	top *topology.View, k kind, keys []Key, timeout time.Duration,
+	top *topology.View, m message, keys []Key, timeout time.Duration,
 ) (failed []int, newer unkai.NodeID) {
 	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
-	x := newExchange(keys)
-	x.start(c, message{kind: k, epoch: top.Epoch}, timeout)
+	m.epoch = top.Epoch
+	x := exchange{client: c, message: m, timeout: timeout, patience: c.cfg.Timeout / 2}
+	x.addKeys(keys, false /* withNames */)
+	x.start()
 	for i := range keys {
 		place := keys[i].place
 		rule := quorum.Rule{Current: place.Route.Prepare.Current} // It intersects every write quorum
 		switch {
 		case place.IsEventual && place.IsLocal():
 		case place.IsEventual:
-			x.awaitCoordinator(c, top, place, deadline.C)
+			x.awaitCoordinator(top, place, deadline.C)
 		case !x.awaitQuorum(place.Route, &rule, deadline.C):
 			failed = append(failed, i)
 		}
@@ -66,7 +66,7 @@ func (c *Client) awaitOnce(
 
 // awaitTopology returns a topology after the given epoch, which the node from has. It returns nil after the timeout.
 func (c *Client) awaitTopology(epoch unkai.Epoch, from unkai.NodeID, timeout time.Duration) *topology.View {
-	for start := time.Now(); time.Since(start) < timeout; time.Sleep(topologyInterval) {
+	for start := time.Now(); time.Since(start) < timeout; time.Sleep(retryInterval) {
 		if top := c.cfg.Topology(); top.Epoch > epoch {
 			return top
 		}
@@ -77,8 +77,8 @@ func (c *Client) awaitTopology(epoch unkai.Epoch, from unkai.NodeID, timeout tim
 	return nil
 }
 
-// AwaitPage waits for the current holds in the buckets that a page of a listing covers. The page's own keys would not
-// suffice, because an absent key can reveal a write too. It returns ErrHeld if the wait fails.
+// AwaitPage waits for the current holds on the keys that a page of a listing could have returned. The page's own keys
+// would not suffice, because an absent key can reveal a write too. It returns ErrHeld if the wait fails.
 func (c *Client) AwaitPage(q *unkai.List, page *unkai.Page) error {
 	if c == nil {
 		return nil
@@ -89,10 +89,16 @@ func (c *Client) AwaitPage(q *unkai.List, page *unkai.Page) error {
 	for _, b := range coveredBuckets(top, q, page) {
 		for _, place := range places {
 			place.Bucket, place.Route = b, top.Route(b)
-			keys = append(keys, Key{top.Space().FirstHash(b), place})
+			keys = append(keys, Key{hash: top.Space().FirstHash(b), place: place})
 		}
 	}
-	if len(c.await(top, msgAwaitBuckets, keys)) > 0 {
+	m := message{kind: msgAwaitBuckets}
+	if top.FeatureLevel() >= topology.HeldNamesLevel {
+		for _, prefix := range q.Prefixes {
+			m.prefixes = wire.AppendBytes(m.prefixes, prefix)
+		}
+	}
+	if len(c.await(top, m, keys)) > 0 {
 		return ErrHeld
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -19,9 +20,6 @@ var (
 	// ErrHeld is the error of an operation whose wait has failed.
 	ErrHeld = errors.New("could not confirm that the pipeline which wrote this key has finished")
 )
-
-// renewInterval lets a hold survive a few late renewals.
-const renewInterval = lease / 4
 
 // Config configures a Client.
 type Config struct {
@@ -56,85 +54,101 @@ func MaxDuration(requestTimeout time.Duration) time.Duration {
 	return (1 + peers.MaxExtensions) * requestTimeout
 }
 
+// maxAge is the age at which a wait breaks a hold, although its owner is alive.
+func (c *Client) maxAge() time.Duration { return MaxDuration(c.cfg.Timeout) + lease }
+
 // Key is a record, as one topology locates it.
 type Key struct {
 	hash  uint64
+	name  []byte // Every key in the record starts with it
 	place topology.Place
 }
 
 // Locate returns the Key of a record. For cache, see topology.View.LocateKey.
 func Locate(top *topology.View, name []byte, cache *unkai.Placement) Key {
 	place := top.LocateKey(name, cache)
-	return Key{cache.Hash, place}
+	if top.IsGroupName(name) {
+		name, _ = hashtag.CutScope(name) // The name of a group always has one
+	}
+	return Key{cache.Hash, name, place}
 }
 
 // Hold is a hold that this process has placed.
 type Hold struct {
 	client   *Client
 	id       id
-	placedAt time.Time         // Before the first request
-	placed   exchange          // Has the responses that preceded the writes
-	routes   []*topology.Route // Of the strong keys that are held
+	keys     []Key     // That are held
+	placedAt time.Time // Before the first request
+	placed   exchange  // Has the responses that preceded the writes
 
 	mu      sync.Mutex  // Guards renewal
 	renewal *time.Timer // Nil after the release, and if no other node has the hold
 }
 
 // Place puts a hold on keys, and returns how many of them, from the first, are held. Only their writes may overlap.
-// The caller must release the hold in any case.
+// The caller must release the hold in any case, and must not change keys until then.
+//
+// A write quorum suffices, but the other replicas get the hold too. They can then confirm it if one fails.
 func (c *Client) Place(top *topology.View, keys []Key) (h *Hold, held int) {
-	h = &Hold{client: c, id: id(max(wire.Mix64(c.lastID.Add(1)), 1)), placedAt: time.Now(), placed: newExchange(keys)}
+	h = &Hold{client: c, id: id(max(wire.Mix64(c.lastID.Add(1)), 1)), keys: keys, placedAt: time.Now()}
 	x := &h.placed
-	x.startWithSpares(c, message{kind: msgPlace, id: h.id, epoch: top.Epoch}, c.cfg.Timeout/2, keys)
-	defer x.dropSpares()
+	*x = exchange{client: c, message: message{kind: msgPlace, id: h.id, epoch: top.Epoch}, timeout: c.cfg.Timeout / 2}
+	x.addKeys(keys, top.FeatureLevel() >= topology.HeldNamesLevel)
+	x.start()
 	isSingleNode := len(top.Nodes) == 1 && len(x.requests) == 1 && x.requests[0].to == c.cfg.Self
 	if isSingleNode && x.requests[0].status == statusOK {
-		return h, len(keys) // A hold in this process has no lease
+		return h, len(keys)
 	}
 	h.mu.Lock()
-	h.renewal = time.AfterFunc(renewInterval, h.renew)
+	h.renewal = time.AfterFunc(tick, h.renew)
 	h.mu.Unlock()
-	h.routes = make([]*topology.Route, 0, len(keys))
 	for i := range keys {
 		place := keys[i].place
 		switch {
 		case place.IsEventual && place.IsLocal(): // Its reads can be stale at any time
 		case place.IsEventual:
-			x.awaitCoordinator(c, top, place, nil)
-		case x.awaitQuorum(place.Route, &place.Route.Write, nil):
-			h.routes = append(h.routes, place.Route)
-		default:
+			x.awaitCoordinator(top, place, nil)
+		case !x.awaitQuorum(place.Route, &place.Route.Write, nil):
+			h.keys = keys[:i]
 			return h, i
 		}
 	}
+	x.awaitOthers(time.Since(h.placedAt))
 	return h, len(keys)
 }
 
 // Tag returns the tag of a result that this hold alone delays.
 func (h *Hold) Tag() Tag { return h.id.tag() }
 
+// renew extends the lease at the other nodes. In this process, the first lease lasts until the hold's maximum age.
 func (h *Hold) renew() {
 	h.mu.Lock()
-	isReleased := h.renewal == nil
-	if !isReleased {
-		h.renewal.Reset(renewInterval)
+	isOver := h.renewal == nil || time.Since(h.placedAt) > MaxDuration(h.client.cfg.Timeout)
+	if !isOver {
+		h.renewal.Reset(tick)
 	}
 	h.mu.Unlock()
-	if isReleased {
-		return
-	}
-	for i := range h.placed.requests { // Including the spares, whose status Place may still change
-		h.notify(h.placed.requests[i].to, msgRenew)
+	if !isOver {
+		h.notifyOthers(msgRenew)
 	}
 }
 
-// notify sends a request to a node, and does not wait for the response.
-func (h *Hold) notify(to unkai.NodeID, k kind) {
+func (h *Hold) stopRenewal() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.renewal != nil {
+		h.renewal.Stop()
+		h.renewal = nil
+	}
+}
+
+// notifyOthers sends a request to the other nodes, and does not wait for their responses.
+func (h *Hold) notifyOthers(k kind) {
 	c, m := h.client, message{kind: k, id: h.id}
-	if to == c.cfg.Self {
-		_, _ = c.cfg.Table.handle(&m, true /* isLocal */) // Only msgPlace can fail
-	} else {
-		c.send(to, m.encode(), c.cfg.Timeout/2, new(call))
+	for i := range h.placed.requests { // Place may still change their status
+		if to := h.placed.requests[i].to; to != c.cfg.Self {
+			c.send(to, m.encode(), c.cfg.Timeout/2, new(call))
+		}
 	}
 }
 
@@ -144,32 +158,28 @@ func (h *Hold) notify(to unkai.NodeID, k kind) {
 // No hold breaks during its first lease. After that time, Release waits until the replicas confirm the hold. It counts
 // only those that had it before the writes began, because a wait may have passed the others.
 func (h *Hold) Release() (isIntact bool) {
-	h.mu.Lock()
-	if h.renewal != nil {
-		h.renewal.Stop()
-		h.renewal = nil
-	}
-	h.mu.Unlock()
-	if len(h.routes) == 0 || time.Since(h.placedAt) < lease {
-		for _, r := range h.placed.requests {
-			if r.status != statusSpare {
-				h.notify(r.to, msgRelease)
-			}
+	defer h.stopRenewal()
+	c := h.client
+	if time.Since(h.placedAt) < minLease {
+		if h.placed.find(c.cfg.Self) != nil {
+			c.cfg.Table.release(h.id)
 		}
+		h.notifyOthers(msgRelease)
 		return true
 	}
-	x := exchange{requests: make([]request, len(h.placed.requests))}
-	for i, r := range h.placed.requests {
-		x.requests[i].to = r.to
+	timeout := c.cfg.Timeout / 2
+	x := exchange{client: c, message: message{kind: msgRelease, id: h.id}, timeout: timeout, patience: timeout}
+	for _, r := range h.placed.requests {
+		x.requests = append(x.requests, request{to: r.to})
 	}
-	x.start(h.client, message{kind: msgRelease, id: h.id}, h.client.cfg.Timeout/2)
+	x.start()
 	for i, r := range h.placed.requests {
 		if r.status != statusOK {
 			x.requests[i].to = 0 // No route finds its response
 		}
 	}
-	for _, route := range h.routes {
-		if !x.awaitQuorum(route, &route.Write, nil) {
+	for _, key := range h.keys {
+		if route := key.place.Route; !key.place.IsEventual && !x.awaitQuorum(route, &route.Write, nil) {
 			return false
 		}
 	}

@@ -3,7 +3,8 @@
 //
 // A process runs such writes in three steps:
 //
-//  1. It places a hold on their keys, at a write quorum of each key's replicas ([Client.Place]).
+//  1. It places a hold on their keys, at each key's replicas, and at least at a write quorum
+//     ([Client.Place]).
 //  2. It runs the writes concurrently, like any others.
 //  3. It releases the hold when all of them have a result ([Hold.Release]).
 //
@@ -14,7 +15,7 @@
 //
 //   - A hold is a set of key hashes in the memory of their replicas. Its owner is the process that has placed it.
 //   - A tag identifies the holds on a key ([unkai.Result.Hold]).
-//   - A hold has a lease, which its owner renews. A wait breaks a hold whose lease has ended.
+//   - A hold has a lease, which its owner renews up to a maximum age. A wait breaks a hold whose lease has ended.
 //
 // # Invariants
 //

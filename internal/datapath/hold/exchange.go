@@ -1,27 +1,41 @@
 package hold
 
 import (
+	"bytes"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/distance"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 )
 
+// retryInterval is the pause before a request is repeated.
+const retryInterval = 5 * time.Millisecond
+
 // exchange is one request to each of several nodes. It belongs to one goroutine, which need not wait for all responses.
 type exchange struct {
+	client  *Client
+	message message
+	timeout time.Duration // Of each request
+	// patience is how long the exchange repeats failed requests once it lacks a quorum. A node that has stalled is
+	// unreachable for a moment, although its table is intact.
+	patience    time.Duration
+	firstRepeat time.Time
+
 	requests  []request
 	responses chan response // Nil if all requests have completed at once; never full
-	isWait    bool
-	newer     unkai.NodeID // A node that has reported a wait as outdated, or 0
-	spares    *spares      // Nil unless a request may still be sent
+	newer     unkai.NodeID  // A node that has reported a wait as outdated, or 0
 }
 
 // request is the part of an exchange for one node.
 type request struct {
 	to     unkai.NodeID
 	hashes []uint64
+	names  []byte // Only for msgPlace; see message.prefixes
 	status status
 }
 
@@ -30,26 +44,28 @@ type response struct {
 	status status
 }
 
-// newExchange returns the requests that give each replica the hashes of its keys.
-func newExchange(keys []Key) (x exchange) {
+// addKeys gives each replica the hashes of its keys, and their names if withNames is set.
+func (x *exchange) addKeys(keys []Key, withNames bool) {
 	for i := range keys {
-		members := keys[i].place.Route.Members
-		if i > 0 && keys[i].hash == keys[i-1].hash {
+		key := &keys[i]
+		if i > 0 && key.hash == keys[i-1].hash && bytes.Equal(key.name, keys[i-1].name) {
 			continue
 		}
-		for _, id := range members {
+		for _, id := range key.place.Route.Members {
 			if id == 0 { // A retired seat
 				continue
 			}
 			r := x.find(id)
 			if r == nil {
-				x.requests = append(x.requests, request{id, make([]uint64, 0, len(keys)-i), statusPending})
+				x.requests = append(x.requests, request{to: id, hashes: make([]uint64, 0, len(keys)-i)})
 				r = &x.requests[len(x.requests)-1]
 			}
-			r.hashes = append(r.hashes, keys[i].hash)
+			r.hashes = append(r.hashes, key.hash)
+			if withNames {
+				r.names = wire.AppendBytes(r.names, key.name)
+			}
 		}
 	}
-	return x
 }
 
 func (x *exchange) find(id unkai.NodeID) *request {
@@ -71,23 +87,23 @@ func (x *exchange) membersWith(route *topology.Route, s status) (members quorum.
 	return members
 }
 
-// start sends m to each node that is not a spare.
-func (x *exchange) start(c *Client, m message, timeout time.Duration) {
-	x.isWait = m.kind.isWait()
+// start sends all requests.
+func (x *exchange) start() {
 	for i := range x.requests {
-		if x.requests[i].status != statusSpare {
-			x.sendRequest(c, i, m, timeout)
-		}
+		x.sendRequest(i)
 	}
 }
 
-// sendRequest sends m to the node of request i, with that node's hashes.
-func (x *exchange) sendRequest(c *Client, i int, m message, timeout time.Duration) {
-	r := &x.requests[i]
+// sendRequest sends the message to the node of request i, with that node's keys.
+func (x *exchange) sendRequest(i int) {
+	c, m, r := x.client, x.message, &x.requests[i]
 	m.hashes = r.hashes
+	if m.kind == msgPlace {
+		m.prefixes = r.names
+	}
 	r.status = statusPending
-	if r.to == c.cfg.Self && !x.isWait {
-		r.status, _ = c.cfg.Table.handle(&m, true /* isLocal */) // The status reports an error too
+	if r.to == c.cfg.Self && !m.kind.isWait() {
+		r.status, _ = c.cfg.Table.handle(&m, c.maxAge()) // The status reports an error too
 		return
 	}
 	if x.responses == nil {
@@ -96,7 +112,7 @@ func (x *exchange) sendRequest(c *Client, i int, m message, timeout time.Duratio
 	if r.to == c.cfg.Self {
 		x.awaitLocally(c.cfg.Table, m, i)
 	} else {
-		c.send(r.to, m.encode(), timeout, &call{index: i, responses: x.responses})
+		c.send(r.to, m.encode(), x.timeout, &call{index: i, responses: x.responses})
 	}
 }
 
@@ -141,25 +157,19 @@ func (c *call) CallDone(*peer.Call) {
 	}
 }
 
-// receive records the next response, unless it first has to send to the spares. If the deadline passes or a wait is
-// outdated, all pending requests fail.
+// receive records the next response. If the deadline passes or a wait is outdated, all pending requests fail, and none
+// is repeated.
 func (x *exchange) receive(deadline <-chan time.Time) {
-	var overdue <-chan time.Time
-	if x.spares != nil {
-		overdue = x.spares.overdue.C
-	}
 	select {
-	case <-overdue:
-		x.sendToSpares()
-		return
 	case r := <-x.responses:
 		x.requests[r.index].status = r.status
-		if !x.isWait || r.status != statusOutdated {
+		if !x.message.kind.isWait() || r.status != statusOutdated {
 			return
 		}
 		x.newer = x.requests[r.index].to
 	case <-deadline:
 	}
+	x.patience = 0
 	for i := range x.requests {
 		if x.requests[i].status == statusPending {
 			x.requests[i].status = statusFailed
@@ -171,23 +181,55 @@ func (x *exchange) receive(deadline <-chan time.Time) {
 func (x *exchange) awaitQuorum(route *topology.Route, rule *quorum.Rule, deadline <-chan time.Time) bool {
 	for {
 		ok := x.membersWith(route, statusOK)
-		switch {
-		case rule.IsMet(ok):
+		if rule.IsMet(ok) {
 			return true
-		case rule.IsMet(ok | x.membersWith(route, statusPending)):
+		}
+		possible := ok | x.membersWith(route, statusPending)
+		switch {
+		case rule.IsMet(possible):
 			x.receive(deadline)
-		case x.spares != nil:
-			x.sendToSpares()
+		case x.patience > 0 && rule.IsMet(possible|x.membersWith(route, statusFailed)):
+			x.repeatFailed()
 		default:
 			return false
 		}
 	}
 }
 
+// repeatFailed sends the failed requests again, unless the patience has run out.
+func (x *exchange) repeatFailed() {
+	if x.firstRepeat.IsZero() {
+		x.firstRepeat = time.Now()
+	} else if time.Since(x.firstRepeat) >= x.patience {
+		x.patience = 0
+		return
+	}
+	time.Sleep(retryInterval)
+	for i := range x.requests {
+		if r := &x.requests[i]; r.status == statusFailed && r.to != 0 {
+			x.sendRequest(i)
+		}
+	}
+}
+
+// awaitOthers briefly waits for the healthy nodes that are no farther than the round trip that a quorum has taken.
+func (x *exchange) awaitOthers(roundTrip time.Duration) {
+	cfg := &x.client.cfg
+	deadline := time.NewTimer(distance.HedgeDelay(time.Duration(0)))
+	defer deadline.Stop()
+	for i := range x.requests {
+		r := &x.requests[i]
+		for r.status == statusPending && cfg.Peers.Load().State(r.to) == peers.Healthy &&
+			distance.IsSimilar(roundTrip, cfg.Network.RoundTrip(r.to)) {
+			x.receive(deadline.C)
+		}
+	}
+}
+
 // awaitCoordinator waits for the response of the node that runs all operations on an always-writable key. If that
 // node fails, the next one takes its place, as it does for the operations.
-func (x *exchange) awaitCoordinator(c *Client, top *topology.View, place topology.Place, deadline <-chan time.Time) {
-	view, home := c.cfg.Peers.Load(), top.HomeOf(place)
+func (x *exchange) awaitCoordinator(top *topology.View, place topology.Place, deadline <-chan time.Time) {
+	view, home := x.client.cfg.Peers.Load(), top.HomeOf(place)
 	var failed []unkai.NodeID
 	for {
 		switch r := x.find(view.Coordinator(top, home, place.Route, failed)); {

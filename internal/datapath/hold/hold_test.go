@@ -1,9 +1,11 @@
 package hold
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"reflect"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -135,7 +137,7 @@ func TestHoldOfSilentOwnerEndsWithItsLease(t *testing.T) {
 			h := c.place(t, "a", "b")
 			h.renewal.Stop()
 			if hasReader {
-				c.expectWait(t, "b", lease)
+				c.expectWait(t, "b", lease+tick)
 			}
 			time.Sleep(2 * lease)
 			if isIntact := h.Release(); isIntact == hasReader {
@@ -168,32 +170,27 @@ func TestHoldNeedsWriteQuorum(t *testing.T) {
 	})
 }
 
-func TestHoldUsesSparesOnlyIfNecessary(t *testing.T) {
+func TestPlaceWaitsBrieflyForNearReplicas(t *testing.T) {
 	for name, tc := range map[string]struct {
 		first peertest.Node
-		calls []unkai.NodeID
 		wait  time.Duration
 	}{
-		"healthy": {calls: []unkai.NodeID{1, 2}},
-		"distant": {first: peertest.Node{RoundTrip: 50 * time.Millisecond}, calls: []unkai.NodeID{2, 3}},
-		"failed":  {first: peertest.Node{Err: peer.ErrUnreachable}, calls: []unkai.NodeID{1, 2, 3}},
-		"overdue": {
-			first: peertest.Node{Delay: lease / 8}, calls: []unkai.NodeID{1, 2, 3},
-			wait: distance.HedgeDelay(time.Duration(0)),
-		},
+		"near":    {peertest.Node{Delay: time.Millisecond}, time.Millisecond},
+		"distant": {peertest.Node{Delay: tick / 2, RoundTrip: tick / 2}, 0},
+		"failed":  {peertest.Node{Err: peer.ErrUnreachable}, 0},
+		"overdue": {peertest.Node{Delay: tick / 2}, distance.HedgeDelay(time.Duration(0))},
 	} {
 		run(t, func(t *testing.T, c *cluster) {
 			tc.first.Serve = c.ownerLinks.Nodes[1].Serve
 			*c.ownerLinks.Nodes[1] = tc.first
 			start := time.Now()
 			h := c.place(t, "a", "b")
-			waited := time.Since(start)
-			calls := slices.Sorted(slices.Values(c.ownerLinks.Traffic().Called))
-			if !slices.Equal(calls, tc.calls) || waited != tc.wait {
-				t.Errorf("%s: called %v in %v, want %v in %v", name, calls, waited, tc.calls, tc.wait)
+			if waited := time.Since(start); waited != tc.wait {
+				t.Errorf("%s: took %v, want %v", name, waited, tc.wait)
 			}
+			time.Sleep(time.Millisecond)
 			h.Release()
-			time.Sleep(lease / 4)
+			time.Sleep(tick)
 			for id, table := range c.tables {
 				if !table.IsEmpty() {
 					t.Errorf("%s: node %v still has the hold", name, id)
@@ -203,11 +200,86 @@ func TestHoldUsesSparesOnlyIfNecessary(t *testing.T) {
 	}
 }
 
+func TestHoldOutlivesAnyReplica(t *testing.T) {
+	for id := range unkai.NodeID(3) {
+		run(t, func(t *testing.T, c *cluster) {
+			c.ownerLinks.Nodes[3].Delay = time.Millisecond
+			h := c.place(t, "a")
+			cutOff(c.ownerLinks, id+1)
+			time.Sleep(2 * lease)
+			if !h.Release() {
+				t.Errorf("the hold has failed with node %d", id+1)
+			}
+		})
+	}
+}
+
+// A paused process handles its overdue timer before the renewals in its socket.
+func TestPausedReplicaKeepsHold(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		h := c.place(t, "a")
+		h.stopRenewal()
+		for _, table := range c.tables {
+			table.ticker.Reset(2 * lease)
+		}
+		isIntact := make(chan bool, 1)
+		time.AfterFunc(2*lease+tick, func() { isIntact <- h.Release() })
+		c.expectWait(t, "a", 2*lease+tick)
+		if !<-isIntact {
+			t.Error("the hold was broken")
+		}
+	})
+}
+
+// Two replicas are unreachable for both clients, from the start of the wait until after the release.
+func TestShortOutageFailsNoRequest(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		const outage = 600 * time.Millisecond
+		h, start := c.place(t, "a"), time.Now()
+		for _, network := range []*peertest.Network{c.ownerLinks, c.readerLinks} {
+			for _, id := range []unkai.NodeID{2, 3} {
+				network.Nodes[id].Serve = func(req *peer.Request) {
+					if time.Since(start) < outage {
+						req.RejectError(peer.ErrUnreachable)
+					} else {
+						c.tables[id].Serve(req)
+					}
+				}
+			}
+		}
+		isIntact := make(chan bool, 1)
+		time.AfterFunc(minLease, func() { isIntact <- h.Release() })
+		c.expectWait(t, "a", outage)
+		if !<-isIntact {
+			t.Error("the hold was broken")
+		}
+	})
+}
+
+func TestHoldHasMaximumAge(t *testing.T) {
+	for _, isLocal := range []bool{false, true} {
+		run(t, func(t *testing.T, c *cluster) {
+			if isLocal { // The reader needs the owner's own table
+				c.owner.cfg.Self, c.owner.cfg.Table = 1, c.tables[1]
+				cutOff(c.readerLinks, 2)
+			}
+			h, start := c.place(t, "a"), time.Now()
+			c.reader.Await(c.top, c.locate("a"), func(int) { t.Error("the wait has failed") })
+			if extra := time.Since(start) - c.owner.maxAge(); extra < 0 || extra > tick {
+				t.Errorf("the reader waited for %v", time.Since(start))
+			}
+			if h.Release() {
+				t.Error("the hold counts as intact")
+			}
+		})
+	}
+}
+
 func TestLateReplicaDoesNotConfirmHold(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
-		c.ownerLinks.Nodes[3].Delay = time.Millisecond
+		c.ownerLinks.Nodes[3].Delay = tick / 2
 		h := c.place(t, "a")
-		time.Sleep(lease + 2*time.Millisecond)
+		time.Sleep(lease)
 		c.tables[1].Close()
 		if h.Release() {
 			t.Error("the hold counts as intact")
@@ -223,7 +295,7 @@ func TestRestartedReplicaHoldsEveryKey(t *testing.T) {
 		}
 		c.expectWait(t, "a", 0) // The other two have not lost a hold
 		cutOff(c.readerLinks, 2)
-		c.expectWait(t, "a", lease)
+		c.expectWait(t, "a", minLease+tick)
 		if !c.tables[1].IsEmpty() {
 			t.Error("the table is not empty after the lease")
 		}
@@ -258,6 +330,33 @@ func TestPageWaitsForHoldsInItsBuckets(t *testing.T) {
 			t.Errorf("without a quorum: %v", err)
 		}
 	})
+}
+
+func TestPageWaitsOnlyForItsPrefixes(t *testing.T) {
+	for name, tc := range map[string]struct {
+		prefixes string
+		level    int
+		want     time.Duration
+	}{
+		"other keys":     {prefixes: "b: c:2"},
+		"a held key":     {prefixes: "b: c:", want: time.Millisecond},
+		"its whole name": {prefixes: "a:1", want: time.Millisecond},
+		"a held group":   {prefixes: "g:other", want: time.Millisecond},
+		"in an upgrade":  {prefixes: "b:", level: topology.HeldNamesLevel - 1, want: time.Millisecond},
+	} {
+		run(t, func(t *testing.T, c *cluster) {
+			top := topologytest.AddNamespace(c.whole, "g:", 2, 2, 0)
+			top.Namespace([]byte("g:")).HashTags = true
+			c.top = &topologytest.Seal(*top, nil).View
+			c.top.RaisedLevel = cmp.Or(tc.level, topology.HeldNamesLevel)
+			h, start := c.place(t, "a:1", "c:1", string(c.top.GroupOf([]byte("g:{1}")))), time.Now()
+			time.AfterFunc(time.Millisecond, func() { h.Release() })
+			q := &unkai.List{Prefixes: bytes.Fields([]byte(tc.prefixes))}
+			if err := c.reader.AwaitPage(q, &unkai.Page{Done: true}); err != nil || time.Since(start) != tc.want {
+				t.Errorf("%s: waited for %v, want %v: %v", name, time.Since(start), tc.want, err)
+			}
+		})
+	}
 }
 
 func TestPageOfAlwaysWritableKeysNeedsNoQuorum(t *testing.T) {
@@ -355,7 +454,7 @@ func TestDrainWaitsForHolds(t *testing.T) {
 func TestTableForgetsDeadOwners(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.place(t, "a").renewal.Stop()
-		time.Sleep(maxAge + lease)
+		time.Sleep(forgetAfter + lease + 2*tick)
 		c.place(t, "b").Release()
 		if !c.tables[1].IsEmpty() {
 			t.Error("the hold remains")
@@ -385,9 +484,15 @@ func TestIndexTellsHoldsApart(t *testing.T) {
 func FuzzReadMessage(f *testing.F) {
 	f.Add((&message{kind: msgPlace, id: 1, epoch: 2, hashes: []uint64{3, 4}}).encode())
 	f.Add((&message{kind: msgAwait, hashes: []uint64{3}}).encode())
+	f.Add((&message{kind: msgAwaitBuckets, hashes: []uint64{3}, prefixes: []byte("\x01a")}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if m, err := readMessage(b); err == nil && string(m.encode()) != string(b) {
-			t.Errorf("%x decodes to %+v", b, m)
+		m, err := readMessage(b)
+		if err != nil {
+			return
+		}
+		overlapsAny(b, m.prefixes) // It must end on any input
+		if again, err := readMessage(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
+			t.Errorf("%x decodes to %+v, and then to %+v: %v", b, m, again, err)
 		}
 	})
 }

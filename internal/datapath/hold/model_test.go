@@ -11,6 +11,9 @@ import (
 // reader reads the pointer from two of its three replicas, and then reads the record. Any message may be late or
 // lost. The entry node may die, the lease may end, and the record's write may end in doubt and take effect later.
 // Another coordinator may copy the pointer to a replica, and any replica may restart.
+//
+// The model has no clock. Once minLease has passed, a wait may break the hold at any time, which covers a longer lease,
+// a paused replica and the maximum age. A repeated wait or release is a late message.
 
 // replicaSet has one bit for each replica of the pointer.
 type replicaSet uint8
@@ -36,7 +39,7 @@ const (
 type modelState struct {
 	entry, reader int8
 	hasRecord     bool // The first write has taken effect
-	isExpired     bool // The lease has ended
+	isExpired     bool // minLease has passed
 	isSent        bool // The entry node has sent the writes
 	isReleased    bool // It has sent the release
 	isMarked      bool // A response to the read has reported a hold

@@ -1,6 +1,11 @@
 package hold
 
-import "slices"
+import (
+	"bytes"
+	"slices"
+
+	"unkai/internal/core/wire"
+)
 
 // This file finds the holds in a Table that a wait must outlast.
 
@@ -17,9 +22,29 @@ func (t *Table) matching(matches func(*entry) bool) selector {
 	}
 }
 
-func (t *Table) inRange(first, last uint64) selector {
-	isInRange := func(hash uint64) bool { return first <= hash && hash <= last }
-	return t.matching(func(e *entry) bool { return slices.ContainsFunc(e.hashes, isInRange) })
+// inPage selects the holds on keys that have a hash from first to last, and may have one of the encoded prefixes.
+func (t *Table) inPage(first, last uint64, prefixes []byte) selector {
+	return t.matching(func(e *entry) bool {
+		names := wire.NewReader(e.names)
+		for _, hash := range e.hashes {
+			name := names.Bytes() // Empty if the owner has sent no names
+			if first <= hash && hash <= last && overlapsAny(name, prefixes) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+// overlapsAny reports whether a key can start both with name and with one of the encoded prefixes.
+func overlapsAny(name, prefixes []byte) bool {
+	for r := wire.NewReader(prefixes); r.Len() > 0; {
+		prefix := r.Bytes()
+		if bytes.HasPrefix(name, prefix) || bytes.HasPrefix(prefix, name) {
+			return true
+		}
+	}
+	return len(prefixes) == 0
 }
 
 func (t *Table) onKeys(hashes []uint64) selector {

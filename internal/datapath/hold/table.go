@@ -14,15 +14,21 @@ import (
 )
 
 const (
-	// lease is how long a hold delays replies after the last message from its owner.
-	lease = 500 * time.Millisecond
-	// maxAge is how long after its lease a table keeps a hold that no wait has broken. A paused owner can then still
-	// confirm its writes.
-	maxAge = time.Minute
-	// maxKeys limits the keys of all holds in a table. Beyond it, owners run their writes one at a time.
-	maxKeys = 1<<countBits - 1
-	// MaxMemoryWait is the timeout with which an owner waits for memory when it can overdraw the account no further.
-	MaxMemoryWait = lease
+	// tick is the step of a table's clock, and the time between two renewals.
+	tick = 100 * time.Millisecond
+	// lease is how long a hold delays replies after the last message from its owner. It outlasts a stall that the
+	// failure detector barely notices, and still lets the readers of a dead owner's keys continue within a second.
+	lease = 800 * time.Millisecond
+	// minLease is how long every replica keeps a hold without a renewal.
+	//
+	// COMPAT(0.9.0): It is the lease of that release, and can then be replaced by lease.
+	minLease = 500 * time.Millisecond
+	// forgetAfter is how long after its lease a table keeps a hold that no wait has broken. A paused owner can then
+	// still confirm its writes.
+	forgetAfter = time.Minute
+	// maxBytes limits the size of all holds in a table, and keeps the counts of its index from overflowing. Beyond it,
+	// owners run their writes one at a time.
+	maxBytes = countMask * hashLen
 )
 
 var (
@@ -39,12 +45,15 @@ type Table struct {
 
 	mu      sync.Mutex // Guards the fields below, and the entries
 	entries map[id]*entry
-	keys    int // Of all entries
+	bytes   int // Of all entries
+	// clock measures the leases. It advances by one tick each time that the ticker fires, so it stands still while
+	// this process is paused, and cannot read the renewals that have arrived.
+	clock  time.Duration
+	ticker *time.Timer // Nil after a tick that has found no entry
 	// Each entry with keys is in one of these two. It moves to byHash at the next wait, so that a hold which
 	// ends before any wait costs no map operation per key.
 	unindexed  map[*entry]struct{}
 	byHash     map[uint64][]*entry
-	sweptAt    time.Time
 	isDraining bool // New holds are rejected
 	isClosed   bool // New waits are rejected too
 }
@@ -53,11 +62,13 @@ type Table struct {
 type entry struct {
 	id      id
 	hashes  []uint64
-	epoch   unkai.Epoch // Of the topology in which the owner has chosen the replicas
-	expires time.Time   // The end of the lease, or zero if this process is the owner
+	names   []byte        // See message.prefixes
+	epoch   unkai.Epoch   // Of the topology in which the owner has chosen the replicas
+	expires time.Duration // The end of the lease, on Table.clock
 	waits   []*wait
-	timer   *time.Timer // Breaks the hold; nil until it has a wait
 }
+
+func (e *entry) size() int { return hashLen*len(e.hashes) + len(e.names) }
 
 // wait is a request that ends when some holds have ended.
 type wait struct {
@@ -82,10 +93,8 @@ func NewTable(top func() *topology.View) *Table {
 func (t *Table) RecordRestart() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := &entry{id: restartID, expires: time.Now().Add(lease)}
-	t.entries[e.id] = e
+	t.insert(&entry{id: restartID}, minLease)
 	t.isNew.Store(true)
-	t.scheduleBreak(e)
 }
 
 // holdsEveryKey reports whether the node's previous process may have had holds that still last.
@@ -109,13 +118,12 @@ func (t *Table) Lookup(hash uint64) Tag {
 // HasOlderHolds reports whether a hold may be missing from the replicas that a topology has added. A migration must
 // not switch to those replicas yet.
 func (t *Table) HasOlderHolds(top *topology.View) bool {
-	now := time.Now()
 	isOlder := false
 	t.update(func() (ended []*wait) {
 		for _, e := range t.entries {
 			switch {
 			case e.id != restartID && !isOutdated(top, e.epoch, e.hashes):
-			case e.isExpired(now):
+			case t.clock > e.expires:
 				ended = append(ended, t.remove(e)...)
 			default:
 				isOlder = true
@@ -135,8 +143,6 @@ func isOutdated(top *topology.View, epoch unkai.Epoch, hashes []uint64) bool {
 		return top.Route(top.Space().Bucket(hash)).ChangedEpoch > epoch
 	})
 }
-
-func (e *entry) isExpired(now time.Time) bool { return !e.expires.IsZero() && !now.Before(e.expires) }
 
 // Drain rejects new holds, and waits until the others have ended or ctx is done. Their owners may need this node to
 // confirm them.
@@ -177,7 +183,7 @@ func (t *Table) Serve(req *peer.Request) {
 		t.await(&m, func(s status, err error) { respond(req, s, err) })
 		return
 	}
-	s, err := t.handle(&m, false /* isLocal */)
+	s, err := t.handle(&m, lease)
 	respond(req, s, err)
 }
 
@@ -189,11 +195,11 @@ func respond(req *peer.Request, s status, err error) {
 	}
 }
 
-// handle runs a request other than a wait. It keeps m.hashes.
-func (t *Table) handle(m *message, isLocal bool) (status, error) {
+// handle runs a request other than a wait. It keeps the slices of m. A new hold lasts for firstLease.
+func (t *Table) handle(m *message, firstLease time.Duration) (status, error) {
 	switch m.kind {
 	case msgPlace:
-		return t.place(m, isLocal)
+		return t.place(m, firstLease)
 	case msgRenew:
 		t.renew(m.id)
 		return statusOK, nil
@@ -202,25 +208,19 @@ func (t *Table) handle(m *message, isLocal bool) (status, error) {
 	}
 }
 
-func (t *Table) place(m *message, isLocal bool) (status, error) {
-	e := &entry{id: m.id, hashes: m.hashes, epoch: m.epoch}
-	if !isLocal {
-		now := time.Now()
-		e.expires = now.Add(lease)
-		t.sweep(now)
-	}
+func (t *Table) place(m *message, firstLease time.Duration) (status, error) {
+	e := &entry{id: m.id, hashes: m.hashes, names: m.prefixes, epoch: m.epoch}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	top := t.topology() // Under the lock, so that HasOlderHolds sees every hold that an older topology has admitted
 	switch {
 	case t.isDraining || top == nil:
 		return statusFailed, errStopped
-	case t.keys+len(e.hashes) > maxKeys:
+	case t.bytes+e.size() > maxBytes:
 		return statusFailed, errFull
 	case t.entries[e.id] == nil:
-		t.entries[e.id] = e
+		t.insert(e, firstLease)
 		t.unindexed[e] = struct{}{}
-		t.keys += len(e.hashes)
 		t.index.add(e.id.tag(), e.hashes)
 	}
 	if isOutdated(top, e.epoch, e.hashes) {
@@ -229,27 +229,38 @@ func (t *Table) place(m *message, isLocal bool) (status, error) {
 	return statusOK, nil
 }
 
-// sweep removes the holds of dead owners from time to time.
-func (t *Table) sweep(now time.Time) {
-	t.update(func() (ended []*wait) {
-		if now.Sub(t.sweptAt) < maxAge {
-			return nil
+// insert adds an entry, and starts the clock. t.mu must be held.
+func (t *Table) insert(e *entry, firstLease time.Duration) {
+	e.expires = t.clock + firstLease
+	t.entries[e.id] = e
+	t.bytes += e.size()
+	if t.ticker == nil {
+		t.ticker = time.AfterFunc(tick, func() { t.update(t.advance) })
+	}
+}
+
+// advance moves the clock, and breaks the holds that delay a reply beyond their lease. t.mu must be held.
+func (t *Table) advance() (ended []*wait) {
+	t.clock += tick
+	for _, e := range t.entries {
+		isInTheWay := len(e.waits) > 0 || e.id == restartID
+		if overdue := t.clock - e.expires; overdue > forgetAfter || (overdue > 0 && isInTheWay) {
+			ended = append(ended, t.remove(e)...)
 		}
-		t.sweptAt = now
-		for _, e := range t.entries {
-			if e.isExpired(now.Add(-maxAge)) {
-				ended = append(ended, t.remove(e)...)
-			}
-		}
-		return ended
-	})
+	}
+	if len(t.entries) == 0 {
+		t.ticker = nil
+	} else {
+		t.ticker.Reset(tick)
+	}
+	return ended
 }
 
 func (t *Table) renew(id id) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.entries[id]; e != nil && !e.expires.IsZero() {
-		e.expires = time.Now().Add(lease)
+	if e := t.entries[id]; e != nil {
+		e.expires = t.clock + lease
 	}
 }
 
@@ -280,7 +291,7 @@ func (t *Table) await(m *message, done func(status, error)) {
 	holds := t.onKeys(m.hashes)
 	if m.kind == msgAwaitBuckets && len(m.hashes) > 0 {
 		space := top.Space()
-		holds = t.inRange(slices.Min(m.hashes), space.LastHash(space.Bucket(slices.Max(m.hashes))))
+		holds = t.inPage(slices.Min(m.hashes), space.LastHash(space.Bucket(slices.Max(m.hashes))), m.prefixes)
 	}
 	t.addWait(func(add func(*entry)) {
 		holds(add)
@@ -298,7 +309,6 @@ func (t *Table) addWait(holds selector, done func(error)) {
 		before := len(e.waits)
 		e.waits = appendOnce(e.waits, w)
 		w.holds += len(e.waits) - before
-		t.scheduleBreak(e)
 	})
 	isClosed, isDone := t.isClosed, w.holds == 0
 	t.mu.Unlock()
@@ -307,25 +317,6 @@ func (t *Table) addWait(holds selector, done func(error)) {
 	} else if isDone {
 		done(nil)
 	}
-}
-
-// scheduleBreak makes a hold end with its lease. t.mu must be held.
-func (t *Table) scheduleBreak(e *entry) {
-	if e.timer != nil || e.expires.IsZero() {
-		return
-	}
-	e.timer = time.AfterFunc(time.Until(e.expires), func() {
-		t.update(func() []*wait {
-			switch {
-			case t.entries[e.id] != e:
-			case e.isExpired(time.Now()):
-				return t.remove(e)
-			default: // It was renewed
-				e.timer.Reset(time.Until(e.expires))
-			}
-			return nil
-		})
-	})
 }
 
 // update runs change under the lock, and then completes the waits that it has ended.
@@ -341,15 +332,12 @@ func (t *Table) update(change func() []*wait) {
 // remove ends a hold, and returns the waits that have no other hold left. t.mu must be held.
 func (t *Table) remove(e *entry) (ended []*wait) {
 	delete(t.entries, e.id)
-	t.keys -= len(e.hashes)
+	t.bytes -= e.size()
 	if e.id == restartID {
 		t.isNew.Store(false)
 	} else {
 		t.index.remove(e.id.tag(), e.hashes)
 		t.unindex(e)
-	}
-	if e.timer != nil {
-		e.timer.Stop()
 	}
 	for _, w := range e.waits {
 		w.holds--

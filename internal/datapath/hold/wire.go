@@ -1,17 +1,24 @@
 package hold
 
 import (
+	"bytes"
+	"encoding/binary"
+
 	"unkai"
 	"unkai/internal/core/wire"
 )
 
-// message is the request of a peer.MsgHold, which requires feature level 10. Its encoding has 1 byte for the kind, 8
-// for the ID, 4 for the epoch, and 8 for each hash. The response is a status of 1 byte.
+// message is the request of a peer.MsgHold. Its encoding has 1 byte for the kind, 8 for the ID, 4 for the epoch, the
+// prefixes if the kind has the bit hasPrefixes, and 8 bytes for each hash. The response is a status of 1 byte.
 type message struct {
 	kind   kind
 	id     id          // Except for a wait
 	epoch  unkai.Epoch // Of the topology in which the sender has chosen the replicas; for msgPlace and waits
 	hashes []uint64    // For msgPlace and waits
+	// prefixes is a list in the encoding of wire.AppendBytes. For msgPlace it has the Key.name of each hash, and for
+	// msgAwaitBuckets the prefixes of the listing. If it is empty, as always below topology.HeldNamesLevel, the
+	// keys can have any prefix.
+	prefixes []byte
 }
 
 type kind uint8
@@ -23,6 +30,8 @@ const (
 	msgAwait
 	msgAwaitBuckets // Each hash stands for its bucket
 )
+
+const hasPrefixes = 0x80
 
 func (k kind) isWait() bool { return k == msgAwait || k == msgAwaitBuckets }
 
@@ -36,7 +45,6 @@ const (
 	// These are not sent.
 	statusFailed
 	statusPending
-	statusSpare // The request has not been sent; see spares.go
 )
 
 var statusBodies = [...][]byte{{byte(statusOK)}, {byte(statusOutdated)}, {byte(statusBroken)}}
@@ -47,10 +55,14 @@ const (
 )
 
 func (m *message) encode() []byte {
-	b := make([]byte, 0, headerLen+hashLen*len(m.hashes))
+	b := make([]byte, 0, headerLen+binary.MaxVarintLen32+len(m.prefixes)+hashLen*len(m.hashes))
 	b = append(b, byte(m.kind))
 	b = wire.AppendU64(b, uint64(m.id))
 	b = wire.AppendU32(b, uint32(m.epoch))
+	if len(m.prefixes) > 0 {
+		b[0] |= hasPrefixes
+		b = wire.AppendBytes(b, m.prefixes)
+	}
 	for _, hash := range m.hashes {
 		b = wire.AppendU64(b, hash)
 	}
@@ -62,6 +74,10 @@ func readMessage(b []byte) (m message, err error) {
 	m.kind = kind(r.U8())
 	m.id = id(r.U64())
 	m.epoch = unkai.Epoch(r.U32())
+	if m.kind&hasPrefixes != 0 {
+		m.kind &^= hasPrefixes
+		m.prefixes = bytes.Clone(r.Bytes())
+	}
 	m.hashes = make([]uint64, r.Len()/hashLen)
 	for i := range m.hashes {
 		m.hashes[i] = r.U64()

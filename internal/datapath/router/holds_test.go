@@ -92,6 +92,41 @@ func expectWritesInOrder(t *testing.T, c *mapCoordinator, ops []unkai.Op) {
 	}
 }
 
+// The values of reads that a write could overtake exceed the account. Each call returns at most one window of them.
+func TestHoldKeepsFewValues(t *testing.T) {
+	const size, keys, window = 200 << 10, 60, 2 << 20
+	for name, perKey := range map[string][]unkai.Op{
+		"touching reads":   {{Retouch: true}},
+		"creating reads":   {{Vivify: true}},
+		"reads and writes": {{}, {Kind: unkai.Touch}},
+	} {
+		c := &mapCoordinator{values: map[string][]byte{}}
+		b := &unkai.Batch{Order: unkai.InOrder}
+		for i := range keys {
+			c.values[fmt.Sprint(i)] = make([]byte, size)
+			for _, op := range perKey {
+				op.Key = fmt.Append(nil, i)
+				b.Ops = append(b.Ops, op)
+			}
+		}
+		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("last")})
+		cfg := newGatewayConfig(t, c)
+		cfg.Gate = admission.New(admission.Config{Memory: account.New(4 * window)})
+		addHolds(t, &cfg)
+		b.Stream(router.New(cfg).Do, func(first int) bool {
+			if kept := len(b.Values) + b.HeldBytes(); kept > window {
+				t.Fatalf("%s: one call has kept %d bytes", name, kept)
+			}
+			for i := first; i < len(b.Results); i++ {
+				if res := &b.Results[i]; res.Err != nil || (b.Ops[i].Kind == unkai.Get && len(res.Item.Value) != size) {
+					t.Fatalf("%s: operation %d returned %d bytes: %v", name, i, len(res.Item.Value), res.Err)
+				}
+			}
+			return true
+		})
+	}
+}
+
 // A write whose hold the replicas cannot confirm is in doubt, although it has taken effect.
 func TestWritesOfBrokenHoldAreInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 )
 
@@ -34,8 +35,8 @@ func (r *Router) runInOrder(c *admission.Client, b *unkai.Batch) {
 // clients may have the memory, and readers wait for the hold.
 func (r *Router) reserve(c *admission.Client, bytes int, isHolding bool) bool {
 	gate := r.cfg.Gate
-	if isHolding {
-		return gate.TryOverdraw(c, bytes) || gate.Reserve(c, bytes, hold.MaxMemoryWait)
+	if isHolding && gate.TryOverdraw(c, bytes) {
+		return true
 	}
 	return gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout()))
 }
@@ -70,6 +71,41 @@ func needsHold(b *unkai.Batch, ops []unkai.Op) bool {
 	return hasSeveralKeys && hasOrder
 }
 
+// deferBySize returns false unless a hold on the pending operations of b might have to keep values, because a write
+// can overtake their reads. It then defers all operations instead of running them, and looks up the sizes of those
+// values. Each following pass reserves their memory before its hold begins, and covers only as many as fit.
+func (r *Router) deferBySize(top *topology.View, b *unkai.Batch) bool {
+	ops := b.Ops[len(b.Results):]
+	hasValues := slices.ContainsFunc(ops, func(op unkai.Op) bool { return returnsValue(&op) })
+	if !hasValues || !needsHold(b, ops) {
+		return false
+	}
+	reads := slices.DeleteFunc(findOvertaken(ops, nil), func(i int) bool { return !returnsValue(&ops[i]) })
+	if len(reads) == 0 {
+		return false
+	}
+	var sizes unkai.Batch
+	for _, i := range reads { // The coordinator defers these reads, and reports their sizes
+		*sizes.Add() = unkai.Op{Key: ops[i].Key, Member: ops[i].Member, NoBump: true, Quota: 1}
+	}
+	r.routeOps(top, &sizes)
+	b.Held = slices.Repeat([]unkai.Result{coordinator.DeferredResult(0)}, len(ops))
+	for k, i := range reads {
+		b.Held[i].Size = sizes.Results[k].Size + countWritten(ops[:i], ops[i].Key)
+	}
+	return true
+}
+
+// countWritten returns the most that ops can add to the value of a key.
+func countWritten(ops []unkai.Op, key []byte) (n int) {
+	for i := range ops {
+		if bytes.Equal(ops[i].Key, key) {
+			n += len(ops[i].Value)
+		}
+	}
+	return n
+}
+
 // placeHold returns a hold on the pending writes before index end, or nil if they need none. It also returns the end
 // of the operations that may run. That is the first write that is not held, unless it is the first write of all.
 func (r *Router) placeHold(top *topology.View, b *unkai.Batch, end int) (*hold.Hold, int) {
@@ -96,19 +132,20 @@ func (r *Router) placeHold(top *topology.View, b *unkai.Batch, end int) (*hold.H
 }
 
 // findOvertaken returns the indexes of the held results that must be repeated before their hold ends. They are the
-// writes that precede a write which has run, and the earlier operations on their keys.
+// writes that precede a write which has run, and the earlier operations on their keys. If held is nil, it returns every
+// operation to which that could happen.
 func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
 	keys := map[string]bool{}
 	precedesWrite, precedesTouch := false, false
-	for i, res := range slices.Backward(held) {
+	for i := range slices.Backward(ops) {
 		op := &ops[i]
 		isWrite := !command.IsReadOnly(op)
 		isOvertaken := isWrite && (precedesWrite || (precedesTouch && !isTouchingRead(op)))
 		switch {
-		case mustRepeat(res) && (isOvertaken || keys[string(op.Key)]):
+		case (held == nil || mustRepeat(held[i])) && (isOvertaken || keys[string(op.Key)]):
 			keys[string(op.Key)] = true
 			indexes = append(indexes, i)
-		case res.Status == unkai.Failed:
+		case held != nil && held[i].Status == unkai.Failed:
 			continue
 		}
 		precedesTouch = precedesTouch || isWrite
@@ -118,11 +155,12 @@ func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
 	return indexes
 }
 
-// repeatOvertaken completes the operations of findOvertaken. The client cannot take their values in the meantime, so
-// they fail once those fill a quarter of the account. This call's values begin at b.Values[values].
+// repeatOvertaken completes the operations of findOvertaken. The client cannot take their values in the meantime. They
+// fit into one window (deferBySize), unless other clients have just enlarged them. The operations then fail once the
+// values fill a quarter of the account. This call's values begin at b.Values[values].
 func (r *Router) repeatOvertaken(c *admission.Client, b *unkai.Batch, values int) {
 	ops := b.Ops[len(b.Results):]
-	indexes := findOvertaken(ops, b.Held)
+	indexes := findOvertaken(ops[:len(b.Held)], b.Held)
 	rest := unkai.Batch{Order: unkai.CallerHolding, Sender: b.Sender}
 	for _, i := range indexes {
 		rest.Ops = append(rest.Ops, ops[i])
@@ -130,7 +168,7 @@ func (r *Router) repeatOvertaken(c *admission.Client, b *unkai.Batch, values int
 	}
 	restClient := r.clients.Get().(*admission.Client)
 	for next := 0; next < len(rest.Ops); {
-		if int64(b.HeldBytes()) > r.cfg.Gate.Memory.Size()/4 {
+		if int64(b.HeldBytes()) > max(r.cfg.Gate.Memory.Size()/4, 2*window) {
 			r.cfg.Gate.Clients.Reject(&rest, admission.ErrNoMemory)
 		} else {
 			r.admitBatch(restClient, &rest)

@@ -109,6 +109,13 @@ func releaseResults(b *unkai.Batch, isNew func(i int) bool) {
 	if done < 0 {
 		done = len(b.Held)
 	}
+	copied := 0
+	for i := range done {
+		if !isNew(i) {
+			copied += b.Held[i].ValueBytes()
+		}
+	}
+	b.Values = slices.Grow(b.Values, copied) // In one step, because results keep each outgrown buffer in memory
 	for i := range b.Held {
 		if i < done && !isNew(i) {
 			copyValues(&b.Held[i], b.Keep)

@@ -172,6 +172,9 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 			}
 			resetOps(b)
 			top := r.cfg.Topology()
+			if n == 0 && r.deferBySize(top, b) {
+				return
+			}
 			end := len(b.Ops)
 			if n > 0 {
 				end = min(end, first+n)
