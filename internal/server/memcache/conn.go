@@ -3,6 +3,7 @@ package memcache
 import (
 	"io"
 	"strings"
+	"time"
 
 	"unkai"
 	"unkai/internal/server/frontend"
@@ -27,7 +28,7 @@ const (
 
 // conn is the protocol state of a connection. It implements frontend.Protocol.
 //
-// Unless extended is set, a batch runs in stages (order.go).
+// Unless extended is set, a batch runs in stages (frontend.Stage).
 type conn struct {
 	*frontend.Conn
 	*workspace    // nil while waiting for input
@@ -122,6 +123,34 @@ func (c *conn) executeBatch() bool {
 			finishReplies(i + 1)
 		}
 	})
+}
+
+// executeStages is frontend.Conn.Execute, one frontend.Stage at a time. It skips the remaining stages if a graceful
+// close has run out of time (IsOverdue).
+func (c *conn) executeStages(reply func(i int)) bool {
+	// A cluster-aware client shares a connection among callers that each wait for their replies.
+	c.IsUnordered = c.extended
+	var stage frontend.Stage
+	var delay time.Duration
+	for i := 0; i < len(c.Batch.Ops) && !c.extended; {
+		if op := &c.Batch.Ops[i]; stage.Join(op.Key, frontend.ClassOf(op)) {
+			i++
+			continue
+		}
+		ok := false
+		c.RunStage(&delay, func() { // Execute skips the operations that already have results
+			c.Batch.WithPrefix(i, func(*unkai.Batch) { ok = c.Execute(reply) })
+		})
+		if !ok {
+			return false
+		}
+		if c.IsOverdue() {
+			c.CloseAfterBatch()
+			return false
+		}
+		stage = frontend.Stage{}
+	}
+	return c.Execute(reply)
 }
 
 // noMemory is memcached's reply when it cannot allocate memory for a value.

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/terms"
+	"unkai/internal/server/frontend"
 )
 
 // A cluster-aware client sends "extensions on" to turn off the workarounds for memcached libraries, such as closing
@@ -42,12 +43,12 @@ func (c *conn) parseExpiry(b []byte, base int64) (int64, bool) {
 	if c.extended {
 		if digits, found := bytes.CutPrefix(b, []byte("@")); found {
 			at, ok := parseInt(digits)
-			return max(at, alreadyExpired), ok
+			return max(at, frontend.AlreadyExpired), ok
 		}
 		if digits, found := bytes.CutSuffix(b, []byte("ms")); found {
 			ttl, ok := parseInt(digits)
 			if ttl <= 0 {
-				return alreadyExpired, ok
+				return frontend.AlreadyExpired, ok
 			}
 			return base + min(ttl, math.MaxInt64-base), ok
 		}

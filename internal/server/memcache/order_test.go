@@ -63,6 +63,7 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"release by touch":     {text("set a $;touch L -1;"), "a L"},
 		"release by decr":      {text("incr a 1;decr L 1;"), "a L"},
 		"release behind a get": {text("gat 9 a;get b;delete L;"), "ab L"},
+		"release after a read": {text("get a;delete L;"), "a L"},
 		"delete, then release": {text("add L $;delete a;delete b;delete L;"), "L abL"}, // The hold orders the deletes
 		"cas, then release":    {text("add L $;cas a 0 0 1 7;x;cas L 0 -1 1 7;x;"), "L aL"},
 		"acquire":              {text("add L $;get a b;"), "L ab"},

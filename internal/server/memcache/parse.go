@@ -3,6 +3,7 @@ package memcache
 import (
 	"bytes"
 	"math"
+	"unkai/internal/server/frontend"
 )
 
 // nextToken splits off the first token of a line. Only spaces separate tokens. The token is empty
@@ -83,15 +84,13 @@ const (
 	// year2100 is the Unix time at which 2100 starts. A larger 32-bit exptime is a negative number
 	// that the client printed as unsigned, as pylibmc does.
 	year2100 = 4102444800
-	// alreadyExpired is an expiration time in the past on every clock. 0 would mean never.
-	alreadyExpired = 1
 )
 
 // textExpiry converts an exptime of the text protocols to Unix milliseconds. 0 means never, up to
 // 30 days is a TTL, a larger value is a Unix time, and a negative value has already expired.
 func textExpiry(seconds, now int64) int64 {
 	if seconds >= year2100 && seconds <= math.MaxUint32 {
-		return alreadyExpired
+		return frontend.AlreadyExpired
 	}
 	return absoluteExpiry(seconds, now)
 }
@@ -111,7 +110,7 @@ func absoluteExpiry(seconds, now int64) int64 {
 	case seconds == 0:
 		return 0
 	case seconds < 0:
-		return alreadyExpired
+		return frontend.AlreadyExpired
 	case seconds <= maxRelativeExpiry:
 		return now + seconds*1000
 	case seconds > math.MaxInt64/1000:

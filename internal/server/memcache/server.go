@@ -13,7 +13,7 @@
 //   - A data block is the value that follows a command line. A packet is a message of the binary protocol.
 //   - Meta flags are the options of a meta command. Client flags are 32 bits that are stored with an item.
 //   - A connection is extended once its client has sent "extensions on"; see extensions.go.
-//   - order.go divides a batch into stages. long_batch.go defines long batches.
+//   - long_batch.go defines long batches.
 //   - Package command defines stale items, recaching, vivifying and retouching. Package frontend defines the account,
 //     the workspace and drains. Package routes defines the routing table.
 //

@@ -41,14 +41,15 @@ type conn struct {
 // workspace holds the state of a batch. Workspaces are pooled, so an idle connection holds none.
 type workspace struct {
 	shared      frontend.Workspace
-	exchange    exchange     // Determines when and in which form replies are sent
-	args        [][]byte     // Of all requests
-	request     [][]byte     // The one that is being handled; only its name if the parser has discarded it
-	stage       stage        // Of steps
-	steps       []step       // Not run yet
-	procedures  []*procedure // Of those steps
-	merger      *merger      // If set, it receives the replies in place of the client
-	mgetBuffer  []byte       // Empty; its memory holds the first part of a reply to MGET
+	exchange    exchange       // Determines when and in which form replies are sent
+	args        [][]byte       // Of all requests
+	request     [][]byte       // The one that is being handled; only its name if the parser has discarded it
+	stage       frontend.Stage // Of steps
+	heldScripts int            // Of the stage; see maxHeldScripts
+	steps       []step         // Not run yet
+	procedures  []*procedure   // Of those steps
+	merger      *merger        // If set, it receives the replies in place of the client
+	mgetBuffer  []byte         // Empty; its memory holds the first part of a reply to MGET
 	memory      reservation
 	replyMemory replyMemory
 	listing     rediscmd.Listing  // Of the reply that is being sent

@@ -13,6 +13,10 @@ import (
 // and this file uses package hold itself. The batches are unkai.CallerOrdered or CallerHolding, so no queue waits for
 // a hold, whose owner may be waiting for that queue.
 
+// maxHeldScripts is the number of writing scripts at which a stage with several records ends. A hold lasts until its
+// last script has run, and the time of a script is known only afterwards.
+const maxHeldScripts = 16
+
 var errNotHeld = errors.New("the keys of the pipeline could not be held")
 
 // stageHold is the hold on the procedures of a stage. It is placed just before the first of them starts.

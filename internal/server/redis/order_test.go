@@ -50,6 +50,9 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"SET l 1 NX; GET a":                  "L a",
 		"SET l 1 NX; DEL a; DEL b; DEL l":    "L ABL", // The hold orders the deletes
 		"DEL a; SET a 1; DEL l":              "AA L",
+		"DEL a; SET b 1; GET c; DEL l":       "ABc L",
+		"HSET a f v; SET b 1":                "a A B",
+		strings.Repeat("$incr a; $incr b; ", maxHeldScripts/2) + "$incr c": "ab AB c C",
 
 		"GET a; SET b 1; HGETALL c; SETEX d 9 1; EXPIRE e 9": "aBcDE",
 		"DEL a; UNLINK b; DEL c":                             "ABC",

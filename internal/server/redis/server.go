@@ -6,7 +6,7 @@
 // # Request processing
 //
 // A connection turns each request into a step. Consecutive steps that can safely run together form a stage
-// (order.go). A step is one of these:
+// (frontend.Stage). A step is one of these:
 //
 //   - A fixed reply.
 //   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.

@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,13 +19,8 @@ import (
 //
 // A connection turns each request into a step and appends it to c.steps. runSteps runs the pending steps
 // together, and sends their replies in order. A command becomes an unkai.Op if one operation has its
-// effect, and a procedure (procedure.go) otherwise. order.go decides which steps may run together in one
-// stage.
-//
-// The steps of a stage use one record or have one stepKind. Gets, sets and touches share the zero kind. Each other
-// type of operation is a kind, as are procedures with the same commands. A GET or SET therefore stays between the
-// SET NX that takes an application's lock and the DEL that releases it. If joinStage rejects a step, startStage
-// runs the pending ones first.
+// effect, and a procedure (procedure.go) otherwise. A frontend.Stage decides which steps may run
+// together. Its keys are record IDs. If it rejects a step, endStage runs the pending ones first.
 type step struct {
 	cmd       *rediscmd.Command // The step has an operation in the batch
 	args      [][]byte
@@ -123,23 +119,26 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	if plan == planOp && cmd.ParsesValue() {
 		cached = c.s.offerCached(op)
 	}
-	if plan == planOp && c.joinStageWithOp(id, op) {
+	// An EXPIRE counts as a part of the preceding command on its record, so that pairs of INCR and EXPIRE share a stage.
+	followsOnRecord := c.stage.EndsWith(id)
+	if plan == planOp && ((op.Kind == unkai.Touch && followsOnRecord) || c.stage.Join(id, frontend.ClassOf(op))) {
 		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
 		return
 	}
-	// Take the operation out of the batch, which startStage would run.
+	// Take the operation out of the batch, which endStage would run.
 	planned := *op
 	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
 	switch plan {
 	case planRejected:
 		c.addReply(failure)
 	case planOp:
-		c.startStage(id, classifyOp(&planned))
+		c.endStage()
+		c.stage.Join(id, frontend.ClassOf(&planned))
 		*c.Batch.Add() = planned
 		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
 	case planTouchProcedure:
 		proc := newProcedure(id, call{cmd: cmd, args: args, db: c.db})
-		if len(c.procedures) > 0 && bytes.Equal(id, c.stage.lastKey) { // See joinStageWithOp
+		if len(c.procedures) > 0 && followsOnRecord {
 			c.appendProcedure(proc)
 		} else {
 			c.addProcedure(proc)
@@ -153,12 +152,29 @@ func (c *conn) addProcedure(proc *procedure) {
 	proc.isEventual = c.s.isEventual(proc.key)
 	// Earlier writes to an always-writable key cannot become procedures, so they must finish first.
 	waitsForOps := proc.isEventual && len(c.Batch.Ops) > 0
-	kind := stepKind{procedure: proc}
-	if !c.joinStage(proc.key, kind) || waitsForOps {
-		c.startStage(proc.key, kind)
+	isHoldFull := c.heldScripts >= maxHeldScripts && c.stage.HasOtherKey(proc.key)
+	class := frontend.FirstProcedure
+	if len(c.procedures) > 0 && !slices.EqualFunc(proc.calls, c.procedures[0].calls, isSameCall) {
+		class = frontend.OtherProcedure
+	}
+	if waitsForOps || isHoldFull || !c.stage.Join(proc.key, class) {
+		c.endStage()
+		c.stage.Join(proc.key, frontend.FirstProcedure)
+	}
+	for _, call := range proc.calls {
+		if call.script != nil && call.mayWrite() {
+			c.heldScripts++
+		}
 	}
 	c.appendProcedure(proc)
 }
+
+func isSameCall(a, b call) bool {
+	return a.cmd == b.cmd && (a.script == nil || a.script.sha == b.script.sha)
+}
+
+// endStage runs the pending steps before one that must wait for them.
+func (c *conn) endStage() { c.RunStage(&c.exchange.replyDelay, c.runSteps) }
 
 func (c *conn) appendProcedure(proc *procedure) {
 	c.steps = append(c.steps, step{procedure: proc, args: c.request})
@@ -203,7 +219,7 @@ func (c *conn) resetSteps() {
 	clear(c.steps)
 	clear(c.procedures)
 	c.steps, c.procedures = c.steps[:0], c.procedures[:0]
-	c.stage = stage{}
+	c.stage, c.heldScripts = frontend.Stage{}, 0
 	c.Batch.Reset()
 }
 

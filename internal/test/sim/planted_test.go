@@ -78,9 +78,9 @@ var plantedBugs = []plantedBug{
 		"	if PLANTED || a.keyRange == nil {",
 	}}, []string{"-test.run", "^TestInterruptedBackups$"}},
 	{"the release of a lock overtakes a write", 10, []edit{{
-		"internal/server/memcache/order.go",
-		"	if c.extended ||",
-		"	if PLANTED || c.extended ||",
+		"internal/server/memcache/conn.go",
+		" && !c.extended; {",
+		" && !c.extended && !PLANTED; {",
 	}}, []string{"-test.run", "^TestLocksProtectUpdates$"}},
 	{"the writes of a pipeline overlap without a hold", 5, []edit{{
 		"internal/datapath/router/order.go",
