@@ -150,6 +150,7 @@ func (k *keyService) backupSource() admin.BackupSource {
 	if p := k.components.Load(); p != nil && k.isReady() {
 		return &source.Server{
 			Lister:   p.Lister,
+			Holds:    k.cluster.holds,
 			DataLoss: func() *api.DataLoss { return k.cluster.status.Status().DataLoss },
 		}
 	}

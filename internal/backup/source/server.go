@@ -22,6 +22,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/observable"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/query/listing"
 )
 
@@ -47,6 +48,8 @@ type Server struct {
 	// DataLoss, if set, returns the buckets that a recovery left suspect or lost. A part with such a bucket
 	// ends with an error, unless the request sets KnowsDataLoss.
 	DataLoss func() *api.DataLoss
+	// Holds delays a page that could reveal a part of a pipeline, because an export prints keys at once. It may be nil.
+	Holds *hold.Client
 }
 
 // WritePart writes the response to a request. It returns an error if it rejects the request, and writes
@@ -215,6 +218,9 @@ func (p *partWriter) listPage(ctx context.Context, list *unkai.List, content lis
 	list.Prefixes, list.Limit, list.Bytes = p.prefixes(), pageKeys, pageBytes
 	for {
 		page, err := p.ListBackupPage(ctx, list, content)
+		if err == nil && content == listing.RawValues {
+			return page, p.Holds.AwaitPage(list, &page)
+		}
 		if !errors.Is(err, listing.ErrBusy) || wait.Sleep(ctx, busyInterval) != nil {
 			return page, err
 		}
