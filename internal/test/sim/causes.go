@@ -21,7 +21,7 @@ import (
 //   - The request timed out, and another key of its batch had no quorum. A batch has one deadline.
 //   - An in-process client's own node was starting or stopping.
 //
-// Purges, expiry, repair, wrong clocks, graceful restarts, upgrades and jobs explain nothing.
+// Purges, expiry, repair, wrong clocks, short stalls, graceful restarts, upgrades and jobs explain nothing.
 //
 // The check covers runClient, runCartClient and runPortClient. With Config.PlannedWork, a missing quorum is
 // not a cause.
@@ -97,7 +97,9 @@ func (sim *Simulation) observeCauses() {
 
 func (sim *Simulation) observeHost(h *host) {
 	now := time.Now()
-	h.markDisturbed(h.stalledUntil)
+	if !sim.cfg.ShortStalls {
+		h.markDisturbed(h.stalledUntil)
+	}
 	isSevere := sim.observeSlowness(h)
 	if slices.ContainsFunc(sim.hosts, func(o *host) bool { return sim.cut[h.number][o.number] || sim.cut[o.number][h.number] }) {
 		h.markDisturbed(now)

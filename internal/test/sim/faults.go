@@ -144,6 +144,19 @@ func (sim *Simulation) stallHost(h *host, limit time.Duration) {
 	sim.bus.scheduleAfter(d+1, &event{name: "resume", do: sim.recheckLinks})
 }
 
+// maxShortStall is a stall that the failure detector tolerates on a busy machine.
+const maxShortStall = 600 * time.Millisecond
+
+// scheduleShortStalls stalls one host at a time. The links stay up, and such a stall explains no error.
+func (sim *Simulation) scheduleShortStalls() {
+	h := sim.hosts[sim.bus.rng.IntN(len(sim.hosts))]
+	length := maxShortStall - sim.randomDuration(maxShortStall/3)
+	h.stalledUntil = time.Now().Add(length)
+	sim.countFault("short stall")
+	sim.logf("FAULT short stall of %v (host %d)", length, h.number)
+	sim.scheduleDuringFaults(length+sim.randomDuration(2*time.Second), "short stall", sim.scheduleShortStalls)
+}
+
 func (sim *Simulation) isolateHost(h *host) {
 	for _, o := range sim.hosts {
 		sim.cut[h.number][o.number], sim.cut[o.number][h.number] = o != h, o != h

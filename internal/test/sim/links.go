@@ -21,7 +21,8 @@ func (sim *Simulation) endpointOf(id unkai.NodeID) *endpoint {
 
 // isConnected reports whether messages pass between a and b in both directions.
 func (sim *Simulation) isConnected(a, b *endpoint) bool {
-	return !a.dead && !b.dead && !a.host.isStalled() && !b.host.isStalled() && !sim.isCut(a, b) && !sim.isCut(b, a)
+	isStalled := !sim.cfg.ShortStalls && (a.host.isStalled() || b.host.isStalled())
+	return !a.dead && !b.dead && !isStalled && !sim.isCut(a, b) && !sim.isCut(b, a)
 }
 
 // isCut reports whether the network drops the messages from one process to another.

@@ -32,6 +32,15 @@ func TestPipelinesKeepOrderUnderFaults(t *testing.T) {
 	runPipelines(t, func(*sim.Config) {})
 }
 
+// A hold outlasts a stall of its owner or of any replica, so no request fails.
+func TestPipelinesKeepOrderDuringShortStalls(t *testing.T) {
+	runPipelines(t, func(cfg *sim.Config) {
+		cfg.ShortStalls = true
+		cfg.MigrationFault = sim.MigrationFault{}
+		cfg.Length = 10 * time.Second
+	})
+}
+
 // No request fails either.
 func TestPipelinesKeepOrderDuringPlannedWork(t *testing.T) {
 	runPipelines(t, func(cfg *sim.Config) {

@@ -82,6 +82,8 @@ type Config struct {
 	Removals bool
 	// NoFaults disables the random faults and the operator. The message faults of Network still occur.
 	NoFaults bool
+	// ShortStalls replaces the random faults with stalls that are too short to count as failures.
+	ShortStalls bool
 	// Bridge cuts the link between the first two nodes while the clients run. They then cannot take turns,
 	// so they compete for keys at the third node.
 	Bridge bool
@@ -312,6 +314,9 @@ func (sim *Simulation) runPhases() {
 		} else if sim.cfg.Degraded != nil {
 			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
 			sim.startDegrading()
+		} else if sim.cfg.ShortStalls {
+			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
+			sim.scheduleShortStalls()
 		} else if !sim.cfg.NoFaults {
 			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
 			sim.scheduleFaults()
