@@ -280,11 +280,13 @@ func (gw *Gateway) openRouter() {
 		MaxValue:  gw.cfg.MaxValue,
 		Timeout:   gw.cfg.RequestTimeout,
 		SlowLog:   &gw.slowLog,
-		Remote: func(id unkai.NodeID) coordinator.Replica {
-			if !gw.network.IsAlive(id) {
-				return nil
+		SendReads: func(to unkai.NodeID, m *replica.Reads) {
+			if !gw.network.IsAlive(to) { // The call would wait for a new connection
+				m.Err = peer.ErrUnreachable
+				m.Done.CallDone(&m.Call)
+				return
 			}
-			return replicas.Get(id)
+			replicas.SendReads(to, m)
 		},
 	})
 	gw.ports.OpenRouter(router.Config{Local: reader, Network: gw.health.Sample(gw.network)})

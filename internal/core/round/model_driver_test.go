@@ -379,7 +379,7 @@ func (w *world) sendReads(i int, members, withValue quorum.Mask) {
 func (w *world) continueDirectRead(i int, status round.Status) {
 	a := &w.actors[i]
 	a.isDecided = false
-	action, member := a.read.OnTally(&a.tally)
+	action := a.read.OnTally(&a.tally)
 	if len(a.read.Route.Members) == 1 && action != round.ApplyRead {
 		action = a.read.OnSoleResponse(status)
 	}
@@ -388,7 +388,7 @@ func (w *world) continueDirectRead(i int, status round.Status) {
 		unsent := a.tally.Unsent()
 		w.sendReads(i, unsent, quorum.Mask(0).With(bits.TrailingZeros64(uint64(unsent))))
 	case round.ApplyRead:
-		w.endDirectRead(i, succeeded, a.responses[member].read())
+		w.endDirectRead(i, succeeded, a.responses[a.tally.Holder()].read())
 	case round.FailRead:
 		w.endDirectRead(i, notApplied, result{})
 	default:

@@ -1,8 +1,6 @@
 package round
 
 import (
-	"math/bits"
-
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 )
@@ -25,7 +23,7 @@ type ReadAction uint8
 
 // The actions of a Read.
 const (
-	// ApplyRead applies the operation to a member's response. The driver then calls OnEffect.
+	// ApplyRead applies the operation to the response of Tally.Holder. The driver then calls OnEffect.
 	ApplyRead ReadAction = iota
 	// ReadMore sends the read to the members of Tally.Unsent. The driver then calls OnTally.
 	ReadMore
@@ -47,18 +45,17 @@ func (r *Read) StartTally(avoided quorum.Mask) Tally {
 	return Tally{route: r.Route, phase: confirming, avoided: avoided}
 }
 
-// OnTally continues after the Tally is decided. With ApplyRead, it returns the member whose response to use.
-func (r *Read) OnTally(t *Tally) (action ReadAction, member int) {
-	sources := t.holders & t.withValue
+// OnTally continues after the Tally is decided.
+func (r *Read) OnTally(t *Tally) ReadAction {
 	switch {
 	case t.fenced != 0:
-		return StartRound, 0
-	case t.isChosen() && sources != 0:
-		return ApplyRead, bits.TrailingZeros64(uint64(sources))
+		return StartRound
+	case t.isChosen() && t.HasNewestValue():
+		return ApplyRead
 	case !t.isChosen() && t.Unsent() != 0:
-		return ReadMore, 0
+		return ReadMore
 	}
-	return StartRound, 0
+	return StartRound
 }
 
 // OnSoleResponse is OnTally for a route with one member. That member is a quorum, so the read needs no Tally.
@@ -97,5 +94,6 @@ func (t *Tally) ValueSources() quorum.Mask { return t.withValue }
 // HasNewestValue reports whether a direct read has the value of the newest version in its responses.
 func (t *Tally) HasNewestValue() bool { return t.holders&t.withValue != 0 }
 
-// NewestHolder returns a member that has responded with the newest version, if any has responded with a version.
-func (t *Tally) NewestHolder() (member int, ok bool) { return t.holder, t.holders != 0 }
+// Holder returns the member whose response is the best so far: it has the newest version, and its value if any
+// response does. Only a member that has just responded becomes the holder, so a driver keeps only that response.
+func (t *Tally) Holder() int { return t.holder }

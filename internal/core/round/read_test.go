@@ -48,7 +48,7 @@ func TestDirectRead(t *testing.T) {
 		}
 		got, member := undecided, 0
 		if tally.IsDecided() {
-			got, member = read.OnTally(&tally)
+			got, member = read.OnTally(&tally), tally.Holder()
 		}
 		if got != c.want || (got == round.ApplyRead && !c.withValue.Has(member)) {
 			t.Errorf("%+v: got the action %d for member %d", c, got, member)

@@ -41,7 +41,8 @@ type Tally struct {
 
 	// maxPromised is the highest promise that a read or a rejection has reported.
 	maxPromised unkai.Ballot
-	// newest is the newest record in the responses. holders have it, and holder was the first of them.
+	// newest is the newest record in the responses. holders have it. holder is the first of them that was asked for
+	// the value, or else the first.
 	newest  Record
 	holders quorum.Mask
 	holder  int
@@ -105,6 +106,9 @@ func (t *Tally) recordVersion(i int, rec *Record) {
 		t.holders = quorum.Mask(0).With(i)
 		t.holder = i
 	case rec.Ballot == t.newest.Ballot:
+		if t.withValue.Has(i) && !t.HasNewestValue() {
+			t.holder = i
+		}
 		t.holders = t.holders.With(i)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/nodetest"
 )
 
 func getWithQuota(key string, quota int) unkai.Op { return unkai.Op{Key: []byte(key), Quota: quota} }
@@ -77,27 +78,13 @@ func TestReadsThatWaitForFsyncCountAgainstQuotas(t *testing.T) {
 	})
 }
 
-// batchLink is a replica that serves many reads in one message.
-type batchLink struct {
-	link
-	onMessage func(to unkai.NodeID, calls []*replica.Call, budget int)
-}
-
-func (l batchLink) ReadMany(calls []*replica.Call, budget int) {
-	l.onMessage(l.to, calls, budget)
-	for _, call := range calls {
-		if l.Read(call) {
-			call.Done.OnCallDone(call)
-		}
-	}
-}
-
 // The reads for one node share messages of a limited size. A message's budget covers the values that it requests.
 func TestReadsWithQuotasShareMessages(t *testing.T) {
 	const quota = 10
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		reads := map[unkai.NodeID][]int{} // The size of each message
-		onMessage := func(to unkai.NodeID, calls []*replica.Call, budget int) {
+		send := func(to unkai.NodeID, m *replica.Reads) {
+			calls, budget := nodetest.DecodeReads(m)
 			reads[to] = append(reads[to], len(calls))
 			for _, call := range calls {
 				if !call.NoValue {
@@ -107,13 +94,10 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 			if budget != 0 {
 				t.Errorf("the budget of a message to node %d is off by %d bytes", to, budget)
 			}
+			nodetest.ServeReads(m, c.localReplica(to))
 		}
 		newReader := func(options ...option) *coordinator.Coordinator {
-			return c.newNode(gateway, nil, append(options, func(cfg *coordinator.Config) {
-				cfg.Remote = func(to unkai.NodeID) coordinator.Replica {
-					return batchLink{link{c.Nodes[to-1].Local, to, noDelay}, onMessage}
-				}
-			})...)
+			return c.newNode(gateway, nil, append(options, func(cfg *coordinator.Config) { cfg.SendReads = send })...)
 		}
 		reader := newReader(withPeers(healthyPeer, healthyPeer, downPeer))
 		const limit = replica.MaxReadsPerMessage

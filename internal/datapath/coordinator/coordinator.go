@@ -49,10 +49,13 @@ type Config struct {
 	StoredSize SizeFunc
 	// Prefetch tells the local store which records will be read next. It may be nil.
 	Prefetch func([]store.Location)
-	// Remote returns another node's replica, or nil if there is no connection to it. A single-node
-	// cluster may leave it unset.
+	// Remote returns another node's replica, or nil if there is no connection to it. A gateway, which runs no rounds,
+	// and a single-node cluster may leave it unset.
 	Remote func(unkai.NodeID) Replica
-	Peers  peers.Source
+	// SendReads sends direct reads to another node; see replica.Remotes.SendReads. A single-node cluster may leave it
+	// unset.
+	SendReads func(unkai.NodeID, *replica.Reads)
+	Peers     peers.Source
 	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
 	Turns *handover.Table
 	// Programs runs the operations of kind unkai.Program. If it is nil, they are refused.
@@ -97,6 +100,7 @@ type Coordinator struct {
 	workerPool     sync.Pool
 	driverPool     sync.Pool
 	quorumCallPool sync.Pool
+	messagePool    sync.Pool
 	reserved       reservation
 	wantedBallots  chan unkai.Ballot // See IsReserved
 	peerCeiling    atomic.Uint64     // See observeRejection
@@ -145,6 +149,7 @@ func New(cfg Config) *Coordinator {
 		workerPool:     sync.Pool{New: func() any { return newWorker() }},
 		driverPool:     sync.Pool{New: func() any { return new(driver) }},
 		quorumCallPool: sync.Pool{New: func() any { return new(quorumCall) }},
+		messagePool:    sync.Pool{New: func() any { return new(readMessage) }},
 	}
 	for i := range c.stripes {
 		c.stripes[i].memory = round.NewMemory(cfg.MinCounter)
@@ -273,7 +278,7 @@ func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 // startTask starts an operation as a direct read if possible, and otherwise queues it for a round.
 func (c *Coordinator) startTask(w *worker, t *task) {
 	isPlainRead := t.promised == nil && command.IsReadOnly(t.op)
-	if isPlainRead && !c.stripeFor(t.hash).hasDriver(t) && c.startDirectRead(w, t) {
+	if isPlainRead && !c.stripeFor(t.hash).hasDriver(t) && w.startDirectRead(t) {
 		return
 	}
 	c.queueTask(w, t)

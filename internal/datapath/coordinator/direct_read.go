@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"unkai"
@@ -8,6 +9,7 @@ import (
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
+	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -15,76 +17,117 @@ import (
 // This file executes the actions of a round.Read. Its functions return false if the read needs a round, and true if
 // the read has ended or waits for replicas.
 //
-// If sendReads decides the read's quorumCall, its caller continues the read. Otherwise the deciding response
-// notifies the call's leader, which is the read's worker.
+// Only a batch's worker accesses its direct reads. It reads the local replica itself, and gets one event for the
+// response of each other node (read_messages.go). A read therefore needs no lock, call or event of its own.
+
+// directRead is a read that waits for replicas.
+type directRead struct {
+	round.Read
+	task  *task // Nil once the read has ended
+	tally round.Tally
+	found store.ReadResult // The response of the tally's holder. Its value is in the batch.
+	hold  hold.Tag         // Of all responses so far
+	last  unkai.NodeID     // The replica that responded last
+}
 
 // startDirectRead serves a read without a round, now or when the replicas respond. Such a direct read
 // succeeds if a write quorum holds the same version. Any node or gateway can run it.
-func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
+func (w *worker) startDirectRead(t *task) bool {
+	c := w.c
 	top := c.cfg.Topology()
-	bucket := c.space.Bucket(t.hash)
-	route := top.Route(bucket)
+	route := top.Route(c.space.Bucket(t.hash))
 	read := round.NewRead(top, route, t.op.Key)
-	if len(route.Members) > 1 || route.Members[0] != c.cfg.Self {
+	if !c.isSoleReplica(route) {
 		isExpiration := t.op.Background && t.op.NoValue && c.isCoordinator(t.op.Key, &t.op.Placement)
-		t.read = read
-		return !isExpiration && c.startQuorumRead(w, t) // The sweeper's reads nearly always need a round
+		return !isExpiration && w.startQuorumRead(t, &read) // The sweeper's reads nearly always need a round
 	}
-	call := w.call
-	call.Epoch = route.Epoch
-	call.Bucket = bucket
-	call.Hash = t.hash
-	call.Key = t.op.Key
-	call.NoValue = !t.needsValue()
-	call.ValueOf = t.knownVersion()
-	call.Access = store.AccessTimeOf(t.op, w.now)
-	call.Buf = w.batch.Values
-	call.Done = w
-	call.Tag = t.index
-	if !w.readLocalWithinBudget(call, t.op.Quota) { // The call is still pending
-		w.call = new(replica.Call) // The replica owns call until it responds
-		t.read = read
-		w.beginDirectRead(t)
+	call := w.newReadCall(t, route.Epoch, true /* withValue */)
+	if !w.readLocal(t, call, len(w.reads)) {
+		w.beginDirectRead(t, &read)
 		return true
 	}
-	if call.Status == replica.OK {
-		w.batch.Values = call.Buf
+	if t.op.NoValue {
+		call.Buf = call.Buf[:len(w.batch.Values)]
 	}
-	return c.finishSoleRead(w, t, &read, call)
+	w.batch.Values = call.Buf
+	return w.finishSoleRead(t, &read, call)
 }
 
-// OnCallDone handles an asynchronous direct read of a key's only replica.
-func (w *worker) OnCallDone(call *replica.Call) { w.postEvent(event{directRead: call}) }
+// newReadCall returns the request of a direct read to one replica. It is valid until the next call.
+func (w *worker) newReadCall(t *task, epoch unkai.Epoch, withValue bool) *replica.Call {
+	call := w.call
+	call.Epoch = epoch
+	call.Bucket = w.c.space.Bucket(t.hash)
+	call.Hash = t.hash
+	call.Key = t.op.Key
+	call.ValueOf = t.knownVersion()
+	call.NoValue = !withValue || !t.needsValue()
+	call.Access = store.NoAccess
+	if !call.NoValue {
+		call.Access = store.AccessTimeOf(t.op, w.now)
+	}
+	return call
+}
 
-// onSingleReplicaRead continues a direct read after the key's only replica has responded.
-func (w *worker) onSingleReplicaRead(call *replica.Call) {
-	w.directReads--
-	t := &w.tasks[call.Tag]
-	if atomic.LoadUint32(&t.state) == taskAbandoned {
+// readLocal sends a call of w.reads[index] to the local replica, and reports whether it has completed. The value then
+// follows the batch's values in call.Buf. If it exceeds the budget, the call gets only its size.
+func (w *worker) readLocal(t *task, call *replica.Call, index int) (isDone bool) {
+	call.Buf = w.batch.Values
+	call.Done = w
+	call.Tag = index
+	call.MaxValueLen = 0
+	hasQuota := t.op.Quota > 0
+	if hasQuota {
+		call.LimitValue(int(w.budget.left.Load()))
+	}
+	isDone = w.c.cfg.Local.Read(call)
+	if hasQuota {
+		w.budget.take(call.ValueCost(isDone))
+	}
+	if !isDone {
+		w.call = new(replica.Call) // The replica owns call until it responds
+		w.awaitResponse(0)
+	}
+	return isDone
+}
+
+// OnCallDone passes on the response to a read of the local replica that has waited for an fsync.
+func (w *worker) OnCallDone(call *replica.Call) { w.postEvent(event{localRead: call}) }
+
+// onReadResponse continues a direct read after a replica has responded.
+func (w *worker) onReadResponse(r *directRead, from unkai.NodeID, call *replica.Call) {
+	t := r.task
+	if t == nil || atomic.LoadUint32(&t.state) == taskAbandoned {
 		return
 	}
-	t.blocksKey = false
-	w.continueRead(t, w.c.finishSoleRead(w, t, &t.read, call))
+	if w.c.isSoleReplica(r.Route) {
+		r.end()
+		w.continueRead(t, w.finishSoleRead(t, &r.Read, call))
+		return
+	}
+	if w.recordResponse(r, from, call) {
+		r.found.Record.Item.Value = w.batch.Keep(r.found.Record.Item.Value)
+	}
+	w.continueRead(t, w.advanceRead(r))
 }
 
-func (c *Coordinator) finishSoleRead(w *worker, t *task, read *round.Read, call *replica.Call) bool {
+func (w *worker) finishSoleRead(t *task, read *round.Read, call *replica.Call) bool {
 	switch read.OnSoleResponse(statusOf(call)) {
 	case round.ApplyRead:
-		return c.applyRead(w, t, read, call)
+		return w.applyRead(t, read, &call.Found, 0)
 	case round.FailRead:
 		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: describeCallFailure(call)})
 	}
 	return false
 }
 
-// applyRead applies a direct read to the record in call.
-func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *replica.Call) bool {
-	found := &call.Found
-	isKnown := call.HasKnownValue()
-	if t.op.Quota > 0 && call.IsValueOmitted() && !isKnown {
+// applyRead applies a direct read to the chosen record. The other replicas have reported the holds of tag.
+func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, tag hold.Tag) bool {
+	isKnown := t.knowsValueOf(found)
+	if t.op.Quota > 0 && len(found.Record.Item.Value) < found.ValueLen && !isKnown {
 		return w.completeRead(t, w.budget.Defer(t.op, found.ValueLen))
 	}
-	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
+	env := command.Env{Now: w.now, MaxValueLen: w.c.cfg.MaxValue}
 	var item unkai.Item
 	isFlushed := loadVisibleItem(&item, &read.Visibility, &found.Record)
 	var effect command.Effect
@@ -103,7 +146,7 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 		return false
 	}
 	if t.op.NoValue {
-		t.result.Item.Value = nil // The value aliases the call's buffer, which is reused
+		t.result.Item.Value = nil // The batch does not keep the value
 	}
 	if t.follower != nil && t.op.UsesGroup() {
 		t.group = newSharedGroup(groupcmd.Env{Env: env, Topology: read.Topology()}, item, t)
@@ -113,7 +156,7 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 		t.result.Ballot, t.result.Epoch = found.Record.Ballot, found.Record.Epoch
 	}
 	t.result.Flushed = isFlushed
-	t.result.Hold = t.hold
+	t.result.Hold = tag
 	t.result.Fetched = found.Fetched
 	t.result.Accessed = found.LastAccess
 	t.state = taskDone
@@ -145,8 +188,8 @@ func (w *worker) continueRead(t *task, served bool) {
 }
 
 // startQuorumRead reads the item from the nearest replica, and only versions from the rest of a quorum.
-func (c *Coordinator) startQuorumRead(w *worker, t *task) bool {
-	route := t.read.Route
+func (w *worker) startQuorumRead(t *task, read *round.Read) bool {
+	c, route := w.c, read.Route
 	replicas := c.replicasOf(route)
 	avoided := findOptional(replicas, route)
 	live := replicas.Up &^ avoided
@@ -157,97 +200,66 @@ func (c *Coordinator) startQuorumRead(w *worker, t *task) bool {
 	if source < 0 {
 		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNotReplica})
 	}
-	members := c.pickReadQuorum(route, live, source, t.hash)
-	q := c.newQuorumCall(w, route, methodRead)
-	q.task = t
-	q.hasQuota = t.op.Quota > 0
-	q.tally = t.read.StartTally(avoided)
-	q.addReads(members, quorum.Mask(0).With(source))
-	t.quorumCall = q
-	w.beginDirectRead(t)
-	w.scheduleHedge(q, members)
-	if c.sendReads(q, members) {
-		return w.finishQuorumRead(q)
+	r := w.beginDirectRead(t, read)
+	r.tally = read.StartTally(avoided)
+	w.sendReads(r, c.pickReadQuorum(route, live, source, t.hash), quorum.Mask(0).With(source))
+	return w.advanceRead(r)
+}
+
+// sendReads reads the key from more members. Those in withValue also return the value. The requests to other nodes
+// wait for flushReads.
+func (w *worker) sendReads(r *directRead, members, withValue quorum.Mask) {
+	t := r.task
+	r.tally.AddReads(members, withValue)
+	for i, id := range r.Route.Members {
+		if !members.Has(i) {
+			continue
+		}
+		call := w.newReadCall(t, r.Route.Epoch, withValue.Has(i))
+		if id != w.c.cfg.Self {
+			w.queueRead(id, t, call)
+		} else if w.readLocal(t, call, t.read) && w.recordResponse(r, id, call) {
+			w.batch.Values = call.Buf
+		}
 	}
-	return true
 }
 
-// addReads counts requests that the caller is about to send. The caller holds q.mu if a request is in flight.
-func (q *quorumCall) addReads(members, withValue quorum.Mask) {
-	q.tally.AddReads(members, withValue)
-	q.pending += members.Count()
-}
-
-// tryAddReads is addReads for a call in flight. It fails if the leader has a notification to handle first.
-func (q *quorumCall) tryAddReads(members, withValue quorum.Mask) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.isDecided {
+// recordResponse adds a response to the tally. It reports whether the response is now in r.found, in which case the
+// caller must keep its value.
+func (w *worker) recordResponse(r *directRead, from unkai.NodeID, call *replica.Call) bool {
+	member := slices.Index(r.Route.Members, from)
+	resp := w.c.observeResponse(call, from, r.Route)
+	r.tally.Record(member, &resp)
+	r.last = from
+	if call.Status != replica.OK {
 		return false
 	}
-	q.addReads(members, withValue)
+	r.hold = hold.Merge(r.hold, call.Hold)
+	if r.tally.Holder() != member {
+		return false
+	}
+	r.found = call.Found
 	return true
 }
 
-// sendReads sends the requests that addReads has counted. It reports whether it has decided the call.
-func (c *Coordinator) sendReads(q *quorumCall, members quorum.Mask) bool {
-	t := q.task
-	bucket := c.space.Bucket(t.hash)
-	withValue := q.tally.ValueSources()
-	return q.sendRequests(members, func(req *request) {
-		req.Epoch = q.route.Epoch
-		req.Bucket = bucket
-		req.Hash = t.hash
-		req.Key = t.op.Key
-		req.ValueOf = t.knownVersion()
-		req.Access = store.NoAccess
-		req.NoValue = !withValue.Has(req.member) || !t.needsValue()
-		if !req.NoValue {
-			req.Access = store.AccessTimeOf(t.op, q.worker.now)
+// advanceRead executes the read's actions for as long as its tally is decided.
+func (w *worker) advanceRead(r *directRead) bool {
+	c, t := w.c, r.task
+	for r.tally.IsDecided() {
+		action := r.OnTally(&r.tally)
+		if action == round.ReadMore {
+			// If the coordinator's own replica is stale, it reads the key in a round, which repairs it.
+			w.readMore(r, !r.tally.HasNewestValue() && !c.isCoordinator(t.op.Key, &t.op.Placement))
+			continue
 		}
-	})
-}
-
-// finishQuorumRead continues a direct read whose quorum call is decided.
-func (w *worker) finishQuorumRead(q *quorumCall) bool {
-	c, t := w.c, q.task
-	q.mu.Lock()
-	action, member := t.read.OnTally(&q.tally)
-	lastResponder := q.lastResponder
-	t.hold = q.hold
-	q.mu.Unlock()
-	if action == round.ReadMore {
-		return !c.readMore(q) || w.finishQuorumRead(q)
-	}
-	w.directReads--
-	t.quorumCall = nil
-	t.blocksKey = false
-	t.timings.recordRoundTrip(q.route.Members[lastResponder])
-	defer q.release()
-	if action == round.StartRound {
+		r.end()
+		t.timings.recordRoundTrip(r.last)
+		if action == round.ApplyRead && w.applyRead(t, &r.Read, &r.found, r.hold) {
+			return true
+		}
 		return c.redirectToCoordinator(w, t)
 	}
-	call := &q.requests[member].Call
-	if v := call.Found.Record.Item.Value; len(v) > 0 && !t.op.NoValue {
-		start := len(w.batch.Values)
-		w.batch.Values = append(w.batch.Values, v...)
-		call.Found.Record.Item.Value = w.batch.Values[start:len(w.batch.Values):len(w.batch.Values)]
-	}
-	return c.applyRead(w, t, &t.read, call) || c.redirectToCoordinator(w, t)
-}
-
-// readMore contacts the remaining members after the first ones disagreed or failed. It reports whether it has
-// decided the call again.
-func (c *Coordinator) readMore(q *quorumCall) bool {
-	// If the coordinator's own replica is stale, it reads the key in a round, which repairs it.
-	missing, _ := q.missingValue()
-	op := q.task.op
-	members, withValue := c.planMoreReads(q, missing && !c.isCoordinator(op.Key, &op.Placement))
-	q.mu.Lock()
-	q.isDecided = false
-	q.addReads(members, withValue)
-	q.mu.Unlock()
-	return c.sendReads(q, members)
+	return true
 }
 
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
 )
 
@@ -24,7 +25,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		var requests int
 		var unresponsive, dead unkai.NodeID
-		reader := coordinator.New(coordinator.Config{
+		reader := nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == dead }),
 			Remote: func(id unkai.NodeID) coordinator.Replica {
@@ -82,7 +83,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		if res := runOps(reader, set(c.keyOfFirstNode(), "w"))[0]; !errors.Is(res.Err, coordinator.ErrNotReplica) {
 			t.Errorf("a change: %+v", res)
 		}
-		reader = coordinator.New(coordinator.Config{
+		reader = nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Peers:  peertest.PeersWith(clusterSize, peers.Down, func(unkai.NodeID) bool { return true }),
 			Remote: c.localReplica,
@@ -117,7 +118,7 @@ func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
 		time.Sleep(time.Second) // all three hold it
 		const trip = 10 * time.Millisecond
 		distant := func(id unkai.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
-		reader := coordinator.New(coordinator.Config{
+		reader := nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Remote: distant,
 		})

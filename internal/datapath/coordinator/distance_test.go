@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
 )
 
@@ -35,7 +36,7 @@ func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
 	if self <= clusterSize {
 		cfg.Local = s.cluster.Nodes[self-1].Local
 	}
-	return coordinator.New(cfg)
+	return nodetest.NewCoordinator(cfg)
 }
 
 // siteLink delays each call by the round trip and by TCP slow start for the values that it carries.

@@ -16,7 +16,7 @@
 //   - A direct read is a [round.Read]. Its follower is the batch's next task on the same key.
 //   - An operation is deferred if its value exceeds the batch's [Budget]. It returns only the size, and the router
 //     repeats it.
-//   - A quorum call is the messages of one phase, or of one direct read (quorum_call.go).
+//   - A quorum call is the messages of one phase (quorum_call.go).
 //   - Other goroutines notify a worker with an [event]. A hot key's next round can wait for its writers ([roundDelay]).
 //
 // A plain read needs no round if a quorum holds the same version (direct_read.go). Such reads go to the nearest

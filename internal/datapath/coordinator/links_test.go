@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/topologytest"
 )
@@ -84,7 +85,7 @@ func (c *cluster) newNode(self unkai.NodeID, intercept interceptor, options ...o
 	for _, set := range options {
 		set(&cfg)
 	}
-	node := coordinator.New(cfg)
+	node := nodetest.NewCoordinator(cfg)
 	if self != gateway {
 		c.Nodes[self-1].Local.EnableVolatilePromises(0, node.IsReserved)
 	}

@@ -6,7 +6,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/round"
-	"unkai/internal/datapath/hold"
 	"unkai/internal/store"
 )
 
@@ -36,11 +35,8 @@ type task struct {
 	// promised is set for the tasks of EnsureReplicated. It receives round.Round.Promised.
 	promised *unkai.Ballot
 
-	// Only the worker accesses these. read is set once a direct read waits for a replica, and quorumCall
-	// while it waits for several.
-	read       round.Read
-	quorumCall *quorumCall
-	hold       hold.Tag // Of the responses to the direct read
+	// Only the worker accesses these.
+	read int // The index in worker.reads, once a direct read waits for replicas
 	// blocksKey is set while the task is a direct read in flight or waits for one. See read_order.go.
 	blocksKey bool
 	follower  *task

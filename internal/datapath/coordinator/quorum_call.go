@@ -4,7 +4,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/quorum"
@@ -14,10 +13,10 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// quorumCall sends the requests of one phase or direct read, and records the responses in a tally. It notifies its
+// quorumCall sends the requests of one phase, and records the responses in a tally. It notifies its
 // leader when the tally is decided. It returns to the pool when it has been released and all members have responded.
 //
-// The leader is the worker that runs the round or the read. A tally is decided when a quorum has agreed, or when
+// The leader is the worker that runs the round. A tally is decided when a quorum has agreed, or when
 // further waiting cannot help (round.Tally.IsDecided). The slower replicas respond after that, so a call can
 // outlive its round.
 type quorumCall struct {
@@ -32,15 +31,9 @@ type quorumCall struct {
 type quorumState struct {
 	route  *topology.Route
 	method method
-	// Either driver or, for a direct read, task is set.
 	driver *driver
-	task   *task
 
-	// Only the leader accesses these.
-	examined       round.Tally   // The copy of tally that the round has last got
-	hasQuota       bool          // The direct read has a quota
-	hedgeAt        time.Duration // When a direct read is overdue, since worker.waitStart
-	awaitsTransfer bool          // hedgeAt includes the time to transfer the value
+	examined round.Tally // The copy of tally that the round has last got; only the leader accesses it
 
 	// mu guards these. Only the leader adds requests, so it may read the tally's requests without mu.
 	worker        *worker // Gets the notification
@@ -114,18 +107,9 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isD
 	return isDecided
 }
 
-// callReplica sends one request and reports whether it completed synchronously. Remote reads with a quota are
-// queued, so that those for one node can share a message.
+// callReplica sends one request and reports whether it completed synchronously.
 func (q *quorumCall) callReplica(req *request) bool {
 	id := q.route.Members[req.member]
-	if t := q.task; t != nil && t.op.Quota > 0 {
-		if id == q.c.cfg.Self {
-			return q.worker.readLocalWithinBudget(&req.Call, t.op.Quota)
-		}
-		if q.worker.queueRead(id, &req.Call, t.op.Quota) {
-			return false
-		}
-	}
 	var target Replica = q.c.cfg.Local
 	if id != q.c.cfg.Self {
 		target = q.c.remoteReplica(id)
@@ -147,21 +131,16 @@ func (q *quorumCall) callReplica(req *request) bool {
 
 // onResponse records a response and reports whether it decided the call.
 func (q *quorumCall) onResponse(req *request) (decides bool) {
+	// An accept can omit a value that the replica should already have (omitted_value.go). If the replica lacks
+	// the value, the request is sent again and stays pending.
+	if req.Status != replica.OK && q.tryResendWithValue(req) {
+		return false
+	}
 	var resp round.Response
-	switch {
-	case req.Status != replica.OK:
-		// An accept can omit a value that the replica should already have (omitted_value.go). If the replica lacks
-		// the value, the request is sent again and stays pending.
-		if q.tryResendWithValue(req) {
-			return false
-		}
-		q.observeFailure(req)
-		resp = responseOf(&req.Call)
-		resp.IsAhead = req.Epoch > q.route.Epoch
-	case q.method == methodPrepare:
+	if req.Status == replica.OK && q.method == methodPrepare {
 		resp = promiseOf(&req.Call)
-	default:
-		resp = responseOf(&req.Call)
+	} else {
+		resp = q.c.observeResponse(&req.Call, q.route.Members[req.member], q.route)
 	}
 
 	q.mu.Lock()
@@ -190,22 +169,6 @@ func (q *quorumCall) onResponse(req *request) (decides bool) {
 	return decides
 }
 
-// observeFailure learns from a request that has not succeeded. A Fenced response has put the replica's epoch in
-// req.Epoch.
-func (q *quorumCall) observeFailure(req *request) {
-	id := q.route.Members[req.member]
-	switch {
-	case req.Status == replica.Rejected:
-		q.c.observeRejection(req.HighestBallot)
-	case req.Status != replica.Fenced:
-	case req.Epoch > q.route.Epoch:
-		q.c.cfg.OnNewerTopology(id)
-	case req.Epoch < q.route.Epoch && q.c.isStalled(id): // It will not catch up before a retry
-		req.Status = replica.Failed
-		req.Err = ErrTooFewReplicas
-	}
-}
-
 func (c *Coordinator) selfIndex(route *topology.Route) int {
 	return slices.Index(route.Members, c.cfg.Self)
 }
@@ -213,13 +176,8 @@ func (c *Coordinator) selfIndex(route *topology.Route) int {
 // notifyLeader posts the result to the leader. If the leader has detached, a new goroutine adopts
 // the round.
 func (q *quorumCall) notifyLeader() {
-	if q.worker.postEvent(event{quorumCall: q}) {
-		return
-	}
-	if q.driver != nil {
+	if !q.worker.postEvent(event{quorumCall: q}) {
 		q.c.adoptDriver(q.driver)
-	} else {
-		q.release() // An abandoned direct read
 	}
 }
 
@@ -245,11 +203,7 @@ func (q *quorumCall) returnToPool() {
 		req.Reset()
 		bufBytes += cap(req.Buf)
 	}
-	limit := maxPooledBytes
-	if q.hasQuota { // A burst of multi-gets leaves thousands of calls in the pool, for which no memory is reserved
-		limit /= 8
-	}
-	if bufBytes > limit {
+	if bufBytes > maxPooledBytes {
 		clear(q.requests)
 	}
 	q.quorumState = quorumState{}

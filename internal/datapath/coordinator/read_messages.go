@@ -1,87 +1,89 @@
 package coordinator
 
 import (
+	"slices"
+
 	"unkai"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/peer"
 )
 
-// Direct reads with a quota all run at once, because their memory is limited in bytes. The reads that go to one node
+// The direct reads of a batch all run at once, because their memory is limited in bytes. The reads that go to one node
 // share a message, whose budget is the sum of their quotas. Values from the local replica count against the batch's
-// Budget.
+// Budget instead.
 
-// batchReader is a Replica that serves many reads in one message; see replica.Remote.ReadMany.
-type batchReader interface {
-	ReadMany(calls []*replica.Call, budget int)
-}
-
-// readMessage collects the reads for one node until flushReads sends them.
+// readMessage carries the reads of a batch to one node.
 type readMessage struct {
+	replica.Reads
+	worker *worker
 	to     unkai.NodeID
-	reader batchReader
-	calls  []*replica.Call
-	budget int
+	reads  []int // Indexes into worker.reads
 }
 
-// queueRead adds a read to the next message to a node. It returns false if the node's replica
-// serves only single reads.
-func (w *worker) queueRead(to unkai.NodeID, call *replica.Call, quota int) bool {
-	i := 0
-	for i < len(w.outbox) && w.outbox[i].to != to {
-		i++
+// queueRead adds a call of the direct read t to the next message to a node.
+func (w *worker) queueRead(to unkai.NodeID, t *task, call *replica.Call) {
+	// A read without a quota has the memory for any value. It travels alone, because others would use that budget.
+	if t.op.Quota == 0 && !call.NoValue {
+		m := w.newMessage(to)
+		m.add(t, call, unkai.MaxValueLen)
+		w.sendMessage(m)
+		return
 	}
-	if i == len(w.outbox) {
-		reader, ok := w.c.remoteReplica(to).(batchReader)
-		if !ok {
-			return false
-		}
-		if i < cap(w.outbox) {
-			w.outbox = w.outbox[:i+1] // Reuse the entry's slice of calls
-		} else {
-			w.outbox = append(w.outbox, readMessage{})
-		}
-		w.outbox[i].to, w.outbox[i].reader = to, reader
+	i := slices.IndexFunc(w.outbox, func(m *readMessage) bool { return m.to == to })
+	if i < 0 {
+		i = len(w.outbox)
+		w.outbox = append(w.outbox, w.newMessage(to))
 	}
-	m := &w.outbox[i]
-	m.calls = append(m.calls, call)
-	if !call.NoValue {
-		m.budget += quota
+	m := w.outbox[i]
+	if call.NoValue {
+		m.add(t, call, 0)
+	} else {
+		m.add(t, call, t.op.Quota)
 	}
-	if len(m.calls) == replica.MaxReadsPerMessage {
-		m.send()
+	if len(m.reads) == replica.MaxReadsPerMessage {
+		w.outbox = slices.Delete(w.outbox, i, i+1)
+		w.sendMessage(m)
 	}
-	return true
+}
+
+func (w *worker) newMessage(to unkai.NodeID) *readMessage {
+	m := w.c.messagePool.Get().(*readMessage)
+	m.worker = w
+	m.to = to
+	return m
+}
+
+func (m *readMessage) add(t *task, call *replica.Call, quota int) {
+	m.Add(call, quota)
+	m.reads = append(m.reads, t.read)
 }
 
 // flushReads sends the queued reads. The worker calls it before it waits.
 func (w *worker) flushReads() {
-	for i := range w.outbox {
-		if m := &w.outbox[i]; len(m.calls) > 0 {
-			m.send()
-		}
+	for i, m := range w.outbox {
+		w.sendMessage(m)
+		w.outbox[i] = nil
 	}
 	w.outbox = w.outbox[:0]
 }
 
-func (m *readMessage) send() {
-	m.reader.ReadMany(m.calls, m.budget)
-	clear(m.calls)
-	m.calls, m.budget = m.calls[:0], 0
+func (w *worker) sendMessage(m *readMessage) {
+	w.awaitResponse(w.c.roundTrip(m.to))
+	m.Done = m
+	w.c.cfg.SendReads(m.to, &m.Reads)
 }
 
-// readLocalWithinBudget reads a key from the local replica for an operation with the given quota.
-// The call gets only the size of a value that exceeds the budget, because the read may wait for other replicas.
-// The result reports whether the call has completed. If it has not, call.Done is notified later.
-func (w *worker) readLocalWithinBudget(call *replica.Call, quota int) bool {
-	if quota == 0 || call.NoValue {
-		return w.c.cfg.Local.Read(call)
+// CallDone passes the response to the worker, unless that has detached.
+func (m *readMessage) CallDone(*peer.Call) { m.worker.postEvent(event{message: m}) }
+
+// onMessage continues the reads of a message that has completed.
+func (w *worker) onMessage(m *readMessage) {
+	for i := range m.Responses(&w.response) {
+		w.onReadResponse(&w.reads[m.reads[i]], m.to, &w.response)
 	}
-	call.MaxValueLen = int(w.budget.left.Load())
-	call.NoValue = call.MaxValueLen <= 0
-	done := w.c.cfg.Local.Read(call)
-	call.MaxValueLen = 0 // Calls are reused
-	// A pending call has already set Found, and waits only for the record's fsync.
-	if !call.NoValue && (!done || call.Status == replica.OK) && !call.HasKnownValue() {
-		w.budget.left.Add(-int64(call.Found.ValueLen))
-	}
-	return done
+	w.response.Found.Record.Item.Value = nil
+	m.Reset()
+	m.worker = nil
+	m.reads = m.reads[:0]
+	w.c.messagePool.Put(m)
 }

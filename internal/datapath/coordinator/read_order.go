@@ -2,11 +2,13 @@ package coordinator
 
 import (
 	"bytes"
+	"slices"
 	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
+	"unkai/internal/core/round"
 	"unkai/internal/store"
 )
 
@@ -25,17 +27,29 @@ func (f *hashFilter) add(hash uint64) { f[hash>>6%32] |= 1 << (hash % 64) }
 func (f *hashFilter) mayContain(hash uint64) bool { return f[hash>>6%32]&(1<<(hash%64)) != 0 }
 
 // beginDirectRead records that t waits for replicas outside a round.
-func (w *worker) beginDirectRead(t *task) {
+func (w *worker) beginDirectRead(t *task, read *round.Read) *directRead {
 	t.state = taskInFlight
 	t.blocksKey = true
-	w.directReads++
 	w.blockedKeys.add(t.hash)
+	// A task reads directly at most once, so the reads never move.
+	t.read = len(w.reads)
+	w.reads = slices.Grow(w.reads, len(w.tasks)-t.read)[:t.read+1]
+	r := &w.reads[t.read]
+	r.Read = *read
+	r.task = t
+	return r
+}
+
+// end ignores the read's further responses, and lets the later operations on its key start.
+func (r *directRead) end() {
+	r.task.blocksKey = false
+	r.task = nil
 }
 
 // followPendingRead makes t wait if a direct read of its key is in flight, and reports whether it
 // did.
 func (w *worker) followPendingRead(t *task) bool {
-	if w.directReads == 0 || !w.blockedKeys.mayContain(t.hash) {
+	if len(w.reads) == 0 || !w.blockedKeys.mayContain(t.hash) {
 		return false
 	}
 	for i := t.index - 1; i >= 0; i-- {
@@ -59,6 +73,9 @@ func (w *worker) followPendingRead(t *task) bool {
 // follower blocks the key again. The loop then stops, and the rest of the chain waits for that read. The loop
 // also stops at a follower that was abandoned because the batch timed out.
 func (w *worker) startFollowers(first *task, hasResult bool) {
+	if first.follower == nil {
+		return
+	}
 	group := first.group
 	first.group = nil
 	t := first
@@ -120,7 +137,7 @@ type sharedGroup struct {
 // newSharedGroup retains the record that the direct read t has found.
 func newSharedGroup(env groupcmd.Env, record unkai.Item, t *task) *sharedGroup {
 	if t.op.NoValue {
-		record.Value = bytes.Clone(record.Value) // It aliases the call's buffer, which is reused
+		record.Value = bytes.Clone(record.Value) // The batch does not keep it
 	}
 	return &sharedGroup{env: env, record: record, first: t.result}
 }

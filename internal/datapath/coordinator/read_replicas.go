@@ -24,6 +24,10 @@ func (c *Coordinator) roundTrip(id unkai.NodeID) time.Duration {
 	return c.cfg.RoundTrip(id)
 }
 
+func (c *Coordinator) isSoleReplica(route *topology.Route) bool {
+	return len(route.Members) == 1 && route.Members[0] == c.cfg.Self
+}
+
 // farthestRoundTrip returns the longest round trip to the given members of a route.
 func (c *Coordinator) farthestRoundTrip(route *topology.Route, members quorum.Mask) time.Duration {
 	return distance.Farthest(route.Members, members, c.roundTrip)
@@ -68,76 +72,64 @@ func (c *Coordinator) pickReadQuorum(route *topology.Route, live quorum.Mask, so
 	return members
 }
 
-// missingValue reports whether a direct read lacks the value of the newest version that it has seen.
-// size is the size of that value, or 0 if no replica has responded.
-func (q *quorumCall) missingValue() (missing bool, size int) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if member, ok := q.tally.NewestHolder(); ok {
-		size = q.requests[member].Found.ValueLen
+// readMore sends a direct read to the members that it has not contacted. If wantsValue is set, the nearest of them
+// also returns the value.
+func (w *worker) readMore(r *directRead, wantsValue bool) {
+	members := r.tally.Unsent()
+	var withValue quorum.Mask
+	if wantsValue {
+		candidates := members & w.c.replicasOf(r.Route).Up & r.Route.Write.Current.Members
+		if i := w.c.pickValueSource(r.Route, candidates); i >= 0 {
+			withValue = withValue.With(i)
+		}
 	}
-	return !q.tally.HasNewestValue(), size
-}
-
-// planMoreReads returns the members that a direct read has not contacted. If wantValue is set, the nearest of
-// them is also in withValue.
-func (c *Coordinator) planMoreReads(q *quorumCall, wantValue bool) (members, withValue quorum.Mask) {
-	members = q.tally.Unsent()
-	if !wantValue {
-		return members, 0
-	}
-	candidates := members & c.replicasOf(q.route).Up & q.route.Write.Current.Members
-	if i := c.pickValueSource(q.route, candidates); i >= 0 {
-		withValue = withValue.With(i)
-	}
-	return members, withValue
+	w.sendReads(r, members, withValue)
 }
 
 // never is a time since worker.waitStart that does not arrive.
 const never = time.Duration(math.MaxInt64)
 
-// scheduleHedge sets the time at which a direct read that was just sent to members is overdue.
-func (w *worker) scheduleHedge(q *quorumCall, members quorum.Mask) {
-	q.hedgeAt = distance.HedgeDelay(w.c.farthestRoundTrip(q.route, members))
-	q.awaitsTransfer = false
+// awaitResponse records that a replica at the given distance owes the worker a response to reads. A batch waits for its
+// last response anyway, so all of its reads are overdue at the same time.
+func (w *worker) awaitResponse(roundTrip time.Duration) {
+	w.pendingResponses++
+	at := distance.HedgeDelay(roundTrip)
 	if !w.waitStart.IsZero() {
-		q.hedgeAt += time.Since(w.waitStart)
+		at += time.Since(w.waitStart)
 	}
-	w.nextHedge = min(w.nextHedge, q.hedgeAt)
+	if w.hedgeAt == never || at > w.hedgeAt {
+		w.hedgeAt = at
+		w.awaitsTransfer = false
+	}
 }
 
-// hedgeReads sends the overdue direct reads to the remaining replicas. waited is the time since
-// waitStart.
-func (w *worker) hedgeReads(started int, waited time.Duration) {
-	w.nextHedge = never
-	missingBytes := 0
-	for i := range started {
-		if q := w.tasks[i].quorumCall; q != nil {
-			if missing, size := q.missingValue(); missing {
-				missingBytes += size
-			}
+// hedgeReads sends the direct reads that are overdue to the remaining replicas.
+func (w *worker) hedgeReads() {
+	if !w.awaitsTransfer {
+		w.awaitsTransfer = true
+		w.hedgeAt += w.transferTime()
+		return
+	}
+	w.hedgeAt = never
+	for i := range w.reads {
+		r := &w.reads[i]
+		if t := r.task; t != nil && !w.c.isSoleReplica(r.Route) && r.tally.Unsent() != 0 {
+			w.c.counters.hedged.Add(1)
+			w.readMore(r, !r.tally.HasNewestValue())
+			w.continueRead(t, w.advanceRead(r))
 		}
 	}
-	for i := range started {
-		t := &w.tasks[i]
-		q := t.quorumCall
-		if q == nil || q.tally.Unsent() == 0 {
-			continue
-		}
-		missing, size := q.missingValue()
-		if q.hedgeAt <= waited && missing && size > 0 && !q.awaitsTransfer {
-			// Large values arrive later than their versions, also on a healthy network.
-			q.hedgeAt += replica.TransferTime(missingBytes, w.c.farthestRoundTrip(q.route, q.tally.ValueSources()))
-			q.awaitsTransfer = true
-		}
-		if q.hedgeAt > waited {
-			w.nextHedge = min(w.nextHedge, q.hedgeAt)
-			continue
-		}
-		w.c.counters.hedged.Add(1)
-		members, withValue := w.c.planMoreReads(q, missing)
-		if q.tryAddReads(members, withValue) && w.c.sendReads(q, members) {
-			w.onQuorumRead(q)
+}
+
+// transferTime returns how much later than their versions the missing values may arrive on a healthy network.
+func (w *worker) transferTime() time.Duration {
+	var bytes int
+	var farthest time.Duration
+	for i := range w.reads {
+		if r := &w.reads[i]; r.task != nil && !r.tally.HasNewestValue() {
+			bytes += r.found.ValueLen
+			farthest = max(farthest, w.c.farthestRoundTrip(r.Route, r.tally.ValueSources()))
 		}
 	}
+	return replica.TransferTime(bytes, farthest)
 }

@@ -5,6 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/round"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -17,6 +18,23 @@ func responseOf(call *replica.Call) (r round.Response) {
 	r.Record = recordOf(&call.Found.Record)
 	r.Promised = call.HighestBallot
 	return r
+}
+
+// observeResponse is responseOf for a call to one of several replicas. It learns from a call that has not succeeded.
+// A Fenced response has put the replica's epoch in call.Epoch.
+func (c *Coordinator) observeResponse(call *replica.Call, from unkai.NodeID, route *topology.Route) round.Response {
+	switch {
+	case call.Status == replica.Rejected:
+		c.observeRejection(call.HighestBallot)
+	case call.Status != replica.Fenced:
+	case call.Epoch > route.Epoch:
+		c.cfg.OnNewerTopology(from)
+		return round.Response{Status: round.Fenced, IsAhead: true}
+	case call.Epoch < route.Epoch && c.isStalled(from): // It will not catch up before a retry
+		call.Status = replica.Failed
+		call.Err = ErrTooFewReplicas
+	}
+	return responseOf(call)
 }
 
 // promiseOf returns the response to a successful prepare.

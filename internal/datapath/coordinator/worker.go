@@ -26,23 +26,27 @@ import (
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch
-	tasks        []task        // Zero until started
-	pendingTasks int           // Started, and neither done nor abandoned
-	driversLed   int           // Drivers that this worker leads; adoptDriver's goroutine runs until it is 0
-	directReads  int           // Direct reads in flight
-	call         *replica.Call // For the next direct read of a key with a single replica
-	blockedKeys  hashFilter    // Keys whose later tasks may have to wait for a direct read (read_order.go)
-	outbox       []readMessage // Reads that flushReads has yet to send
+	tasks        []task // Zero until started
+	pendingTasks int    // Started, and neither done nor abandoned
+	driversLed   int    // Drivers that this worker leads; adoptDriver's goroutine runs until it is 0
 	budget       Budget
-	lastWrite    int           // Index of the last task that writes; valid only if a task has a quota
-	waitStart    time.Time     // Zero until all tasks have been started
-	nextHedge    time.Duration // Earliest quorumCall.hedgeAt
-	slow         bool          // The batch has exceeded the slow log threshold
-	now          int64         // When the batch arrived, in Unix milliseconds
-	nowIsStale   bool          // An operation has started since now was read
-	valueBytes   int           // Size of the values involved, which extends the timeout
+	lastWrite    int       // Index of the last task that writes; valid only if a task has a quota
+	waitStart    time.Time // Zero until all tasks have been started
+	slow         bool      // The batch has exceeded the slow log threshold
+	now          int64     // When the batch arrived, in Unix milliseconds
+	nowIsStale   bool      // An operation has started since now was read
+	valueBytes   int       // Size of the values involved, which extends the timeout
 	// locations holds the buckets and hashes of the next keys to start; see prefetchRecords.
 	locations [prefetchSize]store.Location
+
+	reads            []directRead   // In the order of their start; zero beyond its length
+	blockedKeys      hashFilter     // Keys whose later tasks may have to wait for a direct read (read_order.go)
+	call             *replica.Call  // Holds the next request of a direct read
+	response         replica.Call   // Holds one response of a readMessage
+	outbox           []*readMessage // Yet to be sent by flushReads
+	pendingResponses int            // Of messages and of the local replica
+	hedgeAt          time.Duration  // When the direct reads are overdue, since waitStart
+	awaitsTransfer   bool           // hedgeAt includes the time to transfer their values
 
 	wake     wait.Signal
 	alarm    alarm
@@ -56,7 +60,8 @@ type worker struct {
 type event struct {
 	driver     *driver       // Resume or start leading this driver
 	task       *task         // Another goroutine completed this task
-	directRead *replica.Call // A key's only replica responded to a direct read
+	localRead  *replica.Call // The local replica has responded to a direct read
+	message    *readMessage  // Another node has responded to direct reads
 	quorumCall *quorumCall   // This call is decided
 }
 
@@ -71,7 +76,6 @@ func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
 	w.batch = b
 	w.pendingTasks = 0
 	w.driversLed = 0
-	w.directReads = 0
 	w.now = c.cfg.Now()
 	w.nowIsStale = false
 	w.valueBytes = 0
@@ -81,7 +85,7 @@ func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
 	}
 	w.tasks = w.tasks[:n]
 	w.waitStart = time.Time{}
-	w.nextHedge = never
+	w.hedgeAt = never
 	ops := b.Ops[len(b.Results):]
 	w.budget.Start(ops, b.Ops, b.Results)
 	if w.budget.hasQuotas {
@@ -101,12 +105,14 @@ func (w *worker) currentTime() int64 {
 // releaseBatch clears w's references to the batch, so that a pooled worker retains no connection's
 // memory.
 func (w *worker) releaseBatch() {
-	if invariants.Enabled && (w.pendingTasks != 0 || w.directReads != 0) {
-		invariants.Fail("a worker returns to the pool with %d tasks and %d reads pending",
-			w.pendingTasks, w.directReads)
+	if invariants.Enabled && (w.pendingTasks != 0 || w.pendingResponses != 0) {
+		invariants.Fail("a worker returns to the pool with %d tasks and %d responses pending",
+			w.pendingTasks, w.pendingResponses)
 	}
 	clear(w.tasks)
-	if !w.waitStart.IsZero() {
+	if len(w.reads) > 0 {
+		clear(w.reads)
+		w.reads = w.reads[:0]
 		w.blockedKeys = hashFilter{}
 	}
 	w.batch = nil
@@ -151,7 +157,7 @@ func (w *worker) waitForTasks(started int) bool {
 	slowThreshold, timeout := w.c.cfg.SlowLog.Threshold(), w.c.cfg.Timeout
 	// nextDeadline returns the time from waitStart to the next hedge, slow threshold or timeout.
 	nextDeadline := func() time.Duration {
-		at := min(timeout, w.nextHedge)
+		at := min(timeout, w.hedgeAt)
 		if !w.slow {
 			at = min(at, slowThreshold)
 		}
@@ -165,22 +171,22 @@ func (w *worker) waitForTasks(started int) bool {
 		}
 		w.flushReads()
 		if w.pendingTasks == 0 {
-			if timedOut || w.directReads > 0 {
+			if timedOut || w.pendingResponses > 0 {
 				w.detach()
 				return false
 			}
 			return true
 		}
 		waited := time.Since(w.waitStart)
-		deadline = min(deadline, w.nextHedge)
+		deadline = min(deadline, w.hedgeAt)
 		if waited < deadline {
 			w.alarm.scheduleWithin(deadline - waited)
 			<-w.wake
 			continue
 		}
 		w.slow = waited >= slowThreshold
-		if waited >= w.nextHedge {
-			w.hedgeReads(started, waited)
+		if waited >= w.hedgeAt {
+			w.hedgeReads()
 			w.flushReads()
 		}
 		if waited >= timeout {
@@ -194,7 +200,7 @@ func (w *worker) waitForTasks(started int) bool {
 		if timeout <= waited {
 			timedOut = true
 			deadline = waited + applyGrace
-			w.nextHedge = never
+			w.hedgeAt = never
 			w.timeOutTasks(started)
 		}
 	}
@@ -241,30 +247,21 @@ const applyGrace = 5 * time.Millisecond
 
 func (w *worker) handleEvent(e event) {
 	switch {
-	case e.quorumCall != nil && e.quorumCall.driver != nil:
-		w.c.runDriver(w, e.quorumCall.driver)
 	case e.quorumCall != nil:
-		w.onQuorumRead(e.quorumCall)
+		w.c.runDriver(w, e.quorumCall.driver)
 	case e.driver != nil && e.driver.leader == w:
 		w.c.runDriver(w, e.driver)
 	case e.driver != nil:
 		w.c.leadDriver(w, e.driver)
 	case e.task != nil:
 		w.onTaskDone(e.task)
+	case e.message != nil:
+		w.pendingResponses--
+		w.onMessage(e.message)
 	default:
-		w.onSingleReplicaRead(e.directRead)
+		w.pendingResponses--
+		w.onReadResponse(&w.reads[e.localRead.Tag], w.c.cfg.Self, e.localRead)
 	}
-}
-
-func (w *worker) onQuorumRead(q *quorumCall) {
-	t := q.task
-	if atomic.LoadUint32(&t.state) == taskAbandoned {
-		w.directReads--
-		t.quorumCall = nil
-		q.release()
-		return
-	}
-	w.continueRead(t, w.finishQuorumRead(q))
 }
 
 // timeOutTasks fails all queued and in-flight tasks with errTimeout.
@@ -297,10 +294,8 @@ func (w *worker) detach() {
 		switch {
 		case e.driver != nil:
 			w.c.adoptDriver(e.driver)
-		case e.quorumCall != nil && e.quorumCall.driver != nil:
-			w.c.adoptDriver(e.quorumCall.driver)
 		case e.quorumCall != nil:
-			e.quorumCall.release()
+			w.c.adoptDriver(e.quorumCall.driver)
 		}
 	}
 }

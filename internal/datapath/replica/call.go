@@ -141,6 +141,33 @@ func (c *Call) startOn(r *Local) {
 	c.replica = r
 }
 
+// LimitValue makes a local Read of a strong key omit a value that exceeds what is left of a budget.
+func (c *Call) LimitValue(budget int) {
+	c.MaxValueLen = max(budget, 0)
+	c.NoValue = c.NoValue || budget <= 0
+}
+
+// ValueCost returns what a local Read takes from the budget of LimitValue. A value that was too large counts too, so
+// that smaller ones do not pass it. A read that is not done has its value, and only waits for the fsync.
+func (c *Call) ValueCost(isDone bool) int {
+	if c.NoValue || (isDone && c.Status != OK) || c.HasKnownValue() {
+		return 0
+	}
+	return c.Found.ValueLen
+}
+
+// IsValueOmitted reports whether a successful read returned the size of a value without the value.
+func (c *Call) IsValueOmitted() bool { return len(c.Found.Record.Item.Value) < c.Found.ValueLen }
+
+// copyValue moves the value of the response to c.Buf.
+func (c *Call) copyValue() {
+	if item := &c.Found.Record.Item; len(item.Value) > 0 {
+		start := len(c.Buf)
+		c.Buf = append(c.Buf, item.Value...)
+		item.Value = c.Buf[start:]
+	}
+}
+
 // DoneHandler is notified, on any goroutine, when a call completes. It must not block.
 type DoneHandler interface{ OnCallDone(*Call) }
 

@@ -18,7 +18,8 @@ import (
 )
 
 // This file carries a Call between nodes. A Remote sends it, and the Server on the other node runs it on
-// its Local and responds. wire.go defines the messages, and read_many.go the message for many reads.
+// its Local and responds. wire.go defines the messages. read_many.go and serve_reads.go have the message for
+// many reads.
 //
 // A request normally runs on the goroutine that has received it. It gets its own goroutine while the store is
 // device-bound (long_reads.go).
@@ -116,6 +117,9 @@ func (out *outboundCall) CallDone(*peer.Call) {
 	err := out.Err
 	if err == nil {
 		err = readResponse(out.Reply, out.msg, c)
+	}
+	if err == nil && c.Status == OK && (out.msg == msgRead || out.msg == msgPrepare) {
+		c.copyValue() // The reply's buffer is reused
 	}
 	if err != nil {
 		c.Status, c.Err = Failed, fmt.Errorf("node %v: %w", out.to, err)

@@ -144,20 +144,20 @@ func TestServerKeepsModesApart(t *testing.T) {
 	}
 }
 
-// One invalid read makes the server reject its whole message.
+// The server serves the reads of a message up to the first invalid one.
 func TestServerRejectsInvalidReads(t *testing.T) {
 	f := newFixture(t)
 	server := &Server{Replica: f.Local}
-	for name, spoil := range map[string]func(*Call){
+	for _, spoil := range map[string]func(*Call){
 		"bucket": func(c *Call) { c.Bucket = numBuckets },
 		"key":    func(c *Call) { c.Key = nil },
 	} {
 		valid, invalid := f.call("s"), f.call("s")
 		spoil(invalid)
-		f.expect(valid, f.readMany(server, 100, valid, invalid), Failed, wire.ErrMalformed)
-		if name != "lineage" {
-			f.expect(invalid, connect(server).Read(invalid), Failed, wire.ErrMalformed)
-		}
+		isDone := f.readMany(server, 100, valid, invalid)
+		f.expect(valid, isDone, OK, nil)
+		f.expect(invalid, isDone, Failed, wire.ErrMalformed)
+		f.expect(invalid, connect(server).Read(invalid), Failed, wire.ErrMalformed)
 	}
 
 	const typeOfFirstRead = 1 + 4 + 2

@@ -297,7 +297,7 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	return appendItem(dst, &f.Record.Item, nil /* patch */)
 }
 
-// readResponse decodes the output of appendResponse into c, and copies the value to c.Buf. It fails
+// readResponse decodes the output of appendResponse into c. A strong key's value aliases b. It fails
 // only if the response is invalid; the replica's own error is stored in c.Err.
 func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
@@ -371,11 +371,6 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	}
 	if msg == msgPrepare {
 		c.MinBallot = minBallot
-	}
-	start := len(c.Buf)
-	c.Buf = append(c.Buf, f.Record.Item.Value...)
-	if len(c.Buf) > start {
-		f.Record.Item.Value = c.Buf[start:]
 	}
 	c.Found = f
 	return nil

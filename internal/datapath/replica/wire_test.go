@@ -103,6 +103,7 @@ func TestResponseRoundTrip(t *testing.T) {
 			t.Errorf("%+v: %v", sent, err)
 			continue
 		}
+		got.copyValue()
 		clear(b) // The network reuses its buffer
 		if got.Status != sent.Status || got.HighestBallot != sent.HighestBallot || got.Epoch != sent.Epoch || !reflect.DeepEqual(got.Found, sent.Found) {
 			t.Errorf("sent %+v\n got %+v", sent, got)

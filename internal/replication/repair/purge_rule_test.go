@@ -78,7 +78,7 @@ func TestPurgeDuringPrepareRestoresNoValue(t *testing.T) {
 		c.acceptOn(t, "later", strideBallot(100, 3), stale)
 		c.sweepAll(t)
 	})
-	appender := coordinator.New(coordinator.Config{
+	appender := nodetest.NewCoordinator(coordinator.Config{
 		Self:       first,
 		Local:      c.Nodes[stale].Local,
 		Remote:     func(id unkai.NodeID) coordinator.Replica { return delayedPrepare{c.Nodes[id-1].Local, overtake} },
@@ -125,7 +125,7 @@ func TestPurgedProposalIsNotRepeated(t *testing.T) {
 			c.wantTombstones(t, 0, 0, 0)
 		})
 		self := c.View().PrimaryCoordinator(c.View().LocateKey([]byte("k"), new(unkai.Placement)))
-		setter := coordinator.New(coordinator.Config{
+		setter := nodetest.NewCoordinator(coordinator.Config{
 			Self:  self,
 			Local: c.Nodes[self-1].Local,
 			Remote: func(id unkai.NodeID) coordinator.Replica {

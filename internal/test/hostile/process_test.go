@@ -111,6 +111,7 @@ func (p *process) startStrong(remotes *replica.Remotes) {
 		Self:            p.id,
 		Local:           pausingReplica{p.local, p},
 		Remote:          func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
+		SendReads:       remotes.SendReads,
 		Peers:           p.peersOf(endpoint{process: p}),
 		Turns:           p.turns,
 		OnNewerTopology: p.fetchTopology,

@@ -94,7 +94,7 @@ func (n *Node) NewCoordinator(cfg coordinator.Config) *coordinator.Coordinator {
 	}
 	cfg.MaxValue = cmp.Or(cfg.MaxValue, maxValue)
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Second)
-	return coordinator.New(cfg)
+	return NewCoordinator(cfg)
 }
 
 const maxValue = 1 << 20

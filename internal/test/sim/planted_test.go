@@ -96,6 +96,10 @@ var plantedBugs = []plantedBug{
 		"internal/datapath/coordinator/quorum_call.go",
 		"	if req.Status == replica.OK {",
 		"	if !PLANTED && req.Status == replica.OK {",
+	}, {
+		"internal/datapath/coordinator/direct_read.go",
+		"	r.hold = hold.Merge(r.hold, call.Hold)",
+		"	if !PLANTED {\n		r.hold = hold.Merge(r.hold, call.Hold)\n	}",
 	}}, pipelinesRun},
 	{"a pipeline waits for others before it releases its hold", 5, []edit{{
 		"internal/datapath/router/order.go",
