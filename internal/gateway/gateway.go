@@ -280,13 +280,13 @@ func (gw *Gateway) openRouter() {
 		MaxValue:  gw.cfg.MaxValue,
 		Timeout:   gw.cfg.RequestTimeout,
 		SlowLog:   &gw.slowLog,
-		SendReads: func(to unkai.NodeID, m *replica.Reads) {
-			if !gw.network.IsAlive(to) { // The call would wait for a new connection
+		SendReads: func(m *replica.Reads) {
+			if !gw.network.IsAlive(m.To) { // The call would wait for a new connection
 				m.Err = peer.ErrUnreachable
 				m.Done.CallDone(&m.Call)
 				return
 			}
-			replicas.SendReads(to, m)
+			replicas.SendReads(m)
 		},
 	})
 	gw.ports.OpenRouter(router.Config{Local: reader, Network: gw.health.Sample(gw.network)})

@@ -63,6 +63,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		OnNewerTopology: n.members.NotifyNewerTopology,
 		Remote:          func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
 		SendReads:       n.remotes.SendReads,
+		NewAccepts:      n.remotes.NewAccepts,
 		Now:             n.process.clock.Earliest,
 		MaxValue:        n.cfg.MaxValue,
 		Timeout:         n.cfg.RequestTimeout * 3 / 4, // Shorter than the calling router's timeout

@@ -28,6 +28,11 @@ const LineageLevel = 11
 // COMPAT(0.9.0): Its nodes reject such a message.
 const HeldNamesLevel = 11
 
+// SharedAcceptsLevel is of release 0.10.0. From it on, the accepts of a batch share one message for each replica.
+//
+// COMPAT(0.9.0): Below it, each accept has its own message.
+const SharedAcceptsLevel = 11
+
 // StaleCopyLevel is of release 0.9.0. From it on, a write can store a stale value (unkai.Op.Stale).
 //
 // COMPAT(0.9.0): A server of that release can still be at the level before.

@@ -83,8 +83,9 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 	const quota = 10
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		reads := map[unkai.NodeID][]int{} // The size of each message
-		send := func(to unkai.NodeID, m *replica.Reads) {
-			calls, budget := nodetest.DecodeReads(m)
+		send := func(m *replica.Reads) {
+			to := m.To
+			calls, budget := m.Requests()
 			reads[to] = append(reads[to], len(calls))
 			for _, call := range calls {
 				if !call.NoValue {
@@ -100,7 +101,7 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 			return c.newNode(gateway, nil, append(options, func(cfg *coordinator.Config) { cfg.SendReads = send })...)
 		}
 		reader := newReader(withPeers(healthyPeer, healthyPeer, downPeer))
-		const limit = replica.MaxReadsPerMessage
+		const limit = replica.MaxCallsPerMessage
 		for count, sizes := range map[int][]int{2: {2}, limit: {limit}, limit + 1: {limit, 1}} {
 			clear(reads)
 			ops := make([]unkai.Op, count)

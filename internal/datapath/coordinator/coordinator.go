@@ -54,8 +54,11 @@ type Config struct {
 	Remote func(unkai.NodeID) Replica
 	// SendReads sends direct reads to another node; see replica.Remotes.SendReads. A single-node cluster may leave it
 	// unset.
-	SendReads func(unkai.NodeID, *replica.Reads)
-	Peers     peers.Source
+	SendReads func(*replica.Reads)
+	// NewAccepts starts a message that the accepts of a batch share; see replica.Remotes.NewAccepts. If it is nil, each
+	// goes to Remote.
+	NewAccepts func(unkai.NodeID) *replica.Accepts
+	Peers      peers.Source
 	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
 	Turns *handover.Table
 	// Programs runs the operations of kind unkai.Program. If it is nil, they are refused.
@@ -242,7 +245,7 @@ func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
 		}
 		w.nowIsStale = true
 	}
-	w.flushReads() // Sends the reads that are queued for other nodes
+	w.flushMessages()
 	if w.pendingTasks > 0 && !w.waitForTasks(started) {
 		return // Rounds may still refer to w, so it must not be reused
 	}

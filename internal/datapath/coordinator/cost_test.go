@@ -62,14 +62,15 @@ func TestCostPerOperation(t *testing.T) {
 	}
 	remotes := &replica.Remotes{Network: network}
 	c := coordinator.New(coordinator.Config{
-		Self:      1,
-		Local:     network.servers[1].Replica,
-		Remote:    func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
-		SendReads: remotes.SendReads,
-		Topology:  viewOf(top),
-		Now:       layout.Now.Load,
-		MaxValue:  1 << 20,
-		Timeout:   time.Minute,
+		Self:       1,
+		Local:      network.servers[1].Replica,
+		Remote:     func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
+		SendReads:  remotes.SendReads,
+		NewAccepts: remotes.NewAccepts,
+		Topology:   viewOf(top),
+		Now:        layout.Now.Load,
+		MaxValue:   1 << 20,
+		Timeout:    time.Minute,
 	})
 	for _, tc := range []struct {
 		name string
@@ -78,8 +79,8 @@ func TestCostPerOperation(t *testing.T) {
 	}{
 		{"set", set(key, session), operationCost{2, 2 * (72 + len(session)), 3, 0}},
 		{"get", get(key), operationCost{1, 97, 0, 0}},
-		{"touch", touch(key, 0), operationCost{2, 2 * 84, 3, 0}},
-		{"gat", unkai.Op{Key: []byte(key), Retouch: true}, operationCost{2, 2 * 84, 3, 0}},
+		{"touch", touch(key, 0), operationCost{2, 2 * 97, 3, 0}},
+		{"gat", unkai.Op{Key: []byte(key), Retouch: true}, operationCost{2, 2 * 97, 3, 0}},
 	} {
 		const runs = 100
 		b := unkai.Batch{Ops: []unkai.Op{tc.op}}

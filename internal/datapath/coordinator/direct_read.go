@@ -18,7 +18,7 @@ import (
 // the read has ended or waits for replicas.
 //
 // Only a batch's worker accesses its direct reads. It reads the local replica itself, and gets one event for the
-// response of each other node (read_messages.go). A read therefore needs no lock, call or event of its own.
+// response of each other node (messages.go). A read therefore needs no lock, call or event of its own.
 
 // directRead is a read that waits for replicas.
 type directRead struct {
@@ -124,8 +124,12 @@ func (w *worker) finishSoleRead(t *task, read *round.Read, call *replica.Call) b
 // applyRead applies a direct read to the chosen record. The other replicas have reported the holds of tag.
 func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, tag hold.Tag) bool {
 	isKnown := t.knowsValueOf(found)
-	if t.op.Quota > 0 && len(found.Record.Item.Value) < found.ValueLen && !isKnown {
+	isOmitted := len(found.Record.Item.Value) < found.ValueLen && !isKnown
+	if isOmitted && t.op.Quota > 0 {
 		return w.completeRead(t, w.budget.Defer(t.op, found.ValueLen))
+	}
+	if isOmitted && t.needsValue() { // It exceeds the largest budget of a message
+		return false
 	}
 	env := command.Env{Now: w.now, MaxValueLen: w.c.cfg.MaxValue}
 	var item unkai.Item
@@ -207,7 +211,7 @@ func (w *worker) startQuorumRead(t *task, read *round.Read) bool {
 }
 
 // sendReads reads the key from more members. Those in withValue also return the value. The requests to other nodes
-// wait for flushReads.
+// wait for flushMessages.
 func (w *worker) sendReads(r *directRead, members, withValue quorum.Mask) {
 	t := r.task
 	r.tally.AddReads(members, withValue)

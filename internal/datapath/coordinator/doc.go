@@ -20,7 +20,7 @@
 //   - Other goroutines notify a worker with an [event]. A hot key's next round can wait for its writers ([roundDelay]).
 //
 // A plain read needs no round if a quorum holds the same version (direct_read.go). Such reads go to the nearest
-// replicas (read_replicas.go), share one message per node (read_messages.go), and precede later operations on
+// replicas (read_replicas.go), share one message per node (messages.go), and precede later operations on
 // their key (read_order.go).
 //
 // # Invariants

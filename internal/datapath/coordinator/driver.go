@@ -155,11 +155,10 @@ func (c *Coordinator) adoptDriver(d *driver) {
 	d.leader = w
 	go func() {
 		c.runDriver(w, d)
+		w.flushMessages()
 		for w.driversLed > 0 {
 			<-w.wake
-			for _, e := range w.drainEvents() {
-				w.handleEvent(e)
-			}
+			w.handleEvents()
 		}
 	}()
 }

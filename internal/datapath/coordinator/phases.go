@@ -50,7 +50,7 @@ func (c *Coordinator) startPhase(w *worker, d *driver) bool {
 	q.tally = d.state.StartTally()
 	q.pending = request.To.Count()
 	d.lastPhase = q
-	isDecided := q.sendRequests(request.To, d.fillRequest)
+	isDecided := q.sendRequests(w, request.To)
 	if previous != nil {
 		previous.release()
 	}
@@ -79,7 +79,7 @@ func (c *Coordinator) resumePhase(w *worker, d *driver) bool {
 	isDecided := q.tally.IsDecided()
 	q.isDecided = isDecided
 	q.mu.Unlock()
-	if sendsMore && q.sendRequests(request.To, d.fillRequest) {
+	if sendsMore && q.sendRequests(w, request.To) {
 		return true
 	}
 	return isDecided

@@ -88,10 +88,13 @@ func (c *Coordinator) newQuorumCall(w *worker, route *topology.Route, m method) 
 	return q
 }
 
-// sendRequests sends a request, initialized by fill, to each of members. They must already count as sent and
-// pending. It reports whether it has decided the call, in which case the leader gets no notification.
-func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isDecided bool) {
-	for i := range q.requests {
+// sendRequests sends the request of the round's current action to each of members. They must already count as sent and
+// pending. It reports whether it has decided the call, in which case the leader w gets no notification.
+func (q *quorumCall) sendRequests(w *worker, members quorum.Mask) (isDecided bool) {
+	// COMPAT(0.9.0): Its replicas accept only reads in a shared message.
+	level := q.driver.state.View().Topology().FeatureLevel()
+	sharesMessages := q.method == methodAccept && q.c.cfg.NewAccepts != nil && level >= topology.SharedAcceptsLevel
+	for i, id := range q.route.Members {
 		if !members.Has(i) {
 			continue
 		}
@@ -99,8 +102,10 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isD
 		req.Done = req
 		req.Buf = req.Buf[:0]
 		req.Optional = q.tally.IsOptional(i)
-		fill(req)
-		if q.callReplica(req) && q.onResponse(req) {
+		q.driver.fillRequest(req)
+		if sharesMessages && id != q.c.cfg.Self && id != 0 && req.MayShareMessage() {
+			w.queueAccept(id, &req.Call)
+		} else if q.callReplica(req) && q.onResponse(req) {
 			isDecided = true
 		}
 	}

@@ -39,14 +39,17 @@ type worker struct {
 	// locations holds the buckets and hashes of the next keys to start; see prefetchRecords.
 	locations [prefetchSize]store.Location
 
-	reads            []directRead   // In the order of their start; zero beyond its length
-	blockedKeys      hashFilter     // Keys whose later tasks may have to wait for a direct read (read_order.go)
-	call             *replica.Call  // Holds the next request of a direct read
-	response         replica.Call   // Holds one response of a readMessage
-	outbox           []*readMessage // Yet to be sent by flushReads
-	pendingResponses int            // Of messages and of the local replica
-	hedgeAt          time.Duration  // When the direct reads are overdue, since waitStart
-	awaitsTransfer   bool           // hedgeAt includes the time to transfer their values
+	reads            []directRead  // In the order of their start; zero beyond its length
+	blockedKeys      hashFilter    // Keys whose later tasks may have to wait for a direct read (read_order.go)
+	call             *replica.Call // Holds the next request of a direct read
+	response         replica.Call  // Holds one response of a readMessage
+	pendingResponses int           // Of messages and of the local replica
+	hedgeAt          time.Duration // When the direct reads are overdue, since waitStart
+	awaitsTransfer   bool          // hedgeAt includes the time to transfer their values
+
+	// flushMessages has yet to send these.
+	queuedReads   []*readMessage
+	queuedAccepts []*replica.Accepts
 
 	wake     wait.Signal
 	alarm    alarm
@@ -134,12 +137,15 @@ func (w *worker) postEvent(e event) bool {
 	return true
 }
 
-// drainEvents returns the queued events. The slice is valid until the next call.
-func (w *worker) drainEvents() []event {
+// handleEvents handles the queued events, and sends the messages that result.
+func (w *worker) handleEvents() {
 	w.mu.Lock()
 	w.drained, w.events = w.events, w.drained[:0]
 	w.mu.Unlock()
-	return w.drained
+	for _, e := range w.drained {
+		w.handleEvent(e)
+	}
+	w.flushMessages()
 }
 
 // waitForTasks handles events until all tasks are complete, and hedges reads and times out tasks
@@ -166,10 +172,7 @@ func (w *worker) waitForTasks(started int) bool {
 	deadline, timedOut := nextDeadline(), false
 	extensions := 0
 	for {
-		for _, e := range w.drainEvents() {
-			w.handleEvent(e)
-		}
-		w.flushReads()
+		w.handleEvents()
 		if w.pendingTasks == 0 {
 			if timedOut || w.pendingResponses > 0 {
 				w.detach()
@@ -187,7 +190,7 @@ func (w *worker) waitForTasks(started int) bool {
 		w.slow = waited >= slowThreshold
 		if waited >= w.hedgeAt {
 			w.hedgeReads()
-			w.flushReads()
+			w.flushMessages()
 		}
 		if waited >= timeout {
 			timeout = w.extendedTimeout(started) + time.Duration(extensions)*w.c.cfg.Timeout

@@ -125,6 +125,7 @@ func (c *Call) Reset() {
 	c.Reserved = false
 	c.ValueOf = Version{}
 	c.Patch = nil
+	c.MaxValueLen = 0
 	c.AllowUnsynced = false
 	c.Optional = false
 	c.IsNewKey = false

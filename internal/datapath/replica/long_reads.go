@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A long msgReadMany can take a while on a slow disk, so it gets a longer timeout. It also runs in
+// A long msgMany can take a while on a slow disk, so it gets a longer timeout. It also runs in
 // its own goroutine, so that it does not delay the other requests and the pings on its connection.
 //
 // While the store is device-bound, every request runs in its own goroutine. A connection would

@@ -13,13 +13,14 @@ type readsInFlight struct {
 // ReadMany sends calls in one message. Each completes through its Done handler.
 func (r *Remote) ReadMany(calls []*Call, budget int) {
 	m := &readsInFlight{calls: calls}
+	m.To = r.to
 	for _, c := range calls {
 		c.Status = Pending
 		m.Add(c, budget)
 		budget = 0
 	}
 	m.Done = m
-	(&Remotes{Network: r.network, Timeout: r.timeout, Kind: r.kind}).SendReads(r.to, &m.Reads)
+	(&Remotes{Network: r.network, Timeout: r.timeout, Kind: r.kind}).SendReads(&m.Reads)
 }
 
 func (m *readsInFlight) CallDone(*peer.Call) {

@@ -170,7 +170,7 @@ func TestServerRejectsInvalidReads(t *testing.T) {
 	f.expect(c, true, Failed, wire.ErrMalformed)
 
 	f.StopBackgroundReads() // A long message is then served at once
-	for count, want := range map[int]Status{MaxReadsPerMessage: OK, MaxReadsPerMessage + 1: Failed} {
+	for count, want := range map[int]Status{MaxCallsPerMessage: OK, MaxCallsPerMessage + 1: Failed} {
 		if !f.readMany(server, 100, slices.Repeat([]*Call{c}, count)...) || c.Status != want {
 			t.Errorf("%d reads: got status %d and %v", count, c.Status, c.Err)
 		}

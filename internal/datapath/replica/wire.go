@@ -10,7 +10,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file encodes the fields of a Call for Remote and Server (remote.go). Nodes of different releases
+// This file encodes the fields of a Call for Remote and Server. Nodes of different releases
 // exchange these messages, so the order of fields and flags is fixed.
 //
 // [Call] documents the fields. A watermark is encoded like a ballot.
@@ -47,7 +47,7 @@ const (
 	msgAccept
 	msgMerge // Merge and Fetch require the feature level for always-writable keys
 	msgFetch
-	msgReadMany // See read_many.go
+	msgMany // See many.go
 )
 
 func (m msgType) isWrite() bool { return m == msgPrepare || m == msgAccept || m == msgMerge }
@@ -242,7 +242,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 }
 
 // maxErrorText limits the error text in a response, in bytes.
-// A longer text is truncated, because each read of a msgReadMany can carry one.
+// A longer text is truncated, because each call of a msgMany can carry one.
 const maxErrorText = 200
 
 // appendResponse encodes the result of c. Only a successful read, prepare or fetch includes a
@@ -301,7 +301,7 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 // only if the response is invalid; the replica's own error is stored in c.Err.
 func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
-	c.Status = Status(r.U8())
+	c.Status, c.Err = Status(r.U8()), nil
 	epochOrHold := r.U32()
 	highest := unkai.Ballot(r.U64())
 	flags := r.U8()

@@ -112,6 +112,7 @@ func (p *process) startStrong(remotes *replica.Remotes) {
 		Local:           pausingReplica{p.local, p},
 		Remote:          func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
 		SendReads:       remotes.SendReads,
+		NewAccepts:      remotes.NewAccepts,
 		Peers:           p.peersOf(endpoint{process: p}),
 		Turns:           p.turns,
 		OnNewerTopology: p.fetchTopology,

@@ -1,11 +1,8 @@
 package nodetest
 
 import (
-	"bytes"
-	"sync"
+	"sync/atomic"
 
-	"unkai"
-	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 )
@@ -14,10 +11,10 @@ import (
 // A test's replicas can then delay or fail reads like their other calls.
 func NewCoordinator(cfg coordinator.Config) *coordinator.Coordinator {
 	if cfg.SendReads == nil {
-		cfg.SendReads = func(to unkai.NodeID, m *replica.Reads) {
+		cfg.SendReads = func(m *replica.Reads) {
 			var remote coordinator.Replica
 			if cfg.Remote != nil {
-				remote = cfg.Remote(to)
+				remote = cfg.Remote(m.To)
 			}
 			if remote == nil {
 				m.Err = errUnreachable
@@ -30,22 +27,10 @@ func NewCoordinator(cfg coordinator.Config) *coordinator.Coordinator {
 	return coordinator.New(cfg)
 }
 
-// DecodeReads returns the reads of a message, and its budget.
-func DecodeReads(m *replica.Reads) (calls []*replica.Call, budget int) {
-	r := wire.NewReader(bytes.Clone(m.Body[1:]))
-	budget = int(r.U32())
-	for c := new(replica.Call); replica.DecodeRead(r, c); c = new(replica.Call) {
-		c.Tag = len(calls)
-		calls = append(calls, c)
-	}
-	return calls, budget
-}
-
 // ServeReads completes a message once a replica has responded to each of its reads. It ignores the budget.
 func ServeReads(m *replica.Reads, to coordinator.Replica) {
-	calls, _ := DecodeReads(m)
-	m.Reply = nil
-	response := &readsResponse{message: m, pending: len(calls)}
+	calls, _ := m.Requests()
+	response := &readsResponse{message: m, calls: calls}
 	for _, c := range calls {
 		c.Done = response
 		if to.Read(c) {
@@ -55,19 +40,13 @@ func ServeReads(m *replica.Reads, to coordinator.Replica) {
 }
 
 type readsResponse struct {
-	mu      sync.Mutex
-	message *replica.Reads
-	pending int
+	message  *replica.Reads
+	calls    []*replica.Call
+	answered atomic.Int64
 }
 
-func (r *readsResponse) OnCallDone(c *replica.Call) {
-	m := r.message
-	r.mu.Lock()
-	m.Reply = replica.AppendReadResponse(m.Reply, c.Tag, c)
-	r.pending--
-	isLast := r.pending == 0
-	r.mu.Unlock()
-	if isLast {
-		m.Done.CallDone(&m.Call)
+func (r *readsResponse) OnCallDone(*replica.Call) {
+	if r.answered.Add(1) == int64(len(r.calls)) {
+		r.message.Respond(r.calls)
 	}
 }
