@@ -103,12 +103,15 @@ func (n *instance) openRouter(p *components) {
 		OnNamespaceOps: p.KeyCounter.RecordOps,
 		Holds:          n.holdTable,
 		Latencies:      &p.Latencies,
-		OnClientOps:    p.HotKeys.RecordOps,
 		SlowLog:        &p.SlowLog,
 		Reclaim:        p.Sweeper.Reclaim,
+		OnClientOps: func(sender unkai.BatchSender, ops []unkai.Op, results []unkai.Result) {
+			p.HotKeys.RecordOps(ops, results)
+			n.homing.Counter.Record(sender, ops)
+		},
 	}
 	n.servers.OpenRouter(router.Config{
-		Local:   n.homing.Counter.Wrap(n.inbound.local),
+		Local:   n.inbound.local,
 		Replica: p.Replica,
 		Network: n.clientNetwork(),
 		Rand:    n.cfg.Rand,

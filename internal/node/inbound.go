@@ -81,7 +81,7 @@ func (n *instance) admitPeers(p *components) {
 		return mux.Dispatch(request)
 	})
 	in.bucketRPCs.open(in.bucketServer)
-	in.operationServer = router.NewServer(p.Gate, n.homing.Counter.Wrap(in.local), n.storedSizeFunc(p.Replica))
+	in.operationServer = router.NewServer(p.Gate, in.local, n.storedSizeFunc(p.Replica))
 	in.operations.open(in.operationServer)
 	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0 /* requestID */)
 	in.isOpen.Store(true)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/datapath/router"
 	"unkai/internal/monitor/activity"
 )
 
@@ -17,6 +18,7 @@ type keyService struct {
 	cluster *clusterServices
 
 	components atomic.Pointer[components] // Nil until all components are open
+	hasStopped atomic.Bool                // The client servers have closed, so only in-process calls can still arrive
 	inProcess  inProcessCalls
 }
 
@@ -32,10 +34,18 @@ func (k *keyService) servingComponents() *components {
 // A quarantined node waits for a peer to confirm that its data directory is current.
 func (k *keyService) isReady() bool { return k.process.Phase() == "" && k.cluster.members.MayServe() }
 
+// checkServing returns the reason for which the node rejects its clients' requests, or nil.
+func (k *keyService) checkServing() error {
+	if k.hasStopped.Load() {
+		return router.ErrStopped
+	}
+	return k.cluster.members.CheckServing()
+}
+
 // Do executes operations for the client servers and for in-process calls. Each call appends at least one result
 // to b.
 func (k *keyService) Do(b *unkai.Batch) {
-	if err := k.cluster.members.CheckServing(); err != nil {
+	if err := k.checkServing(); err != nil {
 		b.Reject(err)
 		return
 	}
@@ -44,7 +54,7 @@ func (k *keyService) Do(b *unkai.Batch) {
 
 // ListPage lists keys as listing.Lister does. The Lister logs its own delays and failures.
 func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	if err := k.cluster.members.CheckServing(); err != nil {
+	if err := k.checkServing(); err != nil {
 		k.recordListing(ctx, q, 0, err)
 		return unkai.Page{}, err
 	}
@@ -69,7 +79,7 @@ func (k *keyService) recordListing(ctx context.Context, q *unkai.List, waited ti
 
 // EstimateCount estimates the number of keys as listing.Lister does.
 func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	if err := k.cluster.members.CheckServing(); err != nil {
+	if err := k.checkServing(); err != nil {
 		return unkai.Count{}, err
 	}
 	return k.components.Load().Lister.EstimateCount(ctx, prefixes)

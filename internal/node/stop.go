@@ -31,9 +31,7 @@ func (n *instance) close(ctx context.Context) error {
 		p.Deleter.Close() // Interrupt deletes by prefix, which closeClients would otherwise wait for
 	}
 	errs := []error{n.servers.closeClients(ctx)}
-	if p != nil {
-		p.Router.Stop()
-	}
+	n.keys.hasStopped.Store(true)
 	n.process.StopTasks()
 	n.drainPeers(ctx)
 	n.inbound.close()

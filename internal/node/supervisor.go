@@ -137,7 +137,7 @@ func (s *supervisor) stopInstance(n *instance) error {
 }
 
 // withOpenInstance calls f, unless the node's store is closed for a recovery. It also calls f after the
-// final stop, when the instance's router rejects new batches.
+// final stop, when the instance rejects new requests.
 func (s *supervisor) withOpenInstance(f func(*instance)) error {
 	s.calls.RLock()
 	defer s.calls.RUnlock()

@@ -6,7 +6,6 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/router"
 )
 
 // Counter counts the client operations that this node has coordinated, and that a home node would attract.
@@ -30,21 +29,8 @@ type forwarder interface {
 	ForwardedBy() (id unkai.NodeID, isGateway bool)
 }
 
-// Wrap returns a coordinator that counts the operations that inner completes.
-func (c *Counter) Wrap(inner router.Coordinator) router.Coordinator { return &counted{c, inner} }
-
-type counted struct {
-	counter *Counter
-	inner   router.Coordinator
-}
-
-func (c *counted) Do(b *unkai.Batch) {
-	first := len(b.Results)
-	c.inner.Do(b)
-	c.counter.record(b.Sender, b.Ops[first:len(b.Results)])
-}
-
-func (c *Counter) record(sender unkai.BatchSender, ops []unkai.Op) {
+// Record counts the operations of a client that this node has completed.
+func (c *Counter) Record(sender unkai.BatchSender, ops []unkai.Op) {
 	top := &c.topology().View
 	if len(top.Nodes) == 1 {
 		return

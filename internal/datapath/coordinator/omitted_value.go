@@ -16,14 +16,16 @@ import (
 // A touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf). For a get, the
 // router may already have read the value from its own replica. An edit of a large value sends a patch.
 
-// needsValue reports whether t needs more than the header of its key's record.
-// t.promised is set for the tasks of EnsureReplicated.
-func (t *task) needsValue() bool {
+// ReadsValue reports whether op needs more than the header of its key's record.
+func ReadsValue(op *unkai.Op) bool {
 	// Only a read of the value records an access, unless the record is written.
 	// A get with Retouch also sets the expiration time. A get with NoBump does not count as an access.
-	recordsAccess := t.op.Kind == unkai.Get && !t.op.Retouch && !t.op.NoBump
-	return t.promised != nil || command.NeedsValue(t.op) || recordsAccess
+	recordsAccess := op.Kind == unkai.Get && !op.Retouch && !op.NoBump
+	return command.NeedsValue(op) || recordsAccess
 }
+
+// needsValue is ReadsValue for a task. t.promised is set for those of EnsureReplicated, which copy the value.
+func (t *task) needsValue() bool { return t.promised != nil || ReadsValue(t.op) }
 
 // knownVersion returns the version whose value the caller of t has, or the zero Version. A group's record holds other
 // values than that of the caller's key.

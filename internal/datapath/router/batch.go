@@ -60,7 +60,7 @@ func (r *Router) routeOps(top *topology.View, b *unkai.Batch) {
 // all reads but the first.
 func (r *Router) canReadDirectly(reads []unkai.Op) bool {
 	for i := 1; i < len(reads); i++ {
-		if reads[i].Quota == 0 {
+		if reads[i].Quota == 0 && loadsValue(&reads[i]) {
 			return false
 		}
 	}

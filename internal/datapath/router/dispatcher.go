@@ -29,8 +29,8 @@ type Dispatcher struct {
 		Start(mayWrite bool) latency.BatchTimer
 		End(latency.BatchTimer) time.Duration
 	}
-	// OnClientOps receives the operations that Do has completed, and their results.
-	OnClientOps func([]unkai.Op, []unkai.Result)
+	// OnClientOps receives the operations that Do has completed, with their sender and their results.
+	OnClientOps func(unkai.BatchSender, []unkai.Op, []unkai.Result)
 	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until
 	// retry returns true or no more space can be freed.
 	Reclaim func(retry func() bool)
@@ -76,7 +76,7 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 		}
 		d.SlowLog.Record(&b.Ops[first], &b.Results[first], took, timings)
 	}
-	d.OnClientOps(b.Ops[first:len(b.Results)], b.Results[first:])
+	d.OnClientOps(b.Sender, b.Ops[first:len(b.Results)], b.Results[first:])
 }
 
 // Dispatch runs the operations that have no result yet, and records no latency. It splits a

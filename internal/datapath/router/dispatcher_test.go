@@ -65,7 +65,7 @@ func TestSlowBatchIsLoggedOnce(t *testing.T) {
 		var slow activity.SlowLog
 		d := &Dispatcher{
 			Topology: func() *topology.View { return &new(topology.Topology).View }, Strong: slowCoordinator{},
-			Latencies: new(latency.Recorder), OnClientOps: func([]unkai.Op, []unkai.Result) {}, SlowLog: &slow,
+			Latencies: new(latency.Recorder), OnClientOps: func(unkai.BatchSender, []unkai.Op, []unkai.Result) {}, SlowLog: &slow,
 		}
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
 			d.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("k")}, {Kind: kind}}})

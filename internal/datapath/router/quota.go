@@ -34,8 +34,8 @@ func returnsValue(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.NoValu
 
 // loadsValue reports whether the memory that op needs depends on the size of the stored value.
 func loadsValue(op *unkai.Op) bool {
-	isConcatenation := op.Kind == unkai.Append || op.Kind == unkai.Prepend
-	return returnsValue(op) || isConcatenation || op.Kind == unkai.Program || op.UsesGroup()
+	isNumber := op.Kind == unkai.Increment || op.Kind == unkai.Decrement
+	return coordinator.ReadsValue(op) && (!isNumber || op.UsesGroup())
 }
 
 // mustRepeat reports whether an operation has not started for lack of memory, or because its coordinator

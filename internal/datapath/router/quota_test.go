@@ -190,8 +190,8 @@ func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
 	if rt.Do(&b); len(b.Results) != 1 || string(c.values["k"]) != "v" {
 		t.Fatalf("%d results, and the value is %q", len(b.Results), c.values["k"])
 	}
-	rt.Stop()
-	if rt.Do(&b); b.Results[1].Status != unkai.Failed || b.Results[2].Status != unkai.OK {
+	b.Reject(router.ErrStopped)
+	if b.Results[1].Status != unkai.Failed || b.Results[2].Status != unkai.OK {
 		t.Errorf("got %+v", b.Results)
 	}
 }

@@ -32,9 +32,8 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be shared.
 type Router struct {
 	cfg         Config
-	forwarded   atomic.Int64 // See Stats
-	retried     atomic.Int64 // See Stats
-	stopped     atomic.Bool
+	forwarded   atomic.Int64           // See Stats
+	retried     atomic.Int64           // See Stats
 	fanouts     sync.Pool              // *fanout
 	clients     sync.Pool              // *admission.Client, for batches without a sender
 	clocks      sync.Map               // unkai.NodeID → *remoteClock
@@ -66,11 +65,7 @@ type Config struct {
 	Rand func() uint64
 }
 
-// Errors for operations that were not applied.
-var (
-	errStopped   = errors.New("this node is stopping; use another")
-	errNoReplica = errors.New("none of the key's replicas can be reached, or none completed the operation in time")
-)
+var errNoReplica = errors.New("none of the key's replicas can be reached, or none completed the operation in time")
 
 // New returns a Router.
 func New(cfg Config) *Router {
@@ -101,16 +96,9 @@ func (r *Router) Stats() Stats {
 	return Stats{r.cfg.Gate.Stats(), r.forwarded.Load(), r.retried.Load()}
 }
 
-// Stop makes the router reject new batches. Running batches continue.
-func (r *Router) Stop() { r.stopped.Store(true) }
-
 // Do completes at least one of the operations of b that have no result yet; see unkai.Batch.Run. No stage below it
 // returns a partial result.
 func (r *Router) Do(b *unkai.Batch) {
-	if r.stopped.Load() {
-		b.Reject(errStopped)
-		return
-	}
 	first := len(b.Results)
 	if first == len(b.Ops) {
 		return

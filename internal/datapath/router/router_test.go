@@ -66,15 +66,6 @@ func TestOverloadIsRejected(t *testing.T) {
 	})
 }
 
-func TestStoppedRouterRejectsBatches(t *testing.T) {
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	rt := router.New(router.Config{Self: 1, Topology: func() *topology.View { return &top.View }})
-	rt.Stop()
-	b := newBatch(2)
-	rt.Do(b)
-	checkRejected(t, b, "stopping")
-}
-
 // Writes that wait for an eviction must not cause that eviction to be rejected.
 func TestOverloadAdmitsBackgroundOperations(t *testing.T) {
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"errors"
 	"sync"
 	"time"
 
@@ -43,6 +44,9 @@ const (
 	congestionPollInterval = 10 * time.Millisecond
 )
 
+// ErrStopped rejects an operation that arrives while its node stops. The operation was not applied.
+var ErrStopped = errors.New("this node is stopping; use another")
+
 // NewServer returns a Server that runs operations on local.
 func NewServer(gate *admission.Gate, local Coordinator, storedSize coordinator.SizeFunc) *Server {
 	s := &Server{
@@ -68,7 +72,7 @@ func (s *Server) assignWorker(req *peer.Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return errStopped
+		return ErrStopped
 	}
 	if s.busyBySender[req.From] >= maxWorkers-s.busy {
 		return admission.ErrOverloaded

@@ -15,7 +15,7 @@ type blockedCoordinator chan struct{}
 
 func (c blockedCoordinator) Do(b *unkai.Batch) {
 	<-c
-	b.Reject(errStopped)
+	b.Reject(ErrStopped)
 }
 
 type rejectionCounter struct{ atomic.Int64 }
