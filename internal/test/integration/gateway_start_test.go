@@ -38,7 +38,7 @@ func TestGatewayIsNotReadyBeforeItsPortsOpen(t *testing.T) {
 		if httpAddr == "" { // It is bound first
 			httpAddr = l.Addr().String()
 		}
-		return observedListener{l, func() {
+		return &observedListener{l, func() {
 			opened++
 			if code, text, err := readyz(t, httpAddr); code != http.StatusServiceUnavailable {
 				t.Errorf("before client port %d opens: got %d %s, %v", opened, code, text, err)
