@@ -35,9 +35,7 @@ func TestGatewayIsNotReadyBeforeItsPortsOpen(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		if httpAddr == "" { // It is bound first
-			httpAddr = l.Addr().String()
-		}
+		httpAddr = l.Addr().String() // It is bound last
 		return &observedListener{l, func() {
 			opened++
 			if code, text, err := readyz(t, httpAddr); code != http.StatusServiceUnavailable {
