@@ -310,6 +310,8 @@ func (ft *FaultTolerance) describeRestartSafety() string {
 		return "not safe: " + ft.RestartUnconfirmed
 	case len(ft.ImpairedNodes(EffectAtRisk)) > 0:
 		return "not safe: first fix the nodes that are AT RISK, which might not return"
+	case len(ft.Slow) > 0:
+		return "not safe: first fix the nodes that are SLOW, which might not carry a quorum"
 	case len(ft.CriticalNodes)+len(ft.Unreachable) >= ft.Nodes:
 		return "not safe: every live node is needed for a quorum"
 	case len(ft.CriticalNodes) > 4: // Too many IDs for one line

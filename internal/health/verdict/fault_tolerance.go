@@ -15,9 +15,10 @@ const maxListedBuckets = 16
 
 // NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes. A node that
 // reports that it cannot serve counts as down. A node that is at risk (EffectAtRisk) serves now but might
-// not return from a restart, so it counts towards availability but not towards fault tolerance.
+// not return from a restart, so it counts towards availability but not towards fault tolerance. So do the slow nodes:
+// requests avoid them, and nothing shows that they could carry a quorum.
 func NewFaultTolerance(
-	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults,
+	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults, slow ...api.SlowNode,
 ) *api.FaultTolerance {
 	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
 	ft := computeFaultTolerance(top, isServing, isFull, faults)
@@ -25,9 +26,11 @@ func NewFaultTolerance(
 	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i api.Impairment) bool {
 		return !slices.Contains(members, i.Node)
 	})
-	atRisk := slices.DeleteFunc(ft.ImpairedNodes(api.EffectAtRisk), func(id string) bool {
-		return slices.Contains(ft.Unreachable, id)
-	})
+	atRisk := ft.ImpairedNodes(api.EffectAtRisk)
+	for _, n := range slow {
+		atRisk = append(atRisk, n.Node)
+	}
+	atRisk = slices.DeleteFunc(atRisk, func(id string) bool { return slices.Contains(ft.Unreachable, id) })
 	if len(atRisk) > 0 {
 		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id.String()) }
 		discountNodes(ft, atRisk, computeFaultTolerance(top, isReliable, isFull, faults))

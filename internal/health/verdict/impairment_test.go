@@ -49,6 +49,14 @@ func TestImpairmentsLowerFaultTolerance(t *testing.T) {
 	}
 }
 
+func TestSlowNodeAddsNoFaultTolerance(t *testing.T) {
+	slow := api.SlowNode{Node: unkai.NodeID(3).String(), Cause: "link"}
+	ft := NewFaultTolerance(newFiveNodeTopology(t), allExcept(), noneIsFull, nil, slow)
+	if ft.RestartSafe || ft.ToleratedFailures() != 0 || ft.Unavailable != 0 {
+		t.Errorf("got %+v", ft)
+	}
+}
+
 func TestReportsOfOneImpairmentAreMerged(t *testing.T) {
 	observed := api.Impairment{Node: "c", Task: "connections", Effect: api.EffectAtRisk}
 	own := api.Impairment{Node: "b", Task: "repair", Effect: api.EffectDegraded}

@@ -272,8 +272,8 @@ func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
 	return nil
 }
 
-// keepsQuorums reports whether the remaining nodes that are not at risk can serve every key. It disregards failed
-// connections, which may be the fault of the node that restarts. The probes test those between the remaining nodes.
+// keepsQuorums reports whether the remaining nodes that are neither slow nor at risk can serve every key. It disregards
+// failed connections, which may be the fault of the node that restarts. The probes test those between the other nodes.
 func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, remaining []unkai.NodeID) bool {
 	isReliable := map[string]bool{}
 	for _, id := range remaining {
@@ -284,6 +284,9 @@ func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, 
 		if i.Effect == api.EffectAtRisk && kind != finding.NewConnectionsFail && kind != finding.LinkBroken {
 			delete(isReliable, i.Node)
 		}
+	}
+	for _, n := range ft.Slow {
+		delete(isReliable, n.Node)
 	}
 	isUp := func(id unkai.NodeID) bool { return isReliable[id.String()] }
 	after := verdict.NewFaultTolerance(top, isUp, s.Members.IsFull, s.Members.StoreFaults())

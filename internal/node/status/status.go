@@ -301,7 +301,7 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 	acknowledgesWrites := func(id unkai.NodeID) bool {
 		return isServing(id) && (nodes.Slow == nil || !nodes.IsStalled(id.String()))
 	}
-	ft := verdict.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
+	ft := verdict.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults, nodes.Slow...)
 	if ft.Reads.WithoutQuorum > 0 && nodes.Slow != nil {
 		verdict.CountAsReadable(ft, verdict.NewFaultTolerance(top, isServing, s.Members.IsFull, faults))
 	}

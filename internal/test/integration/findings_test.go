@@ -23,8 +23,8 @@ type delayedDisk struct {
 func (d delayedDisk) DiskLatency() time.Duration { return time.Duration(d.latency.Load()) }
 func (delayedDisk) ProbeDisk()                   {}
 
-// One node has a slow disk. The gateway is healthy, and all its requests succeed.
-func TestSlowNodeDoesNotLoseGateways(t *testing.T) {
+// One node has a slow disk. The gateway is healthy and all its requests succeed, but no other node may restart.
+func TestSlowNodeKeepsGatewaysAndBlocksRestarts(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		env := envOf(t)
 		var latencies [3]atomic.Int64
@@ -78,6 +78,15 @@ func TestSlowNodeDoesNotLoseGateways(t *testing.T) {
 					t.Errorf("node %d has the critical finding %s: %s", i, f.Code, f.Describe())
 				}
 			}
+		}
+		// The node is not stalled and passes every probe, but nothing shows that it could carry a quorum.
+		ft := fetchReport[api.Status](t, all[0], "/v1/status?confirm&probe").FaultTolerance
+		if len(ft.Slow) != 1 || ft.Slow[0].Stalled || ft.RestartSafe {
+			t.Errorf("beside the slow nodes %+v, a restart is safe: %v", ft.Slow, ft.RestartSafe)
+		}
+		checkContains(t, findRestartObjection(t, all[0], all[1]), "no quorum without")
+		if objection := findRestartObjection(t, all[0], all[2]); objection != "" {
+			t.Errorf("the restart of the slow node: %s", objection)
 		}
 	})
 }
