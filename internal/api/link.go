@@ -1,6 +1,10 @@
 package api
 
-import "time"
+import (
+	"time"
+
+	"unkai/internal/monitor/stat"
+)
 
 // Link describes a node's outgoing connections to one peer. Counters start with the process.
 type Link struct {
@@ -20,36 +24,35 @@ type Link struct {
 	BytesOut    int64   `json:"bytes_out"`
 }
 
+// Report declares the link's statistics.
+func (l *Link) Report(out *stat.Set) {
+	add := func(value any, line, metric, help string) {
+		out.Add(value).StatsIn("peers", l.Node+":"+line).Metric("peer_"+metric, help, "peer", l.Node)
+	}
+	add(l.Up, "up", "up",
+		"1 if the peer node is reachable, else 0. In a large cluster, it can be 1 without a direct connection.")
+	add(l.InFlight, "open", "open", "Requests to the peer node that await a response.")
+	add(l.QueuedBytes, "waiting_bytes", "waiting_bytes", "Bytes queued for sending to the peer node.")
+	add(l.Calls, "questions", "questions_total", "Requests sent to the peer node.")
+	add(l.Rejected, "refused", "refused_total",
+		"Requests not sent to the peer node because the queue was full or there was no connection.")
+	add(l.Timeouts, "timeouts", "timeouts_total", "Requests to the peer node that timed out.")
+	add(l.Lost, "lost", "lost_total", "Requests to the peer node that failed because the connection broke.")
+	add(l.Connects, "connects", "connects_total", "Connections established to the peer node, including reconnections.")
+	add(l.BytesIn, "bytes_received", "received_bytes_total",
+		"Bytes received on this process's outgoing connections to the peer node.")
+	add(l.BytesOut, "bytes_sent", "sent_bytes_total",
+		"Bytes sent on this process's outgoing connections to the peer node.")
+	out.Add(int64(l.RoundTrip*1e6)).StatsIn("peers", l.Node+":round_trip_us")
+	out.Add(l.RoundTrip).Metric("peer_round_trip_seconds",
+		"Network round-trip time in seconds to the peer node: the shortest of the last eight measurements.", "peer", l.Node)
+}
+
 // ZoneTraffic counts the peer-protocol bytes that a process has exchanged with the nodes of a zone.
 type ZoneTraffic struct {
 	Zone     string `json:"zone"`
 	BytesIn  int64  `json:"bytes_in"`
 	BytesOut int64  `json:"bytes_out"`
-}
-
-// ManagerStatus describes a node's work as a manager.
-type ManagerStatus struct {
-	IsManager         bool  `json:"manager"`
-	IsLeader          bool  `json:"lead"`       // The leader advances jobs
-	LeaderSince       int64 `json:"lead_since"` // Unix milliseconds; 0 if not the leader
-	Rounds            int64 `json:"rounds"`     // Paxos rounds started
-	TopologyChanges   int64 `json:"learned"`    // Topologies adopted
-	TopologyChangedAt int64 `json:"since"`      // When the current topology was adopted, in Unix milliseconds
-}
-
-// OperationStats counts operations in flight and operations that left the common path. SiblingReads is an input of
-// the cluster statistics (node/status/cluster_stats.go).
-type OperationStats struct {
-	Running          int64 `json:"running"`
-	Waiting          int64 `json:"waiting,omitempty"` // Batches that await admission
-	Rejected         int64 `json:"refused"`           // Too many were in flight
-	Forwarded        int64 `json:"sent"`              // Sent to another node
-	Rerouted         int64 `json:"rerouted"`          // Retried on another coordinator
-	Prepared         int64 `json:"prepared"`          // Rounds that needed a prepare phase
-	Hedged           int64 `json:"hedged"`            // Reads sent to more replicas than required
-	KeysTransferred  int64 `json:"moved"`             // Keys transferred to other replicas
-	BytesTransferred int64 `json:"-"`                 // Size of the keys and values transferred
-	SiblingReads     int64 `json:"-"`                 // Reads that found siblings
 }
 
 // seconds converts d to seconds, truncated to microseconds.

@@ -65,16 +65,6 @@ type NamespaceSettings struct {
 	HashTags      bool   `json:"hash_tags,omitempty"` // The keys of a hash tag share a record
 }
 
-// EventualStats describes a node's work on always-writable keys. Counters start with the process.
-type EventualStats struct {
-	Hints           int64 `json:"hints"` // Hints stored for unreachable replicas
-	HintBytes       int64 `json:"hint_bytes"`
-	UnderReplicated int64 `json:"short"`  // Writes that reached fewer than W nodes
-	Hinted          int64 `json:"hinted"` // Writes sent to fallback nodes as hints
-	HandedOff       int64 `json:"handed"` // Hints delivered to their replicas
-	PeerReads       int64 `json:"asked"`  // Operations that had to read from other replicas
-}
-
 // NamespaceRequest is the JSON that sets or removes a namespace.
 type NamespaceRequest struct {
 	Action string `json:"do"` // set, remove

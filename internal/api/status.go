@@ -23,8 +23,7 @@ import (
 	"cmp"
 	"time"
 
-	"unkai"
-	"unkai/internal/monitor/latency"
+	"unkai/internal/monitor/stat"
 )
 
 // Status is the JSON of /v1/status. Most fields from Incarnation on are unset unless the process is
@@ -109,8 +108,9 @@ type Status struct {
 	// AwaitingReplicas is true while a node is empty or is being refilled.
 	AwaitingReplicas bool `json:"-"`
 	// StoreKind and Sync are known before Store is.
-	StoreKind, Sync string         `json:"-"`
-	Throttle        ThrottleStatus `json:"-"`
+	StoreKind, Sync string `json:"-"`
+	// Stats holds the statistics of the components; see [Status.SetStats].
+	Stats stat.Set `json:"-"`
 	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
 	LastBackupAt int64 `json:"-"`
 }
@@ -121,16 +121,6 @@ func (s *Status) Subject() Subject {
 		return GatewaySubject(cmp.Or(s.Host, "on this host"), s.Addresses.Listen)
 	}
 	return NodeSubject(s.Node)
-}
-
-// ThrottleStatus describes how fast a node copies records to other nodes.
-type ThrottleStatus struct {
-	Throughput   int64   // bytes in the last second
-	Limit        int64   // bytes per second, or 0 without a limit
-	LatencyRatio float64 // client latency relative to before the copying, or 0 without clients
-	SlowReceiver bool
-	Rebuilding   bool  // the copying restores missing replicas
-	CopiedBytes  int64 // since the process started
 }
 
 // Addresses are the listen addresses of a node or gateway. That of a disabled port is "off". A gateway
@@ -196,118 +186,4 @@ func NewLatency(batches int, p99 time.Duration) *Latency {
 		return nil
 	}
 	return &Latency{Batches: batches, P99: seconds(p99)}
-}
-
-// StoreStatus is the store's part of a Status. Sizes are in bytes.
-type StoreStatus struct {
-	Kind        string `json:"kind"`
-	Sync        string `json:"sync"`
-	Items       int64  `json:"items"`
-	Tombstones  int64  `json:"tombstones"`
-	Bytes       int64  `json:"bytes"` // Of keys and values
-	Used        int64  `json:"used"`  // Of disk or memory
-	Limit       int64  `json:"limit"` // 0 means none
-	Full        bool   `json:"full"`
-	Corrupt     int64  `json:"damaged"`
-	Writes      int64  `json:"writes"`
-	Syncs       int64  `json:"syncs"`
-	CacheHits   int64  `json:"cache_hits"`
-	CacheMisses int64  `json:"cache_misses"`
-	CacheBytes  int64  `json:"cache_bytes"`
-	// UnreadableValues counts the values that a secondary index could not read.
-	UnreadableValues int64 `json:"-"`
-	// IndexBacklog counts the records whose stale index entries await removal.
-	IndexBacklog int64 `json:"-"`
-	// The sweeper's backlog: the age of the oldest expired key, the longest wait of a bucket for a
-	// purge, and the buckets that await a scan.
-	ExpiryBacklogSeconds int64 `json:"-"`
-	PurgeBacklogSeconds  int64 `json:"-"`
-	SweepBacklogBuckets  int64 `json:"-"`
-	// Scanned counts the records that scans have read since startup, by purpose.
-	Scanned map[string]int64 `json:"-"`
-	// The backlog of compactions; see store.Stats.
-	CompactionDebt int64         `json:"-"`
-	Level0Depth    int64         `json:"-"`
-	WriteStalls    int64         `json:"-"`
-	WriteDelay     time.Duration `json:"-"`
-	// SyncDurations is the latency of the fsyncs that Syncs counts.
-	SyncDurations latency.Snapshot `json:"-"`
-	// Evictions counts the keys of cache namespaces that this node has evicted.
-	Evictions int64 `json:"evictions"`
-}
-
-// ClientsStatus is the part of a Status that describes the memcached and Redis ports.
-type ClientsStatus struct {
-	Connections    int64 `json:"connections"`
-	MaxConnections int   `json:"max_connections"`
-	Accepted       int64 `json:"accepted"`
-	Rejected       int64 `json:"rejected"`
-	IdleClosed     int64 `json:"idle_closed"`
-	Failures       int64 `json:"failures"`
-	InDoubt        int64 `json:"in_doubt"` // A subset of Failures
-	FailureCloses  int64 `json:"-"`        // connections closed to signal a failure
-	NoMemory       int64 `json:"no_memory"`
-	Panics         int64 `json:"panics"`
-	BufferBytes    int64 `json:"buffer_bytes"`
-	// Evicted counts the connections that were closed to protect other clients, by cause.
-	Evicted map[string]int64 `json:"evicted,omitempty"`
-	// RedisRefusals lists the refused Redis commands, the most recent first.
-	RedisRefusals []Refusal `json:"redis_refusals,omitempty"`
-	// Counts is keyed by memcached stat names such as get_hits.
-	Counts map[string]int64 `json:"counts"`
-	// Durations is the latency of the operations, by kind.
-	Durations [unkai.Kinds]latency.Snapshot `json:"-"`
-}
-
-// RepairStatus describes anti-entropy repair of the buckets that this node compares and the records
-// that it stores. Counters start with the process.
-type RepairStatus struct {
-	// OldestBucket is the bucket least recently found identical on all replicas, or nil if there is
-	// none. OldestSeconds is how long ago that was.
-	OldestSeconds    float64        `json:"oldest_seconds"`
-	OldestBucket     *int           `json:"oldest_bucket"`
-	Unreconciled     int64          `json:"unreconciled"` // keys that differed at the last comparison
-	Equal            int64          `json:"equal"`        // comparisons that found a bucket equal
-	Different        int64          `json:"different"`    // comparisons that initially found a difference
-	RecordsInstalled int64          `json:"adopted"`      // records copied to this node
-	RecordsSent      int64          `json:"brought"`      // records that this node had copied to others
-	Rounds           int64          `json:"settled"`      // keys that needed a round
-	Failed           int64          `json:"failed"`       // records that a replica failed to store
-	Bytes            int64          `json:"bytes"`        // bytes of requests and responses
-	CorruptKeys      int64          `json:"damaged"`      // keys that are corrupt and not yet restored
-	Restored         int64          `json:"healed"`       // corrupt records restored from replicas
-	Purged           int64          `json:"purged"`       // tombstones and obsolete records purged
-	PurgeBacklog     []PurgeBacklog `json:"waits"`        // tombstones that cannot be purged yet
-	Scrubbed         int64          `json:"-"`            // records checked by the background scrub
-	ScrubPasses      int64          `json:"-"`            // complete passes of the scrub
-	ScrubCorrupt     int64          `json:"-"`            // corrupt records found by the scrub
-	ScrubBucket      int64          `json:"-"`            // the bucket that the scrub reads now or next
-	ScrubMismatches  int64          `json:"-"`            // buckets whose tree or counters the scrub corrected
-	RebuildBacklog   int64          `json:"-"`            // buckets whose tree or counters await a scan
-}
-
-// RoundsStatus is the coordinator's part of a Status.
-type RoundsStatus struct {
-	Shared   int64 `json:"shared"`   // Operations that shared a consensus round with another
-	Expired  int64 `json:"expired"`  // Expired items that were found and removed
-	Retried  int64 `json:"retried"`  // Rounds retried because of a newer topology or ballot
-	Timeouts int64 `json:"timeouts"` // Operations that timed out
-	// BallotsUsed is the fraction of the ballot counters that the node has used, from 0 to 1.
-	BallotsUsed float64 `json:"ballots_used"`
-}
-
-// PurgeBacklog groups the tombstones that cannot be purged yet for the same reason.
-type PurgeBacklog struct {
-	// Reason is one of:
-	//   - "away": a replica is unreachable
-	//   - "silent": a replica is reachable but did not respond
-	//   - "different": a replica may hold an older record
-	//   - "moving": the bucket is migrating
-	//   - "lost": a replica was lost and is not yet replaced
-	//   - "data_loss": the operator has not acknowledged a loss in the bucket
-	//   - "due": the obstacle is gone, and the next sweep will retry
-	Reason string `json:"why"`
-	Node   string `json:"node,omitempty"` // The node that blocks the purge, if any
-	Items  int64  `json:"items"`
-	Bytes  int64  `json:"bytes"` // Size of the keys and records
 }

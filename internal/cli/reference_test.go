@@ -20,7 +20,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"unkai/internal/api"
+	"unkai/internal/datapath/router"
+	"unkai/internal/node"
 	"unkai/internal/server/admin"
+	"unkai/internal/server/frontend"
 	"unkai/internal/test/testenv"
 )
 
@@ -226,13 +229,15 @@ func formatSettings(title string, cmd *cobra.Command) string {
 	return table
 }
 
-// fullStatus returns the status of a node that exports every metric.
-func fullStatus() api.Status {
+// fullStatus returns the status of a node that exports every metric. The statistics are those of a real node.
+func fullStatus(t *testing.T) api.Status {
+	n := startMemoryNode(t, func(*node.Config) {})
+	defer stopMemoryNode(t, n)
 	return api.Status{
-		Ready: true, Clock: &api.ClockStatus{}, Clients: &api.ClientsStatus{RedisRefusals: []api.Refusal{{}}, Evicted: map[string]int64{"stalled": 0}}, Operations: &api.OperationStats{},
-		Store: &api.StoreStatus{Scanned: map[string]int64{"scrub": 0}}, Rounds: &api.RoundsStatus{}, Manager: &api.ManagerStatus{},
-		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, ZoneTraffic: []api.ZoneTraffic{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
-		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
+		Ready: true, Stats: n.Status().Stats, Clock: &api.ClockStatus{}, FaultTolerance: &api.FaultTolerance{},
+		Clients: &api.ClientsStatus{RedisRefusals: []api.Refusal{{}}},
+		Repair:  &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
+		Links:   []api.Link{{}}, ZoneTraffic: []api.ZoneTraffic{{}}, Namespaces: []api.Namespace{{Prefix: "cart:"}},
 		TLS: &api.TLSStatus{}, LastBackupAt: 1,
 		Findings:     []api.Finding{{CausedBy: "node_down"}},
 		IsInMinority: true,
@@ -241,10 +246,12 @@ func fullStatus() api.Status {
 }
 
 func generateMetrics(t *testing.T) string {
-	ofNode := scrapeMetrics(t, fullStatus())
-	gatewayStatus := fullStatus()
-	gatewayStatus.Gateway = true
-	ofGateway := scrapeMetrics(t, gatewayStatus)
+	status := fullStatus(t)
+	ofNode := scrapeMetrics(t, status)
+	status.Gateway, status.Stats = true, nil
+	frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&status.Stats)
+	router.Stats{}.Report(&status.Stats)
+	ofGateway := scrapeMetrics(t, status)
 	all := maps.Clone(ofGateway)
 	maps.Copy(all, ofNode)
 	table := formatHeader("All metrics", "Name", "Type", "Labels", "Exported by", "Description")

@@ -181,7 +181,7 @@ func walkJSONKeys(t reflect.Type, at string, add func(key, kind string)) {
 			switch {
 			case f.Anonymous && name == "":
 				walkJSONKeys(f.Type, at, add)
-			case f.IsExported() && name != "-":
+			case f.IsExported() && name != "-" && f.Type != reflect.TypeFor[api.OtherStats]():
 				walkJSONKeys(f.Type, strings.TrimPrefix(at+"."+cmp.Or(name, f.Name), "."), add)
 			}
 		}
@@ -194,17 +194,33 @@ func walkJSONKeys(t reflect.Type, at string, add func(key, kind string)) {
 	}
 }
 
+// addDeclaredKeys adds the keys of /v1/status that statistics declare.
+func addDeclaredKeys(add func(string, ...any), at string, value any) {
+	object, isObject := value.(map[string]any)
+	switch {
+	case at == "clients.counts" || at == "clients.evicted": // Their fields are maps
+	case isObject:
+		for key, v := range object {
+			addDeclaredKeys(add, strings.TrimPrefix(at+"."+key, "."), v)
+		}
+	default:
+		walkJSONKeys(reflect.TypeOf(value), at, func(key, kind string) { add("json GET /v1/status: %s %s", key, kind) })
+	}
+}
+
 // addAdminNames adds the routes and metrics of a node that has every feature.
 func addAdminNames(t *testing.T, add func(string, ...any)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	status := fullStatus(t)
+	addDeclaredKeys(add, "", status.Stats.Object())
 	s := admin.New(admin.Config{
 		Events:  func(context.Context) (api.EventList, error) { return api.EventList{}, nil },
 		Cluster: struct{ api.ClusterInspector }{}, // Registers the routes; never called
 		Clients: func() *frontend.Server { return nil },
-		Status:  fullStatus,
+		Status:  func() api.Status { return status },
 		Log:     slog.New(slog.DiscardHandler),
 	})
 	served := make(chan error, 1)
@@ -248,29 +264,12 @@ func addAdminNames(t *testing.T, add func(string, ...any)) {
 
 // addNodeNames adds the stats names and the files of a data directory.
 func addNodeNames(t *testing.T, add func(string, ...any)) {
-	start := func(change func(*node.Config)) *node.Node {
-		cfg := node.DefaultConfig()
-		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Zone = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 8<<20, "a"
-		cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-		cfg.Log, cfg.Attach = slog.New(slog.DiscardHandler), node.AttachManual
-		change(&cfg)
-		n, err := node.Start(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	stop := func(n *node.Node) {
-		if err := n.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	}
 	var data string
-	one := start(func(cfg *node.Config) { data = cfg.DataDir })
-	defer stop(one)
+	one := startMemoryNode(t, func(cfg *node.Config) { data = cfg.DataDir })
+	defer stopMemoryNode(t, one)
 	// A job for a stopped node keeps running, so the job's stats are present.
-	two := start(func(cfg *node.Config) { cfg.Join = []string{one.PeerAddr()} })
-	stop(two)
+	two := startMemoryNode(t, func(cfg *node.Config) { cfg.Join = []string{one.PeerAddr()} })
+	stopMemoryNode(t, two)
 	if _, err := one.Operator().StartJob(t.Context(), api.JobRequest{Kind: "attach", Nodes: []string{two.ID().String()}, Force: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -307,4 +306,23 @@ func readStatNames(t *testing.T, address, command string) (names []string) {
 		names = append(names, words[1])
 	}
 	return names
+}
+
+func startMemoryNode(t *testing.T, change func(*node.Config)) *node.Node {
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Zone = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 8<<20, "a"
+	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	cfg.Log, cfg.Attach = slog.New(slog.DiscardHandler), node.AttachManual
+	change(&cfg)
+	n, err := node.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+func stopMemoryNode(t *testing.T, n *node.Node) {
+	if err := n.Stop(context.Background()); err != nil {
+		t.Error(err)
+	}
 }

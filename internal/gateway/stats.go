@@ -3,12 +3,14 @@ package gateway
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"sync"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/process/stats"
-	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 )
 
@@ -85,41 +87,31 @@ func (gw *Gateway) fetchStats(ctx context.Context) *stats.Cluster {
 
 // statsSection returns the gateway's part of a section of the memcached command "stats". Values
 // about stored data are the cluster's, and are omitted until a node has reported them.
-func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
-	var out stats.Lines
-	switch top := gw.watcher.Topology(); section {
-	case "":
-		if cluster := gw.clusterStats.get(); cluster != nil {
-			out.AddStore(&cluster.Total)
-			out = append(out, cluster.General...)
+func (gw *Gateway) statsSection(section string) ([]stat.Line, bool) {
+	var own stat.Set
+	top := gw.watcher.Topology()
+	if section == "peers" {
+		for _, l := range gw.listLinks() {
+			l.Report(&own)
 		}
-		out.AddProcess(gw.id, &top.View, stats.Operations(gw.ports.Router))
-		out.Add("unkai_nodes_away", len(top.Nodes)-gw.countReachableNodes())
-	case "settings":
-		if cluster := gw.clusterStats.get(); cluster != nil {
-			out.Add("maxbytes", cluster.Total.Limit)
-		}
-		out.AddLimits(&gw.cfg.ClientLimits, gw.cfg.Listen)
-		out.Add("prefix", gw.cfg.Prefix)
-		out.AddEvictionSetting(&top.View)
-		out.Add("buckets", top.Buckets)
-		out.Add("http", listen.FormatAddr(gw.ports.HTTP))
-	case "items":
-		if cluster := gw.clusterStats.get(); cluster != nil {
-			out.AddItems(&cluster.Total)
-		}
-	case "slabs":
-		if cluster := gw.clusterStats.get(); cluster != nil {
-			out.AddSlabs(&cluster.Total, gw.ports.Frontend.Stats().Commands)
-		}
-	case "cluster":
-		if cluster := gw.clusterStats.get(); cluster != nil {
-			out = append(out, cluster.Cluster...)
-		}
-	case "peers":
-		out.AddPeers(stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport))
-	default:
+		return own.Sections()[section], true
+	}
+	if !slices.Contains([]string{"", "settings", "items", "slabs", "cluster", stat.InfoSection}, section) {
 		return nil, false
 	}
-	return out, true
+	gw.ports.Router.Stats().Report(&own)
+	stats.ReportTopology(&own, gw.id, &top.View)
+	stats.ReportLimits(&own, &gw.cfg.ClientLimits, gw.cfg.Listen)
+	own.Add(len(top.Nodes) - gw.countReachableNodes()).Stats("unkai_nodes_away")
+	own.Add(gw.cfg.Prefix).StatsIn("settings", "prefix")
+	own.Add(listen.FormatAddr(gw.ports.HTTP)).StatsIn("settings", "http")
+	lines := own.Sections()[section]
+	if cluster := gw.clusterStats.get(); cluster != nil {
+		return append(cluster.Lines(section), lines...), true
+	}
+	return lines, true
+}
+
+func (gw *Gateway) listLinks() []api.Link {
+	return stats.Links(gw.watcher.Topology().NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 }

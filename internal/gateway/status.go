@@ -11,6 +11,7 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/process/clientside"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/auth"
@@ -159,9 +160,11 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 	s.Buckets = top.Buckets
 	s.Quorum = &api.Quorum{N: n, R: r, W: w}
 	s.ConfiguredN = top.N
-	s.Clients = stats.Clients(gw.ports.Frontend, gw.cfg.MaxConns)
-	s.Operations = stats.Operations(gw.ports.Router)
-	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
+	var all stat.Set
+	gw.ports.Frontend.Report(&all)
+	gw.ports.Router.Stats().Report(&all)
+	s.SetStats(all)
+	s.Links = gw.listLinks()
 	for _, f := range gw.retries.ListPersistent() {
 		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{
 			Node:   "gateway",

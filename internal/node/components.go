@@ -1,8 +1,6 @@
 package node
 
 import (
-	"slices"
-
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/core/topology"
@@ -29,7 +27,6 @@ import (
 	"unkai/internal/replication/transfer"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
-	"unkai/internal/store/disk"
 )
 
 // components are the parts of a node that need an open store. openComponents creates them.
@@ -70,6 +67,8 @@ func (k *keyService) statusSources() *status.Sources {
 	}
 	return &status.Sources{
 		FillStatus: k.fillStatus,
+		Report:     k.report,
+		Throttle:   p.Throttle,
 		Replica:    p.Replica,
 		KeyCounter: p.KeyCounter,
 		HotKeys:    &p.HotKeys,
@@ -96,99 +95,13 @@ func (n *instance) storeFaults() api.StoreFaults {
 	return out
 }
 
-// fillStatus copies the counters of the components into a status.
+// fillStatus sets the parts of a status that describe the node's own work.
 func (k *keyService) fillStatus(out *api.Status) {
 	p := k.components.Load()
-	manager := k.cluster.members.ManagerStats()
-	leaderSince := p.Controller.LeaderSince()
-	strong := p.Coordinator.Stats()
-	alwaysWritable := p.Eventual.Stats()
-	throttleState := p.Throttle.State()
-	reads, writes := p.Latencies.Recent()
-	out.Store = k.storeCounters(p)
-	out.Clients = stats.Clients(p.Frontend, k.cfg.MaxConns)
-	out.Rounds = &api.RoundsStatus{
-		Shared:   strong.Shared,
-		Expired:  strong.Expired,
-		Retried:  strong.Retried,
-		Timeouts: strong.Timeouts,
-	}
-	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
-	out.Operations = stats.Operations(p.Router)
+	out.SetStats(k.report())
 	out.Overload = p.describeOverload()
-	out.Operations.Prepared = strong.Prepared
-	out.Operations.Hedged = strong.Hedged
-	out.Operations.SiblingReads = alwaysWritable.SiblingReads
-	out.Operations.KeysTransferred = p.Migrator.TransferredRecords()
-	out.Operations.BytesTransferred = p.Migrator.TransferredBytes()
 	out.ClientLatencies = stats.ClientLatencies(p.Frontend)
-	out.Latencies = &api.Latencies{
-		Reads:  api.NewLatency(reads.Batches, reads.P99),
-		Writes: api.NewLatency(writes.Batches, writes.P99),
-	}
-	out.Eventual = &api.EventualStats{
-		UnderReplicated: alwaysWritable.UnderReplicated,
-		Hinted:          alwaysWritable.Hinted,
-		HandedOff:       alwaysWritable.HandedOff,
-		PeerReads:       alwaysWritable.PeerReads,
-	}
-	out.Manager = &api.ManagerStatus{
-		IsManager:         slices.Contains(k.cluster.members.Topology().Managers, k.id),
-		IsLeader:          leaderSince != 0,
-		LeaderSince:       leaderSince,
-		Rounds:            manager.Rounds,
-		TopologyChanges:   manager.TopologyChanges,
-		TopologyChangedAt: manager.ChangedAt,
-	}
-	out.Repair = p.repairStatus(k.cfg.Now())
-	out.Throttle = api.ThrottleStatus{
-		Throughput:   throttleState.Throughput,
-		Limit:        throttleState.RateLimit,
-		LatencyRatio: throttleState.LatencyRatio,
-		SlowReceiver: throttleState.SlowReceiver,
-		Rebuilding:   throttleState.Rebuilding,
-		CopiedBytes:  p.Throttle.CopiedBytes(),
-	}
-	if hints := p.Eventual.Hints(); hints != nil {
-		h := hints.StoreStats()
-		out.Eventual.Hints, out.Eventual.HintBytes = h.Items+h.Tombstones, h.Bytes
-	}
-}
-
-func (e *env) storeCounters(p *components) *api.StoreStatus {
-	st, backlog := p.Engine.Stats(), p.Sweeper.Backlog()
-	out := &api.StoreStatus{
-		Kind:                 e.cfg.Store,
-		Sync:                 e.cfg.syncPolicy(),
-		Items:                st.Items,
-		Tombstones:           st.Tombstones,
-		Bytes:                st.Bytes,
-		Used:                 st.UsedBytes,
-		Limit:                st.LimitBytes,
-		Full:                 st.Full,
-		Corrupt:              st.Corrupt,
-		Writes:               st.Writes,
-		Syncs:                st.Syncs,
-		CacheHits:            st.CacheHits,
-		CacheMisses:          st.CacheMisses,
-		CacheBytes:           st.CacheBytes,
-		CompactionDebt:       st.CompactionDebt,
-		Level0Depth:          st.Level0Depth,
-		WriteStalls:          st.WriteStalls,
-		WriteDelay:           st.WriteDelay,
-		UnreadableValues:     p.Indexes.UnreadableValues(),
-		Evictions:            p.Limiter.Evictions(),
-		IndexBacklog:         p.Indexes.Backlog(),
-		Scanned:              p.Replica.ScannedRecords(),
-		ExpiryBacklogSeconds: int64(backlog.Expiry.Seconds()),
-		PurgeBacklogSeconds:  int64(backlog.Purge.Seconds()),
-		SweepBacklogBuckets:  int64(backlog.Scans),
-	}
-	out.Scanned["index_cleanup"] = p.Indexes.ScannedRecords()
-	if engine, ok := p.Engine.(*disk.Engine); ok {
-		out.SyncDurations = engine.SyncDurations()
-	}
-	return out
+	out.Latencies = new(stats.Latencies(&p.Latencies))
 }
 
 // describeOverload returns nil unless the node is overloaded.
@@ -197,51 +110,4 @@ func (p *components) describeOverload() *api.Overload {
 		return stats.Overload(p.Gate, "disk")
 	}
 	return stats.Overload(p.Gate, "cpu")
-}
-
-func (p *components) repairStatus(now int64) *api.RepairStatus {
-	r, records, scrubbed := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
-	out := &api.RepairStatus{
-		Unreconciled:     r.Unreconciled,
-		Equal:            r.Compared,
-		Different:        r.Differed,
-		RecordsInstalled: records.Installed.Load(),
-		RecordsSent:      records.Sent.Load(),
-		Rounds:           records.Rounds.Load(),
-		Failed:           records.Failed.Load(),
-		Bytes:            records.BytesSent.Load() + records.BytesReceived.Load(),
-		Purged:           p.Replica.Stats().Purged,
-		CorruptKeys:      p.Replica.Corrupt.Count(),
-		Restored:         p.Replica.Corrupt.RestoredCount(),
-		PurgeBacklog:     []api.PurgeBacklog{},
-		Scrubbed:         scrubbed.Records,
-		ScrubPasses:      scrubbed.Passes,
-		ScrubCorrupt:     scrubbed.Corrupt,
-		ScrubBucket:      scrubbed.Bucket,
-		ScrubMismatches:  scrubbed.Mismatches,
-		RebuildBacklog:   p.Repairer.RebuildBacklog(),
-	}
-	if r.OldestVerifiedAt != 0 {
-		out.OldestBucket = new(int(r.OldestBucket))
-		out.OldestSeconds = float64(max(0, now-r.OldestVerifiedAt)) / 1000
-	}
-	for _, b := range p.Sweeper.BlockedTombstones() {
-		backlog := api.PurgeBacklog{Reason: blockReasons[b.Reason], Items: b.Items, Bytes: b.Bytes}
-		if b.Node != 0 {
-			backlog.Node = b.Node.String()
-		}
-		out.PurgeBacklog = append(out.PurgeBacklog, backlog)
-	}
-	return out
-}
-
-// blockReasons are the released names of the reasons why tombstones cannot be purged.
-var blockReasons = map[sweep.BlockReason]string{
-	sweep.BlockedByUnreachable:  "away",
-	sweep.BlockedByUnresponsive: "silent",
-	sweep.BlockedByStaleReplica: "different",
-	sweep.BlockedByMigration:    "moving",
-	sweep.BlockedByLostReplica:  "lost",
-	sweep.BlockedUntilSweep:     "due",
-	sweep.BlockedByDataLoss:     "data_loss",
 }

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
@@ -280,15 +281,15 @@ func (c *Config) syncPolicy() string {
 }
 
 // settingsLines returns the node's lines of the memcached command "stats settings".
-func (c *Config) settingsLines() (out stats.Lines) {
-	out.AddLimits(&c.ClientLimits, c.Listen)
-	out.Add("data", c.DataDir)
-	out.Add("store", c.Store)
-	out.Add("sync", c.Sync)
-	out.Add("cache", c.CacheBytes)
-	out.Add("memory", c.MemoryBytes)
-	out.Add("n", c.N)
-	out.Add("r", c.R)
-	out.Add("w", c.W)
+func (c *Config) settingsLines() (out stat.Set) {
+	stats.ReportLimits(&out, &c.ClientLimits, c.Listen)
+	out.Add(c.DataDir).StatsIn("settings", "data")
+	out.Add(c.Store).StatsIn("settings", "store")
+	out.Add(c.Sync).StatsIn("settings", "sync")
+	out.Add(c.CacheBytes).StatsIn("settings", "cache")
+	out.Add(c.MemoryBytes).StatsIn("settings", "memory")
+	out.Add(c.N).StatsIn("settings", "n")
+	out.Add(c.R).StatsIn("settings", "r")
+	out.Add(c.W).StatsIn("settings", "w")
 	return out
 }

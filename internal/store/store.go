@@ -376,34 +376,6 @@ type Snapshot interface {
 	Close() error
 }
 
-// Stats holds an engine's counters. Record counts are exact, even after a crash. Each record is
-// counted in one of Items, Tombstones and Promises. A corrupt record may or may not be counted
-// until it is restored, purged or dropped.
-type Stats struct {
-	Items        int64 // Includes expired items
-	Tombstones   int64
-	Promises     int64 // Records with no accepted value
-	Bytes        int64 // Size of the keys, values and causal metadata of Items
-	UsedBytes    int64 // Memory or disk space in use
-	LimitBytes   int64 // Maximum of UsedBytes; 0 if the engine sets no limit
-	Full         bool  // Whether writes that need more space are rejected
-	ReusesSpace  bool  // Whether a delete frees space at once, even if UsedBytes stays the same
-	Rejected     int64 // Writes that failed with ErrFull; counted only if ReusesSpace is set
-	Corrupt      int64 // Corrupt records found since the engine was opened
-	MissingFiles int64 // Files of values that were missing or truncated at the start and are still referenced
-	Syncs        int64 // Number of fsyncs
-	Writes       int64 // Writes applied
-	CacheHits    int64 // Reads served without the disk, in engines that use one
-	CacheMisses  int64
-	CacheBytes   int64
-
-	CompactionDebt int64         // Bytes that compactions must rewrite to catch up
-	Level0Depth    int64         // Sublevels in level 0 of the LSM tree
-	WriteStalls    int64         // Times that all writes stopped for a flush or a compaction
-	WriteDelay     time.Duration // Total delay of commits for the sake of compactions
-	IsDiskBound    bool          // Whether operations mostly wait for the disk
-}
-
 // SetCounts sets Items, Tombstones, Promises and Bytes.
 func (s *Stats) SetCounts(c Counts) {
 	s.Items = c.Items

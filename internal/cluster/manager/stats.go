@@ -1,15 +1,18 @@
 package manager
 
-// Stats holds a Manager's counters.
-type Stats struct {
-	Rounds          int64 // Paxos phases that this manager has started
-	TopologyChanges int64 // topologies installed
-	ChangedAt       int64 // when the current one was installed or loaded, in milliseconds since 1970
-}
+import "unkai/internal/monitor/stat"
 
-// Stats returns the current counters.
-func (m *Manager) Stats() Stats {
-	return Stats{m.rounds.Load(), m.changes.Load(), m.changedAt.Load()}
+// Report declares the manager's statistics.
+func (m *Manager) Report(out *stat.Set) {
+	out.Add(m.rounds.Load()).JSON("deciding.rounds").StatsIn("cluster", "manager_rounds").
+		Metric("manager_rounds_total", "Paxos rounds that this node started to decide the next topology.")
+	out.Add(m.changes.Load()).JSON("deciding.learned").StatsIn("cluster", "topologies").
+		Metric("topologies_total", "Topology versions that this node has adopted.")
+	changedAt := m.changedAt.Load() // In Unix milliseconds
+	out.Add(changedAt).JSON("deciding.since")
+	out.Add(changedAt/1000).StatsIn("cluster", "epoch_since")
+	out.Add(float64(changedAt)/1000).
+		Metric("epoch_since_seconds", "Unix time at which this node adopted the current topology.")
 }
 
 func (m *Manager) countChange() {

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
 )
@@ -104,8 +105,8 @@ func (s *topologySource) UpdateSince(known json.RawMessage) (json.RawMessage, er
 
 var errNotMember = errors.New("this node is not a member yet")
 
-// ManagerStats returns the counters of this node's manager.
-func (s *topologySource) ManagerStats() manager.Stats { return s.manager.Load().Stats() }
+// ReportManager declares the statistics of this node's manager.
+func (s *topologySource) ReportManager(out *stat.Set) { s.manager.Load().Report(out) }
 
 // NotifyNewerTopology triggers a fetch from a node that has a newer topology. It does not block.
 func (s *topologySource) NotifyNewerTopology(from unkai.NodeID) {

@@ -18,6 +18,7 @@ import (
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/store"
 )
 
@@ -119,17 +120,6 @@ type counters struct {
 	shared, expired, retried, timeouts, prepared, hedged atomic.Int64
 }
 
-// Stats counts uncommon events only, so that the fast path does not update a counter that all cores
-// share.
-type Stats struct {
-	Shared   int64 // operations that another operation's round served
-	Expired  int64 // expired items replaced by tombstones
-	Retried  int64 // rounds retried with a newer epoch or ballot
-	Timeouts int64 // operations that timed out
-	Prepared int64 // rounds that ran phase 1
-	Hedged   int64 // reads sent to extra replicas after a delay
-}
-
 // New returns a coordinator. The cluster's hash space must not change afterwards.
 func New(cfg Config) *Coordinator {
 	if cfg.OnNewerTopology == nil {
@@ -165,13 +155,23 @@ func New(cfg Config) *Coordinator {
 	return c
 }
 
-// Stats returns the current counters.
-func (c *Coordinator) Stats() Stats {
+// Report declares the coordinator's statistics.
+func (c *Coordinator) Report(out *stat.Set) {
 	n := &c.counters
-	return Stats{
-		Shared: n.shared.Load(), Expired: n.expired.Load(), Retried: n.retried.Load(),
-		Timeouts: n.timeouts.Load(), Prepared: n.prepared.Load(), Hedged: n.hedged.Load(),
-	}
+	out.Add(n.shared.Load()).JSON("rounds.shared").Stats("unkai_rounds_shared").Sum("shared", stat.Total).
+		Metric("operations_shared_total", "Operations that shared a consensus round with another operation on the same key.")
+	out.Add(n.expired.Load()).JSON("rounds.expired").Stats("reclaimed").Info("Stats", "expired_keys").
+		Sum("expired", stat.Total).Metric("items_expired_total", "Expired items that this node found and removed.")
+	out.Add(n.retried.Load()).JSON("rounds.retried").
+		Metric("rounds_retried_total", "Consensus rounds retried because of a newer topology or ballot.")
+	out.Add(n.timeouts.Load()).JSON("rounds.timeouts").Stats("unkai_timeouts").Sum("timeouts", stat.Total).
+		Metric("operations_timeout_total", "Operations that timed out at this node's coordinator.")
+	out.Add(n.prepared.Load()).JSON("operations.prepared").StatsIn("cluster", "rounds_prepared").
+		Metric("rounds_prepared_total", "Consensus rounds that needed a Paxos prepare phase.")
+	out.Add(n.hedged.Load()).JSON("operations.hedged").StatsIn("cluster", "reads_hedged").
+		Metric("reads_hedged_total", "Reads sent to more replicas than the read quorum requires (hedged reads).")
+	out.Add(c.BallotsUsed()).JSON("rounds.ballots_used").Metric("ballots_used_ratio",
+		"Fraction of the ballot counters that this node has used. At 1, it stores no more values.")
 }
 
 // Do runs the operations of b that have no result yet. Those on one key take effect in order, and those on

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/store"
 )
 
@@ -106,15 +107,6 @@ type bucketState struct {
 
 type counters struct{ underReplicated, hinted, handedOff, peerReads, siblingReads atomic.Int64 }
 
-// Stats holds a Coordinator's counters.
-type Stats struct {
-	UnderReplicated int64 // Writes acknowledged with fewer than W copies
-	Hinted          int64 // Writes sent to fallback nodes
-	HandedOff       int64 // Hints delivered to replicas
-	PeerReads       int64 // Operations that fetched the key from other nodes
-	SiblingReads    int64 // Reads that found siblings
-}
-
 // MaxValue is the maximum value size of an always-writable key, in bytes. A record with several such
 // siblings must fit in replica.MaxCausalBytes.
 const MaxValue = 4 << 20
@@ -202,12 +194,25 @@ func (c *Coordinator) Close() error {
 	return nil
 }
 
-// Stats returns the current counters.
-func (c *Coordinator) Stats() Stats {
+// Report declares the coordinator's statistics.
+func (c *Coordinator) Report(out *stat.Set) {
 	n := &c.counters
-	return Stats{
-		n.underReplicated.Load(), n.hinted.Load(), n.handedOff.Load(), n.peerReads.Load(), n.siblingReads.Load(),
+	out.Add(n.underReplicated.Load()).JSON("always_writable.short").Metric("changes_short_total",
+		"Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.")
+	out.Add(n.hinted.Load()).JSON("always_writable.hinted").Metric("hints_given_total",
+		"Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.")
+	out.Add(n.handedOff.Load()).JSON("always_writable.handed").
+		Metric("hints_handed_over_total", "Hints that this node has delivered to their replicas (hinted handoff).")
+	out.Add(n.peerReads.Load()).JSON("always_writable.asked") // Operations that fetched the key from other nodes
+	out.Add(n.siblingReads.Load()).Stats("kai_unreconciled").Stats("kai_unreconciled_get").Sum("siblings", stat.Total)
+	var held store.Stats
+	if hints := c.Hints(); hints != nil {
+		held = hints.StoreStats()
 	}
+	out.Add(held.Items+held.Tombstones).JSON("always_writable.hints").
+		Metric("hints", "Hints (writes kept for unreachable replicas) that this node stores.")
+	out.Add(held.Bytes).JSON("always_writable.hint_bytes").
+		Metric("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.")
 }
 
 // OnRecordsDropped must be called when this node drops or loses records of a bucket. Later writes

@@ -19,6 +19,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 )
 
@@ -94,6 +95,22 @@ type Stats struct {
 // Stats returns the current counters.
 func (r *Router) Stats() Stats {
 	return Stats{r.cfg.Gate.Stats(), r.forwarded.Load(), r.retried.Load()}
+}
+
+// Report declares the statistics of the router and its admission gate.
+func (s Stats) Report(out *stat.Set) {
+	out.Add(s.Running).JSON("operations.running").Stats("unkai_operations_running").
+		Metric("operations_running", "Client operations in flight.")
+	out.Add(s.Waiting).JSON("operations.waiting").
+		Metric("admission_waiting", "Batches of requests that wait for admission.")
+	out.Add(s.Rejected).JSON("operations.refused").Stats("unkai_operations_refused").
+		Metric("operations_refused_total", "Client operations rejected because too many were in flight.")
+	out.Add(s.Forwarded).JSON("operations.sent").Stats("unkai_operations_sent").
+		Metric("operations_sent_total", "Client operations forwarded to a coordinator on another node.")
+	out.Add(s.Retried).JSON("operations.rerouted").Stats("unkai_operations_rerouted").
+		Metric("operations_rerouted_total",
+			"Client operations sent to another coordinator because the first was unavailable.")
+	out.Add(s.IsOverloaded).Metric("overloaded", "1 while requests wait long for admission or are rejected, else 0.")
 }
 
 // Do completes at least one of the operations of b that have no result yet; see unkai.Batch.Run. No stage below it

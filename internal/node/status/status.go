@@ -42,13 +42,14 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/process/stats"
 	"unkai/internal/query/nsstats"
+	"unkai/internal/replication/throttle"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/frontend"
 )
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
@@ -58,8 +59,8 @@ type Reporter struct {
 	Listen, HTTP, Redis string // addresses, or "off"
 	Sentinel, Metrics   string // likewise
 	Launch              stats.Launch
-	Store, Sync         string          // storage engine and sync policy
-	Settings            []frontend.Stat // the configuration, for "stats settings"
+	Store, Sync         string   // storage engine and sync policy
+	Settings            stat.Set // the configuration, for "stats settings"
 
 	Members   *membership.Membership
 	RPC       *rpc.Endpoint
@@ -98,6 +99,9 @@ type Reporter struct {
 type Sources struct {
 	// FillStatus sets the parts of a status that count the node's own work.
 	FillStatus func(*api.Status)
+	// Report returns the node's statistics.
+	Report     func() stat.Set
+	Throttle   *throttle.Pacer
 	Replica    *replica.Local
 	KeyCounter *nsstats.Counter
 	HotKeys    *activity.KeyTracker
@@ -106,7 +110,7 @@ type Sources struct {
 }
 
 const (
-	statsMethod      rpc.Method[rpc.Empty, *stats.Store]         = "stats"
+	statsMethod      rpc.Method[rpc.Empty, stat.Terms]           = "stats"
 	hotKeysMethod    rpc.Method[rpc.Empty, []activity.HotKey]    = "hot"
 	slowLogMethod    rpc.Method[slowLogMessage, *slowLogMessage] = "slow"
 	historyMethod    rpc.Method[rpc.Empty, *activity.Samples]    = "hour"
@@ -264,10 +268,10 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 	} else {
 		out.Eventual = nil
 	}
-	if t := &out.Throttle; out.Job != nil && t.Limit > 0 {
+	if t := sources.Throttle.State(); out.Job != nil && t.RateLimit > 0 {
 		out.Job.Throttled = []api.ThrottledNode{{
 			Node:         out.Node,
-			Rate:         t.Limit,
+			Rate:         t.RateLimit,
 			LatencyRatio: t.LatencyRatio,
 			Rebuilding:   t.Rebuilding,
 			SlowDisk:     t.SlowReceiver && len(jobs.FullReceivers(&top.Placement, m.IsFull)) == 0,

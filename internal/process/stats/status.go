@@ -1,7 +1,7 @@
 // Package stats builds the parts of api.Status and of the memcached command "stats" that nodes and
 // gateways have in common.
 //
-// [Lines] builds the replies to "stats", and [UsageMeter] measures the process. Package api defines the other terms.
+// Package stat declares statistics, and [UsageMeter] measures the process. Package api defines the other terms.
 package stats
 
 import (
@@ -12,7 +12,6 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/datapath/router"
 	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/peer"
@@ -64,48 +63,11 @@ func JoinProblems(s *api.Status) string {
 	return cmp.Or(strings.Join(all, "; "), s.RejectReason)
 }
 
-// Clients returns the counters of the server behind the client ports, which may be nil.
-func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
-	if server == nil {
-		return &api.ClientsStatus{MaxConnections: maxConns}
-	}
-	c := server.Stats()
-	return &api.ClientsStatus{
-		Connections:    c.OpenConnections,
-		MaxConnections: maxConns,
-		Accepted:       c.TotalConnections,
-		Rejected:       c.RejectedConnections,
-		IdleClosed:     c.IdleKicks,
-		Failures:       c.Failures,
-		FailureCloses:  c.FailureCloses,
-		InDoubt:        c.InDoubt,
-		NoMemory:       c.NoMemory,
-		Panics:         c.Panics,
-		BufferBytes:    c.BufferBytes,
-		Evicted:        c.Evictions,
-		RedisRefusals:  server.Refusals(),
-		Counts:         c.Commands,
-		Durations:      server.Durations(),
-	}
-}
-
 // CountOperations returns the reads, writes and failures of a server's clients since it started.
 // Each operation is either a read or a write, even if it failed.
 func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
 	reads, writes = server.CountOperations()
 	return reads, writes, server.Stats().Failures
-}
-
-// Operations returns the counters of a router.
-func Operations(r *router.Router) *api.OperationStats {
-	s := r.Stats()
-	return &api.OperationStats{
-		Running:   s.Running,
-		Waiting:   s.Waiting,
-		Rejected:  s.Rejected,
-		Forwarded: s.Forwarded,
-		Rerouted:  s.Retried,
-	}
 }
 
 // Links returns the state of the connections to nodes, in the given order. port may be nil.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"unkai/internal/api"
+	"unkai/internal/monitor/latency"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
 )
@@ -80,7 +81,12 @@ func ClientLatencies(server *frontend.Server) api.Latencies {
 	if server == nil {
 		return api.Latencies{}
 	}
-	reads, writes := server.Latencies.Recent()
+	return Latencies(&server.Latencies)
+}
+
+// Latencies returns the recent latency of the batches that r has recorded.
+func Latencies(r *latency.Recorder) api.Latencies {
+	reads, writes := r.Recent()
 	return api.Latencies{
 		Reads:  api.NewLatency(reads.Batches, reads.P99),
 		Writes: api.NewLatency(writes.Batches, writes.P99),

@@ -19,6 +19,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
+	"unkai/internal/monitor/stat"
 )
 
 // Client sends bucket RPCs to other nodes. The components of a node share one Client and its
@@ -69,6 +70,20 @@ type Counters struct {
 	Failed        atomic.Int64 // records that the local replica failed to install
 	BytesSent     atomic.Int64 // in requests
 	BytesReceived atomic.Int64 // in responses
+}
+
+// Report declares the counters as statistics.
+func (c *Counters) Report(out *stat.Set) {
+	out.Add(c.Installed.Load()).JSON("repair.adopted").Metric("repair_adopted_total",
+		"Records that anti-entropy repair or bucket migration copied to this node from other replicas.")
+	out.Add(c.Sent.Load()).JSON("repair.brought").Metric("repair_brought_total",
+		"Records that this node's anti-entropy repair or bucket migration copied to other replicas.")
+	out.Add(c.Rounds.Load()).JSON("repair.settled").Metric("repair_settled_total",
+		"Keys that anti-entropy repair or bucket migration reconciled with a consensus round.")
+	out.Add(c.Failed.Load()).JSON("repair.failed").Metric("repair_failed_total",
+		"Records that anti-entropy repair or bucket migration failed to store on this node.")
+	out.Add(c.BytesSent.Load()+c.BytesReceived.Load()).JSON("repair.bytes").Metric("repair_bytes_total",
+		"Bytes of requests and responses exchanged by anti-entropy repair, bucket migration, key listings and backups.")
 }
 
 // ErrReplicaNotReady reports that a replica is in another epoch or has not built the bucket's

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/monitor/stat"
 )
 
 // verification records when a bucket was last verified. Only the bucket's leader keeps the record current, although
@@ -42,6 +43,24 @@ type Stats struct {
 	// instead if it is later. The time is 0 if no bucket has been compared.
 	OldestVerifiedAt int64
 	OldestBucket     unkai.Bucket // the least recently verified bucket
+}
+
+// Report declares the statistics of anti-entropy repair. now is in Unix milliseconds.
+func (s Stats) Report(out *stat.Set, now int64) {
+	out.Add(s.Compared).JSON("repair.equal").
+		Metric("repair_equal_total", "Anti-entropy comparisons that found a bucket identical on all replicas.")
+	out.Add(s.Differed).JSON("repair.different").
+		Metric("repair_different_total", "Anti-entropy comparisons that initially found a difference between replicas.")
+	out.Add(s.Unreconciled).JSON("repair.unreconciled").
+		Metric("unreconciled", "Keys known to differ between replicas, in the buckets that this node repairs.")
+	var age float64
+	if s.OldestVerifiedAt != 0 {
+		age = float64(max(0, now-s.OldestVerifiedAt)) / 1000
+		out.Add(s.OldestBucket).JSON("repair.oldest_bucket")
+	}
+	out.Add(age).JSON("repair.oldest_seconds")
+	out.Add(int64(age)).Metric("repair_oldest_seconds",
+		"Seconds since this node's least recently verified bucket was found identical on all replicas.")
 }
 
 // Stats returns the current statistics.

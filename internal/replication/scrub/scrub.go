@@ -17,6 +17,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
+	"unkai/internal/monitor/stat"
 )
 
 // Scrubber reads every record once every few days, so that corruption is detected while the other
@@ -66,6 +67,18 @@ type Stats struct {
 	// Mismatches counts the buckets whose tree or counters were rebuilt because they did not match
 	// the records.
 	Mismatches int64
+}
+
+// Report declares the scrubber's statistics.
+func (s Stats) Report(out *stat.Set) {
+	out.Add(s.Records).Metric("scrub_records_total", "Records checked for corruption by the background scrub.")
+	out.Add(s.Passes).Metric("scrub_passes_total",
+		"Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.")
+	out.Add(s.Corrupt).Metric("scrub_damaged_total", "Corrupt records found by the background scrub.")
+	out.Add(s.Bucket).
+		Metric("scrub_bucket", "The bucket that the background scrub has reached. It continues there after a restart.")
+	out.Add(s.Mismatches).Metric("scrub_mismatches_total",
+		"Buckets whose Merkle tree or namespace counts the background scrub rebuilt because they did not match the records.")
 }
 
 // Stats returns the current counters.

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/monitor/latency"
+	"unkai/internal/monitor/stat"
 )
 
 // Pacer limits the rate of background copies according to client latency. Set the exported fields, then call Run.
@@ -91,6 +92,18 @@ func (p *Pacer) State() State {
 		s.Rebuilding = busier == &rebuild
 	}
 	return s
+}
+
+// ReportStats declares the statistics of background copying.
+func (p *Pacer) ReportStats(out *stat.Set) {
+	s := p.State()
+	out.Add(p.CopiedBytes()).Metric("copy_bytes_total", "Bytes that this node copied to other nodes in the background.")
+	out.Add(s.Throughput).Metric("copy_bytes_per_second",
+		"Rate in bytes per second at which this node copied data to other nodes in the last second. Prefer the rate of unkai_copy_bytes_total.")
+	out.Add(s.RateLimit).Metric("copy_limit_bytes_per_second",
+		"Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.")
+	out.Add(s.LatencyRatio).Metric("copy_strain",
+		"Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load.")
 }
 
 // ReportedRatios returns the latency ratios of this node's clients, by which its senders pace

@@ -6,11 +6,8 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/api"
-
-	"github.com/prometheus/client_golang/prometheus"
+	"unkai/internal/monitor/stat"
 )
-
-// These Prometheus metrics describe namespaces and always-writable keys.
 
 // maxNamespaceLabels is how many namespaces, in prefix order, get their own label. The others share
 // one label.
@@ -23,73 +20,40 @@ const (
 	otherNamespaces = "all other namespaces"
 )
 
-type namespaceMetric struct {
-	desc  *prometheus.Desc
-	kind  prometheus.ValueType
-	value func(*api.Namespace) int64
-}
-
-func newNamespaceMetric(
-	name, help string, kind prometheus.ValueType, value func(*api.Namespace) int64,
-) namespaceMetric {
-	return namespaceMetric{prometheus.NewDesc("unkai_namespace_"+name, help, []string{"namespace"}, nil), kind, value}
-}
-
-// namespaceMetrics are exported only if namespaces exist. The gauges count a bucket on its first reachable
-// replica, so the next replica reports the keys of a node that is down.
-var namespaceMetrics = []namespaceMetric{
-	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first reachable replica. Sum over all nodes for the cluster's total.",
-		prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
-	newNamespaceMetric("bytes",
-		"Size in bytes of the namespace's keys and values for which this node is the first reachable replica.",
-		prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
-	newNamespaceMetric("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first reachable replica.",
-		prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
-	newNamespaceMetric("operations_total", "Operations on the namespace that this node has run.",
-		prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
-	newNamespaceMetric("conflicts_total",
-		"Reads of the namespace at this node that found siblings (conflicting versions).",
-		prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
-	newNamespaceMetric("evictions_total",
-		"Keys of the namespace that this node has evicted. Sum over all nodes for the cluster's total.",
-		prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Evictions }),
-}
-
-// eventualMetrics are exported only if the status has statistics for always-writable keys.
-// A node's status has them if any namespace exists, whatever its consistency mode.
-var eventualMetrics = []metric{
-	newGauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.",
-		func(s *api.Status) int64 { return s.Eventual.Hints }),
-	newGauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.",
-		func(s *api.Status) int64 { return s.Eventual.HintBytes }),
-	newCounter("hints_given",
-		"Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.",
-		func(s *api.Status) int64 { return s.Eventual.Hinted }),
-	newCounter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).",
-		func(s *api.Status) int64 { return s.Eventual.HandedOff }),
-	newCounter("changes_short",
-		"Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.",
-		func(s *api.Status) int64 { return s.Eventual.UnderReplicated }),
-}
-
-func collectNamespaces(s *api.Status, ch chan<- prometheus.Metric) {
-	if s.Eventual != nil {
-		collectMetrics(ch, s, eventualMetrics)
-	}
-	for _, m := range namespaceMetrics {
-		othersTotal := int64(0)
-		for i := range s.Namespaces {
-			n := &s.Namespaces[i]
-			if i > maxNamespaceLabels { // Entry 0 is the default for all other keys.
-				othersTotal += m.value(n)
-				continue
-			}
-			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(m.value(n)), namespaceLabel(n.Prefix))
+// reportNamespaces declares the metrics of the namespaces. The gauges count a bucket on its first reachable replica, so
+// the next replica reports the keys of a node that is down.
+func reportNamespaces(out *stat.Set, all []api.Namespace) {
+	var previous stat.Set
+	for i, n := range all {
+		label := namespaceLabel(n.Prefix)
+		if i > maxNamespaceLabels { // Entry 0 is the default for all other keys.
+			label = otherNamespaces
 		}
-		if len(s.Namespaces) > maxNamespaceLabels+1 {
-			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(othersTotal), otherNamespaces)
+		values := describeNamespace(&n, "namespace", label)
+		if i <= maxNamespaceLabels+1 {
+			*out, previous = append(*out, values...), values
+			continue
+		}
+		for j, sum := range previous {
+			sum.Value = sum.Number() + values[j].Number()
 		}
 	}
+}
+
+func describeNamespace(n *api.Namespace, labels ...string) (out stat.Set) {
+	out.Add(n.Keys).Metric("namespace_keys",
+		"Keys in the namespace for which this node is the first reachable replica. Sum over all nodes for the cluster's total.", labels...)
+	out.Add(n.Bytes).Metric("namespace_bytes",
+		"Size in bytes of the namespace's keys and values for which this node is the first reachable replica.", labels...)
+	out.Add(n.KeysWithSiblings).Metric("namespace_keys_with_siblings",
+		"Keys in the namespace that have siblings (conflicting versions) and for which this node is the first reachable replica.", labels...)
+	out.Add(n.Operations).
+		Metric("namespace_operations_total", "Operations on the namespace that this node has run.", labels...)
+	out.Add(n.Conflicts).Metric("namespace_conflicts_total",
+		"Reads of the namespace at this node that found siblings (conflicting versions).", labels...)
+	out.Add(n.Evictions).Metric("namespace_evictions_total",
+		"Keys of the namespace that this node has evicted. Sum over all nodes for the cluster's total.", labels...)
+	return out
 }
 
 // namespaceLabel returns a prefix as a label. It quotes a prefix that is not printable UTF-8, and

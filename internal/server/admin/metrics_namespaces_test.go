@@ -11,7 +11,7 @@ import (
 // The metrics stay valid and add up for any number of namespaces with any prefixes.
 func TestNamespaceLabelsAreBounded(t *testing.T) {
 	s := servingStatus()
-	s.Eventual, s.Namespaces = &api.EventualStats{Hints: 3}, []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}
+	s.Namespaces = []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}
 	for i := range 997 {
 		s.Namespaces = append(s.Namespaces, api.Namespace{Prefix: fmt.Sprintf("c%03d:", i), Keys: 1})
 	}

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"testing"
 
-	"unkai"
+	"unkai/internal/monitor/latency"
 )
 
 func TestMetricsPortServesNothingElse(t *testing.T) {
@@ -53,17 +53,16 @@ func TestHistogramsAndTimestamps(t *testing.T) {
 	if v, ok := samples[backup]; ok {
 		t.Errorf("an unknown backup time is exported as %v", v)
 	}
-	sets := &s.Clients.Durations[unkai.Set]
+	var sets latency.Snapshot
 	sets.Counts[0], sets.Counts[3], sets.Counts[len(sets.Counts)-1], sets.Seconds = 1, 2, 4, 80.5
-	s.Store.SyncDurations.Counts[4], s.LastBackupAt = 9, 1500
+	s.Stats.Add(sets).Metric("request_duration_seconds", "Help.", "operation", "set")
+	s.LastBackupAt = 1500
 	samples, _ = parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())
 	for name, want := range map[string]float64{
 		`unkai_request_duration_seconds_bucket{operation="set",le="0.0005"}`: 1,
 		`unkai_request_duration_seconds_bucket{operation="set",le="10"}`:     3,
 		`unkai_request_duration_seconds_bucket{operation="set",le="+Inf"}`:   7,
 		`unkai_request_duration_seconds_sum{operation="set"}`:                80.5,
-		`unkai_request_duration_seconds_count{operation="get"}`:              0,
-		`unkai_fsync_duration_seconds_bucket{le="0.0025"}`:                   9,
 		backup: 1.5,
 	} {
 		if got, ok := samples[name]; !ok || got != want {

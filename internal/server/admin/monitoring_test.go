@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/server/frontend"
 	"unkai/internal/test/testenv"
 )
 
@@ -20,7 +21,8 @@ type series map[string]map[string][]string
 func allSeries(t *testing.T) series {
 	t.Helper()
 	node, gateway := servingStatus(), servingStatus()
-	node.Namespaces, node.Eventual, gateway.Gateway = []api.Namespace{{}}, &api.EventualStats{}, true
+	node.Namespaces, gateway.Gateway = []api.Namespace{{}}, true
+	frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&node.Stats)
 	node.TLS, node.LastBackupAt = &api.TLSStatus{}, 1
 	node.NodeHealth.Slow = []api.SlowNode{{}}
 	node.NodeHealth.Impaired = []api.Impairment{{Effect: api.EffectDegraded}}
@@ -40,6 +42,24 @@ func allSeries(t *testing.T) series {
 			}
 			for _, l := range label.FindAllStringSubmatch(labels, -1) {
 				all[name][l[1]] = append(all[name][l[1]], l[2])
+			}
+		}
+	}
+	// Only a node has the other components. The reference page is generated from one.
+	page, err := os.ReadFile("../../../docs/reference/METRICS.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	row := regexp.MustCompile("(?m)^\\| `(unkai_\\w+)` \\| (\\w+) \\|([^|]*)\\|")
+	for _, m := range row.FindAllStringSubmatch(string(page), -1) {
+		name, labels := m[1], word.FindAllString(m[3], -1)
+		if m[2] == "histogram" {
+			name, labels = name+"_bucket", append(labels, "le")
+		}
+		if all[name] == nil {
+			all[name] = map[string][]string{}
+			for _, l := range labels {
+				all[name][l] = nil
 			}
 		}
 	}

@@ -30,15 +30,8 @@ func servingStatus() api.Status {
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
 		StoreKind: "disk", Sync: "always", Clock: &api.ClockStatus{},
 		Zone: "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, Quorum: &api.Quorum{N: 3, R: 2, W: 2},
-		Store: &api.StoreStatus{
-			Kind: "disk", Sync: "always", Items: 10, Tombstones: 11, Bytes: 12, Used: 13, Limit: 14, Corrupt: 15,
-			Syncs: 16, Writes: 17, CacheHits: 18, CacheMisses: 19, CacheBytes: 20,
-		},
-		Clients: &api.ClientsStatus{
-			Connections: 21, MaxConnections: 22, Accepted: 23, Rejected: 24, IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, FailureCloses: 107, InDoubt: 39, BufferBytes: 38,
-			Counts: map[string]int64{"bytes_read": 25, "bytes_written": 26, "cmd_get": 55, "get_hits": 27, "get_misses": 28, "cas_badval": 29},
-		},
-		Rounds: &api.RoundsStatus{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
+		Store:   &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Other: api.OtherStats{"syncs": []byte("16")}},
+		Clients: &api.ClientsStatus{Connections: 21, Counts: map[string]int64{"cmd_get": 55}},
 		FaultTolerance: &api.FaultTolerance{
 			Writes: api.Tolerance{Nodes: 40, WithoutQuorum: 41}, Reads: api.Tolerance{Nodes: 42, WithoutQuorum: 43}, Buckets: 44, Migrating: 45,
 			Unreachable: []string{"a", "b"}, CriticalNodes: []string{}, Managers: api.ManagerQuorum{Nodes: []string{"a", "b", "c"}, Alive: 46}, RestartSafe: true,
@@ -47,12 +40,8 @@ func servingStatus() api.Status {
 			Node: "0000000000000def", Up: true, RoundTrip: 0.5, InFlight: 50, QueuedBytes: 51, Calls: 52, Rejected: 53,
 			Timeouts: 54, Lost: 55, Connects: 56, BytesIn: 57, BytesOut: 58,
 		}},
-		Manager:    &api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
-		Throttle:   api.ThrottleStatus{Throughput: 110, Limit: 111, LatencyRatio: 1.5},
-		Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76},
-		Latencies:  &api.Latencies{Reads: api.NewLatency(77, 78*time.Millisecond)},
+		Latencies: &api.Latencies{Reads: api.NewLatency(77, 78*time.Millisecond)},
 		Repair: &api.RepairStatus{
-			Unreconciled: 90, OldestSeconds: 91, OldestBucket: new(int), Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96, Failed: 97, Bytes: 98, Purged: 99, CorruptKeys: 100, Restored: 101, Scrubbed: 102, ScrubPasses: 103, ScrubCorrupt: 104,
 			PurgeBacklog: []api.PurgeBacklog{{Reason: "away", Node: "a", Items: 105, Bytes: 106}},
 		},
 		AutoReplaceSeconds: new(86.5), Forecasts: []api.Forecast{{Node: "a", Action: "replace", Replacement: "b", Seconds: 87.5, BlockedReason: "c"}},
@@ -161,22 +150,8 @@ func TestStatus(t *testing.T) {
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
 		Latencies: &api.Latencies{Reads: &api.Latency{Batches: 77, P99: 0.078}},
 		Zone:      "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, Quorum: &api.Quorum{N: 3, R: 2, W: 2},
-		Store: &api.StoreStatus{
-			Kind: "disk", Sync: "always", Items: 10, Tombstones: 11, Bytes: 12, Used: 13, Limit: 14, Corrupt: 15,
-			Syncs: 16, Writes: 17, CacheHits: 18, CacheMisses: 19, CacheBytes: 20,
-		},
-		Clients: &api.ClientsStatus{
-			Connections: 21, MaxConnections: 22, Accepted: 23, Rejected: 24,
-			IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, InDoubt: 39, BufferBytes: 38,
-			Counts: servingStatus().Clients.Counts,
-		},
-		Rounds: &api.RoundsStatus{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
-		Job:    servingStatus().Job, Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76}, FaultTolerance: servingStatus().FaultTolerance,
-		Links: servingStatus().Links, Manager: &api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
-		Repair: &api.RepairStatus{
-			OldestSeconds: 91, OldestBucket: new(int), Unreconciled: 90, Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96,
-			Failed: 97, Bytes: 98, CorruptKeys: 100, Restored: 101, Purged: 99, PurgeBacklog: servingStatus().Repair.PurgeBacklog,
-		},
+		Store: servingStatus().Store, Clients: servingStatus().Clients, Repair: servingStatus().Repair,
+		Job: servingStatus().Job, FaultTolerance: servingStatus().FaultTolerance, Links: servingStatus().Links,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v\n%s", got, want, w.Body)

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/routes"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
+	"unkai/internal/monitor/stat"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 )
@@ -103,7 +104,7 @@ type Config struct {
 }
 
 // Stat is one line of the reply to the stats command.
-type Stat struct{ Name, Value string }
+type Stat = stat.Line
 
 // NotAppliedError wraps the error of an action that certainly had no effect.
 type NotAppliedError struct{ Err error }

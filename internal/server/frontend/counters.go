@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/monitor/stat"
 )
 
 // CommandCounts holds the counters that memcached's "stats" command reports. Each connection has its own,
@@ -51,8 +52,8 @@ const (
 	numCounts
 )
 
-// CountNames holds the name of each index.
-var CountNames = [numCounts]string{
+// countNames holds the name of each index.
+var countNames = [numCounts]string{
 	"bytes_read", "bytes_written", "cmd_get", "cmd_set", "cmd_touch", "cmd_flush", "cmd_meta",
 	"get_hits", "get_misses", "get_expired", "get_flushed", "delete_hits", "delete_misses", "incr_hits", "incr_misses",
 	"decr_hits", "decr_misses", "cas_hits", "cas_misses", "cas_badval", "touch_hits", "touch_misses", "store_too_large",
@@ -193,6 +194,7 @@ type serverCounters struct {
 type Stats struct {
 	Commands            map[string]int64 // Keyed by memcached's stat names
 	OpenConnections     int64
+	MaxConnections      int
 	TotalConnections    int64 // Admitted since the server started
 	RejectedConnections int64 // Rejected at the limit, or closed there because they had not logged in
 	IdleKicks           int64 // Connections closed by Config.IdleTimeout
@@ -222,6 +224,7 @@ func (s *Server) Stats() Stats {
 	out := Stats{
 		Commands:            make(map[string]int64, numCounts),
 		OpenConnections:     conns,
+		MaxConnections:      s.cfg.MaxConns,
 		TotalConnections:    t.opened.Load(),
 		RejectedConnections: t.rejected.Load(),
 		IdleKicks:           t.idleKicks.Load(),
@@ -236,10 +239,104 @@ func (s *Server) Stats() Stats {
 	for i, cause := range evictionCauses {
 		out.Evictions[cause] = t.evictions[i].Load()
 	}
-	for i, name := range CountNames {
+	for i, name := range countNames {
 		out.Commands[name] = sum[i]
 	}
 	return out
+}
+
+// Report declares the statistics of the client ports.
+func (s *Server) Report(out *stat.Set) {
+	s.Stats().Report(out)
+	for kind, durations := range s.Durations() {
+		out.Add(durations).Metric("request_duration_seconds",
+			"Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", "operation", unkai.Kind(kind).String())
+	}
+	out.Add(s.Refusals()).JSON("clients.redis_refusals")
+}
+
+// Report declares the counters as statistics.
+func (s Stats) Report(out *stat.Set) {
+	out.Add(s.MaxConnections).JSON("clients.max_connections").Stats("max_connections").Info("Clients", "maxclients").
+		Metric("connections_limit", "Maximum number of memcached and Redis connections (--max-connections).")
+	out.Add(s.OpenConnections).JSON("clients.connections").Stats("curr_connections").
+		Info("Clients", "connected_clients").Metric("connections", "Open memcached and Redis connections.")
+	out.Add(s.TotalConnections).JSON("clients.accepted").Stats("total_connections").
+		Info("Stats", "total_connections_received").
+		Metric("connections_accepted_total", "Memcached and Redis connections accepted.")
+	out.Add(s.RejectedConnections).JSON("clients.rejected").Stats("rejected_connections").
+		Info("Stats", "rejected_connections").
+		Metric("connections_rejected_total", "Memcached and Redis connections rejected at the connection limit.")
+	out.Add(s.IdleKicks).JSON("clients.idle_closed").Stats("idle_kicks").
+		Metric("connections_idle_closed_total", "Memcached and Redis connections closed by the idle timeout.")
+	out.Add(s.FailureCloses).Stats("unkai_failure_closes").Metric("connections_failure_closed_total",
+		"Memcached client connections closed to signal a failed operation, because the client would misread an error reply.")
+	out.Add(s.Panics).JSON("clients.panics").Metric("connections_panicked_total",
+		"Memcached and Redis connections closed after a panic, which is a bug in Unkai.")
+	out.Add(s.Failures).JSON("clients.failures").Stats("unkai_failures").
+		Metric("operations_failed_total", "Client operations that failed, including those in doubt.")
+	out.Add(s.InDoubt).JSON("clients.in_doubt").Stats("unkai_in_doubt").
+		Metric("operations_in_doubt_total", "Failed client operations that may or may not have been applied.")
+	out.Add(s.BufferBytes).JSON("clients.buffer_bytes").
+		Metric("buffers_bytes", "Bytes of buffer memory in use for large requests, values, replies and peer queues.")
+	out.Add(s.NoMemory).JSON("clients.no_memory").Stats("unkai_no_memory").Metric("buffers_refused_total",
+		"Client requests rejected because the buffer memory for large values was exhausted.")
+	for cause, n := range s.Evictions {
+		out.Add(n).JSON("clients.evicted."+cause).Metric("connections_evicted_total",
+			"Client connections closed to protect other clients, by cause: stalled, closed or pipeline. The log names the client.", "cause", cause)
+	}
+	s.reportCommands(out)
+}
+
+func (s Stats) reportCommands(out *stat.Set) {
+	var counts [numCounts]*stat.Value
+	for i, name := range countNames {
+		counts[i] = out.Add(s.Commands[name]).JSON("clients.counts." + name).Stats(name)
+	}
+	counts[BytesRead].Info("Stats", "total_net_input_bytes").
+		Metric("received_bytes_total", "Bytes received from clients.")
+	counts[BytesWritten].Info("Stats", "total_net_output_bytes").Metric("sent_bytes_total", "Bytes sent to clients.")
+	counts[BytesWritten].Stats("bytes_write") // Its name in Unkai's predecessor Kai
+	counts[CmdMeta].Metric("commands_meta_total", "Client commands that used memcached's meta protocol.")
+	counts[GetHits].Info("Stats", "keyspace_hits")
+	counts[GetMisses].Info("Stats", "keyspace_misses")
+	counts[GetExpired].Metric("get_expired_total", "Client reads that found an expired item.")
+	counts[GetFlushed].Metric("get_flushed_total", "Client reads that found an item invalidated by flush_all.")
+	counts[StoreTooLarge].
+		Metric("values_too_large_total", "Client writes rejected because the value exceeded --max-value.")
+	counts[StoreNoMemory].Metric("values_without_room_total",
+		"Client writes rejected because the store was full or buffer memory was exhausted.")
+	counts[TotalItems].Metric("items_stored_total", "Items stored by client writes.")
+	counts[AuthCmds].Metric("logins_total", "Authentication attempts by memcached and Redis clients.")
+	counts[AuthErrors].Metric("logins_refused_total", "Failed authentication attempts by memcached and Redis clients.")
+	counts[RedisCommands].Info("Stats", "total_commands_processed").
+		Metric("redis_commands_total", "Commands received on the Redis port.")
+	counts[RedisRetries].Metric("redis_retries_total",
+		"Times that a Redis command, script or transaction ran again because its key changed before the commit.")
+	for i, command := range map[int]string{CmdGet: "get", CmdSet: "set", CmdTouch: "touch", CmdFlush: "flush"} {
+		counts[i].Metric("commands_total", "Client operations, by command.", "command", command)
+	}
+	const resultsHelp = "Client operations on a key, by command and result."
+	for command, results := range map[string][2]int{
+		"get": {GetHits, GetMisses}, "touch": {TouchHits, TouchMisses}, "delete": {DeleteHits, DeleteMisses},
+		"incr": {IncrHits, IncrMisses}, "decr": {DecrHits, DecrMisses}, "cas": {CasHits, CasMisses},
+	} {
+		counts[results[0]].Metric("results_total", resultsHelp, "command", command, "result", "hit")
+		counts[results[1]].Metric("results_total", resultsHelp, "command", command, "result", "miss")
+	}
+	counts[CasBadval].Metric("results_total", resultsHelp, "command", "cas", "result", "exists")
+	for _, i := range []int{GetHits, CmdSet, DeleteHits, IncrHits, DecrHits, CasHits, CasBadval, TouchHits} {
+		counts[i].StatsIn("slabs", "1:"+countNames[i])
+	}
+}
+
+// ListStats returns the lines of a section of "stats": those of the server, and then those of Config.Stats. ok is false
+// if the latter does not know the section.
+func (s *Server) ListStats(section string) (lines []Stat, ok bool) {
+	var own stat.Set
+	s.Stats().Report(&own)
+	more, ok := s.cfg.Stats(section)
+	return append(own.Sections()[section], more...), ok
 }
 
 // ResetStats resets the command counters to 0.
@@ -262,9 +359,8 @@ func (s *Server) ConnStats() (out []Stat) {
 	address := func(a net.Addr) string { return a.Network() + ":" + a.String() }
 	for _, c := range conns {
 		id := strconv.FormatInt(c.ID, 10)
-		out = append(out, Stat{id + ":addr", address(c.nc.RemoteAddr())}, Stat{
-			id + ":listen_addr", address(c.nc.LocalAddr()),
-		})
+		out = append(out, Stat{Name: id + ":addr", Value: address(c.nc.RemoteAddr())},
+			Stat{Name: id + ":listen_addr", Value: address(c.nc.LocalAddr())})
 	}
 	return out
 }

@@ -162,7 +162,7 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 	switch name {
 	case "":
 		c.PublishCounts()
-		stats = c.s.generalStats()
+		stats = c.s.describeProcess()
 	case "sizes", "sizes_disable":
 		return []frontend.Stat{{Name: "sizes_status", Value: "disabled"}}, true
 	case "sizes_enable":
@@ -178,7 +178,7 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 			return c.listNamespaceStats(), true
 		}
 	}
-	more, ok := c.s.cfg.Stats(name)
+	more, ok := c.s.ListStats(name)
 	stats = append(stats, more...)
 	if name == "settings" {
 		detail := "no"
@@ -196,8 +196,8 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 // commands that they may use from it, and some fail on any suffix.
 const protocolVersion = "1.6.18"
 
-// generalStats returns the server's part of the reply to plain "stats".
-func (s *server) generalStats() []frontend.Stat {
+// describeProcess returns the first lines of the reply to plain "stats".
+func (s *server) describeProcess() []frontend.Stat {
 	var out []frontend.Stat
 	add := func(name string, value any) { out = append(out, frontend.Stat{Name: name, Value: fmt.Sprint(value)}) }
 	now := s.cfg.Now()
@@ -212,23 +212,9 @@ func (s *server) generalStats() []frontend.Stat {
 		add("rusage_user", fmt.Sprintf("%d.%06d", ru.Utime.Sec, ru.Utime.Usec))
 		add("rusage_system", fmt.Sprintf("%d.%06d", ru.Stime.Sec, ru.Stime.Usec))
 	}
-	st := s.Stats()
-	add("max_connections", s.cfg.MaxConns)
-	add("curr_connections", st.OpenConnections)
-	add("total_connections", st.TotalConnections)
-	add("rejected_connections", st.RejectedConnections)
-	add("idle_kicks", st.IdleKicks)
-	for _, name := range frontend.CountNames {
-		add(name, st.Commands[name])
-	}
-	add("bytes_write", st.Commands["bytes_written"]) // Its name in Unkai's predecessor Kai
 	add("threads", runtime.GOMAXPROCS(0))
 	add("accepting_conns", 1)
 	add("listen_disabled_num", 0)
 	add("conn_yields", 0)
-	add("unkai_failures", st.Failures)
-	add("unkai_failure_closes", st.FailureCloses)
-	add("unkai_in_doubt", st.InDoubt)
-	add("unkai_no_memory", st.NoMemory)
 	return out
 }

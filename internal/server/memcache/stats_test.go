@@ -97,7 +97,7 @@ func TestVersionHasNoSuffix(t *testing.T) {
 	c.send("version\n")
 	c.want("VERSION 1.6.18\r\n")
 	for _, want := range []frontend.Stat{{Name: "version", Value: "1.6.18"}, {Name: "unkai_version", Value: "test"}} {
-		if !slices.Contains((&server{Server: s.Server, cfg: s.Config()}).generalStats(), want) {
+		if !slices.Contains((&server{Server: s.Server, cfg: s.Config()}).describeProcess(), want) {
 			t.Errorf("stats lacks %v", want)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
+	"unkai/internal/monitor/stat"
 )
 
 // This file implements INFO and CONFIG GET. Both translate Unkai's statistics and settings to the names
@@ -21,10 +22,12 @@ import (
 // infoWriter formats the requested sections of INFO.
 type infoWriter struct {
 	requested [][]byte
+	stats     []stat.Line // Of all sections; see stat.InfoSection
 	skipping  bool
 	text      []byte
 }
 
+// startSection writes a title, and the statistics that are declared for that section.
 func (w *infoWriter) startSection(title string) {
 	w.skipping = len(w.requested) > 0 && !slices.ContainsFunc(w.requested, func(name []byte) bool {
 		return slices.Contains([]string{strings.ToLower(title), "all", "default", "everything"}, rediscmd.Keyword(name))
@@ -36,6 +39,16 @@ func (w *infoWriter) startSection(title string) {
 		w.text = append(w.text, "\r\n"...)
 	}
 	w.text = fmt.Appendf(w.text, "# %s\r\n", title)
+	for _, line := range w.stats {
+		name, isInSection := strings.CutPrefix(line.Name, title+"/")
+		switch {
+		case !isInSection:
+		case title == "Keyspace":
+			w.add(name, "keys="+line.Value+",expires=0,avg_ttl=0") // Parsers need all three fields
+		default:
+			w.add(name, line.Value)
+		}
+	}
 }
 
 // add omits a field whose value is unknown.
@@ -50,9 +63,9 @@ func (w *infoWriter) addInt(name string, value int64) { w.add(name, strconv.Form
 // loadStats returns a section of memcached's stats command.
 func (s *Server) loadStats(section string) map[string]string {
 	values := map[string]string{}
-	stats, _ := s.shared.Stats(section)
-	for _, stat := range stats {
-		values[stat.Name] = stat.Value
+	lines, _ := s.shared.Stats(section)
+	for _, line := range lines {
+		values[line.Name] = line.Value
 	}
 	return values
 }
@@ -61,10 +74,10 @@ func (s *Server) loadStats(section string) map[string]string {
 // stats, the names of refused commands, and the Redis addresses of the Sentinel group.
 func (c *conn) RunInfo(args [][]byte) resp.Value {
 	c.PublishCounts()
-	clients, store := c.s.front.Stats(), c.s.loadStats("")
 	_, port, _ := net.SplitHostPort(c.NetConn().LocalAddr().String())
 	uptime := c.s.front.Uptime()
 	w := infoWriter{requested: args[1:]}
+	w.stats, _ = c.s.front.ListStats(stat.InfoSection)
 
 	w.startSection("Server")
 	w.add("redis_version", rediscmd.Version)
@@ -76,28 +89,15 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	w.addInt("uptime_in_days", int64(uptime.Hours()/24))
 
 	w.startSection("Clients")
-	w.addInt("connected_clients", clients.OpenConnections)
-	w.addInt("maxclients", int64(c.s.shared.MaxConns))
 	w.addInt("blocked_clients", 0)
 
 	w.startSection("Memory")
-	w.add("used_memory", store["bytes"])
-	w.add("maxmemory", store["limit_maxbytes"])
 	w.add("maxmemory_policy", c.describeEviction())
 
 	w.startSection("Persistence")
 	w.addInt("loading", 0)
 
 	w.startSection("Stats")
-	w.addInt("total_connections_received", clients.TotalConnections)
-	w.addInt("total_commands_processed", clients.Commands["unkai_redis_commands"])
-	w.addInt("total_net_input_bytes", clients.Commands["bytes_read"])
-	w.addInt("total_net_output_bytes", clients.Commands["bytes_written"])
-	w.addInt("rejected_connections", clients.RejectedConnections)
-	w.add("expired_keys", store["reclaimed"])
-	w.add("evicted_keys", store["evictions"])
-	w.addInt("keyspace_hits", clients.Commands["get_hits"])
-	w.addInt("keyspace_misses", clients.Commands["get_misses"])
 
 	w.startSection("Replication")
 	c.addReplicationInfo(&w)
@@ -112,9 +112,6 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	w.addInt("cluster_enabled", 0)
 
 	w.startSection("Keyspace")
-	if keys := store["curr_items"]; keys != "" {
-		w.add("db0", "keys="+keys+",expires=0,avg_ttl=0") // Parsers need all three fields
-	}
 	return resp.Text(w.text)
 }
 

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"unkai/internal/api"
@@ -13,11 +14,18 @@ import (
 // that all its scans have read.
 func awaitRebuilds(t *testing.T, n *node.Node) (scanned int64) {
 	t.Helper()
-	pollUntil(t, "the rebuilds", func() bool { return n.Status().Repair.RebuildBacklog == 0 })
-	for _, records := range n.Status().Store.Scanned {
-		scanned += records
+	pollUntil(t, "the rebuilds", func() bool { return sumMetric(n, "unkai_rebuild_backlog_buckets") == 0 })
+	return sumMetric(n, "unkai_scanned_records_total")
+}
+
+// sumMetric adds up the series of a metric. If labels are given, it uses only the series that has them.
+func sumMetric(n *node.Node, name string, labels ...string) (sum int64) {
+	for _, v := range n.Status().Stats {
+		if v.Name == name && (labels == nil || slices.Equal(v.Labels, labels)) {
+			sum += int64(v.Number())
+		}
 	}
-	return scanned
+	return sum
 }
 
 // A start scans nothing after a graceful shutdown, and each record once if the checkpoint is not
@@ -29,7 +37,7 @@ func TestStartScansAtMostOnce(t *testing.T) {
 	cfg.Buckets, cfg.Sync = 16, "off"
 	n := start(t, cfg)
 	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "key", R: 2, W: 2})
-	if backlog := n.Status().Repair.RebuildBacklog; backlog > 0 {
+	if backlog := sumMetric(n, "unkai_rebuild_backlog_buckets"); backlog > 0 {
 		t.Errorf("%d buckets of a new store wait for a scan", backlog)
 	}
 	dial(t, n).fillKeys(0, keys)
@@ -80,7 +88,7 @@ func TestTreesAreBuiltOnlyWhenNeeded(t *testing.T) {
 		b := startMember(t, node.StoreDisk, t.TempDir(), a.PeerAddr())
 		awaitSettled(t, 2, a, b)
 		awaitRebuilds(t, a)
-		if got := a.Status().Store.Scanned["rebuild"]; got != 100 {
+		if got := sumMetric(a, "unkai_scanned_records_total", "purpose", "rebuild"); got != 100 {
 			t.Errorf("rebuilds scanned %d records for the second node, want 100", got)
 		}
 	})

@@ -44,7 +44,7 @@ func measureCatchUp(b *testing.B, records, missed int) {
 // repairBytes returns the total size of the repair requests and responses of all nodes.
 func (p *preloadedCluster) repairBytes() (sum int64) {
 	for n := range p.runningNodes() {
-		sum += n.Status().Repair.Bytes
+		sum += sumMetric(n, "unkai_repair_bytes_total")
 	}
 	return sum
 }
