@@ -24,6 +24,13 @@ type Finding struct {
 	// Brief means that Fact adds little to Code. A detailed finding with the same code and subject replaces this one.
 	Brief  bool   `json:"brief,omitempty"`
 	Remedy string `json:"remedy"`
+
+	// Effect is set if the finding changes how a running node counts in the quorums, or if heartbeats spread it.
+	Effect Effect `json:"-"`
+	// Task is a stable name for what such a node cannot do, or for the cause of its slowness.
+	Task string `json:"-"`
+	// Key is the key that the finding concerns, if any. Only [Impairment] shows it.
+	Key string `json:"-"`
 }
 
 // Severity is the urgency of a [Finding]. A cluster is healthy while no finding is critical or degraded.

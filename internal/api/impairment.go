@@ -6,9 +6,8 @@ import (
 	"slices"
 )
 
-// Impairment is something that a running node cannot do. For example, the node cannot write to its data
-// directory or open a new connection. Nodes send their impairments in heartbeats. See
-// docs/decisions/health.md.
+// Impairment is the released encoding of a [Finding] that has an [Effect], in heartbeats and in
+// [NodeHealth.Impaired]. No check creates one.
 type Impairment struct {
 	Node string `json:"node"`
 	// Task is a stable name for what the node cannot do, such as "topology" or "repair".
@@ -25,7 +24,7 @@ type Impairment struct {
 	Key string `json:"key,omitempty"`
 }
 
-// Effect is what an Impairment means for the cluster.
+// Effect is what a [Finding] about a running node means for the quorums.
 type Effect string
 
 // The effects, from most to least severe.
@@ -35,48 +34,30 @@ const (
 	// EffectAtRisk means that the node serves now, but may not do so after a restart, a lost
 	// connection or a topology change. It counts towards availability, but not towards fault tolerance.
 	EffectAtRisk Effect = "at_risk"
-	// EffectDegraded means that the node serves, but needs an operator's attention.
+	// EffectDegraded means that the node counts fully.
 	EffectDegraded Effect = "degraded"
 )
 
-// rank is higher for a more severe effect.
-func (e Effect) rank() int {
-	return slices.Index([]Effect{EffectDegraded, EffectAtRisk, EffectDown}, e)
-}
-
-// ImpairedNodes returns the nodes that have an impairment with the given effect, sorted by ID.
-func (h *NodeHealth) ImpairedNodes(effect Effect) (ids []string) {
-	for _, i := range h.Impaired {
-		if i.Effect == effect {
-			ids = append(ids, i.Node)
-		}
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
-}
-
-// ListImpairments merges the reports of all nodes, most severe first. Several nodes may report the
-// same task of one node. The report of the lowest node ID is then kept.
-func (c ClusterFaults) ListImpairments() (out []Impairment) {
-	type subject struct{ node, task string }
-	isListed := map[subject]bool{}
+// ListFindings merges the reports of all nodes, by subject. Several nodes may report the same task of one node. The
+// report of the lowest node ID is then kept.
+func (c ClusterFaults) ListFindings() (out []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(c)) {
-		for _, i := range c[id].Impairments {
-			if key := (subject{i.Node, i.Task}); !isListed[key] {
-				isListed[key] = true
-				out = append(out, i)
-			}
-		}
+		out = append(out, SubtractFindings(c[id].Findings, out)...)
 	}
-	slices.SortStableFunc(out, func(a, b Impairment) int {
-		return cmp.Or(cmp.Compare(b.Effect.rank(), a.Effect.rank()), cmp.Compare(a.Node, b.Node))
-	})
+	slices.SortStableFunc(out, func(a, b Finding) int { return cmp.Compare(a.Subject.ID, b.Subject.ID) })
 	return out
 }
 
+// SubtractFindings returns the entries of all whose subject and task are not in others.
+func SubtractFindings(all, others []Finding) []Finding {
+	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool {
+		return slices.ContainsFunc(others, func(o Finding) bool { return o.Subject.Equals(f.Subject) && o.Task == f.Task })
+	})
+}
+
 // CanServe reports whether the node that has sent the report can serve.
-// A report can also list impairments of peers, but those do not have EffectDown.
+// A report can also have findings about peers, but those do not have EffectDown.
 func (f StoreFaults) CanServe() bool {
-	isDown := func(i Impairment) bool { return i.Effect == EffectDown }
-	return f.Damage == "" && !slices.ContainsFunc(f.Impairments, isDown)
+	isDown := func(f Finding) bool { return f.Effect == EffectDown }
+	return f.Damage == "" && !slices.ContainsFunc(f.Findings, isDown)
 }

@@ -10,8 +10,10 @@ type SlowNode struct {
 	Stalled bool `json:"stalled"`
 }
 
-// NodeHealth lists the nodes that run but do not serve requests well.
+// NodeHealth describes the nodes that run but do not serve requests well. finding.NewNodeHealth derives the released
+// lists from Findings.
 type NodeHealth struct {
+	Findings []Finding `json:"-"`
 	// Impaired lists what running nodes cannot do, most severe first.
 	Impaired []Impairment `json:"impaired,omitempty"`
 	Slow     []SlowNode   `json:"slow,omitempty"`
@@ -19,8 +21,6 @@ type NodeHealth struct {
 	Overloaded []string `json:"overloaded,omitempty"`
 	// Failing lists the nodes that keep failing their clients' requests or connections.
 	Failing []string `json:"failing,omitempty"`
-	// HasFullNamespace means that a namespace keeps rejecting the writes of some node's clients.
-	HasFullNamespace bool `json:"-"`
 	// GatewayProblems describes the first findings about gateways, for programs that predate [Verdict].
 	GatewayProblems []string `json:"gateway_problems,omitempty"`
 }
@@ -28,4 +28,14 @@ type NodeHealth struct {
 // IsStalled reports whether a node is too slow to acknowledge writes.
 func (h *NodeHealth) IsStalled(id string) bool {
 	return slices.ContainsFunc(h.Slow, func(n SlowNode) bool { return n.Node == id && n.Stalled })
+}
+
+// ImpairedNodes returns the nodes that have an impairment with the given effect, sorted by ID.
+func (h *NodeHealth) ImpairedNodes(effect Effect) (ids []string) {
+	for _, i := range h.Impaired {
+		if i.Effect == effect {
+			ids = append(ids, i.Node)
+		}
+	}
+	return slices.Compact(ids)
 }

@@ -5,7 +5,8 @@
 // terms. This package also uses these terms:
 //
 //   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some records.
-//     An impaired node has an [Impairment]. [topology.Topology.RetiredNodes] defines retired nodes.
+//     An impaired node has a [Finding] with an [Effect].
+//     [topology.Topology.RetiredNodes] defines retired nodes.
 //   - A recovery (unkai recover) returns the surviving nodes to service after a loss that the quorums do not
 //     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore. Package
 //     core/disaster defines exact, suspect and lost buckets.
@@ -136,9 +137,8 @@ type Addresses struct {
 // TLSStatus describes the certificate of a process.
 type TLSStatus struct {
 	Certificate string `json:"certificate"` // The name that it was issued for
-	// Expires is the earliest expiry in the chain from the certificate to its CA, in RFC 3339.
-	Expires     string `json:"expires"`
-	ExpiresUnix int64  `json:"-"`
+	// Expires is the earliest expiry in the chain from the certificate to its CA, in whole seconds.
+	Expires time.Time `json:"expires"`
 	// FirstToExpire names the certificate that expires then: "the certificate", "the intermediate
 	// certificate SUBJECT" or "the CA certificate SUBJECT".
 	FirstToExpire string `json:"first_to_expire,omitempty"`

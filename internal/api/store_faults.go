@@ -21,14 +21,13 @@ type StoreFaults struct {
 	// HintLoss is why the node may have lost the writes that it held for unreachable replicas. It stays set
 	// until an operator acknowledges the loss. It affects no bucket.
 	HintLoss string `json:"hint_loss,omitempty"`
-	// Impairments lists what the node cannot do, and what it has found that a peer cannot do. Only the
-	// node's own entries have EffectDown.
-	Impairments []Impairment `json:"impairments,omitempty"`
+	// Findings holds what the node cannot do, and what it has found that a peer cannot do.
+	Findings []Finding `json:"-"`
 }
 
 // IsZero reports whether the node has nothing to report.
 func (f StoreFaults) IsZero() bool {
-	return f.Damage == "" && !f.IsCorrupt() && f.BallotWarning == "" && f.HintLoss == "" && len(f.Impairments) == 0
+	return f.Damage == "" && !f.IsCorrupt() && f.BallotWarning == "" && f.HintLoss == "" && len(f.Findings) == 0
 }
 
 // IsCorrupt reports whether the node has unreadable records.

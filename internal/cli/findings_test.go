@@ -4,14 +4,32 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"unkai/internal/health/finding"
 )
 
+const troubleshootingPage = "../../docs/TROUBLESHOOTING.md"
+
+// addFindingEntry puts a row before the first one of the same severity.
+func addFindingEntry(t *testing.T, row string) {
+	text, err := os.ReadFile(troubleshootingPage)
+	if err != nil {
+		t.Fatal(err)
+	}
+	severity := strings.Split(row, "|")[2]
+	at := regexp.MustCompile(`(?m)^\| \S+ \|` + severity + `\|`).FindIndex(text)[0]
+	row = strings.NewReplacer("{is}", "A process is", "{has}", "A process has", "{its}", "its").Replace(row)
+	if err := os.WriteFile(troubleshootingPage, slices.Insert(text, at, []byte(row)...), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// With -update, the test adds the missing entries.
 func TestEachFindingHasOneEntry(t *testing.T) {
-	text, err := os.ReadFile("../../docs/TROUBLESHOOTING.md")
+	text, err := os.ReadFile(troubleshootingPage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +42,9 @@ func TestEachFindingHasOneEntry(t *testing.T) {
 	isValidCode := regexp.MustCompile(`^[a-z]+(_[a-z]+)*$`).MatchString
 	for _, kind := range finding.Kinds() {
 		entry := fmt.Sprintf("| `%s` | %s |", kind.Code, kind.Severity)
-		if entries[entry] != 1 {
+		if entries[entry] == 0 && *update {
+			addFindingEntry(t, fmt.Sprintf("%s %s | %s |\n", entry, kind.Condition, formatText(kind.Remedy)))
+		} else if entries[entry] != 1 {
 			t.Errorf("docs/TROUBLESHOOTING.md has %d rows that start with %s", entries[entry], entry)
 		}
 		delete(entries, entry)

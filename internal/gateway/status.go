@@ -125,17 +125,12 @@ func (gw *Gateway) ownStatus() api.Status {
 }
 
 // listFindings returns the findings about this gateway. Its reports carry them to the nodes.
-//
-// To add a finding, declare its kind in package finding, add its check here, and give the code an entry in
-// docs/TROUBLESHOOTING.md.
 func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
 	out := slices.Concat(verdict.ListProcessFindings(s), gw.clientServer().ListFindings())
 	if s.Ready {
 		out = append(out, stats.CheckLookups(gw.transport)...)
 	}
-	for _, f := range gw.retries.ListPersistent() {
-		out = append(out, finding.TaskFailing.New("%s", f.Describe()))
-	}
+	out = append(out, stats.CheckRetries(&gw.retries)...)
 	return finding.Attribute(s.Subject(), out)
 }
 
@@ -144,8 +139,15 @@ func (gw *Gateway) status() api.Status {
 	s := gw.ownStatus()
 	findings := gw.listFindings(&s)
 	if s.Ready {
-		s.NodeHealth = stats.NodeHealth(gw.health.Findings())
-		findings = append(findings, verdict.ListNodeHealth(&s.NodeHealth)...)
+		load := verdict.ListLoadFindings(gw.health.Findings())
+		s.NodeHealth = finding.NewNodeHealth(load)
+		for _, f := range findings {
+			if finding.TaskFailing.Matches(f) {
+				s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, finding.ToImpairment(f))
+				s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Fact, "; ")
+			}
+		}
+		findings = append(findings, load...)
 		gw.fillReadyStatus(&s)
 	}
 	s.Verdict = verdict.New(verdict.Input{Findings: findings})
@@ -165,15 +167,6 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 	gw.ports.Router.Stats().Report(&all)
 	s.SetStats(all)
 	s.Links = gw.listLinks()
-	for _, f := range gw.retries.ListPersistent() {
-		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{
-			Node:   "gateway",
-			Task:   f.Task.Name,
-			Effect: api.EffectDegraded,
-			Reason: f.Describe(),
-		})
-		s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Describe(), "; ")
-	}
 	// A node stays ready at its limit. A load balancer would close its connections, and overload the other nodes.
 	if gw.ports.Frontend.IsRejectingClients() {
 		s.RejectReason = "new clients are rejected at the connection limit; raise --max-connections"

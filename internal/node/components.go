@@ -81,7 +81,7 @@ func (k *keyService) statusSources() *status.Sources {
 // count once its records are restored, although the store refers to it until a compaction.
 func (n *instance) storeFaults() api.StoreFaults {
 	out := api.StoreFaults{Damage: n.process.Damage(), HintLoss: n.hintLoss.Reason()}
-	out.Impairments = n.selfCheck.ListImpairments()
+	out.Findings = n.selfCheck.ListFindings()
 	p := n.keys.components.Load()
 	if p == nil || !n.inbound.isOpen.Load() {
 		return out

@@ -15,9 +15,6 @@ import (
 
 // listFindings returns what a serving node's components report about it. Every status includes the result, also that of
 // another node. The checks must be quick, and must not wait for the disk or the network.
-//
-// To add a finding, declare its kind in package finding, add its check here, and give the code an entry in
-// docs/TROUBLESHOOTING.md.
 func (n *instance) listFindings() []api.Finding {
 	p := n.keys.components.Load()
 	return slices.Concat(

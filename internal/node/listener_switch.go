@@ -119,7 +119,7 @@ func (s *listenerSwitch) updateListener() error {
 			l.Pause()
 		}
 		s.warned = true
-		if !isBehind { // Package membership reports that cause (listImpairments)
+		if !isBehind { // Package membership reports that cause (liveness.listFindings)
 			s.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
 				"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 		}

@@ -3,7 +3,6 @@ package render
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -66,16 +65,15 @@ func formatVerdict(s *api.Status, names Names, opts StatusOptions) string {
 	return text
 }
 
-// These labels of fault tolerance lines need --all, or else --verbose.
-var (
-	allLabels     = []string{"waits for", "space", "restart"}
-	verboseLabels = []string{"tolerates", "zones", "managers", "migrating"}
-)
-
 // Status formats a node's status: the verdict, the findings and the details that opts selects.
 func Status(s *api.Status, names Names, opts StatusOptions) string {
 	opts.All = opts.All || opts.Verbose
 	names = addSubjectNames(names, s.Findings)
+	return formatVerdict(s, names, opts) + StatusDetails(s, names, opts)
+}
+
+// StatusDetails formats the labeled lines below the verdict.
+func StatusDetails(s *api.Status, names Names, opts StatusOptions) string {
 	var b strings.Builder
 	w := &statusWriter{table: tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), names: names, StatusOptions: opts}
 	w.addProcess(s)
@@ -95,7 +93,7 @@ func Status(s *api.Status, names Names, opts StatusOptions) string {
 	if s.Job != nil {
 		b.WriteString(RunningJob(s.Job, names))
 	}
-	return formatVerdict(s, names, opts) + b.String()
+	return b.String()
 }
 
 // statusWriter writes the labeled lines below the verdict.
@@ -159,8 +157,7 @@ func (w *statusWriter) addSettings(s *api.Status) {
 		w.detail("peer address", "%s", s.Addresses.Peer)
 	}
 	if s.TLS != nil {
-		day, _, _ := strings.Cut(s.TLS.Expires, "T")
-		w.detail("certificate", "for %s, expires %s", s.TLS.Certificate, day)
+		w.detail("certificate", "for %s, expires %s", s.TLS.Certificate, s.TLS.Expires.Format(time.DateOnly))
 	}
 	if s.Zone != "" {
 		w.detail("zone", "%s", s.Zone)
@@ -217,10 +214,9 @@ func (w *statusWriter) addFaultTolerance(s *api.Status) {
 		return
 	}
 	for _, line := range s.FaultTolerance.Describe() {
-		label, text := line[0], line[1]
-		isFolded := slices.Contains(verboseLabels, label) || (!w.All && slices.Contains(allLabels, label))
-		if w.Verbose || (!s.Healthy && !isFolded) {
-			w.write(label, w.names.ReplaceIDs(text))
+		isShown := line.Level == api.DetailDefault || (w.All && line.Level == api.DetailAll)
+		if w.Verbose || (!s.Healthy && isShown) {
+			w.write(line.Label, w.names.ReplaceIDs(line.Text))
 		}
 	}
 }

@@ -336,10 +336,8 @@ func formatNodeDetails(cur *Sample, id string, names render.Names) string {
 		text += names.ReplaceIDs(note) + "\n"
 	}
 	if s := cur.statuses[id]; s != nil {
-		// The verbose status for a terminal, from its "state" row on. The text above replaces the earlier rows.
-		text := render.Status(s, names, render.StatusOptions{Terminal: true, Verbose: true})
-		_, details, _ := strings.Cut(text, "\nstate ")
-		return text + "\nstate " + details
+		opts := render.StatusOptions{Terminal: true, All: true, Verbose: true}
+		return text + "\n" + render.StatusDetails(s, names, opts)
 	}
 	return text + "\nNo details: " + noStatusReason + "\n"
 }

@@ -149,6 +149,16 @@ func TestTopKeys(t *testing.T) {
 	}
 }
 
+func TestNodePageHasTitleNotesAndDetails(t *testing.T) {
+	node := api.Node{ID: "a", Peer: "db1:11011", Alive: true, Problem: "a note"}
+	cur := &Sample{statuses: map[string]*api.Status{"a": {Ready: true, State: "serving"}}}
+	cur.nodes.Nodes = []api.Node{node}
+	text := formatNodeDetails(cur, "a", render.NamesOf(cur.nodes.Nodes))
+	if !strings.HasPrefix(text, "db1:11011, node a: ! problem\na note\n") || strings.Count(text, "\nstate ") != 1 {
+		t.Error(text)
+	}
+}
+
 // A new or restarted node has no rates. A counter reset does not give negative rates.
 func TestRates(t *testing.T) {
 	status := func(uptime float64, gets int64) *api.Status {

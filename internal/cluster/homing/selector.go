@@ -132,7 +132,7 @@ func mayChange(top *topology.Topology, view *peers.View, faults api.ClusterFault
 		return false
 	}
 	for _, report := range faults {
-		if slices.ContainsFunc(report.Impairments, concernsFiles) {
+		if slices.ContainsFunc(report.Findings, concernsFiles) {
 			return false
 		}
 	}
@@ -145,9 +145,8 @@ func mayChange(top *topology.Topology, view *peers.View, faults api.ClusterFault
 	return 2*voters > len(top.Managers)
 }
 
-func concernsFiles(i api.Impairment) bool {
-	kind := finding.KindOf(finding.FromImpairment(i))
-	return kind == finding.DirectoryUnwritable || kind == finding.FilesMissing
+func concernsFiles(f api.Finding) bool {
+	return finding.DirectoryUnwritable.Matches(f) || finding.FilesMissing.Matches(f)
 }
 
 // poll returns the operations that the members have coordinated since the last poll.

@@ -36,7 +36,7 @@ func TestMayChange(t *testing.T) {
 	}
 	healthy := peers.New(nil, []peers.Peer{{ID: 1}, {ID: 2}, {ID: 3}})
 	for kind, want := range map[*finding.Kind]bool{finding.DirectoryUnwritable: false, finding.LinkBroken: true} {
-		faults := api.ClusterFaults{3: {Impairments: []api.Impairment{kind.NewImpairment("3", api.EffectAtRisk, "")}}}
+		faults := api.ClusterFaults{3: {Findings: []api.Finding{kind.New("")}}}
 		if got := mayChange(&top, healthy, faults); got != want {
 			t.Errorf("%s: got %t", kind.Code, got)
 		}

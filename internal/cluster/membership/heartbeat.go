@@ -41,9 +41,9 @@ type heartbeat struct {
 	Clients int64 `json:"clients,omitempty"`
 	// OldGateways is the number of connected gateways that run an earlier release than the sender. A brief
 	// heartbeat and its response omit it.
-	OldGateways int             `json:"old_gateways,omitempty"`
-	Clock       clock.Reading   `json:"clock"`
-	Faults      api.StoreFaults `json:"faults"`
+	OldGateways int           `json:"old_gateways,omitempty"`
+	Clock       clock.Reading `json:"clock"`
+	Faults      encodedFaults `json:"faults"`
 	// Positions holds the last known position of each other node. A brief heartbeat and its response omit it.
 	Positions map[unkai.NodeID]history.Position `json:"positions,omitempty"`
 	// Unreachable lists the first members that a serving sender cannot reach.
@@ -300,7 +300,7 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 		Version:      hb.cfg.Version,
 		FeatureLevel: hb.source.offeredLevel(),
 		Clock:        *hb.cfg.Clock.Read(),
-		Faults:       hb.live.ownFaults(),
+		Faults:       encodeFaults(hb.live.ownFaults()),
 	}
 	if top := hb.source.Topology(); top != nil {
 		h.Epoch = top.Epoch

@@ -14,11 +14,11 @@ import (
 	"unkai/internal/health/finding"
 )
 
-// This file detects three kinds of [api.Impairment]: writes to the data directory fail (failedWrites), the node
+// This file detects three kinds of [api.Finding]: writes to the data directory fail (failedWrites), the node
 // does not follow the topology (topologyLag), and two running nodes cannot reach each other (brokenLink).
-// Heartbeats carry the impairments to the other nodes.
+// Heartbeats carry the findings to the other nodes.
 
-// The values of api.Impairment.Task that this package reports.
+// The values of api.Finding.Task that this package reports.
 const (
 	taskTopology      = "topology"
 	taskVotes         = "votes"
@@ -251,34 +251,25 @@ func (l *liveness) IsOneWay(id unkai.NodeID) bool {
 	return isLasting && time.Since(p.brokenLinksAt) < minBrokenLinkAge && l.network.BootID(id) == 0
 }
 
-// listImpairments returns what this node cannot do, and which peers cannot reach each other.
-func (l *liveness) listImpairments() (out []api.Impairment) {
-	self := l.cfg.Self.ID.String()
-	behind := l.lag.describe()
-	if behind != nil {
-		out = append(out, api.Impairment{
-			Node:   self,
-			Task:   taskTopology,
-			Effect: api.EffectDown,
-			Reason: behind.Error(),
-		})
+// listFindings returns what this node cannot do, and which peers cannot reach each other.
+func (l *liveness) listFindings() (out []api.Finding) {
+	if behind := l.lag.describe(); behind != nil {
+		out = append(out, finding.TopologyStale.New("%v", behind))
 	}
 	writes := l.failedWrites.list()
 	for _, task := range slices.Sorted(maps.Keys(writes)) {
 		if task != taskTopology { // The lag covers it
-			fact := fmt.Sprintf("it cannot write to its data directory: %v", writes[task].err)
-			i := finding.DirectoryUnwritable.NewImpairment(self, api.EffectAtRisk, fact)
-			i.Task = task
-			out = append(out, i)
+			f := finding.DirectoryUnwritable.New("it cannot write to its data directory: %v", writes[task].err)
+			f.Task = task
+			out = append(out, f)
 		}
 	}
 	brokenLinks := l.peers.listLastingBrokenLinks()
 	for _, id := range slices.Sorted(maps.Keys(brokenLinks)) {
-		if l.IsReachable(id) && l.IsReachable(brokenLinks[id]) {
-			fact := fmt.Sprintf("it cannot reach node %v, which is running", brokenLinks[id])
-			i := finding.LinkBroken.NewImpairment(id.String(), api.EffectAtRisk, fact)
-			i.Peer = brokenLinks[id].String()
-			out = append(out, i)
+		if to := brokenLinks[id]; l.IsReachable(id) && l.IsReachable(to) {
+			f := finding.LinkBroken.About(api.NodeSubject(id.String()), "it cannot reach node %v, which is running", to)
+			f.Peer = to.String()
+			out = append(out, f)
 		}
 	}
 	return out

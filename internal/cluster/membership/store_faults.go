@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/health/finding"
 )
 
 // faultReport is what one process of a node last reported about its store.
@@ -24,7 +25,24 @@ type faultReport struct {
 // Without the limit, all members would keep polling a node that has failed permanently.
 const faultPollTime = time.Minute
 
-func (t *peerTable) recordFaults(id unkai.NodeID, bootID uint64, f api.StoreFaults) {
+// encodedFaults is the form of api.StoreFaults in a heartbeat.
+type encodedFaults struct {
+	api.StoreFaults
+	Impairments []api.Impairment `json:"impairments,omitempty"`
+}
+
+func encodeFaults(faults api.StoreFaults) encodedFaults {
+	return encodedFaults{faults, finding.NewNodeHealth(faults.Findings).Impaired}
+}
+
+func (f encodedFaults) IsZero() bool { return f.StoreFaults.IsZero() && len(f.Impairments) == 0 }
+
+func (t *peerTable) recordFaults(id unkai.NodeID, bootID uint64, encoded encodedFaults) {
+	f := encoded.StoreFaults
+	f.Findings = nil
+	for _, i := range encoded.Impairments {
+		f.Findings = append(f.Findings, finding.FromImpairment(i))
+	}
 	t.updatePeer(id, func(p *peerState) { p.faults = faultReport{f, bootID, time.Now()} })
 }
 
@@ -61,7 +79,8 @@ func (l *liveness) ownFaults() (faults api.StoreFaults) {
 	if l.cfg.StoreFaults != nil {
 		faults = l.cfg.StoreFaults()
 	}
-	faults.Impairments = append(l.listImpairments(), faults.Impairments...)
+	self := api.NodeSubject(l.cfg.Self.ID.String())
+	faults.Findings = finding.Attribute(self, append(l.listFindings(), faults.Findings...))
 	return faults
 }
 

@@ -1,5 +1,7 @@
 // Package finding declares the kinds of [api.Finding]. Components use them to report what they detect, and package
 // verdict judges the result. See docs/decisions/health.md.
+//
+// To add a finding, call [Declare] beside its check. kinds.go has the kinds that several packages use.
 package finding
 
 import (
@@ -21,10 +23,25 @@ type Kind struct {
 	Remedy    string
 	// Label heads the finding's line in 'unkai status'. It defaults to the severity in upper case.
 	Label string
-	// Tasks lists the values of [api.Impairment.Task] that have this code.
-	Tasks []string
+	// FailsClients means that clients get errors although every key may have a quorum.
+	FailsClients bool
+	// Causes lists the kinds that can explain this one. They must not form a cycle.
+	Causes Causes
+	// Effect and Tasks are set if heartbeats spread the findings. The first task is the default.
+	Effect api.Effect
+	Tasks  []string
 
 	rank int
+}
+
+// Causes lists the kinds of problems that can cause a finding, the most likely first.
+type Causes struct {
+	// Own lists the causes that must have the finding's subject.
+	Own []*Kind
+	// Peer lists the causes that must concern the finding's peer.
+	Peer []*Kind
+	// Shared lists the causes that any node, or the cluster, may have. A gateway's fault affects only that gateway.
+	Shared []*Kind
 }
 
 // Only package initializers write these.
@@ -33,7 +50,9 @@ var (
 	kindsByCode = map[string]*Kind{}
 )
 
-func declare(kind Kind) *Kind {
+// Declare registers a kind. Only the initializer of a package variable may call it. The code becomes a released name,
+// and 'go test ./internal/cli -run TestEachFindingHasOneEntry -update' adds it to docs/TROUBLESHOOTING.md.
+func Declare(kind Kind) *Kind {
 	kind.rank = len(kinds)
 	kinds = append(kinds, &kind)
 	kindsByCode[kind.Code] = &kind
@@ -59,30 +78,17 @@ func (k *Kind) Matches(f api.Finding) bool { return f.Code == k.Code }
 
 // New returns a finding about the process that detects it. [Attribute] later sets its subject.
 func (k *Kind) New(format string, args ...any) api.Finding {
-	return api.Finding{Code: k.Code, Severity: k.Severity, Fact: fmt.Sprintf(format, args...), Remedy: k.Remedy}
+	f := api.Finding{Code: k.Code, Severity: k.Severity, Remedy: k.Remedy, Effect: k.Effect}
+	f.Fact = fmt.Sprintf(format, args...)
+	if len(k.Tasks) > 0 {
+		f.Task = k.Tasks[0]
+	}
+	return f
 }
 
 // About returns a finding about the given subject.
 func (k *Kind) About(subject api.Subject, format string, args ...any) api.Finding {
 	return k.New(format, args...).WithSubject(subject)
-}
-
-// NewImpairment returns an impairment with the kind's first task.
-func (k *Kind) NewImpairment(node string, effect api.Effect, fact string) api.Impairment {
-	return api.Impairment{Node: node, Task: k.Tasks[0], Effect: effect, Fact: fact, Reason: fact + "; " + k.Remedy}
-}
-
-// FromImpairment converts an impairment. The finding omits its key.
-func FromImpairment(i api.Impairment) api.Finding {
-	kind := TaskFailing
-	for _, k := range kinds {
-		if slices.Contains(k.Tasks, i.Task) {
-			kind = k
-		}
-	}
-	f := kind.About(api.NodeSubject(i.Node), "%s", cmp.Or(i.Fact, i.Reason))
-	f.Peer = i.Peer
-	return f
 }
 
 // Label returns the heading of a finding's line in 'unkai status'.
@@ -105,18 +111,4 @@ func SelectShared(self api.Subject, findings []api.Finding) []api.Finding {
 	})
 	slices.SortStableFunc(out, func(a, b api.Finding) int { return a.Severity.Rank() - b.Severity.Rank() })
 	return out[:min(len(out), api.MaxProcessFindings)]
-}
-
-// ListWarnings returns the text of each warning, for the released key "warnings".
-func ListWarnings(findings []api.Finding, self api.Subject) (out []string) {
-	for _, f := range findings {
-		switch {
-		case f.Severity != api.SeverityWarning:
-		case f.Subject.Equals(self):
-			out = append(out, f.Text())
-		default:
-			out = append(out, f.Describe())
-		}
-	}
-	return out
 }

@@ -1,25 +1,48 @@
 package finding
 
-import "unkai/internal/api"
+import (
+	"slices"
+
+	"unkai/internal/api"
+)
 
 // This file lists the kinds in the order of their ranks. Each code is a released name, and has an entry in
 // docs/TROUBLESHOOTING.md. Only a kind that affects clients or endangers data is critical.
+//
+// The rank is the order of initialization, so a kind may name only earlier ones as its causes.
+
+var (
+	// Outages take replicas out of service. They do not explain failing requests while every key has a quorum, because
+	// the cluster tolerates that.
+	Outages = []*Kind{TopologyStale, StoreDamaged, NodeDown, RecordsCorrupt, BucketsLost, ReplicasLost, NodeSlow}
+	// obstacles keep background work from reaching or changing a replica.
+	obstacles = slices.Concat(Outages, []*Kind{LinkBroken, StoreFull, FilesMissing})
+	// badCredentials make new connections fail.
+	badCredentials = []*Kind{CertificateUnusable, CertificateMisplaced}
+)
+
+// These causes have a later rank than their consequences.
+func init() {
+	LinkBroken.Causes.Peer = slices.Concat(badCredentials, []*Kind{NewConnectionsFail})
+	RequestsFailing.Causes.Own = []*Kind{TopologyStale, GatewayLinkBroken, HintStoreFull, Overloaded}
+	GatewayLost.Causes.Shared = []*Kind{NoMajority} // A node without a majority may be the one that is cut off
+}
 
 // Data is in danger now.
 var (
-	DuplicateNode = declare(Kind{
+	DuplicateNode = Declare(Kind{
 		Code: "duplicate_node", Severity: api.SeverityCritical, Label: "AT RISK",
-		Tasks:     []string{"identity"},
+		Effect: api.EffectAtRisk, Tasks: []string{"identity"},
 		Condition: "{is} running twice",
 		Remedy:    "stop the process that runs on a copy of the data directory",
 	})
-	FilesMissing = declare(Kind{
+	FilesMissing = Declare(Kind{
 		Code: "files_missing", Severity: api.SeverityCritical, Label: "AT RISK",
-		Tasks:     []string{"files"},
+		Effect: api.EffectAtRisk, Tasks: []string{"files"},
 		Condition: "{has} lost {its} data files",
 		Remedy:    "keep it running, and take a backup now; then stop it, empty its data directory, start it, and run 'unkai status'",
 	})
-	ForeignCluster = declare(Kind{
+	ForeignCluster = Declare(Kind{
 		Code: "foreign_cluster", Severity: api.SeverityCritical, Label: "PROBLEM",
 		Condition: "{is} configured to join another cluster",
 		Remedy:    "list only the nodes of this cluster in --join",
@@ -28,43 +51,44 @@ var (
 
 // Replicas are out of service or lost. The order is that of verdict.Situation.ChooseNextStep.
 var (
-	TopologyStale = declare(Kind{
+	TopologyStale = Declare(Kind{
 		Code: "topology_stale", Severity: api.SeverityDegraded, Label: "NOT SERVING",
-		Tasks:     []string{"topology"},
+		Effect: api.EffectDown, Tasks: []string{"topology"},
 		Condition: "cannot follow the topology",
 		Remedy:    "check its disk and its log; it then serves again automatically",
 	})
-	StoreDamaged = declare(Kind{
+	StoreDamaged = Declare(Kind{
 		Code: "store_damaged", Severity: api.SeverityDegraded, Label: "DAMAGED",
 		Condition: "{is} damaged",
 		Remedy:    "keep its files, and follow the next step of 'unkai status'",
 	})
-	NodeDown = declare(Kind{
+	NodeDown = Declare(Kind{
 		Code: "node_down", Severity: api.SeverityDegraded, Label: "DOWN",
 		Condition: "{is} down",
 		Remedy:    "start it, or repair the network",
 	})
-	RecordsCorrupt = declare(Kind{
+	RecordsCorrupt = Declare(Kind{
 		Code: "records_corrupt", Severity: api.SeverityDegraded, Label: "CORRUPT",
 		Condition: "{is} corrupt",
 		Remedy:    "check its disk while it restores the records from other replicas",
+		Causes:    Causes{Own: []*Kind{FilesMissing}},
 	})
-	BucketsLost = declare(Kind{
+	BucketsLost = Declare(Kind{
 		Code: "buckets_lost", Severity: api.SeverityCritical, Label: "LOST",
 		Condition: "too many replicas have lost their data",
 		Remedy:    "keep all files, and see docs/RECOVERY.md",
 	})
-	DataLoss = declare(Kind{
+	DataLoss = Declare(Kind{
 		Code: "data_loss", Severity: api.SeverityDegraded, Label: "DATA LOSS",
 		Condition: "data may be lost",
 		Remedy:    "merge the newest backup, and then run '" + api.AcknowledgeCommand + "'",
 	})
-	ReplicasLost = declare(Kind{
+	ReplicasLost = Declare(Kind{
 		Code: "replicas_lost", Severity: api.SeverityDegraded, Label: "REPLICAS LOST",
 		Condition: "some buckets have lost a replica",
 		Remedy:    "run 'unkai rebalance'",
 	})
-	HintsLost = declare(Kind{
+	HintsLost = Declare(Kind{
 		Code: "hints_lost", Severity: api.SeverityDegraded, Label: "DATA LOSS",
 		Condition: "may have lost hints",
 		Remedy:    "check its disk, and then run '" + api.AcknowledgeCommand + "'",
@@ -73,108 +97,114 @@ var (
 
 // A running node or gateway has a fault.
 var (
-	StoreFull = declare(Kind{
+	StoreFull = Declare(Kind{
 		Code: "store_full", Severity: api.SeverityDegraded, Label: "FULL",
 		Condition: "{is} full",
 		Remedy:    "delete keys, free up space or add nodes",
 	})
-	NamespaceFull = declare(Kind{
-		Code: "namespace_full", Severity: api.SeverityCritical, Label: "FULL",
+	NamespaceFull = Declare(Kind{
+		Code: "namespace_full", Severity: api.SeverityCritical, Label: "FULL", FailsClients: true,
 		Condition: "{is} full",
 		Remedy:    "delete some of its keys, or raise the limit with 'unkai namespace set PREFIX --max-bytes SIZE'",
 	})
-	DirectoryUnwritable = declare(Kind{
+	DirectoryUnwritable = Declare(Kind{
 		Code: "directory_unwritable", Severity: api.SeverityDegraded, Label: "AT RISK",
-		Tasks:     []string{"data_directory", "votes", "ballots"},
+		Effect: api.EffectAtRisk, Tasks: []string{"data_directory", "votes", "ballots"},
 		Condition: "cannot write to {its} data directory",
 		Remedy:    "check the disk's health, free space and permissions",
+		Causes:    Causes{Own: []*Kind{FilesMissing, StoreFull}},
 	})
-	CertificateUnusable = declare(Kind{
+	CertificateUnusable = Declare(Kind{
 		Code: "certificate_unusable", Severity: api.SeverityDegraded, Label: "AT RISK",
-		Tasks:     []string{"certificate"},
+		Effect: api.EffectAtRisk, Tasks: []string{"certificate"},
 		Condition: "cannot use {its} certificate",
 		Remedy:    "replace the files, which are reloaded automatically",
 	})
-	CertificateMisplaced = declare(Kind{
+	CertificateMisplaced = Declare(Kind{
 		Code: "certificate_misplaced", Severity: api.SeverityDegraded, Label: "AT RISK",
-		Tasks:     []string{"certificate_name"},
+		Effect: api.EffectAtRisk, Tasks: []string{"certificate_name"},
 		Condition: "{has} the certificate of another node",
 		Remedy:    "copy this host's own certificate and settings to it",
 	})
-	PeerKeyUnusable = declare(Kind{
+	PeerKeyUnusable = Declare(Kind{
 		Code: "peer_key_unusable", Severity: api.SeverityDegraded, Label: "AT RISK",
-		Tasks:     []string{"peer_key"},
+		Effect: api.EffectAtRisk, Tasks: []string{"peer_key"},
 		Condition: "cannot use {its} peer key",
 		Remedy:    "put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key",
 	})
-	LinkBroken = declare(Kind{
+	LinkBroken = Declare(Kind{
 		Code: "link_broken", Severity: api.SeverityDegraded, Label: "AT RISK",
-		Tasks:     []string{"peers"},
+		Effect: api.EffectAtRisk, Tasks: []string{"peers"},
 		Condition: "cannot reach a running node",
 		Remedy:    "check the network and the log of both",
+		Causes:    Causes{Own: badCredentials},
 	})
-	NodeSlow = declare(Kind{
+	NodeSlow = Declare(Kind{
 		Code: "node_slow", Severity: api.SeverityDegraded, Label: "SLOW",
 		Condition: "{is} slow",
 		Remedy:    "check its disk, CPU and network",
 	})
-	NewConnectionsFail = declare(Kind{
+	NewConnectionsFail = Declare(Kind{
 		Code: "new_connections_fail", Severity: api.SeverityDegraded, Label: "AT RISK",
-		Tasks:     []string{"connections"},
+		Effect: api.EffectAtRisk, Tasks: []string{"connections"},
 		Condition: "{has} trouble with new peer connections",
 		Remedy:    "check firewalls, certificates, DNS and the limit on open files",
+		Causes:    Causes{Shared: badCredentials},
 	})
-	AddressWrong = declare(Kind{
+	AddressWrong = Declare(Kind{
 		Code: "address_wrong", Severity: api.SeverityDegraded,
-		Tasks:     []string{"advertised_address"},
+		Effect: api.EffectDegraded, Tasks: []string{"advertised_address"},
 		Condition: "{is} advertising the address of another node",
 		Remedy:    "correct --advertise-peer, and restart the node",
 	})
-	LoopbackAddress = declare(Kind{
+	LoopbackAddress = Declare(Kind{
 		Code: "loopback_address", Severity: api.SeverityDegraded,
-		Tasks:     []string{"address"},
+		Effect: api.EffectDegraded, Tasks: []string{"address"},
 		Condition: "{is} listening only on loopback",
 		Remedy:    "map the name to this host's network address in /etc/hosts, or configure that address, and restart the node",
 	})
-	RedisAddressUnreachable = declare(Kind{
+	RedisAddressUnreachable = Declare(Kind{
 		Code: "redis_address_unreachable", Severity: api.SeverityDegraded,
-		Tasks:     []string{"redis_address"},
+		Effect: api.EffectDegraded, Tasks: []string{"redis_address"},
 		Condition: "{is} unreachable at {its} Redis address",
 		Remedy:    "check the client network or --advertise-redis",
 	})
-	ClockWrong = declare(Kind{
+	ClockWrong = Declare(Kind{
 		Code: "clock_wrong", Severity: api.SeverityDegraded, Label: "PROBLEM",
 		Condition: "{has} a wrong clock",
 		Remedy:    "synchronize the clocks",
 	})
-	Overloaded = declare(Kind{
-		Code: "overloaded", Severity: api.SeverityDegraded, Label: "OVERLOADED",
+	Overloaded = Declare(Kind{
+		Code: "overloaded", Severity: api.SeverityDegraded, Label: "OVERLOADED", FailsClients: true,
 		Condition: "{is} overloaded",
 		Remedy:    "reduce the load, or add capacity",
 	})
-	GatewayLinkBroken = declare(Kind{
+	GatewayLinkBroken = Declare(Kind{
 		Code: "gateway_link_broken", Severity: api.SeverityDegraded, Label: "GATEWAY",
 		Condition: "cannot reach a running node",
 		Remedy:    "check the network, the certificates and its log",
+		Causes: Causes{
+			Own: badCredentials, Peer: slices.Concat(badCredentials, []*Kind{NewConnectionsFail, NodeSlow}),
+		},
 	})
-	GatewayLost = declare(Kind{
-		Code: "gateway_lost", Severity: api.SeverityDegraded, Label: "GATEWAY",
+	GatewayLost = Declare(Kind{
+		Code: "gateway_lost", Severity: api.SeverityDegraded, Label: "GATEWAY", FailsClients: true,
 		Condition: "{is} lost",
 		Remedy:    "run 'unkai health' on its host, and read its log",
 	})
-	GatewayStopped = declare(Kind{
-		Code: "gateway_stopped", Severity: api.SeverityDegraded, Label: "GATEWAY",
+	GatewayStopped = Declare(Kind{
+		Code: "gateway_stopped", Severity: api.SeverityDegraded, Label: "GATEWAY", FailsClients: true,
 		Condition: "{is} stopped",
 		Remedy:    "start it, or run 'unkai gateway remove' if it is no longer needed",
 	})
-	ConnectionsFailing = declare(Kind{
-		Code: "connections_failing", Severity: api.SeverityCritical, Label: "FAILING",
+	ConnectionsFailing = Declare(Kind{
+		Code: "connections_failing", Severity: api.SeverityCritical, Label: "FAILING", FailsClients: true,
 		Condition: "{is} rejecting connections",
 		Remedy:    "raise --max-connections or the limit on open files, or use smaller connection pools",
 	})
-	TooManySiblings = declare(Kind{
+	TooManySiblings = Declare(Kind{
 		Code: "too_many_siblings", Severity: api.SeverityDegraded,
-		Tasks:     []string{"siblings"},
+		Effect: api.EffectDegraded, Tasks: []string{"siblings"},
 		Condition: "{has} a key with too many siblings",
 		Remedy:    "merge them with 'unkai get --siblings' and 'unkai set'",
 	})
@@ -182,130 +212,141 @@ var (
 
 // These are usually the consequences of the kinds above.
 var (
-	NoQuorum = declare(Kind{
+	NoQuorum = Declare(Kind{
 		Code: "no_quorum", Severity: api.SeverityCritical, Label: "NO QUORUM",
 		Condition: "some keys have no quorum",
 		Remedy:    "fix the nodes that the other findings name",
+		Causes:    Causes{Shared: Outages},
 	})
-	NoSpace = declare(Kind{
+	NoSpace = Declare(Kind{
 		Code: "no_space", Severity: api.SeverityCritical, Label: "FULL",
 		Condition: "some keys reject new data",
 		Remedy:    "free up space on the full nodes",
+		Causes:    Causes{Shared: []*Kind{StoreFull}},
 	})
-	RequestsFailing = declare(Kind{
-		Code: "requests_failing", Severity: api.SeverityCritical, Label: "FAILING",
+	RequestsFailing = Declare(Kind{
+		Code: "requests_failing", Severity: api.SeverityCritical, Label: "FAILING", FailsClients: true,
 		Condition: "{is} failing requests",
 		Remedy:    "look up the error in docs/TROUBLESHOOTING.md, run 'unkai slow', and check its log",
+		Causes:    Causes{Shared: []*Kind{NoQuorum, NoSpace, FilesMissing, LinkBroken, NodeSlow, Overloaded}},
 	})
-	TooManyTombstones = declare(Kind{
-		Code: "too_many_tombstones", Severity: api.SeverityCritical, Label: "FULL",
+	TooManyTombstones = Declare(Kind{
+		Code: "too_many_tombstones", Severity: api.SeverityCritical, Label: "FULL", FailsClients: true,
 		Condition: "{is} rejecting new keys",
 		Remedy:    "start or replace the nodes that are down",
+		Causes:    Causes{Shared: slices.Concat(Outages, []*Kind{LinkBroken})},
 	})
-	NotServing = declare(Kind{
+	NotServing = Declare(Kind{
 		Code: "not_serving", Severity: api.SeverityDegraded, Label: "NOT SERVING",
 		Condition: "{is} not serving",
 		Remedy:    "check its log if this persists",
+		Causes:    Causes{Own: append([]*Kind{ConnectionsFailing}, badCredentials...), Shared: []*Kind{NoQuorum}},
 	})
-	NoMajority = declare(Kind{
+	NoMajority = Declare(Kind{
 		Code: "no_majority", Severity: api.SeverityDegraded, Label: "NO MAJORITY",
 		Condition: "the topology cannot change",
 		Remedy:    "start the nodes that are down",
+		Causes:    Causes{Shared: Outages},
 	})
-	HintStoreFull = declare(Kind{
+	HintStoreFull = Declare(Kind{
 		Code: "hint_store_full", Severity: api.SeverityDegraded,
 		Condition: "{has} a full hint store",
 		Remedy:    "start the nodes that are down, or fix the network partition",
+		Causes:    Causes{Shared: obstacles},
 	})
-	ChangePending = declare(Kind{
+	ChangePending = Declare(Kind{
 		Code: "change_pending", Severity: api.SeverityDegraded, Label: "automatic",
 		Condition: "an automatic job is pending",
 		Remedy:    "watch it with 'unkai jobs'",
 	})
 	// TaskFailing also covers the impairments of later releases.
-	TaskFailing = declare(Kind{
+	TaskFailing = Declare(Kind{
 		Code: "task_failing", Severity: api.SeverityDegraded,
 		Condition: "{has} a failing background task",
 		Remedy:    "check its disk and its log",
+		Effect:    api.EffectDegraded,
+		Causes:    Causes{Own: []*Kind{DirectoryUnwritable, GatewayLinkBroken}, Shared: obstacles},
 	})
-	ReplicasUnverified = declare(Kind{
+	ReplicasUnverified = Declare(Kind{
 		Code: "replicas_unverified", Severity: api.SeverityDegraded, Label: "NOT VERIFIED",
 		Condition: "cannot verify some replicas",
 		Remedy:    "run 'unkai repair' for the reason",
+		Causes:    Causes{Shared: slices.Concat(obstacles, []*Kind{Overloaded})},
 	})
 )
 
 // Warnings and information leave a cluster healthy, so they need no condition.
 var (
-	ReleaseIncompatible = declare(Kind{
+	ReleaseIncompatible = Declare(Kind{
 		Code: "release_incompatible", Severity: api.SeverityWarning,
 		Remedy: "start this release on all nodes; with --store memory, first upgrade all to the previous release",
 	})
-	CertificateExpiring = declare(Kind{
+	CertificateExpiring = Declare(Kind{
 		Code: "certificate_expiring", Severity: api.SeverityWarning,
 		Remedy: "renew it; see docs/TLS.md#rotate-certificates",
 	})
-	DataVolatile = declare(Kind{
+	DataVolatile = Declare(Kind{
 		Code: "data_volatile", Severity: api.SeverityWarning,
 		Remedy: "stop the node, move the directory to a disk, and change --data",
 	})
-	ZoneCritical = declare(Kind{
+	ZoneCritical = Declare(Kind{
 		Code: "zone_critical", Severity: api.SeverityWarning,
 		Remedy: "keep a replica in each of at least three zones; see docs/ZONES.md",
+		Causes: Causes{Shared: Outages},
 	})
-	NodeRefused = declare(Kind{
+	NodeRefused = Declare(Kind{
 		Code: "node_refused", Severity: api.SeverityWarning,
 		Remedy: "if it belongs to this cluster, admit its host with 'unkai user admit-hosts'",
 	})
-	PeerPortOpen = declare(Kind{
+	PeerPortOpen = Declare(Kind{
 		Code: "peer_port_open", Severity: api.SeverityWarning,
 		Remedy: "give all nodes --peer-key or --tls-ca, without \"peer\" in --tls-optional",
 	})
-	UpgradeUnfinished = declare(Kind{
+	UpgradeUnfinished = Declare(Kind{
 		Code: "upgrade_unfinished", Severity: api.SeverityWarning,
 		Remedy: "run 'unkai upgrade' for the next step",
 	})
-	SettingIgnored = declare(Kind{
+	SettingIgnored = Declare(Kind{
 		Code: "setting_ignored", Severity: api.SeverityWarning,
 		Remedy: "run that command, or change the setting",
 	})
-	LookupsSlow = declare(Kind{
+	LookupsSlow = Declare(Kind{
 		Code: "dns_slow", Severity: api.SeverityWarning,
 		Remedy: "check the name servers in /etc/resolv.conf",
 	})
-	ConnectionLimitReached = declare(Kind{
+	ConnectionLimitReached = Declare(Kind{
 		Code: "connection_limit_reached", Severity: api.SeverityWarning,
 		Remedy: "raise --max-connections",
 	})
-	CollectionLarge = declare(Kind{
+	CollectionLarge = Declare(Kind{
 		Code: "collection_large", Severity: api.SeverityWarning,
 		Remedy: "find it with 'redis-cli --memkeys', and shrink it or raise the limit",
 	})
-	HashTagLarge = declare(Kind{
+	HashTagLarge = Declare(Kind{
 		Code: "hash_tag_large", Severity: api.SeverityWarning,
 		Remedy: "shrink them, use more tags or raise the limit",
 	})
-	FilesKept = declare(Kind{
+	FilesKept = Declare(Kind{
 		Code: "files_kept", Severity: api.SeverityWarning, Label: "KEPT FILES",
 		Remedy: "read them with 'unkai export --data', and then delete the directory",
 	})
-	BallotsLow = declare(Kind{
+	BallotsLow = Declare(Kind{
 		Code: "ballots_low", Severity: api.SeverityWarning,
 		Remedy: "restore a backup into a new cluster",
 	})
-	IncarnationsLow = declare(Kind{
+	IncarnationsLow = Declare(Kind{
 		Code: "incarnations_low", Severity: api.SeverityWarning,
 		Remedy: "stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit",
 	})
-	EpochsLow = declare(Kind{
+	EpochsLow = Declare(Kind{
 		Code: "epochs_low", Severity: api.SeverityWarning,
 		Remedy: "flush less often, and restore a backup into a new cluster before the limit",
 	})
-	CorruptionDetected = declare(Kind{
+	CorruptionDetected = Declare(Kind{
 		Code: "corruption_detected", Severity: api.SeverityInfo, Label: "CORRUPT",
 		Remedy: "check its disk and its log",
 	})
-	Handoff = declare(Kind{
+	Handoff = Declare(Kind{
 		Code: "handoff", Severity: api.SeverityInfo, Label: "handoff",
 		Remedy: "keep the node running until it has delivered them",
 	})

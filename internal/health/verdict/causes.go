@@ -7,69 +7,7 @@ import (
 	"unkai/internal/health/finding"
 )
 
-// explanation lists the kinds of problems that can cause a finding, the most likely first.
-type explanation struct {
-	// own lists the causes that must have the finding's subject.
-	own []*finding.Kind
-	// peer lists the causes that must concern the finding's peer.
-	peer []*finding.Kind
-	// shared lists the causes that any node, or the cluster, may have. A gateway's fault affects only that gateway.
-	shared []*finding.Kind
-}
-
 type kinds = []*finding.Kind
-
-var (
-	// outages take replicas out of service.
-	outages = kinds{
-		finding.TopologyStale, finding.StoreDamaged, finding.NodeDown, finding.RecordsCorrupt, finding.BucketsLost,
-		finding.ReplicasLost, finding.NodeSlow,
-	}
-	// obstacles keep background work from reaching or changing a replica.
-	obstacles = slices.Concat(outages, kinds{finding.LinkBroken, finding.StoreFull, finding.FilesMissing})
-	// badCredentials make new connections fail.
-	badCredentials = kinds{finding.CertificateUnusable, finding.CertificateMisplaced}
-)
-
-// explanations has no cycle. A node that is down does not explain failing requests while every key has a quorum,
-// because the cluster tolerates that.
-var explanations = map[*finding.Kind]explanation{
-	finding.NoQuorum:   {shared: outages},
-	finding.NoMajority: {shared: outages},
-	finding.NoSpace:    {shared: kinds{finding.StoreFull}},
-	finding.RequestsFailing: {
-		own: kinds{finding.TopologyStale, finding.GatewayLinkBroken, finding.HintStoreFull, finding.Overloaded},
-		shared: kinds{
-			finding.NoQuorum, finding.NoSpace, finding.FilesMissing, finding.LinkBroken, finding.NodeSlow,
-			finding.Overloaded,
-		},
-	},
-	finding.NotServing: {
-		own:    slices.Concat(kinds{finding.ConnectionsFailing}, badCredentials),
-		shared: kinds{finding.NoQuorum},
-	},
-	finding.ReplicasUnverified: {shared: slices.Concat(obstacles, kinds{finding.Overloaded})},
-	finding.TaskFailing: {
-		own:    kinds{finding.DirectoryUnwritable, finding.GatewayLinkBroken},
-		shared: obstacles,
-	},
-	finding.HintStoreFull:       {shared: obstacles},
-	finding.TooManyTombstones:   {shared: slices.Concat(outages, kinds{finding.LinkBroken})},
-	finding.ZoneCritical:        {shared: outages},
-	finding.DirectoryUnwritable: {own: kinds{finding.FilesMissing, finding.StoreFull}},
-	finding.RecordsCorrupt:      {own: kinds{finding.FilesMissing}},
-	finding.NewConnectionsFail:  {shared: badCredentials},
-	finding.LinkBroken: {
-		own:  badCredentials,
-		peer: slices.Concat(badCredentials, kinds{finding.NewConnectionsFail}),
-	},
-	finding.GatewayLinkBroken: {
-		own:  badCredentials,
-		peer: slices.Concat(badCredentials, kinds{finding.NewConnectionsFail, finding.NodeSlow}),
-	},
-	// A node without a majority may be the one that is cut off.
-	finding.GatewayLost: {shared: kinds{finding.NoMajority}},
-}
 
 // problemIndex holds the findings that are problems, by code.
 type problemIndex map[string][]api.Finding
@@ -116,18 +54,18 @@ func (x problemIndex) listCauses(f api.Finding) []api.Finding {
 	case finding.ClockWrong.Matches(f) && f.Subject.Kind == api.SubjectCluster: // Too few clocks can be compared
 		return x.selectFirst(kinds{finding.NodeDown}, isShared)
 	}
-	e := explanations[finding.KindOf(f)]
-	if slices.Contains(e.shared, finding.NoQuorum) && x[finding.NoQuorum.Code] != nil {
+	e := finding.KindOf(f).Causes
+	if slices.Contains(e.Shared, finding.NoQuorum) && x[finding.NoQuorum.Code] != nil {
 		return slices.Clone(x[finding.NoQuorum.Code])
 	}
-	if causes := x.selectFirst(e.own, func(c api.Finding) bool { return c.Subject.Equals(f.Subject) }); causes != nil {
+	if causes := x.selectFirst(e.Own, func(c api.Finding) bool { return c.Subject.Equals(f.Subject) }); causes != nil {
 		return causes
 	}
 	peer := api.NodeSubject(f.Peer)
-	if causes := x.selectFirst(e.peer, func(c api.Finding) bool { return c.Subject.Equals(peer) }); causes != nil {
+	if causes := x.selectFirst(e.Peer, func(c api.Finding) bool { return c.Subject.Equals(peer) }); causes != nil {
 		return causes
 	}
-	return x.selectFirst(e.shared, isShared)
+	return x.selectFirst(e.Shared, isShared)
 }
 
 func isShared(cause api.Finding) bool { return cause.Subject.Kind != api.SubjectGateway }

@@ -7,6 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 )
 
@@ -17,7 +18,7 @@ func ListClusterFindings(s *api.Status) (out []api.Finding) {
 	if s.FaultTolerance != nil {
 		out = ListFaults(s.FaultTolerance)
 	} else {
-		out = ListNodeHealth(&s.NodeHealth)
+		out = slices.Clone(s.NodeHealth.Findings)
 	}
 	if l := s.DataLoss; l != nil {
 		out = append(out, finding.DataLoss.About(api.WholeCluster,
@@ -36,7 +37,7 @@ func ListClusterFindings(s *api.Status) (out []api.Finding) {
 
 // ListFaults returns the findings about the nodes and the buckets.
 func ListFaults(ft *api.FaultTolerance) []api.Finding {
-	return slices.Concat(listNodeFaults(ft), ListNodeHealth(&ft.NodeHealth), listBucketFaults(ft))
+	return slices.Concat(listNodeFaults(ft), ft.Findings, listBucketFaults(ft))
 }
 
 func listNodeFaults(ft *api.FaultTolerance) (out []api.Finding) {
@@ -57,43 +58,45 @@ func listNodeFaults(ft *api.FaultTolerance) (out []api.Finding) {
 
 const storeFullFact = "it rejects writes that need more space, but serves reads and deletes"
 
-// ListNodeHealth returns the findings about the nodes that run but do not serve well. Those about overload, failures
-// and namespaces are brief, because only the affected node has the details.
-func ListNodeHealth(h *api.NodeHealth) (out []api.Finding) {
-	for _, i := range h.Impaired {
-		out = append(out, finding.FromImpairment(i))
+// ListLoadFindings returns the findings of a health monitor. Those about overload, failures and namespaces are brief,
+// because only the affected node has the details.
+func ListLoadFindings(nodes []slowness.Finding) (out []api.Finding) {
+	for _, n := range nodes {
+		node := api.NodeSubject(n.Node.String())
+		if n.IsSlow() {
+			out = append(out, NewSlowFinding(n.Verdict).WithSubject(node))
+		}
+		if n.Overloaded {
+			out = append(out, finding.Overloaded.About(node, "it gets more requests than it can serve").AsBrief())
+		}
+		if n.Failing {
+			out = append(out, finding.RequestsFailing.About(node, "requests of its clients fail").AsBrief())
+		}
 	}
-	for _, n := range h.Slow {
-		out = append(out, DescribeSlowNode(n))
-	}
-	for _, id := range h.Overloaded {
-		f := finding.Overloaded.About(api.NodeSubject(id), "it gets more requests than it can serve")
-		out = append(out, f.AsBrief())
-	}
-	for _, id := range h.Failing {
-		out = append(out, finding.RequestsFailing.About(api.NodeSubject(id), "requests of its clients fail").AsBrief())
-	}
-	if h.HasFullNamespace {
+	if slices.ContainsFunc(nodes, func(n slowness.Finding) bool { return n.NamespaceFull }) {
 		const fact = "a namespace rejects writes at its --max-bytes, and 'unkai status' names it"
 		out = append(out, finding.NamespaceFull.About(api.WholeCluster, fact).AsBrief())
 	}
 	return out
 }
 
-// slowCauses holds the symptom and the remedy for each api.SlowNode.Cause.
+// slowCauses holds the symptom and the remedy for each cause of slowness.
 var slowCauses = map[string]struct{ symptom, remedy string }{
 	"disk": {"its disk is slow", "check the device and other load on it"},
 	"cpu":  {"it lacks CPU time", "check its CPU limit and other load on its host"},
 	"link": {"its link is slow or drops packets", "check the network and the MTU"},
 }
 
-// DescribeSlowNode returns the symptom and what to check.
-func DescribeSlowNode(n api.SlowNode) api.Finding {
-	cause := slowCauses[n.Cause]
-	if n.Stalled {
-		cause.symptom = "it cannot acknowledge writes, because " + cause.symptom
+// NewSlowFinding returns the symptom of a slow node, and what to check. Requests avoid such a node, so nothing shows
+// that it could carry a quorum, and it counts as at risk. A stalled one counts as down.
+func NewSlowFinding(v slowness.Verdict) api.Finding {
+	cause := slowCauses[v.Cause.String()]
+	f := finding.NodeSlow.New("%s", cause.symptom).WithRemedy(cause.remedy)
+	f.Task, f.Effect = v.Cause.String(), api.EffectAtRisk
+	if v.Stalled {
+		f.Fact, f.Effect = "it cannot acknowledge writes, because "+f.Fact, api.EffectDown
 	}
-	return finding.NodeSlow.About(api.NodeSubject(n.Node), "%s", cause.symptom).WithRemedy(cause.remedy)
+	return f
 }
 
 func listBucketFaults(ft *api.FaultTolerance) (out []api.Finding) {

@@ -8,46 +8,50 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 )
 
 // maxListedBuckets limits Tolerance.Buckets, because an outage can affect thousands of buckets.
 const maxListedBuckets = 16
 
-// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes. A node that
-// reports that it cannot serve counts as down. A node that is at risk (EffectAtRisk) serves now but might
-// not return from a restart, so it counts towards availability but not towards fault tolerance. So do the slow nodes:
-// requests avoid them, and nothing shows that they could carry a quorum.
+// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes, and from the findings in
+// faults and load. A node with EffectDown counts as down, but a stalled one still serves reads. A node with
+// EffectAtRisk serves now, so it counts towards availability, but not towards fault tolerance.
 func NewFaultTolerance(
-	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults, slow ...api.SlowNode,
+	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults, load ...api.Finding,
 ) *api.FaultTolerance {
-	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
-	ft := computeFaultTolerance(top, isServing, isFull, faults)
 	members := api.FormatNodeIDs(top.NodeIDs())
-	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i api.Impairment) bool {
-		return !slices.Contains(members, i.Node)
+	findings := slices.DeleteFunc(faults.ListFindings(), func(f api.Finding) bool {
+		return !slices.Contains(members, f.Subject.ID)
 	})
-	atRisk := ft.ImpairedNodes(api.EffectAtRisk)
-	for _, n := range slow {
-		atRisk = append(atRisk, n.Node)
+	findings = append(findings, load...)
+	has := func(id unkai.NodeID, effect api.Effect) bool {
+		return slices.ContainsFunc(findings, func(f api.Finding) bool {
+			return f.Effect == effect && f.Subject.ID == id.String()
+		})
 	}
-	atRisk = slices.DeleteFunc(atRisk, func(id string) bool { return slices.Contains(ft.Unreachable, id) })
+	isReadable := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
+	isServing := func(id unkai.NodeID) bool { return isReadable(id) && !has(id, api.EffectDown) }
+	ft := computeFaultTolerance(top, isServing, isFull, faults)
+	ft.NodeHealth = finding.NewNodeHealth(findings)
+	atRisk := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
+		return !has(id, api.EffectAtRisk) || !isServing(id)
+	})
 	if len(atRisk) > 0 {
-		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id.String()) }
-		discountNodes(ft, atRisk, computeFaultTolerance(top, isReliable, isFull, faults))
+		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id) }
+		discountNodes(ft, api.FormatNodeIDs(atRisk), computeFaultTolerance(top, isReliable, isFull, faults))
+	}
+	if ft.Reads.WithoutQuorum > 0 && ft.Slow != nil {
+		reads := computeFaultTolerance(top, isReadable, isFull, faults).Reads
+		ft.Reads.WithoutQuorum, ft.Reads.Buckets = reads.WithoutQuorum, reads.Buckets
+		if reads.WithoutQuorum == 0 {
+			ft.Reads.Nodes = max(ft.Reads.Nodes, 0)
+		}
 	}
 	return ft
 }
 
-// CountAsReadable raises the availability of reads to that of withStalled, which counts the stalled nodes as up. Such
-// nodes cannot acknowledge writes in time, but still serve reads. They add no fault tolerance.
-func CountAsReadable(ft, withStalled *api.FaultTolerance) {
-	ft.Reads.WithoutQuorum, ft.Reads.Buckets = withStalled.Reads.WithoutQuorum, withStalled.Reads.Buckets
-	if ft.Reads.WithoutQuorum == 0 {
-		ft.Reads.Nodes = max(ft.Reads.Nodes, 0)
-	}
-}
-
-// computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores impairments.
+// computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores findings.
 func computeFaultTolerance(
 	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults,
 ) *api.FaultTolerance {

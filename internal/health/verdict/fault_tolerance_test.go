@@ -217,13 +217,13 @@ func TestDescribeNamespaceTolerance(t *testing.T) {
 		})
 	s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false }, nil)
 	want := "cart: (always writable): tolerates 3 node failures; acknowledged writes survive 1 disk failure"
-	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
+	if !slices.Contains(s.Describe(), api.Detail{Label: "namespaces", Text: want}) {
 		t.Errorf("missing: %s\n%v", want, s.Describe())
 	}
 	many := api.NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Mode: "strong", Nodes: -1}
 	s.Namespaces = []api.NamespaceTolerance{many}
 	want = "a, b, c, d and 2 more (strong): some keys are unavailable"
-	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
+	if !slices.Contains(s.Describe(), api.Detail{Label: "namespaces", Text: want}) {
 		t.Errorf("missing: %s\n%v", want, s.Describe())
 	}
 }
@@ -233,5 +233,8 @@ func describeAll(ft *api.FaultTolerance) (lines [][2]string) {
 	for _, f := range ListFaults(ft) {
 		lines = append(lines, [2]string{finding.Label(f), f.Describe()})
 	}
-	return append(lines, ft.Describe()...)
+	for _, d := range ft.Describe() {
+		lines = append(lines, [2]string{d.Label, d.Text})
+	}
+	return lines
 }

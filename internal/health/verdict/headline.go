@@ -62,7 +62,7 @@ func describeFurtherOutages(ft *api.FaultTolerance, problems []group) (text stri
 	hasStalled := slices.ContainsFunc(ft.Slow, func(n api.SlowNode) bool { return n.Stalled })
 	for _, g := range problems {
 		isHarmless := g.kind() == finding.NodeSlow && !hasStalled
-		if g.isCause() && slices.Contains(outages, g.kind()) && !isHarmless {
+		if g.isCause() && slices.Contains(finding.Outages, g.kind()) && !isHarmless {
 			text += " and " + g.describe(ft.Nodes)
 		}
 	}
@@ -137,12 +137,7 @@ func (g group) listNames(kind api.SubjectKind) (names []string) {
 
 // describeAvailability calls keys available only if no client gets errors.
 func describeAvailability(ft *api.FaultTolerance, problems []group) string {
-	affectsClients := func(g group) bool {
-		return slices.Contains(kinds{
-			finding.RequestsFailing, finding.ConnectionsFailing, finding.NamespaceFull, finding.Overloaded,
-			finding.TooManyTombstones, finding.GatewayLost, finding.GatewayStopped,
-		}, g.kind())
-	}
+	affectsClients := func(g group) bool { return g.kind().FailsClients }
 	switch {
 	case ft.Unavailable > 0:
 		return ft.DescribeUnavailable()

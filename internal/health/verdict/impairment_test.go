@@ -1,11 +1,15 @@
 package verdict
 
 import (
+	"os"
+	"regexp"
 	"slices"
 	"testing"
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/slowness"
+	"unkai/internal/health/finding"
 )
 
 func TestImpairmentsLowerFaultTolerance(t *testing.T) {
@@ -26,8 +30,8 @@ func TestImpairmentsLowerFaultTolerance(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			faults := api.ClusterFaults{}
 			for _, id := range test.nodes {
-				faults[id] = api.StoreFaults{Impairments: []api.Impairment{{Node: id.String(), Task: "task",
-					Effect: test.effect, Reason: "reason"}}}
+				f := finding.FromImpairment(api.Impairment{Node: id.String(), Task: "task", Effect: test.effect})
+				faults[id] = api.StoreFaults{Findings: []api.Finding{f}}
 			}
 			ft := NewFaultTolerance(top, allExcept(), noneIsFull, faults)
 			if ft.ToleratedFailures() != test.tolerates || ft.RestartSafe != test.restartSafe ||
@@ -50,19 +54,41 @@ func TestImpairmentsLowerFaultTolerance(t *testing.T) {
 }
 
 func TestSlowNodeAddsNoFaultTolerance(t *testing.T) {
-	slow := api.SlowNode{Node: unkai.NodeID(3).String(), Cause: "link"}
-	ft := NewFaultTolerance(newFiveNodeTopology(t), allExcept(), noneIsFull, nil, slow)
+	slow := ListLoadFindings([]slowness.Finding{{Node: 3, Cause: slowness.Link}})
+	ft := NewFaultTolerance(newFiveNodeTopology(t), allExcept(), noneIsFull, nil, slow...)
 	if ft.RestartSafe || ft.ToleratedFailures() != 0 || ft.Unavailable != 0 {
 		t.Errorf("got %+v", ft)
 	}
 }
 
 func TestReportsOfOneImpairmentAreMerged(t *testing.T) {
-	observed := api.Impairment{Node: "c", Task: "connections", Effect: api.EffectAtRisk}
-	own := api.Impairment{Node: "b", Task: "repair", Effect: api.EffectDegraded}
-	faults := api.ClusterFaults{1: {Impairments: []api.Impairment{own, observed}},
-		2: {Impairments: []api.Impairment{observed}}}
-	if got := faults.ListImpairments(); !slices.Equal(got, []api.Impairment{observed, own}) {
+	observed := finding.NewConnectionsFail.About(api.NodeSubject("c"), "")
+	own := finding.TaskFailing.About(api.NodeSubject("b"), "")
+	faults := api.ClusterFaults{1: {Findings: []api.Finding{observed, own}}, 2: {Findings: []api.Finding{observed}}}
+	if got := faults.ListFindings(); !slices.Equal(got, []api.Finding{own, observed}) {
 		t.Errorf("got %+v", got)
+	}
+}
+
+// Heartbeats encode findings as impairments, also between releases.
+func TestImpairmentKeepsItsFinding(t *testing.T) {
+	for _, kind := range finding.Kinds() {
+		f := kind.About(api.NodeSubject("a"), "a fact")
+		if got := finding.FromImpairment(finding.ToImpairment(f)); kind.Effect != "" && got != f {
+			t.Errorf("got %+v, want %+v", got, f)
+		}
+	}
+}
+
+// A cause that is declared later than its consequence would delay the initialization of that one, and change its rank.
+func TestRanksFollowTheDeclarations(t *testing.T) {
+	text, err := os.ReadFile("../finding/kinds.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, m := range regexp.MustCompile(`Code: "(\w+)"`).FindAllStringSubmatch(string(text), -1) {
+		if got := finding.Kinds()[i].Code; got != m[1] {
+			t.Errorf("%s has the rank of %s", got, m[1])
+		}
 	}
 }

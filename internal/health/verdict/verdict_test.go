@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 )
 
@@ -41,7 +42,7 @@ func judge(ft *api.FaultTolerance, findings ...api.Finding) api.Verdict {
 func TestHeadlineNamesTheRootCause(t *testing.T) {
 	failing := finding.RequestsFailing.About(app, "writes fail")
 	stalled := threeNodes("b", "c")
-	stalled.Slow = []api.SlowNode{{Node: "c", Cause: "disk", Stalled: true}}
+	addStalledNode(stalled, "c")
 	full := threeNodes()
 	full.Full, full.GrowingWrites = []string{"a", "b"}, &api.Tolerance{Nodes: -1, WithoutQuorum: 64}
 	for _, c := range []struct {
@@ -212,11 +213,11 @@ func TestCommandOmitsHostsThatNeedQuotes(t *testing.T) {
 // Stalled nodes fail writes, but serve reads.
 func TestStalledNodesLeaveKeysReadable(t *testing.T) {
 	top := newFiveNodeTopology(t)
-	ft := NewFaultTolerance(top, allExcept(top.NodeIDs()...), noneIsFull, nil)
-	CountAsReadable(ft, NewFaultTolerance(top, allExcept(), noneIsFull, nil))
-	for _, id := range ft.Unreachable {
-		ft.Slow = append(ft.Slow, api.SlowNode{Node: id, Cause: "disk", Stalled: true})
+	var stalled []slowness.Finding
+	for _, id := range top.NodeIDs() {
+		stalled = append(stalled, slowness.Finding{Node: id, Cause: slowness.Disk, Stalled: true})
 	}
+	ft := NewFaultTolerance(top, allExcept(), noneIsFull, nil, ListLoadFindings(stalled)...)
 	v := judge(ft)
 	text := fmt.Sprint(v, v.NextStep, ft.Describe())
 	saysReadable := strings.HasSuffix(v.Headline, "64 of 64 buckets can be read, but not written")
@@ -253,4 +254,9 @@ func TestFindRestartBlocker(t *testing.T) {
 			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
 		}
 	}
+}
+
+func addStalledNode(ft *api.FaultTolerance, id string) {
+	f := NewSlowFinding(slowness.Verdict{Cause: slowness.Disk, Stalled: true}).WithSubject(api.NodeSubject(id))
+	ft.NodeHealth = finding.NewNodeHealth(append(ft.Findings, f))
 }

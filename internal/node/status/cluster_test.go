@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
 )
 
 func TestNodeWithAnotherProblemIsStillCalledSlow(t *testing.T) {
-	slow := verdict.DescribeSlowNode(api.SlowNode{Node: "a", Cause: "disk"})
+	slow := verdict.NewSlowFinding(slowness.Verdict{Cause: slowness.Disk}).WithSubject(api.NodeSubject("a"))
 	stale := finding.TopologyStale.About(slow.Subject, "it is stuck at epoch 8")
 	n := &api.Node{ID: "a", Alive: true}
 	describeProblems(n, groupProblemsByNode([]api.Finding{slow, stale, slow})["a"])

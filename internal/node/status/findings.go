@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
 )
@@ -21,21 +22,9 @@ func (s *Reporter) listOwnFindings(status *api.Status) []api.Finding {
 	if status.Ready {
 		out = append(out, s.ListFindings()...)
 		out = append(out, s.checkDiskLag(status)...)
-		out = append(out, listRejectedCertificates(s.SelfCheck.probes.list(), s.Certs.AllClientsNeedTLS())...)
+		out = append(out, s.SelfCheck.probes.list()...) // A heartbeat omits their severity
 	}
 	return finding.Attribute(status.Subject(), out)
-}
-
-// listRejectedCertificates makes the certificate of another node critical if the clients need TLS. The server cannot
-// count the clients that reject it.
-func listRejectedCertificates(impairments []api.Impairment, clientsNeedTLS bool) (out []api.Finding) {
-	for _, i := range impairments {
-		if f := finding.FromImpairment(i); clientsNeedTLS && finding.CertificateMisplaced.Matches(f) {
-			f.Severity = api.SeverityCritical
-			out = append(out, f)
-		}
-	}
-	return out
 }
 
 // checkDiskLag reports a slow disk while any process fails requests. If all disks are equally slow, no node is an
@@ -48,7 +37,7 @@ func (s *Reporter) checkDiskLag(status *api.Status) []api.Finding {
 	if len(status.NodeHealth.Failing) == 0 && !gatewaysFail {
 		return nil
 	}
-	return []api.Finding{verdict.DescribeSlowNode(api.SlowNode{Node: status.Node, Cause: "disk"})}
+	return []api.Finding{verdict.NewSlowFinding(slowness.Verdict{Cause: slowness.Disk})}
 }
 
 // listSharedFindings returns this node's part of another node's verdict. The other node knows whether this one serves.

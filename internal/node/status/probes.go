@@ -25,12 +25,12 @@ const (
 
 // probeResults holds what the prober has found. The zero value is empty.
 type probeResults struct {
-	impairments     atomic.Pointer[[]api.Impairment]
+	findings        atomic.Pointer[[]api.Finding]
 	hasWrongAddress atomic.Bool
 }
 
-func (r *probeResults) list() []api.Impairment {
-	if found := r.impairments.Load(); found != nil {
+func (r *probeResults) list() []api.Finding {
+	if found := r.findings.Load(); found != nil {
 		return slices.Clone(*found)
 	}
 	return nil
@@ -46,37 +46,38 @@ type prober struct {
 	failures int          // Consecutive failed probes of suspect
 }
 
-// step checks the credentials and probes one peer, if that is due. It publishes the impairments that it finds.
+// step checks the credentials and probes one peer, if that is due. It publishes what it finds.
 func (p *prober) step(ctx context.Context) {
 	if p.Port == nil || time.Now().Before(p.dueAt) {
 		return
 	}
 	found := p.checkCredentials(ctx)
 	if node, reason := p.probeConnection(ctx); node != 0 {
-		found = append(found, finding.NewConnectionsFail.NewImpairment(node.String(), api.EffectAtRisk, reason))
+		found = append(found, finding.NewConnectionsFail.About(api.NodeSubject(node.String()), "%s", reason))
 	}
-	p.probes.impairments.Store(&found)
+	p.probes.findings.Store(&found)
 	if p.suspect == 0 && len(found) == 0 {
 		p.dueAt = time.Now().Add(probeInterval)
 	}
 }
 
 // checkCredentials checks that the peer key, the address and the certificate belong to this node.
-func (p *prober) checkCredentials(ctx context.Context) (found []api.Impairment) {
-	self := p.Self.String()
+func (p *prober) checkCredentials(ctx context.Context) (found []api.Finding) {
 	if err := p.CheckPeerKey(); err != nil {
-		found = append(found, finding.PeerKeyUnusable.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
-			"it could not restart: %v",
-			err)))
+		found = append(found, finding.PeerKeyUnusable.New("it could not restart: %v", err))
 	}
 	owner := p.findAddressOwner(ctx)
 	p.probes.hasWrongAddress.Store(owner != 0)
 	if owner != 0 {
-		fact := fmt.Sprintf("it advertises the address %s, which leads to node %v", p.Address(), owner)
-		return append(found, finding.AddressWrong.NewImpairment(self, api.EffectDegraded, fact))
+		const fact = "it advertises the address %s, which leads to node %v"
+		return append(found, finding.AddressWrong.New(fact, p.Address(), owner))
 	}
 	if err := p.Certs.CheckHost(p.listHosts()); err != nil {
-		found = append(found, finding.CertificateMisplaced.NewImpairment(self, api.EffectAtRisk, err.Error()))
+		f := finding.CertificateMisplaced.New("%v", err)
+		if p.Certs.AllClientsNeedTLS() { // The server cannot count the clients that reject its certificate
+			f.Severity = api.SeverityCritical
+		}
+		found = append(found, f)
 	}
 	return found
 }

@@ -264,8 +264,8 @@ func (s *Reporter) probeIdleNode(req restartRequest, remaining []unkai.NodeID) e
 }
 
 func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
-	for _, i := range ft.Impaired {
-		if f := finding.FromImpairment(i); i.Node == self.String() && finding.DirectoryUnwritable.Matches(f) {
+	for _, f := range ft.Findings {
+		if f.Subject.ID == self.String() && finding.DirectoryUnwritable.Matches(f) {
 			return errors.New(f.Fact)
 		}
 	}
@@ -275,20 +275,12 @@ func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
 // keepsQuorums reports whether the remaining nodes that are neither slow nor at risk can serve every key. It disregards
 // failed connections, which may be the fault of the node that restarts. The probes test those between the other nodes.
 func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, remaining []unkai.NodeID) bool {
-	isReliable := map[string]bool{}
-	for _, id := range remaining {
-		isReliable[id.String()] = true
+	isUp := func(id unkai.NodeID) bool {
+		return slices.Contains(remaining, id) && !slices.ContainsFunc(ft.Findings, func(f api.Finding) bool {
+			concernsLink := finding.NewConnectionsFail.Matches(f) || finding.LinkBroken.Matches(f)
+			return f.Effect == api.EffectAtRisk && !concernsLink && f.Subject.ID == id.String()
+		})
 	}
-	for _, i := range ft.Impaired {
-		kind := finding.KindOf(finding.FromImpairment(i))
-		if i.Effect == api.EffectAtRisk && kind != finding.NewConnectionsFail && kind != finding.LinkBroken {
-			delete(isReliable, i.Node)
-		}
-	}
-	for _, n := range ft.Slow {
-		delete(isReliable, n.Node)
-	}
-	isUp := func(id unkai.NodeID) bool { return isReliable[id.String()] }
 	after := verdict.NewFaultTolerance(top, isUp, s.Members.IsFull, s.Members.StoreFaults())
 	return after.Unavailable == 0 && after.MinToleratedFailures() >= 0 && (!after.LacksSpace() || ft.LacksSpace())
 }

@@ -3,9 +3,7 @@ package status
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +15,7 @@ import (
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
+	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 )
 
@@ -47,50 +46,43 @@ type SelfCheck struct {
 	filesError atomic.Pointer[error]
 }
 
-// ListImpairments returns what this node cannot do, and what it has found that a peer cannot do.
-func (c *SelfCheck) ListImpairments() []api.Impairment {
+// ListFindings returns what this node cannot do, and what it has found that a peer cannot do. The findings about this
+// node have no subject yet.
+func (c *SelfCheck) ListFindings() []api.Finding {
 	out := c.probes.list()
-	self := c.Self.String()
 	if err := c.filesError.Load(); err != nil {
-		out = append(out, finding.FilesMissing.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
-			"a restart would lose its data: %v",
-			*err)))
+		out = append(out, finding.FilesMissing.New("a restart would lose its data: %v", *err))
 	}
 	if cert := c.Certs.Status(); cert != nil && cert.IsUnusable {
-		out = append(out, finding.CertificateUnusable.NewImpairment(self, api.EffectAtRisk, cert.Problem))
+		out = append(out, finding.CertificateUnusable.New("%s", cert.Problem))
 	}
 	if c.Port != nil {
 		for _, d := range c.Port.Duplicates() {
-			fact := fmt.Sprintf("two processes use its ID: the one at %s serves, and the one at %s is rejected",
-				d.Accepted, d.Rejected)
-			out = append(out, finding.DuplicateNode.NewImpairment(d.Node.String(), api.EffectAtRisk, fact))
+			const fact = "two processes use its ID: the one at %s serves, and the one at %s is rejected"
+			out = append(out, finding.DuplicateNode.About(api.NodeSubject(d.Node.String()), fact, d.Accepted, d.Rejected))
 		}
 	}
 	if c.LoopbackNames != "" && c.countMembers().onOtherHosts > 0 {
-		out = append(out, finding.LoopbackAddress.NewImpairment(self, api.EffectDegraded, c.LoopbackNames))
-	}
-	addDegraded := func(task, reason, key string) {
-		out = append(out, api.Impairment{Node: self, Task: task, Effect: api.EffectDegraded, Reason: reason, Key: key})
+		out = append(out, finding.LoopbackAddress.New("%s", c.LoopbackNames))
 	}
 	if c.CheckRedisAddress != nil {
 		if err := c.CheckRedisAddress(); err != nil {
-			addDegraded(finding.RedisAddressUnreachable.Tasks[0], err.Error(), "")
+			out = append(out, finding.RedisAddressUnreachable.New("%v", err))
 		}
 	}
 	if key := c.crowded.Load(); key != nil {
-		addDegraded(finding.TooManySiblings.Tasks[0], key.Describe(), key.Key)
+		f := finding.TooManySiblings.New("%s", key.Describe())
+		f.Key = key.Key
+		out = append(out, f)
 	}
-	for _, f := range c.Retries.ListPersistent() {
-		addDegraded(f.Task.Name, f.Describe(), "")
-	}
-	return out
+	return append(out, stats.CheckRetries(c.Retries)...)
 }
 
 // startLookupTimeout leaves a restart check time to respond. A lookup that takes longer passes, because a slow name
 // server only delays a start.
 const startLookupTimeout = 250 * time.Millisecond
 
-// checkStart returns an error if this node could not start again. Unlike ListImpairments, it reads the files now. It
+// checkStart returns an error if this node could not start again. Unlike ListFindings, it reads the files now. It
 // compares them with what the running node uses, and with isThorough it also runs the checks of a start.
 func (c *SelfCheck) checkStart(isThorough bool) error {
 	if err := c.CheckFiles(); err != nil {
@@ -111,19 +103,19 @@ func (c *SelfCheck) checkStart(isThorough bool) error {
 // Run probes the connections and logs each change of the impairments, until ctx ends.
 func (c *SelfCheck) Run(ctx context.Context) {
 	prober := prober{SelfCheck: c}
-	var logged []api.Impairment
+	var logged []api.Finding
 	for range wait.Ticks(ctx.Done(), time.Second) {
 		// The prober checks the peer key, and that this node could reconnect to a peer (probes.go).
 		prober.step(ctx)
-		// This list combines ListImpairments with the impairments that the membership finds.
-		current := c.Members.StoreFaults()[c.Self].Impairments
-		for _, i := range subtractImpairments(current, logged) {
+		// This list combines ListFindings with those of the membership.
+		current := c.Members.StoreFaults()[c.Self].Findings
+		for _, f := range api.SubtractFindings(current, logged) {
 			c.Log.Warn("a node is impaired",
-				"node", i.Node, "task", i.Task, "effect", i.Effect, "reason", i.Reason,
+				"node", f.Subject.ID, "task", f.Task, "effect", f.Effect, "reason", f.Text(),
 				"hint", "run 'unkai status' to see the effect on fault tolerance; the node recovers automatically once the cause is fixed")
 		}
-		for _, i := range subtractImpairments(logged, current) {
-			c.Log.Info("a node is no longer impaired", "node", i.Node, "task", i.Task)
+		for _, f := range api.SubtractFindings(logged, current) {
+			c.Log.Info("a node is no longer impaired", "node", f.Subject.ID, "task", f.Task)
 		}
 		logged = current
 	}
@@ -144,11 +136,4 @@ func (c *SelfCheck) WatchDisk(ctx context.Context, local *replica.Local) {
 		}
 		c.crowded.Store(largest)
 	}
-}
-
-// subtractImpairments returns the entries of all whose node and task are not in others.
-func subtractImpairments(all, others []api.Impairment) []api.Impairment {
-	return slices.DeleteFunc(slices.Clone(all), func(i api.Impairment) bool {
-		return slices.ContainsFunc(others, func(o api.Impairment) bool { return o.Node == i.Node && o.Task == i.Task })
-	})
 }

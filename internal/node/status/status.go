@@ -6,7 +6,7 @@
 //
 // # Terms
 //
-//   - Package api defines findings, impairments and the next step. To judge a status is to set its [api.Verdict],
+//   - Package api defines findings and the next step. To judge a status is to set its [api.Verdict],
 //     which package verdict computes.
 //   - Package slowness defines slow and stalled nodes, and package membership the quarantine.
 //   - The [Advisor] chooses the step after a failure of nodes, and the [SelfCheck] finds this node's impairments.
@@ -40,6 +40,7 @@ import (
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/stat"
@@ -221,7 +222,7 @@ func (s *Reporter) ownStatus() api.Status {
 func (s *Reporter) fillNotReadyStatus(out *api.Status) {
 	own := s.Members.StoreFaults()[s.Self]
 	out.Damage = own.Damage
-	out.NodeHealth.Impaired = api.ClusterFaults{s.Self: own}.ListImpairments()
+	out.NodeHealth = finding.NewNodeHealth(own.Findings)
 	if top := s.Members.Topology(); top != nil && !own.CanServe() {
 		out.FaultTolerance = s.faultTolerance(top)
 	}
@@ -259,7 +260,7 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 	out.Forecasts = m.Heartbeater.Forecasts()
 	out.FaultTolerance = s.faultTolerance(top)
 	out.Links = s.peerLinks(&top.View)
-	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
+	out.NodeHealth = out.FaultTolerance.NodeHealth
 
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
@@ -288,30 +289,18 @@ func (s *Reporter) fillProblems(out *api.Status) {
 	if out.RejectReason == "" && out.Split != nil && splits.IsOutnumbered() {
 		out.RejectReason = out.Split.Text()
 	}
-	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
+	out.NodeHealth = finding.NewNodeHealth(verdict.ListLoadFindings(s.Health.Findings()))
 	// If the quorums need a stalled node, writes fail through every node. Its clients then stay, because reads work.
 	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) && s.Health.Peers().CanSkip(s.Self) {
-		own := out.NodeHealth.Slow[0] // Its own entry is first
-		out.RejectReason = "this node is slow: " + verdict.DescribeSlowNode(own).Text()
+		out.RejectReason = "this node is slow: " + out.NodeHealth.Findings[0].Text() // Its own entry is first
 	}
 	out.Problem = stats.JoinProblems(out)
 }
 
-// faultTolerance computes how many more failures the cluster tolerates. A node that is too slow to
-// acknowledge writes counts as down, except for the availability of reads.
+// faultTolerance computes how many more failures the cluster tolerates.
 func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
-	faults := s.Members.StoreFaults()
-	nodes, isServing := stats.NodeHealth(s.Health.Findings()), s.servingFunc(top, faults)
-	acknowledgesWrites := func(id unkai.NodeID) bool {
-		return isServing(id) && (nodes.Slow == nil || !nodes.IsStalled(id.String()))
-	}
-	ft := verdict.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults, nodes.Slow...)
-	if ft.Reads.WithoutQuorum > 0 && nodes.Slow != nil {
-		verdict.CountAsReadable(ft, verdict.NewFaultTolerance(top, isServing, s.Members.IsFull, faults))
-	}
-	nodes.Impaired = ft.Impaired
-	ft.NodeHealth = nodes
-	return ft
+	m, load := s.Members, verdict.ListLoadFindings(s.Health.Findings())
+	return verdict.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull, m.StoreFaults(), load...)
 }
 
 // servingFunc is like Membership.ServingFunc, but is false for a node that reports that it cannot serve.

@@ -4,29 +4,11 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/core/slowness"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/health/finding"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 )
-
-// NodeHealth lists the nodes that a health monitor has found slow, overloaded or failing.
-func NodeHealth(findings []slowness.Finding) (h api.NodeHealth) {
-	for _, f := range findings {
-		id := f.Node.String()
-		if f.IsSlow() {
-			h.Slow = append(h.Slow, api.SlowNode{Node: id, Cause: f.Cause.String(), Stalled: f.Stalled})
-		}
-		if f.Overloaded {
-			h.Overloaded = append(h.Overloaded, id)
-		}
-		if f.Failing {
-			h.Failing = append(h.Failing, id)
-		}
-		h.HasFullNamespace = h.HasFullNamespace || f.NamespaceFull
-	}
-	return h
-}
 
 // Overload describes an overload of the process's admission control, or returns nil if there is none.
 // resource, such as "cpu", is reported as the cause unless the process lacks memory.
@@ -49,4 +31,14 @@ func CheckLookups(port *peer.Transport) []api.Finding {
 	}
 	const fact = "a lookup of %s took %v, which delays a restart"
 	return []api.Finding{finding.LookupsSlow.New(fact, slow.Host, slow.Took.Round(time.Second))}
+}
+
+// CheckRetries reports the background tasks that keep failing.
+func CheckRetries(tracker *retries.Tracker) (out []api.Finding) {
+	for _, failure := range tracker.ListPersistent() {
+		f := finding.TaskFailing.New("%s", failure.Describe())
+		f.Task = failure.Task.Name
+		out = append(out, f)
+	}
+	return out
 }

@@ -32,8 +32,7 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *cert
 	if cert != nil {
 		out.TLS = &api.TLSStatus{
 			Certificate:   cert.Name,
-			Expires:       cert.Expires.UTC().Format(time.RFC3339),
-			ExpiresUnix:   cert.Expires.Unix(),
+			Expires:       cert.Expires.UTC().Truncate(time.Second),
 			FirstToExpire: cert.FirstToExpire,
 			Problem:       cert.Problem,
 			IsUnusable:    cert.IsUnusable,

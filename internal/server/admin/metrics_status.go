@@ -80,7 +80,7 @@ func reportProcess(out *stat.Set, s *api.Status) {
 		Metric("clock_skewed_peers", "Other nodes whose system clock is more than a second from the cluster time.")
 	var expires int64
 	if s.TLS != nil {
-		expires = s.TLS.ExpiresUnix
+		expires = s.TLS.Expires.Unix()
 		out.Add(expires).Metric("tls_expires_timestamp_seconds",
 			"Unix time of the earliest expiration in this process's TLS certificate chain. Absent if it has no certificate.")
 	}

@@ -14,16 +14,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
 	"unkai/internal/health/finding"
-	"unkai/internal/health/verdict"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
-
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
 // MaxConns is the maximum number of open connections.
@@ -291,7 +290,7 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 		problems = append(problems, status.Problem)
 	}
 	// The route needs no login, so it omits the clients' errors.
-	for _, f := range verdict.ListNodeHealth(&status.NodeHealth) {
+	for _, f := range status.NodeHealth.Findings {
 		problems = append(problems, fmt.Sprintf("%s is %s: %s", f.Process, strings.ToLower(finding.Label(f)), f.Text()))
 	}
 	switch {

@@ -105,7 +105,7 @@ func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api
 				summary += finding.Label(f) + ": " + f.Describe() + "\n"
 			}
 			for _, l := range s.FaultTolerance.Describe() {
-				summary += l[0] + ": " + l[1] + "\n"
+				summary += l.Label + ": " + l.Text + "\n"
 			}
 			return s, summary
 		}
