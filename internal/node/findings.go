@@ -19,6 +19,7 @@ func (n *instance) listFindings() []api.Finding {
 	p := n.keys.components.Load()
 	return slices.Concat(
 		p.Frontend.ListFindings(),
+		p.checkFullNamespaces(),
 		n.keys.inProcess.listFindings(),
 		n.checkIgnoredSettings(),
 		n.servers.checkRefusedNode(),
@@ -28,6 +29,13 @@ func (n *instance) listFindings() []api.Finding {
 		checkHints(p.Eventual.HintBacklog()),
 		stats.CheckLookups(n.port),
 	)
+}
+
+func (p *components) checkFullNamespaces() (out []api.Finding) {
+	for _, prefix := range p.Limiter.ListFullNamespaces() {
+		out = append(out, frontend.NewFullFinding(prefix))
+	}
+	return out
 }
 
 // inProcessCalls meters the operations of a program that embeds the node. They bypass the frontend.
@@ -72,5 +80,6 @@ func (k *keyService) describeLoad() slowness.Load {
 	p := k.components.Load()
 	isFailing := k.inProcess.failures.IsFailing() || (p.Frontend != nil && p.Frontend.IsFailing())
 	isFull := k.inProcess.namespaces.HasFullNamespace() || (p.Frontend != nil && p.Frontend.HasFullNamespace())
+	isFull = isFull || p.Limiter.ListFullNamespaces() != nil
 	return slowness.Load{Overloaded: p.Gate.IsOverloaded(), Failing: isFailing, NamespaceFull: isFull}
 }

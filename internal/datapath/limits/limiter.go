@@ -70,6 +70,8 @@ type Limiter struct {
 	// nextPass is closed at the end of the next pass that starts.
 	nextPass  atomic.Pointer[chan struct{}]
 	evictions atomic.Int64
+	// rejected holds the last rejectedWrite of each namespace that is no cache, by prefix.
+	rejected sync.Map
 }
 
 // plan is what the limiter derives from one topology. It does not change once it is published.
@@ -137,6 +139,9 @@ func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 	}
 	used, share := l.measure(l.top, ns)
 	if used+int64(bytes) > share {
+		if !ns.Evict && int64(bytes) <= share { // A larger value is the client's mistake
+			l.rejected.Store(string(ns.Prefix), rejectedWrite{used, int64(bytes)})
+		}
 		return namespaceFullError{ns: ns, growth: int64(bytes), awaitsEviction: ns.Evict && int64(bytes) <= share}
 	}
 	return nil

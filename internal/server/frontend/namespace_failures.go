@@ -2,7 +2,9 @@ package frontend
 
 import (
 	"errors"
+	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"sync"
 
@@ -49,8 +51,7 @@ func (m *NamespaceMeters) HasFullNamespace() bool { return len(m.full.listFailin
 // ListFindings returns a finding for each namespace that keeps rejecting writes.
 func (m *NamespaceMeters) ListFindings() (out []api.Finding) {
 	for _, prefix := range m.full.listFailing() {
-		const fact = "it has reached its --max-bytes, and rejects writes that need more space"
-		out = append(out, finding.NamespaceFull.About(api.NamespaceSubject(prefix), fact))
+		out = append(out, NewFullFinding(prefix))
 	}
 	for _, prefix := range m.tombstones.listFailing() {
 		const fact = "it rejects new keys, because its tombstones cannot be purged while a node is down"
@@ -58,6 +59,19 @@ func (m *NamespaceMeters) ListFindings() (out []api.Finding) {
 	}
 	return out
 }
+
+// NewFullFinding describes a namespace that has reached its --max-bytes.
+func NewFullFinding(prefix string) api.Finding {
+	const fact = "it has reached its --max-bytes, and rejects writes that need more space"
+	const remedy = "delete some of its keys, or raise the limit with 'unkai namespace set %s --max-bytes SIZE'"
+	f := finding.NamespaceFull.About(api.NamespaceSubject(prefix), fact)
+	if !plainPrefix.MatchString(prefix) { // A shell would interpret it
+		return f
+	}
+	return f.WithRemedy(fmt.Sprintf(remedy, prefix))
+}
+
+var plainPrefix = regexp.MustCompile(`^[\w:][\w.:/-]*$`)
 
 // maxFullNamespaces limits the namespaces that one server reports as full.
 const maxFullNamespaces = 8

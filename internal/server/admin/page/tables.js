@@ -13,9 +13,11 @@ function namespacesPanel(list, d) {
   const total = !counted && all.length === 1 && all[0].regime === 'strong' && d && estimateUsage(d)
   const count = (n, format) => counted ? lowerBound(n, list.silent?.length > 0, format) : 'unknown'
   const counts = ns => total ? [total.qualifier + number(total.count), total.qualifier + bytes(total.size), '0'] : [count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings)]
+  const isFull = ns => d?.findings?.some(f => f.code === 'namespace_full' && f.subject?.kind === 'namespace' && (f.subject.id ?? '') === ns.prefix)
+  const markFull = (ns, text) => isFull(ns) ? element('span', null, text, ', ', element('span.dead', null, 'full')) : text
   return [
     table(['Prefix', 'Consistency', 'Quorums', 'Tolerates', '#Keys', '#Size', '#With siblings'], all.map(ns => [
-      ns.prefix || all.length === 1 ? prefixLink(ns.prefix) : 'all other keys', `${ns.regime}${ns.changing ? ' (changing)' : ''}${namespaceSettings(ns)}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
+      ns.prefix || all.length === 1 ? prefixLink(ns.prefix) : 'all other keys', markFull(ns, `${ns.regime}${ns.changing ? ' (changing)' : ''}${namespaceSettings(ns)}`), `N=${list.n} R=${ns.r} W=${ns.w}`,
       ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), ...counts(ns),
     ])),
     counted ? note(`Keys were counted ${formatDuration(list.counted_seconds)} ago.`) : !total && d && note('The nodes have not counted all keys yet.'),
