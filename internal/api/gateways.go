@@ -60,6 +60,8 @@ type GatewayReport struct {
 
 	// Findings is never nil in a report of a later gateway. It holds at most [MaxProcessFindings].
 	Findings []Finding `json:"findings,omitzero"`
+	// Users holds the connections of each user with clients. Nodes show it only in /v1/users.
+	Users map[string]int `json:"users,omitempty"`
 	// Unreachable lists the first nodes to which the gateway has no connection.
 	Unreachable []string `json:"unreachable,omitempty"`
 }

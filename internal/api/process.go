@@ -20,7 +20,12 @@ type Process struct {
 	CertificateExpires string `json:"certificate_expires,omitempty"`
 	// Metrics is the listen address of the metrics port, or "".
 	Metrics string `json:"metrics,omitempty"`
+	// Settings holds the values of the [ReplySettings]. It is nil for an embedded node.
+	Settings map[string]string `json:"settings,omitempty"`
 }
+
+// ReplySettings are the flags that change the replies to clients. Only gateways have the prefix.
+var ReplySettings = []string{"redis-non-atomic", "max-value", "disable-flush-all", "flush-prefix", "prefix"}
 
 // Setting is the value of a flag in a running process. No flag holds a secret.
 type Setting struct {
@@ -75,6 +80,8 @@ type ProcessInspector interface {
 	NodeSettings(ctx context.Context) (SettingsList, error)
 	NodeTargets(ctx context.Context) ([]TargetGroup, error)
 	GatewayTargets(ctx context.Context) ([]TargetGroup, error)
+	// ListUserClients returns the clients of each user, at the nodes and gateways that respond.
+	ListUserClients(ctx context.Context) map[string][]UserClients
 	// ConnectedGateways sends no request.
 	ConnectedGateways() []Gateway
 	// RemoveGateways makes all nodes stop expecting gateways that are stopped or lost.

@@ -28,6 +28,15 @@ type User struct {
 	Prefixes []string `json:"prefixes"`
 	// HasPassword is false if the user can authenticate only with a client certificate.
 	HasPassword bool `json:"password"`
+	// Clients is set only by GET /v1/users.
+	Clients []UserClients `json:"clients,omitempty"`
+}
+
+// UserClients counts a user's memcached and Redis connections to one node or gateway. Without any, the user has logged
+// in there within the last five minutes.
+type UserClients struct {
+	Process     Subject `json:"process"`
+	Connections int     `json:"connections"`
 }
 
 // UserRequest is the JSON that changes the users.

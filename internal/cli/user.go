@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 )
@@ -92,14 +94,20 @@ func newPasswordCommand(app *app) *cobra.Command {
 		Short: "Change a user's password and print it",
 		Long: `Change a user's password and print NAME:PASSWORD. Clients that logged in with
 the old password must log in again. To rotate a password without downtime, add a
-second user, switch the application to it, and remove the first.
+second user, switch the application to it, and remove the first. The command
+asks for confirmation if the user has clients.
 
 If you lose the operator's password, use the file "login" in a node's data
 directory with --login. Only that node accepts it.`,
 		Example: "  unkai user passwd app --save app.login\n  unkai user passwd ops --login /var/lib/unkai/login",
 		Args:    cobra.ExactArgs(1),
 	}
-	newAdminCommand(app, changeTimeout, cmd, func(ctx context.Context, opts *clientOptions, args []string) error {
+	newAdminCommand(app, 0 /* timeout */, cmd, func(ctx context.Context, opts *clientOptions, args []string) error {
+		if err := confirmLockout(ctx, app, opts, args[0]); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
 		return setPassword(ctx, app, opts, &api.UserRequest{Action: "password", Name: args[0]}, password)
 	})
 	password.addFlags(cmd)
@@ -158,15 +166,57 @@ func fetchUser(ctx context.Context, client adminclient.Client, name string) (*ap
 }
 
 func newRemoveUserCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, changeTimeout, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
-		Long:    "Remove a user. Its open connections lose all permissions.",
+		Long:    "Remove a user. Its open connections lose all permissions. The command asks for\nconfirmation if the user has clients.",
 		Example: "  unkai user remove app",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
+		if err := confirmLockout(ctx, app, opts, args[0]); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
 		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "remove", Name: args[0]})
 	})
+}
+
+// confirmLockout asks before a change that would lock out the clients of a user, if it has any.
+func confirmLockout(ctx context.Context, app *app, opts *clientOptions, name string) error {
+	if opts.yes {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	all, _, err := opts.client.Users(ctx)
+	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
+	if err != nil || i < 0 || len(all.Users[i].Clients) == 0 {
+		return err
+	}
+	app.printErr("%s", formatUserClients(all.Users[i:i+1]))
+	return app.confirm("These clients will be locked out. Continue?")
+}
+
+// formatUserClients returns a line for each user that has clients.
+func formatUserClients(users []api.User) (text string) {
+	for _, u := range users {
+		var places []string
+		connections := 0
+		for _, c := range u.Clients {
+			places = append(places, string(c.Process.Kind)+" "+cmp.Or(c.Process.Name, c.Process.ID))
+			connections += c.Connections
+		}
+		state := "has logged in within five minutes"
+		if connections > 0 {
+			state = "has " + humanize.Plural(connections, "connection")
+		}
+		if places != nil {
+			line := fmt.Sprintf("%s %s, at %s", u.Name, state, humanize.ShortList(places))
+			text += render.Wrap(humanize.Printable(line), "  ") + "\n"
+		}
+	}
+	return text
 }
 
 func newRequireCommand(app *app) *cobra.Command {
@@ -214,7 +264,7 @@ func newListUsersCommand(app *app) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List users and their permissions",
-		Long:    "List the users, their permissions, and whether anonymous clients are accepted.",
+		Long:    "List the users, their permissions, and whether anonymous clients are accepted.\nIt also shows where each user has memcached or Redis clients.",
 		Example: "  unkai user list",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
@@ -223,7 +273,11 @@ func newListUsersCommand(app *app) *cobra.Command {
 			return err
 		}
 		warnOpenPeerPort(app, &all)
-		return opts.printResponse(app, body, formatUsers(&all))
+		text := formatUsers(&all)
+		if clients := formatUserClients(all.Users); clients != "" {
+			text += "\n" + clients
+		}
+		return opts.printResponse(app, body, text)
 	})
 }
 

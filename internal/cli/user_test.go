@@ -102,6 +102,21 @@ func (n *userNode) wantGrant(name, want string) {
 	}
 }
 
+func TestChangeOfConnectedUserNeedsConfirmation(t *testing.T) {
+	n := startUserNode(t)
+	password := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(password, []byte("word\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.runUser(exitOK, "add", "app", "--password-file", password)
+	sendMemcached(t, n.ClientAddr().String(), "set login 0 0 8\r\napp word", "STORED")
+	for _, command := range []string{"passwd", "remove"} {
+		_, text := newTestApp().mustRun(t, exitUsage, "user", command, "app", httpFlag(n.Node))
+		checkContains(t, command, text, "app has ", "at node 127.0.0.1", "--yes")
+	}
+	n.runUser(exitOK, "remove", "app", "--yes")
+}
+
 func TestLoginIsNeverStored(t *testing.T) {
 	n := startUserNode(t)
 	at := n.ClientAddr().String()

@@ -67,6 +67,7 @@ func (k *keyService) statusSources() *status.Sources {
 	}
 	return &status.Sources{
 		FillStatus: k.fillStatus,
+		Frontend:   p.Frontend,
 		Report:     k.report,
 		Throttle:   p.Throttle,
 		Replica:    p.Replica,
@@ -86,6 +87,7 @@ func (n *instance) storeFaults() api.StoreFaults {
 	if p == nil || !n.inbound.isOpen.Load() {
 		return out
 	}
+	out.Findings = append(out.Findings, n.servers.Auth.CheckLockoutsBriefly()...)
 	out.BallotWarning = verdict.DescribeBallotUsage(p.Coordinator.BallotsUsed())
 	if buckets := p.Replica.CorruptBuckets(); len(buckets) > 0 {
 		out.Buckets = topology.NewBucketSet(buckets)

@@ -117,9 +117,12 @@ func listGatewayProblems(findings []api.Finding) (out []string) {
 }
 
 func (s *Reporter) listGatewayFindings() (out []api.Finding) {
+	var settings []processSettings
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {
 		out = append(out, g.listFindings()...)
+		settings = append(settings, processSettings{g.subject(), cmp.Or(g.Process, &api.Process{}).Settings})
 	}
+	out = append(out, compareSettings(settings)...)
 	var grace time.Duration
 	if start, length := s.findRecentPause(); length > 0 {
 		grace = time.Since(start)

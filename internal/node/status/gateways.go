@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/activity"
 )
@@ -74,6 +75,7 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing fu
 	texts := []*string{&r.Host, &r.Listen, &r.Version, &r.Problem}
 	if p := r.Process; p != nil {
 		texts = append(texts, &p.Version, &p.CertificateExpires, &p.Metrics)
+		p.Settings = limitSettings(p.Settings)
 	}
 	r.RedisProblems = slices.Clone(r.RedisProblems[:min(len(r.RedisProblems), api.MaxRedisProblems)])
 	for i := range r.RedisProblems {
@@ -85,6 +87,9 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing fu
 	for _, text := range texts {
 		*text = limitText(*text)
 	}
+	maps.DeleteFunc(r.Users, func(name string, _ int) bool {
+		return len(name) > maxReportText || len(r.Users) > topology.MaxUsers
+	})
 	if t.reports == nil {
 		t.reports = map[unkai.NodeID]receivedReport{}
 	}
@@ -139,6 +144,7 @@ func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
 	for id, address := range connected {
 		g := api.Gateway{ID: id.String(), Address: address}
 		if r, ok := t.reports[id]; ok && time.Since(r.at) < reportTTL {
+			r.Users = nil
 			g.Report = &r.GatewayReport
 		}
 		out = append(out, g)

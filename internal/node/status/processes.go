@@ -34,6 +34,8 @@ type processReport struct {
 	ServedRate float64 `json:"served"`
 	// Down holds how long this node has seen other nodes down, by ID.
 	Down map[string]time.Duration `json:"down,omitempty"`
+	// Users holds the connections of each user with clients.
+	Users map[string]int `json:"users,omitempty"`
 	// Findings holds those about the node itself, the gateways that cannot reach the caller, and the peers to which
 	// the node cannot connect.
 	Findings []api.Finding `json:"findings,omitempty"`
@@ -64,16 +66,43 @@ func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport
 	}
 	if sources := s.servingSources(); sources != nil {
 		r.ServedRate = sources.HotKeys.TotalRate()
+		r.Users = sources.Frontend.CountUserConnections()
 	}
 	return r, nil
 }
 
-// collectFindings returns the findings in the reports of other nodes. A report may be nil.
+// collectFindings returns the findings in the reports of other nodes, and those that follow from comparing all
+// reports. A report may be nil.
 func (s *Reporter) collectFindings(ids []unkai.NodeID, reports []*processReport) (out []api.Finding) {
+	var nodes []processSettings
 	for i, r := range reports {
-		if r != nil && ids[i] != s.Self {
+		if r == nil {
+			continue
+		}
+		nodes = append(nodes, processSettings{api.NodeSubject(ids[i].String()), r.Process.Settings})
+		if ids[i] != s.Self {
 			out = append(out, r.Findings...)
 		}
+	}
+	return append(out, compareSettings(nodes)...)
+}
+
+// ListUserClients implements api.ProcessInspector.
+func (s *Reporter) ListUserClients(ctx context.Context) map[string][]api.UserClients {
+	out := map[string][]api.UserClients{}
+	add := func(process api.Subject, users map[string]int) {
+		for name, connections := range users {
+			out[name] = append(out[name], api.UserClients{Process: process, Connections: connections})
+		}
+	}
+	ids := s.Members.Topology().NodeIDs()
+	for i, r := range processMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{}) {
+		if r != nil {
+			add(api.Subject{Kind: api.SubjectNode, ID: ids[i].String(), Name: nameNode(s.Members, ids[i])}, r.Users)
+		}
+	}
+	for _, g := range s.gateways.listActive(s.connectedGateways()) {
+		add(g.subject(), g.Users)
 	}
 	return out
 }

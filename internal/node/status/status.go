@@ -51,6 +51,7 @@ import (
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/security/certs"
+	"unkai/internal/server/frontend"
 )
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
@@ -103,6 +104,7 @@ type Sources struct {
 	// Report returns the node's statistics.
 	Report     func() stat.Set
 	Throttle   *throttle.Pacer
+	Frontend   *frontend.Server // May be nil
 	Replica    *replica.Local
 	KeyCounter *nsstats.Counter
 	HotKeys    *activity.KeyTracker

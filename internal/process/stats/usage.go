@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -54,6 +55,12 @@ func (m *UsageMeter) Describe(version string, uptime time.Duration, launch *Laun
 	}
 	if launch.Settings == nil {
 		return p
+	}
+	p.Settings = map[string]string{}
+	for _, s := range launch.Settings {
+		if slices.Contains(api.ReplySettings, s.Name) {
+			p.Settings[s.Name] = s.Value
+		}
 	}
 	p.Cores = runtime.GOMAXPROCS(0)
 	p.MemoryBytes = readResidentBytes()

@@ -81,6 +81,7 @@ type Authenticator struct {
 	rejected map[credentialDigest]struct{}
 	pending  map[credentialDigest]*passwordCheck
 	limiter  loginLimiter
+	lockouts lockouts
 }
 
 // credentialDigest is an HMAC of a username, its stored hash and a presented password. A password

@@ -3,6 +3,7 @@ package auth
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"net/http"
 
 	"unkai/internal/api/clusterid"
@@ -64,7 +65,13 @@ func (a *Authenticator) newClient(remoteAddr string, tlsState *tls.ConnectionSta
 // Login authenticates the client with a password. It may take a second.
 func (c *Client) Login(name, password string) error {
 	hash, err := c.auth.checkPassword(c.source, name, password)
-	if err != nil {
+	switch {
+	case err == nil:
+		c.auth.recordAccepted(name, byPassword, password)
+	case errors.Is(err, ErrInvalidCredentials) && c.auth.WasPassword(name, password):
+		c.auth.recordLockout(name)
+		return ErrRevokedLogin
+	default:
 		return err
 	}
 	c.name, c.hash = name, hash
@@ -138,6 +145,7 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 	}
 	if c.name == "" && top.User(c.certificate) != nil {
 		c.name = c.certificate
+		c.auth.recordAccepted(c.name, byCertificate, "")
 	}
 	switch u := top.User(c.name); {
 	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):

@@ -117,6 +117,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 		return nil, requestCredentials(w, "authentication required: "+reason.Error())
 	}
 	if client.NeedsLogin() {
+		client.RecordRejection()
 		return nil, requestCredentials(w, "authentication required: send a username and password")
 	}
 	return grant, nil

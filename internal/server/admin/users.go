@@ -34,6 +34,12 @@ func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 		if withHashes {
 			return api.UserExport{Users: users, PasswordHashes: users.Hashes}, err
 		}
+		if err == nil && s.cfg.Processes != nil {
+			clients := s.cfg.Processes.ListUserClients(r.Context())
+			for i := range users.Users {
+				users.Users[i].Clients = clients[users.Users[i].Name]
+			}
+		}
 		return users, err
 	})
 }

@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"crypto/tls"
+	"errors"
 	"net"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 type identity struct {
 	Client        auth.Client
 	Grant         *access.Grant // Permissions for the current batch; nil allows everything
+	user          string        // Client.Username, for other goroutines; written under Server.mu
 	identified    bool          // Client is initialized
 	awaitingLogin bool          // The connection was added to Server.unauthenticated and has not logged in since
 }
@@ -48,6 +50,7 @@ func (c *Conn) UpdateGrant() bool {
 // refreshGrant loads the permissions. A client that has logged in can no longer lose its slot; see loginQueue.
 func (c *Conn) refreshGrant() {
 	c.Grant = c.Client.Grant()
+	c.recordUser()
 	if c.awaitingLogin && !c.Client.NeedsLogin() {
 		c.awaitingLogin = false
 		c.s.mu.Lock()
@@ -69,6 +72,10 @@ func (c *Conn) Login(user, password string) error {
 	if previousUser != "" { // A failed login must not keep the previous identity
 		c.Quit = true
 	}
+	if errors.Is(err, auth.ErrRevokedLogin) {
+		c.reportLockout(user)
+		return err
+	}
 	if !c.s.cfg.Guard.IsUser(user) {
 		user = "unknown" // Do not log it: it may be the start of a value, or a password
 	}
@@ -77,9 +84,19 @@ func (c *Conn) Login(user, password string) error {
 	return err
 }
 
+// reportLockout counts a failure of a client whose user was removed or has a new password.
+func (c *Conn) reportLockout(user string) {
+	c.s.total.failures.Add(1)
+	c.s.LogWarning(c.nc, "rejected a client whose login was changed or removed", "user", user,
+		"hint", "give the client a valid login, or stop it")
+}
+
 // ExplainLogin returns the text that rejects a client which needs a login. If only the client's address causes that,
 // it appends the reason to text. It logs the reason too, because some replies cannot carry it.
 func (c *Conn) ExplainLogin(text string) string {
+	if user := c.Client.RecordRejection(); user != "" {
+		c.reportLockout(user)
+	}
 	reason := c.Client.LoginReason()
 	if reason == nil {
 		return text

@@ -48,6 +48,7 @@ type Server struct {
 	conns           map[*Conn]struct{}
 	sessions        map[*Session]struct{} // Those that can be evicted
 	unauthenticated loginQueue            // Subset of conns, if authentication is required
+	lastLogins      map[string]time.Time  // By user
 	evicted         int                   // Members of conns that have lost their slots
 	closing         bool                  // Shutdown has started
 	active          sync.WaitGroup        // Counts calls of Serve, connections, and the running operations of sessions

@@ -87,7 +87,11 @@ func (s *Server) ListFindings() []api.Finding {
 	if s == nil {
 		return nil
 	}
-	return append(s.listFailures(), s.listWarnings()...)
+	out := append(s.listFailures(), s.listWarnings()...)
+	if s.cfg.Guard != nil {
+		out = append(out, s.cfg.Guard.CheckLockouts()...)
+	}
+	return out
 }
 
 func (s *Server) listWarnings() (out []api.Finding) {

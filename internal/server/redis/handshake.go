@@ -80,7 +80,8 @@ func (c *Handshake) authenticate(user, password string) resp.Value {
 		return resp.OK // As in Redis, a default user without a password accepts any
 	}
 	// Some libraries have no setting for a username.
-	if name, rest, ok := strings.Cut(password, ":"); ok && user == defaultUser && c.guard.IsUser(name) {
+	name, rest, ok := strings.Cut(password, ":")
+	if ok && user == defaultUser && (c.guard.IsUser(name) || c.guard.WasPassword(name, rest)) {
 		user, password = name, rest
 	}
 	err := c.Login(user, password)

@@ -1,0 +1,102 @@
+package auth
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
+	"unkai/internal/monitor/failures"
+)
+
+// A client is locked out if an operator has changed the password with which it logs in, or has removed its user. Only
+// credentials that this process has once accepted count, so a stranger's failed logins cannot cause a finding.
+
+var lockedOut = finding.Declare(finding.Kind{
+	Code: "clients_locked_out", Severity: api.SeverityCritical, Label: "LOCKED OUT", FailsClients: true,
+	Effect: api.EffectDegraded, Tasks: []string{"logins"},
+	Condition: "{is} rejecting clients whose login was changed or removed",
+	Remedy:    "give these clients a valid login, or stop them; the log has their addresses",
+})
+
+// ErrRevokedLogin is an [ErrInvalidCredentials] for credentials that were valid earlier. A client cannot tell the two
+// apart.
+var ErrRevokedLogin = fmt.Errorf("%w", ErrInvalidCredentials)
+
+// maxAccepted limits the credentials that a process remembers. It forgets all of them at the limit.
+const maxAccepted = 4 * topology.MaxUsers
+
+// lockouts holds the credentials that were accepted, and meters their later rejections.
+type lockouts struct {
+	accepted   map[credentialDigest]struct{} // Guarded by Authenticator.mu
+	rejections failures.Meter
+	count      atomic.Int64
+}
+
+// The kinds of credentials.
+const (
+	byPassword    = "password"
+	byCertificate = "certificate"
+)
+
+func (a *Authenticator) recordAccepted(name, kind, password string) {
+	digest := a.digestCredentials(name, kind, password)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if l := &a.lockouts; l.accepted == nil || len(l.accepted) >= maxAccepted {
+		l.accepted = map[credentialDigest]struct{}{}
+	}
+	a.lockouts.accepted[digest] = struct{}{}
+}
+
+func (a *Authenticator) wasAccepted(name, kind, password string) bool {
+	digest := a.digestCredentials(name, kind, password)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, ok := a.lockouts.accepted[digest]
+	return ok
+}
+
+// WasPassword reports whether this process has ever accepted a user's password.
+func (a *Authenticator) WasPassword(name, password string) bool {
+	return a.wasAccepted(name, byPassword, password)
+}
+
+func (a *Authenticator) recordLockout(name string) {
+	a.lockouts.count.Add(1)
+	a.lockouts.rejections.Record(errors.New(name), a.lockouts.count.Load)
+}
+
+// RecordRejection notes that a request was rejected because the client needs a login. If the client is locked out, it
+// returns its user, and otherwise "".
+func (c *Client) RecordRejection() (user string) {
+	user = c.name
+	if user == "" && c.certificate != "" && c.auth.wasAccepted(c.certificate, byCertificate, "") {
+		user = c.certificate
+	}
+	if user == "" || c.authenticated {
+		return ""
+	}
+	c.auth.recordLockout(user)
+	return user
+}
+
+// CheckLockouts reports clients that stay locked out.
+func (a *Authenticator) CheckLockouts() []api.Finding {
+	s := a.lockouts.rejections.Summarize(a.lockouts.count.Load)
+	if s == nil {
+		return nil
+	}
+	const fact = "%d logins and requests were rejected in the last %v, most often of user %s"
+	return []api.Finding{lockedOut.New(fact, s.Failed, s.Period, s.Cause)}
+}
+
+// CheckLockoutsBriefly is like CheckLockouts, but names no user, because anyone can read what heartbeats spread.
+func (a *Authenticator) CheckLockoutsBriefly() []api.Finding {
+	if !a.lockouts.rejections.IsFailing() {
+		return nil
+	}
+	return []api.Finding{lockedOut.New("clients use a login that was changed or removed")}
+}
