@@ -303,6 +303,9 @@ func readStatNames(t *testing.T, address, command string) (names []string) {
 		if len(words) < 2 || words[0] != "STAT" {
 			t.Fatalf("%s: %q", command, s.Text())
 		}
+		if slices.Contains(names, words[1]) {
+			t.Errorf("%s has %s twice", command, words[1])
+		}
 		names = append(names, words[1])
 	}
 	return names

@@ -100,7 +100,13 @@ func (n *instance) storeFaults() api.StoreFaults {
 // fillStatus sets the parts of a status that describe the node's own work.
 func (k *keyService) fillStatus(out *api.Status) {
 	p := k.components.Load()
-	out.SetStats(k.report())
+	all := k.report()
+	if p.Frontend != nil {
+		p.Frontend.Report(&all)
+	} else {
+		frontend.Stats{MaxConnections: k.cfg.MaxConns}.Report(&all)
+	}
+	out.SetStats(all)
 	out.Overload = p.describeOverload()
 	out.ClientLatencies = stats.ClientLatencies(p.Frontend)
 	out.Latencies = new(stats.Latencies(&p.Latencies))

@@ -7,18 +7,13 @@ import (
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/monitor/stat"
-	"unkai/internal/server/frontend"
 	"unkai/internal/store/disk"
 )
 
-// report returns the statistics of the open components. A component with several of them declares them itself.
+// report returns the statistics of the open components. It omits the client ports, which add their own lines to
+// "stats". A component with several statistics declares them itself.
 func (k *keyService) report() (out stat.Set) {
 	p := k.components.Load()
-	if p.Frontend != nil {
-		p.Frontend.Report(&out)
-	} else {
-		frontend.Stats{MaxConnections: k.cfg.MaxConns}.Report(&out)
-	}
 	out.Add(k.cfg.Store).JSON("store.kind")
 	out.Add(k.cfg.syncPolicy()).JSON("store.sync")
 	p.Engine.Stats().Report(&out)
