@@ -18,6 +18,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"unkai/internal/api"
 	"unkai/internal/health/finding"
@@ -25,9 +29,6 @@ import (
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
 	"unkai/internal/tools/bench"
-
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // releasedNamesFile lists all names that programs outside this repository may depend on.
@@ -168,6 +169,9 @@ func addJSONNames(add func(string, ...any)) {
 
 // walkJSONKeys calls add with the path, such as survival.away[], and the kind of every value in t.
 func walkJSONKeys(t reflect.Type, at string, add func(key, kind string)) {
+	if t == reflect.TypeFor[time.Time]() {
+		t = reflect.TypeFor[string]()
+	}
 	switch t.Kind() {
 	case reflect.Pointer:
 		walkJSONKeys(t.Elem(), at, add)
