@@ -78,6 +78,9 @@ type GatewayMessage struct {
 	ProbeResult *ProbeResult `json:"probe_result,omitempty"`
 }
 
+// IsReport reports whether m has a report, and not the response to a request.
+func (m *GatewayMessage) IsReport() bool { return m.Diagnostics == nil && m.ProbeResult == nil }
+
 // GatewayReply is a node's reply to a GatewayMessage.
 type GatewayReply struct {
 	// SlowThreshold is the threshold of the slow log, if an operator has set it on this node.

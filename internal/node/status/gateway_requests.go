@@ -1,15 +1,20 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/peer"
 	"unkai/internal/server/admin"
 )
 
@@ -18,66 +23,108 @@ const GatewayTimeout = 15 * time.Second
 
 const _ = uint64(GatewayTimeout - watch.MaxReportInterval - admin.CPUProfileTime)
 
-// gatewayRequests holds the requests for the diagnostics of gateways. A node cannot call a gateway, so
-// it passes a request in its reply to the next report. The zero value is ready to use.
+// gatewayProbeTimeout covers the wait for a gateway's next report, and its probes.
+const gatewayProbeTimeout = 11 * time.Second
+
+// gatewayRequests holds the requests for the probes and the diagnostics of gateways. A node cannot call a gateway, so
+// it passes one request in its reply to each report. The zero value is ready to use.
 type gatewayRequests struct {
 	mu      sync.Mutex
-	pending map[unkai.NodeID]*gatewayRequest
+	pending map[unkai.NodeID][]*gatewayRequest // At most maxRestartChecks for each gateway, oldest first
 }
 
 type gatewayRequest struct {
-	isSent bool                  // A reply has carried the request to the gateway
-	result chan *api.Diagnostics // Has space for one
+	probe    *api.ProbeRequest        // nil in a request for diagnostics
+	isSent   bool                     // A reply has carried the request to the gateway
+	response chan *api.GatewayMessage // Has space for one
 }
 
-// await returns the diagnostics of a gateway.
-func (q *gatewayRequests) await(ctx context.Context, id unkai.NodeID) (*api.Diagnostics, error) {
-	request := &gatewayRequest{result: make(chan *api.Diagnostics, 1)}
-	if !q.add(id, request) {
-		return nil, fmt.Errorf("%w: another request is collecting this gateway's diagnostics", api.ErrConflict)
+// isAnsweredBy reports whether m ends the request. A stopping gateway passes a probe.
+func (r *gatewayRequest) isAnsweredBy(m *api.GatewayMessage) bool {
+	if r.probe == nil {
+		return m.Diagnostics != nil
 	}
-	defer q.remove(id)
-	ctx, cancel := context.WithTimeout(ctx, GatewayTimeout)
-	defer cancel()
+	return m.Stopping || (m.ProbeResult != nil && m.ProbeResult.ID == r.probe.ID)
+}
+
+// call returns a gateway's response to a probe, or its diagnostics if probe is nil. An error follows its name.
+func (q *gatewayRequests) call(
+	ctx context.Context, id unkai.NodeID, probe *api.ProbeRequest,
+) (*api.GatewayMessage, error) {
+	request := &gatewayRequest{probe: probe, response: make(chan *api.GatewayMessage, 1)}
+	if !q.add(id, request) {
+		return nil, errors.New("has too many pending requests")
+	}
+	defer q.remove(id, request)
 	select {
-	case d := <-request.result:
-		return d, nil
+	case m := <-request.response:
+		return m, nil
 	case <-ctx.Done():
-		return nil, errors.New("the gateway did not respond in time")
+		return nil, errors.New("does not respond")
 	}
 }
 
 func (q *gatewayRequests) add(id unkai.NodeID, request *gatewayRequest) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.pending[id] != nil {
+	if len(q.pending[id]) >= maxRestartChecks {
 		return false
 	}
 	if q.pending == nil {
-		q.pending = map[unkai.NodeID]*gatewayRequest{}
+		q.pending = map[unkai.NodeID][]*gatewayRequest{}
 	}
-	q.pending[id] = request
+	q.pending[id] = append(q.pending[id], request)
 	return true
 }
 
-func (q *gatewayRequests) remove(id unkai.NodeID) {
+func (q *gatewayRequests) remove(id unkai.NodeID, request *gatewayRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	delete(q.pending, id)
+	q.pending[id] = slices.DeleteFunc(q.pending[id], func(r *gatewayRequest) bool { return r == request })
+	if len(q.pending[id]) == 0 {
+		delete(q.pending, id)
+	}
 }
 
-// exchange delivers d unless it is nil, and reports whether to send a request to the gateway now.
-func (q *gatewayRequests) exchange(id unkai.NodeID, d *api.Diagnostics) bool {
+// exchange delivers a gateway's message to the requests that it ends. If m is a report, it returns the next request.
+func (q *gatewayRequests) exchange(id unkai.NodeID, m *api.GatewayMessage) (reply api.GatewayReply) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	request := q.pending[id]
-	if request == nil {
-		return false
+	maySend := m.IsReport()
+	for _, r := range q.pending[id] {
+		switch {
+		case len(r.response) > 0:
+		case r.isAnsweredBy(m):
+			r.response <- m
+		case maySend && !r.isSent:
+			r.isSent, maySend = true, false
+			reply = api.GatewayReply{Probe: r.probe, WantsDiagnostics: r.probe == nil}
+		}
 	}
-	if d != nil && len(request.result) == 0 {
-		request.result <- d
+	return reply
+}
+
+// probe makes gateways try new connections, given their names by ID. It returns the first objection, or "".
+func (q *gatewayRequests) probe(ctx context.Context, gateways map[unkai.NodeID]string, req api.ProbeRequest) string {
+	req.ID = rand.Uint64()
+	ids := slices.Sorted(maps.Keys(gateways))
+	return cmp.Or(peer.FanOut(ctx, ids, gatewayProbeTimeout, func(ctx context.Context, id unkai.NodeID) string {
+		switch m, err := q.call(ctx, id, &req); {
+		case err != nil:
+			return fmt.Sprintf("%s %v", gateways[id], err)
+		case m.ProbeResult != nil && m.ProbeResult.Error != "":
+			return gateways[id] + ": " + truncate(m.ProbeResult.Error, maxFindingText)
+		}
+		return ""
+	})...)
+}
+
+func (q *gatewayRequests) fetchDiagnostics(ctx context.Context, id unkai.NodeID) (*api.Diagnostics, error) {
+	ctx, cancel := context.WithTimeout(ctx, GatewayTimeout)
+	defer cancel()
+	m, err := q.call(ctx, id, nil /* probe */)
+	if err != nil {
+		return nil, fmt.Errorf("the gateway %w", err)
 	}
-	wasSent := request.isSent
-	request.isSent = true
-	return !wasSent
+	return m.Diagnostics, nil
 }

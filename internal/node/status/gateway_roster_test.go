@@ -145,19 +145,19 @@ func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 			for id := range unkai.NodeID(1000) {
 				gateways[id] = api.GatewaySubject("app", ":1").String()
 			}
-			var q gatewayProbes
+			var q gatewayRequests
 			outcome := make(chan string)
-			go func() { outcome <- q.run(t.Context(), gateways, api.ProbeRequest{}) }()
+			go func() { outcome <- q.probe(t.Context(), gateways, api.ProbeRequest{}) }()
 			synctest.Wait()
 			for id := range unkai.NodeID(1000) {
-				req := q.takeRequest(id, false)
-				if req == nil || q.takeRequest(id, false) != nil {
+				req := q.exchange(id, &api.GatewayMessage{}).Probe
+				if req == nil || q.exchange(id, &api.GatewayMessage{}).Probe != nil {
 					t.Fatalf("gateway %d does not get exactly one request", id)
 				}
 				if id < 999 {
-					q.finish(id, &api.ProbeResult{ID: req.ID})
+					q.exchange(id, &api.GatewayMessage{ProbeResult: &api.ProbeResult{ID: req.ID}})
 				} else if failure != "silent" {
-					q.finish(id, &api.ProbeResult{ID: req.ID, Error: failure})
+					q.exchange(id, &api.GatewayMessage{ProbeResult: &api.ProbeResult{ID: req.ID, Error: failure}})
 				}
 			}
 			if got := <-outcome; got != want {

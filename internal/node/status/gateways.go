@@ -223,18 +223,13 @@ func (t *gatewayTable) totals() *api.OperationHistory {
 
 // RecordGatewayReport stores the report, the diagnostics or the probe result of a gateway.
 func (s *Reporter) RecordGatewayReport(id unkai.NodeID, m *api.GatewayMessage) api.GatewayReply {
-	if m.ProbeResult != nil {
-		s.gatewayProbes.finish(id, m.ProbeResult)
-		return api.GatewayReply{}
-	}
-	reply := api.GatewayReply{WantsDiagnostics: s.gatewayRequests.exchange(id, m.Diagnostics)}
-	if m.Diagnostics != nil {
+	reply := s.gatewayRequests.exchange(id, m)
+	if !m.IsReport() {
 		return reply
 	}
 	s.gateways.record(id, m.GatewayReport, s.isServing)
 	s.gateways.recordSlowOperations(id, m)
 	s.roster.record(id, &m.GatewayReport, func() string { return s.connectedGateways()[id] })
-	reply.Probe = s.gatewayProbes.takeRequest(id, m.Stopping)
 	if sources := s.Sources(); sources != nil {
 		reply.SlowThreshold = sources.SlowLog.CustomThreshold()
 	}

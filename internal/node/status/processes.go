@@ -199,5 +199,5 @@ func (s *Reporter) Diagnostics(ctx context.Context, text string) (*api.Diagnosti
 		return nil, fmt.Errorf("%w: %v is neither a node nor a connected gateway", api.ErrBadRequest, id)
 	}
 	// A node cannot call a gateway, so it passes the request in its reply to the gateway's next report.
-	return s.gatewayRequests.await(ctx, id)
+	return s.gatewayRequests.fetchDiagnostics(ctx, id)
 }

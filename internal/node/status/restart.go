@@ -106,7 +106,7 @@ func (s *Reporter) findObjection(
 		return objection
 	}
 	gateways := s.roster.listProbed(s.connectedGateways())
-	return s.gatewayProbes.run(ctx, gateways, api.ProbeRequest{Skip: skip, Restarting: req.Node})
+	return s.gatewayRequests.probe(ctx, gateways, api.ProbeRequest{Skip: skip, Restarting: req.Node})
 }
 
 // nodeView is one node's response to a restart check. Its Objection names that node, and covers every reason.

@@ -14,7 +14,7 @@
 //   - Nodes cannot call gateways. Each gateway sends reports, and receives requests in the replies.
 //   - The roster lists the gateways that should be running (gateway_roster.go).
 //   - A restart check decides whether a node can restart safely (restart.go).
-//   - The [prober] and [gatewayProbes] test new connections, which package peer calls probes
+//   - The [prober] and [gatewayRequests.probe] test new connections, which package peer calls probes
 //     ([peer.Transport.ProbeHandshake]).
 //
 // # Timeouts and locks
@@ -88,7 +88,6 @@ type Reporter struct {
 	routes           routesCache
 	gateways         gatewayTable
 	gatewayRequests  gatewayRequests
-	gatewayProbes    gatewayProbes
 	roster           gatewayRoster
 	metricsAddresses metricsAddresses
 	outages          outageTable
