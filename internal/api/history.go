@@ -1,5 +1,7 @@
 package api
 
+import "unkai/internal/monitor/activity"
+
 // History is the JSON of /v1/history: the last hour of all nodes.
 type History struct {
 	SampleSeconds int           `json:"seconds"` // Duration of one sample
@@ -10,30 +12,45 @@ type History struct {
 	Total    *OperationHistory `json:"total,omitempty"`
 }
 
-// OperationHistory holds the client operations of several processes per sample, oldest first.
-type OperationHistory struct {
+// Series holds client operations per sample, oldest first.
+type Series struct {
 	EndedAt  int64   `json:"ended"` // End of the last sample, in Unix milliseconds
 	Reads    []int64 `json:"reads"`
 	Writes   []int64 `json:"writes"`
 	Failures []int64 `json:"failures"`
-	// Partial marks the samples that lack a node or gateway. Their counts are lower bounds.
-	Partial []bool `json:"partial"`
-	// The highest p99 latency of any of the processes, in microseconds; 0 if unknown.
-	ReadP99  []int64 `json:"read_p99_us,omitempty"`
-	WriteP99 []int64 `json:"write_p99_us,omitempty"`
+	// The highest p99 latency, in microseconds, of those operations and of the ones that a node coordinated. It is 0
+	// if there were none.
+	ReadP99  []int64 `json:"read_p99_us"`
+	WriteP99 []int64 `json:"write_p99_us"`
 }
 
-// NewOperationHistory returns a history of n empty samples.
-func NewOperationHistory(endedAt int64, n int) *OperationHistory {
-	return &OperationHistory{
-		EndedAt:  endedAt,
-		Reads:    make([]int64, n),
-		Writes:   make([]int64, n),
-		Failures: make([]int64, n),
-		Partial:  make([]bool, n),
-		ReadP99:  make([]int64, n),
-		WriteP99: make([]int64, n),
+// NewSeries returns the columns of the samples.
+func NewSeries(all activity.Samples) Series {
+	column := func(index int) []int64 {
+		out := make([]int64, len(all.Samples))
+		for i, sample := range all.Samples {
+			out[i] = sample[index]
+		}
+		return out
 	}
+	return Series{
+		EndedAt: all.EndedAt, Reads: column(activity.SampleReads), Writes: column(activity.SampleWrites),
+		Failures: column(activity.SampleFailures),
+		ReadP99:  column(activity.SampleReadP99), WriteP99: column(activity.SampleWriteP99),
+	}
+}
+
+// NodeHistory holds the operations of one node's clients since its last start.
+type NodeHistory struct {
+	Node string `json:"node"`
+	Series
+}
+
+// OperationHistory holds the operations of several processes.
+type OperationHistory struct {
+	Series
+	// Partial marks the samples that lack a node or gateway. Their counts are lower bounds.
+	Partial []bool `json:"partial"`
 }
 
 // Sum adds up the nodes and h.Gateways, which must be set. An operation counts only in the process
@@ -41,23 +58,13 @@ func NewOperationHistory(endedAt int64, n int) *OperationHistory {
 // although they end up to one sample apart.
 func (h *History) Sum() *OperationHistory {
 	parts := []*OperationHistory{h.Gateways}
+	endedAt, length := h.Gateways.EndedAt, len(h.Gateways.Reads)
 	for _, n := range h.Nodes {
-		parts = append(parts, &OperationHistory{
-			EndedAt:  n.EndedAt,
-			Reads:    n.Reads,
-			Writes:   n.Writes,
-			Failures: n.Failures,
-			ReadP99:  n.ReadP99,
-			WriteP99: n.WriteP99,
-		})
+		parts = append(parts, &OperationHistory{Series: n.Series})
+		endedAt, length = max(endedAt, n.EndedAt), max(length, len(n.Reads))
 	}
-	var endedAt int64
-	length := 0
-	for _, p := range parts {
-		endedAt = max(endedAt, p.EndedAt)
-		length = max(length, len(p.Reads))
-	}
-	sum := NewOperationHistory(endedAt, length)
+	empty := activity.Samples{EndedAt: endedAt, Samples: make([]activity.Sample, length)}
+	sum := &OperationHistory{NewSeries(empty), make([]bool, length)}
 	for _, p := range parts {
 		for i := range length {
 			j := i - (length - len(p.Reads)) // The same sample in p
@@ -78,18 +85,4 @@ func (h *History) Sum() *OperationHistory {
 		}
 	}
 	return sum
-}
-
-// NodeHistory holds one node's samples since its last start, oldest first.
-type NodeHistory struct {
-	Node    string `json:"node"`
-	EndedAt int64  `json:"ended"` // End of the last sample, in Unix milliseconds
-	// Operations per sample of the clients that are connected to this node.
-	Reads    []int64 `json:"reads"`
-	Writes   []int64 `json:"writes"`
-	Failures []int64 `json:"failures"`
-	// The p99 latency, in microseconds, of those operations or, if that is higher, of the operations
-	// that the node coordinated. It is 0 if there were none.
-	ReadP99  []int64 `json:"read_p99_us"`
-	WriteP99 []int64 `json:"write_p99_us"`
 }

@@ -55,10 +55,5 @@ type ZoneTraffic struct {
 	BytesOut int64  `json:"bytes_out"`
 }
 
-// seconds converts d to seconds, truncated to microseconds.
-func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }
-
-// NewLink returns a Link whose counters are zero.
-func NewLink(node string, up bool, roundTrip time.Duration) Link {
-	return Link{Node: node, Up: up, RoundTrip: seconds(roundTrip)}
-}
+// Seconds converts d to seconds, truncated to microseconds.
+func Seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }

@@ -185,5 +185,5 @@ func NewLatency(batches int, p99 time.Duration) *Latency {
 	if batches == 0 {
 		return nil
 	}
-	return &Latency{Batches: batches, P99: seconds(p99)}
+	return &Latency{Batches: batches, P99: Seconds(p99)}
 }

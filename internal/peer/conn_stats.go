@@ -5,21 +5,14 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/api"
 )
 
 // ConnStats describes this node's outbound connections to one other node.
 type ConnStats struct {
-	Node        unkai.NodeID
-	Up          bool // Connected, or presumed reachable; see Transport.IsAlive
-	InFlight    int  // Calls waiting for a response
-	QueuedBytes int  // Bytes waiting to be written
-	Calls       int64
-	Rejected    int64 // Calls not sent because of a full queue or no connection
-	Timeouts    int64
-	Lost        int64 // Calls whose connection broke
-	Connects    int64 // Successful dials, including reconnects
-	BytesIn     int64
-	BytesOut    int64
+	Node unkai.NodeID
+	// Link lacks the round trip and the text of Node. Up may mean presumed reachable; see Transport.IsAlive.
+	api.Link
 }
 
 // remoteCounters holds the statistics of a remote. It is guarded by remote.mu.

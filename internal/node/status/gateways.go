@@ -208,15 +208,9 @@ func (t *gatewayTable) endSample(connected map[unkai.NodeID]string, endedAt int6
 func (t *gatewayTable) totals() *api.OperationHistory {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	all, unreported := t.history.All(), t.unreported.All()
-	out := api.NewOperationHistory(all.EndedAt, len(all.Samples))
-	for i, s := range all.Samples {
-		out.Reads[i] = s[activity.SampleReads]
-		out.Writes[i] = s[activity.SampleWrites]
-		out.Failures[i] = s[activity.SampleFailures]
-		out.ReadP99[i] = s[activity.SampleReadP99]
-		out.WriteP99[i] = s[activity.SampleWriteP99]
-		out.Partial[i] = unreported.Samples[i][0] > 0
+	out := &api.OperationHistory{Series: api.NewSeries(t.history.All()), Partial: []bool{}}
+	for _, unreported := range t.unreported.All().Samples {
+		out.Partial = append(out.Partial, unreported[0] > 0)
 	}
 	return out
 }

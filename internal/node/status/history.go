@@ -45,21 +45,7 @@ func (s *Reporter) History(ctx context.Context) (api.History, error) {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue
 		}
-		n := api.NodeHistory{Node: ids[i].String(), EndedAt: resp.EndedAt}
-		columns := [...]*[]int64{
-			activity.SampleReads:    &n.Reads,
-			activity.SampleWrites:   &n.Writes,
-			activity.SampleFailures: &n.Failures,
-			activity.SampleReadP99:  &n.ReadP99,
-			activity.SampleWriteP99: &n.WriteP99,
-		}
-		for column, series := range columns {
-			*series = make([]int64, len(resp.Samples))
-			for j := range resp.Samples {
-				(*series)[j] = resp.Samples[j][column]
-			}
-		}
-		out.Nodes = append(out.Nodes, n)
+		out.Nodes = append(out.Nodes, api.NodeHistory{Node: ids[i].String(), Series: api.NewSeries(*resp)})
 	}
 	out.Gateways = s.gateways.totals()
 	out.Total = out.Sum()

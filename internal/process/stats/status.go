@@ -74,30 +74,19 @@ func Links(
 	nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration,
 	port *peer.Transport,
 ) (out []api.Link) {
+	counters := map[unkai.NodeID]api.Link{}
+	if port != nil {
+		for _, c := range port.ConnStats() {
+			counters[c.Node] = c.Link
+		}
+	}
 	for _, id := range nodes {
-		up := isReachable(id)
-		var rtt time.Duration
-		if up { // the round-trip time of an unreachable node is stale
-			rtt = roundTrip(id)
+		l := counters[id]
+		l.Node, l.Up = id.String(), isReachable(id)
+		if l.Up { // The round-trip time of an unreachable node is stale
+			l.RoundTrip = api.Seconds(roundTrip(id))
 		}
-		out = append(out, api.NewLink(id.String(), up, rtt))
-	}
-	if port == nil {
-		return out
-	}
-	for _, c := range port.ConnStats() {
-		if i := slices.Index(nodes, c.Node); i >= 0 { // the port also connects to nodes that are not members
-			l := &out[i]
-			l.InFlight = c.InFlight
-			l.QueuedBytes = c.QueuedBytes
-			l.Calls = c.Calls
-			l.Rejected = c.Rejected
-			l.Timeouts = c.Timeouts
-			l.Lost = c.Lost
-			l.Connects = c.Connects
-			l.BytesIn = c.BytesIn
-			l.BytesOut = c.BytesOut
-		}
+		out = append(out, l)
 	}
 	return out
 }
