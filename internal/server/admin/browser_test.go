@@ -391,3 +391,5 @@ func testForeignOrigins(t *testing.T, b *browser) {
 		t.Errorf("the server sent the value %d times", n)
 	}
 }
+
+func (pageProcesses) ListUserClients(context.Context) map[string][]api.UserClients { return nil }

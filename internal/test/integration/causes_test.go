@@ -197,7 +197,7 @@ func TestFullNamespaceIsReported(t *testing.T) {
 		if s.Headline != `1 namespace is full ("c:")` || len(s.Findings) != 1 {
 			t.Errorf("got %+v", s.Verdict)
 		}
-		if s := fetchReport[api.Status](t, all[1], "/v1/status"); s.Headline != "a namespace is full" {
+		if s := fetchReport[api.Status](t, all[1], "/v1/status"); s.Cause != "namespace_full" {
 			t.Errorf("the plain status of another node: %+v", s.Verdict)
 		}
 		if objection := findRestartObjection(t, all[1], all[2]); objection != "" {

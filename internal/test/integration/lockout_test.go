@@ -52,6 +52,7 @@ func testLockout(t *testing.T, all []*node.Node, change api.UserRequest) {
 		expectVerdict(t, api.HealthHealthy, "", all...)
 	}
 	changeUsers(api.UserRequest{Action: "add", Name: "app", Permissions: []string{"read"}, Password: "word"})
+	changeUsers(api.UserRequest{Action: "add", Name: "ops", Permissions: []string{"operate"}, Password: "secret"})
 	open := dialRedis(t, all[1])
 	checkContains(t, open.Do("AUTH", "app", "word"), "OK")
 	clients := fetchReport[api.Users](t, all[0], "/v1/users").Users[0].Clients
