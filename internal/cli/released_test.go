@@ -221,11 +221,12 @@ func addAdminNames(t *testing.T, add func(string, ...any)) {
 	status := fullStatus(t)
 	addDeclaredKeys(add, "", status.Stats.Object())
 	s := admin.New(admin.Config{
-		Events:  func(context.Context) (api.EventList, error) { return api.EventList{}, nil },
-		Cluster: struct{ api.ClusterInspector }{}, // Registers the routes; never called
-		Clients: func() *frontend.Server { return nil },
-		Status:  func() api.Status { return status },
-		Log:     slog.New(slog.DiscardHandler),
+		Events:   func(context.Context) (api.EventList, error) { return api.EventList{}, nil },
+		Cluster:  struct{ api.ClusterInspector }{}, // Registers the routes; never called
+		Operator: struct{ api.Operator }{},
+		Clients:  func() *frontend.Server { return nil },
+		Status:   func() api.Status { return status },
+		Log:      slog.New(slog.DiscardHandler),
 	})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -56,6 +57,21 @@ func keyParam(r *http.Request) ([]byte, error) {
 		return nil, fmt.Errorf("%w: the parameter ?key=… is required", api.ErrBadRequest)
 	}
 	return []byte(key), nil
+}
+
+// get serves the result of a function as JSON.
+func get[Resp any](s *Server, f func(context.Context) (Resp, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		s.respondJSON(w, func() (any, error) { return f(r.Context()) })
+	}
+}
+
+// post is like get, but passes the request's JSON to the function.
+func post[Req, Resp any](s *Server, f func(context.Context, Req) (Resp, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var req Req
+		s.handleJSON(w, r, &req, func() (any, error) { return f(r.Context(), req) })
+	}
 }
 
 // respondJSON writes the result of f as indented JSON, or writes its error.

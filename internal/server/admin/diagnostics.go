@@ -103,22 +103,3 @@ func (s *Server) handleDiagnostics(w http.ResponseWriter, r *http.Request) {
 		return s.cfg.Processes.Diagnostics(r.Context(), r.URL.Query().Get("id"))
 	})
 }
-
-func (s *Server) handleSettings(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.NodeSettings(r.Context()) })
-}
-
-// handleNodeTargets and handleGatewayTargets list the metrics ports for Prometheus's HTTP service
-// discovery.
-func (s *Server) handleNodeTargets(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.NodeTargets(r.Context()) })
-}
-
-func (s *Server) handleGatewayTargets(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.GatewayTargets(r.Context()) })
-}
-
-func (s *Server) handleRemoveGateways(w http.ResponseWriter, r *http.Request) {
-	var req api.RemoveGatewaysRequest
-	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Processes.RemoveGateways(r.Context(), req) })
-}

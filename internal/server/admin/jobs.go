@@ -18,20 +18,6 @@ import (
 // request.
 const maxJSONBody = 64 << 10
 
-func (s *Server) handlePlanJob(w http.ResponseWriter, r *http.Request) {
-	var req api.JobRequest
-	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.PlanJob(r.Context(), req) })
-}
-
-func (s *Server) handleStartJob(w http.ResponseWriter, r *http.Request) {
-	var req api.JobRequest
-	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.StartJob(r.Context(), req) })
-}
-
-func (s *Server) handleJobs(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Operator.Jobs(r.Context()) })
-}
-
 func (s *Server) handleControlJob(w http.ResponseWriter, r *http.Request) {
 	var req struct {
 		api.JobAction

@@ -210,19 +210,19 @@ func (s *Server) newMux() http.Handler {
 	}
 	if s.cfg.Recoverer != nil {
 		routeList += "/v1/recover    POST: start a recovery; /plan previews it, /acknowledge clears its losses\n"
-		handle("POST /v1/recover", access.Operate, changeTimeout, s.handleStartRecovery)
-		handle("POST /v1/recover/plan", access.Operate, changeTimeout, s.handlePlanRecovery)
+		handle("POST /v1/recover", access.Operate, changeTimeout, post(s, s.cfg.Recoverer.StartRecovery))
+		handle("POST /v1/recover/plan", access.Operate, changeTimeout, post(s, s.cfg.Recoverer.PlanRecovery))
 		handle("POST /v1/recover/cancel", access.Operate, changeTimeout, s.handleCancelRecovery)
-		handle("POST /v1/recover/compare", access.Operate, changeTimeout, s.handleCompareKeys)
+		handle("POST /v1/recover/compare", access.Operate, changeTimeout, post(s, s.cfg.Recoverer.CompareKeys))
 		handle("POST /v1/recover/merged", access.Operate, changeTimeout, s.handleBackupMerged)
 		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
 	}
 	if s.cfg.Processes != nil {
 		routeList += processRouteList
-		handle("GET /v1/settings", access.Monitor, defaultTimeout, s.handleSettings)
-		handle("GET /v1/targets/nodes", access.Monitor, defaultTimeout, s.handleNodeTargets)
-		handle("GET /v1/targets/gateways", access.Monitor, defaultTimeout, s.handleGatewayTargets)
-		handle("POST /v1/gateways/remove", access.Operate, defaultTimeout, s.handleRemoveGateways)
+		handle("GET /v1/settings", access.Monitor, defaultTimeout, get(s, s.cfg.Processes.NodeSettings))
+		handle("GET /v1/targets/nodes", access.Monitor, defaultTimeout, get(s, s.cfg.Processes.NodeTargets))
+		handle("GET /v1/targets/gateways", access.Monitor, defaultTimeout, get(s, s.cfg.Processes.GatewayTargets))
+		handle("POST /v1/gateways/remove", access.Operate, defaultTimeout, post(s, s.cfg.Processes.RemoveGateways))
 		handle("GET /v1/debug", access.Operate, changeTimeout, s.handleDiagnostics)
 	}
 	if s.cfg.Events != nil {
@@ -253,18 +253,18 @@ func (s *Server) newMux() http.Handler {
 		handle("GET /v1/history", access.Monitor, defaultTimeout, s.handleHistory)
 		handle("GET /v1/slow", access.Monitor, defaultTimeout, s.handleSlowLog)
 		handle("POST /v1/slow", access.Operate, defaultTimeout, s.handleSetSlowThreshold)
-		handle("GET /v1/jobs", monitorOrBackup, defaultTimeout, s.handleJobs)
-		handle("POST /v1/jobs", access.Operate, changeTimeout, s.handleStartJob)
-		handle("POST /v1/plan", access.Operate, defaultTimeout, s.handlePlanJob)
+		handle("GET /v1/jobs", monitorOrBackup, defaultTimeout, get(s, s.cfg.Operator.Jobs))
+		handle("POST /v1/jobs", access.Operate, changeTimeout, post(s, s.cfg.Operator.StartJob))
+		handle("POST /v1/plan", access.Operate, defaultTimeout, post(s, s.cfg.Operator.PlanJob))
 		handle("POST /v1/job", access.Operate, changeTimeout, s.handleControlJob)
 		handle("GET /v1/repair", access.Monitor, defaultTimeout, s.handleRepairProgress)
-		handle("POST /v1/repair", access.Operate, changeTimeout, s.handleStartRepair)
+		handle("POST /v1/repair", access.Operate, changeTimeout, post(s, s.cfg.Operator.StartRepair))
 		handle("GET /v1/upgrade", access.Monitor, defaultTimeout, s.handleUpgradeStatus)
-		handle("POST /v1/upgrade", access.Operate, changeTimeout, s.handleFinishUpgrade)
+		handle("POST /v1/upgrade", access.Operate, changeTimeout, post(s, s.cfg.Operator.FinishUpgrade))
 		handle("GET /v1/namespaces", noPermission, defaultTimeout, s.handleNamespaces)
 		handle("POST /v1/namespaces", access.Operate, countTimeout, s.handleSetNamespace)
-		handle("GET /v1/indexes", monitorOrBackup, defaultTimeout, s.handleIndexes)
-		handle("POST /v1/indexes", access.Operate, changeTimeout, s.handleChangeIndexes)
+		handle("GET /v1/indexes", monitorOrBackup, defaultTimeout, get(s, s.cfg.Operator.Indexes))
+		handle("POST /v1/indexes", access.Operate, changeTimeout, post(s, s.cfg.Operator.ChangeIndexes))
 		handle("GET /v1/users", noPermission, defaultTimeout, s.handleUsers)
 		handle("POST /v1/users", access.Operate, changeTimeout, s.handleChangeUsers)
 	}

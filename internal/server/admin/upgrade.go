@@ -25,8 +25,3 @@ func (s *Server) handleUpgradeStatus(w http.ResponseWriter, r *http.Request) {
 		return u, err
 	})
 }
-
-func (s *Server) handleFinishUpgrade(w http.ResponseWriter, r *http.Request) {
-	var req api.FinishUpgradeRequest
-	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.FinishUpgrade(r.Context(), req) })
-}
