@@ -69,6 +69,7 @@ func FromImpairment(i api.Impairment) api.Finding {
 		}
 	}
 	f := kind.About(api.NodeSubject(i.Node), "%s", cmp.Or(i.Fact, i.Reason))
-	f.Task, f.Effect, f.Peer, f.Key = i.Task, i.Effect, i.Peer, i.Key
+	f.Task, f.Effect = i.Task, i.Effect
+	f.Peer, f.Key = i.Peer, i.Key
 	return f
 }

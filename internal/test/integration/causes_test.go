@@ -203,7 +203,7 @@ func TestFullNamespaceIsReported(t *testing.T) {
 		if objection := findRestartObjection(t, all[1], all[2]); objection != "" {
 			t.Error(objection)
 		}
-		time.Sleep(5 * time.Minute) // The writers have stopped, but the next write would fail
+		time.Sleep(time.Minute) // The writers have stopped, but the next write would fail
 		s = expectVerdict(t, api.HealthCritical, "namespace_full", all...)
 		checkContains(t, s.NextStep.Text, "'unkai namespace set c: --max-bytes SIZE'")
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", MaxBytes: new(int64(10 << 20))})
