@@ -51,7 +51,8 @@ func (c ClusterFaults) ListFindings() (out []Finding) {
 // SubtractFindings returns the entries of all whose subject and task are not in others.
 func SubtractFindings(all, others []Finding) []Finding {
 	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool {
-		return slices.ContainsFunc(others, func(o Finding) bool { return o.Subject.Equals(f.Subject) && o.Task == f.Task })
+		isSame := func(other Finding) bool { return other.Subject.Equals(f.Subject) && other.Task == f.Task }
+		return slices.ContainsFunc(others, isSame)
 	})
 }
 

@@ -11,7 +11,9 @@ func TestFormatsFollowFromOneDeclaration(t *testing.T) {
 	var s Set
 	s.Add(int64(7)).JSON("store.items").Stats("curr_items").Info("Memory", "keys").Metric("store_items", "Items.")
 	s.Add(true).JSON("store.full").StatsIn("cluster", "full")
-	want := map[string][]Line{"": {{"curr_items", "7"}}, "cluster": {{"full", "1"}}, InfoSection: {{"Memory/keys", "7"}}}
+	want := map[string][]Line{
+		"": {{"curr_items", "7"}}, "cluster": {{"full", "1"}}, InfoSection: {{"Memory/keys", "7"}},
+	}
 	if got := s.Sections(); !reflect.DeepEqual(got, want) {
 		t.Errorf("the lines are %v", got)
 	}
@@ -25,7 +27,8 @@ func TestFormatsFollowFromOneDeclaration(t *testing.T) {
 
 func TestCombine(t *testing.T) {
 	var s Set
-	for key, rule := range map[string]Rule{"total": Total, "max": Highest, "keys": PerKey, "a": Capacity, "b": Capacity} {
+	rules := map[string]Rule{"total": Total, "max": Highest, "keys": PerKey, "a": Capacity, "b": Capacity}
+	for key, rule := range rules {
 		s.Add(0).Sum(key, rule)
 	}
 	nodes := []Terms{{"total": 1, "max": 5, "keys": 10, "a": 4, "b": 4}, {"total": 2, "max": 3, "keys": 12, "a": 8}}

@@ -59,7 +59,8 @@ func (c *SelfCheck) ListFindings() []api.Finding {
 	if c.Port != nil {
 		for _, d := range c.Port.Duplicates() {
 			const fact = "two processes use its ID: the one at %s serves, and the one at %s is rejected"
-			out = append(out, finding.DuplicateNode.About(api.NodeSubject(d.Node.String()), fact, d.Accepted, d.Rejected))
+			node := api.NodeSubject(d.Node.String())
+			out = append(out, finding.DuplicateNode.About(node, fact, d.Accepted, d.Rejected))
 		}
 	}
 	if c.LoopbackNames != "" && c.countMembers().onOtherHosts > 0 {

@@ -35,7 +35,8 @@ func compareSettings(all []processSettings) (out []api.Finding) {
 			for _, p := range group {
 				counts[p.values[name]]++
 			}
-			usual := slices.MaxFunc(slices.Sorted(maps.Keys(counts)), func(a, b string) int { return counts[a] - counts[b] })
+			values := slices.Sorted(maps.Keys(counts))
+			usual := slices.MaxFunc(values, func(a, b string) int { return counts[a] - counts[b] })
 			for _, p := range group {
 				if value := p.values[name]; value != usual {
 					others := humanize.Plural(counts[usual], "other "+string(p.subject.Kind))

@@ -30,7 +30,7 @@ func servingStatus() api.Status {
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
 		StoreKind: "disk", Sync: "always", Clock: &api.ClockStatus{},
 		Zone: "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, Quorum: &api.Quorum{N: 3, R: 2, W: 2},
-		Store:   &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Other: api.OtherStats{"syncs": []byte("16")}},
+		Store:   &api.StoreStatus{Kind: "disk", Items: 10, Other: api.OtherStats{"syncs": []byte("16")}},
 		Clients: &api.ClientsStatus{Connections: 21, Counts: map[string]int64{"cmd_get": 55}},
 		FaultTolerance: &api.FaultTolerance{
 			Writes: api.Tolerance{Nodes: 40, WithoutQuorum: 41}, Reads: api.Tolerance{Nodes: 42, WithoutQuorum: 43}, Buckets: 44, Migrating: 45,
