@@ -246,8 +246,9 @@ func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
 		w.nowIsStale = true
 	}
 	w.flushMessages()
-	if w.pendingTasks > 0 && !w.waitForTasks(started) {
-		return // Rounds may still refer to w, so it must not be reused
+	isPending := w.pendingTasks > 0 || w.pendingResponses > 0
+	if isPending && !w.waitForTasks(started) {
+		return // Rounds and messages may still refer to w, so it must not be reused
 	}
 	w.releaseBatch()
 	c.workerPool.Put(w)

@@ -69,8 +69,8 @@ func (w *worker) newReadCall(t *task, epoch unkai.Epoch, withValue bool) *replic
 	return call
 }
 
-// readLocal sends a call of w.reads[index] to the local replica, and reports whether it has completed. The value then
-// follows the batch's values in call.Buf. If it exceeds the budget, the call gets only its size.
+// readLocal sends a call of w.reads[index] to the local replica, and reports whether it has completed. call.Buf then
+// extends the batch's values. If the value exceeds the budget, the call gets only its size.
 func (w *worker) readLocal(t *task, call *replica.Call, index int) (isDone bool) {
 	call.Buf = w.batch.Values
 	call.Done = w
@@ -87,6 +87,8 @@ func (w *worker) readLocal(t *task, call *replica.Call, index int) (isDone bool)
 	if !isDone {
 		w.call = new(replica.Call) // The replica owns call until it responds
 		w.awaitResponse(0)
+	} else if call.Found.Unsynced { // The replica has moved the value to its own buffer, and the fsync has just ended
+		call.Buf = w.batch.Values
 	}
 	return isDone
 }

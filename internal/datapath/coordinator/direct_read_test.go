@@ -12,6 +12,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 type unresponsiveReplica struct{ coordinator.Replica }
@@ -247,4 +248,61 @@ func TestReadDoesNotWaitForSlowLocalReplica(t *testing.T) {
 			t.Errorf("got %s after %v", formatResult(res[0]), took)
 		}
 	})
+}
+
+// While a sole replica migrates, it decides the reads of older keys alone. The other node's response then arrives
+// after its batch has ended, and must not reach a later one.
+func TestLateResponseReachesNoOtherBatch(t *testing.T) {
+	withReplicas(t, 1, func(t *testing.T, c *cluster, key string) {
+		node := c.newNode(1, delayRemote(10*ms))
+		runOps(node, set(key, "old"))
+		c.Topology.Store(topologytest.Seal(c.Nodes[0].KnownTopology().Attach(2)))
+		for range 10 {
+			if got := formatResult(runOps(node, get("absent"))[0]); got != "miss" {
+				t.Fatalf("got %s, want a miss", got)
+			}
+			if res := runOps(node, set(key, "new"))[0]; res.Status != unkai.OK {
+				t.Fatal(formatResult(res))
+			}
+		}
+	})
+}
+
+// syncingReplica makes a record durable just before a read of it returns.
+type syncingReplica struct {
+	*replica.Local
+	engine *fakeEngine
+}
+
+func (r syncingReplica) Read(c *replica.Call) bool {
+	handler, done := c.Done, make(callDone, 1)
+	c.Done = done
+	if !r.Local.Read(c) {
+		r.engine.syncWrites(nil)
+		<-done
+	}
+	c.Done = handler
+	return true
+}
+
+func TestReadOfJustSyncedRecordKeepsEarlierValues(t *testing.T) {
+	for _, noValue := range []bool{false, true} {
+		withReplicas(t, 1, func(t *testing.T, c *cluster, _ string) {
+			runOps(c.newNode(1, noDelay), set("a", "a value that is longer"))
+			c.engines[0].setManualSync(true)
+			startOps(c.newNode(1, noDelay), set("b", "2"))
+			reader := c.newNode(1, noDelay, func(cfg *coordinator.Config) {
+				cfg.Local = syncingReplica{c.Nodes[0].Local, c.engines[0]}
+			})
+			second := unkai.Op{Key: []byte("b"), NoValue: noValue}
+			b := unkai.Batch{Ops: []unkai.Op{get("a"), second}}
+			reader.Do(&b)
+			if got := formatResult(b.Results[0]); got != "ok a value that is longer" || len(b.Values) < 22 {
+				t.Errorf("got %s, and the batch keeps %q", got, b.Values)
+			}
+			if res := b.Results[1]; res.Status != unkai.OK || res.Size != 1 {
+				t.Errorf("got %+v", res)
+			}
+		})
+	}
 }

@@ -33,9 +33,12 @@ var errOvertaken = errors.New("a later write of the pipeline has overtaken this 
 func returnsValue(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.NoValue }
 
 // loadsValue reports whether the memory that op needs depends on the size of the stored value.
+//
+// Only such an operation may have a quota on the wire, so other releases depend on this rule.
 func loadsValue(op *unkai.Op) bool {
-	isNumber := op.Kind == unkai.Increment || op.Kind == unkai.Decrement
-	return coordinator.ReadsValue(op) && (!isNumber || op.UsesGroup())
+	isConcatenation := op.Kind == unkai.Append || op.Kind == unkai.Prepend
+	readsValue := command.IsReadOnly(op) && coordinator.ReadsValue(op)
+	return returnsValue(op) || readsValue || isConcatenation || op.Kind == unkai.Program || op.UsesGroup()
 }
 
 // mustRepeat reports whether an operation has not started for lack of memory, or because its coordinator

@@ -155,3 +155,13 @@ func FuzzOperations(f *testing.F) {
 		readResult(r, &res)
 	})
 }
+
+// A node of 0.9.0 rejects a whole request if such a get has a quota.
+func TestGetThatWritesAndReturnsNoValueHasNoQuota(t *testing.T) {
+	for _, op := range []unkai.Op{{Vivify: true}, {Recache: 1}, {Retouch: true}} {
+		op.NoValue = true
+		if loadsValue(&op) {
+			t.Errorf("%+v would get a quota", op)
+		}
+	}
+}
