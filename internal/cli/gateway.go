@@ -15,6 +15,9 @@ import (
 	"unkai/internal/security/certs"
 )
 
+const defaultUserHelp = "user for clients on loopback or a Unix socket that do not log in; " +
+	"every local program then has its permissions"
+
 func newGatewayCommand(app *app) *cobra.Command {
 	cfg := gateway.DefaultConfig()
 	shared := newServerFlags(&cfg.Shared)
@@ -35,6 +38,9 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
   unkai gateway --join 10.0.0.1:11011 --prefix shop: \
     --listen /run/unkai-gateway/unkai.sock --socket-mode 0660
 
+  # for memcached clients that cannot log in
+  unkai gateway --join 10.0.0.1:11011 --default-user app
+
   # if the nodes use --peer-key, derive a gateway key from it
   unkai gateway key --peer-key peer.key > gateway.key
   unkai gateway --join 10.0.0.1:11011 --key gateway.key`,
@@ -51,6 +57,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	shared.addHTTPFlags(f, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	f.BoolVar(&cfg.HTTPKeys, "http-keys", false,
 		"serve keys over HTTP even if --listen is a Unix socket, whose permissions do not apply there")
+	f.StringVar(&cfg.DefaultUser, "default-user", "", defaultUserHelp)
 	shared.addTrustFlag(f)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")

@@ -50,6 +50,8 @@ type Config struct {
 	SocketMode string
 	// HTTPKeys serves keys over HTTP although Listen is a Unix socket, whose permissions do not apply there.
 	HTTPKeys bool
+	// DefaultUser, if set, is the user of the clients on loopback or the Unix socket that do not log in.
+	DefaultUser string
 	// PlaintextIsLocal limits TLS.PlaintextPorts to the clients on trusted hosts.
 	PlaintextIsLocal bool
 	// Ephemeral makes a graceful shutdown remove the gateway from the cluster's status.
@@ -184,6 +186,7 @@ func (gw *Gateway) open(ctx context.Context) error {
 		Topology:       gw.watcher.Topology,
 		Prefix:         gw.cfg.Prefix,
 		TrustedNetwork: gw.cfg.TrustedNetwork,
+		DefaultUser:    gw.cfg.DefaultUser,
 	})
 	gw.openClientSide()
 	gw.openAdmin()

@@ -61,6 +61,8 @@ type Config struct {
 	RequireLogin bool
 	// TrustedNetwork treats other hosts like the process's own.
 	TrustedNetwork bool
+	// DefaultUser, if set, is the user of the clients on the process's own host that do not authenticate.
+	DefaultUser string
 }
 
 // LocalUsername is the username in a data directory's login file. No user can have it.
@@ -186,13 +188,6 @@ func (a *Authenticator) checkPassword(source, name, password string) (string, er
 
 // unlimitedSource is the source of the checks that the limit on failed logins does not cover. No host has this name.
 const unlimitedSource = "\x00"
-
-// MayBePassword returns false if password is certainly not that of a user. A mismatch is not a failed login, so only
-// a client that has all permissions anyway may cause a call.
-func (a *Authenticator) MayBePassword(name, password string) bool {
-	_, err := a.checkPassword(unlimitedSource, name, password)
-	return !errors.Is(err, ErrInvalidCredentials)
-}
 
 // lookupHash returns a user's password hash. For an unknown user it returns another user's, with
 // isOwnHash false, so that timing does not reveal usernames. It returns "" if no user has a

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"net/http"
@@ -18,12 +19,15 @@ import (
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
 // An anonymous client on a trusted host (network.go) is unrestricted unless the topology requires authentication, even
-// if users exist. Until the process has a topology, an anonymous client has only startupGrant.
+// if users exist. With Config.DefaultUser, an anonymous client on the process's own host acts as that user instead,
+// and has no permission while the user does not exist. Until the process has a topology, an anonymous client has only
+// startupGrant.
 type Client struct {
 	auth        *Authenticator
 	source      string
 	distrust    error  // Why it counts as remote; nil if it is local or has a verified certificate
 	certificate string // common name of the verified client certificate
+	defaultUser string // Config.DefaultUser, or "" if the client is not on the process's own host
 	name        string // the user it authenticated as, even if that user was removed since
 	hash        string // Hash of the password it logged in with, or "" if it used its certificate
 
@@ -53,6 +57,8 @@ func (a *Authenticator) newClient(remoteAddr string, tlsState *tls.ConnectionSta
 	case isForwarded:
 		c.distrust = errForwarded
 		c.source += " forwarded" // The failed logins of the proxy's clients must not lock out the local ones
+	default:
+		c.defaultUser = a.cfg.DefaultUser
 	}
 	if tlsState != nil && len(tlsState.VerifiedChains) > 0 {
 		c.certificate = tlsState.VerifiedChains[0][0].Subject.CommonName
@@ -82,6 +88,17 @@ func (c *Client) Login(name, password string) error {
 	return nil
 }
 
+// MayBePassword returns false if password is certainly not that of a user. A mismatch counts as a failed login unless
+// the client has all permissions anyway, because any other client could use these checks to guess a password.
+func (c *Client) MayBePassword(name, password string) bool {
+	source := c.source
+	if c.grant == nil {
+		source = unlimitedSource
+	}
+	_, err := c.auth.checkPassword(source, name, password)
+	return !errors.Is(err, ErrInvalidCredentials)
+}
+
 // GrantChanged reports whether the permissions may have changed since the last call of Grant.
 func (c *Client) GrantChanged() bool { return c.auth.cfg.Topology() != c.top }
 
@@ -98,12 +115,15 @@ func (c *Client) NeedsLogin() bool {
 	return !c.authenticated && c.grant != nil && c.grant.Permissions == 0
 }
 
-// Username returns the username, or "" if the client is not authenticated.
+// HasLoggedIn reports whether the client acts as a user because of its password or certificate.
+func (c *Client) HasLoggedIn() bool { return c.authenticated && c.name != "" }
+
+// Username returns the user as which the client acts, or "" if there is none.
 func (c *Client) Username() string {
 	if !c.authenticated {
 		return ""
 	}
-	return c.name
+	return cmp.Or(c.name, c.defaultUser)
 }
 
 // HasUsers reports whether the cluster has any user.
@@ -147,14 +167,15 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 		c.name = c.certificate
 		c.auth.recordAccepted(c.name, byCertificate, "")
 	}
-	switch u := top.User(c.name); {
+	name := cmp.Or(c.name, c.defaultUser)
+	switch u := top.User(name); {
 	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):
 		c.authenticated, c.grant = true, &u.Grant
 		if p := c.auth.cfg.Prefix; p != "" { // A gateway prepends this prefix to its clients' keys
 			stripped := u.StripPrefix(p)
 			c.grant = &stripped
 		}
-	case c.auth.requiresAuth(top), c.name != "", c.distrust != nil && !c.auth.TrustsNetwork():
+	case c.auth.requiresAuth(top), name != "", c.distrust != nil && !c.auth.TrustsNetwork():
 		c.grant = &access.Grant{}
 	}
 }

@@ -59,14 +59,26 @@ func (a *Authenticator) TrustsNetwork() bool { return a.cfg.TrustedNetwork }
 
 // RequiresLoginFrom reports whether a client at an address must authenticate.
 func (a *Authenticator) RequiresLoginFrom(client net.Addr) bool {
+	if a.cfg.DefaultUser != "" && !IsRemote(client.String()) {
+		return !a.IsUser(a.cfg.DefaultUser)
+	}
 	top := a.cfg.Topology()
 	return top != nil && (a.requiresAuth(top) || a.Distrusts(client))
 }
 
-// LoginReason returns ErrUntrustedHost if only its origin makes the client need a login, and otherwise nil.
+// ErrNoDefaultUser is why a client needs a login although the process has Config.DefaultUser.
+var ErrNoDefaultUser = errors.New("the user in --default-user does not exist")
+
+// LoginReason returns why an anonymous client needs a login, or nil if the cluster requires one from every client.
+// The error is ErrUntrustedHost or ErrNoDefaultUser.
 func (c *Client) LoginReason() error {
-	if c.NeedsLogin() && c.name == "" && !c.auth.requiresAuth(c.top) {
-		return c.distrust
+	switch {
+	case !c.NeedsLogin() || c.name != "":
+		return nil
+	case c.defaultUser != "":
+		return fmt.Errorf("%w: run 'unkai user add %s'", ErrNoDefaultUser, c.defaultUser)
+	case c.auth.requiresAuth(c.top):
+		return nil
 	}
-	return nil
+	return c.distrust
 }

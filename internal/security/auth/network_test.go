@@ -61,3 +61,34 @@ func TestForwardedRequestIsRemote(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultUserAppliesOnlyToLocalClients(t *testing.T) {
+	verified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{}}}}
+	h := newHarness(t, Config{DefaultUser: "app", TrustedNetwork: true})
+	local := h.NewClient("127.0.0.1:1", nil)
+	if !local.NeedsLogin() || !errors.Is(local.LoginReason(), ErrNoDefaultUser) {
+		t.Errorf("without the user, an open cluster grants %v", local.Grant())
+	}
+	h.setUser("ops", "secret", access.Operate)
+	h.setAuthRequired(true)
+	for password, want := range map[string]access.Permission{"first": access.Read, "second": access.Write} {
+		h.setUser("app", password, want)
+		if local.Grant().Permissions != want || local.Username() != "app" || local.HasLoggedIn() {
+			t.Errorf("got the grant %v, want %v", local.Grant(), want)
+		}
+	}
+	forwarded := &http.Request{RemoteAddr: "127.0.0.1:1", Header: http.Header{"Via": {"proxy"}}}
+	for name, c := range map[string]Client{
+		"remote":      h.NewClient("10.0.0.1:1", nil),
+		"certificate": h.NewClient("10.0.0.1:1", verified),
+		"forwarded":   h.NewHTTPClient(forwarded),
+	} {
+		if !c.NeedsLogin() {
+			t.Errorf("%s: got the grant %v", name, c.Grant())
+		}
+	}
+	socket := h.NewClient("@", nil)
+	if socket.Username() != "app" || socket.Login("ops", "secret") != nil || !socket.Grant().Has(access.Operate) {
+		t.Errorf("a client of a Unix socket acts as %q", socket.Username())
+	}
+}

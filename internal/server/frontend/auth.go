@@ -62,14 +62,14 @@ func (c *Conn) refreshGrant() {
 // Login authenticates the client with a password. It requires Config.Guard.
 func (c *Conn) Login(user, password string) error {
 	c.Counts[AuthCmds]++
-	previousUser := c.Client.Username()
+	hadLoggedIn := c.Client.HasLoggedIn()
 	err := c.Client.Login(user, password)
 	c.refreshGrant()
 	if err == nil {
 		return nil
 	}
 	c.Counts[AuthErrors]++
-	if previousUser != "" { // A failed login must not keep the previous identity
+	if hadLoggedIn { // A failed login must not keep the previous identity
 		c.Quit = true
 	}
 	if errors.Is(err, auth.ErrRevokedLogin) {
@@ -91,8 +91,8 @@ func (c *Conn) reportLockout(user string) {
 		"hint", "give the client a valid login, or stop it")
 }
 
-// ExplainLogin returns the text that rejects a client which needs a login. If only the client's address causes that,
-// it appends the reason to text. It logs the reason too, because some replies cannot carry it.
+// ExplainLogin returns the text that rejects a client which needs a login. If the cause is not obvious, it appends
+// the reason to text. It logs the reason too, because some replies cannot carry it.
 func (c *Conn) ExplainLogin(text string) string {
 	if user := c.Client.RecordRejection(); user != "" {
 		c.reportLockout(user)
@@ -101,8 +101,13 @@ func (c *Conn) ExplainLogin(text string) string {
 	if reason == nil {
 		return text
 	}
-	c.s.LogWarning(c.nc, "rejected an anonymous client on another host",
-		"hint", "give the client a login from 'unkai user add', or set --trusted-network")
+	if errors.Is(reason, auth.ErrNoDefaultUser) {
+		c.s.LogWarning(c.nc, "rejected a client because the default user does not exist", "err", reason,
+			"hint", "add the user, or correct --default-user")
+	} else {
+		c.s.LogWarning(c.nc, "rejected an anonymous client on another host",
+			"hint", "give the client a login from 'unkai user add', or set --trusted-network")
+	}
 	if text == "" {
 		return ""
 	}

@@ -31,7 +31,7 @@ func (c *conn) updateLoginState() {
 	switch {
 	case c.Client.NeedsLogin():
 		c.login = loginRequired
-	case c.Client.Username() != "" || c.login == loginRequired:
+	case c.Client.HasLoggedIn() || c.login == loginRequired:
 		c.login = loginDone
 	}
 }
@@ -107,9 +107,8 @@ func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
 	if hasTwoSigns {
 		return true
 	}
-	guard := c.s.cfg.Guard
-	isUser := string(user) == auth.LocalUsername || guard.IsUser(string(user))
-	return isUser && guard.MayBePassword(string(user), string(password))
+	isUser := string(user) == auth.LocalUsername || c.s.cfg.Guard.IsUser(string(user))
+	return isUser && c.Client.MayBePassword(string(user), string(password))
 }
 
 // peekLoginValue returns, without consuming it, the value of a set short enough to be a login.
