@@ -40,22 +40,29 @@ func runDelEx(k *Key, args [][]byte) resp.Value {
 	case !k.isString():
 		return resp.Error("ERR Key should be of string type if conditions are specified")
 	}
-	var holds bool
-	switch condition := Keyword(args[2]); condition {
-	case "ifeq", "ifne":
-		holds = bytes.Equal(k.Value, args[3]) == (condition == "ifeq")
-	case "ifdeq", "ifdne":
-		if len(args[3]) != digestLen {
-			return resp.Error(fmt.Sprintf("ERR must be exactly %d hexadecimal characters", digestLen))
-		}
-		holds = bytes.EqualFold(formatDigest(k.Value), args[3]) == (condition == "ifdeq")
-	default:
-		return resp.Error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
-	}
-	if !holds {
+	switch holds, failure := k.meetsCondition(args[2], args[3]); {
+	case failure.IsError():
+		return failure
+	case !holds:
 		return resp.Int(0)
 	}
 	return runDel(k, args[:2])
+}
+
+// meetsCondition evaluates a condition of DELEX or SET. An absent key equals nothing.
+func (k *Key) meetsCondition(name, operand []byte) (holds bool, failure resp.Value) {
+	switch condition := Keyword(name); condition {
+	case "ifeq", "ifne":
+		isEqual := k.Exists && bytes.Equal(k.Value, operand)
+		return isEqual == (condition == "ifeq"), resp.Null
+	case "ifdeq", "ifdne":
+		if len(operand) != digestLen {
+			return false, resp.Error(fmt.Sprintf("ERR must be exactly %d hexadecimal characters", digestLen))
+		}
+		isEqual := k.Exists && bytes.EqualFold(formatDigest(k.Value), operand)
+		return isEqual == (condition == "ifdeq"), resp.Null
+	}
+	return false, resp.Error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
 }
 
 func delExToOp(op *unkai.Op, args [][]byte, now func() Time) bool {

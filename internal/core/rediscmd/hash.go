@@ -131,7 +131,7 @@ func runHStrLen(c *collection, args [][]byte) resp.Value {
 }
 
 func runHScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listAllFields(true, true), 2, args)
+	return scanElements(c.listAllFields(true, true), 2, "novalues", args)
 }
 
 func runHRandField(k *Key, args [][]byte) resp.Value {

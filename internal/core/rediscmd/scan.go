@@ -14,19 +14,31 @@ type Scan struct {
 	Pattern Pattern
 	Count   int64  // 0 if not given
 	Type    string // Empty if not given
+	// OnlyNames is set by HSCAN's NOVALUES and ZSCAN's NOSCORES.
+	OnlyNames bool
 }
 
-// ParseScan parses a cursor and the options after it.
-func ParseScan(args [][]byte) (scan Scan, failure resp.Value) {
+// ParseScan parses the cursor of SCAN and the options after it.
+func ParseScan(args [][]byte) (scan Scan, failure resp.Value) { return parseScan(args, "") }
+
+// parseScan is ParseScan for a command that may have an option for Scan.OnlyNames.
+func parseScan(args [][]byte, onlyNames string) (scan Scan, failure resp.Value) {
 	cursor, err := strconv.ParseUint(string(args[0]), 10, 64)
 	if err != nil {
 		return scan, resp.Error("ERR invalid cursor")
 	}
 	scan = Scan{Cursor: cursor, Pattern: Pattern("*")}
-	for pair := range slices.Chunk(args[1:], 2) {
-		if len(pair) < 2 {
+	for rest := args[1:]; len(rest) > 0; {
+		if onlyNames != "" && Keyword(rest[0]) == onlyNames {
+			scan.OnlyNames = true
+			rest = rest[1:]
+			continue
+		}
+		if len(rest) < 2 {
 			return scan, SyntaxError
 		}
+		pair := rest[:2]
+		rest = rest[2:]
 		switch Keyword(pair[0]) {
 		case "match":
 			scan.Pattern = pair[1]
@@ -49,9 +61,9 @@ func ParseScan(args [][]byte) (scan Scan, failure resp.Value) {
 }
 
 // scanElements returns all matching entries at once, as Redis does for a small key. An entry has width
-// elements, of which the first is its name.
-func scanElements(elems []resp.Value, width int, args [][]byte) resp.Value {
-	scan, failure := ParseScan(args[2:])
+// elements, of which the first is its name. onlyNames is the option that omits the others, or "".
+func scanElements(elems []resp.Value, width int, onlyNames string, args [][]byte) resp.Value {
+	scan, failure := parseScan(args[2:], onlyNames)
 	switch {
 	case failure.IsError():
 		return failure
@@ -61,6 +73,9 @@ func scanElements(elems []resp.Value, width int, args [][]byte) resp.Value {
 	matches := elems[:0] // They have their memory already
 	var matcher Matcher
 	for entry := range slices.Chunk(elems, width) {
+		if scan.OnlyNames {
+			entry = entry[:1]
+		}
 		if matcher.Matches(scan.Pattern, entry[0].Bytes) {
 			for _, elem := range entry {
 				matches = append(matches, resp.Bulk(elem.Bytes))

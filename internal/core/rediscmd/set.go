@@ -42,7 +42,7 @@ func runSMembers(c *collection, _ [][]byte) resp.Value {
 }
 
 func runSScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listSpan(c.all(), forward, false /* withScores */).Elems, 1 /* width */, args)
+	return scanElements(c.listSpan(c.all(), forward, false /* withScores */).Elems, 1 /* width */, "", args)
 }
 
 func runSPop(k *Key, args [][]byte) resp.Value {

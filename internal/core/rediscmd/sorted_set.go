@@ -178,13 +178,26 @@ func runZMScore(c *collection, args [][]byte) resp.Value {
 func runZScore(c *collection, args [][]byte) resp.Value { return runZMScore(c, args).Elems[0] }
 
 func runZRank(dir direction) RunFunc {
-	return requireType(sortedSetType, func(c *collection, args [][]byte) resp.Value {
-		position := c.Find(args[2])
-		if position < 0 {
-			return resp.Null
+	return func(k *Key, args [][]byte) resp.Value {
+		withScore := len(args) == 4 && Keyword(args[3]) == "withscore"
+		if len(args) > 3 && !withScore {
+			return SyntaxError
 		}
-		return resp.Int(int64(c.all().at(position, dir)))
-	})
+		return k.withCollection(sortedSetType, func(c *collection) resp.Value {
+			position := c.Find(args[2])
+			switch {
+			case position < 0 && withScore:
+				return resp.NullArray
+			case position < 0:
+				return resp.Null
+			}
+			rank := resp.Int(int64(c.all().at(position, dir)))
+			if withScore {
+				return resp.Array(rank, runZScore(c, args[:3]))
+			}
+			return rank
+		})
+	}
 }
 
 func runZPop(dir direction) RunFunc {
@@ -206,5 +219,5 @@ func runZPop(dir direction) RunFunc {
 }
 
 func runZScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listSpan(c.all(), forward, true /* withScores */).Elems, 2, args)
+	return scanElements(c.listSpan(c.all(), forward, true /* withScores */).Elems, 2, "noscores", args)
 }

@@ -16,7 +16,7 @@ type option uint16
 const (
 	optionNX option = 1 << iota
 	optionXX
-	optionIfEq
+	optionIf // One of the conditions of DELEX, which compare the value
 	optionGet
 	optionKeepTTL
 	optionPersist
@@ -25,7 +25,7 @@ const (
 	optionEXAT
 	optionPXAT
 
-	conditionOptions = optionNX | optionXX | optionIfEq
+	conditionOptions = optionNX | optionXX | optionIf
 	timeOptions      = optionEX | optionPX | optionEXAT | optionPXAT
 	expiryOptions    = timeOptions | optionKeepTTL | optionPersist
 	setOptions       = conditionOptions | timeOptions | optionKeepTTL | optionGet
@@ -34,13 +34,17 @@ const (
 
 // options holds the options of one request.
 type options struct {
-	given    option
-	unit     timeUnit
-	time     []byte
-	expected []byte // The operand of IFEQ
+	given  option
+	unit   timeUnit
+	time   []byte
+	ifArgs [][]byte // The name and the operand of optionIf
 }
 
 func (o *options) has(oneOf option) bool { return o.given&oneOf != 0 }
+
+func (o *options) hasOtherIf(name []byte) bool {
+	return o.has(optionIf) && !bytes.EqualFold(o.ifArgs[0], name)
+}
 
 // parse returns false after a syntax error.
 func (o *options) parse(args [][]byte, allowed option) bool {
@@ -51,8 +55,8 @@ func (o *options) parse(args [][]byte, allowed option) bool {
 			next = optionNX
 		case "xx":
 			next = optionXX
-		case "ifeq":
-			next = optionIfEq
+		case "ifeq", "ifne", "ifdeq", "ifdne":
+			next = optionIf
 		case "get":
 			next = optionGet
 		case "keepttl":
@@ -68,14 +72,14 @@ func (o *options) parse(args [][]byte, allowed option) bool {
 		case "pxat":
 			next, o.unit = optionPXAT, unixMilliseconds
 		}
-		if next&(timeOptions|optionIfEq) != 0 {
+		if next&(timeOptions|optionIf) != 0 {
 			i++
 		}
 		switch {
-		case next&allowed == 0, i == len(args):
+		case next&allowed == 0, i == len(args), next == optionIf && o.hasOtherIf(args[i-1]):
 			return false
-		case next == optionIfEq:
-			o.expected = args[i]
+		case next == optionIf:
+			o.ifArgs = args[i-1 : i+1]
 		case next&timeOptions != 0:
 			o.time = args[i]
 		}
@@ -103,7 +107,7 @@ func runSet(k *Key, args [][]byte) resp.Value {
 	switch {
 	case failure.IsError():
 		return failure
-	case o.has(optionGet|optionIfEq) && !k.isString():
+	case o.has(optionGet|optionIf) && !k.isString():
 		return wrongType
 	case o.has(optionKeepTTL):
 		expiry = k.Expiry
@@ -113,10 +117,14 @@ func runSet(k *Key, args [][]byte) resp.Value {
 		stored = runGet(k, args)
 		skipped = stored
 	}
+	holds := !o.has(optionNX|optionXX) || o.has(optionXX) == k.Exists
+	if o.has(optionIf) {
+		holds, failure = k.meetsCondition(o.ifArgs[0], o.ifArgs[1])
+	}
 	switch {
-	case o.has(optionNX) && k.Exists,
-		o.has(optionXX|optionIfEq) && !k.Exists,
-		o.has(optionIfEq) && !bytes.Equal(k.Value, o.expected):
+	case failure.IsError():
+		return failure
+	case !holds:
 		return skipped
 	}
 	return k.replace(args[2], expiry, stored)
