@@ -19,8 +19,8 @@ import (
 
 func newInitCommand(app *app) *cobra.Command {
 	req := provision.Request{Alerts: monitoring.Alerts, ReadPassword: readPassword}
-	var flushPrefix string
-	var asJSON bool
+	var flushPrefix, defaultUser string
+	var nonAtomic, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "init DIR",
 		Short: "Write the certificates and settings of a secure cluster",
@@ -37,8 +37,12 @@ command contacts no host. See docs/PRODUCTION.md for the next steps.
 
 Each later run renews all certificates for a year, and adds the hosts that you
 name. It never replaces the CA, a key or a password. It keeps your edits: if a
-line that you edited must change, it writes FILE.new and warns.`,
+line that you edited must change, it writes FILE.new and warns. A new host gets
+the edits that all other hosts of its role have.`,
 		Example: `  unkai init cluster --nodes db1,db2,db3 --gateways app1,app2
+
+  # For frameworks that write several keys at once, or cannot log in
+  unkai init cluster --redis-non-atomic --default-user app
 
   # Renew the certificates
   unkai init cluster
@@ -52,8 +56,10 @@ line that you edited must change, it writes FILE.new and warns.`,
 	f.StringSliceVar(&req.Nodes, "nodes", nil, "hosts that run a node")
 	f.StringSliceVar(&req.Gateways, "gateways", nil, "hosts that run a gateway")
 	f.StringSliceVar(&req.Remove, "remove", nil, "hosts to remove from the settings; this does not detach a node")
+	f.StringVar(&defaultUser, "default-user", "", "on gateways, the "+defaultUserHelp)
+	f.BoolVar(&nonAtomic, "redis-non-atomic", false, redisNonAtomicHelp)
 	f.StringVar(&flushPrefix, "flush-prefix", "",
-		"make flush_all clear the keys with this prefix, such as those of a cache; by default it is rejected")
+		"restrict flushes to a prefix, and allow them there even if it is no cache")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	// Other commands have settings of the same name, such as flush-prefix, which must not apply here.
 	markCommandLineOnly(f, settingNames(f)...)
@@ -63,8 +69,14 @@ line that you edited must change, it writes FILE.new and warns.`,
 			if err := checkFlushPrefix(flushPrefix); err != nil {
 				return usageError{err}
 			}
-			// An empty prefix clears the setting, so that the hosts reject flush_all again.
+			// An empty prefix clears the setting, so that the hosts flush only caches again.
 			req.FlushPrefix = &flushPrefix
+		}
+		if f.Changed("default-user") {
+			req.DefaultUser = &defaultUser
+		}
+		if f.Changed("redis-non-atomic") {
+			req.RedisNonAtomic = &nonAtomic
 		}
 		req.Dir = args[0]
 		req.Now = time.Now()
@@ -119,12 +131,13 @@ func formatInit(dir string, r *provision.Result) string {
 		addList("created", r.Created)
 		addList("updated", r.Updated)
 		addList("has edits", r.Edited)
+		addList("inherited", r.Inherited)
 	}
 	fmt.Fprintf(&b, "The certificates are valid until %s.\n\n", r.Expires.Format(time.DateOnly))
 	folder := humanize.Printable(filepath.Join(dir, "HOST"))
 	b.WriteString(render.Wrap("Copy the files in "+folder+" to /etc/unkai on each host.", "") + "\n")
 	if !r.CreatedCA {
-		b.WriteString("Running servers reload their certificates without a restart.\n")
+		b.WriteString("Running servers reload their certificates without a restart.\nA changed setting needs one.\n")
 		return b.String()
 	}
 	b.WriteString("Start the service unkai or unkai-gateway there, and then run:\n")

@@ -63,6 +63,7 @@ func (r *run) selectHosts() error {
 	if _, err := parseHosts(r.pathOf(stateFile), slices.Concat(r.state.Nodes, r.state.Gateways)); err != nil {
 		return err
 	}
+	r.earlier = state{Nodes: slices.Clone(r.state.Nodes), Gateways: slices.Clone(r.state.Gateways)}
 	nodes, err := parseHosts("nodes", r.Nodes)
 	if err != nil {
 		return err
@@ -131,6 +132,9 @@ func (r *run) checkHosts() error {
 			return invalidf("gateways: %s is also a node, and both use the same ports: applications on that host can connect to its node",
 				host)
 		}
+	}
+	if r.DefaultUser != nil && len(r.state.Gateways) == 0 {
+		return invalidf("default-user: applies only to gateways: name their hosts with --gateways")
 	}
 	if len(r.state.Nodes) < 3 {
 		r.warnf("a cluster needs three nodes to tolerate a failure")

@@ -9,6 +9,7 @@
 //   - The CA, the private keys and the logins are created once, and never replaced.
 //   - An edit of a generated file is never lost. The state file records the last generated text, so a
 //     run can apply only its own changes.
+//   - A new host gets the edits that all other hosts of its role have (settings.go).
 //   - A gateway's certificate shares no DNS name with a node's, except for localhost. Nodes would
 //     otherwise accept it as a node.
 package provision
@@ -48,6 +49,9 @@ type Request struct {
 	Remove          []string
 	// FlushPrefix, if not nil, replaces the flush-prefix setting of all hosts.
 	FlushPrefix *string
+	// RedisNonAtomic, if not nil, replaces that setting of all hosts. DefaultUser does the same for the gateways.
+	RedisNonAtomic *bool
+	DefaultUser    *string
 	// Alerts is Prometheus's rule file.
 	Alerts string
 	// ReadPassword returns the password in a login file.
@@ -64,8 +68,10 @@ type Result struct {
 	Created   []string  `json:"created,omitempty"`
 	Updated   []string  `json:"updated,omitempty"`
 	// Edited lists the files whose edits were kept.
-	Edited   []string `json:"edited,omitempty"`
-	Warnings []string `json:"warnings,omitempty"`
+	Edited []string `json:"edited,omitempty"`
+	// Inherited lists the settings that new hosts have taken from the others.
+	Inherited []string `json:"inherited,omitempty"`
+	Warnings  []string `json:"warnings,omitempty"`
 }
 
 // InvalidError reports that a Request is invalid.
@@ -87,10 +93,13 @@ type state struct {
 // run is one call of Run. Its steps only add to writes, so that a failed step leaves the directory unchanged.
 type run struct {
 	Request
-	state  state
-	ca     *authority
-	writes []pendingFile
-	result Result
+	state state
+	// earlier holds the hosts of the last run, and edits their settings files' changes by host.
+	earlier state
+	edits   map[string]settings
+	ca      *authority
+	writes  []pendingFile
+	result  Result
 }
 
 // Run creates or updates the directory. If it returns an InvalidError, it has changed nothing.
@@ -103,7 +112,7 @@ func Run(req Request) (_ *Result, err error) {
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 	steps := []func() error{
-		r.loadState, r.selectHosts, r.openAuthority, r.addNodes, r.addGateways, r.addSharedFiles, r.addState,
+		r.loadState, r.selectHosts, r.loadEdits, r.openAuthority, r.addNodes, r.addGateways, r.addSharedFiles, r.addState,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -166,7 +175,7 @@ func (r *run) addNodes() error {
 	}
 	for _, host := range r.state.Nodes {
 		files := []pendingFile{
-			{"node.toml", r.formatNodeConfig(host), publicMode},
+			{nodeFile, r.formatNodeConfig(host), publicMode},
 			{
 				"backup.toml", r.formatConnection("The packaged backup job connects with this file.", backupLogin),
 				publicMode,
@@ -190,7 +199,7 @@ func (r *run) addNodes() error {
 func (r *run) addGateways() error {
 	for _, host := range r.state.Gateways {
 		err := r.addGeneratedFiles(host,
-			pendingFile{"gateway.toml", r.formatGatewayConfig(host), publicMode},
+			pendingFile{gatewayFile, r.formatGatewayConfig(host), publicMode},
 			pendingFile{caCertFile, r.ca.trusted, publicMode})
 		if err != nil {
 			return err
@@ -257,6 +266,9 @@ func (r *run) addGeneratedFiles(folder string, files ...pendingFile) error {
 		r.state.Generated[f.name] = f.text
 		b, err := os.ReadFile(r.pathOf(f.name))
 		if errors.Is(err, fs.ErrNotExist) {
+			if f.text, err = setLines(f.text, r.inheritSettings(f.name), r.requestedSettings(f.name)); err != nil {
+				return err
+			}
 			r.create(f)
 			continue
 		}
@@ -268,11 +280,14 @@ func (r *run) addGeneratedFiles(folder string, files ...pendingFile) error {
 		if merged != f.text {
 			r.result.Edited = append(r.result.Edited, f.name)
 		}
-		switch {
-		case !ok:
+		if !ok {
 			r.warnf("%s was not updated, because that would overwrite an edit: merge %s.new into it", f.name, f.name)
 			r.create(pendingFile{f.name + ".new", f.text, f.mode})
-		case merged != current:
+		}
+		if merged, err = setLines(merged, r.requestedSettings(f.name)); err != nil {
+			return err
+		}
+		if merged != current {
 			r.update(pendingFile{f.name, merged, f.mode})
 		}
 	}

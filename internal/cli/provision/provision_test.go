@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pelletier/go-toml/v2"
+
 	"unkai/internal/base/atomicfile"
 	"unkai/internal/security/auth"
 )
@@ -217,6 +219,61 @@ func TestWriteErrorLeavesNoFile(t *testing.T) {
 		}
 		if _, err := Run(newRequest(dir, "db4")); err == nil || !maps.Equal(before, readTree(t, root)) {
 			t.Errorf("%s: the run changed files or returned %v", dir, err)
+		}
+	}
+}
+
+func TestNewHostsInheritSharedSettings(t *testing.T) {
+	req := newRequest(filepath.Join(t.TempDir(), "cluster"), "db1", "db2")
+	req.RedisNonAtomic = new(true)
+	mustRun(t, req)
+	for _, host := range req.Nodes {
+		name := host + "/node.toml"
+		editFile(t, req.Dir, name, `data = "/var/lib/unkai"`, "data = '/srv'\ncache = '4GiB'\nzone = '"+host+"'")
+		editFile(t, req.Dir, name, "disable-flush-all = true", "")
+	}
+	editFile(t, req.Dir, "db1/node.toml", "cache =", "sync = 'off'\ncache =")
+
+	req = newRequest(req.Dir, "db3")
+	req.Gateways, req.DefaultUser = []string{"app1"}, new("app")
+	warnings := strings.Join(mustRun(t, req).Warnings, "\n")
+	req = newRequest(req.Dir)
+	req.Gateways, req.Remove = []string{"app2"}, []string{"app1"}
+	mustRun(t, req)
+
+	tree := readTree(t, req.Dir)
+	for name, want := range map[string]settings{
+		"db3/node.toml": {
+			"redis-non-atomic": true, "data": "/srv", "cache": "4GiB",
+			"disable-flush-all": nil, "zone": nil, "sync": nil, "default-user": nil,
+		},
+		"app2/gateway.toml": {"redis-non-atomic": true, "default-user": "app", "cache": nil},
+	} {
+		var got settings
+		if err := toml.Unmarshal([]byte(tree[name]), &got); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		for setting, value := range want {
+			if got[setting] != value {
+				t.Errorf("%s has %s = %v, want %v", name, setting, got[setting], value)
+			}
+		}
+	}
+	if !strings.Contains(warnings, "for zone") || !strings.Contains(warnings, "for sync") {
+		t.Errorf("the warnings are %q", warnings)
+	}
+}
+
+func TestFlagReplacesSettingOnEveryHost(t *testing.T) {
+	req := newRequest(newCluster(t))
+	editFile(t, req.Dir, "db1/node.toml", "data =", "redis-non-atomic = false # by hand\ndata =")
+	req.RedisNonAtomic = new(true)
+	mustRun(t, req)
+	for name, text := range readTree(t, req.Dir) {
+		isSettings := strings.HasSuffix(name, nodeFile) || strings.HasSuffix(name, gatewayFile)
+		isSetOnce := strings.Count(text, "redis-non-atomic") == 1 && strings.Contains(text, "redis-non-atomic = true")
+		if isSetOnce != isSettings {
+			t.Errorf("%s is:\n%s", name, text)
 		}
 	}
 }

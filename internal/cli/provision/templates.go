@@ -54,7 +54,7 @@ const gatewayConfig = `# The gateway on %[1]s. Copy this folder's files to /etc/
 
 join = [%[2]s]
 
-# Applications on this host need a login, but not TLS.
+# Applications on this host need no TLS. They must log in, unless default-user is set.
 listen = %[3]q
 redis = %[4]q
 http = %[5]q
@@ -68,9 +68,9 @@ tls-ca = "${CONFIG_DIR}/ca.crt"
 
 %[7]s`
 
-const flushConfig = `# Reject flush_all and FLUSHALL, which would delete every key in the cluster.
+const flushConfig = `# Let flush_all, FLUSHDB and FLUSHALL clear only caches, and no durable keys.
 disable-flush-all = true
-# If this is set, they clear only the keys with this prefix, such as those of a cache.
+# If this is set, they clear only the keys with this prefix, even outside a cache.
 flush-prefix = %q
 `
 
