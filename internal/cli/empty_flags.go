@@ -16,7 +16,7 @@ import (
 // emptyFlags lists the flags whose empty value is a setting in its own right, or only turns an optional feature off.
 // A flag that applies to one command has the command's name before it.
 var emptyFlags = []string{
-	"home", "tls-optional", "init flush-prefix", "key-prefix", "bench prefix", "verify namespace",
+	"home", "tls-optional", "init flush-prefix", "init default-user", "key-prefix", "bench prefix", "verify namespace",
 	"serve zone", "serve metrics", "gateway metrics", "redis", "sentinel", "http-hosts", "socket-mode",
 	"advertise-peer", "advertise-redis", "advertise-sentinel",
 }
@@ -51,3 +51,24 @@ func isEmptyFlag(f *pflag.Flag) bool {
 // isCommaSeparated reports whether a flag takes a list. The values of a flag that can only be repeated, such as
 // keys and paths, may have any bytes.
 func isCommaSeparated(f *pflag.Flag) bool { return f.Value.Type() == "stringSlice" }
+
+// rejectRepeatedFlags checks that args has no flag twice that takes one value. The last one would silently win, although
+// the user may have meant both. pflag keeps no count, so this parses the command line again, without setting a value.
+func rejectRepeatedFlags(cmd *cobra.Command, args []string) error {
+	flags := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
+	flags.AddFlagSet(cmd.Flags())
+	isGiven := map[string]bool{}
+	err := flags.ParseAll(args, func(f *pflag.Flag, _ string) error {
+		_, isList := f.Value.(pflag.SliceValue)
+		isSwitch := f.Value.Type() == "bool"
+		if isGiven[f.Name] && !isList && !isSwitch {
+			return fmt.Errorf("--%s is given twice, but takes only one value", f.Name)
+		}
+		isGiven[f.Name] = true
+		return nil
+	})
+	if err != nil {
+		return usageError{err}
+	}
+	return nil
+}

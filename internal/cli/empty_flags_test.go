@@ -67,3 +67,20 @@ func TestEmptyPrefixVariableIsRejected(t *testing.T) {
 		checkContains(t, "error", message, variable+" is empty")
 	}
 }
+
+func TestOnlyListsAndSwitchesCanBeRepeated(t *testing.T) {
+	walkCommands(newRootCommand(new(app)), func(path []string, cmd *cobra.Command) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			flag := "--" + f.Name + "=1"
+			_, isList := f.Value.(pflag.SliceValue)
+			want := !isList && f.Value.Type() != "bool"
+			if err := rejectRepeatedFlags(cmd, []string{flag, "key", flag}); (err != nil) != want {
+				t.Errorf("%v with %s twice: got the error %v", path, flag, err)
+			}
+			if err := rejectRepeatedFlags(cmd, []string{flag, "--", flag}); err != nil {
+				t.Errorf("%v with %s as an argument: %v", path, flag, err)
+			}
+		})
+	})
+	runExpecting(t, exitUsage, "gateway", "--check", "--join", "127.0.0.1:1", "--flush-prefix", "a:", "--flush-prefix=b:")
+}

@@ -24,8 +24,10 @@ func newRootCommand(a *app) *cobra.Command {
 			"  # Check its health and measure its throughput\n" +
 			"  unkai status\n" +
 			"  unkai bench",
-		Version:               currentBuild().String(),
-		PersistentPreRunE:     rejectEmptyFlags,
+		Version: currentBuild().String(),
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			return cmp.Or(rejectRepeatedFlags(cmd, a.args), rejectEmptyFlags(cmd, args))
+		},
 		SilenceErrors:         true,
 		SilenceUsage:          true,
 		DisableFlagsInUseLine: true,

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -74,7 +75,32 @@ func (o *OutputBuffer) Tail() string {
 // StartProcess starts a program like StartCommand. It does not wait for a server to serve.
 func StartProcess(t testing.TB, name, program string, args ...string) *Process {
 	t.Helper()
-	return StartCommand(t, name, exec.Command(program, args...))
+	return StartCommand(t, name, exec.Command(program, dropOverriddenFlags(args)...))
+}
+
+// dropOverriddenFlags lets a test override the harness's flags for a node or gateway, which reject a repeated flag.
+// These commands have only flags as arguments.
+func dropOverriddenFlags(args []string) []string {
+	start := slices.IndexFunc(args, func(arg string) bool { return arg == "serve" || arg == "gateway" })
+	if start < 0 {
+		return args
+	}
+	nameOf := func(arg string) string {
+		name, _, _ := strings.Cut(arg, "=")
+		return name
+	}
+	kept := slices.Clone(args[:start+1])
+	isDropped := false // The current flag, with its value
+	for i := start + 1; i < len(args); i++ {
+		if name := nameOf(args[i]); strings.HasPrefix(name, "--") {
+			isList := slices.Contains([]string{"--join", "--http-hosts", "--tls-optional"}, name)
+			isDropped = !isList && slices.ContainsFunc(args[i+1:], func(later string) bool { return nameOf(later) == name })
+		}
+		if !isDropped {
+			kept = append(kept, args[i])
+		}
+	}
+	return kept
 }
 
 // StartCommand starts cmd, and kills it when the test ends. It captures the standard error, and the
