@@ -44,6 +44,12 @@ func CountUnsent(c net.Conn) (n int, err error) {
 	return n, errors.Join(controlErr, err)
 }
 
+// SetCork makes a TCP socket hold back a partial segment until it is uncorked or closed, or for about 200 ms. It has an
+// effect only on Linux.
+func SetCork(c net.Conn, isCorked bool) {
+	_ = control(c, func(fd uintptr) { setCork(int(fd), isCorked) }) // The next write fails too
+}
+
 // control calls f if c is a socket.
 func control(c net.Conn, f func(fd uintptr)) error {
 	plain, ok := c.(syscall.Conn)

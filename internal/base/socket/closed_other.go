@@ -13,3 +13,5 @@ const pollHalfClosed = unix.POLLHUP
 
 // countUnsent cannot measure a socket's send queue on these systems.
 func countUnsent(int) (int, error) { return 0, errors.ErrUnsupported }
+
+func setCork(int, bool) {}

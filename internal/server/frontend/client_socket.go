@@ -43,6 +43,7 @@ func (s *clientSocket) hasUnsentReplies() bool {
 
 // closeWrite shuts down the write side and reports whether it succeeded.
 func (s *clientSocket) closeWrite() bool {
+	defer socket.SetCork(s.plainConn(), false) // With TLS, CloseWrite only writes an alert
 	closer, ok := s.nc.(interface{ CloseWrite() error })
 	return ok && closer.CloseWrite() == nil
 }

@@ -28,12 +28,20 @@ type closeState struct {
 	isAborted   bool          // An operation has failed; later requests get no reply
 	lostFraming bool          // The start of the next request is unknown
 	CloseDelay  time.Duration // How long to wait before closing after a failure
+	lingerUntil time.Time     // See CloseAndLinger
 }
 
 // CloseAfterBatch closes the connection once the requests parsed so far have their replies.
 func (s *closeState) CloseAfterBatch() {
 	s.lostFraming = true
 	s.Quit = true
+}
+
+// CloseAndLinger is CloseAfterBatch for a client whose writes must not fail. The connection discards its input for up
+// to d, until the client closes too or a drain begins.
+func (s *closeState) CloseAndLinger(d time.Duration) {
+	s.CloseAfterBatch()
+	s.lingerUntil = time.Now().Add(d)
 }
 
 // Abort closes the connection after the replies appended so far. Later requests get no reply.
@@ -111,7 +119,11 @@ func (c *Conn) halfClose() {
 		}
 	}
 	c.stall.stop()
-	c.discardInput(c.s.cfg.LingerTime)
+	for c.discardInput(c.s.cfg.LingerTime) {
+		if c.IsDraining() || time.Now().After(c.lingerUntil) {
+			return
+		}
+	}
 }
 
 // discardInput reads and drops input for a duration. It returns false as soon as the client disconnects.

@@ -254,6 +254,10 @@ func (c *Conn) runInput() (isLast bool) {
 		c.hasInputLeft = !c.in.isEmpty()
 		c.Quit = true
 	}
+	if (isDrained || c.Quit) && c.CloseDelay == 0 {
+		// The close must arrive with the last reply. Otherwise the client can send a request in between, which fails.
+		socket.SetCork(c.plainConn(), true)
+	}
 	// The queue sends small replies of several connections back to back, which saves CPU time (reply_queue.go).
 	isSent := c.tryQueueReply() || c.Flush()
 	return isDrained || !isSent || c.ahead.isRejecting()

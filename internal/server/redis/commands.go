@@ -51,13 +51,17 @@ func (c *conn) reject(reply resp.Value) {
 	c.addReply(reply)
 }
 
-// rejectValid is reject for a request that Redis would accept.
-// phpredis would keep waiting for results after the failed EXEC, so writeError may then close the connection.
+// rejectValid is reject for a request that Redis would accept. An error inside a transaction would leave phpredis in
+// that transaction, where the application's later calls seem to succeed. That client gets the error from EXEC instead.
 func (c *conn) rejectValid(reply resp.Value) {
-	if c.multi != nil {
-		c.multi.lacksValidRequest = true
+	if c.multi == nil || !c.mayBePHPRedis() || c.Quit {
+		c.reject(reply)
+		return
 	}
-	c.reject(reply)
+	c.recordRefusal(c.request, &reply)
+	c.multi.refusal = resp.Error("EXECABORT Transaction discarded because of: " + string(reply.Bytes))
+	c.multi.queued++
+	c.addReply(queued)
 }
 
 func runStateless(cmd *rediscmd.Command, args [][]byte, micros int64) resp.Value {

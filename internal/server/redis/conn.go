@@ -97,6 +97,9 @@ func (c *conn) ProcessBatch() frontend.Progress {
 		c.InTransaction = c.multi != nil || c.watch != nil
 	}
 	c.runSteps()
+	if c.finishFailedExec() {
+		p.NeedsInput = false
+	}
 	clear(c.sources)
 	c.Need, c.Skip = c.parser.RequestLen(), 0
 	if c.parser.IsDiscarding() {
@@ -120,7 +123,6 @@ func (c *conn) updateLimits() {
 }
 
 // parseRequest consumes one request and handles it. It returns false if the request is incomplete.
-// rejectValid replies with an error, and records in an open transaction that Redis might have accepted the request.
 func (c *conn) parseRequest() bool {
 	first := len(c.args)
 	all, n, err := c.parser.Parse(c.Input(), c.args)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 )
@@ -27,17 +28,43 @@ func TestFailureNeverInvitesRetry(t *testing.T) {
 	}
 }
 
-func TestConnectionClosesAfterErrorThatDerailsPHPRedis(t *testing.T) {
+// phpredis reads one line for EXEC and one for each queued request, and raises the errors among the latter.
+func TestFailedExecHasALineForEachResult(t *testing.T) {
+	for requests, want := range map[string]string{
+		"SET a 1":             "-NOTAPPLIED ERR not applied: no quorum...",
+		"GET a, GET b, GET c": "-CROSSSLOT...",
+		"PUBLISH a b, GET a":  "-EXECABORT Transaction discarded because of: UNSUPPORTED ERR unknown command 'PUBLISH'...",
+	} {
+		for _, isWaiting := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newFailingServer(t).pipe()
+				c.Want("MULTI", "+OK")
+				for request := range strings.SplitSeq(requests, ", ") {
+					c.Want(request, "+QUEUED")
+				}
+				c.Want("EXEC", want)
+				if !isWaiting {
+					c.Want("PING", "+PONG")
+					return
+				}
+				for range strings.SplitSeq(requests, ", ") {
+					if got := c.Receive(); !strings.HasPrefix(got, strings.TrimSuffix(want, "...")) {
+						t.Errorf("%s: a result is %q", requests, got)
+					}
+				}
+				if got := c.Do("PING"); got == "+PONG" {
+					t.Errorf("%s: the connection is still open", requests)
+				}
+			})
+		}
+	}
+}
+
+func TestConnectionClosesAfterScanThatDerailsPHPRedis(t *testing.T) {
 	for requests, wantClosed := range map[string]bool{
-		"MULTI, SET a 1, EXEC":                   true,
-		"MULTI, GET a, GET b, EXEC":              true,
-		"MULTI, GET a, PUBLISH a b, EXEC":        true,
 		"HSCAN bad 0":                            true,
 		"HSCAN a x":                              false,
 		"GET bad":                                false,
-		"MULTI, GET a, GET, EXEC":                false,
-		"MULTI; SET a 1; EXEC":                   false,
-		"HELLO 3, MULTI, SET a 1, EXEC":          false,
 		"CLIENT SETINFO lib-name x, HSCAN bad 0": false,
 	} {
 		c := newFailingServer(t).pipe()

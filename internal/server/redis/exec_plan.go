@@ -75,9 +75,11 @@ type callIndex struct {
 }
 
 // planExec checks a transaction. If it returns a failure, no request may run.
-// w is the state of WATCH, or nil. A watched transaction must use no record but the watched one. A transaction is
-// spoiled if a request was rejected after MULTI.
+// w is the state of WATCH, or nil. A watched transaction must use no record but the watched one.
 func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Value) {
+	if tx.refusal.IsError() {
+		return nil, tx.refusal
+	}
 	if tx.spoiled || (w != nil && w.failed) {
 		return nil, execAborted
 	}

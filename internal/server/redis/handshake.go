@@ -29,8 +29,8 @@ const (
 // Handshake serves the commands with which a client sets up its connection. The Sentinel port shares them.
 // The caller checks each command's arity.
 //
-// The handshake also identifies client libraries that need a workaround. For example, phpredis 5 loses its place
-// in the replies after some errors, so conn.writeError then closes its connection.
+// The handshake also identifies client libraries that need a workaround. exchange.go describes that of
+// phpredis.
 type Handshake struct {
 	*frontend.Conn
 	guard *auth.Authenticator
@@ -91,7 +91,11 @@ func (c *Handshake) authenticate(user, password string) resp.Value {
 	case errors.Is(err, auth.ErrTooManyLogins):
 		return resp.Error("ERR " + err.Error())
 	}
-	return resp.Error("WRONGPASS invalid username-password pair or user is disabled.")
+	text := "WRONGPASS invalid username-password pair or user is disabled."
+	if user == defaultUser {
+		text += " If the library sends no username, use NAME:PASSWORD as the password."
+	}
+	return resp.Error(text)
 }
 
 // RunHello handles HELLO.

@@ -14,7 +14,7 @@ import (
 //
 // Libraries take an error in an array for a miss, so a failure must replace the whole reply. The reply therefore stays
 // in a buffer until it is complete. While memory is scarce, a large one is sent as it grows, and a failure then closes
-// the connection.
+// the connection. That would make phpredis forget its database (exchange.go), so it does not apply there.
 
 // mgetReply is the reply to the running MGET.
 type mgetReply struct {
@@ -96,7 +96,8 @@ func (c *conn) addElement(r *mgetReply, res *unkai.Result) {
 	}
 	needed := len(element.Bytes) + maxElementOverhead
 	fits := needed <= cap(r.encoded)-len(r.encoded)
-	if !r.isStreaming && !fits && c.s.shared.Memory.IsScarce() {
+	mayStream := c.isIntroduced || c.db == 0
+	if !r.isStreaming && !fits && mayStream && c.s.shared.Memory.IsScarce() {
 		r.isStreaming = true
 		c.sendEncoded(r)
 		r.memory.release(c.Conn)

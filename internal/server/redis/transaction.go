@@ -26,11 +26,12 @@ var (
 // transaction holds the requests between MULTI and EXEC.
 type transaction struct {
 	requests [][][]byte
-	spoiled  bool // A request was rejected, so EXEC runs none
+	spoiled  bool       // A request was rejected, so EXEC runs none
+	refusal  resp.Value // The reply to EXEC, if a request was refused although its reply was QUEUED
+	queued   int        // The number of QUEUED replies
 	memory   reservation
 
-	isOrdered         bool // A request runs only after the earlier ones have succeeded; only for scripts
-	lacksValidRequest bool // Redis would have accepted a rejected request
+	isOrdered bool // A request runs only after the earlier ones have succeeded; only for scripts
 }
 
 // maxWatchedKeys bounds the memory of a connection's watch, which no account covers.
@@ -86,6 +87,7 @@ func (c *conn) queueRequest(args [][]byte) {
 			request[i] = bytes.Clone(arg)
 		}
 		tx.requests = append(tx.requests, request)
+		tx.queued++
 		c.addReply(queued)
 	}
 }
@@ -164,8 +166,9 @@ func (c *conn) HandleExec([][]byte) {
 	}
 	c.multi, c.watch = nil, nil
 	defer tx.memory.release(c.Conn)
-	// phpredis waits for the results even after an error, so writeError may have to close the connection.
-	c.exchange.expectsResults = len(tx.requests) > 0 && (!tx.spoiled || tx.lacksValidRequest)
+	if !tx.spoiled { // Otherwise Redis sends no results either
+		c.exchange.execResults = tx.queued
+	}
 	// A part holds requests on one record. planExec rejects several parts unless their keys allow non-atomic
 	// requests. With WATCH there is one part, which compares the versions atomically with its requests.
 	switch p, failure := c.planExec(tx, w); {
