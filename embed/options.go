@@ -45,8 +45,8 @@ type Options struct {
 	// the CAs of client certificates. Without PeerKeyFile, it also enables mutual TLS on Peer.
 	TLSCertFile, TLSKeyFile, TLSCAFile string
 
-	// DisableFlushAll rejects flush_all from memcached clients and gateways. To protect a cluster,
-	// set it or --disable-flush-all on every node.
+	// DisableFlushAll rejects the flush_all of memcached clients and gateways, unless it clears a cache.
+	// To protect a cluster, set it or --disable-flush-all on every node.
 	DisableFlushAll bool
 	// FlushPrefix makes flush_all from this node's memcached clients clear only the keys with this
 	// prefix, even with DisableFlushAll.

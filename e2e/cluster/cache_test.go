@@ -22,7 +22,6 @@ func TestFlushPrefix(t *testing.T) {
 	c.StoreKeys(node, "cache:1 old:1 session:1 shop:cache:1 shop:cart:1")
 	c.MustRunCLI(node, "backup", backup)
 
-	harness.Connect(t, c.StartGateway(node.Peer).Process).ExpectServed(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
 	shop := c.StartGateway(node.Peer, "--prefix", "shop:", "--flush-prefix", "cache:")
 	harness.Connect(t, shop.Process).ExpectServed(t, "flush_all\r\n", "OK")
 	c.ExpectListing(node, "cache:1 old:1 session:1 shop:cart:1")
@@ -45,6 +44,7 @@ func TestFlushPrefix(t *testing.T) {
 	c.MustRunCLI(restored, "restore", backup, "--endpoint", restored.Addr)
 	c.ExpectListing(restored, "cache:2 session:1")
 
+	c.MustRunCLI(node, "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict", "--yes")
 	harness.Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
 	node.Kill(t)
 	if out := harness.RunProgram(t, 0, harness.BinaryPath(t), "export", "--data", node.Dir); strings.Count(out, `"key"`) != 1 {
@@ -63,7 +63,7 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for user, prefix := range map[string]string{"app": "cache:", "part": "cache:a"} {
+	for user, prefix := range map[string]string{"app": "cache:", "part": "cache:a", "cart": "cart"} {
 		c.MustRunCLI(node, "user", "add", user, "--can", "write", "--prefix", prefix, "--password-file", filepath.Join(dir, "password"))
 	}
 	c.StoreKeys(node, "cache:a1 cache:a2 cache:b1 cart")
@@ -82,10 +82,11 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 
 	c.MustRunCLI(node, "user", "add", "ops", "--can", "operate")
 	c.MustRunCLI(node, "user", "require", "--yes")
-	for request, want := range map[string]string{
-		"set any 0 0 9\r\npart word\r\nflush_all\r\n":                   "user part may not write all keys that start with cache:\r\n",
-		"set any 0 0 8\r\napp word\r\nflush_all\r\ndelete cache:b1\r\n": "OK\r\nNOT_FOUND\r\n",
+	for _, test := range []struct{ request, want string }{
+		{"set any 0 0 9\r\ncart word\r\nflush_all\r\n", "user cart may not write the keys of these caches\r\n"},
+		{"set any 0 0 8\r\napp word\r\nflush_all\r\ndelete cache:b1\r\n", "OK\r\nNOT_FOUND\r\n"},
 	} {
+		request, want := test.request, test.want
 		conn := harness.Connect(t, node.Process)
 		if _, err := io.WriteString(conn, request+"quit\r\n"); err != nil {
 			t.Fatal(err)

@@ -3,6 +3,8 @@ package redis
 import (
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,7 +31,7 @@ func startFlushGateway(t *testing.T, c *harness.Cluster, flags ...string) flushS
 	addr := harness.FreeAddr(t)
 	gateway := c.StartGateway(c.Members[0].Peer, append(flags, "--redis", addr)...)
 	site := flushSite{harness.Connect(t, gateway.Process), redistest.Dial(t, addr)}
-	site.memcached.ExpectServed(t, "delete none\r\n", "NOT_FOUND")
+	site.memcached.ExpectServed(t, "delete a:none\r\n", "NOT_FOUND")
 	return site
 }
 
@@ -42,17 +44,15 @@ func (s flushSite) awaitMiss(t *testing.T, key string) {
 	})
 }
 
-func (s flushSite) expectRefusal(t *testing.T, request string) {
-	t.Helper()
-	var reply string
-	if redistest.IsMemcached(request) {
-		reply = s.memcached.MustRequest(t, request+"\r\n")
-	} else {
-		reply = s.redis.Do(request)
-	}
-	if !strings.Contains(reply, "ERR") || !strings.Contains(reply, "--flush-prefix") {
-		t.Errorf("%s: got %q, want an error that names --flush-prefix", request, reply)
-	}
+func (s flushSite) awaitTopologyOf(t *testing.T, other flushSite) {
+	harness.Eventually(t, "the gateway has the latest topology", func() error {
+		epoch := regexp.MustCompile(`unkai_epoch \d+`)
+		want := epoch.FindString(other.memcached.MustRequest(t, "stats\r\n"))
+		if got := epoch.FindString(s.memcached.MustRequest(t, "stats\r\n")); got != want || want == "" {
+			return fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil
+	})
 }
 
 func TestFlushAllSparesOtherDatabases(t *testing.T) {
@@ -100,35 +100,80 @@ func TestSparedDatabasesSurviveRestart(t *testing.T) {
 	c.ExpectListing(node, "@redis:2:lock")
 }
 
-func TestFlushSparesDurableKeysBesideCache(t *testing.T) {
+// The servers have the settings of 'unkai init', and start before the caches are declared.
+func TestDeclaringACacheIsEnoughToClearIt(t *testing.T) {
 	t.Parallel()
-	c, node, direct := startFlushCluster(t)
-	for _, prefix := range []string{"cache:", "pages:"} {
+	c, node, direct := startFlushCluster(t, "--disable-flush-all")
+	gateway := startFlushGateway(t, c, "--disable-flush-all")
+	restricted := startFlushGateway(t, c, "--flush-prefix", "cache:")
+	shop := startFlushGateway(t, c, "--prefix", "shop:")
+	gateway.redis.Want("FLUSHDB", "-UNSUPPORTED ERR the flush covers no cache...")
+	c.AwaitCLIOutput(node, "refused", "nodes")
+	c.MustRunCLI(node, "namespace", "set", "cache:locks:", "--evict=false")
+	for _, prefix := range []string{"cache:", "pages:", "shop:cache:", "@redis:1:"} {
 		c.MustRunCLI(node, "namespace", "set", prefix, "--evict", "--max-bytes", "1GB", "--yes")
 	}
-	c.MustRunCLI(node, "namespace", "set", "cache:locks:", "--evict=false")
-	gateway := startFlushGateway(t, c)
-	restricted := startFlushGateway(t, c, "--flush-prefix", "cache:")
-
-	c.StoreKeys(node, "cache:1 cache:locks:1 pages:1 session:1")
-	for _, site := range []flushSite{direct, gateway} {
-		for _, request := range []string{"flush_all", "flush_all 1", "FLUSHALL", "FLUSHDB"} {
-			site.expectRefusal(t, request)
-		}
+	for _, site := range []flushSite{gateway, restricted, shop} {
+		site.awaitTopologyOf(t, direct)
 	}
-	c.ExpectListing(node, "cache:1 cache:locks:1 pages:1 session:1")
-	restricted.memcached.ExpectReply(t, "flush_all\r\n", "OK")
-	c.ExpectListing(node, "cache:locks:1 pages:1 session:1")
 
-	// The cluster now holds only caches. The durable key is written while the delayed flush is pending.
-	c.MustRunCLI(node, "delete", "session:1")
-	gateway.redis.Want("SET cache:1 x; FLUSHALL", "+OK")
-	c.ExpectListing(node, "cache:locks:1")
-	direct.redis.Want("SET pages:1 x", "+OK")
+	const durable = "@redis:2:lock cache:locks:1 session:1 shop:cart"
+	for _, test := range []struct {
+		site          flushSite
+		request, kept string
+	}{
+		{direct, "flush_all", "@redis:1:page"},
+		{gateway, "flush_all", "@redis:1:page"},
+		{gateway, "SELECT 1; FLUSHDB", "cache:1 pages:1 shop:cache:1"},
+		{gateway, "FLUSHALL", ""},
+		{restricted, "flush_all", "@redis:1:page pages:1 shop:cache:1"},
+		{shop, "flush_all", "@redis:1:page cache:1 pages:1"},
+	} {
+		c.StoreKeys(node, durable+" @redis:1:page cache:1 pages:1 shop:cache:1")
+		if redistest.IsMemcached(test.request) {
+			test.site.memcached.ExpectReply(t, test.request+"\r\n", "OK")
+		} else {
+			test.site.redis.Want(test.request, "+OK")
+		}
+		c.ExpectListing(node, strings.Join(slices.Sorted(strings.FieldsSeq(durable+" "+test.kept)), " "))
+	}
+	gateway.redis.Want("SELECT 2; FLUSHDB", "-UNSUPPORTED ERR the flush covers no cache...")
+
 	direct.memcached.ExpectReply(t, "flush_all 1\r\n", "OK")
-	direct.redis.Want("SET session:2 x", "+OK")
 	direct.awaitMiss(t, "pages:1")
-	c.ExpectListing(node, "cache:locks:1 session:2")
+	c.ExpectListing(node, "@redis:1:page "+durable)
+}
+
+func TestCacheProtectsDurableKeysWithoutAnySetting(t *testing.T) {
+	t.Parallel()
+	c, node, site := startFlushCluster(t)
+	c.MustRunCLI(node, "namespace", "set", "@redis:1:", "--evict", "--max-bytes", "1GB")
+	site.redis.Want("SET session x; FLUSHDB", "-UNSUPPORTED ERR the flush covers no cache...")
+	site.memcached.ExpectReply(t, "flush_all\r\n", "SERVER_ERROR not applied: the flush covers no cache, "+
+		"and all other keys are protected once a cache is declared")
+	site.redis.Want("FLUSHALL; GET session", `$"x"`)
+}
+
+// One tenant's flush leaves the caches of another, also through a gateway's default user.
+func TestFlushClearsOnlyTheCachesOfItsUser(t *testing.T) {
+	t.Parallel()
+	c, node, direct := startFlushCluster(t)
+	for _, prefix := range []string{"a:cache:", "b:cache:"} {
+		c.MustRunCLI(node, "namespace", "set", prefix, "--evict", "--max-bytes", "1GB")
+	}
+	c.MustRunCLI(node, "user", "add", "a", "--can", "read,write", "--prefix", "a:")
+	gateway := startFlushGateway(t, c, "--default-user", "a")
+	direct.redis.Want("SET a:cache:1 x; SET a:session x; SET b:cache:1 x", "+OK")
+	gateway.memcached.ExpectReply(t, "flush_all\r\n", "OK")
+	c.ExpectListing(node, "a:session b:cache:1")
+	gateway.redis.Want("GET b:cache:1", "-NOPERM user a may not...")
+	c.MustRunCLI(node, "user", "remove", "a")
+	harness.Eventually(t, "the gateway follows the removal", func() error {
+		if reply := gateway.redis.Do("GET", "a:session"); !strings.Contains(reply, "--default-user does not exist") {
+			return errors.New(reply)
+		}
+		return nil
+	})
 }
 
 func TestOneNodeDisablesFlushesOfGateways(t *testing.T) {

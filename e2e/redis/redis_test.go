@@ -93,7 +93,7 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	gateway := (&harness.Cluster{T: t}).StartGateway(peer, "--redis", addr)
 	gateway.AwaitLog(t, `"msg":"serving"`)
 	harness.Connect(t, gateway.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
-	const disabled = "-ERR FLUSHDB and FLUSHALL are disabled"
+	const disabled = "-UNSUPPORTED ERR the flush covers no cache, and --disable-flush-all"
 	c := redistest.Dial(t, addr)
 	expectRedisReply(t, c, "FLUSHALL", disabled)
 	expectRedisReply(t, c, "FLUSHDB", disabled)
@@ -106,12 +106,12 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 func TestRedisDatabaseAsCache(t *testing.T) {
 	t.Parallel()
 	for _, quorum := range []string{"2", "1"} {
-		node, c := harness.StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:", "--disable-flush-all")
+		node, c := harness.StartNodeWithRedisClient(t, "--disable-flush-all")
 		harness.RunUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--max-bytes", "10GB", "--evict", "--r", quorum, "--w", quorum, "--yes", "--http", node.HTTPAddr)
 		c.Want("SET session v; SELECT 1; MULTI; GET a; MSET a 1 b 2; EXPIRE a 900; GET a; DEL b; EXEC", `*[ $nil +OK :1 $"1" :1 ]`)
 		c.Want("FLUSHDB", "+OK")
 		c.Want("EXISTS a b", ":0")
-		c.Want("SELECT 0; FLUSHDB", "-ERR this database has no keys within...")
+		c.Want("SELECT 0; FLUSHDB", "-UNSUPPORTED ERR the flush covers no cache...")
 		c.Want("FLUSHALL; GET session", `$"v"`)
 	}
 }

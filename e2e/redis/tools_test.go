@@ -46,7 +46,7 @@ func TestExporterTelegraf(t *testing.T) {
 			}
 			return nil
 		})
-		redistest.Dial(t, addr).Want("PUBLISH a b", "-ERR unknown command...")
+		redistest.Dial(t, addr).Want("PUBLISH a b", "-UNSUPPORTED ERR unknown command...")
 		expectOutput(t, harness.RunProgram(t, 0, program, addr, sentinels[i]),
 			"redis map[", "err:refused_publish_unknown_command", "map[total:1]", "redis_sentinel map[", "uptime_ns:",
 			"redis_sentinel_masters", "redis_sentinel_replicas", "redis_sentinel_sentinels")

@@ -81,9 +81,9 @@ func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
 	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout,
 		"close client connections that are idle for this long; 0 disables")
 	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll,
-		"reject flush_all, like memcached -F; a node also rejects it from gateways")
+		"reject flushes of keys outside caches; gateways obey a node's setting")
 	f.StringVar(&l.FlushPrefix, "flush-prefix", l.FlushPrefix,
-		"make flush_all from this server's clients clear only the keys with this prefix, even with --disable-flush-all")
+		"restrict this server's flushes to a prefix, and allow them there even if it is no cache")
 	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout,
 		"timeout for an operation, extended for large values and distant replicas; "+
 			"a write can wait up to eight times as long while nodes lack CPU time")

@@ -2,12 +2,9 @@ package gateway
 
 import (
 	"context"
-	"errors"
 
 	"unkai"
-	"unkai/internal/cluster/watch"
 	"unkai/internal/query/bulkdelete"
-	"unkai/internal/server/frontend"
 )
 
 // This file removes keys in bulk for the gateway's clients: flush_all, FLUSHDB and deletion by prefix. The
@@ -34,40 +31,11 @@ func (u *unprefixed) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 
 func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:        (*unprefixed)(gw),
-		Topology:       gw.watcher.View,
-		Flush:          gw.watcher.Flush,
-		HasFlushPrefix: gw.cfg.FlushPrefix != "",
-		KeyPrefix:      gw.cfg.Prefix,
+		Cluster:   (*unprefixed)(gw),
+		Topology:  gw.watcher.View,
+		Flush:     gw.watcher.Flush,
+		KeyPrefix: gw.cfg.Prefix,
 	})
 }
 
 func (gw *Gateway) servingDeleter() *bulkdelete.Deleter { return gw.deleter }
-
-var errFlushWithPrefix = errors.New(
-	"flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster; set --flush-prefix")
-
-// flush runs a client's flush. It obeys the nodes' --disable-flush-all unless the gateway has --flush-prefix.
-func (gw *Gateway) flush(ctx context.Context, req bulkdelete.FlushRequest) error {
-	if gw.cfg.FlushPrefix == "" {
-		if gw.cfg.Prefix != "" && !req.NamesDatabase {
-			return frontend.NotAppliedError{Err: errFlushWithPrefix}
-		}
-		if err := gw.watcher.CheckFlush(ctx); err != nil {
-			return translateFlushError(err)
-		}
-	}
-	return translateFlushError(gw.deleter.Flush(ctx, req))
-}
-
-// translateFlushError converts the errors of a removal that had no effect to those that the client
-// servers recognize.
-func translateFlushError(err error) error {
-	switch {
-	case errors.Is(err, watch.ErrFlushDisabled):
-		return frontend.ErrFlushDisabled
-	case errors.Is(err, watch.ErrNotSent), errors.Is(err, bulkdelete.ErrNotStarted):
-		return frontend.NotAppliedError{Err: err}
-	}
-	return err
-}

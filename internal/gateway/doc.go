@@ -15,8 +15,6 @@
 // # Key prefix
 //
 // With Config.Prefix, the gateway prepends the prefix to every key and strips it from listings.
-// It rejects flush_all, which would also delete the keys outside the prefix, unless FlushPrefix
-// restricts it.
 //
 // # Concurrency
 //

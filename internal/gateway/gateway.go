@@ -368,7 +368,8 @@ func (gw *Gateway) openClientSide() {
 		SlowLog:   &gw.slowLog,
 	}, frontend.Config{
 		Handler:     gw,
-		Flush:       gw.flush,
+		Flush:       gw.deleter.Flush,
+		CheckFlush:  gw.watcher.CheckFlush,
 		Audit:       gw.recordAudit,
 		Stats:       gw.statsSection,
 		NodeAddress: gw.watcher.PeerAddr,

@@ -24,10 +24,9 @@ import (
 
 func (k *keyService) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:        k,
-		Topology:       k.cluster.members.View,
-		Flush:          k.commitFlush,
-		HasFlushPrefix: k.cfg.FlushPrefix != "",
+		Cluster:  k,
+		Topology: k.cluster.members.View,
+		Flush:    k.commitFlush,
 	})
 }
 
@@ -156,11 +155,7 @@ func (k *keyService) flushForClient(ctx context.Context, req bulkdelete.FlushReq
 	if err := k.cluster.members.CheckServing(); err != nil {
 		return frontend.NotAppliedError{Err: err}
 	}
-	err := k.components.Load().Deleter.Flush(ctx, req)
-	if errors.Is(err, bulkdelete.ErrNotStarted) {
-		return frontend.NotAppliedError{Err: err}
-	}
-	return err
+	return k.components.Load().Deleter.Flush(ctx, req)
 }
 
 // Deleter returns the interface that removes keys by prefix, or nil unless the node is ready.

@@ -162,9 +162,9 @@ func (c *Cluster) Endpoints() (out []string) {
 	return out
 }
 
-// NewCacheCluster starts a cluster in which "cache:" is an evicting namespace, and flush_all clears only that prefix.
+// NewCacheCluster starts a cluster in which "cache:" is a cache, and flush_all clears only caches.
 func NewCacheCluster(t *testing.T, nodes int) *Cluster {
-	c := &Cluster{T: t, Flags: []string{"--buckets", "16", "--flush-prefix", "cache:", "--disable-flush-all"}}
+	c := &Cluster{T: t, Flags: []string{"--buckets", "16", "--disable-flush-all"}}
 	c.GrowTo(nodes)
 	c.MustRunCLI(c.Members[0], "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict")
 	return c

@@ -15,8 +15,8 @@ import (
 // flushTimeout leaves time for the node's result to arrive.
 const flushTimeout = manager.FlushTimeout + 2*time.Second
 
-// ErrFlushDisabled is a node's rejection of a flush because of its configuration.
-var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, "flush_all is disabled on this node")
+// ErrFlushDisabled is the refusal of a flush of durable keys by a process with --disable-flush-all.
+var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, "--disable-flush-all protects all other keys")
 
 // ErrNotSent means that no node accepted the flush.
 var ErrNotSent = errors.New("could not send the flush to any node")
@@ -29,8 +29,7 @@ type Flusher struct {
 }
 
 // Flush flushes a scope at the given time, in milliseconds since 1970; 0 means now. It returns
-// ErrNotSent if the flush certainly did not happen, joined with ErrFlushDisabled if a node has
-// rejected it for that reason. The scope must pass topology.View.CheckFlush.
+// ErrNotSent if the flush certainly did not happen. The scope must pass topology.View.CheckFlush.
 func (f Flusher) Flush(scope topology.FlushScope, at int64) error {
 	if scope.IsEverything() {
 		return f.send(request{FlushAt: &at})
@@ -52,9 +51,6 @@ func (f Flusher) send(req request) error {
 		}
 		if err == nil || peer.MayHaveExecuted(err) {
 			return err
-		}
-		if errcode.Of(err) == errcode.FlushDisabled {
-			err = ErrFlushDisabled
 		}
 		errs = append(errs, err)
 	}

@@ -28,7 +28,7 @@ type ServerConfig struct {
 	MemberAddrs func() map[string]string
 	// Flush flushes a scope. After manager.ErrInDoubt, the flush may have happened.
 	Flush func(scope topology.FlushScope, at int64) error
-	// FlushDisabled rejects a flush of all keys, and the check that precedes an unrestricted flush of fewer.
+	// FlushDisabled is the reply to the check that precedes a flush of durable keys.
 	FlushDisabled bool
 	// OnEvent, if set, receives the audit events of gateways.
 	OnEvent func(api.Event)
@@ -208,9 +208,6 @@ func (s *Server) handleFlush(r *peer.Request, req *request) {
 func (s *Server) runFlush(req *request) error {
 	if f := req.FlushPrefix; f != nil {
 		return s.cfg.Flush(f.FlushScope, f.At)
-	}
-	if s.cfg.FlushDisabled {
-		return ErrFlushDisabled
 	}
 	return s.cfg.Flush(topology.FlushScope{}, *req.FlushAt)
 }

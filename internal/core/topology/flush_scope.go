@@ -72,44 +72,44 @@ func (s FlushScope) isValid() bool {
 	return !slices.ContainsFunc(s.steps(), isTooLong)
 }
 
-// RestrictToCaches returns the part of s that belongs to cache namespaces, or false if there is none. The topology
-// must be sealed.
-func (t *NamespaceTable) RestrictToCaches(s FlushScope) (FlushScope, bool) {
-	// The result can change only where a part or a namespace begins.
+// Filter returns the part of s whose keys match, or false if there is none. The result of matches must depend only on
+// which of the given prefixes a key has.
+func (s FlushScope) Filter(prefixes [][]byte, matches func(key []byte) bool) (FlushScope, bool) {
+	// The result can change only where a part or one of the prefixes begins.
 	boundaries := [][]byte{s.Prefix}
 	for _, part := range s.Parts {
 		boundaries = append(boundaries, part.Prefix)
 	}
-	for i := range t.Namespaces {
-		if prefix := t.Namespaces[i].Prefix; bytes.HasPrefix(prefix, s.Prefix) {
+	for _, prefix := range prefixes {
+		if bytes.HasPrefix(prefix, s.Prefix) {
 			boundaries = append(boundaries, prefix)
 		}
 	}
 	slices.SortFunc(boundaries, bytes.Compare)
-	caches := FlushScope{Prefix: s.Prefix}
+	kept := FlushScope{Prefix: s.Prefix}
 	for _, prefix := range boundaries {
-		isCovered := s.Covers(prefix) && t.IsEvictable(prefix)
-		if isCovered != caches.Covers(prefix) {
-			caches.Parts = append(caches.Parts, FlushPart{Prefix: prefix, IsSpared: !isCovered})
+		isCovered := s.Covers(prefix) && matches(prefix)
+		if isCovered != kept.Covers(prefix) {
+			kept.Parts = append(kept.Parts, FlushPart{Prefix: prefix, IsSpared: !isCovered})
 		}
 	}
-	steps := caches.steps()
+	steps := kept.steps()
 	if len(steps) == 0 {
 		return FlushScope{}, false
 	}
 	if first, last := steps[0], steps[len(steps)-1]; bytes.HasPrefix(last.Prefix, first.Prefix) {
-		// One cache encloses all parts. On its own, it needs no parts.
+		// One part encloses all others, so it can be the scope's prefix.
 		return FlushScope{Prefix: first.Prefix, Parts: steps[1:]}, true
 	}
-	return caches, true
+	return kept, true
 }
 
-// LiesInCache reports whether key has the prefix of a cache namespace. The key may belong to a durable namespace
-// within that cache. The topology must be sealed.
-func (t *NamespaceTable) LiesInCache(key []byte) bool {
-	ns := t.Namespace(key)
-	for ns != nil && !ns.Evict && len(ns.Prefix) > 0 {
-		ns = t.Namespace(ns.Prefix[:len(ns.Prefix)-1])
+// RestrictToCaches returns the part of s that belongs to cache namespaces, or false if there is none. The topology
+// must be sealed.
+func (t *NamespaceTable) RestrictToCaches(s FlushScope) (FlushScope, bool) {
+	prefixes := make([][]byte, len(t.Namespaces))
+	for i := range t.Namespaces {
+		prefixes[i] = t.Namespaces[i].Prefix
 	}
-	return ns != nil && ns.Evict
+	return s.Filter(prefixes, t.IsEvictable)
 }

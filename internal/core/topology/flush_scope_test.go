@@ -49,15 +49,12 @@ func TestScopeIsRestrictedToCaches(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 1000 {
 		next := newFlushTopology(t).cloneNext()
-		var cachePrefixes []string
 		for _, name := range nestedNames {
 			if r.IntN(3) > 0 {
 				continue
 			}
 			ns := Namespace{Prefix: []byte(name), R: 1, W: 1}
-			if ns.Evict = r.IntN(2) == 0; ns.Evict {
-				cachePrefixes = append(cachePrefixes, name)
-			}
+			ns.Evict = r.IntN(2) == 0
 			next.Namespaces = append(next.Namespaces, ns)
 		}
 		top, scope := reload(t)(next, nil), randomScope(r)
@@ -69,10 +66,6 @@ func TestScopeIsRestrictedToCaches(t *testing.T) {
 			key := []byte(name + "!")
 			if got := coversKeys && caches.Covers(key); got != (scope.Covers(key) && top.IsEvictable(key)) {
 				t.Fatalf("%+v within %+v: %s is covered: %t", scope, top.Namespaces, key, got)
-			}
-			isInCache := slices.ContainsFunc(cachePrefixes, func(p string) bool { return strings.HasPrefix(name, p) })
-			if top.LiesInCache(key) != isInCache {
-				t.Fatalf("%s lies in one of %q: %t", key, cachePrefixes, !isInCache)
 			}
 		}
 	}

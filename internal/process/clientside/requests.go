@@ -67,7 +67,7 @@ func (p *Ports) Open(c Cluster, cfg frontend.Config) {
 	cfg.MaxValueLen = p.cfg.MaxValue
 	cfg.IdleTimeout = p.cfg.IdleTimeout
 	cfg.MaxBufferWait = admission.MaxWait(p.cfg.RequestTimeout)
-	cfg.DisableFlushAll = p.cfg.RejectsFlushAll()
+	cfg.DisableFlushAll = p.cfg.DisableFlushAll
 	cfg.FlushPrefix = p.cfg.ClientFlushPrefix(c.KeyPrefix)
 	cfg.Version = p.cfg.Version
 	cfg.Log = p.cfg.Log

@@ -24,7 +24,7 @@ type ClientLimits struct {
 	MaxConns        int           // maximum number of client connections
 	IdleTimeout     time.Duration // closes idle connections; 0 disables it
 	RequestTimeout  time.Duration // fails an operation that takes longer
-	DisableFlushAll bool          // rejects a flush_all of all keys
+	DisableFlushAll bool          // rejects a flush of keys outside caches, unless FlushPrefix is set
 	FlushPrefix     string        // restricts flush_all to the keys with this prefix, unless empty
 	BufferBytes     int64         // total size of the buffers for large requests and replies; 0 selects the default
 }
@@ -39,7 +39,7 @@ func DefaultClientLimits() ClientLimits {
 	}
 }
 
-// RejectsFlushAll reports whether this process rejects the flush_all of its own clients.
+// RejectsFlushAll reports whether this process rejects its own clients' flushes of keys outside caches.
 func (l *ClientLimits) RejectsFlushAll() bool { return l.DisableFlushAll && l.FlushPrefix == "" }
 
 // ClientFlushPrefix returns FlushPrefix as the clients of a gateway with keyPrefix see it, or nil if

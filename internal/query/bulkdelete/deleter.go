@@ -59,9 +59,7 @@ type Config struct {
 	Topology func() *topology.View
 	// Flush commits a flush at a time in Unix milliseconds, or immediately if at is 0.
 	Flush func(scope topology.FlushScope, at int64) error
-	// HasFlushPrefix means that --flush-prefix restricts the scope of every FlushRequest.
-	HasFlushPrefix bool
-	// KeyPrefix is a gateway's --prefix. The Deleter's callers do not see it.
+	// KeyPrefix is a gateway's --prefix, which Delete adds to its argument.
 	KeyPrefix string
 }
 
@@ -98,7 +96,7 @@ const (
 	retryTimeout  = 5 * time.Second
 	retryInterval = 100 * time.Millisecond
 	// maxDeleteFlushes keeps deletes, whose prefixes any client can choose, from using up the
-	// topology's entries for --flush-prefix.
+	// topology's entries for flushed prefixes.
 	// Beyond it, a delete that cannot check every replica fails instead of falling back to a flush.
 	maxDeleteFlushes = topology.MaxPrefixFlushes / 4
 )

@@ -82,7 +82,7 @@ func (c *fakeCluster) newDeleter(t *testing.T) *Deleter {
 }
 
 func flushOf(prefix string, at int64) FlushRequest {
-	return FlushRequest{Scope: topology.FlushScope{Prefix: []byte(prefix)}, At: at}
+	return FlushRequest{Scope: topology.FlushScope{Prefix: []byte("app:" + prefix)}, At: at}
 }
 
 func TestDeleterChoosesMethod(t *testing.T) {
@@ -98,7 +98,7 @@ func TestDeleterChoosesMethod(t *testing.T) {
 			{Prefix: []byte("a1"), IsSpared: true},
 			{Prefix: tooLong, IsSpared: true},
 		}}
-		return d.Flush(context.Background(), FlushRequest{Scope: scope, NamesDatabase: true})
+		return d.Flush(context.Background(), FlushRequest{Scope: scope.Under([]byte("app:"))})
 	}
 	down := fakeCluster{survey: Survey{Unreachable: []unkai.NodeID{2}}}
 	hints := fakeCluster{survey: Survey{HandoffPending: []unkai.NodeID{2}}}

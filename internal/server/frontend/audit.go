@@ -1,12 +1,10 @@
 package frontend
 
 import (
-	"time"
-
 	"unkai/internal/api"
 )
 
-// The client protocols use these helpers to record key listings and flushes in the audit log.
+// The client protocols use these helpers to record key listings in the audit log.
 
 // Audit records an event with this connection's user and address.
 func (c *Conn) Audit(e api.Event, outcome string) {
@@ -36,13 +34,4 @@ func (c *Conn) AuthorizeListing(prefix []byte, withValues bool) (prefixes [][]by
 	}
 	c.Audit(api.NewListEvent(prefix, withValues), outcome)
 	return prefixes, ok
-}
-
-// FormatFlushTime returns the detail of the audit event of a flush at the given time in Unix
-// milliseconds. It is empty for an immediate flush.
-func FormatFlushTime(at int64) string {
-	if at == 0 {
-		return ""
-	}
-	return "at=" + time.UnixMilli(at).UTC().Format(time.RFC3339)
 }

@@ -13,7 +13,6 @@ import (
 	"unkai/internal/core/resp"
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/failures"
-	"unkai/internal/query/bulkdelete"
 )
 
 // clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.
@@ -65,7 +64,7 @@ func (e ClientError) Error() string { return string(e) }
 
 // clientMistakes holds the errors of other packages that a [ClientError] would describe.
 var clientMistakes = []error{
-	resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrFlushDisabled, bulkdelete.ErrDurableKeys, unkai.ErrQuestion,
+	resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, unkai.ErrQuestion,
 }
 
 // IsClientMistake reports whether a request would have failed on any server.
@@ -80,8 +79,7 @@ func IsClientMistake(err error) bool {
 			return true
 		}
 	}
-	code := errcode.Of(err)
-	return code == errcode.ValueTooLarge || code == errcode.FlushDisabled
+	return errcode.Of(err) == errcode.ValueTooLarge
 }
 
 // meterFailure counts a failed operation. op is nil for flush_all, which FlushKeys counts.

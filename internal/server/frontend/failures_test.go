@@ -27,7 +27,7 @@ func TestListingsAndFlushesAreMetered(t *testing.T) {
 	calls := map[string]func(*Server, error){
 		"page":  func(s *Server, _ error) { _, _ = s.Lister().ListPage(t.Context(), &unkai.List{}) },
 		"count": func(s *Server, _ error) { _, _ = s.Lister().EstimateCount(t.Context(), nil) },
-		"flush": func(s *Server, _ error) { _ = s.FlushKeys(bulkdelete.FlushRequest{}) },
+		"flush": func(s *Server, _ error) { _ = s.runFlush(bulkdelete.FlushRequest{}) },
 	}
 	for err, want := range map[error]bool{
 		nil:                            false,

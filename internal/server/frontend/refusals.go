@@ -11,7 +11,7 @@ import (
 
 // A refusal is the error reply to a request that Redis would serve but Unkai does not. Many libraries hide
 // that error, so the server counts and logs refusals, each with a remedy for the operator. The Sentinel port
-// also records an unknown master name as a refusal.
+// also records an unknown master name as a refusal, and the memcached port a flush that covers no cache.
 
 const (
 	// maxRefusals limits the metric labels and log lines, because clients choose the names of commands.
@@ -63,7 +63,7 @@ func (c *Conn) RecordRefusal(command, reason, remedy string) {
 	}
 	r.mu.Unlock()
 	if isLogDue {
-		c.s.cfg.Log.Warn("refused a Redis command",
+		c.s.cfg.Log.Warn("refused a command",
 			"command", command, "reason", reason, "count", count, "client", c.nc.RemoteAddr(), "remedy", remedy,
 			"hint", "apply the remedy, because the client library may hide this error")
 	}

@@ -88,8 +88,11 @@ const (
 
 func unknownCommand(name []byte) resp.Value {
 	text := fmt.Sprintf(unknownCommandText+" '%.128s'", name)
-	if rediscmd.FindMissingFeature(rediscmd.Keyword(name)) == rediscmd.Transfer {
+	switch feature := rediscmd.FindMissingFeature(rediscmd.Keyword(name)); {
+	case feature == rediscmd.Transfer:
 		text += "; " + remedyTransfer
+	case feature != "":
+		text += "; Unkai lacks " + feature
 	}
 	return resp.Error(text)
 }

@@ -1,18 +1,13 @@
 package redis
 
 import (
-	"cmp"
 	"errors"
 	"slices"
-	"strconv"
-	"strings"
 
+	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
-	"unkai/internal/core/topology"
-	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -25,66 +20,32 @@ func isFlushMode(options [][]byte) bool {
 }
 
 func (c *conn) RunFlushAll(args [][]byte) resp.Value {
-	prefix := c.s.shared.FlushPrefix
-	event := api.Event{Action: "flush_all", Target: "cluster"}
-	// The prefix is nil without --flush-prefix. It is empty on a gateway whose key prefix equals --flush-prefix.
-	if prefix != nil {
-		event.Target = cmp.Or(string(prefix), api.AllKeys)
-	}
-	return c.flushKeys(args, event, prefix, func() error {
-		return c.s.front.FlushKeys(bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: prefix}})
-	})
+	return c.flushKeys(args, frontend.FlushCommand{DB: frontend.AllDatabases})
 }
 
 func (c *conn) RunFlushDB(args [][]byte) resp.Value {
-	scope, err := c.s.front.ScopeOfDatabase(c.db)
-	event := api.Event{
-		Action: "flushdb",
-		Target: cmp.Or(string(scope.Prefix), api.AllKeys),
-		Detail: "db=" + strconv.Itoa(c.db),
-	}
-	return c.flushKeys(args, event, scope.Prefix, func() error {
-		if err != nil {
-			return err
-		}
-		return c.s.front.FlushKeys(bulkdelete.FlushRequest{Scope: scope, NamesDatabase: true})
-	})
+	return c.flushKeys(args, frontend.FlushCommand{DB: c.db, IsFlushDB: true})
 }
 
-// flushKeys calls flush if the client may remove the keys with a prefix, and audits the outcome.
-func (c *conn) flushKeys(args [][]byte, event api.Event, prefix []byte, flush func() error) resp.Value {
+// flushKeys also audits the requests that it rejects, so the command table admits them before a login.
+func (c *conn) flushKeys(args [][]byte, cmd frontend.FlushCommand) resp.Value {
 	c.Counts[frontend.CmdFlush]++
-	var reply resp.Value
-	outcome := api.OutcomeDenied
 	switch {
 	case c.Client.NeedsLogin():
-		reply = c.requestLogin()
+		c.AuditFlush(cmd, api.OutcomeDenied, "authentication required")
+		return c.requestLogin()
 	case !isFlushMode(args[1:]):
-		reply, outcome = rediscmd.SyntaxError, api.OutcomeRejected
-	case c.s.shared.DisableFlushAll:
-		reply, outcome = describeFlush(frontend.ErrFlushDisabled)
-	case c.Grant != nil && !c.Grant.AllowsKey(access.Write, prefix):
-		reply = c.deny("write all of these keys")
-	default:
-		reply, outcome = describeFlush(flush())
+		c.AuditFlush(cmd, api.OutcomeRejected, "syntax error")
+		return rediscmd.SyntaxError
 	}
-	if reply.IsError() {
-		_, event.Error, _ = strings.Cut(string(reply.Bytes), " ")
-	}
-	c.Audit(event, outcome)
-	return reply
-}
-
-func describeFlush(err error) (reply resp.Value, outcome string) {
-	switch {
+	switch err := c.FlushKeys(cmd); {
 	case err == nil:
-		return resp.OK, api.OutcomeOK
-	case errors.Is(err, frontend.ErrFlushDisabled):
-		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled by --disable-flush-all"), api.OutcomeDenied
-	case errors.Is(err, frontend.ErrOutsideFlushPrefix), errors.Is(err, bulkdelete.ErrDurableKeys):
-		return resp.Error("ERR " + err.Error()), api.OutcomeDenied
+		return resp.OK
+	case errors.Is(err, frontend.ErrNoCache):
+		return rediscmd.Unsupported(err.Error() + "; " + frontend.FlushRemedy)
 	case errors.As(err, new(frontend.NotAppliedError)):
-		return notApplied(err), api.OutcomeFailed
+		return notApplied(err)
+	default:
+		return describeFailure(&unkai.Result{Status: unkai.InDoubt, Err: err})
 	}
-	return inDoubt(err), api.OutcomeInDoubt
 }

@@ -51,10 +51,12 @@ var refusals = []refusal{
 		"change the script; docs/REDIS.md lists what scripts cannot use",
 	},
 	{stopScript, "script_limit", "see the script limits in docs/REDIS.md"},
+	{rediscmd.Unsupported(frontend.ErrNoCache.Error()), frontend.ReasonNoCache, frontend.FlushRemedy},
 	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/REDIS.md"},
 }
 
-// recordRefusal reports an error reply to the operator if Redis would have served the request.
+// recordRefusal reports an error reply to the operator if Redis would have served the request. It also gives such a
+// reply the code UNSUPPORTED in place of a plain ERR, for which phpredis returns the same as for a miss.
 // It skips probes, which libraries send when they connect and whose errors they ignore.
 func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	i := slices.IndexFunc(refusals, func(r refusal) bool {
@@ -71,8 +73,12 @@ func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	case feature != "":
 		r.remedy = "Unkai lacks " + feature + "; turn that off in the client or keep it on Redis"
 	}
-	if !rediscmd.IsProbe(name) && !isStackExchangeProbe(request) {
-		c.RecordRefusal(name, r.reason, r.remedy)
+	if rediscmd.IsProbe(name) || isStackExchangeProbe(request) {
+		return
+	}
+	c.RecordRefusal(name, r.reason, r.remedy)
+	if text, isPlain := bytes.CutPrefix(reply.Bytes, []byte("ERR ")); isPlain {
+		*reply = rediscmd.Unsupported(string(text))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/rediscmd"
+	"unkai/internal/server/frontend"
 )
 
 func TestRefusalsAreCounted(t *testing.T) {
@@ -71,7 +72,7 @@ func TestProbesOfStackExchangeAreNoRefusals(t *testing.T) {
 	if refusals := s.front.Refusals(); len(refusals) > 0 {
 		t.Errorf("got %v", refusals)
 	}
-	c.Want("SENTINEL get-master-addr-by-name m; SUBSCRIBE redisson_lock__channel", "-ERR unknown command...")
+	c.Want("SENTINEL get-master-addr-by-name m; SUBSCRIBE redisson_lock__channel", "-UNSUPPORTED ERR unknown command...")
 	if refusals := s.front.Refusals(); len(refusals) != 2 {
 		t.Errorf("got %v, want two", refusals)
 	}
@@ -86,4 +87,41 @@ func TestClusterCommandsReportStandaloneServer(t *testing.T) {
 	if refusals := s.front.Refusals(); len(refusals) > 0 {
 		t.Errorf("got %v", refusals)
 	}
+}
+
+// phpredis returns the same for a plain ERR as for a miss.
+func TestEveryRefusalHasACodeAndIsCounted(t *testing.T) {
+	for _, request := range []string{
+		"PUBLISH a b", "BLPOP a 0", "CLIENT LIST", "MULTI; KEYS *", "FLUSHDB", "FLUSHALL",
+		"EVAL while(1)do(tostring)(1)end 0", "MSET a 1 b 2",
+	} {
+		s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.DisableFlushAll = true })
+		code := "-UNSUPPORTED ERR ..."
+		if strings.HasPrefix(request, "MSET") {
+			code = "-CROSSSLOT ..."
+		}
+		s.dial().Want(request, code)
+		if refusals := s.front.Refusals(); len(refusals) != 1 || refusals[0].Count != 1 {
+			t.Errorf("%s: counted %v", request, refusals)
+		}
+	}
+}
+
+func TestNewerOptions(t *testing.T) {
+	c := newTestServer(t).dial()
+	c.Want("SET k a IFNE x; SET k b IFNE a; GET k", `$"a"`)
+	digest := strings.Trim(c.Do("DIGEST k"), `$"`)
+	c.Want("SET k b IFDNE "+digest, "$nil")
+	c.Want("SET k b IFDEQ "+digest, "+OK")
+	c.Want("SET k c IFDEQ "+digest, "$nil")
+	c.Want("SET absent c IFDEQ "+digest, "$nil")
+	c.Want("SET k c IFDEQ short", "-ERR must be exactly...")
+	c.Want("SET k c IFNE a NX", "-ERR syntax error")
+	c.Want("ZADD z 1 a 2.5 b; ZRANK z b WITHSCORE", `*[ :1 $"2.5" ]`)
+	c.Want("ZREVRANK z b withscore", `*[ :0 $"2.5" ]`)
+	c.Want("ZRANK z c WITHSCORE", "*nil")
+	c.Want("ZRANK z a WITHSCORES", "-ERR syntax error")
+	c.Want("ZSCAN z 0 NOSCORES MATCH b", `*[ $"0" *[ $"b" ] ]`)
+	c.Want("HSET h novalues v; HSCAN h 0 MATCH novalues NOVALUES", `*[ $"0" *[ $"novalues" ] ]`)
+	c.Want("SCAN 0 NOVALUES", "-ERR syntax error")
 }

@@ -122,7 +122,7 @@ func (c *conn) RunKeys(args [][]byte) resp.Value {
 		case err != nil:
 			return notApplied(c.s.front.NameNodes(err))
 		case len(names) > maxArgs:
-			return resp.Error("ERR too many keys match; use SCAN")
+			return rediscmd.Unsupported("too many keys match; use SCAN")
 		case page.Done:
 			return resp.Array(names...)
 		}

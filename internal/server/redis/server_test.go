@@ -42,7 +42,7 @@ func TestFailedScriptOrTransactionChangesNothing(t *testing.T) {
 	c.Want("EVAL redis.call('set','k',1);error('no') 1 k", "-ERR...")
 	c.Want("EVAL redis.call('set','k',1);redis.call('flushall') 1 k", "-UNSUPPORTED ERR Unknown Redis command...")
 	c.Want("EVAL_RO redis.call('set','k',1) 1 k", "-ERR Write commands are not allowed...")
-	c.Want("MULTI; SET k 1; NONE k 1", "-ERR unknown command 'NONE'")
+	c.Want("MULTI; SET k 1; NONE k 1", "-UNSUPPORTED ERR unknown command 'NONE'")
 	c.Want("EXEC", "-EXECABORT...")
 	c.Want("MULTI; DBSIZE; SET k 1; EXEC", "-EXECABORT...")
 	c.Want("MULTI; SETRANGE k 1000000 v; "+strings.Repeat("STRLEN k; ", 300)+"EXEC", "-UNSUPPORTED ERR not applied: the transaction has too many...")
@@ -154,13 +154,13 @@ func TestPermissions(t *testing.T) {
 
 func TestFlushObeysSettings(t *testing.T) {
 	c := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.DisableFlushAll = true }).dial()
-	c.Want("SET k v; FLUSHDB", "-ERR FLUSHDB and FLUSHALL are disabled...")
+	c.Want("SET k v; FLUSHDB", "-UNSUPPORTED ERR the flush covers no cache, and --disable-flush-all...")
 	c.Want("FLUSHALL; DBSIZE", ":1")
 
 	for db, prefix := range []string{"cache:", "@redis:1:cache:"} {
 		c = newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.FlushPrefix = []byte(prefix) }).dial()
 		c.Want(fmt.Sprintf("SELECT %d; SET cache:k v; SET k v; FLUSHDB ASYNC; KEYS *", db), `*[ $"k" ]`)
-		c.Want(fmt.Sprintf("SELECT %d; FLUSHDB", 1-db), "-ERR this database has no keys within...")
+		c.Want(fmt.Sprintf("SELECT %d; FLUSHDB", 1-db), "-UNSUPPORTED ERR the flush covers no cache, and this database...")
 	}
 }
 
