@@ -37,24 +37,33 @@ var siteHosts = []string{"workstation", "db1", "db2", "db3", "db4", "app1", "mon
 // maxProductionCommands is the length that docs/PRODUCTION.md may have.
 const maxProductionCommands = 15
 
-// TestProductionGuide runs the manual's commands as they are written.
-func TestProductionGuide(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
+// followGuide runs the commands of docs/PRODUCTION.md as they are written.
+func (s *site) followGuide(t *testing.T) {
+	t.Helper()
 	guide := strings.Join(readShellBlocks(t, "PRODUCTION.md", "# Going to production"), "")
 	if n := strings.Count(guide, "\n"); n > maxProductionCommands || strings.Contains(guide, "&&") {
 		t.Errorf("the page has %d lines of commands, or joins some", n)
 	}
 	s.run(t, guide)
 	s.env = append(s.env, "UNKAI_CONFIG="+filepath.Join(s.dir, "home/cluster/operator.toml"))
+}
+
+// TestProductionGuide sets up a cluster, and then runs the manual's procedures for operating it.
+func TestProductionGuide(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.followGuide(t)
 	redis := "ssh root@app1 redis-cli --no-auth-warning -u redis://$(cat ~/cluster/app.login)@127.0.0.1:6379 "
 	s.await(t, redis+"set cart:1 apples", "OK")
 	s.expect(t, `echo '{"key": "cart:2", "value": "pears"}' | unkai import json -`, "stored 1 key")
 	s.awaitTargets(t, "db1:11090", "db2:11090", "db3:11090", s.ipOf("app1")+":11091")
 
 	t.Run("safe defaults", func(t *testing.T) {
-		s.expect(t, redis+"flushall", "ERR")
-		s.expect(t, "ssh root@app1 redis-cli get cart:1", "NOAUTH")
+		s.await(t, redis+"flushall", "OK") // Once the gateway knows the caches
+		s.expect(t, redis+"-n 2 flushdb", "UNSUPPORTED")
+		s.expect(t, "ssh root@app1 redis-cli get cart:1", "apples")
+		s.expect(t, "ssh root@app1 redis-cli --no-auth-warning -a $(cat ~/cluster/app.login) get cart:1", "apples")
+		s.expect(t, "ssh root@db1 redis-cli --tls --cacert /etc/unkai/ca.crt get cart:1", "NOAUTH")
 		s.expect(t, "ssh root@app1 redis-cli --tls --cacert /etc/unkai/ca.crt -h db2 get cart:1", "NOAUTH")
 		s.expect(t, "! ssh root@app1 redis-cli -h db2 get cart:1 2>&1 | grep apples", "")
 		s.expect(t, "! unkai user add root --can operate --login ~/cluster/backup.login 2>&1", "permission denied")
@@ -73,12 +82,13 @@ func TestProductionGuide(t *testing.T) {
 	})
 	t.Run("convert keys to hash tags", func(t *testing.T) {
 		s.expect(t, redis+"hset 'limit:{joe}:a' field 1", "1")
-		s.expect(t, redis+"rename 'limit:{joe}:a' 'limit:{joe}:b'", "run 'unkai namespace set limit: --hash-tags'")
+		const setBoth = "msetnx 'limit:{joe}:c' 1 'limit:{joe}:d' 1"
+		s.expect(t, redis+setBoth, "run 'unkai namespace set limit: --hash-tags'")
 		s.expect(t, "! unkai namespace set limit: --hash-tags 2>&1", "docs/HASH-TAGS.md#convert-existing-keys")
 		s.run(t, readShellBlocks(t, "HASH-TAGS.md", "## Convert existing keys")[0])
-		s.await(t, redis+"rename 'limit:{joe}:a' 'limit:{joe}:b'", "OK")
-		s.expect(t, redis+"hget 'limit:{joe}:b' field", "1")
-		s.expect(t, redis+"del 'limit:{joe}:b'", "1")
+		s.await(t, redis+"--no-raw "+setBoth, "(integer) 1")
+		s.expect(t, redis+"hget 'limit:{joe}:a' field", "1")
+		s.expect(t, redis+"del 'limit:{joe}:a' 'limit:{joe}:c' 'limit:{joe}:d'", "3")
 	})
 	if testenv.IsThorough() {
 		s.runUnderLoad(t, "replace a lost directory", redis, func(t *testing.T) {
@@ -99,6 +109,7 @@ func TestProductionGuide(t *testing.T) {
 		s.run(t, "scp dist/*.deb root@db4:unkai.deb; ssh root@db4 dpkg -i unkai.deb")
 		steps := readShellBlocks(t, "CLUSTER.md", "## Replace a failed node")
 		s.run(t, steps[0])
+		s.expect(t, "ssh root@db4 cat /etc/unkai/node.toml", "redis-non-atomic = true")
 		s.await(t, "unkai nodes | grep db4", "waiting")
 		s.run(t, steps[1])
 		// Prometheus still has the address of db3 in its configuration.
