@@ -110,7 +110,7 @@ func TestEveryRefusalHasACodeAndIsCounted(t *testing.T) {
 func TestNewerOptions(t *testing.T) {
 	c := newTestServer(t).dial()
 	c.Want("SET k a IFNE x; SET k b IFNE a; GET k", `$"a"`)
-	digest := strings.Trim(c.Do("DIGEST k"), `$"`)
+	digest := strings.Trim(c.Do("DIGEST", "k"), `$"`)
 	c.Want("SET k b IFDNE "+digest, "$nil")
 	c.Want("SET k b IFDEQ "+digest, "+OK")
 	c.Want("SET k c IFDEQ "+digest, "$nil")
