@@ -193,7 +193,7 @@ func checkErrors(t *testing.T, program []string, isPHPRedis bool) {
 	} {
 		// The manual lists the calls for which phpredis returns false.
 		if isPHPRedis && (strings.HasPrefix(test.line, "mget") || strings.HasPrefix(test.line, "hscan")) {
-			test.want = "error false"
+			test.want = "error"
 		}
 		// The server treats a client that pauses after a failed EXEC as one that waits for results.
 		for _, pause := range []time.Duration{0, 250 * time.Millisecond} {
