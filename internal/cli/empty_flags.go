@@ -55,6 +55,9 @@ func isCommaSeparated(f *pflag.Flag) bool { return f.Value.Type() == "stringSlic
 // rejectRepeatedFlags checks that args has no flag twice that takes one value. The last one would silently win, although
 // the user may have meant both. pflag keeps no count, so this parses the command line again, without setting a value.
 func rejectRepeatedFlags(cmd *cobra.Command, args []string) error {
+	if cmd.DisableFlagParsing { // The shell completes the flags of another command
+		return nil
+	}
 	flags := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
 	flags.AddFlagSet(cmd.Flags())
 	isGiven := map[string]bool{}
