@@ -76,6 +76,9 @@ func (c *Client) RecordRejection() (user string) {
 	if user == "" && c.certificate != "" && c.auth.wasAccepted(c.certificate, byCertificate, "") {
 		user = c.certificate
 	}
+	if user == "" {
+		user = c.defaultUser
+	}
 	if user == "" || c.authenticated {
 		return ""
 	}
