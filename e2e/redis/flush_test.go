@@ -161,13 +161,13 @@ func TestFlushClearsOnlyTheCachesOfItsUser(t *testing.T) {
 	for _, prefix := range []string{"a:cache:", "b:cache:"} {
 		c.MustRunCLI(node, "namespace", "set", prefix, "--evict", "--max-bytes", "1GB")
 	}
-	c.MustRunCLI(node, "user", "add", "a", "--can", "read,write", "--prefix", "a:")
+	c.MustRunCLI(node, "user", "add", "a", "--can", "read,write,monitor", "--prefix", "a:")
 	gateway := startFlushGateway(t, c, "--default-user", "a")
 	direct.redis.Want("SET a:cache:1 x; SET a:session x; SET b:cache:1 x", "+OK")
 	gateway.memcached.ExpectReply(t, "flush_all\r\n", "OK")
 	c.ExpectListing(node, "a:session b:cache:1")
 	gateway.redis.Want("GET b:cache:1", "-NOPERM user a may not...")
-	c.MustRunCLI(node, "user", "remove", "a")
+	c.MustRunCLI(node, "user", "remove", "a", "--yes")
 	harness.Eventually(t, "the gateway follows the removal", func() error {
 		if reply := gateway.redis.Do("GET", "a:session"); !strings.Contains(reply, "--default-user does not exist") {
 			return errors.New(reply)

@@ -94,7 +94,8 @@ func dropOverriddenFlags(args []string) []string {
 	for i := start + 1; i < len(args); i++ {
 		if name := nameOf(args[i]); strings.HasPrefix(name, "--") {
 			isList := slices.Contains([]string{"--join", "--http-hosts", "--tls-optional"}, name)
-			isDropped = !isList && slices.ContainsFunc(args[i+1:], func(later string) bool { return nameOf(later) == name })
+			isRepeated := slices.ContainsFunc(args[i+1:], func(later string) bool { return nameOf(later) == name })
+			isDropped = isRepeated && !isList
 		}
 		if !isDropped {
 			kept = append(kept, args[i])

@@ -118,7 +118,8 @@ func (c *Conn) authorizeFlush(cmd FlushCommand) (_ topology.FlushScope, err erro
 	case hasCache && c.Grant == nil:
 		scope = caches
 	case hasCache:
-		if scope, hasKeys = caches.Filter(c.Grant.Prefixes, mayWrite); !hasKeys {
+		scope, hasKeys = caches.Filter(c.Grant.Prefixes, mayWrite)
+		if !hasKeys {
 			err = c.DeniedResult("write the keys of these caches").Err
 		}
 	case mayWrite(scope.Prefix):
