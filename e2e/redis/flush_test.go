@@ -31,7 +31,7 @@ func startFlushGateway(t *testing.T, c *harness.Cluster, flags ...string) flushS
 	addr := harness.FreeAddr(t)
 	gateway := c.StartGateway(c.Members[0].Peer, append(flags, "--redis", addr)...)
 	site := flushSite{harness.Connect(t, gateway.Process), redistest.Dial(t, addr)}
-	site.memcached.ExpectServed(t, "delete a:none\r\n", "NOT_FOUND")
+	site.memcached.ExpectServed(t, "delete none\r\n", "NOT_FOUND")
 	return site
 }
 
@@ -162,14 +162,18 @@ func TestFlushClearsOnlyTheCachesOfItsUser(t *testing.T) {
 		c.MustRunCLI(node, "namespace", "set", prefix, "--evict", "--max-bytes", "1GB")
 	}
 	c.MustRunCLI(node, "user", "add", "a", "--can", "read,write,monitor", "--prefix", "a:")
-	gateway := startFlushGateway(t, c, "--default-user", "a")
+	addr := harness.FreeAddr(t)
+	gateway := c.StartGateway(node.Peer, "--default-user", "a", "--redis", addr)
+	client := redistest.Dial(t, addr)
 	direct.redis.Want("SET a:cache:1 x; SET a:session x; SET b:cache:1 x", "+OK")
-	gateway.memcached.ExpectReply(t, "flush_all\r\n", "OK")
+	if reply := redistest.Dial(t, gateway.Addr).Send("flush_all")[0]; reply != "OK" {
+		t.Errorf("flush_all returns %q", reply)
+	}
 	c.ExpectListing(node, "a:session b:cache:1")
-	gateway.redis.Want("GET b:cache:1", "-NOPERM user a may not...")
+	client.Want("GET b:cache:1", "-NOPERM user a may not...")
 	c.MustRunCLI(node, "user", "remove", "a", "--yes")
 	harness.Eventually(t, "the gateway follows the removal", func() error {
-		if reply := gateway.redis.Do("GET", "a:session"); !strings.Contains(reply, "--default-user does not exist") {
+		if reply := client.Do("GET", "a:session"); !strings.Contains(reply, "--default-user does not exist") {
 			return errors.New(reply)
 		}
 		return nil

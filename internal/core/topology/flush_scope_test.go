@@ -2,7 +2,6 @@ package topology
 
 import (
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
