@@ -70,8 +70,9 @@ type Limiter struct {
 	// nextPass is closed at the end of the next pass that starts.
 	nextPass  atomic.Pointer[chan struct{}]
 	evictions atomic.Int64
-	// rejected holds the last rejectedWrite of each namespace that is no cache, by prefix.
-	rejected sync.Map
+	// failedGrowth holds the bytes of each namespace's last failed write, by prefix; see full.go.
+	failedGrowth    sync.Map
+	hasFailedGrowth atomic.Bool // Never cleared; it spares most nodes the map
 }
 
 // plan is what the limiter derives from one topology. It does not change once it is published.
@@ -139,11 +140,9 @@ func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 	}
 	used, share := l.measure(l.top, ns)
 	if used+int64(bytes) > share {
-		if !ns.Evict && int64(bytes) <= share { // A larger value is the client's mistake
-			l.rejected.Store(string(ns.Prefix), rejectedWrite{used, int64(bytes)})
-		}
 		return namespaceFullError{ns: ns, growth: int64(bytes), awaitsEviction: ns.Evict && int64(bytes) <= share}
 	}
+	l.recordGrowth(ns)
 	return nil
 }
 

@@ -254,6 +254,7 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 	}
 	var removals unkai.Batch
 	for _, r := range rejected {
+		c.recordFailure(p.top, b.Results[r.index].Err)
 		if op := &b.Ops[r.index]; command.IsPlainSet(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
 			removal := removals.Add()
 			*removal = command.RemoveOldValue(op.Key)
