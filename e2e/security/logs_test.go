@@ -64,7 +64,7 @@ func TestLogsHoldNoKeyNames(t *testing.T) {
 		if got := strings.Count(events, token); got != test.want {
 			t.Errorf("%v: %d events show the token, want %d: %s", test.flags, got, test.want, events)
 		}
-		c.MustRunCLI(node, "user", "remove", "ops")
+		c.MustRunCLI(node, "user", "remove", "ops", "--yes")
 	}
 	if _, report := get(t, "http://"+node.HTTPAddr+"/v1/debug", ""); strings.Contains(report, token) {
 		t.Error("the diagnostics hold the token")

@@ -351,3 +351,11 @@ var (
 		Remedy: "keep the node running until it has delivered them",
 	})
 )
+
+// ClientsLockedOut explains no other finding, because only the clients with that login fail.
+var ClientsLockedOut = Declare(Kind{
+	Code: "clients_locked_out", Severity: api.SeverityCritical, Label: "LOCKED OUT", FailsClients: true,
+	Effect: api.EffectDegraded, Tasks: []string{"logins"},
+	Condition: "{is} rejecting clients whose login was changed or removed",
+	Remedy:    "give these clients a valid login, or stop them; the log has their addresses",
+})

@@ -17,6 +17,7 @@ func FindRestartBlocker(findings []api.Finding, node string) (blocker api.Findin
 	isOwn := func(f api.Finding) bool { return f.Subject.Equals(api.NodeSubject(node)) }
 	explainNothing := kinds{
 		finding.RequestsFailing, finding.ConnectionsFailing, finding.ReplicasUnverified, finding.ClockWrong,
+		finding.ClientsLockedOut,
 	}
 	// If several nodes are slow or overloaded, they share a cause that the restart of one would not remove.
 	for _, kind := range (kinds{finding.NodeSlow, finding.Overloaded}) {

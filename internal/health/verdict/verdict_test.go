@@ -241,7 +241,8 @@ func TestFindRestartBlocker(t *testing.T) {
 		"another node rejects connections": {[]api.Finding{aboutNode(finding.NodeSlow, "a"), rejecting}, rejecting},
 		"a gateway rejects connections": {[]api.Finding{finding.ConnectionsFailing.About(app, "full")},
 			api.Finding{}},
-		"only this node is slow": {[]api.Finding{aboutNode(finding.NodeSlow, "a"), other}, api.Finding{}},
+		"a lockout explains nothing": {[]api.Finding{aboutNode(finding.ClientsLockedOut, "a"), other}, other},
+		"only this node is slow":     {[]api.Finding{aboutNode(finding.NodeSlow, "a"), other}, api.Finding{}},
 		"another node is slow too": {
 			[]api.Finding{aboutNode(finding.NodeSlow, "a"), aboutNode(finding.NodeSlow, "b"), other}, other,
 		},

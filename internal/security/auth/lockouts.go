@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
@@ -14,13 +15,6 @@ import (
 // A client is locked out if an operator has changed the password with which it logs in, or has removed its user. Only
 // credentials that this process has once accepted count, so a stranger's failed logins cannot cause a finding.
 
-var lockedOut = finding.Declare(finding.Kind{
-	Code: "clients_locked_out", Severity: api.SeverityCritical, Label: "LOCKED OUT", FailsClients: true,
-	Effect: api.EffectDegraded, Tasks: []string{"logins"},
-	Condition: "{is} rejecting clients whose login was changed or removed",
-	Remedy:    "give these clients a valid login, or stop them; the log has their addresses",
-})
-
 // ErrRevokedLogin is an [ErrInvalidCredentials] for credentials that were valid earlier. A client cannot tell the two
 // apart.
 var ErrRevokedLogin = fmt.Errorf("%w", ErrInvalidCredentials)
@@ -28,9 +22,14 @@ var ErrRevokedLogin = fmt.Errorf("%w", ErrInvalidCredentials)
 // maxAccepted limits the credentials that a process remembers. It forgets all of them at the limit.
 const maxAccepted = 4 * topology.MaxUsers
 
+// maxLockout is how long old credentials cause a finding. Whoever has a leaked password could otherwise page the
+// operator for ever.
+const maxLockout = 24 * time.Hour
+
 // lockouts holds the credentials that were accepted, and meters their later rejections.
 type lockouts struct {
-	accepted   map[credentialDigest]struct{} // Guarded by Authenticator.mu
+	// accepted holds the time of each one's first rejection since, or the zero Time. Authenticator.mu guards it.
+	accepted   map[credentialDigest]time.Time
 	rejections failures.Meter
 	count      atomic.Int64
 }
@@ -46,20 +45,25 @@ func (a *Authenticator) recordAccepted(name, kind, password string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if l := &a.lockouts; l.accepted == nil || len(l.accepted) >= maxAccepted {
-		l.accepted = map[credentialDigest]struct{}{}
+		l.accepted = map[credentialDigest]time.Time{}
 	}
-	a.lockouts.accepted[digest] = struct{}{}
+	a.lockouts.accepted[digest] = time.Time{}
 }
 
+// wasAccepted reports whether rejected credentials are those of a locked-out client.
 func (a *Authenticator) wasAccepted(name, kind, password string) bool {
 	digest := a.digestCredentials(name, kind, password)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	_, ok := a.lockouts.accepted[digest]
-	return ok
+	rejectedAt, ok := a.lockouts.accepted[digest]
+	if ok && rejectedAt.IsZero() {
+		a.lockouts.accepted[digest] = time.Now()
+		return true
+	}
+	return ok && time.Since(rejectedAt) < maxLockout
 }
 
-// WasPassword reports whether this process has ever accepted a user's password.
+// WasPassword reports whether a rejected password is that of a locked-out client.
 func (a *Authenticator) WasPassword(name, password string) bool {
 	return a.wasAccepted(name, byPassword, password)
 }
@@ -93,7 +97,7 @@ func (a *Authenticator) CheckLockouts() []api.Finding {
 		return nil
 	}
 	const fact = "%d logins and requests were rejected in the last %v, most often of user %s"
-	return []api.Finding{lockedOut.New(fact, s.Failed, s.Period, s.Cause)}
+	return []api.Finding{finding.ClientsLockedOut.New(fact, s.Failed, s.Period, s.Cause)}
 }
 
 // CheckLockoutsBriefly is like CheckLockouts, but names no user, because anyone can read what heartbeats spread.
@@ -101,5 +105,5 @@ func (a *Authenticator) CheckLockoutsBriefly() []api.Finding {
 	if !a.lockouts.rejections.IsFailing() {
 		return nil
 	}
-	return []api.Finding{lockedOut.New("clients use a login that was changed or removed")}
+	return []api.Finding{finding.ClientsLockedOut.New("clients use a login that was changed or removed")}
 }

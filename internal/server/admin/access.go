@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
@@ -103,6 +104,9 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 		case errors.Is(err, auth.ErrTooManyLogins):
 			w.Header().Set("Retry-After", "1")
 			return nil, &httpError{errcode.TooManyLogins, err.Error()}
+		case errors.Is(err, auth.ErrRevokedLogin):
+			s.logLockout(r, name)
+			return nil, requestCredentials(w, err.Error())
 		case err != nil:
 			return nil, requestCredentials(w, err.Error())
 		}
@@ -110,17 +114,31 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 	grant := client.Grant()
 	auditEventOf(r).User = client.Username()
 	// A user that was removed while its connection was open would gain permissions as an anonymous client.
-	if isRevoked(r, &client) {
+	wasRemoved := isRevoked(r, &client)
+	if wasRemoved || client.NeedsLogin() {
+		s.logLockout(r, client.RecordRejection())
+	}
+	if wasRemoved {
 		return nil, requestCredentials(w, "the user was removed: log in again")
 	}
 	if reason := client.LoginReason(); reason != nil {
 		return nil, requestCredentials(w, "authentication required: "+reason.Error())
 	}
 	if client.NeedsLogin() {
-		client.RecordRejection()
 		return nil, requestCredentials(w, "authentication required: send a username and password")
 	}
 	return grant, nil
+}
+
+// logLockout logs the rejection of a locked-out client. user is "" for any other client.
+func (s *Server) logLockout(r *http.Request, user string) {
+	if user == "" {
+		return
+	}
+	if suppressed, ok := s.lockoutLog.Allow(user, time.Minute); ok {
+		s.cfg.Log.Warn("rejected an HTTP client whose login was changed or removed", "user", user,
+			"client", r.RemoteAddr, "times", suppressed+1, "hint", "give the client a valid login, or stop it")
+	}
 }
 
 func requestCredentials(w http.ResponseWriter, text string) *httpError {

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"unkai/internal/api"
+	"unkai/internal/base/loglimit"
 	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
 	"unkai/internal/health/finding"
@@ -105,6 +106,7 @@ type Server struct {
 	maxConns    int
 	hostNames   []string     // Names that are safe from DNS rebinding
 	keyRequests atomic.Int64 // Requests for keys in flight
+	lockoutLog  loglimit.Limiter
 }
 
 // New returns a server that is not listening yet.
