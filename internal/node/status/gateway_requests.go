@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/peer"
 	"unkai/internal/server/admin"
@@ -53,7 +54,7 @@ func (q *gatewayRequests) call(
 ) (*api.GatewayMessage, error) {
 	request := &gatewayRequest{probe: probe, response: make(chan *api.GatewayMessage, 1)}
 	if !q.add(id, request) {
-		return nil, errors.New("has too many pending requests")
+		return nil, errcode.Wrap(errcode.Conflict, errors.New("has too many pending requests"))
 	}
 	defer q.remove(id, request)
 	select {

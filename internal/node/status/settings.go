@@ -31,6 +31,10 @@ func compareSettings(all []processSettings) (out []api.Finding) {
 	}
 	for _, group := range byPrefix {
 		for _, name := range api.ReplySettings {
+			isAboutFlushes := name == "disable-flush-all" || name == "flush-prefix"
+			if isAboutFlushes && group[0].subject.Kind == api.SubjectGateway { // Each application may have its own
+				continue
+			}
 			counts := map[string]int{}
 			for _, p := range group {
 				counts[p.values[name]]++
