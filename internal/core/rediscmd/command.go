@@ -74,7 +74,7 @@ type Command struct {
 	toOp         opFunc
 	// runOnKeys implements RunOnKeys for a command that Split and Merge cannot.
 	runOnKeys func(keys []*Key, args [][]byte) resp.Value
-	reply     func(res *unkai.Result) resp.Value
+	reply     func(res *unkai.Result, args [][]byte) resp.Value
 }
 
 // RunFunc is the type of Command.Run.
@@ -151,9 +151,15 @@ func (c *Command) HasSeveralKeys(args [][]byte) bool {
 }
 
 // Split returns one request for each key of a request.
-func (c *Command) Split(args [][]byte) (requests [][][]byte) {
+func (c *Command) Split(args [][]byte) [][][]byte {
+	n := len(args) / c.Keys.Step
+	requests := make([][][]byte, 0, n)
+	words := make([][]byte, 0, n+len(args)) // The requests share one allocation
 	for part := range slices.Chunk(args[1:], c.Keys.Step) {
-		requests = append(requests, slices.Concat(args[:1], part))
+		start := len(words)
+		words = append(words, args[0])
+		words = append(words, part...)
+		requests = append(requests, slices.Clip(words[start:]))
 	}
 	return requests
 }
@@ -194,7 +200,7 @@ func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env, option
 	case res.Status == unkai.TooLarge:
 		return TooLarge
 	case c.reply != nil:
-		return c.reply(res)
+		return c.reply(res, args)
 	}
 	k := Key{Env: env(), decoded: options.Decoded, listing: options.Listing}
 	k.Memory = options.Memory

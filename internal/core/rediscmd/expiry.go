@@ -137,6 +137,6 @@ func persistToOp(op *unkai.Op, _ [][]byte, _ func() Time) bool {
 	return true
 }
 
-func replyPersisted(res *unkai.Result) resp.Value {
+func replyPersisted(res *unkai.Result, _ [][]byte) resp.Value {
 	return resp.Bool(res.Status == unkai.OK && res.ExpiryBefore != 0)
 }

@@ -120,13 +120,18 @@ func delToOp(op *unkai.Op, _ [][]byte, _ func() Time) bool {
 	return true
 }
 
-func replyCount(res *unkai.Result) resp.Value { return resp.Bool(res.Status == unkai.OK) }
+func replyCount(res *unkai.Result, _ [][]byte) resp.Value { return resp.Bool(res.Status == unkai.OK) }
 
 func runExists(k *Key, args [][]byte) resp.Value {
 	if !k.Exists {
 		return resp.Int(0)
 	}
 	return resp.Int(int64(len(args) - 1))
+}
+
+// replyExists is runExists for the result of a read. Unlike Command.Run, it allocates no Key.
+func replyExists(res *unkai.Result, args [][]byte) resp.Value {
+	return runExists(&Key{Exists: res.Status == unkai.OK}, args)
 }
 
 func runType(k *Key, _ [][]byte) resp.Value {

@@ -149,7 +149,7 @@ func setToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	return !failure.IsError()
 }
 
-func replyOK(res *unkai.Result) resp.Value {
+func replyOK(res *unkai.Result, _ [][]byte) resp.Value {
 	if res.Status != unkai.OK {
 		return resp.Null
 	}

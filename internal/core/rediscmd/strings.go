@@ -25,7 +25,7 @@ func runGet(k *Key, _ [][]byte) resp.Value {
 }
 
 // replyValue returns the reply to a GET or GETEX that has run as an unkai.Op.
-func replyValue(res *unkai.Result) resp.Value {
+func replyValue(res *unkai.Result, _ [][]byte) resp.Value {
 	switch {
 	case res.Status != unkai.OK:
 		return resp.Null

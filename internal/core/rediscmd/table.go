@@ -76,7 +76,7 @@ var Groups = []Group{
 		{Name: "unlink", Arity: -2, Keys: allKeys, Permission: write,
 			Run: runDel, Merge: mergeCounts, toOp: delToOp, reply: replyCount},
 		{Name: "exists", Arity: -2, Keys: allKeys, Permission: read,
-			Run: runExists, Merge: mergeCounts, ignoresValue: true},
+			Run: runExists, Merge: mergeCounts, ignoresValue: true, reply: replyExists},
 		{Name: "touch", Arity: -2, Keys: allKeys, Permission: read, Run: runExists, Merge: mergeCounts},
 		{Name: "type", Arity: 2, Permission: read, Run: runType, ignoresValue: true},
 		{Name: "rename", Arity: 3, Keys: twoKeys, Permission: readWrite, IsAtomic: true,
