@@ -447,7 +447,7 @@ func BenchmarkSalvage(b *testing.B) {
 			cfg := Config{Dir: b.TempDir(), Sync: SyncOff, Log: discardLog}
 			e, perBucket := mustOpen(b, cfg), 1<<20/(size+20)
 			for bucket := range unkai.Bucket(unkai.DefaultBuckets) {
-				copyBucket(b, e, bucket, perBucket, size, incompressibleBytes(1<<20))
+				copyBucket(b, e, store.Engine.WriteNew, bucket, perBucket, size, incompressibleBytes(1<<20))
 			}
 			mustClose(b, e)
 			defer measureCPU(b)()

@@ -274,7 +274,7 @@ func BenchmarkDrop(b *testing.B) {
 		var waited time.Duration
 		for b.Loop() {
 			b.StopTimer()
-			copyBucket(b, e, 1, 200_000, 100, incompressibleBytes(1<<17))
+			copyBucket(b, e, store.Engine.WriteNew, 1, 200_000, 100, incompressibleBytes(1<<17))
 			if err := e.db.Flush(); err != nil {
 				b.Fatal(err)
 			}

@@ -15,20 +15,28 @@ import (
 )
 
 // BenchmarkCopy transfers buckets into an empty store as a joining node does. Buckets are written
-// concurrently, and each waits for one message to be durable before the next.
+// concurrently, and each waits for one message to be durable before the next. Each case runs with sorted runs
+// and with single writes.
 func BenchmarkCopy(b *testing.B) {
 	for _, shape := range []struct{ size, buckets, records int }{{100, 512, 800}, {4000, 512, 40}, {100, 32, 8000}} {
-		b.Run(fmt.Sprintf("%dx%dx%dB", shape.buckets, shape.records, shape.size), func(b *testing.B) {
-			benchCopy(b, shape.size, shape.buckets, shape.records)
+		name := fmt.Sprintf("%dx%dx%dB", shape.buckets, shape.records, shape.size)
+		b.Run(name+"/runs", func(b *testing.B) {
+			benchCopy(b, store.Engine.WriteNew, shape.size, shape.buckets, shape.records)
+		})
+		b.Run(name+"/single", func(b *testing.B) {
+			benchCopy(b, store.WriteEach, shape.size, shape.buckets, shape.records)
 		})
 	}
 }
+
+// writeNewFunc is an implementation of store.Engine.WriteNew.
+type writeNewFunc func(store.Engine, unkai.Bucket, []store.Entry, []int, *store.Write) []int
 
 // transferMessageSize is the number of bytes that a joining node writes at a time.
 const transferMessageSize = 256 << 10
 
 // benchCopy runs one case.
-func benchCopy(b *testing.B, size, buckets, records int) {
+func benchCopy(b *testing.B, writeNew writeNewFunc, size, buckets, records int) {
 	value := incompressibleBytes(size + 1<<16)
 	var cpuTime time.Duration
 	var written, files int64
@@ -48,7 +56,7 @@ func benchCopy(b *testing.B, size, buckets, records int) {
 					if bucket >= int64(buckets) {
 						return
 					}
-					copyBucket(b, e, unkai.Bucket(bucket), records, size, value)
+					copyBucket(b, e, writeNew, unkai.Bucket(bucket), records, size, value)
 				}
 			})
 		}
@@ -81,7 +89,7 @@ func copyKey(bucket unkai.Bucket, i uint64) []byte {
 	return fmt.Appendf(nil, "key-%05d-%07d", bucket, i)
 }
 
-func copyBucket(b *testing.B, e *Engine, bucket unkai.Bucket, records, size int, value []byte) {
+func copyBucket(b *testing.B, e *Engine, writeNew writeNewFunc, bucket unkai.Bucket, records, size int, value []byte) {
 	var entries []store.Entry
 	for i := range uint64(records) {
 		var en store.Entry
@@ -99,7 +107,7 @@ func copyBucket(b *testing.B, e *Engine, bucket unkai.Bucket, records, size int,
 	done := make(writeChan, 1)
 	for len(entries) > 0 {
 		n := min(len(entries), transferMessageSize/(size+60))
-		_ = e.WriteNew(bucket, entries[:n], nil, &store.Write{Callback: done}) // Ignore the few skipped entries
+		_ = writeNew(e, bucket, entries[:n], nil, &store.Write{Callback: done}) // Ignore the few skipped entries
 		if w := <-done; w.Err != nil {
 			b.Error(w.Err)
 		}
