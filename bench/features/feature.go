@@ -13,6 +13,8 @@ type feature struct {
 	data     *dataset
 	driver   driver
 	isSerial bool // One client runs the operation, which is a bulk operation or a command
+	// bypassesGateway is set for the Go client and the commands, which connect to the nodes.
+	bypassesGateway bool
 
 	peer       string // The name of the other system's server, if it has the feature
 	peerDriver driver
@@ -21,7 +23,7 @@ type feature struct {
 // listGroups returns all features. The features of a group share their servers.
 func listGroups() [][]feature {
 	return [][]feature{
-		slices.Concat(listValueFeatures(100, 10_000), listBatchFeatures(), listKeyFeatures()),
+		slices.Concat(listValueFeatures(100, 10_000), listBatchFeatures(), listKeyFeatures(), listMissFeatures()),
 		slices.Concat(listValueFeatures(100_000, 100), listValueFeatures(7321, 1000)),
 		slices.Concat(listAppendFeatures(100), listAppendFeatures(100_000)),
 		slices.Concat(listScriptFeatures(), listNamespaceFeatures()),
@@ -49,11 +51,11 @@ func overWire(name string, data *dataset, requests ...wire.Request) feature {
 }
 
 func overGoClient(name string, data *dataset, call goCall) feature {
-	return feature{name: "go " + name, data: data, driver: callGoClient(call)}
+	return feature{name: "go " + name, data: data, driver: callGoClient(call), bypassesGateway: true}
 }
 
 func overCommands(name string, data *dataset, lines ...string) feature {
-	return feature{name: "command " + name, data: data, driver: runCommands(lines...), isSerial: true}
+	return feature{name: "command " + name, data: data, driver: runCommands(lines...), bypassesGateway: true}.serial()
 }
 
 // like compares f with the commands that do the same work on Valkey.

@@ -1,7 +1,9 @@
-// Features times each feature of one node through each interface that offers it. It runs beside the last
+// Features times each feature of a cluster through each interface that offers it. It runs beside the last
 // release, and beside Valkey or memcached where they have the feature. The worst ratio comes first.
 //
 //	go run ./features --unkai /tmp/unkai
+//	go run ./features --unkai /tmp/unkai --nodes 1
+//	go run ./features --unkai /tmp/unkai --gateway
 //	go run ./features --unkai /tmp/unkai --only 'redis (HGET|MGET)' --beside peers --duration 2s
 //
 // It runs only on Linux, and looks for valkey-server and memcached in PATH.
@@ -42,6 +44,8 @@ type benchmark struct {
 	Rounds   int
 	Duration time.Duration
 	Clients  int
+	Nodes    int
+	Gateway  bool
 	Versions map[string]string // By the server's name
 	Rows     []row
 
@@ -59,11 +63,13 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) error {
 	f.IntVar(&b.Rounds, "rounds", 2, "number of alternating rounds")
 	f.DurationVar(&b.Duration, "duration", 100*time.Millisecond, "length of each measurement")
 	f.IntVar(&b.Clients, "clients", 32, "number of clients")
+	f.IntVar(&b.Nodes, "nodes", 3, "number of nodes of Unkai, and of Valkey's primary and replicas")
+	f.BoolVar(&b.Gateway, "gateway", false, "connect Unkai's clients to a gateway instead of the first node")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if b.Rounds < 1 || b.Clients < 1 || b.Duration < time.Millisecond {
-		return errors.New("expected at least 1 client and 1 round of 1 ms")
+	if b.Rounds < 1 || b.Clients < 1 || b.Nodes < 1 || b.Duration < time.Millisecond {
+		return errors.New("expected at least 1 node, 1 client and 1 round of 1 ms")
 	}
 	if b.profileDir != "" && b.Duration < time.Second {
 		return errors.New("--profile needs a --duration of at least 1s")
@@ -81,8 +87,9 @@ func (b *benchmark) selectFeatures(only string) error {
 	if err != nil {
 		return fmt.Errorf("invalid --only: %w", err)
 	}
+	isOmitted := func(f feature) bool { return !pattern.MatchString(f.name) || (b.Gateway && f.bypassesGateway) }
 	for _, group := range listGroups() {
-		group = slices.DeleteFunc(group, func(f feature) bool { return !pattern.MatchString(f.name) })
+		group = slices.DeleteFunc(group, isOmitted)
 		if len(group) > 0 {
 			b.groups = append(b.groups, group)
 		}
@@ -117,11 +124,18 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 
 // configsFor returns the servers that a group needs.
 func (b *benchmark) configsFor(group []feature) []system.Config {
-	configs := []system.Config{{Name: newBuild, Kind: system.UnkaiAllPorts}}
-	if b.withOld {
-		configs = append(configs, system.Config{Name: oldBuild, Kind: system.UnkaiAllPorts, Path: b.oldPath})
+	kind := system.UnkaiAllPorts
+	if b.Gateway {
+		kind = system.UnkaiGateway
 	}
-	peers := []system.Config{{Name: valkey, Kind: system.Valkey}, {Name: memcached, Kind: system.Memcached}}
+	configs := []system.Config{{Name: newBuild, Kind: kind, Nodes: b.Nodes}}
+	if b.withOld {
+		configs = append(configs, system.Config{Name: oldBuild, Kind: kind, Nodes: b.Nodes, Path: b.oldPath})
+	}
+	peers := []system.Config{
+		{Name: valkey, Kind: system.Valkey, Nodes: b.Nodes},
+		{Name: memcached, Kind: system.Memcached},
+	}
 	for _, peer := range peers {
 		isNeeded := slices.ContainsFunc(group, func(f feature) bool { return f.peer == peer.Name })
 		if b.withPeers && isNeeded {

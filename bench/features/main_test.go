@@ -18,7 +18,7 @@ func parseFlags(args ...string) (*benchmark, error) {
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range []string{
-		"--only (", "--only absent", "--rounds 0", "--duration 0", "--beside etcd", "--profile p",
+		"--only (", "--only absent", "--rounds 0", "--duration 0", "--beside etcd", "--profile p", "--nodes 0",
 	} {
 		if _, err := parseFlags(strings.Fields(args)...); err == nil {
 			t.Errorf("%q was accepted", args)
@@ -31,8 +31,14 @@ func TestOnlyNeededServersStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := b.configsFor(b.groups[0]); len(got) != 2 || got[1].Name != valkey {
+	if got := b.configsFor(b.groups[0]); len(got) != 2 || got[1].Name != valkey || got[1].Nodes != 3 {
 		t.Errorf("got the servers %v", got)
+	}
+}
+
+func TestGatewayOmitsRowsThatBypassIt(t *testing.T) {
+	if _, err := parseFlags("--gateway", "--only", "^(go|command) "); err == nil {
+		t.Error("--gateway selected rows that connect to the nodes")
 	}
 }
 

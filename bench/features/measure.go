@@ -15,6 +15,7 @@ import (
 
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/system"
+	"unkai/bench/internal/wire"
 	"unkai/internal/base/child"
 	"unkai/internal/tools/bench"
 )
@@ -78,7 +79,7 @@ func (b *benchmark) measureRound(
 	if b.profileDir != "" && s.Name == newBuild {
 		name := fmt.Sprintf("%s-round%d.pprof", notInFileName.ReplaceAllString(f.name, "-"), round+1)
 		path := filepath.Join(b.profileDir, name)
-		profile.Go(func() error { return bench.SaveProfile(ctx, s.Admin[0], b.Duration, path) })
+		profile.Go(func() error { return bench.SaveProfile(ctx, s.Addr(0, wire.HTTP), b.Duration, path) })
 	}
 	r, err = run(ctx, s, operations, b.Duration)
 	return r, errors.Join(err, profile.Wait())

@@ -50,10 +50,15 @@ func (b *benchmark) Print(out *harness.Markdown) {
 		versions = append(versions, server+": "+b.Versions[server])
 	}
 	out.Text("Servers: %s.", strings.Join(versions, "; "))
+	entry := "the first node"
+	if b.Gateway {
+		entry = "a gateway"
+	}
+	out.Text("Nodes of Unkai and of Valkey: %d. Unkai's clients connect to %s.", b.Nodes, entry)
 	out.Text("Medians of %d rounds of %v, with %d clients. The worst ratio comes first.\n"+
 		"A ratio is the new build's throughput relative to the peer or the old build.\n"+
 		"The peer is memcached for its protocol, and otherwise Valkey.\n"+
-		"CPU is the server's time per operation, in µs.", b.Rounds, b.Duration, b.Clients)
+		"CPU is the time of all server processes per operation, in µs.", b.Rounds, b.Duration, b.Clients)
 	out.Table("Operation | Per second | To peer | To old | CPU | Peer's CPU | Old CPU")
 	for _, r := range b.Rows {
 		rate := harness.FormatNumber(r.Results.Rates(newBuild).Median())

@@ -34,6 +34,9 @@ func listValueFeatures(size, keys int) []feature {
 		overWire("PUT"+suffix, d, wire.REST("PUT", "/v1/keys/"+d.key, d.value)).like(set),
 		overGoClient("Set"+suffix, d, goSet).like(set),
 		overWire("GETEX"+suffix, d, wire.Command("GETEX "+d.key+" EX 86400")),
+		overWire("EXISTS"+suffix, d, wire.Command("EXISTS", d.key)),
+		overWire("STRLEN"+suffix, d, wire.Command("STRLEN", d.key)),
+		overWire("TTL"+suffix, d, wire.Command("TTL", d.key)),
 	}
 }
 
@@ -59,9 +62,28 @@ func listBatchFeatures() []feature {
 		overWire("get, 100 keys", d, wire.Text("get "+strings.Join(keys, " "))),
 		overGoClient("GetMulti, 100 keys", d, getMulti).like(mget),
 		overWire("EXISTS, 100 keys", d, wire.Command("EXISTS", keys...)),
+		overWire("MSET, 100 keys", d, wire.Command("MSET", slices.Repeat([]string{d.key, d.value}, len(keys))...)),
 		overWire("pipeline of 16 GETs", d, wire.Command("GET", d.key).Times(16)),
 		overWire("pipeline of 16 SETs", d, wire.Command("SET", d.key, d.value).Times(16)),
 		overWire("pipeline of 16 sets", d, wire.Store("set", d.key, d.value).Times(16)),
+	}
+}
+
+// listMissFeatures returns the requests for keys that do not exist.
+func listMissFeatures() []feature {
+	d := newStrings("present:", 10_000, newValue(100))
+	const key = "missing:" + wire.Key
+	keys := slices.Repeat([]string{key}, 100)
+	get := wire.Command("GET", key).ExpectMiss()
+	return []feature{
+		overWire("GET, missing key", d, get),
+		overWire("get, missing key", d, wire.Text("get "+key).ExpectMiss()),
+		overWire("HGET, missing key", d, wire.Command("HGET", key, "field").ExpectMiss()),
+		overWire("DEL, missing key", d, wire.Command("DEL", key)),
+		overWire("pipeline of 16 GETs, missing keys", d, get.Times(16)),
+		overWire("MGET, 100 missing keys", d, wire.Command("MGET", keys...).ExpectMiss()),
+		overWire("EXISTS, 100 missing keys", d, wire.Command("EXISTS", keys...)),
+		overWire("DEL, 100 missing keys", d, wire.Command("DEL", keys...)),
 	}
 }
 
@@ -87,6 +109,7 @@ func listKeyFeatures() []feature {
 		overWire("meta get", d, wire.Text("mg "+d.key+" v t c")),
 		overWire("binary get", d, wire.BinaryGet(d.key)),
 		overWire("INCR", d, incr),
+		overWire("pipeline of 16 INCRs", d, incr.Times(16)),
 		overWire("incr", d, wire.Text("incr "+d.key+" 1")),
 		overGoClient("Incr", d, goIncr).like(incr),
 		overWire("EXPIRE", d, expire),

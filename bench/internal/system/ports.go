@@ -23,7 +23,7 @@ var UnkaiAllPorts = &Kind{
 
 func startUnkaiAllPorts(ctx context.Context, s *Server) error {
 	return startUnkaiNodes(ctx, s, func(node int) []string {
-		return []string{"--listen", s.Addrs[node], "--redis", s.redis[node]}
+		return []string{"--listen", s.Addrs[node], "--redis", s.redis[node], "--redis-non-atomic"}
 	})
 }
 
@@ -32,9 +32,12 @@ func (s *Server) Dial(ctx context.Context, node int, p wire.Protocol, lifetime t
 	return wire.Dial(ctx, s.Addr(node, p), lifetime)
 }
 
-// Addr returns the address of a node's port for a protocol that the server speaks.
+// Addr returns the address of a node's port for a protocol that the server speaks. If the server has a gateway, it
+// returns the gateway's port instead.
 func (s *Server) Addr(node int, p wire.Protocol) string {
 	switch {
+	case s.gateway != nil:
+		return s.gateway[p]
 	case p == wire.HTTP:
 		return s.Admin[node]
 	case p == wire.Redis && s.Kind == UnkaiAllPorts:

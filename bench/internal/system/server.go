@@ -80,8 +80,8 @@ type Server struct {
 
 	peers   []string      // Address of each node for the other nodes
 	clients []load.Client // Client i uses node i % Nodes
-	gateway []string      // The memcached and the Redis address of UnkaiGateway
-	redis   []string      // The Redis address of each node of UnkaiAllPorts
+	gateway []string      // The addresses of UnkaiGateway, by wire.Protocol
+	redis   []string      // The Redis address of each node of UnkaiAllPorts and UnkaiGateway
 	closers []func()
 	cgroups []string
 

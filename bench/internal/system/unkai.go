@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai/bench/internal/load"
+	"unkai/bench/internal/wire"
 	"unkai/client"
 	"unkai/internal/api"
 	"unkai/internal/base/child"
@@ -120,13 +121,14 @@ var UnkaiGateway = &Kind{
 }
 
 func startUnkaiGateway(ctx context.Context, s *Server) (err error) {
-	if err := startUnkai(ctx, s); err != nil {
+	if err := startUnkaiAllPorts(ctx, s); err != nil {
 		return err
 	}
-	if s.gateway, err = child.FreeAddrs(2); err != nil {
+	if s.gateway, err = child.FreeAddrs(3); err != nil {
 		return err
 	}
-	cmd := exec.Command(s.Path, "gateway", "--join", strings.Join(s.peers, ","), "--listen", s.gateway[0], "--redis", s.gateway[1], "--http", "off")
+	cmd := exec.Command(s.Path, "gateway", "--join", strings.Join(s.peers, ","), "--redis-non-atomic",
+		"--listen", s.gateway[wire.Memcached], "--redis", s.gateway[wire.Redis], "--http", s.gateway[wire.HTTP])
 	cmd.Dir = s.NodeDir(len(s.Procs))
 	if err := s.createDir(len(s.Procs)); err != nil {
 		return err
@@ -140,9 +142,9 @@ func startUnkaiGateway(ctx context.Context, s *Server) (err error) {
 
 func connectGateway(ctx context.Context, s *Server, _ int) (load.Client, error) {
 	if len(s.clients)%2 == 0 {
-		return s.connectPort(ctx, s.gateway[0], connectMemcached)
+		return s.connectPort(ctx, s.gateway[wire.Memcached], connectMemcached)
 	}
-	return s.connectPort(ctx, s.gateway[1], connectRedis)
+	return s.connectPort(ctx, s.gateway[wire.Redis], connectRedis)
 }
 
 // connectPort connects to addr as to a single server, so that the client sends no WAIT.

@@ -13,6 +13,9 @@ import (
 // ErrMiss is the result of a reply that has no value. A miss is cheaper than a hit, so it must not be timed as one.
 var ErrMiss = errors.New("the reply has no value")
 
+// errHit is the result of a reply that has a value, if its request expects a miss.
+var errHit = errors.New("the reply has a value, but its key should be missing")
+
 // ReplyError is the text of an error reply.
 type ReplyError string
 
@@ -67,13 +70,27 @@ func (c *Conn) skipRedisElement(line []byte) error {
 		return ReplyError(line)
 	}
 	n, err := strconv.Atoi(string(line[1:]))
-	for ; n > 0 && err == nil; n-- {
-		line, err = c.readLine()
-		if err == nil {
-			err = c.skipRedisElement(line)
+	if err != nil {
+		return err
+	}
+	return c.skipRedisArray(n)
+}
+
+// skipRedisArray consumes n elements. The array is a miss if any element is.
+func (c *Conn) skipRedisArray(n int) (miss error) {
+	for range n {
+		line, err := c.readLine()
+		if err != nil {
+			return err
+		}
+		switch err := c.skipRedisElement(line); {
+		case errors.Is(err, ErrMiss):
+			miss = err
+		case err != nil:
+			return err
 		}
 	}
-	return err
+	return miss
 }
 
 // skipText consumes a reply of memcached's text or meta protocol. A multi-get is a miss only if it finds no key.

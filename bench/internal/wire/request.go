@@ -4,7 +4,9 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -97,6 +99,19 @@ func (r Request) IsPipeline() bool { return r.replies > 1 }
 // Unread returns r for a client that never reads the replies.
 func (r Request) Unread() Request {
 	r.replies = 0
+	return r
+}
+
+// ExpectMiss returns r for keys that do not exist. A reply then fails unless it is a miss.
+func (r Request) ExpectMiss() Request {
+	skip := r.skip
+	r.skip = func(c *Conn) error {
+		err := skip(c)
+		if errors.Is(err, ErrMiss) {
+			return nil
+		}
+		return cmp.Or(err, errHit)
+	}
 	return r
 }
 
