@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,6 +20,18 @@ import (
 func startRejectingProxy(t *testing.T, n *node.Node, rejects func(*http.Request) bool) string {
 	proxy := testenv.NewTransparentProxy(n.HTTPAddr().String())
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
+	// A command that learned the node's own address could bypass the proxy.
+	proxy.ModifyResponse = func(r *http.Response) error {
+		if r.Request.URL.Path != "/v1/nodes" {
+			return nil
+		}
+		body, err := io.ReadAll(r.Body)
+		body = bytes.ReplaceAll(body, []byte(n.HTTPAddr().String()), []byte("off"))
+		r.Header.Del("Content-Length")
+		err = errors.Join(err, r.Body.Close())
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		return err
+	}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rejects(r) {
 			http.Error(w, "rejected by the test", http.StatusBadRequest)
