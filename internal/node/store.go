@@ -107,30 +107,64 @@ func (d *localData) checkFiles() error {
 // hasStoreOnDisk reports whether the store's files are in the data directory.
 func (d *localData) hasStoreOnDisk() bool { return d.cfg.Store != StoreMemory && d.cfg.Engine == nil }
 
+// replacement is the progress of a node that must replace its store.
+type replacement struct {
+	covered     *storeDamage // The damage for which the other replicas were last found to hold all writes
+	hasRejoined bool         // The managers have started a new incarnation of this node
+}
+
+// storeState says what a starting node may do with its disk store.
+type storeState uint8
+
+const (
+	storeIntact      storeState = iota // It serves
+	storeSuperseded                    // It is intact again, but belongs to the incarnation before the rejoin
+	storeUncovered                     // It is damaged, and may hold the last copy of some writes
+	storeCovered                       // Other replicas hold its writes, so the node may start a new incarnation
+	storeDiscardable                   // It is covered, and the new incarnation has started
+)
+
+// classify returns the state of a store. damage is nil if the store has opened.
+func (r *replacement) classify(damage *storeDamage) storeState {
+	isCovered := damage != nil && r.covered != nil && *damage == *r.covered
+	switch {
+	case damage == nil && !r.hasRejoined:
+		return storeIntact
+	case damage == nil && r.hasRejoined:
+		return storeSuperseded
+	case isCovered && !r.hasRejoined:
+		return storeCovered
+	case isCovered && r.hasRejoined:
+		return storeDiscardable
+	}
+	return storeUncovered
+}
+
 // openDiskStore opens an intact store. It replaces any other store with an empty one, but only
 // after other replicas are known to cover it.
 func (d *localData) openDiskStore(ctx context.Context) error {
-	var covered *storeDamage // The damage for which the other replicas were last found to hold all writes
-	hasRejoined := false     // The managers have started a new incarnation of this node
+	var r replacement
 	for {
 		// The operator may put files back during a wait, so the store is inspected after each step.
 		damage, err := d.openIfIntact()
-		switch {
-		case err != nil:
-		case damage == nil && !hasRejoined:
+		if err != nil {
+			return err
+		}
+		switch r.classify(damage) {
+		case storeIntact:
 			return d.useIntactStore()
-		case damage == nil: // It belongs to the old incarnation, but may have writes to hand off
+		case storeSuperseded: // It may have writes to hand off
 			err = errors.Join(d.journal.SetCondition(disaster.Outdated), d.closeEngine())
-		case covered == nil || *damage != *covered:
-			covered = damage
+		case storeUncovered:
+			r.covered = damage
 			err = d.awaitCoverage(ctx, damage)
-		case hasRejoined:
-			return d.replaceStore()
-		default:
-			hasRejoined, err = d.tryRejoin(ctx)
-			if !hasRejoined {
-				covered = nil // The check has expired
+		case storeCovered:
+			r.hasRejoined, err = d.tryRejoin(ctx)
+			if !r.hasRejoined {
+				r.covered = nil // The check has expired
 			}
+		case storeDiscardable:
+			return d.replaceStore()
 		}
 		if err != nil {
 			return err
