@@ -24,6 +24,15 @@ type doneChan chan struct{}
 
 func (d doneChan) CallDone(*Call) { close(d) }
 
+// CallError is the failure of a request to a node.
+type CallError struct {
+	Node unkai.NodeID
+	Err  error
+}
+
+func (e *CallError) Error() string { return fmt.Sprintf("node %v: %v", e.Node, e.Err) }
+func (e *CallError) Unwrap() error { return e.Err }
+
 // CallSync sends a request to another node and waits for the response.
 func CallSync(ctx context.Context, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
 	return CallSyncWithTimeout(ctx, DefaultCallTimeout, n, to, kind, body)
@@ -45,11 +54,11 @@ func CallSyncWithTimeout(
 	select {
 	case <-done:
 		if c.Err != nil {
-			return nil, fmt.Errorf("node %v: %w", to, c.Err)
+			return nil, &CallError{to, c.Err}
 		}
 		return c.Reply, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("node %v: %w", to, ctx.Err())
+		return nil, &CallError{to, ctx.Err()}
 	}
 }
 

@@ -97,11 +97,11 @@ func (m Method[Req, Resp]) roundTrip(to unkai.NodeID, req Req, send func([]byte)
 	}
 	var fields map[string]*Resp
 	if err := json.Unmarshal(body, &fields); err != nil {
-		return zero, fmt.Errorf("node %v: %w", to, err)
+		return zero, &peer.CallError{Node: to, Err: err}
 	}
 	resp := fields[string(m)]
 	if resp == nil {
-		return zero, fmt.Errorf("node %v: %w", to, ErrEmptyResponse)
+		return zero, &peer.CallError{Node: to, Err: ErrEmptyResponse}
 	}
 	return *resp, nil
 }
