@@ -41,6 +41,10 @@ type NodeList struct {
 	Gateways int `json:"gateways"`
 	// GatewayList describes those gateways.
 	GatewayList []Gateway `json:"gateway_list,omitempty"`
+	// DisconnectedGateways lists the gateways that the cluster expects, but that are not connected to that node.
+	DisconnectedGateways []DisconnectedGateway `json:"disconnected_gateways,omitempty"`
+	// HasHashTags means that a namespace has hash tags. Node.Items counts the keys of each tag as one.
+	HasHashTags bool `json:"hash_tags,omitempty"`
 	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
 	LastBackupAt int64 `json:"last_backup_at,omitempty"`
 	// Unavailable counts the buckets that lack a read or write quorum.
@@ -105,7 +109,9 @@ type Node struct {
 	ClientAddresses ClientAddresses `json:"client_addresses,omitzero"`
 	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
 	RedisProblems []string `json:"redis_problems,omitempty"`
-	Process       *Process `json:"process,omitempty"`
+	// RedisRefusals has the refused commands of RedisProblems as fields.
+	RedisRefusals []Refusal `json:"redis_refusals,omitempty"`
+	Process       *Process  `json:"process,omitempty"`
 	// ServedRate estimates the operations per second that the node has recently run for the clients of
 	// any node or gateway. Each operation counts on one node.
 	ServedRate float64 `json:"served_per_second,omitempty"`

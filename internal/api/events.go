@@ -15,10 +15,10 @@ type EventList struct {
 	AuditHidden bool `json:"audit_hidden,omitempty"`
 }
 
-// Event is an audited request, or a change in the state of a node or job.
+// Event is an audited request, or a change in the state of a node, gateway or job.
 type Event struct {
 	Time int64  `json:"time"` // Unix milliseconds
-	Kind string `json:"kind"` // EventAudit, EventNode or EventJob
+	Kind string `json:"kind"` // EventAudit, EventNode, EventGateway or EventJob
 	// Action is what happened, such as "flush_all", "user add", "node down" or "job started".
 	Action string `json:"action"`
 	// Target is the object of the action, such as a username, a key prefix, a node or a job.
@@ -92,9 +92,10 @@ func NewListEvent(prefix []byte, withValues bool) Event {
 
 // The kinds of events.
 const (
-	EventAudit = "audit"
-	EventNode  = "node"
-	EventJob   = "job"
+	EventAudit   = "audit"
+	EventNode    = "node"
+	EventGateway = "gateway"
+	EventJob     = "job"
 )
 
 // The outcomes of an audited request.

@@ -23,6 +23,16 @@ func (g *Gateway) Name() string {
 	return g.Address
 }
 
+// DisconnectedGateway describes a gateway that has no connection to the responding node.
+type DisconnectedGateway struct {
+	Host   string `json:"host"`
+	Listen string `json:"listen"`
+	// HasStopped means that it has shut down gracefully.
+	HasStopped bool `json:"stopped,omitempty"`
+	// SecondsAgo is the age of its last report to any node.
+	SecondsAgo float64 `json:"seconds_ago"`
+}
+
 // Limits on the lists in a GatewayReport, which goes to every node.
 const (
 	MaxProcessFindings  = 16
@@ -46,6 +56,8 @@ type GatewayReport struct {
 	FailureRate float64 `json:"failures_per_second"`
 	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
 	RedisProblems []string `json:"redis_problems,omitempty"`
+	// RedisRefusals has the refused commands of RedisProblems as fields.
+	RedisRefusals []Refusal `json:"redis_refusals,omitempty"`
 	// Problem says why the gateway does not serve its clients well, if so.
 	Problem string `json:"problem,omitempty"`
 

@@ -7,7 +7,7 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// MaxRedisProblems limits Node.RedisProblems and GatewayReport.RedisProblems. Further problems are omitted.
+// MaxRedisProblems limits RedisProblems and RedisRefusals in a Node or GatewayReport. Further entries are omitted.
 const MaxRedisProblems = 5
 
 // Refusal counts the requests that a process has refused for one reason, although Redis would serve them.

@@ -68,6 +68,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 		Findings:      finding.SelectShared(status.Subject(), gw.listFindings(&status)),
 		Unreachable:   gw.listUnreachableNodes(),
 		RedisProblems: gw.ports.Frontend.ListRedisProblems(),
+		RedisRefusals: gw.ports.Frontend.RecentRefusals(),
 		Users:         gw.ports.Frontend.CountUserConnections(),
 	}
 	if len(r.Findings) > 0 && r.Findings[0].Severity.IsProblem() {

@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -39,7 +40,10 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		FaultTolerance: s.faultTolerance(top),
 		LiveReplicas:   countLiveReplicas(&top.View, s.servingFunc(top, m.StoreFaults())),
 	}
-	out.GatewayList = s.ConnectedGateways()
+	connected := s.connectedGateways()
+	out.GatewayList = s.gateways.list(connected)
+	out.DisconnectedGateways = s.roster.listDisconnected(connected)
+	out.HasHashTags = top.HasHashTags()
 	out.LastBackupAt = s.lastBackupAt.Load()
 	out.Gateways = len(out.GatewayList)
 	out.Quorum.N, out.Quorum.R, out.Quorum.W = top.Quorum()
@@ -165,7 +169,10 @@ func (s *Reporter) fetchNode(ctx context.Context, id unkai.NodeID) api.Node {
 	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id), Name: s.Members.HostName(id)}
 	r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 	if err != nil {
-		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // The caller shows the ID already.
+		if call, ok := errors.AsType[*peer.CallError](err); ok {
+			err = call.Err // The caller shows the ID already.
+		}
+		n.Problem = err.Error()
 		return n
 	}
 	n.Alive = true

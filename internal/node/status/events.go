@@ -22,7 +22,7 @@ const eventsMethod rpc.Method[rpc.Empty, *api.EventList] = "events"
 // The check can miss an outage that is shorter than this.
 const livenessInterval = time.Second
 
-// EventReporter records node events, and merges the events of all nodes.
+// EventReporter records node and gateway events, and merges the events of all nodes.
 type EventReporter struct {
 	node *Reporter
 	log  *audit.Log
@@ -108,11 +108,12 @@ func (s *EventReporter) NodeAddress(id unkai.NodeID) string {
 	return cmp.Or(s.node.Members.HostName(id), s.node.Members.PeerAddr(id))
 }
 
-// WatchNodes adds an event whenever a member goes down or comes back, until ctx ends.
+// WatchNodes adds an event whenever a member or gateway goes down or comes back, until ctx ends.
 func (s *EventReporter) WatchNodes(ctx context.Context) {
 	// The boot ID of each member that this node has reached, or 0 while the member is down. A new
 	// boot ID reveals a restart between two checks.
 	var bootIDs map[unkai.NodeID]uint64
+	var gateways gatewayStates
 	for {
 		current := map[unkai.NodeID]uint64{}
 		for _, id := range s.node.Members.Topology().NodeIDs() {
@@ -132,6 +133,7 @@ func (s *EventReporter) WatchNodes(ctx context.Context) {
 			}
 		}
 		bootIDs = current
+		gateways = gateways.update(s.node.roster.listExpected(), s.node.connectedGateways(), s.log.Add)
 		s.node.outages.update(s.node.Members.Topology().NodeIDs(), s.node.Members.IsReachable)
 		if wait.Sleep(ctx, livenessInterval) != nil {
 			return
@@ -141,4 +143,32 @@ func (s *EventReporter) WatchNodes(ctx context.Context) {
 
 func (s *EventReporter) addNodeEvent(action string, id unkai.NodeID) {
 	s.log.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.NodeAddress(id)})
+}
+
+// gatewayStates holds the process ID of each gateway that has been connected to this node, or 0 while it is not. A new
+// ID reveals a restart between two checks.
+type gatewayStates map[api.Subject]unkai.NodeID
+
+// update returns the current states, and adds an event for each gateway that has disconnected or returned.
+func (previous gatewayStates) update(
+	expected []expectedGateway, connected map[unkai.NodeID]string, add func(api.Event),
+) gatewayStates {
+	current := gatewayStates{}
+	for _, g := range expected {
+		if _, isConnected := connected[g.id]; isConnected {
+			current[g.subject()] = g.id
+		} else if _, wasConnected := previous[g.subject()]; wasConnected {
+			current[g.subject()] = 0
+		}
+	}
+	for gateway, before := range previous {
+		now := current[gateway]
+		if before != now && before != 0 {
+			add(api.Event{Kind: api.EventGateway, Action: "gateway down", Target: gateway.ID})
+		}
+		if before != now && now != 0 {
+			add(api.Event{Kind: api.EventGateway, Action: "gateway up", Target: gateway.ID})
+		}
+	}
+	return current
 }

@@ -204,6 +204,19 @@ func (r *gatewayRoster) listExpected() (out []expectedGateway) {
 	return out
 }
 
+// listDisconnected returns the expected gateways that are not among the connected ones.
+func (r *gatewayRoster) listDisconnected(connected map[unkai.NodeID]string) (out []api.DisconnectedGateway) {
+	for _, g := range r.listExpected() {
+		if _, isConnected := connected[g.id]; !isConnected {
+			age := g.Age.Round(time.Second).Seconds()
+			out = append(out, api.DisconnectedGateway{
+				Host: g.Host, Listen: g.Listen, HasStopped: g.HasStopped, SecondsAgo: age,
+			})
+		}
+	}
+	return out
+}
+
 // remove applies an operator's removal.
 func (r *gatewayRoster) remove(ids []unkai.NodeID) {
 	r.mu.Lock()

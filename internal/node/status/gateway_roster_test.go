@@ -180,3 +180,35 @@ func TestRestartProbesGatewaysThatMayBeRunning(t *testing.T) {
 		t.Errorf("got %v, want gateway 1", got)
 	}
 }
+
+func TestGatewayEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var roster gatewayRoster
+		var states gatewayStates
+		for i, step := range []struct {
+			connected    unkai.NodeID // 0 for none
+			events       string
+			disconnected int
+		}{
+			{1, "[]", 0},
+			{0, "[gateway down app (:1)]", 1},
+			{0, "[]", 1},
+			{2, "[gateway up app (:1)]", 0},
+			{3, "[gateway down app (:1) gateway up app (:1)]", 0}, // A restart between two checks
+		} {
+			time.Sleep(time.Second)
+			connected := map[unkai.NodeID]string{}
+			if step.connected != 0 {
+				connected[step.connected] = "10.0.0.1"
+				reportTo(&roster, step.connected, "app", false)
+			}
+			var events []string
+			add := func(e api.Event) { events = append(events, e.Action, e.Target) }
+			states = states.update(roster.listExpected(), connected, add)
+			disconnected := roster.listDisconnected(connected)
+			if fmt.Sprint(events) != step.events || len(disconnected) != step.disconnected {
+				t.Errorf("step %d: got the events %v and the disconnected gateways %v", i, events, disconnected)
+			}
+		}
+	})
+}

@@ -81,6 +81,11 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing fu
 	for i := range r.RedisProblems {
 		texts = append(texts, &r.RedisProblems[i])
 	}
+	r.RedisRefusals = slices.Clone(r.RedisRefusals[:min(len(r.RedisRefusals), api.MaxRedisProblems)])
+	for i := range r.RedisRefusals {
+		refusal := &r.RedisRefusals[i]
+		texts = append(texts, &refusal.Command, &refusal.Reason, &refusal.Remedy)
+	}
 	for i := range r.Unreachable {
 		texts = append(texts, &r.Unreachable[i])
 	}

@@ -36,6 +36,8 @@ type processReport struct {
 	Down map[string]time.Duration `json:"down,omitempty"`
 	// Users holds the connections of each user with clients.
 	Users map[string]int `json:"users,omitempty"`
+	// Refusals holds the commands that the node has recently refused.
+	Refusals []api.Refusal `json:"refusals,omitempty"`
 	// Findings holds those about the node itself, the gateways that cannot reach the caller, and the peers to which
 	// the node cannot connect.
 	Findings []api.Finding `json:"findings,omitempty"`
@@ -66,6 +68,7 @@ func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport
 	}
 	if sources := s.servingSources(); sources != nil {
 		r.ServedRate = sources.HotKeys.TotalRate()
+		r.Refusals = sources.Frontend.RecentRefusals()
 		r.Users = sources.Frontend.CountUserConnections()
 	}
 	return r, nil
@@ -119,6 +122,7 @@ func addProcesses(nodes []api.Node, reports []*processReport) {
 		}
 		nodes[i].Process = &r.Process
 		nodes[i].ServedRate = r.ServedRate
+		nodes[i].RedisRefusals = r.Refusals
 		for id, d := range r.Down {
 			down[id] = max(down[id], d) // A node that started later knows only part of an outage.
 		}

@@ -23,13 +23,14 @@ const (
 	classChange   class = iota // Requests that took effect or may have
 	classRejected              // Requests without effect, which any client can send
 	classState                 // Node and job events
+	classGateway               // Gateway events, which a large deployment has in bursts
 	classRead                  // Successful bulk reads
 	numClasses
 )
 
 // maxEvents limits the recent events of each class.
 // It bounds the memory of a Log. A new event then replaces the oldest one of its class.
-var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64, classRead: 64}
+var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64, classGateway: 64, classRead: 64}
 
 // maxFieldLen limits each string of an event, in bytes. Clients choose most of them.
 const maxFieldLen = 512
@@ -45,6 +46,8 @@ func MayHaveTakenEffect(e *api.Event) bool {
 
 func classify(e *api.Event) class {
 	switch {
+	case e.Kind == api.EventGateway:
+		return classGateway
 	case e.Kind != api.EventAudit:
 		return classState
 	case e.IsBulkRead() && e.Outcome == api.OutcomeOK:
@@ -157,14 +160,14 @@ func (l *Log) Recent() []api.Event {
 }
 
 // Merge sorts the events of one or more logs, newest first, and applies the limits. Several nodes
-// observe each node's failure and return, so Merge keeps only the first report of each. It reorders
-// events.
+// observe the failure and return of each node or gateway, so Merge keeps only the first report of each.
+// It reorders events.
 func Merge(events []api.Event) []api.Event {
 	slices.SortStableFunc(events, func(a, b api.Event) int { return cmp.Compare(a.Time, b.Time) })
-	lastAction := map[string]string{} // By node ID
+	lastAction := map[string]string{} // By target
 	var unique []api.Event
 	for _, e := range events {
-		if e.Kind == api.EventNode {
+		if e.Kind == api.EventNode || e.Kind == api.EventGateway {
 			if lastAction[e.Target] == e.Action {
 				continue
 			}

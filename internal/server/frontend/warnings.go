@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -111,11 +112,17 @@ func (s *Server) listWarnings() (out []api.Finding) {
 	return out
 }
 
+// RecentRefusals returns the latest refusals, for the reports about the whole cluster.
+func (s *Server) RecentRefusals() []api.Refusal {
+	recent := slices.DeleteFunc(s.Refusals(), func(r api.Refusal) bool { return r.SecondsAgo >= problemTTL.Seconds() })
+	return recent[:min(len(recent), api.MaxRedisProblems)]
+}
+
 // ListRedisProblems describes the warnings and the latest refusals, for the reports about the whole cluster.
 func (s *Server) ListRedisProblems() []string {
 	problems := finding.ListWarnings(s.listWarnings(), api.Subject{} /* self */)
-	for _, r := range s.Refusals() {
-		if len(problems) < api.MaxRedisProblems && r.SecondsAgo < problemTTL.Seconds() {
+	for _, r := range s.RecentRefusals() {
+		if len(problems) < api.MaxRedisProblems {
 			problems = append(problems, "refused "+r.Describe()+": "+r.Remedy)
 		}
 	}

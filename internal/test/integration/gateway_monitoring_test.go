@@ -90,6 +90,15 @@ func TestTargetsKeepProcessesThatAreDown(t *testing.T) {
 		if err := gateways[0].Stop(context.Background()); err != nil {
 			t.Error(err)
 		}
+		time.Sleep(2 * time.Second)
+		if got := fetchNodes(t, n).DisconnectedGateways; len(got) != 1 || !got[0].HasStopped {
+			t.Errorf("after a shutdown, the disconnected gateways are %+v", got)
+		}
+		events := fetchReport[api.EventList](t, n, "/v1/events").Events
+		events = slices.DeleteFunc(events, func(e api.Event) bool { return e.Kind != api.EventGateway })
+		if len(events) != 1 || events[0].Action != "gateway down" {
+			t.Errorf("after a shutdown, the gateway events are %+v", events)
+		}
 		c.wan.setCut(1, true)
 		time.Sleep(2 * time.Minute)
 		if count("nodes") != 6 || count("gateways") != 2 {
@@ -98,6 +107,9 @@ func TestTargetsKeepProcessesThatAreDown(t *testing.T) {
 		for _, m := range fetchNodes(t, n).Nodes {
 			if isDown := m.DownSeconds > 100 && m.DownSeconds < 125; isDown != (m.Zone == zoneName(1)) {
 				t.Errorf("a node in zone %s has been down for %v s", m.Zone, m.DownSeconds)
+			}
+			if strings.HasPrefix(m.Problem, "node "+m.ID) {
+				t.Errorf("the problem repeats the node's ID: %s", m.Problem)
 			}
 		}
 		if err := gateways[1].Stop(context.Background()); err != nil {
