@@ -37,6 +37,7 @@ func (s *Server) authorize(
 	if httpErr != nil {
 		return nil, httpErr
 	}
+	describeGrantToPage(w, r, grant)
 	if httpErr := s.checkGrant(r, grant, required); httpErr != nil {
 		return nil, httpErr
 	}

@@ -122,6 +122,11 @@ func TestPageFollowsChanges(t *testing.T) {
 	t.Run("outage", func(t *testing.T) { testOutage(t, b) })
 	t.Run("hung node", func(t *testing.T) { testHungNode(t, b) })
 	t.Run("permissions", func(t *testing.T) { testPermissionChanges(t, b) })
+	t.Run("pending login", func(t *testing.T) { testPendingLogin(t, b) })
+	t.Run("keys after a failure", func(t *testing.T) { testKeysAfterFailure(t, b) })
+	t.Run("revoked prefix", func(t *testing.T) { testRevokedPrefix(t, b) })
+	t.Run("moved key", func(t *testing.T) { testMovedKey(t, b) })
+	t.Run("contrast", func(t *testing.T) { testContrast(t, b) })
 	t.Run("new node", func(t *testing.T) { testNewNode(t, b) })
 }
 
@@ -133,7 +138,7 @@ func testOutage(t *testing.T, b *browser) {
 		}
 	}
 	for _, outage := range []http.HandlerFunc{
-		func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		dropConnection,
 		proxyPage(http.StatusBadGateway),
 		proxyPage(http.StatusOK),
 	} {
@@ -233,6 +238,11 @@ func TestPageNamesWhatItShows(t *testing.T) {
 	b := startBrowser(t)
 	t.Run("verdict", func(t *testing.T) { testVerdict(t, b) })
 	t.Run("key count", func(t *testing.T) { testKeyCount(t, b) })
+	t.Run("inexact key count", func(t *testing.T) { testInexactKeyCount(t, b) })
+	t.Run("namespaces", func(t *testing.T) { testNamespaceNotes(t, b) })
+	t.Run("gateways", func(t *testing.T) { testGatewayRows(t, b) })
+	t.Run("missing figures", func(t *testing.T) { testMissingFigures(t, b) })
+	t.Run("events", func(t *testing.T) { testEventNames(t, b) })
 	t.Run("locate", func(t *testing.T) { testLocate(t, b) })
 	t.Run("reported keys", func(t *testing.T) { testReportedKeys(t, b) })
 	t.Run("text", func(t *testing.T) { testUserText(t, b) })
@@ -265,7 +275,7 @@ func testVerdict(t *testing.T, b *browser) {
 	const downNode = `{"id": "00000000000000bb", "name": "db3:11011", "peer": "", "present": 0},`
 	site.respond("/v1/nodes", "{"+verdict+fmt.Sprintf(rest, downNode))
 	b.open(t, site.url)
-	visible := b.waitForText(t, "✕ <i>app2\nlost", "Blocked", "! db1:11011\nnot serving")
+	visible := b.waitForText(t, "Blocked", "! db1:11011\nnot serving")
 	expectNoText(t, visible, "as planned", "a symptom", "a repetition")
 	b.expectValue(t, `document.querySelector('#health > div').innerText.replace(/\n+/g, '|')`, strings.Join([]string{
 		"Unavailable: 1 of 2 nodes is down (db3:11011), so no key has a quorum",

@@ -58,10 +58,12 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 	list.LastBackupAt = time.Now().Add(-3 * time.Hour).UnixMilli()
 	list.Nodes[0].Process = &api.Process{CPU: 0.5, Cores: 2, MemoryBytes: 300 << 20, CertificateExpires: "2020-01-01T00:00:00Z"}
 	list.Nodes[0].ServedRate = 4321
-	list.Nodes[0].RedisProblems = []string{"refused Redis <i>MSET (several keys), 3000 times: use SET"}
+	list.Nodes[0].RedisRefusals = []api.Refusal{{Command: "<i>mset", Reason: "keys (several)", Count: 3000}}
+	refusals := []api.Refusal{{Command: "<i>mset", Reason: "keys (several)", Count: 3}}
 	list.Nodes[1].DownSeconds = 125
 	list.Nodes[0].ClientAddresses.Redis = "<i>db:6379"
-	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused Redis <i>MSET (several keys), 3 times: use SET"}}}, {Address: "10.0.1.2"}}
+	report := &api.GatewayReport{Host: "<i>app1", Listen: ":11211", Connections: 5, RedisRefusals: refusals}
+	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: report}, {Address: "10.0.1.2"}}
 	list.Verdict = verdict.New(verdict.Input{
 		Tolerance: list.FaultTolerance, Findings: verdict.ListFaults(list.FaultTolerance),
 	})
@@ -172,6 +174,7 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 	}
 	top := &topology.Topology{AuthRequired: true, Users: []topology.User{
 		{Name: "app", Permissions: access.Read, Prefixes: [][]byte{[]byte("cart:")}, PasswordHash: string(hash)},
+		{Name: "clerk", Permissions: access.Read, Prefixes: [][]byte{[]byte("stock:")}, PasswordHash: string(hash)},
 		{Name: "ops", Grant: access.FullAccess, PasswordHash: string(hash)},
 		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
 	}}
@@ -252,6 +255,10 @@ func TestPageInABrowser(t *testing.T) {
 	t.Run("tables", func(t *testing.T) { testTables(t, b) })
 	t.Run("key browser", func(t *testing.T) { testKeyBrowser(t, b) })
 	t.Run("restricted users", func(t *testing.T) { testRestrictedUsers(t, b) })
+	t.Run("TLS", func(t *testing.T) { testTLS(t, b) })
+	t.Run("reverse proxy", func(t *testing.T) { testReverseProxy(t, b) })
+	t.Run("links to other hosts", func(t *testing.T) { testLinksToOtherHosts(t, b) })
+	t.Run("grid", func(t *testing.T) { testGrid(t, b) })
 	t.Run("foreign origins", func(t *testing.T) { testForeignOrigins(t, b) })
 }
 
@@ -267,7 +274,7 @@ func testOverview(t *testing.T, b *browser) {
 		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
 	} {
 		b.open(t, startPageSite(t, degradedCluster{nodes: c.nodes, job: c.job}, "ops").url)
-		b.waitForText(t, append(c.wantText, "<b>c", "<i>MSET", "3,003", "down for 2m5s", "3h0m ago", "Expired", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
+		b.waitForText(t, append(c.wantText, "<b>c", "<I>MSET 3,003 times: keys (several)", "down for 2m5s", "3h0m ago", "Expired", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
 		if got := b.evaluate(t, `document.querySelectorAll('span.cell').length`); got != c.cells {
 			t.Errorf("%d nodes: got %s cells, want %s", c.nodes, got, c.cells)
 		}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"unkai/internal/core/access"
 )
 
 // The sources of the status page.
@@ -54,6 +56,15 @@ func elementHash(html, element string) string {
 	text, _, _ := strings.Cut(rest, "</"+element+">")
 	hash := sha256.Sum256([]byte(text))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(hash[:]) + "'"
+}
+
+// describeGrantToPage sends the status page a digest of its user's permissions. The page does not poll keys, so it
+// relies on a new digest to learn that it must fetch them again.
+func describeGrantToPage(w http.ResponseWriter, r *http.Request, grant *access.Grant) {
+	if r.Header.Get(pageHeader) != "" {
+		digest := sha256.Sum256(fmt.Append(nil, grant))
+		w.Header().Set("Unkai-Page-Permissions", base64.StdEncoding.EncodeToString(digest[:]))
+	}
 }
 
 // newIndexHandler serves the status page to browsers and the route list to other clients. A gateway

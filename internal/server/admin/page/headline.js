@@ -76,6 +76,13 @@ function renderNoResponse() {
   renderHeadline('warn', `${ownName} does not respond`, paragraph(outage && `${outage.message} `, 'The state of the cluster is unknown.'), otherPagesLine())
 }
 
+// renderPendingLogin explains a request that hangs although the node runs.
+function renderPendingLogin() {
+  document.body.className = 'old'
+  render('seen')
+  renderHeadline('unknown', 'A login is pending', paragraph("Enter your username and password in the browser's prompt. If it shows none, the node is running but slow to respond."))
+}
+
 // renderOutdated dims the data from before the page was hidden.
 function renderOutdated() {
   document.body.className = 'old'

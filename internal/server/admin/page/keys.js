@@ -1,5 +1,5 @@
 // The read-only key browser. Its state is in the URL fragment, so links and the Back button work.
-// It reads keys only when the user acts, never on a timer.
+// It does not poll: it reads keys when the user acts, when the user's permissions change, and after a failure.
 const pageSize = 50, maxRequestsPerPage = 5, maxConditions = 4
 const maxTextBytes = 64 << 10, maxHexBytes = 4 << 10, maxSiblingsBytes = 8 << 20
 
@@ -177,37 +177,42 @@ function fillSearchForm({prefix, where}) {
 // listing is the page of keys on display. Opening one of its keys does not fetch it again.
 let listing = null, keysGeneration = 0
 
-async function showKeys() {
+const describeAccess = () => loginError ? 'logged out' : permissionsDigest
+
+// showKeys shows the keys and the value of the current link. A reload leaves the form and the scroll position alone.
+async function showKeys(isReload = false) {
   const state = parseKeysLink(), link = keysLink({...state, key: ''}), generation = ++keysGeneration
   const renderIfCurrent = (id, ...content) => generation === keysGeneration && render(id, content), loading = () => element('p.quiet', null, 'Loading …')
-  if (listing?.link !== link) {
-    listing = {link, page: fetchKeyPage(state)}
+  const isNewLink = listing?.link !== link
+  if (isNewLink) {
     fillSearchForm(state)
     render('key-list', loading())
   }
+  if (isNewLink || isReload) listing = {link, page: fetchKeyPage(state), access: describeAccess()}
   const shown = listing, showError = error => {
-    shown.hasFailed = true
+    const isLasting = [400, 401, 403, 404].includes(error.code)
+    if (!isLasting) shown.failedAt = Date.now()
     return errorPanel(error)
   }
   listing.page.then(page => keyListPanel(state, page), showError).then(panel => renderIfCurrent('key-list', panel))
   $('value').hidden = !state.key
   if (!state.key) return render('value')
   const title = () => [element('h2', null, 'Value'), element('p.name', null, byteText(state.key))]
-  render('value', title(), loading())
+  if (!isReload) render('value', title(), loading())
   renderIfCurrent('value', title(), await fetchValuePanel(state.key).catch(showError))
-  if (generation === keysGeneration) $('value').scrollIntoView({block: 'nearest'})
+  if (!isReload && generation === keysGeneration) $('value').scrollIntoView({block: 'nearest'})
 }
 
-// retryKeys fetches the keys again unless they are on display, and the user may still see them.
-function retryKeys() {
-  if (listing && !listing.hasFailed && !loginError) return
-  listing = null
-  showKeys()
+// refreshKeys reloads the keys if the user's permissions have changed, or if a failure may have ended.
+function refreshKeys(hasNodeChanged) {
+  if (!listing) return showKeys()
+  const isRetryDue = listing.failedAt && (hasNodeChanged || Date.now() - listing.failedAt >= retryInterval)
+  if (isRetryDue || listing.access !== describeAccess()) showKeys(true)
 }
 
 // refreshIndexHints lists the fields that a condition can use.
 async function refreshIndexHints() {
-  const indexes = (await poll('/v1/indexes', 60000)).data?.indexes || []
+  const indexes = (await poll('/v1/indexes', 60000, permissionsDigest)).data?.indexes || []
   render('index-hints', indexes.length > 0 && note('Indexed fields: ', indexes.map((x, i) => [i > 0 && ', ', userText(x.field), ' in ', prefixLink(x.prefix)])))
 }
 

@@ -20,24 +20,28 @@ function renderFailure(error) {
 
 // lastOutcome is how the last request for the nodes ended. A change can end the errors of the key browser.
 let lastOutcome = null
+// lastEpoch is that of the last topology. A change can move the located key.
+let lastEpoch = null
 
 async function refreshView(view) {
   const maxAge = view === 'overview' ? 0 : slowInterval()
   const nodes = await poll('/v1/nodes', maxAge, view) // Sent alone, so the browser prompts for credentials only once.
   const outcome = nodes.error ? nodes.error.code || 'no response' : 'ok'
-  if (outcome !== lastOutcome && currentView() === 'keys') retryKeys()
+  if (currentView() === 'keys') refreshKeys(outcome !== lastOutcome)
   lastOutcome = outcome
   const status = nodes.error ? nodes : await poll('/v1/status', maxAge), d = status.error ? null : nodes.data
   if (d) {
     updateNodeNames(d.nodes)
     rememberPages(d, status.data)
+    if (d.epoch !== lastEpoch) showLocation()
+    lastEpoch = d.epoch
   }
   if (d || view !== 'overview') await views.get(view)(d, status.data)
   const error = loginError || outage || status.error
   if (error) return renderFailure(error)
   renderVerdict(d)
   const keys = estimateUsage(d)
-  render('size', [pluralize(d.survival.nodes, 'node'), keys && `${keys.qualifier}${pluralize(keys.count, 'key')}`, `${pluralize(d.quorum.n, 'replica')} of each key`].filter(Boolean).join(' · '))
+  render('size', [pluralize(d.survival.nodes, 'node'), keys && `${keys.qualifier}${pluralize(keys.count, 'key')}${d.hash_tags ? ' (each hash tag counts as one)' : ''}`, `${pluralize(d.quorum.n, 'replica')} of each key`].filter(Boolean).join(' · '))
   render('seen', `reported by ${ownName}, ${new Date(nodes.fetchedAt).toLocaleTimeString()}`)
   showOverview(view === 'overview' ? 'rendered' : overviewState === 'rendered' ? 'rendered' : 'loading')
   $('find').hidden = false
@@ -74,14 +78,29 @@ async function describeLocation(key) {
   const exists = await requestKey(encodeUTF8(key)).then(r => r.body.cancel().then(() => true), error => error.reason === 'key_not_found' ? false : null)
   const link = element('a.name', {href: keysLink({prefix: key, key: encodeUTF8(key)})}, userText(key))
   const start = exists === null ? ['If ', link, ' exists, it is'] : exists ? [link, ' is'] : [link, ' does not exist. It would be']
-  return [start, ` stored on ${names(where.replicas)}.`, where.joining && ` Its bucket is migrating to ${names(where.joining)}.`]
+  return [start, ` stored on ${names(where.replicas)}.`, where.joining && ` Its bucket is migrating to ${names(where.joining)}.`, ' ', quiet(`As of ${new Date().toLocaleTimeString()}.`)]
+}
+
+let locatedKey = '', locationGeneration = 0
+async function showLocation() {
+  const generation = ++locationGeneration
+  const text = locatedKey && await describeLocation(locatedKey).catch(error => userLines(error.message))
+  if (generation === locationGeneration) render('found', text)
+}
+
+async function explainHang() {
+  if (document.hidden || !isHanging()) return
+  const isRunning = await isNodeRunning()
+  if (!isHanging()) return
+  if (isRunning) renderPendingLogin()
+  else renderFailure(new NoResponseError())
 }
 
 $('node-filter').addEventListener('change', refresh)
-$('find').addEventListener('submit', async event => {
+$('find').addEventListener('submit', event => {
   event.preventDefault()
-  const key = $('key').value
-  render('found', key && await describeLocation(key).catch(error => userLines(error.message)))
+  locatedKey = $('key').value
+  showLocation()
 })
 document.addEventListener('keydown', event => {
   if (event.key !== '/' || event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey || event.altKey) return
@@ -95,5 +114,5 @@ document.addEventListener('visibilitychange', () => {
   refresh()
 })
 addEventListener('hashchange', navigate)
-setInterval(() => !document.hidden && isHanging() && renderFailure(new NoResponseError()), 1000)
+setInterval(explainHang, 1000)
 navigate()

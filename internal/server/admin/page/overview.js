@@ -9,7 +9,8 @@ function updateNodeNames(all) {
   nodeNames = new Map(all.map(n => [n.id, address(n) && times.get(address(n)) === 1 ? address(n) : n.id]))
 }
 const nodeName = (id, peer) => nodeNames.get(id) || peer || id
-const replaceNodeIDs = text => text.replace(/\b[0-9a-f]{16}\b/g, id => nodeName(id))
+const nodeIDPattern = /\b[0-9a-f]{16}\b/g
+const replaceNodeIDs = text => text.replace(nodeIDPattern, id => nodeName(id))
 const abbreviateList = names => names.length > 4 ? `${names.slice(0, 3).join(', ')} and ${names.length - 3} more` : names.join(', ')
 
 // describeJob returns the command that starts the job, or a phrase if verbose is set.
@@ -130,7 +131,7 @@ function placementPanel(d, releases) {
   if (all.length <= maxRows) {
     return [nodeTable(all, true), (d.moving > 0 || all[0].s[3] === 0) && element('div.legend.less', null, legendItem('holds', 'stored'), d.moving > 0 && legendItem('comes', 'incoming'), all[0].s[3] === 0 && legendItem('gone', 'on a node that is down')), d.gateways > 0 && note('Ops/s includes the work for gateways. Errors counts direct clients in the last hour.'), d.answering.some(a => a.replicas < d.quorum.n) && replicaHistogram(d)]
   }
-  const zones = Map.groupBy ? Map.groupBy(all, a => a.n.zone || '') : all.reduce((m, a) => m.set(a.n.zone || '', [...(m.get(a.n.zone || '') || []), a]), new Map())
+  const zones = Map.groupBy(all, a => a.n.zone || '')
   const order = [...zones].sort(([a], [b]) => a.localeCompare(b, 'en', {numeric: true}))
   const kinds = [['away', '✕', 'down'], ['needed', '▲', 'must stay up'], ['odd', '', 'see below'], ['ok', '', d.survival.restart_unconfirmed ? 'up' : 'safe to restart']]
   const flagged = all.filter(a => a.s[3] < 5 && a.s[2] !== 'needed' || a.n.alive && (isNearlyFull(a.n) || (latest.get(a.n.id) || {}).failed))
@@ -176,57 +177,44 @@ function clientPortsPanel(d) {
   ]
 }
 
-// groupRefusals adds up the refusals that several processes report. Other texts become groups without a count.
+// groupRefusals adds up the refusals that several processes report for the same command and reason.
 function groupRefusals(d) {
   const sources = [...d.nodes.map(n => [nodeName(n.id), n]), ...(d.gateway_list || []).map(g => [gatewayName(g), g.report])]
-  const groups = new Map()
-  for (const [name, report] of sources) {
-    for (const text of report?.redis_problems || []) {
-      const [, command, reason, count, remedy] = text.match(/^refused Redis (.*?) \((.*?)\), (\d+) times?: (.*)$/s) || [text, '', text, 0, '']
-      const key = `${command} ${reason}`, group = groups.get(key) || {command, reason, remedy, count: 0, names: []}
-      group.count += Number(count)
-      group.names.push(name)
-      groups.set(key, group)
-    }
-  }
-  return [...groups.values()].sort((a, b) => Boolean(a.command) - Boolean(b.command) || b.count - a.count)
+  const all = sources.flatMap(([name, report]) => (report?.redis_refusals || []).map(r => ({...r, name})))
+  const groups = Map.groupBy(all, r => `${r.command} ${r.reason}`)
+  return [...groups].map(([id, list]) => ({...list[0], id, count: sum(list.map(r => r.count)), names: list.map(r => r.name)})).sort((a, b) => b.count - a.count)
 }
 
 function refusalsPanel(groups) {
   const maxGroups = 10
-  const sources = g => element('div.quiet', null, 'At ', userText(abbreviateList(g.names)))
-  const entry = g => !g.command ? element('div', null, element('span.thin', null, userText(g.reason)), sources(g)) : element('details', {'data-id': `${g.command} ${g.reason}`},
-    element('summary.inline', null, element('b', null, userText(g.command)), ` ${pluralize(g.count, 'time')}: `, userText(g.reason.replaceAll('_', ' '))),
-    userText(g.remedy), sources(g))
+  const entry = g => element('details', {'data-id': g.id},
+    element('summary.inline', null, element('b', null, userText(g.command.replaceAll('|', ' ').toUpperCase())), ` ${pluralize(g.count, 'time')}: `, userText(g.reason.replaceAll('_', ' '))),
+    userText(g.remedy), element('div.quiet', null, 'At ', userText(abbreviateList(g.names))))
   return [
     groups.slice(0, maxGroups).map(entry),
     groups.length > maxGroups && note(`and ${number(groups.length - maxGroups)} more`),
   ]
 }
 
-// missingGatewayStates describes the findings about gateways that have no connection to the cluster.
-const missingGatewayStates = {gateway_lost: 'lost: it has disappeared without a graceful shutdown', gateway_stopped: 'stopped'}
-// A finding about the cluster counts the gateways that the list omits.
-const listMissingGateways = d => d.findings.filter(f => missingGatewayStates[f.code] && f.subject.kind === 'gateway')
-
 function gatewaysPanel(d) {
-  const list = d.gateway_list || [], missing = listMissingGateways(d), maxGateways = 100, headings = [...processHeadings, 'Clients']
-  const missingRow = f => element(f.code === 'gateway_lost' ? 'tr.dead' : 'tr', null,
-    element('td', null, element('span.name', {title: escapeInvisible(f.subject.id)}, '✕\u00a0', userText(f.subject.name || f.subject.id)), element('div.quiet', null, missingGatewayStates[f.code])),
+  const list = d.gateway_list || [], missing = d.disconnected_gateways || [], maxGateways = 100, headings = [...processHeadings, 'Clients']
+  const missingRow = g => element(g.stopped ? 'tr' : 'tr.dead', null,
+    element('td', null, element('span.name', null, '✕\u00a0', userText(formatGateway(g))), element('div.quiet', null, `${g.stopped ? 'stopped' : 'disconnected; last report'} ${formatDuration(g.seconds_ago)} ago`)),
     figureCells(headings, []))
   if (!list.length && !missing.length) return element('p.quiet', null, `${pluralize(d.gateways, 'gateway')}; details unknown`)
+  const omitted = sum([list, missing].map(gateways => Math.max(0, gateways.length - maxGateways)))
   const row = g => {
     const r = g.report, p99 = r?.process && Math.max(r.latencies?.reads?.p99_seconds || 0, r.latencies?.writes?.p99_seconds || 0)
     const details = r ? [`${g.address}, version `, userText(r.version), `, up ${formatDuration(r.uptime_seconds)}`] : 'connected, but has not reported recently'
     return element('tr', null,
-      element('td', null, element('span.name', {title: r ? `listens on ${escapeInvisible(r.listen)}` : ''}, userText(gatewayName(g))), element('div.quiet', null, details)),
+      element('td', null, element('span.name', null, userText(gatewayName(g))), element('div.quiet', null, details)),
       figureCells(headings, r ? [...processFigures(r.reads_per_second + r.writes_per_second, p99, r.failures, r.process), number(r.connections)] : []))
   }
   return [
     element('div.scroll', null, element('table.list.figures', null,
       element('tr', null, element('th', null, 'Gateway'), headings.map(h => element('th.n', null, h))), missing.slice(0, maxGateways).map(missingRow), list.slice(0, maxGateways).map(row))),
     note('Errors counts from the start of each gateway.'),
-    list.length > maxGateways && note(`and ${number(list.length - maxGateways)} more`),
+    omitted > 0 && note(`and ${number(omitted)} more`),
   ]
 }
 
@@ -296,8 +284,12 @@ function describeConnections(d, nodeID) {
 
 function historyPanel(d, status) {
   const nodeID = $('node-filter').value, samples = mergeSamples(d, nodeID)
-  if (!samples.length) return [element('p', null, element('b', null, 'Operations/s: unknown')), element('p.quiet', null, 'No samples yet. Nodes take one every 10 seconds.')]
-  const last = samples.at(-1), ms = (v, rate) => v === null ? (rate === 0 && !last.partial ? 'none' : 'unknown') : `${number(v)}\u00a0ms`
+  if (!samples.length) {
+    const isDown = d.nodes.some(n => n.id === nodeID && !n.alive)
+    const reason = isDown ? `${nodeName(nodeID)} is down, so its history is unavailable.` : 'No samples yet. Nodes take one every 10 seconds.'
+    return [element('p', null, element('b', null, 'Operations/s: unknown')), element('p.quiet', null, reason)]
+  }
+  const last = samples.at(-1), ms = (v, rate) => rate === 0 && !last.partial ? 'none' : v === null ? 'unknown' : `${number(v)}\u00a0ms`
   const lastPartial = samples.findLast(s => s.partial)
   const trips = (status.links || []).filter(l => l.up && l.round_trip_seconds), slowest = trips.sort((a, b) => b.round_trip_seconds - a.round_trip_seconds)[0]
   return [
@@ -336,7 +328,7 @@ async function refreshOverview(d, status) {
   render('left', timeLeft && texts(timeLeft))
   render('nodes', placementPanel(d, upgrade.data?.nodes || []), retiredNodesNote(d))
   renderCard('refusals', refusals.length > 0 && refusalsPanel(refusals))
-  renderCard('gateways', (d.gateways > 0 || listMissingGateways(d).length > 0) && gatewaysPanel(d))
+  renderCard('gateways', (d.gateways > 0 || d.disconnected_gateways?.length > 0) && gatewaysPanel(d))
   renderCard('jobs', jobs.error ? errorPanel(jobs.error, 'monitor') : jobs.data.ended?.length > 0 && recentJobsPanel(jobs.data))
   renderFeed('rates', history, () => historyPanel(d, status))
   renderFeed('hot', hot, hotKeysPanel)

@@ -12,22 +12,30 @@ let loginError = null
 let outage = null, lastResponseAt = 0
 const pendingRequests = new Set(), staleAfter = 12000 // milliseconds
 
-// isHanging is false before the first response, which can wait for the login dialog.
-const isHanging = () => lastResponseAt > 0 && [...pendingRequests].some(r => Date.now() - Math.max(r.sentAt, lastResponseAt) > staleAfter)
+// permissionsDigest changes whenever the user's permissions do.
+let permissionsDigest = null
+
+const isHanging = () => [...pendingRequests].some(r => Date.now() - Math.max(r.sentAt, lastResponseAt) > staleAfter)
+
+// A request stays pending while the browser prompts for a password, just as if the node hung. isNodeRunning tells the
+// two apart with a request that cannot cause a prompt. A proxy may require a login even for that one.
+const isNodeRunning = () => fetch(new URL('/healthz', location.origin), {cache: 'no-store', credentials: 'omit', signal: AbortSignal.timeout(2000)})
+  .then(r => r.ok || r.status === 401, () => false)
 
 // fetchFromNode throws a NoResponseError unless the response is the node's own, or asks for a login.
 async function fetchFromNode(path) {
-  const pending = {sentAt: Date.now()}
+  const pending = {sentAt: Date.now()}, signal = AbortSignal.timeout(60000)
   pendingRequests.add(pending)
-  // fetch rejects a URL that contains credentials, so resolve against the origin. The timeout
-  // includes the time that the user spends in the login dialog. The key routes require Unkai-Page.
-  const r = await fetch(new URL(path, location.origin), {cache: 'no-store', headers: {'Unkai-Page': '1'}, signal: AbortSignal.timeout(60000)}).catch(() => null)
+  // fetch rejects a URL that contains credentials, so resolve against the origin. The key routes require Unkai-Page.
+  const r = await fetch(new URL(path, location.origin), {cache: 'no-store', headers: {'Unkai-Page': '1'}, signal}).catch(() => null)
   pendingRequests.delete(pending)
+  if (!r && signal.aborted && await isNodeRunning()) return fetchFromNode(path) // The timeout includes the time in the prompt.
   // The node never sends HTML on these routes, and gives each error a code.
   const isFromProxy = r && r.status !== 401 && (r.headers.get('Content-Type')?.startsWith('text/html') || r.status >= 400 && !r.headers.has('Unkai-Error'))
   outage = !r ? new NoResponseError('The connection failed.') : isFromProxy ? new NoResponseError(`A proxy responded instead, with status ${r.status}.`) : null
   if (outage) throw outage
   lastResponseAt = Date.now()
+  permissionsDigest = r.headers.get('Unkai-Page-Permissions') ?? permissionsDigest
   return r
 }
 
@@ -43,13 +51,13 @@ async function request(path) {
 const fetchJSON = async path => (await request(path)).json()
 
 // feeds holds the last result of each polled route: {data or error, fetchedAt, version}.
-const feeds = new Map(), deniedInterval = 10000 // milliseconds
+const feeds = new Map(), retryInterval = 10000 // milliseconds
 
 // poll returns the result of a route. It fetches the route if the result is older than maxAge
-// milliseconds or if version has changed. It repeats a denied request only once per deniedInterval.
+// milliseconds or if version has changed. It repeats a denied request only once per retryInterval.
 async function poll(path, maxAge, version) {
   const old = feeds.get(path), age = Date.now() - old?.fetchedAt
-  const isCurrent = old?.error?.code === 403 ? age < deniedInterval : old?.data && old.version === version && age < maxAge
+  const isCurrent = old?.error?.code === 403 ? age < retryInterval : old?.data && old.version === version && age < maxAge
   if (isCurrent && !loginError && !outage) return old
   const feed = await fetchJSON(path).then(data => ({data}), error => ({error}))
   feeds.set(path, Object.assign(feed, {fetchedAt: Date.now(), version}))

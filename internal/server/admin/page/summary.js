@@ -1,7 +1,9 @@
 // The cards at the top of the overview, and the figures that nodes and gateways share.
 // A describe function returns a title, a line of detail, and whether the operator should act.
 const day = 86400 // seconds
-const gatewayName = g => g.report?.host || g.address
+// One host can run several gateways, so the name includes the address, as it does in findings and events.
+const formatGateway = ({host, listen}) => `${host} (${listen})`
+const gatewayName = g => g.report ? formatGateway(g.report) : g.address
 
 // secondsSince uses the cluster's time, because the viewer's clock may be wrong.
 const secondsSince = (ms, status) => ((status.clock?.time || Date.now()) - ms) / 1000
@@ -9,7 +11,7 @@ const secondsSince = (ms, status) => ((status.clock?.time || Date.now()) - ms) /
 function describeTraffic(d) {
   const samples = mergeSamples(d, ''), last = samples.at(-1)
   if (!last) return ['No figures yet', 'Nodes take a sample every 10 seconds.']
-  const rate = last.reads + last.writes, p99 = Math.max(last.read, last.write), failed = sum(samples.slice(-6).map(s => s.failed))
+  const rate = last.reads + last.writes, p99 = rate && Math.max(last.read, last.write), failed = sum(samples.slice(-6).map(s => s.failed))
   const title = rate || last.partial ? `${lowerBound(rate, last.partial, formatCompact)} ops/s` : 'No operations'
   const errors = failed ? `${pluralize(failed, 'error')} in the last minute.` : 'No errors reported in the last minute.'
   return [title[0].toUpperCase() + title.slice(1), `${p99 ? `p99 ${formatLatency(p99 / 1000)}. ` : ''}${errors}`, failed > 0]
@@ -34,7 +36,10 @@ function estimateUsage(d) {
   const reporting = d.nodes.filter(hasReported), replicas = sum(reporting.map(n => n.present + n.leaving))
   if (!replicas) return null
   const total = field => sum(reporting.map(n => n[field])) * d.buckets / replicas
-  const isExact = !d.moving && replicas % d.buckets === 0 && Number.isInteger(total('items'))
+  // A replica may lack keys. Only nodes that store every bucket can confirm each other's count.
+  const holders = d.nodes.filter(n => n.present > 0)
+  const doAgree = holders.every(n => n.present === d.buckets && n.items === holders[0].items)
+  const isExact = !d.moving && holders.every(hasReported) && (doAgree || d.quorum.n === 1)
   return {count: Math.round(total('items')), size: total('bytes'), qualifier: isExact ? '' : 'about '}
 }
 

@@ -10,6 +10,7 @@ const namespaceSettings = ns => [
 // Nodes count the keys by namespace only if a namespace exists. Otherwise all keys are strong, and d has their number.
 function namespacesPanel(list, d) {
   const all = list.namespaces || [], counted = list.counted_seconds != null
+  if (!all.length) return element('p.quiet', null, 'You may not read all keys of any namespace. Seeing the namespaces requires that, or the monitor permission.')
   const total = !counted && all.length === 1 && all[0].regime === 'strong' && d && estimateUsage(d)
   const count = (n, format) => counted ? lowerBound(n, list.silent?.length > 0, format) : 'unknown'
   const counts = ns => total ? [total.qualifier + number(total.count), total.qualifier + bytes(total.size), '0'] : [count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings)]
@@ -21,6 +22,7 @@ function namespacesPanel(list, d) {
       ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), ...counts(ns),
     ])),
     counted ? note(`Keys were counted ${formatDuration(list.counted_seconds)} ago.`) : !total && d && note('The nodes have not counted all keys yet.'),
+    all.some(ns => ns.hash_tags) && note('In a namespace with hash tags, the keys of each tag count as one.'),
     unresponsiveNote(list.silent),
   ]
 }
@@ -88,7 +90,9 @@ function slowLogPanel(log) {
 function eventsPanel(list) {
   const all = list.events || []
   // An audited target may be a client's text that only looks like a node ID, so keep the original as a tooltip.
-  const withNames = text => text && element('span', {title: escapeInvisible(text)}, userText(replaceNodeIDs(text)))
+  // An ID stays if the text has the node's name already.
+  const addNames = text => text.replace(nodeIDPattern, id => text.includes(nodeName(id)) ? id : nodeName(id))
+  const withNames = text => text && element('span', {title: escapeInvisible(text)}, userText(addNames(text)))
   return [
     all.length ? table(['Time', 'Event', 'User', 'Client', 'Outcome', 'Node'], all.map(e => [
       formatTimestamp(e.time), [element('b', null, userText(e.action)), ' ', withNames(e.target), e.detail && e.detail !== nodeName(e.target) && element('div.quiet', null, withNames(e.detail))],
