@@ -274,7 +274,9 @@ func testOverview(t *testing.T, b *browser) {
 		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
 	} {
 		b.open(t, startPageSite(t, degradedCluster{nodes: c.nodes, job: c.job}, "ops").url)
-		b.waitForText(t, append(c.wantText, "<b>c", "<I>MSET 3,003 times: keys (several)", "down for 2m5s", "3h0m ago", "Expired", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
+		b.waitForText(t, append(c.wantText, "<b>c", "<I>MSET 3,003 times: keys (several)", "down for 2m5s",
+			"3h0m ago", "Expired", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown",
+			"Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
 		if got := b.evaluate(t, `document.querySelectorAll('span.cell').length`); got != c.cells {
 			t.Errorf("%d nodes: got %s cells, want %s", c.nodes, got, c.cells)
 		}

@@ -191,7 +191,8 @@ func TestEveryNodeReportsRedisPortsAndProblems(t *testing.T) {
 			t.Errorf("the warnings are %s", warnings)
 		}
 		list := fmt.Sprint(fetchNodes(t, nodes[1]).Nodes)
-		for _, want := range []string{fmt.Sprint(n.RedisAddr(), n.SentinelAddr()), "refused Redis PUBLISH", "{publish ", "87% of --max-value"} {
+		ports := fmt.Sprint(n.RedisAddr(), n.SentinelAddr())
+		for _, want := range []string{ports, "refused Redis PUBLISH", "{publish ", "87% of --max-value"} {
 			if !strings.Contains(list, want) {
 				t.Errorf("the node list lacks %q: %s", want, list)
 			}
