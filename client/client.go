@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Backend runs the operations of a Client. Its methods must be safe for concurrent use.
@@ -19,10 +19,10 @@ type Backend interface {
 	//
 	// A negative Op.Expiry is a TTL: the item expires -Expiry milliseconds after the cluster's
 	// current time.
-	Do(ctx context.Context, b *unkai.Batch)
+	Do(ctx context.Context, b *kv.Batch)
 	// ListPage returns one page of a listing. The error for an invalid query wraps
-	// unkai.ErrQuestion.
-	ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error)
+	// kv.ErrQuestion.
+	ListPage(ctx context.Context, q *kv.List) (kv.Page, error)
 	// Close releases the backend's resources. Calls that run during or after Close must fail.
 	Close() error
 }
@@ -53,7 +53,7 @@ func (c *Client) Close() error {
 func (c *Client) Get(ctx context.Context, key string) (Item, error) {
 	call := newCall()
 	defer call.release()
-	res, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Get})
+	res, err := c.runOp(ctx, call, key, &kv.Op{Kind: kv.Get})
 	if err != nil {
 		return Item{}, err
 	}
@@ -72,7 +72,7 @@ func (c *Client) GetMulti(ctx context.Context, keys []string) (map[string]Item, 
 	for chunk := range slices.Chunk(keys, maxBatchKeys) {
 		call.reset()
 		for _, key := range chunk {
-			if err := call.addOp(key, &unkai.Op{Kind: unkai.Get}); err != nil {
+			if err := call.addOp(key, &kv.Op{Kind: kv.Get}); err != nil {
 				return nil, err
 			}
 		}
@@ -81,15 +81,15 @@ func (c *Client) GetMulti(ctx context.Context, keys []string) (map[string]Item, 
 		}
 		for i, key := range chunk {
 			switch res := &call.batch.Results[i]; res.Status {
-			case unkai.OK:
+			case kv.OK:
 				item, err := c.addSiblings(ctx, newItem(key, &res.Item))
 				if err != nil {
 					return nil, err
 				}
 				items[key] = item
-			case unkai.Miss:
+			case kv.Miss:
 			default:
-				return nil, resultError(unkai.Get, res)
+				return nil, resultError(kv.Get, res)
 			}
 		}
 	}
@@ -98,13 +98,13 @@ func (c *Client) GetMulti(ctx context.Context, keys []string) (map[string]Item, 
 
 // Set stores an item and replaces any existing value.
 func (c *Client) Set(ctx context.Context, item Item) error {
-	_, err := c.storeItem(ctx, &item, unkai.Op{Kind: unkai.Set})
+	_, err := c.storeItem(ctx, &item, kv.Op{Kind: kv.Set})
 	return err
 }
 
 // Add stores an item if its key does not exist. Otherwise it returns ErrConflict.
 func (c *Client) Add(ctx context.Context, item Item) error {
-	_, err := c.storeItem(ctx, &item, unkai.Op{Kind: unkai.Add})
+	_, err := c.storeItem(ctx, &item, kv.Op{Kind: kv.Add})
 	return err
 }
 
@@ -118,27 +118,27 @@ func (c *Client) CompareAndSwap(ctx context.Context, item Item) error {
 	if item.CAS == 0 {
 		return errors.New("invalid CAS 0: pass an item that Get returned, or create the key with Add")
 	}
-	op := unkai.Op{Kind: unkai.Set, Compare: true, CAS: item.CAS, ReadExpiry: item.readExpiry}
+	op := kv.Op{Kind: kv.Set, Compare: true, CAS: item.CAS, ReadExpiry: item.readExpiry}
 	op.DetectTouch = item.TTL == 0 && encodeTime(item.Expires) == item.readExpiry
 	_, err := c.storeItem(ctx, &item, op)
 	return err
 }
 
 // storeItem writes an item with the kind and conditions of op, and returns its new metadata.
-func (c *Client) storeItem(ctx context.Context, item *Item, op unkai.Op) (unkai.Item, error) {
+func (c *Client) storeItem(ctx context.Context, item *Item, op kv.Op) (kv.Item, error) {
 	expiry, err := item.encodeExpiry()
 	if err != nil {
-		return unkai.Item{}, err
+		return kv.Item{}, err
 	}
 	// Every node rejects a value of this length too, and a cache then removes the old one.
-	op.Value = item.Value[:min(len(item.Value), unkai.MaxValueLen+1)]
+	op.Value = item.Value[:min(len(item.Value), kv.MaxValueLen+1)]
 	op.Flags = item.Flags
 	op.Expiry = expiry
 	call := newCall()
 	defer call.release()
 	res, err := c.runOp(ctx, call, item.Key, &op)
 	if err != nil {
-		return unkai.Item{}, err
+		return kv.Item{}, err
 	}
 	return res.Item, nil
 }
@@ -147,7 +147,7 @@ func (c *Client) storeItem(ctx context.Context, item *Item, op unkai.Op) (unkai.
 func (c *Client) Delete(ctx context.Context, key string) error {
 	call := newCall()
 	defer call.release()
-	_, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Delete})
+	_, err := c.runOp(ctx, call, key, &kv.Op{Kind: kv.Delete})
 	return err
 }
 
@@ -155,9 +155,9 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 // decimal number. As in memcached, it wraps around on overflow, and a negative delta stops at 0.
 // Incr returns ErrNotFound for a missing key: create the counter with Add and the value "0".
 func (c *Client) Incr(ctx context.Context, key string, delta int64) (uint64, error) {
-	op := unkai.Op{Kind: unkai.Increment, Delta: uint64(delta)}
+	op := kv.Op{Kind: kv.Increment, Delta: uint64(delta)}
 	if delta < 0 {
-		op.Kind, op.Delta = unkai.Decrement, -uint64(delta)
+		op.Kind, op.Delta = kv.Decrement, -uint64(delta)
 	}
 	call := newCall()
 	defer call.release()
@@ -177,12 +177,12 @@ func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration) error
 	}
 	call := newCall()
 	defer call.release()
-	_, err = c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Touch, Expiry: expiry})
+	_, err = c.runOp(ctx, call, key, &kv.Op{Kind: kv.Touch, Expiry: expiry})
 	return err
 }
 
 // runOp runs one operation on key. The result is valid until call is released.
-func (c *Client) runOp(ctx context.Context, call *call, key string, op *unkai.Op) (*unkai.Result, error) {
+func (c *Client) runOp(ctx context.Context, call *call, key string, op *kv.Op) (*kv.Result, error) {
 	if err := call.addOp(key, op); err != nil {
 		return nil, err
 	}
@@ -193,7 +193,7 @@ func (c *Client) runOp(ctx context.Context, call *call, key string, op *unkai.Op
 	return res, resultError(op.Kind, res)
 }
 
-func (c *Client) runBatch(ctx context.Context, b *unkai.Batch) error {
+func (c *Client) runBatch(ctx context.Context, b *kv.Batch) error {
 	if err := c.checkUsable(ctx); err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (c *Client) checkUsable(ctx context.Context) error {
 
 // call holds the reusable buffers of one method call.
 type call struct {
-	batch unkai.Batch
+	batch kv.Batch
 	keys  []byte // Backs the keys of batch.Ops
 }
 
@@ -224,7 +224,7 @@ var callPool = sync.Pool{New: func() any { return new(call) }}
 
 func newCall() *call { return callPool.Get().(*call) }
 
-func (c *call) addOp(key string, op *unkai.Op) error {
+func (c *call) addOp(key string, op *kv.Op) error {
 	if err := checkKey(key); err != nil {
 		return err
 	}

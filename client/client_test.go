@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestClientDoesNotImportTheServer(t *testing.T) {
@@ -31,22 +31,22 @@ func TestClientDoesNotImportTheServer(t *testing.T) {
 // scriptedBackend returns fixed results in order, and records the operations.
 type scriptedBackend struct {
 	Backend
-	results []unkai.Result
-	ops     []unkai.Op
+	results []kv.Result
+	ops     []kv.Op
 }
 
-func (s *scriptedBackend) Do(_ context.Context, b *unkai.Batch) {
+func (s *scriptedBackend) Do(_ context.Context, b *kv.Batch) {
 	s.ops = append(s.ops, b.Ops...)
 	b.Results, s.results = append(b.Results, s.results[0]), s.results[1:]
 }
 
 func TestUpdateRetriesConflictsButNotWritesInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		backend := &scriptedBackend{results: []unkai.Result{
-			{Status: unkai.Miss},
-			{Status: unkai.NotStored},
-			{Status: unkai.OK, Item: unkai.Item{CAS: 5}, Siblings: []unkai.Item{{CAS: 5}}},
-			{Status: unkai.InDoubt, Err: context.Canceled},
+		backend := &scriptedBackend{results: []kv.Result{
+			{Status: kv.Miss},
+			{Status: kv.NotStored},
+			{Status: kv.OK, Item: kv.Item{CAS: 5}, Siblings: []kv.Item{{CAS: 5}}},
+			{Status: kv.InDoubt, Err: context.Canceled},
 		}}
 		var counts []int
 		_, err := New(backend).Update(t.Context(), "k", func(current []Item) (Item, error) {
@@ -59,7 +59,7 @@ func TestUpdateRetriesConflictsButNotWritesInDoubt(t *testing.T) {
 		if !slices.Equal(counts, []int{0, 2}) {
 			t.Errorf("the function received %v items, want 0 and then 2", counts)
 		}
-		if add, cas := backend.ops[1], backend.ops[3]; add.Kind != unkai.Add || !cas.Compare || cas.CAS != 5 {
+		if add, cas := backend.ops[1], backend.ops[3]; add.Kind != kv.Add || !cas.Compare || cas.CAS != 5 {
 			t.Errorf("the writes were %+v and %+v, want an add and a compare-and-swap", add, cas)
 		}
 	})

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 )
 
 // The outcomes of an unsuccessful call. Test for them with errors.Is.
@@ -24,7 +24,7 @@ var (
 
 // ErrUnindexed means that Find may have missed keys, because some values with its prefix are not JSON and have no
 // index terms. The items that it has returned are correct.
-var ErrUnindexed = errors.New(unkai.UnindexedWarning)
+var ErrUnindexed = errors.New(kv.UnindexedWarning)
 
 // Causes of ErrNotApplied that a retry does not remove. An error that matches one of them also
 // matches ErrNotApplied, unless Dial returned it.
@@ -44,17 +44,17 @@ var (
 )
 
 // resultError converts the result of an operation to an error, or nil if it succeeded.
-func resultError(kind unkai.Kind, res *unkai.Result) error {
+func resultError(kind kv.Kind, res *kv.Result) error {
 	switch res.Status {
-	case unkai.OK:
+	case kv.OK:
 		return nil
-	case unkai.Miss:
+	case kv.Miss:
 		return ErrNotFound
-	case unkai.Exists, unkai.NotStored:
+	case kv.Exists, kv.NotStored:
 		return ErrConflict
-	case unkai.NotNumber:
+	case kv.NotNumber:
 		return errNotNumber
-	case unkai.TooLarge:
+	case kv.TooLarge:
 		return errTooLarge
 	default:
 	}
@@ -66,7 +66,7 @@ func resultError(kind unkai.Kind, res *unkai.Result) error {
 	if errors.Is(cause, hashtag.ErrTooLarge) {
 		return hashtag.ErrTooLarge
 	}
-	if res.Status == unkai.Failed || kind == unkai.Get { // Failed guarantees that the operation had no effect
+	if res.Status == kv.Failed || kind == kv.Get { // Failed guarantees that the operation had no effect
 		return wrapNotApplied(cause)
 	}
 	return fmt.Errorf("%w: %w", ErrInDoubt, cause)

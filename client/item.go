@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Item is a key with its value and metadata. An Item that a Client returns belongs to the caller.
@@ -32,7 +32,7 @@ type Item struct {
 }
 
 // newItem copies a backend's item, whose value is valid only until its batch is reused.
-func newItem(key string, it *unkai.Item) Item {
+func newItem(key string, it *kv.Item) Item {
 	item := Item{Key: key, Value: bytes.Clone(it.Value), Flags: it.Flags, CAS: it.CAS, readExpiry: it.Expiry}
 	if it.Expiry != 0 {
 		item.Expires = time.UnixMilli(it.Expiry)
@@ -73,8 +73,8 @@ func encodeTTL(ttl time.Duration) (int64, error) {
 }
 
 func checkKey(key string) error {
-	if len(key) == 0 || len(key) > unkai.MaxKeyLen {
-		return fmt.Errorf("invalid key of %d bytes: must have 1 to %d", len(key), unkai.MaxKeyLen)
+	if len(key) == 0 || len(key) > kv.MaxKeyLen {
+		return fmt.Errorf("invalid key of %d bytes: must have 1 to %d", len(key), kv.MaxKeyLen)
 	}
 	return nil
 }

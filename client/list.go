@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"iter"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Keys iterates over the keys that start with prefix, in no particular order. It fetches one page
@@ -14,7 +14,7 @@ import (
 // may not appear. An error ends the iteration.
 func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		err := c.visitKeys(ctx, prefix, unkai.List{}, func(entry *unkai.Listed) bool {
+		err := c.visitKeys(ctx, prefix, kv.List{}, func(entry *kv.Listed) bool {
 			return yield(string(entry.Key), nil)
 		})
 		if err != nil {
@@ -31,7 +31,7 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 // If the indexes cannot read some values with the prefix, ErrUnindexed follows the last item.
 func (c *Client) Find(ctx context.Context, prefix string, conditions ...string) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		err := c.visitKeys(ctx, prefix, unkai.List{Where: conditions, Values: true}, func(entry *unkai.Listed) bool {
+		err := c.visitKeys(ctx, prefix, kv.List{Where: conditions, Values: true}, func(entry *kv.Listed) bool {
 			item, err := c.addSiblings(ctx, newItem(string(entry.Key), &entry.Item))
 			return yield(item, err) && err == nil
 		})
@@ -42,9 +42,9 @@ func (c *Client) Find(ctx context.Context, prefix string, conditions ...string) 
 }
 
 // visitKeys calls visit for each key of a listing until it returns false.
-func (c *Client) visitKeys(ctx context.Context, prefix string, q unkai.List, visit func(*unkai.Listed) bool) error {
-	if len(prefix) > unkai.MaxKeyLen {
-		return fmt.Errorf("invalid prefix of %d bytes: must have at most %d", len(prefix), unkai.MaxKeyLen)
+func (c *Client) visitKeys(ctx context.Context, prefix string, q kv.List, visit func(*kv.Listed) bool) error {
+	if len(prefix) > kv.MaxKeyLen {
+		return fmt.Errorf("invalid prefix of %d bytes: must have at most %d", len(prefix), kv.MaxKeyLen)
 	}
 	if prefix != "" {
 		q.Prefixes = [][]byte{[]byte(prefix)}
@@ -55,7 +55,7 @@ func (c *Client) visitKeys(ctx context.Context, prefix string, q unkai.List, vis
 			return err
 		}
 		page, err := c.backend.ListPage(ctx, &q)
-		if errors.Is(err, unkai.ErrQuestion) { // The query is invalid, so a retry cannot succeed
+		if errors.Is(err, kv.ErrQuestion) { // The query is invalid, so a retry cannot succeed
 			return err
 		}
 		if err != nil {

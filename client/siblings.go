@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // getSiblings returns all current items of a key, or none if it does not exist. Each has the CAS unique that
@@ -14,7 +14,7 @@ import (
 func (c *Client) getSiblings(ctx context.Context, key string) ([]Item, error) {
 	call := newCall()
 	defer call.release()
-	res, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Get, Siblings: true})
+	res, err := c.runOp(ctx, call, key, &kv.Op{Kind: kv.Get, Siblings: true})
 	if errors.Is(err, ErrNotFound) {
 		return nil, nil
 	}

@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // Bounds of the backoff between the attempts of Update.
@@ -37,9 +37,9 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 		if err != nil {
 			return Item{}, err
 		}
-		op := unkai.Op{Kind: unkai.Add}
+		op := kv.Op{Kind: kv.Add}
 		if len(current) > 0 {
-			op = unkai.Op{Kind: unkai.Set, Compare: true, CAS: current[0].CAS, ReadExpiry: current[0].readExpiry}
+			op = kv.Op{Kind: kv.Set, Compare: true, CAS: current[0].CAS, ReadExpiry: current[0].readExpiry}
 		}
 		item, err := modify(current)
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
@@ -46,24 +46,24 @@ func newBackend(maxValue int) *backend {
 }
 
 // Do implements client.Backend.
-func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
+func (b *backend) Do(ctx context.Context, batch *kv.Batch) {
 	readOnly := true
 	for i := range batch.Ops {
 		op := &batch.Ops[i]
 		if len(op.Value) > b.maxValue { // A Client sends each write in its own batch
 			if command.IsPlainSet(op) && b.node.IsEvictable(op.Key) {
-				b.Do(ctx, &unkai.Batch{Ops: []unkai.Op{command.RemoveOldValue(op.Key)}})
+				b.Do(ctx, &kv.Batch{Ops: []kv.Op{command.RemoveOldValue(op.Key)}})
 			}
-			failBatch(batch, unkai.TooLarge, nil)
+			failBatch(batch, kv.TooLarge, nil)
 			return
 		}
 		if op.Expiry < 0 { // A TTL; see client.Backend
 			op.Expiry = b.node.TTLBase() - op.Expiry
 		}
-		readOnly = readOnly && op.Kind == unkai.Get
+		readOnly = readOnly && op.Kind == kv.Get
 	}
 	if !b.calls.TryRLock() {
-		failBatch(batch, unkai.Failed, b.stopReason())
+		failBatch(batch, kv.Failed, b.stopReason())
 		return
 	}
 	// The node cannot abandon a batch, so cancellation needs a second goroutine. That would cost
@@ -82,35 +82,35 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 	case <-done:
 		batch.Results = append(batch.Results, private.Results...)
 	case <-ctx.Done():
-		failBatch(batch, unkai.InDoubt, ctx.Err())
+		failBatch(batch, kv.InDoubt, ctx.Err())
 	}
 }
 
 func (b *backend) isStandalone() bool { return len(b.node.Topology().Nodes) == 1 }
 
 // runAndUnlock runs all operations of batch, and releases the caller's read lock on b.calls.
-func (b *backend) runAndUnlock(batch *unkai.Batch) {
+func (b *backend) runAndUnlock(batch *kv.Batch) {
 	defer b.calls.RUnlock()
 	batch.Run(b.node.Do)
 }
 
 // cloneBatch returns a copy of the operations that may outlive the caller's keys and values.
-func cloneBatch(batch *unkai.Batch) *unkai.Batch {
+func cloneBatch(batch *kv.Batch) *kv.Batch {
 	ops := slices.Clone(batch.Ops)
 	for i := range ops {
 		ops[i].Key, ops[i].Value = bytes.Clone(ops[i].Key), bytes.Clone(ops[i].Value)
 	}
-	return &unkai.Batch{Ops: ops}
+	return &kv.Batch{Ops: ops}
 }
 
-func failBatch(batch *unkai.Batch, status unkai.Status, err error) {
+func failBatch(batch *kv.Batch, status kv.Status, err error) {
 	for range batch.Ops {
-		batch.Results = append(batch.Results, unkai.Result{Status: status, Err: err})
+		batch.Results = append(batch.Results, kv.Result{Status: status, Err: err})
 	}
 }
 
 // ListPage implements client.Backend.
-func (b *backend) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, err error) {
+func (b *backend) ListPage(ctx context.Context, q *kv.List) (page kv.Page, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	err = b.runCall(ctx, func(ctx context.Context) error {

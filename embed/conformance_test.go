@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/client"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -199,7 +199,7 @@ func testCache(t *testing.T, tg target) {
 	tooLarge.CAS = tg.wantValue(t, key, "old").CAS
 	wantInvalid(t, tg.CompareAndSwap(ctx, tooLarge))
 	tg.wantValue(t, key, "old")
-	for _, value := range [][]byte{tooLarge.Value, make([]byte, 2*unkai.MaxValueLen)} {
+	for _, value := range [][]byte{tooLarge.Value, make([]byte, 2*kv.MaxValueLen)} {
 		must(t, tg.Set(ctx, newItem(key, "old")))
 		wantInvalid(t, tg.Set(ctx, client.Item{Key: key, Value: value}))
 		if _, err := tg.Get(ctx, key); !errors.Is(err, client.ErrNotFound) {
@@ -209,7 +209,7 @@ func testCache(t *testing.T, tg target) {
 }
 
 func testLimits(t *testing.T, tg target) {
-	ctx, key := t.Context(), tg.prefix+strings.Repeat("k", unkai.MaxKeyLen-len(tg.prefix))
+	ctx, key := t.Context(), tg.prefix+strings.Repeat("k", kv.MaxKeyLen-len(tg.prefix))
 	largest := strings.Repeat("\r\nEN", 1<<20/4)
 	must(t, tg.Set(ctx, newItem(key, largest)))
 	wantInvalid(t, tg.Set(ctx, newItem(key, largest+"x")))
@@ -222,7 +222,7 @@ func testLimits(t *testing.T, tg target) {
 
 func testBinaryKeys(t *testing.T, tg target) {
 	prefix := tg.prefix + "\x00 \xff"
-	keys := []string{prefix, prefix + "\r\nflush_all\r\n", prefix + "雲海", prefix + strings.Repeat("\x80", unkai.MaxKeyLen-len(prefix))}
+	keys := []string{prefix, prefix + "\r\nflush_all\r\n", prefix + "雲海", prefix + strings.Repeat("\x80", kv.MaxKeyLen-len(prefix))}
 	slices.Sort(keys)
 	for _, key := range keys {
 		must(t, tg.Set(t.Context(), newItem(key, key)))
@@ -240,9 +240,9 @@ func testListing(t *testing.T, tg target) {
 		keys[i] = fmt.Sprintf("%s%04d", tg.prefix, i)
 	}
 	for chunk := range slices.Chunk(keys, 100) { // One long batch can time out under the race detector
-		var batch unkai.Batch
+		var batch kv.Batch
 		for _, key := range chunk {
-			*batch.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(key)}
+			*batch.Add() = kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte(key)}
 		}
 		tg.node.backend.Do(context.Background(), &batch)
 		for i := range chunk {
@@ -343,7 +343,7 @@ func testUnindexed(t *testing.T, tg target) {
 func testSiblings(t *testing.T, tg target) {
 	key := eventualPrefix + tg.prefix
 	// Store the siblings directly, as a restore does, instead of partitioning the network.
-	batch := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(key), Value: []byte("a"), Beside: []unkai.Item{{Value: []byte("b")}, {Value: []byte("c")}}}}}
+	batch := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte(key), Value: []byte("a"), Beside: []kv.Item{{Value: []byte("b")}, {Value: []byte("c")}}}}}
 	tg.node.backend.Do(context.Background(), &batch)
 	tg.wantValue(t, key, "a")
 	for _, wantSiblings := range []int{3, 1} {
@@ -375,8 +375,8 @@ func describeValues(item client.Item) string {
 func testSwapOfSibling(t *testing.T, tg target) {
 	ctx, key := t.Context(), eventualPrefix+tg.prefix
 	const egg, milk, tea, rice = `{"items":"egg"}`, `{"items":"milk"}`, `{"items":"tea"}`, `{"items":"rice"}`
-	both := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(egg), Beside: []unkai.Item{{Value: []byte(milk)}}}
-	tg.node.backend.Do(ctx, &unkai.Batch{Ops: []unkai.Op{both}})
+	both := kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte(egg), Beside: []kv.Item{{Value: []byte(milk)}}}
+	tg.node.backend.Do(ctx, &kv.Batch{Ops: []kv.Op{both}})
 	swap := func(item client.Item, wantRead, value string) {
 		t.Helper()
 		if got := describeValues(item); got != wantRead {

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/client"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/check"
 )
@@ -81,7 +81,7 @@ type worker struct {
 }
 
 // Do records the CAS unique of a write, which the checker needs and Client does not return.
-func (w *worker) Do(ctx context.Context, b *unkai.Batch) {
+func (w *worker) Do(ctx context.Context, b *kv.Batch) {
 	w.Backend.Do(ctx, b)
 	w.lastCAS = b.Results[0].Item.CAS
 }
@@ -90,51 +90,51 @@ func (w *worker) Do(ctx context.Context, b *unkai.Batch) {
 func (w *worker) runOp(t *testing.T) bool {
 	ctx, key := t.Context(), "register:"+strconv.Itoa(w.rand.IntN(16))
 	item := client.Item{Key: key, Value: strconv.AppendUint(nil, uint64(w.rand.Uint32()), 10), CAS: w.cas[key]}
-	kinds := []unkai.Kind{unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Add, unkai.Increment, unkai.Delete}
-	op := unkai.Op{Kind: kinds[w.rand.IntN(len(kinds))], Key: []byte(key), Value: item.Value, Delta: 1}
-	if op.Kind == unkai.Set && item.CAS != 0 {
+	kinds := []kv.Kind{kv.Get, kv.Get, kv.Get, kv.Set, kv.Set, kv.Add, kv.Increment, kv.Delete}
+	op := kv.Op{Kind: kinds[w.rand.IntN(len(kinds))], Key: []byte(key), Value: item.Value, Delta: 1}
+	if op.Kind == kv.Set && item.CAS != 0 {
 		op.Compare, op.CAS = true, item.CAS
 		delete(w.cas, key)
 	}
 	finish := w.history.StartOp(w.id, op)
-	var res unkai.Result
+	var res kv.Result
 	var err error
 	switch {
-	case op.Kind == unkai.Get:
+	case op.Kind == kv.Get:
 		item, err = w.client.Get(ctx, key)
-		res.Item, w.cas[key] = unkai.Item{Value: item.Value, CAS: item.CAS}, item.CAS
+		res.Item, w.cas[key] = kv.Item{Value: item.Value, CAS: item.CAS}, item.CAS
 	case op.Compare:
 		err = w.client.CompareAndSwap(ctx, item)
-	case op.Kind == unkai.Set:
+	case op.Kind == kv.Set:
 		err = w.client.Set(ctx, item)
-	case op.Kind == unkai.Add:
+	case op.Kind == kv.Add:
 		err = w.client.Add(ctx, item)
-	case op.Kind == unkai.Increment:
+	case op.Kind == kv.Increment:
 		res.Number, err = w.client.Incr(ctx, key, 1)
 	default:
 		err = w.client.Delete(ctx, key)
 	}
-	if op.Kind != unkai.Get {
+	if op.Kind != kv.Get {
 		res.Item.CAS = w.lastCAS
 	}
 	switch {
 	case err == nil:
-		res.Status = unkai.OK
+		res.Status = kv.OK
 	case errors.Is(err, client.ErrNotFound):
-		res.Status = unkai.Miss
+		res.Status = kv.Miss
 	case errors.Is(err, client.ErrConflict) && op.Compare:
-		res.Status = unkai.Exists
+		res.Status = kv.Exists
 	case errors.Is(err, client.ErrConflict):
-		res.Status = unkai.NotStored
+		res.Status = kv.NotStored
 	case errors.Is(err, client.ErrNotApplied):
-		res.Status = unkai.Failed
+		res.Status = kv.Failed
 	default:
-		if res.Status = unkai.InDoubt; !errors.Is(err, client.ErrInDoubt) {
+		if res.Status = kv.InDoubt; !errors.Is(err, client.ErrInDoubt) {
 			t.Errorf("%v returned an untyped error: %v", op.Kind, err)
 		}
 	}
 	finish(res)
-	return res.Status != unkai.Failed && res.Status != unkai.InDoubt
+	return res.Status != kv.Failed && res.Status != kv.InDoubt
 }
 
 // testLostQuorum checks the errors while the other nodes hang, and after they have been killed.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/setting"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/peer"
 	"unkai/internal/process/lifecycle"
@@ -102,7 +102,7 @@ func (o *Options) newConfig(dir string) node.Config {
 	cfg.RequestTimeout = cmp.Or(o.RequestTimeout, cfg.RequestTimeout)
 	cfg.Log = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.Peer == "" {
-		cfg.Network = func(self unkai.NodeID) peer.Network { return noNetwork{self} }
+		cfg.Network = func(self kv.NodeID) peer.Network { return noNetwork{self} }
 	}
 	return cfg
 }

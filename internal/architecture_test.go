@@ -46,7 +46,7 @@ var libraryImporters = map[string]string{
 }
 
 // sharedPackages are pure, and any layer may import them.
-var sharedPackages = []string{"internal/base/sliceutil", "internal/core/invariants"}
+var sharedPackages = []string{"internal/base/sliceutil", "internal/core/invariants", "internal/core/kv"}
 
 // sharedLibraries lists extensions of the standard library, which any package outside core may
 // import.
@@ -144,13 +144,13 @@ func readImports(t *testing.T) map[string][]string {
 }
 
 // readLayers returns the row of each folder in the table of layers. Lower layers have higher
-// numbers, and the root package is the lowest.
+// numbers.
 func readLayers(t *testing.T) map[string]int {
 	t.Helper()
 	_, section, _ := strings.Cut(readText(t, "docs/internals/ARCHITECTURE.md"), "## Layers\n\n")
 	table, _, _ := strings.Cut(section, "\n\n")
 	lines := strings.Split(table, "\n")
-	rows := map[string]int{"~": len(lines) + 1}
+	rows := map[string]int{}
 	for i, line := range lines {
 		firstCell, _, _ := strings.Cut(line, " | ")
 		for _, folder := range backquotedWords(firstCell) {

@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/e2e/internal/harness"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
@@ -43,7 +43,7 @@ type databaseServer struct {
 // writesPerDrain is how often a burst's connection is drained.
 const writesPerDrain = 10
 
-func (s *databaseServer) Do(b *unkai.Batch) {
+func (s *databaseServer) Do(b *kv.Batch) {
 	key, isInDatabase := bytes.CutPrefix(b.Ops[len(b.Results)].Key, []byte(rediskey.Prefix(1)))
 	if !isInDatabase && s.strays.Add(1) == 1 {
 		s.t.Errorf("the key %q has reached database 0", key)
@@ -52,16 +52,16 @@ func (s *databaseServer) Do(b *unkai.Batch) {
 		s.front.DrainClients(s.ln)
 	}
 	s.setFault(map[string]storeFault{
-		"noquorum": {errors.New("no quorum"), unkai.InDoubt},
-		"overload": {admission.ErrOverloaded, unkai.Failed},
-		"full":     {diskFullError{}, unkai.Failed},
+		"noquorum": {errors.New("no quorum"), kv.InDoubt},
+		"overload": {admission.ErrOverloaded, kv.Failed},
+		"full":     {diskFullError{}, kv.Failed},
 	}[string(key)])
 	s.faultyStore.Do(b)
 }
 
 func startDatabaseServer(t *testing.T, idleTimeout time.Duration) *databaseServer {
 	s := &databaseServer{t: t}
-	s.items = map[string]unkai.Item{}
+	s.items = map[string]kv.Item{}
 	s.front = frontend.New(frontend.Config{
 		Handler:         s,
 		Stats:           func(string) ([]frontend.Stat, bool) { return nil, true },

@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/e2e/internal/harness"
 	itemcommand "unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/server/frontend"
@@ -35,7 +35,7 @@ var updateOutcomes = flag.Bool("update-outcomes", false, "rewrite the tables in 
 // storeFault is a way in which the data path fails. The zero value is none.
 type storeFault struct {
 	err         error
-	writeStatus unkai.Status
+	writeStatus kv.Status
 }
 
 type diskFullError struct{}
@@ -48,7 +48,7 @@ func (diskFullError) MemcacheText() string { return "out of memory storing objec
 type faultyStore struct {
 	mu    sync.Mutex
 	fault storeFault
-	items map[string]unkai.Item
+	items map[string]kv.Item
 	cas   uint64
 }
 
@@ -58,20 +58,20 @@ func (s *faultyStore) setFault(fault storeFault) {
 	s.fault = fault
 }
 
-func (s *faultyStore) Do(b *unkai.Batch) {
+func (s *faultyStore) Do(b *kv.Batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	op, res := &b.Ops[len(b.Results)], unkai.Result{Status: s.fault.writeStatus, Err: s.fault.err}
-	needsNoSpace := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Kind == unkai.Delete
+	op, res := &b.Ops[len(b.Results)], kv.Result{Status: s.fault.writeStatus, Err: s.fault.err}
+	needsNoSpace := op.Kind == kv.Get || op.Kind == kv.Touch || op.Kind == kv.Delete
 	if res.Err == nil || needsNoSpace && errors.Is(res.Err, diskFullError{}) {
 		s.cas++
 		item := s.items[string(op.Key)]
-		res = unkai.Result{}
+		res = kv.Result{}
 		itemcommand.Env{Now: time.Now().UnixMilli(), CAS: s.cas, MaxValueLen: 1 << 20}.ApplyInPlace(&item, op, &res, nil)
 		item.Value = bytes.Clone(item.Value)
 		s.items[string(op.Key)] = item
-	} else if op.Kind == unkai.Get {
-		res.Status = unkai.Failed
+	} else if op.Kind == kv.Get {
+		res.Status = kv.Failed
 	}
 	b.Results = append(b.Results, res)
 }
@@ -154,7 +154,7 @@ func TestLibrariesReportFailures(t *testing.T) {
 }
 
 func checkLibraryOutcomes(t *testing.T, name string, program []string) {
-	store := &faultyStore{items: map[string]unkai.Item{}}
+	store := &faultyStore{items: map[string]kv.Item{}}
 	addrs := store.serve(t)
 	names, healthy := runLibraryCalls(t, program, addrs)
 	if i := slices.IndexFunc(healthy, func(outcome string) bool { return outcome != "true" }); i >= 0 {
@@ -162,9 +162,9 @@ func checkLibraryOutcomes(t *testing.T, name string, program []string) {
 	}
 	var columns [][]string
 	for _, fault := range []storeFault{
-		{errors.New("no quorum"), unkai.InDoubt},
-		{admission.ErrOverloaded, unkai.Failed},
-		{diskFullError{}, unkai.Failed},
+		{errors.New("no quorum"), kv.InDoubt},
+		{admission.ErrOverloaded, kv.Failed},
+		{diskFullError{}, kv.Failed},
 	} {
 		store.setFault(fault)
 		_, outcomes := runLibraryCalls(t, program, addrs)

@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/netns"
 	"unkai/e2e/internal/release"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
@@ -107,8 +107,8 @@ func TestFullStopExplainsLostAccess(t *testing.T) {
 }
 
 // choosePendingJoin makes stopped managers accept the join of a node, as if its proposer had crashed before the commit.
-func choosePendingJoin(t *testing.T, managers []*harness.Member) unkai.NodeID {
-	const joined = unkai.NodeID(99)
+func choosePendingJoin(t *testing.T, managers []*harness.Member) kv.NodeID {
+	const joined = kv.NodeID(99)
 	var base *topology.Topology
 	for _, m := range managers {
 		text, err := datadir.File(filepath.Join(m.Dir, "topology")).Load()

@@ -5,7 +5,7 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 )
 
@@ -28,7 +28,7 @@ type BackupKey struct {
 }
 
 // NewBackupKey describes a key with its item and siblings.
-func NewBackupKey(key []byte, items ...unkai.Item) BackupKey {
+func NewBackupKey(key []byte, items ...kv.Item) BackupKey {
 	k := BackupKey{Key: key, CAS: items[0].CAS, Digest: DigestItems(items...), Observed: observable.Digest(items...)}
 	for i := range items {
 		k.Expiries = append(k.Expiries, items[i].Expiry)
@@ -37,12 +37,12 @@ func NewBackupKey(key []byte, items ...unkai.Item) BackupKey {
 }
 
 // Matches reports whether no client could tell the backup's items from these.
-func (k *BackupKey) Matches(items ...unkai.Item) bool {
+func (k *BackupKey) Matches(items ...kv.Item) bool {
 	return k.Observed == observable.Digest(items...)
 }
 
 // MatchesExpiries reports whether the backup's items expire when these do. It ignores those that have expired.
-func (k *BackupKey) MatchesExpiries(now int64, items ...unkai.Item) bool {
+func (k *BackupKey) MatchesExpiries(now int64, items ...kv.Item) bool {
 	var current []int64
 	for i := range items {
 		current = append(current, items[i].Expiry)
@@ -100,7 +100,7 @@ const (
 
 // DigestItems returns a digest of the values and flags of a key's siblings, in any order. A touch does not
 // change it.
-func DigestItems(items ...unkai.Item) (sum uint64) {
+func DigestItems(items ...kv.Item) (sum uint64) {
 	for i := range items {
 		v, _ := observable.Of(&items[i])
 		h := fnv.New64a()

@@ -3,7 +3,7 @@ package api
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // FaultTolerance describes the cluster's current availability and the failures that it tolerates,
@@ -109,7 +109,7 @@ type ManagerQuorum struct {
 }
 
 // FormatNodeIDs returns the IDs in the form that the API uses.
-func FormatNodeIDs(ids []unkai.NodeID) []string {
+func FormatNodeIDs(ids []kv.NodeID) []string {
 	out := make([]string, len(ids))
 	for i, id := range ids {
 		out[i] = id.String()

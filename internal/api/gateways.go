@@ -3,7 +3,7 @@ package api
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/activity"
 )
 
@@ -106,9 +106,9 @@ type GatewayReply struct {
 type ProbeRequest struct {
 	ID uint64 `json:"id"`
 	// Skip lists the nodes that are down.
-	Skip []unkai.NodeID `json:"skip,omitempty"`
+	Skip []kv.NodeID `json:"skip,omitempty"`
 	// Restarting is the node that would restart, or 0 for any one.
-	Restarting unkai.NodeID `json:"restarting,omitempty"`
+	Restarting kv.NodeID `json:"restarting,omitempty"`
 }
 
 // ProbeResult is the outcome of the [ProbeRequest] with the same ID.

@@ -5,7 +5,7 @@ type KeyPage struct {
 	Keys []Key `json:"keys"`
 	// Cursor requests the next page. It is empty on the last page.
 	Cursor string `json:"after,omitempty"`
-	// Warning is unkai.UnindexedWarning if the query may have missed keys.
+	// Warning is kv.UnindexedWarning if the query may have missed keys.
 	Warning string `json:"warning,omitempty"`
 }
 

@@ -3,7 +3,7 @@ package api
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -34,7 +34,7 @@ func (f StoreFaults) IsZero() bool {
 func (f StoreFaults) IsCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
 
 // affectsBucket reports whether the node counts as down for a bucket.
-func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
+func (f StoreFaults) affectsBucket(b kv.Bucket) bool {
 	if len(f.Buckets) == 0 {
 		return f.Damage != "" || f.IsCorrupt()
 	}
@@ -42,14 +42,14 @@ func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 }
 
 // ClusterFaults holds the reports of the nodes that have any fault.
-type ClusterFaults map[unkai.NodeID]StoreFaults
+type ClusterFaults map[kv.NodeID]StoreFaults
 
 // IsCorruptFunc returns the predicate for the replicas that count as down, or nil if there are none.
 func (c ClusterFaults) IsCorruptFunc() topology.IsCorruptFunc {
 	if len(c) == 0 {
 		return nil
 	}
-	return func(id unkai.NodeID, b unkai.Bucket) bool { return c[id].affectsBucket(b) }
+	return func(id kv.NodeID, b kv.Bucket) bool { return c[id].affectsBucket(b) }
 }
 
 // CorruptNode is a serving node with unreadable records that are not restored yet.

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // writeChange writes an individually changed or deleted key, as releases up to 0.7.0 do.
-func writeChange(w *Writer, k *unkai.Listed, deleted bool) error {
+func writeChange(w *Writer, k *kv.Listed, deleted bool) error {
 	if err := w.flushFrame(); err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func writeChange(w *Writer, k *unkai.Listed, deleted bool) error {
 	return errors.Join(w.appendKey(k), w.flushFrame())
 }
 
-func appendHashAndKey(b []byte, k *unkai.Listed) []byte {
+func appendHashAndKey(b []byte, k *kv.Listed) []byte {
 	for i := range 8 {
 		b = append(b, byte(k.Hash>>(8*i)))
 	}
@@ -35,7 +35,7 @@ func appendHashAndKey(b []byte, k *unkai.Listed) []byte {
 
 // WriteArbitraryDirectory writes a valid backup whose files hold random selections of keys. The files have every
 // layout that a release has written: digests, individual changes, overlapping ranges, unsorted keys and gaps.
-func WriteArbitraryDirectory(t *testing.T, rng *rand.Rand, path string, from *Source, keys []unkai.Listed) {
+func WriteArbitraryDirectory(t *testing.T, rng *rand.Rand, path string, from *Source, keys []kv.Listed) {
 	t.Helper()
 	d, err := Open(path, true)
 	if err != nil {
@@ -64,16 +64,16 @@ func WriteArbitraryDirectory(t *testing.T, rng *rand.Rand, path string, from *So
 	}
 }
 
-func writeArbitraryFile(w *Writer, rng *rand.Rand, name fileName, parts int, all []unkai.Listed) (err error) {
+func writeArbitraryFile(w *Writer, rng *rand.Rand, name fileName, parts int, all []kv.Listed) (err error) {
 	hashes := partRange(name.part, parts)
-	keys := slices.DeleteFunc(slices.Clone(all), func(k unkai.Listed) bool { return !hashes.Contains(k.Hash) || rng.IntN(8) == 0 })
+	keys := slices.DeleteFunc(slices.Clone(all), func(k kv.Listed) bool { return !hashes.Contains(k.Hash) || rng.IntN(8) == 0 })
 	rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 	isRare := func() bool { return rng.IntN(12) == 0 }
 	if !isRare() {
-		slices.SortStableFunc(keys, func(a, b unkai.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
+		slices.SortStableFunc(keys, func(a, b kv.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
 	}
 	seen := map[string]bool{}
-	keys = slices.DeleteFunc(keys, func(k unkai.Listed) bool { // Rarely, a file has two versions of a key
+	keys = slices.DeleteFunc(keys, func(k kv.Listed) bool { // Rarely, a file has two versions of a key
 		isRepeated := seen[string(k.Key)]
 		seen[string(k.Key)] = true
 		return isRepeated && !isRare()

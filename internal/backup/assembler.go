@@ -1,11 +1,11 @@
 package backup
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // receiver gets the result of a request in hash order, and each hash at most once.
 type receiver interface {
 	// replace reports that keys are all keys in a range. Either keys is empty, or the range is a single hash.
-	replace(hashes Range, keys []*unkai.Listed) error
+	replace(hashes Range, keys []*kv.Listed) error
 	WriteGap(*Gap) error
 }
 
@@ -20,8 +20,8 @@ type assembler struct {
 	isDone bool
 
 	// These fields describe the current response.
-	keyRange *Range          // Its latest range
-	pending  []*unkai.Listed // Its latest keys, which have one hash
+	keyRange *Range       // Its latest range
+	pending  []*kv.Listed // Its latest keys, which have one hash
 }
 
 // startResponse drops what a failed response has left unsettled.
@@ -34,7 +34,7 @@ func (a *assembler) addRange(r Range) error {
 }
 
 // addKey ignores a key that is already settled. A node repeats keys when it lists a range again.
-func (a *assembler) addKey(k *unkai.Listed) error {
+func (a *assembler) addKey(k *kv.Listed) error {
 	if len(a.pending) == 0 || a.pending[0].Hash != k.Hash {
 		if err := a.settleBelow(k.Hash); err != nil {
 			return err

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // callList is a receiver that records each range with its keys and values.
@@ -18,7 +18,7 @@ type callList []string
 
 func (l *callList) WriteGap(*Gap) error { return nil }
 
-func (l *callList) replace(r Range, keys []*unkai.Listed) error {
+func (l *callList) replace(r Range, keys []*kv.Listed) error {
 	call := fmt.Sprintf("%d-%d", r.First, r.Last)
 	for _, k := range keys {
 		call += " " + string(k.Key) + "=" + string(k.Item.Value)
@@ -28,7 +28,7 @@ func (l *callList) replace(r Range, keys []*unkai.Listed) error {
 }
 
 func addKey(a *assembler, hash uint64, key, value string) error {
-	return a.addKey(&unkai.Listed{Hash: hash, Key: []byte(key), Item: unkai.Item{Value: []byte(value)}})
+	return a.addKey(&kv.Listed{Hash: hash, Key: []byte(key), Item: kv.Item{Value: []byte(value)}})
 }
 
 // The keys of a hash tag have one hash, and must come from one state of their group. The range of a failed response
@@ -70,7 +70,7 @@ type hashLog struct {
 
 func (l *hashLog) WriteGap(*Gap) error { return nil }
 
-func (l *hashLog) replace(r Range, keys []*unkai.Listed) error {
+func (l *hashLog) replace(r Range, keys []*kv.Listed) error {
 	isValid := l.hashes.First <= r.First && r.First <= r.Last && r.Last <= l.hashes.Last
 	for hash := range l.keys {
 		isValid = isValid && hash < r.First

@@ -18,7 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/test/testenv"
 )
@@ -30,7 +30,7 @@ func init() { fsync = func(*os.File) error { return nil } }
 type fakeCluster struct {
 	id       string
 	settings *Settings
-	keys     map[uint64]unkai.Listed // by hash
+	keys     map[uint64]kv.Listed // by hash
 	// failAfter returns the number of the key at which a response fails, or 0 for no failure.
 	failAfter func() int
 	// oneSlice makes each response fail after one slice.
@@ -43,7 +43,7 @@ type fakeCluster struct {
 const parts = 16
 
 func newCluster(n int) *fakeCluster {
-	c := &fakeCluster{id: "a", keys: map[uint64]unkai.Listed{}}
+	c := &fakeCluster{id: "a", keys: map[uint64]kv.Listed{}}
 	for i := range n {
 		c.set(i, fmt.Sprint("value ", i))
 	}
@@ -53,9 +53,9 @@ func newCluster(n int) *fakeCluster {
 func hashOf(i int) uint64 { return uint64(i+1) * 0x9e3779b97f4a7c15 }
 
 func (c *fakeCluster) set(i int, value string) {
-	k := unkai.Listed{Key: fmt.Append(nil, "key", i), Hash: hashOf(i), Item: unkai.Item{Value: []byte(value), Flags: uint32(i), Expiry: int64(i) * 1000}, Size: len(value)}
+	k := kv.Listed{Key: fmt.Append(nil, "key", i), Hash: hashOf(i), Item: kv.Item{Value: []byte(value), Flags: uint32(i), Expiry: int64(i) * 1000}, Size: len(value)}
 	if i%7 == 0 {
-		k.Siblings = []unkai.Item{{Value: []byte("another"), Flags: 1}, {Value: []byte{}}}
+		k.Siblings = []kv.Item{{Value: []byte("another"), Flags: 1}, {Value: []byte{}}}
 	}
 	c.keys[k.Hash] = k
 }
@@ -160,9 +160,9 @@ func (c *fakeCluster) backUp(ctx context.Context, path, prefix string) (keys int
 	return keys, errors.Join(err, d.Close())
 }
 
-func mustReadAll(t *testing.T, c *Iterator) map[uint64]unkai.Listed {
+func mustReadAll(t *testing.T, c *Iterator) map[uint64]kv.Listed {
 	t.Helper()
-	out := map[uint64]unkai.Listed{}
+	out := map[uint64]kv.Listed{}
 	for {
 		k, err := c.Next()
 		if errors.Is(err, io.EOF) {
@@ -429,7 +429,7 @@ func FuzzReader(f *testing.F) {
 	var b bytes.Buffer
 	w, err := NewWriter(&b, &Header{Format: Format})
 	if err == nil {
-		err = errors.Join(writeChange(w, &unkai.Listed{Hash: 1, Key: []byte("a")}, true), writeChange(w, &unkai.Listed{Hash: 2, Key: []byte("b")}, false), w.Close(0))
+		err = errors.Join(writeChange(w, &kv.Listed{Hash: 1, Key: []byte("a")}, true), writeChange(w, &kv.Listed{Hash: 2, Key: []byte("b")}, false), w.Close(0))
 	}
 	if err != nil {
 		f.Fatal(err)
@@ -484,8 +484,8 @@ func TestTermsUseSeparateFrameKind(t *testing.T) {
 		var b bytes.Buffer
 		w, err := NewWriter(&b, &Header{Format: Format})
 		if err == nil {
-			err = errors.Join(w.WriteRange(Range{0, 9}), w.WriteKey(&unkai.Listed{Hash: 1, Key: []byte("a"), Item: unkai.Item{Value: []byte("alone")}}),
-				w.WriteKey(&unkai.Listed{Hash: 2, Key: []byte("b"), Item: unkai.Item{Value: []byte(value)}}), w.Close(0))
+			err = errors.Join(w.WriteRange(Range{0, 9}), w.WriteKey(&kv.Listed{Hash: 1, Key: []byte("a"), Item: kv.Item{Value: []byte("alone")}}),
+				w.WriteKey(&kv.Listed{Hash: 2, Key: []byte("b"), Item: kv.Item{Value: []byte(value)}}), w.Close(0))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -16,11 +16,11 @@ func TestPartMixesKeysWithAndWithoutCAS(t *testing.T) {
 	var part bytes.Buffer
 	w, err := NewWriter(&part, &Header{Format: Format})
 	for _, unique := range uniques {
-		err = errors.Join(err, writeChange(w, &unkai.Listed{Key: []byte("changed"), Item: unkai.Item{CAS: unique}}, false))
+		err = errors.Join(err, writeChange(w, &kv.Listed{Key: []byte("changed"), Item: kv.Item{CAS: unique}}, false))
 	}
 	err = errors.Join(err, w.WriteRange(Range{}))
 	for _, unique := range uniques {
-		err = errors.Join(err, w.WriteKey(&unkai.Listed{Key: []byte("listed"), Item: unkai.Item{CAS: unique}}))
+		err = errors.Join(err, w.WriteKey(&kv.Listed{Key: []byte("listed"), Item: kv.Item{CAS: unique}}))
 	}
 	if err := errors.Join(err, w.Close(0)); err != nil {
 		t.Fatal(err)
@@ -41,16 +41,16 @@ func TestPartMixesKeysWithAndWithoutCAS(t *testing.T) {
 // A corrupt frame does not hide the frames with CAS uniques that follow it.
 func TestSalvageKeysWithCAS(t *testing.T) {
 	const count = 3
-	for name, write := range map[string]func(*Writer, *unkai.Listed) error{
+	for name, write := range map[string]func(*Writer, *kv.Listed) error{
 		"keys":    (*Writer).WriteKey,
-		"changes": func(w *Writer, k *unkai.Listed) error { return writeChange(w, k, false) },
+		"changes": func(w *Writer, k *kv.Listed) error { return writeChange(w, k, false) },
 	} {
 		var stream bytes.Buffer
 		w, err := NewWriter(&stream, &Header{Format: newestFormat, Parts: 1, ID: 1})
 		err = errors.Join(err, w.WriteRange(Range{0, count}))
 		for i := range count {
-			fullFrame := unkai.Item{CAS: 7, Value: make([]byte, targetFrameSize)}
-			err = errors.Join(err, write(w, &unkai.Listed{Hash: uint64(i), Key: []byte{'a' + byte(i)}, Item: fullFrame}))
+			fullFrame := kv.Item{CAS: 7, Value: make([]byte, targetFrameSize)}
+			err = errors.Join(err, write(w, &kv.Listed{Hash: uint64(i), Key: []byte{'a' + byte(i)}, Item: fullFrame}))
 		}
 		if err := errors.Join(err, w.Close(0)); err != nil {
 			t.Fatal(err)
@@ -64,10 +64,10 @@ func TestSalvageKeysWithCAS(t *testing.T) {
 }
 
 func TestKeyWithTermsKeepsItsCAS(t *testing.T) {
-	want := unkai.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("user=joe"))}
+	want := kv.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("user=joe"))}
 	var part bytes.Buffer
 	w, err := NewWriter(&part, &Header{Format: Format})
-	must(t, err, w.WriteKey(&unkai.Listed{Key: []byte("a"), Item: want}), w.Close(0))
+	must(t, err, w.WriteKey(&kv.Listed{Key: []byte("a"), Item: want}), w.Close(0))
 	r, err := NewReader(&part)
 	must(t, err)
 	if k, err := r.Next(); err != nil || k.Item.CAS != want.CAS || !bytes.Equal(k.Item.Value, want.Value) {

@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -31,7 +31,7 @@ type storedKey struct {
 	headWithoutCAS uint64
 }
 
-func newStoredKey(k *unkai.Listed) storedKey {
+func newStoredKey(k *kv.Listed) storedKey {
 	return storedKey{Fingerprint: newFingerprint(k), name: ring.Digest(k.Key), headWithoutCAS: digestHead(k, 0)}
 }
 
@@ -48,7 +48,7 @@ type changeWriter struct {
 	// Changes without an unchanged key between them share a range. The range must precede its keys in the file, so
 	// they wait here.
 	pendingRange *Range
-	pendingKeys  []*unkai.Listed
+	pendingKeys  []*kv.Listed
 	pendingBytes int
 }
 
@@ -98,7 +98,7 @@ func (c *changeWriter) compareWindow(ctx context.Context, from *Source, q Reques
 func (c *changeWriter) WriteGap(*Gap) error { return errHasGaps }
 
 // replace implements receiver.
-func (c *changeWriter) replace(hashes Range, keys []*unkai.Listed) error {
+func (c *changeWriter) replace(hashes Range, keys []*kv.Listed) error {
 	if unchanged := c.takeStored(func(hash uint64) bool { return hash < hashes.First }); len(unchanged) > 0 {
 		if err := c.flush(); err != nil {
 			return err
@@ -182,7 +182,7 @@ func (c *changeWriter) flush() error {
 }
 
 // sizeOf returns the size of a key and all of its values.
-func sizeOf(k *unkai.Listed) int {
+func sizeOf(k *kv.Listed) int {
 	size := len(k.Key) + len(k.Item.Value)
 	for i := range k.Siblings {
 		size += len(k.Siblings[i].Value)

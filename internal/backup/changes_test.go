@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -23,12 +23,12 @@ import (
 var denseHashes = []uint64{0, 1, 2, 3, 5, 1<<63 - 1, 1 << 63, math.MaxUint64 - 1, math.MaxUint64}
 
 // denseKeys holds the keys of a cluster or a backup by name.
-type denseKeys map[string]unkai.Listed
+type denseKeys map[string]kv.Listed
 
 // selectRange returns the keys in hash order.
-func (d denseKeys) selectRange(r Range) []unkai.Listed {
-	keys := slices.DeleteFunc(slices.Collect(maps.Values(d)), func(k unkai.Listed) bool { return !r.Contains(k.Hash) })
-	slices.SortFunc(keys, func(a, b unkai.Listed) int {
+func (d denseKeys) selectRange(r Range) []kv.Listed {
+	keys := slices.DeleteFunc(slices.Collect(maps.Values(d)), func(k kv.Listed) bool { return !r.Contains(k.Hash) })
+	slices.SortFunc(keys, func(a, b kv.Listed) int {
 		return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
 	})
 	return keys
@@ -47,7 +47,7 @@ func (d denseKeys) changeOneKey(rng *rand.Rand) {
 	case kind == 2:
 		k.Item.CAS++
 	case kind == 3:
-		k.Siblings = []unkai.Item{{Value: fmt.Append(nil, rng.IntN(9))}}
+		k.Siblings = []kv.Item{{Value: fmt.Append(nil, rng.IntN(9))}}
 	default:
 		delete(d, name)
 		return
@@ -87,7 +87,7 @@ func (n *denseNode) differs(hash uint64) bool {
 
 func (n *denseNode) send(_ context.Context, _ string, q *Request) (io.ReadCloser, error) {
 	hashes, stored := q.Hashes(2), n.stored.selectRange(q.Hashes(2))
-	isSame := func(f Fingerprint, k unkai.Listed) bool { return f == newFingerprint(&k) }
+	isSame := func(f Fingerprint, k kv.Listed) bool { return f == newFingerprint(&k) }
 	// A full window still takes the keys of its last hash. It cannot end with the hash 0.
 	isTooLarge := len(stored) > n.window && stored[len(stored)-1].Hash > max(1, stored[n.window-1].Hash)
 	if !slices.EqualFunc(q.Fingerprints, stored, isSame) || isTooLarge {
@@ -184,8 +184,8 @@ func TestLargeChangesAreWrittenAtOnce(t *testing.T) {
 		var file bytes.Buffer
 		c := &changeWriter{out: &Writer{w: &file}, progress: &partProgress{updater: new(Updater)}}
 		k := scanKey("1:a=")
-		k.Siblings = []unkai.Item{{Value: make([]byte, size-len(k.Key))}}
-		if must(t, c.replace(Range{1, 1}, []*unkai.Listed{k})); file.Len() < size {
+		k.Siblings = []kv.Item{{Value: make([]byte, size-len(k.Key))}}
+		if must(t, c.replace(Range{1, 1}, []*kv.Listed{k})); file.Len() < size {
 			t.Errorf("only %d of %d bytes were written", file.Len(), size)
 		}
 	}

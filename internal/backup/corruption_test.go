@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -63,8 +63,8 @@ func openIterator(t *testing.T, path string) *Iterator {
 }
 
 // readAll returns the readable keys, and the problems as text.
-func readAll(c *Iterator) (keys map[uint64]unkai.Listed, problems string) {
-	keys = map[uint64]unkai.Listed{}
+func readAll(c *Iterator) (keys map[uint64]kv.Listed, problems string) {
+	keys = map[uint64]kv.Listed{}
 	for {
 		k, err := c.Next()
 		if errors.Is(err, io.EOF) {
@@ -78,7 +78,7 @@ func readAll(c *Iterator) (keys map[uint64]unkai.Listed, problems string) {
 }
 
 // checkSalvage fails if a key is wrong, or if one is missing from a part that is not exempt.
-func (c *fakeCluster) checkSalvage(t *testing.T, what string, got map[uint64]unkai.Listed, exempt func(part int) bool) {
+func (c *fakeCluster) checkSalvage(t *testing.T, what string, got map[uint64]kv.Listed, exempt func(part int) bool) {
 	t.Helper()
 	for h, k := range got {
 		if !reflect.DeepEqual(k, c.keys[h]) {
@@ -465,9 +465,9 @@ func TestCrashDuringUpdate(t *testing.T) {
 				t.Fatalf("format %d, crash %d: %s", format, i, problems)
 			}
 			for part := range uint64(parts) {
-				only := func(keys map[uint64]unkai.Listed) map[uint64]unkai.Listed {
+				only := func(keys map[uint64]kv.Listed) map[uint64]kv.Listed {
 					keys = maps.Clone(keys)
-					maps.DeleteFunc(keys, func(h uint64, _ unkai.Listed) bool { return h>>60 != part })
+					maps.DeleteFunc(keys, func(h uint64, _ kv.Listed) bool { return h>>60 != part })
 					return keys
 				}
 				if !reflect.DeepEqual(only(got), only(old)) && !reflect.DeepEqual(only(got), only(c.keys)) {

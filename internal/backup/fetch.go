@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // This file downloads the parts of a backup from the cluster, and retries at other nodes.
@@ -56,14 +56,14 @@ type Source struct {
 
 // Sink receives the keys of a part in hash order, and its Gaps.
 type Sink interface {
-	WriteKey(*unkai.Listed) error
+	WriteKey(*kv.Listed) error
 	WriteGap(*Gap) error
 }
 
 // sinkReceiver passes the response to a request without fingerprints to a Sink.
 type sinkReceiver struct{ Sink }
 
-func (s sinkReceiver) replace(_ Range, keys []*unkai.Listed) error {
+func (s sinkReceiver) replace(_ Range, keys []*kv.Listed) error {
 	for _, k := range keys {
 		if err := s.WriteKey(k); err != nil {
 			return err

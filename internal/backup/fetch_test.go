@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // scriptSink records the keys and Gaps of a part as a script.
@@ -20,9 +20,9 @@ type scriptSink struct {
 	failure *fault // May be nil
 }
 
-func (s *scriptSink) WriteKey(k *unkai.Listed) error { return s.add(formatKey(k)) }
-func (s *scriptSink) WriteGap(g *Gap) error          { return s.add(formatGap(g)) }
-func (s *scriptSink) String() string                 { return strings.Join(s.words, " ") }
+func (s *scriptSink) WriteKey(k *kv.Listed) error { return s.add(formatKey(k)) }
+func (s *scriptSink) WriteGap(g *Gap) error       { return s.add(formatGap(g)) }
+func (s *scriptSink) String() string              { return strings.Join(s.words, " ") }
 
 func (s *scriptSink) add(word string) error {
 	if s.words = append(s.words, word); s.failure == nil {

@@ -3,7 +3,7 @@ package backup
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
@@ -25,7 +25,7 @@ const (
 )
 
 // Matches reports whether f describes a key whose values are replaced by digests (listing.ValueDigests).
-func (f *Fingerprint) Matches(k *unkai.Listed) bool {
+func (f *Fingerprint) Matches(k *kv.Listed) bool {
 	if f.Hash != k.Hash || f.Head != digestHead(k, k.Item.CAS) {
 		return false
 	}
@@ -42,7 +42,7 @@ func (f *Fingerprint) Matches(k *unkai.Listed) bool {
 	return f.Values == ring.Digest(digests)
 }
 
-func digestHead(k *unkai.Listed, unique uint64) uint64 {
+func digestHead(k *kv.Listed, unique uint64) uint64 {
 	var buf [128]byte
 	head := wire.AppendU64(wire.AppendKey(buf[:0], k.Key), unique)
 	head = appendMetadata(head, &k.Item)
@@ -52,12 +52,12 @@ func digestHead(k *unkai.Listed, unique uint64) uint64 {
 	return ring.Digest(head)
 }
 
-func appendMetadata(dst []byte, it *unkai.Item) []byte {
+func appendMetadata(dst []byte, it *kv.Item) []byte {
 	v, _ := observable.Of(it)
 	return v.AppendMetadata(dst)
 }
 
-func digestValues(k *unkai.Listed) uint64 {
+func digestValues(k *kv.Listed) uint64 {
 	var buf [32]byte
 	digests := wire.AppendU64(buf[:0], ring.Digest(k.Item.Value))
 	for i := range k.Siblings {
@@ -66,7 +66,7 @@ func digestValues(k *unkai.Listed) uint64 {
 	return ring.Digest(digests)
 }
 
-func newFingerprint(k *unkai.Listed) Fingerprint {
+func newFingerprint(k *kv.Listed) Fingerprint {
 	return Fingerprint{Hash: k.Hash, Head: digestHead(k, k.Item.CAS), Values: digestValues(k)}
 }
 

@@ -11,7 +11,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/wire"
@@ -192,7 +192,7 @@ func (w *Writer) WriteGap(g *Gap) error {
 }
 
 // WriteKey adds a key.
-func (w *Writer) WriteKey(k *unkai.Listed) error {
+func (w *Writer) WriteKey(k *kv.Listed) error {
 	if err := w.prepareFrame(k); err != nil {
 		return err
 	}
@@ -203,11 +203,11 @@ func hasCAS(kind byte) bool {
 	return kind == kindKeysCAS || kind == kindChangesCAS || kind == kindKeysStale
 }
 
-func hasStaleValue(k *unkai.Listed) bool {
-	return k.Item.Stale || slices.ContainsFunc(k.Siblings, func(it unkai.Item) bool { return it.Stale })
+func hasStaleValue(k *kv.Listed) bool {
+	return k.Item.Stale || slices.ContainsFunc(k.Siblings, func(it kv.Item) bool { return it.Stale })
 }
 
-func (w *Writer) chooseCAS(k *unkai.Listed) uint64 {
+func (w *Writer) chooseCAS(k *kv.Listed) uint64 {
 	if w.ConvertCAS == nil {
 		return k.Item.CAS
 	}
@@ -215,7 +215,7 @@ func (w *Writer) chooseCAS(k *unkai.Listed) uint64 {
 }
 
 // prepareFrame starts a frame, unless the unfinished one can hold k.
-func (w *Writer) prepareFrame(k *unkai.Listed) error {
+func (w *Writer) prepareFrame(k *kv.Listed) error {
 	kind := byte(kindKeys)
 	fits := len(w.frame) > 0
 	switch {
@@ -234,7 +234,7 @@ func (w *Writer) prepareFrame(k *unkai.Listed) error {
 	return err
 }
 
-func (w *Writer) appendKey(k *unkai.Listed) error {
+func (w *Writer) appendKey(k *kv.Listed) error {
 	w.frame = wire.AppendKey(wire.AppendU64(w.frame, k.Hash), k.Key)
 	if hasCAS(w.frame[0]) {
 		w.frame = wire.AppendU64(w.frame, w.chooseCAS(k))
@@ -252,7 +252,7 @@ func (w *Writer) appendKey(k *unkai.Listed) error {
 	return w.flushFrame()
 }
 
-func (w *Writer) appendItem(it *unkai.Item) {
+func (w *Writer) appendItem(it *kv.Item) {
 	v, _ := observable.Of(it) // The nodes have removed the placeholders
 	if w.frame[0] == kindKeys && terms.HasMagicPrefix(v.Raw) {
 		w.frame[0] = kindTerms
@@ -305,7 +305,7 @@ type Reader struct {
 	ended    bool         // the footer was read
 	// reusesKey makes Next return the field key, whose bytes are valid only until the next call.
 	reusesKey bool
-	key       unkai.Listed
+	key       kv.Listed
 }
 
 var errNotBackup = errors.New("corrupt, or not an Unkai backup: it does not start with a valid header")
@@ -356,7 +356,7 @@ func (f *frameReader) newPartReader(h Header) *Reader {
 }
 
 // Next returns the next key, which the caller may keep. It returns io.EOF after a complete part.
-func (r *Reader) Next() (*unkai.Listed, error) {
+func (r *Reader) Next() (*kv.Listed, error) {
 	for r.keys.Len() == 0 {
 		kind, body, err := r.frames.peekFrame(maxFrame)
 		startsNextPart := err == nil && kind == kindHeader
@@ -441,13 +441,13 @@ func (r *Reader) skipToValidFrame() bool {
 	return found && kind != kindHeader
 }
 
-func (r *Reader) decodeKey() (*unkai.Listed, error) {
+func (r *Reader) decodeKey() (*kv.Listed, error) {
 	in := r.keys
 	k := &r.key
 	if !r.reusesKey {
-		k = new(unkai.Listed)
+		k = new(kv.Listed)
 	}
-	*k = unkai.Listed{Hash: in.U64()}
+	*k = kv.Listed{Hash: in.U64()}
 	k.Key = r.retain(in.Key())
 	var unique uint64
 	if hasCAS(r.keysKind) {
@@ -455,7 +455,7 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 	}
 	n := in.Uvarint()
 	for i := uint64(0); i < n && !in.Failed(); i++ {
-		it := unkai.Item{Flags: in.U32(), Expiry: int64(in.U64())}
+		it := kv.Item{Flags: in.U32(), Expiry: int64(in.U64())}
 		if r.keysKind == kindKeysStale {
 			it.Stale = in.U8() == 1
 		}

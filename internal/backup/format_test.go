@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // everyFrame has each kind of frame directly after a key.
@@ -25,7 +25,7 @@ func readScript(in io.Reader, callbackErr error) (string, error) {
 		return "", err
 	}
 	var words []string
-	keys, unreported := map[int]*unkai.Listed{}, false
+	keys, unreported := map[int]*kv.Listed{}, false
 	add := func(word string) error {
 		words, unreported = append(words, word), callbackErr != nil
 		return callbackErr

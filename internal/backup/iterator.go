@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file reads the keys of a backup directory; stream.go adds the input for a stream.
@@ -104,7 +104,7 @@ func (it *Iterator) Close() error {
 
 // Next returns the next key, which the caller may keep. After the last key it returns io.EOF if
 // the backup is intact, and a *CorruptionError otherwise.
-func (it *Iterator) Next() (*unkai.Listed, error) {
+func (it *Iterator) Next() (*kv.Listed, error) {
 	for it.ensureOpen() {
 		k, err := it.reader.Next()
 		switch {

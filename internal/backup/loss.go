@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -140,7 +140,7 @@ func (c *lossCounter) countPart(part int, dir *Directory, files []manifestEntry,
 		return
 	}
 	counts := map[KeyClass]*Loss{}
-	countOf := func(k *unkai.Listed) *Loss { // It returns nil for a key that may vanish
+	countOf := func(k *kv.Listed) *Loss { // It returns nil for a key that may vanish
 		prefix, isCache := c.isCache.find(k.Key)
 		hasTTL := k.Item.Expiry != 0
 		if isCache || (hasTTL && k.Item.Expiry <= now) {
@@ -153,7 +153,7 @@ func (c *lossCounter) countPart(part int, dir *Directory, files []manifestEntry,
 		isFlushed bool
 	}
 	missing := map[uint64]expectedKey{} // By the digest of the key
-	c.earlier.visitKeys(part, earlierFiles, func(k *unkai.Listed) {
+	c.earlier.visitKeys(part, earlierFiles, func(k *kv.Listed) {
 		if l := countOf(k); l != nil {
 			l.Expected++
 			missing[ring.Digest(k.Key)] = expectedKey{l, c.isFlushed(k.Key)}
@@ -162,7 +162,7 @@ func (c *lossCounter) countPart(part int, dir *Directory, files []manifestEntry,
 	if slices.Equal(files, earlierFiles) {
 		clear(missing)
 	} else {
-		dir.visitKeys(part, files, func(k *unkai.Listed) {
+		dir.visitKeys(part, files, func(k *kv.Listed) {
 			if digest := ring.Digest(k.Key); missing[digest].loss != nil {
 				delete(missing, digest)
 			} else if l := countOf(k); l != nil {
@@ -214,7 +214,7 @@ func (c *lossCounter) judge() (large []*Loss, carried []Shrinkage) {
 }
 
 // visitKeys passes the readable keys of a part's files to visit, which must not keep them.
-func (d *Directory) visitKeys(part int, files []manifestEntry, visit func(*unkai.Listed)) {
+func (d *Directory) visitKeys(part int, files []manifestEntry, visit func(*kv.Listed)) {
 	it := d.newPartIterator(part, files)
 	defer func() { _ = it.Close() }() // only read
 	it.reusesKey = true

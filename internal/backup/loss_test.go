@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/test/testenv"
 )
@@ -37,7 +37,7 @@ func newSite() site {
 // add stores n new keys. Unless ttl is 0, each expires at a random time within it.
 func (s site) add(prefix string, n int, ttl time.Duration) {
 	for range n {
-		k := unkai.Listed{Key: fmt.Append(nil, prefix, s.rng.Uint64())}
+		k := kv.Listed{Key: fmt.Append(nil, prefix, s.rng.Uint64())}
 		k.Hash = ring.Digest(k.Key)
 		if ttl != 0 {
 			k.Item.Expiry = time.Now().UnixMilli() + 1 + s.rng.Int64N(ttl.Milliseconds())
@@ -49,7 +49,7 @@ func (s site) add(prefix string, n int, ttl time.Duration) {
 // remove deletes about a percentage of the keys with a prefix.
 func (s site) remove(prefix string, percent uint64) {
 	salt := s.rng.Uint64() | 1
-	maps.DeleteFunc(s.keys, func(hash uint64, k unkai.Listed) bool {
+	maps.DeleteFunc(s.keys, func(hash uint64, k kv.Listed) bool {
 		return strings.HasPrefix(string(k.Key), prefix) && (hash*salt>>32)%100 < percent
 	})
 }
@@ -57,7 +57,7 @@ func (s site) remove(prefix string, percent uint64) {
 func (s site) passDay() {
 	time.Sleep(day)
 	now := time.Now().UnixMilli()
-	maps.DeleteFunc(s.keys, func(_ uint64, k unkai.Listed) bool { return k.Item.Expiry != 0 && k.Item.Expiry <= now })
+	maps.DeleteFunc(s.keys, func(_ uint64, k kv.Listed) bool { return k.Item.Expiry != 0 && k.Item.Expiry <= now })
 }
 
 // tryBackUp does what 'unkai backup' does, with --keep unless that is 0. It returns the held backups.

@@ -14,9 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
@@ -46,31 +46,31 @@ func (c *historyCluster) changeKeys(count int) {
 	for range count {
 		n := c.rng.IntN(60)
 		key := []string{fmt.Sprint("key", n), fmt.Sprint("cart:", n), fmt.Sprintf("group:{%d}%d", n/4, n)}[c.rng.IntN(3)]
-		op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, 100+c.rng.IntN(900))}
+		op := kv.Op{Kind: kv.Set, Key: []byte(key), Value: fmt.Append(nil, 100+c.rng.IntN(900))}
 		switch c.rng.IntN(10) {
 		case 0:
-			op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
+			op = kv.Op{Kind: kv.Delete, Key: op.Key}
 		case 1:
-			op = unkai.Op{Kind: unkai.Touch, Key: op.Key, Expiry: c.Now.Load() + 1e9 + c.rng.Int64N(9)}
+			op = kv.Op{Kind: kv.Touch, Key: op.Key, Expiry: c.Now.Load() + 1e9 + c.rng.Int64N(9)}
 		case 2:
 			op.NewCAS = 7
 		case 4:
-			op = unkai.Op{Kind: unkai.Delete, Key: op.Key, Invalidate: true, NewCAS: 7}
+			op = kv.Op{Kind: kv.Delete, Key: op.Key, Invalidate: true, NewCAS: 7}
 		case 5:
-			op = unkai.Op{Key: op.Key, Meta: true, Vivify: true}
+			op = kv.Op{Key: op.Key, Meta: true, Vivify: true}
 		case 3:
-			op.NewCAS = c.execute(unkai.Op{Key: op.Key}).Item.CAS
+			op.NewCAS = c.execute(kv.Op{Key: op.Key}).Item.CAS
 		}
 		c.execute(op)
 	}
 	synctest.Wait()
 }
 
-func (c *historyCluster) execute(op unkai.Op) unkai.Result {
+func (c *historyCluster) execute(op kv.Op) kv.Result {
 	if name := c.View().GroupOf(op.Key); name != nil { // As the router does
 		op.Key, op.Member = name, string(op.Key)
 	}
-	b := unkai.Batch{Ops: []unkai.Op{op}}
+	b := kv.Batch{Ops: []kv.Op{op}}
 	c.Nodes[0].Lister.RunBatch(&b)
 	if b.Results[0].Err != nil {
 		c.t.Fatalf("%v %s: %v", op.Kind, op.Key, b.Results[0].Err)
@@ -111,7 +111,7 @@ func (c *historyCluster) newSource() *backup.Source {
 }
 
 // update runs a backup, and returns the keys that the directory then has.
-func (c *historyCluster) update(path string) (keys []unkai.Listed, run *backup.Updater) {
+func (c *historyCluster) update(path string) (keys []kv.Listed, run *backup.Updater) {
 	d, err := backup.Open(path, true)
 	if err != nil {
 		c.t.Fatal(err)
@@ -127,12 +127,12 @@ func (c *historyCluster) update(path string) (keys []unkai.Listed, run *backup.U
 		}
 		keys = append(keys, *k)
 	}
-	slices.SortFunc(keys, func(a, b unkai.Listed) int { return bytes.Compare(a.Key, b.Key) })
+	slices.SortFunc(keys, func(a, b kv.Listed) int { return bytes.Compare(a.Key, b.Key) })
 	return keys, run
 }
 
 // distort returns a key that differs from k in one property, which no run need ever have stored.
-func distort(rng *rand.Rand, k unkai.Listed) unkai.Listed {
+func distort(rng *rand.Rand, k kv.Listed) kv.Listed {
 	switch rng.IntN(7) {
 	case 0:
 		k.Key = append(slices.Clip(k.Key), 'x')
@@ -145,7 +145,7 @@ func distort(rng *rand.Rand, k unkai.Listed) unkai.Listed {
 	case 4:
 		k.Item.CAS = 0
 	case 5:
-		k.Siblings = append(slices.Clip(k.Siblings), unkai.Item{})
+		k.Siblings = append(slices.Clip(k.Siblings), kv.Item{})
 	case 6:
 		k.Item.Stale = !k.Item.Stale
 	}
@@ -159,7 +159,7 @@ func TestUpdateEqualsFullBackup(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newHistoryCluster(t, seed)
-				var versions []unkai.Listed
+				var versions []kv.Listed
 				for range 3 {
 					c.changeKeys(150)
 					keys, _ := c.update(t.TempDir())

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 )
@@ -66,22 +66,22 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 
 // A node omits the keys that match, so a fingerprint must match no other version of its key.
 func TestFingerprintMatchesOnlyItsOwnVersion(t *testing.T) {
-	var versions []*unkai.Listed
-	for _, change := range []func(*unkai.Listed){
-		func(*unkai.Listed) {},
-		func(k *unkai.Listed) { k.Hash++ },
-		func(k *unkai.Listed) { k.Key = []byte("b") },
-		func(k *unkai.Listed) { k.Item.Value = nil },
-		func(k *unkai.Listed) { k.Item.CAS++ },
-		func(k *unkai.Listed) { k.Item.Flags++ },
-		func(k *unkai.Listed) { k.Item.Expiry++ },
-		func(k *unkai.Listed) { k.Siblings = nil },
-		func(k *unkai.Listed) { k.Siblings[0].Value = []byte("y") },
-		func(k *unkai.Listed) { k.Siblings[0].Flags++ },
-		func(k *unkai.Listed) { k.Siblings[0].Expiry++ },
+	var versions []*kv.Listed
+	for _, change := range []func(*kv.Listed){
+		func(*kv.Listed) {},
+		func(k *kv.Listed) { k.Hash++ },
+		func(k *kv.Listed) { k.Key = []byte("b") },
+		func(k *kv.Listed) { k.Item.Value = nil },
+		func(k *kv.Listed) { k.Item.CAS++ },
+		func(k *kv.Listed) { k.Item.Flags++ },
+		func(k *kv.Listed) { k.Item.Expiry++ },
+		func(k *kv.Listed) { k.Siblings = nil },
+		func(k *kv.Listed) { k.Siblings[0].Value = []byte("y") },
+		func(k *kv.Listed) { k.Siblings[0].Flags++ },
+		func(k *kv.Listed) { k.Siblings[0].Expiry++ },
 	} {
 		k := scanKey("1:a=x")
-		k.Siblings = []unkai.Item{{}}
+		k.Siblings = []kv.Item{{}}
 		change(k)
 		versions = append(versions, k)
 	}

@@ -8,7 +8,7 @@ import (
 	"os"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file downloads a full part. That is needed for a new backup, for files that an update cannot build on, and
@@ -91,7 +91,7 @@ type partWriter struct {
 	// the cluster or from the existing files, so that a group has one of its real states.
 	settled map[uint64]struct{}
 	// accepted is the last key from the cluster that was written. Further keys with its hash follow it.
-	accepted *unkai.Listed
+	accepted *kv.Listed
 }
 
 // inspectExisting counts the keys of the existing files, and records their problems and Gaps.
@@ -120,7 +120,7 @@ func (p *partWriter) WriteGap(g *Gap) error {
 	return nil
 }
 
-func (p *partWriter) WriteKey(k *unkai.Listed) error {
+func (p *partWriter) WriteKey(k *kv.Listed) error {
 	p.progress.addKey(k)
 	if err := p.preferEarlierKeys(k.Hash); err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 	"io"
 	"os"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // errMustRewrite means that an update cannot build on a part's files. They are missing or corrupt, have Gaps, or
@@ -30,7 +30,7 @@ type fileScanner struct {
 	hashes Range // Of the part
 
 	// The current entry is key, or nextRange if key is nil. position is its first hash.
-	key       *unkai.Listed
+	key       *kv.Listed
 	nextRange Range
 	position  uint64
 	ended     bool
@@ -83,7 +83,7 @@ func (s *partScanner) close() {
 }
 
 // next returns the next key, which is valid until the following call.
-func (s *partScanner) next() (*unkai.Listed, error) {
+func (s *partScanner) next() (*kv.Listed, error) {
 	for {
 		if s.returned != nil {
 			if err := s.returned.advance(); err != nil {

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file builds small parts and directories from scripts. A script is a sequence of these words:
@@ -62,10 +62,10 @@ func scanRange(text string) Range {
 	return Range{scanHash(first), scanHash(last)}
 }
 
-func scanKey(text string) *unkai.Listed {
+func scanKey(text string) *kv.Listed {
 	hash, rest, _ := strings.Cut(text, ":")
 	name, value, _ := strings.Cut(rest, "=")
-	k := &unkai.Listed{Hash: scanHash(hash), Key: []byte(name), Item: unkai.Item{Value: []byte(value)}}
+	k := &kv.Listed{Hash: scanHash(hash), Key: []byte(name), Item: kv.Item{Value: []byte(value)}}
 	switch value {
 	case "big":
 		k.Item.Value = make([]byte, targetFrameSize)
@@ -94,7 +94,7 @@ func formatHash(hash uint64) string {
 
 func formatRange(r Range) string { return formatHash(r.First) + ".." + formatHash(r.Last) }
 
-func formatKey(k *unkai.Listed) string {
+func formatKey(k *kv.Listed) string {
 	value := string(k.Item.Value)
 	if len(value) == targetFrameSize {
 		value = "big"
@@ -148,7 +148,7 @@ func encodeScript(h Header, script string) []byte {
 // listKeys returns an Iterator's keys in the notation of scripts, sorted by name.
 func listKeys(t *testing.T, it *Iterator) (string, CorruptionError) {
 	t.Helper()
-	var keys []*unkai.Listed
+	var keys []*kv.Listed
 	k, err := it.Next()
 	for ; err == nil; k, err = it.Next() {
 		keys = append(keys, k)
@@ -158,7 +158,7 @@ func listKeys(t *testing.T, it *Iterator) (string, CorruptionError) {
 		t.Fatal(err)
 	}
 	must(t, it.Close())
-	slices.SortStableFunc(keys, func(a, b *unkai.Listed) int { return bytes.Compare(a.Key, b.Key) })
+	slices.SortStableFunc(keys, func(a, b *kv.Listed) int { return bytes.Compare(a.Key, b.Key) })
 	var words []string
 	for _, k := range keys {
 		words = append(words, formatKey(k))

@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A stream is a whole backup in one file or pipe: a manifest, and then all parts in order. The manifest identifies
@@ -65,7 +65,7 @@ type streamSink struct {
 	source *Source
 }
 
-func (s streamSink) WriteKey(k *unkai.Listed) error {
+func (s streamSink) WriteKey(k *kv.Listed) error {
 	s.source.streamedKeys.Add(1)
 	return s.Writer.WriteKey(k)
 }

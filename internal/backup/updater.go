@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // Updater creates or updates a backup directory.
@@ -367,7 +367,7 @@ type partProgress struct {
 	keys, bytes int64
 }
 
-func (p *partProgress) addKey(k *unkai.Listed) {
+func (p *partProgress) addKey(k *kv.Listed) {
 	size := int64(len(k.Key) + len(k.Item.Value))
 	p.keys++
 	p.bytes += size

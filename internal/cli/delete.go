@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/kv"
 )
 
 func newDeleteCommand(app *app) *cobra.Command {
@@ -41,8 +41,8 @@ nodes. They can serve the deleted keys until they reconnect.
 				return cobra.ExactArgs(1)(cmd, args)
 			case len(args) > 0 || cond.CAS != 0:
 				return usageError{errors.New("prefix: cannot be combined with a KEY or --cas")}
-			case prefix == "" || len(prefix) > unkai.MaxKeyLen:
-				return usageError{fmt.Errorf("prefix: must have 1 to %d bytes", unkai.MaxKeyLen)}
+			case prefix == "" || len(prefix) > kv.MaxKeyLen:
+				return usageError{fmt.Errorf("prefix: must have 1 to %d bytes", kv.MaxKeyLen)}
 			}
 			return nil
 		},

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -143,7 +143,7 @@ func (e *exportWriter) WriteGap(g *backup.Gap) error {
 	return nil
 }
 
-func (e *exportWriter) WriteKey(k *unkai.Listed) error {
+func (e *exportWriter) WriteKey(k *kv.Listed) error {
 	isPrefix := func(prefix string) bool { return bytes.HasPrefix(k.Key, []byte(prefix)) }
 	if slices.ContainsFunc(e.format.excluded, isPrefix) {
 		return nil

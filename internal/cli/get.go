@@ -10,10 +10,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 
 	"github.com/spf13/cobra"
@@ -38,9 +38,9 @@ func newKeyCommand(
 	timeout := cmd.Flags().Duration("timeout", changeTimeout, "how long to wait for the response")
 	const httpHelp = "HTTP address of a node or gateway"
 	return opts.bindAdmin(app, cmd, httpHelp, func(ctx context.Context, opts *clientOptions, args []string) error {
-		if len(args) > 0 && (args[0] == "" || len(args[0]) > unkai.MaxKeyLen) {
+		if len(args) > 0 && (args[0] == "" || len(args[0]) > kv.MaxKeyLen) {
 			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d",
-				len(args[0]), unkai.MaxKeyLen)}
+				len(args[0]), kv.MaxKeyLen)}
 		}
 		if *timeout <= 0 {
 			return usageError{errors.New("timeout: must be greater than 0")}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 	"unkai/internal/node"
@@ -27,11 +27,11 @@ func sendRedis(t *testing.T, addr string, commands ...string) {
 	}
 }
 
-func exportItems(t *testing.T, n *node.Node) (lines string, items map[string]unkai.Item) {
+func exportItems(t *testing.T, n *node.Node) (lines string, items map[string]kv.Item) {
 	t.Helper()
 	s := newTestApp()
 	s.mustRun(t, exitOK, "export", "--http", n.HTTPAddr().String())
-	items = map[string]unkai.Item{}
+	items = map[string]kv.Item{}
 	for r := records.NewReader(strings.NewReader(s.out.String())); ; {
 		record, err := r.Read()
 		if isEndOfInput(err) {
@@ -99,7 +99,7 @@ func TestImportedRedisKeysSurviveBackupAndExport(t *testing.T) {
 		s.in = lines
 		s.mustRun(t, exitOK, append(args, "--endpoint", target.ClientAddr().String())...)
 		_, copied := exportItems(t, target)
-		if !maps.EqualFunc(items, copied, func(a, b unkai.Item) bool {
+		if !maps.EqualFunc(items, copied, func(a, b kv.Item) bool {
 			return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.Expiry == b.Expiry
 		}) {
 			t.Errorf("%s changed the keys", args[0])

@@ -5,16 +5,16 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
 // An operator adds an index to a node that has keys, queries it, and removes it.
 func TestIndexCommandsOnRealNode(t *testing.T) {
 	n := startNode(t, func(cfg *node.Config) { cfg.Buckets = node.DefaultConfig().Buckets })
-	b := unkai.Batch{Ops: []unkai.Op{
-		{Kind: unkai.Set, Key: []byte("s:1"), Value: []byte(`{"user":"joe","count":3}`)},
-		{Kind: unkai.Set, Key: []byte("s:2"), Value: []byte(`{"user":"ann","count":5}`)},
+	b := kv.Batch{Ops: []kv.Op{
+		{Kind: kv.Set, Key: []byte("s:1"), Value: []byte(`{"user":"joe","count":3}`)},
+		{Kind: kv.Set, Key: []byte("s:2"), Value: []byte(`{"user":"ann","count":5}`)},
 	}}
 	b.Run(n.Do)
 	run := func(want int, args ...string) (out, stderr string) {
@@ -70,7 +70,7 @@ func TestIndexCommandsOnRealNode(t *testing.T) {
 	// A throttled build reports the reason, and 'unkai jobs' mentions the build.
 	run(exitOK, "job", "throttle", "1")
 	for i := range 2000 { // Give every bucket some bytes to throttle
-		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("u:" + strconv.Itoa(i)), Value: []byte("{}")})
+		b.Ops = append(b.Ops, kv.Op{Kind: kv.Set, Key: []byte("u:" + strconv.Itoa(i)), Value: []byte("{}")})
 	}
 	b.Run(n.Do)
 	run(exitOK, "index", "add", "u:", "user")

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/core/kv"
 
 	"github.com/spf13/cobra"
 )
@@ -49,9 +49,9 @@ func newLocateCommand(app *app) *cobra.Command {
 
 func checkKeys(args []string) error {
 	for _, key := range args {
-		if n := len(key); n == 0 || n > unkai.MaxKeyLen {
+		if n := len(key); n == 0 || n > kv.MaxKeyLen {
 			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d",
-				render.Truncate(key, 20), n, unkai.MaxKeyLen)}
+				render.Truncate(key, 20), n, kv.MaxKeyLen)}
 		}
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // logOptions holds a server's --log-level and --log-format.
@@ -35,7 +35,7 @@ func formatLogAttr(_ []string, a slog.Attr) slog.Attr {
 		return slog.String(a.Key, a.Value.Duration().String())
 	case slog.KindAny:
 		switch v := a.Value.Any().(type) {
-		case unkai.NodeID:
+		case kv.NodeID:
 			return slog.String(a.Key, v.String())
 		case net.Addr:
 			return slog.String(a.Key, v.String())

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestLog(t *testing.T) {
@@ -29,7 +29,7 @@ func TestLog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		log.Info("hello", "took", 1500*time.Millisecond, "node", unkai.NodeID(255), "from", &net.TCPAddr{IP: net.IPv4(10, 0, 0, 7), Port: 11011})
+		log.Info("hello", "took", 1500*time.Millisecond, "node", kv.NodeID(255), "from", &net.TCPAddr{IP: net.IPv4(10, 0, 0, 7), Port: 11011})
 		if got := b.String(); !strings.HasSuffix(got, test.want) || (got == "") != (test.want == "") {
 			t.Errorf("%+v on a terminal %v: %q, want %q", test.logOptions, test.terminal, got, test.want)
 		}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/kv"
 )
 
 const writeHelpFooter = dashHelp + `
@@ -73,13 +73,13 @@ func readValue(app *app, args []string) ([]byte, error) {
 	if in, ok := app.in.(*os.File); ok && len(args) == 0 && isTerminal(in) {
 		return nil, usageError{errors.New("the value is missing: pass it as an argument, or pipe it into the command")}
 	}
-	value, err := io.ReadAll(io.LimitReader(app.in, unkai.MaxValueLen+1))
+	value, err := io.ReadAll(io.LimitReader(app.in, kv.MaxValueLen+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the value: %w", err)
 	}
-	if len(value) > unkai.MaxValueLen {
+	if len(value) > kv.MaxValueLen {
 		return nil, fmt.Errorf("the value is larger than %d MiB, the highest possible --max-value",
-			unkai.MaxValueLen>>20)
+			kv.MaxValueLen>>20)
 	}
 	return value, nil
 }

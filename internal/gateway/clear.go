@@ -3,7 +3,7 @@ package gateway
 import (
 	"context"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 )
 
@@ -14,9 +14,9 @@ import (
 // adds the prefix itself.
 type unprefixed Gateway
 
-func (u *unprefixed) Do(b *unkai.Batch) { u.ports.Router.Do(b) }
+func (u *unprefixed) Do(b *kv.Batch) { u.ports.Router.Do(b) }
 
-func (u *unprefixed) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (u *unprefixed) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	return u.watcher.ListPage(ctx, q)
 }
 

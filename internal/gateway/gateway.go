@@ -13,12 +13,12 @@ import (
 	"time"
 	"unicode"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/account"
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -59,7 +59,7 @@ type Config struct {
 	// Prefix is prepended to every key. Clients do not see it.
 	Prefix string
 	// Network, if not nil, replaces the peer transport. The simulator uses it.
-	Network func(self unkai.NodeID) Network
+	Network func(self kv.NodeID) Network
 }
 
 // Network is a gateway's interface to the nodes. peer.Transport implements it.
@@ -87,14 +87,14 @@ func (c *Config) Validate() error {
 		"requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
 	errs = append(errs, modeErr, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP))
-	errs.AddIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix",
-		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
+	errs.AddIf(len(c.Prefix) >= kv.MaxKeyLen, "prefix",
+		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), kv.MaxKeyLen)
 	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
 		"%q must not contain spaces or control characters", c.Prefix)
 	hasBothPrefixes := c.Prefix != "" && c.FlushPrefix != ""
-	errs.AddIf(hasBothPrefixes && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
+	errs.AddIf(hasBothPrefixes && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > kv.MaxKeyLen, "flush-prefix",
 		"must fit in %d bytes together with --prefix",
-		unkai.MaxKeyLen)
+		kv.MaxKeyLen)
 	errs = append(errs, c.ValidateClientSettings())
 	return errors.Join(errs...)
 }
@@ -107,7 +107,7 @@ func isHostPort(addr string) bool {
 // Gateway is a running gateway. It serves clients as a node does, but stores nothing.
 type Gateway struct {
 	cfg       Config
-	id        unkai.NodeID // Random; each process has a new one
+	id        kv.NodeID // Random; each process has a new one
 	startedAt time.Time
 	clock     *clock.Clock // Follows the cluster time
 	process   *lifecycle.Process
@@ -133,7 +133,7 @@ type Gateway struct {
 	slowLog             activity.SlowLog
 	slowLogReported     int // The position in slowLog of the last report
 	usage               stats.UsageMeter
-	diagnosticsRequests chan unkai.NodeID // The nodes that wait for diagnostics
+	diagnosticsRequests chan kv.NodeID // The nodes that wait for diagnostics
 	probeRequests       chan probeRequest
 	clusterStats        *statsCache
 }
@@ -159,7 +159,7 @@ func newGateway(cfg Config) *Gateway {
 		clock:        clock.New(systemTime, cfg.Log),
 		clusterStats: newStatsCache(),
 	}
-	gw.diagnosticsRequests = make(chan unkai.NodeID, maxDiagnosticsRequests)
+	gw.diagnosticsRequests = make(chan kv.NodeID, maxDiagnosticsRequests)
 	gw.probeRequests = make(chan probeRequest, maxProbeRequests)
 	gw.memory = account.New(cfg.BufferBytes)
 	gw.events = audit.New(cfg.Log, gw.clock.Now)
@@ -177,7 +177,7 @@ func (gw *Gateway) open(ctx context.Context) error {
 	if err := gw.ports.Bind(&gw.cfg.Shared, gw.process); err != nil {
 		return err
 	}
-	gw.id = unkai.NodeID(rand.Uint64() | 1) // 0 is not a valid ID
+	gw.id = kv.NodeID(rand.Uint64() | 1) // 0 is not a valid ID
 	if err := gw.openWatcher(); err != nil {
 		return err
 	}
@@ -315,7 +315,7 @@ func (gw *Gateway) openNetwork(watcher *atomic.Pointer[watch.Watcher]) (err erro
 		},
 	}
 	peerCfg.OnMismatch = func(m peer.Mismatch) { watcher.Load().OnMismatch(m) } // Only the watcher starts dials
-	peerCfg.ZoneOf = func(id unkai.NodeID) string {
+	peerCfg.ZoneOf = func(id kv.NodeID) string {
 		if w := watcher.Load(); w != nil && w.Topology() != nil {
 			return w.Topology().ZoneOf(id)
 		}
@@ -381,7 +381,7 @@ func systemTime() int64 { return time.Now().UnixMilli() }
 
 // Do implements frontend.Handler. It adds the prefix to the keys of the operations that have no result yet, and
 // restores the client's keys before it returns.
-func (gw *Gateway) Do(b *unkai.Batch) {
+func (gw *Gateway) Do(b *kv.Batch) {
 	r := gw.ports.Router
 	if gw.cfg.Prefix == "" {
 		r.Do(b)

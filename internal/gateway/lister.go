@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/activity"
 )
 
@@ -13,7 +13,7 @@ import (
 // strips it from results.
 type prefixLister Gateway
 
-func (l *prefixLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (l *prefixLister) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	prefixed := *q
 	prefixed.Prefixes = l.addPrefix(q.Prefixes)
 	start := time.Now()
@@ -27,7 +27,7 @@ func (l *prefixLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page,
 	return page, err
 }
 
-func (l *prefixLister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+func (l *prefixLister) EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error) {
 	return l.watcher.EstimateCount(ctx, l.addPrefix(prefixes))
 }
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 
 // probeRequest is a node's request to try new connections before a restart.
 type probeRequest struct {
-	from unkai.NodeID
+	from kv.NodeID
 	*api.ProbeRequest
 }
 
@@ -44,7 +44,7 @@ func (gw *Gateway) probeNodes(ctx context.Context, req *api.ProbeRequest) error 
 	if gw.transport == nil {
 		return nil
 	}
-	isSkipped := func(id unkai.NodeID) bool { return slices.Contains(req.Skip, id) }
+	isSkipped := func(id kv.NodeID) bool { return slices.Contains(req.Skip, id) }
 	nodes := slices.DeleteFunc(gw.watcher.Topology().NodeIDs(), isSkipped)
 	return gw.transport.ProbeNodes(ctx, nodes, req.Restarting, probeTimeout)
 }

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
 )
@@ -18,7 +18,7 @@ import (
 // fakeNetwork is a Network on which every address belongs to node 1.
 type fakeNetwork struct{ *peertest.Network }
 
-func (fakeNetwork) Discover(context.Context, string) (unkai.NodeID, error) { return 1, nil }
+func (fakeNetwork) Discover(context.Context, string) (kv.NodeID, error) { return 1, nil }
 
 // newFakeConfig returns the settings of a gateway whose Network leads to a cluster of one node.
 func newFakeConfig(t *testing.T) Config {
@@ -35,7 +35,7 @@ func newFakeConfig(t *testing.T) Config {
 			return json.Marshal(map[string][]byte{"whole": top.Encode()})
 		},
 		MemberAddrs: func() map[string]string { return nil },
-		OnReport:    func(unkai.NodeID, *api.GatewayMessage) api.GatewayReply { return api.GatewayReply{} },
+		OnReport:    func(kv.NodeID, *api.GatewayMessage) api.GatewayReply { return api.GatewayReply{} },
 		Clock:       clock.New(systemTime, slog.New(slog.DiscardHandler)),
 	})
 	t.Cleanup(server.Close)
@@ -44,7 +44,7 @@ func newFakeConfig(t *testing.T) Config {
 	cfg.Listen = "127.0.0.1:0"
 	cfg.HTTP = ""
 	cfg.Log = slog.New(slog.DiscardHandler)
-	cfg.Network = func(unkai.NodeID) Network {
+	cfg.Network = func(kv.NodeID) Network {
 		return fakeNetwork{peertest.New(peertest.Node{Serve: server.Serve}, 1)}
 	}
 	return cfg

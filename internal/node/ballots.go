@@ -7,8 +7,8 @@ import (
 	"math"
 	"sync"
 
-	"unkai"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/store"
@@ -81,7 +81,7 @@ func (r *ballotReserver) write(upTo uint64) error {
 // findHighestCounter returns the highest ballot counter in a store. It skips corrupt records.
 func findHighestCounter(ctx context.Context, engine store.Engine, buckets int) (highest uint64, err error) {
 	for i := range buckets {
-		b := unkai.Bucket(i)
+		b := kv.Bucket(i)
 		highest = max(highest, store.ReadBounds(engine, b).MaxCounter())
 		for e, err := range engine.ScanHeads(b, []store.HashRange{{Last: math.MaxUint64}}) {
 			switch {

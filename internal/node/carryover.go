@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 
 	"unkai/internal/security/audit"
 	"unkai/internal/store"
@@ -44,7 +44,7 @@ func (c *carryover) openStore(cfg memory.Config) (store.Engine, error) {
 func (c *carryover) listRecords(buckets int) iter.Seq[store.Entry] {
 	return func(yield func(store.Entry) bool) {
 		for b := range buckets {
-			for e, err := range c.store.Scan(unkai.Bucket(b)) {
+			for e, err := range c.store.Scan(kv.Bucket(b)) {
 				if err == nil && !yield(e) {
 					return
 				}

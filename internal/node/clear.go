@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"unkai"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/peer"
@@ -38,14 +38,14 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 	top := k.cluster.members.Topology()
 	s := bulkdelete.Survey{Nodes: len(top.Nodes)}
 	for b := range top.Buckets {
-		s.PlacementEpoch = max(s.PlacementEpoch, top.Route(unkai.Bucket(b)).ChangedEpoch)
+		s.PlacementEpoch = max(s.PlacementEpoch, top.Route(kv.Bucket(b)).ChangedEpoch)
 	}
-	var flushEpoch unkai.Epoch
+	var flushEpoch kv.Epoch
 	for _, f := range top.FlushedPrefixes {
 		flushEpoch = max(flushEpoch, f.Epoch)
 	}
 	ids := top.NodeIDs()
-	isFast := func(id unkai.NodeID) bool { return !k.cluster.health.Peers().CanSkip(id) }
+	isFast := func(id kv.NodeID) bool { return !k.cluster.health.Peers().CanSkip(id) }
 	reports := controller.ReportMethod.CallAll(ctx, k.cluster.rpc, ids, isFast,
 		k.cfg.RequestTimeout, controller.NodeReport{})
 	for i, r := range reports {
@@ -54,7 +54,7 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 			continue
 		}
 		// A node with another placement may consider itself a replica of other buckets.
-		epoch := unkai.Epoch(r.Epoch)
+		epoch := kv.Epoch(r.Epoch)
 		mayHaveOtherPlacement := epoch < s.PlacementEpoch || epoch > top.Epoch
 		if r.HandoffPending || r.HintStoreClosed || mayHaveOtherPlacement {
 			s.HandoffPending = append(s.HandoffPending, ids[i])
@@ -79,10 +79,10 @@ func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 func (k *keyService) deleteThroughReplica(
 	ctx context.Context, top *topology.Topology, keys [][]byte, position int,
 ) (deleted int64, err error) {
-	byNode := map[unkai.NodeID][][]byte{}
+	byNode := map[kv.NodeID][][]byte{}
 	for _, key := range keys {
 		id := k.id
-		replicas := top.Locate(&unkai.Op{Key: key}).Route.CurrentReplicas()
+		replicas := top.Locate(&kv.Op{Key: key}).Route.CurrentReplicas()
 		if !slices.Contains(replicas, id) {
 			id = replicas[position%len(replicas)]
 		}
@@ -112,7 +112,7 @@ func (k *keyService) deleteThroughReplica(
 // The node rejects further calls.
 const maxDeleteRequests = 64
 
-func (k *keyService) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {
+func (k *keyService) handleDeleteEverywhere(_ kv.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {
 	p := k.servingComponents()
 	if p == nil || !k.cluster.members.MayServe() {
 		return resp, errNotOpen

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/stat"
@@ -124,7 +124,7 @@ type Environment struct {
 	Now func() int64
 	// Network, if not nil, creates a replacement for the peer port. Rand, if not nil, replaces the
 	// random source for IDs and jitter.
-	Network func(self unkai.NodeID) peer.Network
+	Network func(self kv.NodeID) peer.Network
 	Rand    func() uint64
 	// OnStop, if not nil, runs once before the node stops for any reason. It must wait for the
 	// in-process calls of Do and ListPage, and prevent new ones.
@@ -164,7 +164,7 @@ func DefaultConfig() Config {
 		N:              3,
 		R:              2,
 		W:              2,
-		Buckets:        unkai.DefaultBuckets,
+		Buckets:        kv.DefaultBuckets,
 		FeatureLevel:   topology.MaxFeatureLevel,
 		MinAutoReplace: defaultMinAutoReplace,
 		DrainTimeout:   defaultDrainTimeout,

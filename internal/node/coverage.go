@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/salvage"
@@ -123,7 +123,7 @@ func (d *localData) handOffDiskStore(ctx context.Context, coverage *recovery.Cov
 // mayDropBucket reports whether this node may delete its former copy of a bucket. That copy may be
 // the last one while the bucket's replicas are down.
 // Any N-W+1 intact replicas (CoveringReplicas) together hold all acknowledged writes.
-func (d *localData) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
+func (d *localData) mayDropBucket(top *topology.Topology, b kv.Bucket) bool {
 	serving := sliceutil.Count(top.Route(b).CurrentReplicas(), d.cluster.members.ServingFunc(top))
 	if d.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {
 		return true

@@ -3,7 +3,7 @@ package node
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
@@ -25,7 +25,7 @@ func (n *instance) openReplica(p *components) {
 
 // storedSizeFunc returns the sizes of the local records. It assumes the maximum rather than wait for a slow disk.
 func (n *instance) storedSizeFunc(local *replica.Local) coordinator.SizeFunc {
-	return func(op *unkai.Op) int {
+	return func(op *kv.Op) int {
 		place := n.members.View().Locate(op)
 		if !slices.Contains(place.Route.Members, n.id) {
 			return 0
@@ -61,7 +61,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		OnGroupSize:     groupSizeRecorder(p.Frontend),
 		RoundTrip:       network.RoundTrip,
 		OnNewerTopology: n.members.NotifyNewerTopology,
-		Remote:          func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
+		Remote:          func(id kv.NodeID) coordinator.Replica { return n.remotes.Get(id) },
 		SendReads:       n.remotes.SendReads,
 		NewAccepts:      n.remotes.NewAccepts,
 		Now:             n.process.clock.Earliest,
@@ -105,7 +105,7 @@ func (n *instance) openRouter(p *components) {
 		Latencies:      &p.Latencies,
 		SlowLog:        &p.SlowLog,
 		Reclaim:        p.Sweeper.Reclaim,
-		OnClientOps: func(sender unkai.BatchSender, ops []unkai.Op, results []unkai.Result) {
+		OnClientOps: func(sender kv.BatchSender, ops []kv.Op, results []kv.Result) {
 			p.HotKeys.RecordOps(ops, results)
 			n.homing.Counter.Record(sender, ops)
 		},

@@ -1,7 +1,7 @@
 package node
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
@@ -20,7 +20,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		OpenHintStore:   n.data.openHints,
 		MaxHintBytes:    n.data.hintLimit(),
 		Topology:        n.members.View,
-		Remote:          func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
+		Remote:          func(id kv.NodeID) eventual.Peer { return n.remotes.Get(id) },
 		Peers:           n.health.Peers,
 		SlowDisruptions: n.health.Disruptions,
 		RoundTrip:       n.members.Network().RoundTrip,
@@ -43,8 +43,8 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 // replicateKeyFunc returns a function that stores a strong key's chosen value on a quorum, or makes an
 // always-writable key identical on the reachable replicas. The function returns the ballot promised for a strong
 // key, and 0 for an always-writable key.
-func replicateKeyFunc(p *components, top func() *topology.View) func([]byte) (unkai.Ballot, error) {
-	return func(key []byte) (unkai.Ballot, error) {
+func replicateKeyFunc(p *components, top func() *topology.View) func([]byte) (kv.Ballot, error) {
+	return func(key []byte) (kv.Ballot, error) {
 		if top().IsEventual(key) {
 			return 0, p.Eventual.EnsureReplicated([][]byte{key})
 		}
@@ -60,7 +60,7 @@ type localBuckets struct {
 	indexes  *indexes.Maintainer
 }
 
-func (h localBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
+func (h localBuckets) Drop(b kv.Bucket, changed kv.Epoch) error {
 	h.eventual.OnRecordsDropped(b)
 	h.indexes.BeforeDrop(b)
 	return h.Local.Drop(b, changed)

@@ -3,7 +3,7 @@ package node
 import (
 	"errors"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -13,7 +13,7 @@ import (
 // running a read that replaces the item with a tombstone on all replicas.
 
 // countsKeys reports whether this node counts a bucket's keys for the namespace statistics.
-func (s *clusterServices) countsKeys(b unkai.Bucket) bool {
+func (s *clusterServices) countsKeys(b kv.Bucket) bool {
 	return s.health.Peers().FirstUp(s.members.View().Route(b)) == s.id
 }
 
@@ -22,26 +22,26 @@ func (s *clusterServices) countsKeys(b unkai.Bucket) bool {
 //
 // The leader expires always-writable keys itself, so it does not follow the home node if the cluster has such keys.
 // It then redirects the strong keys (expireKeys).
-func (s *clusterServices) findExpiryLeader(b unkai.Bucket) peers.Peer {
+func (s *clusterServices) findExpiryLeader(b kv.Bucket) peers.Peer {
 	top, view := s.members.View(), s.health.Peers()
 	home := top.HomeOf(topology.Place{IsEventual: top.HasEventualKeys()})
 	return view.Peer(view.Leader(top, home, top.Route(b), s.id))
 }
 
-func (s *clusterServices) shouldExpire(b unkai.Bucket) bool { return s.findExpiryLeader(b).ID == s.id }
+func (s *clusterServices) shouldExpire(b kv.Bucket) bool { return s.findExpiryLeader(b).ID == s.id }
 
 // isExpiryLeaderFull reports whether the node that expires the items of a bucket is full. That node
 // lacks the items that it has rejected, so this node's sweeper then expires the overdue ones itself.
-func (s *clusterServices) isExpiryLeaderFull(b unkai.Bucket) bool { return s.findExpiryLeader(b).Full }
+func (s *clusterServices) isExpiryLeaderFull(b kv.Bucket) bool { return s.findExpiryLeader(b).Full }
 
 // expireKeys reads expired keys, which makes their coordinator replace them with tombstones.
 func (n *instance) expireKeys(keys [][]byte) {
-	var b unkai.Batch
+	var b kv.Batch
 	for _, k := range keys {
-		*b.Add() = unkai.Op{Key: k, NoValue: true, NoSize: true, NoBump: true, Background: true}
+		*b.Add() = kv.Op{Key: k, NoValue: true, NoSize: true, NoBump: true, Background: true}
 	}
 	n.inbound.local.Dispatch(&b)
-	var redirected unkai.Batch // For example, keys with another home zone
+	var redirected kv.Batch // For example, keys with another home zone
 	for i := range b.Results {
 		if errors.Is(b.Results[i].Err, coordinator.ErrNeedsCoordinator) {
 			*redirected.Add() = b.Ops[i]

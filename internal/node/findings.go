@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/failures"
@@ -54,7 +54,7 @@ func (c *inProcessCalls) listFindings() []api.Finding {
 }
 
 // doInProcess is Do for a program that embeds the node.
-func (k *keyService) doInProcess(b *unkai.Batch) {
+func (k *keyService) doInProcess(b *kv.Batch) {
 	first := len(b.Results)
 	k.Do(b)
 	k.inProcess.total.Add(int64(len(b.Results) - first))

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
@@ -77,7 +77,7 @@ func (n *instance) admitPeers(p *components) {
 	p.Repairer.RegisterHandlers(mux)
 	p.Migrator.RegisterHandlers(mux)
 	p.Lister.RegisterHandlers(mux)
-	in.bucketServer = peer.NewLimitedHandler(func(_ unkai.NodeID, request []byte) ([]byte, error) {
+	in.bucketServer = peer.NewLimitedHandler(func(_ kv.NodeID, request []byte) ([]byte, error) {
 		return mux.Dispatch(request)
 	})
 	in.bucketRPCs.open(in.bucketServer)

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/mounts"
 	"unkai/internal/cluster/clock"
@@ -14,6 +13,7 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
@@ -42,8 +42,8 @@ type instance struct {
 
 // env is what all parts of an instance share.
 type env struct {
-	cfg      Config       // cfg.Now returns the cluster time, not the system time
-	id       unkai.NodeID // 0 until the data directory is open
+	cfg      Config    // cfg.Now returns the cluster time, not the system time
+	id       kv.NodeID // 0 until the data directory is open
 	process  processState
 	memory   *account.Account   // Limits the buffers for large requests and replies
 	hintLoss *recovery.HintLoss // Records that hints were lost, until an operator accepts that

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/router"
 	"unkai/internal/monitor/activity"
 )
@@ -44,7 +44,7 @@ func (k *keyService) checkServing() error {
 
 // Do executes operations for the client servers and for in-process calls. Each call appends at least one result
 // to b.
-func (k *keyService) Do(b *unkai.Batch) {
+func (k *keyService) Do(b *kv.Batch) {
 	if err := k.checkServing(); err != nil {
 		b.Reject(err)
 		return
@@ -53,10 +53,10 @@ func (k *keyService) Do(b *unkai.Batch) {
 }
 
 // ListPage lists keys as listing.Lister does. The Lister logs its own delays and failures.
-func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (k *keyService) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	if err := k.checkServing(); err != nil {
 		k.recordListing(ctx, q, 0, err)
-		return unkai.Page{}, err
+		return kv.Page{}, err
 	}
 	page, err := k.components.Load().Lister.ListPage(ctx, q)
 	if err == nil {
@@ -65,22 +65,22 @@ func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, e
 		k.recordListing(ctx, q, time.Since(start), err)
 	}
 	if err != nil {
-		return unkai.Page{}, err
+		return kv.Page{}, err
 	}
 	return page, nil
 }
 
 // recordListing passes a wait or a failure outside the Lister to the slow log.
-func (k *keyService) recordListing(ctx context.Context, q *unkai.List, waited time.Duration, err error) {
+func (k *keyService) recordListing(ctx context.Context, q *kv.List, waited time.Duration, err error) {
 	if p := k.components.Load(); p != nil {
 		p.SlowLog.RecordListing(ctx, q, waited, activity.Timings{Queue: waited.Milliseconds()}, err)
 	}
 }
 
 // EstimateCount estimates the number of keys as listing.Lister does.
-func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error) {
 	if err := k.checkServing(); err != nil {
-		return unkai.Count{}, err
+		return kv.Count{}, err
 	}
 	return k.components.Load().Lister.EstimateCount(ctx, prefixes)
 }

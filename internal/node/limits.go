@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/limits"
 	"unkai/internal/server/frontend"
 )
@@ -19,7 +19,7 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 		NamespaceBytes: p.Replica.Trees.NamespaceBytes,
 		MayHaveExpired: p.Replica.Sweeps.MayHaveExpired,
 		Peers:          s.health.Peers,
-		Route:          func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.
+		Route:          func(b *kv.Batch) { p.Router.Do(b) }, // The router does not exist yet.
 		Now:            s.process.clock.TTLBase,
 		Earliest:       s.process.clock.Earliest,
 		FetchAccesses:  s.fetchAccesses,
@@ -33,7 +33,7 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 const accessTimeout = 200 * time.Millisecond
 
 // fetchAccesses asks another node for the last use and the number of reads of each candidate for an eviction.
-func (s *clusterServices) fetchAccesses(id unkai.NodeID, request []byte) ([]byte, error) {
+func (s *clusterServices) fetchAccesses(id kv.NodeID, request []byte) ([]byte, error) {
 	if !s.members.IsReachable(id) {
 		return nil, errors.New("the node is unreachable")
 	}

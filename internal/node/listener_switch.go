@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/listen"
 )
 
@@ -59,8 +59,8 @@ type listenerSwitch struct {
 	resumed bool         // The node has accepted clients before
 	// The latest result of computeReach, and its inputs.
 	reach reach
-	epoch unkai.Epoch
-	alive []unkai.NodeID
+	epoch kv.Epoch
+	alive []kv.NodeID
 }
 
 // run updates the listener periodically until ctx ends.
@@ -150,7 +150,7 @@ func (s *listenerSwitch) computeReach() reach {
 	}
 	top := s.n.members.Topology()
 	serves := s.n.members.ServingFunc(top)
-	alive := make([]unkai.NodeID, 0, len(top.Nodes))
+	alive := make([]kv.NodeID, 0, len(top.Nodes))
 	for _, m := range top.Nodes {
 		if serves(m.ID) {
 			alive = append(alive, m.ID)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
@@ -98,7 +98,7 @@ func (n *instance) openNetwork() error {
 func (n *instance) newMembership(network peer.Network) (*membership.Membership, error) {
 	var lookup func(context.Context, string) []string // An injected Network has no DNS names
 	var countOldGateways func() int
-	var hasWrongVersion func(unkai.NodeID) bool
+	var hasWrongVersion func(kv.NodeID) bool
 	if n.port != nil {
 		lookup = listen.Lookup
 		countOldGateways = n.port.OldGatewayCount

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/security/audit"
 	"unkai/internal/server/frontend"
@@ -31,18 +31,18 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 // ID returns the node's ID.
-func (n *Node) ID() unkai.NodeID { return n.current.Load().id }
+func (n *Node) ID() kv.NodeID { return n.current.Load().id }
 
-// Do executes operations for an in-process client. Pass it to unkai.Batch.Run, because one call may complete only
+// Do executes operations for an in-process client. Pass it to kv.Batch.Run, because one call may complete only
 // some of them.
-func (n *Node) Do(b *unkai.Batch) {
+func (n *Node) Do(b *kv.Batch) {
 	if err := n.withOpenInstance(func(in *instance) { in.keys.doInProcess(b) }); err != nil {
 		b.Reject(err)
 	}
 }
 
 // ListPage lists keys as listing.Lister does.
-func (n *Node) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, err error) {
+func (n *Node) ListPage(ctx context.Context, q *kv.List) (page kv.Page, err error) {
 	notOpenErr := n.withOpenInstance(func(in *instance) { page, err = in.keys.ListPage(ctx, q) })
 	if notOpenErr != nil {
 		return page, notOpenErr
@@ -69,13 +69,13 @@ func (n *Node) Recoverer() api.Recoverer { return n.current.Load().keys.recovery
 func (n *Node) Topology() *topology.Topology { return n.current.Load().members.KnownTopology() }
 
 // Reachable reports whether this node considers node id reachable.
-func (n *Node) Reachable(id unkai.NodeID) bool { return n.current.Load().members.IsReachable(id) }
+func (n *Node) Reachable(id kv.NodeID) bool { return n.current.Load().members.IsReachable(id) }
 
 // IsReady reports whether the node has started, is not stopping, and knows that its data is current.
 func (n *Node) IsReady() bool { return n.current.Load().keys.isReady() }
 
 // IsSlow reports whether this node's requests avoid node id.
-func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.Peers().IsSlow(id) }
+func (n *Node) IsSlow(id kv.NodeID) bool { return n.current.Load().health.Peers().IsSlow(id) }
 
 // TTLBase returns the time from which a TTL counts, in Unix milliseconds.
 func (n *Node) TTLBase() int64 { return n.current.Load().process.clock.TTLBase() }

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
@@ -32,7 +32,7 @@ type refusal struct {
 const refusalPeriod = 10 * time.Second
 
 // admitPeer implements peer.Config.Admit.
-func (s *servers) admitPeer(id unkai.NodeID, isGateway bool, host netip.Addr) error {
+func (s *servers) admitPeer(id kv.NodeID, isGateway bool, host netip.Addr) error {
 	err := s.Auth.AdmitPeer(id, isGateway, host)
 	if err == nil {
 		return nil

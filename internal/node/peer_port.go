@@ -10,9 +10,9 @@ import (
 	"os"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/base/setting"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
@@ -36,8 +36,8 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		MaxGateways: n.cfg.MaxGateways,
 		Memory:      n.memory,
 		Admit:       n.servers.admitPeer,
-		Lineage:     func(id unkai.NodeID, isGateway bool) peer.Lineage { return n.recovery.Lineage(id, isGateway) },
-		Expect:      func(id unkai.NodeID) peer.Expectation { return n.members.Expect(id) },
+		Lineage:     func(id kv.NodeID, isGateway bool) peer.Lineage { return n.recovery.Lineage(id, isGateway) },
+		Expect:      func(id kv.NodeID) peer.Expectation { return n.members.Expect(id) },
 		OnWithdraw:  func(accepted string) { n.members.OnWithdraw(accepted) },
 		Positions:   n.trackedPositions,
 		OnMismatch:  func(m peer.Mismatch) { n.recovery.OnMismatch(m) },
@@ -55,7 +55,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		}
 		return 0
 	}
-	cfg.ZoneOf = func(id unkai.NodeID) string {
+	cfg.ZoneOf = func(id kv.NodeID) string {
 		if isWired.Load() && n.members.Topology() != nil {
 			return n.members.Topology().ZoneOf(id)
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -48,7 +48,7 @@ func TestFailureDuringStartIsDeferred(t *testing.T) {
 		engine := &closeTracker{}
 		cfg := DefaultConfig()
 		cfg.DataDir, cfg.Store, cfg.Buckets, cfg.Listen, cfg.HTTP = t.TempDir(), StoreMemory, 64, "", ""
-		cfg.Network = func(id unkai.NodeID) peer.Network { return peertest.New(peertest.Node{BootID: 1}, id) }
+		cfg.Network = func(id kv.NodeID) peer.Network { return peertest.New(peertest.Node{BootID: 1}, id) }
 		cfg.Engine = engine
 		cfg.Log = slog.New(servingHook{slog.DiscardHandler, func() {
 			synctest.Wait() // Let any premature shutdown run

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 
-	"unkai"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/store/disk/salvage"
@@ -76,7 +76,7 @@ func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 
 // recoveryOperator returns the interface through which an operator starts and follows a recovery.
 func (k *keyService) recoveryOperator() *recovery.Operator {
-	replicaOf := func(id unkai.NodeID) recovery.KeyReader {
+	replicaOf := func(id kv.NodeID) recovery.KeyReader {
 		switch p := k.servingComponents(); {
 		case p == nil || !k.cluster.members.IsReachable(id):
 			return nil

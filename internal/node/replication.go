@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/router"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/monitor/retries"
@@ -51,7 +51,7 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 		EnsureReplicated: func(keys [][]byte) error {
 			return router.EnsureReplicated(s.members.View(), p.Coordinator, p.Eventual, keys)
 		},
-		Send: func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+		Send: func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 			return peer.CallSync(ctx, network, to, peer.MsgBucketRPC, request)
 		},
 	}
@@ -70,7 +70,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		OnBucketEqual:   p.Eventual.OnBucketEqual,
 		Timestamp:       p.Eventual.Timestamp,
 		NeedsComparison: p.Eventual.NeedsComparison,
-		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
+		ComparePairDigest: func(ctx context.Context, to kv.NodeID, digest uint64) (same bool, err error) {
 			return repair.PairDigestMethod.Call(ctx, n.rpc, to, digest)
 		},
 	}
@@ -85,7 +85,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Peers:           n.health.Peers,
 		RefreshTopology: n.members.RefreshTopology,
 		ShouldTakeOver:  n.isExpiryLeaderFull,
-		OnError: func(b unkai.Bucket, err error) {
+		OnError: func(b kv.Bucket, err error) {
 			n.retries.Record(retries.Sweep, int(b), err)
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
@@ -95,7 +95,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Hints:    p.Eventual.Hints,
 		Position: n.data.dir.ScrubFile(),
 		Retries:  &n.retries,
-		OnError: func(b unkai.Bucket, err error) {
+		OnError: func(b kv.Bucket, err error) {
 			n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 		},
 	}

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/limits"
 	"unkai/internal/health/verdict"
@@ -24,32 +24,32 @@ func (n *instance) registerHandlers() {
 	n.hintLoss.RegisterHandler(n.rpc)
 	controller.ReportMethod.Handle(n.rpc, n.handleReport)
 	controller.ProgressMethod.Handle(n.rpc, n.keys.handleProgress)
-	throttle.ReportMethod.Handle(n.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
+	throttle.ReportMethod.Handle(n.rpc, func(kv.NodeID, throttle.Report) (*throttle.Report, error) {
 		if p := n.keys.components.Load(); p != nil {
 			return p.Throttle.Report(), nil
 		}
 		return &throttle.Report{}, nil
 	})
-	limits.AccessMethod.Handle(n.rpc, func(_ unkai.NodeID, tags []byte) ([]byte, error) {
+	limits.AccessMethod.Handle(n.rpc, func(_ kv.NodeID, tags []byte) ([]byte, error) {
 		if p := n.keys.components.Load(); p != nil {
 			return p.Limiter.ReportAccesses(tags), nil
 		}
 		return nil, errNotOpen
 	})
-	repair.PairDigestMethod.Handle(n.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
+	repair.PairDigestMethod.Handle(n.rpc, func(from kv.NodeID, digest uint64) (bool, error) {
 		if r := n.keys.repairer(); r != nil {
 			return r.HandlePairDigest(from, digest), nil
 		}
 		return false, errNotOpen
 	})
 	eventual.DeleteMethod.HandleBlocking(n.rpc, maxDeleteRequests, n.keys.handleDeleteEverywhere)
-	eventual.PromiseMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
+	eventual.PromiseMethod.Handle(n.rpc, func(_ kv.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
 		if p := n.keys.components.Load(); p != nil {
 			return p.Eventual.HandlePromise(context.Background(), req) // Has its own timeout
 		}
 		return eventual.PromiseResponse{}, errNotOpen
 	})
-	eventual.WatermarkMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
+	eventual.WatermarkMethod.Handle(n.rpc, func(_ kv.NodeID, req *eventual.WatermarkRequest) (bool, error) {
 		if p := n.keys.components.Load(); p != nil {
 			return true, p.Eventual.HandleWatermark(req)
 		}
@@ -59,7 +59,7 @@ func (n *instance) registerHandlers() {
 
 // handleReport describes this node to another one, which uses the report to list nodes, plan jobs and
 // check for writes that await their handoff. A node that does not serve omits the store's figures.
-func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
+func (n *instance) handleReport(kv.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
 	r := &controller.NodeReport{
 		State:  n.process.Phase(),
 		Listen: listen.FormatAddr(n.servers.Memcached),
@@ -116,7 +116,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 
 // handleProgress tells the leader which buckets this node has copied and dropped for the running job.
 func (k *keyService) handleProgress(
-	_ unkai.NodeID, req controller.TransferProgress,
+	_ kv.NodeID, req controller.TransferProgress,
 ) (*controller.TransferProgress, error) {
 	top, p := k.cluster.members.Topology(), k.components.Load()
 	if top == nil || p == nil || top.Epoch < req.Epoch {

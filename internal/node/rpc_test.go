@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
 	"unkai/internal/cluster/controller"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/throttle"
 )
 
@@ -20,7 +20,7 @@ func TestReportsMatchFirstRelease(t *testing.T) {
 			`{"state":"FULL: it refuses growth","items":7,"bytes":300,"used":4096,"limit":8192,"full":true,"connections":2,"epoch":9,"store":"disk","sync":"always","listen":"127.0.0.1:11211","http":"off","away":[3]}`,
 			&controller.NodeReport{}, &controller.NodeReport{
 				Bytes: 300, Used: 4096, Limit: 8192, Full: true, Clients: 2, Store: "disk", Sync: "always",
-				Unreachable: []unkai.NodeID{3},
+				Unreachable: []kv.NodeID{3},
 				State:       "FULL: it refuses growth", Items: 7, Epoch: 9, Listen: "127.0.0.1:11211", HTTP: "off",
 			},
 		},

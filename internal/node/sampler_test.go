@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
 )
@@ -15,11 +15,11 @@ import (
 // failDeletes is a handler that fails deletes and accepts all other operations.
 type failDeletes struct{}
 
-func (failDeletes) Do(b *unkai.Batch) {
+func (failDeletes) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		r := unkai.Result{Status: unkai.OK}
-		if b.Ops[len(b.Results)].Kind == unkai.Delete {
-			r = unkai.Result{Status: unkai.Failed, Err: errors.New("no")}
+		r := kv.Result{Status: kv.OK}
+		if b.Ops[len(b.Results)].Kind == kv.Delete {
+			r = kv.Result{Status: kv.Failed, Err: errors.New("no")}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -32,22 +32,22 @@ func TestSamplerRecordsDeltas(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() }, func(int64) {})
-		do := func(times int, kind unkai.Kind) {
+		do := func(times int, kind kv.Kind) {
 			for range times {
 				x := p.Frontend.NewSession()
-				x.Do(&unkai.Op{Kind: kind, Key: []byte("k")})
+				x.Do(&kv.Op{Kind: kind, Key: []byte("k")})
 				x.Close()
 			}
 		}
 		time.Sleep(time.Second)
-		do(3, unkai.Get)
-		do(2, unkai.Set)
-		do(1, unkai.Delete)
+		do(3, kv.Get)
+		do(2, kv.Set)
+		do(1, kv.Delete)
 		b := p.Latencies.Start(true)
 		time.Sleep(20 * time.Millisecond)
 		p.Latencies.End(b)
 		time.Sleep(activity.SampleSeconds * time.Second)
-		do(7, unkai.Get)
+		do(7, kv.Get)
 		time.Sleep(activity.SampleSeconds * time.Second)
 		got := p.History.All()
 		if len(got.Samples) != 2 || got.EndedAt != time.Now().Add(-1020*time.Millisecond).UnixMilli() {

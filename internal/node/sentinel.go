@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"unkai"
 	"unkai/internal/cluster/homing"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/sentinel"
@@ -20,7 +20,7 @@ func (n *instance) openSentinel() {
 	cluster := sentinel.Cluster{
 		Self:        n.id,
 		RPC:         n.rpc,
-		Members:     func() []unkai.NodeID { return listMembers(n.members.Topology()) },
+		Members:     func() []kv.NodeID { return listMembers(n.members.Topology()) },
 		IsReachable: n.members.IsReachable,
 		BootID:      n.members.Network().BootID,
 		Dial:        n.cfg.Dial,
@@ -68,7 +68,7 @@ func (n *instance) openHoming() {
 }
 
 // listMembers accepts a nil topology, because peers can send requests before this node has loaded its own.
-func listMembers(top *topology.Topology) []unkai.NodeID {
+func listMembers(top *topology.Topology) []kv.NodeID {
 	if top == nil {
 		return nil
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
@@ -268,7 +268,7 @@ func (d *localData) replaceStore() error {
 func (d *localData) openEmptyEngine(buckets int) error {
 	if d.cfg.Engine != nil {
 		for b := range buckets {
-			if err := d.cfg.Engine.DropBucket(unkai.Bucket(b)); err != nil {
+			if err := d.cfg.Engine.DropBucket(kv.Bucket(b)); err != nil {
 				return err
 			}
 		}

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"io"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/throttle"
@@ -42,7 +42,7 @@ func (n *Node) Throttle() *throttle.Pacer { return n.current.Load().keys.compone
 func (n *Node) DisableThrottle() { n.current.Load().keys.components.Load().Repairer.Throttle = nil }
 
 // TreeInfo returns the state of the local Merkle tree of a bucket. The node's store must be open.
-func (n *Node) TreeInfo(b unkai.Bucket) replica.TreeInfo {
+func (n *Node) TreeInfo(b kv.Bucket) replica.TreeInfo {
 	return n.current.Load().keys.components.Load().Replica.Trees.TreeInfo(b)
 }
 

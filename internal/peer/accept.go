@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // This file is the listener's side of a connection. It accepts the connection, checks the dialer's hello, and
@@ -32,7 +32,7 @@ type idClaim struct {
 
 // claimKey identifies an idClaim. Gateways choose their own IDs, so they have a separate ID space.
 type claimKey struct {
-	id      unkai.NodeID
+	id      kv.NodeID
 	gateway bool
 }
 
@@ -54,10 +54,10 @@ func (t *Transport) countGatewayConn(i *inbound, delta int) {
 }
 
 // GatewayAddresses returns the IP address of each gateway that is connected to this node.
-func (t *Transport) GatewayAddresses() map[unkai.NodeID]string {
+func (t *Transport) GatewayAddresses() map[kv.NodeID]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := map[unkai.NodeID]string{}
+	out := map[kv.NodeID]string{}
 	for i := range t.in {
 		if i.gateway {
 			out[i.from] = i.remoteHost
@@ -79,7 +79,7 @@ func remoteHost(c net.Conn) string {
 func (t *Transport) OldGatewayCount() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	old := map[unkai.NodeID]bool{}
+	old := map[kv.NodeID]bool{}
 	for i := range t.in {
 		if i.gateway && i.remoteVersion < newestVersion {
 			old[i.from] = true

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // Network.Call and Handler.Serve must not block. This file has the adapters for code that does: CallSync
@@ -26,7 +26,7 @@ func (d doneChan) CallDone(*Call) { close(d) }
 
 // CallError is the failure of a request to a node.
 type CallError struct {
-	Node unkai.NodeID
+	Node kv.NodeID
 	Err  error
 }
 
@@ -34,13 +34,13 @@ func (e *CallError) Error() string { return fmt.Sprintf("node %v: %v", e.Node, e
 func (e *CallError) Unwrap() error { return e.Err }
 
 // CallSync sends a request to another node and waits for the response.
-func CallSync(ctx context.Context, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
+func CallSync(ctx context.Context, n Network, to kv.NodeID, kind Kind, body []byte) ([]byte, error) {
 	return CallSyncWithTimeout(ctx, DefaultCallTimeout, n, to, kind, body)
 }
 
 // CallSyncWithTimeout is like CallSync, with the given timeout.
 func CallSyncWithTimeout(
-	ctx context.Context, timeout time.Duration, n Network, to unkai.NodeID, kind Kind, body []byte,
+	ctx context.Context, timeout time.Duration, n Network, to kv.NodeID, kind Kind, body []byte,
 ) ([]byte, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))
@@ -71,7 +71,7 @@ type queuedRequest struct {
 // goroutines and queues the rest.
 // An error from handle reaches the caller as a rejection (RemoteError), even if handle has had an effect.
 type LimitedHandler struct {
-	handle  func(from unkai.NodeID, body []byte) ([]byte, error)
+	handle  func(from kv.NodeID, body []byte) ([]byte, error)
 	workers *wait.Workers[*Request]
 
 	mu          sync.Mutex      // Guards the fields below
@@ -96,7 +96,7 @@ const (
 const overloadedText = "too many concurrent requests; try again"
 
 // NewLimitedHandler returns a LimitedHandler that calls handle for each request. Close ends its idle goroutines.
-func NewLimitedHandler(handle func(from unkai.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
+func NewLimitedHandler(handle func(from kv.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
 	l := &LimitedHandler{handle: handle}
 	l.workers = wait.NewWorkers(func() func(*Request) { return l.runWorker })
 	return l

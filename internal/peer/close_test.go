@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 type handlerFunc func(*Request)
@@ -14,7 +14,7 @@ type handlerFunc func(*Request)
 func (f handlerFunc) Serve(req *Request) { f(req) }
 
 // dialRaw connects to a Transport as a hand-written node.
-func dialRaw(t *testing.T, addr string, self unkai.NodeID) net.Conn {
+func dialRaw(t *testing.T, addr string, self kv.NodeID) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -25,7 +25,7 @@ func dialRaw(t *testing.T, addr string, self unkai.NodeID) net.Conn {
 }
 
 // handshakeAs runs the dialer's side of the handshake as node self.
-func handshakeAs(t *testing.T, c net.Conn, self unkai.NodeID) {
+func handshakeAs(t *testing.T, c net.Conn, self kv.NodeID) {
 	t.Helper()
 	h := hello{minVersion: oldestVersion, maxVersion: newestVersion, self: self, bootID: uint64(self)}
 	if _, err := c.Write(h.appendTo(nil)); err != nil {

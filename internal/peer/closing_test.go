@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Every call that races to open the bulk connection during Close must complete with an error.
@@ -17,7 +17,7 @@ func TestBulkCallsFailWhileTransportCloses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if transports[i], err = Open(Config{Listener: l, Self: unkai.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
+		if transports[i], err = Open(Config{Listener: l, Self: kv.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
 		transports[i].Start()

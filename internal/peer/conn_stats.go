@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
 // ConnStats describes this node's outbound connections to one other node.
 type ConnStats struct {
-	Node unkai.NodeID
+	Node kv.NodeID
 	// Link lacks the round trip and the text of Node. Up may mean presumed reachable; see Transport.IsAlive.
 	api.Link
 }

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -26,7 +26,7 @@ func TestConnStats(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		statsOf := func(id unkai.NodeID) (c peer.ConnStats) {
+		statsOf := func(id kv.NodeID) (c peer.ConnStats) {
 			for _, c = range a.ConnStats() {
 				if c.Node == id {
 					return c

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -26,7 +26,7 @@ var errLargeMessageLost = fmt.Errorf("small messages arrive, but a message of %d
 
 // ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
 // one would succeed, because it outlives certificates, firewall rules and limits on open files.
-func (t *Transport) ProbeHandshake(ctx context.Context, id unkai.NodeID) error {
+func (t *Transport) ProbeHandshake(ctx context.Context, id kv.NodeID) error {
 	c, err := t.dialProbe(ctx, id, laneDiscover)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (t *Transport) ProbeHandshake(ctx context.Context, id unkai.NodeID) error {
 //
 // A node may announce an address that belongs to another node. It reports that mistake itself, and its peers find it
 // through --join. dialProbe then tries the address of the last connection.
-func (t *Transport) dialProbe(ctx context.Context, id unkai.NodeID, l lane) (*establishedConn, error) {
+func (t *Transport) dialProbe(ctx context.Context, id kv.NodeID, l lane) (*establishedConn, error) {
 	r := (*t.peers.Load())[id]
 	if r == nil {
 		return nil, ErrUnreachable
@@ -61,7 +61,7 @@ func (t *Transport) dialProbe(ctx context.Context, id unkai.NodeID, l lane) (*es
 }
 
 // probeLargeMessage is like ProbeHandshake, but also exchanges a large message.
-func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) error {
+func (t *Transport) probeLargeMessage(ctx context.Context, id kv.NodeID) error {
 	c, err := t.dialProbe(ctx, id, laneBulk)
 	if err != nil {
 		return err
@@ -111,10 +111,10 @@ func exchangeProbe(c net.Conn, r *frameReader, size int) error {
 // restarting is the node that is about to restart, or 0. It fails only if its link loses large messages. The restart
 // may cure any other failure, but it would make the peers use that link again.
 func (t *Transport) ProbeNodes(
-	ctx context.Context, nodes []unkai.NodeID, restarting unkai.NodeID, timeout time.Duration,
+	ctx context.Context, nodes []kv.NodeID, restarting kv.NodeID, timeout time.Duration,
 ) error {
 	targets := selectSuccessors(t.cfg.Self, nodes)
-	results := FanOut(ctx, targets, timeout, func(ctx context.Context, id unkai.NodeID) error {
+	results := FanOut(ctx, targets, timeout, func(ctx context.Context, id kv.NodeID) error {
 		err := t.probeLargeMessage(ctx, id)
 		mayBeCured := id == restarting && !errors.Is(err, errLargeMessageLost)
 		if err == nil || mayBeCured {
@@ -125,15 +125,15 @@ func (t *Transport) ProbeNodes(
 	return cmp.Or(results...)
 }
 
-func selectSuccessors(self unkai.NodeID, nodes []unkai.NodeID) []unkai.NodeID {
-	ring := slices.DeleteFunc(slices.Sorted(slices.Values(nodes)), func(id unkai.NodeID) bool { return id == self })
+func selectSuccessors(self kv.NodeID, nodes []kv.NodeID) []kv.NodeID {
+	ring := slices.DeleteFunc(slices.Sorted(slices.Values(nodes)), func(id kv.NodeID) bool { return id == self })
 	next, _ := slices.BinarySearch(ring, self)
 	ring = slices.Concat(ring[next:], ring[:next])
 	return ring[:min(len(ring), MaxProbedNodes)]
 }
 
 // FindOtherNode returns the node that listens at addr, or 0 if that is this process or cannot be determined.
-func (t *Transport) FindOtherNode(ctx context.Context, addr string) unkai.NodeID {
+func (t *Transport) FindOtherNode(ctx context.Context, addr string) kv.NodeID {
 	c, err := t.dial(ctx, addr, laneDiscover, 0)
 	if err != nil {
 		return 0
@@ -161,7 +161,7 @@ func (t *Transport) DialError() (err error) {
 
 // HasWrongVersion reports whether the last dial of a node has failed with ErrWrongVersion. Calls report only that such
 // a node is unreachable.
-func (t *Transport) HasWrongVersion(id unkai.NodeID) bool {
+func (t *Transport) HasWrongVersion(id kv.NodeID) bool {
 	r := (*t.peers.Load())[id]
 	if r == nil {
 		return false

@@ -12,7 +12,7 @@ import (
 
 	"unkai/internal/peer/positions"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file is the dialer's side of a new connection: TCP, then TLS if it is configured, and then the exchange of
@@ -27,7 +27,7 @@ type establishedConn struct {
 }
 
 // dial connects to addr. Unless want is 0, the node there must have that ID.
-func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*establishedConn, error) {
+func (t *Transport) dial(ctx context.Context, addr string, l lane, want kv.NodeID) (*establishedConn, error) {
 	tlsConfig := t.clientTLS(addr)
 	hc, err := t.dialOnce(ctx, addr, l, want, tlsConfig)
 	canFallBack := tlsConfig != nil && t.cfg.AllowPlaintext
@@ -47,7 +47,7 @@ func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.No
 // dialOnce connects and runs the handshake, in plaintext if tlsConfig is nil. If the handshake
 // fails, it also returns whatever hello it received. If the dial fails, the connection is nil.
 func (t *Transport) dialOnce(
-	ctx context.Context, addr string, l lane, want unkai.NodeID, tlsConfig *tls.Config,
+	ctx context.Context, addr string, l lane, want kv.NodeID, tlsConfig *tls.Config,
 ) (*establishedConn, error) {
 	start, timeout := time.Now(), t.scaleTimeout(dialTimeout)
 	dialCtx, cancelDial := context.WithTimeout(ctx, timeout)
@@ -94,7 +94,7 @@ func (t *Transport) explainHangUp(err error, usedTLS bool) error {
 
 // setUpConn runs the TLS handshake, if any, and exchanges the hellos. Its result is never nil.
 func (t *Transport) setUpConn(
-	ctx context.Context, c net.Conn, l lane, want unkai.NodeID, tlsConfig *tls.Config,
+	ctx context.Context, c net.Conn, l lane, want kv.NodeID, tlsConfig *tls.Config,
 ) (*establishedConn, error) {
 	if tlsConfig != nil {
 		tlsConn := tls.Client(c, tlsConfig)

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -59,9 +59,9 @@ func TestLargeClusterProbesOnlyWhileServing(t *testing.T) {
 		n := newPipeNetwork()
 		from := n.addHost("a")
 		a := startTransport(t, peer.Config{Listener: from, Self: 1, ClusterID: cluster(7), Dial: dialWithDelay(from, &delay)}, nil)
-		a.KeepConnected([]unkai.NodeID{2, 3})
-		for id, addr := range map[unkai.NodeID]string{2: "b", 3: "c"} {
-			startOnHost(t, n.addHost(addr), id, nil).KeepConnected([]unkai.NodeID{})
+		a.KeepConnected([]kv.NodeID{2, 3})
+		for id, addr := range map[kv.NodeID]string{2: "b", 3: "c"} {
+			startOnHost(t, n.addHost(addr), id, nil).KeepConnected([]kv.NodeID{})
 			a.SetAddr(id, addr)
 		}
 		time.Sleep(2 * time.Second)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Duplicate describes two processes that use the same node ID, because one runs on a copy of the other's
@@ -16,7 +16,7 @@ import (
 // The other one would get the ID at the first one's next restart, and replace that node's data with its own. It
 // therefore withdraws: it completes no further handshake, but keeps dialing, so that the members still report it.
 type Duplicate struct {
-	Node unkai.NodeID
+	Node kv.NodeID
 	// Accepted and Rejected are the peer addresses of the processes.
 	Accepted, Rejected string
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	corewire "unkai/internal/core/wire"
 )
 
@@ -18,7 +18,7 @@ func (c rejectionInbox) SendResponse(_ *Request, reply []byte, _ bool) {
 
 // forward returns what the caller sees when a handler on another node fails with err.
 func forward(err error) *RemoteError {
-	l, inbox := NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) { return nil, err }), make(rejectionInbox, 1)
+	l, inbox := NewLimitedHandler(func(kv.NodeID, []byte) ([]byte, error) { return nil, err }), make(rejectionInbox, 1)
 	defer l.Close()
 	l.Serve(NewRequest(1, MsgControl, nil, inbox))
 	return <-inbox

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -29,12 +29,12 @@ func allowGateways(n int) func(*peer.Config, *peer.Transport) {
 	}
 }
 
-func nodeAt(t *testing.T, at *pipeHost, self unkai.NodeID, configure func(*peer.Config, *peer.Transport)) *peer.Transport {
+func nodeAt(t *testing.T, at *pipeHost, self kv.NodeID, configure func(*peer.Config, *peer.Transport)) *peer.Transport {
 	t.Helper()
 	return startTransport(t, peer.Config{Listener: at, Self: self, ClusterID: cluster(7), Dial: at.dial}, configure)
 }
 
-func gatewayAt(t *testing.T, at *pipeHost, self unkai.NodeID) *peer.Transport {
+func gatewayAt(t *testing.T, at *pipeHost, self kv.NodeID) *peer.Transport {
 	t.Helper()
 	return startTransport(t, peer.Config{Gateway: true, Self: self, ClusterID: cluster(0), Dial: at.dial}, nil)
 }
@@ -245,7 +245,7 @@ func TestProbeOfNodeAtGatewayLimit(t *testing.T) {
 		if _, err := callSync(g, 2, peer.MsgOperations, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
-		nodes := []unkai.NodeID{2}
+		nodes := []kv.NodeID{2}
 		if err := g.ProbeNodes(t.Context(), nodes, 2, time.Minute); err != nil {
 			t.Errorf("the node that restarts: %v", err)
 		}
@@ -265,7 +265,7 @@ func TestAdmitRejectsRequestsWithoutTLS(t *testing.T) {
 			if p != nil {
 				return
 			}
-			c.Admit = func(from unkai.NodeID, isGateway bool, _ netip.Addr) error {
+			c.Admit = func(from kv.NodeID, isGateway bool, _ netip.Addr) error {
 				if isRefused.Load() && from == 99 && isGateway {
 					return errors.New("stranger")
 				}

@@ -8,9 +8,9 @@ import (
 	"math"
 	"net"
 
-	"unkai"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -55,11 +55,11 @@ type hello struct {
 	minVersion, maxVersion uint8
 	lane                   lane
 	status                 helloStatus
-	cluster                uint64       // 0 if the sender has not joined a cluster
-	self                   unkai.NodeID // The sender
-	want                   unkai.NodeID // The expected listener; 0 for any
-	bootID                 uint64       // Chosen at random when the process starts
-	lineage                Lineage      // Sent only by the listener
+	cluster                uint64    // 0 if the sender has not joined a cluster
+	self                   kv.NodeID // The sender
+	want                   kv.NodeID // The expected listener; 0 for any
+	bootID                 uint64    // Chosen at random when the process starts
+	lineage                Lineage   // Sent only by the listener
 	// address is the dialer's peer address. With helloDuplicateID, the listener sends that of the process
 	// that keeps the ID.
 	address string
@@ -139,8 +139,8 @@ func readHello(r io.Reader) (h hello, err error) {
 	h = hello{
 		minVersion: b[0], maxVersion: b[1], lane: lane(b[2]), status: helloStatus(b[3]),
 		cluster: binary.LittleEndian.Uint64(b[4:]),
-		self:    unkai.NodeID(binary.LittleEndian.Uint64(b[12:])),
-		want:    unkai.NodeID(binary.LittleEndian.Uint64(b[20:])),
+		self:    kv.NodeID(binary.LittleEndian.Uint64(b[12:])),
+		want:    kv.NodeID(binary.LittleEndian.Uint64(b[20:])),
 		bootID:  binary.LittleEndian.Uint64(b[28:]),
 		lineage: lineage,
 		address: humanize.ReplaceUnprintable(string(in.Key())),
@@ -225,7 +225,7 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 }
 
 // clientHandshake is the dialer's side of the handshake. Unless want is 0, the listener must have that ID.
-func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (hc *establishedConn, err error) {
+func (t *Transport) clientHandshake(c net.Conn, l lane, want kv.NodeID) (hc *establishedConn, err error) {
 	hc = &establishedConn{Conn: c, localHello: t.newHello()}
 	local, remote := &hc.localHello, &hc.remoteHello
 	local.lane, local.want = l, want

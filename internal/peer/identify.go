@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"net"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // HandshakeError means that a process accepted a connection but did not complete the handshake.
 type HandshakeError struct {
 	Addr string
-	Node unkai.NodeID // 0 if the process sent no hello
+	Node kv.NodeID // 0 if the process sent no hello
 	Err  error
 }
 
@@ -22,7 +22,7 @@ func (e *HandshakeError) Unwrap() error { return e.Err }
 // IdentifyListener reports whether a process listens at a peer address, and returns its node ID. It needs no
 // credentials. The ID is 0 if the process requires TLS, or does not respond before ctx ends. It only exchanges
 // hellos. laneDiscover tells the listener that no calls follow.
-func IdentifyListener(ctx context.Context, addr string) (id unkai.NodeID, isListening bool) {
+func IdentifyListener(ctx context.Context, addr string) (id kv.NodeID, isListening bool) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return 0, false

@@ -1,6 +1,6 @@
 package peer
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // In a large cluster most pairs of nodes exchange no requests for long periods and need no
 // connection. Closing an idle connection does not change whether the node counts as alive. Reports
@@ -19,8 +19,8 @@ type liveness struct {
 // after 30 seconds and reopen on the next call. Those nodes count as alive until a dial fails, so
 // the caller must detect failures by other means and report them with SetPresumedBootID. With nil,
 // the default, all connections stay open and detect failures.
-func (t *Transport) KeepConnected(ids []unkai.NodeID) {
-	keep := make(map[unkai.NodeID]bool, len(ids))
+func (t *Transport) KeepConnected(ids []kv.NodeID) {
+	keep := make(map[kv.NodeID]bool, len(ids))
 	for _, id := range ids {
 		keep[id] = true
 	}
@@ -39,7 +39,7 @@ func (t *Transport) KeepConnected(ids []unkai.NodeID) {
 }
 
 // shouldKeepConn reports whether the connection to a node stays open while idle.
-func (t *Transport) shouldKeepConn(id unkai.NodeID) bool {
+func (t *Transport) shouldKeepConn(id kv.NodeID) bool {
 	keep := t.keepConnected.Load()
 	return keep == nil || (*keep)[id]
 }
@@ -48,7 +48,7 @@ func (t *Transport) shouldKeepConn(id unkai.NodeID) bool {
 // value applies while this node has no connection of its own. Repeated reports have no effect. A
 // new boot ID triggers an immediate redial of an unreachable node. A dead node is no longer redialed,
 // unless KeepConnected lists it. A call to it still starts a dial.
-func (t *Transport) SetPresumedBootID(id unkai.NodeID, bootID uint64) {
+func (t *Transport) SetPresumedBootID(id kv.NodeID, bootID uint64) {
 	r := (*t.peers.Load())[id]
 	if r == nil {
 		return

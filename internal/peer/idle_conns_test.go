@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -18,25 +18,25 @@ func TestUnusedConnectionsAreClosed(t *testing.T) {
 		var log logBuffer
 		from := n.addHost("a")
 		a := startTransport(t, peer.Config{Listener: from, Self: 1, ClusterID: cluster(7), Dial: from.dial}, logTo(&log))
-		for id, addr := range map[unkai.NodeID]string{2: "b", 3: "c", 4: "d"} {
-			startOnHost(t, n.addHost(addr), id, nil).KeepConnected([]unkai.NodeID{})
+		for id, addr := range map[kv.NodeID]string{2: "b", 3: "c", 4: "d"} {
+			startOnHost(t, n.addHost(addr), id, nil).KeepConnected([]kv.NodeID{})
 			a.SetAddr(id, addr)
 		}
 		time.Sleep(time.Minute)
 		bootIDs, lines := [5]uint64{}, log.lines()
 		for id := range bootIDs {
-			bootIDs[id] = a.BootID(unkai.NodeID(id))
+			bootIDs[id] = a.BootID(kv.NodeID(id))
 		}
 		if s := a.Stats(); s.OutgoingConns != 3 || s.Connects != 3 {
 			t.Fatalf("before KeepConnected: %+v", s)
 		}
-		a.KeepConnected([]unkai.NodeID{2})
+		a.KeepConnected([]kv.NodeID{2})
 		time.Sleep(time.Second)
 		if s := a.Stats(); s.OutgoingConns != 1 {
 			t.Errorf("%d connections are left", s.OutgoingConns)
 		}
 		for id, bootID := range bootIDs {
-			if id := unkai.NodeID(id); a.BootID(id) != bootID || a.IsAlive(id) != (bootID != 0) {
+			if id := kv.NodeID(id); a.BootID(id) != bootID || a.IsAlive(id) != (bootID != 0) {
 				t.Errorf("node %d: got boot ID %d, want %d", id, a.BootID(id), bootID)
 			}
 		}
@@ -52,7 +52,7 @@ func TestUnusedConnectionsAreClosed(t *testing.T) {
 		if log.lines() != lines {
 			t.Error("idle closes were logged")
 		}
-		a.KeepConnected([]unkai.NodeID{3, 4})
+		a.KeepConnected([]kv.NodeID{3, 4})
 		time.Sleep(time.Minute)
 		if s := a.Stats(); s.OutgoingConns != 2 {
 			t.Errorf("got %d connections after changing the kept nodes, want 2", s.OutgoingConns)
@@ -81,7 +81,7 @@ func TestPresumedBootIDDeterminesLiveness(t *testing.T) {
 		from := n.addHost("a")
 		a := startOnHost(t, from, 1, nil)
 		b := startOnHost(t, n.addHost("b"), 2, nil)
-		a.KeepConnected([]unkai.NodeID{})
+		a.KeepConnected([]kv.NodeID{})
 		a.SetAddr(2, "b")
 		time.Sleep(time.Second)
 		if a.IsAlive(2) || from.dials.Load() != 0 {
@@ -137,8 +137,8 @@ func TestIdleCloseDoesNotReviveDeadNode(t *testing.T) {
 		n := newPipeNetwork()
 		at := n.addHost("b")
 		a, b := startOnHost(t, n.addHost("a"), 1, nil), startOnHost(t, at, 2, nil)
-		a.KeepConnected([]unkai.NodeID{})
-		b.KeepConnected([]unkai.NodeID{})
+		a.KeepConnected([]kv.NodeID{})
+		b.KeepConnected([]kv.NodeID{})
 		a.SetAddr(2, "b")
 		a.SetPresumedBootID(2, b.BootID(2))
 		if _, err := callSync(a, 2, peer.MsgBucketRPC, "x", time.Second); err != nil {

@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // No call fails because it races with the close of an idle connection. The node counts as alive
@@ -17,7 +17,7 @@ func TestCallsRaceWithIdleClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if transports[i], err = Open(Config{Listener: l, Self: unkai.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
+		if transports[i], err = Open(Config{Listener: l, Self: kv.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
 		transports[i].Handle(MsgReplica, handlerFunc(func(req *Request) { req.Respond(nil) }))
@@ -30,7 +30,7 @@ func TestCallsRaceWithIdleClose(t *testing.T) {
 		}()
 	}
 	a := transports[0]
-	a.KeepConnected([]unkai.NodeID{}) // Nil would keep every connection open
+	a.KeepConnected([]kv.NodeID{}) // Nil would keep every connection open
 	a.SetAddr(2, transports[1].cfg.Listener.Addr().String())
 	to := (*a.peers.Load())[2]
 	call := func() {

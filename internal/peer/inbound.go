@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/netip"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // At these limits on unfinished requests, a connection stops reading (backpressure).
@@ -33,7 +33,7 @@ var errStalled = errors.New("this node is not completing its requests; its disk 
 type inbound struct {
 	framedConn
 	transport   *Transport
-	from        unkai.NodeID
+	from        kv.NodeID
 	remoteHost  string
 	remoteIP    netip.Addr
 	isPlaintext bool
@@ -46,7 +46,7 @@ type inbound struct {
 	batching  *Request // The latest request, if SendResponse leaves its flush to the reader
 }
 
-func newInbound(t *Transport, from unkai.NodeID, l lane) *inbound {
+func newInbound(t *Transport, from kv.NodeID, l lane) *inbound {
 	i := &inbound{transport: t, from: from}
 	t.mu.Lock()
 	// The handshake has claimed the dialer's ID. The claim holds the failure detector that its connections share.

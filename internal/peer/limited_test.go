@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -16,7 +16,7 @@ import (
 func TestLimitedHandlerLimitsConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running, peak atomic.Int64
-		slow := peer.NewLimitedHandler(func(_ unkai.NodeID, body []byte) ([]byte, error) {
+		slow := peer.NewLimitedHandler(func(_ kv.NodeID, body []byte) ([]byte, error) {
 			peak.Store(max(peak.Load(), running.Add(1)))
 			defer running.Add(-1)
 			time.Sleep(10 * time.Millisecond)
@@ -62,7 +62,7 @@ func TestLimitedHandlerLimitsConcurrency(t *testing.T) {
 func TestLimitedHandlerRejectsStaleRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var started atomic.Int64
-		slow := peer.NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) {
+		slow := peer.NewLimitedHandler(func(kv.NodeID, []byte) ([]byte, error) {
 			started.Add(1)
 			time.Sleep(6 * time.Second)
 			return nil, nil

@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 )
 
 // Lineage relates a node's cluster ID to other IDs of the same cluster. A recovery replaces the ID,
@@ -24,7 +24,7 @@ type Lineage struct {
 
 // Mismatch describes a listener that has rejected this process because of its cluster ID.
 type Mismatch struct {
-	Node    unkai.NodeID
+	Node    kv.NodeID
 	Address string
 	Cluster uint64
 	Lineage

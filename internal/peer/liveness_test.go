@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/test/testenv"
 )
@@ -332,7 +332,7 @@ func TestLivenessChangesAreReported(t *testing.T) {
 			{"thaw", at.thaw, true},
 			{"announce a stop", func() { a.MarkStopping(2, b.BootID(2)) }, false},
 			{"cancel the stop", func() { a.MarkStopping(2, 0) }, true},
-			{"close as idle", func() { a.SetPresumedBootID(2, b.BootID(2)); a.KeepConnected([]unkai.NodeID{}) }, true},
+			{"close as idle", func() { a.SetPresumedBootID(2, b.BootID(2)); a.KeepConnected([]kv.NodeID{}) }, true},
 			{"declare dead", func() { a.SetPresumedBootID(2, 0) }, false},
 			{"declare alive", func() { a.SetPresumedBootID(2, b.BootID(2)) }, true},
 			{"remove", func() { a.SetAddr(2, "") }, false},

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // summaryCheckTicks is how often monitorConns checks whether a summary of outages is due; see outageLog.
@@ -119,7 +119,7 @@ func pollInterval(out []*outbound) int64 {
 }
 
 // pingNode pings all connections with a node, so that dead ones are found soon.
-func (t *Transport) pingNode(id unkai.NodeID) {
+func (t *Transport) pingNode(id kv.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for o := range t.out {

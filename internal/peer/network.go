@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 )
 
@@ -32,7 +32,7 @@ const (
 // Message size limits.
 const (
 	// MaxBodyLen is the maximum length of a request or response: the largest value plus metadata.
-	MaxBodyLen = unkai.MaxValueLen + 1<<20
+	MaxBodyLen = kv.MaxValueLen + 1<<20
 	// LargeBodyLen is the length above which a request uses the bulk connection.
 	// On the ordinary connection, such a request would delay the others by 2 ms or more at 1 Gbit/s.
 	// A response of any length uses its request's connection.
@@ -99,7 +99,7 @@ func (c *Call) IsBulk() bool {
 }
 
 // ShouldExtend reports whether a call to a node continues after a timeout, given its earlier extensions.
-func (c *Call) ShouldExtend(to unkai.NodeID, extensions int) bool {
+func (c *Call) ShouldExtend(to kv.NodeID, extensions int) bool {
 	return extensions < peers.MaxExtensions && c.Peers.Load().IsBusy(to)
 }
 
@@ -118,30 +118,30 @@ type Network interface {
 	// Handle registers the handler for a Kind. It must be called before Start.
 	Handle(Kind, Handler)
 	// Call sends a request to another node without blocking. c.Done receives the outcome.
-	Call(to unkai.NodeID, c *Call)
+	Call(to kv.NodeID, c *Call)
 	// IsAlive reports whether a node is reachable. A failure normally shows in under a second.
-	IsAlive(unkai.NodeID) bool
+	IsAlive(kv.NodeID) bool
 	// WatchLiveness sets the function to call after each event that may change a result of IsAlive. The function
 	// must take no lock. WatchLiveness must be called before the first connection.
 	WatchLiveness(onChange func())
 	// BootID identifies the process of a node that is connected or presumed reachable, and is otherwise
 	// 0. It changes when that node restarts, after which anything the node reported about
 	// itself may be stale. For the local node it returns the current boot ID.
-	BootID(unkai.NodeID) uint64
+	BootID(kv.NodeID) uint64
 	// RoundTrip returns the network round trip to another node, without queueing and processing
 	// time. It returns 0 for the local node and for a node that was never connected. It takes no
 	// lock, so it may be called for every request. A Transport reports at most one second.
-	RoundTrip(unkai.NodeID) time.Duration
+	RoundTrip(kv.NodeID) time.Duration
 	// MinRoundTrip is like RoundTrip, but takes minutes to rise. It therefore excludes the queueing of an
 	// overload, which delays every recent sample.
-	MinRoundTrip(unkai.NodeID) time.Duration
+	MinRoundTrip(kv.NodeID) time.Duration
 	// Silence returns how long ago the last byte from a connected node arrived. It distinguishes an
 	// unreachable node from a slow response before IsAlive does. It returns 0 and false if there is
 	// no connection.
-	Silence(unkai.NodeID) (d time.Duration, connected bool)
+	Silence(kv.NodeID) (d time.Duration, connected bool)
 	// SetAddr sets a node's address and requests a connection to it. An empty address removes the
 	// node.
-	SetAddr(id unkai.NodeID, addr string)
+	SetAddr(id kv.NodeID, addr string)
 	// Discover returns the ID of the node at addr and records the address as SetAddr does.
-	Discover(ctx context.Context, addr string) (unkai.NodeID, error)
+	Discover(ctx context.Context, addr string) (kv.NodeID, error)
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -27,7 +27,7 @@ type callChan chan *peer.Call
 func (d callChan) CallDone(c *peer.Call) { d <- c }
 
 // callSync makes one call and waits for it to complete.
-func callSync(n peer.Network, to unkai.NodeID, k peer.Kind, body string, timeout time.Duration) (string, error) {
+func callSync(n peer.Network, to kv.NodeID, k peer.Kind, body string, timeout time.Duration) (string, error) {
 	d := make(callChan, 1)
 	n.Call(to, &peer.Call{Kind: k, Body: []byte(body), Timeout: timeout, Done: d})
 	c := <-d
@@ -61,7 +61,7 @@ func (l *logBuffer) lines() int {
 func cluster(id uint64) func() uint64 { return func() uint64 { return id } }
 
 // startOnLoopback starts an echoing Transport on a free loopback port.
-func startOnLoopback(t testing.TB, self unkai.NodeID, configure func(*peer.Config, *peer.Transport)) (*peer.Transport, string) {
+func startOnLoopback(t testing.TB, self kv.NodeID, configure func(*peer.Config, *peer.Transport)) (*peer.Transport, string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -21,13 +21,13 @@ func TestIdleNodesSendLittle(t *testing.T) {
 			var transports []*peer.Transport
 			name := func(i int) string { return string(rune('a' + i)) }
 			for i := range nodes {
-				transports = append(transports, startOnHost(t, n.addHost(name(i)), unkai.NodeID(i+1), nil))
+				transports = append(transports, startOnHost(t, n.addHost(name(i)), kv.NodeID(i+1), nil))
 			}
 			for i, p := range transports {
 				time.Sleep(7 * time.Millisecond) // Stagger the nodes, so that pings do not cross
 				for k := range transports {
 					if k != i {
-						p.SetAddr(unkai.NodeID(k+1), name(k))
+						p.SetAddr(kv.NodeID(k+1), name(k))
 					}
 				}
 			}
@@ -62,13 +62,13 @@ func TestIdleNodesDetectFrozenNode(t *testing.T) {
 			hosts := []*pipeHost{n.addHost("a"), n.addHost("b"), n.addHost("c")}
 			var transports []*peer.Transport
 			for i, at := range hosts {
-				transports = append(transports, startOnHost(t, at, unkai.NodeID(i+1), nil))
+				transports = append(transports, startOnHost(t, at, kv.NodeID(i+1), nil))
 			}
 			for i, p := range transports {
 				time.Sleep(7 * time.Millisecond)
 				for k, at := range hosts {
 					if k != i {
-						p.SetAddr(unkai.NodeID(k+1), at.addr)
+						p.SetAddr(kv.NodeID(k+1), at.addr)
 					}
 				}
 			}
@@ -77,10 +77,10 @@ func TestIdleNodesDetectFrozenNode(t *testing.T) {
 			hosts[frozen].freeze()
 			time.Sleep(700 * time.Millisecond)
 			for i, p := range transports {
-				if i != frozen && p.IsAlive(unkai.NodeID(frozen+1)) {
+				if i != frozen && p.IsAlive(kv.NodeID(frozen+1)) {
 					t.Errorf("round %d: node %d did not detect that %d is frozen", after, i+1, frozen+1)
 				}
-				if other := 3 - i - frozen; i != frozen && !p.IsAlive(unkai.NodeID(other+1)) {
+				if other := 3 - i - frozen; i != frozen && !p.IsAlive(kv.NodeID(other+1)) {
 					t.Errorf("node %d considers %d dead", i+1, other+1)
 				}
 			}

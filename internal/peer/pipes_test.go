@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -143,13 +143,13 @@ func (g *freezableConn) Close() error {
 }
 
 // startNode is like startOnLoopback, but starts the Transport on a new host of n.
-func (n *pipeNetwork) startNode(t *testing.T, self unkai.NodeID, configure func(*peer.Config, *peer.Transport)) (*peer.Transport, string) {
+func (n *pipeNetwork) startNode(t *testing.T, self kv.NodeID, configure func(*peer.Config, *peer.Transport)) (*peer.Transport, string) {
 	t.Helper()
 	host := n.addHost(fmt.Sprint("host", len(n.hosts)))
 	return startTransport(t, peer.Config{Listener: host, Self: self, ClusterID: cluster(7), Dial: host.dial}, configure), host.addr
 }
 
-func startOnHost(t *testing.T, host *pipeHost, self unkai.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Transport {
+func startOnHost(t *testing.T, host *pipeHost, self kv.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Transport {
 	t.Helper()
 	return startTransport(t, peer.Config{Listener: host, Self: self, ClusterID: cluster(7), Dial: host.dial},
 		func(_ *peer.Config, p *peer.Transport) {

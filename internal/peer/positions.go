@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer/positions"
 )
@@ -25,7 +25,7 @@ func (t *Transport) tracker() *positions.Tracker {
 }
 
 // newLink returns nil unless a connection on the lane carries positions.
-func (t *Transport) newLink(other unkai.NodeID, l lane) *positions.Link {
+func (t *Transport) newLink(other kv.NodeID, l lane) *positions.Link {
 	if l != laneSmall && l != laneBulk {
 		return nil
 	}
@@ -43,7 +43,7 @@ func sharesHistory(a, b *hello) bool {
 
 // checkTrust returns an error unless this node may act on a dialer's hello. Config.Admit otherwise applies only to
 // requests. id is 0 for a dialer of another cluster, whose ID proves nothing.
-func (t *Transport) checkTrust(c net.Conn, usesTLS bool, id unkai.NodeID) error {
+func (t *Transport) checkTrust(c net.Conn, usesTLS bool, id kv.NodeID) error {
 	if usesTLS || t.cfg.Admit == nil {
 		return nil
 	}
@@ -96,7 +96,7 @@ func (fc *framedConn) receivePosition(f *frame) error {
 }
 
 // Reconnect closes the connections with the given nodes, so that they check this node's evidence again.
-func (t *Transport) Reconnect(ids []unkai.NodeID) {
+func (t *Transport) Reconnect(ids []kv.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range t.in {
@@ -115,7 +115,7 @@ func (t *Transport) Reconnect(ids []unkai.NodeID) {
 type Expectation struct {
 	// Managers lists the managers that the dialer can reach, including itself. Majority is the number that its cluster
 	// needs. Majority is 0 if the dialer expects no member.
-	Managers []unkai.NodeID
+	Managers []kv.NodeID
 	Majority int
 }
 
@@ -127,7 +127,7 @@ const maxManagers = 8
 type ForeignDial struct {
 	Address string // Of the dialer; only the host that the connection has come from, unless IsAdmitted
 	Cluster uint64
-	Want    unkai.NodeID // The expected member, which may have this node's ID
+	Want    kv.NodeID // The expected member, which may have this node's ID
 	Expectation
 	// IsAdmitted means that the dialer has credentials, or that Config.Admit accepts its host. A node without a cluster
 	// admits no other host. Any host can send the other dials, so they must have no lasting effect.
@@ -172,7 +172,7 @@ func (h *hello) appendHistory(b []byte) []byte {
 	b = wire.AppendList(b, h.evidence, history.AppendPosition)
 	b = append(b, byte(h.expectation.Majority))
 	managers := h.expectation.Managers
-	return wire.AppendList(b, managers[:min(len(managers), maxManagers)], func(b []byte, id unkai.NodeID) []byte {
+	return wire.AppendList(b, managers[:min(len(managers), maxManagers)], func(b []byte, id kv.NodeID) []byte {
 		return wire.AppendU64(b, uint64(id))
 	})
 }
@@ -182,7 +182,7 @@ func (h *hello) parseHistory(b []byte) {
 	in := wire.NewReader(b)
 	evidence := wire.ReadList(in, 1, history.MaxEvidence, func() history.Position { return history.ReadPosition(in) })
 	majority := int(in.U8())
-	managers := wire.ReadList(in, 8, maxManagers, func() unkai.NodeID { return unkai.NodeID(in.U64()) })
+	managers := wire.ReadList(in, 8, maxManagers, func() kv.NodeID { return kv.NodeID(in.U64()) })
 	if in.Failed() {
 		return
 	}

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
 )
@@ -38,7 +38,7 @@ type trackedNode struct {
 
 // startTracked starts a process on a copy of file. Each start needs another runID.
 func startTracked(
-	t *testing.T, at *pipeHost, self unkai.NodeID, file historyFile, runID uint32, commit uint64,
+	t *testing.T, at *pipeHost, self kv.NodeID, file historyFile, runID uint32, commit uint64,
 ) *trackedNode {
 	n := &trackedNode{tracker: new(positions.Tracker), file: &file}
 	err := n.tracker.Load(n.file, 0 /* recovery */, 0 /* votes */)
@@ -131,7 +131,7 @@ func TestNotesKeepEvidenceAcrossCrash(t *testing.T) {
 		n := newPipeNetwork()
 		a := startTracked(t, n.addHost("a"), 1, historyFile{}, 1, 0)
 		const others = 20
-		for id := unkai.NodeID(2); id < 2+others; id++ {
+		for id := kv.NodeID(2); id < 2+others; id++ {
 			other := startTracked(t, n.addHost(id.String()), id, historyFile{}, uint32(id), uint64(id))
 			other.SetAddr(1, "a")
 			if _, err := callSync(other, 1, peer.MsgReplica, "x", time.Second); err != nil {
@@ -142,7 +142,7 @@ func TestNotesKeepEvidenceAcrossCrash(t *testing.T) {
 		for _, note, ok := a.tracker.NextNote(nil); ok; _, note, ok = a.tracker.NextNote(nil) {
 			notes = append(notes, note)
 		}
-		isMember := func(id unkai.NodeID) bool { return id != 2 }
+		isMember := func(id kv.NodeID) bool { return id != 2 }
 		for recovery, want := range []int{others - 1, 0} {
 			var restarted positions.Tracker
 			if err := restarted.Load(a.file, recovery, 0); err != nil {
@@ -197,13 +197,13 @@ func TestUntrustedEvidenceIsKept(t *testing.T) {
 		n := newPipeNetwork()
 		a := startTracked(t, n.addHost("a"), 1, historyFile{}, 1, 0)
 		later := history.Position{Incarnation: 1, Number: 1, ID: 9}
-		if err := a.tracker.Relay(1, map[unkai.NodeID]history.Position{2: later}); err != nil {
+		if err := a.tracker.Relay(1, map[kv.NodeID]history.Position{2: later}); err != nil {
 			t.Fatal(err)
 		}
 		var tracker positions.Tracker
 		nodeAt(t, n.addHost("b"), 2, func(c *peer.Config, _ *peer.Transport) {
 			c.Positions = func() *positions.Tracker { return &tracker }
-			c.Admit = func(unkai.NodeID, bool, netip.Addr) error { return errors.New("stranger") }
+			c.Admit = func(kv.NodeID, bool, netip.Addr) error { return errors.New("stranger") }
 		})
 		a.SetAddr(2, "b")
 		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); !errors.Is(err, peer.ErrUnreachable) {

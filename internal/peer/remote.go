@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -39,7 +39,7 @@ const (
 // node is alive.
 type remote struct {
 	transport *Transport
-	id        unkai.NodeID
+	id        kv.NodeID
 	ctx       context.Context // Canceled when the node is removed or the Transport closes
 	cancel    context.CancelFunc
 	redial    wait.Signal // Ends the backoff of maintainConn
@@ -68,7 +68,7 @@ type remote struct {
 	counters    remoteCounters
 }
 
-func newRemote(t *Transport, id unkai.NodeID, addr string) *remote {
+func newRemote(t *Transport, id kv.NodeID, addr string) *remote {
 	r := &remote{transport: t, id: id, addr: addr, redial: wait.NewSignal(), detector: new(failureDetector)}
 	t.mu.Lock()
 	// A claim exists if the node has inbound connections to this one. Both directions share its failure detector.

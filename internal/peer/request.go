@@ -1,11 +1,11 @@
 package peer
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // Request is an incoming RPC. The handler owns it and its Body until it calls Respond or Reject,
 // during Serve or later, and must not use either afterward.
 type Request struct {
-	From unkai.NodeID
+	From kv.NodeID
 	Kind Kind
 	Body []byte
 	// FromGateway means that From is the ID of a gateway.
@@ -26,7 +26,7 @@ type Responder interface {
 }
 
 // NewRequest returns a Request that does not come from a Transport.
-func NewRequest(from unkai.NodeID, k Kind, body []byte, responder Responder) *Request {
+func NewRequest(from kv.NodeID, k Kind, body []byte, responder Responder) *Request {
 	return &Request{From: from, Kind: k, Body: body, responder: responder}
 }
 

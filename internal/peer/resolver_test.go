@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // The first name server drops packets, so each lookup outlasts a dial.
@@ -55,11 +55,11 @@ func TestSlowLookupsDelayOnlyTheFirstDial(t *testing.T) {
 
 // Each of 256 nodes probes as many nodes as it is probed by.
 func TestProbesAreBoundedAndEven(t *testing.T) {
-	var nodes []unkai.NodeID
+	var nodes []kv.NodeID
 	for i := range 256 {
-		nodes = append(nodes, unkai.NodeID(1000-3*i))
+		nodes = append(nodes, kv.NodeID(1000-3*i))
 	}
-	probed := map[unkai.NodeID]int{}
+	probed := map[kv.NodeID]int{}
 	for _, self := range nodes {
 		for _, id := range selectSuccessors(self, nodes) {
 			probed[id]++
@@ -70,7 +70,7 @@ func TestProbesAreBoundedAndEven(t *testing.T) {
 			t.Fatalf("node %v is probed %d times", id, probed[id])
 		}
 	}
-	if got := selectSuccessors(2, []unkai.NodeID{3, 1, 2}); !slices.Equal(got, []unkai.NodeID{3, 1}) {
+	if got := selectSuccessors(2, []kv.NodeID{3, 1, 2}); !slices.Equal(got, []kv.NodeID{3, 1}) {
 		t.Errorf("a small cluster: %v", got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // The probes in this file are empty, and measure the round trip of a small connection. The other node's
@@ -68,7 +68,7 @@ func (e *roundTripEstimator) addSample(sample time.Duration) {
 func (e *roundTripEstimator) load() time.Duration { return time.Duration(e.estimate.Load()) }
 
 // RoundTrip implements Network. The last estimate remains while the node is not connected.
-func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
+func (t *Transport) RoundTrip(id kv.NodeID) time.Duration {
 	if r := (*t.peers.Load())[id]; r != nil {
 		return min(r.detector.roundTrip.load(), maxRoundTrip)
 	}
@@ -77,7 +77,7 @@ func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
 
 // MinRoundTrip implements Network.
 // It returns the long-term minimum, which the router and the health monitor use.
-func (t *Transport) MinRoundTrip(id unkai.NodeID) time.Duration {
+func (t *Transport) MinRoundTrip(id kv.NodeID) time.Duration {
 	if r := (*t.peers.Load())[id]; r != nil {
 		return min(time.Duration(r.detector.roundTrip.minimum.Load()), maxRoundTrip)
 	}

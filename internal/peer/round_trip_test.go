@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestRoundTripIgnoresStallsAndFollowsChanges(t *testing.T) {
@@ -32,7 +32,7 @@ func TestRoundTripIgnoresStallsAndFollowsChanges(t *testing.T) {
 func TestRoundTripIsCapped(t *testing.T) {
 	var transport Transport
 	r := &remote{detector: new(failureDetector)}
-	transport.peers.Store(&map[unkai.NodeID]*remote{2: r})
+	transport.peers.Store(&map[kv.NodeID]*remote{2: r})
 	r.detector.roundTrip.addSample(10 * time.Second)
 	if got := transport.RoundTrip(2); got != time.Second {
 		t.Errorf("got %v, want 1s", got)
@@ -44,7 +44,7 @@ func TestMinRoundTripIgnoresOverloadAndFollowsLastingChange(t *testing.T) {
 		const near, queued = time.Millisecond, 100 * time.Millisecond
 		var transport Transport
 		r := &remote{detector: new(failureDetector)}
-		transport.peers.Store(&map[unkai.NodeID]*remote{2: r})
+		transport.peers.Store(&map[kv.NodeID]*remote{2: r})
 		add := func(sample time.Duration, times int) time.Duration {
 			for range times {
 				r.detector.roundTrip.addSample(sample)

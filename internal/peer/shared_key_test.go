@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/textfile"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -22,7 +22,7 @@ type keyedTransport struct {
 	addr string
 }
 
-func startWithSecret(t *testing.T, id unkai.NodeID, secret string) *keyedTransport {
+func startWithSecret(t *testing.T, id kv.NodeID, secret string) *keyedTransport {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

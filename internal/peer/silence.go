@@ -3,12 +3,12 @@ package peer
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Silence implements Network. It returns how long ago this node last received anything from a connected node. Its
 // resolution is one tick, and a pause of this process does not count.
-func (t *Transport) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
+func (t *Transport) Silence(id kv.NodeID) (d time.Duration, connected bool) {
 	o := t.liveConn(id)
 	if o == nil {
 		return 0, false

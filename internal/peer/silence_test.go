@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -25,7 +25,7 @@ func TestSilenceCountsFromLastInput(t *testing.T) {
 			hosts[frozen].freeze()
 			defer hosts[frozen].thaw()
 			time.Sleep(frozenFor)
-			if d, connected := transports[1-frozen].Silence(unkai.NodeID(frozen + 1)); !connected || d < frozenFor-resolution || d > frozenFor+maxIdle {
+			if d, connected := transports[1-frozen].Silence(kv.NodeID(frozen + 1)); !connected || d < frozenFor-resolution || d > frozenFor+maxIdle {
 				t.Errorf("round %d: got silence %v (connected: %t) after a freeze of %v", round, d, connected, frozenFor)
 			}
 		})

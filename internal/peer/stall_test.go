@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -111,7 +111,7 @@ func TestTimeoutStartsAgainWhileNodeIsBusy(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a, done := connectToHungNode(t), make(callChan, 1)
 			start := time.Now()
-			view := peertest.Peers(2, func(unkai.NodeID) peers.Peer {
+			view := peertest.Peers(2, func(kv.NodeID) peers.Peer {
 				return peers.Peer{Busy: time.Since(start) < busyFor}
 			})
 			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Second, Peers: view, Done: done})

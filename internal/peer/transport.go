@@ -16,16 +16,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/positions"
 )
 
 // Config configures a Transport.
 type Config struct {
 	Listener net.Listener // The Transport closes it
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	// Address is where other nodes reach this one. It only identifies the process in messages.
 	Address string
 	// ClusterID returns the ID of this node's cluster, or 0 before it has joined one. Two nodes
@@ -33,11 +33,11 @@ type Config struct {
 	ClusterID func() uint64
 	// Lineage, if set, returns the lineage to present to a dialer.
 	// A lineage lists other IDs of this cluster, whose ID changes in a disaster recovery.
-	Lineage func(dialer unkai.NodeID, isGateway bool) Lineage
+	Lineage func(dialer kv.NodeID, isGateway bool) Lineage
 	// OnMismatch, if set, is called when a dialed node has another cluster ID.
 	OnMismatch func(Mismatch)
 	// Expect, if set, describes this node's cluster to a node that it dials.
-	Expect func(listener unkai.NodeID) Expectation
+	Expect func(listener kv.NodeID) Expectation
 	// OnForeignDial, if set, is called when a dialer that is no known member expects a member at this address.
 	OnForeignDial func(ForeignDial)
 	// OnWithdraw, if set, is called once if this process yields its ID to the one at that address; see Duplicate.
@@ -77,10 +77,10 @@ type Config struct {
 	// Admit, if set, checks each request on a connection without TLS. An error rejects the request, and a success also
 	// covers the others from the same read. The dialer's ID is not authenticated, and host is invalid if the connection
 	// has no IP address. Admit must not block.
-	Admit func(from unkai.NodeID, isGateway bool, host netip.Addr) error
+	Admit func(from kv.NodeID, isGateway bool, host netip.Addr) error
 	// ZoneOf, if set, returns the zone of a node, or "" if it is unknown. It must not block or call
 	// the Transport. See ZoneTraffic.
-	ZoneOf func(unkai.NodeID) string
+	ZoneOf func(kv.NodeID) string
 }
 
 // Transport implements Network over TCP.
@@ -95,12 +95,12 @@ type Transport struct {
 	bootID        uint64      // Random; identifies this process
 	clock         *clock
 	resolver      *resolver
-	localDelay    failureDetector                          // Tracks this process's own scheduling delays
-	handlers      [256]Handler                             // By Kind; constant after Start
-	requests      sync.Pool                                // Of *Request
-	peersMu       sync.Mutex                               // Serializes updates of peers and keepConnected
-	peers         atomic.Pointer[map[unkai.NodeID]*remote] // Copy-on-write
-	keepConnected atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
+	localDelay    failureDetector                       // Tracks this process's own scheduling delays
+	handlers      [256]Handler                          // By Kind; constant after Start
+	requests      sync.Pool                             // Of *Request
+	peersMu       sync.Mutex                            // Serializes updates of peers and keepConnected
+	peers         atomic.Pointer[map[kv.NodeID]*remote] // Copy-on-write
+	keepConnected atomic.Pointer[map[kv.NodeID]bool]    // See KeepConnected; nil means all
 
 	onLivenessChange atomic.Pointer[func()] // See WatchLiveness
 	hasWithdrawn     atomic.Bool            // See Duplicate
@@ -172,7 +172,7 @@ func Open(cfg Config) (*Transport, error) {
 	if cfg.Listener != nil {
 		t.closeListener = sync.OnceValue(cfg.Listener.Close)
 	}
-	t.peers.Store(&map[unkai.NodeID]*remote{})
+	t.peers.Store(&map[kv.NodeID]*remote{})
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.resolver = newResolver(t.ctx, net.DefaultResolver.LookupHost)
 	if cfg.Dial == nil {
@@ -193,7 +193,7 @@ func (t *Transport) Start() {
 }
 
 // Call implements Network.
-func (t *Transport) Call(to unkai.NodeID, c *Call) {
+func (t *Transport) Call(to kv.NodeID, c *Call) {
 	switch r := (*t.peers.Load())[to]; {
 	case len(c.Body) > MaxBodyLen:
 		c.completeCall(ErrTooLarge)
@@ -209,7 +209,7 @@ func (t *Transport) Call(to unkai.NodeID, c *Call) {
 
 // IsAlive reports whether a node is connected or presumed reachable; see KeepConnected.
 // A node whose idle connection was closed is presumed reachable until a dial fails or gossip declares it dead.
-func (t *Transport) IsAlive(id unkai.NodeID) bool { return t.BootID(id) != 0 }
+func (t *Transport) IsAlive(id kv.NodeID) bool { return t.BootID(id) != 0 }
 
 // WatchLiveness implements Network.
 func (t *Transport) WatchLiveness(onChange func()) { t.onLivenessChange.Store(&onChange) }
@@ -221,7 +221,7 @@ func (t *Transport) notifyLiveness() {
 }
 
 // BootID implements Network.
-func (t *Transport) BootID(id unkai.NodeID) uint64 {
+func (t *Transport) BootID(id kv.NodeID) uint64 {
 	if id == t.cfg.Self {
 		return t.bootID
 	}
@@ -241,7 +241,7 @@ func (t *Transport) BootID(id unkai.NodeID) uint64 {
 
 // liveConn returns the small-lane connection to a node, or nil if it is down or the node is
 // stopping.
-func (t *Transport) liveConn(id unkai.NodeID) *outbound {
+func (t *Transport) liveConn(id kv.NodeID) *outbound {
 	r := (*t.peers.Load())[id]
 	if r == nil {
 		return nil
@@ -253,7 +253,7 @@ func (t *Transport) liveConn(id unkai.NodeID) *outbound {
 }
 
 // SetAddr implements Network.
-func (t *Transport) SetAddr(id unkai.NodeID, addr string) {
+func (t *Transport) SetAddr(id kv.NodeID, addr string) {
 	if id == 0 || id == t.cfg.Self {
 		return
 	}
@@ -282,7 +282,7 @@ func (t *Transport) SetAddr(id unkai.NodeID, addr string) {
 }
 
 // Discover implements Network. If addr is this node's own address, it returns this node's ID.
-func (t *Transport) Discover(ctx context.Context, addr string) (unkai.NodeID, error) {
+func (t *Transport) Discover(ctx context.Context, addr string) (kv.NodeID, error) {
 	c, err := t.dial(ctx, addr, laneDiscover, 0)
 	if errors.Is(err, errSelfDial) {
 		return t.cfg.Self, nil
@@ -298,7 +298,7 @@ func (t *Transport) Discover(ctx context.Context, addr string) (unkai.NodeID, er
 // MarkStopping records that the process with the given boot ID is shutting down. It gets no new
 // requests, and the connections to it close once the calls in flight have completed. A boot ID of 0
 // clears the mark.
-func (t *Transport) MarkStopping(id unkai.NodeID, bootID uint64) {
+func (t *Transport) MarkStopping(id kv.NodeID, bootID uint64) {
 	if r := (*t.peers.Load())[id]; r != nil {
 		if r.stoppingBootID.Swap(bootID) != bootID {
 			t.notifyLiveness()

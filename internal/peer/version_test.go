@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -98,7 +98,7 @@ func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 		for i, maxVersion := range []uint8{oldestVersion, oldestVersion, newestVersion} {
 			c, serverEnd := net.Pipe()
 			l <- serverEnd
-			h := hello{minVersion: oldestVersion, maxVersion: maxVersion, lane: laneGatewaySmall, self: 7 + unkai.NodeID(i), bootID: 1}
+			h := hello{minVersion: oldestVersion, maxVersion: maxVersion, lane: laneGatewaySmall, self: 7 + kv.NodeID(i), bootID: 1}
 			if _, err := c.Write(h.appendTo(nil)); err != nil {
 				t.Fatal(err)
 			}

@@ -3,7 +3,7 @@ package peer
 import (
 	"maps"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Traffic counts the bytes of frames. It excludes handshakes and the overhead of TCP and TLS.
@@ -32,7 +32,7 @@ func (t *Transport) attributeInboundTraffic(i *inbound) {
 
 // attributeTraffic adds the connection's new traffic to the current zone of a node. t.mu must be
 // held.
-func (t *Transport) attributeTraffic(fc *framedConn, id unkai.NodeID) {
+func (t *Transport) attributeTraffic(fc *framedConn, id kv.NodeID) {
 	if t.cfg.ZoneOf == nil {
 		return
 	}

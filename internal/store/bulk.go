@@ -4,12 +4,12 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // WriteEach implements Engine.WriteNew with single writes, for an engine that has no faster way to store
 // many new keys. Each write expects that its key has no record, so the engine skips the existing keys.
-func WriteEach(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int {
+func WriteEach(e Engine, b kv.Bucket, entries []Entry, skipped []int, w *Write) []int {
 	multi := &multiWrite{w: w}
 	multi.pending.Store(1) // Keeps w from completing until all writes have started
 	for i := range entries {

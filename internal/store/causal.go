@@ -3,8 +3,8 @@ package store
 import (
 	"fmt"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // This file converts the [causal.Record] of an always-writable key. Engines store it as an ordinary Record. Item is
@@ -20,7 +20,7 @@ func EncodeCausal(r *causal.Record, buf []byte) (Record, []byte) {
 	start := len(buf)
 	buf = r.AppendCausalMeta(buf, &h)
 	return Record{
-		Ballot: h.Ballot, Promise: unkai.Ballot(h.Digest), Epoch: h.Epoch, Tombstone: h.Tombstone,
+		Ballot: h.Ballot, Promise: kv.Ballot(h.Digest), Epoch: h.Epoch, Tombstone: h.Tombstone,
 		Item: h.Item, CausalMeta: buf[start:len(buf):len(buf)],
 	}, buf
 }

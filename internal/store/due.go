@@ -7,8 +7,8 @@ import (
 	"iter"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // The due index lets the sweeper find expired items and tombstones without a scan of the records (Engine.ScanDue).
@@ -44,7 +44,7 @@ func DueTime(r *Record) int64 {
 	return ExpiryDueTime(r.Item.Expiry)
 }
 
-// ExpiryDueTime returns the due time of an item with the given unkai.Item.Expiry.
+// ExpiryDueTime returns the due time of an item with the given kv.Item.Expiry.
 func ExpiryDueTime(expiry int64) int64 {
 	if expiry == 0 {
 		return NeverDue
@@ -132,17 +132,17 @@ func SortByDue(records iter.Seq2[Entry, error], from, to int64) iter.Seq2[DueEnt
 // maintain the index, so it may need a backfill and may have stale entries.
 type PersistentDueIndex interface {
 	// HasDueIndex reports whether every due record of a bucket has its entry.
-	HasDueIndex(b unkai.Bucket) bool
+	HasDueIndex(b kv.Bucket) bool
 	// BackfillDue reads all records of a bucket and adds their entries. Call it for the buckets in
 	// ascending order: HasDueIndex becomes true only if it is true for all lower buckets.
-	BackfillDue(b unkai.Bucket) error
+	BackfillDue(b kv.Bucket) error
 	// RemoveStaleDue removes those entries whose due time differs from their record's. If an
 	// entry was left in place when the TTL was extended, it moves to the record's due time.
-	RemoveStaleDue(b unkai.Bucket, entries []DueEntry) error
+	RemoveStaleDue(b kv.Bucket, entries []DueEntry) error
 	// SweptEpoch returns the last value of SetSweptEpoch, or 0 if release 0.2.0 or earlier has opened
 	// the store since.
-	SweptEpoch() unkai.Epoch
+	SweptEpoch() kv.Epoch
 	// SetSweptEpoch durably records that the store has no records left that a flush or a mode
 	// change up to this epoch has hidden. The due index does not cover those.
-	SetSweptEpoch(unkai.Epoch) error
+	SetSweptEpoch(kv.Epoch) error
 }

@@ -10,11 +10,11 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestExtensionFormat(t *testing.T) {
-	r := Record{Ballot: 2, Promise: 2, Epoch: 1, Item: unkai.Item{CAS: 2, Expiry: 9}, CausalMeta: []byte{0xee}}
+	r := Record{Ballot: 2, Promise: 2, Epoch: 1, Item: kv.Item{CAS: 2, Expiry: 9}, CausalMeta: []byte{0xee}}
 	b := AppendExtended(nil, nil, &r, Extension{IndexedDue: 0x060504030201, ValueLen: 7, BodyChecksum: 8})
 	const want = "3240" + "01000000" + "0200000000000000" + "0900000000000000" + "010203040506" + "07000000" + "08000000" + "01000000" + "ee"
 	if got := hex.EncodeToString(b[:len(b)-checksumSize]); got != want {
@@ -26,7 +26,7 @@ func TestExtensionFormat(t *testing.T) {
 }
 
 func TestPatchFormat(t *testing.T) {
-	r := Record{Ballot: 2, Promise: 2, Epoch: 1, Item: unkai.Item{CAS: 2}}
+	r := Record{Ballot: 2, Promise: 2, Epoch: 1, Item: kv.Item{CAS: 2}}
 	b := AppendExtended(nil, nil, &r, Extension{ValueLen: 7, BodyChecksum: 8, Patch: []byte{1, 7, 0}, BodyLen: 9})
 	const want = "6100" + "01000000" + "0200000000000000" + "07000000" + "08000000" + "09000000" + "0300" + "010700"
 	if got := hex.EncodeToString(b[:len(b)-checksumSize]); got != want {
@@ -41,7 +41,7 @@ func FuzzDecodeExtended(f *testing.F) {
 		{IndexedDue: 5}, {ValueLen: 600, BodyChecksum: 1}, {IndexedDue: MaxDue, ValueLen: 1}, patched,
 	} {
 		for _, meta := range [][]byte{nil, {0}} {
-			b := AppendExtended(nil, nil, &Record{Ballot: 2, Promise: 3, Item: unkai.Item{Expiry: 9}, CausalMeta: meta}, x)
+			b := AppendExtended(nil, nil, &Record{Ballot: 2, Promise: 3, Item: kv.Item{Expiry: 9}, CausalMeta: meta}, x)
 			f.Add(b[:len(b)-checksumSize])
 			f.Add(b[:len(b)/2])
 		}

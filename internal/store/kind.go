@@ -3,7 +3,7 @@ package store
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Kind classifies a record by its content. With CausalMeta, the key is always-writable and Promise is a digest instead.
@@ -33,7 +33,7 @@ func (r *Record) Kind() Kind {
 
 // MaxCausalMetaLen is the maximum length of Record.CausalMeta, in bytes. It fits two siblings of
 // the largest configurable size, or concurrent 8 MiB values from 16 replicas, plus their metadata.
-const MaxCausalMetaLen = 2*unkai.MaxValueLen + 1<<20
+const MaxCausalMetaLen = 2*kv.MaxValueLen + 1<<20
 
 // Len returns the combined length in bytes of the value and CausalMeta, which holds the siblings.
 func (r *Record) Len() int { return len(r.Item.Value) + len(r.CausalMeta) }
@@ -61,7 +61,7 @@ func (r *Record) Validate() error {
 }
 
 // isEmptyItem reports whether an item has neither a value nor any attribute.
-func isEmptyItem(it *unkai.Item) bool {
+func isEmptyItem(it *kv.Item) bool {
 	hasNumbers := it.Flags != 0 || it.Expiry != 0 || it.CAS != 0
 	return len(it.Value) == 0 && !hasNumbers && !it.Stale && !it.Won
 }

@@ -1,7 +1,7 @@
 package store
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 )
 
@@ -11,14 +11,14 @@ import (
 type PurgeRequest struct {
 	Hash   uint64
 	Key    []byte
-	Ballot unkai.Ballot
+	Ballot kv.Ballot
 	// Digest is the Promise of a record with causal metadata, and 0 for any other record.
-	Digest unkai.Ballot
+	Digest kv.Ballot
 	Err    error
 }
 
 // PurgeEach implements Engine.PurgeAll with single purges.
-func PurgeEach(e Engine, b unkai.Bucket, requests []PurgeRequest) {
+func PurgeEach(e Engine, b kv.Bucket, requests []PurgeRequest) {
 	for i := range requests {
 		if r := &requests[i]; r.Digest != 0 {
 			r.Err = e.PurgeEventual(b, r.Hash, r.Key, r.Ballot, r.Digest)
@@ -30,11 +30,11 @@ func PurgeEach(e Engine, b unkai.Bucket, requests []PurgeRequest) {
 
 // BoundsReader is the part of a store that has the purge.Bounds of its buckets.
 type BoundsReader interface {
-	MinBallot(b unkai.Bucket) unkai.Ballot
-	Watermark(b unkai.Bucket) unkai.Watermark
+	MinBallot(b kv.Bucket) kv.Ballot
+	Watermark(b kv.Bucket) kv.Watermark
 }
 
 // ReadBounds returns the bounds of a bucket.
-func ReadBounds(r BoundsReader, b unkai.Bucket) purge.Bounds {
+func ReadBounds(r BoundsReader, b kv.Bucket) purge.Bounds {
 	return purge.Bounds{MinBallot: r.MinBallot(b), Watermark: r.Watermark(b)}
 }

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"math/bits"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // The record format, versions 1 and 2. Integers are little-endian.
@@ -31,7 +31,7 @@ import (
 // The decoder rejects unknown versions and contradictory fields. Such a record is corrupt, never
 // absent.
 //
-// A promise of the [unkai.Ballot.Heir] takes only one bit.
+// A promise of the [kv.Ballot.Heir] takes only one bit.
 const (
 	versionPlain     = 1 // Without causal metadata or an extension
 	versionCausal    = 2
@@ -43,7 +43,7 @@ const (
 	MaxRecordOverhead = recordHeaderSize + 8 + 8 + 4 + 8 + causalLenSize + checksumSize
 )
 
-// The field bits. Stale and Won are those of [unkai.Item].
+// The field bits. Stale and Won are those of [kv.Item].
 const (
 	fieldTombstone = 1 << iota
 	fieldStale
@@ -232,8 +232,8 @@ func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 // decodeHeader resets r, decodes the fixed-size header and returns the remaining bytes.
 func (r *Record) decodeHeader(body []byte) []byte {
 	*r = Record{}
-	r.Epoch = unkai.Epoch(binary.LittleEndian.Uint32(body[2:]))
-	r.Ballot = unkai.Ballot(binary.LittleEndian.Uint64(body[6:]))
+	r.Epoch = kv.Epoch(binary.LittleEndian.Uint32(body[2:]))
+	r.Ballot = kv.Ballot(binary.LittleEndian.Uint64(body[6:]))
 	r.Tombstone = body[1]&fieldTombstone != 0
 	return body[recordHeaderSize:]
 }
@@ -251,7 +251,7 @@ func (r *Record) decodeFields(fields byte, b []byte) []byte {
 	r.Item.Stale = fields&fieldStale != 0
 	r.Item.Won = fields&fieldWon != 0
 	if fields&fieldPromise != 0 {
-		r.Promise = unkai.Ballot(binary.LittleEndian.Uint64(b))
+		r.Promise = kv.Ballot(binary.LittleEndian.Uint64(b))
 		b = b[8:]
 	}
 	if fields&fieldCAS != 0 {
@@ -274,13 +274,13 @@ func (r *Record) decodeFields(fields byte, b []byte) []byte {
 func HasCausalMeta(b []byte) bool { return len(b) > 0 && b[0]&^extendedBits == versionCausal }
 
 // PeekPromise returns the promise of an encoded record. It does not verify the record.
-func PeekPromise(b []byte) unkai.Ballot {
-	ballot := unkai.Ballot(binary.LittleEndian.Uint64(b[6:]))
+func PeekPromise(b []byte) kv.Ballot {
+	ballot := kv.Ballot(binary.LittleEndian.Uint64(b[6:]))
 	switch {
 	case b[1]&fieldNextBallot != 0:
 		return ballot.Heir()
 	case b[1]&fieldPromise != 0 && len(b) >= recordHeaderSize+8:
-		return unkai.Ballot(binary.LittleEndian.Uint64(b[recordHeaderSize:]))
+		return kv.Ballot(binary.LittleEndian.Uint64(b[recordHeaderSize:]))
 	default:
 		return ballot
 	}

@@ -11,28 +11,28 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // drawRecord generates an arbitrary valid record.
 func drawRecord(t *rapid.T) Record {
 	r := Record{
-		Ballot:    unkai.Ballot(rapid.Uint64().Draw(t, "ballot")),
-		Epoch:     unkai.Epoch(rapid.Uint32().Draw(t, "epoch")),
+		Ballot:    kv.Ballot(rapid.Uint64().Draw(t, "ballot")),
+		Epoch:     kv.Epoch(rapid.Uint32().Draw(t, "epoch")),
 		Tombstone: rapid.Bool().Draw(t, "tombstone"),
 	}
-	r.Promise = unkai.Ballot(rapid.OneOf(
+	r.Promise = kv.Ballot(rapid.OneOf(
 		rapid.Just(uint64(r.Ballot)), rapid.Just(max(uint64(r.Ballot), uint64(r.Ballot.Heir()))), rapid.Uint64Min(uint64(r.Ballot))).Draw(t, "promise"))
 	if r.Ballot == 0 {
 		r.Tombstone, r.Promise = false, max(r.Promise, 1)
 	} else if rapid.Bool().Draw(t, "always writable") {
 		r.CausalMeta = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "tail")
-		r.Promise = unkai.Ballot(rapid.OneOf(rapid.Just(uint64(r.Promise)), rapid.Uint64()).Draw(t, "sum"))
+		r.Promise = kv.Ballot(rapid.OneOf(rapid.Just(uint64(r.Promise)), rapid.Uint64()).Draw(t, "sum"))
 	}
 	if r.Kind() != KindItem {
 		return r
 	}
-	r.Item = unkai.Item{
+	r.Item = kv.Item{
 		Value:  rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "value"),
 		Flags:  rapid.OneOf(rapid.Just(uint32(0)), rapid.Uint32()).Draw(t, "flags"),
 		Expiry: rapid.OneOf(rapid.Just(int64(0)), rapid.Int64()).Draw(t, "expiry"),
@@ -55,7 +55,7 @@ func recordsEqual(a, b Record) bool {
 func TestRecordRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := drawRecord(t)
-		key := rapid.SliceOfN(rapid.Byte(), 1, unkai.MaxKeyLen).Draw(t, "key")
+		key := rapid.SliceOfN(rapid.Byte(), 1, kv.MaxKeyLen).Draw(t, "key")
 		before := rapid.SliceOfN(rapid.Byte(), 0, 10).Draw(t, "before")
 		out := AppendRecord(bytes.Clone(before), key, &r)
 		if !bytes.HasPrefix(out, before) {
@@ -104,34 +104,34 @@ var goldens = []struct {
 }{
 	{"plain", "k", Record{
 		Ballot: 0x0102030405060708, Promise: 0x0102030405060708, Epoch: 9,
-		Item: unkai.Item{Value: []byte("value"), CAS: 0x0102030405060708},
+		Item: kv.Item{Value: []byte("value"), CAS: 0x0102030405060708},
 	}, "01 00 09000000 0807060504030201 76616c7565 42102b4f"},
 	{"empty value", "cart:7", Record{
-		Ballot: 1 << 16, Promise: 1 << 16, Epoch: 1, Item: unkai.Item{CAS: 1 << 16},
+		Ballot: 1 << 16, Promise: 1 << 16, Epoch: 1, Item: kv.Item{CAS: 1 << 16},
 	}, "01 00 01000000 0000010000000000 b4694c82"},
 	{"tombstone", "k", Record{Ballot: 0x50003, Promise: 0x60004, Epoch: 2, Tombstone: true}, "01 09 02000000 0300050000000000 0400060000000000 b3de0cea"},
 	{"promised to the same", "k", Record{
-		Ballot: 0x50003, Promise: unkai.Ballot(5<<16 | 3).Heir(), Epoch: 9, Item: unkai.Item{Value: []byte("value"), CAS: 0x50003},
+		Ballot: 0x50003, Promise: kv.Ballot(5<<16 | 3).Heir(), Epoch: 9, Item: kv.Item{Value: []byte("value"), CAS: 0x50003},
 	}, "01 80 09000000 0300050000000000 76616c7565 b08389c8"},
-	{"tombstone, promised to the same", "k", Record{Ballot: 0x50003, Promise: unkai.Ballot(5<<16 | 3).Heir(), Epoch: 2, Tombstone: true}, "01 81 02000000 0300050000000000 11762b0f"},
+	{"tombstone, promised to the same", "k", Record{Ballot: 0x50003, Promise: kv.Ballot(5<<16 | 3).Heir(), Epoch: 2, Tombstone: true}, "01 81 02000000 0300050000000000 11762b0f"},
 	{"only promised", "k", Record{Promise: 0x60004}, "01 08 00000000 0000000000000000 0400060000000000 785a8f9b"},
 	{"everything", "\x00\xff", Record{
 		Ballot: 0x50003, Promise: 0x60004, Epoch: 0xfffffffe,
-		Item: unkai.Item{
+		Item: kv.Item{
 			Value: []byte{0, '\r', '\n', 0xff}, Flags: 0xdeadbeef, Expiry: 1_700_000_000_123,
 			CAS: 77, Stale: true, Won: true,
 		},
 	}, "01 7e feffffff 0300050000000000 0400060000000000 4d00000000000000 efbeadde 7b68e5cf8b010000 000d0aff d090bd22"},
 	{"a tail", "k", Record{
-		Ballot: 0x50003, Promise: 0x50003, Epoch: 9, Item: unkai.Item{Value: []byte("value"), CAS: 0x50003}, CausalMeta: []byte("tail"),
+		Ballot: 0x50003, Promise: 0x50003, Epoch: 9, Item: kv.Item{Value: []byte("value"), CAS: 0x50003}, CausalMeta: []byte("tail"),
 	}, "02 00 09000000 0300050000000000 04000000 76616c7565 7461696c 9d4afa4c"},
 	{"a tail, promised to the same", "k", Record{
-		Ballot: 0x50003, Promise: unkai.Ballot(0x50003).Heir(), Epoch: 9, Item: unkai.Item{CAS: 0x50003}, CausalMeta: []byte("tail"),
+		Ballot: 0x50003, Promise: kv.Ballot(0x50003).Heir(), Epoch: 9, Item: kv.Item{CAS: 0x50003}, CausalMeta: []byte("tail"),
 	}, "02 80 09000000 0300050000000000 04000000 7461696c 4cfb7832"},
 	{"tombstone with a tail", "k", Record{Ballot: 0x50003, Epoch: 2, Tombstone: true, CausalMeta: []byte("tail")}, "02 09 02000000 0300050000000000 0000000000000000 04000000 7461696c 06c89e8c"},
 	{"everything and a tail", "\x00\xff", Record{
 		Ballot: 0x50003, Promise: 0x1122334455, Epoch: 0xfffffffe,
-		Item: unkai.Item{
+		Item: kv.Item{
 			Value: []byte{0, '\r', '\n', 0xff}, Flags: 0xdeadbeef, Expiry: 1_700_000_000_123,
 			CAS: 77, Stale: true, Won: true,
 		},
@@ -170,7 +170,7 @@ func appendChecksum(key, body []byte) []byte {
 // The decoder rejects unknown versions and contradictory fields even if the checksum is correct.
 func TestDecodeRejectsUnknownFormats(t *testing.T) {
 	key := []byte("k")
-	r := Record{Ballot: 2 << 16, Promise: 2 << 16, Item: unkai.Item{CAS: 2 << 16}}
+	r := Record{Ballot: 2 << 16, Promise: 2 << 16, Item: kv.Item{CAS: 2 << 16}}
 	good := AppendRecord(nil, key, &r)
 	body := good[:len(good)-checksumSize]
 	if _, err := DecodeRecord(key, appendChecksum(key, body)); err != nil {

@@ -1,6 +1,6 @@
 package store
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // GuessCorruptRecord estimates the kind and Record.Len of a corrupt record. Use the result only for
 // statistics. It is exact if a single bit before the value was flipped, or if all corruption is in
@@ -25,7 +25,7 @@ func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 	rest := r.decodeHeader(b[:len(b)-checksumSize])
 	r.Promise = max(r.Ballot, 1) // The record exists, so its kind is not KindNone
 	inlineLen := max(0, len(rest)-optionalLen(b[0], b[1]))
-	bodyLen := int(min(peekExtension(b).ValueLen, unkai.MaxValueLen))
+	bodyLen := int(min(peekExtension(b).ValueLen, kv.MaxValueLen))
 	if HasPatch(b) {
 		inlineLen = 0
 	}

@@ -12,7 +12,7 @@
 //   - A purge removes a record, whereas a delete writes a tombstone.
 //   - A bucket's minimum ballot counts as the promise of every strong key without a record. A purge raises it to
 //     the record's promise, so that a delayed write cannot resurrect the key.
-//   - A bucket's [unkai.Watermark] tells which always-writable tombstones may be purged.
+//   - A bucket's [kv.Watermark] tells which always-writable tombstones may be purged.
 //   - A record's due time is when the sweeper must next visit it. The due index lists keys by that time.
 //   - A [Term] is a key of a secondary index. A candidate is a key's hash that is listed under a term.
 //   - A corrupt record is one that cannot be read. It is unknown, and never counts as absent.
@@ -26,13 +26,13 @@ import (
 	"iter"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 )
 
 // Location identifies where a key's record is stored.
 type Location struct {
-	Bucket unkai.Bucket
+	Bucket kv.Bucket
 	Hash   uint64
 	Key    []byte
 	// HeadOnly tells Prefetch that the value will not be read.
@@ -82,15 +82,15 @@ var (
 // §2.2). The zero Record means that the key has no record.
 type Record struct {
 	// Ballot is the ballot at which Item was accepted. It is 0 if the record holds only a promise.
-	Ballot unkai.Ballot
+	Ballot kv.Ballot
 	// Promise is the lowest ballot that may still be accepted. It is at least Ballot, unless the
 	// record has CausalMeta.
-	Promise unkai.Ballot
+	Promise kv.Ballot
 	// Epoch is the epoch of the topology under which Item was accepted.
-	Epoch unkai.Epoch
+	Epoch kv.Epoch
 	// Tombstone marks a deleted key. Item is then empty.
 	Tombstone bool
-	Item      unkai.Item
+	Item      kv.Item
 	// CausalMeta holds the causal context and the siblings of an always-writable key. It is empty
 	// for a strong key. Engines store it unchanged, but the record's DueTime depends on its content.
 	//
@@ -103,13 +103,13 @@ type Record struct {
 // Write is a conditional write. The caller fills it in, passes it to Engine.Write, and must not
 // touch it until Callback is called.
 type Write struct {
-	Bucket unkai.Bucket
+	Bucket kv.Bucket
 	Hash   uint64 // Hash of Key, from core/ring; equal keys have equal hashes
 	Key    []byte
 	// ExpectedBallot and ExpectedPromise must match the record being replaced. Both are 0 if the
 	// key must have no record.
-	ExpectedBallot  unkai.Ballot
-	ExpectedPromise unkai.Ballot
+	ExpectedBallot  kv.Ballot
+	ExpectedPromise kv.Ballot
 	// ReplaceCorrupt overwrites a corrupt record and ignores ExpectedBallot and ExpectedPromise.
 	// The write fails with ErrConflict if Get finds no corruption. The corrupt record's promise is
 	// lost, so the caller must ensure that no proposer relies on it.
@@ -184,12 +184,12 @@ type Engine interface {
 	// record. Errors are ErrCorrupt and ErrFailed.
 	//
 	// Get sees every applied write, durable or not. See ReadResult.Unsynced.
-	Get(b unkai.Bucket, hash uint64, key, dst []byte, a AccessTime) (ReadResult, []byte, error)
+	Get(b kv.Bucket, hash uint64, key, dst []byte, a AccessTime) (ReadResult, []byte, error)
 
 	// Head is like Get, but omits the value and the causal metadata and records no access. It never
 	// reports a corrupt record as absent. An engine that stores large values separately need not
 	// verify them, so Head may succeed where Get would return ErrCorrupt.
-	Head(b unkai.Bucket, hash uint64, key []byte) (ReadResult, error)
+	Head(b kv.Bucket, hash uint64, key []byte) (ReadResult, error)
 
 	// Prefetch announces the records that will be read next. It affects only performance.
 	Prefetch(next []Location)
@@ -213,7 +213,7 @@ type Engine interface {
 	// It copies keys and records, and returns without waiting for the disk. It calls w.Callback
 	// once the written records are durable. Only w.Callback and w.Err are used. The only error is
 	// ErrFailed, which leaves the writes in doubt.
-	WriteNew(b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int
+	WriteNew(b kv.Bucket, entries []Entry, skipped []int, w *Write) []int
 
 	// Barrier calls w.Callback once all previously applied writes are durable. If w.Key is set, it
 	// need only wait for the writes of that key, which w.Bucket and w.Hash must locate. It does not
@@ -224,18 +224,18 @@ type Engine interface {
 	// that has a record throughout the scan is yielded exactly once. An entry is valid only during
 	// the call to yield, and no lock is held during that call. A corrupt record is yielded with
 	// ErrCorrupt and its stored key and hash, which may also be corrupt or missing.
-	Scan(b unkai.Bucket) iter.Seq2[Entry, error]
+	Scan(b kv.Bucket) iter.Seq2[Entry, error]
 
 	// ScanRanges is like Scan, but yields only the records in the ranges, ordered by hash and key.
 	// The ranges must be sorted and must not overlap.
-	ScanRanges(b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, error]
+	ScanRanges(b kv.Bucket, ranges []HashRange) iter.Seq2[Entry, error]
 
 	// ScanHeads is like ScanRanges, but omits values and causal metadata. Like
 	// Head, it need not detect a corrupt value.
-	ScanHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
+	ScanHeads(b kv.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
 
 	// PeekHeads is like ScanHeads, but never waits for pending writes, and may miss them.
-	PeekHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
+	PeekHeads(b kv.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
 
 	// ScanDue yields the keys of a bucket whose DueTime is from from to to, in order of due time.
 	// It reads no values, and its cost grows with the number of entries consumed. It sees every
@@ -248,22 +248,22 @@ type Engine interface {
 	// An entry may also be stale, so check the record before acting on it. Entries may be missing until
 	// a backfill ends; see PersistentDueIndex.
 	// If the due index is corrupt, the disk engine resets it and reads the bucket's records instead.
-	ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[DueEntry, error]
+	ScanDue(b kv.Bucket, from, to int64) iter.Seq2[DueEntry, error]
 
 	// Snapshot returns a view of the bucket that later writes do not affect. The caller must close
 	// it.
-	Snapshot(b unkai.Bucket) (Snapshot, error)
+	Snapshot(b kv.Bucket) (Snapshot, error)
 
 	// DropBucket durably removes a bucket's records, minimum ballot and watermark.
-	DropBucket(b unkai.Bucket) error
+	DropBucket(b kv.Bucket) error
 
 	// MinBallot returns the ballot up to which the bucket may have purged records. A key without a
 	// record must be treated as promised to this ballot.
-	MinBallot(b unkai.Bucket) unkai.Ballot
+	MinBallot(b kv.Bucket) kv.Ballot
 
 	// RaiseMinBallot raises a bucket's minimum ballot to at least the given ballot. It fsyncs under every
 	// sync policy.
-	RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error
+	RaiseMinBallot(b kv.Bucket, at kv.Ballot) error
 
 	// Purge removes a key's record if it still has the given ballot. In the same durable step it
 	// raises the bucket's minimum ballot to the record's promise, so the promise outlives the record. It returns
@@ -275,23 +275,23 @@ type Engine interface {
 	// ErrCorrupt.
 	//
 	// Purge never removes an intact record with causal metadata, whose Promise is not a real promise.
-	Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error
+	Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error
 
 	// PurgeEventual durably removes a key's record if it has causal metadata and still has the
 	// given ballot and promise. The minimum ballot is unchanged. It returns ErrConflict if the
 	// record has changed or does not exist.
-	PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error
+	PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error
 
 	// PurgeAll purges records of one bucket and sets each request's Err. It returns when the purges
 	// are durable.
-	PurgeAll(b unkai.Bucket, requests []PurgeRequest)
+	PurgeAll(b kv.Bucket, requests []PurgeRequest)
 
 	// Watermark returns the bucket's most recently set watermark, or zero if it has none.
-	Watermark(b unkai.Bucket) unkai.Watermark
+	Watermark(b kv.Bucket) kv.Watermark
 
 	// SetWatermark sets a bucket's watermark. It fsyncs it and all previously applied writes under every sync
 	// policy.
-	SetWatermark(b unkai.Bucket, w unkai.Watermark) error
+	SetWatermark(b kv.Bucket, w kv.Watermark) error
 
 	// SetIndexer makes the engine index every record that is applied from now on, through any write
 	// path. Terms that the replaced record lacks become durable atomically with the new record.
@@ -301,7 +301,7 @@ type Engine interface {
 
 	// BackfillTerms durably indexes a bucket's records in a hash range that were applied before
 	// SetIndexer. It reads all of them. After ErrCorrupt, all readable records are indexed.
-	BackfillTerms(b unkai.Bucket, r HashRange) error
+	BackfillTerms(b kv.Bucket, r HashRange) error
 
 	// ScanCandidates yields the hashes of all keys whose record has, or once had, a term between
 	// from.Term and last. It starts at from and orders by term and hash. It covers all buckets; the
@@ -385,8 +385,8 @@ func (s *Stats) SetCounts(c Counts) {
 }
 
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
-func AccessTimeOf(op *unkai.Op, now int64) AccessTime {
-	isAccess := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Kind == unkai.Program
+func AccessTimeOf(op *kv.Op, now int64) AccessTime {
+	isAccess := op.Kind == kv.Get || op.Kind == kv.Touch || op.Kind == kv.Program
 	if op.NoBump || !isAccess {
 		return NoAccess
 	}

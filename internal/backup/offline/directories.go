@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
@@ -23,15 +23,15 @@ import (
 type nodeDir struct {
 	path          string
 	files         *datadir.Stopped // Nil if the directory holds only the files of a store
-	id            unkai.NodeID
+	id            kv.NodeID
 	top           *topology.Topology
-	generation    uint64                 // That the store must have reached
-	announcements map[unkai.NodeID]int64 // The last timestamp of each node in the address book
+	generation    uint64              // That the store must have reached
+	announcements map[kv.NodeID]int64 // The last timestamp of each node in the address book
 
 	// seat is the Paxos proposer ID of the node. It changes when the node loses its data.
-	seat        unkai.Seat
-	seenLaterBy []unkai.NodeID // The nodes whose directories know a later state of this one
-	isRepeat    bool           // An earlier directory is the same state of the node
+	seat        kv.Seat
+	seenLaterBy []kv.NodeID // The nodes whose directories know a later state of this one
+	isRepeat    bool        // An earlier directory is the same state of the node
 }
 
 // openDirs opens all directories and their stores, and finds the outdated and repeated ones.

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
@@ -21,7 +21,7 @@ import (
 	"unkai/internal/store/disk/layout"
 )
 
-func discard(*unkai.Listed) error { return nil }
+func discard(*kv.Listed) error { return nil }
 
 // checkAllClosed fails if the process has an open file below path. It finds none on systems without /proc.
 func checkAllClosed(t *testing.T, path string) {
@@ -62,7 +62,7 @@ func TestExportMergesManyKeys(t *testing.T) {
 					done, buckets, keys, bucket, len(got))
 			}
 		}
-		r, err := Export(t.Context(), opts, func(k *unkai.Listed) error {
+		r, err := Export(t.Context(), opts, func(k *kv.Listed) error {
 			got = append(got, fmt.Sprintf("%d %s=%s", bucket, k.Key, strings.TrimSpace(string(k.Item.Value))))
 			return nil
 		})
@@ -75,7 +75,7 @@ func TestExportMergesManyKeys(t *testing.T) {
 	}
 
 	failure := errors.New("the disk is full")
-	fail := func(*unkai.Listed) error { return failure }
+	fail := func(*kv.Listed) error { return failure }
 	if _, err := Export(t.Context(), Options{Dirs: dirs}, fail); !errors.Is(err, failure) {
 		t.Errorf("the output fails, but got %v", err)
 	}
@@ -161,7 +161,7 @@ func TestCorruptBlockAffectsOnlyItsBuckets(t *testing.T) {
 		}
 	}
 	r, err := Export(t.Context(), Options{Dirs: []string{damaged, testNode{seat: 2}.create(t, top)}},
-		func(k *unkai.Listed) error {
+		func(k *kv.Listed) error {
 			delete(records, string(k.Key))
 			return nil
 		})
@@ -228,11 +228,11 @@ func TestDueFlushOfPrefix(t *testing.T) {
 
 // Without its own announcement, a directory cannot be compared with another one.
 func TestOldCopyNeedsLaterAnnouncement(t *testing.T) {
-	other := &nodeDir{announcements: map[unkai.NodeID]int64{1: 5}}
+	other := &nodeDir{announcements: map[kv.NodeID]int64{1: 5}}
 	for _, test := range []struct {
-		own  map[unkai.NodeID]int64
+		own  map[kv.NodeID]int64
 		want bool
-	}{{map[unkai.NodeID]int64{1: 4}, true}, {map[unkai.NodeID]int64{1: 5}, false}, {nil, false}} {
+	}{{map[kv.NodeID]int64{1: 4}, true}, {map[kv.NodeID]int64{1: 5}, false}, {nil, false}} {
 		if d := (&nodeDir{id: 1, announcements: test.own}); d.isOlderThan(other) != test.want {
 			t.Errorf("%v: want %t", test.own, test.want)
 		}
@@ -243,7 +243,7 @@ func TestOldCopyNeedsLaterAnnouncement(t *testing.T) {
 func TestReplicaIsIdentifiedByNodeAndSeat(t *testing.T) {
 	top := newTopology(t, 1, 2)
 	for _, test := range []struct {
-		node, seat unkai.Seat
+		node, seat kv.Seat
 		want       bool
 	}{{1, 1, true}, {1, 5, false}, {4, 1, false}} {
 		s := &source{dir: &nodeDir{id: idOf(test.node), seat: test.seat}}

@@ -13,10 +13,10 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -74,14 +74,14 @@ func (s *KeySample) add(key []byte) {
 }
 
 // Export calls write with the newest version of each live key.
-func Export(ctx context.Context, opts Options, write func(*unkai.Listed) error) (*Report, error) {
+func Export(ctx context.Context, opts Options, write func(*kv.Listed) error) (*Report, error) {
 	x := &exporter{opts: opts, write: write}
 	defer x.closeDirs()
 	if err := x.openDirs(); err != nil {
 		return nil, err
 	}
 	for b := range x.buckets {
-		if err := x.exportBucket(ctx, unkai.Bucket(b)); err != nil {
+		if err := x.exportBucket(ctx, kv.Bucket(b)); err != nil {
 			return nil, err
 		}
 		if opts.OnProgress != nil {
@@ -96,7 +96,7 @@ func Export(ctx context.Context, opts Options, write func(*unkai.Listed) error) 
 
 type exporter struct {
 	opts   Options
-	write  func(*unkai.Listed) error
+	write  func(*kv.Listed) error
 	report Report
 
 	dirs    []*nodeDir
@@ -107,7 +107,7 @@ type exporter struct {
 }
 
 // exportBucket merges the sources' records of one bucket in key order.
-func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
+func (x *exporter) exportBucket(ctx context.Context, b kv.Bucket) error {
 	var copies keyCopies
 	// If Quorum intact replicas lack a strong key, package disaster can conclude that the key was deleted. A Quorum
 	// of 0 disables that rule. It stays 0 if a store comes without its data directory, because that store may hold
@@ -142,7 +142,7 @@ func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 }
 
 // findNextKey returns the lowest key of a bucket that some source has yet to deliver.
-func (x *exporter) findNextKey(b unkai.Bucket) (key store.Entry, ok bool) {
+func (x *exporter) findNextKey(b kv.Bucket) (key store.Entry, ok bool) {
 	for _, s := range x.sources {
 		if s.hasNext && s.next.Bucket == b && (!ok || compareKeys(&s.next.Entry, &key) < 0) {
 			key, ok = s.next.Entry, true
@@ -165,7 +165,7 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 		resolve = copies.resolveEventual
 	}
 	items, verdict := resolve(flush)
-	items = slices.DeleteFunc(items, func(it unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= x.opts.Now })
+	items = slices.DeleteFunc(items, func(it kv.Item) bool { return it.Expiry != 0 && it.Expiry <= x.opts.Now })
 	if len(items) == 0 {
 		if copies.hasOnlyUnreadable() {
 			x.report.Unreadable.add(key.Key)
@@ -184,7 +184,7 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 	if x.mayBeGroup(key.Key) && (x.top != nil || items[0].Flags == hashtag.Flags) {
 		return x.writeMembers(key, &items[0])
 	}
-	return x.writeIfWanted(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
+	return x.writeIfWanted(&kv.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
 }
 
 // mayBeGroup reports whether a record has the name of a group. Without a topology, its flags must confirm that.
@@ -206,7 +206,7 @@ func (x *exporter) mayHoldWantedKey(record []byte) bool {
 }
 
 // writeMembers writes the live keys of a group.
-func (x *exporter) writeMembers(record *store.Entry, item *unkai.Item) error {
+func (x *exporter) writeMembers(record *store.Entry, item *kv.Item) error {
 	group, err := hashtag.Decode(item)
 	if err != nil {
 		x.report.Unreadable.add(record.Key)
@@ -214,14 +214,14 @@ func (x *exporter) writeMembers(record *store.Entry, item *unkai.Item) error {
 	}
 	group.RemoveExpired(x.opts.Now)
 	for _, m := range group.Members {
-		if err := x.writeIfWanted(&unkai.Listed{Key: m.Key, Hash: record.Hash, Item: m.Item}); err != nil {
+		if err := x.writeIfWanted(&kv.Listed{Key: m.Key, Hash: record.Hash, Item: m.Item}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (x *exporter) writeIfWanted(key *unkai.Listed) error {
+func (x *exporter) writeIfWanted(key *kv.Listed) error {
 	if !bytes.HasPrefix(key.Key, x.opts.Prefix) || !observable.RemovePlaceholders(key) {
 		return nil
 	}
@@ -239,7 +239,7 @@ func (x *exporter) isEventual(key []byte, copies *keyCopies) bool {
 
 // reportCoverage reports a bucket that no directory is a replica of, or that has fewer intact replicas
 // than quorum.
-func (x *exporter) reportCoverage(b unkai.Bucket, quorum int) {
+func (x *exporter) reportCoverage(b kv.Bucket, quorum int) {
 	intact, isCovered := 0, x.top == nil
 	for _, s := range x.sources {
 		if s.isReplica && !s.dir.isOldCopy() {
@@ -259,7 +259,7 @@ func (x *exporter) reportCoverage(b unkai.Bucket, quorum int) {
 
 // countEventualQuorum returns how many replicas together have every write that reached W replicas, in the
 // always-writable namespaces that the export includes. An acknowledged write may have reached fewer.
-func (x *exporter) countEventualQuorum(b unkai.Bucket) (quorum int) {
+func (x *exporter) countEventualQuorum(b kv.Bucket) (quorum int) {
 	if x.top == nil {
 		return 0
 	}

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
@@ -32,17 +32,17 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func idOf(seat unkai.Seat) unkai.NodeID { return unkai.NodeID(2*seat + 1) }
+func idOf(seat kv.Seat) kv.NodeID { return kv.NodeID(2*seat + 1) }
 
 // newTopology returns a cluster in which seats 1 to 3 have all buckets, and seat 4 has none.
 func newTopology(t *testing.T, cluster uint64, quorum int) *topology.Topology {
 	top := topology.New(cluster, testBuckets, 3, quorum, quorum, topology.Node{ID: idOf(1), Weight: 1})
-	for seat := unkai.Seat(2); seat <= 4; seat++ {
+	for seat := kv.Seat(2); seat <= 4; seat++ {
 		top.Nodes = append(top.Nodes, topology.Node{ID: idOf(seat), Seat: seat, Incarnation: 1, State: topology.Attached, Weight: 1})
 	}
 	top.MaxSeat, top.Epoch, top.FlushEpoch = 4, 9, 2
 	for b := range top.ReplicaSets {
-		top.ReplicaSets[b].Replicas = []unkai.Seat{1, 2, 3}
+		top.ReplicaSets[b].Replicas = []kv.Seat{1, 2, 3}
 	}
 	check(t, top.Seal())
 	return &top
@@ -50,7 +50,7 @@ func newTopology(t *testing.T, cluster uint64, quorum int) *topology.Topology {
 
 // testNode describes a data directory.
 type testNode struct {
-	seat      unkai.Seat
+	seat      kv.Seat
 	record    store.Record // Of the key "key"
 	others    map[string]store.Record
 	hint      store.Record
@@ -84,7 +84,7 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 		for range records {
 			check(t, <-done)
 		}
-		check(t, errors.Join(e.RaiseMinBallot(b, unkai.MakeBallot(n.purgedAt, 0)), e.SetWatermark(b, unkai.Watermark{Counter: n.purgedAt, Seat: 4}), e.Close()))
+		check(t, errors.Join(e.RaiseMinBallot(b, kv.MakeBallot(n.purgedAt, 0)), e.SetWatermark(b, kv.Watermark{Counter: n.purgedAt, Seat: 4}), e.Close()))
 		if n.lose != "" { // A start flushes the WAL
 			e, err = disk.Open(cfg)
 			check(t, err)
@@ -109,15 +109,15 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 }
 
 // item returns a strong record whose value goes to a blob file.
-func item(epoch unkai.Epoch, counter uint64, value string) store.Record {
-	b := unkai.MakeBallot(counter, 1)
-	return store.Record{Ballot: b, Promise: b, Epoch: epoch, Item: unkai.Item{CAS: uint64(b), Value: fmt.Appendf(nil, "%600s", value)}}
+func item(epoch kv.Epoch, counter uint64, value string) store.Record {
+	b := kv.MakeBallot(counter, 1)
+	return store.Record{Ballot: b, Promise: b, Epoch: epoch, Item: kv.Item{CAS: uint64(b), Value: fmt.Appendf(nil, "%600s", value)}}
 }
 
-func sibling(seat unkai.Seat, counter uint64, value string) store.Record {
-	dot := unkai.MakeBallot(counter, seat)
+func sibling(seat kv.Seat, counter uint64, value string) store.Record {
+	dot := kv.MakeBallot(counter, seat)
 	r, _ := store.EncodeCausal(&causal.Record{
-		Versions: []causal.Version{{Dot: dot, ValueDot: dot, Epoch: 2, Item: unkai.Item{CAS: uint64(dot), Value: []byte(value)}}},
+		Versions: []causal.Version{{Dot: dot, ValueDot: dot, Epoch: 2, Item: kv.Item{CAS: uint64(dot), Value: []byte(value)}}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: seat, First: counter, Last: counter}}},
 	}, nil)
 	return r
@@ -126,8 +126,8 @@ func sibling(seat unkai.Seat, counter uint64, value string) store.Record {
 // summarizeExport returns the exported values, followed by the findings of the report.
 func summarizeExport(t *testing.T, dirs ...string) (string, error) {
 	var words []string
-	r, err := Export(t.Context(), Options{Dirs: dirs, Now: testNow}, func(k *unkai.Listed) error {
-		for _, it := range append([]unkai.Item{k.Item}, k.Siblings...) {
+	r, err := Export(t.Context(), Options{Dirs: dirs, Now: testNow}, func(k *kv.Listed) error {
+		for _, it := range append([]kv.Item{k.Item}, k.Siblings...) {
 			words = append(words, strings.TrimSpace(string(it.Value)))
 		}
 		return nil

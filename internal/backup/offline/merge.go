@@ -3,9 +3,9 @@ package offline
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/store"
 )
@@ -35,7 +35,7 @@ func (k *keyCopies) reset() {
 // resolveStrong returns the newest item of a strong key, if it has one.
 // A source that lacks the key may have purged its tombstone. The verdict rates the evidence for such a delete,
 // and the caller exports the item only if Verdict.Survives.
-func (k *keyCopies) resolveStrong(flush causal.Flush) ([]unkai.Item, disaster.Verdict) {
+func (k *keyCopies) resolveStrong(flush causal.Flush) ([]kv.Item, disaster.Verdict) {
 	versions := make([]register.State, len(k.records))
 	for i := range k.records {
 		if r := &k.records[i]; len(r.CausalMeta) == 0 {
@@ -47,11 +47,11 @@ func (k *keyCopies) resolveStrong(flush causal.Flush) ([]unkai.Item, disaster.Ve
 	if versions[i].Accepted == 0 || newest.Tombstone || newest.Epoch < flush.Epoch {
 		return nil, disaster.Deleted
 	}
-	return []unkai.Item{newest.Item}, verdict
+	return []kv.Item{newest.Item}, verdict
 }
 
 // resolveEventual returns the siblings of an always-writable key, winner first.
-func (k *keyCopies) resolveEventual(flush causal.Flush) ([]unkai.Item, disaster.Verdict) {
+func (k *keyCopies) resolveEventual(flush causal.Flush) ([]kv.Item, disaster.Verdict) {
 	merged := k.ResolveEventual(k.causal, flush)
 	return merged.Siblings(nil, flush), disaster.NotDeleted
 }

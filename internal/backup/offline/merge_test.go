@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -25,8 +25,8 @@ func exportRecords(t *testing.T, x *exporter, key string, hasUnreadable bool, re
 		copies.Copies, copies.causal = append(copies.Copies, disaster.Copy{}), append(copies.causal, decoded)
 	}
 	var words []string
-	x.write = func(k *unkai.Listed) error {
-		for _, it := range append([]unkai.Item{k.Item}, k.Siblings...) {
+	x.write = func(k *kv.Listed) error {
+		for _, it := range append([]kv.Item{k.Item}, k.Siblings...) {
 			words = append(words, fmt.Sprintf("%s=%.9s", k.Key, strings.TrimSpace(string(it.Value))))
 		}
 		return nil
@@ -46,8 +46,8 @@ func expiringAt(expiry int64) store.Record {
 func TestNewestLiveVersionIsExported(t *testing.T) {
 	top := newTopology(t, 1, 2)
 	tombstone := item(2, 6, "")
-	tombstone.Tombstone, tombstone.Item = true, unkai.Item{}
-	promise := store.Record{Promise: unkai.MakeBallot(9, 1), Epoch: 9}
+	tombstone.Tombstone, tombstone.Item = true, kv.Item{}
+	promise := store.Record{Promise: kv.MakeBallot(9, 1), Epoch: 9}
 	for name, test := range map[string]struct {
 		top           *topology.Topology
 		records       []store.Record
@@ -81,9 +81,9 @@ func TestNewestLiveVersionIsExported(t *testing.T) {
 
 func newGroupRecord() store.Record {
 	var g hashtag.Group
-	g.Put([]byte("g:{t}a"), unkai.Item{CAS: 1, Value: []byte("1")})
-	g.Put([]byte("g:{t}b"), unkai.Item{CAS: 1, Value: []byte("2")})
-	g.Put([]byte("g:{t}expired"), unkai.Item{CAS: 1, Expiry: testNow})
+	g.Put([]byte("g:{t}a"), kv.Item{CAS: 1, Value: []byte("1")})
+	g.Put([]byte("g:{t}b"), kv.Item{CAS: 1, Value: []byte("2")})
+	g.Put([]byte("g:{t}expired"), kv.Item{CAS: 1, Expiry: testNow})
 	r := item(2, 5, "")
 	r.Item.Flags, r.Item.Value = hashtag.Flags, g.Append(nil)
 	return r
@@ -130,7 +130,7 @@ func TestGroupsAreExportedAsMembers(t *testing.T) {
 		t.Errorf("got %+v", x.report)
 	}
 	failure := errors.New("the disk is full")
-	x = &exporter{write: func(*unkai.Listed) error { return failure }}
+	x = &exporter{write: func(*kv.Listed) error { return failure }}
 	if err := x.writeMembers(&store.Entry{}, &group.Item); !errors.Is(err, failure) {
 		t.Errorf("the output fails, but got %v", err)
 	}

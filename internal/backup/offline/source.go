@@ -3,10 +3,10 @@ package offline
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/salvage"
@@ -27,12 +27,12 @@ type source struct {
 	unreadable int // Records that were skipped
 
 	// These fields describe the current bucket.
-	bucket        unkai.Bucket
+	bucket        kv.Bucket
 	isReplica     bool // The newest topology assigns the bucket to this store
 	hasUnreadable bool
 }
 
-func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
+func (s *source) startBucket(top *topology.Topology, b kv.Bucket) {
 	d := s.dir
 	s.bucket = b
 	s.hasUnreadable = false
@@ -44,7 +44,7 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 }
 
 // isAssigned reports whether a topology, which may be nil, assigns a bucket to this incarnation of the node.
-func (d *nodeDir) isAssigned(top *topology.Topology, b unkai.Bucket) bool {
+func (d *nodeDir) isAssigned(top *topology.Topology, b kv.Bucket) bool {
 	if top == nil {
 		return false
 	}

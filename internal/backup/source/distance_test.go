@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 )
 
@@ -30,7 +30,7 @@ const nearestZone = 150 * time.Millisecond
 func newDistantCluster(t *testing.T, buckets, keys int) *distantCluster {
 	c := &distantCluster{Cluster: nodetest.New(t, 3, buckets)}
 	c.Fill(t, c.Nodes, keys, 10)
-	c.RoundTrip = func(from, to unkai.NodeID) time.Duration { return time.Duration(from+to) * nearestZone / 3 }
+	c.RoundTrip = func(from, to kv.NodeID) time.Duration { return time.Duration(from+to) * nearestZone / 3 }
 	return c
 }
 
@@ -39,7 +39,7 @@ func (c *distantCluster) newSource(t *testing.T) *backup.Source {
 	connect := func(node string) (int, error) { // two round trips, with the request
 		i := int(node[0] - '1')
 		if i > 0 {
-			time.Sleep(2 * c.RoundTrip(1, unkai.NodeID(i+1)))
+			time.Sleep(2 * c.RoundTrip(1, kv.NodeID(i+1)))
 		}
 		if c.down[i].Load() {
 			return 0, errors.New("connection refused")

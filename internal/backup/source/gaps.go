@@ -6,8 +6,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/backup"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/query/listing"
 	"unkai/internal/store"
@@ -34,8 +34,8 @@ func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buc
 // backup.Gap.
 func (p *partWriter) writeReadableBuckets(ctx context.Context, space ring.Space) error {
 	for b := int(space.Bucket(p.position)); b <= int(space.Bucket(p.last)); b++ {
-		p.position = max(p.position, space.FirstHash(unkai.Bucket(b)))
-		if err := p.writeReadableKeys(ctx, b, min(p.last, space.LastHash(unkai.Bucket(b)))); err != nil {
+		p.position = max(p.position, space.FirstHash(kv.Bucket(b)))
+		if err := p.writeReadableKeys(ctx, b, min(p.last, space.LastHash(kv.Bucket(b)))); err != nil {
 			return err
 		}
 	}
@@ -91,7 +91,7 @@ func (p *partWriter) writeReadableKeys(ctx context.Context, bucket int, last uin
 	}
 }
 
-func (p *partWriter) writeReadablePage(ctx context.Context, bucket int, keys []unkai.Listed) (err error) {
+func (p *partWriter) writeReadablePage(ctx context.Context, bucket int, keys []kv.Listed) (err error) {
 	size := 0
 	for i := range keys {
 		k := &keys[i]

@@ -15,10 +15,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -36,14 +36,14 @@ type damagedEngine struct {
 	*damage
 }
 
-func (e damagedEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e damagedEngine) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	if string(key) == e.key || slices.Contains(e.buckets, int(b)) {
 		return store.ReadResult{}, dst, store.ErrCorrupt
 	}
 	return e.Engine.Get(b, hash, key, dst, a)
 }
 
-func (e damagedEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e damagedEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		if slices.Contains(e.buckets, int(b)) {
 			yield(store.Entry{}, errors.New("input/output error"))
@@ -60,7 +60,7 @@ func (e damagedEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter
 	}
 }
 
-func (e damagedEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e damagedEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
@@ -83,8 +83,8 @@ func newGapCluster(t *testing.T, buckets int) *gapCluster {
 
 func (c *gapCluster) setAll(t *testing.T, value string) {
 	for i := range gapKeys {
-		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: fmt.Append(nil, "k", i), Value: []byte(value)}}}
-		if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != unkai.OK {
+		b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: fmt.Append(nil, "k", i), Value: []byte(value)}}}
+		if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != kv.OK {
 			t.Fatal(b.Results[0])
 		}
 	}
@@ -240,7 +240,7 @@ func TestMinorityOfReplicasIsGap(t *testing.T) {
 		for i, n := range c.Nodes {
 			n.Unreachable.Store(i != 2)
 		}
-		c.Nodes[2].Eventual.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("only here")}}})
+		c.Nodes[2].Eventual.Do(&kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte("only here")}}})
 		d, err := backup.Open(path, true)
 		if err != nil {
 			t.Fatal(err)

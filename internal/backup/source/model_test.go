@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/nodetest"
@@ -29,12 +29,12 @@ type modelCluster struct {
 	*nodetest.Cluster
 	t         *testing.T
 	rng       *rand.Rand
-	model     map[string]unkai.Item
+	model     map[string]kv.Item
 	onRequest func() // If set, it is called for each backup request
 }
 
 func newModelCluster(t *testing.T, seed uint64) *modelCluster {
-	w := &modelCluster{t: t, rng: rand.New(rand.NewPCG(seed, 1)), model: map[string]unkai.Item{}}
+	w := &modelCluster{t: t, rng: rand.New(rand.NewPCG(seed, 1)), model: map[string]kv.Item{}}
 	w.Cluster = nodetest.New(t, 3, 16)
 	return w
 }
@@ -120,21 +120,21 @@ func (w *modelCluster) checkBackup(path string) {
 
 func (w *modelCluster) writeRandomKey() {
 	key := fmt.Sprintf("%c:%d", 'a'+rune(w.rng.IntN(3)), w.rng.IntN(200))
-	op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, w.rng.Uint32())}
+	op := kv.Op{Kind: kv.Set, Key: []byte(key), Value: fmt.Append(nil, w.rng.Uint32())}
 	switch w.rng.IntN(6) {
 	case 0, 1:
-		op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
+		op = kv.Op{Kind: kv.Delete, Key: op.Key}
 		delete(w.model, key)
 	case 2:
 		op.Expiry = w.Now.Load() + int64(w.rng.IntN(100))
 	}
-	b := unkai.Batch{Ops: []unkai.Op{op}}
+	b := kv.Batch{Ops: []kv.Op{op}}
 	w.Nodes[0].Lister.RunBatch(&b)
-	if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
+	if s := b.Results[0].Status; s != kv.OK && s != kv.Miss {
 		w.t.Fatalf("%v of %q: %+v", op.Kind, key, b.Results[0])
 	}
-	if op.Kind == unkai.Set {
-		w.model[key] = unkai.Item{Value: op.Value, Expiry: op.Expiry}
+	if op.Kind == kv.Set {
+		w.model[key] = kv.Item{Value: op.Value, Expiry: op.Expiry}
 	}
 }
 
@@ -149,12 +149,12 @@ func (w *modelCluster) repairAndPurge() {
 	for _, n := range w.Nodes {
 		s := sweep.Sweeper{Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, Now: w.Now.Load, Expire: func(keys [][]byte) {
 			for _, k := range keys {
-				b := unkai.Batch{Ops: []unkai.Op{{Key: k}}}
+				b := kv.Batch{Ops: []kv.Op{{Key: k}}}
 				n.Lister.RunBatch(&b)
 			}
 		}}
 		for b := range w.Topology.Load().Buckets {
-			if err := s.Sweep(ctx, unkai.Bucket(b)); err != nil {
+			if err := s.Sweep(ctx, kv.Bucket(b)); err != nil {
 				w.t.Error(err)
 			}
 		}
@@ -232,9 +232,9 @@ func TestOnlyChangedValuesAreRead(t *testing.T) {
 		w, dir := newModelCluster(t, 1), t.TempDir()
 		set := func(count int, filler string) {
 			for i := range count {
-				op := unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "key", i), Value: bytes.Repeat([]byte(filler), valueSize)}
-				w.Nodes[0].Lister.RunBatch(&unkai.Batch{Ops: []unkai.Op{op}})
-				w.model[string(op.Key)] = unkai.Item{Value: op.Value}
+				op := kv.Op{Kind: kv.Set, Key: fmt.Append(nil, "key", i), Value: bytes.Repeat([]byte(filler), valueSize)}
+				w.Nodes[0].Lister.RunBatch(&kv.Batch{Ops: []kv.Op{op}})
+				w.model[string(op.Key)] = kv.Item{Value: op.Value}
 			}
 			synctest.Wait()
 		}

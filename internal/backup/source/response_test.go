@@ -15,10 +15,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -37,8 +37,8 @@ type partCluster struct {
 	t      *testing.T
 	server *source.Server
 	space  ring.Space
-	keys   []unkai.Listed // In hash order
-	unique uint64         // A unique that the client has chosen makes the node compare the values
+	keys   []kv.Listed // In hash order
+	unique uint64      // A unique that the client has chosen makes the node compare the values
 }
 
 // newPartCluster stores three keys in each bucket.
@@ -52,10 +52,10 @@ func newPartCluster(t *testing.T) *partCluster {
 		key := fmt.Append(nil, "k", i)
 		if b := c.space.Bucket(c.space.Hash(key)); b < partBuckets && counts[b] < 3 {
 			counts[b]++
-			c.keys = append(c.keys, unkai.Listed{Key: key, Hash: c.space.Hash(key)})
+			c.keys = append(c.keys, kv.Listed{Key: key, Hash: c.space.Hash(key)})
 		}
 	}
-	slices.SortFunc(c.keys, func(a, b unkai.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
+	slices.SortFunc(c.keys, func(a, b kv.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
 	for i := range c.keys {
 		c.set(i, 10)
 	}
@@ -65,8 +65,8 @@ func newPartCluster(t *testing.T) *partCluster {
 func (c *partCluster) set(i, size int) {
 	k := &c.keys[i]
 	k.Item.Value = make([]byte, size)
-	b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: k.Key, Value: k.Item.Value, NewCAS: c.unique}}}
-	if c.server.RunBatch(&b); b.Results[0].Status != unkai.OK {
+	b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: k.Key, Value: k.Item.Value, NewCAS: c.unique}}}
+	if c.server.RunBatch(&b); b.Results[0].Status != kv.OK {
 		c.t.Fatal(b.Results[0])
 	}
 	k.Item.CAS = b.Results[0].Item.CAS
@@ -76,7 +76,7 @@ func (c *partCluster) set(i, size int) {
 // slowDown delays the node's requests to other replicas, so that each page of a listing ends after one bucket.
 func (c *partCluster) slowDown() {
 	send := c.server.Send
-	c.server.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	c.server.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 		time.Sleep(3100 * time.Millisecond)
 		return send(ctx, to, request)
 	}
@@ -131,7 +131,7 @@ func (c *partCluster) names(indexes ...int) (names []string) {
 }
 
 // fingerprintOf describes a key without flags and siblings, as docs/reference/FORMATS.md defines it.
-func fingerprintOf(k *unkai.Listed) backup.Fingerprint {
+func fingerprintOf(k *kv.Listed) backup.Fingerprint {
 	head := append(wire.AppendU64(wire.AppendKey(nil, k.Key), k.Item.CAS), make([]byte, 4+8)...)
 	values := wire.AppendU64(nil, ring.Digest(k.Item.Value))
 	return backup.Fingerprint{Hash: k.Hash, Head: ring.Digest(head), Values: ring.Digest(values)}
@@ -155,7 +155,7 @@ func TestResponseCoversExactlyTheDifferences(t *testing.T) {
 					want = append(want, string(k.Key))
 				}
 			}
-			for b := range unkai.Bucket(partBuckets) {
+			for b := range kv.Bucket(partBuckets) {
 				for _, deleted := range []uint64{c.space.FirstHash(b), c.space.LastHash(b)} {
 					if rng.IntN(2) == 0 {
 						q.Fingerprints = append(q.Fingerprints, backup.Fingerprint{Hash: deleted})
@@ -174,7 +174,7 @@ func TestResponseCoversExactlyTheDifferences(t *testing.T) {
 					t.Fatalf("the hash %x differs: %t, but the ranges are %x", hash, want, got.ranges)
 				}
 			}
-			for b := unkai.Bucket(1); b < partBuckets; b++ {
+			for b := kv.Bucket(1); b < partBuckets; b++ {
 				if !slices.Contains(got.progress, c.space.FirstHash(b)) {
 					t.Fatalf("the progress %x omits the page that starts with bucket %d", got.progress, b)
 				}
@@ -271,9 +271,9 @@ func TestEachMemberOfGroupIsCompared(t *testing.T) {
 		name := c.View().GroupOf([]byte("{t}"))
 		hash := top.Space().Hash(name)
 		for _, key := range []string{"{t}a", "{t}b", "{t}c"} {
-			c.server.RunBatch(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: name, Member: key, NewCAS: 7}}})
-			stored = append(stored, fingerprintOf(&unkai.Listed{
-				Key: []byte(key), Hash: hash, Item: unkai.Item{CAS: 7},
+			c.server.RunBatch(&kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: name, Member: key, NewCAS: 7}}})
+			stored = append(stored, fingerprintOf(&kv.Listed{
+				Key: []byte(key), Hash: hash, Item: kv.Item{CAS: 7},
 			}))
 		}
 		for changed := range len(stored) + 1 {

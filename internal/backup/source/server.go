@@ -16,11 +16,11 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/query/listing"
@@ -136,7 +136,7 @@ func (p *partWriter) writeDifferences(ctx context.Context) error {
 		return p.writeRanges(ctx, []backup.Range{{First: p.position, Last: p.last}})
 	}
 	for {
-		page, err := p.listPage(ctx, &unkai.List{First: p.position, Last: p.last}, listing.ValueDigests)
+		page, err := p.listPage(ctx, &kv.List{First: p.position, Last: p.last}, listing.ValueDigests)
 		if err != nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func (p *partWriter) writeDifferences(ctx context.Context) error {
 			item := &page.Keys[i].Item
 			item.CAS = p.out.ConvertCAS(item.CAS)
 		}
-		for ranges := range slices.Chunk(findDifferences(page.Keys, selectHashes(stored, covered)), unkai.MaxOnly) {
+		for ranges := range slices.Chunk(findDifferences(page.Keys, selectHashes(stored, covered)), kv.MaxOnly) {
 			if err := p.writeRanges(ctx, ranges); err != nil {
 				return err
 			}
@@ -177,7 +177,7 @@ func selectHashes(all []backup.Fingerprint, hashes backup.Range) []backup.Finger
 
 // findDifferences returns ranges that cover each hash whose listed keys differ from the stored ones. They cover no
 // hash whose keys match.
-func findDifferences(listed []unkai.Listed, stored []backup.Fingerprint) (ranges []backup.Range) {
+func findDifferences(listed []kv.Listed, stored []backup.Fingerprint) (ranges []backup.Range) {
 	extendsRange := false // The previous hash differs too
 	for len(listed) > 0 || len(stored) > 0 {
 		hash := uint64(math.MaxUint64)
@@ -214,7 +214,7 @@ func findDifferences(listed []unkai.Listed, stored []backup.Fingerprint) (ranges
 }
 
 // listPage lists the keys with the request's prefix. It waits while the node builds too many pages.
-func (p *partWriter) listPage(ctx context.Context, list *unkai.List, content listing.Content) (unkai.Page, error) {
+func (p *partWriter) listPage(ctx context.Context, list *kv.List, content listing.Content) (kv.Page, error) {
 	list.Prefixes, list.Limit, list.Bytes = p.prefixes(), pageKeys, pageBytes
 	for {
 		page, err := p.ListBackupPage(ctx, list, content)
@@ -237,18 +237,18 @@ func (p *partWriter) prefixes() [][]byte {
 	return [][]byte{p.Prefix}
 }
 
-func (p *partWriter) writeKey(k *unkai.Listed) error {
+func (p *partWriter) writeKey(k *kv.Listed) error {
 	if !observable.RemovePlaceholders(k) {
 		return nil
 	}
 	return p.out.WriteKey(k)
 }
 
-// writeRanges writes at most unkai.MaxOnly ranges with their keys, throttled to protect client latency.
+// writeRanges writes at most kv.MaxOnly ranges with their keys, throttled to protect client latency.
 // It flushes each page.
 func (p *partWriter) writeRanges(ctx context.Context, ranges []backup.Range) error {
 	// A List.Last of 0 would mean no bound. List.Only still excludes the hash 1.
-	list := unkai.List{First: ranges[0].First, Last: max(1, ranges[len(ranges)-1].Last)}
+	list := kv.List{First: ranges[0].First, Last: max(1, ranges[len(ranges)-1].Last)}
 	for _, r := range ranges {
 		list.Only = append(list.Only, [2]uint64{r.First, r.Last})
 	}

@@ -14,9 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
 )
@@ -31,14 +31,14 @@ func TestIncrementalBackupMatchesCluster(t *testing.T) {
 		model := map[string]string{}
 		change := func() {
 			key := fmt.Sprint("k", rng.IntN(500))
-			op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, rng.Uint32()), Flags: 7}
+			op := kv.Op{Kind: kv.Set, Key: []byte(key), Value: fmt.Append(nil, rng.Uint32()), Flags: 7}
 			if model[key] = string(op.Value); rng.IntN(4) == 0 {
-				op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
+				op = kv.Op{Kind: kv.Delete, Key: op.Key}
 				delete(model, key)
 			}
-			b := unkai.Batch{Ops: []unkai.Op{op}}
+			b := kv.Batch{Ops: []kv.Op{op}}
 			c.Nodes[0].Lister.RunBatch(&b)
-			if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
+			if s := b.Results[0].Status; s != kv.OK && s != kv.Miss {
 				t.Fatal(b.Results[0])
 			}
 		}
@@ -135,8 +135,8 @@ func TestPartResumesOnAnotherNode(t *testing.T) {
 				continue
 			}
 			keys++
-			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: make([]byte, 200_000)}}}
-			if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != unkai.OK {
+			b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: key, Value: make([]byte, 200_000)}}}
+			if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != kv.OK {
 				t.Fatal(b.Results[0])
 			}
 		}

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -212,7 +212,7 @@ func (c *Client) Close() error {
 //
 // An operation that sets NewCAS, Vivify, Recache, Invalidate or DropValue fails as not applied. Do
 // ignores Meta, NoBump, Until and Attempt, and Compare on a Get.
-func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
+func (c *Client) Do(ctx context.Context, b *kv.Batch) {
 	c.activeCalls.Add(1)
 	defer c.activeCalls.Add(-1)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
@@ -220,8 +220,8 @@ func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 	var pending []int // Indexes of the operations that need an attempt
 	l := readLane
 	for i := len(b.Results); i < len(b.Ops); i++ {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: ctx.Err()})
-		if key := b.Ops[i].Key; len(key) == 0 || len(key) > unkai.MaxKeyLen {
+		b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: ctx.Err()})
+		if key := b.Ops[i].Key; len(key) == 0 || len(key) > kv.MaxKeyLen {
 			b.Results[i].Err = fmt.Errorf("invalid key of %d bytes", len(key))
 		} else if hasUnsupportedOption(&b.Ops[i]) {
 			b.Results[i].Err = errUnsupportedOption
@@ -254,11 +254,11 @@ var errUnsupportedOption = errors.New(
 	"the network client does not support NewCAS, Vivify, Recache, Invalidate or DropValue")
 
 // hasUnsupportedOption reports whether op has an option that changes its effect but is not sent.
-func hasUnsupportedOption(op *unkai.Op) bool {
+func hasUnsupportedOption(op *kv.Op) bool {
 	return op.NewCAS != 0 || op.Vivify || op.Recache != 0 || op.Invalidate || op.DropValue
 }
 
-func isRead(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.Retouch }
+func isRead(op *kv.Op) bool { return op.Kind == kv.Get && !op.Retouch }
 
 // nodeShare is the part of a batch that one attempt sends to one node.
 type nodeShare struct {
@@ -268,7 +268,7 @@ type nodeShare struct {
 }
 
 // groupByNode picks a node for each pending operation, and returns one share per node.
-func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*node) (shares []*nodeShare) {
+func (c *Client) groupByNode(b *kv.Batch, pending []int, l lane, tried []*node) (shares []*nodeShare) {
 	v := c.view.Load()
 	var picked map[uint64]*node // Keeps the writes of a key together if a node changes its state
 	if l == writeLane && len(pending) > 1 {
@@ -297,7 +297,7 @@ func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*nod
 
 // collectResults waits for the share's results and stores them in b. It appends the operations that are safe and
 // worthwhile to retry to pending.
-func (share *nodeShare) collectResults(ctx context.Context, b *unkai.Batch, retry *retrier, pending []int) []int {
+func (share *nodeShare) collectResults(ctx context.Context, b *kv.Batch, retry *retrier, pending []int) []int {
 	results, mayHaveRun, err := share.await(ctx)
 	for j, i := range share.indexes {
 		res := &b.Results[i]
@@ -305,14 +305,14 @@ func (share *nodeShare) collectResults(ctx context.Context, b *unkai.Batch, retr
 		case j < len(results):
 			*res = results[j]
 		case mayHaveRun:
-			*res = unkai.Result{Status: unkai.InDoubt, Err: err}
+			*res = kv.Result{Status: kv.InDoubt, Err: err}
 		default:
-			*res = unkai.Result{Status: unkai.Failed, Err: err}
+			*res = kv.Result{Status: kv.Failed, Err: err}
 		}
-		if res.Status == unkai.InDoubt && isRead(&b.Ops[i]) {
-			res.Status = unkai.Failed
+		if res.Status == kv.InDoubt && isRead(&b.Ops[i]) {
+			res.Status = kv.Failed
 		}
-		if res.Status == unkai.Failed && retry.recordFailure(share.node, res.Err) {
+		if res.Status == kv.Failed && retry.recordFailure(share.node, res.Err) {
 			pending = append(pending, i)
 		}
 	}

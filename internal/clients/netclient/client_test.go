@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/routes"
 )
@@ -132,8 +132,8 @@ func startFakes(t *testing.T, seeds, a, b []string) (*Client, *fakeCluster) {
 	return c, f
 }
 
-func runOp(ctx context.Context, c *Client, kind unkai.Kind) unkai.Result {
-	b := unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("k")}}}
+func runOp(ctx context.Context, c *Client, kind kv.Kind) kv.Result {
+	b := kv.Batch{Ops: []kv.Op{{Kind: kind, Key: []byte("k")}}}
 	c.Do(ctx, &b)
 	synctest.Wait()
 	return b.Results[0]
@@ -141,22 +141,22 @@ func runOp(ctx context.Context, c *Client, kind unkai.Kind) unkai.Result {
 
 func TestOnlySafeOperationsAreRetried(t *testing.T) {
 	for _, test := range []struct {
-		kind      unkai.Kind
+		kind      kv.Kind
 		reply     string
-		want      unkai.Status
+		want      kv.Status
 		receivers string
 	}{
-		{unkai.Delete, "SERVER_ERROR not applied: overloaded", unkai.Miss, "a:1 b:1"},
-		{unkai.Delete, "CLOSING", unkai.Miss, "a:1 b:1"},
-		{unkai.Delete, "SERVER_ERROR not applied: user joe may not write this key", unkai.Failed, "a:1"},
-		{unkai.Delete, "SERVER_ERROR in doubt: timeout", unkai.InDoubt, "a:1"},
-		{unkai.Delete, "SERVER_ERROR something new", unkai.InDoubt, "a:1"},
-		{unkai.Delete, "garbage", unkai.InDoubt, "a:1"},
-		{unkai.Delete, hangUp, unkai.InDoubt, "a:1"},
-		{unkai.Delete, pause, unkai.InDoubt, "a:1"},
-		{unkai.Get, "SERVER_ERROR in doubt: timeout", unkai.Miss, "a:1 b:1"},
-		{unkai.Get, hangUp, unkai.Miss, "a:1 b:1"},
-		{unkai.Get, pause, unkai.Miss, "a:1 b:1"},
+		{kv.Delete, "SERVER_ERROR not applied: overloaded", kv.Miss, "a:1 b:1"},
+		{kv.Delete, "CLOSING", kv.Miss, "a:1 b:1"},
+		{kv.Delete, "SERVER_ERROR not applied: user joe may not write this key", kv.Failed, "a:1"},
+		{kv.Delete, "SERVER_ERROR in doubt: timeout", kv.InDoubt, "a:1"},
+		{kv.Delete, "SERVER_ERROR something new", kv.InDoubt, "a:1"},
+		{kv.Delete, "garbage", kv.InDoubt, "a:1"},
+		{kv.Delete, hangUp, kv.InDoubt, "a:1"},
+		{kv.Delete, pause, kv.InDoubt, "a:1"},
+		{kv.Get, "SERVER_ERROR in doubt: timeout", kv.Miss, "a:1 b:1"},
+		{kv.Get, hangUp, kv.Miss, "a:1 b:1"},
+		{kv.Get, pause, kv.Miss, "a:1 b:1"},
 	} {
 		t.Run(test.kind.String()+" "+test.reply, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -166,7 +166,7 @@ func TestOnlySafeOperationsAreRetried(t *testing.T) {
 				if got := f.takeReceived(); res.Status != test.want || got != test.receivers {
 					t.Errorf("status %d (%v) from %q, want %d from %q", res.Status, res.Err, got, test.want, test.receivers)
 				}
-				if d := time.Since(start); test.want == unkai.Miss && d > time.Second {
+				if d := time.Since(start); test.want == kv.Miss && d > time.Second {
 					t.Errorf("failover took %v", d)
 				}
 			})
@@ -178,9 +178,9 @@ func TestCancelledWriteIsInDoubtOnlyIfSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := startFakes(t, []string{"a:1"}, []string{pause}, nil)
 		// The second write waits for the handshake of a new connection.
-		for _, want := range []unkai.Status{unkai.InDoubt, unkai.Failed} {
+		for _, want := range []kv.Status{kv.InDoubt, kv.Failed} {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-			if res := runOp(ctx, c, unkai.Delete); res.Status != want || !errors.Is(res.Err, context.DeadlineExceeded) {
+			if res := runOp(ctx, c, kv.Delete); res.Status != want || !errors.Is(res.Err, context.DeadlineExceeded) {
 				t.Errorf("status %d (%v), want %d", res.Status, res.Err, want)
 			}
 			cancel()
@@ -193,12 +193,12 @@ func TestWriteEndsWhenTheClusterReportsItsNodeDown(t *testing.T) {
 	for _, reported := range []routes.Node{{Host: "a", Port: 1}, {}} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := startFakes(t, []string{"b:1"}, []string{pause}, []string{"NF"})
-			runOp(t.Context(), c, unkai.Delete) // Starts the probe of a:1
+			runOp(t.Context(), c, kv.Delete) // Starts the probe of a:1
 			f.mu.Lock()
 			f.table.Nodes[0] = reported
 			f.mu.Unlock()
 			start := time.Now()
-			if res := runOp(t.Context(), c, unkai.Delete); res.Status != unkai.InDoubt || time.Since(start) > 4*routesInterval {
+			if res := runOp(t.Context(), c, kv.Delete); res.Status != kv.InDoubt || time.Since(start) > 4*routesInterval {
 				t.Errorf("%+v: status %d (%v) after %v", reported, res.Status, res.Err, time.Since(start))
 			}
 		})
@@ -212,9 +212,9 @@ func TestRoutesAreFollowed(t *testing.T) {
 			f.foreign = foreign
 			f.setReplicas(2, 1, 0)
 			time.Sleep(2 * routesInterval)
-			runOp(t.Context(), c, unkai.Delete) // Starts the probe of b:1
+			runOp(t.Context(), c, kv.Delete) // Starts the probe of b:1
 			f.takeReceived()
-			runOp(t.Context(), c, unkai.Delete)
+			runOp(t.Context(), c, kv.Delete)
 			if got := f.takeReceived(); got != want {
 				t.Errorf("foreign server %q: the write went to %q, want %q", foreign, got, want)
 			}
@@ -239,8 +239,8 @@ func TestExpiryForOldServers(t *testing.T) {
 
 func TestOldServerDoesNotHideSiblings(t *testing.T) {
 	r := replyReader{Reader: bufio.NewReader(strings.NewReader("VA 1 c9223372036854775809 f0 t-1\r\nx\r\nEND\r\n"))}
-	res, err := r.readResult(&unkai.Op{Siblings: true})
-	if err != nil || res.Status != unkai.Failed || !errors.Is(res.Err, ErrOldServer) {
+	res, err := r.readResult(&kv.Op{Siblings: true})
+	if err != nil || res.Status != kv.Failed || !errors.Is(res.Err, ErrOldServer) {
 		t.Errorf("got %+v, %v", res, err)
 	}
 }
@@ -249,16 +249,16 @@ func TestOldServerDoesNotHideSiblings(t *testing.T) {
 // permission too.
 func TestTouchRequestsNoFields(t *testing.T) {
 	server := serverInfo{extended: true}
-	got := string(server.appendOp(nil, &unkai.Op{Kind: unkai.Touch, Key: []byte("k"), Expiry: -1500}))
+	got := string(server.appendOp(nil, &kv.Op{Kind: kv.Touch, Key: []byte("k"), Expiry: -1500}))
 	if want := "mg k T1500ms\r\n"; got != want {
 		t.Errorf("sent %q, want %q", got, want)
 	}
 }
 
 func TestSiblingCountIsLimited(t *testing.T) {
-	for count, isValid := range map[int]bool{1 + unkai.MaxBeside: true, 2 + unkai.MaxBeside: false} {
+	for count, isValid := range map[int]bool{1 + kv.MaxBeside: true, 2 + kv.MaxBeside: false} {
 		r := replyReader{Reader: bufio.NewReader(strings.NewReader(fmt.Sprintf("HD V%d\r\n", count)))}
-		if _, err := r.readResult(&unkai.Op{Kind: unkai.Set}); (err == nil) != isValid {
+		if _, err := r.readResult(&kv.Op{Kind: kv.Set}); (err == nil) != isValid {
 			t.Errorf("%d stored values: error %v", count, err)
 		}
 	}
@@ -275,8 +275,8 @@ func FuzzReplies(f *testing.F) {
 		newReader := func() *replyReader {
 			return &replyReader{Reader: bufio.NewReader(strings.NewReader(reply)), server: serverInfo{extended: extended}}
 		}
-		for _, op := range []unkai.Op{{}, {Siblings: true, Kept: true}, {Kind: unkai.Set}, {Kind: unkai.Increment}} {
-			if res, err := newReader().readResult(&op); err == nil && res.Status == unkai.Unanswered {
+		for _, op := range []kv.Op{{}, {Siblings: true, Kept: true}, {Kind: kv.Set}, {Kind: kv.Increment}} {
+			if res, err := newReader().readResult(&op); err == nil && res.Status == kv.Unanswered {
 				t.Errorf("%v: neither a result nor an error", op.Kind)
 			}
 		}

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -34,8 +34,8 @@ const (
 // conn.queued. The reader stores its output only in the request. A caller can therefore abandon a
 // request at any time.
 type request struct {
-	ops     []unkai.Op
-	results []unkai.Result // For a prefix of ops
+	ops     []kv.Op
+	results []kv.Result // For a prefix of ops
 
 	command     string // Set instead of ops, together with readReply
 	isExtension bool   // Only a server with the extensions may receive command
@@ -120,7 +120,7 @@ func (c *conn) finishRequest(req *request, err error) {
 
 // await waits for the reply. If err is not nil, results covers only some of the operations, and
 // mayHaveRun reports whether the others may have taken effect.
-func (req *request) await(ctx context.Context) (results []unkai.Result, mayHaveRun bool, err error) {
+func (req *request) await(ctx context.Context) (results []kv.Result, mayHaveRun bool, err error) {
 	select {
 	case <-req.done:
 		return req.results, req.mayHaveRun, req.err
@@ -278,7 +278,7 @@ func (req *request) readAll(r *replyReader) error {
 	if req.readReply != nil {
 		return req.readReply(r)
 	}
-	req.results = make([]unkai.Result, 0, len(req.ops))
+	req.results = make([]kv.Result, 0, len(req.ops))
 	for i := range req.ops {
 		res, err := r.readResult(&req.ops[i])
 		if err != nil {

@@ -10,15 +10,15 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api/clusterid"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
 const (
 	// maxBlockLen limits a data block in a reply: all siblings of a key, or a routing table.
 	// A longer block fails the connection before the client allocates memory for it.
-	maxBlockLen = 4 * unkai.MaxValueLen
+	maxBlockLen = 4 * kv.MaxValueLen
 	// maxStatsLines ends the reply of a server that never sends END.
 	maxStatsLines = 10_000
 	// mergedCASBit is set in the CAS unique of an always-writable key that has several values.
@@ -123,7 +123,7 @@ func (r *replyReader) readStats() (s serverInfo, err error) {
 
 // readResult reads the reply to op. It must not read the bytes of op's key and values, because the
 // caller may have returned.
-func (r *replyReader) readResult(op *unkai.Op) (unkai.Result, error) {
+func (r *replyReader) readResult(op *kv.Op) (kv.Result, error) {
 	res, ttl, err := r.readMetaReply(op)
 	if e, ok := errors.AsType[*ServerError](err); ok {
 		res, err = e.toResult(), nil
@@ -140,7 +140,7 @@ func (r *replyReader) readResult(op *unkai.Op) (unkai.Result, error) {
 			return res, err
 		}
 		if res.Item.CAS&mergedCASBit != 0 { // A write with this CAS unique would discard unseen values
-			return unkai.Result{Status: unkai.Failed, Err: errSiblingsHidden}, nil
+			return kv.Result{Status: kv.Failed, Err: errSiblingsHidden}, nil
 		}
 	}
 	switch {
@@ -155,7 +155,7 @@ func (r *replyReader) readResult(op *unkai.Op) (unkai.Result, error) {
 
 // readMetaReply reads a meta reply and its data block. If the item expires and the server does not
 // report when, ttl is the remaining time in milliseconds. Otherwise it is negative.
-func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, err error) {
+func (r *replyReader) readMetaReply(op *kv.Op) (res kv.Result, ttl int64, err error) {
 	line, err := r.readLine()
 	if err != nil {
 		return res, -1, err
@@ -163,7 +163,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 	var p numberParser
 	code, flags := cutToken(line)
 	hasBlock := string(code) == "VA"
-	isArithmetic := op.Kind == unkai.Increment || op.Kind == unkai.Decrement
+	isArithmetic := op.Kind == kv.Increment || op.Kind == kv.Decrement
 	switch string(code) {
 	case "VA":
 		var size []byte
@@ -171,15 +171,15 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 		res.Size = int(p.parseUint(size, 31))
 	case "HD":
 	case "EN", "NF":
-		return unkai.Result{Status: unkai.Miss}, -1, nil
+		return kv.Result{Status: kv.Miss}, -1, nil
 	case "EX":
-		return unkai.Result{Status: unkai.Exists}, -1, nil
+		return kv.Result{Status: kv.Exists}, -1, nil
 	case "NS":
-		return unkai.Result{Status: unkai.NotStored}, -1, nil
+		return kv.Result{Status: kv.NotStored}, -1, nil
 	default:
 		return res, -1, unexpectedReplyError(line)
 	}
-	res.Status = unkai.OK
+	res.Status = kv.OK
 	res.Item.Expiry = max(op.Expiry, 0)
 	ttl = -1
 	if op.Expiry < 0 { // A negative Expiry is a TTL
@@ -200,10 +200,10 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 		case flag[0] == 'V':
 			// The reply to a write has the number of stored values, but not their contents.
 			siblings := max(p.parseUint(arg, 16), 1) - 1
-			if siblings > unkai.MaxBeside {
+			if siblings > kv.MaxBeside {
 				return res, -1, unexpectedReplyError(line)
 			}
-			res.Siblings = make([]unkai.Item, siblings)
+			res.Siblings = make([]kv.Item, siblings)
 		case flag[0] != 't': // The remaining cases are the forms of the t flag
 		case string(arg) == "-1":
 			res.Item.Expiry, ttl = 0, -1
@@ -213,7 +213,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 			ttl = int64(min(p.parseUint(arg, 63), 1<<50)) * 1000
 		}
 	}
-	expectsBlock := isArithmetic || (op.Kind == unkai.Get && !op.NoValue)
+	expectsBlock := isArithmetic || (op.Kind == kv.Get && !op.NoValue)
 	if p.failed || hasBlock != expectsBlock {
 		return res, -1, unexpectedReplyError(line)
 	}
@@ -235,7 +235,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 }
 
 // toRequestedValue returns the raw value if op asks for it, and otherwise the plain value.
-func toRequestedValue(op *unkai.Op, explicit, value []byte) []byte {
+func toRequestedValue(op *kv.Op, explicit, value []byte) []byte {
 	if op.Kept && (len(explicit) > 0 || terms.HasMagicPrefix(value)) {
 		return append(terms.AppendExplicit(nil, explicit), value...)
 	}
@@ -244,8 +244,8 @@ func toRequestedValue(op *unkai.Op, explicit, value []byte) []byte {
 
 // decodeValues parses the data block of mg with the V flag into res. Each value has a line with its
 // length, flags, expiration time and the length of its index terms. The terms and the value follow.
-func decodeValues(block []byte, op *unkai.Op, res *unkai.Result) error {
-	var items []unkai.Item
+func decodeValues(block []byte, op *kv.Op, res *kv.Result) error {
+	var items []kv.Item
 	for len(block) > 0 || len(items) == 0 {
 		line, rest, _ := bytes.Cut(block, []byte("\r\n"))
 		f := bytes.Fields(line)
@@ -254,7 +254,7 @@ func decodeValues(block []byte, op *unkai.Op, res *unkai.Result) error {
 		}
 		var p numberParser
 		length, termsLen := p.parseUint(f[0], 31), p.parseUint(f[3], 16)
-		it := unkai.Item{Flags: uint32(p.parseUint(f[1], 32)), Expiry: p.parseTime(f[2]), CAS: res.Item.CAS}
+		it := kv.Item{Flags: uint32(p.parseUint(f[1], 32)), Expiry: p.parseTime(f[2]), CAS: res.Item.CAS}
 		if p.failed || termsLen > length || length+2 > uint64(len(rest)) {
 			return unexpectedReplyError(line)
 		}

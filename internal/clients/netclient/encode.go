@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -34,26 +34,26 @@ func (s *serverInfo) now() int64 {
 }
 
 // readsAllValues reports whether a Get uses the V flag, which returns siblings and index terms.
-func (s *serverInfo) readsAllValues(op *unkai.Op) bool {
+func (s *serverInfo) readsAllValues(op *kv.Op) bool {
 	return s.extended && !op.NoValue && (op.Siblings || op.Kept)
 }
 
 // readsClock reports whether stats follows a Get. A server without the extensions reports only a TTL in
 // seconds. With an estimated time, every read-modify-write would move the expiration time.
-func (s *serverInfo) readsClock(op *unkai.Op) bool {
-	return !s.extended && op.Kind == unkai.Get && op.Siblings
+func (s *serverInfo) readsClock(op *kv.Op) bool {
+	return !s.extended && op.Kind == kv.Get && op.Siblings
 }
 
 // writesAllValues reports whether a write uses the V flag, which stores siblings, index terms, stale values and
 // restored totals.
-func writesAllValues(op *unkai.Op) bool {
+func writesAllValues(op *kv.Op) bool {
 	return len(op.Beside) > 0 || op.Stale || op.Restored || (op.Kept && terms.HasMagicPrefix(op.Value))
 }
 
-var storeModes = [unkai.Kinds]string{unkai.Add: " ME", unkai.Replace: " MR", unkai.Append: " MA", unkai.Prepend: " MP"}
+var storeModes = [kv.Kinds]string{kv.Add: " ME", kv.Replace: " MR", kv.Append: " MA", kv.Prepend: " MP"}
 
 // appendOp appends the meta command for op.
-func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
+func (s *serverInfo) appendOp(out []byte, op *kv.Op) []byte {
 	isBinary := slices.ContainsFunc(op.Key, func(b byte) bool { return b <= ' ' || b == 0x7f })
 	appendKey := func(command string) {
 		out = append(out, command...)
@@ -67,7 +67,7 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	isStore := false
 	hasExpiry := op.Retouch
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		appendKey("mg ")
 		out = append(out, " c f"...)
 		if !op.NoValue {
@@ -76,15 +76,15 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 		if s.readsAllValues(op) {
 			out = append(out, " V"...)
 		}
-	case unkai.Touch:
+	case kv.Touch:
 		appendKey("mg ")
 		hasExpiry = true // A return flag would make the server require the read permission
-	case unkai.Delete:
+	case kv.Delete:
 		appendKey("md ")
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		appendKey("ma ")
 		out = appendNumber(out, " v c D", op.Delta)
-		if op.Kind == unkai.Decrement {
+		if op.Kind == kv.Decrement {
 			out = append(out, " MD"...)
 		}
 	default:
@@ -103,7 +103,7 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	if isBinary {
 		out = append(out, " b"...)
 	}
-	if op.Compare && op.Kind != unkai.Get {
+	if op.Compare && op.Kind != kv.Get {
 		out = appendNumber(out, " C", op.CAS)
 	}
 	if op.UnlessDeleted && s.extended {
@@ -115,7 +115,7 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	if hasExpiry {
 		out = s.appendExpiry(append(out, " T"...), op.Expiry)
 	}
-	if op.Kind == unkai.Get || (isStore && s.extended) { // A maximum TTL can change any expiration time
+	if op.Kind == kv.Get || (isStore && s.extended) { // A maximum TTL can change any expiration time
 		out = append(out, " t"...)
 	}
 	out = append(out, "\r\n"...)
@@ -164,10 +164,10 @@ func (s *serverInfo) appendExpiry(out []byte, expiry int64) []byte {
 }
 
 // encodeValues returns the data block of ms with the V flag.
-func (s *serverInfo) encodeValues(op *unkai.Op) []byte {
-	first := unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}
+func (s *serverInfo) encodeValues(op *kv.Op) []byte {
+	first := kv.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}
 	var block []byte
-	for i, it := range slices.Concat([]unkai.Item{first}, op.Beside) {
+	for i, it := range slices.Concat([]kv.Item{first}, op.Beside) {
 		explicit, value := []byte(nil), it.Value
 		if i > 0 || op.Kept {
 			explicit, value = terms.SplitRawValue(it.Value)

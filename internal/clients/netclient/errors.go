@@ -6,9 +6,9 @@ import (
 	"regexp"
 	"strings"
 
-	"unkai"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 )
 
 // ErrUnexpectedReply means that the server violated the protocol.
@@ -54,7 +54,7 @@ func (e *ServerError) Error() string {
 	return humanize.ReplaceUnprintable(text)
 }
 
-// Is matches unkai.ErrQuestion if the server rejected a query as invalid, ErrDenied, and
+// Is matches kv.ErrQuestion if the server rejected a query as invalid, ErrDenied, and
 // hashtag.ErrTooLarge.
 func (e *ServerError) Is(target error) bool {
 	if target == ErrDenied {
@@ -63,23 +63,23 @@ func (e *ServerError) Is(target error) bool {
 	if target == hashtag.ErrTooLarge {
 		return e.Reply == "SERVER_ERROR not applied: "+hashtag.TooLargeText
 	}
-	return target == unkai.ErrQuestion && strings.HasPrefix(e.Reply, "CLIENT_ERROR invalid query")
+	return target == kv.ErrQuestion && strings.HasPrefix(e.Reply, "CLIENT_ERROR invalid query")
 }
 
 // toResult returns the outcome of an operation that got this reply. An unknown server error leaves
 // a write in doubt.
-func (e *ServerError) toResult() unkai.Result {
+func (e *ServerError) toResult() kv.Result {
 	switch {
 	case strings.HasPrefix(e.Reply, "SERVER_ERROR object too large"):
-		return unkai.Result{Status: unkai.TooLarge}
+		return kv.Result{Status: kv.TooLarge}
 	case strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot increment"),
 		strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot append"):
-		return unkai.Result{Status: unkai.NotNumber}
+		return kv.Result{Status: kv.NotNumber}
 	case !strings.HasPrefix(e.Reply, "SERVER_ERROR"), strings.HasPrefix(e.Reply, "SERVER_ERROR not applied:"),
 		strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory"):
-		return unkai.Result{Status: unkai.Failed, Err: e}
+		return kv.Result{Status: kv.Failed, Err: e}
 	}
-	return unkai.Result{Status: unkai.InDoubt, Err: e}
+	return kv.Result{Status: kv.InDoubt, Err: e}
 }
 
 // isTransient reports whether another attempt may succeed after err. It says nothing about whether

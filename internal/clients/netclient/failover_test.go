@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 func TestClientStaysWithItsCluster(t *testing.T) {
@@ -28,7 +28,7 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 			f.generation++
 			f.mu.Unlock()
 			for range 5 {
-				if res := runOp(t.Context(), c, unkai.Delete); res.Status != unkai.OK || f.takeReceived() != "b:1" {
+				if res := runOp(t.Context(), c, kv.Delete); res.Status != kv.OK || f.takeReceived() != "b:1" {
 					t.Errorf("%s: status %d (%v)", name, res.Status, res.Err)
 				}
 				time.Sleep(routesInterval)
@@ -63,7 +63,7 @@ func TestSilentConnectionsAreReplacedTogether(t *testing.T) {
 		outages = append(outages, 10*time.Second+late)
 	}
 	for _, outage := range outages {
-		for _, first := range []unkai.Kind{unkai.Get, unkai.Delete} {
+		for _, first := range []kv.Kind{kv.Get, kv.Delete} {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fakeCluster{replies: map[string][]string{"a:1": {"NF"}, "b:1": {"NF"}, "c:1": {"NF"}}, paused: map[string]bool{}}
 				c, err := Dial(t.Context(), Config{Addrs: []string{"a:1", "b:1", "c:1"}, Dial: f.dial, DisableRouting: true})
@@ -73,7 +73,7 @@ func TestSilentConnectionsAreReplacedTogether(t *testing.T) {
 				defer func() { _ = c.Close() }()
 				useAllConns := func() (failures int) {
 					for i := range 200 {
-						b := unkai.Batch{Ops: []unkai.Op{{Kind: []unkai.Kind{unkai.Get, unkai.Delete}[i%2], Key: []byte{'k', byte(i)}}}}
+						b := kv.Batch{Ops: []kv.Op{{Kind: []kv.Kind{kv.Get, kv.Delete}[i%2], Key: []byte{'k', byte(i)}}}}
 						if c.Do(t.Context(), &b); b.Results[0].Err != nil {
 							failures++
 						}
@@ -137,8 +137,8 @@ func TestWriteOutlastsASlowLogin(t *testing.T) {
 					Addrs: []string{"a:1"}, Dial: dial, DisableRouting: true, DisableRetries: test.disableRetries,
 				})
 				defer func() { _ = c.Close() }()
-				res := runOp(t.Context(), c, unkai.Delete)
-				if got := f.takeReceived(); res.Status != unkai.OK || got != "a:1" {
+				res := runOp(t.Context(), c, kv.Delete)
+				if got := f.takeReceived(); res.Status != kv.OK || got != "a:1" {
 					t.Errorf("status %d (%v) from %q", res.Status, res.Err, got)
 				}
 				if dials.Load() < 2 {
@@ -175,7 +175,7 @@ func TestWriteOutlastsAPause(t *testing.T) {
 		defer func() { _ = c.Close() }()
 		for d := time.Duration(0); d < 8*time.Second; d += 330 * time.Millisecond {
 			resumeAt.Store(time.Now().Add(d).UnixNano())
-			if res := runOp(t.Context(), c, unkai.Delete); res.Status != unkai.OK {
+			if res := runOp(t.Context(), c, kv.Delete); res.Status != kv.OK {
 				t.Errorf("pause of %v: %v", d, res.Err)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Limits of one page of a listing, which exceed what a server sends.
@@ -23,11 +23,11 @@ const (
 // It does not set Listed.Hash.
 // Any node can serve a page, so a retry prefers another node. Listings have their own connections (listLane),
 // so that they do not delay reads and writes.
-func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (c *Client) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	limitsHashes := len(q.Only) > 0 || q.Last != 0
 	if len(q.Prefixes) > 1 || limitsHashes || q.Siblings || q.Kept {
-		return unkai.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values",
-			unkai.ErrQuestion)
+		return kv.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values",
+			kv.ErrQuestion)
 	}
 	params := url.Values{
 		"cursor":    {strconv.FormatUint(q.First, 10)},
@@ -46,7 +46,7 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	for retry := c.newRetrier(); ; {
-		var page unkai.Page
+		var page kv.Page
 		n := c.view.Load().pickAnyNode(retry.tried)
 		err := n.runCommand(ctx, listLane, &request{
 			command:     fmt.Sprintf("list %d\r\n%s\r\n", len(query), query),
@@ -60,14 +60,14 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 			return page, nil
 		}
 		if !retry.recordFailure(n, err) || !retry.awaitNext(ctx) {
-			return unkai.Page{}, fmt.Errorf("list keys: %w", addContextError(ctx, err))
+			return kv.Page{}, fmt.Errorf("list keys: %w", addContextError(ctx, err))
 		}
 	}
 }
 
 // readPage reads KEY lines until END, which ends the listing, or NEXT, which has the next cursor. If
 // withValues is true, a data block follows each KEY line. After an error, the page is incomplete.
-func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
+func (r *replyReader) readPage(withValues bool) (page kv.Page, err error) {
 	for total := 0; len(page.Keys) < maxPageKeys && total < maxPageBytes; {
 		line, err := r.readLine()
 		if err != nil {
@@ -91,9 +91,9 @@ func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
 		case len(f) != 6 || string(f[0]) != "KEY":
 			return page, unexpectedReplyError(line)
 		}
-		entry := unkai.Listed{
+		entry := kv.Listed{
 			Size: int(p.parseUint(f[2], 31)),
-			Item: unkai.Item{
+			Item: kv.Item{
 				Flags:  uint32(p.parseUint(f[3], 32)),
 				Expiry: p.parseTime(f[4]),
 				CAS:    p.parseUint(f[5], 64),

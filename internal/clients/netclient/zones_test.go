@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/routes"
 )
 
@@ -30,9 +30,9 @@ func TestRoutingFollowsHomeAndLocal(t *testing.T) {
 			f.table.Namespaces, f.table.Nodes[0].Zone, f.table.Nodes[1].Zone = test.namespaces, "east", "west"
 			f.mu.Unlock()
 			time.Sleep(2 * routesInterval)
-			runOp(t.Context(), c, unkai.Get) // Makes the client connect to the coordinator
+			runOp(t.Context(), c, kv.Get) // Makes the client connect to the coordinator
 			f.takeReceived()
-			runOp(t.Context(), c, unkai.Get)
+			runOp(t.Context(), c, kv.Get)
 			if got := f.takeReceived(); got != test.want {
 				t.Errorf("%s: the request went to %s, want %s", test.name, got, test.want)
 			}

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/clocksync"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -48,11 +48,11 @@ type Clock struct {
 
 	mu          sync.Mutex // guards the fields below
 	state       clocksync.State
-	self        unkai.NodeID
-	members     []unkai.NodeID                    // sorted; empty on a gateway, and before a node has joined
-	samples     map[unkai.NodeID]clocksync.Sample // the latest measurement of each node; these vote
-	claims      map[unkai.NodeID]claim            // these only reveal wrong clocks to the operator
-	isFollowing bool                              // this is a gateway, and a node has reported the time
+	self        kv.NodeID
+	members     []kv.NodeID                    // sorted; empty on a gateway, and before a node has joined
+	samples     map[kv.NodeID]clocksync.Sample // the latest measurement of each node; these vote
+	claims      map[kv.NodeID]claim            // these only reveal wrong clocks to the operator
+	isFollowing bool                           // this is a gateway, and a node has reported the time
 	// lastVerified is the monotonic time at which the cluster time was last seen verified.
 	lastVerified int64
 	logged       findings // as of the last update, so that each problem is logged once
@@ -62,7 +62,7 @@ type Clock struct {
 func New(system func() int64, log *slog.Logger) *Clock {
 	c := &Clock{
 		system: system, log: log, started: time.Now(), suspension: measureSuspension,
-		samples: map[unkai.NodeID]clocksync.Sample{}, claims: map[unkai.NodeID]claim{},
+		samples: map[kv.NodeID]clocksync.Sample{}, claims: map[kv.NodeID]claim{},
 	}
 	_, c.suspendedAtStart = c.suspension()
 	first := clocksync.Estimate{Interval: clocksync.Point(c.measureSystem())}
@@ -123,7 +123,7 @@ func (c *Clock) measureSystem() (offset int64) {
 }
 
 // SetMembers sets the nodes whose clocks vote, including this one, and calls Update.
-func (c *Clock) SetMembers(self unkai.NodeID, members []unkai.NodeID) {
+func (c *Clock) SetMembers(self kv.NodeID, members []kv.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.self, c.members = self, slices.Sorted(slices.Values(members))
@@ -143,11 +143,11 @@ func (c *Clock) updateLocked() {
 	c.suspended.Store(max(c.suspended.Load(), total-c.suspendedAtStart))
 	own := c.measureSystem()
 	now := c.Monotonic()
-	maps.DeleteFunc(c.samples, func(id unkai.NodeID, s clocksync.Sample) bool {
+	maps.DeleteFunc(c.samples, func(id kv.NodeID, s clocksync.Sample) bool {
 		isNonMember := len(c.members) > 0 && !c.isMember(id)
 		return now-s.MeasuredAt > SampleLifetime || isNonMember
 	})
-	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool {
+	maps.DeleteFunc(c.claims, func(id kv.NodeID, cl claim) bool {
 		return now-cl.at > SampleLifetime || !c.isMember(id)
 	})
 	if !c.isFollowing {
@@ -164,7 +164,7 @@ func (c *Clock) updateLocked() {
 	c.logChanges(c.findProblems(own, now))
 }
 
-func (c *Clock) isMember(id unkai.NodeID) bool {
+func (c *Clock) isMember(id kv.NodeID) bool {
 	_, ok := slices.BinarySearch(c.members, id)
 	return ok
 }

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/kv"
 )
 
 // process is a node or gateway whose system clock is wrong by skew.
@@ -25,17 +25,17 @@ func newProcess(skew time.Duration) *process {
 	return p
 }
 
-func newNode(skew time.Duration, self unkai.NodeID, members int) *process {
+func newNode(skew time.Duration, self kv.NodeID, members int) *process {
 	p := newProcess(skew)
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for i := range members {
-		ids = append(ids, unkai.NodeID(i+1))
+		ids = append(ids, kv.NodeID(i+1))
 	}
 	p.SetMembers(self, ids)
 	return p
 }
 
-func (p *process) measurePeer(id unkai.NodeID, other *process) {
+func (p *process) measurePeer(id kv.NodeID, other *process) {
 	p.RecordReply(id, p.Monotonic(), other.Read())
 }
 

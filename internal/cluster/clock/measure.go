@@ -1,8 +1,8 @@
 package clock
 
 import (
-	"unkai"
 	"unkai/internal/core/clocksync"
+	"unkai/internal/core/kv"
 )
 
 // A node measures the clocks of other nodes with its heartbeats, and a gateway measures that of a node with its
@@ -53,11 +53,11 @@ func (r *Reading) toSample(sent, received int64) clocksync.Sample {
 }
 
 // RecordReply records the reading in a node's reply to a request that was sent at a monotonic time.
-func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
+func (c *Clock) RecordReply(id kv.NodeID, sent int64, r *Reading) {
 	c.recordSample(id, r.toSample(sent, c.Monotonic()))
 }
 
-func (c *Clock) recordSample(id unkai.NodeID, s clocksync.Sample) {
+func (c *Clock) recordSample(id kv.NodeID, s clocksync.Sample) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old, ok := c.samples[id]; ok {
@@ -75,7 +75,7 @@ type claim struct{ at, offset int64 }
 
 // RecordRequest records the reading in a node's request. Its age is unknown, so it has no vote.
 // It lets a node of a large cluster report the wrong clock of a node that it does not measure.
-func (c *Clock) RecordRequest(id unkai.NodeID, r *Reading) {
+func (c *Clock) RecordRequest(id kv.NodeID, r *Reading) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r.Verified && c.isMember(id) {

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/clocksync"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 )
 
@@ -28,9 +28,9 @@ const (
 // findings is what is wrong with the clocks. The log and the status both report it. Offsets are in milliseconds,
 // and are positive for a clock that is ahead of the cluster time.
 type findings struct {
-	offset     int64                  // of the system clock from the cluster time
-	peers      map[unkai.NodeID]int64 // offsets above skewLimit
-	unverified bool                   // for longer than verifyGrace
+	offset     int64               // of the system clock from the cluster time
+	peers      map[kv.NodeID]int64 // offsets above skewLimit
+	unverified bool                // for longer than verifyGrace
 }
 
 func (f *findings) isSkewed() bool { return abs(f.offset) > skewLimit }
@@ -41,7 +41,7 @@ func (f *findings) isSkewed() bool { return abs(f.offset) > skewLimit }
 // A peer's offset comes from this node's measurement (sample) or from the peer's own report (claim), whichever
 // is newer. A gateway has no members, and follows the time of a node.
 func (c *Clock) findProblems(own, now int64) findings {
-	f := findings{peers: map[unkai.NodeID]int64{}}
+	f := findings{peers: map[kv.NodeID]int64{}}
 	inCluster := c.isFollowing || len(c.members) > 0
 	f.unverified = inCluster && c.state.Confidence != clocksync.Verified && now-c.lastVerified > verifyGrace
 	if c.state.Confidence == clocksync.Unknown {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestSuspensionIsNotAClockJump(t *testing.T) {
@@ -15,7 +15,7 @@ func TestSuspensionIsNotAClockJump(t *testing.T) {
 		system := func() int64 { return time.Now().UnixMilli() + slept }
 		c := New(system, slog.New(slog.DiscardHandler))
 		c.suspension, c.suspendedAtStart = func() (int64, int64) { return slept, slept }, 0
-		c.SetMembers(1, []unkai.NodeID{1})
+		c.SetMembers(1, []kv.NodeID{1})
 		slept = time.Hour.Milliseconds()
 		c.Update()
 		if s := c.Status(); s.Time != system() || s.Problem != "" {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
@@ -17,7 +17,7 @@ func TestReplacementDoesNotWaitForDeadNode(t *testing.T) {
 		h := newHarness(t, 4, 1)
 		h.killNode(4)
 		h.expectChange(topology.KindReplace, 4, 5)
-		h.startJob(topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{4, 5}}, 2)
+		h.startJob(topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{4, 5}}, 2)
 		h.stepMigrations(nil, h.leavingBuckets())
 		joining := h.joiningBuckets()
 		h.stepMigrations(joining[1:], nil)
@@ -30,7 +30,7 @@ func TestReplacementDoesNotWaitForDeadNode(t *testing.T) {
 		if err := h.top.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if awaited := h.top.AwaitedNodes(); !slices.Equal(awaited, []unkai.NodeID{5}) {
+		if awaited := h.top.AwaitedNodes(); !slices.Equal(awaited, []kv.NodeID{5}) {
 			t.Errorf("%v are awaited", awaited)
 		}
 		h.trackLiveness(&h.top)
@@ -54,7 +54,7 @@ func TestSurvivingNewNodeIsFilledAfterCancel(t *testing.T) {
 		one := slices.IndexFunc(h.top.ReplicaSets, func(s topology.ReplicaSet) bool {
 			return slices.Contains(s.Joining, six) && !slices.Contains(s.Joining, five)
 		})
-		h.stepMigrations([]unkai.Bucket{unkai.Bucket(one)}, nil)
+		h.stepMigrations([]kv.Bucket{kv.Bucket(one)}, nil)
 		h.killNode(5)
 		if h.runUntilAutoCancel(time.Minute) == 0 {
 			t.Fatal("the job was not cancelled")
@@ -86,12 +86,12 @@ func TestReturnedNodeIsNoLongerAbandoned(t *testing.T) {
 	})
 }
 
-func (h *harness) seatOf(id unkai.NodeID) unkai.Seat {
+func (h *harness) seatOf(id kv.NodeID) kv.Seat {
 	m, _ := h.top.Node(id)
 	return m.Seat
 }
 
-func (h *harness) stepMigrations(copied, released []unkai.Bucket) {
+func (h *harness) stepMigrations(copied, released []kv.Bucket) {
 	h.t.Helper()
 	h.top = h.top.AdvanceMigrations(copied, released, 100, nil)
 	if err := h.top.Seal(); err != nil {
@@ -99,19 +99,19 @@ func (h *harness) stepMigrations(copied, released []unkai.Bucket) {
 	}
 }
 
-func (h *harness) leavingBuckets() (out []unkai.Bucket) {
+func (h *harness) leavingBuckets() (out []kv.Bucket) {
 	for b := range h.top.ReplicaSets {
 		if len(h.top.ReplicaSets[b].Leaving) > 0 {
-			out = append(out, unkai.Bucket(b))
+			out = append(out, kv.Bucket(b))
 		}
 	}
 	return out
 }
 
-func (h *harness) joiningBuckets() (out []unkai.Bucket) {
+func (h *harness) joiningBuckets() (out []kv.Bucket) {
 	for b := range h.top.ReplicaSets {
 		if len(h.top.ReplicaSets[b].Joining) > 0 {
-			out = append(out, unkai.Bucket(b))
+			out = append(out, kv.Bucket(b))
 		}
 	}
 	return out

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -35,7 +35,7 @@ func (ctl *Controller) planAttach(
 	ctx context.Context, top *topology.Topology,
 ) (topology.Change, []topology.NodeLoad, bool) {
 	now := time.Now()
-	var ready []unkai.NodeID
+	var ready []kv.NodeID
 	latest := time.Time{}
 	for _, m := range top.Nodes {
 		if m.State != topology.Recognised || m.ManualAttach || !ctl.cfg.Nodes.IsReachable(m.ID) {
@@ -111,7 +111,7 @@ func planWithoutFullNodes(
 ) (topology.Change, topology.Plan, error) {
 	for {
 		plan, err := top.Plan(c, loads)
-		if err != nil || len(plan.NoSpace) == 0 || slices.ContainsFunc(plan.NoSpace, func(id unkai.NodeID) bool {
+		if err != nil || len(plan.NoSpace) == 0 || slices.ContainsFunc(plan.NoSpace, func(id kv.NodeID) bool {
 			return slices.Contains(c.Nodes, id) || slices.Contains(c.FullNodes, id)
 		}) {
 			return c, plan, err

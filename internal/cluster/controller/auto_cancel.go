@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -36,7 +36,7 @@ func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topol
 
 // overdueNodes returns the nodes that an automatic job needs and that have been unreachable for the
 // auto-cancel timeout. A paused job is left to the operator.
-func (ctl *Controller) overdueNodes(top *topology.Topology) []unkai.NodeID {
+func (ctl *Controller) overdueNodes(top *topology.Topology) []kv.NodeID {
 	j := top.Job
 	if j == nil || !j.Auto || j.Paused {
 		return nil
@@ -46,14 +46,14 @@ func (ctl *Controller) overdueNodes(top *topology.Topology) []unkai.NodeID {
 		return nil
 	}
 	awaited := top.AwaitedNodes()
-	return slices.DeleteFunc(down, func(id unkai.NodeID) bool { return !slices.Contains(awaited, id) })
+	return slices.DeleteFunc(down, func(id kv.NodeID) bool { return !slices.Contains(awaited, id) })
 }
 
 // jobAbandonedFor returns the job that was cancelled because node id was unreachable, if this
 // controller has seen the node unreachable ever since. Otherwise it returns nil. Such a node was up
 // when the job started, and it is either empty or handled as a failure of its own.
 // If the node is empty, it blocks neither the replacement of a dead node nor re-replication.
-func (ctl *Controller) jobAbandonedFor(top *topology.Topology, id unkai.NodeID) *topology.Job {
+func (ctl *Controller) jobAbandonedFor(top *topology.Topology, id kv.NodeID) *topology.Job {
 	j, since := top.AbandonedJob(id), ctl.unreachableSince[id]
 	if j == nil || since.IsZero() || ctl.cfg.Now()-time.Since(since).Milliseconds() > j.EndedAt {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -42,10 +42,10 @@ func (h *harness) startJob(c topology.Change, switched int) {
 	}
 	next.Job.Auto = true
 	next = next.AdvanceMigrations(nil, nil, switched, nil)
-	var copied []unkai.Bucket
+	var copied []kv.Bucket
 	for b := range next.ReplicaSets {
 		if len(next.ReplicaSets[b].Joining) > 0 {
-			copied = append(copied, unkai.Bucket(b))
+			copied = append(copied, kv.Bucket(b))
 		}
 	}
 	if len(copied) != switched {
@@ -77,10 +77,10 @@ func (h *harness) finishCancelledJob() {
 	h.t.Helper()
 	next := h.top
 	for next.Job != nil {
-		var released []unkai.Bucket
+		var released []kv.Bucket
 		for b := range next.ReplicaSets {
 			if len(next.ReplicaSets[b].Leaving) > 0 {
-				released = append(released, unkai.Bucket(b))
+				released = append(released, kv.Bucket(b))
 			}
 		}
 		if len(released) > 0 {
@@ -93,7 +93,7 @@ func (h *harness) finishCancelledJob() {
 		}
 		next = ended
 	}
-	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleted := map[kv.Seat][]kv.Bucket{}
 	for _, m := range next.Nodes {
 		deleted[m.Seat] = next.PendingDeletes(m.Seat)
 	}
@@ -104,15 +104,15 @@ func (h *harness) finishCancelledJob() {
 }
 
 // reviveNode makes a node reachable for all and polls once.
-func (h *harness) reviveNode(id unkai.NodeID) {
+func (h *harness) reviveNode(id kv.NodeID) {
 	h.nodes.alive[id] = true
 	for _, l := range h.nodes.loads {
-		l.Unreachable = slices.DeleteFunc(l.Unreachable, func(other unkai.NodeID) bool { return other == id })
+		l.Unreachable = slices.DeleteFunc(l.Unreachable, func(other kv.NodeID) bool { return other == id })
 	}
 	h.trackLiveness(&h.top)
 }
 
-func attachChange(ids ...unkai.NodeID) topology.Change {
+func attachChange(ids ...kv.NodeID) topology.Change {
 	return topology.Change{Kind: topology.KindAttach, Nodes: ids}
 }
 
@@ -146,7 +146,7 @@ func TestAutomaticJobIsCancelledWhenReceiverDies(t *testing.T) {
 					return
 				}
 				m, _ := h.top.Node(5)
-				if j := lastJob(&h.top); m.State != topology.Recognised || m.ManualAttach || !slices.Equal(j.UnresponsiveNodes, []unkai.NodeID{5}) {
+				if j := lastJob(&h.top); m.State != topology.Recognised || m.ManualAttach || !slices.Equal(j.UnresponsiveNodes, []kv.NodeID{5}) {
 					t.Errorf("%+v, %+v", m, j)
 				}
 				want := "cannot be attached automatically: job 2 was cancelled because the node was unreachable; it receives its buckets when it returns"
@@ -166,7 +166,7 @@ func TestDeadNodeIsDetachedWhenSpareDies(t *testing.T) {
 		h := newHarness(t, 4, 1)
 		h.killNode(4)
 		h.expectChange(topology.KindReplace, 4, 5)
-		h.startJob(topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{4, 5}}, 0)
+		h.startJob(topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{4, 5}}, 0)
 		h.killNode(5)
 		if h.runUntilAutoCancel(time.Minute) == 0 {
 			t.Fatal("the job was not cancelled")
@@ -182,7 +182,7 @@ func TestDeadNodeIsDetachedWhenSpareDies(t *testing.T) {
 func TestDeadSpareWithBucketsIsSecondFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 4, 1)
-		h.startJob(topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{4, 5}}, 2)
+		h.startJob(topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{4, 5}}, 2)
 		h.killNode(4)
 		h.killNode(5)
 		if h.runUntilAutoCancel(time.Minute) == 0 {

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
@@ -29,22 +29,22 @@ type Managers interface {
 // Nodes queries the cluster's members, including this node. Calls return when ctx ends.
 type Nodes interface {
 	// IsReachable reports whether a node responds.
-	IsReachable(id unkai.NodeID) bool
+	IsReachable(id kv.NodeID) bool
 	// InServiceFunc returns a predicate for the nodes that are serving, are not slow and follow the topology, as
 	// this node sees them.
-	InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
+	InServiceFunc(top *topology.Topology) func(kv.NodeID) bool
 	// FetchLoads returns the loads of all nodes in topology order. It takes at most a second.
 	FetchLoads(ctx context.Context, top *topology.Topology) []topology.NodeLoad
 	// FetchTransferProgress returns a node's progress, or nil if the node is not at epoch e.
-	FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *TransferProgress
+	FetchTransferProgress(ctx context.Context, id kv.NodeID, e kv.Epoch) *TransferProgress
 	// IsStillDraining reports whether a drained node has records to hand off, has clients, or has
 	// not reached epoch e. If timedOut is set, only a possible handoff matters.
-	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool
+	IsStillDraining(ctx context.Context, id kv.NodeID, e kv.Epoch, timedOut bool) bool
 }
 
 // Config configures a Controller. All fields but Peers and Retries are required.
 type Config struct {
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Managers Managers
 	Nodes    Nodes
 	// Peers identifies the slow nodes that count as down (peers.View.CanSkip). It may be nil.

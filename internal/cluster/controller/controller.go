@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 )
@@ -37,24 +37,24 @@ const changeTimeout = 10 * time.Second
 // Controller advances the topology automatically. Every node runs one, but only the leader's acts.
 type Controller struct {
 	cfg              Config
-	joinedAt         map[unkai.NodeID]time.Time // when each unattached node became reachable
-	unreachableSince map[unkai.NodeID]time.Time // holds exactly the members that the last poll could not reach
-	lastPoll         time.Time                  // see maxPollPause
-	lastEndedJobID   int                        // last job seen by resetAfterOperatorCancel
-	replaceBlocked   string                     // why a dead node is not replaced; logged once
-	attachBlocked    string                     // why new nodes are not attached; logged once
-	choice           spareChoice                // the spare node picked to replace a dead one
+	joinedAt         map[kv.NodeID]time.Time // when each unattached node became reachable
+	unreachableSince map[kv.NodeID]time.Time // holds exactly the members that the last poll could not reach
+	lastPoll         time.Time               // see maxPollPause
+	lastEndedJobID   int                     // last job seen by resetAfterOperatorCancel
+	replaceBlocked   string                  // why a dead node is not replaced; logged once
+	attachBlocked    string                  // why new nodes are not attached; logged once
+	choice           spareChoice             // the spare node picked to replace a dead one
 	// The cooldowns limit the time that is spent on planning each kind of automatic job.
 	replaceCooldown     cooldown
 	attachCooldown      cooldown
 	rereplicateCooldown cooldown
-	lastReturnCheck     time.Time      // see returnCheckInterval
-	drained             []unkai.NodeID // leaving nodes that hold no buckets
-	drainedAt           time.Time      // start of the drain timeout
-	rereplicateEpoch    unkai.Epoch    // last epoch checked for missing replicas
+	lastReturnCheck     time.Time   // see returnCheckInterval
+	drained             []kv.NodeID // leaving nodes that hold no buckets
+	drainedAt           time.Time   // start of the drain timeout
+	rereplicateEpoch    kv.Epoch    // last epoch checked for missing replicas
 	summary             bucketSummary
 	changed             wait.Signal
-	epoch               unkai.Epoch  // last epoch seen
+	epoch               kv.Epoch     // last epoch seen
 	epochSeenAt         time.Time    // when epoch was first seen
 	leaderSince         atomic.Int64 // see LeaderSince
 }
@@ -75,8 +75,8 @@ func (ctl *Controller) setLeader(isLeader bool) {
 func New(cfg Config) *Controller {
 	return &Controller{
 		cfg:              cfg,
-		joinedAt:         map[unkai.NodeID]time.Time{},
-		unreachableSince: map[unkai.NodeID]time.Time{},
+		joinedAt:         map[kv.NodeID]time.Time{},
+		unreachableSince: map[kv.NodeID]time.Time{},
 		changed:          wait.NewSignal(),
 	}
 }
@@ -205,7 +205,7 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	if !ok {
 		return // the job is waiting
 	}
-	var unreachable []unkai.NodeID
+	var unreachable []kv.NodeID
 	if next.Job == nil {
 		var mustWait bool
 		unreachable, mustWait = ctl.checkDraining(ctx, top)
@@ -215,9 +215,9 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	}
 	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
 	size := top.EstimateBucketSizes(loads)
-	slow := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !ctl.isSkipped(id) })
+	slow := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool { return !ctl.isSkipped(id) })
 	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads), slow)
-	var handoffPending []unkai.NodeID
+	var handoffPending []kv.NodeID
 	committed := ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
 		if !ok {
@@ -240,7 +240,7 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	if !ctl.summarizeBuckets(top).pendingDeletes {
 		return false
 	}
-	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleted := map[kv.Seat][]kv.Bucket{}
 	deleting := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool {
 		return !ctl.isUsable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
 	})

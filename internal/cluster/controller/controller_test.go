@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -22,7 +22,7 @@ func TestPollDelayBacksOffDuringMigration(t *testing.T) {
 		if d := ctl.nextPollDelay(&top); d != pollInterval {
 			t.Errorf("without a job: %v", d)
 		}
-		if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1); err != nil {
+		if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1); err != nil {
 			t.Fatal(err)
 		}
 		if d := ctl.nextPollDelay(&top); d != minPollInterval || !delays() {
@@ -79,7 +79,7 @@ func TestNotableChanges(t *testing.T) {
 		top = next
 	}
 	apply(top.Join(topology.Node{ID: 2, Weight: 1}))
-	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1))
 	for range 3 {
 		apply(top.SetThrottle(5))
 		apply(top.AdvanceMigrations(nil, nil, 1, nil), nil)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -24,24 +24,24 @@ const drainCheckTimeout = 5 * time.Second
 // Unreachable and slow (isSkipped) drained nodes are returned and are not waited for.
 func (ctl *Controller) checkDraining(
 	ctx context.Context, top *topology.Topology,
-) (unreachable []unkai.NodeID, mustWait bool) {
+) (unreachable []kv.NodeID, mustWait bool) {
 	drained := ctl.trackDrained(top)
 	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.isUsable)
 	timedOut := time.Since(ctl.drainedAt) >= ctl.cfg.DrainTimeout
 	if timedOut && !top.MayHaveEventualRecords() {
 		return unreachable, false
 	}
-	reachable := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool {
+	reachable := slices.DeleteFunc(slices.Clone(drained), func(id kv.NodeID) bool {
 		return slices.Contains(unreachable, id)
 	})
-	return unreachable, slices.Contains(peer.FanOut(ctx, reachable, drainCheckTimeout, func(ctx context.Context, id unkai.NodeID) bool {
+	return unreachable, slices.Contains(peer.FanOut(ctx, reachable, drainCheckTimeout, func(ctx context.Context, id kv.NodeID) bool {
 		return ctl.cfg.Nodes.IsStillDraining(ctx, id, top.Epoch, timedOut)
 	}), true)
 }
 
 // trackDrained returns the drained nodes once no bucket is migrating, and records since when. It
 // runs on every node, so that a new leader does not restart the drain timeout.
-func (ctl *Controller) trackDrained(top *topology.Topology) []unkai.NodeID {
+func (ctl *Controller) trackDrained(top *topology.Topology) []kv.NodeID {
 	drained := top.DrainedNodes()
 	if len(drained) > 0 && top.CountMigrating() > 0 {
 		drained = nil // the job is still migrating buckets

@@ -6,12 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // drainedTopology returns a topology in which node id is leaving and holds no buckets.
-func drainedTopology(t *testing.T, id unkai.NodeID) *topology.Topology {
+func drainedTopology(t *testing.T, id kv.NodeID) *topology.Topology {
 	t.Helper()
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	top, err := top.Join(topology.Node{ID: id, Weight: 1})
@@ -28,9 +28,9 @@ func drainedTopology(t *testing.T, id unkai.NodeID) *topology.Topology {
 
 func TestEachDrainedNodeGetsFullTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leaving := func(id unkai.NodeID) *topology.Topology { return drainedTopology(t, id) }
+		leaving := func(id kv.NodeID) *topology.Topology { return drainedTopology(t, id) }
 		ctl := New(Config{DrainTimeout: time.Minute})
-		for id := unkai.NodeID(2); id < 5; id++ {
+		for id := kv.NodeID(2); id < 5; id++ {
 			top := leaving(id)
 			ctl.cfg.Nodes = fakeNodes{self: id}
 			if _, mustWait := ctl.checkDraining(t.Context(), top); !mustWait {
@@ -60,7 +60,7 @@ func TestNewLeaderContinuesDrainTimeout(t *testing.T) {
 		ctl := New(Config{DrainTimeout: time.Minute, Nodes: fakeNodes{self: 2}})
 		before := *top
 		before.ReplicaSets = slices.Clone(top.ReplicaSets)
-		before.ReplicaSets[0].Queued = []unkai.Seat{1}
+		before.ReplicaSets[0].Queued = []kv.Seat{1}
 		for range 40 { // the job is not over
 			ctl.trackLiveness(&before)
 			time.Sleep(time.Second)

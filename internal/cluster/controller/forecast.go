@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -20,7 +20,7 @@ func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecas
 	blocked := ctl.blockedReason(top)
 	dead := ctl.soleUnreachableNode(top)
 	// ctl.choice holds the spare that pickSpare chose as a replacement.
-	var spare unkai.NodeID
+	var spare kv.NodeID
 	if dead != 0 && dead == ctl.choice.dead && slices.Contains(ctl.spareNodes(top, dead), ctl.choice.spare) {
 		spare = ctl.choice.spare
 	}
@@ -84,7 +84,7 @@ func (ctl *Controller) countReachableManagers(top *topology.Topology) int {
 
 // soleUnreachableNode returns the only unreachable attached node. It returns 0 if there are none or
 // several, or if auto-replace is off.
-func (ctl *Controller) soleUnreachableNode(top *topology.Topology) (dead unkai.NodeID) {
+func (ctl *Controller) soleUnreachableNode(top *topology.Topology) (dead kv.NodeID) {
 	for _, m := range top.Nodes {
 		if _, unreachable := ctl.unreachableSince[m.ID]; !unreachable || m.State != topology.Attached {
 			continue

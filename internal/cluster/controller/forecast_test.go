@@ -5,12 +5,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // forecastAfter polls for d and returns the forecast for a node.
-func (h *harness) forecastAfter(id unkai.NodeID, d time.Duration) string {
+func (h *harness) forecastAfter(id kv.NodeID, d time.Duration) string {
 	h.t.Helper()
 	h.firstPlannedChange(d)
 	for _, p := range h.buildForecasts(&h.top) {
@@ -25,7 +25,7 @@ func TestForecastGivesActionAndBlocker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 3, 2)
 		h.top.Nodes[4].ManualAttach = true
-		checkForecast := func(id unkai.NodeID, d time.Duration, want string) {
+		checkForecast := func(id kv.NodeID, d time.Duration, want string) {
 			t.Helper()
 			if got := h.forecastAfter(id, d); got != want {
 				t.Errorf("node %v is %q, want %q", id, got, want)
@@ -52,7 +52,7 @@ func TestForecastGivesActionAndBlocker(t *testing.T) {
 		h.top.AutoReplaceAfter = 0
 		checkForecast(3, time.Second, "")
 		checkForecast(4, 0, "cannot be attached automatically: node 0000000000000003 is unreachable, and moving buckets off live replicas now would risk their quorum; restart, detach or replace that node, or run 'unkai attach'")
-		h.top.Managers = []unkai.NodeID{1, 2, 3}
+		h.top.Managers = []kv.NodeID{1, 2, 3}
 		h.killNode(2)
 		checkForecast(4, time.Second, "cannot be attached automatically: only 1 of 3 managers are reachable, which is not a majority")
 	})

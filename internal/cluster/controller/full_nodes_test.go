@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -19,20 +19,20 @@ func TestAutomaticJobsSkipFullNodes(t *testing.T) {
 		}
 		h.top = next
 		h.top.Nodes[1].Weight = 3 // the node now holds less than its target
-		for id := unkai.NodeID(2); id < 6; id++ {
+		for id := kv.NodeID(2); id < 6; id++ {
 			h.nodes.loads[id].Full = true
 		}
-		if p, err := h.top.Plan(attachChange(6), h.nodes.FetchLoads(t.Context(), &h.top)); err != nil || !slices.Equal(p.NoSpace, []unkai.NodeID{2}) {
+		if p, err := h.top.Plan(attachChange(6), h.nodes.FetchLoads(t.Context(), &h.top)); err != nil || !slices.Equal(p.NoSpace, []kv.NodeID{2}) {
 			t.Fatalf("got NoSpace %v, %v", p.NoSpace, err)
 		}
-		if c, after := h.firstPlannedChange(10e9); c.Kind != topology.KindAttach || !slices.Equal(c.FullNodes, []unkai.NodeID{2}) || after != minAttachDelay {
+		if c, after := h.firstPlannedChange(10e9); c.Kind != topology.KindAttach || !slices.Equal(c.FullNodes, []kv.NodeID{2}) || after != minAttachDelay {
 			t.Errorf("after %v got %+v; blocked by %q", after, c, h.attachBlocked)
 		}
 		h.top.Nodes[5].ManualAttach = true
 		if c, _, ok := h.planRereplication(t.Context(), &h.top); ok {
 			t.Errorf("planned although all receivers are full: %+v", c)
 		}
-		for _, id := range []unkai.NodeID{3, 4} {
+		for _, id := range []kv.NodeID{3, 4} {
 			h.nodes.loads[id].Full = false
 		}
 		if c, _, ok := h.planRereplication(t.Context(), &h.top); !ok || !slices.Contains(c.FullNodes, 2) {

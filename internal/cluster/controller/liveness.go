@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -78,7 +78,7 @@ func lastJob(top *topology.Topology) *topology.Job {
 }
 
 // unreachableFor returns the members that have been unreachable for longer than d.
-func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (ids []unkai.NodeID) {
+func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (ids []kv.NodeID) {
 	for _, m := range top.Nodes {
 		if since, ok := ctl.unreachableSince[m.ID]; ok && time.Since(since) > d {
 			ids = append(ids, m.ID)
@@ -111,7 +111,7 @@ func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Top
 		return
 	}
 	down := slices.DeleteFunc(top.NodeIDs(), ctl.cfg.Nodes.InServiceFunc(top))
-	isDown := func(id unkai.NodeID) bool { return slices.Contains(down, id) }
+	isDown := func(id kv.NodeID) bool { return slices.Contains(down, id) }
 	next := top.ElectManagers(down...)
 	if next.HasTooFewManagers() || slices.ContainsFunc(slices.Concat(top.Managers, next.Managers), isDown) {
 		return
@@ -121,11 +121,11 @@ func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Top
 }
 
 // isSkipped reports whether jobs treat a slow node as down. Slowness never starts a replacement.
-func (ctl *Controller) isSkipped(id unkai.NodeID) bool {
+func (ctl *Controller) isSkipped(id kv.NodeID) bool {
 	return ctl.cfg.Peers.Load().CanSkip(id)
 }
 
 // isUsable reports whether jobs wait for a node.
-func (ctl *Controller) isUsable(id unkai.NodeID) bool {
+func (ctl *Controller) isUsable(id kv.NodeID) bool {
 	return ctl.cfg.Nodes.IsReachable(id) && !ctl.isSkipped(id)
 }

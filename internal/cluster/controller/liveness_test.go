@@ -7,24 +7,24 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // fakeNodes implements Nodes. Its nodes report no transfer progress.
 type fakeNodes struct {
-	self     unkai.NodeID
-	alive    map[unkai.NodeID]bool
-	loads    map[unkai.NodeID]*topology.NodeLoad
-	starting unkai.NodeID // reachable but not serving yet
+	self     kv.NodeID
+	alive    map[kv.NodeID]bool
+	loads    map[kv.NodeID]*topology.NodeLoad
+	starting kv.NodeID // reachable but not serving yet
 }
 
 // IsReachable implements Nodes.
-func (c fakeNodes) IsReachable(id unkai.NodeID) bool { return id == c.self || c.alive[id] }
+func (c fakeNodes) IsReachable(id kv.NodeID) bool { return id == c.self || c.alive[id] }
 
 // InServiceFunc implements Nodes.
-func (c fakeNodes) InServiceFunc(*topology.Topology) func(unkai.NodeID) bool {
-	return func(id unkai.NodeID) bool { return c.IsReachable(id) && id != c.starting }
+func (c fakeNodes) InServiceFunc(*topology.Topology) func(kv.NodeID) bool {
+	return func(id kv.NodeID) bool { return c.IsReachable(id) && id != c.starting }
 }
 
 // FetchLoads implements Nodes.
@@ -44,12 +44,12 @@ func (c fakeNodes) FetchLoads(_ context.Context, top *topology.Topology) []topol
 }
 
 // FetchTransferProgress implements Nodes.
-func (c fakeNodes) FetchTransferProgress(context.Context, unkai.NodeID, unkai.Epoch) *TransferProgress {
+func (c fakeNodes) FetchTransferProgress(context.Context, kv.NodeID, kv.Epoch) *TransferProgress {
 	return nil
 }
 
 // IsStillDraining implements Nodes.
-func (c fakeNodes) IsStillDraining(_ context.Context, _ unkai.NodeID, _ unkai.Epoch, timedOut bool) bool {
+func (c fakeNodes) IsStillDraining(_ context.Context, _ kv.NodeID, _ kv.Epoch, timedOut bool) bool {
 	return !timedOut
 }
 
@@ -82,8 +82,8 @@ func TestMissingManagersAreAdded(t *testing.T) {
 		h := newHarness(t, 3, 0)
 		h.killNode(2)
 		h.killNode(3)
-		h.top.Managers = []unkai.NodeID{1}
-		expectManagers := func(want ...unkai.NodeID) {
+		h.top.Managers = []kv.NodeID{1}
+		expectManagers := func(want ...kv.NodeID) {
 			t.Helper()
 			epoch, previous := h.top.Epoch, slices.Clone(h.top.Managers)
 			h.trackLiveness(&h.top)
@@ -113,8 +113,8 @@ func TestMissingManagersAreAdded(t *testing.T) {
 func TestElectionKeepsMajorityInService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 3, 0)
-		h.top.Managers = []unkai.NodeID{1}
-		expectManagers := func(d time.Duration, want ...unkai.NodeID) {
+		h.top.Managers = []kv.NodeID{1}
+		expectManagers := func(d time.Duration, want ...kv.NodeID) {
 			t.Helper()
 			for start := time.Now(); time.Since(start) < d; time.Sleep(pollInterval) {
 				h.trackLiveness(&h.top)
@@ -147,7 +147,7 @@ func TestUnreachableManagerIsReplacedAfterTimeout(t *testing.T) {
 			h.trackLiveness(&h.top)
 			h.replaceManagers(t.Context(), &h.top)
 		}
-		if !slices.Equal(h.top.Managers, []unkai.NodeID{1, 3, 4}) || time.Since(start) < managerTimeout {
+		if !slices.Equal(h.top.Managers, []kv.NodeID{1, 3, 4}) || time.Since(start) < managerTimeout {
 			t.Errorf("got managers %v after %v", h.top.Managers, time.Since(start))
 		}
 	})

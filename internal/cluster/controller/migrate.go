@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -40,9 +40,9 @@ const (
 // N-W+1 replicas together hold every acknowledged write. A node that responds is at top's epoch, so it knows of
 // the earlier switches.
 func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topology) {
-	copiedBy := map[unkai.Bucket][]unkai.Seat{}
+	copiedBy := map[kv.Bucket][]kv.Seat{}
 	sizes := bucketSizes{}
-	var responded []unkai.Seat
+	var responded []kv.Seat
 	reports := ctl.fetchProgress(ctx, top, top.Nodes)
 	for seat, report := range reports {
 		responded = append(responded, seat)
@@ -53,10 +53,10 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 			}
 		}
 	}
-	var copied, released []unkai.Bucket
+	var copied, released []kv.Bucket
 	migrating := 0
 	for b := range top.Buckets {
-		bucket := unkai.Bucket(b)
+		bucket := kv.Bucket(b)
 		if !top.Route(bucket).Migrating {
 			continue
 		}
@@ -88,8 +88,8 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 
 // isRebuildJob reports whether the job restores missing replicas. It ignores unreachable nodes that
 // the job does not change, because starting all buckets during a brief restart could not be undone.
-func isRebuildJob(top *topology.Topology, unreachable []unkai.NodeID) bool {
-	return top.Job != nil && top.IsRebuilding(func(id unkai.NodeID) bool {
+func isRebuildJob(top *topology.Topology, unreachable []kv.NodeID) bool {
+	return top.Job != nil && top.IsRebuilding(func(id kv.NodeID) bool {
 		return !slices.Contains(unreachable, id) || !slices.Contains(top.Job.Nodes, id)
 	})
 }
@@ -98,8 +98,8 @@ func isRebuildJob(top *topology.Topology, unreachable []unkai.NodeID) bool {
 // responded, and which nodes are unreachable. The controller also counts a slow node as unreachable if
 // jobs skip it (isUsable).
 func summarizeClients(
-	top *topology.Topology, reports map[unkai.Seat]*TransferProgress, isReachable func(unkai.NodeID) bool,
-) (hasClients, missingReport bool, unreachable []unkai.NodeID) {
+	top *topology.Topology, reports map[kv.Seat]*TransferProgress, isReachable func(kv.NodeID) bool,
+) (hasClients, missingReport bool, unreachable []kv.NodeID) {
 	for _, m := range top.Nodes {
 		switch report, ok := reports[m.Seat]; {
 		case ok:
@@ -131,18 +131,18 @@ func (ctl *Controller) shouldDelayChange(buckets, ready, migrating int, hasClien
 // TransferProgress lists the migrating buckets that a node has copied and the old copies that it
 // has dropped.
 type TransferProgress struct {
-	Epoch      unkai.Epoch    `json:"epoch"` // of the node's topology
-	Copied     []unkai.Bucket `json:"buckets"`
-	Bytes      []int64        `json:"bytes"` // size of each copied bucket; negative if unknown
-	Dropped    []unkai.Bucket `json:"forgot,omitempty"`
-	HasClients bool           `json:"clients,omitempty"` // the node has clients, or had some recently
+	Epoch      kv.Epoch    `json:"epoch"` // of the node's topology
+	Copied     []kv.Bucket `json:"buckets"`
+	Bytes      []int64     `json:"bytes"` // size of each copied bucket; negative if unknown
+	Dropped    []kv.Bucket `json:"forgot,omitempty"`
+	HasClients bool        `json:"clients,omitempty"` // the node has clients, or had some recently
 }
 
 // fetchProgress returns the transfer progress of those nodes that are at top's epoch.
 func (ctl *Controller) fetchProgress(
 	ctx context.Context, top *topology.Topology, nodes []topology.Node,
-) map[unkai.Seat]*TransferProgress {
-	out := map[unkai.Seat]*TransferProgress{}
+) map[kv.Seat]*TransferProgress {
+	out := map[kv.Seat]*TransferProgress{}
 	for i, report := range peer.FanOut(ctx, nodes, progressTimeout, func(ctx context.Context, n topology.Node) *TransferProgress {
 		if ctl.isSkipped(n.ID) {
 			return nil

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -32,7 +32,7 @@ func TestOperatorCancelRestartsAutoReplaceDelay(t *testing.T) {
 		h := newHarness(t, 4, 0)
 		h.killNode(4)
 		h.expectChange(topology.KindDetach, 4)
-		h.startAndCancelJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}})
+		h.startAndCancelJob(topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{4}})
 		if after := h.expectChange(topology.KindDetach, 4); after < 5*time.Second {
 			t.Errorf("the job restarted after only %v", after)
 		}

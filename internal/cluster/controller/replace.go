@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -30,11 +30,11 @@ func (ctl *Controller) replaceDeadNode(ctx context.Context, top *topology.Topolo
 
 // deadNodes returns the attached nodes that have been unreachable for longer than the auto-replace
 // delay. It returns nil if auto-replace is off.
-func (ctl *Controller) deadNodes(top *topology.Topology) []unkai.NodeID {
+func (ctl *Controller) deadNodes(top *topology.Topology) []kv.NodeID {
 	if top.AutoReplaceAfter == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(ctl.unreachableFor(top, AutoReplaceDelay(top)), func(id unkai.NodeID) bool {
+	return slices.DeleteFunc(ctl.unreachableFor(top, AutoReplaceDelay(top)), func(id kv.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Attached
 	})
@@ -96,7 +96,7 @@ func (ctl *Controller) planReplacement(
 // confirmSingleFailure returns an error unless exactly one node has failed and no node reaches it. loads is indexed
 // like top.Nodes.
 func (ctl *Controller) confirmSingleFailure(
-	top *topology.Topology, dead []unkai.NodeID, loads []topology.NodeLoad,
+	top *topology.Topology, dead []kv.NodeID, loads []topology.NodeLoad,
 ) error {
 	for i, l := range loads {
 		switch m := top.Nodes[i]; {
@@ -128,13 +128,13 @@ func (ctl *Controller) confirmSingleFailure(
 // planReplaceOrDetach replaces the dead node with a spare if possible, because no other bucket
 // moves then. Otherwise it detaches the node, which spreads its buckets over the remaining nodes.
 func (ctl *Controller) planReplaceOrDetach(
-	top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad,
+	top *topology.Topology, dead kv.NodeID, loads []topology.NodeLoad,
 ) (topology.Change, error) {
 	c, reasons := ctl.pickSpare(top, dead, loads)
 	if c.Kind != "" {
 		return c, nil
 	}
-	c = topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{dead}}
+	c = topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{dead}}
 	if remaining := len(top.AttachedNodes()) - 1; remaining < top.N {
 		reasons = append(reasons, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key",
 			remaining, top.N))
@@ -155,20 +155,20 @@ func (ctl *Controller) planReplaceOrDetach(
 // spareChoice records the spare that was picked to replace a dead node.
 // The forecast (buildForecasts) uses it to show operators the planned replacement in the status.
 type spareChoice struct {
-	dead, spare unkai.NodeID // spare is 0 if no candidate is suitable
-	candidates  []unkai.NodeID
+	dead, spare kv.NodeID // spare is 0 if no candidate is suitable
+	candidates  []kv.NodeID
 	at          time.Time
 }
 
 // pickSpare returns the change that replaces dead with the first suitable spare, or else the reason
 // against each. It records the choice, so that the forecast matches the action.
 func (ctl *Controller) pickSpare(
-	top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad,
+	top *topology.Topology, dead kv.NodeID, loads []topology.NodeLoad,
 ) (topology.Change, []string) {
 	var reasons []string
 	ctl.choice = spareChoice{dead: dead, candidates: ctl.spareNodes(top, dead), at: time.Now()}
 	for _, spare := range ctl.choice.candidates {
-		c := topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{dead, spare}}
+		c := topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{dead, spare}}
 		c, err := checkReplacement(top, c, loads)
 		if err == nil {
 			ctl.choice.spare = spare
@@ -199,9 +199,9 @@ func (ctl *Controller) refreshSpareChoice(ctx context.Context, top *topology.Top
 
 // spareNodes returns the nodes that are waiting to be attached automatically. Those in the dead
 // node's zone come first.
-func (ctl *Controller) spareNodes(top *topology.Topology, dead unkai.NodeID) (out []unkai.NodeID) {
+func (ctl *Controller) spareNodes(top *topology.Topology, dead kv.NodeID) (out []kv.NodeID) {
 	old, _ := top.Node(dead)
-	zoneDistance := map[unkai.NodeID]int{} // never iterated
+	zoneDistance := map[kv.NodeID]int{} // never iterated
 	for _, m := range top.Nodes {
 		if since, ok := ctl.joinedAt[m.ID]; ok && time.Since(since) >= minAttachDelay {
 			out = append(out, m.ID)
@@ -210,7 +210,7 @@ func (ctl *Controller) spareNodes(top *topology.Topology, dead unkai.NodeID) (ou
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b unkai.NodeID) int { return cmp.Compare(zoneDistance[a], zoneDistance[b]) })
+	slices.SortStableFunc(out, func(a, b kv.NodeID) int { return cmp.Compare(zoneDistance[a], zoneDistance[b]) })
 	return out
 }
 

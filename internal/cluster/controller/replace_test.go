@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -23,11 +23,11 @@ type harness struct {
 
 func newHarness(t *testing.T, attached, recognised int) *harness {
 	t.Helper()
-	h := &harness{t: t, nodes: fakeNodes{self: 1, alive: map[unkai.NodeID]bool{}, loads: map[unkai.NodeID]*topology.NodeLoad{}}}
+	h := &harness{t: t, nodes: fakeNodes{self: 1, alive: map[kv.NodeID]bool{}, loads: map[kv.NodeID]*topology.NodeLoad{}}}
 	h.top = topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for i := 2; i <= attached+recognised; i++ {
-		id := unkai.NodeID(i)
+		id := kv.NodeID(i)
 		next, err := h.top.Join(topology.Node{ID: id, Weight: 1})
 		if err != nil {
 			t.Fatal(err)
@@ -61,7 +61,7 @@ func newHarness(t *testing.T, attached, recognised int) *harness {
 }
 
 // killNode makes a node unreachable for all.
-func (h *harness) killNode(id unkai.NodeID) {
+func (h *harness) killNode(id kv.NodeID) {
 	h.nodes.alive[id] = false
 	for _, l := range h.nodes.loads {
 		l.Unreachable = append(l.Unreachable, id)
@@ -98,7 +98,7 @@ func (h *harness) expectBlocked(wantReason string) {
 	}
 }
 
-func (h *harness) expectChange(kind topology.ChangeKind, nodes ...unkai.NodeID) time.Duration {
+func (h *harness) expectChange(kind topology.ChangeKind, nodes ...kv.NodeID) time.Duration {
 	h.t.Helper()
 	c, after := h.firstPlannedChange(time.Minute)
 	if c.Kind != kind || !slices.Equal(c.Nodes, nodes) {
@@ -198,7 +198,7 @@ func TestAutoReplace(t *testing.T) {
 		}},
 		{"a drained node with a pending handoff is also down", 5, 0, func(h *harness) {
 			h.top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
-			next, err := h.top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{5}}, nil, 1, 5)
+			next, err := h.top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{5}}, nil, 1, 5)
 			if err != nil {
 				h.t.Fatal(err)
 			}

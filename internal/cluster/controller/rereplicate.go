@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -50,7 +50,7 @@ func (ctl *Controller) planRereplication(
 	defer ctl.rereplicateCooldown.recordRun(time.Now())
 	c.Kind = topology.KindRebalance
 	loads = ctl.cfg.Nodes.FetchLoads(ctx, top)
-	if slices.ContainsFunc(topology.UnreachableNodes(loads), func(id unkai.NodeID) bool {
+	if slices.ContainsFunc(topology.UnreachableNodes(loads), func(id kv.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Recognised && !slices.Contains(top.HandoffPending(), id)
 	}) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -40,7 +40,7 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 // hasReturned reports whether a node is serving again, or only other nodes reach it. A node that is
 // still starting has not returned, because its disk may have failed.
 // A reachable node that jobs skip because it is slow (isSkipped) counts as returned.
-func (ctl *Controller) hasReturned(ctx context.Context, top *topology.Topology, id unkai.NodeID) bool {
+func (ctl *Controller) hasReturned(ctx context.Context, top *topology.Topology, id kv.NodeID) bool {
 	if ctl.cfg.Nodes.IsReachable(id) {
 		return ctl.cfg.Nodes.InServiceFunc(top)(id) || ctl.isSkipped(id)
 	}
@@ -54,7 +54,7 @@ func (ctl *Controller) hasReturned(ctx context.Context, top *topology.Topology, 
 
 // findWitness returns a node other than this one that reaches node id, or 0. A node that responds
 // reaches itself.
-func (ctl *Controller) findWitness(top *topology.Topology, loads []topology.NodeLoad, id unkai.NodeID) unkai.NodeID {
+func (ctl *Controller) findWitness(top *topology.Topology, loads []topology.NodeLoad, id kv.NodeID) kv.NodeID {
 	for i, l := range loads {
 		if witness := top.Nodes[i].ID; l.Alive && witness != ctl.cfg.Self && !slices.Contains(l.Unreachable, id) {
 			return witness

@@ -6,14 +6,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // A node that returns at any stage of its replacement keeps its buckets and gets the others back.
 func TestReturnedNodeCancelsItsReplacement(t *testing.T) {
-	detach := topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}
-	replace := topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{4, 6}}
+	detach := topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{4}}
+	replace := topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{4, 6}}
 	for _, test := range []struct {
 		name     string
 		c        topology.Change
@@ -75,7 +75,7 @@ func TestReturnDetection(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHarness(t, 5, 0)
 				h.killNode(4)
-				h.startJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, 0)
+				h.startJob(topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{4}}, 0)
 				test.setup(h)
 				if got := h.cancelReplacement(t.Context(), &h.top); got != test.want {
 					t.Errorf("got cancelled = %v", got)
@@ -89,7 +89,7 @@ func TestReturnChecksAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 5, 0)
 		h.killNode(4)
-		h.startJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, 0)
+		h.startJob(topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{4}}, 0)
 		var checks []time.Duration
 		start := time.Now()
 		for before := h.lastReturnCheck; time.Since(start) < 3*returnCheckInterval; time.Sleep(minPollInterval) {

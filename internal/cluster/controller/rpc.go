@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 )
@@ -44,8 +44,8 @@ type NodeReport struct {
 // Members is this node's view of the cluster.
 type Members interface {
 	Topology() *topology.Topology
-	IsReachable(id unkai.NodeID) bool
-	InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
+	IsReachable(id kv.NodeID) bool
+	InServiceFunc(top *topology.Topology) func(kv.NodeID) bool
 }
 
 // Client implements Nodes with calls to the members.
@@ -68,7 +68,7 @@ func (c Client) FetchLoads(ctx context.Context, top *topology.Topology) []topolo
 }
 
 // FetchTransferProgress implements Nodes.
-func (c Client) FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *TransferProgress {
+func (c Client) FetchTransferProgress(ctx context.Context, id kv.NodeID, e kv.Epoch) *TransferProgress {
 	p, err := ProgressMethod.Call(ctx, c.RPC, id, TransferProgress{Epoch: e})
 	if err != nil || p.Epoch != e {
 		return nil
@@ -77,7 +77,7 @@ func (c Client) FetchTransferProgress(ctx context.Context, id unkai.NodeID, e un
 }
 
 // IsStillDraining implements Nodes.
-func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool {
+func (c Client) IsStillDraining(ctx context.Context, id kv.NodeID, e kv.Epoch, timedOut bool) bool {
 	r, _ := ReportMethod.Call(ctx, c.RPC, id, NodeReport{}) // nil on failure; the next poll retries
 	return r.isDraining(e, timedOut, c.Topology().MayHaveEventualRecords())
 }
@@ -86,7 +86,7 @@ func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Ep
 // always-writable keys may exist, a node that has not reached the epoch must remain even after the drain timeout,
 // because it does not know yet that it has to hand off its records. checkDraining does not wait for one that it
 // knows to be unreachable or slow.
-func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, mayHaveEventualRecords bool) bool {
+func (r *NodeReport) isDraining(e kv.Epoch, timedOut, mayHaveEventualRecords bool) bool {
 	if r == nil || r.Epoch < uint32(e) {
 		return !timedOut || mayHaveEventualRecords
 	}

@@ -1,14 +1,14 @@
 package controller
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // bucketSummary caches the facts that require a scan of all buckets in a topology.
 type bucketSummary struct {
 	top             *topology.Topology
-	epoch           unkai.Epoch
+	epoch           kv.Epoch
 	migrating       int  // includes queued buckets
 	pendingDeletes  bool // former replicas still have to delete their copies
 	underReplicated bool

@@ -3,19 +3,19 @@ package homing
 import (
 	"sync"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // Counter counts the client operations that this node has coordinated, and that a home node would attract.
 type Counter struct {
-	self     unkai.NodeID
+	self     kv.NodeID
 	topology func() *topology.Topology
 
 	mu       sync.Mutex // Guards the fields below
 	total    uint64
-	byOrigin map[unkai.NodeID]uint64
+	byOrigin map[kv.NodeID]uint64
 }
 
 // counts are a Counter's totals since its node started.
@@ -24,13 +24,13 @@ type counts struct {
 	Others uint64 `json:"others"`
 }
 
-// forwarder is the unkai.BatchSender of a batch that another process has forwarded.
+// forwarder is the kv.BatchSender of a batch that another process has forwarded.
 type forwarder interface {
-	ForwardedBy() (id unkai.NodeID, isGateway bool)
+	ForwardedBy() (id kv.NodeID, isGateway bool)
 }
 
 // Record counts the operations of a client that this node has completed.
-func (c *Counter) Record(sender unkai.BatchSender, ops []unkai.Op) {
+func (c *Counter) Record(sender kv.BatchSender, ops []kv.Op) {
 	top := &c.topology().View
 	if len(top.Nodes) == 1 {
 		return
@@ -53,7 +53,7 @@ func (c *Counter) Record(sender unkai.BatchSender, ops []unkai.Op) {
 
 // followsHomeNode reports whether routers would send a client's operation to the home node. They send a read to its
 // coordinator if its batch has a write, and then set NoRedirect.
-func followsHomeNode(top *topology.View, op *unkai.Op) bool {
+func followsHomeNode(top *topology.View, op *kv.Op) bool {
 	isDirectRead := command.IsReadOnly(op) && !op.NoRedirect
 	if isDirectRead || op.Background {
 		return false
@@ -65,7 +65,7 @@ func followsHomeNode(top *topology.View, op *unkai.Op) bool {
 	return !place.IsEventual && top.HomeZone(place.Namespace) == ""
 }
 
-func (c *Counter) findOrigin(sender unkai.BatchSender) unkai.NodeID {
+func (c *Counter) findOrigin(sender kv.BatchSender) kv.NodeID {
 	f, isForwarded := sender.(forwarder)
 	if !isForwarded {
 		return c.self
@@ -78,7 +78,7 @@ func (c *Counter) findOrigin(sender unkai.BatchSender) unkai.NodeID {
 }
 
 // countsFor separates the operations with one origin from the others.
-func (c *Counter) countsFor(origin unkai.NodeID) counts {
+func (c *Counter) countsFor(origin kv.NodeID) counts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := c.byOrigin[origin]

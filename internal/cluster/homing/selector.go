@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/homenode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
@@ -34,7 +34,7 @@ var errNoChange = errors.New("nothing to change")
 
 // Config connects a Selector to its node.
 type Config struct {
-	Self           unkai.NodeID
+	Self           kv.NodeID
 	RPC            *rpc.Endpoint
 	Topology       func() *topology.Topology
 	ChangeTopology func(
@@ -61,8 +61,8 @@ type Selector struct {
 
 	// Only Run uses the fields below.
 	rule     homenode.Rule
-	previous map[unkai.NodeID]*counts // The last poll of each running member; nil without a response
-	activity activity                 // At the last poll
+	previous map[kv.NodeID]*counts // The last poll of each running member; nil without a response
+	activity activity              // At the last poll
 }
 
 // activity changes whenever a client operation enters the cluster at this node, or is coordinated by it.
@@ -74,11 +74,11 @@ type activity struct {
 // New must be called before the network starts.
 func New(cfg Config) *Selector {
 	s := &Selector{
-		Counter: Counter{self: cfg.Self, topology: cfg.Topology, byOrigin: map[unkai.NodeID]uint64{}},
+		Counter: Counter{self: cfg.Self, topology: cfg.Topology, byOrigin: map[kv.NodeID]uint64{}},
 		cfg:     cfg,
 		changed: wait.NewSignal(),
 	}
-	countsMethod.Handle(cfg.RPC, func(from unkai.NodeID, _ struct{}) (*counts, error) {
+	countsMethod.Handle(cfg.RPC, func(from kv.NodeID, _ struct{}) (*counts, error) {
 		return new(s.Counter.countsFor(from)), nil
 	})
 	return s
@@ -157,7 +157,7 @@ func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *peers
 	}
 	s.activity = current
 	ids := top.NodeIDs()
-	responses := map[unkai.NodeID]*counts{}
+	responses := map[kv.NodeID]*counts{}
 	for i, response := range countsMethod.CallAll(ctx, s.cfg.RPC, ids, view.IsUp, callTimeout, struct{}{}) {
 		if response != nil || view.IsUp(ids[i]) {
 			responses[ids[i]] = response
@@ -170,7 +170,7 @@ func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *peers
 
 // subtractCounts returns the operations between two polls. The sample is empty if a running member has missed either
 // poll or has restarted in between, because the master's own clients would then seem to send everything.
-func subtractCounts(current, previous map[unkai.NodeID]*counts) (added homenode.Sample) {
+func subtractCounts(current, previous map[kv.NodeID]*counts) (added homenode.Sample) {
 	for id, now := range current {
 		before := previous[id]
 		if now == nil || before == nil {

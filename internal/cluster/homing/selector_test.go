@@ -3,9 +3,9 @@ package homing
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/homenode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
@@ -13,7 +13,7 @@ import (
 
 func TestMayChange(t *testing.T) {
 	var top topology.Topology
-	top.Managers = []unkai.NodeID{1, 2, 3}
+	top.Managers = []kv.NodeID{1, 2, 3}
 	top.HomeNode = 1
 	for name, test := range map[string]struct {
 		states [3]peers.State
@@ -44,7 +44,7 @@ func TestMayChange(t *testing.T) {
 }
 
 func TestSampleNeedsEveryRunningMember(t *testing.T) {
-	type poll = map[unkai.NodeID]*counts
+	type poll = map[kv.NodeID]*counts
 	first, second := poll{1: {Own: 10}, 2: {Others: 10}}, poll{1: {Own: 30}, 2: {Others: 40}}
 	missed := poll{1: {Own: 20}, 2: nil}
 	for name, test := range map[string]struct {

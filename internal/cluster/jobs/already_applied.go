@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -40,13 +40,13 @@ func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 
 // isAlreadyRemoved reports whether c detaches only nodes that were already removed.
 func isAlreadyRemoved(t *topology.View, c topology.Change) bool {
-	isNotRemoved := func(id unkai.NodeID) bool { return !slices.Contains(t.Removed, id) }
+	isNotRemoved := func(id kv.NodeID) bool { return !slices.Contains(t.Removed, id) }
 	return c.Kind == topology.KindDetach && len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, isNotRemoved)
 }
 
 // areAllInState reports whether c lists at least one node and all of them are in state want.
 func areAllInState(t *topology.View, c topology.Change, want topology.NodeState) bool {
-	return len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool {
+	return len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id kv.NodeID) bool {
 		m, ok := t.Node(id)
 		return !ok || m.State != want
 	})
@@ -58,7 +58,7 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 	if j == nil || j.Outcome != topology.JobRunning {
 		return false
 	}
-	isInJob := func(id unkai.NodeID) bool { return slices.Contains(j.Nodes, id) }
+	isInJob := func(id kv.NodeID) bool { return slices.Contains(j.Nodes, id) }
 	switch c.Kind {
 	case topology.KindAttach:
 		return areAllInState(&t.View, c, topology.Attached) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) &&

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -43,7 +43,7 @@ func (o *Operator) clientWarnings(top *topology.View, p *topology.Plan, loads []
 	return out
 }
 
-func isRemovedByPlan(p *topology.Plan, id unkai.NodeID) bool {
+func isRemovedByPlan(p *topology.Plan, id kv.NodeID) bool {
 	switch p.Kind {
 	case topology.KindDetach:
 		return slices.Contains(p.Change.Nodes, id)

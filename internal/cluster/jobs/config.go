@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
@@ -29,17 +29,17 @@ type Managers interface {
 // Nodes reports the state of the cluster's members, including this node.
 type Nodes interface {
 	// IsReachable reports whether a node responds.
-	IsReachable(id unkai.NodeID) bool
+	IsReachable(id kv.NodeID) bool
 	// PeerAddr returns a node's last known address, or "".
-	PeerAddr(id unkai.NodeID) string
+	PeerAddr(id kv.NodeID) string
 	// HostName returns a node's configured host name and peer port, or "".
-	HostName(id unkai.NodeID) string
+	HostName(id kv.NodeID) string
 	// IsFull reports whether a node last reported its store as full.
-	IsFull(id unkai.NodeID) bool
+	IsFull(id kv.NodeID) bool
 	// StoreFaults returns the reports of the nodes whose stores are not intact.
 	StoreFaults() api.ClusterFaults
 	// ClientCount returns the number of clients that a node last reported.
-	ClientCount(id unkai.NodeID) int64
+	ClientCount(id kv.NodeID) int64
 }
 
 // Upgrades manages rolling upgrades of the cluster. See api.Operator.
@@ -50,7 +50,7 @@ type Upgrades interface {
 
 // Config configures an Operator. All fields are required.
 type Config struct {
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Managers Managers
 	Nodes    Nodes
 	Upgrades Upgrades

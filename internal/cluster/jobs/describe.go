@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -286,7 +286,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck, wai
 	// replicas (shrinking).
 	var lackingReplicas, joining, leaving, queued, rejected, shrinking int
 	for b := range top.Buckets {
-		r := top.Route(unkai.Bucket(b))
+		r := top.Route(kv.Bucket(b))
 		switch {
 		case len(top.ReplicaSets[b].Queued) > 0:
 			queued++
@@ -308,12 +308,12 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck, wai
 			}
 		}
 		receivers := r.Members[r.Write.Current.Members.Count():]
-		receiverDown := slices.ContainsFunc(receivers, func(id unkai.NodeID) bool {
+		receiverDown := slices.ContainsFunc(receivers, func(id kv.NodeID) bool {
 			return !o.cfg.Nodes.IsReachable(id)
 		})
 		if receiverDown || liveCurrent < r.Write.Current.Required || liveJoining < r.Write.Joining.Required {
 			lackingReplicas++
-		} else if slices.ContainsFunc(receivers, func(id unkai.NodeID) bool { return slices.Contains(full, id) }) {
+		} else if slices.ContainsFunc(receivers, func(id kv.NodeID) bool { return slices.Contains(full, id) }) {
 			rejected++
 		} else if r.Write.Joining.Members&^r.Write.Current.Members == 0 {
 			shrinking++
@@ -352,8 +352,8 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck, wai
 
 // autoCancelNote returns a note on the auto-cancel timeout if the running job is automatic and
 // waits for an unreachable node. Otherwise it returns "".
-func autoCancelNote(top *topology.Topology, unreachable []unkai.NodeID) string {
-	isUnreachable := func(id unkai.NodeID) bool { return slices.Contains(unreachable, id) }
+func autoCancelNote(top *topology.Topology, unreachable []kv.NodeID) string {
+	isUnreachable := func(id kv.NodeID) bool { return slices.Contains(unreachable, id) }
 	j := top.Job
 	if !j.Auto || j.Paused || j.Outcome != topology.JobRunning || !slices.ContainsFunc(top.AwaitedNodes(), isUnreachable) {
 		return ""

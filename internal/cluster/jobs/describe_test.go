@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -19,14 +19,14 @@ func TestGiveUpWarningNamesNodes(t *testing.T) {
 	if w := planWarnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if the lost data can be recovered") {
 		t.Errorf("%q", w)
 	}
-	p.Change.Nodes = []unkai.NodeID{7, 8}
+	p.Change.Nodes = []kv.NodeID{7, 8}
 	if w := planWarnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if 0000000000000007 or 0000000000000008 can be recovered") {
 		t.Errorf("%q", w)
 	}
 }
 
 func TestWaitReasonsListDeferredBuckets(t *testing.T) {
-	o := New(Config{Nodes: fakeNodes{reachable: map[unkai.NodeID]bool{1: true, 2: true}}, Now: func() int64 { return 0 }})
+	o := New(Config{Nodes: fakeNodes{reachable: map[kv.NodeID]bool{1: true, 2: true}}, Now: func() int64 { return 0 }})
 	top := topology.New(1, 16, 2, 1, 2, topology.Node{ID: 1, Weight: 1})
 	apply := newApplier(t, &top)
 	reasons := func() []string {
@@ -37,20 +37,20 @@ func TestWaitReasonsListDeferredBuckets(t *testing.T) {
 		return slices.ContainsFunc(reasons(), func(s string) bool { return strings.Contains(s, " deferred buckets ") })
 	}
 	apply(top.Join(topology.Node{ID: 2, Weight: 1}))
-	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1))
 	apply(top.AdvanceMigrations(nil, nil, 8, nil), nil)
 	if mentionsDeferred() {
 		t.Errorf("no bucket is deferred, but got %q", reasons())
 	}
-	b := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	b := kv.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
 	next, _ := top.RenewEpochs([]topology.EpochRenewal{{Bucket: b, Epoch: top.Route(b).Epoch}})
 	apply(next, nil)
 	if !mentionsDeferred() {
 		t.Errorf("deferred buckets not listed while others migrate: %q", reasons())
 	}
 	for top.CountMigrating() > 0 {
-		var all []unkai.Bucket
-		for b := range unkai.Bucket(top.Buckets) {
+		var all []kv.Bucket
+		for b := range kv.Bucket(top.Buckets) {
 			all = append(all, b)
 		}
 		apply(top.AdvanceMigrations(all, all, 16, nil), nil)

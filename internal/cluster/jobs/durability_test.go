@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -15,7 +15,7 @@ func TestPlanWarnsAboutLessDurableReceivers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := next.Plan(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil)
+	p, err := next.Plan(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestPlanWarnsAboutLessDurableReceivers(t *testing.T) {
 	} {
 		loads := make([]topology.NodeLoad, 2)
 		for i, s := range []string{test.first, test.second} {
-			loads[i].Node = unkai.NodeID(i + 1)
+			loads[i].Node = kv.NodeID(i + 1)
 			loads[i].Store, loads[i].Sync, _ = strings.Cut(s, " ")
 		}
 		want := ""

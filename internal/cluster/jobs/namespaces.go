@@ -9,10 +9,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/verdict"
 	"unkai/internal/peer/rpc"
@@ -357,7 +357,7 @@ func (o *Operator) countExpectingEmpty(
 }
 
 func (o *Operator) countKeysOnNode(
-	ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest,
+	ctx context.Context, id kv.NodeID, countReq nsstats.CountRequest,
 ) (topology.KeyCount, error) {
 	resp, err := o.pollKeyCount(ctx, id, countReq)
 	if err == nil && resp.Error != "" {
@@ -371,7 +371,7 @@ const countPollInterval = 50 * time.Millisecond
 
 // pollKeyCount polls a node until the node has counted its keys in a namespace.
 func (o *Operator) pollKeyCount(
-	ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest,
+	ctx context.Context, id kv.NodeID, countReq nsstats.CountRequest,
 ) (resp nsstats.CountRequest, err error) {
 	for {
 		resp, err = keyCountMethod.Call(ctx, o.cfg.RPC, id, countReq)

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -27,7 +27,7 @@ func TestLostBucketsAreNotReportedAsBalanced(t *testing.T) {
 	if reason := describeNoOp(&top, c, nil); reason != "the cluster is already balanced; nothing to do" {
 		t.Errorf("%q", reason)
 	}
-	for _, id := range []unkai.NodeID{2, 3} {
+	for _, id := range []kv.NodeID{2, 3} {
 		apply(top.StartNewIncarnation(id))
 	}
 	if reason := describeNoOp(&top, c, nil); top.CountLost() != 16 || !strings.HasPrefix(reason, "16 buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' ") {

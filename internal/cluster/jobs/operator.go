@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -60,7 +60,7 @@ func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (
 		return c, err
 	}
 	if c.Kind == topology.KindDetach && !isAlreadyRemoved(&top.View, c) { // skip nodes that were already removed
-		c.Nodes = slices.DeleteFunc(c.Nodes, func(id unkai.NodeID) bool { return slices.Contains(top.Removed, id) })
+		c.Nodes = slices.DeleteFunc(c.Nodes, func(id kv.NodeID) bool { return slices.Contains(top.Removed, id) })
 	}
 	return c, nil
 }
@@ -226,7 +226,7 @@ func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.Jo
 
 // applyJobAction returns the topology that follows t after an operator's action.
 func (o *Operator) applyJobAction(
-	t *topology.Topology, action api.JobAction, unreachable []unkai.NodeID,
+	t *topology.Topology, action api.JobAction, unreachable []kv.NodeID,
 ) (topology.Topology, error) {
 	switch now := o.cfg.Now(); action.Action {
 	case "pause":

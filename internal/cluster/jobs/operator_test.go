@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/test/peertest"
@@ -49,13 +49,13 @@ func (a reportingNodes) FetchLoads(_ context.Context, top *topology.Topology) []
 // lowest IDs.
 func newTestOperator(t *testing.T, attached, unattached int) (*Operator, *topology.Topology) {
 	t.Helper()
-	c := reportingNodes{fakeNodes{reachable: map[unkai.NodeID]bool{1: true}, full: map[unkai.NodeID]bool{}, peers: map[unkai.NodeID]string{}}}
+	c := reportingNodes{fakeNodes{reachable: map[kv.NodeID]bool{1: true}, full: map[kv.NodeID]bool{}, peers: map[kv.NodeID]string{}}}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	o := New(Config{Managers: fakeManagers{&top}, Nodes: c, FetchLoads: c.FetchLoads, RPC: rpc.NewEndpoint(0, new(peertest.Network)), Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler)})
 	apply := newApplier(t, &top)
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for i := 2; i <= attached+unattached; i++ {
-		id := unkai.NodeID(i)
+		id := kv.NodeID(i)
 		c.reachable[id], c.peers[id] = true, "10.0.0."+id.String()[15:]+":11011"
 		apply(top.Join(topology.Node{ID: id, Weight: 1}))
 		if i <= attached {
@@ -81,13 +81,13 @@ func finishJob(t *testing.T, top *topology.Topology) {
 			apply(next, nil)
 			continue
 		}
-		var all []unkai.Bucket
-		for b := range unkai.Bucket(top.Buckets) {
+		var all []kv.Bucket
+		for b := range kv.Bucket(top.Buckets) {
 			all = append(all, b)
 		}
 		apply(top.AdvanceMigrations(all, all, 16, nil), nil)
 	}
-	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleted := map[kv.Seat][]kv.Bucket{}
 	for _, m := range top.Nodes {
 		deleted[m.Seat] = top.PendingDeletes(m.Seat)
 	}
@@ -101,7 +101,7 @@ func jobRequest(kind string, nodes ...string) api.JobRequest {
 // A change that leaves fewer replicas than the configured W requires --force, with or without a
 // reviewed plan. The plan warns about it and suggests an alternative.
 func TestTooFewReplicasRequireForce(t *testing.T) {
-	two, three, four := unkai.NodeID(2).String(), unkai.NodeID(3).String(), unkai.NodeID(4).String()
+	two, three, four := kv.NodeID(2).String(), kv.NodeID(3).String(), kv.NodeID(4).String()
 	for _, test := range []struct {
 		name              string
 		attached, waiting int
@@ -159,7 +159,7 @@ func TestRepeatedRequestIsNoOp(t *testing.T) {
 			t.Errorf("%+v: %+v %v", req, j, err)
 		}
 	}
-	four, five := unkai.NodeID(4).String(), unkai.NodeID(5).String()
+	four, five := kv.NodeID(4).String(), kv.NodeID(5).String()
 	for _, req := range []api.JobRequest{jobRequest("detach", four), jobRequest("replace", four, five), {Kind: "weigh", Nodes: []string{four}, Weight: 3}} {
 		o, top := newTestOperator(t, 4, 1)
 		j, err := o.StartJob(t.Context(), req)
@@ -177,8 +177,8 @@ func TestRepeatedRequestIsNoOp(t *testing.T) {
 		if _, err := o.PlanJob(t.Context(), jobRequest("weigh", four)); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("weighing a removed node: got %v, want ErrBadRequest", err)
 		}
-		p, err := o.PlanJob(t.Context(), jobRequest("detach", four, unkai.NodeID(3).String()))
-		if err != nil || !slices.Equal(p.Nodes, []string{unkai.NodeID(3).String()}) || p.NoOpReason != "" {
+		p, err := o.PlanJob(t.Context(), jobRequest("detach", four, kv.NodeID(3).String()))
+		if err != nil || !slices.Equal(p.Nodes, []string{kv.NodeID(3).String()}) || p.NoOpReason != "" {
 			t.Errorf("the plan does not detach the remaining node: %+v %v", p, err)
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -15,11 +15,11 @@ func TestOutdatedPlanStartsNoJob(t *testing.T) {
 		o, top := newTestOperator(t, 4, 1)
 		apply := newApplier(t, top)
 		if isCancelling {
-			apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{5}}, nil, 1))
+			apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{5}}, nil, 1))
 			apply(top.CancelJob())
 		}
 		o.cfg.Nodes.(reportingNodes).reachable[4] = false
-		req := jobRequest("detach", unkai.NodeID(4).String())
+		req := jobRequest("detach", kv.NodeID(4).String())
 		req.GiveUpLost = true
 		req.Force = true
 		req.Epoch = uint32(top.Epoch)

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/replication/repair"
@@ -24,11 +24,11 @@ import (
 type repairMessage struct {
 	ID      uint64         `json:"id"`
 	Start   bool           `json:"begin,omitempty"`
-	Buckets []unkai.Bucket `json:"buckets,omitempty"` // empty means all
+	Buckets []kv.Bucket    `json:"buckets,omitempty"` // empty means all
 	Report  *repair.Report `json:"account,omitempty"`
 }
 
-func (o *Operator) handleRepair(_ unkai.NodeID, msg repairMessage) (*repairMessage, error) {
+func (o *Operator) handleRepair(_ kv.NodeID, msg repairMessage) (*repairMessage, error) {
 	r := o.cfg.Repairer()
 	if r == nil {
 		return &repairMessage{ID: msg.ID}, nil
@@ -56,7 +56,7 @@ func (o *Operator) StartRepair(ctx context.Context, req api.RepairRequest) (api.
 		if *req.Bucket < 0 || *req.Bucket >= top.Buckets {
 			return api.RepairRun{}, fmt.Errorf("%w: the bucket must be from 0 to %d", api.ErrBadRequest, top.Buckets-1)
 		}
-		msg.Buckets = []unkai.Bucket{unkai.Bucket(*req.Bucket)}
+		msg.Buckets = []kv.Bucket{kv.Bucket(*req.Bucket)}
 	}
 	var err error
 	if msg.ID, err = o.cfg.NewRepairID(); err != nil {
@@ -109,7 +109,7 @@ type repairResult struct {
 func (o *Operator) collectRepairReports(
 	ctx context.Context, top *topology.View, msg repairMessage,
 ) (api.RepairRun, error) {
-	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id unkai.NodeID) repairResult {
+	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id kv.NodeID) repairResult {
 		req := msg
 		if id == o.cfg.Self {
 			req.Start = false // StartRepair has started it here
@@ -158,7 +158,7 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 		out.Rounds += result.Rounds
 		out.Failed += result.Failed
 		out.Bytes += result.Bytes
-		for b := range unkai.Bucket(top.Buckets) {
+		for b := range kv.Bucket(top.Buckets) {
 			if result.Differed.Has(b) {
 				differed.Add(b)
 			}
@@ -170,7 +170,7 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 	out.StartedAt, out.Differed = earliest.StartedAt, differed.Len()
 	buckets := earliest.Buckets
 	if buckets == nil {
-		for b := range unkai.Bucket(top.Buckets) {
+		for b := range kv.Bucket(top.Buckets) {
 			buckets = append(buckets, b)
 		}
 	}
@@ -195,7 +195,7 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
 // It adds an equal bucket to busy if clients wrote to it during every comparison.
 func (o *Operator) addBucketOutcome(
-	top *topology.View, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet,
+	top *topology.View, b kv.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet,
 ) {
 	isCorruptThere := func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }
 	if i := slices.IndexFunc(results, isCorruptThere); i >= 0 {
@@ -235,7 +235,7 @@ func (o *Operator) addBucketOutcome(
 	addUnrepaired(out, b, reason)
 }
 
-func addUnrepaired(out *api.RepairRun, b unkai.Bucket, reason string) {
+func addUnrepaired(out *api.RepairRun, b kv.Bucket, reason string) {
 	at := slices.IndexFunc(out.Unrepaired, func(u api.UnrepairedBuckets) bool { return u.Reason == reason })
 	if at < 0 {
 		at = len(out.Unrepaired)

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -15,7 +15,7 @@ import (
 // one address, because a machine that has lost its disk joins again with a new ID.
 
 // resolveNodes returns the nodes that a job request names.
-func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
+func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []kv.NodeID, err error) {
 	for i, name := range req.Nodes {
 		found := o.findMembers(&top.View, name)
 		if len(found) > 1 && o.isOneAddress(found, name) {
@@ -32,19 +32,19 @@ func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out
 
 // ResolveNode returns the current or former member that name denotes. If several members were seen at
 // that address, it returns the one that is unreachable, because the name comes from 'unkai recover --lost'.
-func (o *Operator) ResolveNode(top *topology.Topology, name string) (unkai.NodeID, error) {
+func (o *Operator) ResolveNode(top *topology.Topology, name string) (kv.NodeID, error) {
 	found := o.findMembers(&top.View, name)
 	if len(found) > 1 && o.isOneAddress(found, name) {
-		found = selectOne(found, func(id unkai.NodeID) bool { return !o.cfg.Nodes.IsReachable(id) })
+		found = selectOne(found, func(id kv.NodeID) bool { return !o.cfg.Nodes.IsReachable(id) })
 	}
 	return o.requireOneNode(&top.View, name, found)
 }
 
 // isOneAddress reports whether name denotes the same address for all nodes in found. A short name can
 // also match nodes in different domains or on different ports, and then only the operator can choose.
-func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {
+func (o *Operator) isOneAddress(found []kv.NodeID, name string) bool {
 	nodes := o.cfg.Nodes
-	return !slices.ContainsFunc(found, func(id unkai.NodeID) bool {
+	return !slices.ContainsFunc(found, func(id kv.NodeID) bool {
 		if !o.hasAddress(id, name) {
 			return true
 		}
@@ -63,7 +63,7 @@ func hasIP(addr, name string) bool {
 }
 
 // selectForJob chooses the node for req.Nodes[i] among nodes that share an address.
-func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequest, i int) []unkai.NodeID {
+func selectForJob(top *topology.Topology, found []kv.NodeID, req *api.JobRequest, i int) []kv.NodeID {
 	isDetach := req.Kind == string(topology.KindDetach)
 	if req.Kind == string(topology.KindReplace) {
 		// req.Nodes is the old node, then the new one.
@@ -76,21 +76,21 @@ func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequ
 	}
 	// A detach with DiskLost means the retired node. Other jobs mean the node that is not retired.
 	retired := top.RetiredNodes()
-	return selectOne(found, func(id unkai.NodeID) bool { return slices.Contains(retired, id) == isDetach })
+	return selectOne(found, func(id kv.NodeID) bool { return slices.Contains(retired, id) == isDetach })
 }
 
 // selectForReplace chooses between the old and the new node of a machine that has lost its disk.
 // Both have the same address, but only the new one is empty (topology.Recognised).
-func selectForReplace(top *topology.View, found []unkai.NodeID, wantEmpty bool) []unkai.NodeID {
-	return selectOne(found, func(id unkai.NodeID) bool {
+func selectForReplace(top *topology.View, found []kv.NodeID, wantEmpty bool) []kv.NodeID {
+	return selectOne(found, func(id kv.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Leaving && (m.State == topology.Recognised) == wantEmpty
 	})
 }
 
 // selectOne returns the only node in found that matches, or else found.
-func selectOne(found []unkai.NodeID, matches func(unkai.NodeID) bool) []unkai.NodeID {
-	selected := slices.DeleteFunc(slices.Clone(found), func(id unkai.NodeID) bool { return !matches(id) })
+func selectOne(found []kv.NodeID, matches func(kv.NodeID) bool) []kv.NodeID {
+	selected := slices.DeleteFunc(slices.Clone(found), func(id kv.NodeID) bool { return !matches(id) })
 	if len(selected) == 1 {
 		return selected
 	}
@@ -99,20 +99,20 @@ func selectOne(found []unkai.NodeID, matches func(unkai.NodeID) bool) []unkai.No
 
 // findMembers returns the members that name denotes. A full ID takes precedence over an address or
 // host name, and those over an ID prefix: "db2" is also a hexadecimal number.
-func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
-	var byPrefix, byAddr []unkai.NodeID
+func (o *Operator) findMembers(top *topology.View, name string) []kv.NodeID {
+	var byPrefix, byAddr []kv.NodeID
 	for _, m := range top.Nodes {
 		switch id := m.ID.String(); {
 		case name == "":
 		case id == name:
-			return []unkai.NodeID{m.ID}
+			return []kv.NodeID{m.ID}
 		case o.hasAddress(m.ID, name):
 			byAddr = append(byAddr, m.ID)
 		case isIDPrefix(m.ID, name):
 			byPrefix = append(byPrefix, m.ID)
 		}
 	}
-	hadAddress := func(id unkai.NodeID) bool { return o.hasAddress(id, name) }
+	hadAddress := func(id kv.NodeID) bool { return o.hasAddress(id, name) }
 	if len(byAddr) > 0 || slices.ContainsFunc(top.Removed, hadAddress) {
 		return byAddr
 	}
@@ -122,13 +122,13 @@ func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
 // minIDPrefixLen keeps a short name that denotes no node, such as "3" or "db5", from matching an ID by chance.
 const minIDPrefixLen = 4
 
-func isIDPrefix(id unkai.NodeID, name string) bool {
+func isIDPrefix(id kv.NodeID, name string) bool {
 	return len(name) >= minIDPrefixLen && strings.HasPrefix(id.String(), name)
 }
 
 // hasAddress reports whether name is a node's peer address or host name. The port, and the domain of
 // a host name, are optional.
-func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
+func (o *Operator) hasAddress(id kv.NodeID, name string) bool {
 	if name == "" {
 		return false
 	}
@@ -150,7 +150,7 @@ func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
 }
 
 // requireOneNode returns the only node in found. If there is none, it searches the removed nodes.
-func (o *Operator) requireOneNode(top *topology.View, name string, found []unkai.NodeID) (unkai.NodeID, error) {
+func (o *Operator) requireOneNode(top *topology.View, name string, found []kv.NodeID) (kv.NodeID, error) {
 	switch {
 	case len(found) == 1:
 		return found[0], nil

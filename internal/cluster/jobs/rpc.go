@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
@@ -33,13 +33,13 @@ var errStarting = errors.New("the node is starting")
 // network starts.
 func (o *Operator) RegisterHandlers() {
 	repairMethod.Handle(o.cfg.RPC, o.handleRepair)
-	keyCountMethod.Handle(o.cfg.RPC, func(_ unkai.NodeID, req nsstats.CountRequest) (nsstats.CountRequest, error) {
+	keyCountMethod.Handle(o.cfg.RPC, func(_ kv.NodeID, req nsstats.CountRequest) (nsstats.CountRequest, error) {
 		if c := o.cfg.KeyCounter(); c != nil {
 			return c.HandleCount(req)
 		}
 		return req, errStarting
 	})
-	namespacesMethod.Handle(o.cfg.RPC, func(from unkai.NodeID, _ rpc.Empty) (*nsstats.Report, error) {
+	namespacesMethod.Handle(o.cfg.RPC, func(from kv.NodeID, _ rpc.Empty) (*nsstats.Report, error) {
 		if c := o.cfg.KeyCounter(); c != nil {
 			return new(c.Report()), nil
 		}
@@ -48,7 +48,7 @@ func (o *Operator) RegisterHandlers() {
 		}
 		return nil, errStarting
 	})
-	indexesMethod.Handle(o.cfg.RPC, func(unkai.NodeID, rpc.Empty) (*indexes.Report, error) {
+	indexesMethod.Handle(o.cfg.RPC, func(kv.NodeID, rpc.Empty) (*indexes.Report, error) {
 		if m := o.cfg.Indexes(); m != nil {
 			return new(m.Report()), nil
 		}

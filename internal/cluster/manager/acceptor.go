@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 )
@@ -25,7 +25,7 @@ const (
 // request is an RPC between managers. These RPCs are rare, so they use JSON.
 type request struct {
 	Action string       `json:"do"`
-	Epoch  unkai.Epoch  `json:"epoch,omitempty"` // the epoch being decided
+	Epoch  kv.Epoch     `json:"epoch,omitempty"` // the epoch being decided
 	Ballot paxos.Ballot `json:"ballot"`
 	Value  []byte       `json:"value,omitempty"`
 	// KnownVersion is the sender's topology. In a vote, it is the one that precedes Epoch.
@@ -33,7 +33,7 @@ type request struct {
 	// Update holds an announced topology, or the changes that the receiver reported missing.
 	Update *update `json:"news,omitempty"`
 	// ForwardTo lists the nodes to which the receiver should forward Update.
-	ForwardTo []unkai.NodeID `json:"pass,omitempty"`
+	ForwardTo []kv.NodeID `json:"pass,omitempty"`
 }
 
 // response is the reply to a request. Update holds changes that the caller lacks. NeedsUpdateFrom
@@ -52,7 +52,7 @@ type response struct {
 }
 
 // Serve handles a request from another node's manager. Votes are durable before it returns.
-func (m *Manager) Serve(_ unkai.NodeID, text []byte) []byte {
+func (m *Manager) Serve(_ kv.NodeID, text []byte) []byte {
 	var req request
 	resp := response{}
 	if err := json.Unmarshal(text, &req); err != nil {

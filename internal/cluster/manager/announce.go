@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -18,7 +18,7 @@ const announceFanout = 16
 // announceDecision sends a committed topology to all nodes of it and of base. A node that misses it
 // fetches it later.
 func (m *Manager) announceDecision(base *topology.Topology, d *decision) {
-	var others []unkai.NodeID
+	var others []kv.NodeID
 	for _, n := range slices.Concat(d.next.Nodes, base.Nodes) {
 		if n.ID != m.cfg.Self && !slices.Contains(others, n.ID) {
 			others = append(others, n.ID)
@@ -36,7 +36,7 @@ func (m *Manager) announceDecision(base *topology.Topology, d *decision) {
 
 // broadcastUpdate sends upd, which produces t, to nodes in the background. It returns false if the
 // manager is closed.
-func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology.Topology) bool {
+func (m *Manager) broadcastUpdate(nodes []kv.NodeID, upd *update, t *topology.Topology) bool {
 	if !m.tryStartTask() {
 		return false
 	}
@@ -61,7 +61,7 @@ func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology
 
 // splitIntoBranches splits nodes into at most announceFanout branches. The first node of a branch forwards to the
 // rest, and that role rotates with the epoch.
-func splitIntoBranches(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
+func splitIntoBranches(nodes []kv.NodeID, e kv.Epoch) (out [][]kv.NodeID) {
 	for i := range min(len(nodes), announceFanout) {
 		branch := nodes[i*len(nodes)/announceFanout : (i+1)*len(nodes)/announceFanout]
 		if len(nodes) <= announceFanout {
@@ -75,7 +75,7 @@ func splitIntoBranches(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeI
 
 // sendUpdate sends upd to a node and reports whether the node will forward it to others.
 func (m *Manager) sendUpdate(
-	id unkai.NodeID, others []unkai.NodeID, upd *update, t *topology.Topology,
+	id kv.NodeID, others []kv.NodeID, upd *update, t *topology.Topology,
 ) (forwarded bool) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Timeout)
 	defer cancel()
@@ -92,7 +92,7 @@ func (m *Manager) sendUpdate(
 	return err == nil && resp.Forwarded
 }
 
-func (m *Manager) sendAnnouncement(ctx context.Context, id unkai.NodeID, req request) (response, error) {
+func (m *Manager) sendAnnouncement(ctx context.Context, id kv.NodeID, req request) (response, error) {
 	text, err := json.Marshal(req)
 	if err != nil {
 		return response{}, fmt.Errorf("send a topology: %w", err)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -13,7 +13,7 @@ import (
 func TestAnnouncementsAreForwarded(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for name, c := range map[string]struct {
-		nodes               unkai.NodeID
+		nodes               kv.NodeID
 		cut, old, maxDirect int // maxDirect: announcements that node 1 may send itself
 	}{
 		"few":                           {nodes: 17, maxDirect: 16},
@@ -26,8 +26,8 @@ func TestAnnouncementsAreForwarded(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newRecordingCluster(t, c.nodes)
 			defer n.close()
-			n.old = map[unkai.NodeID]bool{}
-			for id := unkai.NodeID(2); id <= c.nodes; id++ {
+			n.old = map[kv.NodeID]bool{}
+			for id := kv.NodeID(2); id <= c.nodes; id++ {
 				n.cut[id] = c.cut > 0 && int(id)%c.cut == 0
 				n.old[id] = c.old > 0 && int(id)%c.old == 0
 			}

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -24,20 +24,20 @@ type lossyCluster struct {
 	mu       sync.Mutex
 	rng      *rand.Rand
 	loss     float64
-	isolated map[unkai.NodeID]bool
-	all      map[unkai.NodeID]*manager.Manager
-	files    map[unkai.NodeID][2]*memFile
-	chain    map[unkai.Epoch]string // every topology that any node has installed
+	isolated map[kv.NodeID]bool
+	all      map[kv.NodeID]*manager.Manager
+	files    map[kv.NodeID][2]*memFile
+	chain    map[kv.Epoch]string // every topology that any node has installed
 }
 
 func newLossyCluster(t *testing.T, seed uint64, nodes int) *lossyCluster {
 	c := &lossyCluster{
-		t: t, rng: rand.New(rand.NewPCG(seed, 1)), isolated: map[unkai.NodeID]bool{}, all: map[unkai.NodeID]*manager.Manager{},
-		files: map[unkai.NodeID][2]*memFile{}, chain: map[unkai.Epoch]string{},
+		t: t, rng: rand.New(rand.NewPCG(seed, 1)), isolated: map[kv.NodeID]bool{}, all: map[kv.NodeID]*manager.Manager{},
+		files: map[kv.NodeID][2]*memFile{}, chain: map[kv.Epoch]string{},
 	}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var ids []unkai.NodeID
-	for id := unkai.NodeID(2); id <= unkai.NodeID(nodes); id++ {
+	var ids []kv.NodeID
+	for id := kv.NodeID(2); id <= kv.NodeID(nodes); id++ {
 		var err error
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
@@ -48,14 +48,14 @@ func newLossyCluster(t *testing.T, seed uint64, nodes int) *lossyCluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for id := unkai.NodeID(1); id <= unkai.NodeID(nodes); id++ {
+	for id := kv.NodeID(1); id <= kv.NodeID(nodes); id++ {
 		c.files[id] = [2]*memFile{{}, {}}
 		c.startNode(id, top)
 	}
 	return c
 }
 
-func (c *lossyCluster) startNode(id unkai.NodeID, first topology.Topology) {
+func (c *lossyCluster) startNode(id kv.NodeID, first topology.Topology) {
 	m, err := manager.Open(manager.Config{
 		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Call: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.checkAgreement(id) }, Timeout: time.Second,
@@ -74,7 +74,7 @@ func (c *lossyCluster) startNode(id unkai.NodeID, first topology.Topology) {
 }
 
 // checkAgreement checks that a node's topology matches what other nodes installed for that epoch.
-func (c *lossyCluster) checkAgreement(id unkai.NodeID) {
+func (c *lossyCluster) checkAgreement(id kv.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.all[id]
@@ -89,7 +89,7 @@ func (c *lossyCluster) checkAgreement(id unkai.NodeID) {
 	c.chain[top.Epoch] = text
 }
 
-func (c *lossyCluster) setIsolated(id unkai.NodeID, isolated bool) {
+func (c *lossyCluster) setIsolated(id kv.NodeID, isolated bool) {
 	c.mu.Lock()
 	c.isolated[id] = isolated
 	c.mu.Unlock()
@@ -97,8 +97,8 @@ func (c *lossyCluster) setIsolated(id unkai.NodeID, isolated bool) {
 
 var errLost = errors.New("lost")
 
-func (c *lossyCluster) connect(from unkai.NodeID) manager.CallFunc {
-	return func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+func (c *lossyCluster) connect(from kv.NodeID) manager.CallFunc {
+	return func(ctx context.Context, to kv.NodeID, req []byte) ([]byte, error) {
 		c.mu.Lock()
 		requestDelay, responseDelay := c.rng.IntN(20), c.rng.IntN(20)
 		requestLost, responseLost := c.rng.Float64() < c.loss, c.rng.Float64() < c.loss
@@ -123,7 +123,7 @@ func (c *lossyCluster) connect(from unkai.NodeID) manager.CallFunc {
 func (c *lossyCluster) close() {
 	c.mu.Lock()
 	all := c.all
-	c.all = map[unkai.NodeID]*manager.Manager{}
+	c.all = map[kv.NodeID]*manager.Manager{}
 	c.mu.Unlock()
 	for _, m := range all {
 		if err := m.Close(); err != nil {
@@ -142,12 +142,12 @@ func TestDuellingProposers(t *testing.T) {
 			defer c.close()
 			c.loss = 0.05
 			var mu sync.Mutex
-			var done, inDoubt []unkai.NodeID
+			var done, inDoubt []kv.NodeID
 			var wg sync.WaitGroup
-			for id := unkai.NodeID(1); id <= 5; id++ {
+			for id := kv.NodeID(1); id <= 5; id++ {
 				wg.Go(func() {
 					for i := range 4 {
-						joins := 100*id + unkai.NodeID(i)
+						joins := 100*id + kv.NodeID(i)
 						ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 						_, err := c.all[id].ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 							return t.Join(topology.Node{ID: joins, Weight: 1})
@@ -169,7 +169,7 @@ func TestDuellingProposers(t *testing.T) {
 			c.loss = 0
 			c.mu.Unlock()
 			time.Sleep(time.Minute)
-			last := unkai.NodeID(1)
+			last := kv.NodeID(1)
 			for id, m := range c.all {
 				if m.Topology().Epoch > c.all[last].Topology().Epoch {
 					last = id
@@ -183,7 +183,7 @@ func TestDuellingProposers(t *testing.T) {
 					t.Errorf("node %d is in epoch %d", id, m.Topology().Epoch)
 				}
 			}
-			var joined []unkai.NodeID
+			var joined []kv.NodeID
 			for _, n := range c.all[last].Topology().Nodes {
 				if n.ID >= 100 {
 					joined = append(joined, n.ID)
@@ -210,7 +210,7 @@ func TestDuellingProposers(t *testing.T) {
 	}
 }
 
-func joinNode(t *testing.T, m *manager.Manager, id unkai.NodeID, limit time.Duration) error {
+func joinNode(t *testing.T, m *manager.Manager, id kv.NodeID, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
@@ -241,14 +241,14 @@ func TestMajorityDecides(t *testing.T) {
 		}
 		c.setIsolated(3, false)
 		c.close()
-		for id := unkai.NodeID(1); id <= 3; id++ {
+		for id := kv.NodeID(1); id <= 3; id++ {
 			c.startNode(id, topology.Topology{})
 		}
 		if err := joinNode(t, c.all[3], 51, 5*time.Second); err != nil {
 			t.Errorf("after a restart, at a node that missed a change: %v", err)
 		}
 		top := c.all[3].Topology()
-		for _, id := range []unkai.NodeID{50, 51} {
+		for _, id := range []kv.NodeID{50, 51} {
 			if _, ok := top.Node(id); !ok {
 				t.Errorf("node %d is missing", id)
 			}
@@ -293,7 +293,7 @@ func TestAbandonedProposalIsFinished(t *testing.T) {
 		c := newLossyCluster(t, 3, 3)
 		defer c.close()
 		c.loss = 0.6
-		for i := range unkai.NodeID(30) {
+		for i := range kv.NodeID(30) {
 			_ = joinNode(t, c.all[1+i%3], 200+i, 300*time.Millisecond) // most of them fail halfway
 		}
 		c.mu.Lock()

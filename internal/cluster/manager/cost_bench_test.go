@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/child"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -56,8 +56,8 @@ func (d diskFile) Save(b []byte) error {
 
 // connectDirectly calls other managers in the same process. sent counts the requests, and the bytes
 // in both directions.
-func connectDirectly(from unkai.NodeID, all map[unkai.NodeID]*manager.Manager, sent *[2]atomic.Int64) manager.CallFunc {
-	return func(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+func connectDirectly(from kv.NodeID, all map[kv.NodeID]*manager.Manager, sent *[2]atomic.Int64) manager.CallFunc {
+	return func(_ context.Context, to kv.NodeID, req []byte) ([]byte, error) {
 		m := all[to]
 		if m == nil {
 			return nil, errLost
@@ -75,15 +75,15 @@ func BenchmarkChange(b *testing.B) {
 	for _, buckets := range []int{1024, 65536} {
 		b.Run(fmt.Sprintf("%d buckets", buckets), func(b *testing.B) {
 			top := topology.New(1, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-			for id := unkai.NodeID(2); id <= 6; id++ {
+			for id := kv.NodeID(2); id <= 6; id++ {
 				var err error
 				if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 					b.Fatal(err)
 				}
 			}
-			all := make([]unkai.Bucket, buckets)
+			all := make([]kv.Bucket, buckets)
 			for i := range all {
-				all[i] = unkai.Bucket(i)
+				all[i] = kv.Bucket(i)
 			}
 			top, err := top.Attach(2, 3, 4)
 			if err != nil {
@@ -91,20 +91,20 @@ func BenchmarkChange(b *testing.B) {
 			}
 			top = top.AdvanceMigrations(all, nil, 0, nil)
 			top = top.AdvanceMigrations(nil, all, 0, nil)
-			deleted := map[unkai.Seat][]unkai.Bucket{}
-			for seat := unkai.Seat(1); seat <= 6; seat++ {
+			deleted := map[kv.Seat][]kv.Bucket{}
+			for seat := kv.Seat(1); seat <= 6; seat++ {
 				deleted[seat] = top.PendingDeletes(seat)
 			}
 			top = top.ConfirmDeletes(deleted)
-			if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{5, 6}}, nil, 1); err != nil {
+			if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{5, 6}}, nil, 1); err != nil {
 				b.Fatal(err)
 			}
-			top.Managers = []unkai.NodeID{1, 2, 3}
+			top.Managers = []kv.NodeID{1, 2, 3}
 			var saves, sent [2]atomic.Int64
 			var mu sync.Mutex
 			changed := sync.NewCond(&mu)
-			ms := map[unkai.NodeID]*manager.Manager{}
-			for id := unkai.NodeID(1); id <= 6; id++ {
+			ms := map[kv.NodeID]*manager.Manager{}
+			for id := kv.NodeID(1); id <= 6; id++ {
 				dir := b.TempDir()
 				first := top
 				m, err := manager.Open(manager.Config{

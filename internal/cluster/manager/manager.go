@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
@@ -27,11 +27,11 @@ type File interface {
 }
 
 // CallFunc sends a request to the manager of another node. It returns when ctx ends.
-type CallFunc func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
+type CallFunc func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error)
 
 // Config configures a Manager.
 type Config struct {
-	Self unkai.NodeID
+	Self kv.NodeID
 	// TopologyFile holds the newest known topology. PaxosFile holds the acceptor state for the next
 	// one.
 	TopologyFile, PaxosFile File
@@ -48,7 +48,7 @@ type Config struct {
 	OnTopologyChange func()
 	// OnUnsavedTopology and OnUnsavedVote, if set, are called when a committed topology or a vote could not
 	// be saved. They must not call the manager. retry repeats the write.
-	OnUnsavedTopology func(current unkai.Epoch, err error, retry func() error)
+	OnUnsavedTopology func(current kv.Epoch, err error, retry func() error)
 	OnUnsavedVote     func(err error, retry func() error)
 	// Retries receives the failures of scheduled flushes. It may be nil.
 	Retries *retries.Tracker

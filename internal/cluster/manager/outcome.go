@@ -3,7 +3,7 @@ package manager
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -11,7 +11,7 @@ import (
 // enough, because other nodes may commit later epochs before the proposer retries. The Paxos proposer (proposer.go)
 // needs the outcome so that it does not apply its change twice.
 type outcome struct {
-	epoch  unkai.Epoch
+	epoch  kv.Epoch
 	chosen version // zero until the topology of that epoch is known
 }
 

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -32,7 +32,7 @@ func TestOutcomeAfterLaterChanges(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net, first := newFilteredCluster(t, 3)
-				net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+				net.setRule(func(from, to kv.NodeID, do string) (bool, bool) {
 					switch {
 					case from == 1 && do == "accept":
 						return tc.chosen && to == 2, false
@@ -62,7 +62,7 @@ func TestOutcomeAfterLaterChanges(t *testing.T) {
 					}
 					time.Sleep(10 * time.Millisecond)
 				}
-				net.setRule(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 50, true })
+				net.setRule(func(_, to kv.NodeID, _ string) (bool, bool) { return to != 50, true })
 				if err := <-changed; !errors.Is(err, tc.wantErr) {
 					t.Errorf("got error %v, want %v", err, tc.wantErr)
 				}

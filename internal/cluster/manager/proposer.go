@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 )
@@ -180,7 +180,7 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 // reserveBallot durably promises b to this node's own acceptor, so that the node never proposes two
 // values at one ballot, even after a restart or if it is not a manager. A manager has usually made
 // that promise already, in response to its own prepare.
-func (m *Manager) reserveBallot(epoch unkai.Epoch, b paxos.Ballot) error {
+func (m *Manager) reserveBallot(epoch kv.Epoch, b paxos.Ballot) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.ensurePersisted(); err != nil {
@@ -236,7 +236,7 @@ func (m *Manager) runPhase(ctx context.Context, p *attempt, req request) (newer 
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	type reply struct {
-		from unkai.NodeID
+		from kv.NodeID
 		resp response
 		err  error
 	}
@@ -292,7 +292,7 @@ func (m *Manager) runPhase(ctx context.Context, p *attempt, req request) (newer 
 
 // callManager sends req to another manager. If that manager is behind, callManager retries once
 // with the missing changes attached.
-func (m *Manager) callManager(ctx context.Context, to unkai.NodeID, req request) (response, error) {
+func (m *Manager) callManager(ctx context.Context, to kv.NodeID, req request) (response, error) {
 	text, err := json.Marshal(req)
 	if err != nil {
 		return response{}, err
@@ -313,7 +313,7 @@ func (m *Manager) callManager(ctx context.Context, to unkai.NodeID, req request)
 	return m.callEncoded(ctx, to, text)
 }
 
-func (m *Manager) callEncoded(ctx context.Context, to unkai.NodeID, text []byte) (response, error) {
+func (m *Manager) callEncoded(ctx context.Context, to kv.NodeID, text []byte) (response, error) {
 	reply, err := m.cfg.Call(ctx, to, text)
 	if err != nil {
 		return response{}, err

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -19,14 +19,14 @@ func TestReproposedChangeSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, top := newFilteredCluster(t, 4)
 		ms := top.Managers
-		x := unkai.NodeID(1)
+		x := kv.NodeID(1)
 		for slices.Contains(ms, x) {
 			x++
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		// Only the first manager accepts, and its response is lost.
-		net.setRule(func(_, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(_, to kv.NodeID, do string) (bool, bool) {
 			return do == "prepare" || to == ms[0], do == "prepare"
 		})
 		changed := make(chan error, 1)
@@ -45,7 +45,7 @@ func TestReproposedChangeSucceeds(t *testing.T) {
 		}
 		// The second manager finds the value and proposes it again, but only its own acceptor
 		// accepts.
-		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to kv.NodeID, do string) (bool, bool) {
 			ok := from == ms[1] && to == ms[0] && do == "prepare"
 			return ok, ok
 		})
@@ -55,7 +55,7 @@ func TestReproposedChangeSucceeds(t *testing.T) {
 		if !net.all[ms[1]].HasPendingProposal() {
 			t.Fatal("the second manager has not accepted")
 		}
-		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to kv.NodeID, do string) (bool, bool) {
 			ok := from == x && to != ms[0] && do != "tell"
 			return ok, ok
 		})
@@ -75,7 +75,7 @@ func TestReproposedFlushIsNotMistakenForOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, _ := newFilteredCluster(t, 3)
 		// Nodes 1 and 3 accept the first flush, but only node 1 learns that it was chosen.
-		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to kv.NodeID, do string) (bool, bool) {
 			ok := from == 1 && to == 3 && do != "tell"
 			return ok, ok
 		})
@@ -85,7 +85,7 @@ func TestReproposedFlushIsNotMistakenForOwn(t *testing.T) {
 		first := net.all[1].Topology().FlushEpoch
 		// Node 2 finds that flush at node 3, and its first accept request is lost.
 		var accepts atomic.Int32
-		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to kv.NodeID, do string) (bool, bool) {
 			ok := from == 2 && to == 3 && (do != "accept" || accepts.Add(1) > 1)
 			return ok, ok
 		})
@@ -117,7 +117,7 @@ func (f *slowFile) Save(b []byte) error {
 func TestSlowManagerFinishesOwnProposal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, _ := newFilteredCluster(t, 3)
-		net.setRule(func(_, _ unkai.NodeID, do string) (bool, bool) { return do == "prepare", do == "prepare" })
+		net.setRule(func(_, _ kv.NodeID, do string) (bool, bool) { return do == "prepare", do == "prepare" })
 		m := net.all[1]
 		short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
@@ -127,7 +127,7 @@ func TestSlowManagerFinishesOwnProposal(t *testing.T) {
 		if !errors.Is(err, manager.ErrInDoubt) || !m.HasPendingProposal() {
 			t.Fatalf("got %v, want a pending proposal", err)
 		}
-		net.setRule(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 50, true })
+		net.setRule(func(_, to kv.NodeID, _ string) (bool, bool) { return to != 50, true })
 		net.paxosFiles[1].delay.Store(int64(100 * time.Millisecond))
 		if err := m.FinishProposal(t.Context()); err != nil {
 			t.Fatal(err)

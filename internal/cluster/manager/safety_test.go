@@ -12,25 +12,25 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // filteredCluster delivers only the requests and responses that its rule allows.
 type filteredCluster struct {
-	paxosFiles map[unkai.NodeID]*slowFile
-	all        map[unkai.NodeID]*manager.Manager
-	rule       atomic.Pointer[func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)]
+	paxosFiles map[kv.NodeID]*slowFile
+	all        map[kv.NodeID]*manager.Manager
+	rule       atomic.Pointer[func(from, to kv.NodeID, do string) (deliverRequest, deliverResponse bool)]
 }
 
 // setRule may be called while requests are in flight.
-func (c *filteredCluster) setRule(rule func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)) {
+func (c *filteredCluster) setRule(rule func(from, to kv.NodeID, do string) (deliverRequest, deliverResponse bool)) {
 	c.rule.Store(&rule)
 }
 
-func (c *filteredCluster) connect(from unkai.NodeID) manager.CallFunc {
-	return func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+func (c *filteredCluster) connect(from kv.NodeID) manager.CallFunc {
+	return func(ctx context.Context, to kv.NodeID, req []byte) ([]byte, error) {
 		var head struct {
 			Do string `json:"do"`
 		}
@@ -53,12 +53,12 @@ func (c *filteredCluster) connect(from unkai.NodeID) manager.CallFunc {
 
 // newFilteredCluster starts the given number of attached nodes. The topology has many buckets,
 // because its size limits the history of deltas.
-func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, topology.Topology) {
+func newFilteredCluster(t *testing.T, nodes kv.NodeID) (*filteredCluster, topology.Topology) {
 	t.Helper()
 	top := topology.New(1, 1024, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var others []unkai.NodeID
+	var others []kv.NodeID
 	var err error
-	for id := unkai.NodeID(2); id <= nodes; id++ {
+	for id := kv.NodeID(2); id <= nodes; id++ {
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
@@ -67,8 +67,8 @@ func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, top
 	if top, err = top.Attach(others...); err != nil {
 		t.Fatal(err)
 	}
-	net := &filteredCluster{all: map[unkai.NodeID]*manager.Manager{}, paxosFiles: map[unkai.NodeID]*slowFile{}}
-	for id := unkai.NodeID(1); id <= nodes; id++ {
+	net := &filteredCluster{all: map[kv.NodeID]*manager.Manager{}, paxosFiles: map[kv.NodeID]*slowFile{}}
+	for id := kv.NodeID(1); id <= nodes; id++ {
 		net.paxosFiles[id] = &slowFile{}
 		m, err := manager.Open(manager.Config{
 			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Call: net.connect(id), Now: now,
@@ -93,8 +93,8 @@ func TestBallotIsNotReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, top := newFilteredCluster(t, 4)
 		ms := top.Managers
-		var x unkai.NodeID
-		for id := unkai.NodeID(1); id <= 4; id++ {
+		var x kv.NodeID
+		for id := kv.NodeID(1); id <= 4; id++ {
 			if !slices.Contains(ms, id) {
 				x = id
 			}
@@ -102,7 +102,7 @@ func TestBallotIsNotReused(t *testing.T) {
 		if len(ms) != 3 || x == 0 {
 			t.Fatalf("managers %v", ms)
 		}
-		change := func(at, node unkai.NodeID) error {
+		change := func(at, node kv.NodeID) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 			defer cancel()
 			_, err := net.all[at].ChangeTopology(ctx, func(b *topology.Topology) (topology.Topology, error) {
@@ -111,12 +111,12 @@ func TestBallotIsNotReused(t *testing.T) {
 			return err
 		}
 		// 1: only the first manager accepts, and its response is lost.
-		net.setRule(func(_, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(_, to kv.NodeID, do string) (bool, bool) {
 			return do == "prepare" || to == ms[0], do == "prepare"
 		})
 		t.Log("first change:", change(x, 50))
 		// 2: the other managers choose another value, and all announcements are lost.
-		net.setRule(func(_, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(_, to kv.NodeID, do string) (bool, bool) {
 			ok := to != ms[0] && do != "tell"
 			return ok, ok
 		})
@@ -124,7 +124,7 @@ func TestBallotIsNotReused(t *testing.T) {
 			t.Fatal("second change: ", err)
 		}
 		// 3: the first manager finishes what it has accepted, with the second.
-		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to kv.NodeID, do string) (bool, bool) {
 			ok := to == ms[1] && from != x && do != "tell"
 			return ok, ok
 		})
@@ -146,7 +146,7 @@ func TestBallotIsNotReused(t *testing.T) {
 func TestMissedFlushIsNotMistakenForOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, _ := newFilteredCluster(t, 3)
-		net.setRule(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 2, to != 2 })
+		net.setRule(func(_, to kv.NodeID, _ string) (bool, bool) { return to != 2, to != 2 })
 		if err := net.all[1].Flush(topology.FlushScope{}, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func TestMissedFlushIsNotMistakenForOwn(t *testing.T) {
 		if epoch := net.all[2].Topology().Epoch; epoch >= first {
 			t.Fatalf("node 2 already knows epoch %d", epoch)
 		}
-		net.setRule(func(unkai.NodeID, unkai.NodeID, string) (bool, bool) { return true, true })
+		net.setRule(func(kv.NodeID, kv.NodeID, string) (bool, bool) { return true, true })
 		if err := net.all[2].Flush(topology.FlushScope{}, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -195,6 +195,6 @@ func TestUncertainTopologyIsNotServed(t *testing.T) {
 	}
 }
 
-func failCall(context.Context, unkai.NodeID, []byte) ([]byte, error) {
+func failCall(context.Context, kv.NodeID, []byte) ([]byte, error) {
 	return nil, errLost
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 )
@@ -83,7 +83,7 @@ func (m *Manager) confirmNewest(ctx context.Context, base *topology.Topology) er
 	return fmt.Errorf("no majority of the managers has confirmed the topology: %w", errors.Join(errs...))
 }
 
-func (m *Manager) confirmWith(ctx context.Context, id unkai.NodeID, base *topology.Topology) (err error) {
+func (m *Manager) confirmWith(ctx context.Context, id kv.NodeID, base *topology.Topology) (err error) {
 	req := request{Action: actionFetch, KnownVersion: versionOf(base)}
 	var resp response
 	if id == m.cfg.Self {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestSyncNeedsMajority(t *testing.T) {
@@ -40,7 +40,7 @@ func TestSyncNeverMissesCommittedChange(t *testing.T) {
 			joinErr := joinNode(t, c.all[2], 50, time.Minute)
 			c.setIsolated(2, true)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-			reader := c.all[unkai.NodeID(1+2*(seed%2))]
+			reader := c.all[kv.NodeID(1+2*(seed%2))]
 			if err := reader.SyncTopology(ctx); joinErr == nil && err == nil {
 				confirmed++
 				if _, hasChange := reader.Topology().Node(50); !hasChange {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -18,8 +18,8 @@ import (
 
 // version identifies a topology.
 type version struct {
-	Epoch  unkai.Epoch `json:"epoch"`
-	Digest uint64      `json:"sum"`
+	Epoch  kv.Epoch `json:"epoch"`
+	Digest uint64   `json:"sum"`
 }
 
 func versionOf(t *topology.Topology) version { return version{t.Epoch, t.Digest()} }
@@ -54,7 +54,7 @@ func (m *Manager) updateFor(known version) (*update, error) {
 
 // updateSource is an immutable copy of what updates are made from.
 type updateSource struct {
-	epoch     unkai.Epoch
+	epoch     kv.Epoch
 	encoded   []byte // the snapshot: the full encoding of the topology
 	history   []delta
 	isDurable bool // otherwise ensurePersisted must write the topology to disk again before it is served
@@ -189,7 +189,7 @@ func (m *Manager) appendHistory(old *topology.Topology, deltas []delta) {
 }
 
 // FetchTopology installs another node's topology if it is newer.
-func (m *Manager) FetchTopology(ctx context.Context, from unkai.NodeID) error {
+func (m *Manager) FetchTopology(ctx context.Context, from kv.NodeID) error {
 	known := versionOf(m.current.Load())
 	for {
 		resp, err := m.callManager(ctx, from, request{Action: actionFetch, KnownVersion: known})

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 )
@@ -20,7 +20,7 @@ import (
 // message holds the fields of a request or response that the tests inspect.
 type message struct {
 	Do     string       `json:"do"`
-	Epoch  unkai.Epoch  `json:"epoch,omitempty"`
+	Epoch  kv.Epoch     `json:"epoch,omitempty"`
 	Ballot paxos.Ballot `json:"ballot"`
 	Value  []byte       `json:"value,omitempty"`
 	Known  version      `json:"known"`
@@ -28,12 +28,12 @@ type message struct {
 	Lacks  *version     `json:"lacks"`
 	OK     bool         `json:"ok"`
 	Error  string       `json:"error"`
-	from   unkai.NodeID // the caller
+	from   kv.NodeID    // the caller
 }
 
 type version struct {
-	Epoch unkai.Epoch `json:"epoch"`
-	Sum   uint64      `json:"sum"`
+	Epoch kv.Epoch `json:"epoch"`
+	Sum   uint64   `json:"sum"`
 }
 
 type update struct {
@@ -44,16 +44,16 @@ type update struct {
 // recordingCluster is a set of managers that records all messages between them.
 type recordingCluster struct {
 	t        *testing.T
-	all      map[unkai.NodeID]*manager.Manager
-	files    map[unkai.NodeID]*memFile
-	cut      map[unkai.NodeID]bool
-	old      map[unkai.NodeID]bool // nodes of a release that does not forward
+	all      map[kv.NodeID]*manager.Manager
+	files    map[kv.NodeID]*memFile
+	cut      map[kv.NodeID]bool
+	old      map[kv.NodeID]bool // nodes of a release that does not forward
 	mu       sync.Mutex
 	messages []message
 }
 
-func (c *recordingCluster) connect(from unkai.NodeID) manager.CallFunc {
-	return func(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+func (c *recordingCluster) connect(from kv.NodeID) manager.CallFunc {
+	return func(_ context.Context, to kv.NodeID, req []byte) ([]byte, error) {
 		if c.cut[to] || c.cut[from] {
 			return nil, errLost
 		}
@@ -78,22 +78,22 @@ func (c *recordingCluster) connect(from unkai.NodeID) manager.CallFunc {
 // newTrio starts three nodes. Only node 1 is a manager, so the message order is deterministic.
 func newTrio(t *testing.T) *recordingCluster { return newRecordingCluster(t, 3) }
 
-func newRecordingCluster(t *testing.T, n unkai.NodeID) *recordingCluster {
-	c := &recordingCluster{t: t, all: map[unkai.NodeID]*manager.Manager{}, files: map[unkai.NodeID]*memFile{}, cut: map[unkai.NodeID]bool{}}
+func newRecordingCluster(t *testing.T, n kv.NodeID) *recordingCluster {
+	c := &recordingCluster{t: t, all: map[kv.NodeID]*manager.Manager{}, files: map[kv.NodeID]*memFile{}, cut: map[kv.NodeID]bool{}}
 	top := topology.New(1, 1024, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= n; id++ {
+	for id := kv.NodeID(2); id <= n; id++ {
 		var err error
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for id := unkai.NodeID(1); id <= n; id++ {
+	for id := kv.NodeID(1); id <= n; id++ {
 		c.startNode(id, top)
 	}
 	return c
 }
 
-func (c *recordingCluster) startNode(id unkai.NodeID, top topology.Topology) {
+func (c *recordingCluster) startNode(id kv.NodeID, top topology.Topology) {
 	c.files[id] = &memFile{}
 	m, err := manager.Open(manager.Config{
 		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Call: c.connect(id), Now: now,

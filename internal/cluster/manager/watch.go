@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -63,7 +63,7 @@ func ApplyUpdate(t *topology.Topology, data json.RawMessage) (*topology.Topology
 }
 
 // FetchSnapshot returns another node's topology, for a node that has no Manager yet.
-func FetchSnapshot(ctx context.Context, call CallFunc, from unkai.NodeID) (*topology.Topology, error) {
+func FetchSnapshot(ctx context.Context, call CallFunc, from kv.NodeID) (*topology.Topology, error) {
 	text, err := json.Marshal(request{Action: actionFetch})
 	if err != nil {
 		return nil, err

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 )
@@ -29,10 +29,10 @@ func (l *locator) ConnectPeers() {
 }
 
 // Addresses returns the last announcement of each known node.
-func (l *locator) Addresses() map[unkai.NodeID]datadir.Address { return l.book.AllByID() }
+func (l *locator) Addresses() map[kv.NodeID]datadir.Address { return l.book.AllByID() }
 
 // PeerAddr returns a node's last known address, or "".
-func (l *locator) PeerAddr(id unkai.NodeID) string { return l.book.PeerAddr(id) }
+func (l *locator) PeerAddr(id kv.NodeID) string { return l.book.PeerAddr(id) }
 
 // MemberAddrs returns the addresses of the members, keyed by node ID.
 func (l *locator) MemberAddrs() map[string]string {
@@ -115,9 +115,9 @@ func (l *locator) withoutLiveMembers(addresses []string) []string {
 	return slices.DeleteFunc(addresses, func(addr string) bool { return taken[addr] })
 }
 
-func (l *locator) knownPeers() []unkai.NodeID {
+func (l *locator) knownPeers() []kv.NodeID {
 	ids := slices.Sorted(maps.Keys(l.book.AllByID()))
-	return slices.DeleteFunc(ids, func(id unkai.NodeID) bool { return id == l.cfg.Self.ID })
+	return slices.DeleteFunc(ids, func(id kv.NodeID) bool { return id == l.cfg.Self.ID })
 }
 
 // WarnAddressReused logs advice if this newly joined node has the address of an unreachable member.
@@ -142,7 +142,7 @@ func (l *locator) WarnAddressReused() {
 // pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
 // would otherwise be dialed forever. It records in since when it first saw each one. A node that is
 // about to join announces its address again. The evidence about a node goes with its address.
-func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time.Time) {
+func (l *locator) pruneAddresses(top *topology.View, since map[kv.NodeID]time.Time) {
 	for _, id := range l.knownPeers() {
 		at, tracked := since[id]
 		switch _, member := top.Node(id); {
@@ -156,7 +156,7 @@ func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time
 		}
 	}
 	known := l.book.AllByID()
-	l.positions.Retain(func(id unkai.NodeID) bool {
+	l.positions.Retain(func(id kv.NodeID) bool {
 		_, isMember := top.Node(id)
 		_, hasAddress := known[id]
 		return isMember || hasAddress
@@ -173,8 +173,8 @@ func (l *locator) removeNonMembers(book map[string]datadir.Address) {
 
 // isNonMember reports whether an address book key is invalid, or names another node that is not in
 // top.
-func isNonMember(top *topology.View, self unkai.NodeID, idText string) bool {
-	id, err := unkai.ParseNodeID(idText)
+func isNonMember(top *topology.View, self kv.NodeID, idText string) bool {
+	id, err := kv.ParseNodeID(idText)
 	if err != nil || id == self {
 		return err != nil
 	}

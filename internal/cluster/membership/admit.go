@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -26,7 +26,7 @@ type admitter struct {
 	rejoins rejoinQueue
 }
 
-func (a *admitter) onJoin(from unkai.NodeID, req joinMessage) (*joinMessage, error) {
+func (a *admitter) onJoin(from kv.NodeID, req joinMessage) (*joinMessage, error) {
 	if req.Node.ID != from {
 		return nil, fmt.Errorf("node %v sent a join request for another node", from)
 	}
@@ -63,7 +63,7 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	defer cancel()
 	if n, ok := current.Node(node.ID); ok && req.Rejoin {
 		isServing := a.live.InServiceFunc(current)
-		coversBucket := func(id unkai.NodeID, _ unkai.Bucket) bool { return isServing(id) }
+		coversBucket := func(id kv.NodeID, _ kv.Bucket) bool { return isServing(id) }
 		if req.NeedsCoverage && len(current.UncoveredBuckets(n.ID, coversBucket)) > 0 {
 			return nil, errors.New("too few other replicas of the node's lost data are serving; start them, put the node's files back, or run 'unkai recover'")
 		}
@@ -126,7 +126,7 @@ func (j *joinQueue) add(n topology.Node) (remove func()) {
 }
 
 // nonMembers returns the queued nodes that are not in t, other than except.
-func (j *joinQueue) nonMembers(t *topology.View, except unkai.NodeID) (out []topology.Node) {
+func (j *joinQueue) nonMembers(t *topology.View, except kv.NodeID) (out []topology.Node) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, n := range j.nodes {

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/peer"
 )
@@ -92,7 +92,7 @@ func (hb *Heartbeater) leaveQuarantineIfAlone(ctx context.Context) {
 }
 
 // Expect implements peer.Config.Expect.
-func (s *topologySource) Expect(listener unkai.NodeID) (e peer.Expectation) {
+func (s *topologySource) Expect(listener kv.NodeID) (e peer.Expectation) {
 	top := s.KnownTopology()
 	if top == nil {
 		return e

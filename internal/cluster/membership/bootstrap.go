@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -172,7 +172,7 @@ type bootstrapper struct {
 	voter bootstrapVoter
 }
 
-func (b *bootstrapper) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*bootstrapResponse, error) {
+func (b *bootstrapper) onBootstrap(_ kv.NodeID, req *bootstrapRequest) (*bootstrapResponse, error) {
 	switch {
 	case b.cfg.Expect == 0:
 		return nil, errors.New("this node was started without --expect")
@@ -195,7 +195,7 @@ func (b *bootstrapper) tryBootstrap(
 	ctx context.Context, seeds []seed, waited time.Duration,
 ) (*topology.Topology, error) {
 	self, expect := b.cfg.Self.ID, b.cfg.Expect
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	var missing []string
 	for _, p := range seeds {
 		if p.err != nil {
@@ -235,7 +235,7 @@ func (b *bootstrapper) tryBootstrap(
 // proposeFirstTopology runs both Paxos phases, and returns the chosen topology if it includes this
 // node.
 func (b *bootstrapper) proposeFirstTopology(
-	ctx context.Context, ids []unkai.NodeID, responses []*bootstrapResponse, maxBallot paxos.Ballot,
+	ctx context.Context, ids []kv.NodeID, responses []*bootstrapResponse, maxBallot paxos.Ballot,
 ) (*topology.Topology, error) {
 	first, err := b.cfg.InitialTopology()
 	if err != nil {
@@ -294,13 +294,13 @@ func (b *bootstrapper) proposeFirstTopology(
 // requestVotes sends req to the given nodes, which include this one. It returns the responses, the
 // highest promised ballot, and a description of each failure.
 func (b *bootstrapper) requestVotes(
-	ctx context.Context, ids []unkai.NodeID, req *bootstrapRequest,
+	ctx context.Context, ids []kv.NodeID, req *bootstrapRequest,
 ) (responses []*bootstrapResponse, maxBallot paxos.Ballot, missing []string) {
 	type result struct {
 		*bootstrapResponse
 		err error
 	}
-	for i, resp := range peer.FanOut(ctx, ids, voteTimeout, func(ctx context.Context, id unkai.NodeID) result {
+	for i, resp := range peer.FanOut(ctx, ids, voteTimeout, func(ctx context.Context, id kv.NodeID) result {
 		resp, err := bootstrapMethod.Call(ctx, b.cfg.RPC, id, req)
 		return result{resp, err}
 	}) {

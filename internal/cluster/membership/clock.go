@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/kv"
 )
 
 // Heartbeats also keep the cluster time: each response carries a reading of the sender's clocks, which this
@@ -33,7 +33,7 @@ func (hb *Heartbeater) updateClock() {
 // node of a large cluster normally measures only its few gossip peers, but a majority of all clocks must agree to
 // verify the time. slots limits the heartbeats in flight, and one that finds no free slot is dropped.
 func (hb *Heartbeater) surveyClocks(
-	ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat,
+	ctx context.Context, slots chan struct{}, others []kv.NodeID, round int, h *heartbeat,
 ) {
 	if !hb.cfg.Clock.NeedsMajority() {
 		return

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -25,7 +25,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		var third *manager.Manager
 		calls := 0
 		// Node 2 never responds, and node 3 responds immediately.
-		net := manager.CallFunc(func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+		net := manager.CallFunc(func(ctx context.Context, to kv.NodeID, req []byte) ([]byte, error) {
 			calls++
 			if to == 3 {
 				return third.Serve(1, req), nil
@@ -33,7 +33,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		open := func(id unkai.NodeID, top topology.Topology) *manager.Manager {
+		open := func(id kv.NodeID, top topology.Topology) *manager.Manager {
 			m, err := manager.Open(manager.Config{
 				Self: id, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Call: net, Now: func() int64 { return time.Now().UnixMilli() },
 				Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -69,10 +69,10 @@ func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 // within the timeout. It does not contact the nodes in skip. A slow node counts as unreachable, except in a retry.
 func (f *Flusher) awaitEpoch(
 	ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter,
-) (seats []unkai.Seat) {
+) (seats []kv.Seat) {
 	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
-	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id unkai.NodeID) bool {
+	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id kv.NodeID) bool {
 		if id == f.cfg.Self.ID {
 			return true
 		}

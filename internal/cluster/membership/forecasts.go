@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
 // forecastTTL is how long the leader's last forecasts stay valid. It allows for the leader being
@@ -16,12 +16,12 @@ const forecastTTL = ChangeTimeout + 5*heartbeatInterval
 // heartbeats, so that any node can report them. The zero value is empty.
 type forecastCache struct {
 	mu         sync.Mutex
-	from       unkai.NodeID
+	from       kv.NodeID
 	receivedAt time.Time
 	list       []api.Forecast
 }
 
-func (f *forecastCache) set(from unkai.NodeID, list []api.Forecast) {
+func (f *forecastCache) set(from kv.NodeID, list []api.Forecast) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.from = from
@@ -30,7 +30,7 @@ func (f *forecastCache) set(from unkai.NodeID, list []api.Forecast) {
 }
 
 // forLeader returns the leader's unexpired forecasts, with their countdowns brought up to date.
-func (f *forecastCache) forLeader(leader unkai.NodeID) []api.Forecast {
+func (f *forecastCache) forLeader(leader kv.NodeID) []api.Forecast {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	elapsed := time.Since(f.receivedAt)

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/gossip"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
@@ -45,16 +45,16 @@ type gossiper struct {
 	top        *topology.Topology // the topology last passed to state
 	nextStepAt int64              // when run next calls Step, in the time of nowMillis
 
-	pinMu     sync.Mutex     // guards the fields below, and orders the calls of KeepConnected
-	hasPinned bool           // updateConnections has called KeepConnected
-	pinned    []unkai.NodeID // the argument of that call; nil means all nodes
+	pinMu     sync.Mutex  // guards the fields below, and orders the calls of KeepConnected
+	hasPinned bool        // updateConnections has called KeepConnected
+	pinned    []kv.NodeID // the argument of that call; nil means all nodes
 }
 
 // connectionKeeper is a network that closes idle connections and relies on gossip for those nodes.
 // The network uses a node's presumed boot ID while it has no connection to that node. 0 marks the node as dead.
 type connectionKeeper interface {
-	KeepConnected([]unkai.NodeID)
-	SetPresumedBootID(id unkai.NodeID, bootID uint64)
+	KeepConnected([]kv.NodeID)
+	SetPresumedBootID(id kv.NodeID, bootID uint64)
 }
 
 func (g *gossiper) init() {
@@ -62,7 +62,7 @@ func (g *gossiper) init() {
 	g.startedAt = time.Now()
 	g.stepNow = wait.NewSignal()
 	g.changes = wait.NewSignal()
-	g.live.dead.Store(&map[unkai.NodeID]uint64{})
+	g.live.dead.Store(&map[kv.NodeID]uint64{})
 	g.state = gossip.New(gossip.Config{
 		Self:           self,
 		BootID:         g.cfg.Network.BootID(self),
@@ -70,7 +70,7 @@ func (g *gossiper) init() {
 		Rand:           g.cfg.Rand,
 	})
 	if keeper, ok := g.network.Network.(connectionKeeper); ok {
-		keeper.KeepConnected([]unkai.NodeID{}) // pin no connections until the members are known
+		keeper.KeepConnected([]kv.NodeID{}) // pin no connections until the members are known
 	}
 }
 
@@ -83,7 +83,7 @@ func (g *gossiper) updateConnections(top *topology.Topology) {
 	}
 	g.pinMu.Lock()
 	defer g.pinMu.Unlock()
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	if usesGossip(top) {
 		ids = g.gossipTargets()
 	}
@@ -93,7 +93,7 @@ func (g *gossiper) updateConnections(top *topology.Topology) {
 	}
 }
 
-func (g *gossiper) gossipTargets() []unkai.NodeID {
+func (g *gossiper) gossipTargets() []kv.NodeID {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.state.Targets()
@@ -177,7 +177,7 @@ const (
 
 // applyChanges passes gossiped changes to the rest of the node until ctx ends.
 func (g *gossiper) applyChanges(ctx context.Context) {
-	pending, moved := map[unkai.NodeID]gossip.Entry{}, map[string]datadir.Address{}
+	pending, moved := map[kv.NodeID]gossip.Entry{}, map[string]datadir.Address{}
 	var savedAt time.Time
 	retry := time.NewTimer(0)
 	defer retry.Stop()
@@ -203,7 +203,7 @@ func (g *gossiper) applyChanges(ctx context.Context) {
 
 // applyEntries applies entries and deletes them from the map, except those that must be retried.
 // New addresses take effect immediately and are added to moved, which the caller persists.
-func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map[string]datadir.Address) {
+func (g *gossiper) applyEntries(entries map[kv.NodeID]gossip.Entry, moved map[string]datadir.Address) {
 	dead, top := maps.Clone(*g.live.dead.Load()), g.source.Topology()
 	for id, e := range entries {
 		delete(dead, id)
@@ -211,7 +211,7 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 			dead[id] = e.BootID
 		}
 	}
-	maps.DeleteFunc(dead, func(id unkai.NodeID, _ uint64) bool { _, member := top.Node(id); return !member })
+	maps.DeleteFunc(dead, func(id kv.NodeID, _ uint64) bool { _, member := top.Node(id); return !member })
 	g.live.dead.Store(&dead)
 	keeper, hasKeeper := g.network.Network.(connectionKeeper)
 	for id, e := range entries {
@@ -248,7 +248,7 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 type gossipCall struct {
 	peer.Call
 	g  *gossiper
-	to unkai.NodeID
+	to kv.NodeID
 }
 
 func (c *gossipCall) CallDone(*peer.Call) {

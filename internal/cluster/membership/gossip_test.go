@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/gossip"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -19,9 +19,9 @@ import (
 // configRecorder records the calls that configure it.
 type configRecorder struct {
 	*peertest.Network
-	addrs    map[unkai.NodeID]string
-	presumed map[unkai.NodeID]uint64
-	pinned   []unkai.NodeID
+	addrs    map[kv.NodeID]string
+	presumed map[kv.NodeID]uint64
+	pinned   []kv.NodeID
 	pinCalls int
 	control  peer.Handler
 }
@@ -31,9 +31,9 @@ func (p *configRecorder) Handle(kind peer.Kind, h peer.Handler) {
 		p.control = h
 	}
 }
-func (p *configRecorder) SetAddr(id unkai.NodeID, addr string)             { p.addrs[id] = addr }
-func (p *configRecorder) SetPresumedBootID(id unkai.NodeID, bootID uint64) { p.presumed[id] = bootID }
-func (p *configRecorder) KeepConnected(ids []unkai.NodeID)                 { p.pinned, p.pinCalls = ids, p.pinCalls+1 }
+func (p *configRecorder) SetAddr(id kv.NodeID, addr string)             { p.addrs[id] = addr }
+func (p *configRecorder) SetPresumedBootID(id kv.NodeID, bootID uint64) { p.presumed[id] = bootID }
+func (p *configRecorder) KeepConnected(ids []kv.NodeID)                 { p.pinned, p.pinCalls = ids, p.pinCalls+1 }
 
 // newTestMember returns node 1 of a cluster with the given number of members.
 func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
@@ -43,7 +43,7 @@ func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = dir.Close() })
-	p := &configRecorder{Network: peertest.New(peertest.Node{}), addrs: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
+	p := &configRecorder{Network: peertest.New(peertest.Node{}), addrs: map[kv.NodeID]string{}, presumed: map[kv.NodeID]uint64{}}
 	m, err := New(Config{
 		Self: topology.Node{ID: 1, Weight: 1}, Address: func() string { return "one" }, Dir: dir, Network: p, RPC: rpc.NewEndpoint(1, p),
 		Clock: clock.New(func() int64 { return 5 }, slog.New(slog.DiscardHandler)), Log: slog.New(slog.DiscardHandler),
@@ -52,7 +52,7 @@ func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 		t.Fatal(err)
 	}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); len(top.Nodes) < members; id++ {
+	for id := kv.NodeID(2); len(top.Nodes) < members; id++ {
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func TestGossipedOldAddressIsIgnored(t *testing.T) {
 	}
 	old, moved := gossip.Entry{ID: 2, BootID: 7, Version: 1, State: gossip.Accused, Accuser: 3}, map[string]datadir.Address{}
 	old.Status.Addr = gossip.Address{Peer: "old", AnnouncedAt: 9}
-	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: old}, moved)
+	m.gossiper.applyEntries(map[kv.NodeID]gossip.Entry{2: old}, moved)
 	if p.addrs[2] != "new" || len(moved) > 0 {
 		t.Errorf("got address %q and pending writes %v, want the new address and none", p.addrs[2], moved)
 	}
@@ -121,8 +121,8 @@ func TestGossipedOldAddressIsIgnored(t *testing.T) {
 func TestRemovedNodesLeaveDeadSet(t *testing.T) {
 	m, _ := newTestMember(t, 20)
 	moved := map[string]datadir.Address{}
-	m.dead.Store(&map[unkai.NodeID]uint64{2: 7, 99: 7})
-	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{98: {ID: 98, BootID: 7, Version: 1, State: gossip.Dead}}, moved)
+	m.dead.Store(&map[kv.NodeID]uint64{2: 7, 99: 7})
+	m.gossiper.applyEntries(map[kv.NodeID]gossip.Entry{98: {ID: 98, BootID: 7, Version: 1, State: gossip.Dead}}, moved)
 	if dead := *m.dead.Load(); len(dead) != 1 || dead[2] != 7 {
 		t.Errorf("got dead set %v, want only node 2", dead)
 	}
@@ -132,13 +132,13 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 	m, p := newTestMember(t, 20)
 	m.isGossiping.Store(true)
 	top, moved := m.Topology(), map[string]datadir.Address{}
-	serves := func(id unkai.NodeID) bool { return m.ServingFunc(top)(id) }
+	serves := func(id kv.NodeID) bool { return m.ServingFunc(top)(id) }
 	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{
 		Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9},
 	}}
 	nonMember := e
 	nonMember.ID = 99
-	pending := map[unkai.NodeID]gossip.Entry{2: e, 99: nonMember}
+	pending := map[kv.NodeID]gossip.Entry{2: e, 99: nonMember}
 	p.Nodes[2] = &peertest.Node{BootID: 6} // the previous process
 	m.gossiper.applyEntries(pending, moved)
 	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 ||
@@ -151,13 +151,13 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 		t.Errorf("%+v, serves %v", pending, serves(2))
 	}
 	e.State = gossip.Dead
-	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: e}, moved)
+	m.gossiper.applyEntries(map[kv.NodeID]gossip.Entry{2: e}, moved)
 	if serves(2) || m.IsReachable(2) || p.presumed[2] != 0 {
 		t.Error("a dead node counts as reachable")
 	}
 	p.Nodes[2] = &peertest.Node{BootID: 8}
 	e.State, e.BootID = gossip.Alive, 8
-	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: e}, moved)
+	m.gossiper.applyEntries(map[kv.NodeID]gossip.Entry{2: e}, moved)
 	if !serves(2) {
 		t.Error("the restarted node does not count as serving")
 	}

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
@@ -21,7 +21,7 @@ const heartbeatMethod rpc.Method[*heartbeat, *heartbeat] = "hello"
 // heartbeat carries a node's status, its epoch and the addresses that it knows. The response is the
 // receiver's own heartbeat.
 type heartbeat struct {
-	Epoch       unkai.Epoch                `json:"epoch"`
+	Epoch       kv.Epoch                   `json:"epoch"`
 	AddressBook map[string]datadir.Address `json:"book"`
 	// Brief means that AddressBook holds only the sender, and that the response needs only the
 	// sender and the receiver. Otherwise the response holds the addresses that AddressBook lacks.
@@ -45,9 +45,9 @@ type heartbeat struct {
 	Clock       clock.Reading `json:"clock"`
 	Faults      encodedFaults `json:"faults"`
 	// Positions holds the last known position of each other node. A brief heartbeat and its response omit it.
-	Positions map[unkai.NodeID]history.Position `json:"positions,omitempty"`
+	Positions map[kv.NodeID]history.Position `json:"positions,omitempty"`
 	// Unreachable lists the first members that a serving sender cannot reach.
-	Unreachable []unkai.NodeID `json:"unreachable,omitempty"`
+	Unreachable []kv.NodeID `json:"unreachable,omitempty"`
 }
 
 func (h *heartbeat) toReadiness() readiness {
@@ -87,10 +87,10 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 	defer tick.Stop()
 	slots := make(chan struct{}, peer.MaxConcurrent) // one for each heartbeat in flight
 	diskSlot := make(chan struct{}, 1)               // held during a write to the data directory
-	nonMemberSince := map[unkai.NodeID]time.Time{}
+	nonMemberSince := map[kv.NodeID]time.Time{}
 	for round := 0; ; round++ {
 		top := hb.source.Topology()
-		others := make([]unkai.NodeID, 0, len(top.Nodes))
+		others := make([]kv.NodeID, 0, len(top.Nodes))
 		reachable := 0
 		for _, n := range top.Nodes {
 			if n.ID != hb.cfg.Self.ID {
@@ -202,7 +202,7 @@ func tryGo(slots chan struct{}, f func()) {
 }
 
 // callAddress sends a heartbeat to the node at addr and returns its ID.
-func (hb *Heartbeater) callAddress(ctx context.Context, addr string) (unkai.NodeID, error) {
+func (hb *Heartbeater) callAddress(ctx context.Context, addr string) (kv.NodeID, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
 	id, err := hb.network.Discover(ctx, addr)
@@ -218,7 +218,7 @@ func (hb *Heartbeater) callAddress(ctx context.Context, addr string) (unkai.Node
 
 // sendHeartbeat exchanges heartbeats with one node and applies the response. The response to a full
 // heartbeat can end the quarantine.
-func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
+func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id kv.NodeID, h *heartbeat) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
 	bootID := hb.network.BootID(id)
@@ -239,7 +239,7 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 
 // exchangeHeartbeats sends a heartbeat and returns the peer's. It records the peer's clock and faults.
 // A flush_all also calls it, to wait until the peer has the topology that contains the flush (flush.go).
-func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
+func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id kv.NodeID, h *heartbeat) (*heartbeat, error) {
 	sent := hb.cfg.Clock.Monotonic()
 	resp, err := heartbeatMethod.CallRemote(ctx, hb.cfg.RPC, id, h)
 	if err != nil {
@@ -252,7 +252,7 @@ func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, 
 }
 
 // onHeartbeat serves a peer's heartbeat, and responds with this node's.
-func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
+func (hb *Heartbeater) onHeartbeat(from kv.NodeID, h *heartbeat) (*heartbeat, error) {
 	hb.cfg.Clock.RecordRequest(from, &h.Clock)
 	if h.Epoch > 0 && hb.source.manager.Load() == nil {
 		hb.contactedBy.Store(uint64(from))
@@ -321,14 +321,14 @@ func (hb *Heartbeater) AnnounceShutdown(ctx context.Context) {
 	}
 	others := hb.live.selectLivePeers(hb.source.Topology().NodeIDs())
 	h := hb.briefHeartbeat()
-	peer.FanOut(ctx, others, peer.DefaultCallTimeout, func(ctx context.Context, id unkai.NodeID) struct{} {
+	peer.FanOut(ctx, others, peer.DefaultCallTimeout, func(ctx context.Context, id kv.NodeID) struct{} {
 		hb.sendHeartbeat(ctx, id, h)
 		return struct{}{}
 	})
 }
 
 // applyHeartbeat processes a peer's heartbeat, which may be a request or a response.
-func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
+func (hb *Heartbeater) applyHeartbeat(from kv.NodeID, h *heartbeat) error {
 	if hb.source.relayPositions(h.Positions) != nil {
 		return nil // This node is an old copy, and is stopping
 	}

@@ -3,8 +3,8 @@ package membership
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -49,7 +49,7 @@ func seedProbeFactor(nodes int) int {
 }
 
 // isSearchDue reports whether a node probes the addresses at which its unreachable peers may be.
-func isSearchDue(self unkai.NodeID, reachable, peers, round int) bool {
+func isSearchDue(self kv.NodeID, reachable, peers, round int) bool {
 	if reachable == peers && peers > 0 { // a single node may have been meant to join another cluster
 		return false
 	}
@@ -61,13 +61,13 @@ func isSearchDue(self unkai.NodeID, reachable, peers, round int) bool {
 }
 
 type plannedHeartbeat struct {
-	to   unkai.NodeID
+	to   kv.NodeID
 	full bool
 }
 
 // planHeartbeats returns the heartbeats of one heartbeat round in a large cluster. One goes to a gossip target. The
 // rest go to a part of the others if toAll is set, and otherwise to a part of the nodes with faults.
-func (hb *Heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
+func (hb *Heartbeater) planHeartbeats(others []kv.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
 	if targets := hb.gossiper.gossipTargets(); len(targets) > 0 {
 		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})
 	}
@@ -119,14 +119,14 @@ func (h *heartbeat) toSentStatus(bootID uint64) sentStatus {
 	}
 }
 
-func (t *peerTable) recordSent(id unkai.NodeID, n sentStatus) {
+func (t *peerTable) recordSent(id kv.NodeID, n sentStatus) {
 	t.updatePeer(id, func(p *peerState) { p.lastSent = [2]sentStatus{n, p.lastSent[0]} })
 }
 
 // needsStatus reports whether a reachable peer may have an outdated status of this node. Each status is sent twice,
 // because a delayed earlier message may overwrite the first. Forecasts and store faults keep changing, so they are
 // exchanged in every heartbeat round.
-func (l *liveness) needsStatus(id unkai.NodeID, h *heartbeat) bool {
+func (l *liveness) needsStatus(id kv.NodeID, h *heartbeat) bool {
 	bootID := l.network.BootID(id)
 	n := h.toSentStatus(bootID)
 	p := l.peers.get(id)

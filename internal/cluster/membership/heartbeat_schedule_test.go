@@ -3,8 +3,8 @@ package membership
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
@@ -56,9 +56,9 @@ func TestRotationReachesAllPeers(t *testing.T) {
 func TestForecastsReachAllPeers(t *testing.T) {
 	m, _ := newTestMember(t, 2)
 	for _, n := range []int{16, 17, 255, 999} {
-		others, reached := make([]unkai.NodeID, n), map[unkai.NodeID]bool{}
+		others, reached := make([]kv.NodeID, n), map[kv.NodeID]bool{}
 		for i := range others {
-			others[i] = unkai.NodeID(i + 1)
+			others[i] = kv.NodeID(i + 1)
 		}
 		for round := range max(forecastRounds, n/(peer.MaxConcurrent-1)+1) {
 			due := m.Heartbeater.planHeartbeats(others, 7+round, true)
@@ -76,7 +76,7 @@ func TestUrgentStatusIsSentImmediately(t *testing.T) {
 	m := connectParts(Config{})
 	m.network.Network = peertest.New(peertest.Node{BootID: 12}, 2)
 	h := new(heartbeat)
-	expect := func(id unkai.NodeID, want bool) {
+	expect := func(id kv.NodeID, want bool) {
 		t.Helper()
 		if got := m.needsStatus(id, h); got != want {
 			t.Errorf("%+v: needsStatus = %v", h, got)
@@ -111,7 +111,7 @@ func TestSearchesDoNotGrowWithTheCluster(t *testing.T) {
 	for _, nodes := range []int{3, 16, 17, 256} {
 		for round := 0; round < 300; round += searchRounds {
 			searches := 0
-			for id := range unkai.NodeID(nodes) {
+			for id := range kv.NodeID(nodes) {
 				if isSearchDue(id, nodes-2, nodes-1, round) {
 					searches++
 				}

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 )
 
 // This file finds a host name for a node, which commands show and accept in place of its ID or IP address. The
@@ -75,7 +75,7 @@ func hasHostName(addr string) bool {
 
 // HostName returns a node's configured host name and peer port, or "" if it has none. The name in
 // the node's own --peer takes precedence over a name in this node's --join.
-func (l *locator) HostName(id unkai.NodeID) string {
+func (l *locator) HostName(id kv.NodeID) string {
 	a := l.book.Lookup(id)[id.String()]
 	if a.HostPort != "" {
 		return a.HostPort

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 )
@@ -90,21 +90,21 @@ type topologyLag struct {
 	behindAt atomic.Uint32
 
 	mu          sync.Mutex
-	epoch       unkai.Epoch // This node's epoch; the fields below apply only while it is current
-	first, last time.Time   // When peers have reported a newer epoch
-	err         error       // Why the last fetch or save has failed
-	isUnsaved   bool        // A committed topology could not be saved
+	epoch       kv.Epoch  // This node's epoch; the fields below apply only while it is current
+	first, last time.Time // When peers have reported a newer epoch
+	err         error     // Why the last fetch or save has failed
+	isUnsaved   bool      // A committed topology could not be saved
 }
 
 // isBehind reports whether the node is stuck at its current epoch. Such a node is not ready to serve.
-func (l *topologyLag) isBehind(current unkai.Epoch) bool {
+func (l *topologyLag) isBehind(current kv.Epoch) bool {
 	at := l.behindAt.Load()
 	return at != 0 && at == uint32(current)
 }
 
 // update calls change with the state for the current epoch. It reports whether the node has just
 // fallen behind.
-func (l *topologyLag) update(current unkai.Epoch, change func()) (hasFallenBehind bool) {
+func (l *topologyLag) update(current kv.Epoch, change func()) (hasFallenBehind bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if current < l.epoch {
@@ -127,7 +127,7 @@ func (l *topologyLag) update(current unkai.Epoch, change func()) (hasFallenBehin
 	return l.behindAt.Swap(uint32(current)) != uint32(current)
 }
 
-func (l *topologyLag) recordNewerEpoch(current unkai.Epoch) (hasFallenBehind bool) {
+func (l *topologyLag) recordNewerEpoch(current kv.Epoch) (hasFallenBehind bool) {
 	return l.update(current, func() {
 		l.last = time.Now()
 		if l.first.IsZero() {
@@ -136,7 +136,7 @@ func (l *topologyLag) recordNewerEpoch(current unkai.Epoch) (hasFallenBehind boo
 	})
 }
 
-func (l *topologyLag) recordFailedFetch(current unkai.Epoch, err error) {
+func (l *topologyLag) recordFailedFetch(current kv.Epoch, err error) {
 	l.update(current, func() {
 		if !l.isUnsaved {
 			l.err = err
@@ -144,12 +144,12 @@ func (l *topologyLag) recordFailedFetch(current unkai.Epoch, err error) {
 	})
 }
 
-func (l *topologyLag) recordFailedSave(current unkai.Epoch, err error) {
+func (l *topologyLag) recordFailedSave(current kv.Epoch, err error) {
 	l.update(current, func() { l.err, l.isUnsaved = err, true })
 }
 
 // expireReports ends a lag of which no peer reports any more.
-func (l *topologyLag) expireReports(current unkai.Epoch) { l.update(current, func() {}) }
+func (l *topologyLag) expireReports(current kv.Epoch) { l.update(current, func() {}) }
 
 // describe returns why the node is behind, or nil.
 func (l *topologyLag) describe() error {
@@ -174,13 +174,13 @@ const minBrokenLinkAge = 3 * time.Second
 
 // brokenLink identifies a member that a peer cannot reach, although this node can.
 type brokenLink struct {
-	to     unkai.NodeID
+	to     kv.NodeID
 	bootID uint64 // Of that member
 	since  time.Time
 }
 
 // listUnreachable returns the first members that this node cannot reach.
-func (l *liveness) listUnreachable(top *topology.Topology) (out []unkai.NodeID) {
+func (l *liveness) listUnreachable(top *topology.Topology) (out []kv.NodeID) {
 	for _, n := range top.Nodes {
 		if len(out) < maxReportedUnreachable && !l.IsReachable(n.ID) {
 			out = append(out, n.ID)
@@ -190,7 +190,7 @@ func (l *liveness) listUnreachable(top *topology.Topology) (out []unkai.NodeID) 
 }
 
 // recordBrokenLinks compares the members that a peer cannot reach with those that this node reaches.
-func (l *liveness) recordBrokenLinks(from unkai.NodeID, unreachable []unkai.NodeID) {
+func (l *liveness) recordBrokenLinks(from kv.NodeID, unreachable []kv.NodeID) {
 	var brokenLinks []brokenLink
 	now := time.Now()
 	for _, id := range unreachable[:min(len(unreachable), maxReportedUnreachable)] {
@@ -216,10 +216,10 @@ func (l *liveness) recordBrokenLinks(from unkai.NodeID, unreachable []unkai.Node
 }
 
 // listLastingBrokenLinks returns, for each peer that has one, a member that it has not reached for minBrokenLinkAge.
-func (t *peerTable) listLastingBrokenLinks() map[unkai.NodeID]unkai.NodeID {
+func (t *peerTable) listLastingBrokenLinks() map[kv.NodeID]kv.NodeID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := map[unkai.NodeID]unkai.NodeID{}
+	out := map[kv.NodeID]kv.NodeID{}
 	for id, p := range t.byID {
 		for _, c := range p.brokenLinks {
 			if p.brokenLinksAt.Sub(c.since) >= minBrokenLinkAge && time.Since(p.brokenLinksAt) < faultPollTime {
@@ -232,7 +232,7 @@ func (t *peerTable) listLastingBrokenLinks() map[unkai.NodeID]unkai.NodeID {
 
 // recordOneWayLink notes whether a heartbeat has come from a peer to which this node has no connection. It must
 // precede recordBrokenLinks, which stores the time of the heartbeat.
-func (l *liveness) recordOneWayLink(from unkai.NodeID, status readiness) {
+func (l *liveness) recordOneWayLink(from kv.NodeID, status readiness) {
 	isOneWay := l.network.BootID(from) == 0 && !status.stopping
 	l.peers.updatePeer(from, func(p *peerState) {
 		switch {
@@ -245,7 +245,7 @@ func (l *liveness) recordOneWayLink(from unkai.NodeID, status readiness) {
 }
 
 // IsOneWay reports whether a peer keeps sending heartbeats, although this node cannot connect to it.
-func (l *liveness) IsOneWay(id unkai.NodeID) bool {
+func (l *liveness) IsOneWay(id kv.NodeID) bool {
 	p := l.peers.get(id)
 	isLasting := !p.oneWaySince.IsZero() && p.brokenLinksAt.Sub(p.oneWaySince) >= minBrokenLinkAge
 	return isLasting && time.Since(p.brokenLinksAt) < minBrokenLinkAge && l.network.BootID(id) == 0

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -31,9 +31,9 @@ type rejoinQueue struct {
 type rejoinRequest struct {
 	ctx       context.Context // ends when the requester times out
 	cancel    context.CancelFunc
-	id        unkai.NodeID
-	bootID    uint64            // of the requester; 0 for this node, and if the request has none
-	lost      unkai.Incarnation // 0 matches any incarnation
+	id        kv.NodeID
+	bootID    uint64         // of the requester; 0 for this node, and if the request has none
+	lost      kv.Incarnation // 0 matches any incarnation
 	fulfilled bool
 }
 
@@ -43,7 +43,7 @@ var errIncarnationEnded = errors.New("the incarnation that was lost has ended al
 // startIncarnation commits a new incarnation of a member, and of all others that are waiting for
 // one.
 func (a *admitter) startIncarnation(
-	ctx context.Context, id unkai.NodeID, lost unkai.Incarnation, bootID uint64,
+	ctx context.Context, id kv.NodeID, lost kv.Incarnation, bootID uint64,
 ) (*topology.Topology, error) {
 	req := &rejoinRequest{id: id, bootID: bootID, lost: lost}
 	req.ctx, req.cancel = context.WithCancel(ctx)
@@ -70,7 +70,7 @@ func (a *admitter) startIncarnation(
 		if !slices.Contains(batch, req) {
 			return topology.Topology{}, errIncarnationEnded
 		}
-		var ids []unkai.NodeID
+		var ids []kv.NodeID
 		for _, req := range batch {
 			if !slices.Contains(ids, req.id) { // a node may have two pending requests
 				ids = append(ids, req.id)
@@ -101,7 +101,7 @@ func (r *rejoinQueue) add(req *rejoinRequest) (remove func()) {
 }
 
 // cancelSuperseded cancels the requests of a node's processes other than bootID.
-func (r *rejoinQueue) cancelSuperseded(id unkai.NodeID, bootID uint64) {
+func (r *rejoinQueue) cancelSuperseded(id kv.NodeID, bootID uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, req := range r.waiting {

@@ -9,16 +9,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // newSoleManager returns the only manager of a cluster with the given number of nodes.
-func newSoleManager(t *testing.T, nodes unkai.NodeID) *Membership {
+func newSoleManager(t *testing.T, nodes kv.NodeID) *Membership {
 	t.Helper()
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= nodes; id++ {
+	for id := kv.NodeID(2); id <= nodes; id++ {
 		var err error
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
@@ -38,7 +38,7 @@ func newSoleManager(t *testing.T, nodes unkai.NodeID) *Membership {
 	return m
 }
 
-func (m *Membership) incarnation(id unkai.NodeID) unkai.Incarnation {
+func (m *Membership) incarnation(id kv.NodeID) kv.Incarnation {
 	n, _ := m.Topology().Node(id)
 	return n.Incarnation
 }
@@ -48,7 +48,7 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 		m := newSoleManager(t, 40)
 		before := m.Topology().Epoch
 		var wg sync.WaitGroup
-		for id := unkai.NodeID(11); id <= 26; id++ {
+		for id := kv.NodeID(11); id <= 26; id++ {
 			wg.Go(func() {
 				top, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1})
 				if err != nil {
@@ -62,7 +62,7 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 		if e := m.Topology().Epoch; e > before+2 || len(m.admitter.rejoins.waiting) > 0 {
 			t.Errorf("it took %d topologies, %d wait", e-before, len(m.admitter.rejoins.waiting))
 		}
-		for id := unkai.NodeID(1); id <= 40; id++ {
+		for id := kv.NodeID(1); id <= 40; id++ {
 			if got, lost := m.incarnation(id), id >= 11 && id <= 26; lost != (got == 2) {
 				t.Errorf("%v has incarnation %d", id, got)
 			}
@@ -74,7 +74,7 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 func TestOutdatedRejoinIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSoleManager(t, 40)
-		rejoin := func(lost unkai.Incarnation) error {
+		rejoin := func(lost kv.Incarnation) error {
 			_, err := m.admitter.startIncarnation(t.Context(), 7, lost, 0)
 			return err
 		}
@@ -116,7 +116,7 @@ func TestOutdatedRejoinIsRejected(t *testing.T) {
 func TestRemovedNodeCannotRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSoleManager(t, 4)
-		for _, lost := range []unkai.Incarnation{0, 1} {
+		for _, lost := range []kv.Incarnation{0, 1} {
 			if _, err := m.admitter.startIncarnation(t.Context(), 5, lost, 0); !errors.Is(err, topology.ErrRemoved) {
 				t.Errorf("lost %d: %v", lost, err)
 			}

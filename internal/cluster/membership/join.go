@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 )
@@ -29,7 +29,7 @@ type joinMessage struct {
 	// other replicas hold its data. The receiver then refuses the rejoin while too few of those replicas serve.
 	NeedsCoverage bool `json:"needs_coverage,omitempty"`
 	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
-	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
+	LostIncarnation kv.Incarnation `json:"lost,omitempty"`
 	// BootID identifies the requesting process.
 	BootID       uint64             `json:"run,omitempty"`
 	Topology     *topology.Topology `json:"topology,omitempty"`
@@ -119,7 +119,7 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 func isRefusal(err error) bool { return errcode.Of(err) == errcode.PermissionDenied }
 
 // joinAt exchanges addresses with one node, and sends it a join request. It returns the sealed topology.
-func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*topology.Topology, error) {
+func (st *Starter) joinAt(ctx context.Context, id kv.NodeID, rejoin bool) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, st.heartbeats.fullHeartbeat())
@@ -154,7 +154,7 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	return top, nil
 }
 
-func (st *Starter) sendJoinRequest(ctx context.Context, id unkai.NodeID, req joinMessage) (*topology.Topology, error) {
+func (st *Starter) sendJoinRequest(ctx context.Context, id kv.NodeID, req joinMessage) (*topology.Topology, error) {
 	req.Node, req.BootID = st.cfg.Self, st.network.BootID(st.cfg.Self.ID)
 	resp, err := joinMethod.CallRemote(ctx, st.cfg.RPC, id, req)
 	switch {

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -34,7 +34,7 @@ func (slowFile) Save([]byte) error {
 	return nil
 }
 
-func failCall(context.Context, unkai.NodeID, []byte) ([]byte, error) {
+func failCall(context.Context, kv.NodeID, []byte) ([]byte, error) {
 	return nil, errors.New("no other nodes")
 }
 
@@ -42,7 +42,7 @@ func failCall(context.Context, unkai.NodeID, []byte) ([]byte, error) {
 func TestConcurrentJoinsAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-		top.Removed = []unkai.NodeID{99}
+		top.Removed = []kv.NodeID{99}
 		mgr, err := manager.Open(manager.Config{
 			Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
 			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Call: failCall,
@@ -55,7 +55,7 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 		m.manager.Store(mgr)
 		m.opened.Store(mgr)
 		var wg sync.WaitGroup
-		for id := unkai.NodeID(60); id < 100; id++ {
+		for id := kv.NodeID(60); id < 100; id++ {
 			wg.Go(func() {
 				top, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}})
 				if id == 99 {
@@ -96,10 +96,10 @@ func TestManagerHandlesManyRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 250
 		m, p := newTestMember(t, many+1)
-		rpc.Method[int, bool]("same").Handle(m.cfg.RPC, func(unkai.NodeID, int) (bool, error) { return true, nil })
+		rpc.Method[int, bool]("same").Handle(m.cfg.RPC, func(kv.NodeID, int) (bool, error) { return true, nil })
 		before := m.Topology().Epoch
 		var joins, others responseRecorder
-		for id := unkai.NodeID(2); id <= many+1; id++ {
+		for id := kv.NodeID(2); id <= many+1; id++ {
 			text, err := json.Marshal(map[string]any{string(joinMethod): joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}})
 			if err != nil {
 				t.Fatal(err)

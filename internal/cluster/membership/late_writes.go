@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -61,7 +61,7 @@ func selectSeats(top *topology.View, include func(topology.Node) bool) (seats ca
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. informed lists the nodes that are known to have the flush.
 func (f *Flusher) protectLateWrites(
-	ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time,
+	ctx context.Context, top *topology.View, prefix []byte, informed []kv.Seat, start time.Time,
 ) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	// Seats can share a bit of a SeatFilter. A bit is confirmed if none of its nodes has missed the flush.

@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"sync"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
@@ -61,7 +61,7 @@ type Config struct {
 	// CountOldGateways returns the number of connected gateways that run an earlier release. It may be nil.
 	CountOldGateways func() int
 	// HasWrongVersion reports whether the handshake with a node fails because of its release. It may be nil.
-	HasWrongVersion func(unkai.NodeID) bool
+	HasWrongVersion func(kv.NodeID) bool
 	// StoreFaults returns the faults of this node's store. It is also called before Run, and may be nil.
 	StoreFaults func() api.StoreFaults
 	// RecordAlive advances the store's generation, so that an earlier copy of it can be detected.
@@ -153,7 +153,7 @@ func connectParts(cfg Config) *Membership {
 		bootstrap:  m.bootstrapper,
 		flusher:    m.Flusher,
 	}
-	m.newerPeer = make(chan unkai.NodeID, 1)
+	m.newerPeer = make(chan kv.NodeID, 1)
 	m.admitter.rejoins.proposing = make(chan struct{}, 1)
 	m.network.Network = cfg.Network
 	m.network.checkServing = m.CheckServing
@@ -190,7 +190,7 @@ func New(cfg Config) (*Membership, error) {
 		return nil, err
 	}
 	isLoaded := false // ConnectPeers dials the stored addresses later
-	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id unkai.NodeID, addr string) {
+	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id kv.NodeID, addr string) {
 		if isLoaded && id != cfg.Self.ID {
 			m.network.SetAddr(id, addr)
 		}

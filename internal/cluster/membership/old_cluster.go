@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/peer"
@@ -133,7 +133,7 @@ func (m *Membership) checkFullStop(ctx context.Context, top *topology.Topology) 
 
 // checkLevelBeforeJoin returns an error if a member, whose heartbeat is h, runs another release at an old level. That
 // release would admit this node, which could then not serve.
-func (st *Starter) checkLevelBeforeJoin(ctx context.Context, id unkai.NodeID, h *heartbeat) error {
+func (st *Starter) checkLevelBeforeJoin(ctx context.Context, id kv.NodeID, h *heartbeat) error {
 	if h.Epoch == 0 || h.Version == st.cfg.Version {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (st *Starter) checkLevelBeforeJoin(ctx context.Context, id unkai.NodeID, h 
 }
 
 // isIncompatible reports whether the handshake with a node fails because of its release.
-func (m *Membership) isIncompatible(id unkai.NodeID) bool {
+func (m *Membership) isIncompatible(id kv.NodeID) bool {
 	return m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
 }
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"maps"
 
-	"unkai"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/positions"
 	"unkai/internal/store"
@@ -31,12 +31,12 @@ func (s *topologySource) loadHistory() error {
 }
 
 // relayPositions stores the positions of members that a peer has passed on. It changes the map.
-func (s *topologySource) relayPositions(latest map[unkai.NodeID]history.Position) error {
+func (s *topologySource) relayPositions(latest map[kv.NodeID]history.Position) error {
 	top := s.KnownTopology()
 	if top == nil || len(latest) == 0 {
 		return nil
 	}
-	maps.DeleteFunc(latest, func(id unkai.NodeID, _ history.Position) bool {
+	maps.DeleteFunc(latest, func(id kv.NodeID, _ history.Position) bool {
 		_, isMember := top.Node(id)
 		return !isMember
 	})
@@ -57,7 +57,7 @@ func (st *Starter) onOldCopy() {
 }
 
 // ownIncarnation returns 0 if this node is not a member.
-func (e *env) ownIncarnation(top *topology.Topology) unkai.Incarnation {
+func (e *env) ownIncarnation(top *topology.Topology) kv.Incarnation {
 	n, _ := top.Node(e.cfg.Self.ID)
 	return n.Incarnation
 }
@@ -83,13 +83,13 @@ func (st *Starter) watchHistory() error {
 
 // BeginRun must be called when the store is open, before anything writes to it. counter is nil for a store that ends
 // with its process. BeginRun returns the nodes that must connect again.
-func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []unkai.NodeID, err error) {
+func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []kv.NodeID, err error) {
 	top := st.source.Topology()
 	var openedAt uint64
 	if counter != nil {
 		var notes [][]byte
 		openedAt, notes = counter.Opened()
-		unchecked = st.positions.RestoreNotes(notes, func(id unkai.NodeID) bool {
+		unchecked = st.positions.RestoreNotes(notes, func(id kv.NodeID) bool {
 			_, isMember := top.Node(id)
 			return isMember
 		})

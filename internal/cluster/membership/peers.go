@@ -7,14 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // peerTable holds each node's last reported status. The zero value is empty.
 type peerTable struct {
 	mu       sync.Mutex
-	byID     map[unkai.NodeID]peerState
+	byID     map[kv.NodeID]peerState
 	onChange func() // Config.OnPeerChange, or nil
 }
 
@@ -35,18 +35,18 @@ type peerState struct {
 type readiness struct {
 	bootID   uint64
 	serving  bool
-	stopping bool        // final; delayed earlier reports are ignored
-	epoch    unkai.Epoch // its epoch at the time of the report
+	stopping bool     // final; delayed earlier reports are ignored
+	epoch    kv.Epoch // its epoch at the time of the report
 }
 
 // nonMemberTTL is how long the status and address of a non-member are kept. It may be about to join.
 const nonMemberTTL = time.Minute
 
-func (t *peerTable) updatePeer(id unkai.NodeID, f func(*peerState)) {
+func (t *peerTable) updatePeer(id kv.NodeID, f func(*peerState)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byID == nil {
-		t.byID = map[unkai.NodeID]peerState{}
+		t.byID = map[kv.NodeID]peerState{}
 	}
 	old := t.byID[id]
 	p := old
@@ -58,14 +58,14 @@ func (t *peerTable) updatePeer(id unkai.NodeID, f func(*peerState)) {
 	}
 }
 
-func (t *peerTable) get(id unkai.NodeID) peerState {
+func (t *peerTable) get(id kv.NodeID) peerState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.byID[id]
 }
 
 // recordStatus stores a node's status and reports whether its process has just stopped serving.
-func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, clients int64) (stopped bool) {
+func (t *peerTable) recordStatus(id kv.NodeID, status readiness, full bool, clients int64) (stopped bool) {
 	t.updatePeer(id, func(p *peerState) {
 		p.lastSeen = time.Now()
 		p.storeFull = full
@@ -87,7 +87,7 @@ func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, c
 // isServing reports whether the given process of a node has reported that it serves. A rejoining
 // node serves as a new incarnation, so the report counts only once localEpoch has reached the
 // report's epoch.
-func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.Epoch) bool {
+func (t *peerTable) isServing(id kv.NodeID, bootID uint64, localEpoch kv.Epoch) bool {
 	p := t.get(id).readiness
 	return bootID != 0 && p.bootID == bootID && p.serving && p.epoch <= localEpoch
 }
@@ -95,7 +95,7 @@ func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.E
 func (t *peerTable) pruneNonMembers(top *topology.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.byID, func(id unkai.NodeID, p peerState) bool {
+	maps.DeleteFunc(t.byID, func(id kv.NodeID, p peerState) bool {
 		_, member := top.Node(id)
 		return !member && time.Since(p.lastSeen) > nonMemberTTL
 	})
@@ -112,18 +112,18 @@ type liveness struct {
 
 	peers       peerTable
 	isGossiping atomic.Bool
-	dead        atomic.Pointer[map[unkai.NodeID]uint64] // boot IDs that gossip has declared dead; copied on write
+	dead        atomic.Pointer[map[kv.NodeID]uint64] // boot IDs that gossip has declared dead; copied on write
 }
 
 // IsFull reports whether a node last reported that its store rejects writes that need more space.
-func (l *liveness) IsFull(id unkai.NodeID) bool { return l.peers.get(id).storeFull }
+func (l *liveness) IsFull(id kv.NodeID) bool { return l.peers.get(id).storeFull }
 
 // ClientCount returns the number of clients that a node last reported.
-func (l *liveness) ClientCount(id unkai.NodeID) int64 { return l.peers.get(id).clients }
+func (l *liveness) ClientCount(id kv.NodeID) int64 { return l.peers.get(id).clients }
 
 // HasReportedServing reports whether a peer's latest process serves, according to its last report.
 // The peer may be unreachable.
-func (l *liveness) HasReportedServing(id unkai.NodeID) bool {
+func (l *liveness) HasReportedServing(id kv.NodeID) bool {
 	last := l.peers.get(id).readiness
 	bootID := l.network.BootID(id)
 	return last.serving && !last.stopping && (bootID == 0 || bootID == last.bootID)
@@ -132,23 +132,23 @@ func (l *liveness) HasReportedServing(id unkai.NodeID) bool {
 // ServingFunc returns a predicate for the nodes that are reachable and hold the data that top
 // assigns to them. A connection alone does not prove that, because a newly started process may have
 // lost its data. The predicate is always true for this node.
-func (l *liveness) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
-	return func(id unkai.NodeID) bool {
+func (l *liveness) ServingFunc(top *topology.Topology) func(kv.NodeID) bool {
+	return func(id kv.NodeID) bool {
 		return id == l.cfg.Self.ID || (id != 0 && l.peers.isServing(id, l.liveBootID(id), top.Epoch))
 	}
 }
 
 // HasReportedNotServing reports whether a peer is reachable, and its current process has said that it does not serve.
-func (l *liveness) HasReportedNotServing(id unkai.NodeID) bool {
+func (l *liveness) HasReportedNotServing(id kv.NodeID) bool {
 	p, bootID := l.peers.get(id).readiness, l.liveBootID(id)
 	return bootID != 0 && p.bootID == bootID && !p.serving
 }
 
 // InServiceFunc is like ServingFunc, but is false for a node that is slow or does not follow the topology,
 // and for this node while it starts or stops.
-func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
+func (l *liveness) InServiceFunc(top *topology.Topology) func(kv.NodeID) bool {
 	others := l.ServingFunc(top)
-	return func(id unkai.NodeID) bool {
+	return func(id kv.NodeID) bool {
 		if l.cfg.Peers.Load().CanSkip(id) {
 			return false
 		}
@@ -161,25 +161,25 @@ func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
 
 // leaderID returns the manager that this node considers the leader, or 0 if no manager is
 // reachable.
-func (l *liveness) leaderID(top *topology.Topology) unkai.NodeID {
+func (l *liveness) leaderID(top *topology.Topology) kv.NodeID {
 	return top.Leader(l.InServiceFunc(top), l.IsReachable)
 }
 
-func (l *liveness) selectLivePeers(ids []unkai.NodeID) []unkai.NodeID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool {
+func (l *liveness) selectLivePeers(ids []kv.NodeID) []kv.NodeID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id kv.NodeID) bool {
 		return id == l.cfg.Self.ID || !l.network.IsAlive(id)
 	})
 }
 
 // IsReachable reports whether a node is reachable. This node always is.
-func (l *liveness) IsReachable(id unkai.NodeID) bool {
+func (l *liveness) IsReachable(id kv.NodeID) bool {
 	return id == l.cfg.Self.ID || (id != 0 && l.liveBootID(id) != 0)
 }
 
 // liveBootID returns the boot ID of a peer's process, or 0 if the peer is unreachable or gossip has
 // declared it dead. Request routing does not use liveBootID, so a connected peer can get requests after such
 // a verdict.
-func (l *liveness) liveBootID(id unkai.NodeID) uint64 {
+func (l *liveness) liveBootID(id kv.NodeID) uint64 {
 	bootID := l.network.BootID(id)
 	if l.isGossiping.Load() && (*l.dead.Load())[id] == bootID {
 		return 0
@@ -189,19 +189,19 @@ func (l *liveness) liveBootID(id unkai.NodeID) uint64 {
 
 // stopMarker is a network that can stop sending requests to a process. Boot ID 0 clears the mark.
 type stopMarker interface {
-	MarkStopping(id unkai.NodeID, bootID uint64)
+	MarkStopping(id kv.NodeID, bootID uint64)
 }
 
 // recordHeartbeatStatus records a peer's status. A process that stops serving is about to exit, so
 // it receives no more requests.
-func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
+func (l *liveness) recordHeartbeatStatus(from kv.NodeID, h *heartbeat) {
 	l.peers.recordFaults(from, h.BootID, h.Faults)
 	l.recordOneWayLink(from, h.toReadiness())
 	l.recordBrokenLinks(from, h.Unreachable)
 	l.recordPeerStatus(from, h.toReadiness(), h.StoreFull, h.Clients)
 }
 
-func (l *liveness) recordPeerStatus(from unkai.NodeID, status readiness, full bool, clients int64) {
+func (l *liveness) recordPeerStatus(from kv.NodeID, status readiness, full bool, clients int64) {
 	stopping := l.peers.recordStatus(from, status, full, clients)
 	marker, ok := l.network.Network.(stopMarker)
 	switch {

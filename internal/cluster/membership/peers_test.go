@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
@@ -15,7 +15,7 @@ import (
 
 func TestReadinessIsPerProcess(t *testing.T) {
 	var s peerTable
-	expect := func(bootID uint64, localEpoch unkai.Epoch, want bool) {
+	expect := func(bootID uint64, localEpoch kv.Epoch, want bool) {
 		t.Helper()
 		if got := s.isServing(2, bootID, localEpoch); got != want {
 			t.Errorf("boot ID %d at local epoch %d: isServing = %v", bootID, localEpoch, got)
@@ -63,12 +63,12 @@ func TestDelayedHeartbeatIsNoShutdown(t *testing.T) {
 func TestLeaderIsFirstServingManager(t *testing.T) {
 	ready := false
 	m := connectParts(Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }})
-	var slow unkai.NodeID
-	m.cfg.Peers = peertest.PeersWith(3, peers.Slow, func(id unkai.NodeID) bool { return id == slow })
-	m.network.Network = &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{1: {BootID: 11}, 3: {BootID: 13}}}
+	var slow kv.NodeID
+	m.cfg.Peers = peertest.PeersWith(3, peers.Slow, func(id kv.NodeID) bool { return id == slow })
+	m.network.Network = &peertest.Network{Nodes: map[kv.NodeID]*peertest.Node{1: {BootID: 11}, 3: {BootID: 13}}}
 	top := new(topology.Topology)
-	top.Epoch, top.Managers = 5, []unkai.NodeID{1, 2, 3}
-	expectLeader := func(want unkai.NodeID) {
+	top.Epoch, top.Managers = 5, []kv.NodeID{1, 2, 3}
+	expectLeader := func(want kv.NodeID) {
 		t.Helper()
 		if got := m.leaderID(top); got != want {
 			t.Errorf("node %v leads, want %v", got, want)
@@ -98,7 +98,7 @@ func TestNonMemberAddressesExpire(t *testing.T) {
 	if err := m.book.Merge(book); err != nil {
 		t.Fatal(err)
 	}
-	since := map[unkai.NodeID]time.Time{}
+	since := map[kv.NodeID]time.Time{}
 	for range 2 {
 		m.pruneAddresses(m.View(), since)
 	}

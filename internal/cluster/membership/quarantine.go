@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -72,7 +72,7 @@ func (e *env) QuarantineAdvice() string {
 
 func (q *quarantine) isActive() bool { return q.state.Load() != quarantineOff }
 
-func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
+func (q *quarantine) Call(to kv.NodeID, c *peer.Call) {
 	if c.Kind != peer.MsgControl && q.isActive() {
 		c.Reply, c.Err = c.Reply[:0], peer.ErrUnreachable
 		c.Done.CallDone(c)
@@ -81,9 +81,9 @@ func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
 	q.Network.Call(to, c)
 }
 
-func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.isActive() && q.Network.IsAlive(id) }
+func (q *quarantine) IsAlive(id kv.NodeID) bool { return !q.isActive() && q.Network.IsAlive(id) }
 
-func (q *quarantine) BootID(id unkai.NodeID) uint64 {
+func (q *quarantine) BootID(id kv.NodeID) uint64 {
 	if q.isActive() {
 		return 0
 	}
@@ -120,7 +120,7 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 
 // canConfirmDirectory reports whether the sender of a heartbeat belongs to the cluster. An empty node
 // that waits to join knows only what this node has sent to it. known may be nil.
-func canConfirmDirectory(known *topology.Topology, sender unkai.NodeID, h *heartbeat) bool {
+func canConfirmDirectory(known *topology.Topology, sender kv.NodeID, h *heartbeat) bool {
 	if h.Epoch > 0 || known == nil {
 		return true
 	}
@@ -174,7 +174,7 @@ func (e *env) markStarted() { e.network.servingSince.Store(new(time.Now())) }
 
 // catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.
 // If the fetch of that topology fails, a later heartbeat triggers another.
-func (hb *Heartbeater) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
+func (hb *Heartbeater) catchUpWith(ctx context.Context, id kv.NodeID, epoch kv.Epoch) {
 	hb.network.requireEpoch(epoch)
 	hb.leaveQuarantine(id)
 	if top := hb.source.Topology(); top != nil && top.Epoch < epoch {
@@ -183,13 +183,13 @@ func (hb *Heartbeater) catchUpWith(ctx context.Context, id unkai.NodeID, epoch u
 }
 
 // requireEpoch raises missedEpoch.
-func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
+func (q *quarantine) requireEpoch(epoch kv.Epoch) {
 	atomicutil.StoreMax(&q.missedEpoch, uint32(epoch))
 }
 
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
 // no peer.
-func (hb *Heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
+func (hb *Heartbeater) leaveQuarantine(confirmedBy kv.NodeID) {
 	if hb.network.state.Load() != quarantineOn || hb.network.currentObjection() != nil {
 		return
 	}

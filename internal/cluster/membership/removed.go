@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -22,7 +22,7 @@ type drainTracker struct{ state atomic.Uint64 } // epoch<<1, plus 1 if drained
 
 // recordTopology records a topology that includes the node. Call it before reporting that epoch to
 // another node, because the next epoch may remove this node.
-func (d *drainTracker) recordTopology(top *topology.Placement, id unkai.NodeID) {
+func (d *drainTracker) recordTopology(top *topology.Placement, id kv.NodeID) {
 	next := uint64(top.Epoch) << 1
 	if slices.Contains(top.DrainedNodes(), id) {
 		next++
@@ -47,7 +47,7 @@ func (s *topologySource) checkMembership(top *topology.Placement) {
 }
 
 // Epoch returns the epoch to report to other nodes, or 0 if there is no topology yet.
-func (s *topologySource) Epoch() unkai.Epoch {
+func (s *topologySource) Epoch() kv.Epoch {
 	top := s.Topology()
 	if top == nil {
 		return 0

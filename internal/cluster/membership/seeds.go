@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -16,7 +16,7 @@ import (
 // Kubernetes service does.
 type seed struct {
 	name  string
-	nodes []unkai.NodeID
+	nodes []kv.NodeID
 	err   error // why no node was found
 }
 
@@ -27,7 +27,7 @@ const discoverTimeout = 2 * time.Second
 func (l *locator) discoverSeeds(ctx context.Context) []seed {
 	return peer.FanOut(ctx, l.cfg.Join, discoverTimeout, func(ctx context.Context, name string) seed {
 		type found struct {
-			id  unkai.NodeID
+			id  kv.NodeID
 			err error
 		}
 		s := seed{name: name}
@@ -76,8 +76,8 @@ func (l *locator) resolveSeed(ctx context.Context, name string) []string {
 }
 
 // joinCandidates returns the other seed nodes, preceded by a member that has contacted this node.
-func (st *Starter) joinCandidates(seeds []seed) (out []unkai.NodeID) {
-	if id := unkai.NodeID(st.heartbeats.contactedBy.Swap(0)); id != 0 {
+func (st *Starter) joinCandidates(seeds []seed) (out []kv.NodeID) {
+	if id := kv.NodeID(st.heartbeats.contactedBy.Swap(0)); id != 0 {
 		out = append(out, id)
 	}
 	for _, s := range seeds {
@@ -91,7 +91,7 @@ func (st *Starter) joinCandidates(seeds []seed) (out []unkai.NodeID) {
 }
 
 // seedName returns the --join address at which a node was found, or else its last known address.
-func (l *locator) seedName(seeds []seed, id unkai.NodeID) string {
+func (l *locator) seedName(seeds []seed, id kv.NodeID) string {
 	for _, s := range seeds {
 		if slices.Contains(s.nodes, id) {
 			return s.name
@@ -101,7 +101,7 @@ func (l *locator) seedName(seeds []seed, id unkai.NodeID) string {
 }
 
 // seedErrors returns an error for each seed that leads to no other node.
-func seedErrors(seeds []seed, self unkai.NodeID) (errs []error) {
+func seedErrors(seeds []seed, self kv.NodeID) (errs []error) {
 	for _, s := range seeds {
 		switch {
 		case s.err != nil:

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
@@ -44,10 +44,10 @@ type SplitDetector struct {
 // that nodes which have lost their disks do not create another cluster.
 func (d *SplitDetector) probeJoinAddresses(ctx context.Context) {
 	type probe struct {
-		id  unkai.NodeID
+		id  kv.NodeID
 		err error
 	}
-	var known map[string]unkai.NodeID
+	var known map[string]kv.NodeID
 	for {
 		var addresses []string
 		for _, name := range d.addrs.withoutLiveMembers(slices.Clone(d.cfg.Join)) {
@@ -67,7 +67,7 @@ func (d *SplitDetector) probeJoinAddresses(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		known = map[string]unkai.NodeID{}
+		known = map[string]kv.NodeID{}
 		var foreign []string
 		for i, p := range probes {
 			known[addresses[i]] = p.id

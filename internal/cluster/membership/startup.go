@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
@@ -78,11 +78,11 @@ func (st *Starter) Refresh(ctx context.Context) error {
 // newestPeer is the peer that has reported the highest epoch during a check.
 type newestPeer struct {
 	mu    sync.Mutex
-	id    unkai.NodeID
-	epoch unkai.Epoch
+	id    kv.NodeID
+	epoch kv.Epoch
 }
 
-func (p *newestPeer) record(id unkai.NodeID, epoch unkai.Epoch) {
+func (p *newestPeer) record(id kv.NodeID, epoch kv.Epoch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if epoch >= p.epoch {
@@ -136,17 +136,17 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 }
 
 // peerLocator returns the ID of a peer to contact.
-type peerLocator func(context.Context) (unkai.NodeID, error)
+type peerLocator func(context.Context) (kv.NodeID, error)
 
 // checkWithPeers lets the peers show their evidence about this node. It tries the known addresses, and then
 // the host names and --join. It reports whether any peer responded.
 func (st *Starter) checkWithPeers(ctx context.Context) bool {
 	var known, named []peerLocator
 	for _, id := range st.addrs.knownPeers() {
-		known = append(known, func(context.Context) (unkai.NodeID, error) { return id, nil })
+		known = append(known, func(context.Context) (kv.NodeID, error) { return id, nil })
 	}
 	for _, addr := range append(st.addrs.unreachableHostnames(), st.cfg.Join...) {
-		named = append(named, func(ctx context.Context) (unkai.NodeID, error) { return st.network.Discover(ctx, addr) })
+		named = append(named, func(ctx context.Context) (kv.NodeID, error) { return st.network.Discover(ctx, addr) })
 	}
 	return st.pollPeers(ctx, known) || st.pollPeers(ctx, named) // all addresses may have changed
 }
@@ -205,7 +205,7 @@ func (st *Starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error 
 	st.cfg.OnPhase(phaseRejoining)
 	for {
 		var errs []error
-		var fetchedFrom []unkai.NodeID
+		var fetchedFrom []kv.NodeID
 		for _, id := range st.addrs.knownPeers() {
 			fetched, err := st.rejoinAt(ctx, mgr, id)
 			if err == nil || errors.Is(err, topology.ErrRemoved) {
@@ -221,7 +221,7 @@ func (st *Starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error 
 			return n.ID != st.cfg.Self.ID && !slices.Contains(fetchedFrom, n.ID)
 		})
 		lacksMembers := len(top.Nodes) == 1 && st.positions.IsOldCopy() // The evidence has come from another node
-		if slices.Equal(top.Managers, []unkai.NodeID{st.cfg.Self.ID}) && !anyUnfetched && !lacksMembers {
+		if slices.Equal(top.Managers, []kv.NodeID{st.cfg.Self.ID}) && !anyUnfetched && !lacksMembers {
 			// This node is the only manager, and has fetched its past decisions from every other
 			// node.
 			st.source.manager.Store(mgr)
@@ -237,7 +237,7 @@ func (st *Starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error 
 
 // rejoinAt requests a new incarnation from one node. It also reports whether it fetched that node's
 // topology. The request names the lost incarnation, so that a delayed request cannot end the next one.
-func (st *Starter) rejoinAt(ctx context.Context, mgr *manager.Manager, id unkai.NodeID) (fetched bool, err error) {
+func (st *Starter) rejoinAt(ctx context.Context, mgr *manager.Manager, id kv.NodeID) (fetched bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	if err := mgr.FetchTopology(ctx, id); err != nil {

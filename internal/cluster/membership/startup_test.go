@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store/datadir"
 	"unkai/internal/test/peertest"
 )
@@ -12,7 +12,7 @@ import (
 // Only members get regular heartbeats. A node that joined after this node's topology was decided
 // may be the only one that can report a newer topology.
 func TestConnectedNonMemberIsStillCalled(t *testing.T) {
-	const member, nonMember unkai.NodeID = 2, 9
+	const member, nonMember kv.NodeID = 2, 9
 	m, p := newTestMember(t, 3)
 	m.cfg.Join = []string{"member:1", "nonmember:1"}
 	p.Nodes[member], p.Nodes[nonMember] = &peertest.Node{BootID: 1}, &peertest.Node{BootID: 1}

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 )
 
@@ -37,7 +37,7 @@ func encodeFaults(faults api.StoreFaults) encodedFaults {
 
 func (f encodedFaults) IsZero() bool { return f.StoreFaults.IsZero() && len(f.Impairments) == 0 }
 
-func (t *peerTable) recordFaults(id unkai.NodeID, bootID uint64, encoded encodedFaults) {
+func (t *peerTable) recordFaults(id kv.NodeID, bootID uint64, encoded encodedFaults) {
 	f := encoded.StoreFaults
 	f.Findings = nil
 	for _, i := range encoded.Impairments {
@@ -46,10 +46,10 @@ func (t *peerTable) recordFaults(id unkai.NodeID, bootID uint64, encoded encoded
 	t.updatePeer(id, func(p *peerState) { p.faults = faultReport{f, bootID, time.Now()} })
 }
 
-func (t *peerTable) listFaults() map[unkai.NodeID]faultReport {
+func (t *peerTable) listFaults() map[kv.NodeID]faultReport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := map[unkai.NodeID]faultReport{}
+	out := map[kv.NodeID]faultReport{}
 	for id, p := range t.byID {
 		if !p.faults.IsZero() {
 			out[id] = p.faults
@@ -73,7 +73,7 @@ func (l *liveness) StoreFaults() api.ClusterFaults {
 }
 
 // HasHeardFrom reports whether this process has received the status of a member.
-func (l *liveness) HasHeardFrom(id unkai.NodeID) bool { return l.peers.get(id).readiness.bootID != 0 }
+func (l *liveness) HasHeardFrom(id kv.NodeID) bool { return l.peers.get(id).readiness.bootID != 0 }
 
 func (l *liveness) ownFaults() (faults api.StoreFaults) {
 	if l.cfg.StoreFaults != nil {
@@ -85,7 +85,7 @@ func (l *liveness) ownFaults() (faults api.StoreFaults) {
 }
 
 // faultyPeers returns the nodes to poll for their faults, sorted by ID.
-func (l *liveness) faultyPeers() (out []unkai.NodeID) {
+func (l *liveness) faultyPeers() (out []kv.NodeID) {
 	for id, r := range l.peers.listFaults() {
 		if time.Since(r.receivedAt) < faultPollTime || l.IsReachable(id) {
 			out = append(out, id)

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/stat"
@@ -32,7 +32,7 @@ type topologySource struct {
 	manager    atomic.Pointer[manager.Manager] // nil while the node must not vote
 	opened     atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
 	stored     *topology.Topology              // see loadStoredTopology
-	newerPeer  chan unkai.NodeID               // a node that knows a newer topology
+	newerPeer  chan kv.NodeID                  // a node that knows a newer topology
 	paxosFile  paxosFile
 	onExpected sync.Once    // see StopIfDisplacing
 	drained    drainTracker // distinguishes the end of a detach from other removals
@@ -109,7 +109,7 @@ var errNotMember = errors.New("this node is not a member yet")
 func (s *topologySource) ReportManager(out *stat.Set) { s.manager.Load().Report(out) }
 
 // NotifyNewerTopology triggers a fetch from a node that has a newer topology. It does not block.
-func (s *topologySource) NotifyNewerTopology(from unkai.NodeID) {
+func (s *topologySource) NotifyNewerTopology(from kv.NodeID) {
 	select {
 	case s.newerPeer <- from:
 	default: // a fetch is pending; a later message triggers another if needed
@@ -126,7 +126,7 @@ const (
 
 // followTopology fetches newer topologies from nodes that have them.
 func (s *topologySource) followTopology(ctx context.Context) {
-	inFlight, done := map[unkai.NodeID]bool{}, make(chan unkai.NodeID)
+	inFlight, done := map[kv.NodeID]bool{}, make(chan kv.NodeID)
 	var lastStart time.Time
 	for {
 		select {
@@ -152,7 +152,7 @@ func (s *topologySource) followTopology(ctx context.Context) {
 	}
 }
 
-func (s *topologySource) fetchTopology(ctx context.Context, from unkai.NodeID) {
+func (s *topologySource) fetchTopology(ctx context.Context, from kv.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
 	mgr := s.opened.Load()
@@ -164,12 +164,12 @@ func (s *topologySource) fetchTopology(ctx context.Context, from unkai.NodeID) {
 
 // onUnsavedTopology runs when the manager cannot save a committed topology, and so keeps the old one. The node
 // stops serving, because the new topology may record a flush_all, whose keys clients must no longer see.
-func (s *topologySource) onUnsavedTopology(current unkai.Epoch, err error, retry func() error) {
+func (s *topologySource) onUnsavedTopology(current kv.Epoch, err error, retry func() error) {
 	s.lag.recordFailedSave(current, err)
 	s.ReportFailedWrite(taskTopology, err, retry)
 }
 
-func (s *topologySource) serveManagers(from unkai.NodeID, request []byte) ([]byte, error) {
+func (s *topologySource) serveManagers(from kv.NodeID, request []byte) ([]byte, error) {
 	mgr := s.manager.Load()
 	if mgr == nil {
 		return nil, errNotMember
@@ -178,7 +178,7 @@ func (s *topologySource) serveManagers(from unkai.NodeID, request []byte) ([]byt
 }
 
 func newManagerCall(network peer.Network) manager.CallFunc {
-	return func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	return func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 		return peer.CallSync(ctx, network, to, peer.MsgTopology, request)
 	}
 }
@@ -239,7 +239,7 @@ func (s *topologySource) loadStoredTopology() {
 // has responded.
 func (s *topologySource) RefreshTopology(ctx context.Context) bool {
 	managers := s.Topology().Managers
-	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
+	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id kv.NodeID) bool {
 		if id == s.cfg.Self.ID || !s.live.IsReachable(id) || s.cfg.Peers.Load().CanSkip(id) {
 			return id == s.cfg.Self.ID
 		}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -51,7 +51,7 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 }
 
 // fetchRelease leaves the release empty if the node does not respond.
-func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.NodeRelease {
+func (m *Membership) fetchRelease(ctx context.Context, id kv.NodeID) api.NodeRelease {
 	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id), Name: m.HostName(id)}
 	h, err := m.fetchHeartbeat(ctx, id)
 	if err != nil {
@@ -64,7 +64,7 @@ func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.Node
 }
 
 // fetchHeartbeat returns the current heartbeat of a node, which may be this one.
-func (m *Membership) fetchHeartbeat(ctx context.Context, id unkai.NodeID) (*heartbeat, error) {
+func (m *Membership) fetchHeartbeat(ctx context.Context, id kv.NodeID) (*heartbeat, error) {
 	h := m.Heartbeater.fullHeartbeat()
 	if id == m.cfg.Self.ID {
 		return h, nil

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 )
 
@@ -47,7 +47,7 @@ func (o *Operator) CancelRecovery(ctx context.Context) error {
 		api.ErrConflict)
 }
 
-func (p *Participant) handleCancel(_ unkai.NodeID, req *disaster.Request) (bool, error) {
+func (p *Participant) handleCancel(_ kv.NodeID, req *disaster.Request) (bool, error) {
 	if req == nil || !req.Cancellable {
 		return false, errors.New("invalid request")
 	}

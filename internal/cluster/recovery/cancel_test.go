@@ -5,9 +5,9 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -77,7 +77,7 @@ func TestCancelRecovery(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t, 1, newTopology(t), c.state).saveTopology().addPeers(3) // Node 2 is down.
-			cancelMethod.Handle(n.peers[3].Endpoint, func(unkai.NodeID, *disaster.Request) (bool, error) {
+			cancelMethod.Handle(n.peers[3].Endpoint, func(kv.NodeID, *disaster.Request) (bool, error) {
 				return c.peerCancels, c.peerErr
 			})
 			err := n.operator().CancelRecovery(t.Context())

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -44,15 +44,15 @@ type KeyReader interface {
 }
 
 // CompareKeys implements api.Recoverer. A write or delete after the comparison makes the
-// caller's compare-and-swap fail, and also its add with unkai.Op.UnlessDeleted.
+// caller's compare-and-swap fail, and also its add with kv.Op.UnlessDeleted.
 func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	out := api.CompareResponse{Results: make([]api.KeyComparison, len(req.Keys)), Now: o.Participant.cfg.Now()}
 	out.ReportsRemovals = true
-	isInvalid := func(k api.BackupKey) bool { return len(k.Key) == 0 || len(k.Key) > unkai.MaxKeyLen }
+	isInvalid := func(k api.BackupKey) bool { return len(k.Key) == 0 || len(k.Key) > kv.MaxKeyLen }
 	if slices.ContainsFunc(req.Keys, isInvalid) {
-		return out, fmt.Errorf("%w: a key must have 1 to %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
+		return out, fmt.Errorf("%w: a key must have 1 to %d bytes", api.ErrBadRequest, kv.MaxKeyLen)
 	}
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentComparisons)
@@ -152,7 +152,7 @@ func (o *Operator) readRecords(top *topology.View, key []byte) (records []*store
 	return records, nil
 }
 
-func hasExpired(it unkai.Item, now int64) bool { return it.Expiry != 0 && it.Expiry <= now }
+func hasExpired(it kv.Item, now int64) bool { return it.Expiry != 0 && it.Expiry <= now }
 
 func isInLostBucket(top *topology.View, key []byte) bool {
 	return top.DataLoss.Lost.Has(top.Space().Bucket(top.Space().Hash(key)))
@@ -165,13 +165,13 @@ func hasReplacedUniques(top *topology.View) bool {
 
 // followsLoss reports whether a change of key in epoch e is known to have followed the loss. It is false unless
 // the bucket is suspect or lost. View.IsChangedSinceLoss is the same test, but includes flushes.
-func followsLoss(top *topology.View, key []byte, e unkai.Epoch) bool {
+func followsLoss(top *topology.View, key []byte, e kv.Epoch) bool {
 	return top.DataLoss.Precedes(top.Space().Bucket(top.Space().Hash(key)), e)
 }
 
 // compareAbsent returns the state of a key without a value, whose last change had epoch e.
 // e is 0 for a key without a record. A flush since the loss counts as a delete, whatever e is.
-func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyComparison {
+func compareAbsent(top *topology.View, key []byte, e kv.Epoch) api.KeyComparison {
 	if top.IsChangedSinceLoss(key, e) {
 		return api.KeyComparison{State: api.KeyDeleted}
 	}
@@ -180,7 +180,7 @@ func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyCompari
 
 // compareRemoval returns the state of a key that a change in epoch e has left absent, before the loss. isLater reports
 // whether that change follows the write of the backup's value, if the backup's unique identifies a write.
-func compareRemoval(top *topology.View, key api.BackupKey, e unkai.Epoch, isLater bool) api.KeyComparison {
+func compareRemoval(top *topology.View, key api.BackupKey, e kv.Epoch, isLater bool) api.KeyComparison {
 	switch {
 	case !coordinator.IsGeneratedCAS(top, key.CAS) || len(key.Expiries) > 1: // Siblings have a hash as unique
 		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}
@@ -193,14 +193,14 @@ func compareRemoval(top *topology.View, key api.BackupKey, e unkai.Epoch, isLate
 // isLaterWrite reports whether the unique of a strong value shows that it has replaced the value with the unique other.
 func isLaterWrite(top *topology.View, unique, other uint64) bool {
 	canOrder := coordinator.IsGeneratedCAS(top, unique) && coordinator.IsGeneratedCAS(top, other)
-	return canOrder && unkai.Ballot(unique).Counter() > unkai.Ballot(other).Counter()
+	return canOrder && kv.Ballot(unique).Counter() > kv.Ballot(other).Counter()
 }
 
 // compareExpired returns the state of a strong key whose value has the given unique and has expired, in a record that
 // has not changed since the loss. A client may have removed the backup's own value with a touch. That cannot be ordered
 // against the backup, which may have a later touch.
 func compareExpired(
-	top *topology.View, key api.BackupKey, e unkai.Epoch, unique uint64, isUntouched bool,
+	top *topology.View, key api.BackupKey, e kv.Epoch, unique uint64, isUntouched bool,
 ) api.KeyComparison {
 	switch {
 	case isLaterWrite(top, unique, key.CAS):
@@ -228,7 +228,7 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 		switch {
 		case out.State == api.KeyDeleted:
 		case r.Tombstone:
-			return compareRemoval(top, key, r.Epoch, r.Ballot > unkai.Ballot(key.CAS))
+			return compareRemoval(top, key, r.Epoch, r.Ballot > kv.Ballot(key.CAS))
 		case r.Item.Flags != hashtag.Flags:
 			isUntouched := r.Item.CAS == uint64(r.Ballot) || top.IsFlushed(key.Key, r.Epoch) // The merge orders a flush
 			return compareExpired(top, key, r.Epoch, r.Item.CAS, isUntouched)
@@ -258,7 +258,7 @@ const (
 )
 
 // compareExpiry returns the state of a key whose item differs from the backup's only in its expiration time.
-func compareExpiry(key api.BackupKey, it *unkai.Item, history touchHistory) (_ api.KeyState, mayPrecedeLoss bool) {
+func compareExpiry(key api.BackupKey, it *kv.Item, history touchHistory) (_ api.KeyState, mayPrecedeLoss bool) {
 	switch history {
 	case untouched:
 		return api.KeyOutdated, false
@@ -276,9 +276,9 @@ func compareExpiry(key api.BackupKey, it *unkai.Item, history touchHistory) (_ a
 func compareItem(
 	top *topology.View, key api.BackupKey, r *store.Record, history touchHistory, now int64,
 ) api.KeyComparison {
-	saved, stored := unkai.Ballot(key.CAS), unkai.Ballot(r.Item.CAS)
+	saved, stored := kv.Ballot(key.CAS), kv.Ballot(r.Item.CAS)
 	if r.Epoch >= top.Recovery.CASEpoch { // Any round after the recovery stores the replacement of the unique.
-		stored = unkai.Ballot(top.Recovery.RevertCAS(r.Item.CAS))
+		stored = kv.Ballot(top.Recovery.RevertCAS(r.Item.CAS))
 	}
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS), Expiry: r.Item.Expiry}
 	isRecovered := hasReplacedUniques(top)
@@ -336,7 +336,7 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 	case !item.Exists() && top.HasDeletesSinceLoss(&group):
 		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}, nil
 	case !item.Exists() && isUnchanged:
-		return compareRemoval(top, key, r.Epoch, r.Ballot > unkai.Ballot(key.CAS)), nil
+		return compareRemoval(top, key, r.Epoch, r.Ballot > kv.Ballot(key.CAS)), nil
 	case hasExpired(item, now) && isUnchanged:
 		return compareExpired(top, key, r.Epoch, top.Recovery.RevertCAS(item.CAS), isLastChange(r, member)), nil
 	case !item.Exists():
@@ -363,7 +363,7 @@ func isLastChange(r *store.Record, member []byte) bool {
 // compareEventual reports KeyOutdated only for a touch, because a write that the record has not seen may be
 // concurrent with its versions. The CAS unique of a single value identifies its write.
 func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
-	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool {
+	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it kv.Item) bool {
 		return hasExpired(it, now)
 	})
 	lastWrite := r.LastWriteEpoch()
@@ -387,7 +387,7 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 	restartedEmpty := !isRecovered && isInLostBucket(top, key.Key)
 	hasSameWrites := key.CAS == r.CAS() && (hasSeenBackup || len(key.Expiries) > 1) // Siblings have a hash as unique
 	isTouched := slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return v.Dot != v.ValueDot })
-	isTouchedSince := isRecovered && r.MaxDot().Counter() > unkai.Ballot(top.Recovery.CAS).Counter()
+	isTouchedSince := isRecovered && r.MaxDot().Counter() > kv.Ballot(top.Recovery.CAS).Counter()
 	out := api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS(), Expiry: items[0].Expiry}
 	switch {
 	case key.Matches(items...), hasSeenBackup && !hasSameWrites:

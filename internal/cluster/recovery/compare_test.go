@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -22,14 +22,14 @@ import (
 type history struct {
 	recovery topology.Recovery
 	loss     topology.DataLoss
-	flush    unkai.Epoch
+	flush    kv.Epoch
 }
 
 // In these histories, epoch 1 precedes the loss and epoch 2 follows it.
 var (
 	allBuckets  = topology.BucketSet{0xff, 0xff}
 	suspectLoss = topology.DataLoss{Suspect: allBuckets, Epoch: 2}
-	replacedCAS = topology.Recovery{CAS: uint64(unkai.MakeBallot(9*unkai.Stride, 0)), CASEpoch: 2}
+	replacedCAS = topology.Recovery{CAS: uint64(kv.MakeBallot(9*kv.Stride, 0)), CASEpoch: 2}
 
 	recovered      = history{recovery: replacedCAS, loss: suspectLoss}
 	acknowledged   = history{recovery: replacedCAS}
@@ -50,8 +50,8 @@ func viewAfter(top *topology.Topology, h history) *topology.View {
 const comparedAt = 5
 
 // savedKey returns a key of a backup, whose value is "saved".
-func savedKey(key string, cas unkai.Ballot) api.BackupKey {
-	return api.NewBackupKey([]byte(key), unkai.Item{Value: []byte("saved"), CAS: uint64(cas)})
+func savedKey(key string, cas kv.Ballot) api.BackupKey {
+	return api.NewBackupKey([]byte(key), kv.Item{Value: []byte("saved"), CAS: uint64(cas)})
 }
 
 // mayPrecedeLoss is the result of describeState for KeyDeleted with MayPrecedeLoss.
@@ -66,12 +66,12 @@ func describeState(c api.KeyComparison) api.KeyState {
 
 func TestCompareStrong(t *testing.T) {
 	top := newTopology(t)
-	with := func(r store.Record, edit func(*unkai.Item)) store.Record {
+	with := func(r store.Record, edit func(*kv.Item)) store.Record {
 		edit(&r.Item)
 		return r
 	}
-	withCAS := func(epoch unkai.Epoch, cas uint64) store.Record {
-		return with(strongValue(2, epoch, "other"), func(it *unkai.Item) { it.CAS = cas })
+	withCAS := func(epoch kv.Epoch, cas uint64) store.Record {
+		return with(strongValue(2, epoch, "other"), func(it *kv.Item) { it.CAS = cas })
 	}
 	old := strongValue(2, 1, "other")
 	reversible, lostAgain := recovered, recovered
@@ -79,13 +79,13 @@ func TestCompareStrong(t *testing.T) {
 	lostMuchLater := recovered
 	lostMuchLater.loss.Epoch = 1 << 18
 	touched := withCAS(2, viewAfter(top, reversible).VisibleCAS(1, old.Item.CAS))
-	expiresAt := func(at int64) store.Record { return with(old, func(it *unkai.Item) { it.Expiry = at }) }
+	expiresAt := func(at int64) store.Record { return with(old, func(it *kv.Item) { it.Expiry = at }) }
 	expiredByTouch := expiresAt(comparedAt)
 	expiredByTouch.Ballot = ballot(3)
 	for name, c := range map[string]struct {
 		history history
 		stored  store.Record
-		backup  unkai.Ballot
+		backup  kv.Ballot
 		want    api.KeyState
 	}{
 		"newer backup":              {recovered, old, ballot(3), api.KeyOutdated},
@@ -137,8 +137,8 @@ func TestCompareExpirationTimes(t *testing.T) {
 	saved := write.Item
 	saved.Expiry = 100
 	for name, c := range map[string]struct {
-		round  unkai.Ballot
-		epoch  unkai.Epoch
+		round  kv.Ballot
+		epoch  kv.Epoch
 		expiry int64
 		want   api.KeyState
 	}{
@@ -162,7 +162,7 @@ func TestCompareExpirationTimes(t *testing.T) {
 }
 
 // groupOf returns the record of a group with one member, whose value is "other".
-func groupOf(member string, lossEpoch unkai.Epoch) store.Record {
+func groupOf(member string, lossEpoch kv.Epoch) store.Record {
 	group, r := hashtag.Group{LossEpoch: lossEpoch}, strongValue(2, 1, "other")
 	group.Put([]byte(member), r.Item)
 	r.Item.Flags, r.Item.Value = hashtag.Flags, group.Append(nil)
@@ -174,10 +174,10 @@ func TestCompareMember(t *testing.T) {
 	h.recovery.CASIsReversible = true
 	view := viewAfter(newTopology(t), h)
 	oldCAS := strongValue(2, 1, "").Item.CAS
-	withExpiredMember := func(epoch unkai.Epoch, cas uint64) store.Record {
+	withExpiredMember := func(epoch kv.Epoch, cas uint64) store.Record {
 		group, r := hashtag.Group{}, strongValue(2, epoch, "other")
 		group.Put([]byte("g:{a}other"), r.Item)
-		group.Put([]byte("g:{a}key"), unkai.Item{CAS: cas, Expiry: comparedAt})
+		group.Put([]byte("g:{a}key"), kv.Item{CAS: cas, Expiry: comparedAt})
 		r.Item.Flags, r.Item.Value = hashtag.Flags, group.Append(nil)
 		return r
 	}
@@ -218,7 +218,7 @@ func TestCompareEventual(t *testing.T) {
 	before, since := causalValue(2, 1, "other"), causalValue(2, 2, "other")
 	expired, deleted := causalValue(2, 1, "other"), causalValue(2, 2, "")
 	expired.Versions[0].Item.Expiry = comparedAt
-	deleted.Versions[0].Tombstone, deleted.Versions[0].Item = true, unkai.Item{}
+	deleted.Versions[0].Tombstone, deleted.Versions[0].Item = true, kv.Item{}
 	touched := causalValue(3, 1, "saved")
 	touched.Versions[0].ValueDot, touched.Versions[0].Item.Expiry = ballot(2), comparedAt
 	touched.Seen = touched.Seen.Union(before.Seen)
@@ -228,7 +228,7 @@ func TestCompareEventual(t *testing.T) {
 	for name, c := range map[string]struct {
 		history history
 		stored  causal.Record
-		backup  unkai.Ballot
+		backup  kv.Ballot
 		want    api.KeyState
 	}{
 		"unseen write":              {recovered, before, ballot(3), api.KeyDifferent},
@@ -310,15 +310,15 @@ func TestCompareKeysReadsEnoughReplicas(t *testing.T) {
 		"member":          {"g:{a}key", replicas{{record: group}, {}, nil}, api.KeyMissing, ""},
 		"last is newer":   {"e:key", replicas{{record: stale}, {record: stale}, {record: fresh}}, api.KeyCurrent, ""},
 		"undecodable":     {"e:key", replicas{{record: fresh}, {record: undecodableRecord()}, nil}, "", "corrupt"},
-		"longest key":     {strings.Repeat("k", unkai.MaxKeyLen), replicas{{}, {}, nil}, api.KeyMissing, ""},
-		"key is too long": {strings.Repeat("k", unkai.MaxKeyLen+1), replicas{{}, {}, nil}, "", "a key must have"},
+		"longest key":     {strings.Repeat("k", kv.MaxKeyLen), replicas{{}, {}, nil}, api.KeyMissing, ""},
+		"key is too long": {strings.Repeat("k", kv.MaxKeyLen+1), replicas{{}, {}, nil}, "", "a key must have"},
 		"empty key":       {"", replicas{{}, {}, nil}, "", "a key must have"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			top := newTopology(t)
 			route := top.Route(top.Space().Bucket(top.Space().Hash(top.RecordOf([]byte(c.key)))))
 			o := newNode(t, 1, top, state{}).operator()
-			o.Replica = func(id unkai.NodeID) KeyReader {
+			o.Replica = func(id kv.NodeID) KeyReader {
 				if r := c.replicas[slices.Index(route.Members, id)]; r != nil {
 					return r
 				}

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
@@ -34,7 +34,7 @@ type Coverage struct {
 	Participant *Participant
 	Remotes     *replica.Remotes
 	// ServingFunc returns a function that reports whether a member of the topology is serving.
-	ServingFunc func(*topology.Topology) func(unkai.NodeID) bool
+	ServingFunc func(*topology.Topology) func(kv.NodeID) bool
 
 	verified map[bucketCopy]bool      // Whether the last verification succeeded
 	failedAt map[bucketCopy]time.Time // When a verification last failed
@@ -42,9 +42,9 @@ type Coverage struct {
 
 // bucketCopy identifies a replica within one process of its node.
 type bucketCopy struct {
-	node   unkai.NodeID
+	node   kv.NodeID
 	bootID uint64
-	bucket unkai.Bucket
+	bucket kv.Bucket
 }
 
 // Check returns nil if intact replicas hold every acknowledged write to this node's strong keys. The
@@ -59,7 +59,7 @@ func (c *Coverage) Check(ctx context.Context, top *topology.Topology) error {
 		var unverified []bucketCopy
 		// UncoveredBuckets stops at N-W+1 accepted copies of a bucket, which overlap every write quorum. The
 		// callback accepts unverified copies provisionally. If one fails, the next iteration tries another replica.
-		uncovered := top.UncoveredBuckets(cfg.Self, func(id unkai.NodeID, b unkai.Bucket) bool {
+		uncovered := top.UncoveredBuckets(cfg.Self, func(id kv.NodeID, b kv.Bucket) bool {
 			key := bucketCopy{id, cfg.Network.BootID(id), b}
 			if !isServing(id) || start.Sub(c.failedAt[key]) < reverifyDelay {
 				return false

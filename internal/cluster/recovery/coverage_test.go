@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
@@ -18,18 +18,18 @@ import (
 )
 
 // newCoverage returns the Coverage of node 1. Node stopped does not serve.
-func newCoverage(n *testNode, stopped unkai.NodeID) *Coverage {
+func newCoverage(n *testNode, stopped kv.NodeID) *Coverage {
 	return &Coverage{
 		Participant: n.Participant,
 		Remotes:     &replica.Remotes{Network: n.network, Timeout: time.Minute},
-		ServingFunc: func(*topology.Topology) func(unkai.NodeID) bool {
-			return func(id unkai.NodeID) bool { return id != stopped }
+		ServingFunc: func(*topology.Topology) func(kv.NodeID) bool {
+			return func(id kv.NodeID) bool { return id != stopped }
 		},
 	}
 }
 
 // serveStore gives a peer a store, in which the last bucket may be corrupt.
-func (n *testNode) serveStore(id unkai.NodeID, isCorrupt bool) {
+func (n *testNode) serveStore(id kv.NodeID, isCorrupt bool) {
 	engine := newDamagedStore(n.t)
 	if isCorrupt {
 		engine.corrupt[numBuckets-1] = []string{"key"}
@@ -41,16 +41,16 @@ func (n *testNode) serveStore(id unkai.NodeID, isCorrupt bool) {
 func TestCoverageNeedsVerifiedReplicas(t *testing.T) {
 	for name, c := range map[string]struct {
 		w       int
-		corrupt []unkai.NodeID
-		stopped unkai.NodeID
+		corrupt []kv.NodeID
+		stopped kv.NodeID
 		wantErr string
 	}{
 		"intact":            {w: 2},
-		"corrupt":           {w: 2, corrupt: []unkai.NodeID{3}, wantErr: "1 of its buckets"},
+		"corrupt":           {w: 2, corrupt: []kv.NodeID{3}, wantErr: "1 of its buckets"},
 		"not serving":       {w: 2, stopped: 3, wantErr: "16 of its buckets"},
-		"node 2 suffices":   {w: 3, corrupt: []unkai.NodeID{3}},
-		"node 3 suffices":   {w: 3, corrupt: []unkai.NodeID{2}},
-		"neither is intact": {w: 3, corrupt: []unkai.NodeID{2, 3}, wantErr: "1 of its buckets"},
+		"node 2 suffices":   {w: 3, corrupt: []kv.NodeID{3}},
+		"node 3 suffices":   {w: 3, corrupt: []kv.NodeID{2}},
+		"neither is intact": {w: 3, corrupt: []kv.NodeID{2, 3}, wantErr: "1 of its buckets"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			top := newTopology(t, func(top *topology.Topology) { top.W, top.Namespaces = c.w, nil })
@@ -100,16 +100,16 @@ func TestHandOff(t *testing.T) {
 	}
 	const failed = "not handed off yet"
 	for name, c := range map[string]struct {
-		full        []unkai.NodeID
-		stopped     unkai.NodeID
+		full        []kv.NodeID
+		stopped     kv.NodeID
 		isCancelled bool
 		wantErr     string
 	}{
 		"healthy":        {},
-		"node 2 is full": {full: []unkai.NodeID{2}},
-		"node 3 is full": {full: []unkai.NodeID{3}},
-		"both are full":  {full: []unkai.NodeID{2, 3}, wantErr: failed},
-		"not serving":    {full: []unkai.NodeID{2}, stopped: 3, wantErr: failed},
+		"node 2 is full": {full: []kv.NodeID{2}},
+		"node 3 is full": {full: []kv.NodeID{3}},
+		"both are full":  {full: []kv.NodeID{2, 3}, wantErr: failed},
+		"not serving":    {full: []kv.NodeID{2}, stopped: 3, wantErr: failed},
 		"cancelled":      {isCancelled: true, wantErr: failed},
 	} {
 		runInBubble(t, name, func(t *testing.T) {

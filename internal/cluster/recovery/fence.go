@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -22,7 +22,7 @@ var ErrClusterIsRunning = errors.New("the cluster of this snapshot is running")
 // The lineage lists the handshake IDs that recoveries have replaced, from which a dialer learns that it is
 // fenced. A member whose snapshot started too late for a restore is awaited, and may connect with the
 // restore's ID.
-func (p *Participant) Lineage(dialer unkai.NodeID, isGateway bool) (l peer.Lineage) {
+func (p *Participant) Lineage(dialer kv.NodeID, isGateway bool) (l peer.Lineage) {
 	top := p.cfg.Members.KnownTopology()
 	if top == nil || p.isRestoring {
 		return l
@@ -37,7 +37,7 @@ func (p *Participant) Lineage(dialer unkai.NodeID, isGateway bool) (l peer.Linea
 }
 
 // wasKnown reports whether a recovery has known of a node. Without the list, it assumes so.
-func (p *Participant) wasKnown(id unkai.NodeID) bool {
+func (p *Participant) wasKnown(id kv.NodeID) bool {
 	known := p.cfg.Journal.load().KnownNodes
 	return known == nil || slices.Contains(known, id)
 }
@@ -88,7 +88,7 @@ func (p *Participant) IsOutlivedBy(d peer.ForeignDial) bool {
 	if top == nil || d.Want != p.cfg.Self || !slices.Contains(top.Recovery.Fenced, d.Cluster) {
 		return false
 	}
-	return sliceutil.Count(d.Managers, func(id unkai.NodeID) bool { return !p.wasKnown(id) }) >= d.Majority
+	return sliceutil.Count(d.Managers, func(id kv.NodeID) bool { return !p.wasKnown(id) }) >= d.Majority
 }
 
 func (p *Participant) ignoreRestored() {

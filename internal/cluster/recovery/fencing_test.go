@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -41,10 +41,10 @@ func checkFenced(t *testing.T, top *topology.Topology, old, current *disaster.Re
 // recovery without node 3. Node 1 then restarts, loses its memory store and renews the request.
 func TestRenewedRequestFencesEarlierRequests(t *testing.T) {
 	top := newTopology(t)
-	first := &disaster.Request{Number: 1, ID: 11, Survivors: map[unkai.NodeID]string{1: "", 3: ""}}
+	first := &disaster.Request{Number: 1, ID: 11, Survivors: map[kv.NodeID]string{1: "", 3: ""}}
 	p := newNode(t, 1, top, state{})
 	var err error
-	p.pending, err = p.newRequest(&survey{top: top, reports: map[unkai.NodeID]*report{1: {Request: first, Number: 1}}})
+	p.pending, err = p.newRequest(&survey{top: top, reports: map[kv.NodeID]*report{1: {Request: first, Number: 1}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,9 +60,9 @@ func TestRenewedRequestFencesEarlierRequests(t *testing.T) {
 // repeats the recovery with one survivor from each side.
 func TestNewRequestFencesConcurrentRequests(t *testing.T) {
 	top := newTopology(t)
-	earlier := &disaster.Request{Number: 1, ID: 11, Survivors: map[unkai.NodeID]string{1: "", 3: ""}}
-	later := &disaster.Request{Number: 1, ID: 13, Survivors: map[unkai.NodeID]string{2: ""}}
-	reports := map[unkai.NodeID]*report{1: {Request: earlier, Number: 1}, 2: {Request: later, Number: 1}}
+	earlier := &disaster.Request{Number: 1, ID: 11, Survivors: map[kv.NodeID]string{1: "", 3: ""}}
+	later := &disaster.Request{Number: 1, ID: 13, Survivors: map[kv.NodeID]string{2: ""}}
+	reports := map[kv.NodeID]*report{1: {Request: earlier, Number: 1}, 2: {Request: later, Number: 1}}
 	req, err := newNode(t, 1, top, state{}).newRequest(&survey{top: top, reports: reports})
 	if err != nil {
 		t.Fatal(err)

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
@@ -24,27 +24,27 @@ func newEngine(t *testing.T) store.Engine {
 func put(t *testing.T, engine store.Engine, hash uint64, key string, r store.Record) {
 	t.Helper()
 	w := newWriter(engine)
-	w.start(&store.Write{Bucket: unkai.Bucket(hash >> 60), Hash: hash, Key: []byte(key), Record: r})
+	w.start(&store.Write{Bucket: kv.Bucket(hash >> 60), Hash: hash, Key: []byte(key), Record: r})
 	must(t, w.finish())
 }
 
 // ballot returns the nth ballot of seat 1.
-func ballot(n uint64) unkai.Ballot { return unkai.MakeBallot(n*unkai.Stride, 1) }
+func ballot(n uint64) kv.Ballot { return kv.MakeBallot(n*kv.Stride, 1) }
 
 // strongValue returns the record of a write with the nth ballot.
-func strongValue(n uint64, epoch unkai.Epoch, value string) store.Record {
+func strongValue(n uint64, epoch kv.Epoch, value string) store.Record {
 	b := ballot(n)
-	return store.Record{Ballot: b, Promise: b, Epoch: epoch, Item: unkai.Item{CAS: uint64(b), Value: []byte(value)}}
+	return store.Record{Ballot: b, Promise: b, Epoch: epoch, Item: kv.Item{CAS: uint64(b), Value: []byte(value)}}
 }
 
-func tombstone(b unkai.Ballot, epoch unkai.Epoch) store.Record {
+func tombstone(b kv.Ballot, epoch kv.Epoch) store.Record {
 	return store.Record{Ballot: b, Promise: b, Epoch: epoch, Tombstone: true}
 }
 
 // causalValue returns an always-writable record that has seen only its own write, which has the nth ballot.
-func causalValue(n uint64, epoch unkai.Epoch, value string) causal.Record {
+func causalValue(n uint64, epoch kv.Epoch, value string) causal.Record {
 	dot := ballot(n)
-	item := unkai.Item{CAS: uint64(dot), Value: []byte(value)}
+	item := kv.Item{CAS: uint64(dot), Value: []byte(value)}
 	return causal.Record{
 		Versions: []causal.Version{{Dot: dot, ValueDot: dot, Epoch: epoch, Item: item}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: 1, First: dot.Counter(), Last: dot.Counter()}}},
@@ -67,9 +67,9 @@ func undecodableRecord() store.Record {
 type damagedStore struct {
 	store.Engine
 	t         *testing.T
-	corrupt   map[unkai.Bucket][]string // The unreadable keys; "" stands for a block
-	scanErr   error                     // Ends every scan
-	writeErrs []error                   // The results of the next writes
+	corrupt   map[kv.Bucket][]string // The unreadable keys; "" stands for a block
+	scanErr   error                  // Ends every scan
+	writeErrs []error                // The results of the next writes
 
 	openErr, rebuildErr error
 	rebuilt             *damagedStore // The result of Rebuild
@@ -77,7 +77,7 @@ type damagedStore struct {
 
 // newDamagedStore returns a store in whose bucket 0 the given keys are unreadable.
 func newDamagedStore(t *testing.T, keys ...string) *damagedStore {
-	return &damagedStore{Engine: newEngine(t), t: t, corrupt: map[unkai.Bucket][]string{0: keys}}
+	return &damagedStore{Engine: newEngine(t), t: t, corrupt: map[kv.Bucket][]string{0: keys}}
 }
 
 func (s *damagedStore) Open(context.Context) (store.Engine, error) {
@@ -97,15 +97,15 @@ func (s *damagedStore) Rebuild(context.Context) (store.Engine, error) {
 	return s.rebuilt, nil
 }
 
-func (s *damagedStore) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (s *damagedStore) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return s.addDamage(b, s.Engine.Scan(b))
 }
 
-func (s *damagedStore) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (s *damagedStore) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return s.addDamage(b, s.Engine.ScanRanges(b, ranges))
 }
 
-func (s *damagedStore) addDamage(b unkai.Bucket, intact iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
+func (s *damagedStore) addDamage(b kv.Bucket, intact iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range intact {
 			if !yield(e, err) {
@@ -153,7 +153,7 @@ func (s faultyStore) run(call func() error) error {
 	return call()
 }
 
-func (s faultyStore) Head(b unkai.Bucket, hash uint64, key []byte) (r store.ReadResult, err error) {
+func (s faultyStore) Head(b kv.Bucket, hash uint64, key []byte) (r store.ReadResult, err error) {
 	err = s.run(func() error {
 		r, err = s.Engine.Head(b, hash, key)
 		return err
@@ -169,21 +169,21 @@ func (s faultyStore) Write(w *store.Write) {
 	s.Engine.Write(w)
 }
 
-func (s faultyStore) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (s faultyStore) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	if err := s.run(func() error { return nil }); err != nil {
 		return func(yield func(store.Entry, error) bool) { yield(store.Entry{}, err) }
 	}
 	return s.Engine.ScanRanges(b, ranges)
 }
 
-func (s faultyStore) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+func (s faultyStore) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
 	return s.run(func() error { return s.Engine.PurgeEventual(b, hash, key, at, promised) })
 }
 
-func (s faultyStore) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+func (s faultyStore) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {
 	return s.run(func() error { return s.Engine.RaiseMinBallot(b, at) })
 }
 
-func (s faultyStore) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (s faultyStore) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	return s.run(func() error { return s.Engine.SetWatermark(b, w) })
 }

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -97,15 +97,15 @@ func newTopology(t *testing.T, edits ...func(*topology.Topology)) *topology.Topo
 // afterRestore edits a topology so that it follows recovery 2, which awaits the snapshot of node 3.
 func afterRestore(top *topology.Topology) {
 	top.Epoch += 10
-	top.Recovery = topology.Recovery{ID: 21, Number: 2, Fenced: []uint64{clusterID}, Awaited: []unkai.Seat{3}}
+	top.Recovery = topology.Recovery{ID: 21, Number: 2, Fenced: []uint64{clusterID}, Awaited: []kv.Seat{3}}
 }
 
-func peerAddress(id unkai.NodeID) string { return fmt.Sprint("address", int(id)) }
+func peerAddress(id kv.NodeID) string { return fmt.Sprint("address", int(id)) }
 
 // requestOf returns a request whose ID is 10*number+1.
-func requestOf(number int, survivors ...unkai.NodeID) *disaster.Request {
+func requestOf(number int, survivors ...kv.NodeID) *disaster.Request {
 	req := &disaster.Request{Number: number, ID: uint64(10*number + 1), Buckets: numBuckets}
-	req.Survivors = map[unkai.NodeID]string{}
+	req.Survivors = map[kv.NodeID]string{}
 	for _, id := range survivors {
 		req.Survivors[id] = peerAddress(id)
 	}
@@ -122,18 +122,18 @@ func edited[T any](v *T, edit func(*T)) *T {
 // testMembers is a node's view of its cluster.
 type testMembers struct {
 	top           *topology.Topology
-	book          map[unkai.NodeID]datadir.Address
+	book          map[kv.NodeID]datadir.Address
 	faults        api.ClusterFaults
 	isQuarantined bool
-	unheard       unkai.NodeID // The node from which this process has not heard
+	unheard       kv.NodeID // The node from which this process has not heard
 }
 
-func (m *testMembers) StoreFaults() api.ClusterFaults              { return m.faults }
-func (m *testMembers) KnownTopology() *topology.Topology           { return m.top }
-func (m *testMembers) Addresses() map[unkai.NodeID]datadir.Address { return maps.Clone(m.book) }
-func (m *testMembers) ListNewSeeds() []string                      { return nil }
-func (m *testMembers) IsQuarantined() bool                         { return m.isQuarantined }
-func (m *testMembers) HasHeardFrom(id unkai.NodeID) bool           { return id != m.unheard }
+func (m *testMembers) StoreFaults() api.ClusterFaults           { return m.faults }
+func (m *testMembers) KnownTopology() *topology.Topology        { return m.top }
+func (m *testMembers) Addresses() map[kv.NodeID]datadir.Address { return maps.Clone(m.book) }
+func (m *testMembers) ListNewSeeds() []string                   { return nil }
+func (m *testMembers) IsQuarantined() bool                      { return m.isQuarantined }
+func (m *testMembers) HasHeardFrom(id kv.NodeID) bool           { return id != m.unheard }
 
 // testNetwork adds handlers and addresses to a peertest.Network.
 type testNetwork struct {
@@ -144,8 +144,8 @@ type testNetwork struct {
 	failingCalls  atomic.Int64             // So many of the next calls fail
 
 	mu        sync.Mutex
-	dialed    []string                // The arguments of Discover
-	addresses map[unkai.NodeID]string // The arguments of SetAddr
+	dialed    []string             // The arguments of Discover
+	addresses map[kv.NodeID]string // The arguments of SetAddr
 }
 
 func newTestNetwork() *testNetwork {
@@ -153,30 +153,30 @@ func newTestNetwork() *testNetwork {
 		Network:   peertest.New(peertest.Node{}),
 		handlers:  map[peer.Kind]peer.Handler{},
 		listeners: map[string]fetchedReport{},
-		addresses: map[unkai.NodeID]string{},
+		addresses: map[kv.NodeID]string{},
 	}
 }
 
 func (n *testNetwork) Handle(kind peer.Kind, h peer.Handler) { n.handlers[kind] = h }
 
-func (n *testNetwork) IsAlive(id unkai.NodeID) bool {
+func (n *testNetwork) IsAlive(id kv.NodeID) bool {
 	return !n.isPartitioned.Load() && n.Network.IsAlive(id)
 }
 
-func (n *testNetwork) Call(to unkai.NodeID, c *peer.Call) {
+func (n *testNetwork) Call(to kv.NodeID, c *peer.Call) {
 	if n.isPartitioned.Load() || n.failingCalls.Add(-1) >= 0 {
 		to = 0
 	}
 	n.Network.Call(to, c)
 }
 
-func (n *testNetwork) SetAddr(id unkai.NodeID, addr string) {
+func (n *testNetwork) SetAddr(id kv.NodeID, addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.addresses[id] = addr
 }
 
-func (n *testNetwork) Discover(_ context.Context, addr string) (unkai.NodeID, error) {
+func (n *testNetwork) Discover(_ context.Context, addr string) (kv.NodeID, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.dialed = append(n.dialed, addr)
@@ -202,7 +202,7 @@ type testNode struct {
 	ctx     context.Context // Ends when the node is interrupted
 	members *testMembers
 	network *testNetwork
-	peers   map[unkai.NodeID]*testPeer
+	peers   map[kv.NodeID]*testPeer
 	status  StoreStatus
 	space   atomic.Pointer[Space]
 
@@ -212,11 +212,11 @@ type testNode struct {
 }
 
 // newNode starts a node with the given state in its journal. top may be nil.
-func newNode(t *testing.T, self unkai.NodeID, top *topology.Topology, s state) *testNode {
+func newNode(t *testing.T, self kv.NodeID, top *topology.Topology, s state) *testNode {
 	ctx, cancel := context.WithCancel(t.Context())
-	n := &testNode{t: t, ctx: ctx, network: newTestNetwork(), peers: map[unkai.NodeID]*testPeer{}}
-	n.members = &testMembers{top: top, book: map[unkai.NodeID]datadir.Address{}}
-	for id := unkai.NodeID(1); id <= 3; id++ {
+	n := &testNode{t: t, ctx: ctx, network: newTestNetwork(), peers: map[kv.NodeID]*testPeer{}}
+	n.members = &testMembers{top: top, book: map[kv.NodeID]datadir.Address{}}
+	for id := kv.NodeID(1); id <= 3; id++ {
 		n.members.book[id] = datadir.Address{Peer: peerAddress(id)}
 	}
 	n.Participant = New(Config{
@@ -328,8 +328,8 @@ func (n *testNode) checkPhase(texts ...string) {
 func (n *testNode) operator() *Operator {
 	return &Operator{
 		Participant: n.Participant,
-		ResolveNode: func(_ *topology.Topology, name string) (unkai.NodeID, error) {
-			return unkai.ParseNodeID("000000000000000" + name)
+		ResolveNode: func(_ *topology.Topology, name string) (kv.NodeID, error) {
+			return kv.ParseNodeID("000000000000000" + name)
 		},
 	}
 }
@@ -343,7 +343,7 @@ type testPeer struct {
 }
 
 // addPeers connects healthy nodes that have this node's topology.
-func (n *testNode) addPeers(ids ...unkai.NodeID) *testNode {
+func (n *testNode) addPeers(ids ...kv.NodeID) *testNode {
 	for _, id := range ids {
 		network := newTestNetwork()
 		p := &testPeer{
@@ -357,7 +357,7 @@ func (n *testNode) addPeers(ids ...unkai.NodeID) *testNode {
 		if top := n.members.top; top != nil {
 			p.report.Preview.Topology = top.Encode()
 		}
-		surveyMethod.Handle(p.Endpoint, func(unkai.NodeID, string) (*report, error) {
+		surveyMethod.Handle(p.Endpoint, func(kv.NodeID, string) (*report, error) {
 			if p.report == nil {
 				return nil, errors.New("unknown request")
 			}

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
 )
@@ -60,7 +60,7 @@ func (l *HintLoss) Record(reason string) error {
 
 // RegisterHandler lets Operator.AcknowledgeLoss clear the record.
 func (l *HintLoss) RegisterHandler(e *rpc.Endpoint) {
-	acknowledgeHintLossMethod.HandleBlocking(e, 1 /* concurrent requests */, func(unkai.NodeID, rpc.Empty) (bool, error) {
+	acknowledgeHintLossMethod.HandleBlocking(e, 1 /* concurrent requests */, func(kv.NodeID, rpc.Empty) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err := l.file.Remove(); err != nil {

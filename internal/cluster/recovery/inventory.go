@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -20,9 +20,9 @@ import (
 
 // storeScan is the result of reading a whole store.
 type storeScan struct {
-	buckets map[unkai.Bucket]disaster.Summary
-	corrupt []unkai.Bucket // These have no entry in buckets
-	counter uint64         // The highest ballot counter; all survivors continue above it
+	buckets map[kv.Bucket]disaster.Summary
+	corrupt []kv.Bucket // These have no entry in buckets
+	counter uint64      // The highest ballot counter; all survivors continue above it
 }
 
 // takeInventory reads the store and persists its inventory. It removes unreadable records, which
@@ -48,7 +48,7 @@ func (p *Participant) takeInventory(ctx context.Context, st Store, engine store.
 // are unreadable.
 // A rebuild copies the store, so removeCorruption first waits for enough free space.
 func (p *Participant) removeCorruption(
-	ctx context.Context, st Store, engine store.Engine, buckets []unkai.Bucket,
+	ctx context.Context, st Store, engine store.Engine, buckets []kv.Bucket,
 ) (store.Engine, storeScan, error) {
 	if hasUnreadableBlock(ctx, engine, buckets) { // A cancellation during this wait leaves the store unchanged.
 		if err := p.AwaitSpace(ctx); err != nil {
@@ -71,7 +71,7 @@ func (p *Participant) removeCorruption(
 }
 
 // hasUnreadableBlock reports whether it finds corruption that hides even the keys before ctx ends.
-func hasUnreadableBlock(ctx context.Context, engine store.Engine, buckets []unkai.Bucket) bool {
+func hasUnreadableBlock(ctx context.Context, engine store.Engine, buckets []kv.Bucket) bool {
 	for _, b := range buckets {
 		for e, err := range engine.Scan(b) {
 			if ctx.Err() != nil {
@@ -88,7 +88,7 @@ func hasUnreadableBlock(ctx context.Context, engine store.Engine, buckets []unka
 // clearAndRescan replaces the corrupt records of buckets, and reads the whole store again. It first
 // persists the list of buckets, because the store does not show the loss afterwards.
 func (p *Participant) clearAndRescan(
-	ctx context.Context, engine store.Engine, buckets []unkai.Bucket,
+	ctx context.Context, engine store.Engine, buckets []kv.Bucket,
 ) (storeScan, error) {
 	err := p.cfg.Journal.advance(p.pending, func(s *state) {
 		s.Corrupt = topology.NewBucketSet(slices.Concat(s.Corrupt.Buckets(), buckets))
@@ -108,7 +108,7 @@ func (p *Participant) clearAndRescan(
 
 // clearCorruptRecords replaces each corrupt record of b whose key is readable with an empty record.
 // That record holds only a promise, which is at least 1 because the zero Record stands for no record.
-func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
+func clearCorruptRecords(engine store.Engine, b kv.Bucket) error {
 	w := newWriter(engine)
 	for e, err := range engine.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 {
@@ -128,18 +128,18 @@ func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
 }
 
 func (p *Participant) scanStore(ctx context.Context, engine store.Engine) (storeScan, error) {
-	scan := storeScan{buckets: map[unkai.Bucket]disaster.Summary{}}
+	scan := storeScan{buckets: map[kv.Bucket]disaster.Summary{}}
 	start := time.Now()
 	for b := range p.pending.Buckets {
 		p.cfg.OnPhase(formatProgress("reading the store", b, p.pending.Buckets, start))
-		if err := scan.addBucket(ctx, engine, unkai.Bucket(b)); err != nil {
+		if err := scan.addBucket(ctx, engine, kv.Bucket(b)); err != nil {
 			return scan, err
 		}
 	}
 	return scan, nil
 }
 
-func (s *storeScan) addBucket(ctx context.Context, engine store.Engine, b unkai.Bucket) error {
+func (s *storeScan) addBucket(ctx context.Context, engine store.Engine, b kv.Bucket) error {
 	sum := disaster.Summary{Bounds: store.ReadBounds(engine, b)}
 	s.counter = max(s.counter, sum.MaxCounter())
 	for e, err := range engine.Scan(b) {

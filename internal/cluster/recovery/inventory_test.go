@@ -9,15 +9,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // An inventory has equal digests for equal records, and covers the highest ballot of the records and the bounds.
 func TestInventorySummarizesBuckets(t *testing.T) {
 	n := newNode(t, 1, newTopology(t), state{Request: requestOf(1, 1)})
-	scan := func(minBallot unkai.Ballot, records ...store.Record) storeScan {
+	scan := func(minBallot kv.Ballot, records ...store.Record) storeScan {
 		engine := newEngine(t)
 		must(t, engine.RaiseMinBallot(1, minBallot))
 		for i, r := range records {
@@ -53,7 +53,7 @@ func TestTakeInventory(t *testing.T) {
 	}
 	rebuildTo := func(keys ...string) func(*testNode, *damagedStore) {
 		return func(n *testNode, s *damagedStore) {
-			s.rebuilt = &damagedStore{Engine: s.Engine, t: n.t, corrupt: map[unkai.Bucket][]string{0: keys}}
+			s.rebuilt = &damagedStore{Engine: s.Engine, t: n.t, corrupt: map[kv.Bucket][]string{0: keys}}
 		}
 	}
 	for name, c := range map[string]struct {
@@ -151,7 +151,7 @@ func TestScansEndWithContext(t *testing.T) {
 	cancel()
 	_, err := n.scanStore(ctx, st)
 	checkError(t, err, "context canceled")
-	if hasUnreadableBlock(ctx, st, []unkai.Bucket{0}) {
+	if hasUnreadableBlock(ctx, st, []kv.Bucket{0}) {
 		t.Error("the search for an unreadable block has continued")
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
@@ -52,7 +52,7 @@ type state struct {
 	WasUnchanged bool `json:"was_unchanged,omitempty"`
 
 	// KnownNodes lists the members that the finished recoveries have known of, latest first. They fence no other node.
-	KnownNodes []unkai.NodeID `json:"known_nodes,omitempty"`
+	KnownNodes []kv.NodeID `json:"known_nodes,omitempty"`
 
 	// Fenced means that the cluster was recovered without this node.
 	Fenced bool `json:"fenced,omitempty"`
@@ -63,7 +63,7 @@ type outcome struct {
 	Request  *disaster.Request `json:"request"`
 	Topology []byte            `json:"topology"`          // disaster.Plan.Next, encoded
 	Counter  uint64            `json:"counter"`           // The ballot counter above which all survivors continue
-	Members  []unkai.NodeID    `json:"members,omitempty"` // Of the topology that the recovery has replaced
+	Members  []kv.NodeID       `json:"members,omitempty"` // Of the topology that the recovery has replaced
 }
 
 // hasMerged reports whether this node has merged its buckets for the current request.
@@ -104,7 +104,7 @@ func OpenJournal(dir *datadir.Directory) (j *Journal, installed bool, err error)
 const maxKnownNodes = 4096
 
 // listKnownNodes returns the KnownNodes that follow s.Outcome.
-func (s *state) listKnownNodes() []unkai.NodeID {
+func (s *state) listKnownNodes() []kv.NodeID {
 	known := slices.Clone(s.Outcome.Members)
 	for _, id := range s.KnownNodes {
 		if len(known) < maxKnownNodes && !slices.Contains(known, id) {

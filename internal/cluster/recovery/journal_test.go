@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 )
@@ -58,7 +58,7 @@ func TestCommittedRecoveryIsInstalledOnce(t *testing.T) {
 			t.Errorf("start %d: installed is %t, and the state is %+v", start, installed, s)
 		}
 	}
-	book, err := dir.OpenAddressBook("", func(unkai.NodeID, string) {})
+	book, err := dir.OpenAddressBook("", func(kv.NodeID, string) {})
 	must(t, err)
 	if book.PeerAddr(2) != peerAddress(2) {
 		t.Errorf("the address book lacks a survivor: %v", book.All())

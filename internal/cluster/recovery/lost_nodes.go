@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -19,7 +19,7 @@ import (
 //
 // A cluster that was restored from snapshots may be a copy of one that still runs. IsAwaited means that it was
 // restored without this node's snapshot. With newIdentity, the operator declares the cluster a copy.
-func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked []string, err error) {
+func (s *survey) checkNotRunning(id kv.NodeID, newIdentity bool) (unchecked []string, err error) {
 	// The originals of a cluster's copy are running, and the copy cannot fence them.
 	mayBeCopy := s.top.IsAwaited(id) || s.find(func(r *report) bool { return r.Restoring }) != 0
 	for _, addr := range s.listAddressesOf(id) {
@@ -38,7 +38,7 @@ func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked [
 	return unchecked, nil
 }
 
-func (s *survey) listAddressesOf(id unkai.NodeID) (out []string) {
+func (s *survey) listAddressesOf(id kv.NodeID) (out []string) {
 	for _, r := range s.reports {
 		out = append(out, r.Book[id].Peer, r.Book[id].HostPort)
 	}

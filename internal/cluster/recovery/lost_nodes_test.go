@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
 )
@@ -12,7 +12,7 @@ import (
 // A recovery must not start while a lost node appears to run, and must name the addresses that it could not check.
 func TestCheckNotRunning(t *testing.T) {
 	const lost = 3
-	rejection := func(id unkai.NodeID, cause error) fetchedReport {
+	rejection := func(id kv.NodeID, cause error) fetchedReport {
 		return fetchedReport{err: &peer.HandshakeError{Node: id, Err: cause}}
 	}
 	for name, c := range map[string]struct {
@@ -37,10 +37,10 @@ func TestCheckNotRunning(t *testing.T) {
 		if c.isAwaited {
 			top = newTopology(t, afterRestore)
 		}
-		book := map[unkai.NodeID]datadir.Address{lost: {Peer: "address", HostPort: "undialed"}}
+		book := map[kv.NodeID]datadir.Address{lost: {Peer: "address", HostPort: "undialed"}}
 		s := survey{
 			top:     top,
-			reports: map[unkai.NodeID]*report{1: {Book: book, Restoring: c.isRestoring}, 2: {Book: book}},
+			reports: map[kv.NodeID]*report{1: {Book: book, Restoring: c.isRestoring}, 2: {Book: book}},
 			dialed:  map[string]fetchedReport{"address": c.result},
 		}
 		unchecked, err := s.checkNotRunning(lost, c.newIdentity)
@@ -52,10 +52,10 @@ func TestCheckNotRunning(t *testing.T) {
 
 // The last contact covers only lost nodes, and omits the announcements that other nodes have passed on.
 func TestFindLastContact(t *testing.T) {
-	book := map[unkai.NodeID]datadir.Address{1: {AnnouncedAt: 90}, 2: {AnnouncedAt: 20}, 3: {AnnouncedAt: 30}}
+	book := map[kv.NodeID]datadir.Address{1: {AnnouncedAt: 90}, 2: {AnnouncedAt: 20}, 3: {AnnouncedAt: 30}}
 	for heardAt, want := range map[int64]int64{0: 30, 25: 25, 10: 20} {
-		r := &report{Book: book, HeardAt: map[unkai.NodeID]int64{3: heardAt}}
-		s := survey{top: newTopology(t), reports: map[unkai.NodeID]*report{1: r}}
+		r := &report{Book: book, HeardAt: map[kv.NodeID]int64{3: heardAt}}
+		s := survey{top: newTopology(t), reports: map[kv.NodeID]*report{1: r}}
 		if got := s.findLastContact(r); got != want {
 			t.Errorf("heard from node 3 at %d: got %d, want %d", heardAt, got, want)
 		}

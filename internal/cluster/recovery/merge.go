@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -38,11 +38,11 @@ type merger struct {
 }
 
 // mergeBuckets merges the buckets that the plan assigns to node self. It retries until ctx ends.
-func (m *merger) mergeBuckets(ctx context.Context, self unkai.NodeID) error {
-	var own []unkai.Bucket
+func (m *merger) mergeBuckets(ctx context.Context, self kv.NodeID) error {
+	var own []kv.Bucket
 	for b := range m.plan.Buckets {
-		if m.plan.Merger(unkai.Bucket(b)) == self {
-			own = append(own, unkai.Bucket(b))
+		if m.plan.Merger(kv.Bucket(b)) == self {
+			own = append(own, kv.Bucket(b))
 		}
 	}
 	var group errgroup.Group
@@ -71,7 +71,7 @@ func (m *merger) mergeBuckets(ctx context.Context, self unkai.NodeID) error {
 	return group.Wait()
 }
 
-func (m *merger) mergeBucket(ctx context.Context, b unkai.Bucket) error {
+func (m *merger) mergeBucket(ctx context.Context, b kv.Bucket) error {
 	bucket := &m.plan.Buckets[b]
 	// If all copies have the same digest, no records need to be merged.
 	for from, more := uint64(0), bucket.Differs(); more; {
@@ -95,7 +95,7 @@ func (m *merger) mergeBucket(ctx context.Context, b unkai.Bucket) error {
 }
 
 // mergePage merges the records from a hash on, and returns the last hash that it has covered.
-func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (last uint64, err error) {
+func (m *merger) mergePage(ctx context.Context, b kv.Bucket, from uint64) (last uint64, err error) {
 	bucket := &m.plan.Buckets[b]
 	pages, last, err := m.readPages(ctx, b, from)
 	if err != nil {
@@ -131,7 +131,7 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 
 // readPages returns one page of each copy, and the last hash that all of them cover.
 func (m *merger) readPages(
-	ctx context.Context, b unkai.Bucket, from uint64,
+	ctx context.Context, b kv.Bucket, from uint64,
 ) (pages [][]store.Entry, last uint64, err error) {
 	last = math.MaxUint64
 	for _, c := range m.plan.Buckets[b].Copies {
@@ -155,7 +155,7 @@ func (m *merger) readPages(
 }
 
 // sendWrites sends and clears the writes of each copy that has at least minBytes of them.
-func (m *merger) sendWrites(ctx context.Context, b unkai.Bucket, writes [][]byte, minBytes int) error {
+func (m *merger) sendWrites(ctx context.Context, b kv.Bucket, writes [][]byte, minBytes int) error {
 	for i, c := range m.plan.Buckets[b].Copies {
 		if len(writes[i]) < minBytes {
 			continue

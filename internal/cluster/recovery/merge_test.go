@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
@@ -28,26 +28,26 @@ func TestTakeNextKeyMergesPages(t *testing.T) {
 		type row struct {
 			hash    uint64
 			key     string
-			ballots [3]unkai.Ballot
+			ballots [3]kv.Ballot
 		}
 		var want, got []row
 		for hash := range uint64(5) {
 			for _, key := range []string{"a", "b"} {
 				r := row{hash: hash, key: key}
 				for i := range pages {
-					if r.ballots[i] = unkai.Ballot(rng.IntN(2) * (i + 1)); r.ballots[i] != 0 {
+					if r.ballots[i] = kv.Ballot(rng.IntN(2) * (i + 1)); r.ballots[i] != 0 {
 						pages[i] = append(pages[i], store.Entry{Hash: hash, Key: []byte(key),
 							Record: store.Record{Ballot: r.ballots[i]}})
 					}
 				}
-				if hash <= last && r.ballots != [3]unkai.Ballot{} {
+				if hash <= last && r.ballots != [3]kv.Ballot{} {
 					want = append(want, r)
 				}
 			}
 		}
 		for e, records := takeNextKey(pages, last); records != nil; e, records = takeNextKey(pages, last) {
 			got = append(got, row{e.Hash, string(e.Key),
-				[3]unkai.Ballot{records[0].Ballot, records[1].Ballot, records[2].Ballot}})
+				[3]kv.Ballot{records[0].Ballot, records[1].Ballot, records[2].Ballot}})
 		}
 		if !slices.Equal(got, want) {
 			t.Fatalf("seed %d: got %v, want %v", seed, got, want)
@@ -64,7 +64,7 @@ type mergeOfThree struct {
 	countdown atomic.Int64 // See faultyStore
 }
 
-var purgedBounds = purge.Bounds{MinBallot: ballot(4), Watermark: unkai.Watermark{Counter: ballot(4).Counter(), Seat: 3}}
+var purgedBounds = purge.Bounds{MinBallot: ballot(4), Watermark: kv.Watermark{Counter: ballot(4).Counter(), Seat: 3}}
 
 func newMergeOfThree(t *testing.T) *mergeOfThree {
 	req := requestOf(1, 1, 2, 3)

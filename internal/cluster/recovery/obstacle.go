@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/verdict"
 )
 
@@ -62,7 +62,7 @@ func (p *Participant) AwaitNewRequest(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (p *Participant) listLostNodes() []unkai.NodeID {
+func (p *Participant) listLostNodes() []kv.NodeID {
 	if top := p.cfg.Members.KnownTopology(); top != nil {
 		return slices.DeleteFunc(top.NodeIDs(), p.pending.Includes)
 	}
@@ -70,7 +70,7 @@ func (p *Participant) listLostNodes() []unkai.NodeID {
 }
 
 // IsConnected reports whether a node is running and reachable, even if it does not serve.
-func (p *Participant) IsConnected(id unkai.NodeID) bool {
+func (p *Participant) IsConnected(id kv.NodeID) bool {
 	return id == p.cfg.Self || p.cfg.Network.IsAlive(id)
 }
 

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -24,9 +24,9 @@ import (
 type Operator struct {
 	Participant *Participant
 	// Replica returns a node's replica, or nil if it is unreachable.
-	Replica func(unkai.NodeID) KeyReader
+	Replica func(kv.NodeID) KeyReader
 	// ResolveNode returns the current or former member that a name denotes.
-	ResolveNode    func(top *topology.Topology, name string) (unkai.NodeID, error)
+	ResolveNode    func(top *topology.Topology, name string) (kv.NodeID, error)
 	ChangeTopology func(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
 }
 
@@ -89,7 +89,7 @@ func (o *Operator) prepareRequest(
 	if err != nil {
 		return out, nil, err
 	}
-	lost := make([]unkai.NodeID, len(in.Lost))
+	lost := make([]kv.NodeID, len(in.Lost))
 	for i, name := range in.Lost {
 		if lost[i], err = o.ResolveNode(s.top, strings.TrimSpace(name)); err != nil {
 			return out, nil, err
@@ -145,7 +145,7 @@ func hasSameEffect(old, req *disaster.Request) bool {
 
 // checkLostNodes returns an error unless the lost nodes are exactly the members that no survivor
 // can reach.
-func (s *survey) checkLostNodes(lost []unkai.NodeID) error {
+func (s *survey) checkLostNodes(lost []kv.NodeID) error {
 	var missing []string
 	for _, id := range s.top.NodeIDs() {
 		reachesNode := func(r *report) bool { return slices.Contains(r.Reachable, id) }
@@ -178,7 +178,7 @@ func (s *survey) needsRecovery() bool {
 	}) != 0
 }
 
-func (s *survey) describeNode(id unkai.NodeID, req *disaster.Request) api.RecoveryNode {
+func (s *survey) describeNode(id kv.NodeID, req *disaster.Request) api.RecoveryNode {
 	n := api.RecoveryNode{Node: id.String(), Peer: s.addressOf(id), Condition: api.ConditionLost}
 	r := s.reports[id]
 	if r == nil {

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -122,7 +122,7 @@ func TestStartRecovery(t *testing.T) {
 				reportOf2(func(r *report) { r.Contacts = []string{peerAddress(3)} })},
 		},
 		"a peer reaches it": {
-			isDown3: true, in: lose3, setups: setups{reportOf2(func(r *report) { r.Reachable = []unkai.NodeID{3} })},
+			isDown3: true, in: lose3, setups: setups{reportOf2(func(r *report) { r.Reachable = []kv.NodeID{3} })},
 			wantErr: "still reachable",
 		},
 		"old release":   {setups: setups{func(n *testNode) { n.peers[3].report = nil }}, wantErr: "cannot take part"},

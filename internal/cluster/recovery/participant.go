@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -20,7 +20,7 @@ import (
 
 // Config configures a Participant. All fields are required.
 type Config struct {
-	Self    unkai.NodeID
+	Self    kv.NodeID
 	Dir     *datadir.Directory
 	Journal *Journal
 	Members Members
@@ -53,11 +53,11 @@ type Members interface {
 	// KnownTopology returns the newest topology, even if the node does not take part in the cluster.
 	// It returns nil if there is none.
 	KnownTopology() *topology.Topology
-	Addresses() map[unkai.NodeID]datadir.Address
+	Addresses() map[kv.NodeID]datadir.Address
 	IsQuarantined() bool
 	// ListNewSeeds returns the --join addresses that suggest other members to a cluster's only member.
 	ListNewSeeds() []string
-	HasHeardFrom(unkai.NodeID) bool
+	HasHeardFrom(kv.NodeID) bool
 }
 
 // StoreStatus describes a node's store.
@@ -97,7 +97,7 @@ type Participant struct {
 	isRestoring bool // See IsRestoring; immutable
 	contacts    contacts
 	// bookAtStart is the address book before any other node has passed on entries to this process.
-	bookAtStart map[unkai.NodeID]datadir.Address
+	bookAtStart map[kv.NodeID]datadir.Address
 	// connectedAt is when a recovery last reached all survivors, or else when the node started.
 	connectedAt atomic.Pointer[time.Time]
 	// ownObstacle is what keeps this node from continuing. anyObstacle is that of any survivor.
@@ -194,7 +194,7 @@ func (p *Participant) describeDirectory() (disaster.Inventory, error) {
 		Node:      p.cfg.Self,
 		Condition: s.Condition,
 		Corrupt:   s.Corrupt,
-		SeenAt:    map[unkai.NodeID]int64{},
+		SeenAt:    map[kv.NodeID]int64{},
 	}
 	for id, a := range p.cfg.Members.Addresses() {
 		inv.SeenAt[id] = a.AnnouncedAt

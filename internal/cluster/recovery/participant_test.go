@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
@@ -124,7 +124,7 @@ func TestOnMismatch(t *testing.T) {
 func TestDescribeDirectory(t *testing.T) {
 	top := newTopology(t)
 	n := newNode(t, 1, top, state{Condition: disaster.Outdated, Corrupt: topology.BucketSet{2}}).saveTopology()
-	n.members.book = map[unkai.NodeID]datadir.Address{1: {AnnouncedAt: 10}, 2: {AnnouncedAt: 20}}
+	n.members.book = map[kv.NodeID]datadir.Address{1: {AnnouncedAt: 10}, 2: {AnnouncedAt: 20}}
 	inv, err := n.describeDirectory()
 	must(t, err)
 	hasJournal := inv.Condition == disaster.Outdated && slices.Equal(inv.Corrupt, topology.BucketSet{2})

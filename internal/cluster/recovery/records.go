@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/store"
 )
@@ -24,7 +24,7 @@ const (
 
 // A page and one more record must fit into a message, and a verification reads at least a page.
 const (
-	_ = uint64(peer.MaxBodyLen - pageBytes - unkai.MaxValueLen)
+	_ = uint64(peer.MaxBodyLen - pageBytes - kv.MaxValueLen)
 	_ = uint64(verifyBytes - pageBytes)
 )
 
@@ -32,7 +32,7 @@ const (
 // merge buckets while no replica runs. Outside a recovery, a node with a damaged store uses it to verify the copies
 // of other nodes (Coverage).
 type RecordServer struct {
-	self    unkai.NodeID
+	self    kv.NodeID
 	network peer.Network
 	handler *peer.LimitedHandler
 	store   atomic.Pointer[servedStore] // Nil until Serve
@@ -45,7 +45,7 @@ type servedStore struct {
 	requestID uint64
 }
 
-func newRecordServer(self unkai.NodeID, network peer.Network) *RecordServer {
+func newRecordServer(self kv.NodeID, network peer.Network) *RecordServer {
 	s := &RecordServer{self: self, network: network}
 	s.handler = peer.NewLimitedHandler(s.handle)
 	network.Handle(peer.MsgRecovery, s.handler)
@@ -62,7 +62,7 @@ func (s *RecordServer) Serve(engine store.Engine, buckets int, requestID uint64)
 func (s *RecordServer) Close() { s.handler.Close() }
 
 // verifyBucket has another node read its copy of a bucket. It fails if any record is unreadable.
-func (s *RecordServer) verifyBucket(ctx context.Context, id unkai.NodeID, b unkai.Bucket) error {
+func (s *RecordServer) verifyBucket(ctx context.Context, id kv.NodeID, b kv.Bucket) error {
 	for from := uint64(0); ; {
 		page, err := s.call(ctx, id, message{action: actionVerify, bucket: b, hash: from})
 		if err != nil || page.hash == math.MaxUint64 {
@@ -72,7 +72,7 @@ func (s *RecordServer) verifyBucket(ctx context.Context, id unkai.NodeID, b unka
 	}
 }
 
-func (s *RecordServer) call(ctx context.Context, to unkai.NodeID, req message) (resp message, err error) {
+func (s *RecordServer) call(ctx context.Context, to kv.NodeID, req message) (resp message, err error) {
 	var reply []byte
 	if to == s.self {
 		if reply, err = s.handle(to, req.encode()); err != nil {
@@ -87,7 +87,7 @@ func (s *RecordServer) call(ctx context.Context, to unkai.NodeID, req message) (
 	return decodeMessage(reply)
 }
 
-func (s *RecordServer) handle(_ unkai.NodeID, body []byte) ([]byte, error) {
+func (s *RecordServer) handle(_ kv.NodeID, body []byte) ([]byte, error) {
 	req, err := decodeMessage(body)
 	var resp message
 	switch st := s.store.Load(); {
@@ -162,7 +162,7 @@ func (s *servedStore) writePage(req *message) error {
 // replaceRecord starts writing e over the stored record. An entry without a ballot removes an
 // always-writable record instead: the key was deleted, and another copy has purged its tombstone.
 // The sender has resolved e from the bucket's copies, including this one (merge.go), so e wins whatever its ballot.
-func (s *servedStore) replaceRecord(w *writer, b unkai.Bucket, e *store.Entry) error {
+func (s *servedStore) replaceRecord(w *writer, b kv.Bucket, e *store.Entry) error {
 	old, err := s.Head(b, e.Hash, e.Key)
 	switch {
 	case err != nil:

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/store"
 )
@@ -43,7 +43,7 @@ func TestRecordServerRejectsOtherRequests(t *testing.T) {
 				n.peers[2].records.Serve(engine, numBuckets, uint64(c.openFor))
 			}
 			c.req.bounds.MinBallot = 9
-			for id := range unkai.NodeID(2) {
+			for id := range kv.NodeID(2) {
 				_, err := n.Records.call(t.Context(), id+1, c.req)
 				checkError(t, err, c.wantErr)
 			}
@@ -85,7 +85,7 @@ type largeBucket struct {
 
 var largeValue = make([]byte, 1<<20)
 
-func (s largeBucket) ScanRanges(_ unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (s largeBucket) ScanRanges(_ kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for hash := max(ranges[0].First, 1); hash <= 40; hash++ {
 			time.Sleep(time.Second)
@@ -93,7 +93,7 @@ func (s largeBucket) ScanRanges(_ unkai.Bucket, ranges []store.HashRange) iter.S
 			if hash == s.corrupt {
 				err = store.ErrCorrupt
 			}
-			record := store.Record{Ballot: 1, Item: unkai.Item{Value: largeValue}}
+			record := store.Record{Ballot: 1, Item: kv.Item{Value: largeValue}}
 			if !yield(store.Entry{Hash: hash, Record: record}, err) {
 				return
 			}

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store"
@@ -48,7 +48,7 @@ type progress struct {
 	Obstacle  *api.NextStep       `json:"obstacle,omitempty"` // What an operator must do to unblock the node
 }
 
-func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) {
+func (p *Participant) handlePoll(from kv.NodeID, in poll) (*progress, error) {
 	if in.Request == nil {
 		return nil, errors.New("invalid request")
 	}
@@ -161,9 +161,9 @@ type survivorWait struct {
 	wantInventory bool
 	isDone        func(*progress) bool
 
-	mu      sync.Mutex   // Guards the fields below
-	blocker unkai.NodeID // A survivor that has not reached it; an unreachable one if there is any
-	isDown  bool         // blocker is unreachable
+	mu      sync.Mutex // Guards the fields below
+	blocker kv.NodeID  // A survivor that has not reached it; an unreachable one if there is any
+	isDown  bool       // blocker is unreachable
 }
 
 func (w *survivorWait) describe(work string) string {
@@ -182,7 +182,7 @@ func (p *Participant) pollSurvivors(ctx context.Context, w *survivorWait) error 
 	for {
 		p.connectSurvivors(ctx)
 		in := poll{Request: p.pending, Address: p.cfg.Address(), WantInventory: w.wantInventory}
-		var down, busy []unkai.NodeID
+		var down, busy []kv.NodeID
 		var obstacle *api.NextStep
 		for i, r := range pollMethod.CallAll(ctx, p.cfg.RPC, remaining, nil, peer.DefaultCallTimeout, in) {
 			if r == nil {

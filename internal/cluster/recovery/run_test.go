@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 	"unkai/internal/test/peertest"
@@ -142,7 +142,7 @@ func TestFollowLaterRequest(t *testing.T) {
 func TestConnectSurvivors(t *testing.T) {
 	n := newNode(t, 1, newTopology(t), state{Request: requestOf(1, 1, 2, 3, 4, 5)}).addPeers(5)
 	n.cfg.Join = []string{"seed"}
-	for id, name := range map[unkai.NodeID]string{1: "own", 2: "host", 5: "connected"} {
+	for id, name := range map[kv.NodeID]string{1: "own", 2: "host", 5: "connected"} {
 		n.members.book[id] = datadir.Address{HostPort: name}
 	}
 	n.network.listeners["host"] = fetchedReport{id: 2}
@@ -150,7 +150,7 @@ func TestConnectSurvivors(t *testing.T) {
 	n.contacts.add(3, "contact")
 	for _, found := range []string{peerAddress(2), "host"} {
 		n.connectSurvivors(t.Context())
-		want := map[unkai.NodeID]string{2: found, 3: "contact", 4: peerAddress(4)}
+		want := map[kv.NodeID]string{2: found, 3: "contact", 4: peerAddress(4)}
 		if dialed := n.network.takeDialed(); dialed != "host,seed" || !reflect.DeepEqual(n.network.addresses, want) {
 			t.Errorf("dialed %q and set the addresses %v, want %v", dialed, n.network.addresses, want)
 		}
@@ -179,7 +179,7 @@ func newRecoveryOfTwo(t *testing.T, s state) *recoveryOfTwo {
 	r.inventory = &disaster.Inventory{Node: 2, Topology: top.Encode(), Buckets: scan.buckets}
 	r.peers[2].records.Serve(other, numBuckets, s.Request.ID)
 	r.progress.Store(&progress{})
-	pollMethod.Handle(r.peers[2].Endpoint, func(unkai.NodeID, poll) (*progress, error) {
+	pollMethod.Handle(r.peers[2].Endpoint, func(kv.NodeID, poll) (*progress, error) {
 		return r.progress.Load(), nil
 	})
 	return r
@@ -250,7 +250,7 @@ func TestRunTakesItsStepsInOrder(t *testing.T) {
 func TestRunResumesAfterRestart(t *testing.T) {
 	for name, done := range map[string]*outcome{"inventory": nil, "merged": {Request: requestOf(1, 1, 2)}} {
 		runInBubble(t, name, func(t *testing.T) {
-			inv := &disaster.Inventory{Node: 1, Buckets: map[unkai.Bucket]disaster.Summary{}}
+			inv := &disaster.Inventory{Node: 1, Buckets: map[kv.Bucket]disaster.Summary{}}
 			r := newRecoveryOfTwo(t, state{Inventory: inv, Outcome: done})
 			r.progress.Store(&progress{Inventory: r.inventory})
 			r.start()

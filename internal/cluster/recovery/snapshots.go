@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/health/verdict"
 	"unkai/internal/peer"
@@ -63,8 +63,8 @@ type blockedError struct {
 
 // tryRestore starts the recovery, or returns why this node does not.
 func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
-	managers := sliceutil.Count(s.top.Managers, func(id unkai.NodeID) bool { return s.reports[id] != nil })
-	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id unkai.NodeID) bool {
+	managers := sliceutil.Count(s.top.Managers, func(id kv.NodeID) bool { return s.reports[id] != nil })
+	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id kv.NodeID) bool {
 		return s.reports[id] != nil
 	}))
 	silentSeeds := slices.DeleteFunc(p.cfg.Members.ListNewSeeds(), func(name string) bool {

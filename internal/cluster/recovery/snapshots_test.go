@@ -9,14 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 )
 
 // The restoring node with the lowest ID starts a restore once all members, or after a delay a majority of the
 // managers, are present. It leaves a restore that would lose whole buckets to an operator.
 func TestTryRestore(t *testing.T) {
-	all := []unkai.NodeID{1, 2, 3}
+	all := []kv.NodeID{1, 2, 3}
 	eachReport := func(edit func(*report)) func(*testNode, *survey) {
 		return func(_ *testNode, s *survey) {
 			for _, r := range s.reports {
@@ -25,8 +25,8 @@ func TestTryRestore(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		self      unkai.NodeID
-		present   []unkai.NodeID
+		self      kv.NodeID
+		present   []kv.NodeID
 		waited    time.Duration
 		setup     func(*testNode, *survey)
 		wantErr   string
@@ -67,7 +67,7 @@ func TestTryRestore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			top := newTopology(t)
-			n, s := newNode(t, c.self, top, state{}), &survey{top: top, reports: map[unkai.NodeID]*report{}}
+			n, s := newNode(t, c.self, top, state{}), &survey{top: top, reports: map[kv.NodeID]*report{}}
 			for _, id := range c.present {
 				s.reports[id] = &report{Preview: disaster.Inventory{Node: id, Topology: top.Encode()}, Restoring: true}
 			}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 )
 
 // Space describes a node's disk, in bytes. Each survivor reports it before a recovery starts, so that the
@@ -58,8 +58,8 @@ func (s *survey) checkSpace() error {
 }
 
 // estimateData returns the size that a node's buckets have on the other survivors.
-func (s *survey) estimateData(id unkai.NodeID) (total int64) {
-	bucketSize := map[unkai.NodeID]int64{}
+func (s *survey) estimateData(id kv.NodeID) (total int64) {
+	bucketSize := map[kv.NodeID]int64{}
 	for i, counts := range s.top.BucketCounts() {
 		other := s.top.Nodes[i].ID
 		if r := s.reports[other]; r != nil && r.Space != nil && r.Preview.Condition != disaster.Empty {
@@ -67,7 +67,7 @@ func (s *survey) estimateData(id unkai.NodeID) (total int64) {
 		}
 	}
 	for b := range s.top.Buckets {
-		replicas := s.top.Route(unkai.Bucket(b)).CurrentReplicas()
+		replicas := s.top.Route(kv.Bucket(b)).CurrentReplicas()
 		if !slices.Contains(replicas, id) {
 			continue
 		}

@@ -3,8 +3,8 @@ package recovery
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -13,13 +13,13 @@ func TestEmptySurvivorNeedsSpaceForItsBuckets(t *testing.T) {
 	top.Nodes = append(top.Nodes, topology.Node{ID: 2, Seat: 2, Incarnation: 1, State: topology.Attached, Weight: 1})
 	top.MaxSeat = 2
 	for b := range top.Buckets / 2 {
-		top.ReplicaSets[b].Replicas = []unkai.Seat{1, 2}
+		top.ReplicaSets[b].Replicas = []kv.Seat{1, 2}
 	}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	for free, isEnough := range map[int64]bool{799: false, 800: true} {
-		s := survey{top: &top, reports: map[unkai.NodeID]*report{
+		s := survey{top: &top, reports: map[kv.NodeID]*report{
 			1: {Space: &Space{Data: 1600}},
 			2: {Space: &Space{Free: free}, Preview: disaster.Inventory{Condition: disaster.Empty}},
 		}}
@@ -34,20 +34,20 @@ func TestCheckSpace(t *testing.T) {
 	empty := disaster.Inventory{Condition: disaster.Empty}
 	full := &report{Space: &Space{Data: 1600}}
 	for name, c := range map[string]struct {
-		reports map[unkai.NodeID]*report
+		reports map[kv.NodeID]*report
 		wantErr string
 	}{
-		"unknown space":     {reports: map[unkai.NodeID]*report{1: full, 2: {Preview: empty}}},
-		"unknown data":      {reports: map[unkai.NodeID]*report{1: {}, 2: {Preview: empty, Space: &Space{}}}},
-		"intact full disks": {reports: map[unkai.NodeID]*report{1: full, 2: full}},
-		"only empty stores": {reports: map[unkai.NodeID]*report{
+		"unknown space":     {reports: map[kv.NodeID]*report{1: full, 2: {Preview: empty}}},
+		"unknown data":      {reports: map[kv.NodeID]*report{1: {}, 2: {Preview: empty, Space: &Space{}}}},
+		"intact full disks": {reports: map[kv.NodeID]*report{1: full, 2: full}},
+		"only empty stores": {reports: map[kv.NodeID]*report{
 			1: {Preview: empty, Space: full.Space}, 2: {Preview: empty, Space: full.Space},
 		}},
-		"partly refilled": {reports: map[unkai.NodeID]*report{
+		"partly refilled": {reports: map[kv.NodeID]*report{
 			1: full, 2: {Preview: empty, Space: &Space{}, Request: requestOf(1, 1, 2)},
 		}},
-		"empty":   {map[unkai.NodeID]*report{1: full, 3: {Preview: empty, Space: &Space{}}}, "to receive its buckets"},
-		"damaged": {map[unkai.NodeID]*report{3: {Space: &Space{CopyShortfall: 1}}}, "to copy its damaged store"},
+		"empty":   {map[kv.NodeID]*report{1: full, 3: {Preview: empty, Space: &Space{}}}, "to receive its buckets"},
+		"damaged": {map[kv.NodeID]*report{3: {Space: &Space{CopyShortfall: 1}}}, "to copy its damaged store"},
 	} {
 		s := survey{top: newTopology(t), reports: c.reports}
 		t.Run(name, func(t *testing.T) { checkError(t, s.checkSpace(), c.wantErr) })
@@ -68,7 +68,7 @@ func TestShortfallIsReportedOnlyIfStoreNeedsCopy(t *testing.T) {
 		"unreadable block": {corrupt: []string{"key", ""}, want: 1000},
 	} {
 		n := newNode(t, 1, nil, state{})
-		status := StoreStatus{NeedsCopy: c.needsCopy, Corrupt: topology.NewBucketSet([]unkai.Bucket{0, 1})}
+		status := StoreStatus{NeedsCopy: c.needsCopy, Corrupt: topology.NewBucketSet([]kv.Bucket{0, 1})}
 		if c.corrupt != nil {
 			engine := newDamagedStore(t, c.corrupt...)
 			engine.scanErr = errInjected

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -65,30 +65,30 @@ type report struct {
 	NeedsNewRequest bool   `json:"needs_new_request,omitempty"`
 	Space           *Space `json:"space,omitempty"`
 	// HeardAt replaces the times in Book that other nodes have only passed on.
-	HeardAt map[unkai.NodeID]int64 `json:"heard_at,omitempty"`
+	HeardAt map[kv.NodeID]int64 `json:"heard_at,omitempty"`
 
-	Reachable []unkai.NodeID                   `json:"reachable,omitempty"` // From this node
-	Book      map[unkai.NodeID]datadir.Address `json:"book"`                // The node's address book
-	Contacts  []string                         `json:"contacts,omitempty"`  // See contacts
+	Reachable []kv.NodeID                   `json:"reachable,omitempty"` // From this node
+	Book      map[kv.NodeID]datadir.Address `json:"book"`                // The node's address book
+	Contacts  []string                      `json:"contacts,omitempty"`  // See contacts
 }
 
 // contacts holds the addresses of nodes that cannot announce them in heartbeats, because their
 // directories may be outdated. The zero value is empty.
 type contacts struct {
 	mu   sync.Mutex
-	byID map[unkai.NodeID]string
+	byID map[kv.NodeID]string
 }
 
-func (c *contacts) add(id unkai.NodeID, addr string) {
+func (c *contacts) add(id kv.NodeID, addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byID == nil || len(c.byID) == maxContacts {
-		c.byID = map[unkai.NodeID]string{}
+		c.byID = map[kv.NodeID]string{}
 	}
 	c.byID[id] = addr
 }
 
-func (c *contacts) get(id unkai.NodeID) string {
+func (c *contacts) get(id kv.NodeID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.byID[id]
@@ -106,12 +106,12 @@ func (p *Participant) AnnounceAddress(ctx context.Context) {
 	contactMethod.CallAll(ctx, p.cfg.RPC, members, p.cfg.Network.IsAlive, time.Second, p.cfg.Address())
 }
 
-func (p *Participant) handleContact(from unkai.NodeID, addr string) (bool, error) {
+func (p *Participant) handleContact(from kv.NodeID, addr string) (bool, error) {
 	p.contacts.add(from, addr)
 	return true, nil
 }
 
-func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, error) {
+func (p *Participant) handleSurvey(from kv.NodeID, addr string) (*report, error) {
 	p.contacts.add(from, addr)
 	inv, err := p.describeDirectory()
 	if err != nil {
@@ -143,7 +143,7 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 	} else if top := p.cfg.Members.KnownTopology(); top != nil {
 		r.Number = max(top.Recovery.Number, p.LastCancelled())
 	}
-	r.HeardAt = map[unkai.NodeID]int64{}
+	r.HeardAt = map[kv.NodeID]int64{}
 	for _, id := range slices.Sorted(maps.Keys(r.Book)) {
 		if !p.cfg.Members.HasHeardFrom(id) {
 			r.HeardAt[id] = p.bookAtStart[id].AnnouncedAt
@@ -167,9 +167,9 @@ func (p *Participant) isUnchanged() bool {
 // survey holds the reports of the members that have responded.
 type survey struct {
 	top     *topology.Topology // The newest
-	reports map[unkai.NodeID]*report
+	reports map[kv.NodeID]*report
 	// failures holds the errors of nodes that accept connections but sent no report.
-	failures map[unkai.NodeID]error
+	failures map[kv.NodeID]error
 	// dialed holds the result for each address that was tried.
 	dialed map[string]fetchedReport
 }
@@ -180,7 +180,7 @@ func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &survey{reports: map[unkai.NodeID]*report{p.cfg.Self: own}, failures: map[unkai.NodeID]error{}}
+	s := &survey{reports: map[kv.NodeID]*report{p.cfg.Self: own}, failures: map[kv.NodeID]error{}}
 	s.dialed = map[string]fetchedReport{}
 	for range maxSurveyPasses {
 		addresses := slices.DeleteFunc(s.listAddresses(p.cfg.Join), func(addr string) bool {
@@ -199,7 +199,7 @@ func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
 	if s.top, err = disaster.NewestTopology(s.listPreviews()); err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(s.reports, func(id unkai.NodeID, _ *report) bool {
+	maps.DeleteFunc(s.reports, func(id kv.NodeID, _ *report) bool {
 		_, isMember := s.top.Node(id)
 		return !isMember
 	})
@@ -230,7 +230,7 @@ func (p *Participant) surveyStartedNodes(ctx context.Context) (*survey, error) {
 }
 
 type fetchedReport struct {
-	id     unkai.NodeID // 0 if no node of this cluster is at the address
+	id     kv.NodeID // 0 if no node of this cluster is at the address
 	report *report
 	err    error
 }
@@ -275,7 +275,7 @@ func (s *survey) listPreviews() (out []disaster.Inventory) {
 }
 
 // find returns the lowest ID of a node whose report matches, or 0.
-func (s *survey) find(matches func(*report) bool) unkai.NodeID {
+func (s *survey) find(matches func(*report) bool) kv.NodeID {
 	for _, id := range s.top.NodeIDs() {
 		if r := s.reports[id]; r != nil && matches(r) {
 			return id
@@ -285,7 +285,7 @@ func (s *survey) find(matches func(*report) bool) unkai.NodeID {
 }
 
 // addressOf returns a member's current or last known address.
-func (s *survey) addressOf(id unkai.NodeID) string {
+func (s *survey) addressOf(id kv.NodeID) string {
 	if r := s.reports[id]; r != nil {
 		return r.Address
 	}
@@ -322,7 +322,7 @@ func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 	id, err := p.newRequestID()
 	req := &disaster.Request{
 		ID:        id,
-		Survivors: map[unkai.NodeID]string{},
+		Survivors: map[kv.NodeID]string{},
 		Buckets:   s.top.Buckets,
 		StartedAt: p.cfg.Now(),
 	}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 	"unkai/internal/test/peertest"
@@ -62,7 +62,7 @@ func TestReportDescribesNode(t *testing.T) {
 			change: func(r *report) { r.Quarantined = true },
 		},
 		"connected": {
-			setup: func(n *testNode) { n.addPeers(1, 3) }, change: func(r *report) { r.Reachable = []unkai.NodeID{3} },
+			setup: func(n *testNode) { n.addPeers(1, 3) }, change: func(r *report) { r.Reachable = []kv.NodeID{3} },
 		},
 		"relayed announcement": {
 			setup: func(n *testNode) {
@@ -78,8 +78,8 @@ func TestReportDescribesNode(t *testing.T) {
 	} {
 		n := newNode(t, 1, top, c.state).saveTopology()
 		want := report{
-			Preview: disaster.Inventory{Node: 1, SeenAt: map[unkai.NodeID]int64{1: 0, 2: 0, 3: 0}},
-			Address: peerAddress(1), Number: 2, CanCancel: true, HeardAt: map[unkai.NodeID]int64{},
+			Preview: disaster.Inventory{Node: 1, SeenAt: map[kv.NodeID]int64{1: 0, 2: 0, 3: 0}},
+			Address: peerAddress(1), Number: 2, CanCancel: true, HeardAt: map[kv.NodeID]int64{},
 			Book: n.members.Addresses(), Contacts: []string{"sender"},
 		}
 		c.change(&want)
@@ -98,7 +98,7 @@ func TestReportDescribesNode(t *testing.T) {
 
 // A survey dials each address that a report reveals once, and keeps the reports of the members.
 func TestSurveyFollowsAddresses(t *testing.T) {
-	move := func(n *testNode, id unkai.NodeID, addr string) {
+	move := func(n *testNode, id kv.NodeID, addr string) {
 		delete(n.network.listeners, peerAddress(id))
 		n.network.listeners[addr], n.peers[id].report.Address = fetchedReport{id: id}, addr
 	}
@@ -121,7 +121,7 @@ func TestSurveyFollowsAddresses(t *testing.T) {
 		}, "[1 2 3] [] address2,address3,new"},
 		"host name": {func(n *testNode) {
 			move(n, 3, "host")
-			n.peers[2].report.Book = map[unkai.NodeID]datadir.Address{1: {Peer: "old"}, 3: {HostPort: "host"}}
+			n.peers[2].report.Book = map[kv.NodeID]datadir.Address{1: {Peer: "old"}, 3: {HostPort: "host"}}
 		}, "[1 2 3] [] address2,address3,host"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestSurveyWaitsForStartingNode(t *testing.T) {
 // Each row has the report of node 2, and states how the request differs from that of two healthy nodes.
 func TestNewRequest(t *testing.T) {
 	top := newTopology(t)
-	old := edited(requestOf(3, 2), func(r *disaster.Request) { r.Outdated = []unkai.NodeID{1} })
+	old := edited(requestOf(3, 2), func(r *disaster.Request) { r.Outdated = []kv.NodeID{1} })
 	const seenAt = 10 // When node 1 last saw node 2
 	current, stale := disaster.Inventory{AliveAt: seenAt}, disaster.Inventory{AliveAt: seenAt - 1}
 	for name, c := range map[string]struct {
@@ -192,7 +192,7 @@ func TestNewRequest(t *testing.T) {
 		"quarantined": {report{Preview: current, CanCancel: true, Quarantined: true}, func(*disaster.Request) {}},
 		"outdated": {
 			report{Preview: stale, CanCancel: true, Quarantined: true},
-			func(r *disaster.Request) { r.Outdated = []unkai.NodeID{2} },
+			func(r *disaster.Request) { r.Outdated = []kv.NodeID{2} },
 		},
 		"restoring": {report{CanCancel: true, Restoring: true}, func(r *disaster.Request) { r.Restored = true }},
 		"restoring unchanged files": {
@@ -209,14 +209,14 @@ func TestNewRequest(t *testing.T) {
 		"unfinished request": {
 			report{Preview: stale, CanCancel: true, Quarantined: true, Request: old, Number: 3},
 			func(r *disaster.Request) {
-				r.Number, r.Cancellable, r.Replaces, r.Outdated = 4, false, []uint64{old.ID}, []unkai.NodeID{1, 2}
+				r.Number, r.Cancellable, r.Replaces, r.Outdated = 4, false, []uint64{old.ID}, []kv.NodeID{1, 2}
 			},
 		},
 	} {
 		c.report.Address = peerAddress(2)
-		s := &survey{top: top, reports: map[unkai.NodeID]*report{2: &c.report, 1: {
+		s := &survey{top: top, reports: map[kv.NodeID]*report{2: &c.report, 1: {
 			Address: peerAddress(1), CanCancel: true, Unchanged: true,
-			Book: map[unkai.NodeID]datadir.Address{2: {AnnouncedAt: seenAt}},
+			Book: map[kv.NodeID]datadir.Address{2: {AnnouncedAt: seenAt}},
 		}}}
 		want := requestOf(1, 1, 2)
 		want.ID, want.StartedAt, want.Cancellable = 1001, 5, true
@@ -231,9 +231,9 @@ func TestNewRequest(t *testing.T) {
 }
 
 func TestLatestRequestIgnoresOrderOfReports(t *testing.T) {
-	s := survey{reports: map[unkai.NodeID]*report{1: {}}}
+	s := survey{reports: map[kv.NodeID]*report{1: {}}}
 	for id := 2; id < 8; id++ {
-		s.reports[unkai.NodeID(id)] = &report{Request: requestOf(id % 5)}
+		s.reports[kv.NodeID(id)] = &report{Request: requestOf(id % 5)}
 	}
 	for range 50 {
 		if got := s.latestRequest(); got.Number != 4 {
@@ -260,7 +260,7 @@ func TestContactsAreBoundedAndSafeForConcurrentUse(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.get(1) })
 	wg.Go(func() { c.list() })
-	for id := range unkai.NodeID(maxContacts) {
+	for id := range kv.NodeID(maxContacts) {
 		c.add(id, "address")
 	}
 	wg.Wait()

@@ -1,7 +1,7 @@
 package recovery
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
@@ -21,7 +21,7 @@ const (
 type message struct {
 	action    action
 	requestID uint64 // disaster.Request.ID, or 0 for a verification outside a recovery
-	bucket    unkai.Bucket
+	bucket    kv.Bucket
 	// hash is the first hash of a page in a request, and the last that it covers in a response.
 	hash    uint64
 	bounds  purge.Bounds // The bounds that actionWrite raises
@@ -43,11 +43,11 @@ func decodeMessage(b []byte) (message, error) {
 	m := message{
 		action:    action(in.U8()),
 		requestID: in.U64(),
-		bucket:    unkai.Bucket(in.U16()),
+		bucket:    kv.Bucket(in.U16()),
 		hash:      in.U64(),
 		bounds: purge.Bounds{
-			MinBallot: unkai.Ballot(in.U64()),
-			Watermark: unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())},
+			MinBallot: kv.Ballot(in.U64()),
+			Watermark: kv.Watermark{Counter: in.U64(), Seat: kv.Seat(in.U16())},
 		},
 		entries: in.Bytes(),
 	}

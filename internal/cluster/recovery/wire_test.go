@@ -5,13 +5,13 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/store"
 )
 
 func FuzzMessage(f *testing.F) {
-	e := store.Entry{Hash: 1, Key: []byte("k"), Record: store.Record{Ballot: 2, Promise: 2, Epoch: 1, Item: unkai.Item{CAS: 2, Value: []byte("v")}}}
+	e := store.Entry{Hash: 1, Key: []byte("k"), Record: store.Record{Ballot: 2, Promise: 2, Epoch: 1, Item: kv.Item{CAS: 2, Value: []byte("v")}}}
 	f.Add((&message{action: actionWrite, requestID: 3, bucket: 4, bounds: purge.Bounds{MinBallot: 5}, entries: appendEntry(nil, &e)}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := decodeMessage(b)

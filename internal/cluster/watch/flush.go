@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -25,7 +25,7 @@ var ErrNotSent = errors.New("could not send the flush to any node")
 // change the topology. A slow node uses it too, because a flush writes to the disk of the node that commits it.
 type Flusher struct {
 	Network peer.Network
-	Nodes   []unkai.NodeID
+	Nodes   []kv.NodeID
 }
 
 // Flush flushes a scope at the given time, in milliseconds since 1970; 0 means now. It returns

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/query/listing"
@@ -24,15 +24,15 @@ import (
 
 // Lister lists the keys of the cluster.
 type Lister interface {
-	ListPage(ctx context.Context, req *unkai.List) (unkai.Page, error)
-	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
+	ListPage(ctx context.Context, req *kv.List) (kv.Page, error)
+	EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error)
 }
 
 // listResponse is the reply to a request with a List. It is encoded as listsVersion followed by
 // gob, because keys and values are binary.
 type listResponse struct {
-	Page  unkai.Page
-	Count unkai.Count
+	Page  kv.Page
+	Count kv.Count
 	Stats []byte
 	// Wrong describes an invalid query, which no other node would accept either. Gob sends the
 	// field name.
@@ -54,16 +54,16 @@ const (
 // Package listing must end a slow page first.
 const _ = uint64(listTimeout - listing.MaxPageTime)
 
-func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
+func (s *Server) handleList(_ kv.NodeID, body []byte) ([]byte, error) {
 	var req request
 	if err := json.Unmarshal(body, &req); err != nil {
 		return nil, err
 	}
-	isTooLong := func(p []byte) bool { return len(p) > unkai.MaxKeyLen }
-	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(slices.Concat(req.List.Prefixes, req.Delete), isTooLong) {
+	isTooLong := func(p []byte) bool { return len(p) > kv.MaxKeyLen }
+	if len(req.List.Only) > kv.MaxOnly || slices.ContainsFunc(slices.Concat(req.List.Prefixes, req.Delete), isTooLong) {
 		return encodeListResponse(&listResponse{
 			Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges",
-				unkai.MaxKeyLen, unkai.MaxOnly),
+				kv.MaxKeyLen, kv.MaxOnly),
 		})
 	}
 	lister := s.cfg.Lister()
@@ -90,7 +90,7 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 		resp.Page, err = lister.ListPage(ctx, req.List)
 	}
 	switch {
-	case errors.Is(err, unkai.ErrQuestion):
+	case errors.Is(err, kv.ErrQuestion):
 		resp.Wrong = err.Error()
 	case err != nil && req.List.AllReplicas:
 		resp.ReplicaError = err.Error()
@@ -109,32 +109,32 @@ func encodeListResponse(resp *listResponse) ([]byte, error) {
 }
 
 // ListPage fetches a page of keys from a node.
-func (w *Watcher) ListPage(ctx context.Context, req *unkai.List) (unkai.Page, error) {
+func (w *Watcher) ListPage(ctx context.Context, req *kv.List) (kv.Page, error) {
 	resp, err := w.callList(ctx, request{List: req})
 	return resp.Page, err
 }
 
 // EstimateCount fetches a node's estimate of the number of keys.
-func (w *Watcher) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	resp, err := w.callList(ctx, request{List: &unkai.List{Prefixes: prefixes}, Count: true})
+func (w *Watcher) EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error) {
+	resp, err := w.callList(ctx, request{List: &kv.List{Prefixes: prefixes}, Count: true})
 	return resp.Count, err
 }
 
 // Stats returns what ServerConfig.Stats returns on a node.
 func (w *Watcher) Stats(ctx context.Context) ([]byte, error) {
-	resp, err := w.callList(ctx, request{List: &unkai.List{}, Count: true, Stats: true})
+	resp, err := w.callList(ctx, request{List: &kv.List{}, Count: true, Stats: true})
 	return resp.Stats, err
 }
 
 // SurveyNodes implements bulkdelete.Replicas.
 func (w *Watcher) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
-	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true}, Survey: true})
+	resp, err := w.callList(ctx, request{List: &kv.List{AllReplicas: true}, Survey: true})
 	return resp.Survey, err
 }
 
 // DeleteEverywhere implements bulkdelete.Replicas.
 func (w *Watcher) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
-	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true}, Delete: keys})
+	resp, err := w.callList(ctx, request{List: &kv.List{AllReplicas: true}, Delete: keys})
 	return resp.Deleted, err
 }
 
@@ -181,4 +181,4 @@ var errNoReachableNode = errors.New("no node of the cluster is reachable; try ag
 type invalidQueryError string
 
 func (e invalidQueryError) Error() string        { return string(e) }
-func (e invalidQueryError) Is(target error) bool { return target == unkai.ErrQuestion }
+func (e invalidQueryError) Is(target error) bool { return target == kv.ErrQuestion }

@@ -7,19 +7,19 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
 
 type fakeLister struct{ err error }
 
-func (c fakeLister) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
-	return unkai.Page{Keys: []unkai.Listed{{Key: []byte("k\xff"), Hash: 1 << 63, Item: unkai.Item{Value: q.Prefixes[0], CAS: 1<<64 - 1}}}, Next: 7}, c.err
+func (c fakeLister) ListPage(_ context.Context, q *kv.List) (kv.Page, error) {
+	return kv.Page{Keys: []kv.Listed{{Key: []byte("k\xff"), Hash: 1 << 63, Item: kv.Item{Value: q.Prefixes[0], CAS: 1<<64 - 1}}}, Next: 7}, c.err
 }
 
-func (c fakeLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
-	return unkai.Count{Keys: 3, Within: 1}, c.err
+func (c fakeLister) EstimateCount(context.Context, [][]byte) (kv.Count, error) {
+	return kv.Count{Keys: 3, Within: 1}, c.err
 }
 
 func TestWatcherListsKeys(t *testing.T) {
@@ -27,15 +27,15 @@ func TestWatcherListsKeys(t *testing.T) {
 		return NewServer(ServerConfig{Lister: func() Lister { return l }}).Serve
 	}
 	malformed := func(r *peer.Request) { r.Respond([]byte(`{"since":1}`)) }
-	busy, invalid := server(fakeLister{errors.New("busy")}), server(fakeLister{unkai.ErrQuestion})
+	busy, invalid := server(fakeLister{errors.New("busy")}), server(fakeLister{kv.ErrQuestion})
 	list := func(prefix string, nodes ...func(*peer.Request)) (string, error) {
 		w := peertest.New(peertest.Node{})
 		watcher := NewWatcher(WatcherConfig{Network: w})
 		for i, n := range nodes {
-			w.Nodes[unkai.NodeID(i+1)], watcher.addrs[unkai.NodeID(i+1)] = &peertest.Node{Serve: n}, "somewhere"
+			w.Nodes[kv.NodeID(i+1)], watcher.addrs[kv.NodeID(i+1)] = &peertest.Node{Serve: n}, "somewhere"
 		}
 		watcher.addrs[99] = "away"
-		p, err := watcher.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}})
+		p, err := watcher.ListPage(t.Context(), &kv.List{Prefixes: [][]byte{[]byte(prefix)}})
 		if err != nil {
 			return "", err
 		}
@@ -60,14 +60,14 @@ func TestWatcherListsKeys(t *testing.T) {
 		"starting or stopping":                {server(nil)},
 		"busy":                                {busy},
 	} {
-		if _, err := list("x", nodes...); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, unkai.ErrQuestion) {
+		if _, err := list("x", nodes...); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, kv.ErrQuestion) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if _, err := list("x", invalid); !errors.Is(err, unkai.ErrQuestion) || err.Error() != unkai.ErrQuestion.Error() {
+	if _, err := list("x", invalid); !errors.Is(err, kv.ErrQuestion) || err.Error() != kv.ErrQuestion.Error() {
 		t.Error(err)
 	}
-	if _, err := list(strings.Repeat("x", unkai.MaxKeyLen+1), healthy); !errors.Is(err, unkai.ErrQuestion) {
+	if _, err := list(strings.Repeat("x", kv.MaxKeyLen+1), healthy); !errors.Is(err, kv.ErrQuestion) {
 		t.Error(err)
 	}
 }
@@ -86,11 +86,11 @@ func TestReleasedListRequestIsAccepted(t *testing.T) {
 // blockingLister responds to queries, and holds listings until the server closes.
 type blockingLister struct{ fakeLister }
 
-func (blockingLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (blockingLister) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	if len(q.Where) == 0 {
 		<-ctx.Done()
 	}
-	return unkai.Page{Done: true}, ctx.Err()
+	return kv.Page{Done: true}, ctx.Err()
 }
 
 func TestListingsOfGatewaysDoNotDelayQueries(t *testing.T) {

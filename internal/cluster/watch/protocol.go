@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -26,8 +26,8 @@ type request struct {
 	// Event, if set, is an audit event that the gateway has logged.
 	Event *api.Event `json:"event,omitempty"`
 	// List, if set, requests a page of keys or, with Count, the number of keys.
-	List  *unkai.List `json:"list,omitempty"`
-	Count bool        `json:"count,omitempty"`
+	List  *kv.List `json:"list,omitempty"`
+	Count bool     `json:"count,omitempty"`
 	// Survey and Delete, sent with List.AllReplicas, call the methods of bulkdelete.Replicas.
 	// Both serve a prefix delete: Survey requests the state of all nodes, and Delete removes keys on all replicas.
 	Survey bool     `json:"survey,omitempty"`

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -22,7 +22,7 @@ const MaxReportInterval = 5 * time.Second
 
 // ReportResult is one node's response to a report.
 type ReportResult struct {
-	Node  unkai.NodeID
+	Node  kv.NodeID
 	Reply api.GatewayReply
 	Err   error
 }
@@ -36,7 +36,7 @@ type ReportResult struct {
 func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) iter.Seq[ReportResult] {
 	return func(yield func(ReportResult) bool) {
 		nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
-		nodes = slices.DeleteFunc(nodes, func(id unkai.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
+		nodes = slices.DeleteFunc(nodes, func(id kv.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
 		body, err := w.encodeReport(report)
 		if err != nil {
 			yield(ReportResult{Err: err})
@@ -56,7 +56,7 @@ func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) it
 	}
 }
 
-func (w *Watcher) callReport(ctx context.Context, id unkai.NodeID, body []byte) ReportResult {
+func (w *Watcher) callReport(ctx context.Context, id kv.NodeID, body []byte) ReportResult {
 	var resp response
 	text, err := peer.CallSync(ctx, w.cfg.Network, id, peer.MsgWatch, body)
 	if err == nil {
@@ -66,7 +66,7 @@ func (w *Watcher) callReport(ctx context.Context, id unkai.NodeID, body []byte) 
 }
 
 // SendResult sends diagnostics or a probe result to the node that requested them.
-func (w *Watcher) SendResult(ctx context.Context, to unkai.NodeID, result *api.GatewayMessage) error {
+func (w *Watcher) SendResult(ctx context.Context, to kv.NodeID, result *api.GatewayMessage) error {
 	body, err := w.encodeReport(result)
 	if err != nil {
 		return err

@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/query/bulkdelete"
@@ -39,7 +39,7 @@ type ServerConfig struct {
 	// Stats returns the cluster's statistics in a form that gateways decode.
 	Stats func(context.Context) ([]byte, error)
 	// OnReport receives the counters of a gateway. It must not block.
-	OnReport func(gateway unkai.NodeID, report *api.GatewayMessage) api.GatewayReply
+	OnReport func(gateway kv.NodeID, report *api.GatewayMessage) api.GatewayReply
 	// BootID returns the boot ID of this process.
 	BootID func() uint64
 	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.

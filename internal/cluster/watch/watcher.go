@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
@@ -42,7 +42,7 @@ type WatcherConfig struct {
 type Network interface {
 	peer.Network
 	// MarkStopping records that a process of a node is about to exit.
-	MarkStopping(id unkai.NodeID, bootID uint64)
+	MarkStopping(id kv.NodeID, bootID uint64)
 }
 
 // Watcher tracks the cluster's topology without being a member. Each gateway runs one. It keeps a long poll open to
@@ -60,13 +60,13 @@ type Watcher struct {
 	lastError    atomic.Pointer[error]    // see LastError
 	isSubscribed [numPollers]atomic.Bool  // by poll loop: its last attempt was a successful poll
 
-	mu           sync.Mutex              // guards the fields below
-	addrs        map[unkai.NodeID]string // the members, and the seeds that have responded since the last list
-	addrsDigest  uint64                  // of the last list of members that a node has sent
-	formerIDs    []uint64                // earlier values of clusterID, newest first
-	polled       []unkai.NodeID          // nodes with a long poll in flight
-	discoveredAt time.Time               // when the seeds were last tried
-	discoverErr  error                   // set if no seed responded then
+	mu           sync.Mutex           // guards the fields below
+	addrs        map[kv.NodeID]string // the members, and the seeds that have responded since the last list
+	addrsDigest  uint64               // of the last list of members that a node has sent
+	formerIDs    []uint64             // earlier values of clusterID, newest first
+	polled       []kv.NodeID          // nodes with a long poll in flight
+	discoveredAt time.Time            // when the seeds were last tried
+	discoverErr  error                // set if no seed responded then
 }
 
 const (
@@ -90,7 +90,7 @@ func NewWatcher(cfg WatcherConfig) *Watcher {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New(func() int64 { return time.Now().UnixMilli() }, cfg.Log)
 	}
-	return &Watcher{cfg: cfg, ready: make(chan struct{}), addrs: map[unkai.NodeID]string{}}
+	return &Watcher{cfg: cfg, ready: make(chan struct{}), addrs: map[kv.NodeID]string{}}
 }
 
 // Topology returns the newest known topology, or nil if there is none yet.
@@ -169,7 +169,7 @@ func (w *Watcher) hasSubscription() bool {
 }
 
 // recordAttempt records the result of polling a node, or of a discovery if id is 0.
-func (w *Watcher) recordAttempt(id unkai.NodeID, err error) {
+func (w *Watcher) recordAttempt(id kv.NodeID, err error) {
 	switch {
 	case errors.Is(err, errAllPolled):
 	case err != nil:
@@ -191,16 +191,16 @@ func (w *Watcher) LastError() error {
 
 // isUsable reports whether to send a request to a node. Unlike peers.View.IsUsable, it accepts a node that the
 // current topology does not list.
-func (w *Watcher) isUsable(id unkai.NodeID) bool {
+func (w *Watcher) isUsable(id kv.NodeID) bool {
 	return w.cfg.Network.IsAlive(id) && !w.cfg.Peers.Load().CanSkip(id)
 }
 
 // acquireNode reserves a connected node that is not being polled, or returns 0. It chooses at
 // random to spread the gateways over the nodes.
-func (w *Watcher) acquireNode() unkai.NodeID {
+func (w *Watcher) acquireNode() kv.NodeID {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var candidates []unkai.NodeID
+	var candidates []kv.NodeID
 	for id := range w.addrs {
 		if w.isUsable(id) && !slices.Contains(w.polled, id) {
 			candidates = append(candidates, id)
@@ -214,10 +214,10 @@ func (w *Watcher) acquireNode() unkai.NodeID {
 	return id
 }
 
-func (w *Watcher) releaseNode(id unkai.NodeID) {
+func (w *Watcher) releaseNode(id kv.NodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.polled = slices.DeleteFunc(w.polled, func(x unkai.NodeID) bool { return x == id })
+	w.polled = slices.DeleteFunc(w.polled, func(x kv.NodeID) bool { return x == id })
 }
 
 // errAllPolled is harmless, because one long poll is enough.
@@ -266,7 +266,7 @@ func (w *Watcher) discoverSeeds(ctx context.Context) error {
 	return discoverErr
 }
 
-func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
+func (w *Watcher) pollNode(ctx context.Context, id kv.NodeID) error {
 	top := w.Topology()
 	if top != nil && top.HandshakeID() != w.ClusterID() {
 		top = nil // epochs from before a recovery are not comparable
@@ -293,7 +293,7 @@ func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
 	return nil
 }
 
-func callNode(ctx context.Context, network peer.Network, id unkai.NodeID, req request) (*response, error) {
+func callNode(ctx context.Context, network peer.Network, id kv.NodeID, req request) (*response, error) {
 	text, err := json.Marshal(req)
 	if err != nil {
 		return nil, err
@@ -350,9 +350,9 @@ func (w *Watcher) applyAddrs(resp *response) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	addrs := map[unkai.NodeID]string{}
+	addrs := map[kv.NodeID]string{}
 	for name, addr := range resp.Addrs {
-		if id, err := unkai.ParseNodeID(name); err == nil && addr != "" {
+		if id, err := kv.ParseNodeID(name); err == nil && addr != "" {
 			addrs[id] = addr
 			w.cfg.Network.SetAddr(id, addr)
 		}
@@ -374,9 +374,9 @@ func (w *Watcher) Flush(scope topology.FlushScope, at int64) error {
 // CheckFlush returns ErrFlushDisabled if any node that responds has --disable-flush-all. It returns ErrNotSent if
 // none responds.
 func (w *Watcher) CheckFlush(ctx context.Context) error {
-	isUnusable := func(id unkai.NodeID) bool { return !w.isUsable(id) }
+	isUnusable := func(id kv.NodeID) bool { return !w.isUsable(id) }
 	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), isUnusable)
-	replies := peer.FanOut(ctx, nodes, flushTimeout, func(ctx context.Context, id unkai.NodeID) *response {
+	replies := peer.FanOut(ctx, nodes, flushTimeout, func(ctx context.Context, id kv.NodeID) *response {
 		resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true})
 		if err != nil {
 			return nil
@@ -396,14 +396,14 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 	return result
 }
 
-func (w *Watcher) cloneAddrs() map[unkai.NodeID]string {
+func (w *Watcher) cloneAddrs() map[kv.NodeID]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return maps.Clone(w.addrs)
 }
 
 // PeerAddr returns a member's address, or "".
-func (w *Watcher) PeerAddr(id unkai.NodeID) string {
+func (w *Watcher) PeerAddr(id kv.NodeID) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.addrs[id]

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Permission is a set of permissions.
@@ -129,18 +129,18 @@ func (g *Grant) ReadablePrefixes(prefix []byte) (prefixes [][]byte, ok bool) {
 }
 
 // AllowsOp reports whether g permits op.
-func (g *Grant) AllowsOp(op *unkai.Op) bool { return g.AllowsKey(RequiredPermissions(op), op.Key) }
+func (g *Grant) AllowsOp(op *kv.Op) bool { return g.AllowsKey(RequiredPermissions(op), op.Key) }
 
 // RequiredPermissions returns the permissions for an operation: Read if it returns a value, Write if it changes one.
-func RequiredPermissions(op *unkai.Op) Permission {
+func RequiredPermissions(op *kv.Op) Permission {
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		// Such a get sets the expiration time, creates a missing item, or marks the item as being recached.
 		if op.Retouch || op.Vivify || op.Recache != 0 {
 			return Read | Write
 		}
 		return Read
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		return Read | Write
 	}
 	return Write

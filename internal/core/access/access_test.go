@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func newGrant(perm Permission, prefixes ...string) *Grant {
@@ -20,11 +20,11 @@ func newGrant(perm Permission, prefixes ...string) *Grant {
 }
 
 func TestRequiredPermissions(t *testing.T) {
-	for want, ops := range map[Permission][]unkai.Op{
-		Read:  {{Kind: unkai.Get}, {Kind: unkai.Get, NoValue: true, Compare: true}},
-		Write: {{Kind: unkai.Set}, {Kind: unkai.Add}, {Kind: unkai.Replace}, {Kind: unkai.Append}, {Kind: unkai.Prepend}, {Kind: unkai.Delete}, {Kind: unkai.Touch}},
+	for want, ops := range map[Permission][]kv.Op{
+		Read:  {{Kind: kv.Get}, {Kind: kv.Get, NoValue: true, Compare: true}},
+		Write: {{Kind: kv.Set}, {Kind: kv.Add}, {Kind: kv.Replace}, {Kind: kv.Append}, {Kind: kv.Prepend}, {Kind: kv.Delete}, {Kind: kv.Touch}},
 		Read | Write: {
-			{Kind: unkai.Increment}, {Kind: unkai.Decrement}, {Kind: unkai.Get, Retouch: true}, {Kind: unkai.Get, Vivify: true}, {Kind: unkai.Get, Recache: 1},
+			{Kind: kv.Increment}, {Kind: kv.Decrement}, {Kind: kv.Get, Retouch: true}, {Kind: kv.Get, Vivify: true}, {Kind: kv.Get, Recache: 1},
 		},
 	} {
 		for _, op := range ops {

@@ -3,8 +3,8 @@ package causal
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 )
 
 // This file applies a client's operation to the Record of an always-writable key. The node that coordinates
@@ -22,7 +22,7 @@ type Env struct {
 	Dot Dot
 	// Epoch is this node's current epoch. It must be at least that of every node whose records it
 	// has merged.
-	Epoch unkai.Epoch
+	Epoch kv.Epoch
 	// Flush is the last flush that covered the key. Apply treats the values that it hides as absent.
 	Flush Flush
 	// CompleteSince is the counter from which this node's records of the bucket include all of its
@@ -55,13 +55,13 @@ type Outcome struct {
 	Changed bool
 	// Replaced means that a new item replaced the old one.
 	Replaced bool
-	Result   unkai.Result
+	Result   kv.Result
 }
 
 // Apply applies op to the siblings that it is based on (basis.go), as command.Env.Apply does to an item.
 //
 // A version counts as replaced if Seen has its dot and Versions lacks it.
-func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
+func (env Env) Apply(r Record, op *kv.Op, scratch []byte) (Outcome, []byte) {
 	var buf [4]sibling
 	r, changed := r.withoutSuperseded(env.Dot)
 	before := r.appendSiblings(buf[:0], env.Flush)
@@ -86,12 +86,12 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	outcome := Outcome{Replaced: out.Replaced, Result: out.Result}
 	w := write{op: op, basis: b, item: out.Item}
 	if env.hasExpired(&out.Item) && len(op.Beside) == 0 {
-		w.item = unkai.Item{}
+		w.item = kv.Item{}
 	}
-	recordsMiss := out.Changed && itemEnv.RecordsDeletes && op.Kind == unkai.Delete && len(live) == 0
+	recordsMiss := out.Changed && itemEnv.RecordsDeletes && op.Kind == kv.Delete && len(live) == 0
 	keepsValue := w.item.Exists() && out.KeepsValue(op)
 	switch {
-	case out.Result.Status != unkai.OK && !recordsMiss:
+	case out.Result.Status != kv.OK && !recordsMiss:
 	case keepsValue && w.invalidates() && env.WritesLevel10: // COMPAT(0.9.0): It needs a new value
 		w.keepsOthers = len(live) > 1
 		fallthrough
@@ -113,20 +113,20 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 
 // write describes an operation that has succeeded on its target.
 type write struct {
-	op *unkai.Op
+	op *kv.Op
 	basis
-	item unkai.Item // The result, or zero after a removal
+	item kv.Item // The result, or zero after a removal
 }
 
 // invalidates reports whether a write that keeps the value marks it as stale.
-func (w *write) invalidates() bool { return w.op.Invalidate && w.op.Kind == unkai.Delete }
+func (w *write) invalidates() bool { return w.op.Invalidate && w.op.Kind == kv.Delete }
 
-func (env *Env) replacesHandedOff(op *unkai.Op) bool {
+func (env *Env) replacesHandedOff(op *kv.Op) bool {
 	return len(env.HandedOff.Intervals) > 0 && Overwrites(op)
 }
 
 // writeValue replaces the basis of w with a new value or a tombstone.
-func (env *Env) writeValue(r *Record, w *write, res *unkai.Result) {
+func (env *Env) writeValue(r *Record, w *write, res *kv.Result) {
 	v := Version{Dot: env.Dot, ValueDot: env.Dot, Epoch: env.Epoch, Tombstone: !w.item.Exists(), Item: w.item}
 	env.stampVersion(&v, &r.Seen, Attempt(w.op.Attempt))
 	if !v.Tombstone && w.exists && isDerived(w.op) && !isArithmetic(w.op) {
@@ -147,9 +147,9 @@ func (env *Env) writeValue(r *Record, w *write, res *unkai.Result) {
 	if env.replacesHandedOff(w.op) {
 		r.Seen = r.Seen.Union(env.HandedOff)
 	}
-	if !v.Tombstone && len(w.op.Beside) > 0 && (w.op.Kind == unkai.Set || w.op.Kind == unkai.Add) {
+	if !v.Tombstone && len(w.op.Beside) > 0 && (w.op.Kind == kv.Set || w.op.Kind == kv.Add) {
 		kept = env.appendBeside(kept, &v, &r.Seen, w.op)
-		res.Siblings = make([]unkai.Item, len(w.op.Beside)) // Tells the client how many were stored
+		res.Siblings = make([]kv.Item, len(w.op.Beside)) // Tells the client how many were stored
 	}
 	kept = append(kept, v)
 	r.Versions = kept
@@ -172,7 +172,7 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	}
 	v.Attempt = a
 	n := env.Dot.Counter()
-	isFarFromClock := n >= env.Clock+unkai.Stride || n+unkai.Stride < env.Clock
+	isFarFromClock := n >= env.Clock+kv.Stride || n+kv.Stride < env.Clock
 	if env.Clock != 0 && isFarFromClock {
 		v.Clock = env.Clock
 	}
@@ -183,9 +183,9 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 
 // appendBeside appends the versions of op.Beside, which a restore stores with the winner, and adds their dots to seen.
 // They get the dots before the winner's, and are plain values.
-func (env *Env) appendBeside(versions []Version, winner *Version, seen *Context, op *unkai.Op) []Version {
+func (env *Env) appendBeside(versions []Version, winner *Version, seen *Context, op *kv.Op) []Version {
 	for i, it := range slices.Backward(op.Beside) {
-		dot := unkai.MakeBallot(env.Dot.Counter()-uint64(i+1), env.Dot.Seat())
+		dot := kv.MakeBallot(env.Dot.Counter()-uint64(i+1), env.Dot.Seat())
 		it.CAS = uint64(dot)
 		it.Expiry = command.CapExpiry(op, it.Expiry)
 		v := Version{Dot: dot, ValueDot: dot, Epoch: env.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
@@ -195,4 +195,4 @@ func (env *Env) appendBeside(versions []Version, winner *Version, seen *Context,
 	return versions
 }
 
-func (env *Env) hasExpired(it *unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= env.Now }
+func (env *Env) hasExpired(it *kv.Item) bool { return it.Expiry != 0 && it.Expiry <= env.Now }

@@ -6,18 +6,18 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
 // randomOp returns an operation with random flags for an item with the given CAS unique.
-func randomOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
+func randomOp(rng *rand.Rand, now int64, unique uint64) kv.Op {
 	maybe := func() bool { return rng.IntN(3) == 0 }
 	expiry := func() int64 { return [...]int64{0, now + 1, now + 5, now - 1}[rng.IntN(4)] }
-	op := unkai.Op{
-		Kind: unkai.Kind(rng.IntN(int(unkai.Kinds))), Flags: rng.Uint32N(3), Expiry: expiry(), Meta: maybe(),
+	op := kv.Op{
+		Kind: kv.Kind(rng.IntN(int(kv.Kinds))), Flags: rng.Uint32N(3), Expiry: expiry(), Meta: maybe(),
 		Compare: maybe(), CAS: unique, Delta: rng.Uint64N(20), Vivify: maybe(), VivifyExpiry: expiry(),
 		Initial: rng.Uint64N(2), Retouch: maybe(), RecacheLast: maybe(), Invalidate: maybe(), DropValue: maybe(),
 	}
@@ -27,7 +27,7 @@ func randomOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
 	if maybe() {
 		op.Recache = now + 3
 	}
-	if op.Kind >= unkai.Set && op.Kind <= unkai.Prepend {
+	if op.Kind >= kv.Set && op.Kind <= kv.Prepend {
 		op.Value = []byte([...]string{"0", "7", "x", "", "18446744073709551615"}[rng.IntN(5)])
 	}
 	return op
@@ -38,16 +38,16 @@ func TestSingleNodeMatchesMemcached(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](1000, 3000) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		var r causal.Record
-		var item unkai.Item
+		var item kv.Item
 		for i := range uint64(20) {
 			now := int64(1000 + i)
-			op, dot := randomOp(rng, now, item.CAS), unkai.MakeBallot(i+1, 1)
+			op, dot := randomOp(rng, now, item.CAS), kv.MakeBallot(i+1, 1)
 			recordsDeletes := seed%4 == 0
 			plain := command.Env{Now: now, CAS: uint64(dot), MaxValueLen: 30, RecordsDeletes: recordsDeletes}
 			want, _ := plain.Apply(item, &op, nil)
 			env := causal.Env{Now: now, MaxValueLen: 30, Dot: dot, Epoch: 1, RecordsDeletes: recordsDeletes}
 			got, _ := env.Apply(r, &op, nil)
-			if op.Kind == unkai.Delete && !op.Compare && got.Result.Status == unkai.Miss {
+			if op.Kind == kv.Delete && !op.Compare && got.Result.Status == kv.Miss {
 				isRecorded := slices.ContainsFunc(got.Record.Versions, func(v causal.Version) bool {
 					return v.ValueDot == dot
 				})
@@ -59,7 +59,7 @@ func TestSingleNodeMatchesMemcached(t *testing.T) {
 				item = want.Item
 			}
 			if item.Expiry != 0 && item.Expiry <= now { // A result that has already expired is a removal
-				item = unkai.Item{}
+				item = kv.Item{}
 			}
 			r = got.Record
 			if !reflect.DeepEqual(got.Result, want.Result) || got.Changed != want.Changed || got.Replaced != want.Replaced ||
@@ -77,21 +77,21 @@ func TestCASCoversAllSiblings(t *testing.T) {
 	singleCAS := a.record.CAS()
 	mergeBothWays(t, a, b)
 	u := a.applyOp(get).Item.CAS
-	cas := func(unique uint64) unkai.Op {
+	cas := func(unique uint64) kv.Op {
 		op := set("both")
 		op.Compare, op.CAS = true, unique
 		return op
 	}
-	if s := a.applyOp(cas(singleCAS)).Status; s != unkai.Exists {
+	if s := a.applyOp(cas(singleCAS)).Status; s != kv.Exists {
 		t.Errorf("with the unique of one value: %v", s)
 	}
 	if a.applyOp(touch(9000)); a.record.CAS() != u {
 		t.Error("a touch has changed the unique")
 	}
-	if s := a.applyOp(cas(u)).Status; s != unkai.OK || len(a.record.Versions) != 1 {
+	if s := a.applyOp(cas(u)).Status; s != kv.OK || len(a.record.Versions) != 1 {
 		t.Errorf("with the unique of both: %v, %+v", s, a.record)
 	}
-	if s := a.applyOp(cas(u)).Status; s != unkai.Exists {
+	if s := a.applyOp(cas(u)).Status; s != kv.Exists {
 		t.Errorf("with that unique again: %v", s)
 	}
 	if mergeBothWays(t, a, b); a.winnerValue() != "both" || len(a.record.Siblings(nil, causal.Flush{})) != 1 {
@@ -104,7 +104,7 @@ func TestFlushHidesOlderSiblings(t *testing.T) {
 	a, b := partitionedPair(set("old"))
 	b.applyOp(set("older side"))
 	a.epoch, a.flushEpoch = 2, 2
-	if a.winnerValue() != "" || a.applyOp(get).Status != unkai.Miss {
+	if a.winnerValue() != "" || a.applyOp(get).Status != kv.Miss {
 		t.Errorf("%q is read after the flush", a.winnerValue())
 	}
 	a.applyOp(set("new"))
@@ -123,16 +123,16 @@ func TestFlushHidesOlderSiblings(t *testing.T) {
 // them all. A concurrent write replaces none.
 func TestOneOperationStoresSiblings(t *testing.T) {
 	restore := set("first")
-	restore.Kind, restore.Beside = unkai.Add, []unkai.Item{{Value: []byte("0"), Flags: 7, Expiry: 9000}, {Value: []byte{}}}
+	restore.Kind, restore.Beside = kv.Add, []kv.Item{{Value: []byte("0"), Flags: 7, Expiry: 9000}, {Value: []byte{}}}
 	a, b := partitionedPair(set("old"), del)
-	if res := a.applyOp(restore); res.Status != unkai.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.CAS() {
+	if res := a.applyOp(restore); res.Status != kv.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.CAS() {
 		t.Errorf("%+v, and the unique is %d", res, a.record.CAS())
 	}
 	all := a.record.Siblings(nil, causal.Flush{})
 	if len(all) != 3 || string(all[0].Value) != "first" || string(all[1].Value) != "0" || all[1].Flags != 7 || all[1].Expiry != 9000 || len(all[2].Value) != 0 {
 		t.Fatalf("%+v", all)
 	}
-	if s := a.applyOp(restore).Status; s != unkai.NotStored || len(a.record.Versions) != 3 {
+	if s := a.applyOp(restore).Status; s != kv.NotStored || len(a.record.Versions) != 3 {
 		t.Errorf("add to an existing key: %v, %+v", s, a.record)
 	}
 	before := a.record

@@ -1,8 +1,8 @@
 package causal
 
 import (
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 )
 
 // One rule covers every command: it replaces only the versions that it is based on, and a removal stays removed.
@@ -30,16 +30,16 @@ type basis struct {
 }
 
 // isDerived reports whether op computes its value from the stored one.
-func isDerived(op *unkai.Op) bool { return op.Kind != unkai.Get && command.NeedsValue(op) }
+func isDerived(op *kv.Op) bool { return op.Kind != kv.Get && command.NeedsValue(op) }
 
 // isConditional reports whether op applies only if its CAS unique matches.
-func isConditional(op *unkai.Op) bool {
-	return op.Compare && op.Kind != unkai.Get && op.Kind != unkai.Touch
+func isConditional(op *kv.Op) bool {
+	return op.Compare && op.Kind != kv.Get && op.Kind != kv.Touch
 }
 
 // findBasis returns the basis of op. before holds the siblings that its client can have read, and live those that have
 // not expired since.
-func (env *Env) findBasis(op *unkai.Op, before, live []sibling) (b basis) {
+func (env *Env) findBasis(op *kv.Op, before, live []sibling) (b basis) {
 	if len(live) == 0 {
 		if len(before) > 0 {
 			b.target = before[0]
@@ -77,7 +77,7 @@ func MayHaveSiblings(cas uint64) bool { return cas&hashBit != 0 }
 
 // Overwrites reports whether the client means op to replace any earlier value, including one that it has
 // not read.
-func Overwrites(op *unkai.Op) bool {
-	isPlainDelete := op.Kind == unkai.Delete && !op.Invalidate && !op.DropValue && !op.Evict
-	return (op.Kind == unkai.Set || isPlainDelete) && !op.Compare
+func Overwrites(op *kv.Op) bool {
+	isPlainDelete := op.Kind == kv.Delete && !op.Invalidate && !op.DropValue && !op.Evict
+	return (op.Kind == kv.Set || isPlainDelete) && !op.Compare
 }

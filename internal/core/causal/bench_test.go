@@ -3,8 +3,8 @@ package causal_test
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // Most records have one version and one interval. Operations on them allocate only their result.
@@ -15,8 +15,8 @@ func TestAllocations(t *testing.T) {
 	newer := n.record
 	h := newer.Head()
 	meta := newer.AppendCausalMeta(nil, &h)
-	w := unkai.Watermark{Counter: 1, Seat: 9}
-	env := causal.Env{MaxValueLen: 100, Dot: unkai.MakeBallot(1<<30, 1), Epoch: 1}
+	w := kv.Watermark{Counter: 1, Seat: 9}
+	env := causal.Env{MaxValueLen: 100, Dot: kv.MakeBallot(1<<30, 1), Epoch: 1}
 	write, getOp := set("x"), get
 	buf := make([]byte, 0, 100)
 	for name, c := range map[string]struct {
@@ -50,7 +50,7 @@ func BenchmarkMerge(b *testing.B) {
 
 func BenchmarkSet(b *testing.B) {
 	n, _ := partitionedPair(set("a value"))
-	env := causal.Env{MaxValueLen: 100, Dot: unkai.MakeBallot(1<<30, 1), Epoch: 1}
+	env := causal.Env{MaxValueLen: 100, Dot: kv.MakeBallot(1<<30, 1), Epoch: 1}
 	op := set("x")
 	for b.Loop() {
 		env.Apply(n.record, &op, nil)
@@ -60,13 +60,13 @@ func BenchmarkSet(b *testing.B) {
 // BenchmarkIncrement takes the steps of an increment at its coordinator and at one other replica.
 func BenchmarkIncrement(b *testing.B) {
 	n, _ := partitionedPair()
-	n.clock = unkai.Stride
+	n.clock = kv.Stride
 	n.applyOp(add("0"))
 	env := causal.Env{MaxValueLen: 100, Epoch: 1}
 	head, meta := encodeRecord(n.record)
 	op, scratch := incr(1), make([]byte, 0, 100)
 	for counter := uint64(1 << 30); b.Loop(); counter++ {
-		env.Dot = unkai.MakeBallot(counter, 1)
+		env.Dot = kv.MakeBallot(counter, 1)
 		old, _ := causal.Decode(head, meta)
 		out, _ := env.Apply(old, &op, scratch)
 		replica, _ := causal.Decode(head, meta)

@@ -7,30 +7,30 @@ import (
 	"strconv"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
 // node applies operations to its record as a coordinator does.
 type node struct {
-	seat          unkai.Seat
+	seat          kv.Seat
 	counter       *uint64 // Shared by all nodes, so that dots increase
 	record        causal.Record
 	now           int64
-	epoch         unkai.Epoch
-	flushEpoch    unkai.Epoch
+	epoch         kv.Epoch
+	flushEpoch    kv.Epoch
 	clock         uint64 // See causal.Env
 	completeSince uint64
 	editEnv       func(*causal.Env) // May be nil
 }
 
-func (n *node) applyOp(op unkai.Op) unkai.Result { return n.apply(op).Result }
+func (n *node) applyOp(op kv.Op) kv.Result { return n.apply(op).Result }
 
-func (n *node) apply(op unkai.Op) causal.Outcome {
-	*n.counter += unkai.Stride
+func (n *node) apply(op kv.Op) causal.Outcome {
+	*n.counter += kv.Stride
 	env := causal.Env{
-		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
+		Now: n.now, MaxValueLen: 100, Dot: kv.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
 		Clock: n.clock, CompleteSince: n.completeSince,
 	}
 	if n.editEnv != nil {
@@ -44,7 +44,7 @@ func (n *node) apply(op unkai.Op) causal.Outcome {
 func (n *node) winnerValue() string { return string(winnerOf(&n.record, n.flushEpoch).Value) }
 
 // partitionedPair returns two partitioned nodes that start with the same record.
-func partitionedPair(before ...unkai.Op) (a, b *node) {
+func partitionedPair(before ...kv.Op) (a, b *node) {
 	a = &node{seat: 1, counter: new(uint64), now: 1000, epoch: 1}
 	for _, op := range before {
 		a.applyOp(op)
@@ -69,27 +69,27 @@ func mergeBothWays(t *testing.T, a, b *node) {
 	a.record, b.record = one, two
 }
 
-func set(v string) unkai.Op { return unkai.Op{Kind: unkai.Set, Value: []byte(v)} }
+func set(v string) kv.Op { return kv.Op{Kind: kv.Set, Value: []byte(v)} }
 
-func add(v string) unkai.Op { return unkai.Op{Kind: unkai.Add, Value: []byte(v)} }
+func add(v string) kv.Op { return kv.Op{Kind: kv.Add, Value: []byte(v)} }
 
-func incr(n uint64) unkai.Op { return unkai.Op{Kind: unkai.Increment, Delta: n} }
+func incr(n uint64) kv.Op { return kv.Op{Kind: kv.Increment, Delta: n} }
 
-func decr(n uint64) unkai.Op { return unkai.Op{Kind: unkai.Decrement, Delta: n} }
+func decr(n uint64) kv.Op { return kv.Op{Kind: kv.Decrement, Delta: n} }
 
-func touch(expiry int64) unkai.Op { return unkai.Op{Kind: unkai.Touch, Expiry: expiry} }
+func touch(expiry int64) kv.Op { return kv.Op{Kind: kv.Touch, Expiry: expiry} }
 
 var (
-	get = unkai.Op{Kind: unkai.Get}
-	del = unkai.Op{Kind: unkai.Delete}
+	get = kv.Op{Kind: kv.Get}
+	del = kv.Op{Kind: kv.Delete}
 )
 
 // Each case lists the operations before and during a partition, and the merged result.
 func TestMergeAfterPartition(t *testing.T) {
-	type ops = []unkai.Op
-	hit := unkai.Op{Kind: unkai.Increment, Vivify: true, Initial: 1, Delta: 1}
-	hitFrom10 := unkai.Op{Kind: unkai.Increment, Vivify: true, Initial: 10, Delta: 1}
-	takeFrom10 := unkai.Op{Kind: unkai.Decrement, Vivify: true, Initial: 10, Delta: 10}
+	type ops = []kv.Op
+	hit := kv.Op{Kind: kv.Increment, Vivify: true, Initial: 1, Delta: 1}
+	hitFrom10 := kv.Op{Kind: kv.Increment, Vivify: true, Initial: 10, Delta: 1}
+	takeFrom10 := kv.Op{Kind: kv.Decrement, Vivify: true, Initial: 10, Delta: 10}
 	const limit = math.MaxInt64 // Of a counter
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	addLimit, addBeyond := add(number(limit)), add(number(limit+1))
@@ -107,7 +107,7 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"a touch doesn't revive", ops{set("x")}, ops{del}, ops{touch(9000)}, "", 0},
 		{"nor one after a delete", ops{set("x")}, ops{touch(9000)}, ops{del, set("y"), del}, "", 0},
 		{"both touch", ops{set("x")}, ops{touch(9000)}, ops{touch(5000)}, "x", 1},
-		{"both append", ops{set("x")}, ops{{Kind: unkai.Append, Value: []byte("y")}}, ops{{Kind: unkai.Append, Value: []byte("z")}}, "xz", 2},
+		{"both append", ops{set("x")}, ops{{Kind: kv.Append, Value: []byte("y")}}, ops{{Kind: kv.Append, Value: []byte("z")}}, "xz", 2},
 		{"both count", ops{set("10")}, ops{incr(5), incr(1)}, ops{incr(20), decr(3), incr(7)}, "40", 1},
 		{"both begin to count", nil, ops{set("0"), incr(5)}, ops{add("0"), incr(20)}, "25", 1},
 		{"and after a delete", ops{set("7"), del}, ops{set("0"), incr(5)}, ops{add("0"), incr(20)}, "25", 1},
@@ -143,8 +143,8 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"one sets, the other counts", ops{set("10")}, ops{incr(1)}, ops{set("5")}, "5", 2},
 		{"both count beyond 64 bits", ops{set("18446744073709551615")}, ops{incr(1)}, ops{incr(2)}, "1                   ", 2},
 		{"a touched counter counts on", ops{set("1"), incr(1)}, ops{touch(7000), incr(1)}, ops{incr(1), touch(8000)}, "4", 1},
-		{"a gat doesn't revive", ops{set("x")}, ops{del}, ops{{Kind: unkai.Get, Retouch: true, Expiry: 9000}}, "", 0},
-		{"a get creates a value", nil, ops{set("x")}, ops{{Kind: unkai.Get, Vivify: true}}, "", 2},
+		{"a gat doesn't revive", ops{set("x")}, ops{del}, ops{{Kind: kv.Get, Retouch: true, Expiry: 9000}}, "", 0},
+		{"a get creates a value", nil, ops{set("x")}, ops{{Kind: kv.Get, Vivify: true}}, "", 2},
 		{"an increment creates 10 on both", nil, ops{hitFrom10, incr(1)}, ops{hitFrom10, incr(2)}, "13", 1},
 		{"a decrement creates 10 on both", nil, ops{takeFrom10, incr(1)}, ops{takeFrom10, incr(2)}, "13", 1},
 		{"both add a number with a leading zero", nil, ops{add("07")}, ops{add("07")}, "07", 2},
@@ -164,7 +164,7 @@ func TestMergeAfterPartition(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			merge := func(earlier, later ops) (winner string, values int) {
 				a, b := partitionedPair(c.before...)
-				a.clock, b.clock = unkai.Stride, 2*unkai.Stride
+				a.clock, b.clock = kv.Stride, 2*kv.Stride
 				for _, op := range earlier {
 					a.applyOp(op)
 				}
@@ -188,7 +188,7 @@ func TestMergeAfterPartition(t *testing.T) {
 // The later expiration time wins, also against an increment that has replaced the touched version. The increment counts
 // even if its side has seen it expire.
 func TestTouchSurvivesConcurrentIncrement(t *testing.T) {
-	for _, create := range [][]unkai.Op{{add("60")}, {set("60")}, {add("0"), incr(60)}, {set("50"), incr(10)}} {
+	for _, create := range [][]kv.Op{{add("60")}, {set("60")}, {add("0"), incr(60)}, {set("50"), incr(10)}} {
 		for choice := range 4 {
 			expiresFirst, expiry := choice&1 != 0, []int64{0, 9000}[choice>>1]
 			a, b := partitionedPair(append(create, touch(2000))...)
@@ -212,7 +212,7 @@ func TestTouchSurvivesConcurrentIncrement(t *testing.T) {
 			if expect("read"); a.record.HasExpiredVersion(causal.Flush{}, a.now) {
 				t.Errorf("choice %d: the read has left work for the sweeper: %+v", choice, a.record)
 			}
-			a.record, _ = a.record.Purge(unkai.Watermark{Counter: *a.counter, Seat: 2}, causal.Flush{})
+			a.record, _ = a.record.Purge(kv.Watermark{Counter: *a.counter, Seat: 2}, causal.Flush{})
 			expect("purged")
 			mergeBothWays(t, a, b)
 			expect("merged with an old copy")
@@ -257,8 +257,8 @@ func TestCountersExpire(t *testing.T) {
 }
 
 func TestCountersKeepIndexTerms(t *testing.T) {
-	setWithTerms := func(v string) unkai.Op {
-		return unkai.Op{Kind: unkai.Set, Kept: true, Value: append(terms.AppendExplicit(nil, []byte("user=joe")), v...)}
+	setWithTerms := func(v string) kv.Op {
+		return kv.Op{Kind: kv.Set, Kept: true, Value: append(terms.AppendExplicit(nil, []byte("user=joe")), v...)}
 	}
 	check := func(n *node, want string) {
 		t.Helper()
@@ -286,9 +286,9 @@ func TestCountersKeepIndexTerms(t *testing.T) {
 }
 
 // winnerOf returns the item that a get returns, or the zero Item.
-func winnerOf(r *causal.Record, flushEpoch unkai.Epoch) unkai.Item {
+func winnerOf(r *causal.Record, flushEpoch kv.Epoch) kv.Item {
 	if all := r.Siblings(nil, causal.Flush{Epoch: flushEpoch}); len(all) > 0 {
 		return all[0]
 	}
-	return unkai.Item{}
+	return kv.Item{}
 }

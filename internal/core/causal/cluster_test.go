@@ -4,26 +4,26 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
 // member is a node of the model, with its state of the model's single key.
 type member struct {
-	seat          unkai.Seat
+	seat          kv.Seat
 	maxCounter    uint64 // Highest counter of its dots
 	counterLag    uint64
 	clockLag      int64
 	completeSince uint64
 	bootID        int
 	minCounter    uint64 // Its promise: new dots are above this counter
-	rejectBelow   unkai.Watermark
-	epoch         unkai.Epoch
-	flushEpoch    unkai.Epoch
+	rejectBelow   kv.Watermark
+	epoch         kv.Epoch
+	flushEpoch    kv.Epoch
 
 	replica   bool
-	watermark unkai.Watermark // Replicas only
+	watermark kv.Watermark // Replicas only
 	corrupt   bool
 	record    causal.Record // A hint if the node is not a replica
 	seen      changeSet
@@ -38,19 +38,19 @@ type message struct {
 	kind       string
 	from, to   int
 	bootID     int
-	epoch      unkai.Epoch
-	flushEpoch unkai.Epoch
+	epoch      kv.Epoch
+	flushEpoch kv.Epoch
 	record     causal.Record
 	seen       changeSet
-	receiver   unkai.Watermark // The receiver's watermark at the time of the comparison
-	stored     unkai.Watermark
+	receiver   kv.Watermark // The receiver's watermark at the time of the comparison
+	stored     kv.Watermark
 }
 
 // round is one attempt to advance the watermark.
 type round struct {
 	active    bool
-	epoch     unkai.Epoch
-	watermark unkai.Watermark
+	epoch     kv.Epoch
+	watermark kv.Watermark
 	promised  changeSet // Members that have promised
 	pulled    changeSet // Replicas merged into the first replica
 	pushed    changeSet // Replicas that have merged the first replica's record
@@ -88,9 +88,9 @@ type cluster struct {
 	clock             uint64
 	counting          bool // Most operations are arithmetic
 	now               int64
-	epoch             unkai.Epoch
-	flushEpoch        unkai.Epoch
-	seats             unkai.Seat
+	epoch             kv.Epoch
+	flushEpoch        kv.Epoch
+	seats             kv.Seat
 	round             round
 	lastRound         round // The last completed one
 	trace             *traceLine
@@ -199,7 +199,7 @@ func (c *cluster) checkMember(n *member) {
 	}
 }
 
-func (c *cluster) learnEpoch(n *member, epoch, flushEpoch unkai.Epoch) {
+func (c *cluster) learnEpoch(n *member, epoch, flushEpoch kv.Epoch) {
 	if epoch > n.epoch {
 		n.epoch, n.flushEpoch = epoch, max(n.flushEpoch, flushEpoch)
 	}
@@ -232,7 +232,7 @@ func (c *cluster) readFrom(i, other int) bool {
 
 // applyOp makes node i change the key, based on its own record and the ones it has read. It then
 // calls replicate.
-func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
+func (c *cluster) applyOp(i int, op kv.Op, replicate func()) bool {
 	n := &c.members[i]
 	if n.corrupt || len(c.changes) == 64 {
 		return false
@@ -241,7 +241,7 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
 	n.maxCounter = 1 + max(n.maxCounter, base.Seen.MaxCounter(), n.minCounter, c.clock-min(n.counterLag, c.clock))
 	env := causal.Env{
-		Now: toMillis(c.now - n.clockLag), MaxValueLen: 100, Dot: unkai.MakeBallot(n.maxCounter, n.seat),
+		Now: toMillis(c.now - n.clockLag), MaxValueLen: 100, Dot: kv.MakeBallot(n.maxCounter, n.seat),
 		Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch}, CompleteSince: n.completeSince,
 	}
 	if op.Expiry != 0 {
@@ -255,7 +255,7 @@ func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	}
 	out, _ := env.Apply(base, &op, nil)
 	// Env.Clock would also decide the order of siblings, which the reference model derives from the dots.
-	if v := out.Record.Versions; changed && op.Kind == unkai.Set && v[0].Counter != nil {
+	if v := out.Record.Versions; changed && op.Kind == kv.Set && v[0].Counter != nil {
 		v[0].Counter.StartedAt = startedAt
 	}
 	c.logEvent("%d does %v %q %d until %d at %v, having seen %b: %+v", n.seat, op.Kind, op.Value, op.Delta, op.Expiry, env.Dot, seen, out.Result.Status)
@@ -303,9 +303,9 @@ func (c *cluster) lastPurgeableExpiry() (last int64) {
 	return last
 }
 
-func (c *cluster) randomOp() unkai.Op {
+func (c *cluster) randomOp() kv.Op {
 	if c.counting && c.choose(8) > 0 {
-		return [...]unkai.Op{incr(1 << len(c.changes) % (1 << 40)), decr(3), touch(c.now + int64(c.choose(4)))}[c.choose(3)]
+		return [...]kv.Op{incr(1 << len(c.changes) % (1 << 40)), decr(3), touch(c.now + int64(c.choose(4)))}[c.choose(3)]
 	}
 	switch c.choose(9) {
 	case 0:
@@ -394,7 +394,7 @@ func (c *cluster) repairReplica(n *member, r causal.Record, incoming changeSet) 
 	c.mergeRecord(n, r, incoming)
 }
 
-func (c *cluster) storeWatermark(n *member, w unkai.Watermark) {
+func (c *cluster) storeWatermark(n *member, w kv.Watermark) {
 	if n.watermark = n.watermark.Max(w); n.watermark != w {
 		return
 	}

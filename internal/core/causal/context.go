@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Interval is all dots of one proposer from First to Last, inclusive.
 type Interval struct {
-	Seat        unkai.Seat
+	Seat        kv.Seat
 	First, Last uint64 // counters
 }
 
@@ -24,7 +24,7 @@ func (i Interval) startsAfter(o Interval) bool {
 }
 
 // coveredCounter returns the counter up to which w covers the dots of seat s.
-func coveredCounter(w unkai.Watermark, s unkai.Seat) uint64 {
+func coveredCounter(w kv.Watermark, s kv.Seat) uint64 {
 	if s > w.Seat {
 		return 0
 	}
@@ -38,7 +38,7 @@ func coveredCounter(w unkai.Watermark, s unkai.Seat) uint64 {
 // A version vector, with one counter per proposer, would be unsafe. A node drops a key after hinted
 // handoff, and its later writes must not claim to have seen its earlier ones.
 type Context struct {
-	Watermark unkai.Watermark
+	Watermark kv.Watermark
 	Intervals []Interval
 	// Retries lists the changes above the watermark that retried a write, in ascending order.
 	// Merge turns the values of their earlier attempts into tombstones (retry.go).
@@ -67,7 +67,7 @@ func (c *Context) Has(d Dot) bool {
 }
 
 // lastCounter returns the highest counter of seat s in the context.
-func (c *Context) lastCounter(s unkai.Seat) uint64 {
+func (c *Context) lastCounter(s kv.Seat) uint64 {
 	n := coveredCounter(c.Watermark, s)
 	for _, i := range c.Intervals {
 		if i.Seat == s {
@@ -88,7 +88,7 @@ func (c *Context) MaxCounter() uint64 {
 
 // withWatermark returns c with its watermark raised to at least w.
 // A bucket's later watermark covers all that its earlier ones do, so the higher one can replace the other.
-func (c Context) withWatermark(w unkai.Watermark) Context {
+func (c Context) withWatermark(w kv.Watermark) Context {
 	if w.Max(c.Watermark) == c.Watermark {
 		return c
 	}

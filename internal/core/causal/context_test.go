@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // dotSet is the reference model of a context. It has one bit for each dot of two seats.
@@ -16,11 +16,11 @@ const (
 )
 
 func modelDot(bit int) Dot {
-	return unkai.MakeBallot(uint64(bit%modelCounters+1), unkai.Seat(bit/modelCounters+1))
+	return kv.MakeBallot(uint64(bit%modelCounters+1), kv.Seat(bit/modelCounters+1))
 }
 
 // context returns the canonical context of the dots that are in s or that w covers.
-func (s dotSet) context(w unkai.Watermark) Context {
+func (s dotSet) context(w kv.Watermark) Context {
 	c := Context{Watermark: w}
 	for bit := range 2 * modelCounters {
 		d, n := modelDot(bit), len(c.Intervals)
@@ -36,8 +36,8 @@ func (s dotSet) context(w unkai.Watermark) Context {
 }
 
 func TestContextIsSetOfDots(t *testing.T) {
-	var none unkai.Watermark
-	for _, w := range []unkai.Watermark{none, {Counter: 1, Seat: 2}, {Counter: 2, Seat: 1}} {
+	var none kv.Watermark
+	for _, w := range []kv.Watermark{none, {Counter: 1, Seat: 2}, {Counter: 2, Seat: 1}} {
 		for a := range modelSets {
 			c := a.context(w)
 			for bit := range 2 * modelCounters {
@@ -62,10 +62,10 @@ func TestContextIsSetOfDots(t *testing.T) {
 func TestNewDotCoversSkippedCountersOnlyIfRecordsAreComplete(t *testing.T) {
 	const skipped = modelCounters + 1
 	for set := range modelSets {
-		for _, seat := range []unkai.Seat{1, 2} {
-			c, last := set.context(unkai.Watermark{}), uint64(0)
+		for _, seat := range []kv.Seat{1, 2} {
+			c, last := set.context(kv.Watermark{}), uint64(0)
 			for n := range uint64(skipped) {
-				if c.Has(unkai.MakeBallot(n, seat)) {
+				if c.Has(kv.MakeBallot(n, seat)) {
 					last = n
 				}
 			}
@@ -75,7 +75,7 @@ func TestNewDotCoversSkippedCountersOnlyIfRecordsAreComplete(t *testing.T) {
 					first = last
 				}
 				want := c.Union(Context{Intervals: []Interval{{seat, first, skipped + 1}}})
-				got := c.withDot(unkai.MakeBallot(skipped+1, seat), completeSince)
+				got := c.withDot(kv.MakeBallot(skipped+1, seat), completeSince)
 				if !reflect.DeepEqual(got, want) {
 					t.Fatalf("%+v, seat %d, complete since %d: got %+v, want %+v", c, seat, completeSince, got, want)
 				}

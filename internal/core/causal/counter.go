@@ -38,7 +38,7 @@ type Counter struct {
 	Lanes     Lanes
 }
 
-// restoredOrigin marks a Base that was copied from a backup or another server (unkai.Op.Restored). Such a total stands
+// restoredOrigin marks a Base that was copied from a backup or another server (kv.Op.Restored). Such a total stands
 // for earlier increments, but counts once however often it is restored. No change has this dot, because no node has
 // the seat 0.
 const restoredOrigin Dot = 1 << 16

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -47,7 +47,7 @@ type counterNode struct {
 	flush                     causal.Flush
 	beforeFlush               increments // Made before flush. It has removed those that it has observed.
 	maxCounter, completeSince uint64
-	watermark, promised       unkai.Watermark
+	watermark, promised       kv.Watermark
 }
 
 // workload is how the application uses its counter.
@@ -69,7 +69,7 @@ type counterWorld struct {
 	flush                causal.Flush // The last one
 	beforeFlush, expired increments
 	hasPersisted         bool
-	watermark            unkai.Watermark // The highest that the replicas may store
+	watermark            kv.Watermark // The highest that the replicas may store
 
 	trace     *traceLine
 	violation string
@@ -102,7 +102,7 @@ func (w *counterWorld) report() string {
 }
 
 // read returns the items of a node, and the increments in each.
-func (w *counterWorld) read(i int) (items []unkai.Item, sets []increments) {
+func (w *counterWorld) read(i int) (items []kv.Item, sets []increments) {
 	items = w.nodes[i].record.UnexpiredSiblings(w.nodes[i].flush, w.now)
 	for _, it := range items {
 		n, err := strconv.ParseUint(strings.TrimSpace(string(it.Value)), 10, 64)
@@ -153,7 +153,7 @@ func (w *counterWorld) check(i int) {
 }
 
 // apply runs an operation at a node, as a coordinator does.
-func (w *counterWorld) apply(i int, op unkai.Op) causal.Outcome {
+func (w *counterWorld) apply(i int, op kv.Op) causal.Outcome {
 	n := &w.nodes[i]
 	w.now += 32
 	record := n.record
@@ -163,7 +163,7 @@ func (w *counterWorld) apply(i int, op unkai.Op) causal.Outcome {
 	clock := register.ClockCounter(w.now)
 	n.maxCounter = max(clock, 1+max(record.Seen.MaxCounter(), n.promised.Counter, n.maxCounter))
 	env := causal.Env{
-		Now: w.now, Clock: clock, Dot: unkai.MakeBallot(n.maxCounter, unkai.Seat(i+1)), MaxValueLen: 30,
+		Now: w.now, Clock: clock, Dot: kv.MakeBallot(n.maxCounter, kv.Seat(i+1)), MaxValueLen: 30,
 		Epoch: max(n.flush.Epoch, 1), Flush: n.flush, CompleteSince: n.completeSince,
 	}
 	out, _ := env.Apply(record, &op, nil)
@@ -175,11 +175,11 @@ func (w *counterWorld) apply(i int, op unkai.Op) causal.Outcome {
 }
 
 // replace runs an operation that removes all that the node knows, if it succeeds.
-func (w *counterWorld) replace(i int, op unkai.Op) {
-	if w.hasTTL && op.Kind != unkai.Delete {
+func (w *counterWorld) replace(i int, op kv.Op) {
+	if w.hasTTL && op.Kind != kv.Delete {
 		op.Expiry = w.now + modelTTL
 	}
-	if n := &w.nodes[i]; w.apply(i, op).Result.Status == unkai.OK {
+	if n := &w.nodes[i]; w.apply(i, op).Result.Status == kv.OK {
 		n.removed |= n.added
 	}
 	w.check(i)
@@ -210,7 +210,7 @@ func (w *counterWorld) count(i int) {
 	n, delta := &w.nodes[i], increments(1)<<(2*w.made)
 	op := incr(uint64(delta))
 	if w.decrements {
-		op.Kind = unkai.Decrement
+		op.Kind = kv.Decrement
 	}
 	_, before := w.read(i)
 	out := w.apply(i, op)
@@ -253,7 +253,7 @@ func (w *counterWorld) flushWithout(missing ...int) {
 	w.flush = causal.Flush{Epoch: max(w.flush.Epoch, 1) + 1}
 	for _, i := range missing {
 		late := &w.flush.Late
-		late.Seats, late.After = late.Seats.With(unkai.Seat(i+1)), w.now
+		late.Seats, late.After = late.Seats.With(kv.Seat(i+1)), w.now
 		late.Bounds = causal.SeatBounds{{Seats: late.Seats}}
 	}
 	w.beforeFlush = w.all()
@@ -376,7 +376,7 @@ func (w *counterWorld) heal() {
 	for i := range w.standIn() {
 		w.nodes[i].knowledge = known
 		w.check(i)
-		isSame := func(a, b unkai.Item) bool {
+		isSame := func(a, b kv.Item) bool {
 			return string(a.Value) == string(b.Value) && a.CAS == b.CAS && a.Expiry == b.Expiry
 		}
 		if items, _ := w.read(i); !slices.EqualFunc(items, first, isSame) {
@@ -392,7 +392,7 @@ func (w *counterWorld) advanceWatermark() {
 	for i := range w.nodes {
 		counter = max(counter, w.nodes[i].maxCounter, w.nodes[i].record.AwaitedCounter(), w.watermark.Counter)
 	}
-	w.watermark = unkai.Watermark{Counter: counter, Seat: unkai.Seat(len(w.nodes))}
+	w.watermark = kv.Watermark{Counter: counter, Seat: kv.Seat(len(w.nodes))}
 	for i := range w.nodes {
 		w.nodes[i].promised = w.watermark
 	}
@@ -448,7 +448,7 @@ func (w *counterWorld) randomStep(rng *rand.Rand) {
 	case 7, 8:
 		if w.reloads {
 			first := firstValue(rng.Uint64N(3))
-			w.replace(i, []unkai.Op{add(first), set(first)}[rng.IntN(2)])
+			w.replace(i, []kv.Op{add(first), set(first)}[rng.IntN(2)])
 		}
 	default:
 		w.countOrSend(rng)

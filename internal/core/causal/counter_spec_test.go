@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -253,9 +253,9 @@ func TestCountersConvergeAfterAnyOperation(t *testing.T) {
 			i := rng.IntN(len(w.nodes))
 			switch rng.IntN(30) {
 			case 1, 2, 3, 4, 5, 6, 7, 8:
-				ops := []unkai.Op{
+				ops := []kv.Op{
 					del, set("0"), set("7"), add("1"), decr(3), incr(2), touch(w.now + modelTTL/2), touch(0), get,
-					{Kind: unkai.Append, Value: []byte("0")}, {Kind: unkai.Delete, Invalidate: true},
+					{Kind: kv.Append, Value: []byte("0")}, {Kind: kv.Delete, Invalidate: true},
 				}
 				w.apply(i, ops[rng.IntN(len(ops))])
 			default:

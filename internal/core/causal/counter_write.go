@@ -5,16 +5,16 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
 // This file gives a new value its counter, and removes the counters that the value replaces.
 
-func isArithmetic(op *unkai.Op) bool { return op.Kind == unkai.Increment || op.Kind == unkai.Decrement }
+func isArithmetic(op *kv.Op) bool { return op.Kind == kv.Increment || op.Kind == kv.Decrement }
 
 // writeCounter sets the counter of v, the new value of r. It adds the removals to the record's context.
-func (env *Env) writeCounter(v *Version, r *Record, w *write, res *unkai.Result) {
+func (env *Env) writeCounter(v *Version, r *Record, w *write, res *kv.Result) {
 	if !v.Tombstone && w.exists && isArithmetic(w.op) {
 		env.applyArithmetic(v, r, w, res)
 		return
@@ -29,7 +29,7 @@ func (env *Env) writeCounter(v *Version, r *Record, w *write, res *unkai.Result)
 		return
 	}
 	var delta int64
-	if w.op.Kind == unkai.Increment && w.op.Delta == uint64(base) { // The first value is the first increment
+	if w.op.Kind == kv.Increment && w.op.Delta == uint64(base) { // The first value is the first increment
 		base, delta = 0, base
 	}
 	v.Counter = &Counter{Base: base, Start: env.Dot, StartedAt: env.Clock}
@@ -42,12 +42,12 @@ func (env *Env) writeCounter(v *Version, r *Record, w *write, res *unkai.Result)
 // findFirstValue returns the first value of the counter that a write starts, if it starts one. A set of a number other
 // than 0 stays plain. Its node may only have missed the key, and the set must then replace the counter instead of
 // joining it.
-func findFirstValue(op *unkai.Op, isRestored bool, raw []byte) (int64, bool) {
+func findFirstValue(op *kv.Op, isRestored bool, raw []byte) (int64, bool) {
 	_, value := terms.SplitRawValue(raw)
 	if string(value) == "0" {
 		return 0, true
 	}
-	createsOnly := op.Kind == unkai.Add || isArithmetic(op)
+	createsOnly := op.Kind == kv.Add || isArithmetic(op)
 	if !createsOnly && !isRestored {
 		return 0, false
 	}
@@ -57,7 +57,7 @@ func findFirstValue(op *unkai.Op, isRestored bool, raw []byte) (int64, bool) {
 
 // applyArithmetic continues the target's counter in v, the result of an incr or decr. A number that does not fit in an
 // int64 stays plain.
-func (env *Env) applyArithmetic(v *Version, r *Record, w *write, res *unkai.Result) {
+func (env *Env) applyArithmetic(v *Version, r *Record, w *write, res *kv.Result) {
 	old := w.target.asCounter()
 	if old == nil || !canAdd(old, w.op) {
 		env.removeReplaced(r, w, nil)
@@ -81,7 +81,7 @@ func (env *Env) applyArithmetic(v *Version, r *Record, w *write, res *unkai.Resu
 		return
 	}
 	total, delta := c.total(), int64(w.op.Delta)
-	if w.op.Kind == unkai.Decrement {
+	if w.op.Kind == kv.Decrement {
 		delta = -int64(min(w.op.Delta, uint64(max(total, 0))))
 	}
 	c.Lanes = env.addIncrement(c.Lanes, r, w, delta)
@@ -92,12 +92,12 @@ func (env *Env) applyArithmetic(v *Version, r *Record, w *write, res *unkai.Resu
 }
 
 // canAdd reports whether the result of an incr or decr fits in an int64.
-func canAdd(c *Counter, op *unkai.Op) bool {
-	return op.Kind == unkai.Decrement || (op.Delta <= math.MaxInt64 && !sumOverflows(c.total(), int64(op.Delta)))
+func canAdd(c *Counter, op *kv.Op) bool {
+	return op.Kind == kv.Decrement || (op.Delta <= math.MaxInt64 && !sumOverflows(c.total(), int64(op.Delta)))
 }
 
 // correctResult makes total the value of v and the result of its incr or decr.
-func correctResult(v *Version, res *unkai.Result, total int64) {
+func correctResult(v *Version, res *kv.Result, total int64) {
 	if res.Number == uint64(max(total, 0)) {
 		return
 	}
@@ -189,7 +189,7 @@ func (env *Env) addIncrement(lanes Lanes, r *Record, w *write, delta int64) Lane
 }
 
 // hasIncrementAfter reports whether a version has an increment of the seat above a counter.
-func (r *Record) hasIncrementAfter(seat unkai.Seat, counter uint64) bool {
+func (r *Record) hasIncrementAfter(seat kv.Seat, counter uint64) bool {
 	isLater := func(l Lane) bool { return l.Seat == seat && l.Added.Last > counter }
 	return slices.ContainsFunc(r.Versions, func(v Version) bool {
 		c := v.storedCounter()

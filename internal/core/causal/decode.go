@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -31,8 +31,8 @@ func Decode(h Head, meta []byte) (Record, error) {
 	})
 	var r Record
 	if flags&metaWatermark != 0 {
-		w := unkai.Ballot(in.U64())
-		r.Seen.Watermark = unkai.Watermark{Counter: w.Counter(), Seat: w.Seat()}
+		w := kv.Ballot(in.U64())
+		r.Seen.Watermark = kv.Watermark{Counter: w.Counter(), Seat: w.Seat()}
 		if w == 0 {
 			in.Fail()
 		}
@@ -110,7 +110,7 @@ func readListLen(in *wire.Reader, size, limit int) int {
 }
 
 func readInterval(in *wire.Reader) Interval {
-	first := unkai.Ballot(in.U64())
+	first := kv.Ballot(in.U64())
 	return Interval{first.Seat(), first.Counter(), readU48(in)}
 }
 
@@ -124,7 +124,7 @@ func readPrefix(in *wire.Reader) Prefix { return Prefix{readU48(in), int64(in.U6
 func (v *Version) decodeFrom(in *wire.Reader, h *Head, extras byte) {
 	v.Dot = Dot(in.U64())
 	v.ValueDot = Dot(in.U64())
-	v.Epoch = unkai.Epoch(in.U32())
+	v.Epoch = kv.Epoch(in.U32())
 	flags := in.U8()
 	if flags&versionTombstone != 0 {
 		v.Tombstone = true
@@ -137,7 +137,7 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head, extras byte) {
 		}
 		return
 	}
-	v.Item = unkai.Item{
+	v.Item = kv.Item{
 		Flags: in.U32(), Expiry: int64(in.U64()), CAS: in.U64(), Value: h.Item.Value,
 		Stale: flags&versionStale != 0, Won: flags&versionWon != 0,
 	}
@@ -294,7 +294,7 @@ func (r *Record) isCanonical() bool {
 }
 
 // areCanonicalIntervals reports whether the intervals are sorted, apart from each other, and above w.
-func areCanonicalIntervals(all []Interval, w unkai.Watermark) bool {
+func areCanonicalIntervals(all []Interval, w kv.Watermark) bool {
 	for n, i := range all {
 		if i.First > i.Last || i.First <= coveredCounter(w, i.Seat) {
 			return false
@@ -318,7 +318,7 @@ func (v *Version) isCanonical(seen *Context) bool {
 		return false
 	case !seen.Has(v.Dot), !seen.Has(v.ValueDot), seen.Cancels(v.Attempt):
 		return false
-	case v.Tombstone == v.Item.Exists(), !areCanonicalIntervals(v.Lineage, unkai.Watermark{}):
+	case v.Tombstone == v.Item.Exists(), !areCanonicalIntervals(v.Lineage, kv.Watermark{}):
 		return false
 	case v.Tombstone && (v.Attempt != 0 || v.Legacy != nil), v.isBareTombstone() && v.Clock != 0:
 		return false

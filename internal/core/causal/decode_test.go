@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -89,7 +89,7 @@ func TestDecodeRejectsRepeatedValueOfHead(t *testing.T) {
 // several values.
 func TestDigestIdentifiesVersions(t *testing.T) {
 	lists := [][]causal.Version{nil}
-	for value := range unkai.Ballot(3) {
+	for value := range kv.Ballot(3) {
 		for _, list := range lists {
 			for _, dot := range []causal.Dot{value + 1, 4 << 16, 5 << 16} {
 				lists = append(lists, append(slices.Clip(list), causal.Version{Dot: dot, ValueDot: value + 1}))

@@ -3,7 +3,7 @@ package causal
 import (
 	"bytes"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -11,12 +11,12 @@ import (
 // is the causal metadata. Item ignores flushes, and does not add up all legacy counters. A get must therefore decode
 // a record that has several versions (HasMultipleVersions).
 type Head struct {
-	Ballot unkai.Ballot // The newest dot
-	Digest uint64       // see Record.Digest
+	Ballot kv.Ballot // The newest dot
+	Digest uint64    // see Record.Digest
 	// Epoch is the winner's epoch. If it precedes the last flush, only late writes are visible.
-	Epoch     unkai.Epoch
+	Epoch     kv.Epoch
 	Tombstone bool
-	Item      unkai.Item // The winner
+	Item      kv.Item // The winner
 }
 
 // Head returns the head of a record, which must have versions.
@@ -141,9 +141,9 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 		flags |= metaExtras
 		dst = append(dst, extras)
 	}
-	if w := r.Seen.Watermark; w != (unkai.Watermark{}) {
+	if w := r.Seen.Watermark; w != (kv.Watermark{}) {
 		flags |= metaWatermark
-		dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(w.Counter, w.Seat)))
+		dst = wire.AppendU64(dst, uint64(kv.MakeBallot(w.Counter, w.Seat)))
 	}
 	switch all := r.Seen.Intervals; {
 	case len(all) == 1 && all[0] == dotInterval(h.Ballot):
@@ -168,7 +168,7 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 	if len(r.Seen.Removals) > 0 {
 		dst = wire.AppendU32(dst, uint32(len(r.Seen.Removals)))
 		for _, m := range r.Seen.Removals {
-			dst = appendPrefix(wire.AppendU64(dst, uint64(unkai.MakeBallot(m.First, m.Seat))), m.Prefix)
+			dst = appendPrefix(wire.AppendU64(dst, uint64(kv.MakeBallot(m.First, m.Seat))), m.Prefix)
 			dst = wire.AppendU64(dst, uint64(m.Until))
 		}
 	}
@@ -211,7 +211,7 @@ func (r *Record) extraFlags() byte {
 func dotInterval(d Dot) Interval { return Interval{d.Seat(), d.Counter(), d.Counter()} }
 
 func appendInterval(dst []byte, i Interval) []byte {
-	dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(i.First, i.Seat)))
+	dst = wire.AppendU64(dst, uint64(kv.MakeBallot(i.First, i.Seat)))
 	return appendU48(dst, i.Last)
 }
 
@@ -290,7 +290,7 @@ func (c *Counter) appendTo(dst []byte) []byte {
 	dst = wire.AppendU32(dst, uint32(len(c.Lanes)))
 	for i := range c.Lanes {
 		l := &c.Lanes[i]
-		dst = appendPrefix(wire.AppendU64(dst, uint64(unkai.MakeBallot(l.First, l.Seat))), l.Added)
+		dst = appendPrefix(wire.AppendU64(dst, uint64(kv.MakeBallot(l.First, l.Seat))), l.Added)
 		if flags&counterRemovedPrefixes != 0 {
 			dst = appendPrefix(dst, l.Removed)
 		}

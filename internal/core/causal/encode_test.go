@@ -9,19 +9,19 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
 // sampleRecords returns records of every shape, built through real operations.
 func sampleRecords(t testing.TB) map[string]causal.Record {
 	out := map[string]causal.Record{}
-	addMerged := func(name string, before, a, b []unkai.Op) {
+	addMerged := func(name string, before, a, b []kv.Op) {
 		x, y := partitionedPair()
-		apply := func(ops []unkai.Op) {
+		apply := func(ops []kv.Op) {
 			for _, op := range ops {
-				if x.now = 999; op.Kind == unkai.Get { // A read finds that the time 1000 has come
+				if x.now = 999; op.Kind == kv.Get { // A read finds that the time 1000 has come
 					x.now++
 				}
 				x.applyOp(op)
@@ -35,14 +35,14 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 		}
 		out[name] = causal.Merge(x.record, y.record)
 	}
-	type ops = []unkai.Op
+	type ops = []kv.Op
 	addMerged("one write", ops{set("value")}, nil, nil)
 	addMerged("two writes", ops{set("value"), set("")}, nil, nil)
 	addMerged("a delete", ops{set("value"), del}, nil, nil)
 	addMerged("a touch", ops{set("value"), touch(9000)}, nil, nil)
 	addMerged("a counter", ops{set("5"), incr(1)}, nil, nil)
 	legacy := &out["a counter"].Versions[0]
-	const second = 2 * unkai.Stride
+	const second = 2 * kv.Stride
 	entry := causal.LegacyEntry{Seat: 1, First: second, Last: second, Sum: 1}
 	legacy.Legacy = &causal.LegacyCounter{Origin: legacy.Counter.Origin, Base: 5, Entries: []causal.LegacyEntry{entry}}
 	legacy.Counter = nil
@@ -64,20 +64,20 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("a revised counter", ops{add("7"), incr(9)}, ops{incr(5)}, ops{del})
 	addMerged("an expired counter", ops{add("0"), touch(1000), get}, nil, nil)
 	addMerged("an expired counter beside a touch", ops{add("0")}, ops{incr(1), touch(1000), get}, ops{touch(7000)})
-	edit := unkai.Op{Kind: unkai.Append, Value: []byte("+")}
+	edit := kv.Op{Kind: kv.Append, Value: []byte("+")}
 	addMerged("an edit", ops{withExpiry(set("one"), 1000), edit}, nil, nil)
 	addMerged("an edit beside a touch", ops{withExpiry(add("1"), 1000)}, ops{edit}, ops{touch(7000)})
 	addMerged("an expired edit beside a touch", ops{withExpiry(set("one"), 1000)}, ops{edit, get}, ops{touch(7000)})
-	addMerged("an invalidation", ops{set("one"), {Kind: unkai.Delete, Invalidate: true}}, nil, nil)
+	addMerged("an invalidation", ops{set("one"), {Kind: kv.Delete, Invalidate: true}}, nil, nil)
 	several := set("one")
-	several.Beside = []unkai.Item{{Value: []byte("two"), Flags: 1}, {Value: []byte("one")}}
+	several.Beside = []kv.Item{{Value: []byte("two"), Flags: 1}, {Value: []byte("one")}}
 	addMerged("values stored at once", ops{set("old")}, ops{several}, nil)
 	addMerged("an attempt", ops{attempt("one", 0)}, nil, nil)
 	addMerged("a retry", ops{attempt("one", 1)}, nil, nil)
 	addMerged("a retry beside its first attempt", nil, ops{attempt("one", 0)}, ops{attempt("one", 1)})
 	addMerged("an attempt beside a value", nil, ops{attempt("one", 0)}, ops{set("two")})
 	addMerged("two retries", nil, ops{attempt("one", 1)}, ops{attempt("one", 2)})
-	addMerged("a stale value", ops{set("one")}, ops{{Kind: unkai.Delete, Invalidate: true}}, ops{set("two")})
+	addMerged("a stale value", ops{set("one")}, ops{{Kind: kv.Delete, Invalidate: true}}, ops{set("two")})
 	current, behind := partitionedPair()
 	current.epoch = 2
 	current.applyOp(set("one"))
@@ -89,8 +89,8 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	other.applyOp(set("two"))
 	out["ahead of the clock"], out["ahead of the clock, beside a value"] = ahead.record, causal.Merge(ahead.record, other.record)
 	r := out["siblings"]
-	out["watermark"] = r.WithWatermark(unkai.Watermark{Counter: unkai.Stride, Seat: 5})
-	out["below the watermark"] = r.WithWatermark(unkai.Watermark{Counter: 1 << 40, Seat: 5})
+	out["watermark"] = r.WithWatermark(kv.Watermark{Counter: kv.Stride, Seat: 5})
+	out["below the watermark"] = r.WithWatermark(kv.Watermark{Counter: 1 << 40, Seat: 5})
 	return out
 }
 
@@ -187,9 +187,9 @@ func listDefects(r *causal.Record) map[string]func() {
 		defects["tombstone with a write time"] = func() { v.Clock = 1 }
 	}
 	defects["no value dot"] = func() { v.ValueDot = 0 }
-	defects["unseen dot"] = func() { r.Versions[len(r.Versions)-1].Dot = unkai.MakeBallot(high, unseenSeat) }
+	defects["unseen dot"] = func() { r.Versions[len(r.Versions)-1].Dot = kv.MakeBallot(high, unseenSeat) }
 	if r.Seen.Watermark.Counter == 0 {
-		defects["unseen value dot"] = func() { v.ValueDot = unkai.MakeBallot(1, unseenSeat) }
+		defects["unseen value dot"] = func() { v.ValueDot = kv.MakeBallot(1, unseenSeat) }
 	} else {
 		w := r.Seen.Watermark
 		defects["covered retry"] = func() { r.Seen.Retries = []causal.Retry{{Attempt: 1, Dot: 1}} }
@@ -261,8 +261,8 @@ func FuzzDecode(f *testing.F) {
 		f.Add(uint64(h.Ballot), h.Digest, uint32(h.Epoch), h.Tombstone, h.Item.Value, h.Item.Expiry, h.Item.CAS, r.AppendCausalMeta(nil, &h))
 	}
 	f.Fuzz(func(t *testing.T, ballot, digest uint64, epoch uint32, tombstone bool, value []byte, expiry int64, unique uint64, meta []byte) {
-		h := causal.Head{Ballot: unkai.Ballot(ballot), Digest: digest, Epoch: unkai.Epoch(epoch), Tombstone: tombstone}
-		h.Item = unkai.Item{Value: value, Expiry: expiry, CAS: unique}
+		h := causal.Head{Ballot: kv.Ballot(ballot), Digest: digest, Epoch: kv.Epoch(epoch), Tombstone: tombstone}
+		h.Item = kv.Item{Value: value, Expiry: expiry, CAS: unique}
 		r, err := causal.Decode(h, meta)
 		if err != nil {
 			if !errors.Is(err, wire.ErrMalformed) {

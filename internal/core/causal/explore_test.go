@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -100,14 +100,14 @@ func (c *cluster) fingerprint(positions []int) uint64 {
 		record(&m.read, m.readSeen)
 		m.record, m.read = causal.Record{}, causal.Record{}
 		add(uint64(m.seat), m.maxCounter, m.completeSince, uint64(m.bootID), m.minCounter, uint64(m.epoch))
-		maphash.WriteComparable(&h, [2]unkai.Watermark{m.rejectBelow, m.watermark})
+		maphash.WriteComparable(&h, [2]kv.Watermark{m.rejectBelow, m.watermark})
 		maphash.WriteComparable(&h, [3]bool{m.replica, m.corrupt, m.reading})
 	}
 	net := uint64(0) // in any order
 	for i := range c.net {
 		m := c.net[i]
 		d := maphash.Comparable(seed, [4]int{m.from, m.to, m.bootID, int(m.epoch)}) + maphash.String(seed, m.kind)
-		d += maphash.Comparable(seed, [2]unkai.Watermark{m.receiver, m.stored})
+		d += maphash.Comparable(seed, [2]kv.Watermark{m.receiver, m.stored})
 		net += maphash.Comparable(seed, [3]uint64{d, m.record.Digest(), uint64(m.seen)})
 	}
 	add(net, uint64(c.epoch), c.clock, uint64(c.now), uint64(c.void), uint64(len(c.changes)))
@@ -123,7 +123,7 @@ func (c *cluster) fingerprint(positions []int) uint64 {
 type action = func(*cluster) bool
 
 // writeAction makes node i apply op and send the result to the given nodes.
-func writeAction(i int, op unkai.Op, to ...int) action {
+func writeAction(i int, op kv.Op, to ...int) action {
 	return func(c *cluster) bool {
 		return c.applyOp(i, op, func() {
 			for _, j := range to {
@@ -134,7 +134,7 @@ func writeAction(i int, op unkai.Op, to ...int) action {
 }
 
 // lostWriteAction makes node i send a change that it fails to store locally.
-func lostWriteAction(i int, op unkai.Op, to int) action {
+func lostWriteAction(i int, op kv.Op, to int) action {
 	return func(c *cluster) bool {
 		c.failNextStore = true
 		done := writeAction(i, op, to)(c)
@@ -192,7 +192,7 @@ func (cfg *configuration) explore(r rules) (failed *cluster, states int) {
 	return e.failed, len(e.seen)
 }
 
-func withExpiry(op unkai.Op, expiry int64) unkai.Op { op.Expiry = expiry; return op }
+func withExpiry(op kv.Op, expiry int64) kv.Op { op.Expiry = expiry; return op }
 
 var configurations = []configuration{
 	{"a delete beside a write elsewhere", 2, 1, [][]action{

@@ -3,7 +3,7 @@ package causal
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -14,7 +14,7 @@ import (
 // Flush is the last flush that covered a key. It hides the values of earlier epochs, except for the
 // late ones. The zero Flush hides nothing.
 type Flush struct {
-	Epoch unkai.Epoch
+	Epoch kv.Epoch
 	Late  LateWrites
 }
 
@@ -28,7 +28,7 @@ type LateWrites struct {
 	// AnySeatFrom, if not 0, is the first epoch in which the writes of all other seats may be late too.
 	// A delayed flush sets it, because no client waits until the nodes have confirmed such a flush.
 	// The epoch is high enough to exclude the values that earlier flushes have removed.
-	AnySeatFrom unkai.Epoch `json:"any_seat_from,omitempty"`
+	AnySeatFrom kv.Epoch `json:"any_seat_from,omitempty"`
 	// Bounds keeps the values that earlier flushes have removed from counting as late after the time has
 	// stepped back. It covers all of Seats from feature level 8, and is empty below that level.
 	Bounds SeatBounds `json:"bounds,omitempty"`
@@ -51,18 +51,18 @@ func (l LateWrites) includesVersion(v *Version) bool {
 
 // SeatBound is a lower bound on the future writes of some seats.
 type SeatBound struct {
-	Seats SeatFilter  `json:"seats"`
-	Epoch unkai.Epoch `json:"epoch,omitempty"` // Of the last flush that the nodes have confirmed
-	After int64       `json:"after,omitempty"` // The highest LateWrites.After of the flushes since
+	Seats SeatFilter `json:"seats"`
+	Epoch kv.Epoch   `json:"epoch,omitempty"` // Of the last flush that the nodes have confirmed
+	After int64      `json:"after,omitempty"` // The highest LateWrites.After of the flushes since
 	// MissedEpoch is the epoch of the last of those flushes. After applies only to the writes before it.
-	MissedEpoch unkai.Epoch `json:"missed_epoch,omitempty"`
+	MissedEpoch kv.Epoch `json:"missed_epoch,omitempty"`
 }
 
 // SeatBounds is a list of bounds with disjoint seats. It must not be modified.
 type SeatBounds []SeatBound
 
 // Find returns the bound of a seat, which is zero if it has none.
-func (all SeatBounds) Find(s unkai.Seat) SeatBound {
+func (all SeatBounds) Find(s kv.Seat) SeatBound {
 	for _, b := range all {
 		if b.Seats.Has(s) {
 			return b
@@ -72,8 +72,8 @@ func (all SeatBounds) Find(s unkai.Seat) SeatBound {
 }
 
 // Update returns the list with new bounds for some seats. It ignores the Seats that boundOf returns.
-func (all SeatBounds) Update(seats SeatFilter, boundOf func(unkai.Seat) SeatBound) (out SeatBounds) {
-	for s := range unkai.Seat(seatFilterBits) {
+func (all SeatBounds) Update(seats SeatFilter, boundOf func(kv.Seat) SeatBound) (out SeatBounds) {
+	for s := range kv.Seat(seatFilterBits) {
 		b := all.Find(s)
 		if seats.Has(s) {
 			b = boundOf(s)
@@ -100,10 +100,10 @@ const seatFilterBits = 64
 type SeatFilter uint64
 
 // With returns f with s added.
-func (f SeatFilter) With(s unkai.Seat) SeatFilter { return f | 1<<(s%seatFilterBits) }
+func (f SeatFilter) With(s kv.Seat) SeatFilter { return f | 1<<(s%seatFilterBits) }
 
 // Has reports whether s may have been added.
-func (f SeatFilter) Has(s unkai.Seat) bool { return f.With(s) == f }
+func (f SeatFilter) Has(s kv.Seat) bool { return f.With(s) == f }
 
 // Hides reports whether the flush has removed the value of v.
 func (f Flush) Hides(v *Version) bool {

@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -23,8 +23,8 @@ func TestFlushSparesOnlyLateWrites(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		late     causal.LateWrites
-		seat     unkai.Seat
-		epoch    unkai.Epoch
+		seat     kv.Seat
+		epoch    kv.Epoch
 		millis   int64 // After the flush
 		survives bool
 	}{
@@ -42,7 +42,7 @@ func TestFlushSparesOnlyLateWrites(t *testing.T) {
 		{"after a delayed flush", delayed, otherSeat, 3, tick, true},
 		{"removed before a delayed flush", delayed, otherSeat, 2, hour, false},
 	} {
-		dot := unkai.MakeBallot(register.ClockCounter(flushTime+c.millis), c.seat)
+		dot := kv.MakeBallot(register.ClockCounter(flushTime+c.millis), c.seat)
 		v := causal.Version{Dot: dot, ValueDot: dot, Epoch: c.epoch}
 		if isHidden := (causal.Flush{Epoch: 5, Late: c.late}).Hides(&v); isHidden == c.survives {
 			t.Errorf("%s: the write is hidden: %t", c.name, isHidden)
@@ -58,24 +58,24 @@ func TestSeatBoundsKeepLastBoundOfEachSeat(t *testing.T) {
 	const seats = 8
 	rng := rand.New(rand.NewPCG(1, 0))
 	var bounds causal.SeatBounds
-	model := map[unkai.Seat]causal.SeatBound{}
+	model := map[kv.Seat]causal.SeatBound{}
 	for range 100 {
 		updated := causal.SeatFilter(rng.Uint64N(1<<seats) & rng.Uint64())
-		next := map[unkai.Seat]causal.SeatBound{}
-		for s := range unkai.Seat(seats) {
+		next := map[kv.Seat]causal.SeatBound{}
+		for s := range kv.Seat(seats) {
 			next[s] = causal.SeatBound{
-				Epoch: unkai.Epoch(rng.IntN(2)), After: rng.Int64N(2), MissedEpoch: unkai.Epoch(rng.IntN(2)),
+				Epoch: kv.Epoch(rng.IntN(2)), After: rng.Int64N(2), MissedEpoch: kv.Epoch(rng.IntN(2)),
 			}
 			if updated.Has(s) {
 				model[s] = next[s]
 			}
 		}
-		bounds = bounds.Update(updated, func(s unkai.Seat) causal.SeatBound { return next[s] })
+		bounds = bounds.Update(updated, func(s kv.Seat) causal.SeatBound { return next[s] })
 		sharing := map[causal.SeatBound]causal.SeatFilter{}
 		for s, b := range model {
 			sharing[b] = sharing[b].With(s)
 		}
-		for s := range unkai.Seat(seats + 1) {
+		for s := range kv.Seat(seats + 1) {
 			want, ok := model[s]
 			if ok {
 				want.Seats = sharing[want]

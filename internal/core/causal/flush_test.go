@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -18,9 +18,9 @@ const (
 var missedFlush = causal.Flush{Epoch: 5, Late: causal.LateWrites{Seats: causal.SeatFilter(0).With(lateSeat), After: flushTime}}
 
 // applyNearFlush applies op some milliseconds after missedFlush. The node of lateSeat has missed that flush.
-func applyNearFlush(r causal.Record, seat unkai.Seat, millis int64, op unkai.Op) causal.Record {
+func applyNearFlush(r causal.Record, seat kv.Seat, millis int64, op kv.Op) causal.Record {
 	now := flushTime + millis
-	dot := unkai.MakeBallot(register.ClockCounter(now+time.Hour.Milliseconds()), seat) // As after a restart
+	dot := kv.MakeBallot(register.ClockCounter(now+time.Hour.Milliseconds()), seat) // As after a restart
 	env := causal.Env{Now: now, Clock: register.ClockCounter(now), MaxValueLen: 30, Dot: dot, Epoch: 1}
 	if seat != lateSeat {
 		env.Epoch = missedFlush.Epoch
@@ -31,8 +31,8 @@ func applyNearFlush(r causal.Record, seat unkai.Seat, millis int64, op unkai.Op)
 }
 
 func TestCountersAcrossMissedFlush(t *testing.T) {
-	zero := unkai.Op{Kind: unkai.Add, Value: []byte("0")}
-	incr := func(n uint64) unkai.Op { return unkai.Op{Kind: unkai.Increment, Delta: n} }
+	zero := kv.Op{Kind: kv.Add, Value: []byte("0")}
+	incr := func(n uint64) kv.Op { return kv.Op{Kind: kv.Increment, Delta: n} }
 	expect := func(name string, r causal.Record, want ...string) {
 		t.Helper()
 		var got []string
@@ -57,6 +57,6 @@ func TestCountersAcrossMissedFlush(t *testing.T) {
 	// The flush has not observed the increments of old.
 	expect("older than the flush", causal.Merge(current, applyNearFlush(old, lateSeat, 1000, incr(1))), "106")
 
-	reset := applyNearFlush(applyNearFlush(late, lateSeat, 5000, unkai.Op{Kind: unkai.Delete}), lateSeat, 6000, zero)
+	reset := applyNearFlush(applyNearFlush(late, lateSeat, 5000, kv.Op{Kind: kv.Delete}), lateSeat, 6000, zero)
 	expect("reset", causal.Merge(merged, reset), "6")
 }

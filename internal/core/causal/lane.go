@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Lane is one proposer's unbroken run of increments. A decrement is a negative increment, and the creation of a counter
@@ -13,7 +13,7 @@ import (
 // A lane only grows at its end, and a record that has one of its increments has all earlier ones. Two prefixes
 // therefore describe what any record knows of it. The increments between Removed and Added are the lane's live ones.
 type Lane struct {
-	Seat           unkai.Seat
+	Seat           kv.Seat
 	First          uint64 // The counter of the first dot
 	Added, Removed Prefix
 }
@@ -107,7 +107,7 @@ func (all Lanes) overlaps(l Lane) bool {
 // A lane has ended once the watermark covers the start of its seat's next lane. Every replica then has all of its
 // increments, and every removal that has observed only some. A later removal therefore observes all of the combined
 // lanes or none. The result keeps the first lane's name, so it is a longer version of that lane.
-func (all Lanes) compact(w unkai.Watermark) Lanes {
+func (all Lanes) compact(w kv.Watermark) Lanes {
 	first := 1
 	for first < len(all) && !all.canCombine(first, w) {
 		first++
@@ -128,7 +128,7 @@ func (all Lanes) compact(w unkai.Watermark) Lanes {
 }
 
 // canCombine reports whether lane i has ended below the watermark, and follows another lane of its seat.
-func (all Lanes) canCombine(i int, w unkai.Watermark) bool {
+func (all Lanes) canCombine(i int, w kv.Watermark) bool {
 	return all.isBetweenOwn(i) && all[i+1].First <= coveredCounter(w, all[i].Seat)
 }
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file reads the increments of a legacy counter (legacy_convert.go) that are concurrent with its delete or flush.
@@ -25,7 +25,7 @@ type LegacyRemoval struct {
 const maxRemovedOrigins = 64
 
 // isNeeded reports whether the watermark has yet to pass the removal, which may be nil.
-func (m *LegacyRemoval) isNeeded(w unkai.Watermark) bool { return m != nil && m.Until > w.Counter }
+func (m *LegacyRemoval) isNeeded(w kv.Watermark) bool { return m != nil && m.Until > w.Counter }
 
 // mergedWith returns the union of two removals, which may be nil. It returns o if that is too large.
 func (m *LegacyRemoval) mergedWith(o *LegacyRemoval) *LegacyRemoval {

@@ -1,7 +1,7 @@
 package causal
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -25,7 +25,7 @@ func withBase(zeroOrigin Dot, base int64) Dot {
 // startSeat is the seat of an entry that adds nothing, and whose First is the time at which a node started the
 // counter on an absent key. Dots cannot give that time, because a restart moves them ahead of the clock. No node has
 // this seat, so the earliest start is the first entry.
-const startSeat unkai.Seat = 0
+const startSeat kv.Seat = 0
 
 // A mark is the difference between Last and First in an entry of startSeat. It tells what the origin derives from.
 // Releases before 0.8.0 write none, and keep those that they read.

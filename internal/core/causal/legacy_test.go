@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -25,9 +25,9 @@ type legacyCase struct {
 func decodeLegacy(t *testing.T, data []byte) causal.Record {
 	t.Helper()
 	in := wire.NewReader(data)
-	h := causal.Head{Ballot: unkai.Ballot(in.U64()), Digest: in.U64(), Epoch: unkai.Epoch(in.U32())}
+	h := causal.Head{Ballot: kv.Ballot(in.U64()), Digest: in.U64(), Epoch: kv.Epoch(in.U32())}
 	h.Tombstone = in.U8() != 0
-	h.Item = unkai.Item{CAS: in.U64(), Expiry: int64(in.U64()), Value: in.Next(int(in.U8()))}
+	h.Item = kv.Item{CAS: in.U64(), Expiry: int64(in.U64()), Value: in.Next(int(in.U8()))}
 	r, err := causal.Decode(h, in.Next(in.Len()))
 	if err != nil {
 		t.Fatalf("%v: %x", err, data)
@@ -72,7 +72,7 @@ func TestLegacyCountersKeepTheirValues(t *testing.T) {
 func (c *legacyCase) checkConversion(t *testing.T, old causal.Record) {
 	n := node{seat: 9, counter: new(old.Seen.MaxCounter()), record: old, now: 1, epoch: max(c.Flush.Epoch, 1)}
 	n.editEnv = func(env *causal.Env) { env.Flush = c.Flush }
-	if n.applyOp(incr(0)).Status == unkai.NotNumber {
+	if n.applyOp(incr(0)).Status == kv.NotNumber {
 		return
 	}
 	want := c.Want

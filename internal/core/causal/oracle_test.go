@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -32,7 +32,7 @@ type change struct {
 // value is a version in the reference model.
 type value struct {
 	madeBy, value int // Indexes of the changes that created the version and its value
-	epoch         unkai.Epoch
+	epoch         kv.Epoch
 	tombstone     bool
 	text          string
 	expiry        int64
@@ -121,7 +121,7 @@ type group struct {
 	values []value
 	newest value // The live value that identifies the group
 	isLive bool
-	epoch  unkai.Epoch
+	epoch  kv.Epoch
 	text   string
 	expiry int64
 	// For a number.
@@ -139,7 +139,7 @@ func (g *group) addValues(o *group) {
 }
 
 // groupValues puts the versions of a value together, and the numbers with the same first value and window.
-func (h *history) groupValues(all []value, flushEpoch unkai.Epoch, s changeSet) (out []group) {
+func (h *history) groupValues(all []value, flushEpoch kv.Epoch, s changeSet) (out []group) {
 	all = slices.Clone(all)
 	slices.SortStableFunc(all, func(a, b value) int { return cmp.Compare(a.startedAt, b.startedAt) })
 	for _, v := range all {
@@ -180,7 +180,7 @@ func (h *history) groupValues(all []value, flushEpoch unkai.Epoch, s changeSet) 
 }
 
 // groupSiblings returns the siblings of a node that has seen s, winner first.
-func (h *history) groupSiblings(all []value, flushEpoch unkai.Epoch, s changeSet) []group {
+func (h *history) groupSiblings(all []value, flushEpoch kv.Epoch, s changeSet) []group {
 	out := h.groupValues(all, flushEpoch, s)
 	// The remainder of a removed counter adds to a counter that has started at 0.
 	for i := range out {
@@ -259,7 +259,7 @@ func (h *history) renew(all []value, g *group, needsRenewal func(value) bool, ed
 
 // applyOp applies op to the versions that survive the changes in seen. It returns nil if nothing changes. A new counter
 // starts at startedAt.
-func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedAt uint64) *change {
+func (h *history) applyOp(seen changeSet, op *kv.Op, env causal.Env, startedAt uint64) *change {
 	all, index := h.survivingVersions(seen), len(h.changes)
 	var expiration *change
 	hasExpired := func(v value) bool { return v.expiry != 0 && v.expiry <= env.Now }
@@ -281,17 +281,17 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedA
 	}
 	c := &change{}
 	switch {
-	case op.Kind == unkai.Set:
+	case op.Kind == kv.Set:
 		n, err := strconv.ParseInt(written.text, 10, 64)
 		written.isNumber, written.base = err == nil, n
 		if written.text == "0" {
 			written.isCounter, written.origin, written.counted, written.startedAt = true, -1, 1<<index, startedAt
 		}
-	case op.Kind == unkai.Get || len(read) == 0:
+	case op.Kind == kv.Get || len(read) == 0:
 		return expiration
-	case op.Kind == unkai.Delete, op.Expiry != 0 && op.Expiry <= env.Now:
+	case op.Kind == kv.Delete, op.Expiry != 0 && op.Expiry <= env.Now:
 		written.tombstone, written.text, written.expiry = true, "", 0
-	case op.Kind == unkai.Touch:
+	case op.Kind == kv.Touch:
 		read = slices.DeleteFunc(read, func(g group) bool { return g.expiry == op.Expiry })
 		if len(read) == 0 {
 			return expiration
@@ -306,7 +306,7 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedA
 			return expiration
 		}
 		c.delta = int64(op.Delta)
-		if op.Kind == unkai.Decrement {
+		if op.Kind == kv.Decrement {
 			c.delta = -min(c.delta, max(g.total, 0))
 		}
 		written.isNumber, written.isCounter, written.origin, written.base = true, true, g.newest.origin, g.newest.base
@@ -327,7 +327,7 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env, startedA
 }
 
 // expectedSiblings formats the siblings that a node must return after seeing s.
-func (h *history) expectedSiblings(s changeSet, flushEpoch unkai.Epoch) string {
+func (h *history) expectedSiblings(s changeSet, flushEpoch kv.Epoch) string {
 	var b strings.Builder
 	for _, g := range h.groupSiblings(h.survivingVersions(s), flushEpoch, s) {
 		fmt.Fprintf(&b, "%s until %d; ", g.text, g.expiry)
@@ -335,7 +335,7 @@ func (h *history) expectedSiblings(s changeSet, flushEpoch unkai.Epoch) string {
 	return b.String()
 }
 
-func actualSiblings(r *causal.Record, flushEpoch unkai.Epoch) string {
+func actualSiblings(r *causal.Record, flushEpoch kv.Epoch) string {
 	var b strings.Builder
 	for _, it := range r.Siblings(nil, causal.Flush{Epoch: flushEpoch}) {
 		fmt.Fprintf(&b, "%s until %d; ", strings.TrimRight(string(it.Value), " "), it.Expiry)

@@ -6,34 +6,34 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
-var appendPlus = unkai.Op{Kind: unkai.Append, Value: []byte("+")}
+var appendPlus = kv.Op{Kind: kv.Append, Value: []byte("+")}
 
 // side is what one of three partitioned nodes does to a value that expires at 2000.
 type side struct {
-	ops     []unkai.Op
+	ops     []kv.Op
 	removes bool // Whether it deletes or overwrites the value
 }
 
 var threeWaySides = map[string]side{
 	"nothing":       {},
-	"touch":         {ops: []unkai.Op{touch(9000)}},
-	"invalidate":    {ops: []unkai.Op{{Kind: unkai.Delete, Invalidate: true}, touch(9000)}},
-	"append":        {ops: []unkai.Op{appendPlus}},
-	"two appends":   {ops: []unkai.Op{appendPlus, touch(2500), appendPlus}},
-	"delete":        {ops: []unkai.Op{del}, removes: true},
-	"set":           {ops: []unkai.Op{set("new")}, removes: true},
-	"append+delete": {ops: []unkai.Op{appendPlus, del}, removes: true},
+	"touch":         {ops: []kv.Op{touch(9000)}},
+	"invalidate":    {ops: []kv.Op{{Kind: kv.Delete, Invalidate: true}, touch(9000)}},
+	"append":        {ops: []kv.Op{appendPlus}},
+	"two appends":   {ops: []kv.Op{appendPlus, touch(2500), appendPlus}},
+	"delete":        {ops: []kv.Op{del}, removes: true},
+	"set":           {ops: []kv.Op{set("new")}, removes: true},
+	"append+delete": {ops: []kv.Op{appendPlus, del}, removes: true},
 }
 
 // forEachThreeWay calls check for every ordered triple of sides, and so for every order of healing.
 func forEachThreeWay(check func(name, old string, isRemoved bool, a, b, c node)) {
-	for _, create := range [][]unkai.Op{{set("old")}, {set("ol"), touch(2000), appendPlus}, {set("7")}, {add("7")}} {
-		before, _ := partitionedPair(slices.Concat(create, []unkai.Op{touch(2000)})...)
-		run := func(name string, seat unkai.Seat) node {
+	for _, create := range [][]kv.Op{{set("old")}, {set("ol"), touch(2000), appendPlus}, {set("7")}, {add("7")}} {
+		before, _ := partitionedPair(slices.Concat(create, []kv.Op{touch(2000)})...)
+		run := func(name string, seat kv.Seat) node {
 			n := *before
 			n.seat = seat
 			for _, op := range threeWaySides[name].ops {
@@ -96,7 +96,7 @@ func TestRemovalOfOneSiblingSurvivesLateTouch(t *testing.T) {
 	a.applyOp(get)
 	mergeBothWays(t, a, b)
 	mergeBothWays(t, a, &other)
-	a.applyOp(unkai.Op{Kind: unkai.Delete, Compare: true, CAS: causal.SiblingCAS(a.record.CAS(), 1, 2)})
+	a.applyOp(kv.Op{Kind: kv.Delete, Compare: true, CAS: causal.SiblingCAS(a.record.CAS(), 1, 2)})
 	mergeBothWays(t, a, &late)
 	if got := a.values(); !slices.Equal(got, []string{"other"}) {
 		t.Errorf("got %q", got)

@@ -1,16 +1,16 @@
 package causal
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
-// This file applies a bucket's [unkai.Watermark] to a record. Package purge explains how the watermark advances.
+// This file applies a bucket's [kv.Watermark] to a record. Package purge explains how the watermark advances.
 
 // IsNewerThan reports whether the record has a version that w does not cover. A node that has promised w rejects
 // other writes, which are so delayed that the replicas have moved past them. It still accepts handoffs and repairs,
 // which a watermark round needs.
-func (r *Record) IsNewerThan(w unkai.Watermark) bool {
+func (r *Record) IsNewerThan(w kv.Watermark) bool {
 	for i := range r.Versions {
 		if !w.Covers(r.Versions[i].Dot) {
 			return true
@@ -25,7 +25,7 @@ func (r *Record) IsNewerThan(w unkai.Watermark) bool {
 // However, a replica may lack a record because it lost it, and other replicas may not have the
 // watermark yet. So the absence of a record is never replicated, and repair installs another
 // replica's record unchanged. That install fails if the watermark has risen since the comparison.
-func (r Record) WithWatermark(w unkai.Watermark) Record {
+func (r Record) WithWatermark(w kv.Watermark) Record {
 	r.Seen = r.Seen.withWatermark(w)
 	return r
 }
@@ -36,7 +36,7 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 //
 // A partitioned node may have incremented a number that a delete or flush has removed. The last tombstone therefore
 // stays until the watermark also covers the record's removals. The replicas have merged that node's increments by then.
-func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
+func (r Record) Purge(w kv.Watermark, flush Flush) (Record, bool) {
 	changed := false
 	if r.HasCounters() {
 		r, changed = r.RemoveFlushed(flush, w)
@@ -91,7 +91,7 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 
 // awaitsIncrements reports whether a dead version must stay for a partitioned node's increments, in a record that has
 // no removals. That is a legacy tombstone, or a flushed number that RemoveFlushed has not converted.
-func (v *Version) awaitsIncrements(w unkai.Watermark, flush Flush) bool {
+func (v *Version) awaitsIncrements(w kv.Watermark, flush Flush) bool {
 	awaitsLateWrites := !flush.Late.IsZero() && w.Counter < register.ClockCounter(flush.Late.After)
 	return v.LegacyRemoval.isNeeded(w) || (awaitsLateWrites && v.asCounter() != nil)
 }

@@ -4,28 +4,28 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
-var purgeWatermark = unkai.Watermark{Counter: 10, Seat: 9}
+var purgeWatermark = kv.Watermark{Counter: 10, Seat: 9}
 
 // parseRecord returns a record with one version for each letter: v is a value, t a tombstone, and f a value that the
 // flush of epoch 2 hides. purgeWatermark covers the lowercase ones. A plus is a replaced change above it.
 func parseRecord(letters string) (r causal.Record) {
 	for i, letter := range letters {
-		seat, counter := unkai.Seat(i+1), purgeWatermark.Counter
+		seat, counter := kv.Seat(i+1), purgeWatermark.Counter
 		if letter < 'a' {
 			counter++
 		}
 		r.Seen.Intervals = append(r.Seen.Intervals, causal.Interval{Seat: seat, First: counter, Last: counter})
-		dot := unkai.MakeBallot(counter, seat)
-		v := causal.Version{Dot: dot, ValueDot: dot, Epoch: 2, Item: unkai.Item{Value: []byte("x"), CAS: uint64(dot)}}
+		dot := kv.MakeBallot(counter, seat)
+		v := causal.Version{Dot: dot, ValueDot: dot, Epoch: 2, Item: kv.Item{Value: []byte("x"), CAS: uint64(dot)}}
 		switch letter {
 		case '+':
 			continue
 		case 't', 'T':
-			v.Tombstone, v.Item = true, unkai.Item{}
+			v.Tombstone, v.Item = true, kv.Item{}
 		case 'f', 'F':
 			v.Epoch = 1
 		}

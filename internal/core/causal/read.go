@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Concurrent writes leave several versions in a Record. This file turns them into the values that clients read, the
@@ -18,8 +18,8 @@ import (
 type sibling struct {
 	newest        *Version // By ValueDot, then Dot; of a sum, the version that supplies the flags
 	writtenAt     uint64   // the latest Version.writtenAt
-	epoch         unkai.Epoch
-	item          unkai.Item
+	epoch         kv.Epoch
+	item          kv.Item
 	invalidatedBy Dot      // The latest Version.InvalidatedBy
 	counter       *Counter // The sum of the versions' counters, or nil
 	values        []Dot    // The ValueDots that counter includes; may be nil if there is one
@@ -169,7 +169,7 @@ func laterExpiry(a, b int64) int64 {
 
 // Siblings appends all live items, winner first. Each has the CAS unique that covers them all.
 // Nodes with the same versions pick the same winner.
-func (r *Record) Siblings(dst []unkai.Item, flush Flush) []unkai.Item {
+func (r *Record) Siblings(dst []kv.Item, flush Flush) []kv.Item {
 	var buf [4]sibling
 	for _, s := range r.appendSiblings(buf[:0], flush) {
 		dst = append(dst, s.item)
@@ -178,8 +178,8 @@ func (r *Record) Siblings(dst []unkai.Item, flush Flush) []unkai.Item {
 }
 
 // UnexpiredSiblings is like Siblings, but omits those that have expired.
-func (r *Record) UnexpiredSiblings(flush Flush, now int64) []unkai.Item {
-	hasExpired := func(it unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= now }
+func (r *Record) UnexpiredSiblings(flush Flush, now int64) []kv.Item {
+	hasExpired := func(it kv.Item) bool { return it.Expiry != 0 && it.Expiry <= now }
 	return slices.DeleteFunc(r.Siblings(nil, flush), hasExpired)
 }
 

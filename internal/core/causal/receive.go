@@ -3,7 +3,7 @@ package causal
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // MergeReason is why a node sends its record to another.
@@ -25,13 +25,13 @@ type Incoming struct {
 	Record Record
 	Reason MergeReason
 	// Compared is the receiver's watermark when repair found the difference.
-	Compared unkai.Watermark
+	Compared kv.Watermark
 }
 
 // Receiver is the state that keeps a delayed record from restoring a purged value in a store.
 type Receiver struct {
 	// Watermark is the one that the store has, and Promised the highest that its process has promised.
-	Watermark, Promised unkai.Watermark
+	Watermark, Promised kv.Watermark
 	Flush               Flush
 	IsHintStore         bool
 }

@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // The records are in the notation of parseRecord. Letters at the same position have the same dot.
@@ -18,7 +18,7 @@ func TestReceiveKeepsPurgedValuesDeleted(t *testing.T) {
 	)
 	type incoming struct {
 		reason   causal.MergeReason
-		compared unkai.Watermark
+		compared kv.Watermark
 	}
 	write, handoff := incoming{reason: causal.MergeWrite}, incoming{reason: causal.MergeHandoff}
 	repair, lateRepair := incoming{causal.MergeRepair, purgeWatermark}, incoming{reason: causal.MergeRepair}
@@ -57,7 +57,7 @@ func TestWatermarkAppliesOnlyToFetchedHints(t *testing.T) {
 	n, _ := partitionedPair(set("old"))
 	old := n.record
 	n.applyOp(del)
-	deleted, watermark := n.record, unkai.Watermark{Counter: *n.counter, Seat: n.seat}
+	deleted, watermark := n.record, kv.Watermark{Counter: *n.counter, Seat: n.seat}
 	n.applyOp(set("new"))
 	for _, c := range []struct {
 		name    string

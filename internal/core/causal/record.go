@@ -13,7 +13,7 @@
 //   - A sibling is one of a key's concurrent values, as a client reads it. Concurrent counters can add up to one
 //     sibling (counter_read.go).
 //   - The winner is the sibling that a plain read returns (read.go).
-//   - No context needs to list the dots that a [unkai.Watermark] covers.
+//   - No context needs to list the dots that a [kv.Watermark] covers.
 //   - A late write follows a flush that its node had missed, and survives that flush (flush.go).
 //   - A [Retry] cancels the earlier attempts at a set (retry.go).
 //   - A stored record consists of a [Head] and its causal metadata (encode.go).
@@ -30,13 +30,13 @@ package causal
 import (
 	"cmp"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
 // Dot identifies one change of a key. It is a ballot that is used once and is higher than any its coordinator has
 // seen for the key. Its seat identifies the proposer, and its counter roughly follows the clock.
-type Dot = unkai.Ballot
+type Dot = kv.Ballot
 
 // Version is one state of a value. A change that keeps the value's bytes and flags creates a new version of the same
 // value. Any other change creates a new value.
@@ -45,10 +45,10 @@ type Version struct {
 	ValueDot Dot // The change that created its value
 	// Epoch is the epoch in which the value was written. flush_all removes values of earlier
 	// epochs.
-	Epoch unkai.Epoch
+	Epoch kv.Epoch
 	// Tombstone means that the value was deleted, has expired or was flushed.
 	Tombstone bool
-	Item      unkai.Item
+	Item      kv.Item
 	// Counter is the state of a number that has started as a counter or was incremented, or nil.
 	Counter *Counter
 	// Legacy and LegacyRemoval take the place of Counter and Context.Removals in a record of an earlier release.
@@ -99,7 +99,7 @@ func (r *Record) MaxDot() (d Dot) {
 }
 
 // LastWriteEpoch returns the epoch of the last value or delete. A touch or an expiration keeps it.
-func (r *Record) LastWriteEpoch() (e unkai.Epoch) {
+func (r *Record) LastWriteEpoch() (e kv.Epoch) {
 	for i := range r.Versions {
 		e = max(e, r.Versions[i].Epoch)
 	}
@@ -150,8 +150,8 @@ func (r *Record) Digest() uint64 {
 }
 
 // MayRenew reports whether op may create a new version of an existing value (renewal.go).
-func (r *Record) MayRenew(op *unkai.Op, now int64) bool {
-	keepsValue := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Invalidate
+func (r *Record) MayRenew(op *kv.Op, now int64) bool {
+	keepsValue := op.Kind == kv.Get || op.Kind == kv.Touch || op.Invalidate
 	return keepsValue || len(r.Versions) > 1 || r.HasExpiredVersion(Flush{}, now)
 }
 
@@ -172,7 +172,7 @@ func (r *Record) HasExpiredVersion(flush Flush, now int64) bool {
 // Digest adds 1 for a tombstone, and then XORs the next dot. The addition flips a run of the lowest bits, so a dot that
 // differs in exactly those bits cancels it. Two renewals of one value have such dots if their counters are equal and
 // their seats differ in the lowest bit. Repair would then miss the difference.
-func RenewalCounter(n uint64, s unkai.Seat) uint64 { return n + (n^uint64(s))&1 }
+func RenewalCounter(n uint64, s kv.Seat) uint64 { return n + (n^uint64(s))&1 }
 
 // mixHash adds n to hash h, using the SplitMix64 finalizer.
 func mixHash(h, n uint64) uint64 {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A write that replaces a counter, and a flush that hides one, remove the increments that they have observed. The
@@ -15,7 +15,7 @@ import (
 
 // Removal is the removed prefix of a [Lane].
 type Removal struct {
-	Seat  unkai.Seat
+	Seat  kv.Seat
 	First uint64
 	Prefix
 	// Until is the dot of the removal, or a later one. The context drops the removal when its watermark covers Until.
@@ -66,7 +66,7 @@ func (all Removals) union(others []Removal) Removals {
 }
 
 // above omits the removals that w covers.
-func (all Removals) above(w unkai.Watermark) Removals {
+func (all Removals) above(w kv.Watermark) Removals {
 	isCovered := func(m Removal) bool { return w.Covers(m.Until) }
 	if !slices.ContainsFunc(all, isCovered) {
 		return all
@@ -78,7 +78,7 @@ func (all Removals) above(w unkai.Watermark) Removals {
 }
 
 // findLast returns the seat's last removal that starts at or before a counter, or nil.
-func (all Removals) findLast(seat unkai.Seat, counter uint64) *Removal {
+func (all Removals) findLast(seat kv.Seat, counter uint64) *Removal {
 	i, found := slices.BinarySearchFunc(all, Removal{Seat: seat, First: counter}, compareRemovals)
 	if !found {
 		i--
@@ -186,7 +186,7 @@ func (r *Record) holdsLane(l Lane) bool {
 
 // hasRemovedLane reports whether the record has seen a lane's increments, and holds none of them.
 func (r *Record) hasRemovedLane(l Lane) bool {
-	return r.Seen.Has(unkai.MakeBallot(l.Added.Last, l.Seat)) && !r.holdsLane(l)
+	return r.Seen.Has(kv.MakeBallot(l.Added.Last, l.Seat)) && !r.holdsLane(l)
 }
 
 // withoutFlushed removes the counters that the flush hides, in r and among the versions that r has replaced. Those of r
@@ -236,16 +236,16 @@ func (f Flush) hidesNumber(v *Version) bool {
 // removalDot returns Removal.Until for a flush, which has no dot of its own. promised is the highest watermark that
 // this node has stored or promised. A higher one needs new promises, which a node that has missed the flush grants
 // only after it has delivered its late writes.
-func (f Flush) removalDot(r *Record, promised unkai.Watermark) Dot {
+func (f Flush) removalDot(r *Record, promised kv.Watermark) Dot {
 	if f.Late.IsZero() {
 		return r.MaxDot()
 	}
-	return unkai.MakeBallot(max(r.Seen.MaxCounter(), promised.Counter)+1, 0)
+	return kv.MakeBallot(max(r.Seen.MaxCounter(), promised.Counter)+1, 0)
 }
 
 // RemoveFlushed turns the numbers that the flush hides into tombstones and removals, and reports whether there were
 // any. promised is the highest watermark that this node has stored or promised for the bucket.
-func (r Record) RemoveFlushed(flush Flush, promised unkai.Watermark) (Record, bool) {
+func (r Record) RemoveFlushed(flush Flush, promised kv.Watermark) (Record, bool) {
 	isHiddenNumber := func(v Version) bool { return flush.hidesNumber(&v) }
 	isVisibleLegacy := func(v Version) bool { return v.isLegacy() && !flush.Hides(&v) }
 	needsRemovals := r.HasCounters() || !flush.Late.IsZero()

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // When a node does not respond to a set, the router retries the set at another node. The first
@@ -66,7 +66,7 @@ func unionRetries(a, b []Retry) []Retry {
 
 // retriesAbove omits the retries that w covers. Every replica has merged their earlier attempts by
 // then; see the invariant of package purge.
-func retriesAbove(retries []Retry, w unkai.Watermark) []Retry {
+func retriesAbove(retries []Retry, w kv.Watermark) []Retry {
 	isCovered := func(r Retry) bool { return w.Covers(r.Dot) }
 	if !slices.ContainsFunc(retries, isCovered) {
 		return retries

@@ -4,12 +4,12 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // attempt returns a set for one fixed write, given the number of earlier attempts.
-func attempt(v string, earlier uint8) unkai.Op {
+func attempt(v string, earlier uint8) kv.Op {
 	op := set(v)
 	op.Attempt = uint64(causal.NewAttempt(42, earlier))
 	return op
@@ -24,7 +24,7 @@ func (n *node) values() (out []string) {
 
 // Node a applies a set and its response is lost. The router retries the set at node b.
 func TestRetryCancelsEarlierAttempts(t *testing.T) {
-	type ops = []unkai.Op
+	type ops = []kv.Op
 	first, retry := attempt("5", 0), attempt("5", 1)
 	otherWrite := set("other")
 	otherWrite.Attempt = uint64(causal.NewAttempt(43, 0))
@@ -70,7 +70,7 @@ func TestCanceledAttemptStaysDeletedAboveWatermark(t *testing.T) {
 	a, b := partitionedPair()
 	b.applyOp(attempt("v", 1))
 	b.applyOp(del)
-	watermark := unkai.Watermark{Counter: *b.counter, Seat: 2}
+	watermark := kv.Watermark{Counter: *b.counter, Seat: 2}
 	a.applyOp(attempt("v", 0))
 	late := a.record
 	mergeBothWays(t, a, b)
@@ -96,8 +96,8 @@ func TestRetriesAreBounded(t *testing.T) {
 // A restart moves a node's counters ahead of its clock.
 func TestLaterWriteWinsDespiteLowerDot(t *testing.T) {
 	restarted, other := partitionedPair()
-	restarted.counter, restarted.clock = new(uint64(1<<30)), 100*unkai.Stride
-	*other.counter, other.clock = 200*unkai.Stride, 201*unkai.Stride
+	restarted.counter, restarted.clock = new(uint64(1<<30)), 100*kv.Stride
+	*other.counter, other.clock = 200*kv.Stride, 201*kv.Stride
 	restarted.applyOp(set("older"))
 	restarted.applyOp(touch(9000))
 	other.applyOp(set("newer"))
@@ -113,7 +113,7 @@ func TestRetryAboveWatermarkStillCancels(t *testing.T) {
 	covered := set("covered")
 	covered.Attempt = uint64(causal.NewAttempt(41, 1))
 	b.applyOp(covered)
-	watermark := unkai.Watermark{Counter: *b.counter, Seat: 2}
+	watermark := kv.Watermark{Counter: *b.counter, Seat: 2}
 	a.applyOp(attempt("v", 0))
 	b.applyOp(attempt("v", 1))
 	b.applyOp(del)

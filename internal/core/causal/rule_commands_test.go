@@ -16,7 +16,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
@@ -36,17 +36,17 @@ type catalog struct {
 }
 
 // add adds the variants of an operation, and reports whether one was new. Its arguments become a few small values.
-func (c *catalog) add(request string, op unkai.Op) (isNew bool) {
+func (c *catalog) add(request string, op kv.Op) (isNew bool) {
 	op.Key, op.NewCAS, op.Delta, op.Initial = nil, 0, 1, min(op.Initial, 1)
-	op.Compare = op.Compare && op.Kind != unkai.Get && op.Kind != unkai.Touch && op.CAS != 0
+	op.Compare = op.Compare && op.Kind != kv.Get && op.Kind != kv.Touch && op.CAS != 0
 	op.CAS = 1
 	reads, values := []sibling{noSibling}, []string{""}
 	if op.Compare {
 		reads = []sibling{noSibling, firstSibling, lastSibling, allSiblings}
 	}
-	if op.Kind >= unkai.Set && op.Kind <= unkai.Prepend {
+	if op.Kind >= kv.Set && op.Kind <= kv.Prepend {
 		op.Flags, values = 0, []string{"x"}
-		if op.Kind != unkai.Append && op.Kind != unkai.Prepend {
+		if op.Kind != kv.Append && op.Kind != kv.Prepend {
 			values = []string{"x", "0", "7"}
 		}
 	}
@@ -72,7 +72,7 @@ func (c *specCommand) describe() string {
 		out := c.run(v, ruleStart)
 		it := out.Item
 		if hasExpired(it.Expiry, ruleStart) {
-			it = unkai.Item{Expiry: 1}
+			it = kv.Item{Expiry: 1}
 		}
 		text += fmt.Sprint(out.Result.Status, out.Changed, it.Exists(), it.Expiry, it.Stale, it.Won, string(it.Value))
 	}
@@ -84,7 +84,7 @@ type recorder struct {
 	t    *testing.T
 	addr string
 	mu   sync.Mutex
-	ops  []unkai.Op
+	ops  []kv.Op
 }
 
 func startRecorder(t *testing.T) *recorder {
@@ -109,18 +109,18 @@ func startRecorder(t *testing.T) *recorder {
 	return r
 }
 
-func (r *recorder) Do(b *unkai.Batch) {
+func (r *recorder) Do(b *kv.Batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, op := range b.Ops[len(b.Results):] {
 		op.Value = bytes.Clone(op.Value)
 		r.ops = append(r.ops, op)
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Miss})
+		b.Results = append(b.Results, kv.Result{Status: kv.Miss})
 	}
 }
 
 // parse returns the operations of a request, which may be invalid.
-func (r *recorder) parse(request string) (ops []unkai.Op) {
+func (r *recorder) parse(request string) (ops []kv.Op) {
 	conn, err := net.Dial("tcp", r.addr)
 	if err != nil {
 		r.t.Fatal(err)
@@ -220,7 +220,7 @@ func (c *catalog) addRedis() {
 		for _, rest := range arguments {
 			request := cmd.Name + " k " + rest
 			args := bytes.Fields([]byte(request))
-			var op unkai.Op
+			var op kv.Op
 			isValid := cmd.Class == rediscmd.Keyed && cmd.AcceptsLen(len(args)) && cmd.ToOp(&op, args, clock)
 			if isMilliseconds := op.Expiry > ruleStart && op.Expiry < ruleExpiry; isValid && !isMilliseconds {
 				c.add(request, op)
@@ -235,7 +235,7 @@ func listCommands(t *testing.T) []*specCommand {
 	c.addText(r)
 	c.addBinary(r)
 	c.addRedis()
-	for kind := range unkai.Kinds {
+	for kind := range kv.Kinds {
 		if !slices.ContainsFunc(c.commands, func(c *specCommand) bool { return c.op.Kind == kind }) {
 			t.Fatalf("no request has the kind %v", kind)
 		}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 )
 
 // This file is the specification of the rule in basis.go. It has no dots, contexts or lanes: a key is a list of values,
@@ -49,7 +49,7 @@ const (
 // specCommand is an operation that some protocol can request.
 type specCommand struct {
 	request string
-	op      unkai.Op
+	op      kv.Op
 	read    sibling
 	effect  effect
 }
@@ -66,9 +66,9 @@ const (
 // run applies the command to one value, or to an absent key if v is nil.
 func (c *specCommand) run(v *specValue, now int64) command.Outcome {
 	const unique = 99
-	var it unkai.Item
+	var it kv.Item
 	if v != nil {
-		it = unkai.Item{Value: []byte(v.text), Expiry: v.expiry, Stale: v.isStale, CAS: unique}
+		it = kv.Item{Value: []byte(v.text), Expiry: v.expiry, Stale: v.isStale, CAS: unique}
 	}
 	op := c.op
 	if c.read != noSibling {
@@ -104,7 +104,7 @@ func (k specKey) unexpired(now int64) specKey {
 }
 
 // apply states the rule: a command replaces only the values that it is based on.
-func (k specKey) apply(c *specCommand, step int, now int64) (specKey, unkai.Status) {
+func (k specKey) apply(c *specCommand, step int, now int64) (specKey, kv.Status) {
 	k = k.unexpired(now)
 	var target *specValue
 	from, to := 0, len(k) // The basis
@@ -119,7 +119,7 @@ func (k specKey) apply(c *specCommand, step int, now int64) (specKey, unkai.Stat
 	}
 	out := c.run(target, now)
 	switch {
-	case out.Result.Status != unkai.OK:
+	case out.Result.Status != kv.OK:
 	case !out.Item.Exists() || hasExpired(out.Item.Expiry, now):
 		k = slices.Delete(k, from, to)
 	case c.effect == keeps && target != nil:
@@ -140,23 +140,23 @@ func (v *specValue) renew(c *specCommand, step int, now int64) {
 }
 
 // newValue returns the value with which the command replaces old, which may be nil.
-func (c *specCommand) newValue(old *specValue, it unkai.Item, step int) specValue {
+func (c *specCommand) newValue(old *specValue, it kv.Item, step int) specValue {
 	v := specValue{text: string(it.Value), expiry: it.Expiry, isStale: it.Stale}
 	v.id, v.writtenAt, v.origin, v.startedAt = step, step, step, step
 	n, isNumber := command.ParseNumber(it.Value)
 	v.isNumber, v.first, v.total = isNumber, int64(n), int64(n)
-	counts := c.op.Kind == unkai.Increment || c.op.Kind == unkai.Decrement
+	counts := c.op.Kind == kv.Increment || c.op.Kind == kv.Decrement
 	switch {
 	case old != nil && counts:
 		v.id, v.origin, v.first, v.startedAt = old.id, old.origin, old.first, old.startedAt
 		v.total = old.total + int64(n) - max(old.total, 0)
 	case old != nil && c.effect == derives:
 		v.parent = old.id
-	case c.op.Kind == unkai.Increment && c.op.Delta == n: // The first value is the first increment
+	case c.op.Kind == kv.Increment && c.op.Delta == n: // The first value is the first increment
 		v.origin, v.first = fresh, 0
 	case c.op.Restored && n != 0:
 		v.origin = restored
-	case n == 0, counts, c.op.Kind == unkai.Add:
+	case n == 0, counts, c.op.Kind == kv.Add:
 		v.origin = fresh
 	}
 	return v

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/test/testenv"
 )
@@ -21,12 +21,12 @@ const (
 type ruleKey struct {
 	record causal.Record
 	spec   specKey
-	status [2]unkai.Status // Of the last command: the real one and the specified one
+	status [2]kv.Status // Of the last command: the real one and the specified one
 	last   *specCommand
 }
 
 // apply runs a command at a node.
-func (k ruleKey) apply(c *specCommand, seat unkai.Seat, step int, now int64) ruleKey {
+func (k ruleKey) apply(c *specCommand, seat kv.Seat, step int, now int64) ruleKey {
 	op := c.op
 	if c.read != noSibling {
 		if items := k.record.Siblings(nil, causal.Flush{}); len(items) > 0 {
@@ -38,8 +38,8 @@ func (k ruleKey) apply(c *specCommand, seat unkai.Seat, step int, now int64) rul
 			}[c.read]
 		}
 	}
-	clock := register.ClockCounter(now) + uint64(step)*unkai.Stride
-	env := causal.Env{Now: now, Clock: clock, Dot: unkai.MakeBallot(clock, seat), Epoch: 1, MaxValueLen: 100}
+	clock := register.ClockCounter(now) + uint64(step)*kv.Stride
+	env := causal.Env{Now: now, Clock: clock, Dot: kv.MakeBallot(clock, seat), Epoch: 1, MaxValueLen: 100}
 	out, _ := env.Apply(k.record, &op, nil)
 	k.record, k.status[0], k.last = out.Record, out.Result.Status, c
 	k.spec, k.status[1] = k.spec.apply(c, step, now)
@@ -47,7 +47,7 @@ func (k ruleKey) apply(c *specCommand, seat unkai.Seat, step int, now int64) rul
 }
 
 // expire lets a node find the values that have expired. The specification keeps them until the merge.
-func (k ruleKey) expire(seat unkai.Seat, step int, now int64) ruleKey {
+func (k ruleKey) expire(seat kv.Seat, step int, now int64) ruleKey {
 	k.record = k.apply(&specCommand{effect: keeps}, seat, step, now).record
 	return k
 }
@@ -59,7 +59,7 @@ func (k ruleKey) merge(a, b ruleKey, now int64) ruleKey {
 // compare describes how the record differs from the specification, or returns "".
 func (k ruleKey) compare(now int64) string {
 	items := k.record.UnexpiredSiblings(causal.Flush{}, now)
-	isSame := func(it unkai.Item, v specValue) bool {
+	isSame := func(it kv.Item, v specValue) bool {
 		mayBeSum := v.isNumber && !v.isInvalidated // Any of its parts may supply the flags
 		hasText := string(bytes.TrimSpace(it.Value)) == v.text
 		return hasText && it.Expiry == v.expiry && (it.Stale == v.isStale || mayBeSum)
@@ -95,7 +95,7 @@ func (k ruleKey) checkMerged(now int64, earlier ...ruleKey) string {
 
 // listRuleKeys returns the keys before the partition.
 func listRuleKeys() map[string]ruleKey {
-	run := func(k ruleKey, seat unkai.Seat, step int, ops ...unkai.Op) ruleKey {
+	run := func(k ruleKey, seat kv.Seat, step int, ops ...kv.Op) ruleKey {
 		for i, op := range ops {
 			c := &specCommand{op: op}
 			c.effect = c.findEffect()
@@ -104,14 +104,14 @@ func listRuleKeys() map[string]ruleKey {
 		return k
 	}
 	var absent ruleKey
-	create := func(ops ...unkai.Op) ruleKey { return run(absent, 1, 1, ops...) }
-	expiring := func(op unkai.Op) unkai.Op { return withExpiry(op, ruleExpiry) }
-	restore := unkai.Op{Kind: unkai.Add, Value: []byte("40"), Restored: true}
-	beside := func(k ruleKey, ops ...unkai.Op) ruleKey { return absent.merge(k, run(absent, 2, 3, ops...), ruleStart) }
+	create := func(ops ...kv.Op) ruleKey { return run(absent, 1, 1, ops...) }
+	expiring := func(op kv.Op) kv.Op { return withExpiry(op, ruleExpiry) }
+	restore := kv.Op{Kind: kv.Add, Value: []byte("40"), Restored: true}
+	beside := func(k ruleKey, ops ...kv.Op) ruleKey { return absent.merge(k, run(absent, 2, 3, ops...), ruleStart) }
 	return map[string]ruleKey{
 		"an absent key":      absent,
 		"a text":             create(expiring(set("old"))),
-		"an edited text":     create(expiring(set("old")), unkai.Op{Kind: unkai.Append, Value: []byte("er")}),
+		"an edited text":     create(expiring(set("old")), kv.Op{Kind: kv.Append, Value: []byte("er")}),
 		"a number":           create(set("40")),
 		"a counter":          create(expiring(add("0")), incr(40)),
 		"a restored counter": create(add("0"), incr(40), del, restore),
@@ -172,7 +172,7 @@ func (k ruleKey) shape(now int64) string {
 }
 
 // listSides returns the different states that one command can leave on one side.
-func (r *ruleTest) listSides(before ruleKey, seat unkai.Seat, step int) (sides []ruleKey) {
+func (r *ruleTest) listSides(before ruleKey, seat kv.Seat, step int) (sides []ruleKey) {
 	known := map[string]bool{}
 	for _, c := range r.commands {
 		k := before.apply(c, seat, step, ruleStart)

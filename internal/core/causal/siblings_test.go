@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // describeSiblings returns each sibling as value@expiry. A star marks the right to recache as won.
@@ -21,15 +21,15 @@ func (n *node) describeSiblings() (all []string) {
 	return all
 }
 
-var winRecache = unkai.Op{Kind: unkai.Get, Meta: true, Recache: 1 << 40}
+var winRecache = kv.Op{Kind: kv.Get, Meta: true, Recache: 1 << 40}
 
 // The key has two siblings and the tombstone of a third value.
 func TestOperationsOnSiblings(t *testing.T) {
-	gat := unkai.Op{Kind: unkai.Get, Retouch: true, Expiry: 9000}
+	gat := kv.Op{Kind: kv.Get, Retouch: true, Expiry: 9000}
 	for _, c := range []struct {
 		name               string
 		loser, winner, now int64
-		op                 unkai.Op
+		op                 kv.Op
 		want               []string
 		isChanged          bool
 	}{
@@ -64,12 +64,12 @@ func TestOperationsOnSiblings(t *testing.T) {
 // Concurrent versions of one value are one sibling, with the latest expiration time and the value's CAS unique.
 func TestConcurrentTouchesCombine(t *testing.T) {
 	for _, c := range []struct {
-		ops  [2]unkai.Op
+		ops  [2]kv.Op
 		want string
 	}{
-		{[2]unkai.Op{touch(9000), touch(5000)}, "x@9000"},
-		{[2]unkai.Op{touch(9000), touch(0)}, "x@0"},
-		{[2]unkai.Op{touch(9000), winRecache}, "x@9000*"},
+		{[2]kv.Op{touch(9000), touch(5000)}, "x@9000"},
+		{[2]kv.Op{touch(9000), touch(0)}, "x@0"},
+		{[2]kv.Op{touch(9000), winRecache}, "x@9000*"},
 	} {
 		for first := range 2 {
 			a, b := partitionedPair(withExpiry(set("x"), 2000))
@@ -102,14 +102,14 @@ func TestTombstoneIsNoValue(t *testing.T) {
 // A node finds a value expired while another extends it. Only a delete that must be recorded removes that value.
 func TestExpirationYieldsToConcurrentTouch(t *testing.T) {
 	for _, recordsDeletes := range []bool{false, true} {
-		for _, op := range []unkai.Op{get, del} {
+		for _, op := range []kv.Op{get, del} {
 			a, b := partitionedPair(withExpiry(set("x"), 2000))
 			a.now = 2000
 			a.editEnv = func(env *causal.Env) { env.RecordsDeletes = recordsDeletes }
 			a.applyOp(op)
 			b.applyOp(touch(9000))
 			mergeBothWays(t, a, b)
-			if isDeleted := a.winnerValue() == ""; isDeleted != (recordsDeletes && op.Kind == unkai.Delete) {
+			if isDeleted := a.winnerValue() == ""; isDeleted != (recordsDeletes && op.Kind == kv.Delete) {
 				t.Errorf("%v, records deletes: %t: the value is deleted: %t", op.Kind, recordsDeletes, isDeleted)
 			}
 		}
@@ -119,17 +119,17 @@ func TestExpirationYieldsToConcurrentTouch(t *testing.T) {
 // A stand-in has handed off a value, and then runs another operation on the key.
 func TestOnlyOverwritesReplaceHandedOffValues(t *testing.T) {
 	for name, c := range map[string]struct {
-		op       unkai.Op
+		op       kv.Op
 		replaces bool
 	}{
 		"set":                {set("new"), true},
 		"delete":             {del, true},
 		"add":                {add("new"), false},
-		"cas":                {unkai.Op{Kind: unkai.Set, Compare: true}, false},
-		"conditional delete": {unkai.Op{Kind: unkai.Delete, Compare: true}, false},
-		"invalidation":       {unkai.Op{Kind: unkai.Delete, Invalidate: true}, false},
-		"drop of the value":  {unkai.Op{Kind: unkai.Delete, DropValue: true}, false},
-		"eviction":           {unkai.Op{Kind: unkai.Delete, Evict: true}, false},
+		"cas":                {kv.Op{Kind: kv.Set, Compare: true}, false},
+		"conditional delete": {kv.Op{Kind: kv.Delete, Compare: true}, false},
+		"invalidation":       {kv.Op{Kind: kv.Delete, Invalidate: true}, false},
+		"drop of the value":  {kv.Op{Kind: kv.Delete, DropValue: true}, false},
+		"eviction":           {kv.Op{Kind: kv.Delete, Evict: true}, false},
 	} {
 		standIn, replica := partitionedPair(set("old"))
 		standIn.record, standIn.completeSince = causal.Record{}, *standIn.counter
@@ -143,11 +143,11 @@ func TestOnlyOverwritesReplaceHandedOffValues(t *testing.T) {
 }
 
 func TestOnlySetAndAddStoreSiblings(t *testing.T) {
-	for kind, want := range map[unkai.Kind][]string{
-		unkai.Set: {"new", "beside"}, unkai.Replace: {"new"}, unkai.Append: {"oldnew"}, unkai.Delete: nil,
+	for kind, want := range map[kv.Kind][]string{
+		kv.Set: {"new", "beside"}, kv.Replace: {"new"}, kv.Append: {"oldnew"}, kv.Delete: nil,
 	} {
 		n, _ := partitionedPair(set("old"))
-		n.applyOp(unkai.Op{Kind: kind, Value: []byte("new"), Beside: []unkai.Item{{Value: []byte("beside")}}})
+		n.applyOp(kv.Op{Kind: kind, Value: []byte("new"), Beside: []kv.Item{{Value: []byte("beside")}}})
 		if got := n.values(); !slices.Equal(got, want) {
 			t.Errorf("%v: got %q, want %q", kind, got, want)
 		}
@@ -156,13 +156,13 @@ func TestOnlySetAndAddStoreSiblings(t *testing.T) {
 
 // A version stores its write time only if its dot is too far from the clock to supply it.
 func TestWriteTimeIsStoredOnlyIfDotIsFarFromClock(t *testing.T) {
-	const dot = 10 * unkai.Stride
+	const dot = 10 * kv.Stride
 	for clock, isStored := range map[uint64]bool{
-		dot - unkai.Stride: true, dot - unkai.Stride + 1: false, dot + unkai.Stride: false,
-		dot + unkai.Stride + 1: true,
+		dot - kv.Stride: true, dot - kv.Stride + 1: false, dot + kv.Stride: false,
+		dot + kv.Stride + 1: true,
 	} {
 		n, _ := partitionedPair()
-		*n.counter, n.clock = dot-unkai.Stride, clock
+		*n.counter, n.clock = dot-kv.Stride, clock
 		n.applyOp(set("x"))
 		if got := n.record.Versions[0].Clock; (got == clock) != isStored {
 			t.Errorf("at the clock %d, the version has the write time %d", clock, got)
@@ -177,7 +177,7 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 	swap.Compare = true
 	for _, c := range []struct {
 		name string
-		op   unkai.Op
+		op   kv.Op
 		read int   // The position of the sibling that the client has read
 		now  int64 // "two" expires at 3000
 		want []string
@@ -187,10 +187,10 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 		{"swap of all", swap, readAll, 1000, []string{"new@0"}},
 		{"swap of an expired winner", swap, 0, 3000, []string{"one@5000"}},
 		{"swap beside an expired winner", swap, 1, 3000, []string{"new@0"}},
-		{"append", unkai.Op{Kind: unkai.Append, Value: []byte("+")}, 0, 1000, []string{"two+@3000", "one@5000"}},
-		{"prepend", unkai.Op{Kind: unkai.Prepend, Value: []byte("+")}, 0, 1000, []string{"+two@3000", "one@5000"}},
-		{"delete", unkai.Op{Kind: unkai.Delete, Compare: true}, 0, 1000, []string{"one@5000"}},
-		{"delete of all", unkai.Op{Kind: unkai.Delete, Compare: true}, readAll, 1000, nil},
+		{"append", kv.Op{Kind: kv.Append, Value: []byte("+")}, 0, 1000, []string{"two+@3000", "one@5000"}},
+		{"prepend", kv.Op{Kind: kv.Prepend, Value: []byte("+")}, 0, 1000, []string{"+two@3000", "one@5000"}},
+		{"delete", kv.Op{Kind: kv.Delete, Compare: true}, 0, 1000, []string{"one@5000"}},
+		{"delete of all", kv.Op{Kind: kv.Delete, Compare: true}, readAll, 1000, nil},
 	} {
 		a, b := partitionedPair(set("old"))
 		a.applyOp(withExpiry(set("one"), 5000))
@@ -202,7 +202,7 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 		}
 		a.now = c.now
 		a.apply(c.op)
-		if c.op.Compare && a.apply(c.op).Result.Status == unkai.OK {
+		if c.op.Compare && a.apply(c.op).Result.Status == kv.OK {
 			t.Errorf("%s: the same CAS unique has matched again", c.name)
 		}
 		mergeBothWays(t, a, b)
@@ -214,15 +214,15 @@ func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
 
 // The next command sees an invalidation, even if the key has siblings or another node has touched it later.
 func TestInvalidationChangesUnique(t *testing.T) {
-	for _, concurrent := range []unkai.Op{touch(9000), winRecache, incr(1)} {
-		for _, beside := range [][]unkai.Item{nil, {{Value: []byte("other")}}} {
+	for _, concurrent := range []kv.Op{touch(9000), winRecache, incr(1)} {
+		for _, beside := range [][]kv.Item{nil, {{Value: []byte("other")}}} {
 			create := withExpiry(set("10"), 2000)
 			create.Beside = beside
 			a, b := partitionedPair(create)
-			a.applyOp(unkai.Op{Kind: unkai.Delete, Invalidate: true})
+			a.applyOp(kv.Op{Kind: kv.Delete, Invalidate: true})
 			unique := b.applyOp(concurrent).Item.CAS
 			mergeBothWays(t, a, b)
-			res := b.applyOp(unkai.Op{Meta: true})
+			res := b.applyOp(kv.Op{Meta: true})
 			if !res.Item.Stale || !res.Won || res.Item.CAS == unique {
 				t.Errorf("%v beside %d siblings: got %+v", concurrent.Kind, len(beside), res)
 			}
@@ -232,7 +232,7 @@ func TestInvalidationChangesUnique(t *testing.T) {
 
 // A touch of any ancestor extends an edited value, and a series of edits takes no more space than one.
 func TestTouchExtendsSeriesOfEdits(t *testing.T) {
-	edit := unkai.Op{Kind: unkai.Append, Value: []byte("+")}
+	edit := kv.Op{Kind: kv.Append, Value: []byte("+")}
 	for touched := range 5 {
 		a, b := partitionedPair(withExpiry(set("x"), 2000))
 		for i := range 5 {
@@ -262,7 +262,7 @@ func TestLineageOmitsSiblings(t *testing.T) {
 	mergeBothWays(t, a, b)
 	for range 4 {
 		unique := causal.SiblingCAS(a.record.CAS(), 1, 2)
-		a.applyOp(unkai.Op{Kind: unkai.Append, Value: []byte("+"), Compare: true, CAS: unique})
+		a.applyOp(kv.Op{Kind: kv.Append, Value: []byte("+"), Compare: true, CAS: unique})
 	}
 	if got := a.describeSiblings(); !slices.Equal(got, []string{"b++@3000", "a++@2000"}) {
 		t.Errorf("got %q", got)
@@ -273,7 +273,7 @@ func TestLineageOmitsSiblings(t *testing.T) {
 func TestLevel10WritesNoNewFormat(t *testing.T) {
 	restore := add("7")
 	restore.Restored = true
-	for _, op := range []unkai.Op{{Kind: unkai.Append}, {Kind: unkai.Delete, Invalidate: true}, restore} {
+	for _, op := range []kv.Op{{Kind: kv.Append}, {Kind: kv.Delete, Invalidate: true}, restore} {
 		a, b := partitionedPair()
 		if !op.Restored {
 			a.applyOp(withExpiry(set("one"), 2000))

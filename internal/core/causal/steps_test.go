@@ -1,8 +1,8 @@
 package causal_test
 
 import (
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 func (c *cluster) randomStep() {
@@ -80,7 +80,7 @@ func (c *cluster) sendRepair(i int) {
 func (c *cluster) crashNode(n *member) {
 	c.logEvent("%d crashes", n.seat)
 	n.bootID++
-	n.rejectBelow = unkai.Watermark{}
+	n.rejectBelow = kv.Watermark{}
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
 	if !c.extendAfterCrash {
 		n.completeSince = n.maxCounter
@@ -123,7 +123,7 @@ func (c *cluster) replaceReplica(from, to int) {
 	hint, hintSeen := t.record, t.seen
 	t.dropRecord()
 	t.replica, t.record, t.seen, t.watermark = true, f.record, f.seen, f.watermark
-	f.replica, f.record, f.watermark, f.completeSince = false, c.effectiveRecord(f), unkai.Watermark{}, f.maxCounter
+	f.replica, f.record, f.watermark, f.completeSince = false, c.effectiveRecord(f), kv.Watermark{}, f.maxCounter
 	c.learnEpoch(t, c.epoch, c.flushEpoch)
 	c.markSeen(f, 0)
 	c.mergeRecord(t, hint, hintSeen)
@@ -132,7 +132,7 @@ func (c *cluster) replaceReplica(from, to int) {
 func (c *cluster) purgeRecord(n *member) {
 	w := n.watermark
 	if c.purgeAtOnce && c.areReplicasEqual() {
-		w = unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15}
+		w = kv.Watermark{Counter: 1 << 40, Seat: 1 << 15}
 	}
 	if r, changed := n.record.Purge(w, causal.Flush{Epoch: n.flushEpoch}); changed {
 		c.logEvent("%d purges below %v", n.seat, w)
@@ -165,7 +165,7 @@ func (c *cluster) advanceWatermark() {
 func (c *cluster) stepWatermarkRound() bool {
 	r := &c.round
 	if !r.active || r.epoch != c.epoch {
-		w := unkai.Watermark{Counter: c.clock - min(c.clock, uint64(c.choose(6))), Seat: c.seats}
+		w := kv.Watermark{Counter: c.clock - min(c.clock, uint64(c.choose(6))), Seat: c.seats}
 		if c.anySeat {
 			w.Seat = 1 << 15
 		}
@@ -214,14 +214,14 @@ func (c *cluster) stepWatermarkRound() bool {
 	r.active = false
 	last := c.lastRound
 	c.lastRound = round{epoch: c.epoch, watermark: r.watermark}
-	var w unkai.Watermark
+	var w kv.Watermark
 	switch {
 	case c.oneRound:
 		w = r.watermark
 	case last.epoch == c.epoch && (c.allowLowerRound || r.watermark.Max(last.watermark) == r.watermark):
 		w = last.watermark
 	}
-	if w != (unkai.Watermark{}) {
+	if w != (kv.Watermark{}) {
 		c.logEvent("all may store %v", w)
 		for _, j := range replicas {
 			if n := &c.members[j]; !n.corrupt && c.choose(3) > 0 {
@@ -301,7 +301,7 @@ func (c *cluster) healAndCheck() string {
 	for range 3 {
 		for i := range c.members {
 			if n := &c.members[i]; n.replica {
-				c.storeWatermark(n, unkai.Watermark{Counter: c.clock, Seat: c.seats})
+				c.storeWatermark(n, kv.Watermark{Counter: c.clock, Seat: c.seats})
 				c.purgeRecord(n)
 				if r := &n.record; len(r.Siblings(nil, causal.Flush{Epoch: n.flushEpoch})) == 0 && len(r.Versions) > 0 {
 					c.recordViolation("node %d did not purge a deleted record: %+v", n.seat, r)

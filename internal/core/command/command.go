@@ -7,7 +7,7 @@
 //   - Package terms defines raw values. With Op.Kept, an operation reads or stores the raw value.
 //   - A stale item has been invalidated by the meta protocol, but can still be read.
 //   - A client wins the right to recache an item if it is the first to find it stale, absent or about to expire.
-//   - An [Interpreter] runs a [unkai.Program].
+//   - An [Interpreter] runs a [kv.Program].
 //   - To vivify is to create an absent item. To retouch is to set the expiration time as part of another operation.
 package command
 
@@ -16,7 +16,7 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 )
@@ -36,9 +36,9 @@ var replaced = Effect{Changed: true, Replaced: true}
 type Outcome struct {
 	// Item is the item to store if Changed is set. The zero Item deletes the key. Its Value may
 	// alias the old value, the operation's value or the scratch buffer.
-	Item unkai.Item
+	Item kv.Item
 	Effect
-	Result unkai.Result
+	Result kv.Result
 }
 
 // Env holds the inputs of an operation other than the item.
@@ -55,7 +55,7 @@ type Env struct {
 	// RecordsDeletes makes the delete of an absent key a change, which leaves a tombstone. A conditional
 	// delete must expect the CAS unique 0, which no item has.
 	RecordsDeletes bool
-	// ChangedSinceLoss is the input of unkai.Op.UnlessDeleted, and is needed only for such an operation.
+	// ChangedSinceLoss is the input of kv.Op.UnlessDeleted, and is needed only for such an operation.
 	// It means that the key was written, deleted or flushed since the cluster lost data. The merge of a backup
 	// must not restore such a key.
 	ChangedSinceLoss bool
@@ -68,18 +68,18 @@ type Env struct {
 //
 // An expired item is absent, and finding one counts as a change. Once one client has seen the miss,
 // all clients must see it, regardless of the nodes' clocks.
-func (env Env) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
+func (env Env) Apply(old kv.Item, op *kv.Op, scratch []byte) (Outcome, []byte) {
 	out := Outcome{Item: old}
 	out.Effect, scratch = env.ApplyInPlace(&out.Item, op, &out.Result, scratch)
-	if out.Result.Status != unkai.OK {
-		out.Item = unkai.Item{}
+	if out.Result.Status != kv.OK {
+		out.Item = kv.Item{}
 	}
 	return out, scratch
 }
 
 // ApplyInPlace is like Apply but updates it and res in place to avoid copies. It does not modify
 // the bytes of the old value.
-func (env Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+func (env Env) ApplyInPlace(it *kv.Item, op *kv.Op, res *kv.Result, scratch []byte) (Effect, []byte) {
 	// applyLimited wraps applyUnlimited in the namespace's rules for size, maximum TTL and eviction (limits.go).
 	if op.Limits != nil || op.Evict {
 		return env.applyLimited(it, op, res, scratch)
@@ -87,16 +87,16 @@ func (env Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scr
 	return env.applyUnlimited(it, op, res, scratch)
 }
 
-func (env Env) hasExpired(it *unkai.Item) bool {
+func (env Env) hasExpired(it *kv.Item) bool {
 	return it.Exists() && it.Expiry != 0 && it.Expiry <= env.Now
 }
 
-func (env Env) applyUnlimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
-	*res = unkai.Result{}
+func (env Env) applyUnlimited(it *kv.Item, op *kv.Op, res *kv.Result, scratch []byte) (Effect, []byte) {
+	*res = kv.Result{}
 	res.ExpiryBefore = it.Expiry
 	expired := env.hasExpired(it)
 	if expired {
-		*it = unkai.Item{}
+		*it = kv.Item{}
 	}
 	raw := it.Value
 	explicit, value := terms.SplitRawValue(raw)
@@ -104,23 +104,23 @@ func (env Env) applyUnlimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, s
 	// Each function changes the item only if it returns OK.
 	var effect Effect
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		res.Status, effect = env.applyGet(it, op, res)
-	case unkai.Touch:
+	case kv.Touch:
 		res.Status, effect = applyTouch(it, op)
-	case unkai.Set, unkai.Add, unkai.Replace:
+	case kv.Set, kv.Add, kv.Replace:
 		res.Status, effect = env.applyStore(it, op)
-	case unkai.Append, unkai.Prepend:
+	case kv.Append, kv.Prepend:
 		res.Status, effect = env.applyConcat(it, op, &scratch)
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		res.Status, effect = env.applyArithmetic(it, op, res, &scratch)
-	case unkai.Program: // See ApplyProgram
-		res.Status = unkai.CannotRun
+	case kv.Program: // See ApplyProgram
+		res.Status = kv.CannotRun
 	default:
 		res.Status, effect = env.applyDelete(it, op)
 	}
 	effect.Changed = effect.Changed || expired
-	if res.Status != unkai.OK {
+	if res.Status != kv.OK {
 		it.Value = raw
 		return effect, scratch
 	}
@@ -133,20 +133,20 @@ func (env Env) applyUnlimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, s
 
 // restoreTerms converts it.Value back to a raw value by prefixing the explicit index terms. Like
 // the flags, the terms stay until a new value is set.
-func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit, scratch []byte) []byte {
+func restoreTerms(it *kv.Item, op *kv.Op, res *kv.Result, raw, explicit, scratch []byte) []byte {
 	switch op.Kind {
-	case unkai.Get, unkai.Touch:
+	case kv.Get, kv.Touch:
 		it.Value = raw
-		if op.Kept && op.Kind == unkai.Get {
+		if op.Kept && op.Kind == kv.Get {
 			res.Item.Value = raw
 		}
 		return scratch
-	case unkai.Delete:
+	case kv.Delete:
 		if it.Exists() && !op.DropValue {
 			it.Value = raw
 		}
 		return scratch
-	case unkai.Set, unkai.Add, unkai.Replace:
+	case kv.Set, kv.Add, kv.Replace:
 		if op.Kept {
 			_, value := terms.SplitRawValue(it.Value)
 			res.Size = len(value)
@@ -167,27 +167,27 @@ func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit
 }
 
 // IsBlindWrite reports whether op's outcome is independent of the existing record.
-func IsBlindWrite(op *unkai.Op) bool { return IsPlainSet(op) && !op.UsesGroup() }
+func IsBlindWrite(op *kv.Op) bool { return IsPlainSet(op) && !op.UsesGroup() }
 
 // IsPlainSet reports whether op replaces its key's item, whatever that is.
-func IsPlainSet(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
+func IsPlainSet(op *kv.Op) bool { return op.Kind == kv.Set && !op.Compare }
 
 // IsReadOnly reports whether op can never change an item that is neither stale
 // nor expired.
-func IsReadOnly(op *unkai.Op) bool {
-	return op.Kind == unkai.Get && !op.Retouch && !op.Vivify && op.Recache == 0
+func IsReadOnly(op *kv.Op) bool {
+	return op.Kind == kv.Get && !op.Retouch && !op.Vivify && op.Recache == 0
 }
 
 // NeedsValue reports whether the outcome of op depends on the bytes of the existing value. The size
 // that a client sees does, because it excludes the index terms.
-func NeedsValue(op *unkai.Op) bool {
+func NeedsValue(op *kv.Op) bool {
 	if op.UsesGroup() { // The record's value holds the items of all its keys
 		return true
 	}
 	switch op.Kind {
-	case unkai.Touch, unkai.Set, unkai.Add, unkai.Replace, unkai.Delete:
+	case kv.Touch, kv.Set, kv.Add, kv.Replace, kv.Delete:
 		return false
-	case unkai.Get:
+	case kv.Get:
 		return !op.NoValue || !op.NoSize
 	default:
 		return true
@@ -195,29 +195,29 @@ func NeedsValue(op *unkai.Op) bool {
 }
 
 // KeepsValue reports whether op, which had this effect and left an item, left its value unchanged.
-func (e Effect) KeepsValue(op *unkai.Op) bool {
+func (e Effect) KeepsValue(op *kv.Op) bool {
 	// It can change a value without replacing the item.
-	isArithmetic := op.Kind == unkai.Increment || op.Kind == unkai.Decrement
+	isArithmetic := op.Kind == kv.Increment || op.Kind == kv.Decrement
 	return !e.Changed || (!e.Replaced && !isArithmetic)
 }
 
-func reject(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
+func reject(s kv.Status) (kv.Status, Effect) { return s, Effect{} }
 
-func (env Env) newCAS(op *unkai.Op) uint64 {
+func (env Env) newCAS(op *kv.Op) uint64 {
 	if op.NewCAS != 0 {
 		return op.NewCAS
 	}
 	return env.CAS
 }
 
-func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status, Effect) {
+func (env Env) applyGet(it *kv.Item, op *kv.Op, res *kv.Result) (kv.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
-			return reject(unkai.Miss)
+			return reject(kv.Miss)
 		}
-		*it = unkai.Item{CAS: env.newCAS(op), Expiry: op.VivifyExpiry, Won: true}
+		*it = kv.Item{CAS: env.newCAS(op), Expiry: op.VivifyExpiry, Won: true}
 		res.Created, res.Won = true, true
-		return unkai.OK, replaced
+		return kv.OK, replaced
 	}
 	before, expiry := it.Expiry, it.Expiry
 	if op.Retouch && op.RecacheLast {
@@ -232,7 +232,7 @@ func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.
 	if op.Retouch && !skipsRetouch(op.Flags, it.Flags) {
 		it.Expiry = op.Expiry
 	}
-	return unkai.OK, Effect{Changed: wins || it.Expiry != before}
+	return kv.OK, Effect{Changed: wins || it.Expiry != before}
 }
 
 // skipsRetouch reports whether a Get with opFlags leaves the expiration time of an item with itemFlags
@@ -244,56 +244,56 @@ func skipsRetouch(opFlags, itemFlags uint32) bool {
 	return opFlags != 0 && opFlags == itemFlags
 }
 
-func applyTouch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func applyTouch(it *kv.Item, op *kv.Op) (kv.Status, Effect) {
 	if !it.Exists() {
-		return reject(unkai.Miss)
+		return reject(kv.Miss)
 	}
 	before := it.Expiry
 	it.Expiry = op.Expiry
-	return unkai.OK, Effect{Changed: it.Expiry != before}
+	return kv.OK, Effect{Changed: it.Expiry != before}
 }
 
 // IsMergeOfUnchangedKey reports whether op merges a backup into a key that has not changed since a loss of data.
 // The expiration time of such a key precedes the loss, so its expiration does not count as a client's delete.
-func (env Env) IsMergeOfUnchangedKey(op *unkai.Op) bool {
+func (env Env) IsMergeOfUnchangedKey(op *kv.Op) bool {
 	return op.UnlessDeleted && env.RecordsDeletes && !env.ChangedSinceLoss
 }
 
-func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func (env Env) applyStore(it *kv.Item, op *kv.Op) (kv.Status, Effect) {
 	outdated := false
 	expiry := op.Expiry
 	switch {
-	case op.Kind == unkai.Add:
+	case op.Kind == kv.Add:
 		if it.Exists() {
-			return reject(unkai.NotStored)
+			return reject(kv.NotStored)
 		}
 		if op.UnlessDeleted && env.ChangedSinceLoss {
-			return reject(unkai.Miss)
+			return reject(kv.Miss)
 		}
 	case op.Compare && !it.Exists():
 		if !env.IsMergeOfUnchangedKey(op) {
-			return reject(unkai.Miss)
+			return reject(kv.Miss)
 		}
 	case op.Compare:
 		outdated = op.CAS != it.CAS
 		storesAsStale := op.Invalidate && op.CAS != 0 && op.CAS < it.CAS
 		if outdated && !storesAsStale {
-			return reject(unkai.Exists)
+			return reject(kv.Exists)
 		}
 		if op.CompareExpiry && it.Expiry != op.ReadExpiry {
-			return reject(unkai.Exists)
+			return reject(kv.Exists)
 		}
 		// A touch since the client's read has left the CAS unique unchanged. DetectTouch keeps the write from
 		// undoing it.
 		if op.DetectTouch && it.Expiry != op.ReadExpiry {
 			if op.Expiry != op.ReadExpiry {
-				return reject(unkai.Exists)
+				return reject(kv.Exists)
 			}
 			expiry = it.Expiry
 		}
-	case op.Kind == unkai.Replace:
+	case op.Kind == kv.Replace:
 		if !it.Exists() {
-			return reject(unkai.NotStored)
+			return reject(kv.NotStored)
 		}
 	}
 	it.Value = op.Value
@@ -303,62 +303,62 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !outdated { // An outdated write keeps the win flag and the expiration time
 		it.Won, it.Expiry = false, expiry
 	}
-	return unkai.OK, replaced
+	return kv.OK, replaced
 }
 
-func (env Env) applyConcat(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status, Effect) {
+func (env Env) applyConcat(it *kv.Item, op *kv.Op, scratch *[]byte) (kv.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
-			return reject(unkai.NotStored)
+			return reject(kv.NotStored)
 		}
-		*it = unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
-		return unkai.OK, replaced
+		*it = kv.Item{Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
+		return kv.OK, replaced
 	}
 	if !rediskey.IsString(it.Flags) {
-		return reject(unkai.NotNumber)
+		return reject(kv.NotNumber)
 	}
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
-		return reject(unkai.Exists)
+		return reject(kv.Exists)
 	}
 	if len(it.Value)+len(op.Value) > env.MaxValueLen {
-		return reject(unkai.NotStored)
+		return reject(kv.NotStored)
 	}
 	first, second := it.Value, op.Value
-	if op.Kind == unkai.Prepend {
+	if op.Kind == kv.Prepend {
 		first, second = second, first
 	}
 	start := len(*scratch)
 	*scratch = append(append(*scratch, first...), second...)
-	*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Flags: it.Flags, Expiry: it.Expiry, CAS: env.newCAS(op)}
-	return unkai.OK, replaced
+	*it = kv.Item{Value: slices.Clip((*scratch)[start:]), Flags: it.Flags, Expiry: it.Expiry, CAS: env.newCAS(op)}
+	return kv.OK, replaced
 }
 
 // applyArithmetic increments or decrements a decimal value. As in memcached, an increment wraps at
 // 64 bits and a decrement stops at 0. The new value is appended to scratch and aliases it.
 func (env Env) applyArithmetic(
-	it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte,
-) (unkai.Status, Effect) {
+	it *kv.Item, op *kv.Op, res *kv.Result, scratch *[]byte,
+) (kv.Status, Effect) {
 	start := len(*scratch)
 	if !it.Exists() {
 		if !op.Vivify {
-			return reject(unkai.Miss)
+			return reject(kv.Miss)
 		}
 		*scratch = strconv.AppendUint(*scratch, op.Initial, 10)
-		*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
+		*it = kv.Item{Value: slices.Clip((*scratch)[start:]), Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
 		res.Number, res.Created = op.Initial, true
-		return unkai.OK, replaced
+		return kv.OK, replaced
 	}
 	if len(it.Value) == 0 || !rediskey.IsString(it.Flags) { // memcached checks the length before the CAS unique
-		return reject(unkai.NotNumber)
+		return reject(kv.NotNumber)
 	}
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
-		return reject(unkai.Exists)
+		return reject(kv.Exists)
 	}
 	n, ok := ParseNumber(it.Value)
 	if !ok {
-		return reject(unkai.NotNumber)
+		return reject(kv.NotNumber)
 	}
-	if op.Kind == unkai.Increment {
+	if op.Kind == kv.Increment {
 		n += op.Delta
 	} else {
 		n -= min(op.Delta, n)
@@ -377,7 +377,7 @@ func (env Env) applyArithmetic(
 		*scratch = append(*scratch, ' ')
 	}
 	it.Value, res.Number = slices.Clip((*scratch)[start:]), n
-	return unkai.OK, Effect{Changed: true, Replaced: grown}
+	return kv.OK, Effect{Changed: true, Replaced: grown}
 }
 
 // ParseNumber parses a value as memcached does with strtoull: white space, a sign, digits, and then
@@ -412,20 +412,20 @@ func ParseNumber(v []byte) (uint64, bool) {
 
 func isSpace(c byte) bool { return c == ' ' || (c >= '\t' && c <= '\r') }
 
-func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func (env Env) applyDelete(it *kv.Item, op *kv.Op) (kv.Status, Effect) {
 	if !it.Exists() {
-		return unkai.Miss, Effect{Changed: env.RecordsDeletes && (!op.Compare || op.CAS == 0)}
+		return kv.Miss, Effect{Changed: env.RecordsDeletes && (!op.Compare || op.CAS == 0)}
 	}
 	expiryDiffers := op.CompareExpiry && it.Expiry != op.ReadExpiry
 	if op.Compare && (op.CAS != it.CAS || expiryDiffers) {
-		return reject(unkai.Exists)
+		return reject(kv.Exists)
 	}
 	if !op.Invalidate && !op.DropValue {
-		*it = unkai.Item{}
-		return unkai.OK, replaced
+		*it = kv.Item{}
+		return kv.OK, replaced
 	}
 	if op.DropValue {
-		*it = unkai.Item{}
+		*it = kv.Item{}
 	}
 	it.CAS = env.newCAS(op)
 	if op.Retouch {
@@ -434,5 +434,5 @@ func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) 
 	if op.Invalidate {
 		it.Stale, it.Won = true, false
 	}
-	return unkai.OK, Effect{Changed: true, Replaced: op.DropValue}
+	return kv.OK, Effect{Changed: true, Replaced: op.DropValue}
 }

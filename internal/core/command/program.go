@@ -1,6 +1,6 @@
 package command
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // MaxProgramBytes limits the value and the output of a program, so that the output fits into one message. The sender
 // runs larger procedures itself.
@@ -18,22 +18,22 @@ type Budget interface {
 type Interpreter interface {
 	// Run runs op's program on a raw item. If hasWrite is set, the result is valid only after write. A nil budget
 	// has no limit.
-	Run(op *unkai.Op, item unkai.Item, budget Budget) (res unkai.Result, write unkai.Op, hasWrite bool)
+	Run(op *kv.Op, item kv.Item, budget Budget) (res kv.Result, write kv.Op, hasWrite bool)
 	// MayRunLong reports whether op's program can take much longer than a plain operation, even on a small value.
-	MayRunLong(op *unkai.Op) bool
+	MayRunLong(op *kv.Op) bool
 }
 
-// ApplyProgram is ApplyInPlace for an unkai.Program. in may be nil.
+// ApplyProgram is ApplyInPlace for an kv.Program. in may be nil.
 func (env Env) ApplyProgram(
-	in Interpreter, it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte,
+	in Interpreter, it *kv.Item, op *kv.Op, res *kv.Result, scratch []byte,
 ) (Effect, []byte) {
 	if in == nil {
-		*res = unkai.Result{Status: unkai.CannotRun}
+		*res = kv.Result{Status: kv.CannotRun}
 		return Effect{}, scratch
 	}
 	expired := env.hasExpired(it)
 	if expired {
-		*it = unkai.Item{}
+		*it = kv.Item{}
 	}
 	output, write, hasWrite := in.Run(op, *it, env.Budget)
 	var effect Effect

@@ -18,7 +18,7 @@ import (
 	"maps"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
@@ -31,9 +31,9 @@ type Request struct {
 	Number int    `json:"number"`
 	ID     uint64 `json:"id"`
 	// Survivors maps the nodes that take part to their peer addresses.
-	Survivors map[unkai.NodeID]string `json:"survivors"`
+	Survivors map[kv.NodeID]string `json:"survivors"`
 	// Outdated lists the survivors of which another survivor knows a later state.
-	Outdated []unkai.NodeID `json:"outdated,omitempty"`
+	Outdated []kv.NodeID `json:"outdated,omitempty"`
 	// Replaces lists the IDs of unfinished requests. A lost node may have completed one.
 	Replaces []uint64 `json:"replaces,omitempty"`
 	// Restored means that the directories are snapshots. With AwaitOthers, the members that are
@@ -57,16 +57,16 @@ func (r *Request) IsLaterThan(other *Request) bool {
 }
 
 // SurvivorIDs returns the survivors in ascending order.
-func (r *Request) SurvivorIDs() []unkai.NodeID { return slices.Sorted(maps.Keys(r.Survivors)) }
+func (r *Request) SurvivorIDs() []kv.NodeID { return slices.Sorted(maps.Keys(r.Survivors)) }
 
 // Includes reports whether node id takes part.
-func (r *Request) Includes(id unkai.NodeID) bool {
+func (r *Request) Includes(id kv.NodeID) bool {
 	_, ok := r.Survivors[id]
 	return ok
 }
 
 // IsOutdated reports whether the directory of node id is a copy from an earlier time.
-func (r *Request) IsOutdated(id unkai.NodeID) bool {
+func (r *Request) IsOutdated(id kv.NodeID) bool {
 	return (r.Restored && !r.Unchanged) || slices.Contains(r.Outdated, id)
 }
 
@@ -88,8 +88,8 @@ func (c Condition) String() string {
 
 // Inventory describes what a survivor holds.
 type Inventory struct {
-	Node      unkai.NodeID `json:"node"`
-	Condition Condition    `json:"condition"`
+	Node      kv.NodeID `json:"node"`
+	Condition Condition `json:"condition"`
 	// Corrupt lists the buckets with unreadable records.
 	Corrupt topology.BucketSet `json:"corrupt,omitempty"`
 	// Topology is the node's newest topology in encoded form, or nil. Accepted is not zero if the
@@ -99,11 +99,11 @@ type Inventory struct {
 	// AliveAt is when the node last recorded that it was running, in Unix milliseconds.
 	AliveAt int64 `json:"alive_at"`
 	// SeenAt holds the latest AliveAt that the node has seen of each other node.
-	SeenAt map[unkai.NodeID]int64 `json:"seen_at,omitempty"`
+	SeenAt map[kv.NodeID]int64 `json:"seen_at,omitempty"`
 	// Counter is the highest ballot counter that the node has reserved or stored.
 	Counter uint64 `json:"counter"`
 	// Buckets omits zero summaries. It is nil in a preview, for which the store is not read.
-	Buckets map[unkai.Bucket]Summary `json:"buckets"`
+	Buckets map[kv.Bucket]Summary `json:"buckets"`
 }
 
 // Summary describes a node's copy of a bucket.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
@@ -21,8 +21,8 @@ import (
 type Plan struct {
 	// Base is the survivors' newest topology, and Next the one in which they continue.
 	Base, Next    *topology.Topology
-	Buckets       []Bucket       // Indexed by bucket
-	Suspect, Lost []unkai.Bucket // All other buckets are exact
+	Buckets       []Bucket    // Indexed by bucket
+	Suspect, Lost []kv.Bucket // All other buckets are exact
 	// Counter is the ballot counter above which all survivors continue.
 	Counter uint64
 }
@@ -37,17 +37,17 @@ type Bucket struct {
 
 // Copy is one survivor's copy of a bucket.
 type Copy struct {
-	Node      unkai.NodeID
+	Node      kv.NodeID
 	Condition Condition
 	Summary
 	// IsReplica means that the node stores the bucket after the recovery.
 	IsReplica bool
 	// WitnessUpTo is the last epoch for which a missing record can prove that its key was deleted.
 	// It is 0 if the copy may lack records for other reasons.
-	WitnessUpTo unkai.Epoch
+	WitnessUpTo kv.Epoch
 	// SeenLaterBy lists the survivors that saw the node running after this copy was made.
 	// The node may since have confirmed the purge of a tombstone to them (Copy.isLaterThan).
-	SeenLaterBy []unkai.NodeID
+	SeenLaterBy []kv.NodeID
 	// HasMissedPurges means that the node's snapshot is late, and the node has ceased to be a replica since the
 	// restore. The replicas have then purged tombstones without it.
 	HasMissedPurges bool
@@ -66,7 +66,7 @@ const (
 type survivor struct {
 	Inventory
 	top         *topology.Topology
-	seenLaterBy []unkai.NodeID // See Copy.SeenLaterBy
+	seenLaterBy []kv.NodeID // See Copy.SeenLaterBy
 }
 
 // planner holds the inputs of NewPlan.
@@ -90,12 +90,12 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	s := topology.Survival{Recovery: p.describeRecovery(), Now: req.StartedAt}
 	for _, n := range p.survivors {
 		s.Survivors = append(s.Survivors, n.Node)
-		// The random part separates two restores of the same snapshots. It is a multiple of unkai.Stride.
-		randomGap := req.ID % counterGap / unkai.Stride * unkai.Stride
+		// The random part separates two restores of the same snapshots. It is a multiple of kv.Stride.
+		randomGap := req.ID % counterGap / kv.Stride * kv.Stride
 		s.Counter = max(s.Counter, n.Counter+counterGap+randomGap)
 	}
 	for i := range p.base.Buckets {
-		b := unkai.Bucket(i)
+		b := kv.Bucket(i)
 		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
 		// CoveringReplicas is N-W+1, so that many copies overlap every write quorum.
@@ -122,7 +122,7 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 // mayBeReplaced reports whether the cluster may have continued without its only survivor. The other managers can
 // replace a node that is down, whose directory then looks as it would if the node had been a replica to the end.
 func (p *planner) mayBeReplaced() bool {
-	return len(p.survivors) == 1 && !slices.Equal(p.base.Managers, []unkai.NodeID{p.survivors[0].Node})
+	return len(p.survivors) == 1 && !slices.Equal(p.base.Managers, []kv.NodeID{p.survivors[0].Node})
 }
 
 // NewestTopology returns the newest topology in the inventories.
@@ -176,7 +176,7 @@ func (s *survivor) hasNewerTopology(other *survivor) bool {
 }
 
 // snapshot returns the time and the epoch up to which s has seen the original cluster.
-func (s *survivor) snapshot() (int64, unkai.Epoch) {
+func (s *survivor) snapshot() (int64, kv.Epoch) {
 	switch {
 	case s.top == nil:
 		return s.AliveAt, 0
@@ -233,7 +233,7 @@ func (p *planner) describeRecovery() topology.Recovery {
 
 // listCopies returns the copies of b on its surviving replicas, and those that other survivors
 // still hold.
-func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
+func (p *planner) listCopies(b kv.Bucket) (out Bucket) {
 	route := p.base.Route(b)
 	for i := range p.survivors {
 		s := &p.survivors[i]
@@ -264,7 +264,7 @@ func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 
 // chooseReplicas returns the replicas of b that survive or are awaited. If there are none, it makes
 // one survivor the replica, from which a rebalance copies the bucket.
-func (p *planner) chooseReplicas(b unkai.Bucket, bucket *Bucket) (out []unkai.NodeID) {
+func (p *planner) chooseReplicas(b kv.Bucket, bucket *Bucket) (out []kv.NodeID) {
 	for _, id := range p.base.Route(b).CurrentReplicas() {
 		if id != 0 && (p.req.Includes(id) || p.req.AwaitOthers) {
 			out = append(out, id)
@@ -277,11 +277,11 @@ func (p *planner) chooseReplicas(b unkai.Bucket, bucket *Bucket) (out []unkai.No
 		bucket.Copies = []Copy{{Node: p.pickEmptyReplica(b), Condition: Empty}}
 	}
 	bucket.Copies[0].IsReplica = true
-	return []unkai.NodeID{bucket.Copies[0].Node}
+	return []kv.NodeID{bucket.Copies[0].Node}
 }
 
 // pickEmptyReplica spreads lost buckets over the survivors, and prefers attached ones.
-func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
+func (p *planner) pickEmptyReplica(b kv.Bucket) (id kv.NodeID) {
 	for i := range p.survivors {
 		id = p.survivors[(int(b)+i)%len(p.survivors)].Node
 		if n, _ := p.base.Node(id); n.State == topology.Attached {
@@ -292,14 +292,14 @@ func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
 }
 
 // isExactSnapshot reports whether enough snapshots of b are complete, and all of them agree.
-func (p *planner) isExactSnapshot(b unkai.Bucket, bucket *Bucket, awaited int) bool {
+func (p *planner) isExactSnapshot(b kv.Bucket, bucket *Bucket, awaited int) bool {
 	isPreview := p.survivors[0].Buckets == nil // A preview does not read the stores, so it has no digests.
 	complete := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition <= Outdated })
 	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 &&
 		complete+awaited >= p.base.CoveringReplicas(b)
 }
 
-func (b *Bucket) nodes() (out []unkai.NodeID) {
+func (b *Bucket) nodes() (out []kv.NodeID) {
 	for _, c := range b.Copies {
 		out = append(out, c.Node)
 	}
@@ -320,7 +320,7 @@ func (b *Bucket) Bounds() (merged purge.Bounds) {
 }
 
 // Merger returns the survivor that merges bucket b, or 0 if none of its replicas takes part.
-func (p *Plan) Merger(b unkai.Bucket) unkai.NodeID {
+func (p *Plan) Merger(b kv.Bucket) kv.NodeID {
 	copies := p.Buckets[b].Copies
 	for i := range copies {
 		if c := &copies[(int(b)+i)%len(copies)]; c.IsReplica {

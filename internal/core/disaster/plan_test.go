@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/register"
@@ -19,17 +19,17 @@ const buckets = 16
 // newCluster returns a topology in which nodes 1 to n have finished the given steps of their migrations.
 func newCluster(t *testing.T, n, steps int) *topology.Topology {
 	top := topology.New(7, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var ids []unkai.NodeID
-	var all []unkai.Bucket
+	var ids []kv.NodeID
+	var all []kv.Bucket
 	var err error
-	for id := unkai.NodeID(2); int(id) <= n && err == nil; id++ {
+	for id := kv.NodeID(2); int(id) <= n && err == nil; id++ {
 		top, err = top.Join(topology.Node{ID: id, Weight: 1})
 		ids = append(ids, id)
 	}
 	if err == nil {
 		top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1)
 	}
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		all = append(all, b)
 	}
 	for range steps {
@@ -42,7 +42,7 @@ func newCluster(t *testing.T, n, steps int) *topology.Topology {
 }
 
 func newRequest(inventories []disaster.Inventory) *disaster.Request {
-	req := &disaster.Request{Number: 1, ID: 99, Survivors: map[unkai.NodeID]string{}}
+	req := &disaster.Request{Number: 1, ID: 99, Survivors: map[kv.NodeID]string{}}
 	for _, inv := range inventories {
 		req.Survivors[inv.Node] = ""
 	}
@@ -57,7 +57,7 @@ func TestAnySurvivorsCanServe(t *testing.T) {
 		top := newCluster(t, n, rng.IntN(4))
 		var inventories []disaster.Inventory
 		for _, i := range rng.Perm(n)[:1+rng.IntN(n)] {
-			inventories = append(inventories, disaster.Inventory{Node: unkai.NodeID(i + 1), Condition: disaster.Condition(max(0, rng.IntN(7)-3)), Topology: top.Encode()})
+			inventories = append(inventories, disaster.Inventory{Node: kv.NodeID(i + 1), Condition: disaster.Condition(max(0, rng.IntN(7)-3)), Topology: top.Encode()})
 		}
 		req := newRequest(inventories)
 		plan, err := disaster.NewPlan(req, inventories)
@@ -72,7 +72,7 @@ func TestAnySurvivorsCanServe(t *testing.T) {
 				t.Fatalf("the recovered topology has %+v", node)
 			}
 		}
-		for b := range unkai.Bucket(buckets) {
+		for b := range kv.Bucket(buckets) {
 			intact := 0
 			for _, inv := range inventories {
 				if inv.Condition == disaster.Intact && slices.Contains(top.Route(b).CurrentReplicas(), inv.Node) {
@@ -101,7 +101,7 @@ func TestNewestTopologyMayBeOnlyAccepted(t *testing.T) {
 		if err != nil || next.Seal() != nil {
 			t.Fatal(err)
 		}
-		inventories = append(inventories, disaster.Inventory{Node: unkai.NodeID(3 - i), Topology: next.Encode(), Accepted: accepted})
+		inventories = append(inventories, disaster.Inventory{Node: kv.NodeID(3 - i), Topology: next.Encode(), Accepted: accepted})
 		if top, err := disaster.NewestTopology(inventories); err != nil || top.Throttle != next.Throttle {
 			t.Errorf("the topology with ballot %v was not chosen; error %v", accepted, err)
 		}
@@ -109,9 +109,9 @@ func TestNewestTopologyMayBeOnlyAccepted(t *testing.T) {
 }
 
 func TestMissingRecordProvesDelete(t *testing.T) {
-	outdated := disaster.Copy{Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}}
-	purgedUpTo := func(ballot unkai.Ballot, epoch unkai.Epoch) disaster.Copy {
-		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}, MinBallot: ballot,
+	outdated := disaster.Copy{Condition: disaster.Outdated, SeenLaterBy: []kv.NodeID{2}}
+	purgedUpTo := func(ballot kv.Ballot, epoch kv.Epoch) disaster.Copy {
+		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []kv.NodeID{2}, MinBallot: ballot,
 			WitnessUpTo: epoch}
 	}
 	for name, c := range map[string]struct {
@@ -120,7 +120,7 @@ func TestMissingRecordProvesDelete(t *testing.T) {
 		want          bool
 	}{
 		"purged later":               {holder: outdated, other: purgedUpTo(60, 5), want: true},
-		"the holder lost its WAL":    {holder: disaster.Copy{Condition: disaster.Damaged, SeenLaterBy: []unkai.NodeID{2}}, other: purgedUpTo(60, 5)},
+		"the holder lost its WAL":    {holder: disaster.Copy{Condition: disaster.Damaged, SeenLaterBy: []kv.NodeID{2}}, other: purgedUpTo(60, 5)},
 		"the holder never ran again": {holder: disaster.Copy{Condition: disaster.Outdated}, other: purgedUpTo(60, 5)},
 		"absent from a quorum":       {holder: outdated, quorum: 1, want: true},
 		"the holder missed purges": {holder: disaster.Copy{Condition: disaster.Damaged, HasMissedPurges: true},

@@ -3,8 +3,8 @@ package disaster
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 )
@@ -81,7 +81,7 @@ func (c *Copy) isLaterThan(holders []*Copy) bool {
 }
 
 // QuorumOf returns the Quorum of bucket b. After a loss, its replicas may all lack an acknowledged write.
-func QuorumOf(top *topology.Topology, b unkai.Bucket) int {
+func QuorumOf(top *topology.Topology, b kv.Bucket) int {
 	if top.DataLoss.Suspect.Has(b) || top.DataLoss.Lost.Has(b) {
 		return 0
 	}

@@ -12,7 +12,7 @@ import (
 	"math"
 	"math/bits"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 )
 
@@ -33,7 +33,7 @@ func IsSimilar[D Duration](nearest, roundTrip D) bool {
 
 // Nearest returns the candidates whose round trip is similar to the shortest one. The result is
 // empty only if candidates is. It calls roundTrip at most once per candidate.
-func Nearest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip func(unkai.NodeID) D) quorum.Mask {
+func Nearest[D Duration](ids []kv.NodeID, candidates quorum.Mask, roundTrip func(kv.NodeID) D) quorum.Mask {
 	if candidates.Count() <= 1 {
 		return candidates
 	}
@@ -58,7 +58,7 @@ func Nearest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip f
 }
 
 // Farthest returns the longest round trip to any of the candidates.
-func Farthest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip func(unkai.NodeID) D) (longest D) {
+func Farthest[D Duration](ids []kv.NodeID, candidates quorum.Mask, roundTrip func(kv.NodeID) D) (longest D) {
 	for m := candidates; m != 0; m &= m - 1 {
 		longest = max(longest, roundTrip(ids[first(m)]))
 	}
@@ -83,7 +83,7 @@ func PickByHash(candidates quorum.Mask, hash uint64) int {
 // there is none. A replica that picks its successor sends to few peers, so its requests share
 // messages. The load is even if all replicas of a bucket choose this way.
 // The candidates must not include self.
-func PickSuccessor(ids []unkai.NodeID, candidates quorum.Mask, self unkai.NodeID) int {
+func PickSuccessor(ids []kv.NodeID, candidates quorum.Mask, self kv.NodeID) int {
 	next := -1
 	for m := candidates; m != 0; m &= m - 1 {
 		// The differences wrap around, so the successor has the smallest one.

@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 )
 
-func microseconds(trips ...int) func(unkai.NodeID) time.Duration {
-	return func(id unkai.NodeID) time.Duration { return time.Duration(trips[id-1]) * time.Microsecond }
+func microseconds(trips ...int) func(kv.NodeID) time.Duration {
+	return func(id kv.NodeID) time.Duration { return time.Duration(trips[id-1]) * time.Microsecond }
 }
 
-var ids = []unkai.NodeID{1, 2, 3}
+var ids = []kv.NodeID{1, 2, 3}
 
 func TestNearest(t *testing.T) {
 	for _, c := range []struct {
@@ -56,7 +56,7 @@ func TestPickByHashIsEven(t *testing.T) {
 }
 
 func TestPickSuccessorFormsCycle(t *testing.T) {
-	ids := []unkai.NodeID{70, 5, 30}
+	ids := []kv.NodeID{70, 5, 30}
 	for self, want := range []int{1, 2, 0} {
 		if got := PickSuccessor(ids, quorum.FirstN(3)&^quorum.Mask(0).With(self), ids[self]); got != want {
 			t.Errorf("member %d picked %d, want %d", self, got, want)

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -24,7 +24,7 @@ const (
 
 // Status is what a member reports about itself.
 type Status struct {
-	Epoch   unkai.Epoch // the member's epoch when it published this status
+	Epoch   kv.Epoch // the member's epoch when it published this status
 	Serving bool
 	Full    bool // its store rejects writes that need more space
 	// Clients is the approximate number of connected clients.
@@ -51,11 +51,11 @@ func (s Status) needsBroadcast(prev Status) bool {
 
 // Entry is the gossiped state of one member.
 type Entry struct {
-	ID      unkai.NodeID
+	ID      kv.NodeID
 	BootID  uint64 // identifies the member's process
 	Version uint64 // only the member increments it; the highest version wins
 	State   State
-	Accuser unkai.NodeID // the reporting monitor if State is Accused
+	Accuser kv.NodeID // the reporting monitor if State is Accused
 	Status  Status
 }
 
@@ -101,7 +101,7 @@ func (e *Entry) digest() uint64 {
 // message is the format of both requests and responses.
 type message struct {
 	fullSync bool // holds the sender's whole table and requests the entries it lacks
-	epoch    unkai.Epoch
+	epoch    kv.Epoch
 	digest   uint64  // of the sender's whole table
 	entries  []Entry // the sender's own entry comes first
 }
@@ -156,28 +156,28 @@ func (e *Entry) appendTo(b []byte) []byte {
 }
 
 // decodeMessage parses and validates a message. Its first entry must describe the sender as alive.
-func decodeMessage(from unkai.NodeID, b []byte) (m message, err error) {
+func decodeMessage(from kv.NodeID, b []byte) (m message, err error) {
 	r := wire.NewReader(b)
 	flags := r.U8()
 	m.fullSync = flags == 1
-	m.epoch = unkai.Epoch(r.U32())
+	m.epoch = kv.Epoch(r.U32())
 	m.digest = r.U64()
 	if flags > 1 || r.Len() > maxEntries*maxEntrySize {
 		r.Fail()
 	}
 	m.entries = make([]Entry, 0, r.Len()/minEntrySize)
 	for r.Len() > 0 {
-		e := Entry{ID: unkai.NodeID(r.U64()), BootID: r.U64(), Version: r.Uvarint()}
+		e := Entry{ID: kv.NodeID(r.U64()), BootID: r.U64(), Version: r.Uvarint()}
 		bits := r.U8()
 		epoch := r.Uvarint()
 		e.State = State(bits & 3)
 		e.Status = Status{
-			Epoch: unkai.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint(),
+			Epoch: kv.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint(),
 		}
 		e.Status.Addr = Address{Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint()}
 		r.Uvarint() // Unused
 		if e.State == Accused {
-			e.Accuser = unkai.NodeID(r.U64())
+			e.Accuser = kv.NodeID(r.U64())
 		}
 		hasUnknownFlag := bits >= 2*flagFull
 		if hasUnknownFlag || epoch > math.MaxUint32 || !e.isValid() {

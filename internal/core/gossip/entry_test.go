@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func sampleEntries() []Entry {
@@ -98,7 +98,7 @@ func TestEntriesMergeInAnyOrder(t *testing.T) {
 func TestRingInterleavesZones(t *testing.T) {
 	var members []Member
 	for i := range 90 {
-		members = append(members, Member{unkai.NodeID(i + 1), string(rune('a' + i%3))})
+		members = append(members, Member{kv.NodeID(i + 1), string(rune('a' + i%3))})
 	}
 	ring := NewRing(members)
 	slices.Reverse(members)
@@ -155,10 +155,10 @@ func TestStatusNeedsBroadcast(t *testing.T) {
 func TestJoinChangesFewNeighbours(t *testing.T) {
 	var members []Member
 	for i := range 256 {
-		members = append(members, Member{unkai.NodeID(i + 1), string(rune('a' + i%3))})
+		members = append(members, Member{kv.NodeID(i + 1), string(rune('a' + i%3))})
 	}
-	next := func(members []Member) map[unkai.NodeID]unkai.NodeID {
-		out, ring := map[unkai.NodeID]unkai.NodeID{}, NewRing(members)
+	next := func(members []Member) map[kv.NodeID]kv.NodeID {
+		out, ring := map[kv.NodeID]kv.NodeID{}, NewRing(members)
 		for i, m := range ring {
 			out[m.ID] = ring[(i+1)%len(ring)].ID
 		}
@@ -166,7 +166,7 @@ func TestJoinChangesFewNeighbours(t *testing.T) {
 	}
 	changed, prev := 0, next(members)
 	for i := range 20 {
-		for id, n := range next(append(members[:256:256], Member{unkai.NodeID(1000 + i), "a"})) {
+		for id, n := range next(append(members[:256:256], Member{kv.NodeID(1000 + i), "a"})) {
 			if before, ok := prev[id]; ok && before != n {
 				changed++
 			}

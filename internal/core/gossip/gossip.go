@@ -15,7 +15,7 @@ import (
 	"maps"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -71,13 +71,13 @@ const (
 // Message is a request for the caller to send. The caller passes the outcome to HandleResponse,
 // HandleRejection or HandleFailure.
 type Message struct {
-	To   unkai.NodeID
+	To   kv.NodeID
 	Body []byte
 }
 
 // Config identifies the local member.
 type Config struct {
-	Self   unkai.NodeID
+	Self   kv.NodeID
 	BootID uint64 // identifies this process
 	// InitialVersion should exceed the versions that earlier processes used. A timestamp works
 	// well.
@@ -88,15 +88,15 @@ type Config struct {
 // Gossip is one member's protocol state. It is not safe for concurrent use.
 type Gossip struct {
 	cfg       Config
-	epoch     unkai.Epoch // of the topology that lists the members
+	epoch     kv.Epoch // of the topology that lists the members
 	self      *member
-	ring      []*member                // the other members, starting with this one's successor
-	members   map[unkai.NodeID]*member // includes self
-	digest    uint64                   // XOR of the digests of all entries
-	updates   []*member                // those with broadcasts left, and the suspects
-	early     map[unkai.NodeID]Entry   // entries of nodes that may be members in a newer topology
-	changed   []*member                // since the last DrainChanges
-	newerPeer unkai.NodeID             // see PopNewerPeer
+	ring      []*member             // the other members, starting with this one's successor
+	members   map[kv.NodeID]*member // includes self
+	digest    uint64                // XOR of the digests of all entries
+	updates   []*member             // those with broadcasts left, and the suspects
+	early     map[kv.NodeID]Entry   // entries of nodes that may be members in a newer topology
+	changed   []*member             // since the last DrainChanges
+	newerPeer kv.NodeID             // see PopNewerPeer
 
 	fullSyncs int // number of full syncs that this member has started
 
@@ -136,7 +136,7 @@ func (m *member) resetTimeouts(now int64) {
 
 // New returns a Gossip that knows no other members.
 func New(cfg Config) *Gossip {
-	g := &Gossip{cfg: cfg, timeoutFactor: 1, members: map[unkai.NodeID]*member{}, early: map[unkai.NodeID]Entry{}}
+	g := &Gossip{cfg: cfg, timeoutFactor: 1, members: map[kv.NodeID]*member{}, early: map[kv.NodeID]Entry{}}
 	g.self = &member{ID: cfg.Self, BootID: cfg.BootID, Version: max(cfg.InitialVersion, 1)}
 	g.members[cfg.Self] = g.self
 	g.digest = g.self.digest()
@@ -144,9 +144,9 @@ func New(cfg Config) *Gossip {
 }
 
 // SetMembers sets the members to those of the topology with the given epoch.
-func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
+func (g *Gossip) SetMembers(now int64, ring Ring, epoch kv.Epoch) {
 	g.epoch, g.targetsStale = epoch, true
-	members := make(map[unkai.NodeID]*member, len(ring)+1)
+	members := make(map[kv.NodeID]*member, len(ring)+1)
 	members[g.cfg.Self] = g.self
 	all, at := make([]*member, 0, len(ring)), 0
 	for _, n := range ring {
@@ -256,8 +256,8 @@ func (g *Gossip) DrainChanges() (out []Entry) {
 }
 
 // Targets returns the members to which this member regularly sends messages.
-func (g *Gossip) Targets() []unkai.NodeID {
-	out := make([]unkai.NodeID, len(g.targets))
+func (g *Gossip) Targets() []kv.NodeID {
+	out := make([]kv.NodeID, len(g.targets))
 	for i, m := range g.targets {
 		out[i] = m.ID
 	}
@@ -265,7 +265,7 @@ func (g *Gossip) Targets() []unkai.NodeID {
 }
 
 // PopNewerPeer returns a member that has reported a newer epoch since the last call, or 0.
-func (g *Gossip) PopNewerPeer() unkai.NodeID {
+func (g *Gossip) PopNewerPeer() kv.NodeID {
 	id := g.newerPeer
 	g.newerPeer = 0
 	return id
@@ -273,7 +273,7 @@ func (g *Gossip) PopNewerPeer() unkai.NodeID {
 
 // HandleRequest processes a request and returns the response. The response corrects the sender's
 // outdated entries. In a full sync it also holds the entries that the sender lacks.
-func (g *Gossip) HandleRequest(now int64, from unkai.NodeID, body []byte) ([]byte, error) {
+func (g *Gossip) HandleRequest(now int64, from kv.NodeID, body []byte) ([]byte, error) {
 	req, err := decodeMessage(from, body)
 	if err != nil {
 		return nil, err
@@ -283,7 +283,7 @@ func (g *Gossip) HandleRequest(now int64, from unkai.NodeID, body []byte) ([]byt
 	if m == nil {
 		return resp.encode(), nil
 	}
-	received := make(map[unkai.NodeID]bool, len(req.entries))
+	received := make(map[kv.NodeID]bool, len(req.entries))
 	for _, e := range req.entries {
 		received[e.ID] = true
 		if known := g.members[e.ID]; known != nil && known != g.self && known.Entry != e {
@@ -301,7 +301,7 @@ func (g *Gossip) HandleRequest(now int64, from unkai.NodeID, body []byte) ([]byt
 }
 
 // HandleResponse processes the response to a Message.
-func (g *Gossip) HandleResponse(now int64, from unkai.NodeID, body []byte) error {
+func (g *Gossip) HandleResponse(now int64, from kv.NodeID, body []byte) error {
 	resp, err := decodeMessage(from, body)
 	if err == nil {
 		g.mergeMessage(now, from, &resp)
@@ -311,7 +311,7 @@ func (g *Gossip) HandleResponse(now int64, from unkai.NodeID, body []byte) error
 
 // HandleFailure records that a Message got no response. lost is true if there was no connection. A
 // timeout needs no action, because silenceTimeout covers it.
-func (g *Gossip) HandleFailure(now int64, to unkai.NodeID, lost bool) {
+func (g *Gossip) HandleFailure(now int64, to kv.NodeID, lost bool) {
 	if m := g.members[to]; m != nil && lost && m.disconnectedAt == 0 {
 		m.disconnectedAt = now
 	}
@@ -319,7 +319,7 @@ func (g *Gossip) HandleFailure(now int64, to unkai.NodeID, lost bool) {
 
 // HandleRejection records that a node rejected a Message because it is starting or stopping. A
 // rejection is a sign of life.
-func (g *Gossip) HandleRejection(now int64, from unkai.NodeID) {
+func (g *Gossip) HandleRejection(now int64, from kv.NodeID) {
 	if m := g.members[from]; m != nil {
 		m.resetTimeouts(now)
 	}
@@ -327,7 +327,7 @@ func (g *Gossip) HandleRejection(now int64, from unkai.NodeID) {
 
 // mergeMessage merges a message's entries and returns the sender. It ignores the message and
 // returns nil if the sender is not another member.
-func (g *Gossip) mergeMessage(now int64, from unkai.NodeID, msg *message) *member {
+func (g *Gossip) mergeMessage(now int64, from kv.NodeID, msg *message) *member {
 	m := g.members[from]
 	if m == nil || m == g.self {
 		return nil

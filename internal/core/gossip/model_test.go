@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/test/testenv"
 )
@@ -22,7 +22,7 @@ type model struct {
 	count          uint64
 	ring           Ring
 	nodes          []*process
-	byID           map[unkai.NodeID]*process
+	byID           map[kv.NodeID]*process
 	lossPercent    int
 	isPartitioned  func(a, b *process) bool
 	trace          uint64
@@ -34,7 +34,7 @@ type model struct {
 // process is a simulated member.
 type process struct {
 	g        *Gossip
-	id       unkai.NodeID
+	id       kv.NodeID
 	number   int
 	zone     int
 	boots    uint64
@@ -70,10 +70,10 @@ func (req *events) Pop() any {
 // newModel returns a cluster of n members. They already know each other unless cold is set.
 func newModel(t testing.TB, seed uint64, n, zones int, cold bool) *model {
 	t.Helper()
-	m := &model{t: t, rng: rand.New(rand.NewPCG(seed, 18)), now: 1000, byID: map[unkai.NodeID]*process{}}
+	m := &model{t: t, rng: rand.New(rand.NewPCG(seed, 18)), now: 1000, byID: map[kv.NodeID]*process{}}
 	var members []Member
 	for i := range n {
-		p := &process{id: unkai.NodeID(m.rng.Uint64() | 1), number: i, zone: i % zones, slowdown: 1}
+		p := &process{id: kv.NodeID(m.rng.Uint64() | 1), number: i, zone: i % zones, slowdown: 1}
 		m.nodes, m.byID[p.id] = append(m.nodes, p), p
 		members = append(members, Member{p.id, fmt.Sprint("zone", p.zone)})
 	}

@@ -5,13 +5,13 @@ import (
 	"math/bits"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
 // Member is a node of the topology.
 type Member struct {
-	ID   unkai.NodeID
+	ID   kv.NodeID
 	Zone string
 }
 

@@ -1,7 +1,7 @@
 // Package groupcmd defines the effect of an operation on the record of a group, as package command does for
 // the item of a single key. Package hashtag defines groups.
 //
-// An operation addresses either one member (unkai.Op.Member) or the whole group (unkai.Op.WholeGroup). A delete of
+// An operation addresses either one member (kv.Op.Member) or the whole group (kv.Op.WholeGroup). A delete of
 // the whole group can be restricted to a list of members (NewMemberDelete).
 //
 // The layout is the mapping of keys to groups (layout.go).
@@ -21,9 +21,9 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -35,7 +35,7 @@ var (
 
 // Handles reports whether Env.Apply must apply op in place of package command. It includes the operations
 // that should have addressed a group, which Apply rejects.
-func Handles(top *topology.View, op *unkai.Op) bool {
+func Handles(top *topology.View, op *kv.Op) bool {
 	// A background operation expires or evicts a whole record, whatever it holds.
 	return op.UsesGroup() || (top.HasHashTags() && !op.Background && top.IsGrouped(op.Key))
 }
@@ -62,7 +62,7 @@ type Effect struct {
 
 // Apply applies op to a record, which is the zero Item if it is absent. It may append the new value to
 // scratch, and returns the buffer for reuse. It does not modify the bytes of the old value.
-func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+func (env *Env) Apply(record *kv.Item, op *kv.Op, res *kv.Result, scratch []byte) (Effect, []byte) {
 	a := application{Env: env, record: record, scratch: scratch}
 	err := env.checkLayout(op)
 	if err == nil {
@@ -72,22 +72,22 @@ func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scrat
 	case err != nil:
 	case !op.WholeGroup:
 		err = a.applyToMember(op, res)
-	case op.Kind == unkai.Program:
+	case op.Kind == kv.Program:
 		err = a.runProgram(op, res)
-	case op.Kind == unkai.Delete && len(op.Value) > 0:
+	case op.Kind == kv.Delete && len(op.Value) > 0:
 		err = a.deleteMembers(op, res)
 	default:
 		err = a.applyToWhole(op, res)
 	}
 	if err != nil {
-		*res = unkai.Result{Status: unkai.Failed, Err: err}
+		*res = kv.Result{Status: kv.Failed, Err: err}
 	}
 	// Every change rewrites the record's value, even a touch.
 	effect := command.Effect{Changed: a.isChanged, Replaced: a.isChanged}
 	return Effect{Effect: effect, KeepsMemberValues: !a.hasNewValue}, a.scratch
 }
 
-func (env *Env) checkLayout(op *unkai.Op) error {
+func (env *Env) checkLayout(op *kv.Op) error {
 	switch {
 	case op.Member != "":
 		return env.checkMember(op.Key, []byte(op.Member), !command.IsReadOnly(op))
@@ -113,7 +113,7 @@ func (env *Env) checkMember(name, key []byte, isWrite bool) error {
 // application is the state of one call of Apply.
 type application struct {
 	*Env
-	record      *unkai.Item
+	record      *kv.Item
 	group       hashtag.Group // The members of record
 	isChanged   bool
 	hasNewValue bool // A member is new or overwritten
@@ -123,11 +123,11 @@ type application struct {
 // loadGroup decodes the record, and removes what has expired.
 // A record that has expired, or was deleted since a loss of data, passes that delete on to the group that replaces it.
 // The exception is an expiration that the merge of a backup finds first.
-func (a *application) loadGroup(op *unkai.Op) (err error) {
+func (a *application) loadGroup(op *kv.Op) (err error) {
 	isExpirationDelete := !a.IsMergeOfUnchangedKey(op)
 	// An expired record may be an ordinary item from before the namespace had hash tags.
 	if a.record.Exists() && a.record.Expiry != 0 && a.record.Expiry <= a.Now {
-		*a.record = unkai.Item{}
+		*a.record = kv.Item{}
 		a.isChanged = true
 	}
 	if !a.record.Exists() {
@@ -157,12 +157,12 @@ func (a *application) recordDelete() {
 func (a *application) storeGroup() {
 	a.isChanged = true
 	if len(a.group.Members) == 0 {
-		*a.record = unkai.Item{}
+		*a.record = kv.Item{}
 		return
 	}
 	start := len(a.scratch)
 	a.scratch = a.group.Append(a.scratch)
-	*a.record = unkai.Item{
+	*a.record = kv.Item{
 		Value:  slices.Clip(a.scratch[start:]),
 		Flags:  hashtag.Flags,
 		Expiry: a.group.Expiry(),
@@ -171,7 +171,7 @@ func (a *application) storeGroup() {
 }
 
 // applyToMember applies an operation to one key as if that key had its own record.
-func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
+func (a *application) applyToMember(op *kv.Op, res *kv.Result) error {
 	key := []byte(op.Member)
 	item := a.group.Get(key)
 	env := a.Env.Env
@@ -182,7 +182,7 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 	own.Key = key
 	own.Member = ""
 	var effect command.Effect
-	if op.Kind == unkai.Program {
+	if op.Kind == kv.Program {
 		effect, a.scratch = env.ApplyProgram(a.Programs, &item, &own, res, a.scratch)
 	} else {
 		effect, a.scratch = env.ApplyInPlace(&item, &own, res, a.scratch)
@@ -191,7 +191,7 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 		return nil
 	}
 	if item.Exists() {
-		if op.Kind == unkai.Program {
+		if op.Kind == kv.Program {
 			a.compareMember(&a.group, key, &item)
 		} else if !effect.KeepsValue(op) {
 			a.hasNewValue = true
@@ -210,7 +210,7 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 
 // compareMember records whether a stored member is an overwrite. Programs and writes of the whole group also store
 // a member to change its TTL.
-func (a *application) compareMember(old *hashtag.Group, key []byte, stored *unkai.Item) {
+func (a *application) compareMember(old *hashtag.Group, key []byte, stored *kv.Item) {
 	item := old.Get(key)
 	changesOnlyTTL := item.Exists() && item.Expiry != stored.Expiry && bytes.Equal(item.Value, stored.Value)
 	if !changesOnlyTTL {
@@ -223,9 +223,9 @@ func (a *application) fits() bool {
 }
 
 // runProgram runs a program on the whole group, and applies its write.
-func (a *application) runProgram(op *unkai.Op, res *unkai.Result) error {
+func (a *application) runProgram(op *kv.Op, res *kv.Result) error {
 	if a.Programs == nil {
-		*res = unkai.Result{Status: unkai.CannotRun}
+		*res = kv.Result{Status: kv.CannotRun}
 		return nil
 	}
 	output, write, hasWrite := a.Programs.Run(op, *a.record, a.Budget)
@@ -240,7 +240,7 @@ func (a *application) runProgram(op *unkai.Op, res *unkai.Result) error {
 }
 
 // applyToWhole reads, replaces or deletes the record. Its conditions refer to the record's CAS unique.
-func (a *application) applyToWhole(op *unkai.Op, res *unkai.Result) (err error) {
+func (a *application) applyToWhole(op *kv.Op, res *kv.Result) (err error) {
 	next := *a.record
 	unlimited := *op
 	unlimited.Limits = nil // A maximum TTL applies to the changed members, not to the record
@@ -267,7 +267,7 @@ func (a *application) applyToWhole(op *unkai.Op, res *unkai.Result) (err error) 
 
 // admitChanges checks the group that op stores in place of old, and completes its changed members.
 // A changed member arrives with the CAS unique 0, so Item.Exists is true for the unchanged members.
-func (a *application) admitChanges(op *unkai.Op, old *hashtag.Group) error {
+func (a *application) admitChanges(op *kv.Op, old *hashtag.Group) error {
 	for i := range a.group.Members {
 		m := &a.group.Members[i]
 		if m.Item.Exists() {

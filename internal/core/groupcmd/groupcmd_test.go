@@ -7,9 +7,9 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -20,7 +20,7 @@ type fixture struct {
 	t      *testing.T
 	top    *topology.Topology
 	env    command.Env
-	record unkai.Item
+	record kv.Item
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -48,7 +48,7 @@ func (f *fixture) commitChange() {
 }
 
 // apply applies op to the group's record, unless op has another key.
-func (f *fixture) apply(op unkai.Op) (res unkai.Result, isChanged bool) {
+func (f *fixture) apply(op kv.Op) (res kv.Result, isChanged bool) {
 	if op.Key == nil {
 		op.Key = []byte(groupName)
 	}
@@ -65,7 +65,7 @@ func (f *fixture) apply(op unkai.Op) (res unkai.Result, isChanged bool) {
 	return res, effect.Changed
 }
 
-func (f *fixture) expect(op unkai.Op, status unkai.Status, err error) unkai.Result {
+func (f *fixture) expect(op kv.Op, status kv.Status, err error) kv.Result {
 	f.t.Helper()
 	res, _ := f.apply(op)
 	if res.Status != status || !errors.Is(res.Err, err) {
@@ -78,13 +78,13 @@ func (f *fixture) expect(op unkai.Op, status unkai.Status, err error) unkai.Resu
 func TestMembersBehaveLikeKeys(t *testing.T) {
 	f, r := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	maybe := func() bool { return r.IntN(4) == 0 }
-	model := map[string]unkai.Item{}
+	model := map[string]kv.Item{}
 	for range 20_000 {
 		f.env.Now += r.Int64N(3)
 		key := "a:{t}" + string(rune('a'+r.IntN(3)))
 		item := model[key]
-		op := unkai.Op{
-			Kind: unkai.Kind(r.IntN(int(unkai.Kinds))), Key: []byte(key), Value: []byte{byte('0' + r.IntN(12))}, Flags: r.Uint32N(3), Delta: 7,
+		op := kv.Op{
+			Kind: kv.Kind(r.IntN(int(kv.Kinds))), Key: []byte(key), Value: []byte{byte('0' + r.IntN(12))}, Flags: r.Uint32N(3), Delta: 7,
 			Compare: maybe(), CAS: item.CAS + r.Uint64N(2), Retouch: maybe(), Vivify: maybe(), Invalidate: maybe(), Meta: maybe(),
 		}
 		if !maybe() {
@@ -94,7 +94,7 @@ func TestMembersBehaveLikeKeys(t *testing.T) {
 		member.Key, member.Member = nil, key
 		got, _ := f.apply(member)
 
-		var want unkai.Result
+		var want kv.Result
 		f.env.ApplyInPlace(&item, &op, &want, nil)
 		model[key] = item
 		got.ExpiryBefore, want.ExpiryBefore = 0, 0 // An operation on another member may have removed an expired item
@@ -108,15 +108,15 @@ func TestMembersBehaveLikeKeys(t *testing.T) {
 
 func TestExpirationIsFinal(t *testing.T) {
 	f := newFixture(t)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}short", Expiry: 1010}, unkai.OK, nil)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}long", Expiry: 1020}, unkai.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}short", Expiry: 1010}, kv.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}long", Expiry: 1020}, kv.OK, nil)
 	f.env.Now = 1010
-	if res, isChanged := f.apply(unkai.Op{Member: "a:{t}short"}); res.Status != unkai.Miss || !isChanged || f.record.Expiry != 1020 {
+	if res, isChanged := f.apply(kv.Op{Member: "a:{t}short"}); res.Status != kv.Miss || !isChanged || f.record.Expiry != 1020 {
 		t.Errorf("got %+v, changed %t, and the record %+v", res, isChanged, f.record)
 	}
 	f.env.Now = 1000 // Another coordinator's clock
-	f.expect(unkai.Op{Member: "a:{t}short"}, unkai.Miss, nil)
-	f.expect(unkai.Op{Kind: unkai.Delete, Member: "a:{t}long"}, unkai.OK, nil)
+	f.expect(kv.Op{Member: "a:{t}short"}, kv.Miss, nil)
+	f.expect(kv.Op{Kind: kv.Delete, Member: "a:{t}long"}, kv.OK, nil)
 	if f.record.Exists() {
 		t.Errorf("an empty group has the record %+v", f.record)
 	}
@@ -124,34 +124,34 @@ func TestExpirationIsFinal(t *testing.T) {
 
 func TestFullGroupOnlyShrinks(t *testing.T) {
 	f := newFixture(t)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1", Value: make([]byte, 600)}, unkai.OK, nil)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}2", Value: make([]byte, 600)}, unkai.Failed, hashtag.ErrTooLarge)
-	f.expect(unkai.Op{Member: "a:{t}2"}, unkai.Miss, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}1", Value: make([]byte, 600)}, kv.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}2", Value: make([]byte, 600)}, kv.Failed, hashtag.ErrTooLarge)
+	f.expect(kv.Op{Member: "a:{t}2"}, kv.Miss, nil)
 	f.env.MaxValueLen = 100
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1", Value: make([]byte, 500)}, unkai.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}1", Value: make([]byte, 500)}, kv.OK, nil)
 }
 
 func TestSenderWithAnotherTopologyIsRejected(t *testing.T) {
 	f := newFixture(t)
-	f.expect(unkai.Op{Key: []byte("a:{t}k")}, unkai.Failed, ErrLayoutChanged)
-	f.expect(unkai.Op{Kind: unkai.Set}, unkai.Failed, ErrLayoutChanged) // A client's key that looks like the name
+	f.expect(kv.Op{Key: []byte("a:{t}k")}, kv.Failed, ErrLayoutChanged)
+	f.expect(kv.Op{Kind: kv.Set}, kv.Failed, ErrLayoutChanged) // A client's key that looks like the name
 
 	f.startChange("a:n", false)
 	var whole hashtag.Group
-	whole.Put([]byte("a:n{t}"), unkai.Item{})
-	replace := unkai.Op{Kind: unkai.Set, WholeGroup: true, Flags: hashtag.Flags, Value: whole.Append(nil)}
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}k"}, unkai.OK, nil)
-	f.expect(unkai.Op{Member: "a:n{t}"}, unkai.Miss, nil)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:n{t}"}, unkai.Failed, errLayoutChanging)
-	f.expect(replace, unkai.Failed, errLayoutChanging)
+	whole.Put([]byte("a:n{t}"), kv.Item{})
+	replace := kv.Op{Kind: kv.Set, WholeGroup: true, Flags: hashtag.Flags, Value: whole.Append(nil)}
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}k"}, kv.OK, nil)
+	f.expect(kv.Op{Member: "a:n{t}"}, kv.Miss, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:n{t}"}, kv.Failed, errLayoutChanging)
+	f.expect(replace, kv.Failed, errLayoutChanging)
 	f.commitChange()
-	f.expect(unkai.Op{Member: "a:n{t}"}, unkai.Failed, ErrLayoutChanged)
-	f.expect(replace, unkai.Failed, ErrLayoutChanged)
+	f.expect(kv.Op{Member: "a:n{t}"}, kv.Failed, ErrLayoutChanged)
+	f.expect(replace, kv.Failed, ErrLayoutChanged)
 
 	f.startChange("a:", false)
 	f.commitChange()
-	f.expect(unkai.Op{Member: "a:{t}k"}, unkai.Failed, ErrLayoutChanged)
-	f.expect(unkai.Op{WholeGroup: true}, unkai.Failed, ErrLayoutChanged)
+	f.expect(kv.Op{Member: "a:{t}k"}, kv.Failed, ErrLayoutChanged)
+	f.expect(kv.Op{WholeGroup: true}, kv.Failed, ErrLayoutChanged)
 }
 
 // The merge of a backup adds the members one by one, but must not undo a client's delete.
@@ -159,48 +159,48 @@ func TestMergeAfterLossOfData(t *testing.T) {
 	f := newFixture(t)
 	f.top.DataLoss.Epoch = f.top.Epoch
 	f.env.RecordsDeletes = true
-	restore := func(key string) unkai.Op { return unkai.Op{Kind: unkai.Add, Member: key, UnlessDeleted: true} }
-	f.expect(restore("a:{t}1"), unkai.OK, nil)
+	restore := func(key string) kv.Op { return kv.Op{Kind: kv.Add, Member: key, UnlessDeleted: true} }
+	f.expect(restore("a:{t}1"), kv.OK, nil)
 	f.env.ChangedSinceLoss = true
-	f.expect(restore("a:{t}2"), unkai.OK, nil)
-	f.expect(unkai.Op{Kind: unkai.Delete, Member: "a:{t}3"}, unkai.Miss, nil)
-	f.expect(restore("a:{t}3"), unkai.Miss, nil)
+	f.expect(restore("a:{t}2"), kv.OK, nil)
+	f.expect(kv.Op{Kind: kv.Delete, Member: "a:{t}3"}, kv.Miss, nil)
+	f.expect(restore("a:{t}3"), kv.Miss, nil)
 
-	f.record = unkai.Item{} // A tombstone from after the loss
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1"}, unkai.OK, nil)
-	f.expect(restore("a:{t}2"), unkai.Miss, nil)
+	f.record = kv.Item{} // A tombstone from after the loss
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}1"}, kv.OK, nil)
+	f.expect(restore("a:{t}2"), kv.Miss, nil)
 }
 
 // A client may have shortened the TTL since the loss, so the merge must not restore the member. A miss makes
 // the merge report the key, and exit with 1.
 func TestMergeReportsGroupWithExpiredMember(t *testing.T) {
 	f := newFixture(t)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}short", Expiry: 1010}, unkai.OK, nil)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}long"}, unkai.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}short", Expiry: 1010}, kv.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}long"}, kv.OK, nil)
 	f.top.DataLoss.Epoch = f.top.Epoch
 	f.env.RecordsDeletes = true
 	f.env.Now = 1010
-	f.expect(unkai.Op{Member: "a:{t}long"}, unkai.OK, nil)
-	f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}short", UnlessDeleted: true}, unkai.Miss, nil)
-	f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}lost", UnlessDeleted: true}, unkai.Miss, nil)
+	f.expect(kv.Op{Member: "a:{t}long"}, kv.OK, nil)
+	f.expect(kv.Op{Kind: kv.Add, Member: "a:{t}short", UnlessDeleted: true}, kv.Miss, nil)
+	f.expect(kv.Op{Kind: kv.Add, Member: "a:{t}lost", UnlessDeleted: true}, kv.Miss, nil)
 }
 
 // A TTL in a record from before the loss is not a client's delete, so the merge restores the member.
 func TestMergeRestoresMemberThatExpiresAfterLoss(t *testing.T) {
 	for name, otherExpiry := range map[string]int64{"the group remains": 0, "the group expires": 1010} {
-		for _, kind := range []unkai.Kind{unkai.Add, unkai.Set} {
-			for isRewritten, want := range map[bool]unkai.Status{false: unkai.OK, true: unkai.Miss} {
+		for _, kind := range []kv.Kind{kv.Add, kv.Set} {
+			for isRewritten, want := range map[bool]kv.Status{false: kv.OK, true: kv.Miss} {
 				t.Run(name, func(t *testing.T) {
 					f := newFixture(t)
-					old := f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}short", Expiry: 1010}, unkai.OK, nil)
-					f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}other", Expiry: otherExpiry}, unkai.OK, nil)
+					old := f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}short", Expiry: 1010}, kv.OK, nil)
+					f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}other", Expiry: otherExpiry}, kv.OK, nil)
 					f.top.DataLoss.Epoch = f.top.Epoch
 					f.env.RecordsDeletes, f.env.ChangedSinceLoss, f.env.Now = true, isRewritten, 1010
-					restore := unkai.Op{Kind: kind, Member: "a:{t}short", UnlessDeleted: true}
-					restore.Compare, restore.CAS = kind == unkai.Set, old.Item.CAS
+					restore := kv.Op{Kind: kind, Member: "a:{t}short", UnlessDeleted: true}
+					restore.Compare, restore.CAS = kind == kv.Set, old.Item.CAS
 					f.expect(restore, want, nil)
 					f.env.ChangedSinceLoss = true
-					f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}lost", UnlessDeleted: true}, want, nil)
+					f.expect(kv.Op{Kind: kv.Add, Member: "a:{t}lost", UnlessDeleted: true}, want, nil)
 				})
 			}
 		}
@@ -209,20 +209,20 @@ func TestMergeRestoresMemberThatExpiresAfterLoss(t *testing.T) {
 
 func TestDeleteOfListedMembers(t *testing.T) {
 	f := newFixture(t)
-	newDelete := func(keys ...string) unkai.Op {
-		var listed []unkai.Listed
+	newDelete := func(keys ...string) kv.Op {
+		var listed []kv.Listed
 		for _, key := range keys {
-			listed = append(listed, unkai.Listed{Key: []byte(key)})
+			listed = append(listed, kv.Listed{Key: []byte(key)})
 		}
 		return NewMemberDelete([]byte(groupName), listed)
 	}
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1"}, unkai.OK, nil)
-	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}2"}, unkai.OK, nil)
-	f.expect(newDelete(), unkai.OK, nil)
-	f.expect(newDelete("a:{t}2", "a:{other}2"), unkai.Failed, ErrLayoutChanged)
-	if res := f.expect(newDelete("a:{t}1", "a:{t}3"), unkai.OK, nil); res.Number != 1 {
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}1"}, kv.OK, nil)
+	f.expect(kv.Op{Kind: kv.Set, Member: "a:{t}2"}, kv.OK, nil)
+	f.expect(newDelete(), kv.OK, nil)
+	f.expect(newDelete("a:{t}2", "a:{other}2"), kv.Failed, ErrLayoutChanged)
+	if res := f.expect(newDelete("a:{t}1", "a:{t}3"), kv.OK, nil); res.Number != 1 {
 		t.Errorf("deleted %d members, want 1", res.Number)
 	}
-	f.expect(unkai.Op{Member: "a:{t}1"}, unkai.Miss, nil)
-	f.expect(unkai.Op{Member: "a:{t}2"}, unkai.OK, nil)
+	f.expect(kv.Op{Member: "a:{t}1"}, kv.Miss, nil)
+	f.expect(kv.Op{Member: "a:{t}2"}, kv.OK, nil)
 }

@@ -5,7 +5,7 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -38,8 +38,8 @@ func LayoutDigest(top *topology.View, name []byte) uint64 {
 // CheckSenderLayout returns ErrLayoutChanged if op, which addresses a whole group, has a LayoutDigest that differs
 // from that of top. Programs and listings have none: the coordinator resolves the keys of a program, and a listing
 // uses only the members that it finds.
-func CheckSenderLayout(top *topology.View, op *unkai.Op) error {
-	if op.Kind != unkai.Program && op.Delta != 0 && op.Delta != LayoutDigest(top, op.Key) {
+func CheckSenderLayout(top *topology.View, op *kv.Op) error {
+	if op.Kind != kv.Program && op.Delta != 0 && op.Delta != LayoutDigest(top, op.Key) {
 		return ErrLayoutChanged
 	}
 	return nil

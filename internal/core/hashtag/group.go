@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -24,7 +24,7 @@ const (
 	memberOverhead = 1 + 1 + 8 + 4 + 8 + 4
 )
 
-// The bits of a member. They hold [unkai.Item.Stale] and [unkai.Item.Won].
+// The bits of a member. They hold [kv.Item.Stale] and [kv.Item.Won].
 const (
 	bitStale = 1 << iota
 	bitWon
@@ -47,7 +47,7 @@ type Member struct {
 	Key []byte
 	// Item has a raw value. In a group that replaces a record, a CAS unique of 0 marks a changed member. The
 	// coordinator assigns the unique.
-	Item unkai.Item
+	Item kv.Item
 }
 
 // MemberSize returns the number of bytes that a member adds to its group.
@@ -62,17 +62,17 @@ type Group struct {
 	Members []Member
 	// LossEpoch is the cluster's topology.DataLoss.Epoch if a member may have been deleted since that loss
 	// of data. It replaces the members' tombstones, which keep the merge of a backup from undoing deletes.
-	LossEpoch unkai.Epoch
+	LossEpoch kv.Epoch
 }
 
 // Decode returns the group in a record. Its keys and values alias the record's value.
-func Decode(record *unkai.Item) (Group, error) {
+func Decode(record *kv.Item) (Group, error) {
 	const usualMembers = 4
 	r := wire.NewReader(record.Value)
 	if record.Flags != Flags || r.U8() != format {
 		return Group{}, ErrMalformed
 	}
-	g := Group{LossEpoch: unkai.Epoch(r.U32()), Members: make([]Member, 0, usualMembers)}
+	g := Group{LossEpoch: kv.Epoch(r.U32()), Members: make([]Member, 0, usualMembers)}
 	var previous []byte
 	for r.Len() > 0 {
 		m := readMember(r)
@@ -146,15 +146,15 @@ func (g *Group) search(key []byte) (position int, found bool) {
 }
 
 // Get returns the item of a key, or the zero Item if the key is not a member.
-func (g *Group) Get(key []byte) unkai.Item {
+func (g *Group) Get(key []byte) kv.Item {
 	if i, found := g.search(key); found {
 		return g.Members[i].Item
 	}
-	return unkai.Item{}
+	return kv.Item{}
 }
 
 // Put adds or replaces a member.
-func (g *Group) Put(key []byte, item unkai.Item) {
+func (g *Group) Put(key []byte, item kv.Item) {
 	if i, found := g.search(key); found {
 		g.Members[i].Item = item
 	} else {

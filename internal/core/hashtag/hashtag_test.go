@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestTagFollowsRedisCluster(t *testing.T) {
@@ -49,21 +49,21 @@ func TestGroupName(t *testing.T) {
 }
 
 func TestLongKeysHaveDistinctValidNames(t *testing.T) {
-	stem := strings.Repeat("k", unkai.MaxKeyLen-1)
+	stem := strings.Repeat("k", kv.MaxKeyLen-1)
 	a, b := GroupName([]byte(stem+"a"), MaxPrefixLen), GroupName([]byte(stem+"b"), MaxPrefixLen)
-	if len(a) > unkai.MaxKeyLen || bytes.Equal(a, b) || !IsGroupName(a, MaxPrefixLen) {
+	if len(a) > kv.MaxKeyLen || bytes.Equal(a, b) || !IsGroupName(a, MaxPrefixLen) {
 		t.Errorf("got %q and %q", a, b)
 	}
 }
 
 func TestRecordExpiresWithItsLastMember(t *testing.T) {
 	var g Group
-	g.Put([]byte("b"), unkai.Item{CAS: 1, Expiry: 30})
-	g.Put([]byte("a"), unkai.Item{CAS: 1, Expiry: 10})
+	g.Put([]byte("b"), kv.Item{CAS: 1, Expiry: 30})
+	g.Put([]byte("a"), kv.Item{CAS: 1, Expiry: 10})
 	if g.Expiry() != 30 {
 		t.Errorf("got %d, want 30", g.Expiry())
 	}
-	g.Put([]byte("c"), unkai.Item{CAS: 1})
+	g.Put([]byte("c"), kv.Item{CAS: 1})
 	if g.Expiry() != 0 {
 		t.Errorf("a group with a permanent member expires at %d", g.Expiry())
 	}
@@ -74,7 +74,7 @@ func TestRecordExpiresWithItsLastMember(t *testing.T) {
 
 func TestValueFormat(t *testing.T) {
 	g := Group{LossEpoch: 7}
-	g.Put([]byte("k"), unkai.Item{Value: []byte("v"), Flags: 3, Expiry: 4, CAS: 2, Won: true})
+	g.Put([]byte("k"), kv.Item{Value: []byte("v"), Flags: 3, Expiry: 4, CAS: 2, Won: true})
 	const want = "\x01\x07\x00\x00\x00" + "\x01k\x02" + "\x02\x00\x00\x00\x00\x00\x00\x00" + "\x03\x00\x00\x00" +
 		"\x04\x00\x00\x00\x00\x00\x00\x00" + "\x01\x00\x00\x00v"
 	if got := g.Append(nil); string(got) != want {
@@ -84,13 +84,13 @@ func TestValueFormat(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	var seed Group
-	seed.Put([]byte("a"), unkai.Item{Value: []byte("v"), CAS: 1, Stale: true})
-	seed.Put([]byte("b"), unkai.Item{CAS: 2, Expiry: -1})
+	seed.Put([]byte("a"), kv.Item{Value: []byte("v"), CAS: 1, Stale: true})
+	seed.Put([]byte("b"), kv.Item{CAS: 2, Expiry: -1})
 	value := seed.Append(nil)
 	f.Add(value)
 	f.Add(value[:len(value)-1])
 	f.Fuzz(func(t *testing.T, value []byte) {
-		g, err := Decode(&unkai.Item{Flags: Flags, Value: value})
+		g, err := Decode(&kv.Item{Flags: Flags, Value: value})
 		if err != nil {
 			return
 		}

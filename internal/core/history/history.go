@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // MaxRuns limits a history; see History.trimRuns.
@@ -12,8 +12,8 @@ const MaxRuns = 1024
 
 // History is a node's durable record of its own past. The zero value belongs to a node that has not run yet.
 type History struct {
-	Incarnation unkai.Incarnation `json:"incarnation,omitempty"` // Positions of earlier incarnations are void
-	Runs        []Span            `json:"runs,omitempty"`        // Oldest first
+	Incarnation kv.Incarnation `json:"incarnation,omitempty"` // Positions of earlier incarnations are void
+	Runs        []Span         `json:"runs,omitempty"`        // Oldest first
 	// Known is the number of the latest run that another node has shown in a check.
 	Known uint32 `json:"known,omitempty"`
 	// Missing is a position that another node knows and the history lacks. It stays until the next incarnation.
@@ -116,7 +116,7 @@ func (s *Self) markMissing(p Position) {
 // the node proves to be an old copy. The caller must save the history before it reports a position.
 //
 // Only an empty history takes the given incarnation. Any other keeps its own, so that its evidence stays valid.
-func (s *Self) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) {
+func (s *Self) BeginRun(incarnation kv.Incarnation, id uint32, openedAt uint64) {
 	if s.required.Commit > openedAt {
 		s.markMissing(s.required)
 	}
@@ -146,7 +146,7 @@ func (s *Self) Adopt(saved *Self) {
 }
 
 // StartEmpty records that the node has no data from before the given incarnation.
-func (s *Self) StartEmpty(incarnation unkai.Incarnation) {
+func (s *Self) StartEmpty(incarnation kv.Incarnation) {
 	if s.Missing.Incarnation < incarnation {
 		s.Missing = Position{}
 	}

@@ -42,15 +42,15 @@ import (
 	"cmp"
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
 // Run identifies a run. Two copies of a directory start runs with the same Number, but with different IDs.
 type Run struct {
-	Incarnation unkai.Incarnation `json:"incarnation"`
-	Number      uint32            `json:"number"` // Counts from 1 in each incarnation
-	ID          uint32            `json:"id"`
+	Incarnation kv.Incarnation `json:"incarnation"`
+	Number      uint32         `json:"number"` // Counts from 1 in each incarnation
+	ID          uint32         `json:"id"`
 }
 
 // precedes orders the runs of one history.
@@ -101,7 +101,7 @@ func AppendPosition(b []byte, p Position) []byte {
 
 // ReadPosition is the inverse of AppendPosition.
 func ReadPosition(in *wire.Reader) (p Position) {
-	p.Incarnation = unkai.Incarnation(in.Uvarint())
+	p.Incarnation = kv.Incarnation(in.Uvarint())
 	p.Number = uint32(in.Uvarint())
 	p.ID = in.U32()
 	p.Commit = in.Uvarint()

@@ -10,7 +10,7 @@ package merkle
 import (
 	"math/bits"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Limits on the depth of a tree. A tree of depth d has 2^d leaves.
@@ -37,7 +37,7 @@ func DepthFor(records int64) int {
 // RecordDigest returns the digest of a record, given its key's hash and its ballot. The two
 // identify the record, because a key never reuses a ballot. For an always-writable key, callers pass
 // causal.Record.Digest as the ballot.
-func RecordDigest(hash uint64, b unkai.Ballot) uint64 {
+func RecordDigest(hash uint64, b kv.Ballot) uint64 {
 	// Spread the ballot, and then apply the SplitMix64 finalizer. Nodes compare the results, so they must not change.
 	h := bits.RotateLeft64(uint64(b)*0x9e3779b97f4a7c15, 32) ^ hash
 	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
@@ -105,7 +105,7 @@ func HashRange(bucket uint64, bucketBits uint, level int, node uint32) (first, l
 
 // Delta returns the change in digests when a key's ballot changes from old to next. Ballot 0 means
 // no record.
-func Delta(hash uint64, old, next unkai.Ballot) (d uint64) {
+func Delta(hash uint64, old, next kv.Ballot) (d uint64) {
 	if old != 0 {
 		d -= RecordDigest(hash, old)
 	}
@@ -116,7 +116,7 @@ func Delta(hash uint64, old, next unkai.Ballot) (d uint64) {
 }
 
 // Update records that a key's ballot changed from old to next. Ballot 0 means no record.
-func (t *Tree) Update(hash uint64, old, next unkai.Ballot) {
+func (t *Tree) Update(hash uint64, old, next kv.Ballot) {
 	d := Delta(hash, old, next)
 	if old != 0 {
 		t.records--

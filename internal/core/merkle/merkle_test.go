@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 )
 
@@ -14,7 +14,7 @@ func randomHash(r *rand.Rand) uint64 { return 5<<(64-bucketBits) | r.Uint64()>>b
 
 func TestIncrementalUpdatesMatchRebuild(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	ballots := map[uint64]unkai.Ballot{}
+	ballots := map[uint64]kv.Ballot{}
 	var hashes []uint64
 	tree := merkle.New(bucketBits, 8)
 	for range 20_000 {
@@ -24,7 +24,7 @@ func TestIncrementalUpdatesMatchRebuild(t *testing.T) {
 		} else {
 			hashes = append(hashes, h)
 		}
-		next := unkai.Ballot(r.Uint64N(4) * r.Uint64())
+		next := kv.Ballot(r.Uint64N(4) * r.Uint64())
 		tree.Update(h, ballots[h], next)
 		ballots[h] = next
 	}
@@ -65,7 +65,7 @@ func TestDifferenceAffectsOnlyItsPath(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	a, b := merkle.New(bucketBits, 9), merkle.New(bucketBits, 6)
 	for range 5000 {
-		h, v := randomHash(r), unkai.Ballot(r.Uint64()|1)
+		h, v := randomHash(r), kv.Ballot(r.Uint64()|1)
 		a.Update(h, 0, v)
 		b.Update(h, 0, v)
 	}
@@ -84,7 +84,7 @@ func TestRecordDigestsAreDistinct(t *testing.T) {
 	seen := map[uint64]bool{}
 	for h := range uint64(300) {
 		for c := range uint64(300) {
-			d := merkle.RecordDigest(h, unkai.MakeBallot(c*unkai.Stride, unkai.Seat(1+c%3)))
+			d := merkle.RecordDigest(h, kv.MakeBallot(c*kv.Stride, kv.Seat(1+c%3)))
 			if seen[d] {
 				t.Fatalf("hash %d, counter %d: seen before", h, c)
 			}
@@ -130,7 +130,7 @@ func BenchmarkChange(b *testing.B) {
 	}
 	i := 0
 	for b.Loop() {
-		tree.Update(hashes[i&1023], 0, unkai.Ballot(i))
+		tree.Update(hashes[i&1023], 0, kv.Ballot(i))
 		i++
 	}
 }

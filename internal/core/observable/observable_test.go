@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/store"
 )
@@ -57,8 +57,8 @@ func TestEveryFieldOfARecordIsIncludedOrExcluded(t *testing.T) {
 		var r store.Record
 		setToNonZero(t, name, reflect.ValueOf(&r).Elem().FieldByIndex(index))
 		v, isValue := observable.Of(&r.Item)
-		isCopied := !reflect.DeepEqual(v.Item(), unkai.Item{})
-		isInDigest := isValue && observable.Digest(r.Item) != observable.Digest(unkai.Item{})
+		isCopied := !reflect.DeepEqual(v.Item(), kv.Item{})
+		isInDigest := isValue && observable.Digest(r.Item) != observable.Digest(kv.Item{})
 		switch _, isExcluded := excluded[name]; {
 		case isExcluded && (isCopied || isInDigest):
 			t.Errorf("%s is both included and excluded", name)
@@ -70,21 +70,21 @@ func TestEveryFieldOfARecordIsIncludedOrExcluded(t *testing.T) {
 
 func TestOnlyAVivifiedItemIsAPlaceholder(t *testing.T) {
 	env := command.Env{Now: 1, CAS: 1, MaxValueLen: 10}
-	vivify := unkai.Op{Kind: unkai.Get, Meta: true, Vivify: true, VivifyExpiry: 100}
-	recache := unkai.Op{Kind: unkai.Get, Meta: true, Recache: 200}
+	vivify := kv.Op{Kind: kv.Get, Meta: true, Vivify: true, VivifyExpiry: 100}
+	recache := kv.Op{Kind: kv.Get, Meta: true, Recache: 200}
 	for name, test := range map[string]struct {
-		ops     []unkai.Op
+		ops     []kv.Op
 		isValue bool
 	}{
-		"vivified":       {[]unkai.Op{vivify}, false},
-		"filled":         {[]unkai.Op{vivify, {Kind: unkai.Set, Value: []byte("v")}}, true},
-		"empty":          {[]unkai.Op{{Kind: unkai.Set}}, true},
-		"being recached": {[]unkai.Op{{Kind: unkai.Set, Value: []byte("v"), Expiry: 100}, recache}, true},
+		"vivified":       {[]kv.Op{vivify}, false},
+		"filled":         {[]kv.Op{vivify, {Kind: kv.Set, Value: []byte("v")}}, true},
+		"empty":          {[]kv.Op{{Kind: kv.Set}}, true},
+		"being recached": {[]kv.Op{{Kind: kv.Set, Value: []byte("v"), Expiry: 100}, recache}, true},
 		"empty and stale": {
-			[]unkai.Op{{Kind: unkai.Set}, {Kind: unkai.Delete, Invalidate: true}, recache}, true,
+			[]kv.Op{{Kind: kv.Set}, {Kind: kv.Delete, Invalidate: true}, recache}, true,
 		},
 	} {
-		var it unkai.Item
+		var it kv.Item
 		for i := range test.ops {
 			out, _ := env.Apply(it, &test.ops[i], nil)
 			it = out.Item
@@ -96,12 +96,12 @@ func TestOnlyAVivifiedItemIsAPlaceholder(t *testing.T) {
 }
 
 func TestSiblingReplacesAPlaceholder(t *testing.T) {
-	placeholder, value := unkai.Item{CAS: 1, Won: true}, unkai.Item{CAS: 1, Value: []byte("v")}
-	k := unkai.Listed{Item: placeholder, Siblings: []unkai.Item{value, placeholder}}
+	placeholder, value := kv.Item{CAS: 1, Won: true}, kv.Item{CAS: 1, Value: []byte("v")}
+	k := kv.Listed{Item: placeholder, Siblings: []kv.Item{value, placeholder}}
 	if !observable.RemovePlaceholders(&k) || !reflect.DeepEqual(k.Item, value) || len(k.Siblings) > 0 {
 		t.Errorf("got %+v", k)
 	}
-	if observable.RemovePlaceholders(&unkai.Listed{Item: placeholder}) {
+	if observable.RemovePlaceholders(&kv.Listed{Item: placeholder}) {
 		t.Error("a placeholder remains")
 	}
 	if observable.Digest(placeholder, value) != observable.Digest(value) {

@@ -10,7 +10,7 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -31,7 +31,7 @@ func (p *piece) appendTo(dst []byte) []byte {
 }
 
 // maxValueLen leaves space for the index terms that precede a value.
-const maxValueLen = 2 * unkai.MaxValueLen
+const maxValueLen = 2 * kv.MaxValueLen
 
 // readPiece decodes the next piece of a patch.
 func readPiece(r *wire.Reader) piece {

@@ -7,13 +7,13 @@ package paxos
 import (
 	"bytes"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Ballot orders the attempts to decide one epoch. The zero Ballot is the lowest.
 type Ballot struct {
-	Counter uint64       `json:"counter"`
-	Node    unkai.NodeID `json:"node"`
+	Counter uint64    `json:"counter"`
+	Node    kv.NodeID `json:"node"`
 }
 
 // Less reports whether b comes before c.
@@ -22,15 +22,15 @@ func (b Ballot) Less(c Ballot) bool {
 }
 
 // NextBallot returns a ballot for node that is higher than b.
-func NextBallot(b Ballot, node unkai.NodeID) Ballot { return Ballot{b.Counter + 1, node} }
+func NextBallot(b Ballot, node kv.NodeID) Ballot { return Ballot{b.Counter + 1, node} }
 
 // State is the acceptor state that a manager must persist for the epoch being decided. A State with
 // only Epoch set is that of a manager that has received no request.
 type State struct {
-	Epoch    unkai.Epoch `json:"epoch"`
-	Promised Ballot      `json:"promised"`
-	Accepted Ballot      `json:"accepted"`
-	Value    []byte      `json:"value,omitempty"` // Value accepted at ballot Accepted
+	Epoch    kv.Epoch `json:"epoch"`
+	Promised Ballot   `json:"promised"`
+	Accepted Ballot   `json:"accepted"`
+	Value    []byte   `json:"value,omitempty"` // Value accepted at ballot Accepted
 }
 
 // Precedes reports whether an acceptor had state s before it had state next.
@@ -42,7 +42,7 @@ func (s State) Precedes(next State) bool {
 }
 
 // ForEpoch returns s if it belongs to epoch e, or else an empty state for e.
-func (s State) ForEpoch(e unkai.Epoch) State {
+func (s State) ForEpoch(e kv.Epoch) State {
 	if s.Epoch != e {
 		return State{Epoch: e}
 	}
@@ -86,7 +86,7 @@ type Proposer struct {
 }
 
 // NewProposer starts an attempt among the given number of managers, with a ballot above seen.
-func NewProposer(node unkai.NodeID, managers int, value []byte, seen Ballot) Proposer {
+func NewProposer(node kv.NodeID, managers int, value []byte, seen Ballot) Proposer {
 	return Proposer{Ballot: NextBallot(seen, node), managers: managers, value: value}
 }
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/test/testenv"
 )
@@ -111,7 +111,7 @@ func (x *explorer) deliverRequest(w model, i, a int, arrives, responds bool) mod
 		pr.tries++
 		pr.done = pr.tries > x.tries
 		pr.accepting, pr.sent = false, [3]bool{}
-		pr.p = paxos.NewProposer(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, pr.p.MaxBallot())
+		pr.p = paxos.NewProposer(kv.NodeID(i+1), 3, []byte{byte('a' + i)}, pr.p.MaxBallot())
 	}
 	return w
 }
@@ -120,7 +120,7 @@ func explore(t *testing.T, bug string, proposers, tries, losses int) *explorer {
 	x := &explorer{t: t, bug: bug, seen: map[string]bool{}, tries: tries}
 	w := model{}
 	for i := range proposers {
-		w.proposers = append(w.proposers, proposer{p: paxos.NewProposer(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, paxos.Ballot{})})
+		w.proposers = append(w.proposers, proposer{p: paxos.NewProposer(kv.NodeID(i+1), 3, []byte{byte('a' + i)}, paxos.Ballot{})})
 	}
 	for a := range w.acceptors {
 		w.acceptors[a] = paxos.State{Epoch: 2}

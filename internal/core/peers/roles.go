@@ -3,7 +3,7 @@ package peers
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 )
@@ -21,9 +21,9 @@ func (s State) asCoordinator() State {
 // are the current replicas that are not in tried. It prefers a healthy one to a slow one, and a slow one to a stalled
 // one. Among equals, it returns the first at the key's home, or else the first.
 func (v *View) Coordinator(
-	top *topology.View, home topology.Home, route *topology.Route, tried []unkai.NodeID,
-) unkai.NodeID {
-	var best unkai.NodeID
+	top *topology.View, home topology.Home, route *topology.Route, tried []kv.NodeID,
+) kv.NodeID {
+	var best kv.NodeID
 	bestState, isBestAtHome := Down, true
 	for _, id := range route.CurrentReplicas() {
 		state := v.State(id).asCoordinator()
@@ -42,12 +42,12 @@ func (v *View) Coordinator(
 }
 
 // KeyCoordinator is Coordinator for a key's place. The keys of a local namespace have one coordinator per zone instead.
-func (v *View) KeyCoordinator(top *topology.View, place topology.Place) unkai.NodeID {
+func (v *View) KeyCoordinator(top *topology.View, place topology.Place) kv.NodeID {
 	return v.Coordinator(top, top.HomeOf(place), place.Route, nil)
 }
 
 // Equals returns the current replicas that rank with a node as coordinators, except for those in tried.
-func (v *View) Equals(route *topology.Route, id unkai.NodeID, tried []unkai.NodeID) (m quorum.Mask) {
+func (v *View) Equals(route *topology.Route, id kv.NodeID, tried []kv.NodeID) (m quorum.Mask) {
 	state := v.State(id).asCoordinator()
 	for i, other := range route.CurrentReplicas() {
 		if v.State(other).asCoordinator() == state && !slices.Contains(tried, other) {
@@ -65,8 +65,8 @@ func (v *View) Equals(route *topology.Route, id unkai.NodeID, tried []unkai.Node
 // Some replica therefore leads, whatever the nodes believe about each other's speed. The first replica that has not
 // given way is known to follow only nodes that have. It finds those slow, so it leads. Two nodes may lead at once,
 // which is safe.
-func (v *View) Leader(top *topology.View, home topology.Home, route *topology.Route, self unkai.NodeID) unkai.NodeID {
-	var buf [maxInlineReplicas]unkai.NodeID
+func (v *View) Leader(top *topology.View, home topology.Home, route *topology.Route, self kv.NodeID) kv.NodeID {
+	var buf [maxInlineReplicas]kv.NodeID
 	order := appendInOrder(buf[:0], top, home, route)
 	first := v.findFirstInLine(order, self)
 	if first < 0 {
@@ -89,8 +89,8 @@ func (v *View) Leader(top *topology.View, home topology.Home, route *topology.Ro
 }
 
 // IsFirstInLine reports whether node self leads a bucket, or would if it were healthy.
-func (v *View) IsFirstInLine(top *topology.View, home topology.Home, route *topology.Route, self unkai.NodeID) bool {
-	var buf [maxInlineReplicas]unkai.NodeID
+func (v *View) IsFirstInLine(top *topology.View, home topology.Home, route *topology.Route, self kv.NodeID) bool {
+	var buf [maxInlineReplicas]kv.NodeID
 	order := appendInOrder(buf[:0], top, home, route)
 	first := v.findFirstInLine(order, self)
 	return first >= 0 && order[first] == self
@@ -98,7 +98,7 @@ func (v *View) IsFirstInLine(top *topology.View, home topology.Home, route *topo
 
 // FirstUp returns the first current replica that is not down, or 0. It counts a bucket's keys for statistics. Their sum
 // needs exactly one node per bucket, and nodes disagree less about liveness than about speed.
-func (v *View) FirstUp(route *topology.Route) unkai.NodeID {
+func (v *View) FirstUp(route *topology.Route) kv.NodeID {
 	if i := slices.IndexFunc(route.CurrentReplicas(), v.IsUp); i >= 0 {
 		return route.Members[i]
 	}
@@ -109,12 +109,12 @@ func (v *View) FirstUp(route *topology.Route) unkai.NodeID {
 const maxInlineReplicas = 8
 
 // findFirstInLine returns the index of the first node that is healthy or is self, or -1.
-func (v *View) findFirstInLine(order []unkai.NodeID, self unkai.NodeID) int {
-	return slices.IndexFunc(order, func(id unkai.NodeID) bool { return id == self || v.State(id) == Healthy })
+func (v *View) findFirstInLine(order []kv.NodeID, self kv.NodeID) int {
+	return slices.IndexFunc(order, func(id kv.NodeID) bool { return id == self || v.State(id) == Healthy })
 }
 
 // appendInOrder appends the current replicas, starting with those at home.
-func appendInOrder(order []unkai.NodeID, top *topology.View, home topology.Home, route *topology.Route) []unkai.NodeID {
+func appendInOrder(order []kv.NodeID, top *topology.View, home topology.Home, route *topology.Route) []kv.NodeID {
 	if home == (topology.Home{}) {
 		return append(order, route.CurrentReplicas()...)
 	}
@@ -131,7 +131,7 @@ func appendInOrder(order []unkai.NodeID, top *topology.View, home topology.Home,
 // AwaitsRounds reports whether a coordinator waits until another node has finished its rounds in a bucket (package
 // handover). Rounds that compete can leave a write in doubt. It waits for a required replica, whose response it needs
 // anyway. It also waits for a slow node that is busy, because that node has many rounds in progress.
-func (v *View) AwaitsRounds(route *topology.Route, id unkai.NodeID) bool {
+func (v *View) AwaitsRounds(route *topology.Route, id kv.NodeID) bool {
 	if !v.IsSlow(id) {
 		return v.IsUp(id)
 	}

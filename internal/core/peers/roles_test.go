@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 )
@@ -30,7 +30,7 @@ func TestBucketAlwaysHasLeader(t *testing.T) {
 	}
 }
 
-func (c *cluster) listLeaders(beliefs [3][3]peers.State, home topology.Home) (leaders []unkai.NodeID) {
+func (c *cluster) listLeaders(beliefs [3][3]peers.State, home topology.Home) (leaders []kv.NodeID) {
 	for self, id := range c.route.Members {
 		var list []peers.Peer
 		for other, state := range beliefs[self] {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -34,28 +34,28 @@ func TestScripts(t *testing.T) {
 type cluster struct {
 	top   topology.Topology
 	route *topology.Route
-	views map[unkai.NodeID]*peers.View
+	views map[kv.NodeID]*peers.View
 }
 
 func newCluster(t *testing.T, nodes int, zones []string) *cluster {
 	const buckets = 16
 	zones = append(zones, make([]string, nodes)...)
 	top := topology.New(42, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1, Zone: zones[0]})
-	c := &cluster{top: top, views: map[unkai.NodeID]*peers.View{}}
+	c := &cluster{top: top, views: map[kv.NodeID]*peers.View{}}
 	c.attach(t, zones[1:nodes]...)
-	var all []unkai.Bucket
-	for b := range unkai.Bucket(buckets) {
+	var all []kv.Bucket
+	for b := range kv.Bucket(buckets) {
 		all = append(all, b)
 	}
 	for range buckets {
-		c.top = c.top.AdvanceMigrations(all, nil, buckets, func(unkai.Bucket) int64 { return 0 })
+		c.top = c.top.AdvanceMigrations(all, nil, buckets, func(kv.Bucket) int64 { return 0 })
 		c.top = c.top.AdvanceMigrations(nil, all, buckets, nil)
 	}
 	if err := c.top.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	c.route = new(*c.top.Route(0))
-	c.route.Members = []unkai.NodeID{1, 2, 3}
+	c.route.Members = []kv.NodeID{1, 2, 3}
 	for _, id := range c.top.NodeIDs() {
 		c.views[id] = &peers.View{}
 	}
@@ -64,10 +64,10 @@ func newCluster(t *testing.T, nodes int, zones []string) *cluster {
 
 // attach adds one node for each zone.
 func (c *cluster) attach(t *testing.T, zones ...string) {
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	var err error
 	for _, zone := range zones {
-		id := unkai.NodeID(len(c.top.Nodes) + 1)
+		id := kv.NodeID(len(c.top.Nodes) + 1)
 		ids = append(ids, id)
 		if c.top, err = c.top.Join(topology.Node{ID: id, Weight: 1, Zone: zone}); err != nil {
 			t.Fatal(err)
@@ -89,7 +89,7 @@ func (c *cluster) execute(cmd script.Command) string {
 	case "attach":
 		c.attach(cmd.T, "")
 	case "home-node":
-		c.top.HomeNode = unkai.NodeID(cmd.Int(cmd.Words[0]))
+		c.top.HomeNode = kv.NodeID(cmd.Int(cmd.Words[0]))
 	case "view":
 		c.setViews(cmd)
 	case "coordinator":
@@ -100,7 +100,7 @@ func (c *cluster) execute(cmd script.Command) string {
 	case "replicas":
 		return c.formatReplicas(cmd, view.Replicas(c.route))
 	case "handover":
-		isAwaited := func(id unkai.NodeID) bool { return id != 3 && view.AwaitsRounds(c.route, id) }
+		isAwaited := func(id kv.NodeID) bool { return id != 3 && view.AwaitsRounds(c.route, id) }
 		return "3 waits for " + c.formatMembers(c.selectMembers(isAwaited))
 	case "timeout":
 		return map[bool]string{true: "the write waits longer", false: "the write times out"}[view.ExtendsTimeout(c.route)]
@@ -125,7 +125,7 @@ func (c *cluster) setViews(cmd script.Command) {
 	}
 }
 
-func parsePeer(cmd script.Command, id unkai.NodeID) peers.Peer {
+func parsePeer(cmd script.Command, id kv.NodeID) peers.Peer {
 	p := peers.Peer{ID: id}
 	flags := map[string]*bool{"busy": &p.Busy, "full": &p.Full, "reuses-space": &p.ReusesSpace, "unaware": &p.Unaware}
 	states := map[string]peers.State{"": peers.Healthy}
@@ -144,9 +144,9 @@ func parsePeer(cmd script.Command, id unkai.NodeID) peers.Peer {
 	return p
 }
 
-func parseNodes(cmd script.Command, option string) (ids []unkai.NodeID) {
+func parseNodes(cmd script.Command, option string) (ids []kv.NodeID) {
 	for _, n := range cmd.Ints(cmd.Options[option]) {
-		ids = append(ids, unkai.NodeID(n))
+		ids = append(ids, kv.NodeID(n))
 	}
 	return ids
 }
@@ -171,7 +171,7 @@ func (c *cluster) formatLeaders(zone string) string {
 }
 
 func (c *cluster) formatReplicas(cmd script.Command, replicas peers.Replicas) string {
-	failed := c.selectMembers(func(id unkai.NodeID) bool { return slices.Contains(parseNodes(cmd, "failed"), id) })
+	failed := c.selectMembers(func(id kv.NodeID) bool { return slices.Contains(parseNodes(cmd, "failed"), id) })
 	optional := replicas.Optional(c.route, failed|replicas.Full)
 	if copies, ok := cmd.Options["copies"]; ok {
 		optional = replicas.OptionalForCopies(c.route, cmd.Int(copies), failed)
@@ -196,7 +196,7 @@ func formatClusterWide(view *peers.View) string {
 	return out.String()
 }
 
-func (c *cluster) selectMembers(isSelected func(unkai.NodeID) bool) (m quorum.Mask) {
+func (c *cluster) selectMembers(isSelected func(kv.NodeID) bool) (m quorum.Mask) {
 	for i, id := range c.route.Members {
 		if isSelected(id) {
 			m = m.With(i)
@@ -218,7 +218,7 @@ func (c *cluster) formatMembers(m quorum.Mask) string {
 	return strings.Join(names, " ")
 }
 
-func formatNode(id unkai.NodeID) string {
+func formatNode(id kv.NodeID) string {
 	if id == 0 {
 		return "none"
 	}

@@ -14,7 +14,7 @@ package peers
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -45,7 +45,7 @@ func (s State) IsSlow() bool { return s == Slow || s == Stalled }
 
 // Peer describes one member.
 type Peer struct {
-	ID    unkai.NodeID
+	ID    kv.NodeID
 	State State
 	// Busy means that load may explain any delay of the node, which will then finish the work that it has started.
 	// See [View.IsBusy].
@@ -59,8 +59,8 @@ type Peer struct {
 
 // View is an immutable description of all members. The zero View finds every node healthy.
 type View struct {
-	peers     []Peer         // Sorted by ID
-	skippable []unkai.NodeID // See CanSkip
+	peers     []Peer      // Sorted by ID
+	skippable []kv.NodeID // See CanSkip
 }
 
 // New returns a View of peers, which must be sorted by ID. The View keeps the slice.
@@ -88,7 +88,7 @@ func (s Source) Load() *View {
 func (v *View) Peers() []Peer { return v.peers }
 
 // Peer returns a node's description. The ID 0 stands for a lost replica, which is down.
-func (v *View) Peer(id unkai.NodeID) Peer {
+func (v *View) Peer(id kv.NodeID) Peer {
 	// Each request looks up its replicas, and slices.BinarySearchFunc would add a call for each comparison.
 	low, high := 0, len(v.peers)
 	for low < high {
@@ -109,13 +109,13 @@ func (v *View) Peer(id unkai.NodeID) Peer {
 }
 
 // State returns a node's state.
-func (v *View) State(id unkai.NodeID) State { return v.Peer(id).State }
+func (v *View) State(id kv.NodeID) State { return v.Peer(id).State }
 
 // IsUp reports whether a node is not down.
-func (v *View) IsUp(id unkai.NodeID) bool { return v.State(id) != Down }
+func (v *View) IsUp(id kv.NodeID) bool { return v.State(id) != Down }
 
 // IsSlow reports whether a node is slow or stalled.
-func (v *View) IsSlow(id unkai.NodeID) bool { return v.State(id).IsSlow() }
+func (v *View) IsSlow(id kv.NodeID) bool { return v.State(id).IsSlow() }
 
 // MaxExtensions is how often the timeout of a write starts again while a node is busy. The work that a cluster
 // admits at its minimum limits then has time to finish on a small part of one CPU.
@@ -123,35 +123,35 @@ const MaxExtensions = 7
 
 // IsBusy reports whether a node is busy and not down. A write that times out is in doubt, so it waits
 // longer for such a node. Admission control limits the work that waits.
-func (v *View) IsBusy(id unkai.NodeID) bool {
+func (v *View) IsBusy(id kv.NodeID) bool {
 	p := v.Peer(id)
 	return p.Busy && p.State != Down
 }
 
 // CanSkip reports whether a node is slow, and optional in each of its buckets. Work that spans many buckets then
 // treats the node as down. A migration cannot finish without its receiver, so a receiver must also be stalled.
-func (v *View) CanSkip(id unkai.NodeID) bool { return slices.Contains(v.skippable, id) }
+func (v *View) CanSkip(id kv.NodeID) bool { return slices.Contains(v.skippable, id) }
 
 // IsUsable reports whether work that spans many buckets waits for a node.
-func (v *View) IsUsable(id unkai.NodeID) bool { return v.IsUp(id) && !v.CanSkip(id) }
+func (v *View) IsUsable(id kv.NodeID) bool { return v.IsUp(id) && !v.CanSkip(id) }
 
 // Responds reports whether background work sends requests to a node. Repair must reach a slow node, which misses
 // writes. It leaves out only a stalled node that it can skip.
-func (v *View) Responds(id unkai.NodeID) bool {
+func (v *View) Responds(id kv.NodeID) bool {
 	state := v.State(id)
 	return state != Down && (state != Stalled || !v.CanSkip(id))
 }
 
-func (v *View) findSkippable(top *topology.Placement) (ids []unkai.NodeID) {
+func (v *View) findSkippable(top *topology.Placement) (ids []kv.NodeID) {
 	for _, p := range v.peers {
 		if p.State == Stalled || (p.State == Slow && !isReceiver(top, p.ID)) {
 			ids = append(ids, p.ID)
 		}
 	}
 	for b := 0; top != nil && b < top.Buckets && len(ids) > 0; b++ {
-		route := top.Route(unkai.Bucket(b))
+		route := top.Route(kv.Bucket(b))
 		optional := v.Replicas(route).Optional(route, 0)
-		ids = slices.DeleteFunc(ids, func(id unkai.NodeID) bool {
+		ids = slices.DeleteFunc(ids, func(id kv.NodeID) bool {
 			i := slices.Index(route.Members, id)
 			return i >= 0 && !optional.Has(i)
 		})
@@ -160,7 +160,7 @@ func (v *View) findSkippable(top *topology.Placement) (ids []unkai.NodeID) {
 }
 
 // isReceiver reports whether a running or queued migration copies buckets to a node.
-func isReceiver(top *topology.Placement, id unkai.NodeID) bool {
+func isReceiver(top *topology.Placement, id kv.NodeID) bool {
 	if top == nil {
 		return false
 	}

@@ -1,15 +1,15 @@
 package purge
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // Bounds stand in for the purged tombstones of a bucket. They keep a delayed write from restoring a deleted key, so a
 // replica that takes over the bucket needs both. It must have the bucket's records first, because it does not install
 // a missing record that they cover. The zero value stands for no tombstone.
 type Bounds struct {
 	// MinBallot is the Paxos promise of every strong key that has no record.
-	MinBallot unkai.Ballot `json:"min_ballot,omitempty"`
+	MinBallot kv.Ballot `json:"min_ballot,omitempty"`
 	// Watermark covers the purged tombstones of always-writable keys.
-	Watermark unkai.Watermark `json:"watermark,omitzero"`
+	Watermark kv.Watermark `json:"watermark,omitzero"`
 }
 
 // Merge returns the bounds that stand in for the tombstones of both.

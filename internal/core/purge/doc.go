@@ -1,5 +1,5 @@
 // Package purge decides when the replicas of a bucket may forget deleted data. [Bounds] then stand in for the
-// tombstones. This comment explains how the [unkai.Watermark] of always-writable keys advances. The rule for strong
+// tombstones. This comment explains how the [kv.Watermark] of always-writable keys advances. The rule for strong
 // keys is register.State.ConfirmsPurge.
 //
 // A replica treats a write below its watermark as deleted if it has no record of that write. The watermark must

@@ -1,15 +1,15 @@
 package purge
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
 // Round is a watermark round: the watermark that every member of the cluster has promised for a bucket.
 type Round struct {
 	// Placement is the bucket's topology.View.PlacementEpoch.
-	Placement unkai.Epoch
-	Watermark unkai.Watermark
+	Placement kv.Epoch
+	Watermark kv.Watermark
 	Promisers Promisers
 }
 
@@ -17,7 +17,7 @@ type Round struct {
 type Promisers uint64
 
 // With appends a process. Its ID must differ from that of every earlier process of its node.
-func (p Promisers) With(node unkai.NodeID, process uint64) Promisers {
+func (p Promisers) With(node kv.NodeID, process uint64) Promisers {
 	return Promisers(wire.Mix64(wire.Mix64(uint64(p)^uint64(node)) ^ process))
 }
 
@@ -26,21 +26,21 @@ type Leader struct {
 	round      Round
 	isCompared bool // Repair has found the replicas identical since the promises of round
 	// confirmed is the watermark of the round before, if the promises of round have confirmed its comparison.
-	confirmed unkai.Watermark
+	confirmed kv.Watermark
 }
 
 // NeedsPromises reports whether the next watermark round can start.
-func (l *Leader) NeedsPromises(placement unkai.Epoch) bool {
+func (l *Leader) NeedsPromises(placement kv.Epoch) bool {
 	return l.round.Placement != placement || l.isCompared
 }
 
 // OnPromised starts a watermark round. The requests for its promises must have been sent after NeedsPromises
 // returned true. OnPromised returns the watermark that the replicas may store now, or zero.
-func (l *Leader) OnPromised(next Round) (store unkai.Watermark) {
+func (l *Leader) OnPromised(next Round) (store kv.Watermark) {
 	last := *l
 	*l = Leader{round: next}
 	if !last.isCompared || !next.confirms(last.round) {
-		return unkai.Watermark{}
+		return kv.Watermark{}
 	}
 	l.confirmed = last.round.Watermark
 	return last.confirmed

@@ -3,7 +3,7 @@ package purge_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 )
 
@@ -22,7 +22,7 @@ func TestWatermarkNeedsTwoConfirmedRounds(t *testing.T) {
 		"restart of a node": {func(r *purge.Round) { r.Promisers = purge.Promisers(0).With(1, 2) }, true, 0},
 	} {
 		roundAt := func(counter uint64) purge.Round {
-			w := unkai.Watermark{Counter: counter, Seat: 1}
+			w := kv.Watermark{Counter: counter, Seat: 1}
 			return purge.Round{Placement: 1, Watermark: w, Promisers: purge.Promisers(0).With(1, 1)}
 		}
 		var leader purge.Leader

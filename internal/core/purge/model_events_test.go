@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 )
 
@@ -217,7 +217,7 @@ func (w *world) applyOp(n int, kind opKind, fetched fetch) bool {
 	c := change{node: uint8(n), counter: counter, kind: kind, epoch: node.epoch}
 	op, now := kind.opAt()
 	env := causal.Env{
-		Now: now, MaxValueLen: 1, Dot: c.dot(), Epoch: unkai.Epoch(node.epoch), Flush: flushOf(w.viewOf(n)),
+		Now: now, MaxValueLen: 1, Dot: c.dot(), Epoch: kv.Epoch(node.epoch), Flush: flushOf(w.viewOf(n)),
 		CompleteSince: uint64(node.completeSince),
 	}
 	out, _ := env.Apply(*before, &op, nil)
@@ -347,11 +347,11 @@ func (w *world) grant(n int) {
 	if round.granted != top.cluster {
 		return
 	}
-	next := purge.Round{Placement: unkai.Epoch(top.changed), Watermark: round.target.watermark()}
+	next := purge.Round{Placement: kv.Epoch(top.changed), Watermark: round.target.watermark()}
 	for i, process := range round.processes {
-		next.Promisers = next.Promisers.With(unkai.NodeID(i+1), uint64(process))
+		next.Promisers = next.Promisers.With(kv.NodeID(i+1), uint64(process))
 	}
-	if confirmed := w.leader.OnPromised(next); confirmed != (unkai.Watermark{}) {
+	if confirmed := w.leader.OnPromised(next); confirmed != (kv.Watermark{}) {
 		w.announced = announcement{round.epoch, mark(confirmed.Counter), top.current}
 	}
 	w.leaderEpoch = round.epoch
@@ -374,7 +374,7 @@ func (x *expansion) expandLeader() {
 		if view.joining != 0 || view.current.first() != n || epoch < max(from.leaderEpoch, from.promises.epoch) {
 			continue
 		}
-		hasRound := int(from.leaderNode) == n && !from.leader.NeedsPromises(unkai.Epoch(view.changed))
+		hasRound := int(from.leaderNode) == n && !from.leader.NeedsPromises(kv.Epoch(view.changed))
 		if hasRound && from.areReplicasEqual(n) {
 			x.try(say("node %d finds the replicas identical", n), func(w *world) bool {
 				w.leader.OnCompared()

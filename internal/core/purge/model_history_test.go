@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // opKind is an operation of a client. Every value has a TTL, which a touch extends.
@@ -19,16 +19,16 @@ const (
 )
 
 // opAt returns the operation and the time at which it runs.
-func (k opKind) opAt() (op unkai.Op, now int64) {
+func (k opKind) opAt() (op kv.Op, now int64) {
 	switch k {
 	case set:
-		return unkai.Op{Kind: unkai.Set, Value: []byte("v"), Expiry: 100}, 1
+		return kv.Op{Kind: kv.Set, Value: []byte("v"), Expiry: 100}, 1
 	case del:
-		return unkai.Op{Kind: unkai.Delete}, 1
+		return kv.Op{Kind: kv.Delete}, 1
 	case touch:
-		return unkai.Op{Kind: unkai.Touch, Expiry: 300}, 1
+		return kv.Op{Kind: kv.Touch, Expiry: 300}, 1
 	default:
-		return unkai.Op{Kind: unkai.Get}, 200
+		return kv.Op{Kind: kv.Get}, 200
 	}
 }
 
@@ -47,7 +47,7 @@ type change struct {
 	values opSet
 }
 
-func (c change) dot() causal.Dot { return unkai.MakeBallot(uint64(c.counter), unkai.Seat(c.node+1)) }
+func (c change) dot() causal.Dot { return kv.MakeBallot(uint64(c.counter), kv.Seat(c.node+1)) }
 
 // history is the reference model. It uses neither contexts nor watermarks.
 type history struct {
@@ -99,7 +99,7 @@ func (h *history) findViolation(r *causal.Record, flushed uint8) string {
 	}
 	var live opSet
 	for _, v := range r.Versions {
-		if v.Tombstone || v.Epoch < unkai.Epoch(flushed) {
+		if v.Tombstone || v.Epoch < kv.Epoch(flushed) {
 			continue
 		}
 		i, value := h.indexOf(v.Dot), h.indexOf(v.ValueDot)

@@ -3,8 +3,8 @@ package purge_test
 import (
 	"fmt"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // recordID identifies a causal.Record in the table. 0 is no record.
@@ -79,7 +79,7 @@ func remember(c call, compute func() (causal.Record, bool)) (recordID, bool) {
 	return res.record, res.ok
 }
 
-func flushOf(t topology) causal.Flush { return causal.Flush{Epoch: unkai.Epoch(t.flushed)} }
+func flushOf(t topology) causal.Flush { return causal.Flush{Epoch: kv.Epoch(t.flushed)} }
 
 // receive merges a message into one of a node's stores. It reports whether the node has accepted it.
 func (w *world) receive(p place, m message) bool {

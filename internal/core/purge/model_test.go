@@ -3,7 +3,7 @@ package purge_test
 import (
 	"math/bits"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 )
 
@@ -52,11 +52,11 @@ func (t topology) isDrained(n int) bool {
 // mark is the counter of a watermark. All seats exist from the start.
 type mark uint8
 
-func (m mark) watermark() unkai.Watermark {
+func (m mark) watermark() kv.Watermark {
 	if m == 0 {
-		return unkai.Watermark{}
+		return kv.Watermark{}
 	}
-	return unkai.Watermark{Counter: uint64(m), Seat: maxNodes}
+	return kv.Watermark{Counter: uint64(m), Seat: maxNodes}
 }
 
 type contents struct {

@@ -1,12 +1,12 @@
 // Package rediscmd declares every Redis command, and defines the effect of a command on its keys as a
 // pure function.
 //
-// Groups is the table of commands. Command.Run is the definition of an effect. Where one unkai.Op has
+// Groups is the table of commands. Command.Run is the definition of an effect. Where one kv.Op has
 // the same effect, Command.ToOp and Command.Reply offer a cheaper way to the same reply.
 //
 // The table (table.go) gives a command up to three functions. A run function is its Command.Run, whose args start
 // with the command's name, and then its key if it has one. A ToOp function translates a simple request into one
-// unkai.Op, and a reply function converts that operation's result.
+// kv.Op, and a reply function converts that operation's result.
 //
 // A run function changes an in-memory [Key], and reads its other inputs from an [Env]. Lists, sets, sorted sets and
 // hashes share [collection], which addresses members by position ([span], [direction]). Package rediskey encodes
@@ -18,8 +18,8 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
@@ -74,13 +74,13 @@ type Command struct {
 	toOp         opFunc
 	// runOnKeys implements RunOnKeys for a command that Split and Merge cannot.
 	runOnKeys func(keys []*Key, args [][]byte) resp.Value
-	reply     func(res *unkai.Result, args [][]byte) resp.Value
+	reply     func(res *kv.Result, args [][]byte) resp.Value
 }
 
 // RunFunc is the type of Command.Run.
 type RunFunc func(k *Key, args [][]byte) resp.Value
 
-type opFunc func(op *unkai.Op, args [][]byte, now func() Time) bool
+type opFunc func(op *kv.Op, args [][]byte, now func() Time) bool
 
 var byName = func() map[string]*Command {
 	commands := map[string]*Command{}
@@ -167,7 +167,7 @@ func (c *Command) Split(args [][]byte) [][][]byte {
 // ToOp fills in a zero Op, except for its key, so that it has the request's effect. It returns false
 // if no operation has. The caller checks the length of op.Value.
 // The zero Op is a Get, which serves any read: Reply computes the command's reply from the item.
-func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
+func (c *Command) ToOp(op *kv.Op, args [][]byte, now func() Time) bool {
 	if c.Writes() {
 		return c.toOp != nil && c.toOp(op, args, now)
 	}
@@ -181,8 +181,8 @@ func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 func (c *Command) ParsesValue() bool { return c.reply == nil && !c.ignoresValue && !c.Writes() }
 
 // NewMetadataRead returns a read for which no replica loads the value.
-func NewMetadataRead(key []byte) unkai.Op {
-	return unkai.Op{Key: key, NoValue: true, NoSize: true, NoBump: true}
+func NewMetadataRead(key []byte) kv.Op {
+	return kv.Op{Key: key, NoValue: true, NoSize: true, NoBump: true}
 }
 
 // ReplyOptions are the optional inputs of Command.Reply.
@@ -195,16 +195,16 @@ type ReplyOptions struct {
 }
 
 // Reply returns the reply to a request whose operation from ToOp has completed without an error.
-func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env, options ReplyOptions) resp.Value {
+func (c *Command) Reply(res *kv.Result, args [][]byte, env func() Env, options ReplyOptions) resp.Value {
 	switch {
-	case res.Status == unkai.TooLarge:
+	case res.Status == kv.TooLarge:
 		return TooLarge
 	case c.reply != nil:
 		return c.reply(res, args)
 	}
 	k := Key{Env: env(), decoded: options.Decoded, listing: options.Listing}
 	k.Memory = options.Memory
-	if res.Status == unkai.OK {
+	if res.Status == kv.OK {
 		k.Load(&res.Item)
 	}
 	if k.decoded != nil {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/terms"
@@ -40,16 +40,16 @@ func FuzzCommands(f *testing.F) {
 			if cmd.Class != Keyed || len(line) > 1000 || terms.HasMagicPrefix(value) || !cmd.AcceptsLen(len(args)) || cmd.HasSeveralKeys(args) {
 				continue
 			}
-			checkCommand(t, cmd, args, unkai.Item{})
-			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Flags: 7})
+			checkCommand(t, cmd, args, kv.Item{})
+			checkCommand(t, cmd, args, kv.Item{CAS: 1, Value: value, Flags: 7})
 			for _, flags := range []uint32{0, rediskey.HashFlags, listType, setType, sortedSetType} {
-				checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Expiry: testNow + 1500, Flags: flags})
+				checkCommand(t, cmd, args, kv.Item{CAS: 1, Value: value, Expiry: testNow + 1500, Flags: flags})
 			}
 		}
 	})
 }
 
-func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
+func checkCommand(t *testing.T, cmd *Command, args [][]byte, it kv.Item) {
 	k := &Key{Now: testNow, MaxValueLen: 2000}
 	if it.Exists() {
 		k.Load(&it)
@@ -60,12 +60,12 @@ func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
 	if describeKey(&snapshot) != before || k.Changes == 0 && after != before || k.Changes > 0 && (reply.IsError() || !cmd.Writes()) {
 		t.Errorf("%q on %s: %q and %s after %d changes", args, before, reply, after, k.Changes)
 	}
-	var op unkai.Op
+	var op kv.Op
 	now := func() Time { return Time{Now: testNow} }
 	if !cmd.ToOp(&op, args, now) {
 		return
 	}
-	var res unkai.Result
+	var res kv.Result
 	command.Env{Now: testNow, CAS: 2}.ApplyInPlace(&it, &op, &res, nil)
 	if op.NoValue {
 		res.Item.Value = nil

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/ring"
 )
@@ -65,6 +65,6 @@ func (k *Key) meetsCondition(name, operand []byte) (holds bool, failure resp.Val
 	return false, resp.Error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
 }
 
-func delExToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
+func delExToOp(op *kv.Op, args [][]byte, now func() Time) bool {
 	return len(args) == 2 && delToOp(op, args, now)
 }

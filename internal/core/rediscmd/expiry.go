@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/resp"
 )
 
@@ -96,13 +96,13 @@ func runExpire(unit timeUnit) RunFunc {
 }
 
 func expireToOp(unit timeUnit) opFunc {
-	return func(op *unkai.Op, args [][]byte, clock func() Time) bool {
+	return func(op *kv.Op, args [][]byte, clock func() Time) bool {
 		t := clock()
 		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, t)
 		if expiry <= t.Now {
-			op.Kind = unkai.Delete
+			op.Kind = kv.Delete
 		} else {
-			op.Kind, op.Expiry = unkai.Touch, expiry
+			op.Kind, op.Expiry = kv.Touch, expiry
 		}
 		return len(args) == 3 && !failure.IsError()
 	}
@@ -132,11 +132,11 @@ func runPersist(k *Key, _ [][]byte) resp.Value {
 	return resp.Bool(hadTTL)
 }
 
-func persistToOp(op *unkai.Op, _ [][]byte, _ func() Time) bool {
-	op.Kind = unkai.Touch
+func persistToOp(op *kv.Op, _ [][]byte, _ func() Time) bool {
+	op.Kind = kv.Touch
 	return true
 }
 
-func replyPersisted(res *unkai.Result, _ [][]byte) resp.Value {
-	return resp.Bool(res.Status == unkai.OK && res.ExpiryBefore != 0)
+func replyPersisted(res *kv.Result, _ [][]byte) resp.Value {
+	return resp.Bool(res.Status == kv.OK && res.ExpiryBefore != 0)
 }

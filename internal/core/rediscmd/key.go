@@ -3,7 +3,7 @@ package rediscmd
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
@@ -52,7 +52,7 @@ type Key struct {
 }
 
 // Load sets the key's item.
-func (k *Key) Load(it *unkai.Item) {
+func (k *Key) Load(it *kv.Item) {
 	k.Exists = true
 	k.Value = it.Value
 	k.Flags = it.Flags
@@ -115,12 +115,12 @@ func runDel(k *Key, _ [][]byte) resp.Value {
 }
 
 // delToOp translates DEL into a native operation, which runs in place of runDel. replyCount converts its result.
-func delToOp(op *unkai.Op, _ [][]byte, _ func() Time) bool {
-	op.Kind = unkai.Delete
+func delToOp(op *kv.Op, _ [][]byte, _ func() Time) bool {
+	op.Kind = kv.Delete
 	return true
 }
 
-func replyCount(res *unkai.Result, _ [][]byte) resp.Value { return resp.Bool(res.Status == unkai.OK) }
+func replyCount(res *kv.Result, _ [][]byte) resp.Value { return resp.Bool(res.Status == kv.OK) }
 
 func runExists(k *Key, args [][]byte) resp.Value {
 	if !k.Exists {
@@ -130,8 +130,8 @@ func runExists(k *Key, args [][]byte) resp.Value {
 }
 
 // replyExists is runExists for the result of a read. Unlike Command.Run, it allocates no Key.
-func replyExists(res *unkai.Result, args [][]byte) resp.Value {
-	return runExists(&Key{Exists: res.Status == unkai.OK}, args)
+func replyExists(res *kv.Result, args [][]byte) resp.Value {
+	return runExists(&Key{Exists: res.Status == kv.OK}, args)
 }
 
 func runType(k *Key, _ [][]byte) resp.Value {

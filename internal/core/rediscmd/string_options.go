@@ -3,7 +3,7 @@ package rediscmd
 import (
 	"bytes"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
@@ -130,8 +130,8 @@ func runSet(k *Key, args [][]byte) resp.Value {
 	return k.replace(args[2], expiry, stored)
 }
 
-func setToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
-	op.Kind, op.Value = unkai.Set, args[2]
+func setToOp(op *kv.Op, args [][]byte, now func() Time) bool {
+	op.Kind, op.Value = kv.Set, args[2]
 	if len(args) == 3 {
 		return true
 	}
@@ -140,17 +140,17 @@ func setToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	case !o.parse(args[3:], timeOptions|optionNX|optionXX):
 		return false
 	case o.has(optionNX):
-		op.Kind = unkai.Add
+		op.Kind = kv.Add
 	case o.has(optionXX):
-		op.Kind = unkai.Replace
+		op.Kind = kv.Replace
 	}
 	expiry, failure := o.parseExpiry(args[0], now())
 	op.Expiry = expiry
 	return !failure.IsError()
 }
 
-func replyOK(res *unkai.Result, _ [][]byte) resp.Value {
-	if res.Status != unkai.OK {
+func replyOK(res *kv.Result, _ [][]byte) resp.Value {
+	if res.Status != kv.OK {
 		return resp.Null
 	}
 	return resp.OK
@@ -167,9 +167,9 @@ func runSetEx(unit timeUnit) RunFunc {
 }
 
 func setExToOp(unit timeUnit) opFunc {
-	return func(op *unkai.Op, args [][]byte, now func() Time) bool {
+	return func(op *kv.Op, args [][]byte, now func() Time) bool {
 		expiry, failure := unit.parseExpiry(args[0], args[2], 1 /* minimum */, now())
-		op.Kind, op.Value, op.Expiry = unkai.Set, args[3], expiry
+		op.Kind, op.Value, op.Expiry = kv.Set, args[3], expiry
 		return !failure.IsError()
 	}
 }
@@ -184,8 +184,8 @@ func runSetNX(k *Key, args [][]byte) resp.Value {
 func runMSet(k *Key, args [][]byte) resp.Value { return k.replace(args[len(args)-1], 0, resp.OK) }
 
 // storeToOp translates a command that stores its last argument.
-func storeToOp(kind unkai.Kind) opFunc {
-	return func(op *unkai.Op, args [][]byte, _ func() Time) bool {
+func storeToOp(kind kv.Kind) opFunc {
+	return func(op *kv.Op, args [][]byte, _ func() Time) bool {
 		op.Kind, op.Value = kind, args[len(args)-1]
 		return true
 	}
@@ -210,7 +210,7 @@ func runGetEx(k *Key, args [][]byte) resp.Value {
 	return value
 }
 
-func getExToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
+func getExToOp(op *kv.Op, args [][]byte, now func() Time) bool {
 	var o options
 	if !o.parse(args[2:], getExOptions) {
 		return false

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
@@ -24,10 +24,10 @@ func runGet(k *Key, _ [][]byte) resp.Value {
 	return resp.Bulk(k.Value)
 }
 
-// replyValue returns the reply to a GET or GETEX that has run as an unkai.Op.
-func replyValue(res *unkai.Result, _ [][]byte) resp.Value {
+// replyValue returns the reply to a GET or GETEX that has run as an kv.Op.
+func replyValue(res *kv.Result, _ [][]byte) resp.Value {
 	switch {
-	case res.Status != unkai.OK:
+	case res.Status != kv.OK:
 		return resp.Null
 	case !rediskey.IsString(res.Item.Flags):
 		return wrongType

@@ -1,8 +1,8 @@
 package rediscmd
 
 import (
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
@@ -32,7 +32,7 @@ var (
 
 // Groups is the table of commands. A command without a class is Keyed.
 //
-// Run defines a command's effect on one key. toOp and reply serve a simple request with one unkai.Op, which is
+// Run defines a command's effect on one key. toOp and reply serve a simple request with one kv.Op, which is
 // cheaper. Merge and runOnKeys serve a request with different keys. Handle serves one that needs the client's
 // connection. command.go describes all fields and classes.
 //
@@ -46,11 +46,11 @@ var Groups = []Group{
 		{Name: "setex", Arity: 4, Permission: write, Run: runSetEx(seconds), toOp: setExToOp(seconds), reply: replyOK},
 		{Name: "psetex", Arity: 4, Permission: write,
 			Run: runSetEx(milliseconds), toOp: setExToOp(milliseconds), reply: replyOK},
-		{Name: "setnx", Arity: 3, Permission: readWrite, Run: runSetNX, toOp: storeToOp(unkai.Add), reply: replyCount},
+		{Name: "setnx", Arity: 3, Permission: readWrite, Run: runSetNX, toOp: storeToOp(kv.Add), reply: replyCount},
 		{Name: "msetnx", Arity: -3, Keys: pairedKeys, Permission: readWrite, IsAtomic: true,
-			Run: runSetNX, runOnKeys: runMSetNXOnKeys, toOp: storeToOp(unkai.Add), reply: replyCount},
+			Run: runSetNX, runOnKeys: runMSetNXOnKeys, toOp: storeToOp(kv.Add), reply: replyCount},
 		{Name: "mset", Arity: -3, Keys: pairedKeys, Permission: write, IsAtomic: true,
-			Run: runMSet, Merge: mergeOK, toOp: storeToOp(unkai.Set), reply: replyOK},
+			Run: runMSet, Merge: mergeOK, toOp: storeToOp(kv.Set), reply: replyOK},
 		{Name: "mget", Arity: -2, Keys: allKeys, Permission: read, Run: runMGet, Merge: mergeArrays},
 		{Name: "getset", Arity: 3, Permission: readWrite, Run: runGetSet},
 		{Name: "getdel", Arity: 2, Permission: readWrite, Run: runGetDel},

@@ -12,7 +12,7 @@ import (
 	"errors"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -45,7 +45,7 @@ func Prefix(db int) string { return prefixes[db] }
 
 // Encode returns the stored key for a key of a database. The result may be key itself.
 //
-// If prefix and key together exceed unkai.MaxKeyLen, a digest of both replaces their end.
+// If prefix and key together exceed kv.MaxKeyLen, a digest of both replaces their end.
 func Encode(db int, key []byte) ([]byte, error) { return EncodeUnder("", db, key) }
 
 // EncodeUnder is Encode for a gateway that may prepend outer to every stored key. The result does not include outer.
@@ -62,29 +62,29 @@ func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 	case IsReserved(key):
 		return nil, ErrReserved
 	}
-	if len(outer)+len(key) <= unkai.MaxKeyLen {
+	if len(outer)+len(key) <= kv.MaxKeyLen {
 		return key, nil
 	}
-	kept := unkai.MaxKeyLen - DigestLen - len(outer)
+	kept := kv.MaxKeyLen - DigestLen - len(outer)
 	if kept < len(prefixes[db]) {
 		return nil, ErrTooLong
 	}
 	return appendDigest(key[:kept:kept], append([]byte(outer), key...)), nil
 }
 
-// Shorten returns key if it fits into unkai.MaxKeyLen. Otherwise a digest replaces its end.
+// Shorten returns key if it fits into kv.MaxKeyLen. Otherwise a digest replaces its end.
 // Package hashtag uses it for the names of groups.
 func Shorten(key []byte) []byte {
-	if len(key) <= unkai.MaxKeyLen {
+	if len(key) <= kv.MaxKeyLen {
 		return key
 	}
-	const kept = unkai.MaxKeyLen - DigestLen
+	const kept = kv.MaxKeyLen - DigestLen
 	return appendDigest(key[:kept:kept], key)
 }
 
 // MayBeShortened reports whether a stored key has the form of one whose end a digest has replaced.
 func MayBeShortened(stored []byte) bool {
-	if len(stored) != unkai.MaxKeyLen {
+	if len(stored) != kv.MaxKeyLen {
 		return false
 	}
 	_, err := base64.RawURLEncoding.Strict().AppendDecode(nil, stored[len(stored)-DigestLen:])

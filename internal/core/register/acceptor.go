@@ -3,19 +3,19 @@
 // proposer, and its model checker covers both.
 //
 // A replica keeps one [State] for each key. An accept can carry a piggybacked promise for its ballot's heir
-// ([unkai.Ballot.Heir]). [VolatilePromises] defines volatile promises and their ceiling.
+// ([kv.Ballot.Heir]). [VolatilePromises] defines volatile promises and their ceiling.
 package register
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // State is the state that an acceptor must persist for a key, apart from the value.
 //
 // Invariant: Accepted ≤ Promised.
 type State struct {
-	Promised unkai.Ballot // Lower ballots are rejected, unless IsReservedFor applies
-	Accepted unkai.Ballot // Ballot of the stored value; 0 if there is none
+	Promised kv.Ballot // Lower ballots are rejected, unless IsReservedFor applies
+	Accepted kv.Ballot // Ballot of the stored value; 0 if there is none
 	// Epoch is the epoch in which the value was accepted. The caller of Accept sets it.
-	Epoch unkai.Epoch
+	Epoch kv.Epoch
 }
 
 // IsNewerThan reports whether the value in s is newer than one accepted in epoch e at ballot b. The
@@ -23,7 +23,7 @@ type State struct {
 // unchosen proposal with a higher ballot than the others have seen. The order is sound because
 // every chosen value is accepted in the later epoch before reads switch to it (Topology.IsCopied),
 // and nothing is chosen in an earlier epoch after that.
-func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
+func (s State) IsNewerThan(e kv.Epoch, b kv.Ballot) bool {
 	return s.Epoch > e || (s.Epoch == e && s.Accepted > b)
 }
 
@@ -31,7 +31,7 @@ func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
 // delayed message then cannot resurrect a purged key or repeat a CAS unique. A key with a record
 // does not need this: it was accepted above the minimum ballot at the time, and later purges were
 // of other keys. The caller applies WithMinBallot if s has no accepted value.
-func (s State) WithMinBallot(minBallot unkai.Ballot) State {
+func (s State) WithMinBallot(minBallot kv.Ballot) State {
 	s.Promised = max(s.Promised, minBallot)
 	return s
 }
@@ -43,7 +43,7 @@ func (s State) WithMinBallot(minBallot unkai.Ballot) State {
 // A ballot equal to the promise belongs to the promised proposer. A ballot is never used for two
 // values, so an already accepted ballot is a duplicate message. It succeeds without a change,
 // unless another proposer has since received a promise.
-func (s State) Accept(b, next unkai.Ballot) (State, bool) {
+func (s State) Accept(b, next kv.Ballot) (State, bool) {
 	switch {
 	case b == 0:
 		return s, false
@@ -59,7 +59,7 @@ func (s State) Accept(b, next unkai.Ballot) (State, bool) {
 
 // AcceptOnto is Accept on the condition that the acceptor still holds the value of ballot base, or no value
 // if base is 0. That combines both phases in one step, if the acceptor completes a prepare quorum.
-func (s State) AcceptOnto(base, b, next unkai.Ballot) (State, bool) {
+func (s State) AcceptOnto(base, b, next kv.Ballot) (State, bool) {
 	if s.Accepted != base && s.Accepted != b {
 		return s, false
 	}
@@ -69,13 +69,13 @@ func (s State) AcceptOnto(base, b, next unkai.Ballot) (State, bool) {
 // IsReservedFor reports whether b lies between the accepted ballot and its piggybacked promise, and
 // belongs to their proposer. The promise keeps all other proposers out of that range, so this one can
 // use any ballot in it. A prepare that follows b is at least a Stride above b, and so ends the range.
-func (s State) IsReservedFor(b unkai.Ballot) bool {
+func (s State) IsReservedFor(b kv.Ballot) bool {
 	isInRange := s.Accepted < b && b < s.Promised
 	return b.Seat() == s.Accepted.Seat() && isInRange && s.Promised == s.Accepted.Heir()
 }
 
 // Prepare returns the acceptor's state after promising ballot b, and whether it promises (phase 1).
-func (s State) Prepare(b unkai.Ballot) (State, bool) {
+func (s State) Prepare(b kv.Ballot) (State, bool) {
 	if b <= s.Promised {
 		return s, false
 	}
@@ -88,7 +88,7 @@ func (s State) Prepare(b unkai.Ballot) (State, bool) {
 //
 // A later value is not enough. The acceptor may never have had the tombstone, so that value, or another
 // one in flight, may be derived from the deleted one.
-func (s State) ConfirmsPurge(b unkai.Ballot) bool {
+func (s State) ConfirmsPurge(b kv.Ballot) bool {
 	return s.Accepted == b || (s.Accepted == 0 && s.Promised >= b)
 }
 
@@ -102,8 +102,8 @@ const MaxSharedCounter = MaxCounter / 4 * 3
 
 // AdvanceBallot returns the ballot of a seat that is step counters above counter. It never wraps around.
 // At the end of the range it returns a ballot above MaxCounter.
-func AdvanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
-	return unkai.MakeBallot(min(counter, MaxCounter)+step, seat)
+func AdvanceBallot(counter, step uint64, seat kv.Seat) kv.Ballot {
+	return kv.MakeBallot(min(counter, MaxCounter)+step, seat)
 }
 
 // ClockCounter returns a ballot counter that grows with the time now, in Unix milliseconds. If
@@ -115,5 +115,5 @@ func ClockCounter(now int64) uint64 {
 		msPerStride = 16                // 64,000 counters per second, which reach maxCounter in 2093
 		maxCounter  = 1 << 47           // Half of the counter range, however wrong the clock is
 	)
-	return min(uint64(max(now-origin, 0))/msPerStride*unkai.Stride, maxCounter)
+	return min(uint64(max(now-origin, 0))/msPerStride*kv.Stride, maxCounter)
 }

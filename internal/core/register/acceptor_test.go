@@ -3,14 +3,14 @@ package register_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
 // step is a message that can reach an acceptor.
 type step struct {
 	accept bool
-	ballot unkai.Ballot
+	ballot kv.Ballot
 }
 
 // For every message sequence, including duplicate and delayed messages, an acceptor accepts nothing
@@ -18,8 +18,8 @@ type step struct {
 func TestAcceptorKeepsPromises(t *testing.T) {
 	var steps []step
 	for counter := uint64(1); counter <= 2; counter++ {
-		for seat := unkai.Seat(1); seat <= 2; seat++ {
-			b := unkai.MakeBallot(counter, seat)
+		for seat := kv.Seat(1); seat <= 2; seat++ {
+			b := kv.MakeBallot(counter, seat)
 			steps = append(steps, step{false, b}, step{true, b})
 		}
 	}
@@ -63,12 +63,12 @@ func TestAcceptorKeepsPromises(t *testing.T) {
 }
 
 func TestAcceptCarriesTheNextPromise(t *testing.T) {
-	ballot, next := unkai.MakeBallot(3, 1), unkai.MakeBallot(4, 1)
+	ballot, next := kv.MakeBallot(3, 1), kv.MakeBallot(4, 1)
 	s, ok := register.State{}.Accept(ballot, next)
 	if !ok || s.Promised != next || s.Accepted != ballot {
 		t.Fatalf("%v, %v", s, ok)
 	}
-	if _, ok := s.Accept(unkai.MakeBallot(3, 2), 0); ok {
+	if _, ok := s.Accept(kv.MakeBallot(3, 2), 0); ok {
 		t.Error("accepted another proposer's ballot below the promise")
 	}
 	if _, ok := s.Accept(next, 0); !ok {
@@ -78,25 +78,25 @@ func TestAcceptCarriesTheNextPromise(t *testing.T) {
 
 // A delayed message must not resurrect a purged key.
 func TestMinBallotRejectsPurgedBallots(t *testing.T) {
-	lowerBound := unkai.MakeBallot(7, 3)
+	lowerBound := kv.MakeBallot(7, 3)
 	s := register.State{}.WithMinBallot(lowerBound)
-	if _, ok := s.Accept(unkai.MakeBallot(7, 2), 0); ok {
+	if _, ok := s.Accept(kv.MakeBallot(7, 2), 0); ok {
 		t.Error("accepted below the minimum ballot")
 	}
-	if b := register.AdvanceBallot(s.Promised.Counter(), unkai.Stride, 1); b <= lowerBound {
+	if b := register.AdvanceBallot(s.Promised.Counter(), kv.Stride, 1); b <= lowerBound {
 		t.Errorf("next ballot %v is not above the minimum ballot %v", b, lowerBound)
 	}
 }
 
 // The gap between ballots leaves space for the CAS uniques of a round's changes.
 func TestBallotsAreOneStrideApart(t *testing.T) {
-	for _, seen := range []unkai.Ballot{0, unkai.MakeBallot(5, 2), unkai.MakeBallot(7*unkai.Stride, 9)} {
-		for _, lowerBound := range []uint64{0, 6, 9 * unkai.Stride} {
-			b := register.AdvanceBallot(max(seen.Counter(), lowerBound), unkai.Stride, 3)
-			if b.Seat() != 3 || b.Counter() < seen.Counter()+unkai.Stride || b.Counter() < lowerBound+unkai.Stride {
+	for _, seen := range []kv.Ballot{0, kv.MakeBallot(5, 2), kv.MakeBallot(7*kv.Stride, 9)} {
+		for _, lowerBound := range []uint64{0, 6, 9 * kv.Stride} {
+			b := register.AdvanceBallot(max(seen.Counter(), lowerBound), kv.Stride, 3)
+			if b.Seat() != 3 || b.Counter() < seen.Counter()+kv.Stride || b.Counter() < lowerBound+kv.Stride {
 				t.Errorf("above %v and %d: %v", seen, lowerBound, b)
 			}
-			if h := b.Heir(); h.Seat() != 3 || h.Counter() != b.Counter()+unkai.Stride {
+			if h := b.Heir(); h.Seat() != 3 || h.Counter() != b.Counter()+kv.Stride {
 				t.Errorf("the next ballot after %v is %v", b, h)
 			}
 		}
@@ -104,13 +104,13 @@ func TestBallotsAreOneStrideApart(t *testing.T) {
 }
 
 func TestPiggybackedPromiseCoversRange(t *testing.T) {
-	first, second := unkai.MakeBallot(3, 1), unkai.MakeBallot(5, 1)
+	first, second := kv.MakeBallot(3, 1), kv.MakeBallot(5, 1)
 	s, _ := register.State{}.Accept(first, first.Heir())
-	if _, ok := s.Accept(unkai.MakeBallot(5, 2), 0); ok {
+	if _, ok := s.Accept(kv.MakeBallot(5, 2), 0); ok {
 		t.Error("accepted another proposer's ballot within the range")
 	}
-	for seat := unkai.Seat(1); seat <= 2; seat++ {
-		prepared, _ := s.Prepare(register.AdvanceBallot(second.Counter(), unkai.Stride, seat))
+	for seat := kv.Seat(1); seat <= 2; seat++ {
+		prepared, _ := s.Prepare(register.AdvanceBallot(second.Counter(), kv.Stride, seat))
 		if _, ok := prepared.Accept(second, 0); ok {
 			t.Errorf("accepted a delayed ballot after a prepare by seat %d", seat)
 		}
@@ -119,15 +119,15 @@ func TestPiggybackedPromiseCoversRange(t *testing.T) {
 	if !ok || s.Promised != second.Heir() {
 		t.Errorf("got %v, %v", s, ok)
 	}
-	if _, ok := s.Accept(unkai.MakeBallot(4, 1), 0); ok {
+	if _, ok := s.Accept(kv.MakeBallot(4, 1), 0); ok {
 		t.Error("accepted a ballot below the accepted one")
 	}
 }
 
 func TestAcceptOntoRequiresItsBase(t *testing.T) {
-	base, other, b := unkai.MakeBallot(1, 1), unkai.MakeBallot(2, 2), unkai.MakeBallot(3, 1)
+	base, other, b := kv.MakeBallot(1, 1), kv.MakeBallot(2, 2), kv.MakeBallot(3, 1)
 	// An acceptor that holds b gets a duplicate message.
-	for held, want := range map[unkai.Ballot]bool{0: false, base: true, other: false, b: true} {
+	for held, want := range map[kv.Ballot]bool{0: false, base: true, other: false, b: true} {
 		s := register.State{Promised: held, Accepted: held}
 		if next, ok := s.AcceptOnto(base, b, 0); ok != want || (next.Accepted == b) != want {
 			t.Errorf("%v: got %v, %t", s, next, ok)

@@ -3,7 +3,7 @@ package register
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // maxVolatilePromises limits the entries of one VolatilePromises. It is small because find searches them
@@ -17,17 +17,17 @@ const maxVolatilePromises = 16
 // A promise in memory saves the prepare of a new key its fsync. A replica has one VolatilePromises for each
 // of its key locks.
 type VolatilePromises struct {
-	ceiling unkai.Ballot
+	ceiling kv.Ballot
 	entries []volatilePromise // Oldest first
 }
 
 type volatilePromise struct {
 	key    string
-	ballot unkai.Ballot
+	ballot kv.Ballot
 }
 
 // IsCeiling reports whether a promise is a ceiling. Its seat is then 0, which no proposer has.
-func IsCeiling(promised unkai.Ballot) bool { return promised != 0 && promised.Seat() == 0 }
+func IsCeiling(promised kv.Ballot) bool { return promised != 0 && promised.Seat() == 0 }
 
 // RaiseCeiling promises all ballots up to a counter. After a restart, the acceptor must pass a counter that
 // it persisted before it called Promise.
@@ -36,7 +36,7 @@ func (v *VolatilePromises) RaiseCeiling(counter uint64) {
 }
 
 // Ceiling returns the promise that covers all ballots up to a counter.
-func Ceiling(counter uint64) unkai.Ballot { return unkai.MakeBallot(min(counter+1, MaxCounter), 0) }
+func Ceiling(counter uint64) kv.Ballot { return kv.MakeBallot(min(counter+1, MaxCounter), 0) }
 
 // Apply adds a key's volatile promise to its stored state.
 func (v *VolatilePromises) Apply(key []byte, s State) State {
@@ -51,7 +51,7 @@ func (v *VolatilePromises) Apply(key []byte, s State) State {
 }
 
 // WithVolatilePromise adds a promise from memory to a stored state.
-func (s State) WithVolatilePromise(b unkai.Ballot) State {
+func (s State) WithVolatilePromise(b kv.Ballot) State {
 	if s.needsVolatilePromise() {
 		s.Promised = max(s.Promised, b)
 	}
@@ -64,7 +64,7 @@ func (s State) WithVolatilePromise(b unkai.Ballot) State {
 func (s State) needsVolatilePromise() bool { return s.Accepted == 0 || s.Promised == s.Accepted }
 
 // Promise records a ballot that State.Prepare has allowed.
-func (v *VolatilePromises) Promise(key []byte, b unkai.Ballot) {
+func (v *VolatilePromises) Promise(key []byte, b kv.Ballot) {
 	v.Forget(key, b)
 	if len(v.entries) == maxVolatilePromises {
 		v.RaiseCeiling(v.entries[0].ballot.Counter())
@@ -74,7 +74,7 @@ func (v *VolatilePromises) Promise(key []byte, b unkai.Ballot) {
 }
 
 // Forget removes a key's promise if the stored promise covers it.
-func (v *VolatilePromises) Forget(key []byte, stored unkai.Ballot) {
+func (v *VolatilePromises) Forget(key []byte, stored kv.Ballot) {
 	if i := v.find(key); i >= 0 && v.entries[i].ballot <= stored {
 		v.entries = slices.Delete(v.entries, i, i+1)
 	}

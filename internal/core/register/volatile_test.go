@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -12,10 +12,10 @@ func TestDroppedPromisesStillHold(t *testing.T) {
 	var v register.VolatilePromises
 	const keys = 100
 	for i := range uint64(keys) {
-		v.Promise(fmt.Append(nil, i), unkai.MakeBallot(i+1, 7))
+		v.Promise(fmt.Append(nil, i), kv.MakeBallot(i+1, 7))
 	}
 	for i := range uint64(keys) {
-		if got := v.Apply(fmt.Append(nil, i), register.State{}).Promised; got < unkai.MakeBallot(i+1, 7) {
+		if got := v.Apply(fmt.Append(nil, i), register.State{}).Promised; got < kv.MakeBallot(i+1, 7) {
 			t.Errorf("key %d is promised only to %v", i, got)
 		}
 	}
@@ -25,8 +25,8 @@ func TestDroppedPromisesStillHold(t *testing.T) {
 }
 
 func TestCeilingHasNoSeat(t *testing.T) {
-	for promised, want := range map[unkai.Ballot]bool{
-		0: false, register.Ceiling(7): true, unkai.MakeBallot(7, 1): false,
+	for promised, want := range map[kv.Ballot]bool{
+		0: false, register.Ceiling(7): true, kv.MakeBallot(7, 1): false,
 	} {
 		if got := register.IsCeiling(promised); got != want {
 			t.Errorf("IsCeiling(%v) = %t", promised, got)
@@ -36,10 +36,10 @@ func TestCeilingHasNoSeat(t *testing.T) {
 
 // A promise in memory holds until a prepare or an accept stores one beside a value.
 func TestVolatilePromiseAppliesWithoutStoredOne(t *testing.T) {
-	key, low, promise := []byte("k"), unkai.MakeBallot(1, 1), unkai.MakeBallot(1<<20, 2)
+	key, low, promise := []byte("k"), kv.MakeBallot(1, 1), kv.MakeBallot(1<<20, 2)
 	var v register.VolatilePromises
 	v.Promise(key, promise)
-	for stored, want := range map[register.State]unkai.Ballot{
+	for stored, want := range map[register.State]kv.Ballot{
 		{}:                                    promise,
 		{Promised: low}:                       promise,
 		{Promised: promise.Heir()}:            promise.Heir(),
@@ -53,10 +53,10 @@ func TestVolatilePromiseAppliesWithoutStoredOne(t *testing.T) {
 }
 
 func TestKeyKeepsItsLastPromiseUntilStoredOneCoversIt(t *testing.T) {
-	key, last := []byte("k"), unkai.MakeBallot(5, 2)
-	for stored, want := range map[unkai.Ballot]unkai.Ballot{last - 1: last, last: 0, last + 1: 0} {
+	key, last := []byte("k"), kv.MakeBallot(5, 2)
+	for stored, want := range map[kv.Ballot]kv.Ballot{last - 1: last, last: 0, last + 1: 0} {
 		var v register.VolatilePromises
-		v.Promise(key, unkai.MakeBallot(3, 1))
+		v.Promise(key, kv.MakeBallot(3, 1))
 		v.Promise(key, last)
 		v.Forget(key, stored)
 		if got := v.Apply(key, register.State{}).Promised; got != want {

@@ -3,7 +3,7 @@ package ring_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -38,7 +38,7 @@ func TestSingleNodeChanges(t *testing.T) {
 	}
 }
 
-func checkShare(t *testing.T, name string, nodes, got, total int, id unkai.NodeID) {
+func checkShare(t *testing.T, name string, nodes, got, total int, id kv.NodeID) {
 	t.Helper()
 	ideal := float64(total) / float64(nodes)
 	if off := float64(got)/ideal - 1; off > 0.05 || off < -0.05 {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/zeebo/xxh3"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // VirtualNodes is the number of ring positions per unit of node weight.
@@ -16,7 +16,7 @@ const VirtualNodes = 128
 
 // Node is a storage node as input to placement. Weight must be at least 1.
 type Node struct {
-	ID     unkai.NodeID
+	ID     kv.NodeID
 	Weight int
 	Zone   string
 	// Full marks a node that is out of space. It receives no new buckets if other nodes can take
@@ -25,7 +25,7 @@ type Node struct {
 }
 
 // Placement lists each bucket's replicas in order. The first replica is called the primary here.
-type Placement [][]unkai.NodeID
+type Placement [][]kv.NodeID
 
 // PlaceBuckets assigns min(n, len(nodes)) replicas to each bucket, staying as close as possible to
 // old, which may be nil. The result satisfies these rules:
@@ -42,7 +42,7 @@ type Placement [][]unkai.NodeID
 func PlaceBuckets(buckets, n int, nodes []Node, old Placement) Placement {
 	nodes = slices.Clone(nodes)
 	slices.SortFunc(nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
-	p := &placer{nodes: nodes, n: min(n, len(nodes)), index: make(map[unkai.NodeID]int, len(nodes))}
+	p := &placer{nodes: nodes, n: min(n, len(nodes)), index: make(map[kv.NodeID]int, len(nodes))}
 	for i, node := range nodes {
 		p.index[node.ID] = i
 	}
@@ -63,7 +63,7 @@ func PlaceBuckets(buckets, n int, nodes []Node, old Placement) Placement {
 	p.balancePrimaries(old)
 	out := make(Placement, buckets)
 	for b, set := range p.sets {
-		out[b] = make([]unkai.NodeID, len(set))
+		out[b] = make([]kv.NodeID, len(set))
 		for k, i := range set {
 			out[b][k] = nodes[i].ID
 		}
@@ -77,7 +77,7 @@ func PlaceBuckets(buckets, n int, nodes []Node, old Placement) Placement {
 type placer struct {
 	nodes       []Node
 	n           int // Replicas per bucket
-	index       map[unkai.NodeID]int
+	index       map[kv.NodeID]int
 	zone        []int // Zone index by node
 	zoneCount   int
 	maxPerZone  int           // Maximum replicas of one bucket in one zone

@@ -9,13 +9,13 @@ import (
 	"github.com/zeebo/xxh3"
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/test/testenv"
 )
 
 // nodeID returns the i-th node's ID. The IDs are spread out like random ones.
-func nodeID(i int) unkai.NodeID { return unkai.NodeID(xxh3.HashString(fmt.Sprint("node", i)) | 1) }
+func nodeID(i int) kv.NodeID { return kv.NodeID(xxh3.HashString(fmt.Sprint("node", i)) | 1) }
 
 func drawNodes(t *rapid.T, minNodes int) []ring.Node {
 	nodes := make([]ring.Node, rapid.IntRange(minNodes, 40).Draw(t, "nodes"))
@@ -30,10 +30,10 @@ func drawNodes(t *rapid.T, minNodes int) []ring.Node {
 	return nodes
 }
 
-type nodeCounts struct{ replicas, primaries map[unkai.NodeID]int }
+type nodeCounts struct{ replicas, primaries map[kv.NodeID]int }
 
 func countByNode(m ring.Placement) nodeCounts {
-	h := nodeCounts{map[unkai.NodeID]int{}, map[unkai.NodeID]int{}}
+	h := nodeCounts{map[kv.NodeID]int{}, map[kv.NodeID]int{}}
 	for _, set := range m {
 		for i, n := range set {
 			h.replicas[n]++
@@ -48,7 +48,7 @@ func countByNode(m ring.Placement) nodeCounts {
 // checkPlacement checks the rules that PlaceBuckets documents.
 func checkPlacement(t interface{ Fatalf(string, ...any) }, m ring.Placement, n int, nodes []ring.Node) {
 	k := min(n, len(nodes))
-	zoneOf, zones := map[unkai.NodeID]string{}, map[string]int{}
+	zoneOf, zones := map[kv.NodeID]string{}, map[string]int{}
 	weight, heaviest := 0, 0
 	for _, node := range nodes {
 		zoneOf[node.ID] = node.Zone
@@ -57,7 +57,7 @@ func checkPlacement(t interface{ Fatalf(string, ...any) }, m ring.Placement, n i
 		heaviest = max(heaviest, node.Weight)
 	}
 	for b, set := range m {
-		seen, usedZones := map[unkai.NodeID]bool{}, map[string]bool{}
+		seen, usedZones := map[kv.NodeID]bool{}, map[string]bool{}
 		for _, n := range set {
 			seen[n], usedZones[zoneOf[n]] = true, true
 		}

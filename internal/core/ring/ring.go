@@ -10,7 +10,7 @@ import (
 
 	"github.com/zeebo/xxh3"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Space is a cluster's seeded 64-bit hash space, divided into a power-of-two number of buckets. The
@@ -21,7 +21,7 @@ type Space struct {
 	shift uint
 }
 
-// Bounds on the number of buckets in a cluster. An unkai.Bucket has 16 bits.
+// Bounds on the number of buckets in a cluster. An kv.Bucket has 16 bits.
 const (
 	MinBuckets = 16
 	MaxBuckets = 65536
@@ -44,10 +44,10 @@ func (s Space) Hash(key []byte) uint64 { return xxh3.HashSeed(key, s.seed) }
 func Digest(data []byte) uint64 { return xxh3.Hash(data) }
 
 // Bucket returns the bucket of a hash, which is given by its upper bits.
-func (s Space) Bucket(hash uint64) unkai.Bucket { return unkai.Bucket(hash >> s.shift) }
+func (s Space) Bucket(hash uint64) kv.Bucket { return kv.Bucket(hash >> s.shift) }
 
 // FirstHash returns the lowest hash in bucket b.
-func (s Space) FirstHash(b unkai.Bucket) uint64 { return uint64(b) << s.shift }
+func (s Space) FirstHash(b kv.Bucket) uint64 { return uint64(b) << s.shift }
 
 // LastHash returns the highest hash in bucket b.
-func (s Space) LastHash(b unkai.Bucket) uint64 { return (uint64(b)+1)<<s.shift - 1 }
+func (s Space) LastHash(b kv.Bucket) uint64 { return (uint64(b)+1)<<s.shift - 1 }

@@ -1,7 +1,7 @@
 package round
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 )
 
@@ -65,11 +65,11 @@ func (a Action) waitsForTally() bool {
 // Request describes the messages of an action. They carry the epoch of the round's view.
 type Request struct {
 	To     quorum.Mask
-	Ballot unkai.Ballot
+	Ballot kv.Ballot
 	// NextBallot is the promise that an accept piggybacks, or 0.
-	NextBallot unkai.Ballot
+	NextBallot kv.Ballot
 	// Base is the ballot of the value that the replica must still hold, for AcceptAlone.
-	Base unkai.Ballot
+	Base kv.Ballot
 	// ValueOf, unless it is zero, is a version whose value need not be sent. A promise omits that value. For an accept,
 	// the replica reuses its stored value or fails with ValueMissing. The driver may then resend with the value.
 	ValueOf Version

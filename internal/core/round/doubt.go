@@ -1,7 +1,7 @@
 package round
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 )
 
@@ -35,19 +35,19 @@ type doubt struct {
 
 	// These are the epochs of the view of the first attempt. A flush hides either all attempts or none, because
 	// the round forgets flushed attempts before it proposes again.
-	epoch, placementEpoch unkai.Epoch
+	epoch, placementEpoch kv.Epoch
 	// mayBeSeen means that another proposer may have found an attempt with a prepare.
 	mayBeSeen bool
 }
 
 type attempt struct {
-	ballot unkai.Ballot
+	ballot kv.Ballot
 	// holders are the members that may have accepted it. The mask is valid within the first attempt's placement.
 	holders quorum.Mask
 }
 
 // firstBallot returns the ballot of the first attempt, or 0.
-func (d *doubt) firstBallot() unkai.Ballot { return d.attempts[0].ballot }
+func (d *doubt) firstBallot() kv.Ballot { return d.attempts[0].ballot }
 
 // IsInDoubt reports whether the round has an attempt.
 func (r *Round) IsInDoubt() bool { return r.doubt.count > 0 }

@@ -3,8 +3,8 @@ package round_test
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 )
 
@@ -28,8 +28,8 @@ func startManualRound(t *testing.T, s shape) *manualRound {
 func (r *manualRound) applyChange() {
 	r.expect(round.Apply)
 	var effect round.Effect
-	effect.Start(&r.Round, new(unkai.Item), 0)
-	op, res := unkai.Op{Kind: unkai.Add}, unkai.Result{Status: unkai.OK}
+	effect.Start(&r.Round, new(kv.Item), 0)
+	op, res := kv.Op{Kind: kv.Add}, kv.Result{Status: kv.OK}
 	effect.Record(new(round.OpState), &op, &res, command.Effect{Changed: true, Replaced: true}, true)
 	r.OnEffect(&effect)
 }
@@ -42,7 +42,7 @@ func (r *manualRound) expect(want round.Action) {
 }
 
 // respond completes a phase with one response for each member, and returns its ballot.
-func (r *manualRound) respond(phase round.Action, responses ...round.Response) unkai.Ballot {
+func (r *manualRound) respond(phase round.Action, responses ...round.Response) kv.Ballot {
 	r.t.Helper()
 	if action := r.Action(); action == round.Retry || action == round.BackOff {
 		r.OnView(r.view, new(round.Beliefs))
@@ -62,7 +62,7 @@ func (r *manualRound) respond(phase round.Action, responses ...round.Response) u
 }
 
 // holding returns the promise of a replica that has accepted a ballot, and has promised nothing since.
-func (r *manualRound) holding(b unkai.Ballot) round.Response {
+func (r *manualRound) holding(b kv.Ballot) round.Response {
 	version := round.Version{Ballot: b, Epoch: r.view.Route.Epoch}
 	return round.Response{Record: round.Record{Version: version, CAS: uint64(b)}, Promised: b.Heir()}
 }
@@ -82,7 +82,7 @@ func TestAcceptDoesNotHideThatAttemptWasSeen(t *testing.T) {
 	r.respond(round.Accept, success, failed, failed, failed, failed)
 	r.respond(round.Prepare, failed, success, success, failed, success)
 	r.applyChange()
-	rival := unkai.MakeBallot(r.Ballot().Counter()+unkai.Stride, 2)
+	rival := kv.MakeBallot(r.Ballot().Counter()+kv.Stride, 2)
 	rejected := round.Response{Status: round.Rejected, Promised: rival.Heir()}
 	second := r.respond(round.Accept, success, rejected, rejected, rejected, rejected)
 	completed := r.holding(rival)

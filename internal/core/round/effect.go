@@ -1,8 +1,8 @@
 package round
 
 import (
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 )
 
 // This file classifies the operations of a round. The driver executes an Apply in three steps:
@@ -13,7 +13,7 @@ import (
 
 // Operations describes the operations of a round.
 type Operations struct {
-	// Count is at most unkai.Stride, because each operation needs a counter for its CAS unique.
+	// Count is at most kv.Stride, because each operation needs a counter for its CAS unique.
 	Count int
 	// Replicates means that the chosen value must also reach the local replica and the joining set.
 	Replicates bool
@@ -62,7 +62,7 @@ type Effect struct {
 
 // Start prepares a zero Effect for an Apply of round r. item is what clients see of the base. valueLen is the length
 // of its stored value, which item may omit.
-func (e *Effect) Start(r *Round, item *unkai.Item, valueLen int) {
+func (e *Effect) Start(r *Round, item *kv.Item, valueLen int) {
 	e.keepsValue = item.Exists()
 	e.lacksValue = len(item.Value) < valueLen
 	e.isInDoubt = r.IsInDoubt()
@@ -70,9 +70,9 @@ func (e *Effect) Start(r *Round, item *unkai.Item, valueLen int) {
 
 // Record adds the next operation, which has returned res and has made change. hasItem means that the key exists
 // after it.
-func (e *Effect) Record(state *OpState, op *unkai.Op, res *unkai.Result, change command.Effect, hasItem bool) {
+func (e *Effect) Record(state *OpState, op *kv.Op, res *kv.Result, change command.Effect, hasItem bool) {
 	// A set that a limit has refused leaves the item of the base.
-	if command.IsBlindWrite(op) && res.Status == unkai.OK {
+	if command.IsBlindWrite(op) && res.Status == kv.OK {
 		e.isOverwritten = true
 	} else if !e.isOverwritten {
 		e.readsBase = true

@@ -1,6 +1,6 @@
 package round
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // Memory is what a proposer remembers of its rounds on a set of keys. It is two counters however many keys the
 // set has, because a counter that is too high costs only a prepare.
@@ -22,10 +22,10 @@ func (m *Memory) Merge(other Memory) {
 	m.unsettled = max(m.unsettled, other.unsettled)
 }
 
-func (m *Memory) recordSent(b unkai.Ballot) { m.used = max(m.used, b.Counter()) }
+func (m *Memory) recordSent(b kv.Ballot) { m.used = max(m.used, b.Counter()) }
 
-func (m *Memory) recordUnsettled(b unkai.Ballot) { m.unsettled = max(m.unsettled, b.Counter()) }
+func (m *Memory) recordUnsettled(b kv.Ballot) { m.unsettled = max(m.unsettled, b.Counter()) }
 
 // isSettled reports whether the proposer's own ballot b was chosen, and all its later proposals have reached the
 // local replica.
-func (m *Memory) isSettled(b unkai.Ballot) bool { return b.Counter() > m.unsettled }
+func (m *Memory) isSettled(b kv.Ballot) bool { return b.Counter() > m.unsettled }

@@ -4,7 +4,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 )
@@ -66,7 +66,7 @@ func (s skewedClocks) beliefs(view *round.View) round.Beliefs {
 	beliefs := s.optimist.beliefs(view)
 	if view.Self >= 0 {
 		id := view.Route.Members[view.Self]
-		beliefs.ClockCounter = uint64(id) * 16 * unkai.Stride
+		beliefs.ClockCounter = uint64(id) * 16 * kv.Stride
 	}
 	return beliefs
 }

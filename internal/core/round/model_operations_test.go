@@ -4,8 +4,8 @@ import (
 	"errors"
 	"math/bits"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 )
 
@@ -36,9 +36,9 @@ func (fullNamespace) IsEvictable([]byte) bool       { return false }
 const maxValueLen = 16
 
 // realOps holds the real operation of each kind and ID.
-var realOps = func() (ops [128]*[unread]unkai.Op) {
+var realOps = func() (ops [128]*[unread]kv.Op) {
 	for _, kind := range []opKind{opAppend, opSet, opRefusedSet, opAdd, opDelete, opTouch, opRead} {
-		ops[kind] = new([unread]unkai.Op)
+		ops[kind] = new([unread]kv.Op)
 		for id := range unread {
 			ops[kind][id] = kind.realOp(id)
 		}
@@ -46,25 +46,25 @@ var realOps = func() (ops [128]*[unread]unkai.Op) {
 	return ops
 }()
 
-func (k opKind) realOp(id value) unkai.Op {
+func (k opKind) realOp(id value) kv.Op {
 	switch k {
 	case opAppend:
-		return unkai.Op{Kind: unkai.Append, Vivify: true, Value: id.encode()}
+		return kv.Op{Kind: kv.Append, Vivify: true, Value: id.encode()}
 	case opSet:
-		return unkai.Op{Kind: unkai.Set, Value: id.encode()}
+		return kv.Op{Kind: kv.Set, Value: id.encode()}
 	case opRefusedSet:
-		return unkai.Op{Kind: unkai.Set, Value: make([]byte, maxValueLen), Limits: fullNamespace{}}
+		return kv.Op{Kind: kv.Set, Value: make([]byte, maxValueLen), Limits: fullNamespace{}}
 	case opAdd:
-		return unkai.Op{Kind: unkai.Add, Value: id.encode()}
+		return kv.Op{Kind: kv.Add, Value: id.encode()}
 	case opDelete:
-		return unkai.Op{Kind: unkai.Delete}
+		return kv.Op{Kind: kv.Delete}
 	case opTouch:
-		return unkai.Op{Kind: unkai.Touch, Expiry: int64(id)} // The model's clock stays at 0
+		return kv.Op{Kind: kv.Touch, Expiry: int64(id)} // The model's clock stays at 0
 	}
-	return unkai.Op{Kind: unkai.Get}
+	return kv.Op{Kind: kv.Get}
 }
 
-func (t *task) op() *unkai.Op { return &realOps[t.kind][t.id] }
+func (t *task) op() *kv.Op { return &realOps[t.kind][t.id] }
 
 func (v value) length() int { return (bits.Len64(uint64(v)) + 3) / 4 }
 
@@ -80,7 +80,7 @@ func (v value) encode() []byte {
 	return encoded
 }
 
-func decodeItem(it *unkai.Item) item {
+func decodeItem(it *kv.Item) item {
 	decoded := item{ttl: value(it.Expiry), cas: it.CAS}
 	for _, id := range it.Value {
 		decoded.value = decoded.value<<4 | value(id)
@@ -92,7 +92,7 @@ func decodeItem(it *unkai.Item) item {
 }
 
 // decodeResult returns what the specification states about a real result.
-func (k opKind) decodeResult(res *unkai.Result) result {
+func (k opKind) decodeResult(res *kv.Result) result {
 	it := decodeItem(&res.Item)
 	switch k {
 	case opAppend, opSet:
@@ -100,15 +100,15 @@ func (k opKind) decodeResult(res *unkai.Result) result {
 	case opRead:
 		return it.read()
 	case opAdd:
-		return result{hadItem: res.Status == unkai.NotStored}
+		return result{hadItem: res.Status == kv.NotStored}
 	}
-	return result{hadItem: res.Status == unkai.OK}
+	return result{hadItem: res.Status == kv.OK}
 }
 
 // apply executes round.Apply.
 func (a *actor) apply() {
 	base := a.loadBase()
-	it := unkai.Item{Value: base.value.encode(), Expiry: int64(base.ttl), CAS: base.cas}
+	it := kv.Item{Value: base.value.encode(), Expiry: int64(base.ttl), CAS: base.cas}
 	var effect round.Effect
 	effect.Start(&a.round, &it, base.value.length())
 	count := 0
@@ -117,7 +117,7 @@ func (a *actor) apply() {
 		if !t.isWaiting {
 			continue
 		}
-		var res unkai.Result
+		var res kv.Result
 		env := command.Env{CAS: a.round.Unique(count), MaxValueLen: maxValueLen}
 		change, _ := env.ApplyInPlace(&it, t.op(), &res, nil)
 		effect.Record(&t.state, t.op(), &res, change, it.Exists())

@@ -1,7 +1,7 @@
 package round_test
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/round"
@@ -73,7 +73,7 @@ func (w *world) prepare(m *message) {
 	w.write(m, promised)
 }
 
-func (n *node) tryPromiseInMemory(b unkai.Ballot) bool {
+func (n *node) tryPromiseInMemory(b kv.Ballot) bool {
 	if n.stored != (record{}) || n.durable != n.stored {
 		return false
 	}
@@ -83,7 +83,7 @@ func (n *node) tryPromiseInMemory(b unkai.Ballot) bool {
 }
 
 // promiseIfAbsent executes round.PromiseLocally.
-func (w *world) promiseIfAbsent(i int, epoch unkai.Epoch, b unkai.Ballot) bool {
+func (w *world) promiseIfAbsent(i int, epoch kv.Epoch, b kv.Ballot) bool {
 	n := &w.nodes[i]
 	_, ok := n.state().Prepare(b)
 	return ok && w.view(i).Route.Epoch == epoch && n.tryPromiseInMemory(b)
@@ -219,7 +219,7 @@ func (w *world) findRepair(i int) (copied record, ok bool) {
 }
 
 // findHolders returns the members that are in the epoch of a view, and durably hold a ballot.
-func (w *world) findHolders(view *round.View, b unkai.Ballot) (holders quorum.Mask) {
+func (w *world) findHolders(view *round.View, b kv.Ballot) (holders quorum.Mask) {
 	for member, id := range view.Route.Members {
 		if w.nodes[id-1].durable.Accepted == b && w.view(int(id)-1).Route.Epoch == view.Route.Epoch {
 			holders = holders.With(member)

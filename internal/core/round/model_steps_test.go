@@ -3,7 +3,7 @@ package round_test
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 )
@@ -292,7 +292,7 @@ func (w *world) purgeEverywhere(c confirmations) {
 	}
 }
 
-func (w *world) highestPromise() (b unkai.Ballot) {
+func (w *world) highestPromise() (b kv.Ballot) {
 	for i := range w.size {
 		b = max(b, w.nodes[i].stored.Promised)
 	}

@@ -4,7 +4,7 @@ import (
 	"hash/maphash"
 	"unsafe"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/round"
@@ -63,8 +63,8 @@ type node struct {
 	topology int // Index in cluster.topologies
 	// stored is what reads see, and durable what a power loss keeps.
 	stored, durable record
-	minBallot       unkai.Ballot
-	volatilePromise unkai.Ballot
+	minBallot       kv.Ballot
+	volatilePromise kv.Ballot
 	// reserved is the persisted bound on the node's own ballots and on its promises in memory.
 	reserved uint64
 	memory   round.Memory
@@ -96,8 +96,8 @@ type value uint64
 const unread value = 0xf
 
 type confirmations struct {
-	tombstone unkai.Ballot
-	epoch     unkai.Epoch
+	tombstone kv.Ballot
+	epoch     kv.Epoch
 	by        quorum.Mask
 }
 
@@ -106,7 +106,7 @@ type message struct {
 	actor    int // Or noActor
 	from, to int // Nodes
 	action   round.Action
-	epoch    unkai.Epoch
+	epoch    kv.Epoch
 	request  round.Request // To is 0
 	member   int           // Index of node to in the sender's route
 	// item is the proposal, and later the item of the response.

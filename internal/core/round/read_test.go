@@ -3,7 +3,7 @@ package round_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 )
@@ -40,7 +40,7 @@ func TestDirectRead(t *testing.T) {
 			}
 			resp := map[rune]round.Response{'f': failed, 'e': fenced}[letter]
 			if resp.Status == round.OK {
-				resp.Record.Version = round.Version{Ballot: unkai.Ballot(letter), Epoch: view.Route.Epoch}
+				resp.Record.Version = round.Version{Ballot: kv.Ballot(letter), Epoch: view.Route.Epoch}
 			}
 			if letter != '.' && letter != '-' {
 				tally.Record(i, &resp)

@@ -1,7 +1,7 @@
 package round
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -10,8 +10,8 @@ import (
 
 // Version identifies an accepted value. The zero Version means that there is none.
 type Version struct {
-	Ballot unkai.Ballot
-	Epoch  unkai.Epoch
+	Ballot kv.Ballot
+	Epoch  kv.Epoch
 }
 
 func (v Version) isNewerThan(other Version) bool {
@@ -48,8 +48,8 @@ type Response struct {
 	Record Record
 	// Promised is the replica's promise after a read or a rejection. After a successful prepare, it is the
 	// promise that the prepare has replaced.
-	Promised unkai.Ballot
+	Promised kv.Ballot
 	// MinBallot, after a successful prepare, is the ballot up to which the replica has purged any key of the
 	// bucket.
-	MinBallot unkai.Ballot
+	MinBallot kv.Ballot
 }

@@ -1,8 +1,8 @@
 package round
 
 import (
-	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 )
 
 // Round is the state of one coordinator's round on one key. The zero value is a new round, whose action is LoadView.
@@ -23,17 +23,17 @@ type Round struct {
 	view    View
 	beliefs Beliefs
 	// seat does not change while the round is in doubt.
-	seat   unkai.Seat
+	seat   kv.Seat
 	memory Memory
 	ops    Operations
 	local  localRecord
 
 	// ballot is that of the current prepare or accept. During the first Apply, it is the ballot of a shortcut.
-	ballot unkai.Ballot
+	ballot kv.Ballot
 	// maxSeen is the highest promise that the round knows of. Each prepare exceeds it.
-	maxSeen unkai.Ballot
+	maxSeen kv.Ballot
 	// promised is the last ballot that a prepare quorum has promised, or 0.
-	promised unkai.Ballot
+	promised kv.Ballot
 
 	base    base
 	effect  Effect // Of the last Apply
@@ -65,7 +65,7 @@ type localRecord struct {
 	// its next ballot; see ownsKey.
 	isOwned bool
 	// readEpoch is the epoch of the view in which the round read the record.
-	readEpoch unkai.Epoch
+	readEpoch kv.Epoch
 }
 
 // base is the record to which the operations are applied.
@@ -95,15 +95,15 @@ func (r *Round) Base() int { return r.base.member }
 // Unique returns the CAS unique for operation i of an Apply. The uniques rise, and end at the round's ballot.
 func (r *Round) Unique(i int) uint64 {
 	later := uint64(r.ops.Count - 1 - i)
-	return uint64(unkai.MakeBallot(r.ballot.Counter()-later, r.seat))
+	return uint64(kv.MakeBallot(r.ballot.Counter()-later, r.seat))
 }
 
 // Ballot returns the ballot of the last prepare or accept.
-func (r *Round) Ballot() unkai.Ballot { return r.ballot }
+func (r *Round) Ballot() kv.Ballot { return r.ballot }
 
 // Promised returns the last ballot that a prepare quorum has promised, or 0. No member of that quorum has purged
 // a record at or above it.
-func (r *Round) Promised() unkai.Ballot { return r.promised }
+func (r *Round) Promised() kv.Ballot { return r.promised }
 
 // Outcome returns how the round has ended, once its action is Finish.
 func (r *Round) Outcome() Outcome { return r.outcome }
@@ -224,7 +224,7 @@ func (r *Round) refuse(cause Cause) Action {
 }
 
 // observe makes later prepares exceed ballot b.
-func (r *Round) observe(b unkai.Ballot) { r.maxSeen = max(r.maxSeen, b) }
+func (r *Round) observe(b kv.Ballot) { r.maxSeen = max(r.maxSeen, b) }
 
 // highestCounter returns the counter that a new ballot must exceed. The two beliefs estimate other coordinators'
 // ballots, and make a rejection less likely.

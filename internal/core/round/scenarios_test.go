@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
@@ -69,9 +69,9 @@ type epoch struct {
 	isFenced, isCopied, canRelease [1 << maxNodes]bool
 }
 
-func nodeIDs(from, to int) (ids []unkai.NodeID) {
+func nodeIDs(from, to int) (ids []kv.NodeID) {
 	for i := from; i < to; i++ {
-		ids = append(ids, unkai.NodeID(i+1))
+		ids = append(ids, kv.NodeID(i+1))
 	}
 	return ids
 }
@@ -127,8 +127,8 @@ func pickKey(tops []*topology.Topology) []byte {
 	best := []byte("k")
 	for i := range 200 {
 		key := []byte("k" + strconv.Itoa(i))
-		before := first.LocateKey(key, new(unkai.Placement))
-		after := last.LocateKey(key, new(unkai.Placement))
+		before := first.LocateKey(key, new(kv.Placement))
+		after := last.LocateKey(key, new(kv.Placement))
 		var view round.View
 		view.Load(&last.View, after, key, 1)
 		if after.Route.ChangedEpoch != before.Route.ChangedEpoch {
@@ -142,12 +142,12 @@ func pickKey(tops []*topology.Topology) []byte {
 }
 
 func (c *cluster) describeEpoch(top *topology.Topology) (e epoch) {
-	place := top.LocateKey(c.key, new(unkai.Placement))
+	place := top.LocateKey(c.key, new(kv.Placement))
 	for i, id := range nodeIDs(0, c.size) {
 		e.views[i].Load(&top.View, place, c.key, id)
 	}
 	for nodes := range quorum.FirstN(c.size) + 1 {
-		var seats []unkai.Seat
+		var seats []kv.Seat
 		for i, n := range top.Nodes {
 			if nodes.Has(i) {
 				seats = append(seats, n.Seat)

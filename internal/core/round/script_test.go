@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 )
@@ -44,7 +44,7 @@ type setup struct {
 
 const (
 	rivalSeat     = 9
-	storedCounter = 5 * unkai.Stride // Of the value that exists before the round
+	storedCounter = 5 * kv.Stride // Of the value that exists before the round
 )
 
 type scriptRun struct {
@@ -61,8 +61,8 @@ type scriptRun struct {
 	responses  [maxNodes]round.Record // By member
 	// accepted holds the last proposal that each node may have accepted, and promised the highest promise of any.
 	accepted                    [maxNodes]round.Version
-	promised                    unkai.Ballot
-	firstProposal, lastProposal unkai.Ballot
+	promised                    kv.Ballot
+	firstProposal, lastProposal kv.Ballot
 }
 
 func runScripts(t *testing.T, scripts []script) {
@@ -133,9 +133,9 @@ func (r *scriptRun) runLocalActions() {
 	}
 }
 
-func (r *scriptRun) op(i int) *unkai.Op {
+func (r *scriptRun) op(i int) *kv.Op {
 	if opKind(r.ops[i]) == opWin {
-		return &unkai.Op{Meta: true}
+		return &kv.Op{Meta: true}
 	}
 	return &realOps[r.ops[i]][i+1]
 }
@@ -145,9 +145,9 @@ func (r *scriptRun) apply() {
 	if member := r.Base(); member != round.LocalBase {
 		base = r.responses[member]
 	}
-	var it unkai.Item
+	var it kv.Item
 	if unique := r.View().VisibleCAS(&base); unique != 0 {
-		it = unkai.Item{Value: []byte{1}, CAS: unique, Stale: true}
+		it = kv.Item{Value: []byte{1}, CAS: unique, Stale: true}
 	}
 	oldLen := len(it.Value)
 	if r.omitsValue && base == r.local {
@@ -156,7 +156,7 @@ func (r *scriptRun) apply() {
 	var effect round.Effect
 	effect.Start(&r.Round, &it, oldLen)
 	for i := range r.ops {
-		var res unkai.Result
+		var res kv.Result
 		change, _ := command.Env{CAS: r.Unique(i), MaxValueLen: maxValueLen}.ApplyInPlace(&it, r.op(i), &res, nil)
 		effect.Record(&r.states[i], r.op(i), &res, change, it.Exists())
 	}
@@ -267,11 +267,11 @@ func (r *scriptRun) runPhase(letters string) {
 
 // response returns the response that a letter stands for.
 func (r *scriptRun) response(node int, letter byte) *round.Response {
-	self, _ := r.View().Topology().Node(unkai.NodeID(r.node + 1))
+	self, _ := r.View().Topology().Node(kv.NodeID(r.node + 1))
 	oldEpoch, epoch := r.cluster.topologies[0].views[0].Route.Epoch, r.View().Route.Epoch
 	resp := new(round.Response)
-	hold := func(counter uint64, seat unkai.Seat, e unkai.Epoch) {
-		b := unkai.MakeBallot(counter, seat)
+	hold := func(counter uint64, seat kv.Seat, e kv.Epoch) {
+		b := kv.MakeBallot(counter, seat)
 		resp.Record = round.Record{Ballot: b, Epoch: e, CAS: uint64(b)}
 		resp.Promised = b.Heir()
 	}
@@ -296,7 +296,7 @@ func (r *scriptRun) response(node int, letter byte) *round.Response {
 	case 'n', 'N': // A rival's value, newer than all proposals
 		hold(r.lastProposal.Counter()+1, rivalSeat, epoch)
 	case 'r': // Rejected in favor of a rival
-		resp.Status, resp.Promised = round.Rejected, unkai.MakeBallot(r.Ballot().Counter()+3*unkai.Stride, rivalSeat)
+		resp.Status, resp.Promised = round.Rejected, kv.MakeBallot(r.Ballot().Counter()+3*kv.Stride, rivalSeat)
 		r.promised = max(r.promised, resp.Promised)
 	case '=': // Rejected, because the request's condition is not met
 		resp.Status, resp.Promised = round.Rejected, r.Ballot()
@@ -307,9 +307,9 @@ func (r *scriptRun) response(node int, letter byte) *round.Response {
 	}
 	switch letter { // The last promise went to another proposer than the value's
 	case 'W', 'A':
-		resp.Promised = unkai.MakeBallot(resp.Promised.Counter(), rivalSeat)
+		resp.Promised = kv.MakeBallot(resp.Promised.Counter(), rivalSeat)
 	case 'N':
-		resp.Promised = unkai.MakeBallot(resp.Promised.Counter()+1, self.Seat)
+		resp.Promised = kv.MakeBallot(resp.Promised.Counter()+1, self.Seat)
 	}
 	return resp
 }

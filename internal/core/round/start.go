@@ -1,7 +1,7 @@
 package round
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -67,8 +67,8 @@ func (r *Round) onLocalRecord(resp *Response) Action {
 
 // pickShortcutBallot returns the ballot for a proposal without phase 1. Each operation needs a counter below it
 // for its CAS unique. Replicas accept any ballot of the key's owner up to the heir. A round has
-// at most unkai.Stride operations, so the ballot stays in that range.
-func (r *Round) pickShortcutBallot() unkai.Ballot {
+// at most kv.Stride operations, so the ballot stays in that range.
+func (r *Round) pickShortcutBallot() kv.Ballot {
 	count := uint64(r.ops.Count)
 	switch {
 	case r.view.HasOneReplica():
@@ -80,8 +80,8 @@ func (r *Round) pickShortcutBallot() unkai.Ballot {
 }
 
 // nextBallot returns a ballot that is a stride above all that the round knows of.
-func (r *Round) nextBallot() unkai.Ballot {
-	return register.AdvanceBallot(r.highestCounter(), unkai.Stride, r.seat)
+func (r *Round) nextBallot() kv.Ballot {
+	return register.AdvanceBallot(r.highestCounter(), kv.Stride, r.seat)
 }
 
 func (r *Round) apply(p purpose) Action {

@@ -3,7 +3,7 @@ package round_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 )
 
@@ -100,7 +100,7 @@ func TestReadsInRound(t *testing.T) {
 }
 
 func TestLastBallotsAreKeptForDeletes(t *testing.T) {
-	const last = round.MaxValueCounter - unkai.Stride
+	const last = round.MaxValueCounter - kv.Stride
 	runScripts(t, []script{
 		{"last value", "s", "local:v accept", setup{clockCounter: last}},
 		{"one more value", "s", "local:v not-applied/out-of-ballots", setup{clockCounter: last + 1}},

@@ -1,7 +1,7 @@
 package round
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 )
@@ -27,7 +27,7 @@ type Tally struct {
 	avoided     quorum.Mask // See Beliefs.Avoided
 	optional    quorum.Mask // A subset of avoided; see IsOptional
 	// firstAttempt, in a prepare, is the ballot of the round's first attempt, or 0.
-	firstAttempt unkai.Ballot
+	firstAttempt kv.Ballot
 
 	sent quorum.Mask
 	// withValue holds the members that a direct read has asked for the value and not only for the version.
@@ -40,7 +40,7 @@ type Tally struct {
 	ahead quorum.Mask
 
 	// maxPromised is the highest promise that a read or a rejection has reported.
-	maxPromised unkai.Ballot
+	maxPromised kv.Ballot
 	// newest is the newest record in the responses. holders have it. holder is the first of them that was asked for
 	// the value, or else the first.
 	newest  Record
@@ -48,9 +48,9 @@ type Tally struct {
 	holder  int
 
 	// purgedUpTo is the highest ballot that a member without a value may have purged.
-	purgedUpTo unkai.Ballot
+	purgedUpTo kv.Ballot
 	// maxMinBallot is the highest minimum ballot of any member that has promised.
-	maxMinBallot unkai.Ballot
+	maxMinBallot kv.Ballot
 	// lacksAttempts holds the members that have accepted no attempt. Their promise now keeps them from doing so.
 	lacksAttempts quorum.Mask
 	// keepsAttemptPrivate holds the members that have an attempt, and whose last promise went to its proposer.
@@ -206,7 +206,7 @@ func hasReplicas(route *topology.Route, members quorum.Mask, count int) bool {
 func (t *Tally) IsOptional(i int) bool { return t.optional.Has(i) }
 
 // IsOutbid reports whether a replica has promised a ballot above b.
-func (t *Tally) IsOutbid(b unkai.Ballot) bool { return t.maxPromised > b }
+func (t *Tally) IsOutbid(b kv.Ballot) bool { return t.maxPromised > b }
 
 // IsFenced reports whether too many replicas are in other epochs for a write.
 func (t *Tally) IsFenced() bool { return t.isAcceptImpossible(t.fenced) }

@@ -3,7 +3,7 @@ package round
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 )
@@ -13,7 +13,7 @@ import (
 // Visibility decides what clients see of one key's records under one topology.
 type Visibility struct {
 	top        *topology.View
-	flushEpoch unkai.Epoch // Records of earlier epochs are flushed
+	flushEpoch kv.Epoch // Records of earlier epochs are flushed
 }
 
 func newVisibility(top *topology.View, key []byte) Visibility {
@@ -24,7 +24,7 @@ func newVisibility(top *topology.View, key []byte) Visibility {
 }
 
 // IsFlushed reports whether a flush hides a value that was accepted in an epoch.
-func (v *Visibility) IsFlushed(e unkai.Epoch) bool { return e < v.flushEpoch }
+func (v *Visibility) IsFlushed(e kv.Epoch) bool { return e < v.flushEpoch }
 
 // VisibleCAS returns the CAS unique that clients see for a record, or 0 if they see no item.
 // A recovery can replace the CAS uniques of the records from earlier epochs.
@@ -46,13 +46,13 @@ type View struct {
 	// MinReplicas is the number of replicas that must accept a write, if that is more than a write quorum; else 0.
 	MinReplicas int
 
-	seat        unkai.Seat // This node's
-	bucket      unkai.Bucket
+	seat        kv.Seat // This node's
+	bucket      kv.Bucket
 	isEvictable bool // The key belongs to a cache
 }
 
 // Load sets v to node self's view of a key, which top locates at place.
-func (v *View) Load(top *topology.View, place topology.Place, key []byte, self unkai.NodeID) {
+func (v *View) Load(top *topology.View, place topology.Place, key []byte, self kv.NodeID) {
 	node, _ := top.Node(self) // A removed node is in no route, so it needs no seat
 	v.Visibility = newVisibility(top, key)
 	v.Route = place.Route
@@ -71,7 +71,7 @@ func (v *View) AllMembers() quorum.Mask { return quorum.FirstN(len(v.Route.Membe
 
 // placementEpoch returns the route's epoch as if there had been no flushes. If it is equal in two views, the
 // bucket has the same replicas in both. Other parts of the topology may differ.
-func (v *View) placementEpoch() unkai.Epoch { return v.top.PlacementEpoch(v.bucket) }
+func (v *View) placementEpoch() kv.Epoch { return v.top.PlacementEpoch(v.bucket) }
 
 // selfMask returns this node's member, or no member if it is not a replica.
 func (v *View) selfMask() quorum.Mask {

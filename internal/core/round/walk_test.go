@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 	"unkai/internal/test/testenv"
@@ -32,8 +32,8 @@ func (g gambler) beliefs(view *round.View) round.Beliefs {
 		return optimist{}.beliefs(view)
 	}
 	return round.Beliefs{
-		ClockCounter: g.Uint64N(8 * unkai.Stride),
-		PeerCounter:  g.Uint64N(4 * unkai.Stride),
+		ClockCounter: g.Uint64N(8 * kv.Stride),
+		PeerCounter:  g.Uint64N(4 * kv.Stride),
 		Live:         view.AllMembers() &^ g.someMembers(view),
 		Avoided:      g.someMembers(view),
 		Stalled:      g.someMembers(view),

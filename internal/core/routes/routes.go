@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -62,7 +62,7 @@ func (t *Table) RecordOf(key []byte) []byte {
 
 // PickCoordinator returns the index in Nodes of the first usable coordinator of a bucket's keys with
 // the given home zone, or -1 if there is none.
-func (t *Table) PickCoordinator(b unkai.Bucket, home string, usable func(node int) bool) int {
+func (t *Table) PickCoordinator(b kv.Bucket, home string, usable func(node int) bool) int {
 	var inZone func(int) bool
 	if home != "" {
 		inZone = func(node int) bool { return t.Nodes[node].Zone == home }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -155,9 +155,9 @@ func TestBusyNodeCanHaveSlowLink(t *testing.T) {
 func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {
 	for name, c := range map[string]struct {
 		conditions
-		want []unkai.NodeID
+		want []kv.NodeID
 	}{
-		"backlog":   {conditions{queue: 30, link: 400}, []unkai.NodeID{1}},
+		"backlog":   {conditions{queue: 30, link: 400}, []kv.NodeID{1}},
 		"slow link": {conditions{link: 400}, nil},
 		"starved":   {conditions{lag: 100}, nil},
 	} {
@@ -198,7 +198,7 @@ func TestNodeWithBacklogStaysBusy(t *testing.T) {
 				if findings := observer.Findings(); len(findings) != 1 {
 					t.Fatalf("step %d: got %+v, want one slow node", step, findings)
 				}
-				if got := observer.BusyPeers(); !slices.Equal(got, []unkai.NodeID{1}) {
+				if got := observer.BusyPeers(); !slices.Equal(got, []kv.NodeID{1}) {
 					t.Fatalf("step %d: the busy peers are %v", step, got)
 				}
 			}

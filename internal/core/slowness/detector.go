@@ -3,7 +3,7 @@ package slowness
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -21,21 +21,21 @@ const (
 // Its memory and the work of a step do not depend on the size of the cluster. It measures a few
 // neighbors and suspects, and knows the other nodes only from their notices.
 type Detector struct {
-	self     unkai.NodeID
-	describe func(unkai.NodeID) Peer
-	members  []unkai.NodeID // Sorted; nil before the first step and after Stop
-	now      Millis         // Of the last step
+	self     kv.NodeID
+	describe func(kv.NodeID) Peer
+	members  []kv.NodeID // Sorted; nil before the first step and after Stop
+	now      Millis      // Of the last step
 	steps    uint64
 
 	peers       []*peerState // The neighbors and the suspects
 	notices     noticeTable
 	accusations []accusation // At most maxAccusers, and one per peer
-	hint        unkai.NodeID // A peer that another process suspects, or 0
+	hint        kv.NodeID    // A peer that another process suspects, or 0
 	budget      probeBudget
 
 	cpu             cpuGauge
-	busyUntil       Millis         // A request from the last CPU shortage may be in flight until then
-	stalledBefore   []unkai.NodeID // The members that have been stalled since before that shortage
+	busyUntil       Millis      // A request from the last CPU shortage may be in flight until then
+	stalledBefore   []kv.NodeID // The members that have been stalled since before that shortage
 	disk            gauge
 	diskDelay       Millis // Input.Disk of the last step
 	diskRequestedAt Millis // By a peer that needs a reference for its own disk
@@ -50,14 +50,14 @@ type Detector struct {
 
 // accusation records that a peer finds this node slow.
 type accusation struct {
-	from      unkai.NodeID
+	from      kv.NodeID
 	isStalled bool
 	at        Millis
 }
 
 // NewDetector returns the detector of a node or gateway. describe returns the current state of a
 // member, which may be this one. The detector does not call it before the first step.
-func NewDetector(self unkai.NodeID, describe func(unkai.NodeID) Peer) *Detector {
+func NewDetector(self kv.NodeID, describe func(kv.NodeID) Peer) *Detector {
 	return &Detector{self: self, describe: describe, diskDelay: NoDisk, diskRequestedAt: longAgo}
 }
 
@@ -66,16 +66,16 @@ type Input struct {
 	Now            Millis
 	RequestTimeout Millis
 	Scheduling
-	Disk     Millis         // The latency of the current or latest disk operation, or NoDisk
-	Load     Load           // Whether this node is overloaded, or fails its clients' requests
-	Members  []unkai.NodeID // Sorted; the detector keeps the slice
-	IsActive bool           // Clients have sent requests since the last step
+	Disk     Millis      // The latency of the current or latest disk operation, or NoDisk
+	Load     Load        // Whether this node is overloaded, or fails its clients' requests
+	Members  []kv.NodeID // Sorted; the detector keeps the slice
+	IsActive bool        // Clients have sent requests since the last step
 	Late     []LateRequest
 }
 
 // LateRequest is a client's request for which a peer has needed unusually long.
 type LateRequest struct {
-	To      unkai.NodeID
+	To      kv.NodeID
 	Latency Millis
 }
 
@@ -132,19 +132,19 @@ func (d *Detector) updateStalledBefore() {
 			}
 		}
 	}
-	d.stalledBefore = slices.DeleteFunc(d.stalledBefore, func(id unkai.NodeID) bool { return !d.verdictOn(id).Stalled })
+	d.stalledBefore = slices.DeleteFunc(d.stalledBefore, func(id kv.NodeID) bool { return !d.verdictOn(id).Stalled })
 }
 
 // Stop makes the detector report that its process is stopping. No step may follow.
 func (d *Detector) Stop() { d.members = nil }
 
-func (d *Detector) isMember(id unkai.NodeID) bool {
+func (d *Detector) isMember(id kv.NodeID) bool {
 	_, ok := slices.BinarySearch(d.members, id)
 	return ok
 }
 
 // isCurrent reports whether a version may come from the current process of another member.
-func (d *Detector) isCurrent(id unkai.NodeID, v Version) bool {
+func (d *Detector) isCurrent(id kv.NodeID, v Version) bool {
 	return id != d.self && d.isMember(id) && v.matches(d.describe(id).BootID)
 }
 
@@ -243,7 +243,7 @@ func (d *Detector) Findings() (out []Finding) {
 	if d.isCutOff {
 		return out
 	}
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for _, n := range d.notices {
 		ids = append(ids, n.Node)
 	}
@@ -270,7 +270,7 @@ func (d *Detector) Findings() (out []Finding) {
 // Absentees returns the disconnected nodes that will be slow if they return now. Requests must avoid them
 // from the first moment, which precedes the next step. lateBootID marks a process in this zone that was late when
 // it disconnected.
-func (d *Detector) Absentees() (out []unkai.NodeID) {
+func (d *Detector) Absentees() (out []kv.NodeID) {
 	for _, p := range d.peers {
 		if p.lateBootID != 0 && !d.isCutOff {
 			out = append(out, p.id)
@@ -288,9 +288,9 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 // At other times, a stalled node is not busy. A measured peer is busy if it reports a long wait for a CPU, unless it
 // is halted, or both starved and slow. Any other peer is busy if its notice shows a backlog: it has the cause Link, and
 // is overloaded. The result is sorted.
-func (d *Detector) BusyPeers() (out []unkai.NodeID) {
+func (d *Detector) BusyPeers() (out []kv.NodeID) {
 	if d.now < d.busyUntil {
-		hasFault := func(id unkai.NodeID) bool { return slices.Contains(d.stalledBefore, id) || d.isHalted(id) }
+		hasFault := func(id kv.NodeID) bool { return slices.Contains(d.stalledBefore, id) || d.isHalted(id) }
 		return slices.DeleteFunc(slices.Clone(d.members), hasFault)
 	}
 	for _, p := range d.peers {
@@ -305,12 +305,12 @@ func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 		}
 	}
 	slices.Sort(out)
-	return slices.DeleteFunc(out, func(id unkai.NodeID) bool { return d.verdictOn(id).Stalled })
+	return slices.DeleteFunc(out, func(id kv.NodeID) bool { return d.verdictOn(id).Stalled })
 }
 
 // isHalted reports whether a measured peer is slow, and gets almost no CPU time although it waits for some. Load cannot
 // explain that, because a shortage that the nodes share gives them similar amounts.
-func (d *Detector) isHalted(id unkai.NodeID) bool {
+func (d *Detector) isHalted(id kv.NodeID) bool {
 	subject := d.findPeer(id)
 	if subject == nil || !d.verdictOn(id).IsSlow() {
 		return false
@@ -326,7 +326,7 @@ func (d *Detector) isHalted(id unkai.NodeID) bool {
 }
 
 // verdictOn combines a member's notice with this process's measurements.
-func (d *Detector) verdictOn(id unkai.NodeID) Verdict {
+func (d *Detector) verdictOn(id kv.NodeID) Verdict {
 	if id == d.self {
 		return d.verdict
 	}
@@ -350,11 +350,11 @@ func (d *Detector) doMostPeersLackCPU() bool {
 }
 
 // Awareness lists the measured peers by whether they find this node slow, according to their reports.
-type Awareness struct{ Aware, Unaware []unkai.NodeID }
+type Awareness struct{ Aware, Unaware []kv.NodeID }
 
 // Includes reports whether a peer finds this node slow. A peer that is not measured counts once any other does,
 // because that one relays this node's notice.
-func (a Awareness) Includes(id unkai.NodeID) bool {
+func (a Awareness) Includes(id kv.NodeID) bool {
 	return len(a.Aware) > 0 && !slices.Contains(a.Unaware, id)
 }
 
@@ -376,12 +376,12 @@ func (d *Detector) Awareness() (a Awareness) {
 // IsAvoided reports whether some node routes this node's keys to another coordinator.
 func (d *Detector) IsAvoided() bool { return len(d.accusations) > 0 || d.verdict.IsSlow() }
 
-func (d *Detector) findAccusation(from unkai.NodeID) int {
+func (d *Detector) findAccusation(from kv.NodeID) int {
 	return slices.IndexFunc(d.accusations, func(a accusation) bool { return a.from == from })
 }
 
 // ReportFor returns the report to send to a node or gateway.
-func (d *Detector) ReportFor(now Millis, to unkai.NodeID) Report {
+func (d *Detector) ReportFor(now Millis, to kv.NodeID) Report {
 	if d.members == nil {
 		return Report{Disk: NoDisk, Inactive: true}
 	}
@@ -417,7 +417,7 @@ func (d *Detector) ReportFor(now Millis, to unkai.NodeID) Report {
 }
 
 // RecordReport records the report in a probe or a response. from is 0 for a gateway.
-func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
+func (d *Detector) RecordReport(now Millis, from kv.NodeID, r Report) {
 	d.hasReport = true
 	if r.Suspect != 0 && r.Suspect != from {
 		d.hint = r.Suspect
@@ -459,7 +459,7 @@ func (d *Detector) recordNotice(now Millis, n Notice) {
 }
 
 // RecordResponse records that a peer has responded to a probe.
-func (d *Detector) RecordResponse(now Millis, from unkai.NodeID, latency Millis) {
+func (d *Detector) RecordResponse(now Millis, from kv.NodeID, latency Millis) {
 	if p := d.findPeer(from); p != nil && now-latency >= p.measuredSince {
 		p.isWaiting = false
 		p.waited = 0

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func expectFindings(t *testing.T, observers []*machine, want ...Finding) {
@@ -132,7 +132,7 @@ func TestLateNodeReturnsSlow(t *testing.T) {
 			first.isDisconnected = true
 			m.run(c.awayFor)
 			expectFindings(t, others) // It is reported as down
-			if absentees := others[0].Absentees(); slices.Equal(absentees, []unkai.NodeID{1}) != c.isSlow {
+			if absentees := others[0].Absentees(); slices.Equal(absentees, []kv.NodeID{1}) != c.isSlow {
 				t.Errorf("the absentees are %v", absentees)
 			}
 			if c.isSlow && !others[0].isUrgent {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // conditions holds the delays of a machine. The zero value is healthy.
@@ -43,7 +43,7 @@ type model struct {
 	now       Millis
 	timeout   Millis
 	machines  []*machine // The members, then the gateways
-	members   []unkai.NodeID
+	members   []kv.NodeID
 	entries   []*machine // Their clients use all members
 	responses map[Millis][]func()
 }
@@ -63,14 +63,14 @@ func newModel(nodes int) *model {
 func (m *model) addMachine() *machine {
 	added := new(machine)
 	m.machines = append(m.machines, added)
-	m.startProcess(unkai.NodeID(len(m.machines)))
+	m.startProcess(kv.NodeID(len(m.machines)))
 	return added
 }
 
-func (m *model) startProcess(id unkai.NodeID) {
+func (m *model) startProcess(id kv.NodeID) {
 	from := m.machines[id-1]
 	from.bootID++
-	from.Detector = NewDetector(id, func(id unkai.NodeID) Peer { return from.describePeer(m.machines[id-1]) })
+	from.Detector = NewDetector(id, func(id kv.NodeID) Peer { return from.describePeer(m.machines[id-1]) })
 }
 
 func (from *machine) describePeer(to *machine) Peer {

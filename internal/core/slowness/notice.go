@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A process measures only a few peers. It learns from notices which of the other nodes are slow, overloaded or
@@ -47,11 +47,11 @@ func (n storedNotice) toNotice(now Millis) Notice {
 // sorted by node.
 type noticeTable []storedNotice
 
-func (t noticeTable) search(id unkai.NodeID) (int, bool) {
-	return slices.BinarySearchFunc(t, id, func(n storedNotice, id unkai.NodeID) int { return cmp.Compare(n.Node, id) })
+func (t noticeTable) search(id kv.NodeID) (int, bool) {
+	return slices.BinarySearchFunc(t, id, func(n storedNotice, id kv.NodeID) int { return cmp.Compare(n.Node, id) })
 }
 
-func (t noticeTable) lookUp(id unkai.NodeID) Finding {
+func (t noticeTable) lookUp(id kv.NodeID) Finding {
 	if i, ok := t.search(id); ok {
 		return t[i].Finding
 	}

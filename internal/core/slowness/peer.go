@@ -1,6 +1,6 @@
 package slowness
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
@@ -36,7 +36,7 @@ type role struct {
 
 // peerState is what a Detector knows about one process of a peer.
 type peerState struct {
-	id unkai.NodeID
+	id kv.NodeID
 	role
 	bootID         uint64
 	lateBootID     uint64 // Of a process that was late when it lost its connection; 0 once it is back
@@ -60,7 +60,7 @@ type peerState struct {
 	knowsVerdict bool // The report shows that the peer finds this node slow
 }
 
-func newPeerState(now Millis, id unkai.NodeID, bootID uint64) peerState {
+func newPeerState(now Millis, id kv.NodeID, bootID uint64) peerState {
 	return peerState{
 		id:            id,
 		bootID:        bootID,

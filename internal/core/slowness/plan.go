@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // The more a verdict depends on a peer, the more often a Detector probes that peer.
@@ -50,7 +50,7 @@ func (b *probeBudget) take(wanted int) int {
 
 // Plan lists the measurements that a step asks for.
 type Plan struct {
-	Probes    []unkai.NodeID
+	Probes    []kv.NodeID
 	ProbeDisk bool // Write to the local disk, unless requests do
 	IsUrgent  bool // The next step should follow soon
 	// Distance is the longest normal round trip to a neighbor or suspect.

@@ -25,7 +25,7 @@ package slowness
 import (
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -68,7 +68,7 @@ type Load struct {
 
 // Finding is what a process knows about a node that is slow or reports a [Load].
 type Finding struct {
-	Node unkai.NodeID
+	Node kv.NodeID
 	Verdict
 	Load
 }
@@ -77,11 +77,11 @@ func (f Finding) isHealthy() bool { return f == Finding{Node: f.Node} }
 
 // Report is the content of a probe and of its response.
 type Report struct {
-	Disk     Millis       // The sender's disk latency
-	Starved  bool         // The sender lacks CPU time
-	Self     Verdict      // On the sender
-	Receiver Verdict      // On the receiver, from the sender's own measurements
-	Suspect  unkai.NodeID // A node that the receiver should measure too, or 0
+	Disk     Millis    // The sender's disk latency
+	Starved  bool      // The sender lacks CPU time
+	Self     Verdict   // On the sender
+	Receiver Verdict   // On the receiver, from the sender's own measurements
+	Suspect  kv.NodeID // A node that the receiver should measure too, or 0
 	Load
 
 	Inactive  bool   // The sender is starting or stopping
@@ -153,7 +153,7 @@ func DecodeReport(b []byte) (r Report, err error) {
 	unpackFlags(in.U8(), r.flags())
 	r.Self.Cause = readCause(in)
 	r.Receiver.Cause = readCause(in)
-	r.Suspect = unkai.NodeID(in.U64())
+	r.Suspect = kv.NodeID(in.U64())
 	r.Disk = readMeasurement(in, NoDisk)
 	r.Queue = readMeasurement(in, 0)
 	r.Wait = readMeasurement(in, 0)
@@ -167,7 +167,7 @@ func DecodeReport(b []byte) (r Report, err error) {
 }
 
 func readNotice(in *wire.Reader) (n Notice) {
-	n.Node = unkai.NodeID(in.U64())
+	n.Node = kv.NodeID(in.U64())
 	unpackFlags(in.U8(), n.flags())
 	n.Cause = readCause(in)
 	n.Version = readVersion(in)

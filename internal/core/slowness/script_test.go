@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/script"
 )
 
@@ -26,7 +26,7 @@ type scriptedModel struct{ *model }
 
 func (m *scriptedModel) execute(cmd script.Command) string {
 	numbers := cmd.Ints(cmd.Words[0])
-	id := unkai.NodeID(numbers[0])
+	id := kv.NodeID(numbers[0])
 	switch cmd.Name {
 	case "cluster":
 		m.model = newModel(numbers[0])
@@ -60,7 +60,7 @@ func parseConditions(cmd script.Command) (c conditions) {
 }
 
 func (m *scriptedModel) formatFindings() string {
-	observers := map[string][]unkai.NodeID{}
+	observers := map[string][]kv.NodeID{}
 	for _, o := range m.machines {
 		for _, f := range o.Findings() {
 			state := "slow"

@@ -3,7 +3,7 @@ package slowness
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A Detector measures only a few peers, so that its cost does not grow with the cluster. The member list determines
@@ -54,13 +54,13 @@ func (d *Detector) selectPeers(late []LateRequest) {
 // pickNeighbors returns the successors of this process in a de Bruijn graph of the members. Each node
 // is then the neighbor of four others, and a notice reaches 256 nodes in four hops. Slow nodes are the
 // last choice.
-func (d *Detector) pickNeighbors() []unkai.NodeID {
+func (d *Detector) pickNeighbors() []kv.NodeID {
 	index, _ := slices.BinarySearch(d.members, d.self)
 	wanted := numNeighbors
 	if len(d.members) <= smallCluster {
 		wanted = smallCluster
 	}
-	var healthy, slow []unkai.NodeID
+	var healthy, slow []kv.NodeID
 	for i := 0; i < min(len(d.members), maxNeighborCandidates) && len(healthy) < wanted; i++ {
 		switch id := d.members[(numNeighbors*index+i)%len(d.members)]; {
 		case id == d.self || d.describe(id).BootID == 0: // An unreachable node has no boot ID
@@ -97,7 +97,7 @@ func (d *Detector) suspectLatePeers(late []LateRequest) {
 }
 
 // suspectPeer starts or continues to measure a peer, unless there are too many suspects.
-func (d *Detector) suspectPeer(id unkai.NodeID) {
+func (d *Detector) suspectPeer(id kv.NodeID) {
 	if id == d.self || !d.isMember(id) || d.cpu.isStarved() {
 		return
 	}
@@ -113,7 +113,7 @@ func (d *Detector) suspectPeer(id unkai.NodeID) {
 }
 
 // findPeer returns nil unless the peer is a neighbor or a suspect.
-func (d *Detector) findPeer(id unkai.NodeID) *peerState {
+func (d *Detector) findPeer(id kv.NodeID) *peerState {
 	for _, p := range d.peers {
 		if p.id == id {
 			return p
@@ -122,7 +122,7 @@ func (d *Detector) findPeer(id unkai.NodeID) *peerState {
 	return nil
 }
 
-func (d *Detector) trackPeer(id unkai.NodeID) *peerState {
+func (d *Detector) trackPeer(id kv.NodeID) *peerState {
 	p := d.findPeer(id)
 	if p == nil {
 		p = new(newPeerState(d.now, id, d.describe(id).BootID))

@@ -3,7 +3,7 @@ package topology
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // IsAwaitingReplicas reports whether a node does not yet provide its share of the redundancy: it
@@ -11,7 +11,7 @@ import (
 // that only receives additional buckets is not awaiting replicas.
 //
 // A node counts as being refilled if it receives a bucket that still lists a retired seat, even another node's.
-func (t *Topology) IsAwaitingReplicas(id unkai.NodeID) bool {
+func (t *Topology) IsAwaitingReplicas(id kv.NodeID) bool {
 	node, ok := t.Node(id)
 	isReplacement := t.Job != nil && t.Job.Kind == KindReplace && slices.Index(t.Job.Nodes, id) == 1
 	if !ok || isReplacement {
@@ -26,7 +26,7 @@ func (t *Topology) IsAwaitingReplicas(id unkai.NodeID) bool {
 		if isCurrent { // Writes need a quorum of the old set until it is released.
 			isIncoming = len(s.Leaving) > 0 && !slices.Contains(s.Leaving, node.Seat)
 		}
-		if isIncoming && slices.Contains(t.Route(unkai.Bucket(b)).Members, 0) { // 0 is a retired seat.
+		if isIncoming && slices.Contains(t.Route(kv.Bucket(b)).Members, 0) { // 0 is a retired seat.
 			return true
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // Only a refilled node awaits replicas, and it does so until its last bucket has migrated.
 func TestIsAwaitingReplicas(t *testing.T) {
-	checkEachWave := func(name string, top topology.Topology, refilled unkai.NodeID) topology.Topology {
+	checkEachWave := func(name string, top topology.Topology, refilled kv.NodeID) topology.Topology {
 		if top.CountMigrating() == 0 {
 			t.Fatalf("%s: no bucket migrates", name)
 		}
@@ -43,7 +43,7 @@ func TestIsAwaitingReplicas(t *testing.T) {
 	if !top.IsAwaitingReplicas(spare) {
 		t.Error("an empty node does not await replicas")
 	}
-	replace := topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{wiped, spare}}
+	replace := topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{wiped, spare}}
 	top = checkEachWave("replace", mustStartJob(t, top, replace), spare)
 	checkEachWave("detach", mustStartJob(t, top, detachChange(spare)), 0)
 }

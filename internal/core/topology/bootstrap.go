@@ -1,13 +1,13 @@
 package topology
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // Bootstrap returns the first topology of a cluster that starts with several nodes. t must be a
 // single-node cluster without data. The other nodes receive their buckets immediately.
 // A node with ManualAttach only joins, and gets no buckets until an operator attaches it.
 func (t *Topology) Bootstrap(others ...Node) (Topology, error) {
 	next := *t
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for _, n := range others {
 		var err error
 		if next, err = next.Join(n); err != nil {
@@ -24,9 +24,9 @@ func (t *Topology) Bootstrap(others ...Node) (Topology, error) {
 	if err != nil {
 		return Topology{}, err
 	}
-	all := make([]unkai.Bucket, next.Buckets)
+	all := make([]kv.Bucket, next.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
 	// There is no data to copy, so switch and release every bucket right away.
 	for next.CountMigrating() > 0 {

@@ -3,7 +3,7 @@ package topology_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -12,7 +12,7 @@ func TestBootstrap(t *testing.T) {
 	for size := 1; size <= 7; size++ {
 		var others []topology.Node
 		for id := 2; id <= size; id++ {
-			others = append(others, topology.Node{ID: unkai.NodeID(id), Weight: 1})
+			others = append(others, topology.Node{ID: kv.NodeID(id), Weight: 1})
 		}
 		one := topology.New(7, 64, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 		top, err := one.Bootstrap(others...)
@@ -25,9 +25,9 @@ func TestBootstrap(t *testing.T) {
 		if len(top.AttachedNodes()) != size || top.CountMigrating() != 0 || top.HasPendingDeletes() {
 			t.Errorf("%d nodes: %d attached, %d buckets are moving", size, len(top.AttachedNodes()), top.CountMigrating())
 		}
-		counts := map[unkai.NodeID]int{}
+		counts := map[kv.NodeID]int{}
 		for b := range top.Buckets {
-			members := top.Route(unkai.Bucket(b)).Members
+			members := top.Route(kv.Bucket(b)).Members
 			if len(members) != min(size, 3) {
 				t.Errorf("%d nodes: bucket %d is at %v", size, b, members)
 			}

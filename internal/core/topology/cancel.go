@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // An operator can cancel a job, unless that would leave no attached node or too few live managers. The leader
@@ -20,13 +20,13 @@ import (
 // Dropping a joining set loses nothing. While a bucket has one, every prepare and accept still
 // needs a quorum of the current set. The current set is therefore a complete register, and the
 // joining set only added a condition for choosing a value.
-func (t *Topology) CancelJob(dead ...unkai.NodeID) (Topology, error) {
+func (t *Topology) CancelJob(dead ...kv.NodeID) (Topology, error) {
 	return t.cancelJob(nil /* unresponsive */, 0 /* returned */, dead)
 }
 
 // cancelJob implements CancelJob. The cancellation is automatic if unresponsive or returned is set.
 func (t *Topology) cancelJob(
-	unresponsive []unkai.NodeID, returned unkai.NodeID, dead []unkai.NodeID,
+	unresponsive []kv.NodeID, returned kv.NodeID, dead []kv.NodeID,
 ) (Topology, error) {
 	next, err := t.cloneWithRunningJob()
 	if err != nil {
@@ -100,7 +100,7 @@ func (j *Job) restoreWeightAndZone(n, prev *Node) {
 }
 
 // isAttaching reports whether the job gives node id its first buckets.
-func (j *Job) isAttaching(id unkai.NodeID) bool {
+func (j *Job) isAttaching(id kv.NodeID) bool {
 	return j.Kind == KindAttach || (j.Kind == KindReplace && j.Nodes[1] == id)
 }
 
@@ -120,7 +120,7 @@ func (t *JobTable) AutoCancelTimeout() int64 {
 // AwaitedNodes returns the receiving nodes for which the running job waits. These are the new replicas of
 // migrating and queued buckets. When only deferred buckets are left, they also include the attached nodes that
 // must delete old copies before they can receive more.
-func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
+func (t *Topology) AwaitedNodes() (out []kv.NodeID) {
 	if t.Job == nil {
 		return nil
 	}
@@ -147,7 +147,7 @@ func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
 // AbandonJob cancels an automatic job because it timed out waiting for the unresponsive nodes.
 // Unlike after CancelJob, a node that holds nothing is still attached automatically when it
 // returns. See Apply for dead.
-func (t *Topology) AbandonJob(unresponsive []unkai.NodeID, dead ...unkai.NodeID) (Topology, error) {
+func (t *Topology) AbandonJob(unresponsive []kv.NodeID, dead ...kv.NodeID) (Topology, error) {
 	if t.Job != nil && !t.Job.Auto {
 		return Topology{}, errors.New("topology: an operator started this job, so only an operator can cancel it")
 	}
@@ -156,7 +156,7 @@ func (t *Topology) AbandonJob(unresponsive []unkai.NodeID, dead ...unkai.NodeID)
 
 // AutoReplacedNode returns the dead node that the running automatic job detaches or replaces, or 0
 // if there is no such job.
-func (t *JobTable) AutoReplacedNode() unkai.NodeID {
+func (t *JobTable) AutoReplacedNode() kv.NodeID {
 	j := t.Job
 	if j == nil || !j.Auto || j.Outcome != JobRunning {
 		return 0
@@ -170,7 +170,7 @@ func (t *JobTable) AutoReplacedNode() unkai.NodeID {
 // CancelAutoReplace cancels an automatic replacement because the dead node has returned. That node
 // keeps the buckets that have not switched, and its replacement is attached like any new node. See
 // Apply for dead.
-func (t *Topology) CancelAutoReplace(dead ...unkai.NodeID) (Topology, error) {
+func (t *Topology) CancelAutoReplace(dead ...kv.NodeID) (Topology, error) {
 	returned := t.AutoReplacedNode()
 	if returned == 0 {
 		return Topology{}, errors.New("topology: no automatic replacement is running")
@@ -184,7 +184,7 @@ func (j *Job) IsAutoCancelled() bool { return len(j.UnresponsiveNodes) > 0 || j.
 
 // AbandonedJob returns the job that was abandoned because node id was unresponsive. It returns nil
 // if there is none, or if a later job involved that node.
-func (t *JobTable) AbandonedJob(id unkai.NodeID) *Job {
+func (t *JobTable) AbandonedJob(id kv.NodeID) *Job {
 	for i := len(t.JobHistory) - 1; i >= 0; i-- {
 		switch j := &t.JobHistory[i]; {
 		case slices.Contains(j.UnresponsiveNodes, id):

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -16,12 +16,12 @@ func startAutoJob(t *testing.T, top topology.Topology, c topology.Change) topolo
 }
 
 // abandonAndFinishJob abandons the job because of node id and finishes it without that node.
-func abandonAndFinishJob(t *testing.T, top topology.Topology, id unkai.NodeID) topology.Topology {
+func abandonAndFinishJob(t *testing.T, top topology.Topology, id kv.NodeID) topology.Topology {
 	t.Helper()
-	if got := top.AwaitedNodes(); !slices.Equal(got, []unkai.NodeID{id}) {
+	if got := top.AwaitedNodes(); !slices.Equal(got, []kv.NodeID{id}) {
 		t.Fatalf("AwaitedNodes() = %v, want %v", got, id)
 	}
-	next, err := top.AbandonJob([]unkai.NodeID{id}, id)
+	next, err := top.AbandonJob([]kv.NodeID{id}, id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,14 +34,14 @@ func abandonAndFinishJob(t *testing.T, top topology.Topology, id unkai.NodeID) t
 		if err := next.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		var informed []unkai.Seat
+		var informed []kv.Seat
 		for _, n := range next.Nodes {
 			if n.ID != id {
 				informed = append(informed, n.Seat)
 			}
 		}
-		var released []unkai.Bucket
-		for b := range unkai.Bucket(next.Buckets) {
+		var released []kv.Bucket
+		for b := range kv.Bucket(next.Buckets) {
 			if next.CanRelease(b, informed) {
 				released = append(released, b)
 			}
@@ -56,7 +56,7 @@ func abandonAndFinishJob(t *testing.T, top topology.Topology, id unkai.NodeID) t
 		t.Fatalf("job did not finish: %+v, %d buckets migrating", next.Job, next.CountMigrating())
 	}
 	last := next.JobHistory[len(next.JobHistory)-1]
-	if last.Outcome != topology.JobCancelled || !slices.Equal(last.UnresponsiveNodes, []unkai.NodeID{id}) {
+	if last.Outcome != topology.JobCancelled || !slices.Equal(last.UnresponsiveNodes, []kv.NodeID{id}) {
 		t.Errorf("%+v", last)
 	}
 	if j := next.AbandonedJob(id); j == nil || j.ID != last.ID {
@@ -69,7 +69,7 @@ func abandonAndFinishJob(t *testing.T, top topology.Topology, id unkai.NodeID) t
 // attached automatically, unlike after a cancellation by an operator.
 func TestAbandonJobKeepsAutoAttach(t *testing.T) {
 	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
-	for _, c := range []topology.Change{attachChange(13), {Kind: topology.KindReplace, Nodes: []unkai.NodeID{11, 13}}} {
+	for _, c := range []topology.Change{attachChange(13), {Kind: topology.KindReplace, Nodes: []kv.NodeID{11, 13}}} {
 		for stage, advance := range map[string]func(topology.Topology) topology.Topology{"due": func(t topology.Topology) topology.Topology { return t }, "joining": startAllQueued} {
 			job := advance(startAutoJob(t, top, c))
 			next := abandonAndFinishJob(t, job, 13)
@@ -90,7 +90,7 @@ func TestAbandonJobKeepsAutoAttach(t *testing.T) {
 		}
 	}
 	manual := mustStartJob(t, top, attachChange(13))
-	if next, err := manual.AbandonJob([]unkai.NodeID{13}); err == nil {
+	if next, err := manual.AbandonJob([]kv.NodeID{13}); err == nil {
 		t.Errorf("abandoned an operator's job: %+v", next.Job)
 	}
 }
@@ -100,16 +100,16 @@ func TestAbandonJobKeepsAutoAttach(t *testing.T) {
 // release knowing why the job was cancelled.
 func TestCancelAutoReplaceKeepsReturnedNode(t *testing.T) {
 	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12, 13)), topology.Node{ID: 14, Weight: 1})
-	for _, c := range []topology.Change{{Kind: topology.KindDetach, Nodes: []unkai.NodeID{11}}, {Kind: topology.KindReplace, Nodes: []unkai.NodeID{11, 14}}} {
+	for _, c := range []topology.Change{{Kind: topology.KindDetach, Nodes: []kv.NodeID{11}}, {Kind: topology.KindReplace, Nodes: []kv.NodeID{11, 14}}} {
 		job := startAllQueued(startAutoJob(t, top, c))
 		prev, _ := job.Node(11)
 		if job.AutoReplacedNode() != 11 || prev.State != topology.Leaving {
 			t.Fatalf("%s: for %v, %+v", c.Kind, job.AutoReplacedNode(), prev)
 		}
-		var moving []unkai.Bucket
+		var moving []kv.Bucket
 		for b := range job.ReplicaSets {
 			if len(job.ReplicaSets[b].Joining) > 0 {
-				moving = append(moving, unkai.Bucket(b))
+				moving = append(moving, kv.Bucket(b))
 			}
 		}
 		for _, switched := range []int{0, 3, len(moving)} {
@@ -134,7 +134,7 @@ func TestCancelAutoReplaceKeepsReturnedNode(t *testing.T) {
 			}
 		}
 	}
-	manual := mustStartJob(t, top, topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{11}})
+	manual := mustStartJob(t, top, topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{11}})
 	if next, err := manual.CancelAutoReplace(); err == nil {
 		t.Errorf("automatically cancelled an operator's job: %+v", next.Job)
 	}
@@ -143,12 +143,12 @@ func TestCancelAutoReplaceKeepsReturnedNode(t *testing.T) {
 // Buckets that switched to a new node before it died stay with it.
 func TestAbandonJobKeepsSwitchedBuckets(t *testing.T) {
 	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
-	for _, c := range []topology.Change{attachChange(13), {Kind: topology.KindReplace, Nodes: []unkai.NodeID{11, 13}}} {
+	for _, c := range []topology.Change{attachChange(13), {Kind: topology.KindReplace, Nodes: []kv.NodeID{11, 13}}} {
 		job := startAllQueued(startAutoJob(t, top, c))
-		var switchedPart []unkai.Bucket
+		var switchedPart []kv.Bucket
 		for b := range job.ReplicaSets {
 			if len(job.ReplicaSets[b].Joining) > 0 && len(switchedPart) < 3 {
-				switchedPart = append(switchedPart, unkai.Bucket(b))
+				switchedPart = append(switchedPart, kv.Bucket(b))
 			}
 		}
 		next := abandonAndFinishJob(t, job.AdvanceMigrations(switchedPart, nil, 0, nil), 13)
@@ -170,7 +170,7 @@ func TestNodeWithPendingDeleteIsAwaited(t *testing.T) {
 	var renewals []topology.EpochRenewal
 	for b := range top.ReplicaSets {
 		if len(top.ReplicaSets[b].Joining) > 0 {
-			renewals = append(renewals, topology.EpochRenewal{Bucket: unkai.Bucket(b), Epoch: top.Epoch})
+			renewals = append(renewals, topology.EpochRenewal{Bucket: kv.Bucket(b), Epoch: top.Epoch})
 		}
 	}
 	top, _ = top.RenewEpochs(renewals)

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file estimates the buckets and the bytes that each node holds before, during and after a change. A Plan
@@ -12,7 +12,7 @@ import (
 
 // NodeChange is the effect of a Plan on one node.
 type NodeChange struct {
-	Node                          unkai.NodeID
+	Node                          kv.NodeID
 	State                         NodeState // After the change
 	Weight                        int       // After the change
 	Zone                          string
@@ -28,9 +28,9 @@ type NodeChange struct {
 }
 
 // computeNodeChanges sets p.Nodes and p.NoSpace. after is the topology once all migrations have finished.
-func (p *Plan) computeNodeChanges(before, after *Topology, loads []NodeLoad, size func(unkai.Bucket) int64) {
+func (p *Plan) computeNodeChanges(before, after *Topology, loads []NodeLoad, size func(kv.Bucket) int64) {
 	p.Nodes = make([]NodeChange, len(after.Nodes))
-	bySeat := map[unkai.Seat]*NodeChange{} // Never iterated, so the result is deterministic.
+	bySeat := map[kv.Seat]*NodeChange{} // Never iterated, so the result is deterministic.
 	for i, n := range after.Nodes {
 		p.Nodes[i] = NodeChange{
 			Node: n.ID, State: n.State, Weight: n.Weight, Zone: n.Zone, IdealAfter: after.idealReplicas(n),
@@ -42,7 +42,7 @@ func (p *Plan) computeNodeChanges(before, after *Topology, loads []NodeLoad, siz
 	}
 	for b := range after.ReplicaSets {
 		old, updated := before.ReplicaSets[b].Replicas, after.ReplicaSets[b].Replicas
-		bytes := size(unkai.Bucket(b))
+		bytes := size(kv.Bucket(b))
 		for _, seat := range old {
 			if s := bySeat[seat]; s != nil {
 				s.ReplicasBefore++
@@ -161,7 +161,7 @@ func (p *Placement) BucketCounts() []BucketCount {
 		out[i].Ideal = p.idealReplicas(n)
 		bySeat[n.Seat] = &out[i]
 	}
-	forEachSeat := func(seats []unkai.Seat, f func(*BucketCount)) {
+	forEachSeat := func(seats []kv.Seat, f func(*BucketCount)) {
 		for _, s := range seats {
 			if bySeat[s] != nil {
 				f(bySeat[s])
@@ -179,7 +179,7 @@ func (p *Placement) BucketCounts() []BucketCount {
 
 // EstimateBucketSizes returns a function that estimates a bucket's size in bytes. It assumes that a
 // node's data is spread evenly over its buckets, and averages over the bucket's replicas.
-func (p *Placement) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int64 {
+func (p *Placement) EstimateBucketSizes(loads []NodeLoad) func(kv.Bucket) int64 {
 	perBucket := make([]float64, p.seatTableLen()) // By seat: first the bucket count, then bytes per bucket or -1
 	for b := range p.ReplicaSets {
 		for _, seat := range p.ReplicaSets[b].Replicas {
@@ -187,7 +187,7 @@ func (p *Placement) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int
 		}
 	}
 	for seat := range perBucket {
-		n, ok := p.NodeBySeat(unkai.Seat(seat))
+		n, ok := p.NodeBySeat(kv.Seat(seat))
 		i := slices.IndexFunc(loads, func(l NodeLoad) bool { return l.Node == n.ID && l.Alive })
 		if !ok || i < 0 || perBucket[seat] == 0 {
 			perBucket[seat] = -1
@@ -195,7 +195,7 @@ func (p *Placement) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int
 		}
 		perBucket[seat] = float64(loads[i].Bytes) / perBucket[seat]
 	}
-	return func(b unkai.Bucket) int64 {
+	return func(b kv.Bucket) int64 {
 		sum, n := 0.0, 0
 		for _, seat := range p.ReplicaSets[b].Replicas {
 			if perBucket[seat] >= 0 {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A node's store grows by its own space amplification, or by that of node 2 if its own is unknown.
@@ -84,7 +84,7 @@ func TestEstimateBucketSizes(t *testing.T) {
 		{Node: 4}, {Node: 5},
 	})
 	for b, want := range []int64{167, 50, 50, 0} {
-		if got := size(unkai.Bucket(b)); got != want {
+		if got := size(kv.Bucket(b)); got != want {
 			t.Errorf("bucket %d: got %d bytes, want %d", b, got, want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -32,7 +32,7 @@ const (
 type Change struct {
 	Kind ChangeKind `json:"kind"`
 	// Nodes are the affected nodes. For KindReplace they are the old node and the new node.
-	Nodes []unkai.NodeID `json:"nodes,omitempty"`
+	Nodes []kv.NodeID `json:"nodes,omitempty"`
 	// Weight and Zone are the new values for KindWeigh. Zero and nil mean unchanged.
 	Weight int     `json:"weight,omitempty"`
 	Zone   *string `json:"zone,omitempty"`
@@ -46,15 +46,15 @@ type Change struct {
 	// that has started.
 	DiskLost bool `json:"-"`
 	// EmptyNodes are up, but wait without a store. GiveUpLost declares their data lost too.
-	EmptyNodes []unkai.NodeID `json:"-"`
+	EmptyNodes []kv.NodeID `json:"-"`
 	// FullNodes are out of space. They receive no new buckets if other nodes can take them.
-	FullNodes []unkai.NodeID `json:"full,omitempty"`
+	FullNodes []kv.NodeID `json:"full,omitempty"`
 }
 
 // Apply returns the next topology, in which the migrations that c requires have started. The dead
 // nodes are those that the caller believes to be down. They are chosen as managers only if no other
 // node can be.
-func (t *Topology) Apply(c Change, dead ...unkai.NodeID) (Topology, error) {
+func (t *Topology) Apply(c Change, dead ...kv.NodeID) (Topology, error) {
 	if err := c.checkDiskLost(dead); err != nil {
 		return Topology{}, err
 	}
@@ -80,7 +80,7 @@ func (t *Topology) Apply(c Change, dead ...unkai.NodeID) (Topology, error) {
 }
 
 // checkDiskLost returns an error if c declares a disk lost that cannot be.
-func (c *Change) checkDiskLost(dead []unkai.NodeID) error {
+func (c *Change) checkDiskLost(dead []kv.NodeID) error {
 	if !c.DiskLost {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (t *Topology) applyAttach(c Change) (Topology, error) {
 }
 
 // Attach starts migrating a share of the buckets to the given nodes.
-func (t *Topology) Attach(ids ...unkai.NodeID) (Topology, error) {
+func (t *Topology) Attach(ids ...kv.NodeID) (Topology, error) {
 	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
@@ -177,10 +177,10 @@ func (t *Topology) Attach(ids ...unkai.NodeID) (Topology, error) {
 // Detach starts migrating all buckets off the given nodes. A live node keeps serving until its
 // buckets have migrated. The buckets of a dead node are copied from the other replicas.
 // RemoveDrained then removes the nodes.
-func (t *Topology) Detach(ids ...unkai.NodeID) (Topology, error) { return t.detachNodes(ids, false) }
+func (t *Topology) Detach(ids ...kv.NodeID) (Topology, error) { return t.detachNodes(ids, false) }
 
 // detachNodes implements Detach. With giveUp, it also accepts nodes that are already leaving.
-func (t *Topology) detachNodes(ids []unkai.NodeID, giveUp bool) (Topology, error) {
+func (t *Topology) detachNodes(ids []kv.NodeID, giveUp bool) (Topology, error) {
 	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
@@ -209,7 +209,7 @@ func (t *Topology) detachNodes(ids []unkai.NodeID, giveUp bool) (Topology, error
 
 // Replace starts migrating all buckets of old to an empty replacement node, which also inherits its
 // weight. No other bucket moves.
-func (t *Topology) Replace(old, replacement unkai.NodeID) (Topology, error) {
+func (t *Topology) Replace(old, replacement kv.NodeID) (Topology, error) {
 	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
@@ -236,7 +236,7 @@ func (t *Topology) Replace(old, replacement unkai.NodeID) (Topology, error) {
 }
 
 // reassignBuckets starts migrating every bucket of seat from to seat to.
-func (p *Placement) reassignBuckets(from, to unkai.Seat) {
+func (p *Placement) reassignBuckets(from, to kv.Seat) {
 	for b := range p.ReplicaSets {
 		if i := slices.Index(p.ReplicaSets[b].Replicas, from); i >= 0 {
 			target := slices.Clone(p.ReplicaSets[b].Replicas)
@@ -285,7 +285,7 @@ func (t *Topology) Rebalance() (Topology, error) {
 // from it.
 func (p *Placement) migrateToPlacement() {
 	var nodes []ring.Node
-	seats := map[unkai.NodeID]unkai.Seat{}
+	seats := map[kv.NodeID]kv.Seat{}
 	for _, n := range p.AttachedNodes() {
 		nodes = append(nodes, ring.Node{
 			ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(p.fullNodes, n.ID),
@@ -296,7 +296,7 @@ func (p *Placement) migrateToPlacement() {
 		return
 	}
 	for b, ids := range ring.PlaceBuckets(p.Buckets, p.N, nodes, p.currentPlacement()) {
-		target := make([]unkai.Seat, len(ids))
+		target := make([]kv.Seat, len(ids))
 		for i, id := range ids {
 			target[i] = seats[id]
 		}
@@ -306,13 +306,13 @@ func (p *Placement) migrateToPlacement() {
 
 // startMigration starts migrating bucket b to target. It skips the copy if there is nothing to
 // copy, and leaves the bucket unchanged if the migration is not possible yet.
-func (p *Placement) startMigration(b int, target []unkai.Seat) {
+func (p *Placement) startMigration(b int, target []kv.Seat) {
 	s := &p.ReplicaSets[b]
 	switch {
 	case slices.Equal(s.Replicas, target):
 	case hasSameMembers(s.Replicas, target):
 		s.Replicas = target // Only the order, and so the coordinator, changes.
-	case slices.ContainsFunc(s.PendingDelete, func(seat unkai.Seat) bool { return slices.Contains(target, seat) }):
+	case slices.ContainsFunc(s.PendingDelete, func(seat kv.Seat) bool { return slices.Contains(target, seat) }):
 		p.deferredBuckets++ // Retried after the target has deleted its old copy.
 	case !p.hasActiveSeat(s.Replicas): // All replicas have lost their data.
 		s.Replicas, s.Epoch = target, p.Epoch
@@ -335,10 +335,10 @@ func (p *Placement) currentPlacement() ring.Placement {
 	return m
 }
 
-func hasSameMembers(a, b []unkai.Seat) bool { return len(a) == len(b) && len(subtractSeats(a, b)) == 0 }
+func hasSameMembers(a, b []kv.Seat) bool { return len(a) == len(b) && len(subtractSeats(a, b)) == 0 }
 
 // subtractSeats returns the seats of a that are not in b.
-func subtractSeats(a, b []unkai.Seat) (out []unkai.Seat) {
+func subtractSeats(a, b []kv.Seat) (out []kv.Seat) {
 	for _, s := range a {
 		if !slices.Contains(b, s) {
 			out = append(out, s)

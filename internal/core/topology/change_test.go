@@ -6,14 +6,14 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // minMoves returns the minimum number of replica moves that gives each seat as many replicas as it
 // has in after. It solves a minimum-cost flow problem by canceling negative cycles.
 func minMoves(before, after topology.Topology) (n int) {
-	old, cur := make([][]unkai.Seat, len(before.ReplicaSets)), make([][]unkai.Seat, len(before.ReplicaSets))
+	old, cur := make([][]kv.Seat, len(before.ReplicaSets)), make([][]kv.Seat, len(before.ReplicaSets))
 	for b := range old {
 		old[b], cur[b] = before.ReplicaSets[b].Replicas, slices.Clone(after.ReplicaSets[b].Replicas)
 	}
@@ -31,9 +31,9 @@ func minMoves(before, after topology.Topology) (n int) {
 
 // cancelNegativeCycle passes buckets around one cycle of seats to save moves. It returns false if
 // there is no such cycle.
-func cancelNegativeCycle(old, cur [][]unkai.Seat, seats int) bool {
+func cancelNegativeCycle(old, cur [][]kv.Seat, seats int) bool {
 	const infinite = 1 << 20
-	cost := func(b int, s unkai.Seat) int {
+	cost := func(b int, s kv.Seat) int {
 		if slices.Contains(old[b], s) {
 			return 0
 		}
@@ -50,7 +50,7 @@ func cancelNegativeCycle(old, cur [][]unkai.Seat, seats int) bool {
 	for b := range cur {
 		for _, u := range cur[b] {
 			for v := 1; v <= seats; v++ {
-				if p := cost(b, unkai.Seat(v)) - cost(b, u); p < price[u][v] && !slices.Contains(cur[b], unkai.Seat(v)) {
+				if p := cost(b, kv.Seat(v)) - cost(b, u); p < price[u][v] && !slices.Contains(cur[b], kv.Seat(v)) {
 					price[u][v], bucket[u][v] = p, b
 				}
 			}
@@ -77,7 +77,7 @@ func cancelNegativeCycle(old, cur [][]unkai.Seat, seats int) bool {
 	for v := last; ; {
 		u := from[v]
 		set := cur[bucket[u][v]]
-		set[slices.Index(set, unkai.Seat(u))] = unkai.Seat(v)
+		set[slices.Index(set, kv.Seat(u))] = kv.Seat(v)
 		if v = u; v == last {
 			return true
 		}
@@ -85,11 +85,11 @@ func cancelNegativeCycle(old, cur [][]unkai.Seat, seats int) bool {
 }
 
 // newClusterWithWipedNode grows a cluster in random steps and then makes one node lose its data.
-func newClusterWithWipedNode(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, unkai.NodeID) {
+func newClusterWithWipedNode(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, kv.NodeID) {
 	t.Helper()
 	top := newSingleNode(t, 3, 2, 2)
-	var ids []unkai.NodeID
-	for id := unkai.NodeID(11); len(ids) < nodes-1; id++ {
+	var ids []kv.NodeID
+	for id := kv.NodeID(11); len(ids) < nodes-1; id++ {
 		n := topology.Node{ID: id, Weight: 1}
 		if zones > 0 {
 			n.Zone = fmt.Sprint(int(id) % zones)
@@ -112,7 +112,7 @@ func newClusterWithWipedNode(t *testing.T, r *rand.Rand, nodes, zones int) (topo
 }
 
 // uniformLoads returns loads that differ only in whether the node is full.
-func uniformLoads(top topology.Topology, isFull func(unkai.NodeID) bool) (out []topology.NodeLoad) {
+func uniformLoads(top topology.Topology, isFull func(kv.NodeID) bool) (out []topology.NodeLoad) {
 	for _, n := range top.Nodes {
 		out = append(out, topology.NodeLoad{Node: n.ID, Alive: true, Bytes: 1000, Used: 1000, Full: isFull(n.ID)})
 	}
@@ -124,7 +124,7 @@ func TestRefillMovesDataOnlyToWipedNode(t *testing.T) {
 	for seed := range uint64(120) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		top, lost := newClusterWithWipedNode(t, r, 4+r.IntN(6), 0)
-		p, err := top.Plan(attachChange(lost), uniformLoads(top, func(id unkai.NodeID) bool { return id != lost }))
+		p, err := top.Plan(attachChange(lost), uniformLoads(top, func(id kv.NodeID) bool { return id != lost }))
 		if err != nil || len(p.NoSpace) > 0 {
 			t.Errorf("seed %d, %d nodes: NoSpace = %v, err = %v", seed, len(top.Nodes), p.NoSpace, err)
 		}
@@ -135,10 +135,10 @@ func TestFullNodesReceiveNoBuckets(t *testing.T) {
 	for seed := range uint64(120) {
 		r := rand.New(rand.NewPCG(seed, 4))
 		top, lost := newClusterWithWipedNode(t, r, 4+r.IntN(6), r.IntN(5))
-		isFull := func(id unkai.NodeID) bool { return id != lost }
+		isFull := func(id kv.NodeID) bool { return id != lost }
 		for _, n := range top.Nodes {
 			if isFull(n.ID) && r.IntN(2) == 0 { // Make the shares uneven.
-				next, err := top.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{n.ID}, Weight: 1 + r.IntN(3)})
+				next, err := top.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{n.ID}, Weight: 1 + r.IntN(3)})
 				if err != nil {
 					t.Fatal(err)
 				}

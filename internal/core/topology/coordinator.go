@@ -3,7 +3,7 @@ package topology
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -11,7 +11,7 @@ import (
 // value selects all replicas, which keeps the bucket's order.
 type Home struct {
 	Zone string
-	Node unkai.NodeID
+	Node kv.NodeID
 }
 
 // HomeOf returns the home of a key. A home zone takes precedence over the home node.
@@ -35,7 +35,7 @@ func (v *View) StrongHome(zone string) Home {
 }
 
 // IsAtHome reports whether home selects a node.
-func (t *NodeTable) IsAtHome(home Home, id unkai.NodeID) bool {
+func (t *NodeTable) IsAtHome(home Home, id kv.NodeID) bool {
 	if home.Node != 0 {
 		return id == home.Node
 	}
@@ -43,7 +43,7 @@ func (t *NodeTable) IsAtHome(home Home, id unkai.NodeID) bool {
 }
 
 // SetHomeNode makes a member the home node. The ID 0 removes the home node.
-func (t *Topology) SetHomeNode(id unkai.NodeID) (Topology, error) {
+func (t *Topology) SetHomeNode(id kv.NodeID) (Topology, error) {
 	if _, isMember := t.Node(id); id != 0 && !isMember {
 		return Topology{}, fmt.Errorf("topology: node %v is not a member", id)
 	}
@@ -56,22 +56,22 @@ func (t *Topology) SetHomeNode(id unkai.NodeID) (Topology, error) {
 // 0 if there is none. The order holds the route's current replicas, starting with those at the key's
 // home. It depends only on the topology, so routers that agree on usable choose the same node. The keys of a
 // local namespace have one order per zone instead (Place.IsLocal).
-func (v *View) Coordinator(p Place, usable func(unkai.NodeID) bool) unkai.NodeID {
+func (v *View) Coordinator(p Place, usable func(kv.NodeID) bool) kv.NodeID {
 	return v.CoordinatorAt(v.HomeOf(p), p.Route, usable)
 }
 
 // PrimaryCoordinator returns the node that coordinates the key while all replicas are up.
-func (v *View) PrimaryCoordinator(p Place) unkai.NodeID {
-	return v.Coordinator(p, func(unkai.NodeID) bool { return true })
+func (v *View) PrimaryCoordinator(p Place) kv.NodeID {
+	return v.Coordinator(p, func(kv.NodeID) bool { return true })
 }
 
 // CoordinatorAt is like Coordinator, but prefers the given home.
-func (t *NodeTable) CoordinatorAt(home Home, r *Route, usable func(unkai.NodeID) bool) unkai.NodeID {
-	var isAtHome func(unkai.NodeID) bool
+func (t *NodeTable) CoordinatorAt(home Home, r *Route, usable func(kv.NodeID) bool) kv.NodeID {
+	var isAtHome func(kv.NodeID) bool
 	if home != (Home{}) {
-		isAtHome = func(id unkai.NodeID) bool { return t.IsAtHome(home, id) }
+		isAtHome = func(id kv.NodeID) bool { return t.IsAtHome(home, id) }
 	}
-	isUsable := func(id unkai.NodeID) bool { return id != 0 && usable(id) }
+	isUsable := func(id kv.NodeID) bool { return id != 0 && usable(id) }
 	i := ring.PickCoordinator(r.CurrentReplicas(), isAtHome, isUsable)
 	if i < 0 {
 		return 0

@@ -4,13 +4,13 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // coordinatorOrder returns the nodes that coordinate key as one after another fails.
-func coordinatorOrder(top *Topology, key string, r *Route) (order []unkai.NodeID) {
+func coordinatorOrder(top *Topology, key string, r *Route) (order []kv.NodeID) {
 	for {
-		id := top.Coordinator(Place{Route: r, Namespace: top.Namespace([]byte(key))}, func(id unkai.NodeID) bool { return !slices.Contains(order, id) })
+		id := top.Coordinator(Place{Route: r, Namespace: top.Namespace([]byte(key))}, func(id kv.NodeID) bool { return !slices.Contains(order, id) })
 		if id == 0 {
 			return order
 		}
@@ -32,17 +32,17 @@ func TestCoordinatorsStartInTheHomeZone(t *testing.T) {
 		name          string
 		top           *Topology
 		key           string
-		members, want []unkai.NodeID // Members after the third are joining
+		members, want []kv.NodeID // Members after the third are joining
 	}{
-		{"no home", &top, "k", []unkai.NodeID{a, b1, c}, []unkai.NodeID{a, b1, c}},
-		{"home", &top, "b:k", []unkai.NodeID{c, a, b1}, []unkai.NodeID{b1, c, a}},
-		{"two replicas at home", &top, "b:k", []unkai.NodeID{a, b2, b1}, []unkai.NodeID{b2, b1, a}},
-		{"no replica at home", &top, "b:k", []unkai.NodeID{d, a, c}, []unkai.NodeID{d, a, c}},
-		{"joining replica at home", &top, "b:k", []unkai.NodeID{d, a, c, b1}, []unkai.NodeID{d, a, c}},
-		{"retired seat", &top, "k", []unkai.NodeID{0, a, c}, []unkai.NodeID{a, c}},
-		{"cluster's home", &withDefault, "k", []unkai.NodeID{a, b1, c}, []unkai.NodeID{c, a, b1}},
-		{"namespace without a home", &withDefault, "other:k", []unkai.NodeID{a, b1, c}, []unkai.NodeID{c, a, b1}},
-		{"own home", &withDefault, "b:k", []unkai.NodeID{a, c, b1}, []unkai.NodeID{b1, a, c}},
+		{"no home", &top, "k", []kv.NodeID{a, b1, c}, []kv.NodeID{a, b1, c}},
+		{"home", &top, "b:k", []kv.NodeID{c, a, b1}, []kv.NodeID{b1, c, a}},
+		{"two replicas at home", &top, "b:k", []kv.NodeID{a, b2, b1}, []kv.NodeID{b2, b1, a}},
+		{"no replica at home", &top, "b:k", []kv.NodeID{d, a, c}, []kv.NodeID{d, a, c}},
+		{"joining replica at home", &top, "b:k", []kv.NodeID{d, a, c, b1}, []kv.NodeID{d, a, c}},
+		{"retired seat", &top, "k", []kv.NodeID{0, a, c}, []kv.NodeID{a, c}},
+		{"cluster's home", &withDefault, "k", []kv.NodeID{a, b1, c}, []kv.NodeID{c, a, b1}},
+		{"namespace without a home", &withDefault, "other:k", []kv.NodeID{a, b1, c}, []kv.NodeID{c, a, b1}},
+		{"own home", &withDefault, "b:k", []kv.NodeID{a, c, b1}, []kv.NodeID{b1, a, c}},
 	} {
 		route := *test.top.Route(0)
 		route.Members = test.members
@@ -51,7 +51,7 @@ func TestCoordinatorsStartInTheHomeZone(t *testing.T) {
 		}
 	}
 	key := []byte("b:k")
-	if n := testing.AllocsPerRun(10, func() { top.PrimaryCoordinator(top.Locate(&unkai.Op{Key: key})) }); n > 0 {
+	if n := testing.AllocsPerRun(10, func() { top.PrimaryCoordinator(top.Locate(&kv.Op{Key: key})) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
@@ -74,7 +74,7 @@ func TestHomeNodeAppliesToStrongKeysWithoutHomeZone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for key, want := range map[string]Home{"k": {Node: id}, "a:k": {Zone: "a"}, "cart:k": {}} {
-		if got := decoded.HomeOf(decoded.Locate(&unkai.Op{Key: []byte(key)})); got != want {
+		if got := decoded.HomeOf(decoded.Locate(&kv.Op{Key: []byte(key)})); got != want {
 			t.Errorf("%s: got %v, want %v", key, got, want)
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // DataLoss lists the buckets in which an operator has accepted a loss. It stays in the topology
@@ -17,7 +17,7 @@ type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
 	// Epoch is the first epoch after the latest loss. It is 0 for a loss below backupMergeLevel.
-	Epoch unkai.Epoch `json:"epoch,omitempty"`
+	Epoch kv.Epoch `json:"epoch,omitempty"`
 	// BackupMerged selects the operator's next step, and lets the sweeper expire the items that survived
 	// the loss. Until then the sweeper retains them, because the merge would mistake their tombstones for deletes.
 	BackupMerged bool `json:"backup_merged,omitempty"`
@@ -31,23 +31,23 @@ func (l DataLoss) IsZero() bool { return len(l.Suspect)+len(l.Lost) == 0 }
 
 // RecordsDeletes reports whether every delete in bucket b must leave a tombstone, even if the key is
 // absent. Those tombstones keep the merge of a backup from restoring deleted keys.
-func (l *DataLoss) RecordsDeletes(b unkai.Bucket) bool {
+func (l *DataLoss) RecordsDeletes(b kv.Bucket) bool {
 	return l.Epoch != 0 && (l.Suspect.Has(b) || l.Lost.Has(b))
 }
 
 // Precedes reports whether a change in bucket b and epoch e is known to have followed the loss.
-func (l *DataLoss) Precedes(b unkai.Bucket, e unkai.Epoch) bool {
+func (l *DataLoss) Precedes(b kv.Bucket, e kv.Epoch) bool {
 	return l.RecordsDeletes(b) && e >= l.Epoch
 }
 
 // IsChangedSinceLoss reports whether a key was flushed or written after the loss. lastWrite is 0 for a
 // key without a record.
-func (v *View) IsChangedSinceLoss(key []byte, lastWrite unkai.Epoch) bool {
+func (v *View) IsChangedSinceLoss(key []byte, lastWrite kv.Epoch) bool {
 	return v.DataLoss.Precedes(v.Space().Bucket(v.Space().Hash(key)), max(lastWrite, v.FlushEpochOf(key)))
 }
 
 // addDataLoss records a loss that takes effect in epoch e. A bucket in both lists counts as lost.
-func (v *View) addDataLoss(suspect, lost []unkai.Bucket, e unkai.Epoch) {
+func (v *View) addDataLoss(suspect, lost []kv.Bucket, e kv.Epoch) {
 	l := v.DataLoss
 	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= backupMergeLevel {
 		l.Epoch = e
@@ -68,7 +68,7 @@ func (t *Topology) SetDataLoss(l DataLoss) Topology {
 type BucketSet []byte
 
 // NewBucketSet returns the set of the given buckets.
-func NewBucketSet(buckets []unkai.Bucket) BucketSet {
+func NewBucketSet(buckets []kv.Bucket) BucketSet {
 	var s BucketSet
 	for _, b := range buckets {
 		s.Add(b)
@@ -77,7 +77,7 @@ func NewBucketSet(buckets []unkai.Bucket) BucketSet {
 }
 
 // Add adds a bucket. A set that belongs to a Topology must not be modified.
-func (s *BucketSet) Add(b unkai.Bucket) {
+func (s *BucketSet) Add(b kv.Bucket) {
 	if at := int(b) / 8; at >= len(*s) {
 		*s = append(*s, make(BucketSet, at+1-len(*s))...)
 	}
@@ -93,13 +93,13 @@ func (s BucketSet) Len() (n int) {
 }
 
 // Has reports whether b is in the set.
-func (s BucketSet) Has(b unkai.Bucket) bool { return int(b/8) < len(s) && s[b/8]&(1<<(b%8)) != 0 }
+func (s BucketSet) Has(b kv.Bucket) bool { return int(b/8) < len(s) && s[b/8]&(1<<(b%8)) != 0 }
 
 // Buckets returns the members of the set in ascending order.
-func (s BucketSet) Buckets() (out []unkai.Bucket) {
+func (s BucketSet) Buckets() (out []kv.Bucket) {
 	for b := range 8 * len(s) {
-		if s.Has(unkai.Bucket(b)) {
-			out = append(out, unkai.Bucket(b))
+		if s.Has(kv.Bucket(b)) {
+			out = append(out, kv.Bucket(b))
 		}
 	}
 	return out
@@ -107,7 +107,7 @@ func (s BucketSet) Buckets() (out []unkai.Bucket) {
 
 // CoveringReplicas returns how many intact replicas of bucket b together hold all of its
 // acknowledged writes: N-W+1.
-func (v *View) CoveringReplicas(b unkai.Bucket) int {
+func (v *View) CoveringReplicas(b kv.Bucket) int {
 	n := len(v.Route(b).CurrentReplicas())
 	_, write := v.quorumSizes(n)
 	return n - write + 1
@@ -118,11 +118,11 @@ func (v *View) CoveringReplicas(b unkai.Bucket) int {
 //
 // Node ID 0 marks a retired seat.
 func (p *Placement) UncoveredBuckets(
-	id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool,
-) (out []unkai.Bucket) {
+	id kv.NodeID, isIntact func(kv.NodeID, kv.Bucket) bool,
+) (out []kv.Bucket) {
 	self, _ := p.Node(id)
 	for i := range p.ReplicaSets {
-		b, s := unkai.Bucket(i), &p.ReplicaSets[i]
+		b, s := kv.Bucket(i), &p.ReplicaSets[i]
 		if !slices.Contains(s.Replicas, self.Seat) && !slices.Contains(s.Leaving, self.Seat) {
 			continue
 		}

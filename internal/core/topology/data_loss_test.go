@@ -5,12 +5,12 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 )
 
 func TestBucketSetHoldsItsBuckets(t *testing.T) {
-	for _, want := range subsetsOf[unkai.Bucket](0, 7, 8, 16, 23) {
+	for _, want := range subsetsOf[kv.Bucket](0, 7, 8, 16, 23) {
 		s := NewBucketSet(want)
 		if got := s.Buckets(); !slices.Equal(got, want) || s.Len() != len(want) || s.Has(24) {
 			t.Errorf("got %v with length %d, want %v", got, s.Len(), want)
@@ -19,7 +19,7 @@ func TestBucketSetHoldsItsBuckets(t *testing.T) {
 }
 
 // survivalOf returns a recovery in which the survivors are the replicas of every bucket.
-func survivalOf(top *Topology, survivors ...unkai.NodeID) Survival {
+func survivalOf(top *Topology, survivors ...kv.NodeID) Survival {
 	replicas := slices.Repeat([]nodeList{survivors}, top.Buckets)
 	return Survival{Survivors: survivors, Replicas: replicas, Holders: replicas, Counter: 100, Now: 7}
 }
@@ -35,7 +35,7 @@ func mustRecover(t *testing.T, top *Topology, s Survival) *Topology {
 
 // A recovery adds its losses to the earlier ones. It replaces the CAS uniques only if a write may be missing.
 func TestRecoveryAccumulatesLosses(t *testing.T) {
-	type buckets = []unkai.Bucket
+	type buckets = []kv.Bucket
 	for _, test := range []struct{ suspect, lost, wantSuspect, wantLost buckets }{
 		{nil, nil, buckets{1, 2}, buckets{3}},
 		{buckets{3, 4}, nil, buckets{1, 2, 4}, buckets{3}},
@@ -58,7 +58,7 @@ func TestRecoveryAccumulatesLosses(t *testing.T) {
 			if hasLoss := test.suspect != nil || test.lost != nil; (loss.Epoch != 0) != (hasLoss && canMerge) {
 				t.Errorf("%+v, level %d: the loss has epoch %d", test, level, loss.Epoch)
 			}
-			stored := uint64(unkai.MakeBallot(30, 1))
+			stored := uint64(kv.MakeBallot(30, 1))
 			visible := next.VisibleCAS(top.Epoch, stored)
 			isReplaced, isReverted := visible != stored, next.Recovery.RevertCAS(visible) == stored
 			if isReplaced != (test.suspect != nil) || isReverted != (canMerge || !isReplaced) {
@@ -70,8 +70,8 @@ func TestRecoveryAccumulatesLosses(t *testing.T) {
 
 // The merge of a backup keeps the changes from the epoch of the loss on.
 func TestChangesSinceLoss(t *testing.T) {
-	for _, lossEpoch := range []unkai.Epoch{0, 5} {
-		for _, changed := range []unkai.Epoch{0, 4, 5, 6} {
+	for _, lossEpoch := range []kv.Epoch{0, 5} {
+		for _, changed := range []kv.Epoch{0, 4, 5, 6} {
 			written := clusterOf(3, "123")
 			written.DataLoss = DataLoss{Suspect: NewBucketSet(allBuckets(written.Buckets)), Epoch: lossEpoch}
 			flushed := written
@@ -90,13 +90,13 @@ func TestChangesSinceLoss(t *testing.T) {
 
 // A replacement has seat 0, so that it differs from the unique of every write.
 func TestReplacementOfCASUniques(t *testing.T) {
-	unique := func(counter uint64, seat unkai.Seat) uint64 { return uint64(unkai.MakeBallot(counter, seat)) }
+	unique := func(counter uint64, seat kv.Seat) uint64 { return uint64(kv.MakeBallot(counter, seat)) }
 	const recovered = 5
 	fixed := unique(100, 0)
 	for _, test := range []struct {
 		name                      string
 		isReversible              bool
-		epoch                     unkai.Epoch
+		epoch                     kv.Epoch
 		stored, visible, reverted uint64
 		isReplacement             bool
 	}{
@@ -124,7 +124,7 @@ func TestRecoverySortsTheMembers(t *testing.T) {
 	top := clusterOf(4, "123")
 	top.Nodes[3].State = Recognised
 	s := survivalOf(&top, 1, 4)
-	s.Recovery.Awaited = []unkai.Seat{2}
+	s.Recovery.Awaited = []kv.Seat{2}
 	next := mustRecover(t, &top, s)
 	if !slices.Equal(next.NodeIDs(), nodeList{1, 2, 4}) || !slices.Equal(next.Removed, nodeList{3}) {
 		t.Fatalf("got the members %v, and removed %v", next.NodeIDs(), next.Removed)
@@ -159,7 +159,7 @@ func TestRecoveryReplacesTheJob(t *testing.T) {
 
 func TestRecoveryNeedsUnusedEpochs(t *testing.T) {
 	const last = math.MaxUint32 - 2*epochGap
-	for epoch, want := range map[unkai.Epoch]string{last: "", last + 1: "used up"} {
+	for epoch, want := range map[kv.Epoch]string{last: "", last + 1: "used up"} {
 		top := clusterOf(3, "123")
 		top.Epoch = epoch
 		if _, err := top.Recover(survivalOf(&top, 1)); !hasErrorText(err, want) {

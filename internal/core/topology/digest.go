@@ -4,7 +4,7 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -30,7 +30,7 @@ func bucketDigest(b int, setHash uint64) uint64 {
 
 func (s *ReplicaSet) hash() uint64 {
 	h := hashCombine(0, uint64(s.Epoch))
-	for _, list := range [...][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
+	for _, list := range [...][]kv.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
 		h = hashCombine(h, uint64(len(list)))
 		for _, seat := range list {
 			h = hashCombine(h, uint64(seat))
@@ -46,8 +46,8 @@ func hashCombine(h, n uint64) uint64 {
 	return h ^ h>>32
 }
 
-func (s *ReplicaSet) seatLists() [5]*[]unkai.Seat {
-	return [...]*[]unkai.Seat{&s.Replicas, &s.Joining, &s.Leaving, &s.Queued, &s.PendingDelete}
+func (s *ReplicaSet) seatLists() [5]*[]kv.Seat {
+	return [...]*[]kv.Seat{&s.Replicas, &s.Joining, &s.Leaving, &s.Queued, &s.PendingDelete}
 }
 
 func (s *ReplicaSet) equal(o *ReplicaSet) bool {
@@ -57,16 +57,16 @@ func (s *ReplicaSet) equal(o *ReplicaSet) bool {
 }
 
 // equalSeats is slices.Equal with a fast path for the common case of a shared array.
-func equalSeats(a, b []unkai.Seat) bool {
+func equalSeats(a, b []kv.Seat) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
 
 // changedBuckets returns the buckets whose replica sets differ from base, which must have the same
 // length.
-func (p *Placement) changedBuckets(base []ReplicaSet) (out []unkai.Bucket) {
+func (p *Placement) changedBuckets(base []ReplicaSet) (out []kv.Bucket) {
 	for b := range p.ReplicaSets {
 		if !p.ReplicaSets[b].equal(&base[b]) {
-			out = append(out, unkai.Bucket(b))
+			out = append(out, kv.Bucket(b))
 		}
 	}
 	return out

@@ -14,14 +14,14 @@
 //
 // The package uses these terms:
 //
-//   - Each bucket has an epoch of its own ([Route.Epoch]), besides the topology's [unkai.Epoch].
+//   - Each bucket has an epoch of its own ([Route.Epoch]), besides the topology's [kv.Epoch].
 //   - N is the replication factor, R the read quorum and W the write quorum.
 //   - A topology is sealed once Seal has run. It must not change afterwards.
 //   - The managers are the few nodes that vote on the next topology. One of them is the leader, which advances jobs
 //     ([Placement.Leader]).
-//   - A member is a node that the topology lists, in its current [unkai.Incarnation]. The first incarnation is 1.
+//   - A member is a node that the topology lists, in its current [kv.Incarnation]. The first incarnation is 1.
 //   - A node is recognised if it has joined but has no buckets, and attached once it is to hold its share.
-//   - Replica sets refer to nodes by [unkai.Seat], so an emptied node does not count as its former replica. A seat
+//   - Replica sets refer to nodes by [kv.Seat], so an emptied node does not count as its former replica. A seat
 //     is active while a member has it. It is retired when that node is removed or loses its data, and then counts
 //     as a replica that is permanently down. A recovery gives its survivors new seats within the same incarnation.
 //   - A node's share is the number of bucket replicas that its weight entitles it to.

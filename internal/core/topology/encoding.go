@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 )
@@ -103,7 +103,7 @@ func (w *encoder) writeSet(b int) {
 	}
 }
 
-func (w *encoder) writeSeats(list []unkai.Seat) {
+func (w *encoder) writeSeats(list []kv.Seat) {
 	w.writeUvarint(uint64(len(list)))
 	for _, seat := range list {
 		w.writeUvarint(uint64(seat))
@@ -166,15 +166,15 @@ func Decode(b []byte) (*Topology, error) {
 }
 
 // DeltaBase returns the epoch and digest of the topology that delta applies to.
-func DeltaBase(delta []byte) (epoch unkai.Epoch, digest uint64, err error) {
+func DeltaBase(delta []byte) (epoch kv.Epoch, digest uint64, err error) {
 	_, _, epoch, digest, err = readDeltaHeader(delta)
 	return epoch, digest, err
 }
 
-func readDeltaHeader(delta []byte) (r decoder, format byte, epoch unkai.Epoch, digest uint64, err error) {
+func readDeltaHeader(delta []byte) (r decoder, format byte, epoch kv.Epoch, digest uint64, err error) {
 	r.Reader = wire.NewReader(delta)
 	format = r.U8()
-	epoch = unkai.Epoch(r.readUvarint(math.MaxUint32))
+	epoch = kv.Epoch(r.readUvarint(math.MaxUint32))
 	digest = r.U64()
 	isDelta := format == formatDelta || format == formatPatch
 	if r.Failed() || !isDelta {
@@ -211,7 +211,7 @@ func (t *Topology) ApplyDelta(delta []byte) (*Topology, error) {
 		return nil, errCorrupt
 	}
 	next.ReplicaSets = slices.Clone(t.ReplicaSets)
-	changed := make([]unkai.Bucket, 0, min(count, uint64(len(t.ReplicaSets))))
+	changed := make([]kv.Bucket, 0, min(count, uint64(len(t.ReplicaSets))))
 	bucket := uint64(0)
 	for i := range count {
 		gap := r.readUvarint(uint64(len(t.ReplicaSets)))
@@ -221,14 +221,14 @@ func (t *Topology) ApplyDelta(delta []byte) (*Topology, error) {
 			return nil, errCorrupt
 		}
 		r.readSet(next, int(bucket))
-		changed = append(changed, unkai.Bucket(bucket))
+		changed = append(changed, kv.Bucket(bucket))
 	}
 	return r.finishAndSeal(next, head, digest, t.seal, changed)
 }
 
 type decoder struct {
 	*wire.Reader
-	literals []unkai.Bucket // The bucket of each literal set read so far
+	literals []kv.Bucket // The bucket of each literal set read so far
 }
 
 func (r *decoder) readUvarint(limit uint64) uint64 {
@@ -263,28 +263,28 @@ func (r *decoder) readSet(t *Topology, b int) {
 		*s = t.ReplicaSets[r.literals[n-1]]
 		return
 	}
-	*s = ReplicaSet{Epoch: t.Epoch - unkai.Epoch(r.readUvarint(uint64(t.Epoch)))}
+	*s = ReplicaSet{Epoch: t.Epoch - kv.Epoch(r.readUvarint(uint64(t.Epoch)))}
 	for _, list := range s.seatLists() {
 		*list = r.readSeats()
 	}
-	r.literals = append(r.literals, unkai.Bucket(b))
+	r.literals = append(r.literals, kv.Bucket(b))
 }
 
-func (r *decoder) readSeats() []unkai.Seat {
+func (r *decoder) readSeats() []kv.Seat {
 	n := r.readUvarint(uint64(r.Len())) // Each seat needs at least one byte.
 	if n == 0 {
 		return nil
 	}
-	out := make([]unkai.Seat, n)
+	out := make([]kv.Seat, n)
 	for i := range out {
-		out[i] = unkai.Seat(r.readUvarint(math.MaxUint16))
+		out[i] = kv.Seat(r.readUvarint(math.MaxUint16))
 	}
 	return out
 }
 
 // finishAndSeal checks that all input was consumed, seals t and verifies its digest.
 func (r *decoder) finishAndSeal(
-	t *Topology, head []byte, digest uint64, prev *sealState, changed []unkai.Bucket,
+	t *Topology, head []byte, digest uint64, prev *sealState, changed []kv.Bucket,
 ) (*Topology, error) {
 	if r.Finish() != nil {
 		return nil, errCorrupt
@@ -302,25 +302,25 @@ func (r *decoder) finishAndSeal(
 // may gain fields. The order of the keys is part of the format, because the digest depends on it.
 func (t *Topology) encodeHead() ([]byte, error) {
 	return json.Marshal(struct {
-		Epoch     unkai.Epoch    `json:"epoch"`
-		ClusterID uint64         `json:"cluster"`
-		Buckets   int            `json:"buckets"`
-		N         int            `json:"n"`
-		R         int            `json:"r"`
-		W         int            `json:"w"`
-		Nodes     []Node         `json:"nodes"`
-		Managers  []unkai.NodeID `json:"managers"`
-		MaxSeat   unkai.Seat     `json:"seats"`
+		Epoch     kv.Epoch    `json:"epoch"`
+		ClusterID uint64      `json:"cluster"`
+		Buckets   int         `json:"buckets"`
+		N         int         `json:"n"`
+		R         int         `json:"r"`
+		W         int         `json:"w"`
+		Nodes     []Node      `json:"nodes"`
+		Managers  []kv.NodeID `json:"managers"`
+		MaxSeat   kv.Seat     `json:"seats"`
 		FlushTable
-		Removed []unkai.NodeID `json:"removed,omitempty"`
+		Removed []kv.NodeID `json:"removed,omitempty"`
 		JobTable
 		Features
 		NamespaceTable // The fields above shadow its N, R and W
 		UserTable
 		IndexTable
-		Recovery Recovery     `json:"recovery,omitzero"`
-		DataLoss DataLoss     `json:"data_loss,omitzero"`
-		HomeNode unkai.NodeID `json:"home_node,omitempty"`
+		Recovery Recovery  `json:"recovery,omitzero"`
+		DataLoss DataLoss  `json:"data_loss,omitzero"`
+		HomeNode kv.NodeID `json:"home_node,omitempty"`
 	}{
 		t.Epoch, t.ClusterID, t.Buckets, t.N, t.R, t.W, t.Nodes, t.Managers, t.MaxSeat, t.FlushTable, t.Removed,
 		t.JobTable, t.Features, t.NamespaceTable, t.UserTable, t.IndexTable, t.Recovery, t.DataLoss, t.HomeNode,

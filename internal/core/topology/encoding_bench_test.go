@@ -5,21 +5,21 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // newMidMigration returns a cluster that is attaching one more node. Half of that node's buckets
 // have migrated, some are migrating and the rest are queued.
 func newMidMigration(t testing.TB, nodes, buckets int) Topology {
 	top := New(1, buckets, 3, 2, 2, Node{ID: 1, Weight: 1})
-	ids := []unkai.NodeID{}
-	join := func(id unkai.NodeID) {
+	ids := []kv.NodeID{}
+	join := func(id kv.NodeID) {
 		var err error
 		if top, err = top.Join(Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for id := unkai.NodeID(2); id <= unkai.NodeID(nodes); id++ {
+	for id := kv.NodeID(2); id <= kv.NodeID(nodes); id++ {
 		join(id)
 		ids = append(ids, id)
 	}
@@ -27,19 +27,19 @@ func newMidMigration(t testing.TB, nodes, buckets int) Topology {
 	if top, err = top.Attach(ids...); err != nil {
 		t.Fatal(err)
 	}
-	var seats []unkai.Seat
+	var seats []kv.Seat
 	for _, n := range top.Nodes {
 		seats = append(seats, n.Seat)
 	}
 	top = top.AdvanceMigrations(allBuckets(buckets), nil, 0, nil)
 	top = top.AdvanceMigrations(nil, allBuckets(buckets), 0, nil)
-	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleted := map[kv.Seat][]kv.Bucket{}
 	for _, seat := range seats {
 		deleted[seat] = top.PendingDeletes(seat)
 	}
 	top = top.ConfirmDeletes(deleted)
-	join(unkai.NodeID(nodes + 1))
-	top, err = top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{unkai.NodeID(nodes + 1)}}, nil, 1)
+	join(kv.NodeID(nodes + 1))
+	top, err = top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{kv.NodeID(nodes + 1)}}, nil, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,9 +53,9 @@ func newMidMigration(t testing.TB, nodes, buckets int) Topology {
 	return top
 }
 
-func allBuckets(buckets int) (out []unkai.Bucket) {
+func allBuckets(buckets int) (out []kv.Bucket) {
 	for b := range buckets {
-		out = append(out, unkai.Bucket(b))
+		out = append(out, kv.Bucket(b))
 	}
 	return out
 }

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // checkEncodings checks that the current topology survives a round trip in full and as a delta from
@@ -86,7 +86,7 @@ func TestDeltaAppliesOnlyToItsBase(t *testing.T) {
 	other := *prev
 	other.prevSeal, other.ReplicaSets = nil, slices.Clone(prev.ReplicaSets)
 	last := &other.ReplicaSets[15]
-	*last = ReplicaSet{Epoch: last.Epoch, Replicas: []unkai.Seat{4, 1, 2}}
+	*last = ReplicaSet{Epoch: last.Epoch, Replicas: []kv.Seat{4, 1, 2}}
 	if err := other.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -291,8 +291,8 @@ func FuzzDecode(f *testing.F) {
 
 // The hash must depend on the list boundaries and on the epoch.
 func TestSetsHaveDifferentHashes(t *testing.T) {
-	a := ReplicaSet{Epoch: 4, Replicas: []unkai.Seat{3, 5, 2}, Joining: []unkai.Seat{4}}
-	b := ReplicaSet{Epoch: 5, Replicas: []unkai.Seat{3, 5}, Joining: []unkai.Seat{1, 4}}
+	a := ReplicaSet{Epoch: 4, Replicas: []kv.Seat{3, 5, 2}, Joining: []kv.Seat{4}}
+	b := ReplicaSet{Epoch: 5, Replicas: []kv.Seat{3, 5}, Joining: []kv.Seat{1, 4}}
 	if a.hash() == b.hash() {
 		t.Errorf("%+v and %+v: %x", a, b, a.hash())
 	}

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -25,7 +25,7 @@ func (t *NamespaceTable) hasStrongKeys() bool {
 // mayHaveUnreplicatedWrites reports whether node id may hold the only copy of writes to
 // always-writable keys, accepted during a network partition. It returns false if the running job
 // gives up that node's data.
-func (t *Topology) mayHaveUnreplicatedWrites(id unkai.NodeID) bool {
+func (t *Topology) mayHaveUnreplicatedWrites(id kv.NodeID) bool {
 	if j := t.Job; j != nil && j.GiveUpLost && j.Outcome == JobRunning && slices.Contains(j.Nodes, id) {
 		return false
 	}
@@ -45,7 +45,7 @@ func (t *NamespaceTable) MayHaveEventualRecords() bool {
 
 // HandoffPending returns the drained nodes that remain members until they hand off any writes that
 // they accepted during a network partition.
-func (t *Topology) HandoffPending() []unkai.NodeID {
+func (t *Topology) HandoffPending() []kv.NodeID {
 	if t.Job != nil || !t.HasEventualKeys() {
 		return nil
 	}
@@ -55,11 +55,11 @@ func (t *Topology) HandoffPending() []unkai.NodeID {
 // RetiredNodes returns the retired nodes. A retired node is drained, but stays a member because it may store the
 // only copy of some writes. No quorum includes it, so its absence is not a failure.
 // Unlike HandoffPending, RetiredNodes also returns the nodes of earlier jobs while a job runs.
-func (t *Topology) RetiredNodes() []unkai.NodeID {
+func (t *Topology) RetiredNodes() []kv.NodeID {
 	if !t.HasEventualKeys() {
 		return nil
 	}
-	isInJob := func(id unkai.NodeID) bool { return t.Job != nil && slices.Contains(t.Job.Nodes, id) }
+	isInJob := func(id kv.NodeID) bool { return t.Job != nil && slices.Contains(t.Job.Nodes, id) }
 	return slices.DeleteFunc(t.DrainedNodes(), isInJob)
 }
 
@@ -101,7 +101,7 @@ func (t *NamespaceTable) MinWriteReplicas(p Place) int {
 
 // IsDrained reports whether a node has been removed, or is leaving and in no route. That holds for all
 // DrainedNodes. It is cheap unless the node is leaving.
-func (v *View) IsDrained(id unkai.NodeID) bool {
+func (v *View) IsDrained(id kv.NodeID) bool {
 	n, isMember := v.Node(id)
 	if !isMember {
 		return true
@@ -116,9 +116,9 @@ func (v *View) IsDrained(id unkai.NodeID) bool {
 // quorum). They store hints when a write lacks W copies, and coordinate when no replica is usable. Fallbacks
 // skips nodes for which isUsable is false.
 // Rendezvous hashing makes every node compute the same order.
-func (v *View) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.NodeID) bool) (out []unkai.NodeID) {
+func (v *View) Fallbacks(b kv.Bucket, limit int, isUsable func(kv.NodeID) bool) (out []kv.NodeID) {
 	type candidate struct {
-		id   unkai.NodeID
+		id   kv.NodeID
 		rank uint64
 	}
 	var best []candidate

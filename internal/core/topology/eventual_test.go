@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Each query about consistency modes agrees with the modes of the keys.
@@ -31,7 +31,7 @@ func TestModeQueriesMatchTheKeys(t *testing.T) {
 			return strong, eventual
 		}
 		for _, key := range sampleKeys {
-			isLocal, place := longestMatch(list, key).Local, top.Locate(&unkai.Op{Key: key})
+			isLocal, place := longestMatch(list, key).Local, top.Locate(&kv.Op{Key: key})
 			check("IsEventual", key, top.IsEventual(key), isLocal)
 			check("Place.IsEventual", key, place.IsEventual, isLocal)
 			check("Place.IsLocal", key, place.IsLocal(), isLocal)
@@ -87,7 +87,7 @@ func TestMinWriteReplicas(t *testing.T) {
 
 // A dead node stays a member after it is drained if it may hold the only copy of a write.
 func TestDrainedNodeStaysForItsWrites(t *testing.T) {
-	jobFor := func(id unkai.NodeID, givesUp bool, outcome JobOutcome) *Job {
+	jobFor := func(id kv.NodeID, givesUp bool, outcome JobOutcome) *Job {
 		return &Job{Kind: KindDetach, Nodes: nodeList{id}, GiveUpLost: givesUp, Outcome: outcome}
 	}
 	for _, test := range []struct {
@@ -131,18 +131,18 @@ func TestFallbacksFollowOneOrderPerBucket(t *testing.T) {
 	top.Nodes[2].State, top.Nodes[5].State = Recognised, Leaving
 	top = *sealed(t, top)
 	candidates := nodeList{4, 5, 6, 7}
-	firstChoices := map[unkai.NodeID]bool{}
+	firstChoices := map[kv.NodeID]bool{}
 	for _, b := range allBuckets(top.Buckets) {
-		order := top.Fallbacks(b, len(top.Nodes), func(unkai.NodeID) bool { return true })
+		order := top.Fallbacks(b, len(top.Nodes), func(kv.NodeID) bool { return true })
 		if !slices.Equal(slices.Sorted(slices.Values(order)), candidates) {
 			t.Fatalf("bucket %d: got %v, want an order of %v", b, order, candidates)
 		}
 		firstChoices[order[0]] = true
 		for _, down := range subsetsOf(candidates...) {
-			isDown := func(id unkai.NodeID) bool { return slices.Contains(down, id) }
+			isDown := func(id kv.NodeID) bool { return slices.Contains(down, id) }
 			usable := slices.DeleteFunc(slices.Clone(order), isDown)
 			for limit := range 4 {
-				got := top.Fallbacks(b, limit, func(id unkai.NodeID) bool { return !isDown(id) })
+				got := top.Fallbacks(b, limit, func(id kv.NodeID) bool { return !isDown(id) })
 				if want := usable[:min(limit, len(usable))]; !slices.Equal(got, want) {
 					t.Fatalf("bucket %d without %v: got %v, want %v", b, down, got, want)
 				}

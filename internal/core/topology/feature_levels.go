@@ -33,7 +33,7 @@ const HeldNamesLevel = 11
 // COMPAT(0.9.0): Below it, each accept has its own message.
 const SharedAcceptsLevel = 11
 
-// StaleCopyLevel is of release 0.9.0. From it on, a write can store a stale value (unkai.Op.Stale).
+// StaleCopyLevel is of release 0.9.0. From it on, a write can store a stale value (kv.Op.Stale).
 //
 // COMPAT(0.9.0): A server of that release can still be at the level before.
 const StaleCopyLevel = 10

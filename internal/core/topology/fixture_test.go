@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file builds a topology in a given state, without the changes that would lead to it.
 
-type nodeList = []unkai.NodeID
+type nodeList = []kv.NodeID
 
 // The epochs of a cluster from clusterOf, and of its replica sets.
 const (
@@ -27,7 +27,7 @@ func clusterOf(nodes int, sets ...string) Topology {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	top.Epoch, top.MaxSeat = clusterEpoch, 9
 	for id := 2; id <= nodes; id++ {
-		n := Node{ID: unkai.NodeID(id), Incarnation: 1, Seat: unkai.Seat(id), State: Attached, Weight: 1}
+		n := Node{ID: kv.NodeID(id), Incarnation: 1, Seat: kv.Seat(id), State: Attached, Weight: 1}
 		top.Nodes = append(top.Nodes, n)
 	}
 	for b := range top.ReplicaSets {
@@ -49,7 +49,7 @@ func parseSet(text string) ReplicaSet {
 	for pair := range slices.Chunk(strings.Fields("replicas "+text), 2) {
 		list := s.seatLists()[slices.Index(listNames, pair[0])]
 		for _, digit := range pair[1] {
-			*list = append(*list, unkai.Seat(digit-'0'))
+			*list = append(*list, kv.Seat(digit-'0'))
 		}
 	}
 	return s

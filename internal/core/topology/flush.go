@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // FlushTable records the past and the scheduled flushes.
@@ -17,17 +17,17 @@ import (
 type FlushTable struct {
 	// FlushEpoch is the epoch of the last flush of the empty prefix. Use FlushEpochOf for a key, because that flush
 	// may have spared the key, and its prefix may have been flushed since.
-	FlushEpoch unkai.Epoch `json:"flushed"`
+	FlushEpoch kv.Epoch `json:"flushed"`
 	// FlushAt is when a delayed flush of all keys is due, in Unix milliseconds, or 0.
 	FlushAt int64 `json:"flush_at,omitempty"`
 	// FlushedPrefixes are sorted by prefix. PrefixFlushEpoch is the epoch of the last such flush.
 	FlushedPrefixes  []FlushedPrefix  `json:"flushed_prefixes,omitempty"`
-	PrefixFlushEpoch unkai.Epoch      `json:"prefix_flush_epoch,omitempty"`
+	PrefixFlushEpoch kv.Epoch         `json:"prefix_flush_epoch,omitempty"`
 	ScheduledFlushes []ScheduledFlush `json:"scheduled_flushes,omitempty"`
 	// LateWrites belongs to FlushEpoch. LateWritesEpoch is the last epoch in which any flush got late
 	// writes.
 	LateWrites      causal.LateWrites `json:"late,omitzero"`
-	LateWritesEpoch unkai.Epoch       `json:"late_epoch,omitempty"`
+	LateWritesEpoch kv.Epoch          `json:"late_epoch,omitempty"`
 	// WriteBounds keeps a value that an earlier flush has removed from counting as a late write. It is the source of
 	// LateWrites.Bounds for the next flush.
 	WriteBounds causal.SeatBounds `json:"write_bounds,omitempty"`
@@ -41,7 +41,7 @@ type FlushTable struct {
 // describes the last flush that did cover it.
 type FlushedPrefix struct {
 	Prefix []byte            `json:"prefix"`
-	Epoch  unkai.Epoch       `json:"epoch"`
+	Epoch  kv.Epoch          `json:"epoch"`
 	Late   causal.LateWrites `json:"late,omitzero"`
 }
 
@@ -55,7 +55,7 @@ type ScheduledFlush struct {
 // topology.
 const MaxPrefixFlushes = 4096
 
-const maxFlushPrefixLen = unkai.MaxKeyLen
+const maxFlushPrefixLen = kv.MaxKeyLen
 
 // ErrTooManyPrefixFlushes is the refusal of a flush that would exceed the limit of flushed prefixes.
 var ErrTooManyPrefixFlushes = errors.New(
@@ -136,7 +136,7 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 
 // runDueFlush performs a delayed flush in next. A cache that was declared during the delay restricts the flush, as
 // it would a new one. The flush is dropped if the topology cannot record it then.
-func (v *View) runDueFlush(next *FlushTable, epoch unkai.Epoch, scope FlushScope) {
+func (v *View) runDueFlush(next *FlushTable, epoch kv.Epoch, scope FlushScope) {
 	next.unschedule(scope.Prefix)
 	if caches, hasCache := v.RestrictToCaches(scope); hasCache {
 		scope = caches
@@ -179,7 +179,7 @@ func (t *FlushTable) unschedule(prefix []byte) {
 
 // flushScope flushes a scope in the given epoch, or schedules that if at is not 0. It replaces the lists
 // instead of modifying them, because earlier topologies share them.
-func (t *FlushTable) flushScope(epoch unkai.Epoch, scope FlushScope, at int64) {
+func (t *FlushTable) flushScope(epoch kv.Epoch, scope FlushScope, at int64) {
 	t.unschedule(scope.Prefix)
 	switch {
 	case at == 0:
@@ -198,7 +198,7 @@ func (t *FlushTable) flushScope(epoch unkai.Epoch, scope FlushScope, at int64) {
 	}
 }
 
-func (t *FlushTable) flushPrefix(epoch unkai.Epoch, prefix []byte) {
+func (t *FlushTable) flushPrefix(epoch kv.Epoch, prefix []byte) {
 	if len(prefix) == 0 {
 		t.FlushEpoch = epoch
 		t.LateWrites = causal.LateWrites{}
@@ -235,7 +235,7 @@ func (t *FlushTable) replaceEntries(prefix []byte, entries []FlushedPrefix) {
 }
 
 // LastFlushEpoch returns the last epoch that changed which records are flushed.
-func (t *FlushTable) LastFlushEpoch() unkai.Epoch {
+func (t *FlushTable) LastFlushEpoch() kv.Epoch {
 	return max(t.FlushEpoch, t.PrefixFlushEpoch, t.LateWritesEpoch)
 }
 
@@ -251,11 +251,11 @@ func (t *FlushTable) FlushOf(key []byte) causal.Flush {
 }
 
 // FlushEpochOf returns the epoch of FlushOf.
-func (t *FlushTable) FlushEpochOf(key []byte) unkai.Epoch { return t.FlushOf(key).Epoch }
+func (t *FlushTable) FlushEpochOf(key []byte) kv.Epoch { return t.FlushOf(key).Epoch }
 
 // IsFlushed reports whether a record of key that was accepted in epoch e has been flushed. For an
 // always-writable key it ignores late writes; see FlushOf.
-func (t *FlushTable) IsFlushed(key []byte, e unkai.Epoch) bool {
+func (t *FlushTable) IsFlushed(key []byte, e kv.Epoch) bool {
 	return e < max(t.FlushEpoch, t.PrefixFlushEpoch) && e < t.FlushEpochOf(key)
 }
 
@@ -279,7 +279,7 @@ func (t *FlushTable) countPrefixFlushes() int {
 	return n
 }
 
-func (t *FlushTable) validateFlushes(epoch unkai.Epoch) error {
+func (t *FlushTable) validateFlushes(epoch kv.Epoch) error {
 	switch {
 	case t.LastFlushEpoch() > epoch:
 		return fmt.Errorf("flushed in future epoch %d", t.LastFlushEpoch())

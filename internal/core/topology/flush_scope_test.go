@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 var nestedNames = []string{"", "a", "aa", "aab", "aabb", "ab", "abb", "b", "ba", "c"}
@@ -23,7 +23,7 @@ func randomScope(r *rand.Rand) FlushScope {
 
 // A key's flush epoch is that of the last flush that covered it, whichever flushes have spared it since.
 func TestSparedKeysKeepTheirFlushEpoch(t *testing.T) {
-	top, want := newFlushTopology(t), map[string]unkai.Epoch{}
+	top, want := newFlushTopology(t), map[string]kv.Epoch{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
 		scope := randomScope(r)

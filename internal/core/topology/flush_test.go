@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 func newFlushTopology(t *testing.T) *Topology {
@@ -35,7 +35,7 @@ func reload(t *testing.T) func(Topology, error) *Topology {
 // A key's flush epoch is that of the last flush that covered it, whatever happens to namespaces.
 func TestFlushEpochMatchesModel(t *testing.T) {
 	names := []string{"a", "aa", "aab", "ab", "abb", "b", "ba", "c"}
-	top, want := newFlushTopology(t), map[string]unkai.Epoch{}
+	top, want := newFlushTopology(t), map[string]kv.Epoch{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		prefix := names[r.IntN(len(names))]
@@ -103,7 +103,7 @@ func TestPrefixFlushLimits(t *testing.T) {
 // The sweeper waits while a flush may be amended. A delayed flush is never confirmed, so it must not cause a wait.
 func TestOnlyUnconfirmedImmediateFlushIsAwaited(t *testing.T) {
 	for _, isDelayed := range []bool{false, true} {
-		for confirmed := unkai.Epoch(4); confirmed <= 6; confirmed++ {
+		for confirmed := kv.Epoch(4); confirmed <= 6; confirmed++ {
 			var v View
 			v.WriteBounds = []causal.SeatBound{{Epoch: confirmed}}
 			flush := causal.Flush{Epoch: 5}

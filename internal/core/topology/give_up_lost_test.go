@@ -5,18 +5,18 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Two of three nodes are permanently dead. After GiveUpLost, the survivor serves alone and then
 // copies its data to new nodes.
 func TestGiveUpLostRestoresAvailability(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 5; id++ {
+	for id := kv.NodeID(4); id <= 5; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top.Managers = []unkai.NodeID{3}
-	c := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}}
+	top.Managers = []kv.NodeID{3}
+	c := Change{Kind: KindDetach, Nodes: []kv.NodeID{1, 2}}
 	loads := []NodeLoad{{Node: 1}, {Node: 2}, {Node: 3, Alive: true}, {Node: 4, Alive: true}, {Node: 5, Alive: true}}
 	p, err := top.Plan(c, loads)
 	if err != nil || p.ToleranceDuring >= 0 || p.GivenUpBuckets != 0 {
@@ -31,12 +31,12 @@ func TestGiveUpLostRestoresAvailability(t *testing.T) {
 		t.Errorf("from epoch %d to %d", top.Epoch, next.Epoch)
 	}
 	for b := range next.ReplicaSets {
-		if s := next.ReplicaSets[b]; !slices.Equal(s.Replicas, []unkai.Seat{3}) || s.Epoch != next.Epoch {
+		if s := next.ReplicaSets[b]; !slices.Equal(s.Replicas, []kv.Seat{3}) || s.Epoch != next.Epoch {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
 	next = runJob(t, next)
-	next = runJob(t, mustSeal(t)(next.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}}, nil, 1)))
+	next = runJob(t, mustSeal(t)(next.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4, 5}}, nil, 1)))
 	requireFullyReplicated(t, next)
 	if len(next.Nodes) != 3 {
 		t.Errorf("%+v", next.Nodes)
@@ -47,11 +47,11 @@ func TestGiveUpLostRestoresAvailability(t *testing.T) {
 func TestGiveUpLostOnlyWhereNecessary(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}))
-	one := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1}, GiveUpLost: true}
+	one := Change{Kind: KindDetach, Nodes: []kv.NodeID{1}, GiveUpLost: true}
 	if _, err := top.StartJob(one, nil, 1); err == nil {
 		t.Error("gave up a live node's data")
 	}
-	if _, err := top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}, GiveUpLost: true}, nil, 1); err == nil {
+	if _, err := top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4}, GiveUpLost: true}, nil, 1); err == nil {
 		t.Error("attach accepted GiveUpLost")
 	}
 	next := mustSeal(t)(top.StartJob(one, nil, 1, 1))
@@ -71,7 +71,7 @@ func TestGiveUpRetiredSeats(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	top = mustSeal(t)(top.StartNewIncarnation(1))
 	top = mustSeal(t)(top.StartNewIncarnation(2))
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{1, 2}}, nil, 1))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{1, 2}}, nil, 1))
 	if top.CountMigrating() != 0 || top.CountLost() != 16 {
 		t.Fatalf("got %d migrating and %d lost buckets, want 0 and 16", top.CountMigrating(), top.CountLost())
 	}
@@ -87,15 +87,15 @@ func TestGiveUpRetiredSeats(t *testing.T) {
 // on the new set.
 func TestGiveUpLeavingSet(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 6; id++ {
+	for id := kv.NodeID(4); id <= 6; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	top = mustSeal(t)(top.Attach(4, 5, 6))
 	for b := range top.ReplicaSets {
-		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
+		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []kv.Seat{4, 5, 6}, Leaving: []kv.Seat{1, 2, 3}}
 	}
 	top.Job, top.LastJobID = &Job{ID: 1, Kind: KindRebalance, Outcome: JobCancelled}, 1
-	c := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}, GiveUpLost: true}
+	c := Change{Kind: KindDetach, Nodes: []kv.NodeID{1, 2}, GiveUpLost: true}
 	p, err := top.Plan(c, []NodeLoad{{Node: 1}, {Node: 2}})
 	if err != nil || p.GivenUpBuckets != 0 {
 		t.Errorf("%d buckets may have lost something (%v)", p.GivenUpBuckets, err)
@@ -105,7 +105,7 @@ func TestGiveUpLeavingSet(t *testing.T) {
 		t.Errorf("%+v, %+v", next.Job, next.JobHistory)
 	}
 	for b := range next.ReplicaSets {
-		if s := next.ReplicaSets[b]; len(s.Leaving) > 0 || !hasSameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
+		if s := next.ReplicaSets[b]; len(s.Leaving) > 0 || !hasSameMembers(s.Replicas, []kv.Seat{4, 5, 6}) {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
@@ -118,12 +118,12 @@ func TestGiveUpAllReplicas(t *testing.T) {
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}))
 	top = mustSeal(t)(top.Attach(4))
 	for b := range top.ReplicaSets {
-		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{1, 2, 3}}
+		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []kv.Seat{1, 2, 3}}
 	}
-	top.Managers = []unkai.NodeID{4}
-	next := mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2, 3}, GiveUpLost: true}, nil, 1, 1, 2, 3))
+	top.Managers = []kv.NodeID{4}
+	next := mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []kv.NodeID{1, 2, 3}, GiveUpLost: true}, nil, 1, 1, 2, 3))
 	for b := range next.ReplicaSets {
-		if s := next.ReplicaSets[b]; !slices.Equal(s.Replicas, []unkai.Seat{4}) || next.CountMigrating() > 0 {
+		if s := next.ReplicaSets[b]; !slices.Equal(s.Replicas, []kv.Seat{4}) || next.CountMigrating() > 0 {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 )
 
@@ -73,7 +73,7 @@ func (t *NamespaceTable) IsGroupName(record []byte) bool {
 // DecodeGroup returns the keys in a group's record, with the CAS uniques that clients see. record.CAS must be
 // the result of View.VisibleCAS. A recovery can replace the uniques of earlier items, because a lost write may
 // have changed an item. A unique that a client still holds must then not match.
-func (v *View) DecodeGroup(record *unkai.Item) (hashtag.Group, error) {
+func (v *View) DecodeGroup(record *kv.Item) (hashtag.Group, error) {
 	g, err := hashtag.Decode(record)
 	if v.Recovery.IsReplacement(record.CAS) { // No member has changed since the recovery
 		for i := range g.Members {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 )
 
 // taggedCluster changes the namespaces of a one-node topology.
@@ -136,12 +136,12 @@ func TestRecordPrefixes(t *testing.T) {
 
 // A lost write may have replaced a member, so the unique that a client still holds must not match.
 func TestRecoveryReplacesTheUniquesOfMembers(t *testing.T) {
-	v := View{Recovery: Recovery{CAS: uint64(unkai.MakeBallot(1<<30, 0)), CASEpoch: 5, CASIsReversible: true}}
-	old := uint64(unkai.MakeBallot(2000, 1))
+	v := View{Recovery: Recovery{CAS: uint64(kv.MakeBallot(1<<30, 0)), CASEpoch: 5, CASIsReversible: true}}
+	old := uint64(kv.MakeBallot(2000, 1))
 	var g hashtag.Group
-	g.Put([]byte("k"), unkai.Item{CAS: old})
-	for _, epoch := range []unkai.Epoch{4, 5} {
-		record := unkai.Item{Flags: hashtag.Flags, Value: g.Append(nil), CAS: v.VisibleCAS(epoch, old)}
+	g.Put([]byte("k"), kv.Item{CAS: old})
+	for _, epoch := range []kv.Epoch{4, 5} {
+		record := kv.Item{Flags: hashtag.Flags, Value: g.Append(nil), CAS: v.VisibleCAS(epoch, old)}
 		decoded, err := v.DecodeGroup(&record)
 		if err != nil || decoded.Members[0].Item.CAS != v.VisibleCAS(epoch, old) {
 			t.Errorf("epoch %d: got %+v, %v", epoch, decoded, err)

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 )
 
 // Health describes the cluster's availability and fault tolerance for a given set of live nodes.
@@ -36,13 +36,13 @@ type Health struct {
 	ManagerZones []string
 	// CriticalNodes are the live nodes whose failure would make an available bucket unreadable or
 	// unwritable, sorted by ID. Any one other node can be restarted safely.
-	CriticalNodes []unkai.NodeID
+	CriticalNodes []kv.NodeID
 }
 
 // Tolerance is the fault tolerance of either reads or writes.
 type Tolerance struct {
 	// WithoutQuorum lists the buckets that currently lack a quorum.
-	WithoutQuorum []unkai.Bucket
+	WithoutQuorum []kv.Bucket
 	// Nodes is how many arbitrary nodes can fail without any bucket losing its quorum. It is -1 if
 	// a bucket already lacks one.
 	Nodes int
@@ -54,7 +54,7 @@ type Tolerance struct {
 
 // NodeRecovery describes the effect of a down node's return.
 type NodeRecovery struct {
-	Node unkai.NodeID
+	Node kv.NodeID
 	// Buckets counts the buckets without a quorum that are missing this node.
 	Buckets int
 	// Recovered is how many of them would regain their quorums through this node alone.
@@ -80,7 +80,7 @@ func (h *Health) CountUnavailable() int {
 
 // quorumGroup is a set of seats and the number of them that must be alive.
 type quorumGroup struct {
-	seats    []unkai.Seat
+	seats    []kv.Seat
 	required int
 }
 
@@ -90,7 +90,7 @@ func (p *Placement) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGrou
 	r, w := p.quorumSizes(len(s.Replicas))
 	reads = append(reads, quorumGroup{s.Replicas, max(r, w)})
 	writes = append(writes, quorumGroup{s.Replicas, w})
-	for _, other := range [...][]unkai.Seat{s.Joining, s.Leaving} {
+	for _, other := range [...][]kv.Seat{s.Joining, s.Leaving} {
 		if len(other) > 0 {
 			_, w := p.quorumSizes(len(other))
 			writes = append(writes, quorumGroup{other, w})
@@ -110,21 +110,21 @@ type healthCheck struct {
 	recoveries     []NodeRecovery // By seat
 	lostBuckets    int
 	corruptBuckets int
-	corrupt        []unkai.Seat // The live seats that count as down for the current bucket
-	zoneCounts     []int        // Scratch space: a quorum group's live members in each zone
+	corrupt        []kv.Seat // The live seats that count as down for the current bucket
+	zoneCounts     []int     // Scratch space: a quorum group's live members in each zone
 }
 
 // Health computes availability and fault tolerance, given which nodes are alive.
-func (p *Placement) Health(alive func(unkai.NodeID) bool) Health {
+func (p *Placement) Health(alive func(kv.NodeID) bool) Health {
 	return p.HealthWithCorruption(alive, nil)
 }
 
 // IsCorruptFunc reports whether a node has unreadable records in a bucket. Nil means that none has.
-type IsCorruptFunc func(unkai.NodeID, unkai.Bucket) bool
+type IsCorruptFunc func(kv.NodeID, kv.Bucket) bool
 
 // HealthWithCorruption is like Health, but counts a corrupt replica as down. It assumes the worst
 // case, in which a bucket's replicas have lost the same keys.
-func (p *Placement) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) Health {
+func (p *Placement) HealthWithCorruption(alive func(kv.NodeID) bool, isCorrupt IsCorruptFunc) Health {
 	hc := p.newHealthCheck(alive)
 	h := Health{Zones: hc.zones}
 	writes, reads := hc.newToleranceBuilder(), hc.newToleranceBuilder()
@@ -138,7 +138,7 @@ func (p *Placement) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrup
 		} else {
 			readGroups, writeGroups = append(readGroups[:0], anyNode), append(writeGroups[:0], anyNode)
 		}
-		bucket := unkai.Bucket(b)
+		bucket := kv.Bucket(b)
 		if isCorrupt != nil && hc.excludeCorrupt(&p.ReplicaSets[b], bucket, isCorrupt) && !strong {
 			// No fallback node takes over from a replica that runs but cannot read its data.
 			readGroups = append(readGroups, quorumGroup{p.ReplicaSets[b].Replicas, 1})
@@ -184,8 +184,8 @@ func (p *Placement) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrup
 
 // excludeCorrupt marks the corrupt replicas of a bucket as down until includeCorrupt is called. It
 // reports whether there are any.
-func (hc *healthCheck) excludeCorrupt(set *ReplicaSet, b unkai.Bucket, isCorrupt IsCorruptFunc) (found bool) {
-	for _, seats := range [...][]unkai.Seat{set.Replicas, set.Joining, set.Leaving} {
+func (hc *healthCheck) excludeCorrupt(set *ReplicaSet, b kv.Bucket, isCorrupt IsCorruptFunc) (found bool) {
+	for _, seats := range [...][]kv.Seat{set.Replicas, set.Joining, set.Leaving} {
 		for _, s := range seats {
 			if !isCorrupt(hc.nodes[s].ID, b) {
 				continue
@@ -207,7 +207,7 @@ func (hc *healthCheck) includeCorrupt() {
 	hc.corrupt = hc.corrupt[:0]
 }
 
-func (p *Placement) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
+func (p *Placement) newHealthCheck(alive func(kv.NodeID) bool) *healthCheck {
 	size := p.seatTableLen()
 	hc := &healthCheck{
 		nodes: make([]Node, size), alive: make([]bool, size), zone: make([]int, size),
@@ -251,12 +251,12 @@ func (tb *toleranceBuilder) buildTolerance(hc *healthCheck) Tolerance {
 
 // countSpare returns how many more members of g can fail. It is negative if g lacks its quorum.
 func (hc *healthCheck) countSpare(g quorumGroup) int {
-	return sliceutil.Count(g.seats, func(s unkai.Seat) bool { return hc.alive[s] }) - g.required
+	return sliceutil.Count(g.seats, func(s kv.Seat) bool { return hc.alive[s] }) - g.required
 }
 
 // checkBucket lowers tb to the fault tolerance of bucket b, and reports whether b has all its
 // quorums.
-func (hc *healthCheck) checkBucket(tb *toleranceBuilder, b unkai.Bucket, groups []quorumGroup) bool {
+func (hc *healthCheck) checkBucket(tb *toleranceBuilder, b kv.Bucket, groups []quorumGroup) bool {
 	for _, g := range groups {
 		if hc.countSpare(g) < 0 {
 			tb.WithoutQuorum = append(tb.WithoutQuorum, b)
@@ -305,7 +305,7 @@ func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int
 // recordUnavailable records which down nodes could help a bucket regain its quorums, and whether
 // the bucket is lost.
 func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
-	var down []unkai.Seat
+	var down []kv.Seat
 	lost, tooCorrupt := false, false
 	maxMissing := 0 // The largest shortfall of any quorum group
 	for _, groups := range lists {
@@ -344,7 +344,7 @@ func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 }
 
 // canRecoverAlone reports whether every quorum group would have its quorum if seat s were alive.
-func (hc *healthCheck) canRecoverAlone(s unkai.Seat, lists [][]quorumGroup) bool {
+func (hc *healthCheck) canRecoverAlone(s kv.Seat, lists [][]quorumGroup) bool {
 	for _, groups := range lists {
 		for _, g := range groups {
 			spare := hc.countSpare(g)
@@ -361,11 +361,11 @@ func (hc *healthCheck) canRecoverAlone(s unkai.Seat, lists [][]quorumGroup) bool
 
 // countSpareReplicas returns how many more replicas of set can fail before it loses its read or
 // write quorum. It is negative if the set already has.
-func (p *Placement) countSpareReplicas(set []unkai.Seat, isDead func(unkai.Seat) bool) int {
+func (p *Placement) countSpareReplicas(set []kv.Seat, isDead func(kv.Seat) bool) int {
 	read, write := p.quorumSizes(len(set))
 	return countAlive(set, isDead) - max(read, write)
 }
 
-func countAlive(seats []unkai.Seat, isDead func(unkai.Seat) bool) int {
-	return sliceutil.Count(seats, func(s unkai.Seat) bool { return !isDead(s) })
+func countAlive(seats []kv.Seat, isDead func(kv.Seat) bool) int {
+	return sliceutil.Count(seats, func(s kv.Seat) bool { return !isDead(s) })
 }

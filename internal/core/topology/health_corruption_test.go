@@ -5,11 +5,11 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
-func isNotIn(list nodeList) func(unkai.NodeID) bool {
-	return func(id unkai.NodeID) bool { return !slices.Contains(list, id) }
+func isNotIn(list nodeList) func(kv.NodeID) bool {
+	return func(id kv.NodeID) bool { return !slices.Contains(list, id) }
 }
 
 // corruptionModel computes the Health of strong keys from the routes. Only the first half of the buckets is corrupt.
@@ -18,29 +18,29 @@ type corruptionModel struct {
 	down, corrupt nodeList
 }
 
-func (m corruptionModel) isCorrupt(id unkai.NodeID, b unkai.Bucket) bool {
+func (m corruptionModel) isCorrupt(id kv.NodeID, b kv.Bucket) bool {
 	return int(b) < m.Buckets/2 && slices.Contains(m.corrupt, id)
 }
 
 // isAvailable reports whether a bucket is readable and writable after some nodes have returned.
-func (m corruptionModel) isAvailable(b unkai.Bucket, returned ...unkai.NodeID) bool {
-	writes, reads := bucketAvailability(m.Topology, b, func(id unkai.NodeID) bool {
+func (m corruptionModel) isAvailable(b kv.Bucket, returned ...kv.NodeID) bool {
+	writes, reads := bucketAvailability(m.Topology, b, func(id kv.NodeID) bool {
 		return slices.Contains(returned, id) || (!slices.Contains(m.down, id) && !m.isCorrupt(id, b))
 	})
 	return writes && reads
 }
 
 // isMissing reports whether a down node belongs to a set of the bucket that lacks its quorum.
-func (m corruptionModel) isMissing(id unkai.NodeID, b unkai.Bucket) bool {
+func (m corruptionModel) isMissing(id kv.NodeID, b kv.Bucket) bool {
 	s, r := &m.ReplicaSets[b], m.Route(b)
-	lacksQuorum := func(set []unkai.Seat, required int) bool {
+	lacksQuorum := func(set []kv.Seat, required int) bool {
 		for _, seat := range set {
 			n, ok := m.NodeBySeat(seat)
 			if ok && !slices.Contains(m.down, n.ID) && !m.isCorrupt(n.ID, b) {
 				required--
 			}
 		}
-		return required > 0 && slices.Contains(set, unkai.Seat(id))
+		return required > 0 && slices.Contains(set, kv.Seat(id))
 	}
 	return lacksQuorum(s.Replicas, max(m.R, m.W)) ||
 		lacksQuorum(slices.Concat(s.Joining, s.Leaving), r.Write.Joining.Required)
@@ -89,7 +89,7 @@ func TestHealthExplainsUnavailableBuckets(t *testing.T) {
 		top := sealed(t, q.clusterOf(
 			"123", "345", "129", "189", "123 joining 345", "189 joining 123", "145 leaving 239", "124 leaving 389"))
 		for _, down := range subsetsOf(top.NodeIDs()...) {
-			for _, corrupt := range subsetsOf(slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
+			for _, corrupt := range subsetsOf(slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool {
 				return slices.Contains(down, id)
 			})...) {
 				m := corruptionModel{top, down, corrupt}
@@ -131,7 +131,7 @@ func TestCorruptReplicaOfAlwaysWritableKeys(t *testing.T) {
 // A node that one bucket needs stays critical although it is corrupt in another.
 func TestPartlyCorruptNodeIsCritical(t *testing.T) {
 	top := clusterOf(3, "129", "123")
-	isCorrupt := func(id unkai.NodeID, b unkai.Bucket) bool { return id == 1 && b%2 == 1 }
+	isCorrupt := func(id kv.NodeID, b kv.Bucket) bool { return id == 1 && b%2 == 1 }
 	if h := top.HealthWithCorruption(isNotIn(nil), isCorrupt); !slices.Equal(h.CriticalNodes, nodeList{1, 2, 3}) {
 		t.Errorf("got the critical nodes %v, want all three", h.CriticalNodes)
 	}

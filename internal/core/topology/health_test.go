@@ -7,13 +7,13 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
 // bucketAvailability uses the route, as a coordinator does, to decide whether b is writable and
 // readable.
-func bucketAvailability(t *Topology, b unkai.Bucket, alive func(unkai.NodeID) bool) (writes, reads bool) {
+func bucketAvailability(t *Topology, b kv.Bucket, alive func(kv.NodeID) bool) (writes, reads bool) {
 	r := t.Route(b)
 	current, other := 0, 0
 	for i, id := range r.Members {
@@ -31,10 +31,10 @@ func bucketAvailability(t *Topology, b unkai.Bucket, alive func(unkai.NodeID) bo
 	return writes, current >= max(r.Read.Current.Required, r.Write.Current.Required)
 }
 
-func clusterAvailability(t *Topology, alive func(unkai.NodeID) bool) (writes, reads bool) {
+func clusterAvailability(t *Topology, alive func(kv.NodeID) bool) (writes, reads bool) {
 	writes, reads = true, true
 	for b := range t.ReplicaSets {
-		w, r := bucketAvailability(t, unkai.Bucket(b), alive)
+		w, r := bucketAvailability(t, kv.Bucket(b), alive)
 		writes, reads = writes && w, reads && r
 	}
 	return writes, reads
@@ -76,18 +76,18 @@ func randomTopology(t *testing.T, r *rand.Rand) *Topology {
 		}
 		top = next
 	}
-	all := func() (out []unkai.Bucket) {
+	all := func() (out []kv.Bucket) {
 		for b := range top.ReplicaSets {
-			out = append(out, unkai.Bucket(b))
+			out = append(out, kv.Bucket(b))
 		}
 		return out
 	}
-	id := unkai.NodeID(10)
+	id := kv.NodeID(10)
 	finishMigrations := func() {
 		step(top.AdvanceMigrations(all(), nil, 1<<16, zeroSize), nil)
 		step(top.AdvanceMigrations(nil, all(), 1<<16, nil), nil)
 		for _, n := range top.Nodes { // Confirm all pending deletes.
-			step(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{n.Seat: all()}), nil)
+			step(top.ConfirmDeletes(map[kv.Seat][]kv.Bucket{n.Seat: all()}), nil)
 		}
 	}
 	for range 3 + r.IntN(12) {
@@ -120,7 +120,7 @@ func randomTopology(t *testing.T, r *rand.Rand) *Topology {
 	return &top
 }
 
-func zeroSize(unkai.Bucket) int64 { return 0 }
+func zeroSize(kv.Bucket) int64 { return 0 }
 
 // The reported tolerance is exact: any failure of that many nodes or zones is survived, and some
 // failure of one more is not.
@@ -129,17 +129,17 @@ func TestHealthIsExact(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](400, 1000) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		top := randomTopology(t, r)
-		dead := map[unkai.NodeID]bool{}
+		dead := map[kv.NodeID]bool{}
 		for _, n := range top.Nodes {
 			dead[n.ID] = r.IntN(6) == 0
 		}
-		alive := func(id unkai.NodeID) bool { return !dead[id] }
+		alive := func(id kv.NodeID) bool { return !dead[id] }
 		h := top.Health(alive)
 		fail := func(format string, args ...any) {
 			t.Helper()
 			t.Fatalf("seed %d: %s\n%+v\n%+v", seed, fmt.Sprintf(format, args...), h, top.Nodes)
 		}
-		var up []unkai.NodeID
+		var up []kv.NodeID
 		var zones []string
 		for _, n := range top.Nodes {
 			if alive(n.ID) {
@@ -152,7 +152,7 @@ func TestHealthIsExact(t *testing.T) {
 		slices.Sort(zones)
 		unavailable := 0
 		for b := range top.ReplicaSets {
-			if w, r := bucketAvailability(top, unkai.Bucket(b), alive); !w || !r {
+			if w, r := bucketAvailability(top, kv.Bucket(b), alive); !w || !r {
 				unavailable++
 			}
 		}
@@ -160,22 +160,22 @@ func TestHealthIsExact(t *testing.T) {
 			fail("%d buckets are unavailable, zones are %v", unavailable, zones)
 		}
 		for k, e := range []Tolerance{h.Writes, h.Reads} {
-			survives := func(alive func(unkai.NodeID) bool) bool {
+			survives := func(alive func(kv.NodeID) bool) bool {
 				writes, reads := clusterAvailability(top, alive)
 				return []bool{writes, reads}[k]
 			}
-			noQuorum := []unkai.Bucket(nil)
+			noQuorum := []kv.Bucket(nil)
 			for b := range top.ReplicaSets {
-				w, r := bucketAvailability(top, unkai.Bucket(b), alive)
+				w, r := bucketAvailability(top, kv.Bucket(b), alive)
 				if ![]bool{w, r}[k] {
-					noQuorum = append(noQuorum, unkai.Bucket(b))
+					noQuorum = append(noQuorum, kv.Bucket(b))
 				}
 			}
 			if !slices.Equal(noQuorum, e.WithoutQuorum) {
 				fail("%d: without a quorum %v", k, noQuorum)
 			}
 			nodes := bruteForceTolerance(len(up), func(lost uint) bool {
-				return survives(func(id unkai.NodeID) bool {
+				return survives(func(id kv.NodeID) bool {
 					i := slices.Index(up, id)
 					return i >= 0 && lost&(1<<i) == 0
 				})
@@ -183,13 +183,13 @@ func TestHealthIsExact(t *testing.T) {
 			if nodes != e.Nodes {
 				fail("%d: survives %d nodes", k, nodes)
 			}
-			inZone := func(id unkai.NodeID, lost uint) bool {
+			inZone := func(id kv.NodeID, lost uint) bool {
 				n, _ := top.Node(id)
 				i := slices.Index(zones, n.Zone)
 				return i >= 0 && lost&(1<<i) != 0
 			}
 			if got := bruteForceTolerance(len(zones), func(lost uint) bool {
-				return survives(func(id unkai.NodeID) bool { return alive(id) && !inZone(id, lost) })
+				return survives(func(id kv.NodeID) bool { return alive(id) && !inZone(id, lost) })
 			}); got != e.Zones {
 				fail("%d: survives %d zones", k, got)
 			}
@@ -200,8 +200,8 @@ func TestHealthIsExact(t *testing.T) {
 				for b := range top.ReplicaSets {
 					before := [2]bool{}
 					after := before
-					before[0], before[1] = bucketAvailability(top, unkai.Bucket(b), alive)
-					after[0], after[1] = bucketAvailability(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && !inZone(id, 1<<i) })
+					before[0], before[1] = bucketAvailability(top, kv.Bucket(b), alive)
+					after[0], after[1] = bucketAvailability(top, kv.Bucket(b), func(id kv.NodeID) bool { return alive(id) && !inZone(id, 1<<i) })
 					stops = stops || before[k] && !after[k]
 				}
 				if stops != slices.Contains(e.CriticalZones, z) {
@@ -227,7 +227,7 @@ func TestBucketCounts(t *testing.T) {
 		for i, n := range top.Nodes {
 			count := 0
 			for b := range top.ReplicaSets {
-				if slices.Contains(top.Route(unkai.Bucket(b)).Members, n.ID) {
+				if slices.Contains(top.Route(kv.Bucket(b)).Members, n.ID) {
 					count++
 				}
 			}
@@ -242,13 +242,13 @@ func TestBucketCounts(t *testing.T) {
 	}
 }
 
-func checkCriticalNodes(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID) bool, h Health) {
+func checkCriticalNodes(t *testing.T, seed uint64, top *Topology, alive func(kv.NodeID) bool, h Health) {
 	t.Helper()
 	for _, n := range top.Nodes {
 		stops := false
 		for b := range top.ReplicaSets {
-			w, r := bucketAvailability(top, unkai.Bucket(b), alive)
-			w2, r2 := bucketAvailability(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && id != n.ID })
+			w, r := bucketAvailability(top, kv.Bucket(b), alive)
+			w2, r2 := bucketAvailability(top, kv.Bucket(b), func(id kv.NodeID) bool { return alive(id) && id != n.ID })
 			stops = stops || w && !w2 || r && !r2
 		}
 		if stops != slices.Contains(h.CriticalNodes, n.ID) {
@@ -257,12 +257,12 @@ func checkCriticalNodes(t *testing.T, seed uint64, top *Topology, alive func(unk
 	}
 }
 
-func checkRecoveries(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID) bool, h Health) {
+func checkRecoveries(t *testing.T, seed uint64, top *Topology, alive func(kv.NodeID) bool, h Health) {
 	t.Helper()
-	allAlive := func(unkai.NodeID) bool { return true }
+	allAlive := func(kv.NodeID) bool { return true }
 	lost := 0
 	for b := range top.ReplicaSets {
-		if w, r := bucketAvailability(top, unkai.Bucket(b), allAlive); !w || !r {
+		if w, r := bucketAvailability(top, kv.Bucket(b), allAlive); !w || !r {
 			lost++
 		}
 	}
@@ -272,8 +272,8 @@ func checkRecoveries(t *testing.T, seed uint64, top *Topology, alive func(unkai.
 	for _, n := range top.Nodes {
 		recovered := 0
 		for b := range top.ReplicaSets {
-			w, r := bucketAvailability(top, unkai.Bucket(b), alive)
-			w2, r2 := bucketAvailability(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) || id == n.ID })
+			w, r := bucketAvailability(top, kv.Bucket(b), alive)
+			w2, r2 := bucketAvailability(top, kv.Bucket(b), func(id kv.NodeID) bool { return alive(id) || id == n.ID })
 			if (!w || !r) && w2 && r2 {
 				recovered++
 			}
@@ -295,12 +295,12 @@ func TestHealthOfManagers(t *testing.T) {
 	for _, up := range subsetsOf(top.Managers...) {
 		var zones []string
 		for _, zone := range []string{"a", "b", "c"} {
-			others := slices.DeleteFunc(slices.Clone(up), func(id unkai.NodeID) bool { return top.ZoneOf(id) == zone })
+			others := slices.DeleteFunc(slices.Clone(up), func(id kv.NodeID) bool { return top.ZoneOf(id) == zone })
 			if len(up) >= 3 && len(others) < 3 {
 				zones = append(zones, zone)
 			}
 		}
-		h := top.Health(func(id unkai.NodeID) bool { return slices.Contains(up, id) })
+		h := top.Health(func(id kv.NodeID) bool { return slices.Contains(up, id) })
 		hasCounts := h.Managers == 5 && h.ManagersAlive == len(up) && h.ManagersSpare == len(up)-3
 		if !hasCounts || !slices.Equal(h.ManagerZones, zones) {
 			t.Errorf("nodes %v are up: got %+v, want the zones %v", up, h, zones)
@@ -310,7 +310,7 @@ func TestHealthOfManagers(t *testing.T) {
 
 func BenchmarkHealth(b *testing.B) {
 	top := New(7, 1024, 3, 2, 2, Node{ID: 1, Weight: 1, Zone: "a"})
-	for id := unkai.NodeID(2); id <= 3; id++ {
+	for id := kv.NodeID(2); id <= 3; id++ {
 		next, err := top.Join(Node{ID: id, Weight: 1, Zone: string(rune('a' + id))})
 		if err != nil {
 			b.Fatal(err)
@@ -322,7 +322,7 @@ func BenchmarkHealth(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		if h := top.Health(func(unkai.NodeID) bool { return true }); h.Writes.Nodes != 1 {
+		if h := top.Health(func(kv.NodeID) bool { return true }); h.Writes.Nodes != 1 {
 			b.Fatal(h)
 		}
 	}

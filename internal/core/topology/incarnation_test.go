@@ -3,19 +3,19 @@ package topology
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // newThreeNodeCluster returns a cluster in which seats 1, 2 and 3 hold all buckets.
 func newThreeNodeCluster(t *testing.T) Topology {
 	t.Helper()
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= 3; id++ {
+	for id := kv.NodeID(2); id <= 3; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	top = mustSeal(t)(top.Attach(2, 3))
 	for b := range top.ReplicaSets {
-		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{1, 2, 3}}
+		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []kv.Seat{1, 2, 3}}
 	}
 	return mustSeal(t)(top, nil)
 }
@@ -54,14 +54,14 @@ func TestAllNodesLoseDataInTurn(t *testing.T) {
 	if top.CountMigrating() != 0 {
 		t.Fatalf("%d buckets are migrating: %+v", top.CountMigrating(), top.ReplicaSets[0])
 	}
-	all := make([]unkai.Bucket, top.Buckets)
+	all := make([]kv.Bucket, top.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
-	top = mustSeal(t)(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{4: all, 5: all}), nil)
+	top = mustSeal(t)(top.ConfirmDeletes(map[kv.Seat][]kv.Bucket{4: all, 5: all}), nil)
 	top = mustSeal(t)(top.Attach(1, 2, 3))
 	for b := range top.ReplicaSets {
-		if s := top.ReplicaSets[b]; len(s.Joining)+len(s.Leaving) > 0 || !hasSameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
+		if s := top.ReplicaSets[b]; len(s.Joining)+len(s.Leaving) > 0 || !hasSameMembers(s.Replicas, []kv.Seat{4, 5, 6}) {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
@@ -77,7 +77,7 @@ func TestJoiningNodeLosesData(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	top = mustSeal(t)(top.Attach(2))
-	if s := top.ReplicaSets[0]; !hasSameMembers(s.Joining, []unkai.Seat{1, 3}) {
+	if s := top.ReplicaSets[0]; !hasSameMembers(s.Joining, []kv.Seat{1, 3}) {
 		t.Errorf("%+v", s)
 	}
 }
@@ -87,13 +87,13 @@ func TestLeavingSetLosesData(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1}))
 	top = mustSeal(t)(top.Attach(2))
-	all := make([]unkai.Bucket, top.Buckets)
+	all := make([]kv.Bucket, top.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
 	top = mustSeal(t)(top.AdvanceMigrations(all, nil, 1<<16, nil), nil)
 	top = mustSeal(t)(top.StartNewIncarnation(1))
-	if !top.CanRelease(0, []unkai.Seat{2}) {
+	if !top.CanRelease(0, []kv.Seat{2}) {
 		t.Errorf("%+v waits for a retired seat", top.ReplicaSets[0])
 	}
 	top = mustSeal(t)(top.AdvanceMigrations(nil, all, 1<<16, nil), nil)
@@ -105,10 +105,10 @@ func TestLeavingSetLosesData(t *testing.T) {
 func TestRevertToLeavingSetAfterTotalLoss(t *testing.T) {
 	top := New(1, 16, 1, 1, 1, Node{ID: 1, Weight: 1})
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1}))
-	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{2}, Leaving: []unkai.Seat{1}}
+	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []kv.Seat{2}, Leaving: []kv.Seat{1}}
 	top = mustSeal(t)(top, nil)
 	top = mustSeal(t)(top.StartNewIncarnation(2))
-	if s := top.ReplicaSets[0]; !hasSameMembers(s.Replicas, []unkai.Seat{1}) || len(s.Leaving) > 0 || s.Epoch != top.Epoch {
+	if s := top.ReplicaSets[0]; !hasSameMembers(s.Replicas, []kv.Seat{1}) || len(s.Leaving) > 0 || s.Epoch != top.Epoch {
 		t.Errorf("%+v", s)
 	}
 }
@@ -117,16 +117,16 @@ func TestRevertToLeavingSetAfterTotalLoss(t *testing.T) {
 // third new replica must delete its copy.
 func TestRevertToLeavingSetAfterQuorumLoss(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 6; id++ {
+	for id := kv.NodeID(4); id <= 6; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
+	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []kv.Seat{4, 5, 6}, Leaving: []kv.Seat{1, 2, 3}}
 	top = mustSeal(t)(top.StartNewIncarnation(4))
-	if s := top.ReplicaSets[0]; !hasSameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
+	if s := top.ReplicaSets[0]; !hasSameMembers(s.Replicas, []kv.Seat{4, 5, 6}) {
 		t.Fatalf("the set changed although it still has a quorum: %+v", s)
 	}
 	top = mustSeal(t)(top.StartNewIncarnation(5))
-	if s := top.ReplicaSets[0]; !hasSameMembers(s.Replicas, []unkai.Seat{1, 2, 3}) || len(s.Leaving) > 0 || !hasSameMembers(s.PendingDelete, []unkai.Seat{6}) || s.Epoch != top.Epoch {
+	if s := top.ReplicaSets[0]; !hasSameMembers(s.Replicas, []kv.Seat{1, 2, 3}) || len(s.Leaving) > 0 || !hasSameMembers(s.PendingDelete, []kv.Seat{6}) || s.Epoch != top.Epoch {
 		t.Errorf("%+v", s)
 	}
 }
@@ -134,14 +134,14 @@ func TestRevertToLeavingSetAfterQuorumLoss(t *testing.T) {
 // If both sets have lost their quorums, the leaving set is kept.
 func TestNothingIsReleasedWithoutAQuorum(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 6; id++ {
+	for id := kv.NodeID(4); id <= 6; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
-	for _, id := range []unkai.NodeID{1, 2, 4, 5} {
+	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []kv.Seat{4, 5, 6}, Leaving: []kv.Seat{1, 2, 3}}
+	for _, id := range []kv.NodeID{1, 2, 4, 5} {
 		top = mustSeal(t)(top.StartNewIncarnation(id))
 	}
-	if s := top.ReplicaSets[0]; len(s.Leaving) == 0 || top.CanRelease(0, []unkai.Seat{3, 6}) {
+	if s := top.ReplicaSets[0]; len(s.Leaving) == 0 || top.CanRelease(0, []kv.Seat{3, 6}) {
 		t.Errorf("%+v is released", s)
 	}
 }
@@ -155,12 +155,12 @@ func TestOneOfTwoReplicasLosesData(t *testing.T) {
 	top = mustSeal(t)(top.afterMigrations(), nil)
 	top = mustSeal(t)(top.StartNewIncarnation(1))
 	for b := range top.ReplicaSets {
-		if s := top.ReplicaSets[b]; !hasSameMembers(s.Replicas, []unkai.Seat{2}) || s.Epoch != top.Epoch || top.CountLost() > 0 {
+		if s := top.ReplicaSets[b]; !hasSameMembers(s.Replicas, []kv.Seat{2}) || s.Epoch != top.Epoch || top.CountLost() > 0 {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
 	top = mustSeal(t)(top.Attach(1))
-	if s := top.ReplicaSets[0]; !hasSameMembers(s.Joining, []unkai.Seat{2, 3}) {
+	if s := top.ReplicaSets[0]; !hasSameMembers(s.Joining, []kv.Seat{2, 3}) {
 		t.Errorf("%+v", s)
 	}
 }
@@ -174,11 +174,11 @@ func TestHasAllAckedWrites(t *testing.T) {
 	}{{2, 2, 1, true}, {3, 3, 2, true}, {3, 3, 1, true}, {3, 2, 1, false}, {4, 3, 2, false}, {5, 4, 3, true}, {5, 5, 2, true}, {2, 2, 0, false}} {
 		var top Placement
 		top.setClusterQuorum(test.n, test.n, test.w)
-		set := make([]unkai.Seat, test.n)
+		set := make([]kv.Seat, test.n)
 		for i := range set {
-			set[i] = unkai.Seat(i + 1)
+			set[i] = kv.Seat(i + 1)
 		}
-		if got := top.hasAllAckedWrites(set, func(s unkai.Seat) bool { return int(s) > test.survivors }); got != test.want {
+		if got := top.hasAllAckedWrites(set, func(s kv.Seat) bool { return int(s) > test.survivors }); got != test.want {
 			t.Errorf("%+v: %v", test, got)
 		}
 	}
@@ -188,8 +188,8 @@ func TestHasAllAckedWrites(t *testing.T) {
 func TestJobWaitsWithoutAttachedNodes(t *testing.T) {
 	top := New(1, 16, 2, 1, 2, Node{ID: 1, Weight: 1})
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1}))
-	top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1)))
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1}}, nil, 1))
+	top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{2}}, nil, 1)))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []kv.NodeID{1}}, nil, 1))
 	top = mustSeal(t)(top.StartNewIncarnation(2))
 	top, _ = top.AdvanceJob(nil, 2, 2)
 	if top = mustSeal(t)(top, nil); top.CountMigrating() > 0 || top.Job == nil {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -79,9 +79,9 @@ func (t *Topology) RemoveIndex(prefix []byte, field string) (Topology, error) {
 
 func (index *Index) validate() error {
 	isSpaceOrControl := func(c byte) bool { return c <= ' ' || c == 0x7f }
-	if len(index.Prefix) > unkai.MaxKeyLen || slices.ContainsFunc(index.Prefix, isSpaceOrControl) {
+	if len(index.Prefix) > kv.MaxKeyLen || slices.ContainsFunc(index.Prefix, isSpaceOrControl) {
 		return fmt.Errorf("invalid key prefix %q: must be at most %d bytes, with no spaces or control characters",
-			index.Prefix, unkai.MaxKeyLen)
+			index.Prefix, kv.MaxKeyLen)
 	}
 	_, err := terms.ParsePath(index.Field)
 	return err

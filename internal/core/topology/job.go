@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // JobTable holds the jobs and the settings that control them.
@@ -45,9 +45,9 @@ type Job struct {
 	Throttled bool       `json:"throttled,omitempty"`
 	Outcome   JobOutcome `json:"outcome,omitempty"` // Already set while a cancelled job winds down
 	// UnresponsiveNodes are the nodes that caused AbandonJob to cancel the job.
-	UnresponsiveNodes []unkai.NodeID `json:"missed,omitempty"`
+	UnresponsiveNodes []kv.NodeID `json:"missed,omitempty"`
 	// ReturnedNode is the node whose return caused CancelAutoReplace to cancel the job.
-	ReturnedNode unkai.NodeID `json:"returned,omitempty"`
+	ReturnedNode kv.NodeID `json:"returned,omitempty"`
 	// HasDeferred is true if some buckets must start migrating later, for example because a target
 	// node has yet to delete its old copy.
 	HasDeferred bool `json:"held,omitempty"`
@@ -56,7 +56,7 @@ type Job struct {
 	PrevReplicas int    `json:"former,omitempty"` // The earlier replication factor, if the job changes it
 	// RetiredSeats are the earlier seats of the replacement node, if it has lost its data during a replace
 	// job. They may already have received buckets, which must migrate again.
-	RetiredSeats []unkai.Seat `json:"passed,omitempty"`
+	RetiredSeats []kv.Seat `json:"passed,omitempty"`
 }
 
 // JobOutcome is how a job ended.
@@ -94,7 +94,7 @@ func (t *JobTable) IsJobSupersededBy(c Change) bool {
 // estimated size in bytes, and is nil if sizes are unknown. dead lists the nodes that the caller
 // believes to be down.
 func (t *Topology) StartJob(
-	c Change, size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID,
+	c Change, size func(kv.Bucket) int64, now int64, dead ...kv.NodeID,
 ) (Topology, error) {
 	supersedes := t.IsJobSupersededBy(c)
 	if j := t.Job; j != nil && !supersedes {
@@ -180,7 +180,7 @@ func (t *Topology) ResumeJob(now int64) (Topology, error) {
 // AdvanceJob takes the next step of a job that has no migrating buckets: it either queues the
 // deferred buckets or finishes the job. It returns false if there is no job or the job must keep
 // waiting. size and dead are as for StartJob.
-func (t *Topology) AdvanceJob(size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, bool) {
+func (t *Topology) AdvanceJob(size func(kv.Bucket) int64, now int64, dead ...kv.NodeID) (Topology, bool) {
 	j := t.Job
 	if j == nil || t.CountMigrating() > 0 {
 		return Topology{}, false
@@ -198,7 +198,7 @@ func (t *Topology) AdvanceJob(size func(unkai.Bucket) int64, now int64, dead ...
 
 // retryDeferred queues the buckets that could not start migrating earlier or whose target node lost
 // its data. It reports whether the job made progress.
-func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.NodeID) (Topology, bool) {
+func (t *Topology) retryDeferred(size func(kv.Bucket) int64, dead []kv.NodeID) (Topology, bool) {
 	next := t.cloneNext()
 	reattached := next.reattachNodes(dead)
 	if t.Job.Kind == KindReplace {
@@ -227,7 +227,7 @@ func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.Nod
 
 // CountDeferred returns how many buckets the running job will queue after its current migrations
 // finish. dead is as for StartJob.
-func (t *Topology) CountDeferred(dead ...unkai.NodeID) (n int) {
+func (t *Topology) CountDeferred(dead ...kv.NodeID) (n int) {
 	if t.Job == nil || t.Job.Outcome != JobRunning || !t.Job.HasDeferred {
 		return 0
 	}
@@ -248,7 +248,7 @@ func (t *Topology) CountDeferred(dead ...unkai.NodeID) (n int) {
 // job reattaches only its replacement node. Any other job reattaches each live node that is past its first
 // incarnation, unless ManualAttach reserves that for the operator. StartNewIncarnation clears
 // ManualAttach for a node that was attached.
-func (t *Topology) reattachNodes(dead []unkai.NodeID) (reattached bool) {
+func (t *Topology) reattachNodes(dead []kv.NodeID) (reattached bool) {
 	for i := range t.Nodes {
 		n := &t.Nodes[i]
 		if n.State != Recognised {
@@ -288,11 +288,11 @@ func (j *Job) endPause(now int64) {
 }
 
 // withSizeFallback wraps size so that a bucket of unknown (negative) size gets the plan's average.
-func (j *Job) withSizeFallback(size func(unkai.Bucket) int64) func(unkai.Bucket) int64 {
+func (j *Job) withSizeFallback(size func(kv.Bucket) int64) func(kv.Bucket) int64 {
 	if size == nil {
 		return nil
 	}
-	return func(b unkai.Bucket) int64 {
+	return func(b kv.Bucket) int64 {
 		if n := size(b); n >= 0 {
 			return n
 		}
@@ -303,17 +303,17 @@ func (j *Job) withSizeFallback(size func(unkai.Bucket) int64) func(unkai.Bucket)
 // addPlannedSize adds every migration to the job's plan. A change puts the target of each migration into
 // ReplicaSet.Joining. Call addPlannedSize before queueMigrations moves the targets to ReplicaSet.Queued,
 // where they wait without affecting quorums.
-func (t *Topology) addPlannedSize(size func(unkai.Bucket) int64) {
+func (t *Topology) addPlannedSize(size func(kv.Bucket) int64) {
 	for b := range t.ReplicaSets {
 		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 {
-			t.Job.Planned.addBucket(s, unkai.Bucket(b), size)
+			t.Job.Planned.addBucket(s, kv.Bucket(b), size)
 		}
 	}
 }
 
 // estimateJobDuration sets ExpectedMillis and Throttled of a new job.
-func (t *Topology) estimateJobDuration(size func(unkai.Bucket) int64, dead []unkai.NodeID) {
-	transfers, _ := t.planTransfers(size, func(seat unkai.Seat) bool {
+func (t *Topology) estimateJobDuration(size func(kv.Bucket) int64, dead []kv.NodeID) {
+	transfers, _ := t.planTransfers(size, func(seat kv.Seat) bool {
 		n, ok := t.NodeBySeat(seat)
 		return !ok || slices.Contains(dead, n.ID)
 	})

@@ -4,21 +4,21 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // runJob advances the job until it finishes or can make no progress.
 func runJob(t *testing.T, top Topology) Topology {
 	t.Helper()
-	all := make([]unkai.Bucket, top.Buckets)
+	all := make([]kv.Bucket, top.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
 	for range 10 {
 		for range 4 { // Start, switch and release the buckets.
 			top = mustSeal(t)(top.AdvanceMigrations(all, all, top.Buckets/2, nil), nil)
 		}
-		deleted := map[unkai.Seat][]unkai.Bucket{}
+		deleted := map[kv.Seat][]kv.Bucket{}
 		for _, n := range top.Nodes {
 			deleted[n.Seat] = top.PendingDeletes(n.Seat)
 		}
@@ -52,15 +52,15 @@ func requireFullyReplicated(t *testing.T, top Topology) {
 func TestReplaceContinuesAfterNewNodeLosesData(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1, ManualAttach: true}))
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}}, nil, 1))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []kv.NodeID{1, 4}}, nil, 1))
 	planned := top.Job.Planned
 	top = mustSeal(t)(top.AdvanceMigrations(nil, nil, top.Buckets, nil), nil)
-	top = mustSeal(t)(top.AdvanceMigrations([]unkai.Bucket{0, 1, 2}, nil, 0, nil), nil)
+	top = mustSeal(t)(top.AdvanceMigrations([]kv.Bucket{0, 1, 2}, nil, 0, nil), nil)
 	top = mustSeal(t)(top.StartNewIncarnation(4))
 	top = runJob(t, top)
 	requireFullyReplicated(t, top)
 	for b := range top.ReplicaSets {
-		if !hasSameMembers(top.ReplicaSets[b].Replicas, []unkai.Seat{2, 3, 5}) {
+		if !hasSameMembers(top.ReplicaSets[b].Replicas, []kv.Seat{2, 3, 5}) {
 			t.Errorf("bucket %d: %+v", b, top.ReplicaSets[b])
 		}
 	}
@@ -76,8 +76,8 @@ func TestReplaceContinuesAfterNewNodeLosesData(t *testing.T) {
 func TestReplaceContinuesAfterOldNodeLosesData(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1, ManualAttach: true}))
-	top.ReplicaSets[0].PendingDelete = []unkai.Seat{4}
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}}, nil, 1))
+	top.ReplicaSets[0].PendingDelete = []kv.Seat{4}
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []kv.NodeID{1, 4}}, nil, 1))
 	top = mustSeal(t)(top.StartNewIncarnation(1))
 	requireFullyReplicated(t, runJob(t, top))
 }
@@ -85,17 +85,17 @@ func TestReplaceContinuesAfterOldNodeLosesData(t *testing.T) {
 // A job completes its change even if any node starts a new incarnation during it.
 func TestJobContinuesAfterNodeLosesData(t *testing.T) {
 	for _, c := range []Change{
-		{Kind: KindWeigh, Nodes: []unkai.NodeID{4}, Weight: 3},
-		{Kind: KindAttach, Nodes: []unkai.NodeID{5}},
-		{Kind: KindDetach, Nodes: []unkai.NodeID{1}},
+		{Kind: KindWeigh, Nodes: []kv.NodeID{4}, Weight: 3},
+		{Kind: KindAttach, Nodes: []kv.NodeID{5}},
+		{Kind: KindDetach, Nodes: []kv.NodeID{1}},
 	} {
-		for _, lost := range []unkai.NodeID{4, 5} {
+		for _, lost := range []kv.NodeID{4, 5} {
 			top := newThreeNodeCluster(t)
 			top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}))
-			top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1)))
+			top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4}}, nil, 1)))
 			top = mustSeal(t)(top.Join(Node{ID: 5, Weight: 1}))
 			if c.Kind != KindAttach {
-				top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{5}}, nil, 1)))
+				top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{5}}, nil, 1)))
 			}
 			top = mustSeal(t)(top.StartJob(c, nil, 1))
 			top = mustSeal(t)(top.StartNewIncarnation(lost))

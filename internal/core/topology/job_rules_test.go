@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // clusterWithSpare returns four attached nodes, and the recognised node 5 with weight 2.
@@ -15,9 +15,9 @@ func clusterWithSpare() Topology {
 	return top
 }
 
-func changeOf(kind ChangeKind, nodes ...unkai.NodeID) Change { return Change{Kind: kind, Nodes: nodes} }
+func changeOf(kind ChangeKind, nodes ...kv.NodeID) Change { return Change{Kind: kind, Nodes: nodes} }
 
-func weightChange(weight int, nodes ...unkai.NodeID) Change {
+func weightChange(weight int, nodes ...kv.NodeID) Change {
 	return Change{Kind: KindWeigh, Nodes: nodes, Weight: weight}
 }
 
@@ -210,7 +210,7 @@ func TestAdvanceJobRetriesWaitsOrFinishes(t *testing.T) {
 // A retry attaches a live node that has lost its data, but no new node and none that waits for the operator.
 func TestRetryReattachesOnlyWipedNodes(t *testing.T) {
 	for _, test := range []struct {
-		incarnation unkai.Incarnation
+		incarnation kv.Incarnation
 		isManual    bool
 		dead        nodeList
 		want        NodeState

@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
@@ -27,7 +27,7 @@ func startAllQueued(top topology.Topology) topology.Topology {
 	return top.AdvanceMigrations(nil, nil, top.Buckets, nil)
 }
 
-func mustFinishJob(t interface{ Fatal(...any) }, top topology.Topology, size func(unkai.Bucket) int64) topology.Topology {
+func mustFinishJob(t interface{ Fatal(...any) }, top topology.Topology, size func(kv.Bucket) int64) topology.Topology {
 	for range 100 {
 		if err := top.Seal(); err != nil {
 			t.Fatal(err)
@@ -50,11 +50,11 @@ func mustFinishJob(t interface{ Fatal(...any) }, top topology.Topology, size fun
 	return top
 }
 
-func detachChange(ids ...unkai.NodeID) topology.Change {
+func detachChange(ids ...kv.NodeID) topology.Change {
 	return topology.Change{Kind: topology.KindDetach, Nodes: ids}
 }
 
-func attachChange(ids ...unkai.NodeID) topology.Change {
+func attachChange(ids ...kv.NodeID) topology.Change {
 	return topology.Change{Kind: topology.KindAttach, Nodes: ids}
 }
 
@@ -80,13 +80,13 @@ func TestOneJobAtATime(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, c := range []topology.Change{{}, {Kind: "dance"}, detachChange(), attachChange(), attachChange(10), attachChange(99), {Kind: topology.KindReplace, Nodes: []unkai.NodeID{10}}, {Kind: topology.KindWeigh}, {Kind: topology.KindWeigh, Nodes: []unkai.NodeID{10}}, {Kind: topology.KindWeigh, Nodes: []unkai.NodeID{10}, Weight: 1001}, {Kind: topology.KindWeigh, Nodes: []unkai.NodeID{10, 12, 10}, Weight: 2}, detachChange(12, 12)} {
+	for _, c := range []topology.Change{{}, {Kind: "dance"}, detachChange(), attachChange(), attachChange(10), attachChange(99), {Kind: topology.KindReplace, Nodes: []kv.NodeID{10}}, {Kind: topology.KindWeigh}, {Kind: topology.KindWeigh, Nodes: []kv.NodeID{10}}, {Kind: topology.KindWeigh, Nodes: []kv.NodeID{10}, Weight: 1001}, {Kind: topology.KindWeigh, Nodes: []kv.NodeID{10, 12, 10}, Weight: 2}, detachChange(12, 12)} {
 		if _, err := top.StartJob(c, nil, 1); err == nil {
 			t.Errorf("%+v", c)
 		}
 	}
 	for i := range 20 {
-		id := unkai.NodeID(20 + i)
+		id := kv.NodeID(20 + i)
 		top = mustFinishJob(t, mustStartJob(t, mustJoin(t, top, topology.Node{ID: id, Weight: 1}), attachChange(id)), nil)
 		top = mustFinishJob(t, mustStartJob(t, top, detachChange(id)), nil)
 	}
@@ -118,8 +118,8 @@ func TestCancelBeforeTheSwitch(t *testing.T) {
 	start = mustJoin(t, confirmAllDeletes(start), topology.Node{ID: 14, Weight: 2})
 	for _, c := range []topology.Change{
 		detachChange(11), attachChange(14),
-		{Kind: topology.KindReplace, Nodes: []unkai.NodeID{12, 14}},
-		{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{12}, Weight: 3},
+		{Kind: topology.KindReplace, Nodes: []kv.NodeID{12, 14}},
+		{Kind: topology.KindWeigh, Nodes: []kv.NodeID{12}, Weight: 3},
 	} {
 		top := startAllQueued(mustStartJob(t, start, c))
 		next, err := top.CancelJob()
@@ -154,17 +154,17 @@ func TestCancelBeforeTheSwitch(t *testing.T) {
 }
 
 // sortedSeats ignores the order, which only selects the coordinator.
-func sortedSeats(seats []unkai.Seat) []unkai.Seat { return slices.Sorted(slices.Values(seats)) }
+func sortedSeats(seats []kv.Seat) []kv.Seat { return slices.Sorted(slices.Values(seats)) }
 
 // The targets of cancelled migrations must delete their copies, and earlier pending deletes remain.
 // Until then, a new job defers those buckets.
 func TestCancelLeavesPendingDeletes(t *testing.T) {
 	top := confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12))
 	top = startAllQueued(mustStartJob(t, mustJoin(t, top, topology.Node{ID: 13, Weight: 1}), attachChange(13)))
-	var moving []unkai.Bucket
+	var moving []kv.Bucket
 	for b := range top.ReplicaSets {
 		if len(top.ReplicaSets[b].Joining) > 0 {
-			moving = append(moving, unkai.Bucket(b))
+			moving = append(moving, kv.Bucket(b))
 		}
 	}
 	for range 2 {
@@ -190,7 +190,7 @@ func TestCancelLeavesPendingDeletes(t *testing.T) {
 	}
 	n13, _ := top.Node(13)
 	some := len(moving) / 2
-	next := top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{n13.Seat: moving[:some]})
+	next := top.ConfirmDeletes(map[kv.Seat][]kv.Bucket{n13.Seat: moving[:some]})
 	next, ok := next.AdvanceJob(nil, 1)
 	if !ok || next.CountMigrating() != some || !next.Job.HasDeferred {
 		t.Fatalf("got %d migrating buckets, want %d; job %+v", next.CountMigrating(), some, next.Job)
@@ -226,7 +226,7 @@ func TestJobsMoveMinimumReplicas(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		top := topology.New(3, 256, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-		last := unkai.NodeID(1)
+		last := kv.NodeID(1)
 		for range 12 {
 			some := top.Nodes[r.IntN(len(top.Nodes))].ID
 			c := detachChange(some)
@@ -236,7 +236,7 @@ func TestJobsMoveMinimumReplicas(t *testing.T) {
 				top = mustJoin(t, top, topology.Node{ID: last, Weight: 1 + r.IntN(2)})
 				c = attachChange(last)
 			case r.IntN(2) == 0:
-				c = topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{some}, Weight: 1 + r.IntN(2)}
+				c = topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{some}, Weight: 1 + r.IntN(2)}
 			}
 			before := top
 			top = mustFinishJob(t, mustStartJob(t, top, c), nil)
@@ -252,13 +252,13 @@ func TestJobsMoveMinimumReplicas(t *testing.T) {
 func TestCancelAfterSomeBucketsSwitched(t *testing.T) {
 	top := confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12))
 	top = startAllQueued(mustStartJob(t, mustJoin(t, top, topology.Node{ID: 13, Weight: 1}), attachChange(13)))
-	var some []unkai.Bucket
+	var some []kv.Bucket
 	for b := range top.ReplicaSets {
 		if len(top.ReplicaSets[b].Joining) > 0 && len(some) < 3 {
-			some = append(some, unkai.Bucket(b))
+			some = append(some, kv.Bucket(b))
 		}
 	}
-	next := top.AdvanceMigrations(some, nil, 0, func(unkai.Bucket) int64 { return 10 })
+	next := top.AdvanceMigrations(some, nil, 0, func(kv.Bucket) int64 { return 10 })
 	next, err := next.CancelJob()
 	if err != nil {
 		t.Fatal(err)
@@ -285,7 +285,7 @@ func TestPlanMatchesJob(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 3).Draw(t, "n")
 		top := topology.New(1, 256, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1})
-		last := unkai.NodeID(1)
+		last := kv.NodeID(1)
 		for range rapid.IntRange(1, 10).Draw(t, "jobs") {
 			c := drawJobChange(t, &top, &last)
 			loads := []topology.NodeLoad{}
@@ -339,11 +339,11 @@ func TestPlanMatchesJob(t *testing.T) {
 	})
 }
 
-func drawJobChange(t *rapid.T, top *topology.Topology, last *unkai.NodeID) topology.Change {
-	pick := func(label string) unkai.NodeID {
+func drawJobChange(t *rapid.T, top *topology.Topology, last *kv.NodeID) topology.Change {
+	pick := func(label string) kv.NodeID {
 		return top.Nodes[rapid.IntRange(0, len(top.Nodes)-1).Draw(t, label)].ID
 	}
-	joinNew := func() unkai.NodeID {
+	joinNew := func() kv.NodeID {
 		*last++
 		*top = mustJoin(t, *top, topology.Node{ID: *last, Weight: 1})
 		return *last
@@ -356,9 +356,9 @@ func drawJobChange(t *rapid.T, top *topology.Topology, last *unkai.NodeID) topol
 	case 2:
 		return detachChange(pick("gone"))
 	case 3:
-		return topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{pick("old"), joinNew()}}
+		return topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{pick("old"), joinNew()}}
 	case 4:
-		return topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{pick("weighed")}, Weight: rapid.IntRange(1, 2).Draw(t, "weight")}
+		return topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{pick("weighed")}, Weight: rapid.IntRange(1, 2).Draw(t, "weight")}
 	}
 	return topology.Change{Kind: topology.KindRebalance}
 }
@@ -404,7 +404,7 @@ func TestPlanReportsRisks(t *testing.T) {
 	top = mustFinishJob(t, top, nil)
 	loads = append(loads, topology.NodeLoad{Node: 13, Alive: true, Bytes: 1200})
 	plan, err = top.Plan(detachChange(11), loads)
-	if err != nil || !reflect.DeepEqual(plan.NoSpace, []unkai.NodeID{10}) || plan.ToleranceBefore != 1 || plan.ToleranceAfter != 1 {
+	if err != nil || !reflect.DeepEqual(plan.NoSpace, []kv.NodeID{10}) || plan.ToleranceBefore != 1 || plan.ToleranceAfter != 1 {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }
@@ -412,7 +412,7 @@ func TestPlanReportsRisks(t *testing.T) {
 func TestCancelUndoesOnlyTheJobsChanges(t *testing.T) {
 	start := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)), topology.Node{ID: 14, Weight: 2})
 	zone := "z"
-	top := mustStartJob(t, start, topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{11, 12, 14}, Weight: 3, Zone: &zone})
+	top := mustStartJob(t, start, topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{11, 12, 14}, Weight: 3, Zone: &zone})
 	for i := range top.Nodes {
 		if top.Nodes[i].ID == 12 {
 			top.Nodes[i].Weight, top.Nodes[i].Zone = 5, "y" // The node changed these itself during the job.

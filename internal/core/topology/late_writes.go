@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // A flush must not hide the late writes of a node that has missed it (package causal). The node that requests a
@@ -33,10 +33,10 @@ func (v *View) KeepsLateWrites(prefix []byte) bool {
 
 // ConfirmFlush is AmendFlush, and also records that the nodes of some seats know the flush. They write
 // in no earlier epoch again.
-func (t *Topology) ConfirmFlush(flushEpoch unkai.Epoch, informed causal.SeatFilter, late causal.LateWrites) Topology {
+func (t *Topology) ConfirmFlush(flushEpoch kv.Epoch, informed causal.SeatFilter, late causal.LateWrites) Topology {
 	next := t.AmendFlush(flushEpoch, late)
 	bounds := next.WriteBounds
-	next.WriteBounds = bounds.Update(informed, func(s unkai.Seat) causal.SeatBound {
+	next.WriteBounds = bounds.Update(informed, func(s kv.Seat) causal.SeatBound {
 		b := bounds.Find(s)
 		b.Epoch = max(b.Epoch, flushEpoch)
 		if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) {
@@ -56,12 +56,12 @@ func (v *View) AwaitsConfirmation(f causal.Flush) bool {
 }
 
 // raiseWriteBounds records in WriteBounds that the seats in late.Seats may have missed the flush.
-func (t *FlushTable) raiseWriteBounds(flushEpoch unkai.Epoch, late *causal.LateWrites) {
+func (t *FlushTable) raiseWriteBounds(flushEpoch kv.Epoch, late *causal.LateWrites) {
 	seats := late.Seats
 	if late.AnySeatFrom != 0 {
 		seats = math.MaxUint64
 	}
-	t.WriteBounds = t.WriteBounds.Update(seats, func(s unkai.Seat) causal.SeatBound {
+	t.WriteBounds = t.WriteBounds.Update(seats, func(s kv.Seat) causal.SeatBound {
 		b := t.WriteBounds.Find(s)
 		b.After = max(b.After, late.After)
 		b.MissedEpoch = max(b.MissedEpoch, flushEpoch)
@@ -70,7 +70,7 @@ func (t *FlushTable) raiseWriteBounds(flushEpoch unkai.Epoch, late *causal.LateW
 }
 
 // AmendFlush adds late writes to the flushes of an earlier epoch.
-func (t *Topology) AmendFlush(flushEpoch unkai.Epoch, late causal.LateWrites) Topology {
+func (t *Topology) AmendFlush(flushEpoch kv.Epoch, late causal.LateWrites) Topology {
 	next := t.cloneNext()
 	t.AddLateWrites(&next, flushEpoch, late)
 	return next
@@ -79,11 +79,11 @@ func (t *Topology) AmendFlush(flushEpoch unkai.Epoch, late causal.LateWrites) To
 // AddLateWrites is AmendFlush for next, an unsealed successor of v. It raises late.AnySeatFrom to
 // exclude the values that the flushes of v have removed. A delayed flush sets that field in the change that
 // runs it, so v holds just the earlier flushes.
-func (v *View) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal.LateWrites) {
+func (v *View) AddLateWrites(next *Topology, flushEpoch kv.Epoch, late causal.LateWrites) {
 	if late.IsZero() {
 		return
 	}
-	amend := func(prefix []byte, epoch unkai.Epoch, to *causal.LateWrites) {
+	amend := func(prefix []byte, epoch kv.Epoch, to *causal.LateWrites) {
 		if epoch == flushEpoch && v.KeepsLateWrites(prefix) {
 			known := to.Seats
 			to.Seats |= late.Seats
@@ -108,8 +108,8 @@ func (v *View) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal
 
 // findUnflushedEpoch returns the first epoch from which no flush hides a value that has the prefix
 // and was written after the given time.
-func (t *FlushTable) findUnflushedEpoch(prefix []byte, after int64) unkai.Epoch {
-	firstSpared := func(f causal.Flush) unkai.Epoch {
+func (t *FlushTable) findUnflushedEpoch(prefix []byte, after int64) kv.Epoch {
+	firstSpared := func(f causal.Flush) kv.Epoch {
 		if f.Late.AnySeatFrom != 0 && f.Late.After <= after {
 			return f.Late.AnySeatFrom
 		}

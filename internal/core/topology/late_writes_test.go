@@ -3,8 +3,8 @@ package topology
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 )
 
@@ -14,7 +14,7 @@ type flushStep func(t *testing.T, top *Topology) Topology
 // millisAt converts the times of these tests, which are in seconds, to Unix milliseconds.
 func millisAt(seconds int64) int64 { return 1_800_000_000_000 + 1000*seconds }
 
-func seatFilterOf(seats ...unkai.Seat) (f causal.SeatFilter) {
+func seatFilterOf(seats ...kv.Seat) (f causal.SeatFilter) {
 	for _, s := range seats {
 		f = f.With(s)
 	}
@@ -33,7 +33,7 @@ func flushWith(prefix string, late causal.LateWrites) flushStep {
 	}
 }
 
-func immediateFlush(prefix string, at int64, missed ...unkai.Seat) flushStep {
+func immediateFlush(prefix string, at int64, missed ...kv.Seat) flushStep {
 	return flushWith(prefix, causal.LateWrites{Seats: seatFilterOf(missed...), After: millisAt(at)})
 }
 
@@ -42,7 +42,7 @@ func delayedFlush(prefix string, at int64) flushStep {
 }
 
 // confirmation confirms the flush of an epoch for one seat. The missed seats write late after time 100.
-func confirmation(epoch unkai.Epoch, informed unkai.Seat, missed ...unkai.Seat) flushStep {
+func confirmation(epoch kv.Epoch, informed kv.Seat, missed ...kv.Seat) flushStep {
 	return func(_ *testing.T, top *Topology) Topology {
 		late := causal.LateWrites{Seats: seatFilterOf(missed...), After: millisAt(100)}
 		return top.ConfirmFlush(epoch, seatFilterOf(informed), late)
@@ -62,13 +62,13 @@ func runFlushes(t *testing.T, steps ...flushStep) *Topology {
 
 type timedWrite struct {
 	key   string
-	seat  unkai.Seat
-	epoch unkai.Epoch
+	seat  kv.Seat
+	epoch kv.Epoch
 	at    int64
 }
 
 func (w timedWrite) isHidden(top *Topology) bool {
-	dot := unkai.MakeBallot(register.ClockCounter(millisAt(w.at)), w.seat)
+	dot := kv.MakeBallot(register.ClockCounter(millisAt(w.at)), w.seat)
 	return top.FlushOf([]byte(w.key)).Hides(&causal.Version{ValueDot: dot, Epoch: w.epoch})
 }
 

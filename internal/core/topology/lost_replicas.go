@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file handles replicas that have lost their data. A bucket that has lost its quorum in that way stays
@@ -16,7 +16,7 @@ import (
 // StartNewIncarnation records that nodes have lost their data. Each gets a new incarnation and a
 // new seat without buckets. The old seat counts as a down replica until its buckets have been
 // copied to the new one (see Attach).
-func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
+func (t *Topology) StartNewIncarnation(ids ...kv.NodeID) (Topology, error) {
 	next := t.cloneNext()
 	for _, id := range ids {
 		i := slices.IndexFunc(next.Nodes, func(n Node) bool { return n.ID == id })
@@ -106,14 +106,14 @@ func (p *Placement) CountUnderReplicated() (n int) {
 // isQuorumLost reports whether set has permanently lost so many replicas that the survivors either
 // cannot form a write quorum or may lack an acknowledged write.
 // It requires max(W, N-W+1) survivors, whereas canFormQuorum requires max(R, W).
-func (p *Placement) isQuorumLost(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
+func (p *Placement) isQuorumLost(set []kv.Seat, isLost func(kv.Seat) bool) bool {
 	_, write := p.quorumSizes(len(set))
 	return countAlive(set, isLost) < max(write, len(set)-write+1)
 }
 
 // hasAllAckedWrites reports whether every acknowledged write is on a write quorum of the set that
 // the survivors would form.
-func (p *Placement) hasAllAckedWrites(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
+func (p *Placement) hasAllAckedWrites(set []kv.Seat, isLost func(kv.Seat) bool) bool {
 	survivors := countAlive(set, isLost)
 	_, write := p.quorumSizes(len(set))
 	_, survivorQuorum := p.quorumSizes(survivors)
@@ -134,7 +134,7 @@ func (p *Placement) CountLost() (n int) {
 // giveUpLostReplicas removes retired seats and c.Nodes from the replica sets that have lost their
 // quorum through them. It also returns the number of buckets that may lose acknowledged writes,
 // which only the removed replicas had accepted.
-func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, int, error) {
+func (t *Topology) giveUpLostReplicas(c Change, dead []kv.NodeID) (Topology, int, error) {
 	if c.Kind != KindDetach && c.Kind != KindRebalance {
 		return Topology{}, 0, fmt.Errorf("topology: %s does not support --give-up-lost; only detach and rebalance do",
 			c.Kind)
@@ -149,8 +149,8 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 	if err != nil {
 		return Topology{}, 0, err
 	}
-	var suspect, lost []unkai.Bucket
-	isGivenUp := func(seat unkai.Seat) bool {
+	var suspect, lost []kv.Bucket
+	isGivenUp := func(seat kv.Seat) bool {
 		n, ok := next.NodeBySeat(seat)
 		return !ok || slices.Contains(c.Nodes, n.ID)
 	}
@@ -167,9 +167,9 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 			continue
 		}
 		if countAlive(s.Replicas, isGivenUp) == 0 {
-			lost = append(lost, unkai.Bucket(b))
+			lost = append(lost, kv.Bucket(b))
 		} else if !next.hasAllAckedWrites(s.Replicas, isGivenUp) {
-			suspect = append(suspect, unkai.Bucket(b))
+			suspect = append(suspect, kv.Bucket(b))
 		}
 		prev := s.Replicas
 		survivors := slices.DeleteFunc(slices.Clone(prev), isGivenUp)
@@ -185,7 +185,7 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 // resolveStuckMigration ends a switched migration that cannot finish normally by keeping the set
 // with more survivors. Either set holds the writes that both accepted. It returns false, and
 // changes nothing, if both sets still have a quorum.
-func (p *Placement) resolveStuckMigration(s *ReplicaSet, isGivenUp func(unkai.Seat) bool) bool {
+func (p *Placement) resolveStuckMigration(s *ReplicaSet, isGivenUp func(kv.Seat) bool) bool {
 	currentOK := !p.isQuorumLost(s.Replicas, isGivenUp)
 	leavingOK := !p.isQuorumLost(s.Leaving, isGivenUp)
 	keep, discard := s.Replicas, s.Leaving
@@ -210,8 +210,8 @@ func (p *Placement) checkAllBucketsHaveReplicas() error {
 // EpochRenewal requests a new epoch for a bucket in which a replica has lost the promises and
 // accepted values of some keys. Epoch is the epoch in which the replica noticed.
 type EpochRenewal struct {
-	Bucket unkai.Bucket
-	Epoch  unkai.Epoch
+	Bucket kv.Bucket
+	Epoch  kv.Epoch
 }
 
 // RenewEpochs gives buckets a new epoch with the same replicas. Replicas then reject rounds from

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // When node 4 loses its data, no bucket keeps waiting for it. A running job retries each dropped migration.
@@ -48,12 +48,12 @@ func TestReplicaSetsAfterDataLoss(t *testing.T) {
 // A running replace job moves buckets again only if its replacement node has lost them.
 func TestReplaceJobRecordsRetiredSeatsOfItsNewNode(t *testing.T) {
 	for _, outcome := range []JobOutcome{JobRunning, JobCancelled} {
-		for lost := range unkai.NodeID(3) {
+		for lost := range kv.NodeID(3) {
 			top := clusterOf(4, "123")
 			top.Job = &Job{Kind: KindReplace, Nodes: nodeList{1, 2}, Outcome: outcome}
-			var want []unkai.Seat
+			var want []kv.Seat
 			if lost+1 == 2 && outcome == JobRunning {
-				want = []unkai.Seat{2}
+				want = []kv.Seat{2}
 			}
 			job := mustSeal(t)(top.StartNewIncarnation(lost + 1)).Job
 			if !slices.Equal(job.RetiredSeats, want) || job.HasDeferred != (want != nil) {
@@ -146,7 +146,7 @@ func TestRenewEpochsSkipsWhatItCannotRenew(t *testing.T) {
 	for _, job := range []*Job{nil, {Outcome: JobCancelled}} {
 		top := clusterOf(4, "123 joining 124")
 		top.Job = job
-		if _, ok := top.RenewEpochs([]EpochRenewal{{0, setEpoch}, {unkai.Bucket(top.Buckets), setEpoch}}); ok {
+		if _, ok := top.RenewEpochs([]EpochRenewal{{0, setEpoch}, {kv.Bucket(top.Buckets), setEpoch}}); ok {
 			t.Errorf("renewed a bucket with the job %+v", job)
 		}
 	}

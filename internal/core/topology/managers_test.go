@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Node 1 is a dead manager. No change may leave it as the only one.
 func TestDeadNodeDoesNotBecomeSoleManager(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for _, leaves := range []unkai.NodeID{1, 2, 3} {
-		next, err := top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{leaves}}, nil, 1, 1)
+	for _, leaves := range []kv.NodeID{1, 2, 3} {
+		next, err := top.StartJob(Change{Kind: KindDetach, Nodes: []kv.NodeID{leaves}}, nil, 1, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func TestDeadNodeDoesNotBecomeSoleManager(t *testing.T) {
 func TestTooFewManagersAlive(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1, ManualAttach: true}))
-	replace := Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 2}}
+	replace := Change{Kind: KindReplace, Nodes: []kv.NodeID{1, 2}}
 	if _, err := top.StartJob(replace, nil, 1, 2); !errors.Is(err, ErrTooFewManagers) {
 		t.Errorf("dead sole manager: got %v, want ErrTooFewManagers", err)
 	}
@@ -38,7 +38,7 @@ func TestTooFewManagersAlive(t *testing.T) {
 		t.Errorf("Plan: got %v, want ErrTooFewManagers", err)
 	}
 	cluster := newThreeNodeCluster(t)
-	weigh := mustSeal(t)(cluster.StartJob(Change{Kind: KindWeigh, Nodes: []unkai.NodeID{3}, Weight: 2}, nil, 1))
+	weigh := mustSeal(t)(cluster.StartJob(Change{Kind: KindWeigh, Nodes: []kv.NodeID{3}, Weight: 2}, nil, 1))
 	if _, err := weigh.CancelJob(1, 3); !errors.Is(err, ErrTooFewManagers) {
 		t.Errorf("one of three managers would be alive: %v", err)
 	}
@@ -53,9 +53,9 @@ func TestRetriedJobKeepsMajorityOfManagersAlive(t *testing.T) {
 	old, _ := top.mutableNode(5)
 	old.State = Attached
 	for b := range top.ReplicaSets {
-		top.ReplicaSets[b].Replicas = []unkai.Seat{2, 3, old.Seat}
+		top.ReplicaSets[b].Replicas = []kv.Seat{2, 3, old.Seat}
 	}
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{5, 4}}, nil, 1))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []kv.NodeID{5, 4}}, nil, 1))
 	top = mustSeal(t)(top.StartNewIncarnation(4))
 	top = mustSeal(t)(top.StartNewIncarnation(1))
 	if elected, _ := top.AdvanceJob(nil, 2); slices.Contains(elected.Managers, 1) {
@@ -65,7 +65,7 @@ func TestRetriedJobKeepsMajorityOfManagersAlive(t *testing.T) {
 	if n, _ := next.Node(4); !ok || n.State != Attached {
 		t.Fatalf("the job did not reattach node 4: %+v", next.Nodes)
 	}
-	if want := []unkai.NodeID{1, 2, 3}; !slices.Equal(mustSeal(t)(next, nil).Managers, want) {
+	if want := []kv.NodeID{1, 2, 3}; !slices.Equal(mustSeal(t)(next, nil).Managers, want) {
 		t.Errorf("got managers %v, want %v", next.Managers, want)
 	}
 }
@@ -75,13 +75,13 @@ func TestRetriedJobKeepsMajorityOfManagersAlive(t *testing.T) {
 func TestElectionPrefersEmptyZonesAndLowIDs(t *testing.T) {
 	const size = 4
 	for zones := range 1 << size {
-		for dead := range unkai.NodeID(size + 1) {
+		for dead := range kv.NodeID(size + 1) {
 			var p Placement
 			for i := range size {
-				p.Nodes = append(p.Nodes, Node{ID: unkai.NodeID(i + 1), State: Attached, Zone: "ab"[zones>>i&1:][:1]})
+				p.Nodes = append(p.Nodes, Node{ID: kv.NodeID(i + 1), State: Attached, Zone: "ab"[zones>>i&1:][:1]})
 			}
 			candidates := slices.DeleteFunc(slices.Clone(p.Nodes), func(n Node) bool { return n.ID == dead })
-			var want []unkai.NodeID
+			var want []kv.NodeID
 			chosen := map[string]int{}
 			for range managerCount(size) {
 				best := slices.MinFunc(candidates, func(a, b Node) int { return chosen[a.Zone] - chosen[b.Zone] })
@@ -90,7 +90,7 @@ func TestElectionPrefersEmptyZonesAndLowIDs(t *testing.T) {
 				chosen[best.Zone]++
 			}
 			slices.Sort(want)
-			if p.chooseManagers([]unkai.NodeID{dead}); !slices.Equal(p.Managers, want) {
+			if p.chooseManagers([]kv.NodeID{dead}); !slices.Equal(p.Managers, want) {
 				t.Errorf("zones %04b, node %d is dead: got the managers %v, want %v", zones, dead, p.Managers, want)
 			}
 		}
@@ -100,8 +100,8 @@ func TestElectionPrefersEmptyZonesAndLowIDs(t *testing.T) {
 func TestPlanReportsBlockedBuckets(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	loads := []NodeLoad{{Node: 1}, {Node: 2, Alive: true}, {Node: 3, Alive: true}}
-	for leaves, want := range map[unkai.NodeID]int{1: 0, 3: 16} {
-		p, err := top.Plan(Change{Kind: KindDetach, Nodes: []unkai.NodeID{leaves}}, loads)
+	for leaves, want := range map[kv.NodeID]int{1: 0, 3: 16} {
+		p, err := top.Plan(Change{Kind: KindDetach, Nodes: []kv.NodeID{leaves}}, loads)
 		if err != nil || p.BlockedBuckets != want {
 			t.Errorf("detach %d: got %d blocked buckets, want %d (%v)", leaves, p.BlockedBuckets, want, err)
 		}
@@ -113,7 +113,7 @@ func TestPlanReportsBlockedBuckets(t *testing.T) {
 func TestCancelRejectedIfNoNodeStaysAttached(t *testing.T) {
 	top := New(1, 16, 1, 1, 1, Node{ID: 1, Weight: 1})
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1}))
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 2}}, nil, 1))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []kv.NodeID{1, 2}}, nil, 1))
 	top = mustSeal(t)(top.StartNewIncarnation(2))
 	top = mustSeal(t)(top.StartNewIncarnation(1))
 	_, err := top.CancelJob()
@@ -121,8 +121,8 @@ func TestCancelRejectedIfNoNodeStaysAttached(t *testing.T) {
 		t.Errorf("%v of %+v", err, top.Nodes)
 	}
 	for i := 0; top.Job != nil && i < 10; i++ {
-		var all []unkai.Bucket
-		for b := range unkai.Bucket(top.Buckets) {
+		var all []kv.Bucket
+		for b := range kv.Bucket(top.Buckets) {
 			all = append(all, b)
 		}
 		next, ok := top.AdvanceJob(nil, 2)

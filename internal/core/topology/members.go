@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 )
 
 // This file adds and removes members, and chooses the managers among them.
@@ -48,7 +48,7 @@ func (t *NodeTable) addNode(n Node) error {
 }
 
 // MaxSeats is the number of node incarnations that a cluster can have in its life.
-const MaxSeats = int(^unkai.Seat(0))
+const MaxSeats = int(^kv.Seat(0))
 
 // seatTableLen returns the length of a slice that is indexed by seat. It does not fit into a Seat.
 func (t *NodeTable) seatTableLen() int { return int(t.MaxSeat) + 1 }
@@ -64,7 +64,7 @@ func (t *NodeTable) assignSeat(n *Node) error {
 	return nil
 }
 
-func (t *NodeTable) unknownNodeError(id unkai.NodeID) error {
+func (t *NodeTable) unknownNodeError(id kv.NodeID) error {
 	if slices.Contains(t.Removed, id) {
 		return fmt.Errorf("topology: node %v: %w", id, ErrRemoved)
 	}
@@ -72,7 +72,7 @@ func (t *NodeTable) unknownNodeError(id unkai.NodeID) error {
 }
 
 // mutableNode returns a pointer into t.Nodes. t must be the result of cloneNext.
-func (t *NodeTable) mutableNode(id unkai.NodeID) (*Node, error) {
+func (t *NodeTable) mutableNode(id kv.NodeID) (*Node, error) {
 	i := slices.IndexFunc(t.Nodes, func(n Node) bool { return n.ID == id })
 	if i < 0 {
 		return nil, t.unknownNodeError(id)
@@ -83,8 +83,8 @@ func (t *NodeTable) mutableNode(id unkai.NodeID) (*Node, error) {
 // RemoveDrained removes the drained nodes, and returns false if there are none to remove. It keeps
 // a dead node that may hold the only copy of some writes.
 // Those are writes to always-writable keys that the node accepted during a network partition.
-func (t *Topology) RemoveDrained(dead ...unkai.NodeID) (Topology, bool) {
-	mayStillHoldWrites := func(id unkai.NodeID) bool {
+func (t *Topology) RemoveDrained(dead ...kv.NodeID) (Topology, bool) {
+	mayStillHoldWrites := func(id kv.NodeID) bool {
 		return slices.Contains(dead, id) && t.mayHaveUnreplicatedWrites(id)
 	}
 	drained := slices.DeleteFunc(t.DrainedNodes(), mayStillHoldWrites)
@@ -105,7 +105,7 @@ func (t *Topology) RemoveDrained(dead ...unkai.NodeID) (Topology, bool) {
 }
 
 // DrainedNodes returns the leaving nodes that no replica set includes.
-func (p *Placement) DrainedNodes() (out []unkai.NodeID) {
+func (p *Placement) DrainedNodes() (out []kv.NodeID) {
 	if !slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.State == Leaving }) {
 		return nil
 	}
@@ -124,7 +124,7 @@ func (p *Placement) referencedSeats() []bool {
 	referenced := make([]bool, p.seatTableLen())
 	for b := range p.ReplicaSets {
 		s := &p.ReplicaSets[b]
-		for _, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued} {
+		for _, list := range [][]kv.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued} {
 			for _, seat := range list {
 				referenced[seat] = true
 			}
@@ -138,7 +138,7 @@ func (p *Placement) referencedSeats() []bool {
 var ErrTooFewManagers = errors.New("too few managers would be reachable to change the topology")
 
 // ElectManagers replaces dead managers and adjusts the number of managers to the cluster's size.
-func (t *Topology) ElectManagers(dead ...unkai.NodeID) Topology {
+func (t *Topology) ElectManagers(dead ...kv.NodeID) Topology {
 	next := t.cloneNext()
 	next.chooseManagers(dead)
 	return next
@@ -164,10 +164,10 @@ func managerCount(nodes int) int {
 // chooseManagers keeps the live, attached managers and adds live nodes, preferring zones with the
 // fewest managers and then low IDs. If live nodes run out, it keeps dead managers. It then adds
 // other dead nodes as long as the live ones remain a majority.
-func (p *Placement) chooseManagers(dead []unkai.NodeID) {
+func (p *Placement) chooseManagers(dead []kv.NodeID) {
 	nodes := p.AttachedNodes()
 	want := managerCount(len(nodes))
-	var chosen []unkai.NodeID
+	var chosen []kv.NodeID
 	zones := map[string]int{}
 	choose := func(n Node) {
 		chosen = append(chosen, n.ID)
@@ -201,10 +201,10 @@ func (p *Placement) chooseManagers(dead []unkai.NodeID) {
 
 // reelectManagers chooses the successors of the managers prev. It fails unless a majority of the
 // result is alive.
-func (p *Placement) reelectManagers(prev, dead []unkai.NodeID) error {
+func (p *Placement) reelectManagers(prev, dead []kv.NodeID) error {
 	p.Managers = slices.Clone(prev)
 	p.chooseManagers(dead)
-	alive := sliceutil.Count(p.Managers, func(id unkai.NodeID) bool { return !slices.Contains(dead, id) })
+	alive := sliceutil.Count(p.Managers, func(id kv.NodeID) bool { return !slices.Contains(dead, id) })
 	if 2*alive <= len(p.Managers) {
 		return fmt.Errorf("topology: %d of %d managers: %w", alive, len(p.Managers), ErrTooFewManagers)
 	}
@@ -214,8 +214,8 @@ func (p *Placement) reelectManagers(prev, dead []unkai.NodeID) error {
 // Leader returns the manager that advances jobs: the first one that is serving. A manager that is
 // merely reachable may spend a long time opening its store, so it leads only if none is serving.
 // Leader returns 0 if no manager is reachable.
-func (p *Placement) Leader(isServing, isReachable func(unkai.NodeID) bool) unkai.NodeID {
-	for _, isEligible := range []func(unkai.NodeID) bool{isServing, isReachable} {
+func (p *Placement) Leader(isServing, isReachable func(kv.NodeID) bool) kv.NodeID {
+	for _, isEligible := range []func(kv.NodeID) bool{isServing, isReachable} {
 		if i := slices.IndexFunc(p.Managers, isEligible); i >= 0 {
 			return p.Managers[i]
 		}

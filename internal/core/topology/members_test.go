@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -40,7 +40,7 @@ func finishChange(t interface{ Fatal(...any) }, top topology.Topology) topology.
 }
 
 func confirmAllDeletes(top topology.Topology) topology.Topology {
-	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleted := map[kv.Seat][]kv.Bucket{}
 	for _, n := range top.Nodes {
 		deleted[n.Seat] = top.PendingDeletes(n.Seat)
 	}
@@ -56,7 +56,7 @@ func mustJoin(t interface{ Fatal(...any) }, top topology.Topology, n topology.No
 }
 
 // countBuckets returns the number of buckets of which seat is a replica.
-func countBuckets(top topology.Topology, seat unkai.Seat) (n int) {
+func countBuckets(top topology.Topology, seat kv.Seat) (n int) {
 	for _, s := range top.ReplicaSets {
 		if slices.Contains(s.Replicas, seat) {
 			n++
@@ -86,7 +86,7 @@ func TestDetach(t *testing.T) {
 	if _, ok := next.Node(11); ok || len(next.Nodes) != 3 || countBuckets(next, detached.Seat) != 0 || next.CountMigrating() != 0 {
 		t.Fatalf("after it: %+v", next.Nodes)
 	}
-	for id, f := range map[unkai.NodeID]func() error{
+	for id, f := range map[kv.NodeID]func() error{
 		11: func() error { _, err := next.Join(topology.Node{ID: 11, Weight: 1}); return err },
 		1:  func() error { _, err := next.StartNewIncarnation(11); return err },
 		2:  func() error { _, err := next.Attach(11); return err },
@@ -161,7 +161,7 @@ func TestReplaceMovesNothingElse(t *testing.T) {
 	if _, ok := next.Node(12); ok {
 		t.Error("the old node is still a member")
 	}
-	for _, pair := range [][2]unkai.NodeID{{10, 11}, {12, 10}, {10, 99}, {99, 10}} {
+	for _, pair := range [][2]kv.NodeID{{10, 11}, {12, 10}, {10, 99}, {99, 10}} {
 		if _, err := next.Replace(pair[0], pair[1]); err == nil {
 			t.Errorf("%v", pair)
 		}
@@ -177,7 +177,7 @@ func TestSeatWithPendingDeleteDoesNotJoin(t *testing.T) {
 	}
 	top = top.AdvanceMigrations(allBuckets(top), nil, 1<<16, nil)
 	top = top.AdvanceMigrations(nil, allBuckets(top), 1<<16, nil)
-	var pending []unkai.Bucket
+	var pending []kv.Bucket
 	n11, _ := top.Node(11)
 	if pending = top.PendingDeletes(n11.Seat); len(pending) == 0 {
 		t.Fatal("node 11 has no pending deletes")
@@ -212,9 +212,9 @@ func TestChangesOfAllKinds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 3).Draw(t, "n")
 		top := topology.New(1, 64, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1})
-		last := unkai.NodeID(1)
+		last := kv.NodeID(1)
 		for range rapid.IntRange(1, 12).Draw(t, "changes") {
-			pick := func(label string) unkai.NodeID {
+			pick := func(label string) kv.NodeID {
 				return top.Nodes[rapid.IntRange(0, len(top.Nodes)-1).Draw(t, label)].ID
 			}
 			before := top.MaxSeat
@@ -232,7 +232,7 @@ func TestChangesOfAllKinds(t *testing.T) {
 				next = mustJoin(t, top, topology.Node{ID: last, Weight: 1})
 				next, err = next.Replace(pick("old"), last)
 			case 4:
-				next, err = top.SetWeightAndZone(topology.Change{Nodes: []unkai.NodeID{pick("heavier")}, Weight: rapid.IntRange(1, 3).Draw(t, "weight")})
+				next, err = top.SetWeightAndZone(topology.Change{Nodes: []kv.NodeID{pick("heavier")}, Weight: rapid.IntRange(1, 3).Draw(t, "weight")})
 			case 5:
 				if next, err = top.StartNewIncarnation(pick("wiped")); err == nil {
 					next, err = next.Attach(next.Nodes[len(next.Nodes)-1].ID)
@@ -258,18 +258,18 @@ func TestChangesOfAllKinds(t *testing.T) {
 
 // The leader is the first serving manager. A merely reachable one leads only if none is serving.
 func TestLeader(t *testing.T) {
-	top := topology.Placement{Managers: []unkai.NodeID{2, 3, 5}}
-	oneOf := func(ids ...unkai.NodeID) func(unkai.NodeID) bool {
-		return func(id unkai.NodeID) bool { return slices.Contains(ids, id) }
+	top := topology.Placement{Managers: []kv.NodeID{2, 3, 5}}
+	oneOf := func(ids ...kv.NodeID) func(kv.NodeID) bool {
+		return func(id kv.NodeID) bool { return slices.Contains(ids, id) }
 	}
 	for _, test := range []struct {
-		serving, reachable []unkai.NodeID
-		want               unkai.NodeID
+		serving, reachable []kv.NodeID
+		want               kv.NodeID
 	}{
-		{[]unkai.NodeID{1, 2, 3, 5}, []unkai.NodeID{1, 2, 3, 5}, 2},
-		{[]unkai.NodeID{3, 5}, []unkai.NodeID{1, 2, 3, 5}, 3},
-		{[]unkai.NodeID{1}, []unkai.NodeID{1, 3, 5}, 3},
-		{nil, []unkai.NodeID{1}, 0},
+		{[]kv.NodeID{1, 2, 3, 5}, []kv.NodeID{1, 2, 3, 5}, 2},
+		{[]kv.NodeID{3, 5}, []kv.NodeID{1, 2, 3, 5}, 3},
+		{[]kv.NodeID{1}, []kv.NodeID{1, 3, 5}, 3},
+		{nil, []kv.NodeID{1}, 0},
 	} {
 		if got := top.Leader(oneOf(test.serving...), oneOf(test.reachable...)); got != test.want {
 			t.Errorf("reachable %v, serving %v: got leader %v, want %v", test.reachable, test.serving, got, test.want)

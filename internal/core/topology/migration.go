@@ -3,8 +3,8 @@ package topology
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 )
 
 // This file has the condition for each step of a migration, and the changes that take it. The package comment describes
@@ -46,11 +46,11 @@ const _ = uint64(bucketStride%2 - 1)
 // If such a bucket has already started, it does not count toward the limit.
 // The result also includes queued buckets that have permanently lost their quorum, so that startQueued cancels
 // their migrations.
-func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unkai.Bucket) {
+func (t *Topology) StartableBuckets(limit int, dead ...kv.NodeID) (out []kv.Bucket) {
 	if t.Job == nil || t.Job.Paused {
 		return nil
 	}
-	isDown := t.seatIsDownFunc(func(id unkai.NodeID) bool { return !slices.Contains(dead, id) })
+	isDown := t.seatIsDownFunc(func(id kv.NodeID) bool { return !slices.Contains(dead, id) })
 	for b := range t.ReplicaSets {
 		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 && t.canFinishMigration(s.Replicas, s.Joining, isDown) {
 			limit--
@@ -61,7 +61,7 @@ func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unka
 		s := &t.ReplicaSets[b]
 		if len(out) < limit && len(s.Queued) > 0 &&
 			(t.canFinishMigration(s.Replicas, s.Queued, isDown) || t.isQuorumLost(s.Replicas, t.isRetired)) {
-			out = append(out, unkai.Bucket(b))
+			out = append(out, kv.Bucket(b))
 		}
 	}
 	return out
@@ -69,12 +69,12 @@ func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unka
 
 // canFinishMigration reports whether a bucket can migrate between two sets despite the seats that
 // are down. See IsCopied and CanJoiningSetServe.
-func (p *Placement) canFinishMigration(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
+func (p *Placement) canFinishMigration(from, to []kv.Seat, isDown func(kv.Seat) bool) bool {
 	return p.canCopy(from, to, isDown) && !slices.ContainsFunc(addedReplicas(from, to), isDown)
 }
 
 // canCopy reports whether N-W+1 replicas of from and a quorum of to are up.
-func (p *Placement) canCopy(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
+func (p *Placement) canCopy(from, to []kv.Seat, isDown func(kv.Seat) bool) bool {
 	_, write := p.quorumSizes(len(from))
 	return countAlive(from, isDown) > len(from)-write && p.countSpareReplicas(to, isDown) >= 0
 }
@@ -82,20 +82,20 @@ func (p *Placement) canCopy(from, to []unkai.Seat, isDown func(unkai.Seat) bool)
 // addedReplicas returns the seats of to that are not in from. A migration waits for all of them,
 // although a quorum would be safe. Otherwise a dead node would count as a replica while a live node
 // deleted its copy.
-func addedReplicas(from, to []unkai.Seat) []unkai.Seat { return subtractSeats(to, from) }
+func addedReplicas(from, to []kv.Seat) []kv.Seat { return subtractSeats(to, from) }
 
 // CanMigrateWithout reports whether bucket b can be copied to its joining set if node id is up but
 // does not contribute, provided that all other replicas do.
-func (p *Placement) CanMigrateWithout(b unkai.Bucket, id unkai.NodeID) bool {
+func (p *Placement) CanMigrateWithout(b kv.Bucket, id kv.NodeID) bool {
 	s := &p.ReplicaSets[b]
-	return len(s.Joining) > 0 && p.canCopy(s.Replicas, s.Joining, func(seat unkai.Seat) bool {
+	return len(s.Joining) > 0 && p.canCopy(s.Replicas, s.Joining, func(seat kv.Seat) bool {
 		n, ok := p.NodeBySeat(seat)
 		return !ok || n.ID == id
 	})
 }
 
 // startQueued turns the queued sets of the StartableBuckets into joining sets.
-func (t *Topology) startQueued(limit int, dead []unkai.NodeID) {
+func (t *Topology) startQueued(limit int, dead []kv.NodeID) {
 	for _, b := range t.StartableBuckets(limit, dead...) {
 		s := &t.ReplicaSets[b]
 		to := s.Queued
@@ -112,7 +112,7 @@ func (t *Topology) startQueued(limit int, dead []unkai.NodeID) {
 // For the job's progress, size returns the bytes of a bucket that each new replica received. It is
 // nil if sizes are unknown. A negative result is replaced by the plan's average.
 func (t *Topology) AdvanceMigrations(
-	copied, released []unkai.Bucket, limit int, size func(unkai.Bucket) int64, dead ...unkai.NodeID,
+	copied, released []kv.Bucket, limit int, size func(kv.Bucket) int64, dead ...kv.NodeID,
 ) Topology {
 	next := t.cloneNext()
 	for _, b := range copied {
@@ -140,21 +140,21 @@ func (t *Topology) AdvanceMigrations(
 //
 // It takes N-W+1 current replicas. They reject requests from older epochs, which leaves fewer than
 // W replicas that could accept one. They also hold every value that W replicas ever accepted.
-func (p *Placement) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
+func (p *Placement) IsCopied(b kv.Bucket, finished []kv.Seat) bool {
 	s := &p.ReplicaSets[b]
 	if len(s.Joining) == 0 {
 		return false
 	}
 	_, write := p.quorumSizes(len(s.Replicas))
-	count := sliceutil.Count(s.Replicas, func(seat unkai.Seat) bool { return slices.Contains(finished, seat) })
+	count := sliceutil.Count(s.Replicas, func(seat kv.Seat) bool { return slices.Contains(finished, seat) })
 	return count >= len(s.Replicas)-write+1
 }
 
 // CanJoiningSetServe reports whether the available seats include read and write quorums of bucket
 // b's joining set and all of its new replicas.
-func (p *Placement) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) bool {
+func (p *Placement) CanJoiningSetServe(b kv.Bucket, available []kv.Seat) bool {
 	s := &p.ReplicaSets[b]
-	isDown := func(seat unkai.Seat) bool { return !slices.Contains(available, seat) }
+	isDown := func(seat kv.Seat) bool { return !slices.Contains(available, seat) }
 	return p.countSpareReplicas(s.Joining, isDown) >= 0 &&
 		!slices.ContainsFunc(addedReplicas(s.Replicas, s.Joining), isDown)
 }
@@ -162,29 +162,29 @@ func (p *Placement) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) b
 // CanRelease reports whether bucket b's leaving set can be dropped. informed are the seats that
 // have seen the epoch of the switch. The other old replicas must be too few for a read or write
 // quorum. The leaving set is kept if the new replicas have permanently lost their quorum.
-func (p *Placement) CanRelease(b unkai.Bucket, informed []unkai.Seat) bool {
+func (p *Placement) CanRelease(b kv.Bucket, informed []kv.Seat) bool {
 	s := &p.ReplicaSets[b]
 	return len(s.Leaving) > 0 && p.canBlockQuorum(s.Leaving, informed) &&
 		(p.canFormQuorum(s.Replicas) || !p.hasActiveSeat(s.Leaving))
 }
 
 // canFormQuorum reports whether set has enough active seats for its read and write quorums.
-func (p *Placement) canFormQuorum(set []unkai.Seat) bool {
+func (p *Placement) canFormQuorum(set []kv.Seat) bool {
 	return p.countSpareReplicas(set, p.isRetired) >= 0
 }
 
 // canBlockQuorum reports whether the seats of set that are not informed are too few for any quorum.
 // Retired seats cannot respond and are not counted.
-func (p *Placement) canBlockQuorum(set, informed []unkai.Seat) bool {
+func (p *Placement) canBlockQuorum(set, informed []kv.Seat) bool {
 	read, write := p.quorumSizes(len(set))
-	isUninformed := func(seat unkai.Seat) bool { return !slices.Contains(informed, seat) && !p.isRetired(seat) }
+	isUninformed := func(seat kv.Seat) bool { return !slices.Contains(informed, seat) && !p.isRetired(seat) }
 	uninformed := sliceutil.Count(set, isUninformed)
 	return uninformed < min(read, write)
 }
 
 // IsFenced reports whether so many replicas of every bucket have seen this topology that no read or
 // write can succeed under an earlier one.
-func (p *Placement) IsFenced(informed []unkai.Seat) bool {
+func (p *Placement) IsFenced(informed []kv.Seat) bool {
 	for b := range p.ReplicaSets {
 		s := &p.ReplicaSets[b]
 		if !p.canBlockQuorum(s.Replicas, informed) {
@@ -202,8 +202,8 @@ func (p *Placement) IsFenced(informed []unkai.Seat) bool {
 
 // mergePendingDeletes returns s.PendingDelete plus dropped, without retired seats and current
 // replicas.
-func (p *Placement) mergePendingDeletes(s *ReplicaSet, dropped []unkai.Seat) (out []unkai.Seat) {
-	for _, list := range [][]unkai.Seat{s.PendingDelete, dropped} {
+func (p *Placement) mergePendingDeletes(s *ReplicaSet, dropped []kv.Seat) (out []kv.Seat) {
+	for _, list := range [][]kv.Seat{s.PendingDelete, dropped} {
 		for _, seat := range list {
 			if _, ok := p.NodeBySeat(seat); ok && !slices.Contains(s.Replicas, seat) && !slices.Contains(out, seat) {
 				out = append(out, seat)
@@ -214,10 +214,10 @@ func (p *Placement) mergePendingDeletes(s *ReplicaSet, dropped []unkai.Seat) (ou
 }
 
 // PendingDeletes returns the buckets whose old copies seat has yet to delete.
-func (p *Placement) PendingDeletes(seat unkai.Seat) (out []unkai.Bucket) {
+func (p *Placement) PendingDeletes(seat kv.Seat) (out []kv.Bucket) {
 	for b := range p.ReplicaSets {
 		if slices.Contains(p.ReplicaSets[b].PendingDelete, seat) {
-			out = append(out, unkai.Bucket(b))
+			out = append(out, kv.Bucket(b))
 		}
 	}
 	return out
@@ -230,12 +230,12 @@ func (p *Placement) HasPendingDeletes() bool {
 
 // ConfirmDeletes records that each seat has deleted its copies of the listed buckets, so that it
 // can receive them again.
-func (t *Topology) ConfirmDeletes(buckets map[unkai.Seat][]unkai.Bucket) Topology {
+func (t *Topology) ConfirmDeletes(buckets map[kv.Seat][]kv.Bucket) Topology {
 	next := t.cloneNext()
 	for seat, list := range buckets {
 		for _, b := range list {
 			s := &next.ReplicaSets[b]
-			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x unkai.Seat) bool {
+			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x kv.Seat) bool {
 				return x == seat
 			})
 			if len(s.PendingDelete) == 0 {

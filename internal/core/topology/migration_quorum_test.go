@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 )
 
@@ -13,7 +13,7 @@ type quorumModel struct{ n, r, w int }
 
 var quorumModels = []quorumModel{{3, 2, 2}, {3, 1, 3}, {3, 3, 2}}
 
-var activeSeats = []unkai.Seat{1, 2, 3, 4, 5}
+var activeSeats = []kv.Seat{1, 2, 3, 4, 5}
 
 func (q quorumModel) clusterOf(sets ...string) Topology {
 	top := clusterOf(len(activeSeats), sets...)
@@ -22,7 +22,7 @@ func (q quorumModel) clusterOf(sets ...string) Topology {
 }
 
 // quorums reports whether the given seats include a read quorum and a write quorum of set.
-func (q quorumModel) quorums(set, seats []unkai.Seat) (reads, writes bool) {
+func (q quorumModel) quorums(set, seats []kv.Seat) (reads, writes bool) {
 	count := len(set) - len(subtractSeats(set, seats))
 	if len(set) != q.n {
 		return 2*count > len(set), 2*count > len(set)
@@ -30,30 +30,30 @@ func (q quorumModel) quorums(set, seats []unkai.Seat) (reads, writes bool) {
 	return count >= q.r, count >= q.w
 }
 
-func (q quorumModel) canServe(set, seats []unkai.Seat) bool {
+func (q quorumModel) canServe(set, seats []kv.Seat) bool {
 	reads, writes := q.quorums(set, seats)
 	return reads && writes
 }
 
 // isFenced reports whether the active seats that are not informed can neither read nor write.
-func (q quorumModel) isFenced(set, informed []unkai.Seat) bool {
+func (q quorumModel) isFenced(set, informed []kv.Seat) bool {
 	reads, writes := q.quorums(set, subtractSeats(activeSeats, informed))
 	return !reads && !writes
 }
 
 // holdAllWrites reports whether no write can have succeeded without the given seats.
-func (q quorumModel) holdAllWrites(set, seats []unkai.Seat) bool {
+func (q quorumModel) holdAllWrites(set, seats []kv.Seat) bool {
 	_, writes := q.quorums(set, subtractSeats(set, seats))
 	return !writes
 }
 
 // canTakeOver reports whether the target has its quorums and all of its new replicas.
-func (q quorumModel) canTakeOver(current, target, up []unkai.Seat) bool {
+func (q quorumModel) canTakeOver(current, target, up []kv.Seat) bool {
 	return q.canServe(target, up) && len(subtractSeats(target, slices.Concat(current, up))) == 0
 }
 
 // hasLostQuorum reports whether the active seats cannot write, or may lack a write.
-func (q quorumModel) hasLostQuorum(set []unkai.Seat) bool {
+func (q quorumModel) hasLostQuorum(set []kv.Seat) bool {
 	_, writes := q.quorums(set, activeSeats)
 	return !writes || !q.holdAllWrites(set, activeSeats)
 }
@@ -89,7 +89,7 @@ func TestMigrationStepsWaitForTheirQuorums(t *testing.T) {
 
 				var dead nodeList
 				for _, seat := range subtractSeats(activeSeats, seats) {
-					dead = append(dead, unkai.NodeID(seat))
+					dead = append(dead, kv.NodeID(seat))
 				}
 				canFinish := q.holdAllWrites(s.Replicas, seats) && q.canTakeOver(s.Replicas, s.Queued, seats)
 				check("StartableBuckets", len(top.StartableBuckets(1, dead...)) == 1,
@@ -123,7 +123,7 @@ func TestAdvanceMigrationsTakesOneStep(t *testing.T) {
 
 func TestConfirmDeletesKeepsOtherSeatsAndBuckets(t *testing.T) {
 	top := clusterOf(5, "123 deleting 45")
-	next := top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{4: {0, 1}, 5: {1}})
+	next := top.ConfirmDeletes(map[kv.Seat][]kv.Bucket{4: {0, 1}, 5: {1}})
 	for b, want := range []string{"123 deleting 5", "123", "123 deleting 45"} {
 		if got := formatSet(next.ReplicaSets[b]); got != want {
 			t.Errorf("bucket %d: got %s, want %s", b, got, want)
@@ -159,9 +159,9 @@ func TestChosenValueNeedsQuorumOfEachSet(t *testing.T) {
 	}
 }
 
-func maskOfSeats(r *Route, seats []unkai.Seat) (mask quorum.Mask) {
+func maskOfSeats(r *Route, seats []kv.Seat) (mask quorum.Mask) {
 	for i, id := range r.Members {
-		if slices.Contains(seats, unkai.Seat(id)) {
+		if slices.Contains(seats, kv.Seat(id)) {
 			mask = mask.With(i)
 		}
 	}
@@ -173,16 +173,16 @@ func TestUncoveredBuckets(t *testing.T) {
 	sets := []string{"123", "234", "129", "12", "1", "234 joining 134", "234 leaving 123", "234 deleting 1"}
 	for _, q := range quorumModels {
 		top := sealed(t, q.clusterOf(sets...))
-		for _, intact := range subsetsOf[unkai.Seat](2, 3, 4) {
-			var want []unkai.Bucket
+		for _, intact := range subsetsOf[kv.Seat](2, 3, 4) {
+			var want []kv.Bucket
 			for b, s := range top.ReplicaSets {
 				hasServed := slices.Contains(slices.Concat(s.Replicas, s.Leaving), 1)
 				if hasServed && !q.holdAllWrites(s.Replicas, intact) {
-					want = append(want, unkai.Bucket(b))
+					want = append(want, kv.Bucket(b))
 				}
 			}
-			isIntact := func(id unkai.NodeID, _ unkai.Bucket) bool { // A retired seat and node 1 must not count.
-				return id <= 1 || slices.Contains(intact, unkai.Seat(id))
+			isIntact := func(id kv.NodeID, _ kv.Bucket) bool { // A retired seat and node 1 must not count.
+				return id <= 1 || slices.Contains(intact, kv.Seat(id))
 			}
 			if got := top.UncoveredBuckets(1, isIntact); !slices.Equal(got, want) {
 				t.Errorf("%+v, intact %v: got %v, want %v", q, intact, got, want)

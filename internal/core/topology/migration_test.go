@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func countSets(top Topology, f func(*ReplicaSet) bool) (n int) {
@@ -26,9 +26,9 @@ func newAttachJob(t *testing.T) (top Topology, moving int) {
 	top = newThreeNodeCluster(t)
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}))
 	before := top
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4}}, nil, 1))
 	for b := range top.ReplicaSets {
-		if top.ReplicaSets[b].Epoch != before.ReplicaSets[b].Epoch || top.Route(unkai.Bucket(b)).Migrating {
+		if top.ReplicaSets[b].Epoch != before.ReplicaSets[b].Epoch || top.Route(kv.Bucket(b)).Migrating {
 			t.Fatalf("bucket %d has already started migrating: %+v", b, top.ReplicaSets[b])
 		}
 	}
@@ -42,9 +42,9 @@ func newAttachJob(t *testing.T) (top Topology, moving int) {
 // migrating, and not while it is queued.
 func TestBucketsMigrateInWaves(t *testing.T) {
 	top, moving := newAttachJob(t)
-	all := make([]unkai.Bucket, top.Buckets)
+	all := make([]kv.Bucket, top.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
 	for top.CountMigrating() > 0 {
 		next := mustSeal(t)(top.AdvanceMigrations(all, all, 3, nil), nil)
@@ -124,14 +124,14 @@ func TestQuorumLostWhileBucketsAreQueued(t *testing.T) {
 // migration that has already started does not count toward the limit.
 func TestBlockedMigrationsDoNotStart(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 5; id++ {
+	for id := kv.NodeID(4); id <= 5; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}}, nil, 1))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4, 5}}, nil, 1))
 	moving := countSets(top, isQueued)
-	dead := []unkai.NodeID{1, 4}
-	isBlocked := func(s *ReplicaSet, to []unkai.Seat) bool { // Seats 1 and 4 are down.
-		countUp := func(set []unkai.Seat) int { return len(subtractSeats(set, []unkai.Seat{1, 4})) }
+	dead := []kv.NodeID{1, 4}
+	isBlocked := func(s *ReplicaSet, to []kv.Seat) bool { // Seats 1 and 4 are down.
+		countUp := func(set []kv.Seat) int { return len(subtractSeats(set, []kv.Seat{1, 4})) }
 		return countUp(s.Replicas) < 2 || countUp(to) < 2 || slices.Contains(to, 4)
 	}
 	blocked := countSets(top, func(s *ReplicaSet) bool { return isQueued(s) && isBlocked(s, s.Queued) })
@@ -168,12 +168,12 @@ func TestBlockedMigrationsDoNotStart(t *testing.T) {
 // would still go to that replica.
 func TestGiveUpLostRaisesBucketEpoch(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 5; id++ {
+	for id := kv.NodeID(4); id <= 5; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}}, nil, 1)))
+	top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4, 5}}, nil, 1)))
 	before, shrunk := top, 0
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}, GiveUpLost: true}, nil, 1, 1, 2))
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []kv.NodeID{1, 2}, GiveUpLost: true}, nil, 1, 1, 2))
 	for b := range top.ReplicaSets {
 		prev, cur := &before.ReplicaSets[b], &top.ReplicaSets[b]
 		changed := !hasSameMembers(prev.Replicas, cur.Replicas)
@@ -204,10 +204,10 @@ func TestSealRejectsQueuedAndJoining(t *testing.T) {
 func TestSwitchWaitsForNewReplicas(t *testing.T) {
 	top, _ := newAttachJob(t)
 	top = mustSeal(t)(top.AdvanceMigrations(nil, nil, top.Buckets, nil), nil)
-	all, oldSeats := []unkai.Seat{1, 2, 3, 4}, []unkai.Seat{1, 2, 3}
+	all, oldSeats := []kv.Seat{1, 2, 3, 4}, []kv.Seat{1, 2, 3}
 	joining := 0
 	for b := range top.ReplicaSets {
-		s, bucket := &top.ReplicaSets[b], unkai.Bucket(b)
+		s, bucket := &top.ReplicaSets[b], kv.Bucket(b)
 		if !isJoining(s) {
 			continue
 		}
@@ -218,7 +218,7 @@ func TestSwitchWaitsForNewReplicas(t *testing.T) {
 		if top.CanJoiningSetServe(bucket, oldSeats) || !top.CanJoiningSetServe(bucket, all) {
 			t.Errorf("bucket %d is switched without node 4: %v, with it: %v", b, top.CanJoiningSetServe(bucket, oldSeats), top.CanJoiningSetServe(bucket, all))
 		}
-		if !top.CanJoiningSetServe(bucket, slices.DeleteFunc(slices.Clone(all), func(x unkai.Seat) bool { return x == s.Joining[0] && x != 4 })) {
+		if !top.CanJoiningSetServe(bucket, slices.DeleteFunc(slices.Clone(all), func(x kv.Seat) bool { return x == s.Joining[0] && x != 4 })) {
 			t.Errorf("bucket %d waits for a node that is already a replica", b)
 		}
 	}
@@ -232,8 +232,8 @@ func TestWaveIsSpreadOverSenders(t *testing.T) {
 	one := New(1, 1024, 3, 2, 2, Node{ID: 1, Weight: 1})
 	top := mustSeal(t)(one.Bootstrap(Node{ID: 2, Weight: 1}, Node{ID: 3, Weight: 1}))
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}))
-	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1))
-	senders := func(list []unkai.Bucket) (out [4]float64) {
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{4}}, nil, 1))
+	senders := func(list []kv.Bucket) (out [4]float64) {
 		for _, b := range list {
 			out[top.ReplicaSets[b].Replicas[0]] += 1 / float64(len(list))
 		}

@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -15,10 +15,10 @@ import (
 type model struct {
 	*rapid.T
 	top            *Topology
-	changesByEpoch map[unkai.Epoch]int // Number of mode changes up to each epoch
-	members        map[unkai.NodeID]*member
+	changesByEpoch map[kv.Epoch]int // Number of mode changes up to each epoch
+	members        map[kv.NodeID]*member
 	inFlight       []message
-	lastID         unkai.NodeID
+	lastID         kv.NodeID
 	modeChanges    int
 }
 
@@ -38,8 +38,8 @@ type keyCopy struct {
 
 // message carries the key to a replica.
 type message struct {
-	to    unkai.NodeID
-	epoch unkai.Epoch // The bucket's epoch
+	to    kv.NodeID
+	epoch kv.Epoch // The bucket's epoch
 	key   keyCopy
 	from  *member // The member that drops its hint on delivery, or nil
 }
@@ -54,7 +54,7 @@ func TestNoKeyOutlivesModeChange(t *testing.T) {
 	changed := 0
 	testenv.SetRapidChecks(t, testenv.ByTier(200, 500))
 	rapid.Check(t, func(t *rapid.T) {
-		m := &model{T: t, changesByEpoch: map[unkai.Epoch]int{}, members: map[unkai.NodeID]*member{}, lastID: 1}
+		m := &model{T: t, changesByEpoch: map[kv.Epoch]int{}, members: map[kv.NodeID]*member{}, lastID: 1}
 		top := New(1, 16, 2, 2, 2, Node{ID: 1, Weight: 1})
 		m.applyIfOK(top, nil)
 		for range 3 {
@@ -68,7 +68,7 @@ func TestNoKeyOutlivesModeChange(t *testing.T) {
 			m.modeChanges++
 			m.applyIfOK(m.top.CommitModeChange(keyCounts(m.top, 0)))
 		}
-		m.applyIfOK(m.top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, 1))
+		m.applyIfOK(m.top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{2, 3}}, nil, 1))
 		for range rapid.IntRange(50, 400).Draw(t, "steps") {
 			m.step()
 		}
@@ -105,7 +105,7 @@ func (m *model) joinNode() {
 	m.applyIfOK(m.top.Join(Node{ID: m.lastID, Weight: 1}))
 }
 
-func (m *model) drawNode() unkai.NodeID { return rapid.SampledFrom(m.top.Nodes).Draw(m.T, "node").ID }
+func (m *model) drawNode() kv.NodeID { return rapid.SampledFrom(m.top.Nodes).Draw(m.T, "node").ID }
 
 func (m *model) step() {
 	id := m.drawNode()
@@ -249,10 +249,10 @@ func (m *model) tryCommitModeChange() {
 	m.applyIfOK(next, nil)
 }
 
-func (m *model) startJob(id unkai.NodeID) {
+func (m *model) startJob(id kv.NodeID) {
 	kinds := map[NodeState]ChangeKind{Recognised: KindAttach, Attached: KindDetach, Leaving: KindRebalance}
 	n, _ := m.top.Node(id)
-	c := Change{Kind: kinds[n.State], Nodes: []unkai.NodeID{id}}
+	c := Change{Kind: kinds[n.State], Nodes: []kv.NodeID{id}}
 	if c.Kind == KindRebalance {
 		c.Nodes = nil
 	}
@@ -263,7 +263,7 @@ func (m *model) startJob(id unkai.NodeID) {
 // always-writable key as a hint.
 func (m *model) advanceJob() {
 	if m.top.CountMigrating() == 0 {
-		deleted := map[unkai.Seat][]unkai.Bucket{}
+		deleted := map[kv.Seat][]kv.Bucket{}
 		for _, n := range m.top.Nodes {
 			if deleted[n.Seat] = m.top.PendingDeletes(n.Seat); slices.Contains(deleted[n.Seat], 0) {
 				o := m.members[n.ID]

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // NamespaceTable maps each key to its quorums and settings.
@@ -17,10 +17,10 @@ type NamespaceTable struct {
 	// Namespaces are sorted by prefix. ModeEpoch is the last epoch in which a consistency mode
 	// change started or was committed.
 	Namespaces []Namespace `json:"namespaces,omitempty"`
-	ModeEpoch  unkai.Epoch `json:"regimes,omitempty"`
+	ModeEpoch  kv.Epoch    `json:"regimes,omitempty"`
 	// RouteFenceEpoch is the last epoch in which keys stopped being evictable or a node rejoined empty.
 	// It fences all buckets, so replicas reject a coordinator that has missed the change.
-	RouteFenceEpoch unkai.Epoch `json:"cache_epoch,omitempty"`
+	RouteFenceEpoch kv.Epoch `json:"cache_epoch,omitempty"`
 
 	lookup *namespaceLookup // Set by Seal
 }
@@ -291,8 +291,8 @@ func (t *NamespaceTable) ChangingNamespace() *Namespace {
 // KeyCount is the number of keys, including hints, that a member holds in the ChangingNamespace.
 // Epoch is the topology under which it counted them.
 type KeyCount struct {
-	Node  unkai.NodeID
-	Epoch unkai.Epoch
+	Node  kv.NodeID
+	Epoch kv.Epoch
 	Keys  int64
 }
 
@@ -390,9 +390,9 @@ func (t *NamespaceTable) QuorumOf(ns *Namespace) (r, w int) {
 
 func (v *View) checkNamespace(ns *Namespace) error {
 	switch {
-	case len(ns.Prefix) > unkai.MaxKeyLen:
+	case len(ns.Prefix) > kv.MaxKeyLen:
 		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d",
-			len(ns.Prefix), unkai.MaxKeyLen)
+			len(ns.Prefix), kv.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
 	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W):

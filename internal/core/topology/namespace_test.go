@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 )
 
@@ -19,8 +19,8 @@ func newNamespaceCluster(t *testing.T, nodes int) Topology {
 	t.Helper()
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	top = mustSeal(t)(top, nil)
-	var ids []unkai.NodeID
-	for id := unkai.NodeID(2); id <= unkai.NodeID(nodes); id++ {
+	var ids []kv.NodeID
+	for id := kv.NodeID(2); id <= kv.NodeID(nodes); id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 		ids = append(ids, id)
 	}
@@ -132,15 +132,15 @@ func TestModeOf(t *testing.T) {
 // majorities, and the default can become strong while it has no keys.
 func TestAllKeysAlwaysWritable(t *testing.T) {
 	top := mustSeal(t)(New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1}), nil)
-	for id := unkai.NodeID(2); id <= 4; id++ {
+	for id := kv.NodeID(2); id <= 4; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3, 4}}, nil, 1)))
+	top = runJob(t, mustSeal(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{2, 3, 4}}, nil, 1)))
 	decoded, err := Decode(top.Encode())
 	if err != nil || !decoded.IsEventual([]byte("x")) {
 		t.Fatalf("after a round trip: %v", err)
 	}
-	alone := func(id unkai.NodeID) bool { return id == 1 }
+	alone := func(id kv.NodeID) bool { return id == 1 }
 	checkKey := func(top *Topology, key string, eventual bool, r, w int) {
 		t.Helper()
 		gotR, gotW := top.KeyQuorum([]byte(key))
@@ -155,10 +155,10 @@ func TestAllKeysAlwaysWritable(t *testing.T) {
 	if h := top.Health(alone); h.CountUnavailable() != 0 || h.Reads.Nodes != 0 || len(h.CriticalNodes) != 1 {
 		t.Errorf("one node is enough: %+v", h)
 	}
-	if h := top.Health(func(unkai.NodeID) bool { return false }); h.CountUnavailable() != 16 || len(h.Recoveries) != 4 || h.Recoveries[0].Recovered != 16 {
+	if h := top.Health(func(kv.NodeID) bool { return false }); h.CountUnavailable() != 16 || len(h.Recoveries) != 4 || h.Recoveries[0].Recovered != 16 {
 		t.Errorf("no node is alive: %+v", h)
 	}
-	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []unkai.NodeID{2, 3, 4}}, nil)
+	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []kv.NodeID{2, 3, 4}}, nil)
 	if err != nil || p.Shortfall.Buckets != 0 || p.ToleranceBefore != 3 || p.ToleranceAfter != 0 {
 		t.Errorf("W is 1, and one is left: %+v, %v", p, err)
 	}
@@ -338,7 +338,7 @@ func TestInvalidNamespacesAreRejected(t *testing.T) {
 		r, w    int
 		wantErr string
 	}{
-		{strings.Repeat("x", unkai.MaxKeyLen+1), 1, 1, "the maximum key length is"},
+		{strings.Repeat("x", kv.MaxKeyLen+1), 1, 1, "the maximum key length is"},
 		{"my cart:", 1, 1, "must not contain spaces"},
 		{"cart:\n", 1, 1, "must not contain spaces"},
 		{"cart:", 0, 1, "from 1 to N"},
@@ -385,9 +385,9 @@ func TestInvalidNamespacesAreRejected(t *testing.T) {
 // A node that is detached while dead may hold the only copy of always-writable writes. It stays a
 // member without buckets until it returns or its data is given up.
 func TestDeadNodeStaysUntilHandoff(t *testing.T) {
-	detach := func(top Topology, giveUp bool, dead ...unkai.NodeID) Topology {
+	detach := func(top Topology, giveUp bool, dead ...kv.NodeID) Topology {
 		t.Helper()
-		top = mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}, GiveUpLost: giveUp}, nil, 1, dead...))
+		top = mustSeal(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []kv.NodeID{4}, GiveUpLost: giveUp}, nil, 1, dead...))
 		if top.CountMigrating() > 0 {
 			top = mustSeal(t)(top.afterMigrations(), nil)
 		}
@@ -416,7 +416,7 @@ func TestDeadNodeStaysUntilHandoff(t *testing.T) {
 	if _, ok := top.RemoveDrained(4); ok {
 		t.Error("the node was removed while dead")
 	}
-	if _, err := top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4); err == nil || !strings.Contains(err.Error(), "--disk-lost") {
+	if _, err := top.StartJob(Change{Kind: KindDetach, Nodes: []kv.NodeID{4}}, nil, 1, 4); err == nil || !strings.Contains(err.Error(), "--disk-lost") {
 		t.Errorf("detached again: %v", err)
 	}
 	if back, ok := top.RemoveDrained(); !ok || isMember(&back) {

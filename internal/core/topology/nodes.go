@@ -5,15 +5,15 @@ import (
 	"slices"
 	"sort"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // NodeTable lists the members and their seats.
 type NodeTable struct {
-	Nodes   []Node     `json:"nodes"` // Sorted by ID
-	MaxSeat unkai.Seat `json:"seats"` // The highest seat ever assigned
+	Nodes   []Node  `json:"nodes"` // Sorted by ID
+	MaxSeat kv.Seat `json:"seats"` // The highest seat ever assigned
 	// Removed lists the most recently removed nodes, which cannot rejoin with their old IDs.
-	Removed []unkai.NodeID `json:"removed,omitempty"`
+	Removed []kv.NodeID `json:"removed,omitempty"`
 }
 
 // maxRemoved limits NodeTable.Removed, which is stored and sent with every topology.
@@ -22,12 +22,12 @@ const maxRemoved = 64
 
 // Node is a cluster member in its current incarnation.
 type Node struct {
-	ID          unkai.NodeID      `json:"id"`
-	Incarnation unkai.Incarnation `json:"incarnation"`
-	Seat        unkai.Seat        `json:"seat"`
-	State       NodeState         `json:"state"`
-	Weight      int               `json:"weight"`
-	Zone        string            `json:"zone,omitempty"`
+	ID          kv.NodeID      `json:"id"`
+	Incarnation kv.Incarnation `json:"incarnation"`
+	Seat        kv.Seat        `json:"seat"`
+	State       NodeState      `json:"state"`
+	Weight      int            `json:"weight"`
+	Zone        string         `json:"zone,omitempty"`
 	// ManualAttach prevents the node from being attached automatically.
 	ManualAttach bool `json:"manual,omitempty"`
 }
@@ -66,7 +66,7 @@ func (s *NodeState) UnmarshalText(b []byte) error {
 }
 
 // Node returns the member with the given ID.
-func (t *NodeTable) Node(id unkai.NodeID) (Node, bool) {
+func (t *NodeTable) Node(id kv.NodeID) (Node, bool) {
 	// Every round calls this. slices.BinarySearchFunc would copy each Node that it compares.
 	i := sort.Search(len(t.Nodes), func(i int) bool { return t.Nodes[i].ID >= id })
 	if i == len(t.Nodes) || t.Nodes[i].ID != id {
@@ -76,8 +76,8 @@ func (t *NodeTable) Node(id unkai.NodeID) (Node, bool) {
 }
 
 // NodeIDs returns the IDs of all members in ascending order.
-func (t *NodeTable) NodeIDs() []unkai.NodeID {
-	out := make([]unkai.NodeID, len(t.Nodes))
+func (t *NodeTable) NodeIDs() []kv.NodeID {
+	out := make([]kv.NodeID, len(t.Nodes))
 	for i, n := range t.Nodes {
 		out[i] = n.ID
 	}
@@ -85,7 +85,7 @@ func (t *NodeTable) NodeIDs() []unkai.NodeID {
 }
 
 // NodeBySeat returns the node that currently has seat s. It returns false if the seat is retired.
-func (t *NodeTable) NodeBySeat(s unkai.Seat) (Node, bool) {
+func (t *NodeTable) NodeBySeat(s kv.Seat) (Node, bool) {
 	for _, n := range t.Nodes {
 		if n.Seat == s {
 			return n, true
@@ -95,14 +95,14 @@ func (t *NodeTable) NodeBySeat(s unkai.Seat) (Node, bool) {
 }
 
 // isRetired reports whether the node that had seat s was removed or has started a new incarnation.
-func (t *NodeTable) isRetired(s unkai.Seat) bool {
+func (t *NodeTable) isRetired(s kv.Seat) bool {
 	_, ok := t.NodeBySeat(s)
 	return !ok
 }
 
 // hasActiveSeat reports whether any of seats is not retired.
-func (t *NodeTable) hasActiveSeat(seats []unkai.Seat) bool {
-	return slices.ContainsFunc(seats, func(s unkai.Seat) bool { return !t.isRetired(s) })
+func (t *NodeTable) hasActiveSeat(seats []kv.Seat) bool {
+	return slices.ContainsFunc(seats, func(s kv.Seat) bool { return !t.isRetired(s) })
 }
 
 // AttachedNodes returns the nodes in state Attached.
@@ -117,7 +117,7 @@ func (t *NodeTable) AttachedNodes() []Node {
 }
 
 // ZoneOf returns the zone of a member, or "" if it has none or is not a member.
-func (t *NodeTable) ZoneOf(id unkai.NodeID) string {
+func (t *NodeTable) ZoneOf(id kv.NodeID) string {
 	n, _ := t.Node(id)
 	return n.Zone
 }

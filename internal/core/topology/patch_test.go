@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/test/testenv"
 )
@@ -15,7 +15,7 @@ import (
 func TestJoinDeltaIsSmall(t *testing.T) {
 	top := New(1, 1024, 3, 2, 2, Node{ID: 1 << 60, Weight: 1})
 	for i := range testenv.ByTier(64, 255) {
-		next, err := top.Join(Node{ID: unkai.NodeID(wire.Mix64(uint64(i)) >> 1), Weight: 1, Zone: "a"})
+		next, err := top.Join(Node{ID: kv.NodeID(wire.Mix64(uint64(i)) >> 1), Weight: 1, Zone: "a"})
 		if err == nil {
 			err = next.Seal()
 		}

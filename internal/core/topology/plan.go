@@ -6,30 +6,30 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // NodeLoad is a node's report of its storage use and connections. Only Node is set if the node did
 // not respond.
 type NodeLoad struct {
-	Node  unkai.NodeID `json:"-"`
-	Alive bool         `json:"-"`
-	Bytes int64        `json:"bytes"` // Logical size of keys and values
+	Node  kv.NodeID `json:"-"`
+	Alive bool      `json:"-"`
+	Bytes int64     `json:"bytes"` // Logical size of keys and values
 	// Used is the space that the store occupies and Limit is its maximum, or 0 if unknown. Full is
 	// true if the node can take no more data, regardless of Limit.
-	Used        int64          `json:"used"`
-	Limit       int64          `json:"limit"`
-	Full        bool           `json:"full,omitempty"`
-	Clients     int64          `json:"connections"`
-	Store       string         `json:"store"`          // "disk" or "memory"
-	Sync        string         `json:"sync,omitempty"` // Fsync policy of a disk store
-	Unreachable []unkai.NodeID `json:"away,omitempty"` // Nodes that this node cannot reach
+	Used        int64       `json:"used"`
+	Limit       int64       `json:"limit"`
+	Full        bool        `json:"full,omitempty"`
+	Clients     int64       `json:"connections"`
+	Store       string      `json:"store"`          // "disk" or "memory"
+	Sync        string      `json:"sync,omitempty"` // Fsync policy of a disk store
+	Unreachable []kv.NodeID `json:"away,omitempty"` // Nodes that this node cannot reach
 	// NoStore means that the node has lost its store and waits for other replicas to cover it.
 	NoStore bool `json:"no_store,omitempty"`
 }
 
 // EmptyNodes returns the nodes that wait without a store.
-func EmptyNodes(loads []NodeLoad) (ids []unkai.NodeID) {
+func EmptyNodes(loads []NodeLoad) (ids []kv.NodeID) {
 	for _, l := range loads {
 		if l.NoStore {
 			ids = append(ids, l.Node)
@@ -39,7 +39,7 @@ func EmptyNodes(loads []NodeLoad) (ids []unkai.NodeID) {
 }
 
 // UnreachableNodes returns the nodes that did not respond.
-func UnreachableNodes(loads []NodeLoad) (ids []unkai.NodeID) {
+func UnreachableNodes(loads []NodeLoad) (ids []kv.NodeID) {
 	for _, l := range loads {
 		if !l.Alive {
 			ids = append(ids, l.Node)
@@ -51,7 +51,7 @@ func UnreachableNodes(loads []NodeLoad) (ids []unkai.NodeID) {
 // Plan is the predicted effect of a Change (a dry run).
 type Plan struct {
 	Change
-	Epoch     unkai.Epoch   `json:"-"` // The topology that the plan is based on
+	Epoch     kv.Epoch      `json:"-"` // The topology that the plan is based on
 	Size      MigrationSize // Total data to migrate
 	Transfers []Transfer
 	Nodes     []NodeChange // Sorted by ID
@@ -72,7 +72,7 @@ type Plan struct {
 	ExpectedMillis int64
 	EstimateBasis  EstimateBasis
 	// NoSpace lists the nodes that lack the free space for the buckets they would receive.
-	NoSpace []unkai.NodeID
+	NoSpace []kv.NodeID
 
 	next Topology // The result of Apply, in which the migrations have started
 }
@@ -93,7 +93,7 @@ func (t *Topology) Plan(c Change, loads []NodeLoad) (Plan, error) {
 	}
 	size := t.EstimateBucketSizes(loads)
 	p := Plan{Change: c, Epoch: t.Epoch, next: next}
-	isDead := func(seat unkai.Seat) bool {
+	isDead := func(seat kv.Seat) bool {
 		n, ok := t.NodeBySeat(seat)
 		return !ok || slices.ContainsFunc(loads, func(l NodeLoad) bool { return l.Node == n.ID && !l.Alive })
 	}
@@ -132,7 +132,7 @@ type ZoneTolerance struct{ Before, During, After int }
 // their old sets and then from their new ones, so the tolerance is the minimum of both.
 func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 	dead := UnreachableNodes(loads)
-	alive := func(id unkai.NodeID) bool { return !slices.Contains(dead, id) }
+	alive := func(id kv.NodeID) bool { return !slices.Contains(dead, id) }
 	before := t.Health(alive)
 	during := p.next.Health(alive)
 	after := final.Health(alive)
@@ -149,7 +149,7 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 
 // countBlockedBuckets sets WaitingBuckets and BlockedBuckets. t is the topology before the change.
 // countSpareReplicas is negative for a set that lacks its read or write quorum.
-func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
+func (p *Plan) countBlockedBuckets(t *Topology, isDead func(kv.Seat) bool) {
 	for b := range t.ReplicaSets {
 		s := &p.next.ReplicaSets[b]
 		if p.next.countSpareReplicas(s.Replicas, isDead) >= 0 &&
@@ -188,7 +188,7 @@ type MigrationSize struct {
 	Bytes    int64 `json:"bytes"`
 }
 
-func (a *MigrationSize) addBucket(s *ReplicaSet, b unkai.Bucket, size func(unkai.Bucket) int64) {
+func (a *MigrationSize) addBucket(s *ReplicaSet, b kv.Bucket, size func(kv.Bucket) int64) {
 	added := len(subtractSeats(s.Joining, s.Replicas))
 	a.Buckets++
 	a.Replicas += added
@@ -210,22 +210,22 @@ func PickSender[M any](replicas []M, isUp func(M) bool) (sender M, ok bool) {
 // Transfer is the data that one node sends to another. From is 0 if no replica of the data is
 // alive.
 type Transfer struct {
-	From, To unkai.NodeID
+	From, To kv.NodeID
 	Size     MigrationSize
 }
 
 // planTransfers returns the transfers that the joining sets require, and their total size.
 func (p *Placement) planTransfers(
-	size func(unkai.Bucket) int64, isDead func(unkai.Seat) bool,
+	size func(kv.Bucket) int64, isDead func(kv.Seat) bool,
 ) (transfers []Transfer, total MigrationSize) {
 	for b := range p.ReplicaSets {
 		s := &p.ReplicaSets[b]
 		if len(s.Joining) == 0 {
 			continue
 		}
-		bucket := unkai.Bucket(b)
+		bucket := kv.Bucket(b)
 		total.addBucket(s, bucket, size)
-		seat, _ := PickSender(s.Replicas, func(s unkai.Seat) bool { return !isDead(s) })
+		seat, _ := PickSender(s.Replicas, func(s kv.Seat) bool { return !isDead(s) })
 		from, _ := p.NodeBySeat(seat)
 		for _, seat := range subtractSeats(s.Joining, s.Replicas) {
 			to, _ := p.NodeBySeat(seat)
@@ -275,7 +275,7 @@ func (t *JobTable) LastTransferRate() float64 {
 
 // estimateDuration returns the expected duration of the transfers in milliseconds, and its basis.
 func (t *JobTable) estimateDuration(transfers []Transfer) (int64, EstimateBasis) {
-	bytesBySender := map[unkai.NodeID]int64{} // Only the largest matters.
+	bytesBySender := map[kv.NodeID]int64{} // Only the largest matters.
 	total, maxBytes := int64(0), int64(0)
 	for _, f := range transfers {
 		bytesBySender[f.From] += f.Size.Bytes

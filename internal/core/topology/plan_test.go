@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -16,7 +16,7 @@ func TestPlanPredictsSenders(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 3).Draw(t, "n")
 		top := topology.New(1, 64, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1})
-		last := unkai.NodeID(1)
+		last := kv.NodeID(1)
 		for range rapid.IntRange(1, 6).Draw(t, "jobs") {
 			c := drawJobChange(t, &top, &last)
 			var loads []topology.NodeLoad
@@ -37,23 +37,23 @@ func TestPlanPredictsSenders(t *testing.T) {
 			if err := started.Seal(); err != nil {
 				t.Fatal(err)
 			}
-			sentBytes := map[[2]unkai.NodeID]int64{}
-			for b := range unkai.Bucket(started.Buckets) {
+			sentBytes := map[[2]kv.NodeID]int64{}
+			for b := range kv.Bucket(started.Buckets) {
 				r := started.Route(b)
 				if !r.Joining {
 					continue
 				}
 				current := r.Members[:r.Write.Current.Members.Count()]
-				sender, _ := topology.PickSender(current, func(id unkai.NodeID) bool { return id != 0 && !slices.Contains(dead, id) })
+				sender, _ := topology.PickSender(current, func(id kv.NodeID) bool { return id != 0 && !slices.Contains(dead, id) })
 				for _, to := range r.Members[len(current):] {
-					sentBytes[[2]unkai.NodeID{sender, to}] += size(b)
+					sentBytes[[2]kv.NodeID{sender, to}] += size(b)
 				}
 			}
 			if len(plan.Transfers) != len(sentBytes) {
 				t.Fatalf("got transfers %+v, want %v", plan.Transfers, sentBytes)
 			}
 			for _, f := range plan.Transfers {
-				if got, ok := sentBytes[[2]unkai.NodeID{f.From, f.To}]; !ok || got != f.Size.Bytes {
+				if got, ok := sentBytes[[2]kv.NodeID{f.From, f.To}]; !ok || got != f.Size.Bytes {
 					t.Fatalf("got transfer %+v, want one of %v", f, sentBytes)
 				}
 			}
@@ -66,7 +66,7 @@ func TestPlanPredictsSenders(t *testing.T) {
 // last measurable job. The job records it.
 func TestJobDurationEstimate(t *testing.T) {
 	const bucketBytes = 1 << 20
-	size := func(unkai.Bucket) int64 { return bucketBytes }
+	size := func(kv.Bucket) int64 { return bucketBytes }
 	loads := func(top topology.Topology) (out []topology.NodeLoad) {
 		for i, s := range top.BucketCounts() {
 			out = append(out, topology.NodeLoad{Node: top.Nodes[i].ID, Alive: true, Bytes: int64(s.Current) * bucketBytes})
@@ -88,7 +88,7 @@ func TestJobDurationEstimate(t *testing.T) {
 		if job.Job.ExpectedMillis != p.ExpectedMillis {
 			t.Errorf("the plan estimates %d ms, the job %d", p.ExpectedMillis, job.Job.ExpectedMillis)
 		}
-		maxBytes, bySender := int64(0), map[unkai.NodeID]int64{}
+		maxBytes, bySender := int64(0), map[kv.NodeID]int64{}
 		for _, f := range p.Transfers {
 			bySender[f.From] += f.Size.Bytes
 			maxBytes = max(maxBytes, bySender[f.From])
@@ -112,7 +112,7 @@ func TestJobDurationEstimate(t *testing.T) {
 		t.Error("a throttled job was used to estimate the rate")
 	}
 	top = unthrottled
-	tiny := mustFinishJob(t, mustStartJob(t, top, attachChange(13)), func(unkai.Bucket) int64 { return 10 })
+	tiny := mustFinishJob(t, mustStartJob(t, top, attachChange(13)), func(kv.Bucket) int64 { return 10 })
 	if tiny.LastTransferRate() != 0 {
 		t.Error("a tiny job was used to estimate the rate")
 	}
@@ -139,12 +139,12 @@ func TestJobDurationEstimate(t *testing.T) {
 
 func TestUnknownBucketSizeUsesPlanAverage(t *testing.T) {
 	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
-	job, err := top.StartJob(attachChange(13), func(unkai.Bucket) int64 { return 100 }, 1000)
+	job, err := top.StartJob(attachChange(13), func(kv.Bucket) int64 { return 100 }, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
 	wantBytes := 0
-	top = mustFinishJob(t, job, func(b unkai.Bucket) int64 {
+	top = mustFinishJob(t, job, func(b kv.Bucket) int64 {
 		if b%2 == 0 {
 			return -1
 		}
@@ -187,19 +187,19 @@ func TestPlanEstimatesStoreSize(t *testing.T) {
 	if s := p.Nodes[0]; s.IdealBefore != 16 || s.IdealAfter >= 16 || p.Nodes[2].IdealBefore != 0 {
 		t.Errorf("%+v %+v", s, p.Nodes[2])
 	}
-	if !slices.Equal(p.NoSpace, []unkai.NodeID{12}) {
+	if !slices.Equal(p.NoSpace, []kv.NodeID{12}) {
 		t.Errorf("NoSpace = %v, want node 12", p.NoSpace)
 	}
 	for _, test := range []struct {
 		bytes int64
 		limit int64
 		full  bool
-		want  []unkai.NodeID
+		want  []kv.NodeID
 	}{
 		{16 << 20, 0, false, nil}, // no limit is known
-		{16 << 20, 0, true, []unkai.NodeID{12}},
-		{16 << 20, 1 << 40, true, []unkai.NodeID{12}},
-		{0, 0, true, []unkai.NodeID{12}}, // Even empty buckets need space for later writes.
+		{16 << 20, 0, true, []kv.NodeID{12}},
+		{16 << 20, 1 << 40, true, []kv.NodeID{12}},
+		{0, 0, true, []kv.NodeID{12}}, // Even empty buckets need space for later writes.
 	} {
 		loads := []topology.NodeLoad{{Node: 10, Alive: true, Bytes: test.bytes, Full: true}, {Node: 11, Alive: true, Bytes: test.bytes}, {Node: 12, Alive: true, Limit: test.limit, Full: test.full}}
 		if p, err = top.Plan(attachChange(12), loads); err != nil || !slices.Equal(p.NoSpace, test.want) {
@@ -210,7 +210,7 @@ func TestPlanEstimatesStoreSize(t *testing.T) {
 
 // A plan reports zone fault tolerance and the nodes that zones make uneven.
 func TestPlanReportsZoneTolerance(t *testing.T) {
-	node := func(id unkai.NodeID, zone string) topology.Node { return topology.Node{ID: id, Weight: 1, Zone: zone} }
+	node := func(id kv.NodeID, zone string) topology.Node { return topology.Node{ID: id, Weight: 1, Zone: zone} }
 	top := topology.New(1, 64, 3, 2, 2, node(10, "a"))
 	for _, n := range []topology.Node{node(11, "b"), node(12, "c"), node(13, "a")} {
 		top = mustJoin(t, top, n)
@@ -222,10 +222,10 @@ func TestPlanReportsZoneTolerance(t *testing.T) {
 		name   string
 		change topology.Change
 		zones  topology.ZoneTolerance
-		uneven []unkai.NodeID
+		uneven []kv.NodeID
 	}{
-		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &zone}, topology.ZoneTolerance{Before: 1, During: 1, After: 1}, nil},
-		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &same}, topology.ZoneTolerance{Before: 1, During: 0, After: 1}, []unkai.NodeID{10, 11, 12, 13}},
+		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &zone}, topology.ZoneTolerance{Before: 1, During: 1, After: 1}, nil},
+		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &same}, topology.ZoneTolerance{Before: 1, During: 0, After: 1}, []kv.NodeID{10, 11, 12, 13}},
 		{"one zone less", detachChange(12), topology.ZoneTolerance{Before: 1, During: 0, After: 0}, nil},
 	} {
 		plan, err := top.Plan(c.change, loads)
@@ -277,7 +277,7 @@ func TestZoneNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	zone := "ab"
-	next, err := read.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{12}, Zone: &zone})
+	next, err := read.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{12}, Zone: &zone})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // planReplacement plans to replace node 3 with node 5. Each bucket holds 100 bytes.
-func planReplacement(t *testing.T, top *Topology, dead ...unkai.NodeID) Plan {
+func planReplacement(t *testing.T, top *Topology, dead ...kv.NodeID) Plan {
 	t.Helper()
 	top.Nodes[4].State = Recognised
 	var loads []NodeLoad
@@ -25,7 +25,7 @@ func planReplacement(t *testing.T, top *Topology, dead ...unkai.NodeID) Plan {
 
 // The first live replica sends a bucket. Under a throttle, the busiest sender determines the duration.
 func TestPlanListsTransfersBySender(t *testing.T) {
-	from := func(id unkai.NodeID, buckets int) Transfer {
+	from := func(id kv.NodeID, buckets int) Transfer {
 		return Transfer{From: id, To: 5, Size: MigrationSize{buckets, buckets, 100 * int64(buckets)}}
 	}
 	for _, test := range []struct {
@@ -42,7 +42,7 @@ func TestPlanListsTransfersBySender(t *testing.T) {
 		if !slices.Equal(p.Transfers, test.want) || p.ExpectedMillis != test.wantMillis {
 			t.Errorf("without %v: got %+v in %d ms", test.dead, p.Transfers, p.ExpectedMillis)
 		}
-		size := func(unkai.Bucket) int64 { return 100 }
+		size := func(kv.Bucket) int64 { return 100 }
 		if j := must(t)(top.StartJob(p.Change, size, 1, test.dead...)).Job; j.ExpectedMillis != test.wantMillis {
 			t.Errorf("without %v: the job expects %d ms, want %d", test.dead, j.ExpectedMillis, test.wantMillis)
 		}
@@ -56,7 +56,7 @@ func TestPlanListsTransfersBySender(t *testing.T) {
 func TestPlanCountsWaitingAndBlockedBuckets(t *testing.T) {
 	for _, test := range []struct {
 		set              string
-		dead             unkai.NodeID
+		dead             kv.NodeID
 		waiting, blocked int
 	}{
 		{"123", 3, 0, 0},

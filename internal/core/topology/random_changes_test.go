@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -15,9 +15,9 @@ import (
 type randomCluster struct {
 	*rapid.T
 	top    Topology
-	lastID unkai.NodeID
+	lastID kv.NodeID
 	// copies lists, by bucket, the seats that were in its set and have not deleted their copy.
-	copies []map[unkai.Seat]bool
+	copies []map[kv.Seat]bool
 	// lagging is the topology of a node that misses some changes.
 	lagging *Topology
 	// noDataLost is true if no data was lost before or during the current job.
@@ -39,14 +39,14 @@ func checkRandomChanges(t *rapid.T) {
 	w := rapid.IntRange(n/2+1, n).Draw(t, "w")
 	h := &randomCluster{T: t, top: New(1, 16, n, rapid.IntRange(n-w+1, n).Draw(t, "r"), w, Node{ID: 1, Weight: 1}), lastID: 1, noDataLost: true, frequentLoss: rapid.Bool().Draw(t, "bad")}
 	for range h.top.Buckets {
-		h.copies = append(h.copies, map[unkai.Seat]bool{1: true})
+		h.copies = append(h.copies, map[kv.Seat]bool{1: true})
 	}
 	h.applyAndCheck(h.top)
 	h.applyIfOK(h.top.RaiseFeatureLevel(MaxFeatureLevel))
 	for range rapid.IntRange(1, 4).Draw(t, "more") {
 		h.joinNode()
 	}
-	h.startJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}})
+	h.startJob(Change{Kind: KindAttach, Nodes: []kv.NodeID{2}})
 	h.quiesce()
 	for range rapid.IntRange(1, 60).Draw(t, "steps") {
 		h.step()
@@ -57,22 +57,22 @@ func checkRandomChanges(t *rapid.T) {
 // drawChance returns true about once in p+1 calls.
 func (h *randomCluster) drawChance(p int) bool { return rapid.IntRange(0, p).Draw(h.T, "some") == 0 }
 
-func (h *randomCluster) drawNode() unkai.NodeID {
+func (h *randomCluster) drawNode() kv.NodeID {
 	return rapid.SampledFrom(h.top.Nodes).Draw(h.T, "node").ID
 }
 
 // drawNodes usually picks two nodes, so that a bucket can get more than one new replica.
-func (h *randomCluster) drawNodes() []unkai.NodeID {
+func (h *randomCluster) drawNodes() []kv.NodeID {
 	a, b := h.drawNode(), h.drawNode()
 	if a == b {
-		return []unkai.NodeID{a}
+		return []kv.NodeID{a}
 	}
-	return []unkai.NodeID{a, b}
+	return []kv.NodeID{a, b}
 }
 
 // drawVictim picks a node to lose its data. With frequentLoss it prefers a source of a queued
 // bucket, so that buckets lose their quorums one by one.
-func (h *randomCluster) drawVictim() unkai.NodeID {
+func (h *randomCluster) drawVictim() kv.NodeID {
 	for b := range h.top.ReplicaSets {
 		s := &h.top.ReplicaSets[b]
 		from := slices.DeleteFunc(subtractSeats(s.Replicas, s.Queued), h.top.isRetired)
@@ -92,7 +92,7 @@ func (h *randomCluster) joinNode() {
 
 func (h *randomCluster) startJob(c Change) {
 	before := h.top
-	var dead []unkai.NodeID
+	var dead []kv.NodeID
 	if c.GiveUpLost = (c.Kind == KindDetach || c.Kind == KindRebalance) && h.drawChance(3); c.GiveUpLost {
 		dead = c.Nodes
 	}
@@ -106,7 +106,7 @@ func (h *randomCluster) startJob(c Change) {
 	}
 }
 
-func (h *randomCluster) bucketSize(b unkai.Bucket) int64 { return 100 + int64(b) }
+func (h *randomCluster) bucketSize(b kv.Bucket) int64 { return 100 + int64(b) }
 
 // step applies one random event.
 func (h *randomCluster) step() {
@@ -125,9 +125,9 @@ func (h *randomCluster) step() {
 	case 2:
 		h.startJob(Change{Kind: KindDetach, Nodes: h.drawNodes()})
 	case 3:
-		h.startJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{h.drawNode(), h.drawNode()}})
+		h.startJob(Change{Kind: KindReplace, Nodes: []kv.NodeID{h.drawNode(), h.drawNode()}})
 	case 4:
-		h.startJob(Change{Kind: KindWeigh, Nodes: []unkai.NodeID{h.drawNode()}, Weight: rapid.IntRange(1, 3).Draw(h.T, "weight")})
+		h.startJob(Change{Kind: KindWeigh, Nodes: []kv.NodeID{h.drawNode()}, Weight: rapid.IntRange(1, 3).Draw(h.T, "weight")})
 	case 5:
 		if h.drawChance(1) {
 			h.startJob(Change{Kind: KindRebalance})
@@ -136,7 +136,7 @@ func (h *randomCluster) step() {
 		}
 	case 6:
 		if h.frequentLoss || h.drawChance(2) {
-			lost := []unkai.NodeID{h.drawVictim()}
+			lost := []kv.NodeID{h.drawVictim()}
 			if h.drawChance(2) { // Several nodes lose their data at once.
 				lost = h.drawNodes()
 			}
@@ -166,7 +166,7 @@ func (h *randomCluster) step() {
 		var list []EpochRenewal
 		for b := range top.ReplicaSets {
 			if h.drawChance(5) {
-				list = append(list, EpochRenewal{unkai.Bucket(b), top.Route(unkai.Bucket(b)).Epoch})
+				list = append(list, EpochRenewal{kv.Bucket(b), top.Route(kv.Bucket(b)).Epoch})
 			}
 		}
 		if next, ok := top.RenewEpochs(list); ok {
@@ -177,7 +177,7 @@ func (h *randomCluster) step() {
 	case 13:
 		h.advanceJob()
 	default:
-		var dead []unkai.NodeID
+		var dead []kv.NodeID
 		for _, n := range top.Nodes {
 			if h.drawChance(3) {
 				dead = append(dead, n.ID)
@@ -214,13 +214,13 @@ func (h *randomCluster) applyIfOK(next Topology, err error) {
 
 // advanceMigrations does the leader's work on migrating and queued buckets while some nodes are
 // dead.
-func (h *randomCluster) advanceMigrations(isReady func() bool, limit int, dead ...unkai.NodeID) {
-	var seats []unkai.Seat
+func (h *randomCluster) advanceMigrations(isReady func() bool, limit int, dead ...kv.NodeID) {
+	var seats []kv.Seat
 	for _, n := range h.top.Nodes {
 		seats = append(seats, n.Seat)
 	}
-	var copied, released []unkai.Bucket
-	for b := range unkai.Bucket(h.top.Buckets) {
+	var copied, released []kv.Bucket
+	for b := range kv.Bucket(h.top.Buckets) {
 		if h.top.IsCopied(b, seats) && h.top.CanJoiningSetServe(b, seats) && isReady() {
 			copied = append(copied, b)
 		}
@@ -245,8 +245,8 @@ func (h *randomCluster) advanceMigrations(isReady func() bool, limit int, dead .
 // canFinishMigration reports whether a migration can finish without the dead nodes. The live
 // current replicas must hold all accepted writes, and the joining set needs its quorums and all new
 // replicas.
-func (h *randomCluster) canFinishMigration(s *ReplicaSet, dead []unkai.NodeID) bool {
-	countUp := func(set []unkai.Seat) (n int) {
+func (h *randomCluster) canFinishMigration(s *ReplicaSet, dead []kv.NodeID) bool {
+	countUp := func(set []kv.Seat) (n int) {
 		for _, seat := range set {
 			if m, ok := h.top.NodeBySeat(seat); ok && !slices.Contains(dead, m.ID) {
 				n++
@@ -261,7 +261,7 @@ func (h *randomCluster) canFinishMigration(s *ReplicaSet, dead []unkai.NodeID) b
 }
 
 // countStuck counts the migrations that the dead nodes block. They do not count toward the limit.
-func (h *randomCluster) countStuck(top *Topology, dead []unkai.NodeID) (n int) {
+func (h *randomCluster) countStuck(top *Topology, dead []kv.NodeID) (n int) {
 	for b := range top.ReplicaSets {
 		if s := &top.ReplicaSets[b]; isJoining(s) && !h.canFinishMigration(s, dead) {
 			n++
@@ -271,7 +271,7 @@ func (h *randomCluster) countStuck(top *Topology, dead []unkai.NodeID) (n int) {
 }
 
 func (h *randomCluster) confirmDeletes(isReady func() bool) {
-	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleted := map[kv.Seat][]kv.Bucket{}
 	for _, n := range h.top.Nodes {
 		for _, b := range h.top.PendingDeletes(n.Seat) {
 			if isReady() {
@@ -397,10 +397,10 @@ func (h *randomCluster) checkBucket(before *Topology, b int) error {
 			return errors.New("an old copy is missing from PendingDelete")
 		}
 	}
-	r := top.Route(unkai.Bucket(b))
+	r := top.Route(kv.Bucket(b))
 	same := hasSameMembers(prev.Replicas, cur.Replicas) && slices.Equal(prev.Joining, cur.Joining) && slices.Equal(prev.Leaving, cur.Leaving)
 	switch {
-	case before.routes != nil && r.Epoch < before.Route(unkai.Bucket(b)).Epoch:
+	case before.routes != nil && r.Epoch < before.Route(kv.Bucket(b)).Epoch:
 		return errors.New("route epoch decreased")
 	case cur.Epoch < prev.Epoch || !same && cur.Epoch != top.Epoch:
 		return errors.New("replica set changed without a new epoch")
@@ -414,7 +414,7 @@ func (h *randomCluster) checkBucket(before *Topology, b int) error {
 		return errors.New("started migrating after losing its quorum")
 	case len(cur.Queued) > 0 && (r.Migrating || len(r.Members) != len(cur.Replicas)):
 		return errors.New("both queued and migrating")
-	case len(cur.Joining) > 0 && len(prev.Joining) == 0 && slices.ContainsFunc(cur.Joining, func(s unkai.Seat) bool { return slices.Contains(cur.PendingDelete, s) }):
+	case len(cur.Joining) > 0 && len(prev.Joining) == 0 && slices.ContainsFunc(cur.Joining, func(s kv.Seat) bool { return slices.Contains(cur.PendingDelete, s) }):
 		return errors.New("migration target has a pending delete")
 	}
 	return nil

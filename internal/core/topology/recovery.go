@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Recovery describes the cluster's last recovery, in which the surviving nodes replaced the
@@ -27,14 +27,14 @@ type Recovery struct {
 	PublicID uint64 `json:"public_id,omitempty"`
 	// Awaited are the members whose snapshots were not started in time for a restore. They can
 	// return only through another recovery.
-	Awaited []unkai.Seat `json:"awaited,omitempty"`
+	Awaited []kv.Seat `json:"awaited,omitempty"`
 	// SnapshotAt, in Unix milliseconds, and SnapshotEpoch describe the newest merged snapshot.
-	SnapshotAt    int64       `json:"snapshot_at,omitempty"`
-	SnapshotEpoch unkai.Epoch `json:"snapshot_epoch,omitempty"`
+	SnapshotAt    int64    `json:"snapshot_at,omitempty"`
+	SnapshotEpoch kv.Epoch `json:"snapshot_epoch,omitempty"`
 	// CAS replaces the CAS unique of every strong item from before CASEpoch. A lost write may have
 	// replaced such an item, so a unique that a client still holds must not match.
-	CAS      uint64      `json:"cas,omitempty"`
-	CASEpoch unkai.Epoch `json:"cas_epoch,omitempty"`
+	CAS      uint64   `json:"cas,omitempty"`
+	CASEpoch kv.Epoch `json:"cas_epoch,omitempty"`
 	// CASIsReversible means that the replacement is CAS minus the original counter. A touch stores the
 	// replacement, and the merge of a backup still needs that counter.
 	CASIsReversible bool `json:"cas_reversible,omitempty"`
@@ -43,8 +43,8 @@ type Recovery struct {
 // replaceCAS returns the CAS unique that clients see in place of one from before CASEpoch. A replacement
 // has seat 0, which no proposer has, so it never equals the unique of a write.
 func (r *Recovery) replaceCAS(original uint64) uint64 {
-	if b := unkai.Ballot(original); r.CASIsReversible && b.Seat() != 0 && original < r.CAS {
-		return r.CAS - uint64(unkai.MakeBallot(b.Counter(), 0))
+	if b := kv.Ballot(original); r.CASIsReversible && b.Seat() != 0 && original < r.CAS {
+		return r.CAS - uint64(kv.MakeBallot(b.Counter(), 0))
 	}
 	return r.CAS
 }
@@ -54,7 +54,7 @@ func (r *Recovery) IsReplacement(visible uint64) bool {
 	if visible == 0 {
 		return false
 	}
-	isReversible := r.CASIsReversible && visible < r.CAS && unkai.Ballot(visible).Seat() == 0
+	isReversible := r.CASIsReversible && visible < r.CAS && kv.Ballot(visible).Seat() == 0
 	return visible == r.CAS || isReversible
 }
 
@@ -64,7 +64,7 @@ func (r *Recovery) RevertCAS(visible uint64) uint64 {
 	if !r.IsReplacement(visible) || visible == r.CAS {
 		return visible
 	}
-	return uint64(unkai.MakeBallot(unkai.Ballot(r.CAS-visible).Counter(), 1))
+	return uint64(kv.MakeBallot(kv.Ballot(r.CAS-visible).Counter(), 1))
 }
 
 // HandshakeID returns the ID that two nodes must share in order to connect.
@@ -78,13 +78,13 @@ func (v *View) PublicID() uint64 { return cmp.Or(v.Recovery.PublicID, v.ClusterI
 func (v *View) RestoreID() uint64 { return ^v.PublicID() }
 
 // IsAwaited reports whether the cluster was restored without the snapshot of node id.
-func (v *View) IsAwaited(id unkai.NodeID) bool {
+func (v *View) IsAwaited(id kv.NodeID) bool {
 	n, ok := v.Node(id)
 	return ok && slices.Contains(v.Recovery.Awaited, n.Seat)
 }
 
 // VisibleCAS returns the CAS unique that clients see for a strong item that was accepted in epoch e.
-func (v *View) VisibleCAS(e unkai.Epoch, stored uint64) uint64 {
+func (v *View) VisibleCAS(e kv.Epoch, stored uint64) uint64 {
 	if e < v.Recovery.CASEpoch && stored != 0 {
 		return v.Recovery.replaceCAS(stored)
 	}
@@ -95,11 +95,11 @@ func (v *View) VisibleCAS(e unkai.Epoch, stored uint64) uint64 {
 type Survival struct {
 	Recovery Recovery
 	// Survivors take part in the recovery. Other members are removed, unless they are awaited.
-	Survivors []unkai.NodeID
+	Survivors []kv.NodeID
 	// Replicas lists the new replicas of each bucket. Holders lists the survivors that have records
 	// of it.
-	Replicas, Holders [][]unkai.NodeID
-	Suspect, Lost     []unkai.Bucket // Suspect buckets may lack acknowledged writes; lost ones restart empty
+	Replicas, Holders [][]kv.NodeID
+	Suspect, Lost     []kv.Bucket // Suspect buckets may lack acknowledged writes; lost ones restart empty
 	// Counter exceeds every ballot counter that the cluster is known to have used.
 	Counter uint64
 	Now     int64
@@ -113,7 +113,7 @@ const (
 )
 
 // MayFollowRecovery reports whether an epoch is high enough to follow a recovery.
-func MayFollowRecovery(e unkai.Epoch) bool { return e > epochGap }
+func MayFollowRecovery(e kv.Epoch) bool { return e > epochGap }
 
 // Recover returns the sealed topology in which the survivors continue. Their copies of each bucket
 // must be identical before any node uses it.
@@ -131,7 +131,7 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 	if len(s.Suspect) > 0 {
 		next.Recovery.CASEpoch = next.Epoch
 		next.Recovery.CASIsReversible = t.FeatureLevel() >= backupMergeLevel
-		next.Recovery.CAS = uint64(unkai.MakeBallot(s.Counter, 0)) // No proposer has seat 0.
+		next.Recovery.CAS = uint64(kv.MakeBallot(s.Counter, 0)) // No proposer has seat 0.
 	}
 	if next.Job != nil {
 		next.Job.Outcome = JobCancelled
@@ -158,7 +158,7 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 }
 
 // keepSurvivors gives the survivors new seats and removes the lost nodes. It returns the awaited ones.
-func (t *NodeTable) keepSurvivors(survivors []unkai.NodeID, awaitedSeats []unkai.Seat) (awaited []unkai.NodeID) {
+func (t *NodeTable) keepSurvivors(survivors []kv.NodeID, awaitedSeats []kv.Seat) (awaited []kv.NodeID) {
 	t.MaxSeat += min(maxSeatGap, (math.MaxUint16-t.MaxSeat)/16) // The gap shrinks as the seats run out.
 	var members []Node
 	for _, n := range t.Nodes {
@@ -183,7 +183,7 @@ func (t *NodeTable) keepSurvivors(survivors []unkai.NodeID, awaitedSeats []unkai
 	return awaited
 }
 
-func (t *NodeTable) seatsOf(ids []unkai.NodeID) (out []unkai.Seat) {
+func (t *NodeTable) seatsOf(ids []kv.NodeID) (out []kv.Seat) {
 	for _, id := range ids {
 		if n, ok := t.Node(id); ok {
 			out = append(out, n.Seat)

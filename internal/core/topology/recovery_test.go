@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -19,7 +19,7 @@ func TestRenewEpochs(t *testing.T) {
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	for b := range unkai.Bucket(top.Buckets) {
+	for b := range kv.Bucket(top.Buckets) {
 		old, renewed := top.Route(b), next.Route(b)
 		if !slices.Equal(old.Members, renewed.Members) || (renewed.Epoch != old.Epoch) != (b == 3) {
 			t.Errorf("bucket %d: %v in epoch %d, and then %v in %d", b, old.Members, old.Epoch, renewed.Members, renewed.Epoch)
@@ -44,7 +44,7 @@ func TestRenewEpochsSkipsSwitchedBuckets(t *testing.T) {
 	top = top.AdvanceMigrations(allBuckets(top), nil, 0, nil)
 	for b := range top.ReplicaSets {
 		if len(top.ReplicaSets[b].Leaving) > 0 {
-			if _, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: unkai.Bucket(b), Epoch: top.ReplicaSets[b].Epoch}}); ok {
+			if _, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: kv.Bucket(b), Epoch: top.ReplicaSets[b].Epoch}}); ok {
 				t.Fatalf("switched bucket %d was renewed", b)
 			}
 			return
@@ -60,14 +60,14 @@ func TestRenewEpochsDefersMigration(t *testing.T) {
 	top = mustStartJob(t, mustJoin(t, top, topology.Node{ID: 13, Weight: 1}), attachChange(13))
 	planned := top.Job.Planned
 	top = top.AdvanceMigrations(nil, nil, 1, nil)
-	joining := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
-	queued := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Queued) > 0 }))
+	joining := kv.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	queued := kv.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Queued) > 0 }))
 	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: joining, Epoch: top.ReplicaSets[joining].Epoch}, {Bucket: queued, Epoch: top.ReplicaSets[queued].Epoch}})
 	if !ok {
 		t.Fatal("the buckets were not renewed")
 	}
 	n13, _ := next.Node(13)
-	if s := next.ReplicaSets[joining]; s.Epoch != next.Epoch || len(s.Joining)+len(s.Queued) > 0 || !slices.Equal(s.PendingDelete, []unkai.Seat{n13.Seat}) || !slices.Equal(s.Replicas, top.ReplicaSets[joining].Replicas) {
+	if s := next.ReplicaSets[joining]; s.Epoch != next.Epoch || len(s.Joining)+len(s.Queued) > 0 || !slices.Equal(s.PendingDelete, []kv.Seat{n13.Seat}) || !slices.Equal(s.Replicas, top.ReplicaSets[joining].Replicas) {
 		t.Errorf("%+v", s)
 	}
 	if s := next.ReplicaSets[queued]; s.Epoch != next.Epoch || len(s.Queued) == 0 {
@@ -88,17 +88,17 @@ func TestRecoverRestoresReplicasAndRecordsLoss(t *testing.T) {
 	const suspect, lost, exact = 0, 1, 2
 	const backupMergeLevel = 7
 	for _, level := range []int{backupMergeLevel - 1, backupMergeLevel} {
-		for _, replicas := range [][]unkai.NodeID{{2}, {2, 3}} {
+		for _, replicas := range [][]kv.NodeID{{2}, {2, 3}} {
 			for _, awaitsOthers := range []bool{false, true} {
 				top := growCluster(t, newSingleNode(t, 3, 2, 2), 2, 3, 4)
 				top.RaisedLevel = level
 				s := topology.Survival{
-					Survivors: []unkai.NodeID{2, 3}, Suspect: []unkai.Bucket{suspect}, Lost: []unkai.Bucket{lost},
-					Replicas: slices.Repeat([][]unkai.NodeID{replicas}, top.Buckets), Counter: 1,
+					Survivors: []kv.NodeID{2, 3}, Suspect: []kv.Bucket{suspect}, Lost: []kv.Bucket{lost},
+					Replicas: slices.Repeat([][]kv.NodeID{replicas}, top.Buckets), Counter: 1,
 				}
 				s.Holders = s.Replicas
 				if late, _ := top.Node(4); awaitsOthers {
-					s.Recovery.Awaited = []unkai.Seat{late.Seat}
+					s.Recovery.Awaited = []kv.Seat{late.Seat}
 				}
 				next, err := top.Recover(s)
 				if err != nil {
@@ -107,7 +107,7 @@ func TestRecoverRestoresReplicasAndRecordsLoss(t *testing.T) {
 				if needsJob := len(replicas) < len(s.Survivors) && !awaitsOthers; (next.Job != nil) != needsJob {
 					t.Errorf("replicas %v, awaits others: %t: got the job %+v", replicas, awaitsOthers, next.Job)
 				}
-				for b := range unkai.Bucket(exact + 1) {
+				for b := range kv.Bucket(exact + 1) {
 					want := b != exact && level >= backupMergeLevel
 					loss := &next.DataLoss
 					if loss.RecordsDeletes(b) != want || loss.Precedes(b, next.Epoch) != want ||

@@ -3,7 +3,7 @@ package topology
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // IsRebuilding reports whether a queued or running migration restores a missing replica of any
@@ -11,7 +11,7 @@ import (
 //
 // Such a copy is paced with a weaker latency goal, because a second failure could make keys unavailable;
 // see docs/decisions/replication.md#pacing.
-func (t *Topology) IsRebuilding(isUp func(unkai.NodeID) bool) bool {
+func (t *Topology) IsRebuilding(isUp func(kv.NodeID) bool) bool {
 	isDown := t.seatIsDownFunc(isUp)
 	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return t.restoresReplica(&s, isDown) })
 }
@@ -19,11 +19,11 @@ func (t *Topology) IsRebuilding(isUp func(unkai.NodeID) bool) bool {
 // IsRebuildingBucket reports whether a queued or running migration restores a missing replica of
 // bucket b: the bucket will have more live replicas afterwards than it has now. Replicas that only a
 // higher replication factor requires do not count as missing.
-func (t *Topology) IsRebuildingBucket(b unkai.Bucket, isUp func(unkai.NodeID) bool) bool {
+func (t *Topology) IsRebuildingBucket(b kv.Bucket, isUp func(kv.NodeID) bool) bool {
 	return t.restoresReplica(&t.ReplicaSets[b], t.seatIsDownFunc(isUp))
 }
 
-func (t *JobTable) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) bool {
+func (t *JobTable) restoresReplica(s *ReplicaSet, isDown func(kv.Seat) bool) bool {
 	after := max(countAlive(s.Joining, isDown), countAlive(s.Queued, isDown))
 	if j := t.Job; j != nil && j.PrevReplicas > 0 {
 		after = min(after, j.PrevReplicas)
@@ -32,10 +32,10 @@ func (t *JobTable) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) 
 }
 
 // seatIsDownFunc returns a function that reports whether a seat is retired or its node is down.
-func (t *NodeTable) seatIsDownFunc(isUp func(unkai.NodeID) bool) func(unkai.Seat) bool {
+func (t *NodeTable) seatIsDownFunc(isUp func(kv.NodeID) bool) func(kv.Seat) bool {
 	up := make([]bool, t.seatTableLen())
 	for i := range t.Nodes {
 		up[t.Nodes[i].Seat] = isUp(t.Nodes[i].ID)
 	}
-	return func(seat unkai.Seat) bool { return !up[seat] }
+	return func(seat kv.Seat) bool { return !up[seat] }
 }

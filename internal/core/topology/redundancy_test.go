@@ -3,23 +3,23 @@ package topology_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // Only a job that gives a bucket more live replicas than it has is a rebuild.
 func TestIsRebuilding(t *testing.T) {
-	detach := topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}
+	detach := topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{4}}
 	for _, c := range []struct {
 		name     string
 		change   topology.Change
-		down     unkai.NodeID
+		down     kv.NodeID
 		diskLost bool // of node 4
 		want     bool
 	}{
 		{name: "detach a live node", change: detach},
 		{name: "detach a dead node", change: detach, down: 4, want: true},
-		{name: "refill a new incarnation", change: topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, diskLost: true, want: true},
+		{name: "refill a new incarnation", change: topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{4}}, diskLost: true, want: true},
 		{name: "raise the replication factor", change: topology.Change{Kind: topology.KindReplicas, Replicas: 4}},
 	} {
 		top := growCluster(t, newSingleNode(t, 3, 2, 2), 2, 3, 4)
@@ -30,7 +30,7 @@ func TestIsRebuilding(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		isUp := func(id unkai.NodeID) bool { return id != c.down }
+		isUp := func(id kv.NodeID) bool { return id != c.down }
 		if top.IsRebuilding(isUp) {
 			t.Errorf("%s: rebuilding before the job has started", c.name)
 		}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 )
@@ -21,13 +21,13 @@ type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
 	// to other buckets does not disturb this one. A stored topology can have retired a seat without
 	// raising it. A node must therefore also check that it is one of the Members.
-	Epoch unkai.Epoch
+	Epoch kv.Epoch
 	// ChangedEpoch is the bucket's ReplicaSet.Epoch, which a flush does not raise. During a migration, only values
 	// accepted before it can be chosen without the other set.
-	ChangedEpoch unkai.Epoch
+	ChangedEpoch kv.Epoch
 	// Members lists the current replicas in order, followed by the nodes that are only in the
 	// joining or leaving set. A retired seat appears as 0.
-	Members []unkai.NodeID
+	Members []kv.NodeID
 	// Read, Prepare and Write are the quorum rules for reads, Paxos phase 1 and Paxos phase 2.
 	// Read does not decide whether a read may return a value. IsChosen does, with the rule Write.
 	Read, Prepare, Write quorum.Rule
@@ -37,17 +37,17 @@ type Route struct {
 }
 
 // Route returns the route of bucket b. The topology must be sealed.
-func (v *View) Route(b unkai.Bucket) *Route { return v.routes[b] }
+func (v *View) Route(b kv.Bucket) *Route { return v.routes[b] }
 
 // CurrentReplicas returns the members that serve reads.
-func (r *Route) CurrentReplicas() []unkai.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
+func (r *Route) CurrentReplicas() []kv.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
 
 // IsChosen reports whether a value accepted in epoch e is certainly chosen, given the members that
 // hold exactly its ballot.
 //
 // A value accepted before the set last changed is copied to the other set before that set serves
 // reads. A value accepted later must already be on a quorum of both sets.
-func (r *Route) IsChosen(e unkai.Epoch, matching quorum.Mask) bool {
+func (r *Route) IsChosen(e kv.Epoch, matching quorum.Mask) bool {
 	rule := r.Write
 	if e < r.ChangedEpoch {
 		rule.Joining = quorum.Group{}
@@ -92,8 +92,8 @@ func (t *Topology) Seal() error {
 // sealState holds the results and inputs of Seal, so that the next topology can be sealed
 // incrementally.
 type sealState struct {
-	epoch, minRouteEpoch unkai.Epoch
-	maxSeat              unkai.Seat
+	epoch, minRouteEpoch kv.Epoch
+	maxSeat              kv.Seat
 	n, r, w              int
 	nodes                []Node
 	sets                 []ReplicaSet
@@ -104,7 +104,7 @@ type sealState struct {
 
 // sealFrom seals a topology whose replica sets differ from those of prev only in the changed buckets. If prev is
 // nil, it processes all buckets.
-func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket) error {
+func (t *Topology) sealFrom(head []byte, prev *sealState, changed []kv.Bucket) error {
 	err := t.validate()
 	if err == nil {
 		err = t.validateSets(prev, changed)
@@ -135,8 +135,8 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 
 // buildRoutes sets p.routes and returns the digest of all replica sets. Buckets with equal sets
 // share one Route, and unchanged buckets share theirs with prev.
-func (p *Placement) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest uint64) {
-	r := routeBuilder{Placement: p, nodes: make([]unkai.NodeID, p.seatTableLen()), bucketByHash: map[uint64]int{}}
+func (p *Placement) buildRoutes(prev *sealState, changed []kv.Bucket) (digest uint64) {
+	r := routeBuilder{Placement: p, nodes: make([]kv.NodeID, p.seatTableLen()), bucketByHash: map[uint64]int{}}
 	for _, n := range p.Nodes {
 		r.nodes[n.Seat] = n.ID
 	}
@@ -162,13 +162,13 @@ func (p *Placement) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest
 // Such changes include a flush and a change of consistency mode. RouteFenceEpoch rises when keys stop being
 // evictable or a node rejoins empty. Replicas then reject a coordinator that has missed the change, and so might
 // evict those keys or treat that node as a replica.
-func (v *View) minRouteEpoch() unkai.Epoch {
+func (v *View) minRouteEpoch() kv.Epoch {
 	return max(v.LastFlushEpoch(), v.ModeEpoch, v.RouteFenceEpoch)
 }
 
 // PlacementEpoch returns the epoch of a bucket's route as if there had been no flushes. Callers compare it
 // across topologies to detect a change of replicas during an operation that a flush need not interrupt.
-func (v *View) PlacementEpoch(b unkai.Bucket) unkai.Epoch {
+func (v *View) PlacementEpoch(b kv.Bucket) kv.Epoch {
 	return max(v.routes[b].ChangedEpoch, v.ModeEpoch, v.RouteFenceEpoch)
 }
 
@@ -181,7 +181,7 @@ func (p *Placement) canReuseRoutes(prev *sealState) bool {
 // routeBuilder computes routes, and gives buckets with equal replica sets the same Route.
 type routeBuilder struct {
 	*Placement
-	nodes        []unkai.NodeID // By seat
+	nodes        []kv.NodeID    // By seat
 	bucketByHash map[uint64]int // The first bucket seen for each replica set hash
 }
 
@@ -220,7 +220,7 @@ func (r *routeBuilder) newRoute(s *ReplicaSet) *Route {
 		}
 		joining = joining.With(pos)
 	}
-	out.Members = make([]unkai.NodeID, len(seats))
+	out.Members = make([]kv.NodeID, len(seats))
 	for i, seat := range seats {
 		out.Members[i] = r.nodes[seat]
 	}

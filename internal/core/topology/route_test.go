@@ -3,7 +3,7 @@ package topology_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 )
@@ -13,7 +13,7 @@ import (
 func TestPrepareQuorumOverlapsJoiningSet(t *testing.T) {
 	for _, n := range []struct{ n, r, w int }{{3, 2, 2}, {3, 1, 3}, {5, 3, 3}} {
 		top := topology.New(7, 16, n.n, n.r, n.w, topology.Node{ID: 1, Weight: 1})
-		for id := unkai.NodeID(2); id <= 6; id++ {
+		for id := kv.NodeID(2); id <= 6; id++ {
 			joined, err := top.Join(topology.Node{ID: id, Weight: 1})
 			if err != nil {
 				t.Fatal(err)
@@ -27,7 +27,7 @@ func TestPrepareQuorumOverlapsJoiningSet(t *testing.T) {
 			}
 			moving := 0
 			for b := range next.Buckets {
-				r := next.Route(unkai.Bucket(b))
+				r := next.Route(kv.Bucket(b))
 				if !r.Joining {
 					continue
 				}
@@ -44,9 +44,9 @@ func TestPrepareQuorumOverlapsJoiningSet(t *testing.T) {
 			if moving == 0 {
 				t.Fatalf("%+v, %d nodes: nothing moves", n, id)
 			}
-			all := make([]unkai.Bucket, next.Buckets)
+			all := make([]kv.Bucket, next.Buckets)
 			for b := range all {
-				all[b] = unkai.Bucket(b)
+				all[b] = kv.Bucket(b)
 			}
 			for next.CountMigrating() > 0 {
 				next = next.AdvanceMigrations(all, nil, next.Buckets, nil)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A cluster that has assigned its last seat still plans and runs jobs.
@@ -13,7 +13,7 @@ func TestLastSeat(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	top.MaxSeat = math.MaxUint16 - 1
 	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}))
-	change := Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}}
+	change := Change{Kind: KindAttach, Nodes: []kv.NodeID{4}}
 	if _, err := top.Plan(change, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestLastSeat(t *testing.T) {
 	if top.BucketCounts()[3].Current == 0 {
 		t.Error("the node with the last seat has no bucket")
 	}
-	if h := top.Health(func(unkai.NodeID) bool { return true }); h.Writes.Nodes != 1 {
+	if h := top.Health(func(kv.NodeID) bool { return true }); h.Writes.Nodes != 1 {
 		t.Errorf("the cluster tolerates %d failures, want 1", h.Writes.Nodes)
 	}
 	change.Kind = KindDetach

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Layout describes a hypothetical cluster for placement simulation.
@@ -108,7 +108,7 @@ const maxSimulatedWeight = 20_000
 // makeNode returns the layout's i-th node. The IDs are spread out like random ones. Their lowest bit is
 // set, because 0 is not a valid ID.
 func (l Layout) makeNode(i int) Node {
-	n := Node{ID: unkai.NodeID(uint64(i+1)*0x9E3779B97F4A7C15 | 1), Weight: 1}
+	n := Node{ID: kv.NodeID(uint64(i+1)*0x9E3779B97F4A7C15 | 1), Weight: 1}
 	if len(l.Weights) > 0 {
 		n.Weight = l.Weights[i%len(l.Weights)]
 	}
@@ -119,7 +119,7 @@ func (l Layout) makeNode(i int) Node {
 }
 
 // joinLayoutNodes joins the layout's nodes with indexes in [from, to).
-func (t *Topology) joinLayoutNodes(l Layout, from, to int) (ids []unkai.NodeID, err error) {
+func (t *Topology) joinLayoutNodes(l Layout, from, to int) (ids []kv.NodeID, err error) {
 	for i := from; i < to; i++ {
 		n := l.makeNode(i)
 		if *t, err = t.Join(n); err != nil {
@@ -132,10 +132,10 @@ func (t *Topology) joinLayoutNodes(l Layout, from, to int) (ids []unkai.NodeID, 
 
 // placeFromScratch attaches ids and places the buckets as a new cluster would. It first assigns all buckets to a
 // retired seat.
-func (t *Topology) placeFromScratch(ids []unkai.NodeID) (Topology, error) {
+func (t *Topology) placeFromScratch(ids []kv.NodeID) (Topology, error) {
 	next := t.cloneNext()
 	for b := range next.ReplicaSets { // A retired seat forces a fresh placement.
-		next.ReplicaSets[b].Replicas = []unkai.Seat{next.MaxSeat + 1}
+		next.ReplicaSets[b].Replicas = []kv.Seat{next.MaxSeat + 1}
 	}
 	next.MaxSeat++
 	return next.Attach(ids...)

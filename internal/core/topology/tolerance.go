@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file computes two reports for the operator. NamespaceTolerances gives the failures that the
@@ -26,7 +26,7 @@ type NamespaceTolerance struct {
 // NamespaceTolerances combines the namespaces whose R and W differ from the cluster's, and returns
 // the fault tolerance of each pair of R and W, sorted by first prefix.
 func (p *Placement) NamespaceTolerances(
-	alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc,
+	alive func(kv.NodeID) bool, isCorrupt IsCorruptFunc,
 ) (out []NamespaceTolerance) {
 	for i := range p.Namespaces {
 		ns := &p.Namespaces[i]
@@ -46,7 +46,7 @@ func (p *Placement) NamespaceTolerances(
 }
 
 func (p *Placement) namespaceTolerance(
-	ns *Namespace, alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc,
+	ns *Namespace, alive func(kv.NodeID) bool, isCorrupt IsCorruptFunc,
 ) NamespaceTolerance {
 	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: p.Mode(ns)}
 	uniform := *p // A copy in which all keys use the R and W of ns
@@ -150,13 +150,13 @@ func (t *NodeTable) failureDomainsBySeat(hasData func(Node) bool) failureDomains
 }
 
 // countReplicas returns how many of seats hold data, and in how many failure domains.
-func (d failureDomains) countReplicas(seats []unkai.Seat) (replicas, domains int) {
+func (d failureDomains) countReplicas(seats []kv.Seat) (replicas, domains int) {
 	for i, seat := range seats {
 		if d[seat] == 0 {
 			continue
 		}
 		replicas++
-		if !slices.ContainsFunc(seats[:i], func(other unkai.Seat) bool { return d[other] == d[seat] }) {
+		if !slices.ContainsFunc(seats[:i], func(other kv.Seat) bool { return d[other] == d[seat] }) {
 			domains++
 		}
 	}

@@ -7,13 +7,13 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
 // minFailuresToLose returns the fewest node or named-zone failures that destroy all replicas of
 // set. The lost nodes count as already destroyed.
-func minFailuresToLose(t *Topology, set []unkai.Seat, lost []unkai.NodeID) int {
+func minFailuresToLose(t *Topology, set []kv.Seat, lost []kv.NodeID) int {
 	var failures []func(Node) bool
 	var holders []Node
 	for _, n := range t.Nodes {
@@ -49,9 +49,9 @@ func drawCluster(t *rapid.T) Topology {
 	zone := rapid.SampledFrom(rapid.SampledFrom([][]string{{""}, {"a", "b"}, {"a", "b", "c"}, {"", "a", "b"}}).Draw(t, "zones"))
 	top := New(rapid.Uint64Min(1).Draw(t, "cluster"), 16, n, n, w, Node{ID: 1, Weight: 1, Zone: zone.Draw(t, "zone")})
 	attached, waiting := rapid.IntRange(0, 5).Draw(t, "attached"), rapid.IntRange(0, 2).Draw(t, "waiting")
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for i := range attached + waiting {
-		id := unkai.NodeID(i + 2)
+		id := kv.NodeID(i + 2)
 		top = must(t)(top.Join(Node{ID: id, Weight: 1 + i%3, Zone: zone.Draw(t, "zone")}))
 		if i < attached {
 			ids = append(ids, id)
@@ -67,11 +67,11 @@ func drawCluster(t *rapid.T) Topology {
 	return top
 }
 
-func drawChange(t *rapid.T, top *Topology) (c Change, dead []unkai.NodeID) {
+func drawChange(t *rapid.T, top *Topology) (c Change, dead []kv.NodeID) {
 	node := rapid.SampledFrom(top.Nodes)
 	c.Kind = rapid.SampledFrom([]ChangeKind{KindAttach, KindDetach, KindDetach, KindReplace, KindWeigh, KindRebalance}).Draw(t, "kind")
 	if c.Kind != KindRebalance {
-		c.Nodes = []unkai.NodeID{node.Draw(t, "node").ID}
+		c.Nodes = []kv.NodeID{node.Draw(t, "node").ID}
 		if other := node.Draw(t, "other").ID; other != c.Nodes[0] && (c.Kind == KindReplace || rapid.Bool().Draw(t, "two")) {
 			c.Nodes = append(c.Nodes, other)
 		}
@@ -103,7 +103,7 @@ func TestShortfallMatchesBruteForce(t *testing.T) {
 		if err != nil {
 			return
 		}
-		var lost []unkai.NodeID
+		var lost []kv.NodeID
 		if c.GiveUpLost {
 			lost = c.Nodes
 		}
@@ -127,7 +127,7 @@ func TestShortfallMatchesBruteForce(t *testing.T) {
 }
 
 func TestShortfallOfCommonChanges(t *testing.T) {
-	detach := func(ids ...unkai.NodeID) Change { return Change{Kind: KindDetach, Nodes: ids} }
+	detach := func(ids ...kv.NodeID) Change { return Change{Kind: KindDetach, Nodes: ids} }
 	for _, test := range []struct {
 		name              string
 		zones             []string // Zones of the attached nodes, from node 1
@@ -139,21 +139,21 @@ func TestShortfallOfCommonChanges(t *testing.T) {
 		{"two of three", []string{"", "", ""}, 0, detach(2, 3), 1, 1},
 		{"one of two", []string{"", ""}, 0, detach(2), 1, 1},
 		{"one of two, just before another is attached", []string{"", ""}, 1, detach(2), 1, 1},
-		{"one of two, by another in its place", []string{"", ""}, 1, Change{Kind: KindReplace, Nodes: []unkai.NodeID{2, 3}}, 0, 0},
-		{"dead node given up", []string{"", ""}, 0, Change{Kind: KindDetach, Nodes: []unkai.NodeID{2}, GiveUpLost: true}, 0, 0},
+		{"one of two, by another in its place", []string{"", ""}, 1, Change{Kind: KindReplace, Nodes: []kv.NodeID{2, 3}}, 0, 0},
+		{"dead node given up", []string{"", ""}, 0, Change{Kind: KindDetach, Nodes: []kv.NodeID{2}, GiveUpLost: true}, 0, 0},
 		{"unattached node", []string{""}, 1, detach(2), 0, 0},
-		{"a second node", []string{""}, 1, Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}}, 0, 0},
-		{"the weight of the only one", []string{""}, 0, Change{Kind: KindWeigh, Nodes: []unkai.NodeID{1}, Weight: 2}, 0, 0},
+		{"a second node", []string{""}, 1, Change{Kind: KindAttach, Nodes: []kv.NodeID{2}}, 0, 0},
+		{"the weight of the only one", []string{""}, 0, Change{Kind: KindWeigh, Nodes: []kv.NodeID{1}, Weight: 2}, 0, 0},
 		{"all of a zone", []string{"a", "a", "a", "b"}, 0, detach(4), 3, 1},
 		{"one of a zone", []string{"a", "a", "b", "b"}, 0, detach(4), 0, 0},
-		{"the last one into the zone of all others", []string{"a", "a", "b"}, 0, Change{Kind: KindWeigh, Nodes: []unkai.NodeID{3}, Zone: new("a")}, 3, 1},
-		{"one into a zone of its own", []string{"a", "a", "a"}, 0, Change{Kind: KindWeigh, Nodes: []unkai.NodeID{3}, Zone: new("b")}, 0, 0},
+		{"the last one into the zone of all others", []string{"a", "a", "b"}, 0, Change{Kind: KindWeigh, Nodes: []kv.NodeID{3}, Zone: new("a")}, 3, 1},
+		{"one into a zone of its own", []string{"a", "a", "a"}, 0, Change{Kind: KindWeigh, Nodes: []kv.NodeID{3}, Zone: new("b")}, 0, 0},
 		{"rebalance", []string{"a", "a", "a"}, 0, Change{Kind: KindRebalance}, 0, 0},
 	} {
 		top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1, Zone: test.zones[0]})
-		var ids []unkai.NodeID
+		var ids []kv.NodeID
 		for i := range len(test.zones) + test.waiting - 1 {
-			n := Node{ID: unkai.NodeID(i + 2), Weight: 1}
+			n := Node{ID: kv.NodeID(i + 2), Weight: 1}
 			if i+1 < len(test.zones) {
 				n.Zone, ids = test.zones[i+1], append(ids, n.ID)
 			}
@@ -188,20 +188,20 @@ func must(t interface{ Fatal(...any) }) func(Topology, error) Topology {
 // If R exceeds W, a bucket must not switch to a set that is writable but not readable.
 func TestJoiningSetNeedsReadQuorum(t *testing.T) {
 	top := New(1, 16, 3, 3, 2, Node{ID: 1, Weight: 1})
-	for id := unkai.NodeID(2); id <= 4; id++ {
+	for id := kv.NodeID(2); id <= 4; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	top = mustSeal(t)(top.Attach(2, 3))
 	top = mustSeal(t)(top.afterMigrations(), nil)
 	loads := []NodeLoad{{Node: 1, Alive: true}, {Node: 2, Alive: true}, {Node: 3, Alive: true}, {Node: 4}}
-	c := Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}}
+	c := Change{Kind: KindReplace, Nodes: []kv.NodeID{1, 4}}
 	p, err := top.Plan(c, loads)
 	if err != nil || p.ToleranceBefore != 0 || p.ToleranceDuring != -1 || p.ToleranceAfter != -1 || p.WaitingBuckets != 16 || p.BlockedBuckets != 16 {
 		t.Errorf("tolerance %d before, %d during, %d after; %d waiting, %d blocked; %v", p.ToleranceBefore, p.ToleranceDuring, p.ToleranceAfter, p.WaitingBuckets, p.BlockedBuckets, err)
 	}
 	next := mustSeal(t)(top.StartJob(c, nil, 1))
 	countUnavailable := func(top *Topology) int {
-		h := top.Health(func(id unkai.NodeID) bool { return id != 4 })
+		h := top.Health(func(id kv.NodeID) bool { return id != 4 })
 		return h.CountUnavailable()
 	}
 	queued := mustSeal(t)(next.AdvanceMigrations(nil, nil, 16, nil, 4), nil)
@@ -212,7 +212,7 @@ func TestJoiningSetNeedsReadQuorum(t *testing.T) {
 	if n := countUnavailable(&next); n != 0 {
 		t.Errorf("%d buckets are unavailable although two replicas accept writes", n)
 	}
-	if !next.IsCopied(0, []unkai.Seat{1, 2, 3}) || next.CanJoiningSetServe(0, []unkai.Seat{1, 2, 3}) || !next.CanJoiningSetServe(0, []unkai.Seat{2, 3, 4}) {
+	if !next.IsCopied(0, []kv.Seat{1, 2, 3}) || next.CanJoiningSetServe(0, []kv.Seat{1, 2, 3}) || !next.CanJoiningSetServe(0, []kv.Seat{2, 3, 4}) {
 		t.Errorf("%+v", next.ReplicaSets[0])
 	}
 }
@@ -221,15 +221,15 @@ func TestJoiningSetNeedsReadQuorum(t *testing.T) {
 // this, so that the job does not start without confirmation.
 func TestPlanReportsDeadTarget(t *testing.T) {
 	top := newThreeNodeCluster(t)
-	for id := unkai.NodeID(4); id <= 5; id++ {
+	for id := kv.NodeID(4); id <= 5; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	for _, change := range []Change{
-		{Kind: KindAttach, Nodes: []unkai.NodeID{4}},
-		{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}},
-		{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}},
+		{Kind: KindAttach, Nodes: []kv.NodeID{4}},
+		{Kind: KindAttach, Nodes: []kv.NodeID{4, 5}},
+		{Kind: KindReplace, Nodes: []kv.NodeID{1, 4}},
 	} {
-		for _, dead := range []unkai.NodeID{4, 1} {
+		for _, dead := range []kv.NodeID{4, 1} {
 			var loads []NodeLoad
 			for _, n := range top.Nodes {
 				loads = append(loads, NodeLoad{Node: n.ID, Alive: n.ID != dead})
@@ -250,10 +250,10 @@ func TestPlanReportsDeadTarget(t *testing.T) {
 func TestNamespaceTolerances(t *testing.T) {
 	top := mustSetNamespace(t, mustSetNamespace(t, mustSetNamespace(t, mustSetNamespace(t, newNamespaceCluster(t, 4), "cart:", 1, 1), "stock:", 1, 3), "user:", 2, 2), "view:", 1, 1)
 	for _, c := range []struct {
-		dead                  unkai.NodeID
+		dead                  kv.NodeID
 		writable, strong, all int // nodes that may fail
 	}{{0, 3, 0, 1}, {4, 2, -1, 0}} {
-		alive := func(id unkai.NodeID) bool { return id != c.dead }
+		alive := func(id kv.NodeID) bool { return id != c.dead }
 		got, h := top.NamespaceTolerances(alive, nil), top.Health(alive)
 		if len(got) != 2 || len(got[0].Namespaces) != 2 || string(got[0].Namespaces[1].Prefix) != "view:" {
 			t.Fatalf("%+v", got)
@@ -268,12 +268,12 @@ func TestNamespaceTolerances(t *testing.T) {
 			t.Errorf("without node %d: %d may fail", c.dead, n)
 		}
 	}
-	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []unkai.NodeID{3, 4}}, nil)
+	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []kv.NodeID{3, 4}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	final := p.next.afterMigrations()
-	after := final.NamespaceTolerances(func(unkai.NodeID) bool { return true }, nil)
+	after := final.NamespaceTolerances(func(kv.NodeID) bool { return true }, nil)
 	if cart := after[0]; cart.Nodes != 1 {
 		t.Errorf("any remaining member should accept writes: %+v", cart)
 	}
@@ -291,7 +291,7 @@ func TestZonesOfAlwaysWritableKeys(t *testing.T) {
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1, Zone: "b"}))
 	top = mustSetNamespace(t, top, "cart:", 1, 1)
 	zones := func(top *Topology) int {
-		return top.NamespaceTolerances(func(unkai.NodeID) bool { return true }, nil)[0].Zones
+		return top.NamespaceTolerances(func(kv.NodeID) bool { return true }, nil)[0].Zones
 	}
 	more := mustSeal(t)(top.Join(Node{ID: 3, Weight: 1}))
 	if zones(&top) != 1 || zones(&more) != 2 {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Topology is one immutable version of the cluster's configuration. Its parts answer queries. Methods that change
@@ -27,11 +27,11 @@ type Placement struct {
 	View
 	ReplicaSets []ReplicaSet `json:"sets"` // Indexed by bucket
 	// Managers decide the next topology by majority vote. They are sorted by ID.
-	Managers []unkai.NodeID `json:"managers"`
+	Managers []kv.NodeID `json:"managers"`
 
-	deferredBuckets int            // Buckets that this change could not start because of pending deletes
-	givenUpBuckets  int            // Buckets that may lose acknowledged writes in this change
-	fullNodes       []unkai.NodeID // Change.FullNodes of the most recent change
+	deferredBuckets int         // Buckets that this change could not start because of pending deletes
+	givenUpBuckets  int         // Buckets that may lose acknowledged writes in this change
+	fullNodes       []kv.NodeID // Change.FullNodes of the most recent change
 }
 
 // ReplicaSet lists the replicas of one bucket. During a migration, writes need quorums of both the
@@ -41,16 +41,16 @@ type Placement struct {
 // that was written during the migration may need both sets (Route.IsChosen).
 type ReplicaSet struct {
 	// Epoch is the epoch in which the set's membership last changed, or in which RenewEpochs renewed it.
-	Epoch    unkai.Epoch  `json:"epoch"`
-	Replicas []unkai.Seat `json:"replicas"`
-	Joining  []unkai.Seat `json:"joining,omitempty"`
-	Leaving  []unkai.Seat `json:"leaving,omitempty"`
+	Epoch    kv.Epoch  `json:"epoch"`
+	Replicas []kv.Seat `json:"replicas"`
+	Joining  []kv.Seat `json:"joining,omitempty"`
+	Leaving  []kv.Seat `json:"leaving,omitempty"`
 	// Queued is the target of a migration that the running job has not started yet. It has no
 	// effect on quorums.
-	Queued []unkai.Seat `json:"due,omitempty"`
+	Queued []kv.Seat `json:"due,omitempty"`
 	// PendingDelete lists former members that have not confirmed deleting their copies. They cannot
 	// rejoin the set until they do, because they may hold values that were never chosen.
-	PendingDelete []unkai.Seat `json:"strays,omitempty"`
+	PendingDelete []kv.Seat `json:"strays,omitempty"`
 }
 
 // isStable reports whether the bucket has neither a joining nor a leaving set.
@@ -70,10 +70,10 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 		Nodes:       []Node{first},
 		MaxSeat:     1,
 		ReplicaSets: make([]ReplicaSet, buckets),
-		Managers:    []unkai.NodeID{first.ID},
+		Managers:    []kv.NodeID{first.ID},
 	}
 	for b := range t.ReplicaSets {
-		t.ReplicaSets[b] = ReplicaSet{Epoch: 1, Replicas: []unkai.Seat{1}}
+		t.ReplicaSets[b] = ReplicaSet{Epoch: 1, Replicas: []kv.Seat{1}}
 	}
 	t.RaisedLevel = MaxFeatureLevel
 	t.setDefaultQuorum(n, r, w)

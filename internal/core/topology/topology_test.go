@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -21,7 +21,7 @@ func newSingleNode(t *testing.T, n, r, w int) topology.Topology {
 }
 
 // growCluster joins and attaches the nodes and completes their migrations.
-func growCluster(t *testing.T, top topology.Topology, ids ...unkai.NodeID) topology.Topology {
+func growCluster(t *testing.T, top topology.Topology, ids ...kv.NodeID) topology.Topology {
 	t.Helper()
 	for _, id := range ids {
 		var err error
@@ -41,9 +41,9 @@ func growCluster(t *testing.T, top topology.Topology, ids ...unkai.NodeID) topol
 	return top
 }
 
-func allBuckets(top topology.Topology) (b []unkai.Bucket) {
+func allBuckets(top topology.Topology) (b []kv.Bucket) {
 	for i := range top.Buckets {
-		b = append(b, unkai.Bucket(i))
+		b = append(b, kv.Bucket(i))
 	}
 	return b
 }
@@ -52,7 +52,7 @@ func TestQuorumGrowsWithTheCluster(t *testing.T) {
 	top := newSingleNode(t, 5, 3, 3)
 	for i, want := range [][3]int{{1, 1, 1}, {2, 2, 2}, {3, 2, 2}, {4, 3, 3}, {5, 3, 3}, {5, 3, 3}} {
 		if i > 0 {
-			top = growCluster(t, top, unkai.NodeID(10+i))
+			top = growCluster(t, top, kv.NodeID(10+i))
 		}
 		n, r, w := top.Quorum()
 		if got := [3]int{n, r, w}; got != want {
@@ -116,7 +116,7 @@ func TestNewIncarnationHasNewSeatAndNoBuckets(t *testing.T) {
 		t.Error("the older topology was changed")
 	}
 	for b := range next.Buckets {
-		r := next.Route(unkai.Bucket(b))
+		r := next.Route(kv.Bucket(b))
 		if !slices.Contains(r.Members, 0) || slices.Contains(r.Members, 11) {
 			t.Fatalf("bucket %d: %+v", b, r)
 		}
@@ -128,7 +128,7 @@ func TestNewIncarnationHasNewSeatAndNoBuckets(t *testing.T) {
 	if reattached.CountMigrating() != reattached.Buckets {
 		t.Errorf("got %d buckets migrating to the new incarnation, want all", reattached.CountMigrating())
 	}
-	next.MaxSeat = ^unkai.Seat(0)
+	next.MaxSeat = ^kv.Seat(0)
 	if _, err := next.StartNewIncarnation(11); err == nil {
 		t.Error("a seat was reused")
 	}
@@ -164,7 +164,7 @@ func TestAttachUsesJointQuorums(t *testing.T) {
 	if moved < 0 {
 		t.Fatal("nothing moves to the new node")
 	}
-	r := top.Route(unkai.Bucket(moved))
+	r := top.Route(kv.Bucket(moved))
 	n13, _ := top.Node(13)
 	if !r.Joining || len(r.Members) != 4 || r.Members[3] != 13 || r.Epoch != top.Epoch {
 		t.Fatalf("%+v", r)
@@ -181,15 +181,15 @@ func TestAttachUsesJointQuorums(t *testing.T) {
 		t.Error("a value on all members is not chosen")
 	}
 	seats := top.ReplicaSets[moved].Replicas
-	if top.IsCopied(unkai.Bucket(moved), seats[:1]) || !top.IsCopied(unkai.Bucket(moved), seats[1:]) || top.IsCopied(unkai.Bucket(moved), []unkai.Seat{n13.Seat, seats[0]}) {
+	if top.IsCopied(kv.Bucket(moved), seats[:1]) || !top.IsCopied(kv.Bucket(moved), seats[1:]) || top.IsCopied(kv.Bucket(moved), []kv.Seat{n13.Seat, seats[0]}) {
 		t.Error("IsCopied must require 2 of the 3 current replicas")
 	}
 	joining := top.ReplicaSets[moved].Joining
-	next := top.AdvanceMigrations([]unkai.Bucket{unkai.Bucket(moved)}, nil, 1<<16, nil)
+	next := top.AdvanceMigrations([]kv.Bucket{kv.Bucket(moved)}, nil, 1<<16, nil)
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	s, r := next.ReplicaSets[moved], next.Route(unkai.Bucket(moved))
+	s, r := next.ReplicaSets[moved], next.Route(kv.Bucket(moved))
 	if !reflect.DeepEqual(s.Replicas, joining) || s.Joining != nil || !reflect.DeepEqual(s.Leaving, seats) || s.Epoch != next.Epoch || r.Joining || !r.Migrating {
 		t.Errorf("after the switch: %+v, %+v", s, r)
 	}
@@ -197,14 +197,14 @@ func TestAttachUsesJointQuorums(t *testing.T) {
 		t.Errorf("reads do not use the new set: %+v", r)
 	}
 	// One uninformed old replica is not a quorum, but two are.
-	if !next.CanRelease(unkai.Bucket(moved), seats[1:]) || next.CanRelease(unkai.Bucket(moved), seats[:1]) {
+	if !next.CanRelease(kv.Bucket(moved), seats[1:]) || next.CanRelease(kv.Bucket(moved), seats[:1]) {
 		t.Error("CanRelease must require 2 of the 3 old replicas")
 	}
-	last := next.AdvanceMigrations(nil, []unkai.Bucket{unkai.Bucket(moved)}, 1<<16, nil)
+	last := next.AdvanceMigrations(nil, []kv.Bucket{kv.Bucket(moved)}, 1<<16, nil)
 	if err := last.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	if r := last.Route(unkai.Bucket(moved)); r.Migrating || len(r.Members) != 3 || last.CountMigrating() != top.CountMigrating()-1 {
+	if r := last.Route(kv.Bucket(moved)); r.Migrating || len(r.Members) != 3 || last.CountMigrating() != top.CountMigrating()-1 {
 		t.Errorf("after the release: %+v", r)
 	}
 }
@@ -212,9 +212,9 @@ func TestAttachUsesJointQuorums(t *testing.T) {
 func TestManagers(t *testing.T) {
 	top := newSingleNode(t, 3, 2, 2)
 	for nodes, want := range map[int]int{2: 1, 3: 3, 4: 3, 5: 5, 8: 5} {
-		ids := []unkai.NodeID{}
+		ids := []kv.NodeID{}
 		for i := 1; i < nodes; i++ {
-			ids = append(ids, unkai.NodeID(10+i))
+			ids = append(ids, kv.NodeID(10+i))
 		}
 		if got := len(growCluster(t, top, ids...).Managers); got != want {
 			t.Errorf("%d nodes have %d managers", nodes, got)
@@ -238,7 +238,7 @@ func TestManagersSpreadOverZones(t *testing.T) {
 	top := newSingleNode(t, 3, 2, 2)
 	for i, zone := range []string{"a", "a", "a", "b", "c"} {
 		var err error
-		if top, err = top.Join(topology.Node{ID: unkai.NodeID(10 + i), Weight: 1, Zone: zone}); err != nil {
+		if top, err = top.Join(topology.Node{ID: kv.NodeID(10 + i), Weight: 1, Zone: zone}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -246,7 +246,7 @@ func TestManagersSpreadOverZones(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := []unkai.NodeID{10, 13, 14}; !slices.Equal(top.Managers, want) {
+	if want := []kv.NodeID{10, 13, 14}; !slices.Equal(top.Managers, want) {
 		t.Errorf("managers %v, want one of each zone: %v", top.Managers, want)
 	}
 }
@@ -278,10 +278,10 @@ func TestSealRejectsInvalidTopology(t *testing.T) {
 		"seat":     func(t *topology.Topology) { t.Nodes[0].Seat = 9 },
 		"heavy":    func(t *topology.Topology) { t.Nodes[0].Weight = 1001 },
 		"weight":   func(t *topology.Topology) { t.Nodes[0].Weight = 0 },
-		"managers": func(t *topology.Topology) { t.Managers = []unkai.NodeID{99} },
+		"managers": func(t *topology.Topology) { t.Managers = []kv.NodeID{99} },
 		"sets":     func(t *topology.Topology) { t.ReplicaSets = t.ReplicaSets[1:] },
 		"replicas": func(t *topology.Topology) { t.ReplicaSets[3].Replicas = nil },
-		"twice":    func(t *topology.Topology) { t.ReplicaSets[3].Replicas = []unkai.Seat{1, 1} },
+		"twice":    func(t *topology.Topology) { t.ReplicaSets[3].Replicas = []kv.Seat{1, 1} },
 		"flushed":  func(t *topology.Topology) { t.FlushEpoch = 99 },
 		"quorum":   func(t *topology.Topology) { t.R = 1 },
 	} {

@@ -8,8 +8,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 )
 
 // UserTable holds the accounts.
@@ -167,9 +167,9 @@ func (u *User) validate() error {
 	for _, p := range u.Prefixes {
 		length += len(p)
 		isSpaceOrControl := func(c byte) bool { return c <= ' ' || c == 0x7f }
-		if len(p) == 0 || len(p) > unkai.MaxKeyLen || slices.ContainsFunc(p, isSpaceOrControl) {
+		if len(p) == 0 || len(p) > kv.MaxKeyLen || slices.ContainsFunc(p, isSpaceOrControl) {
 			return fmt.Errorf("user %q: invalid key prefix %q: must be 1 to %d bytes, with no spaces or control characters",
-				u.Name, p, unkai.MaxKeyLen)
+				u.Name, p, kv.MaxKeyLen)
 		}
 	}
 	switch {

@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -77,7 +77,7 @@ func (t *Topology) validate() error {
 
 // validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set stays valid,
 // because Epoch and MaxSeat only increase. prev describes an earlier topology that has passed validation.
-func (p *Placement) validateSets(prev *sealState, changed []unkai.Bucket) error {
+func (p *Placement) validateSets(prev *sealState, changed []kv.Bucket) error {
 	if prev == nil {
 		for b := range p.ReplicaSets {
 			if err := p.validateSet(&p.ReplicaSets[b]); err != nil {
@@ -106,7 +106,7 @@ func (p *Placement) validateSet(s *ReplicaSet) error {
 	if joinsAndLeaves || isQueuedWhileMigrating {
 		return fmt.Errorf("conflicting migration states")
 	}
-	for k, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
+	for k, list := range [][]kv.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
 		isPendingDelete := k == 4 // It can collect the members of several former sets.
 		if !isPendingDelete && len(list) > maxReplicas {
 			return fmt.Errorf("%d replicas exceed the maximum of %d", len(list), maxReplicas)

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/access"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 )
 
 // A limit is a number in a topology with the lowest and highest valid values.
@@ -51,37 +51,37 @@ func listLimits(base *Topology) []limit {
 			t.ReplicaSets = slices.Repeat(t.ReplicaSets[:1], n)
 		}},
 		{"node ID", 3, unbounded, func(t *Topology, n int) {
-			t.Nodes[2].ID, t.Managers = unkai.NodeID(n), t.Managers[:1]
+			t.Nodes[2].ID, t.Managers = kv.NodeID(n), t.Managers[:1]
 		}},
 		{"first node ID", 1, 1, func(t *Topology, n int) {
-			t.Nodes[0].ID, t.Managers = unkai.NodeID(n), t.Managers[2:]
+			t.Nodes[0].ID, t.Managers = kv.NodeID(n), t.Managers[2:]
 		}},
-		{"seat", 1, maxSeat, func(t *Topology, n int) { t.Nodes[0].Seat = unkai.Seat(n) }},
+		{"seat", 1, maxSeat, func(t *Topology, n int) { t.Nodes[0].Seat = kv.Seat(n) }},
 		{"weight", 1, MaxWeight, func(t *Topology, n int) { t.Nodes[0].Weight = n }},
 		{"managers", 1, unbounded, func(t *Topology, n int) { t.Managers = t.Managers[:n] }},
-		{"last manager", 3, 3, func(t *Topology, n int) { t.Managers[2] = unkai.NodeID(n) }},
+		{"last manager", 3, 3, func(t *Topology, n int) { t.Managers[2] = kv.NodeID(n) }},
 		{"N", 1, maxReplicas, func(t *Topology, n int) { t.N, t.R, t.W = n, n, n }},
 		{"R", 1, 3, func(t *Topology, n int) { t.R, t.W = n, 3 }},
 		{"W", 2, 3, func(t *Topology, n int) { t.W = n }},
-		{"epoch of a set", 1, epoch, func(t *Topology, n int) { t.ReplicaSets[0].Epoch = unkai.Epoch(n) }},
+		{"epoch of a set", 1, epoch, func(t *Topology, n int) { t.ReplicaSets[0].Epoch = kv.Epoch(n) }},
 		{"replicas", 1, maxReplicas, func(t *Topology, n int) {
 			t.MaxSeat = 2 * maxReplicas
-			t.ReplicaSets[0].Replicas = numbered(n, func(i int, _ []byte) unkai.Seat { return unkai.Seat(i + 1) })
+			t.ReplicaSets[0].Replicas = numbered(n, func(i int, _ []byte) kv.Seat { return kv.Seat(i + 1) })
 		}},
 		{"pending deletes", unbounded, 2 * maxReplicas, func(t *Topology, n int) {
 			t.MaxSeat = 2 * maxReplicas
-			t.ReplicaSets[0].PendingDelete = numbered(n, func(i int, _ []byte) unkai.Seat { return unkai.Seat(i + 1) })
+			t.ReplicaSets[0].PendingDelete = numbered(n, func(i int, _ []byte) kv.Seat { return kv.Seat(i + 1) })
 		}},
 		{"seat of a replica", 1, maxSeat, func(t *Topology, n int) {
-			t.ReplicaSets[0].Replicas = []unkai.Seat{unkai.Seat(n)}
+			t.ReplicaSets[0].Replicas = []kv.Seat{kv.Seat(n)}
 		}},
 		{"second replica", 2, maxSeat, func(t *Topology, n int) {
-			t.ReplicaSets[0].Replicas = []unkai.Seat{1, unkai.Seat(n)}
+			t.ReplicaSets[0].Replicas = []kv.Seat{1, kv.Seat(n)}
 		}},
-		{"flush epoch", unbounded, epoch, func(t *Topology, n int) { t.FlushEpoch = unkai.Epoch(n) }},
+		{"flush epoch", unbounded, epoch, func(t *Topology, n int) { t.FlushEpoch = kv.Epoch(n) }},
 		{"epoch of a prefix flush", unbounded, epoch, func(t *Topology, n int) {
 			t.FlushEpoch, t.PrefixFlushEpoch = 1, t.Epoch
-			t.FlushedPrefixes = []FlushedPrefix{{Prefix: text(1), Epoch: unkai.Epoch(n)}}
+			t.FlushedPrefixes = []FlushedPrefix{{Prefix: text(1), Epoch: kv.Epoch(n)}}
 		}},
 		{"prefix flushes", unbounded, MaxPrefixFlushes, func(t *Topology, n int) {
 			t.PrefixFlushEpoch = 1
@@ -89,8 +89,8 @@ func listLimits(base *Topology) []limit {
 				return FlushedPrefix{Prefix: name, Epoch: 1}
 			})
 		}},
-		{"mode epoch", unbounded, epoch, func(t *Topology, n int) { t.ModeEpoch = unkai.Epoch(n) }},
-		{"fence epoch", unbounded, epoch, func(t *Topology, n int) { t.RouteFenceEpoch = unkai.Epoch(n) }},
+		{"mode epoch", unbounded, epoch, func(t *Topology, n int) { t.ModeEpoch = kv.Epoch(n) }},
+		{"fence epoch", unbounded, epoch, func(t *Topology, n int) { t.RouteFenceEpoch = kv.Epoch(n) }},
 		{"namespaces", unbounded, MaxNamespaces, func(t *Topology, n int) {
 			t.Namespaces = numbered(n, func(_ int, name []byte) Namespace {
 				return Namespace{Prefix: name, R: 1, W: 1}
@@ -127,19 +127,19 @@ func listLimits(base *Topology) []limit {
 			withUser(t, func(u *User) { u.Prefixes = numbered(n, func(_ int, name []byte) []byte { return name }) })
 		}},
 		{"prefix bytes of a user", unbounded, maxPrefixBytes, func(t *Topology, n int) {
-			withUser(t, func(u *User) { u.Prefixes = slices.Collect(slices.Chunk(text(n), unkai.MaxKeyLen)) })
+			withUser(t, func(u *User) { u.Prefixes = slices.Collect(slices.Chunk(text(n), kv.MaxKeyLen)) })
 		}},
 		{"password hash", unbounded, maxPasswordHashLen, func(t *Topology, n int) {
 			withUser(t, func(u *User) { u.PasswordHash = string(text(n)) })
 		}},
-		{"flushed prefix length", 1, unkai.MaxKeyLen, func(t *Topology, n int) {
+		{"flushed prefix length", 1, kv.MaxKeyLen, func(t *Topology, n int) {
 			t.PrefixFlushEpoch, t.FlushedPrefixes = 1, []FlushedPrefix{{Prefix: text(n), Epoch: 1}}
 		}},
 		{"second flushed prefix", 'b', unbounded, func(t *Topology, n int) {
 			t.PrefixFlushEpoch = 1
 			t.FlushedPrefixes = []FlushedPrefix{{Prefix: []byte("a"), Epoch: 1}, {Prefix: []byte{byte(n)}, Epoch: 1}}
 		}},
-		{"scheduled prefix length", 1, unkai.MaxKeyLen, func(t *Topology, n int) {
+		{"scheduled prefix length", 1, kv.MaxKeyLen, func(t *Topology, n int) {
 			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
 		}},
 		{"time of a scheduled flush", 1, unbounded, func(t *Topology, n int) {
@@ -188,7 +188,7 @@ func listLimits(base *Topology) []limit {
 		"user": func(t *Topology, p []byte) { withUser(t, func(u *User) { u.Prefixes = [][]byte{p} }) },
 	} {
 		limits = append(limits,
-			limit{name + " prefix length", unbounded, unkai.MaxKeyLen, func(t *Topology, n int) { set(t, text(n)) }},
+			limit{name + " prefix length", unbounded, kv.MaxKeyLen, func(t *Topology, n int) { set(t, text(n)) }},
 			limit{name + " prefix byte", '!', '~', func(t *Topology, n int) { set(t, []byte{byte(n)}) }})
 	}
 	return limits

@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 )
 
 // This file charges a client's values to the account. The router reserves memory before it reads values (TryReserve
@@ -39,7 +39,7 @@ type Client struct {
 
 // Sender is a source of batches, such as a connection, whose Client lasts from one batch to the next.
 type Sender interface {
-	unkai.BatchSender
+	kv.BatchSender
 	Admission() *Client
 }
 

@@ -1,6 +1,6 @@
 package admission
 
-import "unkai"
+import "unkai/internal/core/kv"
 
 // This file measures the work of a batch, which a Lane limits.
 
@@ -28,7 +28,7 @@ func (c cost) writeBytes() int64 { return int64(c >> opsBits) }
 func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
 // costOf returns the cost of one operation.
-func costOf(op *unkai.Op) cost {
+func costOf(op *kv.Op) cost {
 	bytes := len(op.Value)
 	for i := range op.Beside {
 		bytes += len(op.Beside[i].Value)
@@ -43,7 +43,7 @@ func costOf(op *unkai.Op) cost {
 const maxSliceOps = 4096
 
 // cutSlice returns the cost of the first operations that fit into the limits, and at least of one.
-func cutSlice(ops []unkai.Op, maxUnits, maxBytes int64) (sum cost) {
+func cutSlice(ops []kv.Op, maxUnits, maxBytes int64) (sum cost) {
 	for i := range min(len(ops), maxSliceOps) {
 		next := sum + costOf(&ops[i])
 		if i > 0 && (next.units() > maxUnits || next.writeBytes() > maxBytes) {

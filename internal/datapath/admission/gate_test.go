@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -25,7 +25,7 @@ type server struct {
 	slowest time.Duration
 }
 
-func (s *server) run(b *unkai.Batch) {
+func (s *server) run(b *kv.Batch) {
 	n := len(b.Ops) - len(b.Results)
 	s.mu.Lock()
 	latency := max(time.Until(s.freeAt), 0) + time.Duration(n)*time.Millisecond
@@ -39,17 +39,17 @@ func (s *server) run(b *unkai.Batch) {
 	s.running -= n
 	s.mu.Unlock()
 	for range n {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK})
 	}
 }
 
 // send reports whether all of n copies of op succeeded.
-func (s *server) send(c unkai.BatchSender, op unkai.Op, n int) bool {
-	b := &unkai.Batch{Ops: slices.Repeat([]unkai.Op{op}, n), Sender: c}
+func (s *server) send(c kv.BatchSender, op kv.Op, n int) bool {
+	b := &kv.Batch{Ops: slices.Repeat([]kv.Op{op}, n), Sender: c}
 	for len(b.Results) < n {
 		s.Clients.Run(new(Client), b, 0, s.run)
 	}
-	return !slices.ContainsFunc(b.Results, func(r unkai.Result) bool { return r.Err != nil })
+	return !slices.ContainsFunc(b.Results, func(r kv.Result) bool { return r.Err != nil })
 }
 
 type fakeClient struct {
@@ -68,7 +68,7 @@ func (s *server) offer(wg *sync.WaitGroup, rate, seconds int, timeout time.Durat
 		for range rate / 100 {
 			c := fakeClient{closesAt: time.Now().Add(timeout)}
 			wg.Go(func() {
-				if s.send(c, unkai.Op{}, 1) && !c.HasClosed() {
+				if s.send(c, kv.Op{}, 1) && !c.HasClosed() {
 					timely.Add(1)
 				}
 			})
@@ -111,7 +111,7 @@ func TestStalledLaneIsOverloaded(t *testing.T) {
 			var wg sync.WaitGroup
 			s := &server{Gate: New(Config{}), fixed: 10 * time.Second}
 			for range 160 / c.ops {
-				b := &unkai.Batch{Ops: make([]unkai.Op, c.ops)}
+				b := &kv.Batch{Ops: make([]kv.Op, c.ops)}
 				wg.Go(func() { s.Clients.Run(&Client{IsStreaming: c.isStreaming}, b, 0, s.run) })
 			}
 			for second := 1; second < 10; second++ {
@@ -130,7 +130,7 @@ func TestPipelinesWaitWhileLightClientsPass(t *testing.T) {
 		var wg sync.WaitGroup
 		s := &server{Gate: New(Config{})}
 		for range 150 {
-			wg.Go(func() { s.send(nil, unkai.Op{Kind: unkai.Set}, 128) })
+			wg.Go(func() { s.send(nil, kv.Op{Kind: kv.Set}, 128) })
 		}
 		timely := s.offer(&wg, 100, 5, time.Second)
 		wg.Wait()
@@ -146,11 +146,11 @@ func TestOnlyWorkWithoutRepliesOutlivesItsClient(t *testing.T) {
 			s := &server{Gate: New(Config{})}
 			s.fixed = time.Second
 			for range 128 {
-				go s.send(nil, unkai.Op{}, 1)
+				go s.send(nil, kv.Op{}, 1)
 			}
 			defer time.Sleep(time.Minute)
 			synctest.Wait()
-			if ran := s.send(fakeClient{isQuiet: isQuiet}, unkai.Op{Kind: unkai.Set}, 1); ran != isQuiet {
+			if ran := s.send(fakeClient{isQuiet: isQuiet}, kv.Op{Kind: kv.Set}, 1); ran != isQuiet {
 				t.Errorf("quiet: %t, ran: %t", isQuiet, ran)
 			}
 		})
@@ -160,13 +160,13 @@ func TestOnlyWorkWithoutRepliesOutlivesItsClient(t *testing.T) {
 func TestBytesInFlightAreLimited(t *testing.T) {
 	megabyte := make([]byte, 1<<20)
 	for name, c := range map[string]struct {
-		op        unkai.Op
+		op        kv.Op
 		depth     int
 		withSmall bool
 		maxPeak   int
 	}{
-		"sets":                       {unkai.Op{Kind: unkai.Set, Value: megabyte}, 1, false, 3},
-		"sets beside small requests": {unkai.Op{Kind: unkai.Set, Value: megabyte[:100_000]}, 4, true, 3},
+		"sets":                       {kv.Op{Kind: kv.Set, Value: megabyte}, 1, false, 3},
+		"sets beside small requests": {kv.Op{Kind: kv.Set, Value: megabyte[:100_000]}, 4, true, 3},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var wg sync.WaitGroup
@@ -189,9 +189,9 @@ func TestLongBatchDoesNotDelayLightRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := &server{Gate: New(Config{})}, make(chan struct{})
 		defer close(release)
-		go s.Clients.Run(new(Client), &unkai.Batch{Ops: make([]unkai.Op, 1000)}, 0, func(*unkai.Batch) { <-release })
+		go s.Clients.Run(new(Client), &kv.Batch{Ops: make([]kv.Op, 1000)}, 0, func(*kv.Batch) { <-release })
 		synctest.Wait()
-		if !s.send(nil, unkai.Op{}, 2) {
+		if !s.send(nil, kv.Op{}, 2) {
 			t.Error("the gets were rejected")
 		}
 	})
@@ -201,7 +201,7 @@ func TestBurstOfLargeValuesOutwaitsRequestTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		s := &server{Gate: New(Config{Memory: account.New(16 << 20)}), fixed: 200 * time.Millisecond}
-		op := unkai.Op{Kind: unkai.Set, Value: make([]byte, 100_000)}
+		op := kv.Op{Kind: kv.Set, Value: make([]byte, 100_000)}
 		for range 300 {
 			wg.Go(func() { s.send(nil, op, 1) })
 		}
@@ -214,9 +214,9 @@ func TestBurstOfLargeValuesOutwaitsRequestTimeout(t *testing.T) {
 func TestHalfClosedClientIsServedWithoutOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &server{Gate: New(Config{})}
-		go s.send(nil, unkai.Op{}, 200)
+		go s.send(nil, kv.Op{}, 200)
 		synctest.Wait()
-		if !s.send(fakeClient{}, unkai.Op{Kind: unkai.Set}, 10) || s.IsOverloaded() {
+		if !s.send(fakeClient{}, kv.Op{Kind: kv.Set}, 10) || s.IsOverloaded() {
 			t.Errorf("%+v", s.Stats())
 		}
 	})
@@ -256,7 +256,7 @@ func TestPooledClientsAreRejectedInTime(t *testing.T) {
 				time.Sleep(time.Duration(i) * 500 * time.Microsecond)
 				c, served := new(Client), 0
 				for s.now() < 20*time.Second {
-					b, start := &unkai.Batch{Ops: make([]unkai.Op, 1)}, s.now()
+					b, start := &kv.Batch{Ops: make([]kv.Op, 1)}, s.now()
 					if s.Clients.Run(c, b, 0, s.run); b.Results[0].Err == nil && start > 5*time.Second {
 						served++
 					}
@@ -281,7 +281,7 @@ func TestBurstOfSmallRequestsWaits(t *testing.T) {
 		var wg sync.WaitGroup
 		s := &server{Gate: New(Config{})}
 		for range 5000 {
-			wg.Go(func() { s.send(nil, unkai.Op{}, 1) })
+			wg.Go(func() { s.send(nil, kv.Op{}, 1) })
 		}
 		if wg.Wait(); s.Stats().Rejected > 0 {
 			t.Errorf("%+v", s.Stats())
@@ -305,7 +305,7 @@ func TestGradualBurstWaits(t *testing.T) {
 				s := &server{Gate: New(Config{})}
 				time.Sleep(offset)
 				for range c.requests {
-					wg.Go(func() { s.send(nil, unkai.Op{}, 1) })
+					wg.Go(func() { s.send(nil, kv.Op{}, 1) })
 					time.Sleep(c.duration / time.Duration(c.requests))
 				}
 				wg.Wait()
@@ -325,7 +325,7 @@ func TestOverrunForwardedLaneServesNewestFirst(t *testing.T) {
 		s := &server{Gate: New(Config{})}
 		forward := func() (isTimely bool) {
 			start := time.Now()
-			s.Forwarded.Run(new(Client), &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, func(b *unkai.Batch) {
+			s.Forwarded.Run(new(Client), &kv.Batch{Ops: make([]kv.Op, 1)}, 0, func(b *kv.Batch) {
 				s.run(b)
 				isTimely = time.Since(start) < time.Second
 			})
@@ -418,7 +418,7 @@ func TestStreamingClientsAreNotRejected(t *testing.T) {
 		for range 1500 {
 			wg.Go(func() {
 				for range 3 {
-					s.Clients.Run(&Client{IsStreaming: true}, &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, s.run)
+					s.Clients.Run(&Client{IsStreaming: true}, &kv.Batch{Ops: make([]kv.Op, 1)}, 0, s.run)
 				}
 			})
 		}
@@ -433,11 +433,11 @@ func TestStreamingClientsDoNotDisplaceSmallRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		s := &server{Gate: New(Config{})}
-		set := unkai.Op{Kind: unkai.Set, Value: make([]byte, 16_000)}
+		set := kv.Op{Kind: kv.Set, Value: make([]byte, 16_000)}
 		for range 1000 {
 			wg.Go(func() {
 				for range 5 {
-					s.Clients.Run(&Client{IsStreaming: true}, &unkai.Batch{Ops: []unkai.Op{set}}, 0, s.run)
+					s.Clients.Run(&Client{IsStreaming: true}, &kv.Batch{Ops: []kv.Op{set}}, 0, s.run)
 				}
 			})
 		}
@@ -455,7 +455,7 @@ func TestStreamingClientsCausePacing(t *testing.T) {
 		var wg sync.WaitGroup
 		s := &server{Gate: New(Config{LacksCPU: func() bool { return true }})}
 		for range 3000 {
-			wg.Go(func() { s.Clients.Run(&Client{IsStreaming: true}, &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, s.run) })
+			wg.Go(func() { s.Clients.Run(&Client{IsStreaming: true}, &kv.Batch{Ops: make([]kv.Op, 1)}, 0, s.run) })
 		}
 		time.Sleep(time.Second)
 		if delay, isPaced := s.PaceAccept(false); !isPaced || delay == 0 || delay == maxAcceptDelay {

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/overload"
 )
 
@@ -75,11 +75,11 @@ func (l *Lane) init(g *Gate, limit overload.Limit) {
 }
 
 // Runner runs the pending operations of a batch. It may leave any of them pending.
-type Runner func(*unkai.Batch)
+type Runner func(*kv.Batch)
 
 // Run passes a slice of the pending operations to run, or rejects all of them. For a forwarded batch,
 // age is the time since it arrived.
-func (l *Lane) Run(c *Client, b *unkai.Batch, age time.Duration, run Runner) {
+func (l *Lane) Run(c *Client, b *kv.Batch, age time.Duration, run Runner) {
 	g, all, first := l.gate, b.Ops, len(b.Results)
 	slice := cutSlice(all[first:], overload.MaxUnits, g.writeBytes)
 	if slice.writeBytes() == 0 {
@@ -105,7 +105,7 @@ func (l *Lane) Run(c *Client, b *unkai.Batch, age time.Duration, run Runner) {
 }
 
 // Reject fails and counts the pending operations of a batch.
-func (l *Lane) Reject(b *unkai.Batch, err error) {
+func (l *Lane) Reject(b *kv.Batch, err error) {
 	l.mu.Lock()
 	l.pressure.recordRejection(l.gate.now(), len(b.Ops)-len(b.Results))
 	l.mu.Unlock()
@@ -131,7 +131,7 @@ func (l *Lane) admitsWrites(used, c cost) bool {
 }
 
 // isBulk reports whether b is a pipeline of large writes that would delay small requests.
-func (l *Lane) isBulk(b *unkai.Batch, t *ticket, age time.Duration) bool {
+func (l *Lane) isBulk(b *kv.Batch, t *ticket, age time.Duration) bool {
 	g := l.gate
 	pipelinesLargeWrites := len(b.Ops) > 1 && t.cost.writeBytes() > 0
 	isExempt := t.distance > maxBulkDistance || age >= maxBulkDelay
@@ -142,7 +142,7 @@ func (l *Lane) isBulk(b *unkai.Batch, t *ticket, age time.Duration) bool {
 }
 
 // classify returns the queue for t, which is a slice of b.
-func (l *Lane) classify(c *Client, b *unkai.Batch, t *ticket, age time.Duration) class {
+func (l *Lane) classify(c *Client, b *kv.Batch, t *ticket, age time.Duration) class {
 	switch {
 	case l.isBulk(b, t, age):
 		return bulk
@@ -160,7 +160,7 @@ func (l *Lane) classify(c *Client, b *unkai.Batch, t *ticket, age time.Duration)
 
 // await waits until at most the given slice of b may start. It returns nil if the batch is rejected.
 // A retry of a rejected request is already late, so it queues as the oldest ticket.
-func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *ticket {
+func (l *Lane) await(c *Client, b *kv.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{
 		cost:     slice,
@@ -199,7 +199,7 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 
 // checkTicket decides whether a request that has waited starts, is rejected or waits longer. If its client has
 // given up, the queue starts to serve the newest ticket first, so that some requests still finish in time.
-func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGranted, isRejected bool) {
+func (l *Lane) checkTicket(c *Client, sender kv.BatchSender, t *ticket) (isGranted, isRejected bool) {
 	now := l.gate.now()
 	shouldCheck := now-t.queuedAt >= checkClientAfter && sender != nil && sender.ExpectsReplies()
 	hasClosed := shouldCheck && sender.HasClosed()
@@ -272,7 +272,7 @@ func (l *Lane) isLate(now time.Duration, t *ticket) bool {
 //
 // The base latency is the time that the disks and the distance explain. That wait uses no CPU, so AllowFor raises the
 // limit for it. A queue that sheds load continues to do so while it is overrun.
-func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool {
+func (l *Lane) enqueue(t *ticket, ops []kv.Op, client kv.BatchSender) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]

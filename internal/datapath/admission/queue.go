@@ -4,7 +4,7 @@ import (
 	"container/list"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // class selects a queue.
@@ -28,7 +28,7 @@ func (c class) isShort() bool { return c == light || c == streaming }
 // ticket is a request to run one slice of a batch. Lane.mu guards it while it is in a queue.
 type ticket struct {
 	class    class
-	ops      []unkai.Op // Valid while it is queued
+	ops      []kv.Op // Valid while it is queued
 	cost     cost
 	isRetry  bool          // The client's previous request was rejected
 	distance time.Duration // The round trip to the farthest replica of the first key

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file decides whether a Gate is overloaded, and which clients send it the most work. The status
@@ -48,7 +48,7 @@ func (p *pressure) markOverloaded(now time.Duration) {
 	p.until = now + overloadMemory
 }
 
-func (p *pressure) recordClient(now time.Duration, c unkai.BatchSender, units int64) {
+func (p *pressure) recordClient(now time.Duration, c kv.BatchSender, units int64) {
 	if c == nil || now >= p.until {
 		return
 	}

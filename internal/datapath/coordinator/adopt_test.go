@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -52,29 +52,29 @@ func TestAdoptedRoundWaitsForStragglers(t *testing.T) {
 			return func(q *replica.Call) time.Duration {
 				q.Status = replica.OK
 				if other { // A third coordinator's value, above the in-doubt proposal
-					b := unkai.MakeBallot(q.Ballot.Counter()-1, 9)
-					q.Found.Record = store.Record{Ballot: b, Promise: b, Epoch: q.Epoch, Item: unkai.Item{CAS: uint64(b)}}
+					b := kv.MakeBallot(q.Ballot.Counter()-1, 9)
+					q.Found.Record = store.Record{Ballot: b, Promise: b, Epoch: q.Epoch, Item: kv.Item{CAS: uint64(b)}}
 				}
 				return after
 			}
 		}
-		peers := map[unkai.NodeID]coordinator.Replica{
+		peers := map[kv.NodeID]coordinator.Replica{
 			2: scriptedReplica{onPrepare(true, 300*time.Millisecond), onAccept},
 			3: scriptedReplica{onPrepare(false, 400*time.Millisecond), onAccept},
 		}
 		node := c.Nodes[0].NewCoordinator(coordinator.Config{
-			Remote: func(to unkai.NodeID) coordinator.Replica { return peers[to] },
+			Remote: func(to kv.NodeID) coordinator.Replica { return peers[to] },
 		})
-		results := make(chan unkai.Result, 3)
-		submit := func(op unkai.Op) { results <- runOps(node, op)[0] }
-		appendOp := unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("y")}
+		results := make(chan kv.Result, 3)
+		submit := func(op kv.Op) { results <- runOps(node, op)[0] }
+		appendOp := kv.Op{Kind: kv.Append, Key: []byte(key), Value: []byte("y")}
 		go submit(set(key, "x"))
 		synctest.Wait()
 		go submit(appendOp) // Leads the round of both appends and times out during it
 		synctest.Wait()
 		time.Sleep(500 * time.Millisecond)
 		go submit(appendOp)
-		for _, want := range []unkai.Status{unkai.OK, unkai.InDoubt, unkai.InDoubt} {
+		for _, want := range []kv.Status{kv.OK, kv.InDoubt, kv.InDoubt} {
 			if res := <-results; res.Status != want {
 				t.Errorf("%v, want %v", res, want)
 			}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -14,7 +14,7 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
 	h := newSingleNode(time.Minute)
 	h.runOps(set("k", "value"))
-	b := unkai.Batch{Ops: []unkai.Op{get("k"), get("absent"), get("k")}}
+	b := kv.Batch{Ops: []kv.Op{get("k"), get("absent"), get("k")}}
 	if n := testing.AllocsPerRun(100, func() {
 		b.Results, b.Values = b.Results[:0], b.Values[:0]
 		h.Do(&b)
@@ -31,7 +31,7 @@ func TestRoundWithoutQuotaReusesLargeBuffer(t *testing.T) {
 	h.runOps(set("k", strings.Repeat("v", valueLen)))
 	getAndTouch := get("k")
 	getAndTouch.Retouch = true
-	b := unkai.Batch{Ops: []unkai.Op{getAndTouch}}
+	b := kv.Batch{Ops: []kv.Op{getAndTouch}}
 
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/patch"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/replica"
@@ -118,12 +118,12 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	case t.promised == nil && groupcmd.Handles(top, t.op): // EnsureReplicated sets promised, and copies any record
 		group := c.applyToGroup(d, a, t, env)
 		effect, keepsMemberValues = group.Effect, group.KeepsMemberValues
-	case t.op.Kind == unkai.Program:
+	case t.op.Kind == kv.Program:
 		effect, *buffer = env.ApplyProgram(c.cfg.Programs, &a.item, t.op, t.result, (*buffer)[:0])
 	default:
 		effect, *buffer = env.ApplyInPlace(&a.item, t.op, t.result, (*buffer)[:0])
 	}
-	if t.op.Kind == unkai.Program || t.op.UsesGroup() {
+	if t.op.Kind == kv.Program || t.op.UsesGroup() {
 		c.limitApplyTime(d, t) // It may requeue the remaining tasks for a later round
 	}
 	a.effect.Record(&t.opState, t.op, t.result, effect, a.item.Exists())
@@ -133,7 +133,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	a.completeResult(t)
 	t.copyResultValue(w)
 	if effect.Changed {
-		hasExpired := existed && !a.item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced
+		hasExpired := existed && !a.item.Exists() && t.op.Kind != kv.Delete && !effect.Replaced
 		if hasExpired {
 			d.expired++
 		}
@@ -166,8 +166,8 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 // recordNewValue records whether op, which has replaced the item, has added data. Programs such as HDEL and
 // EXPIRE store a whole value, so only the result shows what they did. Any other operation is an overwrite,
 // whatever its value. Overwrites would use up the space that a full disk reserves for deletes.
-func (a *application) recordNewValue(op *unkai.Op, oldValue []byte, oldExpiry int64) {
-	if op.Kind != unkai.Program {
+func (a *application) recordNewValue(op *kv.Op, oldValue []byte, oldExpiry int64) {
+	if op.Kind != kv.Program {
 		a.addsData = true
 		return
 	}
@@ -192,7 +192,7 @@ func (a *application) completeResult(t *task) {
 		res.Accessed = a.accessed
 	}
 	// The result omits a value that the task's router already has.
-	res.HasKnownValue = a.effect.KeepsValue() && res.Status == unkai.OK && t.knowsValueOf(a.base)
+	res.HasKnownValue = a.effect.KeepsValue() && res.Status == kv.OK && t.knowsValueOf(a.base)
 }
 
 func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
@@ -200,7 +200,7 @@ func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
 		a.fetched = false
 		a.accessed = 0
 	}
-	if at := store.AccessTimeOf(t.op, now); at != store.NoAccess && t.result.Status == unkai.OK {
+	if at := store.AccessTimeOf(t.op, now); at != store.NoAccess && t.result.Status == kv.OK {
 		a.fetched = true
 		a.accessed = uint32(at)
 	}
@@ -213,9 +213,9 @@ func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
 	switch {
-	case t.op.Kind == unkai.Program: // The output has its own memory
+	case t.op.Kind == kv.Program: // The output has its own memory
 		t.result.Item.Value = v
-	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
+	case t.op.Kind != kv.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
 	case !t.Cover(len(v)) && t.mayDeferLate():
 		*t.result = DeferredResult(len(v))
 	case t.worker == leader:

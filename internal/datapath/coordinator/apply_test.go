@@ -3,18 +3,18 @@ package coordinator
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A full disk accepts only the writes that add no data: programs that shorten a value or change only its TTL.
 func TestOnlyShrinkingProgramsAddNoData(t *testing.T) {
-	for _, kind := range []unkai.Kind{unkai.Set, unkai.Program} {
+	for _, kind := range []kv.Kind{kv.Set, kv.Program} {
 		for _, value := range []string{"o", "old", "new", "longer"} {
 			for _, expiry := range []int64{1, 2} {
 				var a application
-				a.item = unkai.Item{Value: []byte(value), Expiry: expiry}
-				a.recordNewValue(&unkai.Op{Kind: kind}, []byte("old"), 1)
-				addsNothing := kind == unkai.Program && (value == "o" || value == "old" && expiry == 2)
+				a.item = kv.Item{Value: []byte(value), Expiry: expiry}
+				a.recordNewValue(&kv.Op{Kind: kind}, []byte("old"), 1)
+				addsNothing := kind == kv.Program && (value == "o" || value == "old" && expiry == 2)
 				if a.addsData == addsNothing {
 					t.Errorf("%v of %q until %d: addsData is %t", kind, value, expiry, a.addsData)
 				}

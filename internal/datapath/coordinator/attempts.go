@@ -1,8 +1,8 @@
 package coordinator
 
 import (
-	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -11,7 +11,7 @@ import (
 
 // savedResults holds the result of each task in each attempt. An abandoned task is never reused, so its entries
 // cannot match another task.
-type savedResults map[taskInAttempt]unkai.Result
+type savedResults map[taskInAttempt]kv.Result
 
 type taskInAttempt struct {
 	task    *task

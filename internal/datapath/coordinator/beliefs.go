@@ -1,8 +1,8 @@
 package coordinator
 
 import (
-	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
@@ -22,9 +22,9 @@ func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs 
 	}
 	// The primary starts two strides above the clock, so that it outbids a node that has just coordinated the key
 	// in its place. That node's ballot is typically one stride above the clock, and its accept has promised the
-	// [unkai.Ballot.Heir], which is another stride higher.
+	// [kv.Ballot.Heir], which is another stride higher.
 	if d.place.isPrimary {
-		beliefs.ClockCounter += 2 * unkai.Stride
+		beliefs.ClockCounter += 2 * kv.Stride
 	}
 	if view.HasOneReplica() && view.Self == 0 { // Self is this node's index in the route, or -1
 		return beliefs
@@ -47,12 +47,12 @@ func findOptional(replicas peers.Replicas, route *topology.Route) quorum.Mask {
 	return replicas.Optional(route, replicas.Full)
 }
 
-func (c *Coordinator) isStalled(id unkai.NodeID) bool {
+func (c *Coordinator) isStalled(id kv.NodeID) bool {
 	return c.cfg.Peers.Load().State(id) == peers.Stalled
 }
 
 // isCoordinator reports whether this node currently coordinates the key.
-func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
+func (c *Coordinator) isCoordinator(key []byte, cache *kv.Placement) bool {
 	top := c.cfg.Topology()
 	return c.cfg.Peers.Load().KeyCoordinator(top, top.LocateKey(key, cache)) == c.cfg.Self
 }
@@ -71,7 +71,7 @@ func (c *Coordinator) mayHaveRival(d *driver) bool {
 }
 
 // peerCounter returns a ballot counter that other replicas may have promised for any key of a bucket.
-func (c *Coordinator) peerCounter(b unkai.Bucket) uint64 {
+func (c *Coordinator) peerCounter(b kv.Bucket) uint64 {
 	counter := c.peerCeiling.Load()
 	if c.cfg.Turns != nil {
 		counter = max(counter, c.cfg.Turns.PeerCounter(b))
@@ -82,7 +82,7 @@ func (c *Coordinator) peerCounter(b unkai.Bucket) uint64 {
 // observeRejection keeps later ballots above a replica's ceiling; see register.VolatilePromises. The other replicas
 // form a quorum, so a replica that has restarted would otherwise miss every new key. A ceiling above
 // MaxSharedCounter is ignored, so that a replica that runs out of ballots does not use up this node's.
-func (c *Coordinator) observeRejection(promised unkai.Ballot) {
+func (c *Coordinator) observeRejection(promised kv.Ballot) {
 	if register.IsCeiling(promised) && promised.Counter() <= register.MaxSharedCounter {
 		atomicutil.StoreMax(&c.peerCeiling, promised.Counter())
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
@@ -23,8 +23,8 @@ func TestSetPreparesOnlyIfItMayHaveRival(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name     string
-		self     unkai.NodeID
-		lastSeat unkai.Seat // Of the node that has written the key
+		self     kv.NodeID
+		lastSeat kv.Seat // Of the node that has written the key
 		option   option
 		prepares bool
 	}{
@@ -37,12 +37,12 @@ func TestSetPreparesOnlyIfItMayHaveRival(t *testing.T) {
 		{"fallback for a dead primary", 2, 0, withPeers(downPeer), false},
 	} {
 		withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-			if ballot := unkai.MakeBallot(unkai.Stride, tc.lastSeat); tc.lastSeat != 0 {
+			if ballot := kv.MakeBallot(kv.Stride, tc.lastSeat); tc.lastSeat != 0 {
 				c.engines[0].records[key] = store.Record{Ballot: ballot, Promise: ballot, Epoch: 1, Tombstone: true}
 			}
 			node := c.newNode(tc.self, noDelay, tc.option)
 			res := runOps(node, set(key, "v"))[0]
-			if res.Status != unkai.OK || (node.Stats().Prepared > 0) != tc.prepares {
+			if res.Status != kv.OK || (node.Stats().Prepared > 0) != tc.prepares {
 				t.Errorf("%s: got %s and %+v", tc.name, formatResult(res), node.Stats())
 			}
 		})
@@ -52,7 +52,7 @@ func TestSetPreparesOnlyIfItMayHaveRival(t *testing.T) {
 // The primary returns at once, and has missed the write of a node that has coordinated the key in its place.
 func TestPrimaryOutbidsItsFallback(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-		fallback := c.newNode(2, func(to unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+		fallback := c.newNode(2, func(to kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 			if to == 1 {
 				call.Status, call.Err = replica.Failed, errLost
 			}
@@ -60,7 +60,7 @@ func TestPrimaryOutbidsItsFallback(t *testing.T) {
 		}, withPeers(downPeer))
 		runOps(fallback, set(key, "1"))
 		primary := c.newNode(1, noDelay)
-		if res := runOps(primary, set(key, "2"))[0]; res.Status != unkai.OK || primary.Stats().Retried > 0 {
+		if res := runOps(primary, set(key, "2"))[0]; res.Status != kv.OK || primary.Stats().Retried > 0 {
 			t.Errorf("got %s and %+v", formatResult(res), primary.Stats())
 		}
 	})
@@ -68,20 +68,20 @@ func TestPrimaryOutbidsItsFallback(t *testing.T) {
 
 // A rejection raises the ballots of other keys only if it is for a ceiling that leaves enough ballots.
 func TestOnlyCeilingRaisesBallotsOfOtherKeys(t *testing.T) {
-	for promised, want := range map[unkai.Ballot]bool{
-		unkai.MakeBallot(register.MaxSharedCounter, 0):   true,
-		unkai.MakeBallot(register.MaxSharedCounter+1, 0): false,
-		unkai.MakeBallot(1<<30, 3):                       false,
+	for promised, want := range map[kv.Ballot]bool{
+		kv.MakeBallot(register.MaxSharedCounter, 0):   true,
+		kv.MakeBallot(register.MaxSharedCounter+1, 0): false,
+		kv.MakeBallot(1<<30, 3):                       false,
 	} {
 		withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-			node := c.newNode(1, func(to unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+			node := c.newNode(1, func(to kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 				if to == 3 {
 					call.Status, call.HighestBallot = replica.Rejected, promised
 				}
 				return 0
 			})
 			res := runOps(node, set(key, "v"), set("other", "v"))[1]
-			if ballot := unkai.Ballot(res.Item.CAS); res.Status != unkai.OK || (ballot > promised) != want {
+			if ballot := kv.Ballot(res.Item.CAS); res.Status != kv.OK || (ballot > promised) != want {
 				t.Errorf("after a rejection for %v: got %s with the ballot %v", promised, formatResult(res), ballot)
 			}
 		})
@@ -93,7 +93,7 @@ func TestOfferNeedsLocalPromise(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		node := c.newNode(1, noDelay)
 		c.Nodes[0].Local.EnableVolatilePromises(1<<30, node.IsReserved)
-		if res := runOps(node, addOp(key))[0]; res.Status != unkai.OK || node.Stats().Prepared == 0 {
+		if res := runOps(node, addOp(key))[0]; res.Status != kv.OK || node.Stats().Prepared == 0 {
 			t.Errorf("got %s and %+v, want a prepare", formatResult(res), node.Stats())
 		}
 	})
@@ -103,19 +103,19 @@ func TestOfferNeedsLocalPromise(t *testing.T) {
 func TestStoppingNodeHandsOverItsKeys(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		tables := newTurnTables(c.Nodes[:3])
-		newNode := func(id unkai.NodeID) *coordinator.Coordinator {
+		newNode := func(id kv.NodeID) *coordinator.Coordinator {
 			return c.newNode(id, noDelay, func(cfg *coordinator.Config) { cfg.Turns = tables[id-1] })
 		}
 		first := newNode(1)
-		promised := unkai.Ballot(runOps(first, set(key, "1"))[0].Item.CAS).Heir()
+		promised := kv.Ballot(runOps(first, set(key, "1"))[0].Item.CAS).Heir()
 		tables[0].Close(t.Context())
 		res := runOps(first, incr(key))[0]
-		if res.Status != unkai.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) ||
+		if res.Status != kv.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) ||
 			!errors.Is(res.Err, handover.ErrClosed) {
 			t.Errorf("on the stopping node: got %s", formatResult(res))
 		}
 		res = runOps(newNode(2), incr(key))[0]
-		bucket := c.Nodes[0].KnownTopology().LocateKey([]byte(key), new(unkai.Placement)).Bucket
+		bucket := c.Nodes[0].KnownTopology().LocateKey([]byte(key), new(kv.Placement)).Bucket
 		if got := tables[1].PeerCounter(bucket); res.Number != 2 || got < promised.Counter() {
 			t.Errorf("the next node returned %d, and knows of the counter %d; want %d",
 				res.Number, got, promised.Counter())

@@ -5,23 +5,23 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // BenchmarkDo measures the overhead of the coordinator and the replica over a plain map.
 func BenchmarkDo(b *testing.B) {
 	for _, c := range []struct {
 		name string
-		op   func(key string) unkai.Op
+		op   func(key string) kv.Op
 	}{
 		{"get", get},
-		{"set", func(key string) unkai.Op { return set(key, "value") }},
+		{"set", func(key string) kv.Op { return set(key, "value") }},
 		{"incr", incr},
 	} {
 		for _, depth := range []int{1, 16} {
 			b.Run(c.name+"/"+strconv.Itoa(depth), func(b *testing.B) {
 				h := newSingleNode(time.Minute)
-				batch := unkai.Batch{}
+				batch := kv.Batch{}
 				for i := range depth {
 					*batch.Add() = c.op("key" + strconv.Itoa(i))
 				}

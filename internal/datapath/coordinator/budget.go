@@ -4,9 +4,9 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 )
 
 // ErrDeferred means that a value did not fit into the Budget of its batch. Result.Size is the memory that the
@@ -15,15 +15,15 @@ import (
 var ErrDeferred = errcode.New(errcode.Deferred, "value exceeds the read quota")
 
 // DeferredResult returns the result of an operation that needs size bytes.
-func DeferredResult(size int) unkai.Result {
-	return unkai.Result{Status: unkai.Failed, Err: ErrDeferred, Size: size}
+func DeferredResult(size int) kv.Result {
+	return kv.Result{Status: kv.Failed, Err: ErrDeferred, Size: size}
 }
 
 // IsDeferred reports whether an operation has failed with ErrDeferred.
-func IsDeferred(res *unkai.Result) bool { return res.Err != nil && errors.Is(res.Err, ErrDeferred) }
+func IsDeferred(res *kv.Result) bool { return res.Err != nil && errors.Is(res.Err, ErrDeferred) }
 
 // SumQuotas returns the bytes that ops may hold together.
-func SumQuotas(ops []unkai.Op) (sum int64) {
+func SumQuotas(ops []kv.Op) (sum int64) {
 	for i := range ops {
 		sum += int64(ops[i].Quota)
 	}
@@ -31,7 +31,7 @@ func SumQuotas(ops []unkai.Op) (sum int64) {
 }
 
 // SizeFunc returns the size of the local record of an operation's key, or 0.
-type SizeFunc func(*unkai.Op) int
+type SizeFunc func(*kv.Op) int
 
 // Budget decides whether a value fits, for the coordinators of both consistency modes. It starts with the sum of a
 // batch's quotas, which the router has reserved. An operation takes the size of its value before it loads the value.
@@ -48,7 +48,7 @@ type Budget struct {
 }
 
 // Start prepares the budget for ops. earlier holds the preceding operations of their batch, with their results.
-func (b *Budget) Start(ops, earlier []unkai.Op, results []unkai.Result) {
+func (b *Budget) Start(ops, earlier []kv.Op, results []kv.Result) {
 	b.deferred = nil
 	if b.largestWrite > 0 {
 		b.written = hashFilter{}
@@ -68,7 +68,7 @@ func (b *Budget) Start(ops, earlier []unkai.Op, results []unkai.Result) {
 
 // Admit decides whether an operation may start. It returns the memory that the operation has taken, or that it needs.
 // The operation's key must have been located. storedSize may be nil.
-func (b *Budget) Admit(op *unkai.Op, storedSize SizeFunc) (size int, ok bool) {
+func (b *Budget) Admit(op *kv.Op, storedSize SizeFunc) (size int, ok bool) {
 	if op.Quota > 0 && storedSize != nil {
 		size = storedSize(op)
 	}
@@ -78,7 +78,7 @@ func (b *Budget) Admit(op *unkai.Op, storedSize SizeFunc) (size int, ok bool) {
 	if b.deferred[string(op.Key)] || !b.take(size) {
 		return size, false
 	}
-	if b.hasQuotas && len(op.Value) > 0 && op.Kind != unkai.Program {
+	if b.hasQuotas && len(op.Value) > 0 && op.Kind != kv.Program {
 		b.written.add(op.Placement.Hash)
 		b.largestWrite = max(b.largestWrite, len(op.Value))
 	}
@@ -86,16 +86,16 @@ func (b *Budget) Admit(op *unkai.Op, storedSize SizeFunc) (size int, ok bool) {
 }
 
 // Defer returns the result of an operation that needs size bytes. Admit then refuses its key.
-func (b *Budget) Defer(op *unkai.Op, size int) unkai.Result {
+func (b *Budget) Defer(op *kv.Op, size int) kv.Result {
 	if b.deferred == nil {
 		b.deferred = map[string]bool{}
 	}
 	b.deferred[string(op.Key)] = true
-	if op.Kind != unkai.Program || size == 0 {
+	if op.Kind != kv.Program || size == 0 {
 		return DeferredResult(size)
 	}
 	if size > command.MaxProgramBytes {
-		return unkai.Result{Status: unkai.CannotRun}
+		return kv.Result{Status: kv.CannotRun}
 	}
 	return DeferredResult(size + 2*len(op.Value)) // Most programs add no more than their arguments
 }
@@ -123,7 +123,7 @@ func (t *task) mayDeferLate() bool {
 }
 
 // findLastWrite returns the index of the last operation that is no plain read, or -1.
-func findLastWrite(ops []unkai.Op) int {
+func findLastWrite(ops []kv.Op) int {
 	i := len(ops) - 1
 	for i >= 0 && command.IsReadOnly(&ops[i]) {
 		i--

@@ -7,21 +7,21 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/nodetest"
 )
 
-func getWithQuota(key string, quota int) unkai.Op { return unkai.Op{Key: []byte(key), Quota: quota} }
+func getWithQuota(key string, quota int) kv.Op { return kv.Op{Key: []byte(key), Quota: quota} }
 
 // describeReads returns v for each result with a value, d for a deferred one, and a dash for any other success.
-func describeReads(results []unkai.Result) (letters string) {
+func describeReads(results []kv.Result) (letters string) {
 	for _, res := range results {
 		switch {
 		case errors.Is(res.Err, coordinator.ErrDeferred) && res.Size == 10:
 			letters += "d"
-		case res.Status != unkai.OK:
+		case res.Status != kv.OK:
 			letters += "(" + formatResult(res) + ")"
 		case len(res.Item.Value) == 10:
 			letters += "v"
@@ -35,17 +35,17 @@ func describeReads(results []unkai.Result) (letters string) {
 // Each value has 10 bytes. The reads of a batch return values until they have used up the sum of their quotas.
 func TestValuesCountAgainstQuotasOfBatch(t *testing.T) {
 	read := getWithQuota
-	gat := func(key string, quota int) unkai.Op { return unkai.Op{Key: []byte(key), Quota: quota, Retouch: true} }
+	gat := func(key string, quota int) kv.Op { return kv.Op{Key: []byte(key), Quota: quota, Retouch: true} }
 	withoutValue := gat("a", 5)
 	withoutValue.NoValue = true
-	win := unkai.Op{Key: []byte("stale"), Quota: 1, Meta: true, Retouch: true}
-	type ops = []unkai.Op
+	win := kv.Op{Key: []byte("stale"), Quota: 1, Meta: true, Retouch: true}
+	type ops = []kv.Op
 	withReplicas(t, 3, func(t *testing.T, c *cluster, _ string) {
 		node := c.newNode(1, delayRemote(ms))
 		for _, key := range []string{"a", "b", "c", "stale"} {
 			runOps(node, set(key, "0123456789"))
 		}
-		runOps(node, unkai.Op{Kind: unkai.Delete, Key: []byte("stale"), Invalidate: true})
+		runOps(node, kv.Op{Kind: kv.Delete, Key: []byte("stale"), Invalidate: true})
 		for _, tc := range []struct {
 			name string
 			ops  ops
@@ -82,7 +82,7 @@ func TestReadsThatWaitForFsyncCountAgainstQuotas(t *testing.T) {
 func TestReadsWithQuotasShareMessages(t *testing.T) {
 	const quota = 10
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-		reads := map[unkai.NodeID][]int{} // The size of each message
+		reads := map[kv.NodeID][]int{} // The size of each message
 		send := func(m *replica.Reads) {
 			to := m.To
 			calls, budget := m.Requests()
@@ -104,16 +104,16 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 		const limit = replica.MaxCallsPerMessage
 		for count, sizes := range map[int][]int{2: {2}, limit: {limit}, limit + 1: {limit, 1}} {
 			clear(reads)
-			ops := make([]unkai.Op, count)
+			ops := make([]kv.Op, count)
 			for i := range ops {
 				ops[i] = getWithQuota(strconv.Itoa(i), quota)
 			}
 			for _, res := range runOps(reader, ops...) {
-				if res.Status != unkai.Miss {
+				if res.Status != kv.Miss {
 					t.Fatalf("%d reads: got %s", count, formatResult(res))
 				}
 			}
-			if want := (map[unkai.NodeID][]int{1: sizes, 2: sizes}); fmt.Sprint(reads) != fmt.Sprint(want) {
+			if want := (map[kv.NodeID][]int{1: sizes, 2: sizes}); fmt.Sprint(reads) != fmt.Sprint(want) {
 				t.Errorf("%d reads: got the messages %v, want %v", count, reads, want)
 			}
 		}
@@ -127,12 +127,12 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 
 // The values "a" to "c" have 10 bytes. A write never passes a deferred operation on its key.
 func TestBudgetDefersOperationsBeforeTheirRounds(t *testing.T) {
-	gat := func(key string) unkai.Op { return unkai.Op{Key: []byte(key), Quota: 5, Retouch: true} }
+	gat := func(key string) kv.Op { return kv.Op{Key: []byte(key), Quota: 5, Retouch: true} }
 	long := "01234567890123456789"
-	type ops = []unkai.Op
+	type ops = []kv.Op
 	withReplicas(t, 3, func(t *testing.T, c *cluster, _ string) {
 		node := c.newNode(1, delayRemote(ms), func(cfg *coordinator.Config) {
-			cfg.StoredSize = func(op *unkai.Op) int {
+			cfg.StoredSize = func(op *kv.Op) int {
 				return c.Nodes[0].Local.PeekSize(cfg.Topology().Locate(op).Bucket, op.Placement.Hash, op.Key)
 			}
 		})
@@ -154,7 +154,7 @@ func TestBudgetDefersOperationsBeforeTheirRounds(t *testing.T) {
 			if got != tc.deferred {
 				t.Errorf("%s: got %s, want %s", tc.name, got, tc.deferred)
 			}
-			if res := runOps(node, unkai.Op{Key: []byte("a")}, unkai.Op{Key: []byte("b")}); describeReads(res) != "vv" {
+			if res := runOps(node, kv.Op{Key: []byte("a")}, kv.Op{Key: []byte("b")}); describeReads(res) != "vv" {
 				t.Errorf("%s: a deferred write has taken effect", tc.name)
 			}
 		}
@@ -163,9 +163,9 @@ func TestBudgetDefersOperationsBeforeTheirRounds(t *testing.T) {
 
 // A batch can reach the coordinator in parts.
 func TestBudgetRemembersDeferralsOfEarlierParts(t *testing.T) {
-	ops := []unkai.Op{getWithQuota("a", 1), set("a", "x"), set("b", "x")}
+	ops := []kv.Op{getWithQuota("a", 1), set("a", "x"), set("b", "x")}
 	var budget coordinator.Budget
-	budget.Start(ops[1:], ops, []unkai.Result{coordinator.DeferredResult(10)})
+	budget.Start(ops[1:], ops, []kv.Result{coordinator.DeferredResult(10)})
 	_, admitsSameKey := budget.Admit(&ops[1], nil)
 	_, admitsOtherKey := budget.Admit(&ops[2], nil)
 	if admitsSameKey || !admitsOtherKey {

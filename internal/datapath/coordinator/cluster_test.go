@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -73,8 +73,8 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, attached int) *cluste
 		rng := rand.New(rand.NewPCG(seed, uint64(i)))
 		var mu sync.Mutex
 		n.Coordinator = n.NewCoordinator(coordinator.Config{
-			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
-			Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
+			Remote: func(to kv.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Peers: peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer {
 				state := peertest.StateIf(c.reportedStalled[id-1].Load(), peers.Stalled)
 				return peers.Peer{State: state, Full: c.reportedFull[id-1].Load()}
 			}),
@@ -189,8 +189,8 @@ func (c *cluster) randomDelay() time.Duration {
 	return time.Duration(c.rng.IntN(2000)) * time.Microsecond
 }
 
-func runOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
-	b := unkai.Batch{Ops: ops}
+func runOps(c *coordinator.Coordinator, ops ...kv.Op) []kv.Result {
+	b := kv.Batch{Ops: ops}
 	b.Run(c.Do)
 	return b.Results
 }
@@ -212,12 +212,12 @@ func TestOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		node := c.Nodes[0].Coordinator
-		for name, op := range map[string]unkai.Op{"set": set("k", "v"), "incr": incr("n"), "append": {Kind: unkai.Append, Key: []byte("a"), Value: []byte("x"), Vivify: true}} {
+		for name, op := range map[string]kv.Op{"set": set("k", "v"), "incr": incr("n"), "append": {Kind: kv.Append, Key: []byte("a"), Value: []byte("x"), Vivify: true}} {
 			runOps(node, op) // The first write may need phase 1
 			time.Sleep(time.Second)
 			calls, prepares := c.calls.Load(), c.prepares.Load()
 			for range 10 {
-				if res := runOps(node, op); res[0].Status != unkai.OK {
+				if res := runOps(node, op); res[0].Status != kv.OK {
 					t.Fatalf("%s: %v", name, res[0])
 				}
 				time.Sleep(time.Second) // stragglers arrive
@@ -248,15 +248,15 @@ func TestFlushRemovesInDoubtWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
-		if res := runOps(c.Nodes[0].Coordinator, set(key, "old")); res[0].Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "old")); res[0].Status != kv.OK {
 			t.Fatal(res[0])
 		}
 		time.Sleep(time.Second)
 		c.cut[0][1], c.cut[0][2] = true, true
-		appended := make(chan unkai.Result)
+		appended := make(chan kv.Result)
 		go func() {
-			appended <- runOps(c.Nodes[0].Coordinator, unkai.Op{
-				Kind: unkai.Append, Key: []byte(key), Value: []byte("+x"),
+			appended <- runOps(c.Nodes[0].Coordinator, kv.Op{
+				Kind: kv.Append, Key: []byte(key), Value: []byte("+x"),
 			})[0]
 		}()
 		time.Sleep(callTimeout / 2) // Only the local replica has accepted the append
@@ -277,8 +277,8 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 	for _, test := range []struct {
 		isCache    bool
 		followsGet bool // In the same round
-		want       unkai.Status
-	}{{false, false, unkai.InDoubt}, {true, false, unkai.OK}, {true, true, unkai.OK}} {
+		want       kv.Status
+	}{{false, false, kv.InDoubt}, {true, false, kv.OK}, {true, true, kv.OK}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
 			key := c.keyOfFirstNode()
@@ -290,14 +290,14 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 			}
 			runOps(c.Nodes[0].Coordinator, set(key, "old"))
 			time.Sleep(time.Second)
-			start := func(op unkai.Op) chan unkai.Result {
-				done := make(chan unkai.Result, 1)
+			start := func(op kv.Op) chan kv.Result {
+				done := make(chan kv.Result, 1)
 				go func() { done <- runOps(c.Nodes[0].Coordinator, op)[0] }()
 				synctest.Wait()
 				return done
 			}
 			earlier := start(set(key, "old")) // The next operations queue behind it
-			var read chan unkai.Result
+			var read chan kv.Result
 			if test.followsGet {
 				read = start(get(key))
 			}
@@ -333,15 +333,15 @@ func TestFlushDoesNotFailObservedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
-		if res := runOps(c.Nodes[0].Coordinator, set(key, "old")); res[0].Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "old")); res[0].Status != kv.OK {
 			t.Fatal(res[0])
 		}
 		time.Sleep(time.Second)
 		c.dropResponses = true
-		appended := make(chan unkai.Result)
+		appended := make(chan kv.Result)
 		go func() {
-			appended <- runOps(c.Nodes[0].Coordinator, unkai.Op{
-				Kind: unkai.Append, Key: []byte(key), Value: []byte("+x"),
+			appended <- runOps(c.Nodes[0].Coordinator, kv.Op{
+				Kind: kv.Append, Key: []byte(key), Value: []byte("+x"),
 			})[0]
 		}()
 		time.Sleep(callTimeout / 2)
@@ -352,7 +352,7 @@ func TestFlushDoesNotFailObservedWrite(t *testing.T) {
 			t.Fatalf("another coordinator: %s", formatResult(res[0]))
 		}
 		c.flushAll(t)
-		if res := <-appended; res.Status != unkai.InDoubt && res.Status != unkai.OK {
+		if res := <-appended; res.Status != kv.InDoubt && res.Status != kv.OK {
 			t.Errorf("got %s for an applied write, want OK or in doubt", formatResult(res))
 		}
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
@@ -368,7 +368,7 @@ func TestMissReportsFlushedItem(t *testing.T) {
 		vivify := get("b")
 		vivify.Vivify = true
 		res := runOps(c.Nodes[0].Coordinator, get("a"), get("none"), vivify)
-		if !res[0].Flushed || res[0].Status != unkai.Miss || res[1].Flushed || !res[2].Flushed || !res[2].Created {
+		if !res[0].Flushed || res[0].Status != kv.Miss || res[1].Flushed || !res[2].Flushed || !res[2].Created {
 			t.Errorf("after the flush: %+v", res)
 		}
 		if res := runOps(c.Nodes[0].Coordinator, get("b")); res[0].Flushed {
@@ -392,11 +392,11 @@ func TestSetInStaleEpochSurvivesFlush(t *testing.T) {
 		}
 		c.Nodes[1].OwnTopology.Store(&next)
 		c.Nodes[2].OwnTopology.Store(&next)
-		stored := make(chan unkai.Result)
+		stored := make(chan kv.Result)
 		go func() { stored <- runOps(c.Nodes[0].Coordinator, set(key, "new"))[0] }()
 		time.Sleep(20 * time.Millisecond)
 		c.Nodes[0].OwnTopology.Store(&next)
-		if res := <-stored; res.Status != unkai.OK {
+		if res := <-stored; res.Status != kv.OK {
 			t.Errorf("got %v, want OK", res)
 		}
 		for i, n := range c.Nodes[:3] {
@@ -415,7 +415,7 @@ func TestProposalFromEarlierEpochIsIgnored(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		top := c.Nodes[0].KnownTopology()
 		hash := top.Space().Hash([]byte("k"))
-		b := unkai.MakeBallot(1<<40, 3)
+		b := kv.MakeBallot(1<<40, 3)
 		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte("k"), Callback: make(writeDone, 1)}
 		w.Record = store.Record{Ballot: b, Promise: b.Heir(), Epoch: 1, Tombstone: true}
 		c.engines[2].Write(w)
@@ -423,12 +423,12 @@ func TestProposalFromEarlierEpochIsIgnored(t *testing.T) {
 			t.Fatal(w.Err)
 		}
 		c.cut[0][2], c.cut[1][2] = true, true
-		if res := runOps(c.Nodes[0].Coordinator, set("k", "v")); res[0].Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set("k", "v")); res[0].Status != kv.OK {
 			t.Fatal(res[0])
 		}
 		c.cut[0][2], c.cut[1][2] = false, false
 		for i := range 3 {
-			for _, op := range []unkai.Op{get("k"), {Kind: unkai.Get, Key: []byte("k"), Retouch: true}} {
+			for _, op := range []kv.Op{get("k"), {Kind: kv.Get, Key: []byte("k"), Retouch: true}} {
 				if res := runOps(c.Nodes[i].Coordinator, op); formatResult(res[0]) != "ok v" {
 					t.Errorf("node %d: %s", i, formatResult(res[0]))
 				}
@@ -457,7 +457,7 @@ func TestBallotIsNotReusedAfterLocalFailure(t *testing.T) {
 		time.Sleep(time.Second)
 		two := runOps(node, set(key, "two"))[0]
 		time.Sleep(time.Second)
-		if one.Status != unkai.OK || two.Status != unkai.OK {
+		if one.Status != kv.OK || two.Status != kv.OK {
 			t.Fatalf("one %v, two %v", one, two)
 		}
 		if one.Item.CAS == two.Item.CAS {
@@ -480,9 +480,9 @@ func TestOneOfTwoReplicasCannotReportMiss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, 1, 0, 2)
 		c.cut[1][0] = true
-		for _, op := range []unkai.Op{{Kind: unkai.Touch, Key: []byte("k")}, {Kind: unkai.Delete, Key: []byte("k")}, get("k")} {
+		for _, op := range []kv.Op{{Kind: kv.Touch, Key: []byte("k")}, {Kind: kv.Delete, Key: []byte("k")}, get("k")} {
 			res := runOps(c.Nodes[1].Coordinator, op)
-			if res[0].Status != unkai.Failed && res[0].Status != unkai.InDoubt {
+			if res[0].Status != kv.Failed && res[0].Status != kv.InDoubt {
 				t.Errorf("%v: %v", op.Kind, res[0])
 			}
 		}
@@ -502,7 +502,7 @@ func TestCoordinatorCatchesUpWithHigherBallots(t *testing.T) {
 			done := make(callDone, 1)
 			q := &replica.Call{
 				Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: []byte("k"),
-				Ballot: unkai.MakeBallot(1<<40, 2), Done: done,
+				Ballot: kv.MakeBallot(1<<40, 2), Done: done,
 			}
 			if !c.Nodes[i].Local.Prepare(q) {
 				<-done
@@ -511,9 +511,9 @@ func TestCoordinatorCatchesUpWithHigherBallots(t *testing.T) {
 				t.Fatal(q.Status, q.Err)
 			}
 		}
-		for _, op := range []unkai.Op{incr("k"), get("k"), {Kind: unkai.Append, Key: []byte("k"), Value: []byte("1"), Vivify: true}} {
+		for _, op := range []kv.Op{incr("k"), get("k"), {Kind: kv.Append, Key: []byte("k"), Value: []byte("1"), Vivify: true}} {
 			res := runOps(c.Nodes[0].Coordinator, op)
-			if res[0].Status == unkai.Failed || res[0].Status == unkai.InDoubt {
+			if res[0].Status == kv.Failed || res[0].Status == kv.InDoubt {
 				t.Errorf("%v: %v", op.Kind, res[0])
 			}
 		}
@@ -584,14 +584,14 @@ func runRandomWorkload(t *testing.T, s uint64, history *check.History, fault fun
 				end := history.StartOp(client, op)
 				res := runOps(c.Nodes[node].Coordinator, op)[0]
 				switch res.Status {
-				case unkai.Failed:
+				case kv.Failed:
 					failed.Add(1)
-				case unkai.InDoubt:
+				case kv.InDoubt:
 					inDoubt.Add(1)
 				default:
 					completed.Add(1)
 				}
-				if res.Status == unkai.OK && res.Item.CAS != 0 {
+				if res.Status == kv.OK && res.Item.CAS != 0 {
 					seen[string(op.Key)] = res.Item.CAS
 				}
 				end(res)
@@ -633,9 +633,9 @@ func (c *cluster) migrateBuckets(t *testing.T, r *rand.Rand) {
 			pause(300)
 		}
 	}
-	all := make([]unkai.Bucket, current.Buckets)
+	all := make([]kv.Bucket, current.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
 	pause(2000)
 	step(current.Attach(clusterSize))

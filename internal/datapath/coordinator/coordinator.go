@@ -9,8 +9,8 @@ import (
 	"time"
 	"unsafe"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/round"
@@ -44,7 +44,7 @@ type LocalReplica interface {
 
 // Config configures a Coordinator.
 type Config struct {
-	Self  unkai.NodeID
+	Self  kv.NodeID
 	Local LocalReplica
 	// StoredSize sizes the operations that need a round. It may be nil.
 	StoredSize SizeFunc
@@ -52,25 +52,25 @@ type Config struct {
 	Prefetch func([]store.Location)
 	// Remote returns another node's replica, or nil if there is no connection to it. A gateway, which runs no rounds,
 	// and a single-node cluster may leave it unset.
-	Remote func(unkai.NodeID) Replica
+	Remote func(kv.NodeID) Replica
 	// SendReads sends direct reads to another node; see replica.Remotes.SendReads. A single-node cluster may leave it
 	// unset.
 	SendReads func(*replica.Reads)
 	// NewAccepts starts a message that the accepts of a batch share; see replica.Remotes.NewAccepts. If it is nil, each
 	// goes to Remote.
-	NewAccepts func(unkai.NodeID) *replica.Accepts
+	NewAccepts func(kv.NodeID) *replica.Accepts
 	Peers      peers.Source
 	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
 	Turns *handover.Table
-	// Programs runs the operations of kind unkai.Program. If it is nil, they are refused.
+	// Programs runs the operations of kind kv.Program. If it is nil, they are refused.
 	Programs command.Interpreter
 	// OnGroupSize is called when an operation changes a group's record, with its sizes in bytes. The change
 	// may still fail. It may be nil.
 	OnGroupSize func(name []byte, hash uint64, oldSize, size int)
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
-	RoundTrip func(unkai.NodeID) time.Duration
+	RoundTrip func(kv.NodeID) time.Duration
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
-	OnNewerTopology func(unkai.NodeID)
+	OnNewerTopology func(kv.NodeID)
 	Topology        func() *topology.View
 	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // bytes
@@ -106,9 +106,9 @@ type Coordinator struct {
 	quorumCallPool sync.Pool
 	messagePool    sync.Pool
 	reserved       reservation
-	wantedBallots  chan unkai.Ballot // See IsReserved
-	peerCeiling    atomic.Uint64     // See observeRejection
-	salt           uint64            // Makes the backoff jitter differ between coordinators
+	wantedBallots  chan kv.Ballot // See IsReserved
+	peerCeiling    atomic.Uint64  // See observeRejection
+	salt           uint64         // Makes the backoff jitter differ between coordinators
 
 	counters counters
 }
@@ -123,7 +123,7 @@ type counters struct {
 // New returns a coordinator. The cluster's hash space must not change afterwards.
 func New(cfg Config) *Coordinator {
 	if cfg.OnNewerTopology == nil {
-		cfg.OnNewerTopology = func(unkai.NodeID) {}
+		cfg.OnNewerTopology = func(kv.NodeID) {}
 	}
 	if cfg.Reserve == nil {
 		cfg.Reserve = func(uint64) error { return nil }
@@ -136,7 +136,7 @@ func New(cfg Config) *Coordinator {
 	}
 	c := &Coordinator{
 		cfg:            cfg,
-		wantedBallots:  make(chan unkai.Ballot, 1),
+		wantedBallots:  make(chan kv.Ballot, 1),
 		salt:           cfg.Rand(),
 		space:          cfg.Topology().Space(),
 		workerPool:     sync.Pool{New: func() any { return newWorker() }},
@@ -176,29 +176,29 @@ func (c *Coordinator) Report(out *stat.Set) {
 
 // Do runs the operations of b that have no result yet. Those on one key take effect in order, and those on
 // different keys run concurrently.
-func (c *Coordinator) Do(b *unkai.Batch) { c.runBatch(b, nil) }
+func (c *Coordinator) Do(b *kv.Batch) { c.runBatch(b, nil) }
 
 // EnsureReplicated ensures that the chosen value of each key is stored on a quorum, and during a
 // migration on a quorum of both replica sets. It also offers the value to the local replica, which
 // can reject it after a competing prepare or when the disk is full. It returns the error of the
 // first key that failed; the caller should then retry.
 func (c *Coordinator) EnsureReplicated(keys [][]byte) error {
-	return c.ensureAll(keys, make([]unkai.Ballot, len(keys)))
+	return c.ensureAll(keys, make([]kv.Ballot, len(keys)))
 }
 
 // EnsureKeyReplicated is EnsureReplicated for one key. It also returns the last ballot that a
 // prepare quorum promised during the call, or zero. No member of that quorum has purged a record at
 // or above that ballot.
-func (c *Coordinator) EnsureKeyReplicated(key []byte) (unkai.Ballot, error) {
-	promised := make([]unkai.Ballot, 1)
+func (c *Coordinator) EnsureKeyReplicated(key []byte) (kv.Ballot, error) {
+	promised := make([]kv.Ballot, 1)
 	err := c.ensureAll([][]byte{key}, promised)
 	return promised[0], err
 }
 
-func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
-	var b unkai.Batch
+func (c *Coordinator) ensureAll(keys [][]byte, promised []kv.Ballot) error {
+	var b kv.Batch
 	for _, k := range keys {
-		*b.Add() = unkai.Op{Kind: unkai.Get, Key: k, NoValue: true, NoBump: true}
+		*b.Add() = kv.Op{Kind: kv.Get, Key: k, NoValue: true, NoBump: true}
 	}
 	c.runBatch(&b, promised)
 	for i := range b.Results {
@@ -211,7 +211,7 @@ func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
 
 // runBatch implements Do. If promised is not nil, it also replicates each key as EnsureReplicated
 // does and stores the key's promised ballot there.
-func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
+func (c *Coordinator) runBatch(b *kv.Batch, promised []kv.Ballot) {
 	first := len(b.Results)
 	n := len(b.Ops) - first
 	if n <= 0 {
@@ -227,7 +227,7 @@ func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
 		}
 		t, op := &w.tasks[started], &b.Ops[first+started]
 		result := &b.Results[first+started]
-		*result = unkai.Result{}
+		*result = kv.Result{}
 		t.op = op
 		t.result = result
 		t.worker = w
@@ -260,7 +260,7 @@ const (
 )
 
 // prefetchRecords locates the next keys and prefetches their stripes and records.
-func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
+func (c *Coordinator) prefetchRecords(w *worker, ops []kv.Op) {
 	top := c.cfg.Topology()
 	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
@@ -303,7 +303,7 @@ func (c *Coordinator) queueTask(w *worker, t *task) {
 	}
 }
 
-func (c *Coordinator) remoteReplica(id unkai.NodeID) Replica {
+func (c *Coordinator) remoteReplica(id kv.NodeID) Replica {
 	if id == 0 || c.cfg.Remote == nil {
 		return nil
 	}

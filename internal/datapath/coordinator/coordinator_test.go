@@ -11,14 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
-const self unkai.NodeID = 1
+const self kv.NodeID = 1
 
 // singleNode is a coordinator with one replica.
 type singleNode struct {
@@ -43,25 +43,25 @@ func newSingleNode(timeout time.Duration) *singleNode {
 	return h
 }
 
-func (h *singleNode) runOps(ops ...unkai.Op) []unkai.Result {
-	b := unkai.Batch{Ops: ops}
+func (h *singleNode) runOps(ops ...kv.Op) []kv.Result {
+	b := kv.Batch{Ops: ops}
 	b.Run(h.Do)
 	return b.Results
 }
 
-func set(key, value string) unkai.Op {
-	return unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}
+func set(key, value string) kv.Op {
+	return kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte(value)}
 }
 
-func get(key string) unkai.Op { return unkai.Op{Key: []byte(key)} }
+func get(key string) kv.Op { return kv.Op{Key: []byte(key)} }
 
-func incr(key string) unkai.Op {
-	return unkai.Op{Kind: unkai.Increment, Key: []byte(key), Delta: 1, Vivify: true, Initial: 1}
+func incr(key string) kv.Op {
+	return kv.Op{Kind: kv.Increment, Key: []byte(key), Delta: 1, Vivify: true, Initial: 1}
 }
 
 func TestBatchRunsInOrder(t *testing.T) {
 	h := newSingleNode(time.Second)
-	res := h.runOps(get("k"), set("k", "a"), get("k"), incr("n"), incr("n"), get("n"), unkai.Op{Kind: unkai.Delete, Key: []byte("k")}, get("k"))
+	res := h.runOps(get("k"), set("k", "a"), get("k"), incr("n"), incr("n"), get("n"), kv.Op{Kind: kv.Delete, Key: []byte("k")}, get("k"))
 	for i, want := range []string{"miss", "ok", "ok a", "ok", "ok", "ok 2", "ok", "miss"} {
 		if got := formatResult(res[i]); got != want {
 			t.Errorf("operation %d: %q, want %q", i, got, want)
@@ -72,14 +72,14 @@ func TestBatchRunsInOrder(t *testing.T) {
 	}
 }
 
-func formatResult(r unkai.Result) string {
+func formatResult(r kv.Result) string {
 	switch r.Status {
-	case unkai.OK:
+	case kv.OK:
 		if len(r.Item.Value) > 0 {
 			return "ok " + string(r.Item.Value)
 		}
 		return "ok"
-	case unkai.Miss:
+	case kv.Miss:
 		return "miss"
 	}
 	return fmt.Sprintf("%d %v", r.Status, r.Err)
@@ -91,7 +91,7 @@ func TestBatchSharesRoundOnSlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.engine.setManualSync(true)
-		var res []unkai.Result
+		var res []kv.Result
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -118,7 +118,7 @@ func TestResponsesWaitForFsync(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.engine.setManualSync(true)
 		var completed atomic.Int32
-		for _, op := range []unkai.Op{set("k", "a"), get("k"), get("k")} {
+		for _, op := range []kv.Op{set("k", "a"), get("k"), get("k")} {
 			go func() {
 				h.runOps(op)
 				completed.Add(1)
@@ -146,10 +146,10 @@ func TestReadWaitsForOtherCoordinatorsFsync(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.engine.setManualSync(true)
 		h.engine.Write(&store.Write{Key: []byte("k"), Callback: noopCallback{}, Record: store.Record{
-			Ballot: 77, Promise: 77, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 77},
+			Ballot: 77, Promise: 77, Epoch: 1, Item: kv.Item{Value: []byte("v"), CAS: 77},
 		}})
-		for _, op := range []unkai.Op{get("k"), {Kind: unkai.Add, Key: []byte("k")}} {
-			var res unkai.Result
+		for _, op := range []kv.Op{get("k"), {Kind: kv.Add, Key: []byte("k")}} {
+			var res kv.Result
 			done := make(chan struct{})
 			go func() { defer close(done); res = h.runOps(op)[0] }()
 			synctest.Wait()
@@ -160,11 +160,11 @@ func TestReadWaitsForOtherCoordinatorsFsync(t *testing.T) {
 			}
 			h.engine.syncWrites(nil)
 			<-done
-			if op.Kind == unkai.Get && formatResult(res) != "ok v" || op.Kind == unkai.Add && res.Status != unkai.NotStored {
+			if op.Kind == kv.Get && formatResult(res) != "ok v" || op.Kind == kv.Add && res.Status != kv.NotStored {
 				t.Errorf("%v: %s", op.Kind, formatResult(res))
 			}
 			h.engine.Write(&store.Write{Key: []byte("k"), Callback: noopCallback{}, ExpectedBallot: 77, ExpectedPromise: 77, Record: store.Record{
-				Ballot: 77, Promise: 77, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 77},
+				Ballot: 77, Promise: 77, Epoch: 1, Item: kv.Item{Value: []byte("v"), CAS: 77},
 			}})
 		}
 		h.engine.syncWrites(nil)
@@ -195,7 +195,7 @@ func TestConcurrentIncrementsAreNotLost(t *testing.T) {
 				wg.Go(func() {
 					for i := range each {
 						for _, r := range h.runOps(incr("hot"), incr("warm"+strconv.Itoa(c%4)), get("hot"), set("own"+strconv.Itoa(c), strconv.Itoa(i))) {
-							if r.Status != unkai.OK {
+							if r.Status != kv.OK {
 								t.Errorf("client %d: %v", c, formatResult(r))
 							}
 						}
@@ -235,10 +235,10 @@ func TestConcurrentCASLosesNoUpdate(t *testing.T) {
 				op := set("k", strconv.Itoa(v+1))
 				op.Compare, op.CAS = true, r.Item.CAS
 				switch s := h.runOps(op)[0].Status; s {
-				case unkai.OK:
+				case kv.OK:
 					won.Add(1)
 					n++
-				case unkai.Exists:
+				case kv.Exists:
 					lost.Add(1)
 				default:
 					t.Errorf("status %d", s)
@@ -305,7 +305,7 @@ func TestFlushHidesItems(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.top.Store(&next)
-	for i, got := range h.runOps(get("k"), unkai.Op{Kind: unkai.Increment, Key: []byte("n"), Delta: 1}, set("k", "w"), get("k")) {
+	for i, got := range h.runOps(get("k"), kv.Op{Kind: kv.Increment, Key: []byte("n"), Delta: 1}, set("k", "w"), get("k")) {
 		if want := []string{"miss", "miss", "ok", "ok w"}[i]; formatResult(got) != want {
 			t.Errorf("operation %d: %s, want %s", i, formatResult(got), want)
 		}
@@ -348,7 +348,7 @@ func TestRejectedWriteIsNotApplied(t *testing.T) {
 	h.runOps(set("k", "v"))
 	h.engine.rejectWrites(store.ErrFull, 0)
 	for _, r := range h.runOps(set("k", "w"), incr("n")) {
-		if r.Status != unkai.Failed || !errors.Is(r.Err, store.ErrFull) {
+		if r.Status != kv.Failed || !errors.Is(r.Err, store.ErrFull) {
 			t.Errorf("%s", formatResult(r))
 		}
 	}
@@ -365,7 +365,7 @@ func TestRejectedWriteDoesNotFailSharedRound(t *testing.T) {
 		h.engine.setManualSync(true)
 		results := make([]string, 4)
 		var wg sync.WaitGroup
-		for i, op := range []unkai.Op{set("k", "a"), set("k", "b"), get("k"), get("k")} {
+		for i, op := range []kv.Op{set("k", "a"), set("k", "b"), get("k"), get("k")} {
 			wg.Go(func() { results[i] = formatResult(h.runOps(op)[0]) })
 			synctest.Wait()
 		}
@@ -386,9 +386,9 @@ func TestDeleteSucceedsInRoundWithRejectedSet(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.runOps(set("k", "v"))
 		h.engine.setManualSync(true)
-		results := make([]unkai.Result, 3)
+		results := make([]kv.Result, 3)
 		var wg sync.WaitGroup
-		for i, op := range []unkai.Op{set("k", "a"), {Kind: unkai.Delete, Key: []byte("k")}, set("k", "b")} {
+		for i, op := range []kv.Op{set("k", "a"), {Kind: kv.Delete, Key: []byte("k")}, set("k", "b")} {
 			wg.Go(func() { results[i] = h.runOps(op)[0] })
 			synctest.Wait()
 		}
@@ -398,10 +398,10 @@ func TestDeleteSucceedsInRoundWithRejectedSet(t *testing.T) {
 			synctest.Wait()
 		}
 		wg.Wait()
-		if results[0].Status != unkai.OK || results[1].Status != unkai.OK {
+		if results[0].Status != kv.OK || results[1].Status != kv.OK {
 			t.Errorf("the first set: %s, the delete: %s", formatResult(results[0]), formatResult(results[1]))
 		}
-		if results[2].Status != unkai.Failed || !errors.Is(results[2].Err, store.ErrFull) {
+		if results[2].Status != kv.Failed || !errors.Is(results[2].Err, store.ErrFull) {
 			t.Errorf("the set on a full store: %s", formatResult(results[2]))
 		}
 	})
@@ -421,12 +421,12 @@ func TestReadThatFallsBackToRoundKeepsOrder(t *testing.T) {
 		wg.Go(func() {
 			op := set("k", "old")
 			op.Expiry = h.now.Load() + 1000
-			b := unkai.Batch{Ops: []unkai.Op{op}}
+			b := kv.Batch{Ops: []kv.Op{op}}
 			other.Do(&b)
 		})
 		synctest.Wait()
 		h.now.Add(5000)
-		var res []unkai.Result
+		var res []kv.Result
 		wg.Go(func() { res = h.runOps(get("k"), set("k", "new"), get("k")) })
 		for range 4 {
 			synctest.Wait()
@@ -443,16 +443,16 @@ func TestStoreFailureLeavesWriteInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.engine.setManualSync(true)
-		results := make([]unkai.Result, 2)
+		results := make([]kv.Result, 2)
 		var wg sync.WaitGroup
-		for i, op := range []unkai.Op{set("k", "a"), set("l", "b")} {
+		for i, op := range []kv.Op{set("k", "a"), set("l", "b")} {
 			wg.Go(func() { results[i] = h.runOps(op)[0] })
 		}
 		synctest.Wait()
 		h.engine.syncWrites(store.ErrFailed)
 		wg.Wait()
 		for _, r := range results {
-			if r.Status != unkai.InDoubt {
+			if r.Status != kv.InDoubt {
 				t.Errorf("%s", formatResult(r))
 			}
 		}
@@ -473,7 +473,7 @@ func TestAbandonedUnsyncedWriteIsNotReturned(t *testing.T) {
 			go func() { h.runOps(set("k", "undurable")); close(set2) }()
 			synctest.Wait()
 			time.Sleep(900 * time.Millisecond)
-			var res unkai.Result
+			var res kv.Result
 			got := make(chan struct{})
 			go func() { res = h.runOps(get("k"))[0]; close(got) }()
 			synctest.Wait()
@@ -496,10 +496,10 @@ func TestManyAppendsNeedLittleMemory(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.runOps(set("k", string(make([]byte, 100_000))))
 		h.engine.setManualSync(true)
-		b := unkai.Batch{}
+		b := kv.Batch{}
 		*b.Add() = set("k", string(make([]byte, 100_000)))
 		for range 500 {
-			*b.Add() = unkai.Op{Kind: unkai.Append, Key: []byte("k"), Value: []byte("x")}
+			*b.Add() = kv.Op{Kind: kv.Append, Key: []byte("k"), Value: []byte("x")}
 		}
 		runtime.ReadMemStats(&before)
 		done := make(chan struct{})
@@ -525,9 +525,9 @@ func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSingleNode(time.Second)
 		h.engine.setManualSync(true)
-		results := make([]unkai.Result, 4)
+		results := make([]kv.Result, 4)
 		var wg sync.WaitGroup
-		for i, op := range []unkai.Op{set("k", "a"), set("k", "b"), get("k"), set("other", "x")} {
+		for i, op := range []kv.Op{set("k", "a"), set("k", "b"), get("k"), set("other", "x")} {
 			wg.Go(func() { results[i] = h.runOps(op)[0] })
 			synctest.Wait()
 		}
@@ -536,7 +536,7 @@ func TestTimeouts(t *testing.T) {
 		if d := time.Since(start); d > 1100*time.Millisecond {
 			t.Errorf("took %v", d)
 		}
-		for i, want := range []unkai.Status{unkai.InDoubt, unkai.Failed, unkai.Failed, unkai.InDoubt} {
+		for i, want := range []kv.Status{kv.InDoubt, kv.Failed, kv.Failed, kv.InDoubt} {
 			if results[i].Status != want {
 				t.Errorf("operation %d: %s, want status %d", i, formatResult(results[i]), want)
 			}
@@ -557,19 +557,19 @@ func TestTimeouts(t *testing.T) {
 // A large value extends the timeout, even if the request is a small append. A small value does not.
 func TestLargeValuesExtendTimeout(t *testing.T) {
 	const large = 900 << 10 // Close to the limit for an append
-	grown := unkai.Op{Kind: unkai.Append, Key: []byte("k"), Value: []byte("b")}
+	grown := kv.Op{Kind: kv.Append, Key: []byte("k"), Value: []byte("b")}
 	for _, c := range []struct {
 		name  string
-		op    unkai.Op
+		op    kv.Op
 		after time.Duration
-		want  unkai.Status
+		want  kv.Status
 	}{
-		{"a large value", set("k", string(make([]byte, large))), 1100 * time.Millisecond, unkai.OK},
-		{"a very large one", set("k", string(make([]byte, 8<<20))), 2500 * time.Millisecond, unkai.OK},
-		{"a touch of a large one", touch("k", 1e9), 1100 * time.Millisecond, unkai.OK},
-		{"a large one that times out", set("k", string(make([]byte, large))), 2 * time.Second, unkai.InDoubt},
-		{"grown to a large one", grown, 1100 * time.Millisecond, unkai.OK},
-		{"a small one", set("k", "b"), 1100 * time.Millisecond, unkai.InDoubt},
+		{"a large value", set("k", string(make([]byte, large))), 1100 * time.Millisecond, kv.OK},
+		{"a very large one", set("k", string(make([]byte, 8<<20))), 2500 * time.Millisecond, kv.OK},
+		{"a touch of a large one", touch("k", 1e9), 1100 * time.Millisecond, kv.OK},
+		{"a large one that times out", set("k", string(make([]byte, large))), 2 * time.Second, kv.InDoubt},
+		{"grown to a large one", grown, 1100 * time.Millisecond, kv.OK},
+		{"a small one", set("k", "b"), 1100 * time.Millisecond, kv.InDoubt},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -592,10 +592,10 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 
 func TestBatchDefersReadsBeyondItsQuotas(t *testing.T) {
 	h := newSingleNode(time.Minute)
-	var b unkai.Batch
+	var b kv.Batch
 	for i := range 10 {
 		h.runOps(set(strconv.Itoa(i), string(make([]byte, 1000))))
-		*b.Add() = unkai.Op{Key: []byte(strconv.Itoa(i)), Quota: 250}
+		*b.Add() = kv.Op{Key: []byte(strconv.Itoa(i)), Quota: 250}
 	}
 	if h.Do(&b); len(b.Results) != 10 || len(b.Values) != 2000 {
 		t.Fatalf("got %d results and %d bytes with space for 2.5 values", len(b.Results), len(b.Values))

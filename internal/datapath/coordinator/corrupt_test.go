@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
 )
@@ -48,8 +48,8 @@ func TestReadSucceedsWhileRepairCompetes(t *testing.T) {
 func TestSoleReplicaReportsCorruption(t *testing.T) {
 	h := newSingleNode(time.Second)
 	h.engine.corrupt = true
-	for _, op := range []unkai.Op{get("k"), set("k", "v"), incr("k"), {Kind: unkai.Delete, Key: []byte("k")}} {
-		if res := h.runOps(op)[0]; res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrCorrupt) {
+	for _, op := range []kv.Op{get("k"), set("k", "v"), incr("k"), {Kind: kv.Delete, Key: []byte("k")}} {
+		if res := h.runOps(op)[0]; res.Status != kv.Failed || !errors.Is(res.Err, store.ErrCorrupt) {
 			t.Errorf("%v: got the status %d and the error %v", op.Kind, res.Status, res.Err)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
@@ -16,17 +16,17 @@ import (
 // countingNetwork delivers calls synchronously, and counts them and their bytes in both directions.
 type countingNetwork struct {
 	peer.Network
-	servers      map[unkai.NodeID]*replica.Server
+	servers      map[kv.NodeID]*replica.Server
 	request      peer.Request
 	call         *peer.Call
 	calls, bytes int
 }
 
-func (*countingNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
+func (*countingNetwork) RoundTrip(kv.NodeID) time.Duration { return 0 }
 
-func (*countingNetwork) MinRoundTrip(unkai.NodeID) time.Duration { return 0 }
+func (*countingNetwork) MinRoundTrip(kv.NodeID) time.Duration { return 0 }
 
-func (n *countingNetwork) Call(to unkai.NodeID, c *peer.Call) {
+func (n *countingNetwork) Call(to kv.NodeID, c *peer.Call) {
 	n.call, n.request = c, *peer.NewRequest(1, c.Kind, c.Body, n)
 	n.servers[to].Serve(&n.request)
 }
@@ -45,8 +45,8 @@ func TestCostPerOperation(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
 	layout := newCluster(t, 1, 0)
 	top, key := layout.Nodes[0].KnownTopology, layout.keyOfFirstNode()
-	network := &countingNetwork{servers: map[unkai.NodeID]*replica.Server{}}
-	for id := unkai.NodeID(1); id <= 3; id++ {
+	network := &countingNetwork{servers: map[kv.NodeID]*replica.Server{}}
+	for id := kv.NodeID(1); id <= 3; id++ {
 		e, err := memory.Open(memory.Config{Buckets: top().Buckets})
 		if err != nil {
 			t.Fatal(err)
@@ -64,7 +64,7 @@ func TestCostPerOperation(t *testing.T) {
 	c := coordinator.New(coordinator.Config{
 		Self:       1,
 		Local:      network.servers[1].Replica,
-		Remote:     func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
+		Remote:     func(id kv.NodeID) coordinator.Replica { return remotes.Get(id) },
 		SendReads:  remotes.SendReads,
 		NewAccepts: remotes.NewAccepts,
 		Topology:   viewOf(top),
@@ -74,16 +74,16 @@ func TestCostPerOperation(t *testing.T) {
 	})
 	for _, tc := range []struct {
 		name string
-		op   unkai.Op
+		op   kv.Op
 		want operationCost // Without the bytes of the key
 	}{
 		{"set", set(key, session), operationCost{2, 2 * (72 + len(session)), 3, 0}},
 		{"get", get(key), operationCost{1, 97, 0, 0}},
 		{"touch", touch(key, 0), operationCost{2, 2 * 97, 3, 0}},
-		{"gat", unkai.Op{Key: []byte(key), Retouch: true}, operationCost{2, 2 * 97, 3, 0}},
+		{"gat", kv.Op{Key: []byte(key), Retouch: true}, operationCost{2, 2 * 97, 3, 0}},
 	} {
 		const runs = 100
-		b := unkai.Batch{Ops: []unkai.Op{tc.op}}
+		b := kv.Batch{Ops: []kv.Op{tc.op}}
 		writes := countWrites()
 		network.calls, network.bytes = 0, 0
 		allocations := testing.AllocsPerRun(runs-1, func() { // It adds one run to warm up
@@ -97,7 +97,7 @@ func TestCostPerOperation(t *testing.T) {
 			storeWrites: (countWrites() - writes) / runs,
 			allocations: int(allocations),
 		}
-		if got != tc.want || b.Results[0].Status != unkai.OK {
+		if got != tc.want || b.Results[0].Status != kv.OK {
 			t.Errorf("%s: got %+v and status %d, want %+v", tc.name, got, b.Results[0].Status, tc.want)
 		}
 	}
@@ -112,17 +112,17 @@ func TestSequentialFsyncsPerOperation(t *testing.T) {
 		var cas uint64
 		for _, step := range []struct {
 			name string
-			op   unkai.Op
+			op   kv.Op
 			want int
 		}{
-			{"add of a key without a record", unkai.Op{Kind: unkai.Add}, 1},
-			{"get", unkai.Op{}, 0},
-			{"set", unkai.Op{Kind: unkai.Set}, 1},
-			{"cas", unkai.Op{Kind: unkai.Set, Compare: true}, 1},
-			{"incr", unkai.Op{Kind: unkai.Increment, Delta: 1}, 1},
-			{"gat", unkai.Op{Retouch: true, Expiry: 1e9}, 1},
-			{"release of a lock", unkai.Op{Kind: unkai.Delete, Compare: true}, 1},
-			{"add over a tombstone", unkai.Op{Kind: unkai.Add}, 1},
+			{"add of a key without a record", kv.Op{Kind: kv.Add}, 1},
+			{"get", kv.Op{}, 0},
+			{"set", kv.Op{Kind: kv.Set}, 1},
+			{"cas", kv.Op{Kind: kv.Set, Compare: true}, 1},
+			{"incr", kv.Op{Kind: kv.Increment, Delta: 1}, 1},
+			{"gat", kv.Op{Retouch: true, Expiry: 1e9}, 1},
+			{"release of a lock", kv.Op{Kind: kv.Delete, Compare: true}, 1},
+			{"add over a tombstone", kv.Op{Kind: kv.Add}, 1},
 		} {
 			step.op.Key, step.op.Value, step.op.CAS = []byte(key), []byte("1"), cas
 			before := c.engines[1].writes

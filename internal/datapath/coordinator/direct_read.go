@@ -4,9 +4,9 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/hold"
@@ -27,7 +27,7 @@ type directRead struct {
 	tally round.Tally
 	found store.ReadResult // The response of the tally's holder. Its value is in the batch.
 	hold  hold.Tag         // Of all responses so far
-	last  unkai.NodeID     // The replica that responded last
+	last  kv.NodeID        // The replica that responded last
 }
 
 // startDirectRead serves a read without a round, now or when the replicas respond. Such a direct read
@@ -54,7 +54,7 @@ func (w *worker) startDirectRead(t *task) bool {
 }
 
 // newReadCall returns the request of a direct read to one replica. It is valid until the next call.
-func (w *worker) newReadCall(t *task, epoch unkai.Epoch, withValue bool) *replica.Call {
+func (w *worker) newReadCall(t *task, epoch kv.Epoch, withValue bool) *replica.Call {
 	call := w.call
 	call.Epoch = epoch
 	call.Bucket = w.c.space.Bucket(t.hash)
@@ -97,7 +97,7 @@ func (w *worker) readLocal(t *task, call *replica.Call, index int) (isDone bool)
 func (w *worker) OnCallDone(call *replica.Call) { w.postEvent(event{localRead: call}) }
 
 // onReadResponse continues a direct read after a replica has responded.
-func (w *worker) onReadResponse(r *directRead, from unkai.NodeID, call *replica.Call) {
+func (w *worker) onReadResponse(r *directRead, from kv.NodeID, call *replica.Call) {
 	t := r.task
 	if t == nil || atomic.LoadUint32(&t.state) == taskAbandoned {
 		return
@@ -118,7 +118,7 @@ func (w *worker) finishSoleRead(t *task, read *round.Read, call *replica.Call) b
 	case round.ApplyRead:
 		return w.applyRead(t, read, &call.Found, 0)
 	case round.FailRead:
-		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: describeCallFailure(call)})
+		return w.completeRead(t, kv.Result{Status: kv.Failed, Err: describeCallFailure(call)})
 	}
 	return false
 }
@@ -134,7 +134,7 @@ func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, t
 		return false
 	}
 	env := command.Env{Now: w.now, MaxValueLen: w.c.cfg.MaxValue}
-	var item unkai.Item
+	var item kv.Item
 	isFlushed := loadVisibleItem(&item, &read.Visibility, &found.Record)
 	var effect command.Effect
 	if top := read.Topology(); groupcmd.Handles(top, t.op) {
@@ -144,7 +144,7 @@ func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, t
 	}
 	// A read changes an item that has expired, and storing that change needs a round.
 	if read.OnEffect(effect.Changed) == round.StartRound {
-		*t.result = unkai.Result{}
+		*t.result = kv.Result{}
 		// The round reads the key again. Save the access metadata from before this read.
 		t.hasSavedAccess = true
 		t.fetched = found.Fetched
@@ -157,7 +157,7 @@ func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, t
 	if t.follower != nil && t.op.UsesGroup() {
 		t.group = newSharedGroup(groupcmd.Env{Env: env, Topology: read.Topology()}, item, t)
 	}
-	if t.result.Status == unkai.OK && !t.op.UsesGroup() {
+	if t.result.Status == kv.OK && !t.op.UsesGroup() {
 		t.result.HasKnownValue = isKnown
 		t.result.Ballot, t.result.Epoch = found.Record.Ballot, found.Record.Epoch
 	}
@@ -171,13 +171,13 @@ func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, t
 }
 
 // readFromGroup takes the record by value, which keeps the item of an ordinary read on the stack.
-func readFromGroup(env groupcmd.Env, record unkai.Item, t *task) command.Effect {
+func readFromGroup(env groupcmd.Env, record kv.Item, t *task) command.Effect {
 	effect, _ := env.Apply(&record, t.op, t.result, nil)
 	return effect.Effect
 }
 
 // completeRead ends a task that is in no round. It returns true, so that its callers can return it.
-func (w *worker) completeRead(t *task, res unkai.Result) bool {
+func (w *worker) completeRead(t *task, res kv.Result) bool {
 	*t.result = res
 	t.state = taskDone
 	w.onTaskDone(t)
@@ -204,7 +204,7 @@ func (w *worker) startQuorumRead(t *task, read *round.Read) bool {
 		return false
 	}
 	if source < 0 {
-		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNotReplica})
+		return w.completeRead(t, kv.Result{Status: kv.Failed, Err: ErrNotReplica})
 	}
 	r := w.beginDirectRead(t, read)
 	r.tally = read.StartTally(avoided)
@@ -232,7 +232,7 @@ func (w *worker) sendReads(r *directRead, members, withValue quorum.Mask) {
 
 // recordResponse adds a response to the tally. It reports whether the response is now in r.found, in which case the
 // caller must keep its value.
-func (w *worker) recordResponse(r *directRead, from unkai.NodeID, call *replica.Call) bool {
+func (w *worker) recordResponse(r *directRead, from kv.NodeID, call *replica.Call) bool {
 	member := slices.Index(r.Route.Members, from)
 	resp := w.c.observeResponse(call, from, r.Route)
 	r.tally.Record(member, &resp)
@@ -280,5 +280,5 @@ func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
 	if c.isCoordinator(t.op.Key, &t.op.Placement) {
 		return false
 	}
-	return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
+	return w.completeRead(t, kv.Result{Status: kv.Failed, Err: ErrNeedsCoordinator})
 }

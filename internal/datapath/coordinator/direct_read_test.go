@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -25,11 +25,11 @@ func TestReadingWithoutAReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		var requests int
-		var unresponsive, dead unkai.NodeID
+		var unresponsive, dead kv.NodeID
 		reader := nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
-			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == dead }),
-			Remote: func(id unkai.NodeID) coordinator.Replica {
+			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool { return id == dead }),
+			Remote: func(id kv.NodeID) coordinator.Replica {
 				if requests++; id == unresponsive {
 					return unresponsiveReplica{}
 				}
@@ -50,7 +50,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		read("miss", 2)
 		put := set(c.keyOfFirstNode(), "v")
 		put.Expiry = c.Now.Load() + 1000
-		if res := runOps(c.Nodes[0].Coordinator, put)[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, put)[0]; res.Status != kv.OK {
 			t.Fatal(res)
 		}
 		time.Sleep(time.Second) // all three hold it
@@ -67,14 +67,14 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		c.mu.Lock()
 		c.cut[0] = [clusterSize]bool{false, true, true, true}
 		c.mu.Unlock()
-		if res := runOps(c.Nodes[0].Coordinator, set(c.keyOfFirstNode(), "half"))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.Nodes[0].Coordinator, set(c.keyOfFirstNode(), "half"))[0]; res.Status != kv.InDoubt {
 			t.Fatal(res)
 		}
 		read("elsewhere", 3) // Only one replica has the value, so it may not be chosen
 		c.mu.Lock()
 		c.cut[0] = [clusterSize]bool{}
 		c.mu.Unlock()
-		if res := runOps(c.Nodes[0].Coordinator, put)[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, put)[0]; res.Status != kv.OK {
 			t.Fatal(res)
 		}
 		time.Sleep(time.Second)
@@ -86,7 +86,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		}
 		reader = nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
-			Peers:  peertest.PeersWith(clusterSize, peers.Down, func(unkai.NodeID) bool { return true }),
+			Peers:  peertest.PeersWith(clusterSize, peers.Down, func(kv.NodeID) bool { return true }),
 			Remote: c.localReplica,
 		})
 		read("elsewhere", 0)
@@ -113,12 +113,12 @@ func (f distantReplica) Read(c *replica.Call) bool {
 func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		if res := runOps(c.Nodes[0].Coordinator, set(c.keyOfFirstNode(), "v"))[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, set(c.keyOfFirstNode(), "v"))[0]; res.Status != kv.OK {
 			t.Fatal(res)
 		}
 		time.Sleep(time.Second) // all three hold it
 		const trip = 10 * time.Millisecond
-		distant := func(id unkai.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
+		distant := func(id kv.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
 		reader := nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
 			Remote: distant,
@@ -191,17 +191,17 @@ func TestReadKeepsNoValueAboveItsQuota(t *testing.T) {
 func TestWhereReadRuns(t *testing.T) {
 	allDown := withPeers(downPeer, downPeer, downPeer)
 	firstIsFar := func(cfg *coordinator.Config) {
-		cfg.RoundTrip = func(id unkai.NodeID) time.Duration { return map[unkai.NodeID]time.Duration{1: 9 * ms}[id] }
+		cfg.RoundTrip = func(id kv.NodeID) time.Duration { return map[kv.NodeID]time.Duration{1: 9 * ms}[id] }
 	}
-	plain, noRedirect, sweep := unkai.Op{}, unkai.Op{NoRedirect: true}, unkai.Op{Background: true, NoValue: true}
+	plain, noRedirect, sweep := kv.Op{}, kv.Op{NoRedirect: true}, kv.Op{Background: true, NoValue: true}
 	for _, tc := range []struct {
 		name      string
 		replicas  int
-		stale     unkai.NodeID // Has missed the last write
+		stale     kv.NodeID // Has missed the last write
 		isExpired bool
-		self      unkai.NodeID
+		self      kv.NodeID
 		option    option
-		op        unkai.Op
+		op        kv.Op
 		want      error
 	}{
 		{"sole replica on another node", 1, 0, false, 2, withPeers(), plain, nil},
@@ -218,7 +218,7 @@ func TestWhereReadRuns(t *testing.T) {
 		withReplicas(t, tc.replicas, func(t *testing.T, c *cluster, key string) {
 			write := set(key, "v")
 			write.Expiry = c.Now.Load() + 1
-			runOps(c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+			runOps(c.newNode(1, func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 				if to == tc.stale && kind == acceptCall {
 					call.Status, call.Err = replica.Failed, errLost
 				}
@@ -241,8 +241,8 @@ func TestWhereReadRuns(t *testing.T) {
 func TestReadDoesNotWaitForSlowLocalReplica(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		runOps(c.newNode(1, noDelay), set(key, "v"))
-		node := c.newNode(1, func(to unkai.NodeID, _ callKind, _ *replica.Call) time.Duration {
-			return map[unkai.NodeID]time.Duration{1: time.Minute}[to]
+		node := c.newNode(1, func(to kv.NodeID, _ callKind, _ *replica.Call) time.Duration {
+			return map[kv.NodeID]time.Duration{1: time.Minute}[to]
 		}, withPeers(slowPeer))
 		if res, took := runTimed(node, get(key)); formatResult(res[0]) != "ok v" || took > 0 {
 			t.Errorf("got %s after %v", formatResult(res[0]), took)
@@ -261,7 +261,7 @@ func TestLateResponseReachesNoOtherBatch(t *testing.T) {
 			if got := formatResult(runOps(node, get("absent"))[0]); got != "miss" {
 				t.Fatalf("got %s, want a miss", got)
 			}
-			if res := runOps(node, set(key, "new"))[0]; res.Status != unkai.OK {
+			if res := runOps(node, set(key, "new"))[0]; res.Status != kv.OK {
 				t.Fatal(formatResult(res))
 			}
 		}
@@ -294,13 +294,13 @@ func TestReadOfJustSyncedRecordKeepsEarlierValues(t *testing.T) {
 			reader := c.newNode(1, noDelay, func(cfg *coordinator.Config) {
 				cfg.Local = syncingReplica{c.Nodes[0].Local, c.engines[0]}
 			})
-			second := unkai.Op{Key: []byte("b"), NoValue: noValue}
-			b := unkai.Batch{Ops: []unkai.Op{get("a"), second}}
+			second := kv.Op{Key: []byte("b"), NoValue: noValue}
+			b := kv.Batch{Ops: []kv.Op{get("a"), second}}
 			reader.Do(&b)
 			if got := formatResult(b.Results[0]); got != "ok a value that is longer" || len(b.Values) < 22 {
 				t.Errorf("got %s, and the batch keeps %q", got, b.Values)
 			}
-			if res := b.Results[1]; res.Status != unkai.OK || res.Size != 1 {
+			if res := b.Results[1]; res.Status != kv.OK || res.Size != 1 {
 				t.Errorf("got %+v", res)
 			}
 		})

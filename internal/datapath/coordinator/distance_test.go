@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -20,18 +20,18 @@ import (
 // site is a process at given distances from the nodes of a cluster.
 type site struct {
 	cluster              *cluster
-	roundTrips           map[unkai.NodeID]time.Duration
-	silent, down         unkai.NodeID
+	roundTrips           map[kv.NodeID]time.Duration
+	silent, down         kv.NodeID
 	valueReads, prepares atomic.Int64
 }
 
-func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
+func (s *site) newCoordinator(self kv.NodeID) *coordinator.Coordinator {
 	cfg := coordinator.Config{
 		Self: self, Topology: s.cluster.Nodes[0].View, Now: s.cluster.Now.Load, MaxValue: 1 << 20,
 		Timeout:   1500 * time.Millisecond,
-		Peers:     peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == s.down }),
-		RoundTrip: func(id unkai.NodeID) time.Duration { return s.roundTrips[id] },
-		Remote:    func(id unkai.NodeID) coordinator.Replica { return siteLink{s, id} },
+		Peers:     peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool { return id == s.down }),
+		RoundTrip: func(id kv.NodeID) time.Duration { return s.roundTrips[id] },
+		Remote:    func(id kv.NodeID) coordinator.Replica { return siteLink{s, id} },
 	}
 	if self <= clusterSize {
 		cfg.Local = s.cluster.Nodes[self-1].Local
@@ -42,7 +42,7 @@ func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
 // siteLink delays each call by the round trip and by TCP slow start for the values that it carries.
 type siteLink struct {
 	*site
-	to unkai.NodeID
+	to kv.NodeID
 }
 
 func (l siteLink) Read(c *replica.Call) bool {
@@ -80,7 +80,7 @@ func (l siteLink) send(c *replica.Call, do func(*replica.Local, *replica.Call) b
 const ms = time.Millisecond
 
 // runTimed runs ops, waits for stragglers, and returns the results and the latency.
-func runTimed(c *coordinator.Coordinator, ops ...unkai.Op) ([]unkai.Result, time.Duration) {
+func runTimed(c *coordinator.Coordinator, ops ...kv.Op) ([]kv.Result, time.Duration) {
 	start := time.Now()
 	defer time.Sleep(time.Minute)
 	return runOps(c, ops...), time.Since(start)
@@ -90,7 +90,7 @@ func TestReadsAreHedgedByDistance(t *testing.T) {
 	for _, tc := range []struct {
 		name              string
 		size              int
-		silent            unkai.NodeID
+		silent            kv.NodeID
 		latency           time.Duration
 		valueReads, hedge int64
 	}{
@@ -100,7 +100,7 @@ func TestReadsAreHedgedByDistance(t *testing.T) {
 		{"the value is overdue", 100, 3, distance.HedgeDelay(60*ms) + 70*ms, 2, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 60 * ms, 2: 70 * ms, 3: 20 * ms}}
+			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[kv.NodeID]time.Duration{1: 60 * ms, 2: 70 * ms, 3: 20 * ms}}
 			value := strings.Repeat("v", tc.size)
 			runTimed(s.newCoordinator(1), set("k", value))
 			s.silent = tc.silent
@@ -116,9 +116,9 @@ func TestReadsAreHedgedByDistance(t *testing.T) {
 // Operations that follow a read of their key wait only for that read, and take effect in order.
 func TestRepeatedKeysDoNotDelayABatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{2: 20 * ms, 3: 20 * ms}}
+		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[kv.NodeID]time.Duration{2: 20 * ms, 3: 20 * ms}}
 		node := s.newCoordinator(1)
-		var sets, gets, mixed []unkai.Op
+		var sets, gets, mixed []kv.Op
 		for i := range 20 {
 			key := fmt.Sprint("k", i)
 			sets, gets = append(sets, set(key, "old")), append(gets, get(key), get(key), get("k0"))
@@ -126,7 +126,7 @@ func TestRepeatedKeysDoNotDelayABatch(t *testing.T) {
 		}
 		runTimed(node, sets...)
 		for _, tc := range []struct {
-			ops   []unkai.Op
+			ops   []kv.Op
 			want  [3]string
 			trips time.Duration
 		}{{gets, [3]string{"old", "old", "old"}, 1}, {mixed, [3]string{"old", "", "new"}, 3}} {
@@ -135,7 +135,7 @@ func TestRepeatedKeysDoNotDelayABatch(t *testing.T) {
 				t.Errorf("latency %v, want %d round trips", latency, tc.trips)
 			}
 			for i, res := range results {
-				if res.Status != unkai.OK || string(res.Item.Value) != tc.want[i%3] {
+				if res.Status != kv.OK || string(res.Item.Value) != tc.want[i%3] {
 					t.Errorf("operation %d: %s", i, formatResult(res))
 				}
 			}
@@ -148,7 +148,7 @@ func TestHedgeNeedsOverdueReadAndAnotherReplica(t *testing.T) {
 	for replicas, want := range map[int]int64{2: 0, 3: 1} {
 		withReplicas(t, replicas, func(t *testing.T, c *cluster, key string) {
 			runOps(c.newNode(1, noDelay), set(key, strings.Repeat("v", 300<<10)))
-			reader := c.newNode(gateway, func(to unkai.NodeID, _ callKind, _ *replica.Call) time.Duration {
+			reader := c.newNode(gateway, func(to kv.NodeID, _ callKind, _ *replica.Call) time.Duration {
 				if to == 1 {
 					return 900 * ms
 				}
@@ -165,10 +165,10 @@ func TestHedgeNeedsOverdueReadAndAnotherReplica(t *testing.T) {
 
 func TestLargeValuesSucceedOverLongLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 250 * ms, 2: 250 * ms, 3: 250 * ms}}
+		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[kv.NodeID]time.Duration{1: 250 * ms, 2: 250 * ms, 3: 250 * ms}}
 		// The append runs on another node, so both its prepare and its accept carry the value.
-		for i, op := range []unkai.Op{set("k", strings.Repeat("v", 1_000_000)), {Kind: unkai.Append, Key: []byte("k"), Value: []byte("+")}, get("k")} {
-			if res, latency := runTimed(s.newCoordinator([]unkai.NodeID{1, 2, 99}[i]), op); res[0].Status != unkai.OK {
+		for i, op := range []kv.Op{set("k", strings.Repeat("v", 1_000_000)), {Kind: kv.Append, Key: []byte("k"), Value: []byte("+")}, get("k")} {
+			if res, latency := runTimed(s.newCoordinator([]kv.NodeID{1, 2, 99}[i]), op); res[0].Status != kv.OK {
 				t.Errorf("%v failed after %v: %v", op.Kind, latency, res[0].Err)
 			}
 		}
@@ -177,15 +177,15 @@ func TestLargeValuesSucceedOverLongLinks(t *testing.T) {
 
 // A fallback coordinator skips the prepare of a blind write only if the primary is down.
 func TestFallbackCoordinatorWritesBlindly(t *testing.T) {
-	for down, wantTrips := range map[unkai.NodeID]time.Duration{0: 2, 1: 1} {
+	for down, wantTrips := range map[kv.NodeID]time.Duration{0: 2, 1: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 20 * ms, 2: 20 * ms, 3: 20 * ms}}
+			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[kv.NodeID]time.Duration{1: 20 * ms, 2: 20 * ms, 3: 20 * ms}}
 			key, top := s.cluster.keyOfFirstNode(), s.cluster.Nodes[0].KnownTopology()
 			runTimed(s.newCoordinator(1), set(key, "old"))
 			s.cluster.Now.Add(1000)
 			s.down = down
 			fallback := s.newCoordinator(top.Route(top.Space().Bucket(top.Space().Hash([]byte(key)))).Members[1])
-			if res, latency := runTimed(fallback, set(key, "new")); res[0].Status != unkai.OK || latency != wantTrips*20*ms {
+			if res, latency := runTimed(fallback, set(key, "new")); res[0].Status != kv.OK || latency != wantTrips*20*ms {
 				t.Errorf("node %d down: %s after %v, want %d round trips", down, formatResult(res[0]), latency, wantTrips)
 			}
 		})

@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/hold"
@@ -33,7 +33,7 @@ type driver struct {
 
 	leader    *worker
 	taskLimit int // Maximum tasks per round; 0 means maxTasksPerRound
-	placement unkai.Placement
+	placement kv.Placement
 	// memory covers the key's earlier rounds, from the first dequeue on. The stripe gets it when the driver ends.
 	// It keeps a new round from reusing a ballot, and helps to decide whether that round may skip phase 1.
 	memory round.Memory
@@ -81,14 +81,14 @@ type runningRound struct {
 
 // placeInView holds what the driver needs of a try's topology, beyond the round's view.
 type placeInView struct {
-	bucket    unkai.Bucket
+	bucket    kv.Bucket
 	isPrimary bool  // This node is first in the key's order of coordinators
 	now       int64 // When the topology was loaded, in Unix milliseconds
 }
 
 // proposal is the item that an accept sends, with its access metadata.
 type proposal struct {
-	item      unkai.Item
+	item      kv.Item
 	fetched   bool
 	accessed  uint32
 	patchBase replica.Version // Zero unless driver.patch is valid
@@ -109,7 +109,7 @@ const (
 	// maxTasksPerRound limits how long a leader works for other batches. It also leaves each task
 	// its own CAS unique in the stride below the round's ballot.
 	// Further tasks stay queued for the next round.
-	maxTasksPerRound = unkai.Stride
+	maxTasksPerRound = kv.Stride
 	// maxPooledBytes keeps the pools from retaining the buffers of large values.
 	maxPooledBytes = 64 << 10
 )

@@ -5,7 +5,7 @@ import (
 	"iter"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -18,7 +18,7 @@ type fakeEngine struct {
 	full        bool
 	corrupt     bool // Every record is unreadable
 	reserve     bool // a full store still accepts reserved writes
-	minBallot   unkai.Ballot
+	minBallot   kv.Ballot
 	manualSync  bool
 	waiting     []*store.Write
 	rejectErr   error // Error for the next writes
@@ -41,7 +41,7 @@ func (e *fakeEngine) isUnsynced(key string) bool {
 	return false
 }
 
-func (e *fakeEngine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
+func (e *fakeEngine) Get(_ kv.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.corrupt {
@@ -55,7 +55,7 @@ func (e *fakeEngine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.Acce
 	return store.ReadResult{Record: r, ValueLen: len(r.Item.Value), Unsynced: e.isUnsynced(string(key))}, dst, nil
 }
 
-func (e *fakeEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e *fakeEngine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	f, _, err := e.Get(b, hash, key, nil, store.NoAccess)
 	f.Record.Item.Value = nil
 	e.mu.Lock()
@@ -143,13 +143,13 @@ func (e *fakeEngine) rejectWrites(err error, n int) {
 	e.mu.Unlock()
 }
 
-func (e *fakeEngine) MinBallot(unkai.Bucket) unkai.Ballot {
+func (e *fakeEngine) MinBallot(kv.Bucket) kv.Ballot {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.minBallot
 }
 
-func (e *fakeEngine) RaiseMinBallot(_ unkai.Bucket, at unkai.Ballot) error {
+func (e *fakeEngine) RaiseMinBallot(_ kv.Bucket, at kv.Ballot) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.minBallot = at
@@ -157,7 +157,7 @@ func (e *fakeEngine) RaiseMinBallot(_ unkai.Bucket, at unkai.Ballot) error {
 }
 
 // Scan returns the keys of all buckets, which its callers tolerate.
-func (e *fakeEngine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *fakeEngine) Scan(kv.Bucket) iter.Seq2[store.Entry, error] {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var all []store.Entry

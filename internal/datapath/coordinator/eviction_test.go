@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/topologytest"
@@ -49,7 +49,7 @@ func (c *scriptedCluster) loseAcceptResponses(d time.Duration) {
 }
 
 // readThenFlush reads a key on node 1, and then flushes it.
-func (c *scriptedCluster) readThenFlush(key string) unkai.Result {
+func (c *scriptedCluster) readThenFlush(key string) kv.Result {
 	res := c.run(1, get(key))
 	c.publish(c.nextFlush(), 0, 1, 2)
 	return res
@@ -69,10 +69,10 @@ func TestEvictedRoundKeepsEffectOfAbandonedWrite(t *testing.T) {
 		if got := formatResult(c.readThenFlush(key)); got != "ok 21" {
 			t.Fatalf("before the flush: %s", got)
 		}
-		if first, second := <-first, <-second; first.Status != unkai.OK || second.Status != unkai.InDoubt {
+		if first, second := <-first, <-second; first.Status != kv.OK || second.Status != kv.InDoubt {
 			t.Fatalf("the sets returned %s and %s", formatResult(first), formatResult(second))
 		}
-		if res := <-incremented; res.Status != unkai.OK || res.Number != 21 {
+		if res := <-incremented; res.Status != kv.OK || res.Number != 21 {
 			t.Errorf("a client has read 21, and the increment returned %v and %d", res.Status, res.Number)
 		}
 	})
@@ -87,7 +87,7 @@ func TestEvictedSetReturnsUniqueThatClientsHaveRead(t *testing.T) {
 		if got := formatResult(read); got != "ok new" {
 			t.Fatalf("before the flush: %s", got)
 		}
-		if res := <-stored; res.Status != unkai.OK || res.Item.CAS != read.Item.CAS {
+		if res := <-stored; res.Status != kv.OK || res.Item.CAS != read.Item.CAS {
 			t.Errorf("a client has read the unique %d, and the set returned %+v", read.Item.CAS, res)
 		}
 	})
@@ -122,7 +122,7 @@ func TestIncrementAfterRefusedSetIsNotEvicted(t *testing.T) {
 			t.Fatalf("before the flush: %s", got)
 		}
 		limits.hasSpace.Store(true)
-		if res := <-incremented; res.Status != unkai.InDoubt {
+		if res := <-incremented; res.Status != kv.InDoubt {
 			t.Errorf("a client has read 11, and the increment returned %v and %d", res.Status, res.Number)
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/peer"
@@ -34,12 +34,12 @@ func TestFailoverLeavesNoDoubt(t *testing.T) {
 			for client := range clients {
 				go func() {
 					for n := client; !stop.Load(); n++ {
-						node, ops := c.Nodes[current.Load()].Coordinator, []unkai.Op{incr(key)}
+						node, ops := c.Nodes[current.Load()].Coordinator, []kv.Op{incr(key)}
 						if n%4 == 0 {
-							ops = append(ops, set(key+"'", strconv.Itoa(n)), unkai.Op{Kind: unkai.Touch, Key: []byte(key + "'")})
+							ops = append(ops, set(key+"'", strconv.Itoa(n)), kv.Op{Kind: kv.Touch, Key: []byte(key + "'")})
 						}
 						for i, res := range runOps(node, ops...) {
-							if res.Status != unkai.OK {
+							if res.Status != kv.OK {
 								t.Errorf("%v: status %d, %v", ops[i].Kind, res.Status, res.Err)
 							} else if i == 0 {
 								acknowledged.Add(1)
@@ -85,7 +85,7 @@ func TestReturningTurnLeavesNoDoubt(t *testing.T) {
 			return fate{}
 		})
 		c.run(1, incr(key))
-		if res := c.run(0, incr(key)); res.Status != unkai.OK || res.Number != 13 {
+		if res := c.run(0, incr(key)); res.Status != kv.OK || res.Number != 13 {
 			t.Errorf("got %s and the number %d, want 13", formatResult(res), res.Number)
 		}
 	})
@@ -95,10 +95,10 @@ func TestReturningTurnLeavesNoDoubt(t *testing.T) {
 func newTurnTables(nodes []*nodetest.Node) []*handover.Table {
 	tables := make([]*handover.Table, len(nodes))
 	for i := range tables {
-		self := unkai.NodeID(i + 1)
-		network := &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{}}
+		self := kv.NodeID(i + 1)
+		network := &peertest.Network{Nodes: map[kv.NodeID]*peertest.Node{}}
 		for j := range tables {
-			network.Nodes[unkai.NodeID(j+1)] = &peertest.Node{Delay: time.Millisecond, Serve: func(req *peer.Request) {
+			network.Nodes[kv.NodeID(j+1)] = &peertest.Node{Delay: time.Millisecond, Serve: func(req *peer.Request) {
 				req.From = self
 				tables[j].Serve(req)
 			}}
@@ -117,7 +117,7 @@ func newTurnTables(nodes []*nodetest.Node) []*handover.Table {
 func (c *cluster) takeTurns() {
 	for i, turns := range newTurnTables(c.Nodes[:3]) {
 		c.Nodes[i].Coordinator = c.Nodes[i].NewCoordinator(coordinator.Config{
-			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Remote: func(to kv.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
 			Turns:  turns,
 		})
 		c.Nodes[i].Local.EnableVolatilePromises(0, c.Nodes[i].Coordinator.IsReserved)

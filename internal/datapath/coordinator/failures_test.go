@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -33,7 +33,7 @@ func TestErrorDescribesFailureOfReplicas(t *testing.T) {
 		{[2]response{full, full}, store.ErrFull},
 	} {
 		withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-			node := c.newNode(1, func(to unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+			node := c.newNode(1, func(to kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 				if to > 1 {
 					call.Status, call.Err = tc.responses[to-2].status, tc.responses[to-2].err
 				}
@@ -41,7 +41,7 @@ func TestErrorDescribesFailureOfReplicas(t *testing.T) {
 			}, withPeers(healthyPeer, healthyPeer, downPeer))
 			res := runOps(node, incr(key))[0]
 			triesElsewhere := errors.Is(res.Err, coordinator.ErrTooFewReplicas)
-			if res.Status != unkai.Failed || !errors.Is(res.Err, tc.want) ||
+			if res.Status != kv.Failed || !errors.Is(res.Err, tc.want) ||
 				triesElsewhere == errors.Is(tc.want, store.ErrFull) {
 				t.Errorf("%v: got %s", tc.responses, formatResult(res))
 			}
@@ -76,14 +76,14 @@ func TestReplicasInOtherEpochs(t *testing.T) {
 		for lead := -1; lead <= 1; lead++ {
 			withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 				start := time.Now()
-				var notified []unkai.NodeID
-				node := c.newNode(1, func(to unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+				var notified []kv.NodeID
+				node := c.newNode(1, func(to kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 					if to > 1 && time.Since(start) < 10*ms {
-						call.Status, call.Epoch = replica.Fenced, unkai.Epoch(int(call.Epoch)+lead)
+						call.Status, call.Epoch = replica.Fenced, kv.Epoch(int(call.Epoch)+lead)
 					}
 					return 0
 				}, withPeers(healthyPeer, others, others), func(cfg *coordinator.Config) {
-					cfg.OnNewerTopology = func(id unkai.NodeID) { notified = append(notified, id) }
+					cfg.OnNewerTopology = func(id kv.NodeID) { notified = append(notified, id) }
 				})
 				runOps(c.newNode(1, noDelay), set(key, "1"))
 				res := runOps(node, addOp(key))[0]
@@ -118,7 +118,7 @@ func TestOnlyGrowthIsRefusedInAdvance(t *testing.T) {
 		results := runOps(node, set(key, "longer"), set(key, "new"), deleteOp(key), set(key, ""))
 		for i, isRefused := range []bool{true, false, false, true} {
 			res := results[i]
-			if errors.Is(res.Err, store.ErrFull) != isRefused || (res.Status == unkai.OK) == isRefused {
+			if errors.Is(res.Err, store.ErrFull) != isRefused || (res.Status == kv.OK) == isRefused {
 				t.Errorf("operation %d: got %s", i, formatResult(res))
 			}
 		}
@@ -132,15 +132,15 @@ func TestOnlyPurgeOfItsKeyLeavesAttemptInDoubt(t *testing.T) {
 		name      string
 		at        time.Duration
 		otherHash uint64
-		want      unkai.Status
+		want      kv.Status
 	}{
-		{"during the previous round", 5 * ms, 0, unkai.OK},
-		{"during the round", 15 * ms, 0, unkai.InDoubt},
-		{"of another key", 15 * ms, 1 << 40, unkai.OK},
+		{"during the previous round", 5 * ms, 0, kv.OK},
+		{"during the round", 15 * ms, 0, kv.InDoubt},
+		{"of another key", 15 * ms, 1 << 40, kv.OK},
 	} {
 		withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 			start := time.Now()
-			node := c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+			node := c.newNode(1, func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 				if kind == acceptCall && time.Since(start) < 20*ms {
 					call.Status, call.Err = replica.Unknown, errLost
 				}
@@ -160,7 +160,7 @@ func TestOnlyPurgeOfItsKeyLeavesAttemptInDoubt(t *testing.T) {
 func TestSharedRoundStillReplicates(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		c.writeWithoutFirstNode(key)
-		node := c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+		node := c.newNode(1, func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 			if to == 1 && kind != acceptCall {
 				call.Status, call.Err = replica.Failed, store.ErrCorrupt
 			}
@@ -188,7 +188,7 @@ func TestSharedRoundStillReplicates(t *testing.T) {
 func TestConcurrentUseOfOneKey(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		start := time.Now()
-		node := c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+		node := c.newNode(1, func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 			if to == 2 && kind == acceptCall && call.Ballot.Counter()%3 == 0 {
 				call.Status, call.Err = replica.Failed, errLost
 			}
@@ -205,9 +205,9 @@ func TestConcurrentUseOfOneKey(t *testing.T) {
 				for i := range 12 {
 					c.Nodes[0].Local.AnnouncePurge(purge)
 					switch runOps(node, incr(key), get(key), get("cold"), addOp(string(rune('a'+i))))[0].Status {
-					case unkai.OK:
+					case kv.OK:
 						acknowledged[client]++
-					case unkai.InDoubt:
+					case kv.InDoubt:
 						inDoubt[client]++
 					default:
 					}

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -73,9 +73,9 @@ func (d *driver) hasTaskInDoubt() bool {
 // failTasks gives every task an error.
 func (d *driver) failTasks(err error) {
 	for t := d.serving; t != nil; t = t.next {
-		*t.result = unkai.Result{Status: unkai.Failed, Err: err}
+		*t.result = kv.Result{Status: kv.Failed, Err: err}
 		if d.state.OutcomeOf(t.opState) == round.InDoubt {
-			t.result.Status = unkai.InDoubt
+			t.result.Status = kv.InDoubt
 		}
 	}
 }

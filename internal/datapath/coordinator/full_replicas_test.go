@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/tools/check"
@@ -34,7 +34,7 @@ func withFullCluster(t *testing.T, test func(t *testing.T, c *cluster, key strin
 }
 
 // expectResult runs an operation at a node and waits until all its messages have arrived.
-func (c *cluster) expectResult(t *testing.T, node int, op unkai.Op, want string) {
+func (c *cluster) expectResult(t *testing.T, node int, op kv.Op, want string) {
 	t.Helper()
 	if got := formatResult(runOps(c.Nodes[node].Coordinator, op)[0]); got != want {
 		t.Errorf("operation %d at node %d: %s, want %s", op.Kind, node, got, want)
@@ -45,7 +45,7 @@ func (c *cluster) expectResult(t *testing.T, node int, op unkai.Op, want string)
 func (c *cluster) expectReadAndDelete(t *testing.T, key, want string) {
 	t.Helper()
 	c.expectResult(t, 0, get(key), want)
-	c.expectResult(t, 1, unkai.Op{Kind: unkai.Delete, Key: []byte(key)}, "ok")
+	c.expectResult(t, 1, kv.Op{Kind: kv.Delete, Key: []byte(key)}, "ok")
 	c.expectResult(t, 0, get(key), "miss")
 }
 
@@ -59,7 +59,7 @@ func TestFullQuorumRejectsWritesEarly(t *testing.T) {
 				}
 				c.Now.Add(1000)
 				res := runOps(c.Nodes[0].Coordinator, set(key, value))[0]
-				if res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
+				if res.Status != kv.Failed || !errors.Is(res.Err, store.ErrFull) {
 					t.Errorf("set: %s", formatResult(res))
 				}
 				c.expectReadAndDelete(t, key, "ok old")
@@ -81,7 +81,7 @@ func TestFullQuorumWithoutReserveServesReads(t *testing.T) {
 	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
 		c.engines[1].setFull(true, false)
 		c.engines[2].setFull(true, false)
-		if res := runOps(c.Nodes[0].Coordinator, set(key, "new"))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "new"))[0]; res.Status != kv.InDoubt {
 			t.Errorf("set: %s", formatResult(res))
 		}
 		for range 3 {
@@ -96,7 +96,7 @@ func TestFullQuorumWithThreeVersionsServesReads(t *testing.T) {
 		c.engines[2].setFull(true, false)
 		c.expectResult(t, 0, set(key, "acknowledged"), "ok")
 		c.engines[1].setFull(true, false)
-		if res := runOps(c.Nodes[0].Coordinator, set(key, "in doubt"))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.Nodes[0].Coordinator, set(key, "in doubt"))[0]; res.Status != kv.InDoubt {
 			t.Errorf("set: %s", formatResult(res))
 		}
 		time.Sleep(time.Second)
@@ -156,14 +156,14 @@ func TestFullQuorumServesTouches(t *testing.T) {
 				c.reportedFull[i].Store(true)
 			}
 			c.Now.Add(1000)
-			c.expectResult(t, 0, unkai.Op{Key: []byte(key), Retouch: true, Expiry: 1e9}, "ok old")
+			c.expectResult(t, 0, kv.Op{Key: []byte(key), Retouch: true, Expiry: 1e9}, "ok old")
 		})
 	}
 	h := newSingleNode(time.Minute)
 	h.runOps(set("k", "old"))
 	h.engine.setFull(true, true)
 	res := h.runOps(touch("k", 1e9), set("k", "new"))
-	if res[0].Status != unkai.OK || res[1].Status != unkai.Failed {
+	if res[0].Status != kv.OK || res[1].Status != kv.Failed {
 		t.Errorf("single node: touch: %s; set: %s", formatResult(res[0]), formatResult(res[1]))
 	}
 }
@@ -186,7 +186,7 @@ func TestOverwritesDoNotUseReserve(t *testing.T) {
 	for _, key := range []string{"k", "a:{t}k"} {
 		h := newSingleNode(time.Minute)
 		h.enableHashTags(t, "a:")
-		run := func(op unkai.Op) unkai.Result {
+		run := func(op kv.Op) kv.Result {
 			if group := h.top.Load().GroupOf(op.Key); len(group) > 0 {
 				op.Member = string(op.Key)
 				op.Key = group
@@ -198,11 +198,11 @@ func TestOverwritesDoNotUseReserve(t *testing.T) {
 		h.engine.setFull(true, true)
 
 		for _, value := range []string{"old", "o"} {
-			for name, op := range map[string]unkai.Op{
-				"set":          {Kind: unkai.Set},
-				"set with TTL": {Kind: unkai.Set, Expiry: 1e9},
-				"replace":      {Kind: unkai.Replace},
-				"cas":          {Kind: unkai.Set, Compare: true, CAS: cas},
+			for name, op := range map[string]kv.Op{
+				"set":          {Kind: kv.Set},
+				"set with TTL": {Kind: kv.Set, Expiry: 1e9},
+				"replace":      {Kind: kv.Replace},
+				"cas":          {Kind: kv.Set, Compare: true, CAS: cas},
 			} {
 				op.Key, op.Value = []byte(key), []byte(value)
 				if res := run(op); !errors.Is(res.Err, store.ErrFull) {
@@ -210,8 +210,8 @@ func TestOverwritesDoNotUseReserve(t *testing.T) {
 				}
 			}
 		}
-		for _, op := range []unkai.Op{touch(key, 2e9), {Kind: unkai.Delete, Key: []byte(key)}} {
-			if res := run(op); res.Status != unkai.OK {
+		for _, op := range []kv.Op{touch(key, 2e9), {Kind: kv.Delete, Key: []byte(key)}} {
+			if res := run(op); res.Status != kv.OK {
 				t.Errorf("operation %d on %s: %s", op.Kind, key, formatResult(res))
 			}
 		}

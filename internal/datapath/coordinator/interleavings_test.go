@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 	"unkai/internal/store"
 	"unkai/internal/test/topologytest"
@@ -44,7 +44,7 @@ func TestWriteDoesNotReturnAfterFlush(t *testing.T) {
 
 // A flush has completed, but the coordinator of a later write has not seen it. Another node then runs an add.
 func TestWriteAfterFlushIsNotLost(t *testing.T) {
-	for _, newOp := range []func(string) unkai.Op{incr, func(key string) unkai.Op { return set(key, "new") }} {
+	for _, newOp := range []func(string) kv.Op{incr, func(key string) kv.Op { return set(key, "new") }} {
 		runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
 			flush := c.nextFlush()
 			c.publish(flush, 1, 2)
@@ -61,10 +61,10 @@ func TestWriteAfterFlushIsNotLost(t *testing.T) {
 			c.pass(10 * time.Millisecond)
 			c.publish(flush, 0)
 			c.Now.Add(1000)
-			if res := c.run(1, unkai.Op{Kind: unkai.Add, Key: []byte(key), Value: []byte("700")}); res.Status != unkai.OK {
+			if res := c.run(1, kv.Op{Kind: kv.Add, Key: []byte(key), Value: []byte("700")}); res.Status != kv.OK {
 				t.Fatalf("add: %s", formatResult(res))
 			}
-			if res := <-written; res.Status == unkai.OK && c.read(0, key) == "ok 700" {
+			if res := <-written; res.Status == kv.OK && c.read(0, key) == "ok 700" {
 				t.Error("the write was acknowledged, but never took effect")
 			}
 		})
@@ -76,12 +76,12 @@ func TestChosenWriteIsNotAppliedAgain(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
 		holder := c.engines[1]
 		holder.mu.Lock()
-		leftover := unkai.MakeBallot(holder.records[key].Promise.Counter()+unkai.Stride, 2)
+		leftover := kv.MakeBallot(holder.records[key].Promise.Counter()+kv.Stride, 2)
 		holder.records[key] = store.Record{
 			Ballot:  leftover,
 			Promise: leftover.Heir(),
 			Epoch:   holder.records[key].Epoch,
-			Item:    unkai.Item{Value: []byte("50"), CAS: uint64(leftover)},
+			Item:    kv.Item{Value: []byte("50"), CAS: uint64(leftover)},
 		}
 		holder.mu.Unlock()
 		var hasLost atomic.Bool
@@ -99,7 +99,7 @@ func TestChosenWriteIsNotAppliedAgain(t *testing.T) {
 		if got := c.read(2, key); got != "ok 11" {
 			t.Fatalf("during the increment: %s", got)
 		}
-		if res := <-incremented; res.Status == unkai.OK && res.Number != 11 {
+		if res := <-incremented; res.Status == kv.OK && res.Number != 11 {
 			t.Errorf("a client has read 11, and the same increment returned %d", res.Number)
 		}
 	})
@@ -130,8 +130,8 @@ func TestSoleReplicaLosesNoUpdate(t *testing.T) {
 		c.pass(50 * time.Millisecond)
 		c.publish(topologytest.ReleaseBuckets(leaving), 0, 1)
 		c.pass(150 * time.Millisecond) // Node 0 has prepared again, and its second accept is about to arrive
-		results := []unkai.Result{c.run(1, incr(key)), <-first}
-		if results[0].Status != unkai.OK || results[0].Number == results[1].Number && results[1].Status == unkai.OK {
+		results := []kv.Result{c.run(1, incr(key)), <-first}
+		if results[0].Status != kv.OK || results[0].Number == results[1].Number && results[1].Status == kv.OK {
 			t.Errorf("two increments returned %+v", results)
 		}
 	})
@@ -168,7 +168,7 @@ func TestLateOperationGetsNoEarlierRecord(t *testing.T) {
 // before it gives up must get its own retries.
 func TestLateOperationHasItsOwnRetries(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
-		c.run(0, unkai.Op{Kind: unkai.Delete, Key: []byte(key)}) // The increments then start with a prepare
+		c.run(0, kv.Op{Kind: kv.Delete, Key: []byte(key)}) // The increments then start with a prepare
 		c.pass(time.Second)
 		flush := c.nextFlush()
 		c.publish(flush, 0)
@@ -177,11 +177,11 @@ func TestLateOperationHasItsOwnRetries(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		second := c.start(0, incr(key))
-		if res := <-first; res.Status != unkai.Failed {
+		if res := <-first; res.Status != kv.Failed {
 			t.Fatalf("the first increment: %s", formatResult(res))
 		}
 		c.publish(flush, 1, 2)
-		if res := <-second; res.Status != unkai.OK {
+		if res := <-second; res.Status != kv.OK {
 			t.Errorf("the second increment: %s", formatResult(res))
 		}
 	})

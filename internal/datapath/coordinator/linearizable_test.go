@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/tools/check"
 )
@@ -30,31 +30,31 @@ func firstSeed() uint64 {
 // randomOp returns an operation on one of a few keys. seen holds the last CAS unique that the
 // client received for each key. A CAS uses that unique or a nearby one, which may belong to an
 // in-doubt item.
-func randomOp(r *rand.Rand, seen map[string]uint64) unkai.Op {
-	op := unkai.Op{Key: []byte("k" + strconv.Itoa(r.IntN(10))), Value: []byte(strconv.Itoa(r.IntN(1000)))}
-	op.Kind = []unkai.Kind{
-		unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend,
-		unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Delete, unkai.Touch, unkai.Touch,
+func randomOp(r *rand.Rand, seen map[string]uint64) kv.Op {
+	op := kv.Op{Key: []byte("k" + strconv.Itoa(r.IntN(10))), Value: []byte(strconv.Itoa(r.IntN(1000)))}
+	op.Kind = []kv.Kind{
+		kv.Get, kv.Get, kv.Get, kv.Set, kv.Set, kv.Set, kv.Add, kv.Replace, kv.Append, kv.Prepend,
+		kv.Increment, kv.Decrement, kv.Delete, kv.Delete, kv.Touch, kv.Touch,
 	}[r.IntN(16)]
 	switch op.Kind {
-	case unkai.Touch:
+	case kv.Touch:
 		op.Expiry = 1e12 + r.Int64N(1000)
-	case unkai.Get:
+	case kv.Get:
 		op.Meta, op.Vivify = r.IntN(2) == 0, r.IntN(8) == 0
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		op.Delta, op.Vivify, op.Initial = uint64(r.IntN(5)), r.IntN(2) == 0, 10
 	}
 	switch op.Kind {
-	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
+	case kv.Set, kv.Append, kv.Prepend, kv.Increment, kv.Decrement, kv.Delete:
 		if cas := seen[string(op.Key)]; cas != 0 && r.IntN(2) == 0 {
 			op.Compare = true
-			op.CAS = uint64(unkai.Ballot(cas) + unkai.MakeBallot(uint64(r.IntN(3)), 0))
+			op.CAS = uint64(kv.Ballot(cas) + kv.MakeBallot(uint64(r.IntN(3)), 0))
 		}
 	}
 	switch op.Kind {
-	case unkai.Set:
+	case kv.Set:
 		op.Invalidate = op.Compare && r.IntN(3) == 0
-	case unkai.Delete:
+	case kv.Delete:
 		op.Invalidate = r.IntN(3) == 0
 	}
 	return op
@@ -108,8 +108,8 @@ func runWithDiskFaults(t *testing.T, s uint64, history *check.History) {
 			r := rand.New(rand.NewPCG(s, uint64(client)+1))
 			seen := map[string]uint64{}
 			for range 150 {
-				var b unkai.Batch
-				var ends []func(unkai.Result)
+				var b kv.Batch
+				var ends []func(kv.Result)
 				for range 1 + r.IntN(4) {
 					op := randomOp(r, seen)
 					*b.Add() = op
@@ -117,10 +117,10 @@ func runWithDiskFaults(t *testing.T, s uint64, history *check.History) {
 				}
 				b.Run(h.Do)
 				for i, res := range b.Results {
-					if res.Status == unkai.OK && res.Item.CAS != 0 {
+					if res.Status == kv.OK && res.Item.CAS != 0 {
 						seen[string(b.Ops[i].Key)] = res.Item.CAS
 					}
-					if res.Err != nil && !errors.Is(res.Err, store.ErrFull) && res.Status != unkai.InDoubt && res.Status != unkai.Failed {
+					if res.Err != nil && !errors.Is(res.Err, store.ErrFull) && res.Status != kv.InDoubt && res.Status != kv.Failed {
 						t.Errorf("status %d with error %v", res.Status, res.Err)
 					}
 					ends[i](res)

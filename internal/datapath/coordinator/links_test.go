@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -18,13 +18,13 @@ import (
 
 // interceptor sees a copy of each call before its replica does. It may respond instead, by setting the status.
 // It returns the delay of the call. Without a delay, the call completes synchronously.
-type interceptor func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration
+type interceptor func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration
 
-func noDelay(unkai.NodeID, callKind, *replica.Call) time.Duration { return 0 }
+func noDelay(kv.NodeID, callKind, *replica.Call) time.Duration { return 0 }
 
 // delayRemote delays the calls to all nodes but the first.
 func delayRemote(d time.Duration) interceptor {
-	return func(to unkai.NodeID, _ callKind, _ *replica.Call) time.Duration {
+	return func(to kv.NodeID, _ callKind, _ *replica.Call) time.Duration {
 		if to == 1 {
 			return 0
 		}
@@ -35,7 +35,7 @@ func delayRemote(d time.Duration) interceptor {
 // link is a replica behind an interceptor.
 type link struct {
 	*replica.Local
-	to        unkai.NodeID
+	to        kv.NodeID
 	intercept interceptor
 }
 
@@ -64,15 +64,15 @@ func (l link) send(kind callKind, call *replica.Call, execute func(*replica.Call
 }
 
 // gateway is the ID of a process without a replica.
-const gateway unkai.NodeID = 99
+const gateway kv.NodeID = 99
 
 type option func(*coordinator.Config)
 
 // newNode returns a new coordinator that reaches all replicas, including its own, through an interceptor.
-func (c *cluster) newNode(self unkai.NodeID, intercept interceptor, options ...option) *coordinator.Coordinator {
+func (c *cluster) newNode(self kv.NodeID, intercept interceptor, options ...option) *coordinator.Coordinator {
 	cfg := coordinator.Config{
 		Self:     self,
-		Remote:   func(to unkai.NodeID) coordinator.Replica { return link{c.Nodes[to-1].Local, to, intercept} },
+		Remote:   func(to kv.NodeID) coordinator.Replica { return link{c.Nodes[to-1].Local, to, intercept} },
 		Topology: c.Nodes[0].View,
 		Now:      c.Now.Load,
 		MaxValue: 1 << 20,
@@ -96,7 +96,7 @@ func (c *cluster) newNode(self unkai.NodeID, intercept interceptor, options ...o
 func withPeers(described ...peers.Peer) option {
 	all := slices.Concat(described, make([]peers.Peer, clusterSize))
 	return func(cfg *coordinator.Config) {
-		cfg.Peers = peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer { return all[id-1] })
+		cfg.Peers = peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer { return all[id-1] })
 	}
 }
 
@@ -112,7 +112,7 @@ var (
 // withReplicas runs a test in virtual time. The key has one, two or three replicas, in the order of their nodes.
 func withReplicas(t *testing.T, count int, test func(t *testing.T, c *cluster, key string)) {
 	synctest.Test(t, func(t *testing.T) {
-		members := []unkai.NodeID{1, 2, 3}[:count]
+		members := []kv.NodeID{1, 2, 3}[:count]
 		c := newClusterOf(t, 1, 0, len(members))
 		test(t, c, findKey(c.Nodes[0].KnownTopology(), members...))
 		time.Sleep(time.Hour) // Let delayed messages arrive
@@ -120,8 +120,8 @@ func withReplicas(t *testing.T, count int, test func(t *testing.T, c *cluster, k
 }
 
 // startOps runs a batch in the background, and waits until it is blocked.
-func startOps(node *coordinator.Coordinator, ops ...unkai.Op) <-chan []unkai.Result {
-	done := make(chan []unkai.Result, 1)
+func startOps(node *coordinator.Coordinator, ops ...kv.Op) <-chan []kv.Result {
+	done := make(chan []kv.Result, 1)
 	go func() { done <- runOps(node, ops...) }()
 	synctest.Wait()
 	return done
@@ -136,11 +136,11 @@ func (c *cluster) loseData(t *testing.T) {
 	c.SetTopology(t, next)
 }
 
-func (c *cluster) storedValue(node unkai.NodeID, key string) string {
+func (c *cluster) storedValue(node kv.NodeID, key string) string {
 	e := c.engines[node-1]
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return string(e.records[key].Item.Value)
 }
 
-func deleteOp(key string) unkai.Op { return unkai.Op{Kind: unkai.Delete, Key: []byte(key)} }
+func deleteOp(key string) kv.Op { return kv.Op{Kind: kv.Delete, Key: []byte(key)} }

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
 )
@@ -22,11 +22,11 @@ type readMessage struct {
 }
 
 // queueRead adds a call of the direct read t to the next message to a node.
-func (w *worker) queueRead(to unkai.NodeID, t *task, call *replica.Call) {
+func (w *worker) queueRead(to kv.NodeID, t *task, call *replica.Call) {
 	// A read without a quota has the memory for any value. It travels alone, because others would use that budget.
 	if t.op.Quota == 0 && !call.NoValue {
 		m := w.newMessage(to)
-		m.add(t, call, unkai.MaxValueLen)
+		m.add(t, call, kv.MaxValueLen)
 		w.sendMessage(m)
 		return
 	}
@@ -47,7 +47,7 @@ func (w *worker) queueRead(to unkai.NodeID, t *task, call *replica.Call) {
 	}
 }
 
-func (w *worker) newMessage(to unkai.NodeID) *readMessage {
+func (w *worker) newMessage(to kv.NodeID) *readMessage {
 	m := w.c.messagePool.Get().(*readMessage)
 	m.worker = w
 	m.To = to
@@ -60,7 +60,7 @@ func (m *readMessage) add(t *task, call *replica.Call, quota int) {
 }
 
 // queueAccept adds an accept to the next message to a node.
-func (w *worker) queueAccept(to unkai.NodeID, call *replica.Call) {
+func (w *worker) queueAccept(to kv.NodeID, call *replica.Call) {
 	i := slices.IndexFunc(w.queuedAccepts, func(m *replica.Accepts) bool { return m.To() == to })
 	if i < 0 {
 		i = len(w.queuedAccepts)

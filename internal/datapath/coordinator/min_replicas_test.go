@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/test/peertest"
@@ -38,7 +38,7 @@ func TestNamespaceWriteReachesRequiredReplicas(t *testing.T) {
 			for i := range 60 {
 				// Switch coordinators every few operations.
 				res := runOps(c.Nodes[i/7%3].Coordinator, incr("k"))[0]
-				if res.Status != unkai.OK {
+				if res.Status != kv.OK {
 					continue
 				}
 				acknowledged++
@@ -66,24 +66,24 @@ func TestTooFewReplicasForANamespace(t *testing.T) {
 	c.setNamespaceW(t, "k", 3)
 	down := false
 	node := c.Nodes[0].NewCoordinator(coordinator.Config{
-		Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == 3 && down }),
-		Remote: func(id unkai.NodeID) coordinator.Replica {
+		Peers: peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool { return id == 3 && down }),
+		Remote: func(id kv.NodeID) coordinator.Replica {
 			if id == 3 && down {
 				return nil
 			}
 			return c.localReplica(id)
 		},
 	})
-	if res := runOps(node, set("k", "1"), set("other", "1")); res[0].Status != unkai.OK || res[1].Status != unkai.OK {
+	if res := runOps(node, set("k", "1"), set("other", "1")); res[0].Status != kv.OK || res[1].Status != kv.OK {
 		t.Fatal(res)
 	}
 	down = true
-	for _, op := range []unkai.Op{set("k", "2"), incr("k")} {
-		if res := runOps(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
+	for _, op := range []kv.Op{set("k", "2"), incr("k")} {
+		if res := runOps(node, op); res[0].Status != kv.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
 			t.Errorf("%v: status %d, %v", op.Kind, res[0].Status, res[0].Err)
 		}
 	}
-	if res := runOps(node, get("k"), incr("other")); formatResult(res[0]) != "ok 1" || res[1].Status != unkai.OK {
+	if res := runOps(node, get("k"), incr("other")); formatResult(res[0]) != "ok 1" || res[1].Status != kv.OK {
 		t.Errorf("%s, %s", formatResult(res[0]), formatResult(res[1]))
 	}
 	down = false

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store/memory"
@@ -18,7 +18,7 @@ import (
 
 // modelKey is the reference model of one key. Its operations run one at a time.
 type modelKey struct {
-	item                          unkai.Item
+	item                          kv.Item
 	isFlushed, isChangedSinceLoss bool
 	fetched                       bool
 	accessed                      uint32
@@ -32,7 +32,7 @@ type keyModel struct {
 }
 
 // apply returns the result of an operation. It gives a new item the CAS unique that the real one has got.
-func (m *keyModel) apply(op *unkai.Op, unique uint64) unkai.Result {
+func (m *keyModel) apply(op *kv.Op, unique uint64) kv.Result {
 	k, second := m.keys[string(op.Key)], uint32(m.now/1000)
 	env := command.Env{
 		Now: m.now, CAS: unique, MaxValueLen: 1 << 20, RecordsDeletes: m.recordsDeletes,
@@ -45,31 +45,31 @@ func (m *keyModel) apply(op *unkai.Op, unique uint64) unkai.Result {
 	if !res.Created {
 		res.Fetched, res.Accessed = k.fetched, k.accessed
 	}
-	if op.Kind != unkai.Get || op.NoValue {
+	if op.Kind != kv.Get || op.NoValue {
 		res.Item.Value = nil
 	}
 	if out.Changed {
 		k.item, k.isFlushed, k.isChangedSinceLoss = out.Item, false, m.recordsDeletes
-		if old.Exists() && !k.item.Exists() && op.Kind != unkai.Delete {
+		if old.Exists() && !k.item.Exists() && op.Kind != kv.Delete {
 			m.expired++
 		}
 	}
 	if out.Replaced {
 		k.fetched, k.accessed = false, second
 	}
-	if isAccess := op.Kind == unkai.Get || op.Kind == unkai.Touch; isAccess && !op.NoBump && res.Status == unkai.OK {
+	if isAccess := op.Kind == kv.Get || op.Kind == kv.Touch; isAccess && !op.NoBump && res.Status == kv.OK {
 		k.fetched, k.accessed = true, second
 	}
 	return res
 }
 
 // withoutUndefined clears the fields of a result that a client must ignore.
-func withoutUndefined(op *unkai.Op, res unkai.Result, hasAccess bool) unkai.Result {
+func withoutUndefined(op *kv.Op, res kv.Result, hasAccess bool) kv.Result {
 	res.Ballot, res.Epoch = 0, 0 // Only a read without a round has them
-	if op.Kind == unkai.Touch || op.Kind == unkai.Delete || (op.NoValue && op.NoSize) {
+	if op.Kind == kv.Touch || op.Kind == kv.Delete || (op.NoValue && op.NoSize) {
 		res.Size = 0
 	}
-	if !hasAccess || res.Status != unkai.OK || (op.Kind != unkai.Get && op.Kind != unkai.Touch) {
+	if !hasAccess || res.Status != kv.OK || (op.Kind != kv.Get && op.Kind != kv.Touch) {
 		res.Fetched, res.Accessed = false, 0
 	}
 	if len(res.Item.Value) == 0 {
@@ -79,8 +79,8 @@ func withoutUndefined(op *unkai.Op, res unkai.Result, hasAccess bool) unkai.Resu
 }
 
 // nextModelOp returns a random operation. A get is often followed by one that differs in at most one option.
-func nextModelOp(rng *rand.Rand, now int64, last *unkai.Op) unkai.Op {
-	if last.Kind == unkai.Get && rng.IntN(2) == 0 {
+func nextModelOp(rng *rand.Rand, now int64, last *kv.Op) kv.Op {
+	if last.Kind == kv.Get && rng.IntN(2) == 0 {
 		op := *last
 		options := []*bool{&op.NoValue, &op.NoSize, &op.NoBump, &op.Meta, &op.Kept, new(bool)}
 		option := options[rng.IntN(len(options))]
@@ -88,17 +88,17 @@ func nextModelOp(rng *rand.Rand, now int64, last *unkai.Op) unkai.Op {
 		return op
 	}
 	oneIn := func(n int) bool { return rng.IntN(n) == 0 }
-	op := unkai.Op{Expiry: []int64{0, 0, 1 << 40, now + 1500}[rng.IntN(4)], Vivify: oneIn(6), Delta: rng.Uint64N(20)}
+	op := kv.Op{Expiry: []int64{0, 0, 1 << 40, now + 1500}[rng.IntN(4)], Vivify: oneIn(6), Delta: rng.Uint64N(20)}
 	if oneIn(3) {
 		op.NoValue, op.NoSize, op.NoBump, op.Meta, op.Retouch = oneIn(2), oneIn(2), oneIn(2), oneIn(2), oneIn(4)
 		return op
 	}
-	op.Kind = 1 + unkai.Kind(rng.IntN(int(unkai.Kinds)-1))
+	op.Kind = 1 + kv.Kind(rng.IntN(int(kv.Kinds)-1))
 	op.Invalidate, op.UnlessDeleted = oneIn(2), oneIn(2)
-	if op.Kind >= unkai.Set && op.Kind <= unkai.Prepend {
+	if op.Kind >= kv.Set && op.Kind <= kv.Prepend {
 		op.Value = fmt.Append(nil, rng.IntN(200))
 	}
-	if op.Kind == unkai.Set && oneIn(3) {
+	if op.Kind == kv.Set && oneIn(3) {
 		op.Kept, op.Value = true, append(terms.AppendExplicit(nil, []byte("a=b")), op.Value...)
 	}
 	if oneIn(6) {
@@ -110,7 +110,7 @@ func nextModelOp(rng *rand.Rand, now int64, last *unkai.Op) unkai.Op {
 // One client's batches have the results that their operations would have one at a time. With delays, operations share
 // rounds and reads.
 func TestBatchesMatchModel(t *testing.T) {
-	slowReads := func(to unkai.NodeID, kind callKind, _ *replica.Call) time.Duration {
+	slowReads := func(to kv.NodeID, kind callKind, _ *replica.Call) time.Duration {
 		if to == 1 {
 			return 0
 		}
@@ -139,7 +139,7 @@ func runModel(t *testing.T, c *cluster, key string, intercept interceptor, batch
 	t.Cleanup(func() { _ = engine.Close() })
 	c.Nodes[0].Local = replica.New(engine, 1, c.Nodes[0].View)
 	node := c.newNode(1, intercept)
-	locate := func(key string) (cache unkai.Placement, first unkai.NodeID) {
+	locate := func(key string) (cache kv.Placement, first kv.NodeID) {
 		first = c.Nodes[0].KnownTopology().LocateKey([]byte(key), &cache).Route.Members[0]
 		return cache, first
 	}
@@ -164,11 +164,11 @@ func runModel(t *testing.T, c *cluster, key string, intercept interceptor, batch
 				k.isChangedSinceLoss = false
 			}
 		}
-		var placement unkai.Placement
+		var placement kv.Placement
 		if !invariants.Enabled { // Give both keys the same hash. The invariants would reject that.
 			placement, _ = locate(key)
 		}
-		ops, last := make([]unkai.Op, 1+rng.IntN(8)), &unkai.Op{Kind: unkai.Set}
+		ops, last := make([]kv.Op, 1+rng.IntN(8)), &kv.Op{Kind: kv.Set}
 		for i := range ops {
 			ops[i] = nextModelOp(rng, m.now, last)
 			ops[i].Key, ops[i].Placement = []byte(keys[rng.IntN(6)/5]), placement
@@ -196,7 +196,7 @@ func runModel(t *testing.T, c *cluster, key string, intercept interceptor, batch
 }
 
 // formatOps lists the fields of the operations that are not zero.
-func formatOps(ops []unkai.Op) []byte {
+func formatOps(ops []kv.Op) []byte {
 	var b bytes.Buffer
 	for _, op := range ops {
 		fmt.Fprintf(&b, "\n  %v", op.Kind)
@@ -212,8 +212,8 @@ func formatOps(ops []unkai.Op) []byte {
 // A round builds each new value beside the current one, whatever the operations in between.
 func TestSharedRoundKeepsValueIntact(t *testing.T) {
 	withReplicas(t, 1, func(t *testing.T, c *cluster, key string) {
-		prepend := unkai.Op{Kind: unkai.Prepend, Key: []byte(key), Value: []byte("c")}
-		ops := []unkai.Op{set(key, "a"), appendOp(key, "b"), touch(key, 1e9), prepend, get(key)}
+		prepend := kv.Op{Kind: kv.Prepend, Key: []byte(key), Value: []byte("c")}
+		ops := []kv.Op{set(key, "a"), appendOp(key, "b"), touch(key, 1e9), prepend, get(key)}
 		if got := formatResult(runOps(c.newNode(1, delayAccepts), ops...)[4]); got != "ok cab" {
 			t.Errorf("got %s", got)
 		}
@@ -224,12 +224,12 @@ func TestSharedRoundKeepsValueIntact(t *testing.T) {
 func TestSharedOperationsAreCounted(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		for _, tc := range []struct {
-			queued []unkai.Op
+			queued []kv.Op
 			want   int64
 		}{
-			{[]unkai.Op{incr(key)}, 0},
-			{[]unkai.Op{get(key), get(key)}, 0},
-			{[]unkai.Op{incr(key), get(key), incr(key)}, 2},
+			{[]kv.Op{incr(key)}, 0},
+			{[]kv.Op{get(key), get(key)}, 0},
+			{[]kv.Op{incr(key), get(key), incr(key)}, 2},
 		} {
 			node := c.newNode(1, delayRemote(ms))
 			first := startOps(node, set(key, "1"))

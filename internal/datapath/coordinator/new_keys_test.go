@@ -5,21 +5,21 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 )
 
-func addOp(key string) unkai.Op {
-	return unkai.Op{Kind: unkai.Add, Key: []byte(key), Value: []byte("v")}
+func addOp(key string) kv.Op {
+	return kv.Op{Kind: kv.Add, Key: []byte(key), Value: []byte("v")}
 }
 
 // raiseMinBallots acts like a purge of recent tombstones on some nodes.
 func (c *cluster) raiseMinBallots(t *testing.T, key string, nodes ...int) {
-	bucket := c.Nodes[0].KnownTopology().LocateKey([]byte(key), new(unkai.Placement)).Bucket
+	bucket := c.Nodes[0].KnownTopology().LocateKey([]byte(key), new(kv.Placement)).Bucket
 	for _, i := range nodes {
-		if err := c.Nodes[i].Local.RaiseMinBallot(bucket, unkai.MakeBallot(1<<30, 2)); err != nil {
+		if err := c.Nodes[i].Local.RaiseMinBallot(bucket, kv.MakeBallot(1<<30, 2)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -36,8 +36,8 @@ func TestPurgeLeavesNoNewKeyInDoubt(t *testing.T) {
 				c.extraDelay = [clusterSize]time.Duration{1: 20 * time.Millisecond, 2: 60 * time.Millisecond}
 				key := c.keyOfFirstNode()
 				time.AfterFunc(delay, func() { c.raiseMinBallots(t, key, purged...) })
-				b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
-				if c.Nodes[0].Coordinator.Do(&b); b.Results[0].Status != unkai.OK {
+				b := kv.Batch{Ops: []kv.Op{addOp(key)}}
+				if c.Nodes[0].Coordinator.Do(&b); b.Results[0].Status != kv.OK {
 					t.Errorf("purge on %v after %v: got %+v", purged, delay, b.Results[0])
 				}
 				time.Sleep(time.Second)
@@ -59,7 +59,7 @@ func TestPurgeAndShutdownLeaveNoNewKeyInDoubt(t *testing.T) {
 			defer c.mu.Unlock()
 			c.cut[0][1] = true
 		})
-		if res := runOps(c.Nodes[0].Coordinator, addOp(key))[0]; res.Status != unkai.OK {
+		if res := runOps(c.Nodes[0].Coordinator, addOp(key))[0]; res.Status != kv.OK {
 			t.Errorf("got status %d: %v", res.Status, res.Err)
 		}
 		time.Sleep(time.Second)
@@ -90,8 +90,8 @@ func TestCeilingNearEndOfBallotsIsIgnored(t *testing.T) {
 		c.Nodes[2].Local.EnableVolatilePromises(register.MaxSharedCounter, c.Nodes[2].Coordinator.IsReserved)
 		c.extraDelay[2] = 100 * time.Millisecond
 		for _, key := range []string{"first", "second"} {
-			if cas := c.mustRun(t, 0, addOp(key))[0].Item.CAS; unkai.Ballot(cas).Counter() > register.MaxSharedCounter {
-				t.Errorf("the %s key has the ballot %v", key, unkai.Ballot(cas))
+			if cas := c.mustRun(t, 0, addOp(key))[0].Item.CAS; kv.Ballot(cas).Counter() > register.MaxSharedCounter {
+				t.Errorf("the %s key has the ballot %v", key, kv.Ballot(cas))
 			}
 		}
 	})
@@ -105,18 +105,18 @@ func TestLateOfferLeavesItsBatchAlone(t *testing.T) {
 		c.extraDelay[1] = 100 * time.Millisecond
 		c.cut[0][2] = true
 		impatient := c.Nodes[0].NewCoordinator(coordinator.Config{
-			Remote:  func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
+			Remote:  func(to kv.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
 			Timeout: 50 * time.Millisecond,
 		})
 		c.Nodes[0].Local.EnableVolatilePromises(0, impatient.IsReserved)
 		key := c.keyOfFirstNode()
-		b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
-		if impatient.Do(&b); b.Results[0].Status != unkai.InDoubt {
+		b := kv.Batch{Ops: []kv.Op{addOp(key)}}
+		if impatient.Do(&b); b.Results[0].Status != kv.InDoubt {
 			t.Fatalf("got %+v, want a write in doubt", b.Results[0])
 		}
-		b.Results[0] = unkai.Result{}
+		b.Results[0] = kv.Result{}
 		c.raiseMinBallots(t, key, 0) // The local accept fails
-		if time.Sleep(time.Minute); b.Results[0].Status != unkai.Unanswered {
+		if time.Sleep(time.Minute); b.Results[0].Status != kv.Unanswered {
 			t.Errorf("the round has written the result %+v", b.Results[0])
 		}
 	})

@@ -3,8 +3,8 @@ package coordinator
 import (
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/patch"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -17,10 +17,10 @@ import (
 // router may already have read the value from its own replica. An edit of a large value sends a patch.
 
 // ReadsValue reports whether op needs more than the header of its key's record.
-func ReadsValue(op *unkai.Op) bool {
+func ReadsValue(op *kv.Op) bool {
 	// Only a read of the value records an access, unless the record is written.
 	// A get with Retouch also sets the expiration time. A get with NoBump does not count as an access.
-	recordsAccess := op.Kind == unkai.Get && !op.Retouch && !op.NoBump
+	recordsAccess := op.Kind == kv.Get && !op.Retouch && !op.NoBump
 	return command.NeedsValue(op) || recordsAccess
 }
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -14,8 +14,8 @@ import (
 
 var session = strings.Repeat("s", 16<<10)
 
-func touch(key string, expiry int64) unkai.Op {
-	return unkai.Op{Kind: unkai.Touch, Key: []byte(key), Expiry: expiry}
+func touch(key string, expiry int64) kv.Op {
+	return kv.Op{Kind: kv.Touch, Key: []byte(key), Expiry: expiry}
 }
 
 // newSessionCluster returns a cluster and a key of node 1 whose value is session.
@@ -28,12 +28,12 @@ func newSessionCluster(t *testing.T) (*cluster, string) {
 }
 
 // mustRun runs ops on a node, and waits for the stragglers.
-func (c *cluster) mustRun(t *testing.T, node int, ops ...unkai.Op) []unkai.Result {
+func (c *cluster) mustRun(t *testing.T, node int, ops ...kv.Op) []kv.Result {
 	t.Helper()
 	results := runOps(c.Nodes[node].Coordinator, ops...)
 	synctest.Sleep(time.Second)
 	for i, res := range results {
-		if res.Status != unkai.OK {
+		if res.Status != kv.OK {
 			t.Fatalf("%v: %s", ops[i].Kind, formatResult(res))
 		}
 	}
@@ -58,18 +58,18 @@ func (c *cluster) wantItem(t *testing.T, node int, key, value string, expiry int
 
 func TestUnneededValueIsNeitherReadNorSent(t *testing.T) {
 	for name, tc := range map[string]struct {
-		op    unkai.Op
+		op    kv.Op
 		reads int
 		value string
 	}{
-		"touch":      {unkai.Op{Kind: unkai.Touch, Expiry: 1e9}, 0, session},
-		"gat":        {unkai.Op{Retouch: true, Expiry: 1e9}, 1, session},
-		"mg T":       {unkai.Op{Retouch: true, Expiry: 1e9, NoValue: true, NoSize: true}, 0, session},
-		"mg u":       {unkai.Op{NoBump: true, NoValue: true, NoSize: true}, 0, session},
-		"invalidate": {unkai.Op{Kind: unkai.Delete, Invalidate: true}, 0, session},
-		"drop value": {unkai.Op{Kind: unkai.Delete, DropValue: true}, 0, ""},
-		"delete":     {unkai.Op{Kind: unkai.Delete}, 0, ""},
-		"replace":    {unkai.Op{Kind: unkai.Replace}, 0, ""},
+		"touch":      {kv.Op{Kind: kv.Touch, Expiry: 1e9}, 0, session},
+		"gat":        {kv.Op{Retouch: true, Expiry: 1e9}, 1, session},
+		"mg T":       {kv.Op{Retouch: true, Expiry: 1e9, NoValue: true, NoSize: true}, 0, session},
+		"mg u":       {kv.Op{NoBump: true, NoValue: true, NoSize: true}, 0, session},
+		"invalidate": {kv.Op{Kind: kv.Delete, Invalidate: true}, 0, session},
+		"drop value": {kv.Op{Kind: kv.Delete, DropValue: true}, 0, ""},
+		"delete":     {kv.Op{Kind: kv.Delete}, 0, ""},
+		"replace":    {kv.Op{Kind: kv.Replace}, 0, ""},
 	} {
 		for node := range 2 { // The second node must prepare
 			synctest.Test(t, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestStaleCoordinatorTouchesNewValue(t *testing.T) {
 func TestTouchSharesRoundWithTasksThatNeedValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, key := newSessionCluster(t)
-		add := unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("+")}
+		add := kv.Op{Kind: kv.Append, Key: []byte(key), Value: []byte("+")}
 		results := c.mustRun(t, 0, touch(key, 1e9), touch(key, 2e9), get(key), add, touch(key, 3e9))
 		if n := len(results[2].Item.Value); n != len(session) {
 			t.Errorf("the get returned %d bytes, want %d", n, len(session))
@@ -148,12 +148,12 @@ func TestGatOmitsOnlyTheValueThatItsRouterHas(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, key := newSessionCluster(t)
 			expiry := int64(1e9)
-			newGat := func() unkai.Op {
+			newGat := func() kv.Op {
 				expiry++
 				known := c.engines[node].records[key]
-				return unkai.Op{Key: []byte(key), Retouch: true, Expiry: expiry, KnownBallot: known.Ballot, KnownEpoch: known.Epoch}
+				return kv.Op{Key: []byte(key), Retouch: true, Expiry: expiry, KnownBallot: known.Ballot, KnownEpoch: known.Epoch}
 			}
-			wantValue := func(name, want string, ops ...unkai.Op) {
+			wantValue := func(name, want string, ops ...kv.Op) {
 				res := c.mustRun(t, node, ops...)[len(ops)-1]
 				if string(res.Item.Value) != want || res.HasKnownValue != (want == "") {
 					t.Errorf("%s on node %d: got %.10q (known: %v), want %.10q", name, node+1, res.Item.Value, res.HasKnownValue, want)
@@ -186,8 +186,8 @@ func TestReplicaGetsMissingValue(t *testing.T) {
 	for _, canAttach := range []bool{true, false} {
 		for _, isNeeded := range []bool{true, false} {
 			withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-				unreachable := unkai.NodeID(3)
-				node := c.newNode(1, func(to unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+				unreachable := kv.NodeID(3)
+				node := c.newNode(1, func(to kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 					if to == unreachable {
 						call.Status, call.Err = replica.Failed, errLost
 					}
@@ -197,9 +197,9 @@ func TestReplicaGetsMissingValue(t *testing.T) {
 				if !canAttach {
 					c.Nodes[0].Local.StopBackgroundReads()
 				}
-				unreachable = map[bool]unkai.NodeID{true: 2}[isNeeded]
+				unreachable = map[bool]kv.NodeID{true: 2}[isNeeded]
 				for i := range int64(2) {
-					if res, took := runTimed(node, touch(key, 1e9+i)); res[0].Status != unkai.OK || took > 10*ms {
+					if res, took := runTimed(node, touch(key, 1e9+i)); res[0].Status != kv.OK || took > 10*ms {
 						t.Errorf("can attach: %t, needed: %t: got %s after %v",
 							canAttach, isNeeded, formatResult(res[0]), took)
 					}
@@ -236,7 +236,7 @@ func TestGetOmitsOnlyTheValueThatItsCallerHas(t *testing.T) {
 		for name, reader := range readers {
 			runOps(writer, set(key, "old"))
 			first := runOps(reader, get(key))[0]
-			known := unkai.Op{Key: []byte(key), Quota: 100, KnownBallot: first.Ballot, KnownEpoch: first.Epoch}
+			known := kv.Op{Key: []byte(key), Quota: 100, KnownBallot: first.Ballot, KnownEpoch: first.Epoch}
 			results := runOps(reader, known, getWithQuota(key, 100))
 			isOmitted := results[0].HasKnownValue && len(results[0].Item.Value) == 0
 			if !isOmitted || string(results[1].Item.Value) != "old" {

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/store"
 )
@@ -31,7 +31,7 @@ func TestKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 		}, true},
 		"restart": {func(c *cluster, key string) {
 			c.Nodes[0].Coordinator = c.Nodes[0].NewCoordinator(coordinator.Config{
-				Remote:     func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
+				Remote:     func(to kv.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
 				MinCounter: c.engines[0].records[key].Ballot.Counter(),
 			})
 		}, true},
@@ -66,7 +66,7 @@ func TestRefusedSetIsNotBlindWrite(t *testing.T) {
 		c.Now.Add(2000) // Only the coordinator's stale item expires
 		larger := set(key, session+session)
 		larger.Limits = fullNamespace{}
-		if res := runOps(c.Nodes[0].Coordinator, larger)[0]; res.Status != unkai.Failed {
+		if res := runOps(c.Nodes[0].Coordinator, larger)[0]; res.Status != kv.Failed {
 			t.Errorf("got %s, want a refusal", formatResult(res))
 		}
 		if got := formatResult(c.mustRun(t, 0, get(key))[0]); got != "ok new" {

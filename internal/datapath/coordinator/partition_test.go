@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/test/peertest"
@@ -15,15 +15,15 @@ import (
 // A coordinator that sees too few live replicas proposes nothing. The operation is definitely not
 // applied and can be retried on another node.
 func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
-	for name, change := range map[string]func(string) unkai.Op{"set": func(k string) unkai.Op { return set(k, "v") }, "incr": incr} {
+	for name, change := range map[string]func(string) kv.Op{"set": func(k string) kv.Op { return set(k, "v") }, "incr": incr} {
 		c := newCluster(t, 1, 0)
 		top := c.Nodes[0].KnownTopology()
 		partitioned := false
 		node := c.Nodes[0].NewCoordinator(coordinator.Config{
-			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool {
+			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool {
 				return id != 1 && partitioned
 			}),
-			Remote: func(id unkai.NodeID) coordinator.Replica {
+			Remote: func(id kv.NodeID) coordinator.Replica {
 				if partitioned {
 					return nil
 				}
@@ -38,12 +38,12 @@ func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
 				key = k
 			}
 		}
-		if res := runOps(node, set(key, "1")); res[0].Status != unkai.OK { // The node now owns the key
+		if res := runOps(node, set(key, "1")); res[0].Status != kv.OK { // The node now owns the key
 			t.Fatal(res[0])
 		}
 		partitioned = true
-		for _, op := range []unkai.Op{change(key), get(key)} {
-			if res := runOps(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
+		for _, op := range []kv.Op{change(key), get(key)} {
+			if res := runOps(node, op); res[0].Status != kv.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
 				t.Errorf("%s: %v while partitioned: status %d, %v", name, op.Kind, res[0].Status, res[0].Err)
 			}
 		}
@@ -62,8 +62,8 @@ func TestNoValueReadReturnsNoValue(t *testing.T) {
 	head := get(key)
 	head.NoValue = true
 	res := runOps(c.Nodes[0].Coordinator, set(key, "v"))
-	if res = append(res, runOps(c.Nodes[0].Coordinator, head)...); res[0].Status != unkai.OK ||
-		res[1].Status != unkai.OK || res[1].Size != 1 || res[1].Item.Value != nil {
+	if res = append(res, runOps(c.Nodes[0].Coordinator, head)...); res[0].Status != kv.OK ||
+		res[1].Status != kv.OK || res[1].Size != 1 || res[1].Item.Value != nil {
 		t.Errorf("%+v", res)
 	}
 }
@@ -71,11 +71,11 @@ func TestNoValueReadReturnsNoValue(t *testing.T) {
 // Only the coordinator accepts a write before the bucket migrates to other nodes. The coordinator
 // must finish the write although it is no longer a replica.
 func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
-	for name, change := range map[string]func(string) unkai.Op{"2": incr, "new": func(k string) unkai.Op { return set(k, "new") }} {
+	for name, change := range map[string]func(string) kv.Op{"2": incr, "new": func(k string) kv.Op { return set(k, "new") }} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newClusterOf(t, 1, 0, 4)
 			key, after := c.keyOfFirstNode(), *c.Nodes[0].KnownTopology()
-			if res := runOps(c.Nodes[0].Coordinator, set(key, "1")); res[0].Status != unkai.OK {
+			if res := runOps(c.Nodes[0].Coordinator, set(key, "1")); res[0].Status != kv.OK {
 				t.Fatal(res[0])
 			}
 			time.Sleep(time.Second)
@@ -83,9 +83,9 @@ func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := make([]unkai.Bucket, after.Buckets)
+			all := make([]kv.Bucket, after.Buckets)
 			for b := range all {
-				all[b] = unkai.Bucket(b)
+				all[b] = kv.Bucket(b)
 			}
 			after = after.AdvanceMigrations(all, nil, 1<<16, nil)
 			after = after.AdvanceMigrations(nil, all, 1<<16, nil)
@@ -95,11 +95,11 @@ func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 			for i := 1; i < clusterSize; i++ {
 				c.Nodes[i].OwnTopology.Store(&after)
 			}
-			result := make(chan unkai.Result)
+			result := make(chan kv.Result)
 			go func() { result <- runOps(c.Nodes[0].Coordinator, change(key))[0] }()
 			synctest.Wait()
 			c.Nodes[0].OwnTopology.Store(&after)
-			if res := <-result; res.Status != unkai.OK {
+			if res := <-result; res.Status != kv.OK {
 				t.Errorf("got %v, want OK", res)
 			}
 			for _, n := range c.Nodes[1:] {
@@ -114,4 +114,4 @@ func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 }
 
 // localReplica returns a node's replica without the simulated network.
-func (c *cluster) localReplica(id unkai.NodeID) coordinator.Replica { return c.Nodes[id-1].Local }
+func (c *cluster) localReplica(id kv.NodeID) coordinator.Replica { return c.Nodes[id-1].Local }

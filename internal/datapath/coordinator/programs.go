@@ -3,7 +3,7 @@ package coordinator
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Unlike other operations, a program can keep a round's leader busy for a long time.
@@ -22,7 +22,7 @@ func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
 		return false
 	}
 	for t := d.serving; t != nil; t = t.next {
-		if t.op.Kind == unkai.Program && (t.covered > maxQuickValue || c.cfg.Programs.MayRunLong(t.op)) {
+		if t.op.Kind == kv.Program && (t.covered > maxQuickValue || c.cfg.Programs.MayRunLong(t.op)) {
 			return true
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -20,24 +20,24 @@ import (
 type interpreter struct{ isFast atomic.Bool }
 
 // newProgram returns a program that runs for a duration and then applies op. Its output is the old value.
-func newProgram(op unkai.Op, duration time.Duration) unkai.Op {
-	op.Flags, op.Delta, op.Kind = uint32(op.Kind), uint64(duration), unkai.Program
+func newProgram(op kv.Op, duration time.Duration) kv.Op {
+	op.Flags, op.Delta, op.Kind = uint32(op.Kind), uint64(duration), kv.Program
 	return op
 }
 
 func (in *interpreter) Run(
-	op *unkai.Op, item unkai.Item, _ command.Budget,
-) (res unkai.Result, write unkai.Op, hasWrite bool) {
+	op *kv.Op, item kv.Item, _ command.Budget,
+) (res kv.Result, write kv.Op, hasWrite bool) {
 	if !in.isFast.Load() {
 		time.Sleep(time.Duration(op.Delta))
 	}
-	write = unkai.Op{Kind: unkai.Kind(op.Flags), Key: op.Key, Value: op.Value, Expiry: op.Expiry, Vivify: true}
-	res = unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: slices.Clone(item.Value)}}
-	return res, write, write.Kind != unkai.Get
+	write = kv.Op{Kind: kv.Kind(op.Flags), Key: op.Key, Value: op.Value, Expiry: op.Expiry, Vivify: true}
+	res = kv.Result{Status: kv.OK, Item: kv.Item{Value: slices.Clone(item.Value)}}
+	return res, write, write.Kind != kv.Get
 }
 
-func (*interpreter) MayRunLong(op *unkai.Op) bool {
-	if op.Kind != unkai.Program {
+func (*interpreter) MayRunLong(op *kv.Op) bool {
+	if op.Kind != kv.Program {
 		panic("not a program")
 	}
 	return time.Duration(op.Delta) >= 100*ms
@@ -45,8 +45,8 @@ func (*interpreter) MayRunLong(op *unkai.Op) bool {
 
 func (in *interpreter) configure(cfg *coordinator.Config) { cfg.Programs = in }
 
-func appendOp(key, value string) unkai.Op {
-	return unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte(value), Vivify: true}
+func appendOp(key, value string) kv.Op {
+	return kv.Op{Kind: kv.Append, Key: []byte(key), Value: []byte(value), Vivify: true}
 }
 
 func TestLongProgramDoesNotDelayOtherKeys(t *testing.T) {
@@ -65,7 +65,7 @@ func TestLongProgramDoesNotDelayOtherKeys(t *testing.T) {
 func TestProgramsNeedInterpreter(t *testing.T) {
 	withReplicas(t, 1, func(t *testing.T, c *cluster, key string) {
 		results := runOps(c.newNode(1, noDelay), newProgram(set(key, "v"), 0), get(key))
-		if results[0].Status != unkai.CannotRun || results[1].Status != unkai.Miss {
+		if results[0].Status != kv.CannotRun || results[1].Status != kv.Miss {
 			t.Errorf("got %+v", results)
 		}
 	})
@@ -73,15 +73,15 @@ func TestProgramsNeedInterpreter(t *testing.T) {
 
 // queueBehindWrite makes each operation wait for the same round of node 1. It returns the time from the start of that
 // round until each result.
-func queueBehindWrite(t *testing.T, node *coordinator.Coordinator, first unkai.Op, ops ...unkai.Op) []time.Duration {
+func queueBehindWrite(t *testing.T, node *coordinator.Coordinator, first kv.Op, ops ...kv.Op) []time.Duration {
 	t.Helper()
 	var waits []time.Duration
 	ends := make([]chan time.Time, 1+len(ops))
-	for i, op := range append([]unkai.Op{first}, ops...) {
+	for i, op := range append([]kv.Op{first}, ops...) {
 		ends[i] = make(chan time.Time, 1)
 		done := startOps(node, op)
 		go func() {
-			if res := (<-done)[0]; res.Status != unkai.OK {
+			if res := (<-done)[0]; res.Status != kv.OK {
 				t.Errorf("operation %d: %s", i, formatResult(res))
 			}
 			ends[i] <- time.Now()
@@ -94,7 +94,7 @@ func queueBehindWrite(t *testing.T, node *coordinator.Coordinator, first unkai.O
 	return waits
 }
 
-func delayAccepts(_ unkai.NodeID, kind callKind, _ *replica.Call) time.Duration {
+func delayAccepts(_ kv.NodeID, kind callKind, _ *replica.Call) time.Duration {
 	if kind == acceptCall {
 		return ms
 	}
@@ -131,7 +131,7 @@ func TestSurvivingAttemptKeepsItsOperationsAndItem(t *testing.T) {
 		programs := new(interpreter)
 		programs.isFast.Store(true)
 		accepts := 0 // Of node 1
-		node := c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+		node := c.newNode(1, func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 			if kind == acceptCall && to == 1 {
 				accepts++
 				programs.isFast.Store(accepts < 2)
@@ -176,7 +176,7 @@ func TestFullDiskRunsProgramsThatRemoveData(t *testing.T) {
 		if got := c.engines[0].writes - writes; got != 2 || c.storedValue(1, key) != "v" {
 			t.Errorf("%d writes have stored %q, want one for each round", got, c.storedValue(1, key))
 		}
-		if res := runOps(node, newProgram(deleteOp(key), 0))[0]; res.Status != unkai.OK || node.Stats().Expired != 0 {
+		if res := runOps(node, newProgram(deleteOp(key), 0))[0]; res.Status != kv.OK || node.Stats().Expired != 0 {
 			t.Errorf("a delete: got %s and %+v", formatResult(res), node.Stats())
 		}
 	})
@@ -214,10 +214,10 @@ func TestGroupRemembersDeleteSinceLoss(t *testing.T) {
 			write, del, restore := ops[0], ops[1], ops[2]
 			restore.UnlessDeleted = true
 			runOps(node, write)
-			want := unkai.Miss
+			want := kv.Miss
 			if deleted == "before the loss" {
 				runOps(node, del)
-				want = unkai.OK
+				want = kv.OK
 			}
 			c.loseData(t)
 			switch deleted {
@@ -226,7 +226,7 @@ func TestGroupRemembersDeleteSinceLoss(t *testing.T) {
 				runOps(node, c.inGroups(set("{t}b", "v"))...)
 			case "in the same round":
 				// The first round changes nothing, and waits for its read.
-				node = c.newNode(1, func(unkai.NodeID, callKind, *replica.Call) time.Duration { return ms })
+				node = c.newNode(1, func(kv.NodeID, callKind, *replica.Call) time.Duration { return ms })
 				startOps(node, restore)
 				startOps(node, del)
 			}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 	"unkai/internal/store"
 )
@@ -19,8 +19,8 @@ import (
 // The task itself belongs to the batch's worker, which is not reused after a timeout. A leader can therefore still
 // read state and next of an abandoned task.
 type task struct {
-	op      *unkai.Op
-	result  *unkai.Result
+	op      *kv.Op
+	result  *kv.Result
 	worker  *worker
 	hash    uint64
 	index   int
@@ -33,7 +33,7 @@ type task struct {
 	// mayTakeEffect, in state taskInFlight, means that the task is in doubt if its batch abandons it.
 	mayTakeEffect bool
 	// promised is set for the tasks of EnsureReplicated. It receives round.Round.Promised.
-	promised *unkai.Ballot
+	promised *kv.Ballot
 
 	// Only the worker accesses these.
 	read int // The index in worker.reads, once a direct read waits for replicas

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 	"unkai/internal/store"
 )
@@ -104,7 +104,7 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 		return false
 	}
 	next.state = taskDone
-	if next.result.Status == unkai.OK && !t.op.NoBump {
+	if next.result.Status == kv.OK && !t.op.NoBump {
 		next.result.Fetched = true
 		next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
 	}
@@ -118,7 +118,7 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 // isSimilarRead reports whether b is a plain read of the same record as the plain read a, with the same options.
 // For a group, Key names the record and Op.Member holds the client's key, which may differ. Kept requests the value
 // with its index terms, and Meta marks a get of memcached's meta protocol.
-func isSimilarRead(a, b *unkai.Op) bool {
+func isSimilarRead(a, b *kv.Op) bool {
 	hasSameRecord := bytes.Equal(a.Key, b.Key) && a.UsesGroup() == b.UsesGroup()
 	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize &&
 		a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
@@ -130,12 +130,12 @@ func isSimilarRead(a, b *unkai.Op) bool {
 // sharedGroup is the record of a group that a direct read has found. Each follower must look up its own key in it.
 type sharedGroup struct {
 	env    groupcmd.Env
-	record unkai.Item    // Its value is valid until the batch ends
-	first  *unkai.Result // Of the direct read; its access metadata describes the whole record
+	record kv.Item    // Its value is valid until the batch ends
+	first  *kv.Result // Of the direct read; its access metadata describes the whole record
 }
 
 // newSharedGroup retains the record that the direct read t has found.
-func newSharedGroup(env groupcmd.Env, record unkai.Item, t *task) *sharedGroup {
+func newSharedGroup(env groupcmd.Env, record kv.Item, t *task) *sharedGroup {
 	if t.op.NoValue {
 		record.Value = bytes.Clone(record.Value) // The batch does not keep it
 	}
@@ -147,7 +147,7 @@ func newSharedGroup(env groupcmd.Env, record unkai.Item, t *task) *sharedGroup {
 func (g *sharedGroup) serveRead(t *task) bool {
 	effect := readFromGroup(g.env, g.record, t)
 	if effect.Changed {
-		*t.result = unkai.Result{}
+		*t.result = kv.Result{}
 		return false
 	}
 	if t.op.NoValue {

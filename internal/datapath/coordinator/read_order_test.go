@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -34,7 +34,7 @@ func (c *cluster) enableHashTags(t *testing.T) {
 }
 
 // inGroups addresses operations to the groups of their keys, as the router does.
-func (c *cluster) inGroups(ops ...unkai.Op) []unkai.Op {
+func (c *cluster) inGroups(ops ...kv.Op) []kv.Op {
 	for i := range ops {
 		ops[i].Member = string(ops[i].Key)
 		ops[i].Key = c.Nodes[0].KnownTopology().GroupOf(ops[i].Key)
@@ -48,7 +48,7 @@ func TestReadsOfOneGroupShareRoundTripButNotResult(t *testing.T) {
 		c.enableHashTags(t)
 		runTimed(c.Nodes[0].Coordinator, c.inGroups(set("{t}a", "1"), set("{t}b", "22"))...)
 		const roundTrip = 20 * ms
-		s := &site{cluster: c, roundTrips: map[unkai.NodeID]time.Duration{1: roundTrip, 2: roundTrip, 3: roundTrip}}
+		s := &site{cluster: c, roundTrips: map[kv.NodeID]time.Duration{1: roundTrip, 2: roundTrip, 3: roundTrip}}
 		for noValue, want := range map[bool][]string{
 			false: {"miss", "ok 1", "ok 22", "ok 22", "miss", "ok 1"},
 			true:  {"miss", "ok", "ok", "ok", "miss", "ok"},

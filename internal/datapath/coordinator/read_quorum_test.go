@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -18,9 +18,9 @@ import (
 // The choice does not depend on the order of the members, prefers near ones, and avoids dead ones if
 // possible.
 func TestPickReadQuorum(t *testing.T) {
-	type ids = []unkai.NodeID
+	type ids = []kv.NodeID
 	for _, c := range []struct {
-		self            unkai.NodeID
+		self            kv.NodeID
 		need            int
 		dead, far, want ids
 	}{
@@ -34,9 +34,9 @@ func TestPickReadQuorum(t *testing.T) {
 		{10, 2, nil, ids{20}, ids{10, 30}},
 		{10, 2, ids{30}, ids{20}, ids{10, 20}},
 	} {
-		isDead := func(id unkai.NodeID) bool { return slices.Contains(c.dead, id) }
+		isDead := func(id kv.NodeID) bool { return slices.Contains(c.dead, id) }
 		coord := &Coordinator{cfg: Config{Self: c.self, Peers: peertest.PeersWith(30, peers.Down, isDead)}}
-		coord.cfg.RoundTrip = func(id unkai.NodeID) time.Duration {
+		coord.cfg.RoundTrip = func(id kv.NodeID) time.Duration {
 			if slices.Contains(c.far, id) {
 				return 60 * time.Millisecond
 			}
@@ -63,17 +63,17 @@ func TestReadsWithoutAReplicaAreEven(t *testing.T) {
 	const nodes, keys = 16, 20_000
 	top := topology.New(42, 1024, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	rng := rand.New(rand.NewPCG(1, 2))
-	var joined []unkai.NodeID
+	var joined []kv.NodeID
 	for range nodes - 1 {
-		joined = append(joined, unkai.NodeID(rng.Uint64()))
+		joined = append(joined, kv.NodeID(rng.Uint64()))
 		var err error
 		if top, err = top.Join(topology.Node{ID: joined[len(joined)-1], Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	top = *topologytest.FinishMigrations(topologytest.Seal(top.Attach(joined...)))
-	noisy := func(unkai.NodeID) time.Duration { return time.Duration(rng.IntN(3000)) * time.Microsecond }
-	coord, reads := &Coordinator{cfg: Config{Self: 2, RoundTrip: noisy}}, map[unkai.NodeID]int{}
+	noisy := func(kv.NodeID) time.Duration { return time.Duration(rng.IntN(3000)) * time.Microsecond }
+	coord, reads := &Coordinator{cfg: Config{Self: 2, RoundTrip: noisy}}, map[kv.NodeID]int{}
 	for range keys {
 		hash := rng.Uint64()
 		route := top.Route(top.Space().Bucket(hash))

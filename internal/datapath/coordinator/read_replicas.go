@@ -5,8 +5,8 @@ import (
 	"math/bits"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -17,7 +17,7 @@ import (
 //
 // A direct read requests the value from one replica, the value source, and only the version from the others.
 
-func (c *Coordinator) roundTrip(id unkai.NodeID) time.Duration {
+func (c *Coordinator) roundTrip(id kv.NodeID) time.Duration {
 	if id == c.cfg.Self || c.cfg.RoundTrip == nil {
 		return 0
 	}

@@ -5,14 +5,14 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/core/round"
 )
 
 // lastCounter is the highest counter of a ballot that this node may send. An accept also promises the ballot one
 // stride later, which must not exceed register.MaxCounter.
-const lastCounter = register.MaxCounter - unkai.Stride
+const lastCounter = register.MaxCounter - kv.Stride
 
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never
 // repeats one.
@@ -28,10 +28,10 @@ type reservation struct {
 
 // reserveStep is the number of counters reserved at a time. A hot key rarely waits for the disk, and
 // the counters last for millions of restarts.
-const reserveStep = 1 << 16 * unkai.Stride
+const reserveStep = 1 << 16 * kv.Stride
 
 // reserveBallot extends the reservation if it does not cover b's counter.
-func (r *reservation) reserveBallot(b unkai.Ballot) error {
+func (r *reservation) reserveBallot(b kv.Ballot) error {
 	if b.Counter() > lastCounter {
 		return errOutOfBallots
 	}
@@ -52,7 +52,7 @@ func (r *reservation) reserveBallot(b unkai.Ballot) error {
 }
 
 // ReserveBallot persists that ballot b may have been used.
-func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.reserveBallot(b) }
+func (c *Coordinator) ReserveBallot(b kv.Ballot) error { return c.reserved.reserveBallot(b) }
 
 // BallotsUsed returns the fraction of the ballot counters that this node has reserved. At 1, it
 // stores no more values. The counters above round.MaxValueCounter remain for reads and deletes.
@@ -63,7 +63,7 @@ func (c *Coordinator) BallotsUsed() float64 {
 // IsReserved reports whether the persisted reservation covers a ballot. If not, it asks RunReservations to
 // extend it. It does not ask above register.MaxSharedCounter, three quarters of MaxCounter, so that a node that is
 // running out of ballots does not use up this node's.
-func (c *Coordinator) IsReserved(b unkai.Ballot) bool {
+func (c *Coordinator) IsReserved(b kv.Ballot) bool {
 	if b.Counter() <= c.reserved.upTo.Load() {
 		return true
 	}

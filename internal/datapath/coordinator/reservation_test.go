@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -35,21 +35,21 @@ func (f *reservationFile) configure(cfg *coordinator.Config) {
 // A restarted node could repeat a ballot that it has sent without a persisted bound.
 func TestBallotIsReservedBeforeItIsSent(t *testing.T) {
 	for _, replicas := range []int{1, 3} {
-		for _, newOp := range []func(string) unkai.Op{addOp, func(key string) unkai.Op { return set(key, "v") }} {
+		for _, newOp := range []func(string) kv.Op{addOp, func(key string) kv.Op { return set(key, "v") }} {
 			withReplicas(t, replicas, func(t *testing.T, c *cluster, key string) {
 				file := &reservationFile{err: errors.New("cannot persist the bound")}
-				node := c.newNode(1, func(_ unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+				node := c.newNode(1, func(_ kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 					if kind != readCall && (len(file.bounds) == 0 || call.Ballot.Counter() > slices.Max(file.bounds)) {
 						t.Errorf("the ballot %v is sent with the bounds %v", call.Ballot, file.bounds)
 					}
 					return 0
 				}, file.configure)
-				if res := runOps(node, newOp(key))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, file.err) {
+				if res := runOps(node, newOp(key))[0]; res.Status != kv.Failed || !errors.Is(res.Err, file.err) {
 					t.Errorf("without a bound: got %s", formatResult(res))
 				}
 				file.err = nil
 				results := runOps(node, newOp(key), set(key, "1"), incr(key))
-				if results[0].Status != unkai.OK || results[2].Number != 2 || len(file.bounds) != 1 {
+				if results[0].Status != kv.OK || results[2].Number != 2 || len(file.bounds) != 1 {
 					t.Errorf("got %+v with the bounds %v, want one bound for all", results, file.bounds)
 				}
 			})
@@ -74,7 +74,7 @@ func TestReservationFollowsOtherCoordinators(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			go node.RunReservations(ctx)
-			ballot := unkai.MakeBallot(tc.counter, 2)
+			ballot := kv.MakeBallot(tc.counter, 2)
 			before := node.IsReserved(ballot)
 			synctest.Wait()
 			isPersisted := len(file.bounds) > 0 && file.bounds[0] >= tc.counter
@@ -90,11 +90,11 @@ func TestReservationFollowsOtherCoordinators(t *testing.T) {
 func TestReservationEndsOneStrideBeforeLastCounter(t *testing.T) {
 	withReplicas(t, 1, func(t *testing.T, c *cluster, _ string) {
 		node := c.newNode(1, noDelay)
-		last := unkai.MakeBallot(register.MaxCounter-unkai.Stride, 1)
+		last := kv.MakeBallot(register.MaxCounter-kv.Stride, 1)
 		if err := node.ReserveBallot(last); err != nil || !node.IsReserved(last) || node.BallotsUsed() != 1 {
 			t.Errorf("the last ballot: got %v, and %v of the ballots are used", err, node.BallotsUsed())
 		}
-		err := node.ReserveBallot(unkai.MakeBallot(last.Counter()+1, 1))
+		err := node.ReserveBallot(kv.MakeBallot(last.Counter()+1, 1))
 		if !errors.Is(err, coordinator.ErrTooFewReplicas) {
 			t.Errorf("the next ballot: got %v, want an error that lets another node try", err)
 		}
@@ -108,7 +108,7 @@ func TestPersistedBoundNeverFalls(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range uint64(32) {
 			wg.Go(func() {
-				ballot := unkai.MakeBallot((1+i*7%32)<<30, 1)
+				ballot := kv.MakeBallot((1+i*7%32)<<30, 1)
 				if err := node.ReserveBallot(ballot); err != nil || !node.IsReserved(ballot) {
 					t.Errorf("%v is not reserved: %v", ballot, err)
 				}

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"errors"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -22,7 +22,7 @@ func responseOf(call *replica.Call) (r round.Response) {
 
 // observeResponse is responseOf for a call to one of several replicas. It learns from a call that has not succeeded.
 // A Fenced response has put the replica's epoch in call.Epoch.
-func (c *Coordinator) observeResponse(call *replica.Call, from unkai.NodeID, route *topology.Route) round.Response {
+func (c *Coordinator) observeResponse(call *replica.Call, from kv.NodeID, route *topology.Route) round.Response {
 	switch {
 	case call.Status == replica.Rejected:
 		c.observeRejection(call.HighestBallot)
@@ -71,11 +71,11 @@ func recordOf(rec *store.Record) round.Record {
 
 // loadVisibleItem sets item to that of a record, or to the zero Item if it is deleted or flushed. It
 // reports whether a flush has hidden an item.
-func loadVisibleItem(item *unkai.Item, visibility *round.Visibility, stored *store.Record) (isFlushed bool) {
+func loadVisibleItem(item *kv.Item, visibility *round.Visibility, stored *store.Record) (isFlushed bool) {
 	rec := recordOf(stored)
 	unique := visibility.VisibleCAS(&rec)
 	if unique == 0 {
-		*item = unkai.Item{}
+		*item = kv.Item{}
 		return rec.CAS != 0
 	}
 	*item = stored.Item

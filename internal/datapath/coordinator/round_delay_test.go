@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestHotKeyWaitsForItsWriters(t *testing.T) {
@@ -33,7 +33,7 @@ func TestHotKeyWaitsForItsWriters(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newSingleNode(time.Second)
 				var clients sync.WaitGroup
-				startClients := func(n int, ops ...unkai.Op) {
+				startClients := func(n int, ops ...kv.Op) {
 					for range n {
 						clients.Go(func() { h.runOps(slices.Clone(ops)...) })
 					}
@@ -41,7 +41,7 @@ func TestHotKeyWaitsForItsWriters(t *testing.T) {
 				}
 				h.engine.setManualSync(true)
 				startClients(1, set("k", "0")) // The other clients queue behind this write
-				startClients(tc.clients, slices.Repeat([]unkai.Op{incr("k")}, tc.pipelined)...)
+				startClients(tc.clients, slices.Repeat([]kv.Op{incr("k")}, tc.pipelined)...)
 				h.engine.syncWrites(nil)
 				synctest.Wait()
 				time.Sleep(tc.fsync)
@@ -73,7 +73,7 @@ func TestHotKeyDoesNotWaitNeedlessly(t *testing.T) {
 			startOps(node, set(key, "0"))
 			startOps(node, incr(key))
 			for range 7 {
-				startOps(node, map[bool]unkai.Op{true: get(key), false: incr(key)}[areReads])
+				startOps(node, map[bool]kv.Op{true: get(key), false: incr(key)}[areReads])
 			}
 			time.Sleep(300 * ms)
 			clock.pause.Store(int64(50 * ms)) // The slow log reads the clock for the first task of the second round
@@ -82,7 +82,7 @@ func TestHotKeyDoesNotWaitNeedlessly(t *testing.T) {
 			for range returning - 1 {
 				startOps(node, incr(key))
 			}
-			if res, took := runTimed(node, incr(key)); res[0].Status != unkai.OK || took != 240*ms {
+			if res, took := runTimed(node, incr(key)); res[0].Status != kv.OK || took != 240*ms {
 				t.Errorf("reads: %t: got %s after %v", areReads, formatResult(res[0]), took)
 			}
 		})
@@ -102,12 +102,12 @@ func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
 				clients.Go(func() {
 					for i := range 30 {
 						switch res := runOps(c.Nodes[0].Coordinator, incr(key))[0]; res.Status {
-						case unkai.OK:
+						case kv.OK:
 							acknowledged.Add(1)
 							if _, isRepeated := counts.LoadOrStore(res.Number, true); isRepeated {
 								t.Errorf("seed %d: two increments returned %d", seed, res.Number)
 							}
-						case unkai.InDoubt:
+						case kv.InDoubt:
 							inDoubt.Add(1)
 						default:
 						}

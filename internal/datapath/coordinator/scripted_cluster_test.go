@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
@@ -78,7 +78,7 @@ func (c *scriptedCluster) startCoordinator(i int) {
 	c.Nodes[i].Coordinator = c.Nodes[i].NewCoordinator(coordinator.Config{
 		Turns:  c.turns[i],
 		Local:  scriptedLocal{c.Nodes[i].Local, c, i},
-		Remote: func(to unkai.NodeID) coordinator.Replica { return scriptedLink{c, i, int(to) - 1} },
+		Remote: func(to kv.NodeID) coordinator.Replica { return scriptedLink{c, i, int(to) - 1} },
 		Rand:   func() uint64 { return uint64(i) },
 	})
 	c.Nodes[i].Local.EnableVolatilePromises(0, c.Nodes[i].Coordinator.IsReserved)
@@ -105,22 +105,22 @@ func (c *scriptedCluster) nextFlush() *topology.Topology {
 }
 
 // findKey returns a key whose route has the given members.
-func findKey(top *topology.Topology, members ...unkai.NodeID) string {
+func findKey(top *topology.Topology, members ...kv.NodeID) string {
 	for i := 0; ; i++ {
 		key := "k" + strconv.Itoa(i)
-		if slices.Equal(top.LocateKey([]byte(key), new(unkai.Placement)).Route.Members, members) {
+		if slices.Equal(top.LocateKey([]byte(key), new(kv.Placement)).Route.Members, members) {
 			return key
 		}
 	}
 }
 
-func (c *scriptedCluster) run(node int, op unkai.Op) unkai.Result {
+func (c *scriptedCluster) run(node int, op kv.Op) kv.Result {
 	op.NoRedirect = true
 	return runOps(c.Nodes[node].Coordinator, op)[0]
 }
 
-func (c *scriptedCluster) start(node int, op unkai.Op) <-chan unkai.Result {
-	done := make(chan unkai.Result, 1)
+func (c *scriptedCluster) start(node int, op kv.Op) <-chan kv.Result {
+	done := make(chan kv.Result, 1)
 	go func() { done <- c.run(node, op) }()
 	return done
 }

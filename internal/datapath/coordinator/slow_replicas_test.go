@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -16,13 +16,13 @@ import (
 )
 
 // newFirstNode returns a new coordinator for node 1, whose replicas respond after the given delays.
-func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coordinator.Coordinator {
+func (c *cluster) newFirstNode(slow kv.NodeID, delays ...time.Duration) *coordinator.Coordinator {
 	return c.Nodes[0].NewCoordinator(coordinator.Config{
 		Local: slowReplica{Local: c.Nodes[0].Local, after: delays[0], isOwn: true},
-		Remote: func(to unkai.NodeID) coordinator.Replica {
+		Remote: func(to kv.NodeID) coordinator.Replica {
 			return slowReplica{Local: c.Nodes[to-1].Local, after: delays[to-1]}
 		},
-		Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
+		Peers: peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer {
 			if c.reportedStalled[id-1].Load() {
 				return peers.Peer{State: peers.Stalled}
 			}
@@ -33,12 +33,12 @@ func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coor
 
 // writeWithoutFirstNode stores a key on nodes 2 and 3, at a ballot that node 1 has not seen.
 func (c *cluster) writeWithoutFirstNode(key string) {
-	top, ballot := c.Nodes[0].KnownTopology(), unkai.MakeBallot(1<<40, 2)
+	top, ballot := c.Nodes[0].KnownTopology(), kv.MakeBallot(1<<40, 2)
 	hash := top.Space().Hash([]byte(key))
 	for _, e := range c.engines[1:3] {
 		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte(key), Callback: make(writeDone, 1)}
 		w.Record = store.Record{Ballot: ballot, Promise: ballot.Heir(), Epoch: top.Route(w.Bucket).Epoch}
-		w.Record.Item = unkai.Item{Value: []byte("1"), CAS: uint64(ballot)}
+		w.Record.Item = kv.Item{Value: []byte("1"), CAS: uint64(ballot)}
 		e.Write(w)
 	}
 }
@@ -58,13 +58,13 @@ func TestReturningCoordinatorResolvesItsRejectedSet(t *testing.T) {
 }
 
 func TestDisagreementDoesNotWaitForSlowReplica(t *testing.T) {
-	for _, newOp := range []func(string) unkai.Op{get, incr} {
+	for _, newOp := range []func(string) kv.Op{get, incr} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
 			key := c.keyOfFirstNode()
 			c.writeWithoutFirstNode(key)
 			node := c.newFirstNode(3, time.Millisecond, time.Millisecond, time.Minute)
-			if res, took := runTimed(node, newOp(key)); res[0].Status != unkai.OK || took > 20*time.Millisecond {
+			if res, took := runTimed(node, newOp(key)); res[0].Status != kv.OK || took > 20*time.Millisecond {
 				t.Errorf("got %s after %v", formatResult(res[0]), took)
 			}
 			time.Sleep(2 * time.Minute) // Let delayed messages arrive
@@ -78,7 +78,7 @@ func TestRoundsDoNotWaitForOwnDisk(t *testing.T) {
 		c.noTimeouts = true
 		key := c.keyOfFirstNode()
 		c.engines[0].setManualSync(true)
-		for _, op := range []unkai.Op{set(key, "1"), incr(key), incr(key), {Kind: unkai.Add, Key: []byte(key)}} {
+		for _, op := range []kv.Op{set(key, "1"), incr(key), incr(key), {Kind: kv.Add, Key: []byte(key)}} {
 			if res := runOps(c.Nodes[0].Coordinator, op)[0]; res.Err != nil {
 				t.Errorf("%v: %v", op.Kind, res.Err)
 			}
@@ -89,7 +89,7 @@ func TestRoundsDoNotWaitForOwnDisk(t *testing.T) {
 }
 
 // flushWithout starts an epoch that one node does not adopt, as if its disk hung.
-func (c *cluster) flushWithout(t *testing.T, node unkai.NodeID) {
+func (c *cluster) flushWithout(t *testing.T, node kv.NodeID) {
 	t.Helper()
 	stale := c.Nodes[node-1].KnownTopology()
 	c.flushAll(t)
@@ -97,7 +97,7 @@ func (c *cluster) flushWithout(t *testing.T, node unkai.NodeID) {
 }
 
 func TestReadResolvesDisagreementBesideStaleReplica(t *testing.T) {
-	for _, slow := range []unkai.NodeID{0, 3} {
+	for _, slow := range []kv.NodeID{0, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
 			key := c.keyOfFirstNode()
@@ -133,7 +133,7 @@ func TestStaleCoordinatorReportsTooFewReplicas(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		c.flushWithout(t, 1)
 		node := c.newFirstNode(0, time.Millisecond, time.Millisecond, time.Millisecond)
-		if res := runOps(node, incr(c.keyOfFirstNode()))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
+		if res := runOps(node, incr(c.keyOfFirstNode()))[0]; res.Status != kv.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
 			t.Errorf("got %v, want too few replicas", res.Err)
 		}
 		time.Sleep(time.Second) // Let delayed messages arrive
@@ -157,7 +157,7 @@ func TestWriteThatNeedsStalledReplicaIsNotApplied(t *testing.T) {
 		c.setNamespaceW(t, key, 3)
 		c.reportedStalled[2].Store(true)
 		node := c.newFirstNode(3, time.Millisecond, time.Millisecond, time.Minute)
-		if res := runOps(node, set(key, "v"))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
+		if res := runOps(node, set(key, "v"))[0]; res.Status != kv.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
 			t.Errorf("got %s, want too few replicas", formatResult(res))
 		}
 		time.Sleep(2 * time.Minute) // Let delayed messages arrive
@@ -186,15 +186,15 @@ func (r refusingReplica) refuse(c *replica.Call) bool {
 // newNodeWithRefusals returns a new coordinator for node 1. Node 2 refuses the selected requests. Node 3 is slow,
 // responds after the delay, and has a connection that is too busy for optional requests.
 func (c *cluster) newNodeWithRefusals(delay time.Duration, node2Refuses func(*replica.Call) bool) *coordinator.Coordinator {
-	replicas := map[unkai.NodeID]coordinator.Replica{
+	replicas := map[kv.NodeID]coordinator.Replica{
 		2: refusingReplica{slowReplica{Local: c.Nodes[1].Local, after: time.Millisecond}, node2Refuses},
 		3: refusingReplica{
 			slowReplica{Local: c.Nodes[2].Local, after: delay}, func(call *replica.Call) bool { return call.Optional },
 		},
 	}
 	return c.Nodes[0].NewCoordinator(coordinator.Config{
-		Remote: func(to unkai.NodeID) coordinator.Replica { return replicas[to] },
-		Peers:  peertest.PeersWith(clusterSize, peers.Slow, func(id unkai.NodeID) bool { return id == 3 }),
+		Remote: func(to kv.NodeID) coordinator.Replica { return replicas[to] },
+		Peers:  peertest.PeersWith(clusterSize, peers.Slow, func(id kv.NodeID) bool { return id == 3 }),
 	})
 }
 
@@ -204,8 +204,8 @@ func TestRoundUsesSlowReplicaIfAnotherFails(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
 		node := c.newNodeWithRefusals(50*time.Millisecond, func(*replica.Call) bool { return true })
-		for _, op := range []unkai.Op{set(key, "1"), incr(key), {Kind: unkai.Touch, Key: []byte(key)}, incr(key)} {
-			if res := runOps(node, op)[0]; res.Status != unkai.OK {
+		for _, op := range []kv.Op{set(key, "1"), incr(key), {Kind: kv.Touch, Key: []byte(key)}, incr(key)} {
+			if res := runOps(node, op)[0]; res.Status != kv.OK {
 				t.Errorf("%v: got %s", op.Kind, formatResult(res))
 			}
 		}
@@ -226,7 +226,7 @@ func TestConflictAfterFailureDoesNotWaitForSlowReplica(t *testing.T) {
 			isWrite := call.Ballot != 0
 			return isWrite && !hasFailed.Swap(true)
 		})
-		if res, took := runTimed(node, incr(key)); res[0].Status != unkai.OK || took > 100*time.Millisecond {
+		if res, took := runTimed(node, incr(key)); res[0].Status != kv.OK || took > 100*time.Millisecond {
 			t.Errorf("got %s after %v", formatResult(res[0]), took)
 		}
 		time.Sleep(2 * time.Minute) // Let delayed messages arrive
@@ -240,7 +240,7 @@ func TestDeleteUsesReservedSpaceBesideBusySlowReplica(t *testing.T) {
 		node := c.newNodeWithRefusals(time.Minute, func(*replica.Call) bool { return false })
 		c.writeWithoutFirstNode(key) // The delete then needs a prepare
 		c.engines[1].setFull(true, true)
-		if res := runOps(node, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})[0]; res.Status != unkai.OK {
+		if res := runOps(node, kv.Op{Kind: kv.Delete, Key: []byte(key)})[0]; res.Status != kv.OK {
 			t.Errorf("delete: got %s", formatResult(res))
 		}
 		time.Sleep(2 * time.Minute) // Let delayed messages arrive
@@ -258,17 +258,17 @@ func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
 			node := c.Nodes[0].NewCoordinator(coordinator.Config{
-				Remote: func(to unkai.NodeID) coordinator.Replica {
+				Remote: func(to kv.NodeID) coordinator.Replica {
 					return slowReplica{Local: c.Nodes[to-1].Local, after: 3 * time.Second}
 				},
-				Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
+				Peers: peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer {
 					if id == 1 {
 						return peers.Peer{}
 					}
 					return others
 				}),
 			})
-			if res := runOps(node, set(c.keyOfFirstNode(), "v"))[0]; (res.Status == unkai.OK) != isStored {
+			if res := runOps(node, set(c.keyOfFirstNode(), "v"))[0]; (res.Status == kv.OK) != isStored {
 				t.Errorf("beside %+v: got %s", others, formatResult(res))
 			}
 			time.Sleep(time.Minute) // Let delayed messages arrive

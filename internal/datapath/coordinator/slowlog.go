@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/activity"
 )
 
@@ -15,15 +15,15 @@ import (
 // They cost an extra clock read only if the local read was asynchronous.
 type timings struct {
 	startedAt  int64
-	readAt     int64        // When the local read completed; 0 if it was synchronous
-	lastNode   unkai.NodeID // The replica that responded last
+	readAt     int64     // When the local read completed; 0 if it was synchronous
+	lastNode   kv.NodeID // The replica that responded last
 	roundTrips int
 }
 
 // readPending is the value of readAt while the local read is in flight.
 const readPending = -1
 
-func (tm *timings) recordRoundTrip(lastNode unkai.NodeID) {
+func (tm *timings) recordRoundTrip(lastNode kv.NodeID) {
 	tm.lastNode = lastNode
 	tm.roundTrips++
 }

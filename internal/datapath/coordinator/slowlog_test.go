@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/activity"
@@ -54,21 +54,21 @@ func (l slowStore) Read(c *replica.Call) bool {
 func TestSlowLogRecordsTimings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
-		wait := map[unkai.NodeID]time.Duration{2: 150 * time.Millisecond, 3: 300 * time.Millisecond}
+		wait := map[kv.NodeID]time.Duration{2: 150 * time.Millisecond, 3: 300 * time.Millisecond}
 		var slow activity.SlowLog
 		var stall time.Duration // Simulates a pause before the operation starts to wait
 		var readDelay time.Duration
 		node := c.Nodes[0].NewCoordinator(coordinator.Config{
 			Local: slowStore{c.Nodes[0].Local, &readDelay},
 			Now:   func() int64 { return time.Now().UnixMilli() },
-			Remote: func(to unkai.NodeID) coordinator.Replica {
+			Remote: func(to kv.NodeID) coordinator.Replica {
 				return slowReplica{Local: c.Nodes[to-1].Local, after: wait[to], stall: stall}
 			}, SlowLog: &slow,
 		})
 		key := c.keyOfFirstNode()
-		do := func(op unkai.Op, wantLogged bool) {
+		do := func(op kv.Op, wantLogged bool) {
 			t.Helper()
-			b := unkai.Batch{Ops: []unkai.Op{op}}
+			b := kv.Batch{Ops: []kv.Op{op}}
 			node.Do(&b)
 			if r := b.Results[0]; r.Err != nil || r.Noted != wantLogged {
 				t.Errorf("%v: %+v", op.Kind, r)
@@ -125,14 +125,14 @@ func TestSlowLogAttributesTimeOfWrites(t *testing.T) {
 	} {
 		withReplicas(t, tc.replicas, func(t *testing.T, c *cluster, key string) {
 			var slow activity.SlowLog
-			node := c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+			node := c.newNode(1, func(to kv.NodeID, kind callKind, call *replica.Call) time.Duration {
 				if kind == readCall {
 					return 0
 				}
 				if tc.err != nil {
 					call.Status, call.Err = replica.Failed, tc.err
 				}
-				return map[unkai.NodeID]time.Duration{1: 200 * ms, 2: 201 * ms, 3: 203 * ms}[to]
+				return map[kv.NodeID]time.Duration{1: 200 * ms, 2: 201 * ms, 3: 203 * ms}[to]
 			}, func(cfg *coordinator.Config) {
 				cfg.SlowLog = &slow
 				cfg.Now = func() int64 { return time.Now().UnixMilli() }

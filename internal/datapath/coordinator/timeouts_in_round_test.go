@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A write that waits for its turn has proposed nothing, so its timeout is timely and leaves no doubt.
@@ -23,7 +23,7 @@ func TestTimeoutWhileWaitingForTurn(t *testing.T) {
 		c.start(1, set(key, "20"))
 		c.pass(100 * time.Millisecond)
 		start := time.Now()
-		if res := c.run(0, incr(key)); res.Status != unkai.Failed || time.Since(start) > 2*time.Second {
+		if res := c.run(0, incr(key)); res.Status != kv.Failed || time.Since(start) > 2*time.Second {
 			t.Errorf("got %s after %v", formatResult(res), time.Since(start))
 		}
 		c.pass(10 * time.Second)
@@ -45,10 +45,10 @@ func TestAddOutlivesSupersededWrite(t *testing.T) {
 		c.pass(300 * time.Millisecond)
 		c.setScript(func(message) fate { return fate{} })
 		c.publish(c.nextFlush(), 0, 1, 2)
-		if res := <-write; res.Status != unkai.InDoubt {
+		if res := <-write; res.Status != kv.InDoubt {
 			t.Errorf("the write returned %s", formatResult(res))
 		}
-		if res := <-add; res.Status != unkai.OK {
+		if res := <-add; res.Status != kv.OK {
 			t.Errorf("the add returned %s", formatResult(res))
 		}
 	})

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -13,21 +13,21 @@ import (
 
 // Only an operation that has changed a proposed item is in doubt after its timeout. The others never take effect.
 func TestTimeoutLeavesOnlyProposedChangesInDoubt(t *testing.T) {
-	for hanging, want := range map[callKind]unkai.Status{prepareCall: unkai.Failed, acceptCall: unkai.InDoubt} {
+	for hanging, want := range map[callKind]kv.Status{prepareCall: kv.Failed, acceptCall: kv.InDoubt} {
 		withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 			runOps(c.newNode(2, noDelay), set(key, "1"))
-			node := c.newNode(1, func(_ unkai.NodeID, kind callKind, _ *replica.Call) time.Duration {
+			node := c.newNode(1, func(_ kv.NodeID, kind callKind, _ *replica.Call) time.Duration {
 				if kind == hanging {
 					return time.Minute
 				}
 				return ms
 			})
 			results := runOps(node, addOp(key), get(key), incr(key), addOp(key)) // The last three share a round
-			if results[1].Status != unkai.Failed || results[2].Status != want || results[3].Status != unkai.Failed {
+			if results[1].Status != kv.Failed || results[2].Status != want || results[3].Status != kv.Failed {
 				t.Errorf("call %d hangs: got %+v", hanging, results)
 			}
 			time.Sleep(5 * time.Minute)
-			if got := c.storedValue(1, key); (got == "1") != (want == unkai.Failed) {
+			if got := c.storedValue(1, key); (got == "1") != (want == kv.Failed) {
 				t.Errorf("call %d hangs: the key has the value %q", hanging, got)
 			}
 		})
@@ -37,14 +37,14 @@ func TestTimeoutLeavesOnlyProposedChangesInDoubt(t *testing.T) {
 func TestTimeoutDuringLocalReadOfRetry(t *testing.T) {
 	withReplicas(t, 1, func(t *testing.T, c *cluster, key string) {
 		reads := 0
-		node := c.newNode(1, func(_ unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+		node := c.newNode(1, func(_ kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 			if reads++; reads == 1 {
 				call.Status = replica.Fenced
 				return 0
 			}
 			return time.Minute
 		})
-		if res, took := runTimed(node, incr(key)); res[0].Status != unkai.Failed || took != time.Second {
+		if res, took := runTimed(node, incr(key)); res[0].Status != kv.Failed || took != time.Second {
 			t.Errorf("got %s after %v", formatResult(res[0]), took)
 		}
 	})
@@ -53,7 +53,7 @@ func TestTimeoutDuringLocalReadOfRetry(t *testing.T) {
 // A write waits for busy replicas for a limited number of further timeouts. A read does not.
 func TestBusyReplicasExtendOnlyUnfinishedWrites(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
-		node := c.newNode(1, func(_ unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+		node := c.newNode(1, func(_ kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 			if string(call.Key) == key {
 				return 20 * time.Second
 			}
@@ -83,10 +83,10 @@ func (p *pausingClock) configure(cfg *coordinator.Config) {
 // That key must stay usable.
 func TestResponseJustBeforeBatchReturns(t *testing.T) {
 	for _, replicas := range []int{1, 3} {
-		for _, newOp := range []func(string) unkai.Op{get, incr} {
+		for _, newOp := range []func(string) kv.Op{get, incr} {
 			withReplicas(t, replicas, func(t *testing.T, c *cluster, key string) {
 				start, clock := time.Now(), new(pausingClock)
-				node := c.newNode(1, func(_ unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+				node := c.newNode(1, func(_ kv.NodeID, _ callKind, call *replica.Call) time.Duration {
 					if string(call.Key) == key && time.Since(start) == 0 {
 						return 1200 * ms
 					}
@@ -95,7 +95,7 @@ func TestResponseJustBeforeBatchReturns(t *testing.T) {
 				// The slow log reads the clock when the program is done.
 				time.AfterFunc(1050*ms, func() { clock.pause.Store(int64(500 * ms)) })
 				results := runOps(node, newOp(key), newProgram(get("other"), 1102*ms))
-				if results[0].Status != unkai.Failed || results[1].Status != unkai.OK {
+				if results[0].Status != kv.Failed || results[1].Status != kv.OK {
 					t.Errorf("%d replicas: got %+v", replicas, results)
 				}
 				if res := runOps(node, incr(key))[0]; res.Number != 1 {
@@ -111,14 +111,14 @@ func TestResponseJustBeforeBatchReturns(t *testing.T) {
 func TestDecisionJustBeforeBatchReturns(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		start, clock := time.Now(), new(pausingClock)
-		node := c.newNode(1, func(_ unkai.NodeID, kind callKind, _ *replica.Call) time.Duration {
+		node := c.newNode(1, func(_ kv.NodeID, kind callKind, _ *replica.Call) time.Duration {
 			if kind == acceptCall && time.Since(start) == 0 {
 				return 1200 * ms
 			}
 			return 0
 		}, clock.configure, new(interpreter).configure)
 		time.AfterFunc(1050*ms, func() { clock.pause.Store(int64(500 * ms)) })
-		if res := runOps(node, set(key, "1"), newProgram(get("other"), 1102*ms))[0]; res.Status != unkai.InDoubt {
+		if res := runOps(node, set(key, "1"), newProgram(get("other"), 1102*ms))[0]; res.Status != kv.InDoubt {
 			t.Errorf("got %s, want a write in doubt", formatResult(res))
 		}
 		if res := runOps(node, incr(key))[0]; res.Number != 2 {
@@ -131,7 +131,7 @@ func TestDecisionJustBeforeBatchReturns(t *testing.T) {
 func TestLateAcceptDoesNotReadItsBatch(t *testing.T) {
 	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 		op := addOp(key)
-		if res := runOps(c.newNode(1, delayRemote(2*time.Second)), op)[0]; res.Status != unkai.InDoubt {
+		if res := runOps(c.newNode(1, delayRemote(2*time.Second)), op)[0]; res.Status != kv.InDoubt {
 			t.Errorf("got %s, want a write in doubt", formatResult(res))
 		}
 		op.Value[0] = '?'

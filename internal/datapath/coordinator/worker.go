@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/command"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/datapath/replica"
@@ -25,7 +25,7 @@ import (
 // adopt its rounds.
 type worker struct {
 	c            *Coordinator
-	batch        *unkai.Batch
+	batch        *kv.Batch
 	tasks        []task // Zero until started
 	pendingTasks int    // Started, and neither done nor abandoned
 	driversLed   int    // Drivers that this worker leads; adoptDriver's goroutine runs until it is 0
@@ -74,7 +74,7 @@ func newWorker() *worker {
 	return w
 }
 
-func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
+func (w *worker) startBatch(c *Coordinator, b *kv.Batch, n int) {
 	w.c = c
 	w.batch = b
 	w.pendingTasks = 0
@@ -273,11 +273,11 @@ func (w *worker) timeOutTasks(started int) {
 		t := &w.tasks[i]
 		switch {
 		case atomic.CompareAndSwapUint32(&t.state, taskWaiting, taskAbandoned), w.c.withdrawTask(t):
-			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
+			*t.result = kv.Result{Status: kv.Failed, Err: errTimeout}
 		case atomic.CompareAndSwapUint32(&t.state, taskInFlight, taskAbandoned):
-			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
+			*t.result = kv.Result{Status: kv.Failed, Err: errTimeout}
 			if t.mayTakeEffect {
-				t.result.Status = unkai.InDoubt
+				t.result.Status = kv.InDoubt
 			}
 		default:
 			continue // Done, or a leader is applying it

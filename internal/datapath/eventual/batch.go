@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -20,13 +20,13 @@ const (
 	maxPooledBuffer = 64 << 10
 )
 
-// batch is the coordinator's state for one unkai.Batch. Batches are pooled.
+// batch is the coordinator's state for one kv.Batch. Batches are pooled.
 //
 // Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes. Responses
 // arrive on other goroutines, which queue them. The batch's goroutine processes them while it waits (waitUntil).
 type batch struct {
 	coord        *Coordinator
-	client       *unkai.Batch
+	client       *kv.Batch
 	top          *topology.View
 	self         topology.Node
 	now          int64         // When the batch arrived, in Unix milliseconds
@@ -60,17 +60,17 @@ type request struct {
 	args        replica.CausalArgs
 	key         []byte // A copy, because the response may outlive the operation
 	batch       *batch
-	generation  uint64       // The batch's when the request was created
-	owner       *opState     // The operation that sent it
-	to          unkai.NodeID // 0 for this node
-	isFetch     bool         // A remote Fetch; other remote requests are Merges
-	isLocalRead bool         // A local Read; other local requests are Updates
-	isPreferred bool         // A Merge that the operation waits for; see opState.isPreferred
+	generation  uint64    // The batch's when the request was created
+	owner       *opState  // The operation that sent it
+	to          kv.NodeID // 0 for this node
+	isFetch     bool      // A remote Fetch; other remote requests are Merges
+	isLocalRead bool      // A local Read; other local requests are Updates
+	isPreferred bool      // A Merge that the operation waits for; see opState.isPreferred
 }
 
 var requestPool = sync.Pool{New: func() any { return new(request) }}
 
-func (bt *batch) newRequest(o *opState, to unkai.NodeID) *request {
+func (bt *batch) newRequest(o *opState, to kv.NodeID) *request {
 	req := requestPool.Get().(*request)
 	req.batch = bt
 	req.generation = bt.generation
@@ -131,7 +131,7 @@ func (req *request) clearForReuse() {
 }
 
 // Do runs, in order, the operations of b that have no result yet.
-func (c *Coordinator) Do(b *unkai.Batch) {
+func (c *Coordinator) Do(b *kv.Batch) {
 	running := c.running.registerBatch()
 	defer running.Add(-1)
 	bt := c.batches.Get().(*batch)
@@ -179,7 +179,7 @@ func (bt *batch) returnToPool() {
 // runOps runs ops and fills in results. It first fetches each key, unless R is 1 and the local record can be
 // trusted. applyLocally then merges the fetched records, applies the operation and sends a changed record to
 // the replicas.
-func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
+func (bt *batch) runOps(ops []kv.Op, results []kv.Result) {
 	for len(bt.states) < len(ops) {
 		bt.states = append(bt.states, newOpState(bt))
 	}
@@ -195,7 +195,7 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 		bt.startOps(states, ops, results)
 	}
 	for _, o := range states { // In order, so that each operation sees the earlier ones
-		if o.result.Status == unkai.Unanswered {
+		if o.result.Status == kv.Unanswered {
 			o.applyLocally()
 		}
 	}
@@ -218,17 +218,17 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 }
 
 // startOps initializes the state of each operation, and fetches the keys that need it.
-func (bt *batch) startOps(states []*opState, ops []unkai.Op, results []unkai.Result) {
+func (bt *batch) startOps(states []*opState, ops []kv.Op, results []kv.Result) {
 	earlier := bt.client.Results[:len(bt.client.Results)-len(results)]
 	bt.budget.Start(ops, bt.client.Ops, earlier)
 	fetching := false
 	for i, o := range states {
-		results[i] = unkai.Result{}
+		results[i] = kv.Result{}
 		o.startOp(&ops[i], &results[i])
-		if size, ok := bt.budget.Admit(o.op, bt.coord.cfg.StoredSize); !ok && o.result.Status == unkai.Unanswered {
+		if size, ok := bt.budget.Admit(o.op, bt.coord.cfg.StoredSize); !ok && o.result.Status == kv.Unanswered {
 			*o.result = bt.budget.Defer(o.op, size)
 		}
-		if o.result.Status == unkai.Unanswered && !o.canSkipFetch() {
+		if o.result.Status == kv.Unanswered && !o.canSkipFetch() {
 			fetching = bt.fetchFromPeers(o) || fetching
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -33,9 +33,9 @@ type cluster struct {
 }
 
 type node struct {
-	slowPeer unkai.NodeID
+	slowPeer kv.NodeID
 	*Coordinator
-	id      unkai.NodeID
+	id      kv.NodeID
 	latency time.Duration // Delay of its responses
 	store   *memory.Engine
 	// disk wraps store, and hintDisk the engine of the hints.
@@ -74,7 +74,7 @@ func newCluster(t *testing.T, size, r, w int) *cluster {
 	top.Nodes = slices.Clone(top.Nodes) // Tests assign zones
 	c := &cluster{top: &top, side: make([]atomic.Int32, size)}
 	for i := range size {
-		c.nodes = append(c.nodes, c.open(t, unkai.NodeID(i+1)))
+		c.nodes = append(c.nodes, c.open(t, kv.NodeID(i+1)))
 	}
 	return c
 }
@@ -92,7 +92,7 @@ func newTopology(size, r, w int) *topology.Topology {
 	return top
 }
 
-func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
+func (c *cluster) open(t *testing.T, id kv.NodeID) *node {
 	t.Helper()
 	n := &node{id: id}
 	view := func() *topology.View {
@@ -115,21 +115,21 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 		Self: id, Local: replica.New(countingStore{n.disk, &n.writtenBytes}, id, view),
 		OpenHintStore: func() (store.Engine, error) { return n.hintDisk, nil }, MaxHintBytes: 1 << 20,
 		Retries: new(retries.Tracker), Log: slog.New(slog.DiscardHandler),
-		Remote: func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
-		Peers: peertest.Peers(len(c.top.Nodes), func(to unkai.NodeID) peers.Peer {
+		Remote: func(to kv.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
+		Peers: peertest.Peers(len(c.top.Nodes), func(to kv.NodeID) peers.Peer {
 			if c.side[id-1].Load() != c.side[to-1].Load() {
 				return peers.Peer{State: peers.Down}
 			}
 			return peers.Peer{State: peertest.StateIf(to == n.slowPeer, peers.Slow)}
 		}),
-		OnNewerTopology: func(unkai.NodeID) {},
+		OnNewerTopology: func(kv.NodeID) {},
 		Topology:        view, Now: now, MaxValue: MaxValue, Timeout: time.Second,
-		ReserveBallot: func(unkai.Ballot) error { return nil },
+		ReserveBallot: func(kv.Ballot) error { return nil },
 	})
 	if !n.OpenHints() {
 		t.Fatal("no hints")
 	}
-	for b := range unkai.Bucket(c.top.Buckets) { // As the migrator does at the start
+	for b := range kv.Bucket(c.top.Buckets) { // As the migrator does at the start
 		if n.cfg.Local.HasFormerCopy(b) {
 			if err := n.cfg.Local.Drop(b, c.top.Route(b).ChangedEpoch); err != nil {
 				t.Fatal(err)
@@ -177,10 +177,10 @@ func (l link) Merge(c *replica.Call) bool {
 func (l link) Fetch(c *replica.Call) bool { return l.deliver(c, (*replica.Local).Fetch) }
 
 // partition puts the given nodes on side 1 and the rest on side 0.
-func (c *cluster) partition(ids ...unkai.NodeID) {
+func (c *cluster) partition(ids ...kv.NodeID) {
 	for i := range c.side {
 		on := int32(0)
-		if slices.Contains(ids, unkai.NodeID(i+1)) {
+		if slices.Contains(ids, kv.NodeID(i+1)) {
 			on = 1
 		}
 		c.side[i].Store(on)
@@ -190,7 +190,7 @@ func (c *cluster) partition(ids ...unkai.NodeID) {
 // coordinatorOf returns the node that coordinates a key on one side.
 func (c *cluster) coordinatorOf(key string, side int) *node {
 	b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
-	onSide := func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) == side }
+	onSide := func(id kv.NodeID) bool { return int(c.side[id-1].Load()) == side }
 	for _, id := range slices.Concat(c.top.Route(b).Members, c.top.Fallbacks(b, 1, onSide)) {
 		if onSide(id) {
 			return c.nodes[id-1]
@@ -200,9 +200,9 @@ func (c *cluster) coordinatorOf(key string, side int) *node {
 }
 
 // do runs op on the key's coordinator on one side.
-func (c *cluster) do(t *testing.T, side int, op unkai.Op) unkai.Result {
+func (c *cluster) do(t *testing.T, side int, op kv.Op) kv.Result {
 	t.Helper()
-	b := unkai.Batch{Ops: []unkai.Op{op}}
+	b := kv.Batch{Ops: []kv.Op{op}}
 	c.coordinatorOf(string(op.Key), side).Do(&b)
 	if err := b.Results[0].Err; err != nil {
 		t.Errorf("%v %s: %v", op.Kind, op.Key, err)
@@ -212,15 +212,15 @@ func (c *cluster) do(t *testing.T, side int, op unkai.Op) unkai.Result {
 
 func (c *cluster) set(t *testing.T, side int, key, value string) {
 	t.Helper()
-	if r := c.do(t, side, unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}); r.Status != unkai.OK {
+	if r := c.do(t, side, kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte(value)}); r.Status != kv.OK {
 		t.Errorf("set %s: %v", key, r.Status)
 	}
 }
 
 func (c *cluster) get(t *testing.T, side int, key string) string {
 	t.Helper()
-	r := c.do(t, side, unkai.Op{Key: []byte(key)})
-	if r.Status == unkai.Miss {
+	r := c.do(t, side, kv.Op{Key: []byte(key)})
+	if r.Status == kv.Miss {
 		return "(none)"
 	}
 	return string(r.Item.Value)
@@ -228,8 +228,8 @@ func (c *cluster) get(t *testing.T, side int, key string) string {
 
 func (c *cluster) incr(t *testing.T, side int, key string, delta uint64) uint64 {
 	t.Helper()
-	r := c.do(t, side, unkai.Op{Kind: unkai.Increment, Key: []byte(key), Delta: delta})
-	if r.Status != unkai.OK {
+	r := c.do(t, side, kv.Op{Kind: kv.Increment, Key: []byte(key), Delta: delta})
+	if r.Status != kv.OK {
 		t.Errorf("incr %s: %v", key, r.Status)
 	}
 	return r.Number
@@ -289,10 +289,10 @@ func (c *cluster) repair(t *testing.T, side int, keys []string) {
 		}
 	}
 	for b := range c.top.Buckets {
-		route := c.top.Route(unkai.Bucket(b))
+		route := c.top.Route(kv.Bucket(b))
 		for _, id := range route.Members {
 			if int(c.side[id-1].Load()) == side {
-				c.nodes[id-1].OnBucketEqual(unkai.Bucket(b), route.Epoch, timestamps[id-1], !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) != side }))
+				c.nodes[id-1].OnBucketEqual(kv.Bucket(b), route.Epoch, timestamps[id-1], !slices.ContainsFunc(route.Members, func(id kv.NodeID) bool { return int(c.side[id-1].Load()) != side }))
 				break
 			}
 		}
@@ -300,11 +300,11 @@ func (c *cluster) repair(t *testing.T, side int, keys []string) {
 }
 
 // RequestPromise and SetWatermark implement WatermarkClient.
-func (c *cluster) RequestPromise(ctx context.Context, to unkai.NodeID, p *WatermarkRequest) (PromiseResponse, error) {
+func (c *cluster) RequestPromise(ctx context.Context, to kv.NodeID, p *WatermarkRequest) (PromiseResponse, error) {
 	return c.nodes[to-1].HandlePromise(ctx, p)
 }
 
-func (c *cluster) SetWatermark(_ context.Context, to unkai.NodeID, p *WatermarkRequest) error {
+func (c *cluster) SetWatermark(_ context.Context, to kv.NodeID, p *WatermarkRequest) error {
 	return c.nodes[to-1].HandleWatermark(p)
 }
 
@@ -313,9 +313,9 @@ func (c *cluster) sweep(t *testing.T) {
 	t.Helper()
 	for _, n := range c.nodes {
 		s := sweep.Sweeper{
-			Replica: n.cfg.Local, Schedule: n.cfg.Local.Sweeps, Now: n.cfg.Now, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+			Replica: n.cfg.Local, Schedule: n.cfg.Local.Sweeps, Now: n.cfg.Now, OnError: func(_ kv.Bucket, err error) { t.Error(err) },
 			Expire: func(keys [][]byte) {
-				var b unkai.Batch
+				var b kv.Batch
 				for _, k := range keys {
 					b.Add().Key = k
 				}
@@ -323,7 +323,7 @@ func (c *cluster) sweep(t *testing.T) {
 			},
 		}
 		for b := range c.top.Buckets {
-			if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
+			if err := s.Sweep(t.Context(), kv.Bucket(b)); err != nil {
 				t.Error(err)
 			}
 		}

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -30,7 +30,7 @@ type Peer interface {
 
 // Config configures a Coordinator.
 type Config struct {
-	Self  unkai.NodeID
+	Self  kv.NodeID
 	Local *replica.Local // This node's replica
 	// StoredSize sizes the operations that have a quota. It may be nil.
 	StoredSize coordinator.SizeFunc
@@ -39,15 +39,15 @@ type Config struct {
 	OpenHintStore func() (store.Engine, error)
 	MaxHintBytes  int64
 	// Remote returns the client for another node.
-	Remote func(unkai.NodeID) Peer
+	Remote func(kv.NodeID) Peer
 	Peers  peers.Source
 	// SlowDisruptions is health.Monitor.Disruptions. It may be nil.
 	SlowDisruptions func() uint32
 	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.
-	RoundTrip func(unkai.NodeID) time.Duration
-	Silence   func(unkai.NodeID) (d time.Duration, connected bool)
+	RoundTrip func(kv.NodeID) time.Duration
+	Silence   func(kv.NodeID) (d time.Duration, connected bool)
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
-	OnNewerTopology func(unkai.NodeID)
+	OnNewerTopology func(kv.NodeID)
 	Topology        func() *topology.View
 	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // Bytes
@@ -61,7 +61,7 @@ type Config struct {
 	// OnConflict, if set, is called when a read finds siblings.
 	OnConflict func(key []byte)
 	// ReserveBallot durably records that a ballot may have been used.
-	ReserveBallot func(unkai.Ballot) error
+	ReserveBallot func(kv.Ballot) error
 	// MinCounter is the highest ballot counter that this node may have used before it restarted.
 	MinCounter uint64
 	// Rand draws the ID of this process. The default is math/rand.
@@ -87,7 +87,7 @@ type Coordinator struct {
 
 	processID    uint64           // See PromiseResponse.Process
 	running      batchTracker     // See purge.AwaitBatches
-	awaitedEpoch unkai.Epoch      // Of the last AwaitBatches
+	awaitedEpoch kv.Epoch         // Of the last AwaitBatches
 	watermarks   []watermarkState // Per bucket
 	promiseSeq   atomic.Uint32    // Shows whether a replica comparison started after a watermark's promises
 
@@ -120,10 +120,10 @@ func New(cfg Config) *Coordinator {
 		cfg.WriteTime = cfg.Now
 	}
 	if cfg.RoundTrip == nil {
-		cfg.RoundTrip = func(unkai.NodeID) time.Duration { return 0 }
+		cfg.RoundTrip = func(kv.NodeID) time.Duration { return 0 }
 	}
 	if cfg.Silence == nil {
-		cfg.Silence = func(unkai.NodeID) (time.Duration, bool) { return 0, false }
+		cfg.Silence = func(kv.NodeID) (time.Duration, bool) { return 0, false }
 	}
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
@@ -217,7 +217,7 @@ func (c *Coordinator) Report(out *stat.Set) {
 
 // OnRecordsDropped must be called when this node drops or loses records of a bucket. Later writes
 // then do not claim to have seen the node's earlier writes.
-func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
+func (c *Coordinator) OnRecordsDropped(b kv.Bucket) {
 	state := &c.buckets[b]
 	state.mu.Lock()
 	defer state.mu.Unlock()
@@ -227,10 +227,10 @@ func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 // nextDot returns the dot for the next write to target, and the causal.Env.CompleteSince
 // for it. The dot exceeds the counter seen, the promised watermark, and the dots of writes
 // that target may lack. So do the numSiblings counters before it. They become the dots of the siblings
-// that the write also stores (unkai.Op.Beside), for example to restore a backup. mayRenew is the result of
+// that the write also stores (kv.Op.Beside), for example to restore a backup. mayRenew is the result of
 // causal.Record.MayRenew.
 func (c *Coordinator) nextDot(
-	b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int, mayRenew bool,
+	b kv.Bucket, target *replica.Local, seat kv.Seat, now int64, seen uint64, numSiblings int, mayRenew bool,
 ) (dot causal.Dot, since uint64) {
 	n := max(register.ClockCounter(now), seen+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	state := &c.buckets[b]
@@ -246,5 +246,5 @@ func (c *Coordinator) nextDot(
 		n = causal.RenewalCounter(n, seat)
 	}
 	state.maxCounter = max(state.maxCounter, n)
-	return unkai.MakeBallot(n, seat), state.completeSince
+	return kv.MakeBallot(n, seat), state.completeSince
 }

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -34,7 +34,7 @@ type orderWatch struct {
 // coordinatorOrder summarizes the settings of one topology that order the coordinators of
 // always-writable keys.
 type coordinatorOrder struct {
-	epoch    unkai.Epoch
+	epoch    kv.Epoch
 	settings string   // Equal settings mean an equal order; empty without homes and local namespaces
 	homes    []string // Home zones of the namespaces whose coordinators can skip the fetch
 }
@@ -101,7 +101,7 @@ func (c *Coordinator) endTransitionIfDue() {
 
 // NeedsComparison reports whether this node coordinates keys of a bucket for their home zone, and
 // must fetch them until repair has compared the bucket. Repair otherwise leaves a bucket to its leader.
-func (c *Coordinator) NeedsComparison(b unkai.Bucket) bool {
+func (c *Coordinator) NeedsComparison(b kv.Bucket) bool {
 	top := c.cfg.Topology()
 	route, homes := top.Route(b), c.observeOrder(top).homes
 	if c.order.inTransition.Load() || c.isVerified(b, route.Epoch) {
@@ -132,7 +132,7 @@ func (o *opState) canTrustLocalRecord() bool {
 // isPreferred reports whether routers prefer a replica to this node, or may still do so during a
 // transition. Such a replica serves the next read, possibly without fetching. A write therefore
 // waits until that replica has either stored it or counted it as missed, whatever W is.
-func (o *opState) isPreferred(id unkai.NodeID) bool {
+func (o *opState) isPreferred(id kv.NodeID) bool {
 	c := o.batch.coord
 	if o.isLocal || c.cfg.Peers.Load().IsSlow(id) || !slices.Contains(o.route.CurrentReplicas(), id) {
 		return false
@@ -140,6 +140,6 @@ func (o *opState) isPreferred(id unkai.NodeID) bool {
 	if c.order.inTransition.Load() {
 		return true
 	}
-	isEither := func(other unkai.NodeID) bool { return other == id || other == c.cfg.Self }
+	isEither := func(other kv.NodeID) bool { return other == id || other == c.cfg.Self }
 	return o.batch.top.CoordinatorAt(topology.Home{Zone: o.home}, o.route, isEither) == id
 }

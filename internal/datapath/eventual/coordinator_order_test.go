@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 )
@@ -33,9 +33,9 @@ func TestReadsAreFreshWhileTheHomeChanges(t *testing.T) {
 		checkFresh := func(value string, writer, reader *node) (writeTime time.Duration) {
 			t.Helper()
 			start := time.Now()
-			writer.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: []byte(value)}}})
+			writer.Do(&kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: key, Value: []byte(value)}}})
 			writeTime = time.Since(start)
-			get := unkai.Batch{Ops: []unkai.Op{{Key: key}}}
+			get := kv.Batch{Ops: []kv.Op{{Key: key}}}
 			if reader.Do(&get); string(get.Results[0].Item.Value) != value {
 				t.Errorf("read %q after a write of %q", get.Results[0].Item.Value, value)
 			}
@@ -102,7 +102,7 @@ func TestOperationSkipsFetchOnlyIfLocalRecordSuffices(t *testing.T) {
 				s.trust()
 				tc.afterComparison(s)
 				before := s.self.Stats().PeerReads
-				if res, _ := s.run(unkai.Op{}); res.Err != nil || (s.self.Stats().PeerReads == before) != want {
+				if res, _ := s.run(kv.Op{}); res.Err != nil || (s.self.Stats().PeerReads == before) != want {
 					t.Errorf("%s, local: %t: got %+v; want no fetch: %t", name, isLocal, res, want)
 				}
 			})
@@ -117,7 +117,7 @@ func TestWhichChangesStartTransition(t *testing.T) {
 		isStrong, isLocal  bool
 		prefix, home, zone string
 	}
-	newView := func(epoch unkai.Epoch, s settings) *topology.View {
+	newView := func(epoch kv.Epoch, s settings) *topology.View {
 		ns := topology.Namespace{Prefix: []byte("k" + s.prefix), R: 1, W: map[bool]int{false: 1, true: 3}[s.isStrong]}
 		ns.Home, ns.Local = s.home, s.isLocal
 		top := &topology.View{Epoch: epoch}
@@ -138,7 +138,7 @@ func TestWhichChangesStartTransition(t *testing.T) {
 		{settings{isLocal: true}, settings{isLocal: true, zone: "a"}, true},
 		{settings{isStrong: true}, settings{isStrong: true, home: "a"}, false},
 	} {
-		for epoch := unkai.Epoch(4); epoch <= 6; epoch++ {
+		for epoch := kv.Epoch(4); epoch <= 6; epoch++ {
 			n.order.current.Store(newCoordinatorOrder(newView(5, tc.from)))
 			n.order.inTransition.Store(false)
 			order := n.observeOrder(newView(epoch, tc.to))

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -19,10 +19,10 @@ func TestPartitionLosesNoWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1, 1)
 		for mask := range 1 << 5 {
-			var isolated []unkai.NodeID
+			var isolated []kv.NodeID
 			for i := range 5 {
 				if mask>>i&1 == 1 {
-					isolated = append(isolated, unkai.NodeID(i+1))
+					isolated = append(isolated, kv.NodeID(i+1))
 				}
 			}
 			if len(isolated) == 0 || len(isolated) == 5 {
@@ -38,7 +38,7 @@ func TestPartitionLosesNoWrites(t *testing.T) {
 				if got := c.get(t, side, cart); got != fmt.Sprint("of side ", side) {
 					t.Errorf("cut %v: side %d reads %q", isolated, side, got)
 				}
-				if r := c.do(t, side, unkai.Op{Kind: unkai.Delete, Key: []byte(deleted)}); r.Status != unkai.OK && r.Status != unkai.Miss {
+				if r := c.do(t, side, kv.Op{Kind: kv.Delete, Key: []byte(deleted)}); r.Status != kv.OK && r.Status != kv.Miss {
 					t.Errorf("cut %v: delete: %v", isolated, r.Status)
 				}
 			}
@@ -79,8 +79,8 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		last := map[string]string{}
 		for round := range testenv.ByTier(100, 300) {
-			c.partition(unkai.NodeID(rng.IntN(5) + 1)) // Node 5 does not exist, so it means no partition
-			time.Sleep(200 * time.Millisecond)         // Let every node notice
+			c.partition(kv.NodeID(rng.IntN(5) + 1)) // Node 5 does not exist, so it means no partition
+			time.Sleep(200 * time.Millisecond)      // Let every node notice
 			if rng.IntN(2) == 0 {
 				c.repair(t, 0, slices.Collect(maps.Keys(last)))
 			}
@@ -143,18 +143,18 @@ func TestGetReturnsSiblingsOnRequest(t *testing.T) {
 		c.set(t, 0, "key", "zero")
 		c.set(t, 1, "key", "one")
 		c.heal(t, "key")
-		if r := c.do(t, 0, unkai.Op{Key: []byte("key")}); len(r.Siblings) > 0 {
+		if r := c.do(t, 0, kv.Op{Key: []byte("key")}); len(r.Siblings) > 0 {
 			t.Errorf("got unrequested siblings %+v", r.Siblings)
 		}
-		r := c.do(t, 0, unkai.Op{Key: []byte("key"), Siblings: true})
+		r := c.do(t, 0, kv.Op{Key: []byte("key"), Siblings: true})
 		if len(r.Siblings) != 1 || string(r.Item.Value)+string(r.Siblings[0].Value) != "onezero" && string(r.Item.Value)+string(r.Siblings[0].Value) != "zeroone" {
 			t.Fatalf("%+v", r)
 		}
-		both := unkai.Op{Kind: unkai.Set, Key: []byte("key"), Value: []byte("both"), Compare: true, CAS: r.Item.CAS}
-		if r := c.do(t, 0, both); r.Status != unkai.OK {
+		both := kv.Op{Kind: kv.Set, Key: []byte("key"), Value: []byte("both"), Compare: true, CAS: r.Item.CAS}
+		if r := c.do(t, 0, both); r.Status != kv.OK {
 			t.Errorf("cas: %v", r.Status)
 		}
-		if r := c.do(t, 0, unkai.Op{Key: []byte("key"), Siblings: true}); len(r.Siblings) > 0 || string(r.Item.Value) != "both" {
+		if r := c.do(t, 0, kv.Op{Key: []byte("key"), Siblings: true}); len(r.Siblings) > 0 || string(r.Item.Value) != "both" {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -164,18 +164,18 @@ func TestGetReturnsSiblingsOnRequest(t *testing.T) {
 func TestLongBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
-		var b unkai.Batch
+		var b kv.Batch
 		for i := range 3 * maxConcurrentOps {
 			op := b.Add()
 			op.Key = fmt.Append(nil, "key", i%5)
-			if op.Kind = unkai.Set; i%2 == 1 {
-				op.Kind = unkai.Get
+			if op.Kind = kv.Set; i%2 == 1 {
+				op.Kind = kv.Get
 			}
 			op.Value = fmt.Append(nil, i/10)
 		}
 		b.Run(c.nodes[0].Do)
 		for i, r := range b.Results {
-			if r.Err != nil || i >= 5 && r.Status != unkai.OK {
+			if r.Err != nil || i >= 5 && r.Status != kv.OK {
 				t.Fatalf("%d: %+v", i, r)
 			}
 		}
@@ -186,7 +186,7 @@ func TestLongBatch(t *testing.T) {
 func TestSlowReplicaAddsNoLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 1)
-		for b := range unkai.Bucket(c.top.Buckets) {
+		for b := range kv.Bucket(c.top.Buckets) {
 			for _, n := range c.nodes {
 				n.OnBucketEqual(b, c.top.Route(b).Epoch, n.Timestamp(), true)
 			}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 )
@@ -31,13 +31,13 @@ func (c *Coordinator) DeleteEverywhere(keys [][]byte) (deleted int64, err error)
 	bt.allReplicas = true
 	c.observeOrder(bt.top)
 	for chunk := range slices.Chunk(keys, maxConcurrentOps) {
-		bt.client = &unkai.Batch{Results: make([]unkai.Result, len(chunk))}
+		bt.client = &kv.Batch{Results: make([]kv.Result, len(chunk))}
 		for _, key := range chunk {
-			*bt.client.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
+			*bt.client.Add() = kv.Op{Kind: kv.Delete, Key: key}
 		}
 		bt.runOps(bt.client.Ops, bt.client.Results)
 		for _, o := range bt.states[:len(chunk)] {
-			if o.result.Status == unkai.OK {
+			if o.result.Status == kv.OK {
 				deleted++
 			}
 			err = cmp.Or(err, o.result.Err, o.checkAllReplicas())

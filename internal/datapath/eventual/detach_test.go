@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -18,7 +18,7 @@ func TestDetachedNodeHandsOffItsWrites(t *testing.T) {
 	others, alone := c.Nodes[:3], c.Nodes[3]
 	keys := cartKeys("", 100)
 	c.reachOnly(alone)
-	c.mustRun(alone, unkai.Set, keys)
+	c.mustRun(alone, kv.Set, keys)
 	c.reachOnly(others...)
 	c.retire(alone.ID)
 
@@ -38,8 +38,8 @@ func TestDetachedNodeHandsOffItsWrites(t *testing.T) {
 
 	// The leader may remove the node now, and the node need not learn of that.
 	c.reachOnly(alone)
-	b := c.run(alone, unkai.Set, keys)
-	if slices.ContainsFunc(b.Results, func(r unkai.Result) bool { return r.Status != unkai.Failed }) {
+	b := c.run(alone, kv.Set, keys)
+	if slices.ContainsFunc(b.Results, func(r kv.Result) bool { return r.Status != kv.Failed }) {
 		t.Error("the drained node has accepted a write")
 	}
 	if alone.Eventual.HasUnsentWrites() {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -18,7 +18,7 @@ import (
 func (c cartCluster) retireWithWrites(keys []string) (retired *nodetest.Node) {
 	retired = c.Nodes[len(c.Nodes)-1]
 	c.reachOnly(retired)
-	c.mustRun(retired, unkai.Set, keys)
+	c.mustRun(retired, kv.Set, keys)
 	c.retire(retired.ID)
 	c.reachOnly(c.Nodes...)
 	return retired
@@ -43,12 +43,12 @@ func TestDropNeedsNoSpaceForHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCartCluster(t, 4)
 		retired := c.Nodes[3]
-		var b unkai.Batch
+		var b kv.Batch
 		for _, key := range cartKeys("", 16*20) {
-			if c.NewCall(key).Bucket >= testenv.ByTier[unkai.Bucket](2, 16) {
+			if c.NewCall(key).Bucket >= testenv.ByTier[kv.Bucket](2, 16) {
 				continue
 			}
-			*b.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: bytes.Repeat([]byte("v"), 100<<10)}
+			*b.Add() = kv.Op{Kind: kv.Set, Key: []byte(key), Value: bytes.Repeat([]byte("v"), 100<<10)}
 		}
 		c.reachOnly(retired)
 		retired.Eventual.Do(&b)
@@ -78,7 +78,7 @@ func TestHintsOfDropAreFsynced(t *testing.T) {
 
 		c.refuseMerges(false)
 		retired.Eventual.HandOffHints(t.Context())
-		req := eventual.WatermarkRequest{Buckets: []unkai.Bucket{0}, Epochs: []unkai.Epoch{c.top().Route(0).Epoch}, Counter: 1}
+		req := eventual.WatermarkRequest{Buckets: []kv.Bucket{0}, Epochs: []kv.Epoch{c.top().Route(0).Epoch}, Counter: 1}
 		resp, err := retired.Eventual.HandlePromise(t.Context(), &req)
 		if err != nil || !resp.Granted[0] || hints.countDurable() > 0 {
 			t.Errorf("the promise returns %+v and %v, and a power loss would restore %d hints", resp, err, hints.countDurable())
@@ -92,7 +92,7 @@ type stalledPurges struct {
 	resume chan struct{}
 }
 
-func (s stalledPurges) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (s stalledPurges) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	<-s.resume
 	s.Engine.PurgeAll(b, requests)
 }
@@ -105,7 +105,7 @@ func TestDropWaitsForRunningHandoff(t *testing.T) {
 		alone := c.Nodes[3]
 		keys := cartKeys("", 1)
 		c.reachOnly(alone)
-		c.mustRun(alone, unkai.Set, keys)
+		c.mustRun(alone, kv.Set, keys)
 		call := c.NewCall(keys[0])
 		alone.HintEngine.Write(&store.Write{
 			Bucket: call.Bucket, Hash: call.Hash, Key: call.Key, Record: c.StoredRecord(t, alone, keys[0]), Callback: ignoreWrite{},

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
@@ -45,7 +45,7 @@ func (e *faultyEngine) begin(call string) error {
 }
 
 func (e *faultyEngine) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
 	if err := e.begin("Get"); err != nil || e.isCorrupt {
 		return store.ReadResult{}, dst, cmp.Or[error](err, store.ErrCorrupt)
@@ -95,7 +95,7 @@ func (e *faultyEngine) withSync(w *store.Write) *store.Write {
 	return &applied
 }
 
-func (e *faultyEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *faultyEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for entry, err := range e.Engine.Scan(b) {
 			if e.isCorrupt {
@@ -109,7 +109,7 @@ func (e *faultyEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 }
 
 // Purge removes a corrupt record.
-func (e *faultyEngine) Purge(b unkai.Bucket, hash uint64, key []byte, _ unkai.Ballot) error {
+func (e *faultyEngine) Purge(b kv.Bucket, hash uint64, key []byte, _ kv.Ballot) error {
 	old, err := e.Head(b, hash, key)
 	if err := cmp.Or(e.begin("Purge"), err); err != nil {
 		return err
@@ -117,7 +117,7 @@ func (e *faultyEngine) Purge(b unkai.Bucket, hash uint64, key []byte, _ unkai.Ba
 	return e.PurgeEventual(b, hash, key, old.Record.Ballot, old.Record.Promise)
 }
 
-func (e *faultyEngine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (e *faultyEngine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	if err := e.begin("PurgeAll"); err != nil {
 		requests[0].Err = err
 		return
@@ -125,7 +125,7 @@ func (e *faultyEngine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	e.Engine.PurgeAll(b, requests)
 }
 
-func (e *faultyEngine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (e *faultyEngine) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	if err := e.begin("SetWatermark"); err != nil {
 		return err
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -38,7 +38,7 @@ func (bt *batch) fetchFromPeers(o *opState) bool {
 	return o.pendingFetches > 0
 }
 
-func (bt *batch) sendFetch(o *opState, id unkai.NodeID) {
+func (bt *batch) sendFetch(o *opState, id kv.NodeID) {
 	req := bt.newRequest(o, id)
 	req.isFetch = true
 	o.pendingFetches++

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -53,7 +53,7 @@ func TestReadWithEachBehaviorOfOtherNodes(t *testing.T) {
 					want += fmt.Sprint(",", i+1)
 				}
 			}
-			res, elapsed := s.run(unkai.Op{Siblings: true})
+			res, elapsed := s.run(kv.Op{Siblings: true})
 			if valuesOf(res) != want || s.valuesAt(0) != want || elapsed != wantTime {
 				t.Fatalf("%+v: got %q after %v, want %q after %v", others, valuesOf(res), elapsed, want, wantTime)
 			}
@@ -87,11 +87,11 @@ func TestWaitForStalledNode(t *testing.T) {
 		runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 			s.play(0, stalled, healthy, stalled)
 			s.self.watch.roundTrip.Store(int64(roundTrip))
-			s.self.cfg.RoundTrip = func(unkai.NodeID) time.Duration { return roundTrip }
-			s.self.cfg.Silence = func(id unkai.NodeID) (time.Duration, bool) {
-				return tc.silence[map[unkai.NodeID]int{s.at[3].id: 1}[id]], tc.isConnected
+			s.self.cfg.RoundTrip = func(kv.NodeID) time.Duration { return roundTrip }
+			s.self.cfg.Silence = func(id kv.NodeID) (time.Duration, bool) {
+				return tc.silence[map[kv.NodeID]int{s.at[3].id: 1}[id]], tc.isConnected
 			}
-			if _, got := s.run(unkai.Op{}); got != tc.want {
+			if _, got := s.run(kv.Op{}); got != tc.want {
 				t.Errorf("%s: the read took %v, want %v", name, got, tc.want)
 			}
 		})
@@ -102,12 +102,12 @@ func TestWaitForStalledNode(t *testing.T) {
 func TestSilentNodeAddsNoWaitAfterLastResponse(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		for silent := 1; silent <= 2; silent++ {
-			s.self.cfg.Silence = func(id unkai.NodeID) (time.Duration, bool) { return never, id == s.at[silent].id }
+			s.self.cfg.Silence = func(id kv.NodeID) (time.Duration, bool) { return never, id == s.at[silent].id }
 			for _, delay := range []time.Duration{silentGrace - ms, silentGrace + ms} {
 				others := []behavior{healthy.after(delay), healthy.after(delay)}
 				others[silent-1] = stalled
 				s.play(0, others...)
-				if _, got := s.run(unkai.Op{}); got != max(delay, silentGrace) {
+				if _, got := s.run(kv.Op{}); got != max(delay, silentGrace) {
 					t.Errorf("%+v: the read took %v", others, got)
 				}
 			}
@@ -142,7 +142,7 @@ func TestLocalReadWaitsForReadQuorum(t *testing.T) {
 			if tc.isRepair {
 				_ = s.self.EnsureReplicated(s.keys()) // Only the duration matters
 			} else {
-				s.run(unkai.Op{})
+				s.run(kv.Op{})
 			}
 			if got := time.Since(start); got != tc.want {
 				t.Errorf("%s: got %v, want %v", name, got, tc.want)
@@ -158,7 +158,7 @@ func TestOnlyRecordsOfReplicasCountTowardReadQuorum(t *testing.T) {
 		late := healthy.after(10 * ms)
 		for _, others := range [][]behavior{{healthy, failed, late}, {healthy, late, healthy}} {
 			s.play(0, others...)
-			if _, got := s.run(unkai.Op{}); got != late.delay {
+			if _, got := s.run(kv.Op{}); got != late.delay {
 				t.Errorf("%+v: the read took %v", others, got)
 			}
 		}
@@ -179,7 +179,7 @@ func TestBatchWaitsForEachFetch(t *testing.T) {
 		s.play(0, behavior{delay: 10 * ms, only: "fetch", times: 1}, down)
 		first := s.key
 		s.nextKey()
-		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte(first)}, {Key: []byte(s.key)}}}
+		b := kv.Batch{Ops: []kv.Op{{Key: []byte(first)}, {Key: []byte(s.key)}}}
 		if s.self.Do(&b); valuesOf(b.Results[0]) != "v" || s.self.Stats().PeerReads != 2 {
 			t.Errorf("got %+v and %+v", b.Results[0], s.self.Stats())
 		}
@@ -205,14 +205,14 @@ func TestReadSkipsSlowNodes(t *testing.T) {
 				s.plant(fmt.Sprint(i), i)
 			}
 			s.play(0, tc.others...)
-			if res, elapsed := s.run(unkai.Op{Siblings: true}); valuesOf(res) != tc.want || elapsed > slow.delay+ms {
+			if res, elapsed := s.run(kv.Op{Siblings: true}); valuesOf(res) != tc.want || elapsed > slow.delay+ms {
 				t.Errorf("%+v: got %q after %v, want %q", tc.others, valuesOf(res), elapsed, tc.want)
 			}
 		}
 		s.nextKey()
 		s.plant("2", 2)
 		s.play(1, failed, slow)
-		if res, _ := s.run(unkai.Op{}); valuesOf(res) != "2" {
+		if res, _ := s.run(kv.Op{}); valuesOf(res) != "2" {
 			t.Errorf("after a failure of the first replica: got %+v", res)
 		}
 	})
@@ -223,15 +223,15 @@ func TestWatermarkAppliesOnlyToFetchedHints(t *testing.T) {
 	for holder, want := range map[int]string{1: "v", 3: ""} {
 		runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 			s.setWatermark(0, s.plant("v", holder).Counter())
-			if res, _ := s.run(unkai.Op{}); valuesOf(res) != want {
+			if res, _ := s.run(kv.Op{}); valuesOf(res) != want {
 				t.Errorf("from node %d: got %+v", holder, res)
 			}
 		})
 	}
 }
 
-func (s *scenario) setWatermark(position int, counter uint64) unkai.Watermark {
-	w := unkai.Watermark{Counter: counter, Seat: s.top.MaxSeat}
+func (s *scenario) setWatermark(position int, counter uint64) kv.Watermark {
+	w := kv.Watermark{Counter: counter, Seat: s.top.MaxSeat}
 	if err := s.at[position].cfg.Local.SetWatermark(s.bucket, w); err != nil {
 		s.t.Fatal(err)
 	}
@@ -251,11 +251,11 @@ func TestMissNeedsAllIntactReplicas(t *testing.T) {
 			}
 			s.play(0, all[1:]...)
 			s.self.disk.isCorrupt = all[0] == corrupt
-			ops := []unkai.Op{{}, {Kind: unkai.Increment}, {Kind: unkai.Delete}, {Kind: unkai.Set, Compare: true}}
+			ops := []kv.Op{{}, {Kind: kv.Increment}, {Kind: kv.Delete}, {Kind: kv.Set, Compare: true}}
 			for _, op := range ops {
 				res, _ := s.run(op)
-				want := map[bool]unkai.Status{false: unkai.Miss, true: unkai.Failed}[isAnyCorrupt && intact < 2]
-				if res.Status != want || errors.Is(res.Err, store.ErrCorrupt) != (want == unkai.Failed) {
+				want := map[bool]kv.Status{false: kv.Miss, true: kv.Failed}[isAnyCorrupt && intact < 2]
+				if res.Status != want || errors.Is(res.Err, store.ErrCorrupt) != (want == kv.Failed) {
 					t.Fatalf("%v with %+v: got %+v", op.Kind, all, res)
 				}
 			}
@@ -280,15 +280,15 @@ func TestCorruptRecordIsReplacedFromOtherReplicas(t *testing.T) {
 				s.play(0, others...)
 				s.self.watch.disruptions.Add(1)
 				s.self.disk.isCorrupt = true
-				var res unkai.Result
+				var res kv.Result
 				wantOK, wantReplaced := hasAny, hasAny
 				switch kind {
 				case "get":
-					res, _ = s.run(unkai.Op{})
+					res, _ = s.run(kv.Op{})
 					wantReplaced = hasBoth
 				case "trusted incr":
 					s.trust()
-					res, _ = s.run(unkai.Op{Kind: unkai.Increment, Delta: 1})
+					res, _ = s.run(kv.Op{Kind: kv.Increment, Delta: 1})
 				case "repair":
 					res.Err = s.self.EnsureReplicated(s.keys())
 					wantOK, wantReplaced = hasBoth, hasBoth
@@ -307,17 +307,17 @@ func TestCorruptRecordIsReplacedFromOtherReplicas(t *testing.T) {
 // A read merges any number of siblings from replicas, but fewer together with a hint. A write that brings its own
 // siblings has the whole limit.
 func TestOnlyFetchedHintLowersSiblingLimit(t *testing.T) {
-	const count = unkai.MaxBeside / 2
+	const count = kv.MaxBeside / 2
 	for name, tc := range map[string]struct {
 		hasHint  bool
 		fallback behavior
-		op       unkai.Op
+		op       kv.Op
 		want     int
 	}{
 		"no hint":     {want: count + 1},
 		"unread hint": {hasHint: true, fallback: failed, want: count + 1},
 		"hint":        {hasHint: true, want: 1},
-		"restore":     {true, healthy, unkai.Op{Kind: unkai.Set, Beside: make([]unkai.Item, count)}, count + 1},
+		"restore":     {true, healthy, kv.Op{Kind: kv.Set, Beside: make([]kv.Item, count)}, count + 1},
 	} {
 		runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 			var crowded causal.Record

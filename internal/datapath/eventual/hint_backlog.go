@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // HintBacklog describes the writes that this node holds for other nodes.
@@ -80,7 +80,7 @@ func (c *Coordinator) countBacklog() int64 {
 	stats := c.hints.Load().StoreStats()
 	count := stats.Items + stats.Tombstones
 	for i := range c.buckets {
-		if b := unkai.Bucket(i); c.cfg.Local.HasFormerCopy(b) {
+		if b := kv.Bucket(i); c.cfg.Local.HasFormerCopy(b) {
 			count += c.cfg.Local.Trees.TreeInfo(b).Records
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
@@ -44,9 +44,9 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	observeBacklog := func() { c.handoffs.observeBacklog(c.countBacklog() > 0) }
 	observeBacklog()
 	defer observeBacklog()
-	var buckets []unkai.Bucket
+	var buckets []kv.Bucket
 	for i := range c.buckets {
-		if b := unkai.Bucket(i); hints.HasHints(b) {
+		if b := kv.Bucket(i); hints.HasHints(b) {
 			buckets = append(buckets, b)
 		}
 	}
@@ -58,9 +58,9 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 }
 
 // handOffBucket delivers the hints of one bucket, if any of its replicas is reachable.
-func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b unkai.Bucket) {
+func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b kv.Bucket) {
 	route := c.cfg.Topology().Route(b)
-	if !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {
+	if !slices.ContainsFunc(route.Members, func(id kv.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {
 		return
 	}
 	var batch replica.HintBatch
@@ -86,7 +86,7 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 }
 
 // handOffBatch delivers hints, and deletes those that were confirmed and have not changed.
-func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries []store.Entry) error {
+func (c *Coordinator) handOffBatch(hints *replica.Hints, b kv.Bucket, entries []store.Entry) error {
 	running := c.running.registerBatch() // Precedes the read of the topology; see AwaitBatches
 	defer running.Add(-1)
 	delivered, _, failure := c.deliver(b, entries)
@@ -101,7 +101,7 @@ func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries
 
 // deliver merges records into the reachable replicas. A record is delivered once W of them have fsynced it, and repair
 // reaches the others. It is no error if too few replicas are reachable.
-func (c *Coordinator) deliver(b unkai.Bucket, entries []store.Entry) (delivered, left []store.Entry, failure error) {
+func (c *Coordinator) deliver(b kv.Bucket, entries []store.Entry) (delivered, left []store.Entry, failure error) {
 	top := c.cfg.Topology()
 	route := top.Route(b)
 	var receivers []Peer
@@ -139,7 +139,7 @@ func (c *Coordinator) deliver(b unkai.Bucket, entries []store.Entry) (delivered,
 // mergeAll sends every entry to every receiver before it waits, so that each receiver needs few fsyncs. It returns
 // the completed calls of each entry.
 func mergeAll(
-	receivers []Peer, b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry, args replica.CausalArgs,
+	receivers []Peer, b kv.Bucket, epoch kv.Epoch, entries []store.Entry, args replica.CausalArgs,
 ) [][]*replica.Call {
 	calls := make([][]*replica.Call, len(entries))
 	done := make(callChan, len(entries)*len(receivers))
@@ -178,14 +178,14 @@ func countAcks(calls []*replica.Call) (acks int, failure error) {
 // their loss.
 func (c *Coordinator) DropCorruptHints() (err error) {
 	for b := range c.buckets {
-		err = cmp.Or(err, c.hints.Load().DeleteCorrupt(unkai.Bucket(b), c.OnRecordsDropped))
+		err = cmp.Or(err, c.hints.Load().DeleteCorrupt(kv.Bucket(b), c.OnRecordsDropped))
 	}
 	return err
 }
 
 // AwaitBatches waits until no batch uses a topology before epoch, which this node must have reached. Calls must not
 // overlap.
-func (c *Coordinator) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error {
+func (c *Coordinator) AwaitBatches(ctx context.Context, epoch kv.Epoch) error {
 	if epoch <= c.awaitedEpoch {
 		return nil
 	}
@@ -198,7 +198,7 @@ func (c *Coordinator) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error
 
 // HandOffCopy delivers records of a former copy, and stores those that are left as hints. The copy can be far larger
 // than the hint store.
-func (c *Coordinator) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error {
+func (c *Coordinator) HandOffCopy(b kv.Bucket, batch *replica.HintBatch) error {
 	_, left, _ := c.deliver(b, batch.Entries) // The handoff of the hints reports a lasting failure
 	if len(left) == 0 {
 		return nil

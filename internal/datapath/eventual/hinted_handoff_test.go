@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
@@ -282,14 +282,14 @@ func TestRejectedHintsAreLimited(t *testing.T) {
 }
 
 // hintWith returns a hint whose context has n intervals of a seat.
-func hintWith(key string, seat unkai.Seat, n int) *store.Entry {
+func hintWith(key string, seat kv.Seat, n int) *store.Entry {
 	var record causal.Record
 	for i := range uint64(n) {
 		interval := causal.Interval{Seat: seat, First: 2*i + 1, Last: 2*i + 1}
 		record.Seen.Intervals = append(record.Seen.Intervals, interval)
 	}
-	dot := unkai.MakeBallot(1, seat)
-	record.Versions = []causal.Version{{Dot: dot, ValueDot: dot, Item: unkai.Item{CAS: uint64(dot)}}}
+	dot := kv.MakeBallot(1, seat)
+	record.Versions = []causal.Version{{Dot: dot, ValueDot: dot, Item: kv.Item{CAS: uint64(dot)}}}
 	encoded, _ := store.EncodeCausal(&record, nil)
 	return &store.Entry{Key: []byte(key), Record: encoded}
 }
@@ -301,7 +301,7 @@ func TestHandedOffContextsAreLimited(t *testing.T) {
 		{1, 1}, {maxHandedOffIntervals - 1, maxHandedOffIntervals}, {2, 2}, {maxHandedOffIntervals + 1, 2},
 		{maxHandedOffIntervals, maxHandedOffIntervals},
 	} {
-		h.remember(hintWith("key", unkai.Seat(i+1), step.added))
+		h.remember(hintWith("key", kv.Seat(i+1), step.added))
 		if got := len(h.lookUp([]byte("key")).Intervals); got != step.want {
 			t.Errorf("step %d: got %d intervals, want %d", i, got, step.want)
 		}

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 )
@@ -36,7 +36,7 @@ func TestSweepKeepsLateWriteUntilFlushIsConfirmed(t *testing.T) {
 				}
 				return reachesManagers
 			}
-			if err := s.Sweep(t.Context(), c.top.Locate(&unkai.Op{Key: []byte("key")}).Bucket); err != nil {
+			if err := s.Sweep(t.Context(), c.top.Locate(&kv.Op{Key: []byte("key")}).Bucket); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -45,7 +45,7 @@ func TestSweepKeepsLateWriteUntilFlushIsConfirmed(t *testing.T) {
 		}
 		install(c.top.Flush())
 		s.RefreshTopology = func(context.Context) bool { return true }
-		if err := s.Sweep(t.Context(), c.top.Locate(&unkai.Op{Key: []byte("key")}).Bucket); err != nil {
+		if err := s.Sweep(t.Context(), c.top.Locate(&kv.Op{Key: []byte("key")}).Bucket); err != nil {
 			t.Fatal(err)
 		}
 		if stored := c.record(t, n, "key"); stored.Item.Exists() {

@@ -1,9 +1,9 @@
 package eventual
 
 import (
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -43,7 +43,7 @@ func (o *opState) tryLocalRead() bool {
 // setReadResult sets the result of a plain read. It returns false if the read must change the item.
 // A record without causal metadata is absent or left over from when the key was strong, so it reads as a miss.
 func (o *opState) setReadResult(req *request) bool {
-	rec, item := &req.Found.Record, unkai.Item{}
+	rec, item := &req.Found.Record, kv.Item{}
 	flushed := sweep.IsFlushed(o.batch.top, o.op.Key, rec)
 	switch {
 	case req.Found.CausalMetaLen == 0 || rec.Tombstone || flushed:
@@ -70,28 +70,28 @@ func (o *opState) setReadResult(req *request) bool {
 }
 
 // readWinner decodes a record with several versions, and returns its first visible sibling.
-func (o *opState) readWinner(rec *store.Record) (unkai.Item, error) {
+func (o *opState) readWinner(rec *store.Record) (kv.Item, error) {
 	record, err := store.DecodeCausal(rec)
 	if err != nil {
-		return unkai.Item{}, err
+		return kv.Item{}, err
 	}
 	o.outcome.Record = record
 	o.localStore.RecordSiblings(&o.localReq.Call, &record, rec) // Reports a key that nears its sibling limits
 	siblings := o.visibleSiblings()
 	if len(siblings) == 0 {
-		return unkai.Item{}, nil
+		return kv.Item{}, nil
 	}
 	o.reportConflict(siblings)
 	return siblings[0], nil
 }
 
 // visibleSiblings returns the siblings of the outcome that are neither flushed nor expired.
-func (o *opState) visibleSiblings() []unkai.Item {
+func (o *opState) visibleSiblings() []kv.Item {
 	return o.outcome.Record.UnexpiredSiblings(o.batch.top.FlushOf(o.op.Key), o.batch.now)
 }
 
 // reportConflict counts a read that has found more than one sibling.
-func (o *opState) reportConflict(siblings []unkai.Item) {
+func (o *opState) reportConflict(siblings []kv.Item) {
 	if c := o.batch.coord; len(siblings) > 1 {
 		c.counters.siblingReads.Add(1)
 		if c.cfg.OnConflict != nil {
@@ -107,11 +107,11 @@ func (o *opState) publishResult() {
 	v := o.result.Item.Value
 	o.result.Item.Value = nil
 	o.narrowCAS()
-	if o.op.Kind != unkai.Get || o.op.NoValue {
+	if o.op.Kind != kv.Get || o.op.NoValue {
 		return
 	}
 	o.result.Item.Value = o.batch.client.Keep(v)
-	if o.result.Status != unkai.OK || !o.wantsSiblings() {
+	if o.result.Status != kv.OK || !o.wantsSiblings() {
 		return
 	}
 	if siblings := o.visibleSiblings(); len(siblings) > 1 {
@@ -128,10 +128,10 @@ func (o *opState) publishResult() {
 
 // narrowCAS gives a result that omits siblings the CAS unique of the winner alone.
 func (o *opState) narrowCAS() {
-	if len(o.outcome.Record.Versions) < 2 || o.result.Status != unkai.OK {
+	if len(o.outcome.Record.Versions) < 2 || o.result.Status != kv.OK {
 		return
 	}
-	hasSeenAll := len(o.op.Beside) > 0 || (o.op.Kind == unkai.Get && o.wantsSiblings())
+	hasSeenAll := len(o.op.Beside) > 0 || (o.op.Kind == kv.Get && o.wantsSiblings())
 	if siblings := o.visibleSiblings(); len(siblings) > 1 && !hasSeenAll {
 		o.result.Item.CAS = causal.SiblingCAS(siblings[0].CAS, 0, len(siblings))
 	}

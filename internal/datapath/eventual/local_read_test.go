@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -24,7 +24,7 @@ func TestFormOfReadResult(t *testing.T) {
 		for _, isDefault := range []bool{false, true} {
 			s.install(seal(s.top.SetSiblings([]byte("k"), isDefault)))
 			for flags := range 32 {
-				op := unkai.Op{Siblings: flags&1 != 0, Meta: flags&2 != 0, Kept: flags&4 != 0, NoValue: flags&8 != 0}
+				op := kv.Op{Siblings: flags&1 != 0, Meta: flags&2 != 0, Kept: flags&4 != 0, NoValue: flags&8 != 0}
 				if s.self.watch.disruptions.Add(1); flags&16 != 0 {
 					s.trust()
 				}
@@ -33,7 +33,7 @@ func TestFormOfReadResult(t *testing.T) {
 				case op.NoValue:
 					want = "(empty)"
 				case wantsSiblings && op.Kept:
-					want = joinValues([]unkai.Item{{Value: []byte(raw)}, {Value: []byte("winner")}})
+					want = joinValues([]kv.Item{{Value: []byte(raw)}, {Value: []byte("winner")}})
 				case wantsSiblings:
 					want = "loser,winner"
 				}
@@ -46,7 +46,7 @@ func TestFormOfReadResult(t *testing.T) {
 			t.Errorf("a write has returned %+v", res)
 		}
 		s.self.watch.disruptions.Add(1)
-		if res := s.mustRun(unkai.Op{Siblings: true}); res.Siblings != nil {
+		if res := s.mustRun(kv.Op{Siblings: true}); res.Siblings != nil {
 			t.Errorf("without a conflict: got %+v", res)
 		}
 	})
@@ -56,16 +56,16 @@ func TestFormOfReadResult(t *testing.T) {
 func TestLocalReadOfEachKindOfRecord(t *testing.T) {
 	flush := func(s *scenario) { s.install(seal(s.top.Flush(), nil)) }
 	plant := func(s *scenario) { s.plant("v", 0) }
-	remove := func(s *scenario) { s.mustRun(unkai.Op{Kind: unkai.Delete}) }
+	remove := func(s *scenario) { s.mustRun(kv.Op{Kind: kv.Delete}) }
 	leftover := func(s *scenario) {
 		s.self.store.Write(&store.Write{
 			Bucket: s.bucket, Hash: s.hash(), Key: []byte(s.key), Callback: writeCallbackFunc(func(*store.Write) {}),
-			Record: store.Record{Ballot: 1, Promise: 1, Epoch: s.top.Epoch, Item: unkai.Item{CAS: 1}},
+			Record: store.Record{Ballot: 1, Promise: 1, Epoch: s.top.Epoch, Item: kv.Item{CAS: 1}},
 		})
 	}
 	removeConcurrently := func(s *scenario) {
 		record := s.newRecord(1, "")
-		record.Versions[0].Tombstone, record.Versions[0].Item = true, unkai.Item{}
+		record.Versions[0].Tombstone, record.Versions[0].Item = true, kv.Item{}
 		s.mergeInto(s.storeAt(0), record)
 	}
 	type steps = []func(*scenario)
@@ -90,7 +90,7 @@ func TestLocalReadOfEachKindOfRecord(t *testing.T) {
 			var conflicts int64
 			s.self.cfg.OnConflict = func([]byte) { conflicts++ }
 			s.trust()
-			res, _ := s.run(unkai.Op{Siblings: true})
+			res, _ := s.run(kv.Op{Siblings: true})
 			if res.Err != nil || valuesOf(res) != tc.want || res.Flushed != tc.isFlushed {
 				t.Errorf("%s: got %+v", name, res)
 			}
@@ -106,9 +106,9 @@ func TestReadThatChangesItemIsReplicated(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		s.trust()
 		s.mustRun(setOp("v"))
-		s.mustRun(unkai.Op{Retouch: true, Expiry: now() + 1000})
+		s.mustRun(kv.Op{Retouch: true, Expiry: now() + 1000})
 		time.Sleep(time.Second)
-		if res, _ := s.run(unkai.Op{}); res.Status != unkai.Miss || s.valuesAt(0)+s.valuesAt(1) != "" {
+		if res, _ := s.run(kv.Op{}); res.Status != kv.Miss || s.valuesAt(0)+s.valuesAt(1) != "" {
 			t.Errorf("got %+v, and the replicas have %q and %q", res, s.valuesAt(0), s.valuesAt(1))
 		}
 	})
@@ -129,7 +129,7 @@ func TestReadRemovesExpiredSibling(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			s.trust()
-			if got := valuesOf(s.mustRun(unkai.Op{Siblings: true})); got != "lasting" {
+			if got := valuesOf(s.mustRun(kv.Op{Siblings: true})); got != "lasting" {
 				t.Errorf("%q: got %q", order, got)
 			}
 			if got := s.valuesAt(0) + "/" + s.valuesAt(1); got != "lasting/lasting" {
@@ -146,7 +146,7 @@ type failsSecondGet struct {
 }
 
 func (e *failsSecondGet) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
 	if e.calls++; e.calls == 2 {
 		clear(dst[:cap(dst)])
@@ -167,7 +167,7 @@ func TestReadKeepsValueIfRemovalOfSiblingFails(t *testing.T) {
 		engine := &failsSecondGet{Engine: s.self.store}
 		s.self.cfg.Local = replica.New(engine, s.self.id, func() *topology.View { return &s.top.View })
 		s.trust()
-		if got := valuesOf(s.mustRun(unkai.Op{})); got != "lasting" || engine.calls != 2 {
+		if got := valuesOf(s.mustRun(kv.Op{})); got != "lasting" || engine.calls != 2 {
 			t.Errorf("got %q after %d reads of the store", got, engine.calls)
 		}
 	})
@@ -178,7 +178,7 @@ func TestReadReportsCrowdedKey(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		s.install(s.withSettings(topology.NamespaceUpdate{Local: new(true)}))
 		var crowded causal.Record
-		for i := range unkai.MaxBeside / 4 {
+		for i := range kv.MaxBeside / 4 {
 			crowded = causal.Merge(crowded, s.newRecord(1, fmt.Sprint(i)))
 		}
 		encoded, _ := store.EncodeCausal(&crowded, nil)
@@ -186,7 +186,7 @@ func TestReadReportsCrowdedKey(t *testing.T) {
 			Bucket: s.bucket, Hash: s.hash(), Key: []byte(s.key), Record: encoded,
 			Callback: writeCallbackFunc(func(*store.Write) {}),
 		})
-		if s.mustRun(unkai.Op{}); len(s.self.cfg.Local.CrowdedKeys()) != 1 {
+		if s.mustRun(kv.Op{}); len(s.self.cfg.Local.CrowdedKeys()) != 1 {
 			t.Errorf("got %+v", s.self.cfg.Local.CrowdedKeys())
 		}
 	})
@@ -198,10 +198,10 @@ func TestFetchingReadReportsConflict(t *testing.T) {
 		var conflicts int64
 		s.self.cfg.OnConflict = func([]byte) { conflicts++ }
 		s.plant("a", 1)
-		s.mustRun(unkai.Op{})
+		s.mustRun(kv.Op{})
 		s.plant("b", 2)
-		s.mustRun(unkai.Op{})
-		s.run(unkai.Op{Kind: unkai.Add})
+		s.mustRun(kv.Op{})
+		s.run(kv.Op{Kind: kv.Add})
 		if err := s.self.EnsureReplicated(s.keys()); err != nil || conflicts != 1 || s.self.Stats().SiblingReads != 1 {
 			t.Errorf("got %d conflicts, %+v and %v", conflicts, s.self.Stats(), err)
 		}

@@ -3,9 +3,9 @@ package eventual
 import (
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -17,7 +17,7 @@ import (
 // batch.runOps calls applyLocally for each operation in order, after any fetch from other nodes (fetch.go).
 //
 // Under the key lock, mutateRecord merges the fetched records into the local one. It adds the bucket's
-// [unkai.Watermark]. applyOp then applies the operation with a new dot.
+// [kv.Watermark]. applyOp then applies the operation with a new dot.
 //
 // A write claims to have seen this node's writes of the key from the counter Env.CompleteSince on. A corrupt record
 // has lost those writes, so the update calls OnRecordsDropped, which raises that counter.
@@ -55,9 +55,9 @@ func (o *opState) applyLocally() {
 			break
 		}
 		retry := try < maxRetries && o.prepareRetry(req)
-		if !retry || o.result.Status != unkai.Unanswered { // resolveRoute may have set ErrNotReplica
+		if !retry || o.result.Status != kv.Unanswered { // resolveRoute may have set ErrNotReplica
 			bt.finishRequest(req)
-			if command.IsReadOnly(o.op) && o.outcome.Result.Status != unkai.Unanswered {
+			if command.IsReadOnly(o.op) && o.outcome.Result.Status != kv.Unanswered {
 				o.publishResult() // The merged record could not be stored, but the read can return it
 				o.local, o.err = localDurable, nil
 			}
@@ -69,7 +69,7 @@ func (o *opState) applyLocally() {
 		return // Nothing was written, though the call may still wait for the old record's fsync
 	}
 	o.publishResult()
-	isFetchingRead := o.fetched && o.op.Kind == unkai.Get && !bt.repairOnly
+	isFetchingRead := o.fetched && o.op.Kind == kv.Get && !bt.repairOnly
 	if isFetchingRead && len(o.outcome.Record.Versions) > 1 {
 		o.reportConflict(o.visibleSiblings())
 	}
@@ -109,7 +109,7 @@ func (o *opState) prepareRetry(req *request) bool {
 // wait for other zones, so its client must read the key again.
 func (o *opState) needsFetchForCAS() bool {
 	status := o.outcome.Result.Status
-	hasMismatch := o.op.Compare && (status == unkai.Exists || status == unkai.Miss)
+	hasMismatch := o.op.Compare && (status == kv.Exists || status == kv.Miss)
 	return hasMismatch && !o.fetched && !o.isLocal
 }
 
@@ -137,7 +137,7 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	env := o.newEnv(&record)
 	if bt.repairOnly {
-		o.outcome = causal.Outcome{Record: record, Result: unkai.Result{Status: unkai.OK}}
+		o.outcome = causal.Outcome{Record: record, Result: kv.Result{Status: kv.OK}}
 	} else if !o.applyOp(&env, &record) {
 		return old, false
 	}
@@ -212,7 +212,7 @@ func (o *opState) updateAccess() {
 	if o.outcome.Replaced {
 		req.Fetched, req.Accessed = false, 0
 	}
-	if a := store.AccessTimeOf(o.op, o.batch.now); a != store.NoAccess && res.Status == unkai.OK {
+	if a := store.AccessTimeOf(o.op, o.batch.now); a != store.NoAccess && res.Status == kv.OK {
 		req.Fetched, req.Accessed = true, uint32(a)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -17,34 +17,34 @@ import (
 // A result is Failed only if the operation has had no effect, and is OK only once the local store has confirmed it.
 func TestResultAfterEachFaultOfLocalStore(t *testing.T) {
 	const storeTimeout = 2*peerGrace + time.Second
-	set, add, get, fetch := setOp("new"), unkai.Op{Kind: unkai.Add}, unkai.Op{}, unkai.Op{Siblings: true}
+	set, add, get, fetch := setOp("new"), kv.Op{Kind: kv.Add}, kv.Op{}, kv.Op{Siblings: true}
 	unsynced := func(delay time.Duration, err error) diskFaults {
 		return diskFaults{isUnsynced: true, syncDelay: delay, syncErr: err}
 	}
 	for name, tc := range map[string]struct {
-		op       unkai.Op
+		op       kv.Op
 		faults   diskFaults
-		want     unkai.Status
+		want     kv.Status
 		wantErr  error
 		wantTime time.Duration
 	}{
-		"set, unreadable":      {set, failing("Get", errInjected), unkai.Failed, errInjected, 0},
-		"set, full":            {set, failing("Write", store.ErrFull), unkai.Failed, store.ErrFull, 0},
-		"set, quick fsync":     {set, unsynced(ms, nil), unkai.OK, nil, ms},
-		"set, slow fsync":      {set, unsynced(time.Second, nil), unkai.OK, nil, time.Second},
-		"set, failed fsync":    {set, unsynced(ms, store.ErrFailed), unkai.InDoubt, store.ErrFailed, ms},
-		"set, early failure":   {set, unsynced(0, store.ErrFailed), unkai.InDoubt, store.ErrFailed, 0},
-		"set, stalled fsync":   {set, unsynced(never, nil), unkai.InDoubt, errStoreTimeout, storeTimeout},
-		"add, quick fsync":     {add, unsynced(ms, nil), unkai.NotStored, nil, ms},
-		"add, failed fsync":    {add, unsynced(ms, store.ErrFailed), unkai.Failed, store.ErrFailed, ms},
-		"get, unreadable":      {get, failing("Get", errInjected), unkai.Failed, errInjected, 0},
-		"get, quick fsync":     {get, unsynced(ms, nil), unkai.OK, nil, ms},
-		"get, failed fsync":    {get, unsynced(ms, store.ErrFailed), unkai.Failed, store.ErrFailed, ms},
-		"get, stalled fsync":   {get, unsynced(never, nil), unkai.Failed, errStoreTimeout, storeTimeout},
-		"fetch, unreadable":    {fetch, failing("Get", errInjected), unkai.Failed, errInjected, 0},
-		"fetch, full":          {fetch, failing("Write", store.ErrFull), unkai.OK, nil, 0},
-		"fetch, failed fsync":  {fetch, unsynced(ms, store.ErrFailed), unkai.Failed, store.ErrFailed, ms},
-		"fetch, stalled fsync": {fetch, unsynced(never, nil), unkai.OK, nil, storeTimeout},
+		"set, unreadable":      {set, failing("Get", errInjected), kv.Failed, errInjected, 0},
+		"set, full":            {set, failing("Write", store.ErrFull), kv.Failed, store.ErrFull, 0},
+		"set, quick fsync":     {set, unsynced(ms, nil), kv.OK, nil, ms},
+		"set, slow fsync":      {set, unsynced(time.Second, nil), kv.OK, nil, time.Second},
+		"set, failed fsync":    {set, unsynced(ms, store.ErrFailed), kv.InDoubt, store.ErrFailed, ms},
+		"set, early failure":   {set, unsynced(0, store.ErrFailed), kv.InDoubt, store.ErrFailed, 0},
+		"set, stalled fsync":   {set, unsynced(never, nil), kv.InDoubt, errStoreTimeout, storeTimeout},
+		"add, quick fsync":     {add, unsynced(ms, nil), kv.NotStored, nil, ms},
+		"add, failed fsync":    {add, unsynced(ms, store.ErrFailed), kv.Failed, store.ErrFailed, ms},
+		"get, unreadable":      {get, failing("Get", errInjected), kv.Failed, errInjected, 0},
+		"get, quick fsync":     {get, unsynced(ms, nil), kv.OK, nil, ms},
+		"get, failed fsync":    {get, unsynced(ms, store.ErrFailed), kv.Failed, store.ErrFailed, ms},
+		"get, stalled fsync":   {get, unsynced(never, nil), kv.Failed, errStoreTimeout, storeTimeout},
+		"fetch, unreadable":    {fetch, failing("Get", errInjected), kv.Failed, errInjected, 0},
+		"fetch, full":          {fetch, failing("Write", store.ErrFull), kv.OK, nil, 0},
+		"fetch, failed fsync":  {fetch, unsynced(ms, store.ErrFailed), kv.Failed, store.ErrFailed, ms},
+		"fetch, stalled fsync": {fetch, unsynced(never, nil), kv.OK, nil, storeTimeout},
 	} {
 		runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 			s.plant("old", 0, 1)
@@ -60,12 +60,12 @@ func TestResultAfterEachFaultOfLocalStore(t *testing.T) {
 			if res.Status != tc.want || !errors.Is(res.Err, tc.wantErr) || elapsed != tc.wantTime {
 				t.Errorf("%s: got %+v after %v", name, res, elapsed)
 			}
-			if tc.op.Kind == unkai.Get && res.Status == unkai.OK && valuesOf(res) != want {
+			if tc.op.Kind == kv.Get && res.Status == kv.OK && valuesOf(res) != want {
 				t.Errorf("%s: got %q, want %q", name, valuesOf(res), want)
 			}
 			s.self.disk.diskFaults = diskFaults{}
 			hasEffect := s.valuesAt(0) == "new" || s.valuesAt(1) == "new"
-			if res.Status == unkai.Failed && (hasEffect || !errors.Is(res.Err, coordinator.ErrTooFewReplicas)) {
+			if res.Status == kv.Failed && (hasEffect || !errors.Is(res.Err, coordinator.ErrTooFewReplicas)) {
 				t.Errorf("%s: the operation has had an effect, or the router would not retry %v", name, res.Err)
 			}
 		})
@@ -78,7 +78,7 @@ func TestFailedLocalWriteNeedsNoCopies(t *testing.T) {
 		s.trust()
 		s.play(0, stalled, behavior{status: replica.Fenced, delay: ms / 2})
 		s.self.disk.diskFaults = diskFaults{syncDelay: ms, syncErr: store.ErrFailed}
-		if res, elapsed := s.run(setOp("v")); res.Status != unkai.InDoubt || elapsed > 2*ms || s.valuesAt(3) != "" {
+		if res, elapsed := s.run(setOp("v")); res.Status != kv.InDoubt || elapsed > 2*ms || s.valuesAt(3) != "" {
 			t.Errorf("got %+v after %v, and the hint %q", res, elapsed, s.valuesAt(3))
 		}
 	})
@@ -90,29 +90,29 @@ func TestWriteIsRefusedBeforeItIsApplied(t *testing.T) {
 		attempt := func(earlier uint8) uint64 { return uint64(causal.NewAttempt(7, earlier)) }
 		uptime := int64(coordinator.Uptime())
 		for name, tc := range map[string]struct {
-			op                  unkai.Op
+			op                  kv.Op
 			reserveErr, wantErr error
 		}{
-			"at the deadline":    {op: unkai.Op{Until: uptime}},
-			"after the deadline": {op: unkai.Op{Until: uptime - 1}, wantErr: coordinator.ErrRequestExpired},
-			"later attempt":      {op: unkai.Op{Attempt: attempt(2)}},
-			"earlier attempt":    {op: unkai.Op{Attempt: attempt(0)}, wantErr: coordinator.ErrRequestExpired},
+			"at the deadline":    {op: kv.Op{Until: uptime}},
+			"after the deadline": {op: kv.Op{Until: uptime - 1}, wantErr: coordinator.ErrRequestExpired},
+			"later attempt":      {op: kv.Op{Attempt: attempt(2)}},
+			"earlier attempt":    {op: kv.Op{Attempt: attempt(0)}, wantErr: coordinator.ErrRequestExpired},
 			"unreserved dot":     {reserveErr: errInjected, wantErr: errInjected},
 		} {
 			s.nextKey()
-			var reserved unkai.Ballot
-			s.self.cfg.ReserveBallot = func(unkai.Ballot) error { return nil }
-			s.mustRun(unkai.Op{Kind: unkai.Set, Value: []byte("old"), Attempt: attempt(1)})
+			var reserved kv.Ballot
+			s.self.cfg.ReserveBallot = func(kv.Ballot) error { return nil }
+			s.mustRun(kv.Op{Kind: kv.Set, Value: []byte("old"), Attempt: attempt(1)})
 			s.plant("unseen", 1)
 			s.play(0)
-			s.self.cfg.ReserveBallot = func(b unkai.Ballot) error {
+			s.self.cfg.ReserveBallot = func(b kv.Ballot) error {
 				reserved = b
 				return tc.reserveErr
 			}
-			tc.op.Kind, tc.op.Value = unkai.Set, []byte("new")
+			tc.op.Kind, tc.op.Value = kv.Set, []byte("new")
 			res, _ := s.run(tc.op)
 			record, isApplied := s.recordIn(s.storeAt(0)), tc.wantErr == nil
-			if !errors.Is(res.Err, tc.wantErr) || (res.Status == unkai.Failed) == isApplied {
+			if !errors.Is(res.Err, tc.wantErr) || (res.Status == kv.Failed) == isApplied {
 				t.Errorf("%s: got %+v", name, res)
 			}
 			if (s.valuesAt(0) == "new") != isApplied || (s.countSent("merge", 1, 2) > 0) != isApplied {
@@ -121,7 +121,7 @@ func TestWriteIsRefusedBeforeItIsApplied(t *testing.T) {
 			if isApplied && reserved < record.MaxDot() {
 				t.Errorf("%s: the dot %v is above the reservation %v", name, record.MaxDot(), reserved)
 			}
-			s.mustRun(unkai.Op{}) // It needs no dot
+			s.mustRun(kv.Op{}) // It needs no dot
 		}
 	})
 }
@@ -134,23 +134,23 @@ func TestFailedComparisonIsRepeatedAfterFetch(t *testing.T) {
 			s.install(s.withSettings(topology.NamespaceUpdate{Local: &isLocal}))
 			s.trust()
 			s.play(0, healthy.after(ms), stalled)
-			var b unkai.Batch
+			var b kv.Batch
 			for range 2 {
 				s.nextKey()
-				*b.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(s.key), Compare: true, CAS: uint64(s.plant("v", 1))}
+				*b.Add() = kv.Op{Kind: kv.Set, Key: []byte(s.key), Compare: true, CAS: uint64(s.plant("v", 1))}
 			}
 			start := time.Now()
 			s.self.Do(&b)
-			want, wantTime := unkai.OK, peerGrace
+			want, wantTime := kv.OK, peerGrace
 			if isLocal {
-				want, wantTime = unkai.Miss, 0
+				want, wantTime = kv.Miss, 0
 			}
 			if b.Results[0].Status != want || time.Since(start) != wantTime {
 				t.Errorf("local: %t: got %+v after %v", isLocal, b.Results, time.Since(start))
 			}
 			s.nextKey()
 			s.play(0, healthy.after(ms), healthy.after(ms))
-			op := unkai.Op{Kind: unkai.Set, Compare: true, CAS: uint64(s.plant("v", 1))}
+			op := kv.Op{Kind: kv.Set, Compare: true, CAS: uint64(s.plant("v", 1))}
 			if res, elapsed := s.run(op); res.Status != want || elapsed != min(wantTime, ms) {
 				t.Errorf("local: %t, healthy nodes: got %+v after %v", isLocal, res, elapsed)
 			}
@@ -182,7 +182,7 @@ func TestLaterWritesDoNotClaimDroppedOnes(t *testing.T) {
 		return func(s *scenario) {
 			s.self.disk.isCorrupt = true
 			s.play(0, others...)
-			s.run(unkai.Op{Kind: unkai.Add})
+			s.run(kv.Op{Kind: kv.Add})
 		}
 	}
 	for name, tc := range map[string]struct {
@@ -218,7 +218,7 @@ func TestLaterWritesDoNotClaimDroppedOnes(t *testing.T) {
 	} {
 		runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 			s.play(tc.position, down, down, down)
-			first := unkai.Ballot(s.mustRun(setOp("v")).Item.CAS)
+			first := kv.Ballot(s.mustRun(setOp("v")).Item.CAS)
 			tc.event(s)
 			dot, since := s.self.nextDot(s.bucket, s.storeAt(tc.position), first.Seat(), now(), 0, 0, false)
 			if (since >= first.Counter()) != tc.isDropped || dot.Counter() <= since {
@@ -233,7 +233,7 @@ func TestTouchUsesRenewalCounter(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		s.mustRun(setOp("v"))
 		for i := range int64(4) {
-			s.mustRun(unkai.Op{Kind: unkai.Touch, Expiry: now() + 1e9 + i})
+			s.mustRun(kv.Op{Kind: kv.Touch, Expiry: now() + 1e9 + i})
 			record := s.recordIn(s.storeAt(0))
 			if dot := record.MaxDot(); causal.RenewalCounter(dot.Counter(), dot.Seat()) != dot.Counter() {
 				t.Errorf("a touch has the dot %v", dot)
@@ -249,9 +249,9 @@ func TestBackupDoesNotRestoreKeyDeletedSinceLoss(t *testing.T) {
 		for _, isDeleted := range []bool{false, true} {
 			s.nextKey()
 			if isDeleted {
-				s.run(unkai.Op{Kind: unkai.Delete})
+				s.run(kv.Op{Kind: kv.Delete})
 			}
-			if res, _ := s.run(unkai.Op{Kind: unkai.Add, UnlessDeleted: true}); (res.Status == unkai.OK) == isDeleted {
+			if res, _ := s.run(kv.Op{Kind: kv.Add, UnlessDeleted: true}); (res.Status == kv.OK) == isDeleted {
 				t.Errorf("deleted: %t: got %+v", isDeleted, res)
 			}
 		}
@@ -259,7 +259,7 @@ func TestBackupDoesNotRestoreKeyDeletedSinceLoss(t *testing.T) {
 }
 
 func (s *scenario) loseData() {
-	loss := topology.DataLoss{Lost: topology.NewBucketSet([]unkai.Bucket{s.bucket}), Epoch: s.top.Epoch + 1}
+	loss := topology.DataLoss{Lost: topology.NewBucketSet([]kv.Bucket{s.bucket}), Epoch: s.top.Epoch + 1}
 	s.install(seal(s.top.SetDataLoss(loss), nil))
 	s.install(s.withNewEpoch())
 }
@@ -270,18 +270,18 @@ func TestAccessMetadata(t *testing.T) {
 		isFetched bool
 		age       int64 // In seconds
 	}
-	touch := unkai.Op{Kind: unkai.Touch, Expiry: 1 << 47}
+	touch := kv.Op{Kind: kv.Touch, Expiry: 1 << 47}
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
-		accessOf := func(res unkai.Result) access { return access{res.Fetched, now()/1000 - int64(res.Accessed)} }
+		accessOf := func(res kv.Result) access { return access{res.Fetched, now()/1000 - int64(res.Accessed)} }
 		for name, tc := range map[string]struct {
-			op              unkai.Op
+			op              kv.Op
 			isAccess, isNew bool
 		}{
-			"get":         {unkai.Op{}, true, false},
-			"quiet get":   {unkai.Op{NoBump: true}, false, false},
+			"get":         {kv.Op{}, true, false},
+			"quiet get":   {kv.Op{NoBump: true}, false, false},
 			"touch":       {touch, true, false},
-			"quiet touch": {unkai.Op{Kind: unkai.Touch, Expiry: touch.Expiry, NoBump: true}, false, false},
-			"incr":        {unkai.Op{Kind: unkai.Increment, Delta: 1}, false, false},
+			"quiet touch": {kv.Op{Kind: kv.Touch, Expiry: touch.Expiry, NoBump: true}, false, false},
+			"incr":        {kv.Op{Kind: kv.Increment, Delta: 1}, false, false},
 			"set":         {setOp("2"), false, true},
 		} {
 			for _, wasRead := range []bool{false, true} {
@@ -292,7 +292,7 @@ func TestAccessMetadata(t *testing.T) {
 					s.trust()
 				}
 				time.Sleep(time.Minute)
-				before, after := accessOf(s.mustRun(tc.op)), accessOf(s.mustRun(unkai.Op{NoBump: true}))
+				before, after := accessOf(s.mustRun(tc.op)), accessOf(s.mustRun(kv.Op{NoBump: true}))
 				wantFetched := tc.isAccess || (wasRead && !tc.isNew)
 				if before.isFetched != wasRead || after.isFetched != wantFetched {
 					t.Errorf("%s, read before: %t: got %+v and then %+v", name, wasRead, before, after)
@@ -302,9 +302,9 @@ func TestAccessMetadata(t *testing.T) {
 				}
 			}
 		}
-		s.mustRun(unkai.Op{Kind: unkai.Touch, Expiry: now() + 1})
+		s.mustRun(kv.Op{Kind: kv.Touch, Expiry: now() + 1})
 		time.Sleep(time.Second)
-		if res := s.mustRun(unkai.Op{Vivify: true}); !res.Created || res.Fetched {
+		if res := s.mustRun(kv.Op{Vivify: true}); !res.Created || res.Fetched {
 			t.Errorf("in place of an expired item: got %+v", res)
 		}
 	})
@@ -333,10 +333,10 @@ func TestOnlyStandInCoordinatesWithoutReplica(t *testing.T) {
 func TestRemovedNodeRefusesAllOperations(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		s.self.cfg.Self = 9
-		b := unkai.Batch{Ops: make([]unkai.Op, 2), Results: make([]unkai.Result, 1)}
+		b := kv.Batch{Ops: make([]kv.Op, 2), Results: make([]kv.Result, 1)}
 		s.self.Do(&b)
 		_, err := s.self.DeleteEverywhere(nil)
-		if len(b.Results) != 2 || b.Results[1].Status != unkai.Failed || !errors.Is(err, coordinator.ErrNotReplica) {
+		if len(b.Results) != 2 || b.Results[1].Status != kv.Failed || !errors.Is(err, coordinator.ErrNotReplica) {
 			t.Errorf("got %+v and %v", b.Results, err)
 		}
 	})

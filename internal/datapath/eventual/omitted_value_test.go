@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestTouchSendsValueOnlyWhereItIsMissing(t *testing.T) {
@@ -44,7 +44,7 @@ func TestTouchSendsValueOnlyWhereItIsMissing(t *testing.T) {
 					n.writtenBytes.Store(0)
 				}
 				expiry := now() + time.Hour.Milliseconds()
-				c.do(t, 0, unkai.Op{Kind: unkai.Touch, Key: []byte(key), Expiry: expiry})
+				c.do(t, 0, kv.Op{Kind: kv.Touch, Key: []byte(key), Expiry: expiry})
 				time.Sleep(time.Minute)
 				sent, written := 0, 0
 				for _, n := range c.nodes {

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -21,9 +21,9 @@ import (
 //  4. setFinalStatus replaces the result if the local store has failed.
 type opState struct {
 	batch                   *batch
-	op                      *unkai.Op
-	result                  *unkai.Result
-	bucket                  unkai.Bucket
+	op                      *kv.Op
+	result                  *kv.Result
+	bucket                  kv.Bucket
 	hash                    uint64
 	route                   *topology.Route
 	readQuorum, writeQuorum int
@@ -48,20 +48,20 @@ type opState struct {
 	scratch  []byte
 	mutateFn func(causal.Record) (causal.Record, bool) // o.mutateRecord, bound once
 
-	pendingMerges    int            // Merges without a response
-	acked            []unkai.NodeID // Nodes known to have the record
-	pendingPreferred int            // The subset of pendingMerges for which isPreferred is true
+	pendingMerges    int         // Merges without a response
+	acked            []kv.NodeID // Nodes known to have the record
+	pendingPreferred int         // The subset of pendingMerges for which isPreferred is true
 
 	// See slow_replicas.go.
-	skipped           []unkai.NodeID // Slow replicas that were sent no fetch
-	dropped           []unkai.NodeID // Slow replicas whose optional merge has failed
-	needsSlowReplicas bool           // No further merge is optional
-	mergesSent        bool           // replicateWrite has sent all its merges
-	mergesOverdue     bool           // The wait for the replicas has ended
+	skipped           []kv.NodeID // Slow replicas that were sent no fetch
+	dropped           []kv.NodeID // Slow replicas whose optional merge has failed
+	needsSlowReplicas bool        // No further merge is optional
+	mergesSent        bool        // replicateWrite has sent all its merges
+	mergesOverdue     bool        // The wait for the replicas has ended
 
 	// See retry.go.
-	newerEpoch unkai.Epoch    // The highest epoch with which another node has fenced a request
-	retryTo    []unkai.NodeID // Replicas that may accept the merge shortly
+	newerEpoch kv.Epoch    // The highest epoch with which another node has fenced a request
+	retryTo    []kv.NodeID // Replicas that may accept the merge shortly
 }
 
 // localState is the progress of an operation's request to the local store.
@@ -80,7 +80,7 @@ func newOpState(bt *batch) *opState {
 	return o
 }
 
-func (o *opState) startOp(op *unkai.Op, result *unkai.Result) {
+func (o *opState) startOp(op *kv.Op, result *kv.Result) {
 	o.reset()
 	o.op, o.result = op, result
 	o.resolveRoute()
@@ -107,11 +107,11 @@ func (o *opState) resolveRoute() {
 		o.localStore = hints.Local
 	}
 	if o.localStore == nil || bt.allReplicas || slices.ContainsFunc(o.route.CurrentReplicas(), c.isLivePeer) {
-		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
+		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.ErrNotReplica}
 	}
 }
 
-func (c *Coordinator) isLivePeer(id unkai.NodeID) bool {
+func (c *Coordinator) isLivePeer(id kv.NodeID) bool {
 	return id != c.cfg.Self && c.cfg.Peers.Load().IsUp(id)
 }
 
@@ -137,7 +137,7 @@ func (o *opState) handleResponse(req *request) bool {
 	switch req.Status {
 	case replica.OK:
 		o.local = localDurable
-		if req.isLocalRead && o.result.Status == unkai.Unanswered {
+		if req.isLocalRead && o.result.Status == kv.Unanswered {
 			_ = o.setReadResult(req) // If the item has just expired, a sweep writes the tombstone
 		}
 	default:
@@ -156,9 +156,9 @@ func (o *opState) setFinalStatus() {
 	c := o.batch.coord
 	switch {
 	case o.err != nil && o.local != localFailed:
-		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
+		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
 	case o.localReq == nil: // resolveRoute has already failed the operation
-	case command.IsReadOnly(o.op) && o.local != localFailed && o.result.Status != unkai.Unanswered:
+	case command.IsReadOnly(o.op) && o.local != localFailed && o.result.Status != kv.Unanswered:
 		// The read has its result.
 	case o.local == localDurable:
 		// The key is always-writable, so a durable local write succeeds even with fewer than W copies.
@@ -166,15 +166,15 @@ func (o *opState) setFinalStatus() {
 			c.counters.underReplicated.Add(1)
 		}
 	case o.local == localPending && command.IsReadOnly(o.op):
-		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(errStoreTimeout)}
+		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(errStoreTimeout)}
 	case o.local == localPending:
-		*o.result = unkai.Result{Status: unkai.InDoubt, Err: errStoreTimeout}
+		*o.result = kv.Result{Status: kv.InDoubt, Err: errStoreTimeout}
 	case o.written && o.localReq.Status == replica.Unknown: // The fsync may have failed before Update returned
-		*o.result = unkai.Result{Status: unkai.InDoubt, Err: o.err}
-	case o.result.Status == unkai.Unanswered || !o.written: // Nothing was applied
-		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
+		*o.result = kv.Result{Status: kv.InDoubt, Err: o.err}
+	case o.result.Status == kv.Unanswered || !o.written: // Nothing was applied
+		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
 	default:
-		*o.result = unkai.Result{Status: unkai.InDoubt, Err: o.err}
+		*o.result = kv.Result{Status: kv.InDoubt, Err: o.err}
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // A key's first reachable coordinator has made all writes to it, unless a failover happened. Until then
@@ -40,7 +40,7 @@ type peerWatch struct {
 
 // WatchPeers observes the other nodes until the context ends.
 func (c *Coordinator) WatchPeers(ctx context.Context) {
-	wasAlive := map[unkai.NodeID]bool{}
+	wasAlive := map[kv.NodeID]bool{}
 	last := time.Now()
 	misses, missedAt := uint32(0), time.Now()
 	interval := watchInterval
@@ -103,19 +103,19 @@ func (c *Coordinator) Timestamp() uint64 {
 // OnBucketEqual records that a comparison that started at timestamp found a bucket identical on all reachable replicas.
 // allReplicas means that every replica was reachable. Such a complete comparison also lets the bucket's watermark
 // advance. promiseSeq shows whether the comparison started after all nodes had promised that watermark (watermark.go).
-func (c *Coordinator) OnBucketEqual(b unkai.Bucket, epoch unkai.Epoch, timestamp uint64, allReplicas bool) {
+func (c *Coordinator) OnBucketEqual(b kv.Bucket, epoch kv.Epoch, timestamp uint64, allReplicas bool) {
 	c.buckets[b].verifiedAt.Store(verificationStamp(epoch, uint32(timestamp)))
 	if allReplicas {
 		c.watermarks[b].markCompared(epoch, uint32(timestamp>>32))
 	}
 }
 
-func verificationStamp(epoch unkai.Epoch, disruptions uint32) uint64 {
+func verificationStamp(epoch kv.Epoch, disruptions uint32) uint64 {
 	return uint64(epoch)<<32 | uint64(disruptions)
 }
 
 // isVerified reports whether the bucket was found identical in this epoch, with no disruption
 // since.
-func (c *Coordinator) isVerified(b unkai.Bucket, epoch unkai.Epoch) bool {
+func (c *Coordinator) isVerified(b kv.Bucket, epoch kv.Epoch) bool {
 	return c.buckets[b].verifiedAt.Load() == verificationStamp(epoch, c.disruptionCount())
 }

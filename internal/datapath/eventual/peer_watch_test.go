@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 )
@@ -86,8 +86,8 @@ func TestWatchMeasuresDistance(t *testing.T) {
 		strong := *s.top // The watch then wakes up rarely
 		strong.Namespaces = nil
 		s.top = &strong
-		s.self.cfg.RoundTrip = func(id unkai.NodeID) time.Duration {
-			return map[unkai.NodeID]time.Duration{s.at[1].id: 10 * ms, s.at[2].id: 30 * ms}[id]
+		s.self.cfg.RoundTrip = func(id kv.NodeID) time.Duration {
+			return map[kv.NodeID]time.Duration{s.at[1].id: 10 * ms, s.at[2].id: 30 * ms}[id]
 		}
 		go s.self.WatchPeers(t.Context())
 		for i, step := range []struct {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/peer"
@@ -64,7 +64,7 @@ func (c *Coordinator) runPromiseStep(
 	local, hints := c.cfg.Local, c.hints.Load()
 	switch step {
 	case purge.ReserveDots:
-		return c.cfg.ReserveBallot(unkai.MakeBallot(req.Counter+1, req.Seat))
+		return c.cfg.ReserveBallot(kv.MakeBallot(req.Counter+1, req.Seat))
 	case purge.RejectOldWrites:
 		for i, b := range req.Buckets {
 			if granted[i] {
@@ -89,7 +89,7 @@ func (c *Coordinator) runPromiseStep(
 }
 
 // passesCheck reports whether the place that a check examines certainly holds no write of a bucket.
-func (c *Coordinator) passesCheck(check purge.Step, b unkai.Bucket) bool {
+func (c *Coordinator) passesCheck(check purge.Step, b kv.Bucket) bool {
 	switch check {
 	case purge.CheckFormerCopy:
 		return !c.cfg.Local.HasFormerCopy(b)
@@ -104,7 +104,7 @@ func (c *Coordinator) passesCheck(check purge.Step, b unkai.Bucket) bool {
 // HasUnsentWrites reports whether this node may hold writes that their replicas lack.
 func (c *Coordinator) HasUnsentWrites() bool {
 	for b := range c.buckets {
-		passes := func(check purge.Step) bool { return c.passesCheck(check, unkai.Bucket(b)) }
+		passes := func(check purge.Step) bool { return c.passesCheck(check, kv.Bucket(b)) }
 		if purge.HasUnsentWrites(passes) {
 			return true
 		}

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 )
@@ -20,7 +20,7 @@ import (
 func (s *scenario) newPromiseRequest() *WatermarkRequest {
 	s.self.HandOffHints(s.t.Context())
 	return &WatermarkRequest{
-		Buckets: []unkai.Bucket{s.bucket}, Epochs: []unkai.Epoch{s.route().Epoch}, Counter: 9, Seat: s.top.MaxSeat,
+		Buckets: []kv.Bucket{s.bucket}, Epochs: []kv.Epoch{s.route().Epoch}, Counter: 9, Seat: s.top.MaxSeat,
 	}
 }
 
@@ -34,8 +34,8 @@ func TestPromiseIsGrantedPerBucket(t *testing.T) {
 		req.addBucket(current, s.top.Route(current).Epoch)
 		req.addBucket(outdated, s.top.Route(outdated).Epoch-1)
 		req.addBucket(16, s.route().Epoch)
-		var reserved unkai.Ballot
-		s.self.cfg.ReserveBallot = func(b unkai.Ballot) error {
+		var reserved kv.Ballot
+		s.self.cfg.ReserveBallot = func(b kv.Ballot) error {
 			reserved = b
 			return nil
 		}
@@ -45,7 +45,7 @@ func TestPromiseIsGrantedPerBucket(t *testing.T) {
 			t.Errorf("got %+v and %v, with the reservation %v", resp, err, reserved)
 		}
 		for _, l := range []*replica.Local{s.self.cfg.Local, s.self.Hints().Local} {
-			if l.PromisedWatermark(current) != req.watermark() || l.PromisedWatermark(outdated) != (unkai.Watermark{}) {
+			if l.PromisedWatermark(current) != req.watermark() || l.PromisedWatermark(outdated) != (kv.Watermark{}) {
 				t.Errorf("a store has promised %v and %v", l.PromisedWatermark(current), l.PromisedWatermark(outdated))
 			}
 		}
@@ -69,7 +69,7 @@ func TestPromiseFailsWithEachStep(t *testing.T) {
 		}, errInvalidWatermark},
 		"closed hint store": {func(n *node, _ *WatermarkRequest) { n.hints.Store(nil) }, errNoHints},
 		"failed reservation": {func(n *node, _ *WatermarkRequest) {
-			n.cfg.ReserveBallot = func(unkai.Ballot) error { return errInjected }
+			n.cfg.ReserveBallot = func(kv.Ballot) error { return errInjected }
 		}, errInjected},
 		"endless batch": {func(n *node, _ *WatermarkRequest) {
 			n.running.registerBatch()
@@ -121,7 +121,7 @@ func TestPromiseWaitsForAdmittedMerges(t *testing.T) {
 // AwaitBatches waits for each kind of running work, once per epoch. A canceled wait does not count.
 func TestAwaitBatchesWaitsForRunningWork(t *testing.T) {
 	for name, work := range map[string]func(*scenario){
-		"batch":   func(s *scenario) { s.run(unkai.Op{}) },
+		"batch":   func(s *scenario) { s.run(kv.Op{}) },
 		"repair":  func(s *scenario) { _ = s.self.EnsureReplicated(s.keys()) },
 		"delete":  func(s *scenario) { _, _ = s.self.DeleteEverywhere(s.keys()) },
 		"handoff": func(s *scenario) { s.self.HandOffHints(s.t.Context()) },
@@ -129,7 +129,7 @@ func TestAwaitBatchesWaitsForRunningWork(t *testing.T) {
 		runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 			const duration = 10*ms + ms/2
 			s.play(0, healthy.after(duration))
-			await := func(epoch unkai.Epoch, timeout, wantTime time.Duration, wantErr error) {
+			await := func(epoch kv.Epoch, timeout, wantTime time.Duration, wantErr error) {
 				t.Helper()
 				s.mergeInto(s.self.Hints().Local, s.newRecord(1, "hint"))
 				s.nextKey()

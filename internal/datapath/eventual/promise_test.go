@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
@@ -54,14 +54,14 @@ func (c cartCluster) reachOnly(nodes ...*nodetest.Node) {
 }
 
 // retire detaches an unreachable node, which stays a member without buckets.
-func (c cartCluster) retire(id unkai.NodeID) {
+func (c cartCluster) retire(id kv.NodeID) {
 	c.t.Helper()
-	c.change(c.top().StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{id}}, nil, 1, id))
-	var all []unkai.Bucket
-	for b := range unkai.Bucket(c.top().Buckets) {
+	c.change(c.top().StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{id}}, nil, 1, id))
+	var all []kv.Bucket
+	for b := range kv.Bucket(c.top().Buckets) {
 		all = append(all, b)
 	}
-	for _, step := range [][2][]unkai.Bucket{{nil, nil}, {all, nil}, {nil, all}} {
+	for _, step := range [][2][]kv.Bucket{{nil, nil}, {all, nil}, {nil, all}} {
 		c.change(c.top().AdvanceMigrations(step[0], step[1], c.top().Buckets, nil), nil)
 	}
 	next, ok := c.top().AdvanceJob(nil, 2, id)
@@ -79,12 +79,12 @@ func cartKeys(name string, count int) (keys []string) {
 }
 
 // run sends one operation per key to a node.
-func (c cartCluster) run(n *nodetest.Node, kind unkai.Kind, keys []string) *unkai.Batch {
-	b := new(unkai.Batch)
+func (c cartCluster) run(n *nodetest.Node, kind kv.Kind, keys []string) *kv.Batch {
+	b := new(kv.Batch)
 	for _, key := range keys {
 		op := b.Add()
 		op.Kind, op.Key = kind, []byte(key)
-		if kind == unkai.Set {
+		if kind == kv.Set {
 			op.Value = []byte("value")
 		}
 	}
@@ -92,10 +92,10 @@ func (c cartCluster) run(n *nodetest.Node, kind unkai.Kind, keys []string) *unka
 	return b
 }
 
-func (c cartCluster) mustRun(n *nodetest.Node, kind unkai.Kind, keys []string) {
+func (c cartCluster) mustRun(n *nodetest.Node, kind kv.Kind, keys []string) {
 	c.t.Helper()
 	for i, res := range c.run(n, kind, keys).Results {
-		if res.Status != unkai.OK {
+		if res.Status != kv.OK {
 			c.t.Fatalf("%v %s: %+v", kind, keys[i], res)
 		}
 	}
@@ -112,12 +112,12 @@ func (c cartCluster) countValues(n *nodetest.Node, keys []string) (count int) {
 }
 
 func (c cartCluster) RequestPromise(
-	ctx context.Context, to unkai.NodeID, req *eventual.WatermarkRequest,
+	ctx context.Context, to kv.NodeID, req *eventual.WatermarkRequest,
 ) (eventual.PromiseResponse, error) {
 	return c.Nodes[to-1].Eventual.HandlePromise(ctx, req)
 }
 
-func (c cartCluster) SetWatermark(_ context.Context, to unkai.NodeID, req *eventual.WatermarkRequest) error {
+func (c cartCluster) SetWatermark(_ context.Context, to kv.NodeID, req *eventual.WatermarkRequest) error {
 	return c.Nodes[to-1].Eventual.HandleWatermark(req)
 }
 
@@ -138,7 +138,7 @@ func (c cartCluster) runRound(keys []string) {
 	}
 	for _, n := range c.Nodes {
 		sweeper := sweep.Sweeper{Replica: n.Local, Schedule: n.Local.Sweeps, Now: c.Now.Load}
-		for b := range unkai.Bucket(c.top().Buckets) {
+		for b := range kv.Bucket(c.top().Buckets) {
 			n.Eventual.OnBucketEqual(b, c.top().Route(b).Epoch, n.Eventual.Timestamp(), true)
 			if err := sweeper.Sweep(c.t.Context(), b); err != nil {
 				c.t.Fatal(err)
@@ -167,10 +167,10 @@ func TestWatermarkWaitsForFormerCopies(t *testing.T) {
 		others, alone := c.Nodes[:3], c.Nodes[3]
 		written, deleted := cartKeys("written", 100), cartKeys("deleted", 100)
 		c.reachOnly(alone)
-		c.mustRun(alone, unkai.Set, written)
+		c.mustRun(alone, kv.Set, written)
 		c.reachOnly(others...)
-		c.mustRun(others[0], unkai.Set, deleted)
-		c.mustRun(others[0], unkai.Delete, deleted)
+		c.mustRun(others[0], kv.Set, deleted)
+		c.mustRun(others[0], kv.Delete, deleted)
 		c.retire(alone.ID)
 
 		c.reachOnly(c.Nodes...)
@@ -194,7 +194,7 @@ type lazyStore struct {
 
 	mu         sync.Mutex
 	entries    [16][]store.Entry
-	watermarks [16]unkai.Watermark
+	watermarks [16]kv.Watermark
 }
 
 func (s *lazyStore) Barrier(w *store.Write) {
@@ -207,7 +207,7 @@ func (s *lazyStore) Barrier(w *store.Write) {
 func (s *lazyStore) sync() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for b := range unkai.Bucket(len(s.entries)) {
+	for b := range kv.Bucket(len(s.entries)) {
 		s.entries[b], s.watermarks[b] = nil, s.Watermark(b)
 		for e, err := range s.Scan(b) {
 			if err != nil {
@@ -225,7 +225,7 @@ func (ignoreWrite) WriteDone(*store.Write) {}
 // losePower restarts a node with the durable contents of its lazyStore.
 func (c cartCluster) losePower(i int) {
 	s := c.Nodes[i].Engine.(*lazyStore)
-	for b := range unkai.Bucket(len(s.entries)) {
+	for b := range kv.Bucket(len(s.entries)) {
 		err := s.DropBucket(b)
 		if err == nil {
 			err = s.SetWatermark(b, s.watermarks[b])
@@ -251,9 +251,9 @@ func TestPowerLossRestoresNoDeletedKey(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newLazyCluster(t, 3)
 			keys := cartKeys("", 20)
-			c.mustRun(c.Nodes[0], unkai.Set, keys)
+			c.mustRun(c.Nodes[0], kv.Set, keys)
 			c.Nodes[2].Engine.(*lazyStore).sync()
-			c.mustRun(c.Nodes[0], unkai.Delete, keys)
+			c.mustRun(c.Nodes[0], kv.Delete, keys)
 			c.purgeTombstones(keys, func(round int) {
 				if round == firstLoss {
 					c.losePower(2)
@@ -275,7 +275,7 @@ func TestHandoffSurvivesPowerLoss(t *testing.T) {
 		others, alone := c.Nodes[:3], c.Nodes[3]
 		keys := cartKeys("", 100)
 		c.reachOnly(alone)
-		c.mustRun(alone, unkai.Set, keys)
+		c.mustRun(alone, kv.Set, keys)
 		c.retire(alone.ID)
 		c.reachOnly(c.Nodes...)
 		c.RunMigrators(t, time.Second)
@@ -298,7 +298,7 @@ func TestDropEndsWhenReplicasChange(t *testing.T) {
 	b := c.NewCall(keys[0]).Bucket
 	savedAt := c.top().Route(b).ChangedEpoch
 	c.reachOnly(alone)
-	c.mustRun(alone, unkai.Set, keys)
+	c.mustRun(alone, kv.Set, keys)
 	c.retire(alone.ID)
 	err := alone.Local.Drop(b, savedAt)
 	if left := c.countValues(alone, keys); !errors.Is(err, replica.ErrReplicasChanged) || left != 1 {

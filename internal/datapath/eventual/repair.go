@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -29,9 +29,9 @@ func (c *Coordinator) EnsureReplicated(keys [][]byte) error {
 func (c *Coordinator) replicateChunk(keys [][]byte) error {
 	running := c.running.registerBatch()
 	defer running.Add(-1)
-	var b unkai.Batch
+	var b kv.Batch
 	for _, k := range keys {
-		*b.Add() = unkai.Op{Kind: unkai.Get, Key: k, NoValue: true, NoBump: true}
+		*b.Add() = kv.Op{Kind: kv.Get, Key: k, NoValue: true, NoBump: true}
 	}
 	bt := c.batches.Get().(*batch)
 	defer bt.returnToPool()
@@ -39,7 +39,7 @@ func (c *Coordinator) replicateChunk(keys [][]byte) error {
 	bt.top = c.cfg.Topology()
 	bt.now = c.cfg.Now()
 	bt.repairOnly = true // runOps merges the replicas' records, and does not apply the gets
-	b.Results = make([]unkai.Result, len(keys))
+	b.Results = make([]kv.Result, len(keys))
 	bt.runOps(b.Ops, b.Results)
 	for i := range keys {
 		if err := errors.Join(bt.states[i].adoptWatermark(), bt.states[i].checkReplicated()); err != nil {
@@ -55,7 +55,7 @@ func (c *Coordinator) replicateChunk(keys [][]byte) error {
 // A joining replica may still lack that data, and would treat the missing writes as deleted. Migrating buckets are
 // therefore skipped. So is a node that is not a replica, whose localStore is its hint store.
 func (o *opState) adoptWatermark() error {
-	c, watermark := o.batch.coord, unkai.Watermark{}
+	c, watermark := o.batch.coord, kv.Watermark{}
 	if o.route.Migrating || o.localStore != c.cfg.Local {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/coordinator"
@@ -23,18 +23,18 @@ func TestRepairRemovesTombstoneThatOthersPurged(t *testing.T) {
 		b := c.top.Space().Bucket(hash)
 		members := c.top.Route(b).Members
 		c.set(t, 0, "cart", "old")
-		c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: key})
+		c.do(t, 0, kv.Op{Kind: kv.Delete, Key: key})
 		time.Sleep(time.Minute)
 		c.partition(members[2])
 		for _, id := range members[:2] {
-			if err := c.nodes[id-1].cfg.Local.SetWatermark(b, unkai.Watermark{Counter: register.ClockCounter(now() - 1000), Seat: c.top.MaxSeat}); err != nil {
+			if err := c.nodes[id-1].cfg.Local.SetWatermark(b, kv.Watermark{Counter: register.ClockCounter(now() - 1000), Seat: c.top.MaxSeat}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		c.sweep(t)
 		c.set(t, 0, "cart", "new")
 		c.heal(t, "cart")
-		digests := map[unkai.Ballot]bool{}
+		digests := map[kv.Ballot]bool{}
 		for _, n := range c.nodes {
 			f, _, err := n.cfg.Local.Get(b, hash, key, nil)
 			if err != nil {

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -20,7 +20,7 @@ import (
 func (o *opState) replicateWrite() {
 	for _, id := range o.route.Members {
 		if o.batch.coord.isLivePeer(id) {
-			o.sendMerge(id, causal.MergeWrite, unkai.Watermark{})
+			o.sendMerge(id, causal.MergeWrite, kv.Watermark{})
 		} else if o.batch.isStarting && id != 0 && id != o.batch.coord.cfg.Self {
 			o.retryTo = append(o.retryTo, id)
 		}
@@ -30,7 +30,7 @@ func (o *opState) replicateWrite() {
 }
 
 // sendMerge sends the local record to a node.
-func (o *opState) sendMerge(id unkai.NodeID, reason causal.MergeReason, watermark unkai.Watermark) {
+func (o *opState) sendMerge(id kv.NodeID, reason causal.MergeReason, watermark kv.Watermark) {
 	bt := o.batch
 	req := bt.newRequest(o, id)
 	req.args.Record = o.localReq.args.Record
@@ -69,7 +69,7 @@ func (o *opState) handleMergeResponse(req *request) {
 		// The replica promised a watermark above this write. Resend it as a handoff, which skips that check.
 		// This is safe because the watermark also needs this node's promise, and HandlePromise waits for the
 		// running batches.
-		o.sendMerge(req.to, causal.MergeHandoff, unkai.Watermark{})
+		o.sendMerge(req.to, causal.MergeHandoff, kv.Watermark{})
 	case req.Status == replica.Failed && req.Optional:
 		o.dropped = append(o.dropped, req.to)
 	case req.Status == replica.Fenced, o.batch.isStarting && !errors.Is(req.Err, store.ErrFull):
@@ -117,10 +117,10 @@ func (o *opState) sendHints() {
 		return
 	}
 	top := o.batch.top
-	storesHints := func(id unkai.NodeID) bool { return c.isLivePeer(id) && !top.IsDrained(id) }
+	storesHints := func(id kv.NodeID) bool { return c.isLivePeer(id) && !top.IsDrained(id) }
 	fallbacks := top.Fallbacks(o.bucket, missing, storesHints)
 	for _, id := range fallbacks {
-		o.sendMerge(id, causal.MergeHandoff, unkai.Watermark{})
+		o.sendMerge(id, causal.MergeHandoff, kv.Watermark{})
 		c.counters.hinted.Add(1)
 	}
 	o.mergesOverdue = true

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -54,7 +54,7 @@ func TestWriteWithEachBehaviorOfOtherNodes(t *testing.T) {
 				s.nextKey()
 				s.play(0, others...)
 				res, elapsed := s.run(setOp("v"))
-				if got := s.self.Stats(); res.Status != unkai.OK || elapsed != wantTime || got != want {
+				if got := s.self.Stats(); res.Status != kv.OK || elapsed != wantTime || got != want {
 					t.Fatalf("W=%d, %+v: got %+v and %+v after %v, want %+v after %v",
 						w, others, res, got, elapsed, want, wantTime)
 				}
@@ -101,7 +101,7 @@ func TestWriteIsSentAgain(t *testing.T) {
 			s.self.cfg.IsStarting = func() bool { return tc.isStarting }
 			res, elapsed := s.run(setOp("v"))
 			merges, hasCopy := s.countSent("merge", 1), s.valuesAt(1) == "v"
-			if res.Status != unkai.OK || merges != tc.wantMerges || elapsed != tc.wantTime || hasCopy != tc.wantCopy {
+			if res.Status != kv.OK || merges != tc.wantMerges || elapsed != tc.wantTime || hasCopy != tc.wantCopy {
 				t.Errorf("%s: got %+v after %v and %d merges; the replica has it: %t",
 					name, res, elapsed, merges, hasCopy)
 			}
@@ -120,7 +120,7 @@ func TestStartingNodeWaitsForConnections(t *testing.T) {
 		}
 		s.install(seal(s.top.StartNewIncarnation(s.at[1].id, s.at[2].id)))
 		s.play(0, down, down)
-		if res, elapsed := s.run(setOp("v")); res.Status != unkai.OK || elapsed != 0 {
+		if res, elapsed := s.run(setOp("v")); res.Status != kv.OK || elapsed != 0 {
 			t.Errorf("without other replicas: got %+v after %v", res, elapsed)
 		}
 	})
@@ -129,7 +129,7 @@ func TestStartingNodeWaitsForConnections(t *testing.T) {
 // A replica that has promised a watermark above the write accepts it as a handoff.
 func TestLateWriteReachesReplicaThatHasPromised(t *testing.T) {
 	runScenario(t, 3, 1, 2, func(t *testing.T, s *scenario) {
-		s.at[1].cfg.Local.PromiseWatermark(s.bucket, unkai.Watermark{Counter: 1 << 47, Seat: s.top.MaxSeat})
+		s.at[1].cfg.Local.PromiseWatermark(s.bucket, kv.Watermark{Counter: 1 << 47, Seat: s.top.MaxSeat})
 		s.play(0, healthy.after(ms), down)
 		if s.mustRun(setOp("v")); s.valuesAt(1) != "v" || s.self.Stats().UnderReplicated > 0 {
 			t.Errorf("the replica has %q, and the counters are %+v", s.valuesAt(1), s.self.Stats())
@@ -189,7 +189,7 @@ func TestAwaitedMergesAreNotRelaxed(t *testing.T) {
 			s.install(s.withSettings(topology.NamespaceUpdate{W: 2}))
 			s.mustRun(setOp("v"))
 		},
-		"read repair":       func(s *scenario) { s.mustRun(unkai.Op{}) },
+		"read repair":       func(s *scenario) { s.mustRun(kv.Op{}) },
 		"delete everywhere": func(s *scenario) { _, _ = s.self.DeleteEverywhere(s.keys()) },
 	} {
 		runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
@@ -210,9 +210,9 @@ func TestUnchangedRecordIsNotReplicated(t *testing.T) {
 		s.self.disk.diskFaults = failing("Write", store.ErrFull)
 		for _, others := range [][]behavior{{healthy, healthy}, {down, down}} {
 			s.play(0, others...)
-			res, _ := s.run(unkai.Op{Kind: unkai.Add})
+			res, _ := s.run(kv.Op{Kind: kv.Add})
 			merges := s.countSent("merge", 1, 2, 3)
-			if res.Status != unkai.NotStored || merges > 0 || s.self.Stats().UnderReplicated > 0 {
+			if res.Status != kv.NotStored || merges > 0 || s.self.Stats().UnderReplicated > 0 {
 				t.Errorf("got %+v and %+v after %+v", res, s.self.Stats(), s.sent)
 			}
 		}
@@ -234,7 +234,7 @@ func TestHintSkipsDrainedNode(t *testing.T) {
 			t.Errorf("got %+v", s.sent)
 		}
 		s.play(3, down, down, down)
-		if res, _ := s.run(unkai.Op{}); !errors.Is(res.Err, coordinator.ErrNotReplica) {
+		if res, _ := s.run(kv.Op{}); !errors.Is(res.Err, coordinator.ErrNotReplica) {
 			t.Errorf("the drained node returns %+v", res)
 		}
 	})
@@ -245,8 +245,8 @@ func TestLateResponseDoesNotCountForLaterOperation(t *testing.T) {
 	runScenario(t, 3, 1, 2, func(t *testing.T, s *scenario) {
 		s.trust()
 		s.play(0, behavior{delay: 20 * ms, times: 1}, healthy.after(10*ms))
-		b := unkai.Batch{Ops: slices.Repeat([]unkai.Op{{Key: []byte(s.key)}}, maxConcurrentOps+1)}
-		b.Ops[0].Kind, b.Ops[maxConcurrentOps].Kind = unkai.Set, unkai.Set
+		b := kv.Batch{Ops: slices.Repeat([]kv.Op{{Key: []byte(s.key)}}, maxConcurrentOps+1)}
+		b.Ops[0].Kind, b.Ops[maxConcurrentOps].Kind = kv.Set, kv.Set
 		time.AfterFunc(ms, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -266,7 +266,7 @@ func TestTouchIsNotSentAgainWithoutItsValue(t *testing.T) {
 			s.plant("old", 0)
 			s.trust()
 			s.play(0, behavior{delay: 10 * ms, times: 1}, down)
-			s.mustRun(unkai.Op{Kind: unkai.Touch, Expiry: now() + 1e6})
+			s.mustRun(kv.Op{Kind: kv.Touch, Expiry: now() + 1e6})
 			if isOverwritten {
 				s.setState(1, peers.Down)
 				s.mustRun(setOp("new"))
@@ -299,7 +299,7 @@ func TestTouchOfMissingValueReachesQuorum(t *testing.T) {
 			s.plant("v", 0)
 			s.trust()
 			s.play(0, tc.replica, down, down)
-			_, elapsed := s.run(unkai.Op{Kind: unkai.Touch, Expiry: now() + 1e6})
+			_, elapsed := s.run(kv.Op{Kind: kv.Touch, Expiry: now() + 1e6})
 			got := fmt.Sprint(s.countSent("merge", 1), s.self.Stats().UnderReplicated, elapsed)
 			if want := fmt.Sprint(tc.wantMerges, tc.wantShortage, 2*tc.replica.delay); got != want {
 				t.Errorf("%s: the merges, under-replicated writes and duration are %s, want %s", name, got, want)

@@ -8,7 +8,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/peers"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A replica that is in another epoch, or is starting along with this node, is not down. An operation
@@ -107,7 +107,7 @@ func (o *opState) retryMerges() {
 	o.retryTo = nil
 	for _, id := range targets {
 		if o.batch.coord.isLivePeer(id) {
-			o.sendMerge(id, causal.MergeWrite, unkai.Watermark{})
+			o.sendMerge(id, causal.MergeWrite, kv.Watermark{})
 		} else {
 			o.retryTo = append(o.retryTo, id)
 		}

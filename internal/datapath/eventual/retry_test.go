@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -26,7 +26,7 @@ func (s *scenario) fallBehind(delay time.Duration) (notifications *int) {
 	self := s.self
 	time.AfterFunc(delay, func() { self.ownTop.Store(nil) })
 	notifications = new(int)
-	s.self.cfg.OnNewerTopology = func(unkai.NodeID) { *notifications++ }
+	s.self.cfg.OnNewerTopology = func(kv.NodeID) { *notifications++ }
 	return notifications
 }
 
@@ -35,7 +35,7 @@ func TestOperationWaitsForNewerTopology(t *testing.T) {
 	for _, isWrite := range []bool{false, true} {
 		for delay, wantTime := range map[time.Duration]time.Duration{20 * ms: 31 * ms, never: 255 * ms} {
 			runScenario(t, 3, 1, 2, func(t *testing.T, s *scenario) {
-				op, kind, want := unkai.Op{}, "fetch", map[bool]string{true: "other"}[delay != never]
+				op, kind, want := kv.Op{}, "fetch", map[bool]string{true: "other"}[delay != never]
 				if isWrite {
 					op, kind = setOp("v"), "merge"
 					want = map[bool]string{true: "other,v", false: "other"}[delay != never]
@@ -75,7 +75,7 @@ func TestNewerTopologyEndsWaitForFirstReplica(t *testing.T) {
 	runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 		s.fallBehind(ms)
 		s.play(0, behavior{status: replica.Failed, delay: never, times: 1}, behavior{status: replica.Failed, times: 1})
-		if res, elapsed := s.run(unkai.Op{}); valuesOf(res) != "other" || elapsed != peerGrace {
+		if res, elapsed := s.run(kv.Op{}); valuesOf(res) != "other" || elapsed != peerGrace {
 			t.Errorf("got %+v after %v", res, elapsed)
 		}
 	})
@@ -86,7 +86,7 @@ func TestRestartedReadIgnoresEarlierResponses(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		s.fallBehind(ms)
 		s.play(0, behavior{delay: peerGrace + ms, times: 1}, healthy.after(50*ms))
-		if res, elapsed := s.run(unkai.Op{}); valuesOf(res) != "other" || elapsed != peerGrace+50*ms {
+		if res, elapsed := s.run(kv.Op{}); valuesOf(res) != "other" || elapsed != peerGrace+50*ms {
 			t.Errorf("got %+v after %v", res, elapsed)
 		}
 	})
@@ -98,12 +98,12 @@ func TestLaggingNodeIsNotAskedForTopology(t *testing.T) {
 		s.at[1].ownTop.Store(s.top)
 		s.install(s.withNewEpoch())
 		s.play(0, healthy, behavior{status: replica.Fenced}) // A node that is no replica in the same epoch
-		s.self.cfg.OnNewerTopology = func(id unkai.NodeID) { t.Errorf("node %v is not ahead", id) }
-		if res, elapsed := s.run(setOp("v")); res.Status != unkai.OK || elapsed != 0 {
+		s.self.cfg.OnNewerTopology = func(id kv.NodeID) { t.Errorf("node %v is not ahead", id) }
+		if res, elapsed := s.run(setOp("v")); res.Status != kv.OK || elapsed != 0 {
 			t.Errorf("got %+v after %v", res, elapsed)
 		}
 		s.play(0, healthy, stalled)
-		if _, elapsed := s.run(unkai.Op{}); elapsed != peerGrace {
+		if _, elapsed := s.run(kv.Op{}); elapsed != peerGrace {
 			t.Errorf("with a lagging and a stalled replica, the read took %v", elapsed)
 		}
 	})
@@ -113,14 +113,14 @@ func TestLaggingNodeIsNotAskedForTopology(t *testing.T) {
 func TestLocalUpdateFollowsTopologyChange(t *testing.T) {
 	for name, tc := range map[string]struct {
 		next    func(*scenario) *topology.Topology
-		op      unkai.Op
+		op      kv.Op
 		wantErr error
 	}{
 		"new epoch": {(*scenario).withNewEpoch, setOp("v"), nil},
 		"no longer a replica": {func(s *scenario) *topology.Topology {
 			return s.withReplicaSet([]int{1, 2, 3}, nil, nil)
 		}, setOp("v"), coordinator.ErrNotReplica},
-		"local read": {(*scenario).withNewEpoch, unkai.Op{}, coordinator.ErrNotReplica},
+		"local read": {(*scenario).withNewEpoch, kv.Op{}, coordinator.ErrNotReplica},
 	} {
 		runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 			s.trust()
@@ -131,13 +131,13 @@ func TestLocalUpdateFollowsTopologyChange(t *testing.T) {
 				s.self.ownTop.Store(nil)
 				return now()
 			}
-			s.self.cfg.OnNewerTopology = func(id unkai.NodeID) { t.Errorf("node %v is not ahead", id) }
+			s.self.cfg.OnNewerTopology = func(id kv.NodeID) { t.Errorf("node %v is not ahead", id) }
 			res, _ := s.run(tc.op)
 			isStored := s.valuesAt(0) == "v"
 			if !errors.Is(res.Err, tc.wantErr) || isStored != (tc.wantErr == nil) || s.valuesAt(1) != s.valuesAt(0) {
 				t.Errorf("%s: got %+v; the nodes have %q and %q", name, res, s.valuesAt(0), s.valuesAt(1))
 			}
-			if tc.op.Kind == unkai.Set && !s.self.order.inTransition.Load() {
+			if tc.op.Kind == kv.Set && !s.self.order.inTransition.Load() {
 				t.Errorf("%s: the new order was ignored", name)
 			}
 		})
@@ -147,7 +147,7 @@ func TestLocalUpdateFollowsTopologyChange(t *testing.T) {
 // A local update fails after maxRetries repetitions under ever newer topologies.
 func TestLocalUpdateGivesUpWhileTopologyChanges(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
-		for fences, want := range map[int]unkai.Status{maxRetries: unkai.OK, maxRetries + 1: unkai.Failed} {
+		for fences, want := range map[int]kv.Status{maxRetries: kv.OK, maxRetries + 1: kv.Failed} {
 			fenced, view := s.self.cfg.Local.Stats().Fenced, s.self.cfg.Topology
 			s.self.cfg.Topology = func() *topology.View {
 				top := view()

@@ -3,7 +3,7 @@ package eventual
 import (
 	"context"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 )
 
@@ -29,13 +29,13 @@ type RPCClient struct{ RPC *rpc.Endpoint }
 
 // RequestPromise implements WatermarkClient.
 func (c RPCClient) RequestPromise(
-	ctx context.Context, to unkai.NodeID, req *WatermarkRequest,
+	ctx context.Context, to kv.NodeID, req *WatermarkRequest,
 ) (PromiseResponse, error) {
 	return PromiseMethod.Call(ctx, c.RPC, to, req)
 }
 
 // SetWatermark implements WatermarkClient.
-func (c RPCClient) SetWatermark(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) error {
+func (c RPCClient) SetWatermark(ctx context.Context, to kv.NodeID, req *WatermarkRequest) error {
 	_, err := WatermarkMethod.Call(ctx, c.RPC, to, req)
 	return err
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
@@ -99,7 +99,7 @@ func TestConcurrentCalls(t *testing.T) {
 			func() { n.watermarks[0].markCompared(0, 0) },
 		},
 		{n.endTransitionIfDue, func() {
-			top := &topology.View{Epoch: unkai.Epoch(epoch.Add(1))}
+			top := &topology.View{Epoch: kv.Epoch(epoch.Add(1))}
 			top.N, top.Namespaces = 3, []topology.Namespace{{Prefix: fmt.Append(nil, top.Epoch), R: 1, W: 1}}
 			top.Namespaces[0].Local = true
 			n.observeOrder(top)
@@ -116,7 +116,7 @@ func TestConcurrentCalls(t *testing.T) {
 		}
 		callers.Wait()
 	}
-	if got := n.order.current.Load().epoch; got != unkai.Epoch(epoch.Load()) {
+	if got := n.order.current.Load().epoch; got != kv.Epoch(epoch.Load()) {
 		t.Errorf("the order is that of epoch %d, want %d", got, epoch.Load())
 	}
 }
@@ -132,7 +132,7 @@ func TestConcurrentBatchesCountEachIncrement(t *testing.T) {
 		for range clients {
 			running.Go(func() {
 				for range increments {
-					s.run(unkai.Op{Kind: unkai.Increment, Delta: 1})
+					s.run(kv.Op{Kind: kv.Increment, Delta: 1})
 				}
 			})
 		}

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -86,7 +86,7 @@ type scenario struct {
 	*cluster
 	t      *testing.T
 	key    string
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	at     []*node // By position
 	self   *node
 	view   atomic.Pointer[peers.View]
@@ -103,7 +103,7 @@ func runScenario(t *testing.T, size, r, w int, test func(*testing.T, *scenario))
 	synctest.Test(t, func(t *testing.T) {
 		s := &scenario{cluster: newCluster(t, size, r, w), t: t, key: "key"}
 		s.bucket = s.top.Space().Bucket(s.hash())
-		fallbacks := s.top.Fallbacks(s.bucket, size, func(unkai.NodeID) bool { return true })
+		fallbacks := s.top.Fallbacks(s.bucket, size, func(kv.NodeID) bool { return true })
 		for _, id := range slices.Concat(s.route().Members, fallbacks) {
 			s.at = append(s.at, s.nodes[id-1])
 		}
@@ -135,7 +135,7 @@ func (s *scenario) play(position int, others ...behavior) {
 	s.setState(position, peers.Healthy)
 	s.self = s.at[position]
 	s.self.cfg.Peers = s.view.Load
-	s.self.cfg.Remote = func(to unkai.NodeID) Peer {
+	s.self.cfg.Remote = func(to kv.NodeID) Peer {
 		return scriptedPeer{s, slices.IndexFunc(s.at, func(n *node) bool { return n.id == to })}
 	}
 }
@@ -203,23 +203,23 @@ func (p scriptedPeer) respond(c *replica.Call, kind string, execute func(*replic
 func (s *scenario) trust() { s.self.OnBucketEqual(s.bucket, s.route().Epoch, s.self.Timestamp(), true) }
 
 // run runs an operation on the scenario's key, and returns its result and duration.
-func (s *scenario) run(op unkai.Op) (unkai.Result, time.Duration) {
+func (s *scenario) run(op kv.Op) (kv.Result, time.Duration) {
 	op.Key = []byte(s.key)
-	b, start := unkai.Batch{Ops: []unkai.Op{op}}, time.Now()
+	b, start := kv.Batch{Ops: []kv.Op{op}}, time.Now()
 	s.self.Do(&b)
 	return b.Results[0], time.Since(start)
 }
 
-func (s *scenario) mustRun(op unkai.Op) unkai.Result {
+func (s *scenario) mustRun(op kv.Op) kv.Result {
 	s.t.Helper()
 	res, _ := s.run(op)
-	if res.Status != unkai.OK {
+	if res.Status != kv.OK {
 		s.t.Fatalf("%v: got %+v", op.Kind, res)
 	}
 	return res
 }
 
-func setOp(value string) unkai.Op { return unkai.Op{Kind: unkai.Set, Value: []byte(value)} }
+func setOp(value string) kv.Op { return kv.Op{Kind: kv.Set, Value: []byte(value)} }
 
 // storeAt returns the replica or the hint store that has the key at a position.
 func (s *scenario) storeAt(position int) *replica.Local {
@@ -232,8 +232,8 @@ func (s *scenario) newRecord(position int, value string) causal.Record {
 	s.serial++
 	member, _ := s.top.Node(s.at[position].id)
 	counter := register.ClockCounter(now()) + uint64(2*s.serial)
-	env := causal.Env{MaxValueLen: MaxValue, Epoch: s.route().Epoch, Dot: unkai.MakeBallot(counter, member.Seat)}
-	out, _ := env.Apply(causal.Record{}, &unkai.Op{Kind: unkai.Set, Value: []byte(value), Kept: true}, nil)
+	env := causal.Env{MaxValueLen: MaxValue, Epoch: s.route().Epoch, Dot: kv.MakeBallot(counter, member.Seat)}
+	out, _ := env.Apply(causal.Record{}, &kv.Op{Kind: kv.Set, Value: []byte(value), Kept: true}, nil)
 	return out.Record
 }
 
@@ -275,15 +275,15 @@ func (s *scenario) valuesAt(position int) string {
 }
 
 // valuesOf returns the siblings that a read has found.
-func valuesOf(res unkai.Result) string {
-	if res.Status != unkai.OK {
+func valuesOf(res kv.Result) string {
+	if res.Status != kv.OK {
 		return ""
 	}
-	return joinValues(append([]unkai.Item{res.Item}, res.Siblings...))
+	return joinValues(append([]kv.Item{res.Item}, res.Siblings...))
 }
 
 // joinValues sorts values, and separates them by commas.
-func joinValues(items []unkai.Item) string {
+func joinValues(items []kv.Item) string {
 	var values []string
 	for _, it := range items {
 		values = append(values, cmp.Or(string(it.Value), "(empty)"))
@@ -313,7 +313,7 @@ func (s *scenario) install(top *topology.Topology) {
 
 // withReplicaSet returns the next topology, in which the bucket has the nodes at the given positions.
 func (s *scenario) withReplicaSet(current, joining, leaving []int) *topology.Topology {
-	seats := func(positions []int) (out []unkai.Seat) {
+	seats := func(positions []int) (out []kv.Seat) {
 		for _, position := range positions {
 			n, _ := s.top.Node(s.at[position].id)
 			out = append(out, n.Seat)

@@ -9,14 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/testenv"
 )
 
 // replicasOf returns a key's replicas and one other node.
-func (c *cluster) replicasOf(key string) (replicas []unkai.NodeID, other unkai.NodeID) {
+func (c *cluster) replicasOf(key string) (replicas []kv.NodeID, other kv.NodeID) {
 	replicas = c.top.Route(c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))).Members
 	for other = 1; slices.Contains(replicas, other); other++ {
 	}
@@ -25,20 +25,20 @@ func (c *cluster) replicasOf(key string) (replicas []unkai.NodeID, other unkai.N
 
 // Only a write that the client means to overwrite the key replaces what the node has handed off.
 func TestSuccessiveWritesOfAStandIn(t *testing.T) {
-	set := func(value string) unkai.Op { return unkai.Op{Kind: unkai.Set, Value: []byte(value)} }
-	add := func(value string) unkai.Op { return unkai.Op{Kind: unkai.Add, Value: []byte(value)} }
-	incr, del := unkai.Op{Kind: unkai.Increment, Delta: 5}, unkai.Op{Kind: unkai.Delete}
+	set := func(value string) kv.Op { return kv.Op{Kind: kv.Set, Value: []byte(value)} }
+	add := func(value string) kv.Op { return kv.Op{Kind: kv.Add, Value: []byte(value)} }
+	incr, del := kv.Op{Kind: kv.Increment, Delta: 5}, kv.Op{Kind: kv.Delete}
 	for name, test := range map[string]struct {
-		partitions [][]unkai.Op
+		partitions [][]kv.Op
 		want       []string
 	}{
-		"sets":              {[][]unkai.Op{{set("a")}, {set("b")}, {set("c")}}, []string{"c"}},
-		"adds":              {[][]unkai.Op{{add("a")}, {add("b")}}, []string{"a", "b"}},
-		"a set after adds":  {[][]unkai.Op{{add("a")}, {add("b")}, {set("c")}}, []string{"c"}},
-		"a delete":          {[][]unkai.Op{{set("a")}, {add("b"), del}}, nil},
-		"only a delete":     {[][]unkai.Op{{set("a")}, {del}}, nil},
-		"counters":          {[][]unkai.Op{{set("0"), incr}, {set("0"), incr}}, []string{"10"}},
-		"counters from one": {[][]unkai.Op{{add("1"), incr}, {add("1"), incr}}, []string{"11"}},
+		"sets":              {[][]kv.Op{{set("a")}, {set("b")}, {set("c")}}, []string{"c"}},
+		"adds":              {[][]kv.Op{{add("a")}, {add("b")}}, []string{"a", "b"}},
+		"a set after adds":  {[][]kv.Op{{add("a")}, {add("b")}, {set("c")}}, []string{"c"}},
+		"a delete":          {[][]kv.Op{{set("a")}, {add("b"), del}}, nil},
+		"only a delete":     {[][]kv.Op{{set("a")}, {del}}, nil},
+		"counters":          {[][]kv.Op{{set("0"), incr}, {set("0"), incr}}, []string{"10"}},
+		"counters from one": {[][]kv.Op{{add("1"), incr}, {add("1"), incr}}, []string{"11"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestSiblingsStayWithinTheLimit(t *testing.T) {
 func testSiblingLimit(t *testing.T, valueSize int) {
 	c := newCluster(t, 6, 1, 1)
 	replicas, _ := c.replicasOf("k")
-	others := slices.DeleteFunc(c.top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(replicas, id) })
+	others := slices.DeleteFunc(c.top.NodeIDs(), func(id kv.NodeID) bool { return slices.Contains(replicas, id) })
 	c.heal(t) // Each node finds that it has no hints
 	written := 0
 	for i, id := range replicas {
@@ -102,9 +102,9 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 				t.Fatal("the replica accepts any number of siblings")
 			}
 			c.partition(others[i])
-			c.do(t, 1, unkai.Op{Kind: unkai.Add, Key: []byte("k"), Value: fmt.Appendf(bytes.Repeat([]byte("v"), valueSize-4), "%4d", written)})
+			c.do(t, 1, kv.Op{Kind: kv.Add, Key: []byte("k"), Value: fmt.Appendf(bytes.Repeat([]byte("v"), valueSize-4), "%4d", written)})
 			c.partition(others[i], id)
-			c.do(t, 1, unkai.Op{Key: []byte("k")}) // A read must not let the hint in either
+			c.do(t, 1, kv.Op{Key: []byte("k")}) // A read must not let the hint in either
 			standIn.HandOffHints(t.Context())
 		}
 		if keys := holder.cfg.Local.CrowdedKeys(); len(keys) != 1 || keys[0].Key != "k" || !keys[0].RejectsMerges {
@@ -114,7 +114,7 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 	c.heal(t, "k")
 	coordinator := c.coordinatorOf("k", 0)
 	stored := len(c.siblings(t, coordinator, "k"))
-	if stored != written-len(others) || stored > unkai.MaxBeside+1 || stored*valueSize > replica.MaxCausalBytes {
+	if stored != written-len(others) || stored > kv.MaxBeside+1 || stored*valueSize > replica.MaxCausalBytes {
 		t.Errorf("the replicas have %d of %d siblings", stored, written)
 	}
 	c.set(t, 0, "k", "merged")

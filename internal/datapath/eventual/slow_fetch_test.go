@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -58,7 +58,7 @@ func TestLaggingReplicaLimitsWaitForSlowReplica(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		n := c.nodes[0]
 		n.slowPeer = 3
-		n.cfg.Remote = func(to unkai.NodeID) Peer {
+		n.cfg.Remote = func(to kv.NodeID) Peer {
 			peer := link{c, n, c.nodes[to-1]}
 			if to == 2 {
 				return laggingPeer{peer}
@@ -66,7 +66,7 @@ func TestLaggingReplicaLimitsWaitForSlowReplica(t *testing.T) {
 			return faultyPeer{Peer: peer, delay: time.Hour}
 		}
 		start := time.Now()
-		n.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Get, Key: []byte("key")}}})
+		n.Do(&kv.Batch{Ops: []kv.Op{{Kind: kv.Get, Key: []byte("key")}}})
 		if got := time.Since(start); got != peerGrace {
 			t.Errorf("the read took %v, want %v", got, peerGrace)
 		}

@@ -3,8 +3,8 @@ package eventual
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -14,7 +14,7 @@ import (
 // the transport may drop a write's merge. Both turn to that replica if the required ones fail.
 
 // isFastPeer reports whether another node is up and not slow.
-func (c *Coordinator) isFastPeer(id unkai.NodeID) bool {
+func (c *Coordinator) isFastPeer(id kv.NodeID) bool {
 	return c.isLivePeer(id) && !c.cfg.Peers.Load().IsSlow(id)
 }
 
@@ -26,7 +26,7 @@ func (c *Coordinator) coordinates(top *topology.View, zone string, route *topolo
 
 // isOptional reports whether the operation gets a number of copies without a node, which is slow.
 // The members in failed supply no copy.
-func (o *opState) isOptional(id unkai.NodeID, copies int, failed quorum.Mask) bool {
+func (o *opState) isOptional(id kv.NodeID, copies int, failed quorum.Mask) bool {
 	view := o.batch.coord.cfg.Peers.Load()
 	if !view.IsSlow(id) || o.batch.allReplicas {
 		return false
@@ -56,7 +56,7 @@ func (o *opState) repeatDroppedMergesIfNeeded() {
 	targets := o.dropped
 	o.dropped = nil
 	for _, id := range targets {
-		o.sendMerge(id, causal.MergeWrite, unkai.Watermark{})
+		o.sendMerge(id, causal.MergeWrite, kv.Watermark{})
 	}
 }
 
@@ -65,7 +65,7 @@ func (o *opState) repeatDroppedMergesIfNeeded() {
 func (o *opState) minReadReplicas() int { return max(o.readQuorum, 2) }
 
 // shouldFetchFrom reports whether to read a replica's record before any fetch has failed.
-func (o *opState) shouldFetchFrom(id unkai.NodeID) bool {
+func (o *opState) shouldFetchFrom(id kv.NodeID) bool {
 	return o.batch.coord.isLivePeer(id) && !o.isOptional(id, o.minReadReplicas(), 0)
 }
 
@@ -81,7 +81,7 @@ func (o *opState) fetchSkippedIfNeeded() {
 			failed = failed.With(i)
 		}
 	}
-	isRequired := func(id unkai.NodeID) bool { return !o.isOptional(id, o.minReadReplicas(), failed) }
+	isRequired := func(id kv.NodeID) bool { return !o.isOptional(id, o.minReadReplicas(), failed) }
 	if slices.ContainsFunc(o.skipped, isRequired) {
 		o.fetchSkipped()
 	}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -31,18 +31,18 @@ func TestWriteUsesSlowReplicaOnlyIfAnotherFails(t *testing.T) {
 	for _, tc := range []struct{ otherFails, isStarting bool }{{false, false}, {true, false}, {true, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 3, 1, 2)
-			refuses := map[unkai.NodeID]func(*replica.Call) bool{
+			refuses := map[kv.NodeID]func(*replica.Call) bool{
 				2: func(*replica.Call) bool { return tc.otherFails },
 				3: func(call *replica.Call) bool { return call.Optional },
 			}
 			n := c.nodes[0]
 			n.slowPeer = 3
 			n.cfg.IsStarting = func() bool { return tc.isStarting }
-			n.cfg.Remote = func(to unkai.NodeID) Peer { return refusingPeer{link{c, n, c.nodes[to-1]}, refuses[to]} }
+			n.cfg.Remote = func(to kv.NodeID) Peer { return refusingPeer{link{c, n, c.nodes[to-1]}, refuses[to]} }
 
-			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key"), Value: []byte("v")}}}
+			b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte("key"), Value: []byte("v")}}}
 			n.Do(&b)
-			if res := b.Results[0]; res.Status != unkai.OK {
+			if res := b.Results[0]; res.Status != kv.OK {
 				t.Fatalf("got %v: %v", res.Status, res.Err)
 			}
 			hasCopy := slices.Contains(c.siblings(t, c.nodes[2], "key"), "v")
@@ -89,7 +89,7 @@ func (c *cluster) useFaultyPeers(slowIndex int, slowDelay time.Duration, others 
 	first = c.nodes[members[0]-1]
 	slow = c.nodes[members[slowIndex]-1]
 	first.slowPeer = slow.id
-	first.cfg.Remote = func(to unkai.NodeID) Peer {
+	first.cfg.Remote = func(to kv.NodeID) Peer {
 		p := others
 		if to == slow.id {
 			p = faultyPeer{delay: slowDelay}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -23,7 +23,7 @@ type stalledEngine struct {
 	barriers *[]*store.Write
 }
 
-func (e stalledEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e stalledEngine) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	f.Unsynced = *e.stalled
 	return f, dst, err
@@ -63,13 +63,13 @@ func (c *lateCallback) WriteDone(*store.Write) {
 }
 
 func TestBusyNodeWaitsLongerForItsStore(t *testing.T) {
-	for isBusy, want := range map[bool]unkai.Status{false: unkai.InDoubt, true: unkai.OK} {
+	for isBusy, want := range map[bool]kv.Status{false: kv.InDoubt, true: kv.OK} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 3, 1, 1)
 			n := c.coordinatorOf("key", 0)
 			n.cfg.Local = replica.New(lateEngine{n.store}, n.id, func() *topology.View { return &c.top.View })
-			n.cfg.Peers = peertest.Peers(3, func(unkai.NodeID) peers.Peer { return peers.Peer{Busy: isBusy} })
-			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key")}}}
+			n.cfg.Peers = peertest.Peers(3, func(kv.NodeID) peers.Peer { return peers.Peer{Busy: isBusy} })
+			b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte("key")}}}
 			if n.Do(&b); b.Results[0].Status != want {
 				t.Errorf("busy %t: got %+v", isBusy, b.Results[0])
 			}
@@ -85,9 +85,9 @@ func TestExpiredRequestFailsWhileDiskStalls(t *testing.T) {
 		n, stalled, barriers := c.useStalledEngine("key")
 		c.set(t, 0, "key", "value")
 		*stalled = true
-		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key"), Until: math.MinInt64}}}
+		b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte("key"), Until: math.MinInt64}}}
 		n.Do(&b)
-		if r := b.Results[0]; r.Status != unkai.Failed || !errors.Is(r.Err, coordinator.ErrRequestExpired) {
+		if r := b.Results[0]; r.Status != kv.Failed || !errors.Is(r.Err, coordinator.ErrRequestExpired) {
 			t.Errorf("%+v", r)
 		}
 		if len(*barriers) != 1 {
@@ -112,7 +112,7 @@ func (fullEngine) Write(w *store.Write) {
 // corruptEngine cannot read any record.
 type corruptEngine struct{ store.Engine }
 
-func (corruptEngine) Get(_ unkai.Bucket, _ uint64, _, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
+func (corruptEngine) Get(_ kv.Bucket, _ uint64, _, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
 	return store.ReadResult{}, dst, store.ErrCorrupt
 }
 
@@ -135,10 +135,10 @@ func TestCorruptKeyIsNotAMiss(t *testing.T) {
 				n.cfg.Local = replica.New(corruptEngine{n.store}, id, func() *topology.View { return &c.top.View })
 			}
 			for _, id := range replicas {
-				for _, kind := range []unkai.Kind{unkai.Get, unkai.Increment, unkai.Delete} {
-					b := unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("key")}}}
+				for _, kind := range []kv.Kind{kv.Get, kv.Increment, kv.Delete} {
+					b := kv.Batch{Ops: []kv.Op{{Kind: kind, Key: []byte("key")}}}
 					c.nodes[id-1].Do(&b)
-					if r := b.Results[0]; r.Status != unkai.Failed {
+					if r := b.Results[0]; r.Status != kv.Failed {
 						t.Errorf("one is behind: %v; %v at node %v returned %v, want a failure", oneIsBehind, kind, id, r.Status)
 					}
 				}

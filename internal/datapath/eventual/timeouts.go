@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -30,7 +30,7 @@ func (c *Coordinator) farthestRoundTrip() time.Duration {
 }
 
 // fetchTimeLeft returns how much longer to wait for a fetch that was sent to a node elapsed ago.
-func (c *Coordinator) fetchTimeLeft(id unkai.NodeID, elapsed time.Duration) time.Duration {
+func (c *Coordinator) fetchTimeLeft(id kv.NodeID, elapsed time.Duration) time.Duration {
 	left := c.peerTimeout() - elapsed
 	if silence, connected := c.cfg.Silence(id); connected {
 		left = min(left, c.cfg.RoundTrip(id)+silentGrace-min(silence, elapsed))
@@ -40,12 +40,12 @@ func (c *Coordinator) fetchTimeLeft(id unkai.NodeID, elapsed time.Duration) time
 
 // pendingNode counts the fetches of a batch that one node has not responded to.
 type pendingNode struct {
-	id      unkai.NodeID
+	id      kv.NodeID
 	fetches int
 }
 
 // countFetches adds delta to the pending fetches of a node.
-func (bt *batch) countFetches(id unkai.NodeID, delta int) {
+func (bt *batch) countFetches(id kv.NodeID, delta int) {
 	i := slices.IndexFunc(bt.pendingNodes, func(n pendingNode) bool { return n.id == id })
 	if i < 0 {
 		i = len(bt.pendingNodes)

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -28,27 +28,27 @@ const (
 
 // WatermarkRequest names a watermark for some buckets, each in an epoch.
 type WatermarkRequest struct {
-	Buckets []unkai.Bucket `json:"buckets"`
-	Epochs  []unkai.Epoch  `json:"epochs"`
-	Counter uint64         `json:"counter"`
-	Seat    unkai.Seat     `json:"seat"`
+	Buckets []kv.Bucket `json:"buckets"`
+	Epochs  []kv.Epoch  `json:"epochs"`
+	Counter uint64      `json:"counter"`
+	Seat    kv.Seat     `json:"seat"`
 }
 
-func (r *WatermarkRequest) addBucket(b unkai.Bucket, epoch unkai.Epoch) {
+func (r *WatermarkRequest) addBucket(b kv.Bucket, epoch kv.Epoch) {
 	r.Buckets = append(r.Buckets, b)
 	r.Epochs = append(r.Epochs, epoch)
 }
 
-func (r *WatermarkRequest) watermark() unkai.Watermark {
-	return unkai.Watermark{Counter: r.Counter, Seat: r.Seat}
+func (r *WatermarkRequest) watermark() kv.Watermark {
+	return kv.Watermark{Counter: r.Counter, Seat: r.Seat}
 }
 
 // WatermarkClient sends the watermark RPCs to other nodes.
 type WatermarkClient interface {
 	// RequestPromise asks a node to promise a watermark.
-	RequestPromise(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) (PromiseResponse, error)
+	RequestPromise(ctx context.Context, to kv.NodeID, req *WatermarkRequest) (PromiseResponse, error)
 	// SetWatermark makes a replica store a watermark.
-	SetWatermark(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) error
+	SetWatermark(ctx context.Context, to kv.NodeID, req *WatermarkRequest) error
 }
 
 // watermarkState guards a bucket's purge.Leader, and passes it only the comparisons that follow its promises.
@@ -57,16 +57,16 @@ type watermarkState struct {
 	leader purge.Leader
 	// The Coordinator.promiseSeq and the placement epoch of the current watermark round.
 	promiseSeq uint32
-	placement  unkai.Epoch
+	placement  kv.Epoch
 }
 
-func (s *watermarkState) needsPromises(placement unkai.Epoch) bool {
+func (s *watermarkState) needsPromises(placement kv.Epoch) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.leader.NeedsPromises(placement)
 }
 
-func (s *watermarkState) startRound(round purge.Round, seq uint32) (store unkai.Watermark) {
+func (s *watermarkState) startRound(round purge.Round, seq uint32) (store kv.Watermark) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.promiseSeq, s.placement = seq, round.Placement
@@ -74,7 +74,7 @@ func (s *watermarkState) startRound(round purge.Round, seq uint32) (store unkai.
 }
 
 // markCompared records that a comparison that started at seq found all replicas identical in an epoch.
-func (s *watermarkState) markCompared(epoch unkai.Epoch, seq uint32) {
+func (s *watermarkState) markCompared(epoch kv.Epoch, seq uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if epoch >= s.placement && seq >= s.promiseSeq {
@@ -118,13 +118,13 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	}
 	granted, promisers := c.collectPromises(ctx, top, req, client)
 	seq := c.promiseSeq.Add(1)
-	confirmed := map[unkai.Bucket]unkai.Watermark{}
+	confirmed := map[kv.Bucket]kv.Watermark{}
 	for i, b := range req.Buckets {
 		if !granted[i] {
 			continue
 		}
 		round := purge.Round{Placement: top.PlacementEpoch(b), Watermark: req.watermark(), Promisers: promisers}
-		if w := c.watermarks[b].startRound(round, seq); w != (unkai.Watermark{}) {
+		if w := c.watermarks[b].startRound(round, seq); w != (kv.Watermark{}) {
 			confirmed[b] = w
 		}
 	}
@@ -136,7 +136,7 @@ func (c *Coordinator) newPromiseRequest(top *topology.View) *WatermarkRequest {
 	now := register.ClockCounter(c.cfg.Now())
 	req := &WatermarkRequest{Counter: register.ClockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
 	for i := range c.buckets {
-		b := unkai.Bucket(i)
+		b := kv.Bucket(i)
 		if top.DataLoss.RecordsDeletes(b) { // After a data loss, tombstones keep a backup from restoring deleted keys
 			continue
 		}
@@ -181,11 +181,11 @@ func (c *Coordinator) collectPromises(
 
 // setWatermarks makes the replicas of each bucket store its watermark.
 func (c *Coordinator) setWatermarks(
-	ctx context.Context, top *topology.View, watermarks map[unkai.Bucket]unkai.Watermark, client WatermarkClient,
+	ctx context.Context, top *topology.View, watermarks map[kv.Bucket]kv.Watermark, client WatermarkClient,
 ) {
 	type target struct {
-		node      unkai.NodeID
-		watermark unkai.Watermark
+		node      kv.NodeID
+		watermark kv.Watermark
 	}
 	requests := map[target]*WatermarkRequest{}
 	for _, b := range slices.Sorted(maps.Keys(watermarks)) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/sweep"
@@ -22,7 +22,7 @@ type countingClient struct {
 }
 
 func (c *countingClient) RequestPromise(
-	ctx context.Context, to unkai.NodeID, req *WatermarkRequest,
+	ctx context.Context, to kv.NodeID, req *WatermarkRequest,
 ) (PromiseResponse, error) {
 	c.requests.Add(1)
 	c.counter.Store(req.Counter)
@@ -33,7 +33,7 @@ func (c *countingClient) RequestPromise(
 func (s *scenario) leaveTombstone() {
 	s.mustRun(setOp("v"))
 	time.Sleep(time.Second)
-	s.mustRun(unkai.Op{Kind: unkai.Delete})
+	s.mustRun(kv.Op{Kind: kv.Delete})
 	s.sweep(s.t)
 	for _, n := range s.nodes {
 		n.HandOffHints(s.t.Context())
@@ -117,9 +117,9 @@ func TestHandleWatermarkReturnsFailures(t *testing.T) {
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
 		s.self.disk.diskFaults = failing("SetWatermark", errInjected)
 		for want, req := range map[error]*WatermarkRequest{
-			errInvalidWatermark: {Buckets: []unkai.Bucket{s.bucket}},
+			errInvalidWatermark: {Buckets: []kv.Bucket{s.bucket}},
 			errInjected:         s.newPromiseRequest(),
-			nil:                 {Buckets: []unkai.Bucket{16}, Epochs: []unkai.Epoch{s.route().Epoch}, Counter: 9},
+			nil:                 {Buckets: []kv.Bucket{16}, Epochs: []kv.Epoch{s.route().Epoch}, Counter: 9},
 		} {
 			if err := s.self.HandleWatermark(req); !errors.Is(err, want) {
 				t.Errorf("%+v: got %v, want %v", req, err, want)

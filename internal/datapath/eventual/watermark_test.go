@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -21,14 +21,14 @@ func TestTombstonesArePurged(t *testing.T) {
 		for i := range 40 {
 			key := fmt.Sprint("key", i)
 			keys = append(keys, key)
-			op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte("value")}
+			op := kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte("value")}
 			if i%2 == 1 {
 				op.Expiry = now() + time.Minute.Milliseconds()
 			}
 			c.do(t, 0, op)
 			late[key] = c.record(t, c.coordinatorOf(key, 0), key)
 			if i%2 == 0 {
-				c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
+				c.do(t, 0, kv.Op{Kind: kv.Delete, Key: []byte(key)})
 			}
 		}
 		time.Sleep(2 * time.Minute)
@@ -75,7 +75,7 @@ func TestPurgeWaitsForUnreachableNode(t *testing.T) {
 		c := newCluster(t, 4, 1, 1)
 		c.set(t, 0, "key", "value")
 		c.partition(c.coordinatorOf("key", 0).id)
-		c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")})
+		c.do(t, 0, kv.Op{Kind: kv.Delete, Key: []byte("key")})
 		for range 5 {
 			time.Sleep(time.Minute)
 			c.sweep(t)
@@ -112,7 +112,7 @@ func TestFetchedHintRestoresNoDeletedKey(t *testing.T) {
 		c.set(t, 0, "key", "value")
 		first := c.coordinatorOf("key", 0)
 		late := c.record(t, first, "key")
-		c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")})
+		c.do(t, 0, kv.Op{Kind: kv.Delete, Key: []byte("key")})
 		for range 4 {
 			time.Sleep(time.Minute)
 			for _, n := range c.nodes {
@@ -128,7 +128,7 @@ func TestFetchedHintRestoresNoDeletedKey(t *testing.T) {
 
 		h := c.top.Space().Hash([]byte("key"))
 		b := c.top.Space().Bucket(h)
-		fallback := c.top.Fallbacks(b, 1, func(unkai.NodeID) bool { return true })[0]
+		fallback := c.top.Fallbacks(b, 1, func(kv.NodeID) bool { return true })[0]
 		call := replica.Call{
 			Epoch: c.top.Route(b).Epoch, Bucket: b, Hash: h, Key: []byte("key"),
 			Causal: &replica.CausalArgs{Record: late, Reason: causal.MergeHandoff},

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -18,7 +18,7 @@ import (
 // ticket orders the nodes that wait for a turn.
 type ticket struct {
 	clock uint64 // A Lamport clock
-	node  unkai.NodeID
+	node  kv.NodeID
 }
 
 func (a ticket) precedes(b ticket) bool {
@@ -28,7 +28,7 @@ func (a ticket) precedes(b ticket) bool {
 // bucket is this node's handover state for one bucket.
 type bucket struct {
 	table *Table
-	id    unkai.Bucket
+	id    kv.Bucket
 	// peerCounter is the highest ballot counter that another node has reported with a permit.
 	peerCounter atomic.Uint64
 
@@ -40,12 +40,12 @@ type bucket struct {
 	// route is the newest that this node has seen. It is nil only if the bucket has no claims.
 	route *topology.Route
 	// formerReplicas left the route when it last lost members. Their rounds may outlast the migration.
-	formerReplicas []unkai.NodeID
+	formerReplicas []kv.NodeID
 	// grantee received the last permit. It may be a replica in a topology that this node has not seen yet.
-	grantee unkai.NodeID
+	grantee kv.NodeID
 	// slowGrantee is a node that was already slow when it received its last permit. It still runs rounds, because
 	// it has recovered, or because some router has not learned that it is slow.
-	slowGrantee unkai.NodeID
+	slowGrantee kv.NodeID
 }
 
 // claim holds this node's rounds and permits in one scope.
@@ -60,7 +60,7 @@ type claim struct {
 
 // permit is another node's consent to this node's rounds.
 type permit struct {
-	from      unkai.NodeID
+	from      kv.NodeID
 	isHeld    bool
 	hasFailed bool             // The last request got no response
 	request   *outboundRequest // In flight, or nil
@@ -89,7 +89,7 @@ func (b *bucket) observeRoute(route *topology.Route) {
 	if old == nil {
 		return
 	}
-	var removed []unkai.NodeID
+	var removed []kv.NodeID
 	for _, id := range old.Members {
 		if id != 0 && !slices.Contains(route.Members, id) {
 			removed = append(removed, id)
@@ -212,7 +212,7 @@ func (c *claim) startTurn(turn *Turn, isContested bool) {
 func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
 	b, cfg := c.bucket, &c.bucket.table.cfg
 	isReady = true
-	collect := func(id unkai.NodeID) {
+	collect := func(id kv.NodeID) {
 		if id == 0 || id == cfg.Self {
 			return
 		}
@@ -244,7 +244,7 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 }
 
 // findPermit returns the entry for a node. When it adds one, it drops those of nodes that no longer run rounds.
-func (c *claim) findPermit(id unkai.NodeID) *permit {
+func (c *claim) findPermit(id kv.NodeID) *permit {
 	for i := range c.permits {
 		if c.permits[i].from == id {
 			return &c.permits[i]
@@ -256,6 +256,6 @@ func (c *claim) findPermit(id unkai.NodeID) *permit {
 }
 
 // needsPermit reports whether another node may run rounds in the bucket.
-func (b *bucket) needsPermit(id unkai.NodeID) bool {
+func (b *bucket) needsPermit(id kv.NodeID) bool {
 	return slices.Contains(b.route.Members, id) || slices.Contains(b.formerReplicas, id) || id == b.grantee
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -34,12 +34,12 @@ type cluster struct {
 type endpoint struct {
 	*peertest.Network
 	cluster *cluster
-	self    unkai.NodeID
+	self    kv.NodeID
 }
 
-func (e endpoint) IsAlive(id unkai.NodeID) bool { return !e.cluster.down[id] }
+func (e endpoint) IsAlive(id kv.NodeID) bool { return !e.cluster.down[id] }
 
-func (e endpoint) Call(to unkai.NodeID, call *peer.Call) {
+func (e endpoint) Call(to kv.NodeID, call *peer.Call) {
 	c := e.cluster
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,12 +76,12 @@ func newCluster(t *testing.T) *cluster { return newClusterOf(t, smallTopology())
 
 func newClusterOf(t *testing.T, top topology.Topology) *cluster {
 	c := &cluster{t: t, top: top, route: routeOf(1, 2, 3)}
-	for id := unkai.NodeID(1); id <= 3; id++ {
+	for id := kv.NodeID(1); id <= 3; id++ {
 		c.tables[id] = New(Config{
 			Self:     id,
 			Network:  endpoint{new(peertest.Network), c, id},
 			Topology: func() *topology.View { return &c.top.View },
-			Peers: peertest.Peers(3, func(other unkai.NodeID) peers.Peer {
+			Peers: peertest.Peers(3, func(other kv.NodeID) peers.Peer {
 				if c.down[other] && other != id {
 					return peers.Peer{State: peers.Down}
 				}
@@ -94,7 +94,7 @@ func newClusterOf(t *testing.T, top topology.Topology) *cluster {
 }
 
 // restart replaces a node's table with one that has no state, and runs the first pass of Run for bucket 0.
-func (c *cluster) restart(id unkai.NodeID) {
+func (c *cluster) restart(id kv.NodeID) {
 	table := New(c.tables[id].cfg)
 	c.tables[id] = table
 	table.prefetchPermits(&table.buckets[0])
@@ -125,24 +125,24 @@ func (c *cluster) deliverAll() {
 
 type round struct {
 	Turn
-	node      unkai.NodeID
+	node      kv.NodeID
 	key       string
 	isRunning bool
 }
 
 func (r *round) OnTurn() { r.isRunning = true }
 
-func routeOf(members ...unkai.NodeID) *topology.Route {
+func routeOf(members ...kv.NodeID) *topology.Route {
 	return &topology.Route{
 		Members: members,
 		Write:   quorum.Rule{Current: quorum.Group{Members: quorum.FirstN(len(members)), Required: 2}},
 	}
 }
 
-func (c *cluster) startRound(id unkai.NodeID) *round { return c.startRoundIn(id, &c.top.View, "") }
+func (c *cluster) startRound(id kv.NodeID) *round { return c.startRoundIn(id, &c.top.View, "") }
 
 // withHomes returns a topology in which the keys "0", "1" and so on have the given home zones.
-func withHomes(epoch unkai.Epoch, homes ...string) *topology.View {
+func withHomes(epoch kv.Epoch, homes ...string) *topology.View {
 	top := &topology.View{Epoch: epoch}
 	for i, home := range homes {
 		ns := topology.Namespace{Prefix: []byte(strconv.Itoa(i)),
@@ -152,7 +152,7 @@ func withHomes(epoch unkai.Epoch, homes ...string) *topology.View {
 	return top
 }
 
-func (c *cluster) startRoundIn(id unkai.NodeID, top *topology.View, key string) *round {
+func (c *cluster) startRoundIn(id kv.NodeID, top *topology.View, key string) *round {
 	r, place := &round{node: id, key: key}, topology.Place{Route: c.route}
 	for i := range top.Namespaces {
 		if string(top.Namespaces[i].Prefix) == key {

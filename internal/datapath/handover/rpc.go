@@ -4,9 +4,9 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/wire"
@@ -27,7 +27,7 @@ import (
 //
 // The flags are written as 0 and ignored.
 type message struct {
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	ticket ticket
 	scope  scope
 }
@@ -48,9 +48,9 @@ func (m message) encode() []byte {
 	return wire.AppendBytes(out, []byte(m.scope.home))
 }
 
-func decodeMessage(from unkai.NodeID, body []byte) (m message, ok bool) {
+func decodeMessage(from kv.NodeID, body []byte) (m message, ok bool) {
 	r := wire.NewReader(body)
-	m.bucket = unkai.Bucket(r.U16())
+	m.bucket = kv.Bucket(r.U16())
 	m.ticket = ticket{r.U64(), from}
 	r.U8() // Flags
 	m.scope.layout = r.U64()
@@ -64,10 +64,10 @@ func encodeGrant(counter uint64) []byte { return wire.AppendU64(nil, counter) }
 type outboundRequest struct {
 	peer.Call
 	claim *claim
-	to    unkai.NodeID
+	to    kv.NodeID
 }
 
-func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
+func (c *claim) newRequest(to kv.NodeID) *outboundRequest {
 	cfg := &c.bucket.table.cfg
 	route := c.bucket.route
 	farthest := distance.Farthest(route.Members, quorum.FirstN(len(route.Members)), cfg.Network.RoundTrip)

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -44,7 +44,7 @@ type connectingNetwork struct {
 	connectsAt time.Time
 }
 
-func (n connectingNetwork) IsAlive(unkai.NodeID) bool { return !time.Now().Before(n.connectsAt) }
+func (n connectingNetwork) IsAlive(kv.NodeID) bool { return !time.Now().Before(n.connectsAt) }
 
 // A node grants no permit before it could request that permit back, unless it is stopping or the wait times out.
 func TestGrantWaitsForConnectionToRequester(t *testing.T) {

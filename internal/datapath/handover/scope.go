@@ -4,7 +4,7 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 )
@@ -26,7 +26,7 @@ func (s scope) overlaps(o scope) bool { return s.layout != o.layout || s.home ==
 
 // homeLayout describes how a topology assigns keys to home zones.
 type homeLayout struct {
-	epoch  unkai.Epoch
+	epoch  kv.Epoch
 	digest uint64 // 0 if all keys have the same home
 	homes  []string
 }

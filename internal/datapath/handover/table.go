@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -15,7 +15,7 @@ import (
 
 // Config configures a Table.
 type Config struct {
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Network  peer.Network
 	Topology func() *topology.View
 	Peers    peers.Source
@@ -64,7 +64,7 @@ func New(cfg Config) *Table {
 	t := &Table{cfg: cfg, buckets: make([]bucket, cfg.Topology().Buckets), changed: wait.NewSignal()}
 	for i := range t.buckets {
 		t.buckets[i].table = t
-		t.buckets[i].id = unkai.Bucket(i)
+		t.buckets[i].id = kv.Bucket(i)
 	}
 	return t
 }
@@ -102,7 +102,7 @@ func (turn *Turn) IsHeld() bool { return turn.claim != nil }
 func (turn *Turn) IsContested() bool { return turn.isContested }
 
 // RecordBallot records a ballot that replicas may promise to the round.
-func (turn *Turn) RecordBallot(b unkai.Ballot) { turn.counter = max(turn.counter, b.Counter()) }
+func (turn *Turn) RecordBallot(b kv.Ballot) { turn.counter = max(turn.counter, b.Counter()) }
 
 // Release ends the turn, if it is held.
 func (turn *Turn) Release() {
@@ -124,7 +124,7 @@ func (turn *Turn) Release() {
 
 // PeerCounter returns the highest ballot counter that earlier coordinators of a bucket have reported.
 // This node's rounds prepare with higher ballots, because replicas may have promised that counter for any key.
-func (t *Table) PeerCounter(b unkai.Bucket) uint64 { return t.buckets[b].peerCounter.Load() }
+func (t *Table) PeerCounter(b kv.Bucket) uint64 { return t.buckets[b].peerCounter.Load() }
 
 // NotifyChange signals that the topology or a connection has changed, or that a busy node has become slow.
 // It does not block.

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/testenv"
@@ -26,7 +26,7 @@ func TestRoundsOfTwoNodesNeverOverlap(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](120, 2000) {
 		c, tops := newCluster(t), [][]*topology.View{layouts[:1], layouts[1:2], layouts}[seed%3]
 		c.runRandomRounds(seed, func(rng *rand.Rand, _ []*round) *round {
-			node, top := unkai.NodeID(1+rng.IntN(3)), tops[rng.IntN(len(tops))]
+			node, top := kv.NodeID(1+rng.IntN(3)), tops[rng.IntN(len(tops))]
 			return c.startRoundIn(node, top, strconv.Itoa(rng.IntN(2)))
 		})
 	}
@@ -41,11 +41,11 @@ func TestRoundsNeverOverlapWithFormerReplica(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](120, 2000) {
 		c := newClusterOf(t, before)
 		c.route = before.Route(0)
-		for id := range unkai.NodeID(3) {
+		for id := range kv.NodeID(3) {
 			c.restart(id + 1)
 		}
 		c.runRandomRounds(seed, func(rng *rand.Rand, rounds []*round) *round {
-			pickReplica := func() unkai.NodeID { return c.route.Members[rng.IntN(len(c.route.Members))] }
+			pickReplica := func() kv.NodeID { return c.route.Members[rng.IntN(len(c.route.Members))] }
 			node := pickReplica()
 			hasRound := slices.ContainsFunc(rounds, func(r *round) bool { return r.node == node })
 			isIdle := !hasRound && c.countMessages() == 0 && len(c.tables[node].buckets[0].deferred) == 0
@@ -93,7 +93,7 @@ func (c *cluster) runRandomRounds(seed uint64, startRound func(*rand.Rand, []*ro
 
 // Rounds start in the order in which the nodes have learned of them. A later round does not move a waiting one back.
 func TestEarliestTicketGoesFirst(t *testing.T) {
-	for _, order := range [][]unkai.NodeID{{1, 2, 3, 1}, {1, 3, 2, 1}, {3, 2, 1, 3}, {2, 3, 1, 2}} {
+	for _, order := range [][]kv.NodeID{{1, 2, 3, 1}, {1, 3, 2, 1}, {3, 2, 1, 3}, {2, 3, 1, 2}} {
 		c := newCluster(t)
 		var rounds []*round
 		for i, id := range order {
@@ -118,7 +118,7 @@ func TestBusyCoordinatorHandsOverWithItsBallots(t *testing.T) {
 	if !first.isRunning || c.calls != 2 {
 		t.Fatalf("two rounds have sent %d requests, want 2", c.calls)
 	}
-	first.RecordBallot(unkai.MakeBallot(77, 1))
+	first.RecordBallot(kv.MakeBallot(77, 1))
 	other := c.expectRunning(c.startRound(2), false)
 	later := c.expectRunning(c.startRound(1), false)
 	first.Release()
@@ -208,7 +208,7 @@ func TestHomeZonesHaveSeparateTurnsUntilTheyChange(t *testing.T) {
 
 // A node that was slow only for some time counts as any other slow node.
 func TestRoundWaitsOnlyForLastSlowGrantee(t *testing.T) {
-	for recipient, isAwaited := range map[unkai.NodeID]bool{1: false, 3: true} {
+	for recipient, isAwaited := range map[kv.NodeID]bool{1: false, 3: true} {
 		c := newCluster(t)
 		c.slow[2][1] = true
 		c.expectRunning(c.startRound(1), true).Release()
@@ -256,14 +256,14 @@ func TestRoundWaitsForFormerReplica(t *testing.T) {
 // A round needs the permits of the newest route that its node has seen, whatever route the round has. A later route
 // with the same members, as after a flush, does not release it from the former replicas.
 func TestTurnFollowsNewestRoute(t *testing.T) {
-	routeAt := func(epoch unkai.Epoch, members ...unkai.NodeID) *topology.Route {
+	routeAt := func(epoch kv.Epoch, members ...kv.NodeID) *topology.Route {
 		route := routeOf(members...)
 		route.Epoch = epoch
 		return route
 	}
 	oldest, before, after, flushed := routeAt(1, 1), routeAt(2, 1, 3), routeAt(3, 1, 2), routeAt(4, 1, 2)
 	for _, routes := range [][]*topology.Route{{before, after, flushed}, {before, after, oldest}} {
-		for _, rival := range []unkai.NodeID{2, 3} {
+		for _, rival := range []kv.NodeID{2, 3} {
 			c := newCluster(t)
 			c.route = routeOf(2, 3) // Node 1 grants no permit
 			running := c.expectRunning(c.startRound(rival), true)
@@ -279,7 +279,7 @@ func TestTurnFollowsNewestRoute(t *testing.T) {
 
 // Close waits for running and waiting rounds, unless its context ends.
 func TestCloseWaitsForRounds(t *testing.T) {
-	for _, closed := range []unkai.NodeID{1, 2} {
+	for _, closed := range []kv.NodeID{1, 2} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			running := c.expectRunning(c.startRound(1), true)
@@ -314,7 +314,7 @@ func threeNodes(t *testing.T, buckets int) topology.Topology {
 }
 
 // withoutNode returns the topology after a job that has removed a node from all buckets.
-func withoutNode(t *testing.T, top topology.Topology, id unkai.NodeID) topology.Topology {
+func withoutNode(t *testing.T, top topology.Topology, id kv.NodeID) topology.Topology {
 	t.Helper()
 	return *topologytest.FinishMigrations(topologytest.Seal(top.Detach(id)))
 }
@@ -325,7 +325,7 @@ func TestRunPrefetchesPermits(t *testing.T) {
 		c := newClusterOf(t, threeNodes(t, 16))
 		c.top.Namespaces = withHomes(0, "home", "home").Namespaces
 		want := 2 * c.top.Buckets
-		for b := range unkai.Bucket(c.top.Buckets) {
+		for b := range kv.Bucket(c.top.Buckets) {
 			if c.top.Route(b).Members[0] == 3 {
 				want += 2
 			}
@@ -377,7 +377,7 @@ type concurrentEndpoint struct {
 	messages *sync.WaitGroup
 }
 
-func (e concurrentEndpoint) Call(to unkai.NodeID, call *peer.Call) {
+func (e concurrentEndpoint) Call(to kv.NodeID, call *peer.Call) {
 	respond := responderFunc(func(reply []byte, _ bool) {
 		e.messages.Go(func() {
 			call.Reply = reply

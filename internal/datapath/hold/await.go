@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -43,7 +43,7 @@ func (c *Client) await(top *topology.View, m message, keys []Key) []int {
 // awaitOnce also returns a node that has reported the wait as outdated, or 0.
 func (c *Client) awaitOnce(
 	top *topology.View, m message, keys []Key, timeout time.Duration,
-) (failed []int, newer unkai.NodeID) {
+) (failed []int, newer kv.NodeID) {
 	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
 	m.epoch = top.Epoch
@@ -65,7 +65,7 @@ func (c *Client) awaitOnce(
 }
 
 // awaitTopology returns a topology after the given epoch, which the node from has. It returns nil after the timeout.
-func (c *Client) awaitTopology(epoch unkai.Epoch, from unkai.NodeID, timeout time.Duration) *topology.View {
+func (c *Client) awaitTopology(epoch kv.Epoch, from kv.NodeID, timeout time.Duration) *topology.View {
 	for start := time.Now(); time.Since(start) < timeout; time.Sleep(retryInterval) {
 		if top := c.cfg.Topology(); top.Epoch > epoch {
 			return top
@@ -79,7 +79,7 @@ func (c *Client) awaitTopology(epoch unkai.Epoch, from unkai.NodeID, timeout tim
 
 // AwaitPage waits for the current holds on the keys that a page of a listing could have returned. The page's own keys
 // would not suffice, because an absent key can reveal a write too. It returns ErrHeld if the wait fails.
-func (c *Client) AwaitPage(q *unkai.List, page *unkai.Page) error {
+func (c *Client) AwaitPage(q *kv.List, page *kv.Page) error {
 	if c == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (c *Client) AwaitPage(q *unkai.List, page *unkai.Page) error {
 }
 
 // coveredBuckets returns the buckets that a page has listed, also in part.
-func coveredBuckets(top *topology.View, q *unkai.List, page *unkai.Page) (buckets []unkai.Bucket) {
+func coveredBuckets(top *topology.View, q *kv.List, page *kv.Page) (buckets []kv.Bucket) {
 	end := cmp.Or(q.Last, math.MaxUint64)
 	if !page.Done {
 		end = max(page.Next, 1) - 1
@@ -118,7 +118,7 @@ func coveredBuckets(top *topology.View, q *unkai.List, page *unkai.Page) (bucket
 	for _, r := range ranges {
 		first, last := max(r[0], q.First), min(r[1], end)
 		for b := int(space.Bucket(first)); first <= last && b <= int(space.Bucket(last)); b++ {
-			buckets = appendOnce(buckets, unkai.Bucket(b))
+			buckets = appendOnce(buckets, kv.Bucket(b))
 		}
 	}
 	return buckets

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -23,7 +23,7 @@ var (
 
 // Config configures a Client.
 type Config struct {
-	Self unkai.NodeID
+	Self kv.NodeID
 	// Table is nil in a gateway.
 	Table *Table
 	// Network must not sample its calls for package health, because a wait is slow by design.
@@ -31,7 +31,7 @@ type Config struct {
 	Topology func() *topology.View
 	Peers    peers.Source
 	// OnNewerTopology, if not nil, is called with a node that has a newer topology. It must not block.
-	OnNewerTopology func(unkai.NodeID)
+	OnNewerTopology func(kv.NodeID)
 	// Timeout is the request timeout.
 	Timeout time.Duration
 }
@@ -65,7 +65,7 @@ type Key struct {
 }
 
 // Locate returns the Key of a record. For cache, see topology.View.LocateKey.
-func Locate(top *topology.View, name []byte, cache *unkai.Placement) Key {
+func Locate(top *topology.View, name []byte, cache *kv.Placement) Key {
 	place := top.LocateKey(name, cache)
 	if top.IsGroupName(name) {
 		name, _ = hashtag.CutScope(name) // The name of a group always has one

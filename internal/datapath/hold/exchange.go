@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -28,12 +28,12 @@ type exchange struct {
 
 	requests  []request
 	responses chan response // Nil if all requests have completed at once; never full
-	newer     unkai.NodeID  // A node that has reported a wait as outdated, or 0
+	newer     kv.NodeID     // A node that has reported a wait as outdated, or 0
 }
 
 // request is the part of an exchange for one node.
 type request struct {
-	to     unkai.NodeID
+	to     kv.NodeID
 	hashes []uint64
 	names  []byte // Only for msgPlace; see message.prefixes
 	status status
@@ -68,7 +68,7 @@ func (x *exchange) addKeys(keys []Key, withNames bool) {
 	}
 }
 
-func (x *exchange) find(id unkai.NodeID) *request {
+func (x *exchange) find(id kv.NodeID) *request {
 	for i := range x.requests {
 		if x.requests[i].to == id && id != 0 {
 			return &x.requests[i]
@@ -136,7 +136,7 @@ type call struct {
 	responses chan<- response
 }
 
-func (c *Client) send(to unkai.NodeID, body []byte, timeout time.Duration, out *call) {
+func (c *Client) send(to kv.NodeID, body []byte, timeout time.Duration, out *call) {
 	out.Kind = peer.MsgHold
 	out.Body = body
 	out.Timeout = timeout + extraRoundTrips*c.cfg.Network.RoundTrip(to)
@@ -230,7 +230,7 @@ func (x *exchange) awaitOthers(roundTrip time.Duration) {
 // node fails, the next one takes its place, as it does for the operations.
 func (x *exchange) awaitCoordinator(top *topology.View, place topology.Place, deadline <-chan time.Time) {
 	view, home := x.client.cfg.Peers.Load(), top.HomeOf(place)
-	var failed []unkai.NodeID
+	var failed []kv.NodeID
 	for {
 		switch r := x.find(view.Coordinator(top, home, place.Route, failed)); {
 		case r == nil:

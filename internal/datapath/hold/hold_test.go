@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -22,7 +22,7 @@ import (
 type cluster struct {
 	whole         *topology.Topology
 	top           *topology.View
-	tables        map[unkai.NodeID]*Table
+	tables        map[kv.NodeID]*Table
 	owner, reader *Client
 	ownerLinks    *peertest.Network
 	readerLinks   *peertest.Network
@@ -32,26 +32,26 @@ func newCluster(t *testing.T) *cluster {
 	const buckets = 16
 	top := topology.New(42, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	var err error
-	for id := unkai.NodeID(2); id <= 3 && err == nil; id++ {
+	for id := kv.NodeID(2); id <= 3 && err == nil; id++ {
 		top, err = top.Join(topology.Node{ID: id, Weight: 1})
 	}
 	if err == nil {
 		top, err = top.Attach(2, 3)
 	}
-	var all []unkai.Bucket
-	for b := range unkai.Bucket(buckets) {
+	var all []kv.Bucket
+	for b := range kv.Bucket(buckets) {
 		all = append(all, b)
 	}
 	for range buckets {
-		top = top.AdvanceMigrations(all, nil, buckets, func(unkai.Bucket) int64 { return 0 })
+		top = top.AdvanceMigrations(all, nil, buckets, func(kv.Bucket) int64 { return 0 })
 		top = top.AdvanceMigrations(nil, all, buckets, nil)
 	}
 	if err = errors.Join(err, top.Seal()); err != nil {
 		t.Fatal(err)
 	}
-	c := &cluster{whole: &top, top: &top.View, tables: map[unkai.NodeID]*Table{}}
+	c := &cluster{whole: &top, top: &top.View, tables: map[kv.NodeID]*Table{}}
 	view := func() *topology.View { return c.top }
-	newClient := func(self unkai.NodeID) (*Client, *peertest.Network) {
+	newClient := func(self kv.NodeID) (*Client, *peertest.Network) {
 		network := peertest.New(peertest.Node{}, 1, 2, 3)
 		for id, node := range network.Nodes {
 			node.Serve = func(req *peer.Request) { c.tables[id].Serve(req) }
@@ -66,7 +66,7 @@ func newCluster(t *testing.T) *cluster {
 
 func (c *cluster) locate(names ...string) (keys []Key) {
 	for _, name := range names {
-		keys = append(keys, Locate(c.top, []byte(name), new(unkai.Placement)))
+		keys = append(keys, Locate(c.top, []byte(name), new(kv.Placement)))
 	}
 	return keys
 }
@@ -90,7 +90,7 @@ func (c *cluster) expectWait(t *testing.T, name string, want time.Duration) {
 }
 
 // cutOff makes all further calls on a network fail, as if its process were dead.
-func cutOff(network *peertest.Network, ids ...unkai.NodeID) {
+func cutOff(network *peertest.Network, ids ...kv.NodeID) {
 	for _, id := range ids {
 		network.Nodes[id].Err = peer.ErrUnreachable
 	}
@@ -201,7 +201,7 @@ func TestPlaceWaitsBrieflyForNearReplicas(t *testing.T) {
 }
 
 func TestHoldOutlivesAnyReplica(t *testing.T) {
-	for id := range unkai.NodeID(3) {
+	for id := range kv.NodeID(3) {
 		run(t, func(t *testing.T, c *cluster) {
 			c.ownerLinks.Nodes[3].Delay = time.Millisecond
 			h := c.place(t, "a")
@@ -237,7 +237,7 @@ func TestShortOutageFailsNoRequest(t *testing.T) {
 		const outage = 600 * time.Millisecond
 		h, start := c.place(t, "a"), time.Now()
 		for _, network := range []*peertest.Network{c.ownerLinks, c.readerLinks} {
-			for _, id := range []unkai.NodeID{2, 3} {
+			for _, id := range []kv.NodeID{2, 3} {
 				network.Nodes[id].Serve = func(req *peer.Request) {
 					if time.Since(start) < outage {
 						req.RejectError(peer.ErrUnreachable)
@@ -307,16 +307,16 @@ func TestPageWaitsForHoldsInItsBuckets(t *testing.T) {
 		space, key := c.top.Space(), c.locate("a")[0]
 		first, last := space.FirstHash(key.place.Bucket), space.LastHash(key.place.Bucket)
 		for name, test := range map[string]struct {
-			query unkai.List
-			page  unkai.Page
+			query kv.List
+			page  kv.Page
 			want  time.Duration
 		}{
-			"all keys":     {unkai.List{}, unkai.Page{Done: true}, time.Millisecond},
-			"its hash":     {unkai.List{First: key.hash}, unkai.Page{Next: key.hash + 1}, time.Millisecond},
-			"its range":    {unkai.List{Only: [][2]uint64{{first, last}}}, unkai.Page{Done: true}, time.Millisecond},
-			"earlier page": {unkai.List{}, unkai.Page{Next: first}, 0},
-			"later page":   {unkai.List{First: last + 1}, unkai.Page{Done: true}, 0},
-			"other range":  {unkai.List{Only: [][2]uint64{{0, first - 1}}}, unkai.Page{Done: true}, 0},
+			"all keys":     {kv.List{}, kv.Page{Done: true}, time.Millisecond},
+			"its hash":     {kv.List{First: key.hash}, kv.Page{Next: key.hash + 1}, time.Millisecond},
+			"its range":    {kv.List{Only: [][2]uint64{{first, last}}}, kv.Page{Done: true}, time.Millisecond},
+			"earlier page": {kv.List{}, kv.Page{Next: first}, 0},
+			"later page":   {kv.List{First: last + 1}, kv.Page{Done: true}, 0},
+			"other range":  {kv.List{Only: [][2]uint64{{0, first - 1}}}, kv.Page{Done: true}, 0},
 		} {
 			h, start := c.place(t, "a"), time.Now()
 			time.AfterFunc(time.Millisecond, func() { h.Release() })
@@ -326,7 +326,7 @@ func TestPageWaitsForHoldsInItsBuckets(t *testing.T) {
 			time.Sleep(2 * time.Millisecond)
 		}
 		cutOff(c.readerLinks, 1, 2)
-		if err := c.reader.AwaitPage(&unkai.List{}, &unkai.Page{Done: true}); !errors.Is(err, ErrHeld) {
+		if err := c.reader.AwaitPage(&kv.List{}, &kv.Page{Done: true}); !errors.Is(err, ErrHeld) {
 			t.Errorf("without a quorum: %v", err)
 		}
 	})
@@ -351,8 +351,8 @@ func TestPageWaitsOnlyForItsPrefixes(t *testing.T) {
 			c.top.RaisedLevel = cmp.Or(tc.level, topology.HeldNamesLevel)
 			h, start := c.place(t, "a:1", "c:1", string(c.top.GroupOf([]byte("g:{1}")))), time.Now()
 			time.AfterFunc(time.Millisecond, func() { h.Release() })
-			q := &unkai.List{Prefixes: bytes.Fields([]byte(tc.prefixes))}
-			if err := c.reader.AwaitPage(q, &unkai.Page{Done: true}); err != nil || time.Since(start) != tc.want {
+			q := &kv.List{Prefixes: bytes.Fields([]byte(tc.prefixes))}
+			if err := c.reader.AwaitPage(q, &kv.Page{Done: true}); err != nil || time.Since(start) != tc.want {
 				t.Errorf("%s: waited for %v, want %v: %v", name, time.Since(start), tc.want, err)
 			}
 		})
@@ -362,7 +362,7 @@ func TestPageWaitsOnlyForItsPrefixes(t *testing.T) {
 func TestPageOfAlwaysWritableKeysNeedsNoQuorum(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.top = &topologytest.AddNamespace(c.whole, "cart:", 1, 1, 0).View
-		q, page := &unkai.List{Prefixes: [][]byte{[]byte("cart:1")}}, &unkai.Page{Done: true}
+		q, page := &kv.List{Prefixes: [][]byte{[]byte("cart:1")}}, &kv.Page{Done: true}
 		h, start := c.place(t, "cart:1"), time.Now()
 		time.AfterFunc(time.Millisecond, func() { h.Release() })
 		if err := c.reader.AwaitPage(q, page); err != nil || time.Since(start) != time.Millisecond {
@@ -381,14 +381,14 @@ func TestOutdatedWaitRepeatsAtNewReplicas(t *testing.T) {
 		old := topologytest.Seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
 		known := &old.View
 		c.reader.cfg.Topology = func() *topology.View { return known }
-		keys := []Key{Locate(known, []byte("a"), new(unkai.Placement))}
+		keys := []Key{Locate(known, []byte("a"), new(kv.Placement))}
 		failures := 0
 		c.reader.Await(known, keys, func(int) { failures++ })
 		if failures != 1 {
 			t.Error("the wait has succeeded without the newer topology")
 		}
 
-		c.reader.cfg.OnNewerTopology = func(unkai.NodeID) { known = c.top }
+		c.reader.cfg.OnNewerTopology = func(kv.NodeID) { known = c.top }
 		cutOff(c.ownerLinks, 1)
 		h, start := c.place(t, "a"), time.Now()
 		time.AfterFunc(lease/2, func() { h.Release() })

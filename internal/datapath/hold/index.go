@@ -8,7 +8,7 @@ import (
 // id identifies a hold in the cluster.
 type id uint64
 
-// Tag is the type of unkai.Result.Hold. It is 0 for no hold, and otherwise identifies one hold or stands for several.
+// Tag is the type of kv.Result.Hold. It is 0 for no hold, and otherwise identifies one hold or stands for several.
 // It lets an owner skip the wait for its own hold.
 type Tag = uint32
 

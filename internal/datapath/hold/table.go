@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -63,7 +63,7 @@ type entry struct {
 	id      id
 	hashes  []uint64
 	names   []byte        // See message.prefixes
-	epoch   unkai.Epoch   // Of the topology in which the owner has chosen the replicas
+	epoch   kv.Epoch      // Of the topology in which the owner has chosen the replicas
 	expires time.Duration // The end of the lease, on Table.clock
 	waits   []*wait
 }
@@ -135,7 +135,7 @@ func (t *Table) HasOlderHolds(top *topology.View) bool {
 }
 
 // isOutdated reports whether the replicas of a key have changed since an epoch.
-func isOutdated(top *topology.View, epoch unkai.Epoch, hashes []uint64) bool {
+func isOutdated(top *topology.View, epoch kv.Epoch, hashes []uint64) bool {
 	if top.Epoch <= epoch {
 		return false
 	}

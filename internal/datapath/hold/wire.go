@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -12,9 +12,9 @@ import (
 // prefixes if the kind has the bit hasPrefixes, and 8 bytes for each hash. The response is a status of 1 byte.
 type message struct {
 	kind   kind
-	id     id          // Except for a wait
-	epoch  unkai.Epoch // Of the topology in which the sender has chosen the replicas; for msgPlace and waits
-	hashes []uint64    // For msgPlace and waits
+	id     id       // Except for a wait
+	epoch  kv.Epoch // Of the topology in which the sender has chosen the replicas; for msgPlace and waits
+	hashes []uint64 // For msgPlace and waits
 	// prefixes is a list in the encoding of wire.AppendBytes. For msgPlace it has the Key.name of each hash, and for
 	// msgAwaitBuckets the prefixes of the listing. If it is empty, as always below topology.HeldNamesLevel, the
 	// keys can have any prefix.
@@ -73,7 +73,7 @@ func readMessage(b []byte) (m message, err error) {
 	r := wire.NewReader(b)
 	m.kind = kind(r.U8())
 	m.id = id(r.U64())
-	m.epoch = unkai.Epoch(r.U32())
+	m.epoch = kv.Epoch(r.U32())
 	if m.kind&hasPrefixes != 0 {
 		m.kind &^= hasPrefixes
 		m.prefixes = bytes.Clone(r.Bytes())

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store"
 )
@@ -32,7 +32,7 @@ func (l *Limiter) OnRead(hash uint64, key []byte) {
 }
 
 // OnWrite implements replica.Observer.
-func (l *Limiter) OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Record) {
+func (l *Limiter) OnWrite(b kv.Bucket, hash uint64, key []byte, rec store.Record) {
 	ns := l.cfg.Topology().Namespace(key)
 	if ns == nil || !ns.Evict {
 		return
@@ -69,7 +69,7 @@ func (l *Limiter) ReportAccesses(tags []byte) []byte {
 // is normally recorded by only one of them. It leaves out the replicas that do not respond.
 func (l *Limiter) fetchAccesses(sample []candidate) {
 	top, now := l.cfg.Topology(), l.accesses.now()
-	byNode := map[unkai.NodeID][]*candidate{}
+	byNode := map[kv.NodeID][]*candidate{}
 	for i := range sample {
 		c := &sample[i]
 		c.access = l.accesses.lookUp(tagOf(c.hash), now)

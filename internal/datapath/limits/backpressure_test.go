@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -19,8 +19,8 @@ func (s fixedStatsStore) Stats() store.Stats { return s.stats }
 
 type acceptingCoordinator struct{}
 
-func (acceptingCoordinator) Do(b *unkai.Batch) {
-	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+func (acceptingCoordinator) Do(b *kv.Batch) {
+	b.Results = append(b.Results, kv.Result{Status: kv.OK})
 }
 
 // newCacheLimiter returns a limiter with the cache namespace "cache:" that has sampled its store once.
@@ -51,7 +51,7 @@ func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
 			l := newCacheLimiter(t, c.stats)
 			start := time.Now()
 			for range 10 {
-				l.Wrap(acceptingCoordinator{}).Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(c.key), Value: make([]byte, 1e5-len(c.key))}}})
+				l.Wrap(acceptingCoordinator{}).Do(&kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte(c.key), Value: make([]byte, 1e5-len(c.key))}}})
 			}
 			if got := time.Since(start).Round(time.Millisecond); got != c.want {
 				t.Errorf("%s: ten writes took %v, want %v", name, got, c.want)
@@ -63,8 +63,8 @@ func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
 // growingCoordinator runs programs that each add 100 kB.
 type growingCoordinator struct{}
 
-func (growingCoordinator) Do(b *unkai.Batch) {
-	b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Size: 1e5})
+func (growingCoordinator) Do(b *kv.Batch) {
+	b.Results = append(b.Results, kv.Result{Status: kv.OK, Size: 1e5})
 }
 
 func TestShortProgramIsChargedForItsGrowth(t *testing.T) {
@@ -72,7 +72,7 @@ func TestShortProgramIsChargedForItsGrowth(t *testing.T) {
 		l := newCacheLimiter(t, store.Stats{UsedBytes: 92e6, LimitBytes: 100e6}) // Allows 1 MB per second
 		start := time.Now()
 		for range 10 {
-			l.Wrap(growingCoordinator{}).Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Program, Key: []byte("cache:")}}})
+			l.Wrap(growingCoordinator{}).Do(&kv.Batch{Ops: []kv.Op{{Kind: kv.Program, Key: []byte("cache:")}}})
 		}
 		if got, want := time.Since(start).Round(time.Millisecond), 900*time.Millisecond; got != want {
 			t.Errorf("ten programs took %v, want %v", got, want)
@@ -85,9 +85,9 @@ func TestPipelineIsChargedOnceForEachWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newCacheLimiter(t, store.Stats{UsedBytes: 97e6, LimitBytes: 100e6}) // Allows 375 kB per second
 		const key, size = "cache:", 3750
-		var b unkai.Batch
+		var b kv.Batch
 		for range 11 {
-			*b.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: make([]byte, size-len(key))}
+			*b.Add() = kv.Op{Kind: kv.Set, Key: []byte(key), Value: make([]byte, size-len(key))}
 		}
 		start := time.Now()
 		l.Wrap(acceptingCoordinator{}).Do(&b)

@@ -20,7 +20,7 @@
 //
 // # Invariants
 //
-//   - Only an operation with unkai.Op.Evict deletes a live key. Its coordinator applies it only if
+//   - Only an operation with kv.Op.Evict deletes a live key. Its coordinator applies it only if
 //     the key belongs to a cache namespace at that moment. A bug in the choice of keys therefore
 //     cannot delete any other key.
 //   - An eviction names the CAS unique and the expiration time of the chosen version, so it spares

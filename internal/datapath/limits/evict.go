@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 )
@@ -265,15 +265,15 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 	case len(victims) == 0:
 		return 0
 	}
-	var b unkai.Batch
+	var b kv.Batch
 	for _, v := range victims {
 		if s.hasExpired(v.expiry) { // A read makes the coordinator write the tombstone.
-			*b.Add() = unkai.Op{
-				Kind: unkai.Get, Key: v.key, NoValue: true, NoSize: true, NoBump: true, Background: true,
+			*b.Add() = kv.Op{
+				Kind: kv.Get, Key: v.key, NoValue: true, NoSize: true, NoBump: true, Background: true,
 			}
 		} else {
-			*b.Add() = unkai.Op{
-				Kind:       unkai.Delete,
+			*b.Add() = kv.Op{
+				Kind:       kv.Delete,
 				Key:        v.key,
 				Evict:      true,
 				Compare:    true,
@@ -289,11 +289,11 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 	}
 	for i, v := range victims {
 		switch status := b.Results[i].Status; {
-		case b.Ops[i].Evict && status == unkai.OK:
+		case b.Ops[i].Evict && status == kv.OK:
 			l.evictions.Add(1)
 			l.cfg.OnEvict(v.key)
 			freed += v.size
-		case status == unkai.Miss && !s.isStored(v): // Expired, or evicted by another replica
+		case status == kv.Miss && !s.isStored(v): // Expired, or evicted by another replica
 			freed += v.size
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -44,7 +44,7 @@ func TestLimiterGoesIdle(t *testing.T) {
 			NamespaceBytes: func([]byte) replica.LocalBytes {
 				return replica.LocalBytes{Bytes: size.Load(), Buckets: testBuckets}
 			},
-			Route: func(b *unkai.Batch) { panic("deleting " + string(b.Ops[0].Key)) },
+			Route: func(b *kv.Batch) { panic("deleting " + string(b.Ops[0].Key)) },
 		})
 		readsDuring := func(d time.Duration) int {
 			ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -91,10 +91,10 @@ func TestExpiredKeysAreRemovedBeforeEviction(t *testing.T) {
 				NamespaceBytes: func([]byte) replica.LocalBytes {
 					return replica.LocalBytes{Bytes: cacheBytes, Buckets: testBuckets}
 				},
-				Route: func(b *unkai.Batch) {
-					op, res := &b.Ops[len(b.Results)], unkai.Result{Status: unkai.Miss}
+				Route: func(b *kv.Batch) {
+					op, res := &b.Ops[len(b.Results)], kv.Result{Status: kv.Miss}
 					if s.remove(op.Key); op.Evict {
-						res.Status, cacheBytes = unkai.OK, cacheBytes-int64(len(op.Key))
+						res.Status, cacheBytes = kv.OK, cacheBytes-int64(len(op.Key))
 					} else {
 						expired--
 					}
@@ -117,9 +117,9 @@ func TestPassWaitsForLateTombstones(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newCountingStore(t)
 		s.add("cache:", 1, func(int) int64 { return 1000 })
-		l := New(Config{Self: 1, Topology: newCacheTopology(t, nil), Engine: s, Route: func(b *unkai.Batch) {
+		l := New(Config{Self: 1, Topology: newCacheTopology(t, nil), Engine: s, Route: func(b *kv.Batch) {
 			time.AfterFunc(time.Millisecond, func() { s.remove(b.Ops[0].Key) })
-			b.Results = append(b.Results, unkai.Result{Status: unkai.Miss})
+			b.Results = append(b.Results, kv.Result{Status: kv.Miss})
 		}})
 		freed := l.freeSpace(l.currentPlan(), &l.expired, 1, search{expiredOnly: true, now: 1e5, matches: func([]byte) bool { return true }})
 		if freed == 0 || l.expired.isBackingOff() {
@@ -137,7 +137,7 @@ func (s *countingStore) remove(key []byte) {
 	}
 	hash := n * 0x9e3779b97f4a7c15
 	s.Write(&store.Write{
-		Bucket: unkai.Bucket(hash >> 60), Hash: hash, Key: key, ExpectedBallot: 1, ExpectedPromise: 1, Callback: s,
+		Bucket: kv.Bucket(hash >> 60), Hash: hash, Key: key, ExpectedBallot: 1, ExpectedPromise: 1, Callback: s,
 		Record: store.Record{Ballot: 2, Promise: 2, Epoch: 1, Tombstone: true},
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -69,7 +69,7 @@ func (k *keySet) putKey(hash uint64, v keyVersion) {
 }
 
 // removeKey removes a key, unless it has been written at a later ballot.
-func (k *keySet) removeKey(hash uint64, ballot unkai.Ballot) {
+func (k *keySet) removeKey(hash uint64, ballot kv.Ballot) {
 	if !k.isActive.Load() {
 		return
 	}

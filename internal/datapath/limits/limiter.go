@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -19,21 +19,21 @@ import (
 
 // Config configures a Limiter.
 type Config struct {
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Topology func() *topology.View
 	// Engine is the local store. The limiter only reads it.
 	Engine store.Engine
 	// NamespaceBytes returns the local size of a key's namespace.
 	NamespaceBytes func(key []byte) replica.LocalBytes
 	// MayHaveExpired returns false if a bucket has no item that has expired by now. Nil means true.
-	MayHaveExpired func(b unkai.Bucket, now int64) bool
+	MayHaveExpired func(b kv.Bucket, now int64) bool
 	Peers          peers.Source
 	// Route runs at least one operation of a batch on its coordinator.
-	Route func(*unkai.Batch)
+	Route func(*kv.Batch)
 	// Now and Earliest are the upper and the lower bound of the time, in Unix milliseconds.
 	Now, Earliest func() int64
 	// FetchAccesses calls AccessMethod on another node, with a short timeout.
-	FetchAccesses func(id unkai.NodeID, request []byte) ([]byte, error)
+	FetchAccesses func(id kv.NodeID, request []byte) ([]byte, error)
 	// OnEvict is called for each key that this node has evicted.
 	OnEvict func(key []byte)
 	Log     *slog.Logger
@@ -83,7 +83,7 @@ type plan struct {
 	caches    []*topology.Namespace // Namespaces with Evict
 	sized     []*topology.Namespace // Namespaces with MaxBytes
 	targets   map[string]*target    // One for each of sized, by prefix
-	buckets   []unkai.Bucket        // Buckets of which this node is a current replica
+	buckets   []kv.Bucket           // Buckets of which this node is a current replica
 }
 
 // New returns a Limiter. Nothing is evicted until Run is called.
@@ -101,7 +101,7 @@ const unlimited = math.MaxInt64 / 2
 // Evictions returns the number of keys that this node has evicted.
 func (l *Limiter) Evictions() int64 { return l.evictions.Load() }
 
-// namespaceLimits implements unkai.Limits for the keys of one namespace.
+// namespaceLimits implements kv.Limits for the keys of one namespace.
 type namespaceLimits struct {
 	*Limiter
 	top *topology.View
@@ -116,7 +116,7 @@ func (l *namespaceLimits) currentNamespace(key []byte) *topology.Namespace {
 	return l.ns
 }
 
-// MaxExpiry implements unkai.Limits.
+// MaxExpiry implements kv.Limits.
 func (l *namespaceLimits) MaxExpiry(key []byte) int64 {
 	if ns := l.currentNamespace(key); ns != nil && ns.MaxTTL != 0 {
 		return l.cfg.Now() + ns.MaxTTL
@@ -124,7 +124,7 @@ func (l *namespaceLimits) MaxExpiry(key []byte) int64 {
 	return 0
 }
 
-// AdmitGrowth implements unkai.Limits.
+// AdmitGrowth implements kv.Limits.
 func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 	ns := l.currentNamespace(key)
 	if ns == nil {
@@ -146,7 +146,7 @@ func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 	return nil
 }
 
-// IsEvictable implements unkai.Limits.
+// IsEvictable implements kv.Limits.
 func (l *namespaceLimits) IsEvictable(key []byte) bool { return l.cfg.Topology().IsEvictable(key) }
 
 // measure returns the size of a namespace on this node, and this node's share of its MaxBytes. The
@@ -213,7 +213,7 @@ func (l *Limiter) currentPlan() *plan {
 }
 
 // newPlan returns the plan for top. It keeps the targets of prev, which may be nil.
-func newPlan(top *topology.View, self unkai.NodeID, prev *plan) *plan {
+func newPlan(top *topology.View, self kv.NodeID, prev *plan) *plan {
 	p := &plan{top: top, targets: map[string]*target{}}
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
@@ -232,9 +232,9 @@ func newPlan(top *topology.View, self unkai.NodeID, prev *plan) *plan {
 		}
 	}
 	for b := 0; p.hasLimits && b < top.Buckets; b++ {
-		for _, id := range top.Route(unkai.Bucket(b)).CurrentReplicas() {
+		for _, id := range top.Route(kv.Bucket(b)).CurrentReplicas() {
 			if id == self {
-				p.buckets = append(p.buckets, unkai.Bucket(b))
+				p.buckets = append(p.buckets, kv.Bucket(b))
 			}
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -49,7 +49,7 @@ type sampler struct {
 type samplerScope struct {
 	buckets    int
 	namespaces int // With the target's prefix
-	flushEpoch unkai.Epoch
+	flushEpoch kv.Epoch
 }
 
 func scopeOf(s *search) samplerScope {

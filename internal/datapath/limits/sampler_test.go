@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -41,11 +41,11 @@ func countYields[T any](s *countingStore, entries iter.Seq2[T, error]) iter.Seq2
 	}
 }
 
-func (s *countingStore) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (s *countingStore) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return countYields(s, s.Engine.PeekHeads(b, ranges))
 }
 
-func (s *countingStore) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (s *countingStore) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return countYields(s, s.Engine.ScanDue(b, from, to))
 }
 
@@ -61,8 +61,8 @@ func (s *countingStore) add(prefix string, n int, expiry func(i int) int64) {
 		s.next++
 		hash := s.next * 0x9e3779b97f4a7c15
 		s.Write(&store.Write{
-			Bucket: unkai.Bucket(hash >> 60), Hash: hash, Key: fmt.Append(nil, prefix, s.next), Callback: s,
-			Record: store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: unkai.Item{CAS: 1, Flags: s.flags, Expiry: expiry(i)}},
+			Bucket: kv.Bucket(hash >> 60), Hash: hash, Key: fmt.Append(nil, prefix, s.next), Callback: s,
+			Record: store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: kv.Item{CAS: 1, Flags: s.flags, Expiry: expiry(i)}},
 		})
 	}
 }
@@ -77,7 +77,7 @@ func newCountingStore(t *testing.T) (*countingStore, *search) {
 	q := &search{engine: s, top: &topology.View{Buckets: testBuckets}, now: 100, matches: func(key []byte) bool { return bytes.HasPrefix(key, []byte("cache:")) }}
 	q.fetchAccesses = func([]candidate) {}
 	for b := range testBuckets {
-		q.buckets = append(q.buckets, unkai.Bucket(b))
+		q.buckets = append(q.buckets, kv.Bucket(b))
 	}
 	return s, q
 }
@@ -124,7 +124,7 @@ func TestSamplerFindsEveryKey(t *testing.T) {
 // earlyDueStore lists every key with a TTL as due, as if each TTL had been extended.
 type earlyDueStore struct{ store.Engine }
 
-func (s earlyDueStore) ScanDue(b unkai.Bucket, from, _ int64) iter.Seq2[store.DueEntry, error] {
+func (s earlyDueStore) ScanDue(b kv.Bucket, from, _ int64) iter.Seq2[store.DueEntry, error] {
 	return s.Engine.ScanDue(b, from, store.MaxDue)
 }
 
@@ -142,7 +142,7 @@ type testCache struct {
 	*Limiter
 	store  *countingStore
 	keys   map[string]bool
-	ballot unkai.Ballot
+	ballot kv.Ballot
 }
 
 const testKeyLen = len("cache:0000000")
@@ -159,11 +159,11 @@ func newTestCache(t *testing.T, capacity int) *testCache {
 		NamespaceBytes: func([]byte) replica.LocalBytes {
 			return replica.LocalBytes{Bytes: int64(len(c.keys) * testKeyLen), Buckets: testBuckets}
 		},
-		Route: func(b *unkai.Batch) {
+		Route: func(b *kv.Batch) {
 			key := b.Ops[len(b.Results)].Key
 			delete(c.keys, string(key))
 			c.write(key, store.Record{Tombstone: true})
-			b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+			b.Results = append(b.Results, kv.Result{Status: kv.OK})
 		},
 	})
 	return c
@@ -192,7 +192,7 @@ func (c *testCache) fetch(n int) int {
 	}
 	time.Sleep(time.Millisecond)
 	c.keys[string(key)] = true
-	c.write(key, store.Record{Item: unkai.Item{CAS: 1}})
+	c.write(key, store.Record{Item: kv.Item{CAS: 1}})
 	for c.runPass(c.currentPlan()) {
 	}
 	return 0
@@ -262,7 +262,7 @@ func TestWaitingWritesDoNotDependOnTheScan(t *testing.T) {
 	p.restart(q)
 	for i := range uint64(minSample) {
 		w := store.Write{Bucket: testBuckets - 1, Hash: ^i, Key: fmt.Append(nil, "cache:", i), Callback: s}
-		w.Record = store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: unkai.Item{CAS: 1}}
+		w.Record = store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: kv.Item{CAS: 1}}
 		s.Write(&w)
 		p.known.putKey(w.Hash, newKeyVersion(w.Bucket, w.Key, &w.Record))
 	}
@@ -336,7 +336,7 @@ func TestSamplerIgnoresOtherPrefixes(t *testing.T) {
 func TestExpiredPickerSkipsBucketsWithoutExpiredKeys(t *testing.T) {
 	s, q := newCountingStore(t)
 	q.engine = earlyDueStore{s}
-	q.mayHaveExpired = func(unkai.Bucket, int64) bool { return false }
+	q.mayHaveExpired = func(kv.Bucket, int64) bool { return false }
 	s.add("cache:", 200, func(int) int64 { return 1000 })
 	if _, exhausted, err := new(expiredPicker).pickVictims(q, 100); !exhausted || err != nil || s.read > 0 {
 		t.Errorf("read %d entries; exhausted: %t, %v", s.read, exhausted, err)

@@ -3,7 +3,7 @@ package limits
 import (
 	"bytes"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -25,12 +25,12 @@ type search struct {
 
 	engine  store.Engine
 	top     *topology.View
-	buckets []unkai.Bucket
+	buckets []kv.Bucket
 	now     int64 // A lower bound of the time, in Unix milliseconds
 	// fetchAccesses sets the access field of candidates.
 	fetchAccesses func([]candidate)
 	// mayHaveExpired is Config.MayHaveExpired.
-	mayHaveExpired func(b unkai.Bucket, now int64) bool
+	mayHaveExpired func(b kv.Bucket, now int64) bool
 	// maxKnownBytes limits the memory of a keySet.
 	maxKnownBytes int
 }
@@ -40,16 +40,16 @@ func (s *search) hasExpired(expiry int64) bool { return expiry != 0 && expiry <=
 // keyVersion identifies the item that a key had when it was last seen.
 type keyVersion struct {
 	key    []byte
-	ballot unkai.Ballot
+	ballot kv.Ballot
 	expiry int64
-	epoch  unkai.Epoch
-	bucket unkai.Bucket
+	epoch  kv.Epoch
+	bucket kv.Bucket
 	// goesLast marks a list, set or sorted set without a TTL. It may list the entries of a cache tag, so
 	// it is rarely read, and its loss would let those entries survive a flush of the tag.
 	goesLast bool
 }
 
-func newKeyVersion(b unkai.Bucket, key []byte, rec *store.Record) keyVersion {
+func newKeyVersion(b kv.Bucket, key []byte, rec *store.Record) keyVersion {
 	goesLast := rec.Item.Expiry == 0 && rediskey.IsCollection(rec.Item.Flags)
 	return keyVersion{
 		key: key, ballot: rec.Ballot, expiry: rec.Item.Expiry, epoch: rec.Epoch, bucket: b, goesLast: goesLast,
@@ -95,7 +95,7 @@ func (s *search) isVisible(key []byte, rec *store.Record) bool {
 }
 
 // isFlushed reports whether a flush has certainly hidden a record of the given epoch.
-func (s *search) isFlushed(key []byte, epoch unkai.Epoch) bool {
+func (s *search) isFlushed(key []byte, epoch kv.Epoch) bool {
 	if !s.top.IsFlushed(key, epoch) {
 		return false
 	}

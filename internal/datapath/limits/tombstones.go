@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -34,7 +34,7 @@ func (l *Limiter) checkTombstones(top *topology.View, ns *topology.Namespace, ke
 	if local.TombstoneBytes <= allowed {
 		return nil
 	}
-	var placement unkai.Placement
+	var placement kv.Placement
 	record := key
 	if ns.HashTags && !hashtag.IsGroupName(key, len(ns.Prefix)) {
 		record = top.RecordOf(key)
@@ -54,7 +54,7 @@ func (l *Limiter) checkTombstones(top *topology.View, ns *topology.Namespace, ke
 // that is every node.
 func (l *Limiter) isPurgeBlocked(place topology.Place) bool {
 	view := l.cfg.Peers.Load()
-	isMissing := func(id unkai.NodeID) bool { return id == 0 || !view.Responds(id) }
+	isMissing := func(id kv.NodeID) bool { return id == 0 || !view.Responds(id) }
 	if place.IsEventual && slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return isMissing(p.ID) }) {
 		return true
 	}

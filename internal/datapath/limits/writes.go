@@ -4,10 +4,10 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/command"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -16,7 +16,7 @@ import (
 // Limiter.Run to free some, waits for its next pass, and is retried.
 
 // Coordinator runs all operations of a batch that have no result yet.
-type Coordinator interface{ Do(*unkai.Batch) }
+type Coordinator interface{ Do(*kv.Batch) }
 
 // maxWait limits how long a batch waits for space. It is well below the time within which a
 // forwarded write must start.
@@ -34,7 +34,7 @@ type limitedCoordinator struct {
 
 // Do implements Coordinator. If space is short, it runs the batch in parts, delays them, and retries the rejected
 // writes.
-func (c *limitedCoordinator) Do(b *unkai.Batch) {
+func (c *limitedCoordinator) Do(b *kv.Batch) {
 	if !c.currentPlan().hasLimits {
 		c.next.Do(b)
 		return
@@ -43,7 +43,7 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 }
 
 // runPart runs as many of the pending operations as may claim space together.
-func (c *limitedCoordinator) runPart(b *unkai.Batch) {
+func (c *limitedCoordinator) runPart(b *kv.Batch) {
 	p := c.currentPlan()
 	first := len(b.Results)
 	pending := b.Ops[first:]
@@ -81,10 +81,10 @@ func (l *Limiter) paceWrites(p *plan, growth, cacheGrowth int64, deadline *time.
 }
 
 // findExcessGrowth returns what programs have added to the store and to its caches beyond maxGrowth.
-func findExcessGrowth(p *plan, ops []unkai.Op, results []unkai.Result) (growth, cacheGrowth int64) {
+func findExcessGrowth(p *plan, ops []kv.Op, results []kv.Result) (growth, cacheGrowth int64) {
 	for i := range ops {
 		op := &ops[i]
-		if op.Kind != unkai.Program || results[i].Status != unkai.OK {
+		if op.Kind != kv.Program || results[i].Status != kv.OK {
 			continue
 		}
 		excess := max(int64(results[i].Size)-maxGrowth(op), 0)
@@ -99,7 +99,7 @@ func findExcessGrowth(p *plan, ops []unkai.Op, results []unkai.Result) (growth, 
 // attachLimits sets Op.Limits where it is needed. It returns the most that ops can add to the store
 // and to its caches, and whether some of them may be rejected for lack of space.
 // The wrapped coordinator consults Op.Limits when it applies a write, and rejects growth that does not fit.
-func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth, cacheGrowth int64, tight bool) {
+func (l *Limiter) attachLimits(p *plan, ops []kv.Op) (growth, cacheGrowth int64, tight bool) {
 	for i := range ops {
 		op := &ops[i]
 		if command.IsReadOnly(op) {
@@ -134,7 +134,7 @@ const concurrentGrowthDivisor = 50
 // countConcurrentWrites returns how many of ops, at least one, may run before their namespaces are measured
 // again. A write counts only once it is stored, so writes that run together all claim the same free space.
 // So do those of the other replicas. A cache needs no such limit, because it evicts any excess.
-func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
+func (l *Limiter) countConcurrentWrites(p *plan, ops []kv.Op) int {
 	var measured *topology.Namespace
 	var growth, allowed int64
 	for i := range ops {
@@ -154,7 +154,7 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 		}
 		isFirst := growth == 0
 		growth += maxGrowth(op)
-		if op.Kind == unkai.Program { // A short script can write a value as large as its quota
+		if op.Kind == kv.Program { // A short script can write a value as large as its quota
 			growth += int64(op.Quota)
 		}
 		if growth > allowed && !isFirst {
@@ -165,16 +165,16 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 }
 
 // maxGrowth returns the most that op can add to the size of its namespace.
-func maxGrowth(op *unkai.Op) int64 {
+func maxGrowth(op *kv.Op) int64 {
 	const maxDigits = 20 // Of a uint64
 	switch op.Kind {
-	case unkai.Touch, unkai.Delete:
+	case kv.Touch, kv.Delete:
 		return 0
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		return int64(len(op.Key) + maxDigits)
-	case unkai.Program: // An estimate. The round checks the real size.
+	case kv.Program: // An estimate. The round checks the real size.
 		return int64(len(op.Key) + len(op.Value))
-	case unkai.Get:
+	case kv.Get:
 		if !op.Vivify {
 			return 0
 		}
@@ -189,7 +189,7 @@ func maxGrowth(op *unkai.Op) int64 {
 
 // countUntilKeyRepeats returns how many of ops precede the first one that follows a growing write to
 // the same key. A rejected write among them can be retried without reordering the key's operations.
-func countUntilKeyRepeats(ops []unkai.Op) int {
+func countUntilKeyRepeats(ops []kv.Op) int {
 	if len(ops) == 1 {
 		return 1
 	}
@@ -229,20 +229,20 @@ func (l *Limiter) waitForPass(deadline *time.Time) bool {
 
 // handleRejections retries the writes that lacked space for as long as passes free some. It then
 // removes the old values of the sets that remain rejected (command.RemoveOldValue).
-func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int, deadline *time.Time) {
+func (c *limitedCoordinator) handleRejections(p *plan, b *kv.Batch, first int, deadline *time.Time) {
 	rejected := findRejections(b, first)
 	for len(rejected) > 0 {
 		var retry []int
 		for _, r := range rejected {
 			res := &b.Results[r.index]
-			if r.isLast && res.Status == unkai.Failed && c.requestSpace(p, &b.Ops[r.index], res.Err) {
+			if r.isLast && res.Status == kv.Failed && c.requestSpace(p, &b.Ops[r.index], res.Err) {
 				retry = append(retry, r.index)
 			}
 		}
 		if len(retry) == 0 || !c.waitForPass(deadline) {
 			break
 		}
-		var again unkai.Batch
+		var again kv.Batch
 		for _, i := range retry {
 			*again.Add() = b.Ops[i]
 		}
@@ -252,7 +252,7 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 		}
 		rejected = findRejections(b, first)
 	}
-	var removals unkai.Batch
+	var removals kv.Batch
 	for _, r := range rejected {
 		c.recordFailure(p.top, b.Results[r.index].Err)
 		if op := &b.Ops[r.index]; command.IsPlainSet(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
@@ -280,7 +280,7 @@ func lacksSpace(err error) bool {
 }
 
 // findRejections returns the rejections from index first on, last one first.
-func findRejections(b *unkai.Batch, first int) (out []rejection) {
+func findRejections(b *kv.Batch, first int) (out []rejection) {
 	isRejected := func(i int) bool { return b.Results[i].Err != nil && lacksSpace(b.Results[i].Err) }
 	for first < len(b.Results) && !isRejected(first) {
 		first++
@@ -298,8 +298,8 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 			out = append(out, rejection{i, !repeated[key.record], overwritten[key]})
 		}
 		repeated[key.record] = true
-		storesValue := op.Kind == unkai.Set || op.Kind == unkai.Add || op.Kind == unkai.Replace
-		if storesValue && b.Results[i].Status == unkai.OK {
+		storesValue := op.Kind == kv.Set || op.Kind == kv.Add || op.Kind == kv.Replace
+		if storesValue && b.Results[i].Status == kv.OK {
 			overwritten[key] = true
 		}
 	}
@@ -308,7 +308,7 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 
 // requestSpace asks the next pass to free space for a rejected write. It returns false if that would
 // not help.
-func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
+func (l *Limiter) requestSpace(p *plan, op *kv.Op, err error) bool {
 	if !errors.Is(err, store.ErrFull) { // Evictions of other records free no space in a group
 		return false
 	}

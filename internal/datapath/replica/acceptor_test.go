@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -91,7 +91,7 @@ func TestConditionalAcceptNeedsItsBase(t *testing.T) {
 		hasValue := kind == "item" || kind == "tombstone"
 		for _, condition := range []struct {
 			isNewKey bool
-			base     unkai.Ballot
+			base     kv.Ballot
 			isMet    bool
 		}{{true, 0, !hasValue}, {false, 0, !hasValue}, {false, ballot(4), false}, {false, ballot(5), hasValue}} {
 			t.Run(fmt.Sprint(kind, condition), func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestVolatilePromises(t *testing.T) {
 				t.Run(fmt.Sprint(kind, missing, usesPrepare), func(t *testing.T) {
 					f := newFixture(t)
 					if isEnabled {
-						f.EnableVolatilePromises(0, func(unkai.Ballot) bool { return isReserved })
+						f.EnableVolatilePromises(0, func(kv.Ballot) bool { return isReserved })
 					}
 					f.seed("s", rec)
 					c := f.acceptCall("s", 9, "")
@@ -140,7 +140,7 @@ func TestVolatilePromises(t *testing.T) {
 					if usesPrepare || isVolatile {
 						f.expectPromise("s", 9)
 						f.restart()
-						f.EnableVolatilePromises(9, func(unkai.Ballot) bool { return true })
+						f.EnableVolatilePromises(9, func(kv.Ballot) bool { return true })
 						f.expectPromise("s", 9)
 					}
 				})
@@ -173,7 +173,7 @@ func TestPromiseIfAbsentNeedsReadableKeyInItsEpoch(t *testing.T) {
 		"purged ballot": func(f *fixture) { f.must(f.RaiseMinBallot(testBucket, ballot(9))) },
 	} {
 		f := newFixture(t)
-		f.EnableVolatilePromises(0, func(unkai.Ballot) bool { return true })
+		f.EnableVolatilePromises(0, func(kv.Ballot) bool { return true })
 		c := f.acceptCall("s", 9, "")
 		interfere(f)
 		if f.PromiseIfAbsent(c) {
@@ -184,7 +184,7 @@ func TestPromiseIfAbsentNeedsReadableKeyInItsEpoch(t *testing.T) {
 
 // The ceiling rejects the low ballots of all new keys. It therefore rises only if a promise may have been lost.
 func TestCeilingStaysLowWithoutLostPromises(t *testing.T) {
-	isReserved := func(unkai.Ballot) bool { return true }
+	isReserved := func(kv.Ballot) bool { return true }
 	f := newFixture(t)
 	f.EnableVolatilePromises(0, isReserved)
 	for i := range uint64(40) {
@@ -200,8 +200,8 @@ func TestCeilingStaysLowWithoutLostPromises(t *testing.T) {
 // Drop deletes only a bucket that has moved away, and whose replicas are still those that the caller has seen.
 func TestDrop(t *testing.T) {
 	for name, test := range map[string]struct {
-		replica   unkai.Seat
-		epochsAgo unkai.Epoch
+		replica   kv.Seat
+		epochsAgo kv.Epoch
 		storeErr  error
 		want      error
 	}{
@@ -306,7 +306,7 @@ func TestInvariantChecks(t *testing.T) {
 		{state(5, 7), state(5, 8), true, true},
 		{state(5, 7), state(5, 6), true, false},
 		{state(5, 7), state(6, 7), true, false},
-		{state(5, 5+unkai.Stride), state(6, 6+unkai.Stride), true, true},
+		{state(5, 5+kv.Stride), state(6, 6+kv.Stride), true, true},
 		{eventual, state(1, 1), true, true},
 		{state(9, 9), eventual, true, true},
 	} {

@@ -3,7 +3,7 @@ package replica_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -28,7 +28,7 @@ func TestRepeatedAcceptSchedulesNoScan(t *testing.T) {
 // hungEngine reports every record as unsynced, and completes no barrier.
 type hungEngine struct{ store.Engine }
 
-func (e hungEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e hungEngine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	found, err := e.Engine.Head(b, hash, key)
 	found.Unsynced = true
 	return found, err

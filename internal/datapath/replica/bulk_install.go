@@ -10,8 +10,8 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -27,8 +27,8 @@ const maxBulkRecords = 256
 // The bucket's [purge.Bounds] keep a copy from resurrecting a key whose tombstone was purged.
 type BulkInstall struct {
 	r           *Local
-	bucket      unkai.Bucket
-	epoch       unkai.Epoch
+	bucket      kv.Bucket
+	epoch       kv.Epoch
 	probe       Call           // Scratch argument for decideInstall
 	installed   int            // Records written in bulk
 	singleCalls []*Call        // One for each record that needs an ordinary Install
@@ -42,7 +42,7 @@ type BulkInstall struct {
 // the replica has no record for most of the keys. It sorts entries by hash and key, and does not
 // wait for the fsync. Keys and values must remain valid until Wait returns.
 // InstallAll also overwrites elements of entries.
-func (r *Local) InstallAll(b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry) *BulkInstall {
+func (r *Local) InstallAll(b kv.Bucket, epoch kv.Epoch, entries []store.Entry) *BulkInstall {
 	a := &BulkInstall{r: r, bucket: b, epoch: epoch}
 	if !slices.IsSortedFunc(entries, compareEntries) { // The source uses a different storage engine
 		slices.SortFunc(entries, compareEntries)
@@ -148,9 +148,9 @@ var noRecord store.ReadResult
 
 // prepareEntry sets t.Record to the record to write if the key is new. If the entry cannot be
 // written in bulk, prepareEntry queues it and returns false.
-func (a *BulkInstall) prepareEntry(t *store.Entry, minBallot unkai.Ballot) bool {
+func (a *BulkInstall) prepareEntry(t *store.Entry, minBallot kv.Ballot) bool {
 	if len(t.Record.CausalMeta) > 0 {
-		if a.r.engine.Watermark(a.bucket) == (unkai.Watermark{}) {
+		if a.r.engine.Watermark(a.bucket) == (kv.Watermark{}) {
 			return true // Without a watermark, the record is valid as it is
 		}
 		a.queueSingle(t)

@@ -10,14 +10,14 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
 )
 
 // keysInBucket returns n keys of bucket b in hash order.
-func (h *harness) keysInBucket(b unkai.Bucket, n int) (keys []string) {
+func (h *harness) keysInBucket(b kv.Bucket, n int) (keys []string) {
 	for i := 0; len(keys) < n; i++ {
 		if key := fmt.Sprint("key", i); h.call(key).Bucket == b {
 			keys = append(keys, key)
@@ -29,7 +29,7 @@ func (h *harness) keysInBucket(b unkai.Bucket, n int) (keys []string) {
 
 // installAll runs InstallAll with one record per key and waits. It returns the calls of the records
 // that were installed individually, by key.
-func (h *harness) installAll(t *testing.T, keys []string, epoch unkai.Epoch, fill func(c *replica.Call)) map[string]*replica.Call {
+func (h *harness) installAll(t *testing.T, keys []string, epoch kv.Epoch, fill func(c *replica.Call)) map[string]*replica.Call {
 	t.Helper()
 	entries := make([]store.Entry, len(keys))
 	for i, key := range keys {
@@ -68,7 +68,7 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 				c.Ballot = ballot(uint64(20 + r.IntN(20)))
 				switch r.IntN(8) {
 				case 0, 1:
-					c.Item = unkai.Item{Value: []byte("before"), CAS: uint64(c.Ballot)}
+					c.Item = kv.Item{Value: []byte("before"), CAS: uint64(c.Ballot)}
 					callAndWait(c, x.Accept)
 				case 2:
 					callAndWait(c, x.Prepare)
@@ -90,7 +90,7 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 		many := h.installAll(t, keys, 1, func(c *replica.Call) {
 			c.Ballot, c.RecordEpoch = ballot(uint64(10+r.IntN(40))), 1
 			if r.IntN(5) > 0 {
-				c.Item = unkai.Item{Value: []byte("after"), CAS: uint64(c.Ballot)}
+				c.Item = kv.Item{Value: []byte("after"), CAS: uint64(c.Ballot)}
 			}
 			s := reference.call(string(c.Key))
 			s.Ballot, s.RecordEpoch, s.Item = c.Ballot, c.RecordEpoch, c.Item
@@ -134,8 +134,8 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		others.Go(func() {
 			for i := uint64(0); ctx.Err() == nil; i++ {
 				c := h.call(keys[i*7%uint64(len(keys))])
-				c.Ballot = unkai.MakeBallot(100+i, 2) // Another seat than the installs
-				callAndWait(c, h.Accept)              // a tombstone
+				c.Ballot = kv.MakeBallot(100+i, 2) // Another seat than the installs
+				callAndWait(c, h.Accept)           // a tombstone
 			}
 		})
 		var expired []string
@@ -157,7 +157,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		for round := range uint64(3) {
 			h.installAll(t, keys, 1, func(c *replica.Call) {
 				c.Ballot, c.RecordEpoch = ballot(1000*round+10), 1
-				c.Item = unkai.Item{Value: []byte("x"), CAS: uint64(c.Ballot)}
+				c.Item = kv.Item{Value: []byte("x"), CAS: uint64(c.Ballot)}
 			})
 		}
 		cancel()
@@ -183,7 +183,7 @@ func (e *hookEngine) Write(w *store.Write) {
 	e.Engine.Write(w)
 }
 
-func (e *hookEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *hookEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }
 
@@ -203,7 +203,7 @@ func TestInstallAllBlocksPurges(t *testing.T) {
 		}
 	}
 	h.installAll(t, keys, 1, func(c *replica.Call) {
-		c.Ballot, c.RecordEpoch, c.Item = ballot(10), 1, unkai.Item{Value: []byte("old"), CAS: uint64(ballot(10))}
+		c.Ballot, c.RecordEpoch, c.Item = ballot(10), 1, kv.Item{Value: []byte("old"), CAS: uint64(ballot(10))}
 	})
 	if c := h.read(t, keys[9]); c.Found.Record.Ballot != ballot(50) || !c.Found.Record.Tombstone {
 		t.Errorf("got %+v, want the tombstone", c.Found.Record)
@@ -231,7 +231,7 @@ type orderCheckingEngine struct {
 	t *testing.T
 }
 
-func (e *orderCheckingEngine) WriteNew(b unkai.Bucket, entries []store.Entry, left []int, w *store.Write) []int {
+func (e *orderCheckingEngine) WriteNew(b kv.Bucket, entries []store.Entry, left []int, w *store.Write) []int {
 	if !slices.IsSortedFunc(entries, func(a, b store.Entry) int {
 		return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
 	}) {

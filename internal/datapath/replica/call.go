@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/store"
 )
@@ -36,8 +36,8 @@ const (
 // The method that receives the Call selects the operation. Prepare and Accept are the two Paxos phases. Install
 // stores a record that is already chosen. Update, Merge and Fetch serve always-writable keys.
 type Call struct {
-	Epoch  unkai.Epoch
-	Bucket unkai.Bucket
+	Epoch  kv.Epoch
+	Bucket kv.Bucket
 	Hash   uint64
 	Key    []byte
 
@@ -57,9 +57,9 @@ type Call struct {
 	// Ballot is the ballot to promise (Prepare) or accept (Accept). The other fields are for
 	// Accept: the ballot to promise along with it (0 for none), the item (the zero Item is a
 	// tombstone), and its initial access metadata; see store.Write.
-	Ballot     unkai.Ballot
-	NextBallot unkai.Ballot
-	Item       unkai.Item
+	Ballot     kv.Ballot
+	NextBallot kv.Ballot
+	Item       kv.Item
 	Fetched    bool
 	Accessed   uint32
 
@@ -77,13 +77,13 @@ type Call struct {
 	// IsConditional makes a local Accept require that the replica still holds the value of ballot Base; see
 	// register.State.AcceptOnto.
 	IsConditional bool
-	Base          unkai.Ballot
+	Base          kv.Ballot
 
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
 	Reserved bool
 
 	// RecordEpoch, for Install, is the epoch in which the record was accepted.
-	RecordEpoch unkai.Epoch
+	RecordEpoch kv.Epoch
 
 	// Causal is set only for always-writable keys.
 	Causal *CausalArgs
@@ -96,8 +96,8 @@ type Call struct {
 	// The response.
 	Status        Status
 	Found         store.ReadResult // Read: the record; Prepare: the previously accepted record
-	HighestBallot unkai.Ballot     // the highest ballot promised or accepted
-	MinBallot     unkai.Ballot     // Prepare: the bucket's minimum ballot
+	HighestBallot kv.Ballot        // the highest ballot promised or accepted
+	MinBallot     kv.Ballot        // Prepare: the bucket's minimum ballot
 	Err           error
 	// Installed reports whether a successful Install changed the record.
 	Installed bool
@@ -115,7 +115,7 @@ type Call struct {
 // them. It keeps Buf.
 func (c *Call) Reset() {
 	c.Key = nil
-	c.Item = unkai.Item{}
+	c.Item = kv.Item{}
 	c.Found = store.ReadResult{}
 	c.Err = nil
 	if c.write.Callback != nil { // Most calls are reads or go to other nodes, and the struct is large

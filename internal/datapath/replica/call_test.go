@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -134,12 +134,12 @@ type accessCounter struct{ reads, writes int }
 
 func (o *accessCounter) OnRead(uint64, []byte) { o.reads++ }
 
-func (o *accessCounter) OnWrite(unkai.Bucket, uint64, []byte, store.Record) { o.writes++ }
+func (o *accessCounter) OnWrite(kv.Bucket, uint64, []byte, store.Record) { o.writes++ }
 
 // A call returns the record and the bounds that it found. The observer sees each new version once.
 func TestCallsReturnAndChangeRecords(t *testing.T) {
 	forEachOperation(t, "intact", func(f *fixture, op *operation) {
-		observer, watermark := new(accessCounter), unkai.Watermark{Counter: 2, Seat: 1}
+		observer, watermark := new(accessCounter), kv.Watermark{Counter: 2, Seat: 1}
 		f.Observer = observer
 		f.must(f.RaiseMinBallot(testBucket, ballot(3)))
 		if op.is("fetch") {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/wire"
 )
@@ -43,7 +43,7 @@ func (r *Local) Checkpoint() []byte {
 	}
 	r.WaitForInFlight()
 	layout := r.Trees.syncUsage().layout
-	hasCorrupt := map[unkai.Bucket]bool{}
+	hasCorrupt := map[kv.Bucket]bool{}
 	for _, k := range r.Corrupt.Keys() {
 		hasCorrupt[k.Bucket] = true
 	}
@@ -56,7 +56,7 @@ func (r *Local) Checkpoint() []byte {
 		// A running purge may have removed a record from the store but not yet from the tree.
 		t.blockPurges = true
 		isExact := t.built && t.activePurges == 0
-		isIntact := !t.skippedCorrupt && !hasCorrupt[unkai.Bucket(i)]
+		isIntact := !t.skippedCorrupt && !hasCorrupt[kv.Bucket(i)]
 		if isExact && isIntact {
 			out = wire.AppendU16(out, uint16(i))
 			out = t.appendCheckpoint(out, layout)
@@ -107,7 +107,7 @@ func (t *tree) appendCheckpoint(dst []byte, layout *usageLayout) []byte {
 
 // savedBucket is the decoded checkpoint of one bucket.
 type savedBucket struct {
-	bucket   unkai.Bucket
+	bucket   kv.Bucket
 	digests  *merkle.Tree
 	counted  bool
 	counters []tally // Nil stands for zeros
@@ -163,7 +163,7 @@ func (ts *Trees) InitTreesIfEmpty() {
 }
 
 func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
-	s.bucket = unkai.Bucket(in.U16())
+	s.bucket = kv.Bucket(in.U16())
 	depth := int(in.U8())
 	records := in.Varint()
 	if int(s.bucket) >= len(ts.buckets) || depth < merkle.MinDepth || depth > merkle.MaxDepth || 1<<depth > in.Len() {

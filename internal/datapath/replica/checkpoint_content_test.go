@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
@@ -78,7 +78,7 @@ func TestRestoreCheckpointValidatesEachField(t *testing.T) {
 		return changed
 	}
 	// The bucket has no records. usage is what follows its leaves.
-	bucket := func(b unkai.Bucket, depth int, usage ...byte) []byte {
+	bucket := func(b kv.Bucket, depth int, usage ...byte) []byte {
 		out := append(binary.LittleEndian.AppendUint16(nil, uint16(b)), byte(depth), 0)
 		return slices.Concat(out, make([]byte, 1<<depth), usage)
 	}
@@ -107,7 +107,7 @@ func TestRestoreCheckpointValidatesEachField(t *testing.T) {
 		f.restart()
 		err := f.Trees.RestoreCheckpoint(slices.Concat(test.header, valid, test.last))
 		isBuilt := f.Trees.TreeInfo(0).Built
-		isCounted := f.checkUsage(func(b unkai.Bucket) bool { return b == numBuckets-1 })
+		isCounted := f.checkUsage(func(b kv.Bucket) bool { return b == numBuckets-1 })
 		if (err == nil) != test.isValid || isBuilt != test.isValid || isCounted != test.isCounted {
 			t.Errorf("%s: got %v; built: %t, counted: %t", name, err, isBuilt, isCounted)
 		}

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store/memory"
@@ -75,7 +75,7 @@ func FuzzRestoreCheckpoint(f *testing.F) {
 	r := newReplica()
 	hash := top.Space().Hash([]byte("a"))
 	b := top.Space().Bucket(hash)
-	r.Accept(&replica.Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("a"), Ballot: ballot(1), Item: unkai.Item{CAS: 1}})
+	r.Accept(&replica.Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("a"), Ballot: ballot(1), Item: kv.Item{CAS: 1}})
 	if err := r.Trees.RebuildTree(f.Context(), b); err != nil {
 		f.Fatal(err)
 	}
@@ -86,13 +86,13 @@ func FuzzRestoreCheckpoint(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r := newReplica()
 		err := r.Trees.RestoreCheckpoint(data)
-		for b := range unkai.Bucket(buckets) {
+		for b := range kv.Bucket(buckets) {
 			if err != nil && r.Trees.TreeInfo(b).Built {
 				t.Fatalf("bucket %d was restored despite %v", b, err)
 			}
 			r.Trees.NeedsRebuild(b)
 		}
-		r.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })
+		r.Trees.NamespaceUsage(func(kv.Bucket) bool { return true })
 		if err := newReplica().Trees.RestoreCheckpoint(r.Checkpoint()); err != nil {
 			t.Fatal(err)
 		}

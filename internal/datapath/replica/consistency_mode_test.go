@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 )
@@ -33,7 +33,7 @@ func TestReplicaEnforcesConsistencyMode(t *testing.T) {
 		dot++
 		c := h.call("cart:1")
 		c.Causal = &replica.CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
-			op := unkai.Op{Kind: unkai.Set, Key: c.Key, Value: []byte("writable")}
+			op := kv.Op{Kind: kv.Set, Key: c.Key, Value: []byte("writable")}
 			env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: ballot(dot)}
 			out, _ := env.Apply(stored, &op, nil)
 			return out.Record, true

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
@@ -43,8 +43,8 @@ type CorruptSet struct {
 	mu sync.Mutex // Guards full, detectedAt and the changes of count
 	// The keys in detectedAt. It lets callers skip mu when no key is corrupt.
 	count      atomic.Int64
-	full       bool                                    // A key was not tracked, because count had reached maxCorrupt
-	detectedAt map[unkai.Bucket]map[string]unkai.Epoch // By bucket and key: the bucket's epoch at the detection
+	full       bool                              // A key was not tracked, because count had reached maxCorrupt
+	detectedAt map[kv.Bucket]map[string]kv.Epoch // By bucket and key: the bucket's epoch at the detection
 	restored   atomic.Int64
 }
 
@@ -53,13 +53,13 @@ const maxCorrupt = 64 << 10
 
 // CorruptKey is a key whose record is corrupt.
 type CorruptKey struct {
-	Bucket unkai.Bucket
+	Bucket kv.Bucket
 	Key    string
-	Epoch  unkai.Epoch // The bucket's epoch when the corruption was detected
+	Epoch  kv.Epoch // The bucket's epoch when the corruption was detected
 }
 
 // markKey records that a key is corrupt. The caller must hold the key lock.
-func (set *CorruptSet) markKey(b unkai.Bucket, key []byte, e unkai.Epoch) {
+func (set *CorruptSet) markKey(b kv.Bucket, key []byte, e kv.Epoch) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	if _, ok := set.detectedAt[b][string(key)]; ok {
@@ -71,15 +71,15 @@ func (set *CorruptSet) markKey(b unkai.Bucket, key []byte, e unkai.Epoch) {
 	}
 	if set.detectedAt[b] == nil {
 		if set.detectedAt == nil {
-			set.detectedAt = map[unkai.Bucket]map[string]unkai.Epoch{}
+			set.detectedAt = map[kv.Bucket]map[string]kv.Epoch{}
 		}
-		set.detectedAt[b] = map[string]unkai.Epoch{}
+		set.detectedAt[b] = map[string]kv.Epoch{}
 	}
 	set.detectedAt[b][string(key)] = e
 	set.count.Add(1)
 }
 
-func (set *CorruptSet) hasKey(b unkai.Bucket, key []byte) bool {
+func (set *CorruptSet) hasKey(b kv.Bucket, key []byte) bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	_, ok := set.detectedAt[b][string(key)]
@@ -88,7 +88,7 @@ func (set *CorruptSet) hasKey(b unkai.Bucket, key []byte) bool {
 
 // markScanned marks the corrupt keys that a scan has found. It checks each record again, because the
 // scan read a snapshot.
-func (r *Local) markScanned(b unkai.Bucket, suspects []hashedKey) {
+func (r *Local) markScanned(b kv.Bucket, suspects []hashedKey) {
 	space := r.topology().Space()
 	for _, s := range suspects {
 		if space.Hash(s.key) == s.hash && !r.Corrupt.hasKey(b, s.key) && !r.Corrupt.IsFull() {
@@ -98,7 +98,7 @@ func (r *Local) markScanned(b unkai.Bucket, suspects []hashedKey) {
 }
 
 // markBucketCorrupt records corruption whose keys are unknown, until the next rebuild of the tree.
-func (r *Local) markBucketCorrupt(b unkai.Bucket) {
+func (r *Local) markBucketCorrupt(b kv.Bucket) {
 	t := &r.Trees.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,13 +110,13 @@ func (r *Local) markBucketCorrupt(b unkai.Bucket) {
 
 // CorruptBuckets returns this node's buckets that have unreadable records, in ascending order. While
 // the store lacks files, that includes the buckets that have not been scanned yet.
-func (r *Local) CorruptBuckets() (out []unkai.Bucket) {
+func (r *Local) CorruptBuckets() (out []kv.Bucket) {
 	stats, top := r.engine.Stats(), r.topology()
 	if stats.Corrupt == 0 && stats.MissingFiles == 0 && r.Corrupt.Count() == 0 {
 		return nil
 	}
 	for i := range r.Trees.buckets {
-		b, t := unkai.Bucket(i), &r.Trees.buckets[i]
+		b, t := kv.Bucket(i), &r.Trees.buckets[i]
 		t.mu.Lock()
 		isCorrupt := t.skippedCorrupt || (stats.MissingFiles > 0 && !t.built)
 		t.mu.Unlock()
@@ -132,7 +132,7 @@ func (r *Local) CorruptBuckets() (out []unkai.Bucket) {
 
 // clearKey records that a key is readable. The caller must hold the key lock, so that a new
 // promise is not mistaken for one that predates the corruption.
-func (set *CorruptSet) clearKey(b unkai.Bucket, key []byte) {
+func (set *CorruptSet) clearKey(b kv.Bucket, key []byte) {
 	if set.count.Load() == 0 {
 		return
 	}
@@ -208,7 +208,7 @@ func (r *Local) markRestored(c *Call) {
 	t.invalidateLocked()
 }
 
-func (set *CorruptSet) clearBucket(b unkai.Bucket) {
+func (set *CorruptSet) clearBucket(b kv.Bucket) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	set.count.Add(-int64(len(set.detectedAt[b])))
@@ -217,7 +217,7 @@ func (set *CorruptSet) clearBucket(b unkai.Bucket) {
 }
 
 // CheckRecord reads a key's record and marks the key as corrupt or readable.
-func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
+func (r *Local) CheckRecord(b kv.Bucket, hash uint64, key []byte) {
 	c := Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch}
 	l := r.lockKey(&c)
 	defer l.Unlock()
@@ -241,7 +241,7 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 // replicas have purged. The corrupt record may have been a tombstone that they purged. Without the
 // ballot, a round that resolves the outcome of an earlier proposal would conclude from this replica
 // that no value ever existed.
-func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Epoch, promised unkai.Ballot) error {
+func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch kv.Epoch, promised kv.Ballot) error {
 	if promised != 0 && promised.Counter() <= sweep.MaxPurgedCounter { // Such a round reads only the minimum ballot
 		if err := r.RaiseMinBallot(corrupt.Bucket, promised); err != nil {
 			return err

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -25,16 +25,16 @@ type faultyStore struct {
 
 func (e *faultyStore) Stats() store.Stats { return e.stats }
 
-func (e *faultyStore) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *faultyStore) Scan(kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) { yield(e.scanned, e.scanErr) }
 }
 
-func (e *faultyStore) Purge(unkai.Bucket, uint64, []byte, unkai.Ballot) error {
+func (e *faultyStore) Purge(kv.Bucket, uint64, []byte, kv.Ballot) error {
 	e.purges++
 	return e.purgeErr
 }
 
-func (e *faultyStore) PurgeAll(_ unkai.Bucket, requests []store.PurgeRequest) {
+func (e *faultyStore) PurgeAll(_ kv.Bucket, requests []store.PurgeRequest) {
 	for i := range requests {
 		requests[i].Err = e.purgeErr
 	}
@@ -60,7 +60,7 @@ func TestDeleteCorruptDeletesNothingElse(t *testing.T) {
 			for _, key := range []string{"", "key"} {
 				e := &faultyStore{scanned: store.Entry{Key: []byte(key)}, scanErr: scanErr, purgeErr: purgeErr}
 				announced := 0
-				err := openFaultyHints(t, e).DeleteCorrupt(0, func(unkai.Bucket) { announced++ })
+				err := openFaultyHints(t, e).DeleteCorrupt(0, func(kv.Bucket) { announced++ })
 				wantPurges, wantErr := 0, scanErr
 				if errors.Is(scanErr, store.ErrCorrupt) && key != "" {
 					wantPurges, wantErr = 1, purgeErr
@@ -106,7 +106,7 @@ func TestCorruptBuckets(t *testing.T) {
 func TestCorruptKeysAreSortedAndKeepTheirFirstEpoch(t *testing.T) {
 	var set CorruptSet
 	var want []CorruptKey
-	for b := range unkai.Bucket(10) {
+	for b := range kv.Bucket(10) {
 		for i := range 10 {
 			key := fmt.Append(nil, i)
 			set.markKey(b, key, 1)
@@ -148,7 +148,7 @@ func TestCorruptSetReportsOverflow(t *testing.T) {
 		set.count.Store(maxCorrupt - 1)
 		for b, wantFull := range []bool{1: false, 2: true} {
 			if b > 0 {
-				set.markKey(unkai.Bucket(b), key, 1)
+				set.markKey(kv.Bucket(b), key, 1)
 			}
 			set.clearBucket(9)
 			if set.IsFull() != wantFull {
@@ -195,7 +195,7 @@ func TestReplaceWithEmpty(t *testing.T) {
 	const lost, empty, later = "lost@5", "@0, promise 9", baseEpoch + 1
 	for name, test := range map[string]struct {
 		prepare  func(*fixture)
-		epoch    unkai.Epoch
+		epoch    kv.Epoch
 		syncErr  error
 		want     error
 		stored   string

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -24,7 +24,7 @@ type CausalArgs struct {
 	// Reason is the cause of a Merge. For MergeRepair, Watermark is the replica's watermark at the
 	// time of the comparison, as returned by Fetch.
 	Reason    causal.MergeReason
-	Watermark unkai.Watermark
+	Watermark kv.Watermark
 	// Relaxed means that enough other replicas have the record, so no client waits for this Merge.
 	Relaxed bool
 	// IsFromDroppedBucket means that this node moves the record from its replica to its hint store.
@@ -178,22 +178,22 @@ func (r *Local) Fetch(c *Call) bool {
 
 // PromiseWatermark makes the replica reject replicated writes that have nothing newer than w, until the process
 // exits. Use WaitForInFlight to wait for merges in progress.
-func (r *Local) PromiseWatermark(b unkai.Bucket, w unkai.Watermark) {
-	atomicutil.StoreMax(&r.promisedWatermarks[b], uint64(unkai.MakeBallot(w.Counter, w.Seat)))
+func (r *Local) PromiseWatermark(b kv.Bucket, w kv.Watermark) {
+	atomicutil.StoreMax(&r.promisedWatermarks[b], uint64(kv.MakeBallot(w.Counter, w.Seat)))
 }
 
 // PromisedWatermark returns the highest watermark promised for a bucket.
-func (r *Local) PromisedWatermark(b unkai.Bucket) unkai.Watermark {
-	ballot := unkai.Ballot(r.promisedWatermarks[b].Load())
-	return unkai.Watermark{Counter: ballot.Counter(), Seat: ballot.Seat()}
+func (r *Local) PromisedWatermark(b kv.Bucket) kv.Watermark {
+	ballot := kv.Ballot(r.promisedWatermarks[b].Load())
+	return kv.Watermark{Counter: ballot.Counter(), Seat: ballot.Seat()}
 }
 
 // Watermark returns the point up to which this replica has merged all writes to a bucket.
-func (r *Local) Watermark(b unkai.Bucket) unkai.Watermark { return r.engine.Watermark(b) }
+func (r *Local) Watermark(b kv.Bucket) kv.Watermark { return r.engine.Watermark(b) }
 
 // SetWatermark records that all replicas of a bucket have merged the writes up to w. It never lowers the
 // watermark, which stands in for the tombstones that have been purged below it.
-func (r *Local) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (r *Local) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	isStored := func() bool {
 		old := r.engine.Watermark(b)
 		return w.Max(old) == old

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -18,7 +18,7 @@ import (
 // unsynced reports every record as not yet durable.
 type unsynced struct{ store.Engine }
 
-func (e unsynced) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e unsynced) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	f.Unsynced = true
 	return f, dst, err
@@ -36,13 +36,13 @@ func TestFetchUnsyncedRecord(t *testing.T) {
 	r := New(unsynced{e}, 1, func() *topology.View { return &top.View })
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
-	d := unkai.MakeBallot(5, 1)
+	d := kv.MakeBallot(5, 1)
 	call := func() *Call {
 		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Buf: []byte("before"), Causal: new(CausalArgs), Done: ignoreDone{}}
 	}
 	c := call()
 	c.Causal.Mutate = func(causal.Record) (causal.Record, bool) {
-		v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: unkai.Item{Value: []byte("value"), CAS: uint64(d)}}
+		v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: kv.Item{Value: []byte("value"), CAS: uint64(d)}}
 		return causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 5, Last: 5}}}}, true
 	}
 	r.Update(c)
@@ -75,14 +75,14 @@ func TestLateMergeDoesNotResurrectDeletes(t *testing.T) {
 	r := New(e, 1, func() *topology.View { return &top.View })
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
-	if err := r.SetWatermark(b, unkai.Watermark{Counter: 10, Seat: 9}); err != nil {
+	if err := r.SetWatermark(b, kv.Watermark{Counter: 10, Seat: 9}); err != nil {
 		t.Fatal(err)
 	}
 	var late causal.Record
 	for _, n := range []uint64{5, 15} {
-		d := unkai.MakeBallot(n, unkai.Seat(n))
-		v := causal.Version{Dot: d, ValueDot: d, Epoch: top.Route(b).Epoch, Item: unkai.Item{Value: []byte{byte(n)}, CAS: uint64(d)}}
-		late = causal.Merge(late, causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: unkai.Seat(n), First: n, Last: n}}}})
+		d := kv.MakeBallot(n, kv.Seat(n))
+		v := causal.Version{Dot: d, ValueDot: d, Epoch: top.Route(b).Epoch, Item: kv.Item{Value: []byte{byte(n)}, CAS: uint64(d)}}
+		late = causal.Merge(late, causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: kv.Seat(n), First: n, Last: n}}}})
 	}
 	rec, _ := store.EncodeCausal(&late, nil)
 	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Causal: &CausalArgs{Record: rec}, Done: ignoreDone{}}
@@ -99,11 +99,11 @@ type corruptScanEngine struct {
 	key string
 }
 
-func (e corruptScanEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e corruptScanEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return e.ScanRanges(b, []store.HashRange{{Last: math.MaxUint64}})
 }
 
-func (e corruptScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e corruptScanEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for entry, err := range e.Engine.ScanRanges(b, ranges) {
 			if string(entry.Key) == e.key {
@@ -116,7 +116,7 @@ func (e corruptScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) 
 	}
 }
 
-func (e corruptScanEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e corruptScanEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
@@ -132,19 +132,19 @@ func TestScanSkipsCorruptRecords(t *testing.T) {
 	r := New(corruptScanEngine{e, "k1"}, 1, func() *topology.View { return &top.View })
 	for i := range uint64(3) {
 		key := []byte{'k', byte('0' + i)}
-		d := unkai.MakeBallot(5+i, 1)
+		d := kv.MakeBallot(5+i, 1)
 		hash := top.Space().Hash(key)
 		b := top.Space().Bucket(hash)
 		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Causal: new(CausalArgs), Done: ignoreDone{}}
 		c.Causal.Mutate = func(causal.Record) (causal.Record, bool) {
-			v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: unkai.Item{Value: key, CAS: uint64(d)}}
+			v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: kv.Item{Value: key, CAS: uint64(d)}}
 			return causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 5 + i, Last: 5 + i}}}}, true
 		}
 		r.Update(c)
 	}
 	var seen []string
 	for b := range top.Buckets {
-		if err := r.Scan(unkai.Bucket(b), ScanOptions{OnCorrupt: SkipCorrupt}, func(e *store.Entry, _ bool) bool { seen = append(seen, string(e.Key)); return true }); err != nil {
+		if err := r.Scan(kv.Bucket(b), ScanOptions{OnCorrupt: SkipCorrupt}, func(e *store.Entry, _ bool) bool { seen = append(seen, string(e.Key)); return true }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -155,25 +155,25 @@ func TestScanSkipsCorruptRecords(t *testing.T) {
 
 // A merge that arrives too late is rejected, and one that a purge has made obsolete stores nothing.
 func TestMergeRespectsWatermarks(t *testing.T) {
-	watermark := unkai.Watermark{Counter: 10, Seat: 1}
+	watermark := kv.Watermark{Counter: 10, Seat: 1}
 	promise := func(f *fixture) {
 		f.PromiseWatermark(testBucket, watermark)
-		f.PromiseWatermark(testBucket, unkai.Watermark{Counter: 1, Seat: 1}) // Never lowers it
+		f.PromiseWatermark(testBucket, kv.Watermark{Counter: 1, Seat: 1}) // Never lowers it
 	}
 	promiseInHints := func(f *fixture) { f.becomeHintStore(1); promise(f) }
 	set := func(f *fixture) { f.must(f.SetWatermark(testBucket, watermark)) }
 	for name, test := range map[string]struct {
 		prepare  func(*fixture)
 		reason   causal.MergeReason
-		compared unkai.Watermark
+		compared kv.Watermark
 		want     Status
 		stored   string
 	}{
-		"write below a promise":    {promise, causal.MergeWrite, unkai.Watermark{}, Rejected, "@0"},
-		"handoff below a promise":  {promise, causal.MergeHandoff, unkai.Watermark{}, OK, oldState},
+		"write below a promise":    {promise, causal.MergeWrite, kv.Watermark{}, Rejected, "@0"},
+		"handoff below a promise":  {promise, causal.MergeHandoff, kv.Watermark{}, OK, oldState},
 		"hint below a promise":     {promiseInHints, causal.MergeHandoff, watermark, Rejected, "@0"},
-		"handoff of a purged key":  {set, causal.MergeHandoff, unkai.Watermark{}, OK, "@0"},
-		"outdated comparison":      {set, causal.MergeRepair, unkai.Watermark{}, Rejected, "@0"},
+		"handoff of a purged key":  {set, causal.MergeHandoff, kv.Watermark{}, OK, "@0"},
+		"outdated comparison":      {set, causal.MergeRepair, kv.Watermark{}, Rejected, "@0"},
 		"repair":                   {set, causal.MergeRepair, watermark, OK, oldState},
 		"repair of a flushed item": {func(f *fixture) { set(f); f.flush() }, causal.MergeRepair, watermark, OK, "@0"},
 	} {
@@ -238,7 +238,7 @@ func TestSetWatermarkSchedulesPurge(t *testing.T) {
 		f := newFixture(t)
 		for _, storeErr := range []error{errDisk, nil} {
 			f.store.fail("SetWatermark", storeErr)
-			err := f.SetWatermark(testBucket, unkai.Watermark{Counter: 10, Seat: 1})
+			err := f.SetWatermark(testBucket, kv.Watermark{Counter: 10, Seat: 1})
 			if isDue := f.isSweepDue(); !errors.Is(err, storeErr) || isDue != (err == nil) {
 				t.Errorf("got %v, want %v; a sweep is due: %t", err, storeErr, isDue)
 			}

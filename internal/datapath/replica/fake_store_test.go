@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/store"
 )
@@ -26,7 +26,7 @@ const (
 
 type fakeRecord struct {
 	store.Entry
-	bucket     unkai.Bucket
+	bucket     kv.Bucket
 	damage     damage
 	fetched    bool
 	lastAccess uint32
@@ -106,7 +106,7 @@ func (s *fakeStore) run(method string, body func() error) error {
 
 func succeed() error { return nil }
 
-func (s *fakeStore) Head(_ unkai.Bucket, _ uint64, key []byte) (f store.ReadResult, _ error) {
+func (s *fakeStore) Head(_ kv.Bucket, _ uint64, key []byte) (f store.ReadResult, _ error) {
 	err := s.run("Head", func() (err error) {
 		f, err = s.lookUp(key, corruptRecord)
 		return err
@@ -116,7 +116,7 @@ func (s *fakeStore) Head(_ unkai.Bucket, _ uint64, key []byte) (f store.ReadResu
 }
 
 func (s *fakeStore) Get(
-	_ unkai.Bucket, _ uint64, key, dst []byte, access store.AccessTime,
+	_ kv.Bucket, _ uint64, key, dst []byte, access store.AccessTime,
 ) (f store.ReadResult, _ []byte, _ error) {
 	err := s.run("Get", func() (err error) {
 		f, err = s.lookUp(key, corruptValue)
@@ -186,7 +186,7 @@ func (s *fakeStore) applyWrite(w *store.Write) error {
 	return nil
 }
 
-func (s *fakeStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (s *fakeStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(s, b, entries, skipped, w)
 }
 
@@ -235,7 +235,7 @@ var allHashes = []store.HashRange{{Last: math.MaxUint64}}
 
 // selectRecords returns a bucket's records in hash order. A corrupt record is in every range, because its hash
 // cannot be trusted.
-func (s *fakeStore) selectRecords(b unkai.Bucket, ranges []store.HashRange) (out []fakeRecord) {
+func (s *fakeStore) selectRecords(b kv.Bucket, ranges []store.HashRange) (out []fakeRecord) {
 	for _, r := range s.records {
 		hasHash := func(h store.HashRange) bool { return h.First <= r.Hash && r.Hash <= h.Last }
 		if r.bucket == b && (r.damage >= corruptRecord || slices.ContainsFunc(ranges, hasHash)) {
@@ -268,7 +268,7 @@ func yieldRecords(records []fakeRecord, fatal damage, err error, yield func(stor
 	}
 }
 
-func (s *fakeStore) scan(b unkai.Bucket, ranges []store.HashRange, fatal damage) iter.Seq2[store.Entry, error] {
+func (s *fakeStore) scan(b kv.Bucket, ranges []store.HashRange, fatal damage) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var records []fakeRecord
 		err := s.run("Scan", func() error {
@@ -279,20 +279,20 @@ func (s *fakeStore) scan(b unkai.Bucket, ranges []store.HashRange, fatal damage)
 	}
 }
 
-func (s *fakeStore) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (s *fakeStore) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return s.ScanRanges(b, allHashes)
 }
 
-func (s *fakeStore) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (s *fakeStore) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return s.scan(b, ranges, corruptButCached)
 }
 
-func (s *fakeStore) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (s *fakeStore) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(s.scan(b, ranges, corruptRecord))
 }
 
 // ScanDue only counts its calls.
-func (s *fakeStore) ScanDue(unkai.Bucket, int64, int64) iter.Seq2[store.DueEntry, error] {
+func (s *fakeStore) ScanDue(kv.Bucket, int64, int64) iter.Seq2[store.DueEntry, error] {
 	_ = s.run("ScanDue", succeed)
 	return func(func(store.DueEntry, error) bool) {}
 }
@@ -302,7 +302,7 @@ type fakeSnapshot struct {
 	records []fakeRecord
 }
 
-func (s *fakeStore) Snapshot(b unkai.Bucket) (snapshot store.Snapshot, _ error) {
+func (s *fakeStore) Snapshot(b kv.Bucket) (snapshot store.Snapshot, _ error) {
 	err := s.run("Snapshot", func() error {
 		s.openSnapshots++
 		snapshot = fakeSnapshot{s, s.selectRecords(b, allHashes)}
@@ -324,18 +324,18 @@ func (s fakeSnapshot) Close() error {
 	return s.store.run("Close", succeed)
 }
 
-func (s *fakeStore) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (s *fakeStore) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	for i := range requests {
 		requests[i].Err = s.run("Purge", func() error { return s.purgeRecord(b, &requests[i]) })
 	}
 }
 
-func (s *fakeStore) purgeRecord(b unkai.Bucket, req *store.PurgeRequest) error {
+func (s *fakeStore) purgeRecord(b kv.Bucket, req *store.PurgeRequest) error {
 	f, err := s.lookUp(req.Key, corruptRecord)
 	if err != nil {
 		return err
 	}
-	digest := unkai.Ballot(0)
+	digest := kv.Ballot(0)
 	if f.CausalMetaLen > 0 {
 		digest = f.Record.Promise
 	}
@@ -349,7 +349,7 @@ func (s *fakeStore) purgeRecord(b unkai.Bucket, req *store.PurgeRequest) error {
 	return nil
 }
 
-func (s *fakeStore) DropBucket(b unkai.Bucket) error {
+func (s *fakeStore) DropBucket(b kv.Bucket) error {
 	return s.run("DropBucket", func() error {
 		for _, r := range s.selectRecords(b, allHashes) {
 			delete(s.records, string(r.Key))
@@ -359,24 +359,24 @@ func (s *fakeStore) DropBucket(b unkai.Bucket) error {
 	})
 }
 
-func (s *fakeStore) boundsOf(b unkai.Bucket) purge.Bounds {
+func (s *fakeStore) boundsOf(b kv.Bucket) purge.Bounds {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.bounds[b]
 }
 
-func (s *fakeStore) MinBallot(b unkai.Bucket) unkai.Ballot { return s.boundsOf(b).MinBallot }
+func (s *fakeStore) MinBallot(b kv.Bucket) kv.Ballot { return s.boundsOf(b).MinBallot }
 
-func (s *fakeStore) Watermark(b unkai.Bucket) unkai.Watermark { return s.boundsOf(b).Watermark }
+func (s *fakeStore) Watermark(b kv.Bucket) kv.Watermark { return s.boundsOf(b).Watermark }
 
-func (s *fakeStore) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+func (s *fakeStore) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {
 	return s.run("RaiseMinBallot", func() error {
 		s.bounds[b].MinBallot = max(s.bounds[b].MinBallot, at)
 		return nil
 	})
 }
 
-func (s *fakeStore) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (s *fakeStore) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	return s.run("SetWatermark", func() error {
 		s.bounds[b].Watermark = w
 		return nil

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	numBuckets              = 16
-	testBucket unkai.Bucket = 3 // Holds the keys of a fixture
-	baseEpoch  unkai.Epoch  = 2 // The epoch in which a fixture starts
+	numBuckets           = 16
+	testBucket kv.Bucket = 3 // Holds the keys of a fixture
+	baseEpoch  kv.Epoch  = 2 // The epoch in which a fixture starts
 )
 
 var testSpace = ring.NewSpace(7, numBuckets)
@@ -35,7 +35,7 @@ var baseTopology = sync.OnceValues(func() (*topology.Topology, error) {
 	for top.MaxSeat < 3 {
 		top.MaxSeat++
 		node := top.Nodes[0]
-		node.ID, node.Seat = unkai.NodeID(top.MaxSeat), top.MaxSeat
+		node.ID, node.Seat = kv.NodeID(top.MaxSeat), top.MaxSeat
 		top.Nodes = append(top.Nodes, node)
 	}
 	top.Epoch = baseEpoch
@@ -116,7 +116,7 @@ func (f *fixture) changeTopology(change func(next *topology.Topology)) {
 }
 
 // setReplicas gives testBucket new replicas and a new epoch. A node's seat equals its ID.
-func (f *fixture) setReplicas(seats ...unkai.Seat) {
+func (f *fixture) setReplicas(seats ...kv.Seat) {
 	f.changeTopology(func(next *topology.Topology) {
 		next.ReplicaSets[testBucket] = topology.ReplicaSet{Epoch: next.Epoch, Replicas: seats}
 	})
@@ -142,7 +142,7 @@ func (f *fixture) flushPrefix(prefix string) {
 func (f *fixture) route() *topology.Route { return f.top.Load().Route(testBucket) }
 
 // keyIn returns a key of bucket b that starts with name.
-func keyIn(b unkai.Bucket, name string) (key []byte, hash uint64) {
+func keyIn(b kv.Bucket, name string) (key []byte, hash uint64) {
 	prefix := append(make([]byte, 0, len(name)+4), name+"#"...)
 	for i := int64(0); ; i++ {
 		key = strconv.AppendInt(prefix, i, 10)
@@ -208,13 +208,13 @@ func connect(server *Server) *Remote {
 	return (&Remotes{Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}).Get(1)
 }
 
-func ballot(counter uint64) unkai.Ballot { return unkai.MakeBallot(counter, 1) }
+func ballot(counter uint64) kv.Ballot { return kv.MakeBallot(counter, 1) }
 
 // strongRecord returns an item of baseEpoch, or a tombstone if the value is empty.
 func strongRecord(counter uint64, value string) store.Record {
 	rec := store.Record{Ballot: ballot(counter), Promise: ballot(counter), Epoch: baseEpoch, Tombstone: value == ""}
 	if value != "" {
-		rec.Item = unkai.Item{Value: []byte(value), CAS: uint64(rec.Ballot)}
+		rec.Item = kv.Item{Value: []byte(value), CAS: uint64(rec.Ballot)}
 	}
 	return rec
 }
@@ -222,11 +222,11 @@ func strongRecord(counter uint64, value string) store.Record {
 func promiseRecord(counter uint64) store.Record { return store.Record{Promise: ballot(counter)} }
 
 // causalWrite is strongRecord for an always-writable key. The write replaces the earlier ones of its seat.
-func causalWrite(seat unkai.Seat, counter uint64, value string) causal.Record {
-	dot := unkai.MakeBallot(counter, seat)
+func causalWrite(seat kv.Seat, counter uint64, value string) causal.Record {
+	dot := kv.MakeBallot(counter, seat)
 	v := causal.Version{Dot: dot, ValueDot: dot, Epoch: baseEpoch, Tombstone: value == ""}
 	if value != "" {
-		v.Item = unkai.Item{Value: []byte(value), CAS: uint64(dot)}
+		v.Item = kv.Item{Value: []byte(value), CAS: uint64(dot)}
 	}
 	seen := causal.Context{Intervals: []causal.Interval{{Seat: seat, First: 1, Last: counter}}}
 	return causal.Record{Versions: []causal.Version{v}, Seen: seen}
@@ -364,7 +364,7 @@ func (f *fixture) check() {
 }
 
 // checkSummary verifies a bucket's tree if it is built, and its usage if it is counted.
-func (f *fixture) checkSummary(b unkai.Bucket) {
+func (f *fixture) checkSummary(b kv.Bucket) {
 	f.t.Helper()
 	info, want := f.Trees.TreeInfo(b), merkle.New(4, merkle.MinDepth)
 	for _, r := range f.store.records {
@@ -373,7 +373,7 @@ func (f *fixture) checkSummary(b unkai.Bucket) {
 		}
 		version := r.Record.Ballot
 		if decoded, _ := store.DecodeCausal(&r.Record); len(decoded.Versions) > 0 {
-			version = unkai.Ballot(decoded.Digest())
+			version = kv.Ballot(decoded.Digest())
 		}
 		want.Update(r.Hash, 0, version)
 	}
@@ -381,7 +381,7 @@ func (f *fixture) checkSummary(b unkai.Bucket) {
 		f.t.Fatalf("bucket %d: got the tree %+v, want %d records and root %d", b, info, want.Records(), want.Root())
 	}
 	if !info.SkippedCorrupt {
-		f.checkUsage(func(other unkai.Bucket) bool { return other == b })
+		f.checkUsage(func(other kv.Bucket) bool { return other == b })
 	}
 }
 

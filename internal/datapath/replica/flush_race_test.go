@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -15,12 +15,12 @@ type overtakenEngine struct {
 	beforeRead func()
 }
 
-func (e *overtakenEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e *overtakenEngine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	e.beforeRead()
 	return e.Engine.Head(b, hash, key)
 }
 
-func (e *overtakenEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, at store.AccessTime) (store.ReadResult, []byte, error) {
+func (e *overtakenEngine) Get(b kv.Bucket, hash uint64, key, dst []byte, at store.AccessTime) (store.ReadResult, []byte, error) {
 	e.beforeRead()
 	return e.Engine.Get(b, hash, key, dst, at)
 }
@@ -35,7 +35,7 @@ func TestEarlierEpochSeesNoPurgeOfFlush(t *testing.T) {
 	} {
 		e := &overtakenEngine{Engine: memoryEngine(t), beforeRead: func() {}}
 		h := openOver(t, e)
-		h.EnableVolatilePromises(0, func(unkai.Ballot) bool { return true })
+		h.EnableVolatilePromises(0, func(kv.Ballot) bool { return true })
 		h.accept(t, "k", "v", ballot(5), 0)
 		c := h.call("k")
 		c.Ballot = ballot(9)

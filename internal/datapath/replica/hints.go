@@ -6,7 +6,7 @@ import (
 	"iter"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -31,7 +31,7 @@ var ErrDrained = errors.New("the node is leaving the cluster")
 
 // NewHints returns a hint store that holds up to maxBytes.
 // Above that size, it rejects further hints with store.ErrFull.
-func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View, maxBytes int64) *Hints {
+func NewHints(engine store.Engine, self kv.NodeID, top func() *topology.View, maxBytes int64) *Hints {
 	h := &Hints{
 		Local:    New(engine, self, top),
 		maxBytes: maxBytes,
@@ -71,10 +71,10 @@ func (h *Hints) IsFull() bool {
 }
 
 // HasHints reports whether there may be hints for a bucket.
-func (h *Hints) HasHints(b unkai.Bucket) bool { return h.states[b].Load() != hintsAbsent }
+func (h *Hints) HasHints(b kv.Bucket) bool { return h.states[b].Load() != hintsAbsent }
 
 // RefreshHasHints recomputes HasHints for a bucket by scanning it. Calls must not overlap.
-func (h *Hints) RefreshHasHints(b unkai.Bucket) {
+func (h *Hints) RefreshHasHints(b kv.Bucket) {
 	h.states[b].Store(hintsScanning) // Later writes change it again
 	h.WaitForInFlight()              // Earlier writes become visible to the scan
 	for range h.engine.Scan(b) {     //nolint:errcheck // An error may hide hints, so it counts as one
@@ -86,7 +86,7 @@ func (h *Hints) RefreshHasHints(b unkai.Bucket) {
 
 // EventualEntries yields copies of a bucket's always-writable records, which the caller may retain.
 // It skips corrupt ones, which StoreStats counts.
-func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (h *Hints) EventualEntries(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range h.engine.Scan(b) {
 			lacksCausalMeta := err == nil && len(e.Record.CausalMeta) == 0
@@ -101,7 +101,7 @@ func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 }
 
 // DeleteHints removes always-writable records with one fsync. It skips those that have changed.
-func (h *Hints) DeleteHints(b unkai.Bucket, entries []store.Entry) error {
+func (h *Hints) DeleteHints(b kv.Bucket, entries []store.Entry) error {
 	requests := make([]store.PurgeRequest, len(entries))
 	for i := range entries {
 		e := &entries[i]
@@ -117,7 +117,7 @@ func (h *Hints) DeleteHints(b unkai.Bucket, entries []store.Entry) error {
 }
 
 // VerifyHints is VerifyBucket for a hint store. StoreStats also counts the corruption that it finds.
-func (h *Hints) VerifyHints(b unkai.Bucket, counters *VerifyCounters, pause func(bytes int) error) error {
+func (h *Hints) VerifyHints(b kv.Bucket, counters *VerifyCounters, pause func(bytes int) error) error {
 	bytesRead := 0
 	for e, err := range h.engine.Scan(b) {
 		counters.Records.Add(1)
@@ -132,7 +132,7 @@ func (h *Hints) VerifyHints(b unkai.Bucket, counters *VerifyCounters, pause func
 }
 
 // DeleteCorrupt removes the corrupt records of a bucket. It calls beforeDelete for each.
-func (h *Hints) DeleteCorrupt(b unkai.Bucket, beforeDelete func(unkai.Bucket)) error {
+func (h *Hints) DeleteCorrupt(b kv.Bucket, beforeDelete func(kv.Bucket)) error {
 	for e, err := range h.engine.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 {
 			beforeDelete(b)

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -15,17 +15,17 @@ type scanObserver struct {
 	onScan func()
 }
 
-func (e *scanObserver) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *scanObserver) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	e.onScan()
 	return e.Engine.Scan(b)
 }
 
-func (e *scanObserver) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *scanObserver) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	e.onScan()
 	return e.Engine.ScanRanges(b, ranges)
 }
 
-func (e *scanObserver) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *scanObserver) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
@@ -60,6 +60,6 @@ func TestHasHintsUntilScanEnds(t *testing.T) {
 
 type unreadableEngine struct{ store.Engine }
 
-func (unreadableEngine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (unreadableEngine) Scan(kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) { yield(store.Entry{}, store.ErrCorrupt) }
 }

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/register"
@@ -74,7 +74,7 @@ func (r *Local) tryInstall(c *Call) bool {
 
 // decideInstall decides whether the record in c replaces the stored record f. It returns the record
 // to write and Pending, or OK or Rejected if there is nothing to write.
-func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) (store.Record, Status) {
+func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot kv.Ballot) (store.Record, Status) {
 	if r.topology().IsFlushed(c.Key, c.RecordEpoch) || !needsInstall(c, f, minBallot) {
 		return store.Record{}, OK
 	}
@@ -93,7 +93,7 @@ func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ball
 
 // needsInstall reports whether the replica lacks the record in c. If the key has no record, a
 // tombstone at or below minBallot is treated as already purged.
-func needsInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) bool {
+func needsInstall(c *Call, f *store.ReadResult, minBallot kv.Ballot) bool {
 	if f.Record.Ballot == 0 {
 		return c.Item.Exists() || c.Ballot > minBallot
 	}
@@ -102,7 +102,7 @@ func needsInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) bool {
 
 // Get returns a key's record and appends its value to dst. It does not record an access. The record
 // may not be durable yet.
-func (r *Local) Get(b unkai.Bucket, hash uint64, key, dst []byte) (store.ReadResult, []byte, error) {
+func (r *Local) Get(b kv.Bucket, hash uint64, key, dst []byte) (store.ReadResult, []byte, error) {
 	f, dst, err := r.engine.Get(b, hash, key, dst, store.NoAccess)
 	if err != nil {
 		return f, dst, fmt.Errorf("read %q: %w", key, err)
@@ -148,7 +148,7 @@ func (r *Local) startBarrier(w *store.Write) (wait func() error) {
 
 // DurableMinBallot returns the ballot up to which the bucket's keys without a record are durably
 // known to be purged.
-func (r *Local) DurableMinBallot(b unkai.Bucket) unkai.Ballot {
+func (r *Local) DurableMinBallot(b kv.Bucket) kv.Ballot {
 	t := &r.Trees.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,13 +159,13 @@ func (r *Local) DurableMinBallot(b unkai.Bucket) unkai.Ballot {
 }
 
 // MinBallot is like DurableMinBallot, but may return a higher ballot that is not durable yet.
-func (r *Local) MinBallot(b unkai.Bucket) unkai.Ballot { return r.engine.MinBallot(b) }
+func (r *Local) MinBallot(b kv.Bucket) kv.Ballot { return r.engine.MinBallot(b) }
 
 // Bounds returns the bucket's bounds. The minimum ballot may not be durable yet.
-func (r *Local) Bounds(b unkai.Bucket) purge.Bounds { return store.ReadBounds(r.engine, b) }
+func (r *Local) Bounds(b kv.Bucket) purge.Bounds { return store.ReadBounds(r.engine, b) }
 
 // RaiseBounds merges another replica's bounds into those of a bucket, and fsyncs them.
-func (r *Local) RaiseBounds(b unkai.Bucket, bounds purge.Bounds) error {
+func (r *Local) RaiseBounds(b kv.Bucket, bounds purge.Bounds) error {
 	if bounds.MinBallot != 0 {
 		if err := r.RaiseMinBallot(b, bounds.MinBallot); err != nil {
 			return err
@@ -176,7 +176,7 @@ func (r *Local) RaiseBounds(b unkai.Bucket, bounds purge.Bounds) error {
 
 // RaiseMinBallot adopts another replica's minimum ballot for a bucket, as if this replica had done
 // the same purges. Too high a value is safe: keys without a record just need higher ballots.
-func (r *Local) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
+func (r *Local) RaiseMinBallot(b kv.Bucket, ballot kv.Ballot) error {
 	if r.dropping[b].Load() {
 		return errDropping
 	}
@@ -193,7 +193,7 @@ func (r *Local) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
 // yield returns false. It skips corrupt records. The entry is valid only during the call and may
 // not be durable yet.
 func (r *Local) ScanSubtrees(
-	b unkai.Bucket, level int, nodes map[uint32]struct{}, yield func(*store.Entry) bool,
+	b kv.Bucket, level int, nodes map[uint32]struct{}, yield func(*store.Entry) bool,
 ) error {
 	ranges := make([]store.HashRange, 0, len(nodes))
 	for _, n := range slices.Sorted(maps.Keys(nodes)) {
@@ -214,8 +214,8 @@ func (r *Local) ScanSubtrees(
 //
 // A complete scan raises the bucket's minimum ballot to cover the flushed records, as if they had
 // been purged. The recipient of the records must not conclude that those keys never existed.
-func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error {
-	top, maxFlushed := r.topology(), unkai.Ballot(0)
+func (r *Local) ScanBucket(b kv.Bucket, yield func(*store.Entry) bool) error {
+	top, maxFlushed := r.topology(), kv.Ballot(0)
 	isComplete := true
 	err := r.Scan(b, ScanOptions{Purpose: ScanForMigration}, func(e *store.Entry, _ bool) bool {
 		if !sweep.IsFlushed(top, e.Key, &e.Record) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
@@ -16,7 +16,7 @@ import (
 // RaiseBounds either stores both bounds durably or reports an error. It lowers neither.
 func TestRaiseBounds(t *testing.T) {
 	bounds := func(minBallot, watermark uint64) purge.Bounds {
-		return purge.Bounds{MinBallot: unkai.MakeBallot(minBallot, 0), Watermark: unkai.Watermark{Counter: watermark}}
+		return purge.Bounds{MinBallot: kv.MakeBallot(minBallot, 0), Watermark: kv.Watermark{Counter: watermark}}
 	}
 	for _, next := range []purge.Bounds{{}, bounds(4, 6), bounds(5, 5), bounds(6, 4), bounds(6, 6), bounds(0, 6)} {
 		for _, failing := range []string{"", "RaiseMinBallot", "SetWatermark", "Barrier"} {
@@ -71,7 +71,7 @@ func TestGetReportsStoreError(t *testing.T) {
 // A copy cannot restore a key that was purged or flushed, whether it arrives alone or in bulk.
 func TestInstallRespectsBounds(t *testing.T) {
 	purged := func(f *fixture) { f.must(f.RaiseMinBallot(testBucket, ballot(5))) }
-	watermark := func(f *fixture) { f.must(f.SetWatermark(testBucket, unkai.Watermark{Counter: 9, Seat: 1})) }
+	watermark := func(f *fixture) { f.must(f.SetWatermark(testBucket, kv.Watermark{Counter: 9, Seat: 1})) }
 	for i, test := range []struct {
 		prepare func(*fixture)
 		key     string

@@ -3,16 +3,16 @@ package replica_test
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
-func (h *harness) install(t *testing.T, key, value string, b unkai.Ballot, recordEpoch unkai.Epoch) *replica.Call {
+func (h *harness) install(t *testing.T, key, value string, b kv.Ballot, recordEpoch kv.Epoch) *replica.Call {
 	t.Helper()
 	c := h.call(key)
 	c.Ballot, c.RecordEpoch = b, recordEpoch
 	if value != "" {
-		c.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
+		c.Item = kv.Item{Value: []byte(value), CAS: uint64(b)}
 	}
 	if !h.Install(c) {
 		t.Fatal("the call did not complete synchronously")
@@ -28,7 +28,7 @@ func TestInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.top.Store(&flush)
-	want := func(key, value string, at unkai.Ballot, recordEpoch unkai.Epoch) {
+	want := func(key, value string, at kv.Ballot, recordEpoch kv.Epoch) {
 		t.Helper()
 		c := h.read(t, key)
 		if string(c.Buf) != value || c.Found.Record.Ballot != at || c.Found.Record.Epoch != recordEpoch {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -27,7 +27,7 @@ func newReplicaWithLeftover(t *testing.T) (*Local, store.Engine, func(ballot uin
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
 	record := causal.Record{
-		Versions: []causal.Version{{Dot: unkai.MakeBallot(500, 1), ValueDot: unkai.MakeBallot(400, 1), Epoch: 1, Tombstone: true}},
+		Versions: []causal.Version{{Dot: kv.MakeBallot(500, 1), ValueDot: kv.MakeBallot(400, 1), Epoch: 1, Tombstone: true}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 400, Last: 500}}},
 	}
 	rec, _ := store.EncodeCausal(&record, nil)
@@ -37,7 +37,7 @@ func newReplicaWithLeftover(t *testing.T) (*Local, store.Engine, func(ballot uin
 		t.Fatal(err)
 	}
 	return New(e, 1, func() *topology.View { return &top.View }), e, func(ballot uint64) *Call {
-		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Done: ignoreDone{}, Ballot: unkai.MakeBallot(ballot, 1)}
+		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Done: ignoreDone{}, Ballot: kv.MakeBallot(ballot, 1)}
 	}
 }
 
@@ -53,7 +53,7 @@ func TestPrepareIgnoresLeftoverRecord(t *testing.T) {
 		t.Errorf("%v %v", p.Status, p.Err)
 	}
 	late := call(90_000)
-	late.Item = unkai.Item{Value: []byte("late"), CAS: uint64(late.Ballot)}
+	late.Item = kv.Item{Value: []byte("late"), CAS: uint64(late.Ballot)}
 	if r.Accept(late); late.Status != Rejected {
 		t.Errorf("accepted below what was promised: %v %v", late.Status, late.Err)
 	}
@@ -74,7 +74,7 @@ func TestReplacingLeftoverRecordUpdatesTree(t *testing.T) {
 		return digests
 	}
 	rebuild(r)
-	c.Item = unkai.Item{Value: []byte("value"), CAS: uint64(c.Ballot)}
+	c.Item = kv.Item{Value: []byte("value"), CAS: uint64(c.Ballot)}
 	if r.Accept(c); c.Status != OK {
 		t.Fatalf("%v %v", c.Status, c.Err)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
@@ -28,7 +28,7 @@ func (d *slowDevice) Prefetch(next []store.Location) {
 	}
 }
 
-func (d *slowDevice) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (d *slowDevice) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	if string(key) == "a" {
 		<-d.unblock
 	}

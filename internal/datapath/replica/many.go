@@ -7,7 +7,7 @@ import (
 	"iter"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 )
@@ -51,7 +51,7 @@ func (m *message) reset() {
 
 // responses yields the index of each call of a completed message once, after it has put the response into that call.
 // The calls from the first invalid entry on have failed, as have those that the response lacks.
-func (m *message) responses(msg msgType, from unkai.NodeID, callAt func(int) *Call) iter.Seq[int] {
+func (m *message) responses(msg msgType, from kv.NodeID, callAt func(int) *Call) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for r := wire.NewReader(m.Reply); m.Err == nil && r.Len() > 0; {
 			i := int(r.U16())
@@ -99,14 +99,14 @@ func appendEntryResponse(dst []byte, i int, msg msgType, c *Call) []byte {
 // the only state of its reads, so the caller decodes their responses on its own goroutine.
 type Reads struct {
 	message
-	To     unkai.NodeID
+	To     kv.NodeID
 	budget int
 }
 
 // Add appends a read. Its quota adds to the bytes that the values of the response may have together.
 func (m *Reads) Add(c *Call, quota int) {
 	m.add(msgRead, c)
-	m.budget = min(m.budget+quota, unkai.MaxValueLen)
+	m.budget = min(m.budget+quota, kv.MaxValueLen)
 	binary.LittleEndian.PutUint32(m.Body[1:], uint32(m.budget))
 }
 
@@ -165,7 +165,7 @@ type Accepts struct {
 var acceptsPool = sync.Pool{New: func() any { return new(Accepts) }}
 
 // NewAccepts returns an empty message to a node, which must be at topology.SharedAcceptsLevel.
-func (r *Remotes) NewAccepts(to unkai.NodeID) *Accepts {
+func (r *Remotes) NewAccepts(to kv.NodeID) *Accepts {
 	m := acceptsPool.Get().(*Accepts)
 	m.remote = r.Get(to)
 	return m
@@ -177,7 +177,7 @@ func (c *Call) MayShareMessage() bool {
 }
 
 // To returns the message's node.
-func (m *Accepts) To() unkai.NodeID { return m.remote.to }
+func (m *Accepts) To() kv.NodeID { return m.remote.to }
 
 // Add copies an accept into the message, and reports whether the message is full.
 func (m *Accepts) Add(c *Call) (isFull bool) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
@@ -44,7 +44,7 @@ func newWrappedReadServer(t testing.TB, wrap func(store.Engine) store.Engine) (*
 		return calls
 	}
 	for _, c := range newCalls(nil) {
-		c.Ballot, c.Item = 1<<30, unkai.Item{Value: bytes.Repeat(c.Key, 100), CAS: 1 << 30}
+		c.Ballot, c.Item = 1<<30, kv.Item{Value: bytes.Repeat(c.Key, 100), CAS: 1 << 30}
 		if !local.Accept(c) || c.Status != replica.OK {
 			t.Fatal(c.Status, c.Err)
 		}

@@ -3,8 +3,8 @@ package replica
 import (
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/patch"
 	"unkai/internal/store"
 )
@@ -16,8 +16,8 @@ import (
 // Version identifies an accepted record of a key, and so its value. For an always-writable key, it
 // holds the dot and the epoch of the value. The zero Version identifies none.
 type Version struct {
-	Ballot unkai.Ballot
-	Epoch  unkai.Epoch
+	Ballot kv.Ballot
+	Epoch  kv.Epoch
 }
 
 // ItemVersion returns the version of a strong item, and the zero Version for any other record.
@@ -119,7 +119,7 @@ func decodeIncoming(c *Call, stored *causal.Record) (causal.Record, error) {
 //
 // A device-bound store also returns the zero Version. If only a key's coordinator reads its value, the
 // nodes' caches hold different values.
-func (r *Local) PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (Version, []byte) {
+func (r *Local) PeekValue(b kv.Bucket, hash uint64, key, dst []byte) (Version, []byte) {
 	if r.engine.IsDeviceBound() {
 		return Version{}, dst
 	}

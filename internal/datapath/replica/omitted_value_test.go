@@ -4,8 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -14,7 +14,7 @@ func TestTakeValueNeedsBaseOrProposal(t *testing.T) {
 	base := Version{5, 2}
 	for stored, want := range map[Version]bool{base: true, {9, 3}: true, {5, 3}: false, {9, 2}: false, {7, 2}: false} {
 		c := Call{Ballot: 9, Epoch: 3}
-		item := unkai.Item{CAS: 1, Value: []byte("v")}
+		item := kv.Item{CAS: 1, Value: []byte("v")}
 		f := store.ReadResult{Record: store.Record{Ballot: stored.Ballot, Epoch: stored.Epoch, Item: item}}
 		if got := c.takeValue(&f, base); got != want || want && string(c.Item.Value) != "v" {
 			t.Errorf("with the stored version %v: got %t and %q", stored, got, c.Item.Value)
@@ -63,7 +63,7 @@ func TestUpdateReportsUnchangedValue(t *testing.T) {
 	withRetry := causalTouch(9, "old")
 	withRetry.Seen.Retries = []causal.Retry{{Attempt: 1<<8 | 1, Dot: ballot(9)}}
 	tombstone := causalTouch(9, "")
-	tombstone.Versions[0].Item = unkai.Item{}
+	tombstone.Versions[0].Item = kv.Item{}
 	for name, next := range map[string]causal.Record{
 		"touch":      causalTouch(9, "old"),
 		"write":      causalWrite(1, 9, "new"),

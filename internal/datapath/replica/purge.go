@@ -6,8 +6,8 @@ import (
 	"iter"
 	"math"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
@@ -17,7 +17,7 @@ import (
 
 // CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
 // that it has checked may not be durable yet.
-func (r *Local) CheckPurge(b unkai.Bucket, t *sweep.Tombstone) sweep.BlockReason {
+func (r *Local) CheckPurge(b kv.Bucket, t *sweep.Tombstone) sweep.BlockReason {
 	l := &r.locks[t.Hash%NumKeyLocks]
 	l.Lock() // A running accept may have passed an earlier minimum ballot
 	f, err := r.engine.Head(b, t.Hash, t.Key)
@@ -52,7 +52,7 @@ func (r *Local) AnnouncePurge(t *sweep.Tombstone) {
 
 // PurgeRecords removes the records that have not changed since they were read. started is false if
 // a snapshot or a bulk install prevents purges. The caller must not hold a key lock.
-func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purged int, started bool, err error) {
+func (r *Local) PurgeRecords(b kv.Bucket, tombstones []sweep.Tombstone) (purged int, started bool, err error) {
 	r.Trees.syncUsage() // The counters must know of the flush that has hidden a record
 	t := &r.Trees.buckets[b]
 	if !t.tryBeginPurge() {
@@ -82,7 +82,7 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 
 // PurgeConfirmed purges tombstones for which another replica has collected the confirmations of all
 // replicas. It skips keys whose record is not that tombstone.
-func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) error {
+func (r *Local) PurgeConfirmed(b kv.Bucket, tombstones []sweep.Tombstone) error {
 	var stored []sweep.Tombstone
 	for _, g := range tombstones {
 		f, err := r.engine.Head(b, g.Hash, g.Key)
@@ -105,7 +105,7 @@ func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) err
 // TrimRecord removes the flushed parts of a record and those that the watermark makes obsolete. It
 // reports whether the change was applied.
 // It does not change a record of which no version would remain, because the sweeper purges such a record.
-func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal.Flush) bool {
+func (r *Local) TrimRecord(b kv.Bucket, hash uint64, key []byte, flush causal.Flush) bool {
 	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
 	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
 		watermark := r.engine.Watermark(b)
@@ -125,7 +125,7 @@ type ignoreDone struct{}
 func (ignoreDone) OnCallDone(*Call) {}
 
 // ScanForSweep yields all records of a bucket. It may omit the values of strong keys.
-func (r *Local) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (r *Local) ScanForSweep(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	isCausal := func(e *store.HeadEntry) bool { return e.CausalMetaLen > 0 }
 	wholeBucket := []store.HashRange{{Last: math.MaxUint64}}
 	return r.readRecords(b, ScanOptions{Purpose: ScanForSweep, Ranges: wholeBucket, NeedsValue: isCausal})

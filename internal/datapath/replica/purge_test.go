@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
@@ -141,7 +141,7 @@ func TestTrimRecord(t *testing.T) {
 	} {
 		f := newFixture(t)
 		f.seed("e", encode(test.stored))
-		f.must(f.SetWatermark(testBucket, unkai.Watermark{Counter: 6, Seat: 2}))
+		f.must(f.SetWatermark(testBucket, kv.Watermark{Counter: 6, Seat: 2}))
 		test.prepare(f)
 		key, hash := keyOf("e")
 		got := f.TrimRecord(testBucket, hash, key, causal.Flush{})

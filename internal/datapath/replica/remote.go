@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 )
@@ -20,7 +20,7 @@ import (
 type Remote struct {
 	network peer.Network
 	peers   peers.Source
-	to      unkai.NodeID
+	to      kv.NodeID
 	timeout time.Duration
 	kind    peer.Kind
 }
@@ -72,7 +72,7 @@ type outboundCall struct {
 	peer.Call
 	msg  msgType
 	call *Call
-	to   unkai.NodeID
+	to   kv.NodeID
 }
 
 var outboundPool = sync.Pool{New: func() any { return new(outboundCall) }}
@@ -122,7 +122,7 @@ func (out *outboundCall) CallDone(*peer.Call) {
 }
 
 // failRemotely sets the status of a call that has no valid response.
-func (c *Call) failRemotely(msg msgType, to unkai.NodeID, err error) {
+func (c *Call) failRemotely(msg msgType, to kv.NodeID, err error) {
 	c.Status, c.Err = Failed, fmt.Errorf("node %v: %w", to, err)
 	if msg.isWrite() && peer.MayHaveExecuted(err) {
 		c.Status = Unknown

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 )
@@ -17,11 +17,11 @@ type Remotes struct {
 	Kind    peer.Kind     // RPC kind; 0 means peer.MsgReplica
 	Peers   peers.Source  // Extends the timeouts of prepares and accepts; see peer.Call.Peers
 
-	clients sync.Map // unkai.NodeID → *Remote
+	clients sync.Map // kv.NodeID → *Remote
 }
 
 // Get returns the client for a node's replica.
-func (r *Remotes) Get(id unkai.NodeID) *Remote {
+func (r *Remotes) Get(id kv.NodeID) *Remote {
 	if cached, ok := r.clients.Load(id); ok {
 		return cached.(*Remote)
 	}

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
@@ -31,7 +31,7 @@ type Local struct {
 	Corrupt CorruptSet
 
 	engine             store.Engine
-	self               unkai.NodeID
+	self               kv.NodeID
 	topology           func() *topology.View
 	locks              [NumKeyLocks]keyLock
 	dropping           []atomic.Bool   // Per bucket: Drop is running, or Checkpoint has run
@@ -45,8 +45,8 @@ type Local struct {
 	crowded            crowdedKeys
 	hints              *Hints // Set if the records are hints
 	backgroundReads    backgroundReads
-	onPurge            func(hash uint64)       // See WatchPurges
-	isReserved         func(unkai.Ballot) bool // See EnableVolatilePromises
+	onPurge            func(hash uint64)    // See WatchPurges
+	isReserved         func(kv.Ballot) bool // See EnableVolatilePromises
 }
 
 // Observer is notified of accesses to single keys. Its methods must not block or keep their arguments.
@@ -55,7 +55,7 @@ type Observer interface {
 	// cluster has namespaces.
 	OnRead(hash uint64, key []byte)
 	// OnWrite reports a new item or tombstone.
-	OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Record)
+	OnWrite(b kv.Bucket, hash uint64, key []byte, rec store.Record)
 }
 
 // keyLock makes reading a record, writing it and updating the Merkle tree atomic. It is padded to a
@@ -72,7 +72,7 @@ type counters struct{ fenced, purged atomic.Int64 }
 type Stats struct{ Fenced, Purged int64 }
 
 // New returns the replica of node self, which stores its records in engine.
-func New(engine store.Engine, self unkai.NodeID, top func() *topology.View) *Local {
+func New(engine store.Engine, self kv.NodeID, top func() *topology.View) *Local {
 	buckets := top().Buckets
 	r := &Local{
 		Sweeps:             sweep.NewSchedule(engine, top),
@@ -182,7 +182,7 @@ func (c *Call) exceedsLimit() bool { return c.MaxValueLen > 0 && c.Found.ValueLe
 func (c *Call) omitsValue() bool { return c.exceedsLimit() || c.HasKnownValue() }
 
 // PeekSize returns the bytes that a read of a key would load, or 0 if the record is unreadable.
-func (r *Local) PeekSize(b unkai.Bucket, hash uint64, key []byte) int {
+func (r *Local) PeekSize(b kv.Bucket, hash uint64, key []byte) int {
 	f, err := r.engine.Head(b, hash, key)
 	if err != nil { // The read reports it
 		return 0
@@ -393,7 +393,7 @@ func hideLeftover(f *store.ReadResult) store.ReadResult {
 }
 
 // registerState returns the acceptor's state for a stored record. A key without a value has promised minBallot.
-func registerState(f *store.ReadResult, minBallot unkai.Ballot) register.State {
+func registerState(f *store.ReadResult, minBallot kv.Ballot) register.State {
 	if f.CausalMetaLen > 0 {
 		hidden := hideLeftover(f)
 		f = &hidden
@@ -425,9 +425,9 @@ var errDropping = errors.New("the replica is about to drop its old copy of the b
 
 // HasFormerCopy reports whether this node is not a replica of a bucket, and has not dropped the bucket since its
 // replicas last changed. The node may have been a replica in between, or before a restart.
-func (r *Local) HasFormerCopy(b unkai.Bucket) bool {
+func (r *Local) HasFormerCopy(b kv.Bucket) bool {
 	route := r.topology().Route(b)
-	return !r.isMember(route) && unkai.Epoch(r.droppedEpochs[b].Load()) != route.ChangedEpoch
+	return !r.isMember(route) && kv.Epoch(r.droppedEpochs[b].Load()) != route.ChangedEpoch
 }
 
 // ErrReplicasChanged means that a bucket was not dropped, because its replicas have changed since the caller looked.
@@ -435,7 +435,7 @@ var ErrReplicasChanged = errors.New("the bucket's replicas have changed")
 
 // Drop deletes all data of a bucket of which this node is not a replica. changed is the route's ChangedEpoch in which
 // the caller has saved the writes that exist only here.
-func (r *Local) Drop(b unkai.Bucket, changed unkai.Epoch) error {
+func (r *Local) Drop(b kv.Bucket, changed kv.Epoch) error {
 	r.dropping[b].Store(true)
 	defer r.dropping[b].Store(false)
 	// A node admits no writes for buckets of which it is not a replica, so one wait per epoch
@@ -458,7 +458,7 @@ func (r *Local) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 	return nil
 }
 
-func (r *Local) rejectBallot(c *Call, promised unkai.Ballot) bool {
+func (r *Local) rejectBallot(c *Call, promised kv.Ballot) bool {
 	c.Status, c.HighestBallot = Rejected, promised
 	return true
 }

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -62,12 +62,12 @@ func (h *harness) call(key string) *replica.Call {
 	return &replica.Call{Epoch: h.top.Load().Epoch, Bucket: h.space.Bucket(hash), Hash: hash, Key: []byte(key)}
 }
 
-func (h *harness) accept(t *testing.T, key, value string, b unkai.Ballot, expiry int64) *replica.Call {
+func (h *harness) accept(t *testing.T, key, value string, b kv.Ballot, expiry int64) *replica.Call {
 	t.Helper()
 	c := h.call(key)
 	c.Ballot = b
 	if value != "" {
-		c.Item = unkai.Item{Value: []byte(value), CAS: uint64(b), Expiry: expiry}
+		c.Item = kv.Item{Value: []byte(value), CAS: uint64(b), Expiry: expiry}
 	}
 	if !h.Accept(c) {
 		t.Fatal("the call did not complete synchronously")
@@ -84,7 +84,7 @@ func (h *harness) read(t *testing.T, key string) *replica.Call {
 	return c
 }
 
-func ballot(n uint64) unkai.Ballot { return unkai.MakeBallot(n, 1) }
+func ballot(n uint64) kv.Ballot { return kv.MakeBallot(n, 1) }
 
 func TestAcceptRejectsLowerBallots(t *testing.T) {
 	h := open(t)
@@ -105,7 +105,7 @@ func TestAcceptRejectsLowerBallots(t *testing.T) {
 // A promise blocks lower ballots, returns the accepted value, and persists.
 func TestPrepare(t *testing.T) {
 	h := open(t)
-	prepare := func(key string, b unkai.Ballot) *replica.Call {
+	prepare := func(key string, b kv.Ballot) *replica.Call {
 		c := h.call(key)
 		c.Ballot = b
 		if !h.Prepare(c) {
@@ -153,7 +153,7 @@ func TestOldEpochIsFenced(t *testing.T) {
 	if old.Epoch != next.Epoch {
 		t.Errorf("the response has epoch %d, want the new epoch", old.Epoch)
 	}
-	old.Epoch, old.Ballot, old.Item = 1, ballot(1), unkai.Item{CAS: 1}
+	old.Epoch, old.Ballot, old.Item = 1, ballot(1), kv.Item{CAS: 1}
 	if h.Accept(old); old.Status != replica.Fenced {
 		t.Errorf("an accept of the old epoch: %d", old.Status)
 	}
@@ -164,7 +164,7 @@ func TestOldEpochIsFenced(t *testing.T) {
 
 func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *sweep.Sweeper {
 	return &sweep.Sweeper{
-		Replica: h.Local, Schedule: h.Sweeps, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+		Replica: h.Local, Schedule: h.Sweeps, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 			if canPurge {
 				return make([]sweep.PurgeBlocker, len(tombstones))
 			}
@@ -175,14 +175,14 @@ func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *sweep.Sw
 				*expired = append(*expired, string(k))
 			}
 		},
-		OnError: func(unkai.Bucket, error) {},
+		OnError: func(kv.Bucket, error) {},
 	}
 }
 
 func (h *harness) sweepAll(t *testing.T, s *sweep.Sweeper) {
 	t.Helper()
 	for b := range buckets {
-		if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
+		if err := s.Sweep(t.Context(), kv.Bucket(b)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -292,13 +292,13 @@ func TestPurgeWithConcurrentWrites(t *testing.T) {
 		defer close(done)
 		for ctx.Err() == nil {
 			for b := range buckets {
-				if err := s.Sweep(ctx, unkai.Bucket(b)); err != nil && !errors.Is(err, context.Canceled) {
+				if err := s.Sweep(ctx, kv.Bucket(b)); err != nil && !errors.Is(err, context.Canceled) {
 					t.Error(err)
 				}
 			}
 		}
 	}()
-	highest := unkai.Ballot(0)
+	highest := kv.Ballot(0)
 	for i := range testenv.ByTier[uint64](2_000, 20_000) {
 		seen := h.read(t, "k").HighestBallot
 		if seen < highest {
@@ -308,7 +308,7 @@ func TestPurgeWithConcurrentWrites(t *testing.T) {
 		if i%2 == 0 {
 			value = "x"
 		}
-		b := unkai.MakeBallot(seen.Counter()+1, 1)
+		b := kv.MakeBallot(seen.Counter()+1, 1)
 		if c := h.accept(t, "k", value, b, 0); c.Status != replica.OK {
 			t.Fatalf("round %d: %+v", i, c)
 		}

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -41,7 +41,7 @@ const (
 
 // Scan calls yield for each accepted record of a bucket, until yield returns false. The entry is valid
 // only during the call and may not be durable yet.
-func (r *Local) Scan(b unkai.Bucket, opts ScanOptions, yield func(e *store.Entry, corrupt bool) bool) error {
+func (r *Local) Scan(b kv.Bucket, opts ScanOptions, yield func(e *store.Entry, corrupt bool) bool) error {
 	var e store.Entry // Reused for every call of yield
 	isInRange := func(r store.HashRange) bool { return e.Hash >= r.First && e.Hash <= r.Last }
 	for entry, err := range r.readRecords(b, opts) {
@@ -63,7 +63,7 @@ func (r *Local) Scan(b unkai.Bucket, opts ScanOptions, yield func(e *store.Entry
 }
 
 // readRecords returns all selected records, including corrupt ones and those with only a promise.
-func (r *Local) readRecords(b unkai.Bucket, opts ScanOptions) (records iter.Seq2[store.Entry, error]) {
+func (r *Local) readRecords(b kv.Bucket, opts ScanOptions) (records iter.Seq2[store.Entry, error]) {
 	switch {
 	case opts.Ranges == nil:
 		records = r.engine.Scan(b)
@@ -76,7 +76,7 @@ func (r *Local) readRecords(b unkai.Bucket, opts ScanOptions) (records iter.Seq2
 }
 
 // tolerateCorrupt applies a policy to a corrupt record, and reports whether the scan continues.
-func (r *Local) tolerateCorrupt(b unkai.Bucket, e *store.Entry, policy CorruptPolicy) bool {
+func (r *Local) tolerateCorrupt(b kv.Bucket, e *store.Entry, policy CorruptPolicy) bool {
 	switch {
 	case policy == SkipCorrupt:
 		return true

@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/store"
 )
@@ -50,7 +50,7 @@ func (t *tree) endSurvey(found rediskey.DatabaseSet) {
 // A flush also applies to always-writable keys, but their late writes can survive it. The scan therefore does not
 // skip such a key because of its epoch.
 func (r *Local) ScanDatabases(
-	b unkai.Bucket, hashes store.HashRange, wanted rediskey.DatabaseSet, yield func(e *store.Entry, corrupt bool) bool,
+	b kv.Bucket, hashes store.HashRange, wanted rediskey.DatabaseSet, yield func(e *store.Entry, corrupt bool) bool,
 ) error {
 	t := &r.Trees.buckets[b]
 	needsScan, began := t.beginSurvey(wanted)

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -16,7 +16,7 @@ const recordsPerLookup, freeLookups = 8, 8
 // needsValue returns true. It looks those up one by one. If there are many, it switches to a scan with values, and
 // then yields all records whole.
 func scanSelected(
-	engine store.Engine, b unkai.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool,
+	engine store.Engine, b kv.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool,
 ) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var rest []store.HashRange

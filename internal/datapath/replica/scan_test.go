@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/datapath/sweep"
@@ -182,7 +182,7 @@ func TestScanBucketCoversFlushedRecords(t *testing.T) {
 		flushed store.Record
 		limit   int
 		failing string
-		want    unkai.Ballot
+		want    kv.Ballot
 	}{
 		"item":            {strongRecord(5, "old"), 0, "", ballot(5)},
 		"highest ballot":  {strongRecord(sweep.MaxPurgedCounter, "old"), 0, "", ballot(sweep.MaxPurgedCounter)},

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -35,7 +35,7 @@ func (r *Local) BucketCount() int { return len(r.Trees.buckets) }
 // VerifyBucket reads a bucket, marks its corrupt records, and checks its Merkle tree and usage
 // counters. It calls pause with the size of each chunk, including the last, partial one.
 func (r *Local) VerifyBucket(
-	ctx context.Context, b unkai.Bucket, counters *VerifyCounters, pause func(bytes int) error,
+	ctx context.Context, b kv.Bucket, counters *VerifyCounters, pause func(bytes int) error,
 ) error {
 	if !r.isMember(r.topology().Route(b)) {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/scrub"
 )
 
@@ -38,7 +38,7 @@ func TestScrubContinuesAfterRestart(t *testing.T) {
 			if records > 1000 {
 				t.Fatal("the scrub makes no progress")
 			}
-			s := &scrub.Scrubber{Replica: h.Local, Position: &position, OnError: func(_ unkai.Bucket, err error) { t.Error(err) }}
+			s := &scrub.Scrubber{Replica: h.Local, Position: &position, OnError: func(_ kv.Bucket, err error) { t.Error(err) }}
 			ctx, cancel := context.WithTimeout(t.Context(), 18*time.Hour) // A quarter of a pass
 			s.Run(ctx)
 			cancel()
@@ -53,7 +53,7 @@ func TestScrubContinuesAfterRestart(t *testing.T) {
 func (h *harness) scrubAll(t *testing.T) (mismatches int64) {
 	t.Helper()
 	s := &scrub.Scrubber{Replica: h.Local}
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		if err := s.Scrub(t.Context(), b, 0); err != nil {
 			t.Fatal(err)
 		}

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"unsafe"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/latency"
@@ -28,7 +28,7 @@ type Server struct {
 	// Memory is charged with the values that wait for an fsync. It may be nil.
 	Memory *account.Holder
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
-	OnNewerTopology func(unkai.NodeID)
+	OnNewerTopology func(kv.NodeID)
 	// OnRead, if set, is called for each message with reads.
 	OnRead func()
 	// OnGatewayRead, if set, restricts the server to the reads that gateways may send, and is
@@ -56,7 +56,7 @@ var errReadOnly = errors.New("a gateway may only read from a replica")
 
 // ReplicaOrHints returns the store for a bucket's always-writable keys: the replica if this node is
 // one, or else the hint store.
-func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
+func (s *Server) ReplicaOrHints(b kv.Bucket) *Local {
 	if s.Hints == nil || s.Replica.isMember(s.Replica.topology().Route(b)) {
 		return s.Replica
 	}
@@ -121,7 +121,7 @@ func (in *inbound) splitRequest() (calls wire.Reader, budget, count int) {
 	if !in.hasMany {
 		return *wire.NewReader(in.request.Body), math.MaxInt, 1
 	}
-	budget = int(min(r.U32(), unkai.MaxValueLen))
+	budget = int(min(r.U32(), kv.MaxValueLen))
 	calls = *r
 	for ; r.Len() > 0 && count < MaxCallsPerMessage; count++ {
 		r.Next(int(r.U16()))

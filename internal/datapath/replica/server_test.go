@@ -8,9 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
@@ -24,7 +24,7 @@ type callRecorder struct {
 	extendsTimeout bool
 }
 
-func (n *callRecorder) Call(to unkai.NodeID, c *peer.Call) {
+func (n *callRecorder) Call(to kv.NodeID, c *peer.Call) {
 	n.extendsTimeout = c.Peers != nil
 	n.Network.Call(to, c)
 }
@@ -66,7 +66,7 @@ func TestServerCallsItsHooks(t *testing.T) {
 				server, got := &Server{Replica: f.Local}, ""
 				if hasHooks {
 					server.OnRead = func() { got += "read," }
-					server.OnNewerTopology = func(from unkai.NodeID) { got += fmt.Sprint(from == peertest.Caller) }
+					server.OnNewerTopology = func(from kv.NodeID) { got += fmt.Sprint(from == peertest.Caller) }
 				}
 				c := f.acceptCall("s", 5, "new")
 				c.Epoch = epoch
@@ -95,7 +95,7 @@ func TestServerCallsItsHooks(t *testing.T) {
 	f := newFixture(t)
 	f.setReplicas(2)
 	server := &Server{Replica: f.Local}
-	server.OnNewerTopology = func(unkai.NodeID) { t.Error("the sender has the same epoch") }
+	server.OnNewerTopology = func(kv.NodeID) { t.Error("the sender has the same epoch") }
 	single, many := f.call("s"), f.call("s")
 	f.expect(single, connect(server).Read(single), Fenced, nil)
 	f.expect(many, f.readMany(server, 100, many), Fenced, nil)
@@ -278,7 +278,7 @@ func TestWaitingValuesAreCharged(t *testing.T) {
 		"prepare":   func(r *Remote, c *Call) { r.Prepare(c) },
 		"patch": func(r *Remote, c *Call) {
 			stored := strongRecord(5, "")
-			c.Item, c.ValueOf = unkai.Item{CAS: 9}, Version{stored.Ballot, stored.Epoch}
+			c.Item, c.ValueOf = kv.Item{CAS: 9}, Version{stored.Ballot, stored.Epoch}
 			c.Patch = []byte("\x00\x01\x00") // It keeps one byte, and the charge is an upper bound
 			r.Accept(c)
 		},

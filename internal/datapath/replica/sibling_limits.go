@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -24,7 +24,7 @@ import (
 
 // MaxCausalBytes is the maximum size of an always-writable record with siblings. It leaves room for other
 // content in a message.
-const MaxCausalBytes = unkai.MaxValueLen - 4<<20
+const MaxCausalBytes = kv.MaxValueLen - 4<<20
 
 // ErrTooManySiblings means that a merge would make a record too large.
 var ErrTooManySiblings = errors.New("the key has too many siblings; overwrite or delete it")
@@ -32,7 +32,7 @@ var ErrTooManySiblings = errors.New("the key has too many siblings; overwrite or
 // RecordSize measures an always-writable record. Several versions may read as one sibling, or as none.
 type RecordSize struct{ Bytes, Siblings, Versions int }
 
-var maxRecordSize = RecordSize{MaxCausalBytes, unkai.MaxBeside + 1, causal.MaxVersions}
+var maxRecordSize = RecordSize{MaxCausalBytes, kv.MaxBeside + 1, causal.MaxVersions}
 
 func (s RecordSize) dividedBy(n int) RecordSize {
 	return RecordSize{s.Bytes / n, s.Siblings / n, s.Versions / n}
@@ -48,7 +48,7 @@ func (s RecordSize) atLeast(o RecordSize) RecordSize {
 
 // measureRecord counts equal values separately, because only the encoding shares them.
 func (r *Local) measureRecord(key []byte, record *causal.Record, encodedBytes int) RecordSize {
-	var buf [4]unkai.Item
+	var buf [4]kv.Item
 	siblings, valueBytes := record.Siblings(buf[:0], r.topology().FlushOf(key)), 0
 	for i := range siblings {
 		valueBytes += len(siblings[i].Value)
@@ -57,7 +57,7 @@ func (r *Local) measureRecord(key []byte, record *causal.Record, encodedBytes in
 }
 
 // hintLimit returns the size up to which a replica of a bucket accepts hints.
-func (r *Local) hintLimit(b unkai.Bucket) RecordSize {
+func (r *Local) hintLimit(b kv.Bucket) RecordSize {
 	return maxRecordSize.dividedBy(max(1, len(r.topology().Route(b).CurrentReplicas())))
 }
 
@@ -95,9 +95,9 @@ type CrowdedKey struct {
 	// RejectsMerges means that other nodes hold siblings that do not fit.
 	RejectsMerges bool
 
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	hash   uint64
-	digest unkai.Ballot // Of the measured record; an always-writable record stores its digest in Promise
+	digest kv.Ballot // Of the measured record; an always-writable record stores its digest in Promise
 }
 
 // maxCrowdedKeys limits the keys that CrowdedKeys reports. A few examples suffice for a warning, and each

@@ -6,21 +6,21 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // With three replicas, a record has at most maxSiblings. It accepts hints up to maxHinted, and is crowded above
 // half of that.
 const (
-	maxSiblings  = unkai.MaxBeside + 1
+	maxSiblings  = kv.MaxBeside + 1
 	maxHinted    = maxSiblings / 3
 	maxUncrowded = maxHinted / 2
 )
 
 // concurrentWrites returns a record in which each of n seats has written a value at a counter.
 func concurrentWrites(n int, counter uint64, value string) (record causal.Record) {
-	for seat := range unkai.Seat(n) {
+	for seat := range kv.Seat(n) {
 		write := causalWrite(seat+1, counter, value)
 		record.Versions = append(record.Versions, write.Versions...)
 		record.Seen.Intervals = append(record.Seen.Intervals, write.Seen.Intervals...)

@@ -9,20 +9,20 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
 )
 
-func everyBucket(unkai.Bucket) bool { return true }
+func everyBucket(kv.Bucket) bool { return true }
 
 // countUsage returns the usage of some buckets by prefix, as a client would see their keys.
-func (f *fixture) countUsage(include func(unkai.Bucket) bool) map[string]Usage {
+func (f *fixture) countUsage(include func(kv.Bucket) bool) map[string]Usage {
 	top, byPrefix := f.top.Load(), map[string]Usage{}
 	for _, r := range f.store.records {
-		var items []unkai.Item
+		var items []kv.Item
 		switch decoded, _ := store.DecodeCausal(&r.Record); {
 		case top.IsEventual(r.Key):
 			items = decoded.Siblings(nil, top.FlushOf(r.Key))
@@ -49,7 +49,7 @@ func (f *fixture) countUsage(include func(unkai.Bucket) bool) map[string]Usage {
 }
 
 // checkUsage verifies the usage of some buckets if the replica reports it as complete, and returns whether it does.
-func (f *fixture) checkUsage(include func(unkai.Bucket) bool) bool {
+func (f *fixture) checkUsage(include func(kv.Bucket) bool) bool {
 	f.t.Helper()
 	got, complete := f.Trees.NamespaceUsage(include)
 	if want := f.countUsage(include); complete && !maps.Equal(got, want) {
@@ -72,7 +72,7 @@ type summaryModel struct {
 	steps          []string
 }
 
-var modelBuckets = []unkai.Bucket{testBucket, testBucket + 1}
+var modelBuckets = []kv.Bucket{testBucket, testBucket + 1}
 
 func pick[T any](m *summaryModel, choices ...T) T { return choices[m.rng.IntN(len(choices))] }
 
@@ -93,7 +93,7 @@ func (m *summaryModel) write() {
 	rec := strongRecord(m.counter, value)
 	rec.Epoch = c.Epoch
 	if m.top.Load().IsEventual(c.Key) {
-		write := causalWrite(pick[unkai.Seat](m, 1, 2), m.counter, value)
+		write := causalWrite(pick[kv.Seat](m, 1, 2), m.counter, value)
 		write.Versions[0].Epoch = c.Epoch
 		rec = encode(write)
 		c.Causal = &CausalArgs{Record: rec}
@@ -224,7 +224,7 @@ func (m *summaryModel) restartFromCheckpoint() {
 // rebuildAll does what the node does in the background. Every summary is then complete.
 func (m *summaryModel) rebuildAll() {
 	m.log("rebuild all")
-	for b := range unkai.Bucket(numBuckets) {
+	for b := range kv.Bucket(numBuckets) {
 		if m.Trees.NeedsRebuild(b) {
 			m.must(m.Trees.RebuildTree(m.t.Context(), b))
 		}
@@ -268,7 +268,7 @@ func (m *summaryModel) checkAll() bool {
 		ownBuckets--
 	}
 	isComplete := m.checkUsage(everyBucket)
-	own := m.countUsage(func(b unkai.Bucket) bool { return m.isMember(top.Route(b)) })
+	own := m.countUsage(func(b kv.Bucket) bool { return m.isMember(top.Route(b)) })
 	for _, key := range []string{"a", "ab", "c", "e", "z"} {
 		prefix := ""
 		if ns := top.Namespace([]byte(key)); ns != nil {

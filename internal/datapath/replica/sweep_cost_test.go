@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
@@ -37,21 +37,21 @@ func newCountingStore(t *testing.T) *countingStore {
 	return e
 }
 
-func (e *countingStore) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *countingStore) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	e.scans.Add(1)
 	return e.Engine.Scan(b)
 }
 
-func (e *countingStore) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *countingStore) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	e.scans.Add(1)
 	return e.Engine.ScanRanges(b, ranges)
 }
 
-func (e *countingStore) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *countingStore) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
-func (e *countingStore) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e *countingStore) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	e.reads.Add(1)
 	return e.Engine.Head(b, hash, key)
 }
@@ -68,7 +68,7 @@ func (e *countingStore) staleEntries() []store.DueEntry {
 	return slices.Clone(e.stale)
 }
 
-func (e *countingStore) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (e *countingStore) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return func(yield func(store.DueEntry, error) bool) {
 		for _, entry := range e.staleEntries() {
 			if b == 0 && entry.Due >= from && entry.Due <= to && !yield(entry, nil) {
@@ -81,7 +81,7 @@ func (e *countingStore) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.
 	}
 }
 
-func (e *countingStore) RemoveStaleDue(_ unkai.Bucket, entries []store.DueEntry) error {
+func (e *countingStore) RemoveStaleDue(_ kv.Bucket, entries []store.DueEntry) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, entry := range entries {
@@ -90,16 +90,16 @@ func (e *countingStore) RemoveStaleDue(_ unkai.Bucket, entries []store.DueEntry)
 	return nil
 }
 
-func (e *countingStore) HasDueIndex(b unkai.Bucket) bool { return int64(b) < e.backfilled.Load() }
+func (e *countingStore) HasDueIndex(b kv.Bucket) bool { return int64(b) < e.backfilled.Load() }
 
-func (e *countingStore) BackfillDue(b unkai.Bucket) error {
+func (e *countingStore) BackfillDue(b kv.Bucket) error {
 	e.backfilled.CompareAndSwap(int64(b), int64(b)+1)
 	return nil
 }
 
-func (e *countingStore) SweptEpoch() unkai.Epoch { return unkai.Epoch(e.swept.Load()) }
+func (e *countingStore) SweptEpoch() kv.Epoch { return kv.Epoch(e.swept.Load()) }
 
-func (e *countingStore) SetSweptEpoch(epoch unkai.Epoch) error {
+func (e *countingStore) SetSweptEpoch(epoch kv.Epoch) error {
 	e.swept.Store(uint32(epoch))
 	return nil
 }
@@ -110,7 +110,7 @@ func (h *harness) newLiveSweeper(t *testing.T, roundTrip time.Duration) *sweep.S
 	h.Local = replica.New(h.engine, 1, viewOf(h.top.Load))
 	s := h.sweeper(0, true, nil)
 	s.Now = func() int64 { return time.Now().UnixMilli() }
-	s.OnError = func(_ unkai.Bucket, err error) { t.Error(err) }
+	s.OnError = func(_ kv.Bucket, err error) { t.Error(err) }
 	s.Expire = func(keys [][]byte) {
 		time.Sleep(roundTrip)
 		for _, key := range keys {
@@ -209,7 +209,7 @@ func TestSweeperRemovesStaleEntries(t *testing.T) {
 				e.stale = append(e.stale, store.DueEntry{Due: store.DueNow + i, Hash: uint64(i), Key: []byte("gone")})
 			}
 			s := h.newLiveSweeper(t, 0)
-			s.ShouldExpire = func(unkai.Bucket) bool { return responsible }
+			s.ShouldExpire = func(kv.Bucket) bool { return responsible }
 			s.Expire = func(keys [][]byte) { t.Errorf("expired %q", keys) }
 			runFor(t, s, 5*time.Second)
 			if n := len(e.staleEntries()); n > 0 {
@@ -272,7 +272,7 @@ func TestSweeperMovesEntriesOfExtendedTTLs(t *testing.T) {
 			t.Fatalf("responsible: %v; the sweeper did not %s", responsible, what)
 		}
 		hasMovedAll := func() bool {
-			for b := range unkai.Bucket(buckets) {
+			for b := range kv.Bucket(buckets) {
 				for _, err := range e.ScanDue(b, first, first) {
 					if err != nil {
 						t.Fatal(err)
@@ -285,7 +285,7 @@ func TestSweeperMovesEntriesOfExtendedTTLs(t *testing.T) {
 		if hasMovedAll() {
 			t.Fatal("the writes have moved the entries")
 		}
-		s.ShouldExpire = func(unkai.Bucket) bool { return responsible }
+		s.ShouldExpire = func(kv.Bucket) bool { return responsible }
 		sweepUntil(extended-1, "move the entries", hasMovedAll)
 		h.wantRecords(t, 200, 0)
 		s.ShouldExpire = nil
@@ -332,7 +332,7 @@ func TestBlockedTombstonesAreCountedWithoutReads(t *testing.T) {
 		h.accept(t, fmt.Sprint("key", i), "", ballot(1), 0)
 	}
 	s := h.sweeper(0, false, nil)
-	s.CheckPurge = func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+	s.CheckPurge = func(_ context.Context, _ kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: sweep.BlockedByUnresponsive, Node: 1}}, len(tombstones))
 	}
 	h.sweepAll(t, s)
@@ -364,7 +364,7 @@ type stalledScans struct {
 	release <-chan struct{}
 }
 
-func (e stalledScans) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e stalledScans) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	<-e.release
 	return e.countingStore.Scan(b)
 }
@@ -383,7 +383,7 @@ func TestFlushedItemsDoNotBlockExpiry(t *testing.T) {
 			h.applyTopology(t, h.top.Load().Flush(), nil)
 			h.fill(t, "new", 100, 2*time.Second)
 			s := h.newLiveSweeper(t, 0)
-			s.ShouldExpire = func(unkai.Bucket) bool { return responsible }
+			s.ShouldExpire = func(kv.Bucket) bool { return responsible }
 			e.reads.Store(0)
 			var running sync.WaitGroup
 			defer running.Wait()

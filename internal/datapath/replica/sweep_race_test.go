@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
@@ -38,8 +38,8 @@ func TestSweepKeepsWriteAfterModeChange(t *testing.T) {
 		apply(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
 		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Done: ignoreDone{}}
 		c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
-			env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: unkai.MakeBallot(100, 1)}
-			out, _ := env.Apply(stored, &unkai.Op{Kind: unkai.Set, Key: key, Value: []byte("value")}, nil)
+			env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: kv.MakeBallot(100, 1)}
+			out, _ := env.Apply(stored, &kv.Op{Kind: kv.Set, Key: key, Value: []byte("value")}, nil)
 			return out.Record, true
 		}}
 		if !r.Update(c) || c.Status != OK {
@@ -64,7 +64,7 @@ type beforeScanReplica struct {
 	beforeScan func()
 }
 
-func (r beforeScanReplica) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (r beforeScanReplica) ScanForSweep(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	r.beforeScan()
 	return r.Local.ScanForSweep(b)
 }
@@ -81,9 +81,9 @@ func testSweepAfterCommit(t *testing.T) {
 	r, key := New(newEmptyEngine(t), 1, func() *topology.View { return &top.View }), []byte("key")
 	cleared := sweep.NewSchedule(r.engine, r.topology)
 	hash := top.Space().Hash(key)
-	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)
+	b, ballot := top.Space().Bucket(hash), kv.MakeBallot(100, 1)
 	install := r.InstallAll(b, top.Epoch, []store.Entry{{Hash: hash, Key: key, Record: store.Record{
-		Ballot: ballot, Promise: ballot, Epoch: top.Epoch, Item: unkai.Item{Value: []byte("value"), CAS: uint64(ballot), Expiry: 1000},
+		Ballot: ballot, Promise: ballot, Epoch: top.Epoch, Item: kv.Item{Value: []byte("value"), CAS: uint64(ballot), Expiry: 1000},
 	}}})
 	r.Sweeps = cleared
 	if installed, _, err := install.Wait(); installed != 1 || err != nil {
@@ -124,7 +124,7 @@ func TestPurgeDuringWriteKeepsTreeCorrect(t *testing.T) {
 	r, key := New(e, 1, func() *topology.View { return &top.View }), []byte("key")
 	r.Trees.InitTreesIfEmpty()
 	hash := top.Space().Hash(key)
-	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)
+	b, ballot := top.Space().Bucket(hash), kv.MakeBallot(100, 1)
 	hasRebuildStarted := func() bool {
 		r.Trees.buckets[b].mu.Lock()
 		defer r.Trees.buckets[b].mu.Unlock()

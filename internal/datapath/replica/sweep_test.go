@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
@@ -44,7 +44,7 @@ func testPurgeAfterBulkInstall(t *testing.T) {
 	}
 	s := &sweep.Sweeper{
 		Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 0 },
-		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+		CheckPurge: func(_ context.Context, _ kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 			return make([]sweep.PurgeBlocker, len(tombstones))
 		},
 	}
@@ -87,7 +87,7 @@ func TestSweepRespectsMaxPurgedCounter(t *testing.T) {
 	r := New(e, 1, func() *topology.View { return &top.View })
 	s := &sweep.Sweeper{
 		Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 0 },
-		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+		CheckPurge: func(_ context.Context, _ kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 			return make([]sweep.PurgeBlocker, len(tombstones))
 		},
 	}
@@ -97,7 +97,7 @@ func TestSweepRespectsMaxPurgedCounter(t *testing.T) {
 		purged  bool
 	}{{"low", sweep.MaxPurgedCounter, true}, {"high", sweep.MaxPurgedCounter + 1, false}} {
 		hash := top.Space().Hash([]byte(c.key))
-		call := &Call{Epoch: top.Epoch, Bucket: top.Space().Bucket(hash), Hash: hash, Key: []byte(c.key), Ballot: unkai.MakeBallot(c.counter, 1)}
+		call := &Call{Epoch: top.Epoch, Bucket: top.Space().Bucket(hash), Hash: hash, Key: []byte(c.key), Ballot: kv.MakeBallot(c.counter, 1)}
 		if !r.Accept(call) || call.Status != OK {
 			t.Fatalf("%+v", call)
 		}
@@ -127,8 +127,8 @@ func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 		var alive atomic.Bool
 		s := &sweep.Sweeper{
 			Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 1 << 40 },
-			Peers: peertest.PeersWith(3, peers.Down, func(id unkai.NodeID) bool { return id == 2 && !alive.Load() }),
-			CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+			Peers: peertest.PeersWith(3, peers.Down, func(id kv.NodeID) bool { return id == 2 && !alive.Load() }),
+			CheckPurge: func(_ context.Context, _ kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 				if alive.Load() {
 					return make([]sweep.PurgeBlocker, len(tombstones))
 				}
@@ -172,9 +172,9 @@ func TestFlushedRecordSchedulesScan(t *testing.T) {
 		record store.Record
 		scan   bool
 	}{
-		{store.Record{Ballot: 1, Promise: 1, Epoch: top.Epoch, Item: unkai.Item{CAS: 1}}, false},
+		{store.Record{Ballot: 1, Promise: 1, Epoch: top.Epoch, Item: kv.Item{CAS: 1}}, false},
 		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Tombstone: true}, false}, // The due index lists it
-		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Item: unkai.Item{CAS: 1}}, true},
+		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Item: kv.Item{CAS: 1}}, true},
 	} {
 		if r.Sweeps.AddRecord(3, nil, &c.record); (s.Backlog().Scans > 0) != c.scan {
 			t.Errorf("%+v after a flush in epoch %d: needs a scan: %v", c.record, top.FlushEpoch, !c.scan)

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -18,7 +18,7 @@ type barrierRecorder struct {
 
 func (*barrierRecorder) Stats() store.Stats { return store.Stats{} }
 
-func (*barrierRecorder) MinBallot(unkai.Bucket) unkai.Ballot { return 7 }
+func (*barrierRecorder) MinBallot(kv.Bucket) kv.Ballot { return 7 }
 
 func (e *barrierRecorder) Barrier(w *store.Write) {
 	e.forced = append(e.forced, w.ForceSync)

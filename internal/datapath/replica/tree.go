@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/datapath/sweep"
@@ -81,14 +81,14 @@ type hashSet map[uint64]struct{}
 // keyVersion is what one record adds to a tree and to the usage counters.
 type keyVersion struct {
 	hash   uint64
-	ballot unkai.Ballot // The RecordVersion, or 0 if the key has no record
-	slot   int          // The counter that usage belongs to
+	ballot kv.Ballot // The RecordVersion, or 0 if the key has no record
+	slot   int       // The counter that usage belongs to
 	usage  tally
 }
 
 // RecordVersion returns the version that represents a record in the Merkle tree. Records of a key
 // with equal versions are identical.
-func RecordVersion(r *store.Record) unkai.Ballot {
+func RecordVersion(r *store.Record) kv.Ballot {
 	if len(r.CausalMeta) > 0 {
 		return r.Promise // Holds the digest of the causal record
 	}
@@ -128,7 +128,7 @@ func (t *tree) applyPurge(g *sweep.Tombstone) {
 	}
 }
 
-func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot) {
+func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next kv.Ballot) {
 	t.markPresent(rediskey.DatabaseOf(key))
 	if t.built {
 		t.digests.Update(hash, old, next)
@@ -140,7 +140,7 @@ func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot
 
 // trackChange records a change for a running rebuild. A change to an omitted
 // record invalidates the tree.
-func (t *tree) trackChange(hash uint64, key []byte, old, next unkai.Ballot) {
+func (t *tree) trackChange(hash uint64, key []byte, old, next kv.Ballot) {
 	t.invalidateIfOmitted(hash)
 	if t.duringSnapshot != nil {
 		t.duringSnapshot[string(key)] = keyVersion{hash: hash, ballot: next}
@@ -270,7 +270,7 @@ type TreeInfo struct {
 }
 
 // TreeInfo returns a summary of a bucket's Merkle tree.
-func (ts *Trees) TreeInfo(b unkai.Bucket) TreeInfo {
+func (ts *Trees) TreeInfo(b kv.Bucket) TreeInfo {
 	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -289,7 +289,7 @@ func (ts *Trees) TreeInfo(b unkai.Bucket) TreeInfo {
 
 // AppendDigests appends the digests of the given nodes at one level of a bucket's Merkle tree. It
 // returns false if the tree is not built or lacks one of the nodes.
-func (ts *Trees) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
+func (ts *Trees) AppendDigests(dst []uint64, b kv.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
 	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -325,7 +325,7 @@ func (t *tree) countListed(n int64) {
 // NeedsRebuild reports whether a bucket's Merkle tree is not built or its usage is not counted. A
 // bucket that has merely grown needs no rebuild until repair has listed about as many of its records
 // as the rebuild reads. NeedsRebuild shrinks a tree that is too deep.
-func (ts *Trees) NeedsRebuild(b unkai.Bucket) bool {
+func (ts *Trees) NeedsRebuild(b kv.Bucket) bool {
 	ts.syncUsage()
 	t := &ts.buckets[b]
 	t.mu.Lock()

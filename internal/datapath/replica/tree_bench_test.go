@@ -13,7 +13,7 @@ import (
 	"time"
 	"unsafe"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -44,7 +44,7 @@ func BenchmarkTreeWrites(b *testing.B) {
 			}
 			write(without)
 			write(with)
-			for k := range unkai.Bucket(benchBuckets) {
+			for k := range kv.Bucket(benchBuckets) {
 				if err := with.Trees.RebuildTree(b.Context(), k); err != nil {
 					b.Fatal(err)
 				}
@@ -128,8 +128,8 @@ func acceptMany(b *testing.B, r *Local, n int, counter *uint64) {
 				c.Hash = space.Hash(c.Key)
 				c.Bucket = space.Bucket(c.Hash)
 				c.Epoch = r.topology().Route(c.Bucket).Epoch
-				c.Ballot = unkai.MakeBallot((from+uint64(i))*unkai.Stride, 1)
-				c.Item = unkai.Item{Value: value, CAS: uint64(c.Ballot)}
+				c.Ballot = kv.MakeBallot((from+uint64(i))*kv.Stride, 1)
+				c.Item = kv.Item{Value: value, CAS: uint64(c.Ballot)}
 				if r.Accept(c) {
 					free <- c
 				}
@@ -191,7 +191,7 @@ func BenchmarkTreeMemory(b *testing.B) {
 				for range records {
 					hash = hash*6364136223846793005 + 1442695040888963407
 					mixed := (hash ^ hash>>32) * 0x94d049bb133111eb
-					trees[mixed>>54].digests.Update(mixed, 0, unkai.Ballot(hash|1))
+					trees[mixed>>54].digests.Update(mixed, 0, kv.Ballot(hash|1))
 				}
 				outgrown := 0
 				for k := range trees { // Resize as the next rebuild would

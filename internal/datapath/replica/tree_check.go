@@ -3,7 +3,7 @@ package replica
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/store"
 )
@@ -17,7 +17,7 @@ import (
 //
 // A key that is created and purged during the scan can cause a false alarm, which costs a rebuild.
 type treeCheck struct {
-	bucket     unkai.Bucket
+	bucket     kv.Bucket
 	generation int          // tree.generation before the scan; each invalidation of the tree increments it
 	before     []uint64     // The leaves before the scan
 	layout     *usageLayout // Nil if the usage is not counted
@@ -28,7 +28,7 @@ type treeCheck struct {
 }
 
 // beginTreeCheck must be called before the scan starts.
-func (ts *Trees) beginTreeCheck(b unkai.Bucket) *treeCheck {
+func (ts *Trees) beginTreeCheck(b kv.Bucket) *treeCheck {
 	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()

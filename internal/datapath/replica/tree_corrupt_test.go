@@ -4,7 +4,7 @@ import (
 	"iter"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -17,7 +17,7 @@ func TestTreeIsCorrectAfterOmittedRecordChanges(t *testing.T) {
 		"accept": func(t *testing.T, h *harness) { h.acceptWait(t, "k", ballot(2)) },
 		"install": func(t *testing.T, h *harness) {
 			c := h.call("k")
-			c.Ballot, c.RecordEpoch, c.Item = ballot(2), c.Epoch, unkai.Item{Value: []byte("v"), CAS: 2}
+			c.Ballot, c.RecordEpoch, c.Item = ballot(2), c.Epoch, kv.Item{Value: []byte("v"), CAS: 2}
 			if callAndWait(c, h.Install); c.Status != replica.OK || !c.Installed {
 				t.Fatalf("%+v", c)
 			}
@@ -83,7 +83,7 @@ func TestOmittedRecordDoesNotRepeatScans(t *testing.T) {
 
 // openWithCorruptRecord returns a replica with one record: a tombstone for "k" in bucket b, which
 // snapshots report as corrupt.
-func openWithCorruptRecord(t *testing.T) (h *harness, b unkai.Bucket, e *corruptScanEngine) {
+func openWithCorruptRecord(t *testing.T) (h *harness, b kv.Bucket, e *corruptScanEngine) {
 	t.Helper()
 	e = &corruptScanEngine{Engine: memoryEngine(t)}
 	h = openOver(t, e)
@@ -103,7 +103,7 @@ type corruptScanEngine struct {
 	duringScan map[int]func()
 }
 
-func (e *corruptScanEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *corruptScanEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	s, err := e.Engine.Snapshot(b)
 	return corruptSnapshot{s, e}, err
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/store"
 )
@@ -38,13 +38,13 @@ const (
 
 // RebuildTree rebuilds a bucket's Merkle tree and usage counters from a snapshot while writes
 // continue. It does nothing if a rebuild is already running.
-func (ts *Trees) RebuildTree(ctx context.Context, b unkai.Bucket) error {
+func (ts *Trees) RebuildTree(ctx context.Context, b kv.Bucket) error {
 	return ts.RebuildTreeToDepth(ctx, b, 0)
 }
 
 // RebuildTreeToDepth is like RebuildTree, but gives the tree at least minDepth levels. It skips the
 // scan if minDepth is positive and the tree has that depth.
-func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth int) error {
+func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b kv.Bucket, minDepth int) error {
 	t := &ts.buckets[b]
 	if minDepth > 0 && t.tryDeepen(ts.bucketBits(), minDepth) {
 		return nil
@@ -77,7 +77,7 @@ func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDept
 }
 
 // scanForTree scans a snapshot of a bucket and returns a rebuild that is ready to install.
-func (ts *Trees) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) (*rebuild, error) {
+func (ts *Trees) scanForTree(ctx context.Context, b kv.Bucket, minDepth int) (*rebuild, error) {
 	t, depth := &ts.buckets[b], ts.estimateDepth()
 	ts.syncUsage()
 	job := &rebuild{tree: t, omitted: hashSet{}}
@@ -118,7 +118,7 @@ func (t *tree) trackOmitted(hashes hashSet) (hasNew bool) {
 
 // EnsureTree rebuilds a bucket's Merkle tree if it is not built, or if it has fewer than minDepth
 // levels although its records warrant more.
-func (ts *Trees) EnsureTree(ctx context.Context, b unkai.Bucket, minDepth int) error {
+func (ts *Trees) EnsureTree(ctx context.Context, b kv.Bucket, minDepth int) error {
 	if t := ts.TreeInfo(b); t.Built && (!t.Shallow || t.Depth >= minDepth) {
 		return nil
 	}
@@ -146,7 +146,7 @@ type rebuild struct {
 }
 
 // takeSnapshot returns a snapshot of a bucket. Later changes accumulate in tree.afterSnapshot.
-func (ts *Trees) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild) (store.Snapshot, error) {
+func (ts *Trees) takeSnapshot(ctx context.Context, b kv.Bucket, job *rebuild) (store.Snapshot, error) {
 	t := job.tree
 	if err := t.beginSnapshot(ctx); err != nil {
 		return nil, err
@@ -286,7 +286,7 @@ func (ts *Trees) estimateDepth() int {
 	localBuckets := int64(0)
 	top := ts.replica.topology()
 	for b := range top.Buckets {
-		if ts.replica.isMember(top.Route(unkai.Bucket(b))) {
+		if ts.replica.isMember(top.Route(kv.Bucket(b))) {
 			localBuckets++
 		}
 	}

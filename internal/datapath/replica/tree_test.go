@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
@@ -44,7 +44,7 @@ func callAndWait(c *replica.Call, method func(*replica.Call) bool) *replica.Call
 }
 
 // treeFromScan builds the expected Merkle tree of an idle bucket.
-func (h *harness) treeFromScan(t *testing.T, b unkai.Bucket, depth int) *merkle.Tree {
+func (h *harness) treeFromScan(t *testing.T, b kv.Bucket, depth int) *merkle.Tree {
 	t.Helper()
 	tree := merkle.New(4, depth)
 	s, err := h.engine.Snapshot(b)
@@ -63,7 +63,7 @@ func (h *harness) treeFromScan(t *testing.T, b unkai.Bucket, depth int) *merkle.
 
 func (h *harness) checkTrees(t *testing.T) {
 	t.Helper()
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		tree := h.Trees.TreeInfo(b)
 		if !tree.Built {
 			t.Fatalf("bucket %d: the tree is not built", b)
@@ -94,7 +94,7 @@ func (h *harness) checkTrees(t *testing.T) {
 func TestTreeMatchesScan(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	forEachEngine(t, func(t *testing.T, h *harness) {
-		for b := range unkai.Bucket(buckets) {
+		for b := range kv.Bucket(buckets) {
 			if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
@@ -107,9 +107,9 @@ func TestTreeMatchesScan(t *testing.T) {
 				for n := uint64(1); ctx.Err() == nil; n++ {
 					c := h.call(fmt.Sprint("key", r.IntN(100)))
 					// Ballots arrive out of order. The last digit keeps them unique, as a proposer does.
-					c.Ballot = unkai.MakeBallot((n+r.Uint64N(10))*1000+n%10, unkai.Seat(w+1))
+					c.Ballot = kv.MakeBallot((n+r.Uint64N(10))*1000+n%10, kv.Seat(w+1))
 					if r.IntN(3) > 0 {
-						c.Item = unkai.Item{Value: []byte("v"), CAS: uint64(c.Ballot)}
+						c.Item = kv.Item{Value: []byte("v"), CAS: uint64(c.Ballot)}
 					}
 					if r.IntN(5) == 0 {
 						callAndWait(c, h.Prepare)
@@ -123,7 +123,7 @@ func TestTreeMatchesScan(t *testing.T) {
 		s := h.sweeper(0, true, &expired)
 		others.Go(func() {
 			for ctx.Err() == nil {
-				for b := range unkai.Bucket(buckets) {
+				for b := range kv.Bucket(buckets) {
 					if err := s.Sweep(ctx, b); err != nil && ctx.Err() == nil {
 						t.Error(err)
 					}
@@ -131,7 +131,7 @@ func TestTreeMatchesScan(t *testing.T) {
 			}
 		})
 		for range testenv.ByTier(8, 40) {
-			for b := range unkai.Bucket(buckets) {
+			for b := range kv.Bucket(buckets) {
 				if err := h.Trees.RebuildTree(ctx, b); err != nil {
 					t.Error(err)
 				}
@@ -142,16 +142,16 @@ func TestTreeMatchesScan(t *testing.T) {
 		others.Wait()
 		h.checkTrees(t)
 		for i := range testenv.ByTier(300, 2000) { // Incremental updates keep them correct
-			h.acceptWait(t, fmt.Sprint("late", i), unkai.MakeBallot(1<<41, 1))
+			h.acceptWait(t, fmt.Sprint("late", i), kv.MakeBallot(1<<41, 1))
 		}
 		h.checkTrees(t)
 	})
 }
 
-func (h *harness) acceptWait(t *testing.T, key string, b unkai.Ballot) {
+func (h *harness) acceptWait(t *testing.T, key string, b kv.Ballot) {
 	t.Helper()
 	c := h.call(key)
-	c.Ballot, c.Item = b, unkai.Item{Value: []byte("v"), CAS: uint64(b)}
+	c.Ballot, c.Item = b, kv.Item{Value: []byte("v"), CAS: uint64(b)}
 	if callAndWait(c, h.Accept); c.Status != replica.OK {
 		t.Fatalf("%s: %+v", key, c)
 	}
@@ -167,7 +167,7 @@ func TestRejectedWriteLeavesTreeUnchanged(t *testing.T) {
 	}
 	before := h.Trees.TreeInfo(b)
 	h.engine.(*fullEngine).full.Store(true)
-	c.Ballot, c.Item = ballot(2), unkai.Item{CAS: 2}
+	c.Ballot, c.Item = ballot(2), kv.Item{CAS: 2}
 	if callAndWait(c, h.Accept); c.Status != replica.Failed {
 		t.Fatalf("%+v", c)
 	}
@@ -191,7 +191,7 @@ func (e *fullEngine) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
-func (e *fullEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *fullEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }
 
@@ -218,7 +218,7 @@ func TestTreeGrowsOnDemand(t *testing.T) {
 		t.Fatalf("%d buckets were rebuilt after repair listed one", n)
 	}
 	for _, minDepth := range []int{merkle.MinDepth, merkle.MaxDepth, merkle.MaxDepth} {
-		for b := range unkai.Bucket(buckets) {
+		for b := range kv.Bucket(buckets) {
 			if err := h.Trees.EnsureTree(t.Context(), b, minDepth); err != nil {
 				t.Fatal(err)
 			}
@@ -297,7 +297,7 @@ func TestTreeAllocatesNothing(t *testing.T) {
 	n := uint64(0)
 	if a := testing.AllocsPerRun(1000, func() {
 		n++
-		c.Ballot, c.Item = ballot(n), unkai.Item{CAS: n}
+		c.Ballot, c.Item = ballot(n), kv.Item{CAS: n}
 		if !h.Accept(c) || c.Status != replica.OK {
 			t.Fatal(c)
 		}
@@ -324,13 +324,13 @@ func BenchmarkAccept(b *testing.B) {
 	for i := range calls {
 		key := []byte(fmt.Sprint("a key of some length ", i))
 		hash := space.Hash(key)
-		calls[i] = replica.Call{Epoch: top.Epoch, Bucket: space.Bucket(hash), Hash: hash, Key: key, Item: unkai.Item{Value: value}}
+		calls[i] = replica.Call{Epoch: top.Epoch, Bucket: space.Bucket(hash), Hash: hash, Key: key, Item: kv.Item{Value: value}}
 	}
 	n := 0
 	accept := func() {
 		c := &calls[n%keys]
 		n++
-		c.Ballot = unkai.MakeBallot(uint64(n), 1)
+		c.Ballot = kv.MakeBallot(uint64(n), 1)
 		c.Item.CAS = uint64(c.Ballot)
 		if !r.Accept(c) || c.Status != replica.OK {
 			b.Fatal(c)
@@ -347,7 +347,7 @@ func BenchmarkAccept(b *testing.B) {
 
 func rebuildAllTrees(b *testing.B, r *replica.Local) {
 	for i := range 1024 {
-		if err := r.Trees.RebuildTree(context.Background(), unkai.Bucket(i)); err != nil {
+		if err := r.Trees.RebuildTree(context.Background(), kv.Bucket(i)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -389,7 +389,7 @@ func (e *pausingEngine) Write(w *store.Write) {
 	<-resume
 }
 
-func (e *pausingEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *pausingEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	s, err := e.Engine.Snapshot(b)
 	if e.resume != nil {
 		close(e.resume)

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
@@ -219,7 +219,7 @@ func (ts *Trees) updateUsageState() *usageState {
 	}
 	if len(next.layout.ledgers) > 0 || hadCounters {
 		for i := range ts.buckets {
-			b := unkai.Bucket(i)
+			b := kv.Bucket(i)
 			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), ts.replica.self)
 			ts.buckets[b].setUsageLayout(b, next.layout, added, isReplica)
 			if isReplica && next.layout.isSampled(b) {
@@ -232,7 +232,7 @@ func (ts *Trees) updateUsageState() *usageState {
 }
 
 // setUsageLayout switches bucket b to layout l, and starts its counters in the ledgers that l has added.
-func (t *tree) setUsageLayout(b unkai.Bucket, l *usageLayout, added []newLedger, isReplica bool) {
+func (t *tree) setUsageLayout(b kv.Bucket, l *usageLayout, added []newLedger, isReplica bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := &t.usage
@@ -301,11 +301,11 @@ func (ts *Trees) NamespaceBytes(key []byte) LocalBytes {
 // include returns true. The empty prefix covers all other keys. The result is an estimate if only a
 // sample of the buckets is counted. complete is false if some buckets still have to be scanned.
 // Without namespaces, nothing is counted.
-func (ts *Trees) NamespaceUsage(include func(unkai.Bucket) bool) (byPrefix map[string]Usage, complete bool) {
+func (ts *Trees) NamespaceUsage(include func(kv.Bucket) bool) (byPrefix map[string]Usage, complete bool) {
 	l := ts.syncUsage().layout
 	sums, complete := make([]tally, len(l.ledgers)), len(l.ledgers) > 0
 	for i := range ts.buckets {
-		if b := unkai.Bucket(i); !l.isSampled(b) || !include(b) {
+		if b := kv.Bucket(i); !l.isSampled(b) || !include(b) {
 			continue
 		}
 		t := &ts.buckets[i]

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/sweep"
@@ -99,9 +99,9 @@ type ledgerScope struct {
 	// history identifies the flushes and mode changes that may have hidden some of their records.
 	history []byte
 	// flushedAt is the epoch of the last flush of the slot's prefix. That flush may have spared some keys.
-	flushedAt unkai.Epoch
+	flushedAt kv.Epoch
 	// emptiedAt is an epoch before which all records are flushed, or 0.
-	emptiedAt unkai.Epoch
+	emptiedAt kv.Epoch
 	// isMissed means that the keys are always writable, and that the last flush of some of them has late writes.
 	// A node has missed that flush, or the flush was delayed.
 	isMissed bool
@@ -163,7 +163,7 @@ func (l *usageLayout) isValidFor(top *topology.View) bool {
 		slices.EqualFunc(l.top.Namespaces, top.Namespaces, isSame)
 }
 
-func (l *usageLayout) isSampled(b unkai.Bucket) bool {
+func (l *usageLayout) isSampled(b kv.Bucket) bool {
 	return len(l.ledgers) > 0 && int(b)%l.stride == 0
 }
 
@@ -205,7 +205,7 @@ func (l *usageLayout) measureEntry(key []byte, rec *store.Record) (slot int, _ t
 	return slot, l.measureRecord(slot, key, rec, len(rec.Item.Value), len(rec.CausalMeta) > 0)
 }
 
-func measureSiblings(key []byte, siblings []unkai.Item) Usage {
+func measureSiblings(key []byte, siblings []kv.Item) Usage {
 	u := Usage{Keys: 1, Bytes: int64(len(key))}
 	for i := range siblings {
 		u.Bytes += int64(len(siblings[i].Value))

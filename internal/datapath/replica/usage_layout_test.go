@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -15,9 +15,9 @@ func TestUsageCoversBucketOnlyWhileNodeIsReplica(t *testing.T) {
 	f := newFixture(t)
 	f.accept("s", 5, "old")
 	whole := f.Trees.NamespaceBytes([]byte("s"))
-	for _, seat := range []unkai.Seat{1, 2, 2, 1} {
+	for _, seat := range []kv.Seat{1, 2, 2, 1} {
 		f.setReplicas(seat)
-		want := map[unkai.Seat]LocalBytes{1: whole, 2: {Buckets: numBuckets - 1}}[seat]
+		want := map[kv.Seat]LocalBytes{1: whole, 2: {Buckets: numBuckets - 1}}[seat]
 		if got := f.Trees.NamespaceBytes([]byte("s")); got != want || whole.Bytes == 0 {
 			t.Errorf("at seat %d: got %+v, want %+v", seat, got, want)
 		}
@@ -61,7 +61,7 @@ func TestNamespaceSizeAfterChange(t *testing.T) {
 	}
 	convert := func(f *fixture) { f.setNamespaces(eventualNamespace("a"), strongNamespace("ab"), strongNamespace("c")) }
 	fence := func(f *fixture) { f.changeTopology(func(next *topology.Topology) { next.ModeEpoch = next.Epoch }) }
-	move := func(seat unkai.Seat) func(*fixture) { return func(f *fixture) { f.setReplicas(seat) } }
+	move := func(seat kv.Seat) func(*fixture) { return func(f *fixture) { f.setReplicas(seat) } }
 	invalidate := func(f *fixture) { f.Trees.buckets[testBucket].invalidate() }
 	other := set("a", "ab", "b", "c")
 	type steps = []func(*fixture)

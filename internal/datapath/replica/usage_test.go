@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -36,7 +36,7 @@ func (h *harness) setNamespaces(t *testing.T, prefixes ...string) {
 
 func (h *harness) rebuildIfNeeded(t *testing.T) (rebuilt int) {
 	t.Helper()
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		if h.Trees.NeedsRebuild(b) {
 			rebuilt++
 			if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
@@ -48,17 +48,17 @@ func (h *harness) rebuildIfNeeded(t *testing.T) (rebuilt int) {
 }
 
 // writeRandomly sets, deletes or prepares a key. On an always-writable key it may add a sibling.
-func (h *harness) writeRandomly(rng *rand.Rand, key string, b unkai.Ballot) {
+func (h *harness) writeRandomly(rng *rand.Rand, key string, b kv.Ballot) {
 	top, c := h.top.Load(), h.call(key)
 	c.Epoch, c.Ballot = top.Route(c.Bucket).Epoch, b
 	value, choice := make([]byte, 1+rng.IntN(50)), rng.IntN(5)
 	switch {
 	case top.IsEventual(c.Key):
 		c.Causal = &replica.CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
-			op := unkai.Op{Kind: unkai.Set, Key: c.Key, Value: value}
+			op := kv.Op{Kind: kv.Set, Key: c.Key, Value: value}
 			env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: b}
 			if choice == 0 {
-				op.Kind = unkai.Delete
+				op.Kind = kv.Delete
 			} else if choice < 3 {
 				out, _ := env.Apply(causal.Record{}, &op, nil)
 				return causal.Merge(stored, out.Record), true
@@ -72,7 +72,7 @@ func (h *harness) writeRandomly(rng *rand.Rand, key string, b unkai.Ballot) {
 	case choice == 1:
 		callAndWait(c, h.Accept)
 	default:
-		c.Item = unkai.Item{Value: value, CAS: uint64(b)}
+		c.Item = kv.Item{Value: value, CAS: uint64(b)}
 		callAndWait(c, h.Accept)
 	}
 }
@@ -81,12 +81,12 @@ func (h *harness) writeRandomly(rng *rand.Rand, key string, b unkai.Ballot) {
 func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 	t.Helper()
 	top, want := h.top.Load(), map[string]replica.Usage{}
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		for e, err := range h.engine.Scan(b) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var items []unkai.Item
+			var items []kv.Item
 			if decoded, _ := store.DecodeCausal(&e.Record); len(decoded.Versions) > 0 {
 				items = decoded.Siblings(nil, top.FlushOf(e.Key))
 			} else if e.Record.Item.Exists() && !top.IsFlushed(e.Key, e.Record.Epoch) {
@@ -107,7 +107,7 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 			want[prefix] = u
 		}
 	}
-	got, complete := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })
+	got, complete := h.Trees.NamespaceUsage(func(kv.Bucket) bool { return true })
 	if !complete || !maps.Equal(got, want) {
 		t.Fatalf("got %v (complete: %t), want %v", got, complete, want)
 	}
@@ -134,7 +134,7 @@ func TestUsageMatchesScan(t *testing.T) {
 					rng := rand.New(rand.NewPCG(uint64(w), uint64(round)))
 					for n := uint64(1); ctx.Err() == nil || n < 200; n++ {
 						key := fmt.Sprint([]string{"a", "ab", "e", "z"}[rng.IntN(4)], rng.IntN(20))
-						h.writeRandomly(rng, key, unkai.MakeBallot(uint64(round)<<30+n, unkai.Seat(w+1)))
+						h.writeRandomly(rng, key, kv.MakeBallot(uint64(round)<<30+n, kv.Seat(w+1)))
 					}
 				})
 			}
@@ -149,7 +149,7 @@ func TestUsageMatchesScan(t *testing.T) {
 			case 4, 5, 6:
 				h.flushPrefix(t, []string{"a", "e", "ab"}[round%7-4])
 			}
-			for b := range unkai.Bucket(buckets) {
+			for b := range kv.Bucket(buckets) {
 				if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 					t.Error(err)
 				}
@@ -168,10 +168,10 @@ func TestUsageNeedsNoScan(t *testing.T) {
 	h.setNamespaces(t, "e", "key") // The store is empty
 	rng := rand.New(rand.NewPCG(1, 2))
 	for n := range uint64(200) {
-		h.writeRandomly(rng, fmt.Sprint("e", n%20), unkai.MakeBallot(n+1, unkai.Seat(n%3+1)))
+		h.writeRandomly(rng, fmt.Sprint("e", n%20), kv.MakeBallot(n+1, kv.Seat(n%3+1)))
 	}
 	h.installAll(t, h.keysInBucket(3, 10), h.top.Load().Route(3).Epoch, func(c *replica.Call) {
-		c.Ballot, c.RecordEpoch, c.Item = ballot(5), 1, unkai.Item{Value: []byte("value"), CAS: uint64(ballot(5))}
+		c.Ballot, c.RecordEpoch, c.Item = ballot(5), 1, kv.Item{Value: []byte("value"), CAS: uint64(ballot(5))}
 	})
 	if got := h.checkUsage(t); got["key"].Keys != 10 || got["e"].Siblings == 0 {
 		t.Fatalf("got %v, want 10 installed keys and some siblings", got)
@@ -282,7 +282,7 @@ func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	if got := h.Trees.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 {
 		t.Errorf("got %+v, want half of the buckets", got)
 	}
-	got, complete := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })
+	got, complete := h.Trees.NamespaceUsage(func(kv.Bucket) bool { return true })
 	if !complete || got["007:"].Keys < keys*9/10 || got["007:"].Keys > keys*11/10 {
 		t.Errorf("got %v (complete: %t), want about %d keys", got, complete, keys)
 	}

@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -15,7 +15,7 @@ import (
 // EnableVolatilePromises lets the replica keep promises for keys without a record in memory. isReserved
 // reports, without blocking, whether the node has persisted an upper bound on a ballot's counter.
 // lastReserved is that bound from before this start. Call it before the first request.
-func (r *Local) EnableVolatilePromises(lastReserved uint64, isReserved func(unkai.Ballot) bool) {
+func (r *Local) EnableVolatilePromises(lastReserved uint64, isReserved func(kv.Ballot) bool) {
 	r.isReserved = isReserved
 	if lastReserved == 0 { // No earlier process made any
 		return

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -21,11 +21,11 @@ type slowWatermarkStore struct {
 
 func (*slowWatermarkStore) Stats() store.Stats { return store.Stats{} }
 
-func (e *slowWatermarkStore) Watermark(unkai.Bucket) unkai.Watermark {
-	return unkai.Watermark{Counter: e.counter.Load(), Seat: 1}
+func (e *slowWatermarkStore) Watermark(kv.Bucket) kv.Watermark {
+	return kv.Watermark{Counter: e.counter.Load(), Seat: 1}
 }
 
-func (e *slowWatermarkStore) SetWatermark(_ unkai.Bucket, w unkai.Watermark) error {
+func (e *slowWatermarkStore) SetWatermark(_ kv.Bucket, w kv.Watermark) error {
 	<-e.commits
 	e.counter.Store(w.Counter)
 	return nil
@@ -40,7 +40,7 @@ func TestConcurrentCallsNeverLowerTheWatermark(t *testing.T) {
 		var calls sync.WaitGroup
 		for _, counter := range []uint64{200, 100} {
 			calls.Go(func() {
-				if err := local.SetWatermark(0, unkai.Watermark{Counter: counter, Seat: 1}); err != nil {
+				if err := local.SetWatermark(0, kv.Watermark{Counter: counter, Seat: 1}); err != nil {
 					t.Error(err)
 				}
 			})

@@ -3,9 +3,9 @@ package replica
 import (
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
 )
@@ -132,7 +132,7 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	return appendItem(dst, &c.Item, c.Patch)
 }
 
-func appendItem(dst []byte, it *unkai.Item, patch []byte) []byte {
+func appendItem(dst []byte, it *kv.Item, patch []byte) []byte {
 	flags, value := byte(0), it.Value
 	if len(patch) > 0 {
 		flags, value = itemPatched, patch
@@ -154,7 +154,7 @@ func appendItem(dst []byte, it *unkai.Item, patch []byte) []byte {
 }
 
 // readItem decodes an item from the rest of the message. Its value aliases the message.
-func readItem(r *wire.Reader) (it unkai.Item, patch []byte) {
+func readItem(r *wire.Reader) (it kv.Item, patch []byte) {
 	flags := r.U8()
 	it.CAS = r.U64()
 	it.Flags = r.U32()
@@ -179,8 +179,8 @@ func readItem(r *wire.Reader) (it unkai.Item, patch []byte) {
 func readRequest(b []byte, c *Call) (msgType, error) {
 	r := wire.NewReader(b)
 	msg := msgType(r.U8())
-	c.Epoch = unkai.Epoch(r.U32())
-	c.Bucket = unkai.Bucket(r.U16())
+	c.Epoch = kv.Epoch(r.U32())
+	c.Bucket = kv.Bucket(r.U16())
 	c.Hash = r.U64()
 	flags := r.U8()
 	c.NoValue = msg != msgAccept && flags&flagNoValue != 0
@@ -194,12 +194,12 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	c.ValueOf = Version{}
 	c.Patch = nil
 	if flags&flagValueOf != 0 && msg != msgFetch {
-		c.ValueOf = Version{unkai.Ballot(r.U64()), unkai.Epoch(r.U32())}
+		c.ValueOf = Version{kv.Ballot(r.U64()), kv.Epoch(r.U32())}
 		if c.ValueOf.IsZero() {
 			r.Fail()
 		}
 	}
-	var ballot, next unkai.Ballot
+	var ballot, next kv.Ballot
 	switch msg {
 	case msgRead, msgFetch:
 		c.Access = store.AccessTime(access)
@@ -217,11 +217,11 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 			return msg, readCausalRecord(r.Rest(), c.Key, &c.Causal.Record)
 		}
 	case msgPrepare:
-		ballot = unkai.Ballot(r.U64())
+		ballot = kv.Ballot(r.U64())
 	case msgAccept:
 		c.Accessed = access
-		ballot = unkai.Ballot(r.U64())
-		next = unkai.Ballot(r.U64())
+		ballot = kv.Ballot(r.U64())
+		next = kv.Ballot(r.U64())
 		c.Item, c.Patch = readItem(r)
 		if len(c.Patch) > 0 && c.ValueOf.IsZero() {
 			r.Fail()
@@ -229,7 +229,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	default:
 		r.Fail()
 	}
-	hasValidKey := len(c.Key) > 0 && len(c.Key) <= unkai.MaxKeyLen
+	hasValidKey := len(c.Key) > 0 && len(c.Key) <= kv.MaxKeyLen
 	lacksBallot := msg.isPaxosPhase() && ballot == 0
 	if r.Finish() != nil || !hasValidKey || lacksBallot {
 		return 0, wire.ErrMalformed
@@ -303,7 +303,7 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
 	c.Status, c.Err = Status(r.U8()), nil
 	epochOrHold := r.U32()
-	highest := unkai.Ballot(r.U64())
+	highest := kv.Ballot(r.U64())
 	flags := r.U8()
 	if r.Failed() || c.Status < OK || c.Status > Unknown {
 		return wire.ErrMalformed
@@ -313,7 +313,7 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	}
 	c.HighestBallot = highest
 	if c.Status == Fenced {
-		c.Epoch = unkai.Epoch(epochOrHold)
+		c.Epoch = kv.Epoch(epochOrHold)
 	}
 	c.Hold = 0
 	if c.Status == OK && flags&flagHold != 0 {
@@ -353,13 +353,13 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 		return readCausalRecord(c.Buf[start:], c.Key, &c.Found.Record)
 	}
 	f.ValueLen = int(r.U32())
-	f.Record.Ballot = unkai.Ballot(r.U64())
-	f.Record.Promise = unkai.Ballot(r.U64())
-	f.Record.Epoch = unkai.Epoch(r.U32())
+	f.Record.Ballot = kv.Ballot(r.U64())
+	f.Record.Promise = kv.Ballot(r.U64())
+	f.Record.Epoch = kv.Epoch(r.U32())
 	f.Record.Tombstone = flags&flagTombstone != 0
-	var minBallot unkai.Ballot
+	var minBallot kv.Ballot
 	if msg == msgPrepare {
-		minBallot = unkai.Ballot(r.U64())
+		minBallot = kv.Ballot(r.U64())
 	}
 	var patch []byte
 	f.Record.Item, patch = readItem(r)
@@ -386,13 +386,13 @@ func (RemoteFullError) Unwrap() error { return store.ErrFull }
 // MemcacheText returns the error text that memcached clients expect.
 func (e RemoteFullError) MemcacheText() string { return "out of memory storing object" }
 
-func appendWatermark(dst []byte, w unkai.Watermark) []byte {
-	return wire.AppendU64(dst, uint64(unkai.MakeBallot(w.Counter, w.Seat)))
+func appendWatermark(dst []byte, w kv.Watermark) []byte {
+	return wire.AppendU64(dst, uint64(kv.MakeBallot(w.Counter, w.Seat)))
 }
 
-func readWatermark(r *wire.Reader) unkai.Watermark {
-	b := unkai.Ballot(r.U64())
-	return unkai.Watermark{Counter: b.Counter(), Seat: b.Seat()}
+func readWatermark(r *wire.Reader) kv.Watermark {
+	b := kv.Ballot(r.U64())
+	return kv.Watermark{Counter: b.Counter(), Seat: b.Seat()}
 }
 
 // readCausalRecord decodes and validates an always-writable record from another node.

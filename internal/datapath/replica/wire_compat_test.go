@@ -5,13 +5,13 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // Replica messages must match those of earlier releases byte for byte.
 func TestWireFormatIsStable(t *testing.T) {
-	item := unkai.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}
+	item := kv.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}
 	for _, test := range []struct {
 		a    msgType
 		c    *Call

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/store"
 )
@@ -18,10 +18,10 @@ func calls() []*Call {
 	return []*Call{
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), Access: 5},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true},
-		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, NextBallot: 9, Reserved: true},
-		{Epoch: 3, Key: []byte("k"), Ballot: 8, NextBallot: 9, ValueOf: Version{7, 2}, Item: unkai.Item{CAS: 7}},
+		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), kv.MaxKeyLen), Ballot: 8, NextBallot: 9, Reserved: true},
+		{Epoch: 3, Key: []byte("k"), Ballot: 8, NextBallot: 9, ValueOf: Version{7, 2}, Item: kv.Item{CAS: 7}},
 		{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("k"), Ballot: 8, NextBallot: 9, Fetched: true, Accessed: 12,
-			Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}},
+			Item: kv.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}},
 	}
 }
 
@@ -51,7 +51,7 @@ func TestRequestRoundTrip(t *testing.T) {
 
 func TestMergeNamesOmittedValue(t *testing.T) {
 	unchanged := Version{7, 2}
-	record := store.Record{Ballot: 8, Promise: 9, Item: unkai.Item{CAS: 7, Value: []byte("value")}, CausalMeta: []byte{1}}
+	record := store.Record{Ballot: 8, Promise: 9, Item: kv.Item{CAS: 7, Value: []byte("value")}, CausalMeta: []byte{1}}
 	sent := &Call{Key: []byte("k"), Causal: &CausalArgs{Record: record}}
 	sent.OmitValue(unchanged)
 	got := new(Call)
@@ -66,7 +66,7 @@ func TestMergeNamesOmittedValue(t *testing.T) {
 // A merge reads the local record with Call.Access, so it must not inherit the time of an earlier get.
 func TestPooledCallForgetsAccessTime(t *testing.T) {
 	get := &Call{Key: []byte("a"), Access: 5}
-	record := store.Record{Ballot: 8, Promise: 9, Item: unkai.Item{CAS: 7}, CausalMeta: []byte{1}}
+	record := store.Record{Ballot: 8, Promise: 9, Item: kv.Item{CAS: 7}, CausalMeta: []byte{1}}
 	merge := &Call{Key: []byte("b"), Causal: &CausalArgs{Record: record}}
 	pooled := new(Call)
 	if _, err := readRequest(appendRequest(nil, msgRead, get), pooled); err != nil {
@@ -83,7 +83,7 @@ func TestPooledCallForgetsAccessTime(t *testing.T) {
 
 func TestResponseRoundTrip(t *testing.T) {
 	found := store.ReadResult{Fetched: true, LastAccess: 5, ValueLen: 5, Record: store.Record{
-		Ballot: 7, Promise: 8, Epoch: 2, Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: 6, CAS: 7, Won: true},
+		Ballot: 7, Promise: 8, Epoch: 2, Item: kv.Item{Value: []byte("value"), Flags: 4, Expiry: 6, CAS: 7, Won: true},
 	}}
 	tombstone := store.ReadResult{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
 	for _, sent := range []*Call{
@@ -119,8 +119,8 @@ func TestResponseRoundTrip(t *testing.T) {
 // Requests and responses with out-of-range ballots are rejected, and the ballot does not remain in
 // a reused Call.
 func TestOutOfRangeBallotsAreRejected(t *testing.T) {
-	low, last := unkai.MakeBallot(1<<46, 1), unkai.MakeBallot(register.MaxCounter, 1)
-	for _, high := range []unkai.Ballot{unkai.MakeBallot(register.MaxCounter+1, 1), ^unkai.Ballot(0)} {
+	low, last := kv.MakeBallot(1<<46, 1), kv.MakeBallot(register.MaxCounter, 1)
+	for _, high := range []kv.Ballot{kv.MakeBallot(register.MaxCounter+1, 1), ^kv.Ballot(0)} {
 		used := new(Call)
 		for _, q := range []*struct {
 			msg  msgType
@@ -181,7 +181,7 @@ func FuzzMessages(f *testing.F) {
 var singleMessages = []msgType{msgRead, msgPrepare, msgAccept, msgMerge, msgFetch}
 
 func TestAcceptCarriesPatchInPlaceOfValue(t *testing.T) {
-	sent := &Call{Key: []byte("k"), Ballot: 8, Item: unkai.Item{CAS: 7, Value: []byte("v")}, Patch: []byte("p")}
+	sent := &Call{Key: []byte("k"), Ballot: 8, Item: kv.Item{CAS: 7, Value: []byte("v")}, Patch: []byte("p")}
 	got := new(Call)
 	if _, err := readRequest(appendRequest(nil, msgAccept, sent), got); err == nil {
 		t.Error("a patch without a base is valid")
@@ -199,10 +199,10 @@ const flagsOffset = 15
 // A call can have stale fields from an earlier use, and a later release can set other flags. A request has exactly
 // the fields of its type.
 func TestRequestHasOnlyFieldsOfItsType(t *testing.T) {
-	key, item, valueOf := []byte("k"), unkai.Item{CAS: 7, Value: []byte("v")}, Version{7, 2}
+	key, item, valueOf := []byte("k"), kv.Item{CAS: 7, Value: []byte("v")}, Version{7, 2}
 	args := &CausalArgs{
 		Record: encode(causalWrite(1, 5, "v")), Reason: causal.MergeRepair, Relaxed: true,
-		Watermark: unkai.Watermark{Counter: 3, Seat: 2},
+		Watermark: kv.Watermark{Counter: 3, Seat: 2},
 	}
 	full := &Call{
 		Key: key, NoValue: true, Reserved: true, IsNewKey: true, Fetched: true, ValueOf: valueOf,
@@ -250,7 +250,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		"type 0":                 replace(valid(msgRead), 0, 0),
 		"unknown type":           replace(valid(msgRead), 0, 99),
 		"empty key":              encodeWith(msgRead, func(c *Call) { c.Key = nil }),
-		"long key":               encodeWith(msgRead, func(c *Call) { c.Key = make([]byte, unkai.MaxKeyLen+1) }),
+		"long key":               encodeWith(msgRead, func(c *Call) { c.Key = make([]byte, kv.MaxKeyLen+1) }),
 		"prepare without ballot": encodeWith(msgPrepare, func(c *Call) { c.Ballot = 0 }),
 		"accept without ballot":  encodeWith(msgAccept, func(c *Call) { c.Ballot = 0 }),
 		"value of no version":    replace(withValueOf, valueOfBallot, 0),

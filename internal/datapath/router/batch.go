@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -16,7 +16,7 @@ import (
 
 // routeOps runs the pending operations of b. It calls the local coordinator directly if that can run them all. It
 // uses a fanout otherwise, and for rerouted operations.
-func (r *Router) routeOps(top *topology.View, b *unkai.Batch) {
+func (r *Router) routeOps(top *topology.View, b *kv.Batch) {
 	if r.isSingleNode(top) {
 		r.cfg.Local.Do(b)
 		return
@@ -58,7 +58,7 @@ func (r *Router) routeOps(top *topology.View, b *unkai.Batch) {
 // canReadDirectly reports whether this process may serve the strong keys among some reads by
 // querying their replicas, which saves the hop to the coordinators. Quotas must bound the values of
 // all reads but the first.
-func (r *Router) canReadDirectly(reads []unkai.Op) bool {
+func (r *Router) canReadDirectly(reads []kv.Op) bool {
 	for i := 1; i < len(reads); i++ {
 		if reads[i].Quota == 0 && loadsValue(&reads[i]) {
 			return false
@@ -69,7 +69,7 @@ func (r *Router) canReadDirectly(reads []unkai.Op) bool {
 
 // isAllLocal reports whether the local coordinator can run ops without a fanout. Their keys must
 // have one consistency mode, because the dispatcher waits at each change of mode.
-func (r *Router) isAllLocal(top *topology.View, ops []unkai.Op, readOnly, direct bool) bool {
+func (r *Router) isAllLocal(top *topology.View, ops []kv.Op, readOnly, direct bool) bool {
 	eventual := top.Locate(&ops[0]).IsEventual
 	view := r.cfg.Peers.Load()
 	for i := range ops {
@@ -86,7 +86,7 @@ func (r *Router) isAllLocal(top *topology.View, ops []unkai.Op, readOnly, direct
 
 // distanceAllowance returns the time that a batch gets in addition to Config.Timeout: one hop more
 // than its coordinators get. A coordinator sends its results together, so the most distant key delays them all.
-func (r *Router) distanceAllowance(ops []unkai.Op) time.Duration {
+func (r *Router) distanceAllowance(ops []kv.Op) time.Duration {
 	top := r.cfg.Topology()
 	var farthest time.Duration
 	for i := range ops {

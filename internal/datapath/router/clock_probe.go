@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 )
@@ -56,7 +56,7 @@ func (r *Router) Run(ctx context.Context) {
 }
 
 // probeClock renews the estimate of a node's clock. After a failure, Run tries again.
-func (r *Router) probeClock(ctx context.Context, id unkai.NodeID) {
+func (r *Router) probeClock(ctx context.Context, id kv.NodeID) {
 	sentAt := time.Now()
 	reply, err := peer.CallSyncWithTimeout(ctx, r.cfg.Timeout, r.cfg.Network, id,
 		peer.MsgOperations, appendClockProbe(nil))
@@ -67,16 +67,16 @@ func (r *Router) probeClock(ctx context.Context, id unkai.NodeID) {
 
 // appendClockProbe appends a read with a deadline based on the timestamp 0, which has always expired.
 func appendClockProbe(dst []byte) []byte {
-	return appendOp(append(dst, wireVersion), &unkai.Op{Key: []byte("clock"), NoValue: true, NoBump: true}, true, 0)
+	return appendOp(append(dst, wireVersion), &kv.Op{Key: []byte("clock"), NoValue: true, NoBump: true}, true, 0)
 }
 
 // readClockProbe records the timestamp in the response to a probe, and reports whether it has one.
-func (r *Router) readClockProbe(id unkai.NodeID, reply []byte, sentAt time.Time) bool {
+func (r *Router) readClockProbe(id kv.NodeID, reply []byte, sentAt time.Time) bool {
 	in := wire.NewReader(reply)
 	if in.U8() != wireVersion {
 		return false
 	}
-	ts := readResult(in, new(unkai.Result))
+	ts := readResult(in, new(kv.Result))
 	if in.Failed() || ts == 0 {
 		return false
 	}

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
@@ -61,7 +61,7 @@ func (c localClock) now() timestamp {
 	return c.bootID | timestamp(elapsed.Milliseconds())&timeMask
 }
 
-// startDeadline converts a request's timestamp to an unkai.Op.Until.
+// startDeadline converts a request's timestamp to an kv.Op.Until.
 // The router adds the same slack to its wait before a retry (handleCallFailure).
 func (c localClock) startDeadline(ts timestamp) int64 {
 	if ts&^timeMask != c.bootID {
@@ -80,7 +80,7 @@ type remoteClock struct {
 	latency  time.Duration // Latency of that request
 }
 
-func (r *Router) remoteClockFor(id unkai.NodeID) *remoteClock {
+func (r *Router) remoteClockFor(id kv.NodeID) *remoteClock {
 	c, ok := r.clocks.Load(id)
 	if !ok {
 		c, _ = r.clocks.LoadOrStore(id, new(remoteClock))
@@ -90,7 +90,7 @@ func (r *Router) remoteClockFor(id unkai.NodeID) *remoteClock {
 
 // recordTimestamp updates the estimate of a node's clock from the response to a request that was sent
 // at the given time.
-func (r *Router) recordTimestamp(id unkai.NodeID, ts timestamp, sent time.Time) {
+func (r *Router) recordTimestamp(id kv.NodeID, ts timestamp, sent time.Time) {
 	c := r.remoteClockFor(id)
 	bootID := r.cfg.Network.BootID(id)
 	now := time.Now()
@@ -103,7 +103,7 @@ func (r *Router) recordTimestamp(id unkai.NodeID, ts timestamp, sent time.Time) 
 }
 
 // knowsClock reports whether the node's current process has sent a timestamp within maxAge.
-func (r *Router) knowsClock(id unkai.NodeID, maxAge time.Duration) bool {
+func (r *Router) knowsClock(id kv.NodeID, maxAge time.Duration) bool {
 	c, bootID := r.remoteClockFor(id), r.cfg.Network.BootID(id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +152,7 @@ func laterOf(a, b time.Time) time.Time {
 }
 
 // hasExpiredOp reports whether it is too late to start some operation of a forwarded batch.
-func hasExpiredOp(b *unkai.Batch) bool {
+func hasExpiredOp(b *kv.Batch) bool {
 	now := int64(coordinator.Uptime())
 	for i := range b.Ops {
 		if until := b.Ops[i].Until; until != 0 && now > until {

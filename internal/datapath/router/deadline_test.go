@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -15,10 +15,10 @@ import (
 
 type countingCoordinator struct{ done int }
 
-func (c *countingCoordinator) Do(b *unkai.Batch) {
+func (c *countingCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		c.done++
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK})
 	}
 }
 
@@ -33,16 +33,16 @@ func (a responseChan) SendResponse(_ *peer.Request, reply []byte, _ bool) {
 func TestServerRejectsExpiredRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local, responses := &countingCoordinator{}, make(responseChan, 1)
-		s := NewServer(admission.New(admission.Config{}), local, func(*unkai.Op) int { return 0 })
+		s := NewServer(admission.New(admission.Config{}), local, func(*kv.Op) int { return 0 })
 		defer s.Close()
-		send := func(last timestamp, delay time.Duration) (unkai.Result, timestamp) {
+		send := func(last timestamp, delay time.Duration) (kv.Result, timestamp) {
 			t.Helper()
-			op := unkai.Op{Kind: unkai.Set, Key: []byte("key")}
+			op := kv.Op{Kind: kv.Set, Key: []byte("key")}
 			body := appendOp([]byte{wireVersion}, &op, true, last)
 			time.Sleep(delay)
 			s.Serve(peer.NewRequest(1, peer.MsgOperations, body, responses))
 			in := wire.NewReader((<-responses)[1:])
-			var res unkai.Result
+			var res kv.Result
 			ts := readResult(in, &res)
 			if in.Failed() {
 				t.Fatal("malformed response")
@@ -53,7 +53,7 @@ func TestServerRejectsExpiredRequests(t *testing.T) {
 		if !errors.Is(res.Err, coordinator.ErrRequestExpired) || local.done > 0 {
 			t.Errorf("unknown boot ID: %+v, applied %d times", res, local.done)
 		}
-		if res, _ = send(last, startWindow/2); res.Status != unkai.OK || local.done != 1 {
+		if res, _ = send(last, startWindow/2); res.Status != kv.OK || local.done != 1 {
 			t.Errorf("before the deadline: %+v, applied %d times", res, local.done)
 		}
 		if res, _ = send(last, startWindow); !errors.Is(res.Err, coordinator.ErrRequestExpired) || local.done != 1 {

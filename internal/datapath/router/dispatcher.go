@@ -4,8 +4,8 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -20,7 +20,7 @@ type Dispatcher struct {
 	Topology         func() *topology.View
 	Strong, Eventual Coordinator
 	// OnNamespaceOps, if not nil, receives completed client operations while the cluster has namespaces.
-	OnNamespaceOps func(top *topology.View, ops []unkai.Op)
+	OnNamespaceOps func(top *topology.View, ops []kv.Op)
 
 	// Holds tags the results of clients. It may be nil.
 	Holds *hold.Table
@@ -30,7 +30,7 @@ type Dispatcher struct {
 		End(latency.BatchTimer) time.Duration
 	}
 	// OnClientOps receives the operations that Do has completed, with their sender and their results.
-	OnClientOps func(unkai.BatchSender, []unkai.Op, []unkai.Result)
+	OnClientOps func(kv.BatchSender, []kv.Op, []kv.Result)
 	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until
 	// retry returns true or no more space can be freed.
 	Reclaim func(retry func() bool)
@@ -48,7 +48,7 @@ const (
 )
 
 // Do implements Coordinator. It dispatches a batch, and reports that of a client to the metrics and the slow log.
-func (d *Dispatcher) Do(b *unkai.Batch) {
+func (d *Dispatcher) Do(b *kv.Batch) {
 	if isBackground(b) {
 		d.Dispatch(b)
 		return
@@ -81,7 +81,7 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 
 // Dispatch runs the operations that have no result yet, and records no latency. It splits a
 // batch with keys of both modes into parts, and runs them in order.
-func (d *Dispatcher) Dispatch(b *unkai.Batch) {
+func (d *Dispatcher) Dispatch(b *kv.Batch) {
 	top := d.Topology()
 	if !top.HasNamespaces() {
 		d.Strong.Do(b)
@@ -98,13 +98,13 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			top = d.waitForNewTopology(top, deadline)
 			if top == nil {
 				top = d.Topology()
-				b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
+				b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: replica.ErrModeChanging})
 			}
 			continue
 		}
 		mode, end := top.Mode(ns), start+1
 		if mode != topology.Strong && needsRound(&b.Ops[start]) { // The sender missed a change of mode
-			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
+			b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: replica.ErrModeChanging})
 			continue
 		}
 		for end < len(b.Ops) && (mode == topology.Strong || !needsRound(&b.Ops[end])) {
@@ -114,7 +114,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			}
 			end++
 		}
-		part := unkai.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values, Last: b.Last}
+		part := kv.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values, Last: b.Last}
 		if mode == topology.Strong {
 			d.Strong.Do(&part)
 		} else {
@@ -129,7 +129,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 }
 
 // needsRound reports whether only the coordinator of strong keys can run op.
-func needsRound(op *unkai.Op) bool { return op.Kind == unkai.Program || op.UsesGroup() }
+func needsRound(op *kv.Op) bool { return op.Kind == kv.Program || op.UsesGroup() }
 
 func isChangingMode(ns *topology.Namespace) bool { return ns != nil && ns.Change != nil }
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -20,7 +20,7 @@ const longRoundTrip = 200 * time.Millisecond
 
 // newDistantGateway returns the router of a gateway, and the coordinator of the always-writable key
 // "k". That node has the value "new", and the other replicas have "old".
-func newDistantGateway(t *testing.T) (*router.Router, *peertest.Network, unkai.NodeID) {
+func newDistantGateway(t *testing.T) (*router.Router, *peertest.Network, kv.NodeID) {
 	t.Helper()
 	top, members := threeAlwaysWritable(t)
 	network := peertest.New(peertest.Node{Delay: longRoundTrip, RoundTrip: longRoundTrip}, members...)
@@ -53,7 +53,7 @@ func TestEventualReadIsHedgedOnlyWhileItsCoordinatorIsSilent(t *testing.T) {
 			start, b := time.Now(), newBatch(2)
 			network.Nodes[id].Delay, network.Nodes[id].SilentUntil = slowDelay, start.Add(test.silentFor)
 			rt.Do(b)
-			wrong := slices.ContainsFunc(b.Results, func(res unkai.Result) bool { return string(res.Item.Value) != test.want })
+			wrong := slices.ContainsFunc(b.Results, func(res kv.Result) bool { return string(res.Item.Value) != test.want })
 			if wrong || len(b.Results) != 2 || time.Since(start) != test.took {
 				t.Errorf("%s: got %+v after %v, want %q after %v", test.name, b.Results, time.Since(start), test.want, test.took)
 			}
@@ -67,10 +67,10 @@ func TestRareSetSendsItsValueOnce(t *testing.T) {
 		checkSet := func(when string, roundTrips time.Duration) {
 			t.Helper()
 			start, b := time.Now(), newBatch(1)
-			b.Ops[0].Kind, b.Ops[0].Value = unkai.Set, make([]byte, 10_000)
+			b.Ops[0].Kind, b.Ops[0].Value = kv.Set, make([]byte, 10_000)
 			before := network.Traffic().RequestBytes
 			rt.Do(b)
-			if sent := network.Traffic().RequestBytes - before; b.Results[0].Status != unkai.OK || sent > 11_000 || time.Since(start) != roundTrips*longRoundTrip {
+			if sent := network.Traffic().RequestBytes - before; b.Results[0].Status != kv.OK || sent > 11_000 || time.Since(start) != roundTrips*longRoundTrip {
 				t.Errorf("%s: status %d after %v and %d bytes", when, b.Results[0].Status, time.Since(start), sent)
 			}
 		}
@@ -94,12 +94,12 @@ type fetchingCoordinator struct {
 	expired   int
 }
 
-func (c *fetchingCoordinator) Do(b *unkai.Batch) {
+func (c *fetchingCoordinator) Do(b *kv.Batch) {
 	time.Sleep(c.fetchTime)
-	res := unkai.Result{Status: unkai.OK}
+	res := kv.Result{Status: kv.OK}
 	if int64(coordinator.Uptime()) > b.Ops[0].Until {
 		c.expired++
-		res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
+		res = kv.Result{Status: kv.Failed, Err: coordinator.ErrRequestExpired}
 	}
 	for range b.Ops {
 		b.Results = append(b.Results, res)
@@ -113,8 +113,8 @@ func TestDeadlineOfSetAllowsForDistantFetch(t *testing.T) {
 		node := &fetchingCoordinator{fetchTime: 750 * time.Millisecond}
 		network.Nodes[id].Serve = startServer(t, node)
 		b := newBatch(1)
-		b.Ops[0].Kind = unkai.Set
-		if rt.Do(b); b.Results[0].Status != unkai.OK || node.expired > 0 {
+		b.Ops[0].Kind = kv.Set
+		if rt.Do(b); b.Results[0].Status != kv.OK || node.expired > 0 {
 			t.Errorf("status %d after %d expired attempts", b.Results[0].Status, node.expired)
 		}
 	})
@@ -140,7 +140,7 @@ func newTwoDistances(t *testing.T) *twoDistances {
 	c := &twoDistances{network: peertest.New(peertest.Node{}, 1, 2, 3, 4)}
 	for i := range 1000 {
 		key := "k" + strconv.Itoa(i)
-		place := top.LocateKey([]byte(key), new(unkai.Placement))
+		place := top.LocateKey([]byte(key), new(kv.Placement))
 		if top.PrimaryCoordinator(place) != coordinatorID {
 			continue
 		}
@@ -165,14 +165,14 @@ func newTwoDistances(t *testing.T) *twoDistances {
 }
 
 // runInBothOrders runs a test on a batch with nearKey before farKey, and on one with the reverse order.
-func runInBothOrders(t *testing.T, kind unkai.Kind, test func(*testing.T, *twoDistances, *unkai.Batch)) {
+func runInBothOrders(t *testing.T, kind kv.Kind, test func(*testing.T, *twoDistances, *kv.Batch)) {
 	for far, name := range []string{"distant key first", "nearby key first"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newTwoDistances(t)
 				b := newBatch(2)
-				b.Ops[far] = unkai.Op{Kind: kind, Key: []byte(c.farKey)}
-				b.Ops[1-far] = unkai.Op{Kind: kind, Key: []byte(c.nearKey)}
+				b.Ops[far] = kv.Op{Kind: kind, Key: []byte(c.farKey)}
+				b.Ops[1-far] = kv.Op{Kind: kind, Key: []byte(c.nearKey)}
 				test(t, c, b)
 			})
 		})
@@ -181,7 +181,7 @@ func runInBothOrders(t *testing.T, kind unkai.Kind, test func(*testing.T, *twoDi
 
 // A router that gave up before its coordinator would also leave the batch's successful writes in doubt.
 func TestTimeoutAllowsForFarthestKey(t *testing.T) {
-	runInBothOrders(t, unkai.Append, func(t *testing.T, c *twoDistances, b *unkai.Batch) {
+	runInBothOrders(t, kv.Append, func(t *testing.T, c *twoDistances, b *kv.Batch) {
 		c.router.Do(b)
 		const want = 2*time.Second + 28*longRoundTrip // As docs/reference/LIMITS.md says
 		if got := c.network.Traffic().MaxTimeout; got != want {
@@ -191,11 +191,11 @@ func TestTimeoutAllowsForFarthestKey(t *testing.T) {
 }
 
 func TestDeadlineOfSetsAllowsForFarthestKey(t *testing.T) {
-	runInBothOrders(t, unkai.Set, func(t *testing.T, c *twoDistances, b *unkai.Batch) {
+	runInBothOrders(t, kv.Set, func(t *testing.T, c *twoDistances, b *kv.Batch) {
 		node := &fetchingCoordinator{fetchTime: 3 * longRoundTrip}
 		c.coordinator.Serve = startServer(t, node)
 		c.router.Do(b)
-		if b.Results[0].Status != unkai.OK || b.Results[1].Status != unkai.OK || node.expired > 0 {
+		if b.Results[0].Status != kv.OK || b.Results[1].Status != kv.OK || node.expired > 0 {
 			t.Errorf("got %+v after %d expired attempts", b.Results, node.expired)
 		}
 	})
@@ -203,7 +203,7 @@ func TestDeadlineOfSetsAllowsForFarthestKey(t *testing.T) {
 
 // A coordinator may send nothing while it fetches a key from a distant replica.
 func TestHedgeAllowsForFarthestKey(t *testing.T) {
-	runInBothOrders(t, unkai.Get, func(t *testing.T, c *twoDistances, b *unkai.Batch) {
+	runInBothOrders(t, kv.Get, func(t *testing.T, c *twoDistances, b *kv.Batch) {
 		c.coordinator.RoundTrip = time.Millisecond
 		c.coordinator.Delay = longRoundTrip
 		c.coordinator.SilentUntil = time.Now().Add(longRoundTrip)

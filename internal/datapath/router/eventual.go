@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -15,7 +15,7 @@ import (
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
 // The fanout then returns that error, because a fallback node should coordinate a write only in place of
 // unreachable replicas.
-func (f *fanout) isFullEverywhere(top *topology.View, i int, next unkai.NodeID) bool {
+func (f *fanout) isFullEverywhere(top *topology.View, i int, next kv.NodeID) bool {
 	if !errors.Is(f.batch.Results[i].Err, store.ErrFull) {
 		return false
 	}
@@ -33,11 +33,11 @@ func (f *fanout) extendForFailover(nc *nodeCall) {
 	}
 }
 
-// attemptID returns the unkai.Op.Attempt for the next attempt at operation i, or 0 if it needs none. All
+// attemptID returns the kv.Op.Attempt for the next attempt at operation i, or 0 if it needs none. All
 // attempts at a set share a write ID, so that a retry can cancel the earlier ones (causal.Attempt).
 // Only a plain set of an always-writable key gets one. Each router's write IDs start at a random number.
 func (f *fanout) attemptID(top *topology.View, i int) uint64 {
-	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) {
+	if op := &f.batch.Ops[i]; op.Kind != kv.Set || !needsDeadline(top, op) {
 		return 0
 	}
 	if f.firstWrite == 0 { // Reserve one write ID for each operation of the batch

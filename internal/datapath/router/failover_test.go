@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -20,17 +20,17 @@ import (
 
 type noQuorumCoordinator struct{}
 
-func (noQuorumCoordinator) Do(b *unkai.Batch) {
+func (noQuorumCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrTooFewReplicas)})
+		b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrTooFewReplicas)})
 	}
 }
 
 func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 	top, members := threeNodes(t)
 	self, others := members[0], members[1:]
-	for name, want := range map[string][]unkai.NodeID{"none": nil, "last": others[1:], "all": others} {
-		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
+	for name, want := range map[string][]kv.NodeID{"none": nil, "last": others[1:], "all": others} {
+		for _, kind := range []kv.Kind{kv.Set, kv.Get} {
 			m := peertest.New(peertest.Node{}, want...)
 			rt := router.New(router.Config{
 				Local: noQuorumCoordinator{}, Self: self, Network: m, Peers: m.PeersOf(self), Timeout: time.Second,
@@ -42,7 +42,7 @@ func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 			if !slices.Equal(m.Traffic().Called[:min(len(m.Traffic().Called), len(want))], want) || len(want) == 0 && len(m.Traffic().Called) > 0 {
 				t.Errorf("%s alive: called %v", name, m.Traffic().Called)
 			}
-			if res := b.Results[0]; res.Status != unkai.Failed || len(want) == 0 && !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
+			if res := b.Results[0]; res.Status != kv.Failed || len(want) == 0 && !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
 				t.Errorf("%s alive: status %d, %v", name, res.Status, res.Err)
 			}
 		}
@@ -52,7 +52,7 @@ func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 // slowNoQuorumCoordinator waits 700 ms before it fails.
 type slowNoQuorumCoordinator struct{ noQuorumCoordinator }
 
-func (l slowNoQuorumCoordinator) Do(b *unkai.Batch) {
+func (l slowNoQuorumCoordinator) Do(b *kv.Batch) {
 	time.Sleep(700 * time.Millisecond)
 	l.noQuorumCoordinator.Do(b)
 }
@@ -80,11 +80,11 @@ type redirectingCoordinator struct {
 	obeysNoRedirect bool
 }
 
-func (d *redirectingCoordinator) Do(b *unkai.Batch) {
+func (d *redirectingCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		r := unkai.Result{Status: unkai.OK}
+		r := kv.Result{Status: kv.OK}
 		if d.times--; d.times >= 0 && (!d.obeysNoRedirect || !b.Ops[len(b.Results)].NoRedirect) {
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
+			r = kv.Result{Status: kv.Failed, Err: coordinator.ErrNeedsCoordinator}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -100,7 +100,7 @@ func TestReadSurvivesCoordinatorFailure(t *testing.T) {
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(1)
-		if rt.Do(b); b.Results[0].Status != unkai.OK {
+		if rt.Do(b); b.Results[0].Status != kv.OK {
 			t.Errorf("%+v", b.Results[0])
 		}
 	})
@@ -118,20 +118,20 @@ func TestReadSurvivesCoordinatorThatDoesNotServe(t *testing.T) {
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(1)
-		if rt.Do(b); b.Results[0].Status != unkai.OK {
+		if rt.Do(b); b.Results[0].Status != kv.OK {
 			t.Errorf("%+v", b.Results[0])
 		}
 	})
 }
 
 // newTopology returns a topology with three replicas of each bucket on the nodes 1 to lastID.
-func newTopology(t *testing.T, lastID unkai.NodeID) *topology.Topology {
+func newTopology(t *testing.T, lastID kv.NodeID) *topology.Topology {
 	t.Helper()
 	return topologytest.New(topologytest.Shape{ClusterID: 1, Nodes: int(lastID)})
 }
 
 // threeNodes returns a three-node topology and the replicas of the key "k".
-func threeNodes(t *testing.T) (*topology.Topology, []unkai.NodeID) {
+func threeNodes(t *testing.T) (*topology.Topology, []kv.NodeID) {
 	t.Helper()
 	top := newTopology(t, 3)
 	space := top.Space()
@@ -146,12 +146,12 @@ func TestWriteToBusyNodeGetsFullTimeout(t *testing.T) {
 			Local:    slowNoQuorumCoordinator{},
 			Self:     members[0],
 			Network:  m,
-			Peers:    peertest.Peers(len(members), func(unkai.NodeID) peers.Peer { return peers.Peer{Busy: true} }),
+			Peers:    peertest.Peers(len(members), func(kv.NodeID) peers.Peer { return peers.Peer{Busy: true} }),
 			Timeout:  time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(1)
-		b.Ops[0].Kind = unkai.Set
+		b.Ops[0].Kind = kv.Set
 		if rt.Do(b); m.Traffic().MaxTimeout != time.Second {
 			t.Errorf("called %v with timeouts up to %v", m.Traffic().Called, m.Traffic().MaxTimeout)
 		}

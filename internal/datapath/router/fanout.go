@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -31,21 +31,21 @@ import (
 // after which the first node can no longer start it. Attempt IDs let a retried set cancel its earlier attempts.
 type fanout struct {
 	router        *Router
-	batch         *unkai.Batch
+	batch         *kv.Batch
 	calls         []*nodeCall    // Of the current pass
 	freeCalls     []*nodeCall    // Reusable calls from earlier batches
 	completed     chan *nodeCall // Receives each call that has ended; never full
 	lastCompleted *nodeCall      // For the slow log
 	start         time.Time
 	deadline      time.Time
-	backoff       time.Duration          // Last wait for a newer topology
-	readOnly      bool                   // The batch has no writes
-	direct        bool                   // Strong reads try this node first, to save a hop (canReadDirectly)
-	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
-	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
-	peers         *peers.View            // Fixed for one pass, so that all operations on a key go to the same node
-	known         []knownValue           // Local values that responses may omit (known_value.go)
-	notBefore     time.Time              // Retries wait until an unresponsive node can no longer start its writes
+	backoff       time.Duration       // Last wait for a newer topology
+	readOnly      bool                // The batch has no writes
+	direct        bool                // Strong reads try this node first, to save a hop (canReadDirectly)
+	tried         map[int][]kv.NodeID // Per operation: nodes that could not run it
+	inDoubt       map[int]kv.Result   // Per operation: the first in-doubt result
+	peers         *peers.View         // Fixed for one pass, so that all operations on a key go to the same node
+	known         []knownValue        // Local values that responses may omit (known_value.go)
+	notBefore     time.Time           // Retries wait until an unresponsive node can no longer start its writes
 
 	extended   bool          // extendForFailover has added time to retry always-writable keys
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
@@ -60,10 +60,10 @@ type fanout struct {
 type nodeCall struct {
 	peer.Call
 	fanout    *fanout
-	to        unkai.NodeID
-	ops       []int       // Indexes into the batch
-	firstOp   int         // For the slow log
-	local     unkai.Batch // Used only during runLocally
+	to        kv.NodeID
+	ops       []int    // Indexes into the batch
+	firstOp   int      // For the slow log
+	local     kv.Batch // Used only during runLocally
 	sentAt    time.Time
 	expiresAt time.Time // When the node can no longer start the writes that have a deadline
 	isProbe   bool      // The call is a clock probe, and the operations follow its response
@@ -76,7 +76,7 @@ type nodeCall struct {
 // CallDone passes the call to the goroutine that runs its fanout.
 func (nc *nodeCall) CallDone(*peer.Call) { nc.fanout.completed <- nc }
 
-func shouldRerouteAny(results []unkai.Result) bool {
+func shouldRerouteAny(results []kv.Result) bool {
 	for i := range results {
 		if shouldReroute(&results[i]) {
 			return true
@@ -86,8 +86,8 @@ func shouldRerouteAny(results []unkai.Result) bool {
 }
 
 // shouldReroute reports whether a result indicates that another node should run the operation.
-func shouldReroute(r *unkai.Result) bool {
-	if r.Err == nil || r.Status != unkai.Failed {
+func shouldReroute(r *kv.Result) bool {
+	if r.Err == nil || r.Status != kv.Failed {
 		return false
 	}
 	return errors.Is(r.Err, coordinator.ErrNotReplica) ||
@@ -96,11 +96,11 @@ func shouldReroute(r *unkai.Result) bool {
 
 // lacksQuorum reports whether the coordinator reached too few replicas. Such an operation is
 // retried only on live nodes.
-func lacksQuorum(r *unkai.Result) bool { return errors.Is(r.Err, coordinator.ErrTooFewReplicas) }
+func lacksQuorum(r *kv.Result) bool { return errors.Is(r.Err, coordinator.ErrTooFewReplicas) }
 
 // run completes the operations in [first, last) that have no result or must be rerouted. The
 // timeout counts from start.
-func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly bool, start time.Time) {
+func (f *fanout) run(router *Router, b *kv.Batch, first, last int, readOnly bool, start time.Time) {
 	valueBytes := 0
 	for i := first; i < last; i++ {
 		valueBytes += len(b.Ops[i].Value)
@@ -117,7 +117,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	}
 	pendingOps := make([]int, 0, 16)
 	for i := first; i < last; i++ {
-		if r := &b.Results[i]; r.Status == unkai.Unanswered {
+		if r := &b.Results[i]; r.Status == kv.Unanswered {
 			pendingOps = append(pendingOps, i)
 		} else if shouldReroute(r) {
 			f.markTried(i, router.cfg.Self)
@@ -175,7 +175,7 @@ func (f *fanout) reset() {
 	}
 }
 
-func (f *fanout) newCall(to unkai.NodeID) *nodeCall {
+func (f *fanout) newCall(to kv.NodeID) *nodeCall {
 	last := len(f.freeCalls) - 1
 	if last < 0 {
 		return &nodeCall{fanout: f, to: to}
@@ -187,9 +187,9 @@ func (f *fanout) newCall(to unkai.NodeID) *nodeCall {
 }
 
 // markTried records that a node could not run operation i, so that the next pass picks another.
-func (f *fanout) markTried(i int, node unkai.NodeID) {
+func (f *fanout) markTried(i int, node kv.NodeID) {
 	if f.tried == nil {
-		f.tried = map[int][]unkai.NodeID{}
+		f.tried = map[int][]kv.NodeID{}
 	}
 	f.tried[i] = append(f.tried[i], node)
 	if node != f.router.cfg.Self && !isBackground(f.batch) {
@@ -229,7 +229,7 @@ func (f *fanout) isOvertaken(i int) bool {
 		if !bytes.Equal(op.Key, later.Key) || command.IsReadOnly(later) {
 			continue
 		}
-		if status := f.batch.Results[j].Status; status != unkai.Unanswered && status != unkai.Failed {
+		if status := f.batch.Results[j].Status; status != kv.Unanswered && status != kv.Failed {
 			return true
 		}
 	}
@@ -248,7 +248,7 @@ func (f *fanout) repeatReads(nc *nodeCall, i int, pendingOps []int) {
 		_, pending := slices.BinarySearch(pendingOps, j)
 		switch {
 		case !command.IsReadOnly(&f.batch.Ops[j]):
-			if pending || f.batch.Results[j].Status != unkai.Failed {
+			if pending || f.batch.Results[j].Status != kv.Failed {
 				return
 			}
 		case !pending && !f.isInCall(j):
@@ -271,7 +271,7 @@ func (f *fanout) sleepBackoff() {
 }
 
 // pickNode returns the node for the next attempt at operation i, or 0 if none is left.
-func (f *fanout) pickNode(top *topology.View, i int) unkai.NodeID {
+func (f *fanout) pickNode(top *topology.View, i int) kv.NodeID {
 	switch op := &f.batch.Ops[i]; {
 	case f.isHedge:
 		return f.router.pickHedgeNode(top, f.peers, op, f.tried[i])
@@ -284,12 +284,12 @@ func (f *fanout) pickNode(top *topology.View, i int) unkai.NodeID {
 
 // shouldGiveUp reports whether operation i has no usable node, pass or time left. node is the next node to
 // try, or 0.
-func (f *fanout) shouldGiveUp(i int, node unkai.NodeID, pass int) bool {
+func (f *fanout) shouldGiveUp(i int, node kv.NodeID, pass int) bool {
 	if node == 0 {
 		return true
 	}
 	res := &f.batch.Results[i]
-	needsLiveNode := lacksQuorum(res) || res.Status == unkai.InDoubt
+	needsLiveNode := lacksQuorum(res) || res.Status == kv.InDoubt
 	if needsLiveNode && !f.peers.IsUp(node) {
 		return true
 	}
@@ -307,10 +307,10 @@ func (f *fanout) assignOps(top *topology.View, pendingOps []int, pass int) (post
 	f.peers = f.router.cfg.Peers.Load()
 	for _, i := range pendingOps {
 		res := &f.batch.Results[i]
-		isRetry := pass > 0 || res.Status != unkai.Unanswered
+		isRetry := pass > 0 || res.Status != kv.Unanswered
 		if isRetry && !f.readOnly && f.isOvertaken(i) {
-			if res.Status == unkai.Unanswered { // It missed its deadline; see handleResult
-				*res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
+			if res.Status == kv.Unanswered { // It missed its deadline; see handleResult
+				*res = kv.Result{Status: kv.Failed, Err: coordinator.ErrRequestExpired}
 			}
 			continue
 		}
@@ -328,8 +328,8 @@ func (f *fanout) assignOps(top *topology.View, pendingOps []int, pass int) (post
 			continue
 		}
 		if f.shouldGiveUp(i, node, pass) {
-			if !lacksQuorum(res) && (res.Status == unkai.Unanswered || shouldReroute(res)) {
-				*res = unkai.Result{Status: unkai.Failed, Err: errNoReplica}
+			if !lacksQuorum(res) && (res.Status == kv.Unanswered || shouldReroute(res)) {
+				*res = kv.Result{Status: kv.Failed, Err: errNoReplica}
 			}
 			continue
 		}
@@ -414,7 +414,7 @@ func (nc *nodeCall) runLocally() (remaining []int) {
 			remaining = append(remaining, i)
 		}
 	}
-	*b = unkai.Batch{} // The batch has copied its values, and may wait for other nodes
+	*b = kv.Batch{} // The batch has copied its values, and may wait for other nodes
 	return remaining
 }
 
@@ -499,9 +499,9 @@ func (nc *nodeCall) readResponse() (more bool, retry []int) {
 	done, remoteTime := 0, timestamp(0)
 	for r.Len() > 0 && done < len(nc.ops) {
 		i := nc.ops[done]
-		var res unkai.Result
+		var res kv.Result
 		ts := readResult(r, &res)
-		if f.batch.Ops[i].Kind == unkai.Program {
+		if f.batch.Ops[i].Kind == kv.Program {
 			decodeProgramOutcome(&res)
 		}
 		if res.HasKnownValue && !f.attachKnownValue(i, &res) {
@@ -539,13 +539,13 @@ func (f *fanout) handleCallFailure(nc *nodeCall) (retry []int) {
 	f.extendForFailover(nc)
 	for _, i := range nc.ops {
 		if mayHaveExecuted && !command.IsReadOnly(&f.batch.Ops[i]) {
-			if f.handleResult(i, nc.to, unkai.Result{Status: unkai.InDoubt, Err: err}) {
+			if f.handleResult(i, nc.to, kv.Result{Status: kv.InDoubt, Err: err}) {
 				retry = append(retry, i)
 			}
 			continue
 		}
 		if _, inDoubt := f.inDoubt[i]; !inDoubt && !shouldReroute(&f.batch.Results[i]) {
-			f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: err}
+			f.batch.Results[i] = kv.Result{Status: kv.Failed, Err: err}
 		}
 		f.markTried(i, nc.to)
 		retry = append(retry, i)

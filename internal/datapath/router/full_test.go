@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -16,9 +16,9 @@ import (
 // fullReplica rejects every operation for lack of space.
 type fullReplica struct{}
 
-func (fullReplica) Do(b *unkai.Batch) {
+func (fullReplica) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)})
+		b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)})
 	}
 }
 
@@ -41,7 +41,7 @@ func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
 		Local: fullReplica{}, Self: members[0], Network: m, Peers: m.PeersOf(members[0]), Timeout: time.Second,
 		Topology: func() *topology.View { return &top.View },
 	})
-	b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key}}}
+	b := &kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: key}}}
 	rt.Do(b)
 	if !errors.Is(b.Results[0].Err, store.ErrFull) || len(m.Traffic().Called) > 0 {
 		t.Errorf("the error is %v after requests to %v", b.Results[0].Err, m.Traffic().Called)

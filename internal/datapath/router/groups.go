@@ -1,7 +1,7 @@
 package router
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -11,7 +11,7 @@ import (
 
 // addressGroups makes the operations on members refer to their groups. It returns the keys that it has
 // replaced, in order.
-func addressGroups(top *topology.View, ops []unkai.Op) (keys [][]byte) {
+func addressGroups(top *topology.View, ops []kv.Op) (keys [][]byte) {
 	for i := range ops {
 		op := &ops[i]
 		if op.WholeGroup {
@@ -27,12 +27,12 @@ func addressGroups(top *topology.View, ops []unkai.Op) (keys [][]byte) {
 }
 
 // restoreKeys reverses addressGroups.
-func restoreKeys(ops []unkai.Op, keys [][]byte) {
+func restoreKeys(ops []kv.Op, keys [][]byte) {
 	for i := 0; len(keys) > 0; i++ {
 		if op := &ops[i]; op.Member != "" {
 			op.Key, keys = keys[0], keys[1:]
 			op.Member = ""
-			op.Placement = unkai.Placement{}
+			op.Placement = kv.Placement{}
 		}
 	}
 }

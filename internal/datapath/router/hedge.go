@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 )
@@ -123,7 +123,7 @@ func (f *fanout) timeUntilHedge() (delay time.Duration, ok bool) {
 func (f *fanout) addReads(nc *nodeCall) {
 	original := nc.fanout
 	for _, i := range nc.ops {
-		tried := []unkai.NodeID{nc.to}
+		tried := []kv.NodeID{nc.to}
 		// The hedge avoids the nodes in tried. A replica that has redirected the read to its coordinator remains a
 		// candidate, because NoRedirect lets it serve the read.
 		if !errors.Is(original.batch.Results[i].Err, coordinator.ErrNeedsCoordinator) {
@@ -140,10 +140,10 @@ func (f *fanout) addReads(nc *nodeCall) {
 // returns how many calls it answered. It hedges them together, because a zone fails as a whole.
 // A deferred read has not failed.
 func (f *fanout) hedgeDueCalls() (answered int) {
-	var reads unkai.Batch
+	var reads kv.Batch
 	var due []*nodeCall
 	var delays []time.Duration // 0 for a slow node, which need not be silent
-	hedge := &fanout{isHedge: true, batch: &reads, tried: map[int][]unkai.NodeID{}}
+	hedge := &fanout{isHedge: true, batch: &reads, tried: map[int][]kv.NodeID{}}
 	for _, nc := range f.calls {
 		if nc.awaitsSlowNode() {
 			nc.cancelHedges()
@@ -159,13 +159,13 @@ func (f *fanout) hedgeDueCalls() (answered int) {
 		return 0
 	}
 	start := time.Now()
-	reads.Results = make([]unkai.Result, len(reads.Ops))
+	reads.Results = make([]kv.Result, len(reads.Ops))
 	hedge.run(f.router, &reads, 0, len(reads.Ops), true /* readOnly */, f.start)
 	for k, nc := range due {
 		results := reads.Results[:len(nc.ops)]
 		reads.Results = reads.Results[len(nc.ops):]
 		silence, connected := f.router.cfg.Network.Silence(nc.to)
-		hasFailed := func(res unkai.Result) bool { return res.Err != nil && !coordinator.IsDeferred(&res) }
+		hasFailed := func(res kv.Result) bool { return res.Err != nil && !coordinator.IsDeferred(&res) }
 		failed := slices.ContainsFunc(results, hasFailed)
 		if failed {
 			continue

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
@@ -57,7 +57,7 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 				SlowLog:  new(activity.SlowLog),
 				Timeout:  timeout - time.Millisecond,
 				Topology: func() *topology.View { return &top.View },
-				Peers: peertest.PeersWith(len(members), peers.Slow, func(id unkai.NodeID) bool {
+				Peers: peertest.PeersWith(len(members), peers.Slow, func(id kv.NodeID) bool {
 					return id == members[0] && time.Since(start) >= test.slowAfter
 				}),
 			}
@@ -66,7 +66,7 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 			}
 			b := newBatch(1)
 			router.New(cfg).Do(b)
-			if res := b.Results[0]; res.Status != unkai.OK || time.Since(start) != test.want {
+			if res := b.Results[0]; res.Status != kv.OK || time.Since(start) != test.want {
 				t.Errorf("%s: got %v after %v, want a result after %v", test.name, res.Err, time.Since(start), test.want)
 			}
 			if logged := cfg.SlowLog.Recent(); test.want > 0 && (len(logged) != 1 || logged[0].LastNode != members[0]) {

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/hold"
@@ -48,12 +48,12 @@ func TestNoWriteIsOvertakenBetweenCalls(t *testing.T) {
 			network.Nodes[1].Serve, network.Nodes[2].Serve = nil, nil
 		}
 		rt := router.New(cfg)
-		b := &unkai.Batch{Order: unkai.InOrder, Room: 1000}
+		b := &kv.Batch{Order: kv.InOrder, Room: 1000}
 		for i := range 60 {
 			op := b.Add()
 			op.Key = fmt.Append(nil, "k", rng.IntN(keys))
 			if rng.IntN(3) > 0 {
-				op.Kind, op.Value = unkai.Append, fmt.Appendf(nil, "<%d>", i)
+				op.Kind, op.Value = kv.Append, fmt.Appendf(nil, "<%d>", i)
 			}
 		}
 		for next := 0; next < len(b.Ops); b.Values = b.Values[:0] {
@@ -62,7 +62,7 @@ func TestNoWriteIsOvertakenBetweenCalls(t *testing.T) {
 				op, res := &b.Ops[next], &b.Results[next]
 				key := string(op.Key)
 				want[key] = append(want[key], op.Value...)
-				if res.Err != nil || (op.Kind == unkai.Get && !bytes.Equal(res.Item.Value, want[key])) {
+				if res.Err != nil || (op.Kind == kv.Get && !bytes.Equal(res.Item.Value, want[key])) {
 					t.Fatalf("seed %d: operation %d returned %d bytes: %v", seed, next, len(res.Item.Value), res.Err)
 				}
 			}
@@ -76,14 +76,14 @@ func TestNoWriteIsOvertakenBetweenCalls(t *testing.T) {
 	}
 }
 
-func expectWritesInOrder(t *testing.T, c *mapCoordinator, ops []unkai.Op) {
+func expectWritesInOrder(t *testing.T, c *mapCoordinator, ops []kv.Op) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	firstMissing := -1
 	for i, op := range ops {
 		switch hasRun := bytes.Contains(c.values[string(op.Key)], op.Value); {
-		case op.Kind != unkai.Append:
+		case op.Kind != kv.Append:
 		case hasRun && firstMissing >= 0:
 			t.Fatalf("write %d has overtaken write %d", i, firstMissing)
 		case !hasRun && firstMissing < 0:
@@ -95,13 +95,13 @@ func expectWritesInOrder(t *testing.T, c *mapCoordinator, ops []unkai.Op) {
 // The values of reads that a write could overtake exceed the account. Each call returns at most one window of them.
 func TestHoldKeepsFewValues(t *testing.T) {
 	const size, keys, window = 200 << 10, 60, 2 << 20
-	for name, perKey := range map[string][]unkai.Op{
+	for name, perKey := range map[string][]kv.Op{
 		"touching reads":   {{Retouch: true}},
 		"creating reads":   {{Vivify: true}},
-		"reads and writes": {{}, {Kind: unkai.Touch}},
+		"reads and writes": {{}, {Kind: kv.Touch}},
 	} {
 		c := &mapCoordinator{values: map[string][]byte{}}
-		b := &unkai.Batch{Order: unkai.InOrder}
+		b := &kv.Batch{Order: kv.InOrder}
 		for i := range keys {
 			c.values[fmt.Sprint(i)] = make([]byte, size)
 			for _, op := range perKey {
@@ -109,7 +109,7 @@ func TestHoldKeepsFewValues(t *testing.T) {
 				b.Ops = append(b.Ops, op)
 			}
 		}
-		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("last")})
+		b.Ops = append(b.Ops, kv.Op{Kind: kv.Set, Key: []byte("last")})
 		cfg := newGatewayConfig(t, c)
 		cfg.Gate = admission.New(admission.Config{Memory: account.New(4 * window)})
 		addHolds(t, &cfg)
@@ -118,7 +118,7 @@ func TestHoldKeepsFewValues(t *testing.T) {
 				t.Fatalf("%s: one call has kept %d bytes", name, kept)
 			}
 			for i := first; i < len(b.Results); i++ {
-				if res := &b.Results[i]; res.Err != nil || (b.Ops[i].Kind == unkai.Get && len(res.Item.Value) != size) {
+				if res := &b.Results[i]; res.Err != nil || (b.Ops[i].Kind == kv.Get && len(res.Item.Value) != size) {
 					t.Fatalf("%s: operation %d returned %d bytes: %v", name, i, len(res.Item.Value), res.Err)
 				}
 			}
@@ -136,11 +136,11 @@ func TestWritesOfBrokenHoldAreInDoubt(t *testing.T) {
 			tables[0].Close()
 			tables[1].Close()
 		})
-		b := &unkai.Batch{Order: unkai.InOrder, Ops: []unkai.Op{
-			{Kind: unkai.Set, Key: []byte("a")}, {Kind: unkai.Set, Key: []byte("b")}, {Key: []byte("c")},
+		b := &kv.Batch{Order: kv.InOrder, Ops: []kv.Op{
+			{Kind: kv.Set, Key: []byte("a")}, {Kind: kv.Set, Key: []byte("b")}, {Key: []byte("c")},
 		}}
 		router.New(cfg).Do(b)
-		for i, want := range []unkai.Status{unkai.InDoubt, unkai.InDoubt, unkai.OK} {
+		for i, want := range []kv.Status{kv.InDoubt, kv.InDoubt, kv.OK} {
 			if got := b.Results[i]; got.Status != want {
 				t.Errorf("operation %d has the status %d, want %d: %v", i, got.Status, want, got.Err)
 			}
@@ -159,8 +159,8 @@ func TestHoldDoesNotWaitForMemory(t *testing.T) {
 		if !cfg.Gate.Memory.NewHolder(account.Shared, nil).Acquire(1, time.Second) {
 			t.Fatal("the account has no overdraft")
 		}
-		b := &unkai.Batch{Order: unkai.InOrder, Ops: []unkai.Op{
-			{Kind: unkai.Append, Key: []byte("a"), Value: []byte("+")}, {Kind: unkai.Set, Key: []byte("b")},
+		b := &kv.Batch{Order: kv.InOrder, Ops: []kv.Op{
+			{Kind: kv.Append, Key: []byte("a"), Value: []byte("+")}, {Kind: kv.Set, Key: []byte("b")},
 		}}
 		start := time.Now()
 		router.New(cfg).Do(b)

@@ -3,8 +3,8 @@ package router
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -17,8 +17,8 @@ import (
 
 // ValueSource is this node's replica; see replica.Local.PeekValue.
 type ValueSource interface {
-	PeekSize(b unkai.Bucket, hash uint64, key []byte) int
-	PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (replica.Version, []byte)
+	PeekSize(b kv.Bucket, hash uint64, key []byte) int
+	PeekValue(b kv.Bucket, hash uint64, key, dst []byte) (replica.Version, []byte)
 }
 
 // knownValue is a raw value from the local replica. It aliases the batch's buffer.
@@ -62,7 +62,7 @@ func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
 
 // attachKnownValue completes a result whose value the coordinator has omitted. It reports whether the
 // router had sent a version.
-func (f *fanout) attachKnownValue(i int, res *unkai.Result) bool {
+func (f *fanout) attachKnownValue(i int, res *kv.Result) bool {
 	if f.batch.Ops[i].KnownBallot != 0 { // The caller has the value
 		return true
 	}

@@ -4,20 +4,20 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
 )
 
-// This file makes the writes of a batch with unkai.InOrder become visible in order; see package hold. A hold begins
+// This file makes the writes of a batch with kv.InOrder become visible in order; see package hold. A hold begins
 // after admission, so that no reader waits for a queued batch. It ends before Router.Do returns, because the caller
 // may then wait for its client.
 
 // runInOrder completes at least one pending operation of b.
-func (r *Router) runInOrder(c *admission.Client, b *unkai.Batch) {
+func (r *Router) runInOrder(c *admission.Client, b *kv.Batch) {
 	first, values := len(b.Results), len(b.Values)
 	holds := r.admitBatch(c, b)
 	if len(holds) > 0 && len(b.Held) > 0 {
@@ -26,7 +26,7 @@ func (r *Router) runInOrder(c *admission.Client, b *unkai.Batch) {
 	for _, h := range holds {
 		r.releaseHold(h, b, first)
 	}
-	if b.Order != unkai.CallerOrdered && b.Order != unkai.CallerHolding {
+	if b.Order != kv.CallerOrdered && b.Order != kv.CallerHolding {
 		r.awaitHolds(b, first)
 	}
 }
@@ -43,17 +43,17 @@ func (r *Router) reserve(c *admission.Client, bytes int, isHolding bool) bool {
 
 // isTouchingRead reports whether op is a read that changes at most the TTL or the right to recache. Such reads have
 // no order among themselves, because any number of their values may wait for memory.
-func isTouchingRead(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.Vivify }
+func isTouchingRead(op *kv.Op) bool { return op.Kind == kv.Get && !op.Vivify }
 
 // isPendingWrite reports whether the ith pending operation of b is a write that has yet to run.
-func isPendingWrite(b *unkai.Batch, i int) bool {
+func isPendingWrite(b *kv.Batch, i int) bool {
 	return !command.IsReadOnly(&b.Ops[len(b.Results)+i]) && (i >= len(b.Held) || mustRepeat(b.Held[i]))
 }
 
 // needsHold reports whether the writes among ops, the first pending operations of b, must be ordered and have more
 // than one key.
-func needsHold(b *unkai.Batch, ops []unkai.Op) bool {
-	if b.Order != unkai.InOrder || len(ops) == 1 {
+func needsHold(b *kv.Batch, ops []kv.Op) bool {
+	if b.Order != kv.InOrder || len(ops) == 1 {
 		return false
 	}
 	var firstKey []byte
@@ -74,9 +74,9 @@ func needsHold(b *unkai.Batch, ops []unkai.Op) bool {
 // deferBySize returns false unless a hold on the pending operations of b might have to keep values, because a write
 // can overtake their reads. It then defers all operations instead of running them, and looks up the sizes of those
 // values. Each following pass reserves their memory before its hold begins, and covers only as many as fit.
-func (r *Router) deferBySize(top *topology.View, b *unkai.Batch) bool {
+func (r *Router) deferBySize(top *topology.View, b *kv.Batch) bool {
 	ops := b.Ops[len(b.Results):]
-	hasValues := slices.ContainsFunc(ops, func(op unkai.Op) bool { return returnsValue(&op) })
+	hasValues := slices.ContainsFunc(ops, func(op kv.Op) bool { return returnsValue(&op) })
 	if !hasValues || !needsHold(b, ops) {
 		return false
 	}
@@ -84,12 +84,12 @@ func (r *Router) deferBySize(top *topology.View, b *unkai.Batch) bool {
 	if len(reads) == 0 {
 		return false
 	}
-	var sizes unkai.Batch
+	var sizes kv.Batch
 	for _, i := range reads { // The coordinator defers these reads, and reports their sizes
-		*sizes.Add() = unkai.Op{Key: ops[i].Key, Member: ops[i].Member, NoBump: true, Quota: 1}
+		*sizes.Add() = kv.Op{Key: ops[i].Key, Member: ops[i].Member, NoBump: true, Quota: 1}
 	}
 	r.routeOps(top, &sizes)
-	b.Held = slices.Repeat([]unkai.Result{coordinator.DeferredResult(0)}, len(ops))
+	b.Held = slices.Repeat([]kv.Result{coordinator.DeferredResult(0)}, len(ops))
 	for k, i := range reads {
 		b.Held[i].Size = sizes.Results[k].Size + countWritten(ops[:i], ops[i].Key)
 	}
@@ -97,7 +97,7 @@ func (r *Router) deferBySize(top *topology.View, b *unkai.Batch) bool {
 }
 
 // countWritten returns the most that ops can add to the value of a key.
-func countWritten(ops []unkai.Op, key []byte) (n int) {
+func countWritten(ops []kv.Op, key []byte) (n int) {
 	for i := range ops {
 		if bytes.Equal(ops[i].Key, key) {
 			n += len(ops[i].Value)
@@ -108,7 +108,7 @@ func countWritten(ops []unkai.Op, key []byte) (n int) {
 
 // placeHold returns a hold on the pending writes before index end, or nil if they need none. It also returns the end
 // of the operations that may run. That is the first write that is not held, unless it is the first write of all.
-func (r *Router) placeHold(top *topology.View, b *unkai.Batch, end int) (*hold.Hold, int) {
+func (r *Router) placeHold(top *topology.View, b *kv.Batch, end int) (*hold.Hold, int) {
 	ops := b.Ops[len(b.Results):end]
 	if !needsHold(b, ops) || r.cfg.Holds == nil {
 		return nil, end
@@ -134,7 +134,7 @@ func (r *Router) placeHold(top *topology.View, b *unkai.Batch, end int) (*hold.H
 // findOvertaken returns the indexes of the held results that must be repeated before their hold ends. They are the
 // writes that precede a write which has run, and the earlier operations on their keys. If held is nil, it returns every
 // operation to which that could happen.
-func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
+func findOvertaken(ops []kv.Op, held []kv.Result) (indexes []int) {
 	keys := map[string]bool{}
 	precedesWrite, precedesTouch := false, false
 	for i := range slices.Backward(ops) {
@@ -145,7 +145,7 @@ func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
 		case (held == nil || mustRepeat(held[i])) && (isOvertaken || keys[string(op.Key)]):
 			keys[string(op.Key)] = true
 			indexes = append(indexes, i)
-		case held != nil && held[i].Status == unkai.Failed:
+		case held != nil && held[i].Status == kv.Failed:
 			continue
 		}
 		precedesTouch = precedesTouch || isWrite
@@ -158,10 +158,10 @@ func findOvertaken(ops []unkai.Op, held []unkai.Result) (indexes []int) {
 // repeatOvertaken completes the operations of findOvertaken. The client cannot take their values in the meantime. They
 // fit into one window (deferBySize), unless other clients have just enlarged them. The operations then fail once the
 // values fill a quarter of the account. This call's values begin at b.Values[values].
-func (r *Router) repeatOvertaken(c *admission.Client, b *unkai.Batch, values int) {
+func (r *Router) repeatOvertaken(c *admission.Client, b *kv.Batch, values int) {
 	ops := b.Ops[len(b.Results):]
 	indexes := findOvertaken(ops[:len(b.Held)], b.Held)
-	rest := unkai.Batch{Order: unkai.CallerHolding, Sender: b.Sender}
+	rest := kv.Batch{Order: kv.CallerHolding, Sender: b.Sender}
 	for _, i := range indexes {
 		rest.Ops = append(rest.Ops, ops[i])
 		rest.Held = append(rest.Held, b.Held[i])
@@ -186,7 +186,7 @@ func (r *Router) repeatOvertaken(c *admission.Client, b *unkai.Batch, values int
 }
 
 // resultOf returns the result of operation i, which may be held.
-func resultOf(b *unkai.Batch, i int) *unkai.Result {
+func resultOf(b *kv.Batch, i int) *kv.Result {
 	if i < len(b.Results) {
 		return &b.Results[i]
 	}
@@ -194,7 +194,7 @@ func resultOf(b *unkai.Batch, i int) *unkai.Result {
 }
 
 // releaseHold ends a hold on the operations from index first on.
-func (r *Router) releaseHold(h *hold.Hold, b *unkai.Batch, first int) {
+func (r *Router) releaseHold(h *hold.Hold, b *kv.Batch, first int) {
 	isIntact, tag := h.Release(), h.Tag()
 	for i := first; i < len(b.Results)+len(b.Held); i++ {
 		op, res := &b.Ops[i], resultOf(b, i)
@@ -205,13 +205,13 @@ func (r *Router) releaseHold(h *hold.Hold, b *unkai.Batch, first int) {
 			continue
 		}
 		if !r.cfg.Topology().Locate(op).IsEventual {
-			*res = unkai.Result{Status: unkai.InDoubt, Err: hold.ErrBroken}
+			*res = kv.Result{Status: kv.InDoubt, Err: hold.ErrBroken}
 		}
 	}
 }
 
 // awaitHolds delays the results from index first on that may reveal a held write.
-func (r *Router) awaitHolds(b *unkai.Batch, first int) {
+func (r *Router) awaitHolds(b *kv.Batch, first int) {
 	var indexes []int
 	for i := first; i < len(b.Results)+len(b.Held); i++ {
 		res := resultOf(b, i)
@@ -230,15 +230,15 @@ func (r *Router) awaitHolds(b *unkai.Batch, first int) {
 	}
 	r.cfg.Holds.Await(top, keys, func(k int) {
 		res := resultOf(b, indexes[k])
-		*res = unkai.Result{Status: unkai.InDoubt, Err: hold.ErrHeld}
+		*res = kv.Result{Status: kv.InDoubt, Err: hold.ErrHeld}
 		if command.IsReadOnly(&b.Ops[indexes[k]]) {
-			res.Status = unkai.Failed
+			res.Status = kv.Failed
 		}
 	})
 }
 
 // tagResults adds this node's holds to results. The coordinator has added those of the other replicas.
-func (d *Dispatcher) tagResults(ops []unkai.Op, results []unkai.Result) {
+func (d *Dispatcher) tagResults(ops []kv.Op, results []kv.Result) {
 	top := d.Topology()
 	for i := range results {
 		if op := &ops[i]; !command.IsPlainSet(op) { // Its result reveals nothing

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -15,11 +15,11 @@ import (
 // recoveringCoordinator lacks a quorum for the first operation only.
 type recoveringCoordinator struct{}
 
-func (recoveringCoordinator) Do(b *unkai.Batch) {
+func (recoveringCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		r := unkai.Result{Status: unkai.OK}
+		r := kv.Result{Status: kv.OK}
 		if len(b.Results) == 0 {
-			r = unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrTooFewReplicas)}
+			r = kv.Result{Status: kv.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrTooFewReplicas)}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -40,9 +40,9 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	b := newBatch(1)
 	second := b.Add()
 	*second = b.Ops[0]
-	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Set
+	b.Ops[0].Kind, b.Ops[1].Kind = kv.Set, kv.Set
 	rt.Do(b)
-	if len(m.Traffic().Called) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
+	if len(m.Traffic().Called) > 0 || b.Results[1].Status != kv.OK || b.Results[0].Status != kv.Failed {
 		t.Errorf("the first set was sent to %v after the second was stored: %+v", m.Traffic().Called, b.Results)
 	}
 }
@@ -54,11 +54,11 @@ func newThreeNodeTopology(t *testing.T) *topology.Topology {
 // fallbackCoordinator finds that the replicas differ, and considers another node the coordinator.
 type fallbackCoordinator struct{}
 
-func (fallbackCoordinator) Do(b *unkai.Batch) {
+func (fallbackCoordinator) Do(b *kv.Batch) {
 	for _, op := range b.Ops[len(b.Results):] {
-		r := unkai.Result{Status: unkai.OK}
-		if op.Kind == unkai.Get && !op.NoRedirect {
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
+		r := kv.Result{Status: kv.OK}
+		if op.Kind == kv.Get && !op.NoRedirect {
+			r = kv.Result{Status: kv.Failed, Err: coordinator.ErrNeedsCoordinator}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -75,8 +75,8 @@ func TestReadBeforeWriteIsNotRedirected(t *testing.T) {
 		Timeout:  time.Minute,
 	})
 	b := newBatch(2)
-	b.Ops[1].Kind = unkai.Delete
-	if rt.Do(b); b.Results[0].Status != unkai.OK {
+	b.Ops[1].Kind = kv.Delete
+	if rt.Do(b); b.Results[0].Status != kv.OK {
 		t.Errorf("got %+v", b.Results[0])
 	}
 }

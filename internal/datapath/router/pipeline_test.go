@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -18,14 +18,14 @@ type singleKeyCoordinator struct {
 	full  bool
 }
 
-func (c *singleKeyCoordinator) Do(b *unkai.Batch) {
+func (c *singleKeyCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		r := unkai.Result{Status: unkai.OK}
+		r := kv.Result{Status: kv.OK}
 		switch op := &b.Ops[len(b.Results)]; {
-		case op.Kind == unkai.Get:
-			r.Item = unkai.Item{Value: []byte(c.value), CAS: 1}
+		case op.Kind == kv.Get:
+			r.Item = kv.Item{Value: []byte(c.value), CAS: 1}
 		case c.full:
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)}
+			r = kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)}
 		default:
 			c.value = string(op.Value)
 		}
@@ -34,7 +34,7 @@ func (c *singleKeyCoordinator) Do(b *unkai.Batch) {
 }
 
 // threeAlwaysWritable is threeNodes with an always-writable key.
-func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
+func threeAlwaysWritable(t *testing.T) (*topology.Topology, []kv.NodeID) {
 	t.Helper()
 	base, members := threeNodes(t)
 	top := *base
@@ -58,8 +58,8 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(5) // get, set, get, set, get
-		b.Ops[1].Kind, b.Ops[1].Value = unkai.Set, []byte("a")
-		b.Ops[3].Kind, b.Ops[3].Value = unkai.Set, []byte("b")
+		b.Ops[1].Kind, b.Ops[1].Value = kv.Set, []byte("a")
+		b.Ops[3].Kind, b.Ops[3].Value = kv.Set, []byte("b")
 		rt.Do(b)
 		for i, value := range want {
 			if res := b.Results[2*i]; string(res.Item.Value) != value {
@@ -72,14 +72,14 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 // lateOnce is a coordinator that misses the deadline of its first set.
 type lateOnce struct {
 	missed  bool
-	applied []unkai.Kind
+	applied []kv.Kind
 }
 
-func (c *lateOnce) Do(b *unkai.Batch) {
+func (c *lateOnce) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		r := unkai.Result{Status: unkai.OK}
-		if kind := b.Ops[len(b.Results)].Kind; kind == unkai.Set && !c.missed {
-			c.missed, r = true, unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(coordinator.ErrRequestExpired)}
+		r := kv.Result{Status: kv.OK}
+		if kind := b.Ops[len(b.Results)].Kind; kind == kv.Set && !c.missed {
+			c.missed, r = true, kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(coordinator.ErrRequestExpired)}
 		} else {
 			c.applied = append(c.applied, kind)
 		}
@@ -97,9 +97,9 @@ func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
 		Topology: func() *topology.View { return &top.View },
 	})
 	b := newBatch(2)
-	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Increment
+	b.Ops[0].Kind, b.Ops[1].Kind = kv.Set, kv.Increment
 	rt.Do(b)
-	if len(node.applied) != 1 || b.Results[0].Status != unkai.Failed || b.Results[1].Status != unkai.OK {
+	if len(node.applied) != 1 || b.Results[0].Status != kv.Failed || b.Results[1].Status != kv.OK {
 		t.Errorf("applied %v; set has status %d, incr %d", node.applied, b.Results[0].Status, b.Results[1].Status)
 	}
 }

@@ -6,18 +6,18 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 )
 
 // The router sends all operations of a batch at once, before it knows the sizes of their values. It reserves a part
-// of the account (admission.Gate.FairShare), and divides it among them (unkai.Op.Quota). The coordinator defers an
+// of the account (admission.Gate.FairShare), and divides it among them (kv.Op.Quota). The coordinator defers an
 // operation whose value does not fit (coordinator.Budget). The router returns the results before it, and holds the
-// later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations; see
+// later ones in kv.Batch.Held. The next call reserves the known sizes and repeats the operations; see
 // Router.admitBatch.
 
 const (
@@ -25,31 +25,31 @@ const (
 	// other clients then cannot use.
 	window = 2 << 20
 	// maxQuota limits the quota of a forwarded operation. It keeps the values of a batch within one message.
-	maxQuota = unkai.MaxValueLen / 2
+	maxQuota = kv.MaxValueLen / 2
 )
 
 var errOvertaken = errors.New("a later write of the pipeline has overtaken this operation; try again")
 
-func returnsValue(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.NoValue }
+func returnsValue(op *kv.Op) bool { return op.Kind == kv.Get && !op.NoValue }
 
 // loadsValue reports whether the memory that op needs depends on the size of the stored value.
 //
 // Only such an operation may have a quota on the wire, so other releases depend on this rule.
-func loadsValue(op *unkai.Op) bool {
-	isConcatenation := op.Kind == unkai.Append || op.Kind == unkai.Prepend
+func loadsValue(op *kv.Op) bool {
+	isConcatenation := op.Kind == kv.Append || op.Kind == kv.Prepend
 	readsValue := command.IsReadOnly(op) && coordinator.ReadsValue(op)
-	return returnsValue(op) || readsValue || isConcatenation || op.Kind == unkai.Program || op.UsesGroup()
+	return returnsValue(op) || readsValue || isConcatenation || op.Kind == kv.Program || op.UsesGroup()
 }
 
 // mustRepeat reports whether an operation has not started for lack of memory, or because its coordinator
 // is overloaded. A coordinator lets a burst wait only briefly, so the rest waits in this process.
-func mustRepeat(res unkai.Result) bool {
-	return res.Status == unkai.Failed && res.Err != nil && (coordinator.IsDeferred(&res) || isOverload(res.Err))
+func mustRepeat(res kv.Result) bool {
+	return res.Status == kv.Failed && res.Err != nil && (coordinator.IsDeferred(&res) || isOverload(res.Err))
 }
 
 // assignQuotas reserves memory for those of ops that load a value and have no quota yet. ops are the last operations
 // of b.
-func (r *Router) assignQuotas(c *admission.Client, b *unkai.Batch, ops []unkai.Op) {
+func (r *Router) assignQuotas(c *admission.Client, b *kv.Batch, ops []kv.Op) {
 	loads := 0
 	for i := range ops {
 		if ops[i].Quota == 0 && loadsValue(&ops[i]) {
@@ -77,11 +77,11 @@ func (r *Router) assignQuotas(c *admission.Client, b *unkai.Batch, ops []unkai.O
 }
 
 // isBounded reports whether op needs no more memory than the largest value. A program's output can be larger.
-func isBounded(op *unkai.Op) bool { return op.Kind != unkai.Program }
+func isBounded(op *kv.Op) bool { return op.Kind != kv.Program }
 
 // runWithinQuotas completes or defers the pending operations of b. An operation that has a quota also has the memory
 // for it. If the first one does, it loses its quota, so that it cannot be deferred again.
-func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *unkai.Batch) {
+func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *kv.Batch) {
 	ops := b.Ops[len(b.Results):]
 	if ops[0].Quota > 0 && isBounded(&ops[0]) {
 		ops[0].Quota = 0
@@ -92,7 +92,7 @@ func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *unk
 }
 
 // holdResults moves the results from the first operation that must be repeated to b.Held.
-func holdResults(b *unkai.Batch, first int) {
+func holdResults(b *kv.Batch, first int) {
 	for first < len(b.Results) && (b.Results[first].Err == nil || !mustRepeat(b.Results[first])) {
 		first++
 	}
@@ -106,7 +106,7 @@ func holdResults(b *unkai.Batch, first int) {
 
 // releaseResults returns the held results up to the next operation that must be repeated. The caller
 // reuses b.Values, so only returned values may be there. isNew reports whether a held result refers to it.
-func releaseResults(b *unkai.Batch, isNew func(i int) bool) {
+func releaseResults(b *kv.Batch, isNew func(i int) bool) {
 	keepKeyOrder(b.Ops[len(b.Results):], b.Held)
 	done := slices.IndexFunc(b.Held, mustRepeat)
 	if done < 0 {
@@ -131,7 +131,7 @@ func releaseResults(b *unkai.Batch, isNew func(i int) bool) {
 }
 
 // copyValues replaces each value of res by the result of copyValue.
-func copyValues(res *unkai.Result, copyValue func([]byte) []byte) {
+func copyValues(res *kv.Result, copyValue func([]byte) []byte) {
 	res.Item.Value = copyValue(res.Item.Value)
 	for i := range res.Siblings {
 		res.Siblings[i].Value = copyValue(res.Siblings[i].Value)
@@ -140,8 +140,8 @@ func copyValues(res *unkai.Result, copyValue func([]byte) []byte) {
 
 // keepKeyOrder defers each read that follows an operation on its key that must be repeated. The read could
 // otherwise return the older version. If a write follows and has run, the earlier operation fails.
-func keepKeyOrder(ops []unkai.Op, results []unkai.Result) {
-	if !slices.ContainsFunc(results, func(res unkai.Result) bool { return res.Status != unkai.Failed }) {
+func keepKeyOrder(ops []kv.Op, results []kv.Result) {
+	if !slices.ContainsFunc(results, func(res kv.Result) bool { return res.Status != kv.Failed }) {
 		return
 	}
 	repeated := map[string][]int{} // Per key: the operations so far that must be repeated
@@ -149,20 +149,20 @@ func keepKeyOrder(ops []unkai.Op, results []unkai.Result) {
 		switch earlier := repeated[string(ops[i].Key)]; {
 		case mustRepeat(results[i]):
 			repeated[string(ops[i].Key)] = append(earlier, i)
-		case len(earlier) == 0 || results[i].Status == unkai.Failed:
+		case len(earlier) == 0 || results[i].Status == kv.Failed:
 		case command.IsReadOnly(&ops[i]):
 			results[i] = coordinator.DeferredResult(results[i].ValueBytes())
 			repeated[string(ops[i].Key)] = append(earlier, i)
 		default:
 			for _, j := range earlier {
-				results[j] = unkai.Result{Status: unkai.Failed, Err: errOvertaken}
+				results[j] = kv.Result{Status: kv.Failed, Err: errOvertaken}
 			}
 		}
 	}
 }
 
 // planRepetition returns how many held results the next call covers, and the known size of their values.
-func planRepetition(held []unkai.Result, window int) (n, bytes int) {
+func planRepetition(held []kv.Result, window int) (n, bytes int) {
 	for ; n < len(held); n++ {
 		if mustRepeat(held[n]) {
 			if n > 0 && bytes+held[n].Size > window {
@@ -176,8 +176,8 @@ func planRepetition(held []unkai.Result, window int) (n, bytes int) {
 
 // repeatOps repeats the operations among the first n held results that have not run. It returns their
 // indexes.
-func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *unkai.Batch, n, bytes int) []int {
-	repeated := unkai.Batch{Ops: make([]unkai.Op, 0, n), Values: slices.Grow(b.Values, bytes), Room: b.Room}
+func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *kv.Batch, n, bytes int) []int {
+	repeated := kv.Batch{Ops: make([]kv.Op, 0, n), Values: slices.Grow(b.Values, bytes), Room: b.Room}
 	indexes := make([]int, 0, n)
 	for i, res := range b.Held[:n] {
 		if mustRepeat(res) {
@@ -196,7 +196,7 @@ func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *unkai.Bat
 }
 
 // storeResult stores the final result of operation i, and copies its values into the batch's buffer.
-func (f *fanout) storeResult(i int, res unkai.Result) {
+func (f *fanout) storeResult(i int, res kv.Result) {
 	b := f.batch
 	if !res.HasKnownValue { // A known value refers to the router's own copy; see attachKnownValue
 		copyValues(&res, b.Keep)

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -34,25 +34,25 @@ type mapCoordinator struct {
 	retained int // The largest buffer that a batch has brought into a call
 }
 
-func (c *mapCoordinator) Do(b *unkai.Batch) {
+func (c *mapCoordinator) Do(b *kv.Batch) {
 	c.mu.Lock()
 	c.retained = max(c.retained, cap(b.Values))
 	var budget coordinator.Budget
 	loaded := 0
 	budget.Start(b.Ops[len(b.Results):], b.Ops, b.Results)
 	for _, op := range b.Ops[len(b.Results):] {
-		if size, ok := budget.Admit(&op, func(op *unkai.Op) int { return len(c.values[string(op.Key)]) }); !ok {
+		if size, ok := budget.Admit(&op, func(op *kv.Op) int { return len(c.values[string(op.Key)]) }); !ok {
 			b.Results = append(b.Results, budget.Defer(&op, size))
 			continue
 		}
-		res, value := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}, c.values[string(op.Key)]
+		res, value := kv.Result{Status: kv.OK, Item: kv.Item{CAS: 1}}, c.values[string(op.Key)]
 		if op.Retouch {
 			c.touches++
 		}
 		switch {
-		case op.Kind == unkai.Append:
+		case op.Kind == kv.Append:
 			c.values[string(op.Key)] = append(value, op.Value...)
-		case op.Kind != unkai.Get:
+		case op.Kind != kv.Get:
 		default:
 			res.Item.Value = b.Keep(value)
 			loaded += len(value)
@@ -68,7 +68,7 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 	c.loaded -= loaded
 }
 
-func (c *mapCoordinator) storedSize(op *unkai.Op) int {
+func (c *mapCoordinator) storedSize(op *kv.Op) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.values[string(op.Key)])
@@ -100,12 +100,12 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 			}
 			c.values[fmt.Sprint(k)], model[fmt.Sprint(k)] = bytes.Repeat([]byte{byte(k)}, size), bytes.Repeat([]byte{byte(k)}, size)
 		}
-		rt, b := newMapRouter(t, c), unkai.Batch{Room: room}
+		rt, b := newMapRouter(t, c), kv.Batch{Room: room}
 		var want [][]byte
 		for range 128 {
 			op, key := b.Add(), fmt.Sprint(rng.IntN(keys))
 			if op.Key = []byte(key); rng.IntN(100) < writePercent {
-				op.Kind, op.Value = unkai.Append, []byte("+")
+				op.Kind, op.Value = kv.Append, []byte("+")
 				model[key] = append(model[key], '+')
 				want = append(want, nil)
 			} else {
@@ -122,7 +122,7 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 				if returned += b.Results[i].ValueBytes(); returned > len(b.Values) {
 					t.Fatalf("seed %d: a value is outside the buffer that is charged", seed)
 				}
-				if res := b.Results[i]; res.Status != unkai.OK || !bytes.Equal(res.Item.Value, want[i]) {
+				if res := b.Results[i]; res.Status != kv.OK || !bytes.Equal(res.Item.Value, want[i]) {
 					t.Fatalf("seed %d, operation %d: %d bytes and %v, want %d bytes", seed, i, len(res.Item.Value), res.Err, len(want[i]))
 				}
 			}
@@ -135,10 +135,10 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 // shrinkingCoordinator returns a newer version for each read. Only the first value is large.
 type shrinkingCoordinator struct{ version uint64 }
 
-func (c *shrinkingCoordinator) Do(b *unkai.Batch) {
+func (c *shrinkingCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		c.version++
-		res := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: c.version}}
+		res := kv.Result{Status: kv.OK, Item: kv.Item{CAS: c.version}}
 		if c.version == 1 {
 			res = coordinator.DeferredResult(1000)
 		}
@@ -148,7 +148,7 @@ func (c *shrinkingCoordinator) Do(b *unkai.Batch) {
 
 func TestReadAfterDeferredReadIsNotOlder(t *testing.T) {
 	rt := newMapRouter(t, new(shrinkingCoordinator))
-	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("k")}, {Key: []byte("k")}}}
+	b := kv.Batch{Room: 10, Ops: []kv.Op{{Key: []byte("k")}, {Key: []byte("k")}}}
 	b.Run(rt.Do)
 	if first, second := b.Results[0].Item.CAS, b.Results[1].Item.CAS; first <= 1 || second < first {
 		t.Errorf("read versions %d and %d", first, second)
@@ -159,11 +159,11 @@ func TestReadAfterDeferredReadIsNotOlder(t *testing.T) {
 // others.
 type redirectingReader struct{}
 
-func (redirectingReader) Do(b *unkai.Batch) {
+func (redirectingReader) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		res := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}
+		res := kv.Result{Status: kv.OK, Item: kv.Item{CAS: 1}}
 		if len(b.Results) < 2 {
-			res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
+			res = kv.Result{Status: kv.Failed, Err: coordinator.ErrNeedsCoordinator}
 		}
 		b.Results = append(b.Results, res)
 	}
@@ -173,7 +173,7 @@ func TestReadAfterRetriedReadIsNotOlder(t *testing.T) {
 	cfg := newGatewayConfig(t, &shrinkingCoordinator{version: 1})
 	cfg.Local = redirectingReader{}
 	rt, key := router.New(cfg), []byte("k")
-	b := unkai.Batch{Ops: []unkai.Op{{Key: key}, {Key: key}, {Key: key, Meta: true}}}
+	b := kv.Batch{Ops: []kv.Op{{Key: key}, {Key: key}, {Key: key, Meta: true}}}
 	b.Run(rt.Do)
 	for i, res := range b.Results { // The coordinator serves each read once, in order
 		if want := uint64(2 + i); res.Item.CAS != want {
@@ -186,23 +186,23 @@ func TestReadAfterRetriedReadIsNotOlder(t *testing.T) {
 func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
 	c := &mapCoordinator{values: map[string][]byte{"large": make([]byte, 1000)}}
 	rt := newMapRouter(t, c)
-	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("small")}, {Key: []byte("large")}, {Kind: unkai.Append, Key: []byte("k"), Value: []byte("v")}}}
+	b := kv.Batch{Room: 10, Ops: []kv.Op{{Key: []byte("small")}, {Key: []byte("large")}, {Kind: kv.Append, Key: []byte("k"), Value: []byte("v")}}}
 	if rt.Do(&b); len(b.Results) != 1 || string(c.values["k"]) != "v" {
 		t.Fatalf("%d results, and the value is %q", len(b.Results), c.values["k"])
 	}
 	b.Reject(router.ErrStopped)
-	if b.Results[1].Status != unkai.Failed || b.Results[2].Status != unkai.OK {
+	if b.Results[1].Status != kv.Failed || b.Results[2].Status != kv.OK {
 		t.Errorf("got %+v", b.Results)
 	}
 }
 
 func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
-	value := make([]byte, unkai.MaxValueLen)
+	value := make([]byte, kv.MaxValueLen)
 	cfg := newGatewayConfig(t, &mapCoordinator{values: map[string][]byte{"largest": value, "k": value[:3<<19]}})
 	rt, key := router.New(cfg), []byte("k")
-	b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("largest"), Retouch: true}, {Key: key}, {Key: key}}}
+	b := kv.Batch{Ops: []kv.Op{{Key: []byte("largest"), Retouch: true}, {Key: key}, {Key: key}}}
 	b.Run(rt.Do)
-	for i, want := range []int{unkai.MaxValueLen, 3 << 19, 3 << 19} {
+	for i, want := range []int{kv.MaxValueLen, 3 << 19, 3 << 19} {
 		if res := b.Results[i]; len(res.Item.Value) != want {
 			t.Errorf("read %d returned %d bytes and %v, want %d bytes", i, len(res.Item.Value), res.Err, want)
 		}
@@ -216,10 +216,10 @@ func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
 func TestBurstOfLargeValuesWaitsForMemory(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const small = 4 << 20
-	for name, ops := range map[string][]unkai.Op{
+	for name, ops := range map[string][]kv.Op{
 		"get":              {{}},
 		"gat":              {{Retouch: true}},
-		"get before write": {{}, {Kind: unkai.Touch}},
+		"get before write": {{}, {Kind: kv.Touch}},
 	} {
 		for _, keys := range []int{1, 8} {
 			t.Run(fmt.Sprint(name, keys), func(t *testing.T) {
@@ -230,10 +230,10 @@ func TestBurstOfLargeValuesWaitsForMemory(t *testing.T) {
 	}
 }
 
-func testBurst(t *testing.T, gatewayBytes, nodeBytes int64, keys int, opsPerKey []unkai.Op) {
+func testBurst(t *testing.T, gatewayBytes, nodeBytes int64, keys int, opsPerKey []kv.Op) {
 	const valueBytes, clients = 200_000, 50
 	c := &mapCoordinator{values: map[string][]byte{}, delay: time.Millisecond}
-	var ops []unkai.Op
+	var ops []kv.Op
 	for k := range keys {
 		c.values[fmt.Sprint(k)] = make([]byte, valueBytes)
 		for _, op := range opsPerKey {
@@ -249,12 +249,12 @@ func testBurst(t *testing.T, gatewayBytes, nodeBytes int64, keys int, opsPerKey 
 		node.Serve = server.Serve
 	}
 	rt := router.New(cfg)
-	wait.ForEach(make([]unkai.Batch, clients), func(_ int, b unkai.Batch) {
+	wait.ForEach(make([]kv.Batch, clients), func(_ int, b kv.Batch) {
 		for b.Ops = slices.Clone(ops); len(b.Results) < len(b.Ops); b.Values = nil {
 			rt.Do(&b)
 		}
 		for i, res := range b.Results {
-			if res.Err != nil || ops[i].Kind == unkai.Get && len(res.Item.Value) != valueBytes {
+			if res.Err != nil || ops[i].Kind == kv.Get && len(res.Item.Value) != valueBytes {
 				t.Errorf("operation %d returned %d bytes and %v", i, len(res.Item.Value), res.Err)
 			}
 		}

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -18,8 +18,8 @@ type quotaError interface {
 	IsQuota() bool
 }
 
-func isRejectedAsFull(res *unkai.Result) bool {
-	if res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
+func isRejectedAsFull(res *kv.Result) bool {
+	if res.Status != kv.Failed || !errors.Is(res.Err, store.ErrFull) {
 		return false
 	}
 	quota, ok := errors.AsType[quotaError](res.Err)
@@ -29,8 +29,8 @@ func isRejectedAsFull(res *unkai.Result) bool {
 // retryAfterReclaim reruns the operations from index first on that a full store rejected, while
 // d.Reclaim removes expired records. Reclaim calls the function between its steps. It stops when the function
 // returns true, nothing is left to remove, or it times out.
-func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
-	if !slices.ContainsFunc(b.Results[first:], func(res unkai.Result) bool { return isRejectedAsFull(&res) }) {
+func (d *Dispatcher) retryAfterReclaim(b *kv.Batch, first int) {
+	if !slices.ContainsFunc(b.Results[first:], func(res kv.Result) bool { return isRejectedAsFull(&res) }) {
 		return // Before the declaration of indexes, which escapes to the heap
 	}
 	indexes := appendRetryable(nil, b, first)
@@ -38,7 +38,7 @@ func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
 		return
 	}
 	d.Reclaim(func() bool {
-		retry := unkai.Batch{Last: b.Last}
+		retry := kv.Batch{Last: b.Last}
 		for _, i := range indexes {
 			*retry.Add() = b.Ops[i]
 		}
@@ -56,7 +56,7 @@ func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
 // of their keys, which must see the retried write. It omits an operation that a later write of its
 // key has overtaken. It also omits one that several reads follow, because the retry has no limit on
 // the size of their values.
-func appendRetryable(indexes []int, b *unkai.Batch, first int) []int {
+func appendRetryable(indexes []int, b *kv.Batch, first int) []int {
 	for first < len(b.Results) && !isRejectedAsFull(&b.Results[first]) {
 		first++
 	}

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 )
@@ -15,7 +15,7 @@ import (
 // to the client.
 
 // isRetryable reports whether an operation that one node may have applied can be sent to another.
-func isRetryable(top *topology.View, op *unkai.Op) bool {
+func isRetryable(top *topology.View, op *kv.Op) bool {
 	switch {
 	case command.IsReadOnly(op):
 		return true
@@ -28,16 +28,16 @@ func isRetryable(top *topology.View, op *unkai.Op) bool {
 // needsDeadline reports whether op is a plain set or delete of an always-writable key. Such a write
 // can be retried once the first node can no longer start it (deadline.go). The client is still waiting,
 // so the retry may be ordered after other clients' writes.
-func needsDeadline(top *topology.View, op *unkai.Op) bool {
-	isPlainWrite := (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate
+func needsDeadline(top *topology.View, op *kv.Op) bool {
+	isPlainWrite := (op.Kind == kv.Set || op.Kind == kv.Delete) && !op.Compare && !op.Invalidate
 	return isPlainWrite && top.Locate(op).IsEventual
 }
 
 // isAtMostOnce reports whether op takes effect at most once, however often it is sent. That holds
 // if it compares a CAS unique that a coordinator generated, because no later item has that unique.
-func isAtMostOnce(top *topology.View, op *unkai.Op) bool {
+func isAtMostOnce(top *topology.View, op *kv.Op) bool {
 	switch op.Kind {
-	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
+	case kv.Set, kv.Append, kv.Prepend, kv.Increment, kv.Decrement, kv.Delete:
 		isPlainSwap := op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate
 		return isPlainSwap && coordinator.IsGeneratedCAS(top, op.CAS)
 	}
@@ -46,20 +46,20 @@ func isAtMostOnce(top *topology.View, op *unkai.Op) bool {
 
 // handleResult records a node's result for operation i, and reports whether the operation must be
 // sent again.
-func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
+func (f *fanout) handleResult(i int, node kv.NodeID, res kv.Result) bool {
 	op, top := &f.batch.Ops[i], f.router.cfg.Topology()
 	original, wasInDoubt := f.inDoubt[i]
 	if errors.Is(res.Err, coordinator.ErrRequestExpired) { // Retry on the same node, whose clock the router now knows
 		f.batch.Results[i] = original // Unanswered, unless an earlier attempt is in doubt
 		return true
 	}
-	if res.Status == unkai.InDoubt && needsDeadline(top, op) {
+	if res.Status == kv.InDoubt && needsDeadline(top, op) {
 		f.countRetry(i) // The retry gets a higher attempt number, so it supersedes this attempt
 	}
 	switch {
-	case res.Status == unkai.InDoubt && !wasInDoubt && isRetryable(top, op):
+	case res.Status == kv.InDoubt && !wasInDoubt && isRetryable(top, op):
 		if f.inDoubt == nil {
-			f.inDoubt = map[int]unkai.Result{}
+			f.inDoubt = map[int]kv.Result{}
 		}
 		f.inDoubt[i] = res
 		for j := range f.batch.Ops[:i+1] { // A deferral would leave the retry in doubt
@@ -67,10 +67,10 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 				f.batch.Ops[j].Quota = 0
 			}
 		}
-	case wasInDoubt && (res.Status == unkai.Failed || res.Status == unkai.InDoubt):
+	case wasInDoubt && (res.Status == kv.Failed || res.Status == kv.InDoubt):
 		// A failed retry leaves the first attempt in doubt.
 		res = original
-	case wasInDoubt && res.Status != unkai.OK && isAtMostOnce(top, op):
+	case wasInDoubt && res.Status != kv.OK && isAtMostOnce(top, op):
 		// The mismatch may be due to another write or to the first attempt.
 		f.batch.Results[i] = original
 		return false

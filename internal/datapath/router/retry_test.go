@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
@@ -15,15 +15,15 @@ import (
 
 // stubCoordinator returns a fixed status.
 type stubCoordinator struct {
-	status unkai.Status
+	status kv.Status
 	calls  int
 }
 
-func (n *stubCoordinator) Do(b *unkai.Batch) {
+func (n *stubCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		n.calls++
-		r := unkai.Result{Status: n.status}
-		if n.status == unkai.Failed {
+		r := kv.Result{Status: n.status}
+		if n.status == kv.Failed {
 			r.Err = errors.New("no room")
 		}
 		b.Results = append(b.Results, r)
@@ -34,36 +34,36 @@ func (n *stubCoordinator) Do(b *unkai.Batch) {
 // doubt.
 func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
 	top, members := threeNodes(t)
-	unique := uint64(unkai.MakeBallot(5*unkai.Stride, 1))
-	compared := func(k unkai.Kind) unkai.Op { return unkai.Op{Kind: k, Compare: true, CAS: unique} }
-	chosen, vivified, stale, early := compared(unkai.Set), compared(unkai.Increment), compared(unkai.Set), compared(unkai.Set)
+	unique := uint64(kv.MakeBallot(5*kv.Stride, 1))
+	compared := func(k kv.Kind) kv.Op { return kv.Op{Kind: k, Compare: true, CAS: unique} }
+	chosen, vivified, stale, early := compared(kv.Set), compared(kv.Increment), compared(kv.Set), compared(kv.Set)
 	chosen.NewCAS, vivified.Vivify, stale.Invalidate, early.CAS = 7, true, true, 7
 	for _, c := range []struct {
 		name        string
-		op          unkai.Op
-		retryStatus unkai.Status
+		op          kv.Op
+		retryStatus kv.Status
 		retried     bool
-		want        unkai.Status
+		want        kv.Status
 	}{
-		{"cas", compared(unkai.Set), unkai.OK, true, unkai.OK},
-		{"cas, and the item is another", compared(unkai.Set), unkai.Exists, true, unkai.InDoubt},
-		{"cas, and it is full there", compared(unkai.Set), unkai.Failed, true, unkai.InDoubt},
-		{"compared append", compared(unkai.Append), unkai.OK, true, unkai.OK},
-		{"compared delete, and there is nothing", compared(unkai.Delete), unkai.Miss, true, unkai.InDoubt},
-		{"set", unkai.Op{Kind: unkai.Set}, unkai.OK, false, unkai.InDoubt},
-		{"incr", unkai.Op{Kind: unkai.Increment}, unkai.OK, false, unkai.InDoubt},
-		{"compared touch", compared(unkai.Touch), unkai.OK, false, unkai.InDoubt},
-		{"cas to a chosen unique", chosen, unkai.OK, false, unkai.InDoubt},
-		{"cas of a chosen unique", early, unkai.OK, false, unkai.InDoubt},
-		{"compared incr that makes the item", vivified, unkai.OK, false, unkai.InDoubt},
-		{"set of a late value", stale, unkai.OK, false, unkai.InDoubt},
+		{"cas", compared(kv.Set), kv.OK, true, kv.OK},
+		{"cas, and the item is another", compared(kv.Set), kv.Exists, true, kv.InDoubt},
+		{"cas, and it is full there", compared(kv.Set), kv.Failed, true, kv.InDoubt},
+		{"compared append", compared(kv.Append), kv.OK, true, kv.OK},
+		{"compared delete, and there is nothing", compared(kv.Delete), kv.Miss, true, kv.InDoubt},
+		{"set", kv.Op{Kind: kv.Set}, kv.OK, false, kv.InDoubt},
+		{"incr", kv.Op{Kind: kv.Increment}, kv.OK, false, kv.InDoubt},
+		{"compared touch", compared(kv.Touch), kv.OK, false, kv.InDoubt},
+		{"cas to a chosen unique", chosen, kv.OK, false, kv.InDoubt},
+		{"cas of a chosen unique", early, kv.OK, false, kv.InDoubt},
+		{"compared incr that makes the item", vivified, kv.OK, false, kv.InDoubt},
+		{"set of a late value", stale, kv.OK, false, kv.InDoubt},
 	} {
 		network, local := peertest.New(peertest.Node{Err: peer.ErrConnLost}, members[0]), &stubCoordinator{status: c.retryStatus}
 		rt := router.New(router.Config{
 			Local: local, Self: members[1], Network: network, Peers: network.PeersOf(members[1]), Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
-		b := new(unkai.Batch)
+		b := new(kv.Batch)
 		c.op.Key = []byte("k")
 		*b.Add() = c.op
 		rt.Do(b)

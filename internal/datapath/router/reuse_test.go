@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/router"
@@ -16,9 +16,9 @@ import (
 // echo completes one operation per call, and returns its key as the value.
 type echo struct{}
 
-func (echo) Do(b *unkai.Batch) {
+func (echo) Do(b *kv.Batch) {
 	key := b.Ops[len(b.Results)].Key
-	b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Keep(key), CAS: 1}})
+	b.Results = append(b.Results, kv.Result{Status: kv.OK, Item: kv.Item{Value: b.Keep(key), CAS: 1}})
 }
 
 // Later batches reuse message buffers, which must not change earlier results.
@@ -29,7 +29,7 @@ func TestResultsSurviveBufferReuse(t *testing.T) {
 		Self: 99, Network: network, Timeout: time.Hour,
 		Topology: func() *topology.View { return &top.View },
 	})
-	batches := make([]unkai.Batch, 50)
+	batches := make([]kv.Batch, 50)
 	for n := range batches {
 		for i := range 1 + n%7 {
 			batches[n].Add().Key = []byte(strconv.Itoa(10*n + i))
@@ -47,7 +47,7 @@ func TestResultsSurviveBufferReuse(t *testing.T) {
 
 // startServer returns the handler of a node whose operations run on c.
 func startServer(t testing.TB, c router.Coordinator) func(*peer.Request) {
-	storedSize := func(*unkai.Op) int { return 0 }
+	storedSize := func(*kv.Op) int { return 0 }
 	if m, ok := c.(*mapCoordinator); ok {
 		storedSize = m.storedSize
 	}

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -24,7 +24,7 @@ import (
 )
 
 // Coordinator runs all operations of a batch that have no result yet.
-type Coordinator interface{ Do(*unkai.Batch) }
+type Coordinator interface{ Do(*kv.Batch) }
 
 // Router sends the operations of a batch to the coordinators of their keys, and returns the results in order. A
 // read of a strong key can run in this process instead. This file takes a batch through admission control.
@@ -37,7 +37,7 @@ type Router struct {
 	retried     atomic.Int64           // See Stats
 	fanouts     sync.Pool              // *fanout
 	clients     sync.Pool              // *admission.Client, for batches without a sender
-	clocks      sync.Map               // unkai.NodeID → *remoteClock
+	clocks      sync.Map               // kv.NodeID → *remoteClock
 	lastWriteID atomic.Uint64          // See fanout.attemptID
 	nearestZone atomic.Pointer[string] // Gateways only; nil until a node has been measured
 }
@@ -46,7 +46,7 @@ type Router struct {
 type Config struct {
 	// Local is this node's coordinator. In a gateway process, it can only read.
 	Local    Coordinator
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Topology func() *topology.View
 	// Replica supplies the values that a coordinator then need not send. It is nil in a gateway.
 	Replica ValueSource
@@ -113,9 +113,9 @@ func (s Stats) Report(out *stat.Set) {
 	out.Add(s.IsOverloaded).Metric("overloaded", "1 while requests wait long for admission or are rejected, else 0.")
 }
 
-// Do completes at least one of the operations of b that have no result yet; see unkai.Batch.Run. No stage below it
+// Do completes at least one of the operations of b that have no result yet; see kv.Batch.Run. No stage below it
 // returns a partial result.
-func (r *Router) Do(b *unkai.Batch) {
+func (r *Router) Do(b *kv.Batch) {
 	first := len(b.Results)
 	if first == len(b.Ops) {
 		return
@@ -148,7 +148,7 @@ const maxRequeues = 2
 
 // admitBatch runs slices of b as the gate admits them, until the first pending operation has a result. It returns the
 // holds that it has placed.
-func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.Hold) {
+func (r *Router) admitBatch(c *admission.Client, b *kv.Batch) (holds []*hold.Hold) {
 	gate := r.cfg.Gate
 	first, values := len(b.Results), b.Values
 	for requeues := 0; len(b.Results) == first; {
@@ -162,13 +162,13 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 		// This pass covers the first n held results, and their repeated operations need bytes of memory.
 		// If no result is held, n is 0 and the pass runs new operations.
 		n, bytes := planRepetition(b.Held, cmp.Or(b.Room, window))
-		if !r.reserve(c, bytes, len(holds) > 0 || b.Order == unkai.CallerHolding) {
+		if !r.reserve(c, bytes, len(holds) > 0 || b.Order == kv.CallerHolding) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)
 			return holds
 		}
 		var repeated []int
 		var err error
-		gate.Clients.Run(c, b, 0 /* age */, func(b *unkai.Batch) {
+		gate.Clients.Run(c, b, 0 /* age */, func(b *kv.Batch) {
 			if b.OnAdmit != nil {
 				err = b.OnAdmit()
 			}
@@ -192,7 +192,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 				repeated = r.repeatOps(top, c, b, end-first, bytes)
 				return
 			}
-			b.WithPrefix(end, func(b *unkai.Batch) { r.runWithinQuotas(top, c, b) })
+			b.WithPrefix(end, func(b *kv.Batch) { r.runWithinQuotas(top, c, b) })
 			holdResults(b, first)
 		})
 		if err != nil {
@@ -209,10 +209,10 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) (holds []*hold.
 	return holds
 }
 
-func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
+func isBackground(b *kv.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
 
 // resetOps clears the router's state in the pending operations.
-func resetOps(b *unkai.Batch) {
+func resetOps(b *kv.Batch) {
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		op := &b.Ops[i]
 		op.Placement.Epoch = 0 // The caller may have changed the key
@@ -227,7 +227,7 @@ func (r *Router) isSingleNode(top *topology.View) bool {
 
 // Distance returns the round trip to the farthest replica of a key, without queueing.
 func (r *Router) Distance(key []byte) time.Duration {
-	members := r.cfg.Topology().LocateKey(key, new(unkai.Placement)).Route.Members
+	members := r.cfg.Topology().LocateKey(key, new(kv.Placement)).Route.Members
 	return distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.MinRoundTrip)
 }
 
@@ -238,7 +238,7 @@ func (r *Router) IsDistant(key []byte) bool {
 	if r.cfg.Network == nil {
 		return false
 	}
-	roundTrip := r.farthestReplica(top.LocateKey(key, new(unkai.Placement)))
+	roundTrip := r.farthestReplica(top.LocateKey(key, new(kv.Placement)))
 	return !distance.IsSimilar(0, roundTrip)
 }
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
 )
@@ -14,29 +14,29 @@ import (
 // blockingCoordinator blocks until release is closed.
 type blockingCoordinator struct{ started, release chan struct{} }
 
-func (s blockingCoordinator) Do(b *unkai.Batch) {
+func (s blockingCoordinator) Do(b *kv.Batch) {
 	s.started <- struct{}{}
 	<-s.release
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK})
 	}
 }
 
-func newBatch(n int) *unkai.Batch {
-	b := new(unkai.Batch)
+func newBatch(n int) *kv.Batch {
+	b := new(kv.Batch)
 	for range n {
 		b.Add().Key = []byte("k")
 	}
 	return b
 }
 
-func checkRejected(t *testing.T, b *unkai.Batch, reason string) {
+func checkRejected(t *testing.T, b *kv.Batch, reason string) {
 	t.Helper()
 	if len(b.Results) != len(b.Ops) {
 		t.Fatalf("got %d results, want %d", len(b.Results), len(b.Ops))
 	}
 	for _, r := range b.Results {
-		if r.Status != unkai.Failed || !strings.Contains(r.Err.Error(), reason) {
+		if r.Status != kv.Failed || !strings.Contains(r.Err.Error(), reason) {
 			t.Errorf("status %d, %v; want an error containing %q", r.Status, r.Err, reason)
 		}
 	}
@@ -60,7 +60,7 @@ func TestOverloadIsRejected(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 		close(s.release)
-		if synctest.Wait(); long.Results[999].Status != unkai.OK {
+		if synctest.Wait(); long.Results[999].Status != kv.OK {
 			t.Errorf("%+v", long.Results[999])
 		}
 	})

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
@@ -29,7 +29,7 @@ type Server struct {
 	mu           sync.Mutex // Guards the fields below and workers.Start
 	closed       bool       // New requests are rejected
 	busy         int        // Requests that have a worker
-	busyBySender map[unkai.NodeID]int
+	busyBySender map[kv.NodeID]int
 }
 
 const (
@@ -54,7 +54,7 @@ func NewServer(gate *admission.Gate, local Coordinator, storedSize coordinator.S
 		local:        local,
 		storedSize:   storedSize,
 		clock:        newLocalClock(),
-		busyBySender: map[unkai.NodeID]int{},
+		busyBySender: map[kv.NodeID]int{},
 	}
 	s.workers = wait.NewWorkers(s.newWorker)
 	return s
@@ -83,7 +83,7 @@ func (s *Server) assignWorker(req *peer.Request) error {
 	return nil
 }
 
-func (s *Server) releaseWorker(from unkai.NodeID) {
+func (s *Server) releaseWorker(from kv.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.busy--
@@ -104,7 +104,7 @@ func (s *Server) Close() {
 
 // newWorker returns a function that handles one request at a time, and reuses its buffers.
 func (s *Server) newWorker() func(*peer.Request) {
-	var b unkai.Batch
+	var b kv.Batch
 	var reply []byte
 	c := &admission.Client{Memory: s.gate.Memory.NewHolder(account.Forwarded, nil)}
 	return func(req *peer.Request) {
@@ -115,12 +115,12 @@ func (s *Server) newWorker() func(*peer.Request) {
 		c.Reset() // The peer's queue now counts the reply
 		// A reply omits deferred values, so b.Values can be larger.
 		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue {
-			reply, b = nil, unkai.Batch{}
+			reply, b = nil, kv.Batch{}
 		}
 	}
 }
 
-func (s *Server) handleRequest(c *admission.Client, req *peer.Request, b *unkai.Batch, reply []byte) []byte {
+func (s *Server) handleRequest(c *admission.Client, req *peer.Request, b *kv.Batch, reply []byte) []byte {
 	b.Reset()
 	if err := readOps(req.Body, b, s.clock); err != nil {
 		req.RejectError(err)
@@ -137,7 +137,7 @@ func (s *Server) handleRequest(c *admission.Client, req *peer.Request, b *unkai.
 }
 
 // runSlices runs b as the gate admits it.
-func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batch) {
+func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *kv.Batch) {
 	if isBackground(b) { // A node started the batch itself, for example to evict keys
 		s.local.Do(b)
 		return
@@ -148,15 +148,15 @@ func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batc
 		s.gate.Forwarded.Reject(b, admission.ErrOverloaded)
 		return
 	}
-	b.Run(func(b *unkai.Batch) { s.gate.Forwarded.Run(c, b, coordinator.Uptime()-start, s.local.Do) })
+	b.Run(func(b *kv.Batch) { s.gate.Forwarded.Run(c, b, coordinator.Uptime()-start, s.local.Do) })
 }
 
 // awaitMemory reserves the quotas of ops in this process too, once their sender reads its responses. These
 // would otherwise pile up in its queue.
-func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration) bool {
+func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []kv.Op, deadline time.Duration) bool {
 	for {
 		// Most quotas far exceed their values, so only the stored sizes are worth a wait.
-		ok := c.TryReserve(sumValues(ops, func(*unkai.Op) int { return s.gate.MaxValue() }))
+		ok := c.TryReserve(sumValues(ops, func(*kv.Op) int { return s.gate.MaxValue() }))
 		ok = ok || s.gate.Reserve(c, sumValues(ops, s.storedSize), deadline-coordinator.Uptime())
 		if !ok {
 			return false
@@ -175,7 +175,7 @@ func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []unkai
 }
 
 // sumValues returns the size of the values that ops can load within their quotas.
-func sumValues(ops []unkai.Op, sizeOf coordinator.SizeFunc) int {
+func sumValues(ops []kv.Op, sizeOf coordinator.SizeFunc) int {
 	limited, unlimited := 0, 0
 	for i := range ops {
 		switch op := &ops[i]; {
@@ -188,7 +188,7 @@ func sumValues(ops []unkai.Op, sizeOf coordinator.SizeFunc) int {
 	return unlimited + min(limited, int(coordinator.SumQuotas(ops)))
 }
 
-// sender is the unkai.BatchSender of a forwarded batch.
+// sender is the kv.BatchSender of a forwarded batch.
 type sender peer.Request
 
 func (s *sender) Host() string {
@@ -199,14 +199,14 @@ func (s *sender) Host() string {
 }
 
 // ForwardedBy returns the node or gateway that has received the batch from its client.
-func (s *sender) ForwardedBy() (id unkai.NodeID, isGateway bool) { return s.From, s.FromGateway }
+func (s *sender) ForwardedBy() (id kv.NodeID, isGateway bool) { return s.From, s.FromGateway }
 
 func (*sender) ExpectsReplies() bool { return true }
 func (*sender) HasClosed() bool      { return false }
 
 // appendResults appends the response to b. The result of an operation with a deadline has a timestamp.
 // The sender uses it to express later deadlines on this node's clock (deadline.go).
-func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
+func (s *Server) appendResults(reply []byte, b *kv.Batch) []byte {
 	reply = append(reply, wireVersion)
 	for i := range b.Results {
 		ts := timestamp(0)
@@ -214,7 +214,7 @@ func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
 			ts = s.clock.now()
 		}
 		res := &b.Results[i]
-		if b.Ops[i].Kind == unkai.Program && coordinator.IsDeferred(res) {
+		if b.Ops[i].Kind == kv.Program && coordinator.IsDeferred(res) {
 			res = encodeDeferredProgram(res)
 		}
 		reply = appendResult(reply, res, ts)

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -15,11 +15,11 @@ import (
 // laggingCoordinator returns ErrNotReplica for its first few operations.
 type laggingCoordinator struct{ calls, after int }
 
-func (m *laggingCoordinator) Do(b *unkai.Batch) {
+func (m *laggingCoordinator) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		r := unkai.Result{Status: unkai.OK}
+		r := kv.Result{Status: kv.OK}
 		if m.calls++; m.calls <= m.after {
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
+			r = kv.Result{Status: kv.Failed, Err: coordinator.ErrNotReplica}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -39,8 +39,8 @@ func TestOperationsWaitForTheTopology(t *testing.T) {
 		}
 		for _, test := range []struct {
 			after int
-			want  unkai.Status
-		}{{0, unkai.OK}, {3, unkai.OK}, {10, unkai.OK}, {1 << 30, unkai.Failed}} {
+			want  kv.Status
+		}{{0, kv.OK}, {3, kv.OK}, {10, kv.OK}, {1 << 30, kv.Failed}} {
 			m := &laggingCoordinator{after: test.after}
 			rt := router.New(router.Config{Local: m, Self: 1, Network: new(peertest.Network), Timeout: time.Second, Topology: func() *topology.View { return &top.View }})
 			b := newBatch(1)

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
 	"unkai/internal/test/peertest"
@@ -22,7 +22,7 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 				Topology: func() *topology.View { return &top.View },
 			})
 			b := newBatch(1)
-			b.Ops[0].Kind, b.Ops[0].Value = unkai.Set, make([]byte, size)
+			b.Ops[0].Kind, b.Ops[0].Value = kv.Set, make([]byte, size)
 			if rt.Do(b); m.Traffic().MaxTimeout < want[0] || m.Traffic().MaxTimeout > want[1] {
 				t.Errorf("%d bytes: got timeout %v", size, m.Traffic().MaxTimeout)
 			}

@@ -5,10 +5,10 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -25,7 +25,7 @@ import (
 // varints, so an unset field costs one byte.
 const wireVersion = 1
 
-// The flags of an operation. Most stand for the field of unkai.Op with the same name.
+// The flags of an operation. Most stand for the field of kv.Op with the same name.
 const (
 	flagCompare = 1 << iota
 	flagVivify
@@ -66,7 +66,7 @@ func flagIf(on bool, bit uint64) uint64 {
 }
 
 // opFlags returns the flags that each depend on one field of op.
-func opFlags(op *unkai.Op) uint64 {
+func opFlags(op *kv.Op) uint64 {
 	return flagIf(op.Compare, flagCompare) |
 		flagIf(op.Vivify, flagVivify) |
 		flagIf(op.Retouch, flagRetouch) |
@@ -93,7 +93,7 @@ func opFlags(op *unkai.Op) uint64 {
 }
 
 // appendOp appends op. If hasDeadline is set, the receiver must start it within startWindow of ts.
-func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
+func appendOp(dst []byte, op *kv.Op, hasDeadline bool, ts timestamp) []byte {
 	flags := opFlags(op) | flagIf(hasDeadline, flagDeadline)
 	secondExpiry := op.VivifyExpiry
 	if op.DetectTouch || op.CompareExpiry {
@@ -134,8 +134,8 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 }
 
 // readOp decodes an operation. Its key and value alias the message.
-func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
-	op.Kind = unkai.Kind(r.U8())
+func readOp(r *wire.Reader, op *kv.Op, c localClock) {
+	op.Kind = kv.Kind(r.U8())
 	flags := r.Uvarint()
 	op.Key = r.Bytes()
 	op.Value = r.Bytes()
@@ -144,8 +144,8 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.NewCAS = r.Uvarint()
 	op.Delta = r.Uvarint()
 	op.Initial = r.Uvarint()
-	if flags&flagKnownVersion != 0 && op.Kind == unkai.Get && op.Delta != 0 {
-		op.KnownBallot, op.KnownEpoch = unkai.Ballot(op.Delta), unkai.Epoch(op.Initial)
+	if flags&flagKnownVersion != 0 && op.Kind == kv.Get && op.Delta != 0 {
+		op.KnownBallot, op.KnownEpoch = kv.Ballot(op.Delta), kv.Epoch(op.Initial)
 		op.Delta, op.Initial = 0, 0
 	}
 	op.Expiry = r.Varint()
@@ -168,7 +168,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	if flags&flagQuota != 0 {
 		op.Quota = int(min(r.Uvarint(), maxQuota))
 	}
-	if op.Kind == unkai.Program { // The retry of a program that is in doubt has no quota
+	if op.Kind == kv.Program { // The retry of a program that is in doubt has no quota
 		op.Quota = cmp.Or(op.Quota, admission.FreeBytes)
 	}
 	if flags&flagMember != 0 {
@@ -199,14 +199,14 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 }
 
 // isWellFormed reports whether a router can have sent op.
-func isWellFormed(op *unkai.Op) bool {
-	if op.Kind > unkai.Program || len(op.Key) == 0 {
+func isWellFormed(op *kv.Op) bool {
+	if op.Kind > kv.Program || len(op.Key) == 0 {
 		return false
 	}
-	if len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside {
+	if len(op.Key) > kv.MaxKeyLen || len(op.Value) > kv.MaxValueLen || len(op.Beside) > kv.MaxBeside {
 		return false
 	}
-	if len(op.Member) > unkai.MaxKeyLen {
+	if len(op.Member) > kv.MaxKeyLen {
 		return false
 	}
 	hasQuota := op.Quota > 0
@@ -219,7 +219,7 @@ func isWellFormed(op *unkai.Op) bool {
 const maxOps = 1024
 
 // readOps appends the operations of a request to b.
-func readOps(msg []byte, b *unkai.Batch, c localClock) error {
+func readOps(msg []byte, b *kv.Batch, c localClock) error {
 	r := wire.NewReader(msg)
 	if r.U8() != wireVersion {
 		return wire.ErrMalformed
@@ -289,32 +289,32 @@ const maxErrorText = 200
 // that a program does not need otherwise.
 
 // encodeOutcome returns the status and the number that stand for res in a message.
-func encodeOutcome(res *unkai.Result) (status unkai.Status, number uint64) {
-	if res.Status == unkai.CannotRun {
-		return unkai.NotStored, uint64(res.NodeWithoutScripts)
+func encodeOutcome(res *kv.Result) (status kv.Status, number uint64) {
+	if res.Status == kv.CannotRun {
+		return kv.NotStored, uint64(res.NodeWithoutScripts)
 	}
 	return res.Status, res.Number
 }
 
 // encodeDeferredProgram returns the result that stands for a deferred program in a message.
-func encodeDeferredProgram(res *unkai.Result) *unkai.Result {
-	return &unkai.Result{Status: unkai.TooLarge, Size: res.Size}
+func encodeDeferredProgram(res *kv.Result) *kv.Result {
+	return &kv.Result{Status: kv.TooLarge, Size: res.Size}
 }
 
 // decodeProgramOutcome reverses both encodings for the result of a program.
-func decodeProgramOutcome(res *unkai.Result) {
+func decodeProgramOutcome(res *kv.Result) {
 	switch res.Status {
-	case unkai.TooLarge:
+	case kv.TooLarge:
 		*res = coordinator.DeferredResult(res.Size)
-	case unkai.NotStored:
-		res.Status = unkai.CannotRun
-		res.NodeWithoutScripts = unkai.NodeID(res.Number)
+	case kv.NotStored:
+		res.Status = kv.CannotRun
+		res.NodeWithoutScripts = kv.NodeID(res.Number)
 		res.Number = 0
 	}
 }
 
 // appendResult appends res, and ts unless it is 0.
-func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
+func appendResult(dst []byte, res *kv.Result, ts timestamp) []byte {
 	flags := flagIf(res.Item.Stale, flagStale) |
 		flagIf(res.Item.Won, flagWonItem) |
 		flagIf(res.Created, flagCreated) |
@@ -356,7 +356,7 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 	return dst
 }
 
-func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
+func appendSiblings(dst []byte, siblings []kv.Item) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(siblings)))
 	for i := range siblings {
 		it := &siblings[i]
@@ -374,17 +374,17 @@ const (
 )
 
 // readSiblings decodes a list of siblings, which all get the given CAS unique.
-func readSiblings(r *wire.Reader, cas uint64) []unkai.Item {
+func readSiblings(r *wire.Reader, cas uint64) []kv.Item {
 	const minSiblingBytes = 3 // One for each varint
 	n := r.Uvarint()
 	if n == 0 || n > uint64(r.Len()/minSiblingBytes) {
 		r.Fail()
 		return nil
 	}
-	out := make([]unkai.Item, n)
+	out := make([]kv.Item, n)
 	for i := range out {
 		value, flags := r.Bytes(), r.Uvarint()
-		out[i] = unkai.Item{Value: value, Flags: uint32(flags), Expiry: r.Varint(), CAS: cas}
+		out[i] = kv.Item{Value: value, Flags: uint32(flags), Expiry: r.Varint(), CAS: cas}
 		out[i].Stale = flags&siblingStale != 0
 		out[i].Won = flags&siblingWon != 0
 	}
@@ -392,8 +392,8 @@ func readSiblings(r *wire.Reader, cas uint64) []unkai.Item {
 }
 
 // readResult decodes a result and returns its timestamp, or 0. The value aliases the message.
-func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
-	res.Status = unkai.Status(r.U8())
+func readResult(r *wire.Reader, res *kv.Result) (ts timestamp) {
+	res.Status = kv.Status(r.U8())
 	flags := r.Uvarint()
 	if flags&flagError != 0 {
 		res.Err = decodeError(string(r.Bytes()), flags)
@@ -422,8 +422,8 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	res.WonBefore = flags&flagWonBefore != 0
 	res.Fetched = flags&flagFetched != 0
 	res.Flushed = flags&flagFlushed != 0
-	failed := res.Status == unkai.Failed || res.Status == unkai.InDoubt
-	if res.Status == unkai.Unanswered || res.Status > unkai.InDoubt || failed != (res.Err != nil) {
+	failed := res.Status == kv.Failed || res.Status == kv.InDoubt
+	if res.Status == kv.Unanswered || res.Status > kv.InDoubt || failed != (res.Err != nil) {
 		r.Fail()
 	}
 	return ts

@@ -4,8 +4,8 @@ import (
 	"math/bits"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 )
@@ -17,8 +17,8 @@ import (
 // none. That is the zone's first replica, or else the first of the nearest ones, so all routers in
 // the zone make the same choice.
 func (r *Router) pickNearbyReplica(
-	top *topology.View, view *peers.View, route *topology.Route, tried []unkai.NodeID,
-) unkai.NodeID {
+	top *topology.View, view *peers.View, route *topology.Route, tried []kv.NodeID,
+) kv.NodeID {
 	zone := r.ownZone(top)
 	id := view.Coordinator(top, topology.Home{Zone: zone}, route, tried)
 	if id == 0 || zone == "" || top.ZoneOf(id) == zone {

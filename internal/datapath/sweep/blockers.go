@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file records why the other replicas did not confirm the purge of a tombstone. The status reports the
@@ -31,7 +31,7 @@ const (
 // PurgeBlocker identifies the reason and the node that block a purge.
 type PurgeBlocker struct {
 	Reason BlockReason
-	Node   unkai.NodeID // 0 if no specific node
+	Node   kv.NodeID // 0 if no specific node
 }
 
 // BlockedTombstones counts the tombstones that have the same blocker.
@@ -45,10 +45,10 @@ type BlockedTombstones struct {
 // zero value is ready to use. Its size is bounded by the number of buckets and replicas.
 type blockedByBucket struct {
 	mu      sync.Mutex
-	buckets map[unkai.Bucket]map[PurgeBlocker]BlockedTombstones
+	buckets map[kv.Bucket]map[PurgeBlocker]BlockedTombstones
 }
 
-func (w *blockedByBucket) setBucket(b unkai.Bucket, blocked map[PurgeBlocker]BlockedTombstones) {
+func (w *blockedByBucket) setBucket(b kv.Bucket, blocked map[PurgeBlocker]BlockedTombstones) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(blocked) == 0 {
@@ -56,7 +56,7 @@ func (w *blockedByBucket) setBucket(b unkai.Bucket, blocked map[PurgeBlocker]Blo
 		return
 	}
 	if w.buckets == nil {
-		w.buckets = map[unkai.Bucket]map[PurgeBlocker]BlockedTombstones{}
+		w.buckets = map[kv.Bucket]map[PurgeBlocker]BlockedTombstones{}
 	}
 	w.buckets[b] = blocked
 }
@@ -81,7 +81,7 @@ func (s *Sweeper) BlockedTombstones() []BlockedTombstones {
 }
 
 // hasClearedBlocker reports whether any blocker from a bucket's last sweep has cleared.
-func (s *Sweeper) hasClearedBlocker(b unkai.Bucket) bool {
+func (s *Sweeper) hasClearedBlocker(b kv.Bucket) bool {
 	s.blocked.mu.Lock()
 	defer s.blocked.mu.Unlock()
 	for blocker := range s.blocked.buckets[b] {
@@ -93,7 +93,7 @@ func (s *Sweeper) hasClearedBlocker(b unkai.Bucket) bool {
 }
 
 // isCleared reports whether the cause of a blocker no longer exists.
-func (s *Sweeper) isCleared(b unkai.Bucket, blocker PurgeBlocker) bool {
+func (s *Sweeper) isCleared(b kv.Bucket, blocker PurgeBlocker) bool {
 	route := s.Schedule.topology().Route(b)
 	// A lost replica is node 0 in both the blocker and the route, until it is replaced.
 	member := slices.Contains(route.Members, blocker.Node)

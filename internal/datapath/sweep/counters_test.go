@@ -3,8 +3,8 @@ package sweep
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/store"
 	"unkai/internal/test/topologytest"
@@ -16,10 +16,10 @@ func counterWithLanes(lanes int, counter uint64) store.Record {
 	for range lanes {
 		counter += 2
 		env := causal.Env{
-			MaxValueLen: 30, Epoch: currentEpoch(), Dot: unkai.MakeBallot(counter, 1), CompleteSince: counter - 1,
+			MaxValueLen: 30, Epoch: currentEpoch(), Dot: kv.MakeBallot(counter, 1), CompleteSince: counter - 1,
 			Clock: register.ClockCounter(flushTime - 1000),
 		}
-		out, _ := env.Apply(r, &unkai.Op{Kind: unkai.Increment, Delta: 1, Vivify: true}, nil)
+		out, _ := env.Apply(r, &kv.Op{Kind: kv.Increment, Delta: 1, Vivify: true}, nil)
 		r = out.Record
 	}
 	encoded, _ := store.EncodeCausal(&r, nil)
@@ -28,7 +28,7 @@ func counterWithLanes(lanes int, counter uint64) store.Record {
 
 // sweepBelow sweeps the test's bucket with a watermark, and returns the number of records that wait for a higher one.
 func (f *fixture) sweepBelow(counter uint64) int64 {
-	f.watermark = unkai.Watermark{Counter: counter, Seat: 9}
+	f.watermark = kv.Watermark{Counter: counter, Seat: 9}
 	f.Schedule.RequestPurge(testBucket)
 	f.mustSweep(testBucket)
 	return f.Schedule.PendingTombstones(testBucket)

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -41,29 +41,29 @@ const (
 // dueKey is an index entry with its bucket. It owns its key.
 type dueKey struct {
 	store.DueEntry
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	expire bool // This node is responsible for the bucket, or has taken it over
 }
 
-func (s *Sweeper) shouldExpire(b unkai.Bucket) bool {
+func (s *Sweeper) shouldExpire(b kv.Bucket) bool {
 	return s.ShouldExpire == nil || s.ShouldExpire(b)
 }
 
 // awaitsBackup reports whether an expired strong item must stay until a backup is merged. The backup may
 // have a later value or TTL, and the merge would mistake a new tombstone for a client's delete.
-func (s *Sweeper) awaitsBackup(b unkai.Bucket, rec *store.Record) bool {
+func (s *Sweeper) awaitsBackup(b kv.Bucket, rec *store.Record) bool {
 	return s.retainsItems(b) && rec.Epoch < s.Schedule.topology().DataLoss.Epoch && len(rec.CausalMeta) == 0
 }
 
 // retainsItems reports whether a bucket has lost data and waits for the merge of a backup. A store that is short
 // of space retains nothing.
-func (s *Sweeper) retainsItems(b unkai.Bucket) bool {
+func (s *Sweeper) retainsItems(b kv.Bucket) bool {
 	loss := &s.Schedule.topology().DataLoss
 	return loss.RecordsDeletes(b) && !loss.BackupMerged && !s.isShortOfSpace()
 }
 
 // isRetained is awaitsBackup for an index entry. It leaves errors and stale entries to expireChunk.
-func (s *Sweeper) isRetained(b unkai.Bucket, entry store.DueEntry) bool {
+func (s *Sweeper) isRetained(b kv.Bucket, entry store.DueEntry) bool {
 	f, matches, _ := s.readDue(b, entry, new([]byte))
 	return matches && s.awaitsBackup(b, &f.Record) && !isHidden(s.Schedule.topology(), entry.Key, &f.Record)
 }
@@ -103,10 +103,10 @@ func (s *Sweeper) runExpiry(ctx context.Context) {
 // such buckets, and whether the next cycle should start at once.
 func (s *Sweeper) runExpiryCycle(ctx context.Context) (worked, more bool) {
 	defer s.cycleOldest.Store(store.NeverDue)
-	var buckets []unkai.Bucket
+	var buckets []kv.Bucket
 	now := s.Now()
 	for i := range s.Schedule.buckets {
-		if b := unkai.Bucket(i); s.isReadyToExpire(b, now) {
+		if b := kv.Bucket(i); s.isReadyToExpire(b, now) {
 			buckets = append(buckets, b)
 			if due := s.Schedule.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
 				lowerDueTime(&s.cycleOldest, due)
@@ -131,7 +131,7 @@ func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
 		sched := &sweeps.buckets[i]
 		due := sched.expireDue.Load()
 		isEarlier := due != store.NeverDue && due < next
-		if isEarlier && sched.expireAfter.Load() <= elapsed && s.shouldExpire(unkai.Bucket(i)) {
+		if isEarlier && sched.expireAfter.Load() <= elapsed && s.shouldExpire(kv.Bucket(i)) {
 			next, urgent = due, true
 		}
 	}
@@ -142,7 +142,7 @@ func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
 }
 
 // isReadyToExpire reports whether a bucket may have index entries for expireBuckets.
-func (s *Sweeper) isReadyToExpire(b unkai.Bucket, now int64) bool {
+func (s *Sweeper) isReadyToExpire(b kv.Bucket, now int64) bool {
 	sched := &s.Schedule.buckets[b]
 	due := sched.expireDue.Load()
 	if !isDue(due, now) || sched.expireAfter.Load() > s.Schedule.now() {
@@ -155,9 +155,9 @@ func (s *Sweeper) isReadyToExpire(b unkai.Bucket, now int64) bool {
 // expiryCycle expires the due items of some buckets, in chunks that span buckets.
 type expiryCycle struct {
 	*Sweeper
-	onError    func(unkai.Bucket, error) // Called concurrently
-	minWorkers int                       // Concurrent chunks without a backlog
-	oldest     *atomic.Int64             // Lowered to the earliest due time that the cycle finds
+	onError    func(kv.Bucket, error) // Called concurrently
+	minWorkers int                    // Concurrent chunks without a backlog
+	oldest     *atomic.Int64          // Lowered to the earliest due time that the cycle finds
 
 	queue      []dueKey  // Entries that are in no chunk yet
 	inFlight   int       // Chunks
@@ -167,7 +167,7 @@ type expiryCycle struct {
 
 // expireBuckets runs the cycle. It reports whether it removed some entries and left others for the
 // next cycle.
-func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []unkai.Bucket) (more bool) {
+func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []kv.Bucket) (more bool) {
 	x.running.Add(1)
 	defer x.running.Add(-1)
 	x.markExpiring(buckets, 1)
@@ -196,7 +196,7 @@ func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []unkai.Bucket)
 	return more && x.progressed
 }
 
-func (x *expiryCycle) markExpiring(buckets []unkai.Bucket, delta int32) {
+func (x *expiryCycle) markExpiring(buckets []kv.Bucket, delta int32) {
 	for _, b := range buckets {
 		x.Schedule.buckets[b].expiring.Add(delta)
 	}
@@ -228,7 +228,7 @@ func (x *expiryCycle) awaitChunks(n int) {
 
 // appendExpired appends a bucket's due index entries to queue, and schedules the bucket for the
 // first entry that it leaves. truncated means that this entry is due too.
-func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, truncated bool, err error) {
+func (s *Sweeper) appendExpired(queue []dueKey, b kv.Bucket) (_ []dueKey, truncated bool, err error) {
 	cutoff := s.Now()
 	limit := maxExpirePerBucket
 	expire := s.shouldExpire(b)
@@ -270,7 +270,7 @@ func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, tru
 }
 
 // postponeExpiry schedules a bucket for an entry that the sweeper could not remove.
-func (s *Sweeper) postponeExpiry(b unkai.Bucket, due int64) {
+func (s *Sweeper) postponeExpiry(b kv.Bucket, due int64) {
 	sched := &s.Schedule.buckets[b]
 	sched.expireAfter.Store(s.Schedule.now() + int64(minSweepBackoff))
 	lowerDueTime(&sched.expireDue, due)
@@ -278,7 +278,7 @@ func (s *Sweeper) postponeExpiry(b unkai.Bucket, due int64) {
 
 // retryExpiryLater schedules a bucket for an entry that may remain. Unlike postponeExpiry, it does not
 // delay the bucket's other entries.
-func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
+func (s *Sweeper) retryExpiryLater(b kv.Bucket) {
 	lowerDueTime(&s.Schedule.buckets[b].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
 }
 
@@ -286,7 +286,7 @@ func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
 // hidden items, whose entries would block the later ones until a scan reaches their bucket. It
 // reports whether it removed any entry.
 func (s *Sweeper) expireChunk(
-	ctx context.Context, chunk []dueKey, onError func(unkai.Bucket, error),
+	ctx context.Context, chunk []dueKey, onError func(kv.Bucket, error),
 ) (progressed bool) {
 	top := s.Schedule.topology()
 	var buf []byte
@@ -340,7 +340,7 @@ func (s *Sweeper) expireChunk(
 
 // staleEntries holds index entries of one bucket that differ from their records.
 type staleEntries struct {
-	bucket  unkai.Bucket
+	bucket  kv.Bucket
 	entries []store.DueEntry
 	nextDue atomic.Int64 // The earliest expiration time of those records
 }
@@ -360,7 +360,7 @@ func appendStale(all []*staleEntries, k dueKey, due int64) []*staleEntries {
 
 // correctEntries removes stale entries, or moves them if the TTL was extended. The buckets run
 // concurrently, so that their moves share an fsync. It reports whether any bucket succeeded.
-func (s *Sweeper) correctEntries(all []*staleEntries, onError func(unkai.Bucket, error)) bool {
+func (s *Sweeper) correctEntries(all []*staleEntries, onError func(kv.Bucket, error)) bool {
 	var progressed atomic.Bool
 	wait.ForEach(all, func(_ int, stale *staleEntries) {
 		if err := s.removeStaleDue(stale.bucket, stale.entries); err != nil {

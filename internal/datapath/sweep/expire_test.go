@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/topologytest"
@@ -55,7 +55,7 @@ func TestTimesOfExpiration(t *testing.T) {
 	takeOver := func(isNeeded bool) func(*fixture) {
 		return func(f *fixture) {
 			f.isFollower.Store(true)
-			f.ShouldTakeOver = func(unkai.Bucket) bool { return isNeeded }
+			f.ShouldTakeOver = func(kv.Bucket) bool { return isNeeded }
 		}
 	}
 	fill := func(f *fixture) { f.space.Full = true }
@@ -180,12 +180,12 @@ func TestBacklogExpiresWithoutPauses(t *testing.T) {
 
 // Every node corrects its index. The items with extended TTLs expire, although no write schedules them.
 func TestStaleEntriesAreCorrected(t *testing.T) {
-	buckets := []unkai.Bucket{testBucket, testBucket + 1}
+	buckets := []kv.Bucket{testBucket, testBucket + 1}
 	for _, isFollower := range []bool{false, true} {
 		checkEachFault(t, func(t *testing.T) *fixture {
 			f := newFixture(t)
 			f.isFollower.Store(isFollower)
-			f.ShouldTakeOver = func(unkai.Bucket) bool { return false }
+			f.ShouldTakeOver = func(kv.Bucket) bool { return false }
 			for _, b := range buckets {
 				key := fmt.Sprint("key", b)
 				f.put(b, key, expiringItem(-time.Minute))
@@ -218,7 +218,7 @@ func TestHiddenItemsLeaveDueIndex(t *testing.T) {
 func TestHiddenItemsOfAllBucketsArePurgedInOneCycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		for b := range unkai.Bucket(3) {
+		for b := range kv.Bucket(3) {
 			f.putMany(b, fmt.Sprint("cart:", b), 2, expiringItem(0))
 		}
 		if f.runFor(time.Second); len(f.records) > 0 || f.calls["PurgeRecords"] != 3 {
@@ -228,10 +228,10 @@ func TestHiddenItemsOfAllBucketsArePurgedInOneCycle(t *testing.T) {
 }
 
 // loseData makes testBucket wait for a backup. The loss follows currentEpoch.
-func (f *fixture) loseData(isMerged bool) (loss unkai.Epoch) {
+func (f *fixture) loseData(isMerged bool) (loss kv.Epoch) {
 	loss = currentEpoch() + 1
 	f.top.Store(topologytest.Seal(f.top.Load().SetDataLoss(topology.DataLoss{
-		Suspect: topology.NewBucketSet([]unkai.Bucket{testBucket}), Epoch: loss, BackupMerged: isMerged,
+		Suspect: topology.NewBucketSet([]kv.Bucket{testBucket}), Epoch: loss, BackupMerged: isMerged,
 	}), nil))
 	return loss
 }
@@ -302,7 +302,7 @@ func TestFailedItemBetweenRetainedOnesIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		loss := f.loseData(false)
-		for i, epoch := range []unkai.Epoch{loss - 1, loss, loss - 1} {
+		for i, epoch := range []kv.Epoch{loss - 1, loss, loss - 1} {
 			f.put(testBucket, fmt.Sprint("key", i), item(epoch, in(time.Duration(i-10)*time.Second)))
 		}
 		f.canExpire = func(string) bool { return f.calls["Expire"] > 1 }

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/topologytest"
@@ -24,9 +24,9 @@ import (
 const (
 	numBuckets = 2 * maxSweepWorkers
 	// testBucket holds the records of the tests that need only one bucket.
-	testBucket unkai.Bucket = 3
+	testBucket kv.Bucket = 3
 	// flushedEpoch precedes the flushes of baseTopology.
-	flushedEpoch unkai.Epoch = 1
+	flushedEpoch kv.Epoch = 1
 )
 
 var errInjected = errors.New("injected failure")
@@ -48,7 +48,7 @@ var nextFlush = sync.OnceValue(func() *topology.Topology {
 // A call is a request of the sweeper that can fail.
 type call struct {
 	name   string
-	bucket unkai.Bucket // testBucket if the request has none
+	bucket kv.Bucket // testBucket if the request has none
 }
 
 // fixture is a Sweeper with a fake store, replica and cluster. The fakes fail the test if the sweeper breaks a rule
@@ -68,10 +68,10 @@ type fixture struct {
 	mu            sync.Mutex
 	records       map[string]*fakeRecord
 	index         [numBuckets]map[indexEntry]bool
-	indexed       unkai.Bucket // The buckets below it have a due index
-	swept         unkai.Epoch
+	indexed       kv.Bucket // The buckets below it have a due index
+	swept         kv.Epoch
 	space         store.Stats
-	watermark     unkai.Watermark
+	watermark     kv.Watermark
 	calls         map[string]int
 	reported      []error
 	checked       []string // Arguments of CheckRecord
@@ -80,7 +80,7 @@ type fixture struct {
 
 type fakeRecord struct {
 	store.Record
-	bucket      unkai.Bucket
+	bucket      kv.Bucket
 	isCorrupt   bool
 	isConfirmed bool // CheckPurge has passed
 	isRecheck   bool // The next read follows Expire
@@ -94,7 +94,7 @@ type indexEntry struct {
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{
 		t: t, records: map[string]*fakeRecord{}, calls: map[string]int{}, indexed: numBuckets,
-		watermark: unkai.Watermark{Counter: 100, Seat: 3},
+		watermark: kv.Watermark{Counter: 100, Seat: 3},
 		onCall:    func(call) error { return nil },
 		blockerOf: func(string) PurgeBlocker { return PurgeBlocker{} },
 		canExpire: func(string) bool { return true },
@@ -110,11 +110,11 @@ func (f *fixture) restart() {
 		Replica:      f,
 		Schedule:     NewSchedule(f, func() *topology.View { return &f.top.Load().View }),
 		Expire:       f.expire,
-		ShouldExpire: func(unkai.Bucket) bool { return !f.isFollower.Load() },
+		ShouldExpire: func(kv.Bucket) bool { return !f.isFollower.Load() },
 		CheckPurge:   f.checkPurge,
 		PurgeOnPeers: f.purgeOnPeers,
 		Now:          func() int64 { return in(0) },
-		OnError: func(_ unkai.Bucket, err error) {
+		OnError: func(_ kv.Bucket, err error) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.reported = append(f.reported, err)
@@ -135,7 +135,7 @@ func (f *fixture) runFor(d time.Duration) {
 	f.Run(ctx)
 }
 
-func (f *fixture) mustSweep(b unkai.Bucket) {
+func (f *fixture) mustSweep(b kv.Bucket) {
 	f.t.Helper()
 	if err := f.Sweep(f.t.Context(), b); err != nil {
 		f.t.Fatal(err)
@@ -163,26 +163,26 @@ func (f *fixture) delay(name string, d time.Duration) {
 // in returns the time after d, in Unix milliseconds.
 func in(d time.Duration) int64 { return time.Now().Add(d).UnixMilli() }
 
-func currentEpoch() unkai.Epoch { return baseTopology().Epoch }
+func currentEpoch() kv.Epoch { return baseTopology().Epoch }
 
-func item(epoch unkai.Epoch, expiry int64) store.Record {
-	return store.Record{Ballot: 1, Promise: 1, Epoch: epoch, Item: unkai.Item{CAS: 1, Expiry: expiry}}
+func item(epoch kv.Epoch, expiry int64) store.Record {
+	return store.Record{Ballot: 1, Promise: 1, Epoch: epoch, Item: kv.Item{CAS: 1, Expiry: expiry}}
 }
 
 func expiringItem(ttl time.Duration) store.Record { return item(currentEpoch(), in(ttl)) }
 
-func tombstone(epoch unkai.Epoch) store.Record {
+func tombstone(epoch kv.Epoch) store.Record {
 	return store.Record{Ballot: 2, Promise: 2, Epoch: epoch, Tombstone: true}
 }
 
 // value returns a version of an always-writable key. The fixture's watermark covers the counters up to 100.
-func value(counter uint64, epoch unkai.Epoch, expiry int64) causal.Version {
-	dot := unkai.MakeBallot(counter, 1)
-	return causal.Version{Dot: dot, ValueDot: dot, Epoch: epoch, Item: unkai.Item{CAS: uint64(dot), Expiry: expiry}}
+func value(counter uint64, epoch kv.Epoch, expiry int64) causal.Version {
+	dot := kv.MakeBallot(counter, 1)
+	return causal.Version{Dot: dot, ValueDot: dot, Epoch: epoch, Item: kv.Item{CAS: uint64(dot), Expiry: expiry}}
 }
 
 func deleted(counter uint64) causal.Version {
-	dot := unkai.MakeBallot(counter, 1)
+	dot := kv.MakeBallot(counter, 1)
 	return causal.Version{Dot: dot, ValueDot: dot, Epoch: currentEpoch(), Tombstone: true}
 }
 
@@ -202,20 +202,20 @@ func eventual(versions ...causal.Version) store.Record {
 }
 
 // put writes a record as a replica does.
-func (f *fixture) put(b unkai.Bucket, key string, rec store.Record) {
+func (f *fixture) put(b kv.Bucket, key string, rec store.Record) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.putLocked(b, key, rec)
 }
 
 // putMany writes rec under n keys with a prefix. The keys sort by their numbers.
-func (f *fixture) putMany(b unkai.Bucket, prefix string, n int, rec store.Record) {
+func (f *fixture) putMany(b kv.Bucket, prefix string, n int, rec store.Record) {
 	for i := range n {
 		f.put(b, fmt.Sprint(prefix, 10_000+i), rec)
 	}
 }
 
-func (f *fixture) putLocked(b unkai.Bucket, key string, rec store.Record) {
+func (f *fixture) putLocked(b kv.Bucket, key string, rec store.Record) {
 	f.removeLocked(key)
 	f.records[key] = &fakeRecord{Record: rec, bucket: b}
 	f.addEntry(b, store.DueTime(&rec), key)
@@ -229,7 +229,7 @@ func (f *fixture) removeLocked(key string) {
 	}
 }
 
-func (f *fixture) addEntry(b unkai.Bucket, due int64, key string) {
+func (f *fixture) addEntry(b kv.Bucket, due int64, key string) {
 	if f.index[b] == nil {
 		f.index[b] = map[indexEntry]bool{}
 	}
@@ -272,7 +272,7 @@ func (f *fixture) expect(key, want string) {
 }
 
 // begin counts a call, and returns its injected failure.
-func (f *fixture) begin(name string, b unkai.Bucket) error {
+func (f *fixture) begin(name string, b kv.Bucket) error {
 	f.mu.Lock()
 	f.calls[name]++
 	f.mu.Unlock()
@@ -289,9 +289,9 @@ func (f *fixture) Stats() store.Stats {
 	return stats
 }
 
-func (f *fixture) Watermark(unkai.Bucket) unkai.Watermark { return f.watermark }
+func (f *fixture) Watermark(kv.Bucket) kv.Watermark { return f.watermark }
 
-func (f *fixture) Head(b unkai.Bucket, _ uint64, key []byte) (store.ReadResult, error) {
+func (f *fixture) Head(b kv.Bucket, _ uint64, key []byte) (store.ReadResult, error) {
 	name := "Head"
 	f.mu.Lock()
 	if r := f.records[string(key)]; r != nil && r.isRecheck {
@@ -303,12 +303,12 @@ func (f *fixture) Head(b unkai.Bucket, _ uint64, key []byte) (store.ReadResult, 
 	return found, err
 }
 
-func (f *fixture) Get(b unkai.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
+func (f *fixture) Get(b kv.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
 	found, err := f.read("Get", b, key)
 	return found, dst, err
 }
 
-func (f *fixture) read(name string, b unkai.Bucket, key []byte) (store.ReadResult, error) {
+func (f *fixture) read(name string, b kv.Bucket, key []byte) (store.ReadResult, error) {
 	if err := f.begin(name, b); err != nil {
 		return store.ReadResult{}, err
 	}
@@ -324,7 +324,7 @@ func (f *fixture) read(name string, b unkai.Bucket, key []byte) (store.ReadResul
 	}
 }
 
-func (f *fixture) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (f *fixture) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return func(yield func(store.DueEntry, error) bool) {
 		if err := f.begin("ScanDue", b); err != nil {
 			yield(store.DueEntry{}, err)
@@ -349,13 +349,13 @@ func (f *fixture) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEnt
 	}
 }
 
-func (f *fixture) HasDueIndex(b unkai.Bucket) bool {
+func (f *fixture) HasDueIndex(b kv.Bucket) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return b < f.indexed
 }
 
-func (f *fixture) BackfillDue(b unkai.Bucket) error {
+func (f *fixture) BackfillDue(b kv.Bucket) error {
 	if err := f.begin("BackfillDue", b); err != nil {
 		return err
 	}
@@ -368,7 +368,7 @@ func (f *fixture) BackfillDue(b unkai.Bucket) error {
 	return nil
 }
 
-func (f *fixture) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+func (f *fixture) RemoveStaleDue(b kv.Bucket, entries []store.DueEntry) error {
 	if err := f.begin("RemoveStaleDue", b); err != nil {
 		return err
 	}
@@ -383,9 +383,9 @@ func (f *fixture) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error
 	return nil
 }
 
-func (f *fixture) SweptEpoch() unkai.Epoch { return f.swept }
+func (f *fixture) SweptEpoch() kv.Epoch { return f.swept }
 
-func (f *fixture) SetSweptEpoch(epoch unkai.Epoch) error {
+func (f *fixture) SetSweptEpoch(epoch kv.Epoch) error {
 	if err := f.begin("SetSweptEpoch", testBucket); err != nil {
 		return err
 	}
@@ -395,7 +395,7 @@ func (f *fixture) SetSweptEpoch(epoch unkai.Epoch) error {
 
 // The methods of Replica.
 
-func (f *fixture) PurgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged int, started bool, err error) {
+func (f *fixture) PurgeRecords(b kv.Bucket, tombstones []Tombstone) (purged int, started bool, err error) {
 	if f.begin("StartPurge", b) != nil {
 		return 0, false, nil
 	}
@@ -419,7 +419,7 @@ func (f *fixture) PurgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged i
 	return purged, true, nil
 }
 
-func (f *fixture) TrimRecord(b unkai.Bucket, _ uint64, key []byte, flush causal.Flush) bool {
+func (f *fixture) TrimRecord(b kv.Bucket, _ uint64, key []byte, flush causal.Flush) bool {
 	if f.begin("TrimRecord", b) != nil {
 		return false
 	}
@@ -443,13 +443,13 @@ func (f *fixture) update(key string, change func(causal.Record) (causal.Record, 
 	}
 }
 
-func (f *fixture) CheckRecord(_ unkai.Bucket, _ uint64, key []byte) {
+func (f *fixture) CheckRecord(_ kv.Bucket, _ uint64, key []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.checked = append(f.checked, string(key))
 }
 
-func (f *fixture) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (f *fixture) ScanForSweep(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		if err := f.begin("ScanForSweep", b); err != nil {
 			yield(store.Entry{}, err)
@@ -494,8 +494,8 @@ func (f *fixture) expire(keys [][]byte) {
 		case hasFailed || !f.canExpire(key):
 		case len(r.CausalMeta) > 0:
 			f.update(key, func(stored causal.Record) (causal.Record, bool) {
-				env := causal.Env{Now: in(0), Dot: unkai.MakeBallot(max(500, stored.MaxDot().Counter())+1, 2)}
-				out, _ := env.Apply(stored, &unkai.Op{Key: k}, nil)
+				env := causal.Env{Now: in(0), Dot: kv.MakeBallot(max(500, stored.MaxDot().Counter())+1, 2)}
+				out, _ := env.Apply(stored, &kv.Op{Key: k}, nil)
 				return out.Record, out.Changed
 			})
 		case r.Item.Expiry == 0 || r.Item.Expiry > in(0):
@@ -509,7 +509,7 @@ func (f *fixture) expire(keys [][]byte) {
 	}
 }
 
-func (f *fixture) checkPurge(_ context.Context, b unkai.Bucket, tombstones []Tombstone) (blockers []PurgeBlocker) {
+func (f *fixture) checkPurge(_ context.Context, b kv.Bucket, tombstones []Tombstone) (blockers []PurgeBlocker) {
 	if f.begin("CheckPurge", b) != nil {
 		return slices.Repeat([]PurgeBlocker{{BlockedByUnresponsive, 2}}, len(tombstones))
 	}
@@ -525,7 +525,7 @@ func (f *fixture) checkPurge(_ context.Context, b unkai.Bucket, tombstones []Tom
 	return blockers
 }
 
-func (f *fixture) purgeOnPeers(_ context.Context, b unkai.Bucket, _ unkai.Epoch, tombstones []Tombstone) {
+func (f *fixture) purgeOnPeers(_ context.Context, b kv.Bucket, _ kv.Epoch, tombstones []Tombstone) {
 	if f.begin("PurgeOnPeers", b) != nil {
 		return
 	}

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -114,7 +114,7 @@ func TestFlushIsConfirmedBeforeValuesAreDropped(t *testing.T) {
 func TestOnlyUnindexedFlushedRecordNeedsScan(t *testing.T) {
 	f := newFixture(t)
 	for b, rec := range []store.Record{item(currentEpoch(), 0), tombstone(flushedEpoch), item(flushedEpoch, 0)} {
-		f.put(unkai.Bucket(b), "old", rec)
+		f.put(kv.Bucket(b), "old", rec)
 		if got := f.Backlog().Scans; got != b/2 {
 			t.Errorf("after %+v, %d buckets need a scan", rec, got)
 		}

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -27,11 +27,11 @@ const blockedProbeChunk = 16
 type Tombstone struct {
 	Hash   uint64
 	Key    []byte
-	Ballot unkai.Ballot // 0 if the record holds only a promise
-	Epoch  unkai.Epoch
+	Ballot kv.Ballot // 0 if the record holds only a promise
+	Epoch  kv.Epoch
 	size   int // Bytes of key and record
 	// Digest is the Promise of an always-writable record, and 0 for a strong one.
-	Digest unkai.Ballot
+	Digest kv.Ballot
 }
 
 // runPurges purges tombstones until ctx is done.
@@ -39,12 +39,12 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 	sweeps := s.Schedule
 	tick := time.NewTicker(sweepPollInterval)
 	defer tick.Stop()
-	var buckets []unkai.Bucket
+	var buckets []kv.Bucket
 	for sweeps.wake.Wait(ctx.Done(), tick.C) {
 		start, now := time.Now(), s.Now()
 		buckets = buckets[:0]
 		for i := range sweeps.buckets {
-			if b := unkai.Bucket(i); s.isReadyToPurge(b, now) {
+			if b := kv.Bucket(i); s.isReadyToPurge(b, now) {
 				sweeps.buckets[b].purgeDueSince.Store(sweeps.now())
 				buckets = append(buckets, b)
 			}
@@ -52,7 +52,7 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 		if len(buckets) == 0 {
 			continue
 		}
-		forEachBucket(buckets, func(b unkai.Bucket) {
+		forEachBucket(buckets, func(b kv.Bucket) {
 			if ctx.Err() == nil && s.isReadyToPurge(b, now) { // Another replica may have purged it since
 				s.errorReporter(ctx)(b, s.purgeBucket(ctx, b))
 			}
@@ -72,13 +72,13 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 }
 
 // forEachBucket calls f for up to maxSweepWorkers buckets at a time.
-func forEachBucket(buckets []unkai.Bucket, f func(unkai.Bucket)) {
+func forEachBucket(buckets []kv.Bucket, f func(kv.Bucket)) {
 	wait.ForEachIndex(len(buckets), maxSweepWorkers, func(i int) { f(buckets[i]) })
 }
 
 // isReadyToPurge reports whether a bucket has due records and its backoff has ended. A blocker that has cleared
 // shortens the backoff to the minimum.
-func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {
+func (s *Sweeper) isReadyToPurge(b kv.Bucket, now int64) bool {
 	sched := &s.Schedule.buckets[b]
 	if !isDue(sched.purgeDue.Load(), now) {
 		return false
@@ -93,7 +93,7 @@ func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {
 
 // purgeBucket sweeps the records that a bucket's due index lists as store.DueNow.
 // That constant precedes all expiration times, and marks records such as tombstones.
-func (s *Sweeper) purgeBucket(ctx context.Context, b unkai.Bucket) error {
+func (s *Sweeper) purgeBucket(ctx context.Context, b kv.Bucket) error {
 	w := s.beginPass(b)
 	return w.finishPass(w.sweepIndex(ctx))
 }
@@ -101,7 +101,7 @@ func (s *Sweeper) purgeBucket(ctx context.Context, b unkai.Bucket) error {
 // sweepPass is one sweep of a bucket, over its index entries or over all its records.
 type sweepPass struct {
 	*Sweeper
-	bucket        unkai.Bucket
+	bucket        kv.Bucket
 	sched         *bucketSchedule
 	top           *topology.View
 	now           int64
@@ -125,7 +125,7 @@ type sweepPass struct {
 }
 
 // beginPass starts a pass. The caller must call finishPass.
-func (s *Sweeper) beginPass(b unkai.Bucket) *sweepPass {
+func (s *Sweeper) beginPass(b kv.Bucket) *sweepPass {
 	s.running.Add(1)
 	sched, start := &s.Schedule.buckets[b], s.Schedule.now()
 	sched.lastPurge.Store(start)

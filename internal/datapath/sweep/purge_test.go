@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -199,7 +199,7 @@ func TestDelayPurge(t *testing.T) {
 func TestCycleSkipsDelayedBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		for b := range unkai.Bucket(maxSweepWorkers + 1) {
+		for b := range kv.Bucket(maxSweepWorkers + 1) {
 			f.put(b, fmt.Sprint("key", b), tombstone(currentEpoch()))
 		}
 		f.on("CheckPurge", func() error {
@@ -288,7 +288,7 @@ func TestBlockersClear(t *testing.T) {
 	migrating := topologytest.Seal(topologytest.Seal(base.Join(topology.Node{ID: 4, Weight: 10})).Attach(4))
 	lostReplica := topologytest.Seal(base.StartNewIncarnation(3))
 	lostData := topologytest.Seal(base.SetDataLoss(topology.DataLoss{
-		Lost: topology.NewBucketSet([]unkai.Bucket{testBucket}), Epoch: base.Epoch + 1,
+		Lost: topology.NewBucketSet([]kv.Bucket{testBucket}), Epoch: base.Epoch + 1,
 	}), nil)
 	for _, tc := range []struct {
 		blocker   PurgeBlocker
@@ -308,7 +308,7 @@ func TestBlockersClear(t *testing.T) {
 		{PurgeBlocker{BlockedByStaleReplica, 3}, lostReplica, true},
 	} {
 		f := newFixture(t)
-		f.Peers = peertest.PeersWith(3, peers.Down, func(id unkai.NodeID) bool { return id == 3 })
+		f.Peers = peertest.PeersWith(3, peers.Down, func(id kv.NodeID) bool { return id == 3 })
 		f.put(testBucket, "key", tombstone(currentEpoch()))
 		f.block(tc.blocker)
 		f.mustSweep(testBucket)
@@ -324,7 +324,7 @@ func TestBlockersClear(t *testing.T) {
 func TestBlockedTombstonesOfConcurrentPasses(t *testing.T) {
 	f := newFixture(t)
 	f.blockerOf = func(key string) PurgeBlocker {
-		return PurgeBlocker{BlockedByStaleReplica, unkai.NodeID(key[3] - '0')}
+		return PurgeBlocker{BlockedByStaleReplica, kv.NodeID(key[3] - '0')}
 	}
 	var passes, readers sync.WaitGroup
 	for _, read := range []func(){func() { f.BlockedTombstones() }, func() { f.hasClearedBlocker(0) }} {
@@ -334,7 +334,7 @@ func TestBlockedTombstonesOfConcurrentPasses(t *testing.T) {
 			}
 		})
 	}
-	for b := range unkai.Bucket(3) {
+	for b := range kv.Bucket(3) {
 		f.putMany(b, fmt.Sprint("key2/", b), 1, tombstone(currentEpoch()))
 		f.putMany(b, fmt.Sprint("key3/", b), 2, tombstone(currentEpoch()))
 		passes.Go(func() {

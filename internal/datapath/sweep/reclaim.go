@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -49,14 +49,14 @@ func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 func (s *Sweeper) reclaimSome(ctx context.Context) bool {
 	// Due times are in Unix milliseconds (s.Now). Schedule.now is a monotonic clock in nanoseconds.
 	now, report := s.Now(), s.errorReporter(ctx)
-	mayPurge := func(b unkai.Bucket) bool {
+	mayPurge := func(b kv.Bucket) bool {
 		sched := &s.Schedule.buckets[b]
 		return isDue(sched.purgeDue.Load(), now) && !sched.hasRemainder.Load()
 	}
-	var expiring, chosen []unkai.Bucket
+	var expiring, chosen []kv.Bucket
 	total, first := len(s.Schedule.buckets), int(s.reclaimCursor.Load())
 	for i := 0; i < total && len(chosen) < maxSweepWorkers; i++ {
-		b := unkai.Bucket((first + i) % total)
+		b := kv.Bucket((first + i) % total)
 		switch {
 		case len(chosen) == 0 && s.Schedule.needsScan(b) && !s.Schedule.buckets[b].scanFailed.Load():
 			s.reclaimCursor.Store(uint32(b) + 1)
@@ -76,7 +76,7 @@ func (s *Sweeper) reclaimSome(ctx context.Context) bool {
 	// The cycle starts with the maximum number of workers, so the age of the backlog (oldest) has no effect.
 	cycle := expiryCycle{Sweeper: s, onError: report, minWorkers: maxSweepWorkers, oldest: new(atomic.Int64)}
 	cycle.expireBuckets(ctx, expiring)
-	forEachBucket(chosen, func(b unkai.Bucket) {
+	forEachBucket(chosen, func(b kv.Bucket) {
 		if ctx.Err() == nil && mayPurge(b) {
 			report(b, s.purgeBucket(ctx, b))
 		}

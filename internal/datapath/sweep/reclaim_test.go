@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -79,7 +79,7 @@ func TestReclaimTakesBucketsInTurn(t *testing.T) {
 				"key": tombstone(currentEpoch()), "expired": expiringItem(0), "old": item(flushedEpoch, 0),
 			}[prefix]
 			for step := range 2 {
-				for b := range unkai.Bucket(numBuckets) {
+				for b := range kv.Bucket(numBuckets) {
 					f.put(b, fmt.Sprint(prefix, b), rec)
 				}
 				f.Reclaim(func() bool { return true })
@@ -136,7 +136,7 @@ func TestReclaimTimesOut(t *testing.T) {
 	for key, slowCall := range map[string]string{"old": "ScanForSweep", "expired": "Expire"} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
-			for b := range unkai.Bucket(2) {
+			for b := range kv.Bucket(2) {
 				f.put(b, fmt.Sprint(key, b), item(flushedEpoch, in(0)))
 			}
 			f.delay(slowCall, time.Second)

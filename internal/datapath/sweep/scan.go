@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -21,7 +21,7 @@ func (s *Sweeper) runScans(ctx context.Context) {
 		report(0, s.Schedule.saveSweptEpoch())
 		worked := false
 		for i := range s.Schedule.buckets {
-			b := unkai.Bucket(i)
+			b := kv.Bucket(i)
 			if !s.Schedule.needsScan(b) && s.Schedule.hasDueIndex(b) {
 				continue
 			}
@@ -46,7 +46,7 @@ func (s *Sweeper) runScans(ctx context.Context) {
 // backfillAndScan completes a bucket's due index and scans the bucket, as far as either is needed.
 // A full disk has no space for the index, so a scan then expires the bucket's items.
 // BackfillDue requires ascending order, so a bucket waits until the previous one has its index.
-func (s *Sweeper) backfillAndScan(ctx context.Context, b unkai.Bucket) (err error) {
+func (s *Sweeper) backfillAndScan(ctx context.Context, b kv.Bucket) (err error) {
 	if index, ok := s.Schedule.engine.(store.PersistentDueIndex); ok && !index.HasDueIndex(b) {
 		if s.Schedule.engine.Stats().Full {
 			return s.scanBucket(ctx, b)
@@ -65,7 +65,7 @@ func (s *Sweeper) backfillAndScan(ctx context.Context, b unkai.Bucket) (err erro
 // scanBucket sweeps all records of a bucket.
 // A bucket needs a scan while its scannedEpoch differs from hidingEpoch, the epoch of the last flush or mode change.
 // A pass is incomplete if it could not remove a record that the due index may not list. The scan is then repeated.
-func (s *Sweeper) scanBucket(ctx context.Context, b unkai.Bucket) error {
+func (s *Sweeper) scanBucket(ctx context.Context, b kv.Bucket) error {
 	s.Schedule.scans.Add(1)
 	defer s.Schedule.scans.Add(-1)
 	w := s.beginPass(b)

@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -82,7 +82,7 @@ func NewSchedule(engine store.Engine, top func() *topology.View) *Schedule {
 }
 
 // AddRecord makes a bucket due when the newly written rec needs a sweep.
-func (s *Schedule) AddRecord(b unkai.Bucket, key []byte, rec *store.Record) {
+func (s *Schedule) AddRecord(b kv.Bucket, key []byte, rec *store.Record) {
 	switch sched, due := &s.buckets[b], store.DueTime(rec); {
 	case due == store.DueNow:
 		lowerDueTime(&sched.purgeDue, due)
@@ -95,20 +95,20 @@ func (s *Schedule) AddRecord(b unkai.Bucket, key []byte, rec *store.Record) {
 
 // MayHaveExpired returns false if a bucket has no item that has expired by now, apart from those that the sweeper has
 // failed to read.
-func (s *Schedule) MayHaveExpired(b unkai.Bucket, now int64) bool {
+func (s *Schedule) MayHaveExpired(b kv.Bucket, now int64) bool {
 	sched := &s.buckets[b]
 	// A cycle may start or end between the loads.
 	return isDue(sched.expireDue.Load(), now) || sched.expiring.Load() > 0 || isDue(sched.expireDue.Load(), now)
 }
 
 // RequestLookup makes the sweeper look up a bucket's first index entries.
-func (s *Schedule) RequestLookup(b unkai.Bucket) {
+func (s *Schedule) RequestLookup(b kv.Bucket) {
 	lowerDueTime(&s.buckets[b].expireDue, store.DueNow)
 	lowerDueTime(&s.buckets[b].purgeDue, store.DueNow)
 }
 
 // RequestPurge makes the sweeper purge a bucket without delay.
-func (s *Schedule) RequestPurge(b unkai.Bucket) {
+func (s *Schedule) RequestPurge(b kv.Bucket) {
 	sched := &s.buckets[b]
 	sched.purgeAfter.Store(0)
 	lowerDueTime(&sched.purgeDue, store.DueNow)
@@ -130,7 +130,7 @@ func isDue(due, now int64) bool { return due != store.NeverDue && due <= max(now
 
 // DelayPurge delays the next purge of a bucket that another replica has just purged. Only one replica
 // then does the work, as long as it keeps up.
-func (s *Schedule) DelayPurge(b unkai.Bucket) {
+func (s *Schedule) DelayPurge(b kv.Bucket) {
 	sched := &s.buckets[b]
 	if old := sched.purgeAfter.Load(); !sched.hasRemainder.Load() {
 		delayed := min(s.now()+int64(minSweepBackoff+2*maxSweepPeriod), sched.lastPurge.Load()+int64(maxSweepBackoff))
@@ -140,13 +140,13 @@ func (s *Schedule) DelayPurge(b unkai.Bucket) {
 
 // PendingTombstones returns the number of always-writable tombstones and retry entries (causal.Retry) that were
 // waiting for a watermark at the bucket's last sweep.
-func (s *Schedule) PendingTombstones(b unkai.Bucket) int64 {
+func (s *Schedule) PendingTombstones(b kv.Bucket) int64 {
 	return s.buckets[b].pendingTombstones.Load()
 }
 
 // MaxTombstoneCounter returns the highest counter among the pending tombstones. It can be hours
 // ahead of the clock, because a restarted node skips all counters that it may have used.
-func (s *Schedule) MaxTombstoneCounter(b unkai.Bucket) uint64 {
+func (s *Schedule) MaxTombstoneCounter(b kv.Bucket) uint64 {
 	return s.buckets[b].maxTombstoneCounter.Load()
 }
 
@@ -156,11 +156,11 @@ func hidingEpoch(top *topology.View) uint32 {
 	return uint32(max(top.LastFlushEpoch(), top.ModeEpoch))
 }
 
-func (s *Schedule) needsScan(b unkai.Bucket) bool {
+func (s *Schedule) needsScan(b kv.Bucket) bool {
 	return s.buckets[b].scannedEpoch.Load() != hidingEpoch(s.topology())
 }
 
-func (s *Schedule) hasDueIndex(b unkai.Bucket) bool {
+func (s *Schedule) hasDueIndex(b kv.Bucket) bool {
 	index, ok := s.engine.(store.PersistentDueIndex)
 	return !ok || index.HasDueIndex(b)
 }
@@ -179,8 +179,8 @@ func (s *Schedule) saveSweptEpoch() error {
 			break
 		}
 	}
-	if index.SweptEpoch() == unkai.Epoch(epoch) {
+	if index.SweptEpoch() == kv.Epoch(epoch) {
 		return nil
 	}
-	return index.SetSweptEpoch(unkai.Epoch(epoch))
+	return index.SetSweptEpoch(kv.Epoch(epoch))
 }

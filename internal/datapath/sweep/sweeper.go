@@ -50,10 +50,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/store"
 )
@@ -68,10 +68,10 @@ const MaxPurgedCounter = 3 << 46
 // Replica makes the sweeper's changes, because they need the key locks and the Merkle trees.
 // replica.Local implements and documents it.
 type Replica interface {
-	PurgeRecords(unkai.Bucket, []Tombstone) (purged int, started bool, err error)
-	TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal.Flush) bool
-	CheckRecord(b unkai.Bucket, hash uint64, key []byte)
-	ScanForSweep(unkai.Bucket) iter.Seq2[store.Entry, error]
+	PurgeRecords(kv.Bucket, []Tombstone) (purged int, started bool, err error)
+	TrimRecord(b kv.Bucket, hash uint64, key []byte, flush causal.Flush) bool
+	CheckRecord(b kv.Bucket, hash uint64, key []byte)
+	ScanForSweep(kv.Bucket) iter.Seq2[store.Entry, error]
 	Sync() error
 }
 
@@ -84,16 +84,16 @@ type Sweeper struct {
 	Expire func(keys [][]byte)
 	// ShouldExpire reports whether this node is responsible for expiring a bucket's items. Nil
 	// means true.
-	ShouldExpire func(unkai.Bucket) bool
+	ShouldExpire func(kv.Bucket) bool
 	// ShouldTakeOver reports whether the responsible node may lack some of a bucket's items. This node
 	// then expires those that are overdue by followerDelay. Nil means false.
-	ShouldTakeOver func(unkai.Bucket) bool
+	ShouldTakeOver func(kv.Bucket) bool
 	// CheckPurge returns, for each tombstone, what blocks its purge, or NotBlocked if all other
 	// replicas cover it. See docs/decisions/deletes-and-expiration.md.
-	CheckPurge func(ctx context.Context, b unkai.Bucket, tombstones []Tombstone) []PurgeBlocker
+	CheckPurge func(ctx context.Context, b kv.Bucket, tombstones []Tombstone) []PurgeBlocker
 	// PurgeOnPeers makes the other replicas purge tombstones that passed CheckPurge in the given
 	// epoch of the bucket. If it is nil or fails, each replica purges them in its own sweep.
-	PurgeOnPeers func(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []Tombstone)
+	PurgeOnPeers func(ctx context.Context, b kv.Bucket, epoch kv.Epoch, tombstones []Tombstone)
 	// Peers shows when a replica that has blocked a purge responds again. It may be nil.
 	Peers peers.Source
 	// RefreshTopology fetches the newest topology within a short time, and reports whether it
@@ -102,7 +102,7 @@ type Sweeper struct {
 	// Now returns the time in Unix milliseconds.
 	Now func() int64
 	// OnError is called when the sweep of a bucket fails. The sweep is retried.
-	OnError func(unkai.Bucket, error)
+	OnError func(kv.Bucket, error)
 
 	blocked        blockedByBucket
 	running        atomic.Int32  // Operations in progress that may remove records
@@ -143,26 +143,26 @@ func (s *Sweeper) Run(ctx context.Context) {
 }
 
 // Sweep does all the work that is due in one bucket, once.
-func (s *Sweeper) Sweep(ctx context.Context, b unkai.Bucket) error {
+func (s *Sweeper) Sweep(ctx context.Context, b kv.Bucket) error {
 	if s.Schedule.needsScan(b) {
 		return s.scanBucket(ctx, b)
 	}
 	err := s.purgeBucket(ctx, b)
 	for more := true; more && err == nil; {
 		var mu sync.Mutex
-		cycle := expiryCycle{Sweeper: s, minWorkers: 1, oldest: new(atomic.Int64), onError: func(_ unkai.Bucket, failure error) {
+		cycle := expiryCycle{Sweeper: s, minWorkers: 1, oldest: new(atomic.Int64), onError: func(_ kv.Bucket, failure error) {
 			mu.Lock()
 			defer mu.Unlock()
 			err = errors.Join(err, failure)
 		}}
-		more = cycle.expireBuckets(ctx, []unkai.Bucket{b})
+		more = cycle.expireBuckets(ctx, []kv.Bucket{b})
 	}
 	return err
 }
 
 // errorReporter returns a function that passes errors to OnError until ctx is done.
-func (s *Sweeper) errorReporter(ctx context.Context) func(unkai.Bucket, error) {
-	return func(b unkai.Bucket, err error) {
+func (s *Sweeper) errorReporter(ctx context.Context) func(kv.Bucket, error) {
+	return func(b kv.Bucket, err error) {
 		if err != nil && ctx.Err() == nil {
 			s.OnError(b, err)
 		}
@@ -203,7 +203,7 @@ func (s *Sweeper) Backlog() (backlog Backlog) {
 		oldest = min(oldest, due)
 	}
 	for i := range s.Schedule.buckets {
-		b, sched := unkai.Bucket(i), &s.Schedule.buckets[i]
+		b, sched := kv.Bucket(i), &s.Schedule.buckets[i]
 		if due := sched.expireDue.Load(); due > store.MinExpiry && due < oldest && s.shouldExpire(b) {
 			oldest = due
 		}
@@ -221,7 +221,7 @@ func (s *Sweeper) Backlog() (backlog Backlog) {
 // readDue reads the record of an index entry, without the value if it can. It reports whether the
 // entry matches the record. The record aliases buf.
 func (s *Sweeper) readDue(
-	b unkai.Bucket, entry store.DueEntry, buf *[]byte,
+	b kv.Bucket, entry store.DueEntry, buf *[]byte,
 ) (f store.ReadResult, matches bool, err error) {
 	f, err = s.Schedule.engine.Head(b, entry.Hash, entry.Key)
 	if err == nil && f.CausalMetaLen > 0 {
@@ -234,7 +234,7 @@ func (s *Sweeper) readDue(
 }
 
 // removeStaleDue removes index entries that did not match their records.
-func (s *Sweeper) removeStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+func (s *Sweeper) removeStaleDue(b kv.Bucket, entries []store.DueEntry) error {
 	if index, ok := s.Schedule.engine.(store.PersistentDueIndex); ok && len(entries) > 0 {
 		return index.RemoveStaleDue(b, entries)
 	}

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -31,7 +31,7 @@ func recordCases() []recordCase {
 	epoch, past, soon, later := currentEpoch(), in(-time.Minute), in(5*time.Second), in(time.Hour)
 	promised := func(counter uint64) store.Record {
 		rec := tombstone(epoch)
-		rec.Promise = unkai.MakeBallot(counter, 1)
+		rec.Promise = kv.MakeBallot(counter, 1)
 		return rec
 	}
 	retried := func(counter uint64) store.Record {
@@ -306,7 +306,7 @@ func TestRunWaitsForItsLoops(t *testing.T) {
 	for _, name := range []string{"Expire", "CheckPurge", "PurgeOnPeers", "ScanForSweep"} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
-			for b := range unkai.Bucket(numBuckets) {
+			for b := range kv.Bucket(numBuckets) {
 				f.put(b, fmt.Sprint("key", b), tombstone(currentEpoch()))
 			}
 			f.put(testBucket, "expired", expiringItem(0))
@@ -355,7 +355,7 @@ func TestExpiryBacklog(t *testing.T) {
 		"follower":         {func(f *fixture) { f.isFollower.Store(true) }, observed{}},
 		"follower that takes over": {func(f *fixture) {
 			f.isFollower.Store(true)
-			f.ShouldTakeOver = func(unkai.Bucket) bool { return true }
+			f.ShouldTakeOver = func(kv.Bucket) bool { return true }
 		}, observed{atRead: age}},
 		"item without a real expiration time": {func(f *fixture) {
 			f.put(testBucket, "key1", item(currentEpoch(), 1))

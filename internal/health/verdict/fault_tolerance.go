@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 )
@@ -18,27 +18,27 @@ const maxListedBuckets = 16
 // faults and load. A node with EffectDown counts as down, but a stalled one still serves reads. A node with
 // EffectAtRisk serves now, so it counts towards availability, but not towards fault tolerance.
 func NewFaultTolerance(
-	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults, load ...api.Finding,
+	top *topology.Topology, isAlive, isFull func(kv.NodeID) bool, faults api.ClusterFaults, load ...api.Finding,
 ) *api.FaultTolerance {
 	members := api.FormatNodeIDs(top.NodeIDs())
 	findings := slices.DeleteFunc(faults.ListFindings(), func(f api.Finding) bool {
 		return !slices.Contains(members, f.Subject.ID)
 	})
 	findings = append(findings, load...)
-	has := func(id unkai.NodeID, effect api.Effect) bool {
+	has := func(id kv.NodeID, effect api.Effect) bool {
 		return slices.ContainsFunc(findings, func(f api.Finding) bool {
 			return f.Effect == effect && f.Subject.ID == id.String()
 		})
 	}
-	isReadable := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
-	isServing := func(id unkai.NodeID) bool { return isReadable(id) && !has(id, api.EffectDown) }
+	isReadable := func(id kv.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
+	isServing := func(id kv.NodeID) bool { return isReadable(id) && !has(id, api.EffectDown) }
 	ft := computeFaultTolerance(top, isServing, isFull, faults)
 	ft.NodeHealth = finding.NewNodeHealth(findings)
-	atRisk := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
+	atRisk := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool {
 		return !has(id, api.EffectAtRisk) || !isServing(id)
 	})
 	if len(atRisk) > 0 {
-		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id) }
+		isReliable := func(id kv.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id) }
 		discountNodes(ft, api.FormatNodeIDs(atRisk), computeFaultTolerance(top, isReliable, isFull, faults))
 	}
 	if ft.Reads.WithoutQuorum > 0 && ft.Slow != nil {
@@ -53,7 +53,7 @@ func NewFaultTolerance(
 
 // computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores findings.
 func computeFaultTolerance(
-	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults api.ClusterFaults,
+	top *topology.Topology, isAlive, isFull func(kv.NodeID) bool, faults api.ClusterFaults,
 ) *api.FaultTolerance {
 	isCorrupt := faults.IsCorruptFunc()
 	health := top.HealthWithCorruption(isAlive, isCorrupt)
@@ -104,7 +104,7 @@ func computeFaultTolerance(
 		}
 	}
 	if len(ft.Full) > 0 {
-		acceptsWrites := func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }
+		acceptsWrites := func(id kv.NodeID) bool { return isAlive(id) && !isFull(id) }
 		withoutFull := top.HealthWithCorruption(acceptsWrites, isCorrupt)
 		growth := newTolerance(&withoutFull, &withoutFull.Writes)
 		ft.GrowingWrites = &growth
@@ -189,7 +189,7 @@ func lowerZoneTolerance(current, limit *int) *int {
 }
 
 // findUnderReplication returns nil if top has no under-replicated buckets.
-func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) bool) *api.UnderReplication {
+func findUnderReplication(top *topology.Topology, isAlive func(kv.NodeID) bool) *api.UnderReplication {
 	out := &api.UnderReplication{Buckets: top.CountUnderReplicated()}
 	if out.Buckets == 0 {
 		return nil

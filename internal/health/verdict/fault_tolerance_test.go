@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/test/topologytest"
@@ -24,8 +24,8 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 	top := newFiveNodeTopology(t)
 	for _, test := range []struct {
 		name       string
-		down       []unkai.NodeID
-		full       []unkai.NodeID
+		down       []kv.NodeID
+		full       []kv.NodeID
 		want       []string
 		wantAbsent []string
 	}{
@@ -33,27 +33,27 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 			"tolerates: 1 node failure with all buckets still available", "zones: tolerates the failure of any 1 of 4 zones",
 			"restart: safe, one node at a time", "managers: 5 of 5 reachable; 2 more can fail",
 		}, []string{"NO QUORUM", "down", "waits for", "migrating", "FULL"}},
-		{"one is full", nil, []unkai.NodeID{4}, []string{
+		{"one is full", nil, []kv.NodeID{4}, []string{
 			"tolerates: 1 node failure with all buckets still available",
 			"FULL: node 0000000000000004: it rejects", "space: writes of new data tolerate 0 node failures",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes",
 		}, []string{"NO QUORUM", "down"}},
-		{"two are full", nil, []unkai.NodeID{1, 2}, []string{
+		{"two are full", nil, []kv.NodeID{1, 2}, []string{
 			"tolerates: 1 node failure", "FULL: node 0000000000000001", "FULL: node 0000000000000002", "of 64 buckets reject new data until space is freed",
 			"restart: safe",
 		}, []string{"NO QUORUM", "down"}},
-		{"one is down", []unkai.NodeID{4}, nil, []string{
+		{"one is down", []kv.NodeID{4}, nil, []string{
 			"DOWN: node 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",
 		}, []string{"NO QUORUM", "waits for"}},
-		{"two are down", []unkai.NodeID{1, 2}, nil, []string{
+		{"two are down", []kv.NodeID{1, 2}, nil, []string{
 			"NO QUORUM: ", "of 64 buckets cannot be read or written through this node: too few of their replicas are reachable;",
 			"waits for: node 0000000000000001 or 0000000000000002: its return makes all keys available", "tolerates: no further failures",
 			"restart: not safe: first start or replace the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},
-		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "also need another node"}, nil},
+		{"one is left", []kv.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "also need another node"}, nil},
 	} {
-		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.down, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) }, nil)
+		s := NewFaultTolerance(top, func(id kv.NodeID) bool { return !slices.Contains(test.down, id) }, func(id kv.NodeID) bool { return slices.Contains(test.full, id) }, nil)
 		var text strings.Builder
 		for _, l := range describeAll(s) {
 			text.WriteString(l[0] + ": " + l[1] + "\n")
@@ -130,16 +130,16 @@ func applyChanges(t *testing.T, top *topology.Topology, changes ...func(*topolog
 
 // completeJob finishes all migrations, drops the old copies and ends the job.
 func completeJob(top *topology.Topology) (topology.Topology, error) {
-	var all []unkai.Bucket
+	var all []kv.Bucket
 	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
+		all = append(all, kv.Bucket(b))
 	}
 	next := *top
 	for range 3 { // A migration that waits for a drop starts in the next iteration.
 		next = next.AdvanceMigrations(nil, nil, 1<<16, nil)
-		next = next.AdvanceMigrations(all, nil, 0, func(unkai.Bucket) int64 { return 0 })
+		next = next.AdvanceMigrations(all, nil, 0, func(kv.Bucket) int64 { return 0 })
 		next = next.AdvanceMigrations(nil, all, 0, nil)
-		dropped := map[unkai.Seat][]unkai.Bucket{}
+		dropped := map[kv.Seat][]kv.Bucket{}
 		for _, n := range next.Nodes {
 			dropped[n.Seat] = all
 		}
@@ -151,7 +151,7 @@ func completeJob(top *topology.Topology) (topology.Topology, error) {
 	return next, next.Seal()
 }
 
-func startJob(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.Topology) (topology.Topology, error) {
+func startJob(kind topology.ChangeKind, nodes ...kv.NodeID) func(*topology.Topology) (topology.Topology, error) {
 	return func(top *topology.Topology) (topology.Topology, error) {
 		return top.StartJob(topology.Change{Kind: kind, Nodes: nodes}, nil, 1)
 	}
@@ -160,9 +160,9 @@ func startJob(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.To
 // A node has lost its data, and the job that would restore it is cancelled. The suggested remedies
 // must work.
 func TestRemediesForLostReplicas(t *testing.T) {
-	never := func(unkai.NodeID) bool { return false }
-	underReplication := func(top *topology.Topology, down ...unkai.NodeID) *api.UnderReplication {
-		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(down, id) }, never, nil).UnderReplicated
+	never := func(kv.NodeID) bool { return false }
+	underReplication := func(top *topology.Topology, down ...kv.NodeID) *api.UnderReplication {
+		return NewFaultTolerance(top, func(id kv.NodeID) bool { return !slices.Contains(down, id) }, never, nil).UnderReplicated
 	}
 	top := newFiveNodeTopology(t)
 	if h := underReplication(top); h != nil {
@@ -178,7 +178,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 		t.Errorf("%+v", h)
 	}
 	top = applyChanges(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.CancelJob() }, completeJob)
-	s := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, never, nil)
+	s := NewFaultTolerance(top, func(kv.NodeID) bool { return true }, never, nil)
 	if s.UnderReplicated == nil || s.UnderReplicated.Remedy != "unkai attach 0000000000000005" || s.Writes.Nodes != 0 {
 		t.Fatalf("%+v", s)
 	}
@@ -196,7 +196,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 		"attach": startJob(topology.KindAttach, 5), "rebalance": startJob(topology.KindRebalance),
 	} {
 		repaired := applyChanges(t, top, remedy, completeJob)
-		if s := NewFaultTolerance(repaired, func(unkai.NodeID) bool { return true }, never, nil); s.UnderReplicated != nil || s.Writes.Nodes != 1 || repaired.Job != nil {
+		if s := NewFaultTolerance(repaired, func(kv.NodeID) bool { return true }, never, nil); s.UnderReplicated != nil || s.Writes.Nodes != 1 || repaired.Job != nil {
 			t.Errorf("%s does not help: %+v, %+v", name, s.UnderReplicated, repaired.Job)
 		}
 	}
@@ -215,7 +215,7 @@ func TestDescribeNamespaceTolerance(t *testing.T) {
 			}
 			return top.CommitModeChange(none)
 		})
-	s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false }, nil)
+	s := NewFaultTolerance(top, func(id kv.NodeID) bool { return id != 5 }, func(kv.NodeID) bool { return false }, nil)
 	want := "cart: (always writable): tolerates 3 node failures; acknowledged writes survive 1 disk failure"
 	if !slices.Contains(s.Describe(), api.Detail{Label: "namespaces", Text: want}) {
 		t.Errorf("missing: %s\n%v", want, s.Describe())

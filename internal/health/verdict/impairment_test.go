@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 )
@@ -17,15 +17,15 @@ func TestImpairmentsLowerFaultTolerance(t *testing.T) {
 	for _, test := range []struct {
 		name        string
 		effect      api.Effect
-		nodes       []unkai.NodeID
+		nodes       []kv.NodeID
 		tolerates   int
 		restartSafe bool
 	}{
-		{"degraded", api.EffectDegraded, []unkai.NodeID{1, 2}, 1, true},
-		{"one is at risk", api.EffectAtRisk, []unkai.NodeID{1}, 0, false},
-		{"all are at risk, but still serve", api.EffectAtRisk, []unkai.NodeID{1, 2, 3, 4, 5}, 0, false},
-		{"one cannot serve", api.EffectDown, []unkai.NodeID{1}, 0, false},
-		{"two cannot serve", api.EffectDown, []unkai.NodeID{1, 2}, -1, false},
+		{"degraded", api.EffectDegraded, []kv.NodeID{1, 2}, 1, true},
+		{"one is at risk", api.EffectAtRisk, []kv.NodeID{1}, 0, false},
+		{"all are at risk, but still serve", api.EffectAtRisk, []kv.NodeID{1, 2, 3, 4, 5}, 0, false},
+		{"one cannot serve", api.EffectDown, []kv.NodeID{1}, 0, false},
+		{"two cannot serve", api.EffectDown, []kv.NodeID{1, 2}, -1, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			faults := api.ClusterFaults{}

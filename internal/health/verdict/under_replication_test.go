@@ -6,17 +6,17 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 )
 
-func allExcept(down ...unkai.NodeID) func(unkai.NodeID) bool {
-	return func(id unkai.NodeID) bool { return !slices.Contains(down, id) }
+func allExcept(down ...kv.NodeID) func(kv.NodeID) bool {
+	return func(id kv.NodeID) bool { return !slices.Contains(down, id) }
 }
 
-func noneIsFull(unkai.NodeID) bool { return false }
+func noneIsFull(kv.NodeID) bool { return false }
 
 func TestAdviceWithoutManagerQuorum(t *testing.T) {
 	s := api.FaultTolerance{Unreachable: []string{"a", "b"},
@@ -30,14 +30,14 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 	top := newFiveNodeTopology(t)
 	replicas := top.Route(9).Members
 	a, b := replicas[0], replicas[1]
-	corruptIn := func(bucket unkai.Bucket) (f api.StoreFaults) {
-		f.Buckets = topology.NewBucketSet([]unkai.Bucket{bucket})
+	corruptIn := func(bucket kv.Bucket) (f api.StoreFaults) {
+		f.Buckets = topology.NewBucketSet([]kv.Bucket{bucket})
 		return f
 	}
 	for _, c := range []struct {
 		name         string
 		faults       api.ClusterFaults
-		down         unkai.NodeID
+		down         kv.NodeID
 		unavailable  int
 		want, absent string
 	}{
@@ -87,7 +87,7 @@ func TestWarnings(t *testing.T) {
 		"four zones": {setZones("abcdd"), "[]"},
 		"one zone":   {setZones("aaaaa"), "[]"},
 		"two zones":  {setZones("aabbb"), "[the loss of zone a or b would make keys unavailable; the loss of zone b would leave the managers"},
-		"managers":   {func(top *topology.Topology) { top.Managers = []unkai.NodeID{1, 4, 5} }, "[the loss of zone d would leave the managers"},
+		"managers":   {func(top *topology.Topology) { top.Managers = []kv.NodeID{1, 4, 5} }, "[the loss of zone d would leave the managers"},
 		"seats":      {func(top *topology.Topology) { top.MaxSeat = 32768 }, "[the cluster has used 32768 of its 65535"},
 	} {
 		top := newFiveNodeTopology(t)

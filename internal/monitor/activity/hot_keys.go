@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // KeyTracker estimates the request rates of the hottest keys. It samples operations at a rate that
@@ -62,7 +62,7 @@ const (
 var seed = maphash.MakeSeed()
 
 // RecordOps samples completed operations, which have the results at the same indexes.
-func (k *KeyTracker) RecordOps(ops []unkai.Op, results []unkai.Result) {
+func (k *KeyTracker) RecordOps(ops []kv.Op, results []kv.Result) {
 	mask := k.sampleMask.Load()
 	for i := int(rand.Uint32() & mask); i < len(ops); i += int(mask) + 1 {
 		k.recordSample(ops[i].Key, uint64(mask)+1, countConflicts(&ops[i], &results[i]))
@@ -70,11 +70,11 @@ func (k *KeyTracker) RecordOps(ops []unkai.Op, results []unkai.Result) {
 }
 
 // countConflicts returns the number of conditional writes in op that have failed because the key had changed.
-func countConflicts(op *unkai.Op, res *unkai.Result) uint64 {
+func countConflicts(op *kv.Op, res *kv.Result) uint64 {
 	switch {
-	case op.Kind == unkai.Program && res.Status == unkai.OK:
+	case op.Kind == kv.Program && res.Status == kv.OK:
 		return res.Number
-	case op.Kind != unkai.Get && res.Status == unkai.Exists:
+	case op.Kind != kv.Get && res.Status == kv.Exists:
 		return 1
 	}
 	return 0

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func keyNames(all []HotKey) (out []string) {
@@ -21,7 +21,7 @@ func keyNames(all []HotKey) (out []string) {
 func recordKeys(k *KeyTracker, times map[string]int) {
 	for key, n := range times {
 		for range n {
-			k.RecordOps([]unkai.Op{{Key: []byte(key)}}, make([]unkai.Result, 1))
+			k.RecordOps([]kv.Op{{Key: []byte(key)}}, make([]kv.Result, 1))
 		}
 	}
 }
@@ -55,9 +55,9 @@ func TestConflictsAreCounted(t *testing.T) {
 		var k KeyTracker
 		key := []byte("a")
 		for range 10 {
-			k.RecordOps([]unkai.Op{{Key: key, Kind: unkai.Set}}, []unkai.Result{{Status: unkai.Exists}})
-			k.RecordOps([]unkai.Op{{Key: key, Kind: unkai.Program}}, []unkai.Result{{Status: unkai.OK, Number: 2}})
-			k.RecordOps([]unkai.Op{{Key: key, Kind: unkai.Increment}}, []unkai.Result{{Status: unkai.OK, Number: 9}})
+			k.RecordOps([]kv.Op{{Key: key, Kind: kv.Set}}, []kv.Result{{Status: kv.Exists}})
+			k.RecordOps([]kv.Op{{Key: key, Kind: kv.Program}}, []kv.Result{{Status: kv.OK, Number: 2}})
+			k.RecordOps([]kv.Op{{Key: key, Kind: kv.Increment}}, []kv.Result{{Status: kv.OK, Number: 9}})
 		}
 		time.Sleep(2 * time.Second)
 		if got := k.Hottest(); len(got) != 1 || got[0].ConflictRate != 15 {
@@ -72,7 +72,7 @@ func TestHotKeysAreFoundAmongMany(t *testing.T) {
 		var k KeyTracker
 		const operations, batch = 1 << 20, 16
 		for i := range operations / batch {
-			ops := make([]unkai.Op, batch)
+			ops := make([]kv.Op, batch)
 			for j := range ops {
 				ops[j].Key = fmt.Appendf(nil, "key:%d", rand.IntN(1e6))
 			}
@@ -80,7 +80,7 @@ func TestHotKeysAreFoundAmongMany(t *testing.T) {
 			if i%2 == 0 {
 				ops[7].Key = []byte("hot")
 			}
-			k.RecordOps(ops, make([]unkai.Result, batch))
+			k.RecordOps(ops, make([]kv.Result, batch))
 		}
 		time.Sleep(time.Second)
 		got := k.Hottest()
@@ -107,11 +107,11 @@ func BenchmarkRecordOps(b *testing.B) {
 	for _, batch := range []int{1, 16} {
 		b.Run(fmt.Sprint(batch), func(b *testing.B) {
 			var k KeyTracker
-			ops := make([]unkai.Op, batch)
+			ops := make([]kv.Op, batch)
 			for i := range ops {
 				ops[i].Key = fmt.Appendf(nil, "key:%d", i)
 			}
-			results := make([]unkai.Result, batch)
+			results := make([]kv.Result, batch)
 			b.ReportAllocs()
 			b.RunParallel(func(p *testing.PB) {
 				for p.Next() {

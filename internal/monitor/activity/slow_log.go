@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // SlowLog keeps the most recent slow and failed operations. The zero value is ready to use, and it
@@ -49,12 +49,12 @@ type SlowOp struct {
 
 // Timings breaks down an operation's latency, as far as it is known. Durations are in milliseconds.
 type Timings struct {
-	Queue      int64        `json:"queue,omitempty"`    // Waiting for earlier operations on the key, or other pages
-	Store      int64        `json:"store,omitempty"`    // Local store: the read, or the write on a single node
-	Replicas   int64        `json:"replicas,omitempty"` // Waiting for a quorum
-	LastNode   unkai.NodeID `json:"last,omitempty"`     // The last replica to respond, or the remote coordinator
-	RoundTrips int          `json:"asked,omitempty"`    // Round trips to the replicas
-	Forwarded  bool         `json:"away,omitempty"`     // Another node coordinated it and did not log it as slow
+	Queue      int64     `json:"queue,omitempty"`    // Waiting for earlier operations on the key, or other pages
+	Store      int64     `json:"store,omitempty"`    // Local store: the read, or the write on a single node
+	Replicas   int64     `json:"replicas,omitempty"` // Waiting for a quorum
+	LastNode   kv.NodeID `json:"last,omitempty"`     // The last replica to respond, or the remote coordinator
+	RoundTrips int       `json:"asked,omitempty"`    // Round trips to the replicas
+	Forwarded  bool      `json:"away,omitempty"`     // Another node coordinated it and did not log it as slow
 }
 
 // Threshold returns the latency at which an operation counts as slow.
@@ -70,7 +70,7 @@ func (s *SlowLog) SetThreshold(d time.Duration) { s.threshold.Store(int64(d)) }
 
 // Record logs a slow or failed operation and sets res.Noted.
 // That flag keeps the other layers that handle the result from logging it again.
-func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration, timings Timings) {
+func (s *SlowLog) Record(op *kv.Op, res *kv.Result, duration time.Duration, timings Timings) {
 	res.Noted = true
 	entry := SlowOp{
 		EndedAt:  time.Now().UnixMilli(),
@@ -78,7 +78,7 @@ func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration
 		Kind:     op.Kind.String(),
 		Duration: duration.Milliseconds(),
 		Timings:  timings,
-		InDoubt:  res.Status == unkai.InDoubt,
+		InDoubt:  res.Status == kv.InDoubt,
 	}
 	if res.Err != nil {
 		entry.Error = res.Err.Error()
@@ -94,8 +94,8 @@ const (
 
 // RecordListing logs the request for a page of keys if it was slow or has failed. An invalid query is no failure, and
 // neither is a request whose context has ended. The entry omits the conditions, because they hold parts of values.
-func (s *SlowLog) RecordListing(ctx context.Context, q *unkai.List, took time.Duration, timings Timings, err error) {
-	hasFailed := err != nil && ctx.Err() == nil && !errors.Is(err, unkai.ErrQuestion)
+func (s *SlowLog) RecordListing(ctx context.Context, q *kv.List, took time.Duration, timings Timings, err error) {
+	hasFailed := err != nil && ctx.Err() == nil && !errors.Is(err, kv.ErrQuestion)
 	if !hasFailed && took < s.Threshold() {
 		return
 	}
@@ -142,8 +142,8 @@ func (s *SlowLog) Add(entry SlowOp) {
 }
 
 // AnyLogged reports whether any of the results has been recorded in a slow log.
-func AnyLogged(results []unkai.Result) bool {
-	return slices.ContainsFunc(results, func(r unkai.Result) bool { return r.Noted })
+func AnyLogged(results []kv.Result) bool {
+	return slices.ContainsFunc(results, func(r kv.Result) bool { return r.Noted })
 }
 
 // Recent returns the logged operations, newest first.

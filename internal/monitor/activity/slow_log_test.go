@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestSlowLogKeepsNewestOperations(t *testing.T) {
@@ -19,9 +19,9 @@ func TestSlowLogKeepsNewestOperations(t *testing.T) {
 	key := make([]byte, 0, 8)
 	for i := range MaxSlowOps + 3 {
 		key = fmt.Appendf(key[:0], "%d", i) // Record must copy the key
-		r := unkai.Result{Status: unkai.InDoubt, Err: errors.New("cut off")}
-		s.Record(&unkai.Op{Kind: unkai.Set, Key: key}, &r, time.Second, Timings{Queue: int64(i)})
-		if !r.Noted || !AnyLogged([]unkai.Result{{}, r}) {
+		r := kv.Result{Status: kv.InDoubt, Err: errors.New("cut off")}
+		s.Record(&kv.Op{Kind: kv.Set, Key: key}, &r, time.Second, Timings{Queue: int64(i)})
+		if !r.Noted || !AnyLogged([]kv.Result{{}, r}) {
 			t.Error("the result is not marked as logged")
 		}
 	}
@@ -44,12 +44,12 @@ func TestSlowAndFailedListingsAreLogged(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	errBusy := errors.New("busy")
-	query := &unkai.List{Prefixes: [][]byte{[]byte("cart:a"), []byte("cart:bb")}, Where: []string{"user=joe"}}
+	query := &kv.List{Prefixes: [][]byte{[]byte("cart:a"), []byte("cart:bb")}, Where: []string{"user=joe"}}
 	s.RecordListing(t.Context(), query, time.Millisecond, Timings{}, nil)
-	s.RecordListing(t.Context(), query, time.Millisecond, Timings{}, unkai.ErrQuestion)
+	s.RecordListing(t.Context(), query, time.Millisecond, Timings{}, kv.ErrQuestion)
 	s.RecordListing(ended, query, time.Millisecond, Timings{}, errBusy)
 	s.RecordListing(t.Context(), query, time.Second, Timings{}, nil)
-	s.RecordListing(t.Context(), &unkai.List{}, 0, Timings{}, errBusy)
+	s.RecordListing(t.Context(), &kv.List{}, 0, Timings{}, errBusy)
 	var got []string
 	for _, op := range s.Recent() {
 		got = append(got, fmt.Sprintf("%s %q %d %s", op.Kind, op.Key, op.Duration, op.Error))

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 )
 
@@ -54,7 +54,7 @@ func (c *SelfCheck) listHosts() (own string, others []string) {
 
 // findAddressOwner returns the other node to which this node's peer address leads, or 0. It dials only if
 // another member announces the same address, because a node behind NAT may be unable to reach itself.
-func (c *SelfCheck) findAddressOwner(ctx context.Context) unkai.NodeID {
+func (c *SelfCheck) findAddressOwner(ctx context.Context) kv.NodeID {
 	own := c.Address()
 	for id, address := range c.Members.MemberAddrs() {
 		if address == own && id != c.Self.String() {

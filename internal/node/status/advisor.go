@@ -3,11 +3,11 @@ package status
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/verdict"
 )
@@ -81,7 +81,7 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 	// unless s.Ready is set.
 	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 {
 		faults := a.Members.StoreFaults()
-		isUp := func(id unkai.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }
+		isUp := func(id kv.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }
 		situation.FaultTolerance = verdict.NewFaultTolerance(top, isUp, a.Members.IsFull, faults)
 	}
 	if down := situation.DownNodes(); a.Members.IsQuarantined() && len(down) > 0 {

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
@@ -67,9 +67,9 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	}
 	problems := groupProblemsByNode(findings)
 	out.Verdict = status.Verdict
-	coordinated := map[unkai.NodeID]int{}
+	coordinated := map[kv.NodeID]int{}
 	for b := range top.Buckets {
-		route := top.Route(unkai.Bucket(b))
+		route := top.Route(kv.Bucket(b))
 		if top.HomeNode != 0 && slices.Contains(route.CurrentReplicas(), top.HomeNode) {
 			coordinated[top.HomeNode]++
 		} else {
@@ -150,10 +150,10 @@ func describeProblems(n *api.Node, findings []api.Finding) {
 }
 
 // countLiveReplicas groups the buckets by how many of their replicas serve.
-func countLiveReplicas(top *topology.View, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
+func countLiveReplicas(top *topology.View, isServing func(kv.NodeID) bool) (out []api.LiveReplicaCount) {
 	buckets := make([]int, len(top.Nodes)+1) // Indexed by the number of live replicas
 	for b := range top.Buckets {
-		n := sliceutil.Count(top.Route(unkai.Bucket(b)).CurrentReplicas(), isServing)
+		n := sliceutil.Count(top.Route(kv.Bucket(b)).CurrentReplicas(), isServing)
 		buckets[n]++
 	}
 	for n, count := range buckets {
@@ -165,7 +165,7 @@ func countLiveReplicas(top *topology.View, isServing func(unkai.NodeID) bool) (o
 }
 
 // fetchNode requests a node's report. If the request fails, Problem holds the error.
-func (s *Reporter) fetchNode(ctx context.Context, id unkai.NodeID) api.Node {
+func (s *Reporter) fetchNode(ctx context.Context, id kv.NodeID) api.Node {
 	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id), Name: s.Members.HostName(id)}
 	r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 	if err != nil {

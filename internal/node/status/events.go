@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/security/audit"
 )
@@ -35,7 +35,7 @@ func NewEventReporter(node *Reporter, log *audit.Log) *EventReporter {
 	return s
 }
 
-func (s *EventReporter) handleEvents(unkai.NodeID, rpc.Empty) (*api.EventList, error) {
+func (s *EventReporter) handleEvents(kv.NodeID, rpc.Empty) (*api.EventList, error) {
 	return &api.EventList{Events: s.log.Recent()}, nil
 }
 
@@ -96,7 +96,7 @@ func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
 
 // FormatNode appends a node's host name or address to its ID. It returns other text unchanged.
 func (s *EventReporter) FormatNode(text string) string {
-	id, err := unkai.ParseNodeID(text)
+	id, err := kv.ParseNodeID(text)
 	if err != nil || s.NodeAddress(id) == "" {
 		return text
 	}
@@ -104,7 +104,7 @@ func (s *EventReporter) FormatNode(text string) string {
 }
 
 // NodeAddress returns a member's host name or peer address, or "".
-func (s *EventReporter) NodeAddress(id unkai.NodeID) string {
+func (s *EventReporter) NodeAddress(id kv.NodeID) string {
 	return cmp.Or(s.node.Members.HostName(id), s.node.Members.PeerAddr(id))
 }
 
@@ -112,10 +112,10 @@ func (s *EventReporter) NodeAddress(id unkai.NodeID) string {
 func (s *EventReporter) WatchNodes(ctx context.Context) {
 	// The boot ID of each member that this node has reached, or 0 while the member is down. A new
 	// boot ID reveals a restart between two checks.
-	var bootIDs map[unkai.NodeID]uint64
+	var bootIDs map[kv.NodeID]uint64
 	var gateways gatewayStates
 	for {
-		current := map[unkai.NodeID]uint64{}
+		current := map[kv.NodeID]uint64{}
 		for _, id := range s.node.Members.Topology().NodeIDs() {
 			var bootID uint64
 			if s.node.Members.IsReachable(id) {
@@ -141,17 +141,17 @@ func (s *EventReporter) WatchNodes(ctx context.Context) {
 	}
 }
 
-func (s *EventReporter) addNodeEvent(action string, id unkai.NodeID) {
+func (s *EventReporter) addNodeEvent(action string, id kv.NodeID) {
 	s.log.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.NodeAddress(id)})
 }
 
 // gatewayStates holds the process ID of each gateway that has been connected to this node, or 0 while it is not. A new
 // ID reveals a restart between two checks.
-type gatewayStates map[api.Subject]unkai.NodeID
+type gatewayStates map[api.Subject]kv.NodeID
 
 // update returns the current states, and adds an event for each gateway that has disconnected or returned.
 func (previous gatewayStates) update(
-	expected []expectedGateway, connected map[unkai.NodeID]string, add func(api.Event),
+	expected []expectedGateway, connected map[kv.NodeID]string, add func(api.Event),
 ) gatewayStates {
 	current := gatewayStates{}
 	for _, g := range expected {

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -26,8 +26,8 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	if top == nil {
 		return api.Location{}, jobs.ErrNoTopology
 	}
-	if len(key) > unkai.MaxKeyLen {
-		return api.Location{}, fmt.Errorf("%w: a key must be at most %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
+	if len(key) > kv.MaxKeyLen {
+		return api.Location{}, fmt.Errorf("%w: a key must be at most %d bytes", api.ErrBadRequest, kv.MaxKeyLen)
 	}
 	out := s.locateRecord(&top.View, top.RecordOf(key))
 	out.Key = string(key)
@@ -41,7 +41,7 @@ func (s *Reporter) locateRecord(top *topology.View, key []byte) api.Location {
 	bucket := top.Space().Bucket(hash)
 	r := top.Route(bucket)
 	out := api.Location{Key: string(key), Hash: fmt.Sprintf("%016x", hash), Bucket: int(bucket), Epoch: uint32(r.Epoch)}
-	place := top.LocateKey(key, new(unkai.Placement))
+	place := top.LocateKey(key, new(kv.Placement))
 	home := top.HomeOf(place)
 	if place.IsLocal() {
 		home = topology.Home{Zone: top.ZoneOf(s.Self)}
@@ -68,8 +68,8 @@ func (s *Reporter) Explain(ctx context.Context, key []byte) (api.Explanation, er
 		return api.Explanation{}, err
 	}
 	top := s.Members.Topology()
-	states := peer.FanOut(ctx, top.Route(unkai.Bucket(location.Bucket)).Members, callTimeout,
-		func(ctx context.Context, id unkai.NodeID) api.ReplicaState {
+	states := peer.FanOut(ctx, top.Route(kv.Bucket(location.Bucket)).Members, callTimeout,
+		func(ctx context.Context, id kv.NodeID) api.ReplicaState {
 			return s.readReplicaState(ctx, &top.View, id, key)
 		})
 	return api.Explanation{Location: location, States: states, AlwaysWritable: top.IsEventual(key)}, nil
@@ -86,7 +86,7 @@ type keyReader interface {
 // readReplicaState reads a key's record from one replica. It reports failures in the Error field. Of a group it
 // shows the ballots of the record, and only the key's own item.
 func (s *Reporter) readReplicaState(
-	ctx context.Context, top *topology.View, id unkai.NodeID, clientKey []byte,
+	ctx context.Context, top *topology.View, id kv.NodeID, clientKey []byte,
 ) api.ReplicaState {
 	key := top.RecordOf(clientKey)
 	out := api.ReplicaState{Node: id.String()}

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
@@ -97,13 +97,13 @@ func (s *Reporter) nameNodes(findings []api.Finding) {
 		if subject.Kind != api.SubjectNode {
 			continue
 		}
-		if id, err := unkai.ParseNodeID(subject.ID); err == nil {
+		if id, err := kv.ParseNodeID(subject.ID); err == nil {
 			subject.Name = nameNode(s.Members, id)
 		}
 	}
 }
 
-func nameNode(m *membership.Membership, id unkai.NodeID) string {
+func nameNode(m *membership.Membership, id kv.NodeID) string {
 	return cmp.Or(m.HostName(id), m.PeerAddr(id))
 }
 
@@ -134,7 +134,7 @@ func (s *Reporter) listGatewayFindings() (out []api.Finding) {
 const maxRelayedFindings = 64
 
 // listRelayedFindings returns the findings of the gateways that cannot report to another node.
-func (s *Reporter) listRelayedFindings(to unkai.NodeID) (out []api.Finding) {
+func (s *Reporter) listRelayedFindings(to kv.NodeID) (out []api.Finding) {
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {
 		if slices.Contains(g.Unreachable, to.String()) {
 			out = append(out, g.listFindings()...)

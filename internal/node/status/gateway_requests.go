@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/core/errcode"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/server/admin"
 )
@@ -31,7 +31,7 @@ const gatewayProbeTimeout = 11 * time.Second
 // it passes one request in its reply to each report. The zero value is ready to use.
 type gatewayRequests struct {
 	mu      sync.Mutex
-	pending map[unkai.NodeID][]*gatewayRequest // At most maxRestartChecks for each gateway, oldest first
+	pending map[kv.NodeID][]*gatewayRequest // At most maxRestartChecks for each gateway, oldest first
 }
 
 type gatewayRequest struct {
@@ -50,7 +50,7 @@ func (r *gatewayRequest) isAnsweredBy(m *api.GatewayMessage) bool {
 
 // call returns a gateway's response to a probe, or its diagnostics if probe is nil. An error follows its name.
 func (q *gatewayRequests) call(
-	ctx context.Context, id unkai.NodeID, probe *api.ProbeRequest,
+	ctx context.Context, id kv.NodeID, probe *api.ProbeRequest,
 ) (*api.GatewayMessage, error) {
 	request := &gatewayRequest{probe: probe, response: make(chan *api.GatewayMessage, 1)}
 	if !q.add(id, request) {
@@ -65,20 +65,20 @@ func (q *gatewayRequests) call(
 	}
 }
 
-func (q *gatewayRequests) add(id unkai.NodeID, request *gatewayRequest) bool {
+func (q *gatewayRequests) add(id kv.NodeID, request *gatewayRequest) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.pending[id]) >= maxRestartChecks {
 		return false
 	}
 	if q.pending == nil {
-		q.pending = map[unkai.NodeID][]*gatewayRequest{}
+		q.pending = map[kv.NodeID][]*gatewayRequest{}
 	}
 	q.pending[id] = append(q.pending[id], request)
 	return true
 }
 
-func (q *gatewayRequests) remove(id unkai.NodeID, request *gatewayRequest) {
+func (q *gatewayRequests) remove(id kv.NodeID, request *gatewayRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.pending[id] = slices.DeleteFunc(q.pending[id], func(r *gatewayRequest) bool { return r == request })
@@ -88,7 +88,7 @@ func (q *gatewayRequests) remove(id unkai.NodeID, request *gatewayRequest) {
 }
 
 // exchange delivers a gateway's message to the requests that it ends. If m is a report, it returns the next request.
-func (q *gatewayRequests) exchange(id unkai.NodeID, m *api.GatewayMessage) (reply api.GatewayReply) {
+func (q *gatewayRequests) exchange(id kv.NodeID, m *api.GatewayMessage) (reply api.GatewayReply) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	maySend := m.IsReport()
@@ -106,10 +106,10 @@ func (q *gatewayRequests) exchange(id unkai.NodeID, m *api.GatewayMessage) (repl
 }
 
 // probe makes gateways try new connections, given their names by ID. It returns the first objection, or "".
-func (q *gatewayRequests) probe(ctx context.Context, gateways map[unkai.NodeID]string, req api.ProbeRequest) string {
+func (q *gatewayRequests) probe(ctx context.Context, gateways map[kv.NodeID]string, req api.ProbeRequest) string {
 	req.ID = rand.Uint64()
 	ids := slices.Sorted(maps.Keys(gateways))
-	return cmp.Or(peer.FanOut(ctx, ids, gatewayProbeTimeout, func(ctx context.Context, id unkai.NodeID) string {
+	return cmp.Or(peer.FanOut(ctx, ids, gatewayProbeTimeout, func(ctx context.Context, id kv.NodeID) string {
 		switch m, err := q.call(ctx, id, &req); {
 		case err != nil:
 			return fmt.Sprintf("%s %v", gateways[id], err)
@@ -120,7 +120,7 @@ func (q *gatewayRequests) probe(ctx context.Context, gateways map[unkai.NodeID]s
 	})...)
 }
 
-func (q *gatewayRequests) fetchDiagnostics(ctx context.Context, id unkai.NodeID) (*api.Diagnostics, error) {
+func (q *gatewayRequests) fetchDiagnostics(ctx context.Context, id kv.NodeID) (*api.Diagnostics, error) {
 	ctx, cancel := context.WithTimeout(ctx, GatewayTimeout)
 	defer cancel()
 	m, err := q.call(ctx, id, nil /* probe */)

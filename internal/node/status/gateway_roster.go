@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 )
 
@@ -33,7 +33,7 @@ const (
 // restart. The zero value is ready to use.
 type gatewayRoster struct {
 	mu   sync.Mutex
-	byID map[unkai.NodeID]*knownGateway
+	byID map[kv.NodeID]*knownGateway
 }
 
 // knownGateway is one process in a gatewayRoster.
@@ -65,7 +65,7 @@ func (g *knownGateway) reportsOnlyElsewhere() bool {
 }
 
 // record notes a report. findAddress returns the gateway's IP address, and is called once for each gateway.
-func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findAddress func() string) {
+func (r *gatewayRoster) record(id kv.NodeID, report *api.GatewayReport, findAddress func() string) {
 	now := time.Now()
 	r.mu.Lock()
 	g := r.byID[id]
@@ -89,15 +89,15 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 }
 
 // add ignores a gateway beyond maxGateways. r.mu must be held.
-func (r *gatewayRoster) add(id unkai.NodeID, g *knownGateway) {
+func (r *gatewayRoster) add(id kv.NodeID, g *knownGateway) {
 	if len(r.byID) >= maxGateways {
 		latest := r.findLatest()
-		maps.DeleteFunc(r.byID, func(id unkai.NodeID, g *knownGateway) bool {
+		maps.DeleteFunc(r.byID, func(id kv.NodeID, g *knownGateway) bool {
 			return g.HasStopped || latest[g.subject()] != id
 		})
 	}
 	if r.byID == nil {
-		r.byID = map[unkai.NodeID]*knownGateway{}
+		r.byID = map[kv.NodeID]*knownGateway{}
 	}
 	if len(r.byID) < maxGateways {
 		r.byID[id] = g
@@ -105,8 +105,8 @@ func (r *gatewayRoster) add(id unkai.NodeID, g *knownGateway) {
 }
 
 // findLatest returns the process that has reported last from each host and address. r.mu must be held.
-func (r *gatewayRoster) findLatest() map[api.Subject]unkai.NodeID {
-	latest := map[api.Subject]unkai.NodeID{}
+func (r *gatewayRoster) findLatest() map[api.Subject]kv.NodeID {
+	latest := map[api.Subject]kv.NodeID{}
 	for id, g := range r.byID {
 		other, isTaken := latest[g.subject()]
 		if !isTaken || cmp.Or(g.heardAt.Compare(r.byID[other].heardAt), cmp.Compare(id, other)) > 0 {
@@ -117,7 +117,7 @@ func (r *gatewayRoster) findLatest() map[api.Subject]unkai.NodeID {
 }
 
 // findLastHeard returns the gateway that has reported last, or 0. r.mu must be held.
-func (r *gatewayRoster) findLastHeard() (last unkai.NodeID) {
+func (r *gatewayRoster) findLastHeard() (last kv.NodeID) {
 	for id, g := range r.byID {
 		if last == 0 || cmp.Or(g.heardAt.Compare(r.byID[last].heardAt), cmp.Compare(id, last)) > 0 {
 			last = id
@@ -127,11 +127,11 @@ func (r *gatewayRoster) findLastHeard() (last unkai.NodeID) {
 }
 
 // export returns a copy of the roster, after it has dropped the expired entries.
-func (r *gatewayRoster) export() map[unkai.NodeID]knownGateway {
+func (r *gatewayRoster) export() map[kv.NodeID]knownGateway {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.byID, func(_ unkai.NodeID, g *knownGateway) bool { return time.Since(g.heardAt) > rosterTTL })
-	out := make(map[unkai.NodeID]knownGateway, len(r.byID))
+	maps.DeleteFunc(r.byID, func(_ kv.NodeID, g *knownGateway) bool { return time.Since(g.heardAt) > rosterTTL })
+	out := make(map[kv.NodeID]knownGateway, len(r.byID))
 	for id, g := range r.byID {
 		g.Age = time.Since(g.heardAt)
 		out[id] = *g
@@ -140,7 +140,7 @@ func (r *gatewayRoster) export() map[unkai.NodeID]knownGateway {
 }
 
 // merge adopts the gateways, reports, shutdowns and removals that this node has missed.
-func (r *gatewayRoster) merge(other map[unkai.NodeID]knownGateway) {
+func (r *gatewayRoster) merge(other map[kv.NodeID]knownGateway) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, g := range other {
@@ -172,7 +172,7 @@ func (g *knownGateway) merge(other *knownGateway) {
 
 // expectedGateway is a gateway that the status lists.
 type expectedGateway struct {
-	id unkai.NodeID
+	id kv.NodeID
 	knownGateway
 }
 
@@ -205,7 +205,7 @@ func (r *gatewayRoster) listExpected() (out []expectedGateway) {
 }
 
 // listDisconnected returns the expected gateways that are not among the connected ones.
-func (r *gatewayRoster) listDisconnected(connected map[unkai.NodeID]string) (out []api.DisconnectedGateway) {
+func (r *gatewayRoster) listDisconnected(connected map[kv.NodeID]string) (out []api.DisconnectedGateway) {
 	for _, g := range r.listExpected() {
 		if _, isConnected := connected[g.id]; !isConnected {
 			age := g.Age.Round(time.Second).Seconds()
@@ -218,7 +218,7 @@ func (r *gatewayRoster) listDisconnected(connected map[unkai.NodeID]string) (out
 }
 
 // remove applies an operator's removal.
-func (r *gatewayRoster) remove(ids []unkai.NodeID) {
+func (r *gatewayRoster) remove(ids []kv.NodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, id := range ids {
@@ -230,10 +230,10 @@ func (r *gatewayRoster) remove(ids []unkai.NodeID) {
 
 // listProbed returns the gateways that must confirm a restart, with their names. It omits those that no longer report
 // to this node, even if a connection still seems open, because they could not receive the request.
-func (r *gatewayRoster) listProbed(connected map[unkai.NodeID]string) map[unkai.NodeID]string {
+func (r *gatewayRoster) listProbed(connected map[kv.NodeID]string) map[kv.NodeID]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out, latest := map[unkai.NodeID]string{}, r.findLatest()
+	out, latest := map[kv.NodeID]string{}, r.findLatest()
 	for id, g := range r.byID {
 		_, isConnected := connected[id]
 		isReplaced := !isConnected && latest[g.subject()] != id

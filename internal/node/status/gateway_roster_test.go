@@ -6,11 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
-func reportTo(r *gatewayRoster, id unkai.NodeID, host string, isStopping bool) {
+func reportTo(r *gatewayRoster, id kv.NodeID, host string, isStopping bool) {
 	report := &api.GatewayReport{Host: host, Listen: ":1", Process: &api.Process{Metrics: ":11091"}, Stopping: isStopping}
 	r.record(id, report, func() string { return host })
 }
@@ -61,7 +61,7 @@ func TestEphemeralGatewayLeavesAtItsShutdown(t *testing.T) {
 	})
 }
 
-func reportEphemeral(r *gatewayRoster, id unkai.NodeID, host string, isStopping bool) {
+func reportEphemeral(r *gatewayRoster, id kv.NodeID, host string, isStopping bool) {
 	report := &api.GatewayReport{Host: host, Process: &api.Process{Metrics: ":11091"}, Ephemeral: true}
 	r.record(id, report, func() string { return host })
 	report.Stopping = isStopping
@@ -74,7 +74,7 @@ func TestLastEphemeralGatewayLeavesAWarning(t *testing.T) {
 		want string
 	}{
 		{func(r *gatewayRoster) { reportEphemeral(r, 3, "next", false) }, "[next:11091]"},
-		{func(r *gatewayRoster) { r.remove([]unkai.NodeID{1}) }, "[]"},
+		{func(r *gatewayRoster) { r.remove([]kv.NodeID{1}) }, "[]"},
 		{func(*gatewayRoster) { time.Sleep(missingProblemTime) }, "[]"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestLostGatewayEnds(t *testing.T) {
 	}
 	returns := func(r *gatewayRoster) { reportTo(r, 1, "app", false) }
 	restarts := func(r *gatewayRoster) { reportTo(r, 2, "app", false) }
-	isRemoved := func(r *gatewayRoster) { r.remove([]unkai.NodeID{1}) }
+	isRemoved := func(r *gatewayRoster) { r.remove([]kv.NodeID{1}) }
 	for name, end := range map[string]func(r *gatewayRoster){
 		"it returns":  returns,
 		"it restarts": restarts, "a peer sees it restart": viaPeer(restarts),
@@ -127,7 +127,7 @@ func TestRemovedGatewayThatReturnsIsListedAgain(t *testing.T) {
 		r, cutOff := new(gatewayRoster), new(gatewayRoster)
 		reportTo(r, 1, "app", false)
 		time.Sleep(missingAfter)
-		r.remove([]unkai.NodeID{1})
+		r.remove([]kv.NodeID{1})
 		cutOff.merge(r.export())
 		expectRoster(t, cutOff, "[]")
 		reportTo(r, 1, "app", false)
@@ -141,15 +141,15 @@ func TestRemovedGatewayThatReturnsIsListedAgain(t *testing.T) {
 func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 	for failure, want := range map[string]string{"": "", "no route": "gateway app (:1): no route", "silent": "gateway app (:1) does not respond"} {
 		synctest.Test(t, func(t *testing.T) {
-			gateways := map[unkai.NodeID]string{}
-			for id := range unkai.NodeID(1000) {
+			gateways := map[kv.NodeID]string{}
+			for id := range kv.NodeID(1000) {
 				gateways[id] = api.GatewaySubject("app", ":1").String()
 			}
 			var q gatewayRequests
 			outcome := make(chan string)
 			go func() { outcome <- q.probe(t.Context(), gateways, api.ProbeRequest{}) }()
 			synctest.Wait()
-			for id := range unkai.NodeID(1000) {
+			for id := range kv.NodeID(1000) {
 				req := q.exchange(id, &api.GatewayMessage{}).Probe
 				if req == nil || q.exchange(id, &api.GatewayMessage{}).Probe != nil {
 					t.Fatalf("gateway %d does not get exactly one request", id)
@@ -169,13 +169,13 @@ func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 
 func TestRestartProbesGatewaysThatMayBeRunning(t *testing.T) {
 	var r gatewayRoster
-	r.merge(map[unkai.NodeID]knownGateway{
+	r.merge(map[kv.NodeID]knownGateway{
 		1: {Host: "known from a peer"},
 		2: {Host: "connected but overdue", Age: missingAfter},
 		3: {Host: "gone", Age: missingAfter},
 		4: {Host: "stopped", HasStopped: true},
 	})
-	got := r.listProbed(map[unkai.NodeID]string{2: "", 4: ""})
+	got := r.listProbed(map[kv.NodeID]string{2: "", 4: ""})
 	if len(got) != 1 || got[1] == "" {
 		t.Errorf("got %v, want gateway 1", got)
 	}
@@ -186,7 +186,7 @@ func TestGatewayEvents(t *testing.T) {
 		var roster gatewayRoster
 		var states gatewayStates
 		for i, step := range []struct {
-			connected    unkai.NodeID // 0 for none
+			connected    kv.NodeID // 0 for none
 			events       string
 			disconnected int
 		}{
@@ -197,7 +197,7 @@ func TestGatewayEvents(t *testing.T) {
 			{3, "[gateway down app (:1) gateway up app (:1)]", 0}, // A restart between two checks
 		} {
 			time.Sleep(time.Second)
-			connected := map[unkai.NodeID]string{}
+			connected := map[kv.NodeID]string{}
 			if step.connected != 0 {
 				connected[step.connected] = "10.0.0.1"
 				reportTo(&roster, step.connected, "app", false)

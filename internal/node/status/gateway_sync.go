@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 )
 
@@ -25,16 +25,16 @@ const (
 
 const (
 	// rosterMethod returns a node's roster.
-	rosterMethod rpc.Method[rpc.Empty, map[unkai.NodeID]knownGateway] = "gateways"
+	rosterMethod rpc.Method[rpc.Empty, map[kv.NodeID]knownGateway] = "gateways"
 	// removeGatewaysMethod removes gateways from a node's roster.
-	removeGatewaysMethod rpc.Method[[]unkai.NodeID, bool] = "remove_gateways"
+	removeGatewaysMethod rpc.Method[[]kv.NodeID, bool] = "remove_gateways"
 )
 
-func (s *Reporter) handleRoster(unkai.NodeID, rpc.Empty) (map[unkai.NodeID]knownGateway, error) {
+func (s *Reporter) handleRoster(kv.NodeID, rpc.Empty) (map[kv.NodeID]knownGateway, error) {
 	return s.roster.export(), nil
 }
 
-func (s *Reporter) handleRemoveGateways(_ unkai.NodeID, ids []unkai.NodeID) (bool, error) {
+func (s *Reporter) handleRemoveGateways(_ kv.NodeID, ids []kv.NodeID) (bool, error) {
 	s.roster.remove(ids)
 	return true, nil
 }
@@ -50,7 +50,7 @@ func (s *Reporter) RemoveGateways(ctx context.Context, req api.RemoveGatewaysReq
 	if err != nil {
 		return out, err
 	}
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for _, g := range gateways {
 		ids, out.Removed = append(ids, g.id), append(out.Removed, g.subject())
 	}
@@ -145,7 +145,7 @@ func (s *Reporter) mergePeerRoster(ctx context.Context, peers *prober) {
 	}
 }
 
-func (s *Reporter) fetchRoster(ctx context.Context, id unkai.NodeID) (map[unkai.NodeID]knownGateway, error) {
+func (s *Reporter) fetchRoster(ctx context.Context, id kv.NodeID) (map[kv.NodeID]knownGateway, error) {
 	ctx, cancel := context.WithTimeout(ctx, doubtAfter/2)
 	defer cancel()
 	return rosterMethod.CallRemote(ctx, s.RPC, id, rpc.Empty{})

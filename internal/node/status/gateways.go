@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/activity"
@@ -38,7 +38,7 @@ type gatewayTable struct {
 	slowLog    activity.SlowLog
 
 	mu      sync.Mutex // Guards the following fields
-	reports map[unkai.NodeID]receivedReport
+	reports map[kv.NodeID]receivedReport
 	pending activity.Sample // Operations reported since the last sample
 }
 
@@ -50,7 +50,7 @@ type receivedReport struct {
 }
 
 // record stores a report and counts the operations since the gateway's previous one.
-func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing func(node string) bool) {
+func (t *gatewayTable) record(id kv.NodeID, r api.GatewayReport, isServing func(node string) bool) {
 	r.Unreachable = slices.Clone(r.Unreachable[:min(len(r.Unreachable), api.MaxUnreachableNodes)])
 	broken := slices.DeleteFunc(slices.Clone(r.Unreachable), func(node string) bool { return !isServing(node) })
 	t.mu.Lock()
@@ -96,7 +96,7 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing fu
 		return len(name) > maxReportText || len(r.Users) > topology.MaxUsers
 	})
 	if t.reports == nil {
-		t.reports = map[unkai.NodeID]receivedReport{}
+		t.reports = map[kv.NodeID]receivedReport{}
 	}
 	r.Findings = limitFindings(r.Findings, api.GatewaySubject(r.Host, r.Listen))
 	received := receivedReport{GatewayReport: r, at: time.Now(), brokenSince: map[string]time.Time{}}
@@ -131,18 +131,18 @@ func limitFindings(findings []api.Finding, gateway api.Subject) []api.Finding {
 }
 
 // recordSlowOperations stores the new entries of a gateway's slow log.
-func (t *gatewayTable) recordSlowOperations(id unkai.NodeID, m *api.GatewayMessage) {
+func (t *gatewayTable) recordSlowOperations(id kv.NodeID, m *api.GatewayMessage) {
 	for _, op := range m.SlowOperations {
 		op.Gateway = limitText(cmp.Or(m.Host, id.String()))
 		op.Kind = limitText(op.Kind)
 		op.Error = limitText(op.Error)
-		op.Key = slices.Clone(op.Key[:min(len(op.Key), unkai.MaxKeyLen)])
+		op.Key = slices.Clone(op.Key[:min(len(op.Key), kv.MaxKeyLen)])
 		t.slowLog.Add(op)
 	}
 }
 
 // list describes the connected gateways, given their addresses by ID.
-func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
+func (t *gatewayTable) list(connected map[kv.NodeID]string) []api.Gateway {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []api.Gateway
@@ -162,14 +162,14 @@ func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
 
 // activeGateway is a gateway that is connected and has reported recently.
 type activeGateway struct {
-	id unkai.NodeID
+	id kv.NodeID
 	receivedReport
 }
 
 func (g *activeGateway) subject() api.Subject { return api.GatewaySubject(g.Host, g.Listen) }
 
 // listActive returns the gateways that are neither lost nor stopping, sorted by ID.
-func (t *gatewayTable) listActive(connected map[unkai.NodeID]string) (out []activeGateway) {
+func (t *gatewayTable) listActive(connected map[kv.NodeID]string) (out []activeGateway) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(connected)) {
@@ -194,7 +194,7 @@ func (g *activeGateway) listFindings() []api.Finding {
 }
 
 // endSample adds the pending operations to the history, and drops old reports.
-func (t *gatewayTable) endSample(connected map[unkai.NodeID]string, endedAt int64) {
+func (t *gatewayTable) endSample(connected map[kv.NodeID]string, endedAt int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var unreported activity.Sample
@@ -206,7 +206,7 @@ func (t *gatewayTable) endSample(connected map[unkai.NodeID]string, endedAt int6
 	t.unreported.Add(unreported, endedAt)
 	t.history.Add(t.pending, endedAt)
 	t.pending = activity.Sample{}
-	maps.DeleteFunc(t.reports, func(_ unkai.NodeID, r receivedReport) bool { return time.Since(r.at) >= baselineTTL })
+	maps.DeleteFunc(t.reports, func(_ kv.NodeID, r receivedReport) bool { return time.Since(r.at) >= baselineTTL })
 }
 
 // totals returns the history of all gateways together.
@@ -221,7 +221,7 @@ func (t *gatewayTable) totals() *api.OperationHistory {
 }
 
 // RecordGatewayReport stores the report, the diagnostics or the probe result of a gateway.
-func (s *Reporter) RecordGatewayReport(id unkai.NodeID, m *api.GatewayMessage) api.GatewayReply {
+func (s *Reporter) RecordGatewayReport(id kv.NodeID, m *api.GatewayMessage) api.GatewayReply {
 	reply := s.gatewayRequests.exchange(id, m)
 	if !m.IsReport() {
 		return reply
@@ -237,7 +237,7 @@ func (s *Reporter) RecordGatewayReport(id unkai.NodeID, m *api.GatewayMessage) a
 
 // isServing reports whether a node serves, given its ID as text.
 func (s *Reporter) isServing(node string) bool {
-	id, err := unkai.ParseNodeID(node)
+	id, err := kv.ParseNodeID(node)
 	top := s.Members.Topology()
 	return err == nil && top != nil && s.Members.ServingFunc(top)(id)
 }
@@ -251,7 +251,7 @@ func (s *Reporter) EndSample(endedAt int64) {
 // ConnectedGateways implements api.ProcessInspector.
 func (s *Reporter) ConnectedGateways() []api.Gateway { return s.gateways.list(s.connectedGateways()) }
 
-func (s *Reporter) connectedGateways() map[unkai.NodeID]string {
+func (s *Reporter) connectedGateways() map[kv.NodeID]string {
 	if s.Port == nil {
 		return nil
 	}

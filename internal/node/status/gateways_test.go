@@ -7,14 +7,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
 func TestGatewayOperationsAreCountedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table gatewayTable
-		connected := map[unkai.NodeID]string{1: "10.0.0.1", 2: "10.0.0.2"}
+		connected := map[kv.NodeID]string{1: "10.0.0.1", 2: "10.0.0.2"}
 		table.record(1, api.GatewayReport{Uptime: 2, Reads: 5, Writes: 1, Latencies: api.Latencies{Reads: &api.Latency{P99: 0.25}}}, nil)
 		table.record(2, api.GatewayReport{Uptime: 3600, Reads: 1000}, nil) // Only a baseline
 		table.record(1, api.GatewayReport{Uptime: 6, Reads: 9, Writes: 3, Failures: 1}, nil)

@@ -5,15 +5,15 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
 )
 
 // handleHistory returns this node's samples to the node that runs History.
-func (s *Reporter) handleHistory(unkai.NodeID, rpc.Empty) (*activity.Samples, error) {
+func (s *Reporter) handleHistory(kv.NodeID, rpc.Empty) (*activity.Samples, error) {
 	if sources := s.servingSources(); sources != nil {
 		return new(sources.History.All()), nil
 	}

@@ -7,9 +7,9 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
@@ -18,7 +18,7 @@ import (
 // maxHotKeys is the maximum number of hot keys reported for the cluster.
 const maxHotKeys = activity.MaxHotKeys
 
-func (s *Reporter) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {
+func (s *Reporter) handleHotKeys(kv.NodeID, rpc.Empty) ([]activity.HotKey, error) {
 	if sources := s.servingSources(); sources != nil {
 		return sources.HotKeys.Hottest(), nil
 	}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 )
 
 // The time of the last backup is kept in memory on every node. Nodes exchange it and keep the later
@@ -39,13 +39,13 @@ func (s *Reporter) SyncLastBackup(ctx context.Context) {
 }
 
 // exchangeLastBackup ignores nodes that are down.
-func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []unkai.NodeID) {
+func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []kv.NodeID) {
 	times := lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load())
 	for _, at := range times {
 		atomicutil.StoreMax(&s.lastBackupAt, at)
 	}
 }
 
-func (s *Reporter) handleLastBackup(_ unkai.NodeID, at int64) (int64, error) {
+func (s *Reporter) handleLastBackup(_ kv.NodeID, at int64) (int64, error) {
 	return atomicutil.StoreMax(&s.lastBackupAt, at), nil
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // The peers close their connections to a process that is paused, as by SIGSTOP or the migration of a virtual machine.
@@ -37,7 +37,7 @@ func (s *Reporter) describeReconnection() string {
 	}
 	// A pause can hide a peer's restart or a new topology, but it cannot explain that peer's own report.
 	isServing := s.Members.ServingFunc(top)
-	isKnown := func(id unkai.NodeID) bool { return isServing(id) || s.Members.HasReportedNotServing(id) }
+	isKnown := func(id kv.NodeID) bool { return isServing(id) || s.Members.HasReportedNotServing(id) }
 	if !hasLostPeer(top.NodeIDs(), isKnown, s.outages.durations(), time.Since(start)) {
 		return ""
 	}
@@ -46,9 +46,9 @@ func (s *Reporter) describeReconnection() string {
 
 // hasLostPeer reports whether a member whose state is unknown was reachable within a period.
 func hasLostPeer(
-	members []unkai.NodeID, isKnown func(unkai.NodeID) bool, outages map[string]time.Duration, period time.Duration,
+	members []kv.NodeID, isKnown func(kv.NodeID) bool, outages map[string]time.Duration, period time.Duration,
 ) bool {
-	return slices.ContainsFunc(members, func(id unkai.NodeID) bool {
+	return slices.ContainsFunc(members, func(id kv.NodeID) bool {
 		return !isKnown(id) && outages[id.String()] < period
 	})
 }

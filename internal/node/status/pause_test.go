@@ -4,11 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestPauseExplainsOnlyNewOutages(t *testing.T) {
-	const member unkai.NodeID = 1
+	const member kv.NodeID = 1
 	for _, c := range []struct {
 		isKnown bool
 		outage  time.Duration
@@ -19,9 +19,9 @@ func TestPauseExplainsOnlyNewOutages(t *testing.T) {
 		{false, time.Second, true},
 		{false, time.Minute, false},
 	} {
-		isKnown := func(unkai.NodeID) bool { return c.isKnown }
+		isKnown := func(kv.NodeID) bool { return c.isKnown }
 		outages := map[string]time.Duration{member.String(): c.outage}
-		if got := hasLostPeer([]unkai.NodeID{member}, isKnown, outages, 5*time.Second); got != c.want {
+		if got := hasLostPeer([]kv.NodeID{member}, isKnown, outages, 5*time.Second); got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 )
 
@@ -40,10 +40,10 @@ func (r *probeResults) list() []api.Finding {
 // does not grow with the cluster. It stays with a peer until a probe succeeds or the peer is down.
 type prober struct {
 	*SelfCheck
-	cursor   int          // Selects the next peer
-	dueAt    time.Time    // The time of the next probe
-	suspect  unkai.NodeID // The peer whose last probe has failed, or 0
-	failures int          // Consecutive failed probes of suspect
+	cursor   int       // Selects the next peer
+	dueAt    time.Time // The time of the next probe
+	suspect  kv.NodeID // The peer whose last probe has failed, or 0
+	failures int       // Consecutive failed probes of suspect
 }
 
 // step checks the credentials and probes one peer, if that is due. It publishes what it finds.
@@ -83,7 +83,7 @@ func (p *prober) checkCredentials(ctx context.Context) (found []api.Finding) {
 }
 
 // probeConnection returns the node that keeps new connections from opening, or 0.
-func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, reason string) {
+func (p *prober) probeConnection(ctx context.Context) (culprit kv.NodeID, reason string) {
 	peers := p.listServingPeers()
 	if !slices.Contains(peers, p.suspect) {
 		p.suspect, p.failures = 0, 0
@@ -106,7 +106,7 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 		return 0, ""
 	}
 	// A successful probe of another peer shows that the fault is the target's.
-	others := slices.DeleteFunc(peers, func(id unkai.NodeID) bool { return id == target })
+	others := slices.DeleteFunc(peers, func(id kv.NodeID) bool { return id == target })
 	if len(others) > 0 && p.Port.ProbeHandshake(ctx, p.nextPeer(others)) == nil {
 		return target, fmt.Sprintf("it accepts no new connection from node %v: %v", p.Self, err)
 	}
@@ -114,17 +114,17 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 }
 
 // nextPeer returns the peers in turn. Each node starts at another one.
-func (p *prober) nextPeer(peers []unkai.NodeID) unkai.NodeID {
+func (p *prober) nextPeer(peers []kv.NodeID) kv.NodeID {
 	p.cursor++
 	after, _ := slices.BinarySearch(peers, p.Self)
 	return peers[(after+p.cursor-1)%len(peers)]
 }
 
 // listServingPeers returns the peers that count as up, sorted by ID.
-func (p *prober) listServingPeers() []unkai.NodeID {
+func (p *prober) listServingPeers() []kv.NodeID {
 	top := p.Members.Topology()
 	isServing := p.Members.ServingFunc(top)
-	peers := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == p.Self || !isServing(id) })
+	peers := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool { return id == p.Self || !isServing(id) })
 	slices.Sort(peers)
 	return peers
 }

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 )
 
@@ -45,10 +45,10 @@ type processReport struct {
 
 func (s *Reporter) registerProcessHandlers() {
 	processMethod.Handle(s.RPC, s.handleProcess)
-	settingsMethod.Handle(s.RPC, func(unkai.NodeID, rpc.Empty) (*api.NodeSettings, error) {
+	settingsMethod.Handle(s.RPC, func(kv.NodeID, rpc.Empty) (*api.NodeSettings, error) {
 		return &api.NodeSettings{Node: s.Self.String(), Settings: s.Launch.Settings}, nil
 	})
-	diagnosticsMethod.HandleBlocking(s.RPC, maxDiagnostics, func(unkai.NodeID, rpc.Empty) (*api.Diagnostics, error) {
+	diagnosticsMethod.HandleBlocking(s.RPC, maxDiagnostics, func(kv.NodeID, rpc.Empty) (*api.Diagnostics, error) {
 		return s.CollectDiagnostics(context.Background()), nil
 	})
 }
@@ -57,7 +57,7 @@ func (s *Reporter) uptime() time.Duration {
 	return time.Duration(s.Clock.Monotonic()) * time.Millisecond
 }
 
-func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport, error) {
+func (s *Reporter) handleProcess(from kv.NodeID, _ rpc.Empty) (*processReport, error) {
 	r := &processReport{
 		Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()),
 		Down:    s.outages.durations(),
@@ -76,7 +76,7 @@ func (s *Reporter) handleProcess(from unkai.NodeID, _ rpc.Empty) (*processReport
 
 // collectFindings returns the findings in the reports of other nodes, and those that follow from comparing all
 // reports. A report may be nil.
-func (s *Reporter) collectFindings(ids []unkai.NodeID, reports []*processReport) (out []api.Finding) {
+func (s *Reporter) collectFindings(ids []kv.NodeID, reports []*processReport) (out []api.Finding) {
 	var nodes []processSettings
 	for i, r := range reports {
 		if r == nil {
@@ -137,12 +137,12 @@ func addProcesses(nodes []api.Node, reports []*processReport) {
 // outageTable records since when members are unreachable. The zero value is ready to use.
 type outageTable struct {
 	mu    sync.Mutex
-	since map[unkai.NodeID]time.Time
+	since map[kv.NodeID]time.Time
 }
 
 // update replaces the table by the members that are unreachable now.
-func (t *outageTable) update(members []unkai.NodeID, isReachable func(unkai.NodeID) bool) {
-	since := map[unkai.NodeID]time.Time{}
+func (t *outageTable) update(members []kv.NodeID, isReachable func(kv.NodeID) bool) {
+	since := map[kv.NodeID]time.Time{}
 	for _, id := range members {
 		if !isReachable(id) {
 			since[id] = time.Now()
@@ -150,7 +150,7 @@ func (t *outageTable) update(members []unkai.NodeID, isReachable func(unkai.Node
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.since, func(id unkai.NodeID, _ time.Time) bool { return since[id].IsZero() })
+	maps.DeleteFunc(t.since, func(id kv.NodeID, _ time.Time) bool { return since[id].IsZero() })
 	maps.Copy(since, t.since)
 	t.since = since
 }
@@ -188,7 +188,7 @@ func (s *Reporter) Diagnostics(ctx context.Context, text string) (*api.Diagnosti
 	if text == "" {
 		return s.CollectDiagnostics(ctx), nil
 	}
-	id, err := unkai.ParseNodeID(text)
+	id, err := kv.ParseNodeID(text)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
 	}

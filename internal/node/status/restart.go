@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
@@ -30,14 +30,14 @@ const (
 )
 
 type restartRequest struct {
-	Node  unkai.NodeID `json:"node,omitempty"` // The node that would restart, or 0 for any one
-	Probe bool         `json:"probe,omitempty"`
+	Node  kv.NodeID `json:"node,omitempty"` // The node that would restart, or 0 for any one
+	Probe bool      `json:"probe,omitempty"`
 }
 
 // restartView is what one node knows when it serves restartMethod.
 type restartView struct {
-	Epoch  unkai.Epoch `json:"epoch"`
-	IsSafe bool        `json:"safe"`
+	Epoch  kv.Epoch `json:"epoch"`
+	IsSafe bool     `json:"safe"`
 	// Objection explains a false IsSafe, unless the node's status does.
 	Objection string `json:"objection,omitempty"`
 	// Clients counts the node's client connections, and FreeSlots the further ones that it would accept.
@@ -75,7 +75,7 @@ func (s *Reporter) findObjection(
 	ctx context.Context, top *topology.Topology, ft *api.FaultTolerance, findings []api.Finding, req restartRequest,
 ) string {
 	down := slices.Concat(ft.Unreachable, ft.HandoffPending)
-	var up, skip []unkai.NodeID
+	var up, skip []kv.NodeID
 	for _, id := range top.NodeIDs() {
 		isDown := slices.Contains(down, id.String())
 		if !isDown || id == s.Self {
@@ -111,14 +111,14 @@ func (s *Reporter) findObjection(
 
 // nodeView is one node's response to a restart check. Its Objection names that node, and covers every reason.
 type nodeView struct {
-	id unkai.NodeID
+	id kv.NodeID
 	restartView
 }
 
 func (s *Reporter) queryNodes(
-	ctx context.Context, top *topology.Topology, ids []unkai.NodeID, req restartRequest, timeout time.Duration,
+	ctx context.Context, top *topology.Topology, ids []kv.NodeID, req restartRequest, timeout time.Duration,
 ) []nodeView {
-	return peer.FanOut(ctx, ids, timeout, func(ctx context.Context, id unkai.NodeID) nodeView {
+	return peer.FanOut(ctx, ids, timeout, func(ctx context.Context, id kv.NodeID) nodeView {
 		view, err := s.callRestart(ctx, id, req)
 		switch {
 		case view.Objection != "":
@@ -146,7 +146,7 @@ func findFirstObjection(views []nodeView) string {
 
 // checkConnectionSlots objects if the other nodes could not accept the clients of the node that restarts, which is 0
 // for any one.
-func checkConnectionSlots(views []nodeView, restarting unkai.NodeID) string {
+func checkConnectionSlots(views []nodeView, restarting kv.NodeID) string {
 	var free int64
 	for _, v := range views {
 		free += v.FreeSlots
@@ -162,7 +162,7 @@ func checkConnectionSlots(views []nodeView, restarting unkai.NodeID) string {
 }
 
 // callRestart observes ctx also for this node, whose handler may wait for a disk that hangs.
-func (s *Reporter) callRestart(ctx context.Context, id unkai.NodeID, req restartRequest) (restartView, error) {
+func (s *Reporter) callRestart(ctx context.Context, id kv.NodeID, req restartRequest) (restartView, error) {
 	if id != s.Self {
 		return restartMethod.CallRemote(ctx, s.RPC, id, req)
 	}
@@ -183,7 +183,7 @@ func (s *Reporter) callRestart(ctx context.Context, id unkai.NodeID, req restart
 	}
 }
 
-func (s *Reporter) handleRestart(_ unkai.NodeID, req restartRequest) (restartView, error) {
+func (s *Reporter) handleRestart(_ kv.NodeID, req restartRequest) (restartView, error) {
 	return s.viewRestart(req), nil
 }
 
@@ -217,7 +217,7 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 			return fmt.Errorf("it could not start again: %w", err)
 		}
 	}
-	remaining := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
+	remaining := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool {
 		return id == req.Node || slices.Contains(ft.Unreachable, id.String()) || !isServing(id)
 	})
 	if req.Node != 0 && !isServing(req.Node) {
@@ -249,21 +249,21 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 
 // probeIdleNode objects to the restart of a node that serves nothing only if that node's own link loses large messages.
 // A successful probe of the remaining nodes shows that this node's link is not the cause.
-func (s *Reporter) probeIdleNode(req restartRequest, remaining []unkai.NodeID) error {
-	others := slices.DeleteFunc(remaining, func(id unkai.NodeID) bool { return id == s.Self })
+func (s *Reporter) probeIdleNode(req restartRequest, remaining []kv.NodeID) error {
+	others := slices.DeleteFunc(remaining, func(id kv.NodeID) bool { return id == s.Self })
 	if !req.Probe || s.Port == nil || len(others) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), nodeProbeTimeout)
 	defer cancel()
-	err := s.Port.ProbeNodes(ctx, []unkai.NodeID{req.Node}, req.Node, nodeProbeTimeout)
+	err := s.Port.ProbeNodes(ctx, []kv.NodeID{req.Node}, req.Node, nodeProbeTimeout)
 	if err == nil || s.Port.ProbeNodes(ctx, others, 0, nodeProbeTimeout) != nil {
 		return nil
 	}
 	return err
 }
 
-func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
+func findUnwritableDirectory(ft *api.FaultTolerance, self kv.NodeID) error {
 	for _, f := range ft.Findings {
 		if f.Subject.ID == self.String() && finding.DirectoryUnwritable.Matches(f) {
 			return errors.New(f.Fact)
@@ -274,8 +274,8 @@ func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
 
 // keepsQuorums reports whether the remaining nodes that are neither slow nor at risk can serve every key. It disregards
 // failed connections, which may be the fault of the node that restarts. The probes test those between the other nodes.
-func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, remaining []unkai.NodeID) bool {
-	isUp := func(id unkai.NodeID) bool {
+func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, remaining []kv.NodeID) bool {
+	isUp := func(id kv.NodeID) bool {
 		return slices.Contains(remaining, id) && !slices.ContainsFunc(ft.Findings, func(f api.Finding) bool {
 			concernsLink := finding.NewConnectionsFail.Matches(f) || finding.LinkBroken.Matches(f)
 			return f.Effect == api.EffectAtRisk && !concernsLink && f.Subject.ID == id.String()

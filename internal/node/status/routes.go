@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/controller"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/routes"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -36,7 +36,7 @@ type routesCache struct {
 
 	mu      sync.Mutex // Guards the following fields, and is held while a table is built
 	builtAt time.Time
-	listens map[unkai.NodeID]listenAddress
+	listens map[kv.NodeID]listenAddress
 }
 
 // listenAddress is the address of one port of one process. It cannot change while the process runs.
@@ -89,7 +89,7 @@ func listReplicas(top *topology.View) [][]int {
 	ids, buckets := top.NodeIDs(), make([][]int, top.Buckets)
 	for b := range buckets {
 		buckets[b] = []int{}
-		for _, id := range top.Route(unkai.Bucket(b)).CurrentReplicas() {
+		for _, id := range top.Route(kv.Bucket(b)).CurrentReplicas() {
 			if i, found := slices.BinarySearch(ids, id); found {
 				buckets[b] = append(buckets[b], i)
 			}
@@ -122,8 +122,8 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 // before. s.routes.mu must be held. A slow node counts as down if [peers.View.CanSkip] holds.
 func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 	isServing, bootID := s.Members.ServingFunc(top), s.Members.Network().BootID
-	listens := map[unkai.NodeID]listenAddress{}
-	var unknown []unkai.NodeID
+	listens := map[kv.NodeID]listenAddress{}
+	var unknown []kv.NodeID
 	for _, id := range top.NodeIDs() {
 		listens[id] = s.routes.listens[id]
 		if id == s.Self {
@@ -132,7 +132,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 			unknown = append(unknown, id)
 		}
 	}
-	fetchListenAddress := func(ctx context.Context, id unkai.NodeID) listenAddress {
+	fetchListenAddress := func(ctx context.Context, id kv.NodeID) listenAddress {
 		process := bootID(id)
 		r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 		if err != nil {

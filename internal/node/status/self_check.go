@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/health/finding"
 	"unkai/internal/monitor/retries"
@@ -22,7 +22,7 @@ import (
 // SelfCheck finds the impairments that the membership does not see itself. Heartbeats carry impairments to the
 // other nodes. Set the exported fields before the network starts.
 type SelfCheck struct {
-	Self    unkai.NodeID
+	Self    kv.NodeID
 	Members *membership.Membership
 	Port    *peer.Transport // nil on a simulated network
 	Certs   *certs.Store    // nil without TLS

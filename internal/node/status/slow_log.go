@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 )
@@ -24,7 +24,7 @@ type slowLogMessage struct {
 // It matches the size of one slow log, so the result is complete if only one node is slow.
 const maxSlowOperations = activity.MaxSlowOps
 
-func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMessage, error) {
+func (s *Reporter) handleSlowLog(_ kv.NodeID, req slowLogMessage) (*slowLogMessage, error) {
 	sources := s.servingSources()
 	if sources == nil {
 		return nil, fmt.Errorf("not ready: %s", s.Phase())

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/stat"
 	"unkai/internal/peer/rpc"
@@ -54,7 +54,7 @@ func (s *Reporter) reportCluster(out *stat.Set, top *topology.Topology) *api.Fau
 
 var errNotServing = errors.New("this node is starting or stopping")
 
-func (s *Reporter) handleStats(unkai.NodeID, rpc.Empty) (stat.Terms, error) {
+func (s *Reporter) handleStats(kv.NodeID, rpc.Empty) (stat.Terms, error) {
 	sources := s.servingSources()
 	if sources == nil {
 		return nil, errNotServing

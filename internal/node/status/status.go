@@ -32,12 +32,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/health/finding"
@@ -56,7 +56,7 @@ import (
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
 type Reporter struct {
-	Self                unkai.NodeID
+	Self                kv.NodeID
 	Version             string
 	Listen, HTTP, Redis string // addresses, or "off"
 	Sentinel, Metrics   string // likewise
@@ -191,7 +191,7 @@ func (s *Reporter) isInMinority() bool {
 		return true
 	}
 	retired := top.RetiredNodes()
-	members := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(retired, id) })
+	members := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool { return slices.Contains(retired, id) })
 	return 2*sliceutil.Count(members, s.Members.IsReachable) <= len(members)
 }
 
@@ -305,13 +305,13 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 }
 
 // servingFunc is like Membership.ServingFunc, but is false for a node that reports that it cannot serve.
-func (s *Reporter) servingFunc(top *topology.Topology, faults api.ClusterFaults) func(unkai.NodeID) bool {
+func (s *Reporter) servingFunc(top *topology.Topology, faults api.ClusterFaults) func(kv.NodeID) bool {
 	isServing := s.Members.ServingFunc(top)
-	return func(id unkai.NodeID) bool { return isServing(id) && faults[id].CanServe() }
+	return func(id kv.NodeID) bool { return isServing(id) && faults[id].CanServe() }
 }
 
 // peerLinks describes the connections to the other members, in order of node ID.
 func (s *Reporter) peerLinks(top *topology.View) []api.Link {
-	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Self })
+	others := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool { return id == s.Self })
 	return stats.Links(others, s.Members.IsReachable, s.Members.Network().RoundTrip, s.Port)
 }

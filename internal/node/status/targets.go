@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"sync"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 )
 
@@ -19,7 +19,7 @@ import (
 // metricsAddresses caches the listen address of each member's metrics port.
 type metricsAddresses struct {
 	mu     sync.Mutex
-	byNode map[unkai.NodeID]listenAddress
+	byNode map[kv.NodeID]listenAddress
 }
 
 // NodeTargets implements api.ProcessInspector. It lists nodes that are down too.
@@ -31,9 +31,9 @@ func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 		return nil, jobs.ErrNoTopology
 	}
 	retired := s.faultTolerance(top).HandoffPending
-	ids := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(retired, id.String()) })
+	ids := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool { return slices.Contains(retired, id.String()) })
 	listens := s.fetchMetricsAddresses(ctx, ids)
-	areOthersUp := slices.ContainsFunc(ids, func(id unkai.NodeID) bool {
+	areOthersUp := slices.ContainsFunc(ids, func(id kv.NodeID) bool {
 		return id != s.Self && s.Members.IsReachable(id)
 	})
 	groups := []api.TargetGroup{}
@@ -62,12 +62,12 @@ func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 
 // fetchMetricsAddresses returns the last known address of each node. It sends a request only to
 // processes that have not responded before.
-func (s *Reporter) fetchMetricsAddresses(ctx context.Context, ids []unkai.NodeID) map[unkai.NodeID]listenAddress {
+func (s *Reporter) fetchMetricsAddresses(ctx context.Context, ids []kv.NodeID) map[kv.NodeID]listenAddress {
 	cache := &s.metricsAddresses
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	next := map[unkai.NodeID]listenAddress{}
-	var unknown []unkai.NodeID
+	next := map[kv.NodeID]listenAddress{}
+	var unknown []kv.NodeID
 	var bootIDs []uint64
 	for _, id := range ids {
 		cached, isCached := cache.byNode[id]

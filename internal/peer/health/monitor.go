@@ -17,8 +17,8 @@ import (
 	"syscall"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
@@ -54,16 +54,16 @@ type Sources struct {
 
 // Monitor tracks the health of a cluster's nodes for one process.
 type Monitor struct {
-	self    unkai.NodeID
+	self    kv.NodeID
 	network peer.Network
 	log     *slog.Logger
 	start   time.Time   // The origin of Monitor.now
 	wakeup  wait.Signal // Starts a step early
 	isIdle  atomic.Bool // Run is sleeping for idleInterval
 
-	samplers   atomic.Pointer[map[unkai.NodeID]*sampler] // Copy-on-write
-	hasSamples atomic.Bool                               // A sampler has been in use since the last step
-	lateAfter  atomic.Int64                              // The latency from which a sampled request is late
+	samplers   atomic.Pointer[map[kv.NodeID]*sampler] // Copy-on-write
+	hasSamples atomic.Bool                            // A sampler has been in use since the last step
+	lateAfter  atomic.Int64                           // The latency from which a sampled request is late
 
 	members  Members
 	verdicts atomic.Pointer[verdicts]
@@ -76,7 +76,7 @@ type Monitor struct {
 	lacksCPU      atomic.Bool
 	disruptions   atomic.Uint32 // Rises when requests change the nodes that they avoid; see Disruptions
 
-	slowBusyPeers []unkai.NodeID // Of the last step; only Run uses it
+	slowBusyPeers []kv.NodeID // Of the last step; only Run uses it
 
 	mu       sync.Mutex
 	detector *slowness.Detector
@@ -84,7 +84,7 @@ type Monitor struct {
 }
 
 // New returns a Monitor that responds to probes. Call it before the network starts.
-func New(self unkai.NodeID, network peer.Network, log *slog.Logger) *Monitor {
+func New(self kv.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 	m := &Monitor{
 		self:    self,
 		network: network,
@@ -93,7 +93,7 @@ func New(self unkai.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 		wakeup:  wait.NewSignal(),
 	}
 	m.detector = slowness.NewDetector(self, m.describePeer)
-	m.samplers.Store(&map[unkai.NodeID]*sampler{})
+	m.samplers.Store(&map[kv.NodeID]*sampler{})
 	m.verdicts.Store(&verdicts{})
 	m.view.Store(&publishedView{View: &peers.View{}})
 	network.WatchLiveness(m.NotifyChange)
@@ -255,7 +255,7 @@ func (m *Monitor) measure(src Sources, top *topology.Placement, in *slowness.Inp
 }
 
 // describePeer returns the state of a member. m.mu must be held.
-func (m *Monitor) describePeer(id unkai.NodeID) slowness.Peer {
+func (m *Monitor) describePeer(id kv.NodeID) slowness.Peer {
 	p := slowness.Peer{
 		BootID:    m.network.BootID(id), // Identifies the peer's process; 0 if it is unreachable
 		RoundTrip: -1,

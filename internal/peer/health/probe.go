@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/peer"
 )
@@ -24,19 +24,19 @@ const (
 type probe struct {
 	peer.Call
 	monitor *Monitor
-	to      unkai.NodeID
+	to      kv.NodeID
 	sentAt  time.Duration
 }
 
 // encodeReport returns this node's report for another node, padded with zeros to probeBytes.
-func (m *Monitor) encodeReport(to unkai.NodeID) []byte {
+func (m *Monitor) encodeReport(to kv.NodeID) []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	b := m.detector.ReportFor(m.now().Milliseconds(), to).AppendTo(make([]byte, 0, probeBytes))
 	return b[:max(len(b), probeBytes)]
 }
 
-func (m *Monitor) sendProbe(to unkai.NodeID) {
+func (m *Monitor) sendProbe(to kv.NodeID) {
 	p := &probe{monitor: m, to: to, sentAt: m.now()}
 	p.Call = peer.Call{Kind: peer.MsgHealth, Body: m.encodeReport(to), Timeout: probeTimeout, Done: p}
 	m.network.Call(to, &p.Call)

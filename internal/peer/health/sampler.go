@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/peer"
 )
@@ -32,7 +32,7 @@ type sampledNetwork struct {
 func (m *Monitor) Sample(network peer.Network) peer.Network { return &sampledNetwork{network, m} }
 
 // Call times c if no other request to that node is being timed. It replaces c.Done until c completes.
-func (n *sampledNetwork) Call(to unkai.NodeID, c *peer.Call) {
+func (n *sampledNetwork) Call(to kv.NodeID, c *peer.Call) {
 	m := n.monitor
 	switch s := (*m.samplers.Load())[to]; {
 	case s == nil:
@@ -68,7 +68,7 @@ func (s *sampler) measureLateness() int64 {
 	return 0
 }
 
-func (m *Monitor) appendLateRequests(late []slowness.LateRequest, members []unkai.NodeID) []slowness.LateRequest {
+func (m *Monitor) appendLateRequests(late []slowness.LateRequest, members []kv.NodeID) []slowness.LateRequest {
 	samplers := *m.samplers.Load()
 	for _, id := range members {
 		s := samplers[id]
@@ -83,12 +83,12 @@ func (m *Monitor) appendLateRequests(late []slowness.LateRequest, members []unka
 }
 
 // syncSamplers creates a sampler for each new member.
-func (m *Monitor) syncSamplers(members []unkai.NodeID) {
+func (m *Monitor) syncSamplers(members []kv.NodeID) {
 	old := *m.samplers.Load()
-	if !slices.ContainsFunc(members, func(id unkai.NodeID) bool { return old[id] == nil }) {
+	if !slices.ContainsFunc(members, func(id kv.NodeID) bool { return old[id] == nil }) {
 		return
 	}
-	samplers := make(map[unkai.NodeID]*sampler, len(members))
+	samplers := make(map[kv.NodeID]*sampler, len(members))
 	for _, id := range members {
 		samplers[id] = cmp.Or(old[id], &sampler{monitor: m})
 	}

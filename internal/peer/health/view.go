@@ -3,7 +3,7 @@ package health
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
@@ -15,23 +15,23 @@ import (
 type Members struct {
 	// Topology returns nil while the process has none.
 	Topology func() *topology.Topology
-	IsAlive  func(unkai.NodeID) bool
+	IsAlive  func(kv.NodeID) bool
 	// IsServing reports whether a peer has finished starting and is not stopping. It is nil at a gateway.
-	IsServing func(unkai.NodeID) bool
+	IsServing func(kv.NodeID) bool
 	// IsFull and ReusesSpace set the fields of peers.Peer. IsFull is nil at a gateway.
-	IsFull      func(unkai.NodeID) bool
+	IsFull      func(kv.NodeID) bool
 	ReusesSpace bool
 }
 
 // verdicts is the immutable result of one step.
 type verdicts struct {
 	findings  []slowness.Finding
-	absentees []unkai.NodeID // See slowness.Detector.Absentees
-	busy      []unkai.NodeID // Sorted; see slowness.Detector.BusyPeers
+	absentees []kv.NodeID // See slowness.Detector.Absentees
+	busy      []kv.NodeID // Sorted; see slowness.Detector.BusyPeers
 	awareness slowness.Awareness
 }
 
-func (v *verdicts) lookUp(id unkai.NodeID) slowness.Verdict {
+func (v *verdicts) lookUp(id kv.NodeID) slowness.Verdict {
 	for _, f := range v.findings {
 		if f.Node == id {
 			return f.Verdict
@@ -106,7 +106,7 @@ func (m *Monitor) describeMembers(top *topology.Topology) []peers.Peer {
 	return list
 }
 
-func (m *Monitor) findState(v *verdicts, id unkai.NodeID) peers.State {
+func (m *Monitor) findState(v *verdicts, id kv.NodeID) peers.State {
 	switch verdict := v.lookUp(id); {
 	case !m.isUp(id):
 		return peers.Down
@@ -120,9 +120,9 @@ func (m *Monitor) findState(v *verdicts, id unkai.NodeID) peers.State {
 	return peers.Healthy
 }
 
-func (m *Monitor) isUp(id unkai.NodeID) bool { return id == m.self || m.members.IsAlive(id) }
+func (m *Monitor) isUp(id kv.NodeID) bool { return id == m.self || m.members.IsAlive(id) }
 
-func (m *Monitor) isServing(id unkai.NodeID) bool {
+func (m *Monitor) isServing(id kv.NodeID) bool {
 	return m.members.IsServing == nil || m.members.IsServing(id)
 }
 

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
@@ -21,16 +21,16 @@ func newTopology(t *testing.T) *topology.Topology {
 // inputs holds what the Monitor of node 1 knows about the others. Each field names one node, or none.
 type inputs struct {
 	top                  *topology.Topology
-	down, starting, full unkai.NodeID
+	down, starting, full kv.NodeID
 }
 
 func newMonitor(in *inputs) *Monitor {
 	m := New(1, peertest.New(peertest.Node{}, 2, 3), slog.New(slog.DiscardHandler))
 	m.SetMembers(Members{
 		Topology:  func() *topology.Topology { return in.top },
-		IsAlive:   func(id unkai.NodeID) bool { return id != in.down },
-		IsServing: func(id unkai.NodeID) bool { return id != in.starting },
-		IsFull:    func(id unkai.NodeID) bool { return id == in.full },
+		IsAlive:   func(id kv.NodeID) bool { return id != in.down },
+		IsServing: func(id kv.NodeID) bool { return id != in.starting },
+		IsFull:    func(id kv.NodeID) bool { return id == in.full },
 	})
 	return m
 }
@@ -40,7 +40,7 @@ var (
 	stalled = slowness.Verdict{Cause: slowness.Link, Stalled: true}
 )
 
-func findingsOf(id unkai.NodeID, v slowness.Verdict) []slowness.Finding {
+func findingsOf(id kv.NodeID, v slowness.Verdict) []slowness.Finding {
 	return []slowness.Finding{{Node: id, Verdict: v}}
 }
 
@@ -57,11 +57,11 @@ func TestViewCombinesItsInputs(t *testing.T) {
 		"slow":             {verdicts: verdicts{findings: findingsOf(2, slow)}, want: peers.Peer{State: peers.Slow}},
 		"stalled":          {inputs{}, verdicts{findings: findingsOf(2, stalled)}, peers.Peer{State: peers.Stalled}},
 		"slow and down":    {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)}, peers.Peer{State: peers.Down}},
-		"absentee is back": {verdicts: verdicts{absentees: []unkai.NodeID{2}}, want: peers.Peer{State: peers.Slow}},
+		"absentee is back": {verdicts: verdicts{absentees: []kv.NodeID{2}}, want: peers.Peer{State: peers.Slow}},
 		"unaware":          {verdicts: verdicts{findings: findingsOf(1, slow)}, want: peers.Peer{Unaware: true}},
 		"aware": {verdicts: verdicts{
 			findings:  findingsOf(1, slow),
-			awareness: slowness.Awareness{Aware: []unkai.NodeID{2}},
+			awareness: slowness.Awareness{Aware: []kv.NodeID{2}},
 		}},
 	} {
 		c.top = newTopology(t)
@@ -99,7 +99,7 @@ func TestFailoversAreReportedOnce(t *testing.T) {
 	for _, step := range []struct {
 		name                         string
 		verdict                      slowness.Verdict // On node 3
-		busy                         unkai.NodeID
+		busy                         kv.NodeID
 		isDisruption, isBusyFailover bool
 	}{
 		{"only busy", slowness.Verdict{}, 3, false, false},
@@ -111,7 +111,7 @@ func TestFailoversAreReportedOnce(t *testing.T) {
 		{"recovered", slowness.Verdict{}, 2, true, false},
 	} {
 		before := m.Disruptions()
-		isBusyFailover := m.publish(&verdicts{findings: findingsOf(3, step.verdict), busy: []unkai.NodeID{step.busy}})
+		isBusyFailover := m.publish(&verdicts{findings: findingsOf(3, step.verdict), busy: []kv.NodeID{step.busy}})
 		isDisruption := m.Disruptions() != before
 		if isDisruption != step.isDisruption || isBusyFailover != step.isBusyFailover {
 			t.Errorf("%s: disruption %t, busy failover %t", step.name, isDisruption, isBusyFailover)

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"math"
 
-	"unkai"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 )
 
 // ErrUnchecked means that the other process has not checked the present evidence, and must connect again.
@@ -32,7 +32,7 @@ type Link struct {
 }
 
 // NewLink returns nil if there are too many other nodes.
-func (t *Tracker) NewLink(other unkai.NodeID) *Link {
+func (t *Tracker) NewLink(other kv.NodeID) *Link {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.subjectOf(other)

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -77,7 +77,7 @@ func (t *Tracker) OnSynced(commit uint64) { atomicutil.StoreMax(&t.synced, commi
 
 // RestoreNotes adds the evidence about members that a crash has kept from the file. It returns the nodes that must
 // connect again, to check it. The caller must save the file before the next commit replaces the notes.
-func (t *Tracker) RestoreNotes(notes [][]byte, isMember func(unkai.NodeID) bool) (unchecked []unkai.NodeID) {
+func (t *Tracker) RestoreNotes(notes [][]byte, isMember func(kv.NodeID) bool) (unchecked []kv.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, note := range notes {
@@ -86,7 +86,7 @@ func (t *Tracker) RestoreNotes(notes [][]byte, isMember func(unkai.NodeID) bool)
 			continue
 		}
 		for in.Len() > 0 {
-			id, p := unkai.NodeID(in.U64()), history.ReadPosition(in)
+			id, p := kv.NodeID(in.U64()), history.ReadPosition(in)
 			if in.Failed() || !isMember(id) {
 				continue
 			}

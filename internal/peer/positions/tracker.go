@@ -17,8 +17,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 )
 
 // ErrOldCopy means that another node knows a state of this node that this process lacks.
@@ -33,9 +33,9 @@ type File interface {
 // saved is the content of the file.
 type saved struct {
 	// Recovery is the number of the cluster's last recovery, which voids all earlier histories and evidence.
-	Recovery int                               `json:"recovery,omitempty"`
-	History  history.History                   `json:"history"`
-	Evidence map[unkai.NodeID]history.Evidence `json:"evidence,omitempty"`
+	Recovery int                            `json:"recovery,omitempty"`
+	History  history.History                `json:"history"`
+	Evidence map[kv.NodeID]history.Evidence `json:"evidence,omitempty"`
 }
 
 // Tracker is safe for concurrent use. The zero value has an empty history. It needs Load before it can save.
@@ -51,7 +51,7 @@ type Tracker struct {
 	mu       sync.Mutex // Guards the fields below, notes.pages and each subject
 	recovery int
 	self     history.Self
-	subjects map[unkai.NodeID]*subject
+	subjects map[kv.NodeID]*subject
 	// hasCluster is false for a joining node, whose connections may lead to any cluster. It records no evidence.
 	hasCluster bool
 	// maxDropped is the highest subject.received that Retain has dropped. A new subject starts there, because its
@@ -62,7 +62,7 @@ type Tracker struct {
 
 // subject is the state for another node.
 type subject struct {
-	id        unkai.NodeID
+	id        kv.NodeID
 	page      byte
 	isDropped bool
 	evidence  history.Evidence
@@ -109,7 +109,7 @@ func (t *Tracker) Join(file File, recovery int) {
 }
 
 // subjectOf returns nil if there are too many other nodes. t.mu must be held.
-func (t *Tracker) subjectOf(id unkai.NodeID) *subject {
+func (t *Tracker) subjectOf(id kv.NodeID) *subject {
 	if s := t.subjects[id]; s != nil {
 		return s
 	}
@@ -118,14 +118,14 @@ func (t *Tracker) subjectOf(id unkai.NodeID) *subject {
 		return nil
 	}
 	if t.subjects == nil {
-		t.subjects = map[unkai.NodeID]*subject{}
+		t.subjects = map[kv.NodeID]*subject{}
 	}
 	t.subjects[id] = s
 	return s
 }
 
 // Retain drops the evidence about all nodes but those that isKnown accepts. Their connections end.
-func (t *Tracker) Retain(isKnown func(unkai.NodeID) bool) {
+func (t *Tracker) Retain(isKnown func(kv.NodeID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, s := range t.subjects {
@@ -155,7 +155,7 @@ func (t *Tracker) copySelf() history.Self {
 // saveWith writes the file with the given history. t.saveMu must be held.
 func (t *Tracker) saveWith(own history.History) error {
 	t.mu.Lock()
-	s := saved{Recovery: t.recovery, History: own, Evidence: map[unkai.NodeID]history.Evidence{}}
+	s := saved{Recovery: t.recovery, History: own, Evidence: map[kv.NodeID]history.Evidence{}}
 	for id, other := range t.subjects {
 		if e := other.evidence; len(e.Positions()) > 0 {
 			s.Evidence[id] = history.Evidence{Heard: slices.Clone(e.Heard), Relayed: e.Relayed}
@@ -221,7 +221,7 @@ func (t *Tracker) SetVotes(votes uint64) {
 
 // BeginRun begins this process's run, unless it has one. The store has opened with the commit openedAt. BeginRun
 // needs Watch.
-func (t *Tracker) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) error {
+func (t *Tracker) BeginRun(incarnation kv.Incarnation, id uint32, openedAt uint64) error {
 	next, err := t.saveNewRun(incarnation, id, openedAt)
 	if err != nil {
 		return err
@@ -233,7 +233,7 @@ func (t *Tracker) BeginRun(incarnation unkai.Incarnation, id uint32, openedAt ui
 	})
 }
 
-func (t *Tracker) saveNewRun(incarnation unkai.Incarnation, id uint32, openedAt uint64) (history.Self, error) {
+func (t *Tracker) saveNewRun(incarnation kv.Incarnation, id uint32, openedAt uint64) (history.Self, error) {
 	t.saveMu.Lock()
 	defer t.saveMu.Unlock()
 	next := t.copySelf()
@@ -256,7 +256,7 @@ func (t *Tracker) saveNewRun(incarnation unkai.Incarnation, id uint32, openedAt 
 }
 
 // StartEmpty durably records that this node has no data from before the given incarnation.
-func (t *Tracker) StartEmpty(incarnation unkai.Incarnation) error {
+func (t *Tracker) StartEmpty(incarnation kv.Incarnation) error {
 	t.mu.Lock()
 	t.self.StartEmpty(incarnation)
 	t.version.Add(1)
@@ -265,10 +265,10 @@ func (t *Tracker) StartEmpty(incarnation unkai.Incarnation) error {
 }
 
 // ListLatest returns the latest known position of each other node.
-func (t *Tracker) ListLatest() map[unkai.NodeID]history.Position {
+func (t *Tracker) ListLatest() map[kv.NodeID]history.Position {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	all := make(map[unkai.NodeID]history.Position, len(t.subjects))
+	all := make(map[kv.NodeID]history.Position, len(t.subjects))
 	for id, s := range t.subjects {
 		if p := s.evidence.Latest(); p != (history.Position{}) {
 			all[id] = p
@@ -278,7 +278,7 @@ func (t *Tracker) ListLatest() map[unkai.NodeID]history.Position {
 }
 
 // Relay stores the result of another node's ListLatest, and checks the position of this node, self.
-func (t *Tracker) Relay(self unkai.NodeID, latest map[unkai.NodeID]history.Position) error {
+func (t *Tracker) Relay(self kv.NodeID, latest map[kv.NodeID]history.Position) error {
 	return t.update(func() {
 		for id, p := range latest {
 			if id == self {

@@ -6,15 +6,15 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
 // Endpoint sends and serves the calls of one node.
 type Endpoint struct {
-	self     unkai.NodeID
+	self     kv.NodeID
 	network  peer.Network
-	handlers map[string]func(from unkai.NodeID, body json.RawMessage) ([]byte, error)
+	handlers map[string]func(from kv.NodeID, body json.RawMessage) ([]byte, error)
 	shared   *peer.LimitedHandler // runs the methods that have no pool
 	pools    []pool
 }
@@ -29,9 +29,9 @@ type pool struct {
 
 // NewEndpoint returns an Endpoint that serves the network's control messages.
 // It must be called before the network starts.
-func NewEndpoint(self unkai.NodeID, network peer.Network) *Endpoint {
+func NewEndpoint(self kv.NodeID, network peer.Network) *Endpoint {
 	e := &Endpoint{
-		self: self, network: network, handlers: map[string]func(unkai.NodeID, json.RawMessage) ([]byte, error){},
+		self: self, network: network, handlers: map[string]func(kv.NodeID, json.RawMessage) ([]byte, error){},
 	}
 	e.shared = peer.NewLimitedHandler(e.dispatch)
 	network.Handle(peer.MsgControl, e)
@@ -68,7 +68,7 @@ func (e *Endpoint) serveInPool(p pool, r *peer.Request) {
 }
 
 // dispatch runs the handler of the method that a request names.
-func (e *Endpoint) dispatch(from unkai.NodeID, request []byte) ([]byte, error) {
+func (e *Endpoint) dispatch(from kv.NodeID, request []byte) ([]byte, error) {
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(request, &fields); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)

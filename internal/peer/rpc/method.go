@@ -11,7 +11,7 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -26,8 +26,8 @@ type Empty struct{}
 var ErrEmptyResponse = errors.New("empty response")
 
 // Handle makes f serve the method. It must be called before the network starts.
-func (m Method[Req, Resp]) Handle(e *Endpoint, f func(from unkai.NodeID, req Req) (Resp, error)) {
-	e.handlers[string(m)] = func(from unkai.NodeID, body json.RawMessage) ([]byte, error) {
+func (m Method[Req, Resp]) Handle(e *Endpoint, f func(from kv.NodeID, req Req) (Resp, error)) {
+	e.handlers[string(m)] = func(from kv.NodeID, body json.RawMessage) ([]byte, error) {
 		if string(body) == "null" { // f must not receive a nil pointer
 			return nil, errors.New("invalid request: null")
 		}
@@ -46,7 +46,7 @@ func (m Method[Req, Resp]) Handle(e *Endpoint, f func(from unkai.NodeID, req Req
 // HandleBlocking is Handle for a method whose requests wait for a long time. Up to limit of them
 // run concurrently, and they do not delay the requests of other methods.
 // The endpoint rejects further requests from other nodes at once.
-func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from unkai.NodeID, req Req) (Resp, error)) {
+func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from kv.NodeID, req Req) (Resp, error)) {
 	m.Handle(e, f)
 	e.pools = append(e.pools, pool{
 		method: string(m), prefix: []byte(`{"` + m + `":`), slots: make(chan struct{}, limit),
@@ -56,7 +56,7 @@ func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from un
 // Call sends a request to a node and waits for the response. If the node is this one, Call runs
 // the handler directly. A response of a pointer type is not nil unless there is an error.
 // A local call ignores ctx. A remote call waits at most peer.DefaultCallTimeout, even if ctx allows more.
-func (m Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to unkai.NodeID, req Req) (Resp, error) {
+func (m Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to kv.NodeID, req Req) (Resp, error) {
 	if to != e.self {
 		return m.CallRemote(ctx, e, to, req)
 	}
@@ -64,7 +64,7 @@ func (m Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to unkai.NodeI
 }
 
 // CallRemote is Call for a method that a node must never serve for itself.
-func (m Method[Req, Resp]) CallRemote(ctx context.Context, e *Endpoint, to unkai.NodeID, req Req) (Resp, error) {
+func (m Method[Req, Resp]) CallRemote(ctx context.Context, e *Endpoint, to kv.NodeID, req Req) (Resp, error) {
 	return m.roundTrip(to, req, func(body []byte) ([]byte, error) {
 		return peer.CallSync(ctx, e.network, to, peer.MsgControl, body)
 	})
@@ -73,10 +73,10 @@ func (m Method[Req, Resp]) CallRemote(ctx context.Context, e *Endpoint, to unkai
 // CallAll calls nodes concurrently and returns their responses in order. The response is the zero
 // value if the call fails, or if isReachable is not nil and returns false for the node.
 func (m Method[Req, Resp]) CallAll(
-	ctx context.Context, e *Endpoint, nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, timeout time.Duration,
+	ctx context.Context, e *Endpoint, nodes []kv.NodeID, isReachable func(kv.NodeID) bool, timeout time.Duration,
 	req Req,
 ) []Resp {
-	return peer.FanOut(ctx, nodes, timeout, func(ctx context.Context, id unkai.NodeID) (resp Resp) {
+	return peer.FanOut(ctx, nodes, timeout, func(ctx context.Context, id kv.NodeID) (resp Resp) {
 		if isReachable == nil || isReachable(id) {
 			resp, _ = m.Call(ctx, e, id, req) // the zero value reports the failure
 		}
@@ -86,7 +86,7 @@ func (m Method[Req, Resp]) CallAll(
 
 // roundTrip encodes req, passes it to send and decodes the response. Both are JSON objects keyed by
 // the method name. It returns ErrEmptyResponse if that key is missing or null.
-func (m Method[Req, Resp]) roundTrip(to unkai.NodeID, req Req, send func([]byte) ([]byte, error)) (Resp, error) {
+func (m Method[Req, Resp]) roundTrip(to kv.NodeID, req Req, send func([]byte) ([]byte, error)) (Resp, error) {
 	var zero Resp
 	body, err := json.Marshal(map[string]Req{string(m): req})
 	if err != nil {

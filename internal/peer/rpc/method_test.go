@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
@@ -15,7 +15,7 @@ const double Method[*int, int] = "double"
 
 func newDoubler(network peer.Network) *Endpoint {
 	e := NewEndpoint(1, network)
-	double.Handle(e, func(_ unkai.NodeID, n *int) (int, error) { return 2 * *n, nil })
+	double.Handle(e, func(_ kv.NodeID, n *int) (int, error) { return 2 * *n, nil })
 	return e
 }
 
@@ -50,7 +50,7 @@ func TestDispatch(t *testing.T) {
 
 func TestCallAllServesSelfAndSkipsUnreachableNodes(t *testing.T) {
 	e := newDoubler(peertest.New(peertest.Node{Serve: func(r *peer.Request) { r.Respond([]byte(`{"double":7}`)) }}, 2, 3))
-	got := double.CallAll(t.Context(), e, []unkai.NodeID{1, 2, 3}, func(id unkai.NodeID) bool { return id != 2 }, time.Hour, new(3))
+	got := double.CallAll(t.Context(), e, []kv.NodeID{1, 2, 3}, func(id kv.NodeID) bool { return id != 2 }, time.Hour, new(3))
 	if want := []int{6, 0, 7}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

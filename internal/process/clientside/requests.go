@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/hold"
@@ -26,7 +26,7 @@ import (
 
 // Cluster is a process's access to the cluster.
 type Cluster struct {
-	Self      unkai.NodeID
+	Self      kv.NodeID
 	IsGateway bool
 	// KeyPrefix is a gateway's --prefix, which its frontend.Handler adds to every key.
 	KeyPrefix string
@@ -63,7 +63,7 @@ func (p *Ports) Open(c Cluster, cfg frontend.Config) {
 	cfg.NamespacePrefix = c.KeyPrefix
 	cfg.Memory = c.Memory
 	cfg.MaxConns = p.cfg.MaxConns
-	cfg.MaxKeyLen = unkai.MaxKeyLen - len(c.KeyPrefix)
+	cfg.MaxKeyLen = kv.MaxKeyLen - len(c.KeyPrefix)
 	cfg.MaxValueLen = p.cfg.MaxValue
 	cfg.IdleTimeout = p.cfg.IdleTimeout
 	cfg.MaxBufferWait = admission.MaxWait(p.cfg.RequestTimeout)
@@ -118,21 +118,21 @@ func (p *Ports) Serve(protocolName string, l net.Listener, newProtocol func(*fro
 }
 
 // recordFailure adds a failed operation to the slow log, unless it already has an entry here or on another node.
-func (p *Ports) recordFailure(op *unkai.Op, res *unkai.Result) {
+func (p *Ports) recordFailure(op *kv.Op, res *kv.Result) {
 	if !res.Noted {
 		p.logOperation(op, res, 0)
 	}
 }
 
 // recordDelay logs a slow operation whose time went to neither the router nor a coordinator.
-func (p *Ports) recordDelay(op *unkai.Op, res *unkai.Result, took time.Duration) {
+func (p *Ports) recordDelay(op *kv.Op, res *kv.Result, took time.Duration) {
 	if took >= p.cluster.SlowLog.Threshold() {
 		p.logOperation(op, res, took)
 	}
 }
 
 // logOperation logs the whole key, because a node checks that against the viewer's permissions.
-func (p *Ports) logOperation(op *unkai.Op, res *unkai.Result, took time.Duration) {
-	whole := unkai.Op{Kind: op.Kind, Key: slices.Concat([]byte(p.cluster.KeyPrefix), op.Key)}
+func (p *Ports) logOperation(op *kv.Op, res *kv.Result, took time.Duration) {
+	whole := kv.Op{Kind: op.Kind, Key: slices.Concat([]byte(p.cluster.KeyPrefix), op.Key)}
 	p.cluster.SlowLog.Record(&whole, res, took, activity.Timings{})
 }

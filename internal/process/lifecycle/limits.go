@@ -6,8 +6,8 @@ import (
 	"time"
 	"unicode"
 
-	"unkai"
 	"unkai/internal/base/setting"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -54,13 +54,13 @@ func (l *ClientLimits) ClientFlushPrefix(keyPrefix string) []byte {
 // Validate returns a setting.Error for each invalid limit.
 func (l *ClientLimits) Validate() error {
 	var errs setting.Errors
-	errs.AddIf(l.MaxValue < minMaxValue || l.MaxValue > unkai.MaxValueLen, "max-value",
-		"%d is not from %d to %d bytes", l.MaxValue, minMaxValue, unkai.MaxValueLen)
+	errs.AddIf(l.MaxValue < minMaxValue || l.MaxValue > kv.MaxValueLen, "max-value",
+		"%d is not from %d to %d bytes", l.MaxValue, minMaxValue, kv.MaxValueLen)
 	errs.AddIf(l.MaxConns < 1, "max-connections", "%d is less than 1", l.MaxConns)
 	errs.AddIf(l.IdleTimeout < 0, "idle-timeout", "%v is negative", l.IdleTimeout)
 	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v",
 		l.RequestTimeout, minRequestTimeout)
-	errs.AddIf(len(l.FlushPrefix) > unkai.MaxKeyLen, "flush-prefix", "must have at most %d bytes", unkai.MaxKeyLen)
+	errs.AddIf(len(l.FlushPrefix) > kv.MaxKeyLen, "flush-prefix", "must have at most %d bytes", kv.MaxKeyLen)
 	isSpaceOrControl := func(r rune) bool { return r == ' ' || unicode.IsControl(r) }
 	errs.AddIf(strings.ContainsFunc(l.FlushPrefix, isSpaceOrControl), "flush-prefix",
 		"%q must not contain spaces or control characters",

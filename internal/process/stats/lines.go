@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/stat"
 	"unkai/internal/process/lifecycle"
@@ -72,7 +72,7 @@ const vnodes = 128
 
 // ReportTopology declares the lines that every node and gateway knows locally. Kai's documentation and its code name
 // some values differently, so those appear twice.
-func ReportTopology(out *stat.Set, self unkai.NodeID, top *topology.View) {
+func ReportTopology(out *stat.Set, self kv.NodeID, top *topology.View) {
 	n, r, w := top.Quorum()
 	out.Add(self).Stats("kai_node")
 	out.Add(fmt.Sprintf("%d:%d:%d", n, r, w)).Stats("kai_quorum")

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/health/verdict"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/peer"
@@ -71,10 +71,10 @@ func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
 
 // Links returns the state of the connections to nodes, in the given order. port may be nil.
 func Links(
-	nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration,
+	nodes []kv.NodeID, isReachable func(kv.NodeID) bool, roundTrip func(kv.NodeID) time.Duration,
 	port *peer.Transport,
 ) (out []api.Link) {
-	counters := map[unkai.NodeID]api.Link{}
+	counters := map[kv.NodeID]api.Link{}
 	if port != nil {
 		for _, c := range port.ConnStats() {
 			counters[c.Node] = c.Link

@@ -18,15 +18,15 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
 // Cluster runs operations and listings. Its keys include Config.KeyPrefix.
 type Cluster interface {
-	Do(*unkai.Batch)
-	ListPage(context.Context, *unkai.List) (unkai.Page, error)
+	Do(*kv.Batch)
+	ListPage(context.Context, *kv.List) (kv.Page, error)
 	Replicas
 }
 
@@ -42,15 +42,15 @@ type Replicas interface {
 // flush. Gateways receive it as gob, which sends the field names.
 type Survey struct {
 	Nodes       int
-	Unreachable []unkai.NodeID
+	Unreachable []kv.NodeID
 	// HandoffPending lists the reachable nodes that may hold writes that no replica has.
-	HandoffPending []unkai.NodeID
+	HandoffPending []kv.NodeID
 	// MissedFlush lists the reachable nodes that do not know of the last prefix flush.
-	MissedFlush []unkai.NodeID
+	MissedFlush []kv.NodeID
 	// IsOutdated means that the surveying node lacks the newest topology, so MissedFlush may be incomplete.
 	IsOutdated bool
 	// PlacementEpoch is the last epoch in which the replicas of any bucket changed.
-	PlacementEpoch unkai.Epoch
+	PlacementEpoch kv.Epoch
 }
 
 // Config configures a Deleter.
@@ -81,7 +81,7 @@ type Progress struct {
 	Fraction float64
 	// Unreachable lists the nodes that missed the delete's final flush. They serve the old keys until
 	// they learn of it.
-	Unreachable []unkai.NodeID
+	Unreachable []kv.NodeID
 }
 
 const (
@@ -131,7 +131,7 @@ func (d *Deleter) Delete(ctx context.Context, prefix []byte, report func(Progres
 }
 
 // PredictUnreachable returns the Progress.Unreachable that a delete would report now.
-func (d *Deleter) PredictUnreachable(ctx context.Context, prefix []byte) ([]unkai.NodeID, error) {
+func (d *Deleter) PredictUnreachable(ctx context.Context, prefix []byte) ([]kv.NodeID, error) {
 	if !d.mayEndWithFlush(topology.FlushScope{Prefix: d.addKeyPrefix(prefix)}) {
 		return nil, nil
 	}
@@ -255,15 +255,15 @@ func (d *Deleter) flushKeepingSchedule(scope topology.FlushScope) error {
 }
 
 // listPrefix returns the listing of the keys with a prefix, which may be empty.
-func listPrefix(prefix []byte) unkai.List {
-	q := unkai.List{Limit: pageKeys, KeysOnly: true}
+func listPrefix(prefix []byte) kv.List {
+	q := kv.List{Limit: pageKeys, KeysOnly: true}
 	if len(prefix) > 0 {
 		q.Prefixes = [][]byte{prefix}
 	}
 	return q
 }
 
-func listWithRetries(ctx context.Context, c Cluster, q *unkai.List) (page unkai.Page, err error) {
+func listWithRetries(ctx context.Context, c Cluster, q *kv.List) (page kv.Page, err error) {
 	err = withRetries(ctx, func() (err error) {
 		page, err = c.ListPage(ctx, q)
 		return err
@@ -272,11 +272,11 @@ func listWithRetries(ctx context.Context, c Cluster, q *unkai.List) (page unkai.
 }
 
 // withRetries calls step until it succeeds, ctx ends or retryTimeout has passed.
-// It does not retry an invalid query (unkai.ErrQuestion).
+// It does not retry an invalid query (kv.ErrQuestion).
 func withRetries(ctx context.Context, step func() error) error {
 	for start := time.Now(); ctx.Err() == nil; {
 		err := step()
-		if err == nil || time.Since(start) > retryTimeout || errors.Is(err, unkai.ErrQuestion) {
+		if err == nil || time.Since(start) > retryTimeout || errors.Is(err, kv.ErrQuestion) {
 			return err
 		}
 		if wait.Sleep(ctx, retryInterval) != nil {

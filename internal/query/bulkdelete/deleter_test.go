@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -26,22 +26,22 @@ var (
 	errTimeout = errors.New("timeout")
 )
 
-func (c *fakeCluster) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
-	page := unkai.Page{Next: q.First + 1, Done: int(q.First) == len(storedKeys)-1}
+func (c *fakeCluster) ListPage(_ context.Context, q *kv.List) (kv.Page, error) {
+	page := kv.Page{Next: q.First + 1, Done: int(q.First) == len(storedKeys)-1}
 	if key := []byte(storedKeys[q.First]); bytes.HasPrefix(key, q.Prefixes[0]) {
-		page.Keys = []unkai.Listed{{Key: key}}
+		page.Keys = []kv.Listed{{Key: key}}
 	}
 	return page, nil
 }
 
-func (c *fakeCluster) Do(b *unkai.Batch) {
+func (c *fakeCluster) Do(b *kv.Batch) {
 	if c.failures > 0 {
 		c.failures--
-		b.Results = append(b.Results, unkai.Result{Status: unkai.InDoubt, Err: errTimeout})
+		b.Results = append(b.Results, kv.Result{Status: kv.InDoubt, Err: errTimeout})
 		return
 	}
 	c.deleted = append(c.deleted, string(b.Ops[len(b.Results)].Key))
-	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+	b.Results = append(b.Results, kv.Result{Status: kv.OK})
 }
 
 func (c *fakeCluster) SurveyNodes(context.Context) (Survey, error) {
@@ -93,15 +93,15 @@ func TestDeleterChoosesMethod(t *testing.T) {
 		return func(d *Deleter) error { return d.Delete(context.Background(), []byte(prefix), func(Progress) {}) }
 	}
 	keepA1 := func(d *Deleter) error {
-		tooLong := bytes.Repeat([]byte("z"), unkai.MaxKeyLen) // The topology cannot record the flush
+		tooLong := bytes.Repeat([]byte("z"), kv.MaxKeyLen) // The topology cannot record the flush
 		scope := topology.FlushScope{Parts: []topology.FlushPart{
 			{Prefix: []byte("a1"), IsSpared: true},
 			{Prefix: tooLong, IsSpared: true},
 		}}
 		return d.Flush(context.Background(), FlushRequest{Scope: scope.Under([]byte("app:"))})
 	}
-	down := fakeCluster{survey: Survey{Unreachable: []unkai.NodeID{2}}}
-	hints := fakeCluster{survey: Survey{HandoffPending: []unkai.NodeID{2}}}
+	down := fakeCluster{survey: Survey{Unreachable: []kv.NodeID{2}}}
+	hints := fakeCluster{survey: Survey{HandoffPending: []kv.NodeID{2}}}
 	migrating := fakeCluster{isMigrating: true}
 	failing := fakeCluster{replicaErr: errTimeout}
 	for name, tc := range map[string]struct {
@@ -176,7 +176,7 @@ func TestDeleteAfterDataLossEndsWithFlush(t *testing.T) {
 		c := new(fakeCluster)
 		d := c.newDeleter(t)
 		top := newTopology(t)
-		top.DataLoss = topology.DataLoss{Lost: topology.NewBucketSet([]unkai.Bucket{0}), Epoch: top.Epoch}
+		top.DataLoss = topology.DataLoss{Lost: topology.NewBucketSet([]kv.Bucket{0}), Epoch: top.Epoch}
 		tagged := topology.Namespace{Prefix: []byte("app:tagged:"), R: 2, W: 2,
 			HashTags: true}
 		top.Namespaces = append(top.Namespaces, tagged)

@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -21,7 +21,7 @@ type deletion struct {
 	scope    topology.FlushScope
 	topology func() *topology.View
 	report   func(Progress)
-	query    unkai.List // Requests the next page
+	query    kv.List // Requests the next page
 	progress Progress
 	done     bool // The last page is deleted
 }
@@ -78,7 +78,7 @@ func (d *deletion) deletePage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	keys := slices.DeleteFunc(page.Keys, func(k unkai.Listed) bool { return !d.scope.Covers(k.Key) })
+	keys := slices.DeleteFunc(page.Keys, func(k kv.Listed) bool { return !d.scope.Covers(k.Key) })
 	keys, err = d.deleteLargeGroups(ctx, keys)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (d *deletion) deletePage(ctx context.Context) error {
 
 // deleteBatch deletes the listed keys. If all replicas were listed, it deletes the always-writable
 // keys on all of them. A retry omits the ordinary keys that are already deleted.
-func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error {
+func (d *deletion) deleteBatch(ctx context.Context, batch []kv.Listed) error {
 	var ordinary, everywhere [][]byte
 	for i := range batch {
 		if key := batch[i].Key; d.query.AllReplicas && d.topology().IsEventual(key) {
@@ -121,16 +121,16 @@ func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error 
 
 // deleteKeys returns the keys whose deletes failed or are in doubt, with one of the errors.
 func (d *deletion) deleteKeys(keys [][]byte) (failed [][]byte, err error) {
-	var b unkai.Batch
+	var b kv.Batch
 	for _, key := range keys {
-		*b.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
+		*b.Add() = kv.Op{Kind: kv.Delete, Key: key}
 	}
 	b.Run(d.Do)
 	for i := range b.Results {
 		switch res := &b.Results[i]; res.Status {
-		case unkai.OK:
+		case kv.OK:
 			d.progress.Deleted++
-		case unkai.Miss:
+		case kv.Miss:
 		default:
 			failed = append(failed, keys[i])
 			err = fmt.Errorf("delete a key: %w", res.Err)

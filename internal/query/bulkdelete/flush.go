@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 )
@@ -47,7 +47,7 @@ func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	page, err := d.cfg.Cluster.ListPage(ctx, &unkai.List{
+	page, err := d.cfg.Cluster.ListPage(ctx, &kv.List{
 		Prefixes: [][]byte{prefix},
 		KeysOnly: true,
 		Brief:    true,

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/groupcmd"
+	"unkai/internal/core/kv"
 )
 
 // The delete of a member rewrites its whole group (package hashtag), so one delete for each member takes quadratic
@@ -19,7 +19,7 @@ const maxMemberDeletes = 64
 
 // deleteLargeGroups deletes the members of the groups that have many of the keys, which are in hash order. It returns
 // the other keys.
-func (d *deletion) deleteLargeGroups(ctx context.Context, keys []unkai.Listed) (others []unkai.Listed, err error) {
+func (d *deletion) deleteLargeGroups(ctx context.Context, keys []kv.Listed) (others []kv.Listed, err error) {
 	for len(keys) > 0 {
 		n := 1
 		for n < len(keys) && keys[n].Hash == keys[0].Hash {
@@ -42,17 +42,17 @@ func (d *deletion) deleteLargeGroups(ctx context.Context, keys []unkai.Listed) (
 }
 
 // deleteMembers deletes keys with one operation if they are all in one group. It returns the keys that may remain.
-func (d *deletion) deleteMembers(keys []unkai.Listed) (remaining []unkai.Listed, err error) {
+func (d *deletion) deleteMembers(keys []kv.Listed) (remaining []kv.Listed, err error) {
 	top := d.topology()
 	name := top.GroupOf(keys[0].Key)
-	isElsewhere := func(k unkai.Listed) bool { return !bytes.Equal(top.GroupOf(k.Key), name) }
+	isElsewhere := func(k kv.Listed) bool { return !bytes.Equal(top.GroupOf(k.Key), name) }
 	if name == nil || slices.ContainsFunc(keys, isElsewhere) {
 		return keys, nil
 	}
-	b := unkai.Batch{Ops: []unkai.Op{groupcmd.NewMemberDelete(name, keys)}}
+	b := kv.Batch{Ops: []kv.Op{groupcmd.NewMemberDelete(name, keys)}}
 	b.Run(d.Do)
 	res := &b.Results[0]
-	if res.Status != unkai.OK {
+	if res.Status != kv.OK {
 		return keys, fmt.Errorf("delete the keys of a hash tag: %w", res.Err)
 	}
 	d.progress.Deleted += int64(res.Number)

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/topologytest"
 )
@@ -20,7 +20,7 @@ type groupCluster struct {
 	Replicas
 	t               *testing.T
 	env             groupcmd.Env
-	record          unkai.Item
+	record          kv.Item
 	operations      int
 	beforeOperation func() // May be nil
 	failures        int    // The number of operations that fail at first
@@ -36,14 +36,14 @@ func newGroupCluster(t *testing.T, keys int, prefixes ...string) *groupCluster {
 	var group hashtag.Group
 	for _, prefix := range prefixes {
 		for i := range keys {
-			item := unkai.Item{Value: []byte("v"), CAS: 1, Expiry: 5000}
+			item := kv.Item{Value: []byte("v"), CAS: 1, Expiry: 5000}
 			group.Put(fmt.Appendf(nil, "%s%05d", prefix, i), item)
 		}
 	}
 	return &groupCluster{
 		t:      t,
 		env:    groupcmd.Env{Env: command.Env{Now: 1000, CAS: 1, MaxValueLen: 1 << 20}, Topology: &top.View},
-		record: unkai.Item{Value: group.Append(nil), Flags: hashtag.Flags, CAS: 1, Expiry: group.Expiry()},
+		record: kv.Item{Value: group.Append(nil), Flags: hashtag.Flags, CAS: 1, Expiry: group.Expiry()},
 	}
 }
 
@@ -58,7 +58,7 @@ func (c *groupCluster) members() []hashtag.Member {
 	return group.Members
 }
 
-func (c *groupCluster) apply(op unkai.Op) (res unkai.Result) {
+func (c *groupCluster) apply(op kv.Op) (res kv.Result) {
 	if !op.WholeGroup {
 		op.Key, op.Member = []byte(groupName), string(op.Key)
 	}
@@ -67,11 +67,11 @@ func (c *groupCluster) apply(op unkai.Op) (res unkai.Result) {
 	return res
 }
 
-func (c *groupCluster) Do(b *unkai.Batch) {
+func (c *groupCluster) Do(b *kv.Batch) {
 	if c.beforeOperation != nil {
 		c.beforeOperation()
 	}
-	res := unkai.Result{Status: unkai.Failed, Err: context.DeadlineExceeded}
+	res := kv.Result{Status: kv.Failed, Err: context.DeadlineExceeded}
 	if c.operations >= c.failures {
 		res = c.apply(b.Ops[len(b.Results)])
 	}
@@ -79,11 +79,11 @@ func (c *groupCluster) Do(b *unkai.Batch) {
 	c.operations++
 }
 
-func (c *groupCluster) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
-	page := unkai.Page{Done: true}
+func (c *groupCluster) ListPage(_ context.Context, q *kv.List) (kv.Page, error) {
+	page := kv.Page{Done: true}
 	for _, m := range c.members() {
 		if bytes.HasPrefix(m.Key, q.Prefixes[0]) {
-			page.Keys = append(page.Keys, unkai.Listed{Key: m.Key, Hash: 7})
+			page.Keys = append(page.Keys, kv.Listed{Key: m.Key, Hash: 7})
 		}
 	}
 	return page, nil
@@ -124,7 +124,7 @@ func TestDeleteKeepsConcurrentWritesToGroup(t *testing.T) {
 	const keys = 1000
 	c := newGroupCluster(t, keys, "a:{t}old:")
 	c.beforeOperation = func() {
-		c.apply(unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "a:{t}new:", c.operations)})
+		c.apply(kv.Op{Kind: kv.Set, Key: fmt.Append(nil, "a:{t}new:", c.operations)})
 	}
 	deleted := c.deletePrefix("a:{t}old:")
 	if deleted != keys || c.operations != 1 || len(c.members()) != c.operations {

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
@@ -44,7 +44,7 @@ type gcState struct {
 	// Collected counts the dirty records that were collected since the first of those crashes.
 	Collected int64 `json:"collected,omitempty"`
 	// Dropped has the buckets that were dropped since the last collection.
-	Dropped map[unkai.Bucket]bool `json:"dropped,omitempty"`
+	Dropped map[kv.Bucket]bool `json:"dropped,omitempty"`
 }
 
 // allSetsLost is the value of LostSets that makes the next collection a full one.
@@ -62,7 +62,7 @@ func (m *Maintainer) OnStoreDiscarded() {
 }
 
 // BeforeDrop schedules the removal of a bucket's entries. Call it before the bucket is dropped.
-func (m *Maintainer) BeforeDrop(b unkai.Bucket) {
+func (m *Maintainer) BeforeDrop(b kv.Bucket) {
 	m.mu.Lock()
 	hasIndexes := len(m.states) > 0
 	m.mu.Unlock()
@@ -80,7 +80,7 @@ func (m *Maintainer) BeforeDrop(b unkai.Bucket) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.gc.Dropped == nil {
-		m.gc.Dropped = map[unkai.Bucket]bool{}
+		m.gc.Dropped = map[kv.Bucket]bool{}
 	}
 	m.gc.Dropped[b] = true
 	m.droppedAt = time.Now()
@@ -302,7 +302,7 @@ func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, ch
 
 // findStaleEntries returns the entries in chunk that are safe to remove. They must all be in bucket b, sorted by hash.
 func (m *Maintainer) findStaleEntries(
-	ctx context.Context, active indexSet, b unkai.Bucket, chunk []store.Candidate,
+	ctx context.Context, active indexSet, b kv.Bucket, chunk []store.Candidate,
 ) (out []store.Candidate, err error) {
 	var ranges []store.HashRange
 	for _, c := range chunk {

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/monitor/retries"
@@ -38,7 +38,7 @@ type Config struct {
 	// RelaxedSync means that a power loss may undo writes that the store has acknowledged.
 	RelaxedSync bool
 	// CanPurge checks for each record that no other replica holds an older version.
-	CanPurge func(ctx context.Context, b unkai.Bucket, removed []sweep.Tombstone) []sweep.PurgeBlocker
+	CanPurge func(ctx context.Context, b kv.Bucket, removed []sweep.Tombstone) []sweep.PurgeBlocker
 	Log      *slog.Logger
 	// Retries receives the results of background work. It may be nil.
 	Retries *retries.Tracker
@@ -392,8 +392,8 @@ func (m *Maintainer) Candidates(from store.Candidate, last store.Term) iter.Seq2
 
 // Report describes the state of a node's indexes.
 type Report struct {
-	Epoch   unkai.Epoch `json:"epoch"`
-	Indexes []Progress  `json:"indexes"`
+	Epoch   kv.Epoch   `json:"epoch"`
+	Indexes []Progress `json:"indexes"`
 	// LastError is why maintenance is stalled, or empty.
 	LastError string `json:"why,omitempty"`
 }
@@ -444,7 +444,7 @@ func (m *Maintainer) buildNextBucket(ctx context.Context) (done bool, err error)
 		return true, nil
 	}
 	start := time.Now()
-	if err := m.backfillBucket(ctx, &top.View, unkai.Bucket(b)); err != nil {
+	if err := m.backfillBucket(ctx, &top.View, kv.Bucket(b)); err != nil {
 		return false, fmt.Errorf("bucket %d: %w", b, err)
 	}
 	m.mu.Lock()
@@ -465,7 +465,7 @@ func (m *Maintainer) buildNextBucket(ctx context.Context) (done bool, err error)
 }
 
 // backfillBucket indexes a bucket's existing records, slice by slice, throttled like a transfer.
-func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.View, b unkai.Bucket) error {
+func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.View, b kv.Bucket) error {
 	for r, bytes := range m.bucketSlices(top, b) {
 		if err := m.Engine.BackfillTerms(b, r); err != nil {
 			return err
@@ -481,7 +481,7 @@ func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.View, b u
 func fullScanBytes(s *store.Stats) int64 { return s.Bytes + 100*(s.Items+s.Tombstones) }
 
 // bucketSlices yields the hash ranges in which a bucket is scanned, each with its estimated size.
-func (m *Maintainer) bucketSlices(top *topology.View, b unkai.Bucket) iter.Seq2[store.HashRange, int] {
+func (m *Maintainer) bucketSlices(top *topology.View, b kv.Bucket) iter.Seq2[store.HashRange, int] {
 	return func(yield func(store.HashRange, int) bool) {
 		s := m.Engine.Stats()
 		bytes := fullScanBytes(&s) / int64(top.Buckets)

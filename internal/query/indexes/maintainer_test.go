@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/query/indexes"
@@ -47,7 +47,7 @@ type faultyEngine struct {
 	lookups int  // Single-hash lookups
 }
 
-func (e *faultyEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *faultyEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	for _, r := range ranges {
 		if r.First == r.Last {
 			e.lookups++
@@ -116,7 +116,7 @@ const seekCost = 1 << 20
 // openMaintainer opens a new Maintainer, as a restart would.
 func (f *fixture) openMaintainer(relaxedSync bool) {
 	n := f.Nodes[0]
-	canPurge := func(ctx context.Context, b unkai.Bucket, entries []sweep.Tombstone) []sweep.PurgeBlocker {
+	canPurge := func(ctx context.Context, b kv.Bucket, entries []sweep.Tombstone) []sweep.PurgeBlocker {
 		if f.behind {
 			return slices.Repeat([]sweep.PurgeBlocker{{Reason: sweep.BlockedByStaleReplica}}, len(entries))
 		}
@@ -152,7 +152,7 @@ func (f *fixture) buildIndexes() {
 	}
 }
 
-func (f *fixture) dropBucket(b unkai.Bucket) {
+func (f *fixture) dropBucket(b kv.Bucket) {
 	f.t.Helper()
 	f.maintainer.BeforeDrop(b)
 	if err := f.engine.DropBucket(b); err != nil {
@@ -215,7 +215,7 @@ func TestOnlyChangedFieldsTriggerGC(t *testing.T) {
 	f.buildIndexes()
 	for i, value := range []string{`{"user":"joe"}`, `{"user":"joe","n":1}`, `{"user":"ann"}`} {
 		for k := range 200 {
-			f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), value, unkai.Ballot(i+1)<<20)
+			f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), value, kv.Ballot(i+1)<<20)
 		}
 		f.buildIndexes()
 		if f.engine.scans > 0 != (i == 2) {
@@ -234,7 +234,7 @@ func TestGCIsUnthrottledWithManyStaleEntries(t *testing.T) {
 	for i, changes := range []int{1, 80} {
 		for n := range changes {
 			for k := range 1000 {
-				f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, n), unkai.Ballot(i*100+n+1)<<20)
+				f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, n), kv.Ballot(i*100+n+1)<<20)
 			}
 		}
 		f.throttleCalls = 0
@@ -253,7 +253,7 @@ func TestFirstGCOfManyKeysIsThrottled(t *testing.T) {
 	f.buildIndexes()
 	for n, keys := range []int{80_000, 70_000} {
 		for k := range keys {
-			f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, n), unkai.Ballot(n+1)<<20)
+			f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, n), kv.Ballot(n+1)<<20)
 		}
 	}
 	f.throttleCalls = 0
@@ -294,7 +294,7 @@ func TestGCIsProportionalToChanges(t *testing.T) {
 		f := newFixture(t)
 		f.changeTopology(addUserIndex)
 		f.buildIndexes()
-		version := unkai.Ballot(0)
+		version := kv.Ballot(0)
 		change := func(from, to int) {
 			version += 1 << 20
 			for k := from; k < to; k++ {
@@ -346,7 +346,7 @@ func TestRewriteIndexesValueWithByteOrderMark(t *testing.T) {
 		t.Errorf("%d entries", n)
 	}
 	for i := range 200 { // An unchanged field creates no garbage
-		f.Accept(t, f.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, unkai.Ballot(i+2)<<30)
+		f.Accept(t, f.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, kv.Ballot(i+2)<<30)
 	}
 	if f.buildIndexes(); f.engine.scans > 0 {
 		t.Error("the entries were read")
@@ -404,7 +404,7 @@ func TestGCLooksUpOnlyDroppedBuckets(t *testing.T) {
 	for k := range keys {
 		f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, k), 1<<20)
 	}
-	for b := range unkai.Bucket(12) {
+	for b := range kv.Bucket(12) {
 		f.dropBucket(b)
 	}
 	remaining := int(f.engine.Stats().Items)

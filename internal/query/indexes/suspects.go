@@ -7,7 +7,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -44,7 +44,7 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		for _, err := range m.Engine.Scan(unkai.Bucket(b)) {
+		for _, err := range m.Engine.Scan(kv.Bucket(b)) {
 			if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 			}
@@ -72,7 +72,7 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 		if !hasRecords[i] {
 			continue
 		}
-		b := unkai.Bucket(i)
+		b := kv.Bucket(i)
 		for r, bytes := range m.bucketSlices(&top.View, b) {
 			n, err := table.addRecords(m.Engine, active, b, r)
 			m.scanned.Add(n)
@@ -89,7 +89,7 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 
 // addRecords adds the terms of the records in a range, and returns the number of records.
 func (s checksumTable) addRecords(
-	engine store.Engine, active indexSet, b unkai.Bucket, r store.HashRange,
+	engine store.Engine, active indexSet, b kv.Bucket, r store.HashRange,
 ) (n int64, _ error) {
 	var terms []store.Term
 	for e, err := range engine.ScanRanges(b, []store.HashRange{r}) {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/nodetest"
 )
@@ -19,9 +19,9 @@ func TestListingOfAllReplicasFindsOnlyCopy(t *testing.T) {
 			n.DropsReplicaCalls.Store(true)
 		}
 		for i, n := range c.Nodes {
-			n.Eventual.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("cart:" + "abc"[i:i+1])}}})
+			n.Eventual.Do(&kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte("cart:" + "abc"[i:i+1])}}})
 		}
-		q := unkai.List{Prefixes: [][]byte{[]byte("cart:")}, KeysOnly: true, AllReplicas: true}
+		q := kv.List{Prefixes: [][]byte{[]byte("cart:")}, KeysOnly: true, AllReplicas: true}
 		if page, err := c.Nodes[0].Lister.ListPage(t.Context(), &q); err != nil || len(page.Keys) != 3 {
 			t.Errorf("listed %d keys, want 3: %v", len(page.Keys), err)
 		}

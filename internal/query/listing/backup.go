@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
@@ -37,8 +37,8 @@ type purpose struct {
 
 // ListBackupPage is ListPage for a backup. It returns all siblings. It uses only the hash ranges, the prefixes and
 // the limits of q.
-func (l *Lister) ListBackupPage(ctx context.Context, q *unkai.List, content Content) (unkai.Page, error) {
-	p := l.newPager(&unkai.List{
+func (l *Lister) ListBackupPage(ctx context.Context, q *kv.List, content Content) (kv.Page, error) {
+	p := l.newPager(&kv.List{
 		First: q.First, Last: q.Last, Only: q.Only, Prefixes: q.Prefixes, Limit: q.Limit, Bytes: q.Bytes,
 		Values: true, Siblings: true,
 	})
@@ -57,7 +57,7 @@ func isIdentifiedByCAS(r *store.Record, visibleCAS uint64) bool {
 func digestValue(value []byte) []byte { return wire.AppendU64(nil, ring.Digest(value)) }
 
 // digestValues replaces the values of a key and its siblings with their digests.
-func digestValues(k *unkai.Listed) {
+func digestValues(k *kv.Listed) {
 	k.Item.Value = digestValue(k.Item.Value)
 	for i := range k.Siblings {
 		k.Siblings[i].Value = digestValue(k.Siblings[i].Value)
@@ -75,7 +75,7 @@ func WithoutRetries(ctx context.Context) context.Context {
 // ReadablePage is the result of ListReadable.
 type ReadablePage struct {
 	// Keys are in hash order. A key without an item could not be read.
-	Keys []unkai.Listed
+	Keys []kv.Listed
 	// Covered is the hash up to which Keys is complete.
 	Covered uint64
 	// Doubt is not nil if fewer than half of the replicas have responded. The keys are then always-writable ones,
@@ -92,7 +92,7 @@ func (l *Lister) ListReadable(
 ) (ReadablePage, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	query := &unkai.List{Prefixes: prefixes, Values: true, Siblings: true}
+	query := &kv.List{Prefixes: prefixes, Values: true, Siblings: true}
 	request := &listRequest{hashes: hashes, prefixes: prefixes, limit: keysPerStep, bytes: defaultBytes}
 	bl := l.newBucketListing(query, request, purpose{})
 	if err := bl.collectResponses(ctx, true /* callAll */); err != nil {
@@ -110,7 +110,7 @@ func (l *Lister) ListReadable(
 			return ReadablePage{}, err
 		}
 	}
-	keys := slices.DeleteFunc(m.keys, func(k unkai.Listed) bool {
+	keys := slices.DeleteFunc(m.keys, func(k kv.Listed) bool {
 		return !k.Item.Exists() && !unreadable[string(k.Key)]
 	})
 	keys, err = expandGroups(bl.top, query, RawValues, keys)

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -105,7 +105,7 @@ func (l *Lister) acquireQuerySlot(q *queryRequest) *slotPool {
 }
 
 // encodeCandidates completes the response to a requester with the topology of epoch e.
-func (l *Lister) encodeCandidates(resp *queryResponse, e unkai.Epoch) []byte {
+func (l *Lister) encodeCandidates(resp *queryResponse, e kv.Epoch) []byte {
 	resp.excluded = l.appendChangedBuckets(resp.excluded, e) // After the scan, during which they may move
 	slices.Sort(resp.excluded)
 	resp.excluded = slices.Compact(resp.excluded)
@@ -114,14 +114,14 @@ func (l *Lister) encodeCandidates(resp *queryResponse, e unkai.Epoch) []byte {
 
 // appendChangedBuckets appends the buckets for which a requester with the topology of epoch e must
 // not count this node. A node that has rejoined empty may have left buckets whose epochs are unchanged.
-func (l *Lister) appendChangedBuckets(dst []unkai.Bucket, e unkai.Epoch) []unkai.Bucket {
+func (l *Lister) appendChangedBuckets(dst []kv.Bucket, e kv.Epoch) []kv.Bucket {
 	top := l.View()
 	if top.Epoch <= e {
 		return dst
 	}
 	for b := range top.Buckets {
-		if route := top.Route(unkai.Bucket(b)); route.Epoch > e || !slices.Contains(route.Members, l.Self) {
-			dst = append(dst, unkai.Bucket(b))
+		if route := top.Route(kv.Bucket(b)); route.Epoch > e || !slices.Contains(route.Members, l.Self) {
+			dst = append(dst, kv.Bucket(b))
 		}
 	}
 	return dst

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 )
 
@@ -26,7 +26,7 @@ func TestEstimateCount(t *testing.T) {
 	if err != nil || n.Within > all/20 || max(n.Keys-all, all-n.Keys) > 4*n.Within {
 		t.Errorf("%d keys are counted as %+v, %v", all, n, err)
 	}
-	if n, err = c.Nodes[2].Lister.EstimateCount(t.Context(), [][]byte{[]byte("key77")}); err != nil || n != (unkai.Count{Keys: 111}) {
+	if n, err = c.Nodes[2].Lister.EstimateCount(t.Context(), [][]byte{[]byte("key77")}); err != nil || n != (kv.Count{Keys: 111}) {
 		t.Errorf("111 keys are counted as %+v, %v", n, err)
 	}
 }
@@ -52,7 +52,7 @@ func TestListingRequestsEachValueOnce(t *testing.T) {
 			c.Accept(t, node, fmt.Sprint("key", i), strings.Repeat("v", valueSize), 1<<20)
 		}
 	}
-	page, err := c.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Values: true, Bytes: 10 * keys * valueSize})
+	page, err := c.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Values: true, Bytes: 10 * keys * valueSize})
 	if err != nil || len(page.Keys) != keys {
 		t.Fatalf("got %d keys and %v, want %d keys", len(page.Keys), err, keys)
 	}
@@ -78,7 +78,7 @@ func BenchmarkListKeys(b *testing.B) {
 		b.Run(fmt.Sprint(limit), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				page, err := c.Nodes[0].Lister.ListPage(b.Context(), &unkai.List{KeysOnly: true, Limit: limit})
+				page, err := c.Nodes[0].Lister.ListPage(b.Context(), &kv.List{KeysOnly: true, Limit: limit})
 				if err != nil || len(page.Keys) != limit {
 					b.Fatalf("got %d keys and %v", len(page.Keys), err)
 				}

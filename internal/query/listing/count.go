@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -20,15 +20,15 @@ const (
 )
 
 // EstimateCount estimates how many keys start with one of the prefixes. See [Estimate].
-func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	return Estimate(ctx, l.ListPage, unkai.List{Prefixes: prefixes, KeysOnly: true})
+func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error) {
+	return Estimate(ctx, l.ListPage, kv.List{Prefixes: prefixes, KeysOnly: true})
 }
 
 // Estimate estimates how many keys a listing has. Hashes are uniform, so it lists a sample from a random hash on and
 // extrapolates. The count is exact if the sample covers all hashes.
 func Estimate(
-	ctx context.Context, listPage func(context.Context, *unkai.List) (unkai.Page, error), q unkai.List,
-) (unkai.Count, error) {
+	ctx context.Context, listPage func(context.Context, *kv.List) (kv.Page, error), q kv.List,
+) (kv.Count, error) {
 	deadline := time.Now().Add(countTimeout)
 	start := rand.Uint64() | 2 // At least 2, because start-1 becomes q.Last, where 0 means no bound
 	q.First = start
@@ -37,12 +37,12 @@ func Estimate(
 	for {
 		p, err := listPage(ctx, &q)
 		if err != nil {
-			return unkai.Count{}, err
+			return kv.Count{}, err
 		}
 		sample.add(p.Keys)
 		switch {
 		case p.Done && wrapped:
-			return unkai.Count{Keys: int64(sample.keys)}, nil
+			return kv.Count{Keys: int64(sample.keys)}, nil
 		case p.Done:
 			q.First, q.Last = 0, start-1
 			wrapped = true
@@ -64,7 +64,7 @@ type countSample struct {
 }
 
 // add counts a page, which has all the keys of each of its hashes.
-func (s *countSample) add(keys []unkai.Listed) {
+func (s *countSample) add(keys []kv.Listed) {
 	perHash := map[uint64]float64{}
 	for i := range keys {
 		perHash[keys[i].Hash]++
@@ -83,8 +83,8 @@ func (s *countSample) isSufficient() bool {
 
 // extrapolate estimates the total from a sample of a fraction of the hash space. The margin is two standard
 // deviations, and allows for one more hash.
-func (s *countSample) extrapolate(fraction float64) unkai.Count {
+func (s *countSample) extrapolate(fraction float64) kv.Count {
 	next := max(s.largest, 1)
 	margin := 2 * math.Sqrt((s.squares+next*next)*(1-fraction)) / fraction
-	return unkai.Count{Keys: int64(math.Round(s.keys / fraction)), Within: int64(math.Ceil(margin))}
+	return kv.Count{Keys: int64(math.Round(s.keys / fraction)), Within: int64(math.Ceil(margin))}
 }

@@ -6,18 +6,18 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
 // listGroups returns a listing of groups of keys that share a hash, with ten groups per page.
-func listGroups(groups, size int) func(context.Context, *unkai.List) (unkai.Page, error) {
+func listGroups(groups, size int) func(context.Context, *kv.List) (kv.Page, error) {
 	hashes := make([]uint64, groups)
 	for i := range hashes {
 		hashes[i] = rand.Uint64()
 	}
 	slices.Sort(hashes)
-	return func(_ context.Context, q *unkai.List) (p unkai.Page, _ error) {
+	return func(_ context.Context, q *kv.List) (p kv.Page, _ error) {
 		at, _ := slices.BinarySearch(hashes, q.First)
 		for i, hash := range hashes[at:] {
 			if q.Last != 0 && hash > q.Last {
@@ -27,7 +27,7 @@ func listGroups(groups, size int) func(context.Context, *unkai.List) (unkai.Page
 				p.Next = hash
 				return p, nil
 			}
-			p.Keys = append(p.Keys, slices.Repeat([]unkai.Listed{{Hash: hash}}, size)...)
+			p.Keys = append(p.Keys, slices.Repeat([]kv.Listed{{Hash: hash}}, size)...)
 		}
 		p.Done = true
 		return p, nil
@@ -40,7 +40,7 @@ func TestMarginCoversGroups(t *testing.T) {
 		const runs = 40 // More than 12 misses at a rate of 5% have a probability below 1e-7
 		misses := 0
 		for range runs {
-			n, err := Estimate(t.Context(), listGroups(c.groups, c.size), unkai.List{})
+			n, err := Estimate(t.Context(), listGroups(c.groups, c.size), kv.List{})
 			if err != nil {
 				t.Fatal(err)
 			}

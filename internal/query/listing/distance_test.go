@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
 )
@@ -17,9 +17,9 @@ func TestListingAcrossZones(t *testing.T) {
 		const keys, near, far = 4000, 70 * time.Millisecond, 250 * time.Millisecond
 		c := nodetest.New(t, 3, 1024)
 		c.Fill(t, c.Nodes, keys, 10)
-		c.RoundTrip = func(_, to unkai.NodeID) time.Duration { return []time.Duration{0, far, near}[to-1] }
+		c.RoundTrip = func(_, to kv.NodeID) time.Duration { return []time.Duration{0, far, near}[to-1] }
 		start := time.Now()
-		page, err := c.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{})
+		page, err := c.Nodes[0].Lister.ListPage(t.Context(), &kv.List{})
 		if err != nil || !page.Done || len(page.Keys) != keys {
 			t.Fatalf("got %d keys, done %v, error %v; want all %d on one page", len(page.Keys), page.Done, err, keys)
 		}

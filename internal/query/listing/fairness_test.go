@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/topologytest"
 )
@@ -31,7 +31,7 @@ func newThrottledCluster(t *testing.T, nodes int) *modelCluster {
 
 // listRepeatedly starts clients on every node that request the same page until stop is called. stop returns the
 // errors that they have seen.
-func (w *modelCluster) listRepeatedly(clients int, q unkai.List) (stop func() []error) {
+func (w *modelCluster) listRepeatedly(clients int, q kv.List) (stop func() []error) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var running sync.WaitGroup
 	var mu sync.Mutex
@@ -58,12 +58,12 @@ func (w *modelCluster) listRepeatedly(clients int, q unkai.List) (stop func() []
 func TestScansDoNotDelayIndexLookups(t *testing.T) {
 	for name, tc := range map[string]struct {
 		nodes int
-		scan  unkai.List
+		scan  kv.List
 	}{
-		"listing":     {1, unkai.List{}},
-		"broad query": {1, unkai.List{Where: []string{"id>=0"}, Limit: 50, Prefixes: [][]byte{[]byte("k299")}}},
-		"new index":   {1, unkai.List{Where: []string{"unbuilt=1"}}},
-		"replicas":    {3, unkai.List{}},
+		"listing":     {1, kv.List{}},
+		"broad query": {1, kv.List{Where: []string{"id>=0"}, Limit: 50, Prefixes: [][]byte{[]byte("k299")}}},
+		"new index":   {1, kv.List{Where: []string{"unbuilt=1"}}},
+		"replicas":    {3, kv.List{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestScansDoNotDelayIndexLookups(t *testing.T) {
 				for range 8 {
 					time.Sleep(370 * time.Millisecond)
 					start := time.Now()
-					page, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Where: []string{"id=7"}})
+					page, err := w.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Where: []string{"id=7"}})
 					if waited := time.Since(start); err != nil || len(page.Keys) != 1 || !page.Done || waited > 0 {
 						t.Fatalf("the lookup found %d keys after %v, with error %v", len(page.Keys), waited, err)
 					}
@@ -86,10 +86,10 @@ func TestScansDoNotDelayIndexLookups(t *testing.T) {
 func TestListingsTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThrottledCluster(t, 1)
-		stop := w.listRepeatedly(16, unkai.List{})
+		stop := w.listRepeatedly(16, kv.List{})
 		synctest.Wait()
 		found := 0
-		for q := (unkai.List{Last: 1 << 60}); ; {
+		for q := (kv.List{Last: 1 << 60}); ; {
 			page, err := w.Nodes[0].Lister.ListPage(t.Context(), &q)
 			if err != nil {
 				t.Errorf("after %d keys: %v", found, err)
@@ -102,7 +102,7 @@ func TestListingsTakeTurns(t *testing.T) {
 		if errs := stop(); len(errs) > 0 {
 			t.Errorf("%d pages failed, the first with: %v", len(errs), errs[0])
 		}
-		alone, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Last: 1 << 60})
+		alone, err := w.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Last: 1 << 60})
 		if err != nil || !alone.Done || len(alone.Keys) != found {
 			t.Errorf("found %d keys beside other clients, and %d in one page alone (%v)", found, len(alone.Keys), err)
 		}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 )
@@ -34,7 +34,7 @@ func isSettledGroup(top *topology.View, it *item, now int64) bool {
 }
 
 // readWholeGroup changes the read of a record into one that returns its group, if it holds one.
-func readWholeGroup(top *topology.View, op *unkai.Op) {
+func readWholeGroup(top *topology.View, op *kv.Op) {
 	if top.IsGroupName(op.Key) {
 		op.WholeGroup = true
 		op.NoValue = false
@@ -44,12 +44,12 @@ func readWholeGroup(top *topology.View, op *unkai.Op) {
 
 // expandGroups replaces each group among keys with its members that match the query's prefixes. It retains a
 // group without an item, which is one that could not be read. ListReadable returns it as an unreadable key.
-func expandGroups(top *topology.View, query *unkai.List, content Content, keys []unkai.Listed) ([]unkai.Listed, error) {
-	isGroup := func(k unkai.Listed) bool { return k.Item.Exists() && top.IsGroupName(k.Key) }
+func expandGroups(top *topology.View, query *kv.List, content Content, keys []kv.Listed) ([]kv.Listed, error) {
+	isGroup := func(k kv.Listed) bool { return k.Item.Exists() && top.IsGroupName(k.Key) }
 	if !top.HasHashTags() || !slices.ContainsFunc(keys, isGroup) {
 		return keys, nil
 	}
-	out := make([]unkai.Listed, 0, len(keys))
+	out := make([]kv.Listed, 0, len(keys))
 	for _, k := range keys {
 		if !isGroup(k) {
 			out = append(out, k)
@@ -72,7 +72,7 @@ func expandGroups(top *topology.View, query *unkai.List, content Content, keys [
 			if content == ValueDigests {
 				m.Item.Value = digestValue(m.Item.Value)
 			}
-			out = append(out, unkai.Listed{Key: m.Key, Hash: k.Hash, Item: m.Item, Size: len(value)})
+			out = append(out, kv.Listed{Key: m.Key, Hash: k.Hash, Item: m.Item, Size: len(value)})
 		}
 	}
 	return out, nil

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -80,8 +80,8 @@ func (l *Lister) trackRequests(handle bucketrpc.Handler) bucketrpc.Handler {
 }
 
 // fenceScan checks the epoch before and after a scan, during which the bucket may be dropped.
-func (l *Lister) fenceScan(scan func(unkai.Bucket, *wire.Reader) ([]byte, error)) bucketrpc.Handler {
-	return l.Fence(l.isMember, func(in *wire.Reader, b unkai.Bucket, e unkai.Epoch) ([]byte, error) {
+func (l *Lister) fenceScan(scan func(kv.Bucket, *wire.Reader) ([]byte, error)) bucketrpc.Handler {
+	return l.Fence(l.isMember, func(in *wire.Reader, b kv.Bucket, e kv.Epoch) ([]byte, error) {
 		out, err := scan(b, in)
 		if err == nil && !l.isMember(b, e) {
 			return []byte{byte(bucketrpc.StatusFenced)}, nil
@@ -90,7 +90,7 @@ func (l *Lister) fenceScan(scan func(unkai.Bucket, *wire.Reader) ([]byte, error)
 	})
 }
 
-func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
+func (l *Lister) handleListKeys(b kv.Bucket, in *wire.Reader) ([]byte, error) {
 	q, flags, err := readListRequest(in)
 	if err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 }
 
 // isMember reports whether this node is a member of the bucket's route in epoch e.
-func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
+func (l *Lister) isMember(b kv.Bucket, e kv.Epoch) bool {
 	route := l.View().Route(b)
 	return route.Epoch == e && slices.Contains(route.Members, l.Self)
 }

@@ -3,7 +3,7 @@ package listing
 import (
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
@@ -42,7 +42,7 @@ const (
 	flagItems     // Items follow the key
 )
 
-// Flags of an item. The first two carry unkai.Item.Stale and Won.
+// Flags of an item. The first two carry kv.Item.Stale and Won.
 const (
 	itemStale = 1 << iota
 	itemWon
@@ -84,7 +84,7 @@ func readListRequest(in *wire.Reader) (q listRequest, flags byte, err error) {
 	flags = in.U8()
 	q.limit, q.bytes = int(in.U32()), int(in.U32())
 	q.prefixes = wire.ReadList(in, 1, maxPrefixes, in.Key)
-	q.only = make([]store.HashRange, in.ListLen(16, unkai.MaxOnly))
+	q.only = make([]store.HashRange, in.ListLen(16, kv.MaxOnly))
 	for i := range q.only {
 		q.only[i] = store.HashRange{First: in.U64(), Last: in.U64()}
 	}
@@ -94,15 +94,15 @@ func readListRequest(in *wire.Reader) (q listRequest, flags byte, err error) {
 // record is one replica's version of a key. An always-writable key has one item per sibling.
 type record struct {
 	hash    uint64
-	version unkai.Ballot
-	epoch   unkai.Epoch
+	version kv.Ballot
+	epoch   kv.Epoch
 	flags   byte
 	key     []byte
 	items   []item
 }
 
 type item struct {
-	unkai.Item
+	kv.Item
 	size     int  // Length of the value, even if that is omitted
 	hasValue bool // The response includes the value
 	isDigest bool
@@ -142,8 +142,8 @@ const (
 // decode reads the next record. The key and values alias the message, and r.items is reused.
 func (r *record) decode(in *wire.Reader) {
 	r.hash = in.U64()
-	r.version = unkai.Ballot(in.U64())
-	r.epoch = unkai.Epoch(in.U32())
+	r.version = kv.Ballot(in.U64())
+	r.epoch = kv.Epoch(in.U32())
 	r.flags = in.U8()
 	r.key = in.Key()
 	r.items = r.items[:0]
@@ -166,7 +166,7 @@ func (r *record) decode(in *wire.Reader) {
 		it.Won = flags&itemWon != 0
 		it.hasValue = flags&itemHasValue != 0
 		it.isDigest = flags&itemIsDigest != 0
-		if size > unkai.MaxValueLen+maxTermsLen {
+		if size > kv.MaxValueLen+maxTermsLen {
 			in.Fail()
 			return
 		}

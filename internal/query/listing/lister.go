@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/terms"
 	"unkai/internal/monitor/activity"
@@ -28,7 +28,7 @@ type Lister struct {
 	*bucketrpc.Client
 	// RunBatch runs at least one of the batch's operations that have no result yet, through the
 	// same path as client operations.
-	RunBatch func(*unkai.Batch)
+	RunBatch func(*kv.Batch)
 	Now      func() int64 // Unix milliseconds
 	// Indexes are this node's secondary indexes, or nil.
 	Indexes Indexes
@@ -75,15 +75,15 @@ const MaxPageTime = 2*maxWait + pageTimeout + retryTimeout
 // acknowledged before the call. For always-writable keys, both statements hold only for the replicas that respond:
 // the page misses a write or delete that exists only on an unreachable replica or as a hint. With
 // q.AllReplicas, the page may also have always-writable keys that are already deleted.
-func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (l *Lister) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	where, err := terms.ParseConditions(q.Where)
 	if err != nil {
-		return unkai.Page{}, fmt.Errorf("%w: %w", unkai.ErrQuestion, err)
+		return kv.Page{}, fmt.Errorf("%w: %w", kv.ErrQuestion, err)
 	}
 	start := time.Now()
 	p := l.newPager(q)
 	defer p.slot.release()
-	var page unkai.Page
+	var page kv.Page
 	if len(where) > 0 {
 		page, err = (&queryPager{pager: p, where: where}).buildPage(ctx)
 	} else {
@@ -107,7 +107,7 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	return page, err
 }
 
-func (l *Lister) newPager(q *unkai.List) pager {
+func (l *Lister) newPager(q *kv.List) pager {
 	p := pager{
 		Lister: l, query: *q, space: l.View().Space(), slot: &pageSlot{isBrief: q.Brief},
 		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
@@ -117,7 +117,7 @@ func (l *Lister) newPager(q *unkai.List) pager {
 }
 
 // stripTerms removes the client-supplied index terms from the front of a key's values.
-func stripTerms(listed *unkai.Listed) {
+func stripTerms(listed *kv.Listed) {
 	_, listed.Item.Value = terms.SplitRawValue(listed.Item.Value)
 	listed.Size = len(listed.Item.Value)
 	for i := range listed.Siblings {
@@ -139,24 +139,24 @@ func clampLimit(n, fallback, limit int) int {
 type pager struct {
 	*Lister
 	purpose
-	query          unkai.List
+	query          kv.List
 	space          ring.Space
 	slot           *pageSlot
 	limit, bytes   int // Remaining budget of the page
-	out            []unkai.Listed
+	out            []kv.Listed
 	distanceFactor int // Multiplies the size of a step if replicas are distant; at least 1
 }
 
 type bucketResult struct {
-	keys    []unkai.Listed
+	keys    []kv.Listed
 	covered uint64 // keys is complete up to this hash
 	err     error
 }
 
 // buildInSlot waits for a slot in pool, and builds the page. The caller releases the slot.
-func (p *pager) buildInSlot(ctx context.Context, pool *slotPool, limits slotLimits) (unkai.Page, error) {
+func (p *pager) buildInSlot(ctx context.Context, pool *slotPool, limits slotLimits) (kv.Page, error) {
 	if err := p.slot.acquire(ctx, pool, limits); err != nil {
-		return unkai.Page{}, err
+		return kv.Page{}, err
 	}
 	p.distanceFactor = p.DistanceFactor(p.View().NodeIDs())
 	cursor := p.query.First
@@ -170,7 +170,7 @@ func (p *pager) buildInSlot(ctx context.Context, pool *slotPool, limits slotLimi
 		keysBefore, bytesBefore := len(p.out), p.bytes
 		next, err := p.listRanges(ctx, ranges)
 		if err != nil {
-			return unkai.Page{}, err
+			return kv.Page{}, err
 		}
 		isSparse := len(p.out)-keysBefore < sparseKeys
 		for isSparse && canSearch && next != 0 && !p.isFull() {
@@ -186,9 +186,9 @@ func (p *pager) buildInSlot(ctx context.Context, pool *slotPool, limits slotLimi
 		}
 		switch {
 		case next == 0:
-			return unkai.Page{Keys: p.out, Done: true}, nil
+			return kv.Page{Keys: p.out, Done: true}, nil
 		case p.isFull() || p.slot.hasExpired():
-			return unkai.Page{Keys: p.out, Next: next}, nil
+			return kv.Page{Keys: p.out, Next: next}, nil
 		}
 		cursor = next
 		if cursor != p.space.FirstHash(p.space.Bucket(cursor)) { // The bucket has more keys
@@ -306,7 +306,7 @@ func (p *pager) isFull() bool { return len(p.out) > 0 && (p.limit <= 0 || p.byte
 // the keys with its last hash, because the cursor cannot separate them.
 func (p *pager) endsBefore(hash uint64) bool { return p.isFull() && p.out[len(p.out)-1].Hash != hash }
 
-func (p *pager) addKey(listed *unkai.Listed) {
+func (p *pager) addKey(listed *kv.Listed) {
 	p.out = append(p.out, *listed)
 	p.limit--
 	p.bytes -= len(listed.Key) + len(listed.Item.Value) + keyOverhead

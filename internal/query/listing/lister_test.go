@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/topologytest"
@@ -47,21 +47,21 @@ func (w *modelCluster) liveValue(key string) modelValue {
 // writeRandomKey sets or deletes a random key, in the cluster and in the model.
 func (w *modelCluster) writeRandomKey() {
 	key := fmt.Sprintf("%c:%d", 'a'+rune(w.rng.IntN(3)), w.rng.IntN(200))
-	op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, w.rng.Uint32())}
+	op := kv.Op{Kind: kv.Set, Key: []byte(key), Value: fmt.Append(nil, w.rng.Uint32())}
 	if w.value != nil {
 		op.Value = w.value()
 	}
 	next := modelValue{value: string(op.Value)}
 	switch w.rng.IntN(6) {
 	case 0, 1:
-		op, next = unkai.Op{Kind: unkai.Delete, Key: op.Key}, modelValue{}
+		op, next = kv.Op{Kind: kv.Delete, Key: op.Key}, modelValue{}
 	case 2:
 		op.Expiry = w.Now.Load() + int64(w.rng.IntN(100))
 		next.expiry = op.Expiry
 	}
-	b := unkai.Batch{Ops: []unkai.Op{op}}
+	b := kv.Batch{Ops: []kv.Op{op}}
 	w.Nodes[0].Lister.RunBatch(&b)
-	if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
+	if s := b.Results[0].Status; s != kv.OK && s != kv.Miss {
 		w.t.Fatalf("%v of %q: %+v", op.Kind, key, b.Results[0])
 	}
 	w.model[key] = next
@@ -80,7 +80,7 @@ type maxScanEngine struct {
 	records int
 }
 
-func (l *maxScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (l *maxScanEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		n := 0
 		for x, err := range l.Engine.ScanRanges(b, ranges) {
@@ -94,7 +94,7 @@ func (l *maxScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) ite
 	}
 }
 
-func (l *maxScanEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (l *maxScanEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(l.ScanRanges(b, ranges))
 }
 
@@ -104,16 +104,16 @@ type valueCountingEngine struct {
 	values atomic.Int64
 }
 
-func (e *valueCountingEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e *valueCountingEngine) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	e.values.Add(1)
 	return e.Engine.Get(b, hash, key, dst, a)
 }
 
-func (e *valueCountingEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *valueCountingEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return e.Engine.ScanHeads(b, ranges)
 }
 
-func (e *valueCountingEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *valueCountingEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for x, err := range e.Engine.ScanRanges(b, ranges) {
 			if e.values.Add(1); !yield(x, err) {
@@ -138,8 +138,8 @@ func TestListingReadsOnlyTheValuesItNeeds(t *testing.T) {
 		keys, values, size int
 	}{{"user:7:", false, 1, 1, 5}, {"user:", true, 600, 0, 0}, {"user:", false, 600, 600, 5}} {
 		engine.values.Store(0)
-		p, err := c.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(tc.prefix)}, KeysOnly: tc.keysOnly})
-		hasWrongSize := slices.ContainsFunc(p.Keys, func(k unkai.Listed) bool { return k.Size != tc.size })
+		p, err := c.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Prefixes: [][]byte{[]byte(tc.prefix)}, KeysOnly: tc.keysOnly})
+		hasWrongSize := slices.ContainsFunc(p.Keys, func(k kv.Listed) bool { return k.Size != tc.size })
 		if n := int(engine.values.Load()); err != nil || len(p.Keys) != tc.keys || n != tc.values || hasWrongSize {
 			t.Errorf("%+v: listed %d keys, read %d values, wrong size: %t, %v", tc, len(p.Keys), n, hasWrongSize, err)
 		}
@@ -157,7 +157,7 @@ func TestLargePageUsesSmallScans(t *testing.T) {
 	for i := range keys {
 		w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), "v", 1<<20)
 	}
-	p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: keys, Bytes: 16 << 20})
+	p, err := w.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Limit: keys, Bytes: 16 << 20})
 	if err != nil || len(p.Keys) != keys || engine.records > maxRecords {
 		t.Errorf("got %d keys with %d records in one scan, want at most %d per scan; error: %v", len(p.Keys), engine.records, maxRecords, err)
 	}
@@ -179,7 +179,7 @@ func TestListProgressesUnderSaturatedThrottle(t *testing.T) {
 		for i := range keys {
 			w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), "v", 1<<20)
 		}
-		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: limit, Bytes: 16 << 20})
+		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Limit: limit, Bytes: 16 << 20})
 		if err != nil || len(p.Keys) < limit/2 {
 			t.Errorf("a page has %d keys of %d, %v", len(p.Keys), limit, err)
 		}
@@ -203,7 +203,7 @@ func (w *modelCluster) startHistory() {
 }
 
 // listAll fetches all pages through random nodes, and calls between after each page but the last.
-func (w *modelCluster) listAll(q unkai.List, between func()) (all []unkai.Listed) {
+func (w *modelCluster) listAll(q kv.List, between func()) (all []kv.Listed) {
 	for {
 		from := w.Nodes[w.rng.IntN(len(w.Nodes))]
 		for from.Unreachable.Load() {
@@ -226,7 +226,7 @@ func (w *modelCluster) listAll(q unkai.List, between func()) (all []unkai.Listed
 }
 
 // checkListing compares a listing with the history.
-func (w *modelCluster) checkListing(all []unkai.Listed, prefix string) {
+func (w *modelCluster) checkListing(all []kv.Listed, prefix string) {
 	found := map[string]bool{}
 	last := uint64(0)
 	for i := range all {
@@ -278,7 +278,7 @@ func TestListMatchesModel(t *testing.T) {
 				}
 				writeRandomly(600)
 				for round := range 6 {
-					q := unkai.List{Values: true, Limit: 1 + w.rng.IntN(60)}
+					q := kv.List{Values: true, Limit: 1 + w.rng.IntN(60)}
 					prefix := [...]string{"", "a:", "b:1"}[w.rng.IntN(3)]
 					if prefix != "" {
 						q.Prefixes = [][]byte{[]byte(prefix)}
@@ -306,7 +306,7 @@ func TestListMatchesModel(t *testing.T) {
 // switched buckets from their old ones.
 func (w *modelCluster) advanceMigrations() {
 	top := w.Topology.Load()
-	transferred := map[unkai.Bucket][]unkai.Seat{}
+	transferred := map[kv.Bucket][]kv.Seat{}
 	for i, m := range w.Migrators {
 		buckets, _ := m.TransferredBuckets()
 		for _, b := range buckets {
@@ -314,8 +314,8 @@ func (w *modelCluster) advanceMigrations() {
 			transferred[b] = append(transferred[b], n.Seat)
 		}
 	}
-	var copied, released []unkai.Bucket
-	for b := range unkai.Bucket(top.Buckets) {
+	var copied, released []kv.Bucket
+	for b := range kv.Bucket(top.Buckets) {
 		if s := &top.ReplicaSets[b]; len(s.Leaving) > 0 && top.CanRelease(b, s.Leaving) {
 			released = append(released, b)
 		} else if top.IsCopied(b, transferred[b]) {
@@ -344,7 +344,7 @@ func TestListResolvesWritesInDoubt(t *testing.T) {
 			w.Accept(t, n, "k", "old", 1<<20)
 		}
 		w.Accept(t, w.Nodes[2], "k", value, 1<<30)
-		p, err := w.Nodes[2].Lister.ListPage(t.Context(), &unkai.List{Values: true})
+		p, err := w.Nodes[2].Lister.ListPage(t.Context(), &kv.List{Values: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -353,7 +353,7 @@ func TestListResolvesWritesInDoubt(t *testing.T) {
 			listed = string(entry.Item.Value)
 		}
 		w.Nodes[2].Unreachable.Store(true)
-		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("k")}}}
+		b := kv.Batch{Ops: []kv.Op{{Key: []byte("k")}}}
 		w.Nodes[0].Lister.RunBatch(&b)
 		if r := b.Results[0]; r.Err != nil || string(r.Item.Value) != listed {
 			t.Errorf("listed %q, but then read %q; error: %v", listed, r.Item.Value, r.Err)
@@ -377,14 +377,14 @@ func TestListReturnsSiblings(t *testing.T) {
 				w.Nodes[i].Unreachable.Store(i != writer)
 			}
 			for i := range 100 {
-				op := unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "cart:", i), Value: fmt.Append(nil, "of ", writer)}
+				op := kv.Op{Kind: kv.Set, Key: fmt.Append(nil, "cart:", i), Value: fmt.Append(nil, "of ", writer)}
 				switch w.rng.IntN(4) {
 				case 0:
-					op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
+					op = kv.Op{Kind: kv.Delete, Key: op.Key}
 				case 1:
 					continue
 				}
-				b := unkai.Batch{Ops: []unkai.Op{op}}
+				b := kv.Batch{Ops: []kv.Op{op}}
 				if n.Eventual.Do(&b); b.Results[0].Err != nil {
 					t.Fatal(b.Results[0].Err)
 				}
@@ -397,7 +397,7 @@ func TestListReturnsSiblings(t *testing.T) {
 		w.Nodes[2].Unreachable.Store(true)
 		listed := map[string]string{}
 		siblings := 0
-		for _, entry := range w.listAll(unkai.List{Values: true, Siblings: true, Limit: 7}, func() {}) {
+		for _, entry := range w.listAll(kv.List{Values: true, Siblings: true, Limit: 7}, func() {}) {
 			listed[string(entry.Key)] = joinValues(&entry.Item, entry.Siblings)
 			siblings += len(entry.Siblings)
 		}
@@ -405,7 +405,7 @@ func TestListReturnsSiblings(t *testing.T) {
 			t.Error("no key has siblings")
 		}
 		for key := range keys {
-			b := unkai.Batch{Ops: []unkai.Op{{Key: []byte(key), Siblings: true}}}
+			b := kv.Batch{Ops: []kv.Op{{Key: []byte(key), Siblings: true}}}
 			w.Nodes[0].Lister.RunBatch(&b)
 			if got := joinValues(&b.Results[0].Item, b.Results[0].Siblings); listed[key] != got {
 				t.Errorf("%q: listed %q, but read %q", key, listed[key], got)
@@ -414,7 +414,7 @@ func TestListReturnsSiblings(t *testing.T) {
 	})
 }
 
-func joinValues(it *unkai.Item, others []unkai.Item) string {
+func joinValues(it *kv.Item, others []kv.Item) string {
 	if !it.Exists() {
 		return ""
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/replication/bucketrpc"
@@ -30,11 +30,11 @@ const (
 // that may exist on any replica. A prefix delete uses this (package bulkdelete).
 type bucketListing struct {
 	*quorumCall
-	query *unkai.List
+	query *kv.List
 	last  uint64 // Last hash to list
 }
 
-func (l *Lister) newBucketListing(query *unkai.List, q *listRequest, use purpose) *bucketListing {
+func (l *Lister) newBucketListing(query *kv.List, q *listRequest, use purpose) *bucketListing {
 	request := *q
 	firstBucket := l.View().Space().Bucket(q.hashes.First)
 	call := l.newQuorumCall(bucketrpc.MsgListKeys, firstBucket, q.prefixes, func(values bool) []byte {
@@ -47,7 +47,7 @@ func (l *Lister) newBucketListing(query *unkai.List, q *listRequest, use purpose
 }
 
 // chooseFlags returns the flags of a request. isValueSource is true for the replica that is to return the values.
-func chooseFlags(query *unkai.List, content Content, isValueSource bool) byte {
+func chooseFlags(query *kv.List, content Content, isValueSource bool) byte {
 	switch {
 	case content == ValueDigests && isValueSource:
 		return wantValues | wantDigests
@@ -72,16 +72,16 @@ func (p *pager) listBucket(ctx context.Context, q *listRequest) (out bucketResul
 }
 
 type mergeResult struct {
-	keys      []unkai.Listed // In hash order; uncertain keys have no item yet
-	uncertain []int          // Indexes of the keys that need a quorum read
-	differ    int            // Number of keys that are uncertain because replicas differ
-	covered   uint64         // keys is complete up to this hash
+	keys      []kv.Listed // In hash order; uncertain keys have no item yet
+	uncertain []int       // Indexes of the keys that need a quorum read
+	differ    int         // Number of keys that are uncertain because replicas differ
+	covered   uint64      // keys is complete up to this hash
 }
 
 // listKeys returns the matching keys, and the hash up to which they are complete.
 // It first collects at least max(R, W) responses for strong keys, and calls every reachable replica for
 // always-writable keys.
-func (bl *bucketListing) listKeys(ctx context.Context) ([]unkai.Listed, uint64, error) {
+func (bl *bucketListing) listKeys(ctx context.Context) ([]kv.Listed, uint64, error) {
 	if err := bl.collectResponses(ctx, false /* callAll */); err != nil {
 		return nil, 0, err
 	}
@@ -113,7 +113,7 @@ func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
 		m.covered = min(m.covered, r.covered)
 		mostRecords = max(mostRecords, r.left+1)
 	}
-	m.keys = make([]unkai.Listed, 0, mostRecords) // The replicas usually have the same keys
+	m.keys = make([]kv.Listed, 0, mostRecords) // The replicas usually have the same keys
 	for {
 		var smallest *record
 		for _, r := range cursors {
@@ -124,7 +124,7 @@ func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
 		if smallest == nil || smallest.hash > m.covered {
 			return m, nil
 		}
-		listed := unkai.Listed{Key: smallest.key, Hash: smallest.hash}
+		listed := kv.Listed{Key: smallest.key, Hash: smallest.hash}
 		exists, certain := bl.resolveKey(cursors, &listed)
 		if !certain {
 			m.uncertain = append(m.uncertain, len(m.keys))
@@ -162,14 +162,14 @@ func (r *record) isNewerThan(o *record) bool {
 // hasValue reports whether the replica sent the value. Usually only one replica does.
 func (r *record) hasValue() bool { return len(r.items) > 0 && r.items[0].hasValue }
 
-func (c *recordCursor) isAt(listed *unkai.Listed) bool {
+func (c *recordCursor) isAt(listed *kv.Listed) bool {
 	return !c.ended && c.current.hash == listed.Hash && bytes.Equal(c.current.key, listed.Key)
 }
 
 // resolveKey decides from the replicas' records whether a key exists, and fills in its item. If
 // certain is false, the caller must read the key. A key that appears expired exists but is not
 // certain.
-func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
+func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *kv.Listed) (exists, certain bool) {
 	if predatesGroups(bl.top, listed.Key) { // Clients cannot reach a record from before its namespace got hash tags
 		return false, true
 	}
@@ -226,7 +226,7 @@ func (bl *bucketListing) listsWithoutItem(key []byte) bool {
 }
 
 // resolveEventualKey is resolveKey for an always-writable key.
-func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
+func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *kv.Listed) (exists, certain bool) {
 	var from *record
 	allEqual, allEmpty := true, true
 	for _, r := range cursors {
@@ -255,7 +255,7 @@ func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unk
 
 // fillItem copies items into listed. It leaves expiration to a read, which makes it final for all
 // nodes regardless of their clocks.
-func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, certain bool) {
+func (bl *bucketListing) fillItem(listed *kv.Listed, items []item) (exists, certain bool) {
 	if len(items) == 0 {
 		return false, true
 	}
@@ -286,7 +286,7 @@ func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, c
 }
 
 // convertValues gives a key the Content that the listing returns. A group keeps its value for expandGroups.
-func (bl *bucketListing) convertValues(listed *unkai.Listed) {
+func (bl *bucketListing) convertValues(listed *kv.Listed) {
 	if bl.content == ValueDigests && !bl.top.IsGroupName(listed.Key) {
 		digestValues(listed)
 	}
@@ -298,7 +298,7 @@ func (bl *bucketListing) finalizeKeys(m *mergeResult) (err error) {
 	if err := bl.readUncertainKeys(m); err != nil {
 		return err
 	}
-	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool {
+	m.keys = slices.DeleteFunc(m.keys, func(k kv.Listed) bool {
 		return !k.Item.Exists() && !bl.listsWithoutItem(k.Key)
 	})
 	m.keys, err = expandGroups(bl.top, bl.query, bl.content, m.keys)
@@ -323,8 +323,8 @@ func (bl *bucketListing) readUncertainKeys(m *mergeResult) (err error) {
 }
 
 // readKeys reads the keys at the given indexes as a client would, and fills in their items.
-func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure func(key []byte, cause error)) {
-	var b unkai.Batch
+func (bl *bucketListing) readKeys(keys []kv.Listed, indexes []int, onFailure func(key []byte, cause error)) {
+	var b kv.Batch
 	for _, i := range indexes {
 		op := b.Add()
 		op.Key = keys[i].Key
@@ -338,10 +338,10 @@ func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure 
 	for i := range b.Results {
 		listed, r := &keys[indexes[i]], &b.Results[i]
 		switch r.Status {
-		case unkai.OK:
+		case kv.OK:
 			listed.Item, listed.Size, listed.Siblings = r.Item, r.Size, r.Siblings
 			bl.convertValues(listed)
-		case unkai.Miss:
+		case kv.Miss:
 		default:
 			onFailure(listed.Key, r.Err)
 		}

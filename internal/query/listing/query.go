@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 )
@@ -32,14 +32,14 @@ const (
 type queryPager struct {
 	pager
 	where         []terms.Condition
-	hasUnreadable bool // See unkai.Page.HasUnindexed
+	hasUnreadable bool // See kv.Page.HasUnindexed
 }
 
-func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
+func (f *queryPager) buildPage(ctx context.Context) (kv.Page, error) {
 	next, err := f.fillPage(ctx)
 	switch {
 	case err != nil:
-		return unkai.Page{}, err
+		return kv.Page{}, err
 	case f.isFull():
 		// Put the cursor right after the last key. The real scan position would reveal how many
 		// other keys match, including keys that the client is not permitted to read.
@@ -49,7 +49,7 @@ func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
 			next = 0
 		}
 	}
-	return unkai.Page{Keys: f.out, Next: next, Done: next == 0, HasUnindexed: f.hasUnreadable}, nil
+	return kv.Page{Keys: f.out, Next: next, Done: next == 0, HasUnindexed: f.hasUnreadable}, nil
 }
 
 // fillPage adds matching keys until the page is full or its slot expires. It returns the hash at
@@ -148,18 +148,18 @@ func missingIndexError(table *topology.IndexTable, field string, prefixes [][]by
 	}
 	if len(others) > 0 {
 		return fmt.Errorf("%w: field %q is indexed only for keys that start with %s; query that prefix",
-			unkai.ErrQuestion, field, strings.Join(others, " or "))
+			kv.ErrQuestion, field, strings.Join(others, " or "))
 	}
 	if strings.HasSuffix(field, "!") {
 		return fmt.Errorf("%w: != is not supported, and field %q has no index; use one query with < and one with >",
-			unkai.ErrQuestion, field)
+			kv.ErrQuestion, field)
 	}
 	prefix := ""
 	if len(prefixes) > 0 {
 		prefix = string(prefixes[0])
 	}
 	return fmt.Errorf("%w: field %q has no index; create one with: unkai index add %s %s",
-		unkai.ErrQuestion, field, shellQuote(prefix), shellQuote(field))
+		kv.ErrQuestion, field, shellQuote(prefix), shellQuote(field))
 }
 
 // shellQuote quotes a word for a shell, and replaces unprintable characters with '?'.
@@ -199,7 +199,7 @@ func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (n
 			}
 			n++
 		}
-		var existing []unkai.Listed
+		var existing []kv.Listed
 		err := withRetries(ctx, func(context.Context) (err error) {
 			existing, err = f.readBatch(keys[:n])
 			return err
@@ -219,11 +219,11 @@ func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (n
 }
 
 // readBatch returns the candidates that exist. It replaces a group with its members.
-func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
+func (f *queryPager) readBatch(keys []candidate) ([]kv.Listed, error) {
 	top := f.View()
 	// Clients cannot reach a record that remains from before its namespace got hash tags.
 	keys = slices.DeleteFunc(slices.Clone(keys), func(c candidate) bool { return predatesGroups(top, c.key) })
-	var b unkai.Batch
+	var b kv.Batch
 	for i := range keys {
 		op := b.Add()
 		op.Key = keys[i].key
@@ -238,17 +238,17 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 		readWholeGroup(top, op)
 	}
 	b.Run(f.RunBatch)
-	existing := make([]unkai.Listed, 0, len(keys))
+	existing := make([]kv.Listed, 0, len(keys))
 	for i := range b.Results {
 		switch r := &b.Results[i]; r.Status {
-		case unkai.OK:
-			existing = append(existing, unkai.Listed{
+		case kv.OK:
+			existing = append(existing, kv.Listed{
 				Key:      keys[i].key,
 				Hash:     keys[i].hash,
 				Item:     r.Item,
 				Siblings: r.Siblings,
 			})
-		case unkai.Miss:
+		case kv.Miss:
 		default:
 			return nil, fmt.Errorf("cannot read a candidate key: %w", r.Err)
 		}
@@ -258,13 +258,13 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 
 // addIfMatches adds a key to the page if it matches all conditions. It omits values and siblings
 // that the client did not request.
-func (f *queryPager) addIfMatches(listed *unkai.Listed) {
+func (f *queryPager) addIfMatches(listed *kv.Listed) {
 	for i := range f.where {
 		c := &f.where[i]
-		siblingMatches := func(it unkai.Item) bool { return c.Matches(it.Value) }
+		siblingMatches := func(it kv.Item) bool { return c.Matches(it.Value) }
 		if !c.Matches(listed.Item.Value) && !slices.ContainsFunc(listed.Siblings, siblingMatches) {
 			// A full scan asks no index, and an index does not parse a long value.
-			isUnreadable := func(it unkai.Item) bool { return !terms.IsIndexable(it.Value) }
+			isUnreadable := func(it kv.Item) bool { return !terms.IsIndexable(it.Value) }
 			f.hasUnreadable = f.hasUnreadable || isUnreadable(listed.Item) ||
 				slices.ContainsFunc(listed.Siblings, isUnreadable)
 			return
@@ -283,9 +283,9 @@ func (f *queryPager) addIfMatches(listed *unkai.Listed) {
 
 // keepMatchingSibling reduces a key to the first of its values that satisfies all conditions. It keeps the winner
 // if the conditions match different values.
-func (f *queryPager) keepMatchingSibling(listed *unkai.Listed) {
-	all := slices.Concat([]unkai.Item{listed.Item}, listed.Siblings)
-	matchesAll := func(it unkai.Item) bool {
+func (f *queryPager) keepMatchingSibling(listed *kv.Listed) {
+	all := slices.Concat([]kv.Item{listed.Item}, listed.Siblings)
+	matchesAll := func(it kv.Item) bool {
 		return !slices.ContainsFunc(f.where, func(c terms.Condition) bool { return !c.Matches(it.Value) })
 	}
 	i := max(slices.IndexFunc(all, matchesAll), 0)

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/bucketrpc"
@@ -69,7 +69,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type reply struct {
-		from unkai.NodeID
+		from kv.NodeID
 		queryResponse
 		err error
 	}
@@ -107,7 +107,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	return out, nil
 }
 
-func (f *queryPager) queryNode(ctx context.Context, id unkai.NodeID, msg []byte) (queryResponse, error) {
+func (f *queryPager) queryNode(ctx context.Context, id kv.NodeID, msg []byte) (queryResponse, error) {
 	reply, err := f.callNode(ctx, id, msg)
 	if err != nil {
 		return queryResponse{}, err
@@ -119,13 +119,13 @@ func (f *queryPager) queryNode(ctx context.Context, id unkai.NodeID, msg []byte)
 type queryQuorum struct {
 	top              *topology.View
 	responded        []quorum.Mask // by bucket
-	first, last      unkai.Bucket  // The buckets that the query spans, inclusive
+	first, last      kv.Bucket     // The buckets that the query spans, inclusive
 	strong, eventual bool          // The consistency modes that its keys can have
 	errs             []error
-	builders         []unkai.NodeID // Nodes that are still building an index
+	builders         []kv.NodeID // Nodes that are still building an index
 }
 
-func (v *queryQuorum) recordFailure(id unkai.NodeID, err error) {
+func (v *queryQuorum) recordFailure(id kv.NodeID, err error) {
 	v.errs = append(v.errs, fmt.Errorf("node %v: %w", id, err))
 	if errors.Is(err, errBuilding) {
 		v.builders = append(v.builders, id)
@@ -134,7 +134,7 @@ func (v *queryQuorum) recordFailure(id unkai.NodeID, err error) {
 
 // countBuilders returns how many current replicas will respond once they have built the index.
 func (v *queryQuorum) countBuilders(route *topology.Route) int {
-	return sliceutil.Count(route.CurrentReplicas(), func(id unkai.NodeID) bool {
+	return sliceutil.Count(route.CurrentReplicas(), func(id kv.NodeID) bool {
 		return slices.Contains(v.builders, id)
 	})
 }
@@ -143,11 +143,11 @@ func (v *queryQuorum) countBuilders(route *topology.Route) int {
 // route.Epoch is the epoch of the set's last change, which the responder must know. A responder with a newer
 // topology excludes the buckets that have changed since the request's epoch. It also excludes those that
 // corruption kept it from scanning.
-func (v *queryQuorum) recordResponse(id unkai.NodeID, resp *queryResponse) {
+func (v *queryQuorum) recordResponse(id kv.NodeID, resp *queryResponse) {
 	for b := int(v.first); b <= int(v.last); b++ {
-		route := v.top.Route(unkai.Bucket(b))
+		route := v.top.Route(kv.Bucket(b))
 		i := slices.Index(route.Members, id)
-		if i >= 0 && route.Epoch <= resp.epoch && !resp.isExcluded(unkai.Bucket(b)) {
+		if i >= 0 && route.Epoch <= resp.epoch && !resp.isExcluded(kv.Bucket(b)) {
 			v.responded[b] = v.responded[b].With(i)
 		}
 	}
@@ -156,7 +156,7 @@ func (v *queryQuorum) recordResponse(id unkai.NodeID, resp *queryResponse) {
 // checkQuorum returns an error unless every bucket has enough responses.
 func (v *queryQuorum) checkQuorum() error {
 	for b := int(v.first); b <= int(v.last); b++ {
-		route := v.top.Route(unkai.Bucket(b))
+		route := v.top.Route(kv.Bucket(b))
 		need := 1
 		if v.strong {
 			need = max(route.Read.Current.Required, route.Write.Current.Required)

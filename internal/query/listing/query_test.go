@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -128,7 +128,7 @@ func TestQueryMatchesModel(t *testing.T) {
 				writeRandomly(300)
 				for round := range 10 {
 					query := w.randomQuery()
-					q := unkai.List{Values: true, Limit: 1 + w.rng.IntN(30), Where: query.where}
+					q := kv.List{Values: true, Limit: 1 + w.rng.IntN(30), Where: query.where}
 					prefix := [...]string{"", "a:", "b:1"}[w.rng.IntN(3)]
 					if prefix != "" {
 						q.Prefixes = [][]byte{[]byte(prefix)}
@@ -186,7 +186,7 @@ func TestBroadQueryDoesNotRereadIndex(t *testing.T) {
 	for where, want := range map[string]int{"age>=0": keys, "age<50": keys / 2, "age>=98": keys / 50} {
 		engine.entries.Store(0)
 		found := map[string]bool{}
-		for q := (unkai.List{Where: []string{where}, Limit: 50}); ; {
+		for q := (kv.List{Where: []string{where}, Limit: 50}); ; {
 			p, err := w.Nodes[0].Lister.ListPage(t.Context(), &q)
 			if err != nil {
 				t.Fatal(err)
@@ -215,7 +215,7 @@ func TestCursorDoesNotRevealOtherKeys(t *testing.T) {
 		w.Accept(t, w.Nodes[0], key, `{"user":"joe"}`, 1<<20)
 	}
 	pages := func() (all []uint64) {
-		for q := (unkai.List{Where: []string{"user=joe"}, Prefixes: [][]byte{[]byte("mine:")}, Limit: 1}); ; {
+		for q := (kv.List{Where: []string{"user=joe"}, Prefixes: [][]byte{[]byte("mine:")}, Limit: 1}); ; {
 			p, err := w.Nodes[0].Lister.ListPage(t.Context(), &q)
 			if err != nil {
 				t.Fatal(err)
@@ -252,8 +252,8 @@ func TestQueryFindsOldValueWhileWriteIsInDoubt(t *testing.T) {
 	}
 	w.Nodes[0].DropsReplicaCalls.Store(true)
 	w.Nodes[1].DropsBucketRPCs.Store(true)
-	w.Nodes[2].Lister.RunBatch = func(b *unkai.Batch) { w.Nodes[2].Coordinator.Do(b) }
-	p, err := w.Nodes[2].Lister.ListPage(t.Context(), &unkai.List{Where: []string{"user=joe"}})
+	w.Nodes[2].Lister.RunBatch = func(b *kv.Batch) { w.Nodes[2].Coordinator.Do(b) }
+	p, err := w.Nodes[2].Lister.ListPage(t.Context(), &kv.List{Where: []string{"user=joe"}})
 	if err != nil || len(p.Keys) != 1 {
 		t.Errorf("got %d keys, want 1; error: %v", len(p.Keys), err)
 	}
@@ -276,7 +276,7 @@ func TestRejoinedNodeIsNotPartOfAQuorum(t *testing.T) {
 		next.RouteFenceEpoch = 0 // An earlier release has made the change
 		w.SetTopology(t, next)
 		for _, where := range [][]string{nil, {"user=joe"}} {
-			if p, err := requester.Lister.ListPage(t.Context(), &unkai.List{Where: where}); err == nil {
+			if p, err := requester.Lister.ListPage(t.Context(), &kv.List{Where: where}); err == nil {
 				t.Errorf("conditions %q: got %d keys, want an error", where, len(p.Keys))
 			}
 		}
@@ -289,11 +289,11 @@ func TestQueryWithoutUsableIndex(t *testing.T) {
 		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
 		w.addIndexes()
 		runQuery := func(prefix string, where ...string) error {
-			_, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}, Where: where})
+			_, err := w.Nodes[0].Lister.ListPage(t.Context(), &kv.List{Prefixes: [][]byte{[]byte(prefix)}, Where: where})
 			return err
 		}
 		for _, c := range [][2]string{{"user=joe", "unkai index add s: user"}, {"a b=c", "invalid field name"}, {"user", "invalid condition"}} {
-			if err := runQuery("s:", c[0]); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), c[1]) {
+			if err := runQuery("s:", c[0]); !errors.Is(err, kv.ErrQuestion) || !strings.Contains(err.Error(), c[1]) {
 				t.Errorf("%s: %v", c[0], err)
 			}
 		}
@@ -309,7 +309,7 @@ func TestQueryWithoutUsableIndex(t *testing.T) {
 		if err := runQuery("s:1", "user=joe"); err != nil {
 			t.Error(err)
 		}
-		if err := runQuery("", "user=joe"); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), `start with "s:"`) {
+		if err := runQuery("", "user=joe"); !errors.Is(err, kv.ErrQuestion) || !strings.Contains(err.Error(), `start with "s:"`) {
 			t.Errorf("with another prefix: %v", err)
 		}
 	})

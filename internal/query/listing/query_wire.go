@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -35,7 +35,7 @@ type indexCondition struct {
 }
 
 type queryRequest struct {
-	epoch        unkai.Epoch
+	epoch        kv.Epoch
 	first, last  uint64
 	limit, bytes int
 	prefixes     [][]byte
@@ -66,7 +66,7 @@ func (q *queryRequest) appendTo(b []byte) []byte {
 }
 
 func readQueryRequest(in *wire.Reader) (q queryRequest, err error) {
-	q.epoch, q.first, q.last = unkai.Epoch(in.U32()), in.U64(), in.U64()
+	q.epoch, q.first, q.last = kv.Epoch(in.U32()), in.U64(), in.U64()
 	q.limit, q.bytes = int(in.U32()), int(in.U32())
 	q.prefixes = wire.ReadList(in, 1, maxPrefixes, in.Key)
 	q.conditions = make([]indexCondition, in.ListLen(8, terms.MaxConditions))
@@ -96,11 +96,11 @@ type candidate struct {
 }
 
 type queryResponse struct {
-	epoch         unkai.Epoch
-	covered       uint64         // keys is complete up to this hash
-	tooMany       bool           // The query is too broad for the index, and keys is empty
-	hasUnreadable bool           // The node stores a value that the query covers and its indexes cannot read
-	excluded      []unkai.Bucket // Buckets with corrupt data, which other replicas must cover; sorted
+	epoch         kv.Epoch
+	covered       uint64      // keys is complete up to this hash
+	tooMany       bool        // The query is too broad for the index, and keys is empty
+	hasUnreadable bool        // The node stores a value that the query covers and its indexes cannot read
+	excluded      []kv.Bucket // Buckets with corrupt data, which other replicas must cover; sorted
 	keys          []candidate
 }
 
@@ -135,22 +135,22 @@ func readQueryResponse(reply []byte) (resp queryResponse, err error) {
 	default:
 		return resp, fmt.Errorf("state %d: %w", state, wire.ErrMalformed)
 	}
-	resp.epoch, resp.covered = unkai.Epoch(in.U32()), in.U64()
+	resp.epoch, resp.covered = kv.Epoch(in.U32()), in.U64()
 	flags := in.U8()
 	resp.tooMany = flags&flagTooMany != 0
 	resp.hasUnreadable = flags&flagUnreadable != 0
-	resp.excluded = make([]unkai.Bucket, in.ListLen(2, 1<<16))
+	resp.excluded = make([]kv.Bucket, in.ListLen(2, 1<<16))
 	for i := range resp.excluded {
-		resp.excluded[i] = unkai.Bucket(in.U16())
+		resp.excluded[i] = kv.Bucket(in.U16())
 	}
 	resp.keys = make([]candidate, in.ListLen(10, in.Len()))
 	for i := range resp.keys {
-		resp.keys[i] = candidate{hash: in.U64(), size: int(min(in.Uvarint(), unkai.MaxValueLen)), key: in.Key()}
+		resp.keys[i] = candidate{hash: in.U64(), size: int(min(in.Uvarint(), kv.MaxValueLen)), key: in.Key()}
 	}
 	return resp, in.Finish()
 }
 
-func (resp *queryResponse) isExcluded(b unkai.Bucket) bool {
+func (resp *queryResponse) isExcluded(b kv.Bucket) bool {
 	_, found := slices.BinarySearch(resp.excluded, b)
 	return found
 }

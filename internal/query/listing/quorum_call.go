@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -42,7 +42,7 @@ type quorumCall struct {
 	// is to return the values.
 	body      func(values bool) []byte
 	kind      bucketrpc.Kind
-	bucket    unkai.Bucket
+	bucket    kv.Bucket
 	top       *topology.View
 	route     *topology.Route
 	strong    bool        // The request may cover strong keys
@@ -56,7 +56,7 @@ type quorumCall struct {
 }
 
 func (l *Lister) newQuorumCall(
-	k bucketrpc.Kind, b unkai.Bucket, prefixes [][]byte, body func(values bool) []byte,
+	k bucketrpc.Kind, b kv.Bucket, prefixes [][]byte, body func(values bool) []byte,
 ) *quorumCall {
 	top := l.View()
 	p := &quorumCall{Lister: l, kind: k, body: body, bucket: b, top: top, route: top.Route(b)}
@@ -66,7 +66,7 @@ func (l *Lister) newQuorumCall(
 }
 
 // withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses. An invalid query
-// (unkai.ErrQuestion) is a permanent failure. A context from WithoutRetries allows one attempt.
+// (kv.ErrQuestion) is a permanent failure. A context from WithoutRetries allows one attempt.
 func withRetries(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
@@ -79,7 +79,7 @@ func withRetries(ctx context.Context, do func(context.Context) error) error {
 		if err != nil && prevErr != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return prevErr // The timeout interrupted this attempt, so its error is less informative
 		}
-		if err == nil || errors.Is(err, unkai.ErrQuestion) {
+		if err == nil || errors.Is(err, kv.ErrQuestion) {
 			return err
 		}
 		if wait.Sleep(ctx, retryInterval) != nil {
@@ -116,7 +116,7 @@ func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 		if callAll || !p.hasValues {
 			valueSource = p.pickReplica(members)
 		}
-		bucketrpc.CallReplicas(p.route.Members, members, func(i int, id unkai.NodeID) error {
+		bucketrpc.CallReplicas(p.route.Members, members, func(i int, id kv.NodeID) error {
 			p.replies[i], p.errs[i] = p.callReplica(ctx, id, i == valueSource)
 			return nil // p.errs also keeps the errors of earlier calls
 		})
@@ -178,7 +178,7 @@ func (p *quorumCall) pickReplica(m quorum.Mask) int {
 }
 
 // callReplica sends the request to one replica and returns the response without its status byte.
-func (p *quorumCall) callReplica(ctx context.Context, id unkai.NodeID, values bool) ([]byte, error) {
+func (p *quorumCall) callReplica(ctx context.Context, id kv.NodeID, values bool) ([]byte, error) {
 	q := append(bucketrpc.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
 	reply, err := p.callNode(ctx, id, q)
 	if err != nil {
@@ -196,7 +196,7 @@ func (p *quorumCall) callReplica(ctx context.Context, id unkai.NodeID, values bo
 }
 
 // callNode sends a request to a node, or handles it directly if that is this node.
-func (l *Lister) callNode(ctx context.Context, id unkai.NodeID, q []byte) ([]byte, error) {
+func (l *Lister) callNode(ctx context.Context, id kv.NodeID, q []byte) ([]byte, error) {
 	if id != l.Self {
 		return l.Call(ctx, id, q)
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 )
 
@@ -16,13 +16,13 @@ func TestListOnlyRequestedRanges(t *testing.T) {
 		for range 400 {
 			w.writeRandomKey()
 		}
-		all := w.listAll(unkai.List{}, func() {})
+		all := w.listAll(kv.List{}, func() {})
 		var only [][2]uint64
 		for i := 0; i+3 < len(all); i += 10 { // Three keys per range; some ranges cross a bucket boundary
 			only = append(only, [2]uint64{all[i].Hash, all[i+2].Hash})
 		}
-		got := w.listAll(unkai.List{First: only[1][0], Last: only[len(only)-2][1], Only: only, Limit: 7}, func() {})
-		var want []unkai.Listed
+		got := w.listAll(kv.List{First: only[1][0], Last: only[len(only)-2][1], Only: only, Limit: 7}, func() {})
+		var want []kv.Listed
 		for i := 10; i+13 < len(all); i += 10 {
 			want = append(want, all[i:i+3]...)
 		}

@@ -113,7 +113,7 @@ func (p *slotPool) hasWaiters() bool {
 
 // pageSlot is the slot of one page, and decides when that page must end. One goroutine uses it.
 type pageSlot struct {
-	isBrief    bool      // See unkai.List.Brief
+	isBrief    bool      // See kv.List.Brief
 	pool       *slotPool // Nil while the page has no slot
 	acquiredAt time.Time
 	deadline   time.Time     // Counts from the page's first slot

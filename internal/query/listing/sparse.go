@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/store"
 )
@@ -86,7 +86,7 @@ func (l *Lister) searchBuckets(q *queryRequest) (queryResponse, error) {
 	search := keySearch{queryRequest: q, queryResponse: &resp, start: time.Now()}
 	l.Replica.WaitForInFlight() // The scan must see the writes admitted under an earlier topology
 	for i := int(space.Bucket(q.first)); i <= int(space.Bucket(q.last)) && !search.ended; i++ {
-		b := unkai.Bucket(i)
+		b := kv.Bucket(i)
 		if !slices.Contains(top.Route(b).Members, l.Self) {
 			continue
 		}

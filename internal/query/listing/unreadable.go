@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -62,7 +62,7 @@ func (l *Lister) isUnreadable(top *topology.View, hash uint64, prefix []byte) (f
 	if !slices.Contains(top.Route(b).Members, l.Self) {
 		return false
 	}
-	isLiveAndUnreadable := func(it unkai.Item) bool {
+	isLiveAndUnreadable := func(it kv.Item) bool {
 		return (it.Expiry == 0 || it.Expiry > l.Now()) && !terms.IsIndexable(it.Value)
 	}
 	options := replica.ScanOptions{

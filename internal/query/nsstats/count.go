@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -29,8 +29,8 @@ type CountRequest struct {
 	ID     int64  `json:"run"`
 	Prefix []byte `json:"prefix"`
 	// Epoch is the minimum epoch at which to count. In a response, it is the epoch that was used.
-	Epoch unkai.Epoch `json:"epoch"`
-	Keys  int64       `json:"keys"` // A lower bound if it equals MaxCount
+	Epoch kv.Epoch `json:"epoch"`
+	Keys  int64    `json:"keys"` // A lower bound if it equals MaxCount
 	// Done marks a final response. In a request, it skips the count and only checks that the node
 	// has reached Epoch.
 	Done  bool   `json:"done"`
@@ -46,7 +46,7 @@ type Config struct {
 	Replica  *replica.Local
 	Topology func() *topology.View
 	// IsCoordinator reports whether this node is the first live replica of a bucket.
-	IsCoordinator func(unkai.Bucket) bool
+	IsCoordinator func(kv.Bucket) bool
 	Now           func() int64 // Unix milliseconds
 }
 
@@ -141,7 +141,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 		for b := range top.Buckets {
 			latest, now := c.Topology(), c.Now()
 			options := replica.ScanOptions{Purpose: replica.ScanForModeChange}
-			err := local.Scan(unkai.Bucket(b), options, func(e *store.Entry, _ bool) bool {
+			err := local.Scan(kv.Bucket(b), options, func(e *store.Entry, _ bool) bool {
 				if top.IsGroupName(e.Key) {
 					resp.Keys = min(resp.Keys+countMembers(latest, e, q.Prefix, now), MaxCount)
 				} else if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
@@ -195,7 +195,7 @@ func countMembers(top *topology.View, e *store.Entry, prefix []byte, now int64) 
 
 // hasVisibleValue reports whether a record has a readable value at now, in Unix milliseconds.
 func hasVisibleValue(top *topology.View, e *store.Entry, now int64) bool {
-	isLive := func(it unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
+	isLive := func(it kv.Item) bool { return it.Expiry == 0 || it.Expiry > now }
 	if !causal.HasMultipleVersions(e.Record.CausalMeta) {
 		return !e.Record.Tombstone && !sweep.IsFlushed(top, e.Key, &e.Record) && isLive(e.Record.Item)
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -81,7 +81,7 @@ func (t *traffic) countersFor(top *topology.View, prefix []byte) *opCounters {
 }
 
 // RecordOps counts operations that this node has run.
-func (c *Counter) RecordOps(top *topology.View, ops []unkai.Op) {
+func (c *Counter) RecordOps(top *topology.View, ops []kv.Op) {
 	for len(ops) > 0 {
 		ns, n := top.Locate(&ops[0]).Namespace, 1
 		for n < len(ops) && top.Locate(&ops[n]).Namespace == ns {

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -25,14 +25,14 @@ import (
 // Client sends bucket RPCs to other nodes. The components of a node share one Client and its
 // counters. Set the exported fields before use.
 type Client struct {
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Topology func() *topology.Topology
 	Replica  *replica.Local
 	Peers    peers.Source
 	// RoundTrip returns the network round trip to a node. Nil means that all nodes are near.
-	RoundTrip func(unkai.NodeID) time.Duration
+	RoundTrip func(kv.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.
-	Send func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
+	Send func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error)
 	// EnsureReplicated stores the chosen value of each strong key on a quorum, and during a migration
 	// on a quorum of both replica sets. The local replica has the value too, unless its accept fails.
 	// For an always-writable key, it makes all reachable and all joining replicas identical.
@@ -91,7 +91,7 @@ func (c *Counters) Report(out *stat.Set) {
 var ErrReplicaNotReady = errors.New("the other replica cannot serve this request now")
 
 // Call sends a request to one node and counts the bytes exchanged.
-func (c *Client) Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+func (c *Client) Call(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil { // send nothing after cancellation
 		return nil, err
 	}

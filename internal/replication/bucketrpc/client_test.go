@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 )
 
@@ -26,7 +26,7 @@ func (r *recordingThrottle) RecordResponse(latency time.Duration, _ bool) {
 }
 
 func TestCallCountsBytesUntilCanceled(t *testing.T) {
-	c := &Client{Send: func(context.Context, unkai.NodeID, []byte) ([]byte, error) { return []byte("response"), nil }}
+	c := &Client{Send: func(context.Context, kv.NodeID, []byte) ([]byte, error) { return []byte("response"), nil }}
 	ctx, cancel := context.WithCancel(t.Context())
 	if response, err := c.Call(ctx, 2, []byte("request")); string(response) != "response" || err != nil {
 		t.Errorf("got %q, %v", response, err)

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -28,7 +28,7 @@ const (
 )
 
 // RoundTripTo returns the network round trip to a node, or 0 if it is unknown.
-func (c *Client) RoundTripTo(id unkai.NodeID) time.Duration {
+func (c *Client) RoundTripTo(id kv.NodeID) time.Duration {
 	if c.RoundTrip == nil || id == 0 {
 		return 0
 	}
@@ -37,7 +37,7 @@ func (c *Client) RoundTripTo(id unkai.NodeID) time.Duration {
 
 // DistanceFactor returns how many times more requests must be in flight to keep the farthest
 // reachable node among ids as busy as a node in the same data center.
-func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
+func (c *Client) DistanceFactor(ids []kv.NodeID) int {
 	var farthest time.Duration
 	for _, id := range ids {
 		if d := c.RoundTripTo(id); d > farthest && c.Peers.Load().Responds(id) {
@@ -50,7 +50,7 @@ func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
 // RecordResponse reports a response to a message with records to the throttle. It subtracts the
 // delay that distance explains, so that a distant node does not count as slow. It ignores a node that
 // is down, because a lower rate would only delay the rebuild.
-func (c *Client) RecordResponse(from unkai.NodeID, latency time.Duration, rejected bool) {
+func (c *Client) RecordResponse(from kv.NodeID, latency time.Duration, rejected bool) {
 	if c.Throttle != nil && c.Peers.Load().Responds(from) {
 		distanceDelay := min(slowStartRoundTrips*c.RoundTripTo(from), maxDistanceDelay)
 		c.Throttle.RecordResponse(latency-distanceDelay, rejected)
@@ -68,18 +68,18 @@ const (
 // sendWindows limits the bytes in flight to each node. The zero value is ready to use.
 type sendWindows struct {
 	mu     sync.Mutex
-	byNode map[unkai.NodeID]*semaphore.Weighted
+	byNode map[kv.NodeID]*semaphore.Weighted
 }
 
 // ReserveWindow blocks until a request of the given size fits into this node's share of a
 // receiver's window. Two requests always fit. The caller must call release after the response.
-func (c *Client) ReserveWindow(ctx context.Context, to unkai.NodeID, bytes int) (release func(), err error) {
+func (c *Client) ReserveWindow(ctx context.Context, to kv.NodeID, bytes int) (release func(), err error) {
 	w := &c.windows
 	w.mu.Lock()
 	window := w.byNode[to]
 	if window == nil {
 		if w.byNode == nil {
-			w.byNode = map[unkai.NodeID]*semaphore.Weighted{}
+			w.byNode = map[kv.NodeID]*semaphore.Weighted{}
 		}
 		window = semaphore.NewWeighted(receiveWindow)
 		w.byNode[to] = window

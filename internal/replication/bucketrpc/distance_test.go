@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
@@ -19,22 +19,22 @@ import (
 func newDistantClient() *Client {
 	roundTrips := []time.Duration{time.Hour, time.Millisecond, 25 * time.Millisecond, time.Second, time.Second}
 	return &Client{
-		RoundTrip: func(id unkai.NodeID) time.Duration { return roundTrips[id] },
-		Peers:     peertest.PeersWith(4, peers.Down, func(id unkai.NodeID) bool { return id == 4 }),
+		RoundTrip: func(id kv.NodeID) time.Duration { return roundTrips[id] },
+		Peers:     peertest.PeersWith(4, peers.Down, func(id kv.NodeID) bool { return id == 4 }),
 	}
 }
 
 func TestDistanceFactorFollowsFarthestReachableNode(t *testing.T) {
 	c := newDistantClient()
 	for _, tc := range []struct {
-		nodes []unkai.NodeID
+		nodes []kv.NodeID
 		want  int
 	}{
 		{nil, 1},
-		{[]unkai.NodeID{1, 2}, 3},
-		{[]unkai.NodeID{2, 1}, 3},
-		{[]unkai.NodeID{0, 1, 4}, 1},
-		{[]unkai.NodeID{3}, MaxDistanceFactor},
+		{[]kv.NodeID{1, 2}, 3},
+		{[]kv.NodeID{2, 1}, 3},
+		{[]kv.NodeID{0, 1, 4}, 1},
+		{[]kv.NodeID{3}, MaxDistanceFactor},
 	} {
 		if got := c.DistanceFactor(tc.nodes); got != tc.want {
 			t.Errorf("nodes %v: got factor %d, want %d", tc.nodes, got, tc.want)
@@ -50,7 +50,7 @@ func TestRecordResponseSubtractsDistance(t *testing.T) {
 	c, throttle := newDistantClient(), new(recordingThrottle)
 	c.RecordResponse(2, time.Minute, false) // A client need not have a throttle
 	c.Throttle = throttle
-	for id := unkai.NodeID(2); id <= 4; id++ {
+	for id := kv.NodeID(2); id <= 4; id++ {
 		c.RecordResponse(id, 5*time.Second, false)
 	}
 	if want := []time.Duration{4800 * time.Millisecond, 2 * time.Second}; !slices.Equal(throttle.latencies, want) {
@@ -69,7 +69,7 @@ func TestSendersShareReceiverWindow(t *testing.T) {
 			top := new(topology.Topology)
 			top.Nodes = make([]topology.Node, tc.nodes)
 			c := &Client{Topology: func() *topology.Topology { return top }}
-			reserve := func(to unkai.NodeID) (func(), error) {
+			reserve := func(to kv.NodeID) (func(), error) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				return c.ReserveWindow(ctx, to, tc.bytes)

@@ -1,7 +1,7 @@
 package bucketrpc
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -55,7 +55,7 @@ const MaxBuckets = 4096
 const HeaderLen = 7
 
 // NewRequest returns the header of a request about one bucket.
-func NewRequest(k Kind, b unkai.Bucket, epoch unkai.Epoch) []byte {
+func NewRequest(k Kind, b kv.Bucket, epoch kv.Epoch) []byte {
 	return AppendBucketRef([]byte{byte(k)}, b, epoch)
 }
 
@@ -63,11 +63,11 @@ func NewRequest(k Kind, b unkai.Bucket, epoch unkai.Epoch) []byte {
 const BucketRefLen = 6
 
 // AppendBucketRef appends a bucket and its epoch.
-func AppendBucketRef(dst []byte, b unkai.Bucket, epoch unkai.Epoch) []byte {
+func AppendBucketRef(dst []byte, b kv.Bucket, epoch kv.Epoch) []byte {
 	return wire.AppendU32(wire.AppendU16(dst, uint16(b)), uint32(epoch))
 }
 
 // ReadBucketRef reads a bucket and its epoch.
-func ReadBucketRef(in *wire.Reader) (unkai.Bucket, unkai.Epoch) {
-	return unkai.Bucket(in.U16()), unkai.Epoch(in.U32())
+func ReadBucketRef(in *wire.Reader) (kv.Bucket, kv.Epoch) {
+	return kv.Bucket(in.U16()), kv.Epoch(in.U32())
 }

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/nodetest"
 )
@@ -62,7 +62,7 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 		c := nodetest.New(t, 3, 16)
 		recordMessages := func(n *nodetest.Node) {
 			next := n.Send
-			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 				response, err := next(ctx, to, request)
 				mu.Lock()
 				defer mu.Unlock()
@@ -94,7 +94,7 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 		for _, n := range c.Nodes {
 			s := sweep.Sweeper{
 				Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, Now: c.Now.Load, Expire: func([][]byte) {},
-				OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+				OnError: func(_ kv.Bucket, err error) { t.Error(err) },
 			}
 			if err := s.Sweep(t.Context(), c.NewCall("deleted").Bucket); err != nil {
 				t.Error(err)

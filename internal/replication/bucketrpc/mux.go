@@ -1,7 +1,7 @@
 package bucketrpc
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 )
 
@@ -22,11 +22,11 @@ func (m Mux) Dispatch(request []byte) ([]byte, error) {
 }
 
 // BucketHandler serves a request about one bucket, after its header.
-type BucketHandler func(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error)
+type BucketHandler func(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) ([]byte, error)
 
 // Fence returns a Handler that reads the bucket and epoch of a request. It calls handle if this node serves them,
 // and responds with StatusFenced otherwise.
-func (c *Client) Fence(serves func(unkai.Bucket, unkai.Epoch) bool, handle BucketHandler) Handler {
+func (c *Client) Fence(serves func(kv.Bucket, kv.Epoch) bool, handle BucketHandler) Handler {
 	return func(in *wire.Reader) ([]byte, error) {
 		b, epoch := ReadBucketRef(in)
 		if in.Failed() || int(b) >= c.View().Buckets {

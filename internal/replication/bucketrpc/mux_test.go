@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -45,8 +45,8 @@ func TestEveryKindHasOneHandler(t *testing.T) {
 func TestFenceAdmitsOnlyServedBucketAndEpoch(t *testing.T) {
 	top := topology.New(42, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	c := &bucketrpc.Client{Topology: func() *topology.Topology { return &top }}
-	serves := func(_ unkai.Bucket, epoch unkai.Epoch) bool { return epoch == 3 }
-	echo := func(_ *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) { return []byte{byte(b)}, nil }
+	serves := func(_ kv.Bucket, epoch kv.Epoch) bool { return epoch == 3 }
+	echo := func(_ *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) { return []byte{byte(b)}, nil }
 	mux := bucketrpc.Mux{bucketrpc.MsgDigests: c.Fence(serves, echo)}
 	valid := bucketrpc.NewRequest(bucketrpc.MsgDigests, 15, 3)
 	for name, tc := range map[string]struct {

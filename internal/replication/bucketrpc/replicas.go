@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 )
@@ -16,7 +16,7 @@ import (
 
 // CallReplicas runs call concurrently for the selected members of a bucket and waits for all calls.
 // It returns their errors, indexed like members.
-func CallReplicas(members []unkai.NodeID, selected quorum.Mask, call func(i int, id unkai.NodeID) error) []error {
+func CallReplicas(members []kv.NodeID, selected quorum.Mask, call func(i int, id kv.NodeID) error) []error {
 	errs := make([]error, len(members))
 	var wg sync.WaitGroup
 	last := bits.Len64(uint64(selected)) - 1
@@ -59,8 +59,8 @@ func CheckResponse(response []byte, err error) (*wire.Reader, error) {
 // The ref function returns the bucket and epoch of an item. The result reads one entry of entryLen
 // bytes per item. It ends early if a call fails or a response has the wrong length.
 func CallBuckets[T any](
-	ctx context.Context, c *Client, to unkai.NodeID, kind Kind, entryLen int, items []T,
-	ref func(T) (unkai.Bucket, unkai.Epoch),
+	ctx context.Context, c *Client, to kv.NodeID, kind Kind, entryLen int, items []T,
+	ref func(T) (kv.Bucket, kv.Epoch),
 ) *wire.Reader {
 	var entries []byte
 	for chunk := range slices.Chunk(items, MaxBuckets) {

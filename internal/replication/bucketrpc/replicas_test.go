@@ -6,15 +6,15 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 )
 
 func TestCallReplicasCallsSelectedMembers(t *testing.T) {
-	members := []unkai.NodeID{7, 8, 9}
+	members := []kv.NodeID{7, 8, 9}
 	for selected := range quorum.Mask(8) {
-		errs := CallReplicas(members, selected, func(i int, id unkai.NodeID) error {
+		errs := CallReplicas(members, selected, func(i int, id kv.NodeID) error {
 			if id != members[i] {
 				t.Errorf("member %d has ID %v", i, id)
 			}
@@ -50,10 +50,10 @@ func TestCheckResponse(t *testing.T) {
 
 // An entry after a failed message would be attributed to the wrong bucket.
 func TestCallBucketsStopsAtFirstBadResponse(t *testing.T) {
-	buckets := make([]unkai.Bucket, 2*MaxBuckets+1)
+	buckets := make([]kv.Bucket, 2*MaxBuckets+1)
 	var entries []byte
 	for b := range buckets {
-		buckets[b] = unkai.Bucket(b)
+		buckets[b] = kv.Bucket(b)
 		entries = wire.AppendU16(entries, uint16(b))
 	}
 	for name, distort := range map[string]func([]byte) ([]byte, error){
@@ -63,7 +63,7 @@ func TestCallBucketsStopsAtFirstBadResponse(t *testing.T) {
 	} {
 		for goodCalls := range 4 {
 			calls := 0
-			c := &Client{Send: func(_ context.Context, _ unkai.NodeID, request []byte) (response []byte, _ error) {
+			c := &Client{Send: func(_ context.Context, _ kv.NodeID, request []byte) (response []byte, _ error) {
 				for in := wire.NewReader(request[1:]); in.Len() > 0; {
 					b, _ := ReadBucketRef(in)
 					response = wire.AppendU16(response, uint16(b))
@@ -73,7 +73,7 @@ func TestCallBucketsStopsAtFirstBadResponse(t *testing.T) {
 				}
 				return response, nil
 			}}
-			ref := func(b unkai.Bucket) (unkai.Bucket, unkai.Epoch) { return b, 1 }
+			ref := func(b kv.Bucket) (kv.Bucket, kv.Epoch) { return b, 1 }
 			got := CallBuckets(t.Context(), c, 2, MsgRoots, 2, buckets, ref).Rest()
 			if want := entries[:min(2*goodCalls*MaxBuckets, len(entries))]; !slices.Equal(got, want) {
 				t.Errorf("%s after %d calls: got %d bytes, want %d", name, goodCalls, len(got), len(want))

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -53,10 +53,10 @@ func newLedCluster(t *testing.T, wrap ...func(store.Engine) store.Engine) (c *cl
 var discardLog = slog.New(slog.DiscardHandler)
 
 // lostSeat belongs to no node.
-const lostSeat unkai.Seat = 9
+const lostSeat kv.Seat = 9
 
 // setReplicas gives all buckets the same replicas in a new epoch. Each node's seat equals its ID.
-func (c *cluster) setReplicas(t *testing.T, seats ...unkai.Seat) {
+func (c *cluster) setReplicas(t *testing.T, seats ...kv.Seat) {
 	t.Helper()
 	c.setReplicaSet(t, topology.ReplicaSet{Replicas: seats})
 }
@@ -72,7 +72,7 @@ func (c *cluster) setReplicaSet(t *testing.T, set topology.ReplicaSet) {
 }
 
 // keysIn returns n keys of a bucket that start with prefix.
-func (c *cluster) keysIn(b unkai.Bucket, prefix string, n int) (keys []string) {
+func (c *cluster) keysIn(b kv.Bucket, prefix string, n int) (keys []string) {
 	space := c.View().Space()
 	for i, key := int64(0), []byte(prefix); len(keys) < n; i++ {
 		if key = strconv.AppendInt(key[:len(prefix)], i, 10); space.Bucket(space.Hash(key)) == b {
@@ -83,7 +83,7 @@ func (c *cluster) keysIn(b unkai.Bucket, prefix string, n int) (keys []string) {
 }
 
 // keyInLeaf returns a key below one leaf of a bucket's tree, in a cluster of 16 buckets with few keys.
-func (c *cluster) keyInLeaf(b unkai.Bucket, leaf int) string {
+func (c *cluster) keyInLeaf(b kv.Bucket, leaf int) string {
 	space := c.View().Space()
 	for i := 0; ; i++ {
 		key := strconv.Itoa(i)
@@ -95,7 +95,7 @@ func (c *cluster) keyInLeaf(b unkai.Bucket, leaf int) string {
 }
 
 // store makes the given nodes accept a value, or a tombstone if the value is empty.
-func (c *cluster) store(t *testing.T, key, value string, b unkai.Ballot, ids ...unkai.NodeID) {
+func (c *cluster) store(t *testing.T, key, value string, b kv.Ballot, ids ...kv.NodeID) {
 	t.Helper()
 	for _, id := range ids {
 		if s := c.Accept(t, c.Nodes[id-1], key, value, b); s != replica.OK {
@@ -105,26 +105,26 @@ func (c *cluster) store(t *testing.T, key, value string, b unkai.Ballot, ids ...
 }
 
 // has reports whether a node stores the given version of a key.
-func (c *cluster) has(t *testing.T, id unkai.NodeID, key string, b unkai.Ballot) bool {
+func (c *cluster) has(t *testing.T, id kv.NodeID, key string, b kv.Ballot) bool {
 	t.Helper()
 	return c.StoredRecord(t, c.Nodes[id-1], key).Ballot == b
 }
 
 // exchange is a completed bucket RPC.
 type exchange struct {
-	to                unkai.NodeID
+	to                kv.NodeID
 	kind              bucketrpc.Kind
 	request, response []byte
 	err               error
 }
 
 // bucket returns the bucket of a request, or the first of several.
-func (x *exchange) bucket() unkai.Bucket { return unkai.Bucket(wire.NewReader(x.request[1:]).U16()) }
+func (x *exchange) bucket() kv.Bucket { return kv.Bucket(wire.NewReader(x.request[1:]).U16()) }
 
 // intercept calls f after each bucket RPC of a node. f may change the result.
 func intercept(n *nodetest.Node, f func(*exchange)) {
 	send := n.Send
-	n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 		x := exchange{to: to, kind: bucketrpc.Kind(request[0]), request: request}
 		x.response, x.err = send(ctx, to, request)
 		f(&x)

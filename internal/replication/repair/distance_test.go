@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
 )
@@ -16,7 +16,7 @@ const farRoundTrip = 250 * time.Millisecond
 // checkCatchUp runs repair over distant links and checks how long the replicas take to be equal.
 func (c *cluster) checkCatchUp(t *testing.T, maxRoundTrips int) {
 	t.Helper()
-	c.RoundTrip = func(_, _ unkai.NodeID) time.Duration { return farRoundTrip }
+	c.RoundTrip = func(_, _ kv.NodeID) time.Duration { return farRoundTrip }
 	start := time.Now()
 	defer c.startRepairers(t)()
 	for c.DifferingBuckets() > 0 && time.Since(start) < time.Minute {
@@ -43,8 +43,8 @@ func TestDistantNodeCatchesUpOnLargeBucket(t *testing.T) {
 		c.Fill(t, c.Nodes, 10, 10)
 		for i, stored := 0, 0; stored < 4000; i++ {
 			if key := fmt.Sprint("missed", i); c.NewCall(key).Bucket == 0 {
-				c.Accept(t, c.Nodes[0], key, "v", unkai.MakeBallot(1, 1))
-				c.Accept(t, c.Nodes[1], key, "v", unkai.MakeBallot(1, 1))
+				c.Accept(t, c.Nodes[0], key, "v", kv.MakeBallot(1, 1))
+				c.Accept(t, c.Nodes[1], key, "v", kv.MakeBallot(1, 1))
 				stored++
 			}
 		}

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/topologytest"
 )
@@ -32,8 +32,8 @@ func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 				}
 				key := fmt.Sprint("cart:", i)
 				writersByKey[key] |= 1 << writer
-				b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, "of ", writer)}}}
-				if c.Nodes[writer].Eventual.Do(&b); b.Results[0].Status != unkai.OK {
+				b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte(key), Value: fmt.Append(nil, "of ", writer)}}}
+				if c.Nodes[writer].Eventual.Do(&b); b.Results[0].Status != kv.OK {
 					t.Fatalf("set %s: %+v", key, b.Results[0])
 				}
 			}

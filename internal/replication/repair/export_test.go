@@ -3,7 +3,7 @@ package repair
 import (
 	"context"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -14,7 +14,7 @@ func (r *Repairer) Pass(ctx context.Context) {
 }
 
 // Verified returns when a bucket was last found equal on all replicas, or 0 if never.
-func (r *Repairer) Verified(b unkai.Bucket) int64 {
+func (r *Repairer) Verified(b kv.Bucket) int64 {
 	r.init()
 	v := &r.verified[b]
 	v.mu.Lock()

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -38,7 +38,7 @@ func (f *faults) arm(target call) {
 }
 
 // hit counts a call on a node, and reports whether it must fail.
-func (f *faults) hit(op string, id unkai.NodeID) bool {
+func (f *faults) hit(op string, id kv.NodeID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	name := fmt.Sprintf("%s on node %d", op, uint64(id))
@@ -58,7 +58,7 @@ func (f *faults) calls() (all []call) {
 
 // newFaults returns faults, and a function that wraps the engines of nodes 1, 2 and so on.
 func newFaults() (*faults, func(store.Engine) store.Engine) {
-	f, last := &faults{counts: map[string]int{}}, unkai.NodeID(0)
+	f, last := &faults{counts: map[string]int{}}, kv.NodeID(0)
 	return f, func(e store.Engine) store.Engine {
 		last++
 		return &faultyEngine{e, f, last}
@@ -69,11 +69,11 @@ func newFaults() (*faults, func(store.Engine) store.Engine) {
 type faultyEngine struct {
 	store.Engine
 	faults *faults
-	id     unkai.NodeID
+	id     kv.NodeID
 }
 
 func (e *faultyEngine) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
 	if e.faults.hit("Get", e.id) {
 		return store.ReadResult{}, dst, errInjected
@@ -99,14 +99,14 @@ func (e *faultyEngine) Barrier(w *store.Write) {
 	e.Engine.Barrier(w)
 }
 
-func (e *faultyEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *faultyEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	if e.faults.hit("Scan", e.id) {
 		return func(yield func(store.Entry, error) bool) { yield(store.Entry{}, errInjected) }
 	}
 	return e.Engine.ScanRanges(b, ranges)
 }
 
-func (e *faultyEngine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (e *faultyEngine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	if len(requests) > 0 && e.faults.hit("Purge", e.id) {
 		for i := range requests {
 			requests[i].Err = errInjected
@@ -166,16 +166,16 @@ func TestSessionReportsEveryFailure(t *testing.T) {
 		})
 		leader.Throttle = faultyThrottle{f}
 		isReportedEqual := false
-		leader.OnBucketEqual = func(b unkai.Bucket, _ unkai.Epoch, _ uint64, _ bool) {
+		leader.OnBucketEqual = func(b kv.Bucket, _ kv.Epoch, _ uint64, _ bool) {
 			if b == 0 {
 				isReportedEqual = true
 			}
 		}
 		// Each key has another set of holders. The last one is chosen, but node 3 has promised a higher ballot.
-		holders := [][]unkai.NodeID{{1, 2}, {2, 3}, {1}, {2}, {1, 2}}
+		holders := [][]kv.NodeID{{1, 2}, {2, 3}, {1}, {2}, {1, 2}}
 		keys := c.keysIn(0, "key", len(holders))
 		counter := uint64(0)
-		ballot := func(seat unkai.Seat) unkai.Ballot { return unkai.MakeBallot(counter, seat) }
+		ballot := func(seat kv.Seat) kv.Ballot { return kv.MakeBallot(counter, seat) }
 		for _, n := range c.Nodes {
 			n.EnsureReplicated = func(keys [][]byte) error {
 				if f.hit("Round", n.ID) {

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
@@ -29,7 +29,7 @@ func (r *Repairer) RegisterHandlers(mux bucketrpc.Mux) {
 	mux[bucketrpc.MsgPurge] = r.Fence(r.isReplicaInEpoch, r.handlePurge)
 }
 
-func (r *Repairer) isReplicaInEpoch(b unkai.Bucket, e unkai.Epoch) bool {
+func (r *Repairer) isReplicaInEpoch(b kv.Bucket, e kv.Epoch) bool {
 	route := r.View().Route(b)
 	return route.Epoch == e && slices.Contains(route.CurrentReplicas(), r.Self)
 }
@@ -68,7 +68,7 @@ func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 	return level, nodes
 }
 
-func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handleDigests(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch)
 // The caller treats a version that a write quorum reports as chosen, so a crash must not lose it. The response
 // also has the bucket's minimum ballot, which a purge raises. If this replica has no record of a key, the caller
 // does not copy back a tombstone at or below that ballot (reconcile.go).
-func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handleListVersions(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
@@ -123,10 +123,10 @@ func setOf(nodes []uint32) map[uint32]struct{} {
 	return set
 }
 
-func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handleFetchRecords(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	wanted := make([]recordRef, in.ListLen(minRecordRefLen, maxKeys))
 	for i := range wanted {
-		wanted[i] = recordRef{hash: in.U64(), ballot: unkai.Ballot(in.U64()), key: in.Key()}
+		wanted[i] = recordRef{hash: in.U64(), ballot: kv.Ballot(in.U64()), key: in.Key()}
 	}
 	if err := in.Finish(); err != nil {
 		return nil, err
@@ -145,13 +145,13 @@ func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket, _ unkai.E
 // recordRef identifies one version of a key's record.
 type recordRef struct {
 	hash   uint64
-	ballot unkai.Ballot
+	ballot kv.Ballot
 	key    []byte
 }
 
 // readLocalRecords returns the wanted records that this node still has, up to the size of a
 // message. The first one always fits.
-func (r *Repairer) readLocalRecords(b unkai.Bucket, wanted []recordRef) ([]entry, error) {
+func (r *Repairer) readLocalRecords(b kv.Bucket, wanted []recordRef) ([]entry, error) {
 	var out []entry
 	size := 0
 	for _, w := range wanted {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -29,12 +29,12 @@ func list(elements ...[]byte) []byte {
 // rootNode encodes a level and a list of tree nodes that has only the first node.
 func rootNode(level byte) []byte { return append([]byte{level}, list(make([]byte, 4))...) }
 
-func (c *cluster) recordRef(key string, b unkai.Ballot) []byte {
+func (c *cluster) recordRef(key string, b kv.Ballot) []byte {
 	return wire.AppendKey(wire.AppendU64(wire.AppendU64(nil, c.NewCall(key).Hash), uint64(b)), []byte(key))
 }
 
-func (c *cluster) entry(key string, b unkai.Ballot) []byte {
-	record := store.Record{Ballot: b, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: uint64(b)}}
+func (c *cluster) entry(key string, b kv.Ballot) []byte {
+	record := store.Record{Ballot: b, Epoch: 1, Item: kv.Item{Value: []byte("v"), CAS: uint64(b)}}
 	return repair.AppendEntry(nil, c.NewCall(key).Hash, []byte(key), record)
 }
 
@@ -91,7 +91,7 @@ func TestHandlersCheckRequestAndStore(t *testing.T) {
 	oldEpoch := c.View().Route(0).Epoch
 	c.setReplicas(t, 2, 3)
 	for _, h := range handlers {
-		for to, request := range map[unkai.NodeID][]byte{
+		for to, request := range map[kv.NodeID][]byte{
 			1: c.request(h.kind, h.body),
 			2: append(bucketrpc.NewRequest(h.kind, 0, oldEpoch), h.body...),
 		} {
@@ -109,7 +109,7 @@ func TestRootsRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	epoch := c.View().Route(0).Epoch
-	ref := func(b unkai.Bucket, e unkai.Epoch) []byte { return bucketrpc.AppendBucketRef(nil, b, e) }
+	ref := func(b kv.Bucket, e kv.Epoch) []byte { return bucketrpc.AppendBucketRef(nil, b, e) }
 	dispatch := func(refs ...[]byte) ([]byte, error) {
 		return c.Dispatch(1, append([]byte{byte(bucketrpc.MsgRoots)}, slices.Concat(refs...)...))
 	}
@@ -164,7 +164,7 @@ func TestInstallRequestChecksEntries(t *testing.T) {
 		entry[(i+len(entry))%len(entry)] ^= 1
 		return entry
 	}
-	install := func(b unkai.Bucket, entry []byte) error {
+	install := func(b kv.Bucket, entry []byte) error {
 		header := bucketrpc.NewRequest(bucketrpc.MsgInstall, b, c.View().Route(b).Epoch)
 		_, err := c.Dispatch(1, append(header, list(entry)...))
 		return err
@@ -173,8 +173,8 @@ func TestInstallRequestChecksEntries(t *testing.T) {
 		entry []byte
 		want  error
 	}{
-		"longest key":    {c.entry(keyOfLen(unkai.MaxKeyLen), 5), nil},
-		"key too long":   {c.entry(keyOfLen(unkai.MaxKeyLen+1), 5), wire.ErrMalformed},
+		"longest key":    {c.entry(keyOfLen(kv.MaxKeyLen), 5), nil},
+		"key too long":   {c.entry(keyOfLen(kv.MaxKeyLen+1), 5), wire.ErrMalformed},
 		"other bucket":   {c.entry(c.keysIn(1, "key", 1)[0], 5), wire.ErrMalformed},
 		"wrong hash":     {flipByte(0), wire.ErrMalformed},
 		"wrong checksum": {flipByte(-1), store.ErrCorrupt},
@@ -194,10 +194,10 @@ type listingEngine struct {
 	listBytes, yielded int
 }
 
-func (e *listingEngine) ScanRanges(unkai.Bucket, []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *listingEngine) ScanRanges(kv.Bucket, []store.HashRange) iter.Seq2[store.Entry, error] {
 	const headerLen, versionLen = 13, 22
 	return func(yield func(store.Entry, error) bool) {
-		key := make([]byte, unkai.MaxKeyLen)
+		key := make([]byte, kv.MaxKeyLen)
 		for left := e.listBytes - headerLen; left > 0; left -= versionLen + len(key) {
 			key = key[:min(len(key), left-versionLen)]
 			e.yielded++

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
@@ -15,7 +15,7 @@ import (
 // then needs a round.
 
 // handleInstall stores records that the sender knows to be chosen, and returns the result of each.
-func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handleInstall(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) ([]byte, error) {
 	calls, err := readInstallCalls(in, r.View().Space(), b, epoch, maxKeys)
 	if err != nil {
 		return nil, err
@@ -30,7 +30,7 @@ func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Ep
 
 // readInstallCalls decodes the list of entries that ends a message into install calls.
 func readInstallCalls(
-	in *wire.Reader, space ring.Space, b unkai.Bucket, epoch unkai.Epoch, maxCalls int,
+	in *wire.Reader, space ring.Space, b kv.Bucket, epoch kv.Epoch, maxCalls int,
 ) ([]replica.Call, error) {
 	calls := make([]replica.Call, in.ListLen(minEntryLen, maxCalls))
 	for i := range calls {
@@ -71,7 +71,7 @@ func (r *Repairer) recordInstalls(calls []replica.Call) []bucketrpc.InstallResul
 }
 
 // handleReplicate runs a round for each key, because the sender cannot install its record directly.
-func (r *Repairer) handleReplicate(in *wire.Reader, _ unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handleReplicate(in *wire.Reader, _ kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	keys := wire.ReadList(in, 1, maxKeys, in.Key)
 	if err := in.Finish(); err != nil {
 		return nil, err

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -23,8 +23,8 @@ const pairDigestTTL = 30 * time.Second
 
 // nodePair tracks the buckets that this node shares with one peer.
 type nodePair struct {
-	peer            unkai.NodeID
-	buckets         []unkai.Bucket
+	peer            kv.NodeID
+	buckets         []kv.Bucket
 	lastDigest      uint64 // the local digest in the previous pass
 	matchedThisPass bool
 
@@ -43,12 +43,12 @@ func (p *nodePair) hasValidMatch(timestamp uint64, now time.Time) bool {
 // pairTable holds this node's pairs for one topology epoch.
 type pairTable struct {
 	mu    sync.Mutex // also guards the fields of the pairs
-	epoch unkai.Epoch
+	epoch kv.Epoch
 	all   []*nodePair
 }
 
 // findPair returns the pair with a node, or nil if they share no bucket.
-func (p *pairTable) findPair(id unkai.NodeID) *nodePair {
+func (p *pairTable) findPair(id kv.NodeID) *nodePair {
 	if i := slices.IndexFunc(p.all, func(p *nodePair) bool { return p.peer == id }); i >= 0 {
 		return p.all[i]
 	}
@@ -56,13 +56,13 @@ func (p *pairTable) findPair(id unkai.NodeID) *nodePair {
 }
 
 // syncWithTopology rebuilds the pairs if the epoch has changed. The caller must hold mu.
-func (p *pairTable) syncWithTopology(top *topology.View, self unkai.NodeID) {
+func (p *pairTable) syncWithTopology(top *topology.View, self kv.NodeID) {
 	if p.epoch == top.Epoch {
 		return
 	}
 	p.epoch, p.all = top.Epoch, nil
 	for b := range top.Buckets {
-		replicas := top.Route(unkai.Bucket(b)).CurrentReplicas()
+		replicas := top.Route(kv.Bucket(b)).CurrentReplicas()
 		if !slices.Contains(replicas, self) {
 			continue
 		}
@@ -75,7 +75,7 @@ func (p *pairTable) syncWithTopology(top *topology.View, self unkai.NodeID) {
 				pair = &nodePair{peer: id}
 				p.all = append(p.all, pair)
 			}
-			pair.buckets = append(pair.buckets, unkai.Bucket(b))
+			pair.buckets = append(pair.buckets, kv.Bucket(b))
 		}
 	}
 }
@@ -100,7 +100,7 @@ func (r *Repairer) pairDigest(top *topology.View, p *nodePair) (digest uint64, k
 
 // HandlePairDigest reports whether a peer's digest of the shared buckets equals the local one. A
 // mismatch makes this node compare too, because it may be the one that missed a write.
-func (r *Repairer) HandlePairDigest(from unkai.NodeID, digest uint64) bool {
+func (r *Repairer) HandlePairDigest(from kv.NodeID, digest uint64) bool {
 	top := r.View()
 	r.pairs.mu.Lock()
 	defer r.pairs.mu.Unlock()

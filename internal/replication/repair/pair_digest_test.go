@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/repair"
 	"unkai/internal/test/nodetest"
 )
@@ -34,7 +34,7 @@ func TestIdleNodesRarelyCompare(t *testing.T) {
 			t.Errorf("got %d requests in five minutes, want about 60", requests)
 		}
 		for i := range c.Topology.Load().Buckets {
-			if ago := time.Now().UnixMilli() - c.leader(unkai.Bucket(i)).Verified(unkai.Bucket(i)); ago > 31_000 {
+			if ago := time.Now().UnixMilli() - c.leader(kv.Bucket(i)).Verified(kv.Bucket(i)); ago > 31_000 {
 				t.Errorf("bucket %d was found equal %d ms ago", i, ago)
 			}
 		}
@@ -42,7 +42,7 @@ func TestIdleNodesRarelyCompare(t *testing.T) {
 			key := fmt.Sprint("missed by ", missed)
 			for i, n := range c.Nodes {
 				if i != missed {
-					c.Accept(t, n, key, "new", unkai.MakeBallot(1<<40, 1))
+					c.Accept(t, n, key, "new", kv.MakeBallot(1<<40, 1))
 				}
 			}
 			if c.DifferingBuckets() != 1 {
@@ -58,7 +58,7 @@ func TestIdleNodesRarelyCompare(t *testing.T) {
 }
 
 // leader returns the node that compares a bucket while all replicas are up.
-func (c *cluster) leader(b unkai.Bucket) *nodetest.Node {
+func (c *cluster) leader(b kv.Bucket) *nodetest.Node {
 	return c.Nodes[c.Topology.Load().Route(b).Members[0]-1]
 }
 
@@ -66,13 +66,13 @@ func (c *cluster) leader(b unkai.Bucket) *nodetest.Node {
 func TestSoleReplicaIsVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 16)
-		c.Nodes[0].OnBucketEqual = func(b unkai.Bucket, _ unkai.Epoch, _ uint64, _ bool) {
+		c.Nodes[0].OnBucketEqual = func(b kv.Bucket, _ kv.Epoch, _ uint64, _ bool) {
 			t.Errorf("bucket %d is reported equal, although its records have not been scanned", b)
 		}
 		for range 3 {
 			c.runPass(t)
 			for b := range c.Topology.Load().Buckets {
-				if ago := time.Now().UnixMilli() - c.Nodes[0].Verified(unkai.Bucket(b)); ago != 0 {
+				if ago := time.Now().UnixMilli() - c.Nodes[0].Verified(kv.Bucket(b)); ago != 0 {
 					t.Errorf("bucket %d was found equal %d ms ago", b, ago)
 				}
 			}
@@ -103,7 +103,7 @@ func TestEventsThatVoidPairDigest(t *testing.T) {
 			wantRoots: true, wantNew: true,
 		},
 		"requested repair": {
-			event:     func(t *testing.T, c *cluster) { c.startRepair(t, 1, []unkai.Bucket{0}) },
+			event:     func(t *testing.T, c *cluster) { c.startRepair(t, 1, []kv.Bucket{0}) },
 			wantRoots: true, wantNew: true,
 		},
 		"peer reports a mismatch": {
@@ -134,7 +134,7 @@ func TestEventsThatVoidPairDigest(t *testing.T) {
 			c.RebuildTrees(t)
 			var digests, roots atomic.Int64
 			leader.Timestamp = nil
-			leader.ComparePairDigest = func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
+			leader.ComparePairDigest = func(_ context.Context, to kv.NodeID, digest uint64) (bool, error) {
 				digests.Add(1)
 				return c.Nodes[to-1].HandlePairDigest(1, digest), nil
 			}
@@ -176,14 +176,14 @@ func TestPairDigestNeedsCompleteTreesAndReplicas(t *testing.T) {
 			}
 			leader, peer := h.Nodes[0], h.Nodes[1]
 			var sent atomic.Uint64
-			leader.ComparePairDigest = func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
+			leader.ComparePairDigest = func(_ context.Context, to kv.NodeID, digest uint64) (bool, error) {
 				if to == 0 || to == 1 {
 					t.Errorf("%s: node 1 has called node %v", name, to)
 				}
 				sent.Store(digest)
 				return true, nil
 			}
-			peer.ComparePairDigest = func(context.Context, unkai.NodeID, uint64) (bool, error) {
+			peer.ComparePairDigest = func(context.Context, kv.NodeID, uint64) (bool, error) {
 				if name != "intact" && name != "lost replica" {
 					t.Errorf("%s: node 2 has sent a digest", name)
 				}

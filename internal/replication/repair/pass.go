@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
@@ -16,9 +16,9 @@ import (
 
 // comparison is the work of one pass on one bucket. Normally only the bucket's leader compares it.
 type comparison struct {
-	bucket          unkai.Bucket
+	bucket          kv.Bucket
 	route           *topology.Route
-	peers           []unkai.NodeID   // the replicas that responded
+	peers           []kv.NodeID      // the replicas that responded
 	rootsDiffer     bool             // one of peers has another root digest than this node
 	depth           int              // of the shallowest tree
 	maxRecords      int64            // the highest record count of any replica
@@ -134,18 +134,18 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []comparison {
 	out := make([]comparison, 0, r.maxLed)
 	for b := range top.Buckets {
-		route := top.Route(unkai.Bucket(b))
-		requested, thorough := r.requests.isRequested(unkai.Bucket(b))
+		route := top.Route(kv.Bucket(b))
+		requested, thorough := r.requests.isRequested(kv.Bucket(b))
 		if role := r.findRole(top, route, requested); role != roleLeader {
 			r.verified[b].resetLeadership()
 			if requestedOnly {
 				continue
 			}
-			isNeeded := r.NeedsComparison != nil && r.NeedsComparison(unkai.Bucket(b))
+			isNeeded := r.NeedsComparison != nil && r.NeedsComparison(kv.Bucket(b))
 			if !isNeeded && role != roleObserver {
 				continue
 			}
-			if c := r.newComparison(unkai.Bucket(b), route); c.local.Built {
+			if c := r.newComparison(kv.Bucket(b), route); c.local.Built {
 				c.follower = true
 				c.onlyRoots = !isNeeded
 				out = append(out, c)
@@ -155,7 +155,7 @@ func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []co
 		if requestedOnly && !requested {
 			continue
 		}
-		c := r.newComparison(unkai.Bucket(b), route)
+		c := r.newComparison(kv.Bucket(b), route)
 		c.requested, c.thorough = requested, thorough
 		if !c.local.Built && needsTree(top, route) {
 			c.markIncomplete(reasonRebuilding, r.Self)
@@ -168,7 +168,7 @@ func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []co
 	return out
 }
 
-func (r *Repairer) newComparison(b unkai.Bucket, route *topology.Route) comparison {
+func (r *Repairer) newComparison(b kv.Bucket, route *topology.Route) comparison {
 	timestamp := r.currentTimestamp()
 	t := r.Replica.Trees.TreeInfo(b)
 	return comparison{

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -19,11 +19,11 @@ import (
 
 // The states of a bucket. Each is also the number of the bucket that has it.
 const (
-	equalBucket     unkai.Bucket = iota
-	staleBucket                  // Node 2 has a key that node 1 lacks
-	convergedBucket              // That key reaches all nodes after the comparison of roots
-	corruptBucket                // The tree of node 1 omits a corrupt record that no other node has
-	unbuiltBucket                // Node 1 has no tree
+	equalBucket     kv.Bucket = iota
+	staleBucket               // Node 2 has a key that node 1 lacks
+	convergedBucket           // That key reaches all nodes after the comparison of roots
+	corruptBucket             // The tree of node 1 omits a corrupt record that no other node has
+	unbuiltBucket             // Node 1 has no tree
 	bucketStates
 )
 
@@ -72,10 +72,10 @@ func newBucketStates(t *testing.T, role nodeRole) (c *cluster, staleKey string) 
 	if c.setReplicas(t, 2, 1, 3); role.isFirst {
 		c.setReplicas(t, 1, 2, 3)
 	}
-	n.Describe = func(id unkai.NodeID) peers.Peer {
+	n.Describe = func(id kv.NodeID) peers.Peer {
 		return peers.Peer{State: peertest.StateIf(role.isSlow && id == 1, peers.Slow)}
 	}
-	n.NeedsComparison = func(unkai.Bucket) bool { return role.isNeeded }
+	n.NeedsComparison = func(kv.Bucket) bool { return role.isNeeded }
 	staleKey = c.keyInLeaf(staleBucket, 0)
 	converging, corrupt := c.keyInLeaf(convergedBucket, 0), c.keyInLeaf(corruptBucket, 0)
 	c.store(t, staleKey, "v", 5, 2, 3)
@@ -87,7 +87,7 @@ func newBucketStates(t *testing.T, role nodeRole) (c *cluster, staleKey string) 
 			c.store(t, staleKey, "v", 5, 1)
 			return nil
 		}
-		for b := range bucketStates - unkai.Bucket(count(other == n)) {
+		for b := range bucketStates - kv.Bucket(count(other == n)) {
 			if err := other.Local.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
@@ -113,7 +113,7 @@ func TestPassResults(t *testing.T) {
 				n, isComplete := c.Nodes[0], third.reason == ""
 				var reported [16]bool
 				n.Timestamp = func() uint64 { return 77 }
-				n.OnBucketEqual = func(b unkai.Bucket, epoch unkai.Epoch, timestamp uint64, all bool) {
+				n.OnBucketEqual = func(b kv.Bucket, epoch kv.Epoch, timestamp uint64, all bool) {
 					reported[b] = true
 					if epoch != c.View().Route(b).Epoch || timestamp != 77 || all != isComplete {
 						t.Errorf("%s: bucket %d was reported with %d, %d and %t", name, b, epoch, timestamp, all)
@@ -155,14 +155,14 @@ func TestReportExplainsUnverifiedBuckets(t *testing.T) {
 			c, _ := newBucketStates(t, nodeRoles[0])
 			third.apply(t, c)
 			n := c.Nodes[0]
-			if err := n.StartRepair(1, []unkai.Bucket{equalBucket, unbuiltBucket}); err != nil {
+			if err := n.StartRepair(1, []kv.Bucket{equalBucket, unbuiltBucket}); err != nil {
 				t.Fatal(err)
 			}
 			n.RequestedPass(t.Context())
 			time.Sleep(time.Hour)
 			n.RequestedPass(t.Context())
 			report, _ := n.Report(1)
-			reasons := map[unkai.Bucket]string{equalBucket: third.reason, unbuiltBucket: "1 is still rebuilding"}
+			reasons := map[kv.Bucket]string{equalBucket: third.reason, unbuiltBucket: "1 is still rebuilding"}
 			for b, want := range reasons {
 				got := reasonFor(report, b)
 				if !strings.Contains(got, want) || report.Equal.Has(b) != (want == "") {
@@ -173,7 +173,7 @@ func TestReportExplainsUnverifiedBuckets(t *testing.T) {
 	}
 }
 
-func reasonFor(report repair.Report, b unkai.Bucket) string {
+func reasonFor(report repair.Report, b kv.Bucket) string {
 	hasBucket := func(u repair.UnrepairedBuckets) bool { return u.Buckets.Has(b) }
 	if i := slices.IndexFunc(report.Unrepaired, hasBucket); i >= 0 {
 		return report.Unrepaired[i].Reason

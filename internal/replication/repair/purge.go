@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/sweep"
@@ -25,8 +25,8 @@ const (
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
 // be purged once every other replica has durably confirmed it; see register.State.ConfirmsPurge. All are
 // blocked while the bucket is migrating or a replica does not respond for its current epoch.
-func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
-	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
+func (r *Repairer) CanPurge(ctx context.Context, b kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+	blockAll := func(reason sweep.BlockReason, id kv.NodeID) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
 	}
 	route := r.View().Route(b)
@@ -46,7 +46,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		r.Replica.AnnouncePurge(&tombstones[i])
 	}
 	responses := make([][]byte, len(route.Members))
-	bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) error {
+	bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id kv.NodeID) error {
 		if id != r.Self {
 			responses[i] = r.fetchCanPurge(ctx, id, b, route.Epoch, tombstones)
 		}
@@ -77,7 +77,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 
 // fetchCanPurge asks one replica about each tombstone. The result ends early if a call fails.
 func (r *Repairer) fetchCanPurge(
-	ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone,
+	ctx context.Context, to kv.NodeID, b kv.Bucket, e kv.Epoch, tombstones []sweep.Tombstone,
 ) (responses []byte) {
 	for chunk := range slices.Chunk(tombstones, maxKeys) {
 		reply, err := r.Call(ctx, to, appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgCanPurge, b, e), chunk))
@@ -104,13 +104,13 @@ func readTombstones(in *wire.Reader) ([]sweep.Tombstone, error) {
 	tombstones := make([]sweep.Tombstone, in.ListLen(minTombstoneLen, maxKeys))
 	for i := range tombstones {
 		tombstones[i] = sweep.Tombstone{
-			Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key(),
+			Hash: in.U64(), Ballot: kv.Ballot(in.U64()), Epoch: kv.Epoch(in.U32()), Key: in.Key(),
 		}
 	}
 	return tombstones, in.Finish()
 }
 
-func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handleCanPurge(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	tombstones, err := readTombstones(in)
 	if err != nil {
 		return nil, err
@@ -135,14 +135,14 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 // PurgeOnPeers makes the other replicas of a bucket purge tombstones that CanPurge has allowed in
 // the given epoch. The replicas' Merkle trees then stay equal. A replica that misses the request
 // purges the tombstones in its own sweep.
-func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []sweep.Tombstone) {
+func (r *Repairer) PurgeOnPeers(ctx context.Context, b kv.Bucket, epoch kv.Epoch, tombstones []sweep.Tombstone) {
 	route := r.View().Route(b)
 	if route.Epoch != epoch || len(route.Members) == 1 {
 		return
 	}
 	for chunk := range slices.Chunk(tombstones, maxKeys) {
 		request := appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgPurge, b, epoch), chunk)
-		bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(_ int, id unkai.NodeID) error {
+		bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(_ int, id kv.NodeID) error {
 			if id == r.Self {
 				return nil
 			}
@@ -154,7 +154,7 @@ func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai
 	}
 }
 
-func (r *Repairer) handlePurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (r *Repairer) handlePurge(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	tombstones, err := readTombstones(in)
 	if err == nil {
 		err = r.Replica.PurgeConfirmed(b, tombstones)

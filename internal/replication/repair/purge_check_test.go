@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
@@ -14,7 +14,7 @@ import (
 )
 
 // tombstone stores a tombstone with ballot 5 on the given nodes, and returns it.
-func (c *cluster) tombstone(t *testing.T, key string, ids ...unkai.NodeID) sweep.Tombstone {
+func (c *cluster) tombstone(t *testing.T, key string, ids ...kv.NodeID) sweep.Tombstone {
 	t.Helper()
 	c.store(t, key, "", 5, ids...)
 	call := c.NewCall(key)
@@ -71,7 +71,7 @@ func TestCanPurgeNeedsStableReachableReplicas(t *testing.T) {
 	}{
 		"healthy": {change: func(*cluster) {}},
 		"this node is stalled": {change: func(c *cluster) {
-			c.Nodes[0].Describe = func(id unkai.NodeID) peers.Peer {
+			c.Nodes[0].Describe = func(id kv.NodeID) peers.Peer {
 				return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
 			}
 		}},
@@ -89,7 +89,7 @@ func TestCanPurgeNeedsStableReachableReplicas(t *testing.T) {
 		},
 		"leaving replica": {
 			func(c *cluster) {
-				c.setReplicaSet(t, topology.ReplicaSet{Replicas: []unkai.Seat{1, 2}, Leaving: []unkai.Seat{1, 3}})
+				c.setReplicaSet(t, topology.ReplicaSet{Replicas: []kv.Seat{1, 2}, Leaving: []kv.Seat{1, 3}})
 			},
 			sweep.PurgeBlocker{Reason: sweep.BlockedByMigration},
 		},

@@ -6,19 +6,19 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/nodetest"
 )
 
-func strideBallot(strides uint64, seat unkai.Seat) unkai.Ballot {
-	return unkai.MakeBallot(strides*unkai.Stride, seat)
+func strideBallot(strides uint64, seat kv.Seat) kv.Ballot {
+	return kv.MakeBallot(strides*kv.Stride, seat)
 }
 
 // acceptOn stores a value of the key "k" on some nodes. An empty value is a tombstone.
-func (c *cluster) acceptOn(t *testing.T, value string, b unkai.Ballot, nodes ...int) {
+func (c *cluster) acceptOn(t *testing.T, value string, b kv.Ballot, nodes ...int) {
 	t.Helper()
 	for _, i := range nodes {
 		if s := c.Accept(t, c.Nodes[i], "k", value, b); s != replica.OK {
@@ -32,8 +32,8 @@ func (c *cluster) readWithout(t *testing.T, reader, down int) string {
 	t.Helper()
 	c.Nodes[down].Unreachable.Store(true)
 	defer c.Nodes[down].Unreachable.Store(false)
-	r := nodetest.RunOps(c.Nodes[reader].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte("k"), NoRedirect: true})[0]
-	if r.Status != unkai.OK && r.Status != unkai.Miss {
+	r := nodetest.RunOps(c.Nodes[reader].Coordinator, kv.Op{Kind: kv.Get, Key: []byte("k"), NoRedirect: true})[0]
+	if r.Status != kv.OK && r.Status != kv.Miss {
 		t.Fatalf("the read failed: %+v", r)
 	}
 	return string(r.Item.Value)
@@ -81,14 +81,14 @@ func TestPurgeDuringPrepareRestoresNoValue(t *testing.T) {
 	appender := nodetest.NewCoordinator(coordinator.Config{
 		Self:       first,
 		Local:      c.Nodes[stale].Local,
-		Remote:     func(id unkai.NodeID) coordinator.Replica { return delayedPrepare{c.Nodes[id-1].Local, overtake} },
+		Remote:     func(id kv.NodeID) coordinator.Replica { return delayedPrepare{c.Nodes[id-1].Local, overtake} },
 		Topology:   c.View,
 		Now:        c.Now.Load,
-		MinCounter: 10 * unkai.Stride,
+		MinCounter: 10 * kv.Stride,
 		MaxValue:   100,
 		Timeout:    time.Minute,
 	})
-	r := nodetest.RunOps(appender, unkai.Op{Kind: unkai.Append, Key: []byte("k"), Value: []byte("+")})[0]
+	r := nodetest.RunOps(appender, kv.Op{Kind: kv.Append, Key: []byte("k"), Value: []byte("+")})[0]
 	if got := c.readWithout(t, others[0], stale); got != "" {
 		t.Errorf("the append returned %v, and the key has the value %q", r.Status, got)
 	}
@@ -124,11 +124,11 @@ func TestPurgedProposalIsNotRepeated(t *testing.T) {
 			}
 			c.wantTombstones(t, 0, 0, 0)
 		})
-		self := c.View().PrimaryCoordinator(c.View().LocateKey([]byte("k"), new(unkai.Placement)))
+		self := c.View().PrimaryCoordinator(c.View().LocateKey([]byte("k"), new(kv.Placement)))
 		setter := nodetest.NewCoordinator(coordinator.Config{
 			Self:  self,
 			Local: c.Nodes[self-1].Local,
-			Remote: func(id unkai.NodeID) coordinator.Replica {
+			Remote: func(id kv.NodeID) coordinator.Replica {
 				return unacknowledgedAccept{delayedPrepare{c.Nodes[id-1].Local, deleteAndPurge}}
 			},
 			Topology: c.View,
@@ -136,8 +136,8 @@ func TestPurgedProposalIsNotRepeated(t *testing.T) {
 			MaxValue: 100,
 			Timeout:  time.Minute,
 		})
-		r := nodetest.RunOps(setter, unkai.Op{Kind: unkai.Set, Key: []byte("k"), Value: []byte("v")})[0]
-		if got := c.readWithout(t, 0, 1); got != "" || r.Status != unkai.InDoubt {
+		r := nodetest.RunOps(setter, kv.Op{Kind: kv.Set, Key: []byte("k"), Value: []byte("v")})[0]
+		if got := c.readWithout(t, 0, 1); got != "" || r.Status != kv.InDoubt {
 			t.Errorf("purger %d: the set returned %v, and the key has the value %q", purger, r.Status, got)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/nodetest"
@@ -16,10 +16,10 @@ func (c *cluster) sweepNode(t testing.TB, n *nodetest.Node) {
 	t.Helper()
 	s := sweep.Sweeper{
 		Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, Now: func() int64 { return c.Now.Load() },
-		Expire: func([][]byte) {}, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+		Expire: func([][]byte) {}, OnError: func(_ kv.Bucket, err error) { t.Error(err) },
 	}
 	for b := range c.Topology.Load().Buckets {
-		if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
+		if err := s.Sweep(t.Context(), kv.Bucket(b)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -50,14 +50,14 @@ func (c *cluster) wantTombstones(t testing.TB, want ...int64) {
 func (c *cluster) wantMiss(t testing.TB, key string) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		r := nodetest.RunOps(n.Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte(key)})[0]
-		if r.Status != unkai.Miss {
+		r := nodetest.RunOps(n.Coordinator, kv.Op{Kind: kv.Get, Key: []byte(key)})[0]
+		if r.Status != kv.Miss {
 			t.Errorf("%s at node %v: %+v", key, n.ID, r)
 		}
 	}
 }
 
-func deleteOp(key string) unkai.Op { return unkai.Op{Kind: unkai.Delete, Key: []byte(key)} }
+func deleteOp(key string) kv.Op { return kv.Op{Kind: kv.Delete, Key: []byte(key)} }
 
 func TestDelayedMessagesCannotRestorePurgedKey(t *testing.T) {
 	c := newCluster(t, 3, 16)
@@ -68,7 +68,7 @@ func TestDelayedMessagesCannotRestorePurgedKey(t *testing.T) {
 	c.sweepAll(t)
 	c.wantTombstones(t, 0, 0, 0)
 	for _, n := range c.Nodes {
-		for _, b := range []unkai.Ballot{original.Ballot, original.Ballot.Heir(), tombstone.Ballot - 1} {
+		for _, b := range []kv.Ballot{original.Ballot, original.Ballot.Heir(), tombstone.Ballot - 1} {
 			if s := c.Accept(t, n, "k", "late", b); s != replica.Rejected {
 				t.Errorf("node %v: an accept of %v came after the purge of %v: %d", n.ID, b, tombstone.Ballot, s)
 			}
@@ -80,7 +80,7 @@ func TestDelayedMessagesCannotRestorePurgedKey(t *testing.T) {
 		}
 	}
 	c.wantMiss(t, "k")
-	if r := nodetest.RunOps(c.Nodes[2].Coordinator, setOp("k", "again"))[0]; r.Status != unkai.OK {
+	if r := nodetest.RunOps(c.Nodes[2].Coordinator, setOp("k", "again"))[0]; r.Status != kv.OK {
 		t.Errorf("%+v", r)
 	}
 }
@@ -134,12 +134,12 @@ func TestRepairDoesNotRestorePurgedTombstones(t *testing.T) {
 func TestPurgeRequiresMinBallotOnEmptyReplica(t *testing.T) {
 	c := newCluster(t, 3, 16)
 	for _, n := range c.Nodes[:2] {
-		c.Accept(t, n, "k", "v", unkai.MakeBallot(5*unkai.Stride, 1))
-		c.Accept(t, n, "k", "", unkai.MakeBallot(6*unkai.Stride, 1))
+		c.Accept(t, n, "k", "v", kv.MakeBallot(5*kv.Stride, 1))
+		c.Accept(t, n, "k", "", kv.MakeBallot(6*kv.Stride, 1))
 	}
 	c.sweepAll(t)
 	c.wantTombstones(t, 1, 1, 0)
-	if s := c.Accept(t, c.Nodes[2], "k", "v", unkai.MakeBallot(5*unkai.Stride, 1)); s != replica.OK {
+	if s := c.Accept(t, c.Nodes[2], "k", "v", kv.MakeBallot(5*kv.Stride, 1)); s != replica.OK {
 		t.Fatalf("a late accept: %d", s)
 	}
 	c.wantMiss(t, "k")
@@ -165,7 +165,7 @@ func TestNoPurgeDuringMigration(t *testing.T) {
 func TestPromisesAreSwept(t *testing.T) {
 	c := newCluster(t, 3, 16)
 	c.Nodes[1].Unreachable.Store(true) // no other replica is needed
-	promise := unkai.MakeBallot(7*unkai.Stride, 2)
+	promise := kv.MakeBallot(7*kv.Stride, 2)
 	p := c.NewCall("k")
 	p.Ballot = promise
 	if c.Nodes[0].Local.Prepare(p); p.Status != replica.OK {
@@ -191,7 +191,7 @@ func TestWriteStaysInDoubtAfterPurge(t *testing.T) {
 	first := c.Nodes[0]
 	deleteAndPurge := func() {
 		first.OnLostAccept.Store(nil)
-		if r := nodetest.RunOps(c.Nodes[1].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte("k")})[0]; string(r.Item.Value) != "2" {
+		if r := nodetest.RunOps(c.Nodes[1].Coordinator, kv.Op{Kind: kv.Get, Key: []byte("k")})[0]; string(r.Item.Value) != "2" {
 			t.Fatalf("the other accepts have not arrived: %+v", r)
 		}
 		nodetest.RunOps(c.Nodes[1].Coordinator, deleteOp("k"))
@@ -205,8 +205,8 @@ func TestWriteStaysInDoubtAfterPurge(t *testing.T) {
 		}
 	}
 	first.OnLostAccept.Store(&onLostAccept)
-	r := nodetest.RunOps(first.Coordinator, unkai.Op{Kind: unkai.Increment, Key: []byte("k"), Delta: 1})[0]
-	if r.Status != unkai.InDoubt {
+	r := nodetest.RunOps(first.Coordinator, kv.Op{Kind: kv.Increment, Key: []byte("k"), Delta: 1})[0]
+	if r.Status != kv.InDoubt {
 		t.Errorf("got %+v for a write that a client has read, want InDoubt", r)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
@@ -25,7 +25,7 @@ func deleteSteadily(t *testing.T) (requests map[bucketrpc.Kind]int64) {
 		c.RebuildTrees(t)
 		for _, n := range c.Nodes {
 			send := n.Send
-			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 				counts[request[0]].Add(1)
 				return send(ctx, to, request)
 			}
@@ -35,7 +35,7 @@ func deleteSteadily(t *testing.T) (requests map[bucketrpc.Kind]int64) {
 		for _, n := range c.Nodes {
 			s := &sweep.Sweeper{
 				Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, PurgeOnPeers: n.PurgeOnPeers, Now: c.Now.Load,
-				OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+				OnError: func(_ kv.Bucket, err error) { t.Error(err) },
 			}
 			running.Go(func() { s.Run(ctx) })
 			running.Go(func() { n.Run(ctx) })
@@ -72,7 +72,7 @@ func TestPurgeOnPeersSparesOtherRecords(t *testing.T) {
 	call := c.NewCall("k")
 	c.Accept(t, c.Nodes[1], "k", "", 2<<20)
 	c.Accept(t, c.Nodes[2], "k", "v", 3<<20)
-	purge := func(epoch unkai.Epoch, ballot unkai.Ballot) {
+	purge := func(epoch kv.Epoch, ballot kv.Ballot) {
 		c.Nodes[0].PurgeOnPeers(t.Context(), call.Bucket, epoch, []sweep.Tombstone{{Hash: call.Hash, Key: call.Key, Ballot: ballot}})
 	}
 	purge(call.Epoch-1, 2<<20)

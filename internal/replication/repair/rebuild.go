@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 )
@@ -52,10 +52,10 @@ func needsTree(top *topology.View, route *topology.Route) bool {
 
 // needsRebuildFunc returns a predicate for the buckets to scan. Even a sole replica scans a store
 // with corruption, to report the affected buckets.
-func (r *Repairer) needsRebuildFunc(top *topology.View) func(unkai.Bucket) bool {
+func (r *Repairer) needsRebuildFunc(top *topology.View) func(kv.Bucket) bool {
 	stats := r.Replica.StoreStats()
 	isCorrupt := stats.MissingFiles > 0 || stats.Corrupt > 0
-	return func(b unkai.Bucket) bool {
+	return func(b kv.Bucket) bool {
 		route := top.Route(b)
 		return slices.Contains(route.Members, r.Self) &&
 			(isCorrupt || needsTree(top, route)) && r.Replica.Trees.NeedsRebuild(b)
@@ -67,7 +67,7 @@ func (r *Repairer) RebuildBacklog() (n int64) {
 	top := r.View()
 	needsRebuild := r.needsRebuildFunc(top)
 	for b := range top.Buckets {
-		if needsRebuild(unkai.Bucket(b)) {
+		if needsRebuild(kv.Bucket(b)) {
 			n++
 		}
 	}
@@ -80,7 +80,7 @@ func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 	needsRebuild := r.needsRebuildFunc(top)
 	worked := time.Duration(0)
 	for b := range top.Buckets {
-		bucket := unkai.Bucket(b)
+		bucket := kv.Bucket(b)
 		if !needsRebuild(bucket) {
 			continue
 		}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 )
@@ -16,12 +16,12 @@ import (
 type snapshotEngine struct {
 	store.Engine
 	stats      store.Stats
-	onSnapshot func(unkai.Bucket) error
+	onSnapshot func(kv.Bucket) error
 }
 
 func (e snapshotEngine) Stats() store.Stats { return e.stats }
 
-func (e snapshotEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e snapshotEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	if err := e.onSnapshot(b); err != nil {
 		return nil, err
 	}
@@ -32,21 +32,21 @@ func (e snapshotEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 // buckets with corruption.
 func TestBucketsThatNeedScan(t *testing.T) {
 	for name, tc := range map[string]struct {
-		replicas     []unkai.Seat
+		replicas     []kv.Seat
 		stats        store.Stats
 		hasNamespace bool
 		want         int64
 	}{
-		"two replicas":   {replicas: []unkai.Seat{2, 1}, want: 16},
-		"other replicas": {replicas: []unkai.Seat{2, 3}, stats: store.Stats{Corrupt: 1}},
-		"sole replica":   {replicas: []unkai.Seat{1}},
-		"namespace":      {replicas: []unkai.Seat{1}, hasNamespace: true, want: 16},
-		"corrupt record": {replicas: []unkai.Seat{1}, stats: store.Stats{Corrupt: 1}, want: 16},
-		"missing file":   {replicas: []unkai.Seat{1}, stats: store.Stats{MissingFiles: 1}, want: 16},
+		"two replicas":   {replicas: []kv.Seat{2, 1}, want: 16},
+		"other replicas": {replicas: []kv.Seat{2, 3}, stats: store.Stats{Corrupt: 1}},
+		"sole replica":   {replicas: []kv.Seat{1}},
+		"namespace":      {replicas: []kv.Seat{1}, hasNamespace: true, want: 16},
+		"corrupt record": {replicas: []kv.Seat{1}, stats: store.Stats{Corrupt: 1}, want: 16},
+		"missing file":   {replicas: []kv.Seat{1}, stats: store.Stats{MissingFiles: 1}, want: 16},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var scans atomic.Int64
-			countScan := func(unkai.Bucket) error {
+			countScan := func(kv.Bucket) error {
 				scans.Add(1)
 				time.Sleep(30 * time.Millisecond) // The rebuilder pauses after a few such scans
 				return nil
@@ -76,7 +76,7 @@ func TestBucketsThatNeedScan(t *testing.T) {
 func TestFailedRebuildIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		failFirstBucket := func(b unkai.Bucket) error {
+		failFirstBucket := func(b kv.Bucket) error {
 			if b == 0 && time.Since(start) < retries.PersistsAfter+3*time.Second {
 				return errInjected
 			}
@@ -106,7 +106,7 @@ func TestRunWaitsForRunningRebuild(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var finished atomic.Int64
-			stopDuringScan := func(unkai.Bucket) error {
+			stopDuringScan := func(kv.Bucket) error {
 				cancel()
 				time.Sleep(scanTime)
 				finished.Add(1)

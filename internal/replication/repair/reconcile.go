@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/register"
 	"unkai/internal/core/ring"
@@ -91,7 +91,7 @@ func (s *session) diffKey(lists []versionList, key string) (keyDiff, bool) {
 	if d.from < 0 {
 		return d, false
 	}
-	var same []unkai.NodeID
+	var same []kv.NodeID
 	for w := range lists {
 		v, ok := lists[w].versions[key]
 		switch {
@@ -164,7 +164,7 @@ func (s *session) estimateMessageBytes(records int) int64 {
 
 // exchangeRecords is callReplica for a request or response with records. A slow response lowers the
 // copy rate.
-func (s *session) exchangeRecords(ctx context.Context, to unkai.NodeID, request []byte) (*wire.Reader, error) {
+func (s *session) exchangeRecords(ctx context.Context, to kv.NodeID, request []byte) (*wire.Reader, error) {
 	start := time.Now()
 	in, err := s.callReplica(ctx, to, request)
 	s.RecordResponse(to, time.Since(start), false /* rejected */)
@@ -243,7 +243,7 @@ func (s *session) fetchRecords(
 }
 
 func (s *session) fetchRemoteRecords(
-	ctx context.Context, from unkai.NodeID, space ring.Space, wanted []recordRef,
+	ctx context.Context, from kv.NodeID, space ring.Space, wanted []recordRef,
 ) ([]entry, error) {
 	request := wire.AppendU32(s.newRequest(bucketrpc.MsgFetchRecords), uint32(len(wanted)))
 	for _, w := range wanted {

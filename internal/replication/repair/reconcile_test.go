@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -18,9 +18,9 @@ import (
 )
 
 // recordRounds replaces the rounds of all nodes. The result lists the nodes that have started one, by key.
-func (c *cluster) recordRounds() map[string][]unkai.NodeID {
+func (c *cluster) recordRounds() map[string][]kv.NodeID {
 	var mu sync.Mutex
-	rounds := map[string][]unkai.NodeID{}
+	rounds := map[string][]kv.NodeID{}
 	for _, n := range c.Nodes {
 		n.EnsureReplicated = func(keys [][]byte) error {
 			mu.Lock()
@@ -45,10 +45,10 @@ const (
 	keyStates
 )
 
-var stateBallots = [keyStates]unkai.Ballot{flushed: 10, earlierEpoch: 33, older: 20, deleted: 30, newer: 35}
+var stateBallots = [keyStates]kv.Ballot{flushed: 10, earlierEpoch: 33, older: 20, deleted: 30, newer: 35}
 
 // wantRepair returns the states of a key's replicas after one session, and the nodes that must run a round.
-func wantRepair(states [3]int, minBallot unkai.Ballot) (after [3]int, rounds []unkai.NodeID, differs bool) {
+func wantRepair(states [3]int, minBallot kv.Ballot) (after [3]int, rounds []kv.NodeID, differs bool) {
 	newest, holders := slices.Max(states[:]), 0
 	var lacking []int
 	for i, s := range states {
@@ -63,7 +63,7 @@ func wantRepair(states [3]int, minBallot unkai.Ballot) (after [3]int, rounds []u
 		return states, nil, false
 	}
 	if holders < 2 { // The version may not be chosen
-		return states, []unkai.NodeID{unkai.NodeID(slices.Index(states[:], newest) + 1)}, true
+		return states, []kv.NodeID{kv.NodeID(slices.Index(states[:], newest) + 1)}, true
 	}
 	i := lacking[0]
 	promised := stateBallots[states[i]]
@@ -71,7 +71,7 @@ func wantRepair(states [3]int, minBallot unkai.Ballot) (after [3]int, rounds []u
 		promised = minBallot
 	}
 	if promised > stateBallots[newest] {
-		return states, []unkai.NodeID{unkai.NodeID(i + 1)}, true
+		return states, []kv.NodeID{kv.NodeID(i + 1)}, true
 	}
 	states[i] = newest
 	return states, nil, true
@@ -80,7 +80,7 @@ func wantRepair(states [3]int, minBallot unkai.Ballot) (after [3]int, rounds []u
 // One bucket has a key for every combination of states. A session copies a key's newest version only if it is chosen,
 // never restores a purged tombstone or a flushed record, and leaves every other difference to a round.
 func TestSessionHandlesEveryCombinationOfRecords(t *testing.T) {
-	for _, minBallot := range []unkai.Ballot{0, stateBallots[deleted], 99} {
+	for _, minBallot := range []kv.Ballot{0, stateBallots[deleted], 99} {
 		synctest.Test(t, func(t *testing.T) {
 			c, leader := newLedCluster(t)
 			keys := c.keysIn(0, "key", keyStates*keyStates*keyStates)
@@ -115,7 +115,7 @@ func TestSessionHandlesEveryCombinationOfRecords(t *testing.T) {
 				}
 			}
 			rounds := c.recordRounds()
-			if err := leader.StartRepair(1, []unkai.Bucket{0}); err != nil {
+			if err := leader.StartRepair(1, []kv.Bucket{0}); err != nil {
 				t.Fatal(err)
 			}
 			leader.Pass(t.Context())

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -31,15 +31,15 @@ type Repairer struct {
 	// the value of Timestamp when the comparison started, and all is true if every replica took
 	// part. Both functions may be nil.
 	// Timestamp is a logical time. It changes when the replicas must be compared again, as after a failover.
-	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, timestamp uint64, all bool)
+	OnBucketEqual func(b kv.Bucket, at kv.Epoch, timestamp uint64, all bool)
 	Timestamp     func() uint64
 	// NeedsComparison, if not nil, selects buckets that this node compares although it does not lead
 	// them. It repairs their differences too. OnBucketEqual receives the results, but requested repairs and
 	// the verification times do not.
-	NeedsComparison func(unkai.Bucket) bool
+	NeedsComparison func(kv.Bucket) bool
 	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that does not support
 	// the call. If it is nil, every pass compares roots.
-	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)
+	ComparePairDigest func(ctx context.Context, to kv.NodeID, digest uint64) (bool, error)
 
 	once       sync.Once
 	verified   []verification // by bucket
@@ -168,7 +168,7 @@ func (r *Repairer) findRole(top *topology.View, route *topology.Route, isRequest
 
 // callReplica sends a request about the session's bucket, counts its bytes, and returns the
 // response body.
-func (s *session) callReplica(ctx context.Context, to unkai.NodeID, request []byte) (*wire.Reader, error) {
+func (s *session) callReplica(ctx context.Context, to kv.NodeID, request []byte) (*wire.Reader, error) {
 	reply, err := s.Call(ctx, to, request)
 	s.unthrottledBytes.Add(int64(len(request) + len(reply)))
 	s.totals.bytes.Add(int64(len(request) + len(reply)))
@@ -176,7 +176,7 @@ func (s *session) callReplica(ctx context.Context, to unkai.NodeID, request []by
 }
 
 // memberMask returns the mask of the route's members that are in ids.
-func memberMask(route *topology.Route, ids []unkai.NodeID) (m quorum.Mask) {
+func memberMask(route *topology.Route, ids []kv.NodeID) (m quorum.Mask) {
 	for i, id := range route.Members {
 		if id != 0 && slices.Contains(ids, id) {
 			m = m.With(i)

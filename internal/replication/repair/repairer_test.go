@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/nodetest"
@@ -40,8 +40,8 @@ func TestReplicasBecomeEqual(t *testing.T) {
 type acceptCounts map[version]int
 
 type version struct {
-	epoch  unkai.Epoch
-	ballot unkai.Ballot
+	epoch  kv.Epoch
+	ballot kv.Ballot
 	value  string
 }
 
@@ -56,7 +56,7 @@ func (c *cluster) divergeReplicas(t *testing.T, r *rand.Rand, keys int) map[stri
 				all[key] = acceptCounts{}
 			}
 			for range r.IntN(3) {
-				b := unkai.MakeBallot(1+r.Uint64N(1<<30), unkai.Seat(1+r.IntN(3)))
+				b := kv.MakeBallot(1+r.Uint64N(1<<30), kv.Seat(1+r.IntN(3)))
 				v := version{c.NewCall(key).Epoch, b, fmt.Sprint(name, b)}
 				if r.IntN(3) == 0 {
 					v.value = ""
@@ -69,7 +69,7 @@ func (c *cluster) divergeReplicas(t *testing.T, r *rand.Rand, keys int) map[stri
 			}
 			if r.IntN(4) == 0 {
 				p := c.NewCall(key)
-				p.Ballot = unkai.MakeBallot(1+r.Uint64N(1<<31), 3)
+				p.Ballot = kv.MakeBallot(1+r.Uint64N(1<<31), 3)
 				c.Nodes[r.IntN(3)].Local.Prepare(p)
 			}
 		}
@@ -113,12 +113,12 @@ func (c *cluster) checkEqual(t *testing.T, all map[string]acceptCounts) {
 	}
 }
 
-func isNewer(v version, e unkai.Epoch, b unkai.Ballot) bool {
+func isNewer(v version, e kv.Epoch, b kv.Ballot) bool {
 	return register.State{Accepted: v.ballot, Epoch: v.epoch}.IsNewerThan(e, b)
 }
 
-func setOp(key, value string) unkai.Op {
-	return unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}
+func setOp(key, value string) kv.Op {
+	return kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte(value)}
 }
 
 // Repair gives a node the writes that it missed within seconds of its return.

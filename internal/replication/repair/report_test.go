@@ -4,16 +4,16 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestReportGroupsBucketsByReason(t *testing.T) {
 	var r Report
-	for b := range unkai.Bucket(2 * maxReasons) {
+	for b := range kv.Bucket(2 * maxReasons) {
 		r.addUnrepaired(b, fmt.Sprint(b%maxReasons))
 	}
 	for i, group := range r.Unrepaired {
-		if group.Reason != fmt.Sprint(i) || group.Buckets.Len() != 2 || !group.Buckets.Has(unkai.Bucket(i)) {
+		if group.Reason != fmt.Sprint(i) || group.Buckets.Len() != 2 || !group.Buckets.Has(kv.Bucket(i)) {
 			t.Errorf("group %d is %+v", i, group)
 		}
 	}

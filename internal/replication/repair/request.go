@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -20,7 +20,7 @@ type Report struct {
 	StartedAt int64  `json:"begun"` // Unix time in milliseconds
 	Running   bool   `json:"running"`
 	// Buckets lists the requested buckets; nil means all.
-	Buckets []unkai.Bucket `json:"buckets,omitempty"`
+	Buckets []kv.Bucket `json:"buckets,omitempty"`
 	// Equal holds the buckets found equal on all replicas. Busy is the subset that was being
 	// written to at every comparison; its differences were repaired.
 	Equal      topology.BucketSet  `json:"equal,omitempty"`
@@ -107,7 +107,7 @@ type requestList struct {
 
 // StartRepair requests an immediate repair of those of the buckets that this node leads; nil means
 // all buckets. The report is kept until newer repairs replace it. Repeating an ID has no effect.
-func (r *Repairer) StartRepair(id uint64, buckets []unkai.Bucket) error {
+func (r *Repairer) StartRepair(id uint64, buckets []kv.Bucket) error {
 	r.init()
 	req := &repairRequest{
 		report:    Report{ID: id, StartedAt: r.Now(), Running: true, Buckets: buckets},
@@ -171,7 +171,7 @@ func (s *requestList) hasRunning() bool {
 
 // isRequested reports whether a running repair waits for a bucket, and whether the bucket has been
 // compared thoroughAfterTries times.
-func (s *requestList) isRequested(b unkai.Bucket) (requested, thorough bool) {
+func (s *requestList) isRequested(b kv.Bucket) (requested, thorough bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, req := range s.all {
@@ -220,7 +220,7 @@ func (s *requestList) recordComparison(c *comparison, equal bool) {
 	}
 }
 
-func (r *Report) addUnrepaired(b unkai.Bucket, cause string) {
+func (r *Report) addUnrepaired(b kv.Bucket, cause string) {
 	at := slices.IndexFunc(r.Unrepaired, func(u UnrepairedBuckets) bool { return u.Reason == cause })
 	if at < 0 && len(r.Unrepaired) == maxReasons {
 		at = maxReasons - 1
@@ -247,7 +247,7 @@ func (c *comparison) unverifiedReason() (reason, string) {
 }
 
 // markIncomplete records why a replica was not compared. Only the first reason is kept.
-func (c *comparison) markIncomplete(cause reason, id unkai.NodeID) {
+func (c *comparison) markIncomplete(cause reason, id kv.NodeID) {
 	if cause != reasonUnreachable {
 		c.missedReachable = true
 	}
@@ -269,7 +269,7 @@ func (c *comparison) markIncomplete(cause reason, id unkai.NodeID) {
 
 // recordCorruption updates the report with this node's corrupt buckets. It reports whether the repair
 // should wait for them to be restored.
-func (req *repairRequest) recordCorruption(corrupt []unkai.Bucket, restored int64) bool {
+func (req *repairRequest) recordCorruption(corrupt []kv.Bucket, restored int64) bool {
 	req.report.Corrupt = nil // earlier copies of the report share the old set
 	for _, b := range corrupt {
 		if req.report.Buckets == nil || slices.Contains(req.report.Buckets, b) {
@@ -298,7 +298,7 @@ func (r *Repairer) finishRequests() {
 		}
 		req.report.Running = req.recordCorruption(corrupt, r.Replica.Corrupt.RestoredCount())
 		for b := range req.buckets {
-			if req.buckets[b].pending && r.findRole(top, top.Route(unkai.Bucket(b)), true) == roleLeader {
+			if req.buckets[b].pending && r.findRole(top, top.Route(kv.Bucket(b)), true) == roleLeader {
 				req.report.Running = true
 				break
 			}

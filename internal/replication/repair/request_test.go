@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/repair"
@@ -17,7 +17,7 @@ import (
 )
 
 // startRepair requests a repair on all reachable nodes.
-func (c *cluster) startRepair(t *testing.T, id uint64, buckets []unkai.Bucket) {
+func (c *cluster) startRepair(t *testing.T, id uint64, buckets []kv.Bucket) {
 	t.Helper()
 	for _, n := range c.Nodes {
 		if !n.Unreachable.Load() {
@@ -49,7 +49,7 @@ func (c *cluster) waitForRepair(t *testing.T, id uint64) (equal topology.BucketS
 		if report.Running {
 			t.Fatalf("repair did not end: %+v", report)
 		}
-		for b := range unkai.Bucket(c.Topology.Load().Buckets) {
+		for b := range kv.Bucket(c.Topology.Load().Buckets) {
 			if report.Equal.Has(b) {
 				equal.Add(b)
 			}
@@ -93,12 +93,12 @@ func TestRequestedRepairStartsImmediately(t *testing.T) {
 		defer stop()
 		time.Sleep(5*time.Second + 300*time.Millisecond) // a pass has just ended
 		before := c.Nodes[0].Stats().Compared
-		c.startRepair(t, 1, []unkai.Bucket{3, 5})
+		c.startRepair(t, 1, []kv.Bucket{3, 5})
 		synctest.Wait()
 		equal, _ := topology.BucketSet(nil), 0
 		for _, n := range c.Nodes {
 			report, _ := n.Report(1)
-			for b := range unkai.Bucket(16) {
+			for b := range kv.Bucket(16) {
 				if report.Equal.Has(b) {
 					equal.Add(b)
 				}
@@ -121,7 +121,7 @@ func TestRequestedRepairWithReplicaDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		for i := range 500 {
-			c.Accept(t, c.Nodes[i%2], fmt.Sprint("key", i), "here", unkai.MakeBallot(5, 1))
+			c.Accept(t, c.Nodes[i%2], fmt.Sprint("key", i), "here", kv.MakeBallot(5, 1))
 		}
 		c.Nodes[2].Unreachable.Store(true)
 		stop := c.startRepairers(t)
@@ -143,7 +143,7 @@ func TestRequestedRepairWithReplicaDown(t *testing.T) {
 		if n != 16 {
 			t.Errorf("%d buckets are reported: %+v", n, reports)
 		}
-		for b := range unkai.Bucket(16) {
+		for b := range kv.Bucket(16) {
 			if c.Nodes[0].Local.Trees.TreeInfo(b).Root != c.Nodes[1].Local.Trees.TreeInfo(b).Root {
 				t.Errorf("bucket %d differs between the reachable replicas", b)
 			}
@@ -195,7 +195,7 @@ func TestRequestedRepairEndsUnderWrites(t *testing.T) {
 				case <-time.After(time.Millisecond):
 				}
 				// No two replicas ever have the same version.
-				c.Accept(t, c.Nodes[i%3], "hot", fmt.Sprint(i), unkai.MakeBallot(1<<20+i<<8, 1))
+				c.Accept(t, c.Nodes[i%3], "hot", fmt.Sprint(i), kv.MakeBallot(1<<20+i<<8, 1))
 			}
 		}()
 		c.startRepair(t, 1, nil)
@@ -229,7 +229,7 @@ func TestRequestsAreBounded(t *testing.T) {
 		if err := n.StartRepair(5, nil); err == nil {
 			t.Error("a fifth repair was accepted")
 		}
-		if err := n.StartRepair(6, []unkai.Bucket{16}); err == nil {
+		if err := n.StartRepair(6, []kv.Bucket{16}); err == nil {
 			t.Error("a bucket that does not exist was accepted")
 		}
 		stop := c.startRepairers(t)
@@ -251,7 +251,7 @@ func TestRequestsAreBounded(t *testing.T) {
 func TestRequestedRepairCoversBucketsOfSlowNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		c.Nodes[0].Describe = func(id unkai.NodeID) peers.Peer {
+		c.Nodes[0].Describe = func(id kv.NodeID) peers.Peer {
 			return peers.Peer{State: peertest.StateIf(id == 1, peers.Slow)}
 		}
 		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 200)
@@ -270,7 +270,7 @@ func TestStalledNodeLeadsNoRequestedRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		stalled := c.Nodes[0]
-		stalled.Describe = func(id unkai.NodeID) peers.Peer {
+		stalled.Describe = func(id kv.NodeID) peers.Peer {
 			return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
 		}
 		stop := c.startRepairers(t)
@@ -292,7 +292,7 @@ func TestRequestedRepairDoesNotStopFullPasses(t *testing.T) {
 		c.store(t, c.keyInLeaf(0, 0), "never chosen", 5, 2)
 		defer c.startRepairers(t)()
 		time.Sleep(time.Second)
-		c.startRepair(t, 1, []unkai.Bucket{0})
+		c.startRepair(t, 1, []kv.Bucket{0})
 		time.Sleep(time.Second)
 		missed := c.keyInLeaf(1, 0)
 		c.store(t, missed, "v", 5, 1, 2)

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 )
@@ -15,22 +15,22 @@ import (
 // a new epoch of their buckets, which voids the promises that the corrupt records held. It then replicates each
 // key. See docs/decisions/recovery.md. Set the exported fields, then call Run.
 type Restorer struct {
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Topology func() *topology.Placement
 	Replica  *replica.Local
 	// EnsureReplicated runs a CASPaxos round for a strong key and returns the ballot that was
 	// promised. For an always-writable key, it merges the replicas' records and returns 0.
-	EnsureReplicated func(key []byte) (unkai.Ballot, error)
+	EnsureReplicated func(key []byte) (kv.Ballot, error)
 	// RenewEpochs asks the managers to give buckets a new epoch.
 	RenewEpochs func(ctx context.Context, r []topology.EpochRenewal) error
 	Log         *slog.Logger
 
-	nextRenewal time.Time                          // the earliest time to request a new epoch
-	pause       time.Duration                      // the current backoff between renewals
-	restored    int64                              // Replica.Corrupt.RestoredCount at the last renewal
-	cursor      int                                // index of the next corrupt key to restore
-	migrations  map[unkai.Bucket]observedMigration // as of the last step
-	warned      bool                               // the error about too many corrupt records has been logged
+	nextRenewal time.Time                       // the earliest time to request a new epoch
+	pause       time.Duration                   // the current backoff between renewals
+	restored    int64                           // Replica.Corrupt.RestoredCount at the last renewal
+	cursor      int                             // index of the next corrupt key to restore
+	migrations  map[kv.Bucket]observedMigration // as of the last step
+	warned      bool                            // the error about too many corrupt records has been logged
 }
 
 const (
@@ -54,7 +54,7 @@ const (
 
 // observedMigration is the migration of a bucket that has a corrupt record.
 type observedMigration struct {
-	startEpoch unkai.Epoch
+	startEpoch kv.Epoch
 	firstSeen  time.Time
 }
 
@@ -83,7 +83,7 @@ func (r *Restorer) Step(ctx context.Context) {
 	top := r.Topology()
 	var renewals []topology.EpochRenewal
 	var ready []replica.CorruptKey
-	migrations := map[unkai.Bucket]observedMigration{}
+	migrations := map[kv.Bucket]observedMigration{}
 	for _, ck := range corrupt {
 		switch route := top.Route(ck.Bucket); {
 		case len(route.Members) == 1: // there is no other copy
@@ -104,7 +104,7 @@ func (r *Restorer) Step(ctx context.Context) {
 // shouldWaitForMigration reports whether the other replicas can be expected to complete a bucket's
 // migration. It records the migration in migrations.
 func (r *Restorer) shouldWaitForMigration(
-	top *topology.Placement, b unkai.Bucket, migrations map[unkai.Bucket]observedMigration,
+	top *topology.Placement, b kv.Bucket, migrations map[kv.Bucket]observedMigration,
 ) bool {
 	m, ok := r.migrations[b]
 	if startEpoch := top.Route(b).ChangedEpoch; !ok || m.startEpoch != startEpoch {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/repair"
 )
@@ -48,7 +48,7 @@ func TestEpochRenewalsBackOff(t *testing.T) {
 				t.Errorf("%s: got renewals at seconds %v, want %v", when, got, want)
 			}
 		}
-		renew := func(b unkai.Bucket) {
+		renew := func(b kv.Bucket) {
 			next, _ := h.Topology.Load().RenewEpochs([]topology.EpochRenewal{{Bucket: b, Epoch: h.View().Epoch}})
 			h.SetTopology(t, next)
 		}
@@ -92,8 +92,8 @@ func TestRenewalWaitsForEachMigration(t *testing.T) {
 		set  topology.ReplicaSet
 		want []int
 	}{
-		"other senders": {topology.ReplicaSet{Replicas: []unkai.Seat{1, 2, 3}, Joining: []unkai.Seat{2, 3}}, []int{62}},
-		"sole sender":   {topology.ReplicaSet{Replicas: []unkai.Seat{1}, Joining: []unkai.Seat{2}}, []int{2, 12, 32}},
+		"other senders": {topology.ReplicaSet{Replicas: []kv.Seat{1, 2, 3}, Joining: []kv.Seat{2, 3}}, []int{62}},
+		"sole sender":   {topology.ReplicaSet{Replicas: []kv.Seat{1}, Joining: []kv.Seat{2}}, []int{2, 12, 32}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newCorruptCluster(t, 3, 1)
@@ -108,7 +108,7 @@ func TestRenewalWaitsForEachMigration(t *testing.T) {
 		h := newCorruptCluster(t, 3, 1)
 		run := h.recordRenewals(t, nil)
 		for _, key := range h.keysIn(0, "key", 2) {
-			h.setReplicaSet(t, topology.ReplicaSet{Replicas: []unkai.Seat{1, 2, 3}, Joining: []unkai.Seat{2, 3}})
+			h.setReplicaSet(t, topology.ReplicaSet{Replicas: []kv.Seat{1, 2, 3}, Joining: []kv.Seat{2, 3}})
 			h.detectCorruption(t, key)
 			if got := run(50 * time.Second); len(got) > 0 {
 				t.Errorf("got renewals at seconds %v of a migration", got)
@@ -129,7 +129,7 @@ func TestRestoreStepsTakeKeysInTurn(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var tried []string
-		h.restorer.EnsureReplicated = func(key []byte) (unkai.Ballot, error) {
+		h.restorer.EnsureReplicated = func(key []byte) (kv.Ballot, error) {
 			if tried = append(tried, string(key)); len(tried) == 4 {
 				cancel()
 			}
@@ -149,16 +149,16 @@ func TestRestoreStepsTakeKeysInTurn(t *testing.T) {
 // waits while their records are being restored.
 func TestRequestedRepairWaitsForRestores(t *testing.T) {
 	for name, tc := range map[string]struct {
-		buckets     []unkai.Bucket
+		buckets     []kv.Bucket
 		restoreAt   time.Duration // When the records of bucket 1 are restored; 0 means never
-		wantCorrupt []unkai.Bucket
+		wantCorrupt []kv.Bucket
 		wantEnd     time.Duration
 	}{
-		"intact bucket":  {[]unkai.Bucket{2}, 0, nil, time.Second},
-		"corrupt bucket": {[]unkai.Bucket{0, 2}, 0, []unkai.Bucket{0}, time.Second + repair.RestoreTimeout},
-		"all buckets":    {nil, 0, []unkai.Bucket{0, 1}, time.Second + repair.RestoreTimeout},
-		"some restored":  {nil, 5 * time.Second, []unkai.Bucket{0}, 5*time.Second + repair.RestoreTimeout},
-		"all restored":   {[]unkai.Bucket{1}, 5 * time.Second, nil, 5 * time.Second},
+		"intact bucket":  {[]kv.Bucket{2}, 0, nil, time.Second},
+		"corrupt bucket": {[]kv.Bucket{0, 2}, 0, []kv.Bucket{0}, time.Second + repair.RestoreTimeout},
+		"all buckets":    {nil, 0, []kv.Bucket{0, 1}, time.Second + repair.RestoreTimeout},
+		"some restored":  {nil, 5 * time.Second, []kv.Bucket{0}, 5*time.Second + repair.RestoreTimeout},
+		"all restored":   {[]kv.Bucket{1}, 5 * time.Second, nil, 5 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newCorruptCluster(t, 3, 1)

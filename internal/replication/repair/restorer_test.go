@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -48,14 +48,14 @@ func (f *corruptEngine) isCorrupt(key []byte) bool {
 	return f.bad[string(key)]
 }
 
-func (f *corruptEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (f *corruptEngine) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	if f.isCorrupt(key) {
 		return store.ReadResult{}, dst, store.ErrCorrupt
 	}
 	return f.Engine.Get(b, hash, key, dst, a)
 }
 
-func (f *corruptEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (f *corruptEngine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	if f.isCorrupt(key) {
 		return store.ReadResult{}, store.ErrCorrupt
 	}
@@ -88,29 +88,29 @@ func (f *corruptEngine) Write(w *store.Write) {
 	f.Engine.Write(w)
 }
 
-func (f *corruptEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (f *corruptEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(f, b, entries, skipped, w)
 }
 
 // Snapshot implements store.Engine. The snapshot reports the same records as corrupt.
-func (f *corruptEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (f *corruptEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	return liveSnapshot{f, b}, nil
 }
 
 // liveSnapshot reads the engine directly, so the test must not write while it is in use.
 type liveSnapshot struct {
 	f *corruptEngine
-	b unkai.Bucket
+	b kv.Bucket
 }
 
 func (m liveSnapshot) All() iter.Seq2[store.Entry, error] { return m.f.Scan(m.b) }
 func (m liveSnapshot) Close() error                       { return nil }
 
-func (f *corruptEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (f *corruptEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return f.ScanRanges(b, []store.HashRange{{Last: math.MaxUint64}})
 }
 
-func (f *corruptEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (f *corruptEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range f.Engine.ScanRanges(b, ranges) {
 			if f.isCorrupt(e.Key) {
@@ -126,7 +126,7 @@ func (f *corruptEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) ite
 	}
 }
 
-func (f *corruptEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (f *corruptEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(f.ScanRanges(b, ranges))
 }
 
@@ -204,7 +204,7 @@ func TestCorruptRecordsAreRestored(t *testing.T) {
 			check := func(when string) {
 				for i, key := range keys {
 					first := h.Topology.Load().Route(h.NewCall(key).Bucket).Members[0]
-					r := nodetest.RunOps(h.Nodes[first-1].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte(key)})
+					r := nodetest.RunOps(h.Nodes[first-1].Coordinator, kv.Op{Kind: kv.Get, Key: []byte(key)})
 					if string(r[0].Item.Value) != want(i) {
 						t.Fatalf("%s %s is %q (%v), want %q", when, key, r[0].Item.Value, r[0].Err, want(i))
 					}
@@ -282,20 +282,20 @@ func TestCorruptRecordRejectsWritesUntilNewEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newCorruptCluster(t, 3, 2)
 		n := h.Nodes[1]
-		promised := unkai.MakeBallot(1<<40, 3)
+		promised := kv.MakeBallot(1<<40, 3)
 		p := h.NewCall("k")
 		p.Ballot = promised
 		n.Local.Prepare(p)
 		late := h.NewCall("k")
-		late.Ballot, late.Item = promised, unkai.Item{Value: []byte("late"), CAS: 1}
+		late.Ballot, late.Item = promised, kv.Item{Value: []byte("late"), CAS: 1}
 		h.corruptKeys("k")
-		low := unkai.MakeBallot(1<<30, 1)
+		low := kv.MakeBallot(1<<30, 1)
 		for range 3 {
 			if s := h.Accept(t, n, "k", "low", low); s != replica.Failed {
 				t.Fatalf("got status %v, want Failed", s)
 			}
 		}
-		h.restorer.EnsureReplicated = func([]byte) (unkai.Ballot, error) { return 0, errors.New("not now") }
+		h.restorer.EnsureReplicated = func([]byte) (kv.Ballot, error) { return 0, errors.New("not now") }
 		h.runRestorer(t, 5*time.Second)
 		if h.renewCalls != 1 {
 			t.Fatalf("%d renewals", h.renewCalls)
@@ -336,12 +336,12 @@ func TestRecurringCorruptionNeedsAnotherEpoch(t *testing.T) {
 		}
 		h.SetTopology(t, next)
 		p := h.NewCall("k")
-		p.Ballot = unkai.MakeBallot(counter+1<<20, 3)
+		p.Ballot = kv.MakeBallot(counter+1<<20, 3)
 		if n.Local.Prepare(p); p.Status != replica.OK {
 			t.Fatalf("%v %v", p.Status, p.Err)
 		}
 		h.corruptKeys("k")
-		if s := h.Accept(t, n, "k", "low", unkai.MakeBallot(counter+1<<19, 1)); s != replica.Failed {
+		if s := h.Accept(t, n, "k", "low", kv.MakeBallot(counter+1<<19, 1)); s != replica.Failed {
 			t.Errorf("accept below a lost promise of this epoch: got status %v, want Failed", s)
 		}
 	})
@@ -354,7 +354,7 @@ func TestCorruptUnchosenRecordIsDiscarded(t *testing.T) {
 		for size := 2; size <= 3; size++ {
 			h := newCorruptCluster(t, size, 2)
 			n := h.Nodes[1]
-			h.Accept(t, n, "k", "alone", unkai.MakeBallot(1<<20, 2))
+			h.Accept(t, n, "k", "alone", kv.MakeBallot(1<<20, 2))
 			nodetest.RunOps(h.Nodes[0].Coordinator, setOp("both", "v"))
 			h.corruptKeys("k", "both")
 			for _, key := range []string{"k", "both"} {
@@ -401,7 +401,7 @@ func TestCorruptionDuringMigration(t *testing.T) {
 				}
 				top := h.Topology.Load
 				setTopology(top().Join(topology.Node{ID: 9, Weight: 1}))
-				setTopology(top().StartJob(topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{1, 9}}, nil, 1))
+				setTopology(top().StartJob(topology.Change{Kind: topology.KindReplace, Nodes: []kv.NodeID{1, 9}}, nil, 1))
 				setTopology(top().AdvanceMigrations(nil, nil, 16, nil), nil)
 				h.corruptKeys("k")
 				k := h.NewCall("k")
@@ -415,8 +415,8 @@ func TestCorruptionDuringMigration(t *testing.T) {
 				}
 				if c.completes {
 					tried := false // whether a restore was attempted
-					h.restorer.EnsureReplicated = func([]byte) (unkai.Ballot, error) { tried = true; return 0, errors.New("not now") }
-					setTopology(top().AdvanceMigrations([]unkai.Bucket{k.Bucket}, nil, 16, nil), nil)
+					h.restorer.EnsureReplicated = func([]byte) (kv.Ballot, error) { tried = true; return 0, errors.New("not now") }
+					setTopology(top().AdvanceMigrations([]kv.Bucket{k.Bucket}, nil, 16, nil), nil)
 					h.runRestorer(t, 5*time.Second)
 					if h.renewCalls > 0 || !tried {
 						t.Errorf("%d new epochs were asked for; restored: %v", h.renewCalls, tried)
@@ -443,9 +443,9 @@ func TestScrubFindsCorruptionAtLimitedRate(t *testing.T) {
 		}
 		h.RebuildTrees(t)
 		h.corruptKeys("key7", "key300")
-		s := &scrub.Scrubber{Replica: n.Local, OnError: func(b unkai.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
+		s := &scrub.Scrubber{Replica: n.Local, OnError: func(b kv.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
 		start := time.Now()
-		for b := range unkai.Bucket(16) {
+		for b := range kv.Bucket(16) {
 			if err := s.Scrub(t.Context(), b, 0); err != nil {
 				t.Fatal(err)
 			}
@@ -547,7 +547,7 @@ func TestPurgeCheckDetectsCorruptTombstone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newCorruptCluster(t, 3, 2)
 		nodetest.RunOps(h.Nodes[0].Coordinator, setOp("k", "v"))
-		nodetest.RunOps(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte("k")})
+		nodetest.RunOps(h.Nodes[0].Coordinator, kv.Op{Kind: kv.Delete, Key: []byte("k")})
 		stored := h.StoredRecord(t, h.Nodes[0], "k")
 		h.corruptKeys("k")
 		c := h.NewCall("k")
@@ -569,11 +569,11 @@ func TestCorruptRecordBelowMinBallotIsRestored(t *testing.T) {
 		for _, key := range []string{"kept", "gone"} {
 			nodetest.RunOps(h.Nodes[0].Coordinator, setOp(key, "v"))
 			if key == "gone" {
-				nodetest.RunOps(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
+				nodetest.RunOps(h.Nodes[0].Coordinator, kv.Op{Kind: kv.Delete, Key: []byte(key)})
 			}
 			h.RebuildTrees(t)
 			c := h.NewCall(key)
-			high := unkai.MakeBallot(1<<40, 1)
+			high := kv.MakeBallot(1<<40, 1)
 			done := make(chan error, 1)
 			h.Engine.Write(&store.Write{Bucket: c.Bucket, Hash: 1, Key: []byte("other"), Record: store.Record{Promise: high}, Callback: errChanCallback(done)})
 			if err := errors.Join(<-done, h.Purge(c.Bucket, 1, []byte("other"), 0)); err != nil {
@@ -599,9 +599,9 @@ func TestCorruptTombstoneRaisesMinBallot(t *testing.T) {
 			h := newCorruptCluster(t, size, 2)
 			n := h.Nodes[1]
 			nodetest.RunOps(h.Nodes[0].Coordinator, setOp("k", "v"))
-			nodetest.RunOps(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte("k")})
+			nodetest.RunOps(h.Nodes[0].Coordinator, kv.Op{Kind: kv.Delete, Key: []byte("k")})
 			c := h.NewCall("k")
-			var minBallot unkai.Ballot
+			var minBallot kv.Ballot
 			for _, o := range h.Nodes {
 				if o == n {
 					continue

@@ -3,8 +3,8 @@ package repair
 import (
 	"context"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/replication/bucketrpc"
 )
@@ -21,8 +21,8 @@ type rootInfo struct {
 // pass does this for the buckets that no matching pair digest covers (pair_digest.go). One request to a replica
 // covers many buckets. A comparison is incomplete if a replica takes no part.
 func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
-	shared := map[unkai.NodeID][]int{} // by replica, the indexes of its comparisons
-	var order []unkai.NodeID
+	shared := map[kv.NodeID][]int{} // by replica, the indexes of its comparisons
+	var order []kv.NodeID
 	for i := range comparisons {
 		for _, id := range comparisons[i].route.CurrentReplicas() {
 			if id == r.Self {
@@ -39,7 +39,7 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 		}
 	}
 	responses := make([][]rootInfo, len(order))
-	wait.ForEach(order, func(n int, id unkai.NodeID) { responses[n] = r.fetchRoots(ctx, id, comparisons, shared[id]) })
+	wait.ForEach(order, func(n int, id kv.NodeID) { responses[n] = r.fetchRoots(ctx, id, comparisons, shared[id]) })
 	for n, id := range order {
 		for k, i := range shared[id] {
 			c := &comparisons[i]
@@ -87,10 +87,10 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 }
 
 func (r *Repairer) fetchRoots(
-	ctx context.Context, id unkai.NodeID, comparisons []comparison, indexes []int,
+	ctx context.Context, id kv.NodeID, comparisons []comparison, indexes []int,
 ) []rootInfo {
 	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, rootLen, indexes,
-		func(i int) (unkai.Bucket, unkai.Epoch) {
+		func(i int) (kv.Bucket, kv.Epoch) {
 			return comparisons[i].bucket, comparisons[i].route.Epoch
 		})
 	out := make([]rootInfo, in.Len()/rootLen)

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -26,12 +26,12 @@ func newRepairers(t *testing.T, peerCount int) func() *Repairer {
 	top := topology.New(42, 16, 2, 2, 2, topology.Node{ID: 1, Weight: 1})
 	for i := range peerCount {
 		var err error
-		if top, err = top.Join(topology.Node{ID: unkai.NodeID(i + 2), Weight: 1}); err != nil {
+		if top, err = top.Join(topology.Node{ID: kv.NodeID(i + 2), Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for b := range top.ReplicaSets {
-		seats := []unkai.Seat{1, unkai.Seat(2 + 2*b%peerCount), unkai.Seat(2 + (2*b+1)%peerCount)}
+		seats := []kv.Seat{1, kv.Seat(2 + 2*b%peerCount), kv.Seat(2 + (2*b+1)%peerCount)}
 		top.ReplicaSets[b].Replicas = seats
 	}
 	engine, err := memory.Open(memory.Config{Buckets: 16})
@@ -48,7 +48,7 @@ func newRepairers(t *testing.T, peerCount int) func() *Repairer {
 	}
 }
 
-func startRepair(t *testing.T, r *Repairer, id uint64, buckets ...unkai.Bucket) {
+func startRepair(t *testing.T, r *Repairer, id uint64, buckets ...kv.Bucket) {
 	t.Helper()
 	if err := r.StartRepair(id, buckets); err != nil {
 		t.Error(err)
@@ -59,7 +59,7 @@ func startRepair(t *testing.T, r *Repairer, id uint64, buckets ...unkai.Bucket) 
 func missing(reasons ...reason) comparison {
 	c := comparison{complete: true}
 	for i, cause := range reasons {
-		c.markIncomplete(cause, unkai.NodeID(i+2))
+		c.markIncomplete(cause, kv.NodeID(i+2))
 	}
 	return c
 }
@@ -114,14 +114,14 @@ func TestReasonsTimeOut(t *testing.T) {
 func TestRequestsTrackTheirOwnBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRepairers(t, 2)()
-		wantRequested := func(b unkai.Bucket, wantRequested, wantThorough bool) {
+		wantRequested := func(b kv.Bucket, wantRequested, wantThorough bool) {
 			t.Helper()
 			requested, thorough := r.requests.isRequested(b)
 			if requested != wantRequested || thorough != wantThorough {
 				t.Errorf("bucket %d: requested is %t and thorough is %t", b, requested, thorough)
 			}
 		}
-		compare := func(b unkai.Bucket, equal bool) {
+		compare := func(b kv.Bucket, equal bool) {
 			r.requests.recordComparison(&comparison{bucket: b, complete: true, rootsDiffer: !equal, sent: 1}, equal)
 		}
 		startRepair(t, r, 1, 0, 15)
@@ -132,7 +132,7 @@ func TestRequestsTrackTheirOwnBuckets(t *testing.T) {
 		startRepair(t, r, 2, 0, 1)
 		wantRequested(0, true, true)
 		wantRequested(2, false, false)
-		for _, b := range []unkai.Bucket{0, 0, 2, 15} {
+		for _, b := range []kv.Bucket{0, 0, 2, 15} {
 			compare(b, true)
 		}
 		wantRequested(0, false, false)
@@ -151,11 +151,11 @@ func TestRequestsTrackTheirOwnBuckets(t *testing.T) {
 		wantRequested(1, false, false)
 		compare(1, true)
 		for id, want := range map[uint64]struct {
-			equal, differed []unkai.Bucket
+			equal, differed []kv.Bucket
 			sent            int64
 		}{
-			1: {[]unkai.Bucket{0, 15}, []unkai.Bucket{0}, 5},
-			2: {[]unkai.Bucket{0}, nil, 1},
+			1: {[]kv.Bucket{0, 15}, []kv.Bucket{0}, 5},
+			2: {[]kv.Bucket{0}, nil, 1},
 		} {
 			got, _ := r.Report(id)
 			hasBuckets := slices.Equal(got.Equal.Buckets(), want.equal) &&
@@ -175,7 +175,7 @@ func TestRunningRepairIsNotReplaced(t *testing.T) {
 			startRepair(t, r, id+1)
 		}
 		r.requests.all[ended].report.Running = false
-		if err := r.StartRepair(9, []unkai.Bucket{16}); err == nil {
+		if err := r.StartRepair(9, []kv.Bucket{16}); err == nil {
 			t.Error("a bucket that does not exist was accepted")
 		}
 		startRepair(t, r, 9)
@@ -207,7 +207,7 @@ func TestPassSchedule(t *testing.T) {
 		wantPasses("new epoch", passesAfterEvent)
 		r.Timestamp = func() uint64 { return 1 }
 		wantPasses("failover", passesAfterEvent)
-		r.Peers = peertest.PeersWith(peerCount+1, peers.Down, func(id unkai.NodeID) bool { return id == 2 })
+		r.Peers = peertest.PeersWith(peerCount+1, peers.Down, func(id kv.NodeID) bool { return id == 2 })
 		r.advanceSchedule(&view)
 		r.Peers = nil
 		wantPasses("a peer returns", passesAfterEvent)
@@ -226,7 +226,7 @@ func TestPassSchedule(t *testing.T) {
 func TestAlwaysWritableKeyDiffers(t *testing.T) {
 	for i := 1; i < 27; i++ {
 		// The digest 0 means no record.
-		digests := []unkai.Ballot{unkai.Ballot(i % 3), unkai.Ballot(i / 3 % 3), unkai.Ballot(i / 9)}
+		digests := []kv.Ballot{kv.Ballot(i % 3), kv.Ballot(i / 3 % 3), kv.Ballot(i / 9)}
 		lists := make([]versionList, len(digests))
 		for w, digest := range digests {
 			if digest != 0 {
@@ -264,7 +264,7 @@ func TestRepairerAllowsConcurrentCalls(t *testing.T) {
 	for i, first := range calls {
 		for _, second := range calls[i:] {
 			r := newRepairer()
-			r.ComparePairDigest = func(context.Context, unkai.NodeID, uint64) (bool, error) { return false, nil }
+			r.ComparePairDigest = func(context.Context, kv.NodeID, uint64) (bool, error) { return false, nil }
 			startRepair(t, r, 1)
 			r.requests.all[0].startedAt = time.Time{}
 			var wg sync.WaitGroup

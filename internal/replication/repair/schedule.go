@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -23,9 +23,9 @@ const (
 // Repairer.Run uses it, except for unfinished.
 type passSchedule struct {
 	// The state at the previous tick.
-	epoch     unkai.Epoch
+	epoch     kv.Epoch
 	timestamp uint64 // Repairer.Timestamp, a logical time that a failover changes
-	reachable []unkai.NodeID
+	reachable []kv.NodeID
 
 	skippedTicks int         // since the last full pass
 	urgentPasses int         // the passes that remain after an event
@@ -36,7 +36,7 @@ type passSchedule struct {
 // are likely to differ.
 func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
 	s, timestamp := &r.schedule, r.currentTimestamp()
-	reachable := slices.DeleteFunc(r.listPeers(top), func(id unkai.NodeID) bool { return !r.Peers.Load().Responds(id) })
+	reachable := slices.DeleteFunc(r.listPeers(top), func(id kv.NodeID) bool { return !r.Peers.Load().Responds(id) })
 	if top.Epoch != s.epoch || timestamp != s.timestamp || !slices.Equal(reachable, s.reachable) {
 		s.epoch = top.Epoch
 		s.timestamp = timestamp
@@ -64,11 +64,11 @@ func (s *passSchedule) recordComparison(c *comparison) {
 }
 
 // listPeers returns the nodes that share a bucket with this node.
-func (r *Repairer) listPeers(top *topology.View) []unkai.NodeID {
+func (r *Repairer) listPeers(top *topology.View) []kv.NodeID {
 	r.pairs.mu.Lock()
 	defer r.pairs.mu.Unlock()
 	r.pairs.syncWithTopology(top, r.Self)
-	ids := make([]unkai.NodeID, len(r.pairs.all))
+	ids := make([]kv.NodeID, len(r.pairs.all))
 	for i, p := range r.pairs.all {
 		ids[i] = p.peer
 	}

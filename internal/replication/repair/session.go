@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -41,8 +41,8 @@ type session struct {
 	*Repairer
 	*comparison
 	top              *topology.View
-	replicas         []unkai.NodeID // this node is at index 0
-	unthrottledBytes atomic.Int64   // exchanged since the last wait for the throttle
+	replicas         []kv.NodeID  // this node is at index 0
+	unthrottledBytes atomic.Int64 // exchanged since the last wait for the throttle
 	// totals counts installed records, rounds, failed installs and exchanged bytes.
 	totals struct{ sent, rounds, failed, bytes atomic.Int64 }
 }
@@ -53,7 +53,7 @@ type session struct {
 // c.thorough means that a requested repair has compared the bucket several times, so busy leaves are repaired too.
 // If only busy leaves differed, c.onlyBusy then lets that repair finish the bucket without finding it equal.
 func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comparison) (bool, error) {
-	s := &session{Repairer: r, comparison: c, top: top, replicas: slices.Concat([]unkai.NodeID{r.Self}, c.peers)}
+	s := &session{Repairer: r, comparison: c, top: top, replicas: slices.Concat([]kv.NodeID{r.Self}, c.peers)}
 	defer func() {
 		c.sent = s.totals.sent.Load()
 		c.rounds = s.totals.rounds.Load()
@@ -200,7 +200,7 @@ func (s *session) newRequest(kind bucketrpc.Kind) []byte {
 // forEachReplica runs call concurrently for each replica index, and then waits for the throttle to
 // cover the bytes exchanged. Repair restores missing copies of keys, so it is paced as a rebuild.
 func (s *session) forEachReplica(ctx context.Context, call func(w int) error) error {
-	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ unkai.NodeID) error {
+	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ kv.NodeID) error {
 		return call(w)
 	})
 	bytes := int(s.unthrottledBytes.Swap(0))
@@ -220,7 +220,7 @@ func (s *session) rateLimit() (int64, error) {
 // versionList is one replica's response to MsgListVersions.
 type versionList struct {
 	// If the replica has no record of a key, it counts as having purged a tombstone up to minBallot.
-	minBallot unkai.Ballot
+	minBallot kv.Ballot
 	versions  map[string]version // by key
 }
 
@@ -244,7 +244,7 @@ func (s *session) fetchVersions(ctx context.Context, leaves []uint32) ([]version
 		if err != nil {
 			return err
 		}
-		out[w].minBallot = unkai.Ballot(in.U64())
+		out[w].minBallot = kv.Ballot(in.U64())
 		for range in.ListLen(minVersionLen, maxListBytes) {
 			v, key := readVersion(in)
 			out[w].versions[string(key)] = v

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
 )
@@ -20,12 +20,12 @@ const (
 	purgedLeaf   // Node 3 has purged the tombstone
 )
 
-func hasLeaf(b unkai.Bucket, kind int) bool { return b&(1<<kind) != 0 }
+func hasLeaf(b kv.Bucket, kind int) bool { return b&(1<<kind) != 0 }
 
 // divergeLeaves gives each of the 16 buckets another combination of differing leaves.
 func (c *cluster) divergeLeaves(t *testing.T) {
 	var secondWrites [16]func()
-	for b := range unkai.Bucket(16) {
+	for b := range kv.Bucket(16) {
 		for kind, value := range []string{stableLeaf: "v", busyLeaf: "v", inFlightLeaf: "v", purgedLeaf: ""} {
 			if hasLeaf(b, kind) {
 				c.store(t, c.keyInLeaf(b, kind), value, 5, 1, 2)
@@ -84,7 +84,7 @@ func TestSessionTreatsBusyLeaves(t *testing.T) {
 
 			report, _ := leader.Report(1)
 			unreconciled := int64(0)
-			for b := range unkai.Bucket(16) {
+			for b := range kv.Bucket(16) {
 				stable, busy, purged := hasLeaf(b, stableLeaf), hasLeaf(b, busyLeaf), hasLeaf(b, purgedLeaf)
 				if c.has(t, 3, c.keyInLeaf(b, stableLeaf), 5) != stable ||
 					c.has(t, 3, c.keyInLeaf(b, busyLeaf), 6) != (busy && tc.repairsBusy) ||
@@ -157,7 +157,7 @@ func TestBusyBucketNeedsAllReplicas(t *testing.T) {
 			c, leader := newLedCluster(t, wrap)
 			c.RebuildTrees(t)
 			c.recordRounds()
-			if err := leader.StartRepair(1, []unkai.Bucket{0}); err != nil {
+			if err := leader.StartRepair(1, []kv.Bucket{0}); err != nil {
 				t.Fatal(err)
 			}
 			c.Nodes[2].Unreachable.Store(true)
@@ -165,7 +165,7 @@ func TestBusyBucketNeedsAllReplicas(t *testing.T) {
 				leader.Pass(t.Context())
 			}
 			c.Nodes[2].Unreachable.Store(isDown)
-			holders := []unkai.NodeID{1, 2}
+			holders := []kv.NodeID{1, 2}
 			if isDown {
 				holders = holders[:1]
 			}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/stat"
 )
 
@@ -42,7 +42,7 @@ type Stats struct {
 	// verified bucket that this node leads. A bucket's first comparison under this leader counts
 	// instead if it is later. The time is 0 if no bucket has been compared.
 	OldestVerifiedAt int64
-	OldestBucket     unkai.Bucket // the least recently verified bucket
+	OldestBucket     kv.Bucket // the least recently verified bucket
 }
 
 // Report declares the statistics of anti-entropy repair. now is in Unix milliseconds.
@@ -70,14 +70,14 @@ func (r *Repairer) Stats() Stats {
 	top := r.View()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {
-		if r.findRole(top, top.Route(unkai.Bucket(b)), false) != roleLeader {
+		if r.findRole(top, top.Route(kv.Bucket(b)), false) != roleLeader {
 			continue
 		}
 		v := &r.verified[b]
 		v.mu.Lock()
 		s.Unreconciled += v.differingKeys
 		if at := max(v.verifiedAt, v.firstComparedAt); v.firstComparedAt != 0 && at < oldest {
-			oldest, s.OldestBucket = at, unkai.Bucket(b)
+			oldest, s.OldestBucket = at, kv.Bucket(b)
 		}
 		v.mu.Unlock()
 	}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/replication/bucketrpc"
 )
@@ -33,14 +33,14 @@ func TestBucketWithoutUsableRootIsNotVerified(t *testing.T) {
 			c.RebuildTrees(t)
 			leader := c.leader(0)
 			send, faulty := leader.Send, c.Topology.Load().Route(0).Members[2]
-			leader.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			leader.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 				response, err := send(ctx, to, request)
 				if to == faulty && request[0] == byte(bucketrpc.MsgRoots) {
 					response = distort(response) // The first root is that of bucket 0
 				}
 				return response, err
 			}
-			leader.ComparePairDigest = func(context.Context, unkai.NodeID, uint64) (bool, error) { return false, nil }
+			leader.ComparePairDigest = func(context.Context, kv.NodeID, uint64) (bool, error) { return false, nil }
 			leader.Pass(t.Context())
 			isUsable := name == "intact" || name == "deepest"
 			if isVerified := leader.Verified(0) == time.Now().UnixMilli(); isVerified != isUsable {

@@ -1,7 +1,7 @@
 package repair
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
@@ -69,8 +69,8 @@ const (
 // version describes a replica's record of a key without its value.
 type version struct {
 	hash      uint64
-	ballot    unkai.Ballot
-	epoch     unkai.Epoch
+	ballot    kv.Ballot
+	epoch     kv.Epoch
 	tombstone bool
 }
 
@@ -105,21 +105,21 @@ func appendEntry(b []byte, e *entry) []byte {
 
 func readVersion(in *wire.Reader) (v version, key []byte) {
 	v.hash = in.U64()
-	v.ballot = unkai.Ballot(in.U64())
-	v.epoch = unkai.Epoch(in.U32())
+	v.ballot = kv.Ballot(in.U64())
+	v.epoch = kv.Epoch(in.U32())
 	v.tombstone = in.U8()&flagTombstone != 0
 	return v, in.Key()
 }
 
 // readEntry decodes an entry of bucket b and validates its checksum, hash and ballots. The key and
 // value alias the message.
-func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err error) {
+func readEntry(in *wire.Reader, space ring.Space, b kv.Bucket) (e entry, err error) {
 	e.hash = in.U64()
 	e.fetched = in.U8()&flagFetched != 0
 	e.accessed = in.U32()
 	e.key = in.Key()
 	raw := in.Next(int(in.U32()))
-	if in.Failed() || len(e.key) == 0 || len(e.key) > unkai.MaxKeyLen {
+	if in.Failed() || len(e.key) == 0 || len(e.key) > kv.MaxKeyLen {
 		return e, wire.ErrMalformed
 	}
 	if e.hash != space.Hash(e.key) || space.Bucket(e.hash) != b {
@@ -131,7 +131,7 @@ func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err 
 	return e, err
 }
 
-func (e *entry) installCall(b unkai.Bucket, epoch unkai.Epoch) replica.Call {
+func (e *entry) installCall(b kv.Bucket, epoch kv.Epoch) replica.Call {
 	return replica.Call{
 		Epoch: epoch, Bucket: b, Hash: e.hash, Key: e.key, Ballot: e.record.Ballot, Item: e.record.Item,
 		RecordEpoch: e.record.Epoch, Fetched: e.fetched, Accessed: e.accessed,

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/monitor/stat"
@@ -30,7 +30,7 @@ type Scrubber struct {
 	// Position stores the next bucket, so that a pass continues after a restart. It may be nil.
 	Position PositionFile
 	// OnError is called when the scrub of a bucket fails, or its position cannot be saved.
-	OnError func(unkai.Bucket, error)
+	OnError func(kv.Bucket, error)
 	// Retries records the result of each bucket. It may be nil.
 	Retries *retries.Tracker
 
@@ -101,13 +101,13 @@ func (s *Scrubber) Run(ctx context.Context) {
 	// Sleep first, because a starting node is busy.
 	for savedAt := time.Now(); wait.Sleep(ctx, perBucket/2) == nil; {
 		start := time.Now()
-		err := s.Scrub(ctx, unkai.Bucket(b), perBucket/2)
+		err := s.Scrub(ctx, kv.Bucket(b), perBucket/2)
 		if ctx.Err() != nil {
 			return
 		}
 		s.Retries.Record(retries.Scrub, 0, err)
 		if err != nil {
-			s.OnError(unkai.Bucket(b), err)
+			s.OnError(kv.Bucket(b), err)
 		}
 		b = (b + 1) % buckets
 		if b == 0 {
@@ -146,12 +146,12 @@ func (s *Scrubber) savePosition(b int) {
 		return
 	}
 	if err := s.Position.Save(fmt.Appendln(nil, b)); err != nil {
-		s.OnError(unkai.Bucket(b), fmt.Errorf("save the position of the scrub: %w", err))
+		s.OnError(kv.Bucket(b), fmt.Errorf("save the position of the scrub: %w", err))
 	}
 }
 
 // Scrub reads one bucket, paced to take about budget.
-func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Duration) error {
+func (s *Scrubber) Scrub(ctx context.Context, b kv.Bucket, budget time.Duration) error {
 	st := s.Replica.StoreStats()
 	size := (st.UsedBytes + st.Bytes) / int64(s.Replica.BucketCount()) // Approximate bucket size
 	pause := time.Duration(float64(budget) * chunkBytes / float64(max(size, chunkBytes)))

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
@@ -29,15 +29,15 @@ type scriptedEngine struct {
 	store.Engine
 	records int // Each fills one chunk
 	err     error
-	scanned []unkai.Bucket
+	scanned []kv.Bucket
 }
 
 var chunkValue = make([]byte, chunkBytes)
 
-func (e *scriptedEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *scriptedEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	e.scanned = append(e.scanned, b)
 	return func(yield func(store.Entry, error) bool) {
-		record := store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: unkai.Item{Value: chunkValue}}
+		record := store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: kv.Item{Value: chunkValue}}
 		for range e.records {
 			if !yield(store.Entry{Key: []byte("k"), Record: record}, nil) {
 				return
@@ -89,7 +89,7 @@ func withScrubber(t *testing.T, test func(*testing.T, *fixture)) {
 		f.Scrubber = &Scrubber{
 			Replica: replica.New(f.main, 1, view),
 			Retries: new(retries.Tracker),
-			OnError: func(_ unkai.Bucket, err error) { f.errs = append(f.errs, err) },
+			OnError: func(_ kv.Bucket, err error) { f.errs = append(f.errs, err) },
 		}
 		test(t, f)
 	})
@@ -129,7 +129,7 @@ func TestRunScrubsBucketsInTurn(t *testing.T) {
 		file := &memoryFile{text: "14\n"}
 		f.Position = file
 		f.runFor(t, 3*perBucket+time.Minute)
-		if want := []unkai.Bucket{14, 15, 0}; !slices.Equal(f.main.scanned, want) {
+		if want := []kv.Bucket{14, 15, 0}; !slices.Equal(f.main.scanned, want) {
 			t.Errorf("scanned buckets %v, want %v", f.main.scanned, want)
 		}
 		if s := f.Stats(); s != (Stats{Passes: 1, Bucket: 1}) || file.text != "1\n" || len(f.errs) > 0 {

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -94,7 +94,7 @@ func TestCopiedBytesIncludesBothClasses(t *testing.T) {
 func TestFetchReceiverRatios(t *testing.T) {
 	top := topology.New(42, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	network := peertest.New(peertest.Node{}, 4)
-	for id := unkai.NodeID(2); id <= 7; id++ {
+	for id := kv.NodeID(2); id <= 7; id++ {
 		var err error
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
@@ -107,17 +107,17 @@ func TestFetchReceiverRatios(t *testing.T) {
 	const lost = 8
 	top.MaxSeat = lost
 	copy(top.ReplicaSets, []topology.ReplicaSet{
-		{Epoch: 1, Replicas: []unkai.Seat{1, 5}, Joining: []unkai.Seat{5, 2, 3}},
-		{Epoch: 1, Replicas: []unkai.Seat{5, 1}, Joining: []unkai.Seat{2, 4, lost}},
-		{Epoch: 1, Replicas: []unkai.Seat{1}, Leaving: []unkai.Seat{6}},
-		{Epoch: 1, Replicas: []unkai.Seat{5}, Joining: []unkai.Seat{7}},
+		{Epoch: 1, Replicas: []kv.Seat{1, 5}, Joining: []kv.Seat{5, 2, 3}},
+		{Epoch: 1, Replicas: []kv.Seat{5, 1}, Joining: []kv.Seat{2, 4, lost}},
+		{Epoch: 1, Replicas: []kv.Seat{1}, Leaving: []kv.Seat{6}},
+		{Epoch: 1, Replicas: []kv.Seat{5}, Joining: []kv.Seat{7}},
 	})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	got := FetchReceiverRatios(t.Context(), rpc.NewEndpoint(1, network), &top.View, 1, nil)
 	called := slices.Sorted(slices.Values(network.Traffic().Called))
-	if got != (Ratios{Ordinary: 3, Rebuild: 8}) || !slices.Equal(called, []unkai.NodeID{2, 3, 4}) {
+	if got != (Ratios{Ordinary: 3, Rebuild: 8}) || !slices.Equal(called, []kv.NodeID{2, 3, 4}) {
 		t.Errorf("got %+v from nodes %v", got, called)
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 )
@@ -43,7 +43,7 @@ func (p *Pacer) Report() *Report {
 
 // FetchReports returns the reports of nodes in order, with nil for a node that does not respond.
 func FetchReports(
-	ctx context.Context, e *rpc.Endpoint, nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool,
+	ctx context.Context, e *rpc.Endpoint, nodes []kv.NodeID, isReachable func(kv.NodeID) bool,
 ) []*Report {
 	return ReportMethod.CallAll(ctx, e, nodes, isReachable, reportTimeout, Report{})
 }
@@ -51,7 +51,7 @@ func FetchReports(
 // FetchReceiverRatios returns the highest client latency ratios among the nodes that receive buckets
 // from self, or 0 if there are none.
 func FetchReceiverRatios(
-	ctx context.Context, e *rpc.Endpoint, top *topology.View, self unkai.NodeID, isReachable func(unkai.NodeID) bool,
+	ctx context.Context, e *rpc.Endpoint, top *topology.View, self kv.NodeID, isReachable func(kv.NodeID) bool,
 ) (highest Ratios) {
 	for _, r := range FetchReports(ctx, e, receiversOf(top, self), isReachable) {
 		if r != nil {
@@ -61,9 +61,9 @@ func FetchReceiverRatios(
 	return highest
 }
 
-func receiversOf(top *topology.View, from unkai.NodeID) (to []unkai.NodeID) {
+func receiversOf(top *topology.View, from kv.NodeID) (to []kv.NodeID) {
 	for i := range top.Buckets {
-		r := top.Route(unkai.Bucket(i))
+		r := top.Route(kv.Bucket(i))
 		if !r.Joining || !slices.Contains(r.CurrentReplicas(), from) {
 			continue
 		}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
@@ -21,7 +21,7 @@ func (s *sender) sendBounds(ctx context.Context) error {
 		return nil
 	}
 	members := s.route.Write.Joining.Members
-	errs := bucketrpc.CallReplicas(s.route.Members, members, func(_ int, id unkai.NodeID) error {
+	errs := bucketrpc.CallReplicas(s.route.Members, members, func(_ int, id kv.NodeID) error {
 		return s.sendBoundsTo(ctx, id, requests)
 	})
 	var confirmed quorum.Mask
@@ -43,7 +43,7 @@ func (s *sender) encodeBounds(bounds purge.Bounds) (requests [][]byte) {
 		header := bucketrpc.NewRequest(bucketrpc.MsgMinBallot, s.bucket, s.route.Epoch)
 		requests = append(requests, wire.AppendU64(header, uint64(bounds.MinBallot)))
 	}
-	if w := bounds.Watermark; w != (unkai.Watermark{}) {
+	if w := bounds.Watermark; w != (kv.Watermark{}) {
 		header := bucketrpc.NewRequest(bucketrpc.MsgWatermark, s.bucket, s.route.Epoch)
 		requests = append(requests, wire.AppendU16(wire.AppendU64(header, w.Counter), uint16(w.Seat)))
 	}
@@ -53,7 +53,7 @@ func (s *sender) encodeBounds(bounds purge.Bounds) (requests [][]byte) {
 // errUnreachable reports that a joining replica is unknown or down.
 var errUnreachable = errors.New("a joining replica is unreachable")
 
-func (s *sender) sendBoundsTo(ctx context.Context, to unkai.NodeID, requests [][]byte) error {
+func (s *sender) sendBoundsTo(ctx context.Context, to kv.NodeID, requests [][]byte) error {
 	if to == s.Self {
 		return nil
 	}
@@ -72,12 +72,12 @@ func (s *sender) sendBoundsTo(ctx context.Context, to unkai.NodeID, requests [][
 	return nil
 }
 
-func (m *Migrator) handleMinBallot(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
-	return m.raiseBounds(in, b, purge.Bounds{MinBallot: unkai.Ballot(in.U64())})
+func (m *Migrator) handleMinBallot(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
+	return m.raiseBounds(in, b, purge.Bounds{MinBallot: kv.Ballot(in.U64())})
 }
 
-func (m *Migrator) handleWatermark(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
-	w := unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())}
+func (m *Migrator) handleWatermark(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
+	w := kv.Watermark{Counter: in.U64(), Seat: kv.Seat(in.U16())}
 	return m.raiseBounds(in, b, purge.Bounds{Watermark: w})
 }
 
@@ -85,7 +85,7 @@ func (m *Migrator) handleWatermark(in *wire.Reader, b unkai.Bucket, _ unkai.Epoc
 var errBallotOutOfRange = errors.New("ballot out of range")
 
 // raiseBounds applies the bounds that were read from a request.
-func (m *Migrator) raiseBounds(in *wire.Reader, b unkai.Bucket, bounds purge.Bounds) ([]byte, error) {
+func (m *Migrator) raiseBounds(in *wire.Reader, b kv.Bucket, bounds purge.Bounds) ([]byte, error) {
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
 )
@@ -15,9 +15,9 @@ import (
 // of its proposal would mistake a purged key for one that never existed.
 func TestMinBallotIsTransferred(t *testing.T) {
 	withGrowingCluster(t, 100, func(t *testing.T, g *growingCluster) {
-		minBallots := map[unkai.Bucket]unkai.Ballot{}
+		minBallots := map[kv.Bucket]kv.Ballot{}
 		for i := range 100 {
-			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: key(i)})
+			nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Delete, Key: key(i)})
 			call := g.NewCall(string(key(i)))
 			for _, n := range g.Nodes {
 				stored := g.StoredRecord(t, n, string(key(i)))
@@ -42,14 +42,14 @@ func TestMinBallotIsTransferred(t *testing.T) {
 
 type failingMinBallotEngine struct{ store.Engine }
 
-func (failingMinBallotEngine) RaiseMinBallot(unkai.Bucket, unkai.Ballot) error {
+func (failingMinBallotEngine) RaiseMinBallot(kv.Bucket, kv.Ballot) error {
 	return store.ErrFailed
 }
 
 // A bucket is not transferred until a quorum of the joining set has its minimum ballot.
 func TestTransferFailsWithoutMinBallot(t *testing.T) {
 	withGrowingCluster(t, 100, func(t *testing.T, g *growingCluster) {
-		for b := range unkai.Bucket(16) {
+		for b := range kv.Bucket(16) {
 			if err := g.Nodes[0].Engine.RaiseMinBallot(b, 9); err != nil {
 				t.Fatal(err)
 			}
@@ -78,7 +78,7 @@ func TestMinBallotOutOfRangeIsRejected(t *testing.T) {
 	withGrowingCluster(t, 10, func(t *testing.T, g *growingCluster) {
 		g.StartAttach(t)
 		b := g.MigratingBuckets()[0]
-		sendMinBallot := func(minBallot unkai.Ballot) error {
+		sendMinBallot := func(minBallot kv.Ballot) error {
 			request := []byte{10} // MsgMinBallot
 			request = binary.LittleEndian.AppendUint16(request, uint16(b))
 			request = binary.LittleEndian.AppendUint32(request, uint32(g.Topology.Load().Route(b).Epoch))
@@ -88,11 +88,11 @@ func TestMinBallotOutOfRangeIsRejected(t *testing.T) {
 		}
 		engine := g.Nodes[3].Engine
 		for _, counter := range []uint64{1<<48 - 1, 3<<46 + 1} {
-			if err := sendMinBallot(unkai.MakeBallot(counter, 1)); err == nil || engine.MinBallot(b) != 0 {
+			if err := sendMinBallot(kv.MakeBallot(counter, 1)); err == nil || engine.MinBallot(b) != 0 {
 				t.Errorf("counter %d: got error %v and minimum ballot %v, want an error and 0", counter, err, engine.MinBallot(b))
 			}
 		}
-		last := unkai.MakeBallot(3<<46, 1)
+		last := kv.MakeBallot(3<<46, 1)
 		if err := sendMinBallot(last); err != nil || engine.MinBallot(b) != last {
 			t.Errorf("got error %v and minimum ballot %v, want the ballot applied", err, engine.MinBallot(b))
 		}

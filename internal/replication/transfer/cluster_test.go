@@ -18,7 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -39,7 +39,7 @@ type scriptedCluster struct {
 
 func withScriptedCluster(t *testing.T, buckets int, test func(*testing.T, *scriptedCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c, last := new(scriptedCluster), unkai.NodeID(0)
+		c, last := new(scriptedCluster), kv.NodeID(0)
 		c.arm(call{})
 		c.growingCluster = &growingCluster{nodetest.New(t, 4, buckets, func(e store.Engine) store.Engine {
 			last++
@@ -53,10 +53,10 @@ func withScriptedCluster(t *testing.T, buckets int, test func(*testing.T, *scrip
 	})
 }
 
-type seats = []unkai.Seat
+type seats = []kv.Seat
 
 // lostSeat and the seat after it belong to no node.
-const lostSeat unkai.Seat = 8
+const lostSeat kv.Seat = 8
 
 // change installs the next topology, after edit has changed it.
 func (c *scriptedCluster) change(t *testing.T, edit func(*topology.Topology)) {
@@ -69,7 +69,7 @@ func (c *scriptedCluster) change(t *testing.T, edit func(*topology.Topology)) {
 }
 
 // place gives a bucket new replica sets in a new epoch.
-func (c *scriptedCluster) place(t *testing.T, b unkai.Bucket, replicas, joining seats) {
+func (c *scriptedCluster) place(t *testing.T, b kv.Bucket, replicas, joining seats) {
 	c.change(t, func(top *topology.Topology) {
 		top.ReplicaSets[b] = topology.ReplicaSet{Epoch: top.Epoch, Replicas: replicas, Joining: joining}
 	})
@@ -83,7 +83,7 @@ func (c *scriptedCluster) pause(t *testing.T) {
 }
 
 // transferred reports whether a migrator has transferred a bucket, and returns the size that it reports.
-func transferred(m *transfer.Migrator, b unkai.Bucket) (size int64, ok bool) {
+func transferred(m *transfer.Migrator, b kv.Bucket) (size int64, ok bool) {
 	buckets, sizes := m.TransferredBuckets()
 	if i := slices.Index(buckets, b); i >= 0 {
 		return sizes[i], true
@@ -92,7 +92,7 @@ func transferred(m *transfer.Migrator, b unkai.Bucket) (size int64, ok bool) {
 }
 
 // keyAt returns a key of a bucket that starts with prefix and is below a tree node.
-func (c *scriptedCluster) keyAt(prefix string, b unkai.Bucket, level, node int) string {
+func (c *scriptedCluster) keyAt(prefix string, b kv.Bucket, level, node int) string {
 	space := c.View().Space()
 	bucketBits := uint(bits.TrailingZeros(uint(c.View().Buckets)))
 	for i, key := int64(0), []byte(prefix); ; i++ {
@@ -107,7 +107,7 @@ func (c *scriptedCluster) keyAt(prefix string, b unkai.Bucket, level, node int) 
 func (c *scriptedCluster) keyInLeaf(leaf int) string { return c.keyAt("key", 0, merkle.MinDepth, leaf) }
 
 // store makes the given nodes accept a value.
-func (c *scriptedCluster) store(t *testing.T, key, value string, b unkai.Ballot, ids ...unkai.NodeID) {
+func (c *scriptedCluster) store(t *testing.T, key, value string, b kv.Ballot, ids ...kv.NodeID) {
 	t.Helper()
 	for _, id := range ids {
 		if s := c.Accept(t, c.Nodes[id-1], key, value, b); s != replica.OK {
@@ -117,13 +117,13 @@ func (c *scriptedCluster) store(t *testing.T, key, value string, b unkai.Ballot,
 }
 
 // has reports whether a node stores the given version of a key. It bypasses the faults.
-func (c *scriptedCluster) has(id unkai.NodeID, key string, b unkai.Ballot) bool {
+func (c *scriptedCluster) has(id kv.NodeID, key string, b kv.Ballot) bool {
 	call := c.NewCall(key)
 	found, err := c.engine(id).Engine.Head(call.Bucket, call.Hash, call.Key)
 	return err == nil && found.Record.Ballot == b
 }
 
-func (c *scriptedCluster) engine(id unkai.NodeID) *faultyEngine {
+func (c *scriptedCluster) engine(id kv.NodeID) *faultyEngine {
 	return c.Nodes[id-1].Engine.(*faultyEngine)
 }
 
@@ -163,8 +163,8 @@ func (c *scriptedCluster) setOnFirstNode(t *testing.T, key, value string) store.
 		n.Unreachable.Store(true)
 		defer n.Unreachable.Store(false)
 	}
-	b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}}}
-	if c.Nodes[0].Eventual.Do(&b); b.Results[0].Status != unkai.OK {
+	b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte(key), Value: []byte(value)}}}
+	if c.Nodes[0].Eventual.Do(&b); b.Results[0].Status != kv.OK {
 		t.Fatalf("set %s: %+v", key, b.Results[0])
 	}
 	return store.Entry{Hash: c.NewCall(key).Hash, Key: []byte(key), Record: c.StoredRecord(t, c.Nodes[0], key)}
@@ -172,7 +172,7 @@ func (c *scriptedCluster) setOnFirstNode(t *testing.T, key, value string) store.
 
 // exchange is a completed bucket RPC.
 type exchange struct {
-	to                unkai.NodeID
+	to                kv.NodeID
 	kind              bucketrpc.Kind
 	request, response []byte
 	err               error
@@ -181,7 +181,7 @@ type exchange struct {
 // intercept calls f after each bucket RPC of a migrator. f may change the result.
 func intercept(m *transfer.Migrator, f func(*exchange)) {
 	send := m.Send
-	m.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	m.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 		x := exchange{to: to, kind: bucketrpc.Kind(request[0]), request: request}
 		x.response, x.err = send(ctx, to, request)
 		f(&x)
@@ -201,7 +201,7 @@ type faults struct {
 // call identifies the nth call of an operation on a node.
 type call struct {
 	op   string
-	node unkai.NodeID
+	node kv.NodeID
 	nth  int
 }
 
@@ -215,7 +215,7 @@ func (f *faults) arm(target call) {
 }
 
 // hit counts a call, and returns errInjected if it must fail.
-func (f *faults) hit(op string, node unkai.NodeID) error {
+func (f *faults) hit(op string, node kv.NodeID) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	key := call{op: op, node: node}
@@ -240,7 +240,7 @@ func (f *faults) calls() (all []call) {
 type faultyEngine struct {
 	store.Engine
 	faults     *faults
-	id         unkai.NodeID
+	id         kv.NodeID
 	corruptKey string // Or several, separated by spaces
 	hidesKey   bool   // The corruption includes the key
 }
@@ -257,7 +257,7 @@ func (e *faultyEngine) Stats() store.Stats {
 	return s
 }
 
-func (e *faultyEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e *faultyEngine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	if e.isCorrupt(key) {
 		return store.ReadResult{}, store.ErrCorrupt
 	}
@@ -265,7 +265,7 @@ func (e *faultyEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Read
 }
 
 func (e *faultyEngine) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
 	if e.isCorrupt(key) {
 		return store.ReadResult{}, dst, store.ErrCorrupt
@@ -291,7 +291,7 @@ func (e *faultyEngine) Write(w *store.Write) {
 	}
 }
 
-func (e *faultyEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *faultyEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	done := w.Callback
 	w.Callback = callback(func(w *store.Write) {
 		w.Err = cmp.Or(w.Err, e.faults.hit("WriteNew", e.id)) // The records are applied, but may not be durable
@@ -310,32 +310,32 @@ func (e *faultyEngine) Barrier(w *store.Write) {
 	}
 }
 
-func (e *faultyEngine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+func (e *faultyEngine) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {
 	if err := e.faults.hit("RaiseMinBallot", e.id); err != nil {
 		return err
 	}
 	return e.Engine.RaiseMinBallot(b, at)
 }
 
-func (e *faultyEngine) DropBucket(b unkai.Bucket) error {
+func (e *faultyEngine) DropBucket(b kv.Bucket) error {
 	if err := e.faults.hit("DropBucket", e.id); err != nil {
 		return err
 	}
 	return e.Engine.DropBucket(b)
 }
 
-func (e *faultyEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *faultyEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return e.ScanRanges(b, []store.HashRange{{Last: math.MaxUint64}})
 }
 
-func (e *faultyEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *faultyEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	if err := e.faults.hit("Scan", e.id); err != nil {
 		return func(yield func(store.Entry, error) bool) { yield(store.Entry{}, err) }
 	}
 	return e.corrupt(e.Engine.ScanRanges(b, ranges))
 }
 
-func (e *faultyEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *faultyEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	if err := e.faults.hit("Snapshot", e.id); err != nil {
 		return nil, err
 	}

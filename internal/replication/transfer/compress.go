@@ -7,7 +7,7 @@ import (
 
 	"github.com/klauspost/compress/s2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -28,7 +28,7 @@ const (
 	// little. The next messages probably hold similar values, so compressing them would waste CPU time.
 	incompressibleSkip = 31
 	// maxDecompressedLen allows for a full message plus one record of the maximum size.
-	maxDecompressedLen = unkai.MaxValueLen + 1<<20
+	maxDecompressedLen = kv.MaxValueLen + 1<<20
 )
 
 // compressRequest encodes a MsgTransfer request into dst as MsgTransferCompressed. It returns false

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -52,7 +52,7 @@ func foldDigests(digests []uint64) []uint64 {
 	return digests[:len(digests)/2]
 }
 
-func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *replicaDigests {
+func newReplicaDigests(self kv.NodeID, route *topology.Route, level int) *replicaDigests {
 	n := len(route.Members)
 	return &replicaDigests{
 		self: slices.Index(route.Members, self), level: level, digests: make([][]uint64, n), levels: make([]int, n),
@@ -66,12 +66,12 @@ func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *rep
 // It reuses the digests in cached, which may be nil, if they are at the requested level. It fetches
 // coarser ones again: a tree that was folded while nearly empty can now provide a deeper level.
 func (m *Migrator) collectDigests(
-	ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests,
+	ctx context.Context, b kv.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests,
 ) (*replicaDigests, error) {
 	s := newReplicaDigests(m.Self, route, level)
 	levels := s.levels
 	allMembers := quorum.FirstN(len(route.Members))
-	errs := bucketrpc.CallReplicas(route.Members, allMembers, func(i int, id unkai.NodeID) (err error) {
+	errs := bucketrpc.CallReplicas(route.Members, allMembers, func(i int, id kv.NodeID) (err error) {
 		switch {
 		case i == s.self:
 			levels[i], s.digests[i], err = m.localDigests(ctx, b, level)
@@ -100,7 +100,7 @@ func (m *Migrator) collectDigests(
 }
 
 func (m *Migrator) fetchDigests(
-	ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int,
+	ctx context.Context, to kv.NodeID, b kv.Bucket, e kv.Epoch, level int,
 ) (int, []uint64, error) {
 	levelRequest := append(bucketrpc.NewRequest(bucketrpc.MsgLevelDigests, b, e), byte(level))
 	in, err := bucketrpc.CheckResponse(m.Call(ctx, to, levelRequest))
@@ -137,7 +137,7 @@ func (s *replicaDigests) readMember(member int, in *wire.Reader) (err error) {
 	return err
 }
 
-func (m *Migrator) handleLevelDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
+func (m *Migrator) handleLevelDigests(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]byte, error) {
 	level := int(in.U8())
 	if err := in.Finish(); err != nil || level > maxLevel {
 		return nil, errors.Join(wire.ErrMalformed, err)
@@ -164,7 +164,7 @@ const (
 // deepens the tree to level if the bucket is small enough for that to be cheap: a new replica
 // starts nearly empty but is about to receive many records. A tree that its bucket has outgrown is
 // deepened at any size.
-func (m *Migrator) ensureTree(ctx context.Context, b unkai.Bucket, level int) (replica.TreeInfo, error) {
+func (m *Migrator) ensureTree(ctx context.Context, b kv.Bucket, level int) (replica.TreeInfo, error) {
 	for {
 		tree := m.Replica.Trees.TreeInfo(b)
 		isTooCostlyToDeepen := tree.Records > 8<<level && !tree.Shallow
@@ -186,7 +186,7 @@ func (m *Migrator) ensureTree(ctx context.Context, b unkai.Bucket, level int) (r
 
 // localDigests returns the digests of the local tree at level, or at its deepest level, once the
 // data that they cover is durable.
-func (m *Migrator) localDigests(ctx context.Context, b unkai.Bucket, level int) (int, []uint64, error) {
+func (m *Migrator) localDigests(ctx context.Context, b kv.Bucket, level int) (int, []uint64, error) {
 	if _, err := m.ensureTree(ctx, b, level); err != nil {
 		return 0, nil, err
 	}

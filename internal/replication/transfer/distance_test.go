@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
@@ -22,7 +22,7 @@ func startDistantAttach(t *testing.T, buckets, keys, size int) *nodetest.Cluster
 	c := nodetest.New(t, 3, buckets)
 	c.Fill(t, c.Nodes, keys, size)
 	c.StartAttach(t)
-	c.RoundTrip = func(from, to unkai.NodeID) time.Duration {
+	c.RoundTrip = func(from, to kv.NodeID) time.Duration {
 		if min(from, to) == 3 {
 			return 0
 		}
@@ -119,7 +119,7 @@ func (r *latencyRecorder) RecordResponse(latency time.Duration, _ bool) {
 
 // storeLargeRecords stores one chosen record in each migrating bucket whose first replica is the given node. Its
 // message takes as much of a receiver's window as a full one.
-func storeLargeRecords(t *testing.T, c *nodetest.Cluster, first unkai.NodeID) {
+func storeLargeRecords(t *testing.T, c *nodetest.Cluster, first kv.NodeID) {
 	value := make([]byte, 64<<10)
 	for i, left := 0, c.MigratingBuckets(); len(left) > 0; i++ {
 		call := c.NewCall(string(key(i)))
@@ -132,7 +132,7 @@ func storeLargeRecords(t *testing.T, c *nodetest.Cluster, first unkai.NodeID) {
 			continue
 		}
 		for _, n := range c.Nodes[:3] {
-			call.Ballot, call.RecordEpoch, call.Item = 5, 1, unkai.Item{Value: value, CAS: 5}
+			call.Ballot, call.RecordEpoch, call.Item = 5, 1, kv.Item{Value: value, CAS: 5}
 			if n.Local.Install(call); !call.Installed {
 				t.Fatalf("failed to store a record: %v", call.Err)
 			}
@@ -152,7 +152,7 @@ func TestBytesInFlightAndSlowReceivers(t *testing.T) {
 			n := c.Nodes[1] // the first replica of 43 buckets
 			send := n.Send
 			n.Throttle = &recorder
-			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 				if k := bucketrpc.Kind(request[0]); k == bucketrpc.MsgTransfer || k == bucketrpc.MsgTransferCompressed {
 					if requests := inFlight.Add(1); requests > highest.Load() {
 						highest.Store(requests)

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
@@ -23,9 +23,9 @@ import (
 // HintStore takes over the always-writable records of a former copy, and delivers them to the replicas.
 type HintStore interface {
 	// AwaitBatches waits until no batch uses a topology before epoch.
-	AwaitBatches(ctx context.Context, epoch unkai.Epoch) error
+	AwaitBatches(ctx context.Context, epoch kv.Epoch) error
 	// HandOffCopy returns once each record is fsynced on replicas, or stored as a hint under the sync policy.
-	HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error
+	HandOffCopy(b kv.Bucket, batch *replica.HintBatch) error
 	SyncHints() error
 }
 
@@ -35,9 +35,9 @@ const dropChunkSize = 16
 
 // dropFormerCopies drops the buckets that this node may have stored under an earlier topology or before a restart.
 func (m *Migrator) dropFormerCopies(ctx context.Context, top *topology.Topology) {
-	var buckets []unkai.Bucket
+	var buckets []kv.Bucket
 	for i := range top.Buckets {
-		b := unkai.Bucket(i)
+		b := kv.Bucket(i)
 		if !slices.Contains(top.Route(b).Members, m.Self) && m.Buckets.HasFormerCopy(b) {
 			buckets = append(buckets, b)
 		}
@@ -53,9 +53,9 @@ func (m *Migrator) dropFormerCopies(ctx context.Context, top *topology.Topology)
 	}
 }
 
-func (m *Migrator) dropChunk(ctx context.Context, top *topology.Topology, buckets []unkai.Bucket) {
+func (m *Migrator) dropChunk(ctx context.Context, top *topology.Topology, buckets []kv.Bucket) {
 	if m.MayDrop != nil {
-		buckets = slices.DeleteFunc(buckets, func(b unkai.Bucket) bool { return !m.MayDrop(top, b) })
+		buckets = slices.DeleteFunc(buckets, func(b kv.Bucket) bool { return !m.MayDrop(top, b) })
 	}
 	errs := make([]error, len(buckets))
 	for _, step := range purge.DropSteps() {
@@ -74,7 +74,7 @@ func (m *Migrator) dropChunk(ctx context.Context, top *topology.Topology, bucket
 
 // runDropStep runs a step for the buckets that have no error yet, and sets their errors.
 func (m *Migrator) runDropStep(
-	ctx context.Context, top *topology.Topology, step purge.Step, buckets []unkai.Bucket, errs []error,
+	ctx context.Context, top *topology.Topology, step purge.Step, buckets []kv.Bucket, errs []error,
 ) {
 	needsHints := m.Hints != nil && top.MayHaveEventualRecords() && slices.Contains(errs, nil)
 	var sharedErr error
@@ -82,7 +82,7 @@ func (m *Migrator) runDropStep(
 	case step == purge.AwaitBatches && needsHints:
 		sharedErr = m.Hints.AwaitBatches(ctx, top.Epoch)
 	case step == purge.HandOffCopy && needsHints:
-		wait.ForEach(buckets, func(i int, b unkai.Bucket) {
+		wait.ForEach(buckets, func(i int, b kv.Bucket) {
 			if errs[i] == nil {
 				errs[i] = m.handOffCopy(ctx, b, top.Route(b))
 			}
@@ -103,7 +103,7 @@ func (m *Migrator) runDropStep(
 
 // handOffCopy hands off the always-writable records of a former copy. With W=1 this node may have the only copy
 // of the latest writes.
-func (m *Migrator) handOffCopy(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
+func (m *Migrator) handOffCopy(ctx context.Context, b kv.Bucket, route *topology.Route) error {
 	tree, err := m.ensureTree(ctx, b, 0 /* level */)
 	if err != nil {
 		return err
@@ -155,9 +155,9 @@ func (m *Migrator) handOffCopy(ctx context.Context, b unkai.Bucket, route *topol
 // compareWithReplica compares one level of the bucket's Merkle tree with the fsynced digests of a reachable replica.
 // isReplicated reports whether the tree node of a key's hash is equal on both.
 func (m *Migrator) compareWithReplica(
-	ctx context.Context, b unkai.Bucket, route *topology.Route, level int,
+	ctx context.Context, b kv.Bucket, route *topology.Route, level int,
 ) (isReplicated func(hash uint64) bool, err error) {
-	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.isUp(id) })
+	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id kv.NodeID) bool { return id != 0 && m.isUp(id) })
 	if reachable < 0 {
 		return nil, errUnreachable
 	}
@@ -181,7 +181,7 @@ func (m *Migrator) compareWithReplica(
 }
 
 // scanAroundCorruption scans a bucket in small ranges, because an unreadable block ends a scan.
-func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entry, corrupt bool) bool) (err error) {
+func (m *Migrator) scanAroundCorruption(b kv.Bucket, yield func(e *store.Entry, corrupt bool) bool) (err error) {
 	const level = 8 // 256 ranges
 	for n, more := uint32(0), true; n < 1<<level && more && err == nil; n++ {
 		first, last := merkle.HashRange(uint64(b), m.bucketBits(), level, n)
@@ -197,7 +197,7 @@ func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entr
 
 // DroppedBuckets returns the buckets that the topology expects this node to delete and that it has
 // deleted.
-func (m *Migrator) DroppedBuckets() []unkai.Bucket {
+func (m *Migrator) DroppedBuckets() []kv.Bucket {
 	top := m.Topology()
 	self, ok := top.Node(m.Self)
 	if !ok {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -36,11 +36,11 @@ func (f *formerCopy) step(name string) error {
 	return f.hit(name, 1)
 }
 
-func (f *formerCopy) WaitForInFlight()                                { f.steps = append(f.steps, "WaitForInFlight") }
-func (f *formerCopy) AwaitBatches(context.Context, unkai.Epoch) error { return f.step("AwaitBatches") }
-func (f *formerCopy) SyncHints() error                                { return f.step("SyncHints") }
+func (f *formerCopy) WaitForInFlight()                             { f.steps = append(f.steps, "WaitForInFlight") }
+func (f *formerCopy) AwaitBatches(context.Context, kv.Epoch) error { return f.step("AwaitBatches") }
+func (f *formerCopy) SyncHints() error                             { return f.step("SyncHints") }
 
-func (f *formerCopy) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error {
+func (f *formerCopy) HandOffCopy(b kv.Bucket, batch *replica.HintBatch) error {
 	err := f.step("HandOffCopy")
 	for _, e := range batch.Entries {
 		if b == 0 && err == nil {
@@ -50,7 +50,7 @@ func (f *formerCopy) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error
 	return err
 }
 
-func (f *formerCopy) Drop(b unkai.Bucket, changed unkai.Epoch) error {
+func (f *formerCopy) Drop(b kv.Bucket, changed kv.Epoch) error {
 	if err := f.step("Drop"); err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func TestConditionsOfDrop(t *testing.T) {
 	}
 	mayDrop := func(allowed bool) func(*formerCopy) {
 		return func(f *formerCopy) {
-			f.sender.MayDrop = func(*topology.Topology, unkai.Bucket) bool { return allowed }
+			f.sender.MayDrop = func(*topology.Topology, kv.Bucket) bool { return allowed }
 		}
 	}
 	corrupt := func(f *formerCopy) { f.engine(1).corruptKey = f.cartKey(0) }
@@ -213,7 +213,7 @@ func TestConditionsOfDrop(t *testing.T) {
 // bucket, and Run retries it without a topology change.
 func TestDropOfStrongKeysIsLocal(t *testing.T) {
 	withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
-		for b := range unkai.Bucket(2) {
+		for b := range kv.Bucket(2) {
 			c.store(t, c.keyAt("key", b, 0, 0), "v", 20, 1)
 			c.place(t, b, seats{2}, nil)
 		}

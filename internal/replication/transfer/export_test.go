@@ -3,7 +3,7 @@ package transfer
 import (
 	"context"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -14,7 +14,7 @@ func (m *Migrator) Pass(ctx context.Context) {
 }
 
 // Transfer runs one attempt of a transfer that a pass has scheduled in the given migration.
-func (m *Migrator) Transfer(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch, onlyBounds bool) (err error) {
+func (m *Migrator) Transfer(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch, onlyBounds bool) (err error) {
 	if onlyBounds {
 		_, err = m.transferBounds(ctx, b, startEpoch)
 	} else {

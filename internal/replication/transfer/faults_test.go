@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
@@ -109,7 +109,7 @@ var distortions = map[string]func(*exchange){
 // Each call of a transfer fails in turn. The transfer then fails too, unless it can do without that node. It is
 // reported, counts as no progress, and succeeds when it is retried.
 func TestTransferReportsEveryFailure(t *testing.T) {
-	bounds := purge.Bounds{MinBallot: 5, Watermark: unkai.Watermark{Counter: 7, Seat: 3}}
+	bounds := purge.Bounds{MinBallot: 5, Watermark: kv.Watermark{Counter: 7, Seat: 3}}
 	calls := listCalls(t, 1, "v", bounds)
 	// Digests describe durable data. The bulk copy, both rounds and the last copy wait for the throttle.
 	for _, want := range []call{{"Sync", 1, 1}, {"Sync", 2, 1}, {"Sync", 4, 1}, {"Throttle", 1, 4}} {

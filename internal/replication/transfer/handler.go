@@ -3,7 +3,7 @@ package transfer
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -45,7 +45,7 @@ func (m *Migrator) RegisterHandlers(mux bucketrpc.Mux) {
 }
 
 // isMemberInEpoch reports whether this node is a current, joining or leaving replica of a bucket in an epoch.
-func (m *Migrator) isMemberInEpoch(b unkai.Bucket, epoch unkai.Epoch) bool {
+func (m *Migrator) isMemberInEpoch(b kv.Bucket, epoch kv.Epoch) bool {
 	route := m.Topology().Route(b)
 	return route.Epoch == epoch && slices.Contains(route.Members, m.Self)
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/klauspost/compress/s2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
@@ -31,8 +31,8 @@ func transferBody(level byte, key string, record store.Record) []byte {
 	return transfer.AppendRecord(wire.AppendU32([]byte{level}, 1), &store.Entry{Key: []byte(key), Record: record})
 }
 
-func valueAt(b unkai.Ballot, epoch unkai.Epoch) store.Record {
-	return store.Record{Ballot: b, Epoch: epoch, Item: unkai.Item{Value: []byte("v"), CAS: uint64(b)}}
+func valueAt(b kv.Ballot, epoch kv.Epoch) store.Record {
+	return store.Record{Ballot: b, Epoch: epoch, Item: kv.Item{Value: []byte("v"), CAS: uint64(b)}}
 }
 
 // Each handler rejects a malformed request, and serves only a member's epoch.
@@ -61,7 +61,7 @@ func TestHandlersCheckRequest(t *testing.T) {
 			if _, err := bucketrpc.CheckResponse(c.Dispatch(4, request)); err != nil {
 				t.Errorf("kind %d: %v", kind, err)
 			}
-			for to, request := range map[unkai.NodeID][]byte{
+			for to, request := range map[kv.NodeID][]byte{
 				3: request,
 				4: append(bucketrpc.NewRequest(kind, 0, oldEpoch), body...),
 			} {
@@ -118,8 +118,8 @@ func TestSummaryStatuses(t *testing.T) {
 		c.Nodes[1].Replica = replica.New(c.Nodes[1].Engine, 2, c.View)
 		epoch := c.View().Epoch
 		for _, tc := range []struct {
-			to    unkai.NodeID
-			epoch unkai.Epoch
+			to    kv.NodeID
+			epoch kv.Epoch
 			want  bucketrpc.Status
 		}{
 			{4, epoch, bucketrpc.StatusOK},
@@ -139,7 +139,7 @@ func TestSummaryStatuses(t *testing.T) {
 // for a rejected record of the migration's own epoch, which the sender's round would not rewrite.
 func TestReceiverHandlesEachStateOfKey(t *testing.T) {
 	for name, tc := range map[string]struct {
-		stored, promised  unkai.Ballot
+		stored, promised  kv.Ballot
 		isFromMigration   bool
 		isCorrupt         bool
 		fault             string
@@ -218,7 +218,7 @@ type slowSnapshotEngine struct {
 	delay time.Duration
 }
 
-func (e slowSnapshotEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e slowSnapshotEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	time.Sleep(e.delay)
 	return e.Engine.Snapshot(b)
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
@@ -33,14 +33,14 @@ func appendRecord(b []byte, e *store.Entry) []byte {
 
 // readRecords decodes and validates a list of records that ends the message. The entries alias the
 // message.
-func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.Bucket) ([]store.Entry, error) {
+func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b kv.Bucket) ([]store.Entry, error) {
 	n := in.ListLen(minRecordLen, maxRequestBytes/minRecordLen+1)
 	dst = slices.Grow(dst, n)
 	for range n {
 		key := in.Key()
 		raw := in.Bytes()
 		hash := space.Hash(key)
-		if in.Failed() || len(key) == 0 || len(key) > unkai.MaxKeyLen || space.Bucket(hash) != b {
+		if in.Failed() || len(key) == 0 || len(key) > kv.MaxKeyLen || space.Bucket(hash) != b {
 			return dst, wire.ErrMalformed
 		}
 		rec, err := store.DecodeRecord(key, raw)
@@ -55,7 +55,7 @@ func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.B
 	return dst, in.Finish()
 }
 
-func (m *Migrator) handleTransferCompressed(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
+func (m *Migrator) handleTransferCompressed(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) ([]byte, error) {
 	buf := bufferPool.Get().(*[]byte)
 	defer bufferPool.Put(buf)
 	body, err := decompressBody(*buf, in.Rest())
@@ -71,7 +71,7 @@ func (m *Migrator) handleTransferCompressed(in *wire.Reader, b unkai.Bucket, epo
 // handleTransfer installs records that a current replica knows to be chosen. It responds once they
 // are durable. The request can name a level of the bucket's Merkle tree. The response then has that level's
 // digests, which the sender compares with its own.
-func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
+func (m *Migrator) handleTransfer(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) ([]byte, error) {
 	level := in.U8()
 	if level > maxLevel && level != noDigests {
 		return nil, wire.ErrMalformed
@@ -124,7 +124,7 @@ var entryPool = sync.Pool{New: func() any { return new([]store.Entry) }}
 
 // startDigests takes the bucket's digests at level, or at the deepest level that the tree has, and
 // starts an fsync. The returned function waits for the fsync and returns the encoded digests.
-func (m *Migrator) startDigests(b unkai.Bucket, level byte) func() ([]byte, error) {
+func (m *Migrator) startDigests(b kv.Bucket, level byte) func() ([]byte, error) {
 	if level == noDigests {
 		return func() ([]byte, error) { return nil, nil }
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/sweep"
@@ -20,11 +20,11 @@ import (
 func TestRecordEncoding(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	space := top.Space()
-	ballot := unkai.MakeBallot(9, 3)
+	ballot := kv.MakeBallot(9, 3)
 	records := []store.Record{
-		{Ballot: ballot, Promise: ballot.Heir(), Epoch: 4, Item: unkai.Item{Value: []byte("value"), CAS: uint64(ballot)}},
+		{Ballot: ballot, Promise: ballot.Heir(), Epoch: 4, Item: kv.Item{Value: []byte("value"), CAS: uint64(ballot)}},
 		{Ballot: ballot, Promise: ballot, Epoch: 4, Tombstone: true},
-		{Ballot: ballot, Promise: ballot, Epoch: 5, Item: unkai.Item{Value: bytes.Repeat([]byte("v"), 300), CAS: 7, Flags: 8, Expiry: 9}},
+		{Ballot: ballot, Promise: ballot, Epoch: 5, Item: kv.Item{Value: bytes.Repeat([]byte("v"), 300), CAS: 7, Flags: 8, Expiry: 9}},
 	}
 	var message []byte
 	for i, rec := range records {
@@ -73,9 +73,9 @@ func TestTransferRejectsLevelAboveMax(t *testing.T) {
 
 func TestRecordWithBallotOutOfRangeIsRejected(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	for ballot, valid := range map[unkai.Ballot]bool{
-		unkai.MakeBallot(sweep.MaxPurgedCounter, 1): true,
-		unkai.MakeBallot(1<<48-1, 1):                false,
+	for ballot, valid := range map[kv.Ballot]bool{
+		kv.MakeBallot(sweep.MaxPurgedCounter, 1): true,
+		kv.MakeBallot(1<<48-1, 1):                false,
 	} {
 		message := appendRecord(wire.AppendU32(nil, 1), &store.Entry{Key: []byte("key"), Record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}})
 		if _, err := readRecords(wire.NewReader(message), nil, top.Space(), 0); (err == nil) != valid {
@@ -99,7 +99,7 @@ func TestDigestsMustMatchRequest(t *testing.T) {
 		"only a level":    {[]byte{2}, false},
 		"none, and more":  {[]byte{noDigests, 0}, false},
 	} {
-		digests := newReplicaDigests(1, &topology.Route{Members: []unkai.NodeID{1, 2}}, 2)
+		digests := newReplicaDigests(1, &topology.Route{Members: []kv.NodeID{1, 2}}, 2)
 		if err := digests.readMember(1, wire.NewReader(tc.message)); errors.Is(err, wire.ErrMalformed) == tc.isValid {
 			t.Errorf("%s: got error %v", name, err)
 		}

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
@@ -32,7 +32,7 @@ type Migrator struct {
 	RecordHintLoss func(reason string) error
 	// MayDrop, if set, reports whether the former copy of a bucket may be dropped now. That copy may be the last
 	// one while the bucket's replicas are down.
-	MayDrop func(top *topology.Topology, b unkai.Bucket) bool
+	MayDrop func(top *topology.Topology, b kv.Bucket) bool
 
 	once    sync.Once
 	changed wait.Signal          // the topology changed
@@ -51,7 +51,7 @@ type Migrator struct {
 	movedBytes atomic.Int64 // see TransferredBytes
 	compressor compressor
 	// Replaces transferBucket if set.
-	testTransfer func(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error)
+	testTransfer func(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch) (int64, error)
 }
 
 // LocalBuckets is the part of the local replica that manages whole buckets.
@@ -59,8 +59,8 @@ type LocalBuckets interface {
 	// WaitForInFlight waits for the requests that were admitted under an earlier topology.
 	WaitForInFlight()
 	// HasFormerCopy and Drop are the methods of replica.Local.
-	HasFormerCopy(b unkai.Bucket) bool
-	Drop(b unkai.Bucket, changed unkai.Epoch) error
+	HasFormerCopy(b kv.Bucket) bool
+	Drop(b kv.Bucket, changed kv.Epoch) error
 }
 
 const (
@@ -112,10 +112,10 @@ const unknownSize = -1
 
 // TransferredBuckets returns the buckets that this node has transferred in their current migration,
 // and the local size of each. A negative size means unknown.
-func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) {
+func (m *Migrator) TransferredBuckets() (buckets []kv.Bucket, bytes []int64) {
 	top := m.Topology()
 	for b := range top.Buckets {
-		bucket := unkai.Bucket(b)
+		bucket := kv.Bucket(b)
 		r := top.Route(bucket)
 		if !r.Joining {
 			continue
@@ -130,7 +130,7 @@ func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) 
 // transferBucket sends a bucket's records and bounds for the migration that started in startEpoch. It returns the
 // size of the local copy.
 func (m *Migrator) transferBucket(
-	ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch,
+	ctx context.Context, b kv.Bucket, startEpoch kv.Epoch,
 ) (bytes int64, err error) {
 	top := m.Topology()
 	route := top.Route(b)
@@ -169,7 +169,7 @@ func (m *Migrator) transferBucket(
 
 // transferBounds replaces transferBucket if the joining replicas already have the records. Their sender may have had
 // lower bounds, or may have stopped before it sent them.
-func (m *Migrator) transferBounds(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) {
+func (m *Migrator) transferBounds(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch) (int64, error) {
 	route := m.Topology().Route(b)
 	if route.ChangedEpoch != startEpoch {
 		return 0, errStopped
@@ -179,7 +179,7 @@ func (m *Migrator) transferBounds(ctx context.Context, b unkai.Bucket, startEpoc
 }
 
 // isUp reports whether a member of a route is this node or usable.
-func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || m.Peers.Load().IsUsable(id) }
+func (m *Migrator) isUp(id kv.NodeID) bool { return id == m.Self || m.Peers.Load().IsUsable(id) }
 
 // bucketBits returns the number of hash bits that select the bucket.
 func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }
@@ -187,7 +187,7 @@ func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Top
 // IsPending reports whether this node still has to send a bucket and has not been failing for
 // senderGracePeriod. It returns false while this node waits for a nearer replica. That replica may
 // run another release or measure other distances, and the two must not wait for each other.
-func (m *Migrator) IsPending(b unkai.Bucket) bool {
+func (m *Migrator) IsPending(b kv.Bucket) bool {
 	top := m.Topology()
 	r := top.Route(b)
 	if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
@@ -204,7 +204,7 @@ var errStopped = errors.New("the job is paused or the bucket is no longer migrat
 
 // jobRateLimit returns the job's throttle in bytes per second, or 0 for no limit. It returns
 // errStopped if the bucket must not be sent now.
-func (m *Migrator) jobRateLimit(b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) {
+func (m *Migrator) jobRateLimit(b kv.Bucket, startEpoch kv.Epoch) (int64, error) {
 	top := m.Topology()
 	if r := top.Route(b); !r.Joining || r.ChangedEpoch != startEpoch || isJobPaused(top) {
 		return 0, errStopped
@@ -219,7 +219,7 @@ func isJobPaused(top *topology.Topology) bool { return top.Job != nil && top.Job
 func (m *Migrator) isIdle() bool {
 	top := m.Topology()
 	for b := range top.Buckets {
-		if top.Route(unkai.Bucket(b)).Joining || m.Buckets.HasFormerCopy(unkai.Bucket(b)) {
+		if top.Route(kv.Bucket(b)).Joining || m.Buckets.HasFormerCopy(kv.Bucket(b)) {
 			return false
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -21,23 +21,23 @@ import (
 // fakeBuckets records the buckets that are dropped.
 type fakeBuckets struct {
 	mu      sync.Mutex
-	dropped []unkai.Bucket
+	dropped []kv.Bucket
 	err     error
 
 	topology      func() *topology.Topology
-	droppedEpochs [16]unkai.Epoch
+	droppedEpochs [16]kv.Epoch
 }
 
 func (fake *fakeBuckets) WaitForInFlight() {}
 
-func (fake *fakeBuckets) HasFormerCopy(b unkai.Bucket) bool {
+func (fake *fakeBuckets) HasFormerCopy(b kv.Bucket) bool {
 	fake.mu.Lock()
 	defer fake.mu.Unlock()
 	route := fake.topology().Route(b)
 	return !slices.Contains(route.Members, 1) && fake.droppedEpochs[b] != route.ChangedEpoch
 }
 
-func (fake *fakeBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
+func (fake *fakeBuckets) Drop(b kv.Bucket, changed kv.Epoch) error {
 	fake.mu.Lock()
 	defer fake.mu.Unlock()
 	if fake.err == nil {
@@ -48,7 +48,7 @@ func (fake *fakeBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 }
 
 // newTestMigrator returns a Migrator for node 1 and a function that sets its topology.
-func newTestMigrator(t *testing.T, fake *fakeBuckets, send func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error)) (*Migrator, func(topology.Topology, error) topology.Topology) {
+func newTestMigrator(t *testing.T, fake *fakeBuckets, send func(context.Context, kv.Bucket, kv.Epoch) (int64, error)) (*Migrator, func(topology.Topology, error) topology.Topology) {
 	t.Helper()
 	var mu sync.Mutex
 	var current *topology.Topology
@@ -73,9 +73,9 @@ func newTestMigrator(t *testing.T, fake *fakeBuckets, send func(context.Context,
 	}
 }
 
-func allBuckets() (b []unkai.Bucket) {
+func allBuckets() (b []kv.Bucket) {
 	for i := range 16 {
-		b = append(b, unkai.Bucket(i))
+		b = append(b, kv.Bucket(i))
 	}
 	return b
 }
@@ -95,7 +95,7 @@ func TestDropsBucketAssignedBetweenPasses(t *testing.T) {
 	if len(fake.dropped) != 16 {
 		t.Error("second pass dropped buckets again")
 	}
-	top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{1}}, nil, 1))
+	top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{1}}, nil, 1))
 	top = setTopology(top.AdvanceMigrations(nil, nil, 16, nil), nil)
 	migrating := top.CountMigrating()
 	top = setTopology(top.CancelJob()) // no pass ran during the job
@@ -112,7 +112,7 @@ func TestDropsBucketAssignedBetweenPasses(t *testing.T) {
 	if got := m.DroppedBuckets(); len(got) != migrating || len(fake.dropped) != 16+migrating {
 		t.Errorf("%d of %d buckets reported as dropped, %d dropped", len(got), migrating, len(fake.dropped)-16)
 	}
-	if top = setTopology(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{2: m.DroppedBuckets()}), nil); top.HasPendingDeletes() {
+	if top = setTopology(top.ConfirmDeletes(map[kv.Seat][]kv.Bucket{2: m.DroppedBuckets()}), nil); top.HasPendingDeletes() {
 		t.Error("deletes are still pending")
 	}
 }
@@ -123,7 +123,7 @@ func TestPausedJobsSendNothing(t *testing.T) {
 	var mu sync.Mutex
 	var transferred int
 	fake := &fakeBuckets{}
-	m, setTopology := newTestMigrator(t, fake, func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) {
+	m, setTopology := newTestMigrator(t, fake, func(context.Context, kv.Bucket, kv.Epoch) (int64, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		transferred++
@@ -131,7 +131,7 @@ func TestPausedJobsSendNothing(t *testing.T) {
 	})
 	top := setTopology(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 	top = setTopology(top.Join(topology.Node{ID: 2, Weight: 1}))
-	top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1))
 	top = setTopology(top.AdvanceMigrations(nil, nil, 16, nil), nil)
 	top = setTopology(top.PauseJob(1))
 	m.runPass(t.Context())
@@ -149,7 +149,7 @@ func TestPausedJobsSendNothing(t *testing.T) {
 	top = setTopology(top.CancelJob())
 	next, _ := top.AdvanceJob(nil, 2)
 	top = setTopology(next, nil)
-	top = setTopology(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{2: allBuckets()}), nil)
+	top = setTopology(top.ConfirmDeletes(map[kv.Seat][]kv.Bucket{2: allBuckets()}), nil)
 	setTopology(top.Attach(2))
 	if buckets, _ := m.TransferredBuckets(); len(buckets) != 0 {
 		t.Errorf("%v were transferred in an earlier epoch", buckets)
@@ -161,9 +161,9 @@ func TestPausedJobsSendNothing(t *testing.T) {
 func TestSlowReceiverDoesNotBlockOtherBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		attempts, active, maxActive := map[unkai.Bucket]int{}, 0, 0
-		slow, unblock := unkai.Bucket(16), make(chan struct{})
-		m, setTopology := newTestMigrator(t, &fakeBuckets{}, func(_ context.Context, b unkai.Bucket, _ unkai.Epoch) (int64, error) {
+		attempts, active, maxActive := map[kv.Bucket]int{}, 0, 0
+		slow, unblock := kv.Bucket(16), make(chan struct{})
+		m, setTopology := newTestMigrator(t, &fakeBuckets{}, func(_ context.Context, b kv.Bucket, _ kv.Epoch) (int64, error) {
 			mu.Lock()
 			if slow == 16 {
 				slow = b
@@ -183,15 +183,15 @@ func TestSlowReceiverDoesNotBlockOtherBuckets(t *testing.T) {
 			return 1, nil
 		})
 		top := setTopology(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
-		for id := unkai.NodeID(2); id < 30; id++ { // enough nodes to limit each to two transfers
+		for id := kv.NodeID(2); id < 30; id++ { // enough nodes to limit each to two transfers
 			top = setTopology(top.Join(topology.Node{ID: id, Weight: 1}))
 		}
-		top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3, 4}}, nil, 1))
+		top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2, 3, 4}}, nil, 1))
 		top = setTopology(top.AdvanceMigrations(nil, nil, 4, nil), nil)
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { m.Run(ctx) })
-		arrived := func() []unkai.Bucket {
+		arrived := func() []kv.Bucket {
 			synctest.Sleep(2 * maxPollInterval)
 			transferred, _ := m.TransferredBuckets()
 			return transferred
@@ -227,9 +227,9 @@ func TestSlowReceiverDoesNotBlockOtherBuckets(t *testing.T) {
 func TestFailedTransfersBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		tries := map[unkai.Bucket]int{}
-		slow, unblock := unkai.Bucket(16), make(chan struct{})
-		m, setTopology := newTestMigrator(t, &fakeBuckets{}, func(_ context.Context, b unkai.Bucket, _ unkai.Epoch) (int64, error) {
+		tries := map[kv.Bucket]int{}
+		slow, unblock := kv.Bucket(16), make(chan struct{})
+		m, setTopology := newTestMigrator(t, &fakeBuckets{}, func(_ context.Context, b kv.Bucket, _ kv.Epoch) (int64, error) {
 			mu.Lock()
 			if slow == 16 {
 				slow = b
@@ -245,7 +245,7 @@ func TestFailedTransfersBackOff(t *testing.T) {
 		})
 		top := setTopology(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 		top = setTopology(top.Join(topology.Node{ID: 2, Weight: 1}))
-		top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+		top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1))
 		setTopology(top.AdvanceMigrations(nil, nil, 16, nil), nil)
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
@@ -271,7 +271,7 @@ func TestFailedTransfersBackOff(t *testing.T) {
 func TestBucketStaysPendingDuringGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fails := true
-		m, setTopology := newTestMigrator(t, &fakeBuckets{}, func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) {
+		m, setTopology := newTestMigrator(t, &fakeBuckets{}, func(context.Context, kv.Bucket, kv.Epoch) (int64, error) {
 			if fails {
 				return 0, bucketrpc.ErrReplicaNotReady
 			}
@@ -279,9 +279,9 @@ func TestBucketStaysPendingDuringGracePeriod(t *testing.T) {
 		})
 		top := setTopology(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 		top = setTopology(top.Join(topology.Node{ID: 2, Weight: 1}))
-		top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+		top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1))
 		top = setTopology(top.AdvanceMigrations(nil, nil, 16, nil), nil)
-		b := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+		b := kv.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
 		try := func() {
 			m.runPass(t.Context())
 			m.running.Wait()
@@ -311,12 +311,12 @@ func TestHandlePendingStatuses(t *testing.T) {
 	m, setTopology := newTestMigrator(t, &fakeBuckets{}, nil)
 	top := setTopology(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 	top = setTopology(top.Join(topology.Node{ID: 2, Weight: 1}))
-	top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	top = setTopology(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{2}}, nil, 1))
 	top = setTopology(top.AdvanceMigrations(nil, nil, 16, nil), nil)
-	on := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
-	off := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) == 0 }))
+	on := kv.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	off := kv.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) == 0 }))
 	for _, test := range []struct {
-		b           unkai.Bucket
+		b           kv.Bucket
 		epochOffset int // the caller's epoch minus the local one
 		transferred bool
 		want        sendStatus
@@ -326,7 +326,7 @@ func TestHandlePendingStatuses(t *testing.T) {
 			m.states = make([]bucketState, top.Buckets)
 			m.states[test.b].migration = migration{startEpoch: startEpoch, transferred: true, bytes: 1}
 		}
-		epoch := unkai.Epoch(int(top.Route(test.b).Epoch) + test.epochOffset)
+		epoch := kv.Epoch(int(top.Route(test.b).Epoch) + test.epochOffset)
 		out, err := m.handlePending(wire.NewReader(bucketrpc.AppendBucketRef(nil, test.b, epoch)))
 		if err != nil || len(out) != 1 || sendStatus(out[0]) != test.want {
 			t.Errorf("%+v: %v, %v", test, out, err)
@@ -342,9 +342,9 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 	var list []transferTask
 	var indexes []int
 	for b := range 2*bucketrpc.MaxBuckets + 1 {
-		list, indexes = append(list, transferTask{bucket: unkai.Bucket(b)}), append(indexes, b)
+		list, indexes = append(list, transferTask{bucket: kv.Bucket(b)}), append(indexes, b)
 	}
-	m := &Migrator{Client: &bucketrpc.Client{Send: func(_ context.Context, _ unkai.NodeID, request []byte) (reply []byte, _ error) {
+	m := &Migrator{Client: &bucketrpc.Client{Send: func(_ context.Context, _ kv.NodeID, request []byte) (reply []byte, _ error) {
 		n := (len(request) - 1) / 6
 		if n > bucketrpc.MaxBuckets {
 			t.Errorf("got %d buckets in one request", n)

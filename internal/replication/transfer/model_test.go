@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -28,7 +28,7 @@ func TestSenderHandlesEveryCombinationOfRecords(t *testing.T) {
 		"coarse after the first": func(transfers int) bool { return transfers > 0 },
 	} {
 		withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
-			isOn := func(i int, id unkai.NodeID) bool { return id == 1 || i&(1<<(id-2)) != 0 }
+			isOn := func(i int, id kv.NodeID) bool { return id == 1 || i&(1<<(id-2)) != 0 }
 			isEarly := func(i int) bool { return i < keyCount/2 }
 			var keys []string
 			var size int64
@@ -38,7 +38,7 @@ func TestSenderHandlesEveryCombinationOfRecords(t *testing.T) {
 				}
 				keys = append(keys, c.keyAt("key", 0, level, 2*i+i%2))
 				size += int64(len(keys[i]) + len("v"))
-				for id := unkai.NodeID(1); id <= 4; id++ {
+				for id := kv.NodeID(1); id <= 4; id++ {
 					if isOn(i, id) {
 						c.store(t, keys[i], "v", 20, id)
 					}
@@ -49,7 +49,7 @@ func TestSenderHandlesEveryCombinationOfRecords(t *testing.T) {
 			}
 			var transfers atomic.Int64
 			send := c.sender.Send
-			c.sender.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			c.sender.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 				if to == 4 && request[0] == byte(bucketrpc.MsgTransfer) {
 					transfers.Add(1)
 				}
@@ -138,25 +138,25 @@ const (
 // bucketCase describes a bucket that moves from nodes 1, 2 and 3 to nodes 3 and 4 and one other. Node 1 sends it.
 // Nodes 1 and 2 have its record and its minimum ballot.
 type bucketCase struct {
-	isFirst bool         // Node 1 is the first replica
-	stays   unkai.NodeID // The other member of the joining set
-	states  [5]int       // By node
+	isFirst bool      // Node 1 is the first replica
+	stays   kv.NodeID // The other member of the joining set
+	states  [5]int    // By node
 }
 
-func caseOf(b unkai.Bucket) bucketCase {
+func caseOf(b kv.Bucket) bucketCase {
 	states := [5]int{3: int(b >> 2 & 3), 4: int(b >> 4)}
-	return bucketCase{isFirst: b&1 != 0, stays: unkai.NodeID(1 + b>>1&1), states: states}
+	return bucketCase{isFirst: b&1 != 0, stays: kv.NodeID(1 + b>>1&1), states: states}
 }
 
-func (bc bucketCase) replicaSet(epoch unkai.Epoch) topology.ReplicaSet {
-	third, fourth := unkai.Seat(3), unkai.Seat(4)
+func (bc bucketCase) replicaSet(epoch kv.Epoch) topology.ReplicaSet {
+	third, fourth := kv.Seat(3), kv.Seat(4)
 	if bc.states[3] == lost {
 		third = lostSeat
 	}
 	if bc.states[4] == lost {
 		fourth = lostSeat + 1
 	}
-	joining := seats{unkai.Seat(bc.stays), third, fourth}
+	joining := seats{kv.Seat(bc.stays), third, fourth}
 	set := topology.ReplicaSet{Epoch: epoch, Replicas: seats{2, 1, third}, Joining: joining}
 	if bc.isFirst {
 		set.Replicas = seats{1, 2, third}
@@ -165,8 +165,8 @@ func (bc bucketCase) replicaSet(epoch unkai.Epoch) topology.ReplicaSet {
 }
 
 // want returns the reachable members of the joining set, and whether the transfer can finish without rounds.
-func (bc bucketCase) want(nodes [5]int) (reachable []unkai.NodeID, sendsRecord, finishes bool) {
-	for _, id := range []unkai.NodeID{bc.stays, 3, 4} {
+func (bc bucketCase) want(nodes [5]int) (reachable []kv.NodeID, sendsRecord, finishes bool) {
+	for _, id := range []kv.NodeID{bc.stays, 3, 4} {
 		if nodes[id] == down || bc.states[id] == lost {
 			continue
 		}
@@ -184,14 +184,14 @@ func (bc bucketCase) want(nodes [5]int) (reachable []unkai.NodeID, sendsRecord, 
 // records and bounds. The sender measures the bucket only if it is the first replica or has sent records.
 func TestTransferNeedsQuorumAndNewReplica(t *testing.T) {
 	const buckets = 64
-	for nodes, minBallot := range map[[5]int]unkai.Ballot{
+	for nodes, minBallot := range map[[5]int]kv.Ballot{
 		{}: 5, {2: down}: 5, {3: down}: 5, {3: unresponsive}: 5,
 		// Without bounds, only the copy of the records can notice the missing nodes.
 		{4: down}: 0, {2: down, 3: down}: 0, {4: unresponsive}: 0,
 	} {
 		withScriptedCluster(t, buckets, func(t *testing.T, c *scriptedCluster) {
 			var keys [buckets]string
-			for b := range unkai.Bucket(buckets) {
+			for b := range kv.Bucket(buckets) {
 				keys[b] = c.keyAt("key", b, 0, 0)
 				for _, n := range c.Nodes {
 					state := caseOf(b).states[n.ID]
@@ -206,7 +206,7 @@ func TestTransferNeedsQuorumAndNewReplica(t *testing.T) {
 			c.RebuildTrees(t)
 			c.change(t, func(top *topology.Topology) {
 				for b := range top.ReplicaSets {
-					top.ReplicaSets[b] = caseOf(unkai.Bucket(b)).replicaSet(top.Epoch)
+					top.ReplicaSets[b] = caseOf(kv.Bucket(b)).replicaSet(top.Epoch)
 				}
 			})
 			for _, n := range c.Nodes {
@@ -221,7 +221,7 @@ func TestTransferNeedsQuorumAndNewReplica(t *testing.T) {
 			})
 			c.sender.EnsureReplicated = func([][]byte) error { return errInjected }
 			c.sender.Pass(t.Context())
-			for b := range unkai.Bucket(buckets) {
+			for b := range kv.Bucket(buckets) {
 				bc := caseOf(b)
 				reachable, sendsRecord, finishes := bc.want(nodes)
 				size, ok := transferred(c.sender, b)
@@ -262,12 +262,12 @@ func TestBoundsNeedQuorumAndNewReplica(t *testing.T) {
 // A second replica skips a bucket only on the basis of complete, durable trees of the current migration. The bucket
 // is empty, so a missing tree has the same root as the others.
 func TestEqualRootsMustBeValid(t *testing.T) {
-	discardTree := func(id unkai.NodeID) func(*testing.T, *scriptedCluster) {
+	discardTree := func(id kv.NodeID) func(*testing.T, *scriptedCluster) {
 		return func(_ *testing.T, c *scriptedCluster) {
 			c.Nodes[id-1].Replica = replica.New(c.Nodes[id-1].Engine, id, c.View)
 		}
 	}
-	failSync := func(id unkai.NodeID) func(*testing.T, *scriptedCluster) {
+	failSync := func(id kv.NodeID) func(*testing.T, *scriptedCluster) {
 		return func(_ *testing.T, c *scriptedCluster) { c.arm(call{"Sync", id, 1}) }
 	}
 	corrupt := func(t *testing.T, c *scriptedCluster) { c.corruptAndRebuild(t, c.keyInLeaf(0)) }
@@ -347,11 +347,11 @@ func TestReplicaWaitsForPreferredSender(t *testing.T) {
 // A new replica misses writes while it is down, so its bucket no longer counts as transferred. Other nodes do not
 // have that effect.
 func TestTransferEndsWithNewReplica(t *testing.T) {
-	for id := unkai.NodeID(1); id <= 4; id++ {
+	for id := kv.NodeID(1); id <= 4; id++ {
 		withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
 			c.migrate(t)
 			c.sender.Pass(t.Context())
-			c.Nodes[0].Describe = func(other unkai.NodeID) peers.Peer {
+			c.Nodes[0].Describe = func(other kv.NodeID) peers.Peer {
 				return peers.Peer{State: peertest.StateIf(other == id, peers.Stalled)}
 			}
 			before := c.Requests.Load()
@@ -369,7 +369,7 @@ func TestStalledSenderStillSends(t *testing.T) {
 	withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
 		c.place(t, 0, seats{2, 1, 3}, seats{1, 3, 4})
 		c.Nodes[1].Unreachable.Store(true)
-		c.Nodes[0].Describe = func(id unkai.NodeID) peers.Peer {
+		c.Nodes[0].Describe = func(id kv.NodeID) peers.Peer {
 			return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
 		}
 		c.sender.Pass(t.Context())

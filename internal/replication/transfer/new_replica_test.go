@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -57,9 +57,9 @@ func TestNewReplicaReceivesMissedWrites(t *testing.T) {
 			newReplica.Unreachable.Store(true)
 			for i := range 100 {
 				nodetest.RunOps(g.Nodes[i%3].Coordinator,
-					unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte(when)},
-					unkai.Op{Kind: unkai.Delete, Key: key(100 + i)},
-					unkai.Op{Kind: unkai.Set, Key: fmt.Append(key(i), when), Value: []byte("new")})
+					kv.Op{Kind: kv.Set, Key: key(i), Value: []byte(when)},
+					kv.Op{Kind: kv.Delete, Key: key(100 + i)},
+					kv.Op{Kind: kv.Set, Key: fmt.Append(key(i), when), Value: []byte("new")})
 			}
 			g.RunMigrators(t, 2*time.Second)
 			newReplica.Unreachable.Store(false)
@@ -83,11 +83,11 @@ func TestNewReplicaReceivesKeysWithHigherPromise(t *testing.T) {
 				newReplica, top := g.Nodes[3], g.Topology.Load()
 				newReplica.Unreachable.Store(true)
 				for i := range missedWrites {
-					nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("missed")})
+					nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Set, Key: key(i), Value: []byte("missed")})
 				}
 				newReplica.Unreachable.Store(false)
 				for i := range keys {
-					c := &replica.Call{Key: key(i), Hash: top.Space().Hash(key(i)), Ballot: unkai.MakeBallot(1<<40, 2)}
+					c := &replica.Call{Key: key(i), Hash: top.Space().Hash(key(i)), Ballot: kv.MakeBallot(1<<40, 2)}
 					c.Bucket = top.Space().Bucket(c.Hash)
 					c.Epoch = top.Route(c.Bucket).Epoch
 					if top.Route(c.Bucket).Joining && (!newReplica.Local.Prepare(c) || c.Status != replica.OK) {

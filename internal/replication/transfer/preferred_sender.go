@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -23,7 +23,7 @@ import (
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.
-func (m *Migrator) preferredSender(top *topology.View, r *topology.Route) (unkai.NodeID, bool) {
+func (m *Migrator) preferredSender(top *topology.View, r *topology.Route) (kv.NodeID, bool) {
 	id, ok := m.findNearSender(top, r)
 	if !ok {
 		id, ok = topology.PickSender(r.CurrentReplicas(), m.isUp)
@@ -34,14 +34,14 @@ func (m *Migrator) preferredSender(top *topology.View, r *topology.Route) (unkai
 // findNearSender returns the first live current replica in the zone of a new replica, if the
 // bucket's members are far apart. Zones within one data center get no preference, because more
 // senders copy faster there.
-func (m *Migrator) findNearSender(top *topology.View, r *topology.Route) (unkai.NodeID, bool) {
+func (m *Migrator) findNearSender(top *topology.View, r *topology.Route) (kv.NodeID, bool) {
 	if m.DistanceFactor(r.Members) == 1 {
 		return 0, false
 	}
 	receivers := r.Members[len(r.CurrentReplicas()):]
-	return topology.PickSender(r.CurrentReplicas(), func(id unkai.NodeID) bool {
+	return topology.PickSender(r.CurrentReplicas(), func(id kv.NodeID) bool {
 		sender, _ := top.Node(id)
-		return sender.Zone != "" && m.isUp(id) && slices.ContainsFunc(receivers, func(to unkai.NodeID) bool {
+		return sender.Zone != "" && m.isUp(id) && slices.ContainsFunc(receivers, func(to kv.NodeID) bool {
 			receiver, _ := top.Node(to)
 			return receiver.Zone == sender.Zone
 		})
@@ -64,11 +64,11 @@ func (m *Migrator) rankAsSender(top *topology.View, r *topology.Route) int {
 // fetchFromEach calls fetch concurrently for each node in requests. It returns the nodes in order
 // with their results.
 func fetchFromEach[Request, Result any](
-	requests map[unkai.NodeID]Request, fetch func(unkai.NodeID, Request) Result,
-) ([]unkai.NodeID, []Result) {
+	requests map[kv.NodeID]Request, fetch func(kv.NodeID, Request) Result,
+) ([]kv.NodeID, []Result) {
 	ids := slices.Sorted(maps.Keys(requests))
 	results := make([]Result, len(ids))
-	wait.ForEach(ids, func(i int, id unkai.NodeID) { results[i] = fetch(id, requests[id]) })
+	wait.ForEach(ids, func(i int, id kv.NodeID) { results[i] = fetch(id, requests[id]) })
 	return ids, results
 }
 
@@ -77,14 +77,14 @@ func fetchFromEach[Request, Result any](
 func (m *Migrator) skipPendingElsewhere(
 	ctx context.Context, top *topology.View, todo []transferTask,
 ) (ready []transferTask) {
-	bySender := map[unkai.NodeID][]transferTask{}
+	bySender := map[kv.NodeID][]transferTask{}
 	for _, task := range todo {
 		if id, ok := m.preferredSender(top, top.Route(task.bucket)); ok {
 			bySender[id] = append(bySender[id], task)
 		}
 	}
-	statuses := map[unkai.Bucket]sendStatus{}
-	senders, responses := fetchFromEach(bySender, func(id unkai.NodeID, list []transferTask) []byte {
+	statuses := map[kv.Bucket]sendStatus{}
+	senders, responses := fetchFromEach(bySender, func(id kv.NodeID, list []transferTask) []byte {
 		return m.fetchSendStatuses(ctx, id, top, list)
 	})
 	for n, id := range senders {
@@ -119,10 +119,10 @@ const (
 // fetchSendStatuses returns another replica's sendStatus for each bucket. The result ends early if
 // a call fails.
 func (m *Migrator) fetchSendStatuses(
-	ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask,
+	ctx context.Context, to kv.NodeID, top *topology.View, list []transferTask,
 ) []byte {
 	return bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list,
-		func(task transferTask) (unkai.Bucket, unkai.Epoch) {
+		func(task transferTask) (kv.Bucket, kv.Epoch) {
 			return task.bucket, top.Route(task.bucket).Epoch
 		}).Rest()
 }
@@ -158,7 +158,7 @@ func (m *Migrator) skipUpToDate(
 	matching := make([]quorum.Mask, len(todo)) // the members that are up to date
 	required := make([]quorum.Mask, len(todo)) // the members that must be
 	lacksBounds := make([]bool, len(todo))
-	joining := map[unkai.NodeID][]int{} // by member, the indexes in todo to ask it about
+	joining := map[kv.NodeID][]int{} // by member, the indexes in todo to ask it about
 	for i, task := range todo {
 		route := top.Route(task.bucket)
 		local[i] = m.Replica.Trees.TreeInfo(task.bucket)
@@ -178,7 +178,7 @@ func (m *Migrator) skipUpToDate(
 	if err := m.Replica.Sync(); err != nil {
 		return todo // the transfers will report the error
 	}
-	members, summaries := fetchFromEach(joining, func(id unkai.NodeID, indexes []int) []bucketSummary {
+	members, summaries := fetchFromEach(joining, func(id kv.NodeID, indexes []int) []bucketSummary {
 		return m.fetchSummaries(ctx, id, top, todo, indexes)
 	})
 	for k, id := range members {
@@ -220,17 +220,17 @@ type bucketSummary struct {
 // fetchSummaries returns another member's summaries of the buckets at the given indexes of list.
 // The result ends early if a call fails.
 func (m *Migrator) fetchSummaries(
-	ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask, indexes []int,
+	ctx context.Context, to kv.NodeID, top *topology.View, list []transferTask, indexes []int,
 ) (out []bucketSummary) {
 	const entryLen = 1 + 8 + 8
 	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgSummary, entryLen, indexes,
-		func(i int) (unkai.Bucket, unkai.Epoch) {
+		func(i int) (kv.Bucket, kv.Epoch) {
 			return list[i].bucket, top.Route(list[i].bucket).Epoch
 		})
 	for in.Len() > 0 {
 		status := bucketrpc.Status(in.U8())
 		root := in.U64()
-		bounds := purge.Bounds{MinBallot: unkai.Ballot(in.U64())}
+		bounds := purge.Bounds{MinBallot: kv.Ballot(in.U64())}
 		out = append(out, bucketSummary{valid: status == bucketrpc.StatusOK, root: root, bounds: bounds})
 	}
 	return out

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -77,7 +77,7 @@ func (packer *recordPacker) sendRecords(ctx context.Context, isLast bool) error 
 	if err := packer.waitToSend(ctx, size); err != nil {
 		return err
 	}
-	errs := bucketrpc.CallReplicas(packer.route.Members, receivers, func(i int, id unkai.NodeID) error {
+	errs := bucketrpc.CallReplicas(packer.route.Members, receivers, func(i int, id kv.NodeID) error {
 		return packer.sendMessage(ctx, i, id, isLast && packer.receiverDigests != nil)
 	})
 	for i := range packer.requests {
@@ -88,7 +88,7 @@ func (packer *recordPacker) sendRecords(ctx context.Context, isLast bool) error 
 
 // sendMessage sends member i its pending records. With wantDigests it also stores the member's
 // digests in receiverDigests.
-func (packer *recordPacker) sendMessage(ctx context.Context, i int, id unkai.NodeID, wantDigests bool) error {
+func (packer *recordPacker) sendMessage(ctx context.Context, i int, id kv.NodeID, wantDigests bool) error {
 	request := packer.requests[i]
 	if wantDigests {
 		request[bucketrpc.HeaderLen] = byte(packer.receiverDigests.level)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -36,8 +36,8 @@ func (m *Migrator) hasUnreachableNewReplica(route *topology.Route) bool {
 type unresolvedKey struct {
 	hash      uint64
 	key       []byte
-	ballot    unkai.Ballot // of the local record before the round
-	receivers quorum.Mask  // the new replicas that may lack the record
+	ballot    kv.Ballot   // of the local record before the round
+	receivers quorum.Mask // the new replicas that may lack the record
 }
 
 // replicateSubtrees runs a round for each local key below the given Merkle tree nodes, which must

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 )
@@ -47,9 +47,9 @@ func (m *Migrator) Run(ctx context.Context) {
 
 // transferTask is a migrating bucket that this node has yet to send to its joining replicas.
 type transferTask struct {
-	bucket     unkai.Bucket
-	startEpoch unkai.Epoch // identifies the migration
-	rank       int         // see rankAsSender
+	bucket     kv.Bucket
+	startEpoch kv.Epoch // identifies the migration
+	rank       int      // see rankAsSender
 	// needsOnlyBounds means that the joining replicas already have the records.
 	needsOnlyBounds bool
 }
@@ -62,7 +62,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	top := m.Topology()
 	m.dropFormerCopies(ctx, top)
 	m.Retries.Retain(retries.Migration, func(b int) bool {
-		return !isJobPaused(top) && top.Route(unkai.Bucket(b)).Joining
+		return !isJobPaused(top) && top.Route(kv.Bucket(b)).Joining
 	})
 	if isJobPaused(top) {
 		return false
@@ -103,7 +103,7 @@ func (m *Migrator) collectTasks(top *topology.View) (todo []transferTask) {
 		m.states = make([]bucketState, top.Buckets)
 	}
 	for b := range top.Buckets {
-		bucket := unkai.Bucket(b)
+		bucket := kv.Bucket(b)
 		r := top.Route(bucket)
 		if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
 			continue
@@ -156,7 +156,7 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 
 // acquireSlot waits for a free transfer slot and marks the bucket as being sent. It returns false
 // if the context ends first.
-func (m *Migrator) acquireSlot(ctx context.Context, b unkai.Bucket) bool {
+func (m *Migrator) acquireSlot(ctx context.Context, b kv.Bucket) bool {
 	for {
 		top := m.Topology()
 		senders := max(1, len(top.Nodes)-1)
@@ -179,7 +179,7 @@ func (m *Migrator) acquireSlot(ctx context.Context, b unkai.Bucket) bool {
 	}
 }
 
-func (m *Migrator) releaseSlot(b unkai.Bucket) {
+func (m *Migrator) releaseSlot(b kv.Bucket) {
 	m.mu.Lock()
 	m.states[b].sending = false
 	m.sending--

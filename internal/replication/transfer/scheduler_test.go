@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
@@ -21,7 +21,7 @@ func placed(t *testing.T, nodes int, set topology.ReplicaSet) topology.Topology 
 	top := topology.New(9, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	for id := 2; id <= nodes; id++ {
 		var err error
-		if top, err = top.Join(topology.Node{ID: unkai.NodeID(id), Weight: 1}); err != nil {
+		if top, err = top.Join(topology.Node{ID: kv.NodeID(id), Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -31,19 +31,19 @@ func placed(t *testing.T, nodes int, set topology.ReplicaSet) topology.Topology 
 }
 
 // always returns a transfer that succeeds with the result of size.
-func always(size func() int64) func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) {
-	return func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) { return size(), nil }
+func always(size func() int64) func(context.Context, kv.Bucket, kv.Epoch) (int64, error) {
+	return func(context.Context, kv.Bucket, kv.Epoch) (int64, error) { return size(), nil }
 }
 
-var sentByFirstNode = topology.ReplicaSet{Replicas: []unkai.Seat{1, 2, 3}, Joining: []unkai.Seat{1, 2, 4}}
+var sentByFirstNode = topology.ReplicaSet{Replicas: []kv.Seat{1, 2, 3}, Joining: []kv.Seat{1, 2, 4}}
 
 // Only a current replica of a bucket with a joining set sends it, and makes the others wait.
 func TestOnlyCurrentReplicasSend(t *testing.T) {
 	for name, set := range map[string]topology.ReplicaSet{
 		"current replica": sentByFirstNode,
-		"new replica":     {Replicas: []unkai.Seat{2}, Joining: []unkai.Seat{1}},
-		"stable":          {Replicas: []unkai.Seat{1}},
-		"switched":        {Replicas: []unkai.Seat{1}, Leaving: []unkai.Seat{2}},
+		"new replica":     {Replicas: []kv.Seat{2}, Joining: []kv.Seat{1}},
+		"stable":          {Replicas: []kv.Seat{1}},
+		"switched":        {Replicas: []kv.Seat{1}, Leaving: []kv.Seat{2}},
 	} {
 		var sent atomic.Int64
 		m, setTopology := newTestMigrator(t, &fakeBuckets{}, always(func() int64 { return sent.Add(1) }))
@@ -53,7 +53,7 @@ func TestOnlyCurrentReplicasSend(t *testing.T) {
 		if want := name == "current replica"; wasPending != want || (sent.Load() == 16) != want || m.IsPending(0) {
 			t.Errorf("%s: pending was %t, and %d buckets were sent", name, wasPending, sent.Load())
 		}
-		top.ReplicaSets = slices.Repeat([]topology.ReplicaSet{{Epoch: top.Epoch, Replicas: []unkai.Seat{1}}}, 16)
+		top.ReplicaSets = slices.Repeat([]topology.ReplicaSet{{Epoch: top.Epoch, Replicas: []kv.Seat{1}}}, 16)
 		setTopology(top, nil)
 		if buckets, _ := m.TransferredBuckets(); len(buckets) > 0 {
 			t.Errorf("%s: buckets %v count as transferred without a migration", name, buckets)
@@ -66,8 +66,8 @@ func TestChoiceOfSender(t *testing.T) {
 	for name, tc := range map[string]struct {
 		zones []string // Of replicas 2, 1 and 3, and of the new replica
 		isFar bool
-		down  unkai.NodeID
-		want  unkai.NodeID
+		down  kv.NodeID
+		want  kv.NodeID
 		rank  int
 	}{
 		"near":                     {[]string{"a", "b", "c", "c"}, false, 0, 2, 1},
@@ -79,14 +79,14 @@ func TestChoiceOfSender(t *testing.T) {
 		"far, no zones":            {[]string{"a", "b", "", ""}, true, 0, 2, 1},
 	} {
 		m, setTopology := newTestMigrator(t, &fakeBuckets{}, nil)
-		top := placed(t, 4, topology.ReplicaSet{Replicas: []unkai.Seat{2, 1, 3}, Joining: []unkai.Seat{2, 1, 4}})
+		top := placed(t, 4, topology.ReplicaSet{Replicas: []kv.Seat{2, 1, 3}, Joining: []kv.Seat{2, 1, 4}})
 		for i, id := range []int{2, 1, 3, 4} {
 			top.Nodes[id-1].Zone = tc.zones[i]
 		}
 		top = setTopology(top, nil)
-		m.Peers = peertest.PeersWith(4, peers.Down, func(id unkai.NodeID) bool { return id == tc.down })
+		m.Peers = peertest.PeersWith(4, peers.Down, func(id kv.NodeID) bool { return id == tc.down })
 		if tc.isFar {
-			m.RoundTrip = func(unkai.NodeID) time.Duration { return time.Second }
+			m.RoundTrip = func(kv.NodeID) time.Duration { return time.Second }
 		}
 		id, isOther := m.preferredSender(&top.View, top.Route(0))
 		rank := m.rankAsSender(&top.View, top.Route(0))
@@ -143,7 +143,7 @@ func TestChangeStartsTransfersAfterWritesInFlight(t *testing.T) {
 		buckets := &inFlightBuckets{fakeBuckets: new(fakeBuckets)}
 		m, setTopology := newTestMigrator(t, buckets.fakeBuckets, always(buckets.waits.Load))
 		m.Buckets = buckets
-		setTopology(placed(t, 4, topology.ReplicaSet{Replicas: []unkai.Seat{1}}), nil)
+		setTopology(placed(t, 4, topology.ReplicaSet{Replicas: []kv.Seat{1}}), nil)
 		go m.Run(t.Context())
 		synctest.Wait()
 		setTopology(placed(t, 4, sentByFirstNode), nil)
@@ -174,7 +174,7 @@ func TestMigratorAllowsConcurrentCalls(t *testing.T) {
 	}
 	for i, first := range calls {
 		for _, second := range calls[i:] {
-			m, _ := newTestMigrator(t, &fakeBuckets{}, func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) {
+			m, _ := newTestMigrator(t, &fakeBuckets{}, func(context.Context, kv.Bucket, kv.Epoch) (int64, error) {
 				return 0, errNotInstalled
 			})
 			m.Topology = func() *topology.Topology { return &top }

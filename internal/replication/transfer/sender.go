@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -26,7 +26,7 @@ import (
 // saw it.
 type sender struct {
 	*Migrator
-	bucket    unkai.Bucket
+	bucket    kv.Bucket
 	route     *topology.Route
 	hashSkip  uint                  // the leading hash bits that select the bucket; the tree uses those after them
 	rateLimit func() (int64, error) // see Migrator.jobRateLimit

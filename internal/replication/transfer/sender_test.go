@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
@@ -25,7 +25,7 @@ type growingCluster struct{ *nodetest.Cluster }
 func (g *growingCluster) disablePreferredSender() {
 	for _, n := range g.Nodes {
 		next := n.Send
-		n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+		n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 			response, err := next(ctx, to, request)
 			if request[0] == byte(bucketrpc.MsgPending) {
 				clear(response)
@@ -38,21 +38,21 @@ func (g *growingCluster) disablePreferredSender() {
 func withGrowingCluster(t *testing.T, keys int, test func(*testing.T, *growingCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &growingCluster{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine {
-			return &hookedEngine{e, func(unkai.Bucket) {}, func(*store.Write) {}}
+			return &hookedEngine{e, func(kv.Bucket) {}, func(*store.Write) {}}
 		})}
 		for i := range keys {
-			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
+			nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Set, Key: key(i), Value: []byte("value")})
 		}
 		test(t, g)
 	})
 }
 
 // countDigestRequests counts the MsgLevelDigests requests sent to a node from now on.
-func (g *growingCluster) countDigestRequests(target unkai.NodeID) *atomic.Int64 {
+func (g *growingCluster) countDigestRequests(target kv.NodeID) *atomic.Int64 {
 	count := new(atomic.Int64)
 	for _, n := range g.Nodes {
 		next := n.Send
-		n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+		n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 			if to == target && request[0] == byte(bucketrpc.MsgLevelDigests) {
 				count.Add(1)
 			}
@@ -67,7 +67,7 @@ func key(i int) []byte { return fmt.Appendf(nil, "key%d", i) }
 // One replica sends the chosen records unchanged, without rounds.
 func TestChosenRecordsAreSentInBulk(t *testing.T) {
 	withGrowingCluster(t, 500, func(t *testing.T, g *growingCluster) {
-		nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: key(7)})
+		nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Delete, Key: key(7)})
 		g.StartAttach(t)
 		digestRequests := g.countDigestRequests(4)
 		g.RunMigrators(t, 3*time.Second)
@@ -111,7 +111,7 @@ func TestCoarseDigestsAreFetchedAgain(t *testing.T) {
 				t.Fatal(err)
 			}
 			next := n.Send
-			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 				if to == 4 && (request[0] == msgTransfer || request[0] == msgTransferCompressed) {
 					g.Nodes[3].Local.Trees.NeedsRebuild(b) // folds the tree
 				}
@@ -220,7 +220,7 @@ func TestUnchosenRecordFromMigrationIsNotSent(t *testing.T) {
 // hookedEngine calls a hook before each scan and each write.
 type hookedEngine struct {
 	store.Engine
-	onScan  func(unkai.Bucket)
+	onScan  func(kv.Bucket)
 	onWrite func(*store.Write)
 }
 
@@ -229,32 +229,32 @@ func (e *hookedEngine) Write(w *store.Write) {
 	e.Engine.Write(w)
 }
 
-func (e *hookedEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *hookedEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }
 
-func (e *hookedEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *hookedEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	e.onScan(b)
 	return e.Engine.Scan(b)
 }
 
-func (e *hookedEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *hookedEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	e.onScan(b)
 	return e.Engine.ScanRanges(b, ranges)
 }
 
-func (e *hookedEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *hookedEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // A record that only the sender accepts during a transfer is not sent. A round resolves it before
 // the bucket counts as transferred.
 func TestRecordAcceptedDuringTransfer(t *testing.T) {
-	const late = unkai.Ballot(1<<60 + 1)
+	const late = kv.Ballot(1<<60 + 1)
 	var g *growingCluster
 	var mu sync.Mutex
-	wrote := map[unkai.Bucket]int{}
-	write := func(t *testing.T, n *nodetest.Node, b unkai.Bucket) {
+	wrote := map[kv.Bucket]int{}
+	write := func(t *testing.T, n *nodetest.Node, b kv.Bucket) {
 		mu.Lock()
 		defer mu.Unlock()
 		if wrote[b] > 0 {
@@ -271,7 +271,7 @@ func TestRecordAcceptedDuringTransfer(t *testing.T) {
 		g = all
 		g.StartAttach(t)
 		for _, n := range g.Nodes[:3] {
-			n.Engine.(*hookedEngine).onScan = func(b unkai.Bucket) { write(t, n, b) }
+			n.Engine.(*hookedEngine).onScan = func(b kv.Bucket) { write(t, n, b) }
 		}
 		g.Nodes[3].Engine.(*hookedEngine).onWrite = func(w *store.Write) {
 			if w.Record.Ballot == late {
@@ -290,7 +290,7 @@ func TestPauseAndResumeTransfer(t *testing.T) {
 		g.StartAttach(t)
 		var once sync.Once
 		for _, n := range g.Nodes[:3] {
-			n.Engine.(*hookedEngine).onScan = func(unkai.Bucket) {
+			n.Engine.(*hookedEngine).onScan = func(kv.Bucket) {
 				once.Do(func() {
 					top, err := g.Topology.Load().PauseJob(1)
 					if err != nil {
@@ -347,7 +347,7 @@ func (e *stalledEngine) Write(w *store.Write) {
 	e.Engine.Write(w)
 }
 
-func (e *stalledEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *stalledEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }
 func (e *stalledEngine) Barrier(w *store.Write) {
@@ -420,19 +420,19 @@ type corruptEngine struct {
 	key string
 }
 
-func (e *corruptEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *corruptEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return e.injectCorruption(e.Engine.Scan(b))
 }
 
-func (e *corruptEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *corruptEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return e.injectCorruption(e.Engine.ScanRanges(b, ranges))
 }
 
-func (e *corruptEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *corruptEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
-func (e *corruptEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *corruptEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	s, err := e.Engine.Snapshot(b)
 	return corruptSnapshot{s, e}, err
 }
@@ -465,7 +465,7 @@ func TestBucketWithCorruptRecordIsNotTransferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &growingCluster{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &corruptEngine{Engine: e} })}
 		for i := range 200 {
-			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
+			nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Set, Key: key(i), Value: []byte("value")})
 		}
 		g.StartAttach(t)
 		lone := 0

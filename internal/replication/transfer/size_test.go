@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/test/nodetest"
@@ -16,9 +16,9 @@ import (
 
 // reportedSizes returns the largest size that a migrator reports for each bucket, and the number of
 // reports of an unknown size.
-func (g *growingCluster) reportedSizes(t *testing.T) (sizes map[unkai.Bucket]int64, unknown int) {
+func (g *growingCluster) reportedSizes(t *testing.T) (sizes map[kv.Bucket]int64, unknown int) {
 	t.Helper()
-	sizes = map[unkai.Bucket]int64{}
+	sizes = map[kv.Bucket]int64{}
 	for _, m := range g.Migrators[:3] {
 		buckets, bytes := m.TransferredBuckets()
 		for i, b := range buckets {
@@ -72,7 +72,7 @@ func TestTransferMatchesPlan(t *testing.T) {
 	withGrowingCluster(t, 0, func(t *testing.T, g *growingCluster) {
 		const keys, each, throttle = 1000, 1000, 40_000
 		for i := range keys {
-			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: bytes.Repeat([]byte{byte(i)}, each)})
+			nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Set, Key: key(i), Value: bytes.Repeat([]byte{byte(i)}, each)})
 		}
 		pre, err := g.Topology.Load().Join(topology.Node{ID: 4, Weight: 1})
 		if err != nil {
@@ -85,7 +85,7 @@ func TestTransferMatchesPlan(t *testing.T) {
 		for _, n := range g.Nodes {
 			loads = append(loads, topology.NodeLoad{Node: n.ID, Alive: true, Bytes: n.Engine.Stats().Bytes})
 		}
-		plan, err := pre.Plan(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, loads)
+		plan, err := pre.Plan(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{4}}, loads)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestTransferMatchesPlan(t *testing.T) {
 		if want := time.Duration(plan.ExpectedMillis) * time.Millisecond; math.Abs(float64(took-want)) > 0.2*float64(want) {
 			t.Errorf("transfer took %v, want about %v", took, want)
 		}
-		planned := map[unkai.NodeID]int64{}
+		planned := map[kv.NodeID]int64{}
 		for _, f := range plan.Transfers {
 			planned[f.From] += f.Size.Bytes
 		}
@@ -136,7 +136,7 @@ func TestTransferredBytesCountsOnlySentRecords(t *testing.T) {
 			missed++
 		}
 		g.Nodes[3].Unreachable.Store(true)
-		nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(missed), Value: []byte("value")})
+		nodetest.RunOps(g.Nodes[0].Coordinator, kv.Op{Kind: kv.Set, Key: key(missed), Value: []byte("value")})
 		g.Nodes[3].Unreachable.Store(false)
 		for i, n := range g.Nodes { // forget which buckets were transferred
 			g.Migrators[i] = &transfer.Migrator{Client: n.Client, Buckets: n.Local}

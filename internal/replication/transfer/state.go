@@ -3,8 +3,8 @@ package transfer
 import (
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // This file keeps the Migrator's progress, in memory only. A route's ChangedEpoch is the epoch in which the replica
@@ -20,7 +20,7 @@ type bucketState struct {
 // migration is this node's progress in one migration of a bucket. Only collectTasks replaces it,
 // and never while the bucket is being sent, so a sender always updates its own migration.
 type migration struct {
-	startEpoch  unkai.Epoch // the epoch in which the migration started
+	startEpoch  kv.Epoch // the epoch in which the migration started
 	transferred bool
 	bytes       int64 // the size of the local copy once transferred, or unknownSize
 
@@ -33,7 +33,7 @@ type migration struct {
 
 // migrationOf returns the progress of the bucket's migration that started in the given epoch. The
 // result is zero if this node has not worked on that migration.
-func (m *Migrator) migrationOf(b unkai.Bucket, startEpoch unkai.Epoch) migration {
+func (m *Migrator) migrationOf(b kv.Bucket, startEpoch kv.Epoch) migration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.states == nil || m.states[b].startEpoch != startEpoch {
@@ -42,7 +42,7 @@ func (m *Migrator) migrationOf(b unkai.Bucket, startEpoch unkai.Epoch) migration
 	return m.states[b].migration
 }
 
-func (m *Migrator) markTransferred(b unkai.Bucket, bytes int64) {
+func (m *Migrator) markTransferred(b kv.Bucket, bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.states[b].transferred, m.states[b].bytes = true, bytes

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
 )
@@ -14,7 +14,7 @@ import (
 // loseWatermarks makes each MsgWatermark of a node fail.
 func loseWatermarks(n *nodetest.Node) {
 	next := n.Send
-	n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	n.Send = func(ctx context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 		if request[0] == byte(bucketrpc.MsgWatermark) {
 			return nil, errors.New("the connection broke")
 		}
@@ -26,9 +26,9 @@ func loseWatermarks(n *nodetest.Node) {
 // still send the watermark, or the new replica would accept a late copy of a deleted value.
 func TestEqualRecordsDoNotReplaceWatermark(t *testing.T) {
 	withGrowingCluster(t, 100, func(t *testing.T, g *growingCluster) {
-		watermark := unkai.Watermark{Counter: 7, Seat: 3}
+		watermark := kv.Watermark{Counter: 7, Seat: 3}
 		for _, n := range g.Nodes {
-			for b := range unkai.Bucket(16) {
+			for b := range kv.Bucket(16) {
 				if err := n.Engine.SetWatermark(b, watermark); err != nil {
 					t.Fatal(err)
 				}

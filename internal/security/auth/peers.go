@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -16,7 +16,7 @@ import (
 
 // AdmitPeer returns an error with the code errcode.PermissionDenied unless a node or gateway without credentials may
 // send requests. A process without a topology has no data, and admits the nodes with which it creates a cluster.
-func (a *Authenticator) AdmitPeer(id unkai.NodeID, isGateway bool, host netip.Addr) error {
+func (a *Authenticator) AdmitPeer(id kv.NodeID, isGateway bool, host netip.Addr) error {
 	top := a.cfg.Topology()
 	isRemote := host.IsValid() && !host.IsLoopback()
 	isRestricted := top != nil && !a.trustsPeers(top)
@@ -49,7 +49,7 @@ func (a *Authenticator) trustsPeers(top *topology.Topology) bool {
 }
 
 // wasMember includes the removed nodes, which learn of their removal from the others and then exit.
-func wasMember(top *topology.Topology, id unkai.NodeID) bool {
+func wasMember(top *topology.Topology, id kv.NodeID) bool {
 	_, isMember := top.Node(id)
 	return isMember || slices.Contains(top.Removed, id)
 }

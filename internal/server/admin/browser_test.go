@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/verdict"
@@ -126,24 +126,24 @@ const scriptValue = `<script>document.title = 'ran'</script><img src=x onerror="
 
 // itemStore is a read-only store. A key's hash is its position in sorted order, and a condition
 // matches the values that contain it.
-type itemStore map[string][]unkai.Item
+type itemStore map[string][]kv.Item
 
 func newItemStore() itemStore {
 	s := itemStore{}
 	for key, value := range map[string]string{"cart:html": scriptValue, "cart:\xff/%?": "\x00\xffA", "cart:" + strings.Repeat("x", 240): "", "cart:huge": strings.Repeat("é", 1<<20), "..": "two dots"} {
-		s[key] = []unkai.Item{{CAS: 1, Value: []byte(value), Flags: 42, Expiry: 90_001}}
+		s[key] = []kv.Item{{CAS: 1, Value: []byte(value), Flags: 42, Expiry: 90_001}}
 	}
-	s["cart:zset"] = []unkai.Item{{CAS: 1, Flags: rediskey.SortedSetFlags, Value: rediskey.AppendScored(nil, rediskey.Scored{Member: []byte("<i>joe"), Score: 12.5})}}
-	s["cart:list"] = []unkai.Item{{CAS: 1, Flags: rediskey.ListFlags, Value: rediskey.AppendMembers(nil, make([]byte, 200), []byte("second"), make([]byte, 2<<20))}}
-	s["cart:both"] = []unkai.Item{{CAS: 1, Value: []byte("apples")}, {CAS: 1, Value: []byte("<i>pears")}}
+	s["cart:zset"] = []kv.Item{{CAS: 1, Flags: rediskey.SortedSetFlags, Value: rediskey.AppendScored(nil, rediskey.Scored{Member: []byte("<i>joe"), Score: 12.5})}}
+	s["cart:list"] = []kv.Item{{CAS: 1, Flags: rediskey.ListFlags, Value: rediskey.AppendMembers(nil, make([]byte, 200), []byte("second"), make([]byte, 2<<20))}}
+	s["cart:both"] = []kv.Item{{CAS: 1, Value: []byte("apples")}, {CAS: 1, Value: []byte("<i>pears")}}
 	for i := range 60 {
-		s[fmt.Sprintf("stock:%02d", i)] = []unkai.Item{{CAS: 1, Value: fmt.Appendf(nil, "user=a&b %02d", i)}}
+		s[fmt.Sprintf("stock:%02d", i)] = []kv.Item{{CAS: 1, Value: fmt.Appendf(nil, "user=a&b %02d", i)}}
 	}
 	return s
 }
 
-func (s itemStore) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
-	var page unkai.Page
+func (s itemStore) ListPage(_ context.Context, q *kv.List) (kv.Page, error) {
+	var page kv.Page
 	for _, key := range slices.Sorted(maps.Keys(s))[q.First:] {
 		if q.Limit > 0 && len(page.Keys) == q.Limit {
 			page.Next += q.First
@@ -153,15 +153,15 @@ func (s itemStore) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error
 		item := s[key][0]
 		hasPrefix := len(q.Prefixes) == 0 || strings.HasPrefix(key, string(q.Prefixes[0]))
 		if hasPrefix && bytes.Contains(item.Value, []byte(strings.Join(q.Where, ""))) {
-			page.Keys = append(page.Keys, unkai.Listed{Key: []byte(key), Item: item, Size: len(item.Value)})
+			page.Keys = append(page.Keys, kv.Listed{Key: []byte(key), Item: item, Size: len(item.Value)})
 		}
 	}
 	page.Done = true
 	return page, nil
 }
 
-func (itemStore) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
-	return unkai.Count{}, errors.ErrUnsupported
+func (itemStore) EstimateCount(context.Context, [][]byte) (kv.Count, error) {
+	return kv.Count{}, errors.ErrUnsupported
 }
 
 // newPageServer returns a server that requires authentication. The password of every user is
@@ -179,14 +179,14 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
 	}}
 	log, items := slog.New(slog.DiscardHandler), newItemStore()
-	clients := frontend.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *unkai.Op) unkai.Result {
-		if op.Kind != unkai.Get {
+	clients := frontend.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *kv.Op) kv.Result {
+		if op.Kind != kv.Get {
 			t.Errorf("a write to %q reached the store", op.Key)
 		}
 		if all := items[string(op.Key)]; all != nil {
-			return unkai.Result{Item: all[0], Siblings: all[1:], Size: len(all[0].Value)}
+			return kv.Result{Item: all[0], Siblings: all[1:], Size: len(all[0].Value)}
 		}
-		return unkai.Result{Status: unkai.Miss}
+		return kv.Result{Status: kv.Miss}
 	})})
 	return New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Processes: pageProcesses{}, Clients: func() *frontend.Server { return clients },

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -24,7 +24,7 @@ func parseConditions(h http.Header) (c conditions, err error) {
 }
 
 // matchesItem reports whether the item exists and one of the tags identifies its version.
-func matchesItem(tags []string, it *unkai.Item) bool {
+func matchesItem(tags []string, it *kv.Item) bool {
 	return it.Exists() && slices.ContainsFunc(tags, func(tag string) bool {
 		cas, ok := parseETag(tag)
 		return tag == "*" || (ok && cas == it.CAS)
@@ -33,18 +33,18 @@ func matchesItem(tags []string, it *unkai.Item) bool {
 
 // applyTo turns the conditions into a single conditional operation, and reports whether that is
 // possible. If not, the caller uses readAndCheck.
-func (c conditions) applyTo(op *unkai.Op) bool {
+func (c conditions) applyTo(op *kv.Op) bool {
 	switch {
 	case c.match == nil && c.noneMatch == nil:
 		return true
-	case c.match == nil && c.noneMatch[0] == "*" && op.Kind == unkai.Set:
-		op.Kind = unkai.Add
+	case c.match == nil && c.noneMatch[0] == "*" && op.Kind == kv.Set:
+		op.Kind = kv.Add
 		return true
 	case c.noneMatch != nil || len(c.match) > 1:
 		return false
 	case c.match[0] == "*":
-		if op.Kind == unkai.Set {
-			op.Kind = unkai.Replace
+		if op.Kind == kv.Set {
+			op.Kind = kv.Replace
 		}
 		return true
 	}
@@ -54,16 +54,16 @@ func (c conditions) applyTo(op *unkai.Op) bool {
 
 // readAndCheck reads the key, checks the conditions against it, and makes op conditional on the
 // version that it read.
-func (c conditions) readAndCheck(clients *frontend.Server, op *unkai.Op) error {
+func (c conditions) readAndCheck(clients *frontend.Server, op *kv.Op) error {
 	session := clients.NewSession()
 	defer session.Close()
-	get := unkai.Op{Kind: unkai.Get, Key: op.Key, NoValue: true, Siblings: true}
+	get := kv.Op{Kind: kv.Get, Key: op.Key, NoValue: true, Siblings: true}
 	res := session.Do(&get)
 	it := &res.Item
 	switch {
 	case res.Err != nil:
 		return operationError(&get, &res)
-	case !it.Exists() && op.Kind == unkai.Delete:
+	case !it.Exists() && op.Kind == kv.Delete:
 		return errNoKey
 	case c.match != nil && !matchesItem(c.match, it):
 		return errIfMatch
@@ -72,7 +72,7 @@ func (c conditions) readAndCheck(clients *frontend.Server, op *unkai.Op) error {
 	case it.Exists():
 		op.Compare, op.CAS = true, it.CAS
 	default:
-		op.Kind = unkai.Add
+		op.Kind = kv.Add
 	}
 	return nil
 }

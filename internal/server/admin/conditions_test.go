@@ -11,16 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 )
 
 func TestConditionalRequests(t *testing.T) {
 	// Every request finds "k" at version 7, and no other key.
-	s, _, _ := startKeyServer(t, func(op *unkai.Op) unkai.Result {
-		out, _ := command.Env{Now: 1, CAS: 8, MaxValueLen: 1000}.Apply(map[string]unkai.Item{"k": {CAS: 7}}[string(op.Key)], op, nil)
+	s, _, _ := startKeyServer(t, func(op *kv.Op) kv.Result {
+		out, _ := command.Env{Now: 1, CAS: 8, MaxValueLen: 1000}.Apply(map[string]kv.Item{"k": {CAS: 7}}[string(op.Key)], op, nil)
 		return out.Result
 	})
 	for _, test := range []struct {
@@ -67,9 +67,9 @@ func TestConditionalRequests(t *testing.T) {
 // A write that lands between the read and the write of a list condition is not overwritten.
 func TestListConditionIsAtomic(t *testing.T) {
 	version := uint64(6)
-	s, _, _ := startKeyServer(t, func(op *unkai.Op) unkai.Result {
+	s, _, _ := startKeyServer(t, func(op *kv.Op) kv.Result {
 		version++
-		out, _ := command.Env{Now: 1, CAS: 99, MaxValueLen: 1000}.Apply(unkai.Item{CAS: version}, op, nil)
+		out, _ := command.Env{Now: 1, CAS: 99, MaxValueLen: 1000}.Apply(kv.Item{CAS: version}, op, nil)
 		return out.Result
 	})
 	if w := sendRequest(s, "PUT", keysPath+"k", "v", "If-Match", `"6", "7"`); w.Code != http.StatusPreconditionFailed {
@@ -78,7 +78,7 @@ func TestListConditionIsAtomic(t *testing.T) {
 }
 
 func TestOversizedPutIsRejectedBeforeItsBody(t *testing.T) {
-	_, _, addr := startKeyServer(t, func(*unkai.Op) unkai.Result { return unkai.Result{Status: unkai.OK} })
+	_, _, addr := startKeyServer(t, func(*kv.Op) kv.Result { return kv.Result{Status: kv.OK} })
 	for _, length := range []int64{1001, 10 << 30} {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -104,17 +104,17 @@ func TestOversizedPutIsRejectedBeforeItsBody(t *testing.T) {
 // oneKey lists a single key.
 type oneKey string
 
-func (k oneKey) ListPage(context.Context, *unkai.List) (unkai.Page, error) {
-	return unkai.Page{Keys: []unkai.Listed{{Key: []byte(k)}}, Done: true}, nil
+func (k oneKey) ListPage(context.Context, *kv.List) (kv.Page, error) {
+	return kv.Page{Keys: []kv.Listed{{Key: []byte(k)}}, Done: true}, nil
 }
 
-func (k oneKey) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
-	return unkai.Count{}, fmt.Errorf("cannot count %s", string(k))
+func (k oneKey) EstimateCount(context.Context, [][]byte) (kv.Count, error) {
+	return kv.Count{}, fmt.Errorf("cannot count %s", string(k))
 }
 
 func TestControlCharactersAreEscaped(t *testing.T) {
-	s, _, _ := startKeyServer(t, func(*unkai.Op) unkai.Result {
-		return unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("a=x\u009b\\,b=\"\u009b\",c=1"))}}
+	s, _, _ := startKeyServer(t, func(*kv.Op) kv.Result {
+		return kv.Result{Status: kv.OK, Item: kv.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("a=x\u009b\\,b=\"\u009b\",c=1"))}}
 	})
 	if got, want := sendRequest(s, "GET", keysPath+"k", "").Header().Get(termsHeader), `a="x\u009b\\", b="\u009b", c=1`; got != want {
 		t.Errorf("terms %q, want %q", got, want)

@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 )
 
@@ -104,7 +104,7 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 }
 
 // newDeleteWarning describes the nodes that a delete does not reach.
-func newDeleteWarning(unreachable []unkai.NodeID) (w api.DeleteWarning) {
+func newDeleteWarning(unreachable []kv.NodeID) (w api.DeleteWarning) {
 	for _, id := range unreachable {
 		w.Unreachable = append(w.Unreachable, id.String())
 	}

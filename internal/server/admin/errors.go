@@ -4,9 +4,9 @@ import (
 	"errors"
 	"net/http"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -60,7 +60,7 @@ func toHTTPError(err error) httpError {
 	case code == errcode.StoreFull, code == errcode.Overloaded: // The API uses these codes only for requests on one key
 	case statusByCode[code] != 0:
 		return httpError{code, err.Error()}
-	case errors.Is(err, unkai.ErrQuestion):
+	case errors.Is(err, kv.ErrQuestion):
 		return httpError{errcode.InvalidQuery, err.Error()}
 	}
 	return httpError{errcode.Unavailable, err.Error()}
@@ -69,7 +69,7 @@ func toHTTPError(err error) httpError {
 func (s *Server) writeError(w http.ResponseWriter, err error) {
 	httpErr := toHTTPError(err)
 	if s.cfg.FormatNode != nil { // The ID stays, because a replacement can share the address
-		httpErr.text = frontend.ReplaceNodeIDs(httpErr.text, func(id unkai.NodeID) string {
+		httpErr.text = frontend.ReplaceNodeIDs(httpErr.text, func(id kv.NodeID) string {
 			return s.cfg.FormatNode(id.String())
 		})
 	}

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -27,13 +27,13 @@ func sendRequest(s *Server, method, path, body string, header ...string) *httpte
 // The codes are spelled out because they are released names.
 func TestErrorsHaveCodes(t *testing.T) {
 	cluster, starting := newServer(fixedStatus(servingStatus())), newServer(fixedStatus(api.Status{State: "starting"}))
-	keys, _, _ := startKeyServer(t, func(op *unkai.Op) unkai.Result {
-		return map[string]unkai.Result{
-			"missing": {Status: unkai.Miss},
-			"changed": {Status: unkai.Exists},
-			"down":    {Status: unkai.Failed, Err: errors.New("no quorum")},
-			"doubt":   {Status: unkai.InDoubt, Err: errors.New("timeout")},
-			"full":    {Status: unkai.Failed, Err: fmt.Errorf("write: %w", store.ErrFull)},
+	keys, _, _ := startKeyServer(t, func(op *kv.Op) kv.Result {
+		return map[string]kv.Result{
+			"missing": {Status: kv.Miss},
+			"changed": {Status: kv.Exists},
+			"down":    {Status: kv.Failed, Err: errors.New("no quorum")},
+			"doubt":   {Status: kv.InDoubt, Err: errors.New("timeout")},
+			"full":    {Status: kv.Failed, Err: fmt.Errorf("write: %w", store.ErrFull)},
 		}[string(op.Key)]
 	})
 	asJSON := []string{"Content-Type", "application/json"}
@@ -73,7 +73,7 @@ func TestWrappedErrorsKeepTheirCodes(t *testing.T) {
 	for want, err := range map[errcode.Code]error{
 		"topology_changed": api.ErrTopologyChanged,
 		"cleanup_pending":  api.ErrCleanupPending,
-		"invalid_query":    unkai.ErrQuestion,
+		"invalid_query":    kv.ErrQuestion,
 		"unavailable":      errcode.New("from_a_later_release", "new"),
 	} {
 		if httpErr := toHTTPError(fmt.Errorf("context: %w", err)); httpErr.code != want {

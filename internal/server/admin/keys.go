@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -69,7 +69,7 @@ func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr h
 	}
 	drain := func() {
 		if r.Header.Get("Expect") == "" { // Otherwise the client waits for permission to send the body.
-			_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
+			_, _ = io.CopyN(io.Discard, r.Body, kv.MaxValueLen)
 		}
 	}
 	if r.ContentLength <= maxKeepAliveDrain && httpErr.code != errcode.ValueTooLarge {
@@ -95,7 +95,7 @@ func (s *Server) setDeadlines(w http.ResponseWriter, read, write time.Duration) 
 }
 
 // serveKey runs a request for a key. If it returns an error, the caller writes the response. The request
-// becomes one unkai.Op, which runs in a session of the frontend and so shares the limits and counters of
+// becomes one kv.Op, which runs in a session of the frontend and so shares the limits and counters of
 // the memcached and Redis ports.
 func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) error {
 	if !slices.Contains(keyMethods, r.Method) {
@@ -125,7 +125,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		return err
 	}
 	conditionsInOp := true // Otherwise they need a separate read. The response to a get checks them.
-	if op.Kind != unkai.Get {
+	if op.Kind != kv.Get {
 		conditionsInOp = conds.applyTo(&op)
 	}
 	grant, httpErr := s.authenticate(w, r)
@@ -150,7 +150,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		}
 		op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length)
 		if err != nil {
-			isPlainSet := conditionsInOp && op.Kind == unkai.Set && !op.Compare
+			isPlainSet := conditionsInOp && op.Kind == kv.Set && !op.Compare
 			if errors.Is(err, frontend.ErrTooLarge) && isPlainSet {
 				session.RemoveOldValue(op.Key)
 			}
@@ -170,7 +170,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	switch {
 	case res.Err != nil:
 		return operationError(&op, &res)
-	case op.Kind == unkai.Get:
+	case op.Kind == kv.Get:
 		return s.writeGetResponse(w, r, conds, &res, clients.Now())
 	}
 	return writeUpdateResponse(w, &op, &res)

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -32,7 +32,7 @@ func badRequestf(format string, args ...any) error {
 // parseOperation returns the operation for a request, without reading the body. Its Expiry is relative; the caller
 // adds the current time. The request is a GET, HEAD, PUT or DELETE of /v1/keys/KEY. Op.Kept is set if a client has
 // supplied index terms with termsHeader.
-func parseOperation(r *http.Request, key string, maxKey int) (op unkai.Op, err error) {
+func parseOperation(r *http.Request, key string, maxKey int) (op kv.Op, err error) {
 	switch {
 	case r.URL.RawQuery != "" || r.URL.ForceQuery:
 		return op, badRequestf("this route takes no query string; if ? is part of the key, write it as %%3F")
@@ -42,10 +42,10 @@ func parseOperation(r *http.Request, key string, maxKey int) (op unkai.Op, err e
 	op.Key = []byte(key)
 	switch r.Method {
 	case http.MethodPut:
-		op.Kind = unkai.Set
+		op.Kind = kv.Set
 		err = parsePutHeaders(r, &op)
 	case http.MethodDelete:
-		op.Kind = unkai.Delete
+		op.Kind = kv.Delete
 	default:
 		op.Siblings, op.Kept = true, true // Also for HEAD, whose headers must match GET's.
 		return op, nil
@@ -59,7 +59,7 @@ var putHeaders = []string{flagsHeader, maxAgeHeader, termsHeader, versionHeader,
 
 // parsePutHeaders sets op's flags and TTL. It stores explicit index terms as the prefix of
 // op.Value.
-func parsePutHeaders(r *http.Request, op *unkai.Op) error {
+func parsePutHeaders(r *http.Request, op *kv.Op) error {
 	h := r.Header
 	switch coding := h.Get("Content-Encoding"); {
 	case coding != "" && !strings.EqualFold(coding, "identity"):

@@ -8,10 +8,10 @@ import (
 	"os"
 	"strconv"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
@@ -20,7 +20,7 @@ import (
 // writeGetResponse responds to GET and HEAD of /v1/keys/KEY. The body is the value, and the headers carry its ETag,
 // flags, TTL and client-supplied index terms. now is in Unix milliseconds.
 func (s *Server) writeGetResponse(
-	w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64,
+	w http.ResponseWriter, r *http.Request, conds conditions, res *kv.Result, now int64,
 ) error {
 	it, h := &res.Item, w.Header()
 	explicitTerms, value := terms.SplitRawValue(it.Value)
@@ -58,10 +58,10 @@ func (s *Server) writeGetResponse(
 }
 
 // maxAge returns the remaining TTL of an expiring item, rounded up to at least one second.
-func maxAge(it *unkai.Item, now int64) int64 { return max((it.Expiry-now+999)/1000, 1) }
+func maxAge(it *kv.Item, now int64) int64 { return max((it.Expiry-now+999)/1000, 1) }
 
 // maxAgeOrZero returns maxAge, or 0 if the item does not expire.
-func maxAgeOrZero(it *unkai.Item, now int64) int64 {
+func maxAgeOrZero(it *kv.Item, now int64) int64 {
 	if it.Expiry == 0 {
 		return 0
 	}
@@ -70,11 +70,11 @@ func maxAgeOrZero(it *unkai.Item, now int64) int64 {
 
 // writeSiblings responds to a GET of an always-writable key that has conflicting values. A write
 // with their common ETag replaces them all.
-func (s *Server) writeSiblings(w http.ResponseWriter, r *http.Request, res *unkai.Result, now int64) error {
+func (s *Server) writeSiblings(w http.ResponseWriter, r *http.Request, res *kv.Result, now int64) error {
 	var response struct {
 		Values []api.Sibling `json:"values"`
 	}
-	for _, it := range append([]unkai.Item{res.Item}, res.Siblings...) {
+	for _, it := range append([]kv.Item{res.Item}, res.Siblings...) {
 		_, value := terms.SplitRawValue(it.Value)
 		response.Values = append(response.Values, api.Sibling{
 			Value:  value,
@@ -96,28 +96,28 @@ func (s *Server) writeSiblings(w http.ResponseWriter, r *http.Request, res *unka
 }
 
 // writeUpdateResponse responds to PUT and DELETE.
-func writeUpdateResponse(w http.ResponseWriter, op *unkai.Op, res *unkai.Result) error {
+func writeUpdateResponse(w http.ResponseWriter, op *kv.Op, res *kv.Result) error {
 	switch res.Status {
-	case unkai.OK:
+	case kv.OK:
 		code := http.StatusNoContent
-		if op.Kind == unkai.Add {
+		if op.Kind == kv.Add {
 			code = http.StatusCreated
 		}
-		if op.Kind != unkai.Delete {
+		if op.Kind != kv.Delete {
 			setVersion(w.Header(), res.Item.CAS)
 		}
 		w.WriteHeader(code)
 		return nil
-	case unkai.TooLarge:
+	case kv.TooLarge:
 		return httpError{errcode.ValueTooLarge, "the value is too large"}
-	case unkai.Miss:
-		if op.Kind == unkai.Delete {
+	case kv.Miss:
+		if op.Kind == kv.Delete {
 			return errNoKey
 		}
-	case unkai.Exists:
+	case kv.Exists:
 		return httpError{errcode.PreconditionFailed, "the key has another ETag now"}
 	}
-	if op.Kind == unkai.Add {
+	if op.Kind == kv.Add {
 		return httpError{errcode.PreconditionFailed, "the key exists"}
 	}
 	return httpError{errcode.PreconditionFailed, "no such key"}
@@ -125,10 +125,10 @@ func writeUpdateResponse(w http.ResponseWriter, op *unkai.Op, res *unkai.Result)
 
 // operationError returns the response to a failed operation. A write that is in doubt may have been
 // applied.
-func operationError(op *unkai.Op, res *unkai.Result) error {
+func operationError(op *kv.Op, res *kv.Result) error {
 	switch {
-	case op.Kind == unkai.Get:
-	case res.Status == unkai.InDoubt:
+	case op.Kind == kv.Get:
+	case res.Status == kv.InDoubt:
 		return httpError{errcode.InDoubt, "in doubt: " + res.Err.Error()}
 	case errors.Is(res.Err, hashtag.ErrTooLarge):
 		return httpError{errcode.ValueTooLarge, "not applied: " + res.Err.Error()}

@@ -13,17 +13,17 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
 )
 
 // opHandler adapts a function to the batch handler interface.
-type opHandler func(*unkai.Op) unkai.Result
+type opHandler func(*kv.Op) kv.Result
 
-func (f opHandler) Do(b *unkai.Batch) { b.Results = append(b.Results, f(&b.Ops[len(b.Results)])) }
+func (f opHandler) Do(b *kv.Batch) { b.Results = append(b.Results, f(&b.Ops[len(b.Results)])) }
 
 // startKeyServer starts a server whose operations f handles. The last result is its address.
 func startKeyServer(t *testing.T, f opHandler) (*Server, *frontend.Server, string) {
@@ -61,25 +61,25 @@ func requestKey(t *testing.T, method, addr, key, host string) (code int, body, r
 }
 
 func TestKeyErrorsReportWhetherApplied(t *testing.T) {
-	var res unkai.Result
-	_, clients, addr := startKeyServer(t, func(*unkai.Op) unkai.Result { return res })
+	var res kv.Result
+	_, clients, addr := startKeyServer(t, func(*kv.Op) kv.Result { return res })
 	for _, test := range []struct {
 		method   string
-		status   unkai.Status
+		status   kv.Status
 		err      error
 		code     int
 		wantBody string
 		retry    string
 	}{
-		{"GET", unkai.Failed, errors.New("no quorum"), 503, "no quorum\n", "1"},
-		{"GET", unkai.InDoubt, errors.New("no quorum"), 503, "no quorum\n", "1"},
-		{"PUT", unkai.Failed, errors.New("no quorum"), 503, "not applied: no quorum\n", "1"},
-		{"PUT", unkai.InDoubt, errors.New("no answer"), 504, "in doubt: no answer\n", ""},
-		{"DELETE", unkai.InDoubt, errors.New("no answer"), 504, "in doubt: no answer\n", ""},
-		{"PUT", unkai.Failed, fmt.Errorf("write: %w", store.ErrFull), 507, "not applied: write: store is full\n", ""},
-		{"PUT", unkai.InDoubt, fmt.Errorf("write: %w", store.ErrFull), 504, "in doubt: write: store is full\n", ""},
+		{"GET", kv.Failed, errors.New("no quorum"), 503, "no quorum\n", "1"},
+		{"GET", kv.InDoubt, errors.New("no quorum"), 503, "no quorum\n", "1"},
+		{"PUT", kv.Failed, errors.New("no quorum"), 503, "not applied: no quorum\n", "1"},
+		{"PUT", kv.InDoubt, errors.New("no answer"), 504, "in doubt: no answer\n", ""},
+		{"DELETE", kv.InDoubt, errors.New("no answer"), 504, "in doubt: no answer\n", ""},
+		{"PUT", kv.Failed, fmt.Errorf("write: %w", store.ErrFull), 507, "not applied: write: store is full\n", ""},
+		{"PUT", kv.InDoubt, fmt.Errorf("write: %w", store.ErrFull), 504, "in doubt: write: store is full\n", ""},
 	} {
-		res = unkai.Result{Status: test.status, Err: test.err}
+		res = kv.Result{Status: test.status, Err: test.err}
 		code, body, retry := requestKey(t, test.method, addr, "k", "")
 		if code != test.code || body != test.wantBody || retry != test.retry {
 			t.Errorf("%s, %v: %d %q, Retry-After %q", test.method, test.err, code, body, retry)
@@ -91,8 +91,8 @@ func TestKeyErrorsReportWhetherApplied(t *testing.T) {
 }
 
 func TestHeadMatchesGet(t *testing.T) {
-	_, _, addr := startKeyServer(t, func(op *unkai.Op) unkai.Result {
-		r := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 7}, Size: 5}
+	_, _, addr := startKeyServer(t, func(op *kv.Op) kv.Result {
+		r := kv.Result{Status: kv.OK, Item: kv.Item{CAS: 7}, Size: 5}
 		if !op.NoValue {
 			r.Item.Value = append(terms.AppendExplicit(nil, []byte("user=joe")), "value"...)
 		}
@@ -115,9 +115,9 @@ func TestHeadMatchesGet(t *testing.T) {
 
 // A DNS rebinding request cannot read keys.
 func TestKeyRoutesCheckHost(t *testing.T) {
-	_, _, addr := startKeyServer(t, func(*unkai.Op) unkai.Result {
+	_, _, addr := startKeyServer(t, func(*kv.Op) kv.Result {
 		t.Error("the request reached the handler")
-		return unkai.Result{Status: unkai.Miss}
+		return kv.Result{Status: kv.Miss}
 	})
 	if code, body, _ := requestKey(t, "GET", addr, "k", "pages.example"); code != http.StatusMisdirectedRequest {
 		t.Errorf("%d %s", code, body)
@@ -126,7 +126,7 @@ func TestKeyRoutesCheckHost(t *testing.T) {
 
 // Key requests beyond the limit are rejected immediately, and other routes stay available.
 func TestTooManyRequestsForKeys(t *testing.T) {
-	s, _, addr := startKeyServer(t, func(*unkai.Op) unkai.Result { return unkai.Result{Status: unkai.Miss} })
+	s, _, addr := startKeyServer(t, func(*kv.Op) kv.Result { return kv.Result{Status: kv.Miss} })
 	s.keyRequests.Store(maxKeyRequests)
 	if code, body, _ := requestKey(t, "GET", addr, "k", ""); code != 503 || !strings.Contains(body, "too many") {
 		t.Errorf("%d %s", code, body)
@@ -173,13 +173,13 @@ func FuzzEntityTags(f *testing.F) {
 
 // All siblings are returned, with one ETag.
 func TestGetReturnsSiblings(t *testing.T) {
-	_, _, addr := startKeyServer(t, func(op *unkai.Op) unkai.Result {
+	_, _, addr := startKeyServer(t, func(op *kv.Op) kv.Result {
 		if !op.Siblings {
 			t.Error("the operation does not request siblings")
 		}
-		return unkai.Result{
-			Status: unkai.OK, Item: unkai.Item{Value: []byte("\x00one"), CAS: 7, Flags: 3},
-			Siblings: []unkai.Item{{Value: []byte("two"), CAS: 7, Expiry: 5001}},
+		return kv.Result{
+			Status: kv.OK, Item: kv.Item{Value: []byte("\x00one"), CAS: 7, Flags: 3},
+			Siblings: []kv.Item{{Value: []byte("two"), CAS: 7, Expiry: 5001}},
 		}
 	})
 	w, err := http.Get("http://" + addr + keysPath + "k")
@@ -199,7 +199,7 @@ func TestPutRejectsMisspelledHeaders(t *testing.T) {
 	for name, value := range map[string]string{"Unkai-TTL": "60", "Unkai-MaxAge": "60", maxAgeHeader: ""} {
 		r := httptest.NewRequest("PUT", keysPath+"k", strings.NewReader("v"))
 		r.Header.Set(name, value)
-		if err := parsePutHeaders(r, new(unkai.Op)); err == nil || !strings.Contains(err.Error(), maxAgeHeader) {
+		if err := parsePutHeaders(r, new(kv.Op)); err == nil || !strings.Contains(err.Error(), maxAgeHeader) {
 			t.Errorf("%s: %q: got the error %v", name, value, err)
 		}
 	}

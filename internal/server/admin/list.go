@@ -9,9 +9,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 )
 
 // handleListKeys serves GET /v1/keys: one page of the keys that the client may read, in the order of their
@@ -65,7 +65,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 		keys, cursor := cutPage(&p, q.start, q.Limit)
 		page := newKeyPage(keys, cursor, q.Values, clients.Now())
 		if p.HasUnindexed {
-			page.Warning = unkai.UnindexedWarning
+			page.Warning = kv.UnindexedWarning
 		}
 		response = page
 	}
@@ -79,7 +79,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 
 // listQuery is a request to /v1/keys.
 type listQuery struct {
-	unkai.List
+	kv.List
 	start     listCursor
 	countOnly bool
 }
@@ -99,8 +99,8 @@ func parseListQuery(r *http.Request) (q listQuery, err error) {
 		name, text, _ := strings.Cut(param, "=")
 		switch name {
 		case "prefix":
-			if len(text) > unkai.MaxKeyLen {
-				return q, badRequestf("prefix: must have at most %d bytes", unkai.MaxKeyLen)
+			if len(text) > kv.MaxKeyLen {
+				return q, badRequestf("prefix: must have at most %d bytes", kv.MaxKeyLen)
 			}
 			q.Prefixes = [][]byte{[]byte(text)}
 		case "limit":
@@ -139,7 +139,7 @@ func parseListQuery(r *http.Request) (q listQuery, err error) {
 	return q, nil
 }
 
-func newKeyPage(keys []unkai.Listed, cursor string, withValues bool, now int64) api.KeyPage {
+func newKeyPage(keys []kv.Listed, cursor string, withValues bool, now int64) api.KeyPage {
 	out := api.KeyPage{Keys: make([]api.Key, len(keys)), Cursor: cursor}
 	for i := range keys {
 		listed, k := &keys[i], &out.Keys[i]

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A lister never divides the keys with one hash, such as those of a hash tag, so its page can exceed the limit.
@@ -58,13 +58,13 @@ func parseHash(text string) (uint64, bool) {
 }
 
 // cutPage returns up to limit keys of p that follow start. It also returns the next cursor, or "" after the last page.
-func cutPage(p *unkai.Page, start listCursor, limit int) (keys []unkai.Listed, next string) {
-	keys = slices.DeleteFunc(p.Keys, func(k unkai.Listed) bool {
+func cutPage(p *kv.Page, start listCursor, limit int) (keys []kv.Listed, next string) {
+	keys = slices.DeleteFunc(p.Keys, func(k kv.Listed) bool {
 		return k.Hash == start.hash && bytes.Compare(k.Key, start.afterKey) <= 0
 	})
 	switch {
 	case len(keys) > limit:
-		slices.SortFunc(keys, func(a, b unkai.Listed) int {
+		slices.SortFunc(keys, func(a, b kv.Listed) int {
 			return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
 		})
 		last := &keys[limit-1]

@@ -6,8 +6,8 @@ import (
 	"net"
 	"strings"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/security/auth"
 )
 
@@ -122,7 +122,7 @@ func (c *Conn) Logout() {
 
 // executePermitted runs the pending operations up to the first one that the client may not perform.
 // If that is the next one, it fails that operation instead.
-func (id *identity) executePermitted(handler Handler, b *unkai.Batch) {
+func (id *identity) executePermitted(handler Handler, b *kv.Batch) {
 	all, first := b.Ops, len(b.Results)
 	last := first
 	for last < len(all) && id.Grant.AllowsOp(&all[last]) {
@@ -137,12 +137,12 @@ func (id *identity) executePermitted(handler Handler, b *unkai.Batch) {
 }
 
 // DeniedResult returns the result for an action that the client has no permission for.
-func (id *identity) DeniedResult(action string) *unkai.Result {
+func (id *identity) DeniedResult(action string) *kv.Result {
 	subject := "an unauthenticated client"
 	if name := id.Client.Username(); name != "" {
 		subject = "user " + name
 	}
-	return &unkai.Result{Status: unkai.Failed, Err: PermissionError(subject + " may not " + action)}
+	return &kv.Result{Status: kv.Failed, Err: PermissionError(subject + " may not " + action)}
 }
 
 // PermissionError reports that the client lacks a permission.

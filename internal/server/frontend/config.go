@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/routes"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
@@ -26,7 +26,7 @@ const (
 type Handler interface {
 	// Do appends the results of b.Ops[len(b.Results):] to b.Results, in order. It may stop early
 	// to let the caller free the values, but completes at least one operation.
-	Do(b *unkai.Batch)
+	Do(b *kv.Batch)
 }
 
 // CacheChecker is a Handler that knows which keys belong to a cache namespace. Other keys need no
@@ -37,8 +37,8 @@ type CacheChecker interface {
 
 // Lister lists keys.
 type Lister interface {
-	ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error)
-	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
+	ListPage(ctx context.Context, q *kv.List) (kv.Page, error)
+	EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error)
 }
 
 // Config configures a Server. Handler, Flush, Stats and Now are required.
@@ -72,11 +72,11 @@ type Config struct {
 	// Guard authenticates clients. If it is nil, every client may do everything.
 	Guard *auth.Authenticator
 	// OnFailure, if set, is called for each failed operation.
-	OnFailure func(*unkai.Op, *unkai.Result)
+	OnFailure func(*kv.Op, *kv.Result)
 	// OnDelay, if set, receives the first operation of each batch that may belong in the slow log.
-	OnDelay func(op *unkai.Op, res *unkai.Result, took time.Duration)
+	OnDelay func(op *kv.Op, res *kv.Result, took time.Duration)
 	// NodeAddress, if set, returns the peer address of a node for error messages, or "".
-	NodeAddress func(unkai.NodeID) string
+	NodeAddress func(kv.NodeID) string
 	// Lister lists keys. If it is nil, listing is unavailable.
 	Lister Lister
 	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
@@ -91,7 +91,7 @@ type Config struct {
 	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.
 	// 0 does not disable either limit.
 	MaxConns, MaxValueLen int
-	// MaxKeyLen limits keys, in bytes. 0 means unkai.MaxKeyLen.
+	// MaxKeyLen limits keys, in bytes. 0 means kv.MaxKeyLen.
 	MaxKeyLen int
 	// IdleTimeout closes connections that send nothing for this long. 0 disables it.
 	IdleTimeout time.Duration

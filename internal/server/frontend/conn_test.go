@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -123,8 +123,8 @@ func TestWriteDeadlineIsRenewedAfterLargeReply(t *testing.T) {
 
 func TestObservingDoesNotAllocate(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
-	s, ops, results := new(Server), make([]unkai.Op, 10), make([]unkai.Result, 10)
-	s.cfg.OnDelay = func(*unkai.Op, *unkai.Result, time.Duration) {}
+	s, ops, results := new(Server), make([]kv.Op, 10), make([]kv.Result, 10)
+	s.cfg.OnDelay = func(*kv.Op, *kv.Result, time.Duration) {}
 	if n := testing.AllocsPerRun(10, func() { s.observeBatch(0, ops, results, time.Millisecond) }); n != 0 {
 		t.Errorf("got %v allocations per batch", n)
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/stat"
 )
 
@@ -61,8 +61,8 @@ var countNames = [numCounts]string{
 }
 
 // RecordResult counts the outcome of an operation. A failed operation is neither a hit nor a miss.
-func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
-	hit := res.Status == unkai.OK
+func (t *CommandCounts) RecordResult(op *kv.Op, res *kv.Result) {
+	hit := res.Status == kv.OK
 	if res.Created {
 		t[TotalItems]++
 	}
@@ -75,7 +75,7 @@ func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
 		}
 	}
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		t[CmdGet]++
 		countHitOrMiss(GetHits, GetMisses)
 		if op.Retouch {
@@ -83,15 +83,15 @@ func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
 			countHitOrMiss(TouchHits, TouchMisses)
 		}
 		t.recordExpiredOrFlushed(res)
-	case unkai.Touch:
+	case kv.Touch:
 		t[CmdTouch]++
 		countHitOrMiss(TouchHits, TouchMisses)
 		t.recordExpiredOrFlushed(res)
-	case unkai.Increment:
+	case kv.Increment:
 		countHitOrMiss(IncrHits, IncrMisses)
-	case unkai.Decrement:
+	case kv.Decrement:
 		countHitOrMiss(DecrHits, DecrMisses)
-	case unkai.Delete:
+	case kv.Delete:
 		countHitOrMiss(DeleteHits, DeleteMisses)
 	default:
 		t[CmdSet]++
@@ -100,11 +100,11 @@ func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
 		}
 		if op.Compare {
 			switch res.Status {
-			case unkai.OK:
+			case kv.OK:
 				t[CasHits]++
-			case unkai.Miss:
+			case kv.Miss:
 				t[CasMisses]++
-			case unkai.Exists:
+			case kv.Exists:
 				t[CasBadval]++
 			}
 		}
@@ -113,9 +113,9 @@ func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
 
 // recordExpiredOrFlushed counts an item that was found expired or flushed. As in memcached, only
 // gets and touches count, including those that create a new item in its place.
-func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
+func (t *CommandCounts) recordExpiredOrFlushed(res *kv.Result) {
 	switch {
-	case res.Status != unkai.Miss && !res.Created: // The item was live, or the operation failed
+	case res.Status != kv.Miss && !res.Created: // The item was live, or the operation failed
 	case res.Flushed:
 		t[GetFlushed]++
 	case res.ExpiryBefore != 0:
@@ -126,7 +126,7 @@ func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
 // RecordFailure counts a failed operation, and applies NameNodes to res.Err. If a full store was the
 // cause, it returns that error. op is nil for flush_all.
 // NameNodes replaces the node IDs in the error's text with addresses.
-func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result) (full StoreFullError) {
+func (s *Server) RecordFailure(t *CommandCounts, op *kv.Op, res *kv.Result) (full StoreFullError) {
 	if s.cfg.OnFailure != nil && op != nil {
 		s.cfg.OnFailure(op, res)
 	}
@@ -134,10 +134,10 @@ func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result
 	if errors.Is(res.Err, ErrNoBufferMemory) {
 		s.total.noMemory.Add(1)
 	}
-	if res.Status == unkai.InDoubt {
+	if res.Status == kv.InDoubt {
 		s.total.inDoubt.Add(1)
 	}
-	if res.Status == unkai.Failed && errors.As(res.Err, &full) {
+	if res.Status == kv.Failed && errors.As(res.Err, &full) {
 		t[StoreNoMemory]++
 	}
 	res.Err = s.NameNodes(res.Err)
@@ -250,7 +250,7 @@ func (s *Server) Report(out *stat.Set) {
 	s.Stats().Report(out)
 	for kind, durations := range s.Durations() {
 		out.Add(durations).Metric("request_duration_seconds",
-			"Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", "operation", unkai.Kind(kind).String())
+			"Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", "operation", kv.Kind(kind).String())
 	}
 	out.Add(s.Refusals()).JSON("clients.redis_refusals")
 }

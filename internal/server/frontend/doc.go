@@ -3,8 +3,8 @@
 //
 // # Terms
 //
-//   - A request is one command of a client. It has any number of operations (unkai.Op), each on one key.
-//   - The requests that a connection runs together put their operations into one batch ([unkai.Batch]).
+//   - A request is one command of a client. It has any number of operations (kv.Op), each on one key.
+//   - The requests that a connection runs together put their operations into one batch ([kv.Batch]).
 //   - A client pipelines if it sends a request before it has the previous reply.
 //   - The account (Config.Memory) limits the memory that all clients of the process hold. Forwarded requests and
 //     peer queues share it. Memory is scarce while more than half of it is in use.
@@ -24,7 +24,7 @@
 // Each connection has one goroutine, which repeats these steps:
 //
 //  1. Read the available input. After a slow batch, grow the buffer while more is waiting.
-//  2. Let the Protocol parse the complete requests into one unkai.Batch.
+//  2. Let the Protocol parse the complete requests into one kv.Batch.
 //  3. Run the batch through the Handler and append the replies in request order.
 //  4. Write the replies, normally with one system call. A small reply to a single request may go
 //     through a replyQueue, where another connection's goroutine writes it.

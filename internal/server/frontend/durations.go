@@ -3,7 +3,7 @@ package frontend
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	slowlog "unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
 )
@@ -16,11 +16,11 @@ import (
 const durationStripes = 32
 
 // durations holds one histogram for each kind of operation.
-type durations [unkai.Kinds]latency.Histogram
+type durations [kv.Kinds]latency.Histogram
 
 // observeBatch records that each of ops took d. It passes a slow batch to the slow log (Config.OnDelay),
 // unless a lower layer has logged it.
-func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Result, d time.Duration) {
+func (s *Server) observeBatch(stripe uint32, ops []kv.Op, results []kv.Result, d time.Duration) {
 	runLen := 0 // Of adjacent operations of one kind
 	for i := range ops {
 		runLen++
@@ -37,9 +37,9 @@ func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Res
 
 // observe records n operations that each took d.
 // Latencies separates only reads from writes, but its resolution is fine enough for a p99.
-func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int) {
+func (s *Server) observe(stripe uint32, kind kv.Kind, d time.Duration, n int) {
 	s.durations[stripe][kind].Observe(d, n)
-	if kind == unkai.Get {
+	if kind == kv.Get {
 		s.Latencies.Observe(stripe, latency.Reads, d, n)
 	} else {
 		s.Latencies.Observe(stripe, latency.Writes, d, n)
@@ -48,7 +48,7 @@ func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int)
 
 // ObserveLatency records an operation of the current batch that did not run through Execute.
 // It also raises handlerTime, by which the connection detects a slow batch (execute.go, pipeline.go).
-func (c *Conn) ObserveLatency(kind unkai.Kind, d time.Duration) {
+func (c *Conn) ObserveLatency(kind kv.Kind, d time.Duration) {
 	c.s.observe(c.stripe, kind, d, 1)
 	c.exec.handlerTime = max(c.exec.handlerTime, d)
 }
@@ -58,7 +58,7 @@ func (s *Server) Uptime() time.Duration { return time.Since(s.started) }
 
 // Durations returns the latency of all completed operations by kind, including failed ones.
 // ResetStats does not affect it.
-func (s *Server) Durations() (out [unkai.Kinds]latency.Snapshot) {
+func (s *Server) Durations() (out [kv.Kinds]latency.Snapshot) {
 	for stripe := range s.durations {
 		for kind := range out {
 			out[kind].Add(&s.durations[stripe][kind])

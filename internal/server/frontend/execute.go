@@ -3,7 +3,7 @@ package frontend
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // MaxReplyDelay is how long finished replies wait for the later requests of their pipeline.
@@ -23,9 +23,9 @@ type execState struct {
 // if the connection must close.
 func (c *Conn) Execute(reply func(i int)) bool {
 	c.Batch.Sender = c
-	c.Batch.Order = unkai.InOrder
+	c.Batch.Order = kv.InOrder
 	if c.IsUnordered {
-		c.Batch.Order = unkai.Unordered
+		c.Batch.Order = kv.Unordered
 	}
 	if len(c.Batch.Results) < len(c.Batch.Ops) && !c.prepareCall() {
 		return false
@@ -70,7 +70,7 @@ func (c *Conn) sendResults(first int, reply func(i int)) bool {
 
 // callHandler completes one or more pending operations. It records their latency and
 // charges their values to the memory account.
-func (c *Conn) callHandler(b *unkai.Batch) {
+func (c *Conn) callHandler(b *kv.Batch) {
 	first := len(b.Results)
 	start := c.s.Uptime()
 	c.exec.inHandler = true

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/health/finding"
@@ -45,13 +45,13 @@ type meteredLister struct {
 	s     *Server
 }
 
-func (l meteredLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+func (l meteredLister) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	page, err := l.inner.ListPage(ctx, q)
 	l.s.failures.listings.record(l.s.NameNodes(err))
 	return page, err
 }
 
-func (l meteredLister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+func (l meteredLister) EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error) {
 	count, err := l.inner.EstimateCount(ctx, prefixes)
 	l.s.failures.listings.record(l.s.NameNodes(err))
 	return count, err
@@ -64,7 +64,7 @@ func (e ClientError) Error() string { return string(e) }
 
 // clientMistakes holds the errors of other packages that a [ClientError] would describe.
 var clientMistakes = []error{
-	resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, unkai.ErrQuestion,
+	resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, kv.ErrQuestion,
 }
 
 // IsClientMistake reports whether a request would have failed on any server.
@@ -83,7 +83,7 @@ func IsClientMistake(err error) bool {
 }
 
 // meterFailure counts a failed operation. op is nil for flush_all, which FlushKeys counts.
-func (s *Server) meterFailure(op *unkai.Op, err error) {
+func (s *Server) meterFailure(op *kv.Op, err error) {
 	switch {
 	case op == nil || IsClientMistake(err):
 	case IsNamespaceLimit(err) && s.cfg.Namespaces != nil:
@@ -91,7 +91,7 @@ func (s *Server) meterFailure(op *unkai.Op, err error) {
 		if !s.failures.namespaces.Record(ns, err, s.countWrites) {
 			s.failures.writes.Record(err, s.countWrites)
 		}
-	case op.Kind == unkai.Get:
+	case op.Kind == kv.Get:
 		s.failures.reads.Record(err, s.countReads)
 	default:
 		s.failures.writes.Record(err, s.countWrites)
@@ -116,7 +116,7 @@ func (s *Server) countConnections() int64 { return s.total.opened.Load() + s.tot
 // CountOperations returns the reads and writes since the server started, including those that have failed.
 func (s *Server) CountOperations() (reads, writes int64) {
 	for kind, durations := range s.Durations() {
-		if unkai.Kind(kind) == unkai.Get {
+		if kv.Kind(kind) == kv.Get {
 			reads = int64(durations.Count())
 		} else {
 			writes += int64(durations.Count())

@@ -10,29 +10,29 @@ import (
 
 	"unkai/internal/query/bulkdelete"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 type failingLister struct{ err error }
 
-func (l failingLister) ListPage(context.Context, *unkai.List) (unkai.Page, error) {
-	return unkai.Page{}, l.err
+func (l failingLister) ListPage(context.Context, *kv.List) (kv.Page, error) {
+	return kv.Page{}, l.err
 }
 
-func (l failingLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
-	return unkai.Count{}, l.err
+func (l failingLister) EstimateCount(context.Context, [][]byte) (kv.Count, error) {
+	return kv.Count{}, l.err
 }
 
 func TestListingsAndFlushesAreMetered(t *testing.T) {
 	calls := map[string]func(*Server, error){
-		"page":  func(s *Server, _ error) { _, _ = s.Lister().ListPage(t.Context(), &unkai.List{}) },
+		"page":  func(s *Server, _ error) { _, _ = s.Lister().ListPage(t.Context(), &kv.List{}) },
 		"count": func(s *Server, _ error) { _, _ = s.Lister().EstimateCount(t.Context(), nil) },
 		"flush": func(s *Server, _ error) { _ = s.runFlush(bulkdelete.FlushRequest{}) },
 	}
 	for err, want := range map[error]bool{
 		nil:                            false,
 		errors.New("too few replicas"): true,
-		fmt.Errorf("%w: no index", unkai.ErrQuestion): false,
+		fmt.Errorf("%w: no index", kv.ErrQuestion): false,
 		context.Canceled: false,
 	} {
 		for name, call := range calls {

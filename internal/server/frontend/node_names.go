@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // renamedError is an error with another text.
@@ -23,7 +23,7 @@ func (s *Server) NameNodes(err error) error {
 		return err
 	}
 	text := err.Error()
-	named := ReplaceNodeIDs(text, func(id unkai.NodeID) string { return cmp.Or(s.cfg.NodeAddress(id), id.String()) })
+	named := ReplaceNodeIDs(text, func(id kv.NodeID) string { return cmp.Or(s.cfg.NodeAddress(id), id.String()) })
 	if named == text {
 		return err
 	}
@@ -32,7 +32,7 @@ func (s *Server) NameNodes(err error) error {
 
 // ReplaceNodeIDs formats each ID that follows the word "node" and has no address after it. It works on
 // text, because errors cross the network as text.
-func ReplaceNodeIDs(text string, format func(unkai.NodeID) string) string {
+func ReplaceNodeIDs(text string, format func(kv.NodeID) string) string {
 	const word = "node "
 	const idLen = 16 // Hexadecimal digits
 	parts := strings.Split(text, word)
@@ -40,7 +40,7 @@ func ReplaceNodeIDs(text string, format func(unkai.NodeID) string) string {
 		if i == 0 || len(part) < idLen || strings.HasPrefix(part[idLen:], " (") {
 			continue
 		}
-		if id, err := unkai.ParseNodeID(part[:idLen]); err == nil {
+		if id, err := kv.ParseNodeID(part[:idLen]); err == nil {
 			parts[i] = format(id) + part[idLen:]
 		}
 	}

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/latency"
 )
 
@@ -63,7 +63,7 @@ func New(cfg Config) *Server {
 	if cfg.TTLLead == nil {
 		cfg.TTLLead = func() int64 { return 0 }
 	}
-	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
+	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, kv.MaxKeyLen)
 	cfg.LingerTime = cmp.Or(cfg.LingerTime, defaultLingerTime)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
 	if cfg.Lister != nil {

@@ -5,9 +5,9 @@ import (
 	"io"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/admission"
 )
 
@@ -15,7 +15,7 @@ import (
 // limits and counters, and Shutdown waits for it. It is not safe for concurrent use.
 type Session struct {
 	s        *Server
-	batch    unkai.Batch
+	batch    kv.Batch
 	occupant // Holds its memory, and lets the server close it if its client stalls
 }
 
@@ -117,10 +117,10 @@ func (sess *Session) updateCounts(f func(*CommandCounts)) {
 }
 
 // Do runs an operation. The result's value is valid until Close.
-func (sess *Session) Do(op *unkai.Op) unkai.Result {
+func (sess *Session) Do(op *kv.Op) kv.Result {
 	s := sess.s
 	if !s.beginRequest() {
-		return unkai.Result{Status: unkai.Failed, Err: ErrShutdown}
+		return kv.Result{Status: kv.Failed, Err: ErrShutdown}
 	}
 	defer s.active.Done()
 	*sess.batch.Add() = *op

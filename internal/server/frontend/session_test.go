@@ -10,13 +10,13 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 )
 
-type handlerFunc func(*unkai.Batch)
+type handlerFunc func(*kv.Batch)
 
-func (f handlerFunc) Do(b *unkai.Batch) { f(b) }
+func (f handlerFunc) Do(b *kv.Batch) { f(b) }
 
 func newSessionServer(f handlerFunc, buffers int64) *Server {
 	return New(Config{Handler: f, Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler), MaxValueLen: 8 << 20, Memory: account.New(buffers)})
@@ -26,12 +26,12 @@ func newSessionServer(f handlerFunc, buffers int64) *Server {
 func TestShutdownWaitsForSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
-		s := newSessionServer(func(b *unkai.Batch) {
+		s := newSessionServer(func(b *kv.Batch) {
 			<-resume
-			b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+			b.Results = append(b.Results, kv.Result{Status: kv.OK})
 		}, 0)
-		ended := make(chan unkai.Status, 1)
-		go func() { ended <- s.NewSession().Do(&unkai.Op{Kind: unkai.Delete}).Status }()
+		ended := make(chan kv.Status, 1)
+		go func() { ended <- s.NewSession().Do(&kv.Op{Kind: kv.Delete}).Status }()
 		synctest.Wait()
 		stopped := make(chan error, 1)
 		go func() { stopped <- s.Shutdown(context.Background()) }()
@@ -41,11 +41,11 @@ func TestShutdownWaitsForSessions(t *testing.T) {
 			t.Fatalf("Shutdown returned during an operation: %v", err)
 		default:
 		}
-		if res := s.NewSession().Do(&unkai.Op{}); res.Status != unkai.Failed {
+		if res := s.NewSession().Do(&kv.Op{}); res.Status != kv.Failed {
 			t.Errorf("an operation started during shutdown: %+v", res)
 		}
 		close(resume)
-		if err, status := <-stopped, <-ended; err != nil || status != unkai.OK {
+		if err, status := <-stopped, <-ended; err != nil || status != kv.OK {
 			t.Errorf("%v; the operation ended with %d", err, status)
 		}
 	})

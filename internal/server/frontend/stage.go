@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Writes that run together become visible in order (package hold). A lock of an application needs two more things. The
@@ -33,20 +33,20 @@ const (
 )
 
 // ClassOf returns the class of an operation.
-func ClassOf(op *unkai.Op) StepClass {
-	isGet := op.Kind == unkai.Get
+func ClassOf(op *kv.Op) StepClass {
+	isGet := op.Kind == kv.Get
 	switch {
 	case op.Evict: // Stands for a rejected set
 		return classSet
 	case op.Compare && !isGet: // With a CAS unique, each kind has a second class
-		return classFirstConditional << (unkai.Kinds + op.Kind)
+		return classFirstConditional << (kv.Kinds + op.Kind)
 	case op.Vivify || op.Recache != 0: // It may create the item, or win the right to recache it
 		return classFirstConditional << op.Kind
-	case !isGet && op.Kind != unkai.Touch && op.Kind != unkai.Set && op.Kind != unkai.Delete:
+	case !isGet && op.Kind != kv.Touch && op.Kind != kv.Set && op.Kind != kv.Delete:
 		return classFirstConditional << op.Kind
-	case op.Kind == unkai.Delete || op.Expiry == AlreadyExpired:
+	case op.Kind == kv.Delete || op.Expiry == AlreadyExpired:
 		return classDelete
-	case op.Kind == unkai.Set:
+	case op.Kind == kv.Set:
 		return classSet
 	}
 	return classRead

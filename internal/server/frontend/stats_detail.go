@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -31,7 +31,7 @@ type DetailStats struct {
 }
 
 // record counts one operation. The caller checks Enabled first.
-func (d *DetailStats) record(op *unkai.Op, res *unkai.Result) {
+func (d *DetailStats) record(op *kv.Op, res *kv.Result) {
 	prefix, _, found := bytes.Cut(op.Key, []byte(PrefixDelimiter))
 	if !found || !IsValidToken(prefix) || res.Err != nil {
 		return
@@ -50,14 +50,14 @@ func (d *DetailStats) record(op *unkai.Op, res *unkai.Result) {
 		d.prefixes[string(prefix)] = n
 	}
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		n.gets++
-		if res.Status == unkai.OK {
+		if res.Status == kv.OK {
 			n.hits++
 		}
-	case unkai.Delete:
+	case kv.Delete:
 		n.deletes++
-	case unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend:
+	case kv.Set, kv.Add, kv.Replace, kv.Append, kv.Prepend:
 		n.sets++
 	}
 }

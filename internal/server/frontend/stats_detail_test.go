@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 func TestStatsDetailIsBounded(t *testing.T) {
 	var d DetailStats
 	for i := range maxDetailPrefixes + 10 {
-		d.record(&unkai.Op{Key: fmt.Appendf(nil, "%d:k", i)}, &unkai.Result{})
+		d.record(&kv.Op{Key: fmt.Appendf(nil, "%d:k", i)}, &kv.Result{})
 	}
 	if len(d.prefixes) != maxDetailPrefixes {
 		t.Errorf("%d prefixes are counted", len(d.prefixes))

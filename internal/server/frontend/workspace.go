@@ -3,7 +3,7 @@ package frontend
 import (
 	"net"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Workspace holds the buffers that a connection needs while it processes requests. Workspaces are
@@ -11,7 +11,7 @@ import (
 //
 // The pending replies consist of Out and of the large values that belong between its bytes.
 type Workspace struct {
-	Batch       unkai.Batch
+	Batch       kv.Batch
 	Out         []byte       // Pending replies, without their large values
 	largeValues []largeValue // In the order of their offsets
 	writeBufs   [][]byte     // Out interleaved with largeValues, during a write

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 	"unkai/internal/test/testenv"
 )
@@ -15,9 +15,9 @@ import (
 // okHandler returns the same successful result for every operation.
 type okHandler struct{}
 
-func (okHandler) Do(b *unkai.Batch) {
+func (okHandler) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Ops[0].Key, CAS: 1}})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK, Item: kv.Item{Value: b.Ops[0].Key, CAS: 1}})
 	}
 }
 

@@ -7,17 +7,17 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
 // hitHandler returns one fixed value for every get and stores nothing.
 type hitHandler struct{ value []byte }
 
-func (h hitHandler) Do(b *unkai.Batch) {
+func (h hitHandler) Do(b *kv.Batch) {
 	for i := len(b.Results); i < len(b.Ops); i++ {
-		res := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}
-		if b.Ops[i].Kind == unkai.Get {
+		res := kv.Result{Status: kv.OK, Item: kv.Item{CAS: 1}}
+		if b.Ops[i].Kind == kv.Get {
 			start := len(b.Values)
 			b.Values = append(b.Values, h.value...)
 			res.Item.Value = b.Values[start:len(b.Values):len(b.Values)]

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -36,8 +36,8 @@ const (
 
 // opcodeSpec describes the request and the reply of an opcode.
 type opcodeSpec struct {
-	format      format     // 0 (formatLine) for an unknown opcode
-	kind        unkai.Kind // The zero value is unkai.Get
+	format      format  // 0 (formatLine) for an unknown opcode
+	kind        kv.Kind // The zero value is kv.Get
 	extrasLen   int
 	hasKey      bool
 	allowsValue bool
@@ -56,32 +56,32 @@ var opcodes = [256]opcodeSpec{
 	0x1e: {format: formatItemPacket, hasKey: true, extrasLen: 4, quiet: true},
 	0x23: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true},
 	0x24: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true, quiet: true},
-	0x1c: {format: formatTouchedPacket, kind: unkai.Touch, hasKey: true, extrasLen: 4},
+	0x1c: {format: formatTouchedPacket, kind: kv.Touch, hasKey: true, extrasLen: 4},
 
-	0x01: {format: formatChangedPacket, kind: unkai.Set, hasKey: true, allowsValue: true, extrasLen: 8},
-	0x11: {format: formatChangedPacket, kind: unkai.Set, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
-	0x02: {format: formatChangedPacket, kind: unkai.Add, hasKey: true, allowsValue: true, extrasLen: 8},
-	0x12: {format: formatChangedPacket, kind: unkai.Add, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
-	0x03: {format: formatChangedPacket, kind: unkai.Replace, hasKey: true, allowsValue: true, extrasLen: 8},
+	0x01: {format: formatChangedPacket, kind: kv.Set, hasKey: true, allowsValue: true, extrasLen: 8},
+	0x11: {format: formatChangedPacket, kind: kv.Set, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
+	0x02: {format: formatChangedPacket, kind: kv.Add, hasKey: true, allowsValue: true, extrasLen: 8},
+	0x12: {format: formatChangedPacket, kind: kv.Add, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
+	0x03: {format: formatChangedPacket, kind: kv.Replace, hasKey: true, allowsValue: true, extrasLen: 8},
 	0x13: {
 		format:      formatChangedPacket,
-		kind:        unkai.Replace,
+		kind:        kv.Replace,
 		hasKey:      true,
 		allowsValue: true,
 		extrasLen:   8,
 		quiet:       true,
 	},
-	0x0e: {format: formatChangedPacket, kind: unkai.Append, hasKey: true, allowsValue: true},
-	0x19: {format: formatChangedPacket, kind: unkai.Append, hasKey: true, allowsValue: true, quiet: true},
-	0x0f: {format: formatChangedPacket, kind: unkai.Prepend, hasKey: true, allowsValue: true},
-	0x1a: {format: formatChangedPacket, kind: unkai.Prepend, hasKey: true, allowsValue: true, quiet: true},
-	0x04: {format: formatChangedPacket, kind: unkai.Delete, hasKey: true},
-	0x14: {format: formatChangedPacket, kind: unkai.Delete, hasKey: true, quiet: true},
+	0x0e: {format: formatChangedPacket, kind: kv.Append, hasKey: true, allowsValue: true},
+	0x19: {format: formatChangedPacket, kind: kv.Append, hasKey: true, allowsValue: true, quiet: true},
+	0x0f: {format: formatChangedPacket, kind: kv.Prepend, hasKey: true, allowsValue: true},
+	0x1a: {format: formatChangedPacket, kind: kv.Prepend, hasKey: true, allowsValue: true, quiet: true},
+	0x04: {format: formatChangedPacket, kind: kv.Delete, hasKey: true},
+	0x14: {format: formatChangedPacket, kind: kv.Delete, hasKey: true, quiet: true},
 
-	0x05: {format: formatNumberPacket, kind: unkai.Increment, hasKey: true, extrasLen: 20},
-	0x15: {format: formatNumberPacket, kind: unkai.Increment, hasKey: true, extrasLen: 20, quiet: true},
-	0x06: {format: formatNumberPacket, kind: unkai.Decrement, hasKey: true, extrasLen: 20},
-	0x16: {format: formatNumberPacket, kind: unkai.Decrement, hasKey: true, extrasLen: 20, quiet: true},
+	0x05: {format: formatNumberPacket, kind: kv.Increment, hasKey: true, extrasLen: 20},
+	0x15: {format: formatNumberPacket, kind: kv.Increment, hasKey: true, extrasLen: 20, quiet: true},
+	0x06: {format: formatNumberPacket, kind: kv.Decrement, hasKey: true, extrasLen: 20},
+	0x16: {format: formatNumberPacket, kind: kv.Decrement, hasKey: true, extrasLen: 20, quiet: true},
 
 	opQuit:      {format: formatPlainPacket},
 	opQuitQ:     {format: formatPlainPacket, quiet: true},
@@ -151,7 +151,7 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 		return nil, true
 	case valueLen > c.s.cfg.MaxValueLen:
 		keyEnd := headerLen + extrasLen + keyLen
-		isSet := o.kind == unkai.Set && binary.BigEndian.Uint64(data[16:]) == 0
+		isSet := o.kind == kv.Set && binary.BigEndian.Uint64(data[16:]) == 0
 		if isSet && len(data) < keyEnd {
 			return nil, false
 		}
@@ -187,28 +187,28 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 }
 
 // parseExtras fills in op from the extras of a binary request. op.Kind and op.CAS must be set.
-func (c *conn) parseExtras(op *unkai.Op, extras []byte) {
+func (c *conn) parseExtras(op *kv.Op, extras []byte) {
 	expiryAt := func(offset int) int64 {
 		return absoluteExpiry(int64(binary.BigEndian.Uint32(extras[offset:])), c.s.TTLBase())
 	}
 	op.Compare = op.CAS != 0
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		op.Compare = false
 		op.Retouch = len(extras) > 0
 		if op.Retouch {
 			op.Expiry = expiryAt(0)
 		}
-	case unkai.Touch:
+	case kv.Touch:
 		op.Compare = false
 		op.Expiry = expiryAt(0)
-	case unkai.Set, unkai.Add, unkai.Replace:
+	case kv.Set, kv.Add, kv.Replace:
 		op.Flags = binary.BigEndian.Uint32(extras)
 		op.Expiry = expiryAt(4)
 		if op.Compare {
-			op.Kind = unkai.Set // Given a CAS unique, memcached treats add and replace as cas
+			op.Kind = kv.Set // Given a CAS unique, memcached treats add and replace as cas
 		}
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		op.Delta = binary.BigEndian.Uint64(extras)
 		op.Initial = binary.BigEndian.Uint64(extras[8:])
 		if binary.BigEndian.Uint32(extras[16:]) != math.MaxUint32 { // The maximum means: do not create a missing item

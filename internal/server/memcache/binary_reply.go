@@ -3,7 +3,7 @@ package memcache
 import (
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file appends the replies of memcached's binary protocol. A reply has the 24-byte header of a request
@@ -59,15 +59,15 @@ func (c *conn) appendTextPacket(req *request, s status, text string) {
 
 // appendPacketReply appends the reply to an operation that has not failed. req.key is empty unless the opcode
 // returns the key. The extras of a reply are the item's 4 bytes of client flags.
-func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) {
+func (c *conn) appendPacketReply(req *request, op *kv.Op, res *kv.Result) {
 	isGet := req.format == formatItemPacket
 	switch {
-	case req.quiet && isGet && res.Status != unkai.OK: // A quiet get has no reply to a miss
-	case req.quiet && !isGet && res.Status == unkai.OK: // A quiet write has no reply to a success
-	case res.Status != unkai.OK && len(req.key) > 0:
+	case req.quiet && isGet && res.Status != kv.OK: // A quiet get has no reply to a miss
+	case req.quiet && !isGet && res.Status == kv.OK: // A quiet write has no reply to a success
+	case res.Status != kv.OK && len(req.key) > 0:
 		c.appendPacketHeader(req, keyNotFound, 0, len(req.key), len(req.key), 0)
 		c.Out = append(c.Out, req.key...)
-	case res.Status != unkai.OK:
+	case res.Status != kv.OK:
 		c.appendTextPacket(req, binaryStatus(op, res.Status), "")
 	case isGet:
 		c.appendPacketHeader(req, success, 4, len(req.key), 4+len(req.key)+len(res.Item.Value), res.Item.CAS)
@@ -86,15 +86,15 @@ func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) 
 }
 
 // binaryStatus maps an unsuccessful result to memcached's status code for the command.
-func binaryStatus(op *unkai.Op, s unkai.Status) status {
+func binaryStatus(op *kv.Op, s kv.Status) status {
 	switch {
-	case s == unkai.Miss, s == unkai.NotStored && op.Kind == unkai.Replace:
+	case s == kv.Miss, s == kv.NotStored && op.Kind == kv.Replace:
 		return keyNotFound
-	case s == unkai.Exists, s == unkai.NotStored && op.Kind == unkai.Add:
+	case s == kv.Exists, s == kv.NotStored && op.Kind == kv.Add:
 		return keyExists
-	case s == unkai.NotStored:
+	case s == kv.NotStored:
 		return itemNotStored
-	case s == unkai.NotNumber:
+	case s == kv.NotNumber:
 		return notANumber
 	}
 	return valueTooLarge

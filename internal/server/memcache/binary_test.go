@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
@@ -169,7 +169,7 @@ func TestBinaryFailures(t *testing.T) {
 	c.send(encodeRequests(frame{op: opFlush}))
 	c.want(encodeReplies(frame{op: opFlush, status: internalError, value: "in doubt: no quorum"}))
 	h.handler.mu.Lock()
-	h.handler.fail = &unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("x: %w", fakeFullError("out of memory storing object"))}
+	h.handler.fail = &kv.Result{Status: kv.Failed, Err: fmt.Errorf("x: %w", fakeFullError("out of memory storing object"))}
 	h.handler.mu.Unlock()
 	c.send(encodeRequests(frame{op: opSet, extras: noExtras, key: "bad"}))
 	c.want(encodeReplies(frame{op: opSet, status: outOfMemory, value: "Out of memory allocating item"}))

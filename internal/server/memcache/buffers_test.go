@@ -11,21 +11,21 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
 // fixedValueHandler returns the same value for every operation, and pauses at the batch's limit.
 type fixedValueHandler struct{ value []byte }
 
-func (h fixedValueHandler) Do(b *unkai.Batch) {
+func (h fixedValueHandler) Do(b *kv.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		start := len(b.Values)
-		if b.Ops[len(b.Results)].Kind == unkai.Get {
+		if b.Ops[len(b.Results)].Kind == kv.Get {
 			b.Values = append(b.Values, h.value...)
 		}
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Values[start:len(b.Values):len(b.Values)], CAS: 1}})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK, Item: kv.Item{Value: b.Values[start:len(b.Values):len(b.Values)], CAS: 1}})
 		if len(b.Values) >= maxBatchValueBytes {
 			return
 		}
@@ -113,7 +113,7 @@ func TestWriteRejectedAtBufferLimit(t *testing.T) {
 // Many connections can share a small budget if they use it one at a time.
 func TestIdleConnectionsKeepLittle(t *testing.T) {
 	h := startServer(t, func(c *frontend.Config) { c.Memory = account.New(1 << 20) })
-	h.handler.items["k"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
+	h.handler.items["k"] = kv.Item{Value: make([]byte, 200_000), CAS: 1}
 	reply := fmt.Sprintf("VALUE k 0 200000\r\n%s\r\nEND\r\n", make([]byte, 200_000))
 	for range 20 {
 		c := h.dial(t)

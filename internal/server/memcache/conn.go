@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -111,7 +111,7 @@ func (c *conn) executeBatch() bool {
 	finishReplies(0)
 	c.HasQuietWrites = false
 	for i := range pending {
-		if req := &pending[i]; req.quiet && req.numOps > 0 && c.Batch.Ops[req.firstOp].Kind != unkai.Get {
+		if req := &pending[i]; req.quiet && req.numOps > 0 && c.Batch.Ops[req.firstOp].Kind != kv.Get {
 			c.HasQuietWrites = true
 			break
 		}
@@ -139,7 +139,7 @@ func (c *conn) executeStages(reply func(i int)) bool {
 		}
 		ok := false
 		c.RunStage(&delay, func() { // Execute skips the operations that already have results
-			c.Batch.WithPrefix(i, func(*unkai.Batch) { ok = c.Execute(reply) })
+			c.Batch.WithPrefix(i, func(*kv.Batch) { ok = c.Execute(reply) })
 		})
 		if !ok {
 			return false

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -46,14 +46,14 @@ func (c *conn) parseLRUCrawler(rest []byte) func() {
 // dumpKeys writes a line for each key that the client can read, up to limit lines unless limit is
 // 0. It holds one page of keys at a time. After an error it closes the connection, so that the
 // client cannot mistake a partial list for a complete one.
-func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte, end string, limit int) error {
+func (c *conn) dumpKeys(appendLine func(out []byte, entry *kv.Listed) []byte, end string, limit int) error {
 	prefixes, ok := c.AuthorizeListing(nil /* prefix */, false /* withValues */)
 	if !ok {
 		c.appendLine("CLIENT_ERROR " + c.DeniedResult("read").Err.Error())
 		return nil
 	}
 	written := 0
-	query := unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPageSize)}
+	query := kv.List{Prefixes: prefixes, Limit: min(limit, dumpPageSize)}
 	for {
 		page, err := c.s.cfg.Lister.ListPage(context.Background(), &query)
 		if err == nil && c.IsDraining() {
@@ -91,7 +91,7 @@ const dumpPageSize = 10_000
 
 // appendMetadumpLine appends a line of "lru_crawler metadump". The last access time is unknown and
 // reported as 0.
-func appendMetadumpLine(out []byte, entry *unkai.Listed) []byte {
+func appendMetadumpLine(out []byte, entry *kv.Listed) []byte {
 	expires := int64(-1)
 	if entry.Item.Expiry != 0 {
 		expires = entry.Item.Expiry / 1000
@@ -102,7 +102,7 @@ func appendMetadumpLine(out []byte, entry *unkai.Listed) []byte {
 }
 
 // appendMgdumpLine appends a line of "lru_crawler mgdump": the mg command that fetches the key.
-func appendMgdumpLine(out []byte, entry *unkai.Listed) []byte {
+func appendMgdumpLine(out []byte, entry *kv.Listed) []byte {
 	out = append(out, "mg "...)
 	if slices.ContainsFunc(entry.Key, func(b byte) bool { return b <= ' ' }) {
 		out = append(base64.StdEncoding.AppendEncode(out, entry.Key), " b"...)

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -18,22 +18,22 @@ type fakeLister struct {
 	failAt string // Listing fails at this key
 }
 
-func (l *fakeLister) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
+func (l *fakeLister) ListPage(_ context.Context, q *kv.List) (kv.Page, error) {
 	for i := int(q.First); i < len(l.keys); i++ {
 		key := []byte(l.keys[i])
 		if l.keys[i] == l.failAt {
-			return unkai.Page{}, errors.New("no\nquorum")
+			return kv.Page{}, errors.New("no\nquorum")
 		}
 		if len(q.Prefixes) > 0 && !slices.ContainsFunc(q.Prefixes, func(p []byte) bool { return bytes.HasPrefix(key, p) }) {
 			continue
 		}
-		return unkai.Page{Keys: []unkai.Listed{{Key: key, Item: unkai.Item{CAS: 7, Expiry: int64(i) * 5000}, Size: 3}}, Next: uint64(i + 1)}, nil
+		return kv.Page{Keys: []kv.Listed{{Key: key, Item: kv.Item{CAS: 7, Expiry: int64(i) * 5000}, Size: 3}}, Next: uint64(i + 1)}, nil
 	}
-	return unkai.Page{Done: true}, nil
+	return kv.Page{Done: true}, nil
 }
 
-func (*fakeLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
-	return unkai.Count{}, nil
+func (*fakeLister) EstimateCount(context.Context, [][]byte) (kv.Count, error) {
+	return kv.Count{}, nil
 }
 
 func TestLRUCrawlerListsKeys(t *testing.T) {

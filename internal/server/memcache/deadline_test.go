@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -33,7 +33,7 @@ func TestSlowRequestTimesOut(t *testing.T) {
 		"set k 0 0 100000000\r\n" + strings.Repeat("v", 1_000_000), // Too large, so discarded
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			_, c := newPipeServer(t, &mapHandler{items: map[string]unkai.Item{}})
+			_, c := newPipeServer(t, &mapHandler{items: map[string]kv.Item{}})
 			go func() { _, _ = io.Copy(io.Discard, c) }()
 			start := time.Now()
 			sent := 0
@@ -57,7 +57,7 @@ func TestSlowRequestTimesOut(t *testing.T) {
 // A slow but steady client is served, and each request gets a new deadline.
 func TestSlowLargeValueIsAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &mapHandler{items: map[string]unkai.Item{}}
+		h := &mapHandler{items: map[string]kv.Item{}}
 		_, c := newPipeServer(t, h)
 		piece := strings.Repeat("v", 1<<16)
 		for range 2 {
@@ -95,14 +95,14 @@ func TestSlowLargeValueIsAccepted(t *testing.T) {
 // blockingHandler blocks until the channel is closed.
 type blockingHandler chan struct{}
 
-func (s blockingHandler) Do(b *unkai.Batch) {
+func (s blockingHandler) Do(b *kv.Batch) {
 	<-s
 	failAll(b)
 }
 
-func failAll(b *unkai.Batch) {
+func failAll(b *kv.Batch) {
 	for range b.Ops {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: io.EOF})
+		b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: io.EOF})
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -39,7 +39,7 @@ func TestRequestDuringShutdownGetsReply(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, client := newPipeServer(t, &mapHandler{items: map[string]unkai.Item{}})
+				s, client := newPipeServer(t, &mapHandler{items: map[string]kv.Item{}})
 				if _, err := io.WriteString(client, c.before); err != nil {
 					t.Fatal(err)
 				}
@@ -78,7 +78,7 @@ func TestRequestDuringShutdownGetsReply(t *testing.T) {
 
 func TestDrainTimesOutForBusyClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, client := newPipeServer(t, &mapHandler{items: map[string]unkai.Item{}})
+		s, client := newPipeServer(t, &mapHandler{items: map[string]kv.Item{}})
 		go func() { _, _ = io.Copy(io.Discard, client) }()
 		var sending sync.WaitGroup
 		defer sending.Wait()

@@ -6,7 +6,7 @@ import (
 	"math"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 )
@@ -76,7 +76,7 @@ func (c *conn) appendTTLFlag(expiry int64) {
 }
 
 // extendMetaGet applies the extensions to the operation of an mg command.
-func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
+func (c *conn) extendMetaGet(op *kv.Op, f *metaFlags) {
 	// A plain read must not take the right to recache a stale item from a client that would use it.
 	// A get needs op.Meta to win that right.
 	op.Meta = f.vivify || f.recache != 0
@@ -88,7 +88,7 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 		numFlags--
 	}
 	if f.hasExpiry && numFlags == 1 { // The new TTL is the only flag
-		op.Kind = unkai.Touch // It returns nothing, so it needs no read permission
+		op.Kind = kv.Touch // It returns nothing, so it needs no read permission
 		op.Retouch = false
 	}
 }
@@ -96,7 +96,7 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 // visitValues calls visit with the header line, the client-supplied (explicit) index terms and the value of
 // each sibling. siblings.go describes the format.
 // With op.Kept, a value starts with its explicit terms, by which a secondary index finds the key.
-func visitValues(op *unkai.Op, res *unkai.Result, visit func(header, explicit, value []byte)) {
+func visitValues(op *kv.Op, res *kv.Result, visit func(header, explicit, value []byte)) {
 	var header []byte
 	for i := range 1 + len(res.Siblings) {
 		it := &res.Item
@@ -114,7 +114,7 @@ func visitValues(op *unkai.Op, res *unkai.Result, visit func(header, explicit, v
 }
 
 // valuesBlockLen returns the length of the data block of mg with the V flag.
-func valuesBlockLen(op *unkai.Op, res *unkai.Result) (n int) {
+func valuesBlockLen(op *kv.Op, res *kv.Result) (n int) {
 	visitValues(op, res, func(header, explicit, value []byte) {
 		n += len(header) + len(explicit) + len(value) + len("\r\n")
 	})
@@ -122,7 +122,7 @@ func valuesBlockLen(op *unkai.Op, res *unkai.Result) (n int) {
 }
 
 // appendValuesBlock appends the data block of mg with the V flag, which ms with V accepts.
-func (c *conn) appendValuesBlock(op *unkai.Op, res *unkai.Result) {
+func (c *conn) appendValuesBlock(op *kv.Op, res *kv.Result) {
 	visitValues(op, res, func(header, explicit, value []byte) {
 		c.Out = append(append(c.Out, header...), explicit...)
 		c.appendDataBlock(value)

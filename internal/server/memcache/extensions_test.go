@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/routes"
 	"unkai/internal/server/frontend"
 )
@@ -32,7 +32,7 @@ func TestExtensionsAreOptIn(t *testing.T) {
 func TestExtensionsReportFailedReads(t *testing.T) {
 	s := startServer(t, nil)
 	s.handler.mu.Lock()
-	s.handler.fail = &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+	s.handler.fail = &kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}
 	s.handler.mu.Unlock()
 	c := dialExtended(t, s)
 	c.send("mg k v\r\nmn\r\n")
@@ -78,8 +78,8 @@ func TestClusterConfig(t *testing.T) {
 // echoLister returns one key that is the query's prefix, with the first condition as its value.
 type echoLister struct{ frontend.Lister }
 
-func (echoLister) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
-	return unkai.Page{Next: q.First + 1, Keys: []unkai.Listed{{Key: q.Prefixes[0], Item: unkai.Item{Value: []byte(q.Where[0]), CAS: 9}}}}, nil
+func (echoLister) ListPage(_ context.Context, q *kv.List) (kv.Page, error) {
+	return kv.Page{Next: q.First + 1, Keys: []kv.Listed{{Key: q.Prefixes[0], Item: kv.Item{Value: []byte(q.Where[0]), CAS: 9}}}}, nil
 }
 
 func TestList(t *testing.T) {
@@ -98,7 +98,7 @@ func FuzzListQuery(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if q, err := parseListQuery(text); err == nil && (q.Limit < 0 || len(q.prefix) > unkai.MaxKeyLen) {
+		if q, err := parseListQuery(text); err == nil && (q.Limit < 0 || len(q.prefix) > kv.MaxKeyLen) {
 			t.Errorf("accepted limit %d and a prefix of %d bytes", q.Limit, len(q.prefix))
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
@@ -18,8 +18,8 @@ import (
 func startFailingServer(t *testing.T, configure func(*frontend.Config)) *testServer {
 	t.Helper()
 	h := startServer(t, configure)
-	h.handler.items["good"] = unkai.Item{Value: []byte("1"), CAS: 1}
-	h.handler.fail, h.handler.failKey = &unkai.Result{Status: unkai.Failed, Err: errors.New("no disk")}, "bad"
+	h.handler.items["good"] = kv.Item{Value: []byte("1"), CAS: 1}
+	h.handler.fail, h.handler.failKey = &kv.Result{Status: kv.Failed, Err: errors.New("no disk")}, "bad"
 	return h
 }
 
@@ -83,7 +83,7 @@ func TestLaterBatchesDoNotRunAfterFailure(t *testing.T) {
 // unread input would reset the connection.
 func TestRepliesBeforeAFailureArrive(t *testing.T) {
 	h := startFailingServer(t, func(c *frontend.Config) { c.LingerTime = testTimeout }) // Outlasts a stall
-	h.handler.items["big"] = unkai.Item{Value: bytes.Repeat([]byte("b"), 1<<20), CAS: 1}
+	h.handler.items["big"] = kv.Item{Value: bytes.Repeat([]byte("b"), 1<<20), CAS: 1}
 	c := h.dial(t)
 	sent := make(chan error, 1)
 	go func() {

@@ -3,9 +3,9 @@ package memcache
 import (
 	"errors"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -55,11 +55,11 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 	case err == nil:
 		c.finishReply(req)
 	case frontend.IsClientMistake(err), errors.As(err, new(frontend.NotAppliedError)):
-		c.reportFailure(req, nil, &unkai.Result{Status: unkai.Failed, Err: err})
+		c.reportFailure(req, nil, &kv.Result{Status: kv.Failed, Err: err})
 	default:
 		c.s.cfg.Log.Error("flush_all failed", "err", err,
 			"hint", "run 'unkai status' to check that a majority of the managers is reachable, then repeat the command")
-		c.reportFailure(req, nil, &unkai.Result{Status: unkai.InDoubt, Err: err})
+		c.reportFailure(req, nil, &kv.Result{Status: kv.InDoubt, Err: err})
 	}
 }
 

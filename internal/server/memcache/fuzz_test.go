@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
@@ -59,7 +59,7 @@ func (p *scriptedConn) SetReadDeadline(at time.Time) error {
 // serveInput sends the chunks to a new server and returns its output.
 func serveInput(t *testing.T, in ...[]byte) string {
 	s := frontend.New(frontend.Config{
-		Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
+		Handler: &mapHandler{items: map[string]kv.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16,
 		Flush: func(context.Context, bulkdelete.FlushRequest) error { return nil },
 		Stats: func(string) ([]frontend.Stat, bool) { return nil, false },

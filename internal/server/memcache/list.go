@@ -8,7 +8,7 @@ import (
 	"math"
 	"net/url"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -32,7 +32,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 	}
 	if length > maxListQueryLen {
 		c.rejectValue(lineLen, int(length), fmt.Sprintf("CLIENT_ERROR %v: longer than %d bytes",
-			unkai.ErrQuestion, maxListQueryLen))
+			kv.ErrQuestion, maxListQueryLen))
 		return nil, true
 	}
 	block, terminated, complete := c.peekDataBlock(lineLen, int(length), noMemory)
@@ -45,7 +45,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 	case !terminated:
 		c.rejectAndClose(badChunk)
 	case err != nil:
-		c.addLineReply(oneLine(fmt.Sprintf("CLIENT_ERROR %v: %v", unkai.ErrQuestion, err)))
+		c.addLineReply(oneLine(fmt.Sprintf("CLIENT_ERROR %v: %v", kv.ErrQuestion, err)))
 	case c.s.cfg.Lister == nil:
 		c.addLineReply("ERROR")
 	default:
@@ -56,7 +56,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 
 // listQuery is the request of a list command.
 type listQuery struct {
-	unkai.List
+	kv.List
 	prefix           []byte
 	reportsUnindexed bool // The client understands the line UNINDEXED
 }
@@ -75,7 +75,7 @@ func parseListQuery(text string) (q listQuery, err error) {
 			continue
 		case "prefix":
 			q.prefix = []byte(values[0])
-			ok = len(q.prefix) <= unkai.MaxKeyLen
+			ok = len(q.prefix) <= kv.MaxKeyLen
 		case "cursor":
 			q.First = n
 		case "limit":
@@ -105,7 +105,7 @@ func (c *conn) handleList(q *listQuery) {
 		return
 	}
 	page, err := c.s.cfg.Lister.ListPage(context.Background(), &q.List)
-	if errors.Is(err, unkai.ErrQuestion) {
+	if errors.Is(err, kv.ErrQuestion) {
 		c.appendLine("CLIENT_ERROR " + oneLine(err.Error()))
 		return
 	}

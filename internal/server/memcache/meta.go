@@ -4,7 +4,7 @@ import (
 	"encoding/base64"
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -197,7 +197,7 @@ func (c *conn) decodeMetaKey(token []byte, f *metaFlags) ([]byte, string) {
 // parseMetaCommon parses the key and flags of a meta command and adds its operation to the batch.
 // On invalid input it adds an error reply and returns nil. If flagsErrText is set, it replaces most
 // of the specific error replies.
-func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*unkai.Op, metaFlags) {
+func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*kv.Op, metaFlags) {
 	token, flags := nextToken(rest)
 	if len(token) == 0 {
 		c.addLineReply("ERROR")
@@ -258,7 +258,7 @@ func (c *conn) parseMetaDelete(rest []byte) {
 	if op == nil {
 		return
 	}
-	op.Kind = unkai.Delete
+	op.Kind = kv.Delete
 	op.NewCAS = f.newCAS
 	op.Invalidate = f.invalidate
 	op.DropValue = f.drop
@@ -271,11 +271,11 @@ func (c *conn) parseMetaArithmetic(rest []byte) {
 	if op == nil {
 		return
 	}
-	op.Kind = unkai.Increment
+	op.Kind = kv.Increment
 	switch {
 	case !f.hasMode, f.mode == 'I', f.mode == 'i', f.mode == '+':
 	case f.mode == 'D', f.mode == 'd', f.mode == '-':
-		op.Kind = unkai.Decrement
+		op.Kind = kv.Decrement
 	default:
 		c.rejectLastRequest("CLIENT_ERROR invalid mode for ma M token")
 		return
@@ -348,7 +348,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	if length > uint64(c.maxMetaSetLen(&f)) {
 		c.Counts[frontend.StoreTooLarge]++
 		c.rejectValue(lineLen, int(length), tooLarge)
-		if kind == unkai.Set && !f.hasCAS {
+		if kind == kv.Set && !f.hasCAS {
 			// This deletes the key only in a cache namespace, where readers must not get an outdated value.
 			c.removeOldValue(key)
 		}
@@ -368,7 +368,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 		c.rejectAndClose(badChunk)
 		return true
 	}
-	var items []unkai.Item
+	var items []kv.Item
 	if f.siblings {
 		items, errText = c.parseSiblings(value)
 		if errText != "" {
@@ -396,36 +396,36 @@ func (c *conn) maxMetaSetLen(f *metaFlags) int {
 }
 
 // applyToSet copies the flags of ms to its operation, whose Kind must be set.
-func (f *metaFlags) applyToSet(op *unkai.Op) {
+func (f *metaFlags) applyToSet(op *kv.Op) {
 	op.Flags = uint32(f.clientFlags)
 	op.Expiry = f.expiry
-	op.Compare = f.hasCAS && op.Kind != unkai.Add
+	op.Compare = f.hasCAS && op.Kind != kv.Add
 	op.CAS = f.cas
 	op.NewCAS = f.newCAS
 	op.Invalidate = f.invalidate
 	// A touch does not change the CAS unique. X keeps a compare-and-swap from undoing one.
-	op.DetectTouch = f.hasReadExpiry && f.hasCAS && op.Kind == unkai.Set
+	op.DetectTouch = f.hasReadExpiry && f.hasCAS && op.Kind == kv.Set
 	op.UnlessDeleted = f.unlessDeleted
 	op.ReadExpiry = f.readExpiry
 	op.Vivify, op.VivifyExpiry = f.vivify, f.vivifyExpiry
 }
 
 // metaSetKind returns the operation that the M flag of ms selects, or false if the mode is unknown.
-func metaSetKind(f *metaFlags) (unkai.Kind, bool) {
+func metaSetKind(f *metaFlags) (kv.Kind, bool) {
 	if !f.hasMode {
-		return unkai.Set, true
+		return kv.Set, true
 	}
 	switch f.mode {
 	case 'S', 's':
-		return unkai.Set, true
+		return kv.Set, true
 	case 'E', 'e':
-		return unkai.Add, true
+		return kv.Add, true
 	case 'R', 'r':
-		return unkai.Replace, true
+		return kv.Replace, true
 	case 'A', 'a':
-		return unkai.Append, true
+		return kv.Append, true
 	case 'P', 'p':
-		return unkai.Prepend, true
+		return kv.Prepend, true
 	}
 	return 0, false
 }

@@ -3,23 +3,23 @@ package memcache
 import (
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // The reply to a meta command is a two-letter code and the return flags that the request asked for. The code
 // VA has a length, and a data block follows its line. meta.go parses the requests.
 
 // metaStatus returns the two-letter code that starts a meta reply.
-func metaStatus(req *request, res *unkai.Result) string {
+func metaStatus(req *request, res *kv.Result) string {
 	switch res.Status {
-	case unkai.OK:
+	case kv.OK:
 		return "HD"
-	case unkai.Miss:
+	case kv.Miss:
 		if req.format == formatMetaGet || req.format == formatMetaDebug {
 			return "EN"
 		}
 		return "NF"
-	case unkai.Exists:
+	case kv.Exists:
 		return "EX"
 	default:
 		return "NS"
@@ -27,20 +27,20 @@ func metaStatus(req *request, res *unkai.Result) string {
 }
 
 // isSuppressedByQuiet reports whether the flag q omits the reply: to a miss of mg, or to a success of the others.
-func isSuppressedByQuiet(req *request, res *unkai.Result) bool {
+func isSuppressedByQuiet(req *request, res *kv.Result) bool {
 	if !req.quiet {
 		return false
 	}
 	switch req.format {
 	case formatMetaGet:
-		return res.Status == unkai.Miss
+		return res.Status == kv.Miss
 	default:
-		return res.Status == unkai.OK
+		return res.Status == kv.OK
 	}
 }
 
 // wantsValue reports whether the reply to a successful meta command has a data block.
-func wantsValue(req *request, op *unkai.Op, res *unkai.Result) bool {
+func wantsValue(req *request, op *kv.Op, res *kv.Result) bool {
 	switch req.format {
 	case formatMetaGet:
 		isUnchanged := op.Compare && op.CAS == res.Item.CAS // The client already has this version
@@ -52,8 +52,8 @@ func wantsValue(req *request, op *unkai.Op, res *unkai.Result) bool {
 }
 
 // appendMetaReply appends the reply to a meta command whose operation has not failed.
-func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
-	if res.Status == unkai.NotNumber {
+func (c *conn) appendMetaReply(req *request, op *kv.Op, res *kv.Result) {
+	if res.Status == kv.NotNumber {
 		c.appendLine(describeWrongType(op))
 		return
 	}
@@ -64,7 +64,7 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 		c.appendMetaDebugReply(req, op, res)
 		return
 	}
-	ok := res.Status == unkai.OK
+	ok := res.Status == kv.OK
 	withValue := ok && wantsValue(req, op, res)
 	var digits [20]byte
 	number := digits[:0]
@@ -107,7 +107,7 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 
 // appendMetaFlags appends the return flags in the order of the request. A t flag before a T flag
 // reports the old TTL.
-func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok bool) {
+func (c *conn) appendMetaFlags(req *request, op *kv.Op, res *kv.Result, ok bool) {
 	expiry := originalExpiry(op, res)
 	flags := req.flagTokens
 	for {
@@ -189,7 +189,7 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 // applyMaxTTL caps the expiration time of a T or N flag. The cap is known only if it took effect, in
 // which case the stored expiration time differs from the one that op requested.
 // The cap is the maximum TTL of the key's namespace.
-func applyMaxTTL(op *unkai.Op, res *unkai.Result, expiry int64) int64 {
+func applyMaxTTL(op *kv.Op, res *kv.Result, expiry int64) int64 {
 	requested, stored := op.Expiry, res.Item.Expiry
 	if res.Created {
 		requested = op.VivifyExpiry
@@ -201,7 +201,7 @@ func applyMaxTTL(op *unkai.Op, res *unkai.Result, expiry int64) int64 {
 }
 
 // originalExpiry returns the item's expiration time before any flag changed it.
-func originalExpiry(op *unkai.Op, res *unkai.Result) int64 {
+func originalExpiry(op *kv.Op, res *kv.Result) int64 {
 	switch {
 	case res.Created:
 		return 0
@@ -219,7 +219,7 @@ func remainingTTL(expiry, now int64) int64 {
 	return max((expiry-now+999)/1000, 0)
 }
 
-func secondsSinceAccess(res *unkai.Result, now int64) int64 {
+func secondsSinceAccess(res *kv.Result, now int64) int64 {
 	if res.Accessed == 0 {
 		return 0
 	}
@@ -228,8 +228,8 @@ func secondsSinceAccess(res *unkai.Result, now int64) int64 {
 
 // appendMetaDebugReply appends the reply to me. The TTL is negated, as in memcached 1.6.18. The
 // class is always 1, because there are no slab classes.
-func (c *conn) appendMetaDebugReply(req *request, op *unkai.Op, res *unkai.Result) {
-	if res.Status != unkai.OK {
+func (c *conn) appendMetaDebugReply(req *request, op *kv.Op, res *kv.Result) {
+	if res.Status != kv.OK {
 		c.appendLine("EN")
 		return
 	}

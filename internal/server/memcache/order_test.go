@@ -9,18 +9,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
 // stageRecorder records the keys of each call. The operations of one call run concurrently.
 type stageRecorder struct{ stages []string }
 
-func (h *stageRecorder) Do(b *unkai.Batch) {
+func (h *stageRecorder) Do(b *kv.Batch) {
 	keys := ""
 	for _, op := range b.Ops[len(b.Results):] {
 		keys += string(op.Key)
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK})
 	}
 	h.stages = append(h.stages, keys)
 }

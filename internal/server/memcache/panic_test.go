@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
@@ -69,8 +69,8 @@ func TestPanicAfterHandlerIsRecovered(t *testing.T) {
 // nilErrorHandler returns an error whose Error method panics.
 type nilErrorHandler struct{}
 
-func (nilErrorHandler) Do(b *unkai.Batch) {
-	b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: (*pointerError)(nil)})
+func (nilErrorHandler) Do(b *kv.Batch) {
+	b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: (*pointerError)(nil)})
 }
 
 type pointerError struct{ text string }

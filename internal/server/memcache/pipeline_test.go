@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -21,11 +21,11 @@ type slowHandler struct {
 	batches int
 }
 
-func (h *slowHandler) Do(b *unkai.Batch) {
+func (h *slowHandler) Do(b *kv.Batch) {
 	h.batches++
 	time.Sleep(h.latency)
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+		b.Results = append(b.Results, kv.Result{Status: kv.OK})
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -119,7 +119,7 @@ func (c *conn) appendReply(req *request, i int) {
 	case formatTouched:
 		c.appendStatusLine(req, op, res.Status, "TOUCHED")
 	case formatNumber:
-		if res.Status == unkai.OK && !req.quiet {
+		if res.Status == kv.OK && !req.quiet {
 			c.Out = strconv.AppendUint(c.Out, res.Number, 10)
 			c.Out = append(c.Out, '\r', '\n')
 			return
@@ -132,8 +132,8 @@ func (c *conn) appendReply(req *request, i int) {
 	}
 }
 
-func (c *conn) appendGetReply(op *unkai.Op, res *unkai.Result, withCAS bool) {
-	if res.Status != unkai.OK {
+func (c *conn) appendGetReply(op *kv.Op, res *kv.Result, withCAS bool) {
+	if res.Status != kv.OK {
 		return
 	}
 	c.appendItem(op.Key, &res.Item, withCAS)
@@ -142,7 +142,7 @@ func (c *conn) appendGetReply(op *unkai.Op, res *unkai.Result, withCAS bool) {
 	}
 }
 
-func (c *conn) appendItem(key []byte, it *unkai.Item, withCAS bool) {
+func (c *conn) appendItem(key []byte, it *kv.Item, withCAS bool) {
 	out := c.Out
 	out = append(out, "VALUE "...)
 	out = append(out, key...)
@@ -165,28 +165,28 @@ const (
 	tooLarge  = "SERVER_ERROR object too large for cache"
 )
 
-// describeWrongType returns the reply to an operation whose status is unkai.NotNumber.
-func describeWrongType(op *unkai.Op) string {
-	if op.Kind == unkai.Append || op.Kind == unkai.Prepend {
+// describeWrongType returns the reply to an operation whose status is kv.NotNumber.
+func describeWrongType(op *kv.Op) string {
+	if op.Kind == kv.Append || op.Kind == kv.Prepend {
 		return notString
 	}
 	return notNumber
 }
 
-func (c *conn) appendStatusLine(req *request, op *unkai.Op, s unkai.Status, okText string) {
+func (c *conn) appendStatusLine(req *request, op *kv.Op, s kv.Status, okText string) {
 	if req.quiet {
 		return
 	}
 	switch s {
-	case unkai.OK:
+	case kv.OK:
 		c.appendLine(okText)
-	case unkai.Miss:
+	case kv.Miss:
 		c.appendLine("NOT_FOUND")
-	case unkai.Exists:
+	case kv.Exists:
 		c.appendLine("EXISTS")
-	case unkai.NotStored:
+	case kv.NotStored:
 		c.appendLine("NOT_STORED")
-	case unkai.NotNumber:
+	case kv.NotNumber:
 		c.appendLine(describeWrongType(op))
 	default:
 		c.appendLine(tooLarge)
@@ -200,7 +200,7 @@ const maxErrorLen = 200
 // reportFailure tells the client that an operation failed. Client libraries treat an error in place
 // of an item as a miss. Where they expect no reply, they skip an error or attribute it to another
 // request. In those cases reportFailure closes the connection, which every library reports.
-func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
+func (c *conn) reportFailure(req *request, op *kv.Op, res *kv.Result) {
 	full := c.s.RecordFailure(&c.Counts, op, res)                       // Always nil for an operation that is in doubt
 	understandsError := c.extended && req.format.isMeta() && !req.quiet // See extensions.go
 	if req.clientIgnoresErrors() && !understandsError {
@@ -214,7 +214,7 @@ func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
 	}
 	var text string
 	switch {
-	case res.Status == unkai.InDoubt: // A replica may have the write, even if others are full
+	case res.Status == kv.InDoubt: // A replica may have the write, even if others are full
 		text = "in doubt: " + res.Err.Error()
 	case full != nil && c.extended:
 		text = full.MemcacheText() + ": " + res.Err.Error()

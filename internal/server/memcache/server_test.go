@@ -16,9 +16,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
@@ -33,14 +33,14 @@ const testTimeout = time.Minute
 // mapHandler is a Handler that applies the real command logic to a map.
 type mapHandler struct {
 	mu      sync.Mutex
-	items   map[string]unkai.Item
+	items   map[string]kv.Item
 	cas     uint64
-	fail    *unkai.Result // If set, the result for failKey, or for all keys if failKey is ""
+	fail    *kv.Result // If set, the result for failKey, or for all keys if failKey is ""
 	failKey string
 	panic   bool
 }
 
-func (s *mapHandler) Do(b *unkai.Batch) {
+func (s *mapHandler) Do(b *kv.Batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.panic {
@@ -62,7 +62,7 @@ func (s *mapHandler) Do(b *unkai.Batch) {
 			}
 		}
 		start := len(b.Values)
-		if op.Kind == unkai.Get && !op.NoValue {
+		if op.Kind == kv.Get && !op.NoValue {
 			b.Values = append(b.Values, out.Result.Item.Value...)
 		}
 		out.Result.Item.Value = b.Values[start:len(b.Values):len(b.Values)]
@@ -81,7 +81,7 @@ type testServer struct {
 
 func startServer(t testing.TB, configure func(*frontend.Config)) *testServer {
 	t.Helper()
-	h := &testServer{handler: &mapHandler{items: map[string]unkai.Item{}}}
+	h := &testServer{handler: &mapHandler{items: map[string]kv.Item{}}}
 	c := frontend.Config{
 		Handler: h.handler, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 100, MaxValueLen: 1 << 20,
@@ -199,10 +199,10 @@ func TestManyLongKeysInOneGet(t *testing.T) {
 	var request, want strings.Builder
 	request.WriteString("gats 0")
 	for i := range n {
-		key := fmt.Sprintf("%0*d", unkai.MaxKeyLen, i)
+		key := fmt.Sprintf("%0*d", kv.MaxKeyLen, i)
 		request.WriteString(" " + key)
 		if i%1000 == 0 || i == n-1 {
-			h.handler.items[key] = unkai.Item{Value: []byte("v"), CAS: 7}
+			h.handler.items[key] = kv.Item{Value: []byte("v"), CAS: 7}
 			want.WriteString("VALUE " + key + " 0 1 7\r\nv\r\n")
 		}
 	}
@@ -321,13 +321,13 @@ func TestFailureRepliesStateTheOutcome(t *testing.T) {
 	h := startServer(t, nil)
 	c := h.dial(t)
 	for _, f := range []struct {
-		res  unkai.Result
+		res  kv.Result
 		want string
 	}{
-		{unkai.Result{Status: unkai.Failed, Err: errors.New("a\r\nb")}, "SERVER_ERROR not applied: a  b\r\n"},
-		{unkai.Result{Status: unkai.InDoubt, Err: errors.New("c")}, "SERVER_ERROR in doubt: c\r\n"},
-		{unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("x: %w", fakeFullError("out of memory"))}, "SERVER_ERROR out of memory\r\n"},
-		{unkai.Result{Status: unkai.InDoubt, Err: fmt.Errorf("x: %w", fakeFullError("out of memory"))}, "SERVER_ERROR in doubt: x: no\r\n"},
+		{kv.Result{Status: kv.Failed, Err: errors.New("a\r\nb")}, "SERVER_ERROR not applied: a  b\r\n"},
+		{kv.Result{Status: kv.InDoubt, Err: errors.New("c")}, "SERVER_ERROR in doubt: c\r\n"},
+		{kv.Result{Status: kv.Failed, Err: fmt.Errorf("x: %w", fakeFullError("out of memory"))}, "SERVER_ERROR out of memory\r\n"},
+		{kv.Result{Status: kv.InDoubt, Err: fmt.Errorf("x: %w", fakeFullError("out of memory"))}, "SERVER_ERROR in doubt: x: no\r\n"},
 	} {
 		h.handler.mu.Lock()
 		h.handler.fail = &f.res

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -13,20 +13,20 @@ import (
 // block has a line "LENGTH FLAGS EXPIRY" followed by the value. Client-supplied index terms precede
 // the value, and their length is a fourth token on the line. The line of a stale value ends with X.
 const (
-	maxSiblingsBlockLen = unkai.MaxValueLen // Bytes, including the header lines
+	maxSiblingsBlockLen = kv.MaxValueLen // Bytes, including the header lines
 	badSiblings         = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY TERMS"
 )
 
 // parseSiblings parses the data block of ms with the V flag into items with raw values. If the block is invalid,
 // errText is the error reply.
-func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) {
+func (c *conn) parseSiblings(block []byte) (items []kv.Item, errText string) {
 	base := c.s.TTLBase()
 	for len(block) > 0 {
 		line, rest, _ := bytes.Cut(block, []byte("\r\n"))
 		line, isStale := bytes.CutSuffix(line, []byte(" X"))
 		var f [maxFields][]byte
 		n := splitFields(line, &f)
-		if n < 3 || n > 4 || len(items) > unkai.MaxBeside {
+		if n < 3 || n > 4 || len(items) > kv.MaxBeside {
 			return nil, badSiblings
 		}
 		length, lengthOK := parseUint(f[0])
@@ -55,7 +55,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 			}
 			value = append(terms.AppendExplicit(nil, text), value...)
 		}
-		items = append(items, unkai.Item{Value: value, Flags: uint32(flags), Expiry: expiry, Stale: isStale})
+		items = append(items, kv.Item{Value: value, Flags: uint32(flags), Expiry: expiry, Stale: isStale})
 		block = rest[length+2:]
 	}
 	if len(items) == 0 {
@@ -74,13 +74,13 @@ func startsWithValue(data []byte, length uint64) bool {
 
 // setSiblings makes op store the items from parseSiblings. op.Kind must be set.
 // op.Beside holds the siblings after the first. op.Kept marks the value as raw: it includes its index terms.
-func setSiblings(op *unkai.Op, items []unkai.Item) {
+func setSiblings(op *kv.Op, items []kv.Item) {
 	op.Value = items[0].Value
 	op.Flags = items[0].Flags
 	op.Expiry = items[0].Expiry
 	op.Stale = items[0].Stale
 	op.Beside = items[1:]
-	if op.Kind == unkai.Append || op.Kind == unkai.Prepend { // The item keeps its existing index terms
+	if op.Kind == kv.Append || op.Kind == kv.Prepend { // The item keeps its existing index terms
 		_, op.Value = terms.SplitRawValue(op.Value)
 	} else {
 		op.Kept, op.Restored = true, true

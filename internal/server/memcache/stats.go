@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -150,7 +150,7 @@ func (c *conn) handleCachedump(args []string) {
 
 // appendCachedumpLine appends a line of "stats cachedump". Like memcached, it skips keys that the
 // text protocol cannot carry; lru_crawler metadump lists those too.
-func appendCachedumpLine(out []byte, entry *unkai.Listed) []byte {
+func appendCachedumpLine(out []byte, entry *kv.Listed) []byte {
 	if !frontend.IsValidToken(entry.Key) {
 		return out
 	}

@@ -3,7 +3,7 @@ package memcache
 import (
 	"math"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -37,17 +37,17 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 		c.parseGetAndTouch(string(name) == "gats", rest, lineLen)
 		return nil, true
 	case "set":
-		return nil, c.parseStorage(unkai.Set, false, rest, lineLen)
+		return nil, c.parseStorage(kv.Set, false, rest, lineLen)
 	case "add":
-		return nil, c.parseStorage(unkai.Add, false, rest, lineLen)
+		return nil, c.parseStorage(kv.Add, false, rest, lineLen)
 	case "replace":
-		return nil, c.parseStorage(unkai.Replace, false, rest, lineLen)
+		return nil, c.parseStorage(kv.Replace, false, rest, lineLen)
 	case "append":
-		return nil, c.parseStorage(unkai.Append, false, rest, lineLen)
+		return nil, c.parseStorage(kv.Append, false, rest, lineLen)
 	case "prepend":
-		return nil, c.parseStorage(unkai.Prepend, false, rest, lineLen)
+		return nil, c.parseStorage(kv.Prepend, false, rest, lineLen)
 	case "cas":
-		return nil, c.parseStorage(unkai.Set, true, rest, lineLen)
+		return nil, c.parseStorage(kv.Set, true, rest, lineLen)
 	case "ms":
 		return nil, c.parseMetaSet(rest, lineLen)
 	case "list":
@@ -56,9 +56,9 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	c.Consume(lineLen)
 	switch string(name) {
 	case "incr":
-		c.parseArithmetic(unkai.Increment, rest)
+		c.parseArithmetic(kv.Increment, rest)
 	case "decr":
-		c.parseArithmetic(unkai.Decrement, rest)
+		c.parseArithmetic(kv.Decrement, rest)
 	case "delete":
 		c.parseDelete(rest)
 	case "touch":
@@ -109,7 +109,7 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 }
 
 // addOp adds an operation to the last request. It is a get until the caller sets its Kind.
-func (c *conn) addOp(key []byte) *unkai.Op {
+func (c *conn) addOp(key []byte) *kv.Op {
 	op := c.Batch.Add()
 	op.Key = key
 	c.requests[len(c.requests)-1].numOps++
@@ -130,7 +130,7 @@ func isNoreply(token []byte) bool { return string(token) == "noreply" }
 
 // parseStorage parses set, add, replace, append, prepend and cas, whose arguments are
 // "KEY FLAGS EXPTIME LENGTH [CAS_UNIQUE] [noreply]". It returns false if the data block is incomplete.
-func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int) bool {
+func (c *conn) parseStorage(kind kv.Kind, cas bool, rest []byte, lineLen int) bool {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
 	want := 4
@@ -170,7 +170,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 		c.rejectValue(lineLen, int(length), "")
 		// Unlike rejectValue, this adds a request even with noreply. removeOldValue adds its delete to that request.
 		c.addLineReply(unlessQuiet(tooLarge))
-		if kind == unkai.Set && !cas {
+		if kind == kv.Set && !cas {
 			// In a cache namespace, readers then miss instead of getting an outdated value. Other keys are kept.
 			c.removeOldValue(f[0])
 		}
@@ -199,7 +199,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 const maxDeclaredLen = 1<<31 - 3
 
 // parseArithmetic parses the arguments of incr and decr: "KEY DELTA [noreply]".
-func (c *conn) parseArithmetic(kind unkai.Kind, rest []byte) {
+func (c *conn) parseArithmetic(kind kv.Kind, rest []byte) {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
 	if n != 2 && n != 3 {
@@ -252,7 +252,7 @@ func (c *conn) parseDelete(rest []byte) {
 		return
 	}
 	c.addRequest(formatDeleted, quiet)
-	c.addOp(f[0]).Kind = unkai.Delete
+	c.addOp(f[0]).Kind = kv.Delete
 }
 
 // parseTouch parses "KEY EXPTIME [noreply]".
@@ -273,7 +273,7 @@ func (c *conn) parseTouch(rest []byte) {
 	default:
 		c.addRequest(formatTouched, quiet)
 		op := c.addOp(f[0])
-		op.Kind, op.Expiry = unkai.Touch, c.expiryTime(seconds)
+		op.Kind, op.Expiry = kv.Touch, c.expiryTime(seconds)
 	}
 }
 

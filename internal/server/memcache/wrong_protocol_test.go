@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -43,7 +43,7 @@ func TestOtherProtocolsRunNoCommands(t *testing.T) {
 	} {
 		var log syncBuffer
 		h := startServer(t, func(cfg *frontend.Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
-		h.handler.items["k"] = unkai.Item{Value: []byte("v"), CAS: 1}
+		h.handler.items["k"] = kv.Item{Value: []byte("v"), CAS: 1}
 		conn := h.dial(t)
 		conn.send(c.request)
 		conn.wantThenEOF(c.want)

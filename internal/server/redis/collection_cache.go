@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 )
 
@@ -26,8 +26,8 @@ const (
 // valueID identifies a value of a key. Replicas that are all restored from snapshots can repeat a ballot, so it also
 // covers their processes.
 type valueID struct {
-	ballot  unkai.Ballot
-	epoch   unkai.Epoch
+	ballot  kv.Ballot
+	epoch   kv.Epoch
 	bootIDs uint64 // Their sum
 }
 
@@ -124,14 +124,14 @@ func (c *collectionCache) tryFreeLocked(e *cachedCollection) bool {
 
 // sumBootIDs returns valueID.bootIDs for a stored key.
 func (s *Server) sumBootIDs(key []byte) (sum uint64) {
-	for _, id := range s.Topology().LocateKey(s.addKeyPrefix(key), new(unkai.Placement)).Route.Members {
+	for _, id := range s.Topology().LocateKey(s.addKeyPrefix(key), new(kv.Placement)).Route.Members {
 		sum += s.Network.BootID(id)
 	}
 	return sum
 }
 
 // offerCached acquires the entry for a read's key, or nil. It puts the version of a cached value in op.
-func (s *Server) offerCached(op *unkai.Op) *cachedCollection {
+func (s *Server) offerCached(op *kv.Op) *cachedCollection {
 	e := s.collections.acquire(op.Key)
 	if e != nil && e.decoded != nil && e.id.bootIDs == s.sumBootIDs(op.Key) {
 		op.KnownBallot, op.KnownEpoch = e.id.ballot, e.id.epoch
@@ -140,7 +140,7 @@ func (s *Server) offerCached(op *unkai.Op) *cachedCollection {
 }
 
 // updateCache records the value that a read has loaded. e comes from offerCached.
-func (s *Server) updateCache(e *cachedCollection, key []byte, res *unkai.Result) {
+func (s *Server) updateCache(e *cachedCollection, key []byte, res *kv.Result) {
 	const maxIndexFactor = 8 // A member of two bytes takes sixteen in an entry
 	item := &res.Item
 	fits := len(item.Value) >= minCachedBytes && len(item.Value) <= s.collections.limit/maxIndexFactor

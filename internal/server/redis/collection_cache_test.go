@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/testenv"
@@ -15,12 +15,12 @@ import (
 // they return.
 func (s *testServer) enableVersions() (loads *int) {
 	loads = new(int)
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
 		res := s.apply(op)
-		if op.Kind != unkai.Get || res.Status != unkai.OK {
+		if op.Kind != kv.Get || res.Status != kv.OK {
 			return res
 		}
-		res.Ballot, res.Epoch = unkai.Ballot(res.Item.CAS), 1
+		res.Ballot, res.Epoch = kv.Ballot(res.Item.CAS), 1
 		if res.HasKnownValue = op.KnownBallot == res.Ballot; res.HasKnownValue {
 			res.Item.Value = nil
 		} else {

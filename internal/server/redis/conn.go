@@ -3,7 +3,7 @@ package redis
 import (
 	"errors"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -56,8 +56,8 @@ type workspace struct {
 	sources     map[string][]byte // The scripts that memory covers, by SHA-1
 
 	// countProcedures reuses these, because local variables would escape to the heap.
-	countedOp     unkai.Op
-	countedResult unkai.Result
+	countedOp     kv.Op
+	countedResult kv.Result
 }
 
 func (c *conn) AcquireWorkspace() *frontend.Workspace {

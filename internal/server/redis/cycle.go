@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/groupcmd"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/resp"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
@@ -27,17 +27,17 @@ const (
 
 // cycleBatches holds the operations of a cycle.
 type cycleBatches struct {
-	reads, writes unkai.Batch
+	reads, writes kv.Batch
 	writers       []*queue    // Parallel to writes.Ops
 	memory        reservation // For the values in writes
 }
 
 // runCycle reads the keys of some queues, applies their procedures, and commits the changes. After a
 // conflict the procedures stay queued. sender is the connection that created the queues, or nil.
-func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
+func (qs *queues) runCycle(sender kv.BatchSender, running ...*queue) {
 	b := qs.batches.Get().(*cycleBatches)
 	b.reads.Sender = sender
-	b.reads.Order, b.writes.Order = unkai.CallerOrdered, unkai.CallerOrdered
+	b.reads.Order, b.writes.Order = kv.CallerOrdered, kv.CallerOrdered
 	start := time.Now()
 	for _, q := range running {
 		q.cycleStart = start
@@ -46,7 +46,7 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 			b.reads.Sender = nil
 		}
 		if slices.ContainsFunc(q.procedures, func(proc *procedure) bool { return proc.isHolding }) {
-			b.reads.Order, b.writes.Order = unkai.CallerHolding, unkai.CallerHolding
+			b.reads.Order, b.writes.Order = kv.CallerHolding, kv.CallerHolding
 		}
 		read := b.reads.Add()
 		read.Kept = true // The value includes its client-supplied index terms
@@ -59,8 +59,8 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		qs.memory.Add(len(b.reads.Values))
 		for i := first; i < len(b.reads.Results); i++ {
 			if read := &b.reads.Results[i]; read.Err != nil {
-				running[i].failProcedures(len(running[i].procedures), &unkai.Result{
-					Status: unkai.Failed,
+				running[i].failProcedures(len(running[i].procedures), &kv.Result{
+					Status: kv.Failed,
 					Err:    read.Err,
 					Noted:  read.Noted,
 				})
@@ -82,15 +82,15 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 	}
 }
 
-var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBufferMemory}
+var noMemoryResult = kv.Result{Status: kv.Failed, Err: frontend.ErrNoBufferMemory}
 
 // prepareWrite applies q's procedures to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
-func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *unkai.Op, read *unkai.Result) {
+func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *kv.Op, read *kv.Result) {
 	q.hold = read.Hold
 	rec, err := qs.loadRecord(op, &read.Item, qs.shared.MaxValueLen)
 	if err != nil {
-		q.failProcedures(len(q.procedures), &unkai.Result{Status: unkai.Failed, Err: err})
+		q.failProcedures(len(q.procedures), &kv.Result{Status: kv.Failed, Err: err})
 		return
 	}
 	qs.applyProcedures(q, rec)
@@ -139,8 +139,8 @@ func (qs *queues) commit(b *cycleBatches) {
 			q.finish(q.applied)
 		case res.Err != nil:
 			q.failProcedures(q.applied, res)
-		case res.Status == unkai.TooLarge:
-			q.failProcedures(q.applied, &unkai.Result{Status: unkai.Failed, Err: resp.ErrArgTooLarge})
+		case res.Status == kv.TooLarge:
+			q.failProcedures(q.applied, &kv.Result{Status: kv.Failed, Err: resp.ErrArgTooLarge})
 		default:
 			for _, proc := range q.procedures[:q.applied] {
 				proc.conflicts++
@@ -157,17 +157,17 @@ func (qs *queues) commit(b *cycleBatches) {
 
 // expectedStatus returns the status with which an operation from loadedKey.newWrite reports that the key
 // was unchanged. A read, or a delete without a CAS unique, confirms that the key is still absent.
-func expectedStatus(op *unkai.Op) unkai.Status {
-	if op.Kind == unkai.Get || (op.Kind == unkai.Delete && op.CAS == 0) {
-		return unkai.Miss
+func expectedStatus(op *kv.Op) kv.Status {
+	if op.Kind == kv.Get || (op.Kind == kv.Delete && op.CAS == 0) {
+		return kv.Miss
 	}
-	return unkai.OK
+	return kv.OK
 }
 
 // failProcedures finishes the first n procedures with the error of res.
-func (q *queue) failProcedures(n int, res *unkai.Result) {
+func (q *queue) failProcedures(n int, res *kv.Result) {
 	for _, proc := range q.procedures[:n] {
-		if res.Status == unkai.InDoubt {
+		if res.Status == kv.InDoubt {
 			proc.loseReply(res.Err)
 		} else {
 			proc.fail(res.Err)

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 	"unkai/internal/test/redistest"
 )
@@ -38,8 +38,8 @@ func (s *testServer) startShutdown() (await func()) {
 // delayWrites makes each write take a given time, and returns their count.
 func (s *testServer) delayWrites(delay time.Duration) *atomic.Int64 {
 	writes := new(atomic.Int64)
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
-		if op.Kind != unkai.Get {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
+		if op.Kind != kv.Get {
 			time.Sleep(delay)
 			writes.Add(1)
 		}

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -69,12 +69,12 @@ func partlyApplied(failure resp.Value) resp.Value {
 }
 
 // describeFailure returns the reply for a result that has an error.
-func describeFailure(res *unkai.Result) resp.Value {
+func describeFailure(res *kv.Result) resp.Value {
 	var denied frontend.PermissionError
 	switch {
 	case errors.As(res.Err, &denied):
 		return resp.Error("NOPERM " + denied.Error())
-	case res.Status == unkai.InDoubt:
+	case res.Status == kv.InDoubt:
 		return inDoubt(res.Err)
 	}
 	return notApplied(res.Err)

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"strings"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/access"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/monitor/activity"
@@ -142,7 +142,7 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	start := c.s.front.Uptime()
 	if reply := s.findKey(c.s.queues.scripts, c.s.readMicros()); s.keyName == nil {
 		if took := c.s.front.Uptime() - start; took >= c.s.SlowLog.Threshold() {
-			c.s.SlowLog.Record(new(unkai.Op), new(unkai.Result), took, activity.Timings{})
+			c.s.SlowLog.Record(new(kv.Op), new(kv.Result), took, activity.Timings{})
 		}
 		return nil, reply
 	}

@@ -6,17 +6,17 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // newFailingServer returns a server on which all writes fail, and reads of the key "bad".
 func newFailingServer(t *testing.T) *testServer {
 	s := newTestServer(t)
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
-		if op.Kind == unkai.Get && string(op.Key) != "bad" {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
+		if op.Kind == kv.Get && string(op.Key) != "bad" {
 			return nil
 		}
-		return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+		return &kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}
 	})
 	return s
 }

@@ -3,8 +3,8 @@ package redis
 import (
 	"slices"
 
-	"unkai"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 )
@@ -136,7 +136,7 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 		requests, reply.split, p.hasSplit = cmd.Split(args), cmd, true
 	}
 	for _, request := range requests {
-		var op unkai.Op
+		var op kv.Op
 		if plan, failure := c.planCommand(&op, cmd, request); plan == planRejected {
 			return reply, failure
 		}

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -22,11 +22,11 @@ func TestOnlyFailuresOfTheServerAreFindings(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestServer(t)
-			s.setIntercept(func(op *unkai.Op) *unkai.Result {
-				if op.Kind == unkai.Get {
+			s.setIntercept(func(op *kv.Op) *kv.Result {
+				if op.Kind == kv.Get {
 					return nil
 				}
-				return &unkai.Result{Status: unkai.Failed, Err: failure}
+				return &kv.Result{Status: kv.Failed, Err: failure}
 			})
 			c := s.pipe()
 			for range 5 {

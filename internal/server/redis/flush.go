@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -46,6 +46,6 @@ func (c *conn) flushKeys(args [][]byte, cmd frontend.FlushCommand) resp.Value {
 	case errors.As(err, new(frontend.NotAppliedError)):
 		return notApplied(err)
 	default:
-		return describeFailure(&unkai.Result{Status: unkai.InDoubt, Err: err})
+		return describeFailure(&kv.Result{Status: kv.InDoubt, Err: err})
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/access"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -202,7 +202,7 @@ func (g *loadedGroup) encode() []byte {
 	}
 	for _, k := range g.used {
 		if k.Changes > 0 && k.Exists {
-			item := unkai.Item{Value: k.rawValue(), Flags: k.Flags, Expiry: k.Expiry}
+			item := kv.Item{Value: k.rawValue(), Flags: k.Flags, Expiry: k.Expiry}
 			next.Members = append(next.Members, hashtag.Member{Key: k.key, Item: item})
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
 
@@ -38,9 +38,9 @@ func inRoundsAndQueues(t *testing.T, test func(t *testing.T, s *testServer), opt
 func TestPipelineOnOneGroupIsOneOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t).enablePrograms().enableHashTags("")
-		s.expectOps("SET {t}a 5; "+moveScript+"{t}a {t}b 2; EXPIRE {t}b 9; RENAME {t}b t; MGET {t}a {t}b t", `*[ $"3" $nil $"2" ]`, unkai.Program)
-		s.expectOps("MGET {t}a t", `*[ $"3" $"2" ]`, unkai.Get)
-		s.expectOps("EVAL redis.call('del',KEYS[1])redis.call('del',KEYS[2]) 2 {t}a t", "$nil", unkai.Program)
+		s.expectOps("SET {t}a 5; "+moveScript+"{t}a {t}b 2; EXPIRE {t}b 9; RENAME {t}b t; MGET {t}a {t}b t", `*[ $"3" $nil $"2" ]`, kv.Program)
+		s.expectOps("MGET {t}a t", `*[ $"3" $"2" ]`, kv.Get)
+		s.expectOps("EVAL redis.call('del',KEYS[1])redis.call('del',KEYS[2]) 2 {t}a t", "$nil", kv.Program)
 	})
 }
 
@@ -184,8 +184,8 @@ func TestStalePortDoesNotMissKeysOfNestedNamespace(t *testing.T) {
 func TestQueueDoesNotCommitAcrossNewNamespace(t *testing.T) {
 	s := newTestServer(t).enablePrograms().enableHashTags("a:")
 	s.programs = nil
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
-		if op.Kind == unkai.Add {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
+		if op.Kind == kv.Add {
 			s.enableHashTags("a:n")
 		}
 		return nil

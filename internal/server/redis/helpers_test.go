@@ -18,10 +18,10 @@ import (
 
 	"go.uber.org/goleak"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
@@ -46,18 +46,18 @@ type testServer struct {
 	wantPanics int64
 
 	// intercept, if set, runs before each operation. It may return the result.
-	intercept         atomic.Pointer[func(*unkai.Op) *unkai.Result]
+	intercept         atomic.Pointer[func(*kv.Op) *kv.Result]
 	batches           atomic.Int64
 	batchesWithSender atomic.Int64
 
 	mu     sync.Mutex
-	items  map[string]unkai.Item
+	items  map[string]kv.Item
 	cas    uint64
 	events []string
 }
 
 func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *testServer {
-	s := &testServer{t: t, now: time.Now().UnixMilli(), items: map[string]unkai.Item{}}
+	s := &testServer{t: t, now: time.Now().UnixMilli(), items: map[string]kv.Item{}}
 	s.setTopology(topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
 	shared := frontend.Config{
 		Handler:     s,
@@ -107,7 +107,7 @@ func (s *testServer) setTopology(top topology.Topology, err error) {
 	s.top.Store(&top)
 }
 
-func (s *testServer) setIntercept(f func(*unkai.Op) *unkai.Result) { s.intercept.Store(&f) }
+func (s *testServer) setIntercept(f func(*kv.Op) *kv.Result) { s.intercept.Store(&f) }
 
 // dial connects over TCP.
 func (s *testServer) dial() *redistest.Client {
@@ -130,10 +130,10 @@ func (s *testServer) pipe() *redistest.Client {
 	return redistest.New(s.t, client)
 }
 
-func (s *testServer) Do(b *unkai.Batch) {
-	if s.programs == nil && b.Ops[0].Kind == unkai.Program { // The server then uses its queues
+func (s *testServer) Do(b *kv.Batch) {
+	if s.programs == nil && b.Ops[0].Kind == kv.Program { // The server then uses its queues
 		for range b.Ops {
-			b.Results = append(b.Results, unkai.Result{Status: unkai.CannotRun})
+			b.Results = append(b.Results, kv.Result{Status: kv.CannotRun})
 		}
 		return
 	}
@@ -143,7 +143,7 @@ func (s *testServer) Do(b *unkai.Batch) {
 	}
 	for len(b.Results) < len(b.Ops) {
 		op := &b.Ops[len(b.Results)]
-		var res *unkai.Result
+		var res *kv.Result
 		if intercept := s.intercept.Load(); intercept != nil {
 			res = (*intercept)(op)
 		}
@@ -157,12 +157,12 @@ func (s *testServer) Do(b *unkai.Batch) {
 	}
 }
 
-func (s *testServer) apply(op *unkai.Op) *unkai.Result {
+func (s *testServer) apply(op *kv.Op) *kv.Result {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cas++
 	op = s.route(*op)
-	it, res := s.items[string(op.Key)], new(unkai.Result)
+	it, res := s.items[string(op.Key)], new(kv.Result)
 	env := command.Env{Now: s.now, CAS: s.cas, MaxValueLen: 1 << 20}
 	var programs command.Interpreter
 	if s.programs != nil {
@@ -171,7 +171,7 @@ func (s *testServer) apply(op *unkai.Op) *unkai.Result {
 	switch {
 	case groupcmd.Handles(s.view(), op):
 		(&groupcmd.Env{Env: env, Topology: s.view(), Programs: programs}).Apply(&it, op, res, nil)
-	case op.Kind == unkai.Program:
+	case op.Kind == kv.Program:
 		env.ApplyProgram(programs, &it, op, res, nil)
 	default:
 		env.ApplyInPlace(&it, op, res, nil)
@@ -181,14 +181,14 @@ func (s *testServer) apply(op *unkai.Op) *unkai.Result {
 	if !it.Exists() {
 		delete(s.items, string(op.Key))
 	}
-	if (op.Kind != unkai.Get && op.Kind != unkai.Program) || op.NoValue {
+	if (op.Kind != kv.Get && op.Kind != kv.Program) || op.NoValue {
 		res.Item.Value = nil
 	}
 	return res
 }
 
 // route addresses an operation as a gateway and its router do.
-func (s *testServer) route(op unkai.Op) *unkai.Op {
+func (s *testServer) route(op kv.Op) *kv.Op {
 	if op.WholeGroup {
 		return &op
 	}
@@ -200,8 +200,8 @@ func (s *testServer) route(op unkai.Op) *unkai.Op {
 }
 
 // listItems returns the items by their clients' keys. The caller holds s.mu.
-func (s *testServer) listItems() map[string]unkai.Item {
-	items := map[string]unkai.Item{}
+func (s *testServer) listItems() map[string]kv.Item {
+	items := map[string]kv.Item{}
 	for key, it := range s.items {
 		if !s.view().IsGroupName([]byte(key)) {
 			items[key] = it
@@ -219,7 +219,7 @@ func (s *testServer) listItems() map[string]unkai.Item {
 	return items
 }
 
-func (s *testServer) ListPage(_ context.Context, q *unkai.List) (page unkai.Page, _ error) {
+func (s *testServer) ListPage(_ context.Context, q *kv.List) (page kv.Page, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, it := range s.listItems() {
@@ -227,25 +227,25 @@ func (s *testServer) ListPage(_ context.Context, q *unkai.List) (page unkai.Page
 		hasPrefix := func(prefix []byte) bool { return strings.HasPrefix(key, string(prefix)) }
 		inRange := hash >= q.First && (q.Last == 0 || hash <= q.Last)
 		if inRange && (len(q.Prefixes) == 0 || slices.ContainsFunc(q.Prefixes, hasPrefix)) {
-			page.Keys = append(page.Keys, unkai.Listed{Key: []byte(key), Hash: hash, Item: it})
+			page.Keys = append(page.Keys, kv.Listed{Key: []byte(key), Hash: hash, Item: it})
 		}
 	}
-	slices.SortFunc(page.Keys, func(a, b unkai.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
+	slices.SortFunc(page.Keys, func(a, b kv.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
 	if page.Done = q.Limit == 0 || len(page.Keys) <= q.Limit; !page.Done {
 		page.Keys, page.Next = page.Keys[:q.Limit], page.Keys[q.Limit-1].Hash+1
 	}
 	return page, nil
 }
 
-func (s *testServer) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	page, err := s.ListPage(ctx, &unkai.List{Prefixes: prefixes})
-	return unkai.Count{Keys: int64(len(page.Keys))}, err
+func (s *testServer) EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error) {
+	page, err := s.ListPage(ctx, &kv.List{Prefixes: prefixes})
+	return kv.Count{Keys: int64(len(page.Keys))}, err
 }
 
 func (s *testServer) flush(_ context.Context, req bulkdelete.FlushRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.items, func(key string, _ unkai.Item) bool { return req.Scope.Covers([]byte(key)) })
+	maps.DeleteFunc(s.items, func(key string, _ kv.Item) bool { return req.Scope.Covers([]byte(key)) })
 	return nil
 }
 

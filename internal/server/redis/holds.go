@@ -5,12 +5,12 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 )
 
 // The procedures of a stage can take several batches, and some run in queues. The router therefore cannot order them,
-// and this file uses package hold itself. The batches are unkai.CallerOrdered or CallerHolding, so no queue waits for
+// and this file uses package hold itself. The batches are kv.CallerOrdered or CallerHolding, so no queue waits for
 // a hold, whose owner may be waiting for that queue.
 
 // maxHeldScripts is the number of writing scripts at which a stage with several records ends. A hold lasts until its
@@ -54,7 +54,7 @@ func (h *stageHold) place() error {
 	keys := make([]hold.Key, 0, len(h.procedures))
 	for _, proc := range h.procedures {
 		if proc.mayWrite() {
-			keys = append(keys, hold.Locate(top, h.s.clusterKey(proc.key), new(unkai.Placement)))
+			keys = append(keys, hold.Locate(top, h.s.clusterKey(proc.key), new(kv.Placement)))
 		}
 	}
 	var held int
@@ -88,7 +88,7 @@ func (h *stageHold) release() {
 
 // runInOrder runs the procedures of a stage so that their writes become visible in order. It returns when their
 // replies may be sent. While no hold can be placed, it runs them one at a time.
-func (s *Server) runInOrder(sender unkai.BatchSender, procedures []*procedure) {
+func (s *Server) runInOrder(sender kv.BatchSender, procedures []*procedure) {
 	for rest := procedures; len(rest) > 0; rest = rest[1:] {
 		h := s.newStageHold(rest)
 		s.runProcedures(sender, rest, h)
@@ -118,7 +118,7 @@ func (s *Server) awaitHolds(procedures []*procedure) {
 	top := s.Topology()
 	keys := make([]hold.Key, len(waiting))
 	for i, proc := range waiting {
-		keys[i] = hold.Locate(top, s.clusterKey(proc.key), new(unkai.Placement))
+		keys[i] = hold.Locate(top, s.clusterKey(proc.key), new(kv.Placement))
 	}
 	s.shared.Holds.Await(top, keys, func(i int) { waiting[i].loseReply(hold.ErrHeld) })
 }

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/server/frontend"
@@ -13,10 +13,10 @@ import (
 // admitter calls Batch.OnAdmit as the router does, and then a hook.
 type admitter struct {
 	frontend.Handler
-	onBatch func(*unkai.Batch)
+	onBatch func(*kv.Batch)
 }
 
-func (a *admitter) Do(b *unkai.Batch) {
+func (a *admitter) Do(b *kv.Batch) {
 	if b.OnAdmit != nil {
 		if err := b.OnAdmit(); err != nil {
 			b.Reject(err)
@@ -29,7 +29,7 @@ func (a *admitter) Do(b *unkai.Batch) {
 	}
 }
 
-func withHolds(onBatch func(*unkai.Batch)) func(*frontend.Config, *Config) {
+func withHolds(onBatch func(*kv.Batch)) func(*frontend.Config, *Config) {
 	return func(shared *frontend.Config, cfg *Config) {
 		top := *cfg.Topology()
 		view := func() *topology.View { return &top }
@@ -41,13 +41,13 @@ func withHolds(onBatch func(*unkai.Batch)) func(*frontend.Config, *Config) {
 // The router lets such a batch overdraw the account.
 func TestQueuesReportHoldToRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var last unkai.Order
-		c := newTestServer(t, withHolds(func(b *unkai.Batch) { last = b.Order })).pipe()
+		var last kv.Order
+		c := newTestServer(t, withHolds(func(b *kv.Batch) { last = b.Order })).pipe()
 		mustSend(t, c, "INCR a\r\nINCR b\r\n")
-		if a, b := c.Receive(), c.Receive(); a != ":1" || b != ":1" || last != unkai.CallerHolding {
+		if a, b := c.Receive(), c.Receive(); a != ":1" || b != ":1" || last != kv.CallerHolding {
 			t.Errorf("got %q and %q with the order %d", a, b, last)
 		}
-		if c.Want("INCR a", ":2"); last != unkai.CallerOrdered {
+		if c.Want("INCR a", ":2"); last != kv.CallerOrdered {
 			t.Errorf("a single command has the order %d", last)
 		}
 	})

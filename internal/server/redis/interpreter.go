@@ -3,8 +3,8 @@ package redis
 import (
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
@@ -15,7 +15,7 @@ import (
 type InterpreterConfig struct {
 	// Settings are those of the node's Redis port. A node without that port runs commands, but no scripts.
 	Settings
-	Self     unkai.NodeID
+	Self     kv.NodeID
 	Topology func() *topology.View
 	// Timeout limits how long a program runs.
 	Timeout time.Duration
@@ -37,22 +37,22 @@ func NewInterpreter(front *frontend.Server, cfg InterpreterConfig) *Interpreter 
 }
 
 // MayRunLong implements command.Interpreter.
-func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) }
+func (*Interpreter) MayRunLong(op *kv.Op) bool { return hasScripts(op.Value) }
 
 // Run implements command.Interpreter. The output has the outcomes of the first procedures, and at least one.
 func (in *Interpreter) Run(
-	op *unkai.Op, item unkai.Item, budget command.Budget,
-) (res unkai.Result, write unkai.Op, hasWrite bool) {
+	op *kv.Op, item kv.Item, budget command.Budget,
+) (res kv.Result, write kv.Op, hasWrite bool) {
 	if hasScripts(op.Value) && in.Listen == "" {
-		return unkai.Result{Status: unkai.CannotRun, NodeWithoutScripts: in.Self}, write, false
+		return kv.Result{Status: kv.CannotRun, NodeWithoutScripts: in.Self}, write, false
 	}
 	procedures, maxValueLen, err := decodeProgram(op.Value, op.WholeGroup)
 	if err != nil { // For example, a command of a later release
-		return unkai.Result{Status: unkai.CannotRun}, write, false
+		return kv.Result{Status: kv.CannotRun}, write, false
 	}
 	rec, err := in.runner.loadRecord(op, &item, maxValueLen)
 	if err != nil {
-		return unkai.Result{Status: unkai.Failed, Err: err}, write, false
+		return kv.Result{Status: kv.Failed, Err: err}, write, false
 	}
 	memory := &programMemory{budget: budget}
 	start := time.Now()
@@ -71,7 +71,7 @@ func (in *Interpreter) Run(
 			res.Number++
 		}
 	}
-	res.Status = unkai.OK
+	res.Status = kv.OK
 	res.Size = max(rec.size()-len(item.Value), 0)
 	if rec.changes() == 0 {
 		return res, write, false
@@ -103,9 +103,9 @@ const _ = uint64(peer.MaxBodyLen - 2*command.MaxProgramBytes)
 
 // requestMemory returns the result of a program that has stopped at a need of this many bytes. It asks for twice as
 // much, which bounds the number of attempts.
-func requestMemory(bytes int) unkai.Result {
+func requestMemory(bytes int) kv.Result {
 	if bytes > command.MaxProgramBytes {
-		return unkai.Result{Status: unkai.CannotRun}
+		return kv.Result{Status: kv.CannotRun}
 	}
 	return coordinator.DeferredResult(min(2*bytes, command.MaxProgramBytes))
 }

@@ -11,9 +11,9 @@ import (
 	"time"
 	"weak"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/monitor/activity"
@@ -109,7 +109,7 @@ func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
 			}
 		}}
 	})
-	s.setIntercept(func(*unkai.Op) *unkai.Result {
+	s.setIntercept(func(*kv.Op) *kv.Result {
 		s.server.Scripts.Flush()
 		runtime.GC()
 		for i, p := range compiled {
@@ -160,7 +160,7 @@ func TestScriptUsesDerivedKey(t *testing.T) {
 func TestScriptDerivesKeyFromTime(t *testing.T) {
 	var now atomic.Int64
 	node := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.Now = now.Load })
-	node.setIntercept(func(*unkai.Op) *unkai.Result {
+	node.setIntercept(func(*kv.Op) *kv.Result {
 		now.Store(8000)
 		return nil
 	})
@@ -197,7 +197,7 @@ func TestPanicFailsOnlyItsProcedure(t *testing.T) {
 	s.wantPanics = 1
 	broken := newIncrProcedure(1, func() { panic("bug") })
 	s.server.queues.run(nil, []*procedure{newIncrProcedure(1, func() {}), broken, newIncrProcedure(1, func() {})})
-	if broken.status != unkai.Failed || broken.err == nil {
+	if broken.status != kv.Failed || broken.err == nil {
 		t.Errorf("got the outcome %+v", broken.outcome)
 	}
 	s.pipe().Want("INCR k", ":3")

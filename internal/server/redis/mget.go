@@ -3,8 +3,8 @@ package redis
 import (
 	"errors"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -74,7 +74,7 @@ func (c *conn) readElements(r *mgetReply, keys [][]byte) {
 		op, res := &c.Batch.Ops[i], &c.Batch.Results[i]
 		c.Counts.RecordResult(op, res)
 		if res.Err != nil {
-			res.Status = unkai.Failed
+			res.Status = kv.Failed
 			c.s.front.RecordFailure(&c.Counts, op, res)
 		}
 		switch {
@@ -89,9 +89,9 @@ func (c *conn) readElements(r *mgetReply, keys [][]byte) {
 	})
 }
 
-func (c *conn) addElement(r *mgetReply, res *unkai.Result) {
+func (c *conn) addElement(r *mgetReply, res *kv.Result) {
 	element := resp.Null
-	if res.Status == unkai.OK && rediskey.IsString(res.Item.Flags) {
+	if res.Status == kv.OK && rediskey.IsString(res.Item.Flags) {
 		element = resp.Bulk(res.Item.Value)
 	}
 	needed := len(element.Bytes) + maxElementOverhead

@@ -1,7 +1,7 @@
 package redis
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -100,9 +100,9 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 		return
 	}
 	requests := cmd.Split(args)
-	op := new(unkai.Op)
+	op := new(kv.Op)
 	for _, request := range requests { // Change nothing if any key is invalid or forbidden
-		*op = unkai.Op{}
+		*op = kv.Op{}
 		if plan, failure := c.planCommand(op, cmd, request); plan == planRejected {
 			c.addReply(failure)
 			return

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
 )
@@ -28,24 +28,24 @@ func TestCacheNamespacesAllowSeveralKeys(t *testing.T) {
 
 func TestFailedRenameLeavesAtLeastOneKey(t *testing.T) {
 	for _, test := range []struct {
-		failing unkai.Kind
-		status  unkai.Status
+		failing kv.Kind
+		status  kv.Status
 		reply   string
 		keys    string
 	}{
-		{unkai.Get, unkai.Failed, "-NOTAPPLIED...", `*[ $"v" $nil ]`},
-		{unkai.Set, unkai.Failed, "-NOTAPPLIED...", `*[ $"v" $nil ]`},
-		{unkai.Set, unkai.InDoubt, "-INDOUBT...", `*[ $"v" $nil ]`},
-		{unkai.Delete, unkai.Failed, "-INDOUBT...", `*[ $"v" $"v" ]`},
+		{kv.Get, kv.Failed, "-NOTAPPLIED...", `*[ $"v" $nil ]`},
+		{kv.Set, kv.Failed, "-NOTAPPLIED...", `*[ $"v" $nil ]`},
+		{kv.Set, kv.InDoubt, "-INDOUBT...", `*[ $"v" $nil ]`},
+		{kv.Delete, kv.Failed, "-INDOUBT...", `*[ $"v" $"v" ]`},
 	} {
 		s := newTestServer(t, allowNonAtomic)
 		c := s.pipe()
 		c.Want("SET old v", "+OK")
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
 			if op.Kind != test.failing {
 				return nil
 			}
-			return &unkai.Result{Status: test.status, Err: errors.New("no quorum")}
+			return &kv.Result{Status: test.status, Err: errors.New("no quorum")}
 		})
 		c.Want("RENAME old new", test.reply)
 		s.intercept.Store(nil)
@@ -54,26 +54,26 @@ func TestFailedRenameLeavesAtLeastOneKey(t *testing.T) {
 }
 
 func TestRenameWithConcurrentChange(t *testing.T) {
-	appendTo := func(key string) unkai.Op { return unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("+")} }
-	touch := unkai.Op{Kind: unkai.Touch, Key: []byte("old"), Expiry: 4e12}
+	appendTo := func(key string) kv.Op { return kv.Op{Kind: kv.Append, Key: []byte(key), Value: []byte("+")} }
+	touch := kv.Op{Kind: kv.Touch, Key: []byte("old"), Expiry: 4e12}
 	for _, test := range []struct {
-		changes []unkai.Op
+		changes []kv.Op
 		times   int
 		request string
 		reply   string
 		check   string
 		want    string
 	}{
-		{[]unkai.Op{appendTo("old")}, 2, "RENAME", "+OK", "MGET old new", `*[ $nil $"v++" ]`},
-		{[]unkai.Op{appendTo("old")}, 2, "RENAMENX", ":1", "MGET old new", `*[ $nil $"v++" ]`},
-		{[]unkai.Op{touch}, 1000, "RENAME", "+OK", "MULTI; EXISTS old; PEXPIRETIME new; EXEC", "*[ :0 :4000000000000 ]"},
-		{[]unkai.Op{appendTo("old")}, 1000, "RENAME", "-INDOUBT...", "EXISTS old", ":1"},
-		{[]unkai.Op{appendTo("old"), appendTo("new"), appendTo("new")}, 1, "RENAME", "-INDOUBT...", "MGET old new", `*[ $"v+" $"v++" ]`},
-		{[]unkai.Op{{Kind: unkai.Delete, Key: []byte("old")}}, 1, "RENAME", "-INDOUBT...", "EXISTS old", ":0"},
+		{[]kv.Op{appendTo("old")}, 2, "RENAME", "+OK", "MGET old new", `*[ $nil $"v++" ]`},
+		{[]kv.Op{appendTo("old")}, 2, "RENAMENX", ":1", "MGET old new", `*[ $nil $"v++" ]`},
+		{[]kv.Op{touch}, 1000, "RENAME", "+OK", "MULTI; EXISTS old; PEXPIRETIME new; EXEC", "*[ :0 :4000000000000 ]"},
+		{[]kv.Op{appendTo("old")}, 1000, "RENAME", "-INDOUBT...", "EXISTS old", ":1"},
+		{[]kv.Op{appendTo("old"), appendTo("new"), appendTo("new")}, 1, "RENAME", "-INDOUBT...", "MGET old new", `*[ $"v+" $"v++" ]`},
+		{[]kv.Op{{Kind: kv.Delete, Key: []byte("old")}}, 1, "RENAME", "-INDOUBT...", "EXISTS old", ":0"},
 	} {
 		s := newTestServer(t, allowNonAtomic)
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
-			if op.Kind == unkai.Delete && test.times > 0 {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
+			if op.Kind == kv.Delete && test.times > 0 {
 				test.times--
 				for _, change := range test.changes {
 					s.apply(&change)
@@ -118,11 +118,11 @@ func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
 	c.Want("ZADD a"+members, ":1001")
 
 	// A failure leaves the tags, so the application can repeat the script.
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
 		if string(op.Key) != "@redis:1:"+eval[entries] {
 			return nil
 		}
-		return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+		return &kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}
 	})
 	if got := c.Do(eval...); !strings.HasPrefix(got, "-INDOUBT") {
 		t.Fatal(got)
@@ -146,11 +146,11 @@ func TestScriptWithSeveralKeysStopsAfterFailedCall(t *testing.T) {
 		"'del','unreachable' 'del','n'":         `*[ $"x" $"1" ]`,
 	} {
 		s := newTestServer(t, allowNonAtomic)
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
 			if string(op.Key) != "unreachable" {
 				return nil
 			}
-			return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+			return &kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}
 		})
 		c := s.pipe()
 		c.Want("MSET text x n 1; EVAL redis.call("+strings.ReplaceAll(calls, " ", ");redis.call(")+") 0", "-...")
@@ -180,10 +180,10 @@ func TestRenameKeepsOldKeyIfCopyExpires(t *testing.T) {
 	s := newTestServer(t, allowNonAtomic)
 	c := s.pipe()
 	c.Want("SET a v PX 20", "+OK")
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
-		if op.Kind == unkai.Delete {
-			s.apply(&unkai.Op{Kind: unkai.Touch, Key: []byte("a")})
-			s.apply(&unkai.Op{Kind: unkai.Delete, Key: []byte("b")}) // It has expired
+	s.setIntercept(func(op *kv.Op) *kv.Result {
+		if op.Kind == kv.Delete {
+			s.apply(&kv.Op{Kind: kv.Touch, Key: []byte("a")})
+			s.apply(&kv.Op{Kind: kv.Delete, Key: []byte("b")}) // It has expired
 		}
 		return nil
 	})

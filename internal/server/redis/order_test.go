@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -15,14 +15,14 @@ type batchRecorder struct {
 	batches []string
 }
 
-func (r *batchRecorder) Do(b *unkai.Batch) {
+func (r *batchRecorder) Do(b *kv.Batch) {
 	var keys strings.Builder
 	for _, op := range b.Ops {
-		if op.Kind == unkai.Program { // The coordinator declines it, and the queue takes over
+		if op.Kind == kv.Program { // The coordinator declines it, and the queue takes over
 			r.Handler.Do(b)
 			return
 		}
-		if op.Kind == unkai.Get {
+		if op.Kind == kv.Get {
 			keys.Write(op.Key)
 		} else {
 			keys.WriteString(strings.ToUpper(string(op.Key)))
@@ -68,7 +68,7 @@ func TestPipelineRunsInStages(t *testing.T) {
 				recorder.Handler = shared.Handler
 				shared.Handler = &recorder
 			})
-			s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("l"), Value: []byte("1")})
+			s.apply(&kv.Op{Kind: kv.Set, Key: []byte("l"), Value: []byte("1")})
 			s.pipe().Want(scripts.Replace(pipeline), "...")
 			if got := strings.Join(recorder.batches, " "); got != want {
 				t.Errorf("%s: got the batches %q, want %q", pipeline, got, want)

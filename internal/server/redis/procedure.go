@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -48,8 +48,8 @@ type version struct {
 	expiry int64
 }
 
-func versionOf(res *unkai.Result) version {
-	if res.Status != unkai.OK {
+func versionOf(res *kv.Result) version {
+	if res.Status != kv.OK {
 		return version{}
 	}
 	return version{cas: res.Item.CAS, expiry: res.Item.Expiry}
@@ -96,7 +96,7 @@ type procedure struct {
 type outcome struct {
 	reply     resp.Value // Valid if err is nil
 	wrote     bool
-	status    unkai.Status
+	status    kv.Status
 	err       error
 	logged    bool // The slow log already has the procedure
 	isAborted bool // A watched key has changed
@@ -135,31 +135,31 @@ func (proc *procedure) isHuge() bool {
 func (proc *procedure) isLate() bool { return time.Until(proc.deadline) < 0 }
 
 // describe stores the finished procedure in op and res, as one get or set.
-func (proc *procedure) describe(op *unkai.Op, res *unkai.Result) {
-	*op = unkai.Op{}
+func (proc *procedure) describe(op *kv.Op, res *kv.Result) {
+	*op = kv.Op{}
 	addressRecord(op, proc.key)
 	if proc.wrote || (proc.err != nil && proc.mayWrite()) {
-		op.Kind = unkai.Set
+		op.Kind = kv.Set
 	}
-	*res = unkai.Result{Status: proc.status, Err: proc.err, Noted: proc.logged}
+	*res = kv.Result{Status: proc.status, Err: proc.err, Noted: proc.logged}
 }
 
 // fail records that the procedure has no effect.
-func (proc *procedure) fail(err error) { proc.outcome = outcome{status: unkai.Failed, err: err} }
+func (proc *procedure) fail(err error) { proc.outcome = outcome{status: kv.Failed, err: err} }
 
 // loseReply records a failure after the procedure has run. It is in doubt if the procedure wrote.
 func (proc *procedure) loseReply(err error) {
 	wrote := proc.wrote
 	proc.fail(err)
 	if wrote {
-		proc.status, proc.wrote = unkai.InDoubt, true
+		proc.status, proc.wrote = kv.InDoubt, true
 	}
 }
 
 // apply runs a procedure, and reserves its reply in b.
 func (r *procedureRunner) apply(proc *procedure, rec *loadedRecord, b budget) {
 	proc.memory.release(b)
-	proc.outcome = outcome{status: unkai.OK}
+	proc.outcome = outcome{status: kv.OK}
 	switch isUnchanged, err := rec.matchesWatch(proc); {
 	case err != nil:
 		proc.fail(err)
@@ -177,7 +177,7 @@ func (r *procedureRunner) apply(proc *procedure, rec *loadedRecord, b budget) {
 	}
 	proc.wrote = rec.changes() != changesBefore
 	if !proc.wrote && !rec.exists() {
-		proc.status = unkai.Miss
+		proc.status = kv.Miss
 	}
 	k := &rec.item
 	mayBeCollection := !k.Exists || !rediskey.IsString(k.Flags)

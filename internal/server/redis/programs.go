@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -26,7 +26,7 @@ type program struct {
 
 // programBatch is the reusable memory of runProcedures.
 type programBatch struct {
-	unkai.Batch
+	kv.Batch
 	programs []program
 	encoded  []byte
 	queued   []*procedure // For the key queues of this process
@@ -36,13 +36,13 @@ var programBatches = sync.Pool{New: func() any { return new(programBatch) }}
 
 // runProcedures returns when all procedures have an outcome, or when h has failed and none has had an effect. h may be
 // nil.
-func (s *Server) runProcedures(sender unkai.BatchSender, procedures []*procedure, h *stageHold) {
+func (s *Server) runProcedures(sender kv.BatchSender, procedures []*procedure, h *stageHold) {
 	b := programBatches.Get().(*programBatch)
 	b.Sender = sender
-	b.Order = unkai.CallerOrdered
+	b.Order = kv.CallerOrdered
 	if h != nil {
 		b.OnAdmit = func() error {
-			b.Order = unkai.CallerHolding
+			b.Order = kv.CallerHolding
 			return h.place()
 		}
 	}
@@ -88,7 +88,7 @@ func (b *programBatch) groupByKey(procedures []*procedure) {
 // canRunInRound reports whether to send a key's procedures to its coordinator. Procedures that only read need no round.
 func (s *Server) canRunInRound(procedures []*procedure) bool {
 	top := s.Topology()
-	place := top.LocateKey(s.clusterKey(procedures[0].key), new(unkai.Placement))
+	place := top.LocateKey(s.clusterKey(procedures[0].key), new(kv.Placement))
 	if place.IsEventual ||
 		!slices.ContainsFunc(procedures, (*procedure).mayWrite) ||
 		slices.ContainsFunc(procedures, (*procedure).isHuge) {
@@ -106,7 +106,7 @@ func (s *Server) sendPrograms(b *programBatch) {
 		p, start := &b.programs[i], len(b.encoded)
 		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.shared.MaxValueLen)
 		op := b.Add()
-		op.Kind = unkai.Program
+		op.Kind = kv.Program
 		addressRecord(op, p.procedures[0].key)
 		op.Value = b.encoded[start:]
 	}
@@ -126,12 +126,12 @@ func (s *Server) sendPrograms(b *programBatch) {
 // finishProgram handles the result of an operation. Procedures that have not run remain in p, or move to b.queued.
 // After CannotRun or Failed, the program has had no effect, so it is safe to run again. After
 // InDoubt it may have had one, so the sent procedures fail.
-func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
+func (s *Server) finishProgram(b *programBatch, p *program, res *kv.Result) {
 	sent := p.procedures[:p.sent]
 	switch {
-	case res.Status == unkai.OK:
+	case res.Status == kv.OK:
 		p.procedures = p.procedures[s.readOutput(res, sent):]
-	case res.Status == unkai.CannotRun, lacksSpace(res):
+	case res.Status == kv.CannotRun, lacksSpace(res):
 		if id := res.NodeWithoutScripts; id != 0 {
 			s.withoutScripts.Store(id, s.Network.BootID(id))
 		}
@@ -145,15 +145,15 @@ func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
 
 // lacksSpace reports whether a store or namespace has rejected the program's write. The queue then serves
 // the reads before that write, and its commit shows a cache how much to evict.
-func lacksSpace(res *unkai.Result) bool {
-	return res.Status == unkai.Failed && errors.Is(res.Err, store.ErrFull)
+func lacksSpace(res *kv.Result) bool {
+	return res.Status == kv.Failed && errors.Is(res.Err, store.ErrFull)
 }
 
 // readOutput gives the first procedures their outcomes, and returns their number.
-func (s *Server) readOutput(res *unkai.Result, sent []*procedure) int {
+func (s *Server) readOutput(res *kv.Result, sent []*procedure) int {
 	n, err := decodeOutcomes(res.Item.Value, sent)
 	if err != nil {
-		failSent(sent, &unkai.Result{Status: unkai.InDoubt, Err: err})
+		failSent(sent, &kv.Result{Status: kv.InDoubt, Err: err})
 		return len(sent)
 	}
 	for _, proc := range sent[:n] {
@@ -165,9 +165,9 @@ func (s *Server) readOutput(res *unkai.Result, sent []*procedure) int {
 	return n
 }
 
-func failSent(procedures []*procedure, res *unkai.Result) {
+func failSent(procedures []*procedure, res *kv.Result) {
 	for _, proc := range procedures {
-		proc.wrote = res.Status == unkai.InDoubt && proc.mayWrite()
+		proc.wrote = res.Status == kv.InDoubt && proc.mayWrite()
 		proc.loseReply(res.Err)
 		proc.logged = res.Noted
 	}

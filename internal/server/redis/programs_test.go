@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
 	"unkai/internal/server/redis/script"
@@ -32,10 +32,10 @@ func (s *testServer) enablePrograms() *testServer {
 
 // expectOps checks the last reply of a pipeline, and the kinds of the operations that it causes. A pipeline
 // of several procedures needs virtual time, because coordinator.MaxApplyTime can split its operation.
-func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
+func (s *testServer) expectOps(pipeline, reply string, want ...kv.Kind) {
 	s.t.Helper()
-	var got []unkai.Kind
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+	var got []kv.Kind
+	s.setIntercept(func(op *kv.Op) *kv.Result {
 		got = append(got, op.Kind)
 		return nil
 	})
@@ -47,8 +47,8 @@ func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
 func TestProceduresOfOneKeyAreOneOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t).enablePrograms()
-		s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", unkai.Program)
-		s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, unkai.Get)
+		s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", kv.Program)
+		s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, kv.Get)
 	})
 }
 
@@ -56,23 +56,23 @@ func TestNodeWithoutRedisPortRunsNoScript(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t).enablePrograms()
 		s.programs.Listen = ""
-		s.expectOps(incrScript+"; INCR k", ":2", unkai.Program, unkai.Get, unkai.Add)
-		s.expectOps(incrScript, ":3", unkai.Get, unkai.Set)
-		s.expectOps("INCR k", ":4", unkai.Program)
+		s.expectOps(incrScript+"; INCR k", ":2", kv.Program, kv.Get, kv.Add)
+		s.expectOps(incrScript, ":3", kv.Get, kv.Set)
+		s.expectOps("INCR k", ":4", kv.Program)
 
 		s.programs.Listen = ":0"
 		s.server.Network = peertest.New(peertest.Node{BootID: 2}, 1) // The node has restarted
-		s.expectOps(incrScript, ":5", unkai.Program)
+		s.expectOps(incrScript, ":5", kv.Program)
 	})
 }
 
 func TestLargeProgramRunsOnce(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
-	s.expectOps("SETRANGE k 99999 x", ":100000", unkai.Program)
-	s.expectOps("APPEND k y", ":100001", unkai.Program)
-	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, unkai.Program)
-	s.expectOps("GET n", `$"1"`, unkai.Get)
-	s.expectOps("APPEND k "+strings.Repeat("z", 300_000), ":400001", unkai.Get, unkai.Set)
+	s.expectOps("SETRANGE k 99999 x", ":100000", kv.Program)
+	s.expectOps("APPEND k y", ":100001", kv.Program)
+	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, kv.Program)
+	s.expectOps("GET n", `$"1"`, kv.Get)
+	s.expectOps("APPEND k "+strings.Repeat("z", 300_000), ":400001", kv.Get, kv.Set)
 }
 
 // fixedBudget is a command.Budget with a size.
@@ -88,13 +88,13 @@ func TestProgramBeyondItsBudgetIsDeferred(t *testing.T) {
 		"value": {args: bytes.Fields([]byte("setrange k 49999 x"))},
 		"reply": {script: &scriptCall{source: source, keyName: []byte("k")}},
 	} {
-		op := &unkai.Op{Kind: unkai.Program, Key: []byte("k")}
+		op := &kv.Op{Kind: kv.Program, Key: []byte("k")}
 		op.Value, _ = appendProgram(nil, []*procedure{{calls: []call{c}}}, 1<<20)
-		res, _, hasWrite := in.Run(op, unkai.Item{}, fixedBudget(10_000))
+		res, _, hasWrite := in.Run(op, kv.Item{}, fixedBudget(10_000))
 		if !coordinator.IsDeferred(&res) || hasWrite {
 			t.Fatalf("%s: got %+v", name, res)
 		}
-		if res, _, hasWrite = in.Run(op, unkai.Item{}, fixedBudget(res.Size)); res.Status != unkai.OK || !hasWrite {
+		if res, _, hasWrite = in.Run(op, kv.Item{}, fixedBudget(res.Size)); res.Status != kv.OK || !hasWrite {
 			t.Errorf("%s: the repetition returned %+v", name, res)
 		}
 	}
@@ -102,18 +102,18 @@ func TestProgramBeyondItsBudgetIsDeferred(t *testing.T) {
 
 func TestProgramRunsAtMostOnce(t *testing.T) {
 	for _, c := range []struct {
-		result unkai.Result
+		result kv.Result
 		reply  string
 		value  string
 	}{
-		{unkai.Result{Status: unkai.InDoubt, Err: peer.ErrConnLost}, "-INDOUBT...", "$nil"},
-		{unkai.Result{Status: unkai.OK}, "-INDOUBT...", "$nil"}, // The output is malformed
-		{unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}, "-NOTAPPLIED...", "$nil"},
-		{unkai.Result{Status: unkai.Failed, Err: store.ErrFull}, ":1", `$"1"`},
+		{kv.Result{Status: kv.InDoubt, Err: peer.ErrConnLost}, "-INDOUBT...", "$nil"},
+		{kv.Result{Status: kv.OK}, "-INDOUBT...", "$nil"}, // The output is malformed
+		{kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}, "-NOTAPPLIED...", "$nil"},
+		{kv.Result{Status: kv.Failed, Err: store.ErrFull}, ":1", `$"1"`},
 	} {
 		s := newTestServer(t).enablePrograms()
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
-			if op.Kind != unkai.Program {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
+			if op.Kind != kv.Program {
 				return nil
 			}
 			return new(c.result)
@@ -134,11 +134,11 @@ func FuzzPrograms(f *testing.F) {
 	f.Fuzz(func(t *testing.T, message []byte) {
 		_, _ = decodeOutcomes(message, []*procedure{{}}) // It must not panic
 		s := newTestServer(t).enablePrograms()
-		res := s.apply(&unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: message})
-		if res.Status == unkai.CannotRun {
-			res = s.enableHashTags("").apply(&unkai.Op{Kind: unkai.Program, Key: []byte(" {k}"), WholeGroup: true, Value: message})
+		res := s.apply(&kv.Op{Kind: kv.Program, Key: []byte("k"), Value: message})
+		if res.Status == kv.CannotRun {
+			res = s.enableHashTags("").apply(&kv.Op{Kind: kv.Program, Key: []byte(" {k}"), WholeGroup: true, Value: message})
 		}
-		if res.Status != unkai.OK {
+		if res.Status != kv.OK {
 			return
 		}
 		if _, err := decodeOutcomes(res.Item.Value, slices.Repeat([]*procedure{{}}, len(message))); err != nil {

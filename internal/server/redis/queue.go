@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
@@ -57,7 +57,7 @@ func newQueues(front *frontend.Server, cfg Config) *queues {
 }
 
 // run returns when all procedures have an outcome. sender is their connection, or nil.
-func (qs *queues) run(sender unkai.BatchSender, procedures []*procedure) {
+func (qs *queues) run(sender kv.BatchSender, procedures []*procedure) {
 	var done sync.WaitGroup
 	done.Add(len(procedures))
 	start := time.Now()
@@ -79,7 +79,7 @@ func (qs *queues) run(sender unkai.BatchSender, procedures []*procedure) {
 func (qs *queues) logSlowest(procedures []*procedure) {
 	proc := slices.MaxFunc(procedures, func(a, b *procedure) int { return cmp.Compare(a.waited+a.ran, b.waited+b.ran) })
 	if !proc.logged && proc.waited+proc.ran >= qs.slowLog.Threshold() {
-		op, res := new(unkai.Op), new(unkai.Result)
+		op, res := new(kv.Op), new(kv.Result)
 		proc.describe(op, res)
 		qs.slowLog.Record(op, res, time.Since(proc.arrival), activity.Timings{Queue: proc.waited.Milliseconds()})
 		proc.logged = true

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
@@ -18,7 +18,7 @@ import (
 func TestWaitingProceduresShareOneCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t)
-		s.setIntercept(func(*unkai.Op) *unkai.Result {
+		s.setIntercept(func(*kv.Op) *kv.Result {
 			time.Sleep(time.Second)
 			return nil
 		})
@@ -38,14 +38,14 @@ func TestEarlierReadDoesNotAnswerProcedure(t *testing.T) {
 	for _, first := range []string{"GETDEL k", "INCR k; GETDEL k"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestServer(t)
-			s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			s.setIntercept(func(op *kv.Op) *kv.Result {
 				defer time.Sleep(time.Second)
 				return s.apply(op)
 			})
 			var earlier sync.WaitGroup
 			earlier.Go(func() { s.pipe().Want(first, "...") })
 			synctest.Wait()
-			s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k"), Flags: rediskey.HashFlags, Value: []byte("\x01f\x01v")})
+			s.apply(&kv.Op{Kind: kv.Set, Key: []byte("k"), Flags: rediskey.HashFlags, Value: []byte("\x01f\x01v")})
 			s.pipe().Want("MULTI; EXISTS k; EXEC", "*[ :1 ]")
 			earlier.Wait()
 		})
@@ -58,9 +58,9 @@ func TestCommitNoticesTouch(t *testing.T) {
 		s := newTestServer(t)
 		c := s.pipe()
 		c.Want("SET k 1 EX 5", "+OK")
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
 			if op.Compare {
-				s.apply(&unkai.Op{Kind: unkai.Touch, Key: op.Key, Expiry: s.now + 9000})
+				s.apply(&kv.Op{Kind: kv.Touch, Key: op.Key, Expiry: s.now + 9000})
 			}
 			return nil
 		})
@@ -70,9 +70,9 @@ func TestCommitNoticesTouch(t *testing.T) {
 
 func TestExpireKeepsCASUnique(t *testing.T) {
 	s := newTestServer(t)
-	before := s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k")}).Item.CAS
+	before := s.apply(&kv.Op{Kind: kv.Set, Key: []byte("k")}).Item.CAS
 	s.pipe().Want("EXPIRE k 5; GETEX k EX 9; TTL k", ":9")
-	if after := s.apply(&unkai.Op{Key: []byte("k")}).Item.CAS; after != before {
+	if after := s.apply(&kv.Op{Key: []byte("k")}).Item.CAS; after != before {
 		t.Errorf("the CAS unique went from %d to %d", before, after)
 	}
 }
@@ -80,12 +80,12 @@ func TestExpireKeepsCASUnique(t *testing.T) {
 func TestWriteInDoubtIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t)
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
-			if op.Kind == unkai.Get {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
+			if op.Kind == kv.Get {
 				return nil
 			}
 			s.apply(op)
-			return &unkai.Result{Status: unkai.InDoubt, Err: errors.New("no quorum")}
+			return &kv.Result{Status: kv.InDoubt, Err: errors.New("no quorum")}
 		})
 		c := s.pipe()
 		got := c.Pipeline([]string{"GET", "k"}, []string{"INCR", "k"}, []string{"GET", "k"})
@@ -102,9 +102,9 @@ func TestWriteInDoubtIsNotRetried(t *testing.T) {
 func TestEndlessConflictsTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, func(_ *frontend.Config, cfg *Config) { cfg.Timeout = time.Second })
-		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		s.setIntercept(func(op *kv.Op) *kv.Result {
 			time.Sleep(10 * time.Millisecond)
-			s.apply(&unkai.Op{Kind: unkai.Set, Key: op.Key, Value: []byte("0")})
+			s.apply(&kv.Op{Kind: kv.Set, Key: op.Key, Value: []byte("0")})
 			return nil
 		})
 		s.pipe().Want("INCR k", "-NOTAPPLIED ERR not applied: timed out...")
@@ -114,9 +114,9 @@ func TestEndlessConflictsTimeOut(t *testing.T) {
 func TestModifiedItemKeepsFlagsAndIndexTerms(t *testing.T) {
 	s := newTestServer(t)
 	c, header := s.pipe(), string(terms.AppendExplicit(nil, []byte("user=joe")))
-	s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k"), Value: []byte(header + "1"), Flags: 7, Kept: true})
+	s.apply(&kv.Op{Kind: kv.Set, Key: []byte("k"), Value: []byte(header + "1"), Flags: 7, Kept: true})
 	check := func(value string, flags uint32) {
-		if it := s.apply(&unkai.Op{Key: []byte("k"), Kept: true}).Item; string(it.Value) != value || it.Flags != flags {
+		if it := s.apply(&kv.Op{Key: []byte("k"), Kept: true}).Item; string(it.Value) != value || it.Flags != flags {
 			t.Errorf("got %q with flags %d, want %q with %d", it.Value, it.Flags, value, flags)
 		}
 	}

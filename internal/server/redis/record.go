@@ -1,9 +1,9 @@
 package redis
 
 import (
-	"unkai"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/terms"
@@ -21,7 +21,7 @@ type loadedKey struct {
 }
 
 // load sets the key's raw item, which is the zero Item if the key is absent.
-func (k *loadedKey) load(item *unkai.Item) {
+func (k *loadedKey) load(item *kv.Item) {
 	if item.Exists() {
 		k.Load(item)
 		k.loaded = version{cas: item.CAS, expiry: item.Expiry}
@@ -51,18 +51,18 @@ func (k *loadedKey) hasVersion(v version) bool { return k.Changes == 0 && k.load
 //
 // AwaitsBackup means that the cluster has lost data, which the merge of a backup may restore. A tombstone keeps
 // that merge from restoring a deleted key.
-func (k *loadedKey) newWrite() (op unkai.Op) {
+func (k *loadedKey) newWrite() (op kv.Op) {
 	existed := k.loaded != version{}
-	op = unkai.Op{Kind: unkai.Set, Value: k.Value, Flags: k.Flags, Expiry: k.Expiry}
+	op = kv.Op{Kind: kv.Set, Value: k.Value, Flags: k.Flags, Expiry: k.Expiry}
 	switch {
 	case !existed && k.Exists:
-		op.Kind = unkai.Add
+		op.Kind = kv.Add
 	case !existed && k.AwaitsBackup:
-		op = unkai.Op{Kind: unkai.Delete, Compare: true} // Leaves a tombstone if the key is still absent
+		op = kv.Op{Kind: kv.Delete, Compare: true} // Leaves a tombstone if the key is still absent
 	case !existed: // The procedures created the key and deleted it, so it must still be absent
 		op = rediscmd.NewMetadataRead(nil)
 	case !k.Exists:
-		op = unkai.Op{Kind: unkai.Delete}
+		op = kv.Op{Kind: kv.Delete}
 	case k.keepsTerms():
 		op.Value, op.Kept = k.rawValue(), true
 	}
@@ -88,7 +88,7 @@ type loadedRecord struct {
 
 // loadRecord returns the state for the record that op has read or runs on. item is the zero Item if the record
 // is absent. Procedures may store values of up to maxValueLen bytes.
-func (r *procedureRunner) loadRecord(op *unkai.Op, item *unkai.Item, maxValueLen int) (*loadedRecord, error) {
+func (r *procedureRunner) loadRecord(op *kv.Op, item *kv.Item, maxValueLen int) (*loadedRecord, error) {
 	rec := &loadedRecord{key: op.Key, front: r.front}
 	rec.memory.holder = r.memory.Holder
 	rec.item.Env = r.newEnv()
@@ -194,7 +194,7 @@ func (rec *loadedRecord) restore(s *snapshot) {
 }
 
 // newWrite returns the operation that stores the changes if the record still has the loaded version.
-func (rec *loadedRecord) newWrite() unkai.Op {
+func (rec *loadedRecord) newWrite() kv.Op {
 	if rec.group != nil {
 		item := &rec.item
 		item.Value = rec.group.encode()

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -36,7 +36,7 @@ func (s *Server) recordID(key []byte) []byte {
 func isGroupID(id []byte) bool { return bytes.HasPrefix(id, []byte(groupIDPrefix)) }
 
 // addressRecord makes op refer to the whole record with this ID.
-func addressRecord(op *unkai.Op, id []byte) {
+func addressRecord(op *kv.Op, id []byte) {
 	op.Key, op.WholeGroup = bytes.CutPrefix(id, []byte(groupIDPrefix))
 }
 

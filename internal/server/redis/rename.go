@@ -1,7 +1,7 @@
 package redis
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 )
@@ -41,17 +41,17 @@ func (c *conn) HandleRename(args [][]byte) {
 	}
 	c.runSteps()
 	if cmd.Name == "renamenx" {
-		c.addReply(c.moveKey(keys[0], keys[1], unkai.Add, resp.Int(1)))
+		c.addReply(c.moveKey(keys[0], keys[1], kv.Add, resp.Int(1)))
 	} else {
-		c.addReply(c.moveKey(keys[0], keys[1], unkai.Set, resp.OK))
+		c.addReply(c.moveKey(keys[0], keys[1], kv.Set, resp.OK))
 	}
 }
 
 // moveKey writes the new key, and then deletes the old one if it still has the copied value. Otherwise it
 // copies the value again. A failure can leave both keys, but never neither.
 // Op.Kept makes the copy include the index terms that a client has stored with the value.
-func (c *conn) moveKey(from, to []byte, kind unkai.Kind, success resp.Value) resp.Value {
-	m := keyMove{conn: c, from: from, write: unkai.Op{Kind: kind, Key: to, Kept: true}}
+func (c *conn) moveKey(from, to []byte, kind kv.Kind, success resp.Value) resp.Value {
+	m := keyMove{conn: c, from: from, write: kv.Op{Kind: kind, Key: to, Kept: true}}
 	deadline := c.s.front.Uptime() + c.s.Timeout
 	for range maxRenameAttempts {
 		isMoved, failure := m.tryMove()
@@ -76,7 +76,7 @@ func (c *conn) moveKey(from, to []byte, kind unkai.Kind, success resp.Value) res
 type keyMove struct {
 	conn  *conn
 	from  []byte
-	write unkai.Op // After the first copy, it replaces only the previous copy
+	write kv.Op // After the first copy, it replaces only the previous copy
 }
 
 // tryMove copies and deletes the old key once. It returns false without an error if the old key has changed since
@@ -85,11 +85,11 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	c := m.conn
 	var memory reservation
 	defer memory.release(c.Conn)
-	read := c.runOp(unkai.Op{Key: m.from, Kept: true})
+	read := c.runOp(kv.Op{Key: m.from, Kept: true})
 	switch {
 	case read.Err != nil:
 		return false, notApplied(read.Err)
-	case read.Status != unkai.OK:
+	case read.Status != kv.OK:
 		return false, rediscmd.NoSuchKey
 	case !memory.grow(c.Conn, len(read.Item.Value)):
 		return false, noMemory
@@ -98,15 +98,15 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	if isStored, failure := m.storeCopy(item); !isStored {
 		return false, failure
 	}
-	remove := unkai.Op{Kind: unkai.Delete, Key: m.from, Compare: true, CAS: item.CAS, ReadExpiry: item.Expiry}
+	remove := kv.Op{Kind: kv.Delete, Key: m.from, Compare: true, CAS: item.CAS, ReadExpiry: item.Expiry}
 	// If a client has just extended a short TTL, the copy may have expired. The old key must then stay.
 	remove.CompareExpiry = item.Expiry != 0 && item.Expiry < c.s.shared.Now()+minCopyTTL
 	switch deleted := c.runOp(remove); {
 	case deleted.Err != nil:
 		return false, describeFailure(&deleted)
-	case deleted.Status == unkai.Exists:
+	case deleted.Status == kv.Exists:
 		return false, resp.Null
-	case deleted.Status != unkai.OK: // A delete or another rename has come first
+	case deleted.Status != kv.OK: // A delete or another rename has come first
 		return false, oldKeyChanged
 	case deleted.ExpiryBefore != item.Expiry:
 		// A client has changed the TTL, which does not change the CAS unique. Update the copy. If every delete
@@ -117,7 +117,7 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	return true, resp.Null
 }
 
-func (m *keyMove) storeCopy(item unkai.Item) (isStored bool, failure resp.Value) {
+func (m *keyMove) storeCopy(item kv.Item) (isStored bool, failure resp.Value) {
 	op := m.write
 	op.Value = item.Value
 	op.Flags = item.Flags
@@ -126,13 +126,13 @@ func (m *keyMove) storeCopy(item unkai.Item) (isStored bool, failure resp.Value)
 	switch {
 	case stored.Err != nil:
 		return false, describeFailure(&stored)
-	case stored.Status == unkai.TooLarge:
+	case stored.Status == kv.TooLarge:
 		return false, rediscmd.TooLarge
-	case stored.Status == unkai.NotStored:
+	case stored.Status == kv.NotStored:
 		return false, resp.Null
-	case stored.Status != unkai.OK:
+	case stored.Status != kv.OK:
 		return false, newKeyChanged
 	}
-	m.write = unkai.Op{Kind: unkai.Set, Key: op.Key, Kept: true, Compare: true, CAS: stored.Item.CAS}
+	m.write = kv.Op{Kind: kv.Set, Key: op.Key, Kept: true, Compare: true, CAS: stored.Item.CAS}
 	return true, resp.Null
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -35,8 +35,8 @@ func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bo
 	return c.AuthorizeListing(prefix[:min(len(prefix), kept)], false /* withValues */)
 }
 
-func (c *conn) newListing(prefixes [][]byte) unkai.List {
-	query := unkai.List{Prefixes: prefixes, KeysOnly: true}
+func (c *conn) newListing(prefixes [][]byte) kv.List {
+	query := kv.List{Prefixes: prefixes, KeysOnly: true}
 	if c.db == 0 {
 		// A gateway adds its key prefix to Prefixes, but not to Except.
 		query.Except = c.s.addKeyPrefix([]byte(rediskey.ReservedPrefix))
@@ -45,7 +45,7 @@ func (c *conn) newListing(prefixes [][]byte) unkai.List {
 }
 
 // appendMatches appends the names of the listed keys that belong to the database and match scan.
-func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *rediscmd.Scan) ([]resp.Value, error) {
+func (c *conn) appendMatches(names []resp.Value, keys []kv.Listed, scan *rediscmd.Scan) ([]resp.Value, error) {
 	var matcher rediscmd.Matcher
 	for i := range keys {
 		if scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags) {
@@ -94,7 +94,7 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 			return notApplied(errors.New("the listing made no progress; try again"))
 		}
 		// The next page repeats the keys that share its cursor.
-		page.Keys = slices.DeleteFunc(page.Keys, func(key unkai.Listed) bool { return key.Hash>>cursorShift == next })
+		page.Keys = slices.DeleteFunc(page.Keys, func(key kv.Listed) bool { return key.Hash>>cursorShift == next })
 	}
 	names, err := c.appendMatches(nil, page.Keys, &scan)
 	if err != nil {
@@ -137,9 +137,9 @@ func (c *conn) RunDBSize([][]byte) resp.Value {
 	if !ok {
 		return c.deny("read these keys")
 	}
-	listPage := func(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	listPage := func(ctx context.Context, q *kv.List) (kv.Page, error) {
 		page, err := c.s.shared.Lister.ListPage(ctx, q)
-		isInOtherDB := func(k unkai.Listed) bool { return c.db == 0 && rediskey.IsReserved(k.Key) }
+		isInOtherDB := func(k kv.Listed) bool { return c.db == 0 && rediskey.IsReserved(k.Key) }
 		page.Keys = slices.DeleteFunc(page.Keys, isInOtherDB)
 		return page, err
 	}

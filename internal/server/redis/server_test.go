@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/account"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
 	"unkai/internal/test/redistest"
@@ -52,11 +52,11 @@ func TestFailedScriptOrTransactionChangesNothing(t *testing.T) {
 // Libraries would treat an error inside an array as a miss.
 func TestFailureOfOneKeyFailsTheRequest(t *testing.T) {
 	s := newTestServer(t, allowNonAtomic)
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
 		if string(op.Key) != "bad" {
 			return nil
 		}
-		return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+		return &kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}
 	})
 	c := s.dial()
 	for _, request := range []string{"GET bad", "TTL bad", "INCR bad", "EXISTS a bad", "DEL a bad", "MGET " + strings.Repeat("a ", 300) + "bad", "WATCH bad"} {

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
 
@@ -127,7 +127,7 @@ func TestClosedConnectionLosesItsSlot(t *testing.T) {
 	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.MaxConns = 1 })
 	running, release := make(chan struct{}), make(chan struct{})
 	defer close(release)
-	s.setIntercept(func(*unkai.Op) *unkai.Result {
+	s.setIntercept(func(*kv.Op) *kv.Result {
 		close(running)
 		<-release
 		return nil
@@ -155,9 +155,9 @@ func TestMultiGetMayExceedAccount(t *testing.T) {
 	s := newTestServer(t, withMemory(200_000))
 	value := strings.Repeat("v", 10_000)
 	s.pipe().Want("SET k "+value, "+OK")
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+	s.setIntercept(func(op *kv.Op) *kv.Result {
 		if string(op.Key) == "lost" {
-			return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+			return &kv.Result{Status: kv.Failed, Err: errors.New("no quorum")}
 		}
 		return nil
 	})

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -18,7 +18,7 @@ import (
 // step produces one reply. Exactly one of cmd, procedure and reply is set.
 //
 // A connection turns each request into a step and appends it to c.steps. runSteps runs the pending steps
-// together, and sends their replies in order. A command becomes an unkai.Op if one operation has its
+// together, and sends their replies in order. A command becomes an kv.Op if one operation has its
 // effect, and a procedure (procedure.go) otherwise. A frontend.Stage decides which steps may run
 // together. Its keys are record IDs. If it rejects a step, endStage runs the pending ones first.
 type step struct {
@@ -55,9 +55,9 @@ func (c *conn) resolveKey(name []byte, required access.Permission) (key []byte, 
 		return nil, rediscmd.Unsupported(err.Error())
 	case c.Grant != nil && !c.Grant.AllowsKey(required, key):
 		res := c.DeniedResult(strings.Join(required.Names(), " and ") + " this key")
-		op := &unkai.Op{Key: key}
+		op := &kv.Op{Key: key}
 		if required != access.Read {
-			op.Kind = unkai.Set
+			op.Kind = kv.Set
 		}
 		c.s.front.RecordFailure(&c.Counts, op, res)
 		return nil, describeFailure(res)
@@ -76,7 +76,7 @@ const (
 )
 
 // planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planProcedure.
-func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
+func (c *conn) planCommand(op *kv.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
 	isOp := cmd.ToOp(op, args, c.s.timeSource)
 	required := cmd.Permission
 	if isOp {
@@ -86,7 +86,7 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 	if failure.IsError() {
 		return planRejected, failure
 	}
-	isConditional := !isOp || op.Kind == unkai.Add || op.Kind == unkai.Replace
+	isConditional := !isOp || op.Kind == kv.Add || op.Kind == kv.Replace
 	switch {
 	case len(op.Value) > c.s.shared.MaxValueLen:
 		c.Counts[frontend.StoreTooLarge]++
@@ -95,7 +95,7 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 		return planRejected, notStrong
 	case !isOp:
 		return planProcedure, resp.Null
-	case (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key): // Retouch also sets the expiration time
+	case (op.Kind == kv.Touch || op.Retouch) && !c.canTouch(op.Key): // Retouch also sets the expiration time
 		return planTouchProcedure, resp.Null
 	}
 	return planOp, resp.Null
@@ -121,7 +121,7 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	}
 	// An EXPIRE counts as a part of the preceding command on its record, so that pairs of INCR and EXPIRE share a stage.
 	followsOnRecord := c.stage.EndsWith(id)
-	if plan == planOp && ((op.Kind == unkai.Touch && followsOnRecord) || c.stage.Join(id, frontend.ClassOf(op))) {
+	if plan == planOp && ((op.Kind == kv.Touch && followsOnRecord) || c.stage.Join(id, frontend.ClassOf(op))) {
 		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
 		return
 	}
@@ -275,7 +275,7 @@ func (c *conn) deliverFinished(steps []step) []step {
 			if proc.isScriptPart { // Commands collected from a script; their first error is the reply
 				proc.reply = extractError(proc.reply)
 			}
-			c.deliver(steps[0].args, &proc.reply, proc.wrote && proc.status != unkai.Failed)
+			c.deliver(steps[0].args, &proc.reply, proc.wrote && proc.status != kv.Failed)
 		} else {
 			c.deliver(steps[0].args, steps[0].reply, false /* mayHaveWritten */)
 		}
@@ -284,14 +284,14 @@ func (c *conn) deliverFinished(steps []step) []step {
 	return steps
 }
 
-func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
+func (c *conn) deliverResult(s *step, op *kv.Op, res *kv.Result) {
 	c.Counts.RecordResult(op, res)
 	var reply resp.Value
 	if res.Err == nil {
 		reply = c.buildReply(s, op, res)
 	} else {
 		if !s.cmd.Writes() {
-			res.Status = unkai.Failed
+			res.Status = kv.Failed
 		}
 		c.s.front.RecordFailure(&c.Counts, op, res)
 		reply = describeFailure(res)
@@ -299,7 +299,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	if c.listing.Len > 0 {
 		c.writeListing(reply)
 	} else {
-		c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
+		c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == kv.OK || res.Status == kv.InDoubt))
 	}
 	c.replyMemory.release()
 }
@@ -307,7 +307,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 // buildReply returns the reply for a result, and leaves its elements reserved in c.replyMemory or in c.listing.
 // Their bytes belong to the batch or to the cache of collections. Only reads return elements, so a failure is
 // "not applied".
-func (c *conn) buildReply(s *step, op *unkai.Op, res *unkai.Result) resp.Value {
+func (c *conn) buildReply(s *step, op *kv.Op, res *kv.Result) resp.Value {
 	m := &c.replyMemory
 	options := rediscmd.ReplyOptions{Memory: m}
 	if c.merger == nil {
@@ -342,10 +342,10 @@ func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool)
 }
 
 // runOp runs and counts one operation while no steps are pending. The caller owns the result's value.
-func (c *conn) runOp(op unkai.Op) (res unkai.Result) {
+func (c *conn) runOp(op kv.Op) (res kv.Result) {
 	defer c.Batch.Reset()
 	*c.Batch.Add() = op
-	res = unkai.Result{Status: unkai.Failed, Err: net.ErrClosed} // Unless it runs
+	res = kv.Result{Status: kv.Failed, Err: net.ErrClosed} // Unless it runs
 	c.Execute(func(int) {
 		res = c.Batch.Results[0]
 		res.Item.Value = bytes.Clone(res.Item.Value)

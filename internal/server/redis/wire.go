@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/wire"
@@ -139,7 +139,7 @@ func appendCall(dst []byte, c call, sent *[]string) []byte {
 func decodeProgram(program []byte, isGroup bool) (procedures []procedure, maxValueLen int, _ error) {
 	r := wire.NewReader(program)
 	r.U8()
-	maxValueLen = int(min(r.Uvarint(), unkai.MaxValueLen))
+	maxValueLen = int(min(r.Uvarint(), kv.MaxValueLen))
 	var loaded []scriptCall
 	for r.Len() > 0 {
 		proc := procedure{isExec: r.U8() != 0, isScriptPart: r.U8() != 0}
@@ -203,8 +203,8 @@ func decodeOutcomes(output []byte, procedures []*procedure) (n int, _ error) {
 	r := wire.NewReader(output)
 	for ; n == 0 || (n < len(procedures) && r.Len() > 0); n++ {
 		proc := procedures[n]
-		proc.outcome = outcome{status: unkai.Status(r.U8()), wrote: r.U8() != 0}
-		if proc.status != unkai.Failed {
+		proc.outcome = outcome{status: kv.Status(r.U8()), wrote: r.U8() != 0}
+		if proc.status != kv.Failed {
 			proc.reply = readValue(r, 0)
 		} else if i := int(r.U8()); i < len(procedureErrors) {
 			proc.err = procedureErrors[i]

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 )
 
@@ -53,16 +53,16 @@ type probeResult struct {
 type prober struct {
 	Cluster
 	mu      sync.Mutex
-	reached map[unkai.NodeID]string // The latest address that has worked; guarded by mu
+	reached map[kv.NodeID]string // The latest address that has worked; guarded by mu
 }
 
 func serveProbeRequests(c Cluster) {
 	const maxConcurrent = 16
-	p := &prober{Cluster: c, reached: map[unkai.NodeID]string{}}
+	p := &prober{Cluster: c, reached: map[kv.NodeID]string{}}
 	probeMethod.HandleBlocking(c.RPC, maxConcurrent, p.probe)
 }
 
-func (p *prober) probe(from unkai.NodeID, req probeRequest) (result probeResult, _ error) {
+func (p *prober) probe(from kv.NodeID, req probeRequest) (result probeResult, _ error) {
 	if !slices.Contains(p.Members(), from) {
 		return result, fmt.Errorf("node %v is not a member", from)
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 )
@@ -19,18 +19,18 @@ const agreementTimeout = 250 * time.Millisecond
 
 // election is what one node knows about the votes.
 type election struct {
-	current  unkai.NodeID // The master that it has named so far, or 0
-	own      offer        // This node's offer, with its vote
-	voters   []offer      // The other reachable sentinels that have a vote
-	eligible int          // All known sentinels that can vote, including this one
+	current  kv.NodeID // The master that it has named so far, or 0
+	own      offer     // This node's offer, with its vote
+	voters   []offer   // The other reachable sentinels that have a vote
+	eligible int       // All known sentinels that can vote, including this one
 	// rivals are the unreachable sentinels that would be a better master than its own vote.
-	rivals []unkai.NodeID
+	rivals []kv.NodeID
 	// witnessed are the rivals that at least half of the cluster's members have failed to reach.
-	witnessed []unkai.NodeID
+	witnessed []kv.NodeID
 }
 
 // countVotes returns the votes for a node, including this node's.
-func (e *election) countVotes(id unkai.NodeID) (n int) {
+func (e *election) countVotes(id kv.NodeID) (n int) {
 	for _, o := range e.voters {
 		if o.Vote == id {
 			n++
@@ -67,7 +67,7 @@ func (e *election) selectCandidate(members []member) offer {
 
 // decide returns the master to name, or 0. A majority of all eligible sentinels decides. Without one, the
 // reachable sentinels switch if they are unanimous, and if witnesses confirm that any rivals are down.
-func (e *election) decide() (master unkai.NodeID, needsWitnesses bool) {
+func (e *election) decide() (master kv.NodeID, needsWitnesses bool) {
 	if e.own.Vote == 0 {
 		return 0, false
 	}
@@ -97,7 +97,7 @@ func (e *election) decide() (master unkai.NodeID, needsWitnesses bool) {
 const witnessMethod rpc.Method[witnessRequest, witnessResponse] = "sentinel_witness"
 
 type witnessRequest struct {
-	Nodes []unkai.NodeID `json:"nodes"`
+	Nodes []kv.NodeID `json:"nodes"`
 }
 
 type witnessResponse struct {
@@ -105,7 +105,7 @@ type witnessResponse struct {
 }
 
 func serveWitnessRequests(c Cluster) {
-	witnessMethod.Handle(c.RPC, func(_ unkai.NodeID, req witnessRequest) (witnessResponse, error) {
+	witnessMethod.Handle(c.RPC, func(_ kv.NodeID, req witnessRequest) (witnessResponse, error) {
 		return witnessResponse{ReachesAny: slices.ContainsFunc(req.Nodes, c.IsReachable)}, nil
 	})
 }
@@ -121,7 +121,7 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 		return
 	}
 	others := d.cfg.listReachablePeers()
-	agreements := peer.FanOut(ctx, others, callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
+	agreements := peer.FanOut(ctx, others, callTimeout, func(ctx context.Context, id kv.NodeID) bool {
 		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
 		return err == nil && !response.ReachesAny
 	})

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -224,7 +224,7 @@ func (c *conn) listSentinels(v view) resp.Value {
 }
 
 // formatRunID pads a node's ID to the length that Redis uses.
-func formatRunID(id unkai.NodeID) string { return fmt.Sprintf("%040x", uint64(id)) }
+func formatRunID(id kv.NodeID) string { return fmt.Sprintf("%040x", uint64(id)) }
 
 func toStrings(texts ...string) []resp.Value {
 	values := make([]resp.Value, len(texts))

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/server/frontend"
 )
@@ -41,7 +41,7 @@ const (
 
 // offer is what a process reports about itself. Without a Sentinel port, it sets only BootID.
 type offer struct {
-	node unkai.NodeID
+	node kv.NodeID
 	// hasLapsed means that the node has been unreachable since the offer arrived.
 	hasLapsed bool
 
@@ -56,8 +56,8 @@ type offer struct {
 	// Sequence rises with each change of the offer.
 	Sequence uint64 `json:"sequence"`
 	// Vote is the node that it prefers, and Master is the one that it names. Each may be 0.
-	Vote   unkai.NodeID `json:"vote,omitempty"`
-	Master unkai.NodeID `json:"master,omitempty"`
+	Vote   kv.NodeID `json:"vote,omitempty"`
+	Master kv.NodeID `json:"master,omitempty"`
 	// HasBadAddress means that other nodes cannot connect to Redis.
 	HasBadAddress bool `json:"has_bad_address"`
 }
@@ -80,17 +80,17 @@ func compareOffers(a, b offer) int {
 
 // Cluster connects a node to the other members.
 type Cluster struct {
-	Self        unkai.NodeID
+	Self        kv.NodeID
 	RPC         *rpc.Endpoint
-	Members     func() []unkai.NodeID
-	IsReachable func(unkai.NodeID) bool
-	BootID      func(unkai.NodeID) uint64
+	Members     func() []kv.NodeID
+	IsReachable func(kv.NodeID) bool
+	BootID      func(kv.NodeID) uint64
 	// Dial connects to the Redis port of another member.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-func (c Cluster) listReachablePeers() []unkai.NodeID {
-	return slices.DeleteFunc(c.Members(), func(id unkai.NodeID) bool { return id == c.Self || !c.IsReachable(id) })
+func (c Cluster) listReachablePeers() []kv.NodeID {
+	return slices.DeleteFunc(c.Members(), func(id kv.NodeID) bool { return id == c.Self || !c.IsReachable(id) })
 }
 
 // Config connects a Directory to its node.
@@ -125,10 +125,10 @@ type Directory struct {
 
 	mu          sync.Mutex // Guards the fields below
 	own         offer
-	offers      map[unkai.NodeID]offer // Of other nodes
-	hasAsked    bool                   // It has exchanged offers while not Unfit; before, it would vote for itself
-	wasMaster   bool                   // OnDemoted is due when another node is the master
-	unconfirmed []unkai.NodeID         // The rivals about which to ask witnesses
+	offers      map[kv.NodeID]offer // Of other nodes
+	hasAsked    bool                // It has exchanged offers while not Unfit; before, it would vote for itself
+	wasMaster   bool                // OnDemoted is due when another node is the master
+	unconfirmed []kv.NodeID         // The rivals about which to ask witnesses
 	view        view
 }
 
@@ -139,10 +139,10 @@ func NewDirectory(cfg Config) *Directory {
 		needsSending: wait.NewSignal(),
 		own:          offer{node: cfg.Self, Name: cfg.Name, Redis: cfg.Redis, Sentinel: cfg.Sentinel, Sequence: 1},
 		multiplexers: multiplexers{conns: map[*frontend.Conn]multiplexerConn{}},
-		offers:       map[unkai.NodeID]offer{},
+		offers:       map[kv.NodeID]offer{},
 		view:         view{changed: make(chan struct{})},
 	}
-	offerMethod.Handle(cfg.RPC, func(from unkai.NodeID, o offer) (offer, error) {
+	offerMethod.Handle(cfg.RPC, func(from kv.NodeID, o offer) (offer, error) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.recordOffer(from, o)
@@ -160,7 +160,7 @@ func NewDirectory(cfg Config) *Directory {
 // AssistSentinels replaces NewDirectory on a node without a Sentinel port. The node declines offers, so that
 // each other node sends only one. It serves as a witness and probes addresses.
 func AssistSentinels(c Cluster) {
-	offerMethod.Handle(c.RPC, func(unkai.NodeID, offer) (offer, error) { return offer{BootID: c.BootID(c.Self)}, nil })
+	offerMethod.Handle(c.RPC, func(kv.NodeID, offer) (offer, error) { return offer{BootID: c.BootID(c.Self)}, nil })
 	serveWitnessRequests(c)
 	serveProbeRequests(c)
 }
@@ -189,7 +189,7 @@ func (d *Directory) Announce(ctx context.Context) {
 	d.mu.Lock()
 	d.updateView()
 	sent := d.own
-	peers := slices.DeleteFunc(d.cfg.listReachablePeers(), func(id unkai.NodeID) bool {
+	peers := slices.DeleteFunc(d.cfg.listReachablePeers(), func(id kv.NodeID) bool {
 		o := d.offers[id]
 		return o.Name != d.cfg.Name && o.BootID == d.cfg.BootID(id) // That process is known to be outside the group
 	})
@@ -217,7 +217,7 @@ func (d *Directory) Announce(ctx context.Context) {
 }
 
 // recordOffer ignores a missing or delayed offer. The caller holds d.mu.
-func (d *Directory) recordOffer(from unkai.NodeID, o offer) {
+func (d *Directory) recordOffer(from kv.NodeID, o offer) {
 	known := d.offers[from]
 	isNewer := o.BootID != known.BootID || o.Since > known.Since || o.Sequence > known.Sequence
 	isRenewal := known.hasLapsed && o.Since == known.Since && o.Sequence == known.Sequence
@@ -238,7 +238,7 @@ func (d *Directory) refreshView() view {
 
 // updateView selects the master. Its arguments are nodes that witnesses have just found down. The caller
 // holds d.mu.
-func (d *Directory) updateView(witnessed ...unkai.NodeID) {
+func (d *Directory) updateView(witnessed ...kv.NodeID) {
 	before := d.own
 	d.updateFitness()
 	next := view{others: d.listOthers(), changed: d.view.changed}
@@ -281,7 +281,7 @@ func (d *Directory) updateFitness() {
 // listOthers returns the other nodes of the Sentinel group, and drops the offers of former members.
 func (d *Directory) listOthers() (others []member) {
 	ids := d.cfg.Members()
-	maps.DeleteFunc(d.offers, func(id unkai.NodeID, _ offer) bool { return !slices.Contains(ids, id) })
+	maps.DeleteFunc(d.offers, func(id kv.NodeID, _ offer) bool { return !slices.Contains(ids, id) })
 	for _, id := range ids {
 		o := d.offers[id]
 		if o.Name != d.cfg.Name {

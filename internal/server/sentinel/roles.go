@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis"
@@ -115,7 +115,7 @@ func (m *multiplexers) drainOutdated(v view) {
 	}
 }
 
-func (d *Directory) describeMultiplexer(_ unkai.NodeID, req multiplexerRequest) (multiplexerState, error) {
+func (d *Directory) describeMultiplexer(_ kv.NodeID, req multiplexerRequest) (multiplexerState, error) {
 	return d.multiplexers.describe(string(req.ID), req.FromMaster && !d.refreshView().isMaster()), nil
 }
 
@@ -141,7 +141,7 @@ func (d *Directory) selectRole(id []byte) (_ role, isFinal bool) {
 	if !v.hasMaster() {
 		return rolePresumedReplica, false
 	}
-	var peers []unkai.NodeID
+	var peers []kv.NodeID
 	for _, other := range v.others {
 		if !other.hasLapsed { // Otherwise the node has become unreachable or restarted
 			peers = append(peers, other.node)

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/server/frontend"
 	"unkai/internal/test/peertest"
@@ -38,9 +38,9 @@ func newTestPort(t *testing.T) *testPort {
 	p.Directory = NewDirectory(Config{
 		Self:        1,
 		RPC:         rpc.NewEndpoint(1, peertest.New(peertest.Node{})),
-		Members:     func() []unkai.NodeID { return []unkai.NodeID{1, 2} },
-		IsReachable: func(unkai.NodeID) bool { return true },
-		BootID:      func(unkai.NodeID) uint64 { return p.bootID.Load() },
+		Members:     func() []kv.NodeID { return []kv.NodeID{1, 2} },
+		IsReachable: func(kv.NodeID) bool { return true },
+		BootID:      func(kv.NodeID) uint64 { return p.bootID.Load() },
 		Name:        "m",
 		Redis:       "a:6379",
 		Fitness:     func() Fitness { return Fitness(p.fitness.Load()) },
@@ -176,10 +176,10 @@ func TestReplicasAndTheirEvents(t *testing.T) {
 }
 
 func TestDecide(t *testing.T) {
-	type ids = []unkai.NodeID
+	type ids = []kv.NodeID
 	for name, test := range map[string]struct {
 		election
-		want           unkai.NodeID
+		want           kv.NodeID
 		needsWitnesses bool
 	}{
 		"the only sentinel":           {election{own: offer{Vote: 1}, eligible: 1}, 1, false},

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // AddressBook holds the last known address of each node. It is persisted, so that the nodes find
@@ -18,18 +18,18 @@ import (
 // which of two snapshots is later.
 type AddressBook struct {
 	file      File
-	self      unkai.NodeID
+	self      kv.NodeID
 	hostPort  string // of this node; see Address.HostPort
-	onAddress func(unkai.NodeID, string)
+	onAddress func(kv.NodeID, string)
 
 	saveMu sync.Mutex // serializes writes of the file; acquired before mu
 
 	mu          sync.Mutex // never held during file I/O
 	needsSave   bool       // addrs has a change that the file must get
-	addrs       map[unkai.NodeID]Address
-	savedAt     map[unkai.NodeID]int64 // each node's AnnouncedAt as stored in the file
-	announced   bool                   // this process has announced its address
-	seenByPeers int64                  // the latest AnnouncedAt of this node that a peer has reported
+	addrs       map[kv.NodeID]Address
+	savedAt     map[kv.NodeID]int64 // each node's AnnouncedAt as stored in the file
+	announced   bool                // this process has announced its address
+	seenByPeers int64               // the latest AnnouncedAt of this node that a peer has reported
 }
 
 // Address is a node's announcement of its address. The one with the latest AnnouncedAt wins.
@@ -57,15 +57,15 @@ const (
 // openBook loads the address book of node self. onAddress is called for every address that is
 // loaded, merged or removed.
 func openBook(
-	file File, self unkai.NodeID, hostPort string, onAddress func(unkai.NodeID, string),
+	file File, self kv.NodeID, hostPort string, onAddress func(kv.NodeID, string),
 ) (*AddressBook, error) {
 	b := &AddressBook{
 		file:      file,
 		self:      self,
 		hostPort:  hostPort,
 		onAddress: onAddress,
-		addrs:     map[unkai.NodeID]Address{},
-		savedAt:   map[unkai.NodeID]int64{},
+		addrs:     map[kv.NodeID]Address{},
+		savedAt:   map[kv.NodeID]int64{},
 	}
 	text, err := file.Load()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -79,7 +79,7 @@ func openBook(
 		return nil, fmt.Errorf("read the peer address book: %w", err)
 	}
 	for idText, a := range byID {
-		id, err := unkai.ParseNodeID(idText)
+		id, err := kv.ParseNodeID(idText)
 		if err != nil {
 			return nil, fmt.Errorf("read the peer address book: %w", err)
 		}
@@ -141,7 +141,7 @@ func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for idText, a := range byID {
-		id, err := unkai.ParseNodeID(idText)
+		id, err := kv.ParseNodeID(idText)
 		if err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
 }
 
 // mergePeerLocked stores another node's address if it is newer than the known one. The caller holds b.mu.
-func (b *AddressBook) mergePeerLocked(id unkai.NodeID, a Address) {
+func (b *AddressBook) mergePeerLocked(id kv.NodeID, a Address) {
 	old, isKnown := b.addrs[id]
 	if isKnown && old == a { // the network may have reached the node at another address since
 		b.onAddress(id, a.Peer)
@@ -181,7 +181,7 @@ func (b *AddressBook) mergePeerLocked(id unkai.NodeID, a Address) {
 }
 
 // Remove drops the address of a node that is no longer a member.
-func (b *AddressBook) Remove(id unkai.NodeID) {
+func (b *AddressBook) Remove(id kv.NodeID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.addrs, id)
@@ -230,7 +230,7 @@ func (b *AddressBook) All() map[string]Address {
 }
 
 // Lookup returns the known addresses of the given nodes.
-func (b *AddressBook) Lookup(ids ...unkai.NodeID) map[string]Address {
+func (b *AddressBook) Lookup(ids ...kv.NodeID) map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := make(map[string]Address, len(ids))
@@ -244,7 +244,7 @@ func (b *AddressBook) Lookup(ids ...unkai.NodeID) map[string]Address {
 
 // NewerThan returns the addresses that are missing or older in owner's book. It always includes
 // owner's own address, so that owner can replace another process's announcement.
-func (b *AddressBook) NewerThan(other map[string]Address, owner unkai.NodeID) map[string]Address {
+func (b *AddressBook) NewerThan(other map[string]Address, owner kv.NodeID) map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := map[string]Address{}
@@ -258,14 +258,14 @@ func (b *AddressBook) NewerThan(other map[string]Address, owner unkai.NodeID) ma
 }
 
 // AllByID returns all known addresses.
-func (b *AddressBook) AllByID() map[unkai.NodeID]Address {
+func (b *AddressBook) AllByID() map[kv.NodeID]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return maps.Clone(b.addrs)
 }
 
 // PeerAddr returns a node's last known address, or "".
-func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
+func (b *AddressBook) PeerAddr(id kv.NodeID) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.addrs[id].Peer
@@ -275,8 +275,8 @@ func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
 // drops the other nodes' timestamps. This node's own rises to now, because a node that waits to join
 // may still report an earlier one. The book must not be open.
 // A disaster recovery calls it with the addresses of the surviving nodes.
-func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string, now int64) error {
-	b, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
+func (d *Directory) ResetAddressBook(addresses map[kv.NodeID]string, now int64) error {
+	b, err := d.OpenAddressBook("", func(kv.NodeID, string) {})
 	if err != nil {
 		return err
 	}

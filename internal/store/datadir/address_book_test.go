@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A new address supersedes the old one even if the clock was set back.
@@ -16,14 +16,14 @@ func TestAnnouncementAdvancesWhenClockIsSetBack(t *testing.T) {
 		addr string
 		now  int64
 	}{{"a:1", 1000}, {"b:1", 10}, {"c:1", 5}} {
-		b, err := openBook(file, 7, "", func(unkai.NodeID, string) {})
+		b, err := openBook(file, 7, "", func(kv.NodeID, string) {})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := b.AnnounceSelf(boot.addr, boot.now); err != nil {
 			t.Fatal(err)
 		}
-		own := b.All()[unkai.NodeID(7).String()]
+		own := b.All()[kv.NodeID(7).String()]
 		if own.Peer != boot.addr || own.AnnouncedAt <= last.AnnouncedAt {
 			t.Errorf("%+v after %+v", own, last)
 		}
@@ -35,7 +35,7 @@ func TestAnnouncementAdvancesWhenClockIsSetBack(t *testing.T) {
 func TestAnnouncementReplacesThatOfAnotherProcess(t *testing.T) {
 	dir := t.TempDir()
 	b, peer := mustOpenBook(t, filepath.Join(dir, "own"), 7), mustOpenBook(t, filepath.Join(dir, "peer"), 8)
-	later := map[string]Address{unkai.NodeID(7).String(): {Peer: "copy:1", AnnouncedAt: 5000}}
+	later := map[string]Address{kv.NodeID(7).String(): {Peer: "copy:1", AnnouncedAt: 5000}}
 	if err := errors.Join(b.AnnounceSelf("a:1", 1000), peer.Merge(later), b.Merge(later)); err != nil {
 		t.Fatal(err)
 	}
@@ -59,22 +59,22 @@ func TestIsolatedNodeKeepsOwnEntry(t *testing.T) {
 		t.Fatal(err)
 	}
 	b = open()
-	if err := b.Merge(map[string]Address{unkai.NodeID(8).String(): {Peer: "b:1", AnnouncedAt: 3000}}); err != nil {
+	if err := b.Merge(map[string]Address{kv.NodeID(8).String(): {Peer: "b:1", AnnouncedAt: 3000}}); err != nil {
 		t.Fatal(err)
 	}
 	b = open()
 	if _, ok := b.AllByID()[8]; !ok {
 		t.Error("the merged address was not persisted")
 	}
-	err := b.Merge(map[string]Address{unkai.NodeID(7).String(): {Peer: "a:1", AnnouncedAt: 2000}})
+	err := b.Merge(map[string]Address{kv.NodeID(7).String(): {Peer: "a:1", AnnouncedAt: 2000}})
 	if own := b.AllByID()[7]; err != nil || own.AnnouncedAt != 1000 || b.IsSuperseded() {
 		t.Errorf("after a restart: error %v, own entry %+v", err, own)
 	}
 }
 
-func mustOpenBook(t *testing.T, file string, self unkai.NodeID) *AddressBook {
+func mustOpenBook(t *testing.T, file string, self kv.NodeID) *AddressBook {
 	t.Helper()
-	b, err := openBook(File(file), self, "", func(unkai.NodeID, string) {})
+	b, err := openBook(File(file), self, "", func(kv.NodeID, string) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func mustOpenBook(t *testing.T, file string, self unkai.NodeID) *AddressBook {
 func TestMergeKeepsHostPort(t *testing.T) {
 	file := filepath.Join(t.TempDir(), bookFile)
 	b := mustOpenBook(t, file, 7)
-	id := unkai.NodeID(8)
+	id := kv.NodeID(8)
 	for _, c := range []struct {
 		announced Address
 		name      string
@@ -108,11 +108,11 @@ func TestMergeKeepsHostPort(t *testing.T) {
 }
 
 func TestNewerThan(t *testing.T) {
-	b, err := openBook(File(filepath.Join(t.TempDir(), bookFile)), 7, "", func(unkai.NodeID, string) {})
+	b, err := openBook(File(filepath.Join(t.TempDir(), bookFile)), 7, "", func(kv.NodeID, string) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	name := func(id unkai.NodeID) string { return id.String() }
+	name := func(id kv.NodeID) string { return id.String() }
 	if err := b.Merge(map[string]Address{name(1): {Peer: "a:1", AnnouncedAt: 10}, name(2): {Peer: "a:2", AnnouncedAt: 10}, name(3): {Peer: "a:3", AnnouncedAt: 10}, name(4): {Peer: "a:4", AnnouncedAt: 10}}); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // errIsNew stops loadOrCreateIdentity, which requests a node ID before it writes anything.
@@ -78,7 +78,7 @@ func CheckAddress(path, kind, address string) error {
 	if err := d.loadOrCreateIdentity(kind, func() (uint64, error) { return 0, errIsNew }); err != nil {
 		return nil // The directory is new, or Check reports the error
 	}
-	book, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
+	book, err := d.OpenAddressBook("", func(kv.NodeID, string) {})
 	if err != nil {
 		return err
 	}

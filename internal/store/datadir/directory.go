@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -187,7 +187,7 @@ func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, err
 			return fmt.Errorf("generate a node ID: %w", err)
 		}
 		d.created = true
-		nodeID := unkai.NodeID(id | 1) // never 0, which means no node
+		nodeID := kv.NodeID(id | 1) // never 0, which means no node
 		d.identity = identity{Format: oldestFormat, Node: nodeID.String(), Store: kind}
 		return d.saveIdentity()
 	}
@@ -207,7 +207,7 @@ func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, err
 		return fmt.Errorf("%s belongs to a node with --store %s, not %s; choose another directory with --data",
 			d.path, d.identity.Store, kind)
 	}
-	_, err = unkai.ParseNodeID(d.identity.Node)
+	_, err = kv.ParseNodeID(d.identity.Node)
 	return err
 }
 
@@ -239,8 +239,8 @@ func (d *Directory) RaiseFormat(format int) error {
 }
 
 // NodeID returns the ID of the node that owns the directory.
-func (d *Directory) NodeID() unkai.NodeID {
-	id, err := unkai.ParseNodeID(d.identity.Node)
+func (d *Directory) NodeID() kv.NodeID {
+	id, err := kv.ParseNodeID(d.identity.Node)
 	if err != nil {
 		panic(err) // checked by loadOrCreateIdentity
 	}
@@ -289,7 +289,7 @@ func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.fi
 // OpenAddressBook loads the address book. hostPort is this node's Address.HostPort and may be
 // empty. onAddress is called, with the book locked, for every address that is loaded, merged or
 // removed.
-func (d *Directory) OpenAddressBook(hostPort string, onAddress func(unkai.NodeID, string)) (*AddressBook, error) {
+func (d *Directory) OpenAddressBook(hostPort string, onAddress func(kv.NodeID, string)) (*AddressBook, error) {
 	return openBook(d.file(bookFile), d.NodeID(), hostPort, onAddress)
 }
 

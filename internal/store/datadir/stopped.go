@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Stopped is the data directory of a stopped node, opened for reading. Any of its files may be
@@ -71,8 +71,8 @@ func IsPartOfNode(path string) bool {
 }
 
 // NodeID returns the directory's owner, or false if the identity file is unreadable.
-func (s *Stopped) NodeID() (unkai.NodeID, bool) {
-	id, err := unkai.ParseNodeID(s.dir.identity.Node)
+func (s *Stopped) NodeID() (kv.NodeID, bool) {
+	id, err := kv.ParseNodeID(s.dir.identity.Node)
 	return id, err == nil
 }
 
@@ -87,8 +87,8 @@ func (s *Stopped) LoadGeneration() (uint64, error) { return s.dir.GenerationFile
 
 // LoadAnnouncements returns the last Address.AnnouncedAt that the node has saved for each node. They reveal which of
 // two copies of a directory is older. Each time is in Unix milliseconds, by the announcing node's clock.
-func (s *Stopped) LoadAnnouncements() (map[unkai.NodeID]int64, error) {
-	book, err := openBook(s.dir.file(bookFile), 0 /* self */, "" /* hostPort */, func(unkai.NodeID, string) {})
+func (s *Stopped) LoadAnnouncements() (map[kv.NodeID]int64, error) {
+	book, err := openBook(s.dir.file(bookFile), 0 /* self */, "" /* hostPort */, func(kv.NodeID, string) {})
 	if err != nil {
 		return nil, err
 	}

@@ -13,13 +13,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
 
 // benchKey returns the i-th key, its bucket and its hash.
-func benchKey(dst []byte, i uint64) ([]byte, unkai.Bucket, uint64) {
+func benchKey(dst []byte, i uint64) ([]byte, kv.Bucket, uint64) {
 	h := (i + 1) * 0x9e3779b97f4a7c15
 	h ^= h >> 29
 	h *= 0xbf58476d1ce4e5b9
@@ -27,10 +27,10 @@ func benchKey(dst []byte, i uint64) ([]byte, unkai.Bucket, uint64) {
 	for s := 60; s >= 16; s -= 4 {
 		dst = append(dst, "0123456789abcdef"[h>>s&15])
 	}
-	return dst, unkai.Bucket(h >> 54), h
+	return dst, kv.Bucket(h >> 54), h
 }
 
-func benchRecord(b unkai.Ballot, value []byte) store.Record {
+func benchRecord(b kv.Ballot, value []byte) store.Record {
 	r := store.Record{Ballot: b, Promise: b, Epoch: 1}
 	r.Item.Value, r.Item.CAS = value, uint64(b)
 	return r
@@ -108,7 +108,7 @@ func BenchmarkGetCached(b *testing.B) {
 		var key []byte
 		dst := make([]byte, 0, 512)
 		for i := uint64(0); pb.Next(); i++ {
-			var bucket unkai.Bucket
+			var bucket kv.Bucket
 			var hash uint64
 			key, bucket, hash = benchKey(key, i*7919%n)
 			f, _, err := e.Get(bucket, hash, key, dst, 1)
@@ -131,7 +131,7 @@ func BenchmarkGetUncached(b *testing.B) {
 		var key []byte
 		dst := make([]byte, 0, 512)
 		for i := uint64(0); pb.Next(); i++ {
-			var bucket unkai.Bucket
+			var bucket kv.Bucket
 			var hash uint64
 			key, bucket, hash = benchKey(key, i*7919%n)
 			f, _, err := e.Get(bucket, hash, key, dst, 1)
@@ -154,7 +154,7 @@ func BenchmarkGetAbsent(b *testing.B) {
 	b.RunParallel(func(pb *testing.PB) {
 		var key []byte
 		for i := uint64(n); pb.Next(); i++ {
-			var bucket unkai.Bucket
+			var bucket kv.Bucket
 			var hash uint64
 			key, bucket, hash = benchKey(key, i)
 			f, _, err := e.Get(bucket, hash, key, nil, 1)
@@ -194,7 +194,7 @@ func benchWriters(b *testing.B, e *Engine, writers, keys int) {
 			i := (x>>33)%uint64(keys/writers)*uint64(writers) + uint64(worker)
 			key, w.Bucket, w.Hash = benchKey(key, i)
 			old := ballots[i].Load()
-			w.Key, w.ExpectedBallot, w.ExpectedPromise, w.Record = key, unkai.Ballot(old), unkai.Ballot(old), benchRecord(unkai.Ballot(old+1<<16), data[x>>48:][:100])
+			w.Key, w.ExpectedBallot, w.ExpectedPromise, w.Record = key, kv.Ballot(old), kv.Ballot(old), benchRecord(kv.Ballot(old+1<<16), data[x>>48:][:100])
 			ballots[i].Store(old + 1<<16)
 			e.Write(w)
 			<-done
@@ -237,10 +237,10 @@ func BenchmarkPebbleWriters(b *testing.B) {
 				x := uint64(worker)
 				for i := range n {
 					x = x*6364136223846793005 + 1442695040888963407
-					var bucket unkai.Bucket
+					var bucket kv.Bucket
 					var hash uint64
 					key, bucket, hash = benchKey(key, (x>>33)%keys)
-					r := benchRecord(unkai.Ballot(i+2)<<16, v)
+					r := benchRecord(kv.Ballot(i+2)<<16, v)
 					pkey = layout.AppendRecordKey(pkey[:0], bucket, hash, key)
 					rec = store.AppendRecord(rec[:0], key, &r)
 					if err := e.db.Set(pkey, rec, pebble.Sync); err != nil {
@@ -291,7 +291,7 @@ func BenchmarkLargeValues(b *testing.B) {
 				w.Key, w.Bucket, w.Hash = benchKey(w.Key, next.Add(1)*7919%keys)
 				old, err := e.Head(w.Bucket, w.Hash, w.Key)
 				w.ExpectedBallot, w.ExpectedPromise = old.Record.Ballot, old.Record.Promise
-				if w.Record = benchRecord(unkai.MakeBallot(next.Load(), 1), nil); !keepValue {
+				if w.Record = benchRecord(kv.MakeBallot(next.Load(), 1), nil); !keepValue {
 					w.Record.Item.Value = data[w.Hash%(1<<20):][:size]
 				}
 				e.Write(w)

@@ -17,7 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
@@ -45,7 +45,7 @@ func openBlobStore(t *testing.T) *blobStore {
 }
 
 // valueFor returns a value of about 1 kB that differs for each key and ballot.
-func valueFor(key string, b unkai.Ballot) []byte {
+func valueFor(key string, b kv.Ballot) []byte {
 	rng := rand.New(rand.NewPCG(testHash(key), uint64(b)))
 	value := make([]byte, 600+rng.IntN(800))
 	for i := range value {
@@ -54,8 +54,8 @@ func valueFor(key string, b unkai.Ballot) []byte {
 	return value
 }
 
-func locateKey(key string) (unkai.Bucket, uint64) {
-	return unkai.Bucket(testHash(key) % storetest.Buckets), testHash(key)
+func locateKey(key string) (kv.Bucket, uint64) {
+	return kv.Bucket(testHash(key) % storetest.Buckets), testHash(key)
 }
 
 func numberedKeys(from, to, step int) (keys []string) {
@@ -68,7 +68,7 @@ func numberedKeys(from, to, step int) (keys []string) {
 func (s *blobStore) setKeys(keys []string) {
 	s.t.Helper()
 	next := 0
-	if err := s.writeRecords(keys, func(b unkai.Ballot) store.Record {
+	if err := s.writeRecords(keys, func(b kv.Ballot) store.Record {
 		next++
 		return benchRecord(b, valueFor(keys[next-1], b))
 	}); err != nil {
@@ -78,7 +78,7 @@ func (s *blobStore) setKeys(keys []string) {
 
 func (s *blobStore) deleteKeys(keys []string) {
 	s.t.Helper()
-	if err := s.writeRecords(keys, func(b unkai.Ballot) store.Record { return store.Record{Ballot: b, Promise: b, Tombstone: true} }); err != nil {
+	if err := s.writeRecords(keys, func(b kv.Ballot) store.Record { return store.Record{Ballot: b, Promise: b, Tombstone: true} }); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -317,7 +317,7 @@ func (s *blobStore) checkScansReport(corrupt []string) {
 	s.t.Helper()
 	var reported []string
 	scanned := 0
-	for b := range unkai.Bucket(storetest.Buckets) {
+	for b := range kv.Bucket(storetest.Buckets) {
 		for entry, err := range s.e.Scan(b) {
 			if scanned++; errors.Is(err, store.ErrCorrupt) {
 				reported = append(reported, string(entry.Key))
@@ -392,9 +392,9 @@ func TestDropWithMissingBlobFile(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	for b := range unkai.Bucket(storetest.Buckets) {
+	for b := range kv.Bucket(storetest.Buckets) {
 		mustDrop(t, s.e, b)
-		maps.DeleteFunc(s.ballots, func(key string, _ unkai.Ballot) bool { bucket, _ := locateKey(key); return bucket == b })
+		maps.DeleteFunc(s.ballots, func(key string, _ kv.Ballot) bool { bucket, _ := locateKey(key); return bucket == b })
 		if items := s.e.Stats().Items; items != int64(len(s.ballots)) {
 			t.Fatalf("%d items after dropping bucket %d, want %d", items, b, len(s.ballots))
 		}
@@ -419,7 +419,7 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	maps.DeleteFunc(s.ballots, func(key string, _ unkai.Ballot) bool { b, _ := locateKey(key); return b == 3 })
+	maps.DeleteFunc(s.ballots, func(key string, _ kv.Ballot) bool { b, _ := locateKey(key); return b == 3 })
 	s.restart(func() {})
 	s.expectIntact()
 	checkCounts(t, s.e)

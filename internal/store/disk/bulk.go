@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -35,7 +35,7 @@ const (
 // WriteNew implements store.Engine. Sorted new keys share one iterator instead of needing a
 // lookup each, and go into the batch without further sorting. They bypass the cache so that they do
 // not evict records that clients read.
-func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *Engine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	completion := &runCompletion{w: w}
 	completion.pending.Store(1) // Keeps w from completing until all runs are queued
 	for at := 0; at < len(entries); {
@@ -78,7 +78,7 @@ const (
 // runBuilder holds the state of one writeRun call.
 type runBuilder struct {
 	e       *Engine
-	bucket  unkai.Bucket
+	bucket  kv.Bucket
 	entries []store.Entry
 	probes  [maxRunEntries]keyProbe // Indexed like entries
 	order   [maxRunEntries]uint8    // Entry indexes, grouped by shard
@@ -89,7 +89,7 @@ type runBuilder struct {
 // the shard's lock is valid if the key's version counter has not changed.
 // It appends the entries that it did not write to skipped, as indexes counted from first.
 func (e *Engine) writeRun(
-	b unkai.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion,
+	b kv.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion,
 ) []int {
 	rb := runBuilderPool.Get().(*runBuilder)
 	*rb = runBuilder{e: e, bucket: b, entries: entries}

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -21,7 +21,7 @@ func TestWriteNewSkipsKeyWrittenDuringLookup(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	rec := func(n uint64) store.Record {
-		b := unkai.MakeBallot(n, 1)
+		b := kv.MakeBallot(n, 1)
 		return store.Record{Ballot: b, Promise: b, Tombstone: true}
 	}
 	done := make(writeChan, 2)
@@ -51,7 +51,7 @@ func TestWriteNewSkipsKeyWrittenDuringLookup(t *testing.T) {
 func TestWriteConflictsWithWriteNewDuringLookup(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
-	at := unkai.MakeBallot(1, 1)
+	at := kv.MakeBallot(1, 1)
 	rec := store.Record{Ballot: at, Promise: at, Tombstone: true}
 	done := make(writeChan, 2)
 	e.db.testHookLoaded = func() {
@@ -74,10 +74,10 @@ func TestWriteConflictsWithWriteNewDuringLookup(t *testing.T) {
 func TestWriteNewIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	e := mustOpen(t, testConfig(fs))
-	at := unkai.MakeBallot(1, 1)
+	at := kv.MakeBallot(1, 1)
 	var entries []store.Entry
 	for hash := range uint64(1000) {
-		rec := store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: []byte("v"), CAS: uint64(at)}}
+		rec := store.Record{Ballot: at, Promise: at, Item: kv.Item{Value: []byte("v"), CAS: uint64(at)}}
 		if hash%10 == 0 {
 			rec = store.Record{Ballot: at, Promise: at, Tombstone: true}
 		}
@@ -107,7 +107,7 @@ func TestWriteNewIsDurable(t *testing.T) {
 // readOnCompletion reads a key from inside the callback of its write.
 type readOnCompletion struct {
 	e     *Engine
-	found chan unkai.Ballot
+	found chan kv.Ballot
 }
 
 func (d readOnCompletion) WriteDone(w *store.Write) {
@@ -120,7 +120,7 @@ func TestOverwrittenRunRecordDoesNotReappear(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	rec := func(n uint64) store.Record {
-		b := unkai.MakeBallot(n, 1)
+		b := kv.MakeBallot(n, 1)
 		return store.Record{Ballot: b, Promise: b, Tombstone: true}
 	}
 	paused, release := make(chan struct{}), make(chan struct{})
@@ -128,7 +128,7 @@ func TestOverwrittenRunRecordDoesNotReappear(t *testing.T) {
 		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	<-paused // The committer is now blocked
-	d := readOnCompletion{e, make(chan unkai.Ballot, 1)}
+	d := readOnCompletion{e, make(chan kv.Ballot, 1)}
 	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec(1)}}, nil, &store.Write{Callback: make(writeChan, 1)})
 	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), ExpectedBallot: rec(1).Ballot, ExpectedPromise: rec(1).Ballot, Record: rec(2), Callback: d})
 	close(release)
@@ -146,8 +146,8 @@ func TestWriteNewIsCountedWhenApplied(t *testing.T) {
 		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	<-paused // The committer is now blocked
-	at, done := unkai.MakeBallot(1, 1), make(writeChan, 2)
-	item := store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: []byte("v"), CAS: uint64(at)}}
+	at, done := kv.MakeBallot(1, 1), make(writeChan, 2)
+	item := store.Record{Ballot: at, Promise: at, Item: kv.Item{Value: []byte("v"), CAS: uint64(at)}}
 	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: item}, {Hash: 3, Key: []byte("k"), Record: item}}, nil, &store.Write{Callback: done})
 	if st := e.Stats(); st.Items != 2 || st.Bytes != 4 || st.Writes != 2 {
 		t.Errorf("%+v", st)
@@ -180,11 +180,11 @@ func TestWriteNewIsBounded(t *testing.T) {
 		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	<-paused // The committer is now blocked
-	at, done := unkai.MakeBallot(1, 1), make(writeChan, 100)
-	writeRun := func(b unkai.Bucket, value int) (skipped []int) {
+	at, done := kv.MakeBallot(1, 1), make(writeChan, 100)
+	writeRun := func(b kv.Bucket, value int) (skipped []int) {
 		entries := make([]store.Entry, maxRunEntries)
 		for i := range entries {
-			entries[i] = store.Entry{Hash: uint64(i), Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: make([]byte, value), CAS: uint64(at)}}}
+			entries[i] = store.Entry{Hash: uint64(i), Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Item: kv.Item{Value: make([]byte, value), CAS: uint64(at)}}}
 		}
 		return e.WriteNew(b, entries, nil, &store.Write{Callback: done})
 	}
@@ -192,7 +192,7 @@ func TestWriteNewIsBounded(t *testing.T) {
 	if n := e.mem.pendingBytes.Load(); n < 40*maxRunEntries || n > 80*maxRunEntries {
 		t.Errorf("%d records with values of 10 bytes weigh %d", maxRunEntries, n)
 	}
-	b := unkai.Bucket(1)
+	b := kv.Bucket(1)
 	for len(writeRun(b, valueLen)) == 0 {
 		b++
 	}
@@ -209,7 +209,7 @@ func TestWriteNewIsBounded(t *testing.T) {
 // When the store fails, a pending WriteNew completes exactly once, whether it is queued or in
 // flight.
 func TestWriteNewInDoubt(t *testing.T) {
-	at := unkai.MakeBallot(1, 1)
+	at := kv.MakeBallot(1, 1)
 	entries := []store.Entry{{Hash: 2, Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Tombstone: true}}}
 	for name, before := range map[string]func(*Engine, *faultInjector) (after func()){
 		"in flight": func(_ *Engine, p *faultInjector) func() { p.armed.Store(true); return func() {} },

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"unsafe"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -102,14 +102,14 @@ func (h *entryHeader) u64(at int) uint64 { return binary.LittleEndian.Uint64(h[a
 
 func (ent cacheEntry) recordLen() int          { return int(ent.header().u32(4)) }
 func (ent cacheEntry) hash() uint64            { return ent.header().u64(8) }
-func (ent cacheEntry) ballot() unkai.Ballot    { return unkai.Ballot(ent.header().u64(16)) }
-func (ent cacheEntry) promise() unkai.Ballot   { return store.PeekPromise(ent.record()) }
+func (ent cacheEntry) ballot() kv.Ballot       { return kv.Ballot(ent.header().u64(16)) }
+func (ent cacheEntry) promise() kv.Ballot      { return store.PeekPromise(ent.record()) }
 func (ent cacheEntry) dropCount() uint32       { return ent.header().u32(24) }
 func (ent cacheEntry) lastAccess() uint32      { return ent.header().u32(28) }
 func (ent cacheEntry) setLastAccess(at uint32) { binary.LittleEndian.PutUint32(ent.header()[28:], at) }
 func (ent cacheEntry) payloadLen() int         { return int(ent.header().u32(32)) }
-func (ent cacheEntry) bucket() unkai.Bucket {
-	return unkai.Bucket(binary.LittleEndian.Uint16(ent.header()[36:]))
+func (ent cacheEntry) bucket() kv.Bucket {
+	return kv.Bucket(binary.LittleEndian.Uint16(ent.header()[36:]))
 }
 func (ent cacheEntry) keyLen() int            { return int(ent.header()[38]) }
 func (ent cacheEntry) hasFlag(flag byte) bool { return ent.header()[39]&flag != 0 }
@@ -132,13 +132,13 @@ func (ent cacheEntry) setFlag(flag byte, on bool) {
 type keyID struct {
 	mixed     uint64 // See mixHash
 	dropCount uint32 // Of the bucket; see bucketTable
-	bucket    unkai.Bucket
+	bucket    kv.Bucket
 }
 
 // entryMeta holds the fields of a cache entry that let a write check a record without decoding it, and
 // the key's access metadata.
 type entryMeta struct {
-	ballot     unkai.Ballot
+	ballot     kv.Ballot
 	kind       store.Kind
 	payloadLen int // store.Record.Len
 	lastAccess uint32

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // splitRecord returns a record with a header of random length and with the key's constant body. stored is that record
 // or only its header, as after a touch.
 func splitRecord(rng *rand.Rand, key []byte, step int) (whole, stored []byte) {
-	r := benchRecord(unkai.Ballot(step+1), bytes.Repeat(key, 10))
+	r := benchRecord(kv.Ballot(step+1), bytes.Repeat(key, 10))
 	r.Item.Expiry, r.Item.Flags = rng.Int64N(2), rng.Uint32N(2)
 	r.CausalMeta = make([]byte, pick(rng, 0, 0, 10, 200))
 	header := store.AppendExtended(nil, key, &r, store.Extension{ValueLen: uint32(len(r.Item.Value))})
@@ -42,7 +42,7 @@ func TestCacheModel(t *testing.T) {
 			i := rng.IntN(pick(rng, 30, 300))
 			key := fmt.Appendf(nil, "key-%d", i/2)
 			// Few hashes, so that they collide. Both buckets have each key.
-			n := keyID{mixHash(0, uint64(i/2%97)), dropCount, unkai.Bucket(i % 2)}
+			n := keyID{mixHash(0, uint64(i/2%97)), dropCount, kv.Bucket(i % 2)}
 			op := rng.IntN(20)
 			switch {
 			case op < 8:
@@ -53,7 +53,7 @@ func TestCacheModel(t *testing.T) {
 					w.value, stored = splitRecord(rng, key, step)
 				}
 				kind := store.Kind(rng.IntN(4))
-				w.meta = entryMeta{unkai.Ballot(step), kind, len(w.value), uint32(step), rng.IntN(2) == 0}
+				w.meta = entryMeta{kv.Ballot(step), kind, len(w.value), uint32(step), rng.IntN(2) == 0}
 				c.putRecord(n, key, stored, w.meta)
 				model[i] = w
 			case op < 9:

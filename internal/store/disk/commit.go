@@ -13,9 +13,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -55,10 +55,10 @@ type committer struct {
 	batch             *pebble.Batch  // Reused for every commit group
 	sortBuf           []sortedEntry  // Reused by sortGroup
 	position          positionTracker
-	total             store.Counts   // Of the records in Pebble and in the batch being built
-	countsBuf         []byte         // Reused by putCounts
-	countsProvisional bool           // The stored counts include a delta; see legacy_ingest.go
-	purgedBuckets     []unkai.Bucket // Buckets whose minimum ballot the current commit group must store
+	total             store.Counts // Of the records in Pebble and in the batch being built
+	countsBuf         []byte       // Reused by putCounts
+	countsProvisional bool         // The stored counts include a delta; see legacy_ingest.go
+	purgedBuckets     []kv.Bucket  // Buckets whose minimum ballot the current commit group must store
 }
 
 func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
@@ -392,7 +392,7 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 }
 
 // recordPurge notes that the current commit group purges a record of a bucket.
-func (c *committer) recordPurge(b unkai.Bucket) {
+func (c *committer) recordPurge(b kv.Bucket) {
 	c.space.hasDeletes.Store(true)
 	if n := len(c.purgedBuckets); n == 0 || c.purgedBuckets[n-1] != b { // The commit group is sorted by bucket
 		c.purgedBuckets = append(c.purgedBuckets, b)

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -69,7 +69,7 @@ func TestCompactionBackoff(t *testing.T) {
 
 // openWithCorruptTable returns a store with an SSTable that is corrupt at a fraction of its length.
 // It writes more data so that Pebble compacts that SSTable.
-func openWithCorruptTable(t *testing.T, fraction float64) (e *Engine, put func(b unkai.Bucket, prefix string)) {
+func openWithCorruptTable(t *testing.T, fraction float64) (e *Engine, put func(b kv.Bucket, prefix string)) {
 	t.Helper()
 	mem := vfs.NewMem()
 	e = mustOpen(t, testConfig(mem))
@@ -77,7 +77,7 @@ func openWithCorruptTable(t *testing.T, fraction float64) (e *Engine, put func(b
 	if err := errors.Join(e.db.Flush(), e.db.Compact(t.Context(), nil, []byte{0xff}, false)); err != nil {
 		t.Fatal(err)
 	}
-	put = func(b unkai.Bucket, prefix string) {
+	put = func(b kv.Bucket, prefix string) {
 		t.Helper()
 		const n = 1000
 		d := make(waiter, n)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
@@ -39,10 +39,10 @@ func TestNoStaleReads(t *testing.T) {
 				for k := w; k < keys; k += writers {
 					h := uint64(k)
 					// The value repeats the ballot.
-					r := benchRecord(unkai.Ballot(n<<16), binary.LittleEndian.AppendUint64(filler[:len(filler):len(filler)], n))
+					r := benchRecord(kv.Ballot(n<<16), binary.LittleEndian.AppendUint64(filler[:len(filler):len(filler)], n))
 					e.Write(&store.Write{
-						Bucket: unkai.Bucket(k % storetest.Buckets), Hash: h, Key: fmt.Append(nil, k),
-						ExpectedBallot: unkai.Ballot((n - 1) << 16), ExpectedPromise: unkai.Ballot((n - 1) << 16), Record: r, Callback: d,
+						Bucket: kv.Bucket(k % storetest.Buckets), Hash: h, Key: fmt.Append(nil, k),
+						ExpectedBallot: kv.Ballot((n - 1) << 16), ExpectedPromise: kv.Ballot((n - 1) << 16), Record: r, Callback: d,
 					})
 					applied[k].Store(n)
 					if err := d.wait(); err != nil {
@@ -60,7 +60,7 @@ func TestNoStaleReads(t *testing.T) {
 			for i := 0; !stop.Load(); i++ {
 				k := i * 7 % keys
 				minCounter := applied[k].Load()
-				f, v, err := e.Get(unkai.Bucket(k%storetest.Buckets), uint64(k), fmt.Append(nil, k), dst[:0], 1)
+				f, v, err := e.Get(kv.Bucket(k%storetest.Buckets), uint64(k), fmt.Append(nil, k), dst[:0], 1)
 				if err != nil {
 					t.Error(err)
 					return
@@ -92,7 +92,7 @@ func TestLookupDetectsConcurrentChange(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		overtake func(e *Engine) error
-		want     unkai.Ballot
+		want     kv.Ballot
 	}{
 		{"write", func(e *Engine) error {
 			d := newWaiter()
@@ -193,10 +193,10 @@ func TestReadsReportUnsyncedWrites(t *testing.T) {
 	fs.gate.Store(&gate)
 
 	first, second, barrierDone := newWaiter(), newWaiter(), newWaiter()
-	write := func(d waiter, expect unkai.Ballot, r store.Record) {
+	write := func(d waiter, expect kv.Ballot, r store.Record) {
 		e.Write(&store.Write{Bucket: 1, Hash: 4, Key: []byte("k"), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d})
 	}
-	checkRead := func(ballot unkai.Ballot, unsynced bool) {
+	checkRead := func(ballot kv.Ballot, unsynced bool) {
 		t.Helper()
 		f, _, err := e.Get(1, 4, []byte("k"), nil, store.NoAccess)
 		if err != nil || f.Record.Ballot != ballot || f.Unsynced != unsynced {
@@ -273,7 +273,7 @@ func TestAllocs(t *testing.T) {
 	key, value := []byte("some-key"), make([]byte, 100)
 	d := newWaiter()
 	w := &store.Write{Bucket: 1, Hash: 4, Key: key, Callback: d}
-	ballot := unkai.Ballot(0)
+	ballot := kv.Ballot(0)
 	write := func() {
 		w.ExpectedBallot, w.ExpectedPromise, w.Record = ballot, ballot, benchRecord(ballot+1<<16, value)
 		ballot += 1 << 16
@@ -313,7 +313,7 @@ func TestKeyBarrierWaitsForOneFsync(t *testing.T) {
 		gate := make(chan struct{})
 		defer close(gate)
 		fs.gate.Store(&gate)
-		write := func(key string, old unkai.Ballot, isLazy bool) {
+		write := func(key string, old kv.Ballot, isLazy bool) {
 			e.Write(&store.Write{Key: []byte(key), ExpectedBallot: old, ExpectedPromise: old, Record: benchRecord(old+1<<16, nil), LazySync: isLazy, Callback: newWaiter()})
 			synctest.Wait()
 		}

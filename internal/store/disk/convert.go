@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -25,13 +25,13 @@ const convertBatchBytes = 1 << 20
 // concurrent client write.
 type converter struct {
 	storage
-	scanStored   func(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan
+	scanStored   func(b kv.Bucket, ranges []store.HashRange, withBodies bool) storedScan
 	rewriteItems func([]store.Write) error
 	wanted       []atomic.Bool // Whether a bucket awaits conversion; indexed by bucket
 	wakeup       wait.Signal
 }
 
-func (c *converter) requestBucket(b unkai.Bucket) {
+func (c *converter) requestBucket(b kv.Bucket) {
 	if !c.wanted[b].Swap(true) {
 		c.wakeup.Notify()
 	}
@@ -42,7 +42,7 @@ func (c *converter) run(ctx context.Context) {
 	for c.wakeup.Wait(ctx.Done(), nil) {
 		for b := range c.wanted {
 			if c.wanted[b].Swap(false) {
-				if err := c.convertBucket(ctx, unkai.Bucket(b)); err != nil {
+				if err := c.convertBucket(ctx, kv.Bucket(b)); err != nil {
 					c.health.log.Debug("postponed splitting large records until the next scan", "bucket", b, "err", err)
 				}
 			}
@@ -52,7 +52,7 @@ func (c *converter) run(ctx context.Context) {
 
 // convertBucket splits a bucket's large records in batches, with pauses. It stops with store.ErrFull
 // if the disk is short of space.
-func (c *converter) convertBucket(ctx context.Context, b unkai.Bucket) error {
+func (c *converter) convertBucket(ctx context.Context, b kv.Bucket) error {
 	for from := uint64(0); !c.space.lacksSpaceToCopyValues(); {
 		start := time.Now()
 		batch, isLast := c.collectBatch(ctx, b, from)
@@ -70,7 +70,7 @@ func (c *converter) convertBucket(ctx context.Context, b unkai.Bucket) error {
 
 // collectBatch returns the next records to split. It skips unreadable ones, which the scan reports.
 // Each batch has its own scan, because a long snapshot would pin the replaced values.
-func (c *converter) collectBatch(ctx context.Context, b unkai.Bucket, from uint64) (batch []store.Write, isLast bool) {
+func (c *converter) collectBatch(ctx context.Context, b kv.Bucket, from uint64) (batch []store.Write, isLast bool) {
 	size := int64(0)
 	for entry, err := range c.scanStored(b, []store.HashRange{{First: from, Last: math.MaxUint64}}, false) {
 		if ctx.Err() != nil {

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -36,7 +36,7 @@ func TestConverterRewritesLargeRecords(t *testing.T) {
 			var got [][]uint64
 			conv := &converter{space: newSampledDisk(t).spaceMonitor}
 			conv.space.maxPending = 8 * 2 * minSplitBytes // A batch takes an eighth
-			conv.scanStored = func(_ unkai.Bucket, ranges []store.HashRange, _ bool) storedScan {
+			conv.scanStored = func(_ kv.Bucket, ranges []store.HashRange, _ bool) storedScan {
 				return func(yield func(*storedEntry, error) bool) {
 					for hash := ranges[0].First; hash < uint64(len(valueLens)); hash++ {
 						entry := store.Entry{Hash: hash, Key: []byte("k"), Record: itemAt(1, valueLens[hash])}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -37,7 +37,7 @@ func newBlockStore(t *testing.T) *blockStore {
 			random = random[64:]
 		}
 		done := newWaiter()
-		e.WriteNew(unkai.Bucket(bucket), b.entries[bucket], nil, &store.Write{Callback: done})
+		e.WriteNew(kv.Bucket(bucket), b.entries[bucket], nil, &store.Write{Callback: done})
 		check(t, done.wait())
 	}
 	check(t, errors.Join(e.db.Flush(), e.Close()))
@@ -71,7 +71,7 @@ func (b *blockStore) open(t *testing.T, find func(data, needle []byte) int, need
 
 // countCorrupt checks that a record in each block of a bucket is intact or corrupt. It alternates between the methods
 // of lookup. Pebble searches a corrupt block for the flipped bit, so each read of one is slow.
-func (b *blockStore) countCorrupt(s *smallStore, bucket unkai.Bucket) (corrupt int) {
+func (b *blockStore) countCorrupt(s *smallStore, bucket kv.Bucket) (corrupt int) {
 	s.t.Helper()
 	s.db.filtersFit.Store(true)
 	for _, i := range []int{0, 1, 2, 30, 55, 74, 75, 76, 95, 120, 147, 148, 149} {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -22,7 +22,7 @@ func TestOnlyRepairsRemoveCorruptRecord(t *testing.T) {
 		w.ReplaceCorrupt = true
 		return s.write(w)
 	}
-	purgeAt := func(ballot unkai.Ballot) func(string) error {
+	purgeAt := func(ballot kv.Ballot) func(string) error {
 		return func(key string) error { return s.Purge(1, testHash(key), []byte(key), ballot) }
 	}
 	purgeEventual := func(key string) error { return s.PurgeEventual(1, testHash(key), []byte(key), 0, 0) }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/test/testenv"
@@ -336,7 +336,7 @@ func TestDropOfCorruptBucketKeepsOtherBuckets(t *testing.T) {
 	d := make(waiter, 3*n)
 	for i := range 3 * n {
 		key := fmt.Appendf(nil, "key-%d", i)
-		e.Write(&store.Write{Bucket: unkai.Bucket(i % 3), Hash: testHash(string(key)), Key: key, Record: benchRecord(1<<16, incompressibleBytes(100)), Callback: d})
+		e.Write(&store.Write{Bucket: kv.Bucket(i % 3), Hash: testHash(string(key)), Key: key, Record: benchRecord(1<<16, incompressibleBytes(100)), Callback: d})
 	}
 	for range 3 * n {
 		if err := d.wait(); err != nil {
@@ -368,7 +368,7 @@ func TestDropOfCorruptBucketKeepsOtherBuckets(t *testing.T) {
 		}
 		for i := range 3 * n {
 			key := fmt.Appendf(nil, "key-%d", i)
-			f, err := e.Head(unkai.Bucket(i%3), testHash(string(key)), key)
+			f, err := e.Head(kv.Bucket(i%3), testHash(string(key)), key)
 			if i%3 != 1 && err == nil && f.Record.Ballot == 0 {
 				t.Fatalf("byte %d: %s of bucket %d is missing", at, key, i%3)
 			}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
@@ -23,17 +23,17 @@ import (
 // key's ballot must lie between the two.
 type ledger struct {
 	mu       sync.Mutex
-	acked    map[string]unkai.Ballot
-	written  map[string]unkai.Ballot
-	dropping map[string]unkai.Ballot // Last written ballot of keys whose drop has started
-	dropped  map[string]bool         // Keys whose drop has completed
+	acked    map[string]kv.Ballot
+	written  map[string]kv.Ballot
+	dropping map[string]kv.Ballot // Last written ballot of keys whose drop has started
+	dropped  map[string]bool      // Keys whose drop has completed
 	failed   error
 }
 
 func newLedger() *ledger {
 	return &ledger{
-		acked: map[string]unkai.Ballot{}, written: map[string]unkai.Ballot{},
-		dropping: map[string]unkai.Ballot{}, dropped: map[string]bool{},
+		acked: map[string]kv.Ballot{}, written: map[string]kv.Ballot{},
+		dropping: map[string]kv.Ballot{}, dropped: map[string]bool{},
 	}
 }
 
@@ -50,20 +50,20 @@ func (l *ledger) WriteDone(w *store.Write) {
 	}
 }
 
-func (l *ledger) copyAcked() map[string]unkai.Ballot {
+func (l *ledger) copyAcked() map[string]kv.Ballot {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := make(map[string]unkai.Ballot, len(l.acked))
+	m := make(map[string]kv.Ballot, len(l.acked))
 	maps.Copy(m, l.acked)
 	return m
 }
 
 // dropBucket drops a bucket and updates the ledger. Its keys must not be written again.
-func (l *ledger) dropBucket(e *Engine, b unkai.Bucket) error {
+func (l *ledger) dropBucket(e *Engine, b kv.Bucket) error {
 	var keys []string
 	l.mu.Lock()
 	for key, last := range l.written {
-		if unkai.Bucket(testHash(key)%storetest.Buckets) == b {
+		if kv.Bucket(testHash(key)%storetest.Buckets) == b {
 			keys = append(keys, key)
 			l.dropping[key] = last
 			delete(l.acked, key)
@@ -83,7 +83,7 @@ func (l *ledger) dropBucket(e *Engine, b unkai.Bucket) error {
 }
 
 // maxBallots returns the highest ballot that each key may have: 0 for keys in dropped.
-func (l *ledger) maxBallots(dropped map[string]bool) map[string]unkai.Ballot {
+func (l *ledger) maxBallots(dropped map[string]bool) map[string]kv.Ballot {
 	ballots := maps.Clone(l.written)
 	for key, last := range l.dropping {
 		if ballots[key] = last; dropped[key] {
@@ -103,7 +103,7 @@ func testHash(key string) uint64 {
 
 // crashRecord derives a record from a key and a ballot. Every third is a tombstone, and every
 // fourth has causal metadata.
-func crashRecord(key string, b unkai.Ballot) store.Record {
+func crashRecord(key string, b kv.Ballot) store.Record {
 	r := store.Record{Ballot: b, Promise: b, Epoch: 7}
 	if b.Counter()%4 == 0 {
 		r.CausalMeta = fmt.Appendf(nil, "the tail of %s@%v", key, b)
@@ -133,11 +133,11 @@ func writeRandomKeys(t testing.TB, e *Engine, l *ledger, rng *rand.Rand, n int) 
 func writeRandomKey(e *Engine, l *ledger, rng *rand.Rand) {
 	key := fmt.Sprintf("key-%d", rng.IntN(50))
 	old := l.written[key]
-	b := unkai.MakeBallot(old.Counter()+1, 1)
+	b := kv.MakeBallot(old.Counter()+1, 1)
 	l.written[key] = b
 	h := testHash(key)
 	e.Write(&store.Write{
-		Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
+		Bucket: kv.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
 		ExpectedBallot: old, ExpectedPromise: old, Record: crashRecord(key, b), Callback: l,
 	})
 }
@@ -153,11 +153,11 @@ func mustBarrier(t testing.TB, e *Engine) {
 
 // checkSurvivors checks that each key has an intact record between its acknowledged and written
 // ballots.
-func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]unkai.Ballot) {
+func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]kv.Ballot) {
 	t.Helper()
 	for key, last := range written {
 		h := testHash(key)
-		f, _, err := e.Get(unkai.Bucket(h%storetest.Buckets), h, []byte(key), nil, store.NoAccess)
+		f, _, err := e.Get(kv.Bucket(h%storetest.Buckets), h, []byte(key), nil, store.NoAccess)
 		if err != nil {
 			t.Errorf("%s: %v", key, err)
 			continue
@@ -181,7 +181,7 @@ func checkCounts(t *testing.T, e *Engine) {
 	t.Helper()
 	var c store.Counts
 	for b := range e.cfg.Buckets {
-		for r, err := range e.Scan(unkai.Bucket(b)) {
+		for r, err := range e.Scan(kv.Bucket(b)) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -238,7 +238,7 @@ func testPowerCut(t *testing.T, policy SyncPolicy) {
 			checkSurvivors(t, e, acked, l.written)
 			for key := range l.written {
 				h := testHash(key)
-				f, _, err := e.Get(unkai.Bucket(h%storetest.Buckets), h, []byte(key), nil, store.NoAccess)
+				f, _, err := e.Get(kv.Bucket(h%storetest.Buckets), h, []byte(key), nil, store.NoAccess)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -307,14 +307,14 @@ func TestPowerCutWithPurges(t *testing.T) {
 		e := mustOpen(t, testConfig(mem))
 		const bucket = 3
 		type step struct {
-			ballot unkai.Ballot
+			ballot kv.Ballot
 			key    []byte
 		}
 		var purged []step
 		cut := rng.IntN(20)
 		var crashed *vfs.MemFS
 		for i := range 20 {
-			s := step{unkai.MakeBallot(uint64(i+1), 2), fmt.Appendf(nil, "k%d", i)}
+			s := step{kv.MakeBallot(uint64(i+1), 2), fmt.Appendf(nil, "k%d", i)}
 			d := newWaiter()
 			e.Write(&store.Write{Bucket: bucket, Hash: 5, Key: s.key, Callback: d, Record: store.Record{Ballot: s.ballot, Promise: s.ballot, Tombstone: true}})
 			if err := d.wait(); err != nil {
@@ -367,7 +367,7 @@ func TestPowerCutWithWatermark(t *testing.T) {
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
 		l := newLedger()
-		watermark := unkai.Watermark{Counter: uint64(seed + 1), Seat: 9}
+		watermark := kv.Watermark{Counter: uint64(seed + 1), Seat: 9}
 		for range rng.IntN(100) {
 			writeRandomKey(e, l, rng)
 		}
@@ -390,7 +390,7 @@ func TestPowerCutWithWatermark(t *testing.T) {
 		switch e.Watermark(3) {
 		case watermark:
 			checkSurvivors(t, e, l.written, l.written)
-		case unkai.Watermark{}:
+		case kv.Watermark{}:
 			if acknowledged {
 				t.Errorf("seed %d: the watermark is lost", seed)
 			}
@@ -409,7 +409,7 @@ type runAcker struct {
 
 func (d runAcker) WriteDone(w *store.Write) {
 	for _, key := range d.keys {
-		d.l.WriteDone(&store.Write{Key: []byte(key), Record: crashRecord(key, unkai.MakeBallot(1, 1)), Err: w.Err})
+		d.l.WriteDone(&store.Write{Key: []byte(key), Record: crashRecord(key, kv.MakeBallot(1, 1)), Err: w.Err})
 	}
 }
 
@@ -422,13 +422,13 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
 		l := newLedger()
-		first := unkai.MakeBallot(1, 1)
+		first := kv.MakeBallot(1, 1)
 		for round := range 1 + rng.IntN(30) {
-			b := unkai.Bucket(rng.IntN(storetest.Buckets))
+			b := kv.Bucket(rng.IntN(storetest.Buckets))
 			var entries []store.Entry
 			for i := 0; len(entries) < 20; i++ {
 				key := fmt.Sprint("new-", round, "-", i)
-				if h := testHash(key); unkai.Bucket(h%storetest.Buckets) == b {
+				if h := testHash(key); kv.Bucket(h%storetest.Buckets) == b {
 					entries = append(entries, store.Entry{Hash: h, Key: []byte(key), Record: crashRecord(key, first)})
 				}
 			}
@@ -447,7 +447,7 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 			for _, x := range entries {
 				key := string(x.Key)
 				for n := uint64(2); rng.IntN(3) > 0; n++ {
-					next := unkai.MakeBallot(n, 1)
+					next := kv.MakeBallot(n, 1)
 					e.Write(&store.Write{
 						Bucket: b, Hash: x.Hash, Key: x.Key, ExpectedBallot: l.written[key], ExpectedPromise: l.written[key],
 						Record: crashRecord(key, next), Callback: l,
@@ -506,10 +506,10 @@ func TestPowerCutWithPromises(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 6))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
-		promised := map[string]unkai.Ballot{}
+		promised := map[string]kv.Ballot{}
 		for n := range 1 + rng.IntN(30) {
 			key := fmt.Sprint(rng.IntN(8))
-			b := unkai.MakeBallot(uint64(n+1), 1)
+			b := kv.MakeBallot(uint64(n+1), 1)
 			d := newWaiter()
 			e.Write(&store.Write{
 				Bucket: 3, Hash: 5, Key: []byte(key), ExpectedPromise: promised[key], Record: store.Record{Promise: b}, Callback: d,

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
@@ -90,7 +90,7 @@ func nodeConfig(fsys vfs.FS, minGeneration uint64) Config {
 type storeHistory struct {
 	old     fileSet // An earlier state of the same generation
 	files   fileSet
-	ballots map[string]unkai.Ballot // 0 for the keys of a dropped bucket
+	ballots map[string]kv.Ballot // 0 for the keys of a dropped bucket
 }
 
 const (
@@ -98,7 +98,7 @@ const (
 	droppedBucket    = 5
 )
 
-var historyWatermark = unkai.Watermark{Counter: 9, Seat: 2}
+var historyWatermark = kv.Watermark{Counter: 9, Seat: 2}
 
 // newStoreHistory writes a store. A crash leaves two unflushed WALs.
 func newStoreHistory(t *testing.T, crash bool) *storeHistory {
@@ -332,7 +332,7 @@ func TestSalvageReadsAroundDamage(t *testing.T) {
 			}
 		}
 	}
-	maps.DeleteFunc(h.ballots, func(key string, _ unkai.Ballot) bool { // A range deletion is lost with the footer
+	maps.DeleteFunc(h.ballots, func(key string, _ kv.Ballot) bool { // A range deletion is lost with the footer
 		b, _ := locateKey(key)
 		return b == droppedBucket
 	})
@@ -446,14 +446,14 @@ func BenchmarkSalvage(b *testing.B) {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
 			cfg := Config{Dir: b.TempDir(), Sync: SyncOff, Log: discardLog}
 			e, perBucket := mustOpen(b, cfg), 1<<20/(size+20)
-			for bucket := range unkai.Bucket(unkai.DefaultBuckets) {
+			for bucket := range kv.Bucket(kv.DefaultBuckets) {
 				copyBucket(b, e, store.Engine.WriteNew, bucket, perBucket, size, incompressibleBytes(1<<20))
 			}
 			mustClose(b, e)
 			defer measureCPU(b)()
 			for range b.N {
 				check(b, cfg.Files().Dir.RemoveByPrefix("MANIFEST"))
-				if r, err := Salvage(cfg); err != nil || r.Records-r.Unreadable != int64(perBucket*unkai.DefaultBuckets) {
+				if r, err := Salvage(cfg); err != nil || r.Records-r.Unreadable != int64(perBucket*kv.DefaultBuckets) {
 					b.Fatalf("%+v: %v", r, err)
 				}
 			}
@@ -479,7 +479,7 @@ func TestPebbleFileFormatsAreParsed(t *testing.T) {
 	b, hash := locateKey("key2")
 	check(t, s.e.Purge(b, hash, []byte("key2"), s.ballots["key2"]))
 	var want, got [][]byte
-	for b := range unkai.Bucket(storetest.Buckets) {
+	for b := range kv.Bucket(storetest.Buckets) {
 		for entry, err := range s.e.Scan(b) {
 			check(t, err)
 			want = append(want, store.AppendRecord(nil, entry.Key, &entry.Record))

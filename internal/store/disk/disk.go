@@ -12,8 +12,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
@@ -66,7 +66,7 @@ type Config struct {
 	// FS defaults to the operating system's file system.
 	FS FS
 	// Buckets is the cluster's bucket count, fixed when the store is created. The default is
-	// unkai.DefaultBuckets.
+	// kv.DefaultBuckets.
 	Buckets int
 	// Sync is the sync policy. SyncInterval applies to the policy of that name and defaults to one
 	// second.
@@ -116,7 +116,7 @@ const (
 func (c *Config) setDefaults() {
 	c.minBlobBytes = cmp.Or(c.minBlobBytes, minSeparatedBytes)
 	c.MaxOpenFiles = cmp.Or(c.MaxOpenFiles, int(min(max(readFileLimit()/4, MinOpenFiles), MaxOpenFiles)))
-	c.Buckets = cmp.Or(c.Buckets, unkai.DefaultBuckets)
+	c.Buckets = cmp.Or(c.Buckets, kv.DefaultBuckets)
 	if c.SyncInterval <= 0 {
 		c.SyncInterval = defaultSyncInterval
 	}

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -20,7 +20,7 @@ type dropGate struct {
 
 // blockBucket blocks new writes to a bucket and waits until admitted writes are applied. The caller
 // must call unblock.
-func (e *Engine) blockBucket(b unkai.Bucket) (unblock func()) {
+func (e *Engine) blockBucket(b kv.Bucket) (unblock func()) {
 	g := &dropGate{opened: make(chan struct{})}
 	for !e.buckets.dropGates[b].CompareAndSwap(nil, g) {
 		if other := e.buckets.dropGates[b].Load(); other != nil {
@@ -36,7 +36,7 @@ func (e *Engine) blockBucket(b unkai.Bucket) (unblock func()) {
 
 // awaitDrop waits until the bucket is not being dropped. The caller holds s.mu, which awaitDrop
 // releases while it waits. The bucket's drop count then stays valid until the caller unlocks s.mu.
-func (t *bucketTable) awaitDrop(s *shard, b unkai.Bucket) {
+func (t *bucketTable) awaitDrop(s *shard, b kv.Bucket) {
 	for g := t.dropGates[b].Load(); g != nil; g = t.dropGates[b].Load() {
 		s.mu.Unlock()
 		<-g.opened
@@ -46,7 +46,7 @@ func (t *bucketTable) awaitDrop(s *shard, b unkai.Bucket) {
 
 // DropBucket implements store.Engine. Writes to the bucket block until it returns. For an empty
 // bucket it writes no range deletion.
-func (e *Engine) DropBucket(b unkai.Bucket) error {
+func (e *Engine) DropBucket(b kv.Bucket) error {
 	err := e.delayClose()
 	if err == nil {
 		defer e.background.Done()
@@ -72,7 +72,7 @@ func (e *Engine) delayClose() error {
 
 // countAndDeleteBucket counts a blocked bucket's records and then deletes them. Writes to other
 // buckets continue during the count.
-func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
+func (e *Engine) countAndDeleteBucket(b kv.Bucket) error {
 	// Wait until the admitted writes are in Pebble. After that, the bucket cannot change.
 	if err := e.commits.runExclusive(func() error { return nil }); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
 
 // deleteBucket deletes a bucket's records and metadata. It must run in runExclusive.
 // runExclusive runs it on the goroutine that commits writes, between two commit groups.
-func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool) error {
+func (e *Engine) deleteBucket(b kv.Bucket, dropped store.Counts, corrupt bool) error {
 	if corrupt {
 		// The corrupt bucket cannot be counted, so count all the others.
 		remaining, err := e.db.countOtherBuckets(b)
@@ -134,7 +134,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 }
 
 // countBucket counts a bucket's records. After ErrCorrupt, the bucket may hold more.
-func (d *database) countBucket(b unkai.Bucket) (store.Counts, error) {
+func (d *database) countBucket(b kv.Bucket) (store.Counts, error) {
 	var c store.Counts
 	var corruptErr error
 	for rec, err := range d.iterateRecords(d.DB, b, allHashes, false /* withBodies */) {
@@ -154,10 +154,10 @@ func (d *database) countBucket(b unkai.Bucket) (store.Counts, error) {
 }
 
 // countOtherBuckets counts the readable records of all buckets but one.
-func (d *database) countOtherBuckets(except unkai.Bucket) (store.Counts, error) {
+func (d *database) countOtherBuckets(except kv.Bucket) (store.Counts, error) {
 	var total store.Counts
 	for i := range d.cfg.Buckets {
-		if b := unkai.Bucket(i); b != except {
+		if b := kv.Bucket(i); b != except {
 			c, err := d.countBucket(b)
 			if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return total, err

@@ -11,13 +11,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/test/testenv"
 )
 
-func mustDrop(t testing.TB, e *Engine, b unkai.Bucket) {
+func mustDrop(t testing.TB, e *Engine, b kv.Bucket) {
 	t.Helper()
 	if err := e.DropBucket(b); err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func mustDrop(t testing.TB, e *Engine, b unkai.Bucket) {
 // minimum ballot and unreadable records.
 func TestDropWritesOnlyIfBucketIsNotEmpty(t *testing.T) {
 	const bucket = 3
-	key, at := []byte("k"), unkai.MakeBallot(1, 1)
+	key, at := []byte("k"), kv.MakeBallot(1, 1)
 	write := func(t *testing.T, e *Engine, r store.Record) {
 		d := newWaiter()
 		e.Write(&store.Write{Bucket: bucket, Hash: 7, Key: key, Record: r, Callback: d})
@@ -142,9 +142,9 @@ func TestRaiseMinBallotCompletesBeforeDrop(t *testing.T) {
 		}
 	}
 	for n := range 100 {
-		at := unkai.MakeBallot(uint64(n+1), 1)
+		at := kv.MakeBallot(uint64(n+1), 1)
 		results := make(chan error, 2)
-		var seen unkai.Ballot
+		var seen kv.Ballot
 		withCommitsPaused(e, func() {
 			go func() { results <- e.RaiseMinBallot(3, at) }()
 			waitForOps(1)
@@ -226,7 +226,7 @@ func TestDropIsAtomicWithConcurrentWrites(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
-	key, old, d := []byte("k"), unkai.MakeBallot(1, 1), newWaiter()
+	key, old, d := []byte("k"), kv.MakeBallot(1, 1), newWaiter()
 	for range testenv.ByTier(400, 2000) {
 		e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, Record: benchRecord(old, key), Callback: d})
 		if err := d.wait(); err != nil {
@@ -262,7 +262,7 @@ func BenchmarkDrop(b *testing.B) {
 		defer mustClose(b, e)
 		syncs := e.Stats().Syncs
 		for i := range b.N {
-			mustDrop(b, e, unkai.Bucket(i%cfg.Buckets))
+			mustDrop(b, e, kv.Bucket(i%cfg.Buckets))
 		}
 		b.ReportMetric(float64(e.Stats().Syncs-syncs)/float64(b.N), "syncs/op")
 	})

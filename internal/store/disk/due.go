@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -28,7 +28,7 @@ const (
 	noDueEntry      = math.MaxInt64 // Later than every due time
 )
 
-func appendDueKey(dst []byte, b unkai.Bucket, due int64, hash uint64, key []byte) []byte {
+func appendDueKey(dst []byte, b kv.Bucket, due int64, hash uint64, key []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, layout.DueSpace), uint64(b)<<48|uint64(due))
 	return append(binary.BigEndian.AppendUint64(dst, hash), key...)
 }
@@ -43,7 +43,7 @@ func splitDueKey(p []byte) (store.DueEntry, bool) {
 }
 
 // dueRange returns the half-open key range of a bucket's entries with due times from from to to.
-func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
+func dueRange(b kv.Bucket, from, to int64) (lower, upper []byte) {
 	const timePrefixLen = dueKeyPrefixLen - 8
 	lower = appendDueKey(nil, b, from, 0, nil)[:timePrefixLen]
 	upper = layout.PrefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
@@ -54,7 +54,7 @@ func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
 type dueIndex struct {
 	storage
 	commits    *committer
-	scanStored func(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan
+	scanStored func(b kv.Bucket, ranges []store.HashRange, withBodies bool) storedScan
 	now        func() int64
 	backfilled atomic.Int64  // The buckets below this one have all their entries
 	sweptEpoch atomic.Uint32 // See store.PersistentDueIndex
@@ -73,7 +73,7 @@ type dueWriter struct {
 
 // dueAddition is an entry that must lower its bucket's dueHead once it is committed.
 type dueAddition struct {
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	due    int64
 }
 
@@ -143,7 +143,7 @@ func (x *dueWriter) moveRecentEntry(batch *pebble.Batch, entry *pendingEntry, ke
 // It uses SingleDelete, which Pebble drops together with the entry as soon as the two meet. If a
 // backfill has set the entry a second time, the entry can reappear. The sweeper then removes it as
 // stale. A SingleDelete never affects a later Set, so no valid entry is lost.
-func (x *dueWriter) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, key []byte, old, due int64) error {
+func (x *dueWriter) moveEntry(batch *pebble.Batch, b kv.Bucket, hash uint64, key []byte, old, due int64) error {
 	if old == due {
 		return nil
 	}
@@ -180,7 +180,7 @@ func (x *dueWriter) publishAdded() {
 
 // ScanDue implements store.Engine. If the index is corrupt, ScanDue reads the bucket's records
 // instead and resets the index.
-func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (x *dueIndex) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return func(yield func(store.DueEntry, error) bool) {
 		from, to := max(from, store.DueNow), min(to, store.MaxDue)
 		last, more := store.DueEntry{Due: from}, true
@@ -215,7 +215,7 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 }
 
 // mergeEntries is iterateDue for the entries in Pebble and in memory.
-func (x *dueIndex) mergeEntries(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
+func (x *dueIndex) mergeEntries(b kv.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
 	recent := x.commits.due.recent.copyEntries(b, from, to)
 	more := true
 	visitRecentBefore := func(end store.DueEntry) bool {
@@ -252,7 +252,7 @@ func (x *dueIndex) mergeEntries(b unkai.Bucket, from, to int64, visit func(store
 
 // iterateExpiring is iterateDue for the entries with an expiration time. It maintains the bucket's
 // dueHead.
-func (x *dueIndex) iterateExpiring(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
+func (x *dueIndex) iterateExpiring(b kv.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
 	head := &x.commits.due.heads[b]
 	start, seeking := head.beginSeek(from)
 	var err error
@@ -277,7 +277,7 @@ func (x *dueIndex) iterateExpiring(b unkai.Bucket, from, to int64, visit func(st
 
 // iterateDue calls visit for a bucket's entries with due times from from to to, until it returns
 // false.
-func (x *dueIndex) iterateDue(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) (err error) {
+func (x *dueIndex) iterateDue(b kv.Bucket, from, to int64, visit func(store.DueEntry) bool) (err error) {
 	lower, upper := dueRange(b, from, to)
 	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {

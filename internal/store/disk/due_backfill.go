@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -25,9 +25,9 @@ import (
 // Every release advances the store's generation when it starts, but only a release that maintains
 // the index copies the generation here. A difference shows that the index is out of date.
 type dueState struct {
-	generation uint64      // Of the store; see Engine.Generation
-	backfilled int64       // The buckets below this one have all their entries
-	sweptEpoch unkai.Epoch // No record remains that a flush or a mode change up to this epoch has hidden
+	generation uint64   // Of the store; see Engine.Generation
+	backfilled int64    // The buckets below this one have all their entries
+	sweptEpoch kv.Epoch // No record remains that a flush or a mode change up to this epoch has hidden
 }
 
 var dueStateKey = layout.MetaKey("due")
@@ -74,7 +74,7 @@ func (x *dueIndex) readDueState() (dueState, bool) {
 		return dueState{}, false
 	}
 	le := binary.LittleEndian
-	return dueState{le.Uint64(v), int64(le.Uint32(v[8:])), unkai.Epoch(le.Uint32(v[12:]))}, true
+	return dueState{le.Uint64(v), int64(le.Uint32(v[8:])), kv.Epoch(le.Uint32(v[12:]))}, true
 }
 
 // openDueIndex loads the state of the index. It discards an index that is out of date.
@@ -130,7 +130,7 @@ func (x *dueIndex) deleteCorruptDueIndex(cause error) error {
 	x.health.log.Warn("the index of expiration times is corrupt; rebuilding it", "err", cause, "hint", diskHint)
 	recent := &x.commits.due.recent
 	for b := range recent.buckets {
-		recent.clearBucket(unkai.Bucket(b))
+		recent.clearBucket(kv.Bucket(b))
 	}
 	recent.deadPages = nil
 	batch, s := x.db.NewBatch(), x.currentDueState()
@@ -146,11 +146,11 @@ func (x *dueIndex) deleteCorruptDueIndex(cause error) error {
 }
 
 // HasDueIndex implements store.PersistentDueIndex.
-func (x *dueIndex) HasDueIndex(b unkai.Bucket) bool { return int64(b) < x.backfilled.Load() }
+func (x *dueIndex) HasDueIndex(b kv.Bucket) bool { return int64(b) < x.backfilled.Load() }
 
 // BackfillDue implements store.PersistentDueIndex. A record that changes during the backfill gets
 // its entry from the write, and may get a stale one from the backfill.
-func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
+func (x *dueIndex) BackfillDue(b kv.Bucket) error {
 	var resets int
 	var entries []store.DueEntry
 	flush := func(isLast bool) error {
@@ -206,7 +206,7 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 // RemoveStaleDue implements store.PersistentDueIndex. To move an entry, it writes the record again.
 // An extension of a TTL can leave the entry at its old time, which the record stores as IndexedDue. Such an entry
 // moves to the record's due time. Any other entry is removed if it is an orphan.
-func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+func (e *Engine) RemoveStaleDue(b kv.Bucket, entries []store.DueEntry) error {
 	var moves []store.Write
 	var others []store.DueEntry
 	for _, entry := range entries {
@@ -225,7 +225,7 @@ func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error 
 
 // removeOrphans removes the entries of no record. It compares each entry with the record in
 // Pebble while no batch is in flight. Pending writes move the entry of that same record.
-func (x *dueIndex) removeOrphans(b unkai.Bucket, entries []store.DueEntry) error {
+func (x *dueIndex) removeOrphans(b kv.Bucket, entries []store.DueEntry) error {
 	for chunk := range slices.Chunk(entries, staleDueBatch) {
 		err := x.commits.runExclusive(func() error {
 			batch := x.db.NewBatch()
@@ -249,7 +249,7 @@ func (x *dueIndex) removeOrphans(b unkai.Bucket, entries []store.DueEntry) error
 
 // isOrphan reports whether an entry differs from its record in Pebble. The entry of an unreadable record may
 // be valid.
-func (x *dueIndex) isOrphan(b unkai.Bucket, entry store.DueEntry) bool {
+func (x *dueIndex) isOrphan(b kv.Bucket, entry store.DueEntry) bool {
 	at := store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}
 	raw, readErr := x.db.loadStored(lookup{Location: at}, nil, 0)
 	state, err := decodeState(entry.Key, raw, false /* withBody */)
@@ -257,10 +257,10 @@ func (x *dueIndex) isOrphan(b unkai.Bucket, entry store.DueEntry) bool {
 }
 
 // SweptEpoch implements store.PersistentDueIndex.
-func (x *dueIndex) SweptEpoch() unkai.Epoch { return unkai.Epoch(x.sweptEpoch.Load()) }
+func (x *dueIndex) SweptEpoch() kv.Epoch { return kv.Epoch(x.sweptEpoch.Load()) }
 
 // SetSweptEpoch implements store.PersistentDueIndex.
-func (x *dueIndex) SetSweptEpoch(epoch unkai.Epoch) error {
+func (x *dueIndex) SetSweptEpoch(epoch kv.Epoch) error {
 	err := x.commits.runExclusive(func() error {
 		s := x.currentDueState()
 		s.sweptEpoch = epoch

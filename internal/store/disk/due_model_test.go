@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -227,7 +227,7 @@ func TestScanDueContinuesAfterCorruptEntry(t *testing.T) {
 func TestInvalidDueStateRebuildsIndex(t *testing.T) {
 	s := openSmallStore(t)
 	s.put("k", tombstoneAt(1))
-	pageEntry := func(b unkai.Bucket) []byte {
+	pageEntry := func(b kv.Bucket) []byte {
 		r := recentDue{freeBytes: 1, buckets: make([]recentBucket, b+1)}
 		r.tryAddEntry(b, store.DueEntry{Due: 1})
 		return r.encoded
@@ -236,7 +236,7 @@ func TestInvalidDueStateRebuildsIndex(t *testing.T) {
 	check(t, err)
 	for name, pair := range map[string][2][]byte{
 		"a short state":     {dueStateKey, layout.AppendChecksum(dueStateKey, slices.Clone(state[:dueStateSize-1]))},
-		"an unknown bucket": {duePageKey(99), pageEntry(unkai.Bucket(s.cfg.Buckets))},
+		"an unknown bucket": {duePageKey(99), pageEntry(kv.Bucket(s.cfg.Buckets))},
 		"a truncated page":  {duePageKey(99), pageEntry(1)[:10]},
 	} {
 		check(t, setRawKey(s.Engine, pair[0], pair[1]))
@@ -256,7 +256,7 @@ func TestOnlyCompleteBackfillCounts(t *testing.T) {
 	errScan := errors.New("the scan has failed")
 	for _, c := range []struct {
 		name     string
-		bucket   unkai.Bucket
+		bucket   kv.Bucket
 		records  int
 		atEnd    func() error
 		entries  int
@@ -268,7 +268,7 @@ func TestOnlyCompleteBackfillCounts(t *testing.T) {
 		{"a corrupt record", 0, 1, func() error { return store.ErrCorrupt }, dueBackfillBatch, true},
 	} {
 		var want error
-		s.dueIndex.scanStored = func(unkai.Bucket, []store.HashRange, bool) storedScan {
+		s.dueIndex.scanStored = func(kv.Bucket, []store.HashRange, bool) storedScan {
 			return func(yield func(*storedEntry, error) bool) {
 				for hash := range uint64(c.records) {
 					yield(&storedEntry{Hash: hash, Record: tombstoneAt(1)}, nil)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
 )
@@ -86,7 +86,7 @@ func (r *recentBucket) findEntry(entry store.DueEntry) (int, bool) {
 }
 
 // tryAddEntry adds an entry to the current page, unless the memory is used up.
-func (r *recentDue) tryAddEntry(b unkai.Bucket, entry store.DueEntry) bool {
+func (r *recentDue) tryAddEntry(b kv.Bucket, entry store.DueEntry) bool {
 	if r.freeBytes <= 0 {
 		return false
 	}
@@ -110,7 +110,7 @@ func (r *recentDue) chargeEntry(page *duePage, entry store.DueEntry) {
 	r.freeBytes -= size
 }
 
-func (r *recentDue) insertEntry(page *duePage, b unkai.Bucket, entry store.DueEntry) {
+func (r *recentDue) insertEntry(page *duePage, b kv.Bucket, entry store.DueEntry) {
 	bucket := &r.buckets[b]
 	bucket.mu.Lock()
 	defer bucket.mu.Unlock()
@@ -122,7 +122,7 @@ func (r *recentDue) insertEntry(page *duePage, b unkai.Bucket, entry store.DueEn
 }
 
 // tryRemoveEntry removes an entry, and reports whether it was in memory.
-func (r *recentDue) tryRemoveEntry(b unkai.Bucket, entry store.DueEntry) bool {
+func (r *recentDue) tryRemoveEntry(b kv.Bucket, entry store.DueEntry) bool {
 	bucket := &r.buckets[b]
 	bucket.mu.Lock()
 	defer bucket.mu.Unlock()
@@ -138,7 +138,7 @@ func (r *recentDue) tryRemoveEntry(b unkai.Bucket, entry store.DueEntry) bool {
 	return true
 }
 
-func (r *recentDue) clearBucket(b unkai.Bucket) {
+func (r *recentDue) clearBucket(b kv.Bucket) {
 	bucket := &r.buckets[b]
 	bucket.mu.Lock()
 	defer bucket.mu.Unlock()
@@ -177,7 +177,7 @@ func (r *recentDue) writePages(batch *pebble.Batch) error {
 }
 
 // copyEntries returns a bucket's entries with due times from from to to.
-func (r *recentDue) copyEntries(b unkai.Bucket, from, to int64) []recentEntry {
+func (r *recentDue) copyEntries(b kv.Bucket, from, to int64) []recentEntry {
 	bucket := &r.buckets[b]
 	bucket.mu.Lock()
 	defer bucket.mu.Unlock()
@@ -212,7 +212,7 @@ func (x *dueIndex) loadPage(id uint64, value []byte) error {
 	page := &duePage{id: id, live: 1}
 	defer r.releasePage(page)
 	for in := wire.NewReader(value); in.Len() > 0; {
-		b := unkai.Bucket(in.U16())
+		b := kv.Bucket(in.U16())
 		entry := store.DueEntry{Due: int64(in.U64()), Hash: in.U64(), Key: in.Key()}
 		if in.Failed() || int(b) >= len(r.buckets) {
 			return fmt.Errorf("page %d is malformed", id)
@@ -227,7 +227,7 @@ func (x *dueIndex) loadPage(id uint64, value []byte) error {
 
 // hasOwnKey reports whether Pebble stores an entry. A page keeps its removed entries, and an equal one may
 // have been added while the memory was used up. After an error, a second copy is safe.
-func (x *dueIndex) hasOwnKey(b unkai.Bucket, entry store.DueEntry) bool {
+func (x *dueIndex) hasOwnKey(b kv.Bucket, entry store.DueEntry) bool {
 	_, found, err := readKey(x.db.DB, appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key), 0)
 	return found && err == nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/test/testenv"
@@ -64,7 +64,7 @@ func TestDuePagesSurvivePowerLoss(t *testing.T) {
 	e := mustOpen(t, testConfig(mem))
 	defer func() { mustClose(t, e) }()
 	rng := rand.New(rand.NewPCG(1, 2))
-	ballots := map[int]unkai.Ballot{}
+	ballots := map[int]kv.Ballot{}
 	for range 300 {
 		switch rng.IntN(15) {
 		case 0:
@@ -84,7 +84,7 @@ func TestDuePagesSurvivePowerLoss(t *testing.T) {
 				r := benchRecord(old+1<<16, []byte("value"))
 				r.Item.Expiry = []int64{0, 1000, 1001, store.MaxDue}[rng.IntN(4)]
 				if rng.IntN(4) == 0 {
-					r.Item = unkai.Item{}
+					r.Item = kv.Item{}
 					r.Tombstone = true
 				}
 				ballots[i] = r.Ballot

@@ -11,13 +11,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/test/testenv"
 )
 
-func listDue(t *testing.T, e *Engine, b unkai.Bucket) (all []store.DueEntry) {
+func listDue(t *testing.T, e *Engine, b kv.Bucket) (all []store.DueEntry) {
 	t.Helper()
 	for entry, err := range e.ScanDue(b, store.DueNow, store.MaxDue) {
 		if err != nil {
@@ -33,7 +33,7 @@ func listDue(t *testing.T, e *Engine, b unkai.Bucket) (all []store.DueEntry) {
 func checkDueIndex(t *testing.T, e *Engine) {
 	t.Helper()
 	for i := range e.cfg.Buckets {
-		b, got, want := unkai.Bucket(i), map[string]int{}, map[string]int{}
+		b, got, want := kv.Bucket(i), map[string]int{}, map[string]int{}
 		for _, entry := range listDue(t, e, b) {
 			got[fmt.Sprint(entry)] = 1
 		}
@@ -63,7 +63,7 @@ func withoutDuePages(cfg Config) Config {
 }
 
 // writeExpiring writes n keys that expire one after another to a bucket.
-func writeExpiring(t *testing.T, e *Engine, b unkai.Bucket, n int) {
+func writeExpiring(t *testing.T, e *Engine, b kv.Bucket, n int) {
 	t.Helper()
 	done := make(waiter, n)
 	for i := range n {
@@ -80,10 +80,10 @@ func writeExpiring(t *testing.T, e *Engine, b unkai.Bucket, n int) {
 func backfillBuckets(t *testing.T, e *Engine, from, to int) {
 	t.Helper()
 	for b := from; b < to; b++ {
-		if e.HasDueIndex(unkai.Bucket(b)) {
+		if e.HasDueIndex(kv.Bucket(b)) {
 			t.Fatalf("bucket %d has its index before the backfill", b)
 		}
-		if err := e.BackfillDue(unkai.Bucket(b)); err != nil || !e.HasDueIndex(unkai.Bucket(b)) {
+		if err := e.BackfillDue(kv.Bucket(b)); err != nil || !e.HasDueIndex(kv.Bucket(b)) {
 			t.Fatalf("bucket %d has no index after the backfill: %v", b, err)
 		}
 	}
@@ -232,7 +232,7 @@ func TestPebbleSingleDeleteLosesNoLaterSet(t *testing.T) {
 	e := mustOpen(t, withoutDuePages(testConfig(vfs.NewMem())))
 	defer mustClose(t, e)
 	rng, done := rand.New(rand.NewPCG(1, 2)), newWaiter()
-	ballots, stale := map[string]unkai.Ballot{}, 0
+	ballots, stale := map[string]kv.Ballot{}, 0
 	for range 600 {
 		var err error
 		switch rng.IntN(10) {
@@ -275,7 +275,7 @@ func TestFullStoreBackfillsOnlyBucketsWithoutEntries(t *testing.T) {
 	x := &dueIndex{storage: e.dueIndex.storage, commits: e.commits, scanStored: e.dueIndex.scanStored, now: e.now}
 	x.space = full
 	for b, want := range []error{nil, store.ErrFull} {
-		if err := x.BackfillDue(unkai.Bucket(b)); !errors.Is(err, want) {
+		if err := x.BackfillDue(kv.Bucket(b)); !errors.Is(err, want) {
 			t.Errorf("bucket %d: got %v, want %v", b, err, want)
 		}
 	}

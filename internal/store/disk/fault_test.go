@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
@@ -108,18 +108,18 @@ func testFault(t *testing.T, p *faultInjector) {
 	p.armed.Store(true)
 	rng := rand.New(rand.NewPCG(uint64(p.at), 9))
 
-	acked := map[string]unkai.Ballot{}
-	written := map[string]unkai.Ballot{}
+	acked := map[string]kv.Ballot{}
+	written := map[string]kv.Ballot{}
 	done := make(waiter, 1)
 	var failure error
 	for i := 0; i < 24 && failure == nil; i++ {
 		key := fmt.Sprintf("key-%d", rng.IntN(5))
 		old := written[key]
-		b := unkai.MakeBallot(old.Counter()+1, 1)
+		b := kv.MakeBallot(old.Counter()+1, 1)
 		written[key] = b
 		h := testHash(key)
 		e.Write(&store.Write{
-			Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
+			Bucket: kv.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
 			ExpectedBallot: old, ExpectedPromise: old, Record: crashRecord(key, b), Callback: done,
 		})
 		if failure = done.wait(); failure == nil {
@@ -319,8 +319,8 @@ func TestFaultUnderLoad(t *testing.T) {
 				key := fmt.Sprintf("%d-%d", i, n)
 				h := testHash(key)
 				e.Write(&store.Write{
-					Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-					Record: crashRecord(key, unkai.MakeBallot(1, 1)), Callback: d,
+					Bucket: kv.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
+					Record: crashRecord(key, kv.MakeBallot(1, 1)), Callback: d,
 				})
 				if err := d.wait(); err != nil {
 					ended <- err
@@ -422,11 +422,11 @@ func TestFullDiskRejectsOnlyGrowth(t *testing.T) {
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	d := newWaiter()
-	write := func(key string, expect unkai.Ballot, r store.Record) error {
+	write := func(key string, expect kv.Ballot, r store.Record) error {
 		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d})
 		return d.wait()
 	}
-	value := func(ballot unkai.Ballot, n int) store.Record {
+	value := func(ballot kv.Ballot, n int) store.Record {
 		return benchRecord(ballot, make([]byte, n))
 	}
 	if err := write("k", 0, value(1, 100)); err != nil {

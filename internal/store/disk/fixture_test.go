@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -152,16 +152,16 @@ func isSameRecord(a, b store.Record) bool {
 
 // itemAt returns an item whose value depends on the ballot's counter.
 func itemAt(counter uint64, valueLen int) store.Record {
-	return benchRecord(unkai.MakeBallot(counter, 1), incompressibleBytes(valueLen + int(counter%251))[counter%251:])
+	return benchRecord(kv.MakeBallot(counter, 1), incompressibleBytes(valueLen + int(counter%251))[counter%251:])
 }
 
 func tombstoneAt(counter uint64) store.Record {
-	ballot := unkai.MakeBallot(counter, 1)
+	ballot := kv.MakeBallot(counter, 1)
 	return store.Record{Ballot: ballot, Promise: ballot, Tombstone: true}
 }
 
 func promiseAt(counter uint64) store.Record {
-	return store.Record{Promise: unkai.MakeBallot(counter, 1)}
+	return store.Record{Promise: kv.MakeBallot(counter, 1)}
 }
 
 // lastError returns the last error of a scan.

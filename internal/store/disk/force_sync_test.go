@@ -5,7 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -19,8 +19,8 @@ func TestForcedSyncSurvivesPowerLoss(t *testing.T) {
 			e.Barrier(&store.Write{ForceSync: true, Callback: done})
 			return done.wait()
 		},
-		"minimum ballot": func(e *Engine) error { return e.RaiseMinBallot(0, unkai.MakeBallot(1, 1)) },
-		"watermark":      func(e *Engine) error { return e.SetWatermark(0, unkai.Watermark{Counter: 1, Seat: 1}) },
+		"minimum ballot": func(e *Engine) error { return e.RaiseMinBallot(0, kv.MakeBallot(1, 1)) },
+		"watermark":      func(e *Engine) error { return e.SetWatermark(0, kv.Watermark{Counter: 1, Seat: 1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			mem := vfs.NewCrashableMem()

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
@@ -24,11 +24,11 @@ import (
 type testClient struct {
 	t       *testing.T
 	e       *Engine
-	ballots map[string]unkai.Ballot // 0 if deleted and purged
+	ballots map[string]kv.Ballot // 0 if deleted and purged
 }
 
 func newTestClient(t *testing.T, e *Engine) *testClient {
-	return &testClient{t, e, map[string]unkai.Ballot{}}
+	return &testClient{t, e, map[string]kv.Ballot{}}
 }
 
 // completionChan is a store.WriteCallback for waiting on many writes.
@@ -45,21 +45,21 @@ func (client *testClient) setValues(prefix string, n, size int) (err error) {
 		for i := range min(batchSize, n/size-at) {
 			keys = append(keys, fmt.Sprint(prefix, at+i))
 		}
-		err = client.writeRecords(keys, func(b unkai.Ballot) store.Record { return benchRecord(b, value) })
+		err = client.writeRecords(keys, func(b kv.Ballot) store.Record { return benchRecord(b, value) })
 	}
 	return err
 }
 
 // writeRecords writes one record for each key.
-func (client *testClient) writeRecords(keys []string, record func(unkai.Ballot) store.Record) (err error) {
+func (client *testClient) writeRecords(keys []string, record func(kv.Ballot) store.Record) (err error) {
 	done := make(completionChan, 1000)
 	for batch := range slices.Chunk(keys, cap(done)) {
 		for _, key := range batch {
 			old := client.ballots[key]
 			h := testHash(key)
 			client.e.Write(&store.Write{
-				Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-				ExpectedBallot: old, ExpectedPromise: old, Record: record(unkai.MakeBallot(old.Counter()+1, 1)), Callback: done,
+				Bucket: kv.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
+				ExpectedBallot: old, ExpectedPromise: old, Record: record(kv.MakeBallot(old.Counter()+1, 1)), Callback: done,
 			})
 		}
 		for range batch {
@@ -79,9 +79,9 @@ func (client *testClient) writeRecords(keys []string, record func(unkai.Ballot) 
 // deleteAndPurge writes a tombstone for a key and purges it.
 func (client *testClient) deleteAndPurge(key string) error {
 	old := client.ballots[key]
-	b := unkai.MakeBallot(old.Counter()+1, 1)
+	b := kv.MakeBallot(old.Counter()+1, 1)
 	h := testHash(key)
-	bucket := unkai.Bucket(h % storetest.Buckets)
+	bucket := kv.Bucket(h % storetest.Buckets)
 	d := newWaiter()
 	client.e.Write(&store.Write{
 		Bucket: bucket, Hash: h, Key: []byte(key), ExpectedBallot: old, ExpectedPromise: old, Callback: d,
@@ -116,7 +116,7 @@ func (client *testClient) checkAll() {
 	client.t.Helper()
 	for key, want := range client.ballots {
 		h := testHash(key)
-		f, _, err := client.e.Get(unkai.Bucket(h%storetest.Buckets), h, []byte(key), nil, store.NoAccess)
+		f, _, err := client.e.Get(kv.Bucket(h%storetest.Buckets), h, []byte(key), nil, store.NoAccess)
 		if err != nil || f.Record.Ballot != want {
 			client.t.Fatalf("%s is at %v, want %v: %v", key, f.Record.Ballot, want, err)
 		}
@@ -237,7 +237,7 @@ func TestManyDeletesOnAFullDisk(t *testing.T) {
 	}
 	var seed [32]byte
 	random := rand.NewChaCha8(seed)
-	if err := client.writeRecords(keys, func(b unkai.Ballot) store.Record {
+	if err := client.writeRecords(keys, func(b kv.Ballot) store.Record {
 		value := make([]byte, 100)
 		_, _ = random.Read(value)
 		return benchRecord(b, value)
@@ -247,7 +247,7 @@ func TestManyDeletesOnAFullDisk(t *testing.T) {
 	for batch := range slices.Chunk(keys, 1000) {
 		d.setFreeBytes(0)
 		client.retryWhileFull(func() error {
-			return client.writeRecords(batch, func(b unkai.Ballot) store.Record {
+			return client.writeRecords(batch, func(b kv.Ballot) store.Record {
 				return store.Record{Ballot: b, Promise: b, Tombstone: true}
 			})
 		})
@@ -279,7 +279,7 @@ func TestCausalMetaCountsAsGrowth(t *testing.T) {
 	defer mustClose(t, e)
 	client := newTestClient(t, e)
 	write := func(value, metaLen int) error {
-		return client.writeRecords([]string{"k"}, func(b unkai.Ballot) store.Record {
+		return client.writeRecords([]string{"k"}, func(b kv.Ballot) store.Record {
 			r := benchRecord(b, incompressibleBytes(value))
 			r.CausalMeta = incompressibleBytes(metaLen)
 			return r
@@ -295,7 +295,7 @@ func TestCausalMetaCountsAsGrowth(t *testing.T) {
 	if err := write(11, 99); err != nil {
 		t.Errorf("a longer value with shorter causal metadata: %v", err)
 	}
-	if err := client.writeRecords([]string{"k"}, func(b unkai.Ballot) store.Record {
+	if err := client.writeRecords([]string{"k"}, func(b kv.Ballot) store.Record {
 		return store.Record{Ballot: b, Promise: b, Tombstone: true, CausalMeta: incompressibleBytes(200)}
 	}); err != nil {
 		t.Errorf("a delete: %v", err)
@@ -315,7 +315,7 @@ func TestRewriteFreesDeletedValues(t *testing.T) {
 	if err := e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 		t.Fatal(err)
 	}
-	if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b unkai.Ballot) store.Record {
+	if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b kv.Ballot) store.Record {
 		return store.Record{Ballot: b, Promise: b, Tombstone: true}
 	}); err != nil {
 		t.Fatal(err)

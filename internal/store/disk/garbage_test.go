@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
@@ -78,7 +78,7 @@ func TestIdleStoreReclaimsSpace(t *testing.T) {
 		s.restart(func() {})
 		s.awaitDataSize(s.e.Stats().Bytes + tolerated + overhead)
 		s.expectIntact()
-		for b := range unkai.Bucket(storetest.Buckets) {
+		for b := range kv.Bucket(storetest.Buckets) {
 			mustDrop(t, s.e, b)
 		}
 		s.awaitDataSize(tolerated)

@@ -3,7 +3,7 @@ package disk
 import (
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -12,7 +12,7 @@ import (
 func TestWritesInHashOrderProduceDisjointTables(t *testing.T) {
 	e := mustOpen(t, Config{Dir: t.TempDir(), ReserveBytes: 1, Log: discardLog, Sync: SyncOff})
 	defer mustClose(t, e)
-	for bucket := range unkai.Bucket(3) {
+	for bucket := range kv.Bucket(3) {
 		done := make(doneSignal, 1)
 		w := &store.Write{Bucket: bucket, Hash: uint64(bucket) << 54, Key: []byte("key"), Callback: done}
 		w.Record = benchRecord(1<<16, []byte("value"))

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -377,7 +377,7 @@ func TestBucketCountLimits(t *testing.T) {
 			t.Errorf("%d buckets: got %v", buckets, err)
 		}
 		if err == nil {
-			last := unkai.Bucket(buckets - 1)
+			last := kv.Bucket(buckets - 1)
 			check(t, errors.Join(e.RaiseMinBallot(last, 1), e.DropBucket(last), e.Close()))
 		}
 	}
@@ -387,7 +387,7 @@ func TestConfigDefaults(t *testing.T) {
 	var cfg Config
 	cfg.setDefaults()
 	hasFileLimit := cfg.MaxOpenFiles >= MinOpenFiles && cfg.MaxOpenFiles <= MaxOpenFiles
-	if cfg.Buckets != unkai.DefaultBuckets || cfg.CacheBytes != 256<<20 || !hasFileLimit {
+	if cfg.Buckets != kv.DefaultBuckets || cfg.CacheBytes != 256<<20 || !hasFileLimit {
 		t.Errorf("got %+v", cfg)
 	}
 	if cfg.Log == nil || cfg.Now() == 0 || (runtime.GOOS == "linux" && readFileLimit() == 0) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -60,7 +60,7 @@ func TestKeysAreParsedOnlyIfComplete(t *testing.T) {
 			t.Errorf("%d bytes: got %t, %t, %t and %t", n, isRecord, isOtherSpace, isDue, isTerm)
 		}
 		const fallback = 9
-		want := unkai.Bucket(0x102)
+		want := kv.Bucket(0x102)
 		if n < 3 {
 			want = fallback
 		}

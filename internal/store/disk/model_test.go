@@ -12,15 +12,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // modelKey is a key of engineModel. The hashes are chosen so that all keys collide in the memory tier, or in Pebble,
 // or in neither. A longer name sorts between the header and the body of a shorter one.
 type modelKey struct {
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	hash   uint64
 	name   string
 }
@@ -39,8 +39,8 @@ type engineModel struct {
 	disk *blockSyncFS
 
 	records    map[modelKey]store.Record
-	minBallots [modelBuckets]unkai.Ballot
-	watermarks [modelBuckets]unkai.Watermark
+	minBallots [modelBuckets]kv.Ballot
+	watermarks [modelBuckets]kv.Watermark
 	counter    uint64
 	stale      []store.Candidate // Index entries that no record needed at the last check
 	purged     []modelKey        // Keys whose purge may be pending; WriteNew may skip them
@@ -50,7 +50,7 @@ type engineModel struct {
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
-func (m *engineModel) randomKey(b unkai.Bucket) modelKey {
+func (m *engineModel) randomKey(b kv.Bucket) modelKey {
 	return modelKey{b, pick[uint64](m.rng, 1<<63, 1<<63+1) ^ uint64(b)<<48, pick(m.rng, "k", "kk", "kkk")}
 }
 
@@ -85,7 +85,7 @@ func (m *engineModel) changeKey(k modelKey) {
 	case n < 3 && old.Kind() == store.KindItem && !causal.NeedsSweep(old.CausalMeta):
 		m.counter++
 		r := old
-		r.Ballot, r.Promise = unkai.MakeBallot(m.counter, 1), unkai.MakeBallot(m.counter, 1)
+		r.Ballot, r.Promise = kv.MakeBallot(m.counter, 1), kv.MakeBallot(m.counter, 1)
 		r.Item.Expiry = m.rng.Int64N(3) * 100
 		if len(r.CausalMeta) > 0 {
 			r.CausalMeta = m.randomMeta()
@@ -114,7 +114,7 @@ func (m *engineModel) changeKey(k modelKey) {
 }
 
 // writeNew passes several keys to WriteNew. They may repeat or be out of order.
-func (m *engineModel) writeNew(b unkai.Bucket) {
+func (m *engineModel) writeNew(b kv.Bucket) {
 	keys := []modelKey{m.randomKey(b), m.randomKey(b), m.randomKey(b)}
 	if m.rng.IntN(2) == 0 {
 		slices.SortFunc(keys, modelKey.compare)
@@ -176,7 +176,7 @@ func (m *engineModel) checkAll() {
 	unneeded := storedEntries(m.t, m.Engine)
 	stored := maps.Clone(unneeded)
 	var scanned []modelKey
-	for b := range unkai.Bucket(modelBuckets) {
+	for b := range kv.Bucket(modelBuckets) {
 		for entry, err := range m.Scan(b) {
 			k := modelKey{b, entry.Hash, string(entry.Key)}
 			if scanned = append(scanned, k); err != nil || !isSameRecord(entry.Record, m.records[k]) {
@@ -212,7 +212,7 @@ func (m *engineModel) losePower() {
 }
 
 // runSettledStep runs an operation that needs the disk.
-func (m *engineModel) runSettledStep(b unkai.Bucket) {
+func (m *engineModel) runSettledStep(b kv.Bucket) {
 	m.awaitWrites()
 	switch n := m.rng.IntN(20); {
 	case n < 1:
@@ -221,9 +221,9 @@ func (m *engineModel) runSettledStep(b unkai.Bucket) {
 	case n < 3:
 		mustDrop(m.t, m.Engine, b)
 		maps.DeleteFunc(m.records, func(k modelKey, _ store.Record) bool { return k.bucket == b })
-		m.minBallots[b], m.watermarks[b] = 0, unkai.Watermark{}
+		m.minBallots[b], m.watermarks[b] = 0, kv.Watermark{}
 	case n < 4:
-		m.watermarks[b] = unkai.Watermark{Counter: m.counter + 1, Seat: 1}
+		m.watermarks[b] = kv.Watermark{Counter: m.counter + 1, Seat: 1}
 		check(m.t, m.SetWatermark(b, m.watermarks[b]))
 	case n < 6:
 		check(m.t, m.db.Flush())
@@ -250,7 +250,7 @@ func TestEngineMatchesModelInEveryTier(t *testing.T) {
 		defer m.awaitWrites()
 		m.SetIndexer(byValue)
 		for step := range seedCount(100_000, 2000) {
-			switch n, b := m.rng.IntN(100), unkai.Bucket(m.rng.IntN(modelBuckets)); {
+			switch n, b := m.rng.IntN(100), kv.Bucket(m.rng.IntN(modelBuckets)); {
 			case n < 35:
 				m.changeKey(m.randomKey(b))
 			case n < 42:

@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/disk/salvage"
@@ -225,8 +225,8 @@ func (e *Engine) loadMetadata(m *layout.Metadata) error {
 	}
 	e.commits.generation.Store(m.Position.Generation)
 	for b := range e.cfg.Buckets {
-		e.buckets.minBallots[b].Store(uint64(m.MinBallots[unkai.Bucket(b)]))
-		if w, ok := m.Watermarks[unkai.Bucket(b)]; ok {
+		e.buckets.minBallots[b].Store(uint64(m.MinBallots[kv.Bucket(b)]))
+		if w, ok := m.Watermarks[kv.Bucket(b)]; ok {
 			e.buckets.watermarks[b].Store(&w)
 		}
 	}

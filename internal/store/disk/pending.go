@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"cmp"
 
-	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -27,8 +27,8 @@ type writeBuffer struct {
 type pendingEntry struct {
 	mixed      uint64 // See mixHash
 	hash       uint64
-	ballot     unkai.Ballot
-	promise    unkai.Ballot
+	ballot     kv.Ballot
+	promise    kv.Ballot
 	due        int64  // Time of the entry in the due index
 	oldDue     int64  // The same before this buffer's first write to the key
 	key        uint32 // key, record and end are offsets in data
@@ -37,7 +37,7 @@ type pendingEntry struct {
 	slot       uint32 // Position in index
 	payloadLen uint32 // store.Record.Len
 	lastAccess uint32
-	bucket     unkai.Bucket
+	bucket     kv.Bucket
 	kind       store.Kind // KindNone for a purge
 	dead       bool       // Replaced by a later entry
 	fetched    bool

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/salvage"
@@ -101,13 +101,13 @@ func (r *outageRecorder) writeKey(t *testing.T, e *Engine, key string) (await fu
 	r.written[key]++
 	counter := r.written[key]
 	r.mu.Unlock()
-	var old unkai.Ballot
+	var old kv.Ballot
 	if counter > 1 {
-		old = unkai.MakeBallot(counter-1, 1)
+		old = kv.MakeBallot(counter-1, 1)
 	}
-	ballot, done := unkai.MakeBallot(counter, 1), newWaiter()
+	ballot, done := kv.MakeBallot(counter, 1), newWaiter()
 	b, hash := locateKey(key)
-	record := store.Record{Ballot: ballot, Promise: ballot, Item: unkai.Item{Value: powerLossValue(key, counter), CAS: 1}}
+	record := store.Record{Ballot: ballot, Promise: ballot, Item: kv.Item{Value: powerLossValue(key, counter), CAS: 1}}
 	e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte(key), ExpectedBallot: old, ExpectedPromise: old, Record: record, Callback: done})
 	return func() {
 		check(t, done.wait())

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 )
@@ -18,7 +18,7 @@ func TestPrefetchChangesNothing(t *testing.T) {
 	const keys = 2000
 	locations := make([]store.Location, keys)
 	for i := range locations {
-		locations[i] = store.Location{Bucket: unkai.Bucket(i % storetest.Buckets), Hash: uint64(i) << 20}
+		locations[i] = store.Location{Bucket: kv.Bucket(i % storetest.Buckets), Hash: uint64(i) << 20}
 	}
 	e.Prefetch(locations) // The store is still empty
 	d := newWaiter()

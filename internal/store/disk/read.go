@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -16,7 +16,7 @@ import (
 
 // Get implements store.Engine.
 func (e *Engine) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
 	var r recordRead
 	r.setKey(b, hash, key)
@@ -32,7 +32,7 @@ func (e *Engine) Get(
 }
 
 // Head implements store.Engine. It does not read the body of a split record.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e *Engine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	var r recordRead
 	r.setKey(b, hash, key)
 	r.at.HeadOnly = true
@@ -57,7 +57,7 @@ type recordRead struct {
 }
 
 // setKey sets the fields in place. The compiler would build a composite literal elsewhere, and then copy it.
-func (r *recordRead) setKey(b unkai.Bucket, hash uint64, key []byte) {
+func (r *recordRead) setKey(b kv.Bucket, hash uint64, key []byte) {
 	r.at.Bucket, r.at.Hash, r.at.Key = b, hash, key
 }
 

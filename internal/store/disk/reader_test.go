@@ -17,7 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
@@ -56,7 +56,7 @@ func readAll(t *testing.T, cfg Config) (*salvage.Reader, []salvage.StoredRecord)
 // Without a manifest, obsolete SSTables are read too. A version in the last level has lost its sequence number, so
 // only its content can show that it is the newer one.
 func TestReaderChoosesNewestVersion(t *testing.T) {
-	inEpoch := func(epoch unkai.Epoch, r store.Record) store.Record {
+	inEpoch := func(epoch kv.Epoch, r store.Record) store.Record {
 		r.Epoch = epoch
 		return r
 	}
@@ -142,7 +142,7 @@ func TestReaderChecksBucketCountOfDamagedStore(t *testing.T) {
 // A loss names all buckets whose records may be affected. Lost index entries are no loss of records.
 func TestReaderReportsLostBuckets(t *testing.T) {
 	var keys, values [][]byte
-	for b := range unkai.Bucket(5) {
+	for b := range kv.Bucket(5) {
 		keys = append(keys, layout.AppendRecordKey(nil, b, 1, []byte("k")))
 	}
 	for hash := range uint64(3) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/test/testenv"
@@ -34,7 +34,7 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 				t.Fatal(err)
 			}
 			e.db.isReclaiming.Store(true) // Blocks passes: setFreeBytes would take the space that they free
-			if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b unkai.Ballot) store.Record {
+			if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b kv.Ballot) store.Record {
 				return store.Record{Ballot: b, Promise: b, Tombstone: true}
 			}); err != nil {
 				t.Fatal(err)
@@ -73,7 +73,7 @@ func TestReservedWritesOnAFullDisk(t *testing.T) {
 	e := mustOpen(t, configOnDisk(d))
 	defer mustClose(t, e)
 	done := newWaiter()
-	write := func(key string, expect unkai.Ballot, r store.Record, reserved bool) error {
+	write := func(key string, expect kv.Ballot, r store.Record, reserved bool) error {
 		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, UseReserve: reserved, Callback: done})
 		return done.wait()
 	}

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"cmp"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -16,7 +16,7 @@ import (
 
 // recordState is what a write needs to know about the record that it replaces.
 type recordState struct {
-	ballot, promise unkai.Ballot
+	ballot, promise kv.Ballot
 	kind            store.Kind
 	hasCausalMeta   bool
 	mayHaveBody     bool   // The record is split, or too corrupt to tell; see split.go
@@ -52,7 +52,7 @@ func decodeState(key, raw []byte, withBody bool) (recordState, error) {
 	return state, nil
 }
 
-func (s *recordState) setRecord(ballot, promise unkai.Ballot, raw []byte) {
+func (s *recordState) setRecord(ballot, promise kv.Ballot, raw []byte) {
 	s.ballot = ballot
 	s.promise = promise
 	s.raw = raw

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/salvage"
 )
@@ -92,7 +92,7 @@ func (c *storeCopier) setKey(key, value []byte) error {
 	}
 	if time.Since(c.lastLog) >= copyLogInterval {
 		c.lastLog = time.Now()
-		lastBucket := unkai.Bucket(c.to.cfg.Buckets - 1)
+		lastBucket := kv.Bucket(c.to.cfg.Buckets - 1)
 		c.to.health.log.Info("copying the readable records of the damaged store",
 			"percent", 100*int(layout.BucketOf(key, lastBucket))/c.to.cfg.Buckets)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -20,30 +20,30 @@ import (
 // pending writes are in Pebble.
 
 // Scan implements store.Engine. It sees every write that was applied before it started.
-func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *Engine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return e.ScanRanges(b, allHashes)
 }
 
 var allHashes = []store.HashRange{{First: 0, Last: math.MaxUint64}}
 
 // ScanRanges implements store.Engine.
-func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *Engine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return plainEntries(e.scanStored(b, ranges, true /* withBodies */))
 }
 
 // ScanHeads implements store.Engine.
-func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return e.headEntries(b, e.scanStored(b, ranges, false /* withBodies */))
 }
 
 // PeekHeads implements store.Engine.
-func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false /* withBodies */))
 }
 
 // headEntries omits the values of a scan. If it had to read a large value, it requests that the
 // converter split the bucket's records.
-func (e *Engine) headEntries(b unkai.Bucket, entries storedScan) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) headEntries(b kv.Bucket, entries storedScan) iter.Seq2[store.HeadEntry, error] {
 	return func(yield func(store.HeadEntry, error) bool) {
 		for entry, err := range entries {
 			if shouldSplit(entry.Key, &entry.Record) {
@@ -75,7 +75,7 @@ func plainEntries(entries storedScan) iter.Seq2[store.Entry, error] {
 }
 
 // scanStored runs iterateRecords on a new snapshot.
-func (e *Engine) scanStored(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan {
+func (e *Engine) scanStored(b kv.Bucket, ranges []store.HashRange, withBodies bool) storedScan {
 	return func(yield func(*storedEntry, error) bool) {
 		s, err := e.newSnapshot(b)
 		if err != nil {
@@ -89,7 +89,7 @@ func (e *Engine) scanStored(b unkai.Bucket, ranges []store.HashRange, withBodies
 
 // Snapshot implements store.Engine. It waits until all applied writes are durable, so the snapshot
 // contains nothing that could still be lost.
-func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *Engine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	s, err := e.newSnapshot(b)
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 	return s, nil
 }
 
-func (e *Engine) newSnapshot(b unkai.Bucket) (*snapshot, error) {
+func (e *Engine) newSnapshot(b kv.Bucket) (*snapshot, error) {
 	s := &snapshot{db: e.db, bucket: b}
 	if e.indexer.Load() != nil {
 		// A write increments the versions of its secondary index entries before its record is visible. The snapshot
@@ -117,7 +117,7 @@ func (e *Engine) newSnapshot(b unkai.Bucket) (*snapshot, error) {
 
 type snapshot struct {
 	db     *database
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	view   *pebble.Snapshot
 }
 
@@ -130,7 +130,7 @@ func (s *snapshot) Close() error { return s.view.Close() }
 // iterateRecords yields a bucket's records in the given hash ranges, ordered by hash and key. Without
 // withBodies, split records have no value.
 func (d *database) iterateRecords(
-	view pebble.Reader, b unkai.Bucket, ranges []store.HashRange, withBodies bool,
+	view pebble.Reader, b kv.Bucket, ranges []store.HashRange, withBodies bool,
 ) storedScan {
 	return func(yield func(*storedEntry, error) bool) {
 		from, to := layout.BucketRange(b)

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -57,7 +57,7 @@ type shard struct {
 }
 
 // mixHash spreads the hash and the bucket over all 64 bits, even if the caller's hash is weak.
-func mixHash(b unkai.Bucket, hash uint64) uint64 {
+func mixHash(b kv.Bucket, hash uint64) uint64 {
 	x := (hash ^ uint64(b)<<48) * 0x9e3779b97f4a7c15
 	x ^= x >> 32
 	return x * 0xd6e8feb86659fd93

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -22,7 +22,7 @@ import (
 //
 // Engine.WriteNew creates runs for a bucket migration (bulk.go).
 type sortedRun struct {
-	bucket     unkai.Bucket
+	bucket     kv.Bucket
 	entries    []runEntry
 	data       []byte  // Key and stored record of each entry
 	terms      termSet // The records' secondary index entries
@@ -89,7 +89,7 @@ type runSet struct {
 
 // findRecord returns a key's encoded record from any run, or nil. The caller holds the lock of the
 // key's shard.
-func (r *runSet) findRecord(b unkai.Bucket, hash uint64, key []byte) []byte {
+func (r *runSet) findRecord(b kv.Bucket, hash uint64, key []byte) []byte {
 	all := r.byBucket[b].Load()
 	if all == nil {
 		return nil

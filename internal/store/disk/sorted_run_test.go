@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
@@ -29,13 +29,13 @@ func waitForTableStats(e *Engine) {
 }
 
 // newRunEntries returns n sorted new records of one bucket, and registers them with the ledger.
-func newRunEntries(l *ledger, b unkai.Bucket, from, n int) (entries []store.Entry, d runAcker) {
-	first := unkai.MakeBallot(1, 1)
+func newRunEntries(l *ledger, b kv.Bucket, from, n int) (entries []store.Entry, d runAcker) {
+	first := kv.MakeBallot(1, 1)
 	d.l = l
 	for i := from; len(entries) < n; i++ {
 		key := fmt.Sprint("new-", i)
-		if h := testHash(key); unkai.Bucket(h%storetest.Buckets) == b {
-			entries = append(entries, store.Entry{Hash: h, Key: []byte(key), Record: crashRecord(key, unkai.MakeBallot(1, 1))})
+		if h := testHash(key); kv.Bucket(h%storetest.Buckets) == b {
+			entries = append(entries, store.Entry{Hash: h, Key: []byte(key), Record: crashRecord(key, kv.MakeBallot(1, 1))})
 			d.keys = append(d.keys, key)
 			l.written[key] = first
 		}
@@ -67,10 +67,10 @@ func withCommitsPaused(e *Engine, f func()) {
 // writeNext writes the next version of a key.
 func writeNext(e *Engine, l *ledger, key string) {
 	h, previous := testHash(key), l.written[key]
-	next := unkai.MakeBallot(previous.Counter()+1, 1)
+	next := kv.MakeBallot(previous.Counter()+1, 1)
 	l.written[key] = next
 	e.Write(&store.Write{
-		Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
+		Bucket: kv.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
 		ExpectedBallot: previous, ExpectedPromise: previous, Record: crashRecord(key, next), Callback: l,
 	})
 }
@@ -86,7 +86,7 @@ func runBulkWorkload(e *Engine, l *ledger) {
 }
 
 // writeNewTracked calls WriteNew and removes the skipped keys from the acknowledged set.
-func writeNewTracked(e *Engine, l *ledger, b unkai.Bucket, batch []store.Entry, d runAcker) {
+func writeNewTracked(e *Engine, l *ledger, b kv.Bucket, batch []store.Entry, d runAcker) {
 	skipped := e.WriteNew(b, batch, nil, &store.Write{Callback: d})
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,7 +103,7 @@ func writeTwoRounds(e *Engine, l *ledger, between func()) {
 			between()
 		}
 		withCommitsPaused(e, func() {
-			for _, b := range []unkai.Bucket{3, 5} {
+			for _, b := range []kv.Bucket{3, 5} {
 				entries, d := newRunEntries(l, b, 1000*round, 40)
 				odd, even := runAcker{l: l}, runAcker{l: l}
 				var batches [2][]store.Entry
@@ -139,7 +139,7 @@ type powerCutInjector struct {
 	n               atomic.Int64
 	armed           atomic.Bool
 	once            sync.Once
-	acked           map[string]unkai.Ballot
+	acked           map[string]kv.Ballot
 	dropped         map[string]bool
 	crashed         *vfs.MemFS
 }
@@ -280,7 +280,7 @@ func TestRunsAreOrderedWithDrops(t *testing.T) {
 func TestRunCountsTombstones(t *testing.T) {
 	mem := vfs.NewMem()
 	e := mustOpen(t, testConfig(mem))
-	at, done := unkai.MakeBallot(1, 1), make(writeChan, 1)
+	at, done := kv.MakeBallot(1, 1), make(writeChan, 1)
 	var entries []store.Entry
 	for hash := range uint64(300) {
 		rec := store.Record{Ballot: at, Promise: at, Tombstone: true}

@@ -19,7 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/patch"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
@@ -36,7 +36,7 @@ type splitStore struct {
 	blobReads atomic.Int64
 	hashOf    func(string) uint64
 	records   map[string]store.Record
-	ballot    unkai.Ballot
+	ballot    kv.Ballot
 	pending   writeCounter
 	writes    []*store.Write
 }
@@ -125,7 +125,7 @@ func (s *splitStore) set(key string, size int, expiry int64) {
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], uint64(s.ballot))
 	_, _ = rand.NewChaCha8(seed).Read(value)
-	s.startWrite(key, store.Record{Item: unkai.Item{Value: value, Expiry: expiry, CAS: uint64(s.ballot + 1<<16)}}, false)
+	s.startWrite(key, store.Record{Item: kv.Item{Value: value, Expiry: expiry, CAS: uint64(s.ballot + 1<<16)}}, false)
 }
 
 func (s *splitStore) touch(key string, expiry int64) {
@@ -339,7 +339,7 @@ func TestBodyChangesDuringRead(t *testing.T) {
 func TestHeaderWithoutItsBody(t *testing.T) {
 	// All such values of one length have the same CRC.
 	selfChecked := func(b byte) store.Record {
-		return store.Record{Item: unkai.Item{Value: layout.AppendChecksum(nil, bytes.Repeat([]byte{b}, 1000))}}
+		return store.Record{Item: kv.Item{Value: layout.AppendChecksum(nil, bytes.Repeat([]byte{b}, 1000))}}
 	}
 	for _, isMissing := range []bool{true, false} {
 		s := openSplitStore(t)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -24,7 +24,7 @@ import (
 type termIndex struct {
 	storage
 	commits      *committer
-	scanRanges   func(unkai.Bucket, []store.HashRange) iter.Seq2[store.Entry, error]
+	scanRanges   func(kv.Bucket, []store.HashRange) iter.Seq2[store.Entry, error]
 	indexer      atomic.Pointer[store.Indexer]      // Nil if there are no indexes
 	termVersions atomic.Pointer[store.TermVersions] // Nil until the first indexer is set
 	indexCorrupt atomic.Bool                        // Some index entries were unreadable
@@ -108,7 +108,7 @@ func (x *termIndex) SetIndexer(f *store.Indexer) {
 const termBatchSize = 4 << 10
 
 // BackfillTerms implements store.Engine.
-func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
+func (x *termIndex) BackfillTerms(b kv.Bucket, r store.HashRange) error {
 	ts := termSet{indexer: x.indexer.Load()}
 	flush := func() error {
 		return x.commits.runExclusive(func() error {

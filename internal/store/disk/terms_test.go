@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
@@ -49,7 +49,7 @@ func storedEntries(t *testing.T, e *Engine) map[store.TermEntry]store.Candidate 
 func expectedEntries(t *testing.T, e *Engine) map[store.TermEntry]bool {
 	t.Helper()
 	all := map[store.TermEntry]bool{}
-	for b := range unkai.Bucket(storetest.Buckets) {
+	for b := range kv.Bucket(storetest.Buckets) {
 		for x, err := range e.Scan(b) {
 			if err != nil {
 				t.Fatal(err)
@@ -90,7 +90,7 @@ func TestPowerCutWithTerms(t *testing.T) {
 		l := newLedger()
 		writeSome := func() {
 			writeRandomKeys(t, e, l, rng, rng.IntN(100))
-			b := unkai.Bucket(rng.IntN(storetest.Buckets))
+			b := kv.Bucket(rng.IntN(storetest.Buckets))
 			all, d := newRunEntries(l, b, 1000*rng.IntN(1000), 20)
 			e.WriteNew(b, all, nil, &store.Write{Callback: d})
 		}
@@ -98,7 +98,7 @@ func TestPowerCutWithTerms(t *testing.T) {
 			writeSome()
 		}
 		e.SetIndexer(byValue)
-		for b := range unkai.Bucket(storetest.Buckets) {
+		for b := range kv.Bucket(storetest.Buckets) {
 			if err := e.BackfillTerms(b, store.HashRange{Last: math.MaxUint64}); err != nil {
 				t.Fatal(err)
 			}
@@ -237,7 +237,7 @@ func TestBackfillRestartsWithNewIndexer(t *testing.T) {
 // A key is reported if its old record may have index entries that the new one lacks.
 func TestOutdatedKeysAreReported(t *testing.T) {
 	withValue := func(counter uint64, first byte, length int) store.Record {
-		return benchRecord(unkai.MakeBallot(counter, 1), bytes.Repeat([]byte{first}, length))
+		return benchRecord(kv.MakeBallot(counter, 1), bytes.Repeat([]byte{first}, length))
 	}
 	withSiblings := tombstoneAt(1)
 	withSiblings.CausalMeta = []byte("siblings")
@@ -300,7 +300,7 @@ func TestBackfillTermsInBatches(t *testing.T) {
 	}})
 	s.space.full.Store(true)
 	for b, want := range []error{nil, store.ErrFull} {
-		if err := s.BackfillTerms(unkai.Bucket(b), allHashes[0]); !errors.Is(err, want) {
+		if err := s.BackfillTerms(kv.Bucket(b), allHashes[0]); !errors.Is(err, want) {
 			t.Errorf("bucket %d of a full store: got %v, want %v", b, err, want)
 		}
 	}

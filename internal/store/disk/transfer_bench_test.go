@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -30,7 +30,7 @@ func BenchmarkCopy(b *testing.B) {
 }
 
 // writeNewFunc is an implementation of store.Engine.WriteNew.
-type writeNewFunc func(store.Engine, unkai.Bucket, []store.Entry, []int, *store.Write) []int
+type writeNewFunc func(store.Engine, kv.Bucket, []store.Entry, []int, *store.Write) []int
 
 // transferMessageSize is the number of bytes that a joining node writes at a time.
 const transferMessageSize = 256 << 10
@@ -56,7 +56,7 @@ func benchCopy(b *testing.B, writeNew writeNewFunc, size, buckets, records int) 
 					if bucket >= int64(buckets) {
 						return
 					}
-					copyBucket(b, e, writeNew, unkai.Bucket(bucket), records, size, value)
+					copyBucket(b, e, writeNew, kv.Bucket(bucket), records, size, value)
 				}
 			})
 		}
@@ -85,11 +85,11 @@ func benchCopy(b *testing.B, writeNew writeNewFunc, size, buckets, records int) 
 	b.ReportMetric(n/b.Elapsed().Seconds(), "records/s")
 }
 
-func copyKey(bucket unkai.Bucket, i uint64) []byte {
+func copyKey(bucket kv.Bucket, i uint64) []byte {
 	return fmt.Appendf(nil, "key-%05d-%07d", bucket, i)
 }
 
-func copyBucket(b *testing.B, e *Engine, writeNew writeNewFunc, bucket unkai.Bucket, records, size int, value []byte) {
+func copyBucket(b *testing.B, e *Engine, writeNew writeNewFunc, bucket kv.Bucket, records, size int, value []byte) {
 	var entries []store.Entry
 	for i := range uint64(records) {
 		var en store.Entry

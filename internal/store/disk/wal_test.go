@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
 )
@@ -75,7 +75,7 @@ func writeEach(t *testing.T, e *Engine, n, size int) {
 	for i := range n {
 		key, done := strconv.Itoa(i), newWaiter()
 		rec := crashRecord(key, 1<<16)
-		rec.Tombstone, rec.Item = false, unkai.Item{Value: make([]byte, size), CAS: 1}
+		rec.Tombstone, rec.Item = false, kv.Item{Value: make([]byte, size), CAS: 1}
 		e.Write(&store.Write{Hash: testHash(key), Key: []byte(key), Record: rec, Callback: done})
 		if err := done.wait(); err != nil {
 			t.Fatal(err)

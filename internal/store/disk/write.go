@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 )
@@ -39,18 +39,18 @@ func (e *Engine) Write(w *store.Write) {
 }
 
 // Purge implements store.Engine.
-func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
+func (e *Engine) Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
 	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at}, opPurge)
 }
 
 // PurgeEventual implements store.Engine.
-func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+func (e *Engine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
 	removal := &store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}
 	return e.purgeRecord(removal, opPurgeEventual)
 }
 
 // PurgeAll implements store.Engine. The purges share an fsync.
-func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	writes, done := make([]store.Write, len(requests)), new(writeCounter)
 	for i := range requests {
 		r, w := &requests[i], &writes[i]

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -31,14 +31,14 @@ func benchItems(b *testing.B) int {
 	return n
 }
 
-const benchBuckets = unkai.DefaultBuckets
+const benchBuckets = kv.DefaultBuckets
 
 // benchKey writes the i-th key of 16 bytes, and returns its hash and bucket.
-func benchKey(key []byte, i int) (uint64, unkai.Bucket) {
+func benchKey(key []byte, i int) (uint64, kv.Bucket) {
 	binary.BigEndian.PutUint64(key, 0x6b65793a6b65793a)
 	binary.BigEndian.PutUint64(key[8:], uint64(i))
 	h := mixBits(uint64(i)*0x9e3779b97f4a7c15 + 1)
-	return h, unkai.Bucket(h >> 54)
+	return h, kv.Bucket(h >> 54)
 }
 
 type noopCallback struct{}
@@ -53,7 +53,7 @@ func loadItems(tb testing.TB, e *Engine, n, size int) {
 	key := make([]byte, 16)
 	w := store.Write{Key: key, Callback: noopCallback{}}
 	w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}
-	w.Record.Item = unkai.Item{Value: make([]byte, size), CAS: 1 << 16}
+	w.Record.Item = kv.Item{Value: make([]byte, size), CAS: 1 << 16}
 	for i := range n {
 		w.Hash, w.Bucket = benchKey(key, i)
 		if e.Write(&w); w.Err != nil {
@@ -178,7 +178,7 @@ func BenchmarkWrite(b *testing.B) {
 				key := make([]byte, 16)
 				w := &store.Write{Key: key, Callback: noopCallback{}, ExpectedBallot: 1 << 16, ExpectedPromise: loadPromise}
 				w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}
-				w.Record.Item = unkai.Item{Value: make([]byte, size), CAS: 1 << 16}
+				w.Record.Item = kv.Item{Value: make([]byte, size), CAS: 1 << 16}
 				for i := seed.Add(1 << 40); pb.Next(); i++ {
 					w.Hash, w.Bucket = benchKey(key, int(mixBits(i)%uint64(n)))
 					if e.Write(w); w.Err != nil {
@@ -199,7 +199,7 @@ func BenchmarkCopy(b *testing.B) {
 		e := openEngine(b, Config{Buckets: benchBuckets})
 		key := make([]byte, 16)
 		w := store.Write{Key: key, Callback: noopCallback{}, Record: store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}}
-		w.Record.Item = unkai.Item{Value: make([]byte, 100), CAS: 1 << 16}
+		w.Record.Item = kv.Item{Value: make([]byte, 100), CAS: 1 << 16}
 		b.StartTimer()
 		for i := range n {
 			w.Hash, _ = benchKey(key, i)
@@ -260,7 +260,7 @@ func BenchmarkWriteTerms(b *testing.B) {
 			key := make([]byte, 16)
 			value := make([]byte, 100)
 			w := &store.Write{Key: key, Callback: noopCallback{}}
-			w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1, Item: unkai.Item{Value: value, CAS: 1 << 16}}
+			w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1, Item: kv.Item{Value: value, CAS: 1 << 16}}
 			write := func(i int, term uint64) {
 				w.Hash, w.Bucket = benchKey(key, i)
 				binary.BigEndian.PutUint64(value, term)

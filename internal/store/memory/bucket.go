@@ -3,13 +3,13 @@ package memory
 import (
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // DropBucket implements store.Engine. It detaches all records atomically, and then frees their
 // slots one table at a time.
-func (e *Engine) DropBucket(b unkai.Bucket) error {
+func (e *Engine) DropBucket(b kv.Bucket) error {
 	parts, first := e.bucketPartitions(b)
 	type index struct {
 		dir   []table
@@ -40,7 +40,7 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 
 // releaseTable releases a table and its records. A corrupt record's slots leak until the process
 // exits, because its header cannot be trusted.
-func (s *shard) releaseTable(p *partition, t *table, b unkai.Bucket) {
+func (s *shard) releaseTable(p *partition, t *table, b kv.Bucket) {
 	for _, en := range s.tableEntries(t) {
 		if en == 0 || !en.isIntact() {
 			continue

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // putNew writes a record for a new key.
-func putNew(t testing.TB, e *Engine, b unkai.Bucket, key []byte, value []byte) {
+func putNew(t testing.TB, e *Engine, b kv.Bucket, key []byte, value []byte) {
 	t.Helper()
 	w := newWrite(b, key, 0, 1<<16, value)
 	if e.Write(w); w.Err != nil {
@@ -20,12 +20,12 @@ func putNew(t testing.TB, e *Engine, b unkai.Bucket, key []byte, value []byte) {
 	}
 }
 
-func newWrite(b unkai.Bucket, key []byte, expect, ballot unkai.Ballot, value []byte) *store.Write {
+func newWrite(b kv.Bucket, key []byte, expect, ballot kv.Ballot, value []byte) *store.Write {
 	return &store.Write{
 		Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Callback: noopCallback{},
 		Record: store.Record{
 			Ballot: ballot, Promise: ballot, Epoch: 1,
-			Item: unkai.Item{Value: value, CAS: uint64(ballot)},
+			Item: kv.Item{Value: value, CAS: uint64(ballot)},
 		},
 	}
 }
@@ -47,7 +47,7 @@ func hashOf(key []byte) uint64 {
 	return h
 }
 
-func getRecord(e *Engine, b unkai.Bucket, key []byte) (store.Record, error) {
+func getRecord(e *Engine, b kv.Bucket, key []byte) (store.Record, error) {
 	f, _, err := e.Get(b, hashOf(key), key, nil, store.NoAccess)
 	return f.Record, err
 }

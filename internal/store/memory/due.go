@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -137,7 +137,7 @@ func (d *dueScan) Pop() any {
 var dueScanPool = sync.Pool{New: func() any { return new(dueScan) }}
 
 // ScanDue implements store.Engine.
-func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (e *Engine) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return func(yield func(store.DueEntry, error) bool) {
 		d := dueScanPool.Get().(*dueScan)
 		defer dueScanPool.Put(d)
@@ -182,7 +182,7 @@ func (d *dueScan) queueCells(s *shard, p *partition, part int) {
 
 // readCell queues the matching records of a cell and makes the cell's bounds exact. It verifies
 // only the records that it queues, because the others may have long values.
-func (d *dueScan) readCell(s *shard, p *partition, b unkai.Bucket, cell dueItem) {
+func (d *dueScan) readCell(s *shard, p *partition, b kv.Bucket, cell dueItem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	exact := dueCell{expiry: noExpiry}

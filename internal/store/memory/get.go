@@ -3,7 +3,7 @@ package memory
 import (
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -12,7 +12,7 @@ import (
 // the key exists.
 
 // Head implements store.Engine. It does not verify the checksum of a fragmented value.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.ReadResult, _ error) {
+func (e *Engine) Head(b kv.Bucket, hash uint64, key []byte) (found store.ReadResult, _ error) {
 	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
 	ref, status := s.findRecord(p, tag, b, key)
@@ -41,7 +41,7 @@ func corruptLookupError(key []byte) error {
 
 // Get implements store.Engine.
 func (e *Engine) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, access store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, access store.AccessTime,
 ) (found store.ReadResult, _ []byte, _ error) {
 	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()

@@ -4,7 +4,7 @@ import (
 	"math/bits"
 	"unsafe"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -102,7 +102,7 @@ const (
 
 // findRecord looks up key. If it does not find the key and has seen corruption, it returns
 // keyUnknown instead of keyAbsent.
-func (s *shard) findRecord(p *partition, tag uint32, b unkai.Bucket, key []byte) (ref recordRef, status lookupStatus) {
+func (s *shard) findRecord(p *partition, tag uint32, b kv.Bucket, key []byte) (ref recordRef, status lookupStatus) {
 	t := p.tableFor(tag)
 	if t == nil {
 		return recordRef{}, keyAbsent

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
 )
@@ -26,7 +26,7 @@ func fillUp(t *testing.T, e *Engine, prefix string, size int) (keys [][]byte) {
 	}
 }
 
-func purgeAll(t *testing.T, e *Engine, keys [][]byte, at unkai.Ballot) {
+func purgeAll(t *testing.T, e *Engine, keys [][]byte, at kv.Ballot) {
 	t.Helper()
 	for _, key := range keys {
 		if err := e.Purge(0, hashOf(key), key, at); err != nil {
@@ -72,7 +72,7 @@ func TestOverwritesAndDeletesWorkWhenFull(t *testing.T) {
 			}
 			// A delete of an unknown key uses the reserve.
 			w := newWrite(0, []byte("never heard of"), 0, 1<<16, nil)
-			w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
+			w.Record.Tombstone, w.Record.Item = true, kv.Item{}
 			if e.Write(w); w.Err != nil {
 				t.Errorf("delete of an unknown key: %v", w.Err)
 			}
@@ -90,7 +90,7 @@ func TestOverwritesAndDeletesWorkWhenFull(t *testing.T) {
 					t.Fatal(err)
 				}
 				w := newWrite(0, key, r.Ballot, 3<<16, nil)
-				w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
+				w.Record.Tombstone, w.Record.Item = true, kv.Item{}
 				w.Record.Promise += 1 << 16 // makes the tombstone as large as possible
 				if e.Write(w); w.Err != nil {
 					t.Fatalf("delete: %v", w.Err)
@@ -126,7 +126,7 @@ func TestLongValuesShrinkWhenFull(t *testing.T) {
 	defer func() { _ = e.Close() }()
 	keys := fillUp(t, e, "k", size)
 	fillUp(t, e, "short", 1000)
-	rewrite := func(key []byte, from unkai.Ballot, size int) error {
+	rewrite := func(key []byte, from kv.Ballot, size int) error {
 		w := newWrite(0, key, from, from+1<<16, make([]byte, size))
 		w.UseReserve = true
 		e.Write(w)
@@ -198,7 +198,7 @@ func TestScatteredDeletesLeaveTheReserve(t *testing.T) {
 	keys := fillUp(t, e, "k", 100)
 	for i := 0; i < len(keys); i += 2 {
 		deletion := newWrite(0, keys[i], 1<<16, 2<<16, nil)
-		deletion.Record.Tombstone, deletion.Record.Item = true, unkai.Item{}
+		deletion.Record.Tombstone, deletion.Record.Item = true, kv.Item{}
 		e.Write(deletion)
 		if deletion.Err != nil {
 			t.Fatal(deletion.Err)

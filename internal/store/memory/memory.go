@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -18,7 +18,7 @@ import (
 const MinLimit = 4 << 20
 
 const (
-	maxBuckets = 1 << 16 // the range of unkai.Bucket
+	maxBuckets = 1 << 16 // the range of kv.Bucket
 	// Each shard has one lock.
 	maxShards = 256
 	// A shard needs pages for many size classes, so a lower limit per shard reduces the shard
@@ -60,9 +60,9 @@ type Engine struct {
 	partitions []partition // bucket by bucket; partition i belongs to shard i modulo len(shards)
 	// partitionsPerBucket is a power of two.
 	partitionsPerBucket int
-	minBallots          []atomic.Uint64                   // indexed by bucket, so its length is the bucket count
-	watermarks          []atomic.Pointer[unkai.Watermark] // nil if unset
-	indexer             atomic.Pointer[store.Indexer]     // nil if there are no secondary indexes
+	minBallots          []atomic.Uint64                // indexed by bucket, so its length is the bucket count
+	watermarks          []atomic.Pointer[kv.Watermark] // nil if unset
+	indexer             atomic.Pointer[store.Indexer]  // nil if there are no secondary indexes
 
 	rejected atomic.Int64 // writes that failed with errFull
 	closed   atomic.Bool
@@ -91,7 +91,7 @@ func Open(cfg Config) (*Engine, error) {
 		partitions:          make([]partition, max(shards, cfg.Buckets)),
 		partitionsPerBucket: max(1, shards/cfg.Buckets),
 		minBallots:          make([]atomic.Uint64, cfg.Buckets),
-		watermarks:          make([]atomic.Pointer[unkai.Watermark], cfg.Buckets),
+		watermarks:          make([]atomic.Pointer[kv.Watermark], cfg.Buckets),
 	}
 	if e.now == nil {
 		e.now = func() int64 { return time.Now().UnixMilli() }
@@ -111,14 +111,14 @@ func (e *Engine) splitHash(hash uint64) (part int, tag uint32) {
 }
 
 // locateKey returns a key's partition, shard and tag.
-func (e *Engine) locateKey(b unkai.Bucket, hash uint64) (*partition, *shard, uint32) {
+func (e *Engine) locateKey(b kv.Bucket, hash uint64) (*partition, *shard, uint32) {
 	n, tag := e.splitHash(hash)
 	i := int(b)*e.partitionsPerBucket + n
 	return &e.partitions[i], &e.shards[i&(len(e.shards)-1)], tag
 }
 
 // bucketPartitions returns a bucket's partitions and the index of the first.
-func (e *Engine) bucketPartitions(b unkai.Bucket) ([]partition, int) {
+func (e *Engine) bucketPartitions(b kv.Bucket) ([]partition, int) {
 	first := int(b) * e.partitionsPerBucket
 	return e.partitions[first : first+e.partitionsPerBucket], first
 }
@@ -127,14 +127,14 @@ func (e *Engine) bucketPartitions(b unkai.Bucket) ([]partition, int) {
 // ascending order, which is the lock order.
 func (e *Engine) shardOf(i int) *shard { return &e.shards[i&(len(e.shards)-1)] }
 
-func (e *Engine) lockBucket(b unkai.Bucket) {
+func (e *Engine) lockBucket(b kv.Bucket) {
 	parts, first := e.bucketPartitions(b)
 	for i := range parts {
 		e.shardOf(first + i).mu.Lock()
 	}
 }
 
-func (e *Engine) unlockBucket(b unkai.Bucket) {
+func (e *Engine) unlockBucket(b kv.Bucket) {
 	parts, first := e.bucketPartitions(b)
 	for i := range parts {
 		e.shardOf(first + i).mu.Unlock()
@@ -142,18 +142,18 @@ func (e *Engine) unlockBucket(b unkai.Bucket) {
 }
 
 // MinBallot implements store.Engine.
-func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.minBallots[b].Load()) }
+func (e *Engine) MinBallot(b kv.Bucket) kv.Ballot { return kv.Ballot(e.minBallots[b].Load()) }
 
 // Watermark implements store.Engine.
-func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
+func (e *Engine) Watermark(b kv.Bucket) kv.Watermark {
 	if w := e.watermarks[b].Load(); w != nil {
 		return *w
 	}
-	return unkai.Watermark{}
+	return kv.Watermark{}
 }
 
 // SetWatermark implements store.Engine.
-func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (e *Engine) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	e.watermarks[b].Store(&w)
 	return nil
 }

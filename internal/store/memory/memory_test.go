@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
@@ -62,7 +62,7 @@ func TestConfig(t *testing.T) {
 	}
 	for _, buckets := range []int{1, 1 << 16} {
 		e := openEngine(t, Config{Buckets: buckets})
-		last := unkai.Bucket(buckets - 1)
+		last := kv.Bucket(buckets - 1)
 		putNew(t, e, last, []byte("k"), []byte("v"))
 		if r, err := getRecord(e, last, []byte("k")); err != nil || string(r.Item.Value) != "v" {
 			t.Errorf("%d buckets: %v, %v", buckets, r, err)
@@ -113,7 +113,7 @@ func TestTablesGrowAndShrinkWithoutLoss(t *testing.T) {
 	defer func() { _ = e.Close() }()
 	n := testenv.Reduce(120_000, 20_000)
 	key := func(i int) []byte { return fmt.Append(nil, "k", i) }
-	ballots := make([]unkai.Ballot, n) // 0: purged
+	ballots := make([]kv.Ballot, n) // 0: purged
 	verify := func() {
 		t.Helper()
 		left := 0
@@ -212,7 +212,7 @@ func TestOverlappingSnapshotsFreeOldRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := unkai.Ballot(1); i < 1000; i++ {
+	for i := kv.Ballot(1); i < 1000; i++ {
 		w := newWrite(0, key, i<<16, (i+1)<<16, value)
 		if e.Write(w); w.Err != nil {
 			t.Fatalf("write %d: %v", i, w.Err)
@@ -290,10 +290,10 @@ func TestNextBallotPromiseUsesNoSpace(t *testing.T) {
 }
 
 func TestLargestHeaderFitsInSlot(t *testing.T) {
-	r := newWrite(0, nil, 0, 1<<16, make([]byte, unkai.MaxValueLen)).Record
+	r := newWrite(0, nil, 0, 1<<16, make([]byte, kv.MaxValueLen)).Record
 	r.CausalMeta, r.Promise = make([]byte, store.MaxCausalMetaLen), 1
 	r.Item.Flags, r.Item.Expiry, r.Item.CAS = 1, 1, 1
-	if l := layoutOf(make([]byte, unkai.MaxKeyLen), &r); l.size > maxSlot {
+	if l := layoutOf(make([]byte, kv.MaxKeyLen), &r); l.size > maxSlot {
 		t.Errorf("it takes %d bytes of %d", l.size, maxSlot)
 	}
 }

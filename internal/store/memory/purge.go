@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -17,20 +17,20 @@ import (
 // lack of memory.
 
 // Purge implements store.Engine.
-func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
+func (e *Engine) Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
 	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at})
 }
 
 // PurgeEventual implements store.Engine.
-func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+func (e *Engine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
 	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at, promise: promised, eventual: true})
 }
 
 // purgeTarget describes the record that a purge may remove. The promise field of an always-writable record is a digest,
 // and not a Paxos promise. Its purge compares that field to detect a merge, and does not raise the minimum ballot.
 type purgeTarget struct {
-	ballot   unkai.Ballot
-	promise  unkai.Ballot // compared only if eventual is set
+	ballot   kv.Ballot
+	promise  kv.Ballot // compared only if eventual is set
 	eventual bool
 }
 
@@ -53,7 +53,7 @@ func (s *shard) mayPurge(target purgeTarget, h *header) bool {
 	return target.allowsCorrupt() && !s.isPayloadIntact(h)
 }
 
-func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target purgeTarget) error {
+func (e *Engine) purgeRecord(b kv.Bucket, hash uint64, key []byte, target purgeTarget) error {
 	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,13 +87,13 @@ func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target pur
 }
 
 // RaiseMinBallot implements store.Engine.
-func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+func (e *Engine) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {
 	atomicutil.StoreMax(&e.minBallots[b], uint64(at))
 	return nil
 }
 
 // purgeCorrupt removes the corrupt records that can be attributed to key.
-func (s *shard) purgeCorrupt(p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte) error {
+func (s *shard) purgeCorrupt(p *partition, tag uint32, b kv.Bucket, hash uint64, key []byte) error {
 	if !s.unshareTable(p, p.tableFor(tag), priorityUnlimited) {
 		return errFull
 	}
@@ -111,7 +111,7 @@ func (s *shard) purgeCorrupt(p *partition, tag uint32, b unkai.Bucket, hash uint
 // table. Their slots leak until the process exits, because their headers cannot be trusted. It then
 // recounts the partition, because their contribution to the counts is unknown.
 func (s *shard) removeCorruptEntries(
-	p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32,
+	p *partition, tag uint32, b kv.Bucket, hash uint64, key []byte, keepLoc uint32,
 ) {
 	for {
 		ref, ok := s.findCorruptEntry(p, tag, b, hash, key, keepLoc)
@@ -126,7 +126,7 @@ func (s *shard) removeCorruptEntries(
 // findCorruptEntry finds a corrupt record that matches the tag and also the key or the hash. That
 // many matching bits are not a coincidence.
 func (s *shard) findCorruptEntry(
-	p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32,
+	p *partition, tag uint32, b kv.Bucket, hash uint64, key []byte, keepLoc uint32,
 ) (recordRef, bool) {
 	t := p.tableFor(tag)
 	es := s.tableEntries(t)
@@ -145,7 +145,7 @@ func (s *shard) findCorruptEntry(
 }
 
 // isCorruptRecordOf reports whether a slot has a corrupt header that still shows the key or its hash.
-func isCorruptRecordOf(mem []byte, b unkai.Bucket, hash uint64, key []byte) bool {
+func isCorruptRecordOf(mem []byte, b kv.Bucket, hash uint64, key []byte) bool {
 	h, ok := parseHeader(mem)
 	if ok && h.isIntact(b) {
 		// This is another key, or only the value is corrupt. The normal write path replaces the latter.
@@ -157,7 +157,7 @@ func isCorruptRecordOf(mem []byte, b unkai.Bucket, hash uint64, key []byte) bool
 }
 
 // recountPartition sets a partition's counts from its intact records.
-func (s *shard) recountPartition(p *partition, b unkai.Bucket) {
+func (s *shard) recountPartition(p *partition, b kv.Bucket) {
 	var c store.Counts
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) {
 		for _, e := range s.tableEntries(t) {
@@ -203,6 +203,6 @@ func (p *partition) hasRecords() bool {
 }
 
 // PurgeAll implements store.Engine.
-func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	store.PurgeEach(e, b, requests)
 }

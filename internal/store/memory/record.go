@@ -4,11 +4,11 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
-// This file encodes and decodes a store.Record. The next ballot is the [unkai.Ballot.Heir].
+// This file encodes and decodes a store.Record. The next ballot is the [kv.Ballot.Heir].
 
 // Each record has one slot, its header. A long record also has fragments, which are further slots.
 //
@@ -145,7 +145,7 @@ func layoutOf(key []byte, r *store.Record) layout {
 // fragmentsOffset returns the offset of the payload checksum, which the fragment locs follow.
 func (l layout) fragmentsOffset() int { return fixedLen + int(optionalLen[l.fields]) }
 
-func headerChecksum(b unkai.Bucket, slot []byte, n int) uint32 {
+func headerChecksum(b kv.Bucket, slot []byte, n int) uint32 {
 	return crc32.Update(uint32(b), castagnoli, slot[offChecksummed:n])
 }
 
@@ -227,7 +227,7 @@ func (h *header) parseFrom(mem []byte) bool {
 	h.keyOffset = fixedLen + int(optionalLen[h.fields])
 	var size int
 	if h.fields&fieldFragments != 0 {
-		if h.payloadLen > unkai.MaxValueLen+store.MaxCausalMetaLen {
+		if h.payloadLen > kv.MaxValueLen+store.MaxCausalMetaLen {
 			return false
 		}
 		h.keyOffset += 4 + 4*numFragments(h.payloadLen)
@@ -242,7 +242,7 @@ func (h *header) parseFrom(mem []byte) bool {
 	return true
 }
 
-func (h *header) isIntact(b unkai.Bucket) bool {
+func (h *header) isIntact(b kv.Bucket) bool {
 	return headerChecksum(b, h.slot, len(h.slot)) == binary.LittleEndian.Uint32(h.slot[offChecksum:])
 }
 
@@ -250,18 +250,18 @@ func (h *header) key() []byte        { return h.slot[h.keyOffset : h.keyOffset+h
 func (h *header) isFragmented() bool { return h.fields&fieldFragments != 0 }
 func (h *header) isTombstone() bool  { return h.fields&fieldTombstone != 0 }
 func (h *header) hash() uint64       { return binary.LittleEndian.Uint64(h.slot[offHash:]) }
-func (h *header) ballot() unkai.Ballot {
-	return unkai.Ballot(binary.LittleEndian.Uint64(h.slot[offBallot:]))
+func (h *header) ballot() kv.Ballot {
+	return kv.Ballot(binary.LittleEndian.Uint64(h.slot[offBallot:]))
 }
 
-func (h *header) promise() unkai.Ballot {
+func (h *header) promise() kv.Ballot {
 	if h.fields&fieldNextBallot != 0 {
 		return h.ballot().Heir()
 	}
 	if h.fields&fieldPromise == 0 {
 		return h.ballot()
 	}
-	return unkai.Ballot(binary.LittleEndian.Uint64(h.slot[fixedLen:]))
+	return kv.Ballot(binary.LittleEndian.Uint64(h.slot[fixedLen:]))
 }
 
 func (h *header) kind() store.Kind {
@@ -305,7 +305,7 @@ func (h *header) fragmentLocs() (locs []byte, checksum uint32) {
 func (h *header) decodeRecord(r *store.Record) {
 	le := binary.LittleEndian
 	r.Ballot = h.ballot()
-	r.Epoch = unkai.Epoch(le.Uint32(h.slot[offEpoch:]))
+	r.Epoch = kv.Epoch(le.Uint32(h.slot[offEpoch:]))
 	r.Tombstone = h.isTombstone()
 	r.Promise = h.promise()
 	if !r.Tombstone {

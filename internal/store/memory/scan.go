@@ -7,7 +7,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -42,7 +42,7 @@ type scanner struct {
 
 // Scan implements store.Engine. It visits each partition in tag order. A key's tag never changes,
 // even if its entry moves.
-func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *Engine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
 		flushChunk := func() bool { return sc.yieldChunk(yield) }
@@ -58,7 +58,7 @@ type position struct {
 
 // scanPositions copies the records between two inclusive positions in chunks. It calls onChunk
 // after each chunk, and stops if that returns false.
-func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, onChunk func() bool) bool {
+func (e *Engine) scanPositions(sc *scanner, b kv.Bucket, from, to position, onChunk func() bool) bool {
 	parts, first := e.bucketPartitions(b)
 	sc.started = false
 	for i := from.part; i <= to.part; i++ {
@@ -80,7 +80,7 @@ func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, o
 }
 
 // ScanRanges implements store.Engine.
-func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *Engine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
 		for _, r := range ranges {
@@ -107,17 +107,17 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 }
 
 // ScanHeads implements store.Engine.
-func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // PeekHeads implements store.Engine. It equals ScanHeads, because this engine has no pending writes to wait for.
-func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // copyChunk copies the records with tags in [first, next), where next is at most last+1.
-func (sc *scanner) copyChunk(s *shard, p *partition, b unkai.Bucket, first, last uint64) (next uint64) {
+func (sc *scanner) copyChunk(s *shard, p *partition, b kv.Bucket, first, last uint64) (next uint64) {
 	sc.records, sc.buf = sc.records[:0], sc.buf[:0]
 	s.mu.Lock()
 	t := p.tableFor(uint32(first))
@@ -197,7 +197,7 @@ func (sc *scanner) collectEntries(es []entry, t *table, first, last uint64) (nex
 }
 
 // copyRecord appends an entry's record, or its corruption error, to the chunk.
-func (sc *scanner) copyRecord(v *memoryView, b unkai.Bucket, en entry) {
+func (sc *scanner) copyRecord(v *memoryView, b kv.Bucket, en entry) {
 	var c scannedRecord
 	h, ok := parseHeader(v.memoryAt(en.loc()))
 	if !ok {
@@ -277,7 +277,7 @@ func (ps *partitionSnapshot) releasePin() {
 }
 
 // yieldRecords yields the snapshot's records. It returns false if yield does.
-func (ps *partitionSnapshot) yieldRecords(b unkai.Bucket, sc *scanner, yield func(store.Entry, error) bool) bool {
+func (ps *partitionSnapshot) yieldRecords(b kv.Bucket, sc *scanner, yield func(store.Entry, error) bool) bool {
 	ok := true
 	forEachTable(ps.dir, ps.depth, func(t *table, _ uint32) {
 		if !ok {
@@ -308,12 +308,12 @@ func (ps *partitionSnapshot) yieldRecords(b unkai.Bucket, sc *scanner, yield fun
 }
 
 type snapshot struct {
-	bucket unkai.Bucket
+	bucket kv.Bucket
 	parts  []partitionSnapshot
 }
 
 // Snapshot implements store.Engine.
-func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *Engine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	parts, first := e.bucketPartitions(b)
 	sn := &snapshot{bucket: b}
 	e.lockBucket(b)

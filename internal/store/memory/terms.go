@@ -12,7 +12,7 @@ import (
 	"sync"
 	"unsafe"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -315,7 +315,7 @@ func (s *shard) dropLeaf(leafIndex int) {
 }
 
 // BackfillTerms implements store.Engine.
-func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
+func (e *Engine) BackfillTerms(b kv.Bucket, r store.HashRange) error {
 	update := termUpdatePool.Get().(*termUpdate)
 	defer termUpdatePool.Put(update)
 	var scanErr error
@@ -423,7 +423,7 @@ func (e *Engine) RemoveTerms(stale []store.Candidate) (rewritten []store.Candida
 		x := stale[i].Term.Entry(stale[i].Hash)
 		// The bucket is the top bits of the hash. minBallots has one element per bucket.
 		b := stale[i].Hash >> (64 - bits.TrailingZeros(uint(len(e.minBallots))))
-		_, s, _ := e.locateKey(unkai.Bucket(b), stale[i].Hash)
+		_, s, _ := e.locateKey(kv.Bucket(b), stale[i].Hash)
 		s.mu.Lock()
 		if !s.removeTerm(&x, stale[i].Version) {
 			rewritten = append(rewritten, stale[i])

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"unsafe"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
 )
@@ -105,7 +105,7 @@ func TestTermsCountTowardMemoryLimit(t *testing.T) {
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)
 	key, value := []byte("k"), make([]byte, 8)
-	ballot, terms := unkai.Ballot(0), 0
+	ballot, terms := kv.Ballot(0), 0
 	for ; ; terms++ { // each write leaves another entry behind
 		binary.BigEndian.PutUint64(value, uint64(terms)*0x9e3779b97f4a7c15)
 		w := newWrite(0, key, ballot, ballot+1<<16, value)
@@ -122,7 +122,7 @@ func TestTermsCountTowardMemoryLimit(t *testing.T) {
 		t.Errorf("after %d terms %d bytes are used, want at least %d", terms, st.UsedBytes, want)
 	}
 	w := newWrite(0, key, ballot, ballot+1<<16, nil)
-	w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
+	w.Record.Tombstone, w.Record.Item = true, kv.Item{}
 	if e.Write(w); w.Err != nil {
 		t.Errorf("delete: %v", w.Err)
 	}
@@ -143,7 +143,7 @@ func TestExistingTermIsRewrittenWhenFull(t *testing.T) {
 	e := openEngine(t, Config{Buckets: 1, LimitBytes: 8 << 20})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)
-	key, value, ballot := []byte("k"), make([]byte, store.MaxTermDiffLen+1), unkai.Ballot(0)
+	key, value, ballot := []byte("k"), make([]byte, store.MaxTermDiffLen+1), kv.Ballot(0)
 	put := func(n uint64) error {
 		binary.BigEndian.PutUint64(value, n)
 		w := newWrite(0, key, ballot, ballot+1<<16, value)

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -146,7 +146,7 @@ func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupS
 		}
 		return errConflict
 	}
-	var ballot, promise unkai.Ballot
+	var ballot, promise kv.Ballot
 	switch status {
 	case keyUnknown:
 		return corruptError(w.Key, "cannot verify its ballot before the write")
@@ -326,6 +326,6 @@ func (s *shard) uncountRecord(p *partition, h *header) {
 }
 
 // WriteNew implements store.Engine.
-func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *Engine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }

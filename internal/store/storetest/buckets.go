@@ -7,7 +7,7 @@ import (
 	"iter"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -58,7 +58,7 @@ func checkContents(t tester, what string, got, want contents) {
 }
 
 // fillBucket writes n records, every tenth a tombstone, and returns them.
-func fillBucket(t tester, e store.Engine, b unkai.Bucket, n int) contents {
+func fillBucket(t tester, e store.Engine, b kv.Bucket, n int) contents {
 	t.Helper()
 	m := contents{}
 	for i := range n {
@@ -179,8 +179,8 @@ func testScanWhileWritten(t *testing.T, open OpenFunc) {
 }
 
 // churnKeys overwrites the stable keys, and writes and purges others, until stop is closed.
-func churnKeys(e store.Engine, b unkai.Bucket, stable contents, stop <-chan struct{}) error {
-	current := map[string]unkai.Ballot{}
+func churnKeys(e store.Engine, b kv.Bucket, stable contents, stop <-chan struct{}) error {
+	current := map[string]kv.Ballot{}
 	for k, r := range stable {
 		current[k] = r.Ballot
 	}
@@ -382,11 +382,11 @@ func testDrop(t *testing.T, open OpenFunc) {
 func testPurge(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	m := fillBucket(t, e, 3, 40)
-	purge := func(key []byte, b unkai.Ballot) error { return e.Purge(3, hashOf(key), key, b) }
+	purge := func(key []byte, b kv.Ballot) error { return e.Purge(3, hashOf(key), key, b) }
 	// A purge of a changed or absent record has no effect.
 	for _, c := range []struct {
 		key []byte
-		at  unkai.Ballot
+		at  kv.Ballot
 	}{{keyN(5), ballotN(5)}, {keyN(5), ballotN(7)}, {[]byte("absent"), ballotN(1)}} {
 		if err := purge(c.key, c.at); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("purge of %s at %v: %v, want ErrConflict", c.key, c.at, err)
@@ -397,7 +397,7 @@ func testPurge(t *testing.T, open OpenFunc) {
 	}
 	checkContents(t, "the bucket", collectScan(t, e.Scan(3)), m)
 
-	minBallot := unkai.Ballot(0)
+	minBallot := kv.Ballot(0)
 	for _, i := range []int{9, 3, 19, 39, 29, 0} {
 		key := keyN(i)
 		b := m[string(key)].Ballot
@@ -421,7 +421,7 @@ func testPurge(t *testing.T, open OpenFunc) {
 	if f := e.MinBallot(3); f != minBallot {
 		t.Errorf("a write moved the minimum ballot to %v", f)
 	}
-	for at, want := range map[unkai.Ballot]unkai.Ballot{minBallot - 1: minBallot, minBallot + 9: minBallot + 9} {
+	for at, want := range map[kv.Ballot]kv.Ballot{minBallot - 1: minBallot, minBallot + 9: minBallot + 9} {
 		if err := e.RaiseMinBallot(3, at); err != nil || e.MinBallot(3) < want {
 			t.Errorf("the minimum ballot raised to %v is %v, want %v (%v)", at, e.MinBallot(3), want, err)
 		}

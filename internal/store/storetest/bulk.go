@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -31,7 +31,7 @@ func sortEntries(es []store.Entry) {
 
 // writeNew calls Engine.WriteNew, waits until it is durable, and returns the indexes of the skipped
 // entries. WriteNew appends them to its third argument.
-func writeNew(t tester, e store.Engine, b unkai.Bucket, es []store.Entry) (skipped []int) {
+func writeNew(t tester, e store.Engine, b kv.Bucket, es []store.Entry) (skipped []int) {
 	t.Helper()
 	d := make(completions, 1)
 	skipped = e.WriteNew(b, es, nil, &store.Write{Callback: d})
@@ -49,7 +49,7 @@ func testWriteNew(t *testing.T, open OpenFunc) {
 	stored := [3]map[string]store.Record{{}, {}, {}}
 	anySkipped := false
 	for round := range 60 {
-		b := unkai.Bucket(round % len(stored))
+		b := kv.Bucket(round % len(stored))
 		var es []store.Entry
 		for range r.IntN(600) {
 			n := r.IntN(9000)
@@ -86,7 +86,7 @@ func testWriteNew(t *testing.T, open OpenFunc) {
 	var count store.Stats
 	for b := range stored {
 		for key, rec := range stored[b] {
-			checkRecord(t, e, unkai.Bucket(b), []byte(key), rec)
+			checkRecord(t, e, kv.Bucket(b), []byte(key), rec)
 			if rec.Tombstone {
 				count.Tombstones++
 			} else {
@@ -118,7 +118,7 @@ func testWriteNewThenWrite(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	const keys, rounds = 300, 20
 	for round := range rounds {
-		b := unkai.Bucket(round % 4)
+		b := kv.Bucket(round % 4)
 		var es []store.Entry
 		for n := range keys {
 			es = append(es, newEntry(round*keys+n, newItem(ballotN(1), "new")))

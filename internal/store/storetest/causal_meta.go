@@ -6,7 +6,7 @@ import (
 	"math"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -14,7 +14,7 @@ import (
 // which an engine stores unchanged, and its Promise is not a Paxos promise.
 
 // causalRecord returns a record with causal metadata, whose promise may be any number.
-func causalRecord(b, promise unkai.Ballot, value, meta string) store.Record {
+func causalRecord(b, promise kv.Ballot, value, meta string) store.Record {
 	r := newItem(b, value)
 	r.Promise, r.CausalMeta = promise, []byte(meta)
 	return r
@@ -32,7 +32,7 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 	}
 	lens := []int{0, 1, 50, 16_000, 70_000, 200_000}
 	value, meta := noise(lens[len(lens)-1], 1), noise(lens[len(lens)-1], 2)
-	promises := []unkai.Ballot{0, 1, ballotN(1), ballotN(500), math.MaxUint64}
+	promises := []kv.Ballot{0, 1, ballotN(1), ballotN(500), math.MaxUint64}
 	one, old := []byte("one"), store.Record{}
 	m := contents{}
 	for n := range 2 * len(lens) * len(lens) {
@@ -46,7 +46,7 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 			r.Item.Flags, r.Item.Expiry, r.Item.CAS = 3, -4, 5
 		}
 		if n%11 == 0 {
-			r.Tombstone, r.Item = true, unkai.Item{}
+			r.Tombstone, r.Item = true, kv.Item{}
 		}
 		if len(r.CausalMeta) == 0 {
 			r.Promise = r.Ballot
@@ -78,11 +78,11 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 	checkCounts(t, e, m, m)
 	for i, r := range []store.Record{
 		{Promise: ballotN(5), CausalMeta: []byte("t")},
-		{Ballot: ballotN(5), Tombstone: true, Item: unkai.Item{CAS: 1}, CausalMeta: []byte("t")},
+		{Ballot: ballotN(5), Tombstone: true, Item: kv.Item{CAS: 1}, CausalMeta: []byte("t")},
 		{
 			Ballot:     ballotN(5),
 			Promise:    ballotN(5),
-			Item:       unkai.Item{CAS: 1},
+			Item:       kv.Item{CAS: 1},
 			CausalMeta: make([]byte, store.MaxCausalMetaLen+1),
 		},
 	} {
@@ -96,8 +96,8 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 // unchanged. Purge and PurgeEventual reject each other's records.
 func testPurgeEventual(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
-	k, high := []byte("k"), unkai.Ballot(math.MaxUint64)
-	purgeEventual := func(at, promised unkai.Ballot) error { return e.PurgeEventual(3, hashOf(k), k, at, promised) }
+	k, high := []byte("k"), kv.Ballot(math.MaxUint64)
+	purgeEventual := func(at, promised kv.Ballot) error { return e.PurgeEventual(3, hashOf(k), k, at, promised) }
 	checkConflict := func(what string, err error, stored store.Record) {
 		t.Helper()
 		if !errors.Is(err, store.ErrConflict) {
@@ -140,36 +140,36 @@ func testPurgeEventual(t *testing.T, open OpenFunc) {
 // A bucket keeps the last watermark set, until it is dropped.
 func testWatermark(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
-	checkWatermark := func(b unkai.Bucket, w unkai.Watermark) {
+	checkWatermark := func(b kv.Bucket, w kv.Watermark) {
 		t.Helper()
 		if got := e.Watermark(b); got != w {
 			t.Errorf("the watermark of bucket %d is %+v, want %+v", b, got, w)
 		}
 	}
-	set := func(b unkai.Bucket, w unkai.Watermark) {
+	set := func(b kv.Bucket, w kv.Watermark) {
 		t.Helper()
 		if err := e.SetWatermark(b, w); err != nil {
 			t.Fatal(err)
 		}
 		checkWatermark(b, w)
 	}
-	checkWatermark(3, unkai.Watermark{})
-	highest := unkai.Watermark{Counter: math.MaxUint64, Seat: math.MaxUint16}
+	checkWatermark(3, kv.Watermark{})
+	highest := kv.Watermark{Counter: math.MaxUint64, Seat: math.MaxUint16}
 	set(3, highest)
-	set(4, unkai.Watermark{Counter: 5, Seat: 6})
-	set(3, unkai.Watermark{Counter: 7, Seat: 8})
+	set(4, kv.Watermark{Counter: 5, Seat: 6})
+	set(3, kv.Watermark{Counter: 7, Seat: 8})
 	mustPut(t, e, 3, keyN(1), 0, newItem(ballotN(1), "v"))
 	if err := e.Purge(3, hashOf(keyN(1)), keyN(1), ballotN(1)); err != nil {
 		t.Fatal(err)
 	}
-	checkWatermark(3, unkai.Watermark{Counter: 7, Seat: 8})
+	checkWatermark(3, kv.Watermark{Counter: 7, Seat: 8})
 	if e.MinBallot(3) != ballotN(1) || e.MinBallot(4) != 0 {
 		t.Errorf("the minimum ballots are %v and %v", e.MinBallot(3), e.MinBallot(4))
 	}
-	for _, b := range []unkai.Bucket{3, 4} { // Bucket 4 has only a watermark
+	for _, b := range []kv.Bucket{3, 4} { // Bucket 4 has only a watermark
 		if err := e.DropBucket(b); err != nil {
 			t.Fatal(err)
 		}
-		checkWatermark(b, unkai.Watermark{})
+		checkWatermark(b, kv.Watermark{})
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -86,7 +86,7 @@ func testCounters(t *testing.T, open OpenFunc) {
 	)
 	errs := make(chan error, workers)
 	for worker := range workers {
-		go func() { errs <- incrementKeys(e, unkai.Seat(worker+1), keys, rounds) }()
+		go func() { errs <- incrementKeys(e, kv.Seat(worker+1), keys, rounds) }()
 	}
 	for range workers {
 		if err := <-errs; err != nil {
@@ -102,7 +102,7 @@ func testCounters(t *testing.T, open OpenFunc) {
 }
 
 // incrementKeys adds 1 to each of the keys, rounds times.
-func incrementKeys(e store.Engine, seat unkai.Seat, keys, rounds int) error {
+func incrementKeys(e store.Engine, seat kv.Seat, keys, rounds int) error {
 	var dst []byte
 	for i := range keys * rounds {
 		key := keyN(i % keys)
@@ -116,7 +116,7 @@ func incrementKeys(e store.Engine, seat unkai.Seat, keys, rounds int) error {
 			if f.Record.Ballot != 0 {
 				n = binary.LittleEndian.Uint64(f.Record.Item.Value)
 			}
-			next := unkai.MakeBallot(f.Record.Ballot.Counter()+1, seat)
+			next := kv.MakeBallot(f.Record.Ballot.Counter()+1, seat)
 			r := newItem(next, "")
 			// Vary the length, so that the engine relocates values.
 			r.Item.Value = binary.LittleEndian.AppendUint64(nil, n+1)
@@ -143,7 +143,7 @@ func testRaces(t *testing.T, open OpenFunc) {
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(uint64(worker), 1))
 			for i := range rounds {
-				if err := raceStep(e, rng, unkai.Seat(worker+1), uint64(i+1), keys); err != nil {
+				if err := raceStep(e, rng, kv.Seat(worker+1), uint64(i+1), keys); err != nil {
 					t.Error(err)
 					return
 				}
@@ -152,7 +152,7 @@ func testRaces(t *testing.T, open OpenFunc) {
 	}
 	wg.Wait()
 	var items, tombs, promises, bytes int64
-	for b := range unkai.Bucket(2) {
+	for b := range kv.Bucket(2) {
 		for en, err := range e.Scan(b) {
 			if err != nil {
 				t.Fatal(err)
@@ -176,8 +176,8 @@ func testRaces(t *testing.T, open OpenFunc) {
 }
 
 // raceStep runs one random operation. Each value repeats its key, which exposes torn records.
-func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys int) error {
-	b := unkai.Bucket(rng.IntN(2))
+func raceStep(e store.Engine, rng *rand.Rand, seat kv.Seat, n uint64, keys int) error {
+	b := kv.Bucket(rng.IntN(2))
 	key := keyN(rng.IntN(keys))
 	check := func(key []byte, r store.Record) error {
 		for i, c := range r.Item.Value {
@@ -194,7 +194,7 @@ func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys in
 	if err := check(key, f.Record); err != nil {
 		return err
 	}
-	next := unkai.MakeBallot(f.Record.Promise.Counter()+n, seat)
+	next := kv.MakeBallot(f.Record.Promise.Counter()+n, seat)
 	switch rng.IntN(13) {
 	case 0:
 		err = tryWrite(e, newOverwrite(b, key, f.Record, newTombstone(next)))

@@ -9,15 +9,15 @@ import (
 	"sync"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // This file holds the conformance tests of the due index and of PurgeAll. A causalEngine wraps an engine, so that
 // the tests also cover records with causal metadata.
 
-func newExpiring(b unkai.Ballot, expiry int64) store.Record {
+func newExpiring(b kv.Ballot, expiry int64) store.Record {
 	r := newItem(b, "value")
 	r.Item.Expiry = expiry
 	return r
@@ -25,7 +25,7 @@ func newExpiring(b unkai.Ballot, expiry int64) store.Record {
 
 // moveEarlyEntries moves the entries up to a time that were left in place when a TTL was extended. It
 // checks that no other entry differs from its record, and that no key has two.
-func moveEarlyEntries(t tester, e store.Engine, b unkai.Bucket, to int64, records map[string]store.Record) {
+func moveEarlyEntries(t tester, e store.Engine, b kv.Bucket, to int64, records map[string]store.Record) {
 	t.Helper()
 	if wrapper, ok := e.(causalEngine); ok {
 		e = wrapper.Engine
@@ -53,7 +53,7 @@ func moveEarlyEntries(t tester, e store.Engine, b unkai.Bucket, to int64, record
 
 // checkDue checks that ScanDue yields, in order and once each, the keys of records that are due
 // from from to to.
-func checkDue(t tester, e store.Engine, b unkai.Bucket, from, to int64, records map[string]store.Record) {
+func checkDue(t tester, e store.Engine, b kv.Bucket, from, to int64, records map[string]store.Record) {
 	t.Helper()
 	moveEarlyEntries(t, e, b, to, records)
 	want, got := map[string]int64{}, map[string]int64{}
@@ -145,13 +145,13 @@ func testDueSiblings(t *testing.T, open OpenFunc) {
 	if _, wrapped := e.(causalEngine); wrapped {
 		t.Skip("the wrapper makes causal metadata undecodable")
 	}
-	version := func(seat unkai.Seat, expiry int64, valueLen int) causal.Version {
-		dot := unkai.MakeBallot(10, seat)
-		item := unkai.Item{Value: []byte(strings.Repeat("v", valueLen)), CAS: uint64(dot), Expiry: expiry}
+	version := func(seat kv.Seat, expiry int64, valueLen int) causal.Version {
+		dot := kv.MakeBallot(10, seat)
+		item := kv.Item{Value: []byte(strings.Repeat("v", valueLen)), CAS: uint64(dot), Expiry: expiry}
 		return causal.Version{Dot: dot, ValueDot: dot, Epoch: 1, Item: item}
 	}
 	deleted := causal.Version{
-		Dot: unkai.MakeBallot(10, 1), ValueDot: unkai.MakeBallot(10, 1), Epoch: 1, Tombstone: true,
+		Dot: kv.MakeBallot(10, 1), ValueDot: kv.MakeBallot(10, 1), Epoch: 1, Tombstone: true,
 	}
 	var old store.Record
 	for i, c := range []struct {
@@ -172,7 +172,7 @@ func testDueSiblings(t *testing.T, open OpenFunc) {
 		h := r.Head()
 		next := store.Record{
 			Ballot:     h.Ballot,
-			Promise:    unkai.Ballot(h.Digest),
+			Promise:    kv.Ballot(h.Digest),
 			Epoch:      h.Epoch,
 			Item:       h.Item,
 			CausalMeta: r.AppendCausalMeta(nil, &h),

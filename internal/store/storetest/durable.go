@@ -5,7 +5,7 @@ import (
 	"maps"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -64,13 +64,13 @@ func (m *model) runWorkload(t tester, e store.Engine, round int) {
 			continue
 		}
 		if i%3 == 0 && r.Ballot != 0 {
-			r.Promise = unkai.Ballot(uint64(i) << (i % 60)) // Arbitrary
+			r.Promise = kv.Ballot(uint64(i) << (i % 60)) // Arbitrary
 			r.CausalMeta = m.makeBytes(1 + i*i%20_000)
 		}
-		putOver(t, e, unkai.Bucket(b), key, old, r)
+		putOver(t, e, kv.Bucket(b), key, old, r)
 		m.buckets[b][string(key)] = r
 	}
-	m.setWatermark(t, e, round%2, unkai.Watermark{Counter: m.clock, Seat: unkai.Seat(round)})
+	m.setWatermark(t, e, round%2, kv.Watermark{Counter: m.clock, Seat: kv.Seat(round)})
 	if round%2 == 1 {
 		if err := e.DropBucket(2); err != nil {
 			t.Fatalf("drop: %v", err)
@@ -78,10 +78,10 @@ func (m *model) runWorkload(t tester, e store.Engine, round int) {
 		if skipped := writeNew(t, e, 2, sortedEntries(m.buckets[0])); len(skipped) > 0 {
 			t.Fatalf("WriteNew skipped %v", skipped)
 		}
-		m.minBallots[2], m.watermarks[2], m.buckets[2] = 0, unkai.Watermark{}, contents{}
+		m.minBallots[2], m.watermarks[2], m.buckets[2] = 0, kv.Watermark{}, contents{}
 		maps.Copy(m.buckets[2], m.buckets[0])
 	} else {
-		m.setWatermark(t, e, 2, unkai.Watermark{Counter: 1, Seat: 1})
+		m.setWatermark(t, e, 2, kv.Watermark{Counter: 1, Seat: 1})
 	}
 }
 

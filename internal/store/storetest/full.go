@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -16,7 +16,7 @@ func testFull(t *testing.T, open OpenFunc) {
 	if s := e.Stats(); s.LimitBytes != limit || s.Full {
 		t.Fatalf("limit is %d, full is %v; want %d, false", s.LimitBytes, s.Full, limit)
 	}
-	bucket := func(i int) unkai.Bucket { return unkai.Bucket(i % Buckets) }
+	bucket := func(i int) kv.Bucket { return kv.Bucket(i % Buckets) }
 	record := func(i int) store.Record {
 		r := newItem(ballotN(uint64(i+1)), "")
 		r.Item.Value = make([]byte, size)
@@ -69,7 +69,7 @@ func testFull(t *testing.T, open OpenFunc) {
 	if secondFill < n*9/10 {
 		t.Errorf("%d items fit at first, and then only %d", n, secondFill)
 	}
-	for b := range unkai.Bucket(Buckets) {
+	for b := range kv.Bucket(Buckets) {
 		if err := e.DropBucket(b); err != nil {
 			t.Fatalf("drop: %v", err)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -20,9 +20,9 @@ import (
 // model is a reference implementation of an engine.
 type model struct {
 	buckets    [3]contents
-	minBallots [3]unkai.Ballot    // Per bucket, the highest promise that Purge has removed
-	watermarks [3]unkai.Watermark // Per bucket, a bound on purgeable tombstones; the engine only stores it
-	clock      uint64             // Last ballot counter used
+	minBallots [3]kv.Ballot    // Per bucket, the highest promise that Purge has removed
+	watermarks [3]kv.Watermark // Per bucket, a bound on purgeable tombstones; the engine only stores it
+	clock      uint64          // Last ballot counter used
 }
 
 func newModel() *model {
@@ -36,8 +36,8 @@ func newModel() *model {
 // drawRecord generates a record with a ballot above all earlier ones.
 func (m *model) drawRecord(t *rapid.T) store.Record {
 	m.clock++
-	b := unkai.MakeBallot(m.clock, unkai.Seat(rapid.IntRange(1, 5).Draw(t, "seat")))
-	r := store.Record{Ballot: b, Promise: b, Epoch: unkai.Epoch(rapid.Uint32().Draw(t, "epoch"))}
+	b := kv.MakeBallot(m.clock, kv.Seat(rapid.IntRange(1, 5).Draw(t, "seat")))
+	r := store.Record{Ballot: b, Promise: b, Epoch: kv.Epoch(rapid.Uint32().Draw(t, "epoch"))}
 	if rapid.IntRange(0, 3).Draw(t, "promised") == 0 {
 		r.Promise = b + 1<<20 // A counter that is higher by 16
 	}
@@ -46,7 +46,7 @@ func (m *model) drawRecord(t *rapid.T) store.Record {
 		return store.Record{Promise: b, Epoch: r.Epoch}
 	}
 	if rapid.IntRange(0, 2).Draw(t, "always writable") == 0 {
-		r.Promise = unkai.Ballot(rapid.Uint64().Draw(t, "sum")) // Such a record keeps a checksum in this field
+		r.Promise = kv.Ballot(rapid.Uint64().Draw(t, "sum")) // Such a record keeps a checksum in this field
 		r.CausalMeta = m.makeBytes(rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 100_000)).Draw(t, "causal metadata"))
 	}
 	if kind == 0 {
@@ -87,7 +87,7 @@ func (m *model) makeBytes(n int) []byte {
 // not, because a record with causal metadata holds no real promise.
 func (m *model) purgeRecord(t tester, e store.Engine, b int, k []byte) {
 	t.Helper()
-	r, bucket, hash := m.buckets[b][string(k)], unkai.Bucket(b), hashOf(k)
+	r, bucket, hash := m.buckets[b][string(k)], kv.Bucket(b), hashOf(k)
 	purge := func() error { return e.Purge(bucket, hash, k, r.Ballot) }
 	wrongPurge := func() error { return e.PurgeEventual(bucket, hash, k, r.Ballot, r.Promise) }
 	if len(r.CausalMeta) > 0 {
@@ -104,9 +104,9 @@ func (m *model) purgeRecord(t tester, e store.Engine, b int, k []byte) {
 	delete(m.buckets[b], string(k))
 }
 
-func (m *model) setWatermark(t tester, e store.Engine, b int, w unkai.Watermark) {
+func (m *model) setWatermark(t tester, e store.Engine, b int, w kv.Watermark) {
 	t.Helper()
-	if err := e.SetWatermark(unkai.Bucket(b), w); err != nil {
+	if err := e.SetWatermark(kv.Bucket(b), w); err != nil {
 		t.Fatalf("setting a watermark: %v", err)
 	}
 	m.watermarks[b] = w
@@ -139,7 +139,7 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 				old.Promise += 1 << 16
 			}
 			r := m.drawRecord(t)
-			err := tryWrite(e, newOverwrite(unkai.Bucket(b), k, old, r))
+			err := tryWrite(e, newOverwrite(kv.Bucket(b), k, old, r))
 			switch {
 			case wrong < 2 && !errors.Is(err, store.ErrConflict):
 				t.Fatalf("a write on a wrong ballot or promise: %v", err)
@@ -148,37 +148,37 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 			case wrong >= 2:
 				m.buckets[b][string(k)] = r
 			}
-			checkRecord(t, e, unkai.Bucket(b), k, m.buckets[b][string(k)])
+			checkRecord(t, e, kv.Bucket(b), k, m.buckets[b][string(k)])
 		},
 		"get": func(t *rapid.T) {
 			b, k := bucket.Draw(t, "bucket"), key.Draw(t, "key")
-			checkRecord(t, e, unkai.Bucket(b), k, m.buckets[b][string(k)])
+			checkRecord(t, e, kv.Bucket(b), k, m.buckets[b][string(k)])
 		},
 		"purge": func(t *rapid.T) {
 			b, k := bucket.Draw(t, "bucket"), key.Draw(t, "key")
 			if _, ok := m.buckets[b][string(k)]; ok {
 				m.purgeRecord(t, e, b, k)
-			} else if err := e.Purge(unkai.Bucket(b), hashOf(k), k, 1<<16); !errors.Is(err, store.ErrConflict) {
+			} else if err := e.Purge(kv.Bucket(b), hashOf(k), k, 1<<16); !errors.Is(err, store.ErrConflict) {
 				t.Fatalf("purge of an absent key: %v", err)
 			}
 		},
 		"watermark": func(t *rapid.T) {
 			m.clock++
-			m.setWatermark(t, e, bucket.Draw(t, "bucket"), unkai.Watermark{
-				Counter: m.clock, Seat: unkai.Seat(rapid.Uint16().Draw(t, "seat")),
+			m.setWatermark(t, e, bucket.Draw(t, "bucket"), kv.Watermark{
+				Counter: m.clock, Seat: kv.Seat(rapid.Uint16().Draw(t, "seat")),
 			})
 		},
 		"drop": func(t *rapid.T) {
 			b := bucket.Draw(t, "bucket")
-			if err := e.DropBucket(unkai.Bucket(b)); err != nil {
+			if err := e.DropBucket(kv.Bucket(b)); err != nil {
 				t.Fatalf("drop: %v", err)
 			}
-			m.buckets[b], m.minBallots[b], m.watermarks[b] = contents{}, 0, unkai.Watermark{}
+			m.buckets[b], m.minBallots[b], m.watermarks[b] = contents{}, 0, kv.Watermark{}
 		},
 		"bulk copy": func(t *rapid.T) {
 			from, to := bucket.Draw(t, "from"), bucket.Draw(t, "to")
 			all := sortedEntries(m.buckets[from])
-			skipped := writeNew(t, e, unkai.Bucket(to), all)
+			skipped := writeNew(t, e, kv.Bucket(to), all)
 			for i, x := range all {
 				key := string(x.Key)
 				if _, old := m.buckets[to][key]; old != slices.Contains(skipped, i) {
@@ -190,7 +190,7 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 		},
 		"snapshot": func(t *rapid.T) {
 			b := bucket.Draw(t, "bucket")
-			s, err := e.Snapshot(unkai.Bucket(b))
+			s, err := e.Snapshot(kv.Bucket(b))
 			if err != nil {
 				t.Fatalf("snapshot: %v", err)
 			}
@@ -198,7 +198,7 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 			for range 5 {
 				k := key.Draw(t, "key")
 				r := m.drawRecord(t)
-				if err := tryWrite(e, newOverwrite(unkai.Bucket(b), k, m.buckets[b][string(k)], r)); err != nil {
+				if err := tryWrite(e, newOverwrite(kv.Bucket(b), k, m.buckets[b][string(k)], r)); err != nil {
 					t.Fatalf("write during a snapshot: %v", err)
 				}
 				m.buckets[b][string(k)] = r
@@ -216,14 +216,14 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 func (m *model) checkEngine(t tester, e store.Engine) {
 	t.Helper()
 	for b := range m.buckets {
-		checkContents(t, fmt.Sprint("bucket ", b), collectScan(t, e.Scan(unkai.Bucket(b))), m.buckets[b])
+		checkContents(t, fmt.Sprint("bucket ", b), collectScan(t, e.Scan(kv.Bucket(b))), m.buckets[b])
 		for _, k := range slices.Sorted(maps.Keys(m.buckets[b])) {
-			checkRecord(t, e, unkai.Bucket(b), []byte(k), m.buckets[b][k])
+			checkRecord(t, e, kv.Bucket(b), []byte(k), m.buckets[b][k])
 		}
-		if f := e.MinBallot(unkai.Bucket(b)); f != m.minBallots[b] {
+		if f := e.MinBallot(kv.Bucket(b)); f != m.minBallots[b] {
 			t.Fatalf("the minimum ballot of bucket %d is %v, want %v", b, f, m.minBallots[b])
 		}
-		if w := e.Watermark(unkai.Bucket(b)); w != m.watermarks[b] {
+		if w := e.Watermark(kv.Bucket(b)); w != m.watermarks[b] {
 			t.Fatalf("the watermark of bucket %d is %v, want %v", b, w, m.watermarks[b])
 		}
 	}

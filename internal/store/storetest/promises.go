@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -128,7 +128,7 @@ func testExpectedPromise(t *testing.T, open OpenFunc) {
 		{},
 		{Promise: ballotN(4)},
 		newItem(ballotN(4), "v"),
-		{Ballot: ballotN(2), Promise: ballotN(4), Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 2}},
+		{Ballot: ballotN(2), Promise: ballotN(4), Epoch: 1, Item: kv.Item{Value: []byte("v"), CAS: 2}},
 		{Ballot: ballotN(2), Promise: ballotN(4), Tombstone: true},
 	} {
 		k := keyN(i)
@@ -136,7 +136,7 @@ func testExpectedPromise(t *testing.T, open OpenFunc) {
 			mustPut(t, e, 0, k, 0, stored)
 		}
 		before := e.Stats()
-		for _, promised := range []unkai.Ballot{0, ballotN(2), ballotN(3), ballotN(5)} {
+		for _, promised := range []kv.Ballot{0, ballotN(2), ballotN(3), ballotN(5)} {
 			if promised == stored.Promise {
 				continue
 			}
@@ -167,8 +167,8 @@ func testInvalid(t *testing.T, open OpenFunc) {
 	for i, r := range []store.Record{
 		{}, low, full,
 		{Promise: ballotN(5), Tombstone: true},
-		{Promise: ballotN(5), Item: unkai.Item{CAS: 1}},
-		{Ballot: ballotN(5), Promise: ballotN(5), Tombstone: true, Item: unkai.Item{Won: true}},
+		{Promise: ballotN(5), Item: kv.Item{CAS: 1}},
+		{Ballot: ballotN(5), Promise: ballotN(5), Tombstone: true, Item: kv.Item{Won: true}},
 	} {
 		if err := tryWrite(e, newWrite(0, k, 0, r, nil)); !errors.Is(err, store.ErrInvalidRecord) {
 			t.Errorf("write of record %d: %v, want ErrInvalidRecord", i, err)

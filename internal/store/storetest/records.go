@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/testenv"
 )
@@ -66,7 +66,7 @@ func testFields(t *testing.T, open OpenFunc) {
 		if mix&64 != 0 {
 			r.Item.Value = nil
 		}
-		r.Epoch = unkai.Epoch(mix * 16_000_000)
+		r.Epoch = kv.Epoch(mix * 16_000_000)
 		key := keyN(mix)
 		mustPut(t, e, 1, key, 0, r)
 		checkRecord(t, e, 1, key, r)
@@ -77,7 +77,7 @@ func testFields(t *testing.T, open OpenFunc) {
 		{Ballot: ballotN(2), Promise: ballotN(7), Epoch: 5, Tombstone: true},
 		newTombstone(ballotN(1)),
 		{Ballot: math.MaxUint64, Promise: math.MaxUint64, Epoch: math.MaxUint32,
-			Item: unkai.Item{Value: []byte("v"), CAS: 1, Expiry: -1}},
+			Item: kv.Item{Value: []byte("v"), CAS: 1, Expiry: -1}},
 	} {
 		key := fmt.Appendf(nil, "special %d", i)
 		mustPut(t, e, 1, key, 0, r)
@@ -95,7 +95,7 @@ func testKeys(t *testing.T, open OpenFunc) {
 	for c := range 256 {
 		keys = append(keys, []byte{byte(c)})
 	}
-	for n := 2; n <= unkai.MaxKeyLen; n++ {
+	for n := 2; n <= kv.MaxKeyLen; n++ {
 		keys = append(keys, bytes.Repeat([]byte{'x'}, n), bytes.Repeat([]byte{0}, n), bytes.Repeat([]byte{0xff}, n))
 	}
 	for i, k := range keys {
@@ -117,7 +117,7 @@ func testValues(t *testing.T, open OpenFunc) {
 		lens = append(lens, n-300, n-1, n, n+1, n*3/2)
 	}
 	lens = append(lens, 1<<20+17, 3_000_001)
-	value := make([]byte, testenv.ByTier(4<<20, unkai.MaxValueLen))
+	value := make([]byte, testenv.ByTier(4<<20, kv.MaxValueLen))
 	rng := rand.NewChaCha8([32]byte{1})
 	if _, err := rng.Read(value); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func testValues(t *testing.T, open OpenFunc) {
 	n := uint64(0)
 	var dst []byte
 	one := []byte("one")
-	step := func(key []byte, expect unkai.Ballot, length int) {
+	step := func(key []byte, expect kv.Ballot, length int) {
 		t.Helper()
 		n++
 		r := newItem(ballotN(n), "")
@@ -164,7 +164,7 @@ func testValues(t *testing.T, open OpenFunc) {
 func testConditional(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	k := []byte("k")
-	checkConflict := func(expect unkai.Ballot, stored store.Record) {
+	checkConflict := func(expect kv.Ballot, stored store.Record) {
 		t.Helper()
 		before := e.Stats()
 		w := newWrite(0, k, expect, newItem(ballotN(100), "must not be seen"), nil)
@@ -291,14 +291,14 @@ func testCollisions(t *testing.T, open OpenFunc) {
 func testSeparateBuckets(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	k := []byte("the same")
-	for b := range unkai.Bucket(Buckets) {
+	for b := range kv.Bucket(Buckets) {
 		mustPut(t, e, b, k, 0, newItem(ballotN(uint64(b)+1), fmt.Sprint(b)))
 	}
 	mustPut(t, e, 5, k, ballotN(6), newTombstone(ballotN(60)))
 	if err := e.Purge(6, hashOf(k), k, ballotN(7)); err != nil {
 		t.Fatal(err)
 	}
-	for b := range unkai.Bucket(Buckets) {
+	for b := range kv.Bucket(Buckets) {
 		r := newItem(ballotN(uint64(b)+1), fmt.Sprint(b))
 		switch b {
 		case 5:
@@ -307,7 +307,7 @@ func testSeparateBuckets(t *testing.T, open OpenFunc) {
 			r = store.Record{}
 		}
 		checkRecord(t, e, b, k, r)
-		minBallot := unkai.Ballot(0)
+		minBallot := kv.Ballot(0)
 		if b == 6 {
 			minBallot = ballotN(7)
 		}

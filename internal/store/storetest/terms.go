@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -39,7 +39,7 @@ func wordTerm(w string) store.Term {
 }
 
 // bucketOf returns the bucket of a hash in an engine with exactly Buckets buckets.
-func bucketOf(hash uint64) unkai.Bucket { return unkai.Bucket(hash / (math.MaxUint64/Buckets + 1)) }
+func bucketOf(hash uint64) kv.Bucket { return kv.Bucket(hash / (math.MaxUint64/Buckets + 1)) }
 
 // indexEntry is a candidate without its version.
 type indexEntry struct {
@@ -72,7 +72,7 @@ func allCandidates(t tester, e store.Engine) map[indexEntry]store.Candidate {
 func scanIndexEntries(t tester, e store.Engine) map[indexEntry]bool {
 	t.Helper()
 	all := map[indexEntry]bool{}
-	for b := range unkai.Bucket(Buckets) {
+	for b := range kv.Bucket(Buckets) {
 		for x, err := range e.Scan(b) {
 			if err != nil {
 				t.Fatalf("scan: %v", err)

@@ -8,7 +8,7 @@ import (
 	"math"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -30,7 +30,7 @@ const suffixLen = 40
 // record with causal metadata.
 const promiseMask = math.MaxUint64
 
-func metaSuffix(key []byte, b unkai.Ballot) []byte {
+func metaSuffix(key []byte, b kv.Ballot) []byte {
 	return fmt.Appendf(nil, "%0*x", suffixLen, hashOf(key)^uint64(b))
 }
 
@@ -61,7 +61,7 @@ func stripSuffix(key []byte, r *store.Record) error {
 
 // Get implements store.Engine.
 func (e causalEngine) Get(
-	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+	b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
 ) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	if err == nil && f.Record.Ballot != 0 {
@@ -73,7 +73,7 @@ func (e causalEngine) Get(
 }
 
 // Head implements store.Engine.
-func (e causalEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e causalEngine) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	f, err := e.Engine.Head(b, hash, key)
 	if f.Record.Ballot != 0 {
 		f.Record.Promise ^= promiseMask
@@ -105,7 +105,7 @@ func (e causalEngine) Write(w *store.Write) {
 }
 
 // WriteNew implements store.Engine.
-func (e causalEngine) WriteNew(b unkai.Bucket, es []store.Entry, skipped []int, w *store.Write) []int {
+func (e causalEngine) WriteNew(b kv.Bucket, es []store.Entry, skipped []int, w *store.Write) []int {
 	all := make([]store.Entry, len(es))
 	for i, x := range es {
 		all[i] = store.Entry{Hash: x.Hash, Key: x.Key, Record: addSuffix(x.Key, x.Record)}
@@ -127,12 +127,12 @@ func stripSuffixes(all iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, err
 }
 
 // Scan implements store.Engine.
-func (e causalEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e causalEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return stripSuffixes(e.Engine.Scan(b))
 }
 
 // ScanRanges scans the given hash ranges of the wrapped engine.
-func (e causalEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e causalEngine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return stripSuffixes(e.Engine.ScanRanges(b, ranges))
 }
 
@@ -142,14 +142,14 @@ type causalSnapshot struct{ store.Snapshot }
 func (s causalSnapshot) All() iter.Seq2[store.Entry, error] { return stripSuffixes(s.Snapshot.All()) }
 
 // Snapshot implements store.Engine.
-func (e causalEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e causalEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	s, err := e.Engine.Snapshot(b)
 	return causalSnapshot{s}, err
 }
 
 // Purge implements store.Engine. It raises the minimum ballot separately, because PurgeEventual
 // does not.
-func (e causalEngine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
+func (e causalEngine) Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
 	f, err := e.Head(b, hash, key)
 	switch {
 	case err != nil || f.Record.Ballot == 0:
@@ -164,7 +164,7 @@ func (e causalEngine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ba
 }
 
 // PurgeEventual implements store.Engine.
-func (e causalEngine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+func (e causalEngine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
 	f, err := e.Head(b, hash, key)
 	if err != nil || f.CausalMetaLen == 0 {
 		return errors.Join(err, store.ErrConflict)
@@ -180,16 +180,16 @@ func (e causalEngine) Stats() store.Stats {
 }
 
 // ScanHeads implements store.Engine.
-func (e causalEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e causalEngine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // PeekHeads implements store.Engine.
-func (e causalEngine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e causalEngine) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // PurgeAll implements store.Engine.
-func (e causalEngine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (e causalEngine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	store.PurgeEach(e, b, requests)
 }

@@ -8,7 +8,7 @@ import (
 	"math/bits"
 	"runtime"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -36,34 +36,34 @@ func hashOf(key []byte) uint64 {
 }
 
 // ballotN returns the n-th test ballot, or the zero ballot for 0.
-func ballotN(n uint64) unkai.Ballot {
+func ballotN(n uint64) kv.Ballot {
 	if n == 0 {
 		return 0
 	}
-	return unkai.MakeBallot(n, 3)
+	return kv.MakeBallot(n, 3)
 }
 
 // newItem returns a plain record accepted at ballot b.
-func newItem(b unkai.Ballot, value string) store.Record {
+func newItem(b kv.Ballot, value string) store.Record {
 	return store.Record{
 		Ballot: b, Promise: b, Epoch: 1,
-		Item: unkai.Item{Value: []byte(value), CAS: uint64(b)},
+		Item: kv.Item{Value: []byte(value), CAS: uint64(b)},
 	}
 }
 
-func newTombstone(b unkai.Ballot) store.Record {
+func newTombstone(b kv.Ballot) store.Record {
 	return store.Record{Ballot: b, Promise: b, Epoch: 1, Tombstone: true}
 }
 
 // newWrite returns a write that expects a record whose ballot and promise are both expect.
-func newWrite(b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record, d completions) *store.Write {
+func newWrite(b kv.Bucket, key []byte, expect kv.Ballot, r store.Record, d completions) *store.Write {
 	return &store.Write{
 		Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d,
 	}
 }
 
 // newOverwrite returns a write that replaces old with r.
-func newOverwrite(b unkai.Bucket, key []byte, old, r store.Record) *store.Write {
+func newOverwrite(b kv.Bucket, key []byte, old, r store.Record) *store.Write {
 	w := newWrite(b, key, old.Ballot, r, nil)
 	w.ExpectedPromise = old.Promise
 	return w
@@ -84,7 +84,7 @@ func tryWrite(e store.Engine, w *store.Write) error {
 	}
 }
 
-func mustPut(t tester, e store.Engine, b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record) {
+func mustPut(t tester, e store.Engine, b kv.Bucket, key []byte, expect kv.Ballot, r store.Record) {
 	t.Helper()
 	if err := tryWrite(e, newWrite(b, key, expect, r, nil)); err != nil {
 		t.Fatalf("write of %s at %v: %v", quoteBytes(key), r.Ballot, err)
@@ -92,7 +92,7 @@ func mustPut(t tester, e store.Engine, b unkai.Bucket, key []byte, expect unkai.
 }
 
 // putOver replaces a record, and fails the test if that fails.
-func putOver(t tester, e store.Engine, b unkai.Bucket, key []byte, old, r store.Record) {
+func putOver(t tester, e store.Engine, b kv.Bucket, key []byte, old, r store.Record) {
 	t.Helper()
 	if err := tryWrite(e, newOverwrite(b, key, old, r)); err != nil {
 		t.Fatalf("write of %s at %v over %v: %v", quoteBytes(key), r.Ballot, old.Ballot, err)
@@ -117,7 +117,7 @@ func runBarrier(t tester, e store.Engine, w *store.Write) {
 }
 
 // mustGet reads a record without recording an access.
-func mustGet(t tester, e store.Engine, b unkai.Bucket, key []byte) store.Record {
+func mustGet(t tester, e store.Engine, b kv.Bucket, key []byte) store.Record {
 	t.Helper()
 	f, _, err := e.Get(b, hashOf(key), key, nil, store.NoAccess)
 	if err != nil {
@@ -131,7 +131,7 @@ func mustGet(t tester, e store.Engine, b unkai.Bucket, key []byte) store.Record 
 }
 
 // checkRecord checks that both Get and Head return r.
-func checkRecord(t tester, e store.Engine, b unkai.Bucket, key []byte, r store.Record) {
+func checkRecord(t tester, e store.Engine, b kv.Bucket, key []byte, r store.Record) {
 	t.Helper()
 	if d := diffRecords(mustGet(t, e, b, key), r); d != "" {
 		t.Fatalf("bucket %d, key %s: %s", b, quoteBytes(key), d)
@@ -148,7 +148,7 @@ func checkRecord(t tester, e store.Engine, b unkai.Bucket, key []byte, r store.R
 	}
 }
 
-func mustHead(t tester, e store.Engine, b unkai.Bucket, key []byte) store.ReadResult {
+func mustHead(t tester, e store.Engine, b kv.Bucket, key []byte) store.ReadResult {
 	t.Helper()
 	f, err := e.Head(b, hashOf(key), key)
 	if err != nil {

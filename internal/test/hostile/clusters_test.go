@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/topologytest"
 )
@@ -20,7 +20,7 @@ type cluster struct {
 
 	key    []byte
 	hash   uint64
-	bucket unkai.Bucket
+	bucket kv.Bucket
 }
 
 // shape describes a cluster. A migration attaches the nodes that store no data at first.
@@ -33,19 +33,19 @@ type shape struct {
 	namespace topology.Namespace
 }
 
-func nodeIDs(from, to int) (ids []unkai.NodeID) {
+func nodeIDs(from, to int) (ids []kv.NodeID) {
 	for i := from; i < to; i++ {
-		ids = append(ids, unkai.NodeID(i+1))
+		ids = append(ids, kv.NodeID(i+1))
 	}
 	return ids
 }
 
 // completeMigrations moves all buckets but one to their joining sets. They hold no data.
 func completeMigrations(top *topology.Topology, except int) *topology.Topology {
-	var moved []unkai.Bucket
+	var moved []kv.Bucket
 	for b := range buckets {
 		if b != except {
-			moved = append(moved, unkai.Bucket(b))
+			moved = append(moved, kv.Bucket(b))
 		}
 	}
 	top = topologytest.Seal(top.AdvanceMigrations(moved, nil, buckets, nil), nil)
@@ -63,7 +63,7 @@ func newCluster(s shape) *cluster {
 	c := &cluster{first: topologytest.Seal(next, nil)}
 	target := c.first
 	if s.detaches {
-		target = topologytest.Seal(c.first.Detach(unkai.NodeID(s.size)))
+		target = topologytest.Seal(c.first.Detach(kv.NodeID(s.size)))
 	} else if s.migrates {
 		target = topologytest.Seal(c.first.Attach(nodeIDs(s.attached, s.size)...))
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
@@ -33,8 +33,8 @@ type disk struct {
 // contents is all that a disk stores.
 type contents struct {
 	record    store.Record
-	minBallot unkai.Ballot
-	watermark unkai.Watermark
+	minBallot kv.Ballot
+	watermark kv.Watermark
 }
 
 func (r *run) openDisk(c contents, n *node) *disk {
@@ -165,13 +165,13 @@ func (d *disk) annotate(f store.ReadResult, err error) (store.ReadResult, error)
 	return f, err
 }
 
-func (d *disk) Get(b unkai.Bucket, hash uint64, key, dst []byte, at store.AccessTime) (store.ReadResult, []byte, error) {
+func (d *disk) Get(b kv.Bucket, hash uint64, key, dst []byte, at store.AccessTime) (store.ReadResult, []byte, error) {
 	f, dst, err := d.Engine.Get(b, hash, key, dst, at)
 	f, err = d.annotate(f, err)
 	return f, dst, err
 }
 
-func (d *disk) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (d *disk) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	return d.annotate(d.Engine.Head(b, hash, key))
 }
 
@@ -195,7 +195,7 @@ func (d *disk) Write(w *store.Write) {
 	d.sync(w)
 }
 
-func (d *disk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (d *disk) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	skipped = d.Engine.WriteNew(b, entries, skipped, &store.Write{Callback: onDone(func() {})})
 	d.sync(w)
 	return skipped
@@ -213,7 +213,7 @@ func (d *disk) Barrier(w *store.Write) {
 	d.sync(w)
 }
 
-func (d *disk) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (d *disk) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	d.Engine.PurgeAll(b, requests)
 	if err := d.awaitSync(nil, false); err != nil {
 		for i := range requests {
@@ -222,19 +222,19 @@ func (d *disk) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	}
 }
 
-func (d *disk) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+func (d *disk) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
 	return d.awaitSync(d.Engine.PurgeEventual(b, hash, key, at, promised), false)
 }
 
-func (d *disk) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+func (d *disk) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {
 	return d.awaitSync(d.Engine.RaiseMinBallot(b, at), true)
 }
 
-func (d *disk) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (d *disk) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	return d.awaitSync(d.Engine.SetWatermark(b, w), true)
 }
 
-func (d *disk) DropBucket(b unkai.Bucket) error { return d.awaitSync(d.Engine.DropBucket(b), false) }
+func (d *disk) DropBucket(b kv.Bucket) error { return d.awaitSync(d.Engine.DropBucket(b), false) }
 
 func (d *disk) hasRecord() bool {
 	stored := d.current().record

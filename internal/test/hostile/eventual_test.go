@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/store"
@@ -79,14 +79,14 @@ type change struct {
 
 const never = math.MaxInt
 
-func (c *cart) do(home *node, op unkai.Op) unkai.Result {
+func (c *cart) do(home *node, op kv.Op) kv.Result {
 	res, _ := c.route(home, op)
 	return res
 }
 
 // route runs an operation at a node, or at the next ones if that node leaves it to a replica, as a router does. It
 // also returns the node that has responded.
-func (c *cart) route(home *node, op unkai.Op) (res unkai.Result, at *node) {
+func (c *cart) route(home *node, op kv.Op) (res kv.Result, at *node) {
 	r := c.run
 	op.Key = r.key
 	for i := range r.nodes {
@@ -100,7 +100,7 @@ func (c *cart) route(home *node, op unkai.Op) (res unkai.Result, at *node) {
 	return res, at
 }
 
-func (c *cart) change(home *node, op unkai.Op, ch *change) {
+func (c *cart) change(home *node, op kv.Op, ch *change) {
 	c.mu.Lock()
 	c.clock++
 	ch.started = c.clock
@@ -112,9 +112,9 @@ func (c *cart) change(home *node, op unkai.Op, ch *change) {
 	defer c.mu.Unlock()
 	c.clock++
 	switch {
-	case res.Status == unkai.InDoubt, res.Status == unkai.OK && at.isLazy: // No node may have fsynced it
+	case res.Status == kv.InDoubt, res.Status == kv.OK && at.isLazy: // No node may have fsynced it
 		ch.ended = never
-	case res.Status == unkai.OK:
+	case res.Status == kv.OK:
 		ch.ended = c.clock
 		ch.isAcknowledged = true
 	}
@@ -128,9 +128,9 @@ func (c *cart) newValue() string {
 }
 
 // read returns all siblings, and the CAS unique that covers them.
-func (c *cart) read(home *node) (values []string, res unkai.Result) {
-	res = c.do(home, unkai.Op{Siblings: true})
-	if res.Status == unkai.OK {
+func (c *cart) read(home *node) (values []string, res kv.Result) {
+	res = c.do(home, kv.Op{Siblings: true})
+	if res.Status == kv.OK {
 		values = append(values, string(res.Item.Value))
 	}
 	for _, sibling := range res.Siblings {
@@ -160,7 +160,7 @@ func (c *cart) runClients(action func(home *node)) []string {
 			home := pick(r, r.nodes...)
 			action(home)
 			if r.intN(4) == 0 {
-				c.do(home, unkai.Op{Kind: unkai.Touch, Expiry: 1<<42 + int64(r.intN(1000))})
+				c.do(home, kv.Op{Kind: kv.Touch, Expiry: 1<<42 + int64(r.intN(1000))})
 			}
 		}
 	})
@@ -256,7 +256,7 @@ func (c *cart) hasConverged() bool {
 
 // listJoiningWithNewWrites returns the joining members with a write that no replica has. With W = 1, a joining
 // member can acknowledge a write alone. Repair ignores it until it has become a replica.
-func (c *cart) listJoiningWithNewWrites() (ids []unkai.NodeID) {
+func (c *cart) listJoiningWithNewWrites() (ids []kv.NodeID) {
 	route := c.run.newest.Load().Route(c.run.bucket)
 	replicas := route.CurrentReplicas()
 	var known causal.Record
@@ -272,7 +272,7 @@ func (c *cart) listJoiningWithNewWrites() (ids []unkai.NodeID) {
 	return ids
 }
 
-func (c *cart) storedRecord(id unkai.NodeID) causal.Record {
+func (c *cart) storedRecord(id kv.NodeID) causal.Record {
 	stored := c.run.node(id).process.Load().disk.current().record
 	record, err := store.DecodeCausal(&stored)
 	c.run.check(err)
@@ -303,16 +303,16 @@ func (c *cart) testTokens() {
 	final := union(c.runClients(func(home *node) {
 		token := c.newValue()
 		var values []string
-		var res unkai.Result
+		var res kv.Result
 		if c.run.intN(3) == 0 {
-			res = c.do(home, unkai.Op{})
+			res = c.do(home, kv.Op{})
 			values = []string{string(res.Item.Value)}
 		} else {
 			values, res = c.read(home)
 		}
-		op := unkai.Op{Kind: unkai.Add, Value: []byte(strings.Join(append(union(values), token), " "))}
-		if res.Status == unkai.OK {
-			op.Kind = unkai.Set
+		op := kv.Op{Kind: kv.Add, Value: []byte(strings.Join(append(union(values), token), " "))}
+		if res.Status == kv.OK {
+			op.Kind = kv.Set
 			op.Compare = true
 			op.CAS = res.Item.CAS
 		}
@@ -332,9 +332,9 @@ func (c *cart) testOverwrites() {
 	final := c.runClients(func(home *node) {
 		if c.run.intN(2) == 0 {
 			value := c.newValue()
-			c.change(home, unkai.Op{Kind: unkai.Set, Value: []byte(value)}, &change{written: value})
-		} else if values, res := c.read(home); res.Status == unkai.OK {
-			c.change(home, unkai.Op{Kind: unkai.Delete, Compare: true, CAS: res.Item.CAS}, &change{deleted: values})
+			c.change(home, kv.Op{Kind: kv.Set, Value: []byte(value)}, &change{written: value})
+		} else if values, res := c.read(home); res.Status == kv.OK {
+			c.change(home, kv.Op{Kind: kv.Delete, Compare: true, CAS: res.Item.CAS}, &change{deleted: values})
 		}
 	})
 	for _, ch := range c.changes {
@@ -364,8 +364,8 @@ func (c *cart) testCounterResets() {
 	c.checkCounter(c.runClients(func(home *node) {
 		if c.run.intN(3) > 0 {
 			c.increment(home)
-		} else if values, res := c.read(home); res.Status == unkai.OK {
-			op := pick(c.run, unkai.Op{Kind: unkai.Delete}, unkai.Op{Kind: unkai.Set, Value: []byte("0")})
+		} else if values, res := c.read(home); res.Status == kv.OK {
+			op := pick(c.run, kv.Op{Kind: kv.Delete}, kv.Op{Kind: kv.Set, Value: []byte("0")})
 			op.Compare, op.CAS = true, res.Item.CAS
 			c.change(home, op, &change{deleted: values})
 		}
@@ -377,8 +377,8 @@ func (c *cart) increment(home *node) {
 	delta := uint64(1) << c.increments
 	c.increments++
 	c.mu.Unlock()
-	c.do(home, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
-	c.change(home, unkai.Op{Kind: unkai.Increment, Delta: delta}, &change{written: strconv.FormatUint(delta, 10)})
+	c.do(home, kv.Op{Kind: kv.Add, Value: []byte("0")})
+	c.change(home, kv.Op{Kind: kv.Increment, Delta: delta}, &change{written: strconv.FormatUint(delta, 10)})
 }
 
 // unionOfBits returns the increments that any of the values contains.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -30,14 +30,14 @@ type endpoint struct {
 	isForHandover     bool
 }
 
-func (e endpoint) IsAlive(id unkai.NodeID) bool {
+func (e endpoint) IsAlive(id kv.NodeID) bool {
 	l := e.process.linkTo(id)
 	return !l.seemsDown && (!e.isForHandover || !l.skipsPermit)
 }
 
-func (e endpoint) RoundTrip(unkai.NodeID) time.Duration { return 0 }
+func (e endpoint) RoundTrip(kv.NodeID) time.Duration { return 0 }
 
-func (e endpoint) Call(to unkai.NodeID, c *peer.Call) {
+func (e endpoint) Call(to kv.NodeID, c *peer.Call) {
 	kind, body := c.Kind, bytes.Clone(c.Body)
 	serve := func(receiver *process, respond func([]byte, error)) {
 		handler := peer.Handler(receiver.server)
@@ -64,7 +64,7 @@ func (respond responder) SendResponse(_ *peer.Request, reply []byte, isRejected 
 }
 
 // send runs serve on another node after a delay, and calls done exactly once.
-func (p *process) send(to unkai.NodeID, timeout time.Duration, serve func(*process, func([]byte, error)), done func([]byte, error)) {
+func (p *process) send(to kv.NodeID, timeout time.Duration, serve func(*process, func([]byte, error)), done func([]byte, error)) {
 	r := p.run
 	l := p.linkTo(to)
 	if p.isDead.Load() || r.isLost(4) {
@@ -99,7 +99,7 @@ func (p *process) send(to unkai.NodeID, timeout time.Duration, serve func(*proce
 }
 
 // call is send for a caller that waits.
-func (p *process) call(to unkai.NodeID, serve func(*process) ([]byte, error)) (reply []byte, err error) {
+func (p *process) call(to kv.NodeID, serve func(*process) ([]byte, error)) (reply []byte, err error) {
 	done := make(chan struct{})
 	p.send(to, callTimeout, func(receiver *process, respond func([]byte, error)) { respond(serve(receiver)) }, func(r []byte, e error) {
 		reply, err = r, e
@@ -109,13 +109,13 @@ func (p *process) call(to unkai.NodeID, serve func(*process) ([]byte, error)) (r
 	return reply, err
 }
 
-func (p *process) sendBucketRPC(_ context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+func (p *process) sendBucketRPC(_ context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 	request = bytes.Clone(request)
 	return p.call(to, func(receiver *process) ([]byte, error) { return receiver.mux.Dispatch(request) })
 }
 
 // RequestPromise implements eventual.WatermarkClient.
-func (p *process) RequestPromise(ctx context.Context, to unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
+func (p *process) RequestPromise(ctx context.Context, to kv.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
 	responses := make(chan eventual.PromiseResponse, 1)
 	_, err := p.call(to, func(receiver *process) ([]byte, error) {
 		resp, err := receiver.eventual.HandlePromise(ctx, req)
@@ -129,7 +129,7 @@ func (p *process) RequestPromise(ctx context.Context, to unkai.NodeID, req *even
 }
 
 // SetWatermark implements eventual.WatermarkClient.
-func (p *process) SetWatermark(_ context.Context, to unkai.NodeID, req *eventual.WatermarkRequest) error {
+func (p *process) SetWatermark(_ context.Context, to kv.NodeID, req *eventual.WatermarkRequest) error {
 	if p.run.intN(3) == 0 { // Also on a healthy network, because a replica without the watermark is the harder case
 		return peer.ErrTimeout
 	}

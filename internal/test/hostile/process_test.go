@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -30,7 +30,7 @@ const (
 
 // node is what outlasts a process.
 type node struct {
-	id       unkai.NodeID
+	id       kv.NodeID
 	topology atomic.Pointer[topology.Topology]
 	process  atomic.Pointer[process]
 	reserved atomic.Uint64
@@ -70,11 +70,11 @@ func (n *node) view() *topology.View { return &n.topology.Load().View }
 
 func (p *process) now() int64 { return p.run.now() + p.skew }
 
-func (p *process) linkTo(id unkai.NodeID) link { return p.run.link(p.id, id) }
+func (p *process) linkTo(id kv.NodeID) link { return p.run.link(p.id, id) }
 
 // peersOf returns the views that an endpoint supplies. No node is busy in them, which lets more rounds compete.
 func (p *process) peersOf(e endpoint) peers.Source {
-	return peertest.Peers(len(p.run.first.Nodes), func(id unkai.NodeID) peers.Peer {
+	return peertest.Peers(len(p.run.first.Nodes), func(id kv.NodeID) peers.Peer {
 		if id != p.id && !e.IsAlive(id) {
 			return peers.Peer{State: peers.Down}
 		}
@@ -110,7 +110,7 @@ func (p *process) startStrong(remotes *replica.Remotes) {
 	p.strong = coordinator.New(coordinator.Config{
 		Self:            p.id,
 		Local:           pausingReplica{p.local, p},
-		Remote:          func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
+		Remote:          func(id kv.NodeID) coordinator.Replica { return remotes.Get(id) },
 		SendReads:       remotes.SendReads,
 		NewAccepts:      remotes.NewAccepts,
 		Peers:           p.peersOf(endpoint{process: p}),
@@ -142,7 +142,7 @@ func (p *process) startEventual(remotes *replica.Remotes) {
 		Local:           p.local,
 		OpenHintStore:   func() (store.Engine, error) { return p.hintDisk, nil },
 		MaxHintBytes:    1 << 20,
-		Remote:          func(id unkai.NodeID) eventual.Peer { return remotes.Get(id) },
+		Remote:          func(id kv.NodeID) eventual.Peer { return remotes.Get(id) },
 		Peers:           p.peersOf(endpoint{process: p}),
 		OnNewerTopology: p.fetchTopology,
 		Topology:        p.view,
@@ -163,7 +163,7 @@ func (p *process) startEventual(remotes *replica.Remotes) {
 }
 
 func (p *process) startReplication() {
-	isCut := func(id unkai.NodeID) bool { return id != p.id && p.linkTo(id).isCut }
+	isCut := func(id kv.NodeID) bool { return id != p.id && p.linkTo(id).isCut }
 	client := &bucketrpc.Client{
 		Self:             p.id,
 		Topology:         p.topology.Load,
@@ -191,7 +191,7 @@ func (p *process) startReplication() {
 		CheckPurge:   p.repairer.CanPurge,
 		PurgeOnPeers: p.repairer.PurgeOnPeers,
 		Now:          p.now,
-		OnError:      func(unkai.Bucket, error) {}, // A crash or a full disk fails a sweep
+		OnError:      func(kv.Bucket, error) {}, // A crash or a full disk fails a sweep
 	}
 	if p.run.hasRepair {
 		p.run.background.Go(func() { p.repairer.Run(p.ctx) })
@@ -212,7 +212,7 @@ type localBuckets struct {
 	process *process
 }
 
-func (l localBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
+func (l localBuckets) Drop(b kv.Bucket, changed kv.Epoch) error {
 	if l.process.eventual != nil {
 		l.process.eventual.OnRecordsDropped(b)
 	}
@@ -220,7 +220,7 @@ func (l localBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 }
 
 // fetchTopology gets a newer topology from another node, after a delay.
-func (p *process) fetchTopology(from unkai.NodeID) {
+func (p *process) fetchTopology(from kv.NodeID) {
 	time.AfterFunc(p.run.delay(20*time.Millisecond), func() { p.learn(p.run.node(from).topology.Load()) })
 }
 
@@ -290,8 +290,8 @@ func (p *process) recordProposal() {
 }
 
 // do runs a client's batch. If the process dies, the client cannot know what became of the operations.
-func (p *process) do(ops ...unkai.Op) []unkai.Result {
-	b := unkai.Batch{Ops: ops}
+func (p *process) do(ops ...kv.Op) []kv.Result {
+	b := kv.Batch{Ops: ops}
 	p.operations.Add(1)
 	b.Run(p.dispatcher.Dispatch)
 	if p.operations.Add(-1) == 0 {
@@ -299,7 +299,7 @@ func (p *process) do(ops ...unkai.Op) []unkai.Result {
 	}
 	if p.isDead.Load() {
 		for i := range b.Results {
-			b.Results[i] = unkai.Result{Status: unkai.InDoubt, Err: errCrashed}
+			b.Results[i] = kv.Result{Status: kv.InDoubt, Err: errCrashed}
 		}
 	}
 	return b.Results

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/topologytest"
 )
@@ -142,7 +142,7 @@ func (r *run) logf(format string, args ...any) {
 	r.log = append(r.log, fmt.Sprintf("%10v %s", time.Since(r.start).Round(10*time.Microsecond), fmt.Sprintf(format, args...)))
 }
 
-func (r *run) node(id unkai.NodeID) *node { return r.nodes[id-1] }
+func (r *run) node(id kv.NodeID) *node { return r.nodes[id-1] }
 
 func (r *run) now() int64 { return 1_800_000_000_000 + r.clockRate*time.Since(r.start).Milliseconds() }
 
@@ -182,9 +182,9 @@ func (r *run) isLost(rarity int) bool {
 	return roll < r.lossPercent
 }
 
-func (r *run) isCutOff(id unkai.NodeID) bool { return unkai.NodeID(r.cutOff.Load()) == id }
+func (r *run) isCutOff(id kv.NodeID) bool { return kv.NodeID(r.cutOff.Load()) == id }
 
-func (r *run) link(from, to unkai.NodeID) link {
+func (r *run) link(from, to kv.NodeID) link {
 	if from != to && (r.isCutOff(from) || r.isCutOff(to)) {
 		return link{scale: time.Millisecond, isCut: true, seemsDown: true}
 	}
@@ -193,7 +193,7 @@ func (r *run) link(from, to unkai.NodeID) link {
 	return r.links[from-1][to-1]
 }
 
-func (r *run) setLink(from, to unkai.NodeID, l link) {
+func (r *run) setLink(from, to kv.NodeID, l link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.links[from-1][to-1] = l
@@ -325,17 +325,17 @@ func (r *run) sweepAt(p *process) {
 
 func (r *run) requestRepair() {
 	for _, n := range r.nodes {
-		_ = n.process.Load().repairer.StartRepair(r.repairID.Add(1), []unkai.Bucket{r.bucket}) // Too many may be running
+		_ = n.process.Load().repairer.StartRepair(r.repairID.Add(1), []kv.Bucket{r.bucket}) // Too many may be running
 	}
 }
 
 // publish decides a topology, and lets the nodes learn of it at random times. It returns once isReady holds for the
 // seats that have.
-func (r *run) publish(top *topology.Topology, isReady func(informed []unkai.Seat) bool) {
+func (r *run) publish(top *topology.Topology, isReady func(informed []kv.Seat) bool) {
 	r.newest.Store(top)
 	route := top.Route(r.bucket)
 	r.logf("epoch %d: members %d, joining %t, migrating %t, flushed %d", route.Epoch, route.Members, route.Joining, route.Migrating, top.FlushEpoch)
-	learned := make(chan unkai.Seat, len(r.nodes))
+	learned := make(chan kv.Seat, len(r.nodes))
 	reachable := 0
 	for i, n := range r.nodes {
 		if r.isCutOff(n.id) {
@@ -347,13 +347,13 @@ func (r *run) publish(top *topology.Topology, isReady func(informed []unkai.Seat
 			learned <- top.Nodes[i].Seat
 		})
 	}
-	var informed []unkai.Seat
+	var informed []kv.Seat
 	for len(informed) < reachable && !isReady(informed) {
 		informed = append(informed, <-learned)
 	}
 }
 
-func atOnce([]unkai.Seat) bool { return true }
+func atOnce([]kv.Seat) bool { return true }
 
 // migrate does the leader's part of a migration, if the cluster has one and until the faults end.
 func (r *run) migrate() {
@@ -361,7 +361,7 @@ func (r *run) migrate() {
 		return
 	}
 	r.publish(r.migration, atOnce)
-	var copied []unkai.Seat
+	var copied []kv.Seat
 	for !r.migration.IsCopied(r.bucket, copied) {
 		if !r.pause(10 * time.Millisecond) {
 			return
@@ -373,9 +373,9 @@ func (r *run) migrate() {
 			}
 		}
 	}
-	moved := []unkai.Bucket{r.bucket}
+	moved := []kv.Bucket{r.bucket}
 	switched := topologytest.Seal(r.migration.AdvanceMigrations(moved, nil, buckets, nil), nil)
-	r.publish(switched, func(informed []unkai.Seat) bool { return switched.CanRelease(r.bucket, informed) })
+	r.publish(switched, func(informed []kv.Seat) bool { return switched.CanRelease(r.bucket, informed) })
 	r.publish(topologytest.Seal(switched.AdvanceMigrations(nil, moved, buckets, nil), nil), atOnce)
 }
 

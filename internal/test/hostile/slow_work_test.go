@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/topologytest"
 )
@@ -33,7 +33,7 @@ func (r *run) isDue(t task) bool { return !r.isSlow(t) || r.intN(slowFactor) == 
 // slowHints delays the drop of the key's bucket while dropTask is slow.
 type slowHints struct{ *process }
 
-func (h slowHints) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error {
+func (h slowHints) HandOffCopy(b kv.Bucket, batch *replica.HintBatch) error {
 	const usualStep = 40 * time.Millisecond
 	for i := 0; i < slowFactor && h.run.isSlow(dropTask); i++ {
 		if err := wait.Sleep(h.ctx, usualStep); err != nil {
@@ -43,7 +43,7 @@ func (h slowHints) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error {
 	return h.eventual.HandOffCopy(b, batch)
 }
 
-func (h slowHints) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error {
+func (h slowHints) AwaitBatches(ctx context.Context, epoch kv.Epoch) error {
 	return h.eventual.AwaitBatches(ctx, epoch)
 }
 
@@ -107,7 +107,7 @@ func (r *run) runPurgeRounds() {
 
 func (r *run) hasWatermark() bool {
 	return slices.ContainsFunc(r.nodes, func(n *node) bool {
-		return n.process.Load().disk.Watermark(r.bucket) != unkai.Watermark{}
+		return n.process.Load().disk.Watermark(r.bucket) != kv.Watermark{}
 	})
 }
 

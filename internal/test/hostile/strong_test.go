@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 	"unkai/internal/test/topologytest"
@@ -120,15 +120,15 @@ type history struct {
 }
 
 type operation struct {
-	op      unkai.Op
+	op      kv.Op
 	isFlush bool
 	// after holds the operations that must precede this one if they have a result.
 	after  uint64
-	result unkai.Result
+	result kv.Result
 }
 
 func (o *operation) hasResult() bool {
-	return o.result.Err == nil && o.result.Status != unkai.Unanswered
+	return o.result.Err == nil && o.result.Status != kv.Unanswered
 }
 
 // start adds an operation. Each write sets or adds its own bit, so a value shows the writes that have produced it.
@@ -137,32 +137,32 @@ func (h *history) start(kind rune) (position int) {
 	defer h.mu.Unlock()
 	position = len(h.ops)
 	own := uint64(1) << position
-	op := unkai.Op{Key: h.run.key, Value: strconv.AppendUint(nil, own, 10), NoRedirect: true}
+	op := kv.Op{Key: h.run.key, Value: strconv.AppendUint(nil, own, 10), NoRedirect: true}
 	switch kind {
 	case 's':
-		op.Kind = unkai.Set
+		op.Kind = kv.Set
 	case 'c':
-		op.Kind = unkai.Set
+		op.Kind = kv.Set
 		op.Compare = true
 		op.CAS = h.lastCAS
 	case 'n':
-		op.Kind = unkai.Add
+		op.Kind = kv.Add
 	case 'i':
-		op.Kind = unkai.Increment
+		op.Kind = kv.Increment
 		op.Delta = own
 		op.Initial = own
 		op.Vivify = true
 	case 'd':
-		op.Kind = unkai.Delete
+		op.Kind = kv.Delete
 	case 't':
-		op.Kind = unkai.Touch
+		op.Kind = kv.Touch
 		op.Expiry = 1<<42 + int64(position)
 	}
 	h.ops = append(h.ops, &operation{op: op, isFlush: kind == 'f', after: h.finished})
 	return position
 }
 
-func (h *history) finish(position int, res unkai.Result) *operation {
+func (h *history) finish(position int, res kv.Result) *operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	o := h.ops[position]
@@ -176,7 +176,7 @@ func (h *history) finish(position int, res unkai.Result) *operation {
 
 func (h *history) runBatch(p *process, kinds string) (done []*operation) {
 	var positions []int
-	var ops []unkai.Op
+	var ops []kv.Op
 	for _, kind := range kinds {
 		position := h.start(kind)
 		h.mu.Lock()
@@ -195,9 +195,9 @@ func (h *history) runBatch(p *process, kinds string) (done []*operation) {
 	return done
 }
 
-func formatResult(res *unkai.Result) string {
+func formatResult(res *kv.Result) string {
 	if res.Err != nil {
-		return fmt.Sprintf("in doubt: %t: %v", res.Status == unkai.InDoubt, res.Err)
+		return fmt.Sprintf("in doubt: %t: %v", res.Status == kv.InDoubt, res.Err)
 	}
 	return fmt.Sprintf("status %d, value %q, number %d, TTL %d", res.Status, res.Item.Value, res.Number, res.Item.Expiry%(1<<42))
 }
@@ -207,7 +207,7 @@ func (h *history) flush() {
 	top := topologytest.Seal(h.run.newest.Load().Flush(), nil)
 	h.run.publish(top, top.IsFenced)
 	h.run.logf("the flush %d ends", position)
-	h.finish(position, unkai.Result{Status: unkai.OK})
+	h.finish(position, kv.Result{Status: kv.OK})
 }
 
 // unknownCAS is the CAS unique of a write whose client got no result.
@@ -223,14 +223,14 @@ func (h *history) isLinearizable() bool {
 	}
 	var all uint64
 	for i, o := range h.ops {
-		mayWrite := o.result.Status != unkai.Failed && o.op.Kind != unkai.Get
+		mayWrite := o.result.Status != kv.Failed && o.op.Kind != kv.Get
 		if o.hasResult() || mayWrite {
 			all |= 1 << i
 		}
 	}
 	failed := map[state]bool{}
-	var canOrder func(open uint64, item unkai.Item) bool
-	canOrder = func(open uint64, item unkai.Item) bool {
+	var canOrder func(open uint64, item kv.Item) bool
+	canOrder = func(open uint64, item kv.Item) bool {
 		s := state{open: open, value: string(item.Value), expiry: item.Expiry, cas: item.CAS}
 		if open&h.finished == 0 || failed[s] {
 			return open&h.finished == 0
@@ -250,19 +250,19 @@ func (h *history) isLinearizable() bool {
 		failed[s] = true
 		return false
 	}
-	return canOrder(all, unkai.Item{})
+	return canOrder(all, kv.Item{})
 }
 
 // apply returns the item after the operation, and whether the operation's result is possible.
-func (o *operation) apply(item unkai.Item) (unkai.Item, bool) {
+func (o *operation) apply(item kv.Item) (kv.Item, bool) {
 	if o.isFlush {
-		return unkai.Item{}, true
+		return kv.Item{}, true
 	}
 	env := command.Env{CAS: unknownCAS, MaxValueLen: 1 << 10}
 	if o.hasResult() {
 		env.CAS = o.result.Item.CAS
 	}
-	var want unkai.Result
+	var want kv.Result
 	env.ApplyInPlace(&item, &o.op, &want, nil)
 	got := &o.result
 	switch {
@@ -270,17 +270,17 @@ func (o *operation) apply(item unkai.Item) (unkai.Item, bool) {
 		return item, true
 	case got.Status != want.Status:
 		return item, false
-	case got.Status == unkai.OK && o.op.Kind == unkai.Get:
+	case got.Status == kv.OK && o.op.Kind == kv.Get:
 		hasSameCAS := item.CAS == unknownCAS || item.CAS == got.Item.CAS
 		return item, hasSameCAS && string(got.Item.Value) == string(item.Value) && got.Item.Expiry == item.Expiry
-	case got.Status == unkai.OK && o.op.Kind == unkai.Increment:
+	case got.Status == kv.OK && o.op.Kind == kv.Increment:
 		return item, got.Number == want.Number
 	}
 	return item, true
 }
 
 // applyAsMatch is apply for a compare-and-swap that may expect the unknown CAS unique of the item.
-func (o *operation) applyAsMatch(item unkai.Item) (unkai.Item, bool) {
+func (o *operation) applyAsMatch(item kv.Item) (kv.Item, bool) {
 	if !o.op.Compare || item.CAS != unknownCAS || o.op.CAS == 0 {
 		return item, false
 	}

@@ -7,19 +7,19 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store/datadir"
 )
 
 // writeAndGetCounter returns the ballot counter of the write's CAS unique.
-func writeAndGetCounter(t *testing.T, n *node.Node, kind unkai.Kind, key string) uint64 {
+func writeAndGetCounter(t *testing.T, n *node.Node, kind kv.Kind, key string) uint64 {
 	t.Helper()
 	res := runOp(n, kind, key, "0")
-	if res.Status != unkai.OK {
+	if res.Status != kv.OK {
 		t.Fatalf("%v %s: %+v", kind, key, res)
 	}
-	return unkai.Ballot(res.Item.CAS).Counter()
+	return kv.Ballot(res.Item.CAS).Counter()
 }
 
 func setBallotFile(t *testing.T, dir string, counter uint64) {
@@ -34,9 +34,9 @@ func TestHotKeyUsesOneCounterPerChange(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
 				n := startCluster(t, size, withDefaults)[0]
-				last := writeAndGetCounter(t, n, unkai.Set, "hot")
-				for i := range 2 * unkai.Stride {
-					next := writeAndGetCounter(t, n, unkai.Increment, "hot")
+				last := writeAndGetCounter(t, n, kv.Set, "hot")
+				for i := range 2 * kv.Stride {
+					next := writeAndGetCounter(t, n, kv.Increment, "hot")
 					if next != last+1 {
 						t.Fatalf("increment %d used %d counters", i, next-last)
 					}
@@ -63,7 +63,7 @@ func TestLostBallotFileIsRebuilt(t *testing.T) {
 				stop(t, start(t, cfg))
 				setBallotFile(t, cfg.DataDir, aheadOfClock)
 				n := start(t, cfg)
-				before := writeAndGetCounter(t, n, unkai.Set, "a")
+				before := writeAndGetCounter(t, n, kv.Set, "a")
 				stop(t, n)
 				setBallotFile(t, cfg.DataDir, aheadOfClock)
 				for _, file := range tc.deleted {
@@ -71,7 +71,7 @@ func TestLostBallotFileIsRebuilt(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if after := writeAndGetCounter(t, start(t, cfg), unkai.Set, "b"); after <= before {
+				if after := writeAndGetCounter(t, start(t, cfg), kv.Set, "b"); after <= before {
 					t.Errorf("counter %d follows %d", after, before)
 				}
 			})
@@ -85,7 +85,7 @@ func TestDataStaysReadableAtEndOfBallots(t *testing.T) {
 		n := start(t, cfg)
 		setCartQuorum(t, n, 1, 1)
 		for _, key := range []string{"kept", "cart:kept", "0", "1", "2", "3"} {
-			writeAndGetCounter(t, n, unkai.Set, key)
+			writeAndGetCounter(t, n, kv.Set, key)
 		}
 		for i, tc := range []struct {
 			counter           uint64
@@ -103,16 +103,16 @@ func TestDataStaysReadableAtEndOfBallots(t *testing.T) {
 			if got := fetchStatusAt(t, n.HTTPAddr()).Problem; !strings.Contains(got, tc.problem) {
 				t.Errorf("%+v: the status reports %q", tc, got)
 			}
-			check := func(kind unkai.Kind, key string, works bool) {
+			check := func(kind kv.Kind, key string, works bool) {
 				res := runOp(n, kind, key, "1")
-				if works != (res.Status == unkai.OK) || !works && !strings.Contains(fmt.Sprint(res.Err), "ballot counter is used up") {
+				if works != (res.Status == kv.OK) || !works && !strings.Contains(fmt.Sprint(res.Err), "ballot counter is used up") {
 					t.Errorf("%+v: %v %s: status %d, %v", tc, kind, key, res.Status, res.Err)
 				}
 			}
-			check(unkai.Set, "kept", tc.canSet)
-			check(unkai.Delete, fmt.Sprint(i), tc.canDelete)
-			check(unkai.Get, "kept", true)
-			check(unkai.Get, "cart:kept", true)
+			check(kv.Set, "kept", tc.canSet)
+			check(kv.Delete, fmt.Sprint(i), tc.canDelete)
+			check(kv.Get, "kept", true)
+			check(kv.Get, "cart:kept", true)
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 )
@@ -218,8 +218,8 @@ func TestFullNamespaceOfEmbeddingProgramBlocksNoRestart(t *testing.T) {
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", MaxBytes: new(int64(1 << 20))})
 		time.Sleep(5 * time.Second)
 		for i := range 40 {
-			var b unkai.Batch
-			*b.Add() = unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "c:", i), Value: make([]byte, 100<<10)}
+			var b kv.Batch
+			*b.Add() = kv.Op{Kind: kv.Set, Key: fmt.Append(nil, "c:", i), Value: make([]byte, 100<<10)}
 			all[0].Do(&b)
 			time.Sleep(300 * time.Millisecond)
 		}

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 )
 
@@ -103,9 +103,9 @@ func (f *damageFixture) writeKeys(c *diskCluster, value string, from, to int) {
 			key := fmt.Sprint(prefix, "key", i)
 			f.want[key] = strings.Repeat(value, 1+i%2*200)
 			c.await(func() error {
-				b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(key), Value: []byte(f.want[key])}}}
+				b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte(key), Value: []byte(f.want[key])}}}
 				if value == "" {
-					b.Ops[0].Kind = unkai.Delete
+					b.Ops[0].Kind = kv.Delete
 				}
 				c.nodes[0].Do(&b)
 				return b.Results[0].Err

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
@@ -129,13 +129,13 @@ func fillStripe(b *testing.B, n *node.Node, from, to, stride, pipelined, size in
 func updateKeys(b *testing.B, n *node.Node, keys, total int) {
 	value := []byte(strings.Repeat("w", 100))
 	for i := range uint32(keys) {
-		var q unkai.Batch
+		var q kv.Batch
 		op := q.Add()
-		op.Kind, op.Key, op.Value = unkai.Set, benchKey(nil, i*uint32(total/keys)), value
+		op.Kind, op.Key, op.Value = kv.Set, benchKey(nil, i*uint32(total/keys)), value
 		for len(q.Results) == 0 {
 			n.Do(&q)
 		}
-		if q.Results[0].Status != unkai.OK {
+		if q.Results[0].Status != kv.OK {
 			b.Fatal(q.Results[0])
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 )
@@ -175,8 +175,8 @@ func setKeys(t *testing.T, to *node.Node, prefix string, n, ttl, size int) int {
 	return strings.Count(sendCommands(t, to, requests.String()+"mn\r\n", "MN"), "STORED\r\n")
 }
 
-func runOp(n *node.Node, kind unkai.Kind, key, value string) unkai.Result {
-	b := unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte(key), Value: []byte(value), Delta: 1}}}
+func runOp(n *node.Node, kind kv.Kind, key, value string) kv.Result {
+	b := kv.Batch{Ops: []kv.Op{{Kind: kind, Key: []byte(key), Value: []byte(value), Delta: 1}}}
 	n.Do(&b)
 	return b.Results[0]
 }

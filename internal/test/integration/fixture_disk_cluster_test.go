@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
@@ -98,9 +98,9 @@ func (c *diskCluster) checkReplicated() error {
 }
 
 // readKeys reads all keys at each node that has started.
-func (c *diskCluster) readKeys(want map[string]string, check func(key string, res *unkai.Result)) {
+func (c *diskCluster) readKeys(want map[string]string, check func(key string, res *kv.Result)) {
 	for _, n := range c.nodes {
-		var b unkai.Batch
+		var b kv.Batch
 		for key := range want {
 			b.Add().Key = []byte(key)
 		}
@@ -127,7 +127,7 @@ func (c *diskCluster) checkConnected() error {
 func (c *diskCluster) checkNoWrongReads(want map[string]string) {
 	c.t.Helper()
 	c.await(c.checkConnected) // Reads prove nothing while the nodes cannot reach each other
-	c.readKeys(want, func(key string, res *unkai.Result) {
+	c.readKeys(want, func(key string, res *kv.Result) {
 		if res.Err == nil && !strings.HasPrefix(key, eventualPrefix) && string(res.Item.Value) != want[key] {
 			c.t.Fatalf("%s is %.20q, want %.20q or an error", key, res.Item.Value, want[key])
 		}
@@ -139,7 +139,7 @@ func (c *diskCluster) checkKeys(want map[string]string, mayDiffer func(key strin
 	if c.nodes[2] == nil {
 		c.t.Fatal("node 2 has not started")
 	}
-	c.readKeys(want, func(key string, res *unkai.Result) {
+	c.readKeys(want, func(key string, res *kv.Result) {
 		switch {
 		case res.Err != nil:
 			err = fmt.Errorf("%s: %w", key, res.Err)

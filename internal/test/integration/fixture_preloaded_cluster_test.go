@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
@@ -63,16 +63,16 @@ func preloadCluster(b *testing.B, records, size int) *preloadedCluster {
 	noise := make([]byte, 1<<16+size)              // Incompressible values
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // Never fails
 	for k, indexes := range keys {
-		ballot := unkai.MakeBallot(unkai.Stride, first.Seat)
+		ballot := kv.MakeBallot(kv.Stride, first.Seat)
 		var all []store.Entry
 		for _, i := range indexes {
 			key := benchKey(nil, i)
 			all = append(all, store.Entry{Hash: space.Hash(key), Key: key, Record: store.Record{
-				Ballot: ballot, Promise: ballot, Epoch: top.Route(unkai.Bucket(k)).Epoch,
-				Item: unkai.Item{Value: noise[i%(1<<16):][:size], CAS: uint64(ballot)},
+				Ballot: ballot, Promise: ballot, Epoch: top.Route(kv.Bucket(k)).Epoch,
+				Item: kv.Item{Value: noise[i%(1<<16):][:size], CAS: uint64(ballot)},
 			}})
 		}
-		writeNewRecords(b, e, unkai.Bucket(k), all)
+		writeNewRecords(b, e, kv.Bucket(k), all)
 	}
 	if err := e.SetGeneration(1000); err != nil { // Higher than any data directory has recorded
 		b.Fatal(err)
@@ -93,7 +93,7 @@ func preloadCluster(b *testing.B, records, size int) *preloadedCluster {
 }
 
 // writeNewRecords writes records whose keys do not exist yet.
-func writeNewRecords(b *testing.B, e *disk.Engine, k unkai.Bucket, all []store.Entry) {
+func writeNewRecords(b *testing.B, e *disk.Engine, k kv.Bucket, all []store.Entry) {
 	b.Helper()
 	slices.SortFunc(all, func(x, y store.Entry) int { return cmp.Or(cmp.Compare(x.Hash, y.Hash), bytes.Compare(x.Key, y.Key)) })
 	done := make(writeResult, 1)
@@ -192,9 +192,9 @@ func (p *preloadedCluster) runningNodes() iter.Seq[*node.Node] {
 func (p *preloadedCluster) countTrees() (built, equal int) {
 	for k := range p.nodes[0].Topology().Buckets {
 		all, same := true, true
-		want := p.nodes[0].TreeInfo(unkai.Bucket(k)).Root
+		want := p.nodes[0].TreeInfo(kv.Bucket(k)).Root
 		for n := range p.runningNodes() {
-			t := n.TreeInfo(unkai.Bucket(k))
+			t := n.TreeInfo(kv.Bucket(k))
 			all, same = all && t.Built, same && t.Built && t.Root == want
 		}
 		if all {

@@ -3,7 +3,7 @@ package integration_test
 import (
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -28,6 +28,6 @@ func (e *fullDisk) Write(w *store.Write) {
 	e.Engine.Write(w)
 }
 
-func (e *fullDisk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *fullDisk) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 )
@@ -93,7 +93,7 @@ func (c *virtualCluster) snapshot(i int) (dir string) {
 	dir = c.t.TempDir()
 	errs := []error{os.CopyFS(dir, os.DirFS(c.dirs[i]))}
 	from, to := c.storeOf(c.dirs[i]), c.storeOf(dir)
-	for b := range unkai.Bucket(c.nodes[0].Topology().Buckets) {
+	for b := range kv.Bucket(c.nodes[0].Topology().Buckets) {
 		for e, err := range from.Scan(b) {
 			w := store.Write{Bucket: b, Hash: e.Hash, Key: e.Key, Record: e.Record, Callback: ignoredCallback{}}
 			to.Write(&w)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
@@ -34,18 +34,18 @@ func startCartCluster(t *testing.T, configure func(*node.Config)) (all []*node.N
 }
 
 // runOnCarts runs an operation on the carts of a group concurrently, and checks how many succeed.
-func runOnCarts(t *testing.T, n *node.Node, kind unkai.Kind, group string, want int) {
+func runOnCarts(t *testing.T, n *node.Node, kind kv.Kind, group string, want int) {
 	t.Helper()
-	var b unkai.Batch
+	var b kv.Batch
 	for i := range numCarts {
-		*b.Add() = unkai.Op{Kind: kind, Key: fmt.Append(nil, "cart:", group, i)}
+		*b.Add() = kv.Op{Kind: kind, Key: fmt.Append(nil, "cart:", group, i)}
 	}
 	b.Run(n.Do)
 	got := 0
 	for _, res := range b.Results {
 		if res.Err != nil {
 			t.Errorf("%v: %v", kind, res.Err)
-		} else if res.Status == unkai.OK {
+		} else if res.Status == kv.OK {
 			got++
 		}
 	}
@@ -70,22 +70,22 @@ func TestWriteAfterMissedFlushSurvives(t *testing.T) {
 				runVirtual(t, func(t *testing.T) {
 					all, _ := startCartCluster(t, withDefaults)
 					wan, isolated := &envOf(t).network.wan, all[zoneC]
-					runOnCarts(t, isolated, unkai.Set, "old", numCarts)
+					runOnCarts(t, isolated, kv.Set, "old", numCarts)
 					if wan.setCut(zoneC, true); isDetected {
 						time.Sleep(10 * time.Second)
-						runOnCarts(t, isolated, unkai.Set, "old", numCarts)
-						runOnCarts(t, all[0], unkai.Set, "new", numCarts) // Flushed siblings
+						runOnCarts(t, isolated, kv.Set, "old", numCarts)
+						runOnCarts(t, all[0], kv.Set, "new", numCarts) // Flushed siblings
 					}
 					if err := clearCarts(t, all[0]); err != nil {
 						t.Fatal(err)
 					}
-					runOnCarts(t, isolated, unkai.Set, "new", numCarts)
-					runOnCarts(t, isolated, unkai.Touch, "old", numCarts)
+					runOnCarts(t, isolated, kv.Set, "new", numCarts)
+					runOnCarts(t, isolated, kv.Touch, "old", numCarts)
 					expectOnlyNewCarts(t, all)
 					if err := clearCarts(t, all[0]); err != nil {
 						t.Fatal(err)
 					}
-					runOnCarts(t, isolated, unkai.Get, "new", 0)
+					runOnCarts(t, isolated, kv.Get, "new", 0)
 				})
 			})
 		}
@@ -98,8 +98,8 @@ func expectOnlyNewCarts(t *testing.T, all []*node.Node) {
 	envOf(t).network.wan.setCut(zoneC, false)
 	time.Sleep(time.Minute)
 	for _, n := range all {
-		runOnCarts(t, n, unkai.Get, "new", numCarts)
-		runOnCarts(t, n, unkai.Get, "old", 0)
+		runOnCarts(t, n, kv.Get, "new", numCarts)
+		runOnCarts(t, n, kv.Get, "old", 0)
 	}
 }
 
@@ -117,12 +117,12 @@ func TestWriteAfterMissedFlushSurvivesWrongClock(t *testing.T) {
 					})
 					envOf(t).network.wan.setCut(zoneC, true)
 					time.Sleep(time.Minute) // The measurements of the other side's clocks expire
-					runOnCarts(t, all[zoneC], unkai.Set, "old", numCarts)
+					runOnCarts(t, all[zoneC], kv.Set, "old", numCarts)
 					time.Sleep(time.Second) // The flush may keep a write whose order is unknown
 					if err := all[0].Flush(0); err != nil {
 						t.Fatal(err)
 					}
-					runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts)
+					runOnCarts(t, all[zoneC], kv.Set, "new", numCarts)
 					expectOnlyNewCarts(t, all)
 				})
 			})
@@ -138,10 +138,10 @@ func TestWriteAfterMissedDelayedFlushSurvives(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Until(due) - 50*time.Millisecond)
-		runOnCarts(t, all[zoneC], unkai.Set, "old", numCarts)
+		runOnCarts(t, all[zoneC], kv.Set, "old", numCarts)
 		envOf(t).network.wan.setCut(zoneC, true) // The node still appears to be up at the flush
 		time.Sleep(100 * time.Millisecond)
-		runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts)
+		runOnCarts(t, all[zoneC], kv.Set, "new", numCarts)
 		expectOnlyNewCarts(t, all)
 	})
 }
@@ -150,14 +150,14 @@ func TestFlushSurvivesOlderTopologyFile(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		cfg, older := testConfig(t, node.StoreDisk), t.TempDir()
 		n := start(t, cfg)
-		runOnCarts(t, n, unkai.Set, "old", numCarts)
+		runOnCarts(t, n, kv.Set, "old", numCarts)
 		copyFiles(t, cfg.DataDir, older, "topology", false)
 		if err := n.Flush(0); err != nil {
 			t.Fatal(err)
 		}
 		stop(t, n)
 		copyFiles(t, older, cfg.DataDir, "topology", false)
-		runOnCarts(t, start(t, cfg), unkai.Get, "old", 0)
+		runOnCarts(t, start(t, cfg), kv.Get, "old", 0)
 	})
 }
 
@@ -166,13 +166,13 @@ func TestFlushOfHealthyClusterIgnoresClocks(t *testing.T) {
 		var system skewedClock
 		system.set(time.Hour)
 		all, _ := startCartCluster(t, func(c *node.Config) { c.Now = system.now })
-		runOnCarts(t, all[0], unkai.Set, "old", numCarts)
+		runOnCarts(t, all[0], kv.Set, "old", numCarts)
 		system.set(0)
 		time.Sleep(10 * time.Second)
 		if err := all[0].Flush(0); err != nil {
 			t.Fatal(err)
 		}
-		runOnCarts(t, all[0], unkai.Get, "old", 0)
+		runOnCarts(t, all[0], kv.Get, "old", 0)
 	})
 }
 
@@ -190,7 +190,7 @@ func TestDelayedFlushRevivesNoValue(t *testing.T) {
 				var system skewedClock
 				system.set(time.Hour)
 				all, _ := startCartCluster(t, func(c *node.Config) { c.Now = system.now })
-				runOnCarts(t, all[0], unkai.Set, "old", numCarts)
+				runOnCarts(t, all[0], kv.Set, "old", numCarts)
 				system.set(0)
 				time.Sleep(10 * time.Second)
 				if err := flush(all[0]); err != nil {
@@ -201,7 +201,7 @@ func TestDelayedFlushRevivesNoValue(t *testing.T) {
 						t.Fatal(err)
 					}
 					time.Sleep(time.Second)
-					runOnCarts(t, all[0], unkai.Get, "old", 0)
+					runOnCarts(t, all[0], kv.Get, "old", 0)
 				}
 			})
 		})
@@ -225,7 +225,7 @@ func TestFlushOfOtherPrefixKeepsWriteQuorum(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		var writers sync.WaitGroup
 		for range 3 {
-			writers.Go(func() { runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts) })
+			writers.Go(func() { runOnCarts(t, all[zoneC], kv.Set, "new", numCarts) })
 			if err := all[0].Deleter().Flush(t.Context(),
 				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
 				t.Fatal(err)
@@ -249,7 +249,7 @@ func TestWriteAfterRestartOfAllNodesKeepsWriteQuorum(t *testing.T) {
 					time.Sleep(time.Duration(i) * gap)
 					all[i] = start(t, configs[i])
 					pollUntil(t, "the node to serve", func() bool { return all[i].Deleter() != nil })
-					runOnCarts(t, all[i], unkai.Set, "new", numCarts)
+					runOnCarts(t, all[i], kv.Set, "new", numCarts)
 				})
 			}
 			nodes.Wait()
@@ -261,8 +261,8 @@ func TestWriteAfterRestartOfAllNodesKeepsWriteQuorum(t *testing.T) {
 func TestTombstonesArePurgedBetweenFlushes(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		all, _ := startCartCluster(t, withDefaults)
-		runOnCarts(t, all[0], unkai.Set, "old", numCarts)
-		runOnCarts(t, all[0], unkai.Delete, "old", numCarts)
+		runOnCarts(t, all[0], kv.Set, "old", numCarts)
+		runOnCarts(t, all[0], kv.Delete, "old", numCarts)
 		pollUntil(t, "the purge", func() bool {
 			if err := all[0].Deleter().Flush(t.Context(),
 				bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -45,7 +45,7 @@ func (s *slowKeyStore) Close() error {
 	return s.Engine.Close()
 }
 
-func (s *slowKeyStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (s *slowKeyStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(s, b, entries, skipped, w)
 }
 
@@ -70,7 +70,7 @@ func startSlowPipeline(t *testing.T) (all []*node.Node, c *client, fast string) 
 	var keys []string
 	for i := 0; len(keys) < 2; i++ {
 		key := fmt.Sprint("k", i, ".")
-		if all[0].Topology().LocateKey([]byte(key), new(unkai.Placement)).Route.Members[0] == all[0].ID() {
+		if all[0].Topology().LocateKey([]byte(key), new(kv.Placement)).Route.Members[0] == all[0].ID() {
 			keys = append(keys, key)
 			if reply := c.roundTrip("set " + key + " 0 0 1\r\nx\r\n"); reply != "STORED" {
 				t.Fatal(reply)
@@ -89,7 +89,7 @@ func TestListingWaitsForHeldDelete(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		all, _, fast := startSlowPipeline(t)
 		start := time.Now()
-		page, err := all[1].ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(fast)}})
+		page, err := all[1].ListPage(t.Context(), &kv.List{Prefixes: [][]byte{[]byte(fast)}})
 		if err != nil || len(page.Keys) > 0 || !page.Done {
 			t.Fatalf("%+v, %v", page, err)
 		}

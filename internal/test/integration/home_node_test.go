@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/server/sentinel"
@@ -56,7 +56,7 @@ func writeFor(t *testing.T, d time.Duration, prefix string, nodes ...*node.Node)
 	}
 }
 
-func expectHomeNode(t *testing.T, want unkai.NodeID, nodes ...*node.Node) {
+func expectHomeNode(t *testing.T, want kv.NodeID, nodes ...*node.Node) {
 	t.Helper()
 	for _, n := range nodes {
 		if got := n.Topology().HomeNode; got != want {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
@@ -29,7 +29,7 @@ func TestLargeClusterDetectsFailures(t *testing.T) {
 		}
 		awaitSettled(t, size, all...)
 		dial(t, all[0]).fillKeys(0, 50)
-		awaitLiveness := func(what string, down unkai.NodeID) {
+		awaitLiveness := func(what string, down kv.NodeID) {
 			t.Helper()
 			until := time.Now().Add(testTimeout)
 			for _, n := range all {

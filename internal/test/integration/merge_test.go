@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
@@ -14,7 +14,7 @@ import (
 // describeKeys returns what a backup would hold of the keys.
 func (c *virtualCluster) describeKeys(at int, keys []string) (out []api.BackupKey) {
 	for _, key := range keys {
-		item := runOp(c.nodes[at], unkai.Get, key, "").Item
+		item := runOp(c.nodes[at], kv.Get, key, "").Item
 		out = append(out, api.NewBackupKey([]byte(key), item))
 	}
 	return out

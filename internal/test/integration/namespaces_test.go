@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
@@ -103,15 +103,15 @@ func TestModeChangeLosesNoWrites(t *testing.T) {
 			// Bypass memcached, which closes the connection after a failed read. On a busy machine,
 			// nodes may briefly consider each other dead.
 			inDoubt := false // An earlier operation may still take effect
-			do := func(kind unkai.Kind, value string) unkai.Result {
-				var b unkai.Batch
+			do := func(kind kv.Kind, value string) kv.Result {
+				var b kv.Batch
 				op := b.Add()
 				op.Kind, op.Key, op.Value = kind, fmt.Append(nil, "cart:", writer), []byte(value)
 				for len(b.Results) == 0 {
 					n.Do(&b)
 				}
 				time.Sleep(time.Millisecond) // a local failure takes no virtual time
-				inDoubt = inDoubt || b.Results[0].Status == unkai.InDoubt
+				inDoubt = inDoubt || b.Results[0].Status == kv.InDoubt
 				return b.Results[0]
 			}
 			writers.Go(func() {
@@ -122,18 +122,18 @@ func TestModeChangeLosesNoWrites(t *testing.T) {
 					default:
 					}
 					value := fmt.Sprint(i)
-					if do(unkai.Set, value).Status != unkai.OK {
+					if do(kv.Set, value).Status != kv.OK {
 						continue
 					}
 					stored[writer]++
 					// The mode cannot change while the key exists, so every read must find it.
 					for range 3 {
-						if r := do(unkai.Get, ""); !inDoubt && r.Status == unkai.Miss || !inDoubt && r.Status == unkai.OK && string(r.Item.Value) != value {
+						if r := do(kv.Get, ""); !inDoubt && r.Status == kv.Miss || !inDoubt && r.Status == kv.OK && string(r.Item.Value) != value {
 							t.Errorf("cart:%d is %q (%v), and was stored as %q", writer, r.Item.Value, r.Status, value)
 						}
 					}
 					for {
-						if r := do(unkai.Delete, ""); r.Status == unkai.OK || r.Status == unkai.Miss {
+						if r := do(kv.Delete, ""); r.Status == kv.OK || r.Status == kv.Miss {
 							break
 						}
 					}

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -26,7 +26,7 @@ func (s *fillableStore) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
-func (s *fillableStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (s *fillableStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(s, b, entries, skipped, w)
 }
 

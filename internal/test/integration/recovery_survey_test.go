@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 )
 
@@ -30,7 +30,7 @@ func TestEmptyNodeDoesNotEndQuarantine(t *testing.T) {
 		})
 		c.start(2, false)
 		c.settle()
-		if res := runOp(c.nodes[2], unkai.Get, eventualPrefix+"0", ""); res.Err == nil {
+		if res := runOp(c.nodes[2], kv.Get, eventualPrefix+"0", ""); res.Err == nil {
 			t.Errorf("the node serves %q from a directory that may be an older copy", res.Item.Value)
 		}
 	})

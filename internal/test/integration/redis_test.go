@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/resp"
 	"unkai/internal/node"
 	"unkai/internal/server/redis"
@@ -51,7 +51,7 @@ func dialRedis(t *testing.T, n *node.Node) *redistest.Client {
 
 func (c *zonedCluster) findCoordinator(key string) *node.Node {
 	top := c.nodes[0].Topology()
-	id := top.PrimaryCoordinator(top.LocateKey([]byte(key), new(unkai.Placement)))
+	id := top.PrimaryCoordinator(top.LocateKey([]byte(key), new(kv.Placement)))
 	return c.nodes[slices.IndexFunc(c.nodes, func(n *node.Node) bool { return n.ID() == id })]
 }
 

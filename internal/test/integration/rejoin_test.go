@@ -13,9 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
@@ -242,9 +242,9 @@ func TestNodeIsQuarantinedUntilPeerResponds(t *testing.T) {
 		if !isRefused(t, first.ClientAddr().String()) {
 			t.Error("the node accepts clients")
 		}
-		var b unkai.Batch
+		var b kv.Batch
 		b.Add().Key = []byte("key1")
-		if first.Do(&b); b.Results[0].Status != unkai.Failed || !strings.HasPrefix(b.Results[0].Err.Error(), "this node is checking") {
+		if first.Do(&b); b.Results[0].Status != kv.Failed || !strings.HasPrefix(b.Results[0].Err.Error(), "this node is checking") {
 			t.Errorf("a read is answered with %+v", b.Results[0])
 		}
 		if err := first.Flush(0); err == nil || !strings.HasPrefix(err.Error(), "this node is checking") {
@@ -354,7 +354,7 @@ func TestNodeCatchesUpBeforeItLeavesQuarantine(t *testing.T) {
 		defer stop(t, last)
 		c.wan.setCut(zoneC, false)
 		for start := time.Now(); ; time.Sleep(roundTrip / 10) {
-			b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("k")}}}
+			b := kv.Batch{Ops: []kv.Op{{Key: []byte("k")}}}
 			if synctest.Wait(); last.Topology().FlushEpoch >= flushed {
 				break
 			}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -62,7 +62,7 @@ func (e *rejectingStore) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
-func (e *rejectingStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *rejectingStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(e, b, entries, skipped, w)
 }
 

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 )
@@ -24,14 +24,14 @@ func (s *unreadableStore) isUnreadable(key []byte) bool {
 	return bad != nil && *bad == string(key)
 }
 
-func (s *unreadableStore) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (s *unreadableStore) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	if s.isUnreadable(key) {
 		return store.ReadResult{}, dst, store.ErrCorrupt
 	}
 	return s.Engine.Get(b, hash, key, dst, a)
 }
 
-func (s *unreadableStore) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (s *unreadableStore) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	if s.isUnreadable(key) {
 		return store.ReadResult{}, store.ErrCorrupt
 	}
@@ -47,7 +47,7 @@ func (s *unreadableStore) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
-func (s *unreadableStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (s *unreadableStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	return store.WriteEach(s, b, entries, skipped, w)
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -21,12 +21,12 @@ type slowReadStore struct {
 	delay *atomic.Int64
 }
 
-func (s slowReadStore) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (s slowReadStore) Get(b kv.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	time.Sleep(time.Duration(s.delay.Load()))
 	return s.Engine.Get(b, hash, key, dst, a)
 }
 
-func (s slowReadStore) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (s slowReadStore) Head(b kv.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	time.Sleep(time.Duration(s.delay.Load()))
 	return s.Engine.Head(b, hash, key)
 }

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -44,14 +44,14 @@ type Cluster struct {
 	Requests  atomic.Int64 // bucket RPCs and pair digest calls
 	Now       atomic.Int64
 	// RoundTrip, if set, returns the time that a bucket RPC takes between two nodes.
-	RoundTrip  func(from, to unkai.NodeID) time.Duration
+	RoundTrip  func(from, to kv.NodeID) time.Duration
 	WrapEngine func(store.Engine) store.Engine // wraps the engine of each node added; may be nil
 }
 
 // Node is a member of a Cluster. Its background loops run only if the test starts them.
 type Node struct {
 	*repair.Repairer
-	ID                unkai.NodeID
+	ID                kv.NodeID
 	Engine            store.Engine
 	HintEngine        *SwappableEngine
 	Local             *replica.Local
@@ -66,7 +66,7 @@ type Node struct {
 	// for each one.
 	OnLostAccept atomic.Pointer[func()]
 	// Describe, if set, supplies this node's view of the reachable nodes.
-	Describe func(unkai.NodeID) peers.Peer
+	Describe func(kv.NodeID) peers.Peer
 	// OwnTopology, if set, replaces the cluster's topology in the node's replica and coordinators.
 	OwnTopology atomic.Pointer[topology.Topology]
 
@@ -111,7 +111,7 @@ func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engin
 		c.WrapEngine = wrap[0]
 	}
 	for i := range size {
-		c.addNode(t, unkai.NodeID(i+1), buckets)
+		c.addNode(t, kv.NodeID(i+1), buckets)
 	}
 	return c
 }
@@ -120,7 +120,7 @@ func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engin
 func NewReplicas[E store.Engine](top *topology.Topology, engines []E) *Cluster {
 	c := newCluster(top)
 	for i, e := range engines {
-		c.Nodes = append(c.Nodes, c.newNode(unkai.NodeID(i+1), e))
+		c.Nodes = append(c.Nodes, c.newNode(kv.NodeID(i+1), e))
 	}
 	return c
 }
@@ -132,7 +132,7 @@ func newCluster(top *topology.Topology) *Cluster {
 	return c
 }
 
-func (c *Cluster) newNode(id unkai.NodeID, e store.Engine) *Node {
+func (c *Cluster) newNode(id kv.NodeID, e store.Engine) *Node {
 	n := &Node{ID: id, Engine: e, cluster: c}
 	n.Local = replica.New(e, id, n.View)
 	return n
@@ -164,7 +164,7 @@ func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 const maxNodes = 12
 
 func (c *Cluster) newPeerSource(n *Node) peers.Source {
-	return peertest.Peers(maxNodes, func(id unkai.NodeID) peers.Peer {
+	return peertest.Peers(maxNodes, func(id kv.NodeID) peers.Peer {
 		switch {
 		case id != n.ID && (int(id) > len(c.Nodes) || c.Nodes[id-1].Unreachable.Load()):
 			return peers.Peer{State: peers.Down}
@@ -177,7 +177,7 @@ func (c *Cluster) newPeerSource(n *Node) peers.Source {
 
 // addNode appends a node with in-memory stores to c.Nodes and c.Migrators. Its RPCs are direct
 // calls to c.Nodes[to-1]. Restart passes an existing id and moves the new node into place.
-func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
+func (c *Cluster) addNode(t testing.TB, id kv.NodeID, buckets int) {
 	t.Helper()
 	e := openMemory(t, buckets)
 	if c.WrapEngine != nil {
@@ -186,21 +186,21 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	n := c.newNode(id, e)
 	view := c.newPeerSource(n)
 	n.Coordinator = n.NewCoordinator(coordinator.Config{
-		Remote: func(to unkai.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
+		Remote: func(to kv.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
 		Peers:  view,
 	})
 	n.HintEngine = &SwappableEngine{openMemory(t, buckets)}
 	n.Eventual = eventual.New(eventual.Config{
 		Self: id, Local: n.Local, Topology: n.View, Now: c.Now.Load, MaxValue: maxValue, Timeout: time.Second,
 		OpenHintStore: func() (store.Engine, error) { return n.HintEngine, nil }, MaxHintBytes: 1 << 20,
-		OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
-		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
+		OnNewerTopology: func(kv.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
+		Remote: func(to kv.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
 		Peers:  view,
 	})
 	if !n.Eventual.OpenHints() {
 		t.Fatal("failed to open the hint store")
 	}
-	comparePairDigest := func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
+	comparePairDigest := func(_ context.Context, to kv.NodeID, digest uint64) (bool, error) {
 		if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
 			return false, errUnreachable
 		}
@@ -215,8 +215,8 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Peers:     view,
-		RoundTrip: func(to unkai.NodeID) time.Duration { return c.roundTrip(id, to) },
-		Send: func(_ context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+		RoundTrip: func(to kv.NodeID) time.Duration { return c.roundTrip(id, to) },
+		Send: func(_ context.Context, to kv.NodeID, request []byte) ([]byte, error) {
 			if oneWay := c.roundTrip(id, to) / 2; oneWay > 0 {
 				time.Sleep(oneWay)
 				defer time.Sleep(oneWay)
@@ -239,7 +239,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, Hints: n.Eventual})
 }
 
-func (c *Cluster) roundTrip(from, to unkai.NodeID) time.Duration {
+func (c *Cluster) roundTrip(from, to kv.NodeID) time.Duration {
 	if c.RoundTrip == nil || from == to {
 		return 0
 	}
@@ -252,7 +252,7 @@ func (c *Cluster) Fill(t testing.TB, nodes []*Node, keys, size int) {
 	value := strings.Repeat("v", size)
 	for i := range keys {
 		for _, n := range nodes {
-			c.Accept(t, n, fmt.Sprint("key", i), value, unkai.MakeBallot(1, 1))
+			c.Accept(t, n, fmt.Sprint("key", i), value, kv.MakeBallot(1, 1))
 		}
 	}
 	c.RebuildTrees(t)
@@ -287,7 +287,7 @@ func (f *memFile) Save(b []byte) error {
 }
 
 // Dispatch passes a bucket RPC to a node's handler.
-func (c *Cluster) Dispatch(to unkai.NodeID, request []byte) ([]byte, error) {
+func (c *Cluster) Dispatch(to kv.NodeID, request []byte) ([]byte, error) {
 	mux := bucketrpc.Mux{}
 	c.Nodes[to-1].RegisterHandlers(mux)
 	c.Migrators[to-1].RegisterHandlers(mux)
@@ -296,11 +296,11 @@ func (c *Cluster) Dispatch(to unkai.NodeID, request []byte) ([]byte, error) {
 }
 
 // runBatch runs each operation on the first reachable replica of its key, as a router does.
-func (c *Cluster) runBatch(b *unkai.Batch) {
+func (c *Cluster) runBatch(b *kv.Batch) {
 	top := c.Topology.Load()
 	for len(b.Results) < len(b.Ops) {
 		op := b.Ops[len(b.Results)]
-		single := unkai.Batch{Ops: []unkai.Op{op}}
+		single := kv.Batch{Ops: []kv.Op{op}}
 		for _, id := range top.Route(top.Space().Bucket(top.Space().Hash(op.Key))).Members {
 			if n := c.Nodes[id-1]; !n.Unreachable.Load() {
 				(&router.Dispatcher{Topology: c.View, Strong: n.Coordinator, Eventual: n.Eventual}).Dispatch(&single)
@@ -308,7 +308,7 @@ func (c *Cluster) runBatch(b *unkai.Batch) {
 			}
 		}
 		if len(single.Results) == 0 {
-			single.Results = []unkai.Result{{Status: unkai.Failed, Err: errUnreachable}}
+			single.Results = []kv.Result{{Status: kv.Failed, Err: errUnreachable}}
 		}
 		b.Results = append(b.Results, single.Results[0])
 	}
@@ -352,8 +352,8 @@ func (c *Cluster) RebuildTrees(t testing.TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
 		for b := range c.Topology.Load().Buckets {
-			if n.Local.Trees.NeedsRebuild(unkai.Bucket(b)) {
-				if err := n.Local.Trees.RebuildTree(t.Context(), unkai.Bucket(b)); err != nil {
+			if n.Local.Trees.NeedsRebuild(kv.Bucket(b)) {
+				if err := n.Local.Trees.RebuildTree(t.Context(), kv.Bucket(b)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -370,12 +370,12 @@ func (c *Cluster) NewCall(key string) *replica.Call {
 }
 
 // Accept makes one replica accept a value, or a tombstone if value is empty.
-func (c *Cluster) Accept(t testing.TB, n *Node, key, value string, b unkai.Ballot) replica.Status {
+func (c *Cluster) Accept(t testing.TB, n *Node, key, value string, b kv.Ballot) replica.Status {
 	t.Helper()
 	call := c.NewCall(key)
 	call.Ballot = b
 	if value != "" {
-		call.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
+		call.Item = kv.Item{Value: []byte(value), CAS: uint64(b)}
 	}
 	if !n.Local.Accept(call) {
 		t.Fatal("Accept did not complete synchronously on a memory store")
@@ -396,7 +396,7 @@ func (c *Cluster) StoredRecord(t testing.TB, n *Node, key string) store.Record {
 
 // DifferingBuckets returns the number of buckets whose root digests differ between nodes.
 func (c *Cluster) DifferingBuckets() (n int) {
-	for b := range unkai.Bucket(c.Topology.Load().Buckets) {
+	for b := range kv.Bucket(c.Topology.Load().Buckets) {
 		for _, o := range c.Nodes[1:] {
 			if o.Local.Trees.TreeInfo(b).Root != c.Nodes[0].Local.Trees.TreeInfo(b).Root {
 				n++
@@ -408,8 +408,8 @@ func (c *Cluster) DifferingBuckets() (n int) {
 }
 
 // RunOps runs operations on a coordinator and returns their results.
-func RunOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
-	b := unkai.Batch{Ops: ops}
+func RunOps(c *coordinator.Coordinator, ops ...kv.Op) []kv.Result {
+	b := kv.Batch{Ops: ops}
 	b.Run(c.Do)
 	return b.Results
 }
@@ -423,7 +423,7 @@ func (c *Cluster) StartAttach(t *testing.T) {
 	}
 	c.SetTopology(t, top)
 	c.addNode(t, 4, top.Buckets)
-	if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1); err != nil {
+	if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []kv.NodeID{4}}, nil, 1); err != nil {
 		t.Fatal(err)
 	}
 	c.SetTopology(t, top.AdvanceMigrations(nil, nil, top.Buckets, nil))
@@ -443,9 +443,9 @@ func (c *Cluster) RunMigrators(t *testing.T, d time.Duration) {
 }
 
 // MigratingBuckets returns the buckets that have a joining replica set.
-func (c *Cluster) MigratingBuckets() (out []unkai.Bucket) {
+func (c *Cluster) MigratingBuckets() (out []kv.Bucket) {
 	top := c.Topology.Load()
-	for b := range unkai.Bucket(top.Buckets) {
+	for b := range kv.Bucket(top.Buckets) {
 		if top.Route(b).Joining {
 			out = append(out, b)
 		}

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
 // Caller is the sender of every request that a Network delivers.
-const Caller unkai.NodeID = 9
+const Caller kv.NodeID = 9
 
 // Node describes how a peer responds.
 type Node struct {
@@ -33,7 +33,7 @@ type Node struct {
 
 // Traffic summarizes the calls of a Network.
 type Traffic struct {
-	Called       []unkai.NodeID
+	Called       []kv.NodeID
 	RequestBytes int
 	MaxReplySize int
 	MaxTimeout   time.Duration
@@ -42,15 +42,15 @@ type Traffic struct {
 // Network delivers, delays, fails and records calls. The zero value reaches no node.
 type Network struct {
 	// Nodes holds the live nodes. A test may change it while no call is running.
-	Nodes map[unkai.NodeID]*Node
+	Nodes map[kv.NodeID]*Node
 
 	mu      sync.Mutex
 	traffic Traffic
 }
 
 // New returns a network in which each of ids is a copy of node.
-func New(node Node, ids ...unkai.NodeID) *Network {
-	n := &Network{Nodes: map[unkai.NodeID]*Node{}}
+func New(node Node, ids ...kv.NodeID) *Network {
+	n := &Network{Nodes: map[kv.NodeID]*Node{}}
 	for _, id := range ids {
 		n.Nodes[id] = new(node)
 	}
@@ -65,7 +65,7 @@ func (n *Network) Traffic() Traffic {
 }
 
 // Call implements peer.Network.
-func (n *Network) Call(to unkai.NodeID, c *peer.Call) {
+func (n *Network) Call(to kv.NodeID, c *peer.Call) {
 	n.mu.Lock()
 	n.traffic.Called = append(n.traffic.Called, to)
 	n.traffic.RequestBytes += len(c.Body)
@@ -90,7 +90,7 @@ func (n *Network) Call(to unkai.NodeID, c *peer.Call) {
 	}
 }
 
-func (n *Network) findNode(id unkai.NodeID) Node {
+func (n *Network) findNode(id kv.NodeID) Node {
 	if node := n.Nodes[id]; node != nil {
 		return *node
 	}
@@ -123,22 +123,22 @@ func completeCall(c *peer.Call, reply []byte, err error) {
 }
 
 // IsAlive implements peer.Network.
-func (n *Network) IsAlive(id unkai.NodeID) bool { return n.Nodes[id] != nil }
+func (n *Network) IsAlive(id kv.NodeID) bool { return n.Nodes[id] != nil }
 
 // WatchLiveness does nothing. Use PeersOf to observe changes of Nodes.
 func (*Network) WatchLiveness(func()) {}
 
 // BootID implements peer.Network.
-func (n *Network) BootID(id unkai.NodeID) uint64 { return n.findNode(id).BootID }
+func (n *Network) BootID(id kv.NodeID) uint64 { return n.findNode(id).BootID }
 
 // MinRoundTrip implements peer.Network.
-func (n *Network) MinRoundTrip(id unkai.NodeID) time.Duration { return n.RoundTrip(id) }
+func (n *Network) MinRoundTrip(id kv.NodeID) time.Duration { return n.RoundTrip(id) }
 
 // RoundTrip implements peer.Network.
-func (n *Network) RoundTrip(id unkai.NodeID) time.Duration { return n.findNode(id).RoundTrip }
+func (n *Network) RoundTrip(id kv.NodeID) time.Duration { return n.findNode(id).RoundTrip }
 
 // Silence implements peer.Network.
-func (n *Network) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
+func (n *Network) Silence(id kv.NodeID) (d time.Duration, connected bool) {
 	if time.Now().Before(n.findNode(id).SilentUntil) {
 		d = time.Hour
 	}
@@ -146,7 +146,7 @@ func (n *Network) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
 }
 
 // Discover finds no node.
-func (*Network) Discover(context.Context, string) (unkai.NodeID, error) {
+func (*Network) Discover(context.Context, string) (kv.NodeID, error) {
 	return 0, peer.ErrUnreachable
 }
 
@@ -154,7 +154,7 @@ func (*Network) Discover(context.Context, string) (unkai.NodeID, error) {
 func (*Network) Handle(peer.Kind, peer.Handler) {}
 
 // SetAddr does nothing.
-func (*Network) SetAddr(unkai.NodeID, string) {}
+func (*Network) SetAddr(kv.NodeID, string) {}
 
 // MarkStopping does nothing.
-func (*Network) MarkStopping(unkai.NodeID, uint64) {}
+func (*Network) MarkStopping(kv.NodeID, uint64) {}

@@ -4,18 +4,18 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 )
 
 // Peers returns a source of views of nodes 1 to count. Each load calls describe for every node, so a test can change
 // the results at any time. describe need not set the ID. No bucket needs a slow node in these views.
-func Peers(count int, describe func(unkai.NodeID) peers.Peer) peers.Source {
+func Peers(count int, describe func(kv.NodeID) peers.Peer) peers.Source {
 	var mu sync.Mutex
 	var view *peers.View
 	return func() *peers.View {
 		list := make([]peers.Peer, 0, maxNodes)
-		for id := unkai.NodeID(1); int(id) <= count; id++ {
+		for id := kv.NodeID(1); int(id) <= count; id++ {
 			p := describe(id)
 			p.ID = id
 			list = append(list, p)
@@ -33,8 +33,8 @@ func Peers(count int, describe func(unkai.NodeID) peers.Peer) peers.Source {
 const maxNodes = 32
 
 // PeersWith is Peers for nodes that have the given state while hasState is true, and are otherwise healthy.
-func PeersWith(count int, state peers.State, hasState func(unkai.NodeID) bool) peers.Source {
-	return Peers(count, func(id unkai.NodeID) peers.Peer { return peers.Peer{State: StateIf(hasState(id), state)} })
+func PeersWith(count int, state peers.State, hasState func(kv.NodeID) bool) peers.Source {
+	return Peers(count, func(id kv.NodeID) peers.Peer { return peers.Peer{State: StateIf(hasState(id), state)} })
 }
 
 // StateIf returns state if the condition holds, and otherwise peers.Healthy.
@@ -46,6 +46,6 @@ func StateIf(condition bool, state peers.State) peers.State {
 }
 
 // PeersOf returns the views of node self, in which the nodes that the network lacks are down.
-func (n *Network) PeersOf(self unkai.NodeID) peers.Source {
-	return PeersWith(maxNodes, peers.Down, func(id unkai.NodeID) bool { return id != self && !n.IsAlive(id) })
+func (n *Network) PeersOf(self kv.NodeID) peers.Source {
+	return PeersWith(maxNodes, peers.Down, func(id kv.NodeID) bool { return id != self && !n.IsAlive(id) })
 }

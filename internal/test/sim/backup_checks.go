@@ -13,15 +13,15 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/backup"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/records"
 )
 
 // keyVersions maps keys to their values, including siblings.
-type keyVersions map[string][]unkai.Item
+type keyVersions map[string][]kv.Item
 
 // checkBackups updates each backup of the quiet cluster, and compares it with what clients read. It then flushes the
 // cluster and restores the backup of all keys.
@@ -91,7 +91,7 @@ func readBackup(it *backup.Iterator) (keyVersions, error) {
 		if all[string(k.Key)] != nil {
 			return nil, fmt.Errorf("the backup has %s twice", k.Key)
 		}
-		all[string(k.Key)] = append([]unkai.Item{k.Item}, k.Siblings...)
+		all[string(k.Key)] = append([]kv.Item{k.Item}, k.Siblings...)
 	}
 }
 
@@ -114,9 +114,9 @@ func (sim *Simulation) compareWithCluster(what string, saved keyVersions, prefix
 		if !strings.HasPrefix(key, prefix) {
 			continue
 		}
-		var current []unkai.Item
-		if res := sim.mustExecute(h, unkai.Op{Key: []byte(key), Siblings: true, Kept: true}); res.Status == unkai.OK {
-			current = append([]unkai.Item{res.Item}, res.Siblings...)
+		var current []kv.Item
+		if res := sim.mustExecute(h, kv.Op{Key: []byte(key), Siblings: true, Kept: true}); res.Status == kv.OK {
+			current = append([]kv.Item{res.Item}, res.Siblings...)
 		}
 		got, want := sim.describeItems(saved[key], isExact), sim.describeItems(current, isExact)
 		if got != want {
@@ -126,7 +126,7 @@ func (sim *Simulation) compareWithCluster(what string, saved keyVersions, prefix
 }
 
 // describeItems omits the items that expire within an hour, and may therefore expire during the checks.
-func (sim *Simulation) describeItems(items []unkai.Item, isExact bool) string {
+func (sim *Simulation) describeItems(items []kv.Item, isExact bool) string {
 	var out []string
 	for _, it := range items {
 		if it.Expiry != 0 && it.Expiry < sim.now().Add(time.Hour).UnixMilli() {
@@ -147,7 +147,7 @@ func (sim *Simulation) listKeysOnDisks() (keys []string) {
 		h.mu.Lock()
 		n, engine := h.node, h.engine
 		h.mu.Unlock()
-		for b := unkai.Bucket(0); n != nil && b < buckets; b++ {
+		for b := kv.Bucket(0); n != nil && b < buckets; b++ {
 			all, err := intactRecords(engine, b)
 			if err != nil {
 				sim.fail(err)

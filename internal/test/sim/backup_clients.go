@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/backup"
+	"unkai/internal/core/kv"
 )
 
 // These clients run the backups, and write the keys that an update is most likely to get wrong. Their writes join no
@@ -62,12 +62,12 @@ func (sim *Simulation) writeSavedKey(r *rand.Rand) {
 	if sim.backups.pausesGroups.Load() {
 		keys = slices.Delete(keys, 1, 2)
 	}
-	op := unkai.Op{Kind: unkai.Set, Key: []byte(keys[r.IntN(len(keys))]), Value: fmt.Append(nil, 1000+r.IntN(9000))}
+	op := kv.Op{Kind: kv.Set, Key: []byte(keys[r.IntN(len(keys))]), Value: fmt.Append(nil, 1000+r.IntN(9000))}
 	switch r.IntN(8) {
 	case 0:
-		op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
+		op = kv.Op{Kind: kv.Delete, Key: op.Key}
 	case 1:
-		op = unkai.Op{Kind: unkai.Touch, Key: op.Key, Expiry: sim.now().Add(24 * time.Hour).UnixMilli()}
+		op = kv.Op{Kind: kv.Touch, Key: op.Key, Expiry: sim.now().Add(24 * time.Hour).UnixMilli()}
 	case 2:
 		op.NewCAS = 7 // Several values get this unique
 	case 3:
@@ -77,7 +77,7 @@ func (sim *Simulation) writeSavedKey(r *rand.Rand) {
 }
 
 // tryOps runs operations at a host, or at the next one that is running. Their outcome does not matter.
-func (sim *Simulation) tryOps(h *host, ops ...unkai.Op) {
+func (sim *Simulation) tryOps(h *host, ops ...kv.Op) {
 	for i := range sim.hosts {
 		if n, stopped := sim.hosts[(h.number+i)%len(sim.hosts)].runningNode(); n != nil {
 			executeOps(n, stopped, ops)
@@ -96,8 +96,8 @@ func (sim *Simulation) backUpDuringLocks(ctx context.Context, job *backupJob, r 
 	fresh := sim.findKeysInBucket(fmt.Sprintf("%sfresh%d.", savedLocks, round), bucket, requests*locksPerRequest)
 	sim.backups.pausesGroups.Store(r.IntN(2) == 0)
 	job.runUnderFaults(ctx)
-	sim.applyToKeys(h, unkai.Set, reused)
-	sim.applyToKeys(h, unkai.Delete, reused)
+	sim.applyToKeys(h, kv.Set, reused)
+	sim.applyToKeys(h, kv.Delete, reused)
 	time.Sleep(purgePause)
 
 	var takers sync.WaitGroup
@@ -108,7 +108,7 @@ func (sim *Simulation) backUpDuringLocks(ctx context.Context, job *backupJob, r 
 			reused, fresh, taken = reused[1:], fresh[1:], append(taken, keys...)
 			takers.Go(func() {
 				time.Sleep(delay)
-				sim.applyToKeys(h, unkai.Set, keys)
+				sim.applyToKeys(h, kv.Set, keys)
 			})
 		}
 	}
@@ -116,17 +116,17 @@ func (sim *Simulation) backUpDuringLocks(ctx context.Context, job *backupJob, r 
 	job.onRequest = nil
 	takers.Wait()
 	sim.backups.pausesGroups.Store(false)
-	sim.applyToKeys(h, unkai.Delete, taken)
+	sim.applyToKeys(h, kv.Delete, taken)
 	filler := sim.findKeysInBucket(savedFiller, bucket, burstKeys)
-	sim.applyToKeys(h, unkai.Set, filler)
-	sim.applyToKeys(h, unkai.Delete, filler)
+	sim.applyToKeys(h, kv.Set, filler)
+	sim.applyToKeys(h, kv.Delete, filler)
 	time.Sleep(purgePause)
 }
 
-func (sim *Simulation) applyToKeys(h *host, kind unkai.Kind, keys [][]byte) {
-	var ops []unkai.Op
+func (sim *Simulation) applyToKeys(h *host, kind kv.Kind, keys [][]byte) {
+	var ops []kv.Op
 	for _, key := range keys {
-		ops = append(ops, unkai.Op{Kind: kind, Key: key, Value: []byte("1")})
+		ops = append(ops, kv.Op{Kind: kind, Key: key, Value: []byte("1")})
 	}
 	sim.tryOps(h, ops...)
 }

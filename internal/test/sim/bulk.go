@@ -1,13 +1,13 @@
 package sim
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // WriteNew implements store.Engine with the weakest behavior allowed: each record becomes
 // durable separately, and a crash may keep any subset.
-func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+func (e *Engine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	e.mu.Lock()
 	waiter := &writeWaiter{w: w, remaining: 1}
 	for i := range entries {
@@ -34,7 +34,7 @@ func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, 
 }
 
 // canWriteNew reports whether WriteNew writes entry instead of skipping it. e.mu must be held.
-func (e *Engine) canWriteNew(b unkai.Bucket, entry *store.Entry) bool {
+func (e *Engine) canWriteNew(b kv.Bucket, entry *store.Entry) bool {
 	old, known := e.applied.bucket(b).records[string(entry.Key)]
 	full := e.full && needsMoreSpace(&old.record, &entry.Record)
 	return !known && !full && e.checkAlive() == nil && entry.Record.Validate() == nil && (!e.disk.SkipSome || !e.isOneIn(8, "leave", string(entry.Key), entry.Record.Ballot))

@@ -6,15 +6,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/test/sim"
 )
 
 // newKeys returns n records at ballot b.
-func newKeys(n int, b unkai.Ballot) (all []store.Entry) {
+func newKeys(n int, b kv.Ballot) (all []store.Entry) {
 	for i := range n {
-		r := store.Record{Ballot: b, Promise: b, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: uint64(b)}}
+		r := store.Record{Ballot: b, Promise: b, Epoch: 1, Item: kv.Item{Value: []byte("v"), CAS: uint64(b)}}
 		all = append(all, store.Entry{Hash: uint64(i), Key: fmt.Append(nil, i), Record: r})
 	}
 	return all

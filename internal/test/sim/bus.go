@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
@@ -43,8 +43,8 @@ type event struct {
 	at         time.Time
 	seq        uint64 // Scheduling order; breaks ties in at
 	name       string
-	from       unkai.NodeID
-	to         unkai.NodeID
+	from       kv.NodeID
+	to         kv.NodeID
 	kind       peer.Kind
 	body       []byte
 	requestSeq uint64 // For a response, the seq of its request

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
@@ -58,7 +58,7 @@ type request struct {
 	key         string
 	start       time.Time
 	isInProcess bool
-	batch       []unkai.Op // The operations that were sent together, if known
+	batch       []kv.Op // The operations that were sent together, if known
 }
 
 // markDisturbed records a fault that lasts until the given time. h may be nil.
@@ -69,7 +69,7 @@ func (h *host) markDisturbed(until time.Time) {
 }
 
 // markMessageFault records that a message is lost or late.
-func (sim *Simulation) markMessageFault(from *endpoint, to unkai.NodeID, delay time.Duration) {
+func (sim *Simulation) markMessageFault(from *endpoint, to kv.NodeID, delay time.Duration) {
 	from.host.markDisturbed(time.Now().Add(delay))
 	sim.hostOf(to).markDisturbed(time.Now().Add(delay))
 }
@@ -114,7 +114,7 @@ func (sim *Simulation) observeHost(h *host) {
 	if isDown {
 		h.causes.downAt = now
 	}
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		if isDown || isSevere || h.engine.isFull() || h.wasCorrupted && h.hasCorruption(b) {
 			h.causes.unableAt[b] = now
 		}
@@ -156,7 +156,7 @@ func (sim *Simulation) observeQuorums(top *topology.Topology) {
 	if top == nil {
 		return
 	}
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		route := top.Route(b)
 		var able quorum.Mask
 		for i, id := range route.Members {
@@ -175,15 +175,15 @@ func (sim *Simulation) observeQuorums(top *topology.Topology) {
 	}
 }
 
-func (l *causeLog) findBucket(key []byte) unkai.Bucket {
-	return l.topology.LocateKey(l.topology.RecordOf(key), new(unkai.Placement)).Bucket
+func (l *causeLog) findBucket(key []byte) kv.Bucket {
+	return l.topology.LocateKey(l.topology.RecordOf(key), new(kv.Placement)).Bucket
 }
 
 func (sim *Simulation) hasCause(req request) bool {
 	sim.observeCauses()
 	since := req.start.Add(-aftermath)
 	b := sim.causes.findBucket([]byte(req.key))
-	hadNoQuorum := func(op unkai.Op) bool { return sim.causes.noQuorumAt[sim.causes.findBucket(op.Key)].After(since) }
+	hadNoQuorum := func(op kv.Op) bool { return sim.causes.noQuorumAt[sim.causes.findBucket(op.Key)].After(since) }
 	if time.Since(req.start) >= node.DefaultConfig().RequestTimeout && slices.ContainsFunc(req.batch, hadNoQuorum) {
 		return true
 	}
@@ -212,13 +212,13 @@ func (sim *Simulation) requireCause(req request, failure string) {
 }
 
 // executeChecked is executeOps for a client whose errors need a cause.
-func (sim *Simulation) executeChecked(h *host, n batchDoer, stopped chan struct{}, ops ...unkai.Op) []unkai.Result {
+func (sim *Simulation) executeChecked(h *host, n batchDoer, stopped chan struct{}, ops ...kv.Op) []kv.Result {
 	start := time.Now()
 	results := executeOps(n, stopped, ops)
 	for i, res := range results {
 		if res.Err != nil {
 			req := request{host: h, key: string(ops[i].Key), start: start, isInProcess: true, batch: ops}
-			sim.requireCause(req, fmt.Sprintf("%v (in doubt: %t): %v", ops[i].Kind, res.Status == unkai.InDoubt, res.Err))
+			sim.requireCause(req, fmt.Sprintf("%v (in doubt: %t): %v", ops[i].Kind, res.Status == kv.InDoubt, res.Err))
 		}
 	}
 	return results

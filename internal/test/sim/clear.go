@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
@@ -120,33 +120,33 @@ func (sim *Simulation) startClearClients(ctx context.Context, clients *sync.Wait
 }
 
 func (sim *Simulation) writeClearedKey(n *node.Node, stopped chan struct{}, key string) {
-	w, op := &span{end: notAcknowledged}, unkai.Op{Kind: unkai.Set, Key: []byte(key)}
+	w, op := &span{end: notAcknowledged}, kv.Op{Kind: kv.Set, Key: []byte(key)}
 	sim.atNextTick(func(now int) {
 		w.start, op.Value = now, []byte(strconv.Itoa(len(sim.clears.writes[key])))
 		sim.clears.writes[key] = append(sim.clears.writes[key], w)
 	})
-	res := executeOps(n, stopped, []unkai.Op{op})[0]
+	res := executeOps(n, stopped, []kv.Op{op})[0]
 	sim.logf("set %s to %s at node %v: %v", key, op.Value, n.ID(), res.Err)
-	if res.Status == unkai.OK {
+	if res.Status == kv.OK {
 		sim.atNextTick(func(now int) { w.end = now })
 	}
 }
 
 // readClearedKey reads a key and checks the result against the history.
-func (sim *Simulation) readClearedKey(n *node.Node, stopped chan struct{}, key string) unkai.Result {
+func (sim *Simulation) readClearedKey(n *node.Node, stopped chan struct{}, key string) kv.Result {
 	var readAt int
 	sim.atNextTick(func(now int) { readAt = now })
-	res := executeOps(n, stopped, []unkai.Op{{Key: []byte(key), Siblings: true}})[0]
+	res := executeOps(n, stopped, []kv.Op{{Key: []byte(key), Siblings: true}})[0]
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
 	switch {
-	case res.Status == unkai.OK:
+	case res.Status == kv.OK:
 		for _, it := range append(res.Siblings, res.Item) {
 			if err := sim.clears.checkValue(key, it.Value, readAt); err != nil {
 				sim.errs = append(sim.errs, err)
 			}
 		}
-	case res.Status == unkai.Miss && sim.clears.mustExist(key, readAt):
+	case res.Status == kv.Miss && sim.clears.mustExist(key, readAt):
 		sim.errs = append(sim.errs, fmt.Errorf("%s is missing, although it was written after the last clear", key))
 	}
 	return res
@@ -202,13 +202,13 @@ func (sim *Simulation) checkClearedNamespace(n *node.Node, stopped chan struct{}
 		}
 		sim.awaitSuccess(func() error {
 			res := sim.readClearedKey(n, stopped, key)
-			if res.Status == unkai.OK {
+			if res.Status == kv.OK {
 				want = append(want, key)
 			}
 			return res.Err
 		})
 	}
-	for _, q := range []unkai.List{{KeysOnly: true}, {Values: true, Siblings: true, Kept: true}, {Where: []string{".>=0"}}} {
+	for _, q := range []kv.List{{KeysOnly: true}, {Values: true, Siblings: true, Kept: true}, {Where: []string{".>=0"}}} {
 		q.Prefixes = [][]byte{[]byte(prefix)}
 		sim.awaitSuccess(func() error {
 			found, err := listAllPages(context.Background(), n, stopped, q)

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )
 
@@ -168,8 +168,8 @@ func (sim *Simulation) runClient(ctx context.Context, number int) {
 		if n == nil {
 			continue
 		}
-		ops := make([]unkai.Op, 1+max(0, r.IntN(6)-3))
-		finishers := make([]func(unkai.Result), len(ops))
+		ops := make([]kv.Op, 1+max(0, r.IntN(6)-3))
+		finishers := make([]func(kv.Result), len(ops))
 		for i := range ops {
 			ops[i] = sim.randomOp(r, sim.keys.nextKey(number/clientsPerKey*keysPerClient+r.IntN(keysPerClient)), seen)
 			finishers[i] = sim.result.History.StartOp(number, ops[i])
@@ -179,7 +179,7 @@ func (sim *Simulation) runClient(ctx context.Context, number int) {
 		for i, res := range sim.executeChecked(h, n, stopped, ops...) {
 			finishers[i](res)
 			sim.recordResult(number, h, &ops[i], res, flushedAt)
-			if res.Status == unkai.OK && res.Item.CAS != 0 {
+			if res.Status == kv.OK && res.Item.CAS != 0 {
 				clear(seen) // Only the latest CAS unique is useful
 				seen[string(ops[i].Key)] = res.Item.CAS
 			}
@@ -188,13 +188,13 @@ func (sim *Simulation) runClient(ctx context.Context, number int) {
 }
 
 // batchDoer is the part of a node that executeOps needs.
-type batchDoer interface{ Do(b *unkai.Batch) }
+type batchDoer interface{ Do(b *kv.Batch) }
 
 // executeOps runs ops on n. If the node crashes first, all of them are in doubt.
-func executeOps(n batchDoer, stopped chan struct{}, ops []unkai.Op) []unkai.Result {
-	done := make(chan []unkai.Result, 1)
+func executeOps(n batchDoer, stopped chan struct{}, ops []kv.Op) []kv.Result {
+	done := make(chan []kv.Result, 1)
 	go func() {
-		b := &unkai.Batch{Ops: ops, Room: len(ops) % 2} // A Room of one byte defers reads
+		b := &kv.Batch{Ops: ops, Room: len(ops) % 2} // A Room of one byte defers reads
 		b.Run(n.Do)
 		done <- b.Results
 	}()
@@ -202,9 +202,9 @@ func executeOps(n batchDoer, stopped chan struct{}, ops []unkai.Op) []unkai.Resu
 	case res := <-done:
 		return res
 	case <-stopped:
-		res := make([]unkai.Result, len(ops))
+		res := make([]kv.Result, len(ops))
 		for i := range res {
-			res[i] = unkai.Result{Status: unkai.InDoubt, Err: errCrashed}
+			res[i] = kv.Result{Status: kv.InDoubt, Err: errCrashed}
 		}
 		return res
 	}
@@ -212,41 +212,41 @@ func executeOps(n batchDoer, stopped chan struct{}, ops []unkai.Op) []unkai.Resu
 
 // recordResult counts and logs a result, and fails the run if it contains flushed data. flushedAt
 // is the value of lastFlush when the operation started.
-func (sim *Simulation) recordResult(client int, h *host, op *unkai.Op, res unkai.Result, flushedAt uint64) {
+func (sim *Simulation) recordResult(client int, h *host, op *kv.Op, res kv.Result, flushedAt uint64) {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
 	if sim.flushes.observeResult(op.Key, res, flushedAt) {
-		sim.errs = append(sim.errs, fmt.Errorf("host %d returned a flushed value of %s: %q, cas %v", h.number, op.Key, res.Item.Value, unkai.Ballot(res.Item.CAS)))
+		sim.errs = append(sim.errs, fmt.Errorf("host %d returned a flushed value of %s: %q, cas %v", h.number, op.Key, res.Item.Value, kv.Ballot(res.Item.CAS)))
 	}
 	sim.countOutcome(res)
-	if res.Status == unkai.InDoubt {
+	if res.Status == kv.InDoubt {
 		sim.keys.chargeInDoubt(op.Key)
 	}
-	sim.logf("client %d at host %d: %v %s cas %v=%v, expiry %d: %d %q %d %v %v", client, h.number, op.Kind, op.Key, op.Compare, unkai.Ballot(op.CAS), op.Expiry, res.Status, res.Item.Value, res.Number, unkai.Ballot(res.Item.CAS), res.Err)
+	sim.logf("client %d at host %d: %v %s cas %v=%v, expiry %d: %d %q %d %v %v", client, h.number, op.Kind, op.Key, op.Compare, kv.Ballot(op.CAS), op.Expiry, res.Status, res.Item.Value, res.Number, kv.Ballot(res.Item.CAS), res.Err)
 }
 
 // countOutcome counts a result by status. sim.mu must be held.
-func (sim *Simulation) countOutcome(res unkai.Result) {
+func (sim *Simulation) countOutcome(res kv.Result) {
 	switch res.Status {
-	case unkai.Failed:
+	case kv.Failed:
 		sim.result.NotApplied++
-	case unkai.InDoubt:
+	case kv.InDoubt:
 		sim.result.InDoubt++
 	default:
 		sim.result.Completed++
 	}
 }
 
-func (sim *Simulation) randomOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
+func (sim *Simulation) randomOp(r *rand.Rand, key []byte, seen map[string]uint64) kv.Op {
 	op := check.RandomOp(r, key)
 	if r.IntN(10) == 0 { // Expires within 20 seconds
 		op.Expiry = sim.now().UnixMilli() + 1 + r.Int64N(20_000)
 	}
-	op.Retouch = op.Kind == unkai.Get && r.IntN(4) == 0
-	if (op.Retouch || op.Kind == unkai.Touch) && op.Expiry == 0 { // A session is refreshed
+	op.Retouch = op.Kind == kv.Get && r.IntN(4) == 0
+	if (op.Retouch || op.Kind == kv.Touch) && op.Expiry == 0 { // A session is refreshed
 		op.Expiry = sim.now().Add(24 * time.Hour).UnixMilli()
 	}
-	if cas := seen[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
+	if cas := seen[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == kv.Set || op.Kind == kv.Delete) {
 		op.Compare, op.CAS = true, cas
 	}
 	return op
@@ -261,15 +261,15 @@ func (sim *Simulation) readAllKeys() {
 			continue
 		}
 		for _, key := range sim.keys.usedKeys() {
-			op := unkai.Op{Key: key, Meta: true}
+			op := kv.Op{Key: key, Meta: true}
 			deadline := time.Now().Add(settleTimeout)
 			for {
 				finish := sim.result.History.StartOp(1000+h.number, op)
 				flushedAt := sim.lastFlush()
-				res := executeOps(n, stopped, []unkai.Op{op})[0]
+				res := executeOps(n, stopped, []kv.Op{op})[0]
 				finish(res)
 				sim.recordResult(1000+h.number, h, &op, res, flushedAt)
-				if res.Status == unkai.OK || res.Status == unkai.Miss {
+				if res.Status == kv.OK || res.Status == kv.Miss {
 					break
 				}
 				if errors.Is(res.Err, errCrashed) || time.Now().After(deadline) {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
 )
@@ -68,7 +68,7 @@ func (sim *Simulation) verifyWithRepair() {
 // describeDivergence describes a difference between replicas or a remaining tombstone. It returns
 // "" if there is none.
 func (sim *Simulation) describeDivergence() string {
-	engines := map[unkai.NodeID]*Engine{}
+	engines := map[kv.NodeID]*Engine{}
 	var anyNode *node.Node
 	for _, h := range sim.hosts {
 		h.mu.Lock()
@@ -82,7 +82,7 @@ func (sim *Simulation) describeDivergence() string {
 		return ""
 	}
 	top := anyNode.Topology()
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		var first map[string]store.Record
 		for i, id := range top.Route(b).Members {
 			e := engines[id]
@@ -110,7 +110,7 @@ func (sim *Simulation) describeDivergence() string {
 }
 
 // intactRecords returns the records of a bucket that are not corrupt.
-func intactRecords(e *Engine, b unkai.Bucket) (map[string]store.Record, error) {
+func intactRecords(e *Engine, b kv.Bucket) (map[string]store.Record, error) {
 	all := map[string]store.Record{}
 	for entry, err := range e.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) {

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -49,7 +49,7 @@ func (h *storedRecord) flipBits(rng *rand.Rand, key string, valueOnly bool) {
 // Corrupt flips bits in one durable record of a bucket and returns its key, or "" if it found none.
 // Latent corruption is visible only after the disk is reopened, as if the record were cached. With
 // valueOnly, Head does not detect the corruption.
-func (e *Engine) Corrupt(rng *rand.Rand, b unkai.Bucket, latent, valueOnly bool) (key string) {
+func (e *Engine) Corrupt(rng *rand.Rand, b kv.Bucket, latent, valueOnly bool) (key string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.dead {
@@ -88,7 +88,7 @@ func (e *Engine) isFull() bool {
 	return e.full
 }
 
-func (d *Disk) hasCorruption(b unkai.Bucket) bool {
+func (d *Disk) hasCorruption(b kv.Bucket) bool {
 	for _, h := range d.bucket(b).records {
 		if h.corrupt != nil {
 			return true
@@ -98,7 +98,7 @@ func (d *Disk) hasCorruption(b unkai.Bucket) bool {
 }
 
 // hasCorruption reports whether h has a corrupt record in b, latent or not.
-func (h *host) hasCorruption(b unkai.Bucket) bool {
+func (h *host) hasCorruption(b kv.Bucket) bool {
 	e := h.engine
 	if e == nil {
 		return h.disk.hasCorruption(b)
@@ -111,7 +111,7 @@ func (h *host) hasCorruption(b unkai.Bucket) bool {
 // hasAnyCorruption reports whether a host other than except, which may be nil, has a corrupt
 // record.
 func (sim *Simulation) hasAnyCorruption(except *host) bool {
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		if sim.hasCorruptionIn(b, except) {
 			return true
 		}
@@ -119,7 +119,7 @@ func (sim *Simulation) hasAnyCorruption(except *host) bool {
 	return false
 }
 
-func (sim *Simulation) hasCorruptionIn(b unkai.Bucket, except *host) bool {
+func (sim *Simulation) hasCorruptionIn(b kv.Bucket, except *host) bool {
 	return slices.ContainsFunc(sim.hosts, func(o *host) bool { return o != except && o.hasCorruption(b) })
 }
 
@@ -166,8 +166,8 @@ func (sim *Simulation) corruptRecords(h *host) {
 	if n == nil || h.endpoint == nil || !sim.hasRecovered() || sim.cfg.Memory && sim.hasAnyCorruption(h) {
 		return
 	}
-	all, first, latent := sim.chancePerMille(200), unkai.Bucket(r.IntN(buckets)), !sim.cfg.Memory && sim.chancePerMille(300)
-	for i := range unkai.Bucket(buckets) {
+	all, first, latent := sim.chancePerMille(200), kv.Bucket(r.IntN(buckets)), !sim.cfg.Memory && sim.chancePerMille(300)
+	for i := range kv.Bucket(buckets) {
 		b := (first + i) % buckets
 		members := sim.newestTopology().Route(b).Members
 		if len(members) < 3 || slices.Contains(members, 0) || !slices.Contains(members, n.ID()) || sim.hasCorruptionIn(b, h) {
@@ -208,7 +208,7 @@ func (sim *Simulation) exposeCorruption() {
 	for _, h := range sim.hosts {
 		corrupt := false
 		sim.runOnBus(0, "restart", func() {
-			for b := range unkai.Bucket(buckets) {
+			for b := range kv.Bucket(buckets) {
 				corrupt = corrupt || h.endpoint != nil && h.hasCorruption(b)
 			}
 			if corrupt {

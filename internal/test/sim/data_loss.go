@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // This file injects two faults that lose a host's data: a restore from an old backup, and a wipe. The host may
@@ -21,7 +21,7 @@ type hostBackup struct {
 	dir   string
 	disk  *Disk
 	hints *Disk
-	id    unkai.NodeID
+	id    kv.NodeID
 	at    time.Time
 }
 

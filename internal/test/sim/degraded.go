@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Degraded describes a run in which some nodes stay slow while the others restart or fill their disks.
@@ -95,10 +95,10 @@ func (sim *Simulation) runBurstClient(ctx context.Context) {
 		if n == nil {
 			continue
 		}
-		ops := make([]unkai.Op, burstLen)
+		ops := make([]kv.Op, burstLen)
 		expiry := sim.now().Add(burstTTL).UnixMilli()
 		for i := range ops {
-			ops[i] = unkai.Op{Kind: unkai.Set, Key: fmt.Appendf(nil, "burst%d", i), Value: []byte("v"), Expiry: expiry}
+			ops[i] = kv.Op{Kind: kv.Set, Key: fmt.Appendf(nil, "burst%d", i), Value: []byte("v"), Expiry: expiry}
 		}
 		sim.executeChecked(h, n, stopped, ops...)
 	}
@@ -117,7 +117,7 @@ func (sim *Simulation) runBucketListClient(ctx context.Context) {
 		hash := n.Topology().Space().Hash([]byte(key))
 		start := time.Now()
 		listCtx, cancel := context.WithTimeout(context.Background(), aftermath)
-		_, err := n.ListPage(listCtx, &unkai.List{First: hash, Last: hash, Limit: 1})
+		_, err := n.ListPage(listCtx, &kv.List{First: hash, Last: hash, Limit: 1})
 		cancel()
 		if err != nil {
 			sim.requireCause(request{host: h, key: key, start: start, isInProcess: true}, "list: "+err.Error())
@@ -151,7 +151,7 @@ func (sim *Simulation) checkBackgroundWork() {
 // checkItemsExpired fails the run if h stores an item that should have been replaced by a tombstone.
 func (sim *Simulation) checkItemsExpired(h *host) {
 	overdue := sim.now().Add(-expiryBound + burstTTL).UnixMilli()
-	for b := range unkai.Bucket(buckets) {
+	for b := range kv.Bucket(buckets) {
 		records, err := intactRecords(h.engine, b)
 		if err != nil {
 			sim.fail(err)

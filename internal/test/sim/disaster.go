@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/peer"
 	"unkai/internal/tools/check"
@@ -37,7 +37,7 @@ type disaster struct {
 	lostIDs         []string
 	seenSteps       map[string]bool
 	// newestHolders are the nodes that hold the last value of the sentinel keys.
-	newestHolders []unkai.NodeID
+	newestHolders []kv.NodeID
 }
 
 func (sim *Simulation) runDisaster() {
@@ -61,7 +61,7 @@ func (sim *Simulation) runDisaster() {
 	d.returnLostNodes()
 	sim.awaitSettled("after the recovery")
 	loss := sim.newestTopology().DataLoss
-	for i, res := range d.runOnSentinels(d.survivors[0], unkai.Op{}) {
+	for i, res := range d.runOnSentinels(d.survivors[0], kv.Op{}) {
 		b := before.Space().Bucket(before.Space().Hash(sentinelKey(i)))
 		want := ""
 		for _, h := range d.survivors {
@@ -92,11 +92,11 @@ func (sim *Simulation) acknowledgeLoss() {
 func sentinelKey(i int) []byte { return fmt.Appendf(nil, "sentinel%d", i) }
 
 // runOnSentinels repeats op on each sentinel key until it has a result. The zero Op is a get.
-func (d *disaster) runOnSentinels(h *host, op unkai.Op) (results []unkai.Result) {
+func (d *disaster) runOnSentinels(h *host, op kv.Op) (results []kv.Result) {
 	d.await("the sentinel keys are available", func() bool {
 		for n, stopped := h.runningNode(); n != nil && len(results) < sentinelKeys; {
 			op.Key = sentinelKey(len(results))
-			res := executeOps(n, stopped, []unkai.Op{op})[0]
+			res := executeOps(n, stopped, []kv.Op{op})[0]
 			if res.Err != nil {
 				break
 			}
@@ -110,10 +110,10 @@ func (d *disaster) runOnSentinels(h *host, op unkai.Op) (results []unkai.Result)
 // writeSentinels writes each key twice. Host 1 misses the second write.
 func (d *disaster) writeSentinels() {
 	sim := d.sim
-	d.runOnSentinels(sim.hosts[0], unkai.Op{Kind: unkai.Set, Value: []byte("1")})
+	d.runOnSentinels(sim.hosts[0], kv.Op{Kind: kv.Set, Value: []byte("1")})
 	sim.awaitConvergence()
 	sim.runOnBus(0, "isolate", func() { sim.isolateHost(sim.hosts[1]) })
-	d.runOnSentinels(sim.hosts[0], unkai.Op{Kind: unkai.Set, Value: []byte("2")})
+	d.runOnSentinels(sim.hosts[0], kv.Op{Kind: kv.Set, Value: []byte("2")})
 	time.Sleep(time.Second) // The write becomes durable on all reachable replicas
 	for i, h := range sim.hosts {
 		if n, _ := h.runningNode(); n != nil && i != 1 {

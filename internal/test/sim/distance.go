@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Distances holds the round trips between sites, indexed by site number. Host i is at site
@@ -25,17 +25,17 @@ func (d Distances) oneWay(from, to *host) time.Duration {
 }
 
 // hostOf returns the host that last ran a node, or nil. Any goroutine may call it.
-func (sim *Simulation) hostOf(id unkai.NodeID) *host {
+func (sim *Simulation) hostOf(id kv.NodeID) *host {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
 	return sim.hostByID[id]
 }
 
 // MinRoundTrip implements peer.Network.
-func (e *endpoint) MinRoundTrip(id unkai.NodeID) time.Duration { return e.RoundTrip(id) }
+func (e *endpoint) MinRoundTrip(id kv.NodeID) time.Duration { return e.RoundTrip(id) }
 
 // RoundTrip implements peer.Network. It returns the round trip without jitter and faults.
-func (e *endpoint) RoundTrip(id unkai.NodeID) time.Duration {
+func (e *endpoint) RoundTrip(id kv.NodeID) time.Duration {
 	e.mu.Lock()
 	_, measured := e.up[id]
 	e.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -15,13 +15,13 @@ import (
 
 // dueState is the durable state of the due index, apart from its entries.
 type dueState struct {
-	isLost     bool        // Only the backfilled buckets have entries
-	backfilled int         // The buckets below this number have been backfilled
-	swept      unkai.Epoch // No record remains that a flush or mode change up to this epoch has hidden
+	isLost     bool     // Only the backfilled buckets have entries
+	backfilled int      // The buckets below this number have been backfilled
+	swept      kv.Epoch // No record remains that a flush or mode change up to this epoch has hidden
 }
 
 // ScanDue implements store.Engine.
-func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (e *Engine) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return func(yield func(store.DueEntry, error) bool) {
 		var entries []store.DueEntry
 		isIndexed := e.HasDueIndex(b)
@@ -56,14 +56,14 @@ func (e *Engine) runLocked(f func()) error {
 }
 
 // HasDueIndex implements store.PersistentDueIndex.
-func (e *Engine) HasDueIndex(b unkai.Bucket) bool {
+func (e *Engine) HasDueIndex(b kv.Bucket) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return !e.applied.due.isLost || int(b) < e.applied.due.backfilled
 }
 
 // BackfillDue implements store.PersistentDueIndex.
-func (e *Engine) BackfillDue(b unkai.Bucket) error {
+func (e *Engine) BackfillDue(b kv.Bucket) error {
 	return e.runLocked(func() {
 		if int(b) == e.applied.due.backfilled {
 			e.applied.due.backfilled++
@@ -73,7 +73,7 @@ func (e *Engine) BackfillDue(b unkai.Bucket) error {
 }
 
 // RemoveStaleDue implements store.PersistentDueIndex. A crash undoes it.
-func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+func (e *Engine) RemoveStaleDue(b kv.Bucket, entries []store.DueEntry) error {
 	return e.runLocked(func() {
 		records := e.applied.bucket(b).records
 		for _, entry := range entries {
@@ -86,14 +86,14 @@ func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error 
 }
 
 // SweptEpoch implements store.PersistentDueIndex.
-func (e *Engine) SweptEpoch() unkai.Epoch {
+func (e *Engine) SweptEpoch() kv.Epoch {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.applied.due.swept
 }
 
 // SetSweptEpoch implements store.PersistentDueIndex.
-func (e *Engine) SetSweptEpoch(epoch unkai.Epoch) error {
+func (e *Engine) SetSweptEpoch(epoch kv.Epoch) error {
 	return e.runLocked(func() { e.applied.due.swept, e.disk.due.swept = epoch, epoch })
 }
 
@@ -101,6 +101,6 @@ func (e *Engine) SetSweptEpoch(epoch unkai.Epoch) error {
 type memoryEngine struct{ store.Engine }
 
 // ScanDue implements store.Engine. The index of a memory store is always exact.
-func (e memoryEngine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (e memoryEngine) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return store.SortByDue(e.Scan(b), from, to)
 }

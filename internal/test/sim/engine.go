@@ -6,15 +6,15 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // Disk is the durable state of a node's store, which survives a crash. The zero value is empty. An
 // Engine opened on a Disk owns it.
 type Disk struct {
-	buckets    map[unkai.Bucket]*bucket
+	buckets    map[kv.Bucket]*bucket
 	terms      termSet
 	due        dueState
 	checkpoint []byte // Set only between a graceful shutdown and the next start
@@ -30,8 +30,8 @@ type Disk struct {
 
 type bucket struct {
 	records   map[string]storedRecord
-	minBallot unkai.Ballot
-	watermark unkai.Watermark
+	minBallot kv.Ballot
+	watermark kv.Watermark
 }
 
 type storedRecord struct {
@@ -43,9 +43,9 @@ type storedRecord struct {
 	valueOnly bool // Only the value is corrupt, so Head succeeds
 }
 
-func (d *Disk) bucket(b unkai.Bucket) *bucket {
+func (d *Disk) bucket(b kv.Bucket) *bucket {
 	if d.buckets == nil {
-		d.buckets = map[unkai.Bucket]*bucket{}
+		d.buckets = map[kv.Bucket]*bucket{}
 	}
 	k := d.buckets[b]
 	if k == nil {
@@ -140,9 +140,9 @@ type writeSignal chan struct{}
 func (w writeSignal) WriteDone(*store.Write) { w <- struct{}{} }
 
 // DropBucket implements store.Engine.
-func (e *Engine) DropBucket(b unkai.Bucket) error {
+func (e *Engine) DropBucket(b kv.Bucket) error {
 	return e.commitBucketChange(func(k *bucket) error {
-		if len(k.records) > 0 || k.minBallot > 0 || k.watermark != (unkai.Watermark{}) {
+		if len(k.records) > 0 || k.minBallot > 0 || k.watermark != (kv.Watermark{}) {
 			e.dropped++
 		}
 		return nil
@@ -156,14 +156,14 @@ func (e *Engine) droppedBuckets() int {
 }
 
 // MinBallot implements store.Engine.
-func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot {
+func (e *Engine) MinBallot(b kv.Bucket) kv.Ballot {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.applied.bucket(b).minBallot
 }
 
 // RaiseMinBallot implements store.Engine.
-func (e *Engine) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
+func (e *Engine) RaiseMinBallot(b kv.Bucket, ballot kv.Ballot) error {
 	return e.commitChange(func(*bucket) error { return nil }, change{bucket: b, scope: scopeMinBallot, do: func(d *Disk) {
 		k := d.bucket(b)
 		k.minBallot = max(k.minBallot, ballot)
@@ -171,14 +171,14 @@ func (e *Engine) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
 }
 
 // Watermark implements store.Engine.
-func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
+func (e *Engine) Watermark(b kv.Bucket) kv.Watermark {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.applied.bucket(b).watermark
 }
 
 // SetWatermark implements store.Engine.
-func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+func (e *Engine) SetWatermark(b kv.Bucket, w kv.Watermark) error {
 	return e.commitBucketChange(func(*bucket) error { return nil }, b, func(d *Disk) { d.bucket(b).watermark = w })
 }
 

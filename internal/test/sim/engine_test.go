@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/sim"
@@ -32,7 +32,7 @@ func TestEngine(t *testing.T) {
 // oneKeyEngine reads and writes a single record.
 type oneKeyEngine struct {
 	*sim.Engine
-	last unkai.Ballot
+	last kv.Ballot
 }
 
 func (e *oneKeyEngine) write(value string, replaceCorrupt bool) error {
@@ -40,7 +40,7 @@ func (e *oneKeyEngine) write(value string, replaceCorrupt bool) error {
 	b := e.last + 1<<20
 	r := store.Record{Ballot: b, Promise: b, Epoch: 1, Tombstone: true}
 	if value != "" {
-		r.Tombstone, r.Item = false, unkai.Item{Value: []byte(value), CAS: uint64(b)}
+		r.Tombstone, r.Item = false, kv.Item{Value: []byte(value), CAS: uint64(b)}
 	}
 	e.Write(&store.Write{Key: []byte("k"), ExpectedBallot: e.last, ExpectedPromise: e.last, ReplaceCorrupt: replaceCorrupt, Record: r, Callback: done})
 	err := <-done

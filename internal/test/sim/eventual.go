@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -61,7 +61,7 @@ func (sim *Simulation) newHintOpener(h *host, seed uint64, stopped chan struct{}
 			disk = sim.newDisk()
 		}
 		h.hintEngine = Open(disk, seed+1, func(order []byte, done func()) {
-			sim.bus.submitEvent(&event{name: "hint", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
+			sim.bus.submitEvent(&event{name: "hint", from: kv.NodeID(h.number), body: order, schedule: func(e *event) {
 				e.do = done
 				sim.bus.scheduleAfter(0, e)
 			}})
@@ -92,7 +92,7 @@ func (sim *Simulation) describePendingHints() string {
 		if hints == nil {
 			continue
 		}
-		for b := range unkai.Bucket(buckets) {
+		for b := range kv.Bucket(buckets) {
 			for e, err := range hints.Scan(b) {
 				return fmt.Sprintf("host %d still has a hint for %s in bucket %d: %v", h.number, e.Key, b, err)
 			}
@@ -156,7 +156,7 @@ func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk)
 
 // readSiblings returns all values of an always-writable key at the CAS unique of it, which a read with Op.Siblings
 // has returned. It also returns the values' own CAS uniques. It returns false if the key has changed since.
-func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string, uniques []uint64, ok bool) {
+func (sim *Simulation) readSiblings(key []byte, it kv.Item) (values []string, uniques []uint64, ok bool) {
 	if !causal.MayHaveSiblings(it.CAS) {
 		return []string{string(it.Value)}, []uint64{it.CAS}, true
 	}

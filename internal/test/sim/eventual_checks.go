@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // checkCarts checks the guarantees of always-writable keys after the replicas have converged.
@@ -129,8 +129,8 @@ func (k *keyHistory) checkCounter(values []string, since int) string {
 }
 
 // checkSameWinner checks that every node returns the first sibling for key.
-func (sim *Simulation) checkSameWinner(key string, items []unkai.Item) {
-	var winner unkai.Item
+func (sim *Simulation) checkSameWinner(key string, items []kv.Item) {
+	var winner kv.Item
 	if len(items) > 0 {
 		winner = items[0]
 		winner.CAS = causal.SiblingCAS(winner.CAS, 0, len(items)) // A plain get omits the other siblings
@@ -140,16 +140,16 @@ func (sim *Simulation) checkSameWinner(key string, items []unkai.Item) {
 		if n == nil {
 			continue
 		}
-		var res unkai.Result
+		var res kv.Result
 		for deadline := time.Now().Add(settleTimeout); ; time.Sleep(100 * time.Millisecond) {
-			res = executeOps(n, stopped, []unkai.Op{{Key: []byte(key)}})[0]
-			if res.Status == unkai.OK || res.Status == unkai.Miss || time.Now().After(deadline) {
+			res = executeOps(n, stopped, []kv.Op{{Key: []byte(key)}})[0]
+			if res.Status == kv.OK || res.Status == kv.Miss || time.Now().After(deadline) {
 				break
 			}
 		}
-		if hit := len(items) > 0; hit != (res.Status == unkai.OK) || res.Status != unkai.OK && res.Status != unkai.Miss ||
+		if hit := len(items) > 0; hit != (res.Status == kv.OK) || res.Status != kv.OK && res.Status != kv.Miss ||
 			string(res.Item.Value) != string(winner.Value) || res.Item.CAS != winner.CAS {
-			sim.fail(fmt.Errorf("host %d: get %s: got status %d, %q %v, want %q %v: %w", h.number, key, res.Status, res.Item.Value, unkai.Ballot(res.Item.CAS), winner.Value, unkai.Ballot(winner.CAS), res.Err))
+			sim.fail(fmt.Errorf("host %d: get %s: got status %d, %q %v, want %q %v: %w", h.number, key, res.Status, res.Item.Value, kv.Ballot(res.Item.CAS), winner.Value, kv.Ballot(winner.CAS), res.Err))
 		}
 	}
 }

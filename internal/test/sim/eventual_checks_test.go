@@ -3,8 +3,8 @@ package sim
 import (
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/kv"
 )
 
 // The checker accepts a deleted value only if it comes from a retry that the delete did not see.
@@ -21,7 +21,7 @@ func TestCheckerAllowsOnlyUnseenRetry(t *testing.T) {
 		{"unseen first attempt", 11, 0, false},
 		{"unseen retry", 11, 1, true},
 	} {
-		v := causal.Version{Item: unkai.Item{Value: []byte("a"), CAS: tc.cas}, Attempt: causal.NewAttempt(7, tc.earlier)}
+		v := causal.Version{Item: kv.Item{Value: []byte("a"), CAS: tc.cas}, Attempt: causal.NewAttempt(7, tc.earlier)}
 		if got := k.checkPlainValues([]string{"a"}, []causal.Version{v}, 0); (got == "") != tc.allowed {
 			t.Errorf("%s: got violation %q, want allowed = %v", tc.name, got, tc.allowed)
 		}

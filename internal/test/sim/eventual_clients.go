@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -49,7 +49,7 @@ type cartChange struct {
 }
 
 // startChange records the start of a change. Call the returned function with the result.
-func (c *cartHistory) startChange(key []byte, d *cartChange) func(unkai.Result) {
+func (c *cartHistory) startChange(key []byte, d *cartChange) func(kv.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.keys == nil {
@@ -63,13 +63,13 @@ func (c *cartHistory) startChange(key []byte, d *cartChange) func(unkai.Result) 
 	c.clock++
 	d.started, d.ended = c.clock, never
 	k.changes = append(k.changes, d)
-	return func(res unkai.Result) {
+	return func(res kv.Result) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.clock++
 		switch res.Status {
-		case unkai.InDoubt:
-		case unkai.OK:
+		case kv.InDoubt:
+		case kv.OK:
 			d.ended, d.acknowledged = c.clock, true
 		default:
 			d.ended, d.low, d.high = 0, 0, 0 // Not applied
@@ -129,23 +129,23 @@ func (sim *Simulation) runCartClient(ctx context.Context, number int) {
 			c.updateCounter(key, r.IntN(4) == 0, uint64(1+r.IntN(5)))
 		}
 		if i%4 == 0 { // A touch sends no value, and must not change any
-			c.runOp(unkai.Op{Kind: unkai.Touch, Key: key, Expiry: time.Now().AddDate(100, 0, 0).UnixMilli()})
+			c.runOp(kv.Op{Kind: kv.Touch, Key: key, Expiry: time.Now().AddDate(100, 0, 0).UnixMilli()})
 		}
 	}
 }
 
 // runOp executes and logs one operation.
-func (c *cartClient) runOp(op unkai.Op) unkai.Result {
+func (c *cartClient) runOp(op kv.Op) kv.Result {
 	res := c.sim.executeChecked(c.h, c.n, c.stopped, op)[0]
 	c.sim.mu.Lock()
 	c.sim.countOutcome(res)
 	c.sim.mu.Unlock()
-	c.sim.logf("cart client %s at host %d: %v %s cas %v=%v %q: %d %q %d %v %v", c.name, c.h.number, op.Kind, op.Key, op.Compare, unkai.Ballot(op.CAS), op.Value, res.Status, res.Item.Value, res.Number, unkai.Ballot(res.Item.CAS), res.Err)
+	c.sim.logf("cart client %s at host %d: %v %s cas %v=%v %q: %d %q %d %v %v", c.name, c.h.number, op.Kind, op.Key, op.Compare, kv.Ballot(op.CAS), op.Value, res.Status, res.Item.Value, res.Number, kv.Ballot(res.Item.CAS), res.Err)
 	return res
 }
 
 // runChange executes one operation and records it for the checker.
-func (c *cartClient) runChange(op unkai.Op, d *cartChange) unkai.Result {
+func (c *cartClient) runChange(op kv.Op, d *cartChange) kv.Result {
 	finish := c.sim.carts.startChange(op.Key, d)
 	res := c.runOp(op)
 	finish(res)
@@ -154,13 +154,13 @@ func (c *cartClient) runChange(op unkai.Op, d *cartChange) unkai.Result {
 
 // addToken reads a set, merges its siblings, and writes it back with a new token.
 func (c *cartClient) addToken(key []byte) {
-	switch res := c.runOp(unkai.Op{Key: key, Siblings: true}); res.Status {
-	case unkai.Miss:
-		c.runChange(unkai.Op{Kind: unkai.Add, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
-	case unkai.OK:
+	switch res := c.runOp(kv.Op{Key: key, Siblings: true}); res.Status {
+	case kv.Miss:
+		c.runChange(kv.Op{Kind: kv.Add, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
+	case kv.OK:
 		if all, _, ok := c.sim.readSiblings(key, res.Item); ok {
 			value := []byte(unionTokens(all) + " " + c.name)
-			c.runChange(unkai.Op{Kind: unkai.Set, Key: key, Value: value, Compare: true, CAS: res.Item.CAS}, &cartChange{value: c.name})
+			c.runChange(kv.Op{Kind: kv.Set, Key: key, Value: value, Compare: true, CAS: res.Item.CAS}, &cartChange{value: c.name})
 		}
 	}
 }
@@ -183,31 +183,31 @@ func unionTokens(sets []string) string {
 // setOrDelete overwrites key or, with remove, reads it and deletes the values read.
 func (c *cartClient) setOrDelete(key []byte, remove bool) {
 	if !remove {
-		c.runChange(unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
+		c.runChange(kv.Op{Kind: kv.Set, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
 		return
 	}
-	res := c.runOp(unkai.Op{Key: key, Siblings: true})
-	if res.Status != unkai.OK {
+	res := c.runOp(kv.Op{Key: key, Siblings: true})
+	if res.Status != kv.OK {
 		return
 	}
 	if all, uniques, ok := c.sim.readSiblings(key, res.Item); ok {
-		c.runChange(unkai.Op{Kind: unkai.Delete, Key: key, Compare: true, CAS: res.Item.CAS}, &cartChange{deleted: all, deletedCAS: uniques})
+		c.runChange(kv.Op{Kind: kv.Delete, Key: key, Compare: true, CAS: res.Item.CAS}, &cartChange{deleted: all, deletedCAS: uniques})
 	}
 }
 
 // updateCounter increments or decrements a counter, and creates it if it is missing.
 func (c *cartClient) updateCounter(key []byte, decrement bool, n uint64) {
-	op, d := unkai.Op{Kind: unkai.Increment, Key: key, Delta: n}, &cartChange{high: int64(n)}
+	op, d := kv.Op{Kind: kv.Increment, Key: key, Delta: n}, &cartChange{high: int64(n)}
 	if decrement {
-		op.Kind, d = unkai.Decrement, &cartChange{low: -int64(n)}
+		op.Kind, d = kv.Decrement, &cartChange{low: -int64(n)}
 	}
 	res := c.runChange(op, d)
 	switch {
-	case res.Status == unkai.Miss:
-		c.runOp(unkai.Op{Kind: unkai.Add, Key: key, Value: []byte("0")})
-	case res.Status == unkai.OK && !decrement:
+	case res.Status == kv.Miss:
+		c.runOp(kv.Op{Kind: kv.Add, Key: key, Value: []byte("0")})
+	case res.Status == kv.OK && !decrement:
 		d.low = d.high
-	case res.Status == unkai.OK && res.Number > 0: // At 0, the decrement may have been clamped
+	case res.Status == kv.OK && res.Number > 0: // At 0, the decrement may have been clamped
 		d.high = d.low
 	}
 }

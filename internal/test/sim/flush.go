@@ -3,7 +3,7 @@ package sim
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -36,9 +36,9 @@ func (sim *Simulation) startFlush(h *host) {
 	}
 	sim.flushes.started++
 	startedAt := sim.flushes.clock
-	var finishers []func(unkai.Result)
+	var finishers []func(kv.Result)
 	for _, key := range sim.keys.keysWithFuture(flushGenerations) {
-		finishers = append(finishers, sim.result.History.StartOp(2000+sim.flushes.started, unkai.Op{Kind: unkai.Delete, Key: key}))
+		finishers = append(finishers, sim.result.History.StartOp(2000+sim.flushes.started, kv.Op{Kind: kv.Delete, Key: key}))
 	}
 	sim.operatorCalls.Go(func() {
 		done := make(chan error, 1)
@@ -51,7 +51,7 @@ func (sim *Simulation) startFlush(h *host) {
 		}
 		sim.logf("FLUSH at host %d: %v", h.number, err)
 		for _, finish := range finishers {
-			finish(unkai.Result{Status: unkai.InDoubt})
+			finish(kv.Result{Status: kv.InDoubt})
 		}
 		if err == nil {
 			sim.countFault("flush acknowledged")
@@ -72,8 +72,8 @@ func (sim *Simulation) lastFlush() uint64 {
 
 // observeResult records the CAS unique in res. It reports whether that version was already seen by
 // flushedAt, so that a flush should have removed it. Simulation.mu must be held.
-func (f *flushTracker) observeResult(key []byte, res unkai.Result, flushedAt uint64) bool {
-	if res.Status != unkai.OK || res.Item.CAS == 0 {
+func (f *flushTracker) observeResult(key []byte, res kv.Result, flushedAt uint64) bool {
+	if res.Status != kv.OK || res.Item.CAS == 0 {
 		return false
 	}
 	if f.firstSeen == nil {

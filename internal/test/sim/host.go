@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/peer"
@@ -103,13 +103,13 @@ func (sim *Simulation) startHost(h *host) {
 	}
 	// order is a deterministic sort key for writes that become durable together.
 	engine := Open(disk, seed, func(order []byte, done func()) {
-		sim.bus.submitEvent(&event{name: "durable", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
+		sim.bus.submitEvent(&event{name: "durable", from: kv.NodeID(h.number), body: order, schedule: func(e *event) {
 			e.do = done
 			sim.bus.scheduleAfter(0, e)
 		}})
 	})
 	engine.onBulkWrite = func() {
-		sim.bus.submitEvent(&event{name: "schedule bulk write fault", from: unkai.NodeID(h.number), schedule: func(*event) { sim.onBulkWrite(h) }})
+		sim.bus.submitEvent(&event{name: "schedule bulk write fault", from: kv.NodeID(h.number), schedule: func(*event) { sim.onBulkWrite(h) }})
 	}
 	if sim.cfg.Degraded != nil && h.boot > 1 {
 		engine.openDelay = degradedOpenDelay
@@ -133,7 +133,7 @@ func (sim *Simulation) startHost(h *host) {
 		}
 	}
 	e := sim.newEndpoint(h)
-	cfg.Network = func(self unkai.NodeID) peer.Network {
+	cfg.Network = func(self kv.NodeID) peer.Network {
 		e.register(self)
 		sim.bus.submitEvent(&event{name: "boot", from: self, schedule: func(*event) {
 			h.endpoint = e

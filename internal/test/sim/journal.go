@@ -7,7 +7,7 @@ import (
 	"hash/fnv"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -17,7 +17,7 @@ import (
 
 // change is one entry of the journal.
 type change struct {
-	bucket      unkai.Bucket
+	bucket      kv.Bucket
 	scope       changeScope
 	key         string // Set for scopeKey
 	do          func(*Disk)
@@ -42,7 +42,7 @@ type writeWaiter struct {
 	order     []byte // Sort key; a copy, because the caller owns w
 }
 
-func newWriteWaiter(w *store.Write, key []byte, promise unkai.Ballot, changes int) *writeWaiter {
+func newWriteWaiter(w *store.Write, key []byte, promise kv.Ballot, changes int) *writeWaiter {
 	return &writeWaiter{w, changes, binary.BigEndian.AppendUint64(bytes.Clone(key), uint64(promise))}
 }
 
@@ -171,14 +171,14 @@ func (e *Engine) markSynced(name string) {
 // unsyncedSet is a set of changes that were delayed or lost.
 type unsyncedSet struct {
 	nonEmpty   bool
-	touched    map[unkai.Bucket]bool
-	bucketWide map[unkai.Bucket]bool
+	touched    map[kv.Bucket]bool
+	bucketWide map[kv.Bucket]bool
 	keys       map[string]bool
 }
 
 func (w *unsyncedSet) addChange(c *change) {
 	if !w.nonEmpty {
-		*w = unsyncedSet{true, map[unkai.Bucket]bool{}, map[unkai.Bucket]bool{}, map[string]bool{}}
+		*w = unsyncedSet{true, map[kv.Bucket]bool{}, map[kv.Bucket]bool{}, map[string]bool{}}
 	}
 	switch c.scope {
 	case scopeKey:
@@ -228,7 +228,7 @@ func (e *Engine) Barrier(w *store.Write) {
 }
 
 // commitBucketChange is commitChange for a change to a whole bucket.
-func (e *Engine) commitBucketChange(check func(*bucket) error, b unkai.Bucket, do func(*Disk)) error {
+func (e *Engine) commitBucketChange(check func(*bucket) error, b kv.Bucket, do func(*Disk)) error {
 	return e.commitChange(check, change{bucket: b, scope: scopeBucket, do: do})
 }
 

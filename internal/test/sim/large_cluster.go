@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
 // runLargeCluster checks how quickly a large cluster detects nodes that crash, pause, are
@@ -16,7 +16,7 @@ import (
 //
 // runOnBus runs a function on the simulation's event scheduler after the given delay, and waits for it.
 func (sim *Simulation) runLargeCluster() {
-	ids := make([]unkai.NodeID, len(sim.hosts))
+	ids := make([]kv.NodeID, len(sim.hosts))
 	for i, h := range sim.hosts {
 		n, _ := h.runningNode()
 		ids[i] = n.ID()
@@ -80,7 +80,7 @@ func (sim *Simulation) runLargeCluster() {
 // restartMemoryNodes crashes and restarts several in-memory nodes at once, one of them twice. Only
 // these nodes may get new incarnations: one per restart, plus one per lost response.
 // A node starts at incarnation 1, and requests the next one when it restarts without its data.
-func (sim *Simulation) restartMemoryNodes(ids []unkai.NodeID) {
+func (sim *Simulation) restartMemoryNodes(ids []kv.NodeID) {
 	isDown := func(h *host) bool { return h.number%sim.cfg.Zones == 0 && h.number < sim.cfg.Nodes/2 }
 	forEachDown := func(what string, f func(*host)) {
 		sim.runOnBus(0, what, func() {
@@ -104,7 +104,7 @@ func (sim *Simulation) restartMemoryNodes(ids []unkai.NodeID) {
 	n, _ := sim.hosts[1].runningNode()
 	for _, h := range sim.hosts {
 		m, _ := n.Topology().Node(ids[h.number])
-		limit := unkai.Incarnation(1)
+		limit := kv.Incarnation(1)
 		switch { // Allow for two lost responses
 		case h == restartedTwice:
 			limit = 3 + 2
@@ -119,7 +119,7 @@ func (sim *Simulation) restartMemoryNodes(ids []unkai.NodeID) {
 
 // awaitLiveness waits until every live node considers exactly the isDown nodes unreachable. It
 // fails the run after limit.
-func (sim *Simulation) awaitLiveness(ids []unkai.NodeID, what string, limit time.Duration, isDown func(*host) bool) {
+func (sim *Simulation) awaitLiveness(ids []kv.NodeID, what string, limit time.Duration, isDown func(*host) bool) {
 	start := time.Now()
 	for {
 		reason := ""
@@ -136,7 +136,7 @@ func (sim *Simulation) awaitLiveness(ids []unkai.NodeID, what string, limit time
 	}
 }
 
-func (sim *Simulation) describeWrongLiveness(ids []unkai.NodeID, isDown func(*host) bool) string {
+func (sim *Simulation) describeWrongLiveness(ids []kv.NodeID, isDown func(*host) bool) string {
 	for _, h := range sim.hosts[:sim.cfg.Nodes] {
 		n, _ := h.runningNode()
 		if isDown(h) {

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
 
 // endpointOf returns the endpoint of a running node, or nil.
-func (sim *Simulation) endpointOf(id unkai.NodeID) *endpoint {
+func (sim *Simulation) endpointOf(id kv.NodeID) *endpoint {
 	for _, h := range sim.hosts {
 		if h.endpoint != nil && h.endpoint.id == id {
 			return h.endpoint
@@ -63,7 +63,7 @@ func (sim *Simulation) detectionDelay() time.Duration {
 	return time.Duration(400+sim.bus.rng.IntN(100)) * time.Millisecond
 }
 
-func (sim *Simulation) canReach(e *endpoint, id unkai.NodeID) bool {
+func (sim *Simulation) canReach(e *endpoint, id kv.NodeID) bool {
 	o := sim.endpointOf(id)
 	e.mu.Lock()
 	addr := e.addrs[id]
@@ -100,14 +100,14 @@ func (e *endpoint) shakeHands(listener *endpoint) *peer.Mismatch {
 }
 
 // reachableBootID returns the boot of a node to which e could connect, or 0.
-func (sim *Simulation) reachableBootID(e *endpoint, id unkai.NodeID) uint64 {
+func (sim *Simulation) reachableBootID(e *endpoint, id kv.NodeID) uint64 {
 	if !sim.canReach(e, id) {
 		return 0
 	}
 	return sim.endpointOf(id).bootID
 }
 
-func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {
+func (sim *Simulation) updateLink(e *endpoint, id kv.NodeID) {
 	bootID := sim.reachableBootID(e, id)
 	e.mu.Lock()
 	oldBootID := e.up[id]

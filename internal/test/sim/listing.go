@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/node"
 )
@@ -28,10 +28,10 @@ func (sim *Simulation) runListClient(ctx context.Context) {
 			continue
 		}
 		keys, flushedAt := sim.keys.currentKeys(), sim.lastFlush()
-		finishers := make([]func(unkai.Result), len(keys))
-		q, kind := unkai.List{Values: true, Limit: 1 + r.IntN(30)}, "list"
+		finishers := make([]func(kv.Result), len(keys))
+		q, kind := kv.List{Values: true, Limit: 1 + r.IntN(30)}, "list"
 		matches := func([]byte) bool { return true }
-		startOp := func(key []byte) func(unkai.Result) { return sim.result.History.StartOp(999, unkai.Op{Key: key}) }
+		startOp := func(key []byte) func(kv.Result) { return sim.result.History.StartOp(999, kv.Op{Key: key}) }
 		if sim.cfg.Find && r.IntN(4) > 0 {
 			q.Where, kind = randomQuery(r, last), "query"
 			conditions, err := terms.ParseConditions(q.Where)
@@ -39,7 +39,7 @@ func (sim *Simulation) runListClient(ctx context.Context) {
 				panic(err) // randomQuery produced the conditions
 			}
 			matches = conditions[0].Matches
-			startOp = func(key []byte) func(unkai.Result) { return sim.result.History.StartQuery(999, key, matches) }
+			startOp = func(key []byte) func(kv.Result) { return sim.result.History.StartQuery(999, key, matches) }
 		}
 		for i, key := range keys {
 			finishers[i] = startOp(key)
@@ -60,15 +60,15 @@ func (sim *Simulation) runListClient(ctx context.Context) {
 			}
 		}
 		for i, key := range keys {
-			res := unkai.Result{Status: unkai.Miss}
+			res := kv.Result{Status: kv.Miss}
 			if it, ok := found[string(key)]; ok {
-				res = unkai.Result{Status: unkai.OK, Item: it}
+				res = kv.Result{Status: kv.OK, Item: it}
 			}
 			if err != nil {
-				res = unkai.Result{Status: unkai.Failed, Err: err}
+				res = kv.Result{Status: kv.Failed, Err: err}
 			}
 			finishers[i](res)
-			sim.recordResult(999, h, &unkai.Op{Key: key}, res, flushedAt)
+			sim.recordResult(999, h, &kv.Op{Key: key}, res, flushedAt)
 		}
 	}
 }
@@ -96,11 +96,11 @@ func (sim *Simulation) createIndex() {
 var errDuplicateKey = errors.New("a key is listed twice")
 
 // listAllPages returns the items of all pages of q.
-func listAllPages(ctx context.Context, n *node.Node, stopped chan struct{}, q unkai.List) (map[string]unkai.Item, error) {
+func listAllPages(ctx context.Context, n *node.Node, stopped chan struct{}, q kv.List) (map[string]kv.Item, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := make(chan error, 1)
-	found := map[string]unkai.Item{}
+	found := map[string]kv.Item{}
 	go func() {
 		for {
 			p, err := n.ListPage(ctx, &q)

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 )
 
 // SlowNode describes a run that checks liveness: while a healthy quorum exists, its requests succeed
@@ -91,10 +91,10 @@ func (sim *Simulation) runSlowNode(cfg SlowNode) {
 	}
 }
 
-func (sim *Simulation) expectSlowNodes(observers []*host, want ...unkai.NodeID) {
+func (sim *Simulation) expectSlowNodes(observers []*host, want ...kv.NodeID) {
 	for _, h := range observers {
 		n, _ := h.runningNode()
-		if got := slices.DeleteFunc(n.Topology().NodeIDs(), func(id unkai.NodeID) bool { return !n.IsSlow(id) }); !slices.Equal(got, want) {
+		if got := slices.DeleteFunc(n.Topology().NodeIDs(), func(id kv.NodeID) bool { return !n.IsSlow(id) }); !slices.Equal(got, want) {
 			sim.fail(fmt.Errorf("host %d reports %v as slow, want %v", h.number, got, want))
 		}
 	}
@@ -104,12 +104,12 @@ func (sim *Simulation) expectPromptListing(at *host) {
 	n, _ := at.runningNode()
 	ctx, cancel := context.WithTimeout(context.Background(), detectionBound)
 	defer cancel()
-	if _, err := n.ListPage(ctx, &unkai.List{Last: math.MaxUint64, Limit: 1000}); err != nil {
+	if _, err := n.ListPage(ctx, &kv.List{Last: math.MaxUint64, Limit: 1000}); err != nil {
 		sim.fail(fmt.Errorf("list keys beside a slow node: %w", err))
 	}
 }
 
-func (sim *Simulation) replaceSlowNode(at *host, slow unkai.NodeID) {
+func (sim *Simulation) replaceSlowNode(at *host, slow kv.NodeID) {
 	n, _ := at.runningNode()
 	spare, _ := sim.hosts[sim.cfg.Nodes].runningNode()
 	ctx, cancel := context.WithTimeout(context.Background(), slowLength)
@@ -129,19 +129,19 @@ func (sim *Simulation) runLivenessClient(ctx context.Context, h *host, number in
 	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+0x5107))
 	n, stopped := h.runningNode()
 	for waitForTurn(ctx, r, sim.cfg.ClientPause) {
-		op := unkai.Op{Key: fmt.Appendf(nil, "%slive%d", cartPrefix, r.IntN(livenessKeys))}
-		finish := func(unkai.Result) {}
+		op := kv.Op{Key: fmt.Appendf(nil, "%slive%d", cartPrefix, r.IntN(livenessKeys))}
+		finish := func(kv.Result) {}
 		switch r.IntN(4) {
 		case 0:
 		case 1:
-			op.Kind = unkai.Set
+			op.Kind = kv.Set
 			op.Value = make([]byte, 2*maxPacketBytes)
 		default:
 			op = sim.randomOp(r, sim.keys.nextKey(r.IntN(livenessKeys)), nil)
 			finish = sim.result.History.StartOp(number, op)
 		}
 		start := time.Now()
-		res := executeOps(n, stopped, []unkai.Op{op})[0]
+		res := executeOps(n, stopped, []kv.Op{op})[0]
 		finish(res)
 		isLate := time.Since(start) > latencyBound && !sim.cfg.SlowNode.Everywhere && sim.cfg.SlowNode.Second.Kind == ""
 		if at := start.Sub(faultAt); at >= detectionBound && (res.Err != nil || isLate) {

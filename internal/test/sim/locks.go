@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/memcache"
 	"unkai/internal/tools/check"
@@ -67,7 +67,7 @@ type nodeHandler struct {
 	stopped chan struct{}
 }
 
-func (h *nodeHandler) Do(b *unkai.Batch) {
+func (h *nodeHandler) Do(b *kv.Batch) {
 	ops := slices.Clone(b.Ops[len(b.Results):]) // A crashed node may still read them
 	for i := range ops {
 		ops[i].Key, ops[i].Value = bytes.Clone(ops[i].Key), bytes.Clone(ops[i].Value)

@@ -7,14 +7,14 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 )
 
 // backUpSentinels describes the sentinel keys as a backup would. They are the test keys of the disaster scenario,
 // and have the value "2" at this point (disaster.go).
 func (d *disaster) backUpSentinels() (backup []api.BackupKey) {
-	for i, res := range d.runOnSentinels(d.sim.hosts[0], unkai.Op{}) {
+	for i, res := range d.runOnSentinels(d.sim.hosts[0], kv.Op{}) {
 		backup = append(backup, api.NewBackupKey(sentinelKey(i), res.Item))
 	}
 	for i := range sentinelKeys { // No node has these keys, so the merge adds some even if no bucket is lost
@@ -37,7 +37,7 @@ func (d *disaster) mergeDuringDeletes(backup []api.BackupKey) {
 		h := d.survivors[rng.IntN(len(d.survivors))]
 		delay := time.Duration(rng.Int64N(int64(3 * mergeDelay)))
 		// Value is also the expected final value. A get ignores it, and leaves the backup's "2".
-		change := []unkai.Op{{Kind: unkai.Get, Value: []byte("2")}, {Kind: unkai.Set, Value: []byte("3")}, {Kind: unkai.Delete}}[rng.IntN(3)]
+		change := []kv.Op{{Kind: kv.Get, Value: []byte("2")}, {Kind: kv.Set, Value: []byte("3")}, {Kind: kv.Delete}}[rng.IntN(3)]
 		change.Key = saved.Key
 		var client sync.WaitGroup
 		client.Go(func() {
@@ -68,10 +68,10 @@ func (d *disaster) mergeKey(saved api.BackupKey) {
 	time.Sleep(mergeDelay)
 	switch found := resp.Results[0]; found.State {
 	case api.KeyMissing:
-		d.sim.mustExecute(d.survivors[0], unkai.Op{Kind: unkai.Add, Key: saved.Key, Value: []byte("2"), UnlessDeleted: true})
+		d.sim.mustExecute(d.survivors[0], kv.Op{Kind: kv.Add, Key: saved.Key, Value: []byte("2"), UnlessDeleted: true})
 	case api.KeyOutdated:
-		d.sim.mustExecute(d.survivors[0], unkai.Op{
-			Kind: unkai.Set, Key: saved.Key, Value: []byte("2"), Compare: true, CAS: found.CAS, UnlessDeleted: true,
+		d.sim.mustExecute(d.survivors[0], kv.Op{
+			Kind: kv.Set, Key: saved.Key, Value: []byte("2"), Compare: true, CAS: found.CAS, UnlessDeleted: true,
 		})
 	default:
 	}

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -234,7 +234,7 @@ func (sim *Simulation) injectStepFault(fault string, top *topology.Topology) {
 // chooseVictim returns a host in the role that fault targets, or a random host if there is none.
 // It takes the first running manager for the leader.
 func (sim *Simulation) chooseVictim(fault string, top *topology.Topology) *host {
-	var ids []unkai.NodeID
+	var ids []kv.NodeID
 	for _, id := range top.Managers {
 		if sim.endpointOf(id) != nil {
 			ids = append(ids, id)

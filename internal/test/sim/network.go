@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/history"
+	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
 )
@@ -29,7 +29,7 @@ type NetworkFaults struct {
 type endpoint struct {
 	sim              *Simulation
 	host             *host
-	id               unkai.NodeID
+	id               kv.NodeID
 	addr             string
 	bootID           uint64
 	handlers         [256]peer.Handler
@@ -39,22 +39,22 @@ type endpoint struct {
 
 	participant atomic.Pointer[recovery.Participant] // Supplies the handshake
 	tracker     atomic.Pointer[positions.Tracker]
-	sessions    map[unkai.NodeID]*session // Those that this endpoint has dialed
+	sessions    map[kv.NodeID]*session // Those that this endpoint has dialed
 
 	mu       sync.Mutex
-	addrs    map[unkai.NodeID]string
-	up       map[unkai.NodeID]uint64 // Boot ID of each peer believed to be connected; 0 if down
-	stopping map[unkai.NodeID]uint64 // See MarkStopping
+	addrs    map[kv.NodeID]string
+	up       map[kv.NodeID]uint64 // Boot ID of each peer believed to be connected; 0 if down
+	stopping map[kv.NodeID]uint64 // See MarkStopping
 	dead     bool
 	pending  []*call // In sending order
 	inFlight map[connection]connectionLoad
 
-	lastInput map[unkai.NodeID]time.Time // Guarded by mu
+	lastInput map[kv.NodeID]time.Time // Guarded by mu
 }
 
 // connection is one of an endpoint's two connections to a node.
 type connection struct {
-	to     unkai.NodeID
+	to     kv.NodeID
 	isBulk bool
 }
 
@@ -64,7 +64,7 @@ type connectionLoad struct{ calls, bytes int }
 // call is an RPC in flight.
 type call struct {
 	from *endpoint
-	to   unkai.NodeID
+	to   kv.NodeID
 	c    *peer.Call
 	kind peer.Kind
 	seq  uint64 // Sending order
@@ -89,18 +89,18 @@ func (sim *Simulation) newEndpoint(h *host) *endpoint {
 		host:     h,
 		addr:     h.addr,
 		bootID:   uint64(h.boot),
-		addrs:    map[unkai.NodeID]string{},
-		up:       map[unkai.NodeID]uint64{},
-		stopping: map[unkai.NodeID]uint64{},
+		addrs:    map[kv.NodeID]string{},
+		up:       map[kv.NodeID]uint64{},
+		stopping: map[kv.NodeID]uint64{},
 		inFlight: map[connection]connectionLoad{},
-		sessions: map[unkai.NodeID]*session{},
+		sessions: map[kv.NodeID]*session{},
 
 		onLivenessChange: func() {},
 	}
 }
 
 // register records the ID that the endpoint's process has chosen. Any goroutine may call it.
-func (e *endpoint) register(self unkai.NodeID) {
+func (e *endpoint) register(self kv.NodeID) {
 	e.id = self
 	e.sim.mu.Lock()
 	defer e.sim.mu.Unlock()
@@ -119,13 +119,13 @@ func (e *endpoint) SetParticipant(p *recovery.Participant, t *positions.Tracker)
 }
 
 // IsAlive implements peer.Network.
-func (e *endpoint) IsAlive(id unkai.NodeID) bool { return id != e.id && e.BootID(id) != 0 }
+func (e *endpoint) IsAlive(id kv.NodeID) bool { return id != e.id && e.BootID(id) != 0 }
 
 // WatchLiveness implements peer.Network.
 func (e *endpoint) WatchLiveness(onChange func()) { e.onLivenessChange = onChange }
 
 // BootID implements peer.Network.
-func (e *endpoint) BootID(id unkai.NodeID) uint64 {
+func (e *endpoint) BootID(id kv.NodeID) uint64 {
 	if id == e.id {
 		return e.bootID
 	}
@@ -138,14 +138,14 @@ func (e *endpoint) BootID(id unkai.NodeID) uint64 {
 }
 
 // connectedBootID is like BootID, but includes a process that is stopping.
-func (e *endpoint) connectedBootID(id unkai.NodeID) uint64 {
+func (e *endpoint) connectedBootID(id kv.NodeID) uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.up[id]
 }
 
 // MarkStopping keeps new calls from a process that is about to exit, as peer.Transport does.
-func (e *endpoint) MarkStopping(id unkai.NodeID, bootID uint64) {
+func (e *endpoint) MarkStopping(id kv.NodeID, bootID uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stopping[id] = bootID
@@ -153,7 +153,7 @@ func (e *endpoint) MarkStopping(id unkai.NodeID, bootID uint64) {
 }
 
 // SetAddr implements peer.Network.
-func (e *endpoint) SetAddr(id unkai.NodeID, addr string) {
+func (e *endpoint) SetAddr(id kv.NodeID, addr string) {
 	e.mu.Lock()
 	if addr == "" {
 		delete(e.addrs, id)
@@ -165,9 +165,9 @@ func (e *endpoint) SetAddr(id unkai.NodeID, addr string) {
 }
 
 // Discover implements peer.Network.
-func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, error) {
+func (e *endpoint) Discover(ctx context.Context, addr string) (kv.NodeID, error) {
 	type discovery struct {
-		id  unkai.NodeID
+		id  kv.NodeID
 		err error
 	}
 	result := make(chan discovery, 1)
@@ -201,7 +201,7 @@ func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, err
 }
 
 // Call implements peer.Network.
-func (e *endpoint) Call(to unkai.NodeID, c *peer.Call) {
+func (e *endpoint) Call(to kv.NodeID, c *peer.Call) {
 	q := &call{from: e, to: to, c: c, kind: c.Kind, connection: connection{to, c.IsBulk()}, bytes: len(c.Body)}
 	if err := e.addInFlight(q); err != nil {
 		c.Err = err
@@ -375,7 +375,7 @@ func (e *endpoint) finishCall(q *call, reply []byte, err error) {
 }
 
 // failCalls fails the pending calls to a disconnected node, or all calls if e has crashed.
-func (e *endpoint) failCalls(to unkai.NodeID) {
+func (e *endpoint) failCalls(to kv.NodeID) {
 	for _, q := range e.pending {
 		if q.to == to && !q.outlivesLink || e.dead {
 			e.sim.bus.scheduleAfter(0, &event{name: "connection lost", from: e.id, to: to, do: func() { e.finishCall(q, nil, peer.ErrConnLost) }})
@@ -386,7 +386,7 @@ func (e *endpoint) failCalls(to unkai.NodeID) {
 func (sim *Simulation) chancePerMille(perMille int) bool { return sim.bus.rng.IntN(1000) < perMille }
 
 // losesMessage decides whether a message to a node is lost.
-func (e *endpoint) losesMessage(to unkai.NodeID) bool {
+func (e *endpoint) losesMessage(to kv.NodeID) bool {
 	isLost := e.sim.chancePerMille(e.sim.network.Loss)
 	if isLost {
 		e.sim.markMessageFault(e, to, 0)
@@ -409,7 +409,7 @@ func (sim *Simulation) messageDelay() time.Duration {
 }
 
 // delayBetween returns messageDelay plus the distance, slow faults and the remainder of the sender's stall.
-func (sim *Simulation) delayBetween(e *endpoint, to unkai.NodeID) time.Duration {
+func (sim *Simulation) delayBetween(e *endpoint, to kv.NodeID) time.Duration {
 	d := sim.messageDelay()
 	if d > time.Duration(sim.linkDelay.Load())+minMessageDelay+maxJitter {
 		sim.markMessageFault(e, to, d)

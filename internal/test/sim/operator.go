@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -70,7 +70,7 @@ func (sim *Simulation) runOperatorAction(top *topology.Topology) {
 
 // resumeJob retries until the paused job has resumed. leader was the leader when the job was
 // paused.
-func (sim *Simulation) resumeJob(leader unkai.NodeID) {
+func (sim *Simulation) resumeJob(leader kv.NodeID) {
 	top := sim.newestTopology()
 	if top != nil && (top.Job == nil || !top.Job.Paused) {
 		return

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -28,7 +28,7 @@ func (sim *Simulation) startPlannedWork(top *topology.Topology) {
 	switch roll := sim.bus.rng.IntN(10); {
 	case roll < 4:
 		id := top.Nodes[sim.bus.rng.IntN(len(top.Nodes))].ID
-		health := top.Health(func(other unkai.NodeID) bool { return other != id })
+		health := top.Health(func(other kv.NodeID) bool { return other != id })
 		if health.CountUnavailable() == 0 && !top.HasReplicasJob() {
 			sim.countAction("graceful restart")
 			sim.shutDownHost(sim.hostOf(id))
@@ -45,11 +45,11 @@ func (sim *Simulation) startPlannedWork(top *topology.Topology) {
 // areAllReady reports whether every member accepts clients and reaches all others.
 func (sim *Simulation) areAllReady(top *topology.Topology) bool {
 	ids := top.NodeIDs()
-	return !slices.ContainsFunc(ids, func(id unkai.NodeID) bool {
+	return !slices.ContainsFunc(ids, func(id kv.NodeID) bool {
 		h := sim.hostOf(id)
 		n, _ := h.runningNode()
 		return n == nil || h.ports.Load().memcache.IsPaused() ||
-			slices.ContainsFunc(ids, func(other unkai.NodeID) bool { return !n.Reachable(other) })
+			slices.ContainsFunc(ids, func(other kv.NodeID) bool { return !n.Reachable(other) })
 	})
 }
 

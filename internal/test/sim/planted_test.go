@@ -54,8 +54,8 @@ var plantedBugs = []plantedBug{
 	}}, randomFaults},
 	{"a Redis command in doubt runs again", 20, []edit{{
 		"internal/server/redis/programs.go",
-		"	case res.Status == unkai.CannotRun,",
-		"	case PLANTED && res.Status == unkai.InDoubt, res.Status == unkai.CannotRun,",
+		"	case res.Status == kv.CannotRun,",
+		"	case PLANTED && res.Status == kv.InDoubt, res.Status == kv.CannotRun,",
 	}}, portsRun},
 	{"a prefix delete misses the always-writable keys of unreachable nodes", 40, []edit{{
 		"internal/query/bulkdelete/deleter.go",
@@ -104,7 +104,7 @@ var plantedBugs = []plantedBug{
 	{"a pipeline waits for others before it releases its hold", 5, []edit{{
 		"internal/datapath/router/order.go",
 		"	for _, h := range holds {",
-		"	if PLANTED && b.Order == unkai.InOrder {\n		r.awaitHolds(b, first)\n	}\n	for _, h := range holds {",
+		"	if PLANTED && b.Order == kv.InOrder {\n		r.awaitHolds(b, first)\n	}\n	for _, h := range holds {",
 	}}, pipelinesRun},
 	{"a write is acknowledged by W-1 replicas", 20, []edit{{
 		"internal/core/round/accept.go",
@@ -187,7 +187,7 @@ var plantedBugs = []plantedBug{
 		{
 			"internal/replication/transfer/scheduler.go",
 			"		m.markTransferred(b, bytes)",
-			"		m.markTransferred(b, bytes)\n		if r := m.Topology().Route(b); PLANTED && !slices.ContainsFunc(r.Members, func(id unkai.NodeID) bool {\n			return id == m.Self && r.Write.Joining.Members.Has(slices.Index(r.Members, id))\n		}) {\n			_ = m.Replica.Drop(b, r.ChangedEpoch)\n		}",
+			"		m.markTransferred(b, bytes)\n		if r := m.Topology().Route(b); PLANTED && !slices.ContainsFunc(r.Members, func(id kv.NodeID) bool {\n			return id == m.Self && r.Write.Joining.Members.Has(slices.Index(r.Members, id))\n		}) {\n			_ = m.Replica.Drop(b, r.ChangedEpoch)\n		}",
 		},
 		{
 			"internal/datapath/replica/replica.go",
@@ -208,7 +208,7 @@ var plantedBugs = []plantedBug{
 	{"a bucket is reported as transferred without being sent", 60, []edit{{
 		"internal/replication/transfer/scheduler.go",
 		"	bytes, err := send(ctx, b, startEpoch)",
-		"	if PLANTED {\n		send = func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) { return 0, nil }\n	}\n	bytes, err := send(ctx, b, startEpoch)",
+		"	if PLANTED {\n		send = func(context.Context, kv.Bucket, kv.Epoch) (int64, error) { return 0, nil }\n	}\n	bytes, err := send(ctx, b, startEpoch)",
 	}}, randomFaults},
 	{"a hint is deleted before the replicas store it", 60, []edit{{
 		"internal/datapath/eventual/hinted_handoff.go",

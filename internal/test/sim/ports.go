@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/gateway"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/redis"
@@ -127,7 +127,7 @@ func (sim *Simulation) newGatewayConfig(p *ports) gateway.Config {
 	for _, h := range sim.hosts {
 		cfg.Join = append(cfg.Join, h.addr)
 	}
-	cfg.Network = func(self unkai.NodeID) gateway.Network {
+	cfg.Network = func(self kv.NodeID) gateway.Network {
 		e := sim.newEndpoint(p.host)
 		e.isGateway = true
 		e.register(self)

@@ -4,28 +4,28 @@ import (
 	"cmp"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
 // Purge implements store.Engine.
-func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, ballot unkai.Ballot) error {
+func (e *Engine) Purge(b kv.Bucket, hash uint64, key []byte, ballot kv.Ballot) error {
 	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot}}, false /* allCausal */)[0].Err
 }
 
 // PurgeEventual implements store.Engine.
-func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, promised unkai.Ballot) error {
+func (e *Engine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, ballot, promised kv.Ballot) error {
 	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot, Digest: promised}}, true)[0].Err
 }
 
 // PurgeAll implements store.Engine.
-func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	e.purgeRecords(b, requests, false /* allCausal */)
 }
 
 // purgeRecords completes and returns the requests. With allCausal, even a Digest of 0 is a digest. It
 // sleeps by key hash, so that concurrent calls run in a deterministic order.
-func (e *Engine) purgeRecords(b unkai.Bucket, requests []store.PurgeRequest, allCausal bool) []store.PurgeRequest {
+func (e *Engine) purgeRecords(b kv.Bucket, requests []store.PurgeRequest, allCausal bool) []store.PurgeRequest {
 	if len(requests) == 0 {
 		return nil
 	}
@@ -52,8 +52,8 @@ func (e *Engine) purgeRecords(b unkai.Bucket, requests []store.PurgeRequest, all
 // applyPurge removes a record if it matches r. e.mu must be held.
 // isCausal selects the record of an always-writable key, whose Promise field holds a digest. The purge of another
 // intact record raises the bucket's minimum ballot to its promise, so that the promise outlives the record.
-func (e *Engine) applyPurge(b unkai.Bucket, r *store.PurgeRequest, isCausal bool, waiter *writeWaiter) error {
-	key, minBallot := string(r.Key), unkai.Ballot(0)
+func (e *Engine) applyPurge(b kv.Bucket, r *store.PurgeRequest, isCausal bool, waiter *writeWaiter) error {
+	key, minBallot := string(r.Key), kv.Ballot(0)
 	h, ok := e.applied.bucket(b).records[key]
 	switch {
 	case h.corrupt != nil && r.Ballot == 0 && !isCausal: // Ballot 0 removes a corrupt record

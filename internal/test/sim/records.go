@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/patch"
 	"unkai/internal/store"
 )
@@ -26,10 +26,10 @@ func (e *Engine) checkAlive() error {
 }
 
 // bucketKey returns a map key that is unique across buckets.
-func bucketKey(b unkai.Bucket, key string) string { return fmt.Sprintf("%d %s", b, key) }
+func bucketKey(b kv.Bucket, key string) string { return fmt.Sprintf("%d %s", b, key) }
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e *Engine) Get(b kv.Bucket, _ uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f, err := e.lookUpRecord(b, key, false /* head */)
@@ -49,7 +49,7 @@ func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.AccessTi
 }
 
 // Head implements store.Engine.
-func (e *Engine) Head(b unkai.Bucket, _ uint64, key []byte) (store.ReadResult, error) {
+func (e *Engine) Head(b kv.Bucket, _ uint64, key []byte) (store.ReadResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f, err := e.lookUpRecord(b, key, true /* head */)
@@ -59,7 +59,7 @@ func (e *Engine) Head(b unkai.Bucket, _ uint64, key []byte) (store.ReadResult, e
 
 // lookUpRecord returns a record that aliases the stored value and causal metadata. With head, it
 // ignores corruption of the value alone. e.mu must be held.
-func (e *Engine) lookUpRecord(b unkai.Bucket, key []byte, head bool) (store.ReadResult, error) {
+func (e *Engine) lookUpRecord(b kv.Bucket, key []byte, head bool) (store.ReadResult, error) {
 	if err := e.checkAlive(); err != nil {
 		return store.ReadResult{}, err
 	}
@@ -131,7 +131,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 }
 
 // putRecord replaces the record of key. e.mu must be held.
-func (e *Engine) putRecord(b unkai.Bucket, hash uint64, key string, r store.Record, m accessInfo, waiter *writeWaiter, reorderable bool) {
+func (e *Engine) putRecord(b kv.Bucket, hash uint64, key string, r store.Record, m accessInfo, waiter *writeWaiter, reorderable bool) {
 	h := storedRecord{hash: hash, record: r}
 	h.record.Item.Value, h.record.CausalMeta = bytes.Clone(r.Item.Value), bytes.Clone(r.CausalMeta)
 	if m.accessed == 0 {
@@ -172,7 +172,7 @@ func needsMoreSpace(old, next *store.Record) bool {
 }
 
 // Scan implements store.Engine.
-func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e *Engine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		s, err := e.Snapshot(b)
 		if err != nil {
@@ -185,7 +185,7 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 
 // ScanRanges implements store.Engine. Unlike a full scan, it misses the corrupt records outside
 // the ranges.
-func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (e *Engine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	var matches snapshot
 	for entry, err := range e.Scan(b) {
 		contains := func(r store.HashRange) bool { return r.First <= entry.Hash && entry.Hash <= r.Last }
@@ -198,12 +198,12 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 }
 
 // ScanHeads implements store.Engine.
-func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // PeekHeads implements store.Engine.
-func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+func (e *Engine) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
@@ -221,7 +221,7 @@ type scanResult struct {
 }
 
 // Snapshot implements store.Engine.
-func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *Engine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := e.checkAlive(); err != nil {

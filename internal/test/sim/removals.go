@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // detectionTime is long enough for all nodes to notice a partition or its end.
@@ -37,7 +37,7 @@ type removalRun struct {
 	keys     [][]byte
 }
 
-func (r *removalRun) runOnKeys(h *host, op unkai.Op) {
+func (r *removalRun) runOnKeys(h *host, op kv.Op) {
 	for _, op.Key = range r.keys {
 		r.sim.mustExecute(h, op)
 	}
@@ -71,30 +71,30 @@ func (r *removalRun) healNetwork() {
 func (r *removalRun) checkFlushedCounters() { r.checkCounters(r.flushAll) }
 
 func (r *removalRun) checkDeletedCounters() {
-	r.checkCounters(func() { r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Delete}) })
+	r.checkCounters(func() { r.runOnKeys(r.majority, kv.Op{Kind: kv.Delete}) })
 }
 
 func (r *removalRun) checkResetCounters() {
 	r.checkCounters(func() {
-		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("0")})
-		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 10_000})
-		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Delete})
+		r.runOnKeys(r.majority, kv.Op{Kind: kv.Set, Value: []byte("0")})
+		r.runOnKeys(r.majority, kv.Op{Kind: kv.Increment, Delta: 10_000})
+		r.runOnKeys(r.majority, kv.Op{Kind: kv.Delete})
 	})
 }
 
 // checkCountersThatStayFlushed expects late increments without the flushed ones, although no client has written the
 // keys on the side of the flush.
 func (r *removalRun) checkCountersThatStayFlushed() {
-	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
-	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 100})
+	r.runOnKeys(r.majority, kv.Op{Kind: kv.Add, Value: []byte("0")})
+	r.runOnKeys(r.majority, kv.Op{Kind: kv.Increment, Delta: 100})
 	r.sim.awaitConvergence()
 	r.isolateNode()
 	r.flushAll()
 	time.Sleep(time.Duration(1+r.rng.IntN(60)) * time.Second) // The sweepers may remove the flushed values
 	want := make([]string, len(r.keys))
 	for i, key := range r.keys {
-		op := unkai.Op{Kind: unkai.Increment, Key: key, Delta: 50}
-		if isReplica := r.sim.mustExecute(r.isolated, op).Status == unkai.OK; isReplica {
+		op := kv.Op{Kind: kv.Increment, Key: key, Delta: 50}
+		if isReplica := r.sim.mustExecute(r.isolated, op).Status == kv.OK; isReplica {
 			want[i] = "50"
 		}
 	}
@@ -113,12 +113,12 @@ func (r *removalRun) checkCountersThatStayFlushed() {
 // pause before the partition varies how far the watermarks advance.
 func (r *removalRun) checkCounters(remove func()) {
 	oldBase := 1000 * r.rng.IntN(2)
-	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, oldBase)})
+	r.runOnKeys(r.majority, kv.Op{Kind: kv.Add, Value: fmt.Append(nil, oldBase)})
 	for range r.rng.IntN(3) {
-		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 100})
+		r.runOnKeys(r.majority, kv.Op{Kind: kv.Increment, Delta: 100})
 	}
 	for _, key := range r.keys { // These tombstones move the watermarks past the counters
-		r.sim.mustExecute(r.majority, unkai.Op{Kind: unkai.Set, Key: fmt.Appendf(nil, "%s.", key), Expiry: 1})
+		r.sim.mustExecute(r.majority, kv.Op{Kind: kv.Set, Key: fmt.Appendf(nil, "%s.", key), Expiry: 1})
 	}
 	time.Sleep(time.Duration(1+r.rng.IntN(120)) * time.Second)
 	r.isolateNode()
@@ -127,17 +127,17 @@ func (r *removalRun) checkCounters(remove func()) {
 	for range 1 + r.rng.IntN(2) {
 		remove()
 		time.Sleep(time.Duration(1+r.rng.IntN(4)) * detectionTime)
-		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, base)})
+		r.runOnKeys(r.majority, kv.Op{Kind: kv.Add, Value: fmt.Append(nil, base)})
 	}
 	added := make([]int, len(r.keys))
 	for i, key := range r.keys {
-		if r.sim.mustExecute(r.isolated, unkai.Op{Kind: unkai.Increment, Key: key, Delta: 50}).Status == unkai.OK { // It is a replica
+		if r.sim.mustExecute(r.isolated, kv.Op{Kind: kv.Increment, Key: key, Delta: 50}).Status == kv.OK { // It is a replica
 			added[i] = 50
 			r.sim.countAction("late increment")
 		}
 	}
 	r.healNetwork()
-	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 1})
+	r.runOnKeys(r.majority, kv.Op{Kind: kv.Increment, Delta: 1})
 	for i, key := range r.keys {
 		r.sim.expectValue(r.majority, key, fmt.Sprint(base+added[i]+1))
 	}
@@ -151,12 +151,12 @@ func (r *removalRun) checkCounters(remove func()) {
 // node misses both flushes, so a write must also be newer than the first. With an odd seed, the node confirms the first
 // flush, so a write must have at least that flush's topology epoch. The node's write after the second must survive.
 func (r *removalRun) checkTimeStep() {
-	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
+	r.runOnKeys(r.majority, kv.Op{Kind: kv.Set, Value: []byte("flushed")})
 	missesBoth := r.sim.cfg.Seed%2 == 0
 	if missesBoth {
 		r.isolateNode()
 		time.Sleep(detectionTime)
-		r.runOnKeys(r.isolated, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
+		r.runOnKeys(r.isolated, kv.Op{Kind: kv.Set, Value: []byte("flushed")})
 		r.flushAll()
 	}
 	for _, h := range r.sim.hosts {
@@ -175,17 +175,17 @@ func (r *removalRun) checkTimeStep() {
 	if !missesBoth {
 		want = "late"
 		time.Sleep(detectionTime)
-		r.runOnKeys(r.isolated, unkai.Op{Kind: unkai.Set, Value: []byte(want)})
+		r.runOnKeys(r.isolated, kv.Op{Kind: kv.Set, Value: []byte(want)})
 	}
 	r.healNetwork()
 	r.expectValues(want)
 }
 
 // mustExecute runs one operation, and fails the simulation if it returns an error.
-func (sim *Simulation) mustExecute(h *host, op unkai.Op) unkai.Result {
-	res := unkai.Result{Status: unkai.Failed, Err: errCrashed}
+func (sim *Simulation) mustExecute(h *host, op kv.Op) kv.Result {
+	res := kv.Result{Status: kv.Failed, Err: errCrashed}
 	if n, stopped := h.runningNode(); n != nil {
-		res = executeOps(n, stopped, []unkai.Op{op})[0]
+		res = executeOps(n, stopped, []kv.Op{op})[0]
 	}
 	if res.Err != nil {
 		sim.fail(fmt.Errorf("host %d: %v %s: %w", h.number, op.Kind, op.Key, res.Err))
@@ -195,7 +195,7 @@ func (sim *Simulation) mustExecute(h *host, op unkai.Op) unkai.Result {
 
 // expectValue checks that a key has one value. An absent key has the value "".
 func (sim *Simulation) expectValue(h *host, key []byte, want string) {
-	if res := sim.mustExecute(h, unkai.Op{Key: key, Siblings: true}); string(res.Item.Value) != want || len(res.Siblings) > 0 {
+	if res := sim.mustExecute(h, kv.Op{Key: key, Siblings: true}); string(res.Item.Value) != want || len(res.Siblings) > 0 {
 		sim.fail(fmt.Errorf("host %d: %s is %q with %d siblings, want %q", h.number, key, res.Item.Value, len(res.Siblings), want))
 	}
 }

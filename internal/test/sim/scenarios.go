@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -93,7 +93,7 @@ func (sim *Simulation) watchSpare(spare *host, polls int) {
 func (h *host) isUnused() bool { return h.boot == 0 || h.removed }
 
 // currentLeader returns the first running manager, which drives jobs, or 0 if there is none.
-func (sim *Simulation) currentLeader(top *topology.Topology) unkai.NodeID {
+func (sim *Simulation) currentLeader(top *topology.Topology) kv.NodeID {
 	for _, id := range top.Managers {
 		if sim.endpointOf(id) != nil {
 			return id
@@ -103,7 +103,7 @@ func (sim *Simulation) currentLeader(top *topology.Topology) unkai.NodeID {
 }
 
 // maybeCrashLeader sometimes crashes the leader, so that its successor finds a paused job.
-func (sim *Simulation) maybeCrashLeader(leader unkai.NodeID) {
+func (sim *Simulation) maybeCrashLeader(leader kv.NodeID) {
 	e := sim.endpointOf(leader)
 	if e == nil || sim.cfg.Memory || sim.cfg.PlannedWork || !sim.chancePerMille(120) {
 		return

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -35,7 +35,7 @@ func (sim *Simulation) awaitSettled(phase string) {
 }
 
 func (sim *Simulation) describeUnsettled() string {
-	epoch := unkai.Epoch(0)
+	epoch := kv.Epoch(0)
 	for _, h := range sim.hosts {
 		n, stopped := h.runningNode()
 		if stopped == nil {

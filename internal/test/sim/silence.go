@@ -3,12 +3,12 @@ package sim
 import (
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // Silence implements peer.Network. The simulated network sends no pings, so an idle link is silent
 // for longer than a real one.
-func (e *endpoint) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
+func (e *endpoint) Silence(id kv.NodeID) (d time.Duration, connected bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.up[id] == 0 {
@@ -18,11 +18,11 @@ func (e *endpoint) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
 }
 
 // recordInput records that a message from a node has arrived.
-func (e *endpoint) recordInput(from unkai.NodeID) {
+func (e *endpoint) recordInput(from kv.NodeID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.lastInput == nil {
-		e.lastInput = map[unkai.NodeID]time.Time{}
+		e.lastInput = map[kv.NodeID]time.Time{}
 	}
 	e.lastInput[from] = time.Now()
 }

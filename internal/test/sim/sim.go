@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/tools/check"
 	"unkai/internal/tools/check/checktest"
@@ -171,7 +171,7 @@ type Simulation struct {
 	mu       sync.Mutex
 	errs     []error
 	jobNames map[int]string // jobChoice names by job ID
-	hostByID map[unkai.NodeID]*host
+	hostByID map[kv.NodeID]*host
 }
 
 // Run runs one simulation. It must be called in a testing/synctest bubble.
@@ -190,7 +190,7 @@ func Run(cfg Config) *Result {
 	sim := &Simulation{cfg: cfg, bus: newBus(cfg.Seed), network: NetworkFaults{Loss: 3, Duplicate: 5, Slow: 3}}
 	sim.result.History, sim.result.Faults, sim.result.Actions = new(check.History), map[string]int{}, map[string]int{}
 	sim.endedJobs, sim.jobNames = map[int]topology.Job{}, map[int]string{}
-	sim.hostByID = map[unkai.NodeID]*host{}
+	sim.hostByID = map[kv.NodeID]*host{}
 	sim.keys.cfg = cfg
 	if cfg.Network != nil {
 		sim.network = *cfg.Network

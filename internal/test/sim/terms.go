@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -56,7 +56,7 @@ func (e *Engine) SetIndexer(f *store.Indexer) {
 }
 
 // BackfillTerms implements store.Engine.
-func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
+func (e *Engine) BackfillTerms(b kv.Bucket, r store.HashRange) error {
 	var all []store.TermEntry
 	var corruptErr error
 	err := e.commitChange(func(k *bucket) error {

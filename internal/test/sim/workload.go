@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 const (
@@ -87,7 +87,7 @@ func (l *workload) isHealthySince(start time.Time) bool {
 }
 
 // runOps sends a pipeline to a node and checks that each operation got a result.
-func (l *workload) runOps(h *host, ops ...unkai.Op) []unkai.Result {
+func (l *workload) runOps(h *host, ops ...kv.Op) []kv.Result {
 	n, stopped := h.runningNode()
 	results := executeOps(n, stopped, ops)
 	for i, res := range results {
@@ -96,8 +96,8 @@ func (l *workload) runOps(h *host, ops ...unkai.Op) []unkai.Result {
 		l.sim.countOutcome(res)
 		l.sim.mu.Unlock()
 		l.sim.logf("client at host %d: %v %s %q: %d %q %v", h.number, op.Kind, op.Key, op.Value, res.Status, res.Item.Value, res.Err)
-		retryable := op.Kind == unkai.Get || (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare
-		if res.Status == unkai.Failed || res.Status == unkai.InDoubt && retryable {
+		retryable := op.Kind == kv.Get || (op.Kind == kv.Set || op.Kind == kv.Delete) && !op.Compare
+		if res.Status == kv.Failed || res.Status == kv.InDoubt && retryable {
 			l.reportViolation("failed operation", "%v %s at host %d: %v", op.Kind, op.Key, h.number, res.Err)
 		}
 	}
@@ -119,26 +119,26 @@ func (l *workload) runSessions(ctx context.Context, h *host, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	for round := 0; waitForTurn(ctx, r, sessionPause); round++ {
 		start := time.Now()
-		sets, gets := make([]unkai.Op, sessionBatch), make([]unkai.Op, sessionBatch)
+		sets, gets := make([]kv.Op, sessionBatch), make([]kv.Op, sessionBatch)
 		for i := range sets {
 			key := fmt.Appendf(nil, "%ss%d.%d.%d", l.prefix, h.number, round, i)
-			sets[i] = unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(strconv.FormatUint(r.Uint64(), 36))}
-			gets[i] = unkai.Op{Key: key}
+			sets[i] = kv.Op{Kind: kv.Set, Key: key, Value: []byte(strconv.FormatUint(r.Uint64(), 36))}
+			gets[i] = kv.Op{Key: key}
 		}
 		stored := l.runOps(h, sets...)
-		var deletes []unkai.Op
+		var deletes []kv.Op
 		var values []string
 		for i, res := range l.runOps(h, gets...) {
-			if stored[i].Status == unkai.OK && string(res.Item.Value) != string(sets[i].Value) && l.isHealthySince(start) {
+			if stored[i].Status == kv.OK && string(res.Item.Value) != string(sets[i].Value) && l.isHealthySince(start) {
 				l.reportViolation("stale read", "%s at host %d is %q after a set of %q", sets[i].Key, h.number, res.Item.Value, sets[i].Value)
 			}
-			if res.Status == unkai.OK {
-				deletes = append(deletes, unkai.Op{Kind: unkai.Delete, Key: sets[i].Key, Compare: true, CAS: res.Item.CAS})
+			if res.Status == kv.OK {
+				deletes = append(deletes, kv.Op{Kind: kv.Delete, Key: sets[i].Key, Compare: true, CAS: res.Item.CAS})
 				values = append(values, string(res.Item.Value))
 			}
 		}
 		for i, res := range l.runOps(h, deletes...) {
-			if res.Status == unkai.OK {
+			if res.Status == kv.OK {
 				l.mu.Lock()
 				l.deleted[string(deletes[i].Key)] = values[i]
 				l.mu.Unlock()
@@ -158,22 +158,22 @@ func (l *workload) runCounters(ctx context.Context, h *host, seed uint64, mean t
 			number = r.IntN(sharedKeys)
 		}
 		key := fmt.Appendf(nil, "%sc%d", l.prefix, number)
-		res := l.runOps(h, unkai.Op{Kind: unkai.Increment, Key: key, Delta: 1})[0]
+		res := l.runOps(h, kv.Op{Kind: kv.Increment, Key: key, Delta: 1})[0]
 		l.mu.Lock()
 		c := l.counts[string(key)]
 		switch res.Status {
-		case unkai.OK:
+		case kv.OK:
 			c.acknowledged++
-		case unkai.InDoubt:
+		case kv.InDoubt:
 			c.inDoubt++
 		default:
 		}
 		l.counts[string(key)] = c
 		l.mu.Unlock()
-		if res.Status == unkai.Miss {
-			l.runOps(h, unkai.Op{Kind: unkai.Add, Key: key, Value: []byte("0")})
+		if res.Status == kv.Miss {
+			l.runOps(h, kv.Op{Kind: kv.Add, Key: key, Value: []byte("0")})
 		}
-		l.runOps(h, unkai.Op{Key: key})
+		l.runOps(h, kv.Op{Key: key})
 	}
 }
 
@@ -194,7 +194,7 @@ func (l *workload) writeInTurns(d time.Duration, r *rand.Rand) {
 func (l *workload) writeTurn(h *host, number int) {
 	key := fmt.Sprintf("%st%d", l.prefix, number)
 	value := fmt.Sprintf("host %d at %s", h.number, time.Now().Format("04:05.000"))
-	l.runOps(h, unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)})
+	l.runOps(h, kv.Op{Kind: kv.Set, Key: []byte(key), Value: []byte(value)})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastWrite[key] = value
@@ -202,12 +202,12 @@ func (l *workload) writeTurn(h *host, number int) {
 
 // checkFinalValues reads every key after the replicas have converged.
 func (l *workload) checkFinalValues() {
-	read := func(keys []string) []unkai.Result {
-		ops := make([]unkai.Op, len(keys))
+	read := func(keys []string) []kv.Result {
+		ops := make([]kv.Op, len(keys))
 		for i, key := range keys {
 			ops[i].Key = []byte(key)
 		}
-		var results []unkai.Result
+		var results []kv.Result
 		for part := range slices.Chunk(ops, 256) {
 			results = append(results, l.runOps(l.sim.hosts[0], part...)...)
 		}
@@ -215,7 +215,7 @@ func (l *workload) checkFinalValues() {
 	}
 	keys := slices.Sorted(maps.Keys(l.deleted))
 	for i, res := range read(keys) {
-		if res.Status == unkai.OK {
+		if res.Status == kv.OK {
 			l.reportViolation("deleted value returned", "%s is %q after a delete of %q", keys[i], res.Item.Value, l.deleted[keys[i]])
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
@@ -111,14 +111,14 @@ func (sim *Simulation) pickRunningNode(r *rand.Rand) *node.Node {
 func (sim *Simulation) checkFreshReads(ctx context.Context, number int) {
 	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+7000))
 	key := fmt.Appendf(nil, "%sfresh%d", cartPrefix, number)
-	runAnywhere := func(op unkai.Op) unkai.Result {
+	runAnywhere := func(op kv.Op) kv.Result {
 		n, stopped := sim.hosts[r.IntN(sim.cfg.Nodes)].runningNode()
-		return executeOps(n, stopped, []unkai.Op{op})[0]
+		return executeOps(n, stopped, []kv.Op{op})[0]
 	}
 	for i := 0; waitForTurn(ctx, r, 10*time.Millisecond); i++ {
 		value := strconv.Itoa(i)
-		set := runAnywhere(unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(value)})
-		get := runAnywhere(unkai.Op{Key: key, Siblings: true})
+		set := runAnywhere(kv.Op{Kind: kv.Set, Key: key, Value: []byte(value)})
+		get := runAnywhere(kv.Op{Key: key, Siblings: true})
 		if set.Err != nil || get.Err != nil || string(get.Item.Value) != value || len(get.Siblings) > 0 {
 			sim.fail(fmt.Errorf("%s is %q with %d siblings after a set of %q (statuses %d, %d)", key, get.Item.Value, len(get.Siblings), value, set.Status, get.Status))
 			return

@@ -4,7 +4,7 @@ package topologytest
 import (
 	"cmp"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
 
@@ -26,7 +26,7 @@ func New(s Shape) *topology.Topology {
 	size := cmp.Or(s.Nodes, n)
 	nodes := make([]topology.Node, size)
 	for i := range nodes {
-		nodes[i] = topology.Node{ID: unkai.NodeID(i + 1), Weight: 1}
+		nodes[i] = topology.Node{ID: kv.NodeID(i + 1), Weight: 1}
 		if i < len(s.Zones) {
 			nodes[i].Zone = s.Zones[i]
 		}
@@ -55,10 +55,10 @@ func Seal(top topology.Topology, err error) *topology.Topology {
 }
 
 // AllBuckets lists the buckets of a topology.
-func AllBuckets(top *topology.Topology) []unkai.Bucket {
-	all := make([]unkai.Bucket, top.Buckets)
+func AllBuckets(top *topology.Topology) []kv.Bucket {
+	all := make([]kv.Bucket, top.Buckets)
 	for b := range all {
-		all[b] = unkai.Bucket(b)
+		all[b] = kv.Bucket(b)
 	}
 	return all
 }

@@ -21,8 +21,8 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 )
 
 // History collects operations. It is safe for concurrent use.
@@ -36,16 +36,16 @@ type History struct {
 //
 // An operation that was not applied is left out of the history. One that is in doubt may take
 // effect at any later time, or never.
-func (h *History) StartOp(client int, op unkai.Op) func(unkai.Result) {
+func (h *History) StartOp(client int, op kv.Op) func(kv.Result) {
 	op.Key, op.Value = bytes.Clone(op.Key), bytes.Clone(op.Value)
 	call := h.clock.Add(1)
-	return func(r unkai.Result) {
-		if r.Status == unkai.Failed {
+	return func(r kv.Result) {
+		if r.Status == kv.Failed {
 			return
 		}
 		r.Item.Value = bytes.Clone(r.Item.Value)
 		end := h.clock.Add(1)
-		if r.Status == unkai.InDoubt {
+		if r.Status == kv.InDoubt {
 			end = math.MaxInt64
 		}
 		h.mu.Lock()
@@ -56,11 +56,11 @@ func (h *History) StartOp(client int, op unkai.Op) func(unkai.Result) {
 
 // StartQuery records the start of an index query as a read of key. Call the returned function with
 // the query's result for that key. A Miss means that the key was absent or did not match.
-func (h *History) StartQuery(client int, key []byte, matches func(value []byte) bool) func(unkai.Result) {
+func (h *History) StartQuery(client int, key []byte, matches func(value []byte) bool) func(kv.Result) {
 	call := h.clock.Add(1)
-	end := h.StartOp(client, unkai.Op{Key: key})
-	return func(r unkai.Result) {
-		if r.Status != unkai.Miss {
+	end := h.StartOp(client, kv.Op{Key: key})
+	return func(r kv.Result) {
+		if r.Status != kv.Miss {
 			end(r)
 			return
 		}
@@ -69,7 +69,7 @@ func (h *History) StartQuery(client int, key []byte, matches func(value []byte) 
 		defer h.mu.Unlock()
 		h.ops = append(h.ops, porcupine.Operation{
 			ClientId: client,
-			Input:    unkai.Op{Key: bytes.Clone(key)},
+			Input:    kv.Op{Key: bytes.Clone(key)},
 			Call:     call,
 			Output:   noMatch(matches),
 			Return:   now,
@@ -128,7 +128,7 @@ func (h *History) NonLinearizableKeys(limit time.Duration) (keys []string) {
 	h.mu.Unlock()
 	for _, part := range partitionByKey(ops) {
 		if porcupine.CheckOperationsTimeout(newModel(), part, limit) == porcupine.Illegal {
-			keys = append(keys, string(part[0].Input.(unkai.Op).Key))
+			keys = append(keys, string(part[0].Input.(kv.Op).Key))
 		}
 	}
 	slices.Sort(keys)
@@ -141,7 +141,7 @@ func (v Result) WriteHTML(w io.Writer) error { return porcupine.Visualize(v.mode
 // state is the content of a register. After a write in doubt, the CAS unique is unknown until a
 // later result reveals it.
 type state struct {
-	item       unkai.Item
+	item       kv.Item
 	casUnknown bool
 }
 
@@ -155,7 +155,7 @@ func newModel() porcupine.Model {
 			if o, ok := out.(noMatch); ok {
 				return o.nextStates(s.(state))
 			}
-			return stepRegister(s.(state), in.(unkai.Op), out.(unkai.Result))
+			return stepRegister(s.(state), in.(kv.Op), out.(kv.Result))
 		},
 		Equal: func(a, b any) bool {
 			x, y := a.(state), b.(state)
@@ -163,9 +163,9 @@ func newModel() porcupine.Model {
 		},
 		DescribeOperation: func(in, out any) string {
 			if _, ok := out.(noMatch); ok {
-				return fmt.Sprintf("find(%q) → no match", in.(unkai.Op).Key)
+				return fmt.Sprintf("find(%q) → no match", in.(kv.Op).Key)
 			}
-			return describeOp(in.(unkai.Op), out.(unkai.Result))
+			return describeOp(in.(kv.Op), out.(kv.Result))
 		},
 		DescribeState: func(s any) string { return fmt.Sprintf("%q", s.(state).item.Value) },
 	}
@@ -175,13 +175,13 @@ func newModel() porcupine.Model {
 func partitionByKey(ops []porcupine.Operation) [][]porcupine.Operation {
 	byKey := map[string][]porcupine.Operation{}
 	for _, o := range ops {
-		k := string(o.Input.(unkai.Op).Key)
+		k := string(o.Input.(kv.Op).Key)
 		byKey[k] = append(byKey[k], o)
 	}
 	return slices.Collect(maps.Values(byKey))
 }
 
-func isSameItem(a, b unkai.Item) bool {
+func isSameItem(a, b kv.Item) bool {
 	return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.CAS == b.CAS &&
 		a.Stale == b.Stale && a.Won == b.Won && a.Expiry == b.Expiry
 }
@@ -198,7 +198,7 @@ const (
 //
 // An item with an expiration time may vanish at any point, because the checker does not know the
 // nodes' clocks. It must not reappear.
-func stepRegister(s state, op unkai.Op, res unkai.Result) []any {
+func stepRegister(s state, op kv.Op, res kv.Result) []any {
 	after := s.applyOp(op, res)
 	if s.item.Expiry != 0 {
 		after = append(after, state{}.applyOp(op, res)...)
@@ -208,16 +208,16 @@ func stepRegister(s state, op unkai.Op, res unkai.Result) []any {
 
 // applyOp returns the states that can follow s if op takes effect and returns res, or none if that
 // is impossible. An InDoubt result matches any outcome.
-func (s state) applyOp(op unkai.Op, res unkai.Result) (after []any) {
+func (s state) applyOp(op kv.Op, res kv.Result) (after []any) {
 	for _, cas := range s.possibleCAS(op, res) {
 		before := s.item
 		before.CAS = cas
-		env := command.Env{CAS: res.Item.CAS, MaxValueLen: unkai.MaxValueLen}
-		if res.Status == unkai.InDoubt {
+		env := command.Env{CAS: res.Item.CAS, MaxValueLen: kv.MaxValueLen}
+		if res.Status == kv.InDoubt {
 			env.CAS = unknownCAS
 		}
 		out, _ := env.Apply(before, &op, nil)
-		if res.Status != unkai.InDoubt && !isSameResult(out.Result, op, res) {
+		if res.Status != kv.InDoubt && !isSameResult(out.Result, op, res) {
 			continue
 		}
 		if !out.Changed {
@@ -235,11 +235,11 @@ func (s state) applyOp(op unkai.Op, res unkai.Result) (after []any) {
 
 // possibleCAS returns the values of the item's CAS unique that op can tell apart.
 // A comparison tells equal from unequal. With Invalidate, it also matters whether op.CAS is the lower one.
-func (s state) possibleCAS(op unkai.Op, res unkai.Result) []uint64 {
+func (s state) possibleCAS(op kv.Op, res kv.Result) []uint64 {
 	switch {
 	case !s.casUnknown:
 		return []uint64{s.item.CAS}
-	case (op.Kind == unkai.Get || op.Kind == unkai.Touch) && res.Status == unkai.OK:
+	case (op.Kind == kv.Get || op.Kind == kv.Touch) && res.Status == kv.OK:
 		return []uint64{res.Item.CAS}
 	case !op.Compare || op.CAS == 0:
 		return []uint64{unknownCAS}
@@ -250,55 +250,55 @@ func (s state) possibleCAS(op unkai.Op, res unkai.Result) []uint64 {
 	}
 }
 
-func isSameResult(want unkai.Result, op unkai.Op, got unkai.Result) bool {
+func isSameResult(want kv.Result, op kv.Op, got kv.Result) bool {
 	if want.Status != got.Status {
 		return false
 	}
-	if got.Status != unkai.OK {
+	if got.Status != kv.OK {
 		return true
 	}
 	switch op.Kind {
-	case unkai.Get:
+	case kv.Get:
 		return (op.NoValue || bytes.Equal(want.Item.Value, got.Item.Value)) && want.Item.Flags == got.Item.Flags &&
 			want.Item.CAS == got.Item.CAS && want.Won == got.Won
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		return want.Number == got.Number
 	}
 	return true
 }
 
-func describeOp(op unkai.Op, res unkai.Result) string {
+func describeOp(op kv.Op, res kv.Result) string {
 	s := fmt.Sprintf("%v(%q", op.Kind, op.Key)
 	if len(op.Value) > 0 {
 		s += fmt.Sprintf(", %q", op.Value)
 	}
 	if op.Compare {
-		s += fmt.Sprintf(", cas %v", unkai.Ballot(op.CAS))
+		s += fmt.Sprintf(", cas %v", kv.Ballot(op.CAS))
 	}
 	s += ") → "
 	switch res.Status {
-	case unkai.OK:
-		if op.Kind == unkai.Get {
-			return s + fmt.Sprintf("%q, cas %v", res.Item.Value, unkai.Ballot(res.Item.CAS))
+	case kv.OK:
+		if op.Kind == kv.Get {
+			return s + fmt.Sprintf("%q, cas %v", res.Item.Value, kv.Ballot(res.Item.CAS))
 		}
 		return s + "ok"
-	case unkai.InDoubt:
+	case kv.InDoubt:
 		return s + "in doubt"
 	}
 	return s + fmt.Sprintf("status %d", res.Status)
 }
 
 // RandomOp returns a random operation on key, of a kind that a History can check.
-func RandomOp(r *rand.Rand, key []byte) unkai.Op {
-	op := unkai.Op{Key: key, Meta: true}
-	op.Kind = []unkai.Kind{
-		unkai.Get, unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace,
-		unkai.Append, unkai.Prepend, unkai.Increment, unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Touch,
+func RandomOp(r *rand.Rand, key []byte) kv.Op {
+	op := kv.Op{Key: key, Meta: true}
+	op.Kind = []kv.Kind{
+		kv.Get, kv.Get, kv.Get, kv.Get, kv.Set, kv.Set, kv.Set, kv.Add, kv.Replace,
+		kv.Append, kv.Prepend, kv.Increment, kv.Increment, kv.Decrement, kv.Delete, kv.Touch,
 	}[r.IntN(16)]
 	switch op.Kind {
-	case unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend:
+	case kv.Set, kv.Add, kv.Replace, kv.Append, kv.Prepend:
 		op.Value = strconv.AppendInt(nil, r.Int64N(1000), 10)
-	case unkai.Increment, unkai.Decrement:
+	case kv.Increment, kv.Decrement:
 		op.Delta = uint64(1 + r.IntN(5))
 	}
 	return op

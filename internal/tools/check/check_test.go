@@ -6,48 +6,48 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )
 
-func set(v string) unkai.Op {
-	return unkai.Op{Kind: unkai.Set, Key: []byte("k"), Value: []byte(v)}
+func set(v string) kv.Op {
+	return kv.Op{Kind: kv.Set, Key: []byte("k"), Value: []byte(v)}
 }
 
-func found(v string, cas uint64) unkai.Result {
-	return unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: []byte(v), CAS: cas}}
+func found(v string, cas uint64) kv.Result {
+	return kv.Result{Status: kv.OK, Item: kv.Item{Value: []byte(v), CAS: cas}}
 }
 
-func ok(cas uint64) unkai.Result {
-	return unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: cas}}
+func ok(cas uint64) kv.Result {
+	return kv.Result{Status: kv.OK, Item: kv.Item{CAS: cas}}
 }
 
-var get = unkai.Op{Key: []byte("k")}
+var get = kv.Op{Key: []byte("k")}
 
 // event is one operation of a scripted history.
 type event struct {
-	op  unkai.Op
-	res unkai.Result
+	op  kv.Op
+	res kv.Result
 	// until is the index of the event before which the operation ends. With 0 it ends immediately.
 	until int
 }
 
 func TestCheckLinearizability(t *testing.T) {
-	miss := unkai.Result{Status: unkai.Miss}
-	doubt, exists := unkai.Result{Status: unkai.InDoubt}, unkai.Result{Status: unkai.Exists}
-	compared := func(v string, unique uint64) unkai.Op {
+	miss := kv.Result{Status: kv.Miss}
+	doubt, exists := kv.Result{Status: kv.InDoubt}, kv.Result{Status: kv.Exists}
+	compared := func(v string, unique uint64) kv.Op {
 		op := set(v)
 		op.Compare, op.CAS = true, unique
 		return op
 	}
 	cas := compared("c", 1)
-	invalidating := func(v string, unique uint64) unkai.Op {
+	invalidating := func(v string, unique uint64) kv.Op {
 		op := compared(v, unique)
 		op.Invalidate = true
 		return op
 	}
 	appendAnyCAS := compared("d", 0)
-	appendAnyCAS.Kind = unkai.Append
+	appendAnyCAS.Kind = kv.Append
 	metaGet := get
 	metaGet.Meta = true
 	renews := found("c", 12)
@@ -64,13 +64,13 @@ func TestCheckLinearizability(t *testing.T) {
 		"write seen, then missed":       {false, []event{{op: set("a"), res: ok(1), until: 3}, {op: get, res: found("a", 1)}, {op: get, res: miss}}},
 		"a wrong unique":                {false, []event{{op: set("a"), res: ok(1)}, {op: get, res: found("a", 2)}}},
 		"cas":                           {true, []event{{op: set("a"), res: ok(1)}, {op: cas, res: ok(2)}, {op: get, res: found("c", 2)}}},
-		"a false EXISTS":                {false, []event{{op: set("a"), res: ok(1)}, {op: cas, res: unkai.Result{Status: unkai.Exists}}}},
+		"a false EXISTS":                {false, []event{{op: set("a"), res: ok(1)}, {op: cas, res: kv.Result{Status: kv.Exists}}}},
 		"two cas on one unique":         {false, []event{{op: set("a"), res: ok(1)}, {op: cas, res: ok(2)}, {op: cas, res: ok(3)}}},
-		"in doubt and applied":          {true, []event{{op: set("a"), res: ok(1)}, {op: set("b"), res: unkai.Result{Status: unkai.InDoubt}}, {op: get, res: found("b", 9)}}},
-		"in doubt and not applied":      {true, []event{{op: set("a"), res: ok(1)}, {op: set("b"), res: unkai.Result{Status: unkai.InDoubt}}, {op: get, res: found("a", 1)}}},
-		"in doubt, applied, and undone": {false, []event{{op: set("a"), res: ok(1)}, {op: set("b"), res: unkai.Result{Status: unkai.InDoubt}}, {op: get, res: found("b", 9)}, {op: get, res: found("a", 1)}}},
-		"failed write is visible":       {false, []event{{op: set("a"), res: unkai.Result{Status: unkai.Failed}}, {op: get, res: found("a", 1)}}},
-		"counted once":                  {true, []event{{op: unkai.Op{Kind: unkai.Increment, Key: []byte("k"), Delta: 1, Vivify: true, Initial: 1}, res: unkai.Result{Status: unkai.OK, Number: 1, Item: unkai.Item{CAS: 3}}}, {op: get, res: found("1", 3)}}},
+		"in doubt and applied":          {true, []event{{op: set("a"), res: ok(1)}, {op: set("b"), res: kv.Result{Status: kv.InDoubt}}, {op: get, res: found("b", 9)}}},
+		"in doubt and not applied":      {true, []event{{op: set("a"), res: ok(1)}, {op: set("b"), res: kv.Result{Status: kv.InDoubt}}, {op: get, res: found("a", 1)}}},
+		"in doubt, applied, and undone": {false, []event{{op: set("a"), res: ok(1)}, {op: set("b"), res: kv.Result{Status: kv.InDoubt}}, {op: get, res: found("b", 9)}, {op: get, res: found("a", 1)}}},
+		"failed write is visible":       {false, []event{{op: set("a"), res: kv.Result{Status: kv.Failed}}, {op: get, res: found("a", 1)}}},
+		"counted once":                  {true, []event{{op: kv.Op{Kind: kv.Increment, Key: []byte("k"), Delta: 1, Vivify: true, Initial: 1}, res: kv.Result{Status: kv.OK, Number: 1, Item: kv.Item{CAS: 3}}}, {op: get, res: found("1", 3)}}},
 		// The CAS unique of a write in doubt is unknown, so a later cas may match it.
 		"cas in doubt matches unknown unique": {true, []event{{op: set("a"), res: doubt}, {op: compared("b", 9), res: doubt}, {op: get, res: found("b", 10)}}},
 		"cas in doubt is not applied":         {true, []event{{op: set("a"), res: doubt}, {op: compared("b", 9), res: doubt}, {op: get, res: found("a", 9)}}},
@@ -86,7 +86,7 @@ func TestCheckLinearizability(t *testing.T) {
 		"cas misses unknown unique":           {true, []event{{op: set("a"), res: doubt}, {op: compared("b", 9), res: exists}, {op: get, res: found("a", 8)}}},
 		"increment in doubt applied twice": {false, []event{
 			{op: set("1"), res: ok(1)},
-			{op: unkai.Op{Kind: unkai.Increment, Key: []byte("k"), Delta: 1}, res: unkai.Result{Status: unkai.InDoubt}},
+			{op: kv.Op{Kind: kv.Increment, Key: []byte("k"), Delta: 1}, res: kv.Result{Status: kv.InDoubt}},
 			{op: get, res: found("3", 9)},
 		}},
 	} {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -115,7 +115,7 @@ func (m *Merger) readChunk() (chunk []*records.Record) {
 func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) error {
 	var req api.CompareRequest
 	for _, r := range chunk {
-		req.Keys = append(req.Keys, api.NewBackupKey(r.Key, slices.Concat([]unkai.Item{r.Item}, r.Siblings)...))
+		req.Keys = append(req.Keys, api.NewBackupKey(r.Key, slices.Concat([]kv.Item{r.Item}, r.Siblings)...))
 	}
 	resp, err := m.compareKeys(ctx, req)
 	if err != nil {
@@ -183,7 +183,7 @@ func (m *Merger) applyFlush(c api.KeyComparison) api.KeyComparison {
 
 // hasExpired reports whether all values of a record have expired.
 func hasExpired(r *records.Record, now int64) bool {
-	isLive := func(it unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
+	isLive := func(it kv.Item) bool { return it.Expiry == 0 || it.Expiry > now }
 	return !isLive(r.Item) && !slices.ContainsFunc(r.Siblings, isLive)
 }
 

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -38,7 +38,7 @@ func TestMergeOfExpiredRecord(t *testing.T) {
 		defer node.Close()
 		r := &records.Record{Key: []byte("k"), CAS: 1, Expiry: c.expiries[0]}
 		for _, expiry := range c.expiries[1:] {
-			r.Siblings = append(r.Siblings, unkai.Item{CAS: 1, Expiry: expiry})
+			r.Siblings = append(r.Siblings, kv.Item{CAS: 1, Expiry: expiry})
 		}
 		target := &Target{admin: adminclient.Client{Address: node.Listener.Addr().String()}}
 		m := &Merger{Target: target, PreferBackup: true}

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
 
@@ -26,7 +26,7 @@ type Placement struct {
 }
 
 // Hash returns the hash of the record in which the target stores a key.
-func (p *Placement) Hash(k *unkai.Listed) uint64 {
+func (p *Placement) Hash(k *kv.Listed) uint64 {
 	if p.space == nil {
 		return k.Hash
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/routes"
 	"unkai/internal/core/wire"
@@ -162,7 +162,7 @@ const (
 // appendRecord encodes the fields that the record of a backup has.
 func appendRecord(b []byte, r *records.Record) []byte {
 	b = wire.AppendU32(wire.AppendBytes(b, r.Key), uint32(len(r.Siblings)))
-	for _, it := range slices.Concat([]unkai.Item{r.Item}, r.Siblings) {
+	for _, it := range slices.Concat([]kv.Item{r.Item}, r.Siblings) {
 		b = wire.AppendU32(wire.AppendBytes(b, it.Value), it.Flags)
 		b = wire.AppendU64(wire.AppendU64(b, uint64(it.Expiry)), it.CAS)
 		b = append(b, wire.FlagIf(it.Stale, flagStale)|wire.FlagIf(it.Won, flagWon))
@@ -181,8 +181,8 @@ func decodeRecord(in *wire.Reader) *records.Record {
 	return r
 }
 
-func decodeItem(in *wire.Reader) unkai.Item {
-	it := unkai.Item{Value: in.Bytes(), Flags: in.U32(), Expiry: int64(in.U64()), CAS: in.U64()}
+func decodeItem(in *wire.Reader) kv.Item {
+	it := kv.Item{Value: in.Bytes(), Flags: in.U32(), Expiry: int64(in.U64()), CAS: in.U64()}
 	flags := in.U8()
 	it.Stale, it.Won = flags&flagStale != 0, flags&flagWon != 0
 	return it

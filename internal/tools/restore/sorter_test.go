@@ -15,8 +15,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/base/scratch"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/routes"
 	"unkai/internal/tools/migrate/records"
@@ -30,8 +30,8 @@ var testTable = &routes.Table{
 func randomRecords(count int) (all []*records.Record) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	text := bytes.Repeat([]byte("secret"), spillBytes)
-	item := func() unkai.Item {
-		it := unkai.Item{Flags: rng.Uint32(), Expiry: rng.Int64() - 1<<62, CAS: rng.Uint64()}
+	item := func() kv.Item {
+		it := kv.Item{Flags: rng.Uint32(), Expiry: rng.Int64() - 1<<62, CAS: rng.Uint64()}
 		it.Stale, it.Won = rng.IntN(2) == 0, rng.IntN(2) == 0
 		if size := []int{0, 10, 1000, spillBytes / 2, 3 * spillBytes}[rng.IntN(5)]; size > 0 {
 			it.Value = text[:size]
@@ -190,7 +190,7 @@ func TestSorterStopsWhenInterrupted(t *testing.T) {
 
 // appendRecord must encode every field of an item.
 func TestSorterKnowsAllFieldsOfAnItem(t *testing.T) {
-	if n := reflect.TypeFor[unkai.Item]().NumField(); n != 6 {
+	if n := reflect.TypeFor[kv.Item]().NumField(); n != 6 {
 		t.Errorf("an item has %d fields: update appendRecord and randomRecords", n)
 	}
 }

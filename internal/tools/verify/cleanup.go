@@ -3,7 +3,7 @@ package verify
 import (
 	"fmt"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // A run uses a live cluster, so it deletes its test keys at the end. Some nodes may be down by then, and
@@ -14,7 +14,7 @@ import (
 const maxCleanupFailures = 3
 
 // deleteKeys deletes keys with remove, and returns those that are left and the last error.
-func deleteKeys(keys []string, remove func(key string) unkai.Result) (remaining []string, err error) {
+func deleteKeys(keys []string, remove func(key string) kv.Result) (remaining []string, err error) {
 	for failures := 0; len(keys) > 0 && failures < maxCleanupFailures; {
 		if err = remove(keys[0]).Err; err != nil {
 			failures++
@@ -33,8 +33,8 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 			break
 		}
 		c := &metaClient{endpoint: endpoint, cfg: &v.cfg}
-		keys, err = deleteKeys(keys, func(key string) unkai.Result {
-			return c.execute(&unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
+		keys, err = deleteKeys(keys, func(key string) kv.Result {
+			return c.execute(&kv.Op{Kind: kv.Delete, Key: []byte(key)})
 		})
 		c.close()
 	}
@@ -60,7 +60,7 @@ func (v *eventualVerifier) deleteTestKeys() (err error) {
 	for _, address := range v.cfg.HTTPAddrs {
 		hc := newHTTPClient(address, &v.cfg)
 		// With an empty value and an empty ETag, writeKey deletes all values of the key.
-		keys, err = deleteKeys(keys, func(key string) unkai.Result { return hc.writeKey(key, "", "") })
+		keys, err = deleteKeys(keys, func(key string) kv.Result { return hc.writeKey(key, "", "") })
 		hc.close()
 	}
 	return v.deleteAtEndpoints(keys, err)

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )
 
@@ -92,8 +92,8 @@ func (v *eventualVerifier) initCounters() error {
 	c := &metaClient{endpoint: v.cfg.Endpoints[0], cfg: &v.cfg}
 	defer c.close()
 	for slot := range numSlots {
-		op := unkai.Op{Kind: unkai.Set, Key: []byte(v.counterKey(slot)), Value: []byte("0")}
-		if res := c.execute(&op); res.Status != unkai.OK {
+		op := kv.Op{Kind: kv.Set, Key: []byte(v.counterKey(slot)), Value: []byte("0")}
+		if res := c.execute(&op); res.Status != kv.OK {
 			return fmt.Errorf("verify: cannot write a counter: %w", res.Err)
 		}
 	}
@@ -120,11 +120,11 @@ func (v *eventualVerifier) runClient(ctx context.Context, id int) {
 }
 
 func (v *eventualVerifier) incrementCounter(ctx context.Context, c *metaClient, slot int) {
-	res := c.execute(&unkai.Op{Kind: unkai.Increment, Key: []byte(v.counterKey(slot)), Delta: 1})
+	res := c.execute(&kv.Op{Kind: kv.Increment, Key: []byte(v.counterKey(slot)), Delta: 1})
 	switch res.Status {
-	case unkai.OK:
+	case kv.OK:
 		v.counters[slot].acknowledged.Add(1)
-	case unkai.InDoubt:
+	case kv.InDoubt:
 		v.counters[slot].inDoubt.Add(1)
 	}
 	v.recordOutcome(ctx, &res)
@@ -150,8 +150,8 @@ func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *ra
 	}
 	// The write replaces the siblings that etag covers, which are those that were read. An empty value deletes them.
 	res = hc.writeKey(v.cartKey(slot), w.Value, etag)
-	w.InDoubt = res.Status == unkai.InDoubt
-	if w.InDoubt || res.Status == unkai.OK {
+	w.InDoubt = res.Status == kv.InDoubt
+	if w.InDoubt || res.Status == kv.OK {
 		v.mu.Lock()
 		v.carts[slot] = append(v.carts[slot], w)
 		v.mu.Unlock()

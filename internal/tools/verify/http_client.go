@@ -10,8 +10,8 @@ import (
 	"net/http"
 	"slices"
 
-	"unkai"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/kv"
 )
 
 // httpClient is a client of one node. The HTTP API returns all siblings of a key. RunEventual uses this client, and
@@ -33,15 +33,15 @@ func statusError(code int, body []byte) error {
 }
 
 // readKey returns the sorted values of a key and the ETag that covers them.
-func (c *httpClient) readKey(key string) (values []string, etag string, res unkai.Result) {
+func (c *httpClient) readKey(key string) (values []string, etag string, res kv.Result) {
 	r, etag, err := c.Send(context.Background(), http.MethodGet, key, "", nil)
 	code, body := r.Status, r.Body
 	switch {
 	case err != nil:
 	case code == http.StatusOK:
-		return []string{string(body)}, etag, unkai.Result{Status: unkai.OK}
+		return []string{string(body)}, etag, kv.Result{Status: kv.OK}
 	case code == http.StatusNotFound:
-		return nil, "", unkai.Result{Status: unkai.Miss}
+		return nil, "", kv.Result{Status: kv.Miss}
 	case code == http.StatusMultipleChoices:
 		var siblings struct{ Values []struct{ Value []byte } }
 		if err = json.Unmarshal(body, &siblings); err != nil {
@@ -51,16 +51,16 @@ func (c *httpClient) readKey(key string) (values []string, etag string, res unka
 			values = append(values, string(v.Value))
 		}
 		slices.Sort(values)
-		return values, etag, unkai.Result{Status: unkai.OK}
+		return values, etag, kv.Result{Status: kv.OK}
 	default:
 		err = statusError(code, body)
 	}
-	return nil, "", unkai.Result{Status: unkai.Failed, Err: err}
+	return nil, "", kv.Result{Status: kv.Failed, Err: err}
 }
 
 // writeKey replaces the values that etag covers. With an empty etag it replaces none. An empty
 // value deletes the covered values, or all values if etag is also empty.
-func (c *httpClient) writeKey(key, value, etag string) unkai.Result {
+func (c *httpClient) writeKey(key, value, etag string) kv.Result {
 	method, header := http.MethodPut, http.Header{}
 	if value == "" {
 		method = http.MethodDelete
@@ -75,17 +75,17 @@ func (c *httpClient) writeKey(key, value, etag string) unkai.Result {
 	var opErr *net.OpError
 	switch {
 	case err != nil && errors.As(err, &opErr) && opErr.Op == "dial":
-		return unkai.Result{Status: unkai.Failed, Err: err}
+		return kv.Result{Status: kv.Failed, Err: err}
 	case err != nil && code == 0:
-		return unkai.Result{Status: unkai.InDoubt, Err: err}
+		return kv.Result{Status: kv.InDoubt, Err: err}
 	case code == http.StatusCreated, code == http.StatusNoContent:
-		return unkai.Result{Status: unkai.OK}
+		return kv.Result{Status: kv.OK}
 	case code == http.StatusPreconditionFailed, code == http.StatusNotFound:
-		return unkai.Result{Status: unkai.Exists}
+		return kv.Result{Status: kv.Exists}
 	case code < http.StatusInternalServerError,
 		code == http.StatusServiceUnavailable,
 		code == http.StatusInsufficientStorage:
-		return unkai.Result{Status: unkai.Failed, Err: statusError(code, body)}
+		return kv.Result{Status: kv.Failed, Err: statusError(code, body)}
 	}
-	return unkai.Result{Status: unkai.InDoubt, Err: statusError(code, body)}
+	return kv.Result{Status: kv.InDoubt, Err: statusError(code, body)}
 }

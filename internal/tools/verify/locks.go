@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"unkai"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )
 
@@ -51,26 +51,26 @@ func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 
 // updateUntilFailure runs updates on one connection. It returns the failure, unless ctx ends first. It does
 // not send "extensions on", which would let the server reorder pipelined requests for different keys.
-func (v *verifier) updateUntilFailure(ctx context.Context, w *check.LockWorkload, endpoint string) unkai.Result {
+func (v *verifier) updateUntilFailure(ctx context.Context, w *check.LockWorkload, endpoint string) kv.Result {
 	connectCtx, cancel := context.WithTimeout(context.Background(), v.cfg.Timeout)
 	defer cancel()
 	conn, err := netclient.Connect(connectCtx, &v.cfg.Client, endpoint)
 	if err != nil {
-		return unkai.Result{Status: unkai.Failed, Err: err}
+		return kv.Result{Status: kv.Failed, Err: err}
 	}
 	defer conn.Close()
 	for ctx.Err() == nil {
 		if err := conn.SetDeadline(time.Now().Add(v.cfg.Timeout)); err != nil {
-			return unkai.Result{Status: unkai.Failed, Err: err}
+			return kv.Result{Status: kv.Failed, Err: err}
 		}
 		switch acquired, err := w.TryUpdate(conn); {
 		case err != nil && acquired:
-			return unkai.Result{Status: unkai.InDoubt, Err: err}
+			return kv.Result{Status: kv.InDoubt, Err: err}
 		case err != nil:
-			return unkai.Result{Status: unkai.Failed, Err: err}
+			return kv.Result{Status: kv.Failed, Err: err}
 		case acquired:
 			v.counts.completed.Add(1)
 		}
 	}
-	return unkai.Result{}
+	return kv.Result{}
 }

@@ -3,8 +3,8 @@ package verify
 import (
 	"context"
 
-	"unkai"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 )
 
 // metaClient sends memcached meta commands to one endpoint. It never retries, because the history that the
@@ -24,15 +24,15 @@ func (c *metaClient) close() {
 
 // execute runs one operation. Without a reply, a write that was sent is in doubt. Only cfg.Timeout
 // interrupts it, so that the end of a run leaves no operation in doubt.
-func (c *metaClient) execute(op *unkai.Op) unkai.Result {
+func (c *metaClient) execute(op *kv.Op) kv.Result {
 	if c.client == nil {
 		cfg := c.cfg.Client
 		cfg.Timeout = c.cfg.Timeout
 		c.client = netclient.NewPinned(cfg, c.endpoint)
 	}
-	b := unkai.Batch{Ops: []unkai.Op{*op}}
-	if op.Kind == unkai.Touch { // The checker needs the CAS unique and flags, which only a Get returns
-		b.Ops[0].Kind = unkai.Get
+	b := kv.Batch{Ops: []kv.Op{*op}}
+	if op.Kind == kv.Touch { // The checker needs the CAS unique and flags, which only a Get returns
+		b.Ops[0].Kind = kv.Get
 		b.Ops[0].Retouch = true
 		b.Ops[0].NoValue = true
 	}

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )
 
@@ -173,7 +173,7 @@ func (v *verifier) runClient(ctx context.Context, id int) {
 		finishOp := v.history.StartOp(id, op)
 		res := c.execute(&op)
 		finishOp(res)
-		if res.Status == unkai.InDoubt {
+		if res.Status == kv.InDoubt {
 			v.slotOps[slot].Add(opsPerKey / maxInDoubtPerKey)
 		}
 		if v.recordOutcome(ctx, &res) && res.Item.CAS != 0 {
@@ -185,11 +185,11 @@ func (v *verifier) runClient(ctx context.Context, id int) {
 
 // recordOutcome counts a result and reports whether the operation completed. If it did not,
 // recordOutcome sleeps for retryInterval.
-func (v *verifier) recordOutcome(ctx context.Context, res *unkai.Result) bool {
+func (v *verifier) recordOutcome(ctx context.Context, res *kv.Result) bool {
 	switch res.Status {
-	case unkai.Failed:
+	case kv.Failed:
 		v.counts.notApplied.Add(1)
-	case unkai.InDoubt:
+	case kv.InDoubt:
 		v.counts.inDoubt.Add(1)
 	default:
 		v.counts.completed.Add(1)
@@ -202,9 +202,9 @@ func (v *verifier) recordOutcome(ctx context.Context, res *unkai.Result) bool {
 	return false
 }
 
-func randomOp(r *rand.Rand, key []byte, lastCAS map[string]uint64) unkai.Op {
+func randomOp(r *rand.Rand, key []byte, lastCAS map[string]uint64) kv.Op {
 	op := check.RandomOp(r, key)
-	if cas := lastCAS[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
+	if cas := lastCAS[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == kv.Set || op.Kind == kv.Delete) {
 		op.Compare, op.CAS = true, cas
 	}
 	return op

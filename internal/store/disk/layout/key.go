@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -55,14 +55,14 @@ var NoteKeys = func() (keys [256][]byte) {
 func MetaKey(name string) []byte { return append([]byte{MetaSpace}, name...) }
 
 // MinBallotKey returns the metadata key of a bucket's minimum ballot.
-func MinBallotKey(b unkai.Bucket) []byte {
+func MinBallotKey(b kv.Bucket) []byte {
 	return binary.BigEndian.AppendUint16(minBallotPrefix(), uint16(b))
 }
 
 func minBallotPrefix() []byte { return MetaKey("floor") }
 
 // WatermarkKey returns the metadata key of a bucket's watermark.
-func WatermarkKey(b unkai.Bucket) []byte {
+func WatermarkKey(b kv.Bucket) []byte {
 	return binary.BigEndian.AppendUint16(WatermarkPrefix(), uint16(b))
 }
 
@@ -82,7 +82,7 @@ func PrefixEnd(prefix []byte) []byte {
 }
 
 // AppendRecordKey appends the Pebble key of a record, or of a split record's header.
-func AppendRecordKey(dst []byte, b unkai.Bucket, hash uint64, key []byte) []byte {
+func AppendRecordKey(dst []byte, b kv.Bucket, hash uint64, key []byte) []byte {
 	dst = append(dst, RecordSpace)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(b))
 	dst = binary.BigEndian.AppendUint64(dst, hash)
@@ -123,7 +123,7 @@ func SplitTermKey(p []byte) (e store.TermEntry, ok bool) {
 }
 
 // BucketRange returns the half-open key range of a bucket's records.
-func BucketRange(b unkai.Bucket) (from, to []byte) {
+func BucketRange(b kv.Bucket) (from, to []byte) {
 	from = binary.BigEndian.AppendUint16([]byte{RecordSpace}, uint16(b))
 	return from, PrefixEnd(from)
 }
@@ -153,9 +153,9 @@ func StripChecksum(key, stored []byte) ([]byte, error) {
 }
 
 // BucketOf returns the bucket of a Pebble key, or fallback if it is outside the records.
-func BucketOf(key []byte, fallback unkai.Bucket) unkai.Bucket {
+func BucketOf(key []byte, fallback kv.Bucket) kv.Bucket {
 	if len(key) < 3 || key[0] != RecordSpace {
 		return fallback
 	}
-	return unkai.Bucket(binary.BigEndian.Uint16(key[1:]))
+	return kv.Bucket(binary.BigEndian.Uint16(key[1:]))
 }

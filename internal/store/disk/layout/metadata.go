@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
 
@@ -65,15 +65,15 @@ type Metadata struct {
 	StoreID    uint64 // 0 if no batch has a commit number
 	Position   Position
 	HasCounts  bool
-	MinBallots map[unkai.Bucket]unkai.Ballot
-	Watermarks map[unkai.Bucket]unkai.Watermark
+	MinBallots map[kv.Bucket]kv.Ballot
+	Watermarks map[kv.Bucket]kv.Watermark
 	Notes      [][]byte // In no order
 }
 
 // Decode returns all valid values, even with an error.
 func (raw RawMetadata) Decode() (m Metadata, firstErr error) {
-	m.MinBallots = map[unkai.Bucket]unkai.Ballot{}
-	m.Watermarks = map[unkai.Bucket]unkai.Watermark{}
+	m.MinBallots = map[kv.Bucket]kv.Ballot{}
+	m.Watermarks = map[kv.Bucket]kv.Watermark{}
 	for key, stored := range raw {
 		if err := m.decodeValue([]byte(key), stored); err != nil && firstErr == nil {
 			firstErr = fmt.Errorf("reading %q: %w", key[1:], err)
@@ -106,7 +106,7 @@ func (m *Metadata) decodeValue(key, stored []byte) (err error) {
 	if b, ok := cutBucket(key, minBallotPrefix()); ok {
 		var ballot uint64
 		err = decodeNumbers(key, stored, &ballot)
-		m.MinBallots[b] = unkai.Ballot(ballot)
+		m.MinBallots[b] = kv.Ballot(ballot)
 	}
 	if b, ok := cutBucket(key, WatermarkPrefix()); ok {
 		m.Watermarks[b], err = decodeWatermark(key, stored)
@@ -127,12 +127,12 @@ func (m *Metadata) CheckFormat(buckets int) error {
 }
 
 // cutBucket returns the bucket of a key that consists of prefix and a bucket number.
-func cutBucket(key, prefix []byte) (unkai.Bucket, bool) {
+func cutBucket(key, prefix []byte) (kv.Bucket, bool) {
 	rest, ok := bytes.CutPrefix(key, prefix)
 	if !ok || len(rest) != 2 {
 		return 0, false
 	}
-	return unkai.Bucket(binary.BigEndian.Uint16(rest)), true
+	return kv.Bucket(binary.BigEndian.Uint16(rest)), true
 }
 
 // EncodeFormat returns the value of FormatKey.
@@ -167,17 +167,17 @@ func decodeNumbers(key, stored []byte, numbers ...*uint64) error {
 const watermarkSize = 8 + 2
 
 // EncodeWatermark returns the value of a WatermarkKey.
-func EncodeWatermark(key []byte, w unkai.Watermark) []byte {
+func EncodeWatermark(key []byte, w kv.Watermark) []byte {
 	v := binary.LittleEndian.AppendUint64(nil, w.Counter)
 	return AppendChecksum(key, binary.LittleEndian.AppendUint16(v, uint16(w.Seat)))
 }
 
-func decodeWatermark(key, stored []byte) (unkai.Watermark, error) {
+func decodeWatermark(key, stored []byte) (kv.Watermark, error) {
 	v, err := StripChecksum(key, stored)
 	if err != nil || len(v) != watermarkSize {
-		return unkai.Watermark{}, errCorruptMeta
+		return kv.Watermark{}, errCorruptMeta
 	}
-	return unkai.Watermark{
-		Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:])),
+	return kv.Watermark{
+		Counter: binary.LittleEndian.Uint64(v), Seat: kv.Seat(binary.LittleEndian.Uint16(v[8:])),
 	}, nil
 }

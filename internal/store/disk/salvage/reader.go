@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefmt"
@@ -32,7 +32,7 @@ type Reader struct {
 // StoredRecord is the newest version of a key in a store. Its bytes stay valid.
 type StoredRecord struct {
 	store.Entry
-	Bucket unkai.Bucket
+	Bucket kv.Bucket
 	// IsUnreadable means that only the key is known.
 	IsUnreadable bool
 
@@ -46,7 +46,7 @@ type StoredRecord struct {
 // or have older versions of them.
 type Loss struct {
 	Reason      string
-	First, Last unkai.Bucket
+	First, Last kv.Bucket
 }
 
 // OpenReader opens a store for reading. The caller must call Close.
@@ -150,10 +150,10 @@ func (r *Reader) Buckets() int { return r.meta.Buckets }
 func (r *Reader) Metadata() *layout.Metadata { return &r.meta }
 
 // MinBallot returns a bucket's minimum ballot.
-func (r *Reader) MinBallot(b unkai.Bucket) unkai.Ballot { return r.meta.MinBallots[b] }
+func (r *Reader) MinBallot(b kv.Bucket) kv.Ballot { return r.meta.MinBallots[b] }
 
 // Watermark returns a bucket's watermark.
-func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.Watermarks[b] }
+func (r *Reader) Watermark(b kv.Bucket) kv.Watermark { return r.meta.Watermarks[b] }
 
 // Next returns the next record, or false at the end.
 func (r *Reader) Next() (rec StoredRecord, ok bool) {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/redis"
@@ -47,7 +47,7 @@ func (f *Follower) startAudit(isUrgent bool) {
 }
 
 // listPage returns the keys of one page that belong to the followed databases.
-func (f *Follower) listPage(q unkai.List) (unkai.Page, error) {
+func (f *Follower) listPage(q kv.List) (kv.Page, error) {
 	selected := f.cfg.Source.Database
 	if selected > 0 && selected < rediskey.Databases {
 		q.Prefixes = [][]byte{[]byte(rediskey.Prefix(selected))}
@@ -78,7 +78,7 @@ func (f *Follower) advanceAudit(limit int) error {
 	if !f.audit.isRunning {
 		f.startAudit(false /* isUrgent */)
 	}
-	page, err := f.listPage(unkai.List{First: f.audit.cursor, Limit: limit})
+	page, err := f.listPage(kv.List{First: f.audit.cursor, Limit: limit})
 	for i := 0; i < len(page.Keys) && err == nil; i++ {
 		err = f.auditKey(&page.Keys[i])
 	}
@@ -99,7 +99,7 @@ func (f *Follower) auditAtOnce() error {
 	extra := ledger.New() // The last page of a range reaches into the next one, so a key can be listed twice
 	defer extra.Close()
 	var checking sync.Mutex
-	checkPage := func(keys []unkai.Listed) (err error) {
+	checkPage := func(keys []kv.Listed) (err error) {
 		checking.Lock()
 		defer checking.Unlock()
 		for i := 0; i < len(keys) && err == nil; i++ {
@@ -120,7 +120,7 @@ func (f *Follower) auditAtOnce() error {
 	for i := range uint64(auditRanges) {
 		ranges.Go(func() error {
 			for cursor := i * width; cursor/width == i; {
-				page, err := f.listPage(unkai.List{First: cursor, Limit: fullAuditPage})
+				page, err := f.listPage(kv.List{First: cursor, Limit: fullAuditPage})
 				if err == nil {
 					err = checkPage(page.Keys)
 				}
@@ -138,7 +138,7 @@ func (f *Follower) auditAtOnce() error {
 	return f.finishAudit()
 }
 
-func (f *Follower) auditKey(k *unkai.Listed) error {
+func (f *Follower) auditKey(k *kv.Listed) error {
 	var entry ledger.Entry
 	err := f.ledger.Update(k.Key, func(e *ledger.Entry) {
 		entry = *e

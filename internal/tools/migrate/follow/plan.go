@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/records"
 	"unkai/internal/tools/migrate/redis"
@@ -41,7 +41,7 @@ type Plan struct {
 // adoptExistingKeys enters the cluster's keys in the ledger, once the operator has accepted every difference from the
 // source. It writes nothing. A later write by a client is a conflict.
 func (f *Follower) adoptExistingKeys(ctx context.Context) error {
-	err := f.visitClusterKeys(true /* withValues */, func(k *unkai.Listed) error {
+	err := f.visitClusterKeys(true /* withValues */, func(k *kv.Listed) error {
 		if f.isKept(k.Key) {
 			return nil
 		}
@@ -72,8 +72,8 @@ func (f *Follower) isKept(key []byte) bool {
 	})
 }
 
-func (f *Follower) visitClusterKeys(withValues bool, visit func(*unkai.Listed) error) error {
-	for q := (unkai.List{Values: withValues, Limit: planPage}); ; {
+func (f *Follower) visitClusterKeys(withValues bool, visit func(*kv.Listed) error) error {
+	for q := (kv.List{Values: withValues, Limit: planPage}); ; {
 		page, err := f.listPage(q)
 		for i := 0; i < len(page.Keys) && err == nil; i++ {
 			err = visit(&page.Keys[i])
@@ -124,7 +124,7 @@ func (f *Follower) compareKey(key *redis.Key, plan *Plan) error {
 }
 
 func (f *Follower) findDeletedKeys(found *Sample) error {
-	return f.visitClusterKeys(false /* withValues */, func(k *unkai.Listed) error {
+	return f.visitClusterKeys(false /* withValues */, func(k *kv.Listed) error {
 		e, err := f.ledger.Get(k.Key)
 		if e.CAS != 0 && !e.IsScanned {
 			found.add(k.Key)

@@ -11,7 +11,7 @@ import (
 	"os"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -23,7 +23,7 @@ const (
 	maxKeyLen = 1 << 20
 	// maxValueLen fits Unkai's largest value and the fields that kumofs puts before it. Read skips a record whose
 	// value reaches this length.
-	maxValueLen = unkai.MaxValueLen + 64
+	maxValueLen = kv.MaxValueLen + 64
 )
 
 // Options are the settings of kumo-gateway, which the files do not record.

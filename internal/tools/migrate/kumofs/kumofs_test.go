@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/tools/migrate/records"
 )
@@ -68,7 +68,7 @@ func expectedRecords() map[string]records.Record {
 		} else if i%13 == 0 || i%4 == 3 {
 			continue // deleted
 		}
-		it := unkai.Item{Value: []byte(fmt.Sprintf("value of %d %s", i, strings.Repeat("x", i*7%50))), Flags: uint32(i % 3)}
+		it := kv.Item{Value: []byte(fmt.Sprintf("value of %d %s", i, strings.Repeat("x", i*7%50))), Flags: uint32(i % 3)}
 		if i%2 == 0 {
 			it.Expiry = int64(4000000000+i) * 1000
 		}

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/tools/migrate/records"
 )
@@ -18,7 +18,7 @@ type batch struct {
 
 // request is the write of one record. Not every server can store its siblings and index terms; see serverSupport.
 type request struct {
-	op                 unkai.Op
+	op                 kv.Op
 	size               int   // Total size of the key and values
 	expiry             int64 // of the last value to expire, in milliseconds since 1970; 0: never
 	inDoubt            bool  // An earlier attempt may have stored the record
@@ -58,15 +58,15 @@ func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *req
 		req.expiryExtended = req.expiryExtended || isUnwritableExpiry(r.Siblings[i].Expiry)
 	}
 	req.termsDropped = req.termsDropped && !withAllValues
-	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
+	req.op = kv.Op{Kind: kv.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
 	req.op.Stale = r.Stale
 	if overwrite || r.ReplacesCAS != 0 {
-		req.op.Kind = unkai.Set
+		req.op.Kind = kv.Set
 		req.op.Compare, req.op.CAS = r.ReplacesCAS != 0, r.ReplacesCAS
 	}
 	switch {
 	case r.Delete:
-		req.op.Kind, req.op.Compare = unkai.Delete, true
+		req.op.Kind, req.op.Compare = kv.Delete, true
 	case req.op.Compare && r.HasReadExpiry:
 		req.op.DetectTouch, req.op.ReadExpiry = true, r.ReadExpiry
 	}
@@ -79,7 +79,7 @@ func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *req
 	req.op.Restored = true
 	neverExpires := r.Expiry == 0
 	for _, it := range r.Siblings {
-		req.op.Beside = append(req.op.Beside, unkai.Item{
+		req.op.Beside = append(req.op.Beside, kv.Item{
 			Value:  b.copyBytes(it.Value),
 			Flags:  it.Flags,
 			Expiry: toWritableExpiry(it.Expiry),

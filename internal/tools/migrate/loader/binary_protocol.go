@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 )
 
 // MemcachedReader uses the text protocol for most keys. A key with spaces or control characters needs
@@ -63,6 +63,6 @@ func (m *MemcachedReader) getBinary(k listedKey) error {
 	case status != 0 || extras != 4:
 		return fmt.Errorf("key %q: status %d: %q", k.key, status, body)
 	}
-	m.addItem(k, unkai.Item{Value: body[extras:], Flags: binary.BigEndian.Uint32(body), Expiry: 1000 * k.expiry})
+	m.addItem(k, kv.Item{Value: body[extras:], Flags: binary.BigEndian.Uint32(body), Expiry: 1000 * k.expiry})
 	return nil
 }

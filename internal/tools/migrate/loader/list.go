@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 )
 
 // ListPage returns one page of the cluster's keys. It retries for RetryTimeout, and is safe for concurrent use.
-func (l *Loader) ListPage(q *unkai.List) (unkai.Page, error) {
+func (l *Loader) ListPage(q *kv.List) (kv.Page, error) {
 	for start := time.Now(); ; {
 		page, err := l.lister().ListPage(l.ctx, q)
 		isPermanent := errors.Is(err, netclient.ErrDenied) || errors.Is(err, netclient.ErrOldServer) ||
@@ -32,7 +32,7 @@ func (l *Loader) ListPage(q *unkai.List) (unkai.Page, error) {
 
 // IsEmpty reports whether the cluster certainly has no keys.
 func (l *Loader) IsEmpty() bool {
-	for q := (unkai.List{Limit: 1}); ; {
+	for q := (kv.List{Limit: 1}); ; {
 		page, err := l.lister().ListPage(l.ctx, &q)
 		if err != nil || len(page.Keys) > 0 || page.Done {
 			return err == nil && len(page.Keys) == 0

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/tools/migrate/records"
 )
@@ -189,8 +189,8 @@ func (l *Loader) Clock() ServerClock { return l.clock }
 // A rejected record is not an error; see Counts and Rejections.
 func (l *Loader) Add(r *records.Record) error {
 	switch n := len(r.Key); {
-	case n == 0 || n > unkai.MaxKeyLen:
-		l.recordRejection(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
+	case n == 0 || n > kv.MaxKeyLen:
+		l.recordRejection(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, kv.MaxKeyLen))
 		return l.err()
 	case l.cfg.IsImport && !rediskey.IsString(r.Flags) && l.Namespace(r.Key).IsAlwaysWritable:
 		l.recordRejection(r.Key, "clients could not change this "+rediskey.TypeName(r.Flags)+
@@ -199,7 +199,7 @@ func (l *Loader) Add(r *records.Record) error {
 	case l.lacksStale && hasStaleValue(r):
 		l.recordRejection(r.Key, "an invalidated value needs release 0.9.0 and 'unkai upgrade finish'")
 		return l.err()
-	case len(r.Value) > unkai.MaxValueLen:
+	case len(r.Value) > kv.MaxValueLen:
 		l.recordRejection(r.Key, "the value is too large")
 		return l.err()
 	}

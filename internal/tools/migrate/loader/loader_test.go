@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/migrate/records"
@@ -302,7 +302,7 @@ func TestSiblingsAreStoredIfSupported(t *testing.T) {
 	withSiblings := func(key string) *records.Record {
 		r := newRecord(key, "one")
 		r.Flags = 5
-		r.Siblings = []unkai.Item{{Value: []byte("a\r\nb"), Expiry: 1893456000001}, {Value: []byte{}}}
+		r.Siblings = []kv.Item{{Value: []byte("a\r\nb"), Expiry: 1893456000001}, {Value: []byte{}}}
 		return r
 	}
 	const all = " V ME|3 5 0\r\none\r\n4 0 1893456001\r\na\r\nb\r\n0 0 0\r\n\r\n"
@@ -338,7 +338,7 @@ func TestUnconfirmedSiblingsAreReported(t *testing.T) {
 	}}
 	endpoint, _ := s.startServer(t)
 	r := newRecord("k", "one")
-	r.Siblings = []unkai.Item{{Value: []byte("two")}}
+	r.Siblings = []kv.Item{{Value: []byte("two")}}
 	l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, r)
 	if err != nil {
 		t.Fatal(err)

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/ledger"
 )
 
@@ -145,7 +145,7 @@ func parseMetadumpLine(line string) (k listedKey, ok bool) {
 			k.size = uint32(size)
 		}
 	}
-	return k, len(k.key) > 0 && len(k.key) <= unkai.MaxKeyLen
+	return k, len(k.key) > 0 && len(k.key) <= kv.MaxKeyLen
 }
 
 // nextChunk returns the next keys of keyFile, or none at its end.

@@ -15,9 +15,9 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/scratch"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/records"
@@ -211,7 +211,7 @@ func (m *MemcachedReader) readChunk(keys []listedKey) error {
 	m.keysRead += int64(len(keys))
 	var textKeys []listedKey
 	for _, k := range keys {
-		fitsBase64 := m.supportsMeta && m.hasBase64 && base64.StdEncoding.EncodedLen(len(k.key)) <= unkai.MaxKeyLen
+		fitsBase64 := m.supportsMeta && m.hasBase64 && base64.StdEncoding.EncodedLen(len(k.key)) <= kv.MaxKeyLen
 		if !needsBase64(k.key) || fitsBase64 {
 			textKeys = append(textKeys, k)
 		} else if err := m.getBinary(k); err != nil {
@@ -228,7 +228,7 @@ func (m *MemcachedReader) readChunk(keys []listedKey) error {
 }
 
 // addItem adds what a client can observe of an item, whose value is plain.
-func (m *MemcachedReader) addItem(k listedKey, it unkai.Item) {
+func (m *MemcachedReader) addItem(k listedKey, it kv.Item) {
 	rec := &records.Record{Key: k.key, Item: it}
 	rec.SetPlainValue(it.Value)
 	value, isValue := observable.Of(&rec.Item)
@@ -323,7 +323,7 @@ func (m *MemcachedReader) readMetaResponse(k listedKey) (cas string, hasWon bool
 	case len(words) < 2 || words[0] != "VA":
 		return "", false, fmt.Errorf("unexpected response: %q", line)
 	}
-	var it unkai.Item
+	var it kv.Item
 	for _, w := range words[2:] {
 		switch n, err := strconv.ParseInt(w[1:], 10, 64); {
 		case w[0] == 't' && err == nil && n >= 0:
@@ -380,7 +380,7 @@ func (m *MemcachedReader) readWithGet(keys []listedKey) error {
 			return err
 		}
 		m.addMissing(keys[:i]...)
-		m.addItem(keys[i], unkai.Item{Value: value, Flags: uint32(flags), Expiry: 1000 * keys[i].expiry})
+		m.addItem(keys[i], kv.Item{Value: value, Flags: uint32(flags), Expiry: 1000 * keys[i].expiry})
 		keys = keys[i+1:]
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -69,7 +69,7 @@ func (l *Loader) report(o Outcome) {
 }
 
 // reportStored counts a record whose write has stored item.
-func (l *Loader) reportStored(req *request, item *unkai.Item, lostSiblings bool) {
+func (l *Loader) reportStored(req *request, item *kv.Item, lostSiblings bool) {
 	isShortened := l.Namespace(req.op.Key).HasMaxTTL && item.Expiry != req.op.Expiry
 	count := func(n *int64, condition bool) {
 		if condition {
@@ -110,18 +110,18 @@ func (l *Loader) HasSameExpiry(key []byte, stored, wanted int64) bool {
 }
 
 // isSameAs reports whether a read of a key has found what the request would write.
-func (l *Loader) isSameAs(req *request, read *unkai.Result) bool {
+func (l *Loader) isSameAs(req *request, read *kv.Result) bool {
 	op := &req.op
 	first := records.Record{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}
 	if !op.Kept {
 		first.SetPlainValue(op.Value)
 	}
-	stored := slices.Concat([]unkai.Item{read.Item}, read.Siblings)
+	stored := slices.Concat([]kv.Item{read.Item}, read.Siblings)
 	digests := make([]uint64, len(stored))
 	for i := range stored {
 		digests[i] = records.DigestContent(stored[i])
 	}
-	for _, want := range slices.Concat([]unkai.Item{first.Item}, op.Beside) {
+	for _, want := range slices.Concat([]kv.Item{first.Item}, op.Beside) {
 		i := slices.Index(digests, records.DigestContent(want))
 		if i < 0 || !l.HasSameExpiry(op.Key, stored[i].Expiry, want.Expiry) {
 			return false

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/tools/migrate/records"
@@ -13,17 +13,17 @@ import (
 
 // maxMultiValueBytes exceeds the largest record that a cluster stores. It leaves room for the header lines
 // in the largest request that a node accepts.
-const maxMultiValueBytes = unkai.MaxValueLen - 3<<20
+const maxMultiValueBytes = kv.MaxValueLen - 3<<20
 
 // fitsOneRequest reports whether a node accepts a record with all of its siblings.
 func fitsOneRequest(r *records.Record) bool {
-	return len(r.Siblings) <= unkai.MaxBeside && r.Size() <= maxMultiValueBytes
+	return len(r.Siblings) <= kv.MaxBeside && r.Size() <= maxMultiValueBytes
 }
 
 // needsAllValues reports whether a record is written with its siblings and explicit index terms. memcached accepts
 // only one value. The Loader omits what the server cannot store, and reports that in Counts.
 //
-// The same request marks the number of an always-writable key as a restored total (unkai.Op.Restored).
+// The same request marks the number of an always-writable key as a restored total (kv.Op.Restored).
 func (l *Loader) needsAllValues(r *records.Record) bool {
 	isPlainValue := len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value)
 	_, isNumber := command.ParseNumber(r.Value)
@@ -38,5 +38,5 @@ func lacksStale(stats map[string]string) bool {
 }
 
 func hasStaleValue(r *records.Record) bool {
-	return r.Stale || slices.ContainsFunc(r.Siblings, func(it unkai.Item) bool { return it.Stale })
+	return r.Stale || slices.ContainsFunc(r.Siblings, func(it kv.Item) bool { return it.Stale })
 }

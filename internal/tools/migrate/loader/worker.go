@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/kv"
 )
 
 // worker stores batches in order over one connection. Loader.Add assigns each key to one worker. A worker
@@ -24,7 +24,7 @@ type worker struct {
 	endpointIndex int    // Grows with each connection error; selects the endpoint, modulo their number
 	endpoint      string
 	client        *netclient.Client // pinned to endpoint; nil after a connection error
-	sent          unkai.Batch       // reused by sendBatch
+	sent          kv.Batch          // reused by sendBatch
 }
 
 const (
@@ -36,7 +36,7 @@ const (
 	// second.
 	batchTimeout = 30 * time.Second
 	// maxBatchTimeout is the client's own timeout. It exceeds the timeout of the largest batch.
-	maxBatchTimeout = batchTimeout + 2*(unkai.MaxValueLen>>20)*time.Second
+	maxBatchTimeout = batchTimeout + 2*(kv.MaxValueLen>>20)*time.Second
 )
 
 func (w *worker) run() {
@@ -127,7 +127,7 @@ func (w *worker) sendBatch(b *batch) error {
 	for i := range b.items {
 		op := &b.items[i].op
 		if b.items[i].isComparing {
-			w.sent.Ops = append(w.sent.Ops, unkai.Op{Kind: unkai.Get, Key: op.Key, Siblings: true, Kept: true})
+			w.sent.Ops = append(w.sent.Ops, kv.Op{Kind: kv.Get, Key: op.Key, Siblings: true, Kept: true})
 			continue
 		}
 		// The merge of a backup must not restore keys that were deleted since the loss of data.
@@ -152,7 +152,7 @@ func (w *worker) sendBatch(b *batch) error {
 			continue
 		}
 		if w.mayBeTouched(req, res) {
-			req.keepsTouch, req.op.Expiry = true, req.op.ReadExpiry // See unkai.Op.DetectTouch
+			req.keepsTouch, req.op.Expiry = true, req.op.ReadExpiry // See kv.Op.DetectTouch
 			keep = append(keep, *req)
 			continue
 		}
@@ -180,19 +180,19 @@ func (w *worker) sendBatch(b *batch) error {
 
 // needsComparison reports whether only the key's contents can tell the outcome of a write whose condition has failed.
 // An earlier attempt that ended in doubt may have made it fail.
-func (w *worker) needsComparison(req *request, res *unkai.Result) bool {
-	mayHaveReplaced := res.Status == unkai.Exists && req.inDoubt && req.op.Kind == unkai.Set
-	return w.l.cfg.Compares && (res.Status == unkai.NotStored || mayHaveReplaced)
+func (w *worker) needsComparison(req *request, res *kv.Result) bool {
+	mayHaveReplaced := res.Status == kv.Exists && req.inDoubt && req.op.Kind == kv.Set
+	return w.l.cfg.Compares && (res.Status == kv.NotStored || mayHaveReplaced)
 }
 
 // mayBeTouched reports whether the write of a merge may have failed only because a client has touched the key.
 // The backup's value is then still the newer one, and so is the client's expiration time.
-func (w *worker) mayBeTouched(req *request, res *unkai.Result) bool {
-	return w.l.isMerge() && res.Status == unkai.Exists && req.op.DetectTouch && req.op.Expiry != req.op.ReadExpiry
+func (w *worker) mayBeTouched(req *request, res *kv.Result) bool {
+	return w.l.isMerge() && res.Status == kv.Exists && req.op.DetectTouch && req.op.Expiry != req.op.ReadExpiry
 }
 
 // countComparison is countResult for the read of a key.
-func (w *worker) countComparison(req *request, res *unkai.Result) error {
+func (w *worker) countComparison(req *request, res *kv.Result) error {
 	outcome := Outcome{Key: req.op.Key, Kind: Different}
 	switch {
 	case errors.Is(res.Err, netclient.ErrDenied) && !errors.Is(res.Err, netclient.ErrAuth):
@@ -200,7 +200,7 @@ func (w *worker) countComparison(req *request, res *unkai.Result) error {
 		return nil
 	case res.Err != nil:
 		return w.classifyFailure(req, res.Err)
-	case res.Status == unkai.Miss:
+	case res.Status == kv.Miss:
 		outcome.Kind = Absent
 	case !w.l.isSameAs(req, res):
 	case req.inDoubt:
@@ -217,43 +217,43 @@ func (w *worker) countComparison(req *request, res *unkai.Result) error {
 // must be sent again.
 // Siblings are the conflicting values of an always-writable key. req.valueCount is their number, or 0 for a record
 // with a single value.
-func (w *worker) countResult(req *request, res *unkai.Result) error {
+func (w *worker) countResult(req *request, res *kv.Result) error {
 	switch outcome := (Outcome{Key: req.op.Key}); {
-	case req.op.Kind == unkai.Delete && (res.Status == unkai.OK || res.Status == unkai.Miss):
+	case req.op.Kind == kv.Delete && (res.Status == kv.OK || res.Status == kv.Miss):
 		outcome.Kind = Removed
 		w.l.report(outcome)
-	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
+	case res.Status == kv.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
 		w.l.recordRejection(req.op.Key,
 			"the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
-	case res.Status == unkai.OK && req.hasTooManySiblings:
+	case res.Status == kv.OK && req.hasTooManySiblings:
 		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
-	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt may have stored it
-		lostSiblings := req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount
+	case res.Status == kv.OK, res.Status == kv.NotStored && req.inDoubt: // an earlier attempt may have stored it
+		lostSiblings := req.valueCount > 0 && res.Status == kv.OK && 1+len(res.Siblings) != req.valueCount
 		w.l.reportStored(req, &res.Item, lostSiblings)
-	case res.Status == unkai.Miss && w.l.isMerge() && !w.l.clock.hasExpired(req.expiry):
+	case res.Status == kv.Miss && w.l.isMerge() && !w.l.clock.hasExpired(req.expiry):
 		w.l.cfg.OnDeleted(req.op.Key)
-	case res.Status == unkai.Miss && w.l.isMerge():
+	case res.Status == kv.Miss && w.l.isMerge():
 		outcome.Kind = Expired
 		w.l.report(outcome)
-	case res.Status == unkai.NotStored, req.op.Compare && (res.Status == unkai.Exists || res.Status == unkai.Miss):
+	case res.Status == kv.NotStored, req.op.Compare && (res.Status == kv.Exists || res.Status == kv.Miss):
 		outcome.Kind = w.classifyFailedCondition(req, res.Status)
 		w.l.report(outcome)
-	case res.Status == unkai.TooLarge:
+	case res.Status == kv.TooLarge:
 		w.l.recordRejection(req.op.Key, "the value is too large: raise --max-value on the nodes and gateways, or -I of memcached")
 	case res.Err == nil:
 		return fatalError{fmt.Errorf("unexpected response from %s: %v", w.endpoint, res.Status)}
 	default:
-		req.inDoubt = req.inDoubt || res.Status == unkai.InDoubt
+		req.inDoubt = req.inDoubt || res.Status == kv.InDoubt
 		return w.classifyFailure(req, res.Err)
 	}
 	return nil
 }
 
-func (w *worker) classifyFailedCondition(req *request, status unkai.Status) OutcomeKind {
+func (w *worker) classifyFailedCondition(req *request, status kv.Status) OutcomeKind {
 	switch {
-	case status == unkai.NotStored:
+	case status == kv.NotStored:
 		return Equal
-	case status == unkai.Exists:
+	case status == kv.Exists:
 		return Different
 	case w.l.cfg.Compares && w.l.clock.hasExpired(req.expiry):
 		return Expired
@@ -273,19 +273,19 @@ func (w *worker) hasAllValues(req *request) bool {
 	}
 	for range confirmAttempts {
 		ctx, cancel := context.WithTimeout(w.l.ctx, maxBatchTimeout)
-		read := unkai.Batch{
-			Ops: []unkai.Op{{Kind: unkai.Get, Key: req.op.Key, Siblings: true, Kept: true, NoBump: true}},
+		read := kv.Batch{
+			Ops: []kv.Op{{Kind: kv.Get, Key: req.op.Key, Siblings: true, Kept: true, NoBump: true}},
 		}
 		w.client.Do(ctx, &read)
 		cancel()
 		if res := &read.Results[0]; res.Err == nil {
-			stored := slices.Concat([]unkai.Item{res.Item}, res.Siblings)
-			isMissing := func(want unkai.Item) bool {
-				return !slices.ContainsFunc(stored, func(it unkai.Item) bool {
+			stored := slices.Concat([]kv.Item{res.Item}, res.Siblings)
+			isMissing := func(want kv.Item) bool {
+				return !slices.ContainsFunc(stored, func(it kv.Item) bool {
 					return bytes.Equal(it.Value, want.Value)
 				})
 			}
-			hasFirstValue := !isMissing(unkai.Item{Value: req.op.Value})
+			hasFirstValue := !isMissing(kv.Item{Value: req.op.Value})
 			return len(stored) >= req.valueCount && hasFirstValue && !slices.ContainsFunc(req.op.Beside, isMissing)
 		}
 	}

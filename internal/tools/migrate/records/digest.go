@@ -3,7 +3,7 @@ package records
 import (
 	"encoding/binary"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/ring"
@@ -12,7 +12,7 @@ import (
 // DigestContent returns a digest of what a client can observe of an item, with two exceptions. It omits the
 // expiration time, which two servers round differently. It ignores the order in a hash or set, which a restart of
 // Redis changes.
-func DigestContent(it unkai.Item) uint64 {
+func DigestContent(it kv.Item) uint64 {
 	it.Expiry = 0
 	if it.Flags != rediskey.HashFlags && it.Flags != rediskey.SetFlags {
 		return observable.Digest(it)

@@ -15,18 +15,18 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"unkai"
 	"unkai/internal/base/textfile"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
 const (
 	// maxContent limits a line, with each \u00XX escape counted as one byte. It fits the largest value
 	// in base64, or with every byte escaped.
-	maxContent = 2*unkai.MaxValueLen + 1<<20
+	maxContent = 2*kv.MaxValueLen + 1<<20
 	// maxLine limits a line in bytes. It fits the largest value if every byte is a \u00XX escape.
-	// A stored key's siblings share one size limit, replica.MaxCausalBytes, which is below unkai.MaxValueLen.
-	maxLine = 6*unkai.MaxValueLen + 1<<20
+	// A stored key's siblings share one size limit, replica.MaxCausalBytes, which is below kv.MaxValueLen.
+	maxLine = 6*kv.MaxValueLen + 1<<20
 )
 
 // utf8BOM is the byte-order mark that some editors write at the start of a file.
@@ -108,7 +108,7 @@ func (e *LineError) Unwrap() error { return e.Err }
 var errNoCAS = errors.New("cas: missing, but --if-unchanged needs it: keep that field of the export")
 
 var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB",
-	unkai.MaxValueLen>>20)
+	kv.MaxValueLen>>20)
 
 // readLine returns the next line without its leading space. The result is valid until the next
 // call. If a long line is not a JSON object, only its start is returned.
@@ -218,8 +218,8 @@ func parseLine(b []byte) (*Record, error) {
 	if rec.Key, err = decodeField("key", l.Key, l.Key64, parseText); err != nil {
 		return nil, err
 	}
-	if n := len(rec.Key); n == 0 || n > unkai.MaxKeyLen {
-		return nil, fmt.Errorf("key: has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen)
+	if n := len(rec.Key); n == 0 || n > kv.MaxKeyLen {
+		return nil, fmt.Errorf("key: has %d bytes, but must have 1 to %d", n, kv.MaxKeyLen)
 	}
 	if rec.Item, err = l.toItem(); err != nil {
 		return nil, err
@@ -236,8 +236,8 @@ func parseLine(b []byte) (*Record, error) {
 	return rec, nil
 }
 
-func (i *jsonItem) toItem() (it unkai.Item, err error) {
-	it = unkai.Item{Flags: uint32(i.Flags), Expiry: int64(i.Expires), Stale: i.Stale}
+func (i *jsonItem) toItem() (it kv.Item, err error) {
+	it = kv.Item{Flags: uint32(i.Flags), Expiry: int64(i.Expires), Stale: i.Stale}
 	parse := parseText
 	switch typeFlags, isCollection := flagsOfType[i.Type]; {
 	case isCollection && it.Flags != 0 && it.Flags != typeFlags:
@@ -249,8 +249,8 @@ func (i *jsonItem) toItem() (it unkai.Item, err error) {
 		return it, fmt.Errorf("type: %.20q must be string, hash, list, set or zset", i.Type)
 	}
 	it.Value, err = decodeField("value", i.Value, i.Value64, parse)
-	if err == nil && len(it.Value) > unkai.MaxValueLen {
-		err = fmt.Errorf("value: larger than %d MiB", unkai.MaxValueLen>>20)
+	if err == nil && len(it.Value) > kv.MaxValueLen {
+		err = fmt.Errorf("value: larger than %d MiB", kv.MaxValueLen>>20)
 	}
 	if err != nil {
 		return it, err

@@ -3,7 +3,7 @@
 package records
 
 import (
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -12,13 +12,13 @@ import (
 // Each value is a raw value (package terms).
 type Record struct {
 	Key []byte
-	unkai.Item
+	kv.Item
 	// Siblings are the conflicting versions of an always-writable key, other than Item.
-	Siblings []unkai.Item
+	Siblings []kv.Item
 	// ReplacesCAS, if not 0, stores the record only in place of the item with this CAS unique.
 	ReplacesCAS uint64
 	// ReadExpiry is the expiration time that was read with the CAS unique, if HasReadExpiry is set. A touch leaves
-	// the CAS unique unchanged, and a write with ReplacesCAS must not undo it; see unkai.Op.DetectTouch.
+	// the CAS unique unchanged, and a write with ReplacesCAS must not undo it; see kv.Op.DetectTouch.
 	ReadExpiry    int64
 	HasReadExpiry bool
 	// Delete, with ReplacesCAS, removes the key instead of storing Item.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/base/textfile"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
 
@@ -38,7 +38,7 @@ func TestRoundTripInAllEncodings(t *testing.T) {
 	want := []*Record{
 		{Key: []byte("cart:7"), Value: []byte("2 \"Äpfel\"\r\n\x00\u0085<&>")},
 		{Key: []byte("a b\xff"), Value: []byte{0, 0xff}, Flags: 1<<32 - 1, Expiry: expiry},
-		{Key: []byte("c"), Value: []byte{}, Siblings: []unkai.Item{{Value: []byte("x"), Flags: 1},
+		{Key: []byte("c"), Value: []byte{}, Siblings: []kv.Item{{Value: []byte("x"), Flags: 1},
 			{Value: []byte("\xfe"), Expiry: expiry}}},
 	}
 	want = append(want, &Record{Key: []byte("d"),
@@ -65,7 +65,7 @@ func TestRoundTripInAllEncodings(t *testing.T) {
 
 func TestReadAcceptsLenientInput(t *testing.T) {
 	const at = 1893456000000
-	for text, want := range map[string]unkai.Item{
+	for text, want := range map[string]kv.Item{
 		"\r\n\n" + `{"key":"k","value":"v"}` + "\r\n\r\n":               {Value: []byte("v")},
 		`{"key":"k","value":"\uFFFD�\ud83d\ude00"}`:                     {Value: []byte("\ufffd\ufffd😀")},
 		"\n\ufeff" + `{"key":"k","value":"v"}`:                          {Value: []byte("v")},
@@ -152,7 +152,7 @@ func FuzzRead(f *testing.F) {
 func FuzzAppend(f *testing.F) {
 	f.Add([]byte("k"), []byte("v\u0085\u2028\xff"), uint32(7), int64(1893456000123))
 	f.Fuzz(func(t *testing.T, key, value []byte, flags uint32, expiry int64) {
-		if len(key) == 0 || len(key) > unkai.MaxKeyLen || expiry != 0 && (expiry < 946684800000 || expiry > 253402300799000) {
+		if len(key) == 0 || len(key) > kv.MaxKeyLen || expiry != 0 && (expiry < 946684800000 || expiry > 253402300799000) {
 			return
 		}
 		rec := &Record{Key: key, Value: value, Flags: flags, Expiry: expiry}

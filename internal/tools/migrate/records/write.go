@@ -5,7 +5,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/core/terms"
 )
@@ -40,7 +40,7 @@ func AppendJSON(b []byte, r *Record) []byte {
 	return append(b, "}\n"...)
 }
 
-func appendItem(b []byte, it *unkai.Item) []byte {
+func appendItem(b []byte, it *kv.Item) []byte {
 	v, _ := observable.Of(it) // The source of a record omits placeholders
 	explicitTerms, value := terms.SplitRawValue(v.Raw)
 	b, isCollection := appendCollection(b, v.Flags, value)

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -242,7 +242,7 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample)
 			return err
 		}
 		record := key.Record
-		if record != nil && len(record.Value) > unkai.MaxValueLen {
+		if record != nil && len(record.Value) > kv.MaxValueLen {
 			key.Err = errTooLarge
 		}
 		if key.Err != nil {
@@ -251,7 +251,7 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample)
 		if key.Err != nil || record == nil {
 			continue
 		}
-		if len(rediskey.Prefix(key.Database))+len(key.Name) > unkai.MaxKeyLen {
+		if len(rediskey.Prefix(key.Database))+len(key.Name) > kv.MaxKeyLen {
 			longNames++
 		}
 		kind, size := key.Kind, len(record.Value)
@@ -280,7 +280,7 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample)
 	if longNames > 0 {
 		a.Warnings = append(a.Warnings, fmt.Sprintf(
 			"%d of the sampled keys have names over %d bytes, which Unkai stores shortened; clients can use the full "+
-				"names, but listings and exports cannot return them", longNames, unkai.MaxKeyLen))
+				"names, but listings and exports cannot return them", longNames, kv.MaxKeyLen))
 	}
 	if slow > 0 {
 		a.Warnings = append(a.Warnings, fmt.Sprintf(

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/resp"
 )
 
@@ -38,7 +38,7 @@ var (
 )
 
 // conn is a pipelined RESP2 connection.
-// It reads and discards a reply that exceeds unkai.MaxValueLen bytes or 2*maxMembers elements, and returns
+// It reads and discards a reply that exceeds kv.MaxValueLen bytes or 2*maxMembers elements, and returns
 // errTooLarge. An oversized key therefore neither exhausts memory nor ends the import.
 type conn struct {
 	socket    net.Conn
@@ -133,7 +133,7 @@ func (c *conn) receive() (resp.Value, error) {
 	if err := c.flush(); err != nil {
 		return resp.Null, err
 	}
-	c.budget = unkai.MaxValueLen
+	c.budget = kv.MaxValueLen
 	reply, err := c.readValue(0)
 	switch {
 	case err != nil:

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strconv"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/resp"
 )
 
@@ -82,7 +82,7 @@ func (c *Client) readMembersInPieces(key *Key) (resp.Value, error) {
 				size += len(member[i].Bytes)
 			}
 		}
-		if size > unkai.MaxValueLen || len(all.Elems) > width*maxMembers {
+		if size > kv.MaxValueLen || len(all.Elems) > width*maxMembers {
 			return resp.Null, errTooLarge
 		}
 		position = next

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"unkai"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/tools/migrate/records"
@@ -60,7 +60,7 @@ var supportedKinds = map[string]struct {
 	maxLength     int64
 	flags         uint32 // The client flags that mark the type in Unkai
 }{
-	kindString: {"STRLEN", []string{"GET"}, "", unkai.MaxValueLen, 0},
+	kindString: {"STRLEN", []string{"GET"}, "", kv.MaxValueLen, 0},
 	"hash":     {"HLEN", []string{"HGETALL"}, "HSCAN", maxMembers, rediskey.HashFlags},
 	"list":     {"LLEN", []string{"LRANGE", "0", "-1"}, "", maxMembers, rediskey.ListFlags},
 	"set":      {"SCARD", []string{"SMEMBERS"}, "SSCAN", maxMembers, rediskey.SetFlags},
@@ -163,7 +163,7 @@ func (c *Client) receiveSize(key *Key) error {
 		return err
 	case err != nil:
 		key.size = unknownSize
-	case memory.Int > 2*unkai.MaxValueLen+memberOverhead*key.length:
+	case memory.Int > 2*kv.MaxValueLen+memberOverhead*key.length:
 		key.Err = errTooLarge
 	default:
 		key.size = memory.Int + replyOverhead*(key.length+1)

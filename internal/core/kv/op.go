@@ -1,4 +1,4 @@
-package unkai
+package kv
 
 // Kind is the type of an Op.
 type Kind uint8

@@ -1,6 +1,4 @@
-// Package unkai defines the types shared by all parts of Unkai, a replicated, durable key-value
-// store that speaks the memcached and Redis protocols. It depends on no other package of the module. Go
-// programs use package unkai/client to connect to a cluster, and unkai/embed to run a node.
+// Package kv defines the types that all parts of Unkai share. It depends on no other package of the module.
 //
 // The types fall into three kinds:
 //   - Op, Result, Batch and Item describe operations on single keys.
@@ -10,9 +8,7 @@
 //
 // Package core/command defines the effect of an Op, and the meta protocol's terms: stale, recache, vivify and retouch.
 // Package core/terms defines explicit terms and raw values, and package core/hashtag groups and their members.
-//
-// See docs/internals/ARCHITECTURE.md for a map of the code.
-package unkai
+package kv
 
 import (
 	"fmt"

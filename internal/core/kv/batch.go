@@ -1,4 +1,4 @@
-package unkai
+package kv
 
 // Batch is a sequence of operations, typically the pipelined requests of one connection, and their
 // results in the same order. Ops on the same key take effect in order. Ops on different keys are

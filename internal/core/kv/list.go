@@ -1,4 +1,4 @@
-package unkai
+package kv
 
 import "errors"
 
