@@ -14,11 +14,11 @@ import (
 
 func TestClientDoesNotImportTheServer(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}").Output()
-	if err != nil || !strings.Contains(string(out), "unkai/internal/clients/netclient") {
+	if err != nil || !strings.Contains(string(out), "unkai/internal/connect/netclient") {
 		t.Fatalf("go list: %v\n%s", err, out)
 	}
 	allowed := []string{
-		"unkai/client", "unkai/internal/clients/netclient", "unkai/internal/api/clusterid", "unkai/internal/base/wait", "unkai/internal/core/",
+		"unkai/client", "unkai/internal/connect/netclient", "unkai/internal/api/clusterid", "unkai/internal/base/wait", "unkai/internal/core/",
 		"unkai/internal/base/humanize", "github.com/zeebo/xxh3", "github.com/klauspost/cpuid", "golang.org/x/sys",
 	}
 	for path := range strings.FieldsSeq(string(out)) {

@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 )
 
 // Options configures Dial. The zero value connects without TLS and credentials.

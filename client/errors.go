@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/kv"
 )

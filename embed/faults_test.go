@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"unkai/client"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/check"

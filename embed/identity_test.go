@@ -6,7 +6,7 @@ import (
 
 	"unkai/client"
 	"unkai/internal/api"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 )
 
 func changeUsers(t *testing.T, n *Node, req api.UserRequest) {

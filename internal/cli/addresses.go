@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"unkai/internal/clients/adminclient"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/adminclient"
+	"unkai/internal/connect/netclient"
 )
 
 // checkAddresses returns a usage error for the setting name unless every address is HOST:PORT.

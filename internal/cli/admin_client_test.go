@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )

@@ -12,8 +12,8 @@ import (
 
 	"unkai/internal/cli/render"
 	"unkai/internal/cli/resources"
-	"unkai/internal/clients/adminclient"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/adminclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"

@@ -16,7 +16,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/setting"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 
 	"github.com/spf13/cobra"

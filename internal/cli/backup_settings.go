@@ -8,7 +8,7 @@ import (
 
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/tools/restore"
 )
 

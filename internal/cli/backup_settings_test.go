@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/security/certs"
 	"unkai/internal/tools/bench"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/adminclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/node"
 	"unkai/internal/security/certs"
 	"unkai/internal/tools/migrate/loader"

@@ -6,7 +6,7 @@ import (
 	"os"
 	"syscall"
 
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 )
 

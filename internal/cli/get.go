@@ -12,7 +12,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 

@@ -13,7 +13,7 @@ import (
 
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/node"
 
 	"github.com/spf13/cobra"

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 	"unkai/internal/health/verdict"
 	"unkai/internal/node"

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/topology"
 )
 

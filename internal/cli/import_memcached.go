@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/node"
 	"unkai/internal/security/certs"
 	"unkai/internal/tools/migrate/ledger"

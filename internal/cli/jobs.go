@@ -13,7 +13,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // A job runs in the cluster, so it continues if the command that waits for it is interrupted.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"unkai/internal/base/textfile"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 
 	"github.com/spf13/cobra"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/base/setting"
-	"unkai/internal/clients/adminclient"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/adminclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/node"
 )
 

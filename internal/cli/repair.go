@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 
 	"github.com/spf13/cobra"
 )

@@ -11,7 +11,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/topology"
 
 	"github.com/spf13/pflag"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/migrate/loader"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 	"unkai/internal/gateway"
 	"unkai/internal/node"

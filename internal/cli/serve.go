@@ -15,7 +15,7 @@ import (
 	"unkai/internal/base/setting"
 	"unkai/internal/base/textfile"
 	"unkai/internal/cli/resources"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/security/auth"

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
 	"unkai/internal/process/serverconfig"

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/kv"
 )
 

@@ -1,8 +1,8 @@
 package cli
 
 import (
-	"unkai/internal/clients/adminclient"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/query/listing"
 	"unkai/internal/server/frontend"

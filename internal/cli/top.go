@@ -8,7 +8,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/top"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 func newTopCommand(app *app) *cobra.Command {

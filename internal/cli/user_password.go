@@ -12,7 +12,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/atomicfile"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // passwordFlags holds --password-file (from) and --save. Both are paths, or "".

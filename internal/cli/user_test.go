@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/adminclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/node"
 	"unkai/internal/security/auth"
 )

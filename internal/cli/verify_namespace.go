@@ -10,7 +10,7 @@ import (
 
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/topology"
 	"unkai/internal/tools/verify"
 )

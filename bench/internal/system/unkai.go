@@ -16,7 +16,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/child"
 	"unkai/internal/base/sliceutil"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // Unkai is a cluster with the disk store, which fsyncs each write. Its client is gomemcache.

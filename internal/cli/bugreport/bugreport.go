@@ -24,7 +24,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 	nodestatus "unkai/internal/node/status"
 )

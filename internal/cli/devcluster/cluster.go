@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"unkai/internal/base/child"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 const (

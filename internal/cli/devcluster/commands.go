@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // 'unkai dev' runs a test cluster with one child process per node (cluster.go). This file executes the

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/peer"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // Watch shows a live view on the terminal until the user quits or ctx ends. first is a sample from

@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )

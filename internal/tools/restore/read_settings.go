@@ -6,7 +6,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/topology"
 )
 

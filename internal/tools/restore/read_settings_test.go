@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // settingsNode describes a node whose replication factor n identifies its settings.

@@ -21,8 +21,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/wait"
-	"unkai/internal/clients/adminclient"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/adminclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/security/certs"
 	"unkai/internal/tools/migrate/loader"
 )

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // An open cluster is one that does not require authentication. The limits of namespaces stay pending until the keys

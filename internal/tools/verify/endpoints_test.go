@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/verify"
 )

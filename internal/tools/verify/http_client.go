@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"slices"
 
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/kv"
 )
 

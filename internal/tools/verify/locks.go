@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )

@@ -3,7 +3,7 @@ package verify
 import (
 	"context"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 )
 

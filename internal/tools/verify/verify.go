@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/tools/check"
 )

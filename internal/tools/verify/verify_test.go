@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/verify"

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 )
 
 // ServerClock tracks a server's clock from one reading and the local monotonic clock. The local

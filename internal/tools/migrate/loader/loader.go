@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/tools/migrate/records"

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/base/scratch"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
 	"unkai/internal/tools/migrate/ledger"

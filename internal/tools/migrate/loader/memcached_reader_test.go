@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/terms"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/tools/migrate/records"
 )
 

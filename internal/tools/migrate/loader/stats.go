@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/routes"
 )
 

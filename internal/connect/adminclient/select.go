@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 )
 
 // selectGracePeriod is how long SelectAddresses waits for the other servers after one is ready.

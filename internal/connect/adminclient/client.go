@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/errcode"
 	"unkai/internal/security/certs"
 )

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/netclient"
+	"unkai/internal/connect/netclient"
 )
 
 func TestOtherClusterReceivesNoCredentials(t *testing.T) {

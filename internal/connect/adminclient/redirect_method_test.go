@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/clients/adminclient"
+	"unkai/internal/connect/adminclient"
 )
 
 // A GET of the same route returns the same JSON, so a change that became a GET would appear to succeed.
