@@ -1,6 +1,6 @@
 package api
 
-import "unkai/internal/monitor/stat"
+import "unkai/internal/telemetry/stat"
 
 // Report declares the statistics of the cluster's fault tolerance.
 func (ft *FaultTolerance) Report(out *stat.Set) {

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 // Gateway describes a gateway that is connected to the responding node.

@@ -1,6 +1,6 @@
 package api
 
-import "unkai/internal/monitor/activity"
+import "unkai/internal/telemetry/activity"
 
 // History is the JSON of /v1/history: the last hour of all nodes.
 type History struct {

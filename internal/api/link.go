@@ -3,7 +3,7 @@ package api
 import (
 	"time"
 
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // Link describes a node's outgoing connections to one peer. Counters start with the process.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // The components declare the statistics in these sections of a [Status], each with its JSON path and its description

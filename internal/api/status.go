@@ -24,7 +24,7 @@ import (
 	"cmp"
 	"time"
 
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // Status is the JSON of /v1/status. Most fields from Incarnation on are unset unless the process is

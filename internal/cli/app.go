@@ -15,8 +15,8 @@ import (
 	"unkai/internal/connect/adminclient"
 	"unkai/internal/connect/netclient"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
+	"unkai/internal/telemetry/logqueue"
 )
 
 // app holds the process's streams, environment and signals. Tests substitute their own.

@@ -13,7 +13,6 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/connect/adminclient"
-	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
 	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
@@ -21,6 +20,7 @@ import (
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
 	"unkai/internal/server/sentinel"
+	"unkai/internal/telemetry/logqueue"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 func newSlowCommand(app *app) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 	"os"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/security/audit"
+	"unkai/internal/telemetry/retries"
 )
 
 // maxUnreportedEvents limits the audit events that wait to be sent to a node.

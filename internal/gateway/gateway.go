@@ -23,8 +23,6 @@ import (
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/process/clientside"
@@ -39,6 +37,8 @@ import (
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
 	"unkai/internal/server/redis"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/retries"
 )
 
 // Config configures a gateway.

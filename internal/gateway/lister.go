@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 // prefixLister forwards key listings to the nodes. It adds the gateway's prefix to requests and

@@ -10,9 +10,9 @@ import (
 	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/process/stats"
 	"unkai/internal/server/admin"
+	"unkai/internal/telemetry/activity"
 )
 
 // A gateway is not a cluster member, so the nodes learn of it from its reports. A gateway reports to every node, so

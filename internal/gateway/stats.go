@@ -9,9 +9,9 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/process/stats"
 	"unkai/internal/server/listen"
+	"unkai/internal/telemetry/stat"
 )
 
 const (

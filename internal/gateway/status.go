@@ -11,7 +11,6 @@ import (
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/process/clientside"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/auth"
@@ -19,6 +18,7 @@ import (
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
+	"unkai/internal/telemetry/stat"
 )
 
 // openAdmin starts the HTTP servers that are enabled.

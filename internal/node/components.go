@@ -13,8 +13,6 @@ import (
 	"unkai/internal/datapath/router"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/health/verdict"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/node/status"
 	"unkai/internal/process/stats"
 	"unkai/internal/query/bulkdelete"
@@ -27,6 +25,8 @@ import (
 	"unkai/internal/replication/transfer"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/latency"
 )
 
 // components are the parts of a node that need an open store. openComponents creates them.

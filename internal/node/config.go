@@ -13,7 +13,6 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
@@ -21,6 +20,7 @@ import (
 	"unkai/internal/server/sentinel"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/telemetry/stat"
 )
 
 // Config configures a node. DefaultConfig returns the defaults.

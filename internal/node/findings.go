@@ -8,9 +8,9 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/failures"
 	"unkai/internal/process/stats"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/failures"
 )
 
 // listFindings returns what a serving node's components report about it. Every status includes the result, also that of

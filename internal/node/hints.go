@@ -7,11 +7,11 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/disk/salvage"
 	"unkai/internal/store/memory"
+	"unkai/internal/telemetry/retries"
 )
 
 const (

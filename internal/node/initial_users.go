@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // A node with --initial-users is never part of an open cluster. If it creates the cluster, the first topology requires

@@ -16,7 +16,6 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
@@ -25,6 +24,7 @@ import (
 	"unkai/internal/security/audit"
 	"unkai/internal/server/listen"
 	"unkai/internal/store/datadir"
+	"unkai/internal/telemetry/retries"
 )
 
 // instance is one run of a node, from opening its components to closing them. It only connects its parts, which

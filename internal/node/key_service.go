@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/router"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 // keyService passes requests to the components once they are open. It is the handler of the client servers

@@ -6,12 +6,12 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/router"
 	"unkai/internal/datapath/sweep"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/scrub"
 	"unkai/internal/replication/throttle"
+	"unkai/internal/telemetry/retries"
 )
 
 // newPacer creates the throttle that slows background copies while they delay clients. A receiver's ratios

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/process/stats"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/latency"
 )
 
 // runSampler periodically adds the clients' operations and latencies to the history, until ctx ends. It

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/activity"
 )
 
 // failDeletes is a handler that fails deletes and accepts all other operations.

@@ -5,9 +5,9 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/datapath/sweep"
-	"unkai/internal/monitor/latency"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/store/disk"
+	"unkai/internal/telemetry/latency"
+	"unkai/internal/telemetry/stat"
 )
 
 // report returns the statistics of the open components. It omits the client ports, which add their own lines to

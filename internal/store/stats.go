@@ -3,7 +3,7 @@ package store
 import (
 	"time"
 
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // Stats holds an engine's counters. Record counts are exact, even after a crash. Each record is

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 // Each node keeps an hour of per-interval counts and p99 latencies, which one node collects as api.History.

@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // This file declares what a Controller needs from its node.

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // This file commits flushes ([topology.FlushTable]). A scheduled flush is stored in the topology until it is due.

@@ -15,7 +15,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // File is a file that is replaced atomically.

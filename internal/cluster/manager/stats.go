@@ -1,6 +1,6 @@
 package manager
 
-import "unkai/internal/monitor/stat"
+import "unkai/internal/telemetry/stat"
 
 // Report declares the manager's statistics.
 func (m *Manager) Report(out *stat.Set) {

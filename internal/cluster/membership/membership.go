@@ -12,11 +12,11 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
+	"unkai/internal/telemetry/retries"
 )
 
 // Config configures a Membership.

@@ -13,9 +13,9 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
+	"unkai/internal/telemetry/stat"
 )
 
 // topologySource owns the node's manager, and keeps its topology current. The manager stores the topology

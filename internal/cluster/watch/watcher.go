@@ -19,8 +19,8 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
+	"unkai/internal/telemetry/retries"
 )
 
 // WatcherConfig configures a Watcher.

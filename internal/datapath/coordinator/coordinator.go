@@ -17,9 +17,9 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/stat"
 )
 
 // Replica is one replica of a key. Each method reports whether the call completed synchronously.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 // This file reports slow operations to the slow log. It splits their latency into the time in the key's queue, in

@@ -8,8 +8,8 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/activity"
 )
 
 // slowReplica blocks its caller for stall and responds after a further delay.

@@ -17,9 +17,9 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/telemetry/retries"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/topologytest"
 )

@@ -16,9 +16,9 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
+	"unkai/internal/telemetry/stat"
 )
 
 // Peer is the replica or hint store of another node. Its methods behave like those of

@@ -12,8 +12,8 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // This node stores a hint if too few replicas have confirmed a write, or if it has dropped the key's bucket. Hinted

@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // handOff runs two handoffs, and returns the error that the status reports as lasting.

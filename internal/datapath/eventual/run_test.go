@@ -13,8 +13,8 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // runFor runs the coordinator's background loops.

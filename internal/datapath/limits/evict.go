@@ -9,7 +9,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // This file holds the loop that frees space. In each pass, the loop chooses victims from each target that lacks

@@ -13,8 +13,8 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // Config configures a Limiter.

@@ -8,8 +8,8 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/latency"
 	"unkai/internal/test/peertest"
 )
 

@@ -10,9 +10,9 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/hold"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/peer"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/latency"
 )
 
 // A request has one call, or many (many.go). The server runs them in order on the goroutine that has received the

@@ -9,8 +9,8 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/latency"
 )
 
 // Dispatcher runs the operations that this node coordinates, for its own clients and for other routers. It passes

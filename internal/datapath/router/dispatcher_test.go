@@ -8,9 +8,9 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/latency"
 	"unkai/internal/test/topologytest"
 )
 

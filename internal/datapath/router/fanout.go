@@ -16,8 +16,8 @@ import (
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
+	"unkai/internal/telemetry/activity"
 )
 
 // fanout sends the operations of one batch to their coordinators and collects the results.

@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
+	"unkai/internal/telemetry/activity"
 	"unkai/internal/test/peertest"
 )
 

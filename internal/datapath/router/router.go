@@ -18,9 +18,9 @@ import (
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/stat"
 )
 
 // Coordinator runs all operations of a batch that have no result yet.

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/telemetry/activity"
 )
 
 // handleHistory returns this node's samples to the node that runs History.

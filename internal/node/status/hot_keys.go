@@ -11,8 +11,8 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/telemetry/activity"
 )
 
 // maxHotKeys is the maximum number of hot keys reported for the cluster.

@@ -13,10 +13,10 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
+	"unkai/internal/telemetry/retries"
 )
 
 // SelfCheck finds the impairments that the membership does not see itself. Heartbeats carry impairments to the

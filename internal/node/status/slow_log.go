@@ -11,7 +11,7 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/activity"
+	"unkai/internal/telemetry/activity"
 )
 
 // slowLogMessage is both the request and the response of slowLogMethod.

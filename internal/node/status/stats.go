@@ -8,9 +8,9 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/process/stats"
+	"unkai/internal/telemetry/stat"
 )
 
 // Stats returns the node's part of a section of the memcached command "stats". The client ports add the rest. The

@@ -42,8 +42,6 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
-	"unkai/internal/monitor/activity"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/peer/rpc"
@@ -52,6 +50,8 @@ import (
 	"unkai/internal/replication/throttle"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/stat"
 )
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.

@@ -14,7 +14,6 @@ import (
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/router"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/security/certs"
@@ -22,6 +21,7 @@ import (
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
 	"unkai/internal/server/redis"
+	"unkai/internal/telemetry/activity"
 )
 
 // Cluster is a process's access to the cluster.

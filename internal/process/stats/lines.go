@@ -7,8 +7,8 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/process/lifecycle"
+	"unkai/internal/telemetry/stat"
 )
 
 // This file declares the lines of "stats" that nodes and gateways derive in the same way. Names without a prefix are

@@ -6,8 +6,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
+	"unkai/internal/telemetry/retries"
 )
 
 // Overload describes an overload of the process's admission control, or returns nil if there is none.

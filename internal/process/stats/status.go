@@ -13,10 +13,10 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/kv"
 	"unkai/internal/health/verdict"
-	"unkai/internal/monitor/logqueue"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/logqueue"
 )
 
 // NewStatus returns the fields that a process reports whether or not it serves. notReady is the

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/latency"
 )
 
 // Launch describes how the command started a process. It is zero for an embedded node.

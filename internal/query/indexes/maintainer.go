@@ -18,9 +18,9 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // Config holds the dependencies of a Maintainer. All fields but SavedDirtySet and Retries are required.

@@ -15,10 +15,10 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/terms"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/activity"
 )
 
 // Lister lists and queries the keys of the cluster. Set its exported fields before use.

@@ -18,8 +18,8 @@ import (
 	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/retries"
+	"unkai/internal/telemetry/stat"
 )
 
 // Client sends bucket RPCs to other nodes. The components of a node share one Client and its

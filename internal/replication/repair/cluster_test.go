@@ -14,9 +14,9 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 	"unkai/internal/test/nodetest"
 )
 

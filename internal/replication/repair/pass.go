@@ -11,7 +11,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // comparison is the work of one pass on one bucket. Normally only the bucket's leader compares it.

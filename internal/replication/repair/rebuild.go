@@ -9,7 +9,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // Each replica keeps a Merkle tree of every bucket in memory, and repair compares those trees. A tree is missing

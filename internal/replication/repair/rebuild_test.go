@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // snapshotEngine reports fixed statistics, and calls a hook before each snapshot.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // verification records when a bucket was last verified. Only the bucket's leader keeps the record current, although

@@ -16,8 +16,8 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/retries"
+	"unkai/internal/telemetry/stat"
 )
 
 // Scrubber reads every record once every few days, so that corruption is detected while the other

@@ -12,9 +12,9 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/telemetry/retries"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // This file measures how much a background copy slows clients down, so that rateController can adjust its rate.

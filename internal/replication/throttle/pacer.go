@@ -8,8 +8,8 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/admission"
-	"unkai/internal/monitor/latency"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/latency"
+	"unkai/internal/telemetry/stat"
 )
 
 // Pacer limits the rate of background copies according to client latency. Set the exported fields, then call Run.

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // withRunningPacer calls f while the Pacer runs in virtual time.

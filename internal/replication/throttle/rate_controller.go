@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // This file computes the rate limit of background copies, such as migration and repair.

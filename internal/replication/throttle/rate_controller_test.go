@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // maxRatio is the factor by which the p99 latency may grow.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 const testSlack = 100 * time.Millisecond

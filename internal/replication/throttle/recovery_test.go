@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // A sender without clients gets one report per second from its receiver. It must leave minRate in

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 const mib = 1 << 20

@@ -22,10 +22,10 @@ import (
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 	"unkai/internal/test/nodetest"
 )
 

@@ -14,8 +14,8 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // This file executes [purge.DropSteps] for the buckets of which this node is not a replica.

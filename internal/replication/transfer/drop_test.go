@@ -13,9 +13,9 @@ import (
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // formerCopy is bucket 0 on node 1, after it has moved to other nodes. It stands in for the hint store, and records

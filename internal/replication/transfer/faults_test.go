@@ -12,10 +12,10 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/retries"
 )
 
 // faultyThrottle sets no limit, but fails the wait that its faults select.

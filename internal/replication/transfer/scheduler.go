@@ -10,7 +10,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
+	"unkai/internal/telemetry/retries"
 )
 
 // This file decides when the Migrator sends which bucket. Each pass drops the buckets that this node no

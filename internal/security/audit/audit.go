@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/logqueue"
+	"unkai/internal/telemetry/logqueue"
 )
 
 // class is a kind of event with its own limit, so that a flood of one class cannot evict another.

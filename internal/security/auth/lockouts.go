@@ -9,7 +9,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/failures"
+	"unkai/internal/telemetry/failures"
 )
 
 // A client is locked out if an operator has changed the password with which it logs in, or has removed its user. Only

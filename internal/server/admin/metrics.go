@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/latency"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/latency"
+	"unkai/internal/telemetry/stat"
 )
 
 // collector exports the statistics of a status, which it takes once per scrape.

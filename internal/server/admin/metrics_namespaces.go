@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // maxNamespaceLabels is how many namespaces, in prefix order, get their own label. The others share

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"testing"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 func TestMetricsPortServesNothingElse(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // This file declares the metrics that follow from the fields of a status. The components declare all others.

@@ -11,9 +11,9 @@ import (
 	"unkai/internal/core/routes"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
-	"unkai/internal/monitor/stat"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
+	"unkai/internal/telemetry/stat"
 )
 
 // The defaults of --max-connections and --request-timeout.

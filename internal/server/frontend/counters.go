@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // CommandCounts holds the counters that memcached's "stats" command reports. Each connection has its own,

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	slowlog "unkai/internal/monitor/activity"
-	"unkai/internal/monitor/latency"
+	slowlog "unkai/internal/telemetry/activity"
+	"unkai/internal/telemetry/latency"
 )
 
 // This file records the latency of client operations, for the metrics and the slow log. A stripe is one copy of the

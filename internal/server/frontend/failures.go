@@ -12,7 +12,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/failures"
+	"unkai/internal/telemetry/failures"
 )
 
 // clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.

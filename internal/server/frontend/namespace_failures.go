@@ -11,8 +11,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
-	"unkai/internal/monitor/failures"
 	"unkai/internal/store"
+	"unkai/internal/telemetry/failures"
 )
 
 // NamespaceMeters meters the writes that namespaces reject at their limits. No process is at fault, so these failures

@@ -15,7 +15,7 @@ import (
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // Server holds the state that all client ports of a process share. Use New. It accepts connections, limits their number

@@ -11,8 +11,8 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/activity"
 )
 
 // This file implements EVAL and SCRIPT. A script is atomic because it runs on one record. The port must therefore

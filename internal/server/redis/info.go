@@ -13,7 +13,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
-	"unkai/internal/monitor/stat"
+	"unkai/internal/telemetry/stat"
 )
 
 // This file implements INFO and CONFIG GET. Both translate Unkai's statistics and settings to the names

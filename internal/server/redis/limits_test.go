@@ -16,8 +16,8 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/activity"
 )
 
 // wrappedScripts changes each script that an engine returns.

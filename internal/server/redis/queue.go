@@ -10,8 +10,8 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/activity"
 )
 
 var errTimeout = errors.New("timed out behind other commands on this key")

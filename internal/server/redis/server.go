@@ -54,9 +54,9 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/activity"
 )
 
 // Script runs a compiled script, which sends its commands to call. If ok is false, the script has

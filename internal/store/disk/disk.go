@@ -14,11 +14,11 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/disk/salvage"
+	"unkai/internal/telemetry/latency"
 )
 
 // FS is the file system that holds a store. Tests substitute their own.

@@ -31,7 +31,7 @@ var edits = []edit{
 	// run. It then samples one in 16 at the rate of these loads. With this edit, it does so as soon as the fill has
 	// allocated its counters.
 	{
-		"unkai/internal/monitor/activity", "hot_keys.go", "\tif k.current.samples >= k.nextHalving {\n",
+		"unkai/internal/telemetry/activity", "hot_keys.go", "\tif k.current.samples >= k.nextHalving {\n",
 		"\tif k.current.samples == maxCounters {\nk.sampleMask.Store(15)\n} else if false {\n",
 	},
 }

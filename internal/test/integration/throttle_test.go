@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/latency"
 	"unkai/internal/node"
+	"unkai/internal/telemetry/latency"
 )
 
 // A node throttles its transfers to a slow receiver, and any node reports that for the running job.

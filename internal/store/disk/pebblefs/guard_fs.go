@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai/internal/monitor/latency"
+	"unkai/internal/telemetry/latency"
 )
 
 // Guard is the file system that Pebble uses.

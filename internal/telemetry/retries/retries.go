@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai/internal/monitor/failures"
+	"unkai/internal/telemetry/failures"
 )
 
 // Task is the work of a background loop.
