@@ -24,7 +24,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
-	"unkai/internal/peer/health"
+	"unkai/internal/peer/slownodes"
 	"unkai/internal/process/clientside"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/process/serverconfig"
@@ -116,7 +116,7 @@ type Gateway struct {
 
 	network   Network
 	transport *peer.Transport // nil if Config.Network is set
-	health    *health.Monitor
+	health    *slownodes.Monitor
 	watcher   *watch.Watcher // Follows the topology, and sends requests other than key operations
 	holds     *hold.Client
 
@@ -211,7 +211,7 @@ func (gw *Gateway) open(ctx context.Context) error {
 	gw.process.Go(gw.serveDiagnostics)
 	gw.process.Go(gw.serveProbes)
 	gw.process.Go(func(ctx context.Context) {
-		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout})
+		gw.health.Run(ctx, slownodes.Sources{RequestTimeout: gw.cfg.RequestTimeout})
 	})
 	gw.process.Go(gw.ports.Router.Run)
 	top := gw.watcher.Topology()
@@ -245,7 +245,7 @@ func (gw *Gateway) openWatcher() error {
 	if err := gw.openNetwork(&watcher); err != nil {
 		return err
 	}
-	gw.health = health.New(gw.id, gw.network, gw.cfg.Log)
+	gw.health = slownodes.New(gw.id, gw.network, gw.cfg.Log)
 	gw.watcher = watch.NewWatcher(watch.WatcherConfig{
 		Join:    gw.cfg.Join,
 		Network: gw.network,
@@ -254,7 +254,7 @@ func (gw *Gateway) openWatcher() error {
 		Retries: &gw.retries,
 		Log:     gw.cfg.Log,
 	})
-	gw.health.SetMembers(health.Members{Topology: gw.watcher.Topology, IsAlive: gw.network.IsAlive})
+	gw.health.SetMembers(slownodes.Members{Topology: gw.watcher.Topology, IsAlive: gw.network.IsAlive})
 	watcher.Store(gw.watcher)
 	gw.holds = hold.NewClient(hold.Config{
 		Self:     gw.id,

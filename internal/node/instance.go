@@ -18,8 +18,8 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
-	"unkai/internal/peer/health"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/peer/slownodes"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/audit"
 	"unkai/internal/server/listen"
@@ -71,7 +71,7 @@ type clusterServices struct {
 	port      *peer.Transport // Nil if Config.Network is set
 	members   *membership.Membership
 	recovery  *recovery.Participant
-	health    *health.Monitor
+	health    *slownodes.Monitor
 	remotes   *replica.Remotes
 	holds     *hold.Client
 	holdTable *hold.Table

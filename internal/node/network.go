@@ -16,9 +16,9 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
-	"unkai/internal/peer/health"
 	"unkai/internal/peer/positions"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/peer/slownodes"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/repair"
@@ -44,13 +44,13 @@ func (n *instance) openNetwork() error {
 		network = n.port
 	}
 	n.rpc = rpc.NewEndpoint(n.id, network)
-	n.health = health.New(n.id, network, n.cfg.Log)
+	n.health = slownodes.New(n.id, network, n.cfg.Log)
 	m, err := n.newMembership(network)
 	if err != nil {
 		return err
 	}
 	n.members = m
-	n.health.SetMembers(health.Members{
+	n.health.SetMembers(slownodes.Members{
 		Topology:    m.Topology,
 		IsAlive:     m.Network().IsAlive,
 		IsServing:   m.HasReportedServing,

@@ -4,14 +4,14 @@ import (
 	"context"
 
 	"unkai/internal/peer"
-	"unkai/internal/peer/health"
+	"unkai/internal/peer/slownodes"
 	"unkai/internal/store"
 )
 
 // runHealthMonitor looks for slow nodes until ctx ends. A slow node responds much later than the others,
 // and requests avoid it. See docs/decisions/failure-detection.md#slow-nodes.
 func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
-	src := health.Sources{
+	src := slownodes.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,
 		Load:           n.keys.describeLoad,
 		// Writes wait for the handover permits of a busy node. Requesting them all at once keeps that period short.

@@ -41,7 +41,7 @@ type Config struct {
 	// Remote returns the client for another node.
 	Remote func(kv.NodeID) Peer
 	Peers  peers.Source
-	// SlowDisruptions is health.Monitor.Disruptions. It may be nil.
+	// SlowDisruptions is slownodes.Monitor.Disruptions. It may be nil.
 	SlowDisruptions func() uint32
 	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.
 	RoundTrip func(kv.NodeID) time.Duration

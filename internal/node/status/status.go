@@ -43,8 +43,8 @@ import (
 	"unkai/internal/health/finding"
 	"unkai/internal/health/verdict"
 	"unkai/internal/peer"
-	"unkai/internal/peer/health"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/peer/slownodes"
 	"unkai/internal/process/stats"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/throttle"
@@ -71,7 +71,7 @@ type Reporter struct {
 	SelfCheck *SelfCheck
 	Port      *peer.Transport // nil on a simulated network
 	Remotes   *replica.Remotes
-	Health    *health.Monitor
+	Health    *slownodes.Monitor
 	Clock     *clock.Clock
 	Certs     *certs.Store // nil without TLS
 

@@ -15,7 +15,7 @@ import (
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
-	"unkai/internal/peer/health"
+	"unkai/internal/peer/slownodes"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
@@ -32,7 +32,7 @@ type Cluster struct {
 	KeyPrefix string
 	Network   peer.Network
 	Topology  func() *topology.View
-	Health    *health.Monitor
+	Health    *slownodes.Monitor
 	Clock     *clock.Clock
 	Holds     *hold.Client
 	Memory    *account.Account

@@ -1,4 +1,4 @@
-// Package health publishes a process's [peers.View]. To find slow nodes, it times a sample of the clients'
+// Package slownodes publishes a process's [peers.View]. To find slow nodes, it times a sample of the clients'
 // requests, probes the peers that respond late, and passes the measurements to package slowness.
 //
 // Package slowness defines the terms, such as step, suspect, probe and verdict. Its results also guide admission
@@ -6,7 +6,7 @@
 //
 // Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
 // is never held during I/O. Monitor.viewMu serializes the updates of the view. Neither is held with the other.
-package health
+package slownodes
 
 import (
 	"context"
