@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 )
@@ -22,7 +22,7 @@ func (s *clusterServices) countsKeys(b kv.Bucket) bool {
 //
 // The leader expires always-writable keys itself, so it does not follow the home node if the cluster has such keys.
 // It then redirects the strong keys (expireKeys).
-func (s *clusterServices) findExpiryLeader(b kv.Bucket) peers.Peer {
+func (s *clusterServices) findExpiryLeader(b kv.Bucket) nodestate.Peer {
 	top, view := s.members.View(), s.health.Peers()
 	home := top.HomeOf(topology.Place{IsEventual: top.HasEventualKeys()})
 	return view.Peer(view.Leader(top, home, top.Route(b), s.id))

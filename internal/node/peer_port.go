@@ -13,7 +13,7 @@ import (
 	"unkai/internal/base/setting"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
 	"unkai/internal/security/auth"
@@ -61,7 +61,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		}
 		return ""
 	}
-	cfg.IsStalled = func() bool { return isWired.Load() && n.health.Peers().State(n.id) == peers.Stalled }
+	cfg.IsStalled = func() bool { return isWired.Load() && n.health.Peers().State(n.id) == nodestate.Stalled }
 	cfg.OnConnChange = func() {
 		if p := n.keys.components.Load(); p != nil && p.Controller != nil {
 			p.Controller.NotifyChange()

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 )
 
 // Kind is the message type. It selects the Handler on the receiving node.
@@ -79,9 +79,9 @@ type Call struct {
 	Optional bool
 	// OneWay lets the network omit the response. The call then succeeds as soon as its request is queued.
 	OneWay bool
-	// Peers, if set, starts the timeout again while the node is busy ([peers.View.IsBusy]). A call sets it if a timeout
+	// Peers, if set, starts the timeout again while the node is busy ([nodestate.View.IsBusy]). A call sets it if a timeout
 	// could leave a write in doubt.
-	Peers peers.Source
+	Peers nodestate.Source
 
 	Reply []byte // The buffer is reused when the Call is reused
 	Err   error  // nil, an error of this package, or a *RemoteError
@@ -100,7 +100,7 @@ func (c *Call) IsBulk() bool {
 
 // ShouldExtend reports whether a call to a node continues after a timeout, given its earlier extensions.
 func (c *Call) ShouldExtend(to kv.NodeID, extensions int) bool {
-	return extensions < peers.MaxExtensions && c.Peers.Load().IsBusy(to)
+	return extensions < nodestate.MaxExtensions && c.Peers.Load().IsBusy(to)
 }
 
 // Callback is notified when a Call completes. CallDone runs exactly once, on any goroutine,

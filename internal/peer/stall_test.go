@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
@@ -106,13 +106,13 @@ func TestTimeoutStartsAgainWhileNodeIsBusy(t *testing.T) {
 	for busyFor, want := range map[time.Duration]time.Duration{
 		0:                       time.Second,
 		2500 * time.Millisecond: 3 * time.Second,
-		time.Hour:               (1 + peers.MaxExtensions) * time.Second,
+		time.Hour:               (1 + nodestate.MaxExtensions) * time.Second,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a, done := connectToHungNode(t), make(callChan, 1)
 			start := time.Now()
-			view := peertest.Peers(2, func(kv.NodeID) peers.Peer {
-				return peers.Peer{Busy: time.Since(start) < busyFor}
+			view := peertest.Peers(2, func(kv.NodeID) nodestate.Peer {
+				return nodestate.Peer{Busy: time.Since(start) < busyFor}
 			})
 			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Second, Peers: view, Done: done})
 			err := (<-done).Err

@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/telemetry/retries"
 )
@@ -47,8 +47,8 @@ type Config struct {
 	Self     kv.NodeID
 	Managers Managers
 	Nodes    Nodes
-	// Peers identifies the slow nodes that count as down (peers.View.CanSkip). It may be nil.
-	Peers peers.Source
+	// Peers identifies the slow nodes that count as down (nodestate.View.CanSkip). It may be nil.
+	Peers nodestate.Source
 	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The

@@ -11,7 +11,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/homenode"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/peer/rpc"
@@ -40,7 +40,7 @@ type Config struct {
 	ChangeTopology func(
 		context.Context, func(*topology.Topology) (topology.Topology, error),
 	) (*topology.Topology, error)
-	Peers peers.Source
+	Peers nodestate.Source
 	// Faults returns what the running nodes report about themselves.
 	Faults func() api.ClusterFaults
 	// IsReady reports whether the node serves clients and follows the topology.
@@ -126,8 +126,8 @@ func (s *Selector) decide(ctx context.Context) homenode.Decision {
 // A node that cannot store a new topology stops serving. The change therefore waits while a node is stalled or cannot
 // write its files. It also waits while the home node is slow, because a hung disk ends its time as the master before it
 // counts as stalled. Routers avoid such a home node anyway.
-func mayChange(top *topology.Topology, view *peers.View, faults api.ClusterFaults) bool {
-	hasStalledNode := slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return p.State == peers.Stalled })
+func mayChange(top *topology.Topology, view *nodestate.View, faults api.ClusterFaults) bool {
+	hasStalledNode := slices.ContainsFunc(view.Peers(), func(p nodestate.Peer) bool { return p.State == nodestate.Stalled })
 	if hasStalledNode || view.IsSlow(top.HomeNode) {
 		return false
 	}
@@ -150,7 +150,7 @@ func concernsFiles(f api.Finding) bool {
 }
 
 // poll returns the operations that the members have coordinated since the last poll.
-func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *peers.View) (added homenode.Sample) {
+func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *nodestate.View) (added homenode.Sample) {
 	current := activity{s.Counter.countsFor(s.cfg.Self), s.cfg.Forwarded()}
 	if current == s.activity { // The home node would not affect any client
 		return added

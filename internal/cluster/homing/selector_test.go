@@ -6,7 +6,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/homenode"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 )
@@ -16,25 +16,25 @@ func TestMayChange(t *testing.T) {
 	top.Managers = []kv.NodeID{1, 2, 3}
 	top.HomeNode = 1
 	for name, test := range map[string]struct {
-		states [3]peers.State
+		states [3]nodestate.State
 		want   bool
 	}{
 		"all healthy":       {want: true},
-		"home node down":    {[3]peers.State{0: peers.Down}, true},
-		"home node slow":    {[3]peers.State{0: peers.Slow}, false},
-		"other node slow":   {[3]peers.State{1: peers.Slow}, true},
-		"a stalled node":    {[3]peers.State{1: peers.Stalled}, false},
-		"two managers down": {[3]peers.State{1: peers.Down, 2: peers.Down}, false},
+		"home node down":    {[3]nodestate.State{0: nodestate.Down}, true},
+		"home node slow":    {[3]nodestate.State{0: nodestate.Slow}, false},
+		"other node slow":   {[3]nodestate.State{1: nodestate.Slow}, true},
+		"a stalled node":    {[3]nodestate.State{1: nodestate.Stalled}, false},
+		"two managers down": {[3]nodestate.State{1: nodestate.Down, 2: nodestate.Down}, false},
 	} {
-		var list []peers.Peer
+		var list []nodestate.Peer
 		for i, state := range test.states {
-			list = append(list, peers.Peer{ID: top.Managers[i], State: state})
+			list = append(list, nodestate.Peer{ID: top.Managers[i], State: state})
 		}
-		if got := mayChange(&top, peers.New(nil, list), nil); got != test.want {
+		if got := mayChange(&top, nodestate.New(nil, list), nil); got != test.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
-	healthy := peers.New(nil, []peers.Peer{{ID: 1}, {ID: 2}, {ID: 3}})
+	healthy := nodestate.New(nil, []nodestate.Peer{{ID: 1}, {ID: 2}, {ID: 3}})
 	for kind, want := range map[*finding.Kind]bool{finding.DirectoryUnwritable: false, finding.LinkBroken: true} {
 		faults := api.ClusterFaults{3: {Findings: []api.Finding{kind.New("")}}}
 		if got := mayChange(&top, healthy, faults); got != want {

@@ -10,7 +10,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/positions"
@@ -51,8 +51,8 @@ type Config struct {
 	// IsReady reports whether this node serves clients, and IsServing whether it serves other
 	// nodes. During shutdown, IsServing stays true for longer.
 	IsReady, IsServing func() bool
-	// Peers identifies the slow nodes that count as down (peers.View.CanSkip). It may be nil.
-	Peers peers.Source
+	// Peers identifies the slow nodes that count as down (nodestate.View.CanSkip). It may be nil.
+	Peers nodestate.Source
 	// OnPeerChange is called when a node's store becomes full or has space again, when a node starts or stops serving,
 	// and when the quarantine starts or ends. It must take no lock, and may be nil.
 	OnPeerChange func()

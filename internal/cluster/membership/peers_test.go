@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 	"unkai/internal/test/peertest"
@@ -64,7 +64,7 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	ready := false
 	m := connectParts(Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }})
 	var slow kv.NodeID
-	m.cfg.Peers = peertest.PeersWith(3, peers.Slow, func(id kv.NodeID) bool { return id == slow })
+	m.cfg.Peers = peertest.PeersWith(3, nodestate.Slow, func(id kv.NodeID) bool { return id == slow })
 	m.network.Network = &peertest.Network{Nodes: map[kv.NodeID]*peertest.Node{1: {BootID: 11}, 3: {BootID: 13}}}
 	top := new(topology.Topology)
 	top.Epoch, top.Managers = 5, []kv.NodeID{1, 2, 3}

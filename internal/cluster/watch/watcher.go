@@ -17,7 +17,7 @@ import (
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/telemetry/retries"
@@ -29,7 +29,7 @@ type WatcherConfig struct {
 	Join    []string
 	Network Network
 	// Peers keeps polls, flushes and listings away from slow nodes. It may be nil.
-	Peers peers.Source
+	Peers nodestate.Source
 	Log   *slog.Logger
 	// Clock is set to the cluster time that the nodes report. If it is nil, the watcher keeps its
 	// own.
@@ -189,7 +189,7 @@ func (w *Watcher) LastError() error {
 	return nil
 }
 
-// isUsable reports whether to send a request to a node. Unlike peers.View.IsUsable, it accepts a node that the
+// isUsable reports whether to send a request to a node. Unlike nodestate.View.IsUsable, it accepts a node that the
 // current topology does not list.
 func (w *Watcher) isUsable(id kv.NodeID) bool {
 	return w.cfg.Network.IsAlive(id) && !w.cfg.Peers.Load().CanSkip(id)

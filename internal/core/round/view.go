@@ -90,7 +90,7 @@ type Beliefs struct {
 	ClockCounter, PeerCounter uint64
 
 	Live    quorum.Mask // Appear reachable
-	Avoided quorum.Mask // Are slow, and the others form the quorums (peers.Replicas.Optional)
+	Avoided quorum.Mask // Are slow, and the others form the quorums (nodestate.Replicas.Optional)
 	Stalled quorum.Mask // Commit no writes
 	Full    quorum.Mask // Reject writes that need more space
 

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/round"
@@ -37,18 +37,18 @@ func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs 
 	return beliefs
 }
 
-func (c *Coordinator) replicasOf(route *topology.Route) peers.Replicas {
+func (c *Coordinator) replicasOf(route *topology.Route) nodestate.Replicas {
 	return c.cfg.Peers.Load().Replicas(route)
 }
 
 // findOptional returns the members that a round or a direct read does not wait for. A full replica cannot replace a
 // slow one. It rejects writes, and so it also lacks the versions on which a read needs a quorum to agree.
-func findOptional(replicas peers.Replicas, route *topology.Route) quorum.Mask {
+func findOptional(replicas nodestate.Replicas, route *topology.Route) quorum.Mask {
 	return replicas.Optional(route, replicas.Full)
 }
 
 func (c *Coordinator) isStalled(id kv.NodeID) bool {
-	return c.cfg.Peers.Load().State(id) == peers.Stalled
+	return c.cfg.Peers.Load().State(id) == nodestate.Stalled
 }
 
 // isCoordinator reports whether this node currently coordinates the key.

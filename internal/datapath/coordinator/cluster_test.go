@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -74,9 +74,9 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, attached int) *cluste
 		var mu sync.Mutex
 		n.Coordinator = n.NewCoordinator(coordinator.Config{
 			Remote: func(to kv.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
-			Peers: peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer {
-				state := peertest.StateIf(c.reportedStalled[id-1].Load(), peers.Stalled)
-				return peers.Peer{State: state, Full: c.reportedFull[id-1].Load()}
+			Peers: peertest.Peers(clusterSize, func(id kv.NodeID) nodestate.Peer {
+				state := peertest.StateIf(c.reportedStalled[id-1].Load(), nodestate.Stalled)
+				return nodestate.Peer{State: state, Full: c.reportedFull[id-1].Load()}
 			}),
 			Rand: func() uint64 {
 				mu.Lock()

@@ -11,7 +11,7 @@ import (
 
 	"unkai/internal/core/command"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
@@ -59,7 +59,7 @@ type Config struct {
 	// NewAccepts starts a message that the accepts of a batch share; see replica.Remotes.NewAccepts. If it is nil, each
 	// goes to Remote.
 	NewAccepts func(kv.NodeID) *replica.Accepts
-	Peers      peers.Source
+	Peers      nodestate.Source
 	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
 	Turns *handover.Table
 	// Programs runs the operations of kind kv.Program. If it is nil, they are refused.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/nodetest"
@@ -28,7 +28,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		var unresponsive, dead kv.NodeID
 		reader := nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
-			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool { return id == dead }),
+			Peers: peertest.PeersWith(clusterSize, nodestate.Down, func(id kv.NodeID) bool { return id == dead }),
 			Remote: func(id kv.NodeID) coordinator.Replica {
 				if requests++; id == unresponsive {
 					return unresponsiveReplica{}
@@ -86,7 +86,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		}
 		reader = nodetest.NewCoordinator(coordinator.Config{
 			Self: 99, Topology: c.Nodes[0].View, Now: c.Now.Load, Timeout: time.Second,
-			Peers:  peertest.PeersWith(clusterSize, peers.Down, func(kv.NodeID) bool { return true }),
+			Peers:  peertest.PeersWith(clusterSize, nodestate.Down, func(kv.NodeID) bool { return true }),
 			Remote: c.localReplica,
 		})
 		read("elsewhere", 0)

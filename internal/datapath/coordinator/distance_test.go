@@ -10,7 +10,7 @@ import (
 
 	"unkai/internal/core/distance"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/test/nodetest"
@@ -29,7 +29,7 @@ func (s *site) newCoordinator(self kv.NodeID) *coordinator.Coordinator {
 	cfg := coordinator.Config{
 		Self: self, Topology: s.cluster.Nodes[0].View, Now: s.cluster.Now.Load, MaxValue: 1 << 20,
 		Timeout:   1500 * time.Millisecond,
-		Peers:     peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool { return id == s.down }),
+		Peers:     peertest.PeersWith(clusterSize, nodestate.Down, func(id kv.NodeID) bool { return id == s.down }),
 		RoundTrip: func(id kv.NodeID) time.Duration { return s.roundTrips[id] },
 		Remote:    func(id kv.NodeID) coordinator.Replica { return siteLink{s, id} },
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -72,7 +72,7 @@ func TestNodeWithoutConnectionsHasTooFewReplicas(t *testing.T) {
 // The other replicas are in another epoch for 10 ms. A round waits for that, unless they are behind and stalled.
 // Only a replica that is ahead has a topology to fetch.
 func TestReplicasInOtherEpochs(t *testing.T) {
-	for _, others := range []peers.Peer{healthyPeer, stalledPeer} {
+	for _, others := range []nodestate.Peer{healthyPeer, stalledPeer} {
 		for lead := -1; lead <= 1; lead++ {
 			withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
 				start := time.Now()

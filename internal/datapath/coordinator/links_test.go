@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -93,20 +93,20 @@ func (c *cluster) newNode(self kv.NodeID, intercept interceptor, options ...opti
 }
 
 // withPeers describes the nodes from the first on. The others are healthy.
-func withPeers(described ...peers.Peer) option {
-	all := slices.Concat(described, make([]peers.Peer, clusterSize))
+func withPeers(described ...nodestate.Peer) option {
+	all := slices.Concat(described, make([]nodestate.Peer, clusterSize))
 	return func(cfg *coordinator.Config) {
-		cfg.Peers = peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer { return all[id-1] })
+		cfg.Peers = peertest.Peers(clusterSize, func(id kv.NodeID) nodestate.Peer { return all[id-1] })
 	}
 }
 
 var (
-	healthyPeer = peers.Peer{}
-	slowPeer    = peers.Peer{State: peers.Slow}
-	stalledPeer = peers.Peer{State: peers.Stalled}
-	downPeer    = peers.Peer{State: peers.Down}
-	busyPeer    = peers.Peer{Busy: true}
-	fullPeer    = peers.Peer{Full: true}
+	healthyPeer = nodestate.Peer{}
+	slowPeer    = nodestate.Peer{State: nodestate.Slow}
+	stalledPeer = nodestate.Peer{State: nodestate.Stalled}
+	downPeer    = nodestate.Peer{State: nodestate.Down}
+	busyPeer    = nodestate.Peer{Busy: true}
+	fullPeer    = nodestate.Peer{Full: true}
 )
 
 // withReplicas runs a test in virtual time. The key has one, two or three replicas, in the order of their nodes.

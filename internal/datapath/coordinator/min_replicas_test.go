@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/test/peertest"
 )
@@ -66,7 +66,7 @@ func TestTooFewReplicasForANamespace(t *testing.T) {
 	c.setNamespaceW(t, "k", 3)
 	down := false
 	node := c.Nodes[0].NewCoordinator(coordinator.Config{
-		Peers: peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool { return id == 3 && down }),
+		Peers: peertest.PeersWith(clusterSize, nodestate.Down, func(id kv.NodeID) bool { return id == 3 && down }),
 		Remote: func(id kv.NodeID) coordinator.Replica {
 			if id == 3 && down {
 				return nil

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/test/peertest"
 )
@@ -20,7 +20,7 @@ func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
 		top := c.Nodes[0].KnownTopology()
 		partitioned := false
 		node := c.Nodes[0].NewCoordinator(coordinator.Config{
-			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id kv.NodeID) bool {
+			Peers: peertest.PeersWith(clusterSize, nodestate.Down, func(id kv.NodeID) bool {
 				return id != 1 && partitioned
 			}),
 			Remote: func(id kv.NodeID) coordinator.Replica {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
@@ -35,7 +35,7 @@ func TestPickReadQuorum(t *testing.T) {
 		{10, 2, ids{30}, ids{20}, ids{10, 20}},
 	} {
 		isDead := func(id kv.NodeID) bool { return slices.Contains(c.dead, id) }
-		coord := &Coordinator{cfg: Config{Self: c.self, Peers: peertest.PeersWith(30, peers.Down, isDead)}}
+		coord := &Coordinator{cfg: Config{Self: c.self, Peers: peertest.PeersWith(30, nodestate.Down, isDead)}}
 		coord.cfg.RoundTrip = func(id kv.NodeID) time.Duration {
 			if slices.Contains(c.far, id) {
 				return 60 * time.Millisecond

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -22,11 +22,11 @@ func (c *cluster) newFirstNode(slow kv.NodeID, delays ...time.Duration) *coordin
 		Remote: func(to kv.NodeID) coordinator.Replica {
 			return slowReplica{Local: c.Nodes[to-1].Local, after: delays[to-1]}
 		},
-		Peers: peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer {
+		Peers: peertest.Peers(clusterSize, func(id kv.NodeID) nodestate.Peer {
 			if c.reportedStalled[id-1].Load() {
-				return peers.Peer{State: peers.Stalled}
+				return nodestate.Peer{State: nodestate.Stalled}
 			}
-			return peers.Peer{State: peertest.StateIf(id == slow, peers.Slow)}
+			return nodestate.Peer{State: peertest.StateIf(id == slow, nodestate.Slow)}
 		}),
 	})
 }
@@ -194,7 +194,7 @@ func (c *cluster) newNodeWithRefusals(delay time.Duration, node2Refuses func(*re
 	}
 	return c.Nodes[0].NewCoordinator(coordinator.Config{
 		Remote: func(to kv.NodeID) coordinator.Replica { return replicas[to] },
-		Peers:  peertest.PeersWith(clusterSize, peers.Slow, func(id kv.NodeID) bool { return id == 3 }),
+		Peers:  peertest.PeersWith(clusterSize, nodestate.Slow, func(id kv.NodeID) bool { return id == 3 }),
 	})
 }
 
@@ -249,11 +249,11 @@ func TestDeleteUsesReservedSpaceBesideBusySlowReplica(t *testing.T) {
 
 // The other replicas need three times the timeout for each request.
 func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
-	for others, isStored := range map[peers.Peer]bool{
-		{}:                              false,
-		{Busy: true}:                    true,
-		{State: peers.Slow, Busy: true}: true,
-		{State: peers.Stalled}:          false,
+	for others, isStored := range map[nodestate.Peer]bool{
+		{}:                                  false,
+		{Busy: true}:                        true,
+		{State: nodestate.Slow, Busy: true}: true,
+		{State: nodestate.Stalled}:          false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
@@ -261,9 +261,9 @@ func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
 				Remote: func(to kv.NodeID) coordinator.Replica {
 					return slowReplica{Local: c.Nodes[to-1].Local, after: 3 * time.Second}
 				},
-				Peers: peertest.Peers(clusterSize, func(id kv.NodeID) peers.Peer {
+				Peers: peertest.Peers(clusterSize, func(id kv.NodeID) nodestate.Peer {
 					if id == 1 {
-						return peers.Peer{}
+						return nodestate.Peer{}
 					}
 					return others
 				}),

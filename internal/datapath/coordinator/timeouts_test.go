@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 )
@@ -62,7 +62,7 @@ func TestBusyReplicasExtendOnlyUnfinishedWrites(t *testing.T) {
 		if _, took := runTimed(node, set("other", "v"), get(key)); took != time.Second {
 			t.Errorf("a read has timed out after %v", took)
 		}
-		if _, took := runTimed(node, set(key, "v")); took != (1+peers.MaxExtensions)*time.Second {
+		if _, took := runTimed(node, set(key, "v")); took != (1+nodestate.MaxExtensions)*time.Second {
 			t.Errorf("a write has timed out after %v", took)
 		}
 	})

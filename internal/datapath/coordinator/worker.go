@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/command"
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -194,7 +194,7 @@ func (w *worker) waitForTasks(started int) bool {
 		}
 		if waited >= timeout {
 			timeout = w.extendedTimeout(started) + time.Duration(extensions)*w.c.cfg.Timeout
-			if waited >= timeout && !timedOut && extensions < peers.MaxExtensions && w.awaitsBusyReplica(started) {
+			if waited >= timeout && !timedOut && extensions < nodestate.MaxExtensions && w.awaitsBusyReplica(started) {
 				extensions++
 				timeout = max(timeout+w.c.cfg.Timeout, waited+applyGrace)
 			}

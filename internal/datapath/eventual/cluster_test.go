@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -116,11 +116,11 @@ func (c *cluster) open(t *testing.T, id kv.NodeID) *node {
 		OpenHintStore: func() (store.Engine, error) { return n.hintDisk, nil }, MaxHintBytes: 1 << 20,
 		Retries: new(retries.Tracker), Log: slog.New(slog.DiscardHandler),
 		Remote: func(to kv.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
-		Peers: peertest.Peers(len(c.top.Nodes), func(to kv.NodeID) peers.Peer {
+		Peers: peertest.Peers(len(c.top.Nodes), func(to kv.NodeID) nodestate.Peer {
 			if c.side[id-1].Load() != c.side[to-1].Load() {
-				return peers.Peer{State: peers.Down}
+				return nodestate.Peer{State: nodestate.Down}
 			}
-			return peers.Peer{State: peertest.StateIf(to == n.slowPeer, peers.Slow)}
+			return nodestate.Peer{State: peertest.StateIf(to == n.slowPeer, nodestate.Slow)}
 		}),
 		OnNewerTopology: func(kv.NodeID) {},
 		Topology:        view, Now: now, MaxValue: MaxValue, Timeout: time.Second,

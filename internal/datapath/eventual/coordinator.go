@@ -11,7 +11,7 @@ import (
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -40,7 +40,7 @@ type Config struct {
 	MaxHintBytes  int64
 	// Remote returns the client for another node.
 	Remote func(kv.NodeID) Peer
-	Peers  peers.Source
+	Peers  nodestate.Source
 	// SlowDisruptions is slownodes.Monitor.Disruptions. It may be nil.
 	SlowDisruptions func() uint32
 	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.

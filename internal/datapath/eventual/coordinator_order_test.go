@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 )
 
@@ -76,12 +76,12 @@ func TestOperationSkipsFetchOnlyIfLocalRecordSuffices(t *testing.T) {
 	}{
 		"first replica":  {0, nothing, nothing, true, true},
 		"second replica": {1, nothing, nothing, false, true},
-		"failover":       {1, func(s *scenario) { s.setState(0, peers.Down) }, nothing, true, true},
+		"failover":       {1, func(s *scenario) { s.setState(0, nodestate.Down) }, nothing, true, true},
 		"home zone":      {2, func(s *scenario) { s.install(s.withHome(2)) }, nothing, true, true},
 		"stand-in":       {3, func(s *scenario) { s.play(3, down, down, down) }, nothing, false, false},
 		"slow and alone": {0, func(s *scenario) {
 			s.play(0, down, down)
-			s.setState(0, peers.Slow)
+			s.setState(0, nodestate.Slow)
 		}, nothing, false, true},
 		"R=2": {0, func(s *scenario) {
 			s.install(s.withSettings(topology.NamespaceUpdate{R: 2}))

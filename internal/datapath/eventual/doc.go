@@ -15,7 +15,7 @@
 // # Terms
 //
 // Package causal defines dots, causal contexts and siblings. Package purge explains watermarks, promises and former
-// copies. [peers.Replicas.Optional] selects the optional replicas.
+// copies. [nodestate.Replicas.Optional] selects the optional replicas.
 //
 //   - A fetch reads another node's record. A merge sends the local record to another node.
 //   - A fallback node is not a replica of the key, and stands in for an unreachable one. It stores the record as a

@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -188,7 +188,7 @@ func TestBatchWaitsForEachFetch(t *testing.T) {
 
 // A read skips a slow fallback node. It reads a slow replica only if it has too few others.
 func TestReadSkipsSlowNodes(t *testing.T) {
-	slow := behavior{state: peers.Slow, delay: 10 * ms}
+	slow := behavior{state: nodestate.Slow, delay: 10 * ms}
 	runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
 		for _, tc := range []struct {
 			others []behavior

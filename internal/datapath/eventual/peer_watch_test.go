@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 )
 
@@ -61,8 +61,8 @@ func TestWatchCountsDisruptions(t *testing.T) {
 			{"nothing", func() {}, time.Second, 0},
 			{"short pause", func() { pause.Store(int64(pauseThreshold)) }, time.Second, 0},
 			{"long pause", func() { pause.Store(int64(pauseThreshold + watchInterval)) }, time.Second, 1},
-			{"node down", func() { s.setState(1, peers.Down) }, time.Second, 1},
-			{"node up", func() { s.setState(1, peers.Healthy) }, time.Second, 1},
+			{"node down", func() { s.setState(1, nodestate.Down) }, time.Second, 1},
+			{"node up", func() { s.setState(1, nodestate.Healthy) }, time.Second, 1},
 			{"start of a transition", func() { s.self.ownTop.Store(rezoned) }, orderTransition, 0},
 			{"its end", func() {}, watchInterval, 1},
 			{"nothing", func() {}, 2 * orderTransition, 0},
@@ -91,9 +91,9 @@ func TestWatchMeasuresDistance(t *testing.T) {
 		}
 		go s.self.WatchPeers(t.Context())
 		for i, step := range []struct {
-			state     peers.State
+			state     nodestate.State
 			roundTrip time.Duration
-		}{{peers.Down, 10 * ms}, {peers.Healthy, 30 * ms}, {peers.Slow, 30 * ms}} {
+		}{{nodestate.Down, 10 * ms}, {nodestate.Healthy, 30 * ms}, {nodestate.Slow, 30 * ms}} {
 			s.setState(2, step.state)
 			time.Sleep(2 * idleWatchInterval)
 			timeout := s.self.peerTimeout()

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -52,7 +52,7 @@ func TestRepairRemovesTombstoneThatOthersPurged(t *testing.T) {
 // hints.
 func TestEnsureReplicatedWithEachBehaviorOfReplicas(t *testing.T) {
 	options := []behavior{
-		down, healthy, healthy.after(10 * ms), {state: peers.Slow, delay: 20 * ms}, failed.on("fetch"),
+		down, healthy, healthy.after(10 * ms), {state: nodestate.Slow, delay: 20 * ms}, failed.on("fetch"),
 		failed.after(ms).on("merge"), stalled.on("merge"),
 	}
 	runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {
@@ -117,7 +117,7 @@ func TestEnsureReplicatedSendsOnlyDifferences(t *testing.T) {
 // A migration needs each joining replica, even if that is down or slow. It does without a slow current replica, and
 // without a leaving one that is down.
 func TestEnsureReplicatedDuringMigration(t *testing.T) {
-	slow := behavior{state: peers.Slow, status: replica.Failed, err: errInjected}
+	slow := behavior{state: nodestate.Slow, status: replica.Failed, err: errInjected}
 	for name, tc := range map[string]struct {
 		isSwitched bool
 		others     []behavior
@@ -127,7 +127,7 @@ func TestEnsureReplicatedDuringMigration(t *testing.T) {
 		"current replica down":    {false, []behavior{healthy, down}, nil},
 		"current replica slow":    {false, []behavior{healthy, slow}, nil},
 		"joining replica down":    {false, []behavior{healthy, healthy, down}, errUnconfirmed},
-		"joining replica slow":    {false, []behavior{healthy, healthy, {state: peers.Slow}}, nil},
+		"joining replica slow":    {false, []behavior{healthy, healthy, {state: nodestate.Slow}}, nil},
 		"leaving replica is down": {true, []behavior{healthy, down}, nil},
 	} {
 		runScenario(t, 4, 1, 1, func(t *testing.T, s *scenario) {

@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -114,7 +114,7 @@ func TestStartingNodeWaitsForConnections(t *testing.T) {
 	runScenario(t, 3, 1, 2, func(t *testing.T, s *scenario) {
 		s.self.cfg.IsStarting = func() bool { return true }
 		s.play(0, down, down)
-		time.AfterFunc(400*ms, func() { s.setState(2, peers.Healthy) })
+		time.AfterFunc(400*ms, func() { s.setState(2, nodestate.Healthy) })
 		if _, elapsed := s.run(setOp("v")); s.valuesAt(2) != "v" || elapsed > 400*ms+maxRetryDelay {
 			t.Errorf("after %v, the replica has %q", elapsed, s.valuesAt(2))
 		}
@@ -150,7 +150,7 @@ func TestWriteWaitsForPreferredReplicas(t *testing.T) {
 		"first replica":  {0, func(*scenario) {}, nil},
 		"second replica": {1, func(*scenario) {}, []int{0}},
 		"third replica":  {2, func(*scenario) {}, []int{0, 1}},
-		"slow replica":   {2, func(s *scenario) { s.setState(1, peers.Slow) }, []int{0}},
+		"slow replica":   {2, func(s *scenario) { s.setState(1, nodestate.Slow) }, []int{0}},
 		"local key":      {2, local, nil},
 		"home zone":      {0, func(s *scenario) { s.install(s.withHome(1)) }, []int{1}},
 		"transition":     {0, transition, []int{1, 2}},
@@ -268,7 +268,7 @@ func TestTouchIsNotSentAgainWithoutItsValue(t *testing.T) {
 			s.play(0, behavior{delay: 10 * ms, times: 1}, down)
 			s.mustRun(kv.Op{Kind: kv.Touch, Expiry: now() + 1e6})
 			if isOverwritten {
-				s.setState(1, peers.Down)
+				s.setState(1, nodestate.Down)
 				s.mustRun(setOp("new"))
 			}
 			time.Sleep(time.Second)

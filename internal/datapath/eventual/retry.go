@@ -6,7 +6,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 
 	"unkai/internal/core/kv"
 )
@@ -82,7 +82,7 @@ func (bt *batch) awaitMerges(states []*opState, timeout time.Duration, done func
 func (bt *batch) awaitLocalWrites(states []*opState, timeout time.Duration) {
 	isPending := func(o *opState) bool { return o.local == localPending }
 	done := func() bool { return !slices.ContainsFunc(states, isPending) }
-	for range 1 + peers.MaxExtensions {
+	for range 1 + nodestate.MaxExtensions {
 		bt.waitUntil(timeout, done)
 		if done() || !bt.coord.cfg.Peers.Load().IsBusy(bt.coord.cfg.Self) {
 			return

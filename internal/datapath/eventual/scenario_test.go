@@ -13,7 +13,7 @@ import (
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -27,7 +27,7 @@ const (
 
 // A behavior describes how one node appears and responds to another. The zero value is healthy, and responds at once.
 type behavior struct {
-	state peers.State
+	state nodestate.State
 	delay time.Duration // Of the response
 	// status, unless it is Pending, is the response to each request, which the node then does not execute.
 	status replica.Status
@@ -39,7 +39,7 @@ type behavior struct {
 
 var (
 	healthy = behavior{}
-	down    = behavior{state: peers.Down}
+	down    = behavior{state: nodestate.Down}
 	failed  = behavior{status: replica.Failed, err: errInjected}
 	stalled = failed.after(never)
 )
@@ -54,7 +54,7 @@ func (b behavior) on(kind string) behavior {
 	return b
 }
 
-func (b behavior) isLive() bool   { return b.state != peers.Down }
+func (b behavior) isLive() bool   { return b.state != nodestate.Down }
 func (b behavior) succeeds() bool { return b.isLive() && b.status == replica.Pending }
 
 // combinations returns each list that has one element of each of the choices.
@@ -89,7 +89,7 @@ type scenario struct {
 	bucket kv.Bucket
 	at     []*node // By position
 	self   *node
-	view   atomic.Pointer[peers.View]
+	view   atomic.Pointer[nodestate.View]
 	serial int
 
 	mu        sync.Mutex
@@ -132,7 +132,7 @@ func (s *scenario) play(position int, others ...behavior) {
 	s.mu.Lock()
 	s.behaviors, s.sent = slices.Insert(all, position, healthy), nil
 	s.mu.Unlock()
-	s.setState(position, peers.Healthy)
+	s.setState(position, nodestate.Healthy)
 	s.self = s.at[position]
 	s.self.cfg.Peers = s.view.Load
 	s.self.cfg.Remote = func(to kv.NodeID) Peer {
@@ -140,15 +140,15 @@ func (s *scenario) play(position int, others ...behavior) {
 	}
 }
 
-func (s *scenario) setState(position int, state peers.State) {
+func (s *scenario) setState(position int, state nodestate.State) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.behaviors[position].state = state
-	list := make([]peers.Peer, len(s.at))
+	list := make([]nodestate.Peer, len(s.at))
 	for i, n := range s.at {
-		list[n.id-1] = peers.Peer{ID: n.id, State: s.behaviors[i].state}
+		list[n.id-1] = nodestate.Peer{ID: n.id, State: s.behaviors[i].state}
 	}
-	s.view.Store(peers.New(nil, list))
+	s.view.Store(nodestate.New(nil, list))
 }
 
 // countSent returns the number of requests of a kind since the last call of play.

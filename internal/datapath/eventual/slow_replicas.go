@@ -10,7 +10,7 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// Reads and writes do not wait for an optional replica ([peers.Replicas.Optional]). A read sends it no fetch, and
+// Reads and writes do not wait for an optional replica ([nodestate.Replicas.Optional]). A read sends it no fetch, and
 // the transport may drop a write's merge. Both turn to that replica if the required ones fail.
 
 // isFastPeer reports whether another node is up and not slow.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -68,7 +68,7 @@ func TestBusyNodeWaitsLongerForItsStore(t *testing.T) {
 			c := newCluster(t, 3, 1, 1)
 			n := c.coordinatorOf("key", 0)
 			n.cfg.Local = replica.New(lateEngine{n.store}, n.id, func() *topology.View { return &c.top.View })
-			n.cfg.Peers = peertest.Peers(3, func(kv.NodeID) peers.Peer { return peers.Peer{Busy: isBusy} })
+			n.cfg.Peers = peertest.Peers(3, func(kv.NodeID) nodestate.Peer { return nodestate.Peer{Busy: isBusy} })
 			b := kv.Batch{Ops: []kv.Op{{Kind: kv.Set, Key: []byte("key")}}}
 			if n.Do(&b); b.Results[0].Status != want {
 				t.Errorf("busy %t: got %+v", isBusy, b.Results[0])

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/sweep"
 )
@@ -57,7 +57,7 @@ func TestWatermarkRounds(t *testing.T) {
 		"partial comparison":  {nothing, comparison{isPartial: true}, 1, false},
 		"hint elsewhere":      {func(s *scenario) { s.plant("v", 3) }, comparison{}, 3, false},
 		"own failure":         {func(s *scenario) { s.self.disk.syncErr = errInjected }, comparison{}, 3, false},
-		"unreachable member":  {func(s *scenario) { s.setState(3, peers.Down) }, comparison{}, 0, false},
+		"unreachable member":  {func(s *scenario) { s.setState(3, nodestate.Down) }, comparison{}, 0, false},
 		"second replica":      {func(s *scenario) { s.play(1) }, comparison{}, 0, false},
 		"migration":           {(*scenario).startMigration, comparison{}, 0, false},
 		"data loss":           {(*scenario).loseData, comparison{}, 0, false},

@@ -207,7 +207,7 @@ func (c *claim) startTurn(turn *Turn, isContested bool) {
 
 // collectPermits requests the missing permits of reachable nodes. It repeats a failed request only with
 // shouldRetry. isReady means that rounds need not wait, and isContested that such a permit is missing.
-// Rounds wait for the nodes that peers.View.AwaitsRounds selects and for slowGrantee, until a request fails. A turn
+// Rounds wait for the nodes that nodestate.View.AwaitsRounds selects and for slowGrantee, until a request fails. A turn
 // without a permit is contested, so the coordinator must expect a competing round.
 func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
 	b, cfg := c.bucket, &c.bucket.table.cfg

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -81,11 +81,11 @@ func newClusterOf(t *testing.T, top topology.Topology) *cluster {
 			Self:     id,
 			Network:  endpoint{new(peertest.Network), c, id},
 			Topology: func() *topology.View { return &c.top.View },
-			Peers: peertest.Peers(3, func(other kv.NodeID) peers.Peer {
+			Peers: peertest.Peers(3, func(other kv.NodeID) nodestate.Peer {
 				if c.down[other] && other != id {
-					return peers.Peer{State: peers.Down}
+					return nodestate.Peer{State: nodestate.Down}
 				}
-				return peers.Peer{State: peertest.StateIf(c.slow[id][other], peers.Slow), Busy: c.busy[other]}
+				return nodestate.Peer{State: peertest.StateIf(c.slow[id][other], nodestate.Slow), Busy: c.busy[other]}
 			}),
 			Timeout: time.Second,
 		})

@@ -24,7 +24,7 @@
 //   - The earliest ticket goes first, so no node starves and no two nodes wait for each other.
 //   - A turn needs the permits of the members of the newest route that this node has seen. It also needs those of
 //     the members that the route has last lost, because their rounds may still run.
-//   - A round waits for the nodes that [peers.View.AwaitsRounds] selects, and for one that has taken the turn while
+//   - A round waits for the nodes that [nodestate.View.AwaitsRounds] selects, and for one that has taken the turn while
 //     it was slow (bucket.slowGrantee). It does not wait for a node whose last response timed out.
 //   - Nothing is persisted. A new process holds no permits.
 //

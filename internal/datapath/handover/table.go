@@ -8,7 +8,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -18,7 +18,7 @@ type Config struct {
 	Self     kv.NodeID
 	Network  peer.Network
 	Topology func() *topology.View
-	Peers    peers.Source
+	Peers    nodestate.Source
 	// Timeout limits the wait for a nearby node's permit.
 	Timeout time.Duration
 }

@@ -8,7 +8,7 @@ import (
 
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
@@ -29,7 +29,7 @@ type Config struct {
 	// Network must not sample its calls for package health, because a wait is slow by design.
 	Network  peer.Network
 	Topology func() *topology.View
-	Peers    peers.Source
+	Peers    nodestate.Source
 	// OnNewerTopology, if not nil, is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(kv.NodeID)
 	// Timeout is the request timeout.
@@ -51,7 +51,7 @@ func NewClient(cfg Config) *Client {
 
 // MaxDuration returns how long the writes under a hold may take.
 func MaxDuration(requestTimeout time.Duration) time.Duration {
-	return (1 + peers.MaxExtensions) * requestTimeout
+	return (1 + nodestate.MaxExtensions) * requestTimeout
 }
 
 // maxAge is the age at which a wait breaks a hold, although its owner is alive.

@@ -6,7 +6,7 @@ import (
 
 	"unkai/internal/core/distance"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -219,7 +219,7 @@ func (x *exchange) awaitOthers(roundTrip time.Duration) {
 	defer deadline.Stop()
 	for i := range x.requests {
 		r := &x.requests[i]
-		for r.status == statusPending && cfg.Peers.Load().State(r.to) == peers.Healthy &&
+		for r.status == statusPending && cfg.Peers.Load().State(r.to) == nodestate.Healthy &&
 			distance.IsSimilar(roundTrip, cfg.Network.RoundTrip(r.to)) {
 			x.receive(deadline.C)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -27,7 +27,7 @@ type Config struct {
 	NamespaceBytes func(key []byte) replica.LocalBytes
 	// MayHaveExpired returns false if a bucket has no item that has expired by now. Nil means true.
 	MayHaveExpired func(b kv.Bucket, now int64) bool
-	Peers          peers.Source
+	Peers          nodestate.Source
 	// Route runs at least one operation of a batch on its coordinator.
 	Route func(*kv.Batch)
 	// Now and Earliest are the upper and the lower bound of the time, in Unix milliseconds.

@@ -6,7 +6,7 @@ import (
 
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -55,7 +55,7 @@ func (l *Limiter) checkTombstones(top *topology.View, ns *topology.Namespace, ke
 func (l *Limiter) isPurgeBlocked(place topology.Place) bool {
 	view := l.cfg.Peers.Load()
 	isMissing := func(id kv.NodeID) bool { return id == 0 || !view.Responds(id) }
-	if place.IsEventual && slices.ContainsFunc(view.Peers(), func(p peers.Peer) bool { return isMissing(p.ID) }) {
+	if place.IsEventual && slices.ContainsFunc(view.Peers(), func(p nodestate.Peer) bool { return isMissing(p.ID) }) {
 		return true
 	}
 	return slices.ContainsFunc(place.Route.Members, isMissing)

@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/core/distance"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/peer"
 )
 
@@ -19,7 +19,7 @@ import (
 // Otherwise they notify Call.Done later.
 type Remote struct {
 	network peer.Network
-	peers   peers.Source
+	peers   nodestate.Source
 	to      kv.NodeID
 	timeout time.Duration
 	kind    peer.Kind

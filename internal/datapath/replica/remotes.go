@@ -6,16 +6,16 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/peer"
 )
 
 // Remotes caches a Remote for each node. Set the fields before use.
 type Remotes struct {
 	Network peer.Network
-	Timeout time.Duration // RPC timeout; see also ExtraTimeout
-	Kind    peer.Kind     // RPC kind; 0 means peer.MsgReplica
-	Peers   peers.Source  // Extends the timeouts of prepares and accepts; see peer.Call.Peers
+	Timeout time.Duration    // RPC timeout; see also ExtraTimeout
+	Kind    peer.Kind        // RPC kind; 0 means peer.MsgReplica
+	Peers   nodestate.Source // Extends the timeouts of prepares and accepts; see peer.Call.Peers
 
 	clients sync.Map // kv.NodeID → *Remote
 }

@@ -11,7 +11,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 	"unkai/internal/store"
@@ -37,7 +37,7 @@ func TestRemoteCallsReportNetworkErrors(t *testing.T) {
 				return
 			}
 			network := &callRecorder{Network: peertest.New(peertest.Node{Err: netErr}, 1)}
-			remotes := &Remotes{Network: network, Peers: func() *peers.View { return nil }}
+			remotes := &Remotes{Network: network, Peers: func() *nodestate.View { return nil }}
 			c, want := op.call(f), Unknown
 			if op.isRead() || errors.Is(netErr, peer.ErrUnreachable) {
 				want = Failed

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
@@ -127,7 +127,7 @@ func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 		var alive atomic.Bool
 		s := &sweep.Sweeper{
 			Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 1 << 40 },
-			Peers: peertest.PeersWith(3, peers.Down, func(id kv.NodeID) bool { return id == 2 && !alive.Load() }),
+			Peers: peertest.PeersWith(3, nodestate.Down, func(id kv.NodeID) bool { return id == 2 && !alive.Load() }),
 			CheckPurge: func(_ context.Context, _ kv.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 				if alive.Load() {
 					return make([]sweep.PurgeBlocker, len(tombstones))

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -146,7 +146,7 @@ func TestWriteToBusyNodeGetsFullTimeout(t *testing.T) {
 			Local:    slowNoQuorumCoordinator{},
 			Self:     members[0],
 			Network:  m,
-			Peers:    peertest.Peers(len(members), func(kv.NodeID) peers.Peer { return peers.Peer{Busy: true} }),
+			Peers:    peertest.Peers(len(members), func(kv.NodeID) nodestate.Peer { return nodestate.Peer{Busy: true} }),
 			Timeout:  time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})

@@ -11,7 +11,7 @@ import (
 
 	"unkai/internal/core/command"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
@@ -43,7 +43,7 @@ type fanout struct {
 	direct        bool                // Strong reads try this node first, to save a hop (canReadDirectly)
 	tried         map[int][]kv.NodeID // Per operation: nodes that could not run it
 	inDoubt       map[int]kv.Result   // Per operation: the first in-doubt result
-	peers         *peers.View         // Fixed for one pass, so that all operations on a key go to the same node
+	peers         *nodestate.View     // Fixed for one pass, so that all operations on a key go to the same node
 	known         []knownValue        // Local values that responses may omit (known_value.go)
 	notBefore     time.Time           // Retries wait until an unresponsive node can no longer start its writes
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
@@ -57,7 +57,7 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 				SlowLog:  new(activity.SlowLog),
 				Timeout:  timeout - time.Millisecond,
 				Topology: func() *topology.View { return &top.View },
-				Peers: peertest.PeersWith(len(members), peers.Slow, func(id kv.NodeID) bool {
+				Peers: peertest.PeersWith(len(members), nodestate.Slow, func(id kv.NodeID) bool {
 					return id == members[0] && time.Since(start) >= test.slowAfter
 				}),
 			}

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 )
 
@@ -13,7 +13,7 @@ import (
 // node. In a read-only batch, a strong key first goes to this node if it is a current replica. The nodes in tried
 // are not candidates.
 func (r *Router) pickNode(
-	top *topology.View, view *peers.View, op *kv.Op, tried []kv.NodeID, readOnly bool,
+	top *topology.View, view *nodestate.View, op *kv.Op, tried []kv.NodeID, readOnly bool,
 ) kv.NodeID {
 	place := top.Locate(op)
 	isFirstStrongRead := readOnly && !place.IsEventual && len(tried) == 0
@@ -26,7 +26,7 @@ func (r *Router) pickNode(
 	if !place.IsEventual {
 		return top.Coordinator(place, func(id kv.NodeID) bool { return !slices.Contains(tried, id) })
 	}
-	for _, worst := range [...]peers.State{peers.Starting, peers.Stalled} {
+	for _, worst := range [...]nodestate.State{nodestate.Starting, nodestate.Stalled} {
 		isUsable := func(id kv.NodeID) bool { return view.State(id) <= worst && !slices.Contains(tried, id) }
 		if fallbacks := top.Fallbacks(place.Bucket, 1, isUsable); len(fallbacks) > 0 {
 			return fallbacks[0]
@@ -37,7 +37,7 @@ func (r *Router) pickNode(
 
 // pickReplica returns the key's coordinator, or for a local key the replica that serves this zone.
 func (r *Router) pickReplica(
-	top *topology.View, view *peers.View, place topology.Place, tried []kv.NodeID,
+	top *topology.View, view *nodestate.View, place topology.Place, tried []kv.NodeID,
 ) kv.NodeID {
 	if place.IsEventual && place.IsLocal() {
 		return r.pickNearbyReplica(top, view, place.Route, tried)
@@ -46,7 +46,7 @@ func (r *Router) pickReplica(
 }
 
 // pickHedgeNode returns the node at which to repeat a read, or 0 if all candidates are slow or down.
-func (r *Router) pickHedgeNode(top *topology.View, view *peers.View, op *kv.Op, tried []kv.NodeID) kv.NodeID {
+func (r *Router) pickHedgeNode(top *topology.View, view *nodestate.View, op *kv.Op, tried []kv.NodeID) kv.NodeID {
 	var id kv.NodeID
 	if place := top.Locate(op); place.IsEventual {
 		id = r.pickNearbyReplica(top, view, place.Route, tried)

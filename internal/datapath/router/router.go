@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
@@ -52,7 +52,7 @@ type Config struct {
 	Replica ValueSource
 	// Network connects to the other nodes' coordinators. It may be nil in a single-node cluster.
 	Network peer.Network
-	Peers   peers.Source
+	Peers   nodestate.Source
 	// Timeout applies to each fanout, and excludes the wait for admission. Large values, long batches and distant
 	// replicas get more time (fanout.run).
 	Timeout time.Duration

@@ -6,7 +6,7 @@ import (
 
 	"unkai/internal/core/distance"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 )
 
@@ -17,7 +17,7 @@ import (
 // none. That is the zone's first replica, or else the first of the nearest ones, so all routers in
 // the zone make the same choice.
 func (r *Router) pickNearbyReplica(
-	top *topology.View, view *peers.View, route *topology.Route, tried []kv.NodeID,
+	top *topology.View, view *nodestate.View, route *topology.Route, tried []kv.NodeID,
 ) kv.NodeID {
 	zone := r.ownZone(top)
 	id := view.Coordinator(top, topology.Home{Zone: zone}, route, tried)

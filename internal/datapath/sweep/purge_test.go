@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/peertest"
@@ -308,7 +308,7 @@ func TestBlockersClear(t *testing.T) {
 		{PurgeBlocker{BlockedByStaleReplica, 3}, lostReplica, true},
 	} {
 		f := newFixture(t)
-		f.Peers = peertest.PeersWith(3, peers.Down, func(id kv.NodeID) bool { return id == 3 })
+		f.Peers = peertest.PeersWith(3, nodestate.Down, func(id kv.NodeID) bool { return id == 3 })
 		f.put(testBucket, "key", tombstone(currentEpoch()))
 		f.block(tc.blocker)
 		f.mustSweep(testBucket)

@@ -54,7 +54,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/store"
 )
 
@@ -95,7 +95,7 @@ type Sweeper struct {
 	// epoch of the bucket. If it is nil or fails, each replica purges them in its own sweep.
 	PurgeOnPeers func(ctx context.Context, b kv.Bucket, epoch kv.Epoch, tombstones []Tombstone)
 	// Peers shows when a replica that has blocked a purge responds again. It may be nil.
-	Peers peers.Source
+	Peers nodestate.Source
 	// RefreshTopology fetches the newest topology within a short time, and reports whether it
 	// succeeded. It may be nil.
 	RefreshTopology func(context.Context) bool

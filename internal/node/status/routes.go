@@ -119,7 +119,7 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 }
 
 // describeNodes returns the members' client addresses. It sends a request only to processes that it has not seen
-// before. s.routes.mu must be held. A slow node counts as down if [peers.View.CanSkip] holds.
+// before. s.routes.mu must be held. A slow node counts as down if [nodestate.View.CanSkip] holds.
 func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 	isServing, bootID := s.Members.ServingFunc(top), s.Members.Network().BootID
 	listens := map[kv.NodeID]listenAddress{}

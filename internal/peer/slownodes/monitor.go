@@ -1,4 +1,4 @@
-// Package slownodes publishes a process's [peers.View]. To find slow nodes, it times a sample of the clients'
+// Package slownodes publishes a process's [nodestate.View]. To find slow nodes, it times a sample of the clients'
 // requests, probes the peers that respond late, and passes the measurements to package slowness.
 //
 // Package slowness defines the terms, such as step, suspect, probe and verdict. Its results also guide admission
@@ -19,7 +19,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -47,7 +47,7 @@ type Sources struct {
 	RequestTimeout time.Duration
 	Disk           Disk                 // nil without a disk store
 	Load           func() slowness.Load // nil at a gateway
-	// OnBusyFailover runs when a node becomes both slow and busy (peers.Peer.Busy). It must not block, and is nil
+	// OnBusyFailover runs when a node becomes both slow and busy (nodestate.Peer.Busy). It must not block, and is nil
 	// at a gateway.
 	OnBusyFailover func()
 }
@@ -95,7 +95,7 @@ func New(self kv.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 	m.detector = slowness.NewDetector(self, m.describePeer)
 	m.samplers.Store(&map[kv.NodeID]*sampler{})
 	m.verdicts.Store(&verdicts{})
-	m.view.Store(&publishedView{View: &peers.View{}})
+	m.view.Store(&publishedView{View: &nodestate.View{}})
 	network.WatchLiveness(m.NotifyChange)
 	network.Handle(peer.MsgHealth, m)
 	return m

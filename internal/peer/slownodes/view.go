@@ -4,12 +4,12 @@ import (
 	"slices"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
 )
 
-// Members supplies the parts of a peers.View that the detector does not measure. The owner must call
+// Members supplies the parts of a nodestate.View that the detector does not measure. The owner must call
 // Monitor.NotifyChange after a result of IsAlive, IsServing or IsFull has changed, unless the network reports that.
 // The functions must not load a View.
 type Members struct {
@@ -18,7 +18,7 @@ type Members struct {
 	IsAlive  func(kv.NodeID) bool
 	// IsServing reports whether a peer has finished starting and is not stopping. It is nil at a gateway.
 	IsServing func(kv.NodeID) bool
-	// IsFull and ReusesSpace set the fields of peers.Peer. IsFull is nil at a gateway.
+	// IsFull and ReusesSpace set the fields of nodestate.Peer. IsFull is nil at a gateway.
 	IsFull      func(kv.NodeID) bool
 	ReusesSpace bool
 }
@@ -42,7 +42,7 @@ func (v *verdicts) lookUp(id kv.NodeID) slowness.Verdict {
 
 // publishedView is a view with the inputs that it reflects.
 type publishedView struct {
-	*peers.View
+	*nodestate.View
 	top     *topology.Topology
 	changes uint64 // Monitor.changes before the inputs were read
 }
@@ -55,7 +55,7 @@ func (m *Monitor) NotifyChange() { m.changes.Add(1) }
 
 // Peers returns the current view. It reflects the current topology, and every change that NotifyChange has reported.
 // It takes no lock unless it is the first call after such a change.
-func (m *Monitor) Peers() *peers.View {
+func (m *Monitor) Peers() *nodestate.View {
 	if v := m.view.Load(); m.isCurrent(v) {
 		return v.View
 	}
@@ -66,7 +66,7 @@ func (m *Monitor) isCurrent(v *publishedView) bool {
 	return v.changes == m.changes.Load() && v.top == m.members.Topology()
 }
 
-func (m *Monitor) refreshView() *peers.View {
+func (m *Monitor) refreshView() *nodestate.View {
 	m.viewMu.Lock()
 	defer m.viewMu.Unlock()
 	old := m.view.Load()
@@ -77,7 +77,7 @@ func (m *Monitor) refreshView() *peers.View {
 	if next.top != nil {
 		list := m.describeMembers(next.top)
 		if next.top != old.top || !slices.Equal(list, old.Peers()) { // Beside a slow node, New visits every bucket
-			next.View = peers.New(&next.top.Placement, list)
+			next.View = nodestate.New(&next.top.Placement, list)
 		}
 	}
 	if hasFailover(old.View, next.View) {
@@ -87,14 +87,14 @@ func (m *Monitor) refreshView() *peers.View {
 	return next.View
 }
 
-func (m *Monitor) describeMembers(top *topology.Topology) []peers.Peer {
+func (m *Monitor) describeMembers(top *topology.Topology) []nodestate.Peer {
 	v := m.verdicts.Load()
 	isSelfSlow := v.lookUp(m.self).IsSlow()
 	ids := top.NodeIDs()
-	list := make([]peers.Peer, len(ids))
+	list := make([]nodestate.Peer, len(ids))
 	for i, id := range ids {
 		_, isBusy := slices.BinarySearch(v.busy, id)
-		list[i] = peers.Peer{
+		list[i] = nodestate.Peer{
 			ID:          id,
 			State:       m.findState(v, id),
 			Busy:        isBusy,
@@ -106,18 +106,18 @@ func (m *Monitor) describeMembers(top *topology.Topology) []peers.Peer {
 	return list
 }
 
-func (m *Monitor) findState(v *verdicts, id kv.NodeID) peers.State {
+func (m *Monitor) findState(v *verdicts, id kv.NodeID) nodestate.State {
 	switch verdict := v.lookUp(id); {
 	case !m.isUp(id):
-		return peers.Down
+		return nodestate.Down
 	case verdict.Stalled:
-		return peers.Stalled
+		return nodestate.Stalled
 	case verdict.IsSlow() || slices.Contains(v.absentees, id):
-		return peers.Slow
+		return nodestate.Slow
 	case id != m.self && !m.isServing(id):
-		return peers.Starting
+		return nodestate.Starting
 	}
-	return peers.Healthy
+	return nodestate.Healthy
 }
 
 func (m *Monitor) isUp(id kv.NodeID) bool { return id == m.self || m.members.IsAlive(id) }
@@ -127,8 +127,8 @@ func (m *Monitor) isServing(id kv.NodeID) bool {
 }
 
 // hasFailover reports whether a node has become slow, or has left that state.
-func hasFailover(old, next *peers.View) bool {
-	return old != next && slices.ContainsFunc(next.Peers(), func(p peers.Peer) bool {
+func hasFailover(old, next *nodestate.View) bool {
+	return old != next && slices.ContainsFunc(next.Peers(), func(p nodestate.Peer) bool {
 		was := old.State(p.ID)
 		return was != p.State && (was.IsSlow() || p.State.IsSlow())
 	})

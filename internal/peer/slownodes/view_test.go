@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
@@ -48,17 +48,17 @@ func TestViewCombinesItsInputs(t *testing.T) {
 	for name, c := range map[string]struct {
 		inputs
 		verdicts
-		want peers.Peer // Node 2
+		want nodestate.Peer // Node 2
 	}{
 		"healthy":          {},
-		"down":             {inputs: inputs{down: 2}, want: peers.Peer{State: peers.Down}},
-		"starting":         {inputs: inputs{starting: 2}, want: peers.Peer{State: peers.Starting}},
-		"full":             {inputs: inputs{full: 2}, want: peers.Peer{Full: true}},
-		"slow":             {verdicts: verdicts{findings: findingsOf(2, slow)}, want: peers.Peer{State: peers.Slow}},
-		"stalled":          {inputs{}, verdicts{findings: findingsOf(2, stalled)}, peers.Peer{State: peers.Stalled}},
-		"slow and down":    {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)}, peers.Peer{State: peers.Down}},
-		"absentee is back": {verdicts: verdicts{absentees: []kv.NodeID{2}}, want: peers.Peer{State: peers.Slow}},
-		"unaware":          {verdicts: verdicts{findings: findingsOf(1, slow)}, want: peers.Peer{Unaware: true}},
+		"down":             {inputs: inputs{down: 2}, want: nodestate.Peer{State: nodestate.Down}},
+		"starting":         {inputs: inputs{starting: 2}, want: nodestate.Peer{State: nodestate.Starting}},
+		"full":             {inputs: inputs{full: 2}, want: nodestate.Peer{Full: true}},
+		"slow":             {verdicts: verdicts{findings: findingsOf(2, slow)}, want: nodestate.Peer{State: nodestate.Slow}},
+		"stalled":          {inputs{}, verdicts{findings: findingsOf(2, stalled)}, nodestate.Peer{State: nodestate.Stalled}},
+		"slow and down":    {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)}, nodestate.Peer{State: nodestate.Down}},
+		"absentee is back": {verdicts: verdicts{absentees: []kv.NodeID{2}}, want: nodestate.Peer{State: nodestate.Slow}},
+		"unaware":          {verdicts: verdicts{findings: findingsOf(1, slow)}, want: nodestate.Peer{Unaware: true}},
 		"aware": {verdicts: verdicts{
 			findings:  findingsOf(1, slow),
 			awareness: slowness.Awareness{Aware: []kv.NodeID{2}},

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/telemetry/retries"
@@ -28,7 +28,7 @@ type Client struct {
 	Self     kv.NodeID
 	Topology func() *topology.Topology
 	Replica  *replica.Local
-	Peers    peers.Source
+	Peers    nodestate.Source
 	// RoundTrip returns the network round trip to a node. Nil means that all nodes are near.
 	RoundTrip func(kv.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.

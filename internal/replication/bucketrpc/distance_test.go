@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
 )
@@ -20,7 +20,7 @@ func newDistantClient() *Client {
 	roundTrips := []time.Duration{time.Hour, time.Millisecond, 25 * time.Millisecond, time.Second, time.Second}
 	return &Client{
 		RoundTrip: func(id kv.NodeID) time.Duration { return roundTrips[id] },
-		Peers:     peertest.PeersWith(4, peers.Down, func(id kv.NodeID) bool { return id == 4 }),
+		Peers:     peertest.PeersWith(4, nodestate.Down, func(id kv.NodeID) bool { return id == 4 }),
 	}
 }
 

@@ -2,7 +2,7 @@
 // records (Restorer), and checks with the other replicas whether tombstones may be purged. See
 // docs/decisions/replication.md#anti-entropy-repair and docs/decisions/recovery.md.
 //
-// [peers.View.Leader] chooses a bucket's leader. Every 1 to 10
+// [nodestate.View.Leader] chooses a bucket's leader. Every 1 to 10
 // seconds (see passSchedule), each node runs a pass over the buckets that it leads:
 //
 //  1. Skip the buckets that a matching pair digest covers. A pair digest summarizes all the

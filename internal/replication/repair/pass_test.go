@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
@@ -72,8 +72,8 @@ func newBucketStates(t *testing.T, role nodeRole) (c *cluster, staleKey string) 
 	if c.setReplicas(t, 2, 1, 3); role.isFirst {
 		c.setReplicas(t, 1, 2, 3)
 	}
-	n.Describe = func(id kv.NodeID) peers.Peer {
-		return peers.Peer{State: peertest.StateIf(role.isSlow && id == 1, peers.Slow)}
+	n.Describe = func(id kv.NodeID) nodestate.Peer {
+		return nodestate.Peer{State: peertest.StateIf(role.isSlow && id == 1, nodestate.Slow)}
 	}
 	n.NeedsComparison = func(kv.Bucket) bool { return role.isNeeded }
 	staleKey = c.keyInLeaf(staleBucket, 0)

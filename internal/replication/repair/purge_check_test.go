@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
@@ -71,8 +71,8 @@ func TestCanPurgeNeedsStableReachableReplicas(t *testing.T) {
 	}{
 		"healthy": {change: func(*cluster) {}},
 		"this node is stalled": {change: func(c *cluster) {
-			c.Nodes[0].Describe = func(id kv.NodeID) peers.Peer {
-				return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
+			c.Nodes[0].Describe = func(id kv.NodeID) nodestate.Peer {
+				return nodestate.Peer{State: peertest.StateIf(id == 1, nodestate.Stalled)}
 			}
 		}},
 		"replica is down": {

@@ -10,7 +10,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -158,7 +158,7 @@ func (r *Repairer) findRole(top *topology.View, route *topology.Route, isRequest
 	switch {
 	case view.Leader(top, topology.Home{}, route, r.Self) == r.Self:
 		return roleLeader
-	case view.State(r.Self) != peers.Slow || !view.IsFirstInLine(top, topology.Home{}, route, r.Self):
+	case view.State(r.Self) != nodestate.Slow || !view.IsFirstInLine(top, topology.Home{}, route, r.Self):
 		return roleNone
 	case isRequested:
 		return roleLeader

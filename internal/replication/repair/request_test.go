@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/repair"
 	"unkai/internal/test/peertest"
@@ -251,8 +251,8 @@ func TestRequestsAreBounded(t *testing.T) {
 func TestRequestedRepairCoversBucketsOfSlowNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		c.Nodes[0].Describe = func(id kv.NodeID) peers.Peer {
-			return peers.Peer{State: peertest.StateIf(id == 1, peers.Slow)}
+		c.Nodes[0].Describe = func(id kv.NodeID) nodestate.Peer {
+			return nodestate.Peer{State: peertest.StateIf(id == 1, nodestate.Slow)}
 		}
 		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 200)
 		stop := c.startRepairers(t)
@@ -270,8 +270,8 @@ func TestStalledNodeLeadsNoRequestedRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		stalled := c.Nodes[0]
-		stalled.Describe = func(id kv.NodeID) peers.Peer {
-			return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
+		stalled.Describe = func(id kv.NodeID) nodestate.Peer {
+			return nodestate.Peer{State: peertest.StateIf(id == 1, nodestate.Stalled)}
 		}
 		stop := c.startRepairers(t)
 		defer stop()

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -207,7 +207,7 @@ func TestPassSchedule(t *testing.T) {
 		wantPasses("new epoch", passesAfterEvent)
 		r.Timestamp = func() uint64 { return 1 }
 		wantPasses("failover", passesAfterEvent)
-		r.Peers = peertest.PeersWith(peerCount+1, peers.Down, func(id kv.NodeID) bool { return id == 2 })
+		r.Peers = peertest.PeersWith(peerCount+1, nodestate.Down, func(id kv.NodeID) bool { return id == 2 })
 		r.advanceSchedule(&view)
 		r.Peers = nil
 		wantPasses("a peer returns", passesAfterEvent)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -351,8 +351,8 @@ func TestTransferEndsWithNewReplica(t *testing.T) {
 		withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
 			c.migrate(t)
 			c.sender.Pass(t.Context())
-			c.Nodes[0].Describe = func(other kv.NodeID) peers.Peer {
-				return peers.Peer{State: peertest.StateIf(other == id, peers.Stalled)}
+			c.Nodes[0].Describe = func(other kv.NodeID) nodestate.Peer {
+				return nodestate.Peer{State: peertest.StateIf(other == id, nodestate.Stalled)}
 			}
 			before := c.Requests.Load()
 			c.sender.Pass(t.Context())
@@ -369,8 +369,8 @@ func TestStalledSenderStillSends(t *testing.T) {
 	withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
 		c.place(t, 0, seats{2, 1, 3}, seats{1, 3, 4})
 		c.Nodes[1].Unreachable.Store(true)
-		c.Nodes[0].Describe = func(id kv.NodeID) peers.Peer {
-			return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
+		c.Nodes[0].Describe = func(id kv.NodeID) nodestate.Peer {
+			return nodestate.Peer{State: peertest.StateIf(id == 1, nodestate.Stalled)}
 		}
 		c.sender.Pass(t.Context())
 		if _, ok := transferred(c.sender, 0); !ok {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
 )
@@ -84,7 +84,7 @@ func TestChoiceOfSender(t *testing.T) {
 			top.Nodes[id-1].Zone = tc.zones[i]
 		}
 		top = setTopology(top, nil)
-		m.Peers = peertest.PeersWith(4, peers.Down, func(id kv.NodeID) bool { return id == tc.down })
+		m.Peers = peertest.PeersWith(4, nodestate.Down, func(id kv.NodeID) bool { return id == tc.down })
 		if tc.isFar {
 			m.RoundTrip = func(kv.NodeID) time.Duration { return time.Second }
 		}

@@ -50,7 +50,7 @@ import (
 
 	"unkai/internal/base/account"
 	"unkai/internal/base/setting"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
@@ -101,7 +101,7 @@ func (s *Settings) Validate() error {
 type Config struct {
 	Settings
 	Network  peer.Network
-	Peers    peers.Source
+	Peers    nodestate.Source
 	Topology func() *topology.View
 	// ServesStrongKeys, if set, returns false while clients of strong keys should use another node.
 	ServesStrongKeys func() bool

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
@@ -73,12 +73,12 @@ func (p *process) now() int64 { return p.run.now() + p.skew }
 func (p *process) linkTo(id kv.NodeID) link { return p.run.link(p.id, id) }
 
 // peersOf returns the views that an endpoint supplies. No node is busy in them, which lets more rounds compete.
-func (p *process) peersOf(e endpoint) peers.Source {
-	return peertest.Peers(len(p.run.first.Nodes), func(id kv.NodeID) peers.Peer {
+func (p *process) peersOf(e endpoint) nodestate.Source {
+	return peertest.Peers(len(p.run.first.Nodes), func(id kv.NodeID) nodestate.Peer {
 		if id != p.id && !e.IsAlive(id) {
-			return peers.Peer{State: peers.Down}
+			return nodestate.Peer{State: nodestate.Down}
 		}
-		return peers.Peer{State: peertest.StateIf(p.linkTo(id).seemsSlow, peers.Slow)}
+		return nodestate.Peer{State: peertest.StateIf(p.linkTo(id).seemsSlow, nodestate.Slow)}
 	})
 }
 
@@ -168,7 +168,7 @@ func (p *process) startReplication() {
 		Self:             p.id,
 		Topology:         p.topology.Load,
 		Replica:          p.local,
-		Peers:            peertest.PeersWith(len(p.run.first.Nodes), peers.Down, isCut),
+		Peers:            peertest.PeersWith(len(p.run.first.Nodes), nodestate.Down, isCut),
 		Send:             p.sendBucketRPC,
 		EnsureReplicated: p.strong.EnsureReplicated,
 		Log:              discardLog,

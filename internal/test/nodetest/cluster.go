@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -66,7 +66,7 @@ type Node struct {
 	// for each one.
 	OnLostAccept atomic.Pointer[func()]
 	// Describe, if set, supplies this node's view of the reachable nodes.
-	Describe func(kv.NodeID) peers.Peer
+	Describe func(kv.NodeID) nodestate.Peer
 	// OwnTopology, if set, replaces the cluster's topology in the node's replica and coordinators.
 	OwnTopology atomic.Pointer[topology.Topology]
 
@@ -163,15 +163,15 @@ func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 // maxNodes exceeds the size of every test's cluster.
 const maxNodes = 12
 
-func (c *Cluster) newPeerSource(n *Node) peers.Source {
-	return peertest.Peers(maxNodes, func(id kv.NodeID) peers.Peer {
+func (c *Cluster) newPeerSource(n *Node) nodestate.Source {
+	return peertest.Peers(maxNodes, func(id kv.NodeID) nodestate.Peer {
 		switch {
 		case id != n.ID && (int(id) > len(c.Nodes) || c.Nodes[id-1].Unreachable.Load()):
-			return peers.Peer{State: peers.Down}
+			return nodestate.Peer{State: nodestate.Down}
 		case n.Describe != nil:
 			return n.Describe(id)
 		}
-		return peers.Peer{}
+		return nodestate.Peer{}
 	})
 }
 

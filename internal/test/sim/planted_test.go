@@ -263,7 +263,7 @@ var plantedBugs = []plantedBug{
 		"	if PLANTED {\n		untried &^= view.Replicas(p.route).Slow\n	}\n	if !p.needsAll {\n",
 	}}, degraded("restarts")},
 	{"a round does not wait for the permit of a slow replica that it needs", 20, []edit{{
-		"internal/core/peers/roles.go",
+		"internal/core/nodestate/roles.go",
 		"	return isRequired ||",
 		"	return !PLANTED && isRequired ||",
 	}}, degraded("restarts")},
@@ -273,7 +273,7 @@ var plantedBugs = []plantedBug{
 		"	case PLANTED && view.IsSlow(r.Self):\n		return roleNone\n	case view.Leader(",
 	}}, degraded("disagreement")},
 	{"a slow leader gives way before the other replicas know", 3, []edit{{
-		"internal/core/peers/roles.go",
+		"internal/core/nodestate/roles.go",
 		"		case p.Unaware:",
 		"		case !PLANTED && p.Unaware:",
 	}}, degraded("disagreement")},

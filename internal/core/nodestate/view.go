@@ -1,4 +1,4 @@
-// Package peers decides which node does what. A [View] gives each member of the cluster one [State], and every
+// Package nodestate decides which node does what. A [View] gives each member of the cluster one [State], and every
 // choice among nodes is a function of a View and the topology:
 //
 //   - [View.Coordinator] is the node that runs the operations on a key.
@@ -9,7 +9,7 @@
 // Each node and gateway builds its own View (package health), so two processes can disagree. Safety does not
 // depend on a View, and no View changes the size of a quorum. See docs/decisions/failure-detection.md#who-does-what.
 // The scripts in testdata show each rule.
-package peers
+package nodestate
 
 import (
 	"slices"

@@ -1,4 +1,4 @@
-package peers_test
+package nodestate_test
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/script"
@@ -34,14 +34,14 @@ func TestScripts(t *testing.T) {
 type cluster struct {
 	top   topology.Topology
 	route *topology.Route
-	views map[kv.NodeID]*peers.View
+	views map[kv.NodeID]*nodestate.View
 }
 
 func newCluster(t *testing.T, nodes int, zones []string) *cluster {
 	const buckets = 16
 	zones = append(zones, make([]string, nodes)...)
 	top := topology.New(42, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1, Zone: zones[0]})
-	c := &cluster{top: top, views: map[kv.NodeID]*peers.View{}}
+	c := &cluster{top: top, views: map[kv.NodeID]*nodestate.View{}}
 	c.attach(t, zones[1:nodes]...)
 	var all []kv.Bucket
 	for b := range kv.Bucket(buckets) {
@@ -57,7 +57,7 @@ func newCluster(t *testing.T, nodes int, zones []string) *cluster {
 	c.route = new(*c.top.Route(0))
 	c.route.Members = []kv.NodeID{1, 2, 3}
 	for _, id := range c.top.NodeIDs() {
-		c.views[id] = &peers.View{}
+		c.views[id] = &nodestate.View{}
 	}
 	return c
 }
@@ -113,23 +113,23 @@ func (c *cluster) execute(cmd script.Command) string {
 }
 
 func (c *cluster) setViews(cmd script.Command) {
-	var list []peers.Peer
+	var list []nodestate.Peer
 	for _, id := range c.top.NodeIDs() {
 		list = append(list, parsePeer(cmd, id))
 	}
 	at := parseNodes(cmd, "at")
 	for id := range c.views {
 		if len(at) == 0 || slices.Contains(at, id) {
-			c.views[id] = peers.New(&c.top.Placement, list)
+			c.views[id] = nodestate.New(&c.top.Placement, list)
 		}
 	}
 }
 
-func parsePeer(cmd script.Command, id kv.NodeID) peers.Peer {
-	p := peers.Peer{ID: id}
+func parsePeer(cmd script.Command, id kv.NodeID) nodestate.Peer {
+	p := nodestate.Peer{ID: id}
 	flags := map[string]*bool{"busy": &p.Busy, "full": &p.Full, "reuses-space": &p.ReusesSpace, "unaware": &p.Unaware}
-	states := map[string]peers.State{"": peers.Healthy}
-	for s := peers.Healthy; s <= peers.Down; s++ {
+	states := map[string]nodestate.State{"": nodestate.Healthy}
+	for s := nodestate.Healthy; s <= nodestate.Down; s++ {
 		states[s.String()] = s
 	}
 	for word := range strings.SplitSeq(cmd.Options[formatNode(id)], ",") {
@@ -155,7 +155,7 @@ func (c *cluster) formatLeaders(zone string) string {
 	var out strings.Builder
 	for _, id := range c.route.Members {
 		view := c.views[id]
-		if state := view.State(id); state == peers.Down || state == peers.Starting {
+		if state := view.State(id); state == nodestate.Down || state == nodestate.Starting {
 			continue
 		}
 		switch leader := view.Leader(&c.top.View, c.top.StrongHome(zone), c.route, id); {
@@ -170,7 +170,7 @@ func (c *cluster) formatLeaders(zone string) string {
 	return out.String()
 }
 
-func (c *cluster) formatReplicas(cmd script.Command, replicas peers.Replicas) string {
+func (c *cluster) formatReplicas(cmd script.Command, replicas nodestate.Replicas) string {
 	failed := c.selectMembers(func(id kv.NodeID) bool { return slices.Contains(parseNodes(cmd, "failed"), id) })
 	optional := replicas.Optional(c.route, failed|replicas.Full)
 	if copies, ok := cmd.Options["copies"]; ok {
@@ -180,11 +180,11 @@ func (c *cluster) formatReplicas(cmd script.Command, replicas peers.Replicas) st
 	return fmt.Sprintf("required %s; optional %s", c.formatMembers(required), c.formatMembers(optional))
 }
 
-func formatClusterWide(view *peers.View) string {
+func formatClusterWide(view *nodestate.View) string {
 	var out strings.Builder
 	for _, p := range view.Peers() {
 		switch {
-		case p.State == peers.Healthy:
+		case p.State == nodestate.Healthy:
 		case view.IsUsable(p.ID):
 			fmt.Fprintf(&out, "%d is used\n", p.ID)
 		case view.Responds(p.ID):

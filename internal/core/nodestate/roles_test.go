@@ -1,11 +1,11 @@
-package peers_test
+package nodestate_test
 
 import (
 	"slices"
 	"testing"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/peers"
+	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
 )
 
@@ -13,15 +13,15 @@ import (
 // and exactly one if all agree and one is healthy.
 func TestBucketAlwaysHasLeader(t *testing.T) {
 	c := newCluster(t, 3, []string{"a", "b", "c"})
-	states := []peers.State{peers.Healthy, peers.Slow, peers.Stalled}
+	states := []nodestate.State{nodestate.Healthy, nodestate.Slow, nodestate.Stalled}
 	const combinations = 3 * 3 * 3 * 3 * 3 * 3 * 3 * 3 * 3
 	for code := range combinations {
-		var beliefs [3][3]peers.State // By observer and subject
+		var beliefs [3][3]nodestate.State // By observer and subject
 		for i, rest := 0, code; i < 9; i, rest = i+1, rest/3 {
 			beliefs[i/3][i%3] = states[rest%3]
 		}
 		allAgree := beliefs[0] == beliefs[1] && beliefs[1] == beliefs[2]
-		wantsOne := allAgree && slices.Contains(beliefs[0][:], peers.Healthy)
+		wantsOne := allAgree && slices.Contains(beliefs[0][:], nodestate.Healthy)
 		for _, home := range []topology.Home{{}, {Zone: "b"}, {Node: 3}} {
 			if leaders := c.listLeaders(beliefs, home); len(leaders) == 0 || wantsOne && len(leaders) > 1 {
 				t.Fatalf("with home %v and the beliefs %v, the leaders are %v", home, beliefs, leaders)
@@ -30,14 +30,14 @@ func TestBucketAlwaysHasLeader(t *testing.T) {
 	}
 }
 
-func (c *cluster) listLeaders(beliefs [3][3]peers.State, home topology.Home) (leaders []kv.NodeID) {
+func (c *cluster) listLeaders(beliefs [3][3]nodestate.State, home topology.Home) (leaders []kv.NodeID) {
 	for self, id := range c.route.Members {
-		var list []peers.Peer
+		var list []nodestate.Peer
 		for other, state := range beliefs[self] {
 			isUnaware := beliefs[self][self].IsSlow() && !beliefs[other][self].IsSlow()
-			list = append(list, peers.Peer{ID: c.route.Members[other], State: state, Unaware: isUnaware})
+			list = append(list, nodestate.Peer{ID: c.route.Members[other], State: state, Unaware: isUnaware})
 		}
-		if peers.New(nil, list).Leader(&c.top.View, home, c.route, id) == id {
+		if nodestate.New(nil, list).Leader(&c.top.View, home, c.route, id) == id {
 			leaders = append(leaders, id)
 		}
 	}
@@ -46,7 +46,7 @@ func (c *cluster) listLeaders(beliefs [3][3]peers.State, home topology.Home) (le
 
 func TestChoicesDoNotAllocate(t *testing.T) {
 	c := newCluster(t, 3, []string{"a", "b", "c"})
-	view := peers.New(&c.top.Placement, []peers.Peer{{ID: 1, State: peers.Slow}, {ID: 2}, {ID: 3}})
+	view := nodestate.New(&c.top.Placement, []nodestate.Peer{{ID: 1, State: nodestate.Slow}, {ID: 2}, {ID: 3}})
 	allocs := testing.AllocsPerRun(10, func() {
 		view.Coordinator(&c.top.View, topology.Home{Zone: "c"}, c.route, nil)
 		view.Leader(&c.top.View, topology.Home{Zone: "c"}, c.route, 1)
