@@ -16,7 +16,7 @@ import (
 	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/test/testenv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // testLinearizableUnderKills records one history of embedded and network calls on the same keys,
@@ -28,7 +28,7 @@ func testLinearizableUnderKills(t *testing.T, c *testCluster) {
 	defer func() { must(t, network.Close()) }()
 	backends := []client.Backend{c.node.backend, network}
 	completed := make([]atomic.Int64, len(backends))
-	var history check.History
+	var history lincheck.History
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	stopWorkers := func() { stop.Store(true); wg.Wait() }
@@ -74,7 +74,7 @@ type worker struct {
 	client.Backend
 	id      int
 	client  *client.Client
-	history *check.History
+	history *lincheck.History
 	rand    *rand.Rand
 	cas     map[string]uint64 // From the last read of each key
 	lastCAS uint64            // From the last operation

@@ -35,7 +35,7 @@ var libraryImporters = map[string]string{
 	"github.com/cockroachdb/pebble/v2":        "internal/store/disk",
 	"pgregory.net/rapid":                      "internal/store/storetest",
 	"github.com/HdrHistogram/hdrhistogram-go": "internal/tools/bench",
-	"github.com/anishathalye/porcupine":       "internal/tools/check",
+	"github.com/anishathalye/porcupine":       "internal/tools/lincheck",
 	"go.etcd.io/etcd":                         "bench/internal/system",
 	"go.uber.org/zap":                         "bench/internal/system",
 	"github.com/nats-io/nats.go":              "bench/internal/system",

@@ -14,7 +14,7 @@ import (
 	"unkai/e2e/internal/netns"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
-	"unkai/internal/tools/check/checktest"
+	"unkai/internal/tools/lincheck/checktest"
 )
 
 // mixedClient has one connection for each protocol.

@@ -22,7 +22,7 @@ import (
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/topologytest"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // cluster is four coordinators with their replicas, on a network that delays and loses messages.
@@ -527,7 +527,7 @@ func TestClusterIsLinearizable(t *testing.T) {
 	for i := range uint64(4) {
 		s := firstSeed() + i
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
-			var history check.History
+			var history lincheck.History
 			synctest.Test(t, func(t *testing.T) { runRandomWorkload(t, s, &history, func(*cluster) {}) })
 			if v := history.Check(10 * time.Minute); !v.Linearizable {
 				path := filepath.Join(os.TempDir(), "unkai-cluster-"+strconv.FormatUint(s, 10)+".html")
@@ -543,7 +543,7 @@ func TestClusterIsLinearizable(t *testing.T) {
 
 // runRandomWorkload runs random operations during partitions and a migration. It calls fault at
 // each partition change.
-func runRandomWorkload(t *testing.T, s uint64, history *check.History, fault func(*cluster)) {
+func runRandomWorkload(t *testing.T, s uint64, history *lincheck.History, fault func(*cluster)) {
 	c := newCluster(t, s, 0.02)
 	c.setNamespaceW(t, "k3", 3)
 	stop, partitionerDone := make(chan struct{}), make(chan struct{})

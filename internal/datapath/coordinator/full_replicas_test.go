@@ -11,7 +11,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 func (e *fakeEngine) setFull(full, reserve bool) {
@@ -128,7 +128,7 @@ func TestFullDisksAreLinearizable(t *testing.T) {
 	for i := range uint64(4) {
 		s := firstSeed() + i
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
-			var history check.History
+			var history lincheck.History
 			synctest.Test(t, func(t *testing.T) {
 				r := rand.New(rand.NewPCG(s, 9))
 				runRandomWorkload(t, s, &history, func(c *cluster) {

@@ -14,7 +14,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 var seed = flag.Uint64("seed", 1, "the first seed of random operations; 0: a new one each time")
@@ -65,7 +65,7 @@ func randomOp(r *rand.Rand, seen map[string]uint64) kv.Op {
 func TestLinearizable(t *testing.T) {
 	s := firstSeed()
 	t.Logf("replay with -run TestLinearizable -seed %d", s)
-	var history check.History
+	var history lincheck.History
 	synctest.Test(t, func(t *testing.T) { runWithDiskFaults(t, s, &history) })
 	// Check outside the synctest bubble, where the time limit could never expire.
 	if v := history.Check(10 * time.Minute); !v.Linearizable {
@@ -78,7 +78,7 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-func runWithDiskFaults(t *testing.T, s uint64, history *check.History) {
+func runWithDiskFaults(t *testing.T, s uint64, history *lincheck.History) {
 	const timeout = time.Second
 	h := newSingleNode(timeout)
 	h.engine.setManualSync(true)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // keyPool hands out keys. Each slot moves to a new key (its next generation) after opsPerKey
@@ -238,7 +238,7 @@ func (sim *Simulation) countOutcome(res kv.Result) {
 }
 
 func (sim *Simulation) randomOp(r *rand.Rand, key []byte, seen map[string]uint64) kv.Op {
-	op := check.RandomOp(r, key)
+	op := lincheck.RandomOp(r, key)
 	if r.IntN(10) == 0 { // Expires within 20 seconds
 		op.Expiry = sim.now().UnixMilli() + 1 + r.Int64N(20_000)
 	}

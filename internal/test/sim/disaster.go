@@ -13,7 +13,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/peer"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // RecoverySteps are the steps of a recovery after which the simulation crashes nodes. A survivor records the
@@ -49,7 +49,7 @@ func (sim *Simulation) runDisaster() {
 	sim.runOnBus(0 /* delay */, "disaster", d.loseNodes)
 	checked := sim.result.History
 	if len(d.lost) > 1 { // Otherwise all buckets are exact, and the history must stay linearizable
-		sim.result.History = new(check.History)
+		sim.result.History = new(lincheck.History)
 	}
 	sim.operatorCalls.Go(func() { sim.runClients(10 * time.Second) })
 	d.recoverSurvivors()

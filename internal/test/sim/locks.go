@@ -12,16 +12,16 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/memcache"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 const numLockClients = 4
 
-// runLockClients runs a check.LockWorkload until ctx ends, and checks it.
+// runLockClients runs a lincheck.LockWorkload until ctx ends, and checks it.
 // The clients increment a counter under a lock on another key. Each holder of the lock must read what the
 // previous one wrote.
 func (sim *Simulation) runLockClients(ctx context.Context) {
-	var workload check.LockWorkload
+	var workload lincheck.LockWorkload
 	var clients sync.WaitGroup
 	for i := range uint64(numLockClients) {
 		clients.Go(func() { sim.runLockClient(ctx, &workload, rand.New(rand.NewPCG(sim.cfg.Seed, 7000+i))) })
@@ -33,7 +33,7 @@ func (sim *Simulation) runLockClients(ctx context.Context) {
 }
 
 // runLockClient sends each update to a random node, through a memcached server of its own.
-func (sim *Simulation) runLockClient(ctx context.Context, workload *check.LockWorkload, r *rand.Rand) {
+func (sim *Simulation) runLockClient(ctx context.Context, workload *lincheck.LockWorkload, r *rand.Rand) {
 	handler := new(nodeHandler)
 	server := frontend.New(frontend.Config{
 		Handler:     handler,

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/test/redistest"
-	"unkai/internal/tools/check/checktest"
+	"unkai/internal/tools/lincheck/checktest"
 )
 
 // With Config.Pipelines, clients check the order on a connection. A writer pipelines a change of a record, and then the

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/test/redistest"
-	"unkai/internal/tools/check/checktest"
+	"unkai/internal/tools/lincheck/checktest"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // loseQuorum wipes two nodes at once, which exceeds the fault tolerance, so acknowledged writes may
@@ -17,7 +17,7 @@ import (
 func (sim *Simulation) loseQuorum() {
 	sim.awaitSettled("before the quorum loss")
 	checked := sim.result.History
-	sim.result.History = new(check.History) // Not checked
+	sim.result.History = new(lincheck.History) // Not checked
 	sim.runOnBus(0, "run quorum loss", func() {
 		managers := sim.newestTopology().Managers
 		managersLeft, wipesLeft := (len(managers)-1)/2, 2 // Keep a majority of the managers

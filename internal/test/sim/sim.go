@@ -13,8 +13,8 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/tools/check"
-	"unkai/internal/tools/check/checktest"
+	"unkai/internal/tools/lincheck"
+	"unkai/internal/tools/lincheck/checktest"
 )
 
 // Config describes a simulation. Seed, Dir and Length are required. The other fields have usable
@@ -111,7 +111,7 @@ type Config struct {
 
 // Result is the outcome of a run.
 type Result struct {
-	History *check.History
+	History *lincheck.History
 	// Trace is a hash of all events in order. If Seeded is true, equal seeds always give equal traces.
 	Trace  uint64
 	Events uint64
@@ -188,7 +188,7 @@ func Run(cfg Config) *Result {
 	cfg.Nodes, cfg.MaxNodes = cmp.Or(cfg.Nodes, 3), cmp.Or(cfg.MaxNodes, 5)
 	cfg.Clients, cfg.ClientPause = cmp.Or(cfg.Clients, 6), cmp.Or(cfg.ClientPause, 100*time.Millisecond)
 	sim := &Simulation{cfg: cfg, bus: newBus(cfg.Seed), network: NetworkFaults{Loss: 3, Duplicate: 5, Slow: 3}}
-	sim.result.History, sim.result.Faults, sim.result.Actions = new(check.History), map[string]int{}, map[string]int{}
+	sim.result.History, sim.result.Faults, sim.result.Actions = new(lincheck.History), map[string]int{}, map[string]int{}
 	sim.endedJobs, sim.jobNames = map[int]topology.Job{}, map[int]string{}
 	sim.hostByID = map[kv.NodeID]*host{}
 	sim.keys.cfg = cfg

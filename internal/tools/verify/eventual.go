@@ -14,7 +14,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // EventualReport is the result of RunEventual.
@@ -42,8 +42,8 @@ const (
 // eventualVerifier records the writes of RunEventual. A cart is a key whose value is a list of tokens.
 type eventualVerifier struct {
 	verifier
-	lastToken atomic.Int64                // Each write of a cart adds the next number
-	carts     [numSlots][]check.CartWrite // Guarded by mu
+	lastToken atomic.Int64                   // Each write of a cart adds the next number
+	carts     [numSlots][]lincheck.CartWrite // Guarded by mu
 	counters  [numSlots]struct{ acknowledged, inDoubt atomic.Int64 }
 }
 
@@ -138,7 +138,7 @@ func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *ra
 	if !v.recordOutcome(ctx, &res) {
 		return
 	}
-	w := check.CartWrite{Replaces: values}
+	w := lincheck.CartWrite{Replaces: values}
 	if etag == "" || r.IntN(20) > 0 {
 		tokens := []string{strconv.FormatInt(v.lastToken.Add(1), 10)}
 		for token := range strings.FieldsSeq(strings.Join(values, " ")) {
@@ -234,7 +234,7 @@ func (v *eventualVerifier) findViolations(values map[string][]string) (violation
 		}
 	}
 	for slot := range numSlots {
-		addViolations(v.cartKey(slot), check.VerifyCart(v.carts[slot], values[v.cartKey(slot)]))
+		addViolations(v.cartKey(slot), lincheck.VerifyCart(v.carts[slot], values[v.cartKey(slot)]))
 		if len(v.cfg.Endpoints) == 0 {
 			continue
 		}
@@ -244,7 +244,7 @@ func (v *eventualVerifier) findViolations(values map[string][]string) (violation
 			addViolations(key, []string{fmt.Sprintf("the counter has invalid value %q", values[key])})
 			continue
 		}
-		addViolations(key, check.VerifyCounter(c.acknowledged.Load(), c.inDoubt.Load(), value))
+		addViolations(key, lincheck.VerifyCounter(c.acknowledged.Load(), c.inDoubt.Load(), value))
 	}
 	return violations
 }

@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // LockReport is the result of RunLocks. An update under the lock counts as one operation.
@@ -19,7 +19,7 @@ type LockReport struct {
 	CleanupErr error
 }
 
-// RunLocks runs a check.LockWorkload until Duration has passed or ctx is done, and deletes its keys.
+// RunLocks runs a lincheck.LockWorkload until Duration has passed or ctx is done, and deletes its keys.
 // In that workload, clients increment a counter while they hold a lock on another key. They pipeline the
 // requests for both keys, so an update can be lost if the cluster reorders them.
 // A failed client may leave its lock held, so the workload continues with a new lock and counter after an error.
@@ -30,7 +30,7 @@ func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 	if err := cfg.awaitEndpoint(ctx); err != nil {
 		return LockReport{}, err
 	}
-	v, w := &verifier{cfg: cfg}, &check.LockWorkload{Prefix: cfg.Prefix}
+	v, w := &verifier{cfg: cfg}, &lincheck.LockWorkload{Prefix: cfg.Prefix}
 	v.runClients(ctx, func(ctx context.Context, i int) {
 		for ctx.Err() == nil {
 			if res := v.updateUntilFailure(ctx, w, cfg.Endpoints[i%len(cfg.Endpoints)]); res.Err != nil {
@@ -51,7 +51,7 @@ func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 
 // updateUntilFailure runs updates on one connection. It returns the failure, unless ctx ends first. It does
 // not send "extensions on", which would let the server reorder pipelined requests for different keys.
-func (v *verifier) updateUntilFailure(ctx context.Context, w *check.LockWorkload, endpoint string) kv.Result {
+func (v *verifier) updateUntilFailure(ctx context.Context, w *lincheck.LockWorkload, endpoint string) kv.Result {
 	connectCtx, cancel := context.WithTimeout(context.Background(), v.cfg.Timeout)
 	defer cancel()
 	conn, err := netclient.Connect(connectCtx, &v.cfg.Client, endpoint)

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 // Config configures Run, RunEventual and RunLocks.
@@ -48,7 +48,7 @@ type Report struct {
 	Counts
 	// LastErr is the error of the last failed operation.
 	LastErr error
-	Result  check.Result
+	Result  lincheck.Result
 	// CleanupErr is set if some test keys could not be deleted.
 	CleanupErr error
 }
@@ -75,7 +75,7 @@ const (
 // verifier holds the state that the clients of a run share.
 type verifier struct {
 	cfg     Config
-	history check.History
+	history lincheck.History
 	counts  struct{ completed, notApplied, inDoubt atomic.Int64 }
 	slotOps []atomic.Int64 // Operations so far per slot; a slot has one key at a time
 	mu      sync.Mutex
@@ -203,7 +203,7 @@ func (v *verifier) recordOutcome(ctx context.Context, res *kv.Result) bool {
 }
 
 func randomOp(r *rand.Rand, key []byte, lastCAS map[string]uint64) kv.Op {
-	op := check.RandomOp(r, key)
+	op := lincheck.RandomOp(r, key)
 	if cas := lastCAS[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == kv.Set || op.Kind == kv.Delete) {
 		op.Compare, op.CAS = true, cas
 	}

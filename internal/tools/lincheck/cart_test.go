@@ -1,20 +1,20 @@
-package check_test
+package lincheck_test
 
 import (
 	"strings"
 	"testing"
 
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 func TestVerifyCart(t *testing.T) {
-	wrote := func(value string, replaces ...string) check.CartWrite {
-		return check.CartWrite{Value: value, Replaces: replaces}
+	wrote := func(value string, replaces ...string) lincheck.CartWrite {
+		return lincheck.CartWrite{Value: value, Replaces: replaces}
 	}
-	doubt := func(value string, replaces ...string) check.CartWrite {
-		return check.CartWrite{Value: value, Replaces: replaces, InDoubt: true}
+	doubt := func(value string, replaces ...string) lincheck.CartWrite {
+		return lincheck.CartWrite{Value: value, Replaces: replaces, InDoubt: true}
 	}
-	type writes = []check.CartWrite
+	type writes = []lincheck.CartWrite
 	for name, c := range map[string]struct {
 		writes writes
 		values string
@@ -47,7 +47,7 @@ func TestVerifyCart(t *testing.T) {
 			split := func(list string) []string {
 				return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 			}
-			got, want := check.VerifyCart(c.writes, split(c.values)), split(c.wrong)
+			got, want := lincheck.VerifyCart(c.writes, split(c.values)), split(c.wrong)
 			for i := range max(len(got), len(want)) {
 				if i >= len(got) || i >= len(want) || !strings.HasPrefix(got[i], want[i]) {
 					t.Fatalf("got %q, want %q", got, want)
@@ -59,7 +59,7 @@ func TestVerifyCart(t *testing.T) {
 
 func TestVerifyCounter(t *testing.T) {
 	for value, good := range map[int64]bool{9: false, 10: true, 12: true, 13: false} {
-		if violations := check.VerifyCounter(10, 2, value); (len(violations) == 0) != good {
+		if violations := lincheck.VerifyCounter(10, 2, value); (len(violations) == 0) != good {
 			t.Errorf("%d: %q", value, violations)
 		}
 	}

@@ -1,10 +1,10 @@
-// Package check verifies client histories. It records operations and their results, and uses
+// Package lincheck verifies client histories. It records operations and their results, and uses
 // Porcupine to check that each key behaved as a linearizable register. The model is core/command,
 // which other tests compare with memcached. VerifyCart and VerifyCounter check always-writable
 // keys.
 //
 // cart.go describes the carts, and [LockWorkload] tests a lock that protects another key.
-package check
+package lincheck
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package check_test
+package lincheck_test
 
 import (
 	"bytes"
@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 func set(v string) kv.Op {
@@ -91,7 +91,7 @@ func TestCheckLinearizability(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var h check.History
+			var h lincheck.History
 			ends := map[int][]func(){}
 			for i, e := range c.events {
 				for _, end := range ends[i] {

@@ -1,11 +1,11 @@
-package check_test
+package lincheck_test
 
 import (
 	"io"
 	"strings"
 	"testing"
 
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/lincheck"
 )
 
 func TestLockWorkloadFindsLostUpdate(t *testing.T) {
@@ -19,7 +19,7 @@ func TestLockWorkloadFindsLostUpdate(t *testing.T) {
 		"stale read without the lock": {[]string{first, "NOT_STORED;EN;"}, false},
 		"failed write":                {[]string{"STORED;EN;SERVER_ERROR in doubt;", first}, false},
 	} {
-		var w check.LockWorkload
+		var w lincheck.LockWorkload
 		for _, replies := range tc.replies {
 			_, err := w.TryUpdate(struct {
 				io.Reader
