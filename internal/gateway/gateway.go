@@ -17,7 +17,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/clock"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/hold"
@@ -63,7 +63,7 @@ type Config struct {
 }
 
 // Network is a gateway's interface to the nodes. peer.Transport implements it.
-type Network = watch.Network
+type Network = gatewaylink.Network
 
 // DefaultConfig returns the default settings. The caller must set Join.
 func DefaultConfig() Config {
@@ -117,7 +117,7 @@ type Gateway struct {
 	network   Network
 	transport *peer.Transport // nil if Config.Network is set
 	health    *slownodes.Monitor
-	watcher   *watch.Watcher // Follows the topology, and sends requests other than key operations
+	watcher   *gatewaylink.Watcher // Follows the topology, and sends requests other than key operations
 	holds     *hold.Client
 
 	ports   clientside.Ports
@@ -241,12 +241,12 @@ func (gw *Gateway) serveClients() (err error) {
 
 // openWatcher creates the network, the health monitor and the watcher.
 func (gw *Gateway) openWatcher() error {
-	var watcher atomic.Pointer[watch.Watcher] // The network and the watcher need each other
+	var watcher atomic.Pointer[gatewaylink.Watcher] // The network and the watcher need each other
 	if err := gw.openNetwork(&watcher); err != nil {
 		return err
 	}
 	gw.health = slownodes.New(gw.id, gw.network, gw.cfg.Log)
-	gw.watcher = watch.NewWatcher(watch.WatcherConfig{
+	gw.watcher = gatewaylink.NewWatcher(gatewaylink.WatcherConfig{
 		Join:    gw.cfg.Join,
 		Network: gw.network,
 		Peers:   gw.health.Peers,
@@ -296,7 +296,7 @@ func (gw *Gateway) openRouter() {
 }
 
 // openNetwork opens the connections to the nodes. The caller sets watcher before the first dial.
-func (gw *Gateway) openNetwork(watcher *atomic.Pointer[watch.Watcher]) (err error) {
+func (gw *Gateway) openNetwork(watcher *atomic.Pointer[gatewaylink.Watcher]) (err error) {
 	if gw.cfg.Network != nil {
 		gw.network = gw.cfg.Network(gw.id)
 		return nil

@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
 	"unkai/internal/process/stats"
@@ -19,10 +19,10 @@ import (
 // it reports less often in a large cluster.
 const (
 	reportInterval             = 2 * time.Second
-	largeClusterReportInterval = watch.MaxReportInterval
+	largeClusterReportInterval = gatewaylink.MaxReportInterval
 	largeClusterNodes          = 32
 	// The wait for a slow node ends before the next report is due.
-	_ = uint64(reportInterval - watch.ReportTimeout)
+	_ = uint64(reportInterval - gatewaylink.ReportTimeout)
 	// Both intervals divide the length of a history sample.
 	_ = uint64(-(activity.SampleSeconds * time.Second % reportInterval))
 	_ = uint64(-(activity.SampleSeconds * time.Second % largeClusterReportInterval))

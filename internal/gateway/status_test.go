@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
@@ -27,7 +27,7 @@ func newFakeConfig(t *testing.T) Config {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	server := watch.NewServer(watch.ServerConfig{
+	server := gatewaylink.NewServer(gatewaylink.ServerConfig{
 		UpdateSince: func(known json.RawMessage) (json.RawMessage, error) {
 			if len(known) > 0 {
 				return nil, nil

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"unkai/internal/cluster/controller"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
@@ -142,8 +142,8 @@ func (k *keyService) commitFlush(scope topology.FlushScope, at int64) error {
 	}
 	if view := k.cluster.health.Peers(); view.CanSkip(k.id) {
 		others := slices.DeleteFunc(members.Topology().NodeIDs(), view.IsSlow)
-		err := watch.Flusher{Network: members.Network(), Nodes: others}.Flush(scope, at)
-		if !errors.Is(err, watch.ErrNotSent) {
+		err := gatewaylink.Flusher{Network: members.Network(), Nodes: others}.Flush(scope, at)
+		if !errors.Is(err, gatewaylink.ErrNotSent) {
 			return err
 		}
 	}

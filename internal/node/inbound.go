@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/base/account"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -29,7 +29,7 @@ type inbound struct {
 	local           *router.Dispatcher   // This node's coordinators, shared by all routers
 	operationServer *router.Server       // Serves operations
 	bucketServer    *peer.LimitedHandler // Serves bucketRPCs
-	watchServer     *watch.Server
+	watchServer     *gatewaylink.Server
 	isOpen          atomic.Bool // True from admitPeers until drainPeers announces the shutdown
 }
 

@@ -7,10 +7,10 @@ import (
 	"unkai/internal/core/kv"
 
 	"unkai/internal/cluster/controller"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
-	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -221,8 +221,8 @@ func (n *instance) openStatus() {
 }
 
 // newWatchServer creates the server through which gateways follow the topology, flush and list keys.
-func (n *instance) newWatchServer(network peer.Network) *watch.Server {
-	return watch.NewServer(watch.ServerConfig{
+func (n *instance) newWatchServer(network peer.Network) *gatewaylink.Server {
+	return gatewaylink.NewServer(gatewaylink.ServerConfig{
 		UpdateSince:   n.members.UpdateSince,
 		MemberAddrs:   n.members.MemberAddrs,
 		Clock:         n.process.clock,
@@ -233,7 +233,7 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 		FlushDisabled: n.cfg.DisableFlushAll,
 		Replicas:      &n.keys,
 		OnEvent:       n.process.events.Add,
-		Lister: func() watch.Lister {
+		Lister: func() gatewaylink.Lister {
 			if !n.inbound.isOpen.Load() {
 				return nil
 			}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/kv"
 	"unkai/internal/peer"
@@ -22,7 +22,7 @@ import (
 // GatewayTimeout covers the wait for a gateway's next report, and its CPU profile.
 const GatewayTimeout = 15 * time.Second
 
-const _ = uint64(GatewayTimeout - watch.MaxReportInterval - admin.CPUProfileTime)
+const _ = uint64(GatewayTimeout - gatewaylink.MaxReportInterval - admin.CPUProfileTime)
 
 // gatewayProbeTimeout covers the wait for a gateway's next report, and its probes.
 const gatewayProbeTimeout = 11 * time.Second

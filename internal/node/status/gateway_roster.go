@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 )
@@ -16,7 +16,7 @@ import (
 const (
 	// A gateway is missing once no node has had a report for missingAfter. That spans two reports in a large cluster,
 	// and an ordinary restart.
-	missingAfter = 2*watch.MaxReportInterval + 2*time.Second
+	missingAfter = 2*gatewaylink.MaxReportInterval + 2*time.Second
 	// From doubtAfter on, a node asks its peers whether they have later reports.
 	doubtAfter = missingAfter / 2
 	// A node cannot tell a gateway that should run from one that is no longer needed. After missingProblemTime, a

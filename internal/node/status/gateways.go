@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/health/finding"
@@ -19,7 +19,7 @@ import (
 const (
 	// A report describes the present for reportTTL. It remains the baseline for the gateway's next
 	// report for baselineTTL. Both span several reports, so that one lost report does not hide a gateway.
-	reportTTL   = 3 * watch.MaxReportInterval
+	reportTTL   = 3 * gatewaylink.MaxReportInterval
 	baselineTTL = 4 * reportTTL
 	// Limits for the reports, which come from other processes.
 	// The table ignores further gateways and truncates longer texts, which bounds its memory.

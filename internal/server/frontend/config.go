@@ -50,9 +50,9 @@ type Config struct {
 	// center. Such a batch may have up to 1,024 operations instead of 128.
 	IsDistant func(key []byte) bool
 	// Flush runs a client's flush. It returns when the flush is done or durably scheduled. After any error other
-	// than NotAppliedError, bulkdelete.ErrNotStarted and watch.ErrNotSent, the outcome is in doubt.
+	// than NotAppliedError, bulkdelete.ErrNotStarted and gatewaylink.ErrNotSent, the outcome is in doubt.
 	Flush func(context.Context, bulkdelete.FlushRequest) error
-	// CheckFlush, if set, returns watch.ErrFlushDisabled if a node has DisableFlushAll. A gateway obeys that too.
+	// CheckFlush, if set, returns gatewaylink.ErrFlushDisabled if a node has DisableFlushAll. A gateway obeys that too.
 	CheckFlush func(context.Context) error
 	// FlushPrefix, if not nil, is the prefix to which flushes are restricted, as clients see it.
 	// It omits the key prefix that a gateway adds.

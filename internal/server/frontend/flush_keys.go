@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
@@ -51,7 +51,7 @@ func (c *Conn) FlushKeys(cmd FlushCommand) error {
 	if err == nil {
 		err = c.s.runFlush(bulkdelete.FlushRequest{Scope: scope, At: cmd.At})
 	}
-	if errors.Is(err, bulkdelete.ErrNotStarted) || errors.Is(err, watch.ErrNotSent) {
+	if errors.Is(err, bulkdelete.ErrNotStarted) || errors.Is(err, gatewaylink.ErrNotSent) {
 		err = NotAppliedError{Err: err}
 	}
 	switch _, isNotApplied := errors.AsType[NotAppliedError](err); {
@@ -138,7 +138,7 @@ func (s *Server) checkDurableFlush(cmd FlushCommand) error {
 	case s.cfg.FlushPrefix != nil: // The operator has chosen these keys
 		return nil
 	case s.cfg.DisableFlushAll:
-		return refuseFlush(watch.ErrFlushDisabled)
+		return refuseFlush(gatewaylink.ErrFlushDisabled)
 	case hasCache:
 		return refuseFlush(errors.New("all other keys are protected once a cache is declared"))
 	case s.cfg.NamespacePrefix != "" && !cmd.IsFlushDB:
@@ -147,7 +147,7 @@ func (s *Server) checkDurableFlush(cmd FlushCommand) error {
 		return nil
 	}
 	err := s.cfg.CheckFlush(s.Context())
-	if errors.Is(err, watch.ErrFlushDisabled) {
+	if errors.Is(err, gatewaylink.ErrFlushDisabled) {
 		return refuseFlush(err)
 	}
 	return err

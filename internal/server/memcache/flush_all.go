@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"unkai/internal/api"
-	"unkai/internal/cluster/watch"
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 )
@@ -45,7 +45,7 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 	if errors.Is(err, frontend.ErrNoCache) {
 		c.RecordRefusal("flush_all", frontend.ReasonNoCache, frontend.FlushRemedy)
 	}
-	isDisabled := errors.Is(err, watch.ErrFlushDisabled)
+	isDisabled := errors.Is(err, gatewaylink.ErrFlushDisabled)
 	switch {
 	case isDisabled && req.format.isBinary():
 		c.appendTextPacket(req, authFailure, "")

@@ -1,4 +1,4 @@
-// Package watch keeps gateways, which are not members, up to date with the cluster. Each node runs
+// Package gatewaylink keeps gateways, which are not members, up to date with the cluster. Each node runs
 // a Server, and each gateway runs a Watcher. The same messages carry a gateway's flushes, key
 // listings, statistics requests and periodic reports of its counters.
 //
@@ -28,4 +28,4 @@
 //
 // Server.mu is held while the Server calls UpdateSince and MemberAddrs. Watcher.mu is held while
 // the Watcher updates the clock and the network's addresses, but never during an RPC.
-package watch
+package gatewaylink
