@@ -216,7 +216,7 @@ func TestEachLibraryHasOneImporter(t *testing.T) {
 
 func TestCoreIsPure(t *testing.T) {
 	for _, s := range readSources(t) {
-		if s.test || !strings.HasPrefix(s.pkg, "internal/core/") && s.pkg != "~" {
+		if s.test || !strings.HasPrefix(s.pkg, "internal/core/") {
 			continue
 		}
 		for _, path := range importPaths(s) {

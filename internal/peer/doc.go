@@ -13,7 +13,7 @@
 //   - A burst is the frames that a connection's writer takes from its queue at once.
 //   - A heartbeat is a frame that shows only that its sender is alive. A ping is a heartbeat that
 //     requests one in return. An idle connection sends none, except for periodic pings.
-//   - A probe is a request that the listener echoes. An empty one measures the round trip. Package health has
+//   - A probe is a request that the listener echoes. An empty one measures the round trip. Package slownodes has
 //     probes of its own.
 //   - The final frame is the last frame of a listener that stops. It tells the dialer that the
 //     requests without a response were not executed.

@@ -6,7 +6,7 @@
 //   - [Replicas.Optional] are the slow replicas that a request does not wait for.
 //   - [View.CanSkip] applies that rule to work that spans all buckets.
 //
-// Each node and gateway builds its own View (package health), so two processes can disagree. Safety does not
+// Each node and gateway builds its own View (package slownodes), so two processes can disagree. Safety does not
 // depend on a View, and no View changes the size of a quorum. See docs/decisions/failure-detection.md#who-does-what.
 // The scripts in testdata show each rule.
 package nodestate

@@ -18,7 +18,7 @@
 //   - A notice is a node's finding about itself, which probes relay to all processes (notice.go).
 //   - A stalled node is so slow that it cannot acknowledge writes in time.
 //   - A starved process waits for a CPU longer than its own work explains (scheduling.go).
-//   - A step takes an [Input] and returns a [Plan]. Package health supplies the measurements and sends the probes.
+//   - A step takes an [Input] and returns a [Plan]. Package slownodes supplies the measurements and sends the probes.
 //   - Package peer defines boot IDs.
 package slowness
 

@@ -26,7 +26,7 @@ type Config struct {
 	Self kv.NodeID
 	// Table is nil in a gateway.
 	Table *Table
-	// Network must not sample its calls for package health, because a wait is slow by design.
+	// Network must not sample its calls for package slownodes, because a wait is slow by design.
 	Network  peer.Network
 	Topology func() *topology.View
 	Peers    nodestate.Source

@@ -1,7 +1,7 @@
 // Package storetest is the conformance suite that every store.Engine must pass. [Run] runs its tests on an engine.
 //
 // Package store defines the terms, such as promise, barrier, candidate, causal metadata, purge and minimum ballot.
-// Package unkai defines ballots, seats and watermarks. Each file tests one part of the interface. write.go has the
+// Package kv defines ballots, seats and watermarks. Each file tests one part of the interface. write.go has the
 // shared helpers, and [model] is the reference for the property tests.
 package storetest
 
