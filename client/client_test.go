@@ -18,7 +18,8 @@ func TestClientDoesNotImportTheServer(t *testing.T) {
 		t.Fatalf("go list: %v\n%s", err, out)
 	}
 	allowed := []string{
-		"unkai/client", "unkai/internal/connect/netclient", "unkai/internal/api/clusterid", "unkai/internal/base/wait", "unkai/internal/core/",
+		"unkai/client", "unkai/internal/connect/netclient", "unkai/internal/api/clusterid",
+		"unkai/internal/base/wait", "unkai/internal/core/",
 		"unkai/internal/base/humanize", "github.com/zeebo/xxh3", "github.com/klauspost/cpuid", "golang.org/x/sys",
 	}
 	for path := range strings.FieldsSeq(string(out)) {

@@ -105,9 +105,6 @@ var parseSources = sync.OnceValues(func() ([]source, error) {
 			return err
 		}
 		pkg := filepath.ToSlash(filepath.Dir(rel))
-		if pkg == "." {
-			pkg = "~"
-		}
 		out = append(out, source{path: rel, pkg: pkg, test: strings.HasSuffix(path, "_test.go"), file: file})
 		return nil
 	})
@@ -169,7 +166,7 @@ func TestFoldersImportOnlyDownwards(t *testing.T) {
 	rows := readLayers(t)
 	for pkg, paths := range readImports(t) {
 		from := folderOf(pkg)
-		if slices.Contains([]string{"bench", "cmd", "e2e", "test"}, from) || pkg == "internal/store/storetest" {
+		if slices.Contains([]string{".", "bench", "cmd", "e2e", "test"}, from) || pkg == "internal/store/storetest" {
 			continue
 		}
 		if rows[from] == 0 {

@@ -165,5 +165,6 @@ func TestShortStallsBreakNoHold(t *testing.T) {
 
 func expectIntactHold(t *testing.T, replies []string) {
 	t.Helper()
-	expectNoError(t, slices.DeleteFunc(replies, func(reply string) bool { return !strings.Contains(reply, "pipeline") }))
+	isUnrelated := func(reply string) bool { return !strings.Contains(reply, "pipeline") }
+	expectNoError(t, slices.DeleteFunc(replies, isUnrelated))
 }

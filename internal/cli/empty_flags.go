@@ -52,8 +52,9 @@ func isEmptyFlag(f *pflag.Flag) bool {
 // keys and paths, may have any bytes.
 func isCommaSeparated(f *pflag.Flag) bool { return f.Value.Type() == "stringSlice" }
 
-// rejectRepeatedFlags checks that args has no flag twice that takes one value. The last one would silently win, although
-// the user may have meant both. pflag keeps no count, so this parses the command line again, without setting a value.
+// rejectRepeatedFlags checks that args has no flag twice that takes one value. The last one would silently win,
+// although the user may have meant both. pflag keeps no count, so this parses the command line again, without setting a
+// value.
 func rejectRepeatedFlags(cmd *cobra.Command, args []string) error {
 	if cmd.DisableFlagParsing { // The shell completes the flags of another command
 		return nil

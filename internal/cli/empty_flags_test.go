@@ -82,5 +82,6 @@ func TestOnlyListsAndSwitchesCanBeRepeated(t *testing.T) {
 			}
 		})
 	})
-	runExpecting(t, exitUsage, "gateway", "--check", "--join", "127.0.0.1:1", "--flush-prefix", "a:", "--flush-prefix=b:")
+	runExpecting(t, exitUsage, "gateway", "--check", "--join", "127.0.0.1:1",
+		"--flush-prefix", "a:", "--flush-prefix=b:")
 }

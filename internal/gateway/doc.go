@@ -1,9 +1,9 @@
 // Package gateway implements "unkai gateway", a local proxy that routes memcached, Redis and HTTP clients
 // to the cluster. A gateway stores no data and is not a cluster member.
 //
-// The gateway connects the client servers to a router. Its [gatewaylink.Watcher] follows the topology, and sends its flushes,
-// listings and reports ([api.GatewayReport]) to the nodes. Nodes cannot call a gateway, so they request probes and
-// diagnostics in their replies to those reports.
+// The gateway connects the client servers to a router. Its [gatewaylink.Watcher] follows the topology, and sends its
+// flushes, listings and reports ([api.GatewayReport]) to the nodes. Nodes cannot call a gateway, so they request probes
+// and diagnostics in their replies to those reports.
 //
 // # Startup
 //

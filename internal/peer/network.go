@@ -79,8 +79,8 @@ type Call struct {
 	Optional bool
 	// OneWay lets the network omit the response. The call then succeeds as soon as its request is queued.
 	OneWay bool
-	// Peers, if set, starts the timeout again while the node is busy ([nodestate.View.IsBusy]). A call sets it if a timeout
-	// could leave a write in doubt.
+	// Peers, if set, starts the timeout again while the node is busy ([nodestate.View.IsBusy]). A call sets it if a
+	// timeout could leave a write in doubt.
 	Peers nodestate.Source
 
 	Reply []byte // The buffer is reused when the Call is reused

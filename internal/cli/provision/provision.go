@@ -112,7 +112,8 @@ func Run(req Request) (_ *Result, err error) {
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 	steps := []func() error{
-		r.loadState, r.selectHosts, r.loadEdits, r.openAuthority, r.addNodes, r.addGateways, r.addSharedFiles, r.addState,
+		r.loadState, r.selectHosts, r.loadEdits, r.openAuthority, r.addNodes, r.addGateways,
+		r.addSharedFiles, r.addState,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {

@@ -127,7 +127,8 @@ func (s *Selector) decide(ctx context.Context) homenode.Decision {
 // write its files. It also waits while the home node is slow, because a hung disk ends its time as the master before it
 // counts as stalled. Routers avoid such a home node anyway.
 func mayChange(top *topology.Topology, view *nodestate.View, faults api.ClusterFaults) bool {
-	hasStalledNode := slices.ContainsFunc(view.Peers(), func(p nodestate.Peer) bool { return p.State == nodestate.Stalled })
+	isStalled := func(p nodestate.Peer) bool { return p.State == nodestate.Stalled }
+	hasStalledNode := slices.ContainsFunc(view.Peers(), isStalled)
 	if hasStalledNode || view.IsSlow(top.HomeNode) {
 		return false
 	}

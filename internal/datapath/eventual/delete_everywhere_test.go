@@ -12,7 +12,8 @@ import (
 // also for a slow replica. It counts the keys that existed, even if it fails.
 func TestDeleteEverywhereWithEachBehaviorOfReplicas(t *testing.T) {
 	options := []behavior{
-		down, healthy, {state: nodestate.Slow, delay: 400 * ms}, healthy.after(900 * ms).on("fetch"), failed.on("fetch"),
+		down, healthy, {state: nodestate.Slow, delay: 400 * ms},
+		healthy.after(900 * ms).on("fetch"), failed.on("fetch"),
 		failed.on("merge"), stalled.on("fetch"), stalled.on("merge"),
 	}
 	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {

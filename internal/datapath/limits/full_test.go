@@ -19,7 +19,9 @@ func TestNamespaceIsFullUntilWritesFit(t *testing.T) {
 	var used int64
 	l := New(Config{
 		Self: 1, Topology: func() *topology.View { return &top.View }, Engine: fixedStatsStore{},
-		NamespaceBytes: func([]byte) replica.LocalBytes { return replica.LocalBytes{Bytes: used, Buckets: testBuckets} },
+		NamespaceBytes: func([]byte) replica.LocalBytes {
+			return replica.LocalBytes{Bytes: used, Buckets: testBuckets}
+		},
 	})
 	limits := &namespaceLimits{Limiter: l, top: &top.View, ns: top.Namespace([]byte("n:"))}
 	admit := func(bytes int) error { return limits.AdmitGrowth([]byte("n:k"), bytes) }

@@ -65,7 +65,8 @@ func TestSlowBatchIsLoggedOnce(t *testing.T) {
 		var slow activity.SlowLog
 		d := &Dispatcher{
 			Topology: func() *topology.View { return &new(topology.Topology).View }, Strong: slowCoordinator{},
-			Latencies: new(latency.Recorder), OnClientOps: func(kv.BatchSender, []kv.Op, []kv.Result) {}, SlowLog: &slow,
+			Latencies:   new(latency.Recorder),
+			OnClientOps: func(kv.BatchSender, []kv.Op, []kv.Result) {}, SlowLog: &slow,
 		}
 		for _, kind := range []kv.Kind{kv.Set, kv.Get} {
 			d.Do(&kv.Batch{Ops: []kv.Op{{Kind: kind, Key: []byte("k")}, {Kind: kind}}})

@@ -1,7 +1,7 @@
-// Package router sends each operation to the coordinator of its key ([nodestate.View.Coordinator]). For a local namespace,
-// it chooses the replica in the router's own zone, or else the nearest one (zone.go). Plain reads of strong keys go
-// directly to the replicas, unless their batch has a write. Server receives the operations that other routers forward,
-// and Dispatcher passes them to the coordinator for the key's consistency mode.
+// Package router sends each operation to the coordinator of its key ([nodestate.View.Coordinator]). For a local
+// namespace, it chooses the replica in the router's own zone, or else the nearest one (zone.go). Plain reads of strong
+// keys go directly to the replicas, unless their batch has a write. Server receives the operations that other routers
+// forward, and Dispatcher passes them to the coordinator for the key's consistency mode.
 //
 // Router.Do takes a batch through these steps:
 //

@@ -143,10 +143,12 @@ func TestWriteToBusyNodeGetsFullTimeout(t *testing.T) {
 		top, members := threeNodes(t)
 		m := peertest.New(peertest.Node{}, members[1:]...)
 		rt := router.New(router.Config{
-			Local:    slowNoQuorumCoordinator{},
-			Self:     members[0],
-			Network:  m,
-			Peers:    peertest.Peers(len(members), func(kv.NodeID) nodestate.Peer { return nodestate.Peer{Busy: true} }),
+			Local:   slowNoQuorumCoordinator{},
+			Self:    members[0],
+			Network: m,
+			Peers: peertest.Peers(len(members), func(kv.NodeID) nodestate.Peer {
+				return nodestate.Peer{Busy: true}
+			}),
 			Timeout:  time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})

@@ -50,15 +50,19 @@ func TestViewCombinesItsInputs(t *testing.T) {
 		verdicts
 		want nodestate.Peer // Node 2
 	}{
-		"healthy":          {},
-		"down":             {inputs: inputs{down: 2}, want: nodestate.Peer{State: nodestate.Down}},
-		"starting":         {inputs: inputs{starting: 2}, want: nodestate.Peer{State: nodestate.Starting}},
-		"full":             {inputs: inputs{full: 2}, want: nodestate.Peer{Full: true}},
-		"slow":             {verdicts: verdicts{findings: findingsOf(2, slow)}, want: nodestate.Peer{State: nodestate.Slow}},
-		"stalled":          {inputs{}, verdicts{findings: findingsOf(2, stalled)}, nodestate.Peer{State: nodestate.Stalled}},
-		"slow and down":    {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)}, nodestate.Peer{State: nodestate.Down}},
-		"absentee is back": {verdicts: verdicts{absentees: []kv.NodeID{2}}, want: nodestate.Peer{State: nodestate.Slow}},
-		"unaware":          {verdicts: verdicts{findings: findingsOf(1, slow)}, want: nodestate.Peer{Unaware: true}},
+		"healthy":  {},
+		"down":     {inputs: inputs{down: 2}, want: nodestate.Peer{State: nodestate.Down}},
+		"starting": {inputs: inputs{starting: 2}, want: nodestate.Peer{State: nodestate.Starting}},
+		"full":     {inputs: inputs{full: 2}, want: nodestate.Peer{Full: true}},
+		"slow": {verdicts: verdicts{findings: findingsOf(2, slow)},
+			want: nodestate.Peer{State: nodestate.Slow}},
+		"stalled": {inputs{}, verdicts{findings: findingsOf(2, stalled)},
+			nodestate.Peer{State: nodestate.Stalled}},
+		"slow and down": {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)},
+			nodestate.Peer{State: nodestate.Down}},
+		"absentee is back": {verdicts: verdicts{absentees: []kv.NodeID{2}},
+			want: nodestate.Peer{State: nodestate.Slow}},
+		"unaware": {verdicts: verdicts{findings: findingsOf(1, slow)}, want: nodestate.Peer{Unaware: true}},
 		"aware": {verdicts: verdicts{
 			findings:  findingsOf(1, slow),
 			awareness: slowness.Awareness{Aware: []kv.NodeID{2}},

@@ -72,7 +72,8 @@ func TestProbesOfStackExchangeAreNoRefusals(t *testing.T) {
 	if refusals := s.front.Refusals(); len(refusals) > 0 {
 		t.Errorf("got %v", refusals)
 	}
-	c.Want("SENTINEL get-master-addr-by-name m; SUBSCRIBE redisson_lock__channel", "-UNSUPPORTED ERR unknown command...")
+	c.Want("SENTINEL get-master-addr-by-name m; SUBSCRIBE redisson_lock__channel",
+		"-UNSUPPORTED ERR unknown command...")
 	if refusals := s.front.Refusals(); len(refusals) != 2 {
 		t.Errorf("got %v, want two", refusals)
 	}

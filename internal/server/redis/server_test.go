@@ -160,7 +160,8 @@ func TestFlushObeysSettings(t *testing.T) {
 	for db, prefix := range []string{"cache:", "@redis:1:cache:"} {
 		c = newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.FlushPrefix = []byte(prefix) }).dial()
 		c.Want(fmt.Sprintf("SELECT %d; SET cache:k v; SET k v; FLUSHDB ASYNC; KEYS *", db), `*[ $"k" ]`)
-		c.Want(fmt.Sprintf("SELECT %d; FLUSHDB", 1-db), "-UNSUPPORTED ERR the flush covers no cache, and this database...")
+		c.Want(fmt.Sprintf("SELECT %d; FLUSHDB", 1-db),
+			"-UNSUPPORTED ERR the flush covers no cache, and this database...")
 	}
 }
 

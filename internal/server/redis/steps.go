@@ -119,7 +119,8 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	if plan == planOp && cmd.ParsesValue() {
 		cached = c.s.offerCached(op)
 	}
-	// An EXPIRE counts as a part of the preceding command on its record, so that pairs of INCR and EXPIRE share a stage.
+	// An EXPIRE counts as a part of the preceding command on its record, so that pairs of INCR and EXPIRE share a
+	// stage.
 	followsOnRecord := c.stage.EndsWith(id)
 	if plan == planOp && ((op.Kind == kv.Touch && followsOnRecord) || c.stage.Join(id, frontend.ClassOf(op))) {
 		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})

@@ -34,7 +34,9 @@ const maxNodes = 32
 
 // PeersWith is Peers for nodes that have the given state while hasState is true, and are otherwise healthy.
 func PeersWith(count int, state nodestate.State, hasState func(kv.NodeID) bool) nodestate.Source {
-	return Peers(count, func(id kv.NodeID) nodestate.Peer { return nodestate.Peer{State: StateIf(hasState(id), state)} })
+	return Peers(count, func(id kv.NodeID) nodestate.Peer {
+		return nodestate.Peer{State: StateIf(hasState(id), state)}
+	})
 }
 
 // StateIf returns state if the condition holds, and otherwise nodestate.Healthy.

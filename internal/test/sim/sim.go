@@ -188,7 +188,8 @@ func Run(cfg Config) *Result {
 	cfg.Nodes, cfg.MaxNodes = cmp.Or(cfg.Nodes, 3), cmp.Or(cfg.MaxNodes, 5)
 	cfg.Clients, cfg.ClientPause = cmp.Or(cfg.Clients, 6), cmp.Or(cfg.ClientPause, 100*time.Millisecond)
 	sim := &Simulation{cfg: cfg, bus: newBus(cfg.Seed), network: NetworkFaults{Loss: 3, Duplicate: 5, Slow: 3}}
-	sim.result.History, sim.result.Faults, sim.result.Actions = new(lincheck.History), map[string]int{}, map[string]int{}
+	sim.result.History = new(lincheck.History)
+	sim.result.Faults, sim.result.Actions = map[string]int{}, map[string]int{}
 	sim.endedJobs, sim.jobNames = map[int]topology.Job{}, map[int]string{}
 	sim.hostByID = map[kv.NodeID]*host{}
 	sim.keys.cfg = cfg
