@@ -137,7 +137,7 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 // runDueFlush performs a delayed flush in next. A cache that was declared during the delay restricts the flush, as
 // it would a new one. The flush is dropped if the topology cannot record it then.
 func (v *View) runDueFlush(next *FlushTable, epoch kv.Epoch, scope FlushScope) {
-	next.unschedule(scope.Prefix)
+	next.unschedule(scope)
 	if caches, hasCache := v.RestrictToCaches(scope); hasCache {
 		scope = caches
 	}
@@ -164,15 +164,16 @@ func (v *View) cancelFlushesOfCaches(before []Namespace) {
 		_, hadCache := old.RestrictToCaches(s.FlushScope)
 		_, hasCache := current.RestrictToCaches(s.FlushScope)
 		if hadCache && !hasCache {
-			v.unschedule(s.Prefix)
+			v.unschedule(s.FlushScope)
 		}
 	}
 }
 
-func (t *FlushTable) unschedule(prefix []byte) {
-	hasPrefix := func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) }
-	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), hasPrefix)
-	if len(prefix) == 0 {
+// unschedule cancels the delayed flush of a scope. That of another scope may be another user's.
+func (t *FlushTable) unschedule(scope FlushScope) {
+	hasScope := func(s ScheduledFlush) bool { return s.Equals(scope) }
+	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), hasScope)
+	if scope.IsEverything() {
 		t.FlushAt = 0
 	}
 }
@@ -180,7 +181,7 @@ func (t *FlushTable) unschedule(prefix []byte) {
 // flushScope flushes a scope in the given epoch, or schedules that if at is not 0. It replaces the lists
 // instead of modifying them, because earlier topologies share them.
 func (t *FlushTable) flushScope(epoch kv.Epoch, scope FlushScope, at int64) {
-	t.unschedule(scope.Prefix)
+	t.unschedule(scope)
 	switch {
 	case at == 0:
 		before := *t

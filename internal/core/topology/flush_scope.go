@@ -22,6 +22,12 @@ type FlushPart struct {
 // IsEverything reports whether s covers all keys.
 func (s FlushScope) IsEverything() bool { return len(s.Prefix) == 0 && len(s.Parts) == 0 }
 
+// Equals reports whether two scopes are the same.
+func (s FlushScope) Equals(other FlushScope) bool {
+	isSamePart := func(a, b FlushPart) bool { return a.IsSpared == b.IsSpared && bytes.Equal(a.Prefix, b.Prefix) }
+	return bytes.Equal(s.Prefix, other.Prefix) && slices.EqualFunc(s.Parts, other.Parts, isSamePart)
+}
+
 // Covers reports whether the flush removes key.
 func (s FlushScope) Covers(key []byte) bool {
 	for _, part := range slices.Backward(s.Parts) { // The longest match comes last.

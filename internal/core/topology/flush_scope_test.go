@@ -116,3 +116,19 @@ func TestDelayedFlushEndsWithItsCache(t *testing.T) {
 		}
 	}
 }
+
+// The caches of two users can have no common prefix, so their scopes differ only in their parts.
+func TestFlushReplacesOnlyDelayedFlushOfSameKeys(t *testing.T) {
+	scopeOf := func(first, second string) FlushScope {
+		return FlushScope{Parts: []FlushPart{{IsSpared: true}, {Prefix: []byte(first)}, {Prefix: []byte(second)}}}
+	}
+	top := reload(t)(newFlushTopology(t).FlushKeys(scopeOf("a1", "a2"), 5))
+	top = reload(t)(top.FlushKeys(scopeOf("b1", "b2"), 0))
+	if at := top.NextFlushTime(); at != 5 {
+		t.Errorf("after a flush of other keys, the next flush is at %d", at)
+	}
+	top = reload(t)(top.FlushKeys(scopeOf("a1", "a2"), 0))
+	if at := top.NextFlushTime(); at != 0 {
+		t.Errorf("after a flush of the same keys, the next flush is at %d", at)
+	}
+}

@@ -247,7 +247,7 @@ func (d *Deleter) flushKeepingSchedule(scope topology.FlushScope) error {
 		return err
 	}
 	for _, s := range scheduled {
-		if slices.Equal(s.Prefix, scope.Prefix) {
+		if s.Equals(scope) {
 			return d.cfg.Flush(s.FlushScope, s.At)
 		}
 	}
