@@ -78,7 +78,8 @@ func (w *writer) closeWrite() bool {
 func (w *writer) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	_ = w.sock.nc.Close() // The client can no longer be notified of an error
+	socket.SetCork(w.sock.plainConn(), false) // Unread input makes Close discard what the cork holds back
+	_ = w.sock.nc.Close()                     // The client can no longer be notified of an error
 }
 
 func (w *writer) logError(err error) {

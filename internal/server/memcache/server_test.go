@@ -434,3 +434,10 @@ const (
 func newConn(s *frontend.Server, nc net.Conn) *conn { return New(s)(s.Admit(nc)).(*conn) }
 
 func (c *conn) serve() { c.Serve(c) }
+
+// Unread input makes the kernel reset the connection, which discards whatever it has not sent yet.
+func TestRepliesPrecedeCloseWithUnreadInput(t *testing.T) {
+	c := startServer(t, nil).dial(t)
+	c.send("set k 0 0 1\r\n1\r\nquit\r\n" + strings.Repeat("x", 30_000))
+	c.want("STORED\r\n")
+}
