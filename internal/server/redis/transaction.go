@@ -31,7 +31,8 @@ type transaction struct {
 	queued   int        // The number of QUEUED replies
 	memory   reservation
 
-	isOrdered bool // A request runs only after the earlier ones have succeeded; only for scripts
+	isPipelined bool // One of its requests was, perhaps in an earlier batch
+	isOrdered   bool // A request runs only after the earlier ones have succeeded; only for scripts
 }
 
 // maxWatchedKeys bounds the memory of a connection's watch, which no account covers.
@@ -88,6 +89,7 @@ func (c *conn) queueRequest(args [][]byte) {
 		}
 		tx.requests = append(tx.requests, request)
 		tx.queued++
+		tx.isPipelined = tx.isPipelined || c.exchange.isPipelined
 		c.addReply(queued)
 	}
 }
@@ -168,6 +170,7 @@ func (c *conn) HandleExec([][]byte) {
 	defer tx.memory.release(c.Conn)
 	if !tx.spoiled { // Otherwise Redis sends no results either
 		c.exchange.execResults = tx.queued
+		c.exchange.isPipelined = c.exchange.isPipelined || tx.isPipelined
 	}
 	// A part holds requests on one record. planExec rejects several parts unless their keys allow non-atomic
 	// requests. With WATCH there is one part, which compares the versions atomically with its requests.
