@@ -94,6 +94,8 @@ func (c *Client) MayBePassword(name, password string) bool {
 	source := c.source
 	if c.grant == nil {
 		source = unlimitedSource
+	} else if c.authenticated { // The values of a default user must not use up the attempts of real logins
+		source += " values"
 	}
 	_, err := c.auth.checkPassword(source, name, password)
 	return !errors.Is(err, ErrInvalidCredentials)
