@@ -237,6 +237,7 @@ func TestNewHostsInheritSharedSettings(t *testing.T) {
 	req = newRequest(req.Dir, "db3")
 	req.Gateways, req.DefaultUser = []string{"app1"}, new("app")
 	warnings := strings.Join(mustRun(t, req).Warnings, "\n")
+	editFile(t, req.Dir, "app1/gateway.toml", "metrics =", "prefix = 'shop:'\nmetrics = '192.0.2.5:11091' #")
 	req = newRequest(req.Dir)
 	req.Gateways, req.Remove = []string{"app2"}, []string{"app1"}
 	mustRun(t, req)
@@ -247,7 +248,9 @@ func TestNewHostsInheritSharedSettings(t *testing.T) {
 			"redis-non-atomic": true, "data": "/srv", "cache": "4GiB",
 			"disable-flush-all": nil, "zone": nil, "sync": nil, "default-user": nil,
 		},
-		"app2/gateway.toml": {"redis-non-atomic": true, "default-user": "app", "cache": nil},
+		"app2/gateway.toml": {
+			"redis-non-atomic": true, "default-user": "app", "cache": nil, "prefix": nil,
+		},
 	} {
 		var got settings
 		if err := toml.Unmarshal([]byte(tree[name]), &got); err != nil {
@@ -258,6 +261,9 @@ func TestNewHostsInheritSharedSettings(t *testing.T) {
 				t.Errorf("%s has %s = %v, want %v", name, setting, got[setting], value)
 			}
 		}
+	}
+	if strings.Contains(tree["app2/gateway.toml"], "192.0.2.5") {
+		t.Error("the new gateway has the address of another")
 	}
 	if !strings.Contains(warnings, "for zone") || !strings.Contains(warnings, "for sync") {
 		t.Errorf("the warnings are %q", warnings)

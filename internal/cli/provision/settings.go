@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -34,7 +35,12 @@ type settings map[string]any
 var replySettings = []string{"redis-non-atomic", "max-value"}
 
 // describesHost reports whether a setting must be chosen for each host, even if the others agree on it.
-func describesHost(name string) bool { return name == "zone" || strings.HasPrefix(name, "advertise-") }
+func describesHost(name string, value any) bool {
+	text, _ := value.(string)
+	address, err := netip.ParseAddrPort(text)
+	isOwnAddress := err == nil && !address.Addr().IsUnspecified() && !address.Addr().IsLoopback()
+	return isOwnAddress || name == "zone" || name == "prefix" || strings.HasPrefix(name, "advertise-")
+}
 
 // loadEdits compares the settings file of each earlier host with the text that was generated for it. Only a run that
 // adds a host needs that, so an invalid file does not prevent the renewal of certificates.
@@ -107,7 +113,7 @@ func (r *run) inheritSettings(path string) settings {
 		switch {
 		case isRequested || !appliesToRole(name):
 			delete(inherited, name)
-		case describesHost(name) || slices.ContainsFunc(others, differs):
+		case describesHost(name, inherited[name]) || slices.ContainsFunc(others, differs):
 			delete(inherited, name)
 			r.warnf("other hosts have their own value for %s: choose one in %s", name, path)
 		default:
