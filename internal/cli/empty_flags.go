@@ -60,6 +60,7 @@ func rejectRepeatedFlags(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	flags := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
+	flags.SetNormalizeFunc(cmd.Flags().GetNormalizeFunc())
 	flags.AddFlagSet(cmd.Flags())
 	isGiven := map[string]bool{}
 	err := flags.ParseAll(args, func(f *pflag.Flag, _ string) error {

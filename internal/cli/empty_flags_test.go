@@ -82,6 +82,7 @@ func TestOnlyListsAndSwitchesCanBeRepeated(t *testing.T) {
 			}
 		})
 	})
+	runExpecting(t, exitFailed, "restore", t.TempDir(), "--dry-run", "--endpoints", "127.0.0.1:1") // It has no backup
 	runExpecting(t, exitUsage, "gateway", "--check", "--join", "127.0.0.1:1",
 		"--flush-prefix", "a:", "--flush-prefix=b:")
 }
