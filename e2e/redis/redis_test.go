@@ -78,7 +78,7 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	expectRedisReply(t, c, "KEYS k*", `*[ $"k" ]`)
 	direct.Want("GET shop:k", `$"2"`)
 	direct.Want("SET other v; GET shop:"+long, `$"v"`)
-	c.Want("FLUSHALL", "-NOTAPPLIED ERR not applied...")
+	c.Want("FLUSHALL", "-UNSUPPORTED ERR the flush covers no cache...")
 	expectRedisReply(t, c, "FLUSHDB", "+OK")
 	direct.Want("KEYS *", `*[ $"other" ]`)
 	gateway.AwaitLog(t, "flushdb")

@@ -165,7 +165,7 @@ func TestAlertsForTerminatedGateway(t *testing.T) {
 	s.dropPackets(gatewayHost, "-p tcp")
 	s.servers[gatewayHost].Kill(t)
 	s.awaitFinding("gateway_lost", "")
-	s.awaitSafeRestart("--timeout", "1m")
+	s.awaitSafeRestart()
 	s.expectOnlyWarning("gateway_lost", "pending")
 
 	step := s.expectCause("gateway_lost", 0, 1, 2).NextStep
