@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/cluster/startup"
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -70,6 +71,7 @@ type clusterServices struct {
 	rpc       *rpc.Endpoint
 	port      *peer.Transport // Nil if Config.Network is set
 	members   *membership.Membership
+	starter   *startup.Starter
 	recovery  *recovery.Participant
 	health    *slownodes.Monitor
 	remotes   *replica.Remotes
@@ -134,7 +136,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if n.recovery.Pending() != nil || n.recovery.IsRestoring() {
 		return n.runRecovery(ctx)
 	}
-	if err := n.members.Starter.EnterCluster(ctx); err != nil {
+	if err := n.starter.EnterCluster(ctx); err != nil {
 		return err
 	}
 	if n.port != nil {
@@ -206,5 +208,5 @@ func (n *instance) raiseOldLevel(ctx context.Context) error {
 		return nil
 	}
 	defer n.interruptOnFailure()()
-	return n.members.RaiseOldLevel(ctx, n.data.checkStoredEpoch, n.process.onWaiting)
+	return n.starter.RaiseOldLevel(ctx, n.data.checkStoredEpoch, n.process.onWaiting)
 }

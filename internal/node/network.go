@@ -4,13 +4,13 @@ import (
 	"context"
 	"sync/atomic"
 
-	"unkai/internal/core/kv"
-
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
+	"unkai/internal/cluster/startup"
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/hold"
 	"unkai/internal/datapath/replica"
@@ -50,6 +50,7 @@ func (n *instance) openNetwork() error {
 		return err
 	}
 	n.members = m
+	n.starter = n.newStarter()
 	n.health.SetMembers(slownodes.Members{
 		Topology:    m.Topology,
 		IsAlive:     m.Network().IsAlive,
@@ -112,9 +113,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Hostname:         n.servers.peerHostname(),
 		Join:             n.cfg.Join,
 		Expect:           n.cfg.Expect,
-		IsDurable:        n.cfg.Store == StoreDisk,
 		OnStale:          func() { n.process.interrupt(ErrRestart) },
-		InitialTopology:  n.initialTopology,
 		DataDir:          n.cfg.DataDir,
 		Dir:              n.data.dir,
 		Network:          network,
@@ -135,6 +134,23 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Log:              n.cfg.Log,
 		StoreFaults:      n.storeFaults,
 		Retries:          &n.retries,
+	})
+}
+
+func (n *instance) newStarter() *startup.Starter {
+	return startup.New(n.members, startup.Config{
+		Self:            n.topologyNode(),
+		Version:         n.cfg.Version,
+		Join:            n.cfg.Join,
+		Expect:          n.cfg.Expect,
+		InitialTopology: n.initialTopology,
+		IsDurable:       n.cfg.Store == StoreDisk,
+		DataDir:         n.cfg.DataDir,
+		Dir:             n.data.dir,
+		RPC:             n.rpc,
+		OnPhase:         n.process.setPhase,
+		Rand:            n.cfg.Rand,
+		Log:             n.cfg.Log,
 	})
 }
 

@@ -23,7 +23,7 @@ type locator struct {
 // ConnectPeers dials the nodes in the address book. Call it once the network presents the right
 // cluster ID.
 func (l *locator) ConnectPeers() {
-	for _, id := range l.knownPeers() {
+	for _, id := range l.KnownPeers() {
 		l.network.SetAddr(id, l.PeerAddr(id))
 	}
 }
@@ -80,7 +80,7 @@ func (l *locator) announceSelf() bool {
 // node counts as a member.
 func (l *locator) unreachableHostnames() (out []string) {
 	top, known := l.source.Topology(), l.book.AllByID()
-	for _, id := range l.knownPeers() {
+	for _, id := range l.KnownPeers() {
 		name := known[id].HostPort
 		if name == "" || l.network.IsAlive(id) || slices.Contains(out, name) {
 			continue
@@ -92,9 +92,9 @@ func (l *locator) unreachableHostnames() (out []string) {
 	return out
 }
 
-// addressesToProbe returns the addresses at which an unreachable member may be: the host names of
+// addressesToSearch returns the addresses at which an unreachable member may be: the host names of
 // such members and the --join addresses, except those of this node and of connected members.
-func (l *locator) addressesToProbe() []string {
+func (l *locator) addressesToSearch() []string {
 	return l.withoutLiveMembers(append(l.unreachableHostnames(), l.cfg.Join...))
 }
 
@@ -115,7 +115,8 @@ func (l *locator) withoutLiveMembers(addresses []string) []string {
 	return slices.DeleteFunc(addresses, func(addr string) bool { return taken[addr] })
 }
 
-func (l *locator) knownPeers() []kv.NodeID {
+// KnownPeers returns the other nodes in the address book, sorted by ID.
+func (l *locator) KnownPeers() []kv.NodeID {
 	ids := slices.Sorted(maps.Keys(l.book.AllByID()))
 	return slices.DeleteFunc(ids, func(id kv.NodeID) bool { return id == l.cfg.Self.ID })
 }
@@ -143,7 +144,7 @@ func (l *locator) WarnAddressReused() {
 // would otherwise be dialed forever. It records in since when it first saw each one. A node that is
 // about to join announces its address again. The evidence about a node goes with its address.
 func (l *locator) pruneAddresses(top *topology.View, since map[kv.NodeID]time.Time) {
-	for _, id := range l.knownPeers() {
+	for _, id := range l.KnownPeers() {
 		at, tracked := since[id]
 		switch _, member := top.Node(id); {
 		case member:

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/peer"
@@ -146,22 +145,6 @@ func (s *topologySource) PauseIfAlone(d peer.ForeignDial) {
 		s.cfg.Log.Error("not serving while a node on another host expects a member of its cluster at this address",
 			"from", d.Address, "data", s.cfg.DataDir, "hint", pauseHint)
 	}
-}
-
-// awaitEndOfPause keeps a paused node on an empty directory from creating a cluster.
-func (st *Starter) awaitEndOfPause(ctx context.Context) error {
-	for st.source.KnownTopology() == nil && st.network.state.Load() == quarantineOn {
-		o := st.network.currentObjection()
-		if o == nil {
-			st.network.state.CompareAndSwap(quarantineOn, quarantineOff)
-			continue
-		}
-		st.cfg.OnPhase(fmt.Sprintf("%v; %s", o.reason, o.advice))
-		if err := wait.Sleep(ctx, joinRetryDelay); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // StopIfDisplacing must get an admitted dialer. The evidence is durable, so that a restart at this address does not

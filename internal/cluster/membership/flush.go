@@ -28,6 +28,9 @@ type Flusher struct {
 // wait.
 const stragglerTimeout = 400 * time.Millisecond
 
+// fenceRetryDelay is the pause before a flush again contacts the nodes that have not acknowledged it.
+const fenceRetryDelay = 50 * time.Millisecond
+
 // Flush invalidates the items in a scope at the given time, in milliseconds since 1970, or immediately if at is 0.
 // It returns once every quorum includes a replica that knows the flush.
 // For always-writable keys, it also protects the later writes of the other nodes; see late_writes.go.
@@ -45,7 +48,7 @@ func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 	defer cancel()
 	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0 /* skip */)
 	for !top.IsFenced(informed) {
-		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
+		if wait.Sleep(ctx, fenceRetryDelay) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far",
 				manager.ErrInDoubt)
 		}

@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"testing"
@@ -23,14 +25,9 @@ type configRecorder struct {
 	presumed map[kv.NodeID]uint64
 	pinned   []kv.NodeID
 	pinCalls int
-	control  peer.Handler
 }
 
-func (p *configRecorder) Handle(kind peer.Kind, h peer.Handler) {
-	if kind == peer.MsgControl {
-		p.control = h
-	}
-}
+func (p *configRecorder) Handle(peer.Kind, peer.Handler)                {}
 func (p *configRecorder) SetAddr(id kv.NodeID, addr string)             { p.addrs[id] = addr }
 func (p *configRecorder) SetPresumedBootID(id kv.NodeID, bootID uint64) { p.presumed[id] = bootID }
 func (p *configRecorder) KeepConnected(ids []kv.NodeID)                 { p.pinned, p.pinCalls = ids, p.pinCalls+1 }
@@ -161,4 +158,8 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 	if !serves(2) {
 		t.Error("the restarted node does not count as serving")
 	}
+}
+
+func failCall(context.Context, kv.NodeID, []byte) ([]byte, error) {
+	return nil, errors.New("no other nodes")
 }

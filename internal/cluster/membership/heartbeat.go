@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/cluster/join"
 	"unkai/internal/core/history"
 	"unkai/internal/core/kv"
 	"unkai/internal/peer"
@@ -72,7 +73,7 @@ type Heartbeater struct {
 	source   *topologySource
 	addrs    *locator
 	gossiper *gossiper
-	admitter *admitter
+	admitter *join.Admitter
 
 	forecasts   forecastCache
 	contactedBy atomic.Uint64 // a member that contacted this node before it joined; the first join candidate
@@ -101,7 +102,7 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 			}
 		}
 		if isSearchDue(hb.cfg.Self.ID, reachable, len(others), round) { // the addresses on both sides may have changed
-			for _, addr := range hb.addrs.addressesToProbe() {
+			for _, addr := range hb.addrs.addressesToSearch() {
 				tryGo(slots, func() { _, _ = hb.callAddress(ctx, addr) }) // a later round retries
 			}
 		}
@@ -116,7 +117,7 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 			tryGo(diskSlot, hb.failedWrites.retryAll)
 		}
 		if round%announceRounds == announceRounds-1 {
-			tryGo(diskSlot, hb.probeDirectory)        // the disk may hang
+			tryGo(diskSlot, hb.checkWritable)         // the disk may hang
 			if reachable > 0 || len(top.Nodes) == 1 { // an isolated node may have missed joins
 				hb.addrs.pruneAddresses(hb.source.View(), nonMemberSince) // reload the topology to include recent joins
 			}
@@ -161,9 +162,9 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-// probeDirectory calls recordAlive, which also shows whether the data directory is writable. A node needs
+// checkWritable calls recordAlive, which also shows whether the data directory is writable. A node needs
 // that to start, to vote and to follow the topology.
-func (hb *Heartbeater) probeDirectory() {
+func (hb *Heartbeater) checkWritable() {
 	if err := hb.recordAlive(); err != nil {
 		hb.cfg.Log.Warn("failed to record that this node is alive", "err", err, "hint", diskHint)
 		hb.ReportFailedWrite(taskDataDirectory, err, hb.recordAlive)
@@ -333,7 +334,7 @@ func (hb *Heartbeater) applyHeartbeat(from kv.NodeID, h *heartbeat) error {
 		return nil // This node is an old copy, and is stopping
 	}
 	hb.live.recordHeartbeatStatus(from, h)
-	hb.admitter.rejoins.cancelSuperseded(from, h.BootID)
+	hb.admitter.CancelSuperseded(from, h.BootID)
 	if top := hb.source.Topology(); top != nil {
 		if hb.live.leaderID(top) == from {
 			hb.forecasts.set(from, h.Forecasts)

@@ -39,21 +39,21 @@ const (
 // searchRounds is the number of heartbeat rounds between two searches for unreachable members.
 const searchRounds = 4
 
-// seedProbeFactor returns how many times less often the nodes of a large cluster probe the --join
+// seedCheckFactor returns how many times less often the nodes of a large cluster check the --join
 // addresses. All nodes have the same ones, and would otherwise keep an overloaded seed from recovering.
-func seedProbeFactor(nodes int) int {
+func seedCheckFactor(nodes int) int {
 	if nodes <= maxSmallCluster {
 		return 1
 	}
 	return nodes / 4
 }
 
-// isSearchDue reports whether a node probes the addresses at which its unreachable peers may be.
+// isSearchDue reports whether a node searches the addresses at which its unreachable peers may be.
 func isSearchDue(self kv.NodeID, reachable, peers, round int) bool {
 	if reachable == peers && peers > 0 { // a single node may have been meant to join another cluster
 		return false
 	}
-	factor := seedProbeFactor(peers + 1)
+	factor := seedCheckFactor(peers + 1)
 	if 2*reachable < peers { // the others may not search on this node's behalf
 		factor = 1
 	}

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/cluster/join"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
@@ -32,21 +33,16 @@ type Config struct {
 	Hostname string
 	// Join lists the peer addresses of the seed nodes.
 	Join []string
-	// Expect is the number of seed nodes needed to bootstrap a cluster. 0 disables bootstrapping
-	// with them.
+	// Expect is startup.Config.Expect. If it is set, a seed that has lost its disk may try to create a cluster.
 	Expect int
 	// Resolve returns all addresses of a host name and port. If it is nil, each name has one
 	// address.
 	Resolve func(ctx context.Context, name string) []string
-	// InitialTopology returns the topology of a new cluster that contains only this node.
-	InitialTopology func() (topology.Topology, error)
-	// IsDurable means that the node keeps its data on a disk.
-	IsDurable bool
 	// DataDir names the directory in messages.
 	DataDir string
 	Dir     *datadir.Directory
 	Network peer.Network
-	// RPC carries heartbeats, joins and bootstrap votes.
+	// RPC carries heartbeats and joins.
 	RPC *rpc.Endpoint
 	// IsReady reports whether this node serves clients, and IsServing whether it serves other
 	// nodes. During shutdown, IsServing stays true for longer.
@@ -109,12 +105,11 @@ type Membership struct {
 	*locator
 
 	gossiper      *gossiper
-	admitter      *admitter
+	admitter      *join.Admitter
 	Heartbeater   *Heartbeater
-	bootstrapper  *bootstrapper
 	Flusher       *Flusher
 	SplitDetector *SplitDetector
-	Starter       *Starter
+	StartupSteps  *StartupSteps
 
 	managerHandler *peer.LimitedHandler
 }
@@ -125,7 +120,7 @@ func connectParts(cfg Config) *Membership {
 	m.topologySource = topologySource{env: m.env, live: m.liveness}
 	m.locator = &locator{env: m.env, source: &m.topologySource}
 	m.gossiper = &gossiper{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator}
-	m.admitter = &admitter{env: m.env, live: m.liveness, source: &m.topologySource}
+	m.admitter = join.NewAdmitter(m)
 	m.Heartbeater = &Heartbeater{
 		env:      m.env,
 		live:     m.liveness,
@@ -134,7 +129,6 @@ func connectParts(cfg Config) *Membership {
 		gossiper: m.gossiper,
 		admitter: m.admitter,
 	}
-	m.bootstrapper = &bootstrapper{env: m.env, addrs: m.locator}
 	m.Flusher = &Flusher{env: m.env, live: m.liveness, source: &m.topologySource, heartbeats: m.Heartbeater}
 	m.SplitDetector = &SplitDetector{
 		env:        m.env,
@@ -143,18 +137,16 @@ func connectParts(cfg Config) *Membership {
 		addrs:      m.locator,
 		heartbeats: m.Heartbeater,
 	}
-	m.Starter = &Starter{
+	m.StartupSteps = &StartupSteps{
 		env:        m.env,
 		source:     &m.topologySource,
 		addrs:      m.locator,
 		gossiper:   m.gossiper,
 		admitter:   m.admitter,
 		heartbeats: m.Heartbeater,
-		bootstrap:  m.bootstrapper,
 		flusher:    m.Flusher,
 	}
 	m.newerPeer = make(chan kv.NodeID, 1)
-	m.admitter.rejoins.proposing = make(chan struct{}, 1)
 	m.network.Network = cfg.Network
 	m.network.checkServing = m.CheckServing
 	return m
@@ -175,9 +167,7 @@ func New(cfg Config) (*Membership, error) {
 	m.peers.onChange = cfg.OnPeerChange
 	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
 	heartbeatMethod.Handle(cfg.RPC, m.Heartbeater.onHeartbeat)
-	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.admitter.onJoin)
-	bootstrapMethod.Handle(cfg.RPC, m.bootstrapper.onBootstrap)
-	m.bootstrapper.voter.file = cfg.Dir.BootstrapFile()
+	m.admitter.Handle(cfg.RPC)
 	m.network.Handle(peer.MsgTopology, m.managerHandler)
 	m.gossiper.init()
 	m.network.Handle(peer.MsgGossip, m.gossiper)
@@ -211,7 +201,7 @@ func (m *Membership) Run(ctx context.Context) {
 	wg.Go(func() { m.gossiper.run(ctx) })
 	wg.Go(func() { m.gossiper.applyChanges(ctx) })
 	if len(m.cfg.Join) > 0 {
-		wg.Go(func() { m.SplitDetector.probeJoinAddresses(ctx) })
+		wg.Go(func() { m.SplitDetector.checkJoinAddresses(ctx) })
 	}
 	wg.Wait()
 }

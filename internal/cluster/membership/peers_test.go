@@ -131,3 +131,40 @@ func TestSoleMemberPrunesAddresses(t *testing.T) {
 		}
 	})
 }
+
+// A node starts without its disk and requests a new incarnation. If it restarts with the disk
+// before the change is committed, it keeps its old incarnation.
+func TestRestartCancelsRejoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := newTestMember(t, 40)
+		m.cfg.IsReady = func() bool { return true }
+		rejoin := func(bootID uint64) chan error {
+			done := make(chan error, 1)
+			go func() {
+				_, err := m.admitter.StartIncarnation(t.Context(), 7, 1, bootID)
+				done <- err
+			}()
+			synctest.Wait() // the request waits for a batch
+			return done
+		}
+		late := rejoin(5)
+		if err := m.Heartbeater.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-late; err == nil || m.incarnation(7) != 1 {
+			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
+		}
+		current := rejoin(6)
+		if err := m.Heartbeater.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-current; err != nil || m.incarnation(7) != 2 {
+			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
+		}
+	})
+}
+
+func (m *Membership) incarnation(id kv.NodeID) kv.Incarnation {
+	n, _ := m.Topology().Node(id)
+	return n.Incarnation
+}

@@ -4,24 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"reflect"
-	"strings"
 	"testing"
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 )
-
-// A node must not join on behalf of another, which would change that node's weight.
-func TestJoinForAnotherNodeIsRejected(t *testing.T) {
-	req := joinMessage{Node: topology.Node{ID: 2, Weight: 9}}
-	if _, err := connectParts(Config{}).admitter.onJoin(3, req); err == nil || !strings.Contains(err.Error(), "join request for another node") {
-		t.Error(err)
-	}
-	if _, err := connectParts(Config{}).admitter.onJoin(2, req); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
-		t.Error(err)
-	}
-}
 
 // A gateway can reach a node before the node is a member.
 func TestFlushFailsBeforeJoining(t *testing.T) {
@@ -44,10 +32,6 @@ func TestMessagesKeepTheirEncoding(t *testing.T) {
 					AnnouncedAt: 7}}, StoreFull: true, BootID: 9, Serving: true,
 				Forecasts: []api.Forecast{{Node: "n", Action: "replace", Seconds: 3}}, Clients: 4,
 			}, &heartbeat{},
-		},
-		string(joinMethod): {
-			`{"node":{"id":161,"incarnation":0,"seat":0,"state":"recognised","weight":2,"zone":"z"},"reborn":true}`,
-			&joinMessage{Node: topology.Node{ID: 161, Weight: 2, Zone: "z"}, Rejoin: true}, &joinMessage{},
 		},
 	} {
 		text, err := json.Marshal(c.value)

@@ -3,7 +3,6 @@ package membership
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -12,25 +11,26 @@ import (
 	"unkai/internal/peer"
 )
 
-// seed is one --join address and the nodes found there. A name may resolve to several nodes, as a
+// Seed is one --join address and the nodes found there. A name may resolve to several nodes, as a
 // Kubernetes service does.
-type seed struct {
-	name  string
-	nodes []kv.NodeID
-	err   error // why no node was found
+type Seed struct {
+	Name  string
+	Nodes []kv.NodeID
+	Err   error // why no node was found
 }
 
 // discoverTimeout keeps one unreachable seed from delaying the requests to the others for long.
 const discoverTimeout = 2 * time.Second
 
-// discoverSeeds identifies the nodes at the --join addresses. It resolves the names on every call.
-func (l *locator) discoverSeeds(ctx context.Context) []seed {
-	return peer.FanOut(ctx, l.cfg.Join, discoverTimeout, func(ctx context.Context, name string) seed {
+// DiscoverSeeds identifies the nodes at the --join addresses. It resolves the names on every call.
+func (st *StartupSteps) DiscoverSeeds(ctx context.Context) []Seed {
+	l := st.addrs
+	return peer.FanOut(ctx, l.cfg.Join, discoverTimeout, func(ctx context.Context, name string) Seed {
 		type found struct {
 			id  kv.NodeID
 			err error
 		}
-		s := seed{name: name}
+		s := Seed{Name: name}
 		var errs []error
 		seedAddrs := l.resolveSeed(ctx, name)
 		for _, f := range peer.FanOut(ctx, seedAddrs, discoverTimeout, func(ctx context.Context, addr string) found {
@@ -42,12 +42,12 @@ func (l *locator) discoverSeeds(ctx context.Context) []seed {
 		}) {
 			if f.err != nil {
 				errs = append(errs, f.err)
-			} else if !slices.Contains(s.nodes, f.id) {
-				s.nodes = append(s.nodes, f.id)
+			} else if !slices.Contains(s.Nodes, f.id) {
+				s.Nodes = append(s.Nodes, f.id)
 			}
 		}
-		if len(s.nodes) == 0 {
-			s.err = errors.Join(errs...)
+		if len(s.Nodes) == 0 {
+			s.Err = errors.Join(errs...)
 		}
 		return s
 	})
@@ -73,44 +73,4 @@ func (l *locator) resolveSeed(ctx context.Context, name string) []string {
 		}
 	}
 	return []string{name}
-}
-
-// joinCandidates returns the other seed nodes, preceded by a member that has contacted this node.
-func (st *Starter) joinCandidates(seeds []seed) (out []kv.NodeID) {
-	if id := kv.NodeID(st.heartbeats.contactedBy.Swap(0)); id != 0 {
-		out = append(out, id)
-	}
-	for _, s := range seeds {
-		for _, id := range s.nodes {
-			if id != st.cfg.Self.ID && !slices.Contains(out, id) {
-				out = append(out, id)
-			}
-		}
-	}
-	return out
-}
-
-// seedName returns the --join address at which a node was found, or else its last known address.
-func (l *locator) seedName(seeds []seed, id kv.NodeID) string {
-	for _, s := range seeds {
-		if slices.Contains(s.nodes, id) {
-			return s.name
-		}
-	}
-	return l.book.PeerAddr(id)
-}
-
-// seedErrors returns an error for each seed that leads to no other node.
-func seedErrors(seeds []seed, self kv.NodeID) (errs []error) {
-	for _, s := range seeds {
-		switch {
-		case s.err != nil:
-			errs = append(errs, fmt.Errorf("%s: %w", s.name, s.err))
-		case len(s.nodes) == 1 && s.nodes[0] == self:
-			errs = append(errs, fmt.Errorf(
-				"%s: this is the node's own address; to create a cluster from nodes with the same --join, set --expect",
-				s.name))
-		}
-	}
-	return errs
 }

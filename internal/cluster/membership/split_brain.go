@@ -8,18 +8,16 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
 
-// probeInterval is the time between probes of the seeds. A node with --expect waits bootstrapDelay for an existing
-// cluster to contact it before it creates a new one.
-const probeInterval = 2 * time.Second
-
-// A node that waits to bootstrap must get two probes.
-const _ = uint64(bootstrapDelay - 2*probeInterval)
+// SeedCheckInterval is the time between two checks of the --join addresses. A node with --expect waits for an existing
+// cluster to contact it in this way, before it creates a new one.
+const SeedCheckInterval = 2 * time.Second
 
 const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +
 	"check it with 'unkai restore DIR --dry-run', stop all nodes of the other clusters, move their data directories away, " +
@@ -39,11 +37,11 @@ type SplitDetector struct {
 	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
 }
 
-// probeJoinAddresses contacts the --join addresses at which no member is known, until ctx ends.
+// checkJoinAddresses contacts the --join addresses at which no member is known, until ctx ends.
 // It finds addresses that belong to another cluster. With --expect it also sends heartbeats, so
 // that nodes which have lost their disks do not create another cluster.
-func (d *SplitDetector) probeJoinAddresses(ctx context.Context) {
-	type probe struct {
+func (d *SplitDetector) checkJoinAddresses(ctx context.Context) {
+	type result struct {
 		id  kv.NodeID
 		err error
 	}
@@ -53,33 +51,34 @@ func (d *SplitDetector) probeJoinAddresses(ctx context.Context) {
 		for _, name := range d.addrs.withoutLiveMembers(slices.Clone(d.cfg.Join)) {
 			addresses = append(addresses, d.addrs.resolveSeed(ctx, name)...)
 		}
-		probes := peer.FanOut(ctx, addresses, peer.DefaultCallTimeout, func(ctx context.Context, addr string) (p probe) {
+		identify := func(ctx context.Context, addr string) (r result) {
 			switch id := known[addr]; {
 			case d.live.IsReachable(id):
-				p.id = id
+				r.id = id
 			case d.cfg.Expect > 0:
-				p.id, p.err = d.heartbeats.callAddress(ctx, addr)
+				r.id, r.err = d.heartbeats.callAddress(ctx, addr)
 			default:
-				p.id, p.err = d.network.Discover(ctx, addr)
+				r.id, r.err = d.network.Discover(ctx, addr)
 			}
-			return p
-		})
+			return r
+		}
+		results := peer.FanOut(ctx, addresses, peer.DefaultCallTimeout, identify)
 		if ctx.Err() != nil {
 			return
 		}
 		known = map[string]kv.NodeID{}
 		var foreign []string
-		for i, p := range probes {
-			known[addresses[i]] = p.id
-			if errors.Is(p.err, peer.ErrOtherCluster) {
+		for i, r := range results {
+			known[addresses[i]] = r.id
+			if errors.Is(r.err, peer.ErrOtherCluster) {
 				foreign = append(foreign, addresses[i])
 			}
 		}
 		d.setForeign(foreign)
-		interval := probeInterval
+		interval := SeedCheckInterval
 		// With --expect, a seed may be about to bootstrap.
 		if top := d.source.Topology(); top != nil && d.cfg.Expect == 0 {
-			interval *= time.Duration(seedProbeFactor(len(top.Nodes)))
+			interval *= time.Duration(seedCheckFactor(len(top.Nodes)))
 		}
 		if wait.Sleep(ctx, interval) != nil {
 			return
@@ -94,7 +93,7 @@ func (d *SplitDetector) setForeign(addresses []string) {
 	case slices.Equal(before, addresses):
 	case len(addresses) > 0:
 		d.cfg.Log.Error("a --join address belongs to another cluster",
-			"addresses", formatList(addresses), "data", d.cfg.DataDir, "hint", mergeHint)
+			"addresses", humanize.ShortList(addresses), "data", d.cfg.DataDir, "hint", mergeHint)
 	default:
 		d.cfg.Log.Info("no other cluster answers at the --join addresses any more")
 	}
@@ -123,5 +122,5 @@ func (d *SplitDetector) FindSplit() *api.Finding {
 		return nil
 	}
 	const fact = "--join leads to another cluster at %s, which does not share the keys in %s"
-	return new(finding.ForeignCluster.New(fact, formatList(addresses), d.cfg.DataDir).WithRemedy(mergeHint))
+	return new(finding.ForeignCluster.New(fact, humanize.ShortList(addresses), d.cfg.DataDir).WithRemedy(mergeHint))
 }

@@ -18,6 +18,9 @@ import (
 	"unkai/internal/telemetry/stat"
 )
 
+// ChangeTimeout limits how long a node tries to commit a topology change.
+const ChangeTimeout = 10 * time.Second
+
 // topologySource owns the node's manager, and keeps its topology current. The manager stores the topology
 // and runs Paxos on the next one. When a heartbeat or a rejected request reveals a newer epoch,
 // followTopology fetches that topology from the peer.
@@ -68,7 +71,8 @@ func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology 
 }
 
 // ChangeTopology commits the topology that f derives from the newest one; see
-// manager.Manager.ChangeTopology. It refuses to change a topology of an old level, which only RaiseOldLevel may raise.
+// manager.Manager.ChangeTopology. It refuses to change a topology of an old level, which only package startup may
+// raise.
 func (s *topologySource) ChangeTopology(
 	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
 ) (*topology.Topology, error) {
@@ -102,6 +106,9 @@ func (s *topologySource) UpdateSince(known json.RawMessage) (json.RawMessage, er
 	}
 	return mgr.UpdateSince(known)
 }
+
+// errNoChange aborts a topology change that is not needed.
+var errNoChange = errors.New("nothing to change")
 
 var errNotMember = errors.New("this node is not a member yet")
 

@@ -11,11 +11,12 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
+	"unkai/internal/health/finding"
 	"unkai/internal/peer"
 )
 
 // In a rolling upgrade, the feature level stays as it is until all nodes run the new release and an operator
-// finishes the upgrade. Until then, any node can be rolled back. old_cluster.go handles earlier levels.
+// finishes the upgrade. Until then, any node can be rolled back. Package startup handles earlier levels.
 
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.
@@ -42,7 +43,7 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 	u := api.UpgradeStatus{
 		FeatureLevel: top.FeatureLevel(),
 		NextLevel:    top.FeatureLevel(),
-		Nodes:        peer.FanOut(ctx, top.NodeIDs(), time.Second, m.fetchRelease),
+		Nodes:        peer.FanOut(ctx, top.NodeIDs(), time.Second, m.FetchRelease),
 	}
 	for _, n := range u.Nodes {
 		u.NextLevel = max(u.NextLevel, n.FeatureLevel)
@@ -50,8 +51,8 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 	return u, nil
 }
 
-// fetchRelease leaves the release empty if the node does not respond.
-func (m *Membership) fetchRelease(ctx context.Context, id kv.NodeID) api.NodeRelease {
+// FetchRelease returns a node's release, which is empty if the node does not respond.
+func (m *Membership) FetchRelease(ctx context.Context, id kv.NodeID) api.NodeRelease {
 	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id), Name: m.HostName(id)}
 	h, err := m.fetchHeartbeat(ctx, id)
 	if err != nil {
@@ -101,4 +102,38 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 	}
 	u.FeatureLevel = f.FeatureLevel
 	return u, nil
+}
+
+// HasOldLevel reports whether the node must wait in startup.Starter.RaiseOldLevel.
+func (m *Membership) HasOldLevel() bool {
+	top := m.KnownTopology()
+	return top != nil && top.CheckLevel() != nil
+}
+
+// offeredLevel returns the highest level to which an operator may raise the cluster with this node in it. The previous
+// release finishes its upgrade only if no node offers more than its own level.
+func (s *topologySource) offeredLevel() int {
+	if top := s.KnownTopology(); top != nil && top.CheckLevel() != nil {
+		return topology.MinFeatureLevel
+	}
+	return topology.MaxFeatureLevel
+}
+
+// IsIncompatible reports whether the handshake with a node fails because of its release.
+func (m *Membership) IsIncompatible(id kv.NodeID) bool {
+	return m.cfg.HasWrongVersion != nil && m.cfg.HasWrongVersion(id)
+}
+
+// CheckReleases reports a member whose release cannot run beside this one. Such a member counts as down.
+func (m *Membership) CheckReleases() []api.Finding {
+	top := m.KnownTopology()
+	if top == nil {
+		return nil
+	}
+	ids := top.NodeIDs()
+	i := slices.IndexFunc(ids, m.IsIncompatible)
+	if i < 0 {
+		return nil
+	}
+	return []api.Finding{finding.ReleaseIncompatible.New("the release of node %v cannot work with this one", ids[i])}
 }

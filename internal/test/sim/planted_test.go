@@ -165,7 +165,7 @@ var plantedBugs = []plantedBug{
 		"	if PLANTED && t.synced.Load() > 0 || !isOldCopy || onOldCopy == nil {",
 	}}, withFrequentFaults("fork")},
 	{"a node that lost its data keeps its incarnation", 60, []edit{{
-		"internal/cluster/membership/startup.go",
+		"internal/cluster/startup/startup.go",
 		"st.joinCluster(ctx, !st.cfg.Dir.IsNew()",
 		"st.joinCluster(ctx, !PLANTED && !st.cfg.Dir.IsNew()",
 	}, {

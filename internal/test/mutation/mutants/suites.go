@@ -46,6 +46,7 @@ var farSuites = []suite{
 	{dir: "internal/cluster/manager"},
 	{dir: "internal/cluster/jobs"},
 	{dir: "internal/cluster/membership"},
+	{dir: "internal/cluster/join"},
 	{dir: "internal/datapath/router"},
 	{dir: "internal/node/status"},
 	{dir: "internal/query/listing"},

@@ -21,7 +21,7 @@ func TestConnectedNonMemberIsStillCalled(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.addressesToProbe(); !slices.Equal(got, []string{"nonmember:1"}) {
+	if got := m.addressesToSearch(); !slices.Equal(got, []string{"nonmember:1"}) {
 		t.Errorf("addresses to call are %q", got)
 	}
 }

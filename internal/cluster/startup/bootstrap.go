@@ -1,4 +1,4 @@
-package membership
+package startup
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/base/humanize"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
@@ -35,8 +36,11 @@ const (
 	voteTimeout = time.Second // for each round of votes
 )
 
+// A running cluster must check this address twice while the node waits.
+const _ = uint64(bootstrapDelay - 2*membership.SeedCheckInterval)
+
 // bootstrapRequest is a Paxos prepare or, if it has a topology, an accept. Without a ballot it only
-// probes whether the node is up.
+// asks whether the node is up.
 type bootstrapRequest struct {
 	Expect   int          `json:"expect"`
 	Ballot   paxos.Ballot `json:"ballot"`
@@ -124,7 +128,7 @@ func (v *bootstrapVoter) handleVote(req *bootstrapRequest) (*bootstrapResponse, 
 	next := *v.state
 	switch {
 	case req.Ballot == (paxos.Ballot{}):
-		// Persist the first probe, because the first topology may now include this node. Without the file, the
+		// Persist the first contact, because the first topology may now include this node. Without the file, the
 		// node would assume after a restart that it has lost its data (openManager). The proposer ignores this OK.
 		resp.OK = !v.hasVoted()
 	case req.Topology == nil:
@@ -166,8 +170,8 @@ func readTopology(text []byte) (*topology.Topology, error) {
 
 // bootstrapper creates a cluster together with the other seed nodes.
 type bootstrapper struct {
-	*env
-	addrs *locator
+	cfg      Config
+	peerAddr func(kv.NodeID) string
 
 	voter bootstrapVoter
 }
@@ -192,16 +196,16 @@ func (b *bootstrapper) onBootstrap(_ kv.NodeID, req *bootstrapRequest) (*bootstr
 // tryBootstrap creates a cluster if enough seed nodes are up, and returns its first topology.
 // Otherwise the error describes what is missing.
 func (b *bootstrapper) tryBootstrap(
-	ctx context.Context, seeds []seed, waited time.Duration,
+	ctx context.Context, seeds []membership.Seed, waited time.Duration,
 ) (*topology.Topology, error) {
 	self, expect := b.cfg.Self.ID, b.cfg.Expect
 	var ids []kv.NodeID
 	var missing []string
 	for _, p := range seeds {
-		if p.err != nil {
-			missing = append(missing, fmt.Sprintf("%s (%v)", p.name, p.err))
+		if p.Err != nil {
+			missing = append(missing, fmt.Sprintf("%s (%v)", p.Name, p.Err))
 		}
-		for _, id := range p.nodes {
+		for _, id := range p.Nodes {
 			if !slices.Contains(ids, id) {
 				ids = append(ids, id)
 			}
@@ -306,7 +310,7 @@ func (b *bootstrapper) requestVotes(
 	}) {
 		if resp.err != nil {
 			missing = append(missing, fmt.Sprintf("node %v at %s (%v)",
-				ids[i], b.addrs.book.PeerAddr(ids[i]), resp.err))
+				ids[i], b.peerAddr(ids[i]), resp.err))
 			continue
 		}
 		responses = append(responses, resp.bootstrapResponse)

@@ -1,4 +1,4 @@
-package membership
+package join
 
 import (
 	"context"
@@ -40,9 +40,10 @@ type rejoinRequest struct {
 // errIncarnationEnded means that the node must retry with its current incarnation.
 var errIncarnationEnded = errors.New("the incarnation that was lost has ended already")
 
-// startIncarnation commits a new incarnation of a member, and of all others that are waiting for
-// one.
-func (a *admitter) startIncarnation(
+// StartIncarnation commits a new incarnation of a member, and of all others that are waiting for
+// one. It fails if the incarnation lost has ended, unless lost is 0. bootID is that of the requesting process, or 0
+// for this node.
+func (a *Admitter) StartIncarnation(
 	ctx context.Context, id kv.NodeID, lost kv.Incarnation, bootID uint64,
 ) (*topology.Topology, error) {
 	req := &rejoinRequest{id: id, bootID: bootID, lost: lost}
@@ -59,10 +60,10 @@ func (a *admitter) startIncarnation(
 		return nil, req.ctx.Err()
 	}
 	if req.fulfilled {
-		return a.source.Topology(), nil
+		return a.cluster.Topology(), nil
 	}
 	var batch []*rejoinRequest
-	top, err := a.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := a.cluster.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if _, member := t.Node(id); !member {
 			return t.StartNewIncarnation(id) // returns ErrRemoved, which stops the node's retries
 		}
@@ -100,8 +101,9 @@ func (r *rejoinQueue) add(req *rejoinRequest) (remove func()) {
 	}
 }
 
-// cancelSuperseded cancels the requests of a node's processes other than bootID.
-func (r *rejoinQueue) cancelSuperseded(id kv.NodeID, bootID uint64) {
+// CancelSuperseded cancels the requests of a node's processes other than bootID.
+func (a *Admitter) CancelSuperseded(id kv.NodeID, bootID uint64) {
+	r := &a.rejoins
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, req := range r.waiting {

@@ -1,4 +1,4 @@
-package membership
+package startup
 
 import (
 	"context"
@@ -8,56 +8,26 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
+	"unkai/internal/cluster/join"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
-	"unkai/internal/peer/rpc"
 )
 
-const joinMethod rpc.Method[joinMessage, *joinMessage] = "join"
-
-// maxJoins limits the join requests that wait for a topology change. All nodes of a large cluster may restart
-// together. Further requests are rejected at once, and their nodes retry.
-const maxJoins = 1024
-
-// joinMessage requests membership, or a new incarnation of a member. It is also the response, which holds either a
-// topology that includes the node or the reason for a permanent rejection.
-type joinMessage struct {
-	Node   topology.Node `json:"node"`
-	Rejoin bool          `json:"reborn,omitempty"`
-	// NeedsCoverage means that the node has lost a disk, and has no topology with which to check that
-	// other replicas hold its data. The receiver then refuses the rejoin while too few of those replicas serve.
-	NeedsCoverage bool `json:"needs_coverage,omitempty"`
-	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
-	LostIncarnation kv.Incarnation `json:"lost,omitempty"`
-	// BootID identifies the requesting process.
-	BootID       uint64             `json:"run,omitempty"`
-	Topology     *topology.Topology `json:"topology,omitempty"`
-	RejectReason string             `json:"never,omitempty"`
-}
-
 const (
-	// joinRetryDelay is the pause after a failed attempt to join or rejoin.
-	joinRetryDelay = 500 * time.Millisecond
+	// retryDelay is the pause after a failed attempt to join, to rejoin or to raise the level.
+	retryDelay = 500 * time.Millisecond
 	// bootstrapGracePeriod is how long the other nodes of a new cluster may take to start before a
 	// waiting node logs warnings. It gives an operator time to start the nodes by hand.
 	bootstrapGracePeriod = 5 * time.Minute
-	// ChangeTimeout limits how long a node tries to commit a topology change.
-	ChangeTimeout = 10 * time.Second
-	// A join waits joinDelayPerNode for each member, so that concurrent joins share one topology
-	// change. The cost of a change grows with the number of members. Up to maxSmallCluster members, a
-	// join does not wait.
-	joinDelayPerNode = 4 * time.Millisecond
-	// maxJoinDelay caps that wait, which counts against the timeout of the join request.
-	maxJoinDelay = time.Second
 	// joinLogAttempts is the number of failed attempts per log message.
 	joinLogAttempts = 20
-	maxWeight       = topology.MaxWeight
 )
 
 // joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new incarnation. With
 // --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or this node was removed from the
-// cluster. admit.go serves the requests.
+// cluster. Package join serves the requests.
 func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	st.cfg.OnPhase("joining")
 	if st.cfg.Expect > 0 {
@@ -68,14 +38,14 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 	}
 	start := time.Now()
 	for attempt := 0; ; attempt++ {
-		seeds := st.addrs.discoverSeeds(ctx)
+		seeds := st.steps.DiscoverSeeds(ctx)
 		var errs []error
 		for _, id := range st.joinCandidates(seeds) {
 			top, err := st.joinAt(ctx, id, rejoin)
 			if err == nil {
 				return top, nil
 			}
-			errs = append(errs, fmt.Errorf("%s: %w", st.addrs.seedName(seeds, id), err))
+			errs = append(errs, fmt.Errorf("%s: %w", st.seedName(seeds, id), err))
 			if errors.Is(err, topology.ErrRemoved) {
 				return nil, fmt.Errorf("join: %w", errors.Join(errs...))
 			}
@@ -109,7 +79,7 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 				"err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that all nodes use the same peer key or CA")
 		}
-		if wait.Sleep(ctx, joinRetryDelay) != nil {
+		if wait.Sleep(ctx, retryDelay) != nil {
 			return nil, errors.Join(ctx.Err(), err)
 		}
 	}
@@ -120,27 +90,24 @@ func isRefusal(err error) bool { return errcode.Of(err) == errcode.PermissionDen
 
 // joinAt exchanges addresses with one node, and sends it a join request. It returns the sealed topology.
 func (st *Starter) joinAt(ctx context.Context, id kv.NodeID, rejoin bool) (*topology.Topology, error) {
-	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
 	defer cancel()
-	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, st.heartbeats.fullHeartbeat())
+	greeting, err := st.steps.Greet(ctx, id)
 	if isRefusal(err) { // Only a node that has a cluster refuses
 		st.bootstrap.voter.recordClusterSeen()
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := st.heartbeats.applyHeartbeat(id, h); err != nil {
-		return nil, err
-	}
-	if err := st.checkLevelBeforeJoin(ctx, id, h); err != nil {
+	if err := st.checkLevelBeforeJoin(ctx, id, greeting); err != nil {
 		st.bootstrap.voter.recordClusterSeen()
 		return nil, err
 	}
 	rejoin = rejoin || st.positions.IsOldCopy() // The directory may be a copy from before the first topology
-	top, err := st.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
+	top, err := st.sendJoinRequest(ctx, id, join.Request{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
 	if err != nil {
 		// A peer with an epoch belongs to a cluster. Suspend voting, so that this node does not bootstrap a second one.
-		if h.Epoch > 0 {
+		if greeting.Epoch > 0 {
 			st.bootstrap.voter.recordClusterSeen()
 		}
 		return nil, err
@@ -154,16 +121,47 @@ func (st *Starter) joinAt(ctx context.Context, id kv.NodeID, rejoin bool) (*topo
 	return top, nil
 }
 
-func (st *Starter) sendJoinRequest(ctx context.Context, id kv.NodeID, req joinMessage) (*topology.Topology, error) {
-	req.Node, req.BootID = st.cfg.Self, st.network.BootID(st.cfg.Self.ID)
-	resp, err := joinMethod.CallRemote(ctx, st.cfg.RPC, id, req)
-	switch {
-	case err != nil:
-		return nil, err
-	case resp.RejectReason != "":
-		return nil, fmt.Errorf("node %v: %w", st.cfg.Self.ID, topology.ErrRemoved)
-	case resp.Topology == nil:
-		return nil, fmt.Errorf("node %v returned no topology", id)
+func (st *Starter) sendJoinRequest(ctx context.Context, id kv.NodeID, req join.Request) (*topology.Topology, error) {
+	req.Node, req.BootID = st.cfg.Self, st.members.Network().BootID(st.cfg.Self.ID)
+	return join.Send(ctx, st.cfg.RPC, id, req)
+}
+
+// joinCandidates returns the other seed nodes, preceded by a member that has contacted this node.
+func (st *Starter) joinCandidates(seeds []membership.Seed) (out []kv.NodeID) {
+	if id := st.steps.TakeContact(); id != 0 {
+		out = append(out, id)
 	}
-	return resp.Topology, nil
+	for _, s := range seeds {
+		for _, id := range s.Nodes {
+			if id != st.cfg.Self.ID && !slices.Contains(out, id) {
+				out = append(out, id)
+			}
+		}
+	}
+	return out
+}
+
+// seedName returns the --join address at which a node was found, or else its last known address.
+func (st *Starter) seedName(seeds []membership.Seed, id kv.NodeID) string {
+	for _, s := range seeds {
+		if slices.Contains(s.Nodes, id) {
+			return s.Name
+		}
+	}
+	return st.members.PeerAddr(id)
+}
+
+// seedErrors returns an error for each seed that leads to no other node.
+func seedErrors(seeds []membership.Seed, self kv.NodeID) (errs []error) {
+	for _, s := range seeds {
+		switch {
+		case s.Err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", s.Name, s.Err))
+		case len(s.Nodes) == 1 && s.Nodes[0] == self:
+			errs = append(errs, fmt.Errorf(
+				"%s: this is the node's own address; to create a cluster from nodes with the same --join, set --expect",
+				s.Name))
+		}
+	}
+	return errs
 }

@@ -1,47 +1,15 @@
-package membership
+package join
 
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
-	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
-
-// newSoleManager returns the only manager of a cluster with the given number of nodes.
-func newSoleManager(t *testing.T, nodes kv.NodeID) *Membership {
-	t.Helper()
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := kv.NodeID(2); id <= nodes; id++ {
-		var err error
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	mgr, err := manager.Open(manager.Config{
-		Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
-		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Call: failCall,
-	}, func() (topology.Topology, error) { return top, nil })
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = mgr.Close() })
-	m := connectParts(Config{})
-	m.manager.Store(mgr)
-	m.opened.Store(mgr)
-	return m
-}
-
-func (m *Membership) incarnation(id kv.NodeID) kv.Incarnation {
-	n, _ := m.Topology().Node(id)
-	return n.Incarnation
-}
 
 func TestConcurrentRejoinsAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +18,8 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 		var wg sync.WaitGroup
 		for id := kv.NodeID(11); id <= 26; id++ {
 			wg.Go(func() {
-				top, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1})
+				req := &Request{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}
+				top, err := m.admitter.admitNode(req)
 				if err != nil {
 					t.Error(err)
 				} else if n, _ := top.Node(id); n.Incarnation != 2 {
@@ -75,7 +44,7 @@ func TestOutdatedRejoinIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSoleManager(t, 40)
 		rejoin := func(lost kv.Incarnation) error {
-			_, err := m.admitter.startIncarnation(t.Context(), 7, lost, 0)
+			_, err := m.admitter.StartIncarnation(t.Context(), 7, lost, 0)
 			return err
 		}
 		if err := rejoin(1); err != nil || m.incarnation(7) != 2 {
@@ -90,7 +59,7 @@ func TestOutdatedRejoinIsRejected(t *testing.T) {
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		defer m.admitter.rejoins.add(&rejoinRequest{ctx: canceled, id: 9, lost: 1})()
-		if _, err := m.admitter.startIncarnation(t.Context(), 8, 1, 0); err != nil {
+		if _, err := m.admitter.StartIncarnation(t.Context(), 8, 1, 0); err != nil {
 			t.Fatal(err)
 		}
 		if late.fulfilled || m.incarnation(7) != 2 || m.incarnation(8) != 2 || m.incarnation(9) != 1 {
@@ -117,7 +86,7 @@ func TestRemovedNodeCannotRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSoleManager(t, 4)
 		for _, lost := range []kv.Incarnation{0, 1} {
-			if _, err := m.admitter.startIncarnation(t.Context(), 5, lost, 0); !errors.Is(err, topology.ErrRemoved) {
+			if _, err := m.admitter.StartIncarnation(t.Context(), 5, lost, 0); !errors.Is(err, topology.ErrRemoved) {
 				t.Errorf("lost %d: %v", lost, err)
 			}
 		}
@@ -130,7 +99,7 @@ func TestRejoinFulfilledByAnotherManager(t *testing.T) {
 		m := newSoleManager(t, 40)
 		late := make(chan error, 1)
 		go func() {
-			_, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true})
+			_, err := m.admitter.admitNode(&Request{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true})
 			late <- err
 		}()
 		synctest.Wait() // the request waits for a batch
@@ -138,38 +107,6 @@ func TestRejoinFulfilledByAnotherManager(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := <-late; !errors.Is(err, errIncarnationEnded) || m.incarnation(7) != 2 {
-			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
-		}
-	})
-}
-
-// A node starts without its disk and requests a new incarnation. If it restarts with the disk
-// before the change is committed, it keeps its old incarnation.
-func TestRestartCancelsRejoin(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, _ := newTestMember(t, 40)
-		m.cfg.IsReady = func() bool { return true }
-		rejoin := func(bootID uint64) chan error {
-			done := make(chan error, 1)
-			go func() {
-				_, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true, LostIncarnation: 1, BootID: bootID})
-				done <- err
-			}()
-			synctest.Wait() // the request waits for a batch
-			return done
-		}
-		late := rejoin(5)
-		if err := m.Heartbeater.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
-			t.Fatal(err)
-		}
-		if err := <-late; err == nil || m.incarnation(7) != 1 {
-			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
-		}
-		current := rejoin(6)
-		if err := m.Heartbeater.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
-			t.Fatal(err)
-		}
-		if err := <-current; err != nil || m.incarnation(7) != 2 {
 			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
 		}
 	})

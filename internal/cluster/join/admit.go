@@ -1,4 +1,4 @@
-package membership
+package join
 
 import (
 	"cmp"
@@ -13,25 +13,51 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
-// admitter serves the requests of nodes that join or need a new incarnation. Any member can admit a node, by
-// proposing a topology change. join.go has the requesting side.
-type admitter struct {
-	*env
-	live   *liveness
-	source *topologySource
+const (
+	// maxUnbatchedNodes is the size of the largest cluster in which a request does not wait for others.
+	maxUnbatchedNodes = 16
+	// In a larger one, a request waits joinDelayPerNode for each member, because the cost of a topology change grows
+	// with their number.
+	joinDelayPerNode = 4 * time.Millisecond
+	// maxJoinDelay caps that wait, which counts against the timeout of the request.
+	maxJoinDelay = time.Second
+)
+
+// Cluster is what an Admitter needs of the node's membership.Membership.
+type Cluster interface {
+	// Topology returns nil while this node is not a member.
+	Topology() *topology.Topology
+	ChangeTopology(context.Context, func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+	InServiceFunc(*topology.Topology) func(kv.NodeID) bool
+}
+
+// Admitter serves the requests of nodes that join or need a new incarnation. It is safe for concurrent use.
+type Admitter struct {
+	cluster Cluster
 
 	joins   joinQueue
 	rejoins rejoinQueue
 }
 
-func (a *admitter) onJoin(from kv.NodeID, req joinMessage) (*joinMessage, error) {
+// NewAdmitter returns an Admitter that gets no requests before Handle.
+func NewAdmitter(cluster Cluster) *Admitter {
+	return &Admitter{cluster: cluster, rejoins: rejoinQueue{proposing: make(chan struct{}, 1)}}
+}
+
+// Handle serves the requests that arrive at endpoint. Call it before the network starts.
+func (a *Admitter) Handle(endpoint *rpc.Endpoint) {
+	joinMethod.HandleBlocking(endpoint, maxJoins, a.onJoin)
+}
+
+func (a *Admitter) onJoin(from kv.NodeID, req Request) (*response, error) {
 	if req.Node.ID != from {
 		return nil, fmt.Errorf("node %v sent a join request for another node", from)
 	}
 	top, err := a.admitNode(&req)
-	resp := &joinMessage{Node: req.Node, Topology: top}
+	resp := &response{Node: req.Node, Topology: top}
 	switch {
 	case errors.Is(err, topology.ErrRemoved):
 		resp.RejectReason = err.Error() // Unlike an error, it stops the node's retries
@@ -46,15 +72,15 @@ var errNoChange = errors.New("nothing to change")
 
 // admitNode adds the requesting node to the topology, or starts a new incarnation of it. With req.NeedsCoverage, it
 // refuses a new incarnation while too few other replicas of the node's buckets serve.
-func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
+func (a *Admitter) admitNode(req *Request) (*topology.Topology, error) {
 	node := req.Node
-	if node.ID == 0 || node.Weight < 1 || node.Weight > maxWeight {
-		return nil, fmt.Errorf("a joining node needs an ID and a weight from 1 to %d", maxWeight)
+	if node.ID == 0 || node.Weight < 1 || node.Weight > topology.MaxWeight {
+		return nil, fmt.Errorf("a joining node needs an ID and a weight from 1 to %d", topology.MaxWeight)
 	}
 	if err := topology.CheckZone(node.Zone); err != nil {
 		return nil, fmt.Errorf("joining node: %w", err)
 	}
-	current := a.source.Topology()
+	current := a.cluster.Topology()
 	if current == nil {
 		return nil, fmt.Errorf("the contacted node is not a member yet")
 	}
@@ -62,21 +88,21 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), peer.DefaultCallTimeout-peer.MaxQueueWait)
 	defer cancel()
 	if n, ok := current.Node(node.ID); ok && req.Rejoin {
-		isServing := a.live.InServiceFunc(current)
+		isServing := a.cluster.InServiceFunc(current)
 		coversBucket := func(id kv.NodeID, _ kv.Bucket) bool { return isServing(id) }
 		if req.NeedsCoverage && len(current.UncoveredBuckets(n.ID, coversBucket)) > 0 {
 			return nil, errors.New("too few other replicas of the node's lost data are serving; start them, put the node's files back, or run 'unkai recover'")
 		}
 		// If the request names no incarnation, pin the current one. Another manager may admit the
 		// node in the meantime, and the node may then be serving.
-		// startIncarnation fails if the given incarnation has ended, so a late request cannot end the next one.
-		return a.startIncarnation(ctx, node.ID, cmp.Or(req.LostIncarnation, n.Incarnation), req.BootID)
+		// StartIncarnation fails if the given incarnation has ended, so a late request cannot end the next one.
+		return a.StartIncarnation(ctx, node.ID, cmp.Or(req.LostIncarnation, n.Incarnation), req.BootID)
 	}
 	defer a.joins.add(node)()
 	if err := a.waitForBatch(ctx); err != nil {
 		return nil, err
 	}
-	top, err := a.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := a.cluster.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if _, ok := t.Node(node.ID); ok && req.Rejoin {
 			return topology.Topology{}, errors.New("the node's membership has just changed; try again")
 		}
@@ -86,19 +112,22 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 		return t.Join(node, a.joins.nonMembers(&t.View, node.ID)...)
 	})
 	if errors.Is(err, errNoChange) {
-		return a.source.Topology(), nil
+		return a.cluster.Topology(), nil
 	}
 	return top, err
 }
 
+// IsBatched reports whether the cluster is so large that a member delays each request, in order to combine them.
+func IsBatched(top *topology.Topology) bool { return len(top.Nodes) > maxUnbatchedNodes }
+
 // waitForBatch delays a request in a large cluster, so that concurrent ones share a topology
 // change.
-func (a *admitter) waitForBatch(ctx context.Context) error {
-	n := len(a.source.Topology().Nodes)
-	if n <= maxSmallCluster {
+func (a *Admitter) waitForBatch(ctx context.Context) error {
+	top := a.cluster.Topology()
+	if !IsBatched(top) {
 		return nil
 	}
-	delay := min(time.Duration(n)*joinDelayPerNode, maxJoinDelay)
+	delay := min(time.Duration(len(top.Nodes))*joinDelayPerNode, maxJoinDelay)
 	if wait.Sleep(ctx, delay) != nil {
 		return ctx.Err()
 	}

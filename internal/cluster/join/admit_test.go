@@ -1,41 +1,28 @@
-package membership
+package join
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
-	"log/slog"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
-	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/test/peertest"
 )
 
 // The admitting node validates the zone too, because a newline in it would corrupt line-based
 // output.
 func TestJoinValidatesZone(t *testing.T) {
-	m := connectParts(Config{})
-	if _, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}}); err == nil || !strings.Contains(err.Error(), `invalid zone name "a\nb"`) {
+	m := newSoleManager(t, 1)
+	_, err := m.admitter.admitNode(&Request{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}})
+	if err == nil || !strings.Contains(err.Error(), `invalid zone name "a\nb"`) {
 		t.Error(err)
 	}
-}
-
-type slowFile struct{ discardFile }
-
-func (slowFile) Save([]byte) error {
-	time.Sleep(10 * time.Millisecond)
-	return nil
-}
-
-func failCall(context.Context, kv.NodeID, []byte) ([]byte, error) {
-	return nil, errors.New("no other nodes")
 }
 
 // Joins that arrive during a change share the next one. A rejected node does not block the others.
@@ -43,21 +30,11 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 		top.Removed = []kv.NodeID{99}
-		mgr, err := manager.Open(manager.Config{
-			Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
-			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Call: failCall,
-		}, func() (topology.Topology, error) { return top, nil })
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = mgr.Close() }()
-		m := connectParts(Config{})
-		m.manager.Store(mgr)
-		m.opened.Store(mgr)
+		m := openMember(t, top)
 		var wg sync.WaitGroup
 		for id := kv.NodeID(60); id < 100; id++ {
 			wg.Go(func() {
-				top, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}})
+				top, err := m.admitter.admitNode(&Request{Node: topology.Node{ID: id, Weight: 1}})
 				if id == 99 {
 					if err == nil {
 						t.Error("a removed node was admitted")
@@ -95,12 +72,16 @@ func (r *responseRecorder) SendResponse(_ *peer.Request, reply []byte, rejected 
 func TestManagerHandlesManyRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 250
-		m, p := newTestMember(t, many+1)
-		rpc.Method[int, bool]("same").Handle(m.cfg.RPC, func(kv.NodeID, int) (bool, error) { return true, nil })
+		m := newSoleManager(t, many+1)
+		p := &controlRecorder{Network: peertest.New(peertest.Node{})}
+		endpoint := rpc.NewEndpoint(1, p)
+		m.admitter.Handle(endpoint)
+		rpc.Method[int, bool]("same").Handle(endpoint, func(kv.NodeID, int) (bool, error) { return true, nil })
 		before := m.Topology().Epoch
 		var joins, others responseRecorder
 		for id := kv.NodeID(2); id <= many+1; id++ {
-			text, err := json.Marshal(map[string]any{string(joinMethod): joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}})
+			req := Request{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}
+			text, err := json.Marshal(map[string]any{string(joinMethod): req})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -115,10 +96,40 @@ func TestManagerHandlesManyRejoins(t *testing.T) {
 		if len(joins.responses) != many || m.Topology().Epoch > before+2 {
 			t.Errorf("%d of %d nodes were admitted in %d changes; rejections: %.3q", len(joins.responses), many, m.Topology().Epoch-before, joins.rejections)
 		}
-		m.cfg.RPC.Close()
+		endpoint.Close()
 		p.control.Serve(peer.NewRequest(2, peer.MsgControl, []byte(`{"join":{}}`), &others))
 		if len(others.responses) != 1 || len(others.rejections) != 1 {
 			t.Error("a stopping node accepted a join")
 		}
 	})
+}
+
+// A node must not join on behalf of another, which would change that node's weight.
+func TestJoinForAnotherNodeIsRejected(t *testing.T) {
+	a := NewAdmitter(nonMember{})
+	req := Request{Node: topology.Node{ID: 2, Weight: 9}}
+	if _, err := a.onJoin(3, req); err == nil || !strings.Contains(err.Error(), "join request for another node") {
+		t.Error(err)
+	}
+	if _, err := a.onJoin(2, req); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member") {
+		t.Error(err)
+	}
+}
+
+// Nodes of the first release send and understand these encodings.
+func TestMessagesKeepTheirEncoding(t *testing.T) {
+	const encodedNode = `{"node":{"id":161,"incarnation":0,"seat":0,"state":"recognised","weight":2,"zone":"z"},`
+	node := topology.Node{ID: 161, Weight: 2, Zone: "z"}
+	for want, message := range map[string]any{
+		encodedNode + `"reborn":true}`:     &Request{Node: node, Rejoin: true},
+		encodedNode + `"never":"removed"}`: &response{Node: node, RejectReason: "removed"},
+	} {
+		if text, err := json.Marshal(message); err != nil || string(text) != want {
+			t.Errorf("got %s (%v), want %s", text, err, want)
+		}
+		decoded := reflect.New(reflect.TypeOf(message).Elem()).Interface()
+		if err := json.Unmarshal([]byte(want), decoded); err != nil || !reflect.DeepEqual(decoded, message) {
+			t.Errorf("got %+v (%v), want %+v", decoded, err, message)
+		}
+	}
 }
