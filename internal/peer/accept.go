@@ -36,7 +36,7 @@ type claimKey struct {
 	gateway bool
 }
 
-func (h *hello) claimKey() claimKey { return claimKey{h.self, h.lane.isGateway()} }
+func (h *hello) claimKey() claimKey { return claimKey{h.self, h.class.isGateway()} }
 
 var errTooManyConns = errors.New("too many connections")
 
@@ -245,15 +245,15 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	local := t.newHello()
 	// A disaster recovery changes the cluster ID. The lineage lists this cluster's other IDs for the dialer.
 	if t.cfg.Lineage != nil {
-		local.lineage = t.cfg.Lineage(remote.self, remote.lane.isGateway())
+		local.lineage = t.cfg.Lineage(remote.self, remote.class.isGateway())
 	}
-	if remote.lane.isGateway() {
-		local.lane = remote.lane
-	} else if gateway && remote.lane != laneDiscover {
+	if remote.class.isGateway() {
+		local.class = remote.class
+	} else if gateway && remote.class != classDiscover {
 		return nil, errGatewayKey
 	}
 	local.status = checkHello(&local, &remote)
-	persistent := local.status == helloOK && remote.lane != laneDiscover
+	persistent := local.status == helloOK && remote.class != classDiscover
 	if persistent && !t.claimID(&remote) {
 		local.status = helloDuplicateID
 		persistent = false
@@ -265,7 +265,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	t.reportForeignDial(c, usesTLS, &local, &remote)
 	hc := &establishedConn{Conn: c, remoteHello: remote}
 	if persistent && sharesHistory(&local, &remote) {
-		hc.link = t.newLink(remote.self, remote.lane)
+		hc.link = t.newLink(remote.self, remote.class)
 	}
 	if hc.link != nil {
 		local.evidence = hc.link.Shown()
@@ -288,7 +288,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 }
 
 // isPersistent reports whether the connection carries requests after the handshake.
-func (hc *establishedConn) isPersistent() bool { return hc.remoteHello.lane != laneDiscover }
+func (hc *establishedConn) isPersistent() bool { return hc.remoteHello.class != classDiscover }
 
 // claimID registers a connection for the dialer's node ID. It returns false if another process uses
 // that ID.
@@ -298,7 +298,7 @@ func (t *Transport) claimID(h *hello) bool {
 	claim := t.claims[h.claimKey()]
 	if claim == nil {
 		claim = &idClaim{bootID: h.bootID, address: h.address, detector: new(failureDetector)}
-		if r := (*t.peers.Load())[h.self]; r != nil && !h.lane.isGateway() {
+		if r := (*t.peers.Load())[h.self]; r != nil && !h.class.isGateway() {
 			claim.detector = r.detector
 		}
 		t.claims[h.claimKey()] = claim
@@ -324,7 +324,7 @@ func (t *Transport) releaseID(h *hello) {
 // serveInbound serves requests until the connection ends, and then releases the dialer's ID.
 func (t *Transport) serveInbound(hc *establishedConn) {
 	defer t.releaseID(&hc.remoteHello)
-	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)
+	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.class)
 	i.recordHandshake(hc)
 	i.remoteHost = remoteHost(hc)
 	i.remoteIP, _ = netip.ParseAddr(i.remoteHost) // See Config.Admit
@@ -345,7 +345,7 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	t.in[i] = struct{}{}
 	t.countGatewayConn(i, 1)
 	t.mu.Unlock()
-	if r := (*t.peers.Load())[i.from]; r != nil && hc.remoteHello.lane == laneSmall {
+	if r := (*t.peers.Load())[i.from]; r != nil && hc.remoteHello.class == classSmall {
 		r.redialIfDown()
 	}
 	err := i.run(hc.Conn, i.readRequests)

@@ -27,7 +27,7 @@ var errLargeMessageLost = fmt.Errorf("small messages arrive, but a message of %d
 // ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
 // one would succeed, because it outlives certificates, firewall rules and limits on open files.
 func (t *Transport) ProbeHandshake(ctx context.Context, id kv.NodeID) error {
-	c, err := t.dialProbe(ctx, id, laneDiscover)
+	c, err := t.dialProbe(ctx, id, classDiscover)
 	if err != nil {
 		return err
 	}
@@ -39,16 +39,16 @@ func (t *Transport) ProbeHandshake(ctx context.Context, id kv.NodeID) error {
 //
 // A node may announce an address that belongs to another node. It reports that mistake itself, and its peers find it
 // through --join. dialProbe then tries the address of the last connection.
-func (t *Transport) dialProbe(ctx context.Context, id kv.NodeID, l lane) (*establishedConn, error) {
+func (t *Transport) dialProbe(ctx context.Context, id kv.NodeID, class connClass) (*establishedConn, error) {
 	r := (*t.peers.Load())[id]
 	if r == nil {
 		return nil, ErrUnreachable
 	}
 	addr := r.currentAddr()
-	c, err := t.dial(ctx, addr, l, id)
+	c, err := t.dial(ctx, addr, class, id)
 	isOtherNode := errors.Is(err, errWrongNode) || errors.Is(err, errSelfDial)
 	if last := r.connectedAddr.Load(); isOtherNode && last != nil && *last != addr {
-		c, err = t.dial(ctx, *last, l, id)
+		c, err = t.dial(ctx, *last, class, id)
 	}
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (t *Transport) dialProbe(ctx context.Context, id kv.NodeID, l lane) (*estab
 
 // probeLargeMessage is like ProbeHandshake, but also exchanges a large message.
 func (t *Transport) probeLargeMessage(ctx context.Context, id kv.NodeID) error {
-	c, err := t.dialProbe(ctx, id, laneBulk)
+	c, err := t.dialProbe(ctx, id, classBulk)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func selectSuccessors(self kv.NodeID, nodes []kv.NodeID) []kv.NodeID {
 
 // FindOtherNode returns the node that listens at addr, or 0 if that is this process or cannot be determined.
 func (t *Transport) FindOtherNode(ctx context.Context, addr string) kv.NodeID {
-	c, err := t.dial(ctx, addr, laneDiscover, 0)
+	c, err := t.dial(ctx, addr, classDiscover, 0)
 	if err != nil {
 		return 0
 	}

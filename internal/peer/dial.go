@@ -27,13 +27,13 @@ type establishedConn struct {
 }
 
 // dial connects to addr. Unless want is 0, the node there must have that ID.
-func (t *Transport) dial(ctx context.Context, addr string, l lane, want kv.NodeID) (*establishedConn, error) {
+func (t *Transport) dial(ctx context.Context, addr string, class connClass, want kv.NodeID) (*establishedConn, error) {
 	tlsConfig := t.clientTLS(addr)
-	hc, err := t.dialOnce(ctx, addr, l, want, tlsConfig)
+	hc, err := t.dialOnce(ctx, addr, class, want, tlsConfig)
 	canFallBack := tlsConfig != nil && t.cfg.AllowPlaintext
 	gotNoHello := err != nil && hc != nil && hc.remoteHello.self == 0
 	if canFallBack && gotNoHello && !errors.Is(err, context.DeadlineExceeded) { // The node may not use TLS yet
-		hc, err = t.dialOnce(ctx, addr, l, want, nil)
+		hc, err = t.dialOnce(ctx, addr, class, want, nil)
 	}
 	if errors.Is(err, ErrOtherCluster) {
 		t.reportMismatch(addr, &hc.remoteHello)
@@ -47,7 +47,7 @@ func (t *Transport) dial(ctx context.Context, addr string, l lane, want kv.NodeI
 // dialOnce connects and runs the handshake, in plaintext if tlsConfig is nil. If the handshake
 // fails, it also returns whatever hello it received. If the dial fails, the connection is nil.
 func (t *Transport) dialOnce(
-	ctx context.Context, addr string, l lane, want kv.NodeID, tlsConfig *tls.Config,
+	ctx context.Context, addr string, class connClass, want kv.NodeID, tlsConfig *tls.Config,
 ) (*establishedConn, error) {
 	start, timeout := time.Now(), t.scaleTimeout(dialTimeout)
 	dialCtx, cancelDial := context.WithTimeout(ctx, timeout)
@@ -60,7 +60,7 @@ func (t *Transport) dialOnce(
 	ctx, cancel := context.WithTimeout(ctx, timeout+(dialRoundTrips-1)*time.Since(start))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	hc, err := t.setUpConn(ctx, c, l, want, tlsConfig)
+	hc, err := t.setUpConn(ctx, c, class, want, tlsConfig)
 	if !stop() {
 		err = ctx.Err() // Report the cause instead of "connection closed"
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -94,7 +94,7 @@ func (t *Transport) explainHangUp(err error, usedTLS bool) error {
 
 // setUpConn runs the TLS handshake, if any, and exchanges the hellos. Its result is never nil.
 func (t *Transport) setUpConn(
-	ctx context.Context, c net.Conn, l lane, want kv.NodeID, tlsConfig *tls.Config,
+	ctx context.Context, c net.Conn, class connClass, want kv.NodeID, tlsConfig *tls.Config,
 ) (*establishedConn, error) {
 	if tlsConfig != nil {
 		tlsConn := tls.Client(c, tlsConfig)
@@ -103,11 +103,11 @@ func (t *Transport) setUpConn(
 		}
 		c = tlsConn
 	}
-	if t.cfg.Gateway && l != laneDiscover {
-		l += laneGatewaySmall - laneSmall // The gateway lane with the same purpose
+	if t.cfg.Gateway && class != classDiscover {
+		class += classGatewaySmall - classSmall // The gateway class with the same purpose
 	}
 	start := time.Now()
-	hc, err := t.clientHandshake(c, l, want)
+	hc, err := t.clientHandshake(c, class, want)
 	hc.roundTrip = time.Since(start)
 	return hc, err
 }

@@ -5,7 +5,7 @@
 //
 //   - The dialer opens a connection, and the listener accepts it. The connection is outbound at the
 //     dialer and inbound at the listener.
-//   - A lane is the purpose of a connection: small calls, bulk data or discovery. The small connection to a node
+//   - The class of a connection is its purpose: small calls, bulk data or discovery. The small connection to a node
 //     carries the ordinary calls, and the bulk connection the large ones.
 //   - A hello is the handshake message of either side.
 //   - A boot ID identifies one run of a node. Each Transport has a new one, even within the same process.

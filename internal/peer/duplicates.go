@@ -51,7 +51,7 @@ func (t *Transport) recordDuplicate(dialer *hello) (accepted string) {
 		accepted = claim.address
 	}
 	maps.DeleteFunc(t.duplicates, func(_ Duplicate, r rejections) bool { return r.hasEnded() })
-	if accepted == "" || dialer.lane.isGateway() {
+	if accepted == "" || dialer.class.isGateway() {
 		return accepted
 	}
 	d, now := Duplicate{dialer.self, accepted, dialer.address}, time.Now()
@@ -105,7 +105,7 @@ func (t *Transport) mustYield() bool {
 // hasTwinAt reports whether another process with this node's ID runs at addr. A rejection does not prove that, because
 // a restarted node is rejected in favor of its predecessor.
 func (t *Transport) hasTwinAt(addr string) bool {
-	c, err := t.dial(t.ctx, addr, laneDiscover, 0)
+	c, err := t.dial(t.ctx, addr, classDiscover, 0)
 	if err == nil {
 		_ = c.Close() // The handshake is complete
 	}

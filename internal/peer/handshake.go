@@ -25,25 +25,25 @@ const (
 	newestVersion = 14
 )
 
-// lane is the purpose of a connection.
-type lane uint8
+// connClass is the purpose of a connection.
+type connClass uint8
 
 const (
-	laneSmall    lane = iota // Ordinary calls
-	laneBulk                 // Large calls, transfers and repair
-	laneDiscover             // No calls; only identifies the node at an address
+	classSmall    connClass = iota // Ordinary calls
+	classBulk                      // Large calls, transfers and repair
+	classDiscover                  // No calls; only identifies the node at an address
 
-	// The same for gateways; see Config.Gateway. A listener that supports these lanes echoes the
-	// lane in its hello.
-	laneGatewaySmall
-	laneGatewayBulk
+	// The same for gateways; see Config.Gateway. A listener that supports these classes echoes the
+	// class in its hello.
+	classGatewaySmall
+	classGatewayBulk
 )
 
-func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewayBulk }
+func (c connClass) isGateway() bool { return c == classGatewaySmall || c == classGatewayBulk }
 
 // hello is the handshake message that each side sends first. Its layout is little-endian:
 //
-//	magic 4, length of the rest 2, minVersion 1, maxVersion 1, lane 1, status 1,
+//	magic 4, length of the rest 2, minVersion 1, maxVersion 1, class 1, status 1,
 //	cluster 8, self 8, want 8, bootID 8, the lineage, the address and the history
 //
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
@@ -53,7 +53,7 @@ func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewa
 // others tell a rejected dialer that a recovery has fenced it.
 type hello struct {
 	minVersion, maxVersion uint8
-	lane                   lane
+	class                  connClass
 	status                 helloStatus
 	cluster                uint64    // 0 if the sender has not joined a cluster
 	self                   kv.NodeID // The sender
@@ -113,7 +113,7 @@ func (h *hello) appendTo(b []byte) []byte {
 	tail = wire.AppendKey(tail, []byte(address))
 	tail = h.appendHistory(tail)
 	b = binary.LittleEndian.AppendUint16(b, uint16(helloBodyLen+len(tail)))
-	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), byte(h.status))
+	b = append(b, h.minVersion, h.maxVersion, byte(h.class), byte(h.status))
 	b = binary.LittleEndian.AppendUint64(b, h.cluster)
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.self))
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.want))
@@ -137,7 +137,7 @@ func readHello(r io.Reader) (h hello, err error) {
 	lineage, rest := parseLineage(b[helloBodyLen:])
 	in := wire.NewReader(rest)
 	h = hello{
-		minVersion: b[0], maxVersion: b[1], lane: lane(b[2]), status: helloStatus(b[3]),
+		minVersion: b[0], maxVersion: b[1], class: connClass(b[2]), status: helloStatus(b[3]),
 		cluster: binary.LittleEndian.Uint64(b[4:]),
 		self:    kv.NodeID(binary.LittleEndian.Uint64(b[12:])),
 		want:    kv.NodeID(binary.LittleEndian.Uint64(b[20:])),
@@ -225,12 +225,12 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 }
 
 // clientHandshake is the dialer's side of the handshake. Unless want is 0, the listener must have that ID.
-func (t *Transport) clientHandshake(c net.Conn, l lane, want kv.NodeID) (hc *establishedConn, err error) {
+func (t *Transport) clientHandshake(c net.Conn, class connClass, want kv.NodeID) (hc *establishedConn, err error) {
 	hc = &establishedConn{Conn: c, localHello: t.newHello()}
 	local, remote := &hc.localHello, &hc.remoteHello
-	local.lane, local.want = l, want
+	local.class, local.want = class, want
 	local.address = t.cfg.Address
-	link := t.newLink(want, l)
+	link := t.newLink(want, class)
 	if link != nil {
 		local.evidence = link.Shown()
 	}

@@ -21,7 +21,7 @@ func (e *HandshakeError) Unwrap() error { return e.Err }
 
 // IdentifyListener reports whether a process listens at a peer address, and returns its node ID. It needs no
 // credentials. The ID is 0 if the process requires TLS, or does not respond before ctx ends. It only exchanges
-// hellos. laneDiscover tells the listener that no calls follow.
+// hellos. classDiscover tells the listener that no calls follow.
 func IdentifyListener(ctx context.Context, addr string) (id kv.NodeID, isListening bool) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -30,7 +30,7 @@ func IdentifyListener(ctx context.Context, addr string) (id kv.NodeID, isListeni
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	const anonymous = 2 // Generated node IDs are odd
-	local := hello{minVersion: oldestVersion, maxVersion: newestVersion, lane: laneDiscover, self: anonymous}
+	local := hello{minVersion: oldestVersion, maxVersion: newestVersion, class: classDiscover, self: anonymous}
 	if _, err := c.Write(local.appendTo(nil)); err != nil {
 		return 0, true
 	}

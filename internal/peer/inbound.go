@@ -46,13 +46,13 @@ type inbound struct {
 	batching  *Request // The latest request, if SendResponse leaves its flush to the reader
 }
 
-func newInbound(t *Transport, from kv.NodeID, l lane) *inbound {
+func newInbound(t *Transport, from kv.NodeID, class connClass) *inbound {
 	i := &inbound{transport: t, from: from}
 	t.mu.Lock()
 	// The handshake has claimed the dialer's ID. The claim holds the failure detector that its connections share.
-	i.init(t, t.claims[claimKey{from, l.isGateway()}].detector)
+	i.init(t, t.claims[claimKey{from, class.isGateway()}].detector)
 	t.mu.Unlock()
-	i.gateway = l.isGateway()
+	i.gateway = class.isGateway()
 	return i
 }
 

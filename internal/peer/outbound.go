@@ -28,7 +28,7 @@ const (
 type outbound struct {
 	framedConn
 	remote       *remote
-	bulk         bool   // The lane is laneBulk
+	bulk         bool   // The class is classBulk
 	remoteBootID uint64 // Set before up
 	// hasFinalFrame means that the remaining calls were not executed. Only the reader goroutine uses it.
 	hasFinalFrame bool

@@ -24,9 +24,9 @@ func (t *Transport) tracker() *positions.Tracker {
 	return t.cfg.Positions()
 }
 
-// newLink returns nil unless a connection on the lane carries positions.
-func (t *Transport) newLink(other kv.NodeID, l lane) *positions.Link {
-	if l != laneSmall && l != laneBulk {
+// newLink returns nil unless a connection of the class carries positions.
+func (t *Transport) newLink(other kv.NodeID, class connClass) *positions.Link {
+	if class != classSmall && class != classBulk {
 		return nil
 	}
 	if tracker := t.tracker(); tracker != nil {
@@ -139,7 +139,7 @@ type ForeignDial struct {
 
 // reportForeignDial calls Config.OnForeignDial if it applies to a dialer.
 func (t *Transport) reportForeignDial(c net.Conn, usesTLS bool, local, remote *hello) {
-	expectsMember := remote.expectation.Majority > 0 && !remote.lane.isGateway()
+	expectsMember := remote.expectation.Majority > 0 && !remote.class.isGateway()
 	if t.cfg.OnForeignDial == nil || !expectsMember {
 		return
 	}

@@ -35,7 +35,7 @@ const (
 // remote is the state for another node. It has a connection for small calls, which stays open
 // unless Transport.KeepConnected excludes the node, and a bulk connection that is opened on demand.
 //
-// The bulk lane keeps large messages from delaying small calls. The bulk connection does not decide whether the
+// The bulk connection keeps large messages from delaying small calls. It does not decide whether the
 // node is alive.
 type remote struct {
 	transport *Transport
@@ -106,7 +106,7 @@ func (r *remote) currentAddr() string {
 
 // routeCall passes c to the right connection. If there is none, it leaves c and returns false.
 // openSmall starts a dial if maintainConn is not running. It returns nil while maintainConn redials a lost
-// connection, so calls on both lanes fail immediately during an outage.
+// connection, so calls on both connections fail immediately during an outage.
 func (r *remote) routeCall(c *Call) bool {
 	for {
 		o := r.small.Load()
@@ -152,7 +152,7 @@ func (r *remote) openBulk() *outbound {
 	o := newOutbound(r)
 	o.bulk = true
 	// The goroutine first waits for r.mu.
-	if !r.transport.registerOutbound(o, func() { r.dialAndRun(o, &r.bulk, laneBulk) }) {
+	if !r.transport.registerOutbound(o, func() { r.dialAndRun(o, &r.bulk, classBulk) }) {
 		return nil
 	}
 	r.bulk.Store(o) // Publish only now that its calls are certain to complete
@@ -164,7 +164,7 @@ func (r *remote) openBulk() *outbound {
 func (r *remote) maintainConn(o *outbound) {
 	backoff := wait.Backoff{Min: minRedialBackoff, Max: maxRedialBackoff}
 	for {
-		if uptime := r.dialAndRun(o, &r.small, laneSmall); uptime > maxRedialBackoff {
+		if uptime := r.dialAndRun(o, &r.small, classSmall); uptime > maxRedialBackoff {
 			backoff.Reset()
 		}
 		if o.closedIdle {
@@ -207,10 +207,10 @@ func foundNoListener(err error) bool {
 
 // dialAndRun dials o, publishes it in holder and runs it until the connection ends. It then fails
 // the remaining calls and returns how long the connection lasted.
-func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lane) time.Duration {
+func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], class connClass) time.Duration {
 	addr := r.currentAddr()
 	r.trackConn(o)
-	c, err := r.transport.dial(r.ctx, addr, l, r.id)
+	c, err := r.transport.dial(r.ctx, addr, class, r.id)
 	start := time.Now()
 	if err == nil {
 		r.lastDialError.Store(nil)
@@ -227,7 +227,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		o.gateway = r.transport.cfg.Gateway
 		r.detector.roundTrip.addSample(c.roundTrip)
 		r.detector.recordReconnect(r.transport.clock.currentTick(), o.remoteBootID)
-		r.recordConnect(addr, l, o.remoteBootID)
+		r.recordConnect(addr, class, o.remoteBootID)
 		holder.Store(o)
 		r.transport.cfg.OnConnChange()
 		stop := context.AfterFunc(r.ctx, func() { o.closeWithError(errStopped) })
@@ -237,10 +237,10 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 			r.detector.recordTimeout(r.transport.clock.currentTick(), o.remoteBootID)
 			r.transport.pingNode(r.id) // Detects soon whether the node's other connections have failed too
 		}
-		if o.gateway && l == laneSmall && time.Since(start) > maxRedialBackoff {
+		if o.gateway && class == classSmall && time.Since(start) > maxRedialBackoff {
 			r.prepareSuccessor(o, err)
 		}
-	} else if l == laneSmall {
+	} else if class == classSmall {
 		r.setPresumedBootID(0) // Before any call fails, so that its retry avoids this node
 	}
 	holder.CompareAndSwap(o, nil)
@@ -248,7 +248,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	o.failCalls()
 	r.transport.unregisterOutbound(o)
 	r.untrackConn(o)
-	if l == laneSmall && !o.closedIdle {
+	if class == classSmall && !o.closedIdle {
 		r.setPresumedBootID(0)
 		if !predatesCluster {
 			r.logOutage(addr, err)
@@ -274,11 +274,11 @@ func (r *remote) prepareSuccessor(o *outbound, err error) {
 	}
 }
 
-func (r *remote) recordConnect(addr string, l lane, bootID uint64) {
+func (r *remote) recordConnect(addr string, class connClass, bootID uint64) {
 	var downtime time.Duration
 	shouldLog := false
 	r.mu.Lock()
-	if l == laneSmall {
+	if class == classSmall {
 		downtime, shouldLog = r.outages.recordUp(time.Now())
 		r.liveness = liveness{bootID: bootID}
 	}

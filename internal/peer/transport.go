@@ -239,7 +239,7 @@ func (t *Transport) BootID(id kv.NodeID) uint64 {
 	return 0
 }
 
-// liveConn returns the small-lane connection to a node, or nil if it is down or the node is
+// liveConn returns the small connection to a node, or nil if it is down or the node is
 // stopping.
 func (t *Transport) liveConn(id kv.NodeID) *outbound {
 	r := (*t.peers.Load())[id]
@@ -283,7 +283,7 @@ func (t *Transport) SetAddr(id kv.NodeID, addr string) {
 
 // Discover implements Network. If addr is this node's own address, it returns this node's ID.
 func (t *Transport) Discover(ctx context.Context, addr string) (kv.NodeID, error) {
-	c, err := t.dial(ctx, addr, laneDiscover, 0)
+	c, err := t.dial(ctx, addr, classDiscover, 0)
 	if errors.Is(err, errSelfDial) {
 		return t.cfg.Self, nil
 	}

@@ -98,7 +98,10 @@ func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 		for i, maxVersion := range []uint8{oldestVersion, oldestVersion, newestVersion} {
 			c, serverEnd := net.Pipe()
 			l <- serverEnd
-			h := hello{minVersion: oldestVersion, maxVersion: maxVersion, lane: laneGatewaySmall, self: 7 + kv.NodeID(i), bootID: 1}
+			h := hello{
+				minVersion: oldestVersion, maxVersion: maxVersion, class: classGatewaySmall,
+				self: 7 + kv.NodeID(i), bootID: 1,
+			}
 			if _, err := c.Write(h.appendTo(nil)); err != nil {
 				t.Fatal(err)
 			}

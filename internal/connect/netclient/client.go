@@ -218,7 +218,7 @@ func (c *Client) Do(ctx context.Context, b *kv.Batch) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	var pending []int // Indexes of the operations that need an attempt
-	l := readLane
+	p := readPool
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: ctx.Err()})
 		if key := b.Ops[i].Key; len(key) == 0 || len(key) > kv.MaxKeyLen {
@@ -229,13 +229,13 @@ func (c *Client) Do(ctx context.Context, b *kv.Batch) {
 			pending = append(pending, i)
 		}
 		if !isRead(&b.Ops[i]) {
-			l = writeLane
+			p = writePool
 		}
 	}
 	for retry := c.newRetrier(); len(pending) > 0; {
-		shares := c.groupByNode(b, pending, l, retry.tried)
+		shares := c.groupByNode(b, pending, p, retry.tried)
 		for _, share := range shares {
-			share.node.pickConn(l).enqueue(ctx, &share.request)
+			share.node.pickConn(p).enqueue(ctx, &share.request)
 		}
 		pending = pending[:0]
 		for _, share := range shares {
@@ -268,10 +268,10 @@ type nodeShare struct {
 }
 
 // groupByNode picks a node for each pending operation, and returns one share per node.
-func (c *Client) groupByNode(b *kv.Batch, pending []int, l lane, tried []*node) (shares []*nodeShare) {
+func (c *Client) groupByNode(b *kv.Batch, pending []int, p pool, tried []*node) (shares []*nodeShare) {
 	v := c.view.Load()
 	var picked map[uint64]*node // Keeps the writes of a key together if a node changes its state
-	if l == writeLane && len(pending) > 1 {
+	if p == writePool && len(pending) > 1 {
 		picked = make(map[uint64]*node, len(pending))
 	}
 	for _, i := range pending {

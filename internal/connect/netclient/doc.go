@@ -9,9 +9,9 @@
 // A seed is a configured address, and a discovered node is one from the routing table. The client stays with the
 // first cluster that it reached, which it recognizes by its fingerprint ([ClusterPin]).
 //
-// A [view] holds the nodes and the routing table ([routes.Table]). A node has separate connections for each [lane]. A
-// [retrier] times the attempts at a call. A write is retried only if it was never sent, or if the server reported that
-// it had no effect.
+// A [view] holds the nodes and the routing table ([routes.Table]). A node has a [pool] of connections for each class of
+// requests. A [retrier] times the attempts at a call. A write is retried only if it was never sent, or if the server
+// reported that it had no effect.
 //
 // The extensions are Unkai's additions to the memcached protocol (docs/reference/PROTOCOL.md). memcached
 // lacks them. It provides no routes, listings or siblings, and expiration times in whole seconds.

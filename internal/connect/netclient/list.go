@@ -21,7 +21,7 @@ const (
 
 // ListPage returns one page of a listing. It supports First, one prefix, Where, Values and Limit.
 // It does not set Listed.Hash.
-// Any node can serve a page, so a retry prefers another node. Listings have their own connections (listLane),
+// Any node can serve a page, so a retry prefers another node. Listings have their own connections (listPool),
 // so that they do not delay reads and writes.
 func (c *Client) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	limitsHashes := len(q.Only) > 0 || q.Last != 0
@@ -48,7 +48,7 @@ func (c *Client) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	for retry := c.newRetrier(); ; {
 		var page kv.Page
 		n := c.view.Load().pickAnyNode(retry.tried)
-		err := n.runCommand(ctx, listLane, &request{
+		err := n.runCommand(ctx, listPool, &request{
 			command:     fmt.Sprintf("list %d\r\n%s\r\n", len(query), query),
 			isExtension: true,
 			readReply: func(r *replyReader) (err error) {

@@ -77,13 +77,13 @@ func (c *Client) monitorNodes() {
 // connection whose first request has outlasted its timeout, and then the idle ones too.
 func (n *node) checkStalls(now time.Time) (stalled bool) {
 	hasTimedOut := false
-	n.visitConns(func(l lane, c *conn) {
+	n.visitConns(func(p pool, c *conn) {
 		d := c.measureStall(now)
 		if d > n.client.cfg.Timeout {
 			hasTimedOut = true
 			c.cancel(errUnresponsive)
 		}
-		if l != controlLane && d >= monitorInterval/2 {
+		if p != controlPool && d >= monitorInterval/2 {
 			stalled = true
 		}
 	})
@@ -97,14 +97,14 @@ func (n *node) checkStalls(now time.Time) (stalled bool) {
 // together, for example when all addresses change or a NAT device restarts.
 func (c *Client) suspectConnectedNodes() {
 	for _, n := range c.view.Load().nodes {
-		n.visitConns(func(lane, *conn) { n.isSuspect.Store(true) })
+		n.visitConns(func(pool, *conn) { n.isSuspect.Store(true) })
 	}
 	c.wakeMonitor.Notify()
 }
 
 // closeIdleConns keeps later writes off connections that may be dead, where they would end in doubt.
 func (n *node) closeIdleConns() {
-	n.visitConns(func(_ lane, c *conn) { c.closeIfIdle() })
+	n.visitConns(func(_ pool, c *conn) { c.closeIfIdle() })
 }
 
 // gracePeriod returns how long an older connection may stay silent after a newer one, which took openTime to
@@ -117,17 +117,17 @@ func (n *node) closeOvertakenConns() {
 	if n.client.cfg.DisableRetries {
 		return // The requests would fail, although their connection may only be slow
 	}
-	control, now := n.pickConn(controlLane), time.Now()
-	n.visitConns(func(_ lane, c *conn) { c.closeIfOvertaken(control, now) })
+	control, now := n.pickConn(controlPool), time.Now()
+	n.visitConns(func(_ pool, c *conn) { c.closeIfOvertaken(control, now) })
 }
 
 // replaceDeadConns tells dead connections from a slow server. If a new connection works and the
 // control connection still does not, it closes all the node's connections of that age.
 func (n *node) replaceDeadConns() {
 	defer n.isRedialing.Store(false)
-	control := n.pickConn(controlLane)
+	control := n.pickConn(controlPool)
 	var old []*conn
-	n.visitConns(func(_ lane, c *conn) { old = append(old, c) })
+	n.visitConns(func(_ pool, c *conn) { old = append(old, c) })
 	fresh := startConn(n)
 	defer fresh.cancel(errConnReplaced)
 	responds := func(c *conn, timeout time.Duration) bool {
@@ -178,10 +178,10 @@ func (n *node) probe() {
 	}
 	i := slices.Index(v.members, n)
 	isConfirmed := i >= 0 && !v.table.Nodes[i].Live
-	n.visitConns(func(l lane, c *conn) {
+	n.visitConns(func(p pool, c *conn) {
 		switch {
-		case l == controlLane:
-		case l == writeLane && !isConfirmed:
+		case p == controlPool:
+		case p == writePool && !isConfirmed:
 			c.failQueued(errUnresponsive)
 			n.client.wakePoller.Notify()
 		default:
@@ -199,14 +199,14 @@ func (n *node) retire() {
 	defer cancel()
 	for wait.Sleep(ctx, monitorInterval) == nil {
 		isBusy := false
-		n.visitConns(func(_ lane, c *conn) { isBusy = isBusy || len(c.slots) > 0 })
+		n.visitConns(func(_ pool, c *conn) { isBusy = isBusy || len(c.slots) > 0 })
 		if !isBusy || n.pingBriefly() != nil {
 			return
 		}
 	}
 }
 
-// pingBriefly pings the node on the control lane. It sets or clears n.isDown according to the result, unless
+// pingBriefly pings the node on the control pool. It sets or clears n.isDown according to the result, unless
 // the error is errConnReplaced.
 func (n *node) pingBriefly() error {
 	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)

@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-// lane is a class of requests that has its own connections. A server replies in order, so a slow class would delay
-// the others. A server without the extensions also closes the connection when a read fails, which would leave
+// pool identifies a node's connections for one class of requests. A server replies in order, so a slow class would
+// delay the others. A server without the extensions also closes the connection when a read fails, which would leave
 // writes in doubt.
-type lane int
+type pool int
 
 const (
-	readLane lane = iota
-	writeLane
-	listLane
-	controlLane // Probes and routing tables
-	numLanes
+	readPool pool = iota
+	writePool
+	listPool
+	controlPool // Probes and routing tables
+	numPools
 )
 
 // node is a server address and its connections. The monitor goroutine (monitor.go) reads its flags to decide when
@@ -43,7 +43,7 @@ type node struct {
 	nextProbe   time.Time   // Owned by the monitor
 
 	mu    sync.Mutex
-	conns [numLanes][]*conn // Guarded by mu; may include failed connections
+	conns [numPools][]*conn // Guarded by mu; may include failed connections
 }
 
 func (c *Client) newNode(addr string, isDiscovered bool) *node {
@@ -53,39 +53,39 @@ func (c *Client) newNode(addr string, isDiscovered bool) *node {
 	return n
 }
 
-// pickConn returns the least busy connection of a lane. It opens another if all are busy.
-func (n *node) pickConn(l lane) *conn {
+// pickConn returns the least busy connection of a pool. It opens another if all are busy.
+func (n *node) pickConn(p pool) *conn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	conns := slices.DeleteFunc(n.conns[l], func(c *conn) bool { return c.ctx.Err() != nil })
+	conns := slices.DeleteFunc(n.conns[p], func(c *conn) bool { return c.ctx.Err() != nil })
 	var best *conn
 	for _, c := range conns {
 		if best == nil || len(c.slots) < len(best.slots) {
 			best = c
 		}
 	}
-	mayOpenMore := l != controlLane && len(conns) < n.client.cfg.Conns
+	mayOpenMore := p != controlPool && len(conns) < n.client.cfg.Conns
 	if best == nil || (len(best.slots) > 0 && mayOpenMore) {
 		best = startConn(n)
 		conns = append(conns, best)
 	}
-	n.conns[l] = conns
+	n.conns[p] = conns
 	return best
 }
 
-func (n *node) visitConns(visit func(lane, *conn)) {
+func (n *node) visitConns(visit func(pool, *conn)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for l := range numLanes {
-		for _, c := range n.conns[l] {
-			visit(l, c)
+	for p := range numPools {
+		for _, c := range n.conns[p] {
+			visit(p, c)
 		}
 	}
 }
 
 // runCommand sends a request that is not an operation and waits for its reply.
-func (n *node) runCommand(ctx context.Context, l lane, req *request) error {
-	n.pickConn(l).enqueue(ctx, req)
+func (n *node) runCommand(ctx context.Context, p pool, req *request) error {
+	n.pickConn(p).enqueue(ctx, req)
 	_, _, err := req.await(ctx)
 	return err
 }
@@ -93,7 +93,7 @@ func (n *node) runCommand(ctx context.Context, l lane, req *request) error {
 // ping checks that the server responds, and records the result.
 // errConnReplaced says nothing about the server, because the client itself has closed the connection.
 func (n *node) ping(ctx context.Context) error {
-	err := n.pickConn(controlLane).ping(ctx)
+	err := n.pickConn(controlPool).ping(ctx)
 	if !errors.Is(err, errConnReplaced) {
 		n.isDown.Store(err != nil)
 	}

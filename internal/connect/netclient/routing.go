@@ -90,8 +90,8 @@ func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
 		version = old.table.Version
 	}
 	var table *routes.Table
-	// The control lane has its own connection. "routes" is one of Unkai's extensions of the memcached protocol.
-	err := source.runCommand(ctx, controlLane, &request{
+	// The control pool has its own connection. "routes" is one of Unkai's extensions of the memcached protocol.
+	err := source.runCommand(ctx, controlPool, &request{
 		command: fmt.Sprintf("routes %d\r\n", version), isExtension: true,
 		readReply: func(r *replyReader) (err error) {
 			table, err = r.readRoutes()

@@ -4,7 +4,7 @@
 // that is well below the target, but only while over half of the limit is in use. It shrinks if the mean latency
 // over a window of time exceeds the target. AllowFor and Relax change the limit without a sample.
 //
-// Each lane of package admission has one limit. That package supplies the base latency ([admission.Gate]).
+// Each limiter of package admission has one limit. That package supplies the base latency ([admission.Gate]).
 package overload
 
 // Micros is a duration, or a time on a monotonic clock, in microseconds.
@@ -40,7 +40,7 @@ type window struct {
 }
 
 // NewLimit returns a limit whose minimum and queueing are multiplied by scale.
-// Record grows it to at most maxUnits. The lane for forwarded requests has a larger scale, so that the limits of
+// Record grows it to at most maxUnits. The limiter for forwarded requests has a larger scale, so that the limits of
 // the senders take effect first.
 func NewLimit(scale, maxUnits int64) Limit {
 	return Limit{scale: scale, units: scale * MinUnits, maxUnits: min(max(maxUnits, scale*MinUnits), MaxUnits)}
@@ -68,7 +68,7 @@ func (l *Limit) Record(s Sample) {
 	latency := s.End - s.Start
 	target := l.scale*maxQueueing + s.Base
 	growBelow := target - l.scale*maxQueueing/2
-	if !s.HasWaiters { // Only a clearly fast lane gets headroom
+	if !s.HasWaiters { // Only a clearly fast limiter gets headroom
 		growBelow -= l.scale * maxQueueing / 4
 	}
 	isLimitUsed := s.InFlight+s.Units > l.units/2

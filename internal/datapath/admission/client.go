@@ -26,15 +26,15 @@ type Client struct {
 	Memory *account.Holder
 	// Done, if not nil, is closed when the server has closed the client's connection.
 	Done <-chan struct{}
-	// HasLeft is set when a lane has found the connection closed.
+	// HasLeft is set when a limiter has found the connection closed.
 	HasLeft bool
-	// IsQueued is set while a batch that expects replies waits in a lane. Any goroutine may read it.
+	// IsQueued is set while a batch that expects replies waits in a limiter. Any goroutine may read it.
 	IsQueued atomic.Bool
 	// IsStreaming is set while the client sends in bulk. It is then slowed down instead of rejected.
 	IsStreaming bool
 
 	values     int // The part of Memory that covers the values of the current batch
-	rejections int // Batches rejected in a row, from which a lane infers whether the next one is a retry
+	rejections int // Batches rejected in a row, from which a limiter infers whether the next one is a retry
 }
 
 // Sender is a source of batches, such as a connection, whose Client lasts from one batch to the next.

@@ -14,24 +14,24 @@ import (
 // To pace a listener is to delay each accept.
 
 const (
-	// A lane earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.
+	// A limiter earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.
 	// A rejection takes CPU time too, so without a limit an overloaded process would serve nothing.
 	grantsPerRejection = 8
 	maxRejectionCredit = 256
-	// While the lane is busy, a paced listener accepts one connection per grantsPerAccept requests,
+	// While the limiter is busy, a paced listener accepts one connection per grantsPerAccept requests,
 	// but at least one per maxAcceptDelay. New connections would otherwise take the CPU time that requests
 	// need.
 	grantsPerAccept = 64
 	maxAcceptDelay  = 100 * time.Millisecond
 	// Pacing starts at a queue of this length and duration. It must start early, because new connections
-	// wait for the CPU before they reach the lane.
+	// wait for the CPU before they reach the limiter.
 	pacingQueueLen  = overload.MinUnits / 8
 	pacingQueueTime = 100 * time.Millisecond
 )
 
 // canAffordRejection reports whether to reject a request before its client gives up. Otherwise the request
 // stays queued. Each grant lowers rejectionDebt by one. l.mu must be held.
-func (l *Lane) canAffordRejection() bool {
+func (l *Limiter) canAffordRejection() bool {
 	if !l.gate.cfg.LacksCPU() {
 		return true
 	}
@@ -45,7 +45,7 @@ func (l *Lane) canAffordRejection() bool {
 // PaceAccept implements listen.Pacer. Pacing starts when short requests queue at a process that lacks CPU time.
 //
 // The queue cannot also end the pacing, because successful pacing keeps it short. Pacing lasts while the
-// lane is busy or clients wait to connect. In that time, new connections wait only while the lane is busy.
+// limiter is busy or clients wait to connect. In that time, new connections wait only while the limiter is busy.
 func (g *Gate) PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced bool) {
 	l := &g.Clients
 	lacksCPU := g.cfg.LacksCPU()
@@ -70,14 +70,14 @@ func (g *Gate) PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced 
 }
 
 // shortUnits returns the work of the short requests that run or wait. l.mu must be held.
-func (l *Lane) shortUnits() int64 {
+func (l *Limiter) shortUnits() int64 {
 	running := cost(l.inFlight.Load()).units() - l.heavyUnits
 	waiting := l.queues[light].tickets.Len() + l.queues[streaming].tickets.Len()
 	return running + int64(waiting)
 }
 
 // hasLongQueue reports whether the queue of a class is long enough to start the pacing. l.mu must be held.
-func (l *Lane) hasLongQueue(c class, now time.Duration) bool {
+func (l *Limiter) hasLongQueue(c class, now time.Duration) bool {
 	q := &l.queues[c]
 	if q.tickets.Len() <= pacingQueueLen {
 		return false

@@ -2,7 +2,7 @@ package admission
 
 import "unkai/internal/core/kv"
 
-// This file measures the work of a batch, which a Lane limits.
+// This file measures the work of a batch, which a Limiter bounds.
 
 const (
 	// largeValue is the size from which a value's bytes matter. It is also the size of one unit of work.

@@ -2,19 +2,20 @@
 // the memory in flight, so that admitted operations finish in time at any load. The rest wait before
 // they cost anything. See docs/decisions/admission.md.
 //
-// A Gate has two lanes: one for the process's own clients, and one for operations that others forward.
-// Forwarded work never waits for work that is itself waiting in another node's lane, so gates cannot deadlock.
-// Replica requests, heartbeats and background work pass no lane.
+// A Gate has two limiters: one for the process's own clients, and one for operations that others forward.
+// Forwarded work never waits for work that is itself waiting in another node's limiter, so gates cannot deadlock.
+// Replica requests, heartbeats and background work pass no limiter.
 //
-// A lane has a queue for each class of request, and serves the queues equally by cost. A long batch
+// A limiter has a queue for each class of request, and serves the queues equally by cost. A long batch
 // runs in slices, and queues again for each.
 //
 // # Terms
 //
 //   - A unit measures work. It is one operation, or largeValue bytes of a large written value (cost.go).
-//   - The limit of a lane is the number of units that may be in flight. It adapts to their latency (package overload).
-//   - A slice is the leading part of a batch's pending operations that a lane admits at one time.
-//   - A ticket is a request to run a slice. The lane grants it, or rejects the batch (queue.go).
+//   - The limit of a limiter is the number of units that may be in flight. It adapts to their latency (package
+//     overload).
+//   - A slice is the leading part of a batch's pending operations that a limiter admits at one time.
+//   - A ticket is a request to run a slice. The limiter grants it, or rejects the batch (queue.go).
 //   - A ticket is light for a few small operations, or streaming if its client also sends much data. Both are
 //     short. It is heavy for a long batch, a very large value or a sender that expects no replies. It is bulk for
 //     pipelined large writes while the process also serves small requests. Each of these classes has its own queue.
@@ -27,9 +28,9 @@
 //
 // # Invariants
 //
-//   - An operation that a lane rejects has not started.
-//   - An empty lane admits any request.
-//   - The package starts no goroutine. Lane.mu is not held while an operation runs, and a lane below
+//   - An operation that a limiter rejects has not started.
+//   - An idle limiter admits any request.
+//   - The package starts no goroutine. Limiter.mu is not held while an operation runs, and a limiter below
 //     half of its limit admits small requests without it.
 package admission
 
@@ -72,24 +73,24 @@ const (
 	// defaultTimeout and defaultMaxValue replace the zero values in a Config.
 	defaultTimeout  = 2 * time.Second
 	defaultMaxValue = 1 << 20
-	// maxWriteBytes keeps the writes of both lanes within the send queue of a peer connection.
-	// Above it, further large writes wait in their lane.
+	// maxWriteBytes keeps the writes of both limiters within the send queue of a peer connection.
+	// Above it, further large writes wait in their limiter.
 	maxWriteBytes = 4 << 20
 	// forwardedScale makes the limits of the senders take effect first, where waiting costs least.
 	forwardedScale = 2
-	// smallRequestMemory is how long after a small request the lanes limit bulk writes.
+	// smallRequestMemory is how long after a small request the limiters limit bulk writes.
 	smallRequestMemory = time.Second
 )
 
 // Gate is the admission control of one process. It is safe for concurrent use.
 type Gate struct {
-	Clients   Lane // For the process's own clients
-	Forwarded Lane // For the operations that other routers send
+	Clients   Limiter // For the process's own clients
+	Forwarded Limiter // For the operations that other routers send
 	Memory    *account.Account
 
 	cfg        Config
 	start      time.Time
-	writeBytes int64 // Limits the values that a lane writes at a time
+	writeBytes int64 // Limits the values that a limiter writes at a time
 	// There was a small request since smallUntil was updated. The flag spares requests a clock read.
 	sawSmall   atomic.Bool
 	smallUntil atomic.Int64 // Until this time, the process counts as serving small requests

@@ -102,7 +102,7 @@ func TestOverloadKeepsCapacityAndEnds(t *testing.T) {
 	}
 }
 
-func TestStalledLaneIsOverloaded(t *testing.T) {
+func TestStalledLimiterIsOverloaded(t *testing.T) {
 	for _, c := range []struct {
 		ops         int
 		isStreaming bool
@@ -289,7 +289,7 @@ func TestBurstOfSmallRequestsWaits(t *testing.T) {
 	})
 }
 
-// A busy process needs time to read a burst, so its requests reach the lane gradually.
+// A busy process needs time to read a burst, so its requests reach the limiter gradually.
 func TestGradualBurstWaits(t *testing.T) {
 	for _, c := range []struct {
 		requests int
@@ -318,7 +318,7 @@ func TestGradualBurstWaits(t *testing.T) {
 }
 
 // A forwarded request may wait longer than its client does, so a standing queue must not delay all of them.
-func TestOverrunForwardedLaneServesNewestFirst(t *testing.T) {
+func TestOverrunForwardedLimiterServesNewestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		var timely atomic.Int64

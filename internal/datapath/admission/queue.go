@@ -25,7 +25,7 @@ const (
 // It never leaves its queue empty, so in the light queue it would cause the rejection of other clients' requests.
 func (c class) isShort() bool { return c == light || c == streaming }
 
-// ticket is a request to run one slice of a batch. Lane.mu guards it while it is in a queue.
+// ticket is a request to run one slice of a batch. Limiter.mu guards it while it is in a queue.
 type ticket struct {
 	class    class
 	ops      []kv.Op // Valid while it is queued
@@ -47,14 +47,14 @@ const (
 	attempts = 3
 )
 
-// queue holds the waiting tickets of one class. Lane.mu guards it.
+// queue holds the waiting tickets of one class. Limiter.mu guards it.
 //
-// It normally serves the oldest ticket first. If requests keep arriving faster than the lane can serve
-// them, the queue sheds load. It then serves the newest ticket first, and the lane rejects old ones early,
+// It normally serves the oldest ticket first. If requests keep arriving faster than the limiter can serve
+// them, the queue sheds load. It then serves the newest ticket first, and the limiter rejects old ones early,
 // so that some requests still finish in time.
 type queue struct {
 	tickets    list.List     // Of *ticket; retries first, and then the oldest
-	served     int64         // The units granted so far. The lane prefers the queue with the lowest number.
+	served     int64         // The units granted so far. The limiter prefers the queue with the lowest number.
 	emptyAt    time.Duration // When it last had no ticket
 	grantedAt  time.Duration // When it last granted a ticket
 	shedsUntil time.Duration // It sheds load until then, because a request waited too long or a client gave up

@@ -13,19 +13,19 @@ import (
 // reports both, and background work slows down during an overload.
 
 const (
-	// A lane is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
+	// A limiter is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
 	// Shedding and pacing shorten the queue, so without this memory the state would flap.
 	overloadMemory = 2 * time.Second
 	standingWait   = 500 * time.Millisecond
-	// maxHosts limits the client hosts that a lane counts, and maxBusiest those that it reports. Further hosts are
+	// maxHosts limits the client hosts that a limiter counts, and maxBusiest those that it reports. Further hosts are
 	// not counted.
 	maxHosts   = 1024
 	maxBusiest = 5
 )
 
-// pressure records the signs of overload in one lane. Lane.mu guards it.
+// pressure records the signs of overload in one limiter. Limiter.mu guards it.
 type pressure struct {
-	until    time.Duration    // The lane is overloaded until this time
+	until    time.Duration    // The limiter is overloaded until this time
 	rejected int64            // Operations rejected since the start
 	hosts    map[string]int64 // Per client host: the units that have waited during this overload
 }
@@ -57,9 +57,9 @@ func (p *pressure) recordClient(now time.Duration, c kv.BatchSender, units int64
 	}
 }
 
-// hasStandingQueue reports whether a request has waited for standingWait. A stalled lane grants nothing,
+// hasStandingQueue reports whether a request has waited for standingWait. A stalled limiter grants nothing,
 // so it records no waits. l.mu must be held.
-func (l *Lane) hasStandingQueue(now time.Duration) bool {
+func (l *Limiter) hasStandingQueue(now time.Duration) bool {
 	for _, c := range []class{light, streaming, heavy} {
 		q := &l.queues[c]
 		if q.tickets.Len() == 0 {
@@ -87,7 +87,7 @@ func (g *Gate) Stats() Stats {
 	s := Stats{Running: cost(g.Clients.inFlight.Load()).ops()}
 	s.LacksMemory = g.Memory.LongestWait() >= standingWait
 	s.IsOverloaded = s.LacksMemory
-	for _, l := range []*Lane{&g.Clients, &g.Forwarded} {
+	for _, l := range []*Limiter{&g.Clients, &g.Forwarded} {
 		l.mu.Lock()
 		s.Waiting += l.waiting.Load()
 		s.Rejected += l.pressure.rejected
@@ -105,7 +105,7 @@ func (g *Gate) IsOverloaded() bool { return g != nil && g.Stats().IsOverloaded }
 // BusiestClients returns the hosts that have sent the most work during the current overload.
 func (g *Gate) BusiestClients() []string {
 	units := map[string]int64{}
-	for _, l := range []*Lane{&g.Clients, &g.Forwarded} {
+	for _, l := range []*Limiter{&g.Clients, &g.Forwarded} {
 		l.mu.Lock()
 		if g.now() < l.pressure.until {
 			maps.Copy(units, l.pressure.hosts)

@@ -19,7 +19,7 @@ const (
 	// maxShortBatchOps is the length up to which a batch is short. A longer batch runs in slices, so that it does
 	// not delay single requests.
 	maxShortBatchOps = 4
-	// checkClientAfter is the wait after which a lane checks that the client is still connected.
+	// checkClientAfter is the wait after which a limiter checks that the client is still connected.
 	// Few clients give up sooner, so shorter waits skip the cost of the check.
 	checkClientAfter = 100 * time.Millisecond
 
@@ -42,14 +42,14 @@ const (
 // time, which slows the client down.
 func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTimeout }
 
-// Lane admits the batches of either the process's own clients or other routers. Far from its limit, it
+// Limiter admits the batches of either the process's own clients or other routers. Far from its limit, it
 // admits a slice with one atomic instruction (tryAdmit). Otherwise the slice gets a ticket, and its
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 //
 // docs/decisions/admission.md gives the reasons for the rules.
 //
 // A batch that waits too long fails with ErrOverloaded (isLate).
-type Lane struct {
+type Limiter struct {
 	gate     *Gate
 	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished
 	maxUnits atomic.Int64  // A copy of limit.Units, for tryAdmit
@@ -68,7 +68,7 @@ type Lane struct {
 	pressure      pressure
 }
 
-func (l *Lane) init(g *Gate, limit overload.Limit) {
+func (l *Limiter) init(g *Gate, limit overload.Limit) {
 	l.gate = g
 	l.limit = limit
 	l.maxUnits.Store(l.limit.Units())
@@ -79,7 +79,7 @@ type Runner func(*kv.Batch)
 
 // Run passes a slice of the pending operations to run, or rejects all of them. For a forwarded batch,
 // age is the time since it arrived.
-func (l *Lane) Run(c *Client, b *kv.Batch, age time.Duration, run Runner) {
+func (l *Limiter) Run(c *Client, b *kv.Batch, age time.Duration, run Runner) {
 	g, all, first := l.gate, b.Ops, len(b.Results)
 	slice := cutSlice(all[first:], overload.MaxUnits, g.writeBytes)
 	if slice.writeBytes() == 0 {
@@ -105,15 +105,15 @@ func (l *Lane) Run(c *Client, b *kv.Batch, age time.Duration, run Runner) {
 }
 
 // Reject fails and counts the pending operations of a batch.
-func (l *Lane) Reject(b *kv.Batch, err error) {
+func (l *Limiter) Reject(b *kv.Batch, err error) {
 	l.mu.Lock()
 	l.pressure.recordRejection(l.gate.now(), len(b.Ops)-len(b.Results))
 	l.mu.Unlock()
 	b.Reject(err)
 }
 
-// tryAdmit admits c without a lock or a clock read, if the lane is far from its limits.
-func (l *Lane) tryAdmit(c cost) bool {
+// tryAdmit admits c without a lock or a clock read, if the limiter is far from its limits.
+func (l *Limiter) tryAdmit(c cost) bool {
 	for {
 		used := cost(l.inFlight.Load())
 		if l.waiting.Load() > 0 || (used+c).units() > l.maxUnits.Load()/2 || !l.admitsWrites(used, c) {
@@ -126,12 +126,12 @@ func (l *Lane) tryAdmit(c cost) bool {
 }
 
 // admitsWrites reports whether c may start. The last request may exceed the limit, so none starves.
-func (l *Lane) admitsWrites(used, c cost) bool {
+func (l *Limiter) admitsWrites(used, c cost) bool {
 	return c.writeBytes() == 0 || used.writeBytes() <= l.gate.writeBytes
 }
 
 // isBulk reports whether b is a pipeline of large writes that would delay small requests.
-func (l *Lane) isBulk(b *kv.Batch, t *ticket, age time.Duration) bool {
+func (l *Limiter) isBulk(b *kv.Batch, t *ticket, age time.Duration) bool {
 	g := l.gate
 	pipelinesLargeWrites := len(b.Ops) > 1 && t.cost.writeBytes() > 0
 	isExempt := t.distance > maxBulkDistance || age >= maxBulkDelay
@@ -142,7 +142,7 @@ func (l *Lane) isBulk(b *kv.Batch, t *ticket, age time.Duration) bool {
 }
 
 // classify returns the queue for t, which is a slice of b.
-func (l *Lane) classify(c *Client, b *kv.Batch, t *ticket, age time.Duration) class {
+func (l *Limiter) classify(c *Client, b *kv.Batch, t *ticket, age time.Duration) class {
 	switch {
 	case l.isBulk(b, t, age):
 		return bulk
@@ -160,7 +160,7 @@ func (l *Lane) classify(c *Client, b *kv.Batch, t *ticket, age time.Duration) cl
 
 // await waits until at most the given slice of b may start. It returns nil if the batch is rejected.
 // A retry of a rejected request is already late, so it queues as the oldest ticket.
-func (l *Lane) await(c *Client, b *kv.Batch, slice cost, age time.Duration) *ticket {
+func (l *Limiter) await(c *Client, b *kv.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{
 		cost:     slice,
@@ -199,7 +199,7 @@ func (l *Lane) await(c *Client, b *kv.Batch, slice cost, age time.Duration) *tic
 
 // checkTicket decides whether a request that has waited starts, is rejected or waits longer. If its client has
 // given up, the queue starts to serve the newest ticket first, so that some requests still finish in time.
-func (l *Lane) checkTicket(c *Client, sender kv.BatchSender, t *ticket) (isGranted, isRejected bool) {
+func (l *Limiter) checkTicket(c *Client, sender kv.BatchSender, t *ticket) (isGranted, isRejected bool) {
 	now := l.gate.now()
 	shouldCheck := now-t.queuedAt >= checkClientAfter && sender != nil && sender.ExpectsReplies()
 	hasClosed := shouldCheck && sender.HasClosed()
@@ -237,7 +237,7 @@ func (l *Lane) checkTicket(c *Client, sender kv.BatchSender, t *ticket) (isGrant
 
 // isOverrun reports whether t belongs to the light queue, and requests keep arriving there although it is long.
 // Slow disks and distance allow a longer queue. l.mu must be held.
-func (l *Lane) isOverrun(now time.Duration, t *ticket) bool {
+func (l *Limiter) isOverrun(now time.Duration, t *ticket) bool {
 	if t.class != light {
 		return false
 	}
@@ -246,14 +246,14 @@ func (l *Lane) isOverrun(now time.Duration, t *ticket) bool {
 	return q.isLongerThan(now, maxLength) && q.isOutpaced(now)
 }
 
-// isLate reports whether to reject a waiting request. A burst waits while the lane works through it. If
+// isLate reports whether to reject a waiting request. A burst waits while the limiter works through it. If
 // requests keep arriving, a small one is rejected before its client would give up and reconnect.
 //
 // A forwarded batch is late when its timer first fires, because its sender needs the rejection before its own
 // timeout. A queue is outpaced if requests arrive at over half the rate of its grants. Until shedsUntil, it serves
 // the newest ticket first, and old light tickets are rejected early. canAffordRejection limits those rejections
 // while the process is short of CPU.
-func (l *Lane) isLate(now time.Duration, t *ticket) bool {
+func (l *Limiter) isLate(now time.Duration, t *ticket) bool {
 	g, q := l.gate, &l.queues[t.class]
 	waited := now - t.queuedAt
 	switch {
@@ -272,13 +272,13 @@ func (l *Lane) isLate(now time.Duration, t *ticket) bool {
 //
 // The base latency is the time that the disks and the distance explain. That wait uses no CPU, so AllowFor raises the
 // limit for it. A queue that sheds load continues to do so while it is overrun.
-func (l *Lane) enqueue(t *ticket, ops []kv.Op, client kv.BatchSender) bool {
+func (l *Limiter) enqueue(t *ticket, ops []kv.Op, client kv.BatchSender) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]
 	base := l.gate.baseLatency(t.distance)
 	l.limit.AllowFor(base.Microseconds())
-	// The forwarded lane cannot leave the start to checkTicket, because it checks a ticket only at its deadline.
+	// The forwarded limiter cannot leave the start to checkTicket, because it checks a ticket only at its deadline.
 	mayShed := q.isShedding(t.queuedAt) || l == &l.gate.Forwarded
 	if mayShed && l.isOverrun(t.queuedAt, t) {
 		q.shedsUntil = t.queuedAt + overloadMemory
@@ -300,7 +300,7 @@ func (l *Lane) enqueue(t *ticket, ops []kv.Op, client kv.BatchSender) bool {
 }
 
 // bulkSliceBytes returns the size of a bulk slice. l.mu must be held.
-func (l *Lane) bulkSliceBytes() int64 {
+func (l *Limiter) bulkSliceBytes() int64 {
 	bytes := minBulkBytes + l.bulkLatency.Milliseconds()*bulkBytesPerMilli
 	if l.gate.cfg.IsGateway {
 		bytes += (gatewaySlices - 1) * minBulkBytes
@@ -309,13 +309,13 @@ func (l *Lane) bulkSliceBytes() int64 {
 }
 
 // admitsBulk reports whether a bulk slice may start. l.mu must be held.
-func (l *Lane) admitsBulk(waited time.Duration) bool {
+func (l *Limiter) admitsBulk(waited time.Duration) bool {
 	isOverdue := l == &l.gate.Forwarded && waited >= maxBulkDelay
 	return l.bulkBytes < maxBulkSlices*l.bulkSliceBytes() || isOverdue
 }
 
 // countInFlight adds t to the totals of its class, or with a sign of -1 removes it.
-func (l *Lane) countInFlight(t *ticket, sign int64) {
+func (l *Limiter) countInFlight(t *ticket, sign int64) {
 	if !t.class.isShort() {
 		l.heavyUnits += sign * t.cost.units()
 	}
@@ -325,7 +325,7 @@ func (l *Lane) countInFlight(t *ticket, sign int64) {
 }
 
 // grantTickets admits waiting requests up to the limits. l.mu must be held.
-func (l *Lane) grantTickets(now time.Duration) {
+func (l *Limiter) grantTickets(now time.Duration) {
 	for l.waiting.Load() > 0 {
 		used := cost(l.inFlight.Load())
 		t := l.pickTicket(now, used)
@@ -356,7 +356,7 @@ func (l *Lane) grantTickets(now time.Duration) {
 }
 
 // pickTicket returns the next ticket of the least served queue that may proceed, or nil.
-func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
+func (l *Limiter) pickTicket(now time.Duration, used cost) (best *ticket) {
 	for c := range numClasses {
 		q := &l.queues[c]
 		if q.tickets.Len() == 0 || !l.hasRoom(c, used) {
@@ -375,14 +375,14 @@ func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 
 // hasRoom reports whether the limit admits another ticket of class c. Short requests always have half of
 // the limit, because one heavy request can fill all of it. l.mu must be held.
-func (l *Lane) hasRoom(c class, used cost) bool {
+func (l *Limiter) hasRoom(c class, used cost) bool {
 	limit := l.limit.Units()
 	shortUnits := used.units() - l.heavyUnits
 	return used.units() < limit || (c.isShort() && shortUnits < limit/2)
 }
 
 // finish records the latency of t, which may be nil, and admits the next requests.
-func (l *Lane) finish(t *ticket) {
+func (l *Limiter) finish(t *ticket) {
 	now := l.gate.now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -394,7 +394,7 @@ func (l *Lane) finish(t *ticket) {
 }
 
 // recordLatency adapts the limits to a ticket that has finished. l.mu must be held.
-func (l *Lane) recordLatency(now time.Duration, t *ticket) {
+func (l *Limiter) recordLatency(now time.Duration, t *ticket) {
 	if t.class == bulk {
 		// Track a minimum that rises by at most 1/32 per slice. An average would include the queueing that the
 		// slices are meant to prevent.
@@ -416,8 +416,8 @@ func (l *Lane) recordLatency(now time.Duration, t *ticket) {
 	l.maxUnits.Store(l.limit.Units())
 }
 
-// relax lowers the limit if the lane has not needed it since the last call.
-func (l *Lane) relax() {
+// relax lowers the limit if the limiter has not needed it since the last call.
+func (l *Limiter) relax() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.isLimitUsed && l.waiting.Load() == 0 {
