@@ -41,7 +41,7 @@ func (u *Updater) finishRun() error {
 	if hasGaps && !u.Settings.HasSameLayout(u.Dir.Manifest.Settings) {
 		return errors.Join(ErrKeysMoved, u.clearStaged())
 	}
-	carried, err := u.holdBeforeLosses()
+	carried, err := u.pinBeforeLosses()
 	if err != nil {
 		return errors.Join(err, u.clearStaged())
 	}

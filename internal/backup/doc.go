@@ -14,7 +14,7 @@
 //     nothing.
 //   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
 //     from 0.3.0, format 4 from 0.5.0, and format 5 from 0.9.0.
-//   - [Series] defines snapshots and whole backups, holds.go held snapshots, and loss.go a [Loss]. stream.go defines
+//   - [Series] defines snapshots and whole backups, pins.go pinned snapshots, and loss.go a [Loss]. stream.go defines
 //     a stream.
 //   - A node serves a [Request] with a sequence of [Range] values and their keys (format.go). [gapFilter] defines a
 //     Gap's witnesses. An Iterator reports each unusable file as a [Problem].
@@ -27,7 +27,7 @@
 //     Gaps, download the full part instead (rewrite.go).
 //  3. Merge a part's files if a change replaces a stored key, or if the change files are too many or too large.
 //  4. Read the settings again, so that they are as fresh as the keys.
-//  5. Hold the earlier backup if too many of its keys have vanished (holds.go).
+//  5. Pin the earlier backup if too many of its keys have vanished (pins.go).
 //  6. Commit: replace the manifest's files with the staged ones of steps 2 and 3, all at once (commit.go). Unless a
 //     part has Gaps, mark the manifest complete and delete the files that it does not list.
 //

@@ -34,7 +34,7 @@ type KeyClass struct {
 }
 
 // Shrinkage is the number of vanished keys of a class that no new keys have made up for. It adds up over the runs
-// until one holds a backup, because each run may see only a small part of a long delete.
+// until one pins a backup, because each run may see only a small part of a long delete.
 type Shrinkage struct {
 	KeyClass
 	Keys int64 `json:"keys"`

@@ -60,16 +60,16 @@ func (s site) passDay() {
 	maps.DeleteFunc(s.keys, func(_ uint64, k kv.Listed) bool { return k.Item.Expiry != 0 && k.Item.Expiry <= now })
 }
 
-// tryBackUp does what 'unkai backup' does, with --keep unless that is 0. It returns the held backups.
+// tryBackUp does what 'unkai backup' does, with --keep unless that is 0. It returns the pinned backups.
 func (s site) tryBackUp(t *testing.T, path string, keep int) ([]Snapshot, error) {
 	t.Helper()
-	u := &Updater{Source: s.source(), Settings: s.settings, Workers: 1, HoldsBeforeLoss: true}
+	u := &Updater{Source: s.source(), Settings: s.settings, Workers: 1, PinsBeforeLoss: true}
 	if keep == 0 {
 		if err := update(t, u, path); err != nil {
 			return nil, err
 		}
 		pruned, err := u.Dir.PruneReleased()
-		return pruned.Held, err
+		return pruned.Pinned, err
 	}
 	series, err := OpenSeries(path)
 	must(t, err)
@@ -82,7 +82,7 @@ func (s site) tryBackUp(t *testing.T, path string, keep int) ([]Snapshot, error)
 	newest, err := series.Save(u.Dir)
 	must(t, err)
 	pruned, err := series.Prune(newest, keep)
-	return pruned.Held, err
+	return pruned.Pinned, err
 }
 
 func (s site) mustBackUp(t *testing.T, path string, keep int) []Snapshot {
@@ -92,8 +92,8 @@ func (s site) mustBackUp(t *testing.T, path string, keep int) []Snapshot {
 	return held
 }
 
-// checkHeld fails unless there is one held backup, and that is intact and has exactly the keys of want.
-func checkHeld(t *testing.T, what string, held []Snapshot, want map[string]string) {
+// checkPinned fails unless there is one pinned backup, and that is intact and has exactly the keys of want.
+func checkPinned(t *testing.T, what string, held []Snapshot, want map[string]string) {
 	t.Helper()
 	if len(held) != 1 {
 		t.Fatalf("%s: %d backups are held", what, len(held))
@@ -116,7 +116,7 @@ func inBothModes(t *testing.T, test func(t *testing.T, keep int)) {
 	}
 }
 
-// No run of an ordinary month holds a backup. On each day, a copy of the site also suffers a mistake, after which new
+// No run of an ordinary month pins a backup. On each day, a copy of the site also suffers a mistake, after which new
 // keys arrive and the backups continue.
 func TestMonthOfNightlyBackups(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -149,7 +149,7 @@ func TestMonthOfNightlyBackups(t *testing.T) {
 				copied := filepath.Join(t.TempDir(), "copy")
 				must(t, os.CopyFS(copied, os.DirFS(path)))
 				unlucky.mustBackUp(t, copied, keep)
-				checkHeld(t, fmt.Sprint("day ", date, mistake), unlucky.mustBackUp(t, copied, keep), saved)
+				checkPinned(t, fmt.Sprint("day ", date, mistake), unlucky.mustBackUp(t, copied, keep), saved)
 			}
 			s.add("session:", 20*traffic, 7*day)
 			s.add("visit:", 30*traffic, day)
@@ -201,7 +201,7 @@ func TestHoldInUnusualRuns(t *testing.T) {
 		"run during a long delete": func(_ *testing.T, s site, _ string, _ int) { s.remove("user:", 40) },
 		"interrupted run": func(t *testing.T, s site, path string, keep int) {
 			s.remove("", 100)
-			u := &Updater{Source: s.source(), Settings: s.settings, HoldsBeforeLoss: true}
+			u := &Updater{Source: s.source(), Settings: s.settings, PinsBeforeLoss: true}
 			u.ReadSettings = func(context.Context) (*Settings, error) { return nil, context.Canceled }
 			if err := update(t, u, filepath.Join(path, []string{"", CurrentName}[keep])); err == nil {
 				t.Fatal("the run has finished")
@@ -227,7 +227,7 @@ func TestHoldInUnusualRuns(t *testing.T) {
 				saved := s.values()
 				s.passDay()
 				lose(t, s, path, keep)
-				checkHeld(t, name, s.mustBackUp(t, path, keep), saved)
+				checkPinned(t, name, s.mustBackUp(t, path, keep), saved)
 			})
 		})
 	}
@@ -237,7 +237,7 @@ func TestHoldInUnusualRuns(t *testing.T) {
 func TestFlushHoldsTheBackup(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, after map[string]uint32 // The flushes at the start and at the end of the run
-		isHeld        bool
+		isPinned      bool
 	}{
 		"before the run":      {map[string]uint32{"": 6}, map[string]uint32{"": 6}, true},
 		"during the run":      {nil, map[string]uint32{"cart:": 6}, true},
@@ -250,11 +250,11 @@ func TestFlushHoldsTheBackup(t *testing.T) {
 		s.mustBackUp(t, path, 0)
 		s.remove("cart:", 10)
 		s.add("cart:", 100, 30*day)
-		u := &Updater{Source: s.source(), Settings: &Settings{Epoch: 6, Flushes: c.before}, HoldsBeforeLoss: true}
+		u := &Updater{Source: s.source(), Settings: &Settings{Epoch: 6, Flushes: c.before}, PinsBeforeLoss: true}
 		u.ReadSettings = func(context.Context) (*Settings, error) { return &Settings{Epoch: 6, Flushes: c.after}, nil }
 		must(t, update(t, u, path))
 		held, err := ListSnapshots(path)
-		if must(t, err); (len(held) == 1) != c.isHeld {
+		if must(t, err); (len(held) == 1) != c.isPinned {
 			t.Errorf("%s: %d backups are held", name, len(held))
 		}
 	}
@@ -265,7 +265,7 @@ func TestLossOverSeveralRuns(t *testing.T) {
 	for _, c := range []struct {
 		ttl        time.Duration
 		keep, runs int
-		wantHeld   []int // By run
+		wantPinned []int // By run
 	}{{0, 0, 3, []int{1}}, {0, 1, 3, []int{1}}, {0, 7, 3, []int{0, 1}}, {9999 * day, 7, 4, []int{0, 3}}} {
 		synctest.Test(t, func(t *testing.T) {
 			s, path := newSite(), t.TempDir()
@@ -277,11 +277,11 @@ func TestLossOverSeveralRuns(t *testing.T) {
 				time.Sleep(time.Minute)
 				s.remove("user:", 19)
 			}
-			if len(held) != len(c.wantHeld) {
+			if len(held) != len(c.wantPinned) {
 				t.Fatalf("%+v: %d backups are held", c, len(held))
 			}
-			for i, run := range c.wantHeld {
-				checkHeld(t, fmt.Sprint(c), held[i:i+1], saved[run])
+			for i, run := range c.wantPinned {
+				checkPinned(t, fmt.Sprint(c), held[i:i+1], saved[run])
 			}
 		})
 	}
@@ -293,14 +293,14 @@ func TestClusterTimeDecidesExpiration(t *testing.T) {
 	s.add("session:", 100, day)
 	s.mustBackUp(t, path, 0)
 	clear(s.keys)
-	u := &Updater{Source: s.source(), HoldsBeforeLoss: true}
+	u := &Updater{Source: s.source(), PinsBeforeLoss: true}
 	u.ClockOffset = day
 	if must(t, update(t, u, path)); len(u.Losses) > 0 {
 		t.Errorf("got %+v", u.Losses[0])
 	}
 }
 
-// No run gives up a hold. At the limit, only a run that needs another one fails.
+// No run gives up a pin. At the limit, only a run that needs another one fails.
 func TestHoldsHaveALimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := newSite(), t.TempDir()
@@ -310,35 +310,35 @@ func TestHoldsHaveALimit(t *testing.T) {
 			s.add("plan:", minVanished, 0)
 			return s.tryBackUp(t, path, 0)
 		}
-		for range MaxHeld + 1 {
+		for range MaxPinned + 1 {
 			_, err := replacePlans()
 			must(t, err)
 		}
 		held, saved := s.mustBackUp(t, path, 0), s.values()
-		if _, err := replacePlans(); !errors.Is(err, ErrTooManyHolds) || !maps.Equal(restoreValues(t, path), saved) {
+		if _, err := replacePlans(); !errors.Is(err, ErrTooManyPins) || !maps.Equal(restoreValues(t, path), saved) {
 			t.Fatalf("got %v, or the backup has changed", err)
 		}
 		must(t, Release(path, filepath.Base(held[0].Path)))
-		if after := s.mustBackUp(t, path, 0); len(after) != MaxHeld || exists(held[0].Path, manifestName) {
+		if after := s.mustBackUp(t, path, 0); len(after) != MaxPinned || exists(held[0].Path, manifestName) {
 			t.Errorf("%d backups are held, or the released one remains", len(after))
 		}
 	})
 }
 
-// The hold must be durable before the run replaces the backup.
+// The pin must be durable before the run replaces the backup.
 func TestFailedFsyncLosesNoHold(t *testing.T) {
 	failEachCall(t, func(failure *fault) error {
 		replaceFsync(t, func(*os.File) error { return nil })
 		f, _ := newBackup("0..max 1:a=1")
 		path := f.write(t)
-		newUpdater := func() *Updater { return &Updater{Source: newScriptedSource("0..max"), HoldsBeforeLoss: true} }
+		newUpdater := func() *Updater { return &Updater{Source: newScriptedSource("0..max"), PinsBeforeLoss: true} }
 		replaceFsync(t, func(*os.File) error { return failure.next() })
 		err := update(t, newUpdater(), path)
 		replaceFsync(t, func(*os.File) error { return nil })
 		must(t, update(t, newUpdater(), path))
 		held, listErr := ListSnapshots(path)
 		must(t, listErr)
-		checkHeld(t, fmt.Sprint("fsync ", failure.at), held, map[string]string{"a": "1"})
+		checkPinned(t, fmt.Sprint("fsync ", failure.at), held, map[string]string{"a": "1"})
 		return err
 	})
 }

@@ -16,7 +16,7 @@ import (
 // Series is a directory of backups. Each run updates the backup "current", and then saves a snapshot of it
 // if it is whole. A snapshot is a directory of hard links, named after the time at which the run ended.
 //
-// A snapshot has its name only while it is durable. It is whole unless it was held (holds.go). Prune deletes only
+// A snapshot has its name only while it is durable. It is whole unless it was pinned (pins.go). Prune deletes only
 // snapshots of the same cluster and prefix as "current". A Series ignores entries with other names. A backup is whole
 // if its last run has read all keys and settings (Manifest.IsWhole).
 type Series struct {
@@ -103,7 +103,7 @@ func (s *Series) openBackupOf(cluster string) (*Directory, error) {
 	if m.Parts < 1 || m.Cluster == cluster { // A new backup has no parts yet
 		return d, nil
 	}
-	// A single backup that was moved here may contain held ones.
+	// A single backup that was moved here may contain pinned ones.
 	if nested, _ := listSnapshotPaths(d.path); isWhole && len(nested) == 0 {
 		err = s.remove(d.path)
 	} else {
@@ -124,11 +124,11 @@ func (s *Series) Save(d *Directory) (string, error) {
 	if !d.Manifest.IsWhole() {
 		return "", fmt.Errorf("%s is incomplete", d.path)
 	}
-	return s.saveSnapshot(d, false /* isHeld */)
+	return s.saveSnapshot(d, false /* isPinned */)
 }
 
-// saveSnapshot creates the snapshot of a backup unless it exists, and marks it if isHeld is set.
-func (s *Series) saveSnapshot(d *Directory, isHeld bool) (string, error) {
+// saveSnapshot creates the snapshot of a backup unless it exists, and marks it if isPinned is set.
+func (s *Series) saveSnapshot(d *Directory, isPinned bool) (string, error) {
 	saved, err := ListSnapshots(s.path)
 	if err != nil {
 		return "", err
@@ -136,8 +136,8 @@ func (s *Series) saveSnapshot(d *Directory, isHeld bool) (string, error) {
 	for _, x := range saved {
 		switch {
 		case !x.Manifest.hasSameRun(&d.Manifest):
-		case isHeld:
-			return x.Path, addMark(x.Path, heldName)
+		case isPinned:
+			return x.Path, addMark(x.Path, pinnedName)
 		default:
 			return x.Path, nil
 		}
@@ -145,9 +145,9 @@ func (s *Series) saveSnapshot(d *Directory, isHeld bool) (string, error) {
 	scratch := s.pathOf(scratchName)
 	path := s.findFreePath(cmp.Or(d.Manifest.EndedAt, d.Manifest.StartedAt), "")
 	err = linkBackup(d, scratch)
-	if err == nil && isHeld { // The files of the manifest describe the run in progress
-		held := &Directory{path: scratch, Manifest: d.Manifest}
-		err = errors.Join(held.saveManifest(), addMark(scratch, heldName))
+	if err == nil && isPinned { // The files of the manifest describe the run in progress
+		pinned := &Directory{path: scratch, Manifest: d.Manifest}
+		err = errors.Join(pinned.saveManifest(), addMark(scratch, pinnedName))
 	}
 	if err == nil {
 		err = s.rename(scratch, path)
@@ -173,12 +173,12 @@ func (s *Series) findFreePath(at int64, suffix string) string {
 // PruneResult describes what Prune has done.
 type PruneResult struct {
 	Deleted   []string
-	Held      []Snapshot // All that remain, oldest first
+	Pinned    []Snapshot // All that remain, oldest first
 	BeingRead []string   // Kept only because a restore is reading them
 	Foreign   int        // The number of snapshots of other clusters or prefixes
 }
 
-// Prune keeps the snapshot at newest, the n-1 latest others of its cluster and prefix, and the held ones.
+// Prune keeps the snapshot at newest, the n-1 latest others of its cluster and prefix, and the pinned ones.
 func (s *Series) Prune(newest string, n int) (result PruneResult, err error) {
 	all, err := ListSnapshots(s.path)
 	if err != nil {
@@ -198,13 +198,13 @@ func (s *Series) Prune(newest string, n int) (result PruneResult, err error) {
 	return result, err
 }
 
-// prune deletes the snapshots whose indexes have expired, unless they are held or being read.
+// prune deletes the snapshots whose indexes have expired, unless they are pinned or being read.
 func (s *Series) prune(all []Snapshot, hasExpired func(i int) bool) (result PruneResult, _ error) {
 	for i, x := range all {
-		if x.IsHeld {
-			result.Held = append(result.Held, x)
+		if x.IsPinned {
+			result.Pinned = append(result.Pinned, x)
 		}
-		if x.IsHeld || !hasExpired(i) {
+		if x.IsPinned || !hasExpired(i) {
 			continue
 		}
 		switch err := s.remove(x.Path); {

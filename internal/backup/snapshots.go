@@ -18,7 +18,7 @@ import (
 type Snapshot struct {
 	Path     string
 	Manifest Manifest
-	IsHeld   bool // See holds.go
+	IsPinned bool // See pins.go
 }
 
 // ListSnapshots returns the snapshots in a directory, oldest first. It omits those that Open rejects, and the
@@ -35,9 +35,9 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 		return nil, nil, err
 	}
 	for _, dir := range paths {
-		wasHeld, isReleased := exists(dir, heldName), exists(dir, releasedName)
-		if d, err := Open(dir, false /* write */); err == nil && (d.Manifest.Complete || wasHeld) {
-			all = append(all, Snapshot{Path: dir, Manifest: d.Manifest, IsHeld: wasHeld && !isReleased})
+		wasPinned, isReleased := exists(dir, pinnedName), exists(dir, releasedName)
+		if d, err := Open(dir, false /* write */); err == nil && (d.Manifest.Complete || wasPinned) {
+			all = append(all, Snapshot{Path: dir, Manifest: d.Manifest, IsPinned: wasPinned && !isReleased})
 		} else {
 			damaged = append(damaged, dir)
 		}

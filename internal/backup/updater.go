@@ -23,9 +23,9 @@ type Updater struct {
 	Settings *Settings
 	// ReadSettings, if set, replaces Settings after the last key was read.
 	ReadSettings func(context.Context) (*Settings, error)
-	// HoldsBeforeLoss makes a run hold the earlier backup if it finds a [Loss], and list those in Losses.
-	HoldsBeforeLoss bool
-	Losses          []*Loss
+	// PinsBeforeLoss makes a run pin the earlier backup if it finds a [Loss], and list those in Losses.
+	PinsBeforeLoss bool
+	Losses         []*Loss
 	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
 	Workers int
 

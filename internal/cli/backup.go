@@ -266,12 +266,12 @@ func writeDirectory(
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
 	run := &backup.Updater{
-		HoldsBeforeLoss: !b.allowShrink,
-		Source:          from,
-		Dir:             to,
-		Prefix:          []byte(b.prefix),
-		Workers:         from.Concurrency(),
-		Settings:        settings,
+		PinsBeforeLoss: !b.allowShrink,
+		Source:         from,
+		Dir:            to,
+		Prefix:         []byte(b.prefix),
+		Workers:        from.Concurrency(),
+		Settings:       settings,
 		ReadSettings: func(ctx context.Context) (*backup.Settings, error) {
 			return rereadSettings(ctx, b.client, from, settings)
 		},
@@ -340,7 +340,7 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return nil, err
 	}
-	if errors.Is(err, backup.ErrTooManyHolds) {
+	if errors.Is(err, backup.ErrTooManyPins) {
 		return nil, fmt.Errorf("%s, but %w\nthe backup is unchanged: pass those of --list that you do not need "+
 			"to --release, or accept the loss with --allow-shrink", formatLoss(run.Losses[0]), err)
 	}

@@ -52,9 +52,9 @@ func manageSeries(app *app, b *backupOptions) error {
 	for _, x := range all {
 		m := &x.Manifest
 		takenAt := time.UnixMilli(m.StartedAt).UTC()
-		result.Backups = append(result.Backups, savedBackup{x.Path, takenAt, m.Cluster, m.Keys, x.IsHeld})
+		result.Backups = append(result.Backups, savedBackup{x.Path, takenAt, m.Cluster, m.Keys, x.IsPinned})
 		held := "no"
-		if x.IsHeld {
+		if x.IsPinned {
 			held = "yes, keys were lost afterwards"
 		}
 		table.AddRow(filepath.Base(x.Path), m.Cluster, m.Keys, held)
@@ -78,7 +78,7 @@ func keepBackups(
 		pruned, err = series.Prune(summary.SavedAs, keep)
 	}
 	summary.Deleted = pruned.Deleted
-	for _, x := range pruned.Held {
+	for _, x := range pruned.Pinned {
 		summary.Held = append(summary.Held, x.Path)
 		app.printNote("holding %s, the last backup before a loss of keys; restore it if that was a mistake, "+
 			"and then run 'unkai backup %s --release %s'", x.Path, filepath.Dir(x.Path), filepath.Base(x.Path))
@@ -132,13 +132,13 @@ func chooseSnapshot(app *app, path string) (string, error) {
 	return newest.Path, nil
 }
 
-// checkHolds names the held backups in a directory. If mustChoose is set, it does so in an error, because the newest
+// checkPins names the held backups in a directory. If mustChoose is set, it does so in an error, because the newest
 // backup may lack the keys that the operator wants.
-func checkHolds(app *app, from *restoreSource, mustChoose bool) error {
+func checkPins(app *app, from *restoreSource, mustChoose bool) error {
 	all, err := backup.ListSnapshots(from.dir)
 	var held []string
 	for _, x := range all {
-		if x.IsHeld {
+		if x.IsPinned {
 			held = append(held, x.Path+" (held)\n")
 			app.printNote("%s is the last backup before a loss of keys", x.Path)
 		}

@@ -264,7 +264,7 @@ func (b *restoreSource) selectDamagedBuckets(
 	return nil
 }
 
-// openBackup opens a stream, a backup directory or a series. See checkHolds for mustChoose.
+// openBackup opens a stream, a backup directory or a series. See checkPins for mustChoose.
 func openBackup(ctx context.Context, app *app, path string, mustChoose bool) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
@@ -291,7 +291,7 @@ func openBackup(ctx context.Context, app *app, path string, mustChoose bool) (*r
 		if err != nil {
 			return nil, err
 		}
-		if err := checkHolds(app, from, mustChoose); err != nil {
+		if err := checkPins(app, from, mustChoose); err != nil {
 			return nil, errors.Join(err, from.Close())
 		}
 		return from, nil

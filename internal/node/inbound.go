@@ -51,7 +51,7 @@ func (h *gatedHandler) close() { h.target.Store(nil) }
 // admitPeers starts serving the peer requests that need the store.
 func (n *instance) admitPeers(p *components) {
 	in := &n.inbound
-	waitingValues := p.Gate.Memory.NewHolder(account.Forwarded, nil)
+	waitingValues := p.Gate.Memory.NewConsumer(account.Forwarded, nil)
 	in.replicas.open(&replica.Server{
 		Memory:          waitingValues,
 		OnRead:          p.Gate.RecordSmallRequest,

@@ -1,17 +1,17 @@
 // Package account limits the memory that a process holds for requests, values, replies and peer queues.
 // See docs/decisions/admission.md.
 //
-// A holder is one connection or request, with the bytes that it has acquired. Its headroom is what it must
-// leave free. A waiting holder that gets bytes although they do not fit overdraws the account, and is its
+// A consumer is one connection or request, with the bytes that it has acquired. Its headroom is what it must
+// leave free. A waiting consumer that gets bytes although they do not fit overdraws the account, and is its
 // class's debtor. Add and TryOverdraw can also exceed the account, and create no debtor.
-// A holder calls Rest when it has no request left.
+// A consumer calls Rest when it has no request left.
 //
 // # Invariants
 //
-//   - Acquire with a timeout leaves as many bytes free as its holder has requested since Rest, up to a
+//   - Acquire with a timeout leaves as many bytes free as its consumer has requested since Rest, up to a
 //     quarter of the account. Large requests therefore wait while smaller ones still fit.
-//   - One waiting holder of each class may overdraw the account, by at most the account's size. That is the one
-//     that has waited longest, so holders that wait for more neither deadlock nor starve.
+//   - One waiting consumer of each class may overdraw the account, by at most the account's size. That is the one
+//     that has waited longest, so consumers that wait for more neither deadlock nor starve.
 //   - Account.mu is a leaf lock.
 package account
 
@@ -29,7 +29,7 @@ const DefaultSize = 512 << 20
 // reclaimInterval is the time between two calls of the function that OnShortage sets.
 const reclaimInterval = 100 * time.Millisecond
 
-// Class is a kind of holder. A holder may wait for the work of a lower class, so each has its own overdraft.
+// Class is a kind of consumer. A consumer may wait for the work of a lower class, so each has its own overdraft.
 type Class int
 
 // The classes.
@@ -44,7 +44,7 @@ const (
 type Account struct {
 	size    int64
 	used    atomic.Int64
-	isShort atomic.Bool // Some holder waits or is in debt
+	isShort atomic.Bool // Some consumer waits or is in debt
 
 	mu           sync.Mutex // Guards the fields below
 	queues       [numClasses]queue
@@ -56,7 +56,7 @@ type Account struct {
 type queue struct {
 	waiters    []*waiter
 	advancedAt time.Time // When its first waiter was last served
-	debtor     *Holder   // The holder that may overdraw, or nil
+	debtor     *Consumer // The consumer that may overdraw, or nil
 	credit     int64     // What the debtor held before it overdrew
 }
 
@@ -64,16 +64,16 @@ func (q *queue) debt() int64 {
 	if q.debtor == nil {
 		return 0
 	}
-	return max(q.debtor.held.Load()-q.credit, 0)
+	return max(q.debtor.balance.Load()-q.credit, 0)
 }
 
-// waiter is a blocked call of Holder.Acquire.
+// waiter is a blocked call of Consumer.Acquire.
 type waiter struct {
-	holder   *Holder
+	consumer *Consumer
 	bytes    int64
 	headroom int64 // Bytes that must stay free afterwards
 	since    time.Time
-	granted  chan struct{} // Closed when the holder has the bytes
+	granted  chan struct{} // Closed when the consumer has the bytes
 }
 
 // New returns an account. A size of 0 selects DefaultSize.
@@ -82,7 +82,7 @@ func New(size int64) *Account { return &Account{size: cmp.Or(size, DefaultSize)}
 // Size returns the limit in bytes.
 func (a *Account) Size() int64 { return a.size }
 
-// Used returns the bytes of all holders.
+// Used returns the bytes of all consumers.
 func (a *Account) Used() int64 { return a.used.Load() }
 
 // IsScarce reports whether more than half of the account is in use.
@@ -100,7 +100,7 @@ func (a *Account) LongestWait() (longest time.Duration) {
 	return longest
 }
 
-// OnShortage sets a function that runs repeatedly while holders wait.
+// OnShortage sets a function that runs repeatedly while consumers wait.
 func (a *Account) OnShortage(reclaim func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -119,7 +119,7 @@ func (a *Account) reclaimWhileShort() {
 	}
 }
 
-// Add counts memory that already exists and has no holder. A negative n releases it.
+// Add counts memory that already exists and has no consumer. A negative n releases it.
 func (a *Account) Add(n int) {
 	a.used.Add(int64(n))
 	if n < 0 && a.isShort.Load() {
@@ -132,7 +132,7 @@ func (a *Account) Add(n int) {
 func (a *Account) enqueue(w *waiter) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	q := &a.queues[w.holder.class]
+	q := &a.queues[w.consumer.class]
 	q.waiters = append(q.waiters, w)
 	a.isShort.Store(true) // Before used is read, so that no release goes unnoticed
 	a.grantWaiters()
@@ -153,7 +153,7 @@ func (a *Account) hasAdvanced(class Class, d time.Duration) bool {
 func (a *Account) cancelWait(w *waiter) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	q := &a.queues[w.holder.class]
+	q := &a.queues[w.consumer.class]
 	i := slices.Index(q.waiters, w)
 	if i >= 0 {
 		q.waiters = slices.Delete(q.waiters, i, i+1)
@@ -176,21 +176,21 @@ func (a *Account) grantWaiters() {
 	a.isShort.Store(isShort)
 }
 
-// tryGrant gives w its bytes if they fit, or if its holder is or can become the debtor. a.mu must be
+// tryGrant gives w its bytes if they fit, or if its consumer is or can become the debtor. a.mu must be
 // held.
 func (a *Account) tryGrant(q *queue, w *waiter) bool {
-	h := w.holder
+	c := w.consumer
 	// They must not delay small requests.
 	debts := a.queues[Forwarded].debt() + a.queues[Shared].debt() + a.queues[Client].debt()
-	if !h.takeIfLeft(w.bytes, w.headroom-debts) {
+	if !c.takeIfLeft(w.bytes, w.headroom-debts) {
 		if q.debtor == nil {
-			q.debtor = h
-			q.credit = h.held.Load()
+			q.debtor = c
+			q.credit = c.balance.Load()
 		}
-		if q.debtor != h {
+		if q.debtor != c {
 			return false
 		}
-		h.Add(int(w.bytes))
+		c.Add(int(w.bytes))
 	}
 	if q.waiters[0] == w {
 		q.advancedAt = time.Now()

@@ -14,9 +14,9 @@ type Batch struct {
 	Room int
 	// Values is the buffer that backs the values in Results.
 	Values []byte
-	// Held is the router's state for the operations that directly follow those in Results. They may have
+	// Parked is the router's state for the operations that directly follow those in Results. They may have
 	// run, but their results wait behind an operation whose value did not fit into memory.
-	Held []Result
+	Parked []Result
 	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
 	// Sender is the source of the operations, or nil if it is unknown.
@@ -100,10 +100,10 @@ func (b *Batch) Keep(v []byte) []byte {
 	return b.Values[start:len(b.Values):len(b.Values)]
 }
 
-// HeldBytes returns the total size of the values in b.Held.
-func (b *Batch) HeldBytes() (n int) {
-	for i := range b.Held {
-		n += b.Held[i].ValueBytes()
+// ParkedBytes returns the total size of the values in b.Parked.
+func (b *Batch) ParkedBytes() (n int) {
+	for i := range b.Parked {
+		n += b.Parked[i].ValueBytes()
 	}
 	return n
 }
@@ -113,12 +113,12 @@ func (b *Batch) HeldBytes() (n int) {
 func (b *Batch) Reject(err error) {
 	for i := 0; len(b.Results) < len(b.Ops); i++ {
 		res := Result{Status: Failed, Err: err}
-		if i < len(b.Held) && b.Held[i].Status != Failed {
-			res = b.Held[i]
+		if i < len(b.Parked) && b.Parked[i].Status != Failed {
+			res = b.Parked[i]
 		}
 		b.Results = append(b.Results, res)
 	}
-	b.Held = nil
+	b.Parked = nil
 }
 
 // Reset empties the batch but keeps its buffers for reuse.
@@ -126,5 +126,5 @@ func (b *Batch) Reset() {
 	b.Ops = b.Ops[:0]
 	b.Results = b.Results[:0]
 	b.Values = b.Values[:0]
-	b.Held = nil
+	b.Parked = nil
 }

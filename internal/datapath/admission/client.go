@@ -9,7 +9,7 @@ import (
 )
 
 // This file charges a client's values to the account. The router reserves memory before it reads values (TryReserve
-// and Gate.Reserve). After the batch has run, it replaces the reservations with the real size (HoldValues).
+// and Gate.Reserve). After the batch has run, it replaces the reservations with the real size (ChargeValues).
 
 const (
 	// FreeBytes is the size of the values that a batch may hold without a charge. The limit on connections
@@ -23,7 +23,7 @@ const (
 // Client is the state of one source of batches. It is not safe for concurrent use.
 type Client struct {
 	// Memory is the client's part of the account.
-	Memory *account.Holder
+	Memory *account.Consumer
 	// Done, if not nil, is closed when the server has closed the client's connection.
 	Done <-chan struct{}
 	// HasLeft is set when a limiter has found the connection closed.
@@ -43,8 +43,8 @@ type Sender interface {
 	Admission() *Client
 }
 
-// HoldValues replaces all reservations with a charge for the values that the client's batch now holds.
-func (c *Client) HoldValues(bytes int) {
+// ChargeValues replaces all reservations with a charge for the values that the client's batch now holds.
+func (c *Client) ChargeValues(bytes int) {
 	charge := max(bytes-FreeBytes, 0)
 	c.Memory.Add(charge - c.values)
 	c.values = charge
@@ -52,7 +52,7 @@ func (c *Client) HoldValues(bytes int) {
 
 // Reset releases the values, and prepares c for another sender.
 func (c *Client) Reset() {
-	c.HoldValues(0)
+	c.ChargeValues(0)
 	c.Memory.Rest() // Acquire would otherwise leave headroom for the previous sender's requests
 	*c = Client{Memory: c.Memory}
 }
@@ -77,7 +77,7 @@ func (g *Gate) Reserve(c *Client, bytes int, timeout time.Duration) bool {
 	return true
 }
 
-// TryOverdraw is Reserve for a batch that other clients wait for; see account.Holder.TryOverdraw.
+// TryOverdraw is Reserve for a batch that other clients wait for; see account.Consumer.TryOverdraw.
 func (g *Gate) TryOverdraw(c *Client, bytes int) bool {
 	charge := g.chargeFor(c, bytes)
 	if !c.Memory.TryOverdraw(charge) {
@@ -89,7 +89,7 @@ func (g *Gate) TryOverdraw(c *Client, bytes int) bool {
 
 func (g *Gate) chargeFor(c *Client, bytes int) int {
 	bytes = max(bytes-FreeBytes, 0)
-	available := int(g.Memory.Size() - c.Memory.Held())
+	available := int(g.Memory.Size() - c.Memory.Balance())
 	return max(min(valueCopies*bytes, available), bytes)
 }
 

@@ -148,7 +148,7 @@ func (l *Limiter) classify(c *Client, b *kv.Batch, t *ticket, age time.Duration)
 		return bulk
 	case len(b.Ops) > maxShortBatchOps, t.cost.writeBytes() >= heavyValue:
 		return heavy
-	case len(b.Held) > 0 && b.Held[0].Size > 0: // It repeats an operation whose value exceeded its reserved memory
+	case len(b.Parked) > 0 && b.Parked[0].Size > 0: // It repeats an operation whose value exceeded its reserved memory
 		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy

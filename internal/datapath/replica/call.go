@@ -104,7 +104,7 @@ type Call struct {
 	// Hold is the tag of another node's holds on the key, if Status is OK.
 	Hold hold.Tag
 
-	memory  *account.Holder // Set for the calls of peers; see chargeValue
+	memory  *account.Consumer // Set for the calls of peers; see chargeValue
 	charged int
 	replica *Local        // The replica that executes the call
 	write   store.Write   // The call's write or barrier. The engine owns it until the callback.

@@ -26,7 +26,7 @@ type Server struct {
 	// Holds tags the responses. It may be nil.
 	Holds *hold.Table
 	// Memory is charged with the values that wait for an fsync. It may be nil.
-	Memory *account.Holder
+	Memory *account.Consumer
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(kv.NodeID)
 	// OnRead, if set, is called for each message with reads.

@@ -285,7 +285,7 @@ func TestWaitingValuesAreCharged(t *testing.T) {
 	} {
 		f, memory := newFixture(t), account.New(2*valueLen+100)
 		f.store.delaysSync = true
-		remote := connect(&Server{Replica: f.Local, Memory: memory.NewHolder(account.Forwarded, nil)})
+		remote := connect(&Server{Replica: f.Local, Memory: memory.NewConsumer(account.Forwarded, nil)})
 		var calls []*Call
 		for i := range 3 {
 			r := f.put(fmt.Sprint("s", i), strongRecord(5, strings.Repeat("v", valueLen)))

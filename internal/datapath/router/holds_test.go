@@ -114,7 +114,7 @@ func TestHoldKeepsFewValues(t *testing.T) {
 		cfg.Gate = admission.New(admission.Config{Memory: account.New(4 * window)})
 		addHolds(t, &cfg)
 		b.Stream(router.New(cfg).Do, func(first int) bool {
-			if kept := len(b.Values) + b.HeldBytes(); kept > window {
+			if kept := len(b.Values) + b.ParkedBytes(); kept > window {
 				t.Fatalf("%s: one call has kept %d bytes", name, kept)
 			}
 			for i := first; i < len(b.Results); i++ {
@@ -156,7 +156,7 @@ func TestHoldDoesNotWaitForMemory(t *testing.T) {
 		cfg.Gate = admission.New(admission.Config{Memory: account.New(size)})
 		addHolds(t, &cfg)
 		cfg.Gate.Memory.Add(size)
-		if !cfg.Gate.Memory.NewHolder(account.Shared, nil).Acquire(1, time.Second) {
+		if !cfg.Gate.Memory.NewConsumer(account.Shared, nil).Acquire(1, time.Second) {
 			t.Fatal("the account has no overdraft")
 		}
 		b := &kv.Batch{Order: kv.InOrder, Ops: []kv.Op{

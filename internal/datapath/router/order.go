@@ -20,7 +20,7 @@ import (
 func (r *Router) runInOrder(c *admission.Client, b *kv.Batch) {
 	first, values := len(b.Results), len(b.Values)
 	holds := r.admitBatch(c, b)
-	if len(holds) > 0 && len(b.Held) > 0 {
+	if len(holds) > 0 && len(b.Parked) > 0 {
 		r.repeatOvertaken(c, b, values)
 	}
 	for _, h := range holds {
@@ -47,7 +47,7 @@ func isTouchingRead(op *kv.Op) bool { return op.Kind == kv.Get && !op.Vivify }
 
 // isPendingWrite reports whether the ith pending operation of b is a write that has yet to run.
 func isPendingWrite(b *kv.Batch, i int) bool {
-	return !command.IsReadOnly(&b.Ops[len(b.Results)+i]) && (i >= len(b.Held) || mustRepeat(b.Held[i]))
+	return !command.IsReadOnly(&b.Ops[len(b.Results)+i]) && (i >= len(b.Parked) || mustRepeat(b.Parked[i]))
 }
 
 // needsHold reports whether the writes among ops, the first pending operations of b, must be ordered and have more
@@ -89,9 +89,9 @@ func (r *Router) deferBySize(top *topology.View, b *kv.Batch) bool {
 		*sizes.Add() = kv.Op{Key: ops[i].Key, Member: ops[i].Member, NoBump: true, Quota: 1}
 	}
 	r.routeOps(top, &sizes)
-	b.Held = slices.Repeat([]kv.Result{coordinator.DeferredResult(0)}, len(ops))
+	b.Parked = slices.Repeat([]kv.Result{coordinator.DeferredResult(0)}, len(ops))
 	for k, i := range reads {
-		b.Held[i].Size = sizes.Results[k].Size + countWritten(ops[:i], ops[i].Key)
+		b.Parked[i].Size = sizes.Results[k].Size + countWritten(ops[:i], ops[i].Key)
 	}
 	return true
 }
@@ -131,7 +131,7 @@ func (r *Router) placeHold(top *topology.View, b *kv.Batch, end int) (*hold.Hold
 	return h, end
 }
 
-// findOvertaken returns the indexes of the held results that must be repeated before their hold ends. They are the
+// findOvertaken returns the indexes of the parked results that must be repeated before their hold ends. They are the
 // writes that precede a write which has run, and the earlier operations on their keys. If held is nil, it returns every
 // operation to which that could happen.
 func findOvertaken(ops []kv.Op, held []kv.Result) (indexes []int) {
@@ -160,25 +160,25 @@ func findOvertaken(ops []kv.Op, held []kv.Result) (indexes []int) {
 // values fill a quarter of the account. This call's values begin at b.Values[values].
 func (r *Router) repeatOvertaken(c *admission.Client, b *kv.Batch, values int) {
 	ops := b.Ops[len(b.Results):]
-	indexes := findOvertaken(ops[:len(b.Held)], b.Held)
+	indexes := findOvertaken(ops[:len(b.Parked)], b.Parked)
 	rest := kv.Batch{Order: kv.CallerHolding, Sender: b.Sender}
 	for _, i := range indexes {
 		rest.Ops = append(rest.Ops, ops[i])
-		rest.Held = append(rest.Held, b.Held[i])
+		rest.Parked = append(rest.Parked, b.Parked[i])
 	}
 	restClient := r.clients.Get().(*admission.Client)
 	for next := 0; next < len(rest.Ops); {
-		if int64(b.HeldBytes()) > max(r.cfg.Gate.Memory.Size()/4, 2*window) {
+		if int64(b.ParkedBytes()) > max(r.cfg.Gate.Memory.Size()/4, 2*window) {
 			r.cfg.Gate.Clients.Reject(&rest, admission.ErrNoMemory)
 		} else {
 			r.admitBatch(restClient, &rest)
 		}
 		for ; next < len(rest.Results); next++ {
-			b.Held[indexes[next]] = rest.Results[next]
-			copyValues(&b.Held[indexes[next]], bytes.Clone)
+			b.Parked[indexes[next]] = rest.Results[next]
+			copyValues(&b.Parked[indexes[next]], bytes.Clone)
 		}
 		rest.Values = rest.Values[:0]
-		c.HoldValues(len(b.Values) - values + b.HeldBytes())
+		c.ChargeValues(len(b.Values) - values + b.ParkedBytes())
 	}
 	restClient.Reset()
 	r.clients.Put(restClient)
@@ -190,13 +190,13 @@ func resultOf(b *kv.Batch, i int) *kv.Result {
 	if i < len(b.Results) {
 		return &b.Results[i]
 	}
-	return &b.Held[i-len(b.Results)]
+	return &b.Parked[i-len(b.Results)]
 }
 
 // releaseHold ends a hold on the operations from index first on.
 func (r *Router) releaseHold(h *hold.Hold, b *kv.Batch, first int) {
 	isIntact, tag := h.Release(), h.Tag()
-	for i := first; i < len(b.Results)+len(b.Held); i++ {
+	for i := first; i < len(b.Results)+len(b.Parked); i++ {
 		op, res := &b.Ops[i], resultOf(b, i)
 		if res.Hold == tag {
 			res.Hold = 0
@@ -213,7 +213,7 @@ func (r *Router) releaseHold(h *hold.Hold, b *kv.Batch, first int) {
 // awaitHolds delays the results from index first on that may reveal a held write.
 func (r *Router) awaitHolds(b *kv.Batch, first int) {
 	var indexes []int
-	for i := first; i < len(b.Results)+len(b.Held); i++ {
+	for i := first; i < len(b.Results)+len(b.Parked); i++ {
 		res := resultOf(b, i)
 		if res.Hold != 0 && res.Err == nil && !command.IsPlainSet(&b.Ops[i]) {
 			indexes = append(indexes, i)

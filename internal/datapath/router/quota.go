@@ -17,7 +17,7 @@ import (
 // The router sends all operations of a batch at once, before it knows the sizes of their values. It reserves a part
 // of the account (admission.Gate.FairShare), and divides it among them (kv.Op.Quota). The coordinator defers an
 // operation whose value does not fit (coordinator.Budget). The router returns the results before it, and holds the
-// later ones in kv.Batch.Held. The next call reserves the known sizes and repeats the operations; see
+// later ones in kv.Batch.Parked. The next call reserves the known sizes and repeats the operations; see
 // Router.admitBatch.
 
 const (
@@ -91,43 +91,43 @@ func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *kv.
 	r.routeOps(top, b)
 }
 
-// holdResults moves the results from the first operation that must be repeated to b.Held.
-func holdResults(b *kv.Batch, first int) {
+// parkResults moves the results from the first operation that must be repeated to b.Parked.
+func parkResults(b *kv.Batch, first int) {
 	for first < len(b.Results) && (b.Results[first].Err == nil || !mustRepeat(b.Results[first])) {
 		first++
 	}
 	if first == len(b.Results) {
 		return
 	}
-	b.Held = slices.Clone(b.Results[first:])
+	b.Parked = slices.Clone(b.Results[first:])
 	b.Results = slices.Delete(b.Results, first, len(b.Results))
 	releaseResults(b, func(int) bool { return true })
 }
 
-// releaseResults returns the held results up to the next operation that must be repeated. The caller
-// reuses b.Values, so only returned values may be there. isNew reports whether a held result refers to it.
+// releaseResults returns the parked results up to the next operation that must be repeated. The caller
+// reuses b.Values, so only returned values may be there. isNew reports whether a parked result refers to it.
 func releaseResults(b *kv.Batch, isNew func(i int) bool) {
-	keepKeyOrder(b.Ops[len(b.Results):], b.Held)
-	done := slices.IndexFunc(b.Held, mustRepeat)
+	keepKeyOrder(b.Ops[len(b.Results):], b.Parked)
+	done := slices.IndexFunc(b.Parked, mustRepeat)
 	if done < 0 {
-		done = len(b.Held)
+		done = len(b.Parked)
 	}
 	copied := 0
 	for i := range done {
 		if !isNew(i) {
-			copied += b.Held[i].ValueBytes()
+			copied += b.Parked[i].ValueBytes()
 		}
 	}
 	b.Values = slices.Grow(b.Values, copied) // In one step, because results keep each outgrown buffer in memory
-	for i := range b.Held {
+	for i := range b.Parked {
 		if i < done && !isNew(i) {
-			copyValues(&b.Held[i], b.Keep)
+			copyValues(&b.Parked[i], b.Keep)
 		} else if i >= done && isNew(i) {
-			copyValues(&b.Held[i], bytes.Clone)
+			copyValues(&b.Parked[i], bytes.Clone)
 		}
 	}
-	b.Results = append(b.Results, b.Held[:done]...)
-	b.Held = slices.Delete(b.Held, 0, done)
+	b.Results = append(b.Results, b.Parked[:done]...)
+	b.Parked = slices.Delete(b.Parked, 0, done)
 }
 
 // copyValues replaces each value of res by the result of copyValue.
@@ -161,25 +161,25 @@ func keepKeyOrder(ops []kv.Op, results []kv.Result) {
 	}
 }
 
-// planRepetition returns how many held results the next call covers, and the known size of their values.
-func planRepetition(held []kv.Result, window int) (n, bytes int) {
-	for ; n < len(held); n++ {
-		if mustRepeat(held[n]) {
-			if n > 0 && bytes+held[n].Size > window {
+// planRepetition returns how many parked results the next call covers, and the known size of their values.
+func planRepetition(parked []kv.Result, window int) (n, bytes int) {
+	for ; n < len(parked); n++ {
+		if mustRepeat(parked[n]) {
+			if n > 0 && bytes+parked[n].Size > window {
 				break
 			}
-			bytes += held[n].Size
+			bytes += parked[n].Size
 		}
 	}
 	return n, bytes
 }
 
-// repeatOps repeats the operations among the first n held results that have not run. It returns their
+// repeatOps repeats the operations among the first n parked results that have not run. It returns their
 // indexes.
 func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *kv.Batch, n, bytes int) []int {
 	repeated := kv.Batch{Ops: make([]kv.Op, 0, n), Values: slices.Grow(b.Values, bytes), Room: b.Room}
 	indexes := make([]int, 0, n)
-	for i, res := range b.Held[:n] {
+	for i, res := range b.Parked[:n] {
 		if mustRepeat(res) {
 			op := repeated.Add()
 			*op = b.Ops[len(b.Results)+i]
@@ -190,7 +190,7 @@ func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *kv.Batch,
 	r.runWithinQuotas(top, c, &repeated)
 	b.Values = repeated.Values
 	for k, res := range repeated.Results {
-		b.Held[indexes[k]] = res
+		b.Parked[indexes[k]] = res
 	}
 	return indexes
 }

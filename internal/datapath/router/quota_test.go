@@ -114,8 +114,9 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 		}
 		limit := 4*room + largeValue + 128 // Held, in flight, and the first read of a repetition
 		for first := 0; first < len(b.Ops); first = len(b.Results) {
-			if rt.Do(&b); len(b.Results) == first || len(b.Values)+b.HeldBytes() > limit {
-				t.Fatalf("seed %d: %d results with %d bytes, and %d held", seed, len(b.Results)-first, len(b.Values), b.HeldBytes())
+			if rt.Do(&b); len(b.Results) == first || len(b.Values)+b.ParkedBytes() > limit {
+				t.Fatalf("seed %d: %d results with %d bytes, and %d parked",
+					seed, len(b.Results)-first, len(b.Values), b.ParkedBytes())
 			}
 			returned := 0
 			for i := first; i < len(b.Results); i++ {

@@ -80,7 +80,7 @@ func New(cfg Config) *Router {
 		cfg.Gate = admission.New(admission.Config{Timeout: cfg.Timeout})
 	}
 	r := &Router{cfg: cfg}
-	r.clients.New = func() any { return &admission.Client{Memory: cfg.Gate.Memory.NewHolder(account.Shared, nil)} }
+	r.clients.New = func() any { return &admission.Client{Memory: cfg.Gate.Memory.NewConsumer(account.Shared, nil)} }
 	r.lastWriteID.Store(cfg.Rand())
 	return r
 }
@@ -152,16 +152,16 @@ func (r *Router) admitBatch(c *admission.Client, b *kv.Batch) (holds []*hold.Hol
 	gate := r.cfg.Gate
 	first, values := len(b.Results), b.Values
 	for requeues := 0; len(b.Results) == first; {
-		if len(b.Held) > 0 && !coordinator.IsDeferred(&b.Held[0]) { // Its coordinator was overloaded
+		if len(b.Parked) > 0 && !coordinator.IsDeferred(&b.Parked[0]) { // Its coordinator was overloaded
 			requeues++
 			if requeues > maxRequeues {
-				b.Reject(b.Held[0].Err)
+				b.Reject(b.Parked[0].Err)
 				return holds
 			}
 		}
-		// This pass covers the first n held results, and their repeated operations need bytes of memory.
+		// This pass covers the first n parked results, and their repeated operations need bytes of memory.
 		// If no result is held, n is 0 and the pass runs new operations.
-		n, bytes := planRepetition(b.Held, cmp.Or(b.Room, window))
+		n, bytes := planRepetition(b.Parked, cmp.Or(b.Room, window))
 		if !r.reserve(c, bytes, len(holds) > 0 || b.Order == kv.CallerHolding) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)
 			return holds
@@ -193,7 +193,7 @@ func (r *Router) admitBatch(c *admission.Client, b *kv.Batch) (holds []*hold.Hol
 				return
 			}
 			b.WithPrefix(end, func(b *kv.Batch) { r.runWithinQuotas(top, c, b) })
-			holdResults(b, first)
+			parkResults(b, first)
 		})
 		if err != nil {
 			b.Reject(err)
@@ -204,7 +204,7 @@ func (r *Router) admitBatch(c *admission.Client, b *kv.Batch) (holds []*hold.Hol
 		if len(b.Results) == first { // A waiting batch must not keep a grown buffer
 			b.Values = values
 		}
-		c.HoldValues(len(b.Values) - len(values) + b.HeldBytes())
+		c.ChargeValues(len(b.Values) - len(values) + b.ParkedBytes())
 	}
 	return holds
 }

@@ -106,7 +106,7 @@ func (s *Server) Close() {
 func (s *Server) newWorker() func(*peer.Request) {
 	var b kv.Batch
 	var reply []byte
-	c := &admission.Client{Memory: s.gate.Memory.NewHolder(account.Forwarded, nil)}
+	c := &admission.Client{Memory: s.gate.Memory.NewConsumer(account.Forwarded, nil)}
 	return func(req *peer.Request) {
 		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
 		from := req.From
@@ -164,7 +164,7 @@ func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []kv.Op
 		if !req.IsCongested() {
 			return true
 		}
-		c.HoldValues(0) // Release the reservation during the wait
+		c.ChargeValues(0) // Release the reservation during the wait
 		for req.IsCongested() {
 			if coordinator.Uptime() > deadline {
 				return false

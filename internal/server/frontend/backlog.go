@@ -9,8 +9,8 @@ import (
 // backlog is a FIFO queue of the input that a connection has read while a write was blocked; see
 // read_ahead.go. That input follows the input in the connection's read buffer.
 type backlog struct {
-	memory *account.Holder // Charged with SmallBuffer bytes for each chunk
-	chunks [][]byte        // Oldest first; only the last one has spare capacity, and it may be empty
+	memory *account.Consumer // Charged with SmallBuffer bytes for each chunk
+	chunks [][]byte          // Oldest first; only the last one has spare capacity, and it may be empty
 }
 
 // isEmpty reports whether there is no chunk.

@@ -67,7 +67,7 @@ func newConn(s *Server, nc net.Conn) *Conn {
 	c.reader = reader{sock: &c.clientSocket}
 	c.writer = writer{sock: &c.clientSocket, log: s.cfg.Log, queue: &s.replyQueues[queue]}
 	c.in = inputBuffer{pool: &s.buffers}
-	c.admission = admission.Client{Memory: s.cfg.Memory.NewHolder(account.Client, ctx.Done()), Done: ctx.Done()}
+	c.admission = admission.Client{Memory: s.cfg.Memory.NewConsumer(account.Client, ctx.Done()), Done: ctx.Done()}
 	c.ahead.backlog = backlog{memory: c.admission.Memory}
 	c.address = func() string { return nc.RemoteAddr().String() }
 	c.onEvict = c.giveUpSlot
@@ -317,6 +317,6 @@ func (s *Server) RecordPanic(message string, attrs ...slog.Attr) {
 // close closes the socket and frees the connection's memory.
 func (c *Conn) close() {
 	c.writer.close()
-	c.Release(int(c.admission.Memory.Held()))
+	c.Release(int(c.admission.Memory.Balance()))
 	c.in.returnToPool()
 }

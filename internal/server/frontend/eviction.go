@@ -78,7 +78,7 @@ func (k *stallClock) elapsed(now time.Duration) time.Duration {
 // beginInputWait starts the clock if the connection holds memory. A trickle of input does not reset it.
 func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
 	k := &o.stall
-	holdsMemory := o.admission.Memory.Held() > 0
+	holdsMemory := o.admission.Memory.Balance() > 0
 	if !holdsMemory || bytesRead-k.bytesAtReset >= minProgress {
 		k.waited = 0
 		k.bytesAtReset = bytesRead
@@ -111,7 +111,7 @@ func (s *Server) reclaimMemory() {
 	now := s.Uptime()
 	excess := -s.cfg.Memory.Size() / 4 // What the stalled connections hold beyond a quarter of the account
 	check := func(o *occupant) {
-		if bytes := o.admission.Memory.Held(); bytes > 0 && o.isStalled(now) {
+		if bytes := o.admission.Memory.Balance(); bytes > 0 && o.isStalled(now) {
 			stalled = append(stalled, holding{o, bytes})
 			excess += bytes
 		}
@@ -183,7 +183,7 @@ func (s *Server) recordEviction(o *occupant, cause evictionCause) {
 	s.total.evictions[cause].Add(1)
 	if suppressed, ok := s.logLimiter.Allow(evictionCauses[cause], time.Minute); ok {
 		s.cfg.Log.Warn("evicted a client connection",
-			"client", o.address(), "cause", evictionCauses[cause], "bytes", o.admission.Memory.Held(),
+			"client", o.address(), "cause", evictionCauses[cause], "bytes", o.admission.Memory.Balance(),
 			"times", suppressed+1,
 			"hint", "check that client: it stopped reading or sending (stalled), gave up early (closed), or sent too much without reading (pipeline)")
 	}

@@ -25,21 +25,21 @@ func (c *Conn) updateCharge() {
 	buffers, values := 0, 0
 	if c.Workspace != nil {
 		buffers = ChargedBytes(cap(c.Out))
-		values = cap(c.Batch.Values) + c.Batch.HeldBytes()
+		values = cap(c.Batch.Values) + c.Batch.ParkedBytes()
 	}
 	if c.in.isLarge() {
 		buffers += c.in.size()
 	}
 	c.admission.Memory.Add(buffers - c.charged)
 	c.charged = buffers
-	c.admission.HoldValues(values)
+	c.admission.ChargeValues(values)
 }
 
 // Reserve waits for n bytes that the protocol will hold for this connection.
 // It returns false if they are not available within Config.MaxBufferWait.
 func (c *Conn) Reserve(n int) bool {
 	memory := c.admission.Memory
-	if int(memory.Held())+n <= SmallBuffer {
+	if int(memory.Balance())+n <= SmallBuffer {
 		memory.Add(n)
 		return true
 	}

@@ -33,7 +33,7 @@ const maxInitialAlloc = 1 << 20
 // NewSession starts a session. The caller must close it.
 func (s *Server) NewSession() *Session {
 	sess := &Session{s: s}
-	sess.admission.Memory = s.cfg.Memory.NewHolder(account.Client, s.ctx.Done())
+	sess.admission.Memory = s.cfg.Memory.NewConsumer(account.Client, s.ctx.Done())
 	return sess
 }
 
@@ -56,7 +56,7 @@ func (*sessionSender) HasClosed() bool                { return false }
 
 // Close releases the session's memory, including the value of its result.
 func (sess *Session) Close() {
-	sess.admission.Memory.Add(-int(sess.admission.Memory.Held()))
+	sess.admission.Memory.Add(-int(sess.admission.Memory.Balance()))
 	sess.s.mu.Lock()
 	defer sess.s.mu.Unlock()
 	delete(sess.s.sessions, sess)

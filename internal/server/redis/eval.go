@@ -47,8 +47,8 @@ type scriptCall struct {
 // scriptRunner runs scripts. The port and the node's Interpreter each have one.
 type scriptRunner struct {
 	scripts Scripts
-	memory  *account.Holder // For the scripts that are compiling or running
-	running chan struct{}   // A semaphore
+	memory  *account.Consumer // For the scripts that are compiling or running
+	running chan struct{}     // A semaphore
 	clock   *microClock
 }
 

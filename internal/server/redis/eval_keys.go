@@ -114,7 +114,7 @@ func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value
 }
 
 // spareMemory is the budget that never waits, and leaves half of the account free.
-type spareMemory struct{ *account.Holder }
+type spareMemory struct{ *account.Consumer }
 
 func (s spareMemory) Reserve(bytes int) bool { return s.TakeSpare(bytes) }
 func (s spareMemory) Release(bytes int)      { s.Add(-bytes) }

@@ -18,7 +18,7 @@ func TestRunningScriptsCountAgainstAccount(t *testing.T) {
 	s := newTestServer(t, func(shared *frontend.Config, cfg *Config) {
 		shared.Memory = a
 		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
-			return func(keys, args [][]byte, h *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+			return func(keys, args [][]byte, h *account.Consumer, call func([][]byte) resp.Value) (resp.Value, bool) {
 				return run(keys, args, h, func(command [][]byte) resp.Value {
 					charges <- a.Used()
 					return call(command)
@@ -47,7 +47,7 @@ func TestScriptWaitsForMemoryBetweenRuns(t *testing.T) {
 		})
 		waiting, other := s.pipe(), s.pipe()
 		a.Add(size)
-		debtor := a.NewHolder(account.Client, nil) // It takes the clients' overdraft, so that the others must wait
+		debtor := a.NewConsumer(account.Client, nil) // It takes the clients' overdraft, so that the others must wait
 		if !debtor.Acquire(1, time.Minute) {
 			t.Fatal("failed to overdraw the account")
 		}

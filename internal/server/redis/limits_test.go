@@ -26,7 +26,7 @@ type wrappedScripts struct {
 	wrap func(Script) Script
 }
 
-func (w wrappedScripts) Load(source []byte, memory *account.Holder) (string, Script, error) {
+func (w wrappedScripts) Load(source []byte, memory *account.Consumer) (string, Script, error) {
 	sha, run, err := w.Scripts.Load(source, memory)
 	return sha, w.wrap(run), err
 }
@@ -42,7 +42,7 @@ func (w wrappedScripts) Lookup(sha string) Script {
 func delayPing(_ *frontend.Config, cfg *Config) {
 	cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
 		return func(
-			keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value,
+			keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value,
 		) (resp.Value, bool) {
 			return run(keys, args, memory, func(command [][]byte) resp.Value {
 				if string(command[0]) == "ping" {
@@ -103,7 +103,7 @@ func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
 		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
 			compiled = append(compiled, weak.Make(&run))
 			return func(
-				keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value,
+				keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value,
 			) (resp.Value, bool) {
 				return run(keys, args, memory, call)
 			}

@@ -21,8 +21,8 @@ type budget interface {
 
 // overdraft is the budget for procedures that have started. They cannot wait for memory, because the procedures of
 // other connections wait for them.
-// They may therefore exceed the account's limit; see account.Holder.TryOverdraw.
-type overdraft struct{ *account.Holder }
+// They may therefore exceed the account's limit; see account.Consumer.TryOverdraw.
+type overdraft struct{ *account.Consumer }
 
 func (o overdraft) Reserve(bytes int) bool { return o.TryOverdraw(bytes) }
 func (o overdraft) Release(bytes int)      { o.Add(-bytes) }
@@ -30,7 +30,7 @@ func (o overdraft) Release(bytes int)      { o.Add(-bytes) }
 // replyMemory is the rediscmd.Memory of the running command. It never waits, because the command has other memory in
 // use. The zero value has no reservation.
 type replyMemory struct {
-	holder   *account.Holder
+	consumer *account.Consumer
 	mayWait  bool // The caller can wait for the memory and repeat the command, so it takes only what is spare
 	reserved int
 	used     int // By the current run of the command. It exceeds reserved after a failure.
@@ -43,7 +43,7 @@ func (m *replyMemory) Reserve(bytes int) bool {
 	switch {
 	case missing <= 0:
 		return true
-	case m.mayWait && m.holder.TakeSpare(missing), !m.mayWait && m.holder.TryOverdraw(missing):
+	case m.mayWait && m.consumer.TakeSpare(missing), !m.mayWait && m.consumer.TryOverdraw(missing):
 		m.reserved = m.used
 		return true
 	}
@@ -54,7 +54,7 @@ func (m *replyMemory) hasFailed() bool { return m.used > m.reserved }
 
 func (m *replyMemory) release() {
 	if m.used > 0 || m.reserved > 0 {
-		m.holder.Add(-m.reserved)
+		m.consumer.Add(-m.reserved)
 		m.reserved, m.used = 0, 0
 	}
 }

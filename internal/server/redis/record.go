@@ -90,7 +90,7 @@ type loadedRecord struct {
 // is absent. Procedures may store values of up to maxValueLen bytes.
 func (r *procedureRunner) loadRecord(op *kv.Op, item *kv.Item, maxValueLen int) (*loadedRecord, error) {
 	rec := &loadedRecord{key: op.Key, front: r.front}
-	rec.memory.holder = r.memory.Holder
+	rec.memory.consumer = r.memory.Consumer
 	rec.item.Env = r.newEnv()
 	rec.item.Memory = &rec.memory
 	rec.item.MaxValueLen = min(rec.item.MaxValueLen, maxValueLen)

@@ -24,10 +24,10 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 		front:    front,
 		shared:   front.Config(),
 		topology: top,
-		memory:   overdraft{front.Config().Memory.NewHolder(account.Shared, nil)},
+		memory:   overdraft{front.Config().Memory.NewConsumer(account.Shared, nil)},
 		scripts: scriptRunner{
 			scripts: scripts,
-			memory:  front.Config().Memory.NewHolder(account.Shared, nil),
+			memory:  front.Config().Memory.NewConsumer(account.Shared, nil),
 			running: make(chan struct{}, maxRunningScripts),
 			clock:   new(microClock),
 		},

@@ -62,14 +62,14 @@ import (
 // Script runs a compiled script, which sends its commands to call. If ok is false, the script has
 // failed and its changes must be discarded. The script charges memory while it runs.
 type Script = func(
-	keys, args [][]byte, memory *account.Holder, call func(command [][]byte) resp.Value,
+	keys, args [][]byte, memory *account.Consumer, call func(command [][]byte) resp.Value,
 ) (reply resp.Value, ok bool)
 
 // Scripts compiles and caches scripts. It is an interface so that programs which embed a node do
 // not link the interpreter.
 type Scripts interface {
 	// Load returns an error whose text is a Redis error reply.
-	Load(source []byte, memory *account.Holder) (sha string, run Script, err error)
+	Load(source []byte, memory *account.Consumer) (sha string, run Script, err error)
 	// Lookup returns nil if the script is not cached.
 	Lookup(sha string) Script
 	// Source returns nil if the script is not cached.

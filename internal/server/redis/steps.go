@@ -319,7 +319,7 @@ func (c *conn) buildReply(s *step, op *kv.Op, res *kv.Result) resp.Value {
 	} else if s.cmd.ParsesValue() {
 		c.s.updateCache(s.cached, op.Key, res)
 	}
-	m.holder, m.mayWait = c.Admission().Memory, true
+	m.consumer, m.mayWait = c.Admission().Memory, true
 	for {
 		reply := s.cmd.Reply(res, s.args, c.s.queues.newEnv, options)
 		if !m.hasFailed() {

@@ -144,7 +144,7 @@ type slowScripts struct {
 
 func (s slowScripts) Lookup(sha string) redis.Script {
 	run := s.Scripts.Lookup(sha)
-	return func(keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value) (resp.Value, bool) {
+	return func(keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value) (resp.Value, bool) {
 		reply, ok := run(keys, args, memory, call)
 		if ok && string(keys[0]) == "slow" {
 			time.Sleep(s.pause)

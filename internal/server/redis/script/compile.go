@@ -30,7 +30,7 @@ func (e syntaxError) Error() string {
 }
 
 // compile returns a script's program, and its estimated size in bytes.
-func compile(source []byte, b *budget, memory *account.Holder) (p *program, size int, err error) {
+func compile(source []byte, b *budget, memory *account.Consumer) (p *program, size int, err error) {
 	body, isReadOnly, err := cutShebang(source)
 	if err != nil {
 		return nil, 0, err

@@ -37,7 +37,7 @@ import (
 //
 // Script is an alias, so that a caller can declare the type without linking this package.
 type Script = func(
-	keys, args [][]byte, memory *account.Holder, call func(command [][]byte) resp.Value,
+	keys, args [][]byte, memory *account.Consumer, call func(command [][]byte) resp.Value,
 ) (reply resp.Value, ok bool)
 
 // Engine holds the script cache of a process, and limits its concurrent runs. It is safe for concurrent use.
@@ -55,7 +55,7 @@ func NewEngine() *Engine {
 }
 
 // Load compiles and caches a script. It charges memory as a run does. The text of an error is a Redis error reply.
-func (e *Engine) Load(source []byte, memory *account.Holder) (sha string, run Script, err error) {
+func (e *Engine) Load(source []byte, memory *account.Consumer) (sha string, run Script, err error) {
 	if len(source) > maxSource {
 		return "", nil, errSource
 	}
@@ -126,7 +126,7 @@ type program struct {
 }
 
 func (p *program) run(
-	keys, args [][]byte, memory *account.Holder, call func([][]byte) resp.Value,
+	keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value,
 ) (reply resp.Value, ok bool) {
 	m := &machine{
 		meter:      p.budget.admit(memory),

@@ -82,7 +82,7 @@ func checkNesting(depth int) {
 // meter counts the resources of one run or compilation. memory.go manages its reservation.
 type meter struct {
 	budget       *budget
-	memory       *account.Holder
+	memory       *account.Consumer
 	instructions int
 	allocated    int
 	reserved     int  // Charged to memory. It is between allocated and maxMemory.

@@ -35,7 +35,7 @@ func newBudget() *budget {
 }
 
 // admit waits until fewer than maxRuns are running. The caller must release the meter.
-func (b *budget) admit(memory *account.Holder) meter {
+func (b *budget) admit(memory *account.Consumer) meter {
 	b.runs <- struct{}{}
 	return meter{budget: b, memory: memory}
 }

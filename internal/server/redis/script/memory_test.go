@@ -18,7 +18,7 @@ func TestRunsAreChargedUntilTheyEnd(t *testing.T) {
 		"coroutine.wrap(string.rep)('a', 1e6) redis.call('measure')": 1e6,
 	} {
 		a := account.New(0)
-		memory := a.NewHolder(account.Shared, nil)
+		memory := a.NewConsumer(account.Shared, nil)
 		_, run, err := NewEngine().Load([]byte(source), memory)
 		if err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func TestLargeRunsTakeSpareMemoryOrTakeTurns(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a := account.New(size)
 			a.Add(test.used)
-			memory := a.NewHolder(account.Shared, nil)
+			memory := a.NewConsumer(account.Shared, nil)
 			e := NewEngine()
 			_, large, err := e.Load([]byte(withLongString+"redis.call('hold') return #s:rep(8)"), memory)
 			if err != nil {
@@ -83,8 +83,8 @@ func TestLargeRunsTakeSpareMemoryOrTakeTurns(t *testing.T) {
 			}
 			close(resume)
 			synctest.Wait()
-			if succeeded.Load() != runs || memory.Held() != 0 {
-				t.Errorf("%s: %d runs succeeded; %d bytes are charged", test.name, succeeded.Load(), memory.Held())
+			if succeeded.Load() != runs || memory.Balance() != 0 {
+				t.Errorf("%s: %d runs succeeded; %d bytes are charged", test.name, succeeded.Load(), memory.Balance())
 			}
 		})
 	}

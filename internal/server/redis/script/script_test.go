@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	testMemory = account.New(64<<20).NewHolder(account.Shared, nil)
+	testMemory = account.New(64<<20).NewConsumer(account.Shared, nil)
 	testKeys   = [][]byte{[]byte("k")}
 	testArgs   = [][]byte{[]byte("5"), []byte("b")}
 )

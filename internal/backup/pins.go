@@ -10,24 +10,25 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// A run that finds a [Loss] holds the earlier backup before it commits. That backup becomes a snapshot with a mark,
-// and no run deletes it until an operator releases it. A single backup keeps its held snapshots in its own directory.
+// A run that finds a [Loss] pins the earlier backup before it commits. That backup becomes a snapshot with a mark,
+// and no run deletes it until an operator releases it. A single backup keeps its pinned snapshots in its own directory.
+// The commands and the manual call a pinned backup "held".
 
 const (
-	heldName     = "held"
-	releasedName = "released" // It overrides heldName
+	pinnedName   = "held"
+	releasedName = "released" // It overrides pinnedName
 
-	// MaxHeld limits the held snapshots of a cluster, which could otherwise fill the disk.
-	MaxHeld = 32
+	// MaxPinned limits the pinned snapshots of a cluster, which could otherwise fill the disk.
+	MaxPinned = 32
 )
 
-// ErrTooManyHolds ends a run that needs a further hold. Only an operator may give one up.
-var ErrTooManyHolds = fmt.Errorf("%d backups are already held", MaxHeld)
+// ErrTooManyPins ends a run that needs a further pin. Only an operator may give one up.
+var ErrTooManyPins = fmt.Errorf("%d backups are already held", MaxPinned)
 
 // startLossCounters prepares the comparisons of a run. Besides the backup that the run replaces, it compares the
 // newest snapshot of a series if that differs, because "current" may be incomplete or may have been deleted.
 func (u *Updater) startLossCounters() {
-	if !u.HoldsBeforeLoss {
+	if !u.PinsBeforeLoss {
 		return
 	}
 	replaced := &Directory{path: u.Dir.path, Manifest: u.Dir.Manifest}
@@ -54,8 +55,8 @@ func (u *Updater) recountLosses() {
 	wait.ForEachIndex(u.Parts, u.Workers, u.countLosses)
 }
 
-// holdBeforeLosses holds each earlier backup whose keys the run has found lost. It returns the Shrinkage of the run.
-func (u *Updater) holdBeforeLosses() (carried []Shrinkage, _ error) {
+// pinBeforeLosses pins each earlier backup whose keys the run has found lost. It returns the Shrinkage of the run.
+func (u *Updater) pinBeforeLosses() (carried []Shrinkage, _ error) {
 	for _, c := range u.lossCounters {
 		var losses []*Loss
 		losses, carried = c.judge() // The last counter has the longest history
@@ -64,7 +65,7 @@ func (u *Updater) holdBeforeLosses() (carried []Shrinkage, _ error) {
 		}
 		u.Losses = losses
 		for _, d := range append(u.findStartsOfLosses(losses), c.earlier) {
-			if err := u.Dir.snapshots().hold(d); err != nil {
+			if err := u.Dir.snapshots().pin(d); err != nil {
 				return nil, err
 			}
 		}
@@ -73,7 +74,7 @@ func (u *Updater) holdBeforeLosses() (carried []Shrinkage, _ error) {
 }
 
 // findStartsOfLosses returns, for each loss that spans several runs, the last snapshot before it or else the oldest
-// one during it. The search ends at a held snapshot, which may be much older than the others.
+// one during it. The search ends at a pinned snapshot, which may be much older than the others.
 func (u *Updater) findStartsOfLosses(losses []*Loss) (starts []*Directory) {
 	for _, l := range losses {
 		var start *Directory
@@ -82,7 +83,7 @@ func (u *Updater) findStartsOfLosses(losses []*Loss) (starts []*Directory) {
 			if !x.Manifest.hasSameSource(&u.Dir.Manifest) {
 				continue
 			}
-			if shrinkage == 0 || x.IsHeld {
+			if shrinkage == 0 || x.IsPinned {
 				break
 			}
 			start, shrinkage = &Directory{path: x.Path, Manifest: x.Manifest}, x.Manifest.shrinkageOf(l.KeyClass)
@@ -102,19 +103,19 @@ func (d *Directory) snapshots() *Series {
 	return &Series{path: d.path}
 }
 
-// hold marks the snapshot of a backup, and creates it if necessary.
-func (s *Series) hold(d *Directory) error {
+// pin marks the snapshot of a backup, and creates it if necessary.
+func (s *Series) pin(d *Directory) error {
 	all, err := ListSnapshots(s.path)
 	if err != nil {
 		return err
 	}
-	isOtherHold := func(x Snapshot) bool {
-		return x.IsHeld && x.Manifest.Cluster == d.Manifest.Cluster && !x.Manifest.hasSameRun(&d.Manifest)
+	isOtherPin := func(x Snapshot) bool {
+		return x.IsPinned && x.Manifest.Cluster == d.Manifest.Cluster && !x.Manifest.hasSameRun(&d.Manifest)
 	}
-	if sliceutil.Count(all, isOtherHold) >= MaxHeld {
-		return ErrTooManyHolds
+	if sliceutil.Count(all, isOtherPin) >= MaxPinned {
+		return ErrTooManyPins
 	}
-	_, err = s.saveSnapshot(d, true /* isHeld */)
+	_, err = s.saveSnapshot(d, true /* isPinned */)
 	return err
 }
 
@@ -135,7 +136,7 @@ func addMark(snapshot, name string) error {
 	return syncDir(snapshot)
 }
 
-// Release ends the hold of the snapshot with the given name in a directory. Later runs delete it in its turn.
+// Release ends the pin of the snapshot with the given name in a directory. Later runs delete it in its turn.
 func Release(dir, name string) error {
 	all, err := ListSnapshots(dir)
 	if err != nil {
@@ -145,7 +146,7 @@ func Release(dir, name string) error {
 	switch {
 	case i < 0:
 		return fmt.Errorf("%s has no backup named %q; --list shows the names", dir, name)
-	case !all[i].IsHeld && !exists(all[i].Path, releasedName):
+	case !all[i].IsPinned && !exists(all[i].Path, releasedName):
 		return fmt.Errorf("%s is not held; --list shows the backups that are", all[i].Path)
 	}
 	return addMark(all[i].Path, releasedName)
