@@ -217,7 +217,7 @@ func (c *largeCluster) checkReplicasEqual() error {
 		return err
 	}
 	defer resp.Body.Close()
-	var r api.RepairRun
+	var r api.RepairReport
 	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
 		return err
 	}

@@ -15,9 +15,9 @@ type Operator interface {
 	// ControlJob applies an action such as pause or cancel to the running job.
 	ControlJob(ctx context.Context, action JobAction) (JobList, error)
 	// StartRepair starts anti-entropy repair on all nodes.
-	StartRepair(ctx context.Context, req RepairRequest) (RepairRun, error)
+	StartRepair(ctx context.Context, req RepairRequest) (RepairReport, error)
 	// RepairProgress reports on a repair. An empty id means the last one requested at this node.
-	RepairProgress(ctx context.Context, id string) (RepairRun, error)
+	RepairProgress(ctx context.Context, id string) (RepairReport, error)
 	// UpgradeStatus reports the release that each node runs.
 	UpgradeStatus(ctx context.Context) (UpgradeStatus, error)
 	// FinishUpgrade raises the feature level. After that, no node can be downgraded.

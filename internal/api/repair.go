@@ -7,8 +7,8 @@ type RepairRequest struct {
 	Bucket *int `json:"bucket,omitempty"` // nil means all buckets
 }
 
-// RepairRun is the JSON of /v1/repair: the cluster-wide progress and results of a requested repair.
-type RepairRun struct {
+// RepairReport is the JSON of /v1/repair: the cluster-wide progress and results of a requested repair.
+type RepairReport struct {
 	ID        string `json:"id"`    // Empty if the responding node knows of no repair
 	StartedAt int64  `json:"begun"` // Unix milliseconds
 	Running   bool   `json:"running"`

@@ -43,12 +43,12 @@ func WriteArbitraryDirectory(t *testing.T, rng *rand.Rand, path string, from *So
 	}
 	u := &Updater{Source: from, Dir: d}
 	for run := 1; run <= 4 && err == nil; run++ {
-		err = u.startRun()
+		err = u.startUpdate()
 		for part := 0; part < from.Parts && err == nil; part++ {
 			existing := d.Manifest.Files[part]
-			name := fileName{part: part, run: run}
+			name := fileName{part: part, update: run}
 			if len(existing) > 0 {
-				name.after = parseName(existing[0].Name).run
+				name.after = parseName(existing[0].Name).update
 			}
 			if len(existing) > 0 && rng.IntN(2) == 0 {
 				continue

@@ -195,7 +195,7 @@ func (c *fakeCluster) checkBackup(t *testing.T, path string) {
 	}
 }
 
-// Changed keys replace exactly their older versions, even if nodes fail or runs are interrupted.
+// Changed keys replace exactly their older versions, even if nodes fail or updates are interrupted.
 func TestUpdateDespiteFailures(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestUpdateDespiteFailures(t *testing.T) {
 	})
 }
 
-// An interrupted run leaves a usable backup. The next run resumes it and includes later changes.
+// An interrupted update leaves a usable backup. The next update resumes it and includes later changes.
 func TestInterruptedUpdateResumes(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
 	c.mustBackUp(t, path)

@@ -114,11 +114,11 @@ func (n *denseNode) send(_ context.Context, _ string, q *Request) (io.ReadCloser
 	return io.NopCloser(&b), errors.Join(err, w.Close(0))
 }
 
-// checkNewFiles checks that a run has written files only for the parts that differ, and only their changes.
+// checkNewFiles checks that an update has written files only for the parts that differ, and only their changes.
 func (n *denseNode) checkNewFiles(d *Directory) {
 	for part, listed := range d.Manifest.Files {
 		var want []string
-		isChanged := d.Manifest.Run == 1
+		isChanged := d.Manifest.Update == 1
 		for _, hash := range denseHashes {
 			if partRange(part, 2).Contains(hash) && n.differs(hash) {
 				isChanged = true
@@ -131,11 +131,12 @@ func (n *denseNode) checkNewFiles(d *Directory) {
 		got, _ := listKeys(n.t, d.newPartIterator(part, listed[:1]))
 		gotWords := slices.Sorted(strings.FieldsSeq(got))
 		slices.Sort(want)
-		if (name.run == d.Manifest.Run) != isChanged || isChanged && name.after > 0 && !slices.Equal(gotWords, want) {
-			n.t.Errorf("run %d: %s has %q, but the changes are %q", d.Manifest.Run, name, got, want)
+		if (name.update == d.Manifest.Update) != isChanged ||
+			isChanged && name.after > 0 && !slices.Equal(gotWords, want) {
+			n.t.Errorf("run %d: %s has %q, but the changes are %q", d.Manifest.Update, name, got, want)
 		}
 		if needsMerge, err := d.needsMerge(listed); needsMerge || err != nil {
-			n.t.Errorf("run %d has left the files %v (%v)", d.Manifest.Run, listed, err)
+			n.t.Errorf("run %d has left the files %v (%v)", d.Manifest.Update, listed, err)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (c *SeriesCheck) Run(ctx context.Context, series, skip string) (checked int
 			return checked, damaged, context.Cause(ctx)
 		}
 		if err != nil {
-			if _, statErr := os.Stat(path); errors.Is(statErr, fs.ErrNotExist) { // A run has pruned it
+			if _, statErr := os.Stat(path); errors.Is(statErr, fs.ErrNotExist) { // An update has pruned it
 				continue
 			}
 			problems = []Problem{{File: manifestName, Reason: err.Error()}}

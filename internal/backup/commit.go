@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// This file ends a run. One save of the manifest switches all parts and the settings, because a key can move to
-// another part between two runs (Settings.HasSameLayout). A mix of both runs could lack that key, or have it twice.
+// This file ends an update. One save of the manifest switches all parts and the settings, because a key can move to
+// another part between two updates (Settings.HasSameLayout). A mix of both updates could lack that key, or have it
+// twice.
 
-// ErrKeysMoved means that a run with Gaps was not committed. A Gap keeps the earlier keys of its own hashes, which
+// ErrKeysMoved means that an update with Gaps was not committed. A Gap keeps the earlier keys of its own hashes, which
 // do not include the keys that have moved there.
 var ErrKeysMoved = errors.New("--hash-tags has changed since the last backup, so an incomplete one cannot replace it")
 
-// refreshSettings makes the settings as fresh as the keys. It fails if keys may have moved during the run.
+// refreshSettings makes the settings as fresh as the keys. It fails if keys may have moved during the update.
 func (u *Updater) refreshSettings(ctx context.Context) error {
 	if u.ReadSettings == nil {
 		return nil
@@ -35,8 +36,8 @@ func (u *Updater) refreshSettings(ctx context.Context) error {
 	return nil
 }
 
-// finishRun commits the staged files, or discards them if the backup would lose keys that it must keep.
-func (u *Updater) finishRun() error {
+// finishUpdate commits the staged files, or discards them if the backup would lose keys that it must keep.
+func (u *Updater) finishUpdate() error {
 	hasGaps := slices.Contains(u.hasGaps[:], true)
 	if hasGaps && !u.Settings.HasSameLayout(u.Dir.Manifest.Settings) {
 		return errors.Join(ErrKeysMoved, u.clearStaged())
@@ -57,12 +58,12 @@ func (u *Updater) commit(isComplete bool) error {
 			m.Files[part] = files
 		}
 	}
-	u.describeRun(m)
+	u.describeUpdate(m)
 	m.Complete = isComplete
 	if isComplete {
 		m.FirstEpoch = u.firstEpoch
 	}
-	m.CommittedRun = m.Run
+	m.CommittedUpdate = m.Update
 	m.Reconstructed = false
 	m.Keys = u.KeyCounts().Total
 	m.EndedAt = time.Now().UnixMilli()
@@ -73,8 +74,8 @@ func (u *Updater) commit(isComplete bool) error {
 	return errors.Join(err, d.removeUnlessRead(m.unlistedFiles(names)))
 }
 
-// describeRun makes the manifest describe this run as an incomplete one.
-func (u *Updater) describeRun(m *Manifest) {
+// describeUpdate makes the manifest describe this update as an incomplete one.
+func (u *Updater) describeUpdate(m *Manifest) {
 	if m.Complete {
 		m.LastCompleteAt = m.StartedAt
 	}
@@ -85,7 +86,7 @@ func (u *Updater) describeRun(m *Manifest) {
 	m.LacksSettings = !u.Settings.IsWhole()
 }
 
-// clearStaged saves the manifest without a run in progress, and deletes the files that it no longer lists.
+// clearStaged saves the manifest without an update in progress, and deletes the files that it no longer lists.
 func (u *Updater) clearStaged() error {
 	m := &u.Dir.Manifest
 	u.markObsolete(slices.Concat(m.Staged...))

@@ -159,7 +159,7 @@ func restoreValues(t *testing.T, path string) map[string]string {
 	return values
 }
 
-// At every moment, a directory has each key that both its last complete run and the cluster have. That includes the
+// At every moment, a directory has each key that both its last complete update and the cluster have. That includes the
 // keys that the cluster has lost and not yet given up.
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
 	testenv.SkipIfShort(t)

@@ -106,11 +106,11 @@ func (c *fakeCluster) mutate(rng *rand.Rand, n int) {
 func (c *fakeCluster) addChangeFiles(t *testing.T, path string) {
 	t.Helper()
 	u := &Updater{Source: c.source(), Dir: mustOpen(t, path, true), Settings: c.settings}
-	must(t, u.startRun())
+	must(t, u.startUpdate())
 	for part, existing := range u.Dir.Manifest.Files {
 		stored, err := u.Dir.openScanner(part, existing)
 		must(t, err)
-		name := fileName{part: part, run: u.Dir.Manifest.Run, after: parseName(existing[0].Name).run}
+		name := fileName{part: part, update: u.Dir.Manifest.Update, after: parseName(existing[0].Name).update}
 		changes := changeWriter{progress: &partProgress{updater: u}}
 		f, file, err := u.writeDraft(name, func(out *Writer) error {
 			changes.out = out
@@ -126,7 +126,7 @@ func (c *fakeCluster) addChangeFiles(t *testing.T, path string) {
 		must(t, file.publish())
 		u.stagePart(part, append([]manifestEntry{f}, existing...))
 	}
-	must(t, u.finishRun(), u.Dir.Close())
+	must(t, u.finishUpdate(), u.Dir.Close())
 }
 
 // newHistory returns a cluster and its backup after several updates. It also returns unrelated
@@ -400,7 +400,7 @@ func TestManifestNeedsItsChecksum(t *testing.T) {
 	if err := json.Unmarshal(snapshot(t, path)[manifestName], &m); err != nil {
 		t.Fatal(err)
 	}
-	m.Checksum, m.NewestRuns = "", make([]int, m.Parts)
+	m.Checksum, m.NewestUpdates = "", make([]int, m.Parts)
 	for m.Format = 1; m.Format <= newestFormat; m.Format++ {
 		text, err := json.Marshal(m)
 		if err != nil {
@@ -482,7 +482,7 @@ func TestCrashDuringUpdate(t *testing.T) {
 	}
 }
 
-// downgrade returns the same backup in format 2. Each run lasts one second.
+// downgrade returns the same backup in format 2. Each update lasts one second.
 func (f files) downgrade(t *testing.T) files {
 	t.Helper()
 	var m Manifest
@@ -490,13 +490,19 @@ func (f files) downgrade(t *testing.T) files {
 		t.Fatal(err)
 	}
 	out := files{}
-	old := Manifest{Format: 2, Cluster: m.Cluster, Parts: m.Parts, Run: m.Run, ID: m.ID, Complete: true, StartedAt: int64(m.Run) * 1000, EndedAt: int64(m.Run)*1000 + 999}
+	old := Manifest{
+		Format: 2, Cluster: m.Cluster, Parts: m.Parts, Update: m.Update, ID: m.ID, Complete: true,
+		StartedAt: int64(m.Update) * 1000, EndedAt: int64(m.Update)*1000 + 999,
+	}
 	for part, listed := range m.Files {
-		old.NewestRuns = append(old.NewestRuns, parseName(listed[0].Name).run)
+		old.NewestUpdates = append(old.NewestUpdates, parseName(listed[0].Name).update)
 		for _, entry := range listed {
 			data := f[entry.Name]
 			var b bytes.Buffer
-			w, err := NewWriter(&b, &Header{Format: 1, Cluster: m.Cluster, Part: part, Parts: m.Parts, StartedAt: int64(parseName(entry.Name).run) * 1000})
+			w, err := NewWriter(&b, &Header{
+				Format: 1, Cluster: m.Cluster, Part: part, Parts: m.Parts,
+				StartedAt: int64(parseName(entry.Name).update) * 1000,
+			})
 			offsets := append(frameOffsets(data), len(data))
 			for i := 1; i+1 < len(offsets) && err == nil; i++ {
 				frame := data[offsets[i] : offsets[i+1]-frameTrailer]
@@ -547,7 +553,8 @@ func TestCorruptOldFormat(t *testing.T) {
 		c.checkSalvage(t, what, got, func(part int) bool {
 			return slices.ContainsFunc(touched, func(name string) bool {
 				n := parseName(name)
-				return n.run > 0 && n.part == part && strings.Contains(problems, fmt.Sprintf("-%05d.%05d", n.part, n.run))
+				return n.update > 0 && n.part == part &&
+					strings.Contains(problems, fmt.Sprintf("-%05d.%05d", n.part, n.update))
 			})
 		})
 		if i%20 == 0 {

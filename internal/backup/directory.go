@@ -18,8 +18,8 @@ import (
 
 // This file names, locks, creates and deletes the files of a backup.
 
-// Directory is a backup in a directory. A file part-PART.RUN holds a full part. A file
-// change-PART.RUN.AFTER holds the changes that run RUN found since run AFTER. Files are never
+// Directory is a backup in a directory. A file part-PART.N holds a full part. A file
+// change-PART.N.AFTER holds the changes that update N found since the update AFTER. Files are never
 // modified, and are deleted only after both copies of the manifest have stopped listing them.
 type Directory struct {
 	Manifest Manifest
@@ -28,7 +28,7 @@ type Directory struct {
 	lock           *os.File   // nil unless the directory is open for writing
 	mirrorChecksum string     // checksum of the manifest's second copy on disk
 	series         *Series    // nil for a single backup
-	saved          []Snapshot // of that Series, before the run
+	saved          []Snapshot // of that Series, before the update
 	problems       []Problem  // found by Open
 	ignored        []string   // unlisted files that are harmless
 }
@@ -44,15 +44,15 @@ var partName = regexp.MustCompile(`^(?:part-(\d{5})\.(\d{5,9})|change-(\d{5})\.(
 
 // fileName is the parsed name of a part file or a change file.
 type fileName struct {
-	part, run int
-	after     int // 0 for a full part
+	part, update int
+	after        int // 0 for a full part
 }
 
 // parseName returns the zero value for other names.
 func parseName(name string) (n fileName) {
 	if m := partName.FindStringSubmatch(name); m != nil {
 		n.part, _ = strconv.Atoi(m[1] + m[3]) // the pattern admits only digits
-		n.run, _ = strconv.Atoi(m[2] + m[4])
+		n.update, _ = strconv.Atoi(m[2] + m[4])
 		n.after, _ = strconv.Atoi(m[5])
 	}
 	return n
@@ -60,17 +60,17 @@ func parseName(name string) (n fileName) {
 
 func (n fileName) String() string {
 	if n.after == 0 {
-		return fmt.Sprintf("part-%05d.%05d", n.part, n.run)
+		return fmt.Sprintf("part-%05d.%05d", n.part, n.update)
 	}
-	return fmt.Sprintf("change-%05d.%05d.%05d", n.part, n.run, n.after)
+	return fmt.Sprintf("change-%05d.%05d.%05d", n.part, n.update, n.after)
 }
 
-// lastRun returns the highest run number in the names, or 0.
-func lastRun(names []string) (run int) {
+// lastUpdate returns the highest update number in the names, or 0.
+func lastUpdate(names []string) (update int) {
 	for _, name := range names {
-		run = max(run, parseName(name).run)
+		update = max(update, parseName(name).update)
 	}
-	return run
+	return update
 }
 
 // Open opens a backup, even a corrupt one. With write it creates the directory if necessary, and
@@ -109,7 +109,7 @@ func isBackupFile(name string) bool {
 	return name == manifestName || name == mirrorName || partName.MatchString(name)
 }
 
-// lockForWriting locks the directory, and deletes the unfinished files of an interrupted run.
+// lockForWriting locks the directory, and deletes the unfinished files of an interrupted update.
 func (d *Directory) lockForWriting() error {
 	if info, err := os.Stat(d.path); err == nil && !info.IsDir() {
 		return errors.New("not a directory; to write a backup to one file, use 'unkai backup - > FILE'")

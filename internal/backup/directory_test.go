@@ -37,7 +37,7 @@ func listEntries(t *testing.T, path string) string {
 	return strings.Join(names, " ")
 }
 
-// A run writes only to an empty directory or to a backup. It deletes only its own unfinished files.
+// An update writes only to an empty directory or to a backup. It deletes only its own unfinished files.
 func TestOpenForWritingChecksEntries(t *testing.T) {
 	for _, test := range []struct{ entries, err, left string }{
 		{"lock lost+found/", "", "lost+found"},
@@ -95,7 +95,7 @@ func TestSecondWriterLeavesUnfinishedFiles(t *testing.T) {
 	checkAllClosed(t, path)
 }
 
-// A run must not change a snapshot, even through a link. A script may give its own backups the same names.
+// An update must not change a snapshot, even through a link. A script may give its own backups the same names.
 func TestSnapshotIsNotOpenedForWriting(t *testing.T) {
 	for _, test := range []struct {
 		name, entries string

@@ -8,8 +8,8 @@
 //
 // # Terms
 //
-//   - A run is one pass of an Updater over all parts. Runs are numbered from 1.
-//   - A full part is a file with all keys of a part. A change file holds what a later run found changed.
+//   - An update is one pass of an Updater over all parts. Updates are numbered from 1.
+//   - A full part is a file with all keys of a part. A change file holds what a later update found changed.
 //   - The manifest lists the files of a directory. The mirror is its second copy, so that one corrupt file loses
 //     nothing.
 //   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
@@ -21,7 +21,7 @@
 //
 // # Updating a directory
 //
-//  1. Record a new run number in the manifest.
+//  1. Record a new update number in the manifest.
 //  2. Read each part's files in hash order (partScanner), and send a [Fingerprint] of each key to a node. Store the
 //     hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part has
 //     Gaps, download the full part instead (rewrite.go).
@@ -33,9 +33,9 @@
 //
 // # Invariants
 //
-//   - A run compares the cluster only with what it has just read from the files. A directory stores nothing about
-//     the cluster that a later run trusts.
-//   - After a run, no listed file has a key that another file replaces. A deleted or replaced value is therefore
+//   - An update compares the cluster only with what it has just read from the files. A directory stores nothing about
+//     the cluster that a later update trusts.
+//   - After an update, no listed file has a key that another file replaces. A deleted or replaced value is therefore
 //     gone from the directory, unless a Gap keeps it.
 //   - A file gets its name only after an fsync, and is never modified.
 //   - A file is durable before the manifest lists it. It is deleted only after both copies of the

@@ -14,7 +14,7 @@ type Gap struct {
 	Cause  GapCause `json:"cause"`
 	Key    []byte   `json:"key,omitempty"`   // Set for GapUnreadableKey
 	Error  string   `json:"error,omitempty"` // As reported by a node
-	// HasEarlierData means that the backup holds all keys of the range as an earlier run read them.
+	// HasEarlierData means that the backup holds all keys of the range as an earlier update read them.
 	HasEarlierData bool `json:"has_earlier_data,omitempty"`
 }
 

@@ -45,11 +45,12 @@ const maxProblems = 10_000
 type Iterator struct {
 	Cluster string
 	Prefix  []byte
-	// StartedAt is when the last run that changed the backup started, in Unix milliseconds; 0 if unknown.
+	// StartedAt is when the last update that changed the backup started, in Unix milliseconds; 0 if unknown.
 	StartedAt int64
-	// TakenAt is StartedAt, unless that run was interrupted. It is then the start of the last complete run, or 0.
+	// TakenAt is StartedAt, unless that update was interrupted. It is then the start of the last complete update, or 0.
 	TakenAt int64
-	// KeysReadAt is the start of the last complete run, whose keys a run with Gaps keeps. Without one, it is StartedAt.
+	// KeysReadAt is the start of the last complete update, whose keys an update with Gaps keeps. Without one, it is
+	// StartedAt.
 	KeysReadAt int64
 	Epochs     Epochs
 	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
@@ -93,7 +94,7 @@ type input interface {
 // Progress returns the number of parts before the current one, and the number of all parts.
 func (it *Iterator) Progress() (done, all int) { return it.done, it.parts }
 
-// Close closes the current file, and lets runs delete the backup again.
+// Close closes the current file, and lets updates delete the backup again.
 func (it *Iterator) Close() error {
 	err := it.input.Close()
 	if it.readLock != nil {

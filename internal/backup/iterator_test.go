@@ -93,7 +93,7 @@ func TestIrregularFiles(t *testing.T) {
 	withoutID := func(name, script string) damage {
 		return func(f files, m *Manifest) {
 			h := headerOf(name)
-			h.ID, h.Name, m.Files[0][2-parseName(name).run].ID = 0, "", 0
+			h.ID, h.Name, m.Files[0][2-parseName(name).update].ID = 0, "", 0
 			f[name] = encodeScript(h, script)
 		}
 	}
@@ -179,7 +179,7 @@ func TestUpdateDoesNotBuildOnDoubtfulParts(t *testing.T) {
 	}
 }
 
-// After an interrupted run, a backup is only as recent as its last complete run.
+// After an interrupted update, a backup is only as recent as its last complete update.
 func TestIteratorReportsTimeOfBackup(t *testing.T) {
 	for name, test := range map[string]struct {
 		m             Manifest

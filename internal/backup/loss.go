@@ -11,7 +11,7 @@ import (
 	"unkai/internal/core/ring"
 )
 
-// This file decides whether a run has found a loss, which may be an operator's or an application's mistake. It
+// This file decides whether an update has found a loss, which may be an operator's or an application's mistake. It
 // compares an earlier backup with the new one, key by key, so that new keys cannot hide the lost ones. A key of the
 // earlier backup is expected unless it has expired or is in a cache.
 
@@ -33,8 +33,8 @@ type KeyClass struct {
 	HasTTL    bool   `json:"ttl,omitempty"`
 }
 
-// Shrinkage is the number of vanished keys of a class that no new keys have made up for. It adds up over the runs
-// until one pins a backup, because each run may see only a small part of a long delete.
+// Shrinkage is the number of vanished keys of a class that no new keys have made up for. It adds up over the updates
+// until one pins a backup, because each update may see only a small part of a long delete.
 type Shrinkage struct {
 	KeyClass
 	Keys int64 `json:"keys"`
@@ -56,8 +56,8 @@ func (l *Loss) shrinkage() int64 { return l.EarlierShrinkage + l.Vanished - l.ad
 
 // isLarge reports whether ordinary deletes are unlikely to explain the vanished keys.
 //
-// Users log out and empty their carts, so most keys with a TTL can vanish between two runs, but not almost all. Other
-// keys are meant to last. A smaller loss also counts if no new keys make up for it.
+// Users log out and empty their carts, so most keys with a TTL can vanish between two updates, but not almost all.
+// Other keys are meant to last. A smaller loss also counts if no new keys make up for it.
 func (l *Loss) isLarge() bool {
 	isMany, isShrinking := l.Vanished >= minVanished, l.Vanished > l.added
 	hasShrunkBy := func(divisor, minKeys int64) bool {
@@ -100,7 +100,7 @@ func (t prefixTable[V]) find(key []byte) (prefix []byte, value V) {
 	return nil, value
 }
 
-// lossCounter compares the parts of an earlier backup with those of a run. It is safe for concurrent use.
+// lossCounter compares the parts of an earlier backup with those of an update. It is safe for concurrent use.
 type lossCounter struct {
 	earlier *Directory
 	// isCache has the namespaces of both backups, so that a namespace counts even if it was removed with its keys.

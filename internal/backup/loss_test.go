@@ -116,7 +116,7 @@ func inBothModes(t *testing.T, test func(t *testing.T, keep int)) {
 	}
 }
 
-// No run of an ordinary month pins a backup. On each day, a copy of the site also suffers a mistake, after which new
+// No update of an ordinary month pins a backup. On each day, a copy of the site also suffers a mistake, after which new
 // keys arrive and the backups continue.
 func TestMonthOfNightlyBackups(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -236,7 +236,7 @@ func TestHoldInUnusualRuns(t *testing.T) {
 // A flush holds the backup however few keys it has removed, unless it has spared the keys that have vanished.
 func TestFlushHoldsTheBackup(t *testing.T) {
 	for name, c := range map[string]struct {
-		before, after map[string]uint32 // The flushes at the start and at the end of the run
+		before, after map[string]uint32 // The flushes at the start and at the end of the update
 		isPinned      bool
 	}{
 		"before the run":      {map[string]uint32{"": 6}, map[string]uint32{"": 6}, true},
@@ -260,12 +260,12 @@ func TestFlushHoldsTheBackup(t *testing.T) {
 	}
 }
 
-// A runaway delete removes about a fifth of the remaining keys before each run.
+// A runaway delete removes about a fifth of the remaining keys before each update.
 func TestLossOverSeveralRuns(t *testing.T) {
 	for _, c := range []struct {
 		ttl        time.Duration
 		keep, runs int
-		wantPinned []int // By run
+		wantPinned []int // By update
 	}{{0, 0, 3, []int{1}}, {0, 1, 3, []int{1}}, {0, 7, 3, []int{0, 1}}, {9999 * day, 7, 4, []int{0, 3}}} {
 		synctest.Test(t, func(t *testing.T) {
 			s, path := newSite(), t.TempDir()
@@ -300,7 +300,7 @@ func TestClusterTimeDecidesExpiration(t *testing.T) {
 	}
 }
 
-// No run gives up a pin. At the limit, only a run that needs another one fails.
+// No update gives up a pin. At the limit, only an update that needs another one fails.
 func TestHoldsHaveALimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := newSite(), t.TempDir()
@@ -325,7 +325,7 @@ func TestHoldsHaveALimit(t *testing.T) {
 	})
 }
 
-// The pin must be durable before the run replaces the backup.
+// The pin must be durable before the update replaces the backup.
 func TestFailedFsyncLosesNoHold(t *testing.T) {
 	failEachCall(t, func(failure *fault) error {
 		replaceFsync(t, func(*os.File) error { return nil })

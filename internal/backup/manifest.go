@@ -23,40 +23,40 @@ const (
 	mirrorName = "backup.copy.json"
 )
 
-// Manifest describes a backup directory. From format 3 it lists every file of the backup. A run changes only Run,
-// Format and Staged until it commits, except for the parts that have no files yet.
+// Manifest describes a backup directory. From format 3 it lists every file of the backup. An update changes only
+// Update, Format and Staged until it commits, except for the parts that have no files yet.
 type Manifest struct {
 	Format    int    `json:"format"`
 	Cluster   string `json:"cluster"`
 	Parts     int    `json:"parts"`
 	Prefix    []byte `json:"prefix,omitempty"`
-	Run       int    `json:"run"`
+	Update    int    `json:"run"`
 	ID        uint64 `json:"id,omitempty"` // also in the header of each file
-	Complete  bool   `json:"complete"`     // the last committed run had no gaps
+	Complete  bool   `json:"complete"`     // the last committed update had no gaps
 	StartedAt int64  `json:"began"`        // Unix milliseconds
 	EndedAt   int64  `json:"ended,omitempty"`
-	// CommittedRun is the last run that has committed, or 0 if 0.8.0 or earlier wrote the manifest.
-	CommittedRun int `json:"committed_run,omitempty"`
-	// LastCompleteAt is when the last complete run before this one started, or 0 if that is unknown.
+	// CommittedUpdate is the last update that has committed, or 0 if 0.8.0 or earlier wrote the manifest.
+	CommittedUpdate int `json:"committed_run,omitempty"`
+	// LastCompleteAt is when the last complete update before this one started, or 0 if that is unknown.
 	LastCompleteAt int64 `json:"last_complete,omitempty"`
-	// Keys is the number of keys after the last run that ended, or 0 if 0.6.0 or earlier wrote the manifest.
+	// Keys is the number of keys after the last update that ended, or 0 if 0.6.0 or earlier wrote the manifest.
 	Keys int64 `json:"keys,omitempty"`
-	// FirstEpoch is the Settings.Epoch at the start of the last complete run, or of the first run.
+	// FirstEpoch is the Settings.Epoch at the start of the last complete update, or of the first update.
 	FirstEpoch uint32 `json:"first_epoch,omitempty"`
-	// Shrinkage lists the classes of keys that have shrunk up to the last committed run.
+	// Shrinkage lists the classes of keys that have shrunk up to the last committed update.
 	Shrinkage []Shrinkage `json:"shrinkage,omitempty"`
 	// LacksSettings means that Settings is incomplete or may be outdated.
 	LacksSettings bool `json:"lacks_settings,omitempty"`
-	// NewestRuns is the run that wrote each part's newest file, in formats 1 and 2.
-	NewestRuns []int `json:"newest,omitempty"`
+	// NewestUpdates is the update that wrote each part's newest file, in formats 1 and 2.
+	NewestUpdates []int `json:"newest,omitempty"`
 
 	// Reconstructed reports that Files was reconstructed from file headers after the manifest was lost.
 	Reconstructed bool      `json:"recovered,omitempty"`
 	Settings      *Settings `json:"settings,omitempty"`
 	// Files lists each part's files, newest first. The last one holds the full part.
 	Files [][]manifestEntry `json:"files,omitempty"`
-	// Staged is not nil from the start of a run until it ends. It has the entries of Files that the commit will
-	// replace. A restore ignores them, and the next run continues from them.
+	// Staged is not nil from the start of an update until it ends. It has the entries of Files that the commit will
+	// replace. A restore ignores them, and the next update continues from them.
 	Staged [][]manifestEntry `json:"staged,omitempty"`
 	// PreviousChecksum is the checksum that the mirror had when this manifest was written.
 	PreviousChecksum string `json:"previous,omitempty"`
@@ -64,12 +64,12 @@ type Manifest struct {
 	Checksum string `json:"checksum,omitempty"`
 }
 
-// IsWhole reports whether the last run has read all keys and all settings.
+// IsWhole reports whether the last update has read all keys and all settings.
 func (m *Manifest) IsWhole() bool { return m.Complete && !m.LacksSettings }
 
-// hasSameRun reports whether two manifests describe the same committed run of one backup.
-func (m *Manifest) hasSameRun(other *Manifest) bool {
-	return m.ID == other.ID && m.CommittedRun == other.CommittedRun && m.EndedAt == other.EndedAt
+// hasSameUpdate reports whether two manifests describe the same committed update of one backup.
+func (m *Manifest) hasSameUpdate(other *Manifest) bool {
+	return m.ID == other.ID && m.CommittedUpdate == other.CommittedUpdate && m.EndedAt == other.EndedAt
 }
 
 // hasSameSource reports whether two backups are of the same cluster and prefix.
@@ -77,8 +77,8 @@ func (m *Manifest) hasSameSource(other *Manifest) bool {
 	return m.Cluster == other.Cluster && bytes.Equal(m.Prefix, other.Prefix)
 }
 
-// hasUnfinishedFiles reports whether Files has parts of a run that stopped early. That run was the first one, or one
-// of release 0.8.0 or earlier.
+// hasUnfinishedFiles reports whether Files has parts of an update that stopped early. That update was the first one, or
+// one of release 0.8.0 or earlier.
 func (m *Manifest) hasUnfinishedFiles() bool {
 	endedWithGaps := m.Format >= storedFormat && m.EndedAt != 0
 	return !m.Complete && !m.Reconstructed && !endedWithGaps
@@ -120,7 +120,7 @@ func readManifest(path string) (*Manifest, error) {
 	if json.Unmarshal(text, m) != nil {
 		return nil, errors.New("corrupt: not a valid manifest")
 	}
-	listed := len(m.NewestRuns)
+	listed := len(m.NewestUpdates)
 	switch {
 	case m.Format > newestFormat:
 		return nil, newerFormatError(m.Format)
@@ -251,20 +251,20 @@ func (d *Directory) prefersMirror(main, mirror *Manifest) bool {
 	if inMirror != inMain {
 		return inMirror > inMain
 	}
-	return inMirror > 0 && mirror.Run >= main.Run
+	return inMirror > 0 && mirror.Update >= main.Update
 }
 
 // classifyUnlisted records the files that the manifest does not list. They are never read.
 func (d *Directory) classifyUnlisted(names []string) {
 	hasEnded := d.Manifest.Complete && d.Manifest.Staged == nil
 	for _, name := range d.Manifest.unlistedFiles(names) {
-		switch run := parseName(name).run; {
-		case run > d.Manifest.Run:
+		switch update := parseName(name).update; {
+		case update > d.Manifest.Update:
 			d.addProblem(name, errors.New(
 				"not used: it is newer than the manifest, so one of them does not belong here"))
 		case d.Manifest.Reconstructed:
 			d.addProblem(name, errors.New("not used: it does not fit the other files"))
-		case run < d.Manifest.Run || hasEnded: // an interrupted run leaves unlisted files
+		case update < d.Manifest.Update || hasEnded: // an interrupted update leaves unlisted files
 			d.ignored = append(d.ignored, name)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 func TestManifestIsValidated(t *testing.T) {
 	const invalid = "not a valid manifest"
 	old := func(format, parts, listed int) []byte {
-		return encodeManifest(Manifest{Format: format, Parts: parts, NewestRuns: make([]int, listed)})
+		return encodeManifest(Manifest{Format: format, Parts: parts, NewestUpdates: make([]int, listed)})
 	}
 	current := func(format, parts, listed int) []byte {
 		return encodeManifest(Manifest{Format: format, Parts: parts, Files: make([][]manifestEntry, listed)})
@@ -42,7 +42,7 @@ func TestManifestIsValidated(t *testing.T) {
 	}
 }
 
-// manifestVersions returns the files of a backup with two runs, and the contents that a manifest file may have.
+// manifestVersions returns the files of a backup with two updates, and the contents that a manifest file may have.
 func manifestVersions(t *testing.T) (data, versions files) {
 	data, m := newBackup("0..max", "1..1")
 	_, first := newBackup("0..max")
@@ -52,13 +52,13 @@ func manifestVersions(t *testing.T) (data, versions files) {
 	for name, edit := range map[string]func(*Manifest){
 		"current":    func(*Manifest) {},
 		"unfinished": func(m *Manifest) { m.Complete = false },
-		"later":      func(m *Manifest) { m.Run = 3 },
-		"shorter":    func(m *Manifest) { m.Run, m.Files = 3, first.Files },
+		"later":      func(m *Manifest) { m.Update = 3 },
+		"shorter":    func(m *Manifest) { m.Update, m.Files = 3, first.Files },
 		"foreign":    func(m *Manifest) { m.Cluster = "b" },
-		"foreign 9":  func(m *Manifest) { m.Cluster, m.Run = "c", 9 },
+		"foreign 9":  func(m *Manifest) { m.Cluster, m.Update = "c", 9 },
 		"rebuilt":    func(m *Manifest) { m.Reconstructed = true },
 		"newer":      func(m *Manifest) { m.Format = newestFormat + 1 },
-		"format 2":   func(m *Manifest) { m.Format, m.NewestRuns = 2, []int{2} },
+		"format 2":   func(m *Manifest) { m.Format, m.NewestUpdates = 2, []int{2} },
 	} {
 		version := m
 		edit(&version)
@@ -145,7 +145,7 @@ func TestOpenChoosesManifest(t *testing.T) {
 	}
 }
 
-// A file that the manifest of run 2 does not list is never read. Only the interrupted run itself explains one.
+// A file that the manifest of update 2 does not list is never read. Only the interrupted update itself explains one.
 func TestUnlistedFilesAreReported(t *testing.T) {
 	path := t.TempDir()
 	for _, test := range []struct {

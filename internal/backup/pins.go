@@ -10,9 +10,9 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// A run that finds a [Loss] pins the earlier backup before it commits. That backup becomes a snapshot with a mark,
-// and no run deletes it until an operator releases it. A single backup keeps its pinned snapshots in its own directory.
-// The commands and the manual call a pinned backup "held".
+// An update that finds a [Loss] pins the earlier backup before it commits. That backup becomes a snapshot with a mark,
+// and no update deletes it until an operator releases it. A single backup keeps its pinned snapshots in its own
+// directory. The commands and the manual call a pinned backup "held".
 
 const (
 	pinnedName   = "held"
@@ -22,10 +22,10 @@ const (
 	MaxPinned = 32
 )
 
-// ErrTooManyPins ends a run that needs a further pin. Only an operator may give one up.
+// ErrTooManyPins ends an update that needs a further pin. Only an operator may give one up.
 var ErrTooManyPins = fmt.Errorf("%d backups are already held", MaxPinned)
 
-// startLossCounters prepares the comparisons of a run. Besides the backup that the run replaces, it compares the
+// startLossCounters prepares the comparisons of an update. Besides the backup that the update replaces, it compares the
 // newest snapshot of a series if that differs, because "current" may be incomplete or may have been deleted.
 func (u *Updater) startLossCounters() {
 	if !u.PinsBeforeLoss {
@@ -33,13 +33,13 @@ func (u *Updater) startLossCounters() {
 	}
 	replaced := &Directory{path: u.Dir.path, Manifest: u.Dir.Manifest}
 	m := &replaced.Manifest
-	m.Run, m.Files, m.Staged = m.Run-1, slices.Clone(m.Files), nil
+	m.Update, m.Files, m.Staged = m.Update-1, slices.Clone(m.Files), nil
 	u.lossCounters = append(u.lossCounters, newLossCounter(replaced, u.Settings))
 	for _, x := range slices.Backward(u.Dir.saved) {
 		if !x.Manifest.hasSameSource(m) || x.Manifest.Parts != m.Parts {
 			continue
 		}
-		if !x.Manifest.hasSameRun(m) {
+		if !x.Manifest.hasSameUpdate(m) {
 			saved := &Directory{path: x.Path, Manifest: x.Manifest}
 			u.lossCounters = append(u.lossCounters, newLossCounter(saved, u.Settings))
 		}
@@ -55,7 +55,8 @@ func (u *Updater) recountLosses() {
 	wait.ForEachIndex(u.Parts, u.Workers, u.countLosses)
 }
 
-// pinBeforeLosses pins each earlier backup whose keys the run has found lost. It returns the Shrinkage of the run.
+// pinBeforeLosses pins each earlier backup whose keys the update has found lost. It returns the Shrinkage of the
+// update.
 func (u *Updater) pinBeforeLosses() (carried []Shrinkage, _ error) {
 	for _, c := range u.lossCounters {
 		var losses []*Loss
@@ -73,7 +74,7 @@ func (u *Updater) pinBeforeLosses() (carried []Shrinkage, _ error) {
 	return carried, nil
 }
 
-// findStartsOfLosses returns, for each loss that spans several runs, the last snapshot before it or else the oldest
+// findStartsOfLosses returns, for each loss that spans several updates, the last snapshot before it or else the oldest
 // one during it. The search ends at a pinned snapshot, which may be much older than the others.
 func (u *Updater) findStartsOfLosses(losses []*Loss) (starts []*Directory) {
 	for _, l := range losses {
@@ -110,7 +111,7 @@ func (s *Series) pin(d *Directory) error {
 		return err
 	}
 	isOtherPin := func(x Snapshot) bool {
-		return x.IsPinned && x.Manifest.Cluster == d.Manifest.Cluster && !x.Manifest.hasSameRun(&d.Manifest)
+		return x.IsPinned && x.Manifest.Cluster == d.Manifest.Cluster && !x.Manifest.hasSameUpdate(&d.Manifest)
 	}
 	if sliceutil.Count(all, isOtherPin) >= MaxPinned {
 		return ErrTooManyPins
@@ -136,7 +137,7 @@ func addMark(snapshot, name string) error {
 	return syncDir(snapshot)
 }
 
-// Release ends the pin of the snapshot with the given name in a directory. Later runs delete it in its turn.
+// Release ends the pin of the snapshot with the given name in a directory. Later updates delete it in its turn.
 func Release(dir, name string) error {
 	all, err := ListSnapshots(dir)
 	if err != nil {

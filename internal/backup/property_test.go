@@ -131,7 +131,7 @@ func (c *historyCluster) update(path string) (keys []kv.Listed, run *backup.Upda
 	return keys, run
 }
 
-// distort returns a key that differs from k in one property, which no run need ever have stored.
+// distort returns a key that differs from k in one property, which no update need ever have stored.
 func distort(rng *rand.Rand, k kv.Listed) kv.Listed {
 	switch rng.IntN(7) {
 	case 0:

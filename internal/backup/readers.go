@@ -9,13 +9,13 @@ import (
 )
 
 // A restore holds a shared flock on the backup's directory itself, which also works if it cannot write there. A
-// run takes the exclusive lock while it deletes files of that backup. It never waits for a restore. It leaves the
-// files to a later run instead.
+// update takes the exclusive lock while it deletes files of that backup. It never waits for a restore. It leaves the
+// files to a later update instead.
 
 // errBeingRead means that a restore holds the lock of a backup.
 var errBeingRead = errors.New("a restore is reading this backup")
 
-// OpenIterator starts reading a backup directory. No run deletes its files until the Iterator is closed.
+// OpenIterator starts reading a backup directory. No update deletes its files until the Iterator is closed.
 func OpenIterator(path string) (*Iterator, error) {
 	lock, err := lockForReading(path)
 	if err != nil {
@@ -30,14 +30,14 @@ func OpenIterator(path string) (*Iterator, error) {
 	return it, nil
 }
 
-// lockForReading waits until no run is deleting files in a directory, and returns the lock.
+// lockForReading waits until no update is deleting files in a directory, and returns the lock.
 func lockForReading(path string) (*os.File, error) {
 	dir, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	for {
-		// Any other error means that the file system has no locks. No run can then write to it (lockDirectory).
+		// Any other error means that the file system has no locks. No update can then write to it (lockDirectory).
 		if err := unix.Flock(int(dir.Fd()), unix.LOCK_SH); !errors.Is(err, unix.EINTR) {
 			return dir, nil
 		}
@@ -63,7 +63,7 @@ func unlessRead(path string, remove func() error) error {
 }
 
 // removeUnlessRead deletes files that the manifest no longer lists. It keeps them during a restore, which may have
-// read an earlier manifest. The next complete run then deletes them.
+// read an earlier manifest. The next complete update then deletes them.
 func (d *Directory) removeUnlessRead(names []string) error {
 	if len(names) == 0 {
 		return nil

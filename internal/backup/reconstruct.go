@@ -9,7 +9,8 @@ import (
 
 // This file rebuilds the list of a backup directory's files, if both copies of the manifest are lost or if release
 // 0.2.0 wrote the backup (formats 1 and 2). Each part needs a chain of files, from its newest change file back to the
-// file with all of its keys. A file's name holds the run that wrote it and the run that it follows (directory.go).
+// file with all of its keys. A file's name holds the update that wrote it and the update that it follows
+// (directory.go).
 
 // errWrongTime marks a file that is probably from another backup of the same cluster. A clock that
 // was set back has the same effect, so Iterator.AllowStale overrides it.
@@ -65,7 +66,7 @@ func (d *Directory) reconstructManifest(old *Manifest, names []string) {
 	} else {
 		*m = Manifest{
 			Cluster: backup.cluster, Parts: backup.parts, Prefix: []byte(backup.prefix), ID: backup.backup,
-			Run: lastRun(names), Reconstructed: true, NewestRuns: make([]int, max(0, backup.parts)),
+			Update: lastUpdate(names), Reconstructed: true, NewestUpdates: make([]int, max(0, backup.parts)),
 		}
 		if backup.backup != 0 {
 			m.Settings = &Settings{ManifestLost: true}
@@ -79,15 +80,15 @@ func (d *Directory) reconstructManifest(old *Manifest, names []string) {
 		if f.err == nil && f.header.AuthRequired && m.Settings != nil {
 			m.Settings.AuthRequired = true
 		}
-		if f.run <= m.Run {
+		if f.update <= m.Update {
 			byPart[f.part] = append(byPart[f.part], f)
 		}
 	}
 	m.Files = nil
-	for part, newest := range m.NewestRuns {
+	for part, newest := range m.NewestUpdates {
 		m.Files = append(m.Files, m.buildChain(part, newest, byPart[part]))
 	}
-	m.NewestRuns = nil
+	m.NewestUpdates = nil
 }
 
 // checkFound returns an error if a file's header shows that it is misplaced. Files in formats 1 and
@@ -100,32 +101,32 @@ func (m *Manifest) checkFound(f *foundFile, backup identity) error {
 		return fmt.Errorf("contains part %d instead of part %d", h.Part, f.part)
 	case h.ID != 0 && h.Name != f.name:
 		return errForeign
-	case m.Complete && h.StartedAt > m.EndedAt, f.run == m.Run && h.StartedAt < m.StartedAt:
+	case m.Complete && h.StartedAt > m.EndedAt, f.update == m.Update && h.StartedAt < m.StartedAt:
 		return errWrongTime
 	}
 	return nil
 }
 
-// buildChain orders a part's files, from that of run want back to the one that holds the full part.
+// buildChain orders a part's files, from that of the update want back to the one that holds the full part.
 // It marks missing and unusable files with entries that have a Problem.
 func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manifestEntry) {
-	rank := func(f foundFile) int { // within a run: usable before unusable, full part before changes
+	rank := func(f foundFile) int { // within an update: usable before unusable, full part before changes
 		if f.err != nil {
 			return 2
 		}
 		return min(f.after, 1)
 	}
-	slices.SortFunc(files, func(a, b foundFile) int { return cmp.Or(b.run-a.run, rank(a)-rank(b)) })
-	if !m.Complete && len(files) > 0 { // an interrupted run did not record its files
-		want = max(want, files[0].run)
+	slices.SortFunc(files, func(a, b foundFile) int { return cmp.Or(b.update-a.update, rank(a)-rank(b)) })
+	if !m.Complete && len(files) > 0 { // an interrupted update did not record its files
+		want = max(want, files[0].update)
 	}
 	var newer *foundFile
 	for i := range files {
 		f := &files[i]
-		if f.run > want {
+		if f.update > want {
 			continue
 		}
-		if f.run < want {
+		if f.update < want {
 			chain = append(chain, missingFile(part, want))
 			newer = nil
 		}
@@ -139,10 +140,10 @@ func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manife
 			entry.ID = f.header.ID
 		}
 		chain = append(chain, entry)
-		if f.after == 0 { // The file follows no run, so it holds the full part
+		if f.after == 0 { // The file follows no update, so it holds the full part
 			return chain
 		}
-		want = min(f.after, f.run-1)
+		want = min(f.after, f.update-1)
 		newer = f
 	}
 	if want > 0 || len(chain) > 0 {
@@ -151,11 +152,11 @@ func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manife
 	return chain
 }
 
-// missingFile returns a placeholder for a file of which only the part and the run are known.
-func missingFile(part, run int) manifestEntry {
-	name := fileName{part: part, run: run}.String()
-	if run > 1 {
-		name += fmt.Sprintf(" or change-%05d.%05d.*", part, run)
+// missingFile returns a placeholder for a file of which only the part and the update are known.
+func missingFile(part, update int) manifestEntry {
+	name := fileName{part: part, update: update}.String()
+	if update > 1 {
+		name += fmt.Sprintf(" or change-%05d.%05d.*", part, update)
 	}
 	return manifestEntry{Name: name, Problem: errMissing.Error()}
 }

@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// buildChainFiles returns the files of a part. The word "3" is the full part of run 3, and "3.2" holds the changes
-// since run 2. A word may end with a fault or with a start time.
+// buildChainFiles returns the files of a part. The word "3" is the full part of update 3, and "3.2" holds the changes
+// since update 2. A word may end with a fault or with a start time.
 func buildChainFiles(words string, isOldFormat bool) files {
 	f := files{}
 	for word := range strings.FieldsSeq(words) {
 		runs, fault, _ := strings.Cut(word, "/")
 		var name fileName
-		_, _ = fmt.Sscanf(runs, "%d.%d", &name.run, &name.after) // A full part has one number
+		_, _ = fmt.Sscanf(runs, "%d.%d", &name.update, &name.after) // A full part has one number
 		h := headerOf(name.String())
 		if isOldFormat {
 			h.Format, h.BackupID, h.ID, h.Name = 1, 0, 0, ""
@@ -43,7 +43,7 @@ func describeChain(m *Manifest) string {
 	for _, f := range m.Files[0] {
 		first, alternative, _ := strings.Cut(f.Name, " or ")
 		name := parseName(first)
-		word := strings.TrimSuffix(fmt.Sprint(name.run, ".", name.after), ".0")
+		word := strings.TrimSuffix(fmt.Sprint(name.update, ".", name.after), ".0")
 		if alternative != "" {
 			word += ".*"
 		}
@@ -86,7 +86,7 @@ func TestChainIsRebuiltWithoutManifest(t *testing.T) {
 	}
 }
 
-// The manifest of formats 1 and 2 has only the newest run of each part. Here, run 3 lasts from 3000 to 3999.
+// The manifest of formats 1 and 2 has only the newest update of each part. Here, update 3 lasts from 3000 to 3999.
 func TestChainIsRebuiltInOldFormat(t *testing.T) {
 	path := t.TempDir()
 	for _, test := range []struct {
@@ -114,8 +114,8 @@ func TestChainIsRebuiltInOldFormat(t *testing.T) {
 	} {
 		f := buildChainFiles(test.files, true)
 		f[manifestName] = encodeManifest(Manifest{
-			Format: 2, Cluster: "a", Parts: 1, Run: 3, StartedAt: 3000, EndedAt: 3999,
-			Complete: test.isComplete, NewestRuns: []int{test.newest},
+			Format: 2, Cluster: "a", Parts: 1, Update: 3, StartedAt: 3000, EndedAt: 3999,
+			Complete: test.isComplete, NewestUpdates: []int{test.newest},
 		})
 		d := mustOpen(t, f.overwrite(t, path), false)
 		got, problems := describeChain(&d.Manifest), d.NewIterator().corruption.Problems

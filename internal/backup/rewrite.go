@@ -27,7 +27,7 @@ var (
 func (u *Updater) rewritePart(ctx context.Context, part int, existing []manifestEntry) error {
 	p := &partWriter{dir: u.Dir, part: part, existing: existing, progress: partProgress{updater: u}}
 	p.settled = map[uint64]struct{}{}
-	f, err := u.writeFile(fileName{part: part, run: u.Dir.Manifest.Run}, func(out *Writer) error {
+	f, err := u.writeFile(fileName{part: part, update: u.Dir.Manifest.Update}, func(out *Writer) error {
 		p.out = out
 		p.inspectExisting()
 		if err := out.WriteRange(partRange(part, u.Parts)); err != nil {

@@ -174,31 +174,31 @@ func matchesProblems(got []Problem, want string) bool {
 	})
 }
 
-// The files of the first runs of a backup with one part.
+// The files of the first updates of a backup with one part.
 const (
 	firstFile  = "part-00000.00001"
 	secondFile = "change-00000.00002.00001"
 	thirdFile  = "change-00000.00003.00002"
 )
 
-// headerOf returns the header of a file in a backup with one part. Each run lasts one second.
+// headerOf returns the header of a file in a backup with one part. Each update lasts one second.
 func headerOf(name string) Header {
-	run := parseName(name).run
+	run := parseName(name).update
 	return Header{
 		Format: storedFormat, Cluster: "a", Parts: 1, StartedAt: int64(run) * 1000,
 		BackupID: 1, ID: uint64(2*run + 1), Name: name,
 	}
 }
 
-// newBackup returns a complete backup with one part. It has one run and one file for each script.
+// newBackup returns a complete backup with one part. It has one update and one file for each script.
 func newBackup(scripts ...string) (files, Manifest) {
 	f, runs := files{}, len(scripts)
 	m := Manifest{
-		Format: storedFormat, Cluster: "a", Parts: 1, ID: 1, Run: runs, Complete: true,
+		Format: storedFormat, Cluster: "a", Parts: 1, ID: 1, Update: runs, Complete: true,
 		StartedAt: int64(runs) * 1000, EndedAt: int64(runs)*1000 + 999, Files: make([][]manifestEntry, 1),
 	}
 	for i, script := range scripts {
-		h := headerOf(fileName{run: i + 1, after: i}.String())
+		h := headerOf(fileName{update: i + 1, after: i}.String())
 		f[h.Name] = encodeScript(h, script)
 		m.Files[0] = slices.Insert(m.Files[0], 0, manifestEntry{Name: h.Name, ID: h.ID})
 	}

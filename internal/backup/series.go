@@ -13,19 +13,19 @@ import (
 	"time"
 )
 
-// Series is a directory of backups. Each run updates the backup "current", and then saves a snapshot of it
-// if it is whole. A snapshot is a directory of hard links, named after the time at which the run ended.
+// Series is a directory of backups. Each update changes the backup "current", and then saves a snapshot of it
+// if it is whole. A snapshot is a directory of hard links, named after the time at which the update ended.
 //
 // A snapshot has its name only while it is durable. It is whole unless it was pinned (pins.go). Prune deletes only
 // snapshots of the same cluster and prefix as "current". A Series ignores entries with other names. A backup is whole
-// if its last run has read all keys and settings (Manifest.IsWhole).
+// if its last update has read all keys and settings (Manifest.IsWhole).
 type Series struct {
 	path string
 	lock *os.File
 }
 
 const (
-	// CurrentName is the backup that a run updates.
+	// CurrentName is the backup that an update changes.
 	CurrentName = "current"
 	// scratchName holds a snapshot while it is being created or deleted.
 	scratchName = ".scratch"
@@ -74,7 +74,7 @@ func (s *Series) Close() error { return s.lock.Close() }
 
 func (s *Series) pathOf(name string) string { return filepath.Join(s.path, name) }
 
-// OpenCurrent opens the backup that a run updates, and first saves it if it is complete and has no
+// OpenCurrent opens the backup that an update changes, and first saves it if it is complete and has no
 // snapshot. If it belongs to another cluster, OpenCurrent keeps it and starts an empty one.
 func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 	d, err := s.openBackupOf(cluster)
@@ -135,7 +135,7 @@ func (s *Series) saveSnapshot(d *Directory, isPinned bool) (string, error) {
 	}
 	for _, x := range saved {
 		switch {
-		case !x.Manifest.hasSameRun(&d.Manifest):
+		case !x.Manifest.hasSameUpdate(&d.Manifest):
 		case isPinned:
 			return x.Path, addMark(x.Path, pinnedName)
 		default:
@@ -145,7 +145,7 @@ func (s *Series) saveSnapshot(d *Directory, isPinned bool) (string, error) {
 	scratch := s.pathOf(scratchName)
 	path := s.findFreePath(cmp.Or(d.Manifest.EndedAt, d.Manifest.StartedAt), "")
 	err = linkBackup(d, scratch)
-	if err == nil && isPinned { // The files of the manifest describe the run in progress
+	if err == nil && isPinned { // The files of the manifest describe the update in progress
 		pinned := &Directory{path: scratch, Manifest: d.Manifest}
 		err = errors.Join(pinned.saveManifest(), addMark(scratch, pinnedName))
 	}

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// saveRun records a run without keys in the current backup, and saves it if it is complete.
+// saveRun records an update without keys in the current backup, and saves it if it is complete.
 func saveRun(t *testing.T, s *Series, cluster string, endedAt int64, isComplete bool) (path string) {
 	t.Helper()
 	d, err := s.OpenCurrent(cluster)
@@ -22,7 +22,7 @@ func saveRun(t *testing.T, s *Series, cluster string, endedAt int64, isComplete 
 	}
 	d.Manifest = Manifest{
 		Format: storedFormat, Cluster: cluster, Parts: 1, Files: make([][]manifestEntry, 1),
-		ID: 1, Run: d.Manifest.Run + 1, Complete: isComplete, StartedAt: endedAt, EndedAt: endedAt,
+		ID: 1, Update: d.Manifest.Update + 1, Complete: isComplete, StartedAt: endedAt, EndedAt: endedAt,
 	}
 	if err := d.saveManifest(); err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func TestPruneKeepsNewestAfterClockStepsBack(t *testing.T) {
 	}
 }
 
-// The last run against a damaged cluster may have the only copy of some keys.
+// The last update against a damaged cluster may have the only copy of some keys.
 func TestIncompleteBackupOfEarlierClusterIsKept(t *testing.T) {
 	s := openTestSeries(t)
 	saveRun(t, s, "a", 1000, false)
@@ -86,17 +86,17 @@ func TestSeriesExcludesOtherWriters(t *testing.T) {
 	}
 }
 
-// runWithKeys saves a run with a number of keys, prunes the series, and returns the key counts that remain.
+// runWithKeys saves an update with a number of keys, prunes the series, and returns the key counts that remain.
 func runWithKeys(t *testing.T, s *Series, keys int64, keep int) (remaining []int64) {
 	t.Helper()
 	d, err := s.OpenCurrent("a")
 	if err != nil {
 		t.Fatal(err)
 	}
-	run := d.Manifest.Run + 1
+	run := d.Manifest.Update + 1
 	d.Manifest = Manifest{
 		Format: storedFormat, Cluster: "a", Parts: 1, Files: make([][]manifestEntry, 1),
-		ID: 1, Run: run, Complete: true, EndedAt: int64(run) * 1000, Keys: keys,
+		ID: 1, Update: run, Complete: true, EndedAt: int64(run) * 1000, Keys: keys,
 	}
 	if err := d.saveManifest(); err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ type Settings struct {
 
 	// Epoch is that of the topology when the settings were read, or 0 if 0.9.0 or earlier read them.
 	Epoch uint32 `json:"epoch,omitempty"`
-	// Flushes has the epoch of the last flush by prefix. The longest prefix of a key applies. Only the run that has
+	// Flushes has the epoch of the last flush by prefix. The longest prefix of a key applies. Only the update that has
 	// read it needs it, so it is not saved. Nodes of 0.9.0 report none.
 	Flushes map[string]uint32 `json:"-"`
 	// MayBeOutdated reports that no majority of the managers has confirmed these settings.

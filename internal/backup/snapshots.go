@@ -46,20 +46,20 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 	return all, damaged, nil
 }
 
-// sortSnapshots orders snapshots by their run numbers, which no clock affects. Up to release 0.8.0 those numbers
+// sortSnapshots orders snapshots by their update numbers, which no clock affects. Up to release 0.8.0 those numbers
 // restarted with each backup ID, so only the times can order two IDs that no later release has used.
 func sortSnapshots(all []Snapshot) {
-	lastRuns, lastEnds := map[uint64]int{}, map[uint64]int64{}
+	lastUpdates, lastEnds := map[uint64]int{}, map[uint64]int64{}
 	for i := range all {
 		m := &all[i].Manifest
-		lastRuns[m.ID] = max(lastRuns[m.ID], m.CommittedRun)
+		lastUpdates[m.ID] = max(lastUpdates[m.ID], m.CommittedUpdate)
 		lastEnds[m.ID] = max(lastEnds[m.ID], m.EndedAt)
 	}
 	slices.SortFunc(all, func(x, y Snapshot) int {
 		a, b := &x.Manifest, &y.Manifest
 		return cmp.Or(
-			cmp.Compare(lastRuns[a.ID], lastRuns[b.ID]), cmp.Compare(lastEnds[a.ID], lastEnds[b.ID]),
-			cmp.Compare(a.ID, b.ID), cmp.Compare(a.Run, b.Run),
+			cmp.Compare(lastUpdates[a.ID], lastUpdates[b.ID]), cmp.Compare(lastEnds[a.ID], lastEnds[b.ID]),
+			cmp.Compare(a.ID, b.ID), cmp.Compare(a.Update, b.Update),
 			cmp.Compare(a.EndedAt, b.EndedAt), strings.Compare(x.Path, y.Path))
 	})
 }
@@ -74,7 +74,7 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 		return nil, err
 	}
 	newest := &all[len(all)-1]
-	if len(damaged) > 0 && !isOfLastRun(path, newest) {
+	if len(damaged) > 0 && !isOfLastUpdate(path, newest) {
 		for _, dir := range slices.Backward(damaged) {
 			if !isOlderSnapshot(dir, newest.Path) {
 				return nil, fmt.Errorf(
@@ -101,14 +101,14 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 		path, list.String())
 }
 
-// isOfLastRun reports whether the last committed run of a series has saved x. No other snapshot is then newer.
-func isOfLastRun(series string, x *Snapshot) bool {
+// isOfLastUpdate reports whether the last committed update of a series has saved x. No other snapshot is then newer.
+func isOfLastUpdate(series string, x *Snapshot) bool {
 	current, err := Open(filepath.Join(series, CurrentName), false /* write */)
-	return err == nil && current.Manifest.hasSameRun(&x.Manifest)
+	return err == nil && current.Manifest.hasSameUpdate(&x.Manifest)
 }
 
 // isOlderSnapshot reports whether a snapshot without a usable manifest is known to precede an intact one.
-// Both its name and the run numbers of its files must show that. A wrong clock can lower the former, and lost files
+// Both its name and the update numbers of its files must show that. A wrong clock can lower the former, and lost files
 // the latter.
 func isOlderSnapshot(damaged, intact string) bool {
 	damagedFiles, damagedErr := (&Directory{path: damaged}).listFiles()
@@ -116,10 +116,10 @@ func isOlderSnapshot(damaged, intact string) bool {
 	if damagedErr != nil || intactErr != nil || len(damagedFiles) == 0 {
 		return false
 	}
-	return damaged < intact && lastRun(damagedFiles) < lastRun(intactFiles)
+	return damaged < intact && lastUpdate(damagedFiles) < lastUpdate(intactFiles)
 }
 
-// rejectSnapshot returns an error if path is a snapshot of a series. A run would overwrite the state that it
+// rejectSnapshot returns an error if path is a snapshot of a series. An update would overwrite the state that it
 // preserves, and the operator has probably meant to restore it.
 func rejectSnapshot(path string) error {
 	resolved, err := filepath.Abs(path)

@@ -11,14 +11,14 @@ import (
 
 // This file tests how a series creates, lists and deletes its snapshots.
 
-// snapshotAt returns the name of the snapshot of a run that has ended in the given second, which is below 10.
+// snapshotAt returns the name of the snapshot of an update that has ended in the given second, which is below 10.
 func snapshotAt(second int) string { return "1970-01-01T00000" + string(rune('0'+second)) + "Z" }
 
-// addBackup writes a backup with one key into a series. Its run has ended in the given second.
+// addBackup writes a backup with one key into a series. Its update has ended in the given second.
 func addBackup(t *testing.T, s *Series, name string, second int, edits ...func(*Manifest)) string {
 	t.Helper()
 	f, m := newBackup("0..max 1:a=1")
-	m.Run, m.Keys = second, 1
+	m.Update, m.Keys = second, 1
 	m.StartedAt, m.EndedAt = int64(second)*1000, int64(second)*1000
 	for _, edit := range edits {
 		edit(&m)
@@ -59,8 +59,8 @@ func TestOpenSeriesChecksEntries(t *testing.T) {
 	must(t, s.Close())
 }
 
-// A run may have ended before it saved its snapshot. The next run saves that first, and keeps what another cluster
-// has left.
+// An update may have ended before it saved its snapshot. The next update saves that first, and keeps what another
+// cluster has left.
 func TestOpenCurrentKeepsEarlierRun(t *testing.T) {
 	const saved, aside = "1970-01-01T000001Z ", "1970-01-01T000001Z-incomplete "
 	for name, test := range map[string]struct {
@@ -146,13 +146,13 @@ func TestOpenCurrentReturnsEachFsyncError(t *testing.T) {
 	}
 }
 
-// Save recognizes the snapshot of the same run. Any other run gets its own, even within the same second.
+// Save recognizes the snapshot of the same update. Any other update gets its own, even within the same second.
 func TestSaveCreatesOneSnapshotPerRun(t *testing.T) {
 	s := openTestSeries(t)
 	for i, edit := range []func(*Manifest){
 		func(*Manifest) {},
 		func(m *Manifest) { m.ID++ },
-		func(m *Manifest) { m.CommittedRun++ },
+		func(m *Manifest) { m.CommittedUpdate++ },
 		func(m *Manifest) { m.EndedAt++ },
 	} {
 		must(t, os.RemoveAll(s.pathOf(CurrentName)))
@@ -234,7 +234,7 @@ func TestSnapshotsAreListedByTime(t *testing.T) {
 // The names of snapshots come from a clock, so they cannot show that a damaged one is older.
 func TestDamagedSnapshotIsOrderedWithoutClock(t *testing.T) {
 	for name, c := range map[string]struct {
-		second, runs int // Of the damaged snapshot. The intact one has the second 5 and two runs
+		second, runs int // Of the damaged snapshot. The intact one has the second 5 and two updates
 		hasCurrent   bool
 		isSkipped    bool
 	}{

@@ -19,11 +19,11 @@ type Updater struct {
 	*Source
 	Dir    *Directory
 	Prefix []byte
-	// Settings must have been read before the run.
+	// Settings must have been read before the update.
 	Settings *Settings
 	// ReadSettings, if set, replaces Settings after the last key was read.
 	ReadSettings func(context.Context) (*Settings, error)
-	// PinsBeforeLoss makes a run pin the earlier backup if it finds a [Loss], and list those in Losses.
+	// PinsBeforeLoss makes an update pin the earlier backup if it finds a [Loss], and list those in Losses.
 	PinsBeforeLoss bool
 	Losses         []*Loss
 	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
@@ -62,7 +62,7 @@ func (u *Updater) KeyCounts() (sum KeyCounts) {
 	return sum
 }
 
-// Repaired returns the problems that the run found in the directory and fixed.
+// Repaired returns the problems that the update found in the directory and fixed.
 func (u *Updater) Repaired() []Problem {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -89,11 +89,11 @@ const (
 var errUnchanged = errors.New("nothing has changed")
 
 // Update compares every part with the cluster, and stores the differences. The package comment lists the steps.
-// After an error, a restore finds the backup as it was, or as a successful run would have left it.
+// After an error, a restore finds the backup as it was, or as a successful update would have left it.
 //
 // Gaps are not errors. The caller must check Source.Gaps.
 func (u *Updater) Update(ctx context.Context) error {
-	if err := u.startRun(); err != nil {
+	if err := u.startUpdate(); err != nil {
 		return err
 	}
 	if err := errors.Join(u.updateParts(ctx), u.saveCheckpoint()); err != nil {
@@ -102,11 +102,11 @@ func (u *Updater) Update(ctx context.Context) error {
 	if err := u.refreshSettings(ctx); err != nil {
 		return err
 	}
-	return u.finishRun()
+	return u.finishUpdate()
 }
 
-// startRun records a new run in the manifest, so that its number is never used again.
-func (u *Updater) startRun() error {
+// startUpdate records a new update in the manifest, so that its number is never used again.
+func (u *Updater) startUpdate() error {
 	d, m := u.Dir, &u.Dir.Manifest
 	switch {
 	case m.Parts < 1:
@@ -128,16 +128,16 @@ func (u *Updater) startRun() error {
 	}
 	m.Format = newestFormat
 	for i := range d.saved {
-		m.Run = max(m.Run, d.saved[i].Manifest.Run)
+		m.Update = max(m.Update, d.saved[i].Manifest.Update)
 	}
-	m.Run = max(m.Run, lastRun(names)) + 1
+	m.Update = max(m.Update, lastUpdate(names)) + 1
 	u.startLossCounters()
 	u.startedAt, u.firstEpoch = time.Now().UnixMilli(), u.Settings.confirmedEpoch()
 	if m.Staged == nil {
 		m.Staged = make([][]manifestEntry, m.Parts)
 	}
 	if countPartsWithoutFiles(m.Files) == m.Parts {
-		u.describeRun(m)
+		u.describeUpdate(m)
 		m.FirstEpoch = u.firstEpoch
 	}
 	u.repaired = append(u.repaired, d.problems...)
@@ -235,7 +235,8 @@ func (u *Updater) updatePart(ctx context.Context, part int) error {
 	}
 	err := u.writeChanges(ctx, part, newest)
 	if errors.Is(err, errMustRewrite) || errors.Is(err, errHasGaps) {
-		// The staged files may be from a run that could not have committed, so they cannot supply the keys of a Gap.
+		// The staged files may be from an update that could not have committed, so they cannot supply the keys of a
+		// Gap.
 		return u.rewritePart(ctx, part, committed)
 	}
 	return err
@@ -257,7 +258,7 @@ func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifes
 	if len(existing) == 0 {
 		return errMustRewrite
 	}
-	name := fileName{part: part, run: u.Dir.Manifest.Run, after: parseName(existing[0].Name).run}
+	name := fileName{part: part, update: u.Dir.Manifest.Update, after: parseName(existing[0].Name).update}
 	changes := changeWriter{progress: &partProgress{updater: u}}
 	f, file, err := u.writeDraft(name, func(out *Writer) error {
 		stored, err := u.Dir.openScanner(part, existing)
@@ -337,7 +338,7 @@ func (u *Updater) writeDraft(name fileName, fill func(*Writer) error) (manifestE
 
 // mergeFiles writes the current keys of a part's files as one full part.
 func (u *Updater) mergeFiles(part int, files []manifestEntry) (manifestEntry, error) {
-	return u.writeFile(fileName{part: part, run: u.Dir.Manifest.Run}, func(out *Writer) error {
+	return u.writeFile(fileName{part: part, update: u.Dir.Manifest.Update}, func(out *Writer) error {
 		stored, err := u.Dir.openScanner(part, files)
 		defer stored.close()
 		if err != nil {

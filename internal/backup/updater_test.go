@@ -54,7 +54,7 @@ func TestUpdateRejectsBackupOfOtherSource(t *testing.T) {
 	}
 }
 
-// A failed run changes only the run number and the format, which never go back.
+// A failed update changes only the update number and the format, which never go back.
 func TestManifestRecordsRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, want := newBackup("0..max 1:a=1")
@@ -71,7 +71,7 @@ func TestManifestRecordsRuns(t *testing.T) {
 			m := mustOpen(t, path, false).Manifest
 			hasTimes := m.StartedAt == want.StartedAt && m.EndedAt == want.EndedAt &&
 				m.LastCompleteAt == want.LastCompleteAt
-			isRight := m.ID == 1 && m.Run == 8+i && m.Format == newestFormat && m.Complete &&
+			isRight := m.ID == 1 && m.Update == 8+i && m.Format == newestFormat && m.Complete &&
 				m.IsWhole() == (i < 2)
 			if !isRight || !hasTimes || (err == nil) != isCommitted || (m.Staged == nil) != isCommitted {
 				t.Errorf("run %d: got %v and %+v", i, err, m)
@@ -245,7 +245,7 @@ func TestUpdaterIsSafeForConcurrentUse(t *testing.T) {
 	for _, response := range []string{"0..max", "0..max unavailable/10..19"} {
 		f, _ := newBackup("0..max 1:a=1 cut")
 		u := &Updater{Source: newScriptedSource(response), Dir: mustOpen(t, f.write(t), true), Workers: 1}
-		must(t, u.startRun())
+		must(t, u.startUpdate())
 		var callers sync.WaitGroup
 		var isDone atomic.Bool
 		for _, call := range []func(){

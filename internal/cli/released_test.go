@@ -149,8 +149,11 @@ func readsEnvironment(command []string) (reads bool) {
 func addJSONNames(add func(string, ...any)) {
 	for where, v := range map[string]any{
 		"GET /v1/status": api.Status{}, "GET /v1/nodes": api.NodeList{}, "GET /v1/locate": api.Location{},
-		"GET /v1/explain": api.Explanation{}, "GET /v1/keys": api.KeyPage{}, "GET /v1/keys?count": api.KeyCount{}, "GET /v1/jobs": api.JobList{}, "GET /v1/repair": api.RepairRun{},
-		"POST /v1/plan": api.Plan{}, "POST /v1/jobs": api.Job{}, "POST /v1/job": api.JobList{}, "POST /v1/repair": api.RepairRun{},
+		"GET /v1/explain": api.Explanation{}, "GET /v1/keys": api.KeyPage{},
+		"GET /v1/keys?count": api.KeyCount{}, "GET /v1/jobs": api.JobList{},
+		"GET /v1/repair": api.RepairReport{},
+		"POST /v1/plan":  api.Plan{}, "POST /v1/jobs": api.Job{}, "POST /v1/job": api.JobList{},
+		"POST /v1/repair":       api.RepairReport{},
 		"body of POST /v1/plan": api.JobRequest{}, "body of POST /v1/jobs": api.JobRequest{}, "body of POST /v1/job": api.JobAction{},
 		"GET /v1/upgrade": api.UpgradeStatus{}, "POST /v1/upgrade": api.UpgradeStatus{}, "body of POST /v1/upgrade": api.FinishUpgradeRequest{},
 		"body of POST /v1/repair": api.RepairRequest{},

@@ -71,7 +71,7 @@ var errUnverified = errors.New("their replicas may differ")
 // command then prints the result without that report, so that a stalled node cannot block it.
 const repairReportTimeout = 10 * time.Second
 
-func startRepair(ctx context.Context, client adminclient.Client, req api.RepairRequest) (*api.RepairRun, error) {
+func startRepair(ctx context.Context, client adminclient.Client, req api.RepairRequest) (*api.RepairReport, error) {
 	r, _, err := client.StartRepair(ctx, req)
 	return &r, err
 }
@@ -93,7 +93,7 @@ func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.Repai
 
 func waitForRepair(
 	ctx context.Context, app *app, client adminclient.Client, req api.RepairRequest,
-) (*api.RepairRun, error) {
+) (*api.RepairReport, error) {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	cluster := adminclient.NewFailover(ctx, client)
@@ -132,11 +132,11 @@ func waitForRepair(
 }
 
 // hasPendingReports reports whether a live node has not sent its result yet.
-func hasPendingReports(r *api.RepairRun) bool {
+func hasPendingReports(r *api.RepairReport) bool {
 	return slices.ContainsFunc(r.Unresponsive, func(n api.UnresponsiveNode) bool { return n.Alive })
 }
 
-func formatRepairProgress(r *api.RepairRun) string {
+func formatRepairProgress(r *api.RepairReport) string {
 	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied",
 		render.ProgressBar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
 	if r.SecondsLeft > 0 && r.Compared < r.Buckets {
@@ -145,7 +145,7 @@ func formatRepairProgress(r *api.RepairRun) string {
 	return line
 }
 
-func formatRepair(r *api.RepairRun) string {
+func formatRepair(r *api.RepairReport) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d of %d buckets are identical on all replicas", r.Equal, r.Buckets)
 	if r.Differed == 0 {

@@ -65,7 +65,7 @@ func (ctl *Controller) planAttach(
 	if !ctl.attachCooldown.isOver() {
 		return c, nil, false
 	}
-	defer ctl.attachCooldown.recordRun(time.Now())
+	defer ctl.attachCooldown.recordAttempt(time.Now())
 	c, loads, err := ctl.checkAttach(ctx, top, c)
 	if err != nil {
 		if ctl.attachBlocked != err.Error() {

@@ -10,8 +10,8 @@ type cooldown struct{ next time.Time }
 // isOver reports whether the action may run now.
 func (c *cooldown) isOver() bool { return !time.Now().Before(c.next) }
 
-// recordRun starts the cooldown after a run that began at startedAt and has just ended.
-func (c *cooldown) recordRun(startedAt time.Time) {
+// recordAttempt starts the cooldown after an attempt that began at startedAt and has just ended.
+func (c *cooldown) recordAttempt(startedAt time.Time) {
 	now := time.Now()
 	c.next = now.Add(4 * now.Sub(startedAt))
 }

@@ -14,7 +14,7 @@ func TestCooldownLimitsTimeSpent(t *testing.T) {
 			if c.isOver() {
 				at := time.Now()
 				time.Sleep(time.Second)
-				c.recordRun(at)
+				c.recordAttempt(at)
 				spent += time.Since(at)
 			}
 			time.Sleep(pollInterval)
@@ -22,7 +22,7 @@ func TestCooldownLimitsTimeSpent(t *testing.T) {
 		if spent > time.Minute/5+time.Second || spent < 10*time.Second {
 			t.Errorf("%v of a minute", spent)
 		}
-		if c.recordRun(time.Now()); !c.isOver() {
+		if c.recordAttempt(time.Now()); !c.isOver() {
 			t.Error("an instant run caused a cooldown")
 		}
 	})

@@ -75,7 +75,7 @@ func (ctl *Controller) planReplacement(
 	if !ctl.replaceCooldown.isOver() {
 		return topology.Change{}, nil, false
 	}
-	defer ctl.replaceCooldown.recordRun(time.Now())
+	defer ctl.replaceCooldown.recordAttempt(time.Now())
 	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
 	err := ctl.confirmSingleFailure(top, dead, loads)
 	if err == nil {

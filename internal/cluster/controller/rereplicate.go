@@ -47,7 +47,7 @@ func (ctl *Controller) planRereplication(
 	if !ctl.rereplicateCooldown.isOver() {
 		return c, nil, false
 	}
-	defer ctl.rereplicateCooldown.recordRun(time.Now())
+	defer ctl.rereplicateCooldown.recordAttempt(time.Now())
 	c.Kind = topology.KindRebalance
 	loads = ctl.cfg.Nodes.FetchLoads(ctx, top)
 	if slices.ContainsFunc(topology.UnreachableNodes(loads), func(id kv.NodeID) bool {

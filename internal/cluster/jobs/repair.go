@@ -46,44 +46,45 @@ func (o *Operator) handleRepair(_ kv.NodeID, msg repairMessage) (*repairMessage,
 }
 
 // StartRepair implements api.Operator.
-func (o *Operator) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairRun, error) {
+func (o *Operator) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairReport, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
-		return api.RepairRun{}, ErrNoTopology
+		return api.RepairReport{}, ErrNoTopology
 	}
 	msg := repairMessage{Start: true}
 	if req.Bucket != nil {
 		if *req.Bucket < 0 || *req.Bucket >= top.Buckets {
-			return api.RepairRun{}, fmt.Errorf("%w: the bucket must be from 0 to %d", api.ErrBadRequest, top.Buckets-1)
+			return api.RepairReport{}, fmt.Errorf("%w: the bucket must be from 0 to %d",
+				api.ErrBadRequest, top.Buckets-1)
 		}
 		msg.Buckets = []kv.Bucket{kv.Bucket(*req.Bucket)}
 	}
 	var err error
 	if msg.ID, err = o.cfg.NewRepairID(); err != nil {
-		return api.RepairRun{}, fmt.Errorf("generate a repair ID: %w", err)
+		return api.RepairReport{}, fmt.Errorf("generate a repair ID: %w", err)
 	}
 	msg.ID |= 1 // ID 0 is reserved for the latest repair
 	local := o.cfg.Repairer()
 	if local == nil {
-		return api.RepairRun{}, fmt.Errorf("%w: this node is not serving", api.ErrConflict)
+		return api.RepairReport{}, fmt.Errorf("%w: this node is not serving", api.ErrConflict)
 	}
 	if err := local.StartRepair(msg.ID, msg.Buckets); err != nil { // a rejection by this node fails the whole repair
-		return api.RepairRun{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
+		return api.RepairReport{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
 	return o.collectRepairReports(ctx, &top.View, msg)
 }
 
 // RepairProgress implements api.Operator.
-func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun, error) {
+func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairReport, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
-		return api.RepairRun{}, ErrNoTopology
+		return api.RepairReport{}, ErrNoTopology
 	}
 	var msg repairMessage
 	if id != "" {
 		var err error
 		if msg.ID, err = strconv.ParseUint(id, 16, 64); err != nil || msg.ID == 0 {
-			return api.RepairRun{}, fmt.Errorf("%w: invalid repair ID %q", api.ErrBadRequest, id)
+			return api.RepairReport{}, fmt.Errorf("%w: invalid repair ID %q", api.ErrBadRequest, id)
 		}
 	} else if r := o.cfg.Repairer(); r != nil {
 		if report, ok := r.Report(0); ok {
@@ -91,7 +92,7 @@ func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun
 		}
 	}
 	if msg.ID == 0 {
-		return api.RepairRun{Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}, nil
+		return api.RepairReport{Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}, nil
 	}
 	return o.collectRepairReports(ctx, &top.View, msg)
 }
@@ -108,7 +109,7 @@ type repairResult struct {
 
 func (o *Operator) collectRepairReports(
 	ctx context.Context, top *topology.View, msg repairMessage,
-) (api.RepairRun, error) {
+) (api.RepairReport, error) {
 	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id kv.NodeID) repairResult {
 		req := msg
 		if id == o.cfg.Self {
@@ -125,8 +126,8 @@ func (o *Operator) collectRepairReports(
 }
 
 // describeRepair merges the reports of all nodes, which are in topology order.
-func (o *Operator) describeRepair(top *topology.View, id uint64, results []repairResult) (api.RepairRun, error) {
-	out := api.RepairRun{
+func (o *Operator) describeRepair(top *topology.View, id uint64, results []repairResult) (api.RepairReport, error) {
+	out := api.RepairReport{
 		ID:           fmt.Sprintf("%016x", id),
 		Unrepaired:   []api.UnrepairedBuckets{},
 		Unresponsive: []api.UnresponsiveNode{},
@@ -195,7 +196,7 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
 // It adds an equal bucket to busy if clients wrote to it during every comparison.
 func (o *Operator) addBucketOutcome(
-	top *topology.View, b kv.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet,
+	top *topology.View, b kv.Bucket, results []repairResult, out *api.RepairReport, busy *topology.BucketSet,
 ) {
 	isCorruptThere := func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }
 	if i := slices.IndexFunc(results, isCorruptThere); i >= 0 {
@@ -235,7 +236,7 @@ func (o *Operator) addBucketOutcome(
 	addUnrepaired(out, b, reason)
 }
 
-func addUnrepaired(out *api.RepairRun, b kv.Bucket, reason string) {
+func addUnrepaired(out *api.RepairReport, b kv.Bucket, reason string) {
 	at := slices.IndexFunc(out.Unrepaired, func(u api.UnrepairedBuckets) bool { return u.Reason == reason })
 	if at < 0 {
 		at = len(out.Unrepaired)

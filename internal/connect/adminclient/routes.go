@@ -124,8 +124,8 @@ func (c Client) ControlJob(ctx context.Context, req api.JobAction) (api.JobList,
 }
 
 // StartRepair starts an anti-entropy repair.
-func (c Client) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairRun, []byte, error) {
-	return post[api.RepairRun](ctx, c, "/v1/repair", req)
+func (c Client) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairReport, []byte, error) {
+	return post[api.RepairReport](ctx, c, "/v1/repair", req)
 }
 
 // UpgradeStatus returns the progress of a rolling upgrade.
@@ -223,8 +223,8 @@ func (c Client) Explain(ctx context.Context, key string) (api.Explanation, []byt
 }
 
 // RepairProgress returns the progress of a repair.
-func (c Client) RepairProgress(ctx context.Context, id string) (api.RepairRun, []byte, error) {
-	return get[api.RepairRun](ctx, c, "/v1/repair?id="+url.QueryEscape(id))
+func (c Client) RepairProgress(ctx context.Context, id string) (api.RepairReport, []byte, error) {
+	return get[api.RepairReport](ctx, c, "/v1/repair?id="+url.QueryEscape(id))
 }
 
 // ListKeys returns one page of the keys that match an encoded query.

@@ -7,8 +7,8 @@ import (
 	"unkai/internal/core/kv"
 )
 
-// Lane is one proposer's unbroken run of increments. A decrement is a negative increment, and the creation of a counter
-// is an increment by 0. The first dot names the lane.
+// Lane is one proposer's unbroken sequence of increments. A decrement is a negative increment, and the creation of a
+// counter is an increment by 0. The first dot names the lane.
 //
 // A lane only grows at its end, and a record that has one of its increments has all earlier ones. Two prefixes
 // therefore describe what any record knows of it. The increments between Removed and Added are the lane's live ones.

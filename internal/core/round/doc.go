@@ -8,8 +8,8 @@
 //
 // # Terms
 //
-//   - A round is one run of CASPaxos on one key. It reads the key, applies a list of operations, and replicates the
-//     result.
+//   - A round is one execution of CASPaxos on one key. It reads the key, applies a list of operations, and replicates
+//     the result.
 //   - A member is a replica of the key, identified by its index in the route. It is fenced if it is in another
 //     epoch than the request. An avoided member is slow, so a phase need not wait for it.
 //   - A full replica rejects writes that need more space, but keeps a reserve for deletes.

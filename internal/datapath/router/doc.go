@@ -19,7 +19,8 @@
 // # Terms
 //
 //   - An operation is pending while it has no result in kv.Batch.Results.
-//   - A fanout is the state of steps 3 and 4. A pass is one run of step 3, and a [nodeCall] is its request to one node.
+//   - A fanout is the state of steps 3 and 4. A pass is one execution of step 3, and a [nodeCall] is its request to one
+//     node.
 //   - An operation that loads a value has a quota ([kv.Op.Quota]). [coordinator.Budget] defines its deferral.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
 //   - Package admission defines the gate and its slices.

@@ -14,7 +14,7 @@
 //   - An entry pairs an index term ([terms.Term]) with the hash of a key.
 //   - An entry is stale if its record no longer has the term. Writes never remove entries.
 //   - A record is dirty if it has lost a term since the last collection (dirtySet).
-//   - A collection is one run of the garbage collector, which removes stale entries. It looks up the record of each
+//   - A collection is one pass of the garbage collector, which removes stale entries. It looks up the record of each
 //     suspect entry, which is one that may be stale.
 //   - A full collection finds the suspect entries without the dirty set, by reading all records.
 //   - A backfill adds the entries of the records that existed before an index.

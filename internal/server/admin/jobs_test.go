@@ -34,18 +34,18 @@ func (fakeCluster) ControlJob(_ context.Context, action api.JobAction) (api.JobL
 	return api.JobList{Epoch: 8, Throttle: action.Throttle}, nil
 }
 
-func (fakeCluster) StartRepair(_ context.Context, req api.RepairRequest) (api.RepairRun, error) {
+func (fakeCluster) StartRepair(_ context.Context, req api.RepairRequest) (api.RepairReport, error) {
 	if req.Bucket == nil {
-		return api.RepairRun{}, fmt.Errorf("%w: 4 repairs are under way already", api.ErrConflict)
+		return api.RepairReport{}, fmt.Errorf("%w: 4 repairs are under way already", api.ErrConflict)
 	}
-	return api.RepairRun{ID: "a1", Buckets: 1, Running: true}, nil
+	return api.RepairReport{ID: "a1", Buckets: 1, Running: true}, nil
 }
 
-func (fakeCluster) RepairProgress(_ context.Context, id string) (api.RepairRun, error) {
+func (fakeCluster) RepairProgress(_ context.Context, id string) (api.RepairReport, error) {
 	if id == "x" {
-		return api.RepairRun{}, fmt.Errorf("%w: not the id of a repair", api.ErrBadRequest)
+		return api.RepairReport{}, fmt.Errorf("%w: not the id of a repair", api.ErrBadRequest)
 	}
-	return api.RepairRun{ID: id, Equal: 7}, nil
+	return api.RepairReport{ID: id, Equal: 7}, nil
 }
 
 func (fakeCluster) UpgradeStatus(context.Context) (api.UpgradeStatus, error) {

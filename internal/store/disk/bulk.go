@@ -13,41 +13,41 @@ import (
 	"unkai/internal/store/disk/layout"
 )
 
-// WriteNew stores the records of a bucket migration as runs. A runBuilder creates a run in three steps. It notes
-// each key's version counter, looks the keys up in Pebble without a lock, and applies those whose counter is
-// unchanged. A version counter counts the writes to the keys that hash to it, so a change means that the lookup may
-// be stale. See sortedRun and shard.versions.
+// WriteNew stores the records of a bucket migration as sorted runs. A sortedRunBuilder creates a sorted run in three
+// steps. It notes each key's version counter, looks the keys up in Pebble without a lock, and applies those whose
+// counter is unchanged. A version counter counts the writes to the keys that hash to it, so a change means that the
+// lookup may be stale. See sortedRun and shard.versions.
 //
-// Compared with store.WriteEach, runs save about 40 % of the store's CPU time for values of 100 bytes, and 24 % for
-// values of 4 kB. These are medians of three rounds of BenchmarkCopy, which includes flushes and compactions.
+// Compared with store.WriteEach, sorted runs save about 40 % of the store's CPU time for values of 100 bytes, and 24 %
+// for values of 4 kB. These are medians of three rounds of BenchmarkCopy, which includes flushes and compactions.
 
 const (
-	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator, and an index
-	// among them fits into one byte.
-	maxRunEntries = 256
-	_             = uint64(1<<8 - maxRunEntries)
-	// maxRunAttempts limits the attempts for keys whose version counter changed during the lookup.
+	// maxSortedRunEntries is the maximum number of records in a sorted run. They share one Pebble iterator, and an
+	// index among them fits into one byte.
+	maxSortedRunEntries = 256
+	_                   = uint64(1<<8 - maxSortedRunEntries)
+	// maxSortedRunAttempts limits the attempts for keys whose version counter changed during the lookup.
 	// The cause is usually another key that shares the counter.
 	// WriteNew reports the remaining keys as skipped.
-	maxRunAttempts = 3
+	maxSortedRunAttempts = 3
 )
 
 // WriteNew implements store.Engine. Sorted new keys share one iterator instead of needing a
 // lookup each, and go into the batch without further sorting. They bypass the cache so that they do
 // not evict records that clients read.
 func (e *Engine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	completion := &runCompletion{w: w}
-	completion.pending.Store(1) // Keeps w from completing until all runs are queued
+	completion := &sortedRunCompletion{w: w}
+	completion.pending.Store(1) // Keeps w from completing until all sorted runs are queued
 	for at := 0; at < len(entries); {
 		n := 1
-		for at+n < len(entries) && n < maxRunEntries && isOrdered(&entries[at+n-1], &entries[at+n]) {
+		for at+n < len(entries) && n < maxSortedRunEntries && isOrdered(&entries[at+n-1], &entries[at+n]) {
 			n++
 		}
-		skipped = e.writeRun(b, entries[at:at+n], at, skipped, completion)
+		skipped = e.writeSortedRun(b, entries[at:at+n], at, skipped, completion)
 		at += n
 	}
 	e.commits.wakeCommitter()
-	completion.finishRun(nil)
+	completion.finishSortedRun(nil)
 	return skipped
 }
 
@@ -59,7 +59,7 @@ func isOrdered(a, b *store.Entry) bool {
 	return bytes.Compare(a.Key, b.Key) < 0
 }
 
-// keyProbe is what a runBuilder last observed of a key. It may be stale once the shard is unlocked.
+// keyProbe is what a sortedRunBuilder last observed of a key. It may be stale once the shard is unlocked.
 type keyProbe struct {
 	mixed   uint64 // See mixHash
 	version uint32 // The key's counter in shard.versions before the lookup
@@ -72,34 +72,34 @@ const (
 	outcomeAbsent  probeOutcome = iota // No record was found
 	outcomeSkipped                     // The key has or may have a record, or the entry is invalid
 	outcomeRetry                       // The key's version counter changed after the lookup
-	outcomeWritten                     // The entry is in a run
+	outcomeWritten                     // The entry is in a sorted run
 )
 
-// runBuilder holds the state of one writeRun call.
-type runBuilder struct {
+// sortedRunBuilder holds the state of one writeSortedRun call.
+type sortedRunBuilder struct {
 	e       *Engine
 	bucket  kv.Bucket
 	entries []store.Entry
-	probes  [maxRunEntries]keyProbe // Indexed like entries
-	order   [maxRunEntries]uint8    // Entry indexes, grouped by shard
-	ends    [shardCount]int         // End of each shard's section of order
+	probes  [maxSortedRunEntries]keyProbe // Indexed like entries
+	order   [maxSortedRunEntries]uint8    // Entry indexes, grouped by shard
+	ends    [shardCount]int               // End of each shard's section of order
 }
 
-// writeRun writes sorted, mostly new keys of one bucket. As in readState, a lookup made without
+// writeSortedRun writes sorted, mostly new keys of one bucket. As in readState, a lookup made without
 // the shard's lock is valid if the key's version counter has not changed.
 // It appends the entries that it did not write to skipped, as indexes counted from first.
-func (e *Engine) writeRun(
-	b kv.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion,
+func (e *Engine) writeSortedRun(
+	b kv.Bucket, entries []store.Entry, first int, skipped []int, completion *sortedRunCompletion,
 ) []int {
-	rb := runBuilderPool.Get().(*runBuilder)
-	*rb = runBuilder{e: e, bucket: b, entries: entries}
+	rb := sortedRunBuilderPool.Get().(*sortedRunBuilder)
+	*rb = sortedRunBuilder{e: e, bucket: b, entries: entries}
 	rb.groupByShard()
-	for range maxRunAttempts {
+	for range maxSortedRunAttempts {
 		rb.probeMemory()
 		if err := rb.probePebble(); err != nil {
 			break // The caller's single writes will find out which keys are corrupt
 		}
-		if !rb.applyRun(completion) {
+		if !rb.applySortedRun(completion) {
 			break
 		}
 	}
@@ -109,15 +109,15 @@ func (e *Engine) writeRun(
 		}
 	}
 	rb.entries = nil
-	runBuilderPool.Put(rb)
+	sortedRunBuilderPool.Put(rb)
 	return skipped
 }
 
-// runBuilderPool recycles runBuilders, which are too large for the stack.
-var runBuilderPool = sync.Pool{New: func() any { return new(runBuilder) }}
+// sortedRunBuilderPool recycles builders, which are too large for the stack.
+var sortedRunBuilderPool = sync.Pool{New: func() any { return new(sortedRunBuilder) }}
 
 // groupByShard fills order and ends with a counting sort, and marks invalid entries as skipped.
-func (rb *runBuilder) groupByShard() {
+func (rb *sortedRunBuilder) groupByShard() {
 	for i := range rb.entries {
 		entry := &rb.entries[i]
 		probe := &rb.probes[i]
@@ -139,7 +139,7 @@ func (rb *runBuilder) groupByShard() {
 }
 
 // shardEntries returns the indexes of the entries that belong to a shard.
-func (rb *runBuilder) shardEntries(shard int) []uint8 {
+func (rb *sortedRunBuilder) shardEntries(shard int) []uint8 {
 	from := 0
 	if shard > 0 {
 		from = rb.ends[shard-1]
@@ -149,7 +149,7 @@ func (rb *runBuilder) shardEntries(shard int) []uint8 {
 
 // probeMemory records the version counters of the remaining keys and skips keys with pending
 // writes. It ignores the cache, because Pebble has every cached record.
-func (rb *runBuilder) probeMemory() {
+func (rb *sortedRunBuilder) probeMemory() {
 	for i := range rb.e.mem.shards {
 		indexes := rb.shardEntries(i)
 		if len(indexes) == 0 {
@@ -168,7 +168,7 @@ func (rb *runBuilder) probeMemory() {
 			}
 			probe.version = s.versions[versionSlot(probe.mixed)]
 			_, pending := s.findPending(keyID{probe.mixed, dropCount, rb.bucket}, entry.Key)
-			if pending != nil || rb.e.mem.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
+			if pending != nil || rb.e.mem.sortedRuns.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
 				probe.outcome = outcomeSkipped
 			}
 		}
@@ -177,7 +177,7 @@ func (rb *runBuilder) probeMemory() {
 }
 
 // probePebble skips the keys that have a record in Pebble.
-func (rb *runBuilder) probePebble() (err error) {
+func (rb *sortedRunBuilder) probePebble() (err error) {
 	e := rb.e
 	if e.db.testHookLoaded != nil {
 		defer e.db.testHookLoaded()
@@ -215,10 +215,10 @@ func (rb *runBuilder) probePebble() (err error) {
 	return it.Error()
 }
 
-// applyRun applies the keys that are still absent as one run. It reports whether other keys should
+// applySortedRun applies the keys that are still absent as one sorted run. It reports whether other keys should
 // be probed again.
-func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
-	r := rb.encodeRun()
+func (rb *sortedRunBuilder) applySortedRun(completion *sortedRunCompletion) (retry bool) {
+	r := rb.encodeSortedRun()
 	if len(r.entries) == 0 {
 		return false
 	}
@@ -228,13 +228,13 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 			e.mem.shards[i].mu.Lock() // Lock order: ascending shard index
 		}
 	}
-	if e.canApplyRun(r) {
+	if e.canApplySortedRun(r) {
 		retry = rb.removeChanged(r)
 		if len(r.entries) > 0 {
 			rb.markApplied(r)
 			completion.pending.Add(1)
 			r.completion = completion
-			e.mem.runs.addRun(r)
+			e.mem.sortedRuns.addSortedRun(r)
 		}
 	}
 	for i := range e.mem.shards {
@@ -245,8 +245,8 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 	return retry
 }
 
-// encodeRun returns a run of the entries whose keys were found absent. It needs no lock.
-func (rb *runBuilder) encodeRun() *sortedRun {
+// encodeSortedRun returns a sorted run of the entries whose keys were found absent. It needs no lock.
+func (rb *sortedRunBuilder) encodeSortedRun() *sortedRun {
 	size, n := 0, 0
 	for i := range rb.entries {
 		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {
@@ -256,7 +256,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 	}
 	r := &sortedRun{
 		bucket:  rb.bucket,
-		entries: make([]runEntry, 0, n),
+		entries: make([]sortedRunEntry, 0, n),
 		data:    make([]byte, 0, size),
 		terms:   termSet{indexer: rb.e.indexer.Load()},
 	}
@@ -265,7 +265,9 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 		if rb.probes[i].outcome != outcomeAbsent {
 			continue
 		}
-		x := runEntry{hash: entry.Hash, due: store.DueTime(&entry.Record), index: uint8(i), key: uint32(len(r.data))}
+		x := sortedRunEntry{
+			hash: entry.Hash, due: store.DueTime(&entry.Record), index: uint8(i), key: uint32(len(r.data)),
+		}
 		r.data = append(r.data, entry.Key...)
 		x.record = uint32(len(r.data))
 		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{})
@@ -277,8 +279,8 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 	return r
 }
 
-// canApplyRun reports whether the engine accepts r now. The caller holds the locks of r's shards.
-func (e *Engine) canApplyRun(r *sortedRun) bool {
+// canApplySortedRun reports whether the engine accepts r now. The caller holds the locks of r's shards.
+func (e *Engine) canApplySortedRun(r *sortedRun) bool {
 	if e.health.checkOpen() != nil {
 		return false
 	}
@@ -297,9 +299,9 @@ func (e *Engine) canApplyRun(r *sortedRun) bool {
 // removeChanged removes from r the keys that may have been written since they were probed, and
 // reports whether there were any. Their secondary index entries stay in r, which is safe because a query
 // checks each entry against its record. The caller holds the locks of r's shards.
-func (rb *runBuilder) removeChanged(r *sortedRun) bool {
+func (rb *sortedRunBuilder) removeChanged(r *sortedRun) bool {
 	before := len(r.entries)
-	r.entries = slices.DeleteFunc(r.entries, func(x runEntry) bool {
+	r.entries = slices.DeleteFunc(r.entries, func(x sortedRunEntry) bool {
 		probe := &rb.probes[x.index]
 		if probe.version == rb.e.mem.shards[shardOf(probe.mixed)].versions[versionSlot(probe.mixed)] {
 			return false
@@ -312,7 +314,7 @@ func (rb *runBuilder) removeChanged(r *sortedRun) bool {
 
 // markApplied updates versions and counters for r's records. The caller holds the locks of r's
 // shards.
-func (rb *runBuilder) markApplied(r *sortedRun) {
+func (rb *sortedRunBuilder) markApplied(r *sortedRun) {
 	for i := range r.entries {
 		at := r.entries[i].index
 		probe, entry := &rb.probes[at], &rb.entries[at]
@@ -322,10 +324,10 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 		s.writes++
 		c := layout.CountOfEntry(entry)
 		s.counts.Add(c)
-		s.takenCounts.Add(c) // The run carries these counts into its commit group
+		s.takenCounts.Add(c) // The sorted run carries these counts into its commit group
 		r.counts.Add(c)
 	}
 	rb.e.bumpTermVersions(r.terms.entries)
-	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.terms.entries)*layout.TermKeySize)
+	r.weight = int64(len(r.data) + len(r.entries)*sortedRunEntrySize + len(r.terms.entries)*layout.TermKeySize)
 	rb.e.mem.pendingBytes.Add(r.weight)
 }

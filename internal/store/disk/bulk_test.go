@@ -181,22 +181,22 @@ func TestWriteNewIsBounded(t *testing.T) {
 	}()
 	<-paused // The committer is now blocked
 	at, done := kv.MakeBallot(1, 1), make(writeChan, 100)
-	writeRun := func(b kv.Bucket, value int) (skipped []int) {
-		entries := make([]store.Entry, maxRunEntries)
+	writeSortedRun := func(b kv.Bucket, value int) (skipped []int) {
+		entries := make([]store.Entry, maxSortedRunEntries)
 		for i := range entries {
 			entries[i] = store.Entry{Hash: uint64(i), Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Item: kv.Item{Value: make([]byte, value), CAS: uint64(at)}}}
 		}
 		return e.WriteNew(b, entries, nil, &store.Write{Callback: done})
 	}
-	writeRun(0, 10)
-	if n := e.mem.pendingBytes.Load(); n < 40*maxRunEntries || n > 80*maxRunEntries {
-		t.Errorf("%d records with values of 10 bytes weigh %d", maxRunEntries, n)
+	writeSortedRun(0, 10)
+	if n := e.mem.pendingBytes.Load(); n < 40*maxSortedRunEntries || n > 80*maxSortedRunEntries {
+		t.Errorf("%d records with values of 10 bytes weigh %d", maxSortedRunEntries, n)
 	}
 	b := kv.Bucket(1)
-	for len(writeRun(b, valueLen)) == 0 {
+	for len(writeSortedRun(b, valueLen)) == 0 {
 		b++
 	}
-	if n := e.mem.pendingBytes.Load(); n < limit || n > limit+2*maxRunEntries*valueLen {
+	if n := e.mem.pendingBytes.Load(); n < limit || n > limit+2*maxSortedRunEntries*valueLen {
 		t.Errorf("%d bytes are pending", n)
 	}
 	close(release)

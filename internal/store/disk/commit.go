@@ -29,7 +29,7 @@ const maxRetainedBatch = 16 << 20
 // Writers add to their shard's active buffer. The committer swaps the buffers, which puts the writes in flight, and
 // completes them once the batch is durable. The package comment lists the four delays before a batch is written.
 //
-// Runs, due index entries and terms share the commit group's batch.
+// Sorted runs, due index entries and terms share the commit group's batch.
 type committer struct {
 	storage
 	mem     *memoryTier
@@ -158,11 +158,11 @@ func (c *committer) commitPending() bool {
 	c.mu.Unlock()
 	c.lazySync.disarmTimer()
 	dirtyShards := c.mem.dirtyShards.Swap(0)
-	hasRuns := c.mem.runs.hasQueued()
-	if dirtyShards == 0 && !hasRuns && barriers == nil && len(ops) == 0 {
+	hasSortedRuns := c.mem.sortedRuns.hasQueued()
+	if dirtyShards == 0 && !hasSortedRuns && barriers == nil && len(ops) == 0 {
 		return false
 	}
-	for dirtyShards != 0 || hasRuns {
+	for dirtyShards != 0 || hasSortedRuns {
 		c.space.throttleCommit(c.health.failedCh)
 		taken, eagerWrites := c.takeShards(dirtyShards)
 		if err := c.writeGroup(taken, eagerWrites); err != nil {
@@ -170,7 +170,7 @@ func (c *committer) commitPending() bool {
 			return false
 		}
 		dirtyShards &^= taken
-		hasRuns = false // The first commit group has taken them
+		hasSortedRuns = false // The first commit group has taken them
 	}
 	if mustForceSync && c.forceSync() != nil {
 		return false
@@ -236,16 +236,16 @@ func (c *committer) takeShards(mask uint64) (taken uint64, eagerWrites int64) {
 	return taken, eagerWrites
 }
 
-// writeGroup writes the queued runs and the in-flight writes of the shards in mask as one batch. It
+// writeGroup writes the queued sorted runs and the in-flight writes of the shards in mask as one batch. It
 // completes the writes once the batch is durable.
 func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 	start := time.Now()
 	b := c.batch
 	b.Reset()
 	c.purgedBuckets = c.purgedBuckets[:0]
-	// Take the runs after the shards, so that a write that replaces a run's record is never in an
-	// earlier commit group than the run. Put the runs first in the batch, so that the later write wins.
-	for _, r := range c.mem.runs.startCommit() {
+	// Take the sorted runs after the shards, so that a write that replaces a sorted run's record is never in an
+	// earlier commit group than the sorted run. Put the sorted runs first in the batch, so that the later write wins.
+	for _, r := range c.mem.sortedRuns.startCommit() {
 		if err := r.appendTo(b, &c.due); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
@@ -272,11 +272,11 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 		c.due.publishAdded()
 	}
 	c.delay.onCommit(eagerWrites, start)
-	c.mem.runs.unpublishInFlight() // Retire the runs first: the shards' writes are newer
+	c.mem.sortedRuns.unpublishInFlight() // Retire the sorted runs first: the shards' writes are newer
 	c.finishInParallel(mask)
-	for _, r := range c.mem.runs.takeInFlight() {
+	for _, r := range c.mem.sortedRuns.takeInFlight() {
 		c.mem.pendingBytes.Add(-r.weight)
-		r.completion.finishRun(nil)
+		r.completion.finishSortedRun(nil)
 	}
 	return nil
 }
@@ -535,8 +535,8 @@ func (c *committer) abortWrites(cause error) {
 		completeWrites(inFlight, cause)
 		completeWrites(queued, cause)
 	}
-	for _, r := range c.mem.runs.takeAll() {
-		r.completion.finishRun(cause)
+	for _, r := range c.mem.sortedRuns.takeAll() {
+		r.completion.finishSortedRun(cause)
 	}
 	c.mu.Lock()
 	queuedBarriers := c.barriers.takeWrites()

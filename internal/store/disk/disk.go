@@ -187,7 +187,7 @@ type storage struct {
 func newEngine(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mem: new(memoryTier), buckets: newBucketTable(cfg.Buckets)}
 	e.scratch.New = func() any { return new([]byte) }
-	e.mem.runs.byBucket = make([]atomic.Pointer[[]*sortedRun], cfg.Buckets)
+	e.mem.sortedRuns.byBucket = make([]atomic.Pointer[[]*sortedRun], cfg.Buckets)
 	e.mem.baseCounts.Store(new(store.Counts))
 	e.health = &health{
 		log:           cfg.Log.With("store", cfg.Dir),

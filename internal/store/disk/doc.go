@@ -17,8 +17,8 @@
 //   - An eager write is one without store.Write.LazySync. It wakes the committer at once.
 //   - A shard is one of 64 subsets of the keys, with its own lock, write buffers and cache.
 //   - A write buffer holds pending writes. Each shard has one for queued writes and one for those in flight.
-//   - The memory tier is everything in front of Pebble: the shards and the runs.
-//   - A run is a sorted list of new records from WriteNew, which bypasses the shards' buffers.
+//   - The memory tier is everything in front of Pebble: the shards and the sorted runs.
+//   - A sorted run is an ordered list of new records from WriteNew, which bypasses the shards' buffers.
 //   - A key space is the Pebble keys with one first byte: metadata, records, index terms or the due index.
 //   - A stored record is the encoding that Pebble and the memory tier hold.
 //   - A split record is stored as a header and a body, which holds the value. See split.go.
@@ -51,7 +51,7 @@
 //  3. The committer moves the records into the cache and runs the writes' callbacks.
 //
 // WriteNew queues sorted runs instead, which the committer copies into the same batch.
-// A read checks the write buffers, the runs, the cache and the negative cache, in that order.
+// A read checks the write buffers, the sorted runs, the cache and the negative cache, in that order.
 // It then reads Pebble without the lock, and retries if the key was written during the lookup.
 //
 // Large records are split into a header and a body, and stored in blob files. See pebblefs.BlobFS and blobRewriter for
@@ -99,7 +99,7 @@
 //
 // # Lock order
 //
-// Shard locks are acquired in ascending order, and before runSet.mu. committer.mu is never held
+// Shard locks are acquired in ascending order, and before sortedRunSet.mu. committer.mu is never held
 // together with those. The engine holds no lock while it runs a write's callback. It holds the shard's
 // lock while it calls store.Indexer.OnOutdated or extracts the terms of a replaced record.
 package disk

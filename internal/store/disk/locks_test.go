@@ -45,9 +45,9 @@ func TestPartsAreSafeForConcurrentUse(t *testing.T) {
 		runConcurrently(change, func() { recent.copyEntries(0, 0, store.MaxDue) })
 	}
 
-	runs := runSet{byBucket: make([]atomic.Pointer[[]*sortedRun], 1)}
+	runs := sortedRunSet{byBucket: make([]atomic.Pointer[[]*sortedRun], 1)}
 	for _, step := range []func(){
-		func() { runs.addRun(new(sortedRun)) }, func() { runs.hasQueued() }, func() { runs.startCommit() },
+		func() { runs.addSortedRun(new(sortedRun)) }, func() { runs.hasQueued() }, func() { runs.startCommit() },
 		runs.unpublishInFlight, func() { runs.takeInFlight() },
 	} {
 		runConcurrently(step, func() { runs.takeAll() })
@@ -65,7 +65,9 @@ func TestQueuesAreSafeForConcurrentUse(t *testing.T) {
 		defer s.mu.Unlock()
 		s.filters, s.cache, s.counts, s.buffers, s.active = [2]uint64{}, cache{}, store.Counts{}, [2]writeBuffer{}, 0
 	}
-	builder := &runBuilder{e: e, bucket: key.Bucket, entries: []store.Entry{{Hash: key.Hash, Record: itemAt(1, 1)}}}
+	builder := &sortedRunBuilder{
+		e: e, bucket: key.Bucket, entries: []store.Entry{{Hash: key.Hash, Record: itemAt(1, 1)}},
+	}
 	builder.groupByShard()
 	for _, use := range []func(){
 		func() { c.tryAddKeyBarrier(key) }, func() { c.takeShards(mask) }, func() { c.finishShards(mask) },

@@ -98,7 +98,8 @@ func (e *Engine) readState(
 			if !op.removesCorrupt(w) || !lacksBody(state.raw) {
 				return id, nil
 			}
-		} else if raw := e.mem.runs.findRecord(w.Bucket, w.Hash, w.Key); raw != nil || s.absent.hasKey(id, w.Key) {
+		} else if raw := e.mem.sortedRuns.findRecord(w.Bucket, w.Hash, w.Key); raw != nil ||
+			s.absent.hasKey(id, w.Key) {
 			*state, err = decodeState(w.Key, raw, false /* withBody */)
 			break
 		}

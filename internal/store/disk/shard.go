@@ -18,7 +18,7 @@ const shardCount = 64
 type memoryTier struct {
 	shards        [shardCount]shard
 	cacheIndexes  [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
-	runs          runSet
+	sortedRuns    sortedRunSet
 	baseCounts    atomic.Pointer[store.Counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
 	dirtyShards   atomic.Uint64                // Bit set of the shards with queued writes
 	pendingBytes  atomic.Int64                 // Weight of all writes that are not durable yet
@@ -86,7 +86,7 @@ func (s *shard) findPending(id keyID, key []byte) (*writeBuffer, *pendingEntry) 
 	return nil, nil
 }
 
-// findRecord returns a key's stored record from the pending writes, the runs or the cache, in that
+// findRecord returns a key's stored record from the pending writes, the sorted runs or the cache, in that
 // order. raw is empty if the key is known to be absent. It records r's access, and fills in the
 // metadata of r's result. The caller holds s.mu.
 func (m *memoryTier) findRecord(s *shard, id keyID, r *recordRead) (raw []byte, isKnown bool) {
@@ -101,7 +101,7 @@ func (m *memoryTier) findRecord(s *shard, id keyID, r *recordRead) (raw []byte, 
 		}
 		return p.recordOf(entry), true
 	}
-	if raw := m.runs.findRecord(id.bucket, r.at.Hash, r.at.Key); raw != nil {
+	if raw := m.sortedRuns.findRecord(id.bucket, r.at.Hash, r.at.Key); raw != nil {
 		f.Unsynced = true
 		return raw, true
 	}

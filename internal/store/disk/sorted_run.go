@@ -17,33 +17,33 @@ import (
 // durable. A later write to one of its keys goes to a shard's writeBuffer, which readers check
 // first.
 //
-// A run is queued before its shards are unlocked. A later write to one of its keys is therefore in
-// the same commit group or a later one. Within a commit group, runs are written first.
+// A sorted run is queued before its shards are unlocked. A later write to one of its keys is therefore in
+// the same commit group or a later one. Within a commit group, sorted runs are written first.
 //
-// Engine.WriteNew creates runs for a bucket migration (bulk.go).
+// Engine.WriteNew creates sorted runs for a bucket migration (bulk.go).
 type sortedRun struct {
 	bucket     kv.Bucket
-	entries    []runEntry
+	entries    []sortedRunEntry
 	data       []byte  // Key and stored record of each entry
 	terms      termSet // The records' secondary index entries
 	counts     store.Counts
 	weight     int64 // Contribution to memoryTier.pendingBytes
 	grows      bool  // Contains records other than tombstones
-	completion *runCompletion
+	completion *sortedRunCompletion
 }
 
-type runEntry struct {
+type sortedRunEntry struct {
 	hash             uint64
 	due              int64  // store.DueTime
 	key, record, end uint32 // offsets in data
-	index            uint8  // Position in runBuilder.entries
+	index            uint8  // Position in sortedRunBuilder.entries
 }
 
-// runEntrySize is the memory of a runEntry, in bytes.
-const runEntrySize = 32
+// sortedRunEntrySize is the memory of a sortedRunEntry, in bytes.
+const sortedRunEntrySize = 32
 
-func (r *sortedRun) keyOf(x *runEntry) []byte    { return r.data[x.key:x.record] }
-func (r *sortedRun) recordOf(x *runEntry) []byte { return r.data[x.record:x.end] }
+func (r *sortedRun) keyOf(x *sortedRunEntry) []byte    { return r.data[x.key:x.record] }
+func (r *sortedRun) recordOf(x *sortedRunEntry) []byte { return r.data[x.record:x.end] }
 
 // findRecord returns a key's encoded record, or nil.
 func (r *sortedRun) findRecord(hash uint64, key []byte) []byte {
@@ -56,15 +56,15 @@ func (r *sortedRun) findRecord(hash uint64, key []byte) []byte {
 	return nil
 }
 
-// runCompletion completes a WriteNew call when all of its runs have completed.
-type runCompletion struct {
-	pending atomic.Int64 // Runs that are not complete, plus one until WriteNew returns
+// sortedRunCompletion completes a WriteNew call when all of its sorted runs have completed.
+type sortedRunCompletion struct {
+	pending atomic.Int64 // Sorted runs that are not complete, plus one until WriteNew returns
 	err     atomic.Pointer[error]
 	w       *store.Write
 }
 
-// finishRun counts one completed run. The last one runs the callback.
-func (d *runCompletion) finishRun(err error) {
+// finishSortedRun counts one completed sorted run. The last one runs the callback.
+func (d *sortedRunCompletion) finishSortedRun(err error) {
 	if err != nil {
 		d.err.Store(&err)
 	}
@@ -78,8 +78,8 @@ func (d *runCompletion) finishRun(err error) {
 	d.w.Callback.WriteDone(d.w)
 }
 
-// runSet holds the runs that are not yet durable.
-type runSet struct {
+// sortedRunSet holds the sorted runs that are not yet durable.
+type sortedRunSet struct {
 	byBucket []atomic.Pointer[[]*sortedRun] // Copy-on-write; readers hold a shard's lock
 
 	mu       sync.Mutex // Acquired after the shards' locks
@@ -87,9 +87,9 @@ type runSet struct {
 	inFlight []*sortedRun // Part of the commit group being committed
 }
 
-// findRecord returns a key's encoded record from any run, or nil. The caller holds the lock of the
+// findRecord returns a key's encoded record from any sorted run, or nil. The caller holds the lock of the
 // key's shard.
-func (r *runSet) findRecord(b kv.Bucket, hash uint64, key []byte) []byte {
+func (r *sortedRunSet) findRecord(b kv.Bucket, hash uint64, key []byte) []byte {
 	all := r.byBucket[b].Load()
 	if all == nil {
 		return nil
@@ -102,8 +102,8 @@ func (r *runSet) findRecord(b kv.Bucket, hash uint64, key []byte) []byte {
 	return nil
 }
 
-// addRun makes a run visible and queues it. The caller holds the locks of its shards.
-func (r *runSet) addRun(run *sortedRun) {
+// addSortedRun makes a sorted run visible and queues it. The caller holds the locks of its shards.
+func (r *sortedRunSet) addSortedRun(run *sortedRun) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var all []*sortedRun
@@ -115,22 +115,22 @@ func (r *runSet) addRun(run *sortedRun) {
 	r.queued = append(r.queued, run)
 }
 
-func (r *runSet) hasQueued() bool {
+func (r *sortedRunSet) hasQueued() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.queued) > 0
 }
 
-// startCommit moves the queued runs to inFlight and returns them.
-func (r *runSet) startCommit() []*sortedRun {
+// startCommit moves the queued sorted runs to inFlight and returns them.
+func (r *sortedRunSet) startCommit() []*sortedRun {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inFlight, r.queued = r.queued, nil
 	return r.inFlight
 }
 
-// unpublishInFlight hides the in-flight runs from readers, once Pebble has their records.
-func (r *runSet) unpublishInFlight() {
+// unpublishInFlight hides the in-flight sorted runs from readers, once Pebble has their records.
+func (r *sortedRunSet) unpublishInFlight() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, run := range r.inFlight {
@@ -144,8 +144,8 @@ func (r *runSet) unpublishInFlight() {
 	}
 }
 
-// takeInFlight removes and returns the in-flight runs, unless takeAll has already taken them.
-func (r *runSet) takeInFlight() []*sortedRun {
+// takeInFlight removes and returns the in-flight sorted runs, unless takeAll has already taken them.
+func (r *sortedRunSet) takeInFlight() []*sortedRun {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := r.inFlight
@@ -153,8 +153,8 @@ func (r *runSet) takeInFlight() []*sortedRun {
 	return out
 }
 
-// takeAll removes and returns all runs, so that the committer does not complete them too.
-func (r *runSet) takeAll() []*sortedRun {
+// takeAll removes and returns all sorted runs, so that the committer does not complete them too.
+func (r *sortedRunSet) takeAll() []*sortedRun {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := slices.Concat(r.inFlight, r.queued)
@@ -162,7 +162,7 @@ func (r *runSet) takeAll() []*sortedRun {
 	return out
 }
 
-// appendTo adds the run's records, due index entries and secondary index entries to a batch.
+// appendTo adds the sorted run's records, due index entries and secondary index entries to a batch.
 func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 	for i := range r.entries {
 		x := &r.entries[i]

@@ -269,7 +269,7 @@ func setCartQuorum(t *testing.T, n *node.Node, r, w int) {
 }
 
 // runRepair starts a repair on the first node and polls all nodes in turn until it ends.
-func runRepair(t *testing.T, req api.RepairRequest, all ...*node.Node) (r api.RepairRun) {
+func runRepair(t *testing.T, req api.RepairRequest, all ...*node.Node) (r api.RepairReport) {
 	t.Helper()
 	if code, text := post(t, all[0], "/v1/repair", req, &r); code != 200 {
 		t.Fatalf("%d %s", code, text)
@@ -289,7 +289,7 @@ func runRepair(t *testing.T, req api.RepairRequest, all ...*node.Node) (r api.Re
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close() // The body was read in full
-		r = api.RepairRun{}
+		r = api.RepairReport{}
 		if err := json.Unmarshal(b, &r); err != nil || r.ID != id {
 			t.Fatalf("%s: %v", b, err)
 		}

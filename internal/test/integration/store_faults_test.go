@@ -90,7 +90,7 @@ func testAllNodesReportCorruption(t *testing.T, size int) {
 	checkContains(t, fetchBody(t, all[1], "/metrics"), "unkai_nodes_corrupt 1", "unkai_restart_safe 0")
 	checkContains(t, fetchBody(t, all[1], "/v1/nodes"), "CORRUPT: 1 of its keys")
 	if size == 3 {
-		var run api.RepairRun
+		var run api.RepairReport
 		post(t, all[1], "/v1/repair", api.RepairRequest{}, &run)
 		awaitStatus(t, all[1], func(*api.Status) bool {
 			return strings.Contains(fetchBody(t, all[1], "/v1/repair"), `"running": false`)

@@ -28,8 +28,8 @@ const (
 // per key would then grow with the store.
 //
 // The Sorter distributes the records over partitions of the target's hash space, and returns one partition after the
-// other. Within a partition, they keep their order. It sorts in runs. A run ends with the input, or when its temporary
-// files cannot grow or an fsync fails.
+// other. Within a partition, they keep their order. It produces sorted runs, each of which ends with the input, or when
+// its temporary files cannot grow or an fsync fails.
 type Sorter struct {
 	next   func() (*records.Record, error)
 	table  *routes.Table
@@ -38,7 +38,7 @@ type Sorter struct {
 	report func(line string)
 
 	partitions [partitionCount]partition
-	remaining  []partition  // The rest of the run that Read returns
+	remaining  []partition  // The rest of the sorted run that Read returns
 	chunk      *wire.Reader // The rest of the current chunk
 	err        error        // Of next
 
@@ -77,7 +77,7 @@ func (s *Sorter) Read(ctx context.Context) (*records.Record, error) {
 		case s.err != nil:
 			err = s.err
 		default:
-			s.fillRun()
+			s.fillSortedRun()
 		}
 		if err != nil {
 			return nil, err
@@ -90,8 +90,8 @@ func (s *Sorter) Read(ctx context.Context) (*records.Record, error) {
 // Progress returns how many records the Sorter has returned and read.
 func (s *Sorter) Progress() (returned, read int64) { return s.returned, s.read }
 
-// fillRun reads the records of the next run.
-func (s *Sorter) fillRun() {
+// fillSortedRun reads the records of the next sorted run.
+func (s *Sorter) fillSortedRun() {
 	s.remaining = s.partitions[:]
 	s.spool.resetLimit()
 	for {
@@ -124,7 +124,7 @@ func (s *Sorter) reportShortRun(cause error) {
 	s.hasReported = true
 }
 
-// loadChunk takes the next chunk of the run. It deletes each file after its last chunk.
+// loadChunk takes the next chunk of the sorted run. It deletes each file after its last chunk.
 func (s *Sorter) loadChunk() error {
 	p := &s.remaining[0]
 	if p.file.hasChunks() {

@@ -137,7 +137,7 @@ func TestSorterWorksWithoutSpace(t *testing.T) {
 func TestTemporaryFilesArePrivateAndVerified(t *testing.T) {
 	dir := t.TempDir()
 	s := newTestSorter(t, dir, randomRecords(50), io.EOF)
-	s.fillRun()
+	s.fillSortedRun()
 	if names, err := os.ReadDir(dir); len(names) > 0 || err != nil {
 		t.Errorf("the directory has %v, %v", names, err)
 	}
@@ -155,7 +155,7 @@ func TestTemporaryFilesArePrivateAndVerified(t *testing.T) {
 	}
 }
 
-// A failed write or fsync ends the run.
+// A failed write or fsync ends the sorted run.
 func TestSorterKeepsRecordsAfterFailedWrite(t *testing.T) {
 	input := randomRecords(200)
 	s := newTestSorter(t, t.TempDir(), input, io.EOF)
@@ -167,7 +167,7 @@ func TestSorterKeepsRecordsAfterFailedWrite(t *testing.T) {
 	for i := range s.partitions {
 		s.partitions[i].file.file = broken
 	}
-	s.fillRun()
+	s.fillSortedRun()
 	if _, read := s.Progress(); read >= int64(len(input)) {
 		t.Errorf("the first run has all %d records", read)
 	}

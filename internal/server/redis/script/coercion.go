@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// This file converts between numbers and strings. The methods of machine charge that work to the run's limits.
+// This file converts between numbers and strings. The methods of machine charge that work to the execution's limits.
 
 // toNumber converts a number or a numeric string.
 func (m *machine) toNumber(v value) (number, bool) {

@@ -14,8 +14,8 @@ import (
 
 // The compiler walks gopher-lua's syntax tree and turns each node into a Go closure, which later runs on a machine.
 // This file handles whole scripts, functions and variables. expression.go and statement.go handle the rest. An
-// upvalue is a local variable of an enclosing function. Compilation charges a meter as a run does, so that it stays
-// within the limits in limits.go.
+// upvalue is a local variable of an enclosing function. Compilation charges a meter as an execution does, so that it
+// stays within the limits in limits.go.
 
 // syntaxError is the panic value for invalid source.
 type syntaxError struct {

@@ -46,7 +46,7 @@ func (m *machine) decodeResult(result resp.Value) value {
 	return boolean(false).toValue()
 }
 
-// replyEncoder converts a script's result to a reply. The reply outlives the run's memory
+// replyEncoder converts a script's result to a reply. The reply outlives the execution's memory
 // reservation, so it has a lower limit of its own.
 type replyEncoder struct {
 	m         *machine

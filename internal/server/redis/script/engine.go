@@ -3,9 +3,9 @@
 // A script is parsed by gopher-lua and compiled to a tree of Go closures. The package has its own
 // evaluator and library, because they must keep these invariants:
 //
-//   - An operation charges its time and memory to the run's meter, in proportion to its operands.
-//     A charge that exceeds a limit ends the run.
-//   - A run is one execution of a script. It has its own [machine]. Runs share only compiled code and read-only
+//   - An operation charges its time and memory to the execution's meter, in proportion to its operands.
+//     A charge that exceeds a limit ends the execution.
+//   - Each execution of a script has its own [machine]. Executions share only compiled code and read-only
 //     library tables.
 //   - The caller's function behind redis.call is a script's only access to the outside.
 //
@@ -32,7 +32,7 @@ import (
 // wait for other scripts, but never for the account.
 //
 // The function call executes a command. It must not block or run another script. If it returns an
-// error that starts with LimitExceeded, the run ends even inside pcall.
+// error that starts with LimitExceeded, the execution ends even inside pcall.
 // If ok is false, the script failed and the caller must discard the effects of its commands.
 //
 // Script is an alias, so that a caller can declare the type without linking this package.
@@ -40,7 +40,7 @@ type Script = func(
 	keys, args [][]byte, memory *account.Consumer, call func(command [][]byte) resp.Value,
 ) (reply resp.Value, ok bool)
 
-// Engine holds the script cache of a process, and limits its concurrent runs. It is safe for concurrent use.
+// Engine holds the script cache of a process, and limits its concurrent executions. It is safe for concurrent use.
 type Engine struct {
 	budget *budget
 	cache  *cache
@@ -54,7 +54,8 @@ func NewEngine() *Engine {
 	}
 }
 
-// Load compiles and caches a script. It charges memory as a run does. The text of an error is a Redis error reply.
+// Load compiles and caches a script. It charges memory as an execution does. The text of an error is a Redis error
+// reply.
 func (e *Engine) Load(source []byte, memory *account.Consumer) (sha string, run Script, err error) {
 	if len(source) > maxSource {
 		return "", nil, errSource

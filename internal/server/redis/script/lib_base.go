@@ -137,7 +137,7 @@ func baseRawset(m *machine, args arguments) {
 	m.push(args.at(0))
 }
 
-// baseCollectgarbage frees nothing, because a run's garbage counts against its limit.
+// baseCollectgarbage frees nothing, because an execution's garbage counts against its limit.
 func baseCollectgarbage(m *machine, args arguments) {
 	switch option := args.textOr(0, "collect"); option {
 	case "count":

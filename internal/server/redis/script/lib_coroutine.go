@@ -31,8 +31,8 @@ type coroutine struct {
 	stop     func()
 }
 
-// runEnded is the panic value that unwinds a suspended coroutine.
-type runEnded struct{}
+// executionEnded is the panic value that unwinds a suspended coroutine.
+type executionEnded struct{}
 
 func (a arguments) coroutine(i int) *coroutine {
 	co := a.at(i).coroutine()
@@ -48,7 +48,7 @@ func (m *machine) newCoroutine(args arguments) *coroutine {
 	co := &coroutine{status: statusSuspended}
 	co.resume, co.stop = iter.Pull(func(suspend func(struct{}) bool) {
 		defer func() {
-			if cause := recover(); cause != nil && cause != (runEnded{}) {
+			if cause := recover(); cause != nil && cause != (executionEnded{}) {
 				panic(cause)
 			}
 		}()
@@ -96,9 +96,9 @@ func (t *thread) setStatus(status text) {
 	}
 }
 
-// stopCoroutines ends the goroutines of a run.
+// stopCoroutines ends the goroutines of an execution.
 func (m *machine) stopCoroutines() {
-	m.throwing = false // Otherwise pcall would catch runEnded
+	m.throwing = false // Otherwise pcall would catch executionEnded
 	for _, co := range m.coroutines {
 		co.stop()
 	}
@@ -128,7 +128,7 @@ func coroutineYield(m *machine, args arguments) {
 	}
 	co.passed = args.values
 	if !co.suspend(struct{}{}) {
-		panic(runEnded{})
+		panic(executionEnded{})
 	}
 	m.pushAll(co.passed...)
 }

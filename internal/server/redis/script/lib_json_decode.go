@@ -24,7 +24,7 @@ type jsonDecoder struct {
 
 func jsonDecode(m *machine, args arguments) {
 	source := string(args.text(0))
-	m.chargeMemory(len(source)) // Covers the strings with escapes, and bounds the bytes that a run decodes
+	m.chargeMemory(len(source)) // Covers the strings with escapes, and bounds the bytes that an execution decodes
 	if !utf8.ValidString(source) {
 		if json.Valid(m.copyToBytes(text(source))) {
 			refuse("JSON that is not UTF-8")

@@ -32,7 +32,7 @@ func baseLoad(m *machine, args arguments) {
 	}
 }
 
-// pushCompiled pushes a function, or nil and a message. The run pays for the compilation.
+// pushCompiled pushes a function, or nil and a message. The execution pays for the compilation.
 func (m *machine) pushCompiled(source text) {
 	if len(source) > maxSource {
 		panic(errSource)
@@ -59,7 +59,7 @@ func (m *machine) failGlobal(name string) {
 	m.fail("Script attempted to access nonexistent global variable '" + name + "'")
 }
 
-// loadGlobalTable returns _G. Each run has its own, because it holds KEYS and ARGV.
+// loadGlobalTable returns _G. Each execution has its own, because it holds KEYS and ARGV.
 func (m *machine) loadGlobalTable() value {
 	if m.globalTable == nil {
 		m.chargeMemory(2 * len(globals) * entryBytes)

@@ -9,7 +9,7 @@ import (
 
 // The limits of one script. The manual lists them.
 //
-// They bound the CPU time and memory of a run, because other commands on the key wait for the script. A
+// They bound the CPU time and memory of an execution, because other commands on the key wait for the script. A
 // script that exceeds one fails with an error that pcall cannot catch. Only maxErrorText truncates instead.
 const (
 	maxSource       = 128 << 10
@@ -18,7 +18,7 @@ const (
 	maxCallDepth    = 1000
 	maxInstructions = 1_000_000
 	maxCommands     = 10_000
-	maxMemory       = 16 << 20 // All allocations of a run, including garbage
+	maxMemory       = 16 << 20 // All allocations of an execution, including garbage
 	maxReply        = 1 << 20  // In addition to the largest result of a command
 	maxErrorText    = 4 << 10
 )
@@ -48,7 +48,7 @@ const (
 // LimitExceeded starts the error reply for every limit.
 const LimitExceeded = "ERR script limit exceeded"
 
-// limitError is the panic value that ends a run. A script cannot catch it.
+// limitError is the panic value that ends an execution. A script cannot catch it.
 type limitError string
 
 func (e limitError) Error() string { return string(e) }
@@ -68,7 +68,7 @@ var (
 	errReply        = newLimitError(maxReply>>20, "MiB of reply")
 )
 
-// refuse ends a run that needs a missing feature. If pcall could catch that, no operator would see it.
+// refuse ends an execution that needs a missing feature. If pcall could catch that, no operator would see it.
 func refuse(feature string) { panic(limitError(rediscmd.MissingInScript(feature).Bytes)) }
 
 func refuseCall(name string) functionBody { return func(*machine, arguments) { refuse(name) } }
@@ -79,7 +79,7 @@ func checkNesting(depth int) {
 	}
 }
 
-// meter counts the resources of one run or compilation. memory.go manages its reservation.
+// meter counts the resources of one execution or compilation. memory.go manages its reservation.
 type meter struct {
 	budget       *budget
 	memory       *account.Consumer

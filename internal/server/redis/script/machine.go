@@ -9,8 +9,8 @@ import (
 // chunkName is the file name of a script in error messages.
 const chunkName = "user_script"
 
-// machine is the whole mutable state of one run. The compiled closures and the library functions receive the machine,
-// pass values on its stack, and charge its meter (limits.go). Lua errors and exceeded limits are Go panics.
+// machine is the whole mutable state of one execution. The compiled closures and the library functions receive the
+// machine, pass values on its stack, and charge its meter (limits.go). Lua errors and exceeded limits are Go panics.
 type machine struct {
 	meter
 	thread

@@ -2,41 +2,42 @@ package script
 
 import "unkai/internal/base/account"
 
-// This file charges the memory of runs to the process's account.
+// This file charges the memory of executions to the process's account.
 //
-// A run must not wait for the account, because the clients that fill it may be waiting for that run. It also must
-// not fail because of other requests. A run therefore takes its memory in one of three ways:
+// An execution must not wait for the account, because the clients that fill it may be waiting for that execution. It
+// also must not fail because of other requests. An execution therefore takes its memory in one of three ways:
 //
 //   - Up to smallMemory, it takes the memory at once, even if the account is full.
 //   - Beyond that, it takes memory that leaves half of the account free.
-//   - Otherwise it waits until it is the only run that may overdraw the account. That run never waits again, and
-//     its instructions are limited, so there is no deadlock.
+//   - Otherwise it waits until it is the only execution that may overdraw the account. That execution never waits
+//     again, and its instructions are limited, so there is no deadlock.
 //
-// Scripts thus use at most half of the account, plus maxRuns times smallMemory, plus maxMemory.
+// Scripts thus use at most half of the account, plus maxExecutions times smallMemory, plus maxMemory.
 
 const (
-	maxRuns     = 64 // Concurrent runs and compilations of an engine
-	smallMemory = 256 << 10
-	// minReservation is the smallest step in which a run charges the account. One covers a lock or a rate limiter.
+	maxExecutions = 64 // Concurrent executions and compilations of an engine
+	smallMemory   = 256 << 10
+	// minReservation is the smallest step in which an execution charges the account. One covers a lock or a rate
+	// limiter.
 	minReservation = 8 << 10
 )
 
-// budget bounds how far the runs of an engine can overdraw the account. Both fields are semaphores.
+// budget bounds how far the executions of an engine can overdraw the account. Both fields are semaphores.
 type budget struct {
-	runs      chan struct{}
-	overdraft chan struct{}
+	executions chan struct{}
+	overdraft  chan struct{}
 }
 
 func newBudget() *budget {
 	return &budget{
-		runs:      make(chan struct{}, maxRuns),
-		overdraft: make(chan struct{}, 1),
+		executions: make(chan struct{}, maxExecutions),
+		overdraft:  make(chan struct{}, 1),
 	}
 }
 
-// admit waits until fewer than maxRuns are running. The caller must release the meter.
+// admit waits until fewer than maxExecutions are running. The caller must release the meter.
 func (b *budget) admit(memory *account.Consumer) meter {
-	b.runs <- struct{}{}
+	b.executions <- struct{}{}
 	return meter{budget: b, memory: memory}
 }
 
@@ -68,5 +69,5 @@ func (m *meter) release() {
 	if m.mayOverdraw {
 		<-m.budget.overdraft
 	}
-	<-m.budget.runs
+	<-m.budget.executions
 }

@@ -220,7 +220,7 @@ func checkNoInternalError(t *testing.T, e *Engine, reply resp.Value) {
 	if strings.HasPrefix(reply.String(), "-"+internalError) {
 		t.Fatal(reply)
 	}
-	if len(e.budget.runs)+len(e.budget.overdraft) != 0 {
+	if len(e.budget.executions)+len(e.budget.overdraft) != 0 {
 		t.Fatal("a reservation was not released")
 	}
 }

@@ -65,16 +65,16 @@ func measureToken(s []byte) int {
 		if n := measureLongBracket(s[2:]); n > 0 {
 			return 2 + n
 		}
-		return measureRun(s, func(c byte) bool { return c != '\n' && c != '\r' })
+		return measurePrefix(s, func(c byte) bool { return c != '\n' && c != '\r' })
 	case s[0] == '"', s[0] == '\'':
 		return measureQuoted(s)
 	case isNamePart(s[0]):
-		return measureRun(s, isNamePart)
+		return measurePrefix(s, isNamePart)
 	}
 	return max(measureLongBracket(s), 1)
 }
 
-func measureRun(s []byte, belongs func(byte) bool) (n int) {
+func measurePrefix(s []byte, belongs func(byte) bool) (n int) {
 	for n < len(s) && belongs(s[n]) {
 		n++
 	}
@@ -98,7 +98,7 @@ func measureLongBracket(s []byte) int {
 	if len(s) == 0 || s[0] != '[' {
 		return 0
 	}
-	level := measureRun(s[1:], func(c byte) bool { return c == '=' })
+	level := measurePrefix(s[1:], func(c byte) bool { return c == '=' })
 	if !bytes.HasPrefix(s[1+level:], []byte("[")) {
 		return 0
 	}

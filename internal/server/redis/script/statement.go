@@ -7,7 +7,7 @@ import (
 )
 
 // This file compiles Lua statements to Go closures. A compile function runs once per script. The closure that it
-// returns runs at each execution, on the machine. Each closure's work counts against the run's limit of
+// returns runs at each execution, on the machine. Each closure's work counts against the execution's limit of
 // instructions, which ends an infinite loop.
 
 // statement is compiled code. It leaves the stack's size unchanged, unless it returns results.

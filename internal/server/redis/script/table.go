@@ -18,7 +18,7 @@ type table struct {
 	// position in entries plus 1, or 0. Its length is a power of two, and at least half of its slots are 0.
 	index     []int32
 	metatable *table
-	readOnly  bool // Set for libraries, which all runs share
+	readOnly  bool // Set for libraries, which all executions share
 }
 
 type entry struct {
