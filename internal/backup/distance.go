@@ -28,21 +28,21 @@ const (
 	// nearTolerance is how much the round trip to a node may exceed the shortest one for the node
 	// to count as near. Nodes in one data center then share the load despite small differences.
 	nearTolerance = 5 * time.Millisecond
-	// probeTimeout is short, because an unreachable node delays the start of a backup by this long.
-	probeTimeout = 2 * time.Second // for both probes of one node
-	maxProbes    = 32              // nodes that are probed concurrently
+	// pingTimeout is short, because an unreachable node delays the start of a backup by this long.
+	pingTimeout = 2 * time.Second // for both pings of one node
+	maxPings    = 32              // nodes that are pinged concurrently
 	// avoidFailedFor is how long other nodes are preferred to one whose request failed.
 	// Each part would otherwise try the failed node again.
 	avoidFailedFor = time.Minute
 )
 
 // MeasureDistances makes the Source read from the nearest nodes while they respond, and sets its
-// Concurrency. The probe function sends a small request on a new connection. MeasureDistances must
+// Concurrency. The ping function sends a small request on a new connection. MeasureDistances must
 // return before the first part is fetched.
-func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Context, node string) error) {
+func (s *Source) MeasureDistances(ctx context.Context, ping func(ctx context.Context, node string) error) {
 	roundTrips := make([]time.Duration, len(s.Nodes))
-	wait.ForEachIndex(len(s.Nodes), maxProbes, func(i int) {
-		roundTrips[i] = measureRoundTrip(ctx, s.Nodes[i], probe) // a node that fails is only not preferred
+	wait.ForEachIndex(len(s.Nodes), maxPings, func(i int) {
+		roundTrips[i] = measureRoundTrip(ctx, s.Nodes[i], ping) // a node that fails is only not preferred
 	})
 
 	nearest, farthest := unknownRoundTrip, time.Duration(0)
@@ -72,15 +72,15 @@ func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Co
 
 const unknownRoundTrip = time.Duration(math.MaxInt64)
 
-// measureRoundTrip probes a node twice, because a busy machine may delay one probe. It returns
+// measureRoundTrip pings a node twice, because a busy machine may delay one ping. It returns
 // unknownRoundTrip if the node does not respond.
-func measureRoundTrip(ctx context.Context, node string, probe func(context.Context, string) error) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+func measureRoundTrip(ctx context.Context, node string, ping func(context.Context, string) error) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	shortest := unknownRoundTrip
 	for range 2 {
 		start := time.Now()
-		if probe(ctx, node) != nil {
+		if ping(ctx, node) != nil {
 			break
 		}
 		shortest = min(shortest, time.Since(start)/2) // opening the connection takes one round trip

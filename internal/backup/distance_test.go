@@ -91,7 +91,7 @@ func TestDistancesDetermineNodesAndConcurrency(t *testing.T) {
 			})
 			near, retried := pickedNodes(s, false), pickedNodes(s, true)
 			if near != test.near || retried != all || s.Concurrency() != test.concurrency ||
-				time.Since(start) > probeTimeout {
+				time.Since(start) > pingTimeout {
 				t.Errorf("%+v: got %s, %s for retries, and the concurrency %d after %v",
 					test, near, retried, s.Concurrency(), time.Since(start))
 			}

@@ -424,7 +424,7 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 		return client.At(node).OpenBackup(ctx, q)
 	}
 	s.MeasureDistances(ctx, func(ctx context.Context, node string) error {
-		r, err := client.At(node).ProbeReady(ctx)
+		r, err := client.At(node).CheckReady(ctx)
 		if err == nil && r.Status != http.StatusOK {
 			err = errors.New("the node is not ready")
 		}

@@ -49,7 +49,7 @@ func acceptExistingUser(
 	case p.save != "": // saveLogin has already accepted a file with the right password
 		return differs("%s does not hold its password; run 'unkai user passwd %s --save %[1]s'", p.save, req.Name)
 	case p.from != "":
-		r, err := opts.client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).ProbeLogin(ctx)
+		r, err := opts.client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).CheckLogin(ctx)
 		if err != nil {
 			return err
 		}

@@ -186,7 +186,7 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 			return errors.New("the recovery was cancelled")
 		}
 		if s.Ready && s.Recoveries >= plan.Number {
-			probe, _ := opts.client.ProbeReady(ctx) // After an error, the status is not OK
+			probe, _ := opts.client.CheckReady(ctx) // After an error, the status is not OK
 			// A node that has found another cluster through --join may report that it is not ready.
 			isServing := probe.Status == http.StatusOK || len(s.ForeignAddresses) > 0
 			if s.FaultTolerance.Unavailable == 0 && isServing {

@@ -115,6 +115,6 @@ func hasMatchingUser(ctx context.Context, client adminclient.Client, req *api.Us
 	if err != nil || !isSameSet(user.Permissions, req.Permissions) || !isSameSet(user.Prefixes, req.Prefixes) {
 		return false
 	}
-	r, err := client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).ProbeLogin(ctx)
+	r, err := client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).CheckLogin(ctx)
 	return err == nil && r.IsAuthenticated()
 }

@@ -263,10 +263,11 @@ func TestLoginIsNotSentToOtherServers(t *testing.T) {
 	own := httptest.NewServer(http.RedirectHandler(other.URL, http.StatusTemporaryRedirect))
 	defer own.Close()
 	client := adminclient.Client{}.WithLogin(&adminclient.Login{Name: auth.LocalUsername, Password: "secret"})
-	if r, err := client.At(own.URL).ProbeLogin(t.Context()); err != nil || r.Status != http.StatusTemporaryRedirect {
+	if r, err := client.At(own.URL).CheckLogin(t.Context()); err != nil || r.Status != http.StatusTemporaryRedirect {
 		t.Errorf("own node: %d, %v", r.Status, err)
 	}
-	if _, err := client.At(other.URL).ProbeLogin(t.Context()); err == nil || !strings.Contains(err.Error(), "only at its own node") {
+	if _, err := client.At(other.URL).CheckLogin(t.Context()); err == nil ||
+		!strings.Contains(err.Error(), "only at its own node") {
 		t.Errorf("other node: %v", err)
 	}
 	if _, err := (&clientOptions{client: client}).memcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !isUsageError(err) || !strings.Contains(err.Error(), "only at its own node") {
@@ -274,7 +275,7 @@ func TestLoginIsNotSentToOtherServers(t *testing.T) {
 	}
 	client = client.WithLogin(&adminclient.Login{Name: "ops", Password: "secret"})
 	for _, address := range []string{"https://" + own.Listener.Addr().String(), other.URL} {
-		if _, err := client.At(address).ProbeLogin(t.Context()); err == nil {
+		if _, err := client.At(address).CheckLogin(t.Context()); err == nil {
 			t.Errorf("%s was used without TLS", address)
 		}
 	}

@@ -30,7 +30,7 @@ import (
 // store are rejected until it is open.
 //
 // Data requests use m.Network(), which rejects them while the data directory may be stale (quarantine).
-// clientNetwork wraps it to sample response times. Control RPCs, health probes and disaster recovery use the plain
+// clientNetwork wraps it to sample response times. Control RPCs, health checks and disaster recovery use the plain
 // network, so the quarantine does not block them.
 func (n *instance) openNetwork() error {
 	var isWired atomic.Bool // Set once the components that the port's callbacks use exist

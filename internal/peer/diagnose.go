@@ -14,15 +14,16 @@ import (
 )
 
 const (
-	// probeBytes fills several packets even with jumbo frames, so a probe fails on a path that drops large packets.
-	probeBytes = 32 << 10
+	// maxEchoBytes fills several packets even with jumbo frames, so a probe fails on a path that drops large packets.
+	maxEchoBytes = 32 << 10
 	// echoTimeout is how long a probe waits for its response. TCP retransmits a lost packet several times within it.
 	echoTimeout = 2 * time.Second
 	// MaxProbedNodes bounds the cost of [Transport.ProbeNodes].
 	MaxProbedNodes = 8
 )
 
-var errLargeMessageLost = fmt.Errorf("small messages arrive, but a message of %d KiB gets no response", probeBytes>>10)
+var errLargeMessageLost = fmt.Errorf("small messages arrive, but a message of %d KiB gets no response",
+	maxEchoBytes>>10)
 
 // ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
 // one would succeed, because it outlives certificates, firewall rules and limits on open files.
@@ -71,20 +72,20 @@ func (t *Transport) probeLargeMessage(ctx context.Context, id kv.NodeID) error {
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
 	var r frameReader
-	if err := exchangeProbe(c, &r, 0); err != nil { // The size is not the cause of this failure
+	if err := exchangeEcho(c, &r, 0); err != nil { // The size is not the cause of this failure
 		return err
 	}
 	// The failure is a timeout, or the peer closes a connection that it finds silent.
-	if err := exchangeProbe(c, &r, probeBytes); err != nil {
+	if err := exchangeEcho(c, &r, maxEchoBytes); err != nil {
 		return fmt.Errorf("%w (%w); check the MTU", errLargeMessageLost, err)
 	}
 	return nil
 }
 
-// exchangeProbe sends one request, and skips heartbeats until the response arrives.
-func exchangeProbe(c net.Conn, r *frameReader, size int) error {
-	probeFrame := &frame{typ: frameRequest, kind: msgProbe, body: make([]byte, size)}
-	if _, err := c.Write(appendFrame(nil, probeFrame)); err != nil {
+// exchangeEcho sends one request, and skips heartbeats until the response arrives.
+func exchangeEcho(c net.Conn, r *frameReader, size int) error {
+	request := &frame{typ: frameRequest, kind: msgEcho, body: make([]byte, size)}
+	if _, err := c.Write(appendFrame(nil, request)); err != nil {
 		return err
 	}
 	for {

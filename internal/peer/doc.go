@@ -13,8 +13,8 @@
 //   - A burst is the frames that a connection's writer takes from its queue at once.
 //   - A heartbeat is a frame that shows only that its sender is alive. A ping is a heartbeat that
 //     requests one in return. An idle connection sends none, except for periodic pings.
-//   - A probe is a request that the listener echoes. An empty one measures the round trip. Package slownodes has
-//     probes of its own.
+//   - An echo request returns its body, and an empty one measures the round trip.
+//   - A probe tests whether a new connection to a node works (diagnose.go).
 //   - The final frame is the last frame of a listener that stops. It tells the dialer that the
 //     requests without a response were not executed.
 //   - A [remote] holds the state for one other node. [failureDetector] defines silences and dead nodes, and idle.go
@@ -50,7 +50,7 @@
 // A node pings a peer when a response is overdue or the connection has been idle. If no input
 // follows within one round trip plus an adaptive timeout of 0.5 to 2 seconds (see failureDetector),
 // it closes the connection and redials with backoff. A pause of the local process does not count
-// toward that timeout (see clock). The handshake and periodic probes measure the round trip (see
+// toward that timeout (see clock). The handshake and periodic echo requests measure the round trip (see
 // roundTripEstimator).
 //
 // # Goroutines and locks

@@ -13,7 +13,7 @@ import (
 //	length    4  of everything after the checksum
 //	checksum  4  CRC-32C of everything after it
 //	body
-//	id        8  call ID, probeID or oneWayID; in a heartbeat, 0, pingID or finalID
+//	id        8  call ID, echoID or oneWayID; in a heartbeat, 0, pingID or finalID
 //	type      1  in the low three bits; the others hold the advance (positions.go)
 //	kind      1
 //

@@ -13,7 +13,7 @@ const (
 	maxOpenRequestBytes = MaxBodyLen
 	// A connection admits one open request for this many bytes of its queue limit. Unless the process has little
 	// memory, the resulting count equals maxCalls. With a lower count, a slow disk would leave small requests unread.
-	// Probes would wait behind them, and a healthy link would appear slow.
+	// Health checks would wait behind them, and a healthy link would appear slow.
 	queueBytesPerRequest = maxQueuedBytes / maxCalls
 	// A stalled node admits fewer. Its open reads and prepares hold values until the disk recovers, and the
 	// account counts only the large ones.
@@ -124,7 +124,7 @@ func (i *inbound) dispatchRequest(f *frame) error {
 	} else if err != nil && !errors.Is(err, errStalled) {
 		return err
 	}
-	if err == nil && f.kind != msgProbe {
+	if err == nil && f.kind != msgEcho {
 		err = i.checkSender()
 	}
 	req.FromGateway = i.gateway
@@ -138,8 +138,8 @@ func (i *inbound) dispatchRequest(f *frame) error {
 	switch h := i.transport.handlers[f.kind]; {
 	case err != nil:
 		req.RejectError(err)
-	case f.kind == msgProbe:
-		req.Respond(req.Body[:min(len(req.Body), probeBytes)])
+	case f.kind == msgEcho:
+		req.Respond(req.Body[:min(len(req.Body), maxEchoBytes)])
 	case h == nil:
 		req.Reject("unsupported request type")
 	case i.gateway && !isAllowedForGateways(f.kind):
@@ -175,7 +175,7 @@ func (i *inbound) admitRequest(req *Request, f *frame) (err error) {
 	i.open++
 	i.openBytes += len(f.body)
 	i.updateCharge() // Open requests and unsent frames count toward Config.Memory
-	if f.kind != msgProbe {
+	if f.kind != msgEcho {
 		i.stats.Served++
 	}
 	if f.kind == MsgReplica || f.kind == MsgReads || f.kind == MsgHold {
@@ -194,7 +194,7 @@ func isAllowedForGateways(k Kind) bool {
 // isDiagnostic reports whether a stalled connection serves a kind. The handlers of these kinds have
 // their own limits.
 func isDiagnostic(k Kind) bool {
-	return k == msgProbe || k == MsgHealth || k == MsgControl || k == MsgGossip || k == MsgHandover
+	return k == msgEcho || k == MsgHealth || k == MsgControl || k == MsgGossip || k == MsgHandover
 }
 
 func (t *Transport) isStalled() bool { return t.cfg.IsStalled != nil && t.cfg.IsStalled() }

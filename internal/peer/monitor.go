@@ -42,8 +42,8 @@ func (t *Transport) monitorConns() {
 		out = slices.AppendSeq(out[:0], maps.Keys(t.out))
 		in = slices.AppendSeq(in[:0], maps.Keys(t.in))
 		t.mu.Unlock()
-		probeInterval := pollInterval(out)
-		pingInterval := probeInterval
+		echoInterval := pollInterval(out)
+		pingInterval := echoInterval
 		if t.keepConnected.Load() != nil {
 			pingInterval = gossipPingInterval
 		}
@@ -55,7 +55,7 @@ func (t *Transport) monitorConns() {
 				pingAfter = pingInterval // The small connection determines whether the node is alive
 			}
 			next = min(next, o.checkConn(ticks, pingAfter, cluster, minVersion))
-			o.maybeProbe(ticks, probeInterval)
+			o.maybeSendEcho(ticks, echoInterval)
 			o.maybeRetire(ticks)
 		}
 		for _, i := range in {
@@ -107,7 +107,7 @@ const (
 // outstanding, and a wakeup at every tick would prolong the shortage.
 const minGossipSleepTicks = int64(80 * time.Millisecond / tick)
 
-// pollInterval returns the minimum number of ticks between pings, or between probes, to one node.
+// pollInterval returns the minimum number of ticks between pings, or between echo requests, to one node.
 func pollInterval(out []*outbound) int64 {
 	nodes := int64(0)
 	for _, o := range out {

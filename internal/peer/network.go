@@ -24,7 +24,7 @@ const (
 	MsgReads      Kind = 8  // Router to replica
 	MsgGossip     Kind = 9  // Between the members of a large cluster
 	MsgRecovery   Kind = 10 // Records that a recovery reads and writes
-	MsgHealth     Kind = 12 // A probe of a node that may be slow; see package slownodes
+	MsgHealth     Kind = 12 // A health check of a node that may be slow; see package slownodes
 	MsgHandover   Kind = 13 // Between coordinators; see package handover
 	MsgHold       Kind = 14 // Router to replica; see package hold
 )

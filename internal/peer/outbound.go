@@ -17,7 +17,7 @@ const (
 	maxCallsForOptional = 64
 	maxBytesForOptional = 256 << 10
 	// oneWayID is the ID of a request that needs no response. It matches no slot.
-	oneWayID = probeID - 1
+	oneWayID = echoID - 1
 )
 
 // outbound is a connection dialed by this node. It carries this node's requests and their
@@ -35,14 +35,14 @@ type outbound struct {
 	// successor is the connection that remote.maintainConn must dial next, or nil. Only that goroutine uses it.
 	successor *outbound
 
-	probeSentAt atomic.Int64 // Of the outstanding probe, on the scale of clock.now; 0 if none
-	probedAt    int64        // Tick of the last probe; only the monitor goroutine uses it
+	echoSentAt atomic.Int64 // Of the outstanding echo request, on the scale of clock.now; 0 if none
+	echoTick   int64        // Tick of the last echo request; only the monitor goroutine uses it
 
 	// Guarded by framedConn.mu. A call's ID is its slot index and the slot's generation, so a late
 	// response matches no call. The goroutine that frees a slot completes its call.
 	slots        []slot
 	free         []uint32 // Indexes of the slots without a call
-	numAwaited   int      // Calls and probes in flight that expect a prompt response
+	numAwaited   int      // Calls and echo requests in flight that expect a prompt response
 	callBytes    int      // In the bodies of the calls
 	nextDeadline int64    // Lower bound on all call deadlines
 	lastUsed     int64    // Tick of the last call
@@ -58,7 +58,7 @@ type slot struct {
 func newOutbound(to *remote) *outbound {
 	t := to.transport
 	o := &outbound{
-		remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick(), probedAt: t.clock.currentTick(),
+		remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick(), echoTick: t.clock.currentTick(),
 	}
 	o.init(t, to.detector)
 	o.onUpChange = t.notifyLiveness
@@ -189,8 +189,8 @@ func (o *outbound) freeSlot(index uint32) *Call {
 }
 
 func (o *outbound) handleResponse(f *frame) {
-	if f.id == probeID {
-		o.handleProbeResponse()
+	if f.id == echoID {
+		o.handleEchoResponse()
 		return
 	}
 	index, gen := uint32(f.id), uint32(f.id>>32)

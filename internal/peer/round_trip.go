@@ -11,11 +11,11 @@ import (
 	"unkai/internal/core/kv"
 )
 
-// The probes in this file are empty, and measure the round trip of a small connection. The other node's
+// The echo requests in this file are empty, and measure the round trip of a small connection. The other node's
 // reader responds without running a handler.
 const (
-	msgProbe Kind = 0
-	probeID       = math.MaxUint64 // Matches no call slot
+	msgEcho Kind = 0
+	echoID       = math.MaxUint64 // Matches no call slot
 )
 
 const (
@@ -25,8 +25,8 @@ const (
 	// A sample above twice the estimate plus this margin suggests that the route has changed.
 	// The margin excludes jitter, which easily doubles a round trip within a data center.
 	routeChangeMargin = 5 * time.Millisecond
-	// While the samples agree with the estimate, probes are this many times less frequent.
-	steadyProbeFactor = 4
+	// While the samples agree with the estimate, echo requests are this many times less frequent.
+	steadyEchoFactor = 4
 	// maxRoundTrip limits the result of RoundTrip. Timeouts are multiples of it, and a stall can
 	// inflate the first sample.
 	maxRoundTrip = time.Second
@@ -84,7 +84,7 @@ func (t *Transport) MinRoundTrip(id kv.NodeID) time.Duration {
 	return 0
 }
 
-// recordClientCall records the time of a call that serves a client; see maybeProbe.
+// recordClientCall records the time of a call that serves a client; see maybeSendEcho.
 func (t *Transport) recordClientCall(kind Kind, now int64) {
 	servesClient := kind == MsgReplica || kind == MsgOperations || kind == MsgReads
 	if servesClient && t.lastClientCall.Load() < now {
@@ -92,41 +92,41 @@ func (t *Transport) recordClientCall(kind Kind, now int64) {
 	}
 }
 
-// maybeProbe sends a probe if one is due. interval is the minimum number of ticks between probes. Gateways and the
-// nodes of a large cluster have many idle connections, so after the initial samples they probe only while they
-// serve clients. They then probe every connected node, because a node that appears too far away receives no calls.
-// Only the small connection is probed.
-func (o *outbound) maybeProbe(now, interval int64) {
-	if o.bulk || !o.up.Load() || o.probeSentAt.Load() != 0 {
+// maybeSendEcho sends an echo request if one is due. interval is the minimum number of ticks between echo requests.
+// Gateways and the nodes of a large cluster have many idle connections, so after the initial samples they measure only
+// while they serve clients. They then measure every connected node, because a node that appears too far away receives
+// no calls. Only the small connection is measured.
+func (o *outbound) maybeSendEcho(now, interval int64) {
+	if o.bulk || !o.up.Load() || o.echoSentAt.Load() != 0 {
 		return
 	}
 	t, estimator := o.remote.transport, &o.detector.roundTrip
 	if estimator.count.Load() >= initialSamples {
 		hasManyIdleConns := t.cfg.Gateway || t.keepConnected.Load() != nil
-		if hasManyIdleConns && t.lastClientCall.Load() < o.probedAt {
+		if hasManyIdleConns && t.lastClientCall.Load() < o.echoTick {
 			return
 		}
 		if !estimator.rising.Load() {
-			interval *= steadyProbeFactor
+			interval *= steadyEchoFactor
 		}
 	}
-	if now-o.probedAt < interval {
+	if now-o.echoTick < interval {
 		return
 	}
-	o.probedAt = now
+	o.echoTick = now
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	// A retired connection accepts no new calls, and closes after its last one.
 	if !o.closed && !o.retired {
-		o.probeSentAt.Store(max(o.clock.now(), 1))
-		o.addAwaited(now) // An overdue probe triggers a ping, so a failure can show before a call is lost
-		o.queueFrame(&frame{typ: frameRequest, kind: msgProbe, id: probeID}, preparedBody{})
+		o.echoSentAt.Store(max(o.clock.now(), 1))
+		o.addAwaited(now) // An overdue echo request triggers a ping, so a failure can show before a call is lost
+		o.queueFrame(&frame{typ: frameRequest, kind: msgEcho, id: echoID}, preparedBody{})
 		o.flushQueue(true)
 	}
 }
 
-func (o *outbound) handleProbeResponse() {
-	if sentAt := o.probeSentAt.Swap(0); sentAt != 0 {
+func (o *outbound) handleEchoResponse() {
+	if sentAt := o.echoSentAt.Swap(0); sentAt != 0 {
 		o.detector.roundTrip.addSample(time.Duration(o.clock.now() - sentAt))
 		o.mu.Lock()
 		defer o.mu.Unlock()

@@ -48,8 +48,8 @@ type DiskMeter interface {
 	// DiskLatency returns the latency of the last commit, or the age of a running disk operation if
 	// that is longer. It never waits for the disk. Only one goroutine may call it.
 	DiskLatency() time.Duration
-	// ProbeDisk writes to the disk and waits, unless other writes keep DiskLatency current.
-	ProbeDisk()
+	// MeasureDisk writes to the disk and waits, unless other writes keep DiskLatency current.
+	MeasureDisk()
 }
 
 // Errors that an Engine returns, wrapped with the operation that failed.

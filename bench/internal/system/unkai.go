@@ -85,7 +85,7 @@ func (s *Server) WaitUntilSettled(ctx context.Context) error {
 // WaitUntilReady waits until /readyz succeeds on each Unkai node.
 func (s *Server) WaitUntilReady(ctx context.Context) error {
 	return s.waitForNodes(ctx, "all nodes are ready", func(ctx context.Context, node int) error {
-		response, err := adminclient.Client{Address: s.Admin[node]}.ProbeReady(ctx)
+		response, err := adminclient.Client{Address: s.Admin[node]}.CheckReady(ctx)
 		if err == nil && response.Status != http.StatusOK {
 			return fmt.Errorf("status %d", response.Status)
 		}

@@ -267,7 +267,7 @@ func (l *localCluster) checkReady(ctx context.Context) error {
 
 // checkServing returns an error unless n accepts clients.
 func (l *localCluster) checkServing(ctx context.Context, n *nodeProcess) error {
-	r, err := adminclient.Client{Address: n.http}.ProbeReady(ctx)
+	r, err := adminclient.Client{Address: n.http}.CheckReady(ctx)
 	if err == nil && r.Status != http.StatusOK {
 		err = fmt.Errorf("node %d: %s", n.number, strings.TrimSpace(string(r.Body)))
 	}

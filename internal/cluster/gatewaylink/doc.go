@@ -22,7 +22,7 @@
 //
 // # Goroutines and locks
 //
-// Watcher.Run starts two poll loops and a probe for other clusters, and waits for them. Server.Run
+// Watcher.Run starts two poll loops and a search for other clusters, and waits for them. Server.Run
 // completes pending polls, which have no goroutine of their own. Flushes and listings run in a
 // limited number of goroutines, and Server.Close waits for them.
 //

@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// probeInterval can be long, because an address of another cluster matters only at the gateway's next
+	// seedCheckInterval can be long, because an address of another cluster matters only at the gateway's next
 	// start.
-	probeInterval = 30 * time.Second
-	foreignHint   = "list the nodes of only one cluster in --join and restart the gateway; if the nodes should be one cluster, run 'unkai status' on one of them"
+	seedCheckInterval = 30 * time.Second
+	foreignHint       = "list the nodes of only one cluster in --join and restart the gateway; if the nodes should be one cluster, run 'unkai status' on one of them"
 )
 
-// probeJoinAddresses looks for --join addresses of another cluster, which the gateway might choose
+// checkJoinAddresses looks for --join addresses of another cluster, which the gateway might choose
 // at its next start. It ends when every address has answered as a node of the current cluster.
-func (w *Watcher) probeJoinAddresses(ctx context.Context) {
+func (w *Watcher) checkJoinAddresses(ctx context.Context) {
 	select {
 	case <-w.ready:
 	case <-ctx.Done():
@@ -49,7 +49,7 @@ func (w *Watcher) probeJoinAddresses(ctx context.Context) {
 		}
 		w.foreignAddrs.Store(&foreign)
 		pending = failed
-		_ = wait.Sleep(ctx, probeInterval) // The loop's condition checks ctx.
+		_ = wait.Sleep(ctx, seedCheckInterval) // The loop's condition checks ctx.
 	}
 }
 

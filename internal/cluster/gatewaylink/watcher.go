@@ -116,7 +116,7 @@ func (w *Watcher) Run(ctx context.Context) {
 	for i := range numPollers {
 		wg.Go(func() { w.pollLoop(ctx, i) })
 	}
-	wg.Go(func() { w.probeJoinAddresses(ctx) })
+	wg.Go(func() { w.checkJoinAddresses(ctx) })
 	for ctx.Err() == nil {
 		w.cfg.Clock.Update()
 		_ = wait.Sleep(ctx, time.Second)

@@ -168,7 +168,7 @@ func (c Client) sendWithHeader(
 	// A port that requires TLS would reject the password only after it has crossed the network.
 	mayExposePassword := c.Login != nil && tlsConfig == nil && !IsLoopback(address)
 	if mayBeForeign || mayExposePassword {
-		if _, err := c.probe(ctx, BaseURL(address, tlsConfig), "/healthz"); err != nil {
+		if _, err := c.respondsOK(ctx, BaseURL(address, tlsConfig), "/healthz"); err != nil {
 			return nil, err
 		}
 	}

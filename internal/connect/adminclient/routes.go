@@ -237,13 +237,13 @@ func (c Client) CountKeys(ctx context.Context, query string) (api.KeyCount, []by
 	return get[api.KeyCount](ctx, c, "/v1/keys?count=true&"+query)
 }
 
-// ProbeReady returns the response of the readiness check, whatever its status.
-func (c Client) ProbeReady(ctx context.Context) (Response, error) {
+// CheckReady returns the response of the readiness check, whatever its status.
+func (c Client) CheckReady(ctx context.Context) (Response, error) {
 	return c.fetch(ctx, http.MethodGet, "/readyz", nil)
 }
 
-// ProbeLogin returns the response of a route that requires authentication, whatever its status.
-func (c Client) ProbeLogin(ctx context.Context) (Response, error) {
+// CheckLogin returns the response of a route that requires authentication, whatever its status.
+func (c Client) CheckLogin(ctx context.Context) (Response, error) {
 	return c.fetch(ctx, http.MethodGet, "/v1/status", nil)
 }
 

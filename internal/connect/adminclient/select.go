@@ -21,7 +21,7 @@ const selectGracePeriod = time.Second
 // respond at all. skipped explains the ones that do not respond. If c.Cluster is set, addresses of
 // different clusters are an error.
 //
-// A command that accepts several nodes calls it before it starts. The addresses are probed concurrently.
+// A command that accepts several nodes calls it before it starts. The addresses are checked concurrently.
 func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable []string, skipped []error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
@@ -31,7 +31,7 @@ func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable
 	isReady := make([]bool, len(addresses))
 	errs := make([]error, len(addresses))
 	wait.ForEach(addresses, func(i int, address string) {
-		isReady[i], errs[i] = c.probe(ctx, address, "/readyz")
+		isReady[i], errs[i] = c.respondsOK(ctx, address, "/readyz")
 		if isReady[i] {
 			startGracePeriod()
 		}
@@ -52,8 +52,8 @@ func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable
 	return usable, skipped, nil
 }
 
-// probe requests path without credentials, and reports whether the status is 200.
-func (c Client) probe(ctx context.Context, address, path string) (bool, error) {
+// respondsOK requests path without credentials, and reports whether the status is 200.
+func (c Client) respondsOK(ctx context.Context, address, path string) (bool, error) {
 	r, err := c.At(address).WithLogin(nil).fetchOnce(ctx, http.MethodGet, path, nil)
 	return r.Status == http.StatusOK, err
 }

@@ -193,7 +193,7 @@ func TestWriteEndsWhenTheClusterReportsItsNodeDown(t *testing.T) {
 	for _, reported := range []routes.Node{{Host: "a", Port: 1}, {}} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := startFakes(t, []string{"b:1"}, []string{pause}, []string{"NF"})
-			runOp(t.Context(), c, kv.Delete) // Starts the probe of a:1
+			runOp(t.Context(), c, kv.Delete) // Starts the liveness check of a:1
 			f.mu.Lock()
 			f.table.Nodes[0] = reported
 			f.mu.Unlock()
@@ -212,7 +212,7 @@ func TestRoutesAreFollowed(t *testing.T) {
 			f.foreign = foreign
 			f.setReplicas(2, 1, 0)
 			time.Sleep(2 * routesInterval)
-			runOp(t.Context(), c, kv.Delete) // Starts the probe of b:1
+			runOp(t.Context(), c, kv.Delete) // Starts the liveness check of b:1
 			f.takeReceived()
 			runOp(t.Context(), c, kv.Delete)
 			if got := f.takeReceived(); got != want {

@@ -207,7 +207,7 @@ func (c *conn) writeRequests(nc net.Conn, server *serverInfo) {
 		}
 		if _, err := nc.Write(out); err != nil {
 			// The reader may still find replies, so it reports the failure.
-			if nc.SetReadDeadline(time.Now().Add(probeTimeout)) != nil {
+			if nc.SetReadDeadline(time.Now().Add(livenessTimeout)) != nil {
 				c.cancel(err)
 			}
 			return

@@ -3,7 +3,7 @@
 //
 // A Client has one node for each address, and a node has a few pipelined connections. Each
 // connection has a writer goroutine, which sends all queued requests in one write, and a reader
-// goroutine. A poller goroutine refreshes the routing table, and a monitor goroutine probes (pings)
+// goroutine. A poller goroutine refreshes the routing table, and a monitor goroutine pings
 // the nodes that failed or stalled.
 //
 // A seed is a configured address, and a discovered node is one from the routing table. The client stays with the

@@ -106,7 +106,7 @@ func TestSilentConnectionsAreReplacedTogether(t *testing.T) {
 	}
 }
 
-// The write opens the first connection. The probes open the later ones, which are ready earlier.
+// The write opens the first connection. The liveness checks open the later ones, which are ready earlier.
 func TestWriteOutlastsASlowLogin(t *testing.T) {
 	const firstLogin = 3500 * time.Millisecond
 	for name, test := range map[string]struct {

@@ -10,7 +10,7 @@ import (
 )
 
 // This file has the client's background work. pollRoutes keeps the routing table current. monitorNodes finds the
-// nodes that have failed or stalled and probes them, so that requests move to other nodes before they time out.
+// nodes that have failed or stalled and pings them, so that requests move to other nodes before they time out.
 
 const (
 	// monitorInterval is how often the monitor checks for stalled requests. A request is late once the
@@ -18,16 +18,16 @@ const (
 	monitorInterval = 200 * time.Millisecond
 	// routesInterval is how often the routing table is polled. An outdated table costs only one hop.
 	routesInterval = time.Second
-	// probeTimeout is how long a node may take to answer a ping before requests avoid it.
-	probeTimeout = 600 * time.Millisecond
-	// probeInterval is the minimum time between two probes of a node.
-	probeInterval = 500 * time.Millisecond
+	// livenessTimeout is how long a node may take to answer a ping before requests avoid it.
+	livenessTimeout = 600 * time.Millisecond
+	// livenessInterval is the minimum time between two liveness checks of a node.
+	livenessInterval = 500 * time.Millisecond
 	// redialTimeout limits the test of a new connection to an unresponsive node. The test includes the handshakes.
 	redialTimeout = 2 * time.Second
 )
 
-// A new connection needs at least the time of a probe.
-const _ = uint64(redialTimeout - probeTimeout)
+// A new connection needs at least the time of a liveness check.
+const _ = uint64(redialTimeout - livenessTimeout)
 
 // pollRoutes refreshes the routing table until the client is closed. It asks a random node each
 // time, so that a partitioned node cannot keep the table outdated.
@@ -50,7 +50,7 @@ func (c *Client) pollRoutes(delay time.Duration) {
 	}
 }
 
-// monitorNodes probes the nodes that are down or stalled, until the client is closed.
+// monitorNodes pings the nodes that are down or stalled, until the client is closed.
 func (c *Client) monitorNodes() {
 	tick := time.NewTicker(monitorInterval)
 	defer tick.Stop()
@@ -63,17 +63,17 @@ func (c *Client) monitorNodes() {
 				c.wakePoller.Notify()
 			}
 			// isWanted means that a request has avoided the node because it was down.
-			needsProbe := isLate || n.isSuspect.Load() || (n.isDown.Load() && n.isWanted.Load())
-			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
-				n.nextProbe = now.Add(probeInterval)
+			needsCheck := isLate || n.isSuspect.Load() || (n.isDown.Load() && n.isWanted.Load())
+			if needsCheck && !now.Before(n.nextCheck) && !n.isChecking.Swap(true) {
+				n.nextCheck = now.Add(livenessInterval)
 				n.isSuspect.Store(false)
-				c.startGoroutine(n.probe)
+				c.startGoroutine(n.checkLiveness)
 			}
 		}
 	}
 }
 
-// checkStalls reports whether a request has waited long enough to justify a probe. It closes a
+// checkStalls reports whether a request has waited long enough to justify a liveness check. It closes a
 // connection whose first request has outlasted its timeout, and then the idle ones too.
 func (n *node) checkStalls(now time.Time) (stalled bool) {
 	hasTimedOut := false
@@ -93,7 +93,7 @@ func (n *node) checkStalls(now time.Time) (stalled bool) {
 	return stalled
 }
 
-// suspectConnectedNodes has the monitor probe every node that is in use. Connections often fail
+// suspectConnectedNodes has the monitor ping every node that is in use. Connections often fail
 // together, for example when all addresses change or a NAT device restarts.
 func (c *Client) suspectConnectedNodes() {
 	for _, n := range c.view.Load().nodes {
@@ -109,7 +109,7 @@ func (n *node) closeIdleConns() {
 
 // gracePeriod returns how long an older connection may stay silent after a newer one, which took openTime to
 // open, has shown that the server responds. A slow server gets more time.
-func gracePeriod(openTime time.Duration) time.Duration { return probeTimeout + openTime }
+func gracePeriod(openTime time.Duration) time.Duration { return livenessTimeout + openTime }
 
 // closeOvertakenConns closes the connections that the control connection has overtaken; see
 // [conn.closeIfOvertaken].
@@ -147,11 +147,11 @@ func (n *node) replaceDeadConns() {
 	n.isDown.Store(false)
 }
 
-// probe pings the node, to tell a slow request from a dead node. If the node does not respond and
+// checkLiveness pings the node, to tell a slow request from a dead node. If the node does not respond and
 // another one is up, reads and unsent writes fail over. Writes in flight cannot be retried, so they
 // keep waiting until the cluster also considers the node down.
-func (n *node) probe() {
-	defer n.isProbing.Store(false)
+func (n *node) checkLiveness() {
+	defer n.isChecking.Store(false)
 	wasUp := !n.isDown.Load()
 	err := n.pingBriefly()
 	n.isWanted.Store(false)
@@ -209,7 +209,7 @@ func (n *node) retire() {
 // pingBriefly pings the node on the control pool. It sets or clears n.isDown according to the result, unless
 // the error is errConnReplaced.
 func (n *node) pingBriefly() error {
-	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, livenessTimeout)
 	defer cancel()
 	return n.ping(ctx)
 }

@@ -18,12 +18,12 @@ const (
 	readPool pool = iota
 	writePool
 	listPool
-	controlPool // Probes and routing tables
+	controlPool // Liveness checks and routing tables
 	numPools
 )
 
 // node is a server address and its connections. The monitor goroutine (monitor.go) reads its flags to decide when
-// to probe the server.
+// to ping the server.
 type node struct {
 	client *Client
 	addr   string
@@ -32,15 +32,15 @@ type node struct {
 	ctx          context.Context // Ends when the node is removed or the client is closed
 	cancel       context.CancelCauseFunc
 
-	// isDown is set until a probe succeeds. A discovered node starts down, because the address that
+	// isDown is set until a liveness check succeeds. A discovered node starts down, because the address that
 	// the cluster knows may not be reachable from here.
 	isDown      atomic.Bool
 	isWanted    atomic.Bool // A request avoided the node because it was down
 	isSuspect   atomic.Bool // A connection to this or another node has stopped responding
-	isLate      atomic.Bool // A request has waited long enough to justify a probe
-	isProbing   atomic.Bool // probe is running
+	isLate      atomic.Bool // A request has waited long enough to justify a liveness check
+	isChecking  atomic.Bool // checkLiveness is running
 	isRedialing atomic.Bool // replaceDeadConns is running
-	nextProbe   time.Time   // Owned by the monitor
+	nextCheck   time.Time   // Owned by the monitor
 
 	mu    sync.Mutex
 	conns [numPools][]*conn // Guarded by mu; may include failed connections
@@ -113,7 +113,7 @@ func (c *conn) ping(ctx context.Context) error {
 	return err
 }
 
-// isUp reports whether requests should use the node. If not, it has the monitor probe the node.
+// isUp reports whether requests should use the node. If not, it has the monitor ping the node.
 func (n *node) isUp() bool {
 	if !n.isDown.Load() {
 		return true

@@ -41,8 +41,8 @@ func (g *Gossip) Step(now int64) []Message {
 	}
 	out = g.detectFailures(now, out)
 	out = g.broadcastUpdates(now, out)
-	if now >= g.nextDeadProbeAt {
-		g.nextDeadProbeAt = now + deadProbeInterval
+	if now >= g.nextDeadPingAt {
+		g.nextDeadPingAt = now + deadPingInterval
 		if m := g.pickRandom(func(m *member) bool { return m.State == Dead }); m != nil {
 			out = append(out, g.buildPing(m, now))
 		}

@@ -63,9 +63,9 @@ const (
 	eagerFullSyncs = 3
 	// maxEarlyEntries bounds the memory of Gossip.early. The entries of further unknown nodes are dropped.
 	maxEarlyEntries = 256
-	// deadProbeInterval is the time between pings to a random dead member. After a network
+	// deadPingInterval is the time between pings to a random dead member. After a network
 	// partition, each side considers the other dead.
-	deadProbeInterval = 2000
+	deadPingInterval = 2000
 )
 
 // Message is a request for the caller to send. The caller passes the outcome to HandleResponse,
@@ -107,7 +107,7 @@ type Gossip struct {
 	nextPingAt      int64
 	nextBroadcastAt int64
 	lastBroadcastAt int64
-	nextDeadProbeAt int64
+	nextDeadPingAt  int64
 	timeoutFactor   int64 // from 1 to maxTimeoutFactor; halves with each timely set of pings
 }
 

@@ -58,6 +58,8 @@ func FindMissingFeature(name string) string {
 	return missingFeatures[command]
 }
 
-// IsProbe reports whether libraries send an unsupported command when they connect, and ignore the error.
-// The server does not record a probe as a refused command.
-func IsProbe(name string) bool { return name == "command|docs" || name == "client|maint_notifications" }
+// IsFeatureTest reports whether libraries send an unsupported command when they connect, and ignore the error.
+// The server does not record a feature test as a refused command.
+func IsFeatureTest(name string) bool {
+	return name == "command|docs" || name == "client|maint_notifications"
+}

@@ -12,7 +12,7 @@ import (
 
 const largestCluster = 256
 
-func TestProbeRateIsBounded(t *testing.T) {
+func TestCheckRateIsBounded(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		nodes int
@@ -30,7 +30,7 @@ func TestProbeRateIsBounded(t *testing.T) {
 	}
 }
 
-func TestSlowNodeReceivesFewProbes(t *testing.T) {
+func TestSlowNodeReceivesFewChecks(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for cause, fault := range map[Cause]conditions{Disk: {disk: 200}, CPU: {lag: 100}, Link: {link: 100}} {
 		t.Run(cause.String(), func(t *testing.T) {

@@ -11,11 +11,11 @@ const (
 	// have the fault itself.
 	minAccusers = 2
 	// maxAccusers is the number of peers that keep measuring a node after it has agreed.
-	// The others rely on its notice, so that a slow node does not get probes from the whole cluster.
+	// The others rely on its notice, so that a slow node does not get health checks from the whole cluster.
 	maxAccusers = 4
 )
 
-// Detector holds one process's evidence. Its caller runs [Detector.Step] periodically, sends the probes of the
+// Detector holds one process's evidence. Its caller runs [Detector.Step] periodically, sends the health checks of the
 // resulting [Plan], and records the responses and the peers' reports. It is not safe for concurrent use.
 //
 // Its memory and the work of a step do not depend on the size of the cluster. It measures a few
@@ -31,7 +31,7 @@ type Detector struct {
 	notices     noticeTable
 	accusations []accusation // At most maxAccusers, and one per peer
 	hint        kv.NodeID    // A peer that another process suspects, or 0
-	budget      probeBudget
+	budget      checkBudget
 
 	cpu             cpuGauge
 	busyUntil       Millis      // A request from the last CPU shortage may be in flight until then
@@ -116,7 +116,7 @@ func (d *Detector) Step(in Input) Plan {
 		d.hasNews = true
 	}
 	d.updateStalledBefore()
-	return d.planProbes(in.IsActive)
+	return d.planChecks(in.IsActive)
 }
 
 // updateStalledBefore lists the stalled members. During a CPU shortage, it only removes those that have recovered.
@@ -172,8 +172,8 @@ func (d *Detector) findDiskReference() Millis {
 // LacksCPU reports whether the goroutines of this process wait long for a CPU.
 func (d *Detector) LacksCPU() bool { return d.cpu.estimateWait() > MinDelay }
 
-// samplePeer returns the evidence against a peer. Only a suspect has any, so that late probes cannot
-// cause more probes. A starved process cannot measure its peers.
+// samplePeer returns the evidence against a peer. Only a suspect has any, so that late health checks cannot
+// cause more health checks. A starved process cannot measure its peers.
 //
 // A peer that is starting or stopping (!isServing) gets no reference. The time that a peer waits for its own work
 // (findOwnQueue) is noise. Earlier steps have counted a stale sample, so it does not extend the duration of a delay.
@@ -280,7 +280,8 @@ func (d *Detector) Absentees() (out []kv.NodeID) {
 }
 
 // BusyPeers returns the members whose delays may be due to load alone. Such a node can be slow without a fault. Writes
-// do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the probes.
+// do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the health
+// checks.
 //
 // During a CPU shortage, and for one request timeout after it, all members are busy, because the shortage can look like
 // any fault, even like a hung disk. It does not excuse a member that was already stalled, or one that is halted.
@@ -411,12 +412,12 @@ func (d *Detector) ReportFor(now Millis, to kv.NodeID) Report {
 		}
 	}
 	if d.disk.hasEvidence() {
-		r.Suspect = d.self // Makes the receiver probe its own disk, as a reference for this one
+		r.Suspect = d.self // Makes the receiver check its own disk, as a reference for this one
 	}
 	return r
 }
 
-// RecordReport records the report in a probe or a response. from is 0 for a gateway.
+// RecordReport records the report in a health check or a response. from is 0 for a gateway.
 func (d *Detector) RecordReport(now Millis, from kv.NodeID, r Report) {
 	d.hasReport = true
 	if r.Suspect != 0 && r.Suspect != from {
@@ -458,7 +459,7 @@ func (d *Detector) recordNotice(now Millis, n Notice) {
 	}
 }
 
-// RecordResponse records that a peer has responded to a probe.
+// RecordResponse records that a peer has responded to a health check.
 func (d *Detector) RecordResponse(now Millis, from kv.NodeID, latency Millis) {
 	if p := d.findPeer(from); p != nil && now-latency >= p.measuredSince {
 		p.isWaiting = false

@@ -22,7 +22,7 @@ type conditions struct {
 // detector adds a level of embedding, so that the fields of conditions take precedence.
 type detector struct{ *Detector }
 
-// machine is a process of a model cluster, in which probes take the sum of both processes' delays.
+// machine is a process of a model cluster, in which health checks take the sum of both processes' delays.
 type machine struct {
 	detector
 	conditions
@@ -93,8 +93,8 @@ func (m *model) run(d Millis) {
 		for _, from := range m.machines {
 			plan := m.stepDetector(from)
 			from.isUrgent = plan.IsUrgent
-			for _, id := range plan.Probes {
-				m.sendProbe(from, m.machines[id-1])
+			for _, id := range plan.Checks {
+				m.sendCheck(from, m.machines[id-1])
 			}
 		}
 		for _, respond := range m.responses[m.now] {
@@ -122,7 +122,7 @@ func (m *model) stepDetector(from *machine) Plan {
 	return from.Step(in)
 }
 
-func (m *model) sendProbe(from, to *machine) {
+func (m *model) sendCheck(from, to *machine) {
 	from.sent++
 	to.received++
 	latency := from.sumDelays() + to.sumDelays()

@@ -8,7 +8,7 @@ import (
 )
 
 // A process measures only a few peers. It learns from notices which of the other nodes are slow, overloaded or
-// failing. A notice travels in the Report of each probe, and expires unless its node repeats it.
+// failing. A notice travels in the Report of each health check, and expires unless its node repeats it.
 
 const (
 	// maxNotices is half of the largest cluster. If more nodes are slow, none is an outlier.
@@ -20,7 +20,7 @@ const (
 	relayCost Millis = 100
 )
 
-// Notice is the form in which probes relay a notice.
+// Notice is the form in which health checks relay a notice.
 type Notice struct {
 	Finding
 	Version

@@ -4,7 +4,7 @@ import "unkai/internal/core/kv"
 
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
-	// It outlasts one lost probe.
+	// It outlasts one lost health check.
 	reportLifetime = 2 * pollInterval
 	// maxDisconnect is how long the measurements outlive a connection. A link that drops large packets
 	// breaks each new connection. After a longer time the node is down, not slow.
@@ -47,11 +47,11 @@ type peerState struct {
 	distance       Millis // The part of a response time that is normal; negative if unknown
 	gauge          gauge
 
-	probedAt      Millis
+	checkedAt     Millis
 	respondedAt   Millis
-	measuredSince Millis // The responses to earlier probes do not count
-	lacksNews     bool   // A Finding about some node's health has changed since the last probe
-	isWaiting     bool   // A probe has been sent since the last response
+	measuredSince Millis // The responses to earlier health checks do not count
+	lacksNews     bool   // A Finding about some node's health has changed since the last health check
+	isWaiting     bool   // A health check has been sent since the last response
 	waited        Millis // For that response
 	latency       Millis // Of the last response
 
@@ -66,7 +66,7 @@ func newPeerState(now Millis, id kv.NodeID, bootID uint64) peerState {
 		bootID:        bootID,
 		distance:      -1,
 		measuredSince: now,
-		probedAt:      longAgo,
+		checkedAt:     longAgo,
 		respondedAt:   longAgo,
 		report:        Report{Disk: NoDisk},
 		reportedAt:    longAgo,

@@ -7,9 +7,9 @@ import (
 	"unkai/internal/core/kv"
 )
 
-// The more a verdict depends on a peer, the more often a Detector probes that peer.
+// The more a verdict depends on a peer, the more often a Detector checks that peer.
 
-// The times between two probes of a peer. The nodes of a healthy cluster send no probe.
+// The times between two health checks of a peer. The nodes of a healthy cluster send no health check.
 // watchInterval follows a suspect or a slow node. relaxedInterval repeats reports and notices before they
 // expire. pollInterval lets an active gateway fetch notices.
 const (
@@ -20,50 +20,50 @@ const (
 	never           Millis = 1 << 60
 )
 
-// A process sends at most probeRate probes per second, after a burst of as many. A starved process
-// sends fewer, so that probes do not prolong a CPU shortage.
-// A probe above the limit waits for a later step.
+// A process sends at most checkRate health checks per second, after a burst of as many. A starved process
+// sends fewer, so that health checks do not prolong a CPU shortage.
+// A health check above the limit waits for a later step.
 const (
-	probeRate        = 60
-	starvedProbeRate = 4
+	checkRate        = 60
+	starvedCheckRate = 4
 )
 
-// probeBudget is a token bucket. The zero value is full.
-type probeBudget struct {
-	spent int64 // In thousandths of a probe
+// checkBudget is a token bucket. The zero value is full.
+type checkBudget struct {
+	spent int64 // In thousandths of a health check
 }
 
-func (b *probeBudget) refill(elapsed Millis, isStarved bool) {
-	rate := int64(probeRate)
+func (b *checkBudget) refill(elapsed Millis, isStarved bool) {
+	rate := int64(checkRate)
 	if isStarved {
-		rate = starvedProbeRate
+		rate = starvedCheckRate
 	}
-	b.spent = max(b.spent-rate*elapsed, (probeRate-rate)*1000)
+	b.spent = max(b.spent-rate*elapsed, (checkRate-rate)*1000)
 }
 
-// take returns how many of the wanted probes may be sent.
-func (b *probeBudget) take(wanted int) int {
-	n := min(int64(wanted), (probeRate*1000-b.spent)/1000)
+// take returns how many of the wanted health checks may be sent.
+func (b *checkBudget) take(wanted int) int {
+	n := min(int64(wanted), (checkRate*1000-b.spent)/1000)
 	b.spent += n * 1000
 	return int(n)
 }
 
 // Plan lists the measurements that a step asks for.
 type Plan struct {
-	Probes    []kv.NodeID
-	ProbeDisk bool // Write to the local disk, unless requests do
-	IsUrgent  bool // The next step should follow soon
+	Checks      []kv.NodeID
+	MeasureDisk bool // Write to the local disk, unless requests do
+	IsUrgent    bool // The next step should follow soon
 	// Distance is the longest normal round trip to a neighbor or suspect.
 	Distance Millis
 }
 
-// findProbeInterval returns how often to probe a peer.
-func (d *Detector) findProbeInterval(p *peerState, neighborInterval Millis) Millis {
+// findCheckInterval returns how often to check a peer.
+func (d *Detector) findCheckInterval(p *peerState, neighborInterval Millis) Millis {
 	interval := never
 	switch {
-	case p.isWaiting: // The peer has not responded since the last probe
+	case p.isWaiting: // The peer has not responded since the last health check
 		return watchInterval
-	case p.isNeighbor && p.lacksNews: // A finding has changed since the last probe
+	case p.isNeighbor && p.lacksNews: // A finding has changed since the last health check
 		return everyStep
 	case !p.isSuspect:
 	case d.notices.lookUp(p.id).IsSlow():
@@ -79,7 +79,7 @@ func (d *Detector) findProbeInterval(p *peerState, neighborInterval Millis) Mill
 	return interval
 }
 
-// findNeighborInterval returns how often the comparisons and the notices require a probe of each neighbor.
+// findNeighborInterval returns how often the comparisons and the notices require a health check of each neighbor.
 func (d *Detector) findNeighborInterval(isActive bool) Millis {
 	interval := never
 	require := func(condition bool, limit Millis) {
@@ -100,7 +100,7 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 			require(p.delay() > MinDelay, watchInterval)
 		}
 	}
-	// An unhealthy node sends probes to spread its notice. So does a node that a peer accuses of being slow,
+	// An unhealthy node sends health checks to spread its notice. So does a node that a peer accuses of being slow,
 	// because its responses may be too late to report the cause.
 	require(len(d.accusations) > 0 || d.verdict.IsSlow() || d.load != Load{}, relaxedInterval)
 	isGateway := !d.isMember(d.self)
@@ -112,20 +112,20 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 	return interval
 }
 
-// planProbes ends a step. It selects the probes that are due, longest overdue first, as far as the budget allows.
-// isActive means that clients have sent requests since the last step.
-func (d *Detector) planProbes(isActive bool) Plan {
+// planChecks ends a step. It selects the health checks that are due, longest overdue first, as far as the budget
+// allows. isActive means that clients have sent requests since the last step.
+func (d *Detector) planChecks(isActive bool) Plan {
 	neighborInterval := d.findNeighborInterval(isActive)
 	plan := Plan{
 		// diskRequestedAt is when a peer last needed this disk as a reference for its own.
-		ProbeDisk: d.disk.hasEvidence() || d.now-d.diskRequestedAt <= relaxedInterval,
-		IsUrgent:  d.disk.hasEvidence() || d.hasReport || len(d.notices) > 0 || d.verdict.IsSlow(),
+		MeasureDisk: d.disk.hasEvidence() || d.now-d.diskRequestedAt <= relaxedInterval,
+		IsUrgent:    d.disk.hasEvidence() || d.hasReport || len(d.notices) > 0 || d.verdict.IsSlow(),
 	}
-	type dueProbe struct {
+	type dueCheck struct {
 		to *peerState
 		at Millis
 	}
-	var due []dueProbe
+	var due []dueCheck
 	for _, p := range d.peers {
 		if d.hasNews && d.isMember(d.self) {
 			p.lacksNews = true
@@ -137,19 +137,19 @@ func (d *Detector) planProbes(isActive bool) Plan {
 			continue
 		}
 		plan.Distance = max(plan.Distance, p.distance)
-		if at := p.probedAt + d.findProbeInterval(p, neighborInterval); at <= d.now {
-			due = append(due, dueProbe{p, at})
+		if at := p.checkedAt + d.findCheckInterval(p, neighborInterval); at <= d.now {
+			due = append(due, dueCheck{p, at})
 			plan.IsUrgent = true
 		}
 	}
 	d.hasNews = false
 	d.hasReport = false
-	slices.SortStableFunc(due, func(a, b dueProbe) int { return cmp.Compare(a.at, b.at) })
-	for _, probe := range due[:d.budget.take(len(due))] {
-		probe.to.probedAt = d.now
-		probe.to.isWaiting = true
-		probe.to.lacksNews = false
-		plan.Probes = append(plan.Probes, probe.to.id)
+	slices.SortStableFunc(due, func(a, b dueCheck) int { return cmp.Compare(a.at, b.at) })
+	for _, check := range due[:d.budget.take(len(due))] {
+		check.to.checkedAt = d.now
+		check.to.isWaiting = true
+		check.to.lacksNews = false
+		plan.Checks = append(plan.Checks, check.to.id)
 	}
 	return plan
 }

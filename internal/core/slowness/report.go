@@ -2,23 +2,25 @@
 // fixed threshold suits every disk and network. See docs/decisions/failure-detection.md#slow-nodes.
 //
 // A node judges its own disk, and every process judges the response times of its peers. They
-// exchange the results in probes, so that they agree on the coordinator of a key.
+// exchange the results in health checks, so that they agree on the coordinator of a key.
 //
 // # Terms
 //
-//   - A step is one call of Detector.Step. It updates the verdicts, and plans the next probes.
-//   - A probe is a request that measures a peer's response time. The probe and its response each carry a Report.
-//   - A neighbor is one of the few peers that a process compares others with. A suspect is a peer that it probes
+//   - A step is one call of Detector.Step. It updates the verdicts, and plans the next health checks.
+//   - A health check is a request that measures a peer's response time. The health check and its response each carry a
+//     Report.
+//   - A neighbor is one of the few peers that a process compares others with. A suspect is a peer that it checks
 //     because the peer may be slow (select.go).
 //   - A gauge turns the delays of one disk or peer into a score, and the score into a verdict (gauge.go).
 //   - A delay is compared with a reference, the median delay of other nodes, and with the noise, the delay that
 //     waiting for a CPU explains.
 //   - A verdict's [Cause] is the node's disk, its CPU or its link.
 //   - An accusation is a peer's report that this node is slow.
-//   - A notice is a node's finding about itself, which probes relay to all processes (notice.go).
+//   - A notice is a node's finding about itself, which health checks relay to all processes (notice.go).
 //   - A stalled node is so slow that it cannot acknowledge writes in time.
 //   - A starved process waits for a CPU longer than its own work explains (scheduling.go).
-//   - A step takes an [Input] and returns a [Plan]. Package slownodes supplies the measurements and sends the probes.
+//   - A step takes an [Input] and returns a [Plan]. Package slownodes supplies the measurements and sends the health
+//     checks.
 //   - Package peer defines boot IDs.
 package slowness
 
@@ -75,7 +77,7 @@ type Finding struct {
 
 func (f Finding) isHealthy() bool { return f == Finding{Node: f.Node} }
 
-// Report is the content of a probe and of its response.
+// Report is the content of a health check and of its response.
 type Report struct {
 	Disk     Millis    // The sender's disk latency
 	Starved  bool      // The sender lacks CPU time

@@ -32,8 +32,8 @@ func (d *Detector) selectPeers(late []LateRequest) {
 		if p.report.Confirmed && d.notices.lookUp(p.id).IsSlow() {
 			p.forgetEvidence(d.now)
 		}
-		// A suspicion outlasts watchedUntil while a probe is unanswered (isWaiting) or the measurements suggest a
-		// delay. It also lasts while a peer that was late when it disconnected has not returned (lateBootID).
+		// A suspicion outlasts watchedUntil while a health check is unanswered (isWaiting) or the measurements suggest
+		// a delay. It also lasts while a peer that was late when it disconnected has not returned (lateBootID).
 		if d.now >= p.watchedUntil && !p.isWaiting && !p.gauge.hasEvidence() && p.lateBootID == 0 {
 			p.isSuspect = false
 			p.hasDelayedClient = false
@@ -74,7 +74,7 @@ func (d *Detector) pickNeighbors() []kv.NodeID {
 }
 
 // suspectLatePeers suspects the late neighbors, and the untracked peer with the highest latency.
-// A late request does not renew the suspicion of other tracked peers. Their probes decide whether it lasts.
+// A late request does not renew the suspicion of other tracked peers. Their health checks decide whether it lasts.
 // It ignores latencies that this process's own scheduling delay (noise) could explain. It also sets
 // hasDelayedClient, which lets this process ask others to measure a suspect.
 func (d *Detector) suspectLatePeers(late []LateRequest) {

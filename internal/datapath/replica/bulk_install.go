@@ -29,7 +29,7 @@ type BulkInstall struct {
 	r           *Local
 	bucket      kv.Bucket
 	epoch       kv.Epoch
-	probe       Call           // Scratch argument for decideInstall
+	scratch     Call           // The argument for decideInstall
 	installed   int            // Records written in bulk
 	singleCalls []*Call        // One for each record that needs an ordinary Install
 	skipped     []int          // Indexes of the current chunk's entries that Engine.WriteNew did not write
@@ -156,8 +156,8 @@ func (a *BulkInstall) prepareEntry(t *store.Entry, minBallot kv.Ballot) bool {
 		a.queueSingle(t)
 		return false
 	}
-	a.probe.Ballot, a.probe.RecordEpoch, a.probe.Item = t.Record.Ballot, t.Record.Epoch, t.Record.Item
-	rec, status := a.r.decideInstall(&a.probe, &noRecord, minBallot)
+	a.scratch.Ballot, a.scratch.RecordEpoch, a.scratch.Item = t.Record.Ballot, t.Record.Epoch, t.Record.Item
+	rec, status := a.r.decideInstall(&a.scratch, &noRecord, minBallot)
 	if status != Pending { // Pending means that rec must be written
 		a.queueSingle(t)
 		return false

@@ -17,7 +17,7 @@ import (
 // retries it at another node. The first node may only be paused. If it applied the write later, it would
 // replace newer values. So each such request carries a deadline, and the router retries only after that
 // deadline. The deadline is on the receiver's own monotonic clock, which the router estimates from the
-// timestamps in the receiver's responses. Without a recent timestamp, the router first sends a probe.
+// timestamps in the receiver's responses. Without a recent timestamp, the router first sends a clock query.
 //
 // A receiver rejects a write that has missed its deadline with coordinator.ErrRequestExpired.
 

@@ -24,7 +24,7 @@
 //   - An operation that loads a value has a quota ([kv.Op.Quota]). [coordinator.Budget] defines its deferral.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
 //   - Package admission defines the gate and its slices.
-//   - A write's deadline is a [timestamp] on the receiver's clock, which a clock probe estimates (clock_probe.go).
+//   - A write's deadline is a [timestamp] on the receiver's clock, which a clock query estimates (clock_query.go).
 //   - See also known values (known_value.go), and the readdressing of a group's members (groups.go).
 //
 // # Invariants
@@ -40,7 +40,7 @@
 //
 // Router.Do starts no goroutines. A fanout and its hedges belong to the goroutine that called Do,
 // and the network reports completed calls to it over a buffered channel. Router.Run sends clock
-// probes in the background. Server runs each forwarded batch on one of up to maxWorkers goroutines,
+// queries in the background. Server runs each forwarded batch on one of up to maxWorkers goroutines,
 // which exit when idle. Server.mu and remoteClock.mu are never held together, or while a
 // coordinator runs.
 package router

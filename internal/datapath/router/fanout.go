@@ -59,14 +59,14 @@ type fanout struct {
 // nodeCall holds the operations of one pass that go to the same node.
 type nodeCall struct {
 	peer.Call
-	fanout    *fanout
-	to        kv.NodeID
-	ops       []int    // Indexes into the batch
-	firstOp   int      // For the slow log
-	local     kv.Batch // Used only during runLocally
-	sentAt    time.Time
-	expiresAt time.Time // When the node can no longer start the writes that have a deadline
-	isProbe   bool      // The call is a clock probe, and the operations follow its response
+	fanout       *fanout
+	to           kv.NodeID
+	ops          []int    // Indexes into the batch
+	firstOp      int      // For the slow log
+	local        kv.Batch // Used only during runLocally
+	sentAt       time.Time
+	expiresAt    time.Time // When the node can no longer start the writes that have a deadline
+	isClockQuery bool      // The call is a clock query, and the operations follow its response
 
 	hedgeAfter   time.Duration // See hedgeDelay; 0 unless the call is in flight and not yet hedged
 	hedgesIfSlow bool          // The call is in flight, and is hedged if its node is slow
@@ -154,7 +154,7 @@ func (f *fanout) reset() {
 	for _, nc := range f.calls {
 		nc.ops = nc.ops[:0]
 		nc.Err = nil
-		nc.isProbe = false
+		nc.isClockQuery = false
 		f.freeCalls = append(f.freeCalls, nc)
 	}
 	clear(f.calls)
@@ -419,7 +419,7 @@ func (nc *nodeCall) runLocally() (remaining []int) {
 }
 
 // sendRequest starts the call. If a write needs a deadline and the node's clock is unknown, it sends
-// a clock probe instead, and the caller sends the call again after the response.
+// a clock query instead, and the caller sends the call again after the response.
 func (nc *nodeCall) sendRequest() {
 	nc.Kind = peer.MsgOperations
 	nc.Done = nc
@@ -430,8 +430,8 @@ func (nc *nodeCall) sendRequest() {
 	var deadline timestamp
 	nc.expiresAt = time.Time{}
 	nc.scheduleHedges(top)
-	wasProbe := nc.isProbe
-	nc.isProbe = false
+	wasClockQuery := nc.isClockQuery
+	nc.isClockQuery = false
 	for _, i := range nc.ops {
 		op := &nc.fanout.batch.Ops[i]
 		if len(op.Beside) > 0 && !top.Locate(op).IsEventual { // A strong key has no siblings
@@ -449,9 +449,9 @@ func (nc *nodeCall) sendRequest() {
 			continue
 		}
 		if nc.expiresAt.IsZero() {
-			if !wasProbe && !nc.fanout.router.knowsClock(nc.to, maxClockAge) {
-				nc.Body = appendClockProbe(nc.Body[:0])
-				nc.isProbe = true
+			if !wasClockQuery && !nc.fanout.router.knowsClock(nc.to, maxClockAge) {
+				nc.Body = appendClockQuery(nc.Body[:0])
+				nc.isClockQuery = true
 				break
 			}
 			deadline, nc.expiresAt = nc.requestDeadline(top)
@@ -478,15 +478,15 @@ func (nc *nodeCall) setTimeout() {
 	}
 }
 
-// readResponse processes the node's response. more reports that it answered a clock probe, so the
+// readResponse processes the node's response. more reports that it answered a clock query, so the
 // call must be sent again. retry lists the operations for the next pass.
 func (nc *nodeCall) readResponse() (more bool, retry []int) {
 	f := nc.fanout
 	if nc.Err != nil {
 		return false, f.handleCallFailure(nc)
 	}
-	if nc.isProbe {
-		if f.router.readClockProbe(nc.to, nc.Reply, nc.sentAt) {
+	if nc.isClockQuery {
+		if f.router.readClockQuery(nc.to, nc.Reply, nc.sentAt) {
 			return true, nil
 		}
 		nc.Err = wire.ErrMalformed
@@ -531,7 +531,7 @@ func (nc *nodeCall) readResponse() (more bool, retry []int) {
 // that certainly had no effect or are safe to repeat. An earlier result from a coordinator takes
 // precedence over the network error.
 func (f *fanout) handleCallFailure(nc *nodeCall) (retry []int) {
-	mayHaveExecuted := !nc.isProbe && peer.MayHaveExecuted(nc.Err)
+	mayHaveExecuted := !nc.isClockQuery && peer.MayHaveExecuted(nc.Err)
 	err := fmt.Errorf("node %v: %w", nc.to, nc.Err)
 	if mayHaveExecuted && !nc.expiresAt.IsZero() {
 		f.notBefore = laterOf(f.notBefore, nc.expiresAt.Add(replica.ExtraTimeout(len(nc.Body))))

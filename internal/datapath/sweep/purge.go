@@ -19,9 +19,9 @@ import (
 //
 // The tombstones of always-writable keys wait for the bucket's watermark (eventual.go).
 
-// blockedProbeChunk is the size of the first chunk in a bucket whose last purge was blocked.
+// blockedChunkSize is the size of the first chunk in a bucket whose last purge was blocked.
 // The purge is probably still blocked, so a full chunk would waste reads on every replica.
-const blockedProbeChunk = 16
+const blockedChunkSize = 16
 
 // Tombstone identifies a record to purge.
 type Tombstone struct {
@@ -136,7 +136,7 @@ func (s *Sweeper) beginPass(b kv.Bucket) *sweepPass {
 		chunkSize: sweepChunk, blockers: map[PurgeBlocker]BlockedTombstones{},
 	}
 	if sched.purgeBackoff.Load() > 0 {
-		w.chunkSize = blockedProbeChunk
+		w.chunkSize = blockedChunkSize
 	}
 	return w
 }
@@ -152,7 +152,7 @@ func (w *sweepPass) finishPass(err error) error {
 		w.revisitAt(store.DueNow)
 	}
 	// Each pass rereads the records that wait for a watermark, so more than a few of them also cause a backoff.
-	isUnblocked := w.numBlocked == 0 && w.pendingTombstones <= blockedProbeChunk
+	isUnblocked := w.numBlocked == 0 && w.pendingTombstones <= blockedChunkSize
 	if w.numPurged > 0 || isUnblocked {
 		sched.purgeBackoff.Store(0)
 	} else {

@@ -135,8 +135,8 @@ func TestPurgeBackoff(t *testing.T) {
 		"unresponsive replica":    {blocked(BlockedByUnresponsive), doubling},
 		"stale replica":           {blocked(BlockedByStaleReplica), doubling},
 		"later record":            {blocked(BlockedByLaterRecord), constant},
-		"few pending tombstones":  {pending(blockedProbeChunk), constant},
-		"many pending tombstones": {pending(blockedProbeChunk + 1), doubling},
+		"few pending tombstones":  {pending(blockedChunkSize), constant},
+		"many pending tombstones": {pending(blockedChunkSize + 1), doubling},
 		"some progress": {func(f *fixture) {
 			blocked(BlockedByStaleReplica)(f)
 			f.put(testBucket, "old", tombstone(flushedEpoch))
@@ -234,9 +234,9 @@ func TestRequestPurgeWakesLoop(t *testing.T) {
 
 // The status counts every tombstone under its blocker. A blocker of the whole bucket needs only one check per pass.
 func TestBlockedTombstonesAreCounted(t *testing.T) {
-	const count = blockedProbeChunk + 4
+	const count = blockedChunkSize + 4
 	for reason, wantReads := range map[BlockReason]int{
-		BlockedByUnresponsive: blockedProbeChunk, BlockedByStaleReplica: count, BlockedByLaterRecord: count,
+		BlockedByUnresponsive: blockedChunkSize, BlockedByStaleReplica: count, BlockedByLaterRecord: count,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)

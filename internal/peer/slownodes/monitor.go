@@ -1,10 +1,10 @@
 // Package slownodes publishes a process's [nodestate.View]. To find slow nodes, it times a sample of the clients'
-// requests, probes the peers that respond late, and passes the measurements to package slowness.
+// requests, checks the peers that respond late, and passes the measurements to package slowness.
 //
-// Package slowness defines the terms, such as step, suspect, probe and verdict. Its results also guide admission
+// Package slowness defines the terms, such as step, suspect, health check and verdict. Its results also guide admission
 // control and the node's status.
 //
-// Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
+// Run is one goroutine, and a second one makes the test writes. Monitor.mu guards the detector, and
 // is never held during I/O. Monitor.viewMu serializes the updates of the view. Neither is held with the other.
 package slownodes
 
@@ -32,14 +32,14 @@ const (
 	idleInterval   = time.Second
 )
 
-// idleDiskInterval is the time between disk probes without evidence. Each probe writes to the disk, so
-// probes are rare.
+// idleDiskInterval is the time between test writes without evidence. Each one loads the disk, so
+// they are rare.
 const idleDiskInterval = 5 * time.Second
 
 // Disk is a store whose latency can be measured; see store.DiskMeter.
 type Disk interface {
 	DiskLatency() time.Duration
-	ProbeDisk()
+	MeasureDisk()
 }
 
 // Sources are the inputs of a running Monitor.
@@ -83,7 +83,7 @@ type Monitor struct {
 	top      *topology.Placement // Of the last step; only Run writes it
 }
 
-// New returns a Monitor that responds to probes. Call it before the network starts.
+// New returns a Monitor that responds to health checks. Call it before the network starts.
 func New(self kv.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 	m := &Monitor{
 		self:    self,
@@ -127,12 +127,12 @@ func (m *Monitor) wakeIfIdle() {
 // Run updates the findings until ctx ends.
 func (m *Monitor) Run(ctx context.Context, src Sources) {
 	defer m.stop()
-	diskProbes := wait.NewSignal()
-	defer close(diskProbes)
+	testWrites := wait.NewSignal()
+	defer close(testWrites)
 	if src.Disk != nil {
 		go func() { // Run does not wait for it, because the disk may hang
-			for range diskProbes {
-				src.Disk.ProbeDisk()
+			for range testWrites {
+				src.Disk.MeasureDisk()
 			}
 		}()
 	}
@@ -166,9 +166,9 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 			cpuTime += in.CPUTime
 		}
 		plan := m.step(src, &in)
-		if plan.ProbeDisk || m.now() >= diskDue {
+		if plan.MeasureDisk || m.now() >= diskDue {
 			diskDue = m.now() + idleDiskInterval
-			diskProbes.Notify()
+			testWrites.Notify()
 		}
 		interval := idleInterval
 		if plan.IsUrgent {
@@ -226,8 +226,8 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	if isBusyFailover && src.OnBusyFailover != nil {
 		src.OnBusyFailover()
 	}
-	for _, id := range plan.Probes {
-		m.sendProbe(id)
+	for _, id := range plan.Checks {
+		m.sendCheck(id)
 	}
 	return plan
 }

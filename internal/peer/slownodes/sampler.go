@@ -14,7 +14,7 @@ import (
 // sampler times one request to a peer at a time. Slow requests last longer, so it rarely misses them.
 //
 // It takes the place of the request's callback, and records the latency if the response is late. A late
-// request makes the monitor suspect the peer, and probe it.
+// request makes the monitor suspect the peer, and check it.
 // A request is late once it is older than Monitor.lateAfter.
 type sampler struct {
 	monitor    *Monitor

@@ -18,8 +18,8 @@ type FlushRequest struct {
 	At int64
 }
 
-// probeTimeout leaves time for a flush within the one second for which frameworks wait.
-const probeTimeout = 200 * time.Millisecond
+// emptinessTimeout leaves time for a flush within the one second for which frameworks wait.
+const emptinessTimeout = 200 * time.Millisecond
 
 // Flush runs a client's flush. It deletes the keys one by one if the topology cannot record the flush.
 func (d *Deleter) Flush(ctx context.Context, req FlushRequest) error {
@@ -45,7 +45,7 @@ func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
 	if needsFlush || rediskey.DatabaseOf(prefix) == rediskey.DefaultDatabase {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, emptinessTimeout)
 	defer cancel()
 	page, err := d.cfg.Cluster.ListPage(ctx, &kv.List{
 		Prefixes: [][]byte{prefix},

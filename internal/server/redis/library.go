@@ -29,8 +29,9 @@ func (c *Handshake) setLibrary(name []byte) {
 	c.ResendsUnanswered = true
 }
 
-// isStackExchangeProbe reports whether StackExchange.Redis sends a request when it connects, and ignores the error.
-func isStackExchangeProbe(request [][]byte) bool {
+// isStackExchangeFeatureTest reports whether StackExchange.Redis sends a request when it connects, and ignores the
+// error.
+func isStackExchangeFeatureTest(request [][]byte) bool {
 	if len(request) != 2 {
 		return false
 	}

@@ -77,7 +77,7 @@ func (c *conn) fixRoleOfMultiplexer() {
 		tail.id = []byte(c.Host())
 	}
 	switch {
-	case !tail.isComplete && tail.requests == 0: // Another client has sent one of the library's probes
+	case !tail.isComplete && tail.requests == 0: // Another client has sent one of the library's feature tests
 		c.library = otherLibrary
 	case !tail.isComplete: // The library repeats the handshake on a new connection
 		c.fixedRole = fixedReplica

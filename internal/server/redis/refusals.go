@@ -57,7 +57,7 @@ var refusals = []refusal{
 
 // recordRefusal reports an error reply to the operator if Redis would have served the request. It also gives such a
 // reply the code UNSUPPORTED in place of a plain ERR, for which phpredis returns the same as for a miss.
-// It skips probes, which libraries send when they connect and whose errors they ignore.
+// It skips feature tests, which libraries send when they connect and whose errors they ignore.
 func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	i := slices.IndexFunc(refusals, func(r refusal) bool {
 		return bytes.HasPrefix(reply.Bytes, bytes.TrimSuffix(r.start.Bytes, []byte(hashTagHint)))
@@ -73,7 +73,7 @@ func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	case feature != "":
 		r.remedy = "Unkai lacks " + feature + "; turn that off in the client or keep it on Redis"
 	}
-	if rediscmd.IsProbe(name) || isStackExchangeProbe(request) {
+	if rediscmd.IsFeatureTest(name) || isStackExchangeFeatureTest(request) {
 		return
 	}
 	c.RecordRefusal(name, r.reason, r.remedy)

@@ -59,20 +59,20 @@ func isOrdered(a, b *store.Entry) bool {
 	return bytes.Compare(a.Key, b.Key) < 0
 }
 
-// keyProbe is what a sortedRunBuilder last observed of a key. It may be stale once the shard is unlocked.
-type keyProbe struct {
+// keyLookup is what a sortedRunBuilder last observed of a key. It may be stale once the shard is unlocked.
+type keyLookup struct {
 	mixed   uint64 // See mixHash
 	version uint32 // The key's counter in shard.versions before the lookup
-	outcome probeOutcome
+	outcome lookupOutcome
 }
 
-type probeOutcome uint8
+type lookupOutcome uint8
 
 const (
-	outcomeAbsent  probeOutcome = iota // No record was found
-	outcomeSkipped                     // The key has or may have a record, or the entry is invalid
-	outcomeRetry                       // The key's version counter changed after the lookup
-	outcomeWritten                     // The entry is in a sorted run
+	outcomeAbsent  lookupOutcome = iota // No record was found
+	outcomeSkipped                      // The key has or may have a record, or the entry is invalid
+	outcomeRetry                        // The key's version counter changed after the lookup
+	outcomeWritten                      // The entry is in a sorted run
 )
 
 // sortedRunBuilder holds the state of one writeSortedRun call.
@@ -80,9 +80,9 @@ type sortedRunBuilder struct {
 	e       *Engine
 	bucket  kv.Bucket
 	entries []store.Entry
-	probes  [maxSortedRunEntries]keyProbe // Indexed like entries
-	order   [maxSortedRunEntries]uint8    // Entry indexes, grouped by shard
-	ends    [shardCount]int               // End of each shard's section of order
+	lookups [maxSortedRunEntries]keyLookup // Indexed like entries
+	order   [maxSortedRunEntries]uint8     // Entry indexes, grouped by shard
+	ends    [shardCount]int                // End of each shard's section of order
 }
 
 // writeSortedRun writes sorted, mostly new keys of one bucket. As in readState, a lookup made without
@@ -95,8 +95,8 @@ func (e *Engine) writeSortedRun(
 	*rb = sortedRunBuilder{e: e, bucket: b, entries: entries}
 	rb.groupByShard()
 	for range maxSortedRunAttempts {
-		rb.probeMemory()
-		if err := rb.probePebble(); err != nil {
+		rb.lookUpInMemory()
+		if err := rb.lookUpInPebble(); err != nil {
 			break // The caller's single writes will find out which keys are corrupt
 		}
 		if !rb.applySortedRun(completion) {
@@ -104,7 +104,7 @@ func (e *Engine) writeSortedRun(
 		}
 	}
 	for i := range entries {
-		if rb.probes[i].outcome != outcomeWritten {
+		if rb.lookups[i].outcome != outcomeWritten {
 			skipped = append(skipped, first+i)
 		}
 	}
@@ -120,19 +120,19 @@ var sortedRunBuilderPool = sync.Pool{New: func() any { return new(sortedRunBuild
 func (rb *sortedRunBuilder) groupByShard() {
 	for i := range rb.entries {
 		entry := &rb.entries[i]
-		probe := &rb.probes[i]
-		probe.mixed = mixHash(rb.bucket, entry.Hash)
+		lookup := &rb.lookups[i]
+		lookup.mixed = mixHash(rb.bucket, entry.Hash)
 		if checkKey(entry.Hash, entry.Key) != nil || entry.Record.Validate() != nil {
-			probe.outcome = outcomeSkipped
+			lookup.outcome = outcomeSkipped
 		}
-		rb.ends[shardOf(probe.mixed)]++
+		rb.ends[shardOf(lookup.mixed)]++
 	}
 	offset := 0
 	for i := range rb.ends {
 		rb.ends[i], offset = offset, offset+rb.ends[i]
 	}
 	for i := range rb.entries {
-		at := &rb.ends[shardOf(rb.probes[i].mixed)]
+		at := &rb.ends[shardOf(rb.lookups[i].mixed)]
 		rb.order[*at] = uint8(i)
 		*at++
 	}
@@ -147,9 +147,9 @@ func (rb *sortedRunBuilder) shardEntries(shard int) []uint8 {
 	return rb.order[from:rb.ends[shard]]
 }
 
-// probeMemory records the version counters of the remaining keys and skips keys with pending
+// lookUpInMemory records the version counters of the remaining keys and skips keys with pending
 // writes. It ignores the cache, because Pebble has every cached record.
-func (rb *sortedRunBuilder) probeMemory() {
+func (rb *sortedRunBuilder) lookUpInMemory() {
 	for i := range rb.e.mem.shards {
 		indexes := rb.shardEntries(i)
 		if len(indexes) == 0 {
@@ -159,25 +159,25 @@ func (rb *sortedRunBuilder) probeMemory() {
 		s.mu.Lock()
 		dropCount := rb.e.buckets.dropCounts[rb.bucket].Load()
 		for _, at := range indexes {
-			probe, entry := &rb.probes[at], &rb.entries[at]
-			if probe.outcome == outcomeRetry {
-				probe.outcome = outcomeAbsent
+			lookup, entry := &rb.lookups[at], &rb.entries[at]
+			if lookup.outcome == outcomeRetry {
+				lookup.outcome = outcomeAbsent
 			}
-			if probe.outcome != outcomeAbsent {
+			if lookup.outcome != outcomeAbsent {
 				continue
 			}
-			probe.version = s.versions[versionSlot(probe.mixed)]
-			_, pending := s.findPending(keyID{probe.mixed, dropCount, rb.bucket}, entry.Key)
+			lookup.version = s.versions[versionSlot(lookup.mixed)]
+			_, pending := s.findPending(keyID{lookup.mixed, dropCount, rb.bucket}, entry.Key)
 			if pending != nil || rb.e.mem.sortedRuns.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
-				probe.outcome = outcomeSkipped
+				lookup.outcome = outcomeSkipped
 			}
 		}
 		s.mu.Unlock()
 	}
 }
 
-// probePebble skips the keys that have a record in Pebble.
-func (rb *sortedRunBuilder) probePebble() (err error) {
+// lookUpInPebble skips the keys that have a record in Pebble.
+func (rb *sortedRunBuilder) lookUpInPebble() (err error) {
 	e := rb.e
 	if e.db.testHookLoaded != nil {
 		defer e.db.testHookLoaded()
@@ -208,15 +208,15 @@ func (rb *sortedRunBuilder) probePebble() (err error) {
 				c = bytes.Compare(it.Key(), key)
 			}
 		}
-		if valid && c == 0 && rb.probes[i].outcome == outcomeAbsent {
-			rb.probes[i].outcome = outcomeSkipped
+		if valid && c == 0 && rb.lookups[i].outcome == outcomeAbsent {
+			rb.lookups[i].outcome = outcomeSkipped
 		}
 	}
 	return it.Error()
 }
 
 // applySortedRun applies the keys that are still absent as one sorted run. It reports whether other keys should
-// be probed again.
+// be looked up again.
 func (rb *sortedRunBuilder) applySortedRun(completion *sortedRunCompletion) (retry bool) {
 	r := rb.encodeSortedRun()
 	if len(r.entries) == 0 {
@@ -249,7 +249,7 @@ func (rb *sortedRunBuilder) applySortedRun(completion *sortedRunCompletion) (ret
 func (rb *sortedRunBuilder) encodeSortedRun() *sortedRun {
 	size, n := 0, 0
 	for i := range rb.entries {
-		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {
+		if entry := &rb.entries[i]; rb.lookups[i].outcome == outcomeAbsent {
 			size += len(entry.Key) + store.MaxHeaderLen + entry.Record.Len()
 			n++
 		}
@@ -262,7 +262,7 @@ func (rb *sortedRunBuilder) encodeSortedRun() *sortedRun {
 	}
 	for i := range rb.entries {
 		entry := &rb.entries[i]
-		if rb.probes[i].outcome != outcomeAbsent {
+		if rb.lookups[i].outcome != outcomeAbsent {
 			continue
 		}
 		x := sortedRunEntry{
@@ -296,17 +296,17 @@ func (e *Engine) canApplySortedRun(r *sortedRun) bool {
 	return !r.grows || e.space.admitValue(true /* grows */) == nil
 }
 
-// removeChanged removes from r the keys that may have been written since they were probed, and
+// removeChanged removes from r the keys that may have been written since they were looked up, and
 // reports whether there were any. Their secondary index entries stay in r, which is safe because a query
 // checks each entry against its record. The caller holds the locks of r's shards.
 func (rb *sortedRunBuilder) removeChanged(r *sortedRun) bool {
 	before := len(r.entries)
 	r.entries = slices.DeleteFunc(r.entries, func(x sortedRunEntry) bool {
-		probe := &rb.probes[x.index]
-		if probe.version == rb.e.mem.shards[shardOf(probe.mixed)].versions[versionSlot(probe.mixed)] {
+		lookup := &rb.lookups[x.index]
+		if lookup.version == rb.e.mem.shards[shardOf(lookup.mixed)].versions[versionSlot(lookup.mixed)] {
 			return false
 		}
-		probe.outcome = outcomeRetry
+		lookup.outcome = outcomeRetry
 		return true
 	})
 	return len(r.entries) < before
@@ -317,10 +317,10 @@ func (rb *sortedRunBuilder) removeChanged(r *sortedRun) bool {
 func (rb *sortedRunBuilder) markApplied(r *sortedRun) {
 	for i := range r.entries {
 		at := r.entries[i].index
-		probe, entry := &rb.probes[at], &rb.entries[at]
-		probe.outcome = outcomeWritten
-		s := &rb.e.mem.shards[shardOf(probe.mixed)]
-		s.invalidateLookups(probe.mixed)
+		lookup, entry := &rb.lookups[at], &rb.entries[at]
+		lookup.outcome = outcomeWritten
+		s := &rb.e.mem.shards[shardOf(lookup.mixed)]
+		s.invalidateLookups(lookup.mixed)
 		s.writes++
 		c := layout.CountOfEntry(entry)
 		s.counts.Add(c)

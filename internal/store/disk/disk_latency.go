@@ -12,9 +12,9 @@ const (
 	// minWriteRate is the rate in bytes per second that a healthy disk exceeds. The time that a large
 	// batch takes at this rate is not latency.
 	minWriteRate = 16 << 20
-	// minProbeInterval is how long after a commit ProbeDisk does nothing. A recent commit has already measured the
-	// disk.
-	minProbeInterval = 40 * time.Millisecond
+	// minTestWriteInterval is how long after a commit MeasureDisk does nothing. A recent commit has already measured
+	// the disk.
+	minTestWriteInterval = 40 * time.Millisecond
 	// The disk limits the store after minSlowCommits slow commits in a row. A lack of CPU time delays only some.
 	slowCommit     = 10 * time.Millisecond
 	minSlowCommits = 16
@@ -63,7 +63,7 @@ func (t *commitTimer) read() (latency time.Duration, isRecent bool) {
 	if !t.dueAt.IsZero() {
 		return max(t.latency, time.Since(t.dueAt)), true
 	}
-	return t.latency, time.Since(t.finishedAt) < minProbeInterval
+	return t.latency, time.Since(t.finishedAt) < minTestWriteInterval
 }
 
 // DiskLatency implements store.DiskMeter. It returns the commit latency or the age of the oldest running read,
@@ -73,15 +73,15 @@ func (e *Engine) DiskLatency() time.Duration {
 	return max(latency, e.db.guard.SampleReadAge())
 }
 
-// ProbeDisk implements store.DiskMeter. It stores the record counts again.
-func (e *Engine) ProbeDisk() {
+// MeasureDisk implements store.DiskMeter. It stores the record counts again.
+func (e *Engine) MeasureDisk() {
 	c := e.commits
 	latency, isRecent := c.timer.read()
 	if isRecent {
 		return
 	}
-	// A probe uses space, so a full disk gets one only if it was slow.
-	if e.space.full.Load() && latency < minProbeInterval/2 {
+	// A test write uses space, so a full disk gets one only if it was slow.
+	if e.space.full.Load() && latency < minTestWriteInterval/2 {
 		return
 	}
 	// A failed write stops the store, which reports the error.

@@ -57,16 +57,16 @@ func TestProbeKeepsDiskLatencyCurrent(t *testing.T) {
 			isFull         bool
 			want           time.Duration
 		}{
-			{minProbeInterval - 1, 5 * ms, false, 0},
+			{minTestWriteInterval - 1, 5 * ms, false, 0},
 			{1, 5 * ms, false, 5 * ms},
-			{minProbeInterval, 30 * ms, true, 5 * ms},
+			{minTestWriteInterval, 30 * ms, true, 5 * ms},
 			{0, 30 * ms, false, 30 * ms},
-			{minProbeInterval, 2 * ms, true, 2 * ms},
+			{minTestWriteInterval, 2 * ms, true, 2 * ms},
 		} {
 			time.Sleep(c.idle)
 			syncTime.Store(int64(c.syncTime))
 			s.space.full.Store(c.isFull)
-			if s.ProbeDisk(); s.DiskLatency().Round(ms) != c.want {
+			if s.MeasureDisk(); s.DiskLatency().Round(ms) != c.want {
 				t.Errorf("probe %d: the latency is %v, want %v", i, s.DiskLatency(), c.want)
 			}
 		}

@@ -72,7 +72,7 @@ func TestQueuesAreSafeForConcurrentUse(t *testing.T) {
 	for _, use := range []func(){
 		func() { c.tryAddKeyBarrier(key) }, func() { c.takeShards(mask) }, func() { c.finishShards(mask) },
 		func() { e.mem.seemsCached(store.Location{Bucket: key.Bucket, Hash: key.Hash}) },
-		func() { _ = e.mem.freeCaches() }, builder.probeMemory,
+		func() { _ = e.mem.freeCaches() }, builder.lookUpInMemory,
 	} {
 		runConcurrently(use, change)
 	}

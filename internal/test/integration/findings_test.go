@@ -21,7 +21,7 @@ type delayedDisk struct {
 }
 
 func (d delayedDisk) DiskLatency() time.Duration { return time.Duration(d.latency.Load()) }
-func (delayedDisk) ProbeDisk()                   {}
+func (delayedDisk) MeasureDisk()                 {}
 
 // One node has a slow disk. The gateway is healthy and all its requests succeed, but no other node may restart.
 func TestSlowNodeKeepsGatewaysAndBlocksRestarts(t *testing.T) {

@@ -132,9 +132,9 @@ func (e *Engine) DiskLatency() time.Duration {
 	return e.syncs.latency
 }
 
-// ProbeDisk implements store.DiskMeter.
+// MeasureDisk implements store.DiskMeter.
 // It causes an fsync on an idle disk, so that DiskLatency stays current.
-func (e *Engine) ProbeDisk() {
+func (e *Engine) MeasureDisk() {
 	e.mu.Lock()
 	isIdle := len(e.journal) == 0
 	e.mu.Unlock()

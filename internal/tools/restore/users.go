@@ -98,7 +98,7 @@ func (t *Target) requireAuth(ctx context.Context) error {
 func (t *Target) checkLogin(ctx context.Context, l *adminclient.Login, users []api.User) error {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
-	r, err := t.Client.ProbeLogin(ctx)
+	r, err := t.Client.CheckLogin(ctx)
 	switch {
 	case err != nil:
 		return err

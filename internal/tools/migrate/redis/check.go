@@ -129,7 +129,7 @@ func (info serverInfo) countCalls() map[string]int64 {
 // checkCommands sorts the commands that the source has served by what Unkai would do with them.
 // It reports whether any of the commands can need several keys to change atomically.
 //
-// It skips probes ([rediscmd.IsProbe]). A command with Keys.Step > 0 takes several keys. Unless
+// It skips feature tests ([rediscmd.IsFeatureTest]). A command with Keys.Step > 0 takes several keys. Unless
 // it has Merge or Handle, Unkai cannot split it by key. IsAtomic marks a command whose callers expect its keys to
 // change together, so splitting it outside a cache namespace requires --redis-non-atomic.
 func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bool) {
@@ -142,7 +142,7 @@ func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bo
 		}
 		command, subcommand, hasSubcommand := strings.Cut(name, "|")
 		switch cmd := rediscmd.Lookup([]byte(command)); {
-		case rediscmd.IsProbe(name), name == "client|no-touch": // A Client sends the latter
+		case rediscmd.IsFeatureTest(name), name == "client|no-touch": // A Client sends the latter
 		case use.Feature == rediscmd.Administration, command == "pubsub": // checkSentinel sends PUBSUB
 			a.ToolCommands = append(a.ToolCommands, use)
 		case cmd == nil, hasSubcommand && !cmd.AcceptsSubcommand([]byte(subcommand)):

@@ -77,7 +77,7 @@ func (c *Client) start() error {
 		return err
 	}
 	c.hasExpireTime = hasClock && err == nil
-	return c.probeDatabases()
+	return c.discoverDatabases()
 }
 
 // Close closes the connection.
@@ -120,9 +120,9 @@ func (c *Client) addDatabase(db int) {
 	}
 }
 
-// probeDatabases selects each database, because some servers do not list them in INFO. It also finds the empty
+// discoverDatabases selects each database, because some servers do not list them in INFO. It also finds the empty
 // ones, which may get keys later.
-func (c *Client) probeDatabases() error {
+func (c *Client) discoverDatabases() error {
 	if c.source.Database != AllDatabases {
 		c.addDatabase(c.source.Database)
 		return nil
