@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A restore holds a shared flock on the backup's directory itself, which also works if it cannot write there. A
+// A restore holds a shared flock on the backup's directory itself, which also works if it cannot write there. An
 // update takes the exclusive lock while it deletes files of that backup. It never waits for a restore. It leaves the
 // files to a later update instead.
 

@@ -142,7 +142,7 @@ func TestWriteOutlastsASlowLogin(t *testing.T) {
 					t.Errorf("status %d (%v) from %q", res.Status, res.Err, got)
 				}
 				if dials.Load() < 2 {
-					t.Error("no probe opened a newer connection")
+					t.Error("no liveness check opened a newer connection")
 				}
 				if got := abandoned.Load(); got != test.wantAbandoned {
 					t.Errorf("the client abandoned %d logins, want %d", got, test.wantAbandoned)

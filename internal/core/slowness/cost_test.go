@@ -24,7 +24,7 @@ func TestCheckRateIsBounded(t *testing.T) {
 				m.machines[i].link = 100 + Millis(i)
 			}
 			if got := m.measureCost(4, m.run); got.sent > 75 {
-				t.Errorf("a node sent %d probes per second", got.sent)
+				t.Errorf("a node sent %d health checks per second", got.sent)
 			}
 		})
 	}
@@ -38,7 +38,7 @@ func TestSlowNodeReceivesFewChecks(t *testing.T) {
 			m.machines[0].conditions = fault
 			m.run(2000)
 			if got := m.measureCost(6, m.run); got.received > 40 {
-				t.Errorf("a node received %d probes per second", got.received)
+				t.Errorf("a node received %d health checks per second", got.received)
 			}
 			expectFindings(t, m.machines, Finding{Node: 1, Cause: cause})
 		})
@@ -111,7 +111,7 @@ func TestCPUShortageMarksNoNode(t *testing.T) {
 					}
 				})
 				if got.sent > 5 {
-					t.Errorf("a node sent %d probes per second", got.sent)
+					t.Errorf("a node sent %d health checks per second", got.sent)
 				}
 				for _, each := range m.machines {
 					each.conditions = conditions{}

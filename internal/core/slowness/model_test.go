@@ -154,7 +154,7 @@ func (m *model) measureCost(seconds int, run func(Millis)) (highest cost) {
 func (m *model) expectIdle(t *testing.T) {
 	t.Helper()
 	if c := m.measureCost(1, m.run); c.sent > 0 {
-		t.Errorf("a node of a healthy cluster sent %d probes in a second", c.sent)
+		t.Errorf("a node of a healthy cluster sent %d health checks in a second", c.sent)
 	}
 	if slices.ContainsFunc(m.machines, func(each *machine) bool { return each.isUrgent }) {
 		t.Error("a node of a healthy cluster still runs frequent steps")

@@ -82,7 +82,7 @@ func TestRareSetSendsItsValueOnce(t *testing.T) {
 		var background sync.WaitGroup
 		background.Go(func() { rt.Run(ctx) })
 		time.Sleep(time.Hour)
-		checkSet("with background probes", 1)
+		checkSet("with background clock queries", 1)
 		cancel()
 		background.Wait()
 	})

@@ -14,7 +14,7 @@
 //   - A [Session] is the counterpart of a connection for one HTTP request.
 //   - To flush replies is to send them to the client. That is unrelated to flush_all.
 //   - Many times are values of Server.Uptime. Where 0 must mean "unset", they are stored plus 1.
-//   - Package account defines holders, overdrafts and debtors. A client's permissions are an [access.Grant].
+//   - Package account defines consumers, overdrafts and debtors. A client's permissions are an [access.Grant].
 //   - A connection borrows a [Workspace] for its pending replies. While a write is blocked, its input goes to a
 //     [backlog] (read_ahead.go). Requests that will not run go to the rejecter ([Protocol.NewRejecter]).
 //   - refusals.go defines refusals, and client_socket.go half-closed connections.

@@ -127,7 +127,7 @@ type commandList struct {
 	ok       bool
 }
 
-// listCommands runs a script without executing its commands. The run's own charge covers them until it ends.
+// listCommands runs a script without executing its commands. The execution's charge covers them until it ends.
 // lookupInScript answers invalid and stateless commands, so each listed command has a key.
 func (c *conn) listCommands(s *scriptCall) (list commandList) {
 	list.reply, list.ok = c.s.queues.scripts.run(s, func(args [][]byte) resp.Value {

@@ -33,7 +33,7 @@ type replyMemory struct {
 	consumer *account.Consumer
 	mayWait  bool // The caller can wait for the memory and repeat the command, so it takes only what is spare
 	reserved int
-	used     int // By the current run of the command. It exceeds reserved after a failure.
+	used     int // By the current execution of the command. It exceeds reserved after a failure.
 }
 
 // Reserve implements rediscmd.Memory.

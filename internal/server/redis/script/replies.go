@@ -7,7 +7,7 @@ import "github.com/yuin/gopher-lua/ast"
 // transaction, which can have several keys. The analysis is conservative: every use of a global that could
 // reveal a result must be a statement of the form redis.call(...).
 type replyUsage struct {
-	references int // To the global variables that execution commands or catch their errors
+	references int // To the global variables that run commands or catch their errors
 	discarded  int // The references that start a statement of the form redis.call(...)
 }
 
