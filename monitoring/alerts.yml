@@ -1,6 +1,6 @@
 # Prometheus alerting rules. Add this file to rule_files.
 # Scrape each cluster's nodes with one job whose name starts with "unkai", and its gateways with a
-# separate job such as "unkai-gateway". See docs/MONITORING.md and docs/TROUBLESHOOTING.md.
+# separate job such as "unkai-gateway". See docs/TROUBLESHOOTING.md and docs/reference/FINDINGS.md.
 groups:
   - name: unkai
     rules:
@@ -28,7 +28,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.process }}{{ with printf \"last_over_time(unkai_info{node=%q}[1d])\" (reReplaceAll \"^node \" \"\" $labels.process) | query }} at {{ . | first | label \"instance\" }}{{- end }} has the finding {{ $labels.code }}"
-          description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+          description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."
 
       - alert: UnkaiDegraded
         expr: max by (job, code, process) (max_over_time(unkai_finding{severity="degraded"}[1m]) unless on (job, instance, code, process) max_over_time(unkai_finding_cause[1m]) unless on (job, instance, code, process) (max_over_time(unkai_finding_of_minority[1m]) and on (job) unkai_in_minority == 0))
@@ -36,7 +36,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.process }}{{ with printf \"last_over_time(unkai_info{node=%q}[1d])\" (reReplaceAll \"^node \" \"\" $labels.process) | query }} at {{ . | first | label \"instance\" }}{{- end }} has the finding {{ $labels.code }}"
-          description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+          description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."
 
       - alert: UnkaiWarning
         expr: max by (job, code, process) (max_over_time(unkai_finding{severity="warning"}[1m]) unless on (job, instance, code, process) (max_over_time(unkai_finding_of_minority[1m]) and on (job) unkai_in_minority == 0))
@@ -44,7 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.process }}{{ with printf \"last_over_time(unkai_info{node=%q}[1d])\" (reReplaceAll \"^node \" \"\" $labels.process) | query }} at {{ . | first | label \"instance\" }}{{- end }} has the finding {{ $labels.code }}"
-          description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+          description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."
 
       # The remaining rules need a history, or what only Prometheus sees.
       # A cluster of one or two nodes never tolerates a failure. The manager count excludes it.

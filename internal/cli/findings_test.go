@@ -11,25 +11,25 @@ import (
 	"unkai/internal/health/finding"
 )
 
-const troubleshootingPage = "../../docs/TROUBLESHOOTING.md"
+const findingsPage = "../../docs/reference/FINDINGS.md"
 
 // addFindingEntry puts a row before the first one of the same severity.
 func addFindingEntry(t *testing.T, row string) {
-	text, err := os.ReadFile(troubleshootingPage)
+	text, err := os.ReadFile(findingsPage)
 	if err != nil {
 		t.Fatal(err)
 	}
 	severity := strings.Split(row, "|")[2]
 	at := regexp.MustCompile(`(?m)^\| \S+ \|` + severity + `\|`).FindIndex(text)[0]
 	row = strings.NewReplacer("{is}", "A process is", "{has}", "A process has", "{its}", "its").Replace(row)
-	if err := os.WriteFile(troubleshootingPage, slices.Insert(text, at, []byte(row)...), 0o644); err != nil {
+	if err := os.WriteFile(findingsPage, slices.Insert(text, at, []byte(row)...), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // With -update, the test adds the missing entries.
 func TestEachFindingHasOneEntry(t *testing.T) {
-	text, err := os.ReadFile(troubleshootingPage)
+	text, err := os.ReadFile(findingsPage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestEachFindingHasOneEntry(t *testing.T) {
 		if entries[entry] == 0 && *update {
 			addFindingEntry(t, fmt.Sprintf("%s %s | %s |\n", entry, kind.Condition, formatText(kind.Remedy)))
 		} else if entries[entry] != 1 {
-			t.Errorf("docs/TROUBLESHOOTING.md has %d rows that start with %s", entries[entry], entry)
+			t.Errorf("docs/reference/FINDINGS.md has %d rows that start with %s", entries[entry], entry)
 		}
 		delete(entries, entry)
 		if kind.Remedy == "" || !isValidCode(kind.Code) {

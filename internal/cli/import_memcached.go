@@ -22,7 +22,7 @@ import (
 
 var errCannotFollowMemcached = usageError{errors.New(
 	"--follow would lose writes, because memcached's watch does not report incr, decr, touch or flush_all\n" +
-		"stop the writes and import without --follow; docs/MIGRATION.md also has a procedure for sessions")}
+		"stop the writes and import without --follow; for sessions, see docs/reference/IMPORT.md")}
 
 func newImportMemcachedCommand(app *app) *cobra.Command {
 	var source sourceOptions

@@ -21,7 +21,7 @@ func newStatusCommand(app *app) *cobra.Command {
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
 			"cluster takes one line. Otherwise the first line gives the root cause, and the\n" +
 			"second the next step. The consequences, the other findings and the running job\n" +
-			"follow. docs/TROUBLESHOOTING.md explains each finding's code. A cluster is not\n" +
+			"follow. docs/reference/FINDINGS.md explains each code. A cluster is not\n" +
 			"healthy while any node or gateway keeps failing its clients' requests.\n\n" +
 			"--all lists each consequence. --verbose also adds the node's own details and\n" +
 			"the full fault tolerance by node and zone.\n\n" +

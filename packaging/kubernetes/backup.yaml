@@ -1,5 +1,5 @@
 # Adds a backup to a volume every night, and uploads it under its time with rclone.
-# It needs the Secret unkai-backup; see docs/BACKUP.md#schedule-backups.
+# It needs the Secret unkai-backup; see docs/reference/RESTORE.md#scheduled-backups.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,4 +1,4 @@
-# Create the Secrets first; see docs/KUBERNETES.md#install. Then: kubectl apply -k packaging/kubernetes
+# Create the Secrets first; see docs/INSTALLING.md#kubernetes. Then: kubectl apply -k packaging/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

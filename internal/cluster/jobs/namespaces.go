@@ -347,7 +347,7 @@ func (o *Operator) countExpectingEmpty(
 	if maxKeys > 0 {
 		return counts, fmt.Errorf(
 			"%w: at least %d keys %s, and the consistency mode and --hash-tags of existing keys cannot change. "+
-				"Choose an unused prefix, or export the keys and import them again; see docs/HASH-TAGS.md#convert-existing-keys",
+				"Choose an unused prefix, or export the keys and import them again; see docs/REDIS.md#convert-existing-keys",
 			api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // When a partition heals, a coordinator applies the writes it had queued. They overwrite newer
-// values unless they are conditional (docs/CONSISTENCY.md).
+// values unless they are conditional (docs/reference/CONSISTENCY.md).
 func TestDelayedWriteChecksItsCondition(t *testing.T) {
 	for name, c := range map[string]struct {
 		compare bool

@@ -51,7 +51,8 @@ var (
 )
 
 // Declare registers a kind. Only the initializer of a package variable may call it. The code becomes a released name,
-// and 'go test ./internal/cli -run TestEachFindingHasOneEntry -update' adds it to docs/TROUBLESHOOTING.md.
+// and 'go test ./internal/cli -run TestEachFindingHasOneEntry -update' adds it to
+// docs/reference/FINDINGS.md.
 func Declare(kind Kind) *Kind {
 	kind.rank = len(kinds)
 	kinds = append(kinds, &kind)

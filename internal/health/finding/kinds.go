@@ -7,7 +7,7 @@ import (
 )
 
 // This file lists the kinds in the order of their ranks. Each code is a released name, and has an entry in
-// docs/TROUBLESHOOTING.md. Only a kind that affects clients or endangers data is critical.
+// docs/reference/FINDINGS.md. Only a kind that affects clients or endangers data is critical.
 //
 // The rank is the order of initialization, so a kind may name only earlier ones as its causes.
 
@@ -130,7 +130,7 @@ var (
 		Code: "peer_key_unusable", Severity: api.SeverityDegraded, Label: "AT RISK",
 		Effect: api.EffectAtRisk, Tasks: []string{"peer_key"},
 		Condition: "cannot use {its} peer key",
-		Remedy:    "put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key",
+		Remedy:    "put the old key back, and see docs/SECURITY.md#add-or-rotate-the-peer-key",
 	})
 	LinkBroken = Declare(Kind{
 		Code: "link_broken", Severity: api.SeverityDegraded, Label: "AT RISK",
@@ -227,7 +227,7 @@ var (
 	RequestsFailing = Declare(Kind{
 		Code: "requests_failing", Severity: api.SeverityCritical, Label: "FAILING", FailsClients: true,
 		Condition: "{is} failing requests",
-		Remedy:    "look up the error in docs/TROUBLESHOOTING.md, run 'unkai slow', and check its log",
+		Remedy:    "look up the error in docs/reference/FINDINGS.md, run 'unkai slow', and check its log",
 		Causes:    Causes{Shared: []*Kind{NoQuorum, NoSpace, FilesMissing, LinkBroken, NodeSlow, Overloaded}},
 	})
 	TooManyTombstones = Declare(Kind{
@@ -283,7 +283,7 @@ var (
 	})
 	CertificateExpiring = Declare(Kind{
 		Code: "certificate_expiring", Severity: api.SeverityWarning,
-		Remedy: "renew it; see docs/TLS.md#rotate-certificates",
+		Remedy: "renew it; see docs/SECURITY.md#rotate-certificates",
 	})
 	DataVolatile = Declare(Kind{
 		Code: "data_volatile", Severity: api.SeverityWarning,
@@ -291,7 +291,7 @@ var (
 	})
 	ZoneCritical = Declare(Kind{
 		Code: "zone_critical", Severity: api.SeverityWarning,
-		Remedy: "keep a replica in each of at least three zones; see docs/ZONES.md",
+		Remedy: "keep a replica in each of at least three zones; see docs/CLUSTER.md#deploy-across-zones",
 		Causes: Causes{Shared: Outages},
 	})
 	NodeRefused = Declare(Kind{

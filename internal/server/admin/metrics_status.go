@@ -43,7 +43,9 @@ func reportFindings(out *stat.Set, s *api.Status) {
 	for _, f := range s.Findings {
 		labels := []string{"code", f.Code, "process", strings.ToValidUTF8(f.Process, "")}
 		all.Add(1).Metric("finding",
-			"1 for each finding that this process reports. The severity is critical, degraded, warning or info. docs/TROUBLESHOOTING.md explains each code.", append(labels, "severity", string(f.Severity))...)
+			"1 for each finding that this process reports. The severity is critical, degraded, warning or info. "+
+				"docs/reference/FINDINGS.md explains each code.",
+			append(labels, "severity", string(f.Severity))...)
 		if f.CausedBy != "" {
 			all.Add(1).Metric("finding_cause",
 				"1 for each finding that is the consequence of another one. cause is the code of the root cause.", append(labels, "cause", f.CausedBy)...)

@@ -12,10 +12,10 @@ import (
 
 const (
 	reasonUnknown     = "unknown_command"
-	remedyUnknown     = "see docs/REDIS.md for the supported commands"
+	remedyUnknown     = "see docs/reference/REDIS-PROTOCOL.md for the supported commands"
 	remedyTransfer    = "copy keys in with 'unkai import redis' and out with 'unkai export --format redis'"
 	remedyNonAtomic   = "put the keys in a cache namespace or pass --redis-non-atomic"
-	remedyHashTags    = "give the keys one {tag} and turn on --hash-tags; see docs/HASH-TAGS.md"
+	remedyHashTags    = "give the keys one {tag} and turn on --hash-tags; see docs/REDIS.md#hash-tags"
 	remedyOneKey      = remedyHashTags + "; or use one key per request"
 	remedySeveralKeys = remedyNonAtomic + "; or " + remedyHashTags
 )
@@ -35,7 +35,7 @@ var refusals = []refusal{
 	{resp.Error(unknownSubcommandText), reasonUnknown, remedyUnknown},
 	{
 		rediscmd.Unsupported(unknownInScriptText), "unknown_in_script",
-		"scripts can use only the commands that act on keys; see docs/REDIS.md",
+		"scripts can use only the commands that act on keys; see docs/reference/REDIS-PROTOCOL.md",
 	},
 	{notAtomic, "crossslot", remedySeveralKeys},
 	{notIsolated, "crossslot", remedySeveralKeys},
@@ -48,11 +48,11 @@ var refusals = []refusal{
 	{notQueued, "in_transaction", "send the command outside MULTI"},
 	{
 		rediscmd.MissingInScript(""), "missing_in_script",
-		"change the script; docs/REDIS.md lists what scripts cannot use",
+		"change the script; docs/reference/REDIS-PROTOCOL.md lists what scripts cannot use",
 	},
-	{stopScript, "script_limit", "see the script limits in docs/REDIS.md"},
+	{stopScript, "script_limit", "see the script limits in docs/reference/REDIS-PROTOCOL.md"},
 	{rediscmd.Unsupported(frontend.ErrNoCache.Error()), frontend.ReasonNoCache, frontend.FlushRemedy},
-	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/REDIS.md"},
+	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/reference/REDIS-PROTOCOL.md"},
 }
 
 // recordRefusal reports an error reply to the operator if Redis would have served the request. It also gives such a

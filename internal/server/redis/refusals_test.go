@@ -58,9 +58,9 @@ func TestManualListsCommands(t *testing.T) {
 		}
 		table.WriteString(" |\n")
 	}
-	manual, err := os.ReadFile("../../../docs/REDIS.md")
+	manual, err := os.ReadFile("../../../docs/reference/REDIS-PROTOCOL.md")
 	if err != nil || !strings.Contains(string(manual), "|---|\n"+table.String()+"\n") {
-		t.Errorf("docs/REDIS.md must have these rows (%v):\n%s", err, &table)
+		t.Errorf("docs/reference/REDIS-PROTOCOL.md must have these rows (%v):\n%s", err, &table)
 	}
 }
 

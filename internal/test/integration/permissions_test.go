@@ -21,10 +21,10 @@ import (
 // The default cost of hashing a password would dominate the time of these tests.
 func init() { auth.BcryptCost = 4 }
 
-// accessRule is a request from the table in docs/SECURITY.md, with its required permission.
+// accessRule is a request from the table in docs/reference/ACCESS.md, with its required permission.
 type accessRule struct{ request, permission string }
 
-// Every command and route requires the permission that docs/SECURITY.md lists, with every
+// Every command and route requires the permission that docs/reference/ACCESS.md lists, with every
 // authentication method.
 func TestPermissionsMatchDocs(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -107,7 +107,7 @@ func isAllowed(required string, permissions, prefixes []string) bool {
 
 func readAccessTable(t *testing.T) (table []accessRule) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "SECURITY.md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "reference", "ACCESS.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func readAccessTable(t *testing.T) (table []accessRule) {
 		}
 	}
 	if len(table) == 0 {
-		t.Fatal("docs/SECURITY.md has no permission table")
+		t.Fatal("docs/reference/ACCESS.md has no permission table")
 	}
 	return table
 }
@@ -135,7 +135,7 @@ func checkTableComplete(t *testing.T, n *node.Node, table []accessRule) {
 	t.Helper()
 	has := func(request string) {
 		if !slices.ContainsFunc(table, func(a accessRule) bool { return a.request == request }) {
-			t.Errorf("docs/SECURITY.md lists no permission for %s", request)
+			t.Errorf("docs/reference/ACCESS.md lists no permission for %s", request)
 		}
 	}
 	for request := range commands {

@@ -219,7 +219,7 @@ tests:
           - exp_labels: {job: unkai, code: c, process: node n, severity: critical}
             exp_annotations:
               summary: "unkai: node n at db1:11090 has the finding c"
-              description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+              description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."
 
   - interval: 15s
     input_series:
@@ -236,7 +236,7 @@ tests:
           - exp_labels: {job: unkai, code: c, process: node n, severity: warning}
             exp_annotations:
               summary: "unkai: node n at db1:11090 has the finding c"
-              description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+              description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."
 
   - interval: 15s
     input_series:
@@ -252,7 +252,7 @@ tests:
           - exp_labels: {job: unkai, code: c, process: node n, severity: warning}
             exp_annotations:
               summary: "unkai: node n has the finding c"
-              description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+              description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."
 
   # A node that is cut off raises no alert about the others, unless no node has a majority.
   - interval: 15s
@@ -272,4 +272,4 @@ tests:
           - exp_labels: {job: unkai, code: no_quorum, process: cluster, severity: critical}
             exp_annotations:
               summary: "unkai: cluster has the finding no_quorum"
-              description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+              description: "`unkai status` shows the fact and the remedy. docs/reference/FINDINGS.md explains each code."

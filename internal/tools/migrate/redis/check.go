@@ -218,7 +218,7 @@ func (a *Assessment) checkServer(info serverInfo) {
 	limit, policy := info["maxmemory"], info["maxmemory_policy"]
 	if limit != "" && limit != "0" && policy != "noeviction" {
 		a.Warnings = append(a.Warnings,
-			"the source evicts keys, but Unkai does so only in a cache namespace; see docs/CACHES.md")
+			"the source evicts keys, but Unkai does so only in a cache namespace; see docs/FLUSHING.md")
 	}
 	if info["cluster_enabled"] == "1" {
 		a.Warnings = append(a.Warnings,
