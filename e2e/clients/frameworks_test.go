@@ -9,7 +9,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// The recipes in docs/CACHES.md clear the cache and log no user out.
+// The recipes in docs/FRAMEWORKS.md clear the cache and log no user out.
 func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCacheCluster(t, 3)
@@ -23,7 +23,8 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
 			harness.MustSucceed(t, f.script, func() error {
-				out, err := exec.Command(f.program, "testdata/"+f.script, harness.RepoPath("docs/CACHES.md"), c.Members[1].Addr).CombinedOutput()
+				manual := harness.RepoPath("docs/FRAMEWORKS.md")
+				out, err := exec.Command(f.program, "testdata/"+f.script, manual, c.Members[1].Addr).CombinedOutput()
 				if err != nil {
 					err = fmt.Errorf("%w: %s", err, out)
 				}

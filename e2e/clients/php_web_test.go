@@ -103,7 +103,7 @@ func TestClientPHPSessionsLoseNoUpdate(t *testing.T) {
 			c := &harness.Cluster{T: t}
 			c.GrowTo(3)
 			gateway := c.StartGateway(c.Members[0].Peer)
-			settings := readRecipe(t, "docs/CLIENTS.md", "; Sessions with the "+extension+" extension")
+			settings := readRecipe(t, "docs/FRAMEWORKS.md", "; Sessions with the "+extension+" extension")
 			settings = strings.ReplaceAll(settings, "127.0.0.1:11211", gateway.Addr)
 			var urls []string
 			for range workers {
@@ -150,7 +150,7 @@ func TestClientPHPPagesFailOver(t *testing.T) {
 		t.Run(extension, func(t *testing.T) {
 			c := &harness.Cluster{T: t}
 			c.GrowTo(3)
-			recipe := readRecipe(t, "docs/CONNECTING.md", "// A list of nodes with the "+extension+" extension")
+			recipe := readRecipe(t, "docs/reference/LIBRARIES.md", "// A list of nodes with the "+extension+" extension")
 			for i, m := range c.Members {
 				host, port := m.HostPort(t)
 				recipe = strings.ReplaceAll(recipe, fmt.Sprintf("'db%d', 11211", i+1), "'"+host+"', "+port)

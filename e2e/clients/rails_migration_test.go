@@ -8,7 +8,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// The Rails session migration in docs/MIGRATION.md logs no user out, and a user who logs out stays
+// The Rails session migration in docs/reference/IMPORT.md logs no user out, and a user who logs out stays
 // logged out.
 func TestRailsSessionMigration(t *testing.T) {
 	t.Parallel()
@@ -18,7 +18,9 @@ func TestRailsSessionMigration(t *testing.T) {
 	}
 	source, target := harness.StartMemcached(t), harness.NewServerConfig(t, "memory").Start(t)
 	harness.Connect(t, source).ExpectReply(t, "lru_crawler enable\r\n", "OK")
-	out, err := exec.Command(ruby, "testdata/rails_migration.rb", harness.RepoPath("docs/MIGRATION.md"), harness.BinaryPath(t), source.Addr, target.Addr).CombinedOutput()
+	manual := harness.RepoPath("docs/reference/IMPORT.md")
+	out, err := exec.Command(ruby, "testdata/rails_migration.rb", manual, harness.BinaryPath(t),
+		source.Addr, target.Addr).CombinedOutput()
 	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
 		t.Errorf("%v\n%s", err, out)
 	}

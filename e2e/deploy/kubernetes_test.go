@@ -22,7 +22,7 @@ type deployment struct {
 	gateway string // The address of the Service unkai-gateway
 }
 
-// The manifests and the procedures of docs/KUBERNETES.md work while clients use the gateways.
+// The manifests and the procedures of docs/INSTALLING.md work while clients use the gateways.
 func TestKubernetes(t *testing.T) {
 	startKubernetes(t)
 	logOnFailure(t, `kubectl get pods -o wide; kubectl events | tail -n 15

@@ -12,8 +12,8 @@ import (
 )
 
 // application is a program in testdata/frameworks with one of the protocols. It takes its settings from
-// docs/CACHES.md. Each run is one visit of a user: it uses the cache, writes several keys, clears the cache, and prints
-// the session's ID and number of visits.
+// docs/FRAMEWORKS.md. Each run is one visit of a user: it uses the cache, writes several keys, clears the cache, and
+// prints the session's ID and number of visits.
 type application struct {
 	interpreter, script, protocol string
 	session                       string // Empty before the first visit
@@ -21,7 +21,8 @@ type application struct {
 }
 
 func (a *application) visit(t *testing.T, s *site) {
-	script, manual := harness.RepoPath("e2e/manual/testdata/frameworks/"+a.script), harness.RepoPath("docs/CACHES.md")
+	script := harness.RepoPath("e2e/manual/testdata/frameworks/" + a.script)
+	manual := harness.RepoPath("docs/FRAMEWORKS.md")
 	out := s.run(t, strings.Join([]string{"ssh root@app1", a.interpreter, script, manual, a.protocol, a.session}, " "))
 	a.visits++
 	session, visits, _ := strings.Cut(strings.TrimSpace(out), " ")
@@ -39,6 +40,8 @@ func TestFrameworksRunOnProductionCluster(t *testing.T) {
 		t.Skip("UNKAI_PYTHON_ENV is not set; .ci/run full sets it if micromamba is installed")
 	}
 	ruby, php := testenv.RequireProgram(t, "ruby", "ruby"), testenv.RequireProgram(t, "php", "php-cli")
+	harness.UseGlobalNodeModules(t)
+	node := "NODE_PATH=" + os.Getenv("NODE_PATH") + " " + testenv.RequireProgram(t, "node", "nodejs")
 	applications := []*application{
 		{interpreter: "/usr/bin/python3", script: "visit.py", protocol: "memcached"},
 		{interpreter: filepath.Join(pythonEnv, "bin/python"), script: "visit.py", protocol: "redis"},
@@ -46,6 +49,7 @@ func TestFrameworksRunOnProductionCluster(t *testing.T) {
 		{interpreter: ruby, script: "visit.rb", protocol: "redis"},
 		{interpreter: php, script: "visit.php", protocol: "memcached"},
 		{interpreter: php, script: "visit.php", protocol: "redis"},
+		{interpreter: node, script: "visit.mjs", protocol: "redis"},
 	}
 	s := newSite(t)
 	visitAll := func(step string) {

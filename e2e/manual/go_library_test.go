@@ -12,12 +12,12 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// TestGoManual follows docs/GO.md in a module outside the source tree. It then passes the program's
+// TestGoManual follows docs/reference/GO.md in a module outside the source tree. It then passes the program's
 // data directory to "unkai serve" and back.
 func TestGoManual(t *testing.T) {
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
-	page, err := os.ReadFile(harness.RepoPath("docs/GO.md"))
+	page, err := os.ReadFile(harness.RepoPath("docs/reference/GO.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ func TestProductionGuide(t *testing.T) {
 		s.expect(t, "unkai debug report.tar.gz 2>&1", "3 nodes, 1 gateway")
 	})
 	s.runUnderLoad(t, "renew the certificates", redis, func(t *testing.T) {
-		s.run(t, readShellBlocks(t, "TLS.md", "## Rotate certificates")[0])
+		s.run(t, readShellBlocks(t, "SECURITY.md", "## Rotate certificates")[0])
 		s.awaitCertificate(t, "db1/node", "db1:11080")
 		s.awaitCertificate(t, "app1/gateway", "app1:11091")
 	})
@@ -84,8 +84,8 @@ func TestProductionGuide(t *testing.T) {
 		s.expect(t, redis+"hset 'limit:{joe}:a' field 1", "1")
 		const setBoth = "msetnx 'limit:{joe}:c' 1 'limit:{joe}:d' 1"
 		s.expect(t, redis+setBoth, "run 'unkai namespace set limit: --hash-tags'")
-		s.expect(t, "! unkai namespace set limit: --hash-tags 2>&1", "docs/HASH-TAGS.md#convert-existing-keys")
-		s.run(t, readShellBlocks(t, "HASH-TAGS.md", "## Convert existing keys")[0])
+		s.expect(t, "! unkai namespace set limit: --hash-tags 2>&1", "docs/REDIS.md#convert-existing-keys")
+		s.run(t, readShellBlocks(t, "REDIS.md", "### Convert existing keys")[0])
 		s.await(t, redis+"--no-raw "+setBoth, "(integer) 1")
 		s.expect(t, redis+"hget 'limit:{joe}:a' field", "1")
 		s.expect(t, redis+"del 'limit:{joe}:a' 'limit:{joe}:c' 'limit:{joe}:d'", "3")
@@ -93,7 +93,7 @@ func TestProductionGuide(t *testing.T) {
 	if testenv.IsThorough() {
 		s.runUnderLoad(t, "replace a lost directory", redis, func(t *testing.T) {
 			s.run(t, "mv ~/cluster ~/lost")
-			steps := readShellBlocks(t, "TLS.md", "## Replace a lost directory")
+			steps := readShellBlocks(t, "reference/ACCESS.md", "## Replace a lost directory")
 			s.run(t, strings.Replace(strings.Join(steps, ""), "\n", "\ncp ~/lost/app.login ~/cluster\n", 1))
 			s.awaitCertificate(t, "db1/node", "db1:11080")
 			s.awaitCertificate(t, "app1/gateway", "app1:11091")
@@ -101,6 +101,16 @@ func TestProductionGuide(t *testing.T) {
 			s.run(t, "scp ~/cluster/prometheus/* root@mon:/etc/prometheus/; ssh root@mon systemctl restart prometheus")
 		})
 	}
+
+	s.run(t, "ssh root@db2 systemctl kill unkai; ssh root@db2 mv /var/lib/unkai /var/lib/lost-disk")
+	s.runUnderLoad(t, "replace a lost disk", redis, func(t *testing.T) {
+		steps := readShellBlocks(t, "CLUSTER.md", "## Replace a lost disk")
+		s.run(t, steps[0]+steps[1])
+		s.await(t, "unkai nodes", "✕ down")
+		s.await(t, "unkai nodes", " waiting ")
+		s.run(t, steps[2])
+		s.await(t, "unkai status", "healthy: 3 nodes, tolerates 1 node failure")
+	})
 
 	s.run(t, "ssh root@db3 systemctl kill unkai")
 	s.expect(t, "! unkai status --restart-safe --http db3:11080 2>&1", "cannot tell")
@@ -119,15 +129,18 @@ func TestProductionGuide(t *testing.T) {
 	})
 	s.runUnderLoad(t, "restore a backup", redis, func(t *testing.T) {
 		s.expect(t, "ssh root@db1 systemctl start unkai-backup", "3 keys in total")
-		s.run(t, "unkai delete cart:1")
-		s.run(t, readShellBlocks(t, "BACKUP.md", "### Restore a scheduled backup")[0])
+		s.run(t, "unkai delete cart:1; unkai delete cart:2")
+		s.run(t, readShellBlocks(t, "BACKUP.md", "## Get a deleted key back")[0])
 		s.expect(t, redis+"get cart:1", "apples")
+		s.expect(t, redis+"--no-raw exists cart:2", "(integer) 0")
+		s.run(t, readShellBlocks(t, "BACKUP.md", "## Restore a backup")[0])
+		s.expect(t, redis+"get cart:2", "pears")
 	})
 	if !testenv.IsThorough() {
 		return
 	}
 	s.runUnderLoad(t, "change the CA", redis, func(t *testing.T) {
-		for _, step := range readShellBlocks(t, "TLS.md", "## Change the CA") {
+		for _, step := range readShellBlocks(t, "reference/ACCESS.md", "## Change the CA") {
 			s.run(t, step+`unkai init ~/cluster
 				for host in db1 db2 db4 app1; do scp ~/cluster/$host/* root@$host:/etc/unkai/; done`)
 			for _, host := range []string{"db1", "db2", "db4"} {

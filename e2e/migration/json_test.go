@@ -19,7 +19,7 @@ func TestBulkChangeKeepsConcurrentWrites(t *testing.T) {
 	for key := range strings.FieldsSeq("plain written deleted touched doubled {t}1 {t}2 local1 local2") {
 		n.Want("SET price:"+key+" 10 EXAT 4000000000", "+OK")
 	}
-	export, rest, _ := strings.Cut(readRecipes(t, "MIGRATION.md", "### Change many keys")[0], " &&\njq")
+	export, rest, _ := strings.Cut(readRecipes(t, "reference/IMPORT.md", "### Change many keys")[0], " &&\njq")
 	runRecipe(t, n, dir, export, 0)
 	n.Want("INCR price:written; DEL price:deleted; PERSIST price:touched; INCRBY price:doubled 10; INCR price:{t}2; SET price:local2 11", "+OK")
 	runRecipe(t, n, dir, "jq"+rest, 1, "stored 4 keys",
@@ -93,7 +93,7 @@ func TestExportRejectsAnEmptyPrefix(t *testing.T) {
 func TestConversionDeletesOnlyWhatItHasSaved(t *testing.T) {
 	t.Parallel()
 	n, dir := startTarget(t), t.TempDir()
-	recipe := readRecipes(t, "HASH-TAGS.md", "## Convert existing keys")[0]
+	recipe := readRecipes(t, "REDIS.md", "### Convert existing keys")[0]
 	n.Want("SET limit:{a}1 1; SET limit:{a}2 2", "+OK")
 	runRecipe(t, n, dir, strings.Replace(recipe, "--output ", "--output missing/", 1), 1)
 	runRecipe(t, n, dir, recipe, 0, "stored 2 keys")

@@ -54,7 +54,7 @@ func TestCheckFindsWhatPreventsFollowing(t *testing.T) {
 // Redis 6.2 grants all channels to a new user.
 func TestManualsPermissionsSuffice(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(harness.RepoPath("docs/MIGRATION.md"))
+	text, err := os.ReadFile(harness.RepoPath("docs/reference/IMPORT.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -102,7 +102,7 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	direct.Want("DBSIZE", ":1")
 }
 
-// This is the recipe in docs/CACHES.md, for strong and for always-writable keys.
+// This is the recipe in docs/FLUSHING.md, for strong and for always-writable keys.
 func TestRedisDatabaseAsCache(t *testing.T) {
 	t.Parallel()
 	for _, quorum := range []string{"2", "1"} {

@@ -141,7 +141,7 @@ func TestRefusedNodesCreateNoSecondCluster(t *testing.T) {
 	s.await(2, "apples", "get", "cart:1")
 }
 
-// These are the steps of docs/TLS.md, "Add or rotate the peer key".
+// These are the steps of docs/SECURITY.md, "Add or rotate the peer key".
 func TestKeyRotationAdmitsNoStranger(t *testing.T) {
 	t.Parallel()
 	const gatewayHost, strangerHost = 1, 2

@@ -1,4 +1,4 @@
-# Migrates sessions with the code in docs/MIGRATION.md, and prints the visit count at each stage.
+# Migrates sessions with the code in docs/reference/IMPORT.md, and prints the visit count at each stage.
 require 'action_dispatch'
 require 'active_support/cache'
 require 'active_support/cache/mem_cache_store'

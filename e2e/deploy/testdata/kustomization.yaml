@@ -5,7 +5,7 @@ patches:
   - target: {kind: StatefulSet}
     patch: |
       - {op: replace, path: /spec/template/spec/containers/0/resources/requests/cpu, value: 100m}
-  # docs/KUBERNETES.md opens the Redis port in this way.
+  # docs/reference/OPERATIONS.md opens the Redis port in this way.
   - target: {kind: StatefulSet|Deployment}
     patch: |
       - {op: add, path: /spec/template/spec/containers/0/env/-, value: {name: UNKAI_REDIS, value: ":6379"}}

@@ -14,13 +14,13 @@ openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway
   openssl x509 -req -CA ca.crt -CAkey ca.key -CAcreateserial -out gateway.crt \
   -extfile <(echo subjectAltName=DNS:gateway.unkai-node)`
 
-// CreateCertificates runs the openssl commands of docs/TLS.md and returns the directory with
+// CreateCertificates runs the openssl commands of docs/SECURITY.md and returns the directory with
 // the CA and certificates.
 func CreateCertificates(t *testing.T) (dir string) {
 	t.Helper()
 	bash := testenv.RequireProgram(t, "bash", "bash")
 	testenv.RequireProgram(t, "openssl", "openssl")
-	page, err := os.ReadFile(RepoPath("docs/TLS.md"))
+	page, err := os.ReadFile(RepoPath("docs/SECURITY.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func CreateCertificates(t *testing.T) (dir string) {
 	_, rest, _ := strings.Cut(section, "```sh\n")
 	commands, _, ok := strings.Cut(rest, "```")
 	if !ok || !strings.HasPrefix(commands, "openssl ") {
-		t.Fatal("the section Enable TLS of docs/TLS.md does not begin with the openssl commands")
+		t.Fatal("the section Enable TLS of docs/SECURITY.md does not begin with the openssl commands")
 	}
 	cmd := exec.Command(bash, "-e", "-c", commands+gatewayCertCommands)
 	cmd.Dir = t.TempDir()

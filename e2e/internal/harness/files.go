@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// RepoPath returns the absolute path of a file in the repository, such as "docs/TLS.md".
+// RepoPath returns the absolute path of a file in the repository, such as "docs/SECURITY.md".
 func RepoPath(name string) string { return filepath.Join(repoRoot(), name) }
 
 // repoRoot returns the nearest directory with a go.mod. go test runs in the directory of the package.
