@@ -32,7 +32,7 @@ const coverageInterval = 500 * time.Millisecond
 // awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An
 // operator's recovery ends the wait through ctx.
 func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) error {
-	isAlone := len(d.cluster.members.KnownTopology().Nodes) == 1 && !d.cluster.starter.IsStale()
+	isAlone := len(d.cluster.members.KnownTopology().Nodes) == 1 && !d.starter.IsStale()
 	// No replica can cover a single node. It waits only if there is data to recover, and an HTTP port on
 	// which the operator can start the recovery.
 	if isAlone && damage.condition != disaster.Empty && d.cfg.HTTP == "" {
@@ -51,7 +51,7 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 		ServingFunc: d.cluster.members.ServingFunc,
 	}
 	for attempt := 0; ; attempt++ {
-		if err := d.cluster.starter.Refresh(ctx); err != nil {
+		if err := d.starter.Refresh(ctx); err != nil {
 			return err
 		}
 		err := d.checkCoverage(ctx, coverage, damage)

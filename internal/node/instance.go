@@ -55,6 +55,7 @@ type env struct {
 type localData struct {
 	*env
 	cluster *clusterServices
+	starter *startup.Starter // Checks the directory, and starts a new incarnation after a loss
 
 	dir          *datadir.Directory
 	mount        mounts.Mount          // Of dir
@@ -71,7 +72,6 @@ type clusterServices struct {
 	rpc       *rpc.Endpoint
 	port      *peer.Transport // Nil if Config.Network is set
 	members   *membership.Membership
-	starter   *startup.Starter
 	recovery  *recovery.Participant
 	health    *slownodes.Monitor
 	remotes   *replica.Remotes
@@ -136,7 +136,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if n.recovery.Pending() != nil || n.recovery.IsRestoring() {
 		return n.runRecovery(ctx)
 	}
-	if err := n.starter.EnterCluster(ctx); err != nil {
+	if err := n.data.starter.EnterCluster(ctx); err != nil {
 		return err
 	}
 	if n.port != nil {
@@ -208,5 +208,5 @@ func (n *instance) raiseOldLevel(ctx context.Context) error {
 		return nil
 	}
 	defer n.interruptOnFailure()()
-	return n.starter.RaiseOldLevel(ctx, n.data.checkStoredEpoch, n.process.onWaiting)
+	return n.data.starter.RaiseOldLevel(ctx, n.data.checkStoredEpoch, n.process.onWaiting)
 }

@@ -50,7 +50,7 @@ func (n *instance) openNetwork() error {
 		return err
 	}
 	n.members = m
-	n.starter = n.newStarter()
+	n.data.starter = n.newStarter()
 	n.health.SetMembers(slownodes.Members{
 		Topology:    m.Topology,
 		IsAlive:     m.Network().IsAlive,

@@ -49,7 +49,7 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 	if err := d.restoredFlag.RecordStart(); err != nil {
 		return err
 	}
-	if d.cluster.starter.IsStale() {
+	if d.starter.IsStale() {
 		// Before the store was replaced, a new announcement would have made the old copy look recent.
 		return d.cluster.members.AnnounceAddress()
 	}
@@ -57,7 +57,7 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 }
 
 func (d *localData) openMemoryStore(ctx context.Context) error {
-	starter := d.cluster.starter
+	starter := d.starter
 	hasOldRecords := starter.IsStale() && d.carried.hasStore.Load()
 	if hasOldRecords {
 		if err := d.awaitCoverage(ctx, &oldCopy); err != nil {
@@ -82,7 +82,7 @@ func (d *localData) openMemoryStore(ctx context.Context) error {
 // beginRun adds this process to the node's history. The store must be open and unchanged.
 func (d *localData) beginRun() error {
 	counter, _ := d.store.engine.(store.CommitCounter)
-	unchecked, err := d.cluster.starter.BeginRun(counter)
+	unchecked, err := d.starter.BeginRun(counter)
 	if d.cluster.port != nil {
 		d.cluster.port.Reconnect(unchecked)
 	}
@@ -190,7 +190,7 @@ const coverageLifetime = 30 * time.Second
 func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 	limited, cancel := context.WithTimeout(ctx, coverageLifetime)
 	defer cancel()
-	err := d.cluster.starter.Rejoin(limited)
+	err := d.starter.Rejoin(limited)
 	if err != nil && limited.Err() != nil {
 		d.process.onWaiting()
 		return false, ctx.Err()
@@ -202,7 +202,7 @@ func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 // IsStale means that a peer knew a later state of this node at startup. It stays true after Rejoin. The journal's
 // condition persists a loss that opening the store would not reveal, for example after a salvage.
 func (d *localData) openIfIntact() (*storeDamage, error) {
-	if d.cluster.starter.IsStale() {
+	if d.starter.IsStale() {
 		return &oldCopy, nil
 	}
 	if d.journal.Condition() != disaster.Intact {
@@ -255,7 +255,7 @@ func (d *localData) replaceStore() error {
 		return fmt.Errorf("drop this node's stale data: %w", err)
 	}
 	d.store.discarded = true
-	if err := d.cluster.starter.RecordEmptyStore(); err != nil {
+	if err := d.starter.RecordEmptyStore(); err != nil {
 		return err
 	}
 	if err := d.beginRun(); err != nil {
@@ -281,7 +281,7 @@ func (d *localData) openEmptyEngine(buckets int) error {
 	// The other replicas cover only the store that this node used last. Any other may hold keys that
 	// a recovery gave up, or that the operator wants back.
 	remove := d.replaced.add // Moves the files aside and keeps them
-	if !d.cluster.starter.IsStale() && d.journal.Condition() == disaster.Intact {
+	if !d.starter.IsStale() && d.journal.Condition() == disaster.Intact {
 		if isLastUsed, err := salvage.IsLastUsed(cfg.Files()); err == nil && isLastUsed {
 			remove = func(cfg disk.Config) error { return salvage.Discard(cfg.Files()) }
 		}
