@@ -101,11 +101,11 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 		node := gaps.prepareAttempt(isRetry)
 		err := s.fetchFromNode(ctx, node, &q, keys, gaps)
 		q.FirstHash = max(q.FirstHash, keys.next)
-		var permanent PermanentError
+		permanent, isPermanent := errors.AsType[PermanentError](err)
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &permanent):
+		case isPermanent:
 			return permanent.Err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)

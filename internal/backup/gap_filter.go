@@ -72,7 +72,7 @@ func (f *gapFilter) prepareAttempt(isRetry bool) (node string) {
 // A clusterError comes from a node that has responded, but usually cannot read the next keys. After any other
 // error, the node counts as unreachable.
 func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
-	if errors.As(err, new(clusterError)) {
+	if _, hasResponded := errors.AsType[clusterError](err); hasResponded {
 		if madeProgress || f.failingSince.IsZero() {
 			f.failingSince = time.Now()
 		}

@@ -343,11 +343,12 @@ func (in *directoryInput) Close() error {
 }
 
 // verifyFile reads one file, and returns nil if it is intact.
-func (d *Directory) verifyFile(part int, f manifestEntry) (corruption *CorruptionError) {
+func (d *Directory) verifyFile(part int, f manifestEntry) *CorruptionError {
 	it := d.newPartIterator(part, []manifestEntry{f})
 	it.OnGap = func(*Gap) {} // a gap is not damage to the file
 	for {
-		if _, err := it.Next(); errors.As(err, &corruption) || err != nil {
+		if _, err := it.Next(); err != nil {
+			corruption, _ := errors.AsType[*CorruptionError](err) // nil for io.EOF
 			return corruption
 		}
 	}

@@ -139,13 +139,13 @@ func readManifest(path string) (*Manifest, error) {
 
 // causeOf strips the path from a file error, because a Problem already names the file.
 func causeOf(err error) error {
-	var inPath *fs.PathError
+	inPath, hasPath := errors.AsType[*fs.PathError](err)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return errMissing
 	case errors.Is(err, io.EOF):
 		return errors.New("empty")
-	case errors.As(err, &inPath):
+	case hasPath:
 		return inPath.Err
 	}
 	return err
@@ -192,7 +192,7 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 	if mirror != nil {
 		d.mirrorChecksum = mirror.Checksum
 	}
-	var newer newerFormatError
+	_, isNewer := errors.AsType[newerFormatError](mainErr)
 	switch {
 	case copiesDisagree(main, mirror):
 		if d.prefersMirror(main, mirror) {
@@ -200,7 +200,7 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 		} else {
 			mirror, mirrorErr = nil, errForeign
 		}
-	case mirror == nil && errors.As(mainErr, &newer) && (write || len(names) == 0):
+	case mirror == nil && isNewer && (write || len(names) == 0):
 		// No checksum has verified the format number, so it may be corrupt. A reader that has files therefore
 		// skips this case, and reconstructs the manifest from their headers.
 		return mainErr

@@ -122,15 +122,15 @@ func (c Client) requestKey(
 	resp, err := c.sendWithHeader(ctx, method, path, body, header)
 	// A notHTTPError is a response in another protocol or a closed connection. The latter is replaced here, so that
 	// the write counts as in doubt. After a handshakeError (TLS), the server has not read the request.
-	var notHTTP notHTTPError
-	// The node may have crashed.
-	if errors.As(err, &notHTTP) && !strings.Contains(notHTTP.cause.Error(), "malformed HTTP") {
+	notHTTP, isNotHTTP := errors.AsType[notHTTPError](err)
+	isOtherProtocol := isNotHTTP && strings.Contains(notHTTP.cause.Error(), "malformed HTTP")
+	if isNotHTTP && !isOtherProtocol { // The node may have crashed
 		err = fmt.Errorf("the server at %s closed the connection: it has stopped, or this is not its --http address",
 			c.Address)
 	}
 	switch {
 	case err == nil:
-	case !dialed.Load() || errors.As(err, new(handshakeError)) || errors.As(err, &notHTTP):
+	case !dialed.Load() || errors.As(err, new(handshakeError)) || isOtherProtocol:
 		return Response{}, nil, err
 	case isWrite && connected.Load():
 		return Response{}, nil, fmt.Errorf("%w: no response to the write: %w", ErrInDoubt, err)

@@ -34,27 +34,27 @@ var alerts = []struct{ text, explanation string }{
 
 // ExplainError rewords a failed TLS handshake for operators. It returns other errors unchanged.
 func ExplainError(err error) error {
-	var explained explainedError
-	var unknown x509.UnknownAuthorityError
-	var host x509.HostnameError
-	var invalid x509.CertificateInvalidError
-	var record tls.RecordHeaderError
+	_, isExplained := errors.AsType[explainedError](err)
+	unknown, isUnknownCA := errors.AsType[x509.UnknownAuthorityError](err)
+	host, isOtherHost := errors.AsType[x509.HostnameError](err)
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
+	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
 	text := ""
 	switch {
-	case err == nil, errors.As(err, &explained):
+	case err == nil, isExplained:
 		return err
-	case errors.As(err, &unknown):
+	case isUnknownCA:
 		text = "the remote certificate was issued by a CA that is not in --tls-ca"
 		if unknown.Cert != nil {
 			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca",
 				SubjectNames(unknown.Cert), unknown.Cert.Issuer)
 		}
-	case errors.As(err, &host) && hasOnlyCommonName(host.Certificate):
+	case isOtherHost && hasOnlyCommonName(host.Certificate):
 		text = fmt.Sprintf("the remote certificate for %s has no subjectAltName, which must include %s",
 			host.Certificate.Subject, host.Host)
-	case errors.As(err, &host):
+	case isOtherHost:
 		text = fmt.Sprintf("the remote certificate is for %s, not for %s", SubjectNames(host.Certificate), host.Host)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+	case isInvalid && invalid.Reason == x509.Expired:
 		subject := "the remote certificate"
 		if invalid.Cert.IsCA {
 			subject = fmt.Sprintf("the certificate of the CA %s", invalid.Cert.Subject)
@@ -64,9 +64,9 @@ func ExplainError(err error) error {
 			text = fmt.Sprintf("%s is not valid before %s: check the clock",
 				subject, invalid.Cert.NotBefore.Format(time.DateOnly))
 		}
-	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
+	case isInvalid && invalid.Reason == x509.IncompatibleUsage:
 		text = "the remote certificate does not allow this use: check its extendedKeyUsage"
-	case errors.As(err, &record):
+	case isPlaintext:
 		text = "the remote side does not use TLS"
 	default:
 		for _, a := range alerts {

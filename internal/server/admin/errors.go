@@ -52,10 +52,10 @@ func (e httpError) Error() string { return e.text }
 // toHTTPError returns the response for an error. An error without a known code is reported as
 // errcode.Unavailable.
 func toHTTPError(err error) httpError {
-	var httpErr httpError
+	httpErr, isResponse := errors.AsType[httpError](err)
 	code := errcode.Of(err)
 	switch {
-	case errors.As(err, &httpErr):
+	case isResponse:
 		return httpErr
 	case code == errcode.StoreFull, code == errcode.Overloaded: // The API uses these codes only for requests on one key
 	case statusByCode[code] != 0:

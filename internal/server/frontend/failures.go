@@ -69,9 +69,9 @@ var clientMistakes = []error{
 
 // IsClientMistake reports whether a request would have failed on any server.
 func IsClientMistake(err error) bool {
-	var denied PermissionError
-	var invalid ClientError
-	if errors.As(err, &denied) || errors.As(err, &invalid) {
+	_, isDenied := errors.AsType[PermissionError](err)
+	_, isInvalid := errors.AsType[ClientError](err)
+	if isDenied || isInvalid {
 		return true
 	}
 	for _, mistake := range clientMistakes {

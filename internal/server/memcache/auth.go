@@ -210,8 +210,8 @@ func (c *conn) handleSASL(req *request, body []byte) {
 // The rate is measured with a leaky bucket. Each denial adds a quarter of deniedCloseDelay to a backlog that
 // shrinks in real time, so a burst of up to four denials is not delayed.
 func (c *conn) throttleDeniedReads(req *request, err error) {
-	var denied frontend.PermissionError
-	if !req.quiet || !req.format.isRead() || !errors.As(err, &denied) {
+	_, isDenied := errors.AsType[frontend.PermissionError](err)
+	if !req.quiet || !req.format.isRead() || !isDenied {
 		return
 	}
 	now := time.Now().UnixNano()

@@ -70,9 +70,8 @@ func partlyApplied(failure resp.Value) resp.Value {
 
 // describeFailure returns the reply for a result that has an error.
 func describeFailure(res *kv.Result) resp.Value {
-	var denied frontend.PermissionError
-	switch {
-	case errors.As(res.Err, &denied):
+	switch denied, isDenied := errors.AsType[frontend.PermissionError](res.Err); {
+	case isDenied:
 		return resp.Error("NOPERM " + denied.Error())
 	case res.Status == kv.InDoubt:
 		return inDoubt(res.Err)

@@ -72,9 +72,8 @@ func (c *httpClient) writeKey(key, value, etag string) kv.Result {
 	}
 	r, _, err := c.Send(context.Background(), method, key, value, header)
 	code, body := r.Status, r.Body
-	var opErr *net.OpError
-	switch {
-	case err != nil && errors.As(err, &opErr) && opErr.Op == "dial":
+	switch opErr, isOpErr := errors.AsType[*net.OpError](err); {
+	case isOpErr && opErr.Op == "dial":
 		return kv.Result{Status: kv.Failed, Err: err}
 	case err != nil && code == 0:
 		return kv.Result{Status: kv.InDoubt, Err: err}

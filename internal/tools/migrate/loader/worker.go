@@ -75,9 +75,8 @@ func (w *worker) storeBatch(b *batch) error {
 		err := w.sendBatch(b)
 		// After a connection error, try each endpoint before backing off or giving up.
 		hasNextEndpoint := w.client == nil && w.endpointIndex%len(w.l.cfg.Endpoints) != firstEndpoint
-		var fatal fatalError
-		switch {
-		case errors.As(err, &fatal):
+		switch _, isFatal := errors.AsType[fatalError](err); {
+		case isFatal:
 			return err
 		case w.l.ctx.Err() != nil:
 			return nil // Loader.err reports the cancellation
@@ -164,7 +163,7 @@ func (w *worker) sendBatch(b *batch) error {
 		if err == nil {
 			continue
 		}
-		if errors.As(err, new(fatalError)) {
+		if _, isFatal := errors.AsType[fatalError](err); isFatal {
 			return err
 		}
 		if w.client != nil && netclient.IsConnectionError(res.Err) {
