@@ -3,7 +3,7 @@ package records
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"math"
@@ -146,13 +146,14 @@ func parseCollection(flags uint32, text []byte, isBase64 bool) ([]byte, error) {
 	case !isObject && text[0] != '[':
 		return nil, fmt.Errorf("a %s must be an array", rediskey.TypeName(flags))
 	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	if _, err := d.Token(); err != nil {
+	// parseText and findRepeatedMember report these two faults in the user's terms.
+	d := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	if _, err := d.ReadToken(); err != nil {
 		return nil, err
 	}
 	var members []member
-	for d.More() {
-		m, err := parseMember(d, text, flags, isBase64)
+	for d.PeekKind() != ']' && d.PeekKind() != '}' {
+		m, err := parseMember(d, flags, isBase64)
 		if err != nil {
 			return nil, err
 		}
@@ -167,24 +168,16 @@ func parseCollection(flags uint32, text []byte, isBase64 bool) ([]byte, error) {
 	return encodeMembers(flags, members), nil
 }
 
-func parseMember(d *json.Decoder, text []byte, flags uint32, isBase64 bool) (m member, err error) {
-	var raw json.RawMessage
-	if flags == rediskey.ListFlags || flags == rediskey.SetFlags {
-		if err := d.Decode(&raw); err != nil {
-			return m, err
-		}
-		m.name, err = parseText(raw, isBase64)
+func parseMember(d *jsontext.Decoder, flags uint32, isBase64 bool) (m member, err error) {
+	raw, err := d.ReadValue()
+	if err != nil {
 		return m, err
 	}
-	// Token would silently replace an unpaired surrogate in the name, so parseText gets the name's source.
-	start := d.InputOffset()
-	if _, err := d.Token(); err != nil {
+	m.name, err = parseText(raw, isBase64)
+	if err != nil || flags == rediskey.ListFlags || flags == rediskey.SetFlags {
 		return m, err
 	}
-	if m.name, err = parseText(bytes.TrimLeft(text[start:d.InputOffset()], ", \t"), isBase64); err != nil {
-		return m, err
-	}
-	if err := d.Decode(&raw); err != nil {
+	if raw, err = d.ReadValue(); err != nil {
 		return m, err
 	}
 	if flags == rediskey.HashFlags {

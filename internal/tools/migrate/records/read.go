@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -12,9 +13,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/base/textfile"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
@@ -94,12 +95,7 @@ type LineError struct {
 
 // Error returns the line number and the cause, without control characters.
 func (e *LineError) Error() string {
-	return fmt.Sprintf("line %d: %s", e.Line, strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return utf8.RuneError
-	}, e.Err.Error()))
+	return fmt.Sprintf("line %d: %s", e.Line, humanize.ReplaceUnprintable(e.Err.Error()))
 }
 
 // Unwrap returns the cause.
@@ -291,7 +287,6 @@ func decodeField(
 
 // parseText returns the bytes of a JSON string, or of a number taken literally.
 func parseText(text []byte, isBase64 bool) ([]byte, error) {
-	var s string
 	switch isNumber := text[0] == '-' || (text[0] >= '0' && text[0] <= '9'); {
 	case isNumber && !isBase64:
 		return bytes.Clone(text), nil
@@ -301,21 +296,19 @@ func parseText(text []byte, isBase64 bool) ([]byte, error) {
 		return nil, fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does",
 			truncateInput(text))
 	}
-	if err := json.Unmarshal(text, &s); err != nil {
-		return nil, err
-	}
-	if hasUnpairedSurrogate(text, s) {
+	unquoted, err := jsontext.AppendUnquote([]byte{}, text)
+	if err != nil { // parseLine has checked the syntax and the UTF-8
 		return nil, fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64",
 			truncateInput(text))
 	}
 	if !isBase64 {
-		return []byte(s), nil
+		return unquoted, nil
 	}
 	encoding := base64.RawStdEncoding
-	if strings.ContainsAny(s, "-_") {
+	if bytes.ContainsAny(unquoted, "-_") {
 		encoding = base64.RawURLEncoding
 	}
-	return encoding.DecodeString(strings.TrimRight(s, "="))
+	return encoding.AppendDecode([]byte{}, bytes.TrimRight(unquoted, "="))
 }
 
 // simplifyJSONError removes the names of Go types from an error.
@@ -345,19 +338,6 @@ func (n *jsonCAS) UnmarshalJSON(b []byte) error {
 	}
 	*n = jsonCAS(v)
 	return nil
-}
-
-// hasUnpairedSurrogate reports whether decoding a JSON string has produced more replacement characters
-// than the input had. Package json replaces such a surrogate without an error.
-func hasUnpairedSurrogate(input []byte, decoded string) bool {
-	n := strings.Count(decoded, "\ufffd")
-	if n == 0 {
-		return false
-	}
-	literal := bytes.Count(input, []byte("\ufffd"))
-	withoutBackslashes := bytes.ReplaceAll(input, []byte(`\\`), nil) // An escaped backslash starts no escape
-	escaped := bytes.Count(bytes.ToLower(withoutBackslashes), []byte(`\ufffd`))
-	return n > literal+escaped
 }
 
 func truncateInput(b []byte) string {
