@@ -327,42 +327,34 @@ func (t *table) nextRecord(offset int64) (b block, corruptBytes int64, err error
 	return b, 0, io.EOF
 }
 
-// skipCorruption finds the next record after a corrupt range. Remnants of a deleted record can look
-// valid, so it accepts a record only if a lookup of its key leads to it.
+// skipCorruption finds the next record after a corrupt range.
 func (t *table) skipCorruption(from int64) (b block, corruptBytes int64, err error) {
 	step := int64(1) << t.align
 	for offset := (from/step + 1) * step; offset < t.end; offset += step {
-		h, err := t.scanBuf.readAt(offset, 1)
-		if err != nil {
+		if b, err := t.readLinkedRecord(offset); !errors.Is(err, errCorrupt) {
 			return b, offset - from, err
-		}
-		if h[0] != recordMagic {
-			continue
-		}
-		b, err := t.readBlock(&t.scanBuf, offset)
-		if isIOError(err) {
-			return b, offset - from, err
-		}
-		if err != nil || b.keyLen > maxKeyLen {
-			continue
-		}
-		key, err := t.scanBuf.readAt(b.keyOffset, b.keyLen)
-		if isIOError(err) {
-			return b, offset - from, err
-		}
-		if err != nil {
-			continue
-		}
-		if _, secondaryHash := t.hashKey(key); secondaryHash != b.hash {
-			continue
-		}
-		indexed, found, err := t.findRecord(key)
-		if isIOError(err) {
-			return b, offset - from, err
-		}
-		if found && indexed.offset == offset {
-			return b, offset - from, nil
 		}
 	}
 	return b, t.end - from, io.EOF
+}
+
+// readLinkedRecord returns errCorrupt unless a record starts at offset, and a lookup of its key leads to it. Remnants
+// of a deleted record can look valid.
+func (t *table) readLinkedRecord(offset int64) (block, error) {
+	b, err := t.readBlock(&t.scanBuf, offset)
+	if err != nil || b.free || b.keyLen > maxKeyLen {
+		return b, cmp.Or(err, errCorrupt)
+	}
+	key, err := t.scanBuf.readAt(b.keyOffset, b.keyLen)
+	if err != nil {
+		return b, err
+	}
+	if _, secondaryHash := t.hashKey(key); secondaryHash != b.hash {
+		return b, errCorrupt
+	}
+	linked, found, err := t.findRecord(key)
+	if err == nil && (!found || linked.offset != offset) {
+		err = errCorrupt
+	}
+	return b, err
 }

@@ -149,10 +149,7 @@ func (m *MemcachedReader) Close() {
 func (m *MemcachedReader) Progress() (done, total int64) { return m.keysRead, m.keysListed }
 
 func (m *MemcachedReader) sendCommand(command string) (string, error) {
-	if err := m.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
-		return "", err
-	}
-	if _, err := m.conn.Write([]byte(command + "\r\n")); err != nil {
+	if err := m.send([]byte(command + "\r\n")); err != nil {
 		return "", err
 	}
 	return m.readLine()

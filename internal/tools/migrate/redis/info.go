@@ -20,8 +20,8 @@ type database struct {
 	fieldTTLCount int64 // Hashes in which a field has its own TTL
 }
 
-func parseFields(text, separator, assignment string) map[string]string {
-	fields := map[string]string{}
+func parseFields(text, separator, assignment string) serverInfo {
+	fields := serverInfo{}
 	for field := range strings.SplitSeq(text, separator) {
 		name, value, _ := strings.Cut(strings.TrimSpace(field), assignment)
 		fields[name] = value
@@ -60,15 +60,11 @@ func (info serverInfo) listDatabases() (databases []database) {
 			continue
 		}
 		fields := parseFields(description, ",", "=")
-		count := func(name string) int64 {
-			n, _ := strconv.ParseInt(fields[name], 10, 64) // A missing field counts as 0.
-			return n
-		}
 		databases = append(databases, database{
 			number:        number,
-			keys:          count("keys"),
-			keysWithTTL:   count("expires"),
-			fieldTTLCount: count("subexpiry") + count("keys_with_volatile_items"), // Redis and Valkey
+			keys:          fields.number("keys"),
+			keysWithTTL:   fields.number("expires"),
+			fieldTTLCount: fields.number("subexpiry") + fields.number("keys_with_volatile_items"), // Redis and Valkey
 		})
 	}
 	slices.SortFunc(databases, func(a, b database) int { return a.number - b.number })
