@@ -98,11 +98,11 @@ func describeOfflineExport(r *offline.Report) []string {
 				humanize.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
 		}
 	}
-	addKeys := func(keys offline.KeySample, text string) {
+	addKeys := func(keys humanize.KeySample, text string) {
 		if keys.Count == 0 {
 			return
 		}
-		if keys.Count > len(keys.Examples) {
+		if keys.Count > int64(len(keys.Examples)) {
 			text += ", for example"
 		}
 		lines = append(lines, fmt.Sprintf("%s %s: %q", humanize.Plural(keys.Count, "key"), text, keys.Examples))

@@ -187,7 +187,7 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 	r.output.Lock()
 	defer r.output.Unlock()
 	r.app.showProgress("")
-	printKeys := func(format string, keys follow.Sample) {
+	printKeys := func(format string, keys humanize.KeySample) {
 		if keys.Count > 0 {
 			r.app.printErr(format+":\n%s", humanize.Plural(keys.Count, "key"),
 				formatKeyList(keys.Examples, keys.Count, "  "))

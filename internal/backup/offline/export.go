@@ -13,6 +13,7 @@ import (
 	"math"
 	"slices"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/hashtag"
@@ -44,34 +45,21 @@ type Report struct {
 	// MaybeStale lists the other buckets that have fewer than N-W+1 intact replicas among the directories.
 	MaybeStale []int
 	// Unreadable holds the keys of which no directory has a readable record.
-	Unreadable KeySample
+	Unreadable humanize.KeySample
 	// ProbablyDeleted holds the omitted keys that only outdated copies have.
-	ProbablyDeleted KeySample
+	ProbablyDeleted humanize.KeySample
 	// MaybeDeleted holds the exported keys that one replica has either missed or purged.
-	MaybeDeleted KeySample
+	MaybeDeleted humanize.KeySample
 }
 
 // IsComplete reports whether the export covers all buckets and has skipped nothing. A complete export can
 // still hold outdated or deleted keys; see MaybeStale and MaybeDeleted.
 func (r *Report) IsComplete() bool {
-	return len(r.Problems)+len(r.Uncovered)+r.Unreadable.Count+r.ProbablyDeleted.Count == 0
+	return len(r.Problems)+len(r.Uncovered) == 0 && r.Unreadable.Count+r.ProbablyDeleted.Count == 0
 }
 
-// KeySample counts keys and keeps the first ones.
-type KeySample struct {
-	Count    int
-	Examples []string
-}
-
-// maxExamples limits KeySample.Examples. The number of keys has no limit, and the examples stay in memory.
+// maxExamples limits each sample of keys. The number of keys has no limit, and the examples stay in memory.
 const maxExamples = 10
-
-func (s *KeySample) add(key []byte) {
-	s.Count++
-	if s.Count <= maxExamples {
-		s.Examples = append(s.Examples, string(key))
-	}
-}
 
 // Export calls write with the newest version of each live key.
 func Export(ctx context.Context, opts Options, write func(*kv.Listed) error) (*Report, error) {
@@ -168,15 +156,15 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 	items = slices.DeleteFunc(items, func(it kv.Item) bool { return it.Expiry != 0 && it.Expiry <= x.opts.Now })
 	if len(items) == 0 {
 		if copies.hasOnlyUnreadable() {
-			x.report.Unreadable.add(key.Key)
+			x.report.Unreadable.Add(key.Key, maxExamples)
 		}
 		return nil
 	}
 	switch verdict {
 	case disaster.ProbablyDeleted:
-		x.report.ProbablyDeleted.add(key.Key)
+		x.report.ProbablyDeleted.Add(key.Key, maxExamples)
 	case disaster.MaybeDeleted:
-		x.report.MaybeDeleted.add(key.Key)
+		x.report.MaybeDeleted.Add(key.Key, maxExamples)
 	}
 	if !verdict.Survives() {
 		return nil
@@ -209,7 +197,7 @@ func (x *exporter) mayHoldWantedKey(record []byte) bool {
 func (x *exporter) writeMembers(record *store.Entry, item *kv.Item) error {
 	group, err := hashtag.Decode(item)
 	if err != nil {
-		x.report.Unreadable.add(record.Key)
+		x.report.Unreadable.Add(record.Key, maxExamples)
 		return nil
 	}
 	group.RemoveExpired(x.opts.Now)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/kv"
@@ -71,7 +72,7 @@ func TestNewestLiveVersionIsExported(t *testing.T) {
 		for range 2 {
 			x := &exporter{opts: Options{Now: testNow}, top: test.top, flushes: test.top}
 			got := exportRecords(t, x, "k", test.hasUnreadable, test.records...)
-			if got != test.want || x.report.Unreadable.Count != test.unreadable {
+			if got != test.want || x.report.Unreadable.Count != int64(test.unreadable) {
 				t.Errorf("%s: got %q and %+v", name, got, x.report)
 			}
 			slices.Reverse(test.records)
@@ -151,9 +152,9 @@ func TestEventualQuorumFollowsPrefix(t *testing.T) {
 }
 
 func TestKeySampleKeepsFirstKeys(t *testing.T) {
-	var s KeySample
+	var s humanize.KeySample
 	for _, key := range "0123456789ab" {
-		s.add([]byte{byte(key)})
+		s.Add([]byte{byte(key)}, maxExamples)
 	}
 	if s.Count != 12 || strings.Join(s.Examples, "") != "0123456789" {
 		t.Errorf("got %+v", s)

@@ -77,3 +77,17 @@ func ReplaceUnprintable(text string) string {
 		return unicode.ReplacementChar
 	}, text)
 }
+
+// KeySample counts keys, and keeps the first ones as examples for a message.
+type KeySample struct {
+	Count    int64
+	Examples []string
+}
+
+// Add counts a key, and keeps it if there are fewer than maxExamples.
+func (s *KeySample) Add(key []byte, maxExamples int) {
+	s.Count++
+	if len(s.Examples) < maxExamples {
+		s.Examples = append(s.Examples, string(key))
+	}
+}

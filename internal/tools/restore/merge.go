@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
@@ -42,27 +43,14 @@ type Merger struct {
 	Skipped int64
 	Deleted int64
 
-	mu           sync.Mutex        // Guards Deleted and absent while records are being stored
-	undecided    keySample         // Either value may be newer
-	absent       keySample         // The backup's value may be newer than the delete
-	expiring     keySample         // The backup's expiration time may be newer than the cluster's
-	written      keySample         // An older backup may have supplied the cluster's value
-	followsOlder bool              // The merge of an older backup has started before this one
-	selected     []*records.Record // Not yet returned by Read
-	err          error             // Of Next
-}
-
-// keySample counts keys and keeps the first few.
-type keySample struct {
-	count    int
-	examples []string
-}
-
-func (s *keySample) addKey(key []byte) {
-	s.count++
-	if s.count <= maxExampleKeys {
-		s.examples = append(s.examples, string(key))
-	}
+	mu           sync.Mutex         // Guards Deleted and absent while records are being stored
+	undecided    humanize.KeySample // Either value may be newer
+	absent       humanize.KeySample // The backup's value may be newer than the delete
+	expiring     humanize.KeySample // The backup's expiration time may be newer than the cluster's
+	written      humanize.KeySample // An older backup may have supplied the cluster's value
+	followsOlder bool               // The merge of an older backup has started before this one
+	selected     []*records.Record  // Not yet returned by Read
+	err          error              // Of Next
 }
 
 // Start must be called before a record is stored. It records the time of the backup in the cluster, because the merge
@@ -129,15 +117,15 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		case result.State == api.KeyCurrent, result.State == api.KeyDifferent && hasExpired(r, resp.Now):
 			m.Skipped++
 			if result.MayPrecedeLoss {
-				m.expiring.addKey(r.Key)
+				m.expiring.Add(r.Key, maxExampleKeys)
 			}
 			if result.IsWrittenSince && m.followsOlder {
-				m.written.addKey(r.Key)
+				m.written.Add(r.Key, maxExampleKeys)
 			}
 		case result.State == api.KeyDeleted:
 			m.Deleted++
 			if result.MayPrecedeLoss && !hasExpired(r, resp.Now) {
-				m.absent.addKey(r.Key)
+				m.absent.Add(r.Key, maxExampleKeys)
 			}
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
 			// Unless the CAS unique is 0, the loader replaces only the version that was compared.
@@ -145,7 +133,7 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 			m.selected = append(m.selected, r)
 		default:
 			m.Skipped++
-			m.undecided.addKey(r.Key)
+			m.undecided.Add(r.Key, maxExampleKeys)
 		}
 	}
 	return nil
@@ -193,37 +181,37 @@ func (m *Merger) RecordDeleted(key []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.Deleted++
-	m.absent.addKey(key)
+	m.absent.Add(key, maxExampleKeys)
 }
 
 // Finish must be called after all selected records are stored. It fails if keys need a decision.
 // It records the merge in the cluster if it has covered all keys and --overwrite would store no more.
 func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 	switch {
-	case m.undecided.count > 0:
+	case m.undecided.Count > 0:
 		err = fmt.Errorf(
 			"kept the cluster's value or TTL for %d of the keys, although the backup's may be newer; for example: %q\n"+
 				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s --yes'",
-			m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
+			m.undecided.Count, m.undecided.Examples, api.AcknowledgeCommand)
 	case coversAllKeys:
 		err = m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{})
 	}
-	if m.expiring.count > 0 {
+	if m.expiring.Count > 0 {
 		err = errors.Join(err, fmt.Errorf(
 			"kept an earlier expiration time or none for %d of the keys, which a client or a repair has changed since the recovery; for example: %q\n"+
 				"to restore a key, run 'unkai restore BACKUP --key KEY --overwrite'; to keep them, run '%s'",
-			m.expiring.count, m.expiring.examples, api.AcknowledgeCommand))
+			m.expiring.Count, m.expiring.Examples, api.AcknowledgeCommand))
 	}
-	if m.written.count > 0 {
+	if m.written.Count > 0 {
 		err = errors.Join(err, fmt.Errorf(
 			"kept the value of %d of the keys, which a client or the merge of an older backup has written since the recovery; for example: %q\n"+
 				"to replace them, run 'unkai restore BACKUP --overwrite' with --key or --prefix; to keep them, run '%s'",
-			m.written.count, m.written.examples, api.AcknowledgeCommand))
+			m.written.Count, m.written.Examples, api.AcknowledgeCommand))
 	}
-	if m.absent.count == 0 {
+	if m.absent.Count == 0 {
 		return err
 	}
 	return errors.Join(err, fmt.Errorf("left %d of the keys deleted or expired, although the backup's value may be newer; for example: %q\n"+
 		"to restore them, run 'unkai restore BACKUP --lost-buckets --suspect-buckets', which also undoes clients' deletes and accepts --prefix; "+
-		"to leave them deleted, run '%s'", m.absent.count, m.absent.examples, api.AcknowledgeCommand))
+		"to leave them deleted, run '%s'", m.absent.Count, m.absent.Examples, api.AcknowledgeCommand))
 }

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/tools/migrate/ledger"
@@ -36,7 +37,7 @@ type audit struct {
 
 // Findings are the differences that an audit has found between the cluster and the ledger.
 type Findings struct {
-	Extra   Sample
+	Extra   humanize.KeySample
 	Kept    int64 // The keys with one of Config.KeepPrefixes
 	Evicted int64 // The keys of the source that their caches lack
 }
@@ -150,7 +151,7 @@ func (f *Follower) auditKey(k *kv.Listed) error {
 	case f.isKept(k.Key):
 		f.audit.found.Kept++
 	case entry.CAS == 0:
-		f.audit.found.Extra.add(k.Key)
+		f.audit.found.Extra.Add(k.Key, maxExamples)
 	case entry.CAS != k.Item.CAS || entry.Expiry != k.Item.Expiry:
 		return &ConflictError{k.Key}
 	case !entry.IsScanned:

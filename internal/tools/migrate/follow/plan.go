@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/records"
@@ -17,25 +18,12 @@ const (
 	planPage    = 1000
 )
 
-// Sample counts keys, and holds the first few.
-type Sample struct {
-	Count    int64
-	Examples []string
-}
-
-func (s *Sample) add(key []byte) {
-	s.Count++
-	if len(s.Examples) < maxExamples {
-		s.Examples = append(s.Examples, string(key))
-	}
-}
-
 // Plan is what following would change in a cluster that already has keys. If the source has lost writes, the cluster
 // may have their last copy.
 type Plan struct {
-	Overwritten Sample // Keys that differ from the source's
-	Deleted     Sample // Keys that the source lacks
-	Added       Sample // Keys that the cluster lacks, perhaps because they were deleted
+	Overwritten humanize.KeySample // Keys that differ from the source's
+	Deleted     humanize.KeySample // Keys that the source lacks
+	Added       humanize.KeySample // Keys that the cluster lacks, perhaps because they were deleted
 }
 
 // adoptExistingKeys enters the cluster's keys in the ledger, once the operator has accepted every difference from the
@@ -110,7 +98,7 @@ func (f *Follower) compareSource(plan *Plan) error {
 func (f *Follower) compareKey(key *redis.Key, plan *Plan) error {
 	return f.ledger.Update(key.Stored, func(e *ledger.Entry) {
 		if e.CAS == 0 {
-			plan.Added.add(key.Stored)
+			plan.Added.Add(key.Stored, maxExamples)
 		}
 		if e.CAS == 0 || e.IsScanned { // SCAN can repeat a key
 			return
@@ -118,16 +106,16 @@ func (f *Follower) compareKey(key *redis.Key, plan *Plan) error {
 		e.IsScanned = true
 		hasSameContent := e.Content == records.DigestContent(key.Record.Item)
 		if !hasSameContent || !f.to.HasSameExpiry(key.Stored, e.Expiry, key.Record.Expiry) {
-			plan.Overwritten.add(key.Stored)
+			plan.Overwritten.Add(key.Stored, maxExamples)
 		}
 	})
 }
 
-func (f *Follower) findDeletedKeys(found *Sample) error {
+func (f *Follower) findDeletedKeys(found *humanize.KeySample) error {
 	return f.visitClusterKeys(false /* withValues */, func(k *kv.Listed) error {
 		e, err := f.ledger.Get(k.Key)
 		if e.CAS != 0 && !e.IsScanned {
-			found.add(k.Key)
+			found.Add(k.Key, maxExamples)
 		}
 		return err
 	})
