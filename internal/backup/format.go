@@ -140,8 +140,16 @@ func (w *Writer) writeJSONFrame(kind byte, v any) error {
 	if err != nil {
 		return err
 	}
+	return w.writeFrame(kind, text)
+}
+
+// writeFrame ends the unfinished frame of keys, if any, and writes a whole frame after it.
+func (w *Writer) writeFrame(kind byte, body []byte) error {
+	if err := w.flushFrame(); err != nil {
+		return err
+	}
 	w.startFrame(kind)
-	w.frame = append(w.frame, text...)
+	w.frame = append(w.frame, body...)
 	return w.flushFrame()
 }
 
@@ -164,32 +172,17 @@ func (w *Writer) flushFrame() error {
 // WriteRange starts a range. The keys that follow must lie within it. Ranges and keys are in hash order, except in
 // a file with Gaps and in some files of 0.7.0 and earlier.
 func (w *Writer) WriteRange(r Range) error {
-	if err := w.flushFrame(); err != nil {
-		return err
-	}
-	w.startFrame(kindRange)
-	w.frame = wire.AppendU64(wire.AppendU64(w.frame, r.First), r.Last)
-	return w.flushFrame()
+	return w.writeFrame(kindRange, wire.AppendU64(wire.AppendU64(nil, r.First), r.Last))
 }
 
 // WriteProgress reports that all ranges and keys below a hash were sent. It keeps the connection alive when
 // few keys match the prefix, and tells the client where to resume at another node.
 func (w *Writer) WriteProgress(next uint64) error {
-	if err := w.flushFrame(); err != nil {
-		return err
-	}
-	w.startFrame(kindProgress)
-	w.frame = wire.AppendU64(w.frame, next)
-	return w.flushFrame()
+	return w.writeFrame(kindProgress, wire.AppendU64(nil, next))
 }
 
 // WriteGap marks a range as incomplete.
-func (w *Writer) WriteGap(g *Gap) error {
-	if err := w.flushFrame(); err != nil {
-		return err
-	}
-	return w.writeJSONFrame(kindGap, g)
-}
+func (w *Writer) WriteGap(g *Gap) error { return w.writeJSONFrame(kindGap, g) }
 
 // WriteKey adds a key.
 func (w *Writer) WriteKey(k *kv.Listed) error {
@@ -276,12 +269,7 @@ func (w *Writer) Close(now int64) error {
 
 // CloseWithError ends an incomplete part with an error message.
 func (w *Writer) CloseWithError(cause error) error {
-	if err := w.flushFrame(); err != nil {
-		return err
-	}
-	w.startFrame(kindError)
-	w.frame = append(w.frame, cause.Error()...)
-	return w.flushFrame()
+	return w.writeFrame(kindError, []byte(cause.Error()))
 }
 
 // Reader reads a part.
