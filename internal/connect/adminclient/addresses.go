@@ -7,19 +7,13 @@ import (
 	"strconv"
 
 	"unkai/internal/api"
+	"unkai/internal/connect/netclient"
 )
 
 // IsLoopback reports whether only this machine can connect to an address.
 func IsLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return false
-	}
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback()
+	return err == nil && netclient.IsLoopbackHost(host)
 }
 
 // Addresses returns first, followed by the distinct HTTP addresses of the live nodes. A command uses them

@@ -116,7 +116,7 @@ func (c Client) fetchOnce(ctx context.Context, method, path string, body []byte)
 		return Response{}, err
 	}
 	defer resp.Body.Close()
-	r, err := readResponse(resp)
+	r, err := readResponse(resp, maxResponseSize)
 	if err != nil {
 		return Response{}, explainRequestError(c.Address, err)
 	}
@@ -211,11 +211,12 @@ func followWithSameMethod(next *http.Request, via []*http.Request) error {
 	return nil
 }
 
-func readResponse(resp *http.Response) (r Response, err error) {
+// readResponse fails if the body exceeds limit bytes. The status and the code are valid even after an error.
+func readResponse(resp *http.Response, limit int) (r Response, err error) {
 	r = Response{Status: resp.StatusCode, Code: errcode.Code(resp.Header.Get(api.CodeHeader))}
-	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
-	if err == nil && len(r.Body) > maxResponseSize {
-		err = fmt.Errorf("the response is longer than %d bytes", maxResponseSize)
+	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, int64(limit)+1))
+	if err == nil && len(r.Body) > limit {
+		err = fmt.Errorf("the response is longer than %d bytes", limit)
 	}
 	return r, err
 }

@@ -47,7 +47,7 @@ func (c Client) DeletePrefix(ctx context.Context, prefix string, report func(api
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		r, err := readResponse(resp)
+		r, err := readResponse(resp, maxResponseSize)
 		return errors.Join(c.explainDeleteStatus(r), err)
 	}
 	for lines := json.NewDecoder(resp.Body); ; {

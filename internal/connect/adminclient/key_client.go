@@ -50,6 +50,6 @@ func (c *KeyClient) Send(
 		return Response{}, "", stripURL(err)
 	}
 	defer resp.Body.Close()
-	r, err = readResponse(resp)
+	r, err = readResponse(resp, maxResponseSize)
 	return r, resp.Header.Get("ETag"), err
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -138,19 +137,17 @@ func (c Client) requestKey(
 		return Response{}, nil, fmt.Errorf("%w: %w", temporary, err)
 	}
 	defer resp.Body.Close()
-	r := Response{Status: resp.StatusCode, Code: errcode.Code(resp.Header.Get(api.CodeHeader))}
-	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxKeyResponseSize+1))
+	r, err := readResponse(resp, maxKeyResponseSize)
 	hasValue := r.Status == http.StatusOK || r.Status == http.StatusMultipleChoices
 	switch {
 	case isWrite && (r.Status == http.StatusNoContent || r.Status == http.StatusCreated):
 		return r, resp.Header, nil
 	case isWrite || !hasValue:
 		return Response{}, nil, c.explainKeyStatus(r, isWrite, temporary)
+	case len(r.Body) > maxKeyResponseSize: // A retry would fail too
+		return Response{}, nil, fmt.Errorf("%s: %w", c.Address, err)
 	case err != nil:
 		return Response{}, nil, fmt.Errorf("%w: the response from %s is incomplete: %w", temporary, c.Address, err)
-	case len(r.Body) > maxKeyResponseSize:
-		return Response{}, nil, fmt.Errorf("the response from %s is longer than %d bytes",
-			c.Address, maxKeyResponseSize)
 	}
 	return r, resp.Header, nil
 }

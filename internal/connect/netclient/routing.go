@@ -166,7 +166,7 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 	for i, member := range table.Nodes {
 		host := cmp.Or(member.Host, member.IP, sourceHost)
 		// A remote node's loopback address would lead to a server on this machine.
-		isRemoteLoopback := isLoopback(host) && !isLoopback(sourceHost)
+		isRemoteLoopback := IsLoopbackHost(host) && !IsLoopbackHost(sourceHost)
 		if member.Port == 0 || host == "" || isRemoteLoopback {
 			continue
 		}
@@ -189,7 +189,8 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 	return v
 }
 
-func isLoopback(host string) bool {
+// IsLoopbackHost reports whether a host name or IP address always means this machine.
+func IsLoopbackHost(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
