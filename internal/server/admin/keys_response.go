@@ -57,15 +57,12 @@ func (s *Server) writeGetResponse(
 	return nil
 }
 
-// maxAge returns the remaining TTL of an expiring item, rounded up to at least one second.
-func maxAge(it *kv.Item, now int64) int64 { return max((it.Expiry-now+999)/1000, 1) }
-
-// maxAgeOrZero returns maxAge, or 0 if the item does not expire.
-func maxAgeOrZero(it *kv.Item, now int64) int64 {
+// maxAge returns the remaining TTL of an item, rounded up to at least one second, or 0 if it does not expire.
+func maxAge(it *kv.Item, now int64) int64 {
 	if it.Expiry == 0 {
 		return 0
 	}
-	return maxAge(it, now)
+	return max((it.Expiry-now+999)/1000, 1)
 }
 
 // writeSiblings responds to a GET of an always-writable key that has conflicting values. A write
@@ -79,7 +76,7 @@ func (s *Server) writeSiblings(w http.ResponseWriter, r *http.Request, res *kv.R
 		response.Values = append(response.Values, api.Sibling{
 			Value:  value,
 			Flags:  it.Flags,
-			MaxAge: maxAgeOrZero(&it, now),
+			MaxAge: maxAge(&it, now),
 		})
 	}
 	body, err := json.Marshal(response)

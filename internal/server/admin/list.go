@@ -147,7 +147,7 @@ func newKeyPage(keys []kv.Listed, cursor string, withValues bool, now int64) api
 			ETag:   formatETag(listed.Item.CAS),
 			Size:   listed.Size,
 			Flags:  listed.Item.Flags,
-			MaxAge: maxAgeOrZero(&listed.Item, now),
+			MaxAge: maxAge(&listed.Item, now),
 		}
 		if utf8.Valid(listed.Key) {
 			k.Key = string(listed.Key)
@@ -163,7 +163,7 @@ func newKeyPage(keys []kv.Listed, cursor string, withValues bool, now int64) api
 			k.Siblings = append(k.Siblings, api.Sibling{
 				Value:  it.Value,
 				Flags:  it.Flags,
-				MaxAge: maxAgeOrZero(it, now),
+				MaxAge: maxAge(it, now),
 			})
 		}
 	}
