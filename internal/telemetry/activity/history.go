@@ -6,8 +6,7 @@ import "sync"
 // concurrent use.
 type History struct {
 	mu      sync.Mutex // Guards the fields below
-	samples []Sample   // A ring buffer once it is full
-	next    int        // Index of the oldest sample
+	samples []Sample   // Oldest first
 	endedAt int64      // Of the newest sample, in Unix milliseconds
 }
 
@@ -33,17 +32,13 @@ func (h *History) Add(s Sample, endedAt int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endedAt = endedAt
-	if len(h.samples) < maxSamples {
-		h.samples = append(h.samples, s)
-		return
-	}
-	h.samples[h.next] = s
-	h.next = (h.next + 1) % maxSamples
+	h.samples = append(h.samples, s)
+	h.samples = h.samples[max(0, len(h.samples)-maxSamples):]
 }
 
 // All returns the samples of the last hour, oldest first.
 func (h *History) All() Samples {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return Samples{h.endedAt, append(append([]Sample{}, h.samples[h.next:]...), h.samples[:h.next]...)}
+	return Samples{h.endedAt, append([]Sample{}, h.samples...)}
 }

@@ -19,8 +19,7 @@ type SlowLog struct {
 	threshold atomic.Int64 // Nanoseconds; 0 means defaultSlowThreshold
 
 	mu      sync.Mutex // Guards the fields below
-	entries []SlowOp   // A ring buffer once it is full
-	next    int        // Index of the oldest entry
+	entries []SlowOp   // Oldest first
 	added   int        // All entries so far
 }
 
@@ -133,12 +132,8 @@ func (s *SlowLog) Add(entry SlowOp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.added++
-	if len(s.entries) < MaxSlowOps {
-		s.entries = append(s.entries, entry)
-		return
-	}
-	s.entries[s.next] = entry
-	s.next = (s.next + 1) % MaxSlowOps
+	s.entries = append(s.entries, entry)
+	s.entries = s.entries[max(0, len(s.entries)-MaxSlowOps):]
 }
 
 // AnyLogged reports whether any of the results has been recorded in a slow log.
@@ -158,8 +153,7 @@ func (s *SlowLog) Recent() []SlowOp {
 func (s *SlowLog) Since(position *int) []SlowOp {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := slices.Concat(s.entries[s.next:], s.entries[:s.next])
-	unseen := min(s.added-*position, len(all))
+	unseen := min(s.added-*position, len(s.entries))
 	*position = s.added
-	return all[len(all)-unseen:]
+	return slices.Clone(s.entries[len(s.entries)-unseen:])
 }
