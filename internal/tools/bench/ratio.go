@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
+	"strings"
 
 	"unkai/internal/base/sample"
 )
@@ -86,26 +86,23 @@ func (r *ComparisonResult) collectRounds(scenario, server string, metric func(*M
 
 // WriteText writes the result as human-readable tables.
 func (r *ComparisonResult) WriteText(w io.Writer) error {
-	t := &printer{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
-	t.printf("ratios to %s: median of %d rounds of %g s (lowest to highest)\n\n", r.Baseline, r.Rounds, r.Seconds)
-	t.printf("scenario\tserver\tof\tratio\tspread\ttarget\t\n")
+	t := new(strings.Builder)
+	fmt.Fprintf(t, "ratios to %s: median of %d rounds of %g s (lowest to highest)\n\n", r.Baseline, r.Rounds, r.Seconds)
+	fmt.Fprintf(t, "scenario\tserver\tof\tratio\tspread\ttarget\t\n")
 	for _, ratio := range r.Ratios {
 		status := ""
 		if ratio.TargetMet != nil {
 			status = map[bool]string{true: "reached", false: "missed"}[*ratio.TargetMet]
 		}
-		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n",
+		fmt.Fprintf(t, "%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n",
 			ratio.Scenario, ratio.Server, ratio.Metric, ratio.Median, ratio.Min, ratio.Max, ratio.Target, status)
 	}
-	t.printf("\nscenario\tserver\tper second\tp50 µs\tp99 µs\tserver CPU µs\tclient CPU µs\t(medians)\n")
+	fmt.Fprintf(t, "\nscenario\tserver\tper second\tp50 µs\tp99 µs\tserver CPU µs\tclient CPU µs\t(medians)\n")
 	for _, row := range r.medianMeasurements() {
-		t.printf("%s\t%s\t%s\t%.0f\t%.0f\t%.2f\t%.2f\t%s\n", row.Scenario, row.Server, formatThousands(row.Throughput),
+		fmt.Fprintf(t, "%s\t%s\t%s\t%.0f\t%.0f\t%.2f\t%.2f\t%s\n", row.Scenario, row.Server, formatThousands(row.Throughput),
 			row.P50, row.P99, row.ServerCPU, row.ClientCPU, row.Version)
 	}
-	if t.err != nil {
-		return t.err
-	}
-	return t.Flush()
+	return writeAligned(w, t.String())
 }
 
 // medianMeasurements returns one row for each scenario and server, with the medians of all comparison rounds.

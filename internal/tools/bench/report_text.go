@@ -13,52 +13,49 @@ import (
 
 // WriteText writes the report in human-readable form.
 func (r *Report) WriteText(w io.Writer) error {
-	t := &printer{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
-	t.printf("%s\n", r.describeWorkload())
+	t := new(strings.Builder)
+	fmt.Fprintf(t, "%s\n", r.describeWorkload())
 	if r.Interrupted {
-		t.printf("interrupted: the results are partial\n")
+		fmt.Fprintf(t, "interrupted: the results are partial\n")
 	}
-	t.printf("\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, formatThousands(r.Throughput))
-	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n",
+	fmt.Fprintf(t, "\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, formatThousands(r.Throughput))
+	fmt.Fprintf(t, "%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n",
 		r.Gets, r.Misses, r.Sets, r.ClientCPUMicros)
 	if len(r.Latency) > 0 {
-		t.printf("latency in µs\tcount\tmin\tmean\tp50\tp90\tp95\tp99\tp99.9\tp99.99\tmax\n")
+		fmt.Fprintf(t, "latency in µs\tcount\tmin\tmean\tp50\tp90\tp95\tp99\tp99.9\tp99.99\tmax\n")
 	}
 	for _, k := range []string{"get", "set", "all"} {
 		if l, ok := r.Latency[k]; ok {
-			t.printf("%s\t%d", k, l.Count)
+			fmt.Fprintf(t, "%s\t%d", k, l.Count)
 			for _, v := range []float64{l.Min, l.Mean, l.P50, l.P90, l.P95, l.P99, l.P999, l.P9999, l.Max} {
-				t.printf("\t%.0f", v)
+				fmt.Fprintf(t, "\t%.0f", v)
 			}
-			t.printf("\n")
+			fmt.Fprintf(t, "\n")
 		}
 	}
 	r.printFailures(t)
-	if t.err != nil {
-		return t.err
-	}
-	return t.Flush()
+	return writeAligned(w, t.String())
 }
 
-func (r *Report) printFailures(t *printer) {
+func (r *Report) printFailures(t *strings.Builder) {
 	if !r.Failed() {
 		return
 	}
-	t.printf("\n")
+	fmt.Fprintf(t, "\n")
 	if r.Operations == 0 {
-		t.printf("nothing was measured\n")
+		fmt.Fprintf(t, "nothing was measured\n")
 	}
 	if r.WrongValues > 0 {
-		t.printf("%d values were wrong for their keys\n", r.WrongValues)
+		fmt.Fprintf(t, "%d values were wrong for their keys\n", r.WrongValues)
 	}
 	if r.Unsent > 0 {
-		t.printf("%d requests were due and never sent: the server did not keep up with the rate\n", r.Unsent)
+		fmt.Fprintf(t, "%d requests were due and never sent: the server did not keep up with the rate\n", r.Unsent)
 	}
 	if r.Errors > 0 {
-		t.printf("%d errors:\n", r.Errors)
+		fmt.Fprintf(t, "%d errors:\n", r.Errors)
 	}
 	for _, text := range sortByCount(r.ErrorsByText) {
-		t.printf("%d\t%s\n", r.ErrorsByText[text], text)
+		fmt.Fprintf(t, "%d\t%s\n", r.ErrorsByText[text], text)
 	}
 }
 
@@ -94,14 +91,11 @@ func formatThousands(v float64) string {
 	return s
 }
 
-// printer is a tabwriter that keeps the first write error.
-type printer struct {
-	*tabwriter.Writer
-	err error
-}
-
-func (p *printer) printf(format string, args ...any) {
-	if p.err == nil {
-		_, p.err = fmt.Fprintf(p, format, args...)
+// writeAligned writes text, and aligns its tab-separated columns.
+func writeAligned(w io.Writer, text string) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	if _, err := io.WriteString(table, text); err != nil {
+		return err
 	}
+	return table.Flush()
 }
