@@ -12,6 +12,9 @@ import (
 // This file finds the values of one field in a JSON document, without building the document in memory.
 // Writes use it to extract index terms (Path.AppendTerms), and queries to check a value
 // (Condition.Matches).
+//
+// Every replica scans each indexed write. A scanner on jsontext.Decoder takes 3 times as long for the value of
+// BenchmarkAppend, and allocates. jsontext.AppendUnquote would also replace invalid UTF-8, and so change stored terms.
 
 // MaxDepth is how deeply objects and arrays may be nested. An index cannot read a deeper value.
 // The limit bounds the scanner's recursion.

@@ -24,8 +24,7 @@ type driver interface {
 	close()
 }
 
-// goroutineDriver uses one goroutine per connection. It is portable, but uses up to twice the CPU
-// time of epollDriver.
+// goroutineDriver uses one goroutine per connection. It is portable, but needs more CPU time than epollDriver.
 type goroutineDriver struct {
 	worker *worker
 	conns  []net.Conn
