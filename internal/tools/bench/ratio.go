@@ -99,7 +99,8 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 	}
 	fmt.Fprintf(t, "\nscenario\tserver\tper second\tp50 µs\tp99 µs\tserver CPU µs\tclient CPU µs\t(medians)\n")
 	for _, row := range r.medianMeasurements() {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%.0f\t%.0f\t%.2f\t%.2f\t%s\n", row.Scenario, row.Server, formatThousands(row.Throughput),
+		fmt.Fprintf(t, "%s\t%s\t%s\t%.0f\t%.0f\t%.2f\t%.2f\t%s\n",
+			row.Scenario, row.Server, formatThousands(row.Throughput),
 			row.P50, row.P99, row.ServerCPU, row.ClientCPU, row.Version)
 	}
 	return writeAligned(w, t.String())
