@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -34,8 +35,8 @@ const (
 	keysPath        = "/v1/keys/"
 )
 
-// Client sends requests to the HTTP address of one node. It is a small value that holds no
-// connection, so callers copy it freely.
+// Client sends requests to the HTTP address of one node. It is a small value, so callers copy it freely. Each
+// request has its own connection, except after KeepConnections.
 type Client struct {
 	Address string      // HOST:PORT, optionally after http:// or https://
 	Login   *Login      // nil: do not authenticate
@@ -46,6 +47,17 @@ type Client struct {
 	KeysOnly bool
 
 	isDiscovered bool // At has replaced the address
+
+	// These fields are set by KeepConnections.
+	transport *http.Transport
+	tlsConfig *tls.Config
+}
+
+// KeepConnections returns a client for many requests, and a function that closes its idle connections. tlsConfig
+// replaces c.TLS unless it is nil.
+func (c Client) KeepConnections(tlsConfig *tls.Config) (_ Client, closeIdle func()) {
+	c.transport, c.tlsConfig = &http.Transport{TLSClientConfig: tlsConfig}, tlsConfig
+	return c, c.transport.CloseIdleConnections
 }
 
 // At returns a client with the same credentials for another node.
@@ -72,8 +84,8 @@ func (c Client) HTTPFlag() string {
 // TLSConfig returns the TLS configuration, or nil for plain connections. With always, as for an
 // https:// address, it uses the system's CAs if there is no --tls-ca.
 func (c Client) TLSConfig(always bool) (*tls.Config, error) {
-	if c.TLS == (certs.Files{}) && !always {
-		return nil, nil
+	if c.tlsConfig != nil || (c.TLS == (certs.Files{}) && !always) {
+		return c.tlsConfig, nil
 	}
 	cfg, err := certs.ClientConfig(c.TLS)
 	if err != nil {
@@ -180,8 +192,8 @@ func (c Client) sendWithHeader(
 	if c.Login != nil {
 		r.SetBasicAuth(c.Login.Name, c.Login.Password)
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
-	client.CheckRedirect = followWithSameMethod
+	transport := cmp.Or(c.transport, &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig})
+	client := &http.Client{Transport: transport, CheckRedirect: followWithSameMethod}
 	// A redirect would take a password, a key or a deletion to another server.
 	if c.Login != nil || method == http.MethodDelete || path == usersPath || strings.HasPrefix(path, keysPath) {
 		client.CheckRedirect = refuseRedirect

@@ -3,8 +3,8 @@
 // Client has typed methods for most routes. Most methods return the decoded response and the raw JSON.
 // A command prints the raw JSON for --json, so that keys from a newer node reach the user.
 //
-// Package api defines the responses and their terms. [KeyClient] is a separate client for single keys, which keeps its
-// connections open. login.go guards a [Login] when a command moves to another node.
+// Package api defines the responses and their terms. login.go guards a [Login] when a command moves to another
+// node.
 //
 // The deadline of the context limits a request. Without one, ReadTimeout or ChangeTimeout applies,
 // except to GetKey, SetKey, DeleteKey, DeletePrefix and OpenBackup.

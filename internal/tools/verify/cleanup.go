@@ -59,8 +59,8 @@ func (v *eventualVerifier) deleteTestKeys() (err error) {
 	keys := v.allKeys()
 	for _, address := range v.cfg.HTTPAddrs {
 		hc := newHTTPClient(address, &v.cfg)
-		// With an empty value and an empty ETag, writeKey deletes all values of the key.
-		keys, err = deleteKeys(keys, func(key string) kv.Result { return hc.writeKey(key, "", "") })
+		// With an empty value and no CAS unique, writeKey deletes all values of the key.
+		keys, err = deleteKeys(keys, func(key string) kv.Result { return hc.writeKey(key, "", 0) })
 		hc.close()
 	}
 	return v.deleteAtEndpoints(keys, err)

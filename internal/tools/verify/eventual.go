@@ -134,12 +134,12 @@ func (v *eventualVerifier) incrementCounter(ctx context.Context, c *metaClient, 
 // new token in front. The new token makes every value unique. One time in 20, it deletes the cart
 // instead.
 func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *rand.Rand, slot int) {
-	values, etag, res := hc.readKey(v.cartKey(slot))
+	values, cas, res := hc.readKey(v.cartKey(slot))
 	if !v.recordOutcome(ctx, &res) {
 		return
 	}
 	w := lincheck.CartWrite{Replaces: values}
-	if etag == "" || r.IntN(20) > 0 {
+	if cas == 0 || r.IntN(20) > 0 {
 		tokens := []string{strconv.FormatInt(v.lastToken.Add(1), 10)}
 		for token := range strings.FieldsSeq(strings.Join(values, " ")) {
 			if r.IntN(4) > 0 && !slices.Contains(tokens, token) {
@@ -148,8 +148,8 @@ func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *ra
 		}
 		w.Value = strings.Join(tokens, " ")
 	}
-	// The write replaces the siblings that etag covers, which are those that were read. An empty value deletes them.
-	res = hc.writeKey(v.cartKey(slot), w.Value, etag)
+	// The write replaces the siblings that cas covers, which are those that were read. An empty value deletes them.
+	res = hc.writeKey(v.cartKey(slot), w.Value, cas)
 	w.InDoubt = res.Status == kv.InDoubt
 	if w.InDoubt || res.Status == kv.OK {
 		v.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/verify"
@@ -46,7 +47,10 @@ func TestRunEventualDetectsLostWritesAndDivergence(t *testing.T) {
 		proxy.ServeHTTP(w, r)
 	}))
 	defer lossy.Close()
-	empty := httptest.NewServer(http.NotFoundHandler())
+	empty := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(api.CodeHeader, string(errcode.KeyNotFound))
+		w.WriteHeader(http.StatusNotFound)
+	}))
 	defer empty.Close()
 
 	for name, c := range map[string]struct {
