@@ -23,7 +23,7 @@ var libraryImporters = map[string]string{
 	"github.com/spf13/cobra":                  "internal/cli",
 	"github.com/spf13/pflag":                  "internal/cli",
 	"github.com/pelletier/go-toml/v2":         "internal/cli",
-	"github.com/coreos/go-systemd":            "internal/cli",
+	"github.com/coreos/go-systemd":            "internal/cli/servercmd",
 	"github.com/clipperhouse/displaywidth":    "internal/cli/render",
 	"github.com/gdamore/tcell/v3":             "internal/cli/top",
 	"github.com/zeebo/xxh3":                   "internal/core/ring",

@@ -8,10 +8,10 @@ import (
 	"net"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/connect/adminclient"
 	"unkai/internal/connect/netclient"
 	"unkai/internal/test/testenv"
@@ -32,23 +32,28 @@ func TestConfiguredAddressIsUsedOrRefused(t *testing.T) {
 		{endpoint: "localhost:11211", want: adminclient.DefaultAddress},
 		{file: "listen = ':3'", want: adminclient.DefaultAddress},
 	} {
-		a := &app{err: io.Discard, env: fakeEnv(map[string]string{"UNKAI_CONFIG": writeTempFile(t, test.file), "UNKAI_ENDPOINT": test.endpoint})}
+		a := &command.App{Err: io.Discard, Env: fakeEnv(map[string]string{"UNKAI_CONFIG": writeTempFile(t, test.file),
+			"UNKAI_ENDPOINT": test.endpoint})}
+		newRootCommand(a) // Supplies the names of the servers' settings
+		opts := &command.Options{ConnectionOnly: true}
 		var got string
-		cmd := newKeyCommand(a, new(cobra.Command), func(_ context.Context, opts *clientOptions, _ time.Duration, _ []string) error {
-			got = opts.client.Address
+		cmd := opts.BindAdmin(a, new(cobra.Command), "", func(context.Context, *command.Options, []string) error {
+			got = opts.Client.Address
 			return nil
 		})
-		if err := cmd.RunE(cmd, []string{"k"}); got != test.want || got == "" && !isUsageError(err) {
+		if err := cmd.RunE(cmd, []string{"k"}); got != test.want || got == "" && !command.IsUsageError(err) {
 			t.Errorf("%+v: address %q, error %v", test, got, err)
 		}
 	}
 }
 
 func TestServerFileSuppliesItsMemcachedPort(t *testing.T) {
-	a := &app{env: fakeEnv(map[string]string{"UNKAI_CONFIG": writeTempFile(t, "listen = ':3'")})}
+	a := &command.App{Env: fakeEnv(map[string]string{"UNKAI_CONFIG": writeTempFile(t, "listen = ':3'")})}
+	a.ServerSettings = []string{"listen"}
 	cmd := &cobra.Command{RunE: func(*cobra.Command, []string) error { return nil }}
 	endpoint := cmd.Flags().String("endpoint", "", "")
-	if err := new(clientOptions).bindMemcached(a, cmd, "endpoint").RunE(cmd, nil); err != nil || *endpoint != "127.0.0.1:3" {
+	if err := new(command.Options).BindMemcached(a, cmd, "endpoint").RunE(cmd, nil); err != nil ||
+		*endpoint != "127.0.0.1:3" {
 		t.Errorf("endpoint %q, error %v", *endpoint, err)
 	}
 }

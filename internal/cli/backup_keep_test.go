@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"unkai/internal/cli/bulkcmd"
 	"unkai/internal/node"
 )
 
@@ -23,7 +25,7 @@ func storeNumberedKeys(t *testing.T, n *node.Node, count int) {
 	sendMemcached(t, n.ClientAddr().String(), text.String()+"mn", "MN")
 }
 
-func runBackupJSON(t *testing.T, args ...string) (s backupSummary, stderr string) {
+func runBackupJSON(t *testing.T, args ...string) (s bulkcmd.BackupSummary, stderr string) {
 	t.Helper()
 	stdout, stderr := newTestApp().mustRun(t, exitOK, append([]string{"backup", "--json"}, args...)...)
 	if err := json.Unmarshal([]byte(stdout), &s); err != nil {
@@ -118,7 +120,11 @@ func TestCorruptSharedFileNamesEveryBackup(t *testing.T) {
 
 func TestCheckReportsTimeOfLastCompleteRun(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()
-	check := func() (s dryRunSummary) {
+	type summary struct {
+		TakenAt     time.Time `json:"taken_at"`
+		Interrupted bool
+	}
+	check := func() (s summary) {
 		stdout, _ := newTestApp().mustRun(t, exitOK, "restore", dir, "--dry-run", "--json")
 		if err := json.Unmarshal([]byte(stdout), &s); err != nil {
 			t.Fatal(err)

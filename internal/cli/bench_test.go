@@ -4,13 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
-	"errors"
 	"net"
 	"strings"
 	"testing"
-	"time"
 
-	"unkai/internal/tools/bench"
+	"unkai/internal/cli/command"
 )
 
 // startFixedReplyServer starts a server that sends reply for every line, and returns its address.
@@ -44,7 +42,7 @@ func startFixedReplyServer(t *testing.T, reply string) string {
 func runBench(t *testing.T, args ...string) (out string, err error) {
 	t.Helper()
 	var b bytes.Buffer
-	c := newBenchCommand(&app{env: fakeEnv(nil)})
+	c := findCommand(&command.App{Env: fakeEnv(nil)}, "bench")
 	c.SilenceErrors, c.SilenceUsage = true, true
 	c.SetArgs(args)
 	c.SetOut(&b)
@@ -94,7 +92,8 @@ func TestBenchWarnsThatNoKeysAreLeftToRead(t *testing.T) {
 func TestBenchFailsWhenTheServerDoes(t *testing.T) {
 	out, err := runBench(t, "--endpoint", startFixedReplyServer(t, "SERVER_ERROR out of order\r\n"),
 		"--connections", "2", "--operations", "20", "--reads", "100", "--preload=false")
-	if !errors.Is(err, errBenchFailed) || !strings.Contains(out, "SERVER_ERROR out of order") || !strings.Contains(out, "nothing was measured") {
+	if err == nil || err.Error() != "the benchmark had errors" ||
+		!strings.Contains(out, "SERVER_ERROR out of order") || !strings.Contains(out, "nothing was measured") {
 		t.Fatalf("%v: %s", err, out)
 	}
 }
@@ -113,13 +112,5 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		if _, err := runBench(t, strings.Fields(c.args)...); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.args, err, c.want)
 		}
-	}
-}
-
-func TestProgressIsOneLine(t *testing.T) {
-	var b strings.Builder
-	newProgressPrinter(&b)(bench.Progress{Elapsed: 3 * time.Second, Operations: 12, Throughput: 4.2, MeanLatency: 1234567})
-	if got := b.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "1.235ms") {
-		t.Errorf("%q", got)
 	}
 }

@@ -100,7 +100,7 @@ func TestRejectedChangeExitCodes(t *testing.T) {
 		attempts int
 	}{
 		{"busy", "POST /v1/jobs", 409, "not now: job 3 (attach) is running", 3, 1},
-		{"changed", "POST /v1/jobs", 409, "not now: the cluster has changed", 3, maxStartAttempts},
+		{"changed", "POST /v1/jobs", 409, "not now: the cluster has changed", 3, 5 /* maxStartAttempts */},
 		{"nonsense", "POST /v1/plan", 400, "no node has the id", 2, 0},
 		{"no managers", "POST /v1/jobs", 503, "2 of 3 managers did not agree", 1, 1},
 	} {

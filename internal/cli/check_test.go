@@ -72,7 +72,10 @@ func TestCheckFindsProblems(t *testing.T) {
 		app.env = map[string]string{"GOMEMLIMIT": "off"} // Keeps the limit of the test's process
 		stdout, stderr := app.mustRun(t, exitUsage, append(c.args, "--check", "--json")...)
 		checkContains(t, "the error", stderr, c.want)
-		var report checkReport
+		var report struct {
+			Valid  bool
+			Errors []string
+		}
 		if err := json.Unmarshal([]byte(stdout), &report); err != nil || report.Valid || len(report.Errors) == 0 {
 			t.Errorf("%q printed %s (%v)", c.args, stdout, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
 	"unkai/internal/server/admin"
 )
@@ -29,14 +30,14 @@ func walkCommands(cmd *cobra.Command, visit func(path []string, cmd *cobra.Comma
 
 func TestEveryClientCommandHasTheSharedFlags(t *testing.T) {
 	notClients := []string{"init", "serve", "gateway", "gateway key", "dev", "bench compare", "placement simulate", "version", "completion"}
-	walkCommands(newRootCommand(&app{}), func(path []string, cmd *cobra.Command) {
+	walkCommands(newRootCommand(&command.App{}), func(path []string, cmd *cobra.Command) {
 		name, flags := strings.Join(path, " "), cmd.Flags()
 		if slices.Contains(notClients, name) {
 			return
 		}
-		want := []string{"http", configFlag, loginFlag, "tls-ca", "tls-cert", "tls-key", "yes"}
+		want := []string{"http", command.ConfigFlag, "login", "tls-ca", "tls-cert", "tls-key", "yes"}
 		if cmd.Name() == "add" {
-			want = append(want, ifNotExistsFlag)
+			want = append(want, command.IfNotExistsFlag)
 		}
 		for _, flag := range want {
 			if flags.Lookup(flag) == nil {
@@ -59,11 +60,12 @@ func TestEveryClientCommandHasTheSharedFlags(t *testing.T) {
 }
 
 func TestNoFlagReportsAParserError(t *testing.T) {
-	walkCommands(newRootCommand(&app{}), func(path []string, cmd *cobra.Command) {
+	walkCommands(newRootCommand(&command.App{}), func(path []string, cmd *cobra.Command) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			for _, text := range []string{`1.5"x`, "99999999999999999999999"} {
 				if err := f.Value.Set(text); err != nil {
-					if got := explainValueError(f, err).Error(); !strings.HasPrefix(got, "must be") && !strings.Contains(got, "number is out of range") {
+					if got := command.ExplainValueError(f, err).Error(); !strings.HasPrefix(got, "must be") &&
+						!strings.Contains(got, "number is out of range") {
 						t.Errorf("%v --%s %s: %s", path, f.Name, text, got)
 					}
 				}
@@ -145,27 +147,6 @@ func TestCommandSentToMetricsPort(t *testing.T) {
 	defer func() { _ = server.Close() }()
 	for _, command := range [][]string{{"status"}, {"nodes"}, {"get", "k"}} {
 		checkContains(t, command[0], runExpecting(t, exitFailed, append(command, "--http", l.Addr().String())...), "is a --metrics port")
-	}
-}
-
-func TestDeriveEndpoint(t *testing.T) {
-	for _, test := range []struct {
-		used, http, listen string
-		gateway            bool
-		want               string // Empty for an error
-	}{
-		{"db1:80", "0.0.0.0:80", "0.0.0.0:211", false, "db1:211"},
-		{"[::1]:80", "[::]:80", "[::]:211", true, "[::1]:211"},
-		{"db1:80", "10.0.0.1:80", "10.0.0.1:211", false, "db1:211"},
-		{"db1:80", "10.0.0.1:80", "10.1.0.1:211", false, "10.1.0.1:211"},
-		{"db1:80", "0.0.0.0:80", "127.0.0.1:211", false, ""},
-		{"127.0.0.1:80", "127.0.0.1:80", "/run/a:b.sock", true, ""},
-		{"127.0.0.1:8080", "0.0.0.0:80", "0.0.0.0:211", true, ""},
-	} {
-		got, err := deriveEndpoint(test.used, &api.Identity{Gateway: test.gateway, Addresses: api.Addresses{HTTP: test.http, Listen: test.listen}})
-		if got != test.want || (err != nil) != (test.want == "") {
-			t.Errorf("%+v: %q, %v", test, got, err)
-		}
 	}
 }
 

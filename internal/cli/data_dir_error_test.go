@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/node"
 )
 
@@ -26,7 +27,7 @@ func TestServeExplainsSandboxedDataDir(t *testing.T) {
 	} {
 		s := newTestApp()
 		s.env = test.env
-		s.start = func(context.Context, node.Config) (server, error) {
+		s.start = func(context.Context, node.Config) (command.Server, error) {
 			return nil, &fs.PathError{Op: "open", Path: test.failed, Err: test.err}
 		}
 		_, log := s.mustRun(t, exitFailed, "serve", "--data", test.dir, "--log-level", "error")

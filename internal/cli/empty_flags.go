@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"unkai/internal/cli/command"
 )
 
 // An empty flag usually comes from an unset shell variable, as in --prefix "$TENANT". It would select the flag's
@@ -32,7 +34,7 @@ func rejectEmptyFlags(cmd *cobra.Command, _ []string) error {
 		}
 	})
 	if len(errs) > 0 {
-		return usageError{errors.Join(errs...)}
+		return command.UsageError(errors.Join(errs...))
 	}
 	return nil
 }
@@ -42,15 +44,11 @@ func isEmptyFlag(f *pflag.Flag) bool {
 	switch {
 	case !isList:
 		return f.Value.String() == ""
-	case isCommaSeparated(f):
+	case command.IsCommaSeparated(f):
 		return strings.TrimSpace(strings.Join(list.GetSlice(), "")) == ""
 	}
 	return slices.Contains(list.GetSlice(), "")
 }
-
-// isCommaSeparated reports whether a flag takes a list. The values of a flag that can only be repeated, such as
-// keys and paths, may have any bytes.
-func isCommaSeparated(f *pflag.Flag) bool { return f.Value.Type() == "stringSlice" }
 
 // rejectRepeatedFlags checks that args has no flag twice that takes one value. The last one would silently win,
 // although the user may have meant both. pflag keeps no count, so this parses the command line again, without setting a
@@ -73,7 +71,7 @@ func rejectRepeatedFlags(cmd *cobra.Command, args []string) error {
 		return nil
 	})
 	if err != nil {
-		return usageError{err}
+		return command.UsageError(err)
 	}
 	return nil
 }

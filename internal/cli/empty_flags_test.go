@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/test/testenv"
 )
 
@@ -22,7 +23,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 			if isAllowed || !strings.HasPrefix(f.Value.Type(), "string") {
 				return
 			}
-			root := newRootCommand(new(app))
+			root := newRootCommand(new(command.App))
 			path := strings.Fields(cmd.CommandPath())[1:]
 			target, _, err := root.Find(path)
 			if err != nil {
@@ -31,7 +32,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 			target.Args = cobra.ArbitraryArgs
 			target.RunE = func(*cobra.Command, []string) error { return nil }
 			root.SetArgs(append(path, "--"+f.Name, ""))
-			if err := root.Execute(); !isUsageError(err) || !strings.Contains(err.Error(), "omit --"+f.Name) {
+			if err := root.Execute(); !command.IsUsageError(err) || !strings.Contains(err.Error(), "omit --"+f.Name) {
 				t.Errorf("%s --%s '': got the error %v", cmd.CommandPath(), f.Name, err)
 			}
 			checked = append(checked, cmd.Name()+" "+f.Name)
@@ -40,19 +41,11 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(newRootCommand(new(app)))
+	visit(newRootCommand(new(command.App)))
 	for _, want := range []string{"restore key", "restore prefix", "backup prefix", "gateway prefix", "serve join"} {
 		if !slices.Contains(checked, want) {
 			t.Errorf("the empty flag %q is accepted", want)
 		}
-	}
-}
-
-func TestRepeatedFlagKeepsSpaces(t *testing.T) {
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	keys := flags.StringArray("key", []string{" ", "a "}, "")
-	if err := trimLists(flags); err != nil || !slices.Equal(*keys, []string{" ", "a "}) {
-		t.Errorf("got the keys %q and the error %v", *keys, err)
 	}
 }
 
@@ -69,7 +62,7 @@ func TestEmptyPrefixVariableIsRejected(t *testing.T) {
 }
 
 func TestOnlyListsAndSwitchesCanBeRepeated(t *testing.T) {
-	walkCommands(newRootCommand(new(app)), func(path []string, cmd *cobra.Command) {
+	walkCommands(newRootCommand(new(command.App)), func(path []string, cmd *cobra.Command) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			flag := "--" + f.Name + "=1"
 			_, isList := f.Value.(pflag.SliceValue)

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"encoding/json"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -35,16 +37,21 @@ func TestLocateAndExplain(t *testing.T) {
 	}
 }
 
-func TestFormatVersions(t *testing.T) {
+func TestExplainShowsVersions(t *testing.T) {
 	one, two := api.KeyVersion{ID: "7.1", Size: 3, Checksum: "aa"}, api.KeyVersion{ID: "9.2", Tombstone: true}
-	got := formatVersions(&api.Explanation{
-		Key: "cart:7", Bucket: 3, Epoch: 4, Coordinator: "a",
+	body, err := json.Marshal(api.Explanation{
+		Key: "cart:7", Bucket: 3, Epoch: 4, Coordinator: "a", AlwaysWritable: true,
 		States: []api.ReplicaState{
 			{Node: "a", Promise: "1.1", Versions: []api.KeyVersion{one, two}},
 			{Node: "b", Promise: "0.0"},
 			{Node: "c", Error: "timed out"},
 		},
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := serveRoute(t, "/v1/explain", http.StatusOK, string(body))
+	got, _ := newTestApp().mustRun(t, exitOK, "explain", "cart:7", "--http", address)
 	const want = `cart:7: always writable, bucket 3, epoch 4, coordinated by a
 
 NODE  VERSION  STATE

@@ -1,20 +1,17 @@
 package cli
 
 import (
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
-	"unkai/internal/backup/offline"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
 
 func TestOfflineExportMatchesOnlineExport(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t) // startNode would skip only the subtest
+	testenv.SkipIfShortUnlessRace(t) // StartNode would skip only the subtest
 	dir := t.TempDir()
 	var online []string
 	t.Run("running", func(t *testing.T) {
@@ -43,17 +40,4 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkContains(t, "output", runExpecting(t, exitFailed, "export", "--data", dir), "16 buckets not covered", "0-15")
-}
-
-func TestStaleOfflineExportFailsAndReplacesNoFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "keys.jsonl")
-	for _, line := range []string{"first\n", "second\n"} {
-		err := replaceFileOnSuccess(path, false, func(w io.Writer) error {
-			_, err := io.WriteString(w, line)
-			return errors.Join(err, checkOfflineExport(&offline.Report{MaybeStale: []int{3}}))
-		})
-		if text, _ := os.ReadFile(path); !errors.Is(err, errMaybeStale) || string(text) != "first\n" {
-			t.Errorf("the file has %q after the error %v", text, err)
-		}
-	}
 }

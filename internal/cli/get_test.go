@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/keycmd"
 	"unkai/internal/core/errcode"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
@@ -60,7 +61,7 @@ func TestKeysAndValuesRoundTrip(t *testing.T) {
 	if got, _ := newTestApp().mustRun(t, exitOK, "get", write, "large"); got != large {
 		t.Errorf("got %d bytes, want %d", len(got), len(large))
 	}
-	checkContains(t, "error", runExpecting(t, exitUsage, "set", write, "k", "-5"), dashHelp)
+	checkContains(t, "error", runExpecting(t, exitUsage, "set", write, "k", "-5"), keycmd.DashHelp)
 	runExpecting(t, exitUsage, "get", write, "")
 }
 
@@ -70,7 +71,7 @@ func TestConditionalWrites(t *testing.T) {
 	s.env = map[string]string{"UNKAI_CAS": "7", "UNKAI_FLAGS": "true"} // Ignored
 	s.mustRun(t, exitOK, "set", at, "k", "", "--if-absent", "--ttl=45d")
 	checkContains(t, "error", runExpecting(t, exitConflict, "set", at, "k", "", "--if-absent"), "already exists")
-	var got getOutput
+	var got keycmd.GetOutput
 	if err := json.Unmarshal([]byte(runExpecting(t, exitOK, "get", at, "k", "--json")), &got); err != nil {
 		t.Fatal(err)
 	}
@@ -137,31 +138,4 @@ func TestGetSiblings(t *testing.T) {
 		t.Errorf("printed %q", out)
 	}
 	checkContains(t, "JSON", runExpecting(t, exitOK, "get", at, "k", "--json"), `"cas": "7", "value": "a"`, `"siblings": [ { "value": "b\nc"`)
-}
-
-// ttlExamples maps the text of a TTL to seconds, or to -1 if it is invalid.
-var ttlExamples = map[string]ttlFlag{
-	"0": 0, "90": 90, "1ms": 1, "1h30m": 5400, "30d": 30 * 86400, "1.5d": 129600, "1d12h": 129600,
-	"": -1, "d": -1, "-1s": -1, "1d-1h": -1, "1d1": -1, "1h1d": -1, "1.5": -1, "1w": -1, "99999d": -1, "99999999999999999999": -1,
-}
-
-func TestTTLFlag(t *testing.T) {
-	for text, want := range ttlExamples {
-		got := ttlFlag(-1)
-		if err := got.Set(text); got != want || (err != nil) != (want < 0) {
-			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
-		}
-	}
-}
-
-func FuzzTTLFlag(f *testing.F) {
-	for text := range ttlExamples {
-		f.Add(text)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		var ttl, again ttlFlag
-		if ttl.Set(text) == nil && (ttl < 0 || again.Set(ttl.String()) != nil || again != ttl) {
-			t.Errorf("%q: %d, then %d", text, ttl, again)
-		}
-	})
 }

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"unkai/internal/cli/command"
 )
 
 func TestHealth(t *testing.T) {
@@ -19,7 +21,7 @@ func TestHealth(t *testing.T) {
 
 	// In a container, the command shares the server's environment.
 	s := newTestApp()
-	s.env = map[string]string{"UNKAI_HTTP": off, "UNKAI_METRICS": ready, "UNKAI_TLS_CERT": "node.pem"}
+	s.env = map[string]string{"UNKAI_HTTP": command.Off, "UNKAI_METRICS": ready, "UNKAI_TLS_CERT": "node.pem"}
 	s.mustRun(t, exitOK, "health")
 	s.mustRun(t, exitFailed, "health", "--http", starting)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
 )
 
@@ -25,7 +26,7 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 		grouped = append(grouped, g.names...)
 	}
 	commands := []string{"help"}
-	for _, cmd := range newRootCommand(&app{}).Commands() {
+	for _, cmd := range newRootCommand(&command.App{}).Commands() {
 		if !cmd.Hidden {
 			commands = append(commands, cmd.Name())
 		}
@@ -60,7 +61,7 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(newRootCommand(&app{}))
+	visit(newRootCommand(&command.App{}))
 }
 
 func TestHelp(t *testing.T) {
@@ -86,7 +87,7 @@ func TestHelp(t *testing.T) {
 }
 
 func TestEveryCommandHasSummaryAndExample(t *testing.T) {
-	o := &app{}
+	o := &command.App{}
 	root := newRootCommand(o)
 	for _, cmd := range append(root.Commands(), root) {
 		if cmd.Short == "" || !strings.Contains(cmd.Example, "unkai "+strings.TrimPrefix(cmd.Name(), "unkai")) {

@@ -20,7 +20,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"unkai/internal/api"
+	"unkai/internal/cli/command"
+	"unkai/internal/cli/servercmd"
+	"unkai/internal/cli/workloadcmd"
 	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 	"unkai/internal/health/verdict"
@@ -29,6 +35,22 @@ import (
 )
 
 var update = flag.Bool("update", false, "rewrite the files in testdata and the generated pages in docs/reference")
+
+// Short names for the exit codes, which nearly every test checks.
+const (
+	exitOK         = command.ExitOK
+	exitFailed     = command.ExitFailed
+	exitUsage      = command.ExitUsage
+	exitConflict   = command.ExitConflict
+	exitNoQuorum   = command.ExitNoQuorum
+	exitUnverified = command.ExitUnverified
+	exitRemoved    = command.ExitRemoved
+	exitNotFound   = command.ExitNotFound
+	exitInDoubt    = command.ExitInDoubt
+	exitSiblings   = command.ExitSiblings
+	exitAfterSave  = command.ExitAfterSave
+	exitSignal     = command.ExitSignal
+)
 
 // testApp runs commands with fake streams, environment and signals.
 type testApp struct {
@@ -39,7 +61,7 @@ type testApp struct {
 	env         map[string]string
 	terminal    bool
 	signals     chan os.Signal
-	start       func(context.Context, node.Config) (server, error)
+	start       func(context.Context, node.Config) (command.Server, error)
 }
 
 // mustRun runs a command, checks its exit code, and returns its output.
@@ -52,21 +74,21 @@ func (s *testApp) mustRun(t *testing.T, want int, args ...string) (stdout, stder
 }
 
 func (s *testApp) run(args ...string) int {
-	o := &app{
-		in: strings.NewReader(s.in), out: &s.out, err: &s.err, env: fakeEnv(s.env), terminal: s.terminal,
-		notifySignals:  func() (<-chan os.Signal, func()) { return s.signals, func() {} },
-		notifyHangups:  func() <-chan os.Signal { return s.hangups },
-		memoryLimit:    func() int64 { return s.memoryLimit },
-		startNode:      s.start,
-		physicalMemory: func() int64 { return 64 << 30 },
-		environ: func() (all []string) {
+	o := &command.App{
+		In: strings.NewReader(s.in), Out: &s.out, Err: &s.err, Env: fakeEnv(s.env), Terminal: s.terminal,
+		NotifySignals:  func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+		NotifyHangups:  func() <-chan os.Signal { return s.hangups },
+		MemoryLimit:    func() int64 { return s.memoryLimit },
+		StartNode:      s.start,
+		PhysicalMemory: func() int64 { return 64 << 30 },
+		Environ: func() (all []string) {
 			for name, value := range s.env {
 				all = append(all, name+"="+value)
 			}
 			return all
 		},
 	}
-	return o.run(args)
+	return run(o, args)
 }
 
 // syncBuffer is a buffer that is safe for concurrent use.
@@ -213,7 +235,7 @@ func serveRoute(t *testing.T, path string, code int, body string) string {
 // testRequestTimeout outlasts a stall of the machine.
 const testRequestTimeout = 20 * time.Second
 
-// startNode starts a single-node cluster in memory, after applying configure to its settings.
+// StartNode starts a single-node cluster in memory, after applying configure to its settings.
 // With -short it skips the test, which leaves the tests against fake nodes.
 func startNode(t *testing.T, configure ...func(*node.Config)) *node.Node {
 	t.Helper()
@@ -301,4 +323,18 @@ func addVerdict(t *testing.T, path, text string) string {
 		return string(fields)
 	}
 	return strings.TrimSuffix(string(fields), "}") + "," + rest
+}
+
+// findCommand returns a server or workload command as its package declares it, outside the tree.
+func findCommand(a *command.App, name string) *cobra.Command {
+	all := slices.Concat(servercmd.Commands(a), workloadcmd.Commands(a))
+	return all[slices.IndexFunc(all, func(cmd *cobra.Command) bool { return cmd.Name() == name })]
+}
+
+// listEnumValues returns the values of a flag that accepts only a fixed set, and nil for other flags.
+func listEnumValues(f *pflag.Flag) []string {
+	if values := strings.Split(f.Value.Type(), "|"); len(values) > 1 {
+		return values
+	}
+	return nil
 }

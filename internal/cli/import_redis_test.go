@@ -2,7 +2,9 @@ package cli
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -34,7 +36,7 @@ func exportItems(t *testing.T, n *node.Node) (lines string, items map[string]kv.
 	items = map[string]kv.Item{}
 	for r := records.NewReader(strings.NewReader(s.out.String())); ; {
 		record, err := r.Read()
-		if isEndOfInput(err) {
+		if errors.Is(err, io.EOF) {
 			return s.out.String(), items
 		} else if err != nil {
 			t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+
+	"unkai/internal/cli/command"
 )
 
 func TestSignalInterruptsImportAndRestore(t *testing.T) {
@@ -33,12 +35,12 @@ func TestSignalInterruptsImportAndRestore(t *testing.T) {
 				outReader, out := io.Pipe()
 				defer func() { _ = out.Close() }() // Closing a pipe never fails
 				s := newTestApp()
-				a := &app{
-					in: io.MultiReader(strings.NewReader(c.in), stalled), out: out, err: &s.err, env: fakeEnv(nil),
-					notifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+				a := &command.App{
+					In: io.MultiReader(strings.NewReader(c.in), stalled), Out: out, Err: &s.err, Env: fakeEnv(nil),
+					NotifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
 				}
 				exited := make(chan int, 1)
-				go func() { exited <- a.run(c.args) }()
+				go func() { exited <- run(a, c.args) }()
 				synctest.Wait() // The command blocks on its input or output
 				s.signals <- syscall.SIGTERM
 				synctest.Wait()

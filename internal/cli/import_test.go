@@ -10,11 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/cli/bulkcmd"
 	"unkai/internal/test/testenv"
 )
 
 // runImport runs an import with --json, checks its exit code, and returns its summary.
-func runImport(t *testing.T, code int, in string, args ...string) (a importSummary, s *testApp) {
+func runImport(t *testing.T, code int, in string, args ...string) (a bulkcmd.ImportSummary, s *testApp) {
 	t.Helper()
 	s = newTestApp()
 	s.in = in

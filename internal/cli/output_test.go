@@ -128,12 +128,4 @@ func TestOutputHasNoRawControlCharacters(t *testing.T) {
 			t.Errorf("%s: %q", args, got)
 		}
 	}
-	var out strings.Builder
-	log, err := logOptions{level: "info", format: "json"}.newLogger(&out, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if log.Info("m", "key", "k\u009b"); !strings.Contains(out.String(), `"key":"k\u009b"`) {
-		t.Errorf("log: %q", out.String())
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"unkai/internal/cli/clustercmd"
 )
 
 func TestPlacementSimulate(t *testing.T) {
@@ -16,7 +18,7 @@ func TestPlacementSimulate(t *testing.T) {
 	if code := s.run("placement", "simulate", "--nodes", "4", "--zones", "2", "--weights", "1,3", "--json"); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	var steps []simulationStep
+	var steps []clustercmd.SimulationStep
 	if err := json.Unmarshal([]byte(s.out.String()), &steps); err != nil || len(steps) != 1 || len(steps[0].Nodes) != 4 || steps[0].Nodes[1].Zone == "" {
 		t.Errorf("%s: %v", s.out.String(), err)
 	}

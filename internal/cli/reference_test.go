@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/command"
 	"unkai/internal/datapath/router"
 	"unkai/internal/node"
 	"unkai/internal/server/admin"
@@ -95,7 +96,7 @@ func formatText(text string) string {
 }
 
 // connectionFlags are the flags of every command that connects to a cluster.
-var connectionFlags = []string{configFlag, "http", "login", "tls-ca", "tls-cert", "tls-key"}
+var connectionFlags = []string{command.ConfigFlag, "http", "login", "tls-ca", "tls-cert", "tls-key"}
 
 // describeConnectionFlags returns the help entries of the connection flags, or nil if cmd lacks one.
 func describeConnectionFlags(cmd *cobra.Command) (entries []string) {
@@ -145,7 +146,7 @@ func formatCommand(t *testing.T, cmd *cobra.Command, shared []string) string {
 
 // generateCommands returns an index of all commands, their shared flags, and the help of each.
 func generateCommands(t *testing.T) string {
-	root := newRootCommand(&app{})
+	root := newRootCommand(&command.App{})
 	status, _, err := root.Find([]string{"status"})
 	if err != nil {
 		t.Fatal(err)
@@ -190,11 +191,11 @@ func generateCommands(t *testing.T) string {
 }
 
 func generateSettings(*testing.T) string {
-	o := &app{}
-	node := formatSettings("Node settings", newServeCommand(o))
+	o := &command.App{}
+	node := formatSettings("Node settings", findCommand(o, "serve"))
 	var gateway string
 	var shared []string
-	for row := range strings.Lines(formatSettings("Gateway settings", newGatewayCommand(o))) {
+	for row := range strings.Lines(formatSettings("Gateway settings", findCommand(o, "gateway"))) {
 		if strings.HasPrefix(row, "| `") && strings.Contains(node, row) {
 			shared = append(shared, strings.Fields(row)[1])
 		} else {
@@ -210,17 +211,17 @@ func formatSettings(title string, cmd *cobra.Command) string {
 		if f.Hidden {
 			return
 		}
-		variable, key, meaning := envName(f.Name), f.Name, formatText(f.Usage)
+		variable, key, meaning := command.EnvName(f.Name), f.Name, formatText(f.Usage)
 		switch {
-		case key == configFlag:
+		case key == command.ConfigFlag:
 			key = ""
-		case !slices.Contains(settingNames(cmd.Flags()), key):
+		case !slices.Contains(command.SettingNames(cmd.Flags()), key):
 			variable, key = "", ""
 		}
-		switch value := f.Value.(type) {
-		case enumFlag:
-			meaning += ". Values: " + formatCode(value.allowed...)
-		case pflag.SliceValue:
+		if values := listEnumValues(f); values != nil {
+			meaning += ". Values: " + formatCode(values...)
+		}
+		if _, isList := f.Value.(pflag.SliceValue); isList {
 			meaning += ". Takes a list"
 		}
 		table += formatRow(formatCode("--"+f.Name), formatCode(variable), formatCode(key),

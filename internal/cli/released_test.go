@@ -24,6 +24,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/bulkcmd"
+	"unkai/internal/cli/clustercmd"
+	"unkai/internal/cli/command"
+	"unkai/internal/cli/keycmd"
+	"unkai/internal/cli/workloadcmd"
 	"unkai/internal/health/finding"
 	"unkai/internal/node"
 	"unkai/internal/server/admin"
@@ -88,38 +93,37 @@ func addCommandNames(add func(string, ...any)) {
 	var walk func(cmd *cobra.Command, parent string)
 	walk = func(cmd *cobra.Command, parent string) {
 		for _, name := range append([]string{cmd.Name()}, cmd.Aliases...) {
-			command := strings.TrimSpace(parent + " " + name)
-			add("command %s", command)
+			commandLine := strings.TrimSpace(parent + " " + name)
+			add("command %s", commandLine)
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-				add("flag %s --%s", command, f.Name)
-				if c, ok := f.Value.(enumFlag); ok {
-					for _, value := range c.allowed {
-						add("flag %s --%s=%s", command, f.Name, value)
-					}
+				add("flag %s --%s", commandLine, f.Name)
+				for _, value := range listEnumValues(f) {
+					add("flag %s --%s=%s", commandLine, f.Name, value)
 				}
 			})
 			for _, sub := range cmd.Commands() {
-				walk(sub, command)
+				walk(sub, commandLine)
 			}
-			if !readsEnvironment(strings.Fields(command)[1:]) {
+			if !readsEnvironment(strings.Fields(commandLine)[1:]) {
 				continue
 			}
-			for _, name := range settingNames(cmd.Flags()) {
-				isConnection, isClient := slices.Contains(connectionSettings, name), cmd.Flags().Lookup(loginFlag) != nil
-				if !isConnection && slices.Contains(keyCommands, strings.TrimPrefix(command, "unkai ")) {
+			for _, name := range command.SettingNames(cmd.Flags()) {
+				isConnection, isClient := slices.Contains(command.ConnectionSettings, name),
+					cmd.Flags().Lookup("login") != nil
+				if !isConnection && slices.Contains(keyCommands, strings.TrimPrefix(commandLine, "unkai ")) {
 					continue
 				}
-				add("variable %s %s", command, envName(name))
-				if cmd.Flags().Lookup(configFlag) != nil && (isConnection || !isClient) {
-					add("toml %s %s", command, name)
+				add("variable %s %s", commandLine, command.EnvName(name))
+				if cmd.Flags().Lookup(command.ConfigFlag) != nil && (isConnection || !isClient) {
+					add("toml %s %s", commandLine, name)
 				}
 			}
-			if cmd.Flags().Lookup(configFlag) != nil {
-				add("variable %s %s", command, envName(configFlag))
+			if cmd.Flags().Lookup(command.ConfigFlag) != nil {
+				add("variable %s %s", commandLine, command.EnvName(command.ConfigFlag))
 			}
 		}
 	}
-	walk(newRootCommand(&app{}), "")
+	walk(newRootCommand(&command.App{}), "")
 	for name, code := range map[string]int{
 		"ok": exitOK, "failed": exitFailed, "usage": exitUsage, "conflict": exitConflict, "no-quorum": exitNoQuorum,
 		"unequal": exitUnverified, "removed": exitRemoved, "not-found": exitNotFound,
@@ -132,15 +136,16 @@ func addCommandNames(add func(string, ...any)) {
 
 // readsEnvironment reports whether a command reads its flags from the environment. It runs the
 // command, and aborts it with a panic at the first lookup.
-func readsEnvironment(command []string) (reads bool) {
-	if len(command) > 0 && command[0] == "bench" {
+func readsEnvironment(args []string) (reads bool) {
+	if len(args) > 0 && args[0] == "bench" {
 		return false // Running it would start a benchmark
 	}
 	defer func() { reads = recover() != nil }()
-	o := &app{in: strings.NewReader(""), out: io.Discard, err: io.Discard, env: func(string) (string, bool) { panic("it does") }}
+	o := &command.App{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard,
+		Env: func(string) (string, bool) { panic("it does") }}
 	for range 3 { // Add arguments until their number is valid
-		o.run(command)
-		command = append(command, "1")
+		run(o, args)
+		args = append(args, "1")
 	}
 	return false
 }
@@ -162,9 +167,12 @@ func addJSONNames(add func(string, ...any)) {
 		"GET /v1/events": api.EventList{}, "GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
 		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserRequest{},
 		// These commands have their own JSON; the others print an API response.
-		"unkai get": getOutput{}, "unkai set": keyOutput{}, "GET /v1/identity": api.Identity{},
-		"unkai keys": api.Key{}, "unkai version": buildInfo{}, "unkai verify": verifySummary{}, "unkai placement simulate": []simulationStep{},
-		"unkai bench": bench.Report{}, "unkai bench compare": bench.ComparisonResult{}, "unkai import": importSummary{}, "unkai restore": importSummary{}, "unkai backup": backupSummary{},
+		"unkai get": keycmd.GetOutput{}, "unkai set": keycmd.KeyOutput{}, "GET /v1/identity": api.Identity{},
+		"unkai keys": api.Key{}, "unkai version": command.BuildInfo{}, "unkai verify": workloadcmd.VerifySummary{},
+		"unkai placement simulate": []clustercmd.SimulationStep{},
+		"unkai bench":              bench.Report{}, "unkai bench compare": bench.ComparisonResult{},
+		"unkai import": bulkcmd.ImportSummary{}, "unkai restore": bulkcmd.ImportSummary{},
+		"unkai backup": bulkcmd.BackupSummary{},
 	} {
 		walkJSONKeys(reflect.TypeOf(v), "", func(key, kind string) { add("json %s: %s %s", where, key, kind) })
 	}

@@ -6,13 +6,14 @@ import (
 	"syscall"
 	"testing"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/node"
 )
 
 func TestHangupDuringStartupReloadsCertificate(t *testing.T) {
 	s, p := newTestApp(), &fakeServer{done: make(chan struct{})}
 	s.hangups = make(chan os.Signal)
-	s.start = func(ctx context.Context, cfg node.Config) (server, error) {
+	s.start = func(ctx context.Context, cfg node.Config) (command.Server, error) {
 		for range 3 { // Repeated signals do not block
 			s.hangups <- syscall.SIGHUP
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/backup"
 	"unkai/internal/base/wait"
 	"unkai/internal/connect/adminclient"
 	"unkai/internal/node"
@@ -53,12 +54,12 @@ func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
 
 	// A restore that is killed has restored the settings and some keys.
 	target = startNode(t)
-	from, err := openBackup(t.Context(), nil, dir, false)
+	from, err := backup.OpenIterator(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	killed := restore.Target{Loader: &loader.Config{Endpoints: []string{target.ClientAddr().String()}}, Report: func(string) {}}
-	if err := errors.Join(killed.RestoreSettings(t.Context(), from.Iterator), from.Close()); err != nil {
+	if err := errors.Join(killed.RestoreSettings(t.Context(), from), from.Close()); err != nil {
 		t.Fatal(err)
 	}
 	sendMemcached(t, target.ClientAddr().String(), "set login 0 0 11\r\napp secret2\r\n"+permanent+"mn", "MN")

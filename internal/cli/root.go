@@ -9,9 +9,22 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"unkai/internal/cli/bulkcmd"
+	"unkai/internal/cli/clustercmd"
+	"unkai/internal/cli/command"
+	"unkai/internal/cli/keycmd"
+	"unkai/internal/cli/servercmd"
+	"unkai/internal/cli/workloadcmd"
 )
 
-func newRootCommand(a *app) *cobra.Command {
+// Main runs the command that args name and returns the exit code.
+func Main(args []string) int { return run(command.NewApp(), args) }
+
+func run(a *command.App, args []string) int { return a.Run(newRootCommand(a), args) }
+
+func newRootCommand(a *command.App) *cobra.Command {
+	a.ServerSettings = servercmd.SettingNames(a)
 	root := &cobra.Command{
 		Use:   "unkai",
 		Short: "A distributed, durable key-value store for memcached and Redis clients",
@@ -24,9 +37,9 @@ func newRootCommand(a *app) *cobra.Command {
 			"  # Check its health and measure its throughput\n" +
 			"  unkai status\n" +
 			"  unkai bench",
-		Version: currentBuild().String(),
+		Version: command.CurrentBuild().String(),
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			return cmp.Or(rejectRepeatedFlags(cmd, a.args), rejectEmptyFlags(cmd, args))
+			return cmp.Or(rejectRepeatedFlags(cmd, a.Args), rejectEmptyFlags(cmd, args))
 		},
 		SilenceErrors:         true,
 		SilenceUsage:          true,
@@ -37,7 +50,7 @@ func newRootCommand(a *app) *cobra.Command {
 			}
 			err := fmt.Errorf("unknown command %q", args[0])
 			if suggestion := cmd.SuggestionsFor(args[0]); len(suggestion) > 0 {
-				best := cmp.Or(closestName(args[0], suggestion), suggestion[0])
+				best := cmp.Or(command.ClosestName(args[0], suggestion), suggestion[0])
 				err = fmt.Errorf("%w; did you mean %q?", err, best)
 			}
 			return err
@@ -46,26 +59,17 @@ func newRootCommand(a *app) *cobra.Command {
 	}
 	root.SuggestionsMinimumDistance = 2
 	root.SetVersionTemplate("{{.Version}}\n")
-	for _, newCommand := range []func(*app) *cobra.Command{
-		newInitCommand, newServeCommand, newGatewayCommand, newDevCommand,
-		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand,
-		newLocateCommand, newExplainCommand, newDebugCommand,
-		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand,
-		newRepairCommand, newRecoverCommand, newUpgradeCommand,
-		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand,
-		newIndexCommand, newNamespaceCommand, newUserCommand,
-		newBackupCommand, newRestoreCommand, newImportCommand, newExportFileCommand,
-		newBenchCommand, newVerifyCommand, newPlacementCommand, newVersionCommand,
-	} {
-		root.AddCommand(newCommand(a))
-	}
-	root.AddCommand(newCompletionCommand())
-	root.AddCommand(newChangeCommands(a)...)
+	root.AddCommand(servercmd.Commands(a)...)
+	root.AddCommand(clustercmd.Commands(a)...)
+	root.AddCommand(keycmd.Commands(a)...)
+	root.AddCommand(bulkcmd.Commands(a)...)
+	root.AddCommand(workloadcmd.Commands(a)...)
+	root.AddCommand(newVersionCommand(a), newCompletionCommand())
 	root.SetFlagErrorFunc(explainFlagError)
 	root.SetUsageFunc(printUsage)
 	wrapArgErrors(root)
 	hideUnusedYesFlags(root)
-	registerEnumCompletions(root)
+	command.RegisterEnumCompletions(root)
 	return root
 }
 
@@ -73,12 +77,13 @@ func newRootCommand(a *app) *cobra.Command {
 func explainFlagError(cmd *cobra.Command, err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		f := invalid.GetFlag()
-		return usageError{fmt.Errorf("invalid value %q for --%s: %w",
-			invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
+		return command.UsageErrorf("invalid value %q for --%s: %w",
+			invalid.GetValue(), f.Name, command.ExplainValueError(f, invalid.Unwrap()))
 	}
 	takesText := cmd.Parent() == cmd.Root() && slices.Contains(keyCommands, cmd.Name())
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
-		if suggestion := closestName(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); suggestion != "" {
+		if suggestion := command.ClosestName(unknown.GetSpecifiedName(),
+			command.SettingNames(cmd.Flags())); suggestion != "" {
 			err = fmt.Errorf("%w; did you mean --%s?", err, suggestion)
 		}
 		shorthand := unknown.GetSpecifiedShortnames()
@@ -88,9 +93,9 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 		}
 	}
 	if takesText {
-		err = fmt.Errorf("%w\n%s", err, dashHelp)
+		err = fmt.Errorf("%w\n%s", err, keycmd.DashHelp)
 	}
-	return usageError{err}
+	return command.UsageError(err)
 }
 
 // wrapArgErrors makes the argument checks of cmd and its subcommands return usage errors.
@@ -98,7 +103,7 @@ func wrapArgErrors(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			if err := check(cmd, args); err != nil {
-				return usageError{explainArgError(cmd, args, err)}
+				return command.UsageError(explainArgError(cmd, args, err))
 			}
 			return nil
 		}
@@ -125,3 +130,22 @@ func explainArgError(cmd *cobra.Command, args []string, err error) error {
 	}
 	return err
 }
+
+// readOnlyCommands change nothing. They accept --yes like all client commands, but their help omits it.
+var readOnlyCommands = []string{
+	"status", "health", "nodes", "top", "locate", "explain", "debug", "plan", "jobs", "list", "upgrade", "get", "keys",
+	"find", "export",
+}
+
+func hideUnusedYesFlags(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		if f := sub.Flags().Lookup("yes"); f != nil {
+			f.Hidden = slices.Contains(readOnlyCommands, sub.Name()) || cmd.Name() == "plan"
+		}
+		hideUnusedYesFlags(sub)
+	}
+}
+
+// keyCommands are the commands whose arguments are arbitrary text. Such text can look like a flag, so
+// explainFlagError adds DashHelp to their errors.
+var keyCommands = []string{"get", "set", "delete"}

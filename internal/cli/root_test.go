@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/node"
+	"unkai/internal/process/lifecycle"
 )
 
 func TestUsageErrors(t *testing.T) {
@@ -51,7 +53,7 @@ func TestUsageErrors(t *testing.T) {
 		t.Run(strings.Join(test.args, " "), func(t *testing.T) {
 			s := newTestApp()
 			s.env = test.env
-			s.start = func(context.Context, node.Config) (server, error) {
+			s.start = func(context.Context, node.Config) (command.Server, error) {
 				return nil, errors.New("the node was started despite a usage error")
 			}
 			code := s.run(test.args...)
@@ -68,16 +70,17 @@ func TestVersion(t *testing.T) {
 	if code := s.run("version"); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	checkContains(t, "version", s.out.String(), "unkai "+version, "go1.")
+	checkContains(t, "version", s.out.String(), "unkai "+lifecycle.Version, "go1.")
 	s = newTestApp()
 	if code := s.run("version", "--json"); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	var b buildInfo
-	if err := json.Unmarshal([]byte(s.out.String()), &b); err != nil || b != currentBuild() {
+	var b command.BuildInfo
+	if err := json.Unmarshal([]byte(s.out.String()), &b); err != nil || b != command.CurrentBuild() {
 		t.Errorf("%v: %s", err, s.out.String())
 	}
-	b = buildInfo{Version: "1.2.3", Commit: "0123456789abcdef", Modified: true, Go: "go1", OS: "linux", Arch: "arm64"}
+	b = command.BuildInfo{Version: "1.2.3", Commit: "0123456789abcdef", Modified: true, Go: "go1", OS: "linux",
+		Arch: "arm64"}
 	if got, want := b.String(), "unkai 1.2.3, commit 0123456789ab with changes, go1 linux/arm64"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}

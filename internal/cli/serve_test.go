@@ -14,8 +14,10 @@ import (
 	"syscall"
 	"testing"
 
+	"unkai/internal/cli/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
+	"unkai/internal/process/lifecycle"
 	"unkai/internal/store/datadir"
 	"unkai/internal/test/testenv"
 )
@@ -92,7 +94,7 @@ func TestServeStops(t *testing.T) {
 
 func TestSignalAbortsStartup(t *testing.T) {
 	s := newTestApp()
-	s.start = func(ctx context.Context, _ node.Config) (server, error) {
+	s.start = func(ctx context.Context, _ node.Config) (command.Server, error) {
 		s.signals <- syscall.SIGTERM
 		<-ctx.Done()
 		return nil, fmt.Errorf("open the store: %w", ctx.Err())
@@ -102,7 +104,7 @@ func TestSignalAbortsStartup(t *testing.T) {
 	}
 	// A node that starts despite the signal is stopped.
 	s, p := newTestApp(), &fakeServer{done: make(chan struct{})}
-	s.start = func(ctx context.Context, _ node.Config) (server, error) {
+	s.start = func(ctx context.Context, _ node.Config) (command.Server, error) {
 		s.signals <- syscall.SIGTERM
 		<-ctx.Done()
 		return p, nil
@@ -114,7 +116,7 @@ func TestSignalAbortsStartup(t *testing.T) {
 	s = newTestApp()
 	forever := make(chan struct{})
 	defer close(forever)
-	s.start = func(context.Context, node.Config) (server, error) {
+	s.start = func(context.Context, node.Config) (command.Server, error) {
 		s.signals <- syscall.SIGINT
 		s.signals <- syscall.SIGINT
 		<-forever
@@ -198,7 +200,7 @@ func TestServeExitCodeAfterRemoval(t *testing.T) {
 		}, exitOK, "stopped"},
 		{"removed", ends(removed), exitRemoved, "removed from the cluster"},
 		{"removed before the start", func(s *testApp) {
-			s.start = func(context.Context, node.Config) (server, error) { return nil, removed }
+			s.start = func(context.Context, node.Config) (command.Server, error) { return nil, removed }
 		}, exitRemoved, "removed from the cluster"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -220,7 +222,7 @@ func TestServeFails(t *testing.T) {
 		want  string
 	}{
 		{"at the start", func(s *testApp) {
-			s.start = func(context.Context, node.Config) (server, error) {
+			s.start = func(context.Context, node.Config) (command.Server, error) {
 				return nil, errors.New("/data is in use by another process")
 			}
 		}, "unkai serve: /data is in use by another process\n"},
@@ -268,7 +270,7 @@ func TestServeConfig(t *testing.T) {
 		t.Fatalf("exit code %d\n%s", code, s.err.String())
 	}
 	c := p.cfg
-	if c.Log == nil || c.Now == nil || c.Version != version {
+	if c.Log == nil || c.Now == nil || c.Version != lifecycle.Version {
 		t.Errorf("%+v", c)
 	}
 	got := fmt.Sprintln(c.DataDir, c.Listen, c.Peer, c.HTTP, c.Join, c.Store, c.Sync, c.N, c.R, c.W, c.Buckets, c.CacheBytes, c.MemoryBytes, c.MaxValue, c.MaxConns, c.IdleTimeout, c.RequestTimeout)
@@ -324,7 +326,7 @@ func TestServeStartupMessages(t *testing.T) {
 			s.terminal = test.terminal
 			// Send the signal only after serve has printed how to connect.
 			p.done = make(chan struct{})
-			s.start = func(_ context.Context, cfg node.Config) (server, error) {
+			s.start = func(_ context.Context, cfg node.Config) (command.Server, error) {
 				p.cfg = cfg
 				return hookedServer{p, func() { s.signals <- syscall.SIGTERM }}, nil
 			}
@@ -358,7 +360,7 @@ func TestServeRunsRealNode(t *testing.T) {
 	s := newTestApp()
 	statusApp := newTestApp()
 	statusCode := -1
-	s.start = func(ctx context.Context, cfg node.Config) (server, error) {
+	s.start = func(ctx context.Context, cfg node.Config) (command.Server, error) {
 		n, err := node.Start(ctx, cfg)
 		if err != nil {
 			return nil, err
@@ -392,7 +394,7 @@ func TestRestartCheckRunsTheChecksOfAStart(t *testing.T) {
 	writeFiles("")
 	s := newTestApp()
 	var check func(context.Context) error
-	s.start = func(_ context.Context, cfg node.Config) (server, error) {
+	s.start = func(_ context.Context, cfg node.Config) (command.Server, error) {
 		check = cfg.CheckStart
 		return nil, errors.New("not started")
 	}
@@ -437,7 +439,7 @@ func TestRestartCheckRejectsSettingsThatCannotServe(t *testing.T) {
 	write("node.toml", useData("data"))
 	s := newTestApp()
 	var check func(context.Context) error
-	s.start = func(_ context.Context, cfg node.Config) (server, error) {
+	s.start = func(_ context.Context, cfg node.Config) (command.Server, error) {
 		check = cfg.CheckStart
 		return nil, errors.New("not started")
 	}
@@ -458,7 +460,7 @@ func TestRestartCheckRejectsSettingsThatCannotServe(t *testing.T) {
 
 // Cobra never frees a flag that has a completion function, and each restart check declares a command.
 func TestDeclaringServeRegistersNoCompletion(t *testing.T) {
-	c := declareServe(new(app))
+	c := findCommand(new(command.App), "serve")
 	if _, isRegistered := c.GetFlagCompletionFunc("sync"); isRegistered {
 		t.Error("--sync has a completion function")
 	}
@@ -467,7 +469,7 @@ func TestDeclaringServeRegistersNoCompletion(t *testing.T) {
 // useServer makes 'unkai serve' start p, and call onStart if it is not nil.
 func (s *testApp) useServer(p *fakeServer, onStart func()) {
 	p.done = make(chan struct{})
-	s.start = func(_ context.Context, cfg node.Config) (server, error) {
+	s.start = func(_ context.Context, cfg node.Config) (command.Server, error) {
 		p.cfg = cfg
 		if onStart != nil {
 			onStart()

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/command"
 	"unkai/internal/connect/adminclient"
 	"unkai/internal/connect/netclient"
 	"unkai/internal/node"
@@ -270,7 +271,7 @@ func TestLoginIsNotSentToOtherServers(t *testing.T) {
 		!strings.Contains(err.Error(), "only at its own node") {
 		t.Errorf("other node: %v", err)
 	}
-	if _, err := (&clientOptions{client: client}).memcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !isUsageError(err) || !strings.Contains(err.Error(), "only at its own node") {
+	if _, err := (&command.Options{Client: client}).MemcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !command.IsUsageError(err) || !strings.Contains(err.Error(), "only at its own node") {
 		t.Error("a node's login was accepted for two endpoints")
 	}
 	client = client.WithLogin(&adminclient.Login{Name: "ops", Password: "secret"})

@@ -2,7 +2,7 @@
 // gateway.Config embed them.
 //
 // This package holds a shared setting's field, its default and its validation. Package clientside passes it to the
-// servers, and its flag is in internal/cli/server.go.
+// servers, and its flag is in internal/cli/servercmd/server.go.
 package serverconfig
 
 import (

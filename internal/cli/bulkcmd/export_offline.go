@@ -1,0 +1,117 @@
+package bulkcmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/backup/offline"
+	"unkai/internal/base/humanize"
+	"unkai/internal/cli/command"
+	"unkai/internal/cli/render"
+)
+
+// addDataFlag adds --data, with which export reads directories instead of a running cluster.
+func addDataFlag(app *command.App, cmd *cobra.Command, format *exportFormat) *cobra.Command {
+	dirs := cmd.Flags().StringArray("data", nil, "read the data `directory` of a stopped node; repeat it for each node")
+	command.MarkCommandLineOnly(cmd.Flags(), "data") // UNKAI_DATA configures a node
+	cmd.Long += `
+
+With --data, the command reads the directories of stopped nodes without changing
+them, and prints the newest version of each key. It exits with code 1 if it
+skips unreadable data, or if the directories may lack the latest writes.`
+	cmd.Example += "\n  unkai export --data /mnt/node1 --data /mnt/node2 --output keys.jsonl"
+	runOnline := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !cmd.Flags().Changed("data") {
+			return runOnline(cmd, args)
+		}
+		if cmd.Flags().Changed("http") {
+			return command.UsageErrorf("--data reads stopped nodes and cannot be combined with --http")
+		}
+		opts := offline.Options{Dirs: *dirs, Now: time.Now().UnixMilli()}
+		if len(args) > 0 {
+			opts.Prefix = []byte(args[0])
+		}
+		return exportDirectories(cmd.Context(), app, opts, format)
+	}
+	return cmd
+}
+
+func exportDirectories(ctx context.Context, app *command.App, opts offline.Options, format *exportFormat) error {
+	ctx, interrupted, release := app.WithSignals(ctx)
+	defer release()
+	start, shown := time.Now(), time.Now()
+	opts.OnProgress = func(done, buckets int, keys int64) {
+		if time.Since(shown) >= time.Second {
+			shown = time.Now()
+			part := float64(done) / float64(buckets)
+			app.ShowProgress(fmt.Sprintf("%s  %d keys, %s left",
+				render.ProgressBar(part), keys, render.Duration(time.Since(start).Seconds()*(1-part)/part)))
+		}
+	}
+	out := bufio.NewWriterSize(app.Out, 64<<10)
+	report, err := offline.Export(ctx, opts, (&exportWriter{w: out, format: format}).WriteKey)
+	err = cmp.Or(err, out.Flush())
+	app.ShowProgress("")
+	switch {
+	case ctx.Err() != nil:
+		return interrupted("interrupted: the export is incomplete")
+	case err != nil:
+		return err
+	}
+	for _, line := range describeOfflineExport(report) {
+		app.PrintErr("%s\n", render.Wrap(line, "  "))
+	}
+	return errors.Join(checkOfflineExport(report), format.checkLosses())
+}
+
+// errMaybeStale means that an export has all that its directories hold, but that other nodes may have later writes.
+// replaceFileOnSuccess then creates the --output file, but does not replace one.
+var errMaybeStale = errors.New("the export may lack the latest writes and deletes")
+
+// checkOfflineExport returns an error if the export has skipped data, or may be outdated.
+func checkOfflineExport(report *offline.Report) error {
+	var cause error
+	switch {
+	case !report.IsComplete():
+		cause = errors.New("the export may be incomplete")
+	case len(report.MaybeStale) > 0:
+		cause = errMaybeStale
+	default:
+		return nil
+	}
+	return fmt.Errorf("exported %s, but %w\nadd the directories of more nodes with --data, if there are any",
+		humanize.Plural(int(report.Keys), "key"), cause)
+}
+
+func describeOfflineExport(r *offline.Report) []string {
+	lines := slices.Concat(r.Notes, r.Problems)
+	addBuckets := func(buckets []int, text string) {
+		if len(buckets) > 0 {
+			lines = append(lines, fmt.Sprintf("%s %s: %s",
+				humanize.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
+		}
+	}
+	addKeys := func(keys humanize.KeySample, text string) {
+		if keys.Count == 0 {
+			return
+		}
+		if keys.Count > int64(len(keys.Examples)) {
+			text += ", for example"
+		}
+		lines = append(lines, fmt.Sprintf("%s %s: %q", humanize.Plural(keys.Count, "key"), text, keys.Examples))
+	}
+	addBuckets(r.Uncovered, "not covered (no directory is a current replica)")
+	addBuckets(r.MaybeStale, "may be stale (too few intact replicas were read)")
+	addKeys(r.Unreadable, "skipped as unreadable")
+	addKeys(r.ProbablyDeleted, "skipped as probably deleted (found only in outdated copies)")
+	addKeys(r.MaybeDeleted, "exported but possibly deleted (missing on a replica)")
+	return lines
+}
