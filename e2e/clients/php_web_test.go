@@ -150,7 +150,8 @@ func TestClientPHPPagesFailOver(t *testing.T) {
 		t.Run(extension, func(t *testing.T) {
 			c := &harness.Cluster{T: t}
 			c.GrowTo(3)
-			recipe := readRecipe(t, "docs/reference/LIBRARIES.md", "// A list of nodes with the "+extension+" extension")
+			recipe := readRecipe(t, "docs/reference/LIBRARIES.md",
+				"// A list of nodes with the "+extension+" extension")
 			for i, m := range c.Members {
 				host, port := m.HostPort(t)
 				recipe = strings.ReplaceAll(recipe, fmt.Sprintf("'db%d', 11211", i+1), "'"+host+"', "+port)

@@ -155,7 +155,7 @@ func TestTextLoginFallbackCannotBeStored(t *testing.T) {
 	if err := logIn(); err != nil {
 		t.Fatal(err)
 	}
-	n.runUser(exitOK, "remove", "app")
+	n.runUser(exitOK, "remove", "app", "--yes")
 	if logIn() == nil {
 		t.Error("the login of a removed user succeeded")
 	}
