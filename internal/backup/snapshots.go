@@ -46,8 +46,11 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 	return all, damaged, nil
 }
 
-// sortSnapshots orders snapshots by their update numbers, which no clock affects. Up to release 0.8.0 those numbers
-// restarted with each backup ID, so only the times can order two IDs that no later release has used.
+// sortSnapshots sorts snapshots oldest first. It keeps those with the same Manifest.ID together, in the order of their
+// update numbers, which no clock affects. It orders these groups by their last committed update.
+//
+// Releases up to 0.8.0 restarted the numbers with each ID, and left CommittedUpdate at 0. Groups that only those
+// releases have written therefore come first, in the order of their last end times.
 func sortSnapshots(all []Snapshot) {
 	lastUpdates, lastEnds := map[uint64]int{}, map[uint64]int64{}
 	for i := range all {

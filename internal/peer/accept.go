@@ -238,7 +238,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	if err != nil {
 		return nil, err
 	}
-	if t.hasWithdrawn.Load() {
+	if t.hasWithdrawn.Load() { // Another process uses this node's ID; see Duplicate
 		return nil, errWithdrawn
 	}
 	remote.address = cmp.Or(remote.address, remoteHost(c))
@@ -264,6 +264,9 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	}
 	t.reportForeignDial(c, usesTLS, &local, &remote)
 	hc := &establishedConn{Conn: c, remoteHello: remote}
+	// Each side sends the positions in the other's history that it has seen, which are its evidence. A node whose own
+	// history lacks one of them may be running on an old copy of its data. hc.link tracks the positions that this
+	// connection carries (positions.go).
 	if persistent && sharesHistory(&local, &remote) {
 		hc.link = t.newLink(remote.self, remote.class)
 	}

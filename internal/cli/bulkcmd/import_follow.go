@@ -26,8 +26,11 @@ const (
 
 var errDoNotSwitch = errors.New("do not switch the application to Unkai yet")
 
-// followRun is one run of 'unkai import redis --follow'. While the follower runs, a second goroutine prints its
+// followRun is one execution of 'unkai import redis --follow'. While the follower runs, a second goroutine prints its
 // progress and handles the signals.
+//
+// A source run is one process of the Redis server, for as long as it keeps its role and its replicas. A restart or a
+// failover starts a new source run, which may lack earlier writes.
 type followRun struct {
 	app        *command.App
 	opts       *command.Options
@@ -200,7 +203,8 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 	if plan.Deleted.Count > 0 {
 		r.app.PrintErr("To keep the keys of another application, pass --keep-extra PREFIX.\n")
 	}
-	// --yes alone is no confirmation, because a service manager may repeat the command after the source's restart.
+	// --yes skips the prompt only together with --source-run. Otherwise a service manager could repeat the command
+	// after the source has restarted and lost writes, and the import would remove those writes from Unkai too.
 	if r.opts.Yes && r.isRunNamed {
 		return nil
 	}

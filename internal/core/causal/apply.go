@@ -34,9 +34,9 @@ type Env struct {
 	CompleteSince uint64
 	// Clock is the current time as a ballot counter.
 	Clock uint64
-	// COMPAT(0.9.0): WritesLevel10 means that the cluster is below topology.LineageLevel. That release cannot read
+	// COMPAT(0.9.0): LacksLineages means that the cluster is below topology.LineageLevel. That release cannot read
 	// Version.Lineage, Version.InvalidatedBy or a restored counter.
-	WritesLevel10 bool
+	LacksLineages bool
 	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
 	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
 	HandedOff Context
@@ -92,7 +92,7 @@ func (env Env) Apply(r Record, op *kv.Op, scratch []byte) (Outcome, []byte) {
 	keepsValue := w.item.Exists() && out.KeepsValue(op)
 	switch {
 	case out.Result.Status != kv.OK && !recordsMiss:
-	case keepsValue && w.invalidates() && env.WritesLevel10: // COMPAT(0.9.0): It needs a new value
+	case keepsValue && w.invalidates() && env.LacksLineages: // COMPAT(0.9.0): It needs a new value
 		w.keepsOthers = len(live) > 1
 		fallthrough
 	case !keepsValue:

@@ -23,7 +23,7 @@ func (env *Env) writeCounter(v *Version, r *Record, w *write, res *kv.Result) {
 	if v.Tombstone || len(w.op.Beside) > 0 {
 		return
 	}
-	isRestored := w.op.Restored && !env.WritesLevel10
+	isRestored := w.op.Restored && !env.LacksLineages
 	base, ok := findFirstValue(w.op, isRestored, v.Item.Value)
 	if !ok {
 		return

@@ -31,7 +31,7 @@ func (r *Record) hasDescendant(v *Version) bool {
 
 // lineageOf returns the lineage of the value that this change computes from parent.
 func (env *Env) lineageOf(parent *sibling, seen *Context) []Interval {
-	if parent.item.Expiry == 0 || env.WritesLevel10 { // No touch can extend a value that never expires
+	if parent.item.Expiry == 0 || env.LacksLineages { // No touch can extend a value that never expires
 		return nil
 	}
 	var lineage Context

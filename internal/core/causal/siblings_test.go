@@ -280,7 +280,7 @@ func TestLevel10WritesNoNewFormat(t *testing.T) {
 			b.applyOp(withExpiry(set("two"), 2000))
 			mergeBothWays(t, a, b)
 		}
-		a.editEnv = func(env *causal.Env) { env.WritesLevel10 = true }
+		a.editEnv = func(env *causal.Env) { env.LacksLineages = true }
 		a.applyOp(op)
 		isNew := func(v causal.Version) bool {
 			return v.Lineage != nil || v.InvalidatedBy != 0 || (v.Counter != nil && v.Counter.Origin != 0)

@@ -46,8 +46,9 @@ func (v *View) KeyCoordinator(top *topology.View, place topology.Place) kv.NodeI
 	return v.Coordinator(top, top.HomeOf(place), place.Route, nil)
 }
 
-// Equals returns the current replicas that rank with a node as coordinators, except for those in tried.
-func (v *View) Equals(route *topology.Route, id kv.NodeID, tried []kv.NodeID) (m quorum.Mask) {
+// EquallyRanked returns the current replicas whose state makes them as good a coordinator as node id, except for
+// those in tried.
+func (v *View) EquallyRanked(route *topology.Route, id kv.NodeID, tried []kv.NodeID) (m quorum.Mask) {
 	state := v.State(id).asCoordinator()
 	for i, other := range route.CurrentReplicas() {
 		if v.State(other).asCoordinator() == state && !slices.Contains(tried, other) {
@@ -59,12 +60,13 @@ func (v *View) Equals(route *topology.Route, id kv.NodeID, tried []kv.NodeID) (m
 
 // Leader returns the node that runs a bucket's background work, as node self sees it. It is 0 if there is none.
 //
-// The current replicas are in the order of coordinators for home. The leader is the first healthy one. However, node
-// self gives way only to a node in a better state, and only once all later replicas know that it is slow.
+// The current replicas are in their usual order, except that those at home come first. The leader is the first healthy
+// one, unless self comes before it. In that case self leads, or gives way to a later replica in a better state. If
+// self is slow, it gives way only after all later replicas have learned that it is slow.
 //
-// Some replica therefore leads, whatever the nodes believe about each other's speed. The first replica that has not
-// given way is known to follow only nodes that have. It finds those slow, so it leads. Two nodes may lead at once,
-// which is safe.
+// This rule ensures that some replica leads, even if the nodes disagree about which of them are slow. Consider the
+// first replica that has not given way. All replicas before it have, so it knows that they are slow, and it leads. Two
+// nodes may lead at once, which is safe.
 func (v *View) Leader(top *topology.View, home topology.Home, route *topology.Route, self kv.NodeID) kv.NodeID {
 	var buf [maxInlineReplicas]kv.NodeID
 	order := appendInOrder(buf[:0], top, home, route)

@@ -19,8 +19,10 @@ import (
 // Under the key lock, mutateRecord merges the fetched records into the local one. It adds the bucket's
 // [kv.Watermark]. applyOp then applies the operation with a new dot.
 //
-// A write claims to have seen this node's writes of the key from the counter Env.CompleteSince on. A corrupt record
-// has lost those writes, so the update calls OnRecordsDropped, which raises that counter.
+// A write's causal context covers all of this node's dots whose counters are above Env.CompleteSince, because the
+// local record includes every change that the node has made to the key since then. A corrupt record has lost those
+// changes. The update then calls OnRecordsDropped, which raises CompleteSince, so that the write does not replace
+// versions that it has never seen.
 
 // applyLocally applies the operation to the local record, and then starts replication or read
 // repair. It retries after a topology change, and after fetching the key because of a CAS mismatch
@@ -132,7 +134,9 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 			return old, false
 		}
 	}
-	if len(record.Versions) > 0 { // An empty record may have been lost, not deleted
+	// An empty record gets no watermark, because that would mark the key's older versions as deleted, although this
+	// node may only have lost them.
+	if len(record.Versions) > 0 {
 		record = record.WithWatermark(watermark)
 	}
 	env := o.newEnv(&record)
@@ -169,7 +173,7 @@ func (o *opState) newEnv(record *causal.Record) causal.Env {
 		Epoch:          o.route.Epoch,
 		Flush:          bt.top.FlushOf(o.op.Key),
 		Clock:          register.ClockCounter(c.cfg.WriteTime()),
-		WritesLevel10:  bt.top.FeatureLevel() < topology.LineageLevel,
+		LacksLineages:  bt.top.FeatureLevel() < topology.LineageLevel,
 		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(o.bucket),
 	}
 	env.ChangedSinceLoss = o.op.UnlessDeleted && bt.top.IsChangedSinceLoss(o.op.Key, record.LastWriteEpoch())

@@ -24,7 +24,7 @@ func (r *Router) pickNearbyReplica(
 	if id == 0 || zone == "" || top.ZoneOf(id) == zone {
 		return id
 	}
-	nearest := distance.Nearest(route.Members, view.Equals(route, id, tried), r.cfg.Network.RoundTrip)
+	nearest := distance.Nearest(route.Members, view.EquallyRanked(route, id, tried), r.cfg.Network.RoundTrip)
 	return route.Members[bits.TrailingZeros64(uint64(nearest))]
 }
 

@@ -11,8 +11,8 @@ import (
 )
 
 // A port keeps indexed copies of the large collections that its clients read. A read still asks a quorum, and sends
-// the version of its copy. Replicas that have that version omit the value, so the read costs what it returns. The
-// cache therefore needs no invalidation, and cannot make a read stale.
+// the version of its copy. Replicas that have that version omit the value, so the cost of a read depends on the size
+// of its reply, and not on that of the collection. The cache needs no invalidation, and cannot make a read stale.
 
 const (
 	// minCachedBytes is the size from which a lookup is cheaper than copying and parsing the value.
@@ -23,12 +23,13 @@ const (
 	entryOverhead = 200
 )
 
-// valueID identifies a value of a key. Replicas that are all restored from snapshots can repeat a ballot, so it also
-// covers their processes.
+// valueID identifies a value of a key. The ballot and the epoch are not enough, because replicas that have all been
+// restored from snapshots can reuse a ballot for another value. A restore restarts the replicas, so the ID also
+// includes their boot IDs.
 type valueID struct {
 	ballot  kv.Ballot
 	epoch   kv.Epoch
-	bootIDs uint64 // Their sum
+	bootIDs uint64 // See sumBootIDs
 }
 
 // cachedCollection is immutable, except for users.
@@ -141,7 +142,8 @@ func (s *Server) offerCached(op *kv.Op) *cachedCollection {
 
 // updateCache records the value that a read has loaded. e comes from offerCached.
 func (s *Server) updateCache(e *cachedCollection, key []byte, res *kv.Result) {
-	const maxIndexFactor = 8 // A member of two bytes takes sixteen in an entry
+	// With its index, a collection of very short members needs about this many times the size of its value.
+	const maxIndexFactor = 8
 	item := &res.Item
 	fits := len(item.Value) >= minCachedBytes && len(item.Value) <= s.collections.limit/maxIndexFactor
 	if !fits || rediskey.IsString(item.Flags) {
