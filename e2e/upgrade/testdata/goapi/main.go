@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"unkai"
 	"unkai/client"
 	"unkai/embed"
 	"unkai/embed/embedtest"
-	"unkai/internal/core/kv"
 )
 
 var (
@@ -28,8 +28,8 @@ var (
 )
 
 type backend interface {
-	Do(context.Context, *kv.Batch)
-	ListPage(context.Context, *kv.List) (kv.Page, error)
+	Do(context.Context, *unkai.Batch)
+	ListPage(context.Context, *unkai.List) (unkai.Page, error)
 	Close() error
 }
 
