@@ -17,15 +17,25 @@ func (l *Limiter) ListFullNamespaces() (prefixes []string) {
 		if ns.Evict || ns.MaxBytes == 0 {
 			continue
 		}
-		growth := int64(1)
-		if failed, ok := l.failedGrowth.Load(string(ns.Prefix)); ok {
-			growth = failed.(int64)
-		}
-		if used, share := l.measure(top, ns); used+growth > share {
+		used, share := l.measure(top, ns)
+		if used >= share || l.stillFails(ns, used, share) {
 			prefixes = append(prefixes, string(ns.Prefix))
 		}
 	}
 	return prefixes
+}
+
+// stillFails reports whether a namespace's last failed write would fail again. It forgets one that would not.
+func (l *Limiter) stillFails(ns *topology.Namespace, used, share int64) bool {
+	entry, ok := l.failedGrowth.Load(string(ns.Prefix))
+	if !ok {
+		return false
+	}
+	if growth := entry.(int64); used+growth > share && growth <= share {
+		return true
+	}
+	l.failedGrowth.CompareAndDelete(string(ns.Prefix), entry)
+	return false
 }
 
 // recordFailure notes the final error of a write. A value that exceeds the whole share is the client's mistake.

@@ -35,6 +35,8 @@ func TestNamespaceIsFullUntilWritesFit(t *testing.T) {
 		{"a failed write", 8 << 20, func() { l.recordFailure(&top.View, admit(3<<20)) }, true},
 		{"an earlier write has landed", 9 << 20, func() {}, true},
 		{"keys were deleted", 7 << 20, func() {}, false},
+		{"other nodes have added keys", 8 << 20, func() {}, false},
+		{"another failed write", 8 << 20, func() { l.recordFailure(&top.View, admit(3<<20)) }, true},
 		{"a smaller write", 8 << 20, func() { _ = admit(1) }, false},
 		{"a value beyond the limit", 8 << 20, func() { l.recordFailure(&top.View, admit(11<<20)) }, false},
 		{"no byte fits", 10 << 20, func() {}, true},
