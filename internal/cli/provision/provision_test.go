@@ -237,7 +237,7 @@ func TestNewHostsInheritSharedSettings(t *testing.T) {
 	req = newRequest(req.Dir, "db3")
 	req.Gateways, req.DefaultUser = []string{"app1"}, new("app")
 	warnings := strings.Join(mustRun(t, req).Warnings, "\n")
-	editFile(t, req.Dir, "app1/gateway.toml", "metrics =", "prefix = 'shop:'\nmetrics = '192.0.2.5:11091' #")
+	editFile(t, req.Dir, "app1/gateway.toml", "metrics =", "prefix = 'shop:'\nmetrics = 'app1.internal:11091' #")
 	req = newRequest(req.Dir)
 	req.Gateways, req.Remove = []string{"app2"}, []string{"app1"}
 	mustRun(t, req)
@@ -262,7 +262,7 @@ func TestNewHostsInheritSharedSettings(t *testing.T) {
 			}
 		}
 	}
-	if strings.Contains(tree["app2/gateway.toml"], "192.0.2.5") {
+	if strings.Contains(tree["app2/gateway.toml"], "app1.internal") {
 		t.Error("the new gateway has the address of another")
 	}
 	if !strings.Contains(warnings, "for zone") || !strings.Contains(warnings, "for sync") {

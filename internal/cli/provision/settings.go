@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/netip"
+	"net"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -34,11 +34,16 @@ type settings map[string]any
 // replySettings change the replies to clients, so the first gateway inherits them from the nodes.
 var replySettings = []string{"redis-non-atomic", "max-value"}
 
+// listenSettings hold the addresses that a process binds.
+var listenSettings = []string{"listen", "peer", "http", "metrics", "redis", "sentinel"}
+
 // describesHost reports whether a setting must be chosen for each host, even if the others agree on it.
 func describesHost(name string, value any) bool {
 	text, _ := value.(string)
-	address, err := netip.ParseAddrPort(text)
-	isOwnAddress := err == nil && !address.Addr().IsUnspecified() && !address.Addr().IsLoopback()
+	host, _, err := net.SplitHostPort(text)
+	ip := net.ParseIP(host)
+	isAnyHost := host == "" || host == "localhost" || ip.IsUnspecified() || ip.IsLoopback()
+	isOwnAddress := err == nil && !isAnyHost && slices.Contains(listenSettings, name)
 	return isOwnAddress || name == "zone" || name == "prefix" || strings.HasPrefix(name, "advertise-")
 }
 
