@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"unkai/internal/api"
@@ -51,12 +52,14 @@ type Client struct {
 	// These fields are set by KeepConnections.
 	transport *http.Transport
 	tlsConfig *tls.Config
+	verified  *sync.Map // The addresses that have passed the checks before a sensitive request
 }
 
 // KeepConnections returns a client for many requests, and a function that closes its idle connections. tlsConfig
 // replaces c.TLS unless it is nil.
 func (c Client) KeepConnections(tlsConfig *tls.Config) (_ Client, closeIdle func()) {
 	c.transport, c.tlsConfig = &http.Transport{TLSClientConfig: tlsConfig}, tlsConfig
+	c.verified = new(sync.Map)
 	return c, c.transport.CloseIdleConnections
 }
 
@@ -180,7 +183,7 @@ func (c Client) sendWithHeader(
 	// A port that requires TLS would reject the password only after it has crossed the network.
 	mayExposePassword := c.Login != nil && tlsConfig == nil && !IsLoopback(address)
 	if mayBeForeign || mayExposePassword {
-		if _, err := c.respondsOK(ctx, BaseURL(address, tlsConfig), "/healthz"); err != nil {
+		if err := c.verifyAddress(ctx, BaseURL(address, tlsConfig)); err != nil {
 			return nil, err
 		}
 	}
@@ -208,6 +211,20 @@ func (c Client) sendWithHeader(
 		return nil, errors.Join(fmt.Errorf("%s: %w", address, err), resp.Body.Close())
 	}
 	return resp, nil
+}
+
+// verifyAddress sends a request without credentials. A client that keeps its connections does so once for each address.
+func (c Client) verifyAddress(ctx context.Context, baseURL string) error {
+	if c.verified != nil {
+		if _, ok := c.verified.Load(baseURL); ok {
+			return nil
+		}
+	}
+	_, err := c.respondsOK(ctx, baseURL, "/healthz")
+	if err == nil && c.verified != nil {
+		c.verified.Store(baseURL, true)
+	}
+	return err
 }
 
 func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
