@@ -93,7 +93,7 @@ func (r *followRun) supervise(ended <-chan struct{}) {
 			return
 		case s := <-signals:
 			if !r.cutoverAt.IsZero() || r.isPrompting.Load() {
-				r.cancel(command.InterruptError{SignalError: command.SignalError{Signal: s}, Message: "interrupted"})
+				r.cancel(command.InterruptError{Signal: s, Message: "interrupted"})
 				continue
 			}
 			r.cutoverAt, r.lastProgressAt = time.Now(), time.Now()

@@ -52,8 +52,7 @@ func TestScopeIsRestrictedToCaches(t *testing.T) {
 			if r.IntN(3) > 0 {
 				continue
 			}
-			ns := Namespace{Prefix: []byte(name), R: 1, W: 1}
-			ns.Evict = r.IntN(2) == 0
+			ns := Namespace{Prefix: []byte(name), R: 1, W: 1, Evict: r.IntN(2) == 0}
 			next.Namespaces = append(next.Namespaces, ns)
 		}
 		top, scope := reload(t)(next, nil), randomScope(r)
