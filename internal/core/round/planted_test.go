@@ -45,7 +45,7 @@ var lateTopology = mutation.Bug{Name: roundbugs.LateTopology, Edits: []mutation.
 	"	case round.ApplyRead:\n",
 	"	case round.ApplyRead:\n"+
 		"		if PLANTED && w.view(a.node).IsFlushed(a.read.Route.Epoch) {\n"+
-		"			a.responses[member] = item{}\n		}\n",
+		"			a.responses[a.tally.Holder()] = item{}\n		}\n",
 )}}
 
 func TestSearchFindsPlantedBugs(t *testing.T) {
