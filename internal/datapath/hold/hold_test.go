@@ -92,7 +92,7 @@ func (c *cluster) expectWait(t *testing.T, name string, want time.Duration) {
 // cutOff makes all further calls on a network fail, as if its process were dead.
 func cutOff(network *peertest.Network, ids ...kv.NodeID) {
 	for _, id := range ids {
-		network.Nodes[id].Err = peer.ErrUnreachable
+		network.Change(id, func(n *peertest.Node) { n.Err = peer.ErrUnreachable })
 	}
 }
 
@@ -238,13 +238,14 @@ func TestShortOutageFailsNoRequest(t *testing.T) {
 		h, start := c.place(t, "a"), time.Now()
 		for _, network := range []*peertest.Network{c.ownerLinks, c.readerLinks} {
 			for _, id := range []kv.NodeID{2, 3} {
-				network.Nodes[id].Serve = func(req *peer.Request) {
+				serve := func(req *peer.Request) {
 					if time.Since(start) < outage {
 						req.RejectError(peer.ErrUnreachable)
 					} else {
 						c.tables[id].Serve(req)
 					}
 				}
+				network.Change(id, func(n *peertest.Node) { n.Serve = serve })
 			}
 		}
 		isIntact := make(chan bool, 1)

@@ -90,7 +90,16 @@ func (n *Network) Call(to kv.NodeID, c *peer.Call) {
 	}
 }
 
+// Change modifies a live node while calls may start.
+func (n *Network) Change(id kv.NodeID, change func(*Node)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	change(n.Nodes[id])
+}
+
 func (n *Network) findNode(id kv.NodeID) Node {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	if node := n.Nodes[id]; node != nil {
 		return *node
 	}
