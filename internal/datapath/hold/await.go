@@ -47,7 +47,7 @@ func (c *Client) awaitOnce(
 	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
 	m.epoch = top.Epoch
-	x := exchange{client: c, message: m, timeout: timeout, patience: c.cfg.Timeout / 2}
+	x := exchange{client: c, message: m, timeout: timeout, retryFor: c.cfg.Timeout / 2}
 	x.addKeys(keys, false /* withNames */)
 	x.start()
 	for i := range keys {

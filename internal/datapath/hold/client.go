@@ -168,7 +168,7 @@ func (h *Hold) Release() (isIntact bool) {
 		return true
 	}
 	timeout := c.cfg.Timeout / 2
-	x := exchange{client: c, message: message{kind: msgRelease, id: h.id}, timeout: timeout, patience: timeout}
+	x := exchange{client: c, message: message{kind: msgRelease, id: h.id}, timeout: timeout, retryFor: timeout}
 	for _, r := range h.placed.requests {
 		x.requests = append(x.requests, request{to: r.to})
 	}

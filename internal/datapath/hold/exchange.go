@@ -21,9 +21,9 @@ type exchange struct {
 	client  *Client
 	message message
 	timeout time.Duration // Of each request
-	// patience is how long the exchange repeats failed requests once it lacks a quorum. A node that has stalled is
+	// retryFor is how long the exchange repeats failed requests once it lacks a quorum. A node that has stalled is
 	// unreachable for a moment, although its table is intact.
-	patience    time.Duration
+	retryFor    time.Duration
 	firstRepeat time.Time
 
 	requests  []request
@@ -169,7 +169,7 @@ func (x *exchange) receive(deadline <-chan time.Time) {
 		x.newer = x.requests[r.index].to
 	case <-deadline:
 	}
-	x.patience = 0
+	x.retryFor = 0
 	for i := range x.requests {
 		if x.requests[i].status == statusPending {
 			x.requests[i].status = statusFailed
@@ -188,7 +188,7 @@ func (x *exchange) awaitQuorum(route *topology.Route, rule *quorum.Rule, deadlin
 		switch {
 		case rule.IsMet(possible):
 			x.receive(deadline)
-		case x.patience > 0 && rule.IsMet(possible|x.membersWith(route, statusFailed)):
+		case x.retryFor > 0 && rule.IsMet(possible|x.membersWith(route, statusFailed)):
 			x.repeatFailed()
 		default:
 			return false
@@ -196,12 +196,12 @@ func (x *exchange) awaitQuorum(route *topology.Route, rule *quorum.Rule, deadlin
 	}
 }
 
-// repeatFailed sends the failed requests again, unless the patience has run out.
+// repeatFailed sends the failed requests again, unless retryFor has passed.
 func (x *exchange) repeatFailed() {
 	if x.firstRepeat.IsZero() {
 		x.firstRepeat = time.Now()
-	} else if time.Since(x.firstRepeat) >= x.patience {
-		x.patience = 0
+	} else if time.Since(x.firstRepeat) >= x.retryFor {
+		x.retryFor = 0
 		return
 	}
 	time.Sleep(retryInterval)

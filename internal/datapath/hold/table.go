@@ -46,7 +46,7 @@ type Table struct {
 	mu      sync.Mutex // Guards the fields below, and the entries
 	entries map[id]*entry
 	bytes   int // Of all entries
-	// clock measures the leases. It advances by one tick each time that the ticker fires, so it stands still while
+	// clock measures the leases. It advances by one tick each time that the ticker fires, so it stops while
 	// this process is paused, and cannot read the renewals that have arrived.
 	clock  time.Duration
 	ticker *time.Timer // Nil after a tick that has found no entry

@@ -22,7 +22,7 @@ var ErrRevokedLogin = fmt.Errorf("%w", ErrInvalidCredentials)
 // maxAccepted limits the credentials that a process remembers. It forgets all of them at the limit.
 const maxAccepted = 4 * topology.MaxUsers
 
-// maxLockout is how long old credentials cause a finding. Whoever has a leaked password could otherwise page the
+// maxLockout is how long old credentials cause a finding. A client with a leaked password could otherwise page the
 // operator for ever.
 const maxLockout = 24 * time.Hour
 
