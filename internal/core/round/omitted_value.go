@@ -9,8 +9,9 @@ package round
 //
 // Safety: a version identifies one value, so such an accept has the effect of a complete one, or none.
 
-// MayOmitValue reports whether ReadLocal may omit a value that no operation needs. After a failure, the round uses
-// whole records. The new replicas of a migrating bucket would lack the value too.
+// MayOmitValue reports whether ReadLocal may omit a value that no operation needs, and whether an accept may send a
+// patch instead of its value. After a failure, the round uses whole records. The new replicas of a migrating bucket
+// would lack the value too.
 func (r *Round) MayOmitValue() bool {
 	mayBeMissing := r.tries > 0 || r.beliefs.SendsValue || r.view.Route.Migrating
 	return !mayBeMissing

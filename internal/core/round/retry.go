@@ -41,11 +41,13 @@ func (r *Round) retry(t *Tally) Action {
 }
 
 // isRetryFutile reports whether the replicas were unreachable or full, and the round has nothing to complete.
-// Another node may then do better. A replica whose optional request was dropped does not count as unreachable.
+// Another node may then do better. A replica does not count as unreachable if its optional request was dropped, or
+// if it only needs the whole value, which the next try sends.
 func (r *Round) isRetryFutile(t *Tally) bool {
 	hasConflict := t.fenced != 0 || t.maxPromised >= r.ballot
 	isPartlyAccepted := t.phase == accepting && t.sent&^t.refused != 0
-	return !hasConflict && !isPartlyAccepted && !t.needsAvoidedMember() && !r.IsInDoubt()
+	mayDoBetter := t.needsAvoidedMember() || t.lacksValue != 0
+	return !hasConflict && !isPartlyAccepted && !mayDoBetter && !r.IsInDoubt()
 }
 
 // giveUp ends the round. If a replica has failed to store the item, any one of the round's operations may be the

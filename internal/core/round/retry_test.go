@@ -24,6 +24,7 @@ func TestRetries(t *testing.T) {
 		{"accept that is in doubt anyway", "s", "local:v accept:ur- backoff prepare", setup{}},
 		{"accept that only a dead replica may hold", "s", "local:v accept:rr- backoff prepare", setup{peers: "--d"}},
 		{"item that no replica stores", "s", "local:v accept:fff not-applied/no-quorum", setup{}},
+		{"patch that no replica can apply", "s", "local:v accept:llf retry local:v accept:ooo succeeded", setup{}},
 		{"item of several writes", "ss", "local:v accept:fff split/no-quorum", setup{}},
 		{"refused write-back", "rr", "local:v confirm:vof prepare+omit:vo- accept:fff not-applied/no-quorum", setup{}},
 		{"partial write-back", "r", "local:v confirm:vof prepare+omit:vo- accept:off retry local:v", setup{}},

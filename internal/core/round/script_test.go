@@ -303,7 +303,9 @@ func (r *scriptRun) response(node int, letter byte) *round.Response {
 	case 'e', 'E': // In an earlier or a later epoch
 		resp.Status, resp.IsAhead = round.Fenced, letter == 'E'
 	default:
-		resp.Status = map[byte]round.Status{'f': round.Failed, 'F': round.Full, 'u': round.Unknown}[letter]
+		resp.Status = map[byte]round.Status{
+			'f': round.Failed, 'F': round.Full, 'l': round.ValueMissing, 'u': round.Unknown,
+		}[letter]
 	}
 	switch letter { // The last promise went to another proposer than the value's
 	case 'W', 'A':

@@ -34,8 +34,8 @@ type Tally struct {
 	withValue quorum.Mask
 	// ok, refused and unknown are disjoint subsets of sent. A member that has refused will not execute the request.
 	ok, refused, unknown quorum.Mask
-	// These are subsets of refused. failed includes full, and excludes rejections and other epochs.
-	fenced, failed, full quorum.Mask
+	// These are subsets of refused. failed includes full and lacksValue, and excludes rejections and other epochs.
+	fenced, failed, full, lacksValue quorum.Mask
 	// ahead holds the fenced members that are in a later epoch.
 	ahead quorum.Mask
 
@@ -80,7 +80,10 @@ func (t *Tally) Record(i int, resp *Response) {
 	case Full:
 		t.full = t.full.With(i)
 		t.failed = t.failed.With(i)
-	case ValueMissing, Failed:
+	case ValueMissing:
+		t.lacksValue = t.lacksValue.With(i)
+		t.failed = t.failed.With(i)
+	case Failed:
 		t.failed = t.failed.With(i)
 	}
 	t.refused = t.refused.With(i)

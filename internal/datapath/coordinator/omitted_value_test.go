@@ -10,6 +10,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/test/topologytest"
 )
 
 var session = strings.Repeat("s", 16<<10)
@@ -246,6 +247,22 @@ func TestGetOmitsOnlyTheValueThatItsCallerHas(t *testing.T) {
 			if res := runOps(reader, known)[0]; res.HasKnownValue || string(res.Item.Value) != "new" {
 				t.Errorf("%s: got %+v after a write", name, res)
 			}
+		}
+	})
+}
+
+// The coordinator's replica is migrating away, so its accept goes first to a replica that has no value to patch.
+func TestEditOfLargeValueDuringMigration(t *testing.T) {
+	runScripted(t, 1, 1, func(t *testing.T, c *scriptedCluster) {
+		joining := topologytest.Seal(c.Nodes[0].KnownTopology().Attach(2))
+		key := findKey(joining, 1, 2)
+		c.run(0, set(key, session))
+		c.publish(joining, 0, 1)
+		if res := c.run(0, appendOp(key, "a")); res.Status != kv.OK {
+			t.Fatalf("append: %s", formatResult(res))
+		}
+		if value := c.engines[1].records[key].Item.Value; string(value) != session+"a" {
+			t.Errorf("the new replica has %d bytes, want %d", len(value), len(session)+1)
 		}
 	})
 }

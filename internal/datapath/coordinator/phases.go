@@ -120,7 +120,7 @@ func (d *driver) fillAccept(call *replica.Call) {
 	call.Patch = nil
 	if !call.ValueOf.IsZero() {
 		call.Item.Value = nil
-	} else if !d.proposal.patchBase.IsZero() && !d.sendsValue {
+	} else if !d.proposal.patchBase.IsZero() && d.state.MayOmitValue() {
 		call.ValueOf, call.Patch = d.proposal.patchBase, d.patch
 	}
 }
