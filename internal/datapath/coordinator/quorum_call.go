@@ -92,7 +92,8 @@ func (c *Coordinator) newQuorumCall(w *worker, route *topology.Route, m method) 
 // pending. It reports whether it has decided the call, in which case the leader w gets no notification.
 func (q *quorumCall) sendRequests(w *worker, members quorum.Mask) (isDecided bool) {
 	// COMPAT(0.9.0): Its replicas accept only reads in a shared message.
-	canShare := q.c.cfg.NewAccepts != nil && q.driver.state.View().Topology().FeatureLevel() >= topology.SharedAcceptsLevel
+	level := q.driver.state.View().Topology().FeatureLevel()
+	canShare := q.c.cfg.NewAccepts != nil && level >= topology.SharedAcceptsLevel
 	// The accept of a single operation has nothing to wait for, so it leaves before the local replica writes.
 	sharesMessages := canShare && q.method == methodAccept && len(w.tasks) > 1
 	for i, id := range q.route.Members {
