@@ -38,7 +38,7 @@ func Stage(path string, mode fs.FileMode, write func(io.Writer) error) (Staged, 
 	staged := Staged{f.Name(), path}
 	err = write(f)
 	if err == nil {
-		err = errors.Join(f.Chmod(mode), f.Sync(), syncDir(dir))
+		err = errors.Join(f.Chmod(mode), f.Sync(), SyncDir(dir))
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return Staged{}, errors.Join(err, staged.Discard())
@@ -54,7 +54,7 @@ func (s Staged) Commit() error {
 	if err := os.Rename(s.temp, s.path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(s.path))
+	return SyncDir(filepath.Dir(s.path))
 }
 
 // Discard removes the file, unless Commit has renamed it.
@@ -73,7 +73,8 @@ func Text(text string) func(io.Writer) error {
 	}
 }
 
-func syncDir(path string) error {
+// SyncDir fsyncs a directory, so that the creation, renaming or removal of a file in it survives a power loss.
+func SyncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

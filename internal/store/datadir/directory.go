@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"unkai/internal/base/atomicfile"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
@@ -99,7 +100,7 @@ const (
 // ID.
 func Open(path, kind string, random func() (uint64, error)) (_ *Directory, err error) {
 	defer func() { err = addPermissionHint(path, err) }()
-	if err := mkdirAllDurable(path, syncDirectory); err != nil {
+	if err := mkdirAllDurable(path, atomicfile.SyncDir); err != nil {
 		return nil, fmt.Errorf("create the data directory: %w", err)
 	}
 	if err := checkNoForeignFiles(path); err != nil {

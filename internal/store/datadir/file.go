@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"unkai/internal/base/atomicfile"
 )
 
 // File is the path of a small file that is replaced atomically. Its last line is a checksum of the
@@ -56,7 +58,7 @@ func (f File) Save(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := syncDirectory(dir); err != nil {
+	if err := atomicfile.SyncDir(dir); err != nil {
 		return fmt.Errorf("%w: %w", ErrSaveInDoubt, err)
 	}
 	refillReserve(dir, len(b))
@@ -91,14 +93,6 @@ func (f File) writeAndRename(b []byte) error {
 		_ = os.Remove(tmp) // it may occupy the last free space
 	}
 	return err
-}
-
-func syncDirectory(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // loadUint reads a decimal number of at most bitSize bits, or 0 if the file does not exist. Errors
