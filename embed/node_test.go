@@ -196,3 +196,21 @@ func TestClusterMemberRequiresPeer(t *testing.T) {
 		t.Errorf("got error %v", err)
 	}
 }
+
+// A node without client ports must respond to the requests with which another node builds its reports.
+func TestNodeWithoutClientPortsAppearsInReports(t *testing.T) {
+	first := openSmall(t, t.TempDir(), Options{Peer: anyPort, HTTP: anyPort})
+	second := openSmall(t, t.TempDir(), Options{Peer: anyPort, Join: []string{first.PeerAddr()}})
+	must(t, second.Set(t.Context(), newItem("k", "v")))
+	for _, route := range []string{"nodes", "status?confirm", "users", "targets/nodes", "history", "hot", "slow"} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+first.HTTPAddr()+"/v1/"+route, nil)
+		must(t, err)
+		req.Close = true
+		resp, err := http.DefaultClient.Do(req)
+		must(t, err)
+		must(t, resp.Body.Close())
+		if resp.StatusCode != http.StatusOK {
+			t.Errorf("%s: %s", route, resp.Status)
+		}
+	}
+}

@@ -58,7 +58,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 	r := &api.GatewayReport{
 		FeatureLevel:  topology.MaxFeatureLevel,
 		Process:       &process,
-		Latencies:     stats.ClientLatencies(gw.ports.Frontend),
+		Latencies:     stats.Latencies(&gw.ports.Frontend.Latencies),
 		Ephemeral:     gw.cfg.Ephemeral,
 		Host:          status.Host,
 		Listen:        gw.ClientAddr().String(),

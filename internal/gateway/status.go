@@ -172,6 +172,6 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 		s.RejectReason = "new clients are rejected at the connection limit; raise --max-connections"
 	}
 	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.network.IsAlive)))
-	s.ClientLatencies = stats.ClientLatencies(gw.ports.Frontend)
+	s.ClientLatencies = stats.Latencies(&gw.ports.Frontend.Latencies)
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "" /* ownZone */)
 }

@@ -50,7 +50,7 @@ type components struct {
 	Controller  *controller.Controller // Advances jobs while this node is the leader
 	Gate        *admission.Gate        // Admits client requests
 	Router      *router.Router
-	Frontend    *frontend.Server // Nil if the node has no client or HTTP listener
+	Frontend    *frontend.Server
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
 	History     activity.History
@@ -101,14 +101,10 @@ func (n *instance) storeFaults() api.StoreFaults {
 func (k *keyService) fillStatus(out *api.Status) {
 	p := k.components.Load()
 	all := k.report()
-	if p.Frontend != nil {
-		p.Frontend.Report(&all)
-	} else {
-		frontend.Stats{MaxConnections: k.cfg.MaxConns}.Report(&all)
-	}
+	p.Frontend.Report(&all)
 	out.SetStats(all)
 	out.Overload = p.describeOverload()
-	out.ClientLatencies = stats.ClientLatencies(p.Frontend)
+	out.ClientLatencies = stats.Latencies(&p.Frontend.Latencies)
 	out.Latencies = new(stats.Latencies(&p.Latencies))
 }
 

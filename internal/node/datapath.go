@@ -9,7 +9,6 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/query/nsstats"
-	"unkai/internal/server/frontend"
 )
 
 // This file creates the data path from the bottom up: the replica, the coordinators and the router.
@@ -58,7 +57,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Peers:           n.health.Peers,
 		Turns:           p.Turns,
 		Programs:        n.newInterpreter(p.Frontend),
-		OnGroupSize:     groupSizeRecorder(p.Frontend),
+		OnGroupSize:     p.Frontend.RecordGroupSize,
 		RoundTrip:       network.RoundTrip,
 		OnNewerTopology: n.members.NotifyNewerTopology,
 		Remote:          func(id kv.NodeID) coordinator.Replica { return n.remotes.Get(id) },
@@ -82,14 +81,6 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 	p.Eventual = n.newEventual(p, minCounter)
 	p.Limiter = n.newLimiter(p)
 	p.Replica.Observer = p.Limiter
-}
-
-// groupSizeRecorder returns nil for a node without a frontend, which reports no warnings about clients.
-func groupSizeRecorder(front *frontend.Server) func(name []byte, hash uint64, oldSize, size int) {
-	if front == nil {
-		return nil
-	}
-	return front.RecordGroupSize
 }
 
 // openRouter creates the dispatcher and the router. It needs the coordinators and the sweeper.

@@ -78,8 +78,8 @@ func (k *keyService) meterInProcessFailure(key []byte, err error) {
 // describeLoad returns the flags that health reports spread to all nodes. The components must be open.
 func (k *keyService) describeLoad() slowness.Load {
 	p := k.components.Load()
-	isFailing := k.inProcess.failures.IsFailing() || (p.Frontend != nil && p.Frontend.IsFailing())
-	isFull := k.inProcess.namespaces.HasFullNamespace() || (p.Frontend != nil && p.Frontend.HasFullNamespace())
+	isFailing := k.inProcess.failures.IsFailing() || p.Frontend.IsFailing()
+	isFull := k.inProcess.namespaces.HasFullNamespace() || p.Frontend.HasFullNamespace()
 	isFull = isFull || p.Limiter.ListFullNamespaces() != nil
 	return slowness.Load{Overloaded: p.Gate.IsOverloaded(), Failing: isFailing, NamespaceFull: isFull}
 }

@@ -275,7 +275,7 @@ func (e *env) topologyNode() topology.Node {
 // membershipReport returns the node's part of a heartbeat. The components must be open.
 func (k *keyService) membershipReport() membership.Report {
 	r := membership.Report{StoreFull: k.components.Load().Engine.Stats().Full}
-	if p := k.servingComponents(); p != nil && p.Frontend != nil {
+	if p := k.servingComponents(); p != nil {
 		r.Clients = p.Frontend.OpenConnections()
 	}
 	return r

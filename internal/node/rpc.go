@@ -94,10 +94,8 @@ func (n *instance) handleReport(kv.NodeID, controller.NodeReport) (*controller.N
 	r.Used = s.UsedBytes
 	r.Limit = s.LimitBytes
 	r.Full = s.Full
-	if p.Frontend != nil {
-		r.Clients = p.Frontend.OpenConnections()
-		r.RedisProblems = p.Frontend.ListRedisProblems()
-	}
+	r.Clients = p.Frontend.OpenConnections()
+	r.RedisProblems = p.Frontend.ListRedisProblems()
 	notServing := n.members.CheckServing()
 	switch o, split := p.describeOverload(), n.members.SplitDetector.FindSplit(); {
 	case notServing != nil:

@@ -18,31 +18,20 @@ func (p *components) runSampler(ctx context.Context, now func() int64, onSample 
 	var before activity.Sample // The totals at the end of the previous sample
 	var cursor, clientCursor latency.Cursor
 	for range wait.Ticks(ctx.Done(), activity.SampleSeconds*time.Second) {
-		totals := p.clientTotals()
+		var totals activity.Sample
+		totals[activity.SampleReads], totals[activity.SampleWrites], totals[activity.SampleFailures] =
+			stats.CountOperations(p.Frontend)
 		var s activity.Sample
 		for i := range totals {
 			s[i] = totals[i] - before[i]
 		}
 		reads, writes := p.Latencies.Since(&cursor)
-		s[activity.SampleReadP99] = reads.P99.Microseconds()
-		s[activity.SampleWriteP99] = writes.P99.Microseconds()
-		if p.Frontend != nil {
-			reads, writes = p.Frontend.Latencies.Since(&clientCursor)
-			s[activity.SampleReadP99] = max(s[activity.SampleReadP99], reads.P99.Microseconds())
-			s[activity.SampleWriteP99] = max(s[activity.SampleWriteP99], writes.P99.Microseconds())
-		}
+		clientReads, clientWrites := p.Frontend.Latencies.Since(&clientCursor)
+		s[activity.SampleReadP99] = max(reads.P99, clientReads.P99).Microseconds()
+		s[activity.SampleWriteP99] = max(writes.P99, clientWrites.P99).Microseconds()
 		endedAt := now()
 		p.History.Add(s, endedAt)
 		onSample(endedAt)
 		before = totals
 	}
-}
-
-// clientTotals returns the reads, writes and failures of clients since the components were opened.
-func (p *components) clientTotals() (s activity.Sample) {
-	if p.Frontend != nil {
-		s[activity.SampleReads], s[activity.SampleWrites], s[activity.SampleFailures] =
-			stats.CountOperations(p.Frontend)
-	}
-	return s
 }

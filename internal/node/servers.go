@@ -7,7 +7,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
 	"unkai/internal/base/loglimit"
-	"unkai/internal/core/command"
 	"unkai/internal/node/status"
 	"unkai/internal/process/clientside"
 	"unkai/internal/security/auth"
@@ -84,11 +83,8 @@ func (n *instance) serveClients() {
 	}
 }
 
-// newInterpreter returns nil for a node without a frontend.
-func (s *clusterServices) newInterpreter(front *frontend.Server) command.Interpreter {
-	if front == nil {
-		return nil
-	}
+// newInterpreter creates the interpreter for the Redis programs that this node coordinates.
+func (s *clusterServices) newInterpreter(front *frontend.Server) *redis.Interpreter {
 	return redis.NewInterpreter(front, redis.InterpreterConfig{
 		Settings: s.cfg.Redis,
 		Self:     s.id,

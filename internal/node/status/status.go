@@ -103,7 +103,7 @@ type Sources struct {
 	// Report returns the node's statistics.
 	Report     func() stat.Set
 	Throttle   *throttle.Pacer
-	Frontend   *frontend.Server // May be nil
+	Frontend   *frontend.Server
 	Replica    *replica.Local
 	KeyCounter *nsstats.Counter
 	HotKeys    *activity.KeyTracker

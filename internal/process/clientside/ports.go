@@ -36,8 +36,8 @@ type Ports struct {
 
 	Certs *certs.Store        // Nil without certificates
 	Auth  *auth.Authenticator // The process sets it before ServeHTTP
-	// Frontend is the part that all client protocols share, and also runs the key operations of the HTTP API. It is
-	// nil if both the memcached and the HTTP port are disabled. The Redis port requires the memcached port.
+	// Frontend is the part that all client protocols share, and also runs the key operations of the HTTP API. Open
+	// creates it even if all ports are disabled.
 	Frontend *frontend.Server
 	Gate     *admission.Gate
 	Router   *router.Router

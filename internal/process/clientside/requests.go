@@ -51,9 +51,6 @@ func (p *Ports) Open(c Cluster, cfg frontend.Config) {
 		DiskLatency: c.Health.DiskLatency,
 		LacksCPU:    c.Health.LacksCPU,
 	})
-	if p.cfg.Listen == "" && p.cfg.HTTP == "" {
-		return
-	}
 	cfg.Holds = c.Holds
 	cfg.Now, cfg.TTLLead = c.Clock.Now, c.Clock.TTLLead
 	cfg.Guard = p.Auth

@@ -12,7 +12,6 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/frontend"
 	"unkai/internal/telemetry/latency"
 )
 
@@ -81,14 +80,6 @@ func readResidentBytes() int64 {
 		return 0
 	}
 	return resident * int64(os.Getpagesize())
-}
-
-// ClientLatencies returns the recent latency that a server's clients have seen. server may be nil.
-func ClientLatencies(server *frontend.Server) api.Latencies {
-	if server == nil {
-		return api.Latencies{}
-	}
-	return Latencies(&server.Latencies)
 }
 
 // Latencies returns the recent latency of the batches that r has recorded.

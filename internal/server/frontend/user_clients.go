@@ -23,11 +23,8 @@ func (c *Conn) recordUser() {
 	c.s.lastLogins[name] = time.Now()
 }
 
-// CountUserConnections returns the open connections of each user that has any, or has logged in recently. s may be nil.
+// CountUserConnections returns the open connections of each user that has any, or has logged in recently.
 func (s *Server) CountUserConnections() map[string]int {
-	if s == nil {
-		return nil
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.lastLogins, func(_ string, at time.Time) bool { return time.Since(at) > recentLogin })
