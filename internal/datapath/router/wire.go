@@ -58,46 +58,58 @@ const (
 	flagRestored
 )
 
-func flagIf(on bool, bit uint64) uint64 {
-	if on {
-		return bit
+func flagIf(isSet bool, flag uint64) uint64 {
+	if isSet {
+		return flag
 	}
 	return 0
 }
 
-// opFlags returns the flags that each depend on one field of op.
-func opFlags(op *kv.Op) uint64 {
-	return flagIf(op.Compare, flagCompare) |
-		flagIf(op.Vivify, flagVivify) |
-		flagIf(op.Retouch, flagRetouch) |
-		flagIf(op.RecacheLast, flagRecacheLast) |
-		flagIf(op.Invalidate, flagInvalidate) |
-		flagIf(op.DropValue, flagDropValue) |
-		flagIf(op.Meta, flagMeta) |
-		flagIf(op.NoValue, flagNoValue) |
-		flagIf(op.NoBump, flagNoBump) |
-		flagIf(op.Siblings, flagSiblings) |
-		flagIf(len(op.Beside) > 0, flagBeside) |
-		flagIf(op.Kept, flagRawValue) |
-		flagIf(op.Attempt != 0, flagAttempt) |
-		flagIf(op.Quota > 0, flagQuota) |
-		flagIf(op.Evict, flagEvict) |
-		flagIf(op.Background, flagBackground) |
-		flagIf(op.NoSize, flagNoSize) |
-		flagIf(op.NoRedirect, flagNoRedirect) |
-		flagIf(op.UnlessDeleted, flagUnlessDeleted) |
-		flagIf(op.WholeGroup, flagWholeGroup) |
-		flagIf(op.Stale, flagStaleValue) |
-		flagIf(op.Restored, flagRestored) |
-		flagIf(op.Member != "", flagMember)
+// boolFlag is a flag that stands for one boolean field.
+type boolFlag struct {
+	flag  uint64
+	field *bool
+}
+
+// opBools returns the flags of an operation's boolean fields.
+func opBools(op *kv.Op) [21]boolFlag {
+	return [...]boolFlag{
+		{flagCompare, &op.Compare},
+		{flagVivify, &op.Vivify},
+		{flagRetouch, &op.Retouch},
+		{flagRecacheLast, &op.RecacheLast},
+		{flagInvalidate, &op.Invalidate},
+		{flagDropValue, &op.DropValue},
+		{flagMeta, &op.Meta},
+		{flagNoValue, &op.NoValue},
+		{flagNoBump, &op.NoBump},
+		{flagSiblings, &op.Siblings},
+		{flagRawValue, &op.Kept},
+		{flagEvict, &op.Evict},
+		{flagBackground, &op.Background},
+		{flagDetectTouch, &op.DetectTouch},
+		{flagNoSize, &op.NoSize},
+		{flagCompareExpiry, &op.CompareExpiry},
+		{flagNoRedirect, &op.NoRedirect},
+		{flagUnlessDeleted, &op.UnlessDeleted},
+		{flagWholeGroup, &op.WholeGroup},
+		{flagStaleValue, &op.Stale},
+		{flagRestored, &op.Restored},
+	}
 }
 
 // appendOp appends op. If hasDeadline is set, the receiver must start it within startWindow of ts.
 func appendOp(dst []byte, op *kv.Op, hasDeadline bool, ts timestamp) []byte {
-	flags := opFlags(op) | flagIf(hasDeadline, flagDeadline)
+	flags := flagIf(hasDeadline, flagDeadline) |
+		flagIf(len(op.Beside) > 0, flagBeside) |
+		flagIf(op.Attempt != 0, flagAttempt) |
+		flagIf(op.Quota > 0, flagQuota) |
+		flagIf(op.Member != "", flagMember)
+	for _, b := range opBools(op) {
+		flags |= flagIf(*b.field, b.flag)
+	}
 	secondExpiry := op.VivifyExpiry
 	if op.DetectTouch || op.CompareExpiry {
-		flags |= flagIf(op.DetectTouch, flagDetectTouch) | flagIf(op.CompareExpiry, flagCompareExpiry)
 		secondExpiry = op.ReadExpiry
 	}
 	delta, initial := op.Delta, op.Initial
@@ -137,6 +149,9 @@ func appendOp(dst []byte, op *kv.Op, hasDeadline bool, ts timestamp) []byte {
 func readOp(r *wire.Reader, op *kv.Op, c localClock) {
 	op.Kind = kv.Kind(r.U8())
 	flags := r.Uvarint()
+	for _, b := range opBools(op) {
+		*b.field = flags&b.flag != 0
+	}
 	op.Key = r.Bytes()
 	op.Value = r.Bytes()
 	op.Flags = uint32(r.Uvarint())
@@ -151,8 +166,6 @@ func readOp(r *wire.Reader, op *kv.Op, c localClock) {
 	op.Expiry = r.Varint()
 	op.VivifyExpiry = r.Varint()
 	op.Recache = r.Varint()
-	op.DetectTouch = flags&flagDetectTouch != 0
-	op.CompareExpiry = flags&flagCompareExpiry != 0
 	if op.DetectTouch || op.CompareExpiry {
 		op.ReadExpiry, op.VivifyExpiry = op.VivifyExpiry, 0
 	}
@@ -174,25 +187,6 @@ func readOp(r *wire.Reader, op *kv.Op, c localClock) {
 	if flags&flagMember != 0 {
 		op.Member = string(r.Key())
 	}
-	op.WholeGroup = flags&flagWholeGroup != 0
-	op.Compare = flags&flagCompare != 0
-	op.Vivify = flags&flagVivify != 0
-	op.Retouch = flags&flagRetouch != 0
-	op.RecacheLast = flags&flagRecacheLast != 0
-	op.Invalidate = flags&flagInvalidate != 0
-	op.Stale = flags&flagStaleValue != 0
-	op.Restored = flags&flagRestored != 0
-	op.DropValue = flags&flagDropValue != 0
-	op.Meta = flags&flagMeta != 0
-	op.NoValue = flags&flagNoValue != 0
-	op.NoBump = flags&flagNoBump != 0
-	op.Siblings = flags&flagSiblings != 0
-	op.Kept = flags&flagRawValue != 0
-	op.Evict = flags&flagEvict != 0
-	op.UnlessDeleted = flags&flagUnlessDeleted != 0
-	op.NoSize = flags&flagNoSize != 0
-	op.NoRedirect = flags&flagNoRedirect != 0
-	op.Background = flags&flagBackground != 0
 	if !isWellFormed(op) {
 		r.Fail()
 	}
@@ -263,6 +257,21 @@ const (
 	flagTooManyTombstones
 )
 
+// resultBools returns the flags of a result's boolean fields.
+func resultBools(res *kv.Result) [9]boolFlag {
+	return [...]boolFlag{
+		{flagStale, &res.Item.Stale},
+		{flagWonItem, &res.Item.Won},
+		{flagCreated, &res.Created},
+		{flagWon, &res.Won},
+		{flagWonBefore, &res.WonBefore},
+		{flagFetched, &res.Fetched},
+		{flagFlushed, &res.Flushed},
+		{flagSlowLogged, &res.Noted},
+		{flagKnownValue, &res.HasKnownValue},
+	}
+}
+
 // errorFlags lists the errors whose codes a result carries.
 var errorFlags = [...]struct {
 	flag uint64
@@ -315,18 +324,12 @@ func decodeProgramOutcome(res *kv.Result) {
 
 // appendResult appends res, and ts unless it is 0.
 func appendResult(dst []byte, res *kv.Result, ts timestamp) []byte {
-	flags := flagIf(res.Item.Stale, flagStale) |
-		flagIf(res.Item.Won, flagWonItem) |
-		flagIf(res.Created, flagCreated) |
-		flagIf(res.Won, flagWon) |
-		flagIf(res.WonBefore, flagWonBefore) |
-		flagIf(res.Fetched, flagFetched) |
-		flagIf(res.Err != nil, flagError) |
-		flagIf(res.Flushed, flagFlushed) |
+	flags := flagIf(res.Err != nil, flagError) |
 		flagIf(len(res.Siblings) > 0, flagHasSiblings) |
-		flagIf(ts != 0, flagTimestamp) |
-		flagIf(res.Noted, flagSlowLogged) |
-		flagIf(res.HasKnownValue, flagKnownValue)
+		flagIf(ts != 0, flagTimestamp)
+	for _, b := range resultBools(res) {
+		flags |= flagIf(*b.field, b.flag)
+	}
 	if res.Err != nil {
 		for _, e := range errorFlags {
 			flags |= flagIf(errors.Is(res.Err, e.err), e.flag)
@@ -413,15 +416,9 @@ func readResult(r *wire.Reader, res *kv.Result) (ts timestamp) {
 	if flags&flagTimestamp != 0 {
 		ts = timestamp(r.Uvarint())
 	}
-	res.Item.Stale = flags&flagStale != 0
-	res.Item.Won = flags&flagWonItem != 0
-	res.Created = flags&flagCreated != 0
-	res.Won = flags&flagWon != 0
-	res.Noted = flags&flagSlowLogged != 0
-	res.HasKnownValue = flags&flagKnownValue != 0
-	res.WonBefore = flags&flagWonBefore != 0
-	res.Fetched = flags&flagFetched != 0
-	res.Flushed = flags&flagFlushed != 0
+	for _, b := range resultBools(res) {
+		*b.field = flags&b.flag != 0
+	}
 	failed := res.Status == kv.Failed || res.Status == kv.InDoubt
 	if res.Status == kv.Unanswered || res.Status > kv.InDoubt || failed != (res.Err != nil) {
 		r.Fail()
