@@ -45,7 +45,7 @@ const (
 	msgRead msgType = 1 + iota
 	msgPrepare
 	msgAccept
-	msgMerge // Merge and Fetch require the feature level for always-writable keys
+	msgMerge
 	msgFetch
 	msgMany // See many.go
 )
@@ -63,7 +63,7 @@ const (
 	flagFetched
 	flagTombstone
 	flagFull     // The error is store.ErrFull
-	flagHold     // Only in a response with the status OK; requires feature level 10
+	flagHold     // Only in a response with the status OK
 	flagReserved // See Call.Reserved
 	flagCorrupt  // The error is store.ErrCorrupt
 	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing.
@@ -82,24 +82,15 @@ const (
 )
 
 func appendRequest(dst []byte, msg msgType, c *Call) []byte {
-	flags, access := byte(0), uint32(c.Access)
-	if c.NoValue && msg != msgAccept {
-		flags |= flagNoValue
-	}
-	if c.Reserved && msg.isPaxosPhase() {
-		flags |= flagReserved
-	}
-	if c.IsNewKey && msg.isPaxosPhase() {
-		flags |= flagNewKey
-	}
-	if !c.ValueOf.IsZero() && msg != msgFetch {
-		flags |= flagValueOf
-	}
-	if msg == msgAccept { // In other calls, these fields are stale from an earlier use
+	// A field that the message does not use may be stale from an earlier use of the call.
+	flags := wire.FlagIf(c.NoValue && msg != msgAccept, flagNoValue) |
+		wire.FlagIf(c.Fetched && msg == msgAccept, flagFetched) |
+		wire.FlagIf(c.Reserved && msg.isPaxosPhase(), flagReserved) |
+		wire.FlagIf(c.IsNewKey && msg.isPaxosPhase(), flagNewKey) |
+		wire.FlagIf(!c.ValueOf.IsZero() && msg != msgFetch, flagValueOf)
+	access := uint32(c.Access)
+	if msg == msgAccept {
 		access = c.Accessed
-		if c.Fetched {
-			flags |= flagFetched
-		}
 	}
 	dst = append(dst, byte(msg))
 	dst = wire.AppendU32(dst, uint32(c.Epoch))
@@ -116,10 +107,7 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	case msgRead, msgFetch:
 		return dst
 	case msgMerge:
-		reason := byte(c.Causal.Reason)
-		if c.Causal.Relaxed {
-			reason |= flagRelaxed
-		}
+		reason := byte(c.Causal.Reason) | wire.FlagIf(c.Causal.Relaxed, flagRelaxed)
 		dst = appendWatermark(append(dst, reason), c.Causal.Watermark)
 		return store.AppendRecord(dst, c.Key, &c.Causal.Record)
 	default:
@@ -133,18 +121,11 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 }
 
 func appendItem(dst []byte, it *kv.Item, patch []byte) []byte {
-	flags, value := byte(0), it.Value
+	flags := wire.FlagIf(it.Exists(), itemExists) | wire.FlagIf(it.Stale, itemStale) | wire.FlagIf(it.Won, itemWon)
+	value := it.Value
 	if len(patch) > 0 {
-		flags, value = itemPatched, patch
-	}
-	if it.Exists() {
-		flags |= itemExists
-	}
-	if it.Stale {
-		flags |= itemStale
-	}
-	if it.Won {
-		flags |= itemWon
+		flags |= itemPatched
+		value = patch
 	}
 	dst = append(dst, flags)
 	dst = wire.AppendU64(dst, it.CAS)
@@ -256,15 +237,9 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	dst = wire.AppendU32(dst, epochOrHold)
 	dst = wire.AppendU64(dst, uint64(c.HighestBallot))
 	if c.Err != nil {
-		if errors.Is(c.Err, store.ErrFull) {
-			flags |= flagFull
-		}
-		if errors.Is(c.Err, store.ErrCorrupt) {
-			flags |= flagCorrupt
-		}
-		if errors.Is(c.Err, ErrValueMissing) {
-			flags |= flagValueOf
-		}
+		flags |= wire.FlagIf(errors.Is(c.Err, store.ErrFull), flagFull)
+		flags |= wire.FlagIf(errors.Is(c.Err, store.ErrCorrupt), flagCorrupt)
+		flags |= wire.FlagIf(errors.Is(c.Err, ErrValueMissing), flagValueOf)
 		text := c.Err.Error()
 		return append(append(dst, flags), text[:min(len(text), maxErrorText)]...)
 	}
@@ -272,12 +247,7 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	if msg == msgAccept || msg == msgMerge || c.Status != OK {
 		return append(dst, flags)
 	}
-	if f.Fetched {
-		flags |= flagFetched
-	}
-	if f.Record.Tombstone {
-		flags |= flagTombstone
-	}
+	flags |= wire.FlagIf(f.Fetched, flagFetched) | wire.FlagIf(f.Record.Tombstone, flagTombstone)
 	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, f.LastAccess)
 	if msg == msgFetch {
