@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"unkai/internal/core/errcode"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -41,13 +42,4 @@ var errOutOfBallots = WrapTooFewReplicas(errors.New(
 func WrapTooFewReplicas(err error) error { return errcode.Wrap(errcode.TooFewReplicas, err) }
 
 // errFull rejects a value that too few replicas have space for.
-var errFull = fullError{}
-
-type fullError struct{}
-
-func (fullError) Error() string { return "too few replicas have free space: " + store.ErrFull.Error() }
-
-func (fullError) Unwrap() error { return store.ErrFull }
-
-// MemcacheText returns memcached's message for a full store.
-func (fullError) MemcacheText() string { return "out of memory storing object" }
+var errFull error = replica.FullError("too few replicas have free space: " + store.ErrFull.Error())

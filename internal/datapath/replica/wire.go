@@ -293,7 +293,7 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 		text := r.Rest()
 		switch {
 		case flags&flagFull != 0:
-			c.Err = RemoteFullError(text)
+			c.Err = FullError(text)
 		case flags&flagCorrupt != 0:
 			c.Err = errcode.New(errcode.Corrupt, string(text))
 		case flags&flagValueOf != 0:
@@ -346,15 +346,15 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	return nil
 }
 
-// RemoteFullError is the store.ErrFull of another node.
-type RemoteFullError string
+// FullError is store.ErrFull with its own text, such as that of another node.
+type FullError string
 
-func (e RemoteFullError) Error() string { return string(e) }
+func (e FullError) Error() string { return string(e) }
 
-func (RemoteFullError) Unwrap() error { return store.ErrFull }
+func (FullError) Unwrap() error { return store.ErrFull }
 
 // MemcacheText returns the error text that memcached clients expect.
-func (e RemoteFullError) MemcacheText() string { return "out of memory storing object" }
+func (e FullError) MemcacheText() string { return "out of memory storing object" }
 
 func appendWatermark(dst []byte, w kv.Watermark) []byte {
 	return wire.AppendU64(dst, uint64(kv.MakeBallot(w.Counter, w.Seat)))

@@ -430,7 +430,7 @@ func readResult(r *wire.Reader, res *kv.Result) (ts timestamp) {
 func decodeError(text string, flags uint64) error {
 	err := errors.New(text)
 	if flags&flagFull != 0 {
-		err = replica.RemoteFullError(text)
+		err = replica.FullError(text)
 	}
 	for _, e := range errorFlags {
 		if flags&e.flag != 0 {
