@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"sync"
+	"context"
 	"time"
 )
 
@@ -28,40 +28,10 @@ func LongReadTimeout(keys int) time.Duration {
 	return time.Duration(max(keys-ShortBatchOps, 0)) * timeoutPerRead
 }
 
-// backgroundReads tracks the goroutines that serve slow requests. The zero value is ready to use.
-type backgroundReads struct {
-	running sync.WaitGroup
-
-	mu      sync.Mutex // Guards count, stopped and running.Add
-	count   int
-	stopped bool
-}
-
-// tryStart reports whether another goroutine may start. That goroutine must call finish.
-func (b *backgroundReads) tryStart() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.stopped || b.count >= maxBackgroundReads {
-		return false
-	}
-	b.count++
-	b.running.Add(1)
-	return true
-}
-
-func (b *backgroundReads) finish() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.count--
-	b.running.Done()
-}
-
 // StopBackgroundReads waits for the goroutines that serve slow requests, and prevents new ones. Call
 // it before closing the store.
 func (r *Local) StopBackgroundReads() {
-	b := &r.backgroundReads
-	b.mu.Lock()
-	b.stopped = true
-	b.mu.Unlock()
-	b.running.Wait()
+	r.stopReads.Do(func() {
+		_ = r.backgroundReads.Acquire(context.Background(), maxBackgroundReads) // Only its context can make it fail
+	})
 }

@@ -155,12 +155,12 @@ func (r *Local) AttachValue(c *Call, done func(ok bool)) {
 	}
 	c.ValueOf = Version{}
 	c.Patch = nil
-	if !r.backgroundReads.tryStart() {
+	if !r.backgroundReads.TryAcquire(1) {
 		done(false)
 		return
 	}
 	go func() {
-		defer r.backgroundReads.finish()
+		defer r.backgroundReads.Release(1)
 		f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf[:0], store.NoAccess)
 		if errors.Is(err, store.ErrCorrupt) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)

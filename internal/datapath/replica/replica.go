@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
+
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/register"
@@ -43,8 +45,9 @@ type Local struct {
 	scanned            scanCounters
 	counters           counters
 	crowded            crowdedKeys
-	hints              *Hints // Set if the records are hints
-	backgroundReads    backgroundReads
+	hints              *Hints               // Set if the records are hints
+	backgroundReads    *semaphore.Weighted  // One unit for each goroutine of long_reads.go
+	stopReads          sync.Once            // Acquires all units for good
 	onPurge            func(hash uint64)    // See WatchPurges
 	isReserved         func(kv.Ballot) bool // See EnableVolatilePromises
 }
@@ -82,6 +85,7 @@ func New(engine store.Engine, self kv.NodeID, top func() *topology.View) *Local 
 		dropping:           make([]atomic.Bool, buckets),
 		droppedEpochs:      make([]atomic.Uint32, buckets),
 		promisedWatermarks: make([]atomic.Uint64, buckets),
+		backgroundReads:    semaphore.NewWeighted(maxBackgroundReads),
 		watermarkLock:      make(chan struct{}, 1),
 	}
 	r.Trees = &Trees{replica: r, buckets: make([]tree, buckets)}

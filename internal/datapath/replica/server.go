@@ -102,13 +102,13 @@ func (s *Server) Serve(req *peer.Request) {
 	_, _, count := in.splitRequest()
 	timer := s.startTimer()
 	isQuick := count <= ShortBatchOps && !s.Replica.engine.IsDeviceBound()
-	if isQuick || !s.Replica.backgroundReads.tryStart() {
+	if isQuick || !s.Replica.backgroundReads.TryAcquire(1) {
 		in.runCalls()
 		s.endTimer(timer)
 		return
 	}
 	go func() {
-		defer s.Replica.backgroundReads.finish()
+		defer s.Replica.backgroundReads.Release(1)
 		in.runCalls()
 		s.endTimer(timer)
 	}()
