@@ -5,8 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"iter"
-	"math/bits"
 	"slices"
 	"sync"
 
@@ -115,8 +113,8 @@ func (a *BulkInstall) queueSingle(t *store.Entry) {
 // writeNewRecords writes the entries whose keys have no record in one call of the engine, and queues the others.
 func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	r, b := a.r, a.bucket
-	locked := r.lockAll(entries)
-	defer r.unlockAll(&locked)
+	unlock := r.lockAll(entries)
+	defer unlock()
 	t := &r.Trees.buckets[b]
 	// tryBeginBulk fails while a purge runs in the bucket.
 	if !r.admitCall(r.topology(), &Call{Bucket: b, Epoch: a.epoch}) || !t.tryBeginBulk() {
@@ -128,11 +126,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	minBallot := r.engine.MinBallot(b) // Purges, which would raise it, are blocked now
 	batch := entries[:0]
 	for i := range entries {
-		ok := a.prepareEntry(&entries[i], minBallot)
-		switch {
-		case ok && len(batch) == i: // The entry is already in its place
-			batch = entries[:i+1]
-		case ok:
+		if a.prepareEntry(&entries[i], minBallot) {
 			batch = append(batch, entries[i])
 		}
 	}
@@ -183,36 +177,22 @@ func (a *BulkInstall) finishEntries(entries []store.Entry) {
 	}
 }
 
-// lockSet is a bitmap of key locks.
-type lockSet [NumKeyLocks / 64]uint64
-
 // lockAll acquires the key locks of entries in ascending order, which prevents deadlock.
-func (r *Local) lockAll(entries []store.Entry) (set lockSet) {
+func (r *Local) lockAll(entries []store.Entry) (unlock func()) {
+	var isNeeded [NumKeyLocks]bool
 	for i := range entries {
-		n := entries[i].Hash % NumKeyLocks
-		set[n/64] |= 1 << (n % 64)
+		isNeeded[entries[i].Hash%NumKeyLocks] = true
 	}
-	for i := range set.indexes() {
-		r.locks[i].Lock()
+	locked := make([]*keyLock, 0, len(entries))
+	for i := range isNeeded {
+		if isNeeded[i] {
+			r.locks[i].Lock()
+			locked = append(locked, &r.locks[i])
+		}
 	}
-	return set
-}
-
-func (r *Local) unlockAll(set *lockSet) {
-	for i := range set.indexes() {
-		r.locks[i].Unlock()
-	}
-}
-
-// indexes yields the lock indexes in ascending order.
-func (s *lockSet) indexes() iter.Seq[int] {
-	return func(yield func(int) bool) {
-		for i, word := range s {
-			for ; word != 0; word &= word - 1 {
-				if !yield(64*i + bits.TrailingZeros64(word)) {
-					return
-				}
-			}
+	return func() {
+		for _, l := range locked {
+			l.Unlock()
 		}
 	}
 }

@@ -2,7 +2,5 @@
 
 package replica
 
-// NumKeyLocks is the number of locks that the keys share, by their hashes. lockSet needs a multiple of 64.
+// NumKeyLocks is the number of locks that the keys share, by their hashes.
 const NumKeyLocks = 1024
-
-const _ = uint64(-(NumKeyLocks % 64))

@@ -2,6 +2,6 @@
 
 package replica
 
-// NumKeyLocks has its minimum with the build tag "fewlocks", which is for the histories of internal/test/hostile.
+// NumKeyLocks is small with the build tag "fewlocks", which is for the histories of internal/test/hostile.
 // A history has one key, so it uses one lock. It would spend much of its time on creating and visiting the others.
 const NumKeyLocks = 64
