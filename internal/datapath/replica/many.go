@@ -113,7 +113,7 @@ func (m *Reads) Add(c *Call, quota int) {
 // SendReads calls Local.Read on another node for each read of m. It notifies m.Done, possibly before it returns.
 func (r *Remotes) SendReads(m *Reads) {
 	remote := r.Get(m.To)
-	m.Kind = remote.kind
+	m.Kind = r.kind()
 	m.Timeout = remote.callTimeout(len(m.Body)) + LongReadTimeout(len(m.isAnswered))
 	r.Network.Call(m.To, &m.Call)
 }
@@ -190,11 +190,11 @@ func (m *Accepts) Add(c *Call) (isFull bool) {
 // Send sends the message, which the caller must not use afterwards. The calls may complete before it returns.
 func (m *Accepts) Send() {
 	r := m.remote
-	m.Kind = r.kind
+	m.Kind = r.cfg.kind()
 	m.Timeout = r.callTimeout(len(m.Body))
-	m.Peers = r.peers
+	m.Peers = r.cfg.Peers
 	m.Done = m
-	r.network.Call(r.to, &m.Call)
+	r.cfg.Network.Call(r.to, &m.Call)
 }
 
 // CallDone completes the message's calls.

@@ -7,7 +7,6 @@ import (
 
 	"unkai/internal/core/distance"
 	"unkai/internal/core/kv"
-	"unkai/internal/core/nodestate"
 	"unkai/internal/peer"
 )
 
@@ -18,11 +17,8 @@ import (
 // Read, Prepare, Accept, Merge and Fetch return true if the Call has already completed, successfully or not.
 // Otherwise they notify Call.Done later.
 type Remote struct {
-	network peer.Network
-	peers   nodestate.Source
-	to      kv.NodeID
-	timeout time.Duration
-	kind    peer.Kind
+	cfg *Remotes
+	to  kv.NodeID
 }
 
 // Large writes get an extra second per 4 MiB, to allow for slow disks and networks.
@@ -49,7 +45,7 @@ const HopRoundTrips = 12
 
 // callTimeout returns the timeout for a request of the given size.
 func (r *Remote) callTimeout(bytes int) time.Duration {
-	return r.timeout + ExtraTimeout(bytes) + HopRoundTrips*r.network.RoundTrip(r.to)
+	return r.cfg.Timeout + ExtraTimeout(bytes) + HopRoundTrips*r.cfg.Network.RoundTrip(r.to)
 }
 
 // Read calls Local.Read on the remote node.
@@ -85,16 +81,16 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	out.call = c
 	out.to = r.to
 	out.Body = appendRequest(out.Body[:0], msg, c)
-	out.Kind = r.kind
+	out.Kind = r.cfg.kind()
 	out.Timeout = r.callTimeout(len(out.Body))
 	out.Done = out
 	out.Optional = c.Optional
 	out.Peers = nil
 	if msg == msgPrepare || msg == msgAccept {
-		out.Peers = r.peers
+		out.Peers = r.cfg.Peers
 	}
 	c.stage.Store(stageStarted)
-	r.network.Call(r.to, &out.Call)
+	r.cfg.Network.Call(r.to, &out.Call)
 	return c.isDoneOrDefer()
 }
 

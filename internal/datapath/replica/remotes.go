@@ -25,8 +25,8 @@ func (r *Remotes) Get(id kv.NodeID) *Remote {
 	if cached, ok := r.clients.Load(id); ok {
 		return cached.(*Remote)
 	}
-	kind := cmp.Or(r.Kind, peer.MsgReplica)
-	remote := &Remote{network: r.Network, peers: r.Peers, to: id, timeout: r.Timeout, kind: kind}
-	client, _ := r.clients.LoadOrStore(id, remote)
+	client, _ := r.clients.LoadOrStore(id, &Remote{r, id})
 	return client.(*Remote)
 }
+
+func (r *Remotes) kind() peer.Kind { return cmp.Or(r.Kind, peer.MsgReplica) }
