@@ -85,7 +85,7 @@ func TestReadsWithQuotasShareMessages(t *testing.T) {
 		reads := map[kv.NodeID][]int{} // The size of each message
 		send := func(m *replica.Reads) {
 			to := m.To
-			calls, budget := m.Requests()
+			calls, budget := nodetest.DecodeReads(m)
 			reads[to] = append(reads[to], len(calls))
 			for _, call := range calls {
 				if !call.NoValue {

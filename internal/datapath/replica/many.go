@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"iter"
@@ -77,8 +76,8 @@ func (m *message) responses(msg msgType, from kv.NodeID, callAt func(int) *Call)
 	}
 }
 
-// readEntry decodes the next call of a request into c.
-func readEntry(r *wire.Reader, c *Call) (msgType, error) {
+// ReadEntry decodes the next call of a request into c.
+func ReadEntry(r *wire.Reader, c *Call) (msgType, error) {
 	msg, err := readRequest(r.Next(int(r.U16())), c)
 	if err == nil && msg != msgRead && msg != msgAccept {
 		return 0, wire.ErrMalformed
@@ -86,8 +85,8 @@ func readEntry(r *wire.Reader, c *Call) (msgType, error) {
 	return msg, err
 }
 
-// appendEntryResponse adds the response to call i to that of its message.
-func appendEntryResponse(dst []byte, i int, msg msgType, c *Call) []byte {
+// AppendEntryResponse adds the response to call i to that of its message.
+func AppendEntryResponse(dst []byte, i int, msg msgType, c *Call) []byte {
 	dst = wire.AppendU16(dst, uint16(i))
 	start := len(dst)
 	dst = appendResponse(wire.AppendU32(dst, 0), msg, c)
@@ -128,25 +127,6 @@ func (m *Reads) Responses(c *Call) iter.Seq[int] {
 func (m *Reads) Reset() {
 	m.reset()
 	m.budget = 0
-}
-
-// Requests returns copies of the reads of m, and its budget. With Respond, it lets a test serve the message.
-func (m *Reads) Requests() (calls []*Call, budget int) {
-	r := wire.NewReader(bytes.Clone(m.Body[1+4:]))
-	for i := range m.isAnswered {
-		calls = append(calls, &Call{Tag: i})
-		_, _ = readEntry(r, calls[i]) // Add has encoded it
-	}
-	return calls, m.budget
-}
-
-// Respond completes m with the responses to its Requests.
-func (m *Reads) Respond(calls []*Call) {
-	m.Reply = nil
-	for _, c := range calls {
-		m.Reply = appendEntryResponse(m.Reply, c.Tag, msgRead, c)
-	}
-	m.Done.CallDone(&m.Call)
 }
 
 // An accept shares a message if its value is small. Few share one, because the response waits for the last of them.

@@ -165,7 +165,7 @@ func (in *inbound) runCalls() {
 func (in *inbound) decodeNext(r *wire.Reader) (err error) {
 	c := in.call
 	if in.hasMany {
-		c.msg, err = readEntry(r, &c.Call)
+		c.msg, err = ReadEntry(r, &c.Call)
 	} else {
 		c.msg, err = readRequest(r.Rest(), &c.Call)
 	}
@@ -259,7 +259,7 @@ func (in *inbound) addResponse(c *inboundCall) {
 	in.mu.Lock()
 	in.charged += c.takeCharge()
 	if in.hasMany {
-		in.response = appendEntryResponse(in.response, c.Tag, c.msg, &c.Call)
+		in.response = AppendEntryResponse(in.response, c.Tag, c.msg, &c.Call)
 	} else {
 		in.response = appendResponse(in.response, c.msg, &c.Call)
 	}
