@@ -219,11 +219,8 @@ func (t *task) copyResultValue(leader *worker) {
 	case !t.Cover(len(v)) && t.mayDeferLate():
 		*t.result = DeferredResult(len(v))
 	case t.worker == leader:
-		b := leader.batch
-		start := len(b.Values)
-		b.Values = append(b.Values, v...)
-		t.result.Item.Value = b.Values[start:len(b.Values):len(b.Values)]
+		t.result.Item.Value = leader.batch.Keep(v)
 	default:
-		t.result.Item.Value = append([]byte(nil), v...)
+		t.result.Item.Value = bytes.Clone(v)
 	}
 }

@@ -170,20 +170,16 @@ func (c *Coordinator) withdrawTask(t *task) bool {
 		return false
 	}
 	var prev *task
-	for cur := d.queueHead; cur != nil; prev, cur = cur, cur.next {
-		if cur != t {
-			continue
+	for link := &d.queueHead; *link != nil; link = &prev.next {
+		if *link == t {
+			*link = t.next
+			if d.queueTail == t {
+				d.queueTail = prev
+			}
+			atomic.StoreUint32(&t.state, taskAbandoned)
+			return true
 		}
-		if prev == nil {
-			d.queueHead = t.next
-		} else {
-			prev.next = t.next
-		}
-		if d.queueTail == t {
-			d.queueTail = prev
-		}
-		atomic.StoreUint32(&t.state, taskAbandoned)
-		return true
+		prev = *link
 	}
 	return false
 }

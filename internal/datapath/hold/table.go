@@ -40,8 +40,8 @@ var (
 type Table struct {
 	topology func() *topology.View // Returns nil until the node is a member
 	index    index
-	// isNew is set for one lease after a restart. The previous process may have had holds; see holdsEveryKey.
-	isNew atomic.Bool
+	// holdsEveryKey is set for one lease after a restart, because the holds of the previous process may still last.
+	holdsEveryKey atomic.Bool
 
 	mu      sync.Mutex // Guards the fields below, and the entries
 	entries map[id]*entry
@@ -94,14 +94,11 @@ func (t *Table) RecordRestart() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.insert(&entry{id: restartID}, minLease)
-	t.isNew.Store(true)
+	t.holdsEveryKey.Store(true)
 }
 
-// holdsEveryKey reports whether the node's previous process may have had holds that still last.
-func (t *Table) holdsEveryKey() bool { return t.isNew.Load() }
-
 // IsEmpty reports whether no key is held. A nil table is empty.
-func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.holdsEveryKey()) }
+func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.holdsEveryKey.Load()) }
 
 // Lookup returns the tag of the holds on a key, or 0 if it has none. It takes no lock, and may report a hold on
 // another key. Call it after reading the key's record.
@@ -109,7 +106,7 @@ func (t *Table) Lookup(hash uint64) Tag {
 	switch {
 	case t.IsEmpty():
 		return 0
-	case t.holdsEveryKey():
+	case t.holdsEveryKey.Load():
 		return several
 	}
 	return t.index.lookup(hash)
@@ -295,7 +292,7 @@ func (t *Table) await(m *message, done func(status, error)) {
 	}
 	t.addWait(func(add func(*entry)) {
 		holds(add)
-		if t.holdsEveryKey() {
+		if t.holdsEveryKey.Load() {
 			add(t.entries[restartID])
 		}
 	}, func(err error) { done(statusOK, err) })
@@ -334,7 +331,7 @@ func (t *Table) remove(e *entry) (ended []*wait) {
 	delete(t.entries, e.id)
 	t.bytes -= e.size()
 	if e.id == restartID {
-		t.isNew.Store(false)
+		t.holdsEveryKey.Store(false)
 	} else {
 		t.index.remove(e.id.tag(), e.hashes)
 		t.unindex(e)

@@ -166,9 +166,6 @@ func (set *CorruptSet) checkReplaceable(c *Call, err error) bool {
 
 // Keys returns the known corrupt keys, sorted by bucket and key.
 func (set *CorruptSet) Keys() []CorruptKey {
-	if set.count.Load() == 0 {
-		return nil
-	}
 	set.mu.Lock()
 	var out []CorruptKey
 	for b, keys := range set.detectedAt {

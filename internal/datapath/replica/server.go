@@ -39,19 +39,6 @@ type Server struct {
 	Latencies *latency.Recorder
 }
 
-func (s *Server) startTimer() (timer latency.BatchTimer) {
-	if s.Latencies != nil {
-		timer = s.Latencies.Start(false /* mayWrite */)
-	}
-	return timer
-}
-
-func (s *Server) endTimer(timer latency.BatchTimer) {
-	if s.Latencies != nil {
-		s.Latencies.End(timer)
-	}
-}
-
 var errReadOnly = errors.New("a gateway may only read from a replica")
 
 // ReplicaOrHints returns the store for a bucket's always-writable keys: the replica if this node is
@@ -71,7 +58,8 @@ type inbound struct {
 	server  *Server
 	request *peer.Request
 	hasMany bool
-	call    *inboundCall // Reused until a call completes asynchronously
+	timer   latency.BatchTimer // Only with Server.Latencies
+	call    *inboundCall       // Reused until a call completes asynchronously
 	next    [store.PrefetchSize]store.Location
 
 	mu       sync.Mutex // Guards the fields below
@@ -100,17 +88,17 @@ func (s *Server) Serve(req *peer.Request) {
 	in.request = req
 	in.answered, in.started = 0, -1
 	_, _, count := in.splitRequest()
-	timer := s.startTimer()
+	if s.Latencies != nil {
+		in.timer = s.Latencies.Start(false /* mayWrite */)
+	}
 	isQuick := count <= ShortBatchOps && !s.Replica.engine.IsDeviceBound()
 	if isQuick || !s.Replica.backgroundReads.TryAcquire(1) {
 		in.runCalls()
-		s.endTimer(timer)
 		return
 	}
 	go func() {
 		defer s.Replica.backgroundReads.Release(1)
 		in.runCalls()
-		s.endTimer(timer)
 	}()
 }
 
@@ -132,6 +120,9 @@ func (in *inbound) splitRequest() (calls wire.Reader, budget, count int) {
 // runCalls starts the calls up to the first invalid one. The sender fails those that the response lacks.
 func (in *inbound) runCalls() {
 	s := in.server
+	if s.Latencies != nil {
+		defer s.Latencies.End(in.timer)
+	}
 	r, budget, count := in.splitRequest()
 	started := 0
 	for ; started < count; started++ {
@@ -257,7 +248,8 @@ func (c *inboundCall) reset() {
 func (in *inbound) addResponse(c *inboundCall) {
 	c.Hold = in.server.Holds.Lookup(c.Hash)
 	in.mu.Lock()
-	in.charged += c.takeCharge()
+	in.charged += c.charged // The request releases it with its response
+	c.charged = 0
 	if in.hasMany {
 		in.response = AppendEntryResponse(in.response, c.Tag, c.msg, &c.Call)
 	} else {

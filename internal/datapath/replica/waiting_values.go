@@ -21,9 +21,3 @@ func (c *Call) chargeValue(bytes int) bool {
 	c.charged += bytes
 	return true
 }
-
-// takeCharge passes the call's charge to the caller, which must release it.
-func (c *Call) takeCharge() (bytes int) {
-	bytes, c.charged = c.charged, 0
-	return bytes
-}

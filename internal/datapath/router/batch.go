@@ -17,7 +17,8 @@ import (
 // routeOps runs the pending operations of b. It calls the local coordinator directly if that can run them all. It
 // uses a fanout otherwise, and for rerouted operations.
 func (r *Router) routeOps(top *topology.View, b *kv.Batch) {
-	if r.isSingleNode(top) {
+	isSingleNode := len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self
+	if isSingleNode {
 		r.cfg.Local.Do(b)
 		return
 	}
@@ -43,10 +44,7 @@ func (r *Router) routeOps(top *topology.View, b *kv.Batch) {
 		b.Results = slices.Grow(b.Results, last-first)[:last]
 		clear(b.Results[first:])
 	}
-	f, _ := r.fanouts.Get().(*fanout)
-	if f == nil {
-		f = new(fanout)
-	}
+	f := r.fanouts.Get().(*fanout)
 	f.direct = direct
 	f.run(r, b, first, last, readOnly, start)
 	if !f.hasAbandonedCalls {

@@ -25,10 +25,7 @@ type Dispatcher struct {
 	// Holds tags the results of clients. It may be nil.
 	Holds *hold.Table
 	// Latencies measures how long the batches of clients take.
-	Latencies interface {
-		Start(mayWrite bool) latency.BatchTimer
-		End(latency.BatchTimer) time.Duration
-	}
+	Latencies *latency.Recorder
 	// OnClientOps receives the operations that Do has completed, with their sender and their results.
 	OnClientOps func(kv.BatchSender, []kv.Op, []kv.Result)
 	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until

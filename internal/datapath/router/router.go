@@ -80,6 +80,7 @@ func New(cfg Config) *Router {
 		cfg.Gate = admission.New(admission.Config{Timeout: cfg.Timeout})
 	}
 	r := &Router{cfg: cfg}
+	r.fanouts.New = func() any { return new(fanout) }
 	r.clients.New = func() any { return &admission.Client{Memory: cfg.Gate.Memory.NewConsumer(account.Shared, nil)} }
 	r.lastWriteID.Store(cfg.Rand())
 	return r
@@ -219,10 +220,6 @@ func resetOps(b *kv.Batch) {
 		op.NoRedirect = false
 		op.Quota = 0
 	}
-}
-
-func (r *Router) isSingleNode(top *topology.View) bool {
-	return len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self
 }
 
 // Distance returns the round trip to the farthest replica of a key, without queueing.
