@@ -20,7 +20,7 @@ func (r *Remote) ReadMany(calls []*Call, budget int) {
 		budget = 0
 	}
 	m.Done = m
-	(&Remotes{Network: r.network, Timeout: r.timeout, Kind: r.kind}).SendReads(&m.Reads)
+	r.cfg.SendReads(&m.Reads)
 }
 
 func (m *readsInFlight) CallDone(*peer.Call) {
