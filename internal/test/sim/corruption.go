@@ -60,7 +60,7 @@ func (e *Engine) Corrupt(rng *rand.Rand, b kv.Bucket, latent, valueOnly bool) (k
 		return ""
 	}
 	key = keys[rng.IntN(len(keys))]
-	if e.unsynced[bucketKey(b, key)] > 0 {
+	if e.unsynced[bucketKey{b, key}] > 0 {
 		return "" // About to be overwritten
 	}
 	if _, ok := e.applied.bucket(b).records[key]; !ok {

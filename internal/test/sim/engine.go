@@ -68,9 +68,9 @@ type Engine struct {
 	applied           Disk // State that reads see
 	full              bool // Rejects writes that need more space
 	dropped           int  // Number of non-empty buckets dropped
-	access            map[string]accessInfo
-	journal           []change       // Applied but not yet durable
-	unsynced          map[string]int // Number of journal entries per key
+	access            map[bucketKey]accessInfo
+	journal           []change          // Applied but not yet durable
+	unsynced          map[bucketKey]int // Number of journal entries per key
 	seed              uint64
 	rng               *rand.Rand
 	dead              bool
@@ -103,7 +103,8 @@ var _ store.DiskEngine = (*Engine)(nil)
 // deterministic sort key for writes that become durable together.
 func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine {
 	e := &Engine{
-		disk: d, access: map[string]accessInfo{}, unsynced: map[string]int{}, seed: seed, rng: rand.New(rand.NewPCG(seed, 0xd15c)),
+		disk: d, access: map[bucketKey]accessInfo{}, unsynced: map[bucketKey]int{},
+		seed: seed, rng: rand.New(rand.NewPCG(seed, 0xd15c)),
 		wake: wait.NewSignal(), ended: make(chan struct{}), notify: notify,
 	}
 	e.onBulkWrite, e.onBulkInterrupted = func() {}, func() {}

@@ -152,7 +152,7 @@ func (e *Engine) persistChanges(n int) (waiters []*writeWaiter) {
 			c.do(e.disk)
 		}
 		if c.scope == scopeKey {
-			e.markSynced(bucketKey(c.bucket, c.key))
+			e.markSynced(bucketKey{c.bucket, c.key})
 		}
 		if c.waiter.remaining--; c.waiter.remaining == 0 {
 			waiters = append(waiters, c.waiter)
@@ -162,7 +162,7 @@ func (e *Engine) persistChanges(n int) (waiters []*writeWaiter) {
 	return waiters
 }
 
-func (e *Engine) markSynced(name string) {
+func (e *Engine) markSynced(name bucketKey) {
 	if e.unsynced[name]--; e.unsynced[name] == 0 {
 		delete(e.unsynced, name)
 	}
@@ -173,16 +173,16 @@ type unsyncedSet struct {
 	nonEmpty   bool
 	touched    map[kv.Bucket]bool
 	bucketWide map[kv.Bucket]bool
-	keys       map[string]bool
+	keys       map[bucketKey]bool
 }
 
 func (w *unsyncedSet) addChange(c *change) {
 	if !w.nonEmpty {
-		*w = unsyncedSet{true, map[kv.Bucket]bool{}, map[kv.Bucket]bool{}, map[string]bool{}}
+		*w = unsyncedSet{true, map[kv.Bucket]bool{}, map[kv.Bucket]bool{}, map[bucketKey]bool{}}
 	}
 	switch c.scope {
 	case scopeKey:
-		w.touched[c.bucket], w.keys[bucketKey(c.bucket, c.key)] = true, true
+		w.touched[c.bucket], w.keys[bucketKey{c.bucket, c.key}] = true, true
 	case scopeMinBallot:
 		w.touched[c.bucket] = true
 	case scopeBucket:
@@ -194,7 +194,7 @@ func (w *unsyncedSet) addChange(c *change) {
 func (w *unsyncedSet) blocks(c *change) bool {
 	switch c.scope {
 	case scopeKey:
-		return w.bucketWide[c.bucket] || w.keys[bucketKey(c.bucket, c.key)]
+		return w.bucketWide[c.bucket] || w.keys[bucketKey{c.bucket, c.key}]
 	case scopeMinBallot:
 		return w.bucketWide[c.bucket]
 	case scopeBucket:
@@ -208,7 +208,7 @@ func (w *unsyncedSet) blocks(c *change) bool {
 func (e *Engine) applyChange(c change) {
 	c.do(&e.applied)
 	if c.scope == scopeKey {
-		e.unsynced[bucketKey(c.bucket, c.key)]++
+		e.unsynced[bucketKey{c.bucket, c.key}]++
 	}
 	e.journal = append(e.journal, c)
 	e.wakeSyncer()
@@ -218,7 +218,7 @@ func (e *Engine) applyChange(c change) {
 func (e *Engine) Barrier(w *store.Write) {
 	e.mu.Lock()
 	err := e.checkAlive()
-	if err == nil && len(e.journal) > 0 && (len(w.Key) == 0 || e.unsynced[bucketKey(w.Bucket, string(w.Key))] > 0) {
+	if err == nil && len(e.journal) > 0 && (len(w.Key) == 0 || e.unsynced[bucketKey{w.Bucket, string(w.Key)}] > 0) {
 		e.applyChange(change{scope: scopeBarrier, do: func(*Disk) {}, waiter: newWriteWaiter(w, nil, 0, 1)})
 		e.mu.Unlock()
 		return

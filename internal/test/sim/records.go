@@ -25,8 +25,11 @@ func (e *Engine) checkAlive() error {
 	return nil
 }
 
-// bucketKey returns a map key that is unique across buckets.
-func bucketKey(b kv.Bucket, key string) string { return fmt.Sprintf("%d %s", b, key) }
+// bucketKey is a map key that is unique across buckets.
+type bucketKey struct {
+	bucket kv.Bucket
+	key    string
+}
 
 // Get implements store.Engine.
 func (e *Engine) Get(b kv.Bucket, _ uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
@@ -43,7 +46,7 @@ func (e *Engine) Get(b kv.Bucket, _ uint64, key, dst []byte, a store.AccessTime)
 		f.Record.CausalMeta = dst[start+f.ValueLen : len(dst) : len(dst)]
 	}
 	if a != store.NoAccess && f.Record.Ballot != 0 {
-		e.access[bucketKey(b, string(key))] = accessInfo{true, uint32(a)}
+		e.access[bucketKey{b, string(key)}] = accessInfo{true, uint32(a)}
 	}
 	return f, dst, nil
 }
@@ -71,7 +74,7 @@ func (e *Engine) lookUpRecord(b kv.Bucket, key []byte, head bool) (store.ReadRes
 		e.stats.Corrupt++
 		return store.ReadResult{}, k.corruptionError(string(key))
 	}
-	m, unsynced := e.access[bucketKey(b, string(key))], e.unsynced[bucketKey(b, string(key))] > 0
+	m, unsynced := e.access[bucketKey{b, string(key)}], e.unsynced[bucketKey{b, string(key)}] > 0
 	return store.ReadResult{
 		Record: k.record, ValueLen: len(k.record.Item.Value), CausalMetaLen: len(k.record.CausalMeta), Unsynced: unsynced, Fetched: m.fetched, LastAccess: m.accessed,
 	}, nil
@@ -137,7 +140,7 @@ func (e *Engine) putRecord(b kv.Bucket, hash uint64, key string, r store.Record,
 	if m.accessed == 0 {
 		m.accessed = uint32(time.Now().Unix())
 	}
-	e.access[bucketKey(b, key)] = m
+	e.access[bucketKey{b, key}] = m
 	e.stats.Writes++
 	prev, exists := e.applied.bucket(b).records[key]
 	// The due index lists keys by the time at which the sweeper must next visit them.
@@ -150,7 +153,7 @@ func (e *Engine) putRecord(b kv.Bucket, hash uint64, key string, r store.Record,
 	}
 	// newTermEntries omits the secondary index entries that prev.record already has. Clearing a corrupt or
 	// unsynced record makes this write add all its entries.
-	if prev.corrupt != nil || e.unsynced[bucketKey(b, key)] > 0 {
+	if prev.corrupt != nil || e.unsynced[bucketKey{b, key}] > 0 {
 		prev.record = store.Record{}
 	}
 	termEntries := e.newTermEntries(store.Entry{Hash: hash, Key: []byte(key), Record: h.record}, prev.record)
