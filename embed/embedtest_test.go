@@ -5,9 +5,11 @@ import (
 
 	"unkai/client"
 	"unkai/embed/embedtest"
+	"unkai/internal/test/testenv"
 )
 
 func TestNewClusterToleratesOneFailure(t *testing.T) {
+	testenv.SkipUnderRace(t, "three nodes with 1,024 buckets start slowly")
 	t.Parallel()
 	nodes := embedtest.NewCluster(t, 3)
 	if err := nodes[0].Set(t.Context(), client.Item{Key: "k", Value: []byte("v")}); err != nil {

@@ -23,7 +23,7 @@ func TestPipelinedWritesBecomeVisibleInOrder(t *testing.T) {
 	if err := exec.Command(python, "-c", "import pymemcache, redis").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "a library is missing (Debian: python3-pymemcache and python3-redis)")
 	}
-	pointers := harness.EnvInt("UNKAI_POINTERS", 10_000)
+	pointers := harness.EnvInt("UNKAI_POINTERS", testenv.ByTier[int64](2_000, 10_000))
 	c := &harness.Cluster{T: t}
 	addrs := map[string][]string{} // By library: those of the nodes, and then of the gateway
 	start := func(launch func(flags []string) *harness.Member) {

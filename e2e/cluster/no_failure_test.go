@@ -130,7 +130,8 @@ func TestHealthyClusterFailsNoRequest(t *testing.T) {
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	duration := time.Duration(harness.EnvInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.ByTier[int64](15, 600))) * time.Second
+	seconds := harness.EnvInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.BySize[int64](15, 60, 600))
+	duration := time.Duration(seconds) * time.Second
 	for start := time.Now(); time.Since(start) < duration && !t.Failed(); {
 		load.awaitRequests(1000)
 	}
@@ -150,7 +151,8 @@ func TestGracefulRestartsFailNoRequest(t *testing.T) {
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	for i := 0; i < int(harness.EnvInt("UNKAI_E2E_RESTARTS", testenv.ByTier[int64](3, 100))) && !t.Failed(); i++ {
+	restarts := int(harness.EnvInt("UNKAI_E2E_RESTARTS", testenv.BySize[int64](3, 15, 100)))
+	for i := 0; i < restarts && !t.Failed(); i++ {
 		p := nodes[i%len(nodes)]
 		p.awaitRestartSafe(t)
 		p.StopGracefully(t)
@@ -174,7 +176,7 @@ func (p *redisProcess) awaitRestartSafe(t *testing.T) {
 
 func TestNewClustersFailNoRequest(t *testing.T) {
 	harness.RequireFullTier(t)
-	for i := range harness.EnvInt("UNKAI_E2E_CLUSTERS", testenv.ByTier[int64](2, 50)) {
+	for i := range harness.EnvInt("UNKAI_E2E_CLUSTERS", testenv.BySize[int64](2, 6, 50)) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			nodes, gateway := startDefaultCluster(t)
 			load := &busyLoad{t: t}

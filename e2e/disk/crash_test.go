@@ -13,10 +13,7 @@ import (
 
 // crashRounds returns how many times a test kills the server.
 func crashRounds() int {
-	if testenv.IsThorough() {
-		return 20
-	}
-	return 3
+	return testenv.BySize(3, 8, 20)
 }
 
 // After repeated SIGKILLs under load, every acknowledged write is present and no deleted key

@@ -13,6 +13,7 @@ import (
 	"unkai/e2e/internal/cgroup"
 	"unkai/e2e/internal/harness"
 	"unkai/internal/base/wait"
+	"unkai/internal/test/testenv"
 )
 
 // burst is one request that many clients send at once.
@@ -198,7 +199,8 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 		checkAlive()
 	}
 	r := harness.NewRand(harness.Seed(t), 0)
-	for end := time.Now().Add(time.Duration(harness.EnvInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
+	seconds := harness.EnvInt("UNKAI_E2E_MIX_SECONDS", testenv.BySize[int64](60, 60, 600))
+	for end := time.Now().Add(time.Duration(seconds) * time.Second); time.Now().Before(end); checkAlive() {
 		var running sync.WaitGroup
 		for range 2 {
 			size, clients := []int{medium, 100_000, large, alwaysWritable}[r.IntN(4)], 1+r.IntN(500)

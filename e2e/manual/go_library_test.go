@@ -15,6 +15,7 @@ import (
 // TestGoManual follows docs/reference/GO.md in a module outside the source tree. It then passes the program's
 // data directory to "unkai serve" and back.
 func TestGoManual(t *testing.T) {
+	harness.RequireFullTier(t) // Another module compiles the whole product again
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
 	page, err := os.ReadFile(harness.RepoPath("docs/reference/GO.md"))

@@ -481,10 +481,7 @@ func countMismatches(t *testing.T, reference, subject *harness.Process, n int, i
 
 // generatedCommands returns how many commands a run compares for each storage engine.
 func generatedCommands() int {
-	if testenv.IsThorough() {
-		return 200_000
-	}
-	return 20_000
+	return testenv.BySize(20_000, 60_000, 200_000)
 }
 
 func TestGenerated(t *testing.T) {

@@ -141,7 +141,7 @@ func TestImportSurvivesOrRefusesAFaultAtAnyStep(t *testing.T) {
 			t.Parallel()
 			to, other := startTarget(t), startRedis(t)
 			to.Want("SET a 1; SET b 1; SET stock 99; SET order 1", "+OK")
-			stride, r := testenv.ByTier(17, 1), harness.NewRand(harness.Seed(t), len(name))
+			stride, r := testenv.BySize(17, 4, 1), harness.NewRand(harness.Seed(t), len(name))
 			for _, flag := range []string{"--follow", "--follow=false"} {
 				for step, isReached := r.IntN(stride), true; isReached; step += stride {
 					from := startRedis(t)

@@ -82,7 +82,7 @@ func expectState(t *testing.T, what string, m *harness.Member, want map[string]s
 
 // The histories have no deletes while a node is down, because a merge cannot know of them.
 func TestRestoreAndMergeEqualRandomHistory(t *testing.T) {
-	for run := range testenv.ByTier(1, 6) {
+	for run := range testenv.BySize(1, 3, 6) {
 		t.Run(strconv.Itoa(run), func(t *testing.T) {
 			c, rng := newDisasterCluster(t, 3), harness.NewRand(harness.Seed(t), run)
 			createNamespaces(c.Cluster)

@@ -318,7 +318,7 @@ func TestDisasterOperatorMistakes(t *testing.T) {
 	harness.RequireFullTier(t)
 	t.Parallel()
 	seed := harness.Seed(t)
-	for run := range testenv.ByTier(1, 3) * len(disasters) {
+	for run := range testenv.BySize(1, 1, 3) * len(disasters) {
 		disaster := disasters[run%len(disasters)]
 		t.Run(disaster.name, func(t *testing.T) {
 			d, rng := newDrill(t), harness.NewRand(seed, run)

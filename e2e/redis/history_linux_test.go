@@ -97,7 +97,7 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 			return nil
 		})
 	}
-	for round := range testenv.ByTier(1, 9) {
+	for round := range testenv.BySize(1, 3, 9) {
 		a, b, other := round%nodes, (round+1)%nodes, (round+2)%nodes
 		awaitProgress()
 		network.SetPartition(t, netns.LinksBetween([]int{a}, []int{b, other}[round%2:])...)

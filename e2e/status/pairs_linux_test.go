@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai/e2e/internal/harness"
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -29,7 +30,7 @@ func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 	s.startPrometheus()
 	s.awaitScrapes(len(s.servers))
 	random := harness.NewRand(harness.Seed(t), 0)
-	for pairs := harness.EnvInt("UNKAI_E2E_PAIRS", 10); pairs > 0 && !t.Failed(); {
+	for pairs := harness.EnvInt("UNKAI_E2E_PAIRS", testenv.BySize[int64](3, 3, 10)); pairs > 0 && !t.Failed(); {
 		order := random.Perm(len(faults))
 		first, second := faults[order[0]], faults[order[1]]
 		if slices.ContainsFunc(first.uses, second.needs) {

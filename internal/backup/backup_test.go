@@ -202,7 +202,7 @@ func TestUpdateDespiteFailures(t *testing.T) {
 		for seed := range testenv.ByTier[uint64](1, 4) {
 			c, path, rng := newCluster(600), t.TempDir(), rand.New(rand.NewPCG(seed, 1))
 			c.mustBackUp(t, path)
-			for range 12 {
+			for range testenv.Reduce(12, 3) {
 				for range rng.IntN(50) {
 					if i := rng.IntN(700); rng.IntN(3) == 0 {
 						delete(c.keys, hashOf(i))

@@ -151,7 +151,7 @@ func TestUpdatesMatchModel(t *testing.T) {
 		current[string(k.Key)] = *k
 	}
 	stored := denseKeys{}
-	for run := range testenv.ByTier(25, 500) {
+	for run := range testenv.BySize(testenv.Reduce(25, 3), 75, 500) {
 		for range rng.IntN(7) {
 			current.changeOneKey(rng)
 		}

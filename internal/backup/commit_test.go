@@ -163,7 +163,7 @@ func restoreValues(t *testing.T, path string) map[string]string {
 // keys that the cluster has lost and not yet given up.
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for seed := range testenv.ByTier[uint64](3, 60) {
+	for seed := range testenv.BySize[uint64](3, 9, 60) {
 		synctest.Test(t, func(t *testing.T) {
 			rng, path, scratch := rand.New(rand.NewPCG(seed, 2)), t.TempDir(), t.TempDir()
 			c := &convertingCluster{fakeCluster: newCluster(100), lostKeys: map[string]bool{}}

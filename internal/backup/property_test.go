@@ -155,7 +155,7 @@ func distort(rng *rand.Rand, k kv.Listed) kv.Listed {
 // Whatever a directory holds, the next update leaves what a full backup does.
 func TestUpdateEqualsFullBackup(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for seed := range testenv.ByTier[uint64](8, 200) {
+	for seed := range testenv.BySize[uint64](8, 24, 200) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newHistoryCluster(t, seed)

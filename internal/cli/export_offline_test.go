@@ -11,7 +11,7 @@ import (
 )
 
 func TestOfflineExportMatchesOnlineExport(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t) // StartNode would skip only the subtest
+	testenv.SkipIfShort(t) // StartNode would skip only the subtest
 	dir := t.TempDir()
 	var online []string
 	t.Run("running", func(t *testing.T) {

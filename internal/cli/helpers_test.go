@@ -239,7 +239,7 @@ const testRequestTimeout = 20 * time.Second
 // With -short it skips the test, which leaves the tests against fake nodes.
 func startNode(t *testing.T, configure ...func(*node.Config)) *node.Node {
 	t.Helper()
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"

@@ -33,7 +33,7 @@ func (w *counterWorld) runRandomSteps(rng *rand.Rand, steps int) {
 // Each history ends with a delete, after which the replicas must be able to purge the key.
 func TestCounterModelRandomly(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for seed := range testenv.ByTier[uint64](1500, 40_000) {
+	for seed := range testenv.BySize[uint64](1500, 6000, 40_000) {
 		w, rng := newRandomWorld(seed)
 		w.runRandomSteps(rng, 80)
 		w.heal()
@@ -96,7 +96,7 @@ func TestCounterModelExhaustively(t *testing.T) {
 	w.count(0)
 	w.send(0, 1)
 	sequences := 0
-	if failed := exploreCounter(w, testenv.ByTier(4, 5), &sequences); failed != nil {
+	if failed := exploreCounter(w, testenv.BySize(4, 4, 5), &sequences); failed != nil {
 		t.Fatal(failed.report())
 	}
 	t.Logf("%d sequences", sequences)
@@ -172,7 +172,7 @@ func TestCounterMergeLaws(t *testing.T) {
 		headB, metaB := encodeRecord(b)
 		return reflect.DeepEqual(headA, headB) && bytes.Equal(metaA, metaB)
 	}
-	for seed := range testenv.ByTier[uint64](1000, 40_000) {
+	for seed := range testenv.BySize[uint64](1000, 4000, 40_000) {
 		w, rng := newRandomWorld(seed)
 		for range 6 {
 			w.runRandomSteps(rng, 10)
@@ -195,7 +195,7 @@ func TestCounterMergeLaws(t *testing.T) {
 // Repair compares digests. Records with equal digests must read the same.
 func TestEqualDigestsHaveEqualCounters(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for seed := range testenv.ByTier[uint64](500, 20_000) {
+	for seed := range testenv.BySize[uint64](500, 2000, 20_000) {
 		w, rng := newRandomWorld(seed)
 		byDigest := map[uint64]causal.Record{}
 		for range 60 {
@@ -247,7 +247,7 @@ func TestCounterSizeIsBounded(t *testing.T) {
 // converge.
 func TestCountersConvergeAfterAnyOperation(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for seed := range testenv.ByTier[uint64](400, 12_000) {
+	for seed := range testenv.BySize[uint64](400, 1600, 12_000) {
 		w, rng := newRandomWorld(seed)
 		for range 70 {
 			i := rng.IntN(len(w.nodes))

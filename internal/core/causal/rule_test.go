@@ -202,7 +202,7 @@ func (r *ruleTest) runPartitions(before ruleKey) {
 				r.report(merged.checkMerged(at[0], a, b), a, b)
 				merged = merged.expire(1, 14, at[1])
 				shape := merged.shape(at[1])
-				if r.shapes[shape] && !testenv.IsFull() {
+				if r.shapes[shape] && !testenv.IsLong() {
 					continue
 				}
 				r.shapes[shape] = true

@@ -161,7 +161,7 @@ func (b *bounds) walk(rng *rand.Rand) (violation string, hasWatermark bool) {
 // Random walks combine all events, in clusters that are too large for a search.
 func TestRandomWalks(t *testing.T) {
 	testenv.SkipIfShort(t)
-	walks, withWatermark := testenv.ByTier[uint64](500, 20_000), uint64(0)
+	walks, withWatermark := testenv.BySize[uint64](500, 3000, 20_000), uint64(0)
 	for seed := *firstSeed; seed < *firstSeed+walks; seed++ {
 		resetTable()
 		rng := rand.New(rand.NewPCG(seed, 0))

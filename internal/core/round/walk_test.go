@@ -144,7 +144,7 @@ func TestRandomWalksAreLinearizable(t *testing.T) {
 	testenv.SkipIfShort(t)
 	count := *walkCount
 	if count == 0 {
-		count = testenv.ByTier[uint64](200_000, 3_000_000)
+		count = testenv.BySize[uint64](200_000, 600_000, 3_000_000)
 	}
 	clusters := walkClusters()
 	var final world

@@ -30,7 +30,7 @@ type randomCluster struct {
 // old copy, and no set changes within an epoch. Once the changes stop, the job finishes.
 func TestRandomChangesKeepInvariants(t *testing.T) {
 	testenv.SkipIfShort(t)
-	testenv.SetRapidChecks(t, testenv.ByTier(400, 6000)) // rare sequences need many cases
+	testenv.SetRapidChecks(t, testenv.BySize(400, 2000, 6000)) // rare sequences need many cases
 	rapid.Check(t, checkRandomChanges)
 }
 

@@ -119,7 +119,7 @@ func TestShortfallMatchesBruteForce(t *testing.T) {
 		}
 		seen[buckets > 0]++
 	}
-	testenv.SetRapidChecks(t, testenv.ByTier(200, 2000))
+	testenv.SetRapidChecks(t, testenv.BySize(200, 600, 2000))
 	rapid.Check(t, check)
 	if seen[true] == 0 || seen[false] == 0 {
 		t.Errorf("want plans with and without a shortfall, got %v", seen)

@@ -23,7 +23,7 @@ import (
 // nodes disagree about the home zones.
 func TestRoundsOfTwoNodesNeverOverlap(t *testing.T) {
 	layouts := []*topology.View{withHomes(1), withHomes(2, "a", "b"), withHomes(3, "b", "b")}
-	for seed := range testenv.ByTier[uint64](120, 2000) {
+	for seed := range testenv.BySize[uint64](120, 500, 2000) {
 		c, tops := newCluster(t), [][]*topology.View{layouts[:1], layouts[1:2], layouts}[seed%3]
 		c.runRandomRounds(seed, func(rng *rand.Rand, _ []*round) *round {
 			node, top := kv.NodeID(1+rng.IntN(3)), tops[rng.IntN(len(tops))]
@@ -38,7 +38,7 @@ func TestRoundsNeverOverlapWithFormerReplica(t *testing.T) {
 	const leaver = 1
 	before := threeNodes(t, 16)
 	after := withoutNode(t, before, leaver)
-	for seed := range testenv.ByTier[uint64](120, 2000) {
+	for seed := range testenv.BySize[uint64](120, 500, 2000) {
 		c := newClusterOf(t, before)
 		c.route = before.Route(0)
 		for id := range kv.NodeID(3) {

@@ -285,7 +285,7 @@ func (m *summaryModel) checkAll() bool {
 }
 
 func TestSummariesMatchStore(t *testing.T) {
-	for seed := range testenv.ByTier[uint64](testenv.Reduce[uint64](16, 4), 500) {
+	for seed := range testenv.BySize[uint64](testenv.Reduce[uint64](16, 4), 64, 500) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := &summaryModel{fixture: newFixture(t), rng: rand.New(rand.NewPCG(seed, 1))}
 			defer func() {

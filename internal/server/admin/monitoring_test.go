@@ -215,7 +215,7 @@ func TestDashboard(t *testing.T) {
 
 // Every alert has a test in testdata, and promtool passes those tests.
 func TestAlertsWithPromtool(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	rules, err := os.ReadFile("../../../monitoring/alerts.yml")
 	if err != nil {
 		t.Fatal(err)

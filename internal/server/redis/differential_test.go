@@ -16,7 +16,7 @@ var seedFlag = flag.Uint64("seed", 1, "the first seed of the comparisons with Re
 func TestRepliesMatchRedis(t *testing.T) {
 	testenv.SkipIfShort(t)
 	addr := testenv.StartRedis(t)
-	for i := range uint64(testenv.ByTier(6, 300)) {
+	for i := range uint64(testenv.BySize(6, 40, 300)) {
 		seed := *seedFlag + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newTestServer(t, allowNonAtomic)
@@ -32,7 +32,7 @@ func TestRepliesMatchRedis(t *testing.T) {
 func TestRepliesOfGroupsMatchRedis(t *testing.T) {
 	testenv.SkipIfShort(t)
 	addr := testenv.StartRedis(t)
-	for i := range uint64(testenv.ByTier(4, 200)) {
+	for i := range uint64(testenv.BySize(4, 30, 200)) {
 		seed := *seedFlag + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newTestServer(t).enablePrograms().enableHashTags("")

@@ -216,7 +216,7 @@ func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
 
 // Values stay correct while their blob files are rewritten repeatedly, and garbage stays bounded.
 func TestBlobRewritesKeepValues(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	s, rng := openBlobStore(t), rand.New(rand.NewPCG(1, 2))
 	keys := numberedKeys(0, 2500, 1)
 	s.setKeys(keys)

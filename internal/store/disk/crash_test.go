@@ -300,7 +300,7 @@ func TestPeriodicSyncSurvivesPowerCut(t *testing.T) {
 
 // A purge and the raise of the minimum ballot are atomic.
 func TestPowerCutWithPurges(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for seed := range seedCount(40, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 3))
 		mem := vfs.NewCrashableMem()
@@ -416,7 +416,7 @@ func (d runAcker) WriteDone(w *store.Write) {
 // Records from WriteNew, and writes that replace them before they are durable, survive in order and
 // are counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for seed := range seedCount(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
@@ -501,7 +501,7 @@ func TestOpenWithGapInWAL(t *testing.T) {
 
 // Promise-only records survive a power failure and are counted as promises.
 func TestPowerCutWithPromises(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for seed := range seedCount(20, 5) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 6))
 		mem := vfs.NewCrashableMem()

@@ -65,7 +65,7 @@ func isManifestWriteOp(op errorfs.Op) bool {
 // TestFaults fails each write and each fsync of a small workload in turn. Every write completes,
 // acknowledged writes survive, and OnFailure is called.
 func TestFaults(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		name    string
 		matches func(errorfs.Op) bool

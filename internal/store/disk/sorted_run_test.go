@@ -166,7 +166,7 @@ func (c *powerCutInjector) MaybeError(op errorfs.Op) error {
 
 // Acknowledged writes survive a power failure at every file operation of a commit with runs.
 func TestPowerCutDuringRuns(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for at := int64(1); ; at += faultStride(3) {
 		cut := false
 		for _, keep := range []int{50, 0, 100}[:testenv.ByTier(1, 3)] {
@@ -208,7 +208,7 @@ func TestPowerCutDuringRuns(t *testing.T) {
 
 // Each file write of a commit with runs fails in turn. Acknowledged writes survive.
 func TestRunFaults(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	for _, persistent := range []bool{false, true} {
 		for at := int64(1); ; at += faultStride(5) {
 			p := &faultInjector{matches: isWriteOp, at: at, persistent: persistent, err: syscall.EIO}

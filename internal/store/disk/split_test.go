@@ -324,7 +324,7 @@ func TestBodyChangesDuringRead(t *testing.T) {
 	}
 	defer readers.Wait()
 	defer stop.Store(true)
-	for i := range testenv.ByTier(150, 3000) {
+	for i := range testenv.BySize(150, 600, 3000) {
 		s.set("k", 30_000, 0) // Too large for the cache
 		s.awaitWrites()
 		s.touch("k", 100)

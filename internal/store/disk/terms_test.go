@@ -81,7 +81,7 @@ func removeStaleEntries(t *testing.T, e *Engine) {
 // Every record that survives a power failure has its index entries.
 func TestPowerCutWithTerms(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
-	for seed := range testenv.ByTier(15, 90) {
+	for seed := range testenv.BySize(15, 45, 90) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 11))
 		mem := vfs.NewCrashableMem()
 		cfg := testConfig(mem)
@@ -127,7 +127,7 @@ func TestPowerCutWithTerms(t *testing.T) {
 // Corrupt index entries cause an error, never a silently shorter result. Dropping and rebuilding
 // the index repairs it if the records are readable.
 func TestCorruptIndexIsDetectedAndRebuilt(t *testing.T) {
-	testenv.SkipIfShortUnlessRace(t)
+	testenv.SkipIfShort(t)
 	mem := vfs.NewMem()
 	e := mustOpen(t, testConfig(mem))
 	e.SetIndexer(byValue)

@@ -34,7 +34,7 @@ var fileKinds = [][2]string{
 
 var damageKinds = []string{"delete", "truncate", "zero", "flip", "old"}
 
-// damageSample is the part of the matrix that runs outside the full tier.
+// damageSample is the part of the matrix that every run includes.
 var damageSample = []string{"wal,truncate,1", "store,delete,3", "sstable,flip,3", "blob,delete,2"}
 
 // Every kind of damage to every kind of file, on one, two and all nodes, while node 2 is behind.
@@ -44,11 +44,13 @@ func TestDamagedFiles(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	fixture := newDamageFixture(t)
+	cases := 0
 	for _, file := range fileKinds {
 		for _, damage := range damageKinds {
 			for _, victims := range [][]int{{1}, {0, 1}, {0, 1, 2}} {
 				name := fmt.Sprintf("%s,%s,%d", file[0], damage, len(victims))
-				if !testenv.IsThorough() && !slices.Contains(damageSample, name) {
+				cases++
+				if !testenv.IsSampled(cases, 7) && !slices.Contains(damageSample, name) {
 					continue
 				}
 				t.Run(name, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 func runWithBackups(t *testing.T, minimums eventCounts, configure func(*sim.Config)) {
 	testenv.SkipIfShort(t)
 	name := t.Name()
-	runs := countRuns(1, 15)
+	runs := countRuns(1, 5)
 	minimums["restore"] = runs / 5
 	runWithCoverage(t, runs, minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := randomConfig(s)

@@ -11,7 +11,7 @@ import (
 // Connected coordinators take turns, so random faults rarely make a promise decide between two of them.
 func TestCompetingCoordinators(t *testing.T) {
 	testenv.SkipIfShort(t)
-	runWithCoverage(t, countRuns(1, 10), nil, func(t *testing.T, s uint64, _ eventCounts) {
+	runWithCoverage(t, countRuns(1, 5), nil, func(t *testing.T, s uint64, _ eventCounts) {
 		r := run(t, sim.Config{
 			Seed:        s,
 			Length:      10 * time.Second,

@@ -16,14 +16,16 @@ func skipUnlessRepeatable(t *testing.T) {
 	}
 }
 
-func countPortRuns() int { return countRuns(3, 20) }
-
 // runWithPorts runs simulations with client ports and gateways. They lose no messages at random, because
 // such a loss would explain most errors.
-func runWithPorts(t *testing.T, minimums eventCounts, configure func(*sim.Config)) {
+func runWithPorts(t *testing.T, runs int, minimumsPerRun eventCounts, configure func(*sim.Config)) {
 	skipUnlessRepeatable(t)
 	name := t.Name()
-	runWithCoverage(t, countPortRuns(), minimums, func(t *testing.T, s uint64, counts eventCounts) {
+	minimums := eventCounts{}
+	for event, count := range minimumsPerRun {
+		minimums[event] = count * runs
+	}
+	runWithCoverage(t, runs, minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := randomConfig(s)
 		cfg.Ports = true
 		cfg.Flush = false
@@ -48,7 +50,7 @@ func runWithPorts(t *testing.T, minimums eventCounts, configure func(*sim.Config
 
 // No request fails during graceful restarts, jobs, repairs, upgrades, changes of home zones and purges.
 func TestPlannedWorkFailsNoRequest(t *testing.T) {
-	runWithPorts(t, eventCounts{"graceful restart": countPortRuns(), "key used once": 100 * countPortRuns()}, func(cfg *sim.Config) {
+	runWithPorts(t, countRuns(3, 20), eventCounts{"graceful restart": 1, "key used once": 100}, func(cfg *sim.Config) {
 		cfg.PlannedWork = true
 		cfg.Memory = false
 		cfg.AutoReplace = 0
@@ -66,14 +68,13 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 
 // Both protocols are linearizable at nodes and gateways, and an injected fault explains each error.
 func TestPortsUnderFaults(t *testing.T) {
-	runWithPorts(t, eventCounts{"request at a port": 200 * countPortRuns()}, func(*sim.Config) {})
+	runWithPorts(t, countRuns(2, 8), eventCounts{"request at a port": 200}, func(*sim.Config) {})
 }
 
 // The sum of two keys with one hash tag never changes, and each key of the group is linearizable.
 func TestGroupsUnderFaults(t *testing.T) {
-	runs := countPortRuns()
-	minimums := eventCounts{"transfer": 30 * runs, "read of a sum": 30 * runs, "write with a TTL": 10 * runs}
-	runWithPorts(t, minimums, func(cfg *sim.Config) {
+	minimums := eventCounts{"transfer": 30, "read of a sum": 30, "write with a TTL": 10}
+	runWithPorts(t, countRuns(2, 8), minimums, func(cfg *sim.Config) {
 		cfg.Groups = true
 		cfg.FeatureLevel = 0
 	})

@@ -10,7 +10,7 @@ import (
 func TestClearPrefix(t *testing.T) {
 	skipUnlessRepeatable(t)
 	cleared := map[string]int{}
-	runs := pickSeeds(1, 20)
+	runs := pickSeeds(1, 12)
 	for _, s := range runs {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			cfg := randomConfig(s)

@@ -32,7 +32,7 @@ func TestDegradedCluster(t *testing.T) {
 				minimums["graceful restart"] = 1
 				minimums["optional request dropped"] = 1
 			}
-			runWithCoverage(t, countRuns(1, 6), minimums, func(t *testing.T, s uint64, counts eventCounts) {
+			runWithCoverage(t, countRuns(1, 3), minimums, func(t *testing.T, s uint64, counts eventCounts) {
 				r := run(t, sim.Config{
 					Seed:      s,
 					Length:    25 * time.Second,

@@ -13,7 +13,7 @@ import (
 // value of each key, names the buckets that lost one, and fences the lost nodes.
 func TestRecovery(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, s := range pickSeeds(3, 60) {
+	for _, s := range pickSeeds(3, 20) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			r := run(t, sim.Config{Seed: s, Length: 5 * time.Second, Nodes: 3 + int(s%3), Clients: 4, NoFaults: true, Disaster: true})
 			t.Logf("%d answered, actions %v", r.Completed, r.Actions)

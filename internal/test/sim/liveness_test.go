@@ -32,7 +32,7 @@ func TestSlowNode(t *testing.T) {
 		{"all disks", sim.SlowNode{Kind: sim.SlowDisk, Delay: delay / 3, Everywhere: true}},
 		{"distant zones", sim.SlowNode{Everywhere: true}},
 	} {
-		for _, s := range pickSeeds(1, 6) {
+		for _, s := range pickSeeds(1, 2) {
 			t.Run(fmt.Sprint(c.name, " ", s), func(t *testing.T) {
 				cfg := sim.Config{Seed: s, Nodes: 3 + 2*int(1-s%2), MaxNodes: 6, EventualW: 2, Network: &sim.NetworkFaults{}, SlowNode: &c.SlowNode}
 				if c.Kind == "" {

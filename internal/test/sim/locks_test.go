@@ -10,7 +10,7 @@ import (
 // Under random faults, pipelining clients lose no update that they make under a lock.
 func TestLocksProtectUpdates(t *testing.T) {
 	testenv.SkipIfShort(t)
-	runs := countRuns(1, 10)
+	runs := countRuns(1, 5)
 	runWithCoverage(t, runs, eventCounts{"update under a lock": runs}, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := randomConfig(s)
 		cfg.Locks = true

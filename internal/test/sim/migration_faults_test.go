@@ -19,7 +19,12 @@ func TestFaultAtMigrationStep(t *testing.T) {
 	for at, step := range sim.MigrationSteps {
 		chosen := r.IntN(len(sim.StepFaults))
 		for i, fault := range sim.StepFaults {
-			if !sim.Seeded() && i != chosen { // The seeded runtime injects every fault
+			// The gate injects every third fault. Without the seeded runtime, one at each step must do.
+			isSelected := testenv.IsThorough() || *seed != 0 || (at+i)%3 == 0
+			if !sim.Seeded() {
+				isSelected = i == chosen
+			}
+			if !isSelected {
 				continue
 			}
 			job := sim.MigrationJobs[(at+i)%len(sim.MigrationJobs)] // Every job meets every step and every fault

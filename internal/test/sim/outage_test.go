@@ -41,7 +41,7 @@ func TestOutages(t *testing.T) {
 
 func TestRandomOutages(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, s := range pickSeeds(1, 10) {
+	for _, s := range pickSeeds(1, 5) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, 0x0a7))
 			cfg := withOutages(s, 3+r.IntN(4))

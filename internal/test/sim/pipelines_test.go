@@ -8,7 +8,7 @@ import (
 )
 
 func runPipelines(t *testing.T, configure func(*sim.Config)) {
-	runWithPorts(t, eventCounts{"pointer seen": 50 * countPortRuns()}, func(cfg *sim.Config) {
+	runWithPorts(t, countRuns(3, 8), eventCounts{"pointer seen": 50}, func(cfg *sim.Config) {
 		cfg.Pipelines = true
 		cfg.Groups = cfg.Seed%3 == 0
 		cfg.Clients = 1

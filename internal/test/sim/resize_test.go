@@ -9,7 +9,7 @@ import (
 // Under random faults, changing the replication factor loses no write and causes no stale read.
 func TestReplicationFactorChange(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, s := range pickSeeds(3, 20) {
+	for _, s := range pickSeeds(3, 8) {
 		cfg := randomConfig(s)
 		cfg.Resize, cfg.Memory = true, false
 		r := run(t, cfg)

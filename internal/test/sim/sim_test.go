@@ -40,12 +40,13 @@ func pickSeed(i int) uint64 {
 	return *from + uint64(i)
 }
 
-// countRuns returns the number of runs for this tier, unless a flag selects the seeds.
+// countRuns returns the number of runs for this tier, unless a flag selects the seeds. A long run has four times those
+// of the full tier.
 func countRuns(usual, full int) int {
 	if *seed != 0 {
 		return 1
 	}
-	return cmp.Or(*seeds, testenv.ByTier(usual, full))
+	return cmp.Or(*seeds, testenv.BySize(usual, full, 4*full))
 }
 
 // pickSeeds returns one seed for each run.

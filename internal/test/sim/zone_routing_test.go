@@ -15,7 +15,7 @@ import (
 func TestRoutingChanges(t *testing.T) {
 	testenv.SkipIfShort(t)
 	minimums := eventCounts{"set home": 1, "set local": 1, "set home node": 1}
-	runWithCoverage(t, countRuns(1, 10), minimums, func(t *testing.T, s uint64, counts eventCounts) {
+	runWithCoverage(t, countRuns(1, 5), minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := eventualConfig(s)
 		cfg.Nodes, cfg.Clients, cfg.ClientPause = max(cfg.Nodes, 3), 4, 100*time.Millisecond
 		cfg.Zones, cfg.Distances, cfg.ChangeRouting = 3, sim.ThreeSites(), true

@@ -29,6 +29,24 @@ func ByTier[T any](usual, full T) T {
 	return usual
 }
 
+// IsLong reports whether the full tier uses its largest sizes (UNKAI_LONG=1), with which it takes several hours.
+func IsLong() bool { return IsThorough() && os.Getenv("UNKAI_LONG") == "1" }
+
+// BySize is ByTier, but returns long if IsLong.
+func BySize[T any](usual, full, long T) T {
+	if IsLong() {
+		return long
+	}
+	return ByTier(usual, full)
+}
+
+// IsSampled reports whether a thorough run includes case i of a matrix that is too large for one run. The tier's seed
+// selects one case in every stride, so successive runs cover different ones. A long run includes all.
+func IsSampled(i, stride int) bool {
+	seed, _ := strconv.Atoi(os.Getenv("UNKAI_E2E_SEED")) // Any case will do without a seed
+	return IsLong() || IsThorough() && i%stride == seed%stride
+}
+
 // SkipIfShort skips a slow test with -short, except in the full tier. If UNKAI_SKIPPED names a file, it appends the
 // test's directory and name, so that the gate can then run exactly the tests that -short has omitted.
 func SkipIfShort(t testing.TB) {
