@@ -118,7 +118,7 @@ func rewrite(source []byte, wrappers []wrapper) ([]byte, error) {
 }
 
 // goFlags are the gate's build flags. With -trimpath, the copy shares the build cache with the checkout.
-const goFlags = "GOFLAGS=-buildvcs=false -trimpath -pgo=off -vet=off"
+const goFlags = "GOFLAGS=-buildvcs=false -trimpath -pgo=off -gcflags=all=-dwarf=false -vet=off"
 
 // runGo runs the go command in dir and returns its output.
 func runGo(ctx context.Context, dir string, args ...string) (string, error) {
