@@ -79,8 +79,8 @@ func TestCostPerOperation(t *testing.T) {
 	}{
 		{"set", set(key, session), operationCost{2, 2 * (72 + len(session)), 3, 0}},
 		{"get", get(key), operationCost{1, 97, 0, 0}},
-		{"touch", touch(key, 0), operationCost{2, 2 * 97, 3, 0}},
-		{"gat", kv.Op{Key: []byte(key), Retouch: true}, operationCost{2, 2 * 97, 3, 0}},
+		{"touch", touch(key, 0), operationCost{2, 2 * 84, 3, 0}},
+		{"gat", kv.Op{Key: []byte(key), Retouch: true}, operationCost{2, 2 * 84, 3, 0}},
 	} {
 		const runs = 100
 		b := kv.Batch{Ops: []kv.Op{tc.op}}
