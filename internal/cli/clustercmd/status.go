@@ -65,9 +65,6 @@ func runStatus(ctx context.Context, app *command.App, opts *command.Options, vie
 	if err != nil {
 		return err
 	}
-	if s.State == "" {
-		return fmt.Errorf("the response from %s is not from an Unkai node", opts.Client.Address)
-	}
 	if opts.JSON {
 		err = app.Printf("%s", body)
 	} else {

@@ -53,7 +53,11 @@ func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
 
 func (c Client) getStatus(ctx context.Context, path string) (api.Status, []byte, error) {
 	s, raw, err := get[api.Status](ctx, c, path)
-	if err == nil && s.Findings == nil {
+	switch {
+	case err != nil:
+	case s.State == "":
+		err = fmt.Errorf("the response from %s is not from an Unkai node", c.Address)
+	case s.Findings == nil:
 		err = c.tooOldError()
 	}
 	return s, raw, err
