@@ -68,7 +68,7 @@ func (o *Options) FindEndpoints(ctx context.Context, app *App, name string, endp
 		return err
 	}
 	o.Client.Address = addresses[0]
-	o.alwaysTLS = slices.ContainsFunc(o.HTTPAddrs, func(a string) bool { return strings.HasPrefix(a, "https://") })
+	o.InheritTLS()
 	*endpoints = nil
 	for _, address := range addresses {
 		endpoint, err := o.findEndpoint(ctx, client.At(address))
@@ -81,6 +81,11 @@ func (o *Options) FindEndpoints(ctx context.Context, app *App, name string, endp
 		app.PrintNote("using %s, because of %s", strings.Join(*endpoints, ", "), source)
 	}
 	return nil
+}
+
+// InheritTLS makes MemcachedAccess return a TLS configuration if an address of --http starts with https://.
+func (o *Options) InheritTLS() {
+	o.alwaysTLS = slices.ContainsFunc(o.HTTPAddrs, func(a string) bool { return strings.HasPrefix(a, "https://") })
 }
 
 // findEndpoint returns the memcached address of the node or gateway that client leads to.

@@ -81,6 +81,7 @@ func newVerifyCommand(app *command.App) *cobra.Command {
 					given["endpoints"])
 			}
 			cfg.HTTPAddrs = opts.HTTPAddrs
+			opts.InheritTLS()
 		} else if err := opts.FindEndpoints(cmd.Context(), app, "endpoints", &cfg.Endpoints); err != nil {
 			return err
 		}
