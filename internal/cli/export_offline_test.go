@@ -14,6 +14,16 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 	testenv.SkipIfShort(t) // StartNode would skip only the subtest
 	dir := t.TempDir()
 	var online []string
+	checkOutputVariable := func(t *testing.T, source string) {
+		t.Helper()
+		path := filepath.Join(t.TempDir(), "keys.jsonl")
+		app := newTestApp()
+		app.env = map[string]string{"UNKAI_OUTPUT": path}
+		stdout, _ := app.mustRun(t, exitOK, "export", source)
+		if text, err := os.ReadFile(path); stdout != "" || len(text) == 0 {
+			t.Errorf("%s with UNKAI_OUTPUT: printed %q, and wrote %q: %v", source, stdout, text, err)
+		}
+	}
 	t.Run("running", func(t *testing.T) {
 		n := startNode(t, func(c *node.Config) { c.DataDir, c.Store = dir, node.StoreDisk })
 		runExpecting(t, exitOK, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes", httpFlag(n))
@@ -28,7 +38,9 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 		app := newTestApp()
 		app.env = map[string]string{"UNKAI_DATA": dir}
 		app.mustRun(t, exitOK, "export", httpFlag(n))
+		checkOutputVariable(t, httpFlag(n))
 	})
+	checkOutputVariable(t, "--data="+dir)
 	if got := sortedOutput(t, "export", "--data", dir); len(got) != 2 || !slices.Equal(got, online) {
 		t.Errorf("got %q, want %q", got, online)
 	}

@@ -13,6 +13,6 @@ import (
 // Commands returns the commands that copy keys in bulk.
 func Commands(app *command.App) []*cobra.Command {
 	return []*cobra.Command{
-		newBackupCommand(app), newRestoreCommand(app), newImportCommand(app), newExportFileCommand(app),
+		newBackupCommand(app), newRestoreCommand(app), newImportCommand(app), newExportCommand(app),
 	}
 }

@@ -6,10 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"unkai/internal/backup/offline"
 	"unkai/internal/base/humanize"
@@ -17,36 +16,10 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// addDataFlag adds --data, with which export reads directories instead of a running cluster.
-func addDataFlag(app *command.App, cmd *cobra.Command, format *exportFormat) *cobra.Command {
-	dirs := cmd.Flags().StringArray("data", nil, "read the data `directory` of a stopped node; repeat it for each node")
-	command.MarkCommandLineOnly(cmd.Flags(), "data") // UNKAI_DATA configures a node
-	cmd.Long += `
-
-With --data, the command reads the directories of stopped nodes without changing
-them, and prints the newest version of each key. It exits with code 1 if it
-skips unreadable data, or if the directories may lack the latest writes.`
-	cmd.Example += "\n  unkai export --data /mnt/node1 --data /mnt/node2 --output keys.jsonl"
-	runOnline := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !cmd.Flags().Changed("data") {
-			return runOnline(cmd, args)
-		}
-		if cmd.Flags().Changed("http") {
-			return command.UsageErrorf("--data reads stopped nodes and cannot be combined with --http")
-		}
-		opts := offline.Options{Dirs: *dirs, Now: time.Now().UnixMilli()}
-		if len(args) > 0 {
-			opts.Prefix = []byte(args[0])
-		}
-		return exportDirectories(cmd.Context(), app, opts, format)
-	}
-	return cmd
-}
-
-func exportDirectories(ctx context.Context, app *command.App, opts offline.Options, format *exportFormat) error {
-	ctx, interrupted, release := app.WithSignals(ctx)
-	defer release()
+// exportDirectories reads the data directories of stopped nodes.
+func exportDirectories(
+	ctx context.Context, app *command.App, opts offline.Options, w io.Writer, format *exportFormat,
+) error {
 	start, shown := time.Now(), time.Now()
 	opts.OnProgress = func(done, buckets int, keys int64) {
 		if time.Since(shown) >= time.Second {
@@ -56,20 +29,17 @@ func exportDirectories(ctx context.Context, app *command.App, opts offline.Optio
 				render.ProgressBar(part), keys, render.Duration(time.Since(start).Seconds()*(1-part)/part)))
 		}
 	}
-	out := bufio.NewWriterSize(app.Out, 64<<10)
+	out := bufio.NewWriterSize(w, 64<<10)
 	report, err := offline.Export(ctx, opts, (&exportWriter{w: out, format: format}).WriteKey)
 	err = cmp.Or(err, out.Flush())
 	app.ShowProgress("")
-	switch {
-	case ctx.Err() != nil:
-		return interrupted("interrupted: the export is incomplete")
-	case err != nil:
+	if err != nil {
 		return err
 	}
 	for _, line := range describeOfflineExport(report) {
 		app.PrintErr("%s\n", render.Wrap(line, "  "))
 	}
-	return errors.Join(checkOfflineExport(report), format.checkLosses())
+	return checkOfflineExport(report)
 }
 
 // errMaybeStale means that an export has all that its directories hold, but that other nodes may have later writes.
