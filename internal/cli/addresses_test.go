@@ -87,7 +87,7 @@ func TestServersIdentifyTheirCluster(t *testing.T) {
 		{other, netclient.ErrOtherCluster},
 		{startGateway(t, other), netclient.ErrOtherCluster},
 	} {
-		_, httpErr := client.At(step.server.HTTPAddr().String()).Identify(t.Context())
+		_, _, httpErr := adminclient.Identify.Get(t.Context(), client.At(step.server.HTTPAddr().String()))
 		c, err := netclient.Dial(t.Context(), netclient.Config{Addrs: []string{step.server.ClientAddr().String()}, Cluster: client.Cluster})
 		if err == nil {
 			err = c.Close()

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
@@ -115,7 +116,7 @@ func TestCommandsAfterDataLoss(t *testing.T) {
 	runExpecting(t, exitOK, "restore", dir, "--suspect-buckets", damaged)
 	all := slices.Concat(wantAfterLost, wantAfterSuspect)
 	checkLines(all, exitOK, "export", httpFlag(n))
-	if list, _, err := clientOf(n).Indexes(t.Context()); err != nil || len(list.Indexes) > 0 {
+	if list, _, err := adminclient.Indexes.Get(t.Context(), clientOf(n)); err != nil || len(list.Indexes) > 0 {
 		t.Errorf("the restore changed the indexes: %+v, %v", list, err)
 	}
 

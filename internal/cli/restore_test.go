@@ -183,7 +183,7 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("hashes are private", func(t *testing.T) {
 		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpFlag(source), reader)
-		_, raw, err := clientOf(source).WithLogin(&adminclient.Login{Name: "reader", Password: "secret3"}).ExportUsers(t.Context())
+		_, raw, err := adminclient.ExportUsers.Get(t.Context(), clientOf(source).WithLogin(&adminclient.Login{Name: "reader", Password: "secret3"}))
 		if errcode.Of(err) != errcode.PermissionDenied {
 			t.Errorf("%s %v", raw, err)
 		}

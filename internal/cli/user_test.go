@@ -88,7 +88,7 @@ func (n *userNode) runUser(want int, args ...string) *testApp {
 
 func (n *userNode) wantGrant(name, want string) {
 	n.t.Helper()
-	all, _, err := clientOf(n.Node).Users(n.t.Context())
+	all, _, err := adminclient.Users.Get(n.t.Context(), clientOf(n.Node))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestAllowChangesOnlyWhatIsNamed(t *testing.T) {
 		{api.UserRequest{Prefixes: []string{"c:"}}, "[write] [c:]"},
 	} {
 		step.req.Action, step.req.Name = "allow", "app"
-		if _, _, err := clientOf(n.Node).ChangeUser(t.Context(), step.req); err != nil {
+		if _, _, err := adminclient.ChangeUser.Post(t.Context(), clientOf(n.Node), step.req); err != nil {
 			t.Fatal(err)
 		}
 		n.wantGrant("app", step.want)

@@ -89,7 +89,7 @@ func (c *Collector) Write(ctx context.Context, w io.Writer) (*Summary, error) {
 		return nil, fmt.Errorf("%s is a gateway: pass a node's HTTP address with --http", c.Client.Address)
 	}
 	// This route has the same permission as the diagnostics, and is quick.
-	if _, _, err := c.Client.Users(ctx); errcode.Of(err) == errcode.PermissionDenied {
+	if _, _, err := adminclient.Users.Get(ctx, c.Client); errcode.Of(err) == errcode.PermissionDenied {
 		return nil, err
 	}
 	compressed := gzip.NewWriter(w)
@@ -114,7 +114,7 @@ func (c *Collector) Write(ctx context.Context, w io.Writer) (*Summary, error) {
 }
 
 func (c *Collector) addRoute(ctx context.Context, route string) {
-	body, err := c.Client.GetJSON(ctx, "/v1/"+route)
+	body, _, err := adminclient.GetRoute[json.RawMessage]("/v1/"+route).Get(ctx, c.Client)
 	if err != nil {
 		c.addMissing("/v1/"+route, err.Error())
 		return
@@ -166,7 +166,7 @@ func fetchDiagnostics(ctx context.Context, p *process) (*api.Diagnostics, error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	body, err := p.client.GetJSON(ctx, "/v1/debug?id="+url.QueryEscape(p.id))
+	body, _, err := adminclient.GetRoute[json.RawMessage]("/v1/debug?id="+url.QueryEscape(p.id)).Get(ctx, p.client)
 	if err != nil {
 		return nil, err
 	}

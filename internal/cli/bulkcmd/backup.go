@@ -206,7 +206,7 @@ func recordBackup(ctx context.Context, app *command.App, client adminclient.Clie
 	defer cancel()
 	var firstErr error
 	for _, address := range nodes {
-		err := client.At(address).RecordBackup(ctx)
+		_, _, err := adminclient.RecordBackup.Post(ctx, client.At(address), struct{}{})
 		if err == nil {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 )
 
 func newAutoReplaceCommand(app *command.App) *cobra.Command {
@@ -40,7 +41,7 @@ func newAutoReplaceCommand(app *command.App) *cobra.Command {
 			}
 			after = d.Seconds()
 		}
-		j, body, err := opts.Client.ControlJob(ctx, api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
+		j, body, err := adminclient.ControlJob.Post(ctx, opts.Client, api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
 		if err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/errcode"
 )
 
@@ -212,7 +213,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 	var j api.Job
 	isNoOp := false
 	for attempt := 1; ; attempt++ {
-		p, err := sendAfterCleanup(ctx, s.Client.PlanJob, req)
+		p, err := sendAfterCleanup(ctx, s.Client, adminclient.PlanJob, req)
 		if err != nil {
 			return err
 		}
@@ -238,7 +239,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 		confirmed := req
 		confirmed.Epoch, confirmed.Force = p.Epoch, s.force
 		confirmed.Nodes = p.Nodes // Use the IDs from the plan: an address may pass to another node
-		j, err = sendAfterCleanup(ctx, s.Client.StartJob, confirmed)
+		j, err = sendAfterCleanup(ctx, s.Client, adminclient.StartJob, confirmed)
 		if err == nil {
 			isNoOp = p.NoOpReason != ""
 			break
@@ -271,10 +272,10 @@ const cleanupTimeout = 30 * time.Second
 
 // sendAfterCleanup sends req, and repeats it while the cluster reports a pending cleanup.
 func sendAfterCleanup[T any](
-	ctx context.Context, send func(context.Context, api.JobRequest) (T, []byte, error), req api.JobRequest,
+	ctx context.Context, client adminclient.Client, route adminclient.PostRoute[api.JobRequest, T], req api.JobRequest,
 ) (T, error) {
 	for start := time.Now(); ; {
-		response, _, err := send(ctx, req)
+		response, _, err := route.Post(ctx, client, req)
 		if errcode.Of(err) != errcode.CleanupPending || time.Since(start) > cleanupTimeout {
 			return response, err
 		}

@@ -74,7 +74,7 @@ func isSameSet(a, b []string) bool {
 func acceptExistingIndex(
 	ctx context.Context, client adminclient.Client, req *api.IndexRequest, conflict error,
 ) (*api.IndexList, []byte, error) {
-	all, body, err := client.Indexes(ctx)
+	all, body, err := adminclient.Indexes.Get(ctx, client)
 	if err != nil {
 		return nil, nil, err
 	}

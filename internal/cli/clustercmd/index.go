@@ -76,7 +76,7 @@ func newListIndexesCommand(app *command.App) *cobra.Command {
 		Example: "  unkai index list\n  unkai index list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *command.Options, _ []string) error {
-		all, body, err := opts.Client.Indexes(ctx)
+		all, body, err := adminclient.Indexes.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func describeKeys(prefix string) string {
 func changeIndexes(
 	ctx context.Context, client adminclient.Client, req *api.IndexRequest,
 ) (*api.IndexList, []byte, error) {
-	all, body, err := client.ChangeIndex(ctx, *req)
+	all, body, err := adminclient.ChangeIndex.Post(ctx, client, *req)
 	return &all, body, err
 }
 
@@ -136,7 +136,7 @@ func waitForIndex(
 	var body []byte
 	var i int
 	err := adminclient.NewFailover(ctx, client).Poll(ctx, func(c adminclient.Client) (done bool, err error) {
-		if all, body, err = c.Indexes(ctx); err != nil {
+		if all, body, err = adminclient.Indexes.Get(ctx, c); err != nil {
 			return false, err
 		}
 		i = slices.IndexFunc(all.Indexes, func(x api.Index) bool {

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 )
 
 // This file controls the running job. change.go starts jobs, and jobs.go lists them.
@@ -92,7 +93,7 @@ func parseJobID(text string) (int, error) {
 // selectRunningJob returns the ID of the running job. On a terminal it first asks the operator to
 // confirm the action.
 func selectRunningJob(ctx context.Context, app *command.App, opts *command.Options, verb string) (int, error) {
-	all, _, err := opts.Client.Jobs(ctx)
+	all, _, err := adminclient.Jobs.Get(ctx, opts.Client)
 	if err != nil {
 		return 0, err
 	}
@@ -115,7 +116,7 @@ func selectRunningJob(ctx context.Context, app *command.App, opts *command.Optio
 }
 
 func sendJobAction(ctx context.Context, app *command.App, opts *command.Options, action api.JobAction) error {
-	j, body, err := opts.Client.ControlJob(ctx, action)
+	j, body, err := adminclient.ControlJob.Post(ctx, opts.Client, action)
 	if err != nil {
 		return err
 	}

@@ -33,12 +33,12 @@ func newJobsCommand(app *command.App) *cobra.Command {
 		Example: "  unkai jobs\n  unkai jobs --wait\n  unkai jobs --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *command.Options, _ []string) error {
-		j, body, err := opts.Client.Jobs(ctx)
+		j, body, err := adminclient.Jobs.Get(ctx, opts.Client)
 		if err == nil && follow && j.Running == nil {
 			if err := waitForAttach(ctx, app, opts.Client); err != nil {
 				return err
 			}
-			j, body, err = opts.Client.Jobs(ctx)
+			j, body, err = adminclient.Jobs.Get(ctx, opts.Client)
 		}
 		switch {
 		case err != nil:
@@ -108,7 +108,7 @@ func waitForJob(ctx context.Context, app *command.App, client adminclient.Client
 	names := render.NamesOf(cluster.Nodes)
 	var ended *api.Job
 	err := cluster.Poll(ctx, func(c adminclient.Client) (bool, error) {
-		jobs, _, err := c.Jobs(ctx)
+		jobs, _, err := adminclient.Jobs.Get(ctx, c)
 		if err != nil {
 			return false, err
 		}

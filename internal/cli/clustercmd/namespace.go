@@ -45,7 +45,7 @@ func newListNamespacesCommand(app *command.App) *cobra.Command {
 		Example: "  unkai namespace list\n  unkai namespace list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *command.Options, _ []string) error {
-		all, body, err := opts.Client.Namespaces(ctx)
+		all, body, err := adminclient.Namespaces.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func newSetNamespaceCommand(app *command.App) *cobra.Command {
 		case req.R == 0 && req.W == 0 && req.Siblings == nil && !req.HasSettings():
 			return command.UsageErrorf("name a setting to change, such as --r and --w, --max-ttl or --evict")
 		}
-		all, body, err := opts.Client.Namespaces(ctx)
+		all, body, err := adminclient.Namespaces.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -248,7 +248,7 @@ func newRemoveNamespaceCommand(app *command.App) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *command.Options, args []string) error {
 		req := api.NamespaceRequest{Action: "remove", Prefix: args[0]}
-		all, _, err := opts.Client.Namespaces(ctx)
+		all, _, err := adminclient.Namespaces.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -266,7 +266,7 @@ func newRemoveNamespaceCommand(app *command.App) *cobra.Command {
 func changeNamespace(ctx context.Context, app *command.App, opts *command.Options, req *api.NamespaceRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
-	all, body, err := opts.Client.ChangeNamespace(ctx, *req)
+	all, body, err := adminclient.ChangeNamespace.Post(ctx, opts.Client, *req)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 )
 
 // 'unkai plan' has one subcommand for each command that moves data between nodes, such as attach or detach
@@ -40,7 +41,7 @@ func newPlanCommand(app *command.App) *cobra.Command {
 				return err
 			}
 			req.GiveUpLost, req.DiskLost = loss.giveUpLost, loss.diskLost
-			p, body, err := opts.Client.PlanJob(ctx, req)
+			p, body, err := adminclient.PlanJob.Post(ctx, opts.Client, req)
 			if err != nil {
 				return err
 			}

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/health/verdict"
 )
 
@@ -81,7 +82,7 @@ func newRecoverCommand(app *command.App) *cobra.Command {
 }
 
 func cancelRecovery(ctx context.Context, app *command.App, opts *command.Options) error {
-	body, err := opts.Client.CancelRecovery(ctx)
+	_, body, err := adminclient.CancelRecovery.Post(ctx, opts.Client, struct{}{})
 	if err != nil {
 		return err
 	}
@@ -106,7 +107,7 @@ func acknowledgeLoss(ctx context.Context, app *command.App, opts *command.Option
 			}
 		}
 	}
-	loss, body, err := opts.Client.AcknowledgeLoss(ctx)
+	loss, body, err := adminclient.AcknowledgeLoss.Post(ctx, opts.Client, struct{}{})
 	if err != nil {
 		return err
 	}
@@ -120,7 +121,7 @@ func acknowledgeLoss(ctx context.Context, app *command.App, opts *command.Option
 func runRecover(
 	ctx context.Context, app *command.App, opts *command.Options, req api.RecoveryRequest, dryRun bool,
 ) error {
-	plan, body, err := opts.Client.PlanRecovery(ctx, req)
+	plan, body, err := adminclient.PlanRecovery.Post(ctx, opts.Client, req)
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func runRecover(
 			return err
 		}
 	}
-	result, _, err := opts.Client.StartRecovery(ctx, req)
+	result, _, err := adminclient.StartRecovery.Post(ctx, opts.Client, req)
 	if err != nil {
 		return err
 	}

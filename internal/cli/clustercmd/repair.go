@@ -70,7 +70,7 @@ func newRepairCommand(app *command.App) *cobra.Command {
 const repairReportTimeout = 10 * time.Second
 
 func startRepair(ctx context.Context, client adminclient.Client, req api.RepairRequest) (*api.RepairReport, error) {
-	r, _, err := client.StartRepair(ctx, req)
+	r, _, err := adminclient.StartRepair.Post(ctx, client, req)
 	return &r, err
 }
 

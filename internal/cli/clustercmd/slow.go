@@ -13,6 +13,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/telemetry/activity"
 )
 
@@ -37,9 +38,9 @@ func newSlowCommand(app *command.App) *cobra.Command {
 		var s api.SlowLog
 		var body []byte
 		if above != 0 {
-			s, body, err = opts.Client.SetSlowThreshold(ctx, api.SlowLogRequest{ThresholdSeconds: above.Seconds()})
+			s, body, err = adminclient.SetSlowThreshold.Post(ctx, opts.Client, api.SlowLogRequest{ThresholdSeconds: above.Seconds()})
 		} else {
-			s, body, err = opts.Client.SlowLog(ctx)
+			s, body, err = adminclient.SlowLog.Get(ctx, opts.Client)
 		}
 		if err != nil {
 			return err

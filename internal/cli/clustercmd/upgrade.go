@@ -11,6 +11,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 )
 
 func newUpgradeCommand(app *command.App) *cobra.Command {
@@ -24,7 +25,7 @@ func newUpgradeCommand(app *command.App) *cobra.Command {
 		Example: "  unkai upgrade\n  unkai upgrade finish",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *command.Options, _ []string) error {
-		u, body, err := opts.Client.UpgradeStatus(ctx)
+		u, body, err := adminclient.UpgradeStatus.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -49,7 +50,7 @@ func newFinishUpgradeCommand(app *command.App) *cobra.Command {
 		if opts.JSON && !opts.Yes {
 			return command.ErrJSONNeedsYes
 		}
-		u, _, err := opts.Client.UpgradeStatus(ctx)
+		u, _, err := adminclient.UpgradeStatus.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -70,7 +71,7 @@ func newFinishUpgradeCommand(app *command.App) *cobra.Command {
 		}
 		// The server checks the nodes again, and returns a conflict if one still blocks the upgrade. It changes
 		// nothing if the cluster already has this level.
-		_, body, err := opts.Client.FinishUpgrade(ctx, api.FinishUpgradeRequest{FeatureLevel: u.NextLevel})
+		_, body, err := adminclient.FinishUpgrade.Post(ctx, opts.Client, api.FinishUpgradeRequest{FeatureLevel: u.NextLevel})
 		switch {
 		case err != nil:
 			return err

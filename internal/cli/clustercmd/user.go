@@ -156,7 +156,7 @@ change also applies to open connections.`,
 }
 
 func fetchUser(ctx context.Context, client adminclient.Client, name string) (*api.User, error) {
-	all, _, err := client.Users(ctx)
+	all, _, err := adminclient.Users.Get(ctx, client)
 	if err != nil {
 		return nil, err
 	}
@@ -191,7 +191,7 @@ func confirmLockout(ctx context.Context, app *command.App, opts *command.Options
 	}
 	ctx, cancel := context.WithTimeout(ctx, command.RequestTimeout)
 	defer cancel()
-	all, _, err := opts.Client.Users(ctx)
+	all, _, err := adminclient.Users.Get(ctx, opts.Client)
 	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
 	if err != nil || i < 0 || len(all.Users[i].Clients) == 0 {
 		return err
@@ -270,7 +270,7 @@ func newListUsersCommand(app *command.App) *cobra.Command {
 		Example: "  unkai user list",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *command.Options, _ []string) error {
-		all, body, err := opts.Client.Users(ctx)
+		all, body, err := adminclient.Users.Get(ctx, opts.Client)
 		if err != nil {
 			return err
 		}
@@ -287,7 +287,7 @@ func newListUsersCommand(app *command.App) *cobra.Command {
 func changeUsers(
 	ctx context.Context, app *command.App, client adminclient.Client, req *api.UserRequest,
 ) (*api.Users, error) {
-	all, _, err := client.ChangeUser(ctx, *req)
+	all, _, err := adminclient.ChangeUser.Post(ctx, client, *req)
 	if err != nil {
 		return nil, err
 	}

@@ -95,7 +95,7 @@ func saveLogin(
 		return fmt.Errorf("save: %w", err)
 	}
 	// This read fails if the node is down or rejects the operator. Then nothing can have changed.
-	if _, _, err := client.Users(ctx); err != nil {
+	if _, _, err := adminclient.Users.Get(ctx, client); err != nil {
 		return errors.Join(err, f.Discard())
 	}
 	_, err = changeUsers(ctx, app, client, req)

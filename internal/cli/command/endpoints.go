@@ -90,9 +90,9 @@ func (o *Options) InheritTLS() {
 
 // findEndpoint returns the memcached address of the node or gateway that client leads to.
 func (o *Options) findEndpoint(ctx context.Context, client adminclient.Client) (string, error) {
-	server, err := client.Identify(ctx)
+	server, _, err := adminclient.Identify.Get(ctx, client)
 	if err != nil && client.Login != nil { // On an open cluster, restore may have yet to create the user
-		if anonymous, retryErr := client.WithLogin(nil).Identify(ctx); retryErr == nil {
+		if anonymous, _, retryErr := adminclient.Identify.Get(ctx, client.WithLogin(nil)); retryErr == nil {
 			server, err = anonymous, nil
 		}
 	}

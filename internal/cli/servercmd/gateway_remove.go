@@ -9,6 +9,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/command"
+	"unkai/internal/connect/adminclient"
 )
 
 func newGatewayRemoveCommand(app *command.App) *cobra.Command {
@@ -28,7 +29,7 @@ func newGatewayRemoveCommand(app *command.App) *cobra.Command {
 			return command.UsageErrorf("pass either the host names that 'unkai status' shows, or --all")
 		}
 		req.Hosts = hosts
-		result, body, err := opts.Client.RemoveGateways(ctx, req)
+		result, body, err := adminclient.RemoveGateways.Post(ctx, opts.Client, req)
 		if err != nil {
 			return err
 		}

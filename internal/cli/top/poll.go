@@ -48,11 +48,11 @@ func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sampl
 	if sample.nodes, _, err = client.Nodes(ctx); err != nil {
 		return nil, err
 	}
-	if sample.jobs, _, err = client.Jobs(ctx); err != nil {
+	if sample.jobs, _, err = adminclient.Jobs.Get(ctx, client); err != nil {
 		return nil, err
 	}
 	// Hot keys need a further permission, so the other pages must work without them.
-	hot, _, err := client.HotKeys(ctx)
+	hot, _, err := adminclient.HotKeys.Get(ctx, client)
 	sample.hotErr = err
 	if err == nil {
 		sample.hot = &hot
@@ -62,7 +62,7 @@ func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sampl
 		sample.history, sample.historyAt = prev.history, prev.historyAt
 	} else {
 		sample.historyAt = sample.at
-		if history, _, err := client.History(ctx); err == nil {
+		if history, _, err := adminclient.History.Get(ctx, client); err == nil {
 			sample.history = &history
 		}
 	}

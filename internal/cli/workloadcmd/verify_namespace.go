@@ -79,7 +79,7 @@ func verifyNamespace(
 
 // checkAlwaysWritable returns a usage error if the keys with prefix are strong.
 func checkAlwaysWritable(ctx context.Context, client adminclient.Client, prefix string) error {
-	all, _, err := client.Namespaces(ctx)
+	all, _, err := adminclient.Namespaces.Get(ctx, client)
 	if err != nil {
 		return err
 	}

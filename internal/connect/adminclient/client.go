@@ -250,23 +250,23 @@ func readResponse(resp *http.Response, limit int) (r Response, err error) {
 	return r, err
 }
 
-// get returns the decoded JSON at path, and the raw body.
-func get[T any](ctx context.Context, c Client, path string) (v T, raw []byte, err error) {
-	r, err := c.fetch(ctx, http.MethodGet, path, nil)
+// Get returns the decoded response and the raw body.
+func (path GetRoute[T]) Get(ctx context.Context, c Client) (v T, raw []byte, err error) {
+	r, err := c.fetch(ctx, http.MethodGet, string(path), nil)
 	if err != nil {
 		return v, nil, err
 	}
 	return decodeResponse[T](c.Address, r)
 }
 
-// post sends request as JSON, and returns the decoded response and the raw body. Status 400 becomes
+// Post sends request as JSON, and returns the decoded response and the raw body. Status 400 becomes
 // an InvalidError and 409 a ConflictError.
-func post[T, Request any](ctx context.Context, c Client, path string, request Request) (v T, raw []byte, err error) {
+func (path PostRoute[Request, T]) Post(ctx context.Context, c Client, request Request) (v T, raw []byte, err error) {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return v, nil, fmt.Errorf("request to the node at %s failed: %w", c.Address, err)
 	}
-	r, err := c.fetch(ctx, http.MethodPost, path, body)
+	r, err := c.fetch(ctx, http.MethodPost, string(path), body)
 	if err != nil {
 		return v, nil, err
 	}

@@ -27,7 +27,7 @@ func TestPostReturnsTheCodeOfAnError(t *testing.T) {
 			w.Header().Set(api.CodeHeader, test.header)
 			http.Error(w, test.text, http.StatusConflict)
 		}))
-		_, _, err := Client{Address: node.URL}.StartJob(t.Context(), api.JobRequest{})
+		_, _, err := StartJob.Post(t.Context(), Client{Address: node.URL}, api.JobRequest{})
 		node.Close()
 		if errcode.Of(err) != test.want || !errors.As(err, new(ConflictError)) {
 			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, errcode.Of(err), err, test.want)

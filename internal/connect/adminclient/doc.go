@@ -1,7 +1,7 @@
 // Package adminclient is the client of the HTTP API that package admin serves.
 //
-// Client has typed methods for most routes. Most methods return the decoded response and the raw JSON.
-// A command prints the raw JSON for --json, so that keys from a newer node reach the user.
+// A route is a typed constant, as in Jobs.Get(ctx, client), or a method of Client. Most return the decoded response
+// and the raw JSON. A command prints the latter for --json, so that keys from a newer node reach the user.
 //
 // Package api defines the responses and their terms. login.go guards a [Login] when a command moves to another
 // node.

@@ -4,19 +4,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
-
-	"unkai/internal/api"
 )
-
-// Identify returns the ID and addresses of the node or gateway.
-func (c Client) Identify(ctx context.Context) (api.Identity, error) {
-	r, err := c.fetchOnce(ctx, http.MethodGet, "/v1/identity", nil)
-	if err != nil {
-		return api.Identity{}, err
-	}
-	identity, _, err := decodeResponse[api.Identity](c.Address, r)
-	return identity, err
-}
 
 // isGateway reports whether the server's list of routes is a gateway's. Every release serves that
 // list without authentication.

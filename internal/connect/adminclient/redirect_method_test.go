@@ -27,7 +27,7 @@ func TestRedirectedChangeSucceedsOnlyIfApplied(t *testing.T) {
 		}))
 		t.Cleanup(server.Close)
 		client := adminclient.Client{Address: server.Listener.Addr().String()}
-		_, _, err := client.FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: 2})
+		_, _, err := adminclient.FinishUpgrade.Post(t.Context(), client, api.FinishUpgradeRequest{FeatureLevel: 2})
 		if isApplied.Load() != keepsMethod || (err == nil) != keepsMethod {
 			t.Errorf("status %d: applied: %t, error: %v", status, isApplied.Load(), err)
 		}

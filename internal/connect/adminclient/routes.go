@@ -2,7 +2,6 @@ package adminclient
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,10 +13,76 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// This file has the typed methods of the HTTP API's routes. Most return the decoded response and its raw
-// JSON, which a command prints for --json. Package api defines the types and their terms.
+// This file declares the routes of the HTTP API. Most are constants. A route is a method of Client if it builds a
+// query or checks the response. Package api defines the types and their terms.
+
+// GetRoute is the path of a route that responds with T.
+type GetRoute[T any] string
+
+// PostRoute is the path of a route that accepts Request and responds with T.
+type PostRoute[Request, T any] string
 
 const usersPath = "/v1/users"
+
+const (
+	// Identify returns the ID and addresses of the node or gateway.
+	Identify GetRoute[api.Identity] = "/v1/identity"
+	// HotKeys returns the most requested keys.
+	HotKeys GetRoute[api.HotKeys] = "/v1/hot"
+	// History returns the statistics of the last hour.
+	History GetRoute[api.History] = "/v1/history"
+	// SlowLog returns recent slow and failed operations.
+	SlowLog GetRoute[api.SlowLog] = "/v1/slow"
+	// SetSlowThreshold sets the duration from which an operation counts as slow.
+	SetSlowThreshold PostRoute[api.SlowLogRequest, api.SlowLog] = "/v1/slow"
+	// Jobs returns the running job and recent jobs.
+	Jobs GetRoute[api.JobList] = "/v1/jobs"
+	// PlanJob previews a job without starting it.
+	PlanJob PostRoute[api.JobRequest, api.Plan] = "/v1/plan"
+	// StartJob starts a job.
+	StartJob PostRoute[api.JobRequest, api.Job] = "/v1/jobs"
+	// ControlJob pauses, resumes, cancels or throttles the running job, or configures auto-replace.
+	ControlJob PostRoute[api.JobAction, api.JobList] = "/v1/job"
+	// StartRepair starts an anti-entropy repair.
+	StartRepair PostRoute[api.RepairRequest, api.RepairReport] = "/v1/repair"
+	// UpgradeStatus returns the progress of a rolling upgrade.
+	UpgradeStatus GetRoute[api.UpgradeStatus] = "/v1/upgrade"
+	// FinishUpgrade raises the cluster's feature level.
+	FinishUpgrade PostRoute[api.FinishUpgradeRequest, api.UpgradeStatus] = "/v1/upgrade"
+	// PlanRecovery previews a recovery.
+	PlanRecovery PostRoute[api.RecoveryRequest, api.RecoveryPlan] = "/v1/recover/plan"
+	// StartRecovery starts or resumes a recovery.
+	StartRecovery PostRoute[api.RecoveryRequest, api.RecoveryPlan] = "/v1/recover"
+	// CancelRecovery cancels a recovery while a survivor has yet to finish reading its store.
+	CancelRecovery PostRoute[struct{}, struct{}] = "/v1/recover/cancel"
+	// CompareKeys compares keys of a backup with those of the cluster.
+	CompareKeys PostRoute[api.CompareRequest, api.CompareResponse] = "/v1/recover/compare"
+	// RecordBackupMerged reports the start or the end of a merge into the suspect and lost buckets.
+	RecordBackupMerged PostRoute[api.MergeProgress, struct{}] = "/v1/recover/merged"
+	// AcknowledgeLoss clears the list of suspect and lost buckets.
+	AcknowledgeLoss PostRoute[struct{}, api.DataLoss] = "/v1/recover/acknowledge"
+	// RemoveGateways removes stopped and lost gateways from the status.
+	RemoveGateways PostRoute[api.RemoveGatewaysRequest, api.RemovedGateways] = "/v1/gateways/remove"
+	// Namespaces lists the namespaces.
+	Namespaces GetRoute[api.NamespaceList] = "/v1/namespaces"
+	// ChangeNamespace sets or removes a namespace.
+	ChangeNamespace PostRoute[api.NamespaceRequest, api.NamespaceList] = "/v1/namespaces"
+	// Indexes lists the secondary indexes.
+	Indexes GetRoute[api.IndexList] = "/v1/indexes"
+	// ChangeIndex adds or removes a secondary index.
+	ChangeIndex PostRoute[api.IndexRequest, api.IndexList] = "/v1/indexes"
+	// Users lists the users.
+	Users GetRoute[api.Users] = usersPath
+	// ExportUsers lists the users with their password hashes.
+	ExportUsers GetRoute[api.UserExport] = usersPath + "?password_hashes=1"
+	// ChangeUser adds, changes or removes a user, or sets whether authentication is required.
+	ChangeUser PostRoute[api.UserRequest, api.Users] = usersPath
+	// RecordBackup reports that a backup of all keys has completed.
+	RecordBackup PostRoute[struct{}, struct{}] = "/v1/backup/completed"
+	// SyncSettings returns once the node has every committed change of the settings. That needs a majority of the
+	// managers.
+	SyncSettings GetRoute[struct{}] = "/v1/backup/sync"
+)
 
 // Status returns the status of the node or gateway.
 func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
@@ -44,7 +109,7 @@ func (c Client) ProbedStatus(ctx context.Context, node string) (api.Status, []by
 
 // Nodes lists the nodes of the cluster.
 func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
-	list, raw, err := get[api.NodeList](ctx, c, "/v1/nodes")
+	list, raw, err := GetRoute[api.NodeList]("/v1/nodes").Get(ctx, c)
 	if err == nil && (list.Findings == nil || list.FaultTolerance == nil) {
 		err = c.tooOldError()
 	}
@@ -52,7 +117,7 @@ func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
 }
 
 func (c Client) getStatus(ctx context.Context, path string) (api.Status, []byte, error) {
-	s, raw, err := get[api.Status](ctx, c, path)
+	s, raw, err := GetRoute[api.Status](path).Get(ctx, c)
 	switch {
 	case err != nil:
 	case s.State == "":
@@ -68,12 +133,6 @@ func (c Client) tooOldError() error {
 	return fmt.Errorf("the server at %s runs a release that is too old for this command: use that release's command", c.Address)
 }
 
-// GetJSON returns the response of any route that serves JSON.
-func (c Client) GetJSON(ctx context.Context, path string) (json.RawMessage, error) {
-	body, _, err := get[json.RawMessage](ctx, c, path)
-	return body, err
-}
-
 // CheckSettled returns an error unless size nodes are attached and no bucket is migrating.
 func (c Client) CheckSettled(ctx context.Context, size int) error {
 	list, _, err := c.Nodes(ctx)
@@ -87,158 +146,29 @@ func (c Client) CheckSettled(ctx context.Context, size int) error {
 	return nil
 }
 
-// HotKeys returns the most requested keys.
-func (c Client) HotKeys(ctx context.Context) (api.HotKeys, []byte, error) {
-	return get[api.HotKeys](ctx, c, "/v1/hot")
-}
-
-// History returns the statistics of the last hour.
-func (c Client) History(ctx context.Context) (api.History, []byte, error) {
-	return get[api.History](ctx, c, "/v1/history")
-}
-
-// SlowLog returns recent slow and failed operations.
-func (c Client) SlowLog(ctx context.Context) (api.SlowLog, []byte, error) {
-	return get[api.SlowLog](ctx, c, "/v1/slow")
-}
-
-// SetSlowThreshold sets the duration from which an operation counts as slow.
-func (c Client) SetSlowThreshold(ctx context.Context, req api.SlowLogRequest) (api.SlowLog, []byte, error) {
-	return post[api.SlowLog](ctx, c, "/v1/slow", req)
-}
-
-// Jobs returns the running job and recent jobs.
-func (c Client) Jobs(ctx context.Context) (api.JobList, []byte, error) {
-	return get[api.JobList](ctx, c, "/v1/jobs")
-}
-
-// PlanJob previews a job without starting it.
-func (c Client) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, []byte, error) {
-	return post[api.Plan](ctx, c, "/v1/plan", req)
-}
-
-// StartJob starts a job.
-func (c Client) StartJob(ctx context.Context, req api.JobRequest) (api.Job, []byte, error) {
-	return post[api.Job](ctx, c, "/v1/jobs", req)
-}
-
-// ControlJob pauses, resumes, cancels or throttles the running job, or configures auto-replace.
-func (c Client) ControlJob(ctx context.Context, req api.JobAction) (api.JobList, []byte, error) {
-	return post[api.JobList](ctx, c, "/v1/job", req)
-}
-
-// StartRepair starts an anti-entropy repair.
-func (c Client) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairReport, []byte, error) {
-	return post[api.RepairReport](ctx, c, "/v1/repair", req)
-}
-
-// UpgradeStatus returns the progress of a rolling upgrade.
-func (c Client) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, []byte, error) {
-	return get[api.UpgradeStatus](ctx, c, "/v1/upgrade")
-}
-
-// FinishUpgrade raises the cluster's feature level.
-func (c Client) FinishUpgrade(ctx context.Context, req api.FinishUpgradeRequest) (api.UpgradeStatus, []byte, error) {
-	return post[api.UpgradeStatus](ctx, c, "/v1/upgrade", req)
-}
-
-// PlanRecovery previews a recovery.
-func (c Client) PlanRecovery(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, []byte, error) {
-	return post[api.RecoveryPlan](ctx, c, "/v1/recover/plan", req)
-}
-
-// StartRecovery starts or resumes a recovery.
-func (c Client) StartRecovery(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, []byte, error) {
-	return post[api.RecoveryPlan](ctx, c, "/v1/recover", req)
-}
-
-// CancelRecovery cancels a recovery while a survivor has yet to finish reading its store.
-func (c Client) CancelRecovery(ctx context.Context) ([]byte, error) {
-	_, body, err := post[struct{}](ctx, c, "/v1/recover/cancel", struct{}{})
-	return body, err
-}
-
-// CompareKeys compares keys of a backup with those of the cluster.
-func (c Client) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, []byte, error) {
-	return post[api.CompareResponse](ctx, c, "/v1/recover/compare", req)
-}
-
-// RecordBackupMerged reports the start or the end of a merge into the suspect and lost buckets.
-func (c Client) RecordBackupMerged(ctx context.Context, req api.MergeProgress) error {
-	_, _, err := post[struct{}](ctx, c, "/v1/recover/merged", req)
-	return err
-}
-
-// AcknowledgeLoss clears the list of suspect and lost buckets.
-func (c Client) AcknowledgeLoss(ctx context.Context) (api.DataLoss, []byte, error) {
-	return post[api.DataLoss](ctx, c, "/v1/recover/acknowledge", struct{}{})
-}
-
-// RemoveGateways removes stopped and lost gateways from the status.
-func (c Client) RemoveGateways(
-	ctx context.Context, req api.RemoveGatewaysRequest,
-) (api.RemovedGateways, []byte, error) {
-	return post[api.RemovedGateways](ctx, c, "/v1/gateways/remove", req)
-}
-
-// Namespaces lists the namespaces.
-func (c Client) Namespaces(ctx context.Context) (api.NamespaceList, []byte, error) {
-	return get[api.NamespaceList](ctx, c, "/v1/namespaces")
-}
-
-// ChangeNamespace sets or removes a namespace.
-func (c Client) ChangeNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, []byte, error) {
-	return post[api.NamespaceList](ctx, c, "/v1/namespaces", req)
-}
-
-// Indexes lists the secondary indexes.
-func (c Client) Indexes(ctx context.Context) (api.IndexList, []byte, error) {
-	return get[api.IndexList](ctx, c, "/v1/indexes")
-}
-
-// ChangeIndex adds or removes a secondary index.
-func (c Client) ChangeIndex(ctx context.Context, req api.IndexRequest) (api.IndexList, []byte, error) {
-	return post[api.IndexList](ctx, c, "/v1/indexes", req)
-}
-
-// Users lists the users.
-func (c Client) Users(ctx context.Context) (api.Users, []byte, error) {
-	return get[api.Users](ctx, c, usersPath)
-}
-
-// ExportUsers lists the users with their password hashes.
-func (c Client) ExportUsers(ctx context.Context) (api.UserExport, []byte, error) {
-	return get[api.UserExport](ctx, c, usersPath+"?password_hashes=1")
-}
-
-// ChangeUser adds, changes or removes a user, or sets whether authentication is required.
-func (c Client) ChangeUser(ctx context.Context, req api.UserRequest) (api.Users, []byte, error) {
-	return post[api.Users](ctx, c, usersPath, req)
-}
-
 // Locate returns the replicas of a key.
 func (c Client) Locate(ctx context.Context, key string) (api.Location, []byte, error) {
-	return get[api.Location](ctx, c, "/v1/locate?key="+url.QueryEscape(key))
+	return GetRoute[api.Location]("/v1/locate?key="+url.QueryEscape(key)).Get(ctx, c)
 }
 
 // Explain returns each replica's version of a key.
 func (c Client) Explain(ctx context.Context, key string) (api.Explanation, []byte, error) {
-	return get[api.Explanation](ctx, c, "/v1/explain?key="+url.QueryEscape(key))
+	return GetRoute[api.Explanation]("/v1/explain?key="+url.QueryEscape(key)).Get(ctx, c)
 }
 
 // RepairProgress returns the progress of a repair.
 func (c Client) RepairProgress(ctx context.Context, id string) (api.RepairReport, []byte, error) {
-	return get[api.RepairReport](ctx, c, "/v1/repair?id="+url.QueryEscape(id))
+	return GetRoute[api.RepairReport]("/v1/repair?id="+url.QueryEscape(id)).Get(ctx, c)
 }
 
 // ListKeys returns one page of the keys that match an encoded query.
 func (c Client) ListKeys(ctx context.Context, query string) (api.KeyPage, []byte, error) {
-	return get[api.KeyPage](ctx, c, "/v1/keys?"+query)
+	return GetRoute[api.KeyPage]("/v1/keys?"+query).Get(ctx, c)
 }
 
 // CountKeys estimates the number of keys that match an encoded query.
 func (c Client) CountKeys(ctx context.Context, query string) (api.KeyCount, []byte, error) {
-	return get[api.KeyCount](ctx, c, "/v1/keys?count=true&"+query)
+	return GetRoute[api.KeyCount]("/v1/keys?count=true&"+query).Get(ctx, c)
 }
 
 // CheckReady returns the response of the readiness check, whatever its status.
@@ -281,17 +211,4 @@ func (c Client) OpenBackup(ctx context.Context, req *backup.Request) (io.ReadClo
 		err = backup.PermanentError{Err: err}
 	}
 	return nil, err
-}
-
-// RecordBackup reports that a backup of all keys has completed.
-func (c Client) RecordBackup(ctx context.Context) error {
-	_, _, err := post[struct{}](ctx, c, "/v1/backup/completed", struct{}{})
-	return err
-}
-
-// SyncSettings returns once the node has every committed change of the settings. That needs a majority of the
-// managers.
-func (c Client) SyncSettings(ctx context.Context) error {
-	_, _, err := get[struct{}](ctx, c, "/v1/backup/sync")
-	return err
 }

@@ -8,6 +8,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/connect/adminclient"
 )
 
 // DataLoss has the target's suspect and lost buckets, and what is needed to select their keys.
@@ -40,7 +41,7 @@ func (t *Target) ReadDataLoss(ctx context.Context, from *backup.Iterator) (*Data
 		return nil, errors.New("the cluster reports no lost or suspect buckets: it lists them only between 'unkai recover' and 'unkai recover --acknowledge'; " +
 			"without this flag, the command adds all keys that the cluster lacks, and --overwrite replaces the others")
 	}
-	namespaces, _, err := t.admin.Namespaces(ctx)
+	namespaces, _, err := adminclient.Namespaces.Get(ctx, t.admin)
 	if err != nil {
 		return nil, err
 	}

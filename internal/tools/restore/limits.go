@@ -56,7 +56,7 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 	placeholder := t.choosePlaceholder(ctx, ns)
 	req.MaxBytes = nilIfZero(placeholder)
 	req.HashTags = nilIfZero(ns.HashTags) // It cannot change once the namespace has keys
-	err := applySetting(ctx, t, formatNamespace(*ns), t.admin.ChangeNamespace, req)
+	err := applySetting(ctx, t, formatNamespace(*ns), adminclient.ChangeNamespace, req)
 	if placeholder != 0 && err == nil {
 		t.placeholders[ns.Prefix] = placeholder
 	}
@@ -108,7 +108,7 @@ func (t *Target) applyNamespaceSettings(ctx context.Context, ns backup.Namespace
 		if s == (api.NamespaceSettings{}) {
 			return nil
 		}
-		return applySetting(ctx, t, describeSettings(ns.Prefix, s), t.admin.ChangeNamespace, api.NamespaceRequest{
+		return applySetting(ctx, t, describeSettings(ns.Prefix, s), adminclient.ChangeNamespace, api.NamespaceRequest{
 			Action: "set",
 			Prefix: ns.Prefix,
 			Evict:  nilIfZero(s.Evict),
@@ -143,7 +143,7 @@ func (t *Target) ApplyLimits(ctx context.Context) {
 			MaxTTLSeconds: ns.MaxTTLSeconds,
 			MaxBytes:      ns.MaxBytes,
 		})
-		t.skipped = append(t.skipped, applySetting(ctx, t, what, t.admin.ChangeNamespace, api.NamespaceRequest{
+		t.skipped = append(t.skipped, applySetting(ctx, t, what, adminclient.ChangeNamespace, api.NamespaceRequest{
 			Action:        "set",
 			Prefix:        ns.Prefix,
 			MaxTTLSeconds: nilIfZero(ns.MaxTTLSeconds),

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/kv"
 	"unkai/internal/tools/migrate/records"
 )
@@ -64,7 +65,8 @@ func (m *Merger) Start(ctx context.Context, backupAt int64) error {
 	if backupAt == 0 || m.followsOlder || oldest == backupAt {
 		return nil
 	}
-	return m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{StartsBackupAt: backupAt})
+	_, _, err := adminclient.RecordBackupMerged.Post(ctx, m.Target.admin, api.MergeProgress{StartsBackupAt: backupAt})
+	return err
 }
 
 // Read returns the next selected record. After the last one, it returns the error of Next.
@@ -141,7 +143,7 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 
 // compareKeys returns one result for each key of the request.
 func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
-	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+	resp, _, err := adminclient.CompareKeys.Post(ctx, m.Target.admin, req)
 	switch {
 	case err != nil:
 		return resp, fmt.Errorf("compare the backup with the cluster, which needs the operate permission: %w", err)
@@ -194,7 +196,7 @@ func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s --yes'",
 			m.undecided.Count, m.undecided.Examples, api.AcknowledgeCommand)
 	case coversAllKeys:
-		err = m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{})
+		_, _, err = adminclient.RecordBackupMerged.Post(ctx, m.Target.admin, api.MergeProgress{})
 	}
 	if m.expiring.Count > 0 {
 		err = errors.Join(err, fmt.Errorf(

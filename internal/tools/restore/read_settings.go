@@ -50,7 +50,7 @@ const maxUnconfirmedNodes = 5
 func readCurrentSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
 	syncCtx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
-	syncErr := client.SyncSettings(syncCtx)
+	_, _, syncErr := adminclient.SyncSettings.Get(syncCtx, client)
 	if syncErr != nil && syncCtx.Err() != nil { // A node that hangs would delay the next request as long
 		return nil, syncErr
 	}
@@ -66,19 +66,19 @@ func readCurrentSettings(ctx context.Context, client adminclient.Client) (*backu
 func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
-	users, _, err := client.ExportUsers(ctx)
+	users, _, err := adminclient.ExportUsers.Get(ctx, client)
 	if err != nil {
 		return nil, err
 	}
-	namespaces, _, err := client.Namespaces(ctx)
+	namespaces, _, err := adminclient.Namespaces.Get(ctx, client)
 	if err != nil {
 		return nil, err
 	}
-	indexes, _, err := client.Indexes(ctx)
+	indexes, _, err := adminclient.Indexes.Get(ctx, client)
 	if err != nil {
 		return nil, err
 	}
-	jobs, _, err := client.Jobs(ctx)
+	jobs, _, err := adminclient.Jobs.Get(ctx, client)
 	if err != nil {
 		return nil, err
 	}

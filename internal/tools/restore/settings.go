@@ -11,6 +11,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
+	"unkai/internal/connect/adminclient"
 )
 
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
@@ -195,7 +196,7 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 // checkNoChangeIsPending fails if the mode or the hash tags of a restored namespace are changing. The change can
 // still be cancelled, and the first key would prevent it.
 func (t *Target) checkNoChangeIsPending(ctx context.Context, want *backup.Settings) error {
-	list, _, err := t.admin.Namespaces(ctx)
+	list, _, err := adminclient.Namespaces.Get(ctx, t.admin)
 	for _, ns := range list.Namespaces {
 		if ns.ModeChanging && findSavedNamespace(want, ns.Prefix) != nil {
 			return fmt.Errorf("namespace %q is still changing; check that all nodes are up", ns.Prefix)
@@ -243,7 +244,7 @@ func (t *Target) restoreIndexes(ctx context.Context, want, have *backup.Settings
 		}
 		what := fmt.Sprintf("the index on field %q of prefix %q", x.Field, x.Prefix)
 		req := api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}
-		if err := applySetting(ctx, t, what, t.admin.ChangeIndex, req); err != nil {
+		if err := applySetting(ctx, t, what, adminclient.ChangeIndex, req); err != nil {
 			t.skipped = append(t.skipped, err)
 			continue
 		}
@@ -252,7 +253,7 @@ func (t *Target) restoreIndexes(ctx context.Context, want, have *backup.Settings
 	// An index on an empty cluster builds quickly. Wait for it, so that queries work as soon as the
 	// restore ends.
 	built := !added || pollUntil(ctx, func() bool {
-		indexes, _, err := t.admin.Indexes(ctx)
+		indexes, _, err := adminclient.Indexes.Get(ctx, t.admin)
 		return err == nil && !slices.ContainsFunc(indexes.Indexes, func(x api.Index) bool { return x.Progress < 1 })
 	})
 	if !built {
@@ -287,7 +288,7 @@ func (t *Target) restoreJobSettings(ctx context.Context, want, have *backup.Sett
 		case s.isSet:
 			t.notef("not restoring %s, because the cluster has its own value", s.what)
 		default:
-			if err := applySetting(ctx, t, s.what, t.admin.ControlJob, s.action); err != nil {
+			if err := applySetting(ctx, t, s.what, adminclient.ControlJob, s.action); err != nil {
 				t.skipped = append(t.skipped, err)
 			}
 		}

@@ -74,12 +74,11 @@ func (t *Target) Finish() error {
 // applySetting sends a change to the target and reports it. Its error is plain text, because a rejected
 // setting is not a usage error of restore.
 func applySetting[Request, Response any](
-	ctx context.Context, t *Target, what string, send func(context.Context, Request) (Response, []byte, error),
-	request Request,
+	ctx context.Context, t *Target, what string, route adminclient.PostRoute[Request, Response], request Request,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
-	if _, _, err := send(ctx, request); err != nil {
+	if _, _, err := route.Post(ctx, t.admin, request); err != nil {
 		return fmt.Errorf("cannot restore %s: %s", what, err.Error())
 	}
 	t.Report("restored " + what)
@@ -122,7 +121,7 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 	t.admin = t.Client
 	// On an open cluster, --login may name a user that this restore has yet to create.
 	if l := t.Client.Login; l != nil && !l.IsSingleNode() {
-		users, _, err := t.Client.WithLogin(nil).Users(ctx)
+		users, _, err := adminclient.Users.Get(ctx, t.Client.WithLogin(nil))
 		isLoginUser := func(u api.User) bool { return u.Name == l.Name }
 		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, isLoginUser) {
 			t.admin.Login = nil

@@ -54,7 +54,7 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 				PasswordHash: u.PasswordHash,
 			}
 			what := fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ",")))
-			err := applySetting(ctx, t, what, t.admin.ChangeUser, req)
+			err := applySetting(ctx, t, what, adminclient.ChangeUser, req)
 			if err != nil {
 				t.skipped = append(t.skipped, err)
 			}
@@ -66,7 +66,7 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 // requireAuth makes an open cluster require authentication, after making sure that this restore can
 // still store keys.
 func (t *Target) requireAuth(ctx context.Context) error {
-	users, _, err := t.admin.Users(ctx)
+	users, _, err := adminclient.Users.Get(ctx, t.admin)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (t *Target) requireAuth(ctx context.Context) error {
 		}
 	}
 	defer func() { t.admin = operator }() // Later requests need a login.
-	return applySetting(ctx, t, "required authentication", t.admin.ChangeUser, api.UserRequest{Action: "require"})
+	return applySetting(ctx, t, "required authentication", adminclient.ChangeUser, api.UserRequest{Action: "require"})
 }
 
 // checkLogin returns an error unless the command's credentials are valid and may write.
@@ -131,7 +131,7 @@ func (t *Target) addTemporaryUser(ctx context.Context) (*adminclient.Login, erro
 	t.notef("using temporary user %s, which is removed at the end", l.Name)
 	permissions := []string{"read", "write", "operate"}
 	req := api.UserRequest{Action: "add", Name: l.Name, Permissions: permissions, Password: l.Password}
-	if _, _, err := t.admin.ChangeUser(context.WithoutCancel(ctx), req); err != nil {
+	if _, _, err := adminclient.ChangeUser.Post(context.WithoutCancel(ctx), t.admin, req); err != nil {
 		return nil, fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
 	if t.Client.Login == nil {
@@ -142,7 +142,7 @@ func (t *Target) addTemporaryUser(ctx context.Context) (*adminclient.Login, erro
 }
 
 func (t *Target) removeTemporaryUser(ctx context.Context) error {
-	if _, _, err := t.admin.ChangeUser(ctx, api.UserRequest{Action: "remove", Name: t.temporaryUser}); err != nil {
+	if _, _, err := adminclient.ChangeUser.Post(ctx, t.admin, api.UserRequest{Action: "remove", Name: t.temporaryUser}); err != nil {
 		return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s",
 			t.temporaryUser, err.Error())
 	}
