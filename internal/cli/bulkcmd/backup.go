@@ -35,7 +35,7 @@ const (
 func newBackupCommand(app *command.App) *cobra.Command {
 	var b backupOptions
 	var cmd *cobra.Command
-	cmd = command.NewAdmin(app, 0 /* no timeout */, &cobra.Command{
+	cmd = command.NewAdmin(app, &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Create or update an online backup",
 		Long: `Copy the cluster's keys, namespaces, indexes, users and settings to a directory
@@ -334,7 +334,7 @@ func updateDirectory(ctx context.Context, app *command.App, run *backup.Updater)
 		select {
 		case err = <-done:
 			waiting = false
-		case <-time.After(command.PollInterval):
+		case <-time.After(adminclient.PollInterval):
 			app.ShowProgress(formatBackupProgress(run, time.Since(start)))
 		}
 	}

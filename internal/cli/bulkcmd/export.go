@@ -33,7 +33,7 @@ type exportOptions struct {
 
 func newExportCommand(app *command.App) *cobra.Command {
 	e := &exportOptions{format: exportFormat{name: "json"}}
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Export keys as JSON Lines or Redis commands",
 		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command

@@ -14,7 +14,7 @@ import (
 )
 
 func newAutoReplaceCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "auto-replace DURATION|off",
 		Short: "Configure automatic replacement of dead nodes",
 		Long: "Re-replicate a node's data automatically after the node has been unreachable\n" +

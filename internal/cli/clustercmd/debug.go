@@ -18,7 +18,7 @@ import (
 
 func newDebugCommand(app *command.App) *cobra.Command {
 	var withKeys bool
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "debug FILE",
 		Short: "Write an archive for a bug report",
 		Long: `Write a gzipped tar archive with the status, settings, events, metrics and Go

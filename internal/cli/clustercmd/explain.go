@@ -15,7 +15,7 @@ import (
 )
 
 func newExplainCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "explain KEY",
 		Short: "Show each replica's version of a key",
 		Long: "Show each replica's version of a key: the Paxos ballots that it has accepted\n" +

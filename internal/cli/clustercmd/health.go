@@ -83,7 +83,7 @@ var errUnexpectedResponse = errors.New("unexpected response")
 // checkReady requests /readyz from address. It returns the response's text, or an error unless the
 // server is ready.
 func checkReady(ctx context.Context, address string, tlsConfig *tls.Config) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, command.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ReadTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, adminclient.BaseURL(address, tlsConfig)+"/readyz", nil)
 	if err != nil {

@@ -29,7 +29,7 @@ func newIndexCommand(app *command.App) *cobra.Command {
 
 func newAddIndexCommand(app *command.App) *cobra.Command {
 	wait, ifNotExists := false, false
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "add PREFIX FIELD",
 		Short: "Create an index on a field of the keys with a prefix",
 		Long: "Create an index on FIELD of the JSON values whose keys start with PREFIX. Write\n" +
@@ -68,7 +68,7 @@ func newAddIndexCommand(app *command.App) *cobra.Command {
 }
 
 func newListIndexesCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List indexes and their build progress",
@@ -85,7 +85,7 @@ func newListIndexesCommand(app *command.App) *cobra.Command {
 }
 
 func newRemoveIndexCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "remove PREFIX FIELD",
 		Short: "Drop an index",
 		Long: "Drop an index, or cancel its build. The keys are not affected, but you can no\n" +

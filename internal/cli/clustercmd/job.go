@@ -46,7 +46,7 @@ func newJobCommand(app *command.App) *cobra.Command {
 			Example: c.example,
 			Args:    cobra.MaximumNArgs(1),
 		}
-		job.AddCommand(command.NewAdmin(app, 0 /* timeout */, subcommand,
+		job.AddCommand(command.NewAdmin(app, subcommand,
 			func(ctx context.Context, opts *command.Options, args []string) error {
 				action := api.JobAction{Action: strings.Fields(c.use)[0]}
 				var err error
@@ -61,7 +61,7 @@ func newJobCommand(app *command.App) *cobra.Command {
 				return sendJobAction(ctx, app, opts, action)
 			}))
 	}
-	job.AddCommand(command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	job.AddCommand(command.NewAdmin(app, &cobra.Command{
 		Use: "throttle RATE", Short: "Limit how fast each node copies data",
 		Long: "Limit each node to copying RATE bytes per second, such as 20MiB. 0 removes the\n" +
 			"limit. The limit takes effect immediately and also applies to later jobs.",

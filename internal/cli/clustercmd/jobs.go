@@ -21,7 +21,7 @@ import (
 
 func newJobsCommand(app *command.App) *cobra.Command {
 	follow, verbose := false, false
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "jobs",
 		Short: "Show the running job and recent jobs",
 		Long: "Show the running job and recent jobs. For the running job, this shows its\n" +

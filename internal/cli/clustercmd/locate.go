@@ -16,7 +16,7 @@ import (
 )
 
 func newLocateCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "locate KEY…",
 		Short: "Show which nodes store a key",
 		Long: "Show the bucket of each key, its replicas, and the replica that currently\n" +

@@ -33,7 +33,7 @@ func newNamespaceCommand(app *command.App) *cobra.Command {
 }
 
 func newListNamespacesCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List namespaces",
@@ -57,7 +57,7 @@ func newSetNamespaceCommand(app *command.App) *cobra.Command {
 	req, siblings, ifNotExists := api.NamespaceRequest{Action: "set"}, false, false
 	var settings api.NamespaceSettings
 	var cmd *cobra.Command
-	cmd = command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd = command.NewAdmin(app, &cobra.Command{
 		Use:   "set PREFIX",
 		Short: "Set the quorums, limits and home zone of a key prefix",
 		Long: "Create or change the namespace of the keys that start with PREFIX. An empty\n" +
@@ -236,7 +236,7 @@ func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool 
 }
 
 func newRemoveNamespaceCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "remove PREFIX",
 		Short: "Remove a namespace",
 		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +

@@ -17,7 +17,7 @@ import (
 
 func newNodesCommand(app *command.App) *cobra.Command {
 	wait, verbose := 0, false
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "nodes",
 		Short: "List nodes with their state and storage use",
 		Long: "Show the cluster's fault tolerance, and list each node with its state, bucket\n" +

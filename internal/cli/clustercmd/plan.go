@@ -29,7 +29,7 @@ func newPlanCommand(app *command.App) *cobra.Command {
 	for _, e := range changeSpecs {
 		var loss lossFlags
 		var verbose bool
-		sub := command.NewAdmin(app, command.ChangeTimeout, &cobra.Command{
+		sub := command.NewAdmin(app, &cobra.Command{
 			Use:     e.use,
 			Short:   "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
 			Long:    "Print the plan for the following change without making it (dry run).\n\n" + e.helpText(),

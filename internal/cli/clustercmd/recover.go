@@ -31,7 +31,7 @@ const (
 func newRecoverCommand(app *command.App) *cobra.Command {
 	var req api.RecoveryRequest
 	var dryRun, acknowledge, cancel bool
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "recover",
 		Short: "Return the surviving nodes to service after a disaster",
 		Long: "Return the surviving nodes to service after a loss of replicas or managers that\n" +

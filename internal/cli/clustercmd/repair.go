@@ -19,7 +19,7 @@ import (
 
 func newRepairCommand(app *command.App) *cobra.Command {
 	bucket, wait := -1, true
-	cmd := command.NewAdmin(app, 0 /* no timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "repair",
 		Short: "Run anti-entropy repair now",
 		Long: "Run anti-entropy repair now: compare the replicas of every bucket and repair\n" +
@@ -110,7 +110,7 @@ func waitForRepair(
 			return r, nil
 		}
 		app.ShowProgress(formatRepairProgress(r))
-		if err = wait.Sleep(ctx, command.PollInterval); err == nil {
+		if err = wait.Sleep(ctx, adminclient.PollInterval); err == nil {
 			err = cluster.Retry(ctx, func(c adminclient.Client) error {
 				next, _, err := c.RepairProgress(ctx, r.ID)
 				if err == nil {

@@ -19,7 +19,7 @@ import (
 
 func newSlowCommand(app *command.App) *cobra.Command {
 	var above time.Duration
-	cmd := command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "slow",
 		Short: "List recent slow and failed operations",
 		Long: "List the recent slow and failed operations of all nodes and gateways, newest\n" +

@@ -15,7 +15,7 @@ import (
 func newStatusCommand(app *command.App) *cobra.Command {
 	var view render.StatusOptions
 	var restart restartCheck
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "status",
 		Short: "Show cluster health and fault tolerance",
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
@@ -49,8 +49,6 @@ func newStatusCommand(app *command.App) *cobra.Command {
 		if restart.enabled {
 			return restart.run(ctx, app, opts)
 		}
-		ctx, cancel := context.WithTimeout(ctx, command.RequestTimeout)
-		defer cancel()
 		return runStatus(ctx, app, opts, view)
 	})
 	restart.addFlags(cmd.Flags())

@@ -15,7 +15,7 @@ import (
 )
 
 func newUpgradeCommand(app *command.App) *cobra.Command {
-	upgrade := command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	upgrade := command.NewAdmin(app, &cobra.Command{
 		Use:   "upgrade",
 		Short: "Show or finish a rolling upgrade",
 		Long: "Show the release of each node and the remaining steps of a rolling upgrade.\n\n" +
@@ -36,7 +36,7 @@ func newUpgradeCommand(app *command.App) *cobra.Command {
 }
 
 func newFinishUpgradeCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "finish",
 		Short: "Finish an upgrade, which prevents a rollback",
 		Long: "Finish an upgrade after all nodes run the new release and you no longer need to\n" +

@@ -55,7 +55,7 @@ has these permissions and prefixes, and the password in --password-file or
 		Example: "  unkai user add app --can read,write --prefix cart: --save app.login\n  unkai user add prometheus --can monitor --save prometheus.login",
 		Args:    cobra.ExactArgs(1),
 	}
-	command.NewAdmin(app, command.ChangeTimeout, cmd,
+	command.NewAdmin(app, cmd,
 		func(ctx context.Context, opts *command.Options, args []string) (err error) {
 			req.Name = args[0]
 			switch {
@@ -103,12 +103,10 @@ directory with --login. Only that node accepts it.`,
 		Example: "  unkai user passwd app --save app.login\n  unkai user passwd ops --login /var/lib/unkai/login",
 		Args:    cobra.ExactArgs(1),
 	}
-	command.NewAdmin(app, 0 /* timeout */, cmd, func(ctx context.Context, opts *command.Options, args []string) error {
+	command.NewAdmin(app, cmd, func(ctx context.Context, opts *command.Options, args []string) error {
 		if err := confirmLockout(ctx, app, opts, args[0]); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, command.ChangeTimeout)
-		defer cancel()
 		return setPassword(ctx, app, opts, &api.UserRequest{Action: "password", Name: args[0]}, password)
 	})
 	password.addFlags(cmd)
@@ -127,7 +125,7 @@ change also applies to open connections.`,
 		Example: "  unkai user allow app --can read\n  unkai user allow app --prefix cart:,stock:\n  unkai user allow app --all-keys",
 		Args:    cobra.ExactArgs(1),
 	}
-	command.NewAdmin(app, command.ChangeTimeout, cmd,
+	command.NewAdmin(app, cmd,
 		func(ctx context.Context, opts *command.Options, args []string) error {
 			// The environment is ignored: UNKAI_PREFIX may be set for a gateway.
 			given := cmd.Flags().Changed
@@ -168,7 +166,7 @@ func fetchUser(ctx context.Context, client adminclient.Client, name string) (*ap
 }
 
 func newRemoveUserCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
 		Long:    "Remove a user. Its open connections lose all permissions. The command asks for\nconfirmation if the user has clients.",
@@ -178,8 +176,6 @@ func newRemoveUserCommand(app *command.App) *cobra.Command {
 		if err := confirmLockout(ctx, app, opts, args[0]); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, command.ChangeTimeout)
-		defer cancel()
 		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "remove", Name: args[0]})
 	})
 }
@@ -189,8 +185,6 @@ func confirmLockout(ctx context.Context, app *command.App, opts *command.Options
 	if opts.Yes {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, command.RequestTimeout)
-	defer cancel()
 	all, _, err := adminclient.Users.Get(ctx, opts.Client)
 	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
 	if err != nil || i < 0 || len(all.Users[i].Clients) == 0 {
@@ -222,7 +216,7 @@ func formatUserClients(users []api.User) (text string) {
 }
 
 func newRequireCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "require",
 		Short: "Require clients to authenticate",
 		Long: `Reject memcached, Redis and HTTP clients that do not authenticate. Only GET /,
@@ -240,14 +234,12 @@ The exit code is 3 if no user has both a password and the operate permission.`,
 				return err
 			}
 		}
-		ctx, cancel := context.WithTimeout(ctx, command.ChangeTimeout)
-		defer cancel()
 		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "require"})
 	})
 }
 
 func newOpenCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.ChangeTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "open",
 		Short: "Stop requiring authentication",
 		Long: `Undo 'unkai user require'. Clients that do not log in have all permissions if
@@ -262,7 +254,7 @@ The exit code is 3 if a node has --initial-users.`,
 }
 
 func newListUsersCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List users and their permissions",

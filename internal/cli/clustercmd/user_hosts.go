@@ -11,7 +11,7 @@ import (
 
 func newAdmitHostsCommand(app *command.App) *cobra.Command {
 	req := api.UserRequest{Action: "admit-hosts"}
-	cmd := command.NewAdmin(app, command.ChangeTimeout, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "admit-hosts [HOST...]",
 		Short: "Let hosts run a node or gateway without a key",
 		Long: `Let hosts run a node or gateway without a peer key or certificate. Every process
@@ -33,7 +33,7 @@ entries unless "peer" is in --tls-optional.`,
 }
 
 func newRevokeHostsCommand(app *command.App) *cobra.Command {
-	return command.NewAdmin(app, command.ChangeTimeout, &cobra.Command{
+	return command.NewAdmin(app, &cobra.Command{
 		Use:   "revoke-hosts HOST...",
 		Short: "Undo admit-hosts",
 		Long: `Remove hosts from the admitted hosts, which 'unkai user list' shows. Their

@@ -12,16 +12,8 @@ import (
 	"unkai/internal/node"
 )
 
-const (
-	// RequestTimeout limits a command that only reads.
-	RequestTimeout = adminclient.ReadTimeout
-	// ChangeTimeout limits a command that changes the cluster.
-	ChangeTimeout = adminclient.ChangeTimeout
-	// PollInterval is the time between progress updates.
-	PollInterval = adminclient.PollInterval
-	// RetryInterval is the time between checks of a condition that a command waits for.
-	RetryInterval = 250 * time.Millisecond
-)
+// RetryInterval is the time between checks of a condition that a command waits for.
+const RetryInterval = 250 * time.Millisecond
 
 // Options holds the flags that the commands which connect to a cluster share: --http, --login
 // and --tls-* in Client, --json and --yes.
@@ -49,20 +41,11 @@ func NewGroup(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command 
 // adminFunc is the body of a command that uses a node's HTTP address.
 type adminFunc func(ctx context.Context, opts *Options, args []string) error
 
-// NewAdmin adds all client flags to cmd and makes run its body. The timeout limits run, but not
-// the selection of an address before it. With 0, run sets its own limits.
-func NewAdmin(app *App, timeout time.Duration, cmd *cobra.Command, run adminFunc) *cobra.Command {
+// NewAdmin adds all client flags to cmd and makes run its body. Package adminclient limits the time of each request.
+func NewAdmin(app *App, cmd *cobra.Command, run adminFunc) *cobra.Command {
 	opts := new(Options)
 	cmd.Flags().BoolVar(&opts.JSON, "json", false, "print JSON")
-	const httpHelp = "HTTP address of a node (its --http setting)"
-	return opts.BindAdmin(app, cmd, httpHelp, func(ctx context.Context, opts *Options, args []string) error {
-		if timeout > 0 {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, timeout)
-			defer cancel()
-		}
-		return run(ctx, opts, args)
-	})
+	return opts.BindAdmin(app, cmd, "HTTP address of a node (its --http setting)", run)
 }
 
 // BindAdmin adds --http and the other connection flags to cmd, and makes run its body.

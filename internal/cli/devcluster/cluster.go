@@ -48,8 +48,7 @@ type Config struct {
 	Printf   func(format string, args ...any)
 	Signals  <-chan os.Signal // any signal stops the cluster
 
-	RequestTimeout time.Duration // for one readiness check
-	StopTimeout    time.Duration // for a node's graceful shutdown; then it is killed
+	StopTimeout time.Duration // for a node's graceful shutdown; then it is killed
 }
 
 // localCluster is a cluster of child processes.
@@ -230,7 +229,7 @@ func (l *localCluster) waitUntil(check func(context.Context) error) error {
 	deadline := time.Now().Add(timeout)
 	for {
 		start := time.Now()
-		ctx, cancel := context.WithTimeout(context.Background(), l.RequestTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), adminclient.ReadTimeout)
 		err := check(ctx)
 		cancel()
 		if err == nil {

@@ -13,7 +13,7 @@ import (
 
 func newFindCommand(app *command.App) *cobra.Command {
 	values := false
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "find PREFIX FIELD=VALUE...",
 		Short: "Query keys by indexed fields",
 		Long: "List the keys that start with PREFIX and whose JSON values match all\n" +

@@ -31,7 +31,7 @@ func newKeyCommand(
 ) *cobra.Command {
 	opts := &command.Options{ConnectionOnly: true}
 	cmd.Flags().BoolVar(&opts.JSON, "json", false, "print JSON")
-	timeout := cmd.Flags().Duration("timeout", command.ChangeTimeout, "how long to wait for the response")
+	timeout := cmd.Flags().Duration("timeout", adminclient.ChangeTimeout, "how long to wait for the response")
 	const httpHelp = "HTTP address of a node or gateway"
 	return opts.BindAdmin(app, cmd, httpHelp, func(ctx context.Context, opts *command.Options, args []string) error {
 		if len(args) > 0 && (args[0] == "" || len(args[0]) > kv.MaxKeyLen) {

@@ -24,7 +24,7 @@ import (
 
 func newKeysCommand(app *command.App) *cobra.Command {
 	var count, suspect bool
-	cmd := command.NewAdmin(app, 0 /* timeout */, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:     "keys [PREFIX]",
 		Aliases: []string{"ls"},
 		Short:   "List or count keys by prefix",

@@ -55,7 +55,6 @@ func newDevCommand(app *command.App) *cobra.Command {
 		cfg.Terminal = app.Terminal
 		cfg.Printf = app.PrintErr
 		cfg.Signals = signals
-		cfg.RequestTimeout = command.RequestTimeout
 		cfg.StopTimeout = shutdownTimeout + 4*time.Second // Longer than a node waits for its own clients
 		return devcluster.Run(cfg)
 	}

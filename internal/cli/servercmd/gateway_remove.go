@@ -14,7 +14,7 @@ import (
 
 func newGatewayRemoveCommand(app *command.App) *cobra.Command {
 	var req api.RemoveGatewaysRequest
-	cmd := command.NewAdmin(app, command.RequestTimeout, &cobra.Command{
+	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "remove {HOST... | --all}",
 		Short: "Remove stopped and lost gateways from the status",
 		Long: "Remove the stopped and lost gateways of some hosts from the status, the alerts\n" +
