@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -45,14 +44,10 @@ func newAutoReplaceCommand(app *command.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if opts.JSON {
-			return app.Printf("%s", body)
-		}
-		raised := ""
+		text := "automatic replacement of dead nodes: " + render.AutoReplace(j.AutoReplaceSeconds) + "\n"
 		if after > 0 && j.AutoReplaceSeconds > after {
-			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
+			text += args[0] + " is below the minimum, because a restart can take that long\n"
 		}
-		return app.Printf("automatic replacement of dead nodes: %s\n%s",
-			render.AutoReplace(j.AutoReplaceSeconds), raised)
+		return opts.PrintResponse(app, body, text)
 	})
 }

@@ -73,16 +73,16 @@ func isSameSet(a, b []string) bool {
 // returns the list of indexes.
 func acceptExistingIndex(
 	ctx context.Context, client adminclient.Client, req *api.IndexRequest, conflict error,
-) (*api.IndexList, []byte, error) {
+) (api.IndexList, []byte, error) {
 	all, body, err := adminclient.Indexes.Get(ctx, client)
 	if err != nil {
-		return nil, nil, err
+		return api.IndexList{}, nil, err
 	}
 	isRequested := func(x api.Index) bool { return x.Prefix == req.Prefix && x.Field == req.Field }
 	if !slices.ContainsFunc(all.Indexes, isRequested) {
-		return nil, nil, conflict
+		return api.IndexList{}, nil, conflict
 	}
-	return &all, body, nil
+	return all, body, nil
 }
 
 // checkExistingNamespace reports whether the namespace of req is already in effect. It returns a

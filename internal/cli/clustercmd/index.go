@@ -50,7 +50,7 @@ func newAddIndexCommand(app *command.App) *cobra.Command {
 				"a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
 					"article of every element of items")
 		}
-		all, body, err := changeIndexes(ctx, opts.Client, &req)
+		all, body, err := adminclient.ChangeIndex.Post(ctx, opts.Client, req)
 		if ifNotExists && command.IsConflict(err) {
 			all, body, err = acceptExistingIndex(ctx, opts.Client, &req, err)
 		}
@@ -60,7 +60,7 @@ func newAddIndexCommand(app *command.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return opts.PrintResponse(app, body, formatIndexes(all))
+		return opts.PrintResponse(app, body, formatIndexes(&all))
 	})
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the index is built")
 	addIfNotExistsFlag(cmd, &ifNotExists, "index")
@@ -99,15 +99,12 @@ func newRemoveIndexCommand(app *command.App) *cobra.Command {
 				return err
 			}
 		}
-		all, body, err := changeIndexes(ctx, opts.Client, &api.IndexRequest{
-			Action: "remove",
-			Prefix: args[0],
-			Field:  args[1],
-		})
+		req := api.IndexRequest{Action: "remove", Prefix: args[0], Field: args[1]}
+		all, body, err := adminclient.ChangeIndex.Post(ctx, opts.Client, req)
 		if err != nil {
 			return err
 		}
-		return opts.PrintResponse(app, body, formatIndexes(all))
+		return opts.PrintResponse(app, body, formatIndexes(&all))
 	})
 }
 
@@ -118,17 +115,10 @@ func describeKeys(prefix string) string {
 	return "keys that start with " + humanize.Printable(prefix)
 }
 
-func changeIndexes(
-	ctx context.Context, client adminclient.Client, req *api.IndexRequest,
-) (*api.IndexList, []byte, error) {
-	all, body, err := adminclient.ChangeIndex.Post(ctx, client, *req)
-	return &all, body, err
-}
-
 // waitForIndex waits until all reachable nodes have built an index.
 func waitForIndex(
 	ctx context.Context, app *command.App, client adminclient.Client, req *api.IndexRequest,
-) (*api.IndexList, []byte, error) {
+) (api.IndexList, []byte, error) {
 	ctx, interrupted, release := app.WithSignals(ctx)
 	defer release()
 	defer app.ShowProgress("")
@@ -150,13 +140,13 @@ func waitForIndex(
 	})
 	switch {
 	case ctx.Err() != nil:
-		return nil, nil, interrupted("the index build continues in the background")
+		return api.IndexList{}, nil, interrupted("the index build continues in the background")
 	case err != nil:
-		return nil, nil, err
+		return api.IndexList{}, nil, err
 	case i < 0:
-		return nil, nil, command.ConflictErrorf("the index was removed during the build")
+		return api.IndexList{}, nil, command.ConflictErrorf("the index was removed during the build")
 	}
-	return &all, body, nil
+	return all, body, nil
 }
 
 func formatIndexProgress(x *api.Index) string {

@@ -120,9 +120,6 @@ func sendJobAction(ctx context.Context, app *command.App, opts *command.Options,
 	if err != nil {
 		return err
 	}
-	if opts.JSON {
-		return app.Printf("%s", body)
-	}
 	j.Ended = nil
 	before, next := "", ""
 	switch {
@@ -131,5 +128,5 @@ func sendJobAction(ctx context.Context, app *command.App, opts *command.Options,
 	case action.Action == "throttle" && j.Throttle == 0:
 		before = "throttle: none\n"
 	}
-	return app.Printf("%s%s%s", before, render.JobList(&j, nil /* names */, false /* verbose */), next)
+	return opts.PrintResponse(app, body, before+render.JobList(&j, nil /* names */, false /* verbose */)+next)
 }

@@ -43,18 +43,14 @@ func newNodesCommand(app *command.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		switch {
-		case opts.JSON:
-			err = app.Printf("%s", body)
-		case verbose:
-			err = app.Printf("%s", render.VerboseNodeList(&n))
-		default:
-			err = app.Printf("%s", render.NodeList(&n, app.Terminal))
+		text := render.NodeList(&n, app.Terminal)
+		if verbose {
+			text = render.VerboseNodeList(&n)
 		}
-		if err == nil {
-			err = checkAvailable(n.FaultTolerance)
+		if err := opts.PrintResponse(app, body, text); err != nil {
+			return err
 		}
-		return err
+		return checkAvailable(n.FaultTolerance)
 	})
 	command.AddVerboseFlag(cmd, &verbose)
 	cmd.Flags().IntVar(&wait, "wait", 0, "wait until this many nodes are up and have received their buckets")

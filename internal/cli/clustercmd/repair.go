@@ -18,7 +18,7 @@ import (
 )
 
 func newRepairCommand(app *command.App) *cobra.Command {
-	bucket, wait := -1, true
+	bucket, wait := 0, true
 	cmd := command.NewAdmin(app, &cobra.Command{
 		Use:   "repair",
 		Short: "Run anti-entropy repair now",
@@ -37,42 +37,29 @@ func newRepairCommand(app *command.App) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *command.Options, _ []string) error {
 		var req api.RepairRequest
-		if bucket >= 0 {
+		if opts.Sources["bucket"] != "" {
+			if bucket < 0 {
+				return command.UsageErrorf("bucket: must be 0 or greater, not %d", bucket)
+			}
 			req.Bucket = &bucket
 		}
-		if !wait {
-			r, err := startRepair(ctx, opts.Client, req)
-			switch {
-			case err != nil:
-				return err
-			case opts.JSON:
-				return app.PrintJSON(r)
-			}
-			return app.Printf("repair %s started\n", r.ID)
+		if wait {
+			return runRepair(ctx, app, opts, req)
 		}
-		return runRepair(ctx, app, opts, req)
+		r, _, err := adminclient.StartRepair.Post(ctx, opts.Client, req)
+		if err != nil {
+			return err
+		}
+		return app.PrintResult(opts.JSON, r, "repair "+r.ID+" started\n")
 	})
 	cmd.Flags().BoolVar(&wait, "wait", wait, "follow the repair until it ends; --wait=false only starts it")
 	cmd.Flags().IntVar(&bucket, "bucket", bucket, "repair only this bucket (see 'unkai locate')")
-	cmd.Flags().Lookup("bucket").DefValue = "0" // keeps the sentinel -1 out of the help
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if cmd.Flags().Changed("bucket") && bucket < 0 {
-			return command.UsageErrorf("bucket: must be 0 or greater, not %d", bucket)
-		}
-		return run(cmd, args)
-	}
 	return cmd
 }
 
 // repairReportTimeout is how long to wait for a live node's report after all other nodes have finished. The
 // command then prints the result without that report, so that a stalled node cannot block it.
 const repairReportTimeout = 10 * time.Second
-
-func startRepair(ctx context.Context, client adminclient.Client, req api.RepairRequest) (*api.RepairReport, error) {
-	r, _, err := adminclient.StartRepair.Post(ctx, client, req)
-	return &r, err
-}
 
 func runRepair(ctx context.Context, app *command.App, opts *command.Options, req api.RepairRequest) error {
 	r, err := waitForRepair(ctx, app, opts.Client, req)
@@ -96,7 +83,7 @@ func waitForRepair(
 	ctx, interrupted, release := app.WithSignals(ctx)
 	defer release()
 	cluster := adminclient.NewFailover(ctx, client)
-	r, err := startRepair(ctx, client, req)
+	r, _, err := adminclient.StartRepair.Post(ctx, client, req)
 	if err != nil {
 		return nil, err
 	}
@@ -105,16 +92,16 @@ func waitForRepair(
 		if r.Running || lastRunning.IsZero() {
 			lastRunning = time.Now()
 		}
-		if !r.Running && (!hasPendingReports(r) || time.Since(lastRunning) >= repairReportTimeout) {
+		if !r.Running && (!hasPendingReports(&r) || time.Since(lastRunning) >= repairReportTimeout) {
 			app.ShowProgress("")
-			return r, nil
+			return &r, nil
 		}
-		app.ShowProgress(formatRepairProgress(r))
+		app.ShowProgress(formatRepairProgress(&r))
 		if err = wait.Sleep(ctx, adminclient.PollInterval); err == nil {
 			err = cluster.Retry(ctx, func(c adminclient.Client) error {
 				next, _, err := c.RepairProgress(ctx, r.ID)
 				if err == nil {
-					r = &next
+					r = next
 				}
 				return err
 			})

@@ -305,13 +305,10 @@ all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
 
 func changeAndPrintUsers(ctx context.Context, app *command.App, opts *command.Options, req *api.UserRequest) error {
 	all, err := changeUsers(ctx, app, opts.Client, req)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case opts.JSON:
-		return app.PrintJSON(all)
 	}
-	return app.Printf("%s", formatUsers(all))
+	return app.PrintResult(opts.JSON, all, formatUsers(all))
 }
 
 func formatUsers(all *api.Users) string {

@@ -71,7 +71,7 @@ func confirmDeletePrefix(
 	ctx context.Context, app *command.App, opts *command.Options, prefix string, timeout time.Duration,
 ) error {
 	if opts.JSON && !opts.Yes {
-		return command.UsageErrorf("--json requires --yes, because it cannot prompt for confirmation")
+		return command.ErrJSONNeedsYes
 	}
 	command.WarnAboutWildcard(app, prefix)
 	if opts.JSON {
@@ -124,8 +124,6 @@ func deletePrefix(ctx context.Context, app *command.App, opts *command.Options, 
 		return fmt.Errorf("%w\n%s", err, incomplete)
 	case err != nil:
 		return err
-	case opts.JSON:
-		return app.PrintJSON(last)
 	}
-	return app.Printf("deleted %s\n", humanize.Plural(last.Deleted, "key"))
+	return app.PrintResult(opts.JSON, last, "deleted "+humanize.Plural(last.Deleted, "key")+"\n")
 }
