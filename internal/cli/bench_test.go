@@ -42,11 +42,9 @@ func startFixedReplyServer(t *testing.T, reply string) string {
 func runBench(t *testing.T, args ...string) (out string, err error) {
 	t.Helper()
 	var b bytes.Buffer
-	c := findCommand(&command.App{Env: fakeEnv(nil)}, "bench")
+	c := findCommand(&command.App{Env: fakeEnv(nil), Out: &b, Err: &b}, "bench")
 	c.SilenceErrors, c.SilenceUsage = true, true
 	c.SetArgs(args)
-	c.SetOut(&b)
-	c.SetErr(&b)
 	err = c.ExecuteContext(t.Context())
 	return b.String(), err
 }

@@ -2,10 +2,8 @@ package workloadcmd
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/signal"
@@ -90,10 +88,11 @@ error.`,
 				}
 			}
 			if !load.Preload && !load.KeepKeys && load.ReadPercent > 0 {
-				cmd.PrintErrln("Warning: this run starts without keys, so gets will miss. To read the keys of\nan earlier run, pass --keep in both runs.")
+				app.PrintErr("Warning: this run starts without keys, so gets will miss. To read the keys of\n" +
+					"an earlier run, pass --keep in both runs.\n")
 			}
-			if out, ok := cmd.ErrOrStderr().(*os.File); ok && command.IsTerminal(out) {
-				load.OnProgress = newProgressPrinter(out)
+			if app.Terminal {
+				load.OnProgress = func(p bench.Progress) { app.PrintErr("%s", formatProgress(p)) }
 			}
 			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
@@ -101,8 +100,8 @@ error.`,
 			if report == nil {
 				return certs.SuggestTLS(err, load.TLS)
 			}
-			if err := printReport(cmd.OutOrStdout(), report, opts.JSON); err != nil {
-				return fmt.Errorf("print the report: %w", err)
+			if err := app.PrintResult(opts.JSON, report, report.Text()); err != nil {
+				return err
 			}
 			if report.Failed() {
 				return errors.Join(errBenchFailed, err)
@@ -110,7 +109,7 @@ error.`,
 			return err
 		},
 	}
-	c.AddCommand(newBenchCompareCommand())
+	c.AddCommand(newBenchCompareCommand(app))
 	f := c.Flags()
 	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints,
 		"`HOST:PORT` of a memcached server, instead of --http; connections are spread over all endpoints")
@@ -165,23 +164,8 @@ func parseSizes(s string) (low, high int, err error) {
 	return low, high, nil
 }
 
-func printReport(w io.Writer, r *bench.Report, asJSON bool) error {
-	if asJSON {
-		return writeJSON(w, r)
-	}
-	return r.WriteText(command.EscapingWriter{Writer: w})
-}
-
-func writeJSON(w io.Writer, v any) error {
-	e := json.NewEncoder(command.EscapingWriter{Writer: w})
-	e.SetIndent("", "  ")
-	return e.Encode(v)
-}
-
-func newProgressPrinter(w io.Writer) func(bench.Progress) {
-	return func(p bench.Progress) {
-		_, _ = fmt.Fprintf(w, "%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",
-			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(time.Microsecond), p.Operations, p.Misses,
-			p.WrongValues, p.Errors)
-	}
+func formatProgress(p bench.Progress) string {
+	return fmt.Sprintf("%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",
+		p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(time.Microsecond), p.Operations, p.Misses,
+		p.WrongValues, p.Errors)
 }

@@ -2,7 +2,6 @@ package workloadcmd
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"time"
@@ -22,7 +21,7 @@ type compareFlags struct {
 	quick, asJSON, tls bool
 }
 
-func newBenchCompareCommand() *cobra.Command {
+func newBenchCompareCommand(app *command.App) *cobra.Command {
 	var f compareFlags
 	c := &cobra.Command{
 		Use:   "compare",
@@ -48,7 +47,7 @@ The exit code is 1 if a server returns an error. The ratios do not affect it.`,
 			if f.quick {
 				f.rounds, f.duration = 1, time.Second
 			}
-			comparison, err := f.newComparison(cmd.ErrOrStderr())
+			comparison, err := f.newComparison(app)
 			if err != nil {
 				return err
 			}
@@ -58,15 +57,7 @@ The exit code is 1 if a server returns an error. The ratios do not affect it.`,
 			if err != nil {
 				return err
 			}
-			if f.asJSON {
-				err = writeJSON(cmd.OutOrStdout(), result)
-			} else {
-				err = result.WriteText(cmd.OutOrStdout())
-			}
-			if err != nil {
-				return fmt.Errorf("print the ratios: %w", err)
-			}
-			return nil
+			return app.PrintResult(f.asJSON, result, result.Text())
 		},
 	}
 	flags := c.Flags()
@@ -85,7 +76,7 @@ The exit code is 1 if a server returns an error. The ratios do not affect it.`,
 	return c
 }
 
-func (f *compareFlags) newComparison(log io.Writer) (*bench.Comparison, error) {
+func (f *compareFlags) newComparison(app *command.App) (*bench.Comparison, error) {
 	for _, engine := range f.engines {
 		if !slices.Contains([]string{"memory", "disk"}, engine) {
 			return nil, command.UsageErrorf("engine %q is neither memory nor disk", engine)
@@ -117,7 +108,7 @@ func (f *compareFlags) newComparison(log io.Writer) (*bench.Comparison, error) {
 		Workload:   bench.DefaultWorkload(),
 		Dir:        f.data,
 		ProfileDir: f.profile,
-		Log:        func(line string) { _, _ = fmt.Fprintln(log, line) },
+		Log:        func(line string) { app.PrintErr("%s\n", line) },
 	}
 	c.Workload.Duration = f.duration
 	c.Workload.WarmUp = min(time.Second, f.duration/4)

@@ -79,9 +79,8 @@ func TestCompare(t *testing.T) {
 	if _, err := json.Marshal(r); err != nil {
 		t.Error(err)
 	}
-	var out strings.Builder
-	if err := r.WriteText(&out); err != nil || !strings.Contains(out.String(), "≥ 1000000.00") || !strings.Contains(out.String(), "missed") {
-		t.Errorf("%v:\n%s", err, &out)
+	if out := r.Text(); !strings.Contains(out, "≥ 1000000.00") || !strings.Contains(out, "missed") {
+		t.Error(out)
 	}
 	if left, err := filepath.Glob(filepath.Join(c.Dir, "*")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v %v", left, err)

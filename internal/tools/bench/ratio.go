@@ -2,7 +2,6 @@ package bench
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -84,8 +83,8 @@ func (r *ComparisonResult) collectRounds(scenario, server string, metric func(*M
 	return v
 }
 
-// WriteText writes the result as human-readable tables.
-func (r *ComparisonResult) WriteText(w io.Writer) error {
+// Text returns the result as human-readable tables.
+func (r *ComparisonResult) Text() string {
 	t := new(strings.Builder)
 	fmt.Fprintf(t, "ratios to %s: median of %d rounds of %g s (lowest to highest)\n\n", r.Baseline, r.Rounds, r.Seconds)
 	fmt.Fprintf(t, "scenario\tserver\tof\tratio\tspread\ttarget\t\n")
@@ -103,7 +102,7 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 			row.Scenario, row.Server, formatThousands(row.Throughput),
 			row.P50, row.P99, row.ServerCPU, row.ClientCPU, row.Version)
 	}
-	return writeAligned(w, t.String())
+	return alignColumns(t.String())
 }
 
 // medianMeasurements returns one row for each scenario and server, with the medians of all comparison rounds.

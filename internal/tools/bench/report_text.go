@@ -11,8 +11,8 @@ import (
 	"text/tabwriter"
 )
 
-// WriteText writes the report in human-readable form.
-func (r *Report) WriteText(w io.Writer) error {
+// Text returns the report in human-readable form.
+func (r *Report) Text() string {
 	t := new(strings.Builder)
 	fmt.Fprintf(t, "%s\n", r.describeWorkload())
 	if r.Interrupted {
@@ -34,7 +34,7 @@ func (r *Report) WriteText(w io.Writer) error {
 		}
 	}
 	r.printFailures(t)
-	return writeAligned(w, t.String())
+	return alignColumns(t.String())
 }
 
 func (r *Report) printFailures(t *strings.Builder) {
@@ -91,11 +91,11 @@ func formatThousands(v float64) string {
 	return s
 }
 
-// writeAligned writes text, and aligns its tab-separated columns.
-func writeAligned(w io.Writer, text string) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	if _, err := io.WriteString(table, text); err != nil {
-		return err
-	}
-	return table.Flush()
+// alignColumns aligns the tab-separated columns of text.
+func alignColumns(text string) string {
+	var aligned strings.Builder
+	table := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
+	_, _ = io.WriteString(table, text) // Writes to memory cannot fail
+	_ = table.Flush()
+	return aligned.String()
 }
