@@ -37,18 +37,17 @@ func newTopCommand(app *command.App) *cobra.Command {
 func runTop(ctx context.Context, app *command.App, client adminclient.Client) error {
 	ctx, interrupted, release := app.WithSignals(ctx)
 	defer release()
-	poller := &top.Poller{Client: client}
-	first, err := poller.Poll(ctx, client.Address, nil /* prev */)
+	first, err := top.Poll(ctx, client, nil /* prev */)
 	if err != nil {
 		return err
 	}
 	if out, ok := app.Out.(*os.File); ok && command.IsTerminal(out) {
-		return poller.Watch(ctx, client.Address, first)
+		return top.Watch(ctx, client, first)
 	}
 	if wait.Sleep(ctx, top.FirstInterval) != nil {
 		return interrupted("interrupted before the first rates were measured")
 	}
-	next, err := poller.Poll(ctx, client.Address, first)
+	next, err := top.Poll(ctx, client, first)
 	if err != nil {
 		return err
 	}

@@ -33,17 +33,10 @@ const (
 	nodesPerRefreshStep = 64
 )
 
-// Poller reads samples from a cluster.
-type Poller struct {
-	// Client supplies the credentials. Poll sets the address.
-	Client adminclient.Client
-}
-
-// Poll reads the cluster's state from the node at address, and each node's status from that node.
+// Poll reads the cluster's state from the node of client, and each node's status from that node.
 // It reuses the history of prev, which may be nil, for historyInterval.
-func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sample, error) {
+func Poll(ctx context.Context, client adminclient.Client, prev *Sample) (*Sample, error) {
 	sample := &Sample{statuses: map[string]*api.Status{}}
-	client := p.Client.At(address)
 	var err error
 	if sample.nodes, _, err = client.Nodes(ctx); err != nil {
 		return nil, err
@@ -66,7 +59,7 @@ func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sampl
 			sample.history = &history
 		}
 	}
-	addresses := adminclient.Addresses(address, sample.nodes.Nodes)
+	addresses := adminclient.Addresses(client.Address, sample.nodes.Nodes)
 	all := peer.FanOut(ctx, addresses, adminclient.ReadTimeout, func(ctx context.Context, addr string) *api.Status {
 		s, _, err := client.At(addr).Status(ctx)
 		if err != nil {

@@ -15,8 +15,8 @@ import (
 )
 
 // Watch shows a live view on the terminal until the user quits or ctx ends. first is a sample from
-// the node at address.
-func (p *Poller) Watch(ctx context.Context, address string, first *Sample) error {
+// the node of client.
+func Watch(ctx context.Context, client adminclient.Client, first *Sample) error {
 	screen, err := tcell.NewScreen()
 	if err == nil {
 		err = screen.Init()
@@ -25,15 +25,15 @@ func (p *Poller) Watch(ctx context.Context, address string, first *Sample) error
 		return fmt.Errorf("initialize the terminal: %w; 'unkai top | cat' prints one snapshot", err)
 	}
 	defer screen.Fini()
-	return p.runScreen(ctx, screen, address, first)
+	return runScreen(ctx, screen, client, first)
 }
 
 // runScreen polls in the background and redraws the screen until the user quits.
-func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address string, first *Sample) error {
+func runScreen(ctx context.Context, screen tcell.Screen, client adminclient.Client, first *Sample) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan pollResult)
-	go p.runPolls(ctx, address, first, results)
+	go runPolls(ctx, client, first, results)
 	prev, cur, v := first, first, view{sort: sortByState}
 	for {
 		f := drawFrame(screen, prev, cur, v)
@@ -70,12 +70,12 @@ type pollResult struct {
 	err error
 }
 
-// runPolls sends the result of each poll until ctx ends. prev is a sample from the node at address.
-func (p *Poller) runPolls(ctx context.Context, address string, prev *Sample, results chan<- pollResult) {
-	addresses := adminclient.Addresses(address, prev.nodes.Nodes) // The first is the node to poll
+// runPolls sends the result of each poll until ctx ends. prev is a sample from the node of client.
+func runPolls(ctx context.Context, client adminclient.Client, prev *Sample, results chan<- pollResult) {
+	addresses := adminclient.Addresses(client.Address, prev.nodes.Nodes) // The first is the node to poll
 	delay := FirstInterval
 	for wait.Sleep(ctx, delay) == nil {
-		sample, err := p.Poll(ctx, addresses[0], prev)
+		sample, err := Poll(ctx, client.At(addresses[0]), prev)
 		if err == nil {
 			prev = sample
 			addresses = adminclient.Addresses(addresses[0], sample.nodes.Nodes)
@@ -114,26 +114,11 @@ func drawFrame(screen tcell.Screen, prev, cur *Sample, v view) frame {
 // keyName returns the name that handleKey uses for a key event, or "" for other events.
 func keyName(e tcell.Event) string {
 	k, ok := e.(*tcell.EventKey)
-	if !ok {
+	switch {
+	case !ok:
 		return ""
-	}
-	switch k.Key() {
-	case tcell.KeyUp:
-		return keyUp
-	case tcell.KeyDown:
-		return keyDown
-	case tcell.KeyPgUp:
-		return keyPageUp
-	case tcell.KeyPgDn:
-		return keyPageDown
-	case tcell.KeyEnter:
-		return keyEnter
-	case tcell.KeyEscape:
-		return keyEscape
-	case tcell.KeyCtrlC:
-		return "q"
-	case tcell.KeyRune:
+	case k.Key() == tcell.KeyRune:
 		return k.Str()
 	}
-	return ""
+	return tcell.KeyNames[k.Key()]
 }

@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gdamore/tcell/v3"
+	"github.com/gdamore/tcell/v3/vt"
+
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/connect/adminclient"
 	"unkai/internal/health/verdict"
-
-	"github.com/gdamore/tcell/v3"
-	"github.com/gdamore/tcell/v3/vt"
 )
 
 var update = flag.Bool("update", false, "rewrite the files in testdata")
@@ -119,10 +120,8 @@ func TestTopKeys(t *testing.T) {
 	prev, cur := makeSamples(256)
 	for _, size := range [][2]int{{80, 24}, {20, 5}, {1, 1}, {200, 300}} {
 		v := view{sort: sortByState}
-		for i, key := range strings.Fields("down down s s s up pagedown S enter down down pagedown up escape j down j ? pagedown enter up x escape down") {
-			if key == "pagedown" {
-				key = keyPageDown
-			}
+		const keys = "Down Down s s s Up PgDn S Enter Down Down PgDn Up Esc j Down j ? PgDn Enter Up x Esc Down"
+		for i, key := range strings.Fields(keys) {
 			p := buildFrame(prev, cur, v, size[0], size[1])
 			v.scroll = p.scroll
 			if len(p.lines) != size[1] {
@@ -146,6 +145,17 @@ func TestTopKeys(t *testing.T) {
 	}
 	if text := strings.Join(buildFrame(prev, cur, view{page: pageNode, selected: cur.nodes.Nodes[2].ID}, 80, 24).lines, "\n"); !strings.Contains(text, "is unreachable from here") {
 		t.Error(text)
+	}
+}
+
+func TestSpecialKeysHaveTheNamesOfTcell(t *testing.T) {
+	for key, want := range map[tcell.Key]string{
+		tcell.KeyUp: keyUp, tcell.KeyDown: keyDown, tcell.KeyPgUp: keyPageUp, tcell.KeyPgDn: keyPageDown,
+		tcell.KeyEnter: keyEnter, tcell.KeyEscape: keyEscape, tcell.KeyCtrlC: keyCtrlC,
+	} {
+		if got := keyName(tcell.NewEventKey(key, "", tcell.ModNone)); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 
@@ -216,8 +226,8 @@ func TestScreenHandlesKeysUntilQuit(t *testing.T) {
 	for i := range cur.nodes.Nodes {
 		cur.nodes.Nodes[i].HTTP = "off" // Poll only the stalled server
 	}
-	p := &Poller{}
-	go func() { ended <- p.runScreen(t.Context(), screen, stalled.Listener.Addr().String(), cur) }()
+	client := adminclient.Client{Address: stalled.Listener.Addr().String()}
+	go func() { ended <- runScreen(t.Context(), screen, client, cur) }()
 	for _, key := range []string{"\r", "j", "?", "q"} {
 		term.SendRaw([]byte(key))
 	}

@@ -22,14 +22,15 @@ const (
 	pageHelp  = "help"
 )
 
-// Names of the special keys that handleKey accepts.
+// Names of the special keys that handleKey accepts, as in tcell.KeyNames.
 const (
-	keyUp       = "up"
-	keyDown     = "down"
-	keyPageUp   = "page up"
-	keyPageDown = "page down"
-	keyEnter    = "enter"
-	keyEscape   = "escape"
+	keyUp       = "Up"
+	keyDown     = "Down"
+	keyPageUp   = "PgUp"
+	keyPageDown = "PgDn"
+	keyEnter    = "Enter"
+	keyEscape   = "Esc"
+	keyCtrlC    = "Ctrl-C"
 )
 
 const keyLegend = "↑↓ select  ⏎ node  s sort  k keys  j jobs  ? help  q quit"
@@ -62,7 +63,7 @@ const noStatusReason = "the node's HTTP address is unreachable from here or is a
 func (v view) handleKey(key string, order []string) (_ view, quit bool) {
 	step := map[string]int{keyUp: -1, keyDown: 1, keyPageUp: -10, keyPageDown: 10}[key]
 	switch {
-	case key == "q":
+	case key == "q" || key == keyCtrlC:
 		return v, true
 	case step != 0 && v.page != pageNodes:
 		v.scroll = max(0, v.scroll+step)
