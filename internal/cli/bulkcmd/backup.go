@@ -380,13 +380,8 @@ func updateDirectory(ctx context.Context, app *command.App, run *backup.Updater)
 
 func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
-	part := float64(done) / float64(max(1, parts))
-	line := fmt.Sprintf("%s  %d keys, %s per second",
-		render.ProgressBar(part), keys, humanize.Bytes(int64(float64(bytes)/took.Seconds())))
-	if done > 0 {
-		line += ", " + render.Duration(took.Seconds()*(1-part)/part) + " left"
-	}
-	return line
+	text := fmt.Sprintf("%d keys, %s per second", keys, humanize.Bytes(int64(float64(bytes)/took.Seconds())))
+	return render.Progress(float64(done)/float64(max(1, parts)), text, took)
 }
 
 // newBackupSource returns a backup source that uses the node of client and the nodes that it knows.

@@ -44,8 +44,7 @@ func manageSeries(app *command.App, b *backupOptions) error {
 	var result struct {
 		Backups []savedBackup `json:"backups"`
 	}
-	table := render.NewTable()
-	table.AddRow("BACKUP", "CLUSTER", "KEYS", "HELD")
+	table := render.NewTable("BACKUP", "CLUSTER", "KEYS", "HELD")
 	for _, x := range all {
 		m := &x.Manifest
 		takenAt := time.UnixMilli(m.StartedAt).UTC()

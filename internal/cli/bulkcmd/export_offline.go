@@ -25,8 +25,7 @@ func exportDirectories(
 		if time.Since(shown) >= time.Second {
 			shown = time.Now()
 			part := float64(done) / float64(buckets)
-			app.ShowProgress(fmt.Sprintf("%s  %d keys, %s left",
-				render.ProgressBar(part), keys, render.Duration(time.Since(start).Seconds()*(1-part)/part)))
+			app.ShowProgress(render.Progress(part, fmt.Sprint(keys, " keys"), time.Since(start)))
 		}
 	}
 	out := bufio.NewWriterSize(w, 64<<10)

@@ -270,12 +270,10 @@ func explainFullNamespaces(rejected map[string]int) (err error) {
 func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Duration) string {
 	line := fmt.Sprintf("%d keys, %.0f per second", c.Total(), float64(c.Total())/elapsed.Seconds())
 	done, all := from.Progress()
-	if all == 0 || done == 0 {
+	if all == 0 {
 		return line
 	}
-	part := min(1, float64(done)/float64(all))
-	return fmt.Sprintf("%s  %s, %s left",
-		render.ProgressBar(part), line, render.Duration(elapsed.Seconds()*(1-part)/part))
+	return render.Progress(min(1, float64(done)/float64(all)), line, elapsed)
 }
 
 // formatImportSummary names up to listed keys that differ.

@@ -68,8 +68,8 @@ func highestBallot(states []api.ReplicaState) string {
 func formatReplicaStates(e *api.Explanation) string {
 	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n",
 		render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
-	t, best := render.NewTable(), highestBallot(e.States)
-	t.AddRow("NODE", "STORES", "BALLOT", "PROMISED")
+	best := highestBallot(e.States)
+	t := render.NewTable("NODE", "STORES", "BALLOT", "PROMISED")
 	var notes []string // One per version: replicas with the same ballot store the same record
 	for _, h := range e.States {
 		if h.Error != "" {
@@ -116,8 +116,7 @@ func formatRecord(h *api.ReplicaState) string {
 
 // formatVersions shows which versions of an always-writable key each replica has.
 func formatVersions(e *api.Explanation) string {
-	t := render.NewTable()
-	t.AddRow("NODE", "VERSION", "STATE")
+	t := render.NewTable("NODE", "VERSION", "STATE")
 	var notes []string
 	digests := map[string]bool{}
 	for _, h := range e.States {

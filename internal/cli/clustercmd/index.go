@@ -164,8 +164,7 @@ func formatIndexes(all *api.IndexList) string {
 	if len(all.Indexes) == 0 {
 		return "no indexes\n"
 	}
-	t := render.NewTable()
-	t.AddRow("PREFIX", "FIELD", "BUILT")
+	t := render.NewTable("PREFIX", "FIELD", "BUILT")
 	var waits []string
 	for i := range all.Indexes {
 		x := &all.Indexes[i]

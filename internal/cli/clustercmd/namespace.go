@@ -274,8 +274,7 @@ func changeNamespace(ctx context.Context, app *command.App, opts *command.Option
 }
 
 func formatNamespaces(all *api.NamespaceList) string {
-	t := render.NewTable()
-	t.AddRow("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
+	t := render.NewTable("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
 		prefix, mode := cmp.Or(ns.Prefix, "(others)"), ns.Mode
 		if ns.ModeChanging {

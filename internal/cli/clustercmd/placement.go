@@ -109,8 +109,7 @@ func writeSimulationStep(b *strings.Builder, s *SimulationStep) {
 			s.Moved, s.Gained, float64(s.Moved)/float64(s.Gained))
 	}
 	b.WriteString("\n\n")
-	t := render.NewTable()
-	t.AddRow("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF TARGET")
+	t := render.NewTable("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF TARGET")
 	for _, n := range s.Nodes {
 		t.AddRow(n.Number, render.OrDash(n.Zone), n.Weight, n.Replicas, fmt.Sprintf("%.1f %%",
 			100*float64(n.Replicas)/n.Ideal))

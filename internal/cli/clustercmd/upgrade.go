@@ -87,8 +87,7 @@ func newFinishUpgradeCommand(app *command.App) *cobra.Command {
 // formatUpgrade lists each node's release, followed by the next step.
 // The feature level selects the formats that the cluster may write. NextLevel is that of the new release.
 func formatUpgrade(u *api.UpgradeStatus) string {
-	t := render.NewTable()
-	t.AddRow("NODE", "PEER", "RELEASE")
+	t := render.NewTable("NODE", "PEER", "RELEASE")
 	old := 0
 	for _, n := range u.Nodes {
 		release := n.Version
@@ -121,8 +120,7 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 }
 
 func formatOldGateways(all []api.Gateway) string {
-	t := render.NewTable()
-	t.AddRow("GATEWAY", "ADDRESS", "RELEASE")
+	t := render.NewTable("GATEWAY", "ADDRESS", "RELEASE")
 	for i := range all {
 		release := "earlier"
 		if r := all[i].Report; r != nil {

@@ -312,8 +312,7 @@ func changeAndPrintUsers(ctx context.Context, app *command.App, opts *command.Op
 }
 
 func formatUsers(all *api.Users) string {
-	t := render.NewTable()
-	t.AddRow("USER", "PERMISSIONS", "KEYS", "LOGIN")
+	t := render.NewTable("USER", "PERMISSIONS", "KEYS", "LOGIN")
 	for _, u := range all.Users {
 		keys, method := strings.Join(u.Prefixes, " "), "password"
 		if len(u.Prefixes) == 0 {

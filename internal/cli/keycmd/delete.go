@@ -109,7 +109,7 @@ func deletePrefix(ctx context.Context, app *command.App, opts *command.Options, 
 	app.ShowProgress(render.ProgressBar(0)) // The first report can take several seconds.
 	err := opts.Client.DeletePrefix(ctx, prefix, func(p api.DeleteProgress) {
 		last = p
-		app.ShowProgress(formatKeyProgress(int(p.Deleted), p.Fraction, time.Since(start)))
+		app.ShowProgress(render.Progress(p.Fraction, fmt.Sprint(p.Deleted, " keys"), time.Since(start)))
 	})
 	app.ShowProgress("")
 	printDeleteWarning(app, last.DeleteWarning)

@@ -184,13 +184,5 @@ func printKeys(app *command.App, p *api.KeyPage, asJSON bool) error {
 func formatListProgress(n int, after string, elapsed time.Duration) string {
 	hash, _, _ := strings.Cut(after, ".")
 	at, _ := strconv.ParseUint(hash, 16, 64) // An invalid cursor gives no fraction.
-	return formatKeyProgress(n, float64(at)/math.MaxUint64, elapsed)
-}
-
-func formatKeyProgress(n int, done float64, elapsed time.Duration) string {
-	if done == 0 {
-		return fmt.Sprintf("%d keys", n)
-	}
-	return fmt.Sprintf("%s  %d keys, %s left",
-		render.ProgressBar(done), n, render.Duration(elapsed.Seconds()*(1-done)/done))
+	return render.Progress(float64(at)/math.MaxUint64, fmt.Sprint(n, " keys"), elapsed)
 }

@@ -157,8 +157,7 @@ func VerboseNodeList(n *api.NodeList) string {
 		b.WriteString(RunningJob(n.Job, NamesOf(n.Nodes)))
 	}
 	b.WriteString("\n")
-	t := NewTable()
-	t.AddRow("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST",
+	t := NewTable("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST",
 		"ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
 	unreachable := UnreachableByPeer(n.Nodes)
 	mixedStores := hasMixedStores(n.Nodes)

@@ -59,8 +59,7 @@ func Plan(p *api.Plan, verbose bool) string {
 // formatMoves formats the transfers between nodes, and each node's data before and after them.
 func formatMoves(p *api.Plan, names Names) (flows string) {
 	if len(p.Flows) > 0 {
-		t := NewTable()
-		t.AddRow("FROM", "TO", "BUCKETS", "BYTES")
+		t := NewTable("FROM", "TO", "BUCKETS", "BYTES")
 		for _, f := range p.Flows {
 			from := "(no live replica)"
 			if f.From != "" {
@@ -70,8 +69,7 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 		}
 		flows = "\n" + t.String()
 	}
-	t := NewTable()
-	t.AddRow("NODE", "PEER", "WEIGHT", "REPLICAS", "OF TARGET", "KEYS AND VALUES", "STORE", "PEAK", "")
+	t := NewTable("NODE", "PEER", "WEIGHT", "REPLICAS", "OF TARGET", "KEYS AND VALUES", "STORE", "PEAK", "")
 	for _, s := range p.NodeChanges {
 		note := ""
 		if s.State != "attached" {

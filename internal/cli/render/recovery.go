@@ -16,8 +16,7 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	if !p.Needed {
 		return "nothing to recover: all members respond, and none reports damage\n" + BucketCounts(p)
 	}
-	t := NewTable()
-	t.AddRow("NODE", "PEER", "DATA", "LAST CONTACT")
+	t := NewTable("NODE", "PEER", "DATA", "LAST CONTACT")
 	var notes strings.Builder
 	addNote := func(applies bool, text string) {
 		if applies {

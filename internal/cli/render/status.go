@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"unkai/internal/api"
@@ -74,8 +73,7 @@ func Status(s *api.Status, names Names, opts StatusOptions) string {
 
 // StatusDetails formats the labeled lines below the verdict.
 func StatusDetails(s *api.Status, names Names, opts StatusOptions) string {
-	var b strings.Builder
-	w := &statusWriter{table: tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), names: names, StatusOptions: opts}
+	w := &statusWriter{table: NewTable(), names: names, StatusOptions: opts}
 	w.addProcess(s)
 	w.addFindings(s)
 	w.addSettings(s)
@@ -89,17 +87,17 @@ func StatusDetails(s *api.Status, names Names, opts StatusOptions) string {
 		w.detail("leader", "this node has been the leader of the managers since %s",
 			time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
-	_ = w.table.Flush() // Writes to memory cannot fail
+	text := w.table.String()
 	if s.Job != nil {
-		b.WriteString(RunningJob(s.Job, names))
+		text += RunningJob(s.Job, names)
 	}
-	return b.String()
+	return text
 }
 
 // statusWriter writes the labeled lines below the verdict.
 type statusWriter struct {
 	StatusOptions
-	table *tabwriter.Writer
+	table *Table
 	names Names
 }
 
@@ -110,7 +108,7 @@ func (w *statusWriter) write(label, text string) {
 		text = Wrap(text, statusIndent)
 	}
 	for part := range strings.SplitSeq(text, "\n") {
-		_, _ = fmt.Fprintf(w.table, "%s\t%s\n", label, strings.TrimLeft(part, " ")) // Writes to memory cannot fail
+		w.table.AddRow(label, strings.TrimLeft(part, " "))
 		label = ""
 	}
 }

@@ -31,10 +31,13 @@ func (t *Table) String() string {
 	return t.text.String()
 }
 
-// NewTable returns an empty table.
-func NewTable() *Table {
+// NewTable returns a table whose first row is header, if there is one.
+func NewTable(header ...any) *Table {
 	t := &Table{}
 	t.w = tabwriter.NewWriter(&t.text, 0, 0, 2, ' ', 0)
+	if len(header) > 0 {
+		t.AddRow(header...)
+	}
 	return t
 }
 

@@ -73,21 +73,7 @@ func splitWords(line string) (out []string) {
 func Width(text string) int { return displaywidth.String(text) }
 
 // Truncate shortens text to width columns, ending it with an ellipsis.
-func Truncate(text string, width int) string {
-	if Width(text) <= width {
-		return text
-	}
-	var b strings.Builder
-	remaining := width - 1
-	for _, r := range text {
-		remaining -= Width(string(r))
-		if remaining < 0 {
-			break
-		}
-		b.WriteRune(r)
-	}
-	return b.String() + "…"
-}
+func Truncate(text string, width int) string { return displaywidth.TruncateString(text, width, "…") }
 
 // OrDash returns s, or "-" if s is empty.
 func OrDash(s string) string {

@@ -24,3 +24,12 @@ func ProgressBar(done float64) string {
 	full := min(int(done*width), width)
 	return fmt.Sprintf("[%s%s] %3.0f %%", strings.Repeat("█", full), strings.Repeat("░", width-full), 100*done)
 }
+
+// Progress returns text between a bar and an estimate of the time left. done is a fraction. While it is 0, there is no
+// estimate, and Progress returns only text.
+func Progress(done float64, text string, elapsed time.Duration) string {
+	if done == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s  %s, %s left", ProgressBar(done), text, Duration(elapsed.Seconds()*(1-done)/done))
+}

@@ -122,20 +122,18 @@ type VerifySummary struct {
 func prepareVerify(ctx context.Context, app *command.App, cfg *verify.Config, asJSON bool) (context.Context, func()) {
 	ctx, _, release := app.WithSignals(ctx)
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
-	if app.Terminal && !asJSON {
+	if !asJSON {
 		cfg.OnProgress = func(c verify.Counts) {
-			_, _ = fmt.Fprintf(app.Err, "\r%d completed, %d not applied, %d in doubt ",
-				c.Completed, c.NotApplied, c.InDoubt)
+			text := fmt.Sprintf("%d completed, %d not applied, %d in doubt", c.Completed, c.NotApplied, c.InDoubt)
+			app.ShowProgress(text)
 		}
 	}
 	return ctx, release
 }
 
-// finishVerify ends the progress line, and reports a failure to delete the test keys.
-func finishVerify(app *command.App, cfg *verify.Config, cleanupErr error) {
-	if cfg.OnProgress != nil {
-		app.PrintErr("\n")
-	}
+// finishVerify clears the progress line, and reports a failure to delete the test keys.
+func finishVerify(app *command.App, cleanupErr error) {
+	app.ShowProgress("")
 	if cleanupErr != nil {
 		app.PrintNote("%v", cleanupErr)
 	}
@@ -145,7 +143,7 @@ func verifyLinearizable(ctx context.Context, app *command.App, cfg verify.Config
 	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()
 	r, err := verify.Run(ctx, cfg)
-	finishVerify(app, &cfg, r.CleanupErr)
+	finishVerify(app, r.CleanupErr)
 	if err != nil {
 		return err
 	}

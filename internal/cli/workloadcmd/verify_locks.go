@@ -21,7 +21,7 @@ func verifyLocks(ctx context.Context, app *command.App, cfg verify.Config, asJSO
 	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()
 	r, err := verify.RunLocks(ctx, cfg)
-	finishVerify(app, &cfg, r.CleanupErr)
+	finishVerify(app, r.CleanupErr)
 	if err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func verifyNamespace(
 	ctx, release := prepareVerify(ctx, app, &cfg, opts.JSON)
 	defer release()
 	result, err := verify.RunEventual(ctx, cfg)
-	finishVerify(app, &cfg, result.CleanupErr)
+	finishVerify(app, result.CleanupErr)
 	if err != nil {
 		return err
 	}
