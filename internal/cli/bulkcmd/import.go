@@ -66,7 +66,7 @@ missing, the command stores nothing until you pass both, as in --expire=false.` 
   unkai import kumofs --flags server1.tch server2.tch server3.tch`,
 		Args: cobra.MinimumNArgs(1),
 	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		r, err := openInterruptibly(ctx, func() (*kumofs.Reader, error) { return kumofs.Open(args, from) })
+		r, err := callInterruptibly(ctx, func() (*kumofs.Reader, error) { return kumofs.Open(args, from) })
 		if err != nil {
 			return nil, err
 		}

@@ -48,7 +48,7 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 		if err := command.CheckAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
 			return nil, err
 		}
-		access, err := openInterruptibly(ctx, source.loadConfig)
+		access, err := callInterruptibly(ctx, source.loadConfig)
 		if err != nil {
 			return nil, command.UsageError(err)
 		}

@@ -65,14 +65,14 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
 		address := hidePassword(args[0])
-		isDump, err := openInterruptibly(ctx, func() (bool, error) { return isRedisDump(address), nil })
+		isDump, err := callInterruptibly(ctx, func() (bool, error) { return isRedisDump(address), nil })
 		if err != nil {
 			return nil, err
 		}
 		if isDump {
 			return nil, explainRedisDump(app, address)
 		}
-		source, err := openInterruptibly(ctx, func() (redis.Source, error) { return options.describeRedis(address) })
+		source, err := callInterruptibly(ctx, func() (redis.Source, error) { return options.describeRedis(address) })
 		if err != nil {
 			return nil, command.UsageError(err)
 		}

@@ -82,7 +82,7 @@ func confirmRepeatedImport(ctx context.Context, app *command.App, from liveSourc
 
 // confirmInterruptibly is app.confirm for a command that catches signals.
 func confirmInterruptibly(ctx context.Context, app *command.App, prompt string) error {
-	_, err := openInterruptibly(ctx, func() (struct{}, error) { return struct{}{}, app.Confirm(prompt) })
+	_, err := callInterruptibly(ctx, func() (struct{}, error) { return struct{}{}, app.Confirm(prompt) })
 	return err
 }
 

@@ -131,7 +131,7 @@ func (l *jsonLinesSource) openNext() (err error) {
 	in := l.in
 	if l.paths[0] != "-" {
 		path := l.paths[0]
-		l.file, err = openInterruptibly(l.ctx, func() (*os.File, error) { return os.Open(path) })
+		l.file, err = callInterruptibly(l.ctx, func() (*os.File, error) { return os.Open(path) })
 		if err != nil {
 			return err
 		}

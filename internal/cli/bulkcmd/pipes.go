@@ -23,15 +23,16 @@ func (w terminalFallback) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// openInterruptibly returns the result of open, or an error as soon as ctx is done. Opening a named pipe blocks
-// until it has a writer. An abandoned call may stay blocked, or keep its files open, until the process exits.
-func openInterruptibly[T any](ctx context.Context, open func() (T, error)) (T, error) {
+// callInterruptibly returns the result of call, or an error as soon as ctx is done. Opening a named pipe, for
+// example, blocks until it has a writer. An abandoned call may stay blocked, or keep its files open, until the process
+// exits.
+func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	var result, zero T
 	var err error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		result, err = open()
+		result, err = call()
 	}()
 	select {
 	case <-done:
@@ -56,17 +57,6 @@ func (r *interruptibleReader) Read(p []byte) (int, error) {
 	if len(r.buf) < len(p) {
 		r.buf = make([]byte, len(p))
 	}
-	var n int
-	var err error
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		n, err = r.in.Read(r.buf[:len(p)])
-	}()
-	select {
-	case <-done:
-		return copy(p, r.buf[:n]), err
-	case <-r.ctx.Done():
-		return 0, r.ctx.Err()
-	}
+	n, err := callInterruptibly(r.ctx, func() (int, error) { return r.in.Read(r.buf[:len(p)]) })
+	return copy(p, r.buf[:n]), err
 }

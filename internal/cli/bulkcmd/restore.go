@@ -297,7 +297,7 @@ func openBackup(ctx context.Context, app *command.App, path string, mustChoose b
 		}
 		return from, nil
 	}
-	f, err := openInterruptibly(ctx, func() (*os.File, error) { return os.Open(path) })
+	f, err := callInterruptibly(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		return nil, err
 	}

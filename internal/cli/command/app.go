@@ -128,34 +128,33 @@ func (a *App) Run(root *cobra.Command, args []string) int {
 	}
 	if IsUsageError(err) {
 		a.PrintErr("See '%s --help'.\n", cmd.CommandPath())
-		return ExitUsage
 	}
-	if IsConflict(err) {
-		return ExitConflict
-	}
+	return exitCode(err)
+}
+
+func exitCode(err error) int {
+	sig, isSignal := errors.AsType[SignalError](err)
 	isRejected := errors.Is(err, adminclient.ErrUnavailable) || errors.Is(err, adminclient.ErrNotApplied)
-	if errors.Is(err, ErrNoQuorum) || isRejected {
+	switch {
+	case IsUsageError(err):
+		return ExitUsage
+	case IsConflict(err):
+		return ExitConflict
+	case errors.Is(err, ErrNoQuorum), isRejected:
 		return ExitNoQuorum
-	}
-	if errors.Is(err, adminclient.ErrKeyNotFound) {
+	case errors.Is(err, adminclient.ErrKeyNotFound):
 		return ExitNotFound
-	}
-	if errors.Is(err, adminclient.ErrInDoubt) {
+	case errors.Is(err, adminclient.ErrInDoubt):
 		return ExitInDoubt
-	}
-	if errors.Is(err, ErrSiblings) {
+	case errors.Is(err, ErrSiblings):
 		return ExitSiblings
-	}
-	if errors.Is(err, ErrAfterSave) {
+	case errors.Is(err, ErrAfterSave):
 		return ExitAfterSave
-	}
-	if errors.Is(err, ErrUnverified) {
+	case errors.Is(err, ErrUnverified):
 		return ExitUnverified
-	}
-	if errors.Is(err, topology.ErrRemoved) {
+	case errors.Is(err, topology.ErrRemoved):
 		return ExitRemoved
-	}
-	if sig, ok := errors.AsType[SignalError](err); ok {
+	case isSignal:
 		return sig.exitCode()
 	}
 	return ExitFailed
