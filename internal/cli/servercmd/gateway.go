@@ -13,7 +13,6 @@ import (
 	"unkai/internal/cli/resources"
 	"unkai/internal/gateway"
 	"unkai/internal/peer"
-	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/certs"
 )
 
@@ -79,25 +78,16 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 				return cert, errors.Join(filesErr, checkListenAddresses(cmd.Context(), f), err)
 			})
 		}
-		hangups := app.NotifyHangups()
-		if err := load(); err != nil {
-			return err
+		prepare := func(log *slog.Logger) error {
+			if err := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS); err != nil {
+				return err
+			}
+			log.Info("starting a gateway",
+				"version", command.CurrentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
+			describeMemory(app, nil).FitGateway(log, &cfg.ClientLimits)
+			cfg.PlaintextIsLocal = shared.sources.Precedence("tls-optional") == command.FromDefault
+			return nil
 		}
-		log, err := shared.openLog(app)
-		if err != nil {
-			return err
-		}
-		cfg.Log, cfg.Version = log, lifecycle.Version
-		app.WarnAboutUnknownVariables(log, cmd)
-		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
-		defer stopReloading()
-		if err := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS); err != nil {
-			return err
-		}
-		log.Info("starting a gateway", "version", command.CurrentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
-		describeMemory(app, nil).FitGateway(log, &cfg.ClientLimits)
-		cfg.Launch = describeLaunch(app, f)
-		cfg.PlaintextIsLocal = shared.sources.Precedence("tls-optional") == command.FromDefault
 		start := func(ctx context.Context) (command.Server, error) {
 			p, err := gateway.Start(ctx, cfg)
 			if err != nil {
@@ -105,10 +95,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 			}
 			return p, nil
 		}
-		return runServer(app, log, start, func(n command.Server) {
-			warnAboutOpenPorts(log, &cfg.Shared, n)
-			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.Terminal), log)
-		})
+		return shared.run(app, cmd, load, prepare, start)
 	}
 	cmd.AddCommand(newGatewayKeyCommand(app), newGatewayRemoveCommand(app))
 	return cmd

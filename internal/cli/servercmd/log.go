@@ -16,16 +16,17 @@ func (l logOptions) isText(terminal bool) bool {
 	return l.format == "text" || (l.format == "auto" && terminal)
 }
 
-func (l logOptions) newLogger(w io.Writer, terminal bool) (*slog.Logger, error) {
-	var level slog.Level
-	if err := level.UnmarshalText([]byte(l.level)); err != nil {
-		return nil, err
-	}
-	o := &slog.HandlerOptions{Level: level, ReplaceAttr: formatLogAttr}
+// logLevels has the values that --log-level accepts.
+var logLevels = map[string]slog.Level{
+	"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
+}
+
+func (l logOptions) newHandler(w io.Writer, terminal bool) slog.Handler {
+	o := &slog.HandlerOptions{Level: logLevels[l.level], ReplaceAttr: formatLogAttr}
 	if l.isText(terminal) {
-		return slog.New(slog.NewTextHandler(w, o)), nil
+		return slog.NewTextHandler(w, o)
 	}
-	return slog.New(slog.NewJSONHandler(command.EscapingWriter{Writer: w}, o)), nil
+	return slog.NewJSONHandler(command.EscapingWriter{Writer: w}, o)
 }
 
 // formatLogAttr logs durations, node IDs and addresses as strings. JSON would otherwise show 1.5s

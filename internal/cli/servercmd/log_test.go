@@ -2,6 +2,7 @@ package servercmd
 
 import (
 	"bytes"
+	"log/slog"
 	"net"
 	"strings"
 	"testing"
@@ -25,26 +26,17 @@ func TestLog(t *testing.T) {
 		{logOptions{"warn", "json"}, true, ""},
 	} {
 		var b bytes.Buffer
-		log, err := test.newLogger(&b, test.terminal)
-		if err != nil {
-			t.Fatal(err)
-		}
+		log := slog.New(test.newHandler(&b, test.terminal))
 		log.Info("hello", "took", 1500*time.Millisecond, "node", kv.NodeID(255), "from", &net.TCPAddr{IP: net.IPv4(10, 0, 0, 7), Port: 11011})
 		if got := b.String(); !strings.HasSuffix(got, test.want) || (got == "") != (test.want == "") {
 			t.Errorf("%+v on a terminal %v: %q, want %q", test.logOptions, test.terminal, got, test.want)
 		}
 	}
-	if _, err := (logOptions{level: "loud"}).newLogger(nil, false); err == nil {
-		t.Error("got no error for an invalid level")
-	}
 }
 
 func TestLogHasNoRawControlCharacters(t *testing.T) {
 	var out strings.Builder
-	log, err := logOptions{level: "info", format: "json"}.newLogger(&out, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	log := slog.New(logOptions{level: "info", format: "json"}.newHandler(&out, false))
 	if log.Info("m", "key", "k\u009b"); !strings.Contains(out.String(), `"key":"k\u009b"`) {
 		t.Errorf("log: %q", out.String())
 	}

@@ -19,7 +19,6 @@ import (
 	"unkai/internal/connect/adminclient"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
-	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 )
@@ -179,18 +178,15 @@ func (c *serveCommand) run() error {
 			return c.checkStart(c.Context(), log)
 		})
 	}
-	hangups := app.NotifyHangups()
-	if err := c.load(); err != nil {
-		return err
-	}
-	log, err := shared.openLog(app)
-	if err != nil {
-		return err
-	}
-	cfg.Log, cfg.Version = log, lifecycle.Version
-	app.WarnAboutUnknownVariables(log, c.Command)
-	stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
-	defer stopReloading()
+	return shared.run(app, c.Command, c.load, c.prepare, func(ctx context.Context) (command.Server, error) {
+		n, err := app.StartNode(ctx, *cfg)
+		return n, explainDataDirError(app, cfg.DataDir, err)
+	})
+}
+
+// prepare fits the settings to the limits of the process, and logs the start.
+func (c *serveCommand) prepare(log *slog.Logger) error {
+	app, cfg, shared := c.app, &c.cfg, c.shared
 	if err := resources.ReserveNodeFiles(cfg); err != nil {
 		return err
 	}
@@ -199,7 +195,6 @@ func (c *serveCommand) run() error {
 		"version", command.CurrentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 	describeMemory(app, shared.sources).FitNode(log, cfg)
 	warnAboutSettings(log, cfg)
-	cfg.Launch = describeLaunch(app, c.Flags())
 	cfg.GivenFlags = slices.Sorted(maps.Keys(shared.sources))
 	readsPipe := c.readsPipe()
 	cfg.CheckStart = func(ctx context.Context) error {
@@ -208,14 +203,7 @@ func (c *serveCommand) run() error {
 		}
 		return checkRestart(ctx, app, cfg)
 	}
-	start := func(ctx context.Context) (command.Server, error) {
-		n, err := app.StartNode(ctx, *cfg)
-		return n, explainDataDirError(app, cfg.DataDir, err)
-	}
-	return runServer(app, log, start, func(n command.Server) {
-		warnAboutOpenPorts(log, &cfg.Shared, n)
-		printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.Terminal), log)
-	})
+	return nil
 }
 
 // applyMajorityQuorums sets the quorums that were not given, so that --n alone never makes keys always writable.
