@@ -57,3 +57,8 @@ func parseMount(table, id string) Mount {
 	}
 	return Mount{}
 }
+
+// IsWithin reports whether the path name is dir or is below it.
+func IsWithin(name, dir string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
+}

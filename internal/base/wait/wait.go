@@ -11,24 +11,20 @@ import (
 
 // Sleep pauses for d. It returns the context's error if the context ends first.
 func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-t.C:
+	case <-time.After(d):
 		return nil
 	}
 }
 
 // Receive waits until c delivers a value or is closed. It returns false if timeout passes first.
 func Receive(c <-chan struct{}, timeout time.Duration) bool {
-	t := time.NewTimer(timeout)
-	defer t.Stop()
 	select {
 	case <-c:
 		return true
-	case <-t.C:
+	case <-time.After(timeout):
 		return false
 	}
 }

@@ -68,7 +68,6 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 	}, func(ctx context.Context, opts *command.Options, args []string) error {
 		b.Options = opts
 		b.path = args[0]
-		b.scope = formatPrefix(b.prefix)
 		if opts.Sources["keep"] != "" && b.keep < 1 {
 			return command.UsageError(opts.Sources.AddSource(setting.Errorf("keep", "must be at least 1")))
 		}
@@ -96,7 +95,6 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 type backupOptions struct {
 	*command.Options
 	path, prefix string
-	scope        string // the prefix, for the summary
 	throttle     command.ByteSize
 	keep         int // 0 without --keep
 	list         bool
@@ -226,7 +224,7 @@ func writeStream(
 			}
 		}
 	}
-	app.PrintErr("%s", b.scope)
+	app.PrintErr("%s", formatPrefix(b.prefix))
 	if err := from.WriteStream(ctx, app.Out, []byte(b.prefix), settings); err != nil {
 		return err
 	}
@@ -287,7 +285,7 @@ func writeDirectory(
 	}
 	err = keepBackups(app, series, to, b.keep, summary)
 	err = errors.Join(err, findSharedDamage(ctx, app, b.path, summary))
-	text := formatBackupSummary(summary) + b.scope + formatClusterSettings(run.Settings)
+	text := formatBackupSummary(summary) + formatPrefix(b.prefix) + formatClusterSettings(run.Settings)
 	err = errors.Join(err, app.PrintResult(b.JSON, summary, text))
 	if err != nil && summary.SavedAs != "" {
 		err = errors.Join(err, command.ErrAfterSave)

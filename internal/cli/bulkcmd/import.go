@@ -115,7 +115,8 @@ replaces only the keys that no client has written since, and names the others.` 
 }
 
 // newLoadCommand adds the flags and the run function that restore and all imports share. open returns
-// the records to store. It may adjust cfg.
+// the records to store. It may adjust cfg. With --follow, --check and --dry-run, open does the whole job and returns
+// no source.
 func newLoadCommand(
 	app *command.App, opts *command.Options, cmd *cobra.Command,
 	open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error),
@@ -171,12 +172,11 @@ func newLoadCommand(
 		}
 		ctx, interrupted, release := app.WithSignals(cmd.Context())
 		defer release()
-		// A dry run takes place inside open, which returns errDryRunPassed on success.
 		from, err := open(ctx, &cfg, args)
 		if err != nil && ctx.Err() != nil {
 			return interrupted("interrupted: %v", err)
 		}
-		if err != nil || isSet("check") { // A check returns no records
+		if err != nil || from == nil {
 			return err
 		}
 		if printOnly {

@@ -19,21 +19,15 @@ const maxListedKeys = 10
 // confirmRepeatedImport asks the operator before an import adds keys to a cluster that already has others of the
 // same server. A key that an earlier import missed looks exactly like one that a client has deleted since.
 func confirmRepeatedImport(ctx context.Context, app *command.App, from liveSource, cfg loader.Config) error {
-	var absent, different []string
-	var absentCount, differentCount, equalCount, unreadableCount int64
-	addExample := func(examples *[]string, count *int64, key []byte) {
-		*count++
-		if len(*examples) < maxListedKeys {
-			*examples = append(*examples, string(key))
-		}
-	}
+	var absent, different humanize.KeySample
+	var equalCount, unreadableCount int64
 	cfg.DryRun = true
 	cfg.OnOutcome = func(o loader.Outcome) {
 		switch o.Kind {
 		case loader.Absent:
-			addExample(&absent, &absentCount, o.Key)
+			absent.Add(o.Key, maxListedKeys)
 		case loader.Different:
-			addExample(&different, &differentCount, o.Key)
+			different.Add(o.Key, maxListedKeys)
 		case loader.Equal:
 			equalCount++
 		case loader.Rejected:
@@ -57,20 +51,20 @@ func confirmRepeatedImport(ctx context.Context, app *command.App, from liveSourc
 	if err := errors.Join(err, to.Close()); err != nil {
 		return err
 	}
-	mayRevive := absentCount > 0 && equalCount+differentCount > 0
+	mayRevive := absent.Count > 0 && equalCount+different.Count > 0
 	if unreadableCount > 0 {
 		app.PrintErr("%s\n", render.Wrap(fmt.Sprintf("Without the read permission, the import cannot check %s. "+
 			"It adds those that are missing, also if a client has deleted them in Unkai.",
 			humanize.Plural(unreadableCount, "key")), "  "))
 	}
 	if mayRevive {
-		app.PrintErr("Unkai already has %s of this source.\n", humanize.Plural(equalCount+differentCount, "key"))
-		if differentCount > 0 {
+		app.PrintErr("Unkai already has %s of this source.\n", humanize.Plural(equalCount+different.Count, "key"))
+		if different.Count > 0 {
 			app.PrintErr("The import keeps %d that differ:\n%s",
-				differentCount, formatKeyList(different, differentCount, "  "))
+				different.Count, formatKeyList(different.Examples, different.Count, "  "))
 		}
 		app.PrintErr("It adds %d, also if a client has deleted them in Unkai:\n%s",
-			absentCount, formatKeyList(absent, absentCount, "  "))
+			absent.Count, formatKeyList(absent.Examples, absent.Count, "  "))
 	}
 	if mayRevive || unreadableCount > 0 {
 		if err := confirmInterruptibly(ctx, app, "Add them?"); err != nil {
@@ -80,7 +74,7 @@ func confirmRepeatedImport(ctx context.Context, app *command.App, from liveSourc
 	return from.Rewind()
 }
 
-// confirmInterruptibly is app.confirm for a command that catches signals.
+// confirmInterruptibly is app.Confirm for a command that catches signals.
 func confirmInterruptibly(ctx context.Context, app *command.App, prompt string) error {
 	_, err := callInterruptibly(ctx, func() (struct{}, error) { return struct{}{}, app.Confirm(prompt) })
 	return err

@@ -41,9 +41,6 @@ type restoreOptions struct {
 	merge                        bool
 }
 
-// errDryRunPassed ends a successful dry run before anything is stored.
-var errDryRunPassed = errors.New("dry run passed")
-
 func newRestoreCommand(app *command.App) *cobra.Command {
 	var r restoreOptions
 	var cmd *cobra.Command
@@ -93,7 +90,8 @@ state in the backup may be newer, and exits with code 1.`,
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, cfg *loader.Config, args []string) (_ recordSource, err error) {
-		if from, err = startRestore(ctx, app, cmd, &r, cfg, args[0]); err != nil {
+		from, err = startRestore(ctx, app, cmd, &r, cfg, args[0])
+		if from == nil { // A nil pointer would not be a nil recordSource
 			return nil, err
 		}
 		return from, nil
@@ -112,10 +110,7 @@ state in the backup may be newer, and exits with code 1.`,
 	f.BoolVar(&r.suspectBuckets, "suspect-buckets", false, "only add the missing keys of suspect buckets")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		switch err := run(cmd, args); {
-		case errors.Is(err, errDryRunPassed):
-			return nil
-		case err != nil || from.merger == nil:
+		if err := run(cmd, args); err != nil || from == nil || from.merger == nil {
 			return err
 		}
 		coversAllKeys := r.prefix == "" && len(r.keys) == 0 && len(from.Prefix) == 0 && !isPrinting(cmd)
@@ -131,7 +126,7 @@ state in the backup may be newer, and exits with code 1.`,
 	return cmd
 }
 
-// startRestore opens a backup and restores its settings. The caller stores the keys.
+// startRestore opens a backup and restores its settings. The caller stores the keys. A dry run returns no source.
 func startRestore(
 	ctx context.Context, app *command.App, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string,
 ) (*restoreSource, error) {
@@ -162,10 +157,7 @@ func startRestore(
 	}
 	switch {
 	case r.dryRun:
-		if err := errors.Join(checkBackup(ctx, app, from, r.JSON), from.Close()); err != nil {
-			return nil, err
-		}
-		return nil, errDryRunPassed
+		return nil, errors.Join(checkBackup(ctx, app, from, r.JSON), from.Close())
 	case isPrinting(cmd): // --print stores nothing
 	case from.merger != nil:
 		if err := from.merger.Start(ctx, from.KeysReadAt); err != nil {
@@ -346,11 +338,12 @@ type restoreSource struct {
 	file   *os.File        // of a saved stream
 	target *restore.Target // nil if no settings are restored
 
-	selected  *backup.Ranges                  // the buckets to fill after a recovery; nil for all keys
-	placement *restore.Placement              // set with selected
-	merger    *restore.Merger                 // nil without --merge
-	sorter    *restore.Sorter                 // nil if the keys keep the backup's order
-	read      func() (*records.Record, error) // readBackup, or the Read of the merger or sorter
+	selected  *backup.Ranges     // the buckets to fill after a recovery; nil for all keys
+	placement *restore.Placement // set with selected
+	merger    *restore.Merger    // nil without --merge
+	sorter    *restore.Sorter    // nil if the keys keep the backup's order
+	// read returns the next record. Records pass from readBackup through either the merger or the sorter, never both.
+	read func() (*records.Record, error)
 
 	findMissing func() error // findInOtherBackups
 
@@ -466,89 +459,4 @@ func (b *restoreSource) Close() error {
 	}
 	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing",
 		humanize.Printable(b.path)))...)
-}
-
-type dryRunSummary struct {
-	Keys    int       `json:"keys"` // readable, including expired ones
-	Cluster string    `json:"cluster,omitempty"`
-	TakenAt time.Time `json:"taken_at,omitzero"` // see backup.Iterator.TakenAt
-	// Interrupted means that a later run did not finish, so some keys may be newer than TakenAt.
-	Interrupted bool              `json:"interrupted,omitempty"`
-	Problems    []backup.Problem  `json:"problems"`
-	Gaps        []backup.GapGroup `json:"gaps,omitempty"`
-	// OtherBackups is the number of further backups in the directory that were checked. Damaged lists the bad ones.
-	OtherBackups int                      `json:"other_backups,omitempty"`
-	Damaged      []backup.DamagedSnapshot `json:"damaged,omitempty"`
-}
-
-// checkBackup implements --dry-run. It reads all keys, and prints what it has found.
-func checkBackup(ctx context.Context, app *command.App, from *restoreSource, asJSON bool) (err error) {
-	result := dryRunSummary{Cluster: from.Cluster, Interrupted: from.Interrupted, Problems: []backup.Problem{}}
-	if from.TakenAt != 0 {
-		result.TakenAt = time.UnixMilli(from.TakenAt).UTC()
-	}
-	var lastProgress time.Time
-	for start := time.Now(); ; result.Keys++ {
-		if _, err = from.Read(); err != nil {
-			break
-		}
-		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
-			lastProgress = now
-			done, all := from.Progress()
-			app.ShowProgress(fmt.Sprintf("%s  %d keys, %.0f per second",
-				render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys,
-				float64(result.Keys)/now.Sub(start).Seconds()))
-		}
-	}
-	app.ShowProgress("")
-	if ctx.Err() != nil {
-		return errors.New("the backup was not fully checked")
-	}
-	if !isEndOfInput(err) {
-		return err
-	}
-	summary := humanize.Plural(result.Keys, "key") + ", no damage found\n"
-	result.Gaps = from.gaps.Groups()
-	if len(result.Gaps) > 0 {
-		summary = humanize.Plural(result.Keys, "key") + " in an incomplete backup\n"
-	}
-	if from.corruption != nil {
-		result.Problems = from.corruption.Problems
-		summary = fmt.Sprintf("%s readable, %s found\n",
-			humanize.Plural(result.Keys, "key"), humanize.Plural(len(result.Problems), "problem"))
-	}
-	if !result.TakenAt.IsZero() {
-		summary += fmt.Sprintf("taken from cluster %s on %s UTC\n",
-			humanize.Printable(from.Cluster), result.TakenAt.Format(time.DateTime))
-	}
-	var incomplete error
-	if s := from.Settings; s != nil && !s.ManifestLost {
-		summary += formatClusterSettings(s)
-		incomplete = checkSettings(s)
-	}
-	if from.dir != "" {
-		line, err := checkOtherBackups(ctx, app, from, &result)
-		summary += line
-		incomplete = errors.Join(incomplete, err)
-	}
-	return errors.Join(app.PrintResult(asJSON, result, summary), incomplete)
-}
-
-// checkOtherBackups checks the other backups in the directory, and returns a line for the summary.
-func checkOtherBackups(
-	ctx context.Context, app *command.App, from *restoreSource, result *dryRunSummary,
-) (line string, err error) {
-	app.ShowProgress("checking the other backups")
-	defer app.ShowProgress("")
-	result.OtherBackups, result.Damaged, err = new(backup.SeriesCheck).Run(ctx, from.dir, from.path)
-	others := humanize.Plural(result.OtherBackups, "other backup")
-	switch {
-	case err != nil || result.OtherBackups == 0:
-		return "", err
-	case len(result.Damaged) == 0:
-		return others + " checked, no damage found\n", nil
-	}
-	line = fmt.Sprintf("%s checked, %d damaged\n", others, len(result.Damaged))
-	return line, fmt.Errorf("%s\n%s: earlier backups are corrupt",
-		formatDamage(result.Damaged), humanize.Printable(from.dir))
 }

@@ -66,8 +66,6 @@ func highestBallot(states []api.ReplicaState) string {
 
 // formatReplicaStates shows the record of a strong key on each replica.
 func formatReplicaStates(e *api.Explanation) string {
-	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n",
-		render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	best := highestBallot(e.States)
 	t := render.NewTable("NODE", "STORES", "BALLOT", "PROMISED")
 	var notes []string // One per version: replicas with the same ballot store the same record
@@ -94,6 +92,16 @@ func formatReplicaStates(e *api.Explanation) string {
 			notes = append(notes, note)
 		}
 	}
+	return formatExplanation(e, t, notes)
+}
+
+// formatExplanation puts a heading above the table of replicas, and the notes below it.
+func formatExplanation(e *api.Explanation, t *render.Table, notes []string) string {
+	head := render.Truncate(humanize.Printable(e.Key), 60) + ": "
+	if e.AlwaysWritable {
+		head += "always writable, "
+	}
+	head += fmt.Sprintf("bucket %d, epoch %d, coordinated by %s\n\n", e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	text := render.Wrap(head, "  ") + t.String()
 	for _, note := range notes {
 		text += "\n" + render.Wrap(humanize.Printable(note), "  ") + "\n"
@@ -101,17 +109,20 @@ func formatReplicaStates(e *api.Explanation) string {
 	return text
 }
 
+func formatExpiry(expiry int64) string {
+	if expiry == 0 {
+		return "never expires"
+	}
+	return "expires " + time.UnixMilli(expiry).UTC().Format(time.RFC3339)
+}
+
 // formatRecord describes a replica's record, or returns "" if it has none.
 func formatRecord(h *api.ReplicaState) string {
 	if !h.Exists && !h.Tombstone && !h.Flushed {
 		return ""
 	}
-	expires := "never expires"
-	if h.Expiry != 0 {
-		expires = "expires " + time.UnixMilli(h.Expiry).UTC().Format(time.RFC3339)
-	}
 	return fmt.Sprintf("%s: %s, checksum %s, cas unique %d, flags %d, accepted in epoch %d, %s",
-		h.Ballot, humanize.Plural(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, expires)
+		h.Ballot, humanize.Plural(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, formatExpiry(h.Expiry))
 }
 
 // formatVersions shows which versions of an always-writable key each replica has.
@@ -139,13 +150,7 @@ func formatVersions(e *api.Explanation) string {
 	if len(digests) > 1 {
 		notes = append(notes, "The replicas differ. A write is in flight, or repair has yet to reach this key.")
 	}
-	head := fmt.Sprintf("%s: always writable, bucket %d, epoch %d, coordinated by %s\n\n",
-		render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
-	text := render.Wrap(head, "  ") + t.String()
-	for _, note := range notes {
-		text += "\n" + render.Wrap(humanize.Printable(note), "  ") + "\n"
-	}
-	return text
+	return formatExplanation(e, t, notes)
 }
 
 func versionState(v *api.KeyVersion) string {
@@ -161,10 +166,6 @@ func versionState(v *api.KeyVersion) string {
 }
 
 func formatVersion(v *api.KeyVersion) string {
-	expires := "never expires"
-	if v.Expiry != 0 {
-		expires = "expires " + time.UnixMilli(v.Expiry).UTC().Format(time.RFC3339)
-	}
 	return fmt.Sprintf("%s: %s, checksum %s, flags %d, %s",
-		v.ID, humanize.Plural(v.Size, "byte"), v.Checksum, v.Flags, expires)
+		v.ID, humanize.Plural(v.Size, "byte"), v.Checksum, v.Flags, formatExpiry(v.Expiry))
 }

@@ -80,7 +80,7 @@ func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 		}
 		// A container's mount often shows only a subtree of the hierarchy.
 		subtree, mountPoint := mountPathDecoder.Replace(mount[3]), mountPathDecoder.Replace(mount[4])
-		if group == "" || !isWithin(group, subtree) || isWithin(group, "/..") {
+		if group == "" || !mounts.IsWithin(group, subtree) || mounts.IsWithin(group, "/..") {
 			continue
 		}
 		for dir := path.Clean("/" + strings.TrimPrefix(group, subtree)); ; dir = path.Dir(dir) {
@@ -93,11 +93,6 @@ func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 		}
 	}
 	return files
-}
-
-// isWithin reports whether the path name is dir or is below it.
-func isWithin(name, dir string) bool {
-	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }
 
 // ReadPhysicalMemory returns the machine's memory in bytes, or 0 if it is unknown. root is the file system's root.

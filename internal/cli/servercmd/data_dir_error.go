@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/pflag"
@@ -61,14 +60,14 @@ func explainDataDirError(app *command.App, dataDir string, err error) error {
 	if dirErr != nil || failedErr != nil {
 		return err
 	}
-	concernsDataDir := isWithin(failed, dir) || isWithin(dir, failed)
+	concernsDataDir := mounts.IsWithin(failed, dir) || mounts.IsWithin(dir, failed)
 	if !concernsDataDir {
 		return err
 	}
 	_, systemd := app.Env("INVOCATION_ID") // systemd sets it for each unit
 	readOnly := errors.Is(err, syscall.EROFS)
 	denied := errors.Is(err, fs.ErrPermission)
-	isInHome := isWithin(dir, "/home") || isWithin(dir, "/root") || isWithin(dir, "/run/user")
+	isInHome := mounts.IsWithin(dir, "/home") || mounts.IsWithin(dir, "/root") || mounts.IsWithin(dir, "/run/user")
 	const edit = "run 'systemctl edit unkai' and add these settings under [Service]"
 	create := fmt.Sprintf("create the directory with 'install -d -o unkai -g unkai -m 700 %s'", dir)
 	switch {
@@ -85,9 +84,4 @@ func explainDataDirError(app *command.App, dataDir string, err error) error {
 		return fmt.Errorf("%w\nmount a writable volume at %s, or choose another directory with --data", err, dir)
 	}
 	return err
-}
-
-// isWithin reports whether the path name is dir or is below it.
-func isWithin(name, dir string) bool {
-	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

@@ -56,21 +56,18 @@ func explainStatus(address string, r Response) error {
 	return errcode.Wrap(r.Code, err)
 }
 
-// stripURL unwraps a url.Error, because its text repeats the address.
-func stripURL(err error) error {
-	if urlErr, ok := errors.AsType[*url.Error](err); ok {
-		return urlErr.Err
-	}
-	return err
-}
-
 // explainRequestError turns a transport error into advice for the operator.
 func explainRequestError(address string, err error) error {
-	err = stripURL(err)
-	if reason := explainTLSError(address, err); reason != nil {
-		return handshakeError{reason}
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
+		err = urlErr.Err // The text of urlErr repeats the address
 	}
-	switch {
+	switch tlsReason := certs.ExplainError(err); {
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return handshakeError{
+			fmt.Errorf("the node at %s does not use TLS on that port: omit --tls-ca and https://", address),
+		}
+	case tlsReason != err: //nolint:errorlint // Tests identity, not wrapping
+		return handshakeError{fmt.Errorf("TLS handshake with %s failed: %w", address, tlsReason)}
 	case errors.Is(err, syscall.ECONNREFUSED) && IsLoopback(address):
 		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http",
 			address, Client{Address: address}.HTTPFlag())
@@ -102,17 +99,6 @@ func isNotHTTP(err error) bool {
 		}
 	}
 	return false
-}
-
-// explainTLSError explains a failed TLS handshake with a node. It returns nil for other errors.
-func explainTLSError(address string, err error) error {
-	if errors.Is(err, http.ErrSchemeMismatch) {
-		return fmt.Errorf("the node at %s does not use TLS on that port: omit --tls-ca and https://", address)
-	}
-	if reason := certs.ExplainError(err); reason != err { //nolint:errorlint // Tests identity, not wrapping
-		return fmt.Errorf("TLS handshake with %s failed: %w", address, reason)
-	}
-	return nil
 }
 
 // notHTTPError reports that the server closed the connection or did not respond with HTTP.
