@@ -180,7 +180,7 @@ func (a *Account) grantWaiters() {
 // held.
 func (a *Account) tryGrant(q *queue, w *waiter) bool {
 	c := w.consumer
-	// They must not delay small requests.
+	// The overdrafts do not count against the headroom, because they must not delay small requests.
 	debts := a.queues[Forwarded].debt() + a.queues[Shared].debt() + a.queues[Client].debt()
 	if !c.takeIfLeft(w.bytes, w.headroom-debts) {
 		if q.debtor == nil {

@@ -27,7 +27,8 @@ var ConnectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "t
 var addressSettings = []string{"http", "endpoint", "endpoints", "metrics"}
 
 // BindConnection adds the flags that every client command shares, except for the address. It wraps
-// cmd.RunE, which must be set, so that the settings and the login file are read first.
+// cmd.RunE, which must be set, so that the settings and the login file are read first. A wrapper that is added after
+// this call runs before the settings are loaded, and sees only the command line.
 func (o *Options) BindConnection(app *App, cmd *cobra.Command) *cobra.Command {
 	f := cmd.Flags()
 	f.String(ConfigFlag, "", "TOML file with http, login and tls-* settings, or a node's configuration file")

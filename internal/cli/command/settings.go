@@ -24,13 +24,14 @@ import (
 // ConfigFlag names the configuration file. The file cannot set it.
 const ConfigFlag = "config"
 
-// commandLineOnly lists the flags that the environment and the file cannot set.
+// commandLineOnly lists the flags that the environment and the file cannot set in any command. A command adds its own
+// with MarkCommandLineOnly.
 var commandLineOnly = []string{
 	"help", "json", "yes", "wait", "verbose", IfNotExistsFlag, ConfigFlag, "max-ttl", "max-bytes", "evict", "home",
 	"local", "lost", "new-identity", "acknowledge",
 }
 
-// commandLineOnlyAnnotation marks such a flag if other commands have a setting of the same name.
+// commandLineOnlyAnnotation marks such a flag of one command. Another command may have a setting of that name.
 const commandLineOnlyAnnotation = "command-line-only"
 
 // MarkCommandLineOnly keeps the environment and the file from setting the named flags.
