@@ -40,7 +40,9 @@ func TestEvictionOfExistingKeysNeedsConfirmation(t *testing.T) {
 	runExpecting(t, exitOK, "namespace", "set", "", "--evict", "--yes", httpFlag(n))
 	checkContains(t, "remove", runExpecting(t, exitUsage, "namespace", "remove", "session:", httpFlag(n)), "can be evicted", "--yes")
 	// This is the request that the last release sends.
-	if _, _, err := adminclient.ChangeNamespace.Post(t.Context(), clientOf(n), api.NamespaceRequest{Action: "remove", Prefix: "session:"}); err == nil || !strings.Contains(err.Error(), "allow_eviction") {
+	removal := api.NamespaceRequest{Action: "remove", Prefix: "session:"}
+	_, _, err := adminclient.ChangeNamespace.Post(t.Context(), clientOf(n), removal)
+	if err == nil || !strings.Contains(err.Error(), "allow_eviction") {
 		t.Errorf("an unconfirmed request: %v", err)
 	}
 	runExpecting(t, exitOK, "namespace", "remove", "session:", "--yes", httpFlag(n))

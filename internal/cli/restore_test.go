@@ -183,7 +183,8 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("hashes are private", func(t *testing.T) {
 		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpFlag(source), reader)
-		_, raw, err := adminclient.ExportUsers.Get(t.Context(), clientOf(source).WithLogin(&adminclient.Login{Name: "reader", Password: "secret3"}))
+		reader := clientOf(source).WithLogin(&adminclient.Login{Name: "reader", Password: "secret3"})
+		_, raw, err := adminclient.ExportUsers.Get(t.Context(), reader)
 		if errcode.Of(err) != errcode.PermissionDenied {
 			t.Errorf("%s %v", raw, err)
 		}

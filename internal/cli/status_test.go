@@ -64,7 +64,8 @@ func TestStatus(t *testing.T) {
 		{"forecasts", serveRoute(t, "/v1/status", 200, forecastStatus), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
 		{"error", serveRoute(t, "/v1/status", 500, "oops"), 1, nil, []string{"500"}},
 		{"another server", serveRoute(t, "/v1/status", 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},
-		{"another server's JSON", serveRoute(t, "/v1/status", 200, `{"ok":true,"findings":null}`), 1, nil, []string{"is not from an Unkai node"}},
+		{"another server's JSON", serveRoute(t, "/v1/status", 200, `{"ok":true,"findings":null}`), 1, nil,
+			[]string{"is not from an Unkai node"}},
 		{"unreachable", testenv.RefusingAddr(t), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -40,7 +40,8 @@ func newAutoReplaceCommand(app *command.App) *cobra.Command {
 			}
 			after = d.Seconds()
 		}
-		j, body, err := adminclient.ControlJob.Post(ctx, opts.Client, api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
+		action := api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after}
+		j, body, err := adminclient.ControlJob.Post(ctx, opts.Client, action)
 		if err != nil {
 			return err
 		}

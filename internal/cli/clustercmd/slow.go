@@ -38,7 +38,8 @@ func newSlowCommand(app *command.App) *cobra.Command {
 		var s api.SlowLog
 		var body []byte
 		if above != 0 {
-			s, body, err = adminclient.SetSlowThreshold.Post(ctx, opts.Client, api.SlowLogRequest{ThresholdSeconds: above.Seconds()})
+			req := api.SlowLogRequest{ThresholdSeconds: above.Seconds()}
+			s, body, err = adminclient.SetSlowThreshold.Post(ctx, opts.Client, req)
 		} else {
 			s, body, err = adminclient.SlowLog.Get(ctx, opts.Client)
 		}

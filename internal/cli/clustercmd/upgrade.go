@@ -71,7 +71,8 @@ func newFinishUpgradeCommand(app *command.App) *cobra.Command {
 		}
 		// The server checks the nodes again, and returns a conflict if one still blocks the upgrade. It changes
 		// nothing if the cluster already has this level.
-		_, body, err := adminclient.FinishUpgrade.Post(ctx, opts.Client, api.FinishUpgradeRequest{FeatureLevel: u.NextLevel})
+		req := api.FinishUpgradeRequest{FeatureLevel: u.NextLevel}
+		_, body, err := adminclient.FinishUpgrade.Post(ctx, opts.Client, req)
 		switch {
 		case err != nil:
 			return err

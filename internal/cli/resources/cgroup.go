@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"unkai/internal/base/mounts"
 )
 
 // unlimitedMemory is less than the huge value by which cgroup v1 reports that there is no limit.
@@ -52,7 +54,7 @@ var mountPathDecoder = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\
 
 // listMemoryLimitFiles returns the files that can limit the memory of a process. Its arguments are
 // the contents of /proc/self/cgroup and /proc/self/mountinfo; see cgroups(7) and proc(5).
-func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
+func listMemoryLimitFiles(cgroups, mountTable string) (files []string) {
 	var groupV1, groupV2 string
 	for line := range strings.SplitSeq(cgroups, "\n") {
 		// A line is ID:CONTROLLERS:PATH. That of cgroup v2 has no controllers.
@@ -64,7 +66,7 @@ func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 			groupV1 = f[2]
 		}
 	}
-	for line := range strings.SplitSeq(mounts, "\n") {
+	for line := range strings.SplitSeq(mountTable, "\n") {
 		// The fourth and fifth fields are the mounted subtree and the mount point. After the dash come the
 		// type, the source and the options of the file system.
 		before, after, _ := strings.Cut(line, " - ")

@@ -142,7 +142,8 @@ func (t *Target) addTemporaryUser(ctx context.Context) (*adminclient.Login, erro
 }
 
 func (t *Target) removeTemporaryUser(ctx context.Context) error {
-	if _, _, err := adminclient.ChangeUser.Post(ctx, t.admin, api.UserRequest{Action: "remove", Name: t.temporaryUser}); err != nil {
+	req := api.UserRequest{Action: "remove", Name: t.temporaryUser}
+	if _, _, err := adminclient.ChangeUser.Post(ctx, t.admin, req); err != nil {
 		return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s",
 			t.temporaryUser, err.Error())
 	}
