@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
-	"unkai/internal/base/sample"
 )
 
 type row struct {
@@ -15,7 +15,7 @@ type row struct {
 }
 
 func (r row) percentages() []float64 {
-	return sample.Collect(r.Timely, func(rate float64) float64 { return 100 * rate / max(r.Capacity, 1) })
+	return aggregate.Collect(r.Timely, func(rate float64) float64 { return 100 * rate / max(r.Capacity, 1) })
 }
 
 // report has one step for each factor. The last step returns to half the capacity, to show whether a system

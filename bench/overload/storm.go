@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/system"
-	"unkai/internal/base/sample"
 )
 
 // storm is the benchmark "overload storm". Its clients open a connection whenever none is idle, so the
@@ -125,7 +125,7 @@ type stormRun struct {
 }
 
 func (r stormRun) toPercent(rates []float64) []float64 {
-	return sample.Collect(rates, func(rate float64) float64 { return 100 * rate / r.Capacity })
+	return aggregate.Collect(rates, func(rate float64) float64 { return 100 * rate / r.Capacity })
 }
 
 // steadyPercents returns the successes of each second after the warm-up, in percent of the capacity.
@@ -162,10 +162,10 @@ func (r *stormReport) Print(m *harness.Markdown) {
 	}
 	for _, name := range names {
 		runs := runsOf[name]
-		capacity := sample.Collect(runs, func(run stormRun) float64 { return run.Capacity })
-		served := sample.Collect(runs, stormRun.percentServed)
-		worstSecond := slices.Min(sample.Collect(runs, stormRun.worstSecond))
-		recovery := slices.Max(sample.Collect(runs, stormRun.recoverySeconds))
+		capacity := aggregate.Collect(runs, func(run stormRun) float64 { return run.Capacity })
+		served := aggregate.Collect(runs, stormRun.percentServed)
+		worstSecond := slices.Min(aggregate.Collect(runs, stormRun.worstSecond))
+		recovery := slices.Max(aggregate.Collect(runs, stormRun.recoverySeconds))
 		m.Row("%s | %s | %.0f | %.0f | %.0f | %s",
 			name, harness.FormatNumber(capacity.Median()), served.Median(), slices.Min(served), worstSecond, formatRecovery(recovery))
 	}

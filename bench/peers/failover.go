@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
-	"unkai/internal/base/sample"
 	"unkai/internal/base/wait"
 )
 
@@ -153,6 +153,6 @@ func (res *failoverResult) recordGap(from, to, killedAt time.Duration) {
 	}
 }
 
-func p99(latencies []time.Duration) float64 { return toMillis(sample.Quantile(latencies, 0.99)) }
+func p99(latencies []time.Duration) float64 { return toMillis(aggregate.Quantile(latencies, 0.99)) }
 
 func toMillis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

@@ -3,6 +3,7 @@ package main
 import (
 	"slices"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/internal/base/sample"
 )
@@ -50,7 +51,7 @@ func (r *report) roundsOf(name string) []roundResult {
 
 // collect returns one metric of a system in each round of a phase.
 func (r *report) collect(name string, ph phase, metric func(loadResult) float64) sample.Values {
-	return sample.Collect(r.roundsOf(name), func(m roundResult) float64 { return metric(*ph.result(&m)) })
+	return aggregate.Collect(r.roundsOf(name), func(m roundResult) float64 { return metric(*ph.result(&m)) })
 }
 
 func (r *report) computeRatios() {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
@@ -50,7 +51,7 @@ func (b *benchmark) measureFairness(ctx context.Context) error {
 		rounds[s.Name] = append(rounds[s.Name], r)
 	}
 	addRow := func(name string, metric func(fairnessRound) float64) {
-		b.addRow(name, func(build string) sample.Values { return sample.Collect(rounds[build], metric) })
+		b.addRow(name, func(build string) sample.Values { return aggregate.Collect(rounds[build], metric) })
 	}
 	addRow("Three nodes, p99 of 500 requests of 1 kB per second (ms)", func(r fairnessRound) float64 { return r.p99Alone })
 	addRow("The same beside three pipelines of 100 kB sets (ms)", func(r fairnessRound) float64 { return r.p99Together })

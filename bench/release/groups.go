@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
@@ -150,7 +151,7 @@ func (b *benchmark) measureTouch(ctx context.Context) error {
 	}
 	for i, size := range []string{"100 B", "16 kB"} {
 		b.addRow("Three nodes, bytes written per touch of "+size, func(build string) sample.Values {
-			return sample.Collect(r[i][build], func(r system.Result) float64 { return r.PerRequest(r.Used.Written) })
+			return aggregate.Collect(r[i][build], func(r system.Result) float64 { return r.PerRequest(r.Used.Written) })
 		})
 		b.addRow("Three nodes, CPU per touch of "+size+" (µs)", r[i].CPU)
 	}
@@ -225,7 +226,7 @@ func (b *benchmark) measureIdle(ctx context.Context) error {
 		return err
 	}
 	b.addRow("Idle CPU per node, eight nodes (% of a core)", func(build string) sample.Values {
-		return sample.Collect(r[0][build], func(r system.Result) float64 {
+		return aggregate.Collect(r[0][build], func(r system.Result) float64 {
 			return 100 * r.Used.CPU.Seconds() / r.Elapsed.Seconds() / float64(idleNodes[0].Nodes)
 		})
 	})

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/system"
 	"unkai/internal/base/sample"
@@ -53,10 +54,10 @@ func (b *benchmark) measurePipelines(ctx context.Context) error {
 			rounds[s.Name] = append(rounds[s.Name], r)
 		}
 		b.addRow(name+", writes per second", func(build string) sample.Values {
-			return sample.Collect(rounds[build], func(r pipelineRound) float64 { return r.rate })
+			return aggregate.Collect(rounds[build], func(r pipelineRound) float64 { return r.rate })
 		})
 		b.addRow("The same, CPU per write (µs)", func(build string) sample.Values {
-			return sample.Collect(rounds[build], func(r pipelineRound) float64 { return r.cpu })
+			return aggregate.Collect(rounds[build], func(r pipelineRound) float64 { return r.cpu })
 		})
 	}
 	return nil

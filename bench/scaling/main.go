@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"strings"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/system"
-	"unkai/internal/base/sample"
 )
 
 func main() { harness.Main("scaling", new(benchmark)) }
@@ -107,7 +107,7 @@ func (b *benchmark) Print(out *harness.Markdown) {
 			if name != baseline {
 				relative = harness.FormatRatio(l.Results.Rates(name), l.Results.Rates(baseline))
 			}
-			nodeCPU := sample.Collect(l.Results[name], system.Result.NodeCPUMicros).Median()
+			nodeCPU := aggregate.Collect(l.Results[name], system.Result.NodeCPUMicros).Median()
 			cores := l.Results.Rates(name).Median() * nodeCPU / 1e6
 			medians := l.Results.FormatMedians(name)
 			if b.Gateway {

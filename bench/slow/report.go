@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
-	"unkai/internal/base/sample"
 )
 
 const (
@@ -43,7 +43,7 @@ func summarize(outcomes []load.Outcome, from, to time.Duration) period {
 		latencies = append(latencies, o.Latency)
 	}
 	p.Requests = len(latencies)
-	p.P99Millis = sample.Quantile(latencies, 0.99).Seconds() * 1000
+	p.P99Millis = aggregate.Quantile(latencies, 0.99).Seconds() * 1000
 	return p
 }
 
@@ -92,10 +92,14 @@ func (b *benchmark) drawChart(rows []row) harness.LineChart {
 		failed := harness.Plot{Title: group[0].Fault + ": errors (%)"}
 		latency := harness.Plot{Title: "p99 (ms, logarithmic)", IsLog: true}
 		for _, row := range group {
-			failed.Lines = append(failed.Lines, sample.Collect(row.Timeline, func(p period) float64 { return 100 * float64(p.Errors) / float64(max(p.Requests, 1)) }))
-			latency.Lines = append(latency.Lines, sample.Collect(row.Timeline, func(p period) float64 { return p.P99Millis }))
+			failed.Lines = append(failed.Lines, aggregate.Collect(row.Timeline, func(p period) float64 {
+				return 100 * float64(p.Errors) / float64(max(p.Requests, 1))
+			}))
+			latency.Lines = append(latency.Lines, aggregate.Collect(row.Timeline, func(p period) float64 {
+				return p.P99Millis
+			}))
 		}
-		failed.X = sample.Collect(group[0].Timeline, func(p period) float64 { return p.Start })
+		failed.X = aggregate.Collect(group[0].Timeline, func(p period) float64 { return p.Start })
 		latency.X = failed.X
 		chart.Plots = append(chart.Plots, failed, latency)
 	}

@@ -7,12 +7,13 @@ import (
 	"sync"
 	"time"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
 	"unkai/bench/internal/wire"
 	"unkai/internal/base/child"
-	"unkai/internal/base/sample"
 	"unkai/internal/base/wait"
+	"unkai/internal/test/procfs"
 )
 
 const (
@@ -55,7 +56,7 @@ func (s scenario) run(ctx context.Context, server *system.Server, d time.Duratio
 	r.Quiet, r.P99 = s.quiet.run(runCtx, server, d)
 	cpuAfter, afterErr := node.CPUTime()
 	r.Cores = (cpuAfter - cpuBefore).Seconds() / time.Since(start).Seconds()
-	peakKiB, memoryErr := node.ReadProcField("status", "VmHWM")
+	peakKiB, memoryErr := procfs.ReadField(node.Cmd.Process.Pid, "status", "VmHWM")
 	r.PeakMemory = peakKiB << 10
 	cancel()
 	r.Noisy = awaitNoise()
@@ -125,5 +126,5 @@ func (t quietTenant) run(ctx context.Context, s *system.Server, d time.Duration)
 		total.Add(tallyOf(outcome.Err))
 		latencies = append(latencies, outcome.Latency)
 	}
-	return total, sample.Quantile(latencies, 0.99)
+	return total, aggregate.Quantile(latencies, 0.99)
 }

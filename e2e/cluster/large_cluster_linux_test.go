@@ -17,6 +17,7 @@ import (
 	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/base/child"
+	"unkai/internal/test/procfs"
 	"unkai/internal/test/testenv"
 )
 
@@ -246,7 +247,7 @@ func (c *largeCluster) measureUsage() (u resourceUsage) {
 	for _, m := range c.Members {
 		dir := fmt.Sprintf("/proc/%d/", m.Cmd.Process.Pid)
 		read := func(file, name string) float64 {
-			value, err := m.ReadProcField(file, name)
+			value, err := procfs.ReadField(m.Cmd.Process.Pid, file, name)
 			if err != nil {
 				c.T.Fatal(err)
 			}

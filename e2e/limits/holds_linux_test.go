@@ -12,6 +12,7 @@ import (
 
 	"unkai/e2e/internal/cgroup"
 	"unkai/e2e/internal/harness"
+	"unkai/internal/test/procfs"
 	"unkai/internal/test/redistest"
 )
 
@@ -61,7 +62,7 @@ func TestStalledPipelinesStayWithinMemoryLimit(t *testing.T) {
 		}
 	}
 	harness.Pause(6 * time.Second)
-	peak, err := m.ReadProcField("status", "VmHWM")
+	peak, err := procfs.ReadField(m.Cmd.Process.Pid, "status", "VmHWM")
 	if err != nil || peak<<10 > limit*7/8 {
 		t.Errorf("the node has used %d MiB: %v", peak>>10, err)
 	}

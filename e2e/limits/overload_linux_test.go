@@ -13,6 +13,7 @@ import (
 	"unkai/e2e/internal/cgroup"
 	"unkai/e2e/internal/harness"
 	"unkai/internal/base/wait"
+	"unkai/internal/test/procfs"
 	"unkai/internal/test/testenv"
 )
 
@@ -138,7 +139,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	checkAlive := func() {
 		var peaks []int64
 		for _, m := range c.Members {
-			peak, err := m.ReadProcField("status", "VmHWM")
+			peak, err := procfs.ReadField(m.Cmd.Process.Pid, "status", "VmHWM")
 			if err != nil {
 				t.Fatalf("%s was killed: %v", m.Name, err)
 			}

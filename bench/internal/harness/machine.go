@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/base/sample"
+	"unkai/bench/internal/aggregate"
 )
 
 // describeDisk returns the file system type and device of dir. It rejects in-memory file systems,
@@ -69,7 +69,7 @@ func MeasureFsync(dir string) (_ time.Duration, err error) {
 		}
 		times[i] = time.Since(start)
 	}
-	return sample.Quantile(times, 0.5), nil
+	return aggregate.Quantile(times, 0.5), nil
 }
 
 // DescribeCPU returns the number of cores, and their model if the kernel reports one.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/system"
 	"unkai/internal/base/sample"
 )
@@ -66,7 +67,7 @@ func (r Results) FormatMedians(server string) string {
 		func(r system.Result) float64 { return r.P99.Seconds() * 1000 },
 		system.Result.CPUMicros,
 	} {
-		cells = append(cells, FormatNumber(sample.Collect(r[server], metric).Median()))
+		cells = append(cells, FormatNumber(aggregate.Collect(r[server], metric).Median()))
 	}
 	return strings.Join(cells, " | ")
 }

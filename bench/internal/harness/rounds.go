@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
 	"unkai/internal/base/sample"
@@ -23,12 +24,12 @@ type Results map[string][]system.Result
 
 // Rates returns a server's requests per second in each round.
 func (r Results) Rates(server string) sample.Values {
-	return sample.Collect(r[server], system.Result.PerSecond)
+	return aggregate.Collect(r[server], system.Result.PerSecond)
 }
 
 // CPU returns a server's CPU time per request in each round, in microseconds.
 func (r Results) CPU(server string) sample.Values {
-	return sample.Collect(r[server], system.Result.CPUMicros)
+	return aggregate.Collect(r[server], system.Result.CPUMicros)
 }
 
 // Fill sends set(key) for each key in [from, to) to all servers, and returns the results. The

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"unkai/bench/internal/aggregate"
 	"unkai/bench/internal/load"
 	"unkai/internal/base/child"
-	"unkai/internal/base/sample"
 	"unkai/internal/base/wait"
 )
 
@@ -58,7 +58,7 @@ func (s *Server) Run(ctx context.Context, conns int, w load.Workload, d time.Dur
 		r.Elapsed, r.ClientCPU = time.Since(start), child.SelfCPUTime()-cpu
 		return ctx.Err()
 	})
-	r.P50, r.P99 = sample.Quantile(latencies, 0.5), sample.Quantile(latencies, 0.99)
+	r.P50, r.P99 = aggregate.Quantile(latencies, 0.5), aggregate.Quantile(latencies, 0.99)
 	return r, err
 }
 

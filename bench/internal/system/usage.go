@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"unkai/internal/test/procfs"
 )
 
 // Usage is the total resource use of a server's processes.
@@ -41,7 +43,7 @@ func (s *Server) Usage() (u Usage, _ error) {
 	for i, p := range s.Procs {
 		cpu, err := p.CPUTime()
 		read := func(file, name string) int64 {
-			n, readErr := p.ReadProcField(file, name)
+			n, readErr := procfs.ReadField(p.Cmd.Process.Pid, file, name)
 			err = cmp.Or(err, readErr)
 			return n
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/base/child"
+	"unkai/internal/test/procfs"
 	"unkai/internal/test/testenv"
 )
 
@@ -204,7 +205,7 @@ func (p *Process) CheckServing() error {
 // ResidentBytes returns the resident set size (RSS) of the process.
 func (p *Process) ResidentBytes(t testing.TB) int64 {
 	t.Helper()
-	kb, err := p.ReadProcField("status", "VmRSS")
+	kb, err := procfs.ReadField(p.Cmd.Process.Pid, "status", "VmRSS")
 	if err != nil {
 		testenv.SkipOrFailInCI(t, "cannot read the memory usage of a process: %v", err)
 	}

@@ -9,8 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -120,19 +118,4 @@ func FreeAddrs(n int) (addrs []string, err error) {
 		addrs = append(addrs, l.Addr().String())
 	}
 	return addrs, nil
-}
-
-// ReadProcField returns the number in the line "name: number" of a file in Linux's /proc/PID.
-func (p *Process) ReadProcField(file, name string) (int64, error) {
-	path := fmt.Sprintf("/proc/%d/%s", p.Cmd.Process.Pid, file)
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) >= 2 && f[0] == name+":" {
-			return strconv.ParseInt(f[1], 10, 64)
-		}
-	}
-	return 0, fmt.Errorf("%s has no field %s", path, name)
 }

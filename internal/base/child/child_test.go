@@ -75,12 +75,6 @@ func TestResourceUse(t *testing.T) {
 		t.Errorf("CPU time: got %v, %v", got, err)
 	}
 	p := startScript(t, "echo; exec sleep 600")
-	if got, err := p.ReadProcField("status", "PPid"); err != nil || got != int64(os.Getpid()) {
-		t.Errorf("parent: got %d, %v", got, err)
-	}
-	if _, err := p.ReadProcField("status", "PP"); err == nil {
-		t.Error("a missing field was accepted")
-	}
 	if err := p.Kill(); err != nil {
 		t.Fatal(err)
 	}
