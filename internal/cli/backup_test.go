@@ -84,7 +84,7 @@ func TestBackupDoesNotRetryWhenForbidden(t *testing.T) {
 			return http.StatusOK, `{"cluster":"aa","buckets":1}`
 		}
 		if strings.HasPrefix(path, "GET ") {
-			return http.StatusOK, "{}"
+			return http.StatusOK, `{"state":"serving"}`
 		}
 		return http.StatusForbidden, "you may not operate"
 	})
