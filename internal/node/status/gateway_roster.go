@@ -80,7 +80,9 @@ func (r *gatewayRoster) record(id kv.NodeID, report *api.GatewayReport, findAddr
 	}
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
 	g.IP = findAddress()
-	g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
+	if report.Process != nil {
+		g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
+	}
 	g.IsEphemeral = report.Ephemeral
 	g.seenAt, g.heardAt, g.isDirect = now, now, true
 	r.mu.Lock()

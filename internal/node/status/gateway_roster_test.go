@@ -212,3 +212,11 @@ func TestGatewayEvents(t *testing.T) {
 		}
 	})
 }
+
+func TestRosterAcceptsAnEmptyReport(t *testing.T) {
+	var r gatewayRoster
+	r.record(1, &api.GatewayReport{}, func() string { return "10.0.0.1" })
+	if got := r.listExpected(); len(got) != 1 || got[0].Target != "" {
+		t.Errorf("got %+v, want one gateway without a metrics target", got)
+	}
+}
