@@ -17,6 +17,7 @@ type NamespaceList struct {
 	CountAgeSeconds *float64 `json:"counted_seconds"`
 	Unresponsive    []string `json:"silent"`
 	// Flushes has the last flush of each prefix that was flushed or spared. The longest prefix of a key applies.
+	// It is empty unless the client has the backup permission.
 	Flushes []Flush `json:"flushes,omitempty"`
 }
 

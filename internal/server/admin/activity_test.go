@@ -144,3 +144,36 @@ func TestOnlyReadersSeeBinaryKeysInBase64(t *testing.T) {
 		}
 	}
 }
+
+type flushedCluster struct{ fakeCluster }
+
+func (flushedCluster) Namespaces(context.Context) (api.NamespaceList, error) {
+	return api.NamespaceList{Flushes: []api.Flush{{Prefix: []byte("app2:session"), Epoch: 7}}}, nil
+}
+
+// A flushed prefix can be a whole key, so only a user who may copy all keys sees it.
+func TestOnlyBackupsSeeFlushedPrefixes(t *testing.T) {
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
+	if err != nil {
+		t.Fatal(err)
+	}
+	top := &topology.Topology{AuthRequired: true, Users: []topology.User{
+		{Name: "ops", Permissions: access.Operate, PasswordHash: string(hash)},
+		{Name: "backup", Permissions: access.Backup, PasswordHash: string(hash)},
+		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
+		{Name: "app1", Permissions: access.Read, Prefixes: [][]byte{[]byte("app1:")}, PasswordHash: string(hash)},
+	}}
+	s := New(Config{
+		Status: fixedStatus(servingStatus()), Cluster: fakeCluster{}, Operator: flushedCluster{},
+		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}),
+		Log:           slog.New(slog.DiscardHandler),
+	})
+	for user, want := range map[string]bool{"ops": true, "backup": true, "watcher": false, "app1": false} {
+		r, w := httptest.NewRequest("GET", "/v1/namespaces", nil), httptest.NewRecorder()
+		r.SetBasicAuth(user, "secret")
+		s.http.Handler.ServeHTTP(w, r)
+		if w.Code != 200 || strings.Contains(w.Body.String(), "flushes") != want {
+			t.Errorf("%s: %d %s", user, w.Code, w.Body)
+		}
+	}
+}

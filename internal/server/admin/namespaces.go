@@ -21,6 +21,9 @@ func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
 				return !grant.AllowsKey(access.Read, []byte(ns.Prefix))
 			})
 		}
+		if grant != nil && !grant.Has(access.Backup) {
+			list.Flushes = nil // A flushed prefix can be a whole key.
+		}
 		return list, err
 	})
 }
