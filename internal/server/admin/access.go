@@ -19,11 +19,18 @@ import (
 // noPermission marks a route that is public or whose handler checks permissions itself.
 const noPermission access.Permission = 0
 
+// anyUser marks a route that requires authentication, but no permission. No grant has this bit.
+const anyUser access.Permission = 1 << 7
+
 // monitorOrBackup marks a route that describes the cluster, and that a backup reads too.
 const monitorOrBackup = access.Monitor | access.Backup
 
 // grantKey is the context key of the *access.Grant of a request that authorize has accepted.
 type grantKey struct{}
+
+// grantOf returns the permissions of a request's client. It panics on a route that has not authenticated the client,
+// so it cannot allow too much.
+func grantOf(ctx context.Context) *access.Grant { return ctx.Value(grantKey{}).(*access.Grant) }
 
 // authorize returns an error unless the client has one of the required permissions. Otherwise it returns the
 // request for the route's handler. That request carries the client's grant, so the client authenticates once.
@@ -48,7 +55,7 @@ func (s *Server) authorize(
 func (s *Server) checkGrant(r *http.Request, grant *access.Grant, required access.Permission) *httpError {
 	isProfile := strings.HasPrefix(r.URL.Path, "/debug/pprof/")
 	switch {
-	case grant == nil:
+	case grant == nil || required == anyUser:
 		return nil
 	case grant.HasAny(required) && (s.cfg.Authenticator.Ready() || !isProfile):
 		return nil // Before the users are known, any client may see the status, but not profiles.
@@ -92,9 +99,6 @@ func describeAction(required access.Permission) string {
 func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.Grant, *httpError) {
 	if s.cfg.Authenticator == nil {
 		return nil, nil
-	}
-	if grant, isKnown := r.Context().Value(grantKey{}).(*access.Grant); isKnown {
-		return grant, nil
 	}
 	client := s.cfg.Authenticator.NewHTTPClient(r)
 	name, password, hasCredentials := parseCredentials(r)

@@ -131,20 +131,19 @@ func (w *auditWriter) Write(b []byte) (int, error) {
 
 // handleEvents lists the recent events. Audit events name users and their addresses, so they
 // require the operate permission, as the list of users does.
-func (s *Server) handleEvents(w http.ResponseWriter, r *http.Request) {
-	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
-		list, err := s.cfg.Events(r.Context())
-		list.AuditHidden = grant != nil && !grant.Has(access.Operate)
-		if list.AuditHidden {
-			list.Events = slices.DeleteFunc(list.Events, func(e api.Event) bool { return e.Kind == api.EventAudit })
+func (s *Server) handleEvents(ctx context.Context) (api.EventList, error) {
+	grant := grantOf(ctx)
+	list, err := s.cfg.Events(ctx)
+	list.AuditHidden = grant != nil && !grant.Has(access.Operate)
+	if list.AuditHidden {
+		list.Events = slices.DeleteFunc(list.Events, func(e api.Event) bool { return e.Kind == api.EventAudit })
+	}
+	for i := range list.Events {
+		if e := &list.Events[i]; !mayReadTarget(grant, e) {
+			e.HideKeyPrefix()
 		}
-		for i := range list.Events {
-			if e := &list.Events[i]; !mayReadTarget(grant, e) {
-				e.HideKeyPrefix()
-			}
-		}
-		return list, err
-	})
+	}
+	return list, err
 }
 
 // mayReadTarget requires the permission for all keys if a gateway has reported the event, because the target lacks the

@@ -62,15 +62,15 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 
 // handleBackupCompleted records the time of a backup. Only the client knows when it has stored all
 // parts.
-func (s *Server) handleBackupCompleted(w http.ResponseWriter, r *http.Request) {
-	s.handleJSON(w, r, &struct{}{}, func() (any, error) { return struct{}{}, s.cfg.RecordBackup(r.Context()) })
+func (s *Server) handleBackupCompleted(ctx context.Context, _ struct{}) (struct{}, error) {
+	return struct{}{}, s.cfg.RecordBackup(ctx)
 }
 
 // handleBackupSync lets a backup read current settings from the other routes, which return the node's own copy.
-func (s *Server) handleBackupSync(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), backupSyncTimeout)
+func (s *Server) handleBackupSync(ctx context.Context) (struct{}, error) {
+	ctx, cancel := context.WithTimeout(ctx, backupSyncTimeout)
 	defer cancel()
-	s.respondJSON(w, func() (any, error) { return struct{}{}, s.cfg.SyncTopology(ctx) })
+	return struct{}{}, s.cfg.SyncTopology(ctx)
 }
 
 // streamWriter extends the write deadline and flushes on each write, so a response can take

@@ -89,26 +89,20 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 	case !q.dryRun:
 		return s.runDelete(w, r, deleter, q)
 	}
-	s.respondJSON(w, func() (any, error) {
-		n, err := clients.Lister().EstimateCount(r.Context(), [][]byte{q.prefix})
-		if err != nil {
-			return nil, err
-		}
-		unreachable, err := deleter.PredictUnreachable(r.Context(), q.prefix)
-		return api.DeleteEstimate{
-			Count: n.Keys, Margin: n.Within,
-			DeleteWarning: newDeleteWarning(unreachable),
-		}, err
-	})
+	n, err := clients.Lister().EstimateCount(r.Context(), [][]byte{q.prefix})
+	if err != nil {
+		return err
+	}
+	unreachable, err := deleter.PredictUnreachable(r.Context(), q.prefix)
+	estimate := api.DeleteEstimate{Count: n.Keys, Margin: n.Within, DeleteWarning: newDeleteWarning(unreachable)}
+	s.respondJSON(w, estimate, err)
 	return nil
 }
 
 // newDeleteWarning describes the nodes that a delete does not reach.
 func newDeleteWarning(unreachable []kv.NodeID) (w api.DeleteWarning) {
-	for _, id := range unreachable {
-		w.Unreachable = append(w.Unreachable, id.String())
-	}
 	if len(unreachable) > 0 {
+		w.Unreachable = api.FormatNodeIDs(unreachable)
 		w.Warning = "unreachable or lagging nodes: " + strings.Join(w.Unreachable, ", ") +
 			". If such a node is still running, it serves the old always-writable keys until it reconnects. " +
 			"Stop it or move its clients to other nodes."

@@ -15,6 +15,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/access"
 	"unkai/internal/peer"
 )
 
@@ -37,7 +38,7 @@ func CollectDiagnostics(
 	// The operate permission does not allow reading keys, and this process may not know who has asked.
 	// A bug report gets the keys of impairments from /v1/nodes instead.
 	redacted := status()
-	redacted.FaultTolerance = redactImpairments(redacted.FaultTolerance, func(key *string, _ *bool) { *key = "" })
+	redacted.FaultTolerance = redactImpairments(redacted.FaultTolerance, &access.Grant{})
 	for i := range events {
 		events[i].HideKeyPrefix()
 	}
@@ -99,7 +100,6 @@ func (s *Server) handleDiagnostics(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.setDeadlines(w, changeTimeout, changeTimeout) // An expired read deadline would cancel the request.
-	s.respondEncoded(w, json.Marshal, func() (any, error) {
-		return s.cfg.Processes.Diagnostics(r.Context(), r.URL.Query().Get("id"))
-	})
+	d, err := s.cfg.Processes.Diagnostics(r.Context(), r.URL.Query().Get("id"))
+	s.respondEncoded(w, json.Marshal, d, err)
 }

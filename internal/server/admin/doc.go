@@ -9,13 +9,13 @@
 //  3. routeKeys serves /v1/keys/KEY without the mux, which would alter some keys.
 //  4. The mux sets the route's write deadline, checks its permission and calls its handler.
 //
-// The routes for keys and the lists of namespaces and users check permissions in their handlers. Routes that
+// The routes for keys and the list of users check permissions in their handlers. Routes that
 // change the cluster or return values reject requests from web pages, except that the status page may read
 // keys. Errors from handlers carry a code in the header api.CodeHeader.
 //
 // A client's permissions are an [access.Grant]. A nil grant allows everything. access.go defines the local user.
 //
-// Most handlers only decode a request and call an interface of [Config]. Package api defines their JSON and its terms.
+// Most handlers only decode a request and call an interface of [Config] (json.go). Package api defines their JSON.
 // A request for a key runs in a [frontend.Session] (keys*.go), and its ETag is described on [conditions]. The metrics
 // (metrics*.go) are derived from an [api.Status]. audit.go records requests in the audit log.
 //

@@ -1,19 +1,17 @@
 package admin
 
 import (
+	"context"
 	"net/http"
 	"strconv"
 
 	"unkai/internal/api"
-	"unkai/internal/core/access"
 )
 
 // handleIdentity returns the ID and addresses of this process to any user.
-func (s *Server) handleIdentity(w http.ResponseWriter, r *http.Request) {
-	s.respondToUser(w, r, func(*access.Grant) (any, error) {
-		status := s.cfg.Status()
-		return api.Identity{Node: status.Node, Gateway: status.Gateway, Addresses: status.Addresses}, nil
-	})
+func (s *Server) handleIdentity(context.Context) (api.Identity, error) {
+	status := s.cfg.Status()
+	return api.Identity{Node: status.Node, Gateway: status.Gateway, Addresses: status.Addresses}, nil
 }
 
 // addClusterHeader lets a client recognize the cluster before it sends credentials or a change. It is absent until

@@ -1,8 +1,8 @@
 package admin
 
 import (
+	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"unkai/internal/api"
@@ -13,32 +13,30 @@ import (
 
 // handleNamespaces lists the namespaces. A client without the monitor or backup permission sees
 // only those whose keys it may read.
-func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
-	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
-		list, err := s.cfg.Operator.Namespaces(r.Context())
-		if grant != nil && !grant.HasAny(monitorOrBackup) {
-			list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool {
-				return !grant.AllowsKey(access.Read, []byte(ns.Prefix))
-			})
-		}
-		if grant != nil && !grant.Has(access.Backup) {
-			list.Flushes = nil // A flushed prefix can be a whole key.
-		}
-		return list, err
-	})
+func (s *Server) handleNamespaces(ctx context.Context) (api.NamespaceList, error) {
+	grant := grantOf(ctx)
+	list, err := s.cfg.Operator.Namespaces(ctx)
+	if grant != nil && !grant.HasAny(monitorOrBackup) {
+		list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool {
+			return !grant.AllowsKey(access.Read, []byte(ns.Prefix))
+		})
+	}
+	if grant != nil && !grant.Has(access.Backup) {
+		list.Flushes = nil // A flushed prefix can be a whole key.
+	}
+	return list, err
 }
 
-func (s *Server) handleSetNamespace(w http.ResponseWriter, r *http.Request) {
-	var req struct {
-		api.NamespaceRequest
-		Prefix *string `json:"prefix"` // Hides NamespaceRequest's field, to tell "" from an omitted value
+type namespaceRequest struct {
+	api.NamespaceRequest
+	Prefix *string `json:"prefix"` // Hides NamespaceRequest's field, to tell "" from an omitted value
+}
+
+func (s *Server) handleSetNamespace(ctx context.Context, req namespaceRequest) (api.NamespaceList, error) {
+	if req.Prefix == nil {
+		return api.NamespaceList{}, fmt.Errorf(`%w: a prefix is required; "" selects all keys that have no other namespace`,
+			api.ErrBadRequest)
 	}
-	s.handleJSON(w, r, &req, func() (any, error) {
-		if req.Prefix == nil {
-			return nil, fmt.Errorf(`%w: a prefix is required; "" selects all keys that have no other namespace`,
-				api.ErrBadRequest)
-		}
-		req.NamespaceRequest.Prefix = *req.Prefix
-		return s.cfg.Operator.SetNamespace(r.Context(), req.NamespaceRequest)
-	})
+	req.NamespaceRequest.Prefix = *req.Prefix
+	return s.cfg.Operator.SetNamespace(ctx, req.NamespaceRequest)
 }

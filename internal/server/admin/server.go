@@ -209,15 +209,36 @@ func (s *Server) newMux() http.Handler {
 	routeList := baseRouteList
 	if s.cfg.Cluster != nil {
 		routeList += clusterRouteList
+		handle("GET /v1/nodes", monitorOrBackup, defaultTimeout, get(s, s.handleNodes))
+		handle("GET /v1/locate", access.Monitor, defaultTimeout, getWithQuery(s, s.handleLocate))
+		handle("GET /v1/explain", access.Operate, defaultTimeout, getWithQuery(s, s.handleExplain))
+		handle("GET /v1/hot", access.Monitor, defaultTimeout, get(s, s.handleHotKeys))
+		handle("GET /v1/history", access.Monitor, defaultTimeout, s.handleHistory)
+		handle("GET /v1/slow", access.Monitor, defaultTimeout, get(s, s.handleSlowLog))
+		handle("POST /v1/slow", access.Operate, defaultTimeout, post(s, s.handleSetSlowThreshold))
+		handle("GET /v1/jobs", monitorOrBackup, defaultTimeout, get(s, s.cfg.Operator.Jobs))
+		handle("POST /v1/jobs", access.Operate, changeTimeout, post(s, s.cfg.Operator.StartJob))
+		handle("POST /v1/plan", access.Operate, defaultTimeout, post(s, s.cfg.Operator.PlanJob))
+		handle("POST /v1/job", access.Operate, changeTimeout, post(s, s.handleControlJob))
+		handle("GET /v1/repair", access.Monitor, defaultTimeout, getWithQuery(s, s.handleRepairProgress))
+		handle("POST /v1/repair", access.Operate, changeTimeout, post(s, s.cfg.Operator.StartRepair))
+		handle("GET /v1/upgrade", access.Monitor, defaultTimeout, get(s, s.handleUpgradeStatus))
+		handle("POST /v1/upgrade", access.Operate, changeTimeout, post(s, s.cfg.Operator.FinishUpgrade))
+		handle("GET /v1/namespaces", anyUser, defaultTimeout, get(s, s.handleNamespaces))
+		handle("POST /v1/namespaces", access.Operate, countTimeout, post(s, s.handleSetNamespace))
+		handle("GET /v1/indexes", monitorOrBackup, defaultTimeout, get(s, s.cfg.Operator.Indexes))
+		handle("POST /v1/indexes", access.Operate, changeTimeout, post(s, s.cfg.Operator.ChangeIndexes))
+		handle("GET /v1/users", noPermission, defaultTimeout, s.handleUsers)
+		handle("POST /v1/users", access.Operate, changeTimeout, post(s, s.handleChangeUsers))
 	}
 	if s.cfg.Recoverer != nil {
 		routeList += "/v1/recover    POST: start a recovery; /plan previews it, /acknowledge clears its losses\n"
 		handle("POST /v1/recover", access.Operate, changeTimeout, post(s, s.cfg.Recoverer.StartRecovery))
 		handle("POST /v1/recover/plan", access.Operate, changeTimeout, post(s, s.cfg.Recoverer.PlanRecovery))
-		handle("POST /v1/recover/cancel", access.Operate, changeTimeout, s.handleCancelRecovery)
+		handle("POST /v1/recover/cancel", access.Operate, changeTimeout, post(s, s.handleCancelRecovery))
 		handle("POST /v1/recover/compare", access.Operate, changeTimeout, post(s, s.cfg.Recoverer.CompareKeys))
-		handle("POST /v1/recover/merged", access.Operate, changeTimeout, s.handleBackupMerged)
-		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
+		handle("POST /v1/recover/merged", access.Operate, changeTimeout, post(s, s.handleBackupMerged))
+		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, post(s, s.handleAcknowledgeLoss))
 	}
 	if s.cfg.Processes != nil {
 		routeList += processRouteList
@@ -229,16 +250,17 @@ func (s *Server) newMux() http.Handler {
 	}
 	if s.cfg.Events != nil {
 		routeList += "/v1/events     recent administrative requests, node failures and jobs, JSON\n"
-		handle("GET /v1/events", access.Monitor, defaultTimeout, s.handleEvents)
+		handle("GET /v1/events", access.Monitor, defaultTimeout, get(s, s.handleEvents))
 	}
 	if s.cfg.Clients != nil {
 		routeList += keysRouteList
+		handle("GET /v1/keys", noPermission, listTimeout, s.handleListKeys)
 	}
 	if s.cfg.Backup != nil {
 		routeList += backupRouteList
 		handle("POST /v1/backup", access.Backup, defaultTimeout, s.handleBackup)
-		handle("POST /v1/backup/completed", access.Backup, defaultTimeout, s.handleBackupCompleted)
-		handle("GET /v1/backup/sync", access.Backup, changeTimeout, s.handleBackupSync)
+		handle("POST /v1/backup/completed", access.Backup, defaultTimeout, post(s, s.handleBackupCompleted))
+		handle("GET /v1/backup/sync", access.Backup, changeTimeout, get(s, s.handleBackupSync))
 	}
 	handle("GET /{$}", noPermission, defaultTimeout, s.newIndexHandler(routeList))
 	handle("GET /healthz",
@@ -246,33 +268,7 @@ func (s *Server) newMux() http.Handler {
 		func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })
 	handle("GET /readyz", noPermission, defaultTimeout, s.handleReady)
 	handle("GET /v1/status", monitorOrBackup, defaultTimeout, s.handleStatus)
-	handle("GET /v1/identity", noPermission, defaultTimeout, s.handleIdentity)
-	if s.cfg.Cluster != nil {
-		handle("GET /v1/nodes", monitorOrBackup, defaultTimeout, s.handleNodes)
-		handle("GET /v1/locate", access.Monitor, defaultTimeout, s.handleLocate)
-		handle("GET /v1/explain", access.Operate, defaultTimeout, s.handleExplain)
-		handle("GET /v1/hot", access.Monitor, defaultTimeout, s.handleHotKeys)
-		handle("GET /v1/history", access.Monitor, defaultTimeout, s.handleHistory)
-		handle("GET /v1/slow", access.Monitor, defaultTimeout, s.handleSlowLog)
-		handle("POST /v1/slow", access.Operate, defaultTimeout, s.handleSetSlowThreshold)
-		handle("GET /v1/jobs", monitorOrBackup, defaultTimeout, get(s, s.cfg.Operator.Jobs))
-		handle("POST /v1/jobs", access.Operate, changeTimeout, post(s, s.cfg.Operator.StartJob))
-		handle("POST /v1/plan", access.Operate, defaultTimeout, post(s, s.cfg.Operator.PlanJob))
-		handle("POST /v1/job", access.Operate, changeTimeout, s.handleControlJob)
-		handle("GET /v1/repair", access.Monitor, defaultTimeout, s.handleRepairProgress)
-		handle("POST /v1/repair", access.Operate, changeTimeout, post(s, s.cfg.Operator.StartRepair))
-		handle("GET /v1/upgrade", access.Monitor, defaultTimeout, s.handleUpgradeStatus)
-		handle("POST /v1/upgrade", access.Operate, changeTimeout, post(s, s.cfg.Operator.FinishUpgrade))
-		handle("GET /v1/namespaces", noPermission, defaultTimeout, s.handleNamespaces)
-		handle("POST /v1/namespaces", access.Operate, countTimeout, s.handleSetNamespace)
-		handle("GET /v1/indexes", monitorOrBackup, defaultTimeout, get(s, s.cfg.Operator.Indexes))
-		handle("POST /v1/indexes", access.Operate, changeTimeout, post(s, s.cfg.Operator.ChangeIndexes))
-		handle("GET /v1/users", noPermission, defaultTimeout, s.handleUsers)
-		handle("POST /v1/users", access.Operate, changeTimeout, s.handleChangeUsers)
-	}
-	if s.cfg.Clients != nil {
-		handle("GET /v1/keys", noPermission, listTimeout, s.handleListKeys)
-	}
+	handle("GET /v1/identity", anyUser, defaultTimeout, get(s, s.handleIdentity))
 	if s.cfg.Deleter != nil {
 		handle(deletePrefixRoute, noPermission, listTimeout, s.handleDeletePrefix)
 	}
@@ -317,19 +313,16 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleStatus(w http.ResponseWriter, r *http.Request) {
-	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
-		status := s.cfg.Status()
-		if query := r.URL.Query(); s.cfg.Confirm != nil && query.Has("confirm") {
-			confirmation := api.Confirmation{Probe: query.Has("probe"), Node: query.Get("node")}
-			// An expired read deadline would cancel the request.
-			s.setDeadlines(w, api.ConfirmTimeout, api.ConfirmTimeout)
-			if err := s.cfg.Confirm(r.Context(), &status, confirmation); err != nil {
-				return nil, err
-			}
-		}
-		status.FaultTolerance = redactImpairments(status.FaultTolerance, hide)
-		return status, nil
-	})
+	status := s.cfg.Status()
+	var err error
+	if query := r.URL.Query(); s.cfg.Confirm != nil && query.Has("confirm") {
+		confirmation := api.Confirmation{Probe: query.Has("probe"), Node: query.Get("node")}
+		// An expired read deadline would cancel the request.
+		s.setDeadlines(w, api.ConfirmTimeout, api.ConfirmTimeout)
+		err = s.cfg.Confirm(r.Context(), &status, confirmation)
+	}
+	status.FaultTolerance = redactImpairments(status.FaultTolerance, grantOf(r.Context()))
+	s.respondJSON(w, status, err)
 }
 
 // notReadyError returns the response to a request that needs a serving process.
@@ -338,12 +331,6 @@ func (s *Server) notReadyError() httpError {
 		return httpError{errcode.NotReady, "not ready: " + status.State}
 	}
 	return httpError{errcode.NotReady, "not ready: starting"}
-}
-
-// writeJSON sends encoded JSON. It escapes the control characters that encoding/json leaves raw.
-func (s *Server) writeJSON(w http.ResponseWriter, encoded []byte) {
-	w.Header().Set("Content-Type", "application/json")
-	s.writeBody(w, []byte(api.EscapeControls(string(encoded))+"\n"))
 }
 
 func (s *Server) writeText(w http.ResponseWriter, code int, text string) {

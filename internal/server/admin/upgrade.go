@@ -1,7 +1,7 @@
 package admin
 
 import (
-	"net/http"
+	"context"
 	"slices"
 
 	"unkai/internal/api"
@@ -11,17 +11,15 @@ import (
 // run the new release.
 
 // handleUpgradeStatus reports the progress of a rolling upgrade, including the gateways that still need it.
-func (s *Server) handleUpgradeStatus(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) {
-		u, err := s.cfg.Operator.UpgradeStatus(r.Context())
-		if s.cfg.Processes != nil {
-			u.OldGateways = slices.DeleteFunc(s.cfg.Processes.ConnectedGateways(), func(g api.Gateway) bool {
-				if g.Report == nil {
-					return u.FeatureLevel == u.NextLevel
-				}
-				return g.Report.FeatureLevel >= u.NextLevel && !u.IsEarlier(g.Report.Version)
-			})
-		}
-		return u, err
-	})
+func (s *Server) handleUpgradeStatus(ctx context.Context) (api.UpgradeStatus, error) {
+	u, err := s.cfg.Operator.UpgradeStatus(ctx)
+	if s.cfg.Processes != nil {
+		u.OldGateways = slices.DeleteFunc(s.cfg.Processes.ConnectedGateways(), func(g api.Gateway) bool {
+			if g.Report == nil {
+				return u.FeatureLevel == u.NextLevel
+			}
+			return g.Report.FeatureLevel >= u.NextLevel && !u.IsEarlier(g.Report.Version)
+		})
+	}
+	return u, err
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"net/http"
 
 	"unkai/internal/api"
@@ -28,27 +29,23 @@ func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, httpError{errcode.BrowserRequest, "web pages may not read password hashes"})
 		return
 	}
-	s.respondJSON(w, func() (any, error) {
-		users, err := s.cfg.Operator.Users(r.Context())
-		users.OpenPeerPort = s.cfg.OpenPeerPort
-		if withHashes {
-			return api.UserExport{Users: users, PasswordHashes: users.Hashes}, err
+	users, err := s.cfg.Operator.Users(r.Context())
+	users.OpenPeerPort = s.cfg.OpenPeerPort
+	if withHashes {
+		s.respondJSON(w, api.UserExport{Users: users, PasswordHashes: users.Hashes}, err)
+		return
+	}
+	if err == nil && s.cfg.Processes != nil {
+		clients := s.cfg.Processes.ListUserClients(r.Context())
+		for i := range users.Users {
+			users.Users[i].Clients = clients[users.Users[i].Name]
 		}
-		if err == nil && s.cfg.Processes != nil {
-			clients := s.cfg.Processes.ListUserClients(r.Context())
-			for i := range users.Users {
-				users.Users[i].Clients = clients[users.Users[i].Name]
-			}
-		}
-		return users, err
-	})
+	}
+	s.respondJSON(w, users, err)
 }
 
-func (s *Server) handleChangeUsers(w http.ResponseWriter, r *http.Request) {
-	var req api.UserRequest
-	s.handleJSON(w, r, &req, func() (any, error) {
-		users, err := s.cfg.Operator.ChangeUsers(r.Context(), req)
-		users.OpenPeerPort = s.cfg.OpenPeerPort
-		return users, err
-	})
+func (s *Server) handleChangeUsers(ctx context.Context, req api.UserRequest) (api.Users, error) {
+	users, err := s.cfg.Operator.ChangeUsers(ctx, req)
+	users.OpenPeerPort = s.cfg.OpenPeerPort
+	return users, err
 }
