@@ -144,7 +144,7 @@ func (n *instance) runRecovery(ctx context.Context) error {
 		// survivors take new inventories of their stores.
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
-	return n.recovery.Run(ctx, n.data.newRecoveringStore(n.recovery.Pending().Buckets))
+	return n.recovery.Run(ctx, recoveringStore{localData: &n.data, buckets: n.recovery.Pending().Buckets})
 }
 
 // interruptOnFailure makes a fatal error end a wait of the startup, until stop is called.

@@ -319,9 +319,6 @@ func (d *localData) useEngine(engine store.Engine, err error) error {
 	return err
 }
 
-// currentEngine returns nil unless the store is open.
-func (d *localData) currentEngine() store.Engine { return d.store.engine }
-
 // closeEngine closes the store, unless it is in memory and so must outlive the instance.
 func (d *localData) closeEngine() error {
 	engine := d.store.engine

@@ -144,10 +144,10 @@ func TestOnlyBackupsSeeFlushedPrefixes(t *testing.T) {
 		t.Fatal(err)
 	}
 	top := &topology.Topology{AuthRequired: true, Users: []topology.User{
-		{Name: "ops", Permissions: access.Operate, PasswordHash: string(hash)},
-		{Name: "backup", Permissions: access.Backup, PasswordHash: string(hash)},
-		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
 		{Name: "app1", Permissions: access.Read, Prefixes: [][]byte{[]byte("app1:")}, PasswordHash: string(hash)},
+		{Name: "backup", Permissions: access.Backup, PasswordHash: string(hash)},
+		{Name: "ops", Permissions: access.Operate, PasswordHash: string(hash)},
+		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
 	}}
 	s := New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: fakeCluster{}, Operator: flushedCluster{},
