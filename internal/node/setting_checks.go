@@ -83,55 +83,29 @@ func (s *servers) warnLoopbackNames() {
 	}
 }
 
-// ignoredSetting is a setting that applies only when a node joins, and differs from the topology.
-type ignoredSetting struct {
-	flag, configured, actual string
-	command                  string // Applies the configured value
-	isDefault                bool
-}
-
-func (e *env) listIgnoredSettings(top *topology.Topology) (out []ignoredSetting) {
-	member, isMember := top.Node(e.id)
-	if !isMember {
-		return nil
-	}
-	if zone := e.cfg.Zone; zone != member.Zone && zone != "" {
-		out = append(out, ignoredSetting{
-			flag:       "--zone",
-			configured: zone,
-			actual:     fmt.Sprintf("%q", member.Zone),
-			command:    fmt.Sprintf("unkai rezone %v %s", e.id, zone),
-		})
-	}
-	if weight := e.cfg.Weight; weight != member.Weight {
-		out = append(out, ignoredSetting{
-			flag:       "--weight",
-			configured: fmt.Sprint(weight),
-			actual:     fmt.Sprint(member.Weight),
-			command:    fmt.Sprintf("unkai weigh %v %d", e.id, weight),
-			isDefault:  weight == DefaultConfig().Weight,
-		})
-	}
-	return out
-}
-
 func (s *clusterServices) warnIgnoredSettings() {
-	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
-		s.cfg.Log.Warn("ignoring a setting that applies only when a node joins",
-			"setting", i.flag+" "+i.configured, "actual", i.actual, "command", i.command,
-			"hint", "run the command to apply the setting, or change the setting to the actual value")
+	for _, f := range s.checkIgnoredSettings() {
+		s.cfg.Log.Warn("ignoring a setting that applies only to a new node or cluster",
+			"details", f.Fact, "hint", f.Remedy)
 	}
 }
 
-// checkIgnoredSettings omits a default value, which the operator may never have set.
+// checkIgnoredSettings reports the settings that apply only to a new node or cluster, and that differ from the
+// topology. It omits a default value, which the operator may never have set.
 func (s *clusterServices) checkIgnoredSettings() (out []api.Finding) {
-	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
-		if !i.isDefault {
-			const fact = "%s %s is ignored, because this node is a member with %s, until you run '%s'"
-			out = append(out, finding.SettingIgnored.New(fact, i.flag, i.configured, i.actual, i.command))
-		}
+	add := func(setting, actual, command string) {
+		const fact = "%s is ignored, because this node is a member with %s, until you run '%s'"
+		out = append(out, finding.SettingIgnored.New(fact, setting, actual, command))
 	}
-	return append(out, s.cfg.checkClusterSettings(s.members.Topology())...)
+	top := s.members.Topology()
+	member, isMember := top.Node(s.id)
+	if zone := s.cfg.Zone; isMember && zone != member.Zone && zone != "" {
+		add("--zone "+zone, fmt.Sprintf("%q", member.Zone), fmt.Sprintf("unkai rezone %v %s", s.id, zone))
+	}
+	if weight := s.cfg.Weight; isMember && weight != member.Weight && weight != DefaultConfig().Weight {
+		add(fmt.Sprint("--weight ", weight), fmt.Sprint(member.Weight), fmt.Sprintf("unkai weigh %v %d", s.id, weight))
+	}
+	return append(out, s.cfg.checkClusterSettings(top)...)
 }
 
 // checkClusterSettings reports the given settings that apply only to a new cluster, and that differ from top.

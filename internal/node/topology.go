@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 )
@@ -45,26 +44,15 @@ func (e *env) initialTopology() (topology.Topology, error) {
 }
 
 // applyConfiguredQuorum writes the configured N, R and W to the topology of a single-node cluster.
-// It warns about settings that it must ignore.
+// It logs the reason if that is not possible.
 func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
 	top := s.members.Topology()
-	if top.Buckets != s.cfg.Buckets {
-		s.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created",
-			"buckets", top.Buckets,
-			"hint", "remove the setting; to change the number, restore a backup into a new cluster")
-	}
-	if after := s.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplaceAfter {
-		s.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created",
-			"after", controller.AutoReplaceDelay(top), "hint", "run 'unkai auto-replace' to change the setting")
-	}
 	r, w := top.KeyQuorum(nil)
 	if top.N == s.cfg.N && r == s.cfg.R && w == s.cfg.W {
 		return nil
 	}
 	if len(top.Nodes) > 1 || top.HasReplicasJob() {
-		s.cfg.Log.Warn("ignoring --n, --r and --w: they apply only to a new or single-node cluster",
-			"n", top.N, "r", r, "w", w, "hint", "run 'unkai replicas' to change the replication factor")
-		return nil
+		return nil // checkClusterSettings reports this
 	}
 	if mode := top.Mode(top.DefaultNamespace()); mode != topology.ModeOf(s.cfg.N, s.cfg.R, s.cfg.W) {
 		s.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
