@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/cluster/jobs"
@@ -199,25 +200,25 @@ func (n *instance) openJobs() {
 
 func (n *instance) openStatus() {
 	n.status = &status.Reporter{
-		Self:     n.id,
-		Version:  n.cfg.Version,
-		Listen:   listen.FormatAddr(n.servers.Memcached),
-		Redis:    listen.FormatAddr(n.servers.Redis),
-		Sentinel: listen.FormatAddr(n.servers.sentinel),
-		HTTP:     listen.FormatAddr(n.servers.HTTP),
-		Metrics:  listen.FormatAddr(n.servers.Metrics),
-		Launch:   n.cfg.Launch,
-		Store:    n.cfg.Store,
-		Sync:     n.cfg.syncPolicy(),
-		Settings: n.cfg.settingsLines(),
-		Members:  n.members,
-		RPC:      n.rpc,
-		Jobs:     n.jobs,
-		Advisor: &status.Advisor{
-			Members:        n.members,
-			Recovery:       n.recovery,
-			ReplacedStores: n.data.replaced.list,
+		Self:    n.id,
+		Version: n.cfg.Version,
+		Addresses: api.Addresses{
+			Listen:   listen.FormatAddr(n.servers.Memcached),
+			Redis:    listen.FormatAddr(n.servers.Redis),
+			Sentinel: listen.FormatAddr(n.servers.sentinel),
+			HTTP:     listen.FormatAddr(n.servers.HTTP),
 		},
+		Metrics:          listen.FormatAddr(n.servers.Metrics),
+		Launch:           n.cfg.Launch,
+		Store:            n.cfg.Store,
+		Sync:             n.cfg.syncPolicy(),
+		Settings:         n.cfg.settingsLines(),
+		Members:          n.members,
+		RPC:              n.rpc,
+		Jobs:             n.jobs,
+		Recovery:         n.recovery,
+		EventLog:         n.process.events,
+		ReplacedStores:   n.data.replaced.list,
 		SelfCheck:        n.selfCheck,
 		Port:             n.port,
 		Remotes:          n.remotes,
@@ -233,7 +234,6 @@ func (n *instance) openStatus() {
 	}
 	n.status.CollectDiagnostics = n.collectDiagnostics
 	n.status.RegisterHandlers()
-	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
 }
 
 // newWatchServer creates the server through which gateways follow the topology, flush and list keys.

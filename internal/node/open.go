@@ -121,7 +121,7 @@ func (n *instance) startTasks(p *components) {
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.rpc}) },
 		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.EndSample) },
 		p.Indexes.Run,
-		n.servers.eventReporter.WatchNodes,
+		n.status.WatchNodes,
 		n.selfCheck.Run,
 		func(ctx context.Context) { n.selfCheck.WatchDisk(ctx, p.Replica) },
 		n.status.SyncGateways,

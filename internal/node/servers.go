@@ -7,7 +7,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
 	"unkai/internal/base/loglimit"
-	"unkai/internal/node/status"
 	"unkai/internal/process/clientside"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/admin"
@@ -26,7 +25,6 @@ type servers struct {
 	refusalLog        loglimit.Limiter        // For admitPeer
 	refusedNode       atomic.Pointer[refusal] // The latest
 	peerKey           []byte                  // The content of the peer key file at startup
-	eventReporter     *status.EventReporter   // Serves /v1/events
 }
 
 // bindListeners binds all ports, before the data directory is touched.
@@ -59,7 +57,7 @@ func (n *instance) openClientSide(p *components) {
 		Flush:       n.keys.flushForClient,
 		Audit:       n.process.events.Record,
 		Stats:       n.status.Stats,
-		NodeAddress: n.servers.eventReporter.NodeAddress,
+		NodeAddress: n.status.NodeAddress,
 		Lister:      &n.keys,
 		Routes:      n.status.Routes,
 		ClusterID:   func() uint64 { return n.members.Topology().PublicID() },
@@ -129,8 +127,8 @@ func (n *instance) openAdmin() {
 		Operator:     n.jobs,
 		Recoverer:    n.keys.recoveryOperator(),
 		Audit:        n.process.events.Record,
-		FormatNode:   s.eventReporter.FormatNode,
-		Events:       s.eventReporter.Events,
+		FormatNode:   n.status.FormatNode,
+		Events:       n.status.Events,
 		Clients:      n.keys.clientServer,
 		Deleter:      n.keys.servingDeleter,
 		Backup:       n.keys.backupSource,

@@ -22,33 +22,20 @@ const eventsMethod rpc.Method[rpc.Empty, *api.EventList] = "events"
 // The check can miss an outage that is shorter than this.
 const livenessInterval = time.Second
 
-// EventReporter records node and gateway events, and merges the events of all nodes.
-type EventReporter struct {
-	node *Reporter
-	log  *audit.Log
-}
-
-// NewEventReporter serves the events in log to other nodes. Call it before the network starts.
-func NewEventReporter(node *Reporter, log *audit.Log) *EventReporter {
-	s := &EventReporter{node: node, log: log}
-	eventsMethod.Handle(node.RPC, s.handleEvents)
-	return s
-}
-
-func (s *EventReporter) handleEvents(kv.NodeID, rpc.Empty) (*api.EventList, error) {
-	return &api.EventList{Events: s.log.Recent()}, nil
+func (s *Reporter) handleEvents(kv.NodeID, rpc.Empty) (*api.EventList, error) {
+	return &api.EventList{Events: s.EventLog.Recent()}, nil
 }
 
 // Events returns the recent events of all reachable nodes. Job events come from the topology, so
 // they survive restarts.
-func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
-	top := s.node.Members.Topology()
+func (s *Reporter) Events(ctx context.Context) (api.EventList, error) {
+	top := s.Members.Topology()
 	if top == nil {
 		return api.EventList{}, jobs.ErrNoTopology
 	}
 	var out api.EventList
 	ids := top.NodeIDs()
-	responses := eventsMethod.CallAll(ctx, s.node.RPC, ids, s.node.Members.IsReachable, callTimeout, rpc.Empty{})
+	responses := eventsMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{})
 	for i, resp := range responses {
 		if resp == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
@@ -59,7 +46,7 @@ func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
 			out.Events = append(out.Events, e)
 		}
 	}
-	list := s.node.Jobs.DescribeJobs(top)
+	list := s.Jobs.DescribeJobs(top)
 	if list.Running != nil {
 		list.Ended = append(list.Ended, *list.Running)
 	}
@@ -71,7 +58,7 @@ func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
 }
 
 // jobEvents returns the events for a job's start and, if it has ended, its end.
-func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
+func (s *Reporter) jobEvents(j *api.Job) []api.Event {
 	nodes := make([]string, len(j.Nodes))
 	for i, id := range j.Nodes {
 		nodes[i] = s.FormatNode(id)
@@ -95,7 +82,7 @@ func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
 }
 
 // FormatNode appends a node's host name or address to its ID. It returns other text unchanged.
-func (s *EventReporter) FormatNode(text string) string {
+func (s *Reporter) FormatNode(text string) string {
 	id, err := kv.ParseNodeID(text)
 	if err != nil || s.NodeAddress(id) == "" {
 		return text
@@ -104,22 +91,22 @@ func (s *EventReporter) FormatNode(text string) string {
 }
 
 // NodeAddress returns a member's host name or peer address, or "".
-func (s *EventReporter) NodeAddress(id kv.NodeID) string {
-	return cmp.Or(s.node.Members.HostName(id), s.node.Members.PeerAddr(id))
+func (s *Reporter) NodeAddress(id kv.NodeID) string {
+	return cmp.Or(s.Members.HostName(id), s.Members.PeerAddr(id))
 }
 
 // WatchNodes adds an event whenever a member or gateway goes down or comes back, until ctx ends.
-func (s *EventReporter) WatchNodes(ctx context.Context) {
+func (s *Reporter) WatchNodes(ctx context.Context) {
 	// The boot ID of each member that this node has reached, or 0 while the member is down. A new
 	// boot ID reveals a restart between two checks.
 	var bootIDs map[kv.NodeID]uint64
 	var gateways gatewayStates
 	for {
 		current := map[kv.NodeID]uint64{}
-		for _, id := range s.node.Members.Topology().NodeIDs() {
+		for _, id := range s.Members.Topology().NodeIDs() {
 			var bootID uint64
-			if s.node.Members.IsReachable(id) {
-				bootID = s.node.Members.Network().BootID(id)
+			if s.Members.IsReachable(id) {
+				bootID = s.Members.Network().BootID(id)
 			}
 			previous, wasReached := bootIDs[id]
 			if wasReached || bootID != 0 {
@@ -133,16 +120,16 @@ func (s *EventReporter) WatchNodes(ctx context.Context) {
 			}
 		}
 		bootIDs = current
-		gateways = gateways.update(s.node.roster.listExpected(), s.node.connectedGateways(), s.log.Add)
-		s.node.outages.update(s.node.Members.Topology().NodeIDs(), s.node.Members.IsReachable)
+		gateways = gateways.update(s.roster.listExpected(), s.connectedGateways(), s.EventLog.Add)
+		s.outages.update(s.Members.Topology().NodeIDs(), s.Members.IsReachable)
 		if wait.Sleep(ctx, livenessInterval) != nil {
 			return
 		}
 	}
 }
 
-func (s *EventReporter) addNodeEvent(action string, id kv.NodeID) {
-	s.log.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.NodeAddress(id)})
+func (s *Reporter) addNodeEvent(action string, id kv.NodeID) {
+	s.EventLog.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.NodeAddress(id)})
 }
 
 // gatewayStates holds the process ID of each gateway that has been connected to this node, or 0 while it is not. A new

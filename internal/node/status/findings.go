@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/cluster/membership"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/slowness"
 	"unkai/internal/health/finding"
@@ -61,7 +60,7 @@ func (s *Reporter) judge(status *api.Status, ofPeers []api.Finding) []api.Findin
 	}
 	s.nameNodes(findings)
 	in := verdict.Input{Tolerance: ft, Findings: findings}
-	in.Advice, in.AdviceIsUrgent = s.Advisor.advise(status)
+	in.Advice, in.AdviceIsUrgent = s.advise(status)
 	if !status.Ready && s.describeReconnection() != "" {
 		in.Advice = &api.NextStep{Text: "wait a few seconds, or run the command at another node"}
 	}
@@ -98,13 +97,9 @@ func (s *Reporter) nameNodes(findings []api.Finding) {
 			continue
 		}
 		if id, err := kv.ParseNodeID(subject.ID); err == nil {
-			subject.Name = nameNode(s.Members, id)
+			subject.Name = s.NodeAddress(id)
 		}
 	}
-}
-
-func nameNode(m *membership.Membership, id kv.NodeID) string {
-	return cmp.Or(m.HostName(id), m.PeerAddr(id))
 }
 
 func listGatewayProblems(findings []api.Finding) (out []string) {

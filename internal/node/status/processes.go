@@ -101,7 +101,7 @@ func (s *Reporter) ListUserClients(ctx context.Context) map[string][]api.UserCli
 	ids := s.Members.Topology().NodeIDs()
 	for i, r := range processMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{}) {
 		if r != nil {
-			add(api.Subject{Kind: api.SubjectNode, ID: ids[i].String(), Name: nameNode(s.Members, ids[i])}, r.Users)
+			add(api.Subject{Kind: api.SubjectNode, ID: ids[i].String(), Name: s.NodeAddress(ids[i])}, r.Users)
 		}
 	}
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {

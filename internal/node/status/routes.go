@@ -127,7 +127,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 	for _, id := range top.NodeIDs() {
 		listens[id] = s.routes.listens[id]
 		if id == s.Self {
-			listens[id] = listenAddress{addr: s.Listen}
+			listens[id] = listenAddress{addr: s.Addresses.Listen}
 		} else if isServing(id) && !s.Health.Peers().CanSkip(id) && listens[id].bootID != bootID(id) {
 			unknown = append(unknown, id)
 		}

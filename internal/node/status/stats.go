@@ -25,7 +25,7 @@ func (s *Reporter) Stats(section string) ([]stat.Line, bool) {
 		all.Add(len(ft.Unreachable)).Stats("unkai_nodes_away")
 	case "settings":
 		all = append(all, s.Settings...)
-		all.Add(s.HTTP).StatsIn("settings", "http")
+		all.Add(s.Addresses.HTTP).StatsIn("settings", "http")
 	case "peers":
 		for _, l := range s.peerLinks(&top.View) {
 			l.Report(&all)

@@ -9,7 +9,7 @@
 //   - Package api defines findings and the next step. To judge a status is to set its [api.Verdict],
 //     which package verdict computes.
 //   - Package slowness defines slow and stalled nodes, and package membership the quarantine.
-//   - The [Advisor] chooses the step after a failure of nodes, and the [SelfCheck] finds this node's impairments.
+//   - advisor.go chooses the step after a failure of nodes, and the [SelfCheck] finds this node's impairments.
 //   - A split is another cluster at a --join address ([membership.SplitDetector]).
 //   - Nodes cannot call gateways. Each gateway sends reports, and receives requests in the replies.
 //   - The roster lists the gateways that should be running (gateway_roster.go).
@@ -37,6 +37,7 @@ import (
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -48,6 +49,7 @@ import (
 	"unkai/internal/process/stats"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/throttle"
+	"unkai/internal/security/audit"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
 	"unkai/internal/telemetry/activity"
@@ -56,18 +58,19 @@ import (
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
 type Reporter struct {
-	Self                kv.NodeID
-	Version             string
-	Listen, HTTP, Redis string // addresses, or "off"
-	Sentinel, Metrics   string // likewise
-	Launch              stats.Launch
-	Store, Sync         string   // storage engine and sync policy
-	Settings            stat.Set // the configuration, for "stats settings"
+	Self        kv.NodeID
+	Version     string
+	Addresses   api.Addresses // "off" for a disabled port; Address returns the peer address
+	Metrics     string        // an address, or "off"
+	Launch      stats.Launch
+	Store, Sync string   // storage engine and sync policy
+	Settings    stat.Set // the configuration, for "stats settings"
 
 	Members   *membership.Membership
 	RPC       *rpc.Endpoint
 	Jobs      *jobs.Operator
-	Advisor   *Advisor
+	Recovery  *recovery.Participant
+	EventLog  *audit.Log
 	SelfCheck *SelfCheck
 	Port      *peer.Transport // nil on a simulated network
 	Remotes   *replica.Remotes
@@ -81,6 +84,8 @@ type Reporter struct {
 	ServesStrongKeys func() bool
 	ListFindings     func() []api.Finding // what the components of a serving node report
 	Sources          func() *Sources      // nil until the store is open
+	// ReplacedStores returns the directories of replaced stores, which the operator has not deleted yet.
+	ReplacedStores func() []string
 	// CollectDiagnostics returns this node's part of a bug report.
 	CollectDiagnostics func(context.Context) *api.Diagnostics
 
@@ -133,6 +138,7 @@ func (s *Reporter) RegisterHandlers() {
 	restartMethod.HandleBlocking(s.RPC, maxRestartChecks, s.handleRestart)
 	rosterMethod.Handle(s.RPC, s.handleRoster)
 	removeGatewaysMethod.Handle(s.RPC, s.handleRemoveGateways)
+	eventsMethod.Handle(s.RPC, s.handleEvents)
 	s.registerProcessHandlers()
 }
 
@@ -201,15 +207,10 @@ func (s *Reporter) ownStatus() api.Status {
 	out.Node = s.Self.String()
 	out.StoreKind = s.Store
 	out.Sync = s.Sync
-	out.Addresses = api.Addresses{
-		Listen:   s.Listen,
-		Peer:     s.Address(),
-		HTTP:     s.HTTP,
-		Redis:    s.Redis,
-		Sentinel: s.Sentinel,
-	}
-	out.ReplacedStores = s.Advisor.ReplacedStores()
-	out.CancelledRecovery = s.Advisor.Recovery.LastCancelled()
+	out.Addresses = s.Addresses
+	out.Addresses.Peer = s.Address()
+	out.ReplacedStores = s.ReplacedStores()
+	out.CancelledRecovery = s.Recovery.LastCancelled()
 	if out.Ready {
 		s.Sources().FillStatus(&out)
 		out.Clock = new(s.Clock.Status())
