@@ -9,7 +9,6 @@ import (
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/limits"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/health/verdict"
@@ -18,26 +17,22 @@ import (
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/listing"
-	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/scrub"
-	"unkai/internal/replication/throttle"
 	"unkai/internal/replication/transfer"
-	"unkai/internal/server/frontend"
 	"unkai/internal/store"
-	"unkai/internal/telemetry/activity"
 	"unkai/internal/telemetry/latency"
 )
 
 // components are the parts of a node that need an open store. openComponents creates them.
 // The fields do not change after it has published them in keyService.components.
 type components struct {
+	status.Sources // The components that reports read
+
 	Engine      store.Engine
-	Replica     *replica.Local
 	Turns       *handover.Table          // Which node may run the rounds of each bucket
 	Coordinator *coordinator.Coordinator // For strong keys
 	Eventual    *eventual.Coordinator    // For always-writable keys
-	KeyCounter  *nsstats.Counter         // Statistics of each namespace
 	Limiter     *limits.Limiter          // Limits and eviction of namespaces
 	Repairer    *repair.Repairer
 	Migrator    *transfer.Migrator
@@ -46,14 +41,9 @@ type components struct {
 	Indexes     *indexes.Maintainer
 	Sweeper     *sweep.Sweeper // Expires items and purges tombstones
 	Scrubber    *scrub.Scrubber
-	Throttle    *throttle.Pacer        // Paces background copies
 	Controller  *controller.Controller // Advances jobs while this node is the leader
 	Gate        *admission.Gate        // Admits client requests
 	Router      *router.Router
-	Frontend    *frontend.Server
-	HotKeys     activity.KeyTracker
-	SlowLog     activity.SlowLog
-	History     activity.History
 
 	Latencies    latency.Recorder // Client batches that this node runs
 	GatewayReads latency.Recorder // Reads that its replica serves for gateways
@@ -61,21 +51,10 @@ type components struct {
 
 // statusSources returns what the status reporter reads, or nil until the components are open.
 func (k *keyService) statusSources() *status.Sources {
-	p := k.components.Load()
-	if p == nil {
-		return nil
+	if p := k.components.Load(); p != nil {
+		return &p.Sources
 	}
-	return &status.Sources{
-		FillStatus: k.fillStatus,
-		Frontend:   p.Frontend,
-		Report:     k.report,
-		Throttle:   p.Throttle,
-		Replica:    p.Replica,
-		KeyCounter: p.KeyCounter,
-		HotKeys:    &p.HotKeys,
-		SlowLog:    &p.SlowLog,
-		History:    &p.History,
-	}
+	return nil
 }
 
 // storeFaults returns the damage or the unrestored corruption of the store. A missing file does not

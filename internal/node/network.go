@@ -231,6 +231,8 @@ func (n *instance) openStatus() {
 		ServesStrongKeys: n.listeners.servesStrongKeys,
 		ListFindings:     n.listFindings,
 		Sources:          n.keys.statusSources,
+		FillStatus:       n.keys.fillStatus,
+		Report:           n.keys.report,
 	}
 	n.status.CollectDiagnostics = n.collectDiagnostics
 	n.status.RegisterHandlers()

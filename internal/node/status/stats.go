@@ -16,7 +16,7 @@ import (
 // Stats returns the node's part of a section of the memcached command "stats". The client ports add the rest. The
 // result is false for an unknown section.
 func (s *Reporter) Stats(section string) ([]stat.Line, bool) {
-	top, all := s.Members.Topology(), s.Sources().Report()
+	top, all := s.Members.Topology(), s.Report()
 	stats.ReportSlabs(&all, all.Terms())
 	stats.ReportTopology(&all, s.Self, &top.View)
 	switch section {
@@ -59,7 +59,7 @@ func (s *Reporter) handleStats(kv.NodeID, rpc.Empty) (stat.Terms, error) {
 	if sources == nil {
 		return nil, errNotServing
 	}
-	return sources.Report().Terms(), nil
+	return s.Report().Terms(), nil
 }
 
 // ClusterStats collects the statistics of all reachable nodes and returns a stats.Cluster as JSON. A gateway requests
@@ -81,7 +81,7 @@ func (s *Reporter) ClusterStats(ctx context.Context) ([]byte, error) {
 	if replicas == 0 {
 		return nil, errors.New("no node that stores data responded")
 	}
-	sums := sources.Report().Combine(nodes, float64(top.Buckets)/float64(replicas))
+	sums := s.Report().Combine(nodes, float64(top.Buckets)/float64(replicas))
 	var shared stat.Set
 	s.reportCluster(&shared, top)
 	lines := shared.Sections()

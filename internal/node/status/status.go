@@ -86,6 +86,10 @@ type Reporter struct {
 	Sources          func() *Sources      // nil until the store is open
 	// ReplacedStores returns the directories of replaced stores, which the operator has not deleted yet.
 	ReplacedStores func() []string
+	// FillStatus sets the parts of a status that count the node's own work. It and Report need an open store.
+	FillStatus func(*api.Status)
+	// Report returns the node's statistics.
+	Report func() stat.Set
 	// CollectDiagnostics returns this node's part of a bug report.
 	CollectDiagnostics func(context.Context) *api.Diagnostics
 
@@ -103,17 +107,13 @@ type Reporter struct {
 
 // Sources is what reports read from a node whose store is open.
 type Sources struct {
-	// FillStatus sets the parts of a status that count the node's own work.
-	FillStatus func(*api.Status)
-	// Report returns the node's statistics.
-	Report     func() stat.Set
-	Throttle   *throttle.Pacer
+	Throttle   *throttle.Pacer // Paces background copies
 	Frontend   *frontend.Server
 	Replica    *replica.Local
-	KeyCounter *nsstats.Counter
-	HotKeys    *activity.KeyTracker
-	SlowLog    *activity.SlowLog
-	History    *activity.History
+	KeyCounter *nsstats.Counter // Statistics of each namespace
+	HotKeys    activity.KeyTracker
+	SlowLog    activity.SlowLog
+	History    activity.History
 }
 
 const (
@@ -212,7 +212,7 @@ func (s *Reporter) ownStatus() api.Status {
 	out.ReplacedStores = s.ReplacedStores()
 	out.CancelledRecovery = s.Recovery.LastCancelled()
 	if out.Ready {
-		s.Sources().FillStatus(&out)
+		s.FillStatus(&out)
 		out.Clock = new(s.Clock.Status())
 		s.fillProblems(&out)
 	}
