@@ -76,17 +76,13 @@ func DefaultConfig() Config {
 func (c *Config) Validate() error {
 	var errs setting.Errors
 	errs.AddIf(len(c.Join) == 0, "join", "the --peer address of at least one node is required")
-	for _, addr := range c.Join {
-		errs.AddIf(!isHostPort(addr), "join", "%q is not HOST:PORT, the --peer address of a node", addr)
-	}
-	errs.AddIf(!isHostPort(c.Listen) && !clientside.IsSocketPath(c.Listen), "listen",
+	_, _, listenErr := net.SplitHostPort(c.Listen)
+	errs.AddIf(listenErr != nil && !clientside.IsSocketPath(c.Listen), "listen",
 		"%q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
-	errs.AddIf(!isHostPort(c.HTTP) && c.HTTP != "", "http", "%q is not HOST:PORT, as in %s",
-		c.HTTP, DefaultConfig().HTTP)
 	errs.AddIf(c.SocketMode != "" && !clientside.IsSocketPath(c.Listen), "socket-mode",
 		"requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
-	errs = append(errs, modeErr, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP))
+	errs = append(errs, modeErr, c.Shared.Validate(certs.PortClients, certs.PortHTTP))
 	errs.AddIf(len(c.Prefix) >= kv.MaxKeyLen, "prefix",
 		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), kv.MaxKeyLen)
 	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
@@ -95,13 +91,7 @@ func (c *Config) Validate() error {
 	errs.AddIf(hasBothPrefixes && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > kv.MaxKeyLen, "flush-prefix",
 		"must fit in %d bytes together with --prefix",
 		kv.MaxKeyLen)
-	errs = append(errs, c.ValidateClientSettings())
 	return errors.Join(errs...)
-}
-
-func isHostPort(addr string) bool {
-	_, _, err := net.SplitHostPort(addr)
-	return err == nil
 }
 
 // Gateway is a running gateway. It serves clients as a node does, but stores nothing.

@@ -198,9 +198,13 @@ const (
 // Validate returns an error that lists every invalid setting.
 func (c *Config) Validate() error {
 	var errs setting.Errors
-	for _, addr := range c.Join {
-		_, _, err := net.SplitHostPort(addr)
-		errs.AddIf(err != nil, "join", "invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
+	hasInjectedNetwork := c.Network != nil
+	isEmbedded := c.OnStop != nil
+	if c.Listen != "" || (!hasInjectedNetwork && !isEmbedded) {
+		errs.AddIfNoHostPort("listen", c.Listen, DefaultConfig().Listen)
+	}
+	if c.Peer != "" || !hasInjectedNetwork {
+		errs.AddIfNoHostPort("peer", c.Peer, DefaultConfig().Peer)
 	}
 	errs.AddIf(c.AdvertisePeer != "" && !isDialable(c.AdvertisePeer), "advertise-peer",
 		"%q is not the HOST:PORT of one host, as in db1:11011",
@@ -230,36 +234,14 @@ func (c *Config) Validate() error {
 		"%d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)
 	errs.AddIf(c.MemoryBytes < minMemory, "memory", "%d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
-	errs = append(errs, c.ValidateClientSettings(), c.Sentinel.Validate(c.Redis.Listen))
-	errs = append(errs, c.validateListenAddresses()...)
+	errs = append(errs, c.Sentinel.Validate(c.Redis.Listen))
 	errs.AddIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional",
 		"requires --tls-cert or --peer-key")
-	errs = append(errs, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP, certs.PortPeers))
+	errs = append(errs, c.Shared.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers))
 	if err := topology.CheckQuorum(c.N, c.R, c.W); err != nil {
 		errs = append(errs, &setting.Error{Names: []string{"n", "r", "w"}, Err: err})
 	}
 	return errors.Join(errs...)
-}
-
-// validateListenAddresses checks the addresses of the memcached, peer and HTTP ports.
-func (c *Config) validateListenAddresses() (errs setting.Errors) {
-	defaults := DefaultConfig()
-	hasInjectedNetwork := c.Network != nil
-	for _, port := range []struct {
-		name, address, example string
-		mayBeEmpty             bool
-	}{
-		{"listen", c.Listen, defaults.Listen, hasInjectedNetwork || c.OnStop != nil},
-		{"peer", c.Peer, defaults.Peer, hasInjectedNetwork},
-		{"http", c.HTTP, defaults.HTTP, true},
-	} {
-		if port.address == "" && port.mayBeEmpty {
-			continue
-		}
-		_, _, err := net.SplitHostPort(port.address)
-		errs.AddIf(err != nil, port.name, "%q is not HOST:PORT, as in %s", port.address, port.example)
-	}
-	return errs
 }
 
 // isDialable reports whether address names one host and one port.

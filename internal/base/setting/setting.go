@@ -1,7 +1,10 @@
 // Package setting provides the errors for invalid settings. A setting's name is that of its flag.
 package setting
 
-import "fmt"
+import (
+	"fmt"
+	"net"
+)
 
 // Error reports an invalid setting, or an invalid combination of settings.
 type Error struct {
@@ -41,4 +44,10 @@ func (e *Errors) AddIf(invalid bool, name, format string, args ...any) {
 	if invalid {
 		*e = append(*e, Errorf(name, format, args...))
 	}
+}
+
+// AddIfNoHostPort adds an error unless address is HOST:PORT. The message shows the example.
+func (e *Errors) AddIfNoHostPort(name, address, example string) {
+	_, _, err := net.SplitHostPort(address)
+	e.AddIf(err != nil, name, "%q is not HOST:PORT, as in %s", address, example)
 }

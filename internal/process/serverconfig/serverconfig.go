@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net"
 
+	"unkai/internal/base/setting"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
@@ -61,21 +62,22 @@ func Default() Shared {
 	}
 }
 
-// ValidateClientSettings returns a setting.Error for each invalid client limit or Redis setting.
-func (s *Shared) ValidateClientSettings() error {
-	limits := &s.ClientLimits
-	return errors.Join(limits.Validate(), s.Redis.Validate())
-}
-
-// ValidatePortSettings returns a setting.Error for each invalid metrics, HTTP host or TLS setting.
-// tlsPorts are the ports that --tls-optional may name. The caller checks Listen, HTTP and Join, whose
-// rules differ between a node and a gateway.
-func (s *Shared) ValidatePortSettings(tlsPorts ...string) error {
-	return errors.Join(
-		admin.ValidateMetricsAddress(s.Metrics),
-		admin.ValidateHosts(s.HTTPHosts),
-		s.TLS.Validate(tlsPorts...),
-	)
+// Validate returns a setting.Error for each invalid setting. tlsPorts are the ports that --tls-optional may name. The
+// caller checks Listen, which can be a Unix socket on a gateway.
+func (s *Shared) Validate(tlsPorts ...string) error {
+	var errs setting.Errors
+	for _, address := range s.Join {
+		errs.AddIfNoHostPort("join", address, "db1:11011, the --peer address of a node")
+	}
+	if s.HTTP != "" {
+		errs.AddIfNoHostPort("http", s.HTTP, "127.0.0.1:11080")
+	}
+	if s.Metrics != "" {
+		errs.AddIfNoHostPort("metrics", s.Metrics, ":11090")
+	}
+	errs = append(errs, s.ClientLimits.Validate(), s.Redis.Validate())
+	errs = append(errs, admin.ValidateHosts(s.HTTPHosts), s.TLS.Validate(tlsPorts...))
+	return errors.Join(errs...)
 }
 
 // OpenListener binds an address, with Bind if that is set. It returns nil if the address is empty. An error names

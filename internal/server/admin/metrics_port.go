@@ -3,8 +3,6 @@ package admin
 import (
 	"net"
 	"net/http"
-
-	"unkai/internal/base/setting"
 )
 
 // MaxMetricsConns is the maximum number of open connections to the metrics port. Only monitoring systems use the port.
@@ -47,12 +45,4 @@ func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServe
 	s.http.WriteTimeout = defaultTimeout
 	s.maxConns = MaxMetricsConns
 	return s.start(l, onError)
-}
-
-// ValidateMetricsAddress validates the setting metrics. An empty address disables the port.
-func ValidateMetricsAddress(address string) error {
-	if _, _, err := net.SplitHostPort(address); err != nil && address != "" {
-		return setting.Errorf("metrics", "%q is not HOST:PORT, as in :11090", address)
-	}
-	return nil
 }
