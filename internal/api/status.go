@@ -145,6 +145,7 @@ type TLSStatus struct {
 	Problem       string `json:"problem,omitempty"`
 	// IsUnusable means that others reject the certificate now, or may do so after a restart.
 	IsUnusable bool `json:"-"`
+	HasExpired bool `json:"-"`
 	// ExcludesClients means that the certificate has expired, and that clients must use TLS.
 	ExcludesClients bool `json:"-"`
 }

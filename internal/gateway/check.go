@@ -1,13 +1,14 @@
 package gateway
 
 import (
+	"unkai/internal/api"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
 )
 
 // Check runs the steps of Start that read the settings' files. It binds no port and contacts no node.
 // It returns nil as the status without a certificate.
-func Check(cfg Config) (*certs.Status, error) {
+func Check(cfg Config) (*api.TLSStatus, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}

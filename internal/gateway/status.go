@@ -14,7 +14,6 @@ import (
 	"unkai/internal/process/clientside"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/auth"
-	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
@@ -89,7 +88,7 @@ func (gw *Gateway) countReachableNodes() int {
 
 // certificateStatus returns nil without a certificate. It also considers the clients on other hosts, which may need TLS
 // although local ones do not.
-func (gw *Gateway) certificateStatus() *certs.Status {
+func (gw *Gateway) certificateStatus() *api.TLSStatus {
 	cert := gw.ports.Certs.Status()
 	if cert == nil || !cert.HasExpired || !gw.cfg.PlaintextIsLocal {
 		return cert

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/base/setting"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
@@ -16,7 +17,7 @@ import (
 // Check runs the steps of Start that read the settings' files. It binds no port and changes no file,
 // so a node may be running with the same settings. It returns nil as the status without a certificate.
 // ctx limits the lookups of host names.
-func Check(ctx context.Context, cfg Config) (*certs.Status, error) {
+func Check(ctx context.Context, cfg Config) (*api.TLSStatus, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}

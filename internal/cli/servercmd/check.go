@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/base/setting"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/render"
-	"unkai/internal/security/certs"
 	"unkai/internal/server/listen"
 )
 
@@ -41,12 +41,12 @@ type checkReport struct {
 
 // checkFunc runs the steps of a start that change nothing. A start continues after a warning about the
 // memory limit, but a check fails, so those warnings go to memoryLog.
-type checkFunc func(log, memoryLog *slog.Logger) (*certs.Status, error)
+type checkFunc func(log, memoryLog *slog.Logger) (*api.TLSStatus, error)
 
 // runCheck loads the settings, checks them, and prints the result. Any problem is a usage error.
 func runCheck(app *command.App, s *serverFlags, load func() error, check checkFunc) error {
 	report := checkReport{MemoryLimit: app.MemoryLimit()}
-	var cert *certs.Status
+	var cert *api.TLSStatus
 	var memoryProblems []string
 	err := load()
 	if err == nil {
@@ -56,8 +56,8 @@ func runCheck(app *command.App, s *serverFlags, load func() error, check checkFu
 		err = errors.Join(err, errors.New(text))
 	}
 	if cert != nil {
-		report.Certificate = cert.Name
-		report.CertificateExpires = cert.Expires.UTC()
+		report.Certificate = cert.Certificate
+		report.CertificateExpires = cert.Expires
 		if cert.Problem != "" && !cert.HasExpired {
 			report.Warnings = append(report.Warnings, cert.Problem)
 		}
@@ -77,7 +77,7 @@ func runCheck(app *command.App, s *serverFlags, load func() error, check checkFu
 
 // checkExpiry returns an error if a certificate has expired. A server would start with it, but could not serve.
 // cert may be nil.
-func checkExpiry(cert *certs.Status) error {
+func checkExpiry(cert *api.TLSStatus) error {
 	if cert != nil && cert.HasExpired {
 		return setting.Errorf("tls-cert", "%s", cert.Problem)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/api"
 	"unkai/internal/cli/command"
 	"unkai/internal/cli/resources"
 	"unkai/internal/gateway"
@@ -69,7 +70,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	load := func() error { return shared.load(app, f, cfg.Validate) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if shared.check.enabled {
-			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
+			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*api.TLSStatus, error) {
 				cfg.Log = log
 				app.WarnAboutUnknownVariables(log, cmd)
 				filesErr := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS)

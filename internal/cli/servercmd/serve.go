@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/api"
 	"unkai/internal/base/setting"
 	"unkai/internal/base/textfile"
 	"unkai/internal/cli/command"
@@ -129,7 +130,7 @@ func (c *serveCommand) load() error {
 }
 
 // checkStart runs the steps after load that can fail a start, without their effects. ctx limits the lookups.
-func (c *serveCommand) checkStart(ctx context.Context, log *slog.Logger) (*certs.Status, error) {
+func (c *serveCommand) checkStart(ctx context.Context, log *slog.Logger) (*api.TLSStatus, error) {
 	c.cfg.Log = log
 	filesErr := resources.ReserveNodeFiles(&c.cfg)
 	listenErr := checkListenAddresses(ctx, c.Flags())
@@ -171,7 +172,7 @@ func (c *serveCommand) readsPipe() bool {
 func (c *serveCommand) run() error {
 	app, cfg, shared := c.app, &c.cfg, c.shared
 	if shared.check.enabled {
-		return runCheck(app, shared, c.load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
+		return runCheck(app, shared, c.load, func(log, memoryLog *slog.Logger) (*api.TLSStatus, error) {
 			app.WarnAboutUnknownVariables(log, c.Command)
 			describeMemory(app, shared.sources).FitNode(memoryLog, cfg)
 			warnAboutSettings(log, cfg)

@@ -113,7 +113,7 @@ func (p *Ports) ServeHTTP(cfg admin.Config) {
 	cfg.ListenAddrs = append([]string{p.cfg.HTTP, p.cfg.Metrics, p.cfg.Listen}, cfg.ListenAddrs...)
 	cfg.Log = p.cfg.Log
 	if p.Metrics != nil {
-		l := p.Certs.WrapMetricsListener(p.Metrics, admin.MaxMetricsConns)
+		l := p.Certs.WrapListener(p.Metrics, certs.PortMetrics, admin.MaxMetricsConns)
 		p.exporter = admin.StartMetrics(l, cfg, p.process.Fail)
 	}
 	if p.HTTP != nil {

@@ -14,32 +14,21 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/health/verdict"
 	"unkai/internal/peer"
-	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
 	"unkai/internal/telemetry/logqueue"
 )
 
 // NewStatus returns the fields that a process reports whether or not it serves. notReady is the
 // reason why it does not serve, or "". cert is nil if the process has no certificate.
-func NewStatus(version string, uptime time.Duration, notReady string, cert *certs.Status) api.Status {
+func NewStatus(version string, uptime time.Duration, notReady string, cert *api.TLSStatus) api.Status {
 	out := api.Status{
 		Ready:   notReady == "",
 		State:   cmp.Or(notReady, "serving"),
 		Version: version,
 		Uptime:  float64(uptime.Milliseconds()) / 1000,
+		TLS:     cert,
 	}
 	out.DroppedLogLines = logqueue.Dropped()
-	if cert != nil {
-		out.TLS = &api.TLSStatus{
-			Certificate:   cert.Name,
-			Expires:       cert.Expires.UTC().Truncate(time.Second),
-			FirstToExpire: cert.FirstToExpire,
-			Problem:       cert.Problem,
-			IsUnusable:    cert.IsUnusable,
-
-			ExcludesClients: cert.ExcludesClients,
-		}
-	}
 	return out
 }
 

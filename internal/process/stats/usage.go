@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"unkai/internal/api"
-	"unkai/internal/security/certs"
 	"unkai/internal/telemetry/latency"
 )
 
@@ -47,10 +46,10 @@ func (m *UsageMeter) Sample(uptime time.Duration) {
 
 // Describe returns the process's resource usage. cert is nil if it has no certificate.
 // It omits the CPU and memory of a server that shares its process with a program or a simulation.
-func (m *UsageMeter) Describe(version string, uptime time.Duration, launch *Launch, cert *certs.Status) api.Process {
+func (m *UsageMeter) Describe(version string, uptime time.Duration, launch *Launch, cert *api.TLSStatus) api.Process {
 	p := api.Process{Version: version, Uptime: uptime.Seconds(), MemoryLimit: launch.MemoryLimit}
 	if cert != nil {
-		p.CertificateExpires = cert.Expires.UTC().Format(time.RFC3339)
+		p.CertificateExpires = cert.Expires.Format(time.RFC3339)
 	}
 	if launch.Settings == nil {
 		return p

@@ -15,7 +15,7 @@ import (
 // does (PeerConfig). node.Check calls it to validate a configuration without starting the node.
 func (s *Store) CheckNodeCertificate() error {
 	current := s.current.Load()
-	if err := current.verifyOwnCert(current.cert, x509.ExtKeyUsageAny); err != nil {
+	if err := current.verifyChain(current.chain, x509.ExtKeyUsageAny); err != nil {
 		return setting.Errorf("tls-cert", "nodes that trust %s would reject %s: %w",
 			s.settings.CA, s.settings.Cert, err)
 	}

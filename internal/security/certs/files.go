@@ -31,6 +31,7 @@ type bundle struct {
 	cert   *tls.Certificate  // nil without Files.Cert
 	roots  *x509.CertPool    // nil without Files.CA
 
+	chain         []*x509.Certificate // The contents of cert, with the leaf first
 	authorities   []*x509.Certificate // The contents of roots
 	firstToExpire *x509.Certificate   // Of cert's chain; nil without Files.Cert
 }
@@ -62,7 +63,7 @@ func (f Files) load() (*bundle, error) {
 		return nil, err
 	}
 	if f.Cert != "" {
-		if loaded.cert, err = f.loadKeyPair(); err != nil {
+		if loaded.cert, loaded.chain, err = f.loadKeyPair(); err != nil {
 			return nil, err
 		}
 	}
@@ -81,33 +82,30 @@ func (f Files) load() (*bundle, error) {
 		loaded.authorities = certs
 	}
 	if loaded.cert != nil {
-		own, err := x509.ParseCertificates(slices.Concat(loaded.cert.Certificate...))
-		if err != nil {
-			return nil, setting.Errorf("tls-cert", "%s: %w", f.Cert, err)
-		}
-		loaded.firstToExpire = findFirstToExpire(own, loaded.authorities)
+		loaded.firstToExpire = findFirstToExpire(loaded.chain, loaded.authorities)
 	}
 	return loaded, nil
 }
 
-// loadKeyPair loads the certificate and its key. The leaf may be anywhere in the chain.
-func (f Files) loadKeyPair() (*tls.Certificate, error) {
+// loadKeyPair loads the certificate and its key. The leaf may be anywhere in the file, and comes first in the
+// returned chain.
+func (f Files) loadKeyPair() (*tls.Certificate, []*x509.Certificate, error) {
 	contents, certs, err := readPEMFile(f.Cert)
 	if err != nil {
-		return nil, setting.Errorf("tls-cert", "%w", err)
+		return nil, nil, setting.Errorf("tls-cert", "%w", err)
 	}
 	if len(certs) == 0 {
 		err := contents.missingError("certificate")
 		if len(contents.keys) > 0 && f.Key != "" {
 			err = errors.New("contains a key and no certificate: are --tls-cert and --tls-key swapped?")
 		}
-		return nil, setting.Errorf("tls-cert", "%s %w", f.Cert, err)
+		return nil, nil, setting.Errorf("tls-cert", "%s %w", f.Cert, err)
 	}
 	flag, path := "tls-cert", f.Cert
 	if f.Key != "" {
 		flag, path = "tls-key", f.Key
 		if contents, _, err = readPEMFile(f.Key); err != nil {
-			return nil, setting.Errorf("tls-key", "%w", err)
+			return nil, nil, setting.Errorf("tls-key", "%w", err)
 		}
 	}
 	key, err := contents.parsePrivateKey()
@@ -115,24 +113,22 @@ func (f Files) loadKeyPair() (*tls.Certificate, error) {
 		err = errors.New("contains no private key: pass the key file with --tls-key")
 	}
 	if err != nil {
-		return nil, setting.Errorf(flag, "%s %w", path, err)
+		return nil, nil, setting.Errorf(flag, "%s %w", path, err)
 	}
-	out := &tls.Certificate{PrivateKey: key}
-	var chain [][]byte
-	for _, c := range certs {
+	leaf := slices.IndexFunc(certs, func(c *x509.Certificate) bool {
 		publicKey, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
-		if out.Leaf == nil && ok && publicKey.Equal(c.PublicKey) {
-			out.Leaf = c
-		} else {
-			chain = append(chain, c.Raw)
-		}
-	}
-	if out.Leaf == nil {
-		return nil, setting.Errorf(flag, "the key in %s does not match the certificate in %s, which is for %s",
+		return ok && publicKey.Equal(c.PublicKey)
+	})
+	if leaf < 0 {
+		return nil, nil, setting.Errorf(flag, "the key in %s does not match the certificate in %s, which is for %s",
 			path, f.Cert, SubjectNames(certs[0]))
 	}
-	out.Certificate = append([][]byte{out.Leaf.Raw}, chain...)
-	return out, nil
+	chain := slices.Concat(certs[leaf:leaf+1], certs[:leaf], certs[leaf+1:])
+	out := &tls.Certificate{PrivateKey: key, Leaf: chain[0]}
+	for _, c := range chain {
+		out.Certificate = append(out.Certificate, c.Raw)
+	}
+	return out, chain, nil
 }
 
 // pemContents describes the blocks of a PEM file other than certificates.

@@ -27,7 +27,7 @@ func TestRequestedReload(t *testing.T) {
 			log.Reset()
 			requests <- struct{}{}
 			synctest.Wait()
-			if got := s.Status().Name; got != name || !strings.Contains(log.String(), message) {
+			if got := s.Status().Certificate; got != name || !strings.Contains(log.String(), message) {
 				t.Errorf("got %s and %q, want %s and %q", got, &log, name, message)
 			}
 		}

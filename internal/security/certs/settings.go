@@ -14,6 +14,7 @@ const (
 	PortClients = "listen"
 	PortHTTP    = "http"
 	PortPeers   = "peer"
+	PortMetrics = "metrics"
 )
 
 // Settings are the TLS settings of a server.
@@ -56,29 +57,18 @@ func (s *Store) WrapListener(l net.Listener, port string, maxHandshakes int) net
 	if s == nil {
 		return l
 	}
-	return NewListener(l, ListenerConfig{
+	cfg := ListenerConfig{
 		TLS:           s.ServerConfig(s.settings.RequireClientCert),
 		Optional:      s.settings.AllowsPlaintext(port),
 		RequiresTLS:   s.settings.RequiresTLS,
 		MaxHandshakes: maxHandshakes,
 		PortName:      port,
 		Log:           s.log,
-	})
-}
-
-// WrapMetricsListener lets the metrics port accept TLS in addition to plaintext. It never requires
-// a client certificate, because health probes have none. A nil Store returns l unchanged.
-func (s *Store) WrapMetricsListener(l net.Listener, maxHandshakes int) net.Listener {
-	if s == nil {
-		return l
 	}
-	return NewListener(l, ListenerConfig{
-		TLS:           s.ServerConfig(false),
-		Optional:      true,
-		MaxHandshakes: maxHandshakes,
-		PortName:      "metrics",
-		Log:           s.log,
-	})
+	if port == PortMetrics { // Health probes have no client certificate, and may not support TLS.
+		cfg.TLS, cfg.Optional, cfg.RequiresTLS = s.ServerConfig(false), true, nil
+	}
+	return NewListener(l, cfg)
 }
 
 // HasCA reports whether a CA is configured, which nodes need to authenticate by certificate.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/base/setting"
 )
 
@@ -149,22 +150,22 @@ func (s *Store) checkTrust(old, next *bundle) error {
 	if leaf.NotBefore.After(time.Now()) {
 		return setting.Errorf("tls-cert", "%s is not valid before %s", path, leaf.NotBefore.Format(time.RFC3339))
 	}
-	if old.roots == nil || old.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
+	if old.roots == nil || old.verifyChain(old.chain, x509.ExtKeyUsageAny) != nil {
 		return nil // the CA file is only for the certificates of others
 	}
-	if err := next.verifyOwnCert(next.cert, x509.ExtKeyUsageAny); err != nil {
+	if err := next.verifyChain(next.chain, x509.ExtKeyUsageAny); err != nil {
 		return setting.Errorf("tls-cert", "%s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w",
 			path, leaf.Issuer, err)
 	}
-	if old.verifyOwnCert(old.cert, x509.ExtKeyUsageServerAuth) == nil &&
-		next.verifyOwnCert(next.cert, x509.ExtKeyUsageServerAuth) != nil {
+	if old.verifyChain(old.chain, x509.ExtKeyUsageServerAuth) == nil &&
+		next.verifyChain(next.chain, x509.ExtKeyUsageServerAuth) != nil {
 		return setting.Errorf("tls-cert", "%s lacks serverAuth in its extendedKeyUsage", path)
 	}
 	if !s.usedForPeers.Load() {
 		return nil
 	}
-	if old.verifyOwnCert(next.cert, x509.ExtKeyUsageAny) != nil &&
-		next.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
+	if old.verifyChain(next.chain, x509.ExtKeyUsageAny) != nil &&
+		next.verifyChain(old.chain, x509.ExtKeyUsageAny) != nil {
 		return setting.Errorf("tls-ca", "%s and the certificate both changed to the CA %s, which other nodes may not "+
 			"trust yet; that file must list the old CA and the new CA on every node", s.settings.CA, leaf.Issuer)
 	}
@@ -176,42 +177,20 @@ func (s *Store) checkTrust(old, next *bundle) error {
 	return nil
 }
 
-func (b *bundle) verifyOwnCert(cert *tls.Certificate, use x509.ExtKeyUsage) error {
-	chain, err := x509.ParseCertificates(slices.Concat(cert.Certificate...))
-	if err != nil {
-		return err
-	}
-	return b.verifyPeer(tls.ConnectionState{PeerCertificates: chain}, use)
-}
-
-// Status describes the current certificate.
-type Status struct {
-	Name string // The names that it was issued for
-	// Expires is the earliest expiry in its chain. FirstToExpire names that certificate.
-	Expires       time.Time
-	FirstToExpire string
-	Problem       string // Empty if there is none
-	// IsUnusable means that others reject the certificate now, or may do so after a restart.
-	IsUnusable bool
-	HasExpired bool
-	// ExcludesClients means that the certificate has expired, and that the client port requires TLS. It disregards
-	// Settings.RequiresTLS, because the Store does not know which hosts can reach that port.
-	ExcludesClients bool
-}
-
 // expiryWarningPeriod is how long before a certificate expires Status reports that as a problem.
 // A month outlasts an operator's vacation.
 const expiryWarningPeriod = 30 * 24 * time.Hour
 
-// Status describes the current certificate. It returns nil for a nil Store.
-func (s *Store) Status() *Status {
+// Status describes the current certificate. It returns nil for a nil Store. ExcludesClients disregards
+// Settings.RequiresTLS, because the Store does not know which hosts can reach the client port.
+func (s *Store) Status() *api.TLSStatus {
 	if s == nil {
 		return nil
 	}
 	current, reloadProblem := s.current.Load(), *s.problem.Load()
-	out := &Status{
-		Name:          SubjectNames(current.cert.Leaf),
-		Expires:       current.firstToExpire.NotAfter,
+	out := &api.TLSStatus{
+		Certificate:   SubjectNames(current.cert.Leaf),
+		Expires:       current.firstToExpire.NotAfter.UTC().Truncate(time.Second),
 		FirstToExpire: current.describeFirstToExpire(),
 		IsUnusable:    current.hasExpired() || reloadProblem != "",
 	}
@@ -290,7 +269,7 @@ func (s *Store) PeerConfig() (*tls.Config, error) {
 		InsecureSkipVerify:   true, //nolint:gosec // VerifyConnection does it
 		VerifyConnection: func(c tls.ConnectionState) error {
 			current := s.current.Load()
-			if err := current.verifyPeer(c, x509.ExtKeyUsageAny); err != nil {
+			if err := current.verifyChain(c.PeerCertificates, x509.ExtKeyUsageAny); err != nil {
 				return ExplainError(err)
 			}
 			if remote := c.PeerCertificates[0]; !current.isNode(remote) {
@@ -309,7 +288,8 @@ const gatewayNamePrefix = "gateway."
 // IsGateway reports whether the other side has a gateway's certificate.
 func (s *Store) IsGateway(c tls.ConnectionState) bool {
 	current := s.current.Load()
-	return current.verifyPeer(c, x509.ExtKeyUsageAny) == nil && current.sharesName(c.PeerCertificates[0], func(own string) string {
+	isTrusted := current.verifyChain(c.PeerCertificates, x509.ExtKeyUsageAny) == nil
+	return isTrusted && current.sharesName(c.PeerCertificates[0], func(own string) string {
 		return gatewayNamePrefix + strings.TrimPrefix(own, "*.")
 	})
 }
@@ -326,7 +306,7 @@ func (s *Store) GatewayConfig(joinHosts []string) func(host string) *tls.Config 
 			Certificates:                []tls.Certificate{*current.cert},
 			InsecureSkipVerify:          true, //nolint:gosec // VerifyConnection does it
 			VerifyConnection: func(c tls.ConnectionState) error {
-				if err := current.verifyPeer(c, x509.ExtKeyUsageServerAuth); err != nil {
+				if err := current.verifyChain(c.PeerCertificates, x509.ExtKeyUsageServerAuth); err != nil {
 					return ExplainError(err)
 				}
 				hostErr := c.PeerCertificates[0].VerifyHostname(host)
@@ -342,16 +322,16 @@ func (s *Store) GatewayConfig(joinHosts []string) func(host string) *tls.Config 
 
 var errNoCertificate = errors.New("the remote side presented no certificate")
 
-// verifyPeer checks that the remote certificate is valid and chains to a trusted CA.
-func (b *bundle) verifyPeer(c tls.ConnectionState, use x509.ExtKeyUsage) error {
-	if len(c.PeerCertificates) == 0 {
+// verifyChain checks that the first certificate is valid and chains to a trusted CA.
+func (b *bundle) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
+	if len(chain) == 0 {
 		return errNoCertificate
 	}
 	intermediates := x509.NewCertPool()
-	for _, cert := range c.PeerCertificates[1:] {
+	for _, cert := range chain[1:] {
 		intermediates.AddCert(cert)
 	}
-	_, err := c.PeerCertificates[0].Verify(x509.VerifyOptions{
+	_, err := chain[0].Verify(x509.VerifyOptions{
 		Roots:         b.roots,
 		Intermediates: intermediates,
 		KeyUsages:     []x509.ExtKeyUsage{use},
