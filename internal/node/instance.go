@@ -109,7 +109,8 @@ func (n *instance) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.servers.warnLoopbackNames()
-	if n.data.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.randomID); err != nil {
+	newNodeID := func() (uint64, error) { return n.randomID(), nil }
+	if n.data.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, newNodeID); err != nil {
 		return err
 	}
 	n.id = n.data.dir.NodeID()
@@ -194,13 +195,13 @@ func (n *instance) logServing(start time.Time) {
 		"recovered_in", time.Since(start).Round(time.Millisecond))
 }
 
-func (e *env) randomID() (uint64, error) {
+func (e *env) randomID() uint64 {
 	if e.cfg.Rand != nil {
-		return e.cfg.Rand(), nil
+		return e.cfg.Rand()
 	}
 	var b [8]byte
-	_, err := rand.Read(b[:])
-	return binary.LittleEndian.Uint64(b[:]), err
+	_, _ = rand.Read(b[:]) // It never fails.
+	return binary.LittleEndian.Uint64(b[:])
 }
 
 func (n *instance) raiseOldLevel(ctx context.Context) error {

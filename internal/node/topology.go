@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
@@ -23,12 +22,8 @@ func (e *env) clampAutoReplace() {
 
 // initialTopology returns the topology of a new cluster that contains only this node.
 func (e *env) initialTopology() (topology.Topology, error) {
-	seed, err := e.randomID()
-	if err != nil {
-		return topology.Topology{}, fmt.Errorf("generate a cluster ID: %w", err)
-	}
 	c := e.cfg
-	clusterID := seed | 1 // In the peer handshake, 0 means that a node has no cluster yet
+	clusterID := e.randomID() | 1 // In the peer handshake, 0 means that a node has no cluster yet
 	top := topology.New(clusterID, c.Buckets, c.N, c.R, c.W, e.topologyNode())
 	if top.DefaultNamespace() != nil {
 		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2",

@@ -64,7 +64,7 @@ type Config struct {
 	// Indexes returns this node's index maintainer, or nil while the indexes are not open.
 	Indexes func() *indexes.Maintainer
 	// NewRepairID generates the ID of a repair run.
-	NewRepairID func() (uint64, error)
+	NewRepairID func() uint64
 	// CheckMayOpen returns an error if the settings of a node require authentication.
 	CheckMayOpen func(ctx context.Context) error
 	// ListGatewayHosts returns the hosts of the running gateways. ListHostsToKeep omits them if they have credentials.

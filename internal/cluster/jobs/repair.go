@@ -59,11 +59,7 @@ func (o *Operator) StartRepair(ctx context.Context, req api.RepairRequest) (api.
 		}
 		msg.Buckets = []kv.Bucket{kv.Bucket(*req.Bucket)}
 	}
-	var err error
-	if msg.ID, err = o.cfg.NewRepairID(); err != nil {
-		return api.RepairReport{}, fmt.Errorf("generate a repair ID: %w", err)
-	}
-	msg.ID |= 1 // ID 0 is reserved for the latest repair
+	msg.ID = o.cfg.NewRepairID() | 1 // ID 0 is reserved for the latest repair
 	local := o.cfg.Repairer()
 	if local == nil {
 		return api.RepairReport{}, fmt.Errorf("%w: this node is not serving", api.ErrConflict)

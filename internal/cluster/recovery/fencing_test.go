@@ -43,17 +43,11 @@ func TestRenewedRequestFencesEarlierRequests(t *testing.T) {
 	top := newTopology(t)
 	first := &disaster.Request{Number: 1, ID: 11, Survivors: map[kv.NodeID]string{1: "", 3: ""}}
 	p := newNode(t, 1, top, state{})
-	var err error
-	p.pending, err = p.newRequest(&survey{top: top, reports: map[kv.NodeID]*report{1: {Request: first, Number: 1}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	p.pending = p.newRequest(&survey{top: top, reports: map[kv.NodeID]*report{1: {Request: first, Number: 1}}})
 	if err := p.RenewRequest(); err != nil {
 		t.Fatal(err)
 	}
 	checkFenced(t, top, first, p.cfg.Journal.Request())
-	p.breakNewID()
-	checkError(t, p.RenewRequest(), errInjected.Error())
 }
 
 // Each side of a partition has started a recovery, and node 3 has finished the earlier one. The operator
@@ -63,10 +57,7 @@ func TestNewRequestFencesConcurrentRequests(t *testing.T) {
 	earlier := &disaster.Request{Number: 1, ID: 11, Survivors: map[kv.NodeID]string{1: "", 3: ""}}
 	later := &disaster.Request{Number: 1, ID: 13, Survivors: map[kv.NodeID]string{2: ""}}
 	reports := map[kv.NodeID]*report{1: {Request: earlier, Number: 1}, 2: {Request: later, Number: 1}}
-	req, err := newNode(t, 1, top, state{}).newRequest(&survey{top: top, reports: reports})
-	if err != nil {
-		t.Fatal(err)
-	}
+	req := newNode(t, 1, top, state{}).newRequest(&survey{top: top, reports: reports})
 	checkFenced(t, top, earlier, req)
 }
 

@@ -245,7 +245,7 @@ func newNode(t *testing.T, self kv.NodeID, top *topology.Topology, s state) *tes
 			defer n.mu.Unlock()
 			n.phases = append(n.phases, phase)
 		},
-		NewID: func() (uint64, error) { return 1000, nil },
+		NewID: func() uint64 { return 1000 },
 		Now:   func() int64 { return 5 },
 		Log:   slog.New(slog.DiscardHandler),
 	})
@@ -279,8 +279,6 @@ func (n *testNode) breakJournal() { n.cfg.Journal.file += ".missing/file" }
 
 // journalError is a part of the error that breakJournal causes.
 const journalError = "record the state of a recovery"
-
-func (n *testNode) breakNewID() { n.cfg.NewID = func() (uint64, error) { return 0, errInjected } }
 
 func (n *testNode) journal() state { return n.cfg.Journal.load() }
 

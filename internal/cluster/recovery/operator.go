@@ -98,9 +98,7 @@ func (o *Operator) prepareRequest(
 	if err := s.checkLostNodes(lost); err != nil {
 		return out, nil, err
 	}
-	if req, err = o.Participant.newRequest(s); err != nil {
-		return out, nil, err
-	}
+	req = o.Participant.newRequest(s)
 	// NewIdentity gives a copy of another cluster its own ID. That takes a recovery even if nothing is lost.
 	req.NewIdentity = in.NewIdentity
 	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0 // 0 means that no report matches

@@ -129,7 +129,6 @@ func TestStartRecovery(t *testing.T) {
 		"unknown name":  {in: api.RecoveryRequest{Lost: []string{"x"}}, wantErr: "invalid node ID"},
 		"no space":      {isDown3: true, in: lose3, setups: setups{lackSpace}, wantErr: "more free disk space"},
 		"starting":      {setups: setups{reportOf2(func(r *report) { r.Starting = true })}, wantErr: "still opening"},
-		"no random ID":  {setups: setups{(*testNode).breakNewID}, wantErr: errInjected.Error()},
 		"journal fails": {isDown3: true, in: lose3, setups: setups{(*testNode).breakJournal}, wantErr: journalError},
 		"late newer snapshot": {
 			edit: afterRestore, in: api.RecoveryRequest{NewIdentity: true}, wantErr: "has a newer topology",

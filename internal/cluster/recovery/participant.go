@@ -41,9 +41,9 @@ type Config struct {
 	StoreStatus func() StoreStatus
 	// Interrupt stops the node. After an error that wraps ErrRestart, it must start again.
 	Interrupt func(error)
-	OnPhase   func(string)           // Receives a description of the current step, for the node's status
-	NewID     func() (uint64, error) // Returns a random number
-	Now       func() int64           // Unix milliseconds
+	OnPhase   func(string)  // Receives a description of the current step, for the node's status
+	NewID     func() uint64 // Returns a random number
+	Now       func() int64  // Unix milliseconds
 	Log       *slog.Logger
 }
 

@@ -261,20 +261,13 @@ func (p *Participant) followLaterRequest(r *progress) {
 // RenewRequest replaces the pending request with an equal one, so that all survivors take new
 // inventories. It is for a memory store that has lost its records in a restart.
 func (p *Participant) RenewRequest() error {
-	id, err := p.newRequestID()
-	if err != nil {
-		return err
-	}
 	req := *p.pending
 	req.Number++
-	req.ID = id
+	req.ID = p.newRequestID()
 	req.Replaces = listReplaced(p.pending)
 	return p.acceptRequest(&req)
 }
 
 // newRequestID returns a random ID. It sets the lowest bit so that the ID is never 0, which means
 // "no recovery" in the topology and in RecordServer.Serve.
-func (p *Participant) newRequestID() (uint64, error) {
-	id, err := p.cfg.NewID()
-	return id | 1, err
-}
+func (p *Participant) newRequestID() uint64 { return p.cfg.NewID() | 1 }

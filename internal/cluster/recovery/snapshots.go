@@ -94,10 +94,7 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	if err := s.checkSpace(); err != nil {
 		return blockedError{errors.New("waiting for free disk space"), &api.NextStep{Text: err.Error()}}
 	}
-	req, err := p.newRequest(s)
-	if err != nil {
-		return err
-	}
+	req := p.newRequest(s)
 	req.AwaitOthers = true // The absent members count as late instead of lost, and remain replicas.
 	plan, err := disaster.NewPlan(req, s.listPreviews())
 	if err != nil {

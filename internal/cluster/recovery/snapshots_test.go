@@ -61,9 +61,6 @@ func TestTryRestore(t *testing.T) {
 			self: 1, present: all,
 			setup: eachReport(func(r *report) { r.Preview.Condition, r.IsMemory = disaster.Empty, true }),
 		},
-		"no random ID": {
-			self: 1, present: all, setup: func(n *testNode, _ *survey) { n.breakNewID() }, wantErr: errInjected.Error(),
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			top := newTopology(t)

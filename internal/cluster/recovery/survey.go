@@ -318,10 +318,9 @@ func (s *survey) latestRequest() (latest *disaster.Request) {
 // newRequest returns a request in which all responding members take part.
 // The recovery treats a survivor's directory as an earlier snapshot, which may lack acknowledged writes, if
 // Outdated lists it. It treats all directories that way if Restored is set and Unchanged is not.
-func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
-	id, err := p.newRequestID()
+func (p *Participant) newRequest(s *survey) *disaster.Request {
 	req := &disaster.Request{
-		ID:        id,
+		ID:        p.newRequestID(),
 		Survivors: map[kv.NodeID]string{},
 		Buckets:   s.top.Buckets,
 		StartedAt: p.cfg.Now(),
@@ -345,7 +344,7 @@ func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 		req.Outdated = append(req.Outdated, old.Outdated...)
 	}
 	slices.Sort(req.Outdated)
-	return req, err
+	return req
 }
 
 // listReplaced returns Request.Replaces for a request that replaces the unfinished ones. A lost node may

@@ -223,8 +223,8 @@ func TestNewRequest(t *testing.T) {
 		c.change(want)
 		n := newNode(t, 1, top, state{})
 		for range 50 { // The order of the reports is random, and must not matter.
-			if got, err := n.newRequest(s); err != nil || !reflect.DeepEqual(got, want) {
-				t.Fatalf("%s: got %+v and %v, want %+v", name, got, err, want)
+			if got := n.newRequest(s); !reflect.DeepEqual(got, want) {
+				t.Fatalf("%s: got %+v, want %+v", name, got, want)
 			}
 		}
 	}
