@@ -2,8 +2,6 @@ package status
 
 import (
 	"context"
-	"sync"
-	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
@@ -20,24 +18,12 @@ func (s *Reporter) handleHistory(kv.NodeID, rpc.Empty) (*activity.Samples, error
 	return &activity.Samples{}, nil
 }
 
-// historyCache holds the last result of History, so that many viewers cause only one set of RPCs.
-type historyCache struct {
-	mu        sync.Mutex
-	fetchedAt time.Time
-	result    api.History
-}
-
 // History implements api.ClusterInspector.
 // It collects the last hour's operations and latencies from all nodes.
 func (s *Reporter) History(ctx context.Context) (api.History, error) {
 	top := s.Members.Topology()
 	if top == nil {
 		return api.History{}, jobs.ErrNoTopology
-	}
-	s.history.mu.Lock()
-	defer s.history.mu.Unlock()
-	if time.Since(s.history.fetchedAt) < activity.SampleSeconds*time.Second/2 {
-		return s.history.result, nil
 	}
 	out, ids := api.History{SampleSeconds: activity.SampleSeconds, Nodes: []api.NodeHistory{}}, top.NodeIDs()
 	for i, resp := range historyMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, rpc.Empty{}) {
@@ -49,8 +35,5 @@ func (s *Reporter) History(ctx context.Context) (api.History, error) {
 	}
 	out.Gateways = s.gateways.totals()
 	out.Total = out.Sum()
-	if ctx.Err() == nil { // A cancelled request may have an incomplete result.
-		s.history.fetchedAt, s.history.result = time.Now(), out
-	}
 	return out, nil
 }

@@ -55,8 +55,7 @@ func (s *Reporter) reportCluster(out *stat.Set, top *topology.Topology) *api.Fau
 var errNotServing = errors.New("this node is starting or stopping")
 
 func (s *Reporter) handleStats(kv.NodeID, rpc.Empty) (stat.Terms, error) {
-	sources := s.servingSources()
-	if sources == nil {
+	if s.servingSources() == nil {
 		return nil, errNotServing
 	}
 	return s.Report().Terms(), nil

@@ -20,9 +20,8 @@
 // # Timeouts and locks
 //
 // A cluster-wide report sends an RPC to the nodes and waits up to a second. Nodes that do not
-// respond are listed in the report or left out, and do not fail it. The lock of the history
-// cache is held during the RPCs, so concurrent callers share one result. The gateway table has its
-// own lock, under which only its history is locked. The other locks are never held together.
+// respond are listed in the report or left out, and do not fail it. The gateway table has its own lock,
+// under which only its history is locked. The other locks are never held together.
 package status
 
 import (
@@ -93,7 +92,6 @@ type Reporter struct {
 	// CollectDiagnostics returns this node's part of a bug report.
 	CollectDiagnostics func(context.Context) *api.Diagnostics
 
-	history          historyCache
 	routes           routesCache
 	gateways         gatewayTable
 	gatewayRequests  gatewayRequests
