@@ -1,9 +1,9 @@
 package gateway
 
 import (
-	"context"
-
+	"unkai/internal/cluster/gatewaylink"
 	"unkai/internal/core/kv"
+	"unkai/internal/process/clientside"
 	"unkai/internal/query/bulkdelete"
 )
 
@@ -12,26 +12,16 @@ import (
 
 // unprefixed accesses the cluster without adding the gateway's --prefix. The deleter uses it, because it
 // adds the prefix itself.
-type unprefixed Gateway
-
-func (u *unprefixed) Do(b *kv.Batch) { u.ports.Router.Do(b) }
-
-func (u *unprefixed) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
-	return u.watcher.ListPage(ctx, q)
+type unprefixed struct {
+	*gatewaylink.Watcher
+	ports *clientside.Ports // Its router is created after the deleter
 }
 
-// SurveyNodes reports which nodes are unreachable or may hold writes that a delete would miss.
-func (u *unprefixed) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
-	return u.watcher.SurveyNodes(ctx)
-}
-
-func (u *unprefixed) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
-	return u.watcher.DeleteEverywhere(ctx, keys)
-}
+func (u unprefixed) Do(b *kv.Batch) { u.ports.Router.Do(b) }
 
 func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:   (*unprefixed)(gw),
+		Cluster:   unprefixed{gw.watcher, &gw.ports},
 		Topology:  gw.watcher.View,
 		Flush:     gw.watcher.Flush,
 		KeyPrefix: gw.cfg.Prefix,

@@ -56,7 +56,7 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 		// A node with another placement may consider itself a replica of other buckets.
 		epoch := kv.Epoch(r.Epoch)
 		mayHaveOtherPlacement := epoch < s.PlacementEpoch || epoch > top.Epoch
-		if r.HandoffPending || r.HintStoreClosed || mayHaveOtherPlacement {
+		if r.HandoffPending || mayHaveOtherPlacement {
 			s.HandoffPending = append(s.HandoffPending, ids[i])
 		}
 		s.IsOutdated = s.IsOutdated || epoch > top.Epoch

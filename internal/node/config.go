@@ -33,7 +33,6 @@ type Config struct {
 	Addresses
 	ClusterConfig
 	Storage
-	Limits
 	Environment
 
 	// CheckStart returns an error if the program could not start this node again now. The restart check calls it,
@@ -63,6 +62,8 @@ type Addresses struct {
 	Peer string
 	// AdvertisePeer is the address at which other nodes and gateways reach Peer, or "" to derive it.
 	AdvertisePeer string
+	// MaxGateways limits the connections from gateways to Peer. Each gateway uses one or two.
+	MaxGateways int
 	// Sentinel configures the Sentinel port, which requires Redis.
 	Sentinel sentinel.Settings
 	// Expect is how many of the Join nodes, including this one, bootstrap a cluster together if
@@ -110,12 +111,6 @@ type Storage struct {
 	Engine store.Engine
 	// OpenHints, if not nil, opens a replacement for the hint store. The node closes it.
 	OpenHints func() (store.Engine, error)
-}
-
-// Limits holds the limits that only a node has.
-type Limits struct {
-	// MaxGateways limits gateway connections. Each gateway uses one or two.
-	MaxGateways int
 }
 
 // Environment holds the node's external dependencies.

@@ -56,7 +56,7 @@ func (n *instance) listHostsToKeep(ctx context.Context) []string {
 }
 
 func (s *servers) checkPeerPort() []api.Finding {
-	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.Auth.TrustsPeers() {
+	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.Auth.ServesAnonymousHosts() {
 		return nil
 	}
 	const fact = "the peer port accepts plaintext, so another host could imitate a member"

@@ -85,7 +85,6 @@ func (n *instance) handleReport(kv.NodeID, controller.NodeReport) (*controller.N
 		return r, nil
 	}
 	if _, isMember := top.Node(n.id); isMember && top.MayHaveEventualRecords() {
-		r.HintStoreClosed = p.Eventual.Hints() == nil
 		r.HandoffPending = p.Eventual.HasUnsentWrites()
 	}
 	s := p.Engine.Stats()
@@ -97,13 +96,9 @@ func (n *instance) handleReport(kv.NodeID, controller.NodeReport) (*controller.N
 	r.Clients = p.Frontend.OpenConnections()
 	r.RedisProblems = p.Frontend.ListRedisProblems()
 	notServing := n.members.CheckServing()
-	switch o, split := p.describeOverload(), n.members.SplitDetector.FindSplit(); {
+	switch split := n.members.SplitDetector.FindSplit(); {
 	case notServing != nil:
 		r.State = notServing.Error()
-	case s.Full:
-		r.State = "FULL: rejects writes that need more space"
-	case o != nil:
-		r.State = "OVERLOADED: " + o.Describe()
 	case split != nil:
 		r.State = split.Text()
 	default:

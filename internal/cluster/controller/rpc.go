@@ -32,10 +32,8 @@ type NodeReport struct {
 	Listen string `json:"listen"`
 	HTTP   string `json:"http"`
 	// HandoffPending means that the node may have always-writable records that other nodes still need.
+	// That includes a closed hint store, which may hold hints from before a restart.
 	HandoffPending bool `json:"keeps,omitempty"`
-	// HintStoreClosed means that the node has not opened its hint store, which may hold hints from before a
-	// restart. A node of this release also sets HandoffPending while that store is closed.
-	HintStoreClosed bool `json:"hint_store_closed,omitempty"`
 	// The remaining fields are those of api.Node.
 	ClientAddresses api.ClientAddresses `json:"client_addresses,omitzero"`
 	RedisProblems   []string            `json:"redis_problems,omitempty"`

@@ -47,9 +47,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	out.LastBackupAt = s.lastBackupAt.Load()
 	out.Gateways = len(out.GatewayList)
 	out.Quorum.N, out.Quorum.R, out.Quorum.W = top.Quorum()
-	for _, id := range top.Managers {
-		out.Managers = append(out.Managers, id.String())
-	}
+	out.Managers = api.FormatNodeIDs(top.Managers)
 	out.ToleratedFailures, out.Unavailable = out.FaultTolerance.ToleratedFailures(), out.FaultTolerance.Unavailable
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds = jobList.Running, jobList.AutoReplaceSeconds

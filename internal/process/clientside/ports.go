@@ -46,8 +46,8 @@ type Ports struct {
 	process   *lifecycle.Process
 	cluster   Cluster
 	unserved  []net.Listener // The listeners for clients that Frontend has not taken over
-	apiServer *admin.RunningServer
-	exporter  *admin.RunningServer // Serves the metrics port
+	apiServer *admin.Server
+	exporter  *admin.Server // Serves the metrics port
 }
 
 // IsSocketPath reports whether a listen address is the path of a Unix socket.
@@ -109,7 +109,6 @@ func (p *Ports) Resume() error {
 func (p *Ports) ServeHTTP(cfg admin.Config) {
 	cfg.Authenticator = p.Auth
 	cfg.Hosts = p.cfg.HTTPHosts
-	cfg.TrustedNetwork = p.cfg.TrustedNetwork
 	cfg.ListenAddrs = append([]string{p.cfg.HTTP, p.cfg.Metrics, p.cfg.Listen}, cfg.ListenAddrs...)
 	cfg.Log = p.cfg.Log
 	if p.Metrics != nil {

@@ -82,16 +82,11 @@ func (l *Log) RecordIfNew(e api.Event) bool {
 	if e.IsBulkRead() && !l.reads.admit(&e, l.now()) {
 		return false
 	}
-	l.write(e)
-	return true
-}
-
-func (l *Log) write(e api.Event) {
 	e.Kind = api.EventAudit
 	e = l.store(e)
 	suppressed, ok := l.admitLine(&e)
 	if !ok {
-		return
+		return true
 	}
 	e.HideKeyPrefix()
 	r := slog.NewRecord(time.Now(), slog.LevelInfo, logqueue.AuditMessage, 0)
@@ -106,6 +101,7 @@ func (l *Log) write(e api.Event) {
 	}
 	// Calling the handler directly bypasses --log-level. A failed write has nowhere to be reported.
 	_ = l.logger.Handler().Handle(context.Background(), r)
+	return true
 }
 
 // admitLine reports whether to log e, and how many lines were omitted before it.

@@ -42,7 +42,7 @@ func IsRemote(address string) bool {
 	return err == nil && !at.Addr().IsLoopback()
 }
 
-// ServesAnonymousHosts reports whether a client on another host needs no credentials.
+// ServesAnonymousHosts reports whether a client, node or gateway on another host needs no credentials.
 func (a *Authenticator) ServesAnonymousHosts() bool {
 	top := a.cfg.Topology()
 	return top != nil && !a.requiresAuth(top) && a.TrustsNetwork()

@@ -19,7 +19,7 @@ import (
 func (a *Authenticator) AdmitPeer(id kv.NodeID, isGateway bool, host netip.Addr) error {
 	top := a.cfg.Topology()
 	isRemote := host.IsValid() && !host.IsLoopback()
-	isRestricted := top != nil && !a.trustsPeers(top)
+	isRestricted := top != nil && !a.ServesAnonymousHosts()
 	if !isRemote || !isRestricted {
 		return nil
 	}
@@ -36,16 +36,6 @@ func (a *Authenticator) AdmitPeer(id kv.NodeID, isGateway bool, host netip.Addr)
 		text += ", or start all nodes with --trusted-network"
 	}
 	return errcode.New(errcode.PermissionDenied, text)
-}
-
-// TrustsPeers reports whether the operator has allowed every host to run a node or gateway.
-func (a *Authenticator) TrustsPeers() bool {
-	top := a.cfg.Topology()
-	return top != nil && a.trustsPeers(top)
-}
-
-func (a *Authenticator) trustsPeers(top *topology.Topology) bool {
-	return a.cfg.TrustedNetwork && !a.requiresAuth(top)
 }
 
 // wasMember includes the removed nodes, which learn of their removal from the others and then exit.

@@ -76,6 +76,7 @@ func TestRedactedRoutesAuthenticateOnce(t *testing.T) {
 	s := New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: fakeCluster{}, Operator: fakeCluster{},
 		Authenticator: auth.New(auth.Config{Topology: getTopology, TrustedNetwork: true}),
+		Hosts:         []string{"example.com"},
 		Log:           slog.New(slog.DiscardHandler),
 	})
 	countLookups := func(path string) int {

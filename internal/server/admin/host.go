@@ -41,7 +41,7 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 // users, the route's handler verifies any credentials.
 func (s *Server) revealsKeysToAnyHost(r *http.Request) bool {
 	guard := s.cfg.Authenticator
-	if !s.cfg.TrustedNetwork || guard == nil || !guard.ServesAnonymousHosts() {
+	if guard == nil || !guard.ServesAnonymousHosts() {
 		return false
 	}
 	_, _, hasCredentials := parseCredentials(r)

@@ -17,7 +17,7 @@ const metricsRouteList = `unkai
 
 // StartMetrics is like Start, but the server has only metrics, service discovery and health checks, and
 // requires no authentication. It uses only cfg.Status, cfg.Processes, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
-func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServer {
+func StartMetrics(l net.Listener, cfg Config, onError func(error)) *Server {
 	s := New(Config{
 		Status:      cfg.Status,
 		Processes:   cfg.Processes,

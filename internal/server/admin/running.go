@@ -5,29 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"sync"
 	"time"
 )
 
-// RunningServer is a Server that runs in a background goroutine until Close.
-type RunningServer struct {
-	server *Server
-	wg     sync.WaitGroup
-}
-
-// Start serves on l in a new goroutine. It calls onError if serving fails.
-func Start(l net.Listener, cfg Config, onError func(error)) *RunningServer {
+// Start serves on l in a new goroutine until Close. It calls onError if serving fails.
+func Start(l net.Listener, cfg Config, onError func(error)) *Server {
 	return New(cfg).start(l, onError)
 }
 
-func (s *Server) start(l net.Listener, onError func(error)) *RunningServer {
-	r := &RunningServer{server: s}
-	r.wg.Go(func() {
-		if err := r.server.Serve(l); err != nil {
+func (s *Server) start(l net.Listener, onError func(error)) *Server {
+	s.wg.Go(func() {
+		if err := s.Serve(l); err != nil {
 			onError(fmt.Errorf("HTTP server: %w", err))
 		}
 	})
-	return r
+	return s
 }
 
 // drainTimeout is how long Close waits for requests in flight.
@@ -35,19 +27,19 @@ func (s *Server) start(l net.Listener, onError func(error)) *RunningServer {
 const drainTimeout = 2 * time.Second
 
 // Close stops listening and waits up to two seconds for requests in flight.
-func (r *RunningServer) Close() error {
+func (s *Server) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
-	err := r.server.Shutdown(ctx)
+	err := s.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = nil // Cutting off a long request, such as a profile, is not a failure.
 	}
-	r.wg.Wait()
+	s.wg.Wait()
 	return err
 }
 
 // Stop closes server if it was started, and otherwise its listener. Both may be nil.
-func Stop(server *RunningServer, l net.Listener) error {
+func Stop(server *Server, l net.Listener) error {
 	switch {
 	case server != nil:
 		return server.Close()

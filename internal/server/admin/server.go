@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -90,8 +91,6 @@ type Config struct {
 	// Hosts are the names, with or without a port, that requests may use in addition to the
 	// names of this machine. checkHost decides which requests are checked.
 	Hosts []string
-	// TrustedNetwork is the process's setting --trusted-network.
-	TrustedNetwork bool
 	// ListenAddrs are the process's listen addresses. Requests may use their host names too.
 	ListenAddrs []string
 	Log         *slog.Logger
@@ -107,6 +106,7 @@ type Server struct {
 	hostNames   []string     // Names that are safe from DNS rebinding
 	keyRequests atomic.Int64 // Requests for keys in flight
 	lockoutLog  loglimit.Limiter
+	wg          sync.WaitGroup // The goroutine of Start
 }
 
 // New returns a server that is not listening yet.
