@@ -30,6 +30,8 @@ import (
 
 // instance is one run of a node, from opening its components to closing them. It only connects its parts, which
 // have their own state. The package comment lists the steps of open.
+//
+// The fields and methods of env and clusterServices are promoted. The other parts reach the latter as cluster.
 type instance struct {
 	*env
 	clusterServices

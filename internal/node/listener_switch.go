@@ -52,11 +52,11 @@ type reach struct {
 type listenerSwitch struct {
 	n *instance
 
-	mu      sync.Mutex   // Guards the following fields
-	current availability // The result of the last check
-	since   time.Time    // When current last changed; the start of the debounce
-	warned  bool         // The node refuses clients, and has logged that
-	resumed bool         // The node has accepted clients before
+	mu                 sync.Mutex   // Guards the following fields
+	current            availability // The result of the last check
+	since              time.Time    // When current last changed; the start of the debounce
+	isRefusing         bool         // The node refuses clients, and has logged that
+	hasAcceptedClients bool         // The node has accepted clients before
 	// The latest result of computeReach, and its inputs.
 	reach reach
 	epoch kv.Epoch
@@ -107,24 +107,24 @@ func (s *listenerSwitch) updateListener() error {
 		if err := s.n.servers.Resume(); err != nil {
 			return err
 		}
-		s.resumed = true
-		if s.warned {
-			s.warned = false
+		s.hasAcceptedClients = true
+		if s.isRefusing {
+			s.isRefusing = false
 			s.n.cfg.Log.Info("accepting clients again", "listen", listen.FormatAddr(l))
 		}
-	case !s.resumed && l.IsPaused() && time.Since(s.since) < availabilityStartupGrace:
+	case !s.hasAcceptedClients && l.IsPaused() && time.Since(s.since) < availabilityStartupGrace:
 		// The listeners are still paused from the startup, and it is too early to warn.
-	case s.current == availableNone && stable && !s.warned && hasStarted:
+	case s.current == availableNone && stable && !s.isRefusing && hasStarted:
 		for _, l := range s.n.servers.KeyListeners() {
 			l.Pause()
 		}
-		s.warned = true
+		s.isRefusing = true
 		if !isBehind { // Package membership reports that cause (liveness.listFindings)
 			s.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
 				"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 		}
 	}
-	if s.warned { // Each check repeats this, because a connection can be admitted just after the pause
+	if s.isRefusing { // Each check repeats this, because a connection can be admitted just after the pause
 		for _, l := range s.n.servers.KeyListeners() {
 			s.n.servers.Frontend.DrainClients(l)
 		}

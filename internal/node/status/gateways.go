@@ -32,6 +32,9 @@ const (
 
 // gatewayTable holds the last report of each gateway, and the history of their sum. Gateways report
 // to every node, so each node's table covers the whole cluster. The zero value is ready to use.
+//
+// The table holds what connected gateways report now. The roster holds which gateways should exist, and only the
+// roster is shared between nodes.
 type gatewayTable struct {
 	history    activity.History
 	unreported activity.History // Its first column counts the gateways without a report

@@ -17,6 +17,13 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
+// A restart check has four phases, and ends at the first objection (findObjection):
+//
+//  1. No finding may block the restart.
+//  2. Each node confirms from its own view that the restart is safe.
+//  3. With a probe, each node tests new connections to the others.
+//  4. With a probe, each gateway does the same.
+
 // restartMethod requests a node's own view of whether a restart is safe. See docs/decisions/health.md.
 const restartMethod rpc.Method[restartRequest, restartView] = "restart_safe"
 
@@ -86,12 +93,12 @@ func (s *Reporter) findObjection(
 		}
 	}
 	// A node that does not serve is no loss to the gateways. Its peers must still agree that it does not serve.
-	isIdle := req.Node != 0 && !s.servingFunc(top, s.Members.StoreFaults())(req.Node)
+	isOutOfService := req.Node != 0 && !s.servingFunc(top, s.Members.StoreFaults())(req.Node)
 	restarting := ""
 	if req.Node != 0 {
 		restarting = req.Node.String()
 	}
-	if blocker, isBlocked := verdict.FindRestartBlocker(findings, restarting); isBlocked && !isIdle {
+	if blocker, isBlocked := verdict.FindRestartBlocker(findings, restarting); isBlocked && !isOutOfService {
 		return blocker.Describe()
 	}
 	views := s.queryNodes(ctx, top, up, restartRequest{Node: req.Node}, callTimeout)
@@ -102,7 +109,7 @@ func (s *Reporter) findObjection(
 		return ""
 	}
 	views = s.queryNodes(ctx, top, up, req, peer.DefaultCallTimeout)
-	if objection := findFirstObjection(views); objection != "" || isIdle {
+	if objection := findFirstObjection(views); objection != "" || isOutOfService {
 		return objection
 	}
 	gateways := s.roster.listProbed(s.connectedGateways())
@@ -221,7 +228,7 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 		return id == req.Node || slices.Contains(ft.Unreachable, id.String()) || !isServing(id)
 	})
 	if req.Node != 0 && !isServing(req.Node) {
-		return s.probeIdleNode(req, remaining)
+		return s.probeOutOfServiceNode(req, remaining)
 	}
 	// The node that restarts checks this too, because a gateway may report to no other node.
 	for _, g := range s.gateways.listActive(s.connectedGateways()) {
@@ -247,9 +254,9 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 	return s.Port.ProbeNodes(context.Background(), probed, req.Node, nodeProbeTimeout)
 }
 
-// probeIdleNode objects to the restart of a node that serves nothing only if that node's own link loses large messages.
+// probeOutOfServiceNode objects to the restart of a node that serves nothing only if its own link loses large messages.
 // A successful probe of the remaining nodes shows that this node's link is not the cause.
-func (s *Reporter) probeIdleNode(req restartRequest, remaining []kv.NodeID) error {
+func (s *Reporter) probeOutOfServiceNode(req restartRequest, remaining []kv.NodeID) error {
 	others := slices.DeleteFunc(remaining, func(id kv.NodeID) bool { return id == s.Self })
 	if !req.Probe || s.Port == nil || len(others) == 0 {
 		return nil
