@@ -70,7 +70,7 @@ func (s *Shared) Validate(tlsPorts ...string) error {
 		errs.AddIfNoHostPort("join", address, "db1:11011, the --peer address of a node")
 	}
 	if s.HTTP != "" {
-		errs.AddIfNoHostPort("http", s.HTTP, "127.0.0.1:11080")
+		errs.AddIfNoHostPort("http", s.HTTP, Default().HTTP)
 	}
 	if s.Metrics != "" {
 		errs.AddIfNoHostPort("metrics", s.Metrics, ":11090")
