@@ -78,8 +78,10 @@ func (h *History) Sum() *OperationHistory {
 			sum.Reads[i] += p.Reads[j]
 			sum.Writes[i] += p.Writes[j]
 			sum.Failures[i] += p.Failures[j]
-			sum.ReadP99[i] = max(sum.ReadP99[i], p.ReadP99[j])
-			sum.WriteP99[i] = max(sum.WriteP99[i], p.WriteP99[j])
+			if j < min(len(p.ReadP99), len(p.WriteP99)) {
+				sum.ReadP99[i] = max(sum.ReadP99[i], p.ReadP99[j])
+				sum.WriteP99[i] = max(sum.WriteP99[i], p.WriteP99[j])
+			}
 		}
 	}
 	return sum

@@ -86,7 +86,7 @@ func (s *servers) warnLoopbackNames() {
 func (s *clusterServices) warnIgnoredSettings() {
 	for _, f := range s.checkIgnoredSettings() {
 		s.cfg.Log.Warn("ignoring a setting that applies only to a new node or cluster",
-			"details", f.Fact, "hint", f.Remedy)
+			"details", f.Fact, "hint", "remove the setting, or apply it with the command in the details")
 	}
 }
 

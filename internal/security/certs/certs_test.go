@@ -194,7 +194,8 @@ func TestReloadCertificates(t *testing.T) {
 	want := func(name, problem string) {
 		t.Helper()
 		status := s.Status()
-		if status.Certificate != name || (problem == "") != (status.Problem == "") || !strings.Contains(status.Problem, problem) {
+		if status.Certificate != name || (problem == "") != (status.Problem == "") ||
+			!strings.Contains(status.Problem, problem) {
 			t.Fatalf("%+v, want %s and %q", status, name, problem)
 		}
 	}

@@ -34,8 +34,8 @@ type namespaceRequest struct {
 
 func (s *Server) handleSetNamespace(ctx context.Context, req namespaceRequest) (api.NamespaceList, error) {
 	if req.Prefix == nil {
-		return api.NamespaceList{}, fmt.Errorf(`%w: a prefix is required; "" selects all keys that have no other namespace`,
-			api.ErrBadRequest)
+		return api.NamespaceList{}, fmt.Errorf(
+			`%w: a prefix is required; "" selects all keys that have no other namespace`, api.ErrBadRequest)
 	}
 	req.NamespaceRequest.Prefix = *req.Prefix
 	return s.cfg.Operator.SetNamespace(ctx, req.NamespaceRequest)
