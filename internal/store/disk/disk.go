@@ -166,7 +166,6 @@ type Engine struct {
 	buckets *bucketTable
 	commits *committer
 	reclaim *reclaimer
-	convert *converter // Splits large records of an older format into a header and a body (the value)
 
 	cfg        Config
 	dir        layout.Directory
@@ -218,13 +217,6 @@ func newEngine(cfg Config) *Engine {
 	e.dueIndex = dueIndex{storage: e.storage, commits: e.commits, scanStored: e.scanStored, now: cfg.Now}
 	e.termIndex = termIndex{storage: e.storage, commits: e.commits, scanRanges: e.ScanRanges}
 	e.reclaim = &reclaimer{storage: e.storage, commits: e.commits, readStats: e.Stats}
-	e.convert = &converter{
-		storage:      e.storage,
-		scanStored:   e.scanStored,
-		rewriteItems: e.rewriteItems,
-		wanted:       make([]atomic.Bool, cfg.Buckets),
-		wakeup:       wait.NewSignal(),
-	}
 	e.space.samplePebble = e.reclaim.samplePebble
 	return e
 }

@@ -2,7 +2,7 @@
 // group commit and a record cache. docs/decisions/storage.md gives the reasons for the design.
 //
 // An Engine consists of health, spaceMonitor, database, memoryTier, bucketTable, committer, dueIndex,
-// termIndex, reclaimer and converter. Each part refers only to the types before it.
+// termIndex and reclaimer. Each part refers only to the types before it.
 //
 // # Terms
 //
@@ -92,7 +92,6 @@
 //     two commit groups. It starts and awaits helpers for step 3 of a large commit group.
 //   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
 //     See reclaimSpace.
-//   - converter.run splits the large records that were written below feature level 6.
 //   - watchReads stops the store if a disk read stalls.
 //   - A ticker fsyncs the WAL under the SyncInterval policy.
 //   - fail starts a goroutine that completes the pending writes with store.ErrFailed.

@@ -147,7 +147,6 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	e.reclaim.ctx, e.reclaim.cancel = context.WithCancel(context.Background())
 	e.db.guard.WaitForSpace.Store(true) // Until here, a full disk makes Open fail instead of blocking it
 	e.background.Go(func() { e.space.run(e.health.done, e.reclaim.reclaimSpace) })
-	e.background.Go(func() { e.convert.run(e.reclaim.ctx) }) // Splits large records that were stored whole
 	if e.cfg.Sync == SyncInterval {
 		e.background.Go(func() {
 			for range wait.Ticks(e.health.done, e.cfg.SyncInterval) {

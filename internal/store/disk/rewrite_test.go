@@ -23,3 +23,23 @@ func TestRewriteKeepsAccessMetadata(t *testing.T) {
 		}
 	}
 }
+
+// The sweeper must be able to move due entries in a full store. Keys without an item are skipped.
+func TestRewriteSkipsKeysWithoutItem(t *testing.T) {
+	s := openSmallStore(t)
+	s.put("item", itemAt(1, 10))
+	s.put("deleted", tombstoneAt(1))
+	s.space.full.Store(true)
+	s.space.rejectValues.Store(true)
+	var writes []store.Write
+	for _, key := range []string{"item", "deleted", "absent"} {
+		writes = append(writes, *newWrite(key, store.Record{}, store.Record{}))
+	}
+	before := s.Stats().Writes
+	if err := s.rewriteItems(writes); err != nil || s.Stats().Writes != before+1 {
+		t.Errorf("%d records were rewritten: %v", s.Stats().Writes-before, err)
+	}
+	if err := s.rewriteItems(append(writes, store.Write{Key: make([]byte, maxKeyLength+1)})); err == nil {
+		t.Error("the error of the last write is lost")
+	}
+}

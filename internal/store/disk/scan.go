@@ -33,22 +33,18 @@ func (e *Engine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[sto
 
 // ScanHeads implements store.Engine.
 func (e *Engine) ScanHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
-	return e.headEntries(b, e.scanStored(b, ranges, false /* withBodies */))
+	return headEntries(e.scanStored(b, ranges, false /* withBodies */))
 }
 
 // PeekHeads implements store.Engine.
 func (e *Engine) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
-	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false /* withBodies */))
+	return headEntries(e.db.iterateRecords(e.db.DB, b, ranges, false /* withBodies */))
 }
 
-// headEntries omits the values of a scan. If it had to read a large value, it requests that the
-// converter split the bucket's records.
-func (e *Engine) headEntries(b kv.Bucket, entries storedScan) iter.Seq2[store.HeadEntry, error] {
+// headEntries omits the values of a scan.
+func headEntries(entries storedScan) iter.Seq2[store.HeadEntry, error] {
 	return func(yield func(store.HeadEntry, error) bool) {
 		for entry, err := range entries {
-			if shouldSplit(entry.Key, &entry.Record) {
-				e.convert.requestBucket(b)
-			}
 			head := entry.Head()
 			head.ValueLen += int(entry.extension.ValueLen)
 			if !yield(head, err) {

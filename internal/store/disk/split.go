@@ -20,6 +20,8 @@ import (
 // stamp derives from the ballots of the write. Without it, all values of one length that end with
 // their own CRC would have the same checksum.
 //
+// Releases before feature level 6 stored large records whole. Such a record stays whole until its next write.
+//
 // The header can also hold a patch of the value in the body (patch.go).
 //
 // In memory, the body follows the header. It may be omitted once Pebble has it.

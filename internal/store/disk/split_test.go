@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"reflect"
@@ -413,44 +412,26 @@ func TestUserKeyCannotReachBody(t *testing.T) {
 	s.checkAll()
 }
 
-// A scan of the heads converts the whole records of an old store, and later scans read no value.
-func TestWholeRecordsAreSplit(t *testing.T) {
+// The large records of an old store are whole. Scans and lookups read them.
+func TestWholeRecordsAreReadable(t *testing.T) {
 	s := openSplitStore(t)
 	for _, key := range numberedKeys(0, 1500, 1) {
 		s.set(key, 1000, 100)
 	}
 	s.useOldFormat()
-	scanHeads := func() {
-		for head, err := range s.e.ScanHeads(1, allHashes) {
-			if err != nil || head.ValueLen != 1000 {
-				t.Fatalf("%q has %d bytes: %v", head.Key, head.ValueLen, err)
-			}
+	for entry, err := range s.e.scanStored(1, allHashes, false) {
+		if check(t, err); !reflect.ValueOf(entry.extension).IsZero() {
+			t.Fatalf("%q is not whole", entry.Key)
 		}
 	}
-	countPlain := func() (n int) {
-		for entry, err := range s.e.scanStored(1, allHashes, false) {
-			if check(t, err); reflect.ValueOf(entry.extension).IsZero() {
-				n++
-			}
+	heads := 0
+	for head, err := range s.e.ScanHeads(1, allHashes) {
+		if heads++; err != nil || head.ValueLen != 1000 {
+			t.Fatalf("%q has %d bytes: %v", head.Key, head.ValueLen, err)
 		}
-		return n
 	}
-	if countPlain() != len(s.records) {
-		t.Fatal("the records are not whole")
+	if heads != len(s.records) {
+		t.Errorf("the scan found %d of %d records", heads, len(s.records))
 	}
-	scanHeads()
-	eventually(t, func() error {
-		if n := countPlain(); n > 0 {
-			return fmt.Errorf("%d records are not split", n)
-		}
-		return nil
-	})
 	s.checkAll()
-	check(t, s.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
-	s.losePower()
-	reads := s.blobReads.Load()
-	scanHeads()
-	if n, size := s.blobReads.Load()-reads, s.e.db.Metrics().Total().TablesSize; n > 0 || size > s.e.Stats().Bytes/10 {
-		t.Errorf("the scan read values %d times, and the SSTables have %d bytes", n, size)
-	}
 }
