@@ -51,14 +51,13 @@ type committer struct {
 	due           dueWriter
 
 	// Only the committer's goroutine uses these fields.
-	helpers           sync.WaitGroup // See finishInParallel
-	batch             *pebble.Batch  // Reused for every commit group
-	sortBuf           []sortedEntry  // Reused by sortGroup
-	position          positionTracker
-	total             store.Counts // Of the records in Pebble and in the batch being built
-	countsBuf         []byte       // Reused by putCounts
-	countsProvisional bool         // The stored counts include a delta; see legacy_ingest.go
-	purgedBuckets     []kv.Bucket  // Buckets whose minimum ballot the current commit group must store
+	helpers       sync.WaitGroup // See finishInParallel
+	batch         *pebble.Batch  // Reused for every commit group
+	sortBuf       []sortedEntry  // Reused by sortGroup
+	position      positionTracker
+	total         store.Counts // Of the records in Pebble and in the batch being built
+	countsBuf     []byte       // Reused by putCounts
+	purgedBuckets []kv.Bucket  // Buckets whose minimum ballot the current commit group must store
 }
 
 func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
@@ -127,13 +126,7 @@ func (c *committer) commitLoop() {
 		draining := c.draining.Load()       // If set, no more work arrives
 		for c.commitPending() && draining { // Commit once, or until no work is left
 		}
-		if c.health.hasFailed.Load() {
-			return
-		}
-		if draining {
-			if err := c.finalizeCounts(); err != nil {
-				c.health.fail(err)
-			}
+		if draining || c.health.hasFailed.Load() {
 			return
 		}
 	}
@@ -401,8 +394,7 @@ func (c *committer) recordPurge(b kv.Bucket) {
 
 // putCounts adds c.total to a batch.
 func (c *committer) putCounts(b *pebble.Batch) error {
-	c.countsProvisional = false
-	c.countsBuf = layout.AppendCounts(c.countsBuf[:0], c.total)
+	c.countsBuf = layout.EncodeCounts(c.countsBuf, c.total)
 	if err := b.Set(layout.CountsKey, c.countsBuf, nil); err != nil {
 		return fmt.Errorf("writing record counts: %w", err)
 	}

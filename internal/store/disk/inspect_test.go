@@ -97,7 +97,7 @@ func TestWALsMustFormOneHistory(t *testing.T) {
 	base := readFileSet(t, mem).replaceMatching(".log", nil).replaceMatching("synced", nil)
 	initial := layout.RawMetadata{
 		string(layout.FormatKey): layout.EncodeFormat(cfg.Buckets),
-		string(layout.CountsKey): layout.AppendCounts(nil, store.Counts{}),
+		string(layout.CountsKey): layout.EncodeCounts(nil, store.Counts{}),
 	}
 	first, oldFirst := encodeBatch(t, 10, 1, initial), encodeBatch(t, 10, 0, initial)
 	closed, oldClosed := encodeWAL(8, true, first), encodeWAL(8, true, oldFirst)

@@ -4,13 +4,11 @@ import (
 	"bytes"
 
 	"github.com/cockroachdb/pebble/v2"
-
-	"unkai/internal/store/disk/layout"
 )
 
 // Releases up to 0.2.0 ingested received buckets as SSTables. This file recovers a store that crashed
-// during or after such an ingestion. The store may hold unused files and provisional counts: a
-// delta that applies only if a given key exists. See docs/decisions/storage.md#group-commit.
+// during or after such an ingestion. The store may hold unused files, and the provisional counts that
+// layout/counts.go describes. See docs/decisions/storage.md#group-commit.
 
 // incomingPrefix starts the names of SSTables that were written but not ingested.
 const incomingPrefix = "incoming-"
@@ -31,12 +29,4 @@ func (d *database) wasIngested(key []byte) (bool, error) {
 		}
 	}
 	return false, err
-}
-
-// finalizeCounts replaces provisional counts with the plain format, which every release can read.
-func (c *committer) finalizeCounts() error {
-	if !c.countsProvisional || c.health.hasFailed.Load() {
-		return nil
-	}
-	return c.commitKey(layout.CountsKey, layout.AppendCounts(nil, c.total))
 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ import (
 // appendProvisionalCounts encodes counts as releases up to 0.2.0 did before an ingestion.
 func appendProvisionalCounts(dst []byte, current, delta store.Counts, key []byte) []byte {
 	start := len(dst)
-	dst = append(layout.AppendPlainCounts(layout.AppendPlainCounts(dst, current), delta), key...)
+	dst = append(appendPlainCounts(appendPlainCounts(dst, current), delta), key...)
 	return append(dst[:start], layout.AppendChecksum(layout.CountsKey, dst[start:])...)
 }
 
@@ -75,7 +76,7 @@ func crashAfterIngestion(t *testing.T, ingested bool) *vfs.MemFS {
 }
 
 // A provisional count delta applies only if its SSTable was ingested, even if the SSTable is
-// unreadable. Open removes unused files, and Close writes final counts.
+// unreadable. Open removes unused files, and each start resolves the delta in the same way.
 func TestOpenAfterIngestionByEarlierRelease(t *testing.T) {
 	for _, c := range []struct {
 		ingested, corrupt bool
@@ -102,8 +103,8 @@ func TestOpenAfterIngestionByEarlierRelease(t *testing.T) {
 			mustClose(t, mustOpen(t, testConfig(mem)))
 			e := mustOpen(t, testConfig(mem))
 			defer mustClose(t, e)
-			if st := e.Stats(); st.Items != c.items || st.Bytes != 2*c.items || e.commits.countsProvisional {
-				t.Errorf("got %+v, provisional=%v, want %d items and final counts", st, e.commits.countsProvisional, c.items)
+			if st := e.Stats(); st.Items != c.items || st.Bytes != 2*c.items {
+				t.Errorf("got %+v, want %d items", st, c.items)
 			}
 			if s := listStrayFiles(t, mem); len(s) > 0 {
 				t.Errorf("stray files: %v", s)
@@ -121,4 +122,11 @@ func TestOpenAfterIngestionByEarlierRelease(t *testing.T) {
 			}
 		})
 	}
+}
+
+func appendPlainCounts(dst []byte, c store.Counts) []byte {
+	for _, n := range [...]int64{c.Items, c.Tombstones, c.Promises, c.Bytes} {
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(n))
+	}
+	return dst
 }

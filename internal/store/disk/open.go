@@ -236,8 +236,7 @@ func (e *Engine) loadMetadata(m *layout.Metadata) error {
 func (c *committer) readCounts() error {
 	stored, _, readErr := readKey(c.db, bytes.Clone(layout.CountsKey), 0)
 	delta, key, err := layout.DecodeCounts(stored, &c.total)
-	c.countsProvisional = key != nil
-	if c.countsProvisional {
+	if key != nil {
 		var ingested bool
 		ingested, err = c.db.wasIngested(key)
 		if ingested {

@@ -8,14 +8,13 @@ import (
 	"syscall"
 	"testing"
 
-	"unkai/internal/store"
-	"unkai/internal/store/disk/pebblefs"
-
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/disk/salvage"
 )
 
@@ -86,7 +85,7 @@ func TestRollbackIsNotDamage(t *testing.T) {
 		check(t, err)
 		check(t, errors.Join(
 			db.Set(layout.FormatKey, layout.EncodeFormat(cfg.Buckets), nil),
-			db.Set(layout.CountsKey, layout.AppendCounts(nil, store.Counts{}), nil),
+			db.Set(layout.CountsKey, layout.EncodeCounts(nil, store.Counts{}), nil),
 			db.Set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, 2), nil),
 			db.Close(),
 		))

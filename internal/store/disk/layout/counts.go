@@ -6,35 +6,26 @@ import (
 	"unkai/internal/store"
 )
 
-// The store keeps the totals of its records under CountsKey, so that Open needs no scan. The counts
-// are provisional if they come with a delta. Releases up to 0.2.0 stored one when they ingested an SSTable,
-// together with its first key. The delta applies if that ingestion took effect; see
-// disk/legacy_ingest.go.
+// The store keeps the totals of its records under CountsKey, so that Open needs no scan.
+//
+// Releases up to 0.2.0 could not ingest an SSTable and update the counts atomically. They therefore first stored
+// provisional counts: the totals, a delta, and the SSTable's first key. The delta applies if that key exists. The next
+// batch that changes a record replaces them with plain counts.
 
 // CountOfEntry returns a record's contribution to the counts.
 func CountOfEntry(entry *store.Entry) store.Counts {
 	return store.CountRecord(entry.Record.Kind(), len(entry.Key)+entry.Record.Len())
 }
 
-// AppendCounts appends the checksummed value of CountsKey, which is written in the same batches as
-// the records.
-func AppendCounts(dst []byte, c store.Counts) []byte {
-	start := len(dst)
-	dst = AppendPlainCounts(dst, c)
-	return append(dst[:start], AppendChecksum(CountsKey, dst[start:])...)
-}
-
-// AppendPlainCounts appends countsSize bytes, without a checksum.
-func AppendPlainCounts(dst []byte, c store.Counts) []byte {
-	for _, n := range [...]int64{c.Items, c.Tombstones, c.Promises, c.Bytes} {
-		dst = binary.LittleEndian.AppendUint64(dst, uint64(n))
-	}
-	return dst
+// EncodeCounts returns the checksummed value of CountsKey, which is written in the same batches as
+// the records. It overwrites buf.
+func EncodeCounts(buf []byte, c store.Counts) []byte {
+	return EncodeNumbers(buf, CountsKey, uint64(c.Items), uint64(c.Tombstones), uint64(c.Promises), uint64(c.Bytes))
 }
 
 const countsSize = 32 // Four 8-byte numbers
 
-// DecodeCounts decodes the output of AppendCounts into c, or the provisional counts of 0.2.0 and
+// DecodeCounts decodes the output of EncodeCounts into c, or the provisional counts of 0.2.0 and
 // earlier: the counts, a delta and a key. key is nil if there is no delta.
 func DecodeCounts(stored []byte, c *store.Counts) (delta store.Counts, key []byte, err error) {
 	v, err := StripChecksum(CountsKey, stored)
