@@ -70,7 +70,7 @@ func (r *reclaimer) newEvacuator() *salvage.Evacuator {
 		if err := r.space.admitReserved(int64(batch.Len())); err != nil {
 			return err
 		}
-		return r.commits.commitBatch(batch)
+		return r.commits.commitBatch(&writeBatch{Batch: batch})
 	}
 	return &salvage.Evacuator{DB: r.db.DB, RunExclusive: r.commits.runExclusive, Commit: commit}
 }

@@ -272,7 +272,7 @@ func (rb *sortedRunBuilder) encodeSortedRun() *sortedRun {
 		x.record = uint32(len(r.data))
 		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{})
 		x.end = uint32(len(r.data))
-		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true /* IsNew */)
+		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true /* isNew */)
 		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone
 		r.entries = append(r.entries, x)
 	}

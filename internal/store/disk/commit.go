@@ -52,7 +52,7 @@ type committer struct {
 
 	// Only the committer's goroutine uses these fields.
 	helpers       sync.WaitGroup // See finishInParallel
-	batch         *pebble.Batch  // Reused for every commit group
+	batch         *writeBatch    // Reused for every commit group
 	sortBuf       []sortedEntry  // Reused by sortGroup
 	position      positionTracker
 	total         store.Counts // Of the records in Pebble and in the batch being built
@@ -239,26 +239,18 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 	// Take the sorted runs after the shards, so that a write that replaces a sorted run's record is never in an
 	// earlier commit group than the sorted run. Put the sorted runs first in the batch, so that the later write wins.
 	for _, r := range c.mem.sortedRuns.startCommit() {
-		if err := r.appendTo(b, &c.due); err != nil {
-			return fmt.Errorf("writing a record: %w", err)
-		}
+		r.appendTo(b, &c.due)
 		c.total.Add(r.counts)
 	}
-	if err := c.encodeGroup(b, mask); err != nil {
-		return err
-	}
+	c.encodeGroup(b, mask)
 	// A bucket's minimum ballot preserves the promise of a purged record, so it must become durable together with
 	// the purge.
 	for _, bucket := range c.purgedBuckets {
 		key := layout.MinBallotKey(bucket)
-		if err := b.Set(key, layout.EncodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()), nil); err != nil {
-			return fmt.Errorf("writing a bucket's minimum ballot: %w", err)
-		}
+		b.set(key, layout.EncodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()))
 	}
 	if !b.Empty() {
-		if err := c.putCounts(b); err != nil {
-			return err
-		}
+		c.putCounts(b)
 		if err := c.commitBatch(b); err != nil {
 			return err
 		}
@@ -348,7 +340,7 @@ func (c *committer) sortGroup(mask uint64) []sortedEntry {
 
 // encodeGroup appends the in-flight writes of the shards in mask to the batch. It needs no lock,
 // because the bytes of an in-flight commit group are immutable.
-func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
+func (c *committer) encodeGroup(b *writeBatch, mask uint64) {
 	sorted := c.sortGroup(mask)
 	for _, ref := range sorted {
 		p := c.mem.shards[ref.shard()].inFlightBuffer()
@@ -362,9 +354,7 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 			c.space.hasDeletes.Store(true) // Makes a full store flush its memtable to free space
 		}
 		at := store.Location{Bucket: entry.bucket, Hash: entry.hash, Key: p.keyOf(entry)}
-		if err := putStored(b, at, p.recordOf(entry), entry.body); err != nil {
-			return fmt.Errorf("writing a record: %w", err)
-		}
+		putStored(b, at, p.recordOf(entry), entry.body)
 	}
 	// Due entries up to the horizon can stay in memory. The batch persists those in one value, a page, instead of
 	// one key each. Open reloads the pages.
@@ -372,16 +362,12 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 	for _, ref := range sorted { // A second loop keeps the batch nearly sorted
 		p := c.mem.shards[ref.shard()].inFlightBuffer()
 		entry := &p.entries[ref.index()]
-		if err := c.due.moveRecentEntry(b, entry, p.keyOf(entry), horizon); err != nil {
-			return err
-		}
+		c.due.moveRecentEntry(b, entry, p.keyOf(entry), horizon)
 	}
 	for m := mask; m != 0; m &= m - 1 {
-		if err := appendTerms(b, c.mem.shards[bits.TrailingZeros64(m)].inFlightBuffer().terms); err != nil {
-			return err
-		}
+		appendTerms(b, c.mem.shards[bits.TrailingZeros64(m)].inFlightBuffer().terms)
 	}
-	return c.due.recent.writePages(b)
+	c.due.recent.writePages(b)
 }
 
 // recordPurge notes that the current commit group purges a record of a bucket.
@@ -393,38 +379,36 @@ func (c *committer) recordPurge(b kv.Bucket) {
 }
 
 // putCounts adds c.total to a batch.
-func (c *committer) putCounts(b *pebble.Batch) error {
+func (c *committer) putCounts(b *writeBatch) {
 	c.countsBuf = layout.EncodeCounts(c.countsBuf, c.total)
-	if err := b.Set(layout.CountsKey, c.countsBuf, nil); err != nil {
-		return fmt.Errorf("writing record counts: %w", err)
-	}
-	return nil
+	b.set(layout.CountsKey, c.countsBuf)
 }
 
 // commitBatch writes a batch and waits until it is durable under the sync policy. pebblefs.Guard hides I/O
 // errors from Pebble, so it also checks whether the store has failed.
 // The batch gets a commit number, by which Open detects lost writes (position.go). memFilter records its keys, so
 // that lookups of other keys can skip Pebble's memtables.
-func (c *committer) commitBatch(b *pebble.Batch) error {
+func (c *committer) commitBatch(b *writeBatch) error {
 	if b.Empty() {
-		return nil
+		return b.err
 	}
 	c.timer.start(b.Len())
 	defer c.timer.finish()
 	c.db.backlog.paceCommit(b.Len())
-	if err := c.position.stampBatch(b); err != nil {
-		return err
+	c.position.stampBatch(b)
+	if b.err != nil {
+		return fmt.Errorf("building a batch: %w", b.err)
 	}
 	c.space.recordWritten(int64(b.Len()))
-	c.db.memFilter.stageBatch(b) // Apply assigns the sequence number for addStaged, but may take the batch's contents
+	c.db.memFilter.stageBatch(b.Batch) // Apply assigns the sequence number for addStaged, but may take the contents
 	// Lookups reuse SSTable iterators until a flush increments view. Pebble may flush this batch before new iterators
 	// can see it, so an iterator that was created between that flush and the end of Apply must not be reused.
 	view := c.db.iterators.view.Load()
-	err := c.db.Apply(b, pebble.Sync)
+	err := c.db.Apply(b.Batch, pebble.Sync)
 	if c.db.iterators.view.Load() != view {
 		c.db.iterators.invalidate()
 	}
-	c.db.memFilter.addStaged(b)
+	c.db.memFilter.addStaged(b.Batch)
 	if c.health.hasFailed.Load() {
 		return store.ErrFailed
 	}
@@ -456,10 +440,8 @@ func (c *committer) runExclusive(f func() error) error {
 
 // commitKey durably sets one key. It must run in runExclusive.
 func (c *committer) commitKey(key, value []byte) error {
-	batch := c.db.NewBatch()
-	if err := batch.Set(key, value, nil); err != nil {
-		return err
-	}
+	batch := c.db.newBatch()
+	batch.set(key, value)
 	return c.commitBatch(batch)
 }
 

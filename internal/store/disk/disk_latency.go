@@ -87,9 +87,7 @@ func (e *Engine) MeasureDisk() {
 	// A failed write stops the store, which reports the error.
 	_ = c.runExclusive(func() error {
 		c.batch.Reset()
-		if err := c.putCounts(c.batch); err != nil {
-			return err
-		}
+		c.putCounts(c.batch)
 		return c.commitBatch(c.batch)
 	})
 }

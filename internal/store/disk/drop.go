@@ -102,18 +102,13 @@ func (e *Engine) deleteBucket(b kv.Bucket, dropped store.Counts, corrupt bool) e
 	}
 	from, to := layout.BucketRange(b)
 	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
-	batch := e.db.NewBatch()
+	batch := e.db.newBatch()
 	e.commits.total.Sub(dropped)
-	if err := errors.Join(
-		batch.DeleteRange(from, to, nil),
-		batch.DeleteRange(dueFrom, dueTo, nil),
-		batch.Delete(layout.MinBallotKey(b), nil),
-		batch.Delete(layout.WatermarkKey(b), nil),
-		e.commits.putCounts(batch),
-	); err != nil {
-		e.commits.total.Add(dropped)
-		return err
-	}
+	batch.deleteRange(from, to)
+	batch.deleteRange(dueFrom, dueTo)
+	batch.delete(layout.MinBallotKey(b))
+	batch.delete(layout.WatermarkKey(b))
+	e.commits.putCounts(batch)
 	if err := e.commits.commitBatch(batch); err != nil {
 		return err
 	}

@@ -122,11 +122,11 @@ func (h *dueHead) endSeek(first int64) {
 
 // moveRecentEntry is moveEntry for a commit group. It keeps an entry in memory if it is due by the horizon.
 // The caller must also call recentDue.writePages.
-func (x *dueWriter) moveRecentEntry(batch *pebble.Batch, entry *pendingEntry, key []byte, horizon int64) error {
+func (x *dueWriter) moveRecentEntry(batch *writeBatch, entry *pendingEntry, key []byte, horizon int64) {
 	old := store.DueEntry{Due: entry.oldDue, Hash: entry.hash, Key: key}
 	next := store.DueEntry{Due: entry.due, Hash: entry.hash, Key: key}
 	if old.Due == next.Due {
-		return nil
+		return
 	}
 	if next.Due != store.NeverDue && next.Due <= horizon && x.recent.tryAddEntry(entry.bucket, next) {
 		next.Due = store.NeverDue
@@ -134,7 +134,7 @@ func (x *dueWriter) moveRecentEntry(batch *pebble.Batch, entry *pendingEntry, ke
 	if old.Due != store.NeverDue && x.recent.tryRemoveEntry(entry.bucket, old) {
 		old.Due = store.NeverDue
 	}
-	return x.moveEntry(batch, entry.bucket, entry.hash, key, old.Due, next.Due)
+	x.moveEntry(batch, entry.bucket, entry.hash, key, old.Due, next.Due)
 }
 
 // moveEntry adds to batch the index changes for a record whose due time changes from old to due.
@@ -143,28 +143,23 @@ func (x *dueWriter) moveRecentEntry(batch *pebble.Batch, entry *pendingEntry, ke
 // It uses SingleDelete, which Pebble drops together with the entry as soon as the two meet. If a
 // backfill has set the entry a second time, the entry can reappear. The sweeper then removes it as
 // stale. A SingleDelete never affects a later Set, so no valid entry is lost.
-func (x *dueWriter) moveEntry(batch *pebble.Batch, b kv.Bucket, hash uint64, key []byte, old, due int64) error {
+func (x *dueWriter) moveEntry(batch *writeBatch, b kv.Bucket, hash uint64, key []byte, old, due int64) {
 	if old == due {
-		return nil
+		return
 	}
 	if old != store.NeverDue {
 		op := batch.SingleDeleteDeferred(dueKeyPrefixLen + len(key))
 		appendDueKey(op.Key[:0], b, old, hash, key)
-		if err := op.Finish(); err != nil {
-			return fmt.Errorf("deleting a due index entry: %w", err)
-		}
+		batch.finishOp(op)
 	}
 	if due != store.NeverDue {
 		op := batch.SetDeferred(dueKeyPrefixLen+len(key), 0)
 		appendDueKey(op.Key[:0], b, due, hash, key)
-		if err := op.Finish(); err != nil {
-			return fmt.Errorf("writing a due index entry: %w", err)
-		}
+		batch.finishOp(op)
 	}
 	if due >= store.MinExpiry {
 		x.added = append(x.added, dueAddition{b, due})
 	}
-	return nil
 }
 
 // publishAdded makes the entries of the batch that was just committed visible to scans.

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
@@ -47,13 +45,11 @@ func (x *dueIndex) currentDueState() dueState {
 
 // commitWithDueState commits a batch together with a new state, which includes the generation. It
 // must run in runExclusive or in Open.
-func (x *dueIndex) commitWithDueState(batch *pebble.Batch, s dueState) error {
+func (x *dueIndex) commitWithDueState(batch *writeBatch, s dueState) error {
 	v := binary.LittleEndian.AppendUint64(nil, s.generation)
 	v = binary.LittleEndian.AppendUint32(v, uint32(s.backfilled))
 	v = binary.LittleEndian.AppendUint32(v, uint32(s.sweptEpoch))
-	if err := batch.Set(dueStateKey, layout.AppendChecksum(dueStateKey, v), nil); err != nil {
-		return err
-	}
+	batch.set(dueStateKey, layout.AppendChecksum(dueStateKey, v))
 	if err := x.commits.commitBatch(batch); err != nil {
 		return err
 	}
@@ -89,19 +85,15 @@ func (x *dueIndex) openDueIndex() error {
 		}
 		return nil
 	}
-	batch := x.db.NewBatch()
+	batch := x.db.newBatch()
 	s = dueState{generation: x.commits.generation.Load()}
 	if x.commits.total == (store.Counts{}) {
 		s.backfilled = int64(len(x.commits.due.heads)) // All buckets, because the store is empty
 	}
-	var err error
 	if hadIndex {
-		err = batch.DeleteRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1}, nil)
+		batch.deleteRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1})
 	}
-	if err == nil {
-		err = x.commitWithDueState(batch, s)
-	}
-	if err != nil {
+	if err := x.commitWithDueState(batch, s); err != nil {
 		return fmt.Errorf("creating the due index: %w", err)
 	}
 	return nil
@@ -133,11 +125,9 @@ func (x *dueIndex) deleteCorruptDueIndex(cause error) error {
 		recent.clearBucket(kv.Bucket(b))
 	}
 	recent.deadPages = nil
-	batch, s := x.db.NewBatch(), x.currentDueState()
+	batch, s := x.db.newBatch(), x.currentDueState()
 	s.backfilled = 0
-	if err := batch.DeleteRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1}, nil); err != nil {
-		return err
-	}
+	batch.deleteRange([]byte{layout.DueSpace}, []byte{layout.DueSpace + 1})
 	if err := x.commitWithDueState(batch, s); err != nil {
 		return err
 	}
@@ -158,12 +148,9 @@ func (x *dueIndex) BackfillDue(b kv.Bucket) error {
 			if err := x.space.admitValue(true /* grows */); err != nil && len(entries) > 0 {
 				return err
 			}
-			batch, s := x.db.NewBatch(), x.currentDueState()
+			batch, s := x.db.newBatch(), x.currentDueState()
 			for _, entry := range entries {
-				err := x.commits.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due)
-				if err != nil {
-					return err
-				}
+				x.commits.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due)
 			}
 			entries = entries[:0]
 			if isLast && s.backfilled == int64(b) && resets == x.resets {
@@ -228,15 +215,13 @@ func (e *Engine) RemoveStaleDue(b kv.Bucket, entries []store.DueEntry) error {
 func (x *dueIndex) removeOrphans(b kv.Bucket, entries []store.DueEntry) error {
 	for chunk := range slices.Chunk(entries, staleDueBatch) {
 		err := x.commits.runExclusive(func() error {
-			batch := x.db.NewBatch()
+			batch := x.db.newBatch()
 			for _, entry := range chunk {
 				if !x.isOrphan(b, entry) {
 					continue
 				}
 				x.commits.due.recent.tryRemoveEntry(b, entry)
-				if err := batch.Delete(appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key), nil); err != nil {
-					return err
-				}
+				batch.delete(appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key))
 			}
 			return x.commits.commitBatch(batch)
 		})
@@ -264,7 +249,7 @@ func (x *dueIndex) SetSweptEpoch(epoch kv.Epoch) error {
 	err := x.commits.runExclusive(func() error {
 		s := x.currentDueState()
 		s.sweptEpoch = epoch
-		return x.commitWithDueState(x.db.NewBatch(), s)
+		return x.commitWithDueState(x.db.newBatch(), s)
 	})
 	if err != nil {
 		return fmt.Errorf("recording the swept epoch: %w", err)

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
@@ -252,7 +250,7 @@ func TestInvalidDueStateRebuildsIndex(t *testing.T) {
 func TestOnlyCompleteBackfillCounts(t *testing.T) {
 	s := openSmallStore(t, func(cfg *Config) { cfg.MemTableBytes = 4 << 20 })
 	reset := func() error { return s.resetCorruptDueIndex(errors.New("corrupt")) }
-	check(t, s.commits.runExclusive(func() error { return s.commitWithDueState(new(pebble.Batch), dueState{}) }))
+	check(t, s.commits.runExclusive(func() error { return s.commitWithDueState(s.db.newBatch(), dueState{}) }))
 	errScan := errors.New("the scan has failed")
 	for _, c := range []struct {
 		name     string

@@ -158,22 +158,17 @@ func (r *recentDue) releasePage(page *duePage) {
 }
 
 // writePages adds the current page and the deletion of the dead ones to a batch.
-func (r *recentDue) writePages(batch *pebble.Batch) error {
+func (r *recentDue) writePages(batch *writeBatch) {
 	if r.page != nil {
-		if err := batch.Set(duePageKey(r.page.id), r.encoded, nil); err != nil {
-			return fmt.Errorf("writing a page of the due index: %w", err)
-		}
+		batch.set(duePageKey(r.page.id), r.encoded)
 		r.releasePage(r.page)
 		r.page = nil
 		r.encoded = r.encoded[:0]
 	}
 	for _, id := range r.deadPages {
-		if err := batch.SingleDelete(duePageKey(id), nil); err != nil {
-			return fmt.Errorf("deleting a page of the due index: %w", err)
-		}
+		batch.keepError(batch.SingleDelete(duePageKey(id), nil))
 	}
 	r.deadPages = r.deadPages[:0]
-	return nil
 }
 
 // copyEntries returns a bucket's entries with due times from from to to.

@@ -17,6 +17,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
@@ -496,5 +497,20 @@ func TestOnFailureMayCloseStore(t *testing.T) {
 	}
 	if err := <-closed; !errors.Is(err, store.ErrFailed) {
 		t.Error(err)
+	}
+}
+
+// A batch in which one change has failed must not be applied in part.
+func TestIncompleteBatchIsNotCommitted(t *testing.T) {
+	s := openSmallStore(t)
+	key, errChange := layout.MetaKey("test"), errors.New("the change has failed")
+	b := s.db.newBatch()
+	b.keepError(errChange)
+	b.set(key, []byte("value"))
+	if err := s.commits.runExclusive(func() error { return s.commits.commitBatch(b) }); !errors.Is(err, errChange) {
+		t.Errorf("the commit returned %v", err)
+	}
+	if _, found, err := readKey(s.db, key, 0); found || err != nil {
+		t.Errorf("found=%v: %v", found, err)
 	}
 }

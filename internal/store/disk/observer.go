@@ -1,8 +1,6 @@
 package disk
 
 import (
-	"github.com/cockroachdb/pebble/v2"
-
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
@@ -28,23 +26,20 @@ func (e *Engine) ObserveCommits(o store.CommitObserver) {
 
 // addNotes adds the observer's changed notes to a batch. Notes can change as fast as it takes them. They come in the
 // order of their changes, so one call for each page reaches all that changed before the batch.
-func (t *positionTracker) addNotes(b *pebble.Batch) error {
+func (t *positionTracker) addNotes(b *writeBatch) {
 	o := t.observer.Load()
 	if o == nil {
-		return nil
+		return
 	}
 	for range len(layout.NoteKeys) {
 		page, note, ok := (*o).NextNote(t.buf[:0])
 		if !ok {
-			return nil
+			return
 		}
 		key := layout.NoteKeys[page]
 		t.buf = layout.AppendChecksum(key, note)
-		if err := b.Set(key, t.buf, nil); err != nil {
-			return err
-		}
+		b.set(key, t.buf)
 	}
-	return nil
 }
 
 func (t *positionTracker) publishSynced(commit uint64) {

@@ -141,7 +141,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 		}
 		e.mem.cacheIndexes[i] = e.mem.shards[i].cache.index
 	}
-	e.commits.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10),
+	e.commits.batch = e.db.newBatch(pebble.WithInitialSizeBytes(64<<10),
 		pebble.WithMaxRetainedSizeBytes(maxRetainedBatch>>retainShift))
 	e.space.sampleDisk()
 	e.reclaim.ctx, e.reclaim.cancel = context.WithCancel(context.Background())
@@ -215,11 +215,9 @@ func (e *Engine) prepareFiles(in *salvage.Inspection) error {
 // loadMetadata publishes the stored metadata, or writes that of a new store.
 func (e *Engine) loadMetadata(m *layout.Metadata) error {
 	if m.Version == 0 {
-		b := e.db.NewBatch()
-		err := errors.Join(b.Set(layout.FormatKey, layout.EncodeFormat(e.cfg.Buckets), nil), e.commits.putCounts(b))
-		if err != nil {
-			return err
-		}
+		b := e.db.newBatch()
+		b.set(layout.FormatKey, layout.EncodeFormat(e.cfg.Buckets))
+		e.commits.putCounts(b)
 		return e.commits.commitBatch(b)
 	}
 	e.commits.generation.Store(m.Position.Generation)
@@ -291,11 +289,9 @@ func (e *Engine) SetGeneration(n uint64) error {
 }
 
 func (e *Engine) commitGeneration(n uint64) error {
-	b, s := e.db.NewBatch(), e.currentDueState()
+	b, s := e.db.newBatch(), e.currentDueState()
 	s.generation = n
-	if err := b.Set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, n), nil); err != nil {
-		return err
-	}
+	b.set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, n))
 	if err := e.commitWithDueState(b, s); err != nil {
 		return err
 	}

@@ -52,11 +52,9 @@ func (r *reclaimer) writeTriggers(from, to []byte) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	batch := r.db.NewBatch()
+	batch := r.db.newBatch()
 	for _, trigger := range missing {
-		if err := batch.Delete(trigger, nil); err != nil {
-			return err
-		}
+		batch.delete(trigger)
 	}
 	if err := r.commits.runExclusive(func() error { return r.commits.commitBatch(batch) }); err != nil {
 		return err

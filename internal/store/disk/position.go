@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
@@ -37,15 +36,13 @@ type positionTracker struct {
 }
 
 // stampBatch adds the next commit number to a batch.
-func (t *positionTracker) stampBatch(b *pebble.Batch) error {
+func (t *positionTracker) stampBatch(b *writeBatch) {
 	if t.state.StoreID == 0 {
 		t.state.StoreID = rand.Uint64() | 1 // Never 0
 	}
-	if err := t.addNotes(b); err != nil {
-		return err
-	}
+	t.addNotes(b)
 	t.buf = layout.EncodeNumbers(t.buf, layout.PositionKey, t.state.StoreID, t.state.Acked.Commit+1)
-	return b.Set(layout.PositionKey, t.buf, nil)
+	b.set(layout.PositionKey, t.buf)
 }
 
 // recordCommit must be called after a stamped batch is committed and before it is acknowledged.

@@ -54,7 +54,7 @@ func (s salvageEngine) BuildStore(dir string, from *salvage.Reader) (unreadable 
 	if err != nil {
 		return 0, err
 	}
-	c := &storeCopier{from: from, to: to, batch: to.db.NewBatch(), lastLog: time.Now()}
+	c := &storeCopier{from: from, to: to, batch: to.db.newBatch(), lastLog: time.Now()}
 	err = errors.Join(to.commits.runExclusive(c.copyStore), to.Close())
 	return c.unreadable, err
 }
@@ -66,7 +66,7 @@ func (s salvageEngine) BuildStore(dir string, from *salvage.Reader) (unreadable 
 type storeCopier struct {
 	from       *salvage.Reader
 	to         *Engine
-	batch      *pebble.Batch
+	batch      *writeBatch
 	lastLog    time.Time
 	unreadable int64 // Keys that got a placeholder
 }
@@ -99,28 +99,23 @@ func (c *storeCopier) setKey(key, value []byte) error {
 	c.to.space.recordWritten(int64(c.batch.Len()))
 	c.to.db.guard.Unthrottled.Store(true) // No client competes for the disk; a space sample may clear the flag
 	defer c.batch.Reset()
-	return c.to.db.Apply(c.batch, pebble.NoSync)
+	return c.to.db.Apply(c.batch.Batch, pebble.NoSync)
 }
 
 // copyMetadata deletes the state of the due index, so that the sweeper backfills the index.
 // The due index lists keys by the time at which they expire or need a purge, and is not copied.
 func (c *storeCopier) copyMetadata() error {
 	meta, b := c.from.Metadata(), c.batch
-	err := errors.Join(
-		b.Set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, meta.Position.Generation), nil),
-		b.Delete(dueStateKey, nil),
-		c.to.commits.putCounts(b),
-	)
+	b.set(layout.GenerationKey, layout.EncodeNumbers(nil, layout.GenerationKey, meta.Position.Generation))
+	b.delete(dueStateKey)
+	c.to.commits.putCounts(b)
 	for bucket, ballot := range meta.MinBallots {
 		key := layout.MinBallotKey(bucket)
-		err = cmp.Or(err, b.Set(key, layout.EncodeNumbers(nil, key, uint64(ballot)), nil))
+		b.set(key, layout.EncodeNumbers(nil, key, uint64(ballot)))
 	}
 	for bucket, w := range meta.Watermarks {
 		key := layout.WatermarkKey(bucket)
-		err = cmp.Or(err, b.Set(key, layout.EncodeWatermark(key, w), nil))
-	}
-	if err != nil {
-		return err
+		b.set(key, layout.EncodeWatermark(key, w))
 	}
 	return c.to.commits.commitBatch(b)
 }

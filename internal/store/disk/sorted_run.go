@@ -7,8 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 )
@@ -163,7 +161,7 @@ func (r *sortedRunSet) takeAll() []*sortedRun {
 }
 
 // appendTo adds the sorted run's records, due index entries and secondary index entries to a batch.
-func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
+func (r *sortedRun) appendTo(b *writeBatch, due *dueWriter) {
 	for i := range r.entries {
 		x := &r.entries[i]
 		change := bodyUnchanged
@@ -171,15 +169,11 @@ func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 			change = bodyWritten
 		}
 		location := store.Location{Bucket: r.bucket, Hash: x.hash, Key: r.keyOf(x)}
-		if err := putStored(b, location, r.recordOf(x), change); err != nil {
-			return err
-		}
+		putStored(b, location, r.recordOf(x), change)
 	}
 	for i := range r.entries {
 		x := &r.entries[i]
-		if err := due.moveEntry(b, r.bucket, x.hash, r.keyOf(x), store.NeverDue, x.due); err != nil {
-			return err
-		}
+		due.moveEntry(b, r.bucket, x.hash, r.keyOf(x), store.NeverDue, x.due)
 	}
-	return appendTerms(b, r.terms.entries)
+	appendTerms(b, r.terms.entries)
 }

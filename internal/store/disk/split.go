@@ -2,7 +2,6 @@ package disk
 
 import (
 	"encoding/binary"
-	"errors"
 	"hash/crc32"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -82,22 +81,21 @@ const (
 )
 
 // putStored adds a stored record to a batch. If raw is empty, it deletes the record.
-func putStored(b *pebble.Batch, at store.Location, raw []byte, change bodyChange) error {
+func putStored(b *writeBatch, at store.Location, raw []byte, change bodyChange) {
 	header, body := store.CutHeader(raw)
 	keyLen := layout.RecordKeyPrefixLen + len(at.Key)
 	op := deferPut(b, keyLen, header)
 	layout.AppendRecordKey(op.Key[:0], at.Bucket, at.Hash, at.Key)
-	err := op.Finish()
+	b.finishOp(op)
 	if change != bodyUnchanged {
 		op = deferPut(b, keyLen+layout.BodySuffixLen, body)
 		layout.AppendBodyKey(op.Key[:0], at)
-		err = errors.Join(err, op.Finish())
+		b.finishOp(op)
 	}
-	return err
 }
 
 // deferPut starts to set a key to value, or to delete it if value is empty.
-func deferPut(b *pebble.Batch, keyLen int, value []byte) *pebble.DeferredBatchOp {
+func deferPut(b *writeBatch, keyLen int, value []byte) *pebble.DeferredBatchOp {
 	if len(value) == 0 {
 		return b.DeleteDeferred(keyLen)
 	}

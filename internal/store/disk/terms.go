@@ -36,7 +36,7 @@ type termSet struct {
 	entries []store.TermEntry
 }
 
-// addRecord adds a record's entries. IsNew means that the value is stored or indexed for the first time.
+// addRecord adds a record's entries. isNew means that the value is stored or indexed for the first time.
 // It lets the indexer update its counters, and does not affect the entries.
 func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew bool) {
 	if ts.indexer == nil {
@@ -64,7 +64,7 @@ func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
 		// An error means that the copy in memory is incomplete or corrupt.
 		if err := decodeStored(&r, new(store.Extension), w.Key, old.raw, true /* withBody */); err == nil {
 			oldTerms := termSet{indexer: ts.indexer}
-			oldTerms.addRecord(w.Hash, w.Key, &r, false /* IsNew */)
+			oldTerms.addRecord(w.Hash, w.Key, &r, false /* isNew */)
 			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))
 		}
 	}
@@ -84,15 +84,12 @@ func (x *termIndex) bumpTermVersions(entries []store.TermEntry) {
 	}
 }
 
-func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
+func appendTerms(b *writeBatch, entries []store.TermEntry) {
 	for i := range entries {
 		op := b.SetDeferred(layout.TermKeySize, 0)
 		layout.AppendTermKey(op.Key[:0], &entries[i])
-		if err := op.Finish(); err != nil {
-			return fmt.Errorf("writing an index entry: %w", err)
-		}
+		b.finishOp(op)
 	}
-	return nil
 }
 
 // SetIndexer implements store.Engine.
@@ -119,10 +116,8 @@ func (x *termIndex) BackfillTerms(b kv.Bucket, r store.HashRange) error {
 				return err
 			}
 			x.bumpTermVersions(ts.entries)
-			batch := x.db.NewBatch()
-			if err := appendTerms(batch, ts.entries); err != nil {
-				return err
-			}
+			batch := x.db.newBatch()
+			appendTerms(batch, ts.entries)
 			ts.entries = ts.entries[:0]
 			return x.commits.commitBatch(batch)
 		})
@@ -133,7 +128,7 @@ func (x *termIndex) BackfillTerms(b kv.Bucket, r store.HashRange) error {
 			scanErr = entryErr
 			continue
 		}
-		ts.addRecord(t.Hash, t.Key, &t.Record, true /* IsNew */)
+		ts.addRecord(t.Hash, t.Key, &t.Record, true /* isNew */)
 		if len(ts.entries) >= termBatchSize {
 			if err = flush(); err != nil {
 				break
@@ -193,7 +188,7 @@ func (x *termIndex) ScanCandidates(from store.Candidate, last store.Term) iter.S
 func (x *termIndex) RemoveTerms(stale []store.Candidate) (skipped []store.Candidate, err error) {
 	for chunk := range slices.Chunk(stale, termBatchSize) {
 		err := x.commits.runExclusive(func() error {
-			batch := x.db.NewBatch()
+			batch := x.db.newBatch()
 			for i := range chunk {
 				// An entry that is written after this check is in a later commit group.
 				entry := chunk[i].Term.Entry(chunk[i].Hash)
@@ -201,9 +196,7 @@ func (x *termIndex) RemoveTerms(stale []store.Candidate) (skipped []store.Candid
 					skipped = append(skipped, chunk[i])
 					continue
 				}
-				if err := batch.Delete(layout.AppendTermKey(nil, &entry), nil); err != nil {
-					return err
-				}
+				batch.delete(layout.AppendTermKey(nil, &entry))
 			}
 			x.space.garbage.Add(int64(batch.Len()))
 			x.space.hasDeletes.Store(true)
@@ -222,10 +215,8 @@ func (x *termIndex) DropIndex(index uint32) error {
 	low, high := first.Entry(0), last.Entry(math.MaxUint64)
 	from, to := layout.AppendTermKey(nil, &low), append(layout.AppendTermKey(nil, &high), 0)
 	err := x.commits.runExclusive(func() error {
-		batch := x.db.NewBatch()
-		if err := batch.DeleteRange(from, to, nil); err != nil {
-			return err
-		}
+		batch := x.db.newBatch()
+		batch.deleteRange(from, to)
 		x.space.hasDeletes.Store(true)
 		if err := x.commits.commitBatch(batch); err != nil || !x.indexCorrupt.Load() {
 			return err

@@ -144,7 +144,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	terms := termSet{indexer: e.indexer.Load()}
 	if op == opReplace && !w.KeepValue {
-		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* IsNew */)
+		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* isNew */)
 	}
 	// An extension describes how a record is stored, for example apart from its value.
 	var next replacement // A composite literal would be copied

@@ -133,7 +133,7 @@ func (in *Inspection) checkAbsentStore(names []string, isExpected bool) error {
 }
 
 // checkFiles checks that the manifest, the SSTables, the blob files and the WALs fit together. It sets
-// in.meta.
+// in.Meta.
 func (in *Inspection) checkFiles(buckets int) error {
 	for _, check := range []func() error{in.checkUnsyncedMarker, in.checkManifest, in.checkTables, in.checkBlobs} {
 		if err := check(); err != nil {
