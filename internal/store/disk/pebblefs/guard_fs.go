@@ -3,10 +3,8 @@ package pebblefs
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -88,7 +86,7 @@ func (g *Guard) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	}
 	g.syncDirBeforeMarker(name)
 	if g.HasFailed.Load() {
-		return &guardFile{g: g, name: name}, nil
+		return g.newPlaceholder(name), nil
 	}
 	f, err := g.FS.Create(name, c)
 	keepDivisor := g.ballastKeepDivisor(name, c)
@@ -101,7 +99,7 @@ func (g *Guard) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 // ReuseForWrite implements vfs.FS. After a failure it returns a placeholder.
 func (g *Guard) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if g.HasFailed.Load() {
-		return &guardFile{g: g, name: newname}, nil
+		return g.newPlaceholder(newname), nil
 	}
 	g.WALs.spareMu.Lock()
 	defer g.WALs.spareMu.Unlock()
@@ -112,7 +110,7 @@ func (g *Guard) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) 
 // OpenDir implements vfs.FS. After a failure it returns a placeholder.
 func (g *Guard) OpenDir(name string) (vfs.File, error) {
 	if g.HasFailed.Load() {
-		return &guardFile{g: g, name: name}, nil
+		return g.newPlaceholder(name), nil
 	}
 	f, err := g.FS.OpenDir(name)
 	return g.wrapFile("opening", "", name, vfs.WriteCategoryUnspecified, f, err)
@@ -192,7 +190,7 @@ func (g *Guard) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f v
 		if err := g.filterError(op, name, err); err != nil {
 			return nil, err
 		}
-		return &guardFile{g: g, name: name}, nil
+		return g.newPlaceholder(name), nil
 	}
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
 	if c == BlobRewriteCategory {
@@ -206,7 +204,7 @@ func (g *Guard) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f v
 
 // guardFile is a file opened for writing. It discards writes once the store has failed.
 type guardFile struct {
-	vfs.File    // Nil for a placeholder
+	vfs.File
 	g           *Guard
 	name        string
 	keepDivisor int64 // Writes must leave 1/keepDivisor of the ballast; 0 lets them use all of it
@@ -221,7 +219,7 @@ func (f *guardFile) runGuarded(op string, fn func() error) error {
 	return f.g.filterError(op, f.name, fn())
 }
 
-func (f *guardFile) isDiscarding() bool { return f.File == nil || f.g.HasFailed.Load() }
+func (f *guardFile) isDiscarding() bool { return f.g.HasFailed.Load() }
 
 func (f *guardFile) Write(p []byte) (int, error) {
 	if f.isDiscarding() {
@@ -265,49 +263,9 @@ func (f *guardFile) Preallocate(offset, n int64) error {
 	return f.File.Preallocate(offset, n)
 }
 
-func (f *guardFile) Stat() (vfs.FileInfo, error) {
-	if f.File == nil {
-		return placeholderInfo{}, nil
-	}
-	return f.File.Stat()
-}
-
-func (f *guardFile) Prefetch(offset, n int64) error {
-	if f.File == nil {
-		return nil
-	}
-	return f.File.Prefetch(offset, n)
-}
-
-func (f *guardFile) Fd() uintptr {
-	if f.File == nil {
-		return vfs.InvalidFd
-	}
-	return f.File.Fd()
-}
-
 // Close closes the file even if the store has failed.
 func (f *guardFile) Close() error {
-	if f.File == nil {
-		return nil
-	}
 	return f.g.filterError("closing", f.name, f.File.Close())
-}
-
-var errPlaceholderFile = errors.New("the file was not created because the store has failed")
-
-func (f *guardFile) Read(p []byte) (int, error) {
-	if f.File == nil {
-		return 0, errPlaceholderFile
-	}
-	return f.File.Read(p)
-}
-
-func (f *guardFile) ReadAt(p []byte, off int64) (int, error) {
-	if f.File == nil {
-		return 0, errPlaceholderFile
-	}
-	return f.File.ReadAt(p, off)
 }
 
 func (f *guardFile) WriteAt(p []byte, off int64) (int, error) {
@@ -317,13 +275,13 @@ func (f *guardFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.File.WriteAt(p, off)
 }
 
-// placeholderInfo is the vfs.FileInfo of a file that was never created.
-type placeholderInfo struct{}
+// newPlaceholder stands in for a file that was not created because the store has failed. A store never recovers from
+// that, so the placeholder discards all writes.
+func (g *Guard) newPlaceholder(name string) vfs.File {
+	return &guardFile{File: emptyFile{vfs.NewMemFile(nil)}, g: g, name: name}
+}
 
-func (placeholderInfo) Name() string           { return "" }
-func (placeholderInfo) Size() int64            { return 0 }
-func (placeholderInfo) Mode() os.FileMode      { return 0 }
-func (placeholderInfo) ModTime() time.Time     { return time.Time{} }
-func (placeholderInfo) IsDir() bool            { return false }
-func (placeholderInfo) Sys() any               { return nil }
-func (placeholderInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
+// emptyFile ignores Close, after which Pebble's in-memory file would panic on any use.
+type emptyFile struct{ vfs.File }
+
+func (emptyFile) Close() error { return nil }

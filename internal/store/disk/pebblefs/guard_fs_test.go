@@ -2,6 +2,7 @@ package pebblefs
 
 import (
 	"errors"
+	"io"
 	"slices"
 	"testing"
 
@@ -91,7 +92,7 @@ func TestPlaceholder(t *testing.T) {
 	disk.failCalls("", errInjected)
 	placeholder := create(t, g, "store/MANIFEST-000002", unspecified)
 	for f, want := range map[vfs.File][]error{
-		placeholder: {nil, nil, errPlaceholderFile, errPlaceholderFile},
+		placeholder: {nil, nil, io.EOF, io.EOF},
 		created:     slices.Repeat([]error{errInjected}, 4),
 	} {
 		buf := make([]byte, 1)
@@ -100,8 +101,7 @@ func TestPlaceholder(t *testing.T) {
 			t.Errorf("got %v and the descriptor %d, want %v", got, f.Fd(), want)
 		}
 	}
-	g.HasFailed.Store(false) // A placeholder must not depend on it.
-	must(t, errors.Join(write(t, placeholder, 1), placeholder.Sync(), placeholder.Close()))
+	must(t, errors.Join(write(t, placeholder, 1), placeholder.Sync(), placeholder.Close(), placeholder.Close()))
 }
 
 // The directory is synced before a marker is created or removed. If that fails, the marker stays unchanged.
