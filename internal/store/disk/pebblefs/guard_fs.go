@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -46,8 +47,10 @@ type Guard struct {
 	Syncs         atomic.Int64 // Number of WAL fsyncs
 	SyncDurations latency.Histogram
 
-	reads  readTracker
-	stalls stallDetector
+	reads       readTracker
+	sampledAges readAges  // Of SampleReadAge
+	checkedAges readAges  // Of CheckStalledReads
+	checkTime   time.Time // The clock of CheckStalledReads
 }
 
 // isCritical reports whether an I/O error on a file must stop the store. That applies to the

@@ -29,12 +29,8 @@ const readSlots = 64
 
 // readTracker records the file reads in progress, each under a unique ID.
 type readTracker struct {
-	lastID  atomic.Uint64
-	slots   [readSlots]atomic.Uint64 // Read ID, or 0 if free
-	sampled [readSlots]struct {      // Only SampleReadAge uses it
-		id uint64
-		at time.Time
-	}
+	lastID atomic.Uint64
+	slots  [readSlots]atomic.Uint64 // Read ID, or 0 if free
 }
 
 // startRead registers a read and returns the slot to pass to finishRead, or -1 if none is free.
@@ -55,48 +51,34 @@ func (r *readTracker) finishRead(slot int) {
 	}
 }
 
-// stallDetector counts the consecutive checks that saw the same read. It counts checks instead of
-// elapsed time, so that a paused process is not mistaken for a stalled disk.
-type stallDetector [readSlots]struct {
-	readID uint64
-	checks int
+// readAges remembers when the read in each slot was first seen. The reads themselves then need no clock.
+type readAges [readSlots]struct {
+	id        uint64
+	firstSeen time.Time
 }
 
-// checkStalled runs one check and reports whether a read has been in progress for ReadStallTimeout.
-func (detector *stallDetector) checkStalled(r *readTracker) bool {
-	for i := range detector {
-		seen := &detector[i]
-		switch n := r.slots[i].Load(); {
-		case n == 0 || n != seen.readID:
-			seen.readID, seen.checks = n, 0
-		default:
-			seen.checks++
-			if seen.checks >= int(ReadStallTimeout/StallCheckInterval) {
-				return true
-			}
+// findOldest returns for how long its calls have seen the oldest running read.
+func (a *readAges) findOldest(r *readTracker, now time.Time) (age time.Duration) {
+	for i := range a {
+		seen := &a[i]
+		if id := r.slots[i].Load(); id == 0 || id != seen.id {
+			seen.id, seen.firstSeen = id, now
 		}
-	}
-	return false
-}
-
-// CheckStalledReads reports whether a read has stalled. One goroutine must call it every
-// StallCheckInterval.
-func (g *Guard) CheckStalledReads() bool { return g.stalls.checkStalled(&g.reads) }
-
-// SampleReadAge returns for how long its calls have seen the oldest running read. Reads then need no
-// clock. Only one goroutine may call it.
-func (g *Guard) SampleReadAge() (age time.Duration) {
-	now := time.Now()
-	for i := range g.reads.slots {
-		seen := &g.reads.sampled[i]
-		if id := g.reads.slots[i].Load(); id == 0 || id != seen.id {
-			seen.id = id
-			seen.at = now
-		}
-		age = max(age, now.Sub(seen.at))
+		age = max(age, now.Sub(seen.firstSeen))
 	}
 	return age
 }
+
+// CheckStalledReads reports whether a read has been in progress for ReadStallTimeout. One goroutine must call it
+// every StallCheckInterval. Only these calls advance its clock, so that a paused process is not mistaken for a
+// stalled disk.
+func (g *Guard) CheckStalledReads() bool {
+	g.checkTime = g.checkTime.Add(StallCheckInterval)
+	return g.checkedAges.findOldest(&g.reads, g.checkTime) >= ReadStallTimeout
+}
+
+// SampleReadAge returns for how long its calls have seen the oldest running read. Only one goroutine may call it.
+func (g *Guard) SampleReadAge() time.Duration { return g.sampledAges.findOldest(&g.reads, time.Now()) }
 
 // Open implements vfs.FS.
 func (g *Guard) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {

@@ -10,12 +10,12 @@ import (
 // The detector counts consecutive checks that see the same read. Neither a paused process nor many
 // short reads count as a stall.
 func TestStallDetector(t *testing.T) {
-	var r readTracker
-	var detector stallDetector
+	g := new(Guard)
+	r := &g.reads
 	for range 2 * readSlots {
 		r.finishRead(r.startRead())
 		for range 2 * ReadStallTimeout / StallCheckInterval {
-			if detector.checkStalled(&r) {
+			if g.CheckStalledReads() {
 				t.Fatal("detected a stall of a finished read")
 			}
 		}
@@ -23,7 +23,7 @@ func TestStallDetector(t *testing.T) {
 	for range 20 { // Successive reads in the same slot
 		r.lastID.Add(readSlots - 1)
 		p := r.startRead()
-		if detector.checkStalled(&r) {
+		if g.CheckStalledReads() {
 			t.Fatal("detected a stall with only short reads")
 		}
 		r.finishRead(p)
@@ -33,7 +33,7 @@ func TestStallDetector(t *testing.T) {
 	}
 	r.finishRead(r.startRead()) // An untracked read
 	checks := 1
-	for !detector.checkStalled(&r) {
+	for !g.CheckStalledReads() {
 		checks++
 	}
 	if want := int(ReadStallTimeout/StallCheckInterval) + 1; checks != want {
