@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
@@ -319,4 +320,13 @@ func (e *Engine) closePebble() error {
 	case <-e.db.readStalled: // watchReads has set pebbleStuck, so Close keeps the directory lock
 		return errReadStalled
 	}
+}
+
+// readFileLimit returns the process's limit on open files, or 0 if it is unknown.
+func readFileLimit() uint64 {
+	var l unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &l) != nil {
+		return 0
+	}
+	return uint64(l.Cur) //nolint:unconvert // The field is signed on FreeBSD
 }

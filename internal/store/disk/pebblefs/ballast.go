@@ -3,10 +3,12 @@ package pebblefs
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -219,4 +221,15 @@ func (b *Ballast) createFile(path string, n int64) (preallocated bool, err error
 		}
 	}
 	return false, f.Sync()
+}
+
+// reclaimableBytes returns the disk space that removing a file would free.
+func reclaimableBytes(f os.FileInfo) int64 {
+	if s, ok := f.Sys().(*syscall.Stat_t); ok {
+		if s.Nlink > 1 { // Another name keeps the data
+			return 0
+		}
+		return int64(s.Blocks) * 512 // stat counts in these units on every file system
+	}
+	return f.Size() // Not a file of the operating system, as in Pebble's in-memory file system
 }
