@@ -168,8 +168,8 @@ func (s *blobStore) awaitDataSize(limit int64) {
 	})
 }
 
-// Compactions move the large values of an old store to blob files.
-func TestInlineValuesAreSeparated(t *testing.T) {
+// The large values in the SSTables of an old store stay readable when compactions merge them with separated ones.
+func TestInlineValuesStayReadable(t *testing.T) {
 	testenv.SkipIfShort(t)
 	s := openBlobStore(t)
 	current := s.cfg
@@ -182,21 +182,8 @@ func TestInlineValuesAreSeparated(t *testing.T) {
 	s.restart(func() { s.cfg = current })
 	s.setKeys(numberedKeys(3000, 3400, 1))
 	s.compactAll()
-	if size := s.e.db.Metrics().Total().TablesSize; size > 400<<10 {
-		t.Errorf("SSTables still use %d bytes for 3 MB of values", size)
-	}
 	s.restart(func() {})
 	s.expectIntact()
-}
-
-func TestTableWithOneHeaderNeedsNoMigration(t *testing.T) {
-	const oneHeaderBytes = 967
-	key := pebble.InternalKey{UserKey: layout.AppendRecordKey(nil, 0, 1, []byte("key"))}
-	for size, want := range map[uint64]bool{oneHeaderBytes: false, 1 << 20: true} {
-		if got := mayHoldLargeValues(&pebble.TableInfo{Size: size, Smallest: key, Largest: key}); got != want {
-			t.Errorf("an SSTable of %d bytes: got %t, want %t", size, got, want)
-		}
-	}
 }
 
 // Compactions do not copy separated values, and UsedBytes includes them after a restart.
@@ -356,9 +343,9 @@ func TestCompactionOfMissingValuesFails(t *testing.T) {
 		if err := s.disk.Remove(blobs[0]); err != nil {
 			t.Fatal(err)
 		}
+		s.cfg.testBlobDepth = 1
 	})
 	corrupt := s.checkValues()
-	s.e.db.blobs.migrations.Add(1) // Like a depth above the limit
 	s.setKeys(numberedKeys(1000, 1100, 1))
 	if err := s.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); !pebblefs.IsCorruption(err) {
 		t.Errorf("the compaction returned %v", err)

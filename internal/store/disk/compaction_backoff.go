@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"unkai/internal/base/wait"
 	"unkai/internal/store/disk/pebblefs"
-
-	"github.com/cockroachdb/pebble/v2"
 )
 
 // compactionBackoff adds exponential backoff to compactions that hit a corrupt block. Pebble
@@ -41,7 +41,7 @@ const (
 )
 
 // onCompactionBegin notes whether a compaction retries a failed one.
-func (b *compactionBackoff) onCompactionBegin(c *pebble.CompactionInfo) {
+func (b *compactionBackoff) onCompactionBegin(c pebble.CompactionInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.failedTables) == 0 {
@@ -96,7 +96,7 @@ func (b *compactionBackoff) unlockAndWait(id int, shouldWait bool) {
 }
 
 // onCompactionEnd lengthens the delay after a corrupt block, and resets it after a successful retry.
-func (b *compactionBackoff) onCompactionEnd(c *pebble.CompactionInfo) {
+func (b *compactionBackoff) onCompactionEnd(c pebble.CompactionInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, isRetry := b.retryJobs[c.JobID]
@@ -116,7 +116,7 @@ func (b *compactionBackoff) onCompactionEnd(c *pebble.CompactionInfo) {
 
 func (b *compactionBackoff) reset() { b.delay, b.failedTables = 0, nil }
 
-func inputTables(c *pebble.CompactionInfo) map[uint64]struct{} {
+func inputTables(c pebble.CompactionInfo) map[uint64]struct{} {
 	out := map[uint64]struct{}{}
 	for _, l := range c.Input {
 		for _, t := range l.Tables {

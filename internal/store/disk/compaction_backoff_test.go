@@ -24,7 +24,7 @@ func TestCompactionBackoff(t *testing.T) {
 		id := 0
 		runCompaction := func(err error, tables ...pebble.TableInfo) time.Duration {
 			id++
-			c := &pebble.CompactionInfo{JobID: id, Input: []pebble.LevelInfo{{Tables: tables}}}
+			c := pebble.CompactionInfo{JobID: id, Input: []pebble.LevelInfo{{Tables: tables}}}
 			start := time.Now()
 			r.onCompactionBegin(c)
 			r.onTableCreated(id)

@@ -178,15 +178,9 @@ func (d *database) newEventListener() *pebble.EventListener {
 		BackgroundError: d.onBackgroundError,
 		FlushBegin:      func(pebble.FlushInfo) { d.flushMayWait.Store(d.guard.WaitForSpace.Load()) },
 		FlushEnd:        d.onFlushEnd,
-		CompactionBegin: func(info pebble.CompactionInfo) {
-			d.backoff.onCompactionBegin(&info)
-			d.blobs.trackCompaction(&info, 1)
-		},
-		CompactionEnd: func(info pebble.CompactionInfo) {
-			d.backoff.onCompactionEnd(&info)
-			d.blobs.trackCompaction(&info, -1)
-		},
-		TableCreated: func(info pebble.TableCreateInfo) { d.backoff.onTableCreated(info.JobID) },
+		CompactionBegin: d.backoff.onCompactionBegin,
+		CompactionEnd:   d.backoff.onCompactionEnd,
+		TableCreated:    func(info pebble.TableCreateInfo) { d.backoff.onTableCreated(info.JobID) },
 		WALCreated: func(info pebble.WALCreateInfo) {
 			if info.Err == nil {
 				d.guard.WALs.Newest.Store(uint64(info.FileNum))

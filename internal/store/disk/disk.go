@@ -100,7 +100,8 @@ type Config struct {
 	// minBlobBytes defaults to minSeparatedBytes. Tests raise it to get large values in SSTables, as in an old store.
 	minBlobBytes int
 
-	testBootID []byte // The boot ID if FS is set
+	testBootID    []byte // The boot ID if FS is set
+	testBlobDepth int64  // Overrides blobDepthFor
 }
 
 const (

@@ -28,7 +28,7 @@ func TestPartsAreSafeForConcurrentUse(t *testing.T) {
 	close(done)
 	backoff.done = done
 	input := []pebble.LevelInfo{{Tables: make([]pebble.TableInfo, 1)}}
-	failed := &pebble.CompactionInfo{Err: pebble.ErrCorruption, Input: input}
+	failed := pebble.CompactionInfo{Err: pebble.ErrCorruption, Input: input}
 	backoff.onCompactionEnd(failed)
 	runConcurrently(
 		func() { backoff.onCompactionBegin(failed) }, func() { backoff.onCompactionEnd(failed) },

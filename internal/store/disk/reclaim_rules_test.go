@@ -14,7 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
-	"unkai/internal/store/disk/layout"
 )
 
 // awaitSample lets the space monitor take a sample, and finish the work that it starts. It needs virtual time.
@@ -176,38 +175,6 @@ func TestRewriteStepEndsAtItsLimits(t *testing.T) {
 	} {
 		if got, err := r.endOfRange([]byte("a"), c.tableBytes, c.valueBytes); string(got) != c.want || err != nil {
 			t.Errorf("%+v: got %q, %v", c, got, err)
-		}
-	}
-
-	// A compaction migrates values only if it merges separated ones into a last level with inline ones.
-	separated, inline := tables[0].TableInfo, tables[1].TableInfo
-	for _, c := range []struct {
-		upper             pebble.TableInfo
-		level             int
-		smallest, largest byte
-		size              uint64
-		want              bool
-	}{
-		{separated, bottomLevel, layout.RecordSpace, layout.RecordSpace, minMigratedTableBytes, true},
-		{separated, bottomLevel, layout.RecordSpace, layout.RecordSpace, minMigratedTableBytes - 1, false},
-		{separated, bottomLevel, layout.MetaSpace, layout.MetaSpace, 1 << 20, false},
-		{separated, bottomLevel, layout.TermSpace, layout.DueSpace, 1 << 20, false},
-		{separated, bottomLevel - 1, layout.MetaSpace, layout.DueSpace, 1 << 20, false},
-		{inline, bottomLevel, layout.MetaSpace, layout.DueSpace, 1 << 20, false},
-	} {
-		lower := pebble.TableInfo{Size: c.size}
-		lower.Smallest.UserKey, lower.Largest.UserKey = []byte{c.smallest}, []byte{c.largest}
-		info := pebble.CompactionInfo{Input: []pebble.LevelInfo{
-			{Tables: []pebble.TableInfo{c.upper}}, {Level: c.level, Tables: []pebble.TableInfo{lower}},
-		}}
-		d := newEngine(testConfig(nil)).db
-		d.blobs.maxDepth.Store(minBlobDepth)
-		events := d.newEventListener()
-		events.CompactionBegin(info)
-		during := d.valueSeparationPolicy().MaxBlobReferenceDepth
-		events.CompactionEnd(info)
-		if after := d.valueSeparationPolicy().MaxBlobReferenceDepth; (during == 0) != c.want || after != minBlobDepth {
-			t.Errorf("%+v: the depth is %d during the compaction, and %d after it", c, during, after)
 		}
 	}
 }
