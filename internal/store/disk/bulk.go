@@ -3,8 +3,8 @@ package disk
 import (
 	"bytes"
 	"errors"
+	"math/bits"
 	"slices"
-	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -80,9 +80,8 @@ type sortedRunBuilder struct {
 	e       *Engine
 	bucket  kv.Bucket
 	entries []store.Entry
-	lookups [maxSortedRunEntries]keyLookup // Indexed like entries
-	order   [maxSortedRunEntries]uint8     // Entry indexes, grouped by shard
-	ends    [shardCount]int                // End of each shard's section of order
+	lookups []keyLookup // Indexed like entries
+	shards  uint64      // A bit for each shard that has one of the keys
 }
 
 // writeSortedRun writes sorted, mostly new keys of one bucket. As in readState, a lookup made without
@@ -91,9 +90,7 @@ type sortedRunBuilder struct {
 func (e *Engine) writeSortedRun(
 	b kv.Bucket, entries []store.Entry, first int, skipped []int, completion *sortedRunCompletion,
 ) []int {
-	rb := sortedRunBuilderPool.Get().(*sortedRunBuilder)
-	*rb = sortedRunBuilder{e: e, bucket: b, entries: entries}
-	rb.groupByShard()
+	rb := e.newSortedRunBuilder(b, entries)
 	for range maxSortedRunAttempts {
 		rb.lookUpInMemory()
 		if err := rb.lookUpInPebble(); err != nil {
@@ -108,69 +105,38 @@ func (e *Engine) writeSortedRun(
 			skipped = append(skipped, first+i)
 		}
 	}
-	rb.entries = nil
-	sortedRunBuilderPool.Put(rb)
 	return skipped
 }
 
-// sortedRunBuilderPool recycles builders, which are too large for the stack.
-var sortedRunBuilderPool = sync.Pool{New: func() any { return new(sortedRunBuilder) }}
-
-// groupByShard fills order and ends with a counting sort, and marks invalid entries as skipped.
-func (rb *sortedRunBuilder) groupByShard() {
-	for i := range rb.entries {
-		entry := &rb.entries[i]
-		lookup := &rb.lookups[i]
-		lookup.mixed = mixHash(rb.bucket, entry.Hash)
+// newSortedRunBuilder marks the invalid entries as skipped.
+func (e *Engine) newSortedRunBuilder(b kv.Bucket, entries []store.Entry) *sortedRunBuilder {
+	rb := &sortedRunBuilder{e: e, bucket: b, entries: entries, lookups: make([]keyLookup, len(entries))}
+	for i := range entries {
+		entry, lookup := &entries[i], &rb.lookups[i]
+		lookup.mixed = mixHash(b, entry.Hash)
 		if checkKey(entry.Hash, entry.Key) != nil || entry.Record.Validate() != nil {
 			lookup.outcome = outcomeSkipped
 		}
-		rb.ends[shardOf(lookup.mixed)]++
+		rb.shards |= 1 << shardOf(lookup.mixed)
 	}
-	offset := 0
-	for i := range rb.ends {
-		rb.ends[i], offset = offset, offset+rb.ends[i]
-	}
-	for i := range rb.entries {
-		at := &rb.ends[shardOf(rb.lookups[i].mixed)]
-		rb.order[*at] = uint8(i)
-		*at++
-	}
-}
-
-// shardEntries returns the indexes of the entries that belong to a shard.
-func (rb *sortedRunBuilder) shardEntries(shard int) []uint8 {
-	from := 0
-	if shard > 0 {
-		from = rb.ends[shard-1]
-	}
-	return rb.order[from:rb.ends[shard]]
+	return rb
 }
 
 // lookUpInMemory records the version counters of the remaining keys and skips keys with pending
 // writes. It ignores the cache, because Pebble has every cached record.
 func (rb *sortedRunBuilder) lookUpInMemory() {
-	for i := range rb.e.mem.shards {
-		indexes := rb.shardEntries(i)
-		if len(indexes) == 0 {
+	for i := range rb.entries {
+		entry, lookup := &rb.entries[i], &rb.lookups[i]
+		if lookup.outcome != outcomeAbsent && lookup.outcome != outcomeRetry {
 			continue
 		}
-		s := &rb.e.mem.shards[i]
+		lookup.outcome = outcomeAbsent
+		s := &rb.e.mem.shards[shardOf(lookup.mixed)]
 		s.mu.Lock()
-		dropCount := rb.e.buckets.dropCounts[rb.bucket].Load()
-		for _, at := range indexes {
-			lookup, entry := &rb.lookups[at], &rb.entries[at]
-			if lookup.outcome == outcomeRetry {
-				lookup.outcome = outcomeAbsent
-			}
-			if lookup.outcome != outcomeAbsent {
-				continue
-			}
-			lookup.version = s.versions[versionSlot(lookup.mixed)]
-			_, pending := s.findPending(keyID{lookup.mixed, dropCount, rb.bucket}, entry.Key)
-			if pending != nil || rb.e.mem.sortedRuns.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
-				lookup.outcome = outcomeSkipped
-			}
+		lookup.version = s.versions[versionSlot(lookup.mixed)]
+		_, pending := s.findPending(keyID{mixed: lookup.mixed, bucket: rb.bucket}, entry.Key)
+		if pending != nil || rb.e.mem.sortedRuns.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
+			lookup.outcome = outcomeSkipped
 		}
 		s.mu.Unlock()
 	}
@@ -194,21 +160,13 @@ func (rb *sortedRunBuilder) lookUpInPebble() (err error) {
 	defer func() { err = errors.Join(err, it.Close()) }()
 	var keyBuf [layout.RecordKeyPrefixLen + maxKeyLength]byte
 	valid := it.First()
-	for i := range rb.entries {
-		if !valid {
-			break
-		}
+	for i := 0; i < len(rb.entries) && valid; i++ {
 		entry := &rb.entries[i]
 		key := layout.AppendRecordKey(keyBuf[:0], rb.bucket, entry.Hash, entry.Key)
-		c := bytes.Compare(it.Key(), key)
-		if c < 0 {
+		if bytes.Compare(it.Key(), key) < 0 {
 			valid = it.SeekGE(key)
-			c = -1
-			if valid {
-				c = bytes.Compare(it.Key(), key)
-			}
 		}
-		if valid && c == 0 && rb.lookups[i].outcome == outcomeAbsent {
+		if valid && bytes.Equal(it.Key(), key) && rb.lookups[i].outcome == outcomeAbsent {
 			rb.lookups[i].outcome = outcomeSkipped
 		}
 	}
@@ -223,10 +181,8 @@ func (rb *sortedRunBuilder) applySortedRun(completion *sortedRunCompletion) (ret
 		return false
 	}
 	e := rb.e
-	for i := range e.mem.shards {
-		if len(rb.shardEntries(i)) > 0 {
-			e.mem.shards[i].mu.Lock() // Lock order: ascending shard index
-		}
+	for m := rb.shards; m != 0; m &= m - 1 {
+		e.mem.shards[bits.TrailingZeros64(m)].mu.Lock() // Lock order: ascending shard index
 	}
 	if e.canApplySortedRun(r) {
 		retry = rb.removeChanged(r)
@@ -237,10 +193,8 @@ func (rb *sortedRunBuilder) applySortedRun(completion *sortedRunCompletion) (ret
 			e.mem.sortedRuns.addSortedRun(r)
 		}
 	}
-	for i := range e.mem.shards {
-		if len(rb.shardEntries(i)) > 0 {
-			e.mem.shards[i].mu.Unlock()
-		}
+	for m := rb.shards; m != 0; m &= m - 1 {
+		e.mem.shards[bits.TrailingZeros64(m)].mu.Unlock()
 	}
 	return retry
 }

@@ -65,10 +65,7 @@ func TestQueuesAreSafeForConcurrentUse(t *testing.T) {
 		defer s.mu.Unlock()
 		s.filters, s.cache, s.counts, s.buffers, s.active = [2]uint64{}, cache{}, store.Counts{}, [2]writeBuffer{}, 0
 	}
-	builder := &sortedRunBuilder{
-		e: e, bucket: key.Bucket, entries: []store.Entry{{Hash: key.Hash, Record: itemAt(1, 1)}},
-	}
-	builder.groupByShard()
+	builder := e.newSortedRunBuilder(key.Bucket, []store.Entry{{Hash: key.Hash, Record: itemAt(1, 1)}})
 	for _, use := range []func(){
 		func() { c.tryAddKeyBarrier(key) }, func() { c.takeShards(mask) }, func() { c.finishShards(mask) },
 		func() { e.mem.seemsCached(store.Location{Bucket: key.Bucket, Hash: key.Hash}) },
