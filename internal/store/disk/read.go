@@ -124,6 +124,8 @@ func (r *recordRead) compactPayload() {
 func (e *Engine) readRecord(r *recordRead) error {
 	mixed := mixHash(r.at.Bucket, r.at.Hash)
 	s := &e.mem.shards[shardOf(mixed)]
+	// A head or a split record is decoded under the lock, because raw is in the shard's memory. A whole record is
+	// copied first, and decoded after the unlock.
 	for ; ; r.resetResult() {
 		s.mu.Lock()
 		if err := e.health.checkOpen(); err != nil {
@@ -135,7 +137,7 @@ func (e *Engine) readRecord(r *recordRead) error {
 		// If isKnown is true, an empty raw means that the key is absent. findRecord sets r.result.Unsynced for a
 		// pending write, for which Pebble may have no copy yet.
 		raw, isKnown := e.mem.findRecord(s, id, r)
-		usesCache := !r.result.Unsynced
+		isFromCache := !r.result.Unsynced
 		needsBody := !r.at.HeadOnly && store.IsSplit(raw)
 		var header, body []byte
 		if needsBody {
@@ -144,7 +146,7 @@ func (e *Engine) readRecord(r *recordRead) error {
 		if needsBody && len(body) == 0 {
 			body = s.cache.findBody(id, r.at.Key)
 			isKnown = len(body) > 0
-			usesCache = true
+			isFromCache = true
 		}
 		if !r.at.HeadOnly && len(body) == 0 {
 			r.buf = append(r.buf, raw...)
@@ -175,7 +177,7 @@ func (e *Engine) readRecord(r *recordRead) error {
 			return nil
 		}
 		err = e.health.reportCorrupt(r.at.Key, err)
-		if !usesCache {
+		if !isFromCache {
 			return err
 		}
 		s.mu.Lock()
