@@ -7,6 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/colblk"
+
+	"unkai/internal/core/wire"
 )
 
 // This file reads Pebble's blob files, which hold the large values. A blob file is a sequence of value
@@ -61,9 +63,9 @@ type blobHandle struct {
 }
 
 func decodeBlobHandle(stored []byte) blobHandle {
-	d := decoder{rest: stored}
-	d.readBytes(1) // The kind of handle
-	return blobHandle{d.readVarint(), d.readVarint(), d.readVarint(), d.readVarint()}
+	in := wire.NewReader(stored)
+	in.U8() // The kind of handle
+	return blobHandle{in.Uvarint(), in.Uvarint(), in.Uvarint(), in.Uvarint()}
 }
 
 // blobFile reads the values of a blob file. It caches the last block, unless that is large.

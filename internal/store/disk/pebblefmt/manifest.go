@@ -7,6 +7,8 @@ import (
 	"io"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/core/wire"
 )
 
 // A version edit of the manifest is a sequence of tags, each followed by its fields. The numbers of the tags are
@@ -101,9 +103,9 @@ var editFields = map[uint64]string{
 }
 
 func (m *Manifest) applyEdit(edit []byte) error {
-	d := decoder{rest: edit}
-	for len(d.rest) > 0 {
-		tag := d.readVarint()
+	in := wire.NewReader(edit)
+	for in.Len() > 0 {
+		tag := in.Uvarint()
 		fields, ok := editFields[tag]
 		if !ok {
 			return fmt.Errorf("unknown tag %d", tag)
@@ -114,9 +116,10 @@ func (m *Manifest) applyEdit(edit []byte) error {
 		var n [8]uint64
 		var s [8][]byte
 		for i, field := range fields {
-			n[i] = d.readVarint()
 			if field == 's' {
-				s[i] = d.readBytes(n[i])
+				s[i] = in.Bytes()
+			} else {
+				n[i] = in.Uvarint()
 			}
 		}
 		switch tag {
@@ -131,7 +134,7 @@ func (m *Manifest) applyEdit(edit []byte) error {
 				File: n[1], Smallest: decodeKey(s[3]), Largest: decodeKey(s[4]), MinSeqNum: n[5], MaxSeqNum: n[6],
 			}
 			if tag == tagNewTable {
-				d.readAttributes(&t)
+				t.readAttributes(in)
 			}
 			m.Tables[n[1]] = t
 			m.Sizes[n[1]] = int64(n[2])
@@ -146,7 +149,7 @@ func (m *Manifest) applyEdit(edit []byte) error {
 			}
 		}
 	}
-	if d.truncated {
+	if in.Failed() {
 		return io.ErrUnexpectedEOF
 	}
 	return nil
@@ -163,49 +166,23 @@ func decodeKey(b []byte) pebble.InternalKey {
 	}
 }
 
-// decoder reads varints and byte strings. After it has run out of input, it returns zero values.
-type decoder struct {
-	rest      []byte
-	truncated bool
-}
-
-func (d *decoder) readVarint() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if n <= 0 {
-		*d = decoder{truncated: true}
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return v
-}
-
-func (d *decoder) readBytes(n uint64) []byte {
-	if n > uint64(len(d.rest)) {
-		*d = decoder{truncated: true}
-		return nil
-	}
-	b := d.rest[:n]
-	d.rest = d.rest[n:]
-	return b
-}
-
 // readAttributes reads the optional fields of a new table.
-func (d *decoder) readAttributes(t *Table) {
-	for !d.truncated {
-		switch d.readVarint() {
+func (t *Table) readAttributes(in *wire.Reader) {
+	for !in.Failed() {
+		switch in.Uvarint() {
 		case attributeEnd:
 			return
 		case attributeVirtual:
-			t.File = d.readVarint()
+			t.File = in.Uvarint()
 			t.IsVirtual = true
 		case attributeBlobReferences:
-			d.readVarint() // The blob reference depth, which guides Pebble's compactions
-			for n := d.readVarint(); n > 0 && !d.truncated; n-- {
-				t.BlobIDs = append(t.BlobIDs, d.readVarint())
-				d.readVarint() // Size
+			in.Uvarint() // The blob reference depth, which guides Pebble's compactions
+			for n := in.Uvarint(); n > 0 && !in.Failed(); n-- {
+				t.BlobIDs = append(t.BlobIDs, in.Uvarint())
+				in.Uvarint() // Size
 			}
 		default: // Each of Pebble's other attributes is one byte string
-			d.readBytes(d.readVarint())
+			in.Bytes()
 		}
 	}
 }
