@@ -3,7 +3,6 @@ package memory
 import (
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 
 	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/kv"
@@ -176,21 +175,8 @@ func (s *shard) recountPartition(p *partition, b kv.Bucket) {
 
 // isPayloadIntact verifies the payload checksum of an intact header.
 func (s *shard) isPayloadIntact(h *header) bool {
-	if !h.isFragmented() { // The header's checksum covers the payload
-		return true
-	}
-	locs, want := h.fragmentLocs()
-	checksum := uint32(0)
-	for n := h.payloadLen; n > 0; locs = locs[4:] {
-		l := fragmentLen(n)
-		mem := s.memoryAt(binary.LittleEndian.Uint32(locs))
-		if len(mem) < l {
-			return false
-		}
-		checksum = crc32.Update(checksum, castagnoli, mem[:l])
-		n -= l
-	}
-	return checksum == want
+	_, isIntact := s.appendPayload(nil, h)
+	return isIntact
 }
 
 // hasRecords reports whether the partition has any record, even a corrupt one.

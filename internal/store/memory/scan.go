@@ -26,10 +26,8 @@ const (
 
 // scannedRecord is a record that was copied out of its slot, or the error for a corrupt one.
 type scannedRecord struct {
-	entry        store.Entry
-	key, payload [2]int // offsets in scanner.buf
-	metaLen      int    // length of the causal metadata
-	err          error
+	entry store.Entry
+	err   error
 }
 
 // scanner copies records in chunks, so that no lock is held while the caller uses them.
@@ -37,7 +35,7 @@ type scanner struct {
 	started bool    // an earlier chunk has reported the current table's corruption, if any
 	entries []entry // hash table entries of the current chunk, in tag order
 	records []scannedRecord
-	buf     []byte // keys and payloads of records
+	buf     []byte // keys and payloads of records; if it grows, the earlier records keep the old array
 }
 
 // Scan implements store.Engine. It visits each partition in tag order. A key's tag never changes,
@@ -96,7 +94,7 @@ func (e *Engine) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2[sto
 				sc.records = slices.DeleteFunc(sc.records, func(c scannedRecord) bool {
 					return c.err == nil && (c.entry.Hash < r.First || c.entry.Hash > r.Last)
 				})
-				slices.SortFunc(sc.records, sc.compareRecords)
+				slices.SortFunc(sc.records, compareRecords)
 				return sc.yieldChunk(yield)
 			})
 			if !ok {
@@ -206,43 +204,41 @@ func (sc *scanner) copyRecord(v *memoryView, b kv.Bucket, en entry) {
 		return
 	}
 	c.entry.Hash = h.hash()
-	c.key[0] = len(sc.buf)
+	start := len(sc.buf)
 	sc.buf = append(sc.buf, h.key()...)
-	c.key[1] = len(sc.buf)
-	if !h.isIntact(b) {
-		c.err = corruptError(h.key(), "checksum mismatch in the record")
+	c.entry.Key = slices.Clip(sc.buf[start:])
+	if h.isIntact(b) {
+		c.err = sc.copyPayload(v, &h, &c.entry.Record)
 	} else {
-		c.entry.Record = store.Record{}
-		h.decodeRecord(&c.entry.Record)
-		c.metaLen = h.causalMetaLen()
-		c.payload[0] = len(sc.buf)
-		sc.buf, ok = v.appendPayload(sc.buf, &h)
-		if !ok {
-			c.err = corruptError(h.key(), "checksum mismatch in the value")
-			c.entry.Record = store.Record{}
-		}
-		c.payload[1] = len(sc.buf)
+		c.err = corruptError(h.key(), "checksum mismatch in the record")
 	}
 	sc.records = append(sc.records, c)
 }
 
+// copyPayload appends a record's payload to the chunk, and decodes the record into r if it is intact.
+func (sc *scanner) copyPayload(v *memoryView, h *header, r *store.Record) error {
+	buf, ok := v.appendPayload(sc.buf, h)
+	if !ok {
+		return corruptError(h.key(), "checksum mismatch in the value")
+	}
+	h.decodeRecord(r)
+	setPayload(r, slices.Clip(buf[len(sc.buf):]), h.causalMetaLen())
+	sc.buf = buf
+	return nil
+}
+
 // compareRecords orders records by hash and then by key.
-func (sc *scanner) compareRecords(a, b scannedRecord) int {
+func compareRecords(a, b scannedRecord) int {
 	if c := cmp.Compare(a.entry.Hash, b.entry.Hash); c != 0 {
 		return c
 	}
-	return bytes.Compare(sc.buf[a.key[0]:a.key[1]], sc.buf[b.key[0]:b.key[1]])
+	return bytes.Compare(a.entry.Key, b.entry.Key)
 }
 
 // yieldChunk yields the copied records. It returns false if yield does.
 func (sc *scanner) yieldChunk(yield func(store.Entry, error) bool) bool {
 	for i := range sc.records {
-		c := &sc.records[i]
-		c.entry.Key = sc.buf[c.key[0]:c.key[1]:c.key[1]]
-		if c.err == nil {
-			setPayload(&c.entry.Record, sc.buf[c.payload[0]:c.payload[1]:c.payload[1]], c.metaLen)
-		}
-		if !yield(c.entry, c.err) {
+		if c := &sc.records[i]; !yield(c.entry, c.err) {
 			return false
 		}
 	}
