@@ -9,6 +9,7 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"sort"
 	"sync"
 	"unsafe"
 
@@ -141,39 +142,17 @@ func (s *shard) leafArray(l *termLeaf) *[leafEntries]versionedTerm {
 
 func (s *shard) entriesOf(l *termLeaf) []versionedTerm { return s.leafArray(l)[:l.used] }
 
-// termLess reports whether a sorts before b. Most entries differ in the second word.
-func termLess(a, b *store.TermEntry) bool {
-	be := binary.BigEndian
-	for i := 0; i < len(a)-4; i += 8 {
-		if x, y := be.Uint64(a[i:]), be.Uint64(b[i:]); x != y {
-			return x < y
-		}
-	}
-	return be.Uint32(a[len(a)-4:]) < be.Uint32(b[len(b)-4:])
-}
+func termLess(a, b *store.TermEntry) bool { return bytes.Compare(a[:], b[:]) < 0 }
 
 // leafOf returns the index of the leaf that covers x. The shard must have a leaf.
-func (s *shard) leafOf(x *store.TermEntry) (leafIndex int) {
-	for hi := len(s.leaves); leafIndex+1 < hi; {
-		if m := (leafIndex + hi) / 2; termLess(x, &s.leaves[m].first) {
-			hi = m
-		} else {
-			leafIndex = m
-		}
-	}
-	return leafIndex
+func (s *shard) leafOf(x *store.TermEntry) int {
+	after := sort.Search(len(s.leaves), func(i int) bool { return termLess(x, &s.leaves[i].first) })
+	return max(after-1, 0)
 }
 
 // searchTerm binary-searches sorted entries for x.
 func searchTerm(es []versionedTerm, x *store.TermEntry) (i int, exists bool) {
-	for end := len(es); i < end; {
-		if m := (i + end) / 2; termLess(&es[m].TermEntry, x) {
-			i = m + 1
-		} else {
-			end = m
-		}
-	}
-	return i, i < len(es) && es[i].TermEntry == *x
+	return sort.Find(len(es), func(i int) int { return bytes.Compare(x[:], es[i].TermEntry[:]) })
 }
 
 // sortLeaf sorts a leaf's appended entries into place. Of two equal entries it keeps the later one.

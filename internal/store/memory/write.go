@@ -91,7 +91,7 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 		return err
 	}
 	if status != keyPresent {
-		loc, ok := s.allocSlot(l.size, prio, true)
+		loc, ok := s.allocSlot(l.size, prio, true /* allowLarger */)
 		if !ok {
 			return errFull
 		}
@@ -111,8 +111,8 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	size := s.sizeOf(ref.loc)
 	canOverwrite := !p.isPinned() && !old.isFragmented() && l.size <= size
 	if !canOverwrite || classOf(l.size) != classOf(size) {
-		ok, err := s.relocateRecord(p, tag, ref, l, w, accessed, prio, canOverwrite)
-		if ok || err != nil {
+		isMoved, err := s.relocateRecord(p, tag, ref, l, w, accessed, prio, canOverwrite)
+		if isMoved || err != nil {
 			return err
 		}
 	}
@@ -165,20 +165,19 @@ func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupS
 func (s *shard) relocateRecord(
 	p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority,
 	canOverwrite bool,
-) (bool, error) {
+) (isMoved bool, _ error) {
 	if canOverwrite {
 		// The move is optional, so it leaves the pages above the limit to writes that need a new slot.
 		prio = min(prio, priorityMove)
 	}
-	// The last argument allows a slot of a larger size class.
-	loc, ok := s.allocSlot(l.size, prio, !canOverwrite)
+	loc, ok := s.allocSlot(l.size, prio, !canOverwrite /* allowLarger */)
 	if !ok && canOverwrite {
 		return false, nil
 	}
 	if !ok && w.Record.Tombstone {
 		// A delete must not fail because a reader pins the old slot or the tombstone is larger.
 		prio = priorityUnlimited
-		loc, ok = s.allocSlot(l.size, prio, true)
+		loc, ok = s.allocSlot(l.size, prio, true /* allowLarger */)
 	}
 	if !ok {
 		return false, errFull
@@ -251,7 +250,7 @@ func (e *Engine) writeFragmented(
 // allocFragmented allocates a header slot and the fragments for n bytes, and stores the fragments'
 // locs in the header.
 func (s *shard) allocFragmented(l layout, n int, prio allocPriority) (loc uint32, ok bool) {
-	loc, ok = s.allocSlot(l.size, prio, true)
+	loc, ok = s.allocSlot(l.size, prio, true /* allowLarger */)
 	if !ok {
 		return 0, false
 	}
