@@ -68,8 +68,10 @@ func isEmptyItem(it *kv.Item) bool {
 
 // Counts holds record totals by kind.
 type Counts struct {
-	Items, Tombstones, Promises int64
-	Bytes                       int64 // Size of the keys, values and causal metadata of items
+	Items      int64 // Includes expired items
+	Tombstones int64
+	Promises   int64 // Records with no accepted value
+	Bytes      int64 // Size of the keys, values and causal metadata of items
 }
 
 // CountRecord returns the counts for one record whose key, value and causal metadata total n bytes.

@@ -160,23 +160,18 @@ func AppendExtended(dst, key []byte, r *Record, x Extension) []byte {
 
 // DecodeRecord decodes a record that AppendRecord encoded for the same key. The value and the
 // causal metadata alias adjacent parts of b. Errors wrap ErrCorrupt.
-func DecodeRecord(key, b []byte) (r Record, err error) {
-	if err := r.Decode(key, b); err != nil {
+func DecodeRecord(key, b []byte) (r Record, _ error) {
+	if _, err := r.DecodeExtended(key, b); err != nil {
 		return Record{}, err
+	}
+	if b[0]&extendedBits != 0 {
+		return Record{}, fmt.Errorf("%w: unknown format version %d", ErrCorrupt, b[0])
 	}
 	return r, nil
 }
 
-// Decode is like DecodeRecord but decodes into r. After an error, r is undefined.
-func (r *Record) Decode(key, b []byte) error {
-	_, err := r.DecodeExtended(key, b)
-	if err == nil && b[0]&extendedBits != 0 {
-		return fmt.Errorf("%w: unknown format version %d", ErrCorrupt, b[0])
-	}
-	return err
-}
-
-// DecodeExtended is like Decode, but accepts the output of AppendExtended.
+// DecodeExtended is like DecodeRecord, but decodes into r and accepts the output of AppendExtended. After an error,
+// r is undefined.
 func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 	if len(b) < recordHeaderSize+checksumSize {
 		return x, fmt.Errorf("%w: too short (%d bytes)", ErrCorrupt, len(b))

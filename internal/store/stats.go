@@ -10,10 +10,7 @@ import (
 // counted in one of Items, Tombstones and Promises. A corrupt record may or may not be counted
 // until it is restored, purged or dropped.
 type Stats struct {
-	Items        int64 // Includes expired items
-	Tombstones   int64
-	Promises     int64 // Records with no accepted value
-	Bytes        int64 // Size of the keys, values and causal metadata of Items
+	Counts
 	UsedBytes    int64 // Memory or disk space in use
 	LimitBytes   int64 // Maximum of UsedBytes; 0 if the engine sets no limit
 	Full         bool  // Whether writes that need more space are rejected

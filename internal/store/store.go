@@ -376,14 +376,6 @@ type Snapshot interface {
 	Close() error
 }
 
-// SetCounts sets Items, Tombstones, Promises and Bytes.
-func (s *Stats) SetCounts(c Counts) {
-	s.Items = c.Items
-	s.Tombstones = c.Tombstones
-	s.Promises = c.Promises
-	s.Bytes = c.Bytes
-}
-
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
 func AccessTimeOf(op *kv.Op, now int64) AccessTime {
 	isAccess := op.Kind == kv.Get || op.Kind == kv.Touch || op.Kind == kv.Program

@@ -395,6 +395,6 @@ func (s *fakeStore) Stats() store.Stats {
 		counts.Add(store.CountRecord(r.Record.Kind(), 0))
 	}
 	stats := s.stats
-	stats.SetCounts(counts)
+	stats.Counts = counts
 	return stats
 }

@@ -246,18 +246,17 @@ func (e *Engine) Stats() store.Stats {
 	st.WriteStalls = e.db.backlog.stalls.Load()
 	st.WriteDelay = time.Duration(e.db.backlog.delayed.Load())
 	st.IsDiskBound = st.Level0Depth >= pacedSublevels || e.IsDeviceBound() || e.commits.timer.isSteadilySlow()
-	c := *e.mem.baseCounts.Load()
+	st.Counts = *e.mem.baseCounts.Load()
 	for i := range e.mem.shards {
 		s := &e.mem.shards[i]
 		s.mu.Lock()
-		c.Add(s.counts)
+		st.Add(s.counts)
 		st.Writes += s.writes
 		st.CacheHits += s.hits
 		st.CacheMisses += s.misses
 		st.CacheBytes += int64(s.cache.used)
 		s.mu.Unlock()
 	}
-	st.SetCounts(c)
 	return st
 }
 

@@ -86,8 +86,8 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 // It starts again if a write or a drop may have changed the record during that read; s.versions counts the
 // applied writes by hash. mixed is the key's mixHash.
 //
-// e.mem.runs holds migrated records that are not durable yet. s.absent caches the keys that recent lookups did not
-// find. A write that removes a corrupt record is rejected if the record is intact, so it must check the body too.
+// It looks in the write buffers and the cache, then in the sorted runs and the negative cache, and finally in Pebble.
+// A write that removes a corrupt record also reads the body, because it must fail if the record is intact.
 func (e *Engine) readState(
 	s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState,
 ) (id keyID, err error) {

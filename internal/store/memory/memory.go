@@ -167,16 +167,14 @@ func (e *Engine) Barrier(w *store.Write) {
 // Stats implements store.Engine.
 func (e *Engine) Stats() store.Stats {
 	var st store.Stats
-	var c store.Counts
 	for i := range e.shards {
 		s := &e.shards[i]
 		s.mu.Lock()
-		c.Add(s.counts)
+		st.Add(s.counts)
 		st.Writes += s.writes
 		st.Corrupt += s.corruptions
 		s.mu.Unlock()
 	}
-	st.SetCounts(c)
 	st.UsedBytes, st.Full = e.pool.usage()
 	st.LimitBytes = e.pool.limit
 	st.ReusesSpace = true
