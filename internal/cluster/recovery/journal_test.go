@@ -43,7 +43,7 @@ func TestCommittedRecoveryIsInstalledOnce(t *testing.T) {
 	for start := range 2 {
 		j, installed, err := OpenJournal(dir)
 		must(t, err)
-		if counter, err := dir.BallotFile().MinCounter(); counter != 9 || err != nil {
+		if counter, _, err := dir.BallotFile().Load(); counter != 9 || err != nil {
 			t.Errorf("start %d: ballots continue above %d: %v", start, counter, err)
 		}
 		if text, err := dir.TopologyFile().Load(); !bytes.Equal(text, top) {

@@ -209,6 +209,6 @@ func (p *Participant) describeDirectory() (disaster.Inventory, error) {
 	default:
 		inv.Topology, inv.Accepted = top.Encode(), accepted
 	}
-	inv.Counter, err = p.cfg.Dir.BallotFile().MinCounter()
+	inv.Counter, _, err = p.cfg.Dir.BallotFile().Load()
 	return inv, err
 }

@@ -10,14 +10,8 @@ import (
 // mirror (mirror.go).
 type BallotFile struct{ file File }
 
-// MinCounter returns the highest reservation in the file or its mirror, or 0 if there is none.
-func (b BallotFile) MinCounter() (uint64, error) {
-	counter, _, err := b.Load()
-	return counter, err
-}
-
-// Load is like MinCounter. isCurrent is false if the file is missing or is an older copy, in which case
-// the node may have used higher counters.
+// Load returns the highest reservation in the file or its mirror, or 0 if there is none. isCurrent is false if the
+// file is missing or is an older copy, in which case the node may have used higher counters.
 func (b BallotFile) Load() (counter uint64, isCurrent bool, err error) {
 	const name = "ballot reservation"
 	if counter, err = b.file.loadUint(name, 63); err != nil { // Releases up to 0.4.0 could exceed 48 bits

@@ -16,6 +16,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -71,29 +72,14 @@ const (
 	newestFormat = topology.MaxFeatureLevel
 )
 
-// The files of a data directory.
+// The names that are used in several places. The others appear in their accessors.
 const (
-	identityFile    = "node"
-	topologyFile    = "topology"
-	paxosFile       = "decree"
-	bootstrapFile   = "beginning"
-	ballotsFile     = "ballots"
-	bookFile        = "book"
-	historyFile     = "history"
-	seedsFile       = "seeds"
-	expectedFile    = "expected"
-	duplicateFile   = "duplicate"
-	indexesFile     = "indexes"
-	generationFile  = "mark"
-	syncedFile      = "synced"
-	hintsSyncedFile = "synced-hints"
-	hintLossFile    = "hint-loss"
-	recoveryFile    = "recovery"
-	scrubFile       = "scrub"
-	lockFile        = "lock"
-	loginFile       = "login"
-	hintsDir        = "hints"
-	storeDir        = "store"
+	identityFile = "node"
+	topologyFile = "topology"
+	bookFile     = "book"
+	lockFile     = "lock"
+	hintsDir     = "hints"
+	storeDir     = "store"
 )
 
 // Open locks and opens a data directory. It initializes a missing or empty one with a random node
@@ -151,10 +137,8 @@ func checkNoForeignFiles(path string) error {
 	if err != nil {
 		return fmt.Errorf("read the data directory: %w", err)
 	}
-	for _, e := range entries {
-		if e.Name() == identityFile {
-			return nil
-		}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == identityFile }) {
+		return nil
 	}
 	for _, e := range entries {
 		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), tempSuffix) {
@@ -255,37 +239,37 @@ func (d *Directory) IsNew() bool { return d.created }
 func (d *Directory) TopologyFile() File { return d.file(topologyFile) }
 
 // PaxosFile returns the file that holds the acceptor state for the next topology.
-func (d *Directory) PaxosFile() File { return d.file(paxosFile) }
+func (d *Directory) PaxosFile() File { return d.file("decree") }
 
 // BootstrapFile returns the file that holds the acceptor state for a cluster's first topology.
-func (d *Directory) BootstrapFile() File { return d.file(bootstrapFile) }
+func (d *Directory) BootstrapFile() File { return d.file("beginning") }
 
 // BallotFile returns the file that holds the ballot reservation.
-func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file(ballotsFile)} }
+func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file("ballots")} }
 
 // HistoryFile returns the file that holds this node's history and its evidence about other nodes.
-func (d *Directory) HistoryFile() File { return d.file(historyFile) }
+func (d *Directory) HistoryFile() File { return d.file("history") }
 
 // SeedsFile returns the file that lists the --join addresses with which the node has last served.
-func (d *Directory) SeedsFile() File { return d.file(seedsFile) }
+func (d *Directory) SeedsFile() File { return d.file("seeds") }
 
 // ExpectedFile returns the file that records that another cluster expects a member at this node's address.
-func (d *Directory) ExpectedFile() File { return d.file(expectedFile) }
+func (d *Directory) ExpectedFile() File { return d.file("expected") }
 
 // DuplicateFile returns the file that records that a process on another directory has kept this node's ID.
-func (d *Directory) DuplicateFile() File { return d.file(duplicateFile) }
+func (d *Directory) DuplicateFile() File { return d.file("duplicate") }
 
 // IndexesFile returns the file that lists the built indexes.
-func (d *Directory) IndexesFile() File { return d.file(indexesFile) }
+func (d *Directory) IndexesFile() File { return d.file("indexes") }
 
 // RecoveryFile returns the file that holds this node's progress in a recovery.
-func (d *Directory) RecoveryFile() File { return d.file(recoveryFile) }
+func (d *Directory) RecoveryFile() File { return d.file("recovery") }
 
 // ScrubFile returns the file that holds the scrubber's position.
-func (d *Directory) ScrubFile() File { return d.file(scrubFile) }
+func (d *Directory) ScrubFile() File { return d.file("scrub") }
 
 // GenerationFile returns the file that holds the store's generation.
-func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.file(generationFile)} }
+func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.file("mark")} }
 
 // OpenAddressBook loads the address book. hostPort is this node's Address.HostPort and may be
 // empty. onAddress is called, with the book locked, for every address that is loaded, merged or
@@ -296,7 +280,7 @@ func (d *Directory) OpenAddressBook(hostPort string, onAddress func(kv.NodeID, s
 
 // WriteLogin stores credentials for local users that can read the directory. It does not fsync.
 func (d *Directory) WriteLogin(username, password string) error {
-	path := filepath.Join(d.path, loginFile)
+	path := filepath.Join(d.path, "login")
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -307,13 +291,13 @@ func (d *Directory) WriteLogin(username, password string) error {
 func (d *Directory) StorePath() string { return filepath.Join(d.path, storeDir) }
 
 // SyncedPath returns the file in which the storage engine records its last acknowledged commit.
-func (d *Directory) SyncedPath() string { return filepath.Join(d.path, syncedFile) }
+func (d *Directory) SyncedPath() string { return filepath.Join(d.path, "synced") }
 
 // HintsSyncedPath is like SyncedPath for the store of hints.
-func (d *Directory) HintsSyncedPath() string { return filepath.Join(d.path, hintsSyncedFile) }
+func (d *Directory) HintsSyncedPath() string { return filepath.Join(d.path, "synced-hints") }
 
 // HintLossFile returns the file that records an unacknowledged loss of hints.
-func (d *Directory) HintLossFile() File { return d.file(hintLossFile) }
+func (d *Directory) HintLossFile() File { return d.file("hint-loss") }
 
 // HintsPath returns the directory of the hints that await hinted handoff.
 func (d *Directory) HintsPath() string { return filepath.Join(d.path, hintsDir) }

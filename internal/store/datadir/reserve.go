@@ -1,8 +1,8 @@
 package datadir
 
 import (
+	"crypto/rand"
 	"errors"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -49,8 +49,6 @@ func refillReserve(dir string, n int) {
 	}
 	// Write random bytes, because a file system may not allocate blocks for zeros.
 	filler := make([]byte, max(0, want-s.Size()))
-	for i := range filler {
-		filler[i] = byte(rand.Uint32())
-	}
+	_, _ = rand.Read(filler) // It never fails
 	_, _ = f.Write(filler)
 }

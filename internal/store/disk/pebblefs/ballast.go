@@ -1,8 +1,8 @@
 package pebblefs
 
 import (
+	"crypto/rand"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -213,9 +213,7 @@ func (b *Ballast) createFile(path string, n int64) (preallocated bool, err error
 	// The file system cannot preallocate. It may also compress, so write random data.
 	chunk := make([]byte, 64<<10)
 	for at := int64(0); at < n; at += int64(len(chunk)) {
-		for i := range chunk {
-			chunk[i] = byte(rand.Uint32())
-		}
+		_, _ = rand.Read(chunk) // It never fails
 		if _, err := f.WriteAt(chunk[:min(int64(len(chunk)), n-at)], at); err != nil {
 			return false, err
 		}
