@@ -2,6 +2,7 @@ package terms
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -118,13 +119,17 @@ func cutTerm(text []byte) (term explicitTerm, rest []byte, err error) {
 // visitExplicit calls visit for each explicit term of p's field until visit returns true, and
 // reports whether it did.
 func (p Path) visitExplicit(terms []byte, visit func(*scalar) bool) bool {
+	if len(terms) == 0 {
+		return false
+	}
+	field := cmp.Or(strings.Join(p, "."), RootField)
 	for len(terms) > 0 {
 		term, rest, err := cutTerm(terms)
 		if err != nil { // the terms were never validated
 			return false
 		}
 		terms = rest
-		if !p.matchesField(term.field) {
+		if string(term.field) != field {
 			continue
 		}
 		if s, _ := parseLiteral(term.value); visit(&s) {
@@ -132,26 +137,6 @@ func (p Path) visitExplicit(terms []byte, visit func(*scalar) bool) bool {
 		}
 	}
 	return false
-}
-
-// matchesField reports whether the dotted name field denotes p.
-func (p Path) matchesField(field []byte) bool {
-	if len(p) == 0 {
-		return string(field) == RootField
-	}
-	for i, key := range p {
-		if i > 0 {
-			if len(field) == 0 || field[0] != '.' {
-				return false
-			}
-			field = field[1:]
-		}
-		if len(field) < len(key) || string(field[:len(key)]) != key {
-			return false
-		}
-		field = field[len(key):]
-	}
-	return len(field) == 0
 }
 
 // parseLiteral returns the JSON meaning of b if all of b is one JSON scalar, and otherwise b as a string.

@@ -282,18 +282,13 @@ var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n
 // unquote decodes the escapes in inner into buf. It returns inner itself if there are none. inner
 // must be a valid JSON string without its quotes: a truncated escape can cause a panic.
 func unquote(inner, buf []byte) []byte {
-	plain := true
+	if bytes.IndexByte(inner, '\\') < 0 {
+		return inner
+	}
 	for i := 0; i < len(inner); i++ {
-		c := inner[i]
-		if c != '\\' {
-			if !plain {
-				buf = append(buf, c)
-			}
+		if inner[i] != '\\' {
+			buf = append(buf, inner[i])
 			continue
-		}
-		if plain {
-			plain = false
-			buf = append(buf, inner[:i]...)
 		}
 		i++
 		if inner[i] != 'u' {
@@ -313,9 +308,6 @@ func unquote(inner, buf []byte) []byte {
 			}
 		}
 		buf = utf8.AppendRune(buf, r)
-	}
-	if plain {
-		return inner
 	}
 	return buf
 }

@@ -95,12 +95,10 @@ func ParsePath(field string) (Path, error) {
 // result may contain duplicates.
 func (p Path) AppendTerms(dst []Term, rawValue []byte) []Term {
 	explicit, json := SplitRawValue(rawValue)
-	if len(explicit) > 0 {
-		p.visitExplicit(explicit, func(s *scalar) bool {
-			dst = append(dst, s.toTerm())
-			return false
-		})
-	}
+	p.visitExplicit(explicit, func(s *scalar) bool {
+		dst = append(dst, s.toTerm())
+		return false
+	})
 	s := newScanner(json, MaxTerms+1) // one more reveals an overflow
 	if len(json) > maxParsedLen {
 		s.skipSpace()
