@@ -199,9 +199,6 @@ func (c Context) withDot(d Dot, completeSince uint64) Context {
 		c.Intervals[at-1].Last = n
 		return c
 	}
-	out := make([]Interval, 0, len(c.Intervals)+1)
-	out = append(out, c.Intervals[:at]...)
-	out = append(out, Interval{s, n, n})
-	c.Intervals = append(out, c.Intervals[at:]...)
+	c.Intervals = slices.Concat(c.Intervals[:at], []Interval{{s, n, n}}, c.Intervals[at:])
 	return c
 }

@@ -142,12 +142,7 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head, extras byte) {
 		Stale: flags&versionStale != 0, Won: flags&versionWon != 0,
 	}
 	if flags&versionInHead == 0 {
-		n := in.U32()
-		if uint64(n) > uint64(in.Len()) {
-			in.Fail()
-			return
-		}
-		v.Item.Value = in.Next(int(n))
+		v.Item.Value = in.Next(int(in.U32()))
 		if bytes.Equal(v.Item.Value, h.Item.Value) { // The encoder would have set versionInHead
 			in.Fail()
 		}
@@ -183,10 +178,7 @@ func (v *Version) readLineage(in *wire.Reader) {
 }
 
 func readRetries(in *wire.Reader) []Retry {
-	retries := make([]Retry, in.ListLen(retrySize, maxRetries))
-	for i := range retries {
-		retries[i] = Retry{Attempt(in.U64()), Dot(in.U64())}
-	}
+	retries := wire.ReadList(in, retrySize, maxRetries, func() Retry { return Retry{Attempt(in.U64()), Dot(in.U64())} })
 	if len(retries) == 0 {
 		in.Fail()
 	}
@@ -194,12 +186,10 @@ func readRetries(in *wire.Reader) []Retry {
 }
 
 func readRemovals(in *wire.Reader) Removals {
-	removals := make(Removals, in.ListLen(removalSize, maxRemovals))
-	for i := range removals {
+	return wire.ReadList(in, removalSize, maxRemovals, func() Removal {
 		first := Dot(in.U64())
-		removals[i] = Removal{first.Seat(), first.Counter(), readPrefix(in), Dot(in.U64())}
-	}
-	return removals
+		return Removal{first.Seat(), first.Counter(), readPrefix(in), Dot(in.U64())}
+	})
 }
 
 // readCounter reads the output of appendCounter. extras holds the record's extra flags.

@@ -153,10 +153,7 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 		dst = appendInterval(dst, all[0])
 	case len(all) > 1:
 		flags |= metaIntervals
-		dst = wire.AppendU32(dst, uint32(len(all)))
-		for _, i := range all {
-			dst = appendInterval(dst, i)
-		}
+		dst = wire.AppendList(dst, all, appendInterval)
 	}
 	if len(r.Seen.Retries) > 0 {
 		dst = wire.AppendU32(dst, uint32(len(r.Seen.Retries)))

@@ -67,14 +67,7 @@ func (all Removals) union(others []Removal) Removals {
 
 // above omits the removals that w covers.
 func (all Removals) above(w kv.Watermark) Removals {
-	isCovered := func(m Removal) bool { return w.Covers(m.Until) }
-	if !slices.ContainsFunc(all, isCovered) {
-		return all
-	}
-	if left := slices.DeleteFunc(slices.Clone(all), isCovered); len(left) > 0 {
-		return left
-	}
-	return nil
+	return omitCovered(all, func(m Removal) bool { return w.Covers(m.Until) })
 }
 
 // findLast returns the seat's last removal that starts at or before a counter, or nil.

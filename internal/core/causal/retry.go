@@ -67,11 +67,16 @@ func unionRetries(a, b []Retry) []Retry {
 // retriesAbove omits the retries that w covers. Every replica has merged their earlier attempts by
 // then; see the invariant of package purge.
 func retriesAbove(retries []Retry, w kv.Watermark) []Retry {
-	isCovered := func(r Retry) bool { return w.Covers(r.Dot) }
-	if !slices.ContainsFunc(retries, isCovered) {
-		return retries
+	return omitCovered(retries, func(r Retry) bool { return w.Covers(r.Dot) })
+}
+
+// omitCovered returns list without the covered elements, or nil if none remains. It never changes list, which
+// other records may share.
+func omitCovered[T any](list []T, isCovered func(T) bool) []T {
+	if !slices.ContainsFunc(list, isCovered) {
+		return list
 	}
-	if left := slices.DeleteFunc(slices.Clone(retries), isCovered); len(left) > 0 {
+	if left := slices.DeleteFunc(slices.Clone(list), isCovered); len(left) > 0 {
 		return left
 	}
 	return nil

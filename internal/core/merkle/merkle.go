@@ -103,25 +103,15 @@ func HashRange(bucket uint64, bucketBits uint, level int, node uint32) (first, l
 	return first, first | (1<<shift - 1)
 }
 
-// Delta returns the change in digests when a key's ballot changes from old to next. Ballot 0 means
-// no record.
-func Delta(hash uint64, old, next kv.Ballot) (d uint64) {
-	if old != 0 {
-		d -= RecordDigest(hash, old)
-	}
-	if next != 0 {
-		d += RecordDigest(hash, next)
-	}
-	return d
-}
-
 // Update records that a key's ballot changed from old to next. Ballot 0 means no record.
 func (t *Tree) Update(hash uint64, old, next kv.Ballot) {
-	d := Delta(hash, old, next)
+	var d uint64 // The change in the digests
 	if old != 0 {
+		d -= RecordDigest(hash, old)
 		t.records--
 	}
 	if next != 0 {
+		d += RecordDigest(hash, next)
 		t.records++
 	}
 	t.leaves[t.NodeIndex(hash, int(t.depth))] += d

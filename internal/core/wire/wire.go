@@ -113,13 +113,8 @@ func (r *Reader) Uvarint() uint64 {
 
 // Varint reads a signed varint.
 func (r *Reader) Varint() int64 {
-	n, size := binary.Varint(r.b[r.at:])
-	if size <= 0 {
-		r.Fail()
-		return 0
-	}
-	r.at += size
-	return n
+	n := r.Uvarint()
+	return int64(n>>1) ^ -int64(n&1) // The lowest bit is the sign, as in binary.AppendVarint
 }
 
 // Key reads a byte string with a one-byte length prefix.
