@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -184,7 +185,7 @@ func (e *hookEngine) Write(w *store.Write) {
 }
 
 func (e *hookEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	return storetest.WriteEach(e, b, entries, skipped, w)
 }
 
 // A purge between reading the minimum ballot and writing would resurrect an older value.

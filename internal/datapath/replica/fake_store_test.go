@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/purge"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // damage is a way in which a record of a fakeStore is corrupt.
@@ -187,7 +188,7 @@ func (s *fakeStore) applyWrite(w *store.Write) error {
 }
 
 func (s *fakeStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(s, b, entries, skipped, w)
+	return storetest.WriteEach(s, b, entries, skipped, w)
 }
 
 func (s *fakeStore) Barrier(w *store.Write) {

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -192,7 +193,7 @@ func (e *fullEngine) Write(w *store.Write) {
 }
 
 func (e *fullEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	return storetest.WriteEach(e, b, entries, skipped, w)
 }
 
 // A growing bucket is not scanned again until repair has listed as many records, or a

@@ -20,6 +20,7 @@ import (
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/scrub"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/nodetest"
 )
 
@@ -89,7 +90,7 @@ func (f *corruptEngine) Write(w *store.Write) {
 }
 
 func (f *corruptEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(f, b, entries, skipped, w)
+	return storetest.WriteEach(f, b, entries, skipped, w)
 }
 
 // Snapshot implements store.Engine. The snapshot reports the same records as corrupt.

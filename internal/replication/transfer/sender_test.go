@@ -15,6 +15,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/nodetest"
 )
 
@@ -230,7 +231,7 @@ func (e *hookedEngine) Write(w *store.Write) {
 }
 
 func (e *hookedEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	return storetest.WriteEach(e, b, entries, skipped, w)
 }
 
 func (e *hookedEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
@@ -348,7 +349,7 @@ func (e *stalledEngine) Write(w *store.Write) {
 }
 
 func (e *stalledEngine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	return storetest.WriteEach(e, b, entries, skipped, w)
 }
 func (e *stalledEngine) Barrier(w *store.Write) {
 	w.Callback = stalledCallback{e, w.Callback}

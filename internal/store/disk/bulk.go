@@ -18,7 +18,7 @@ import (
 // counter is unchanged. A version counter counts the writes to the keys that hash to it, so a change means that the
 // lookup may be stale. See sortedRun and shard.versions.
 //
-// Compared with store.WriteEach, sorted runs save about 40 % of the store's CPU time for values of 100 bytes, and 24 %
+// Compared with single writes, sorted runs save about 40 % of the store's CPU time for values of 100 bytes, and 24 %
 // for values of 4 kB. These are medians of three rounds of BenchmarkCopy, which includes flushes and compactions.
 
 const (

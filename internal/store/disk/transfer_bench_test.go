@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/storetest"
 )
 
 // BenchmarkCopy transfers buckets into an empty store as a joining node does. Buckets are written
@@ -24,7 +25,7 @@ func BenchmarkCopy(b *testing.B) {
 			benchCopy(b, store.Engine.WriteNew, shape.size, shape.buckets, shape.records)
 		})
 		b.Run(name+"/single", func(b *testing.B) {
-			benchCopy(b, store.WriteEach, shape.size, shape.buckets, shape.records)
+			benchCopy(b, storetest.WriteEach, shape.size, shape.buckets, shape.records)
 		})
 	}
 }

@@ -16,11 +16,17 @@ import (
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
-	w.Err = e.applyWrite(w)
-	if w.Err == errFull { //nolint:errorlint // an unwrapped sentinel
+	w.Err = e.applyAndCount(w)
+	w.Callback.WriteDone(w)
+}
+
+// applyAndCount is applyWrite, and counts the writes that it rejects for lack of memory.
+func (e *Engine) applyAndCount(w *store.Write) error {
+	err := e.applyWrite(w)
+	if err == errFull { //nolint:errorlint // an unwrapped sentinel
 		e.rejected.Add(1)
 	}
-	w.Callback.WriteDone(w)
+	return err
 }
 
 // storedValuePool holds the buffers into which a write with KeepValue reads the stored value.
@@ -324,7 +330,14 @@ func (s *shard) uncountRecord(p *partition, h *header) {
 	s.counts.Sub(d)
 }
 
-// WriteNew implements store.Engine.
+// WriteNew implements store.Engine. Each write expects that its key has no record, so existing keys are skipped.
 func (e *Engine) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	for i := range entries {
+		entry := &entries[i]
+		if e.applyAndCount(&store.Write{Bucket: b, Hash: entry.Hash, Key: entry.Key, Record: entry.Record}) != nil {
+			skipped = append(skipped, i)
+		}
+	}
+	e.Barrier(w)
+	return skipped
 }

@@ -5,6 +5,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // fullDisk rejects new values once it is full, as the disk store does.
@@ -29,5 +30,5 @@ func (e *fullDisk) Write(w *store.Write) {
 }
 
 func (e *fullDisk) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	return storetest.WriteEach(e, b, entries, skipped, w)
 }

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/store/storetest"
 )
 
 // slowKey is a key whose writes wait until a time.
@@ -46,7 +47,7 @@ func (s *slowKeyStore) Close() error {
 }
 
 func (s *slowKeyStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(s, b, entries, skipped, w)
+	return storetest.WriteEach(s, b, entries, skipped, w)
 }
 
 // startSlowPipeline starts three nodes. The first one runs a pipeline that deletes a slow key, and then another.

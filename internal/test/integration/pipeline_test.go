@@ -9,6 +9,7 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/store/storetest"
 )
 
 // fillableStore rejects every write once it is full.
@@ -27,7 +28,7 @@ func (s *fillableStore) Write(w *store.Write) {
 }
 
 func (s *fillableStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(s, b, entries, skipped, w)
+	return storetest.WriteEach(s, b, entries, skipped, w)
 }
 
 // A full replica rejects the set but can answer the get that follows it in the same packet.

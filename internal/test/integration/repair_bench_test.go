@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // BenchmarkDiffer makes one of three nodes miss updates to 100 of a million records. It reports the
@@ -63,7 +64,7 @@ func (e *rejectingStore) Write(w *store.Write) {
 }
 
 func (e *rejectingStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
+	return storetest.WriteEach(e, b, entries, skipped, w)
 }
 
 func (p *preloadedCluster) measureRepair(b *testing.B, rejecting *atomic.Bool, keys int, manualRepair bool) (took time.Duration, messages, links int64) {

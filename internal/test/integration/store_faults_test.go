@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/node"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // unreadableStore reports one key as corrupt, even after it is overwritten.
@@ -48,7 +49,7 @@ func (s *unreadableStore) Write(w *store.Write) {
 }
 
 func (s *unreadableStore) WriteNew(b kv.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(s, b, entries, skipped, w)
+	return storetest.WriteEach(s, b, entries, skipped, w)
 }
 
 // Every node counts another node's corruption until it is gone, with or without gossip. The Merkle
