@@ -3,7 +3,6 @@ package store
 import (
 	"encoding/binary"
 	"hash/crc32"
-	"slices"
 	"sync/atomic"
 )
 
@@ -40,9 +39,6 @@ type Indexer struct {
 	// replaced by one with other terms, or is purged, or was rejected after its terms were written.
 	// It runs under a lock, so it must be fast.
 	OnOutdated func(hash uint64, key []byte)
-	// MayBeUnindexed reports whether release 0.2.0 may have stored r without the terms that
-	// Extract returns. If it is nil, all records are indexed.
-	MayBeUnindexed func(r Record) bool
 }
 
 // AppendTerms appends the terms of a record, with ExtractNew if its value is new to the index.
@@ -52,9 +48,6 @@ func (t *Indexer) AppendTerms(dst []Term, e Entry, isNew bool) []Term {
 	}
 	return t.Extract(dst, e)
 }
-
-// IsIndexed reports whether a stored record is certain to have its index entries.
-func (t *Indexer) IsIndexed(r *Record) bool { return t.MayBeUnindexed == nil || !t.MayBeUnindexed(*r) }
 
 // MaxTermDiffLen is the maximum length of a replaced value whose terms are compared with the new
 // value's. The comparison runs under a lock.
@@ -66,12 +59,8 @@ const MaxTermDiffLen = 4 << 10
 // memory of terms.
 //
 // Unchanged terms, the common case, need no write because engines never remove entries on their
-// own. If the replaced record was not indexed, all terms are returned. If outdated is false, the
-// lists are equal.
-func DiffTerms[T comparable](terms, replaced []T, wasIndexed bool) (added []T, outdated bool) {
-	if !wasIndexed {
-		return terms, !slices.Equal(terms, replaced)
-	}
+// own. If outdated is false, the lists are equal.
+func DiffTerms[T comparable](terms, replaced []T) (added []T, outdated bool) {
 	added = terms[:0]
 	for i, x := range terms {
 		if i >= len(replaced) || replaced[i] != x {

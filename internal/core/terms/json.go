@@ -35,12 +35,12 @@ type scanner struct {
 	overflow   []span  // the remaining matches
 }
 
-// ByteOrderMark is the UTF-8 byte order mark, which some writers put before JSON.
-var ByteOrderMark = []byte("\ufeff")
+// byteOrderMark is the UTF-8 byte order mark, which some writers put before JSON.
+var byteOrderMark = []byte("\ufeff")
 
 // newScanner returns a scanner that skips a leading byte order mark.
 func newScanner(json []byte, maxMatches int) scanner {
-	return scanner{src: bytes.TrimPrefix(json, ByteOrderMark), maxMatches: maxMatches}
+	return scanner{src: bytes.TrimPrefix(json, byteOrderMark), maxMatches: maxMatches}
 }
 
 // findMatches collects the scalars at p. It reads the whole input and returns false if any part of

@@ -186,8 +186,6 @@ func (m *Maintainer) installIndexer(selected []indexState) {
 				dirty.markDirty(hash)
 			}
 		},
-		// Early builds of release 0.2.0 did not parse values with a byte-order mark as JSON.
-		MayBeUnindexed: hasByteOrderMark,
 	})
 }
 

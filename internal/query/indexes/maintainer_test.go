@@ -1,6 +1,7 @@
 package indexes_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io/fs"
@@ -333,18 +334,28 @@ func TestGCIsProportionalToChanges(t *testing.T) {
 	})
 }
 
-// An earlier release stored JSON with a byte-order mark without indexing it.
-func TestRewriteIndexesValueWithByteOrderMark(t *testing.T) {
+// An earlier release stored JSON with a byte-order mark without indexing it. Its state file lacks has_unreadable, so
+// the backfill runs again.
+func TestBackfillIndexesOldValueWithByteOrderMark(t *testing.T) {
 	f := newFixture(t)
 	f.changeTopology(addUserIndex)
 	f.buildIndexes()
 	f.engine.SetIndexer(nil)
 	f.Accept(t, f.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, 1<<20)
+	state, err := f.file.Load()
+	if err == nil {
+		err = f.file.Save(bytes.ReplaceAll(state, []byte("has_unreadable"), []byte("unknown")))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	f.openMaintainer(false)
-	f.Accept(t, f.Nodes[0], "k", `{"user":"joe"}`, 1<<30)
+	f.Accept(t, f.Nodes[0], "k", `{"user":"joe"}`, 1<<30) // The terms seem unchanged, so this write adds none
+	f.buildIndexes()
 	if n := f.countEntries(1); n != 1 {
 		t.Errorf("%d entries", n)
 	}
+	f.engine.scans = 0
 	for i := range 200 { // An unchanged field creates no garbage
 		f.Accept(t, f.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, kv.Ballot(i+2)<<30)
 	}

@@ -70,12 +70,6 @@ func (s indexSet) appendTerms(dst []store.Term, e store.Entry) []store.Term {
 	return dst
 }
 
-// hasByteOrderMark reports whether a value in r may contain a byte-order mark. Builds of 0.2.0 before
-// commit 24ab650 did not parse such values as JSON, so they may be unindexed.
-func hasByteOrderMark(r store.Record) bool {
-	return bytes.Contains(r.Item.Value, terms.ByteOrderMark) || bytes.Contains(r.CausalMeta, terms.ByteOrderMark)
-}
-
 func (s indexSet) coversKey(key []byte) bool {
 	for i := range s {
 		if bytes.HasPrefix(key, s[i].prefix) {

@@ -65,7 +65,7 @@ func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
 		if err := decodeStored(&r, new(store.Extension), w.Key, old.raw, true /* withBody */); err == nil {
 			oldTerms := termSet{indexer: ts.indexer}
 			oldTerms.addRecord(w.Hash, w.Key, &r, false /* isNew */)
-			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))
+			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries)
 		}
 	}
 	if outdated {

@@ -106,7 +106,7 @@ func (update *termUpdate) diffAgainst(w *store.Write, old *header) {
 	old.decodeRecord(&r)
 	setPayload(&r, old.inlinePayload(), old.causalMetaLen())
 	update.oldTerms = update.indexer.Extract(update.oldTerms[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
-	added, outdated := store.DiffTerms(update.terms, update.oldTerms, update.indexer.IsIndexed(&r))
+	added, outdated := store.DiffTerms(update.terms, update.oldTerms)
 	update.terms = added
 	if outdated {
 		update.indexer.OnOutdated(w.Hash, w.Key)

@@ -359,15 +359,6 @@ func testUnchangedTerms(t *testing.T, open OpenFunc) {
 		t.Error("a term was not rewritten after a delete")
 	}
 	checkIndex(t, e)
-	e.SetIndexer(nil)
-	put(5, newItem(ballotN(5), "unentered"))
-	e.SetIndexer(&store.Indexer{
-		Extract:        extractWords,
-		OnOutdated:     wordIndexer.OnOutdated,
-		MayBeUnindexed: func(store.Record) bool { return true },
-	})
-	put(6, newItem(ballotN(6), "unentered"))
-	checkIndex(t, e)
 }
 
 // A completed write is in the index, despite concurrent writes, removals and backfills.

@@ -37,7 +37,7 @@ func (e *Engine) newTermEntries(t store.Entry, old store.Record) (all []store.Te
 		return nil
 	}
 	before := e.indexer.Extract(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: old})
-	added, _ := store.DiffTerms(e.indexer.Extract(nil, t), before, e.indexer.IsIndexed(&old))
+	added, _ := store.DiffTerms(e.indexer.Extract(nil, t), before)
 	for _, term := range added {
 		x := term.Entry(t.Hash)
 		e.versions.Increment(&x)
