@@ -265,23 +265,6 @@ type Engine interface {
 	// sync policy.
 	RaiseMinBallot(b kv.Bucket, at kv.Ballot) error
 
-	// Purge removes a key's record if it still has the given ballot. In the same durable step it
-	// raises the bucket's minimum ballot to the record's promise, so the promise outlives the record. It returns
-	// ErrConflict if the record has another ballot or does not exist.
-	//
-	// With ballot 0, Purge removes a promise-only record or a corrupt record. A corrupt record's
-	// promise may be unknown, so the minimum ballot need not rise and the caller has the same obligation as with
-	// Write.ReplaceCorrupt. Corruption that cannot be attributed to the key remains, and still causes
-	// ErrCorrupt.
-	//
-	// Purge never removes an intact record with causal metadata, whose Promise is not a real promise.
-	Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error
-
-	// PurgeEventual durably removes a key's record if it has causal metadata and still has the
-	// given ballot and promise. The minimum ballot is unchanged. It returns ErrConflict if the
-	// record has changed or does not exist.
-	PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error
-
 	// PurgeAll purges records of one bucket and sets each request's Err. It returns when the purges
 	// are durable.
 	PurgeAll(b kv.Bucket, requests []PurgeRequest)

@@ -176,8 +176,10 @@ func (s faultyStore) ScanRanges(b kv.Bucket, ranges []store.HashRange) iter.Seq2
 	return s.Engine.ScanRanges(b, ranges)
 }
 
-func (s faultyStore) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
-	return s.run(func() error { return s.Engine.PurgeEventual(b, hash, key, at, promised) })
+func (s faultyStore) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
+	for i := range requests {
+		requests[i].Err = s.run(func() error { return store.PurgeOne(s.Engine, b, requests[i]) })
+	}
 }
 
 func (s faultyStore) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {

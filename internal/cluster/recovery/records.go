@@ -177,7 +177,8 @@ func (s *servedStore) replaceRecord(w *writer, b kv.Bucket, e *store.Entry) erro
 			ExpectedPromise: old.Record.Promise,
 		})
 	case old.CausalMetaLen > 0:
-		return s.PurgeEventual(b, e.Hash, e.Key, old.Record.Ballot, old.Record.Promise)
+		r := store.PurgeRequest{Hash: e.Hash, Key: e.Key, Ballot: old.Record.Ballot, Digest: old.Record.Promise}
+		return store.PurgeOne(s, b, r)
 	}
 	return nil
 }

@@ -108,16 +108,21 @@ func (e *faultyEngine) Scan(b kv.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// Purge removes a corrupt record.
-func (e *faultyEngine) Purge(b kv.Bucket, hash uint64, key []byte, _ kv.Ballot) error {
-	old, err := e.Head(b, hash, key)
+// purgeCorrupt removes a record that only seems corrupt.
+func (e *faultyEngine) purgeCorrupt(b kv.Bucket, r store.PurgeRequest) error {
+	old, err := e.Head(b, r.Hash, r.Key)
 	if err := cmp.Or(e.begin("Purge"), err); err != nil {
 		return err
 	}
-	return e.PurgeEventual(b, hash, key, old.Record.Ballot, old.Record.Promise)
+	r.Ballot, r.Digest = old.Record.Ballot, old.Record.Promise
+	return store.PurgeOne(e.Engine, b, r)
 }
 
 func (e *faultyEngine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
+	if len(requests) == 1 && requests[0].Ballot == 0 {
+		requests[0].Err = e.purgeCorrupt(b, requests[0])
+		return
+	}
 	if err := e.begin("PurgeAll"); err != nil {
 		requests[0].Err = err
 		return

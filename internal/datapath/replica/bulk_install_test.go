@@ -76,7 +76,8 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 				case 3: // Delete the key; a purge raises the minimum ballot
 					callAndWait(c, x.Accept)
 					if r.IntN(50) == 0 {
-						if err := x.engine.Purge(bucket, c.Hash, c.Key, c.Ballot); err != nil && c.Status == replica.OK {
+						err := storetest.Purge(x.engine, bucket, c.Hash, c.Key, c.Ballot)
+						if err != nil && c.Status == replica.OK {
 							t.Fatal(err)
 						}
 					}

@@ -29,13 +29,9 @@ func (e *faultyStore) Scan(kv.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) { yield(e.scanned, e.scanErr) }
 }
 
-func (e *faultyStore) Purge(kv.Bucket, uint64, []byte, kv.Ballot) error {
-	e.purges++
-	return e.purgeErr
-}
-
 func (e *faultyStore) PurgeAll(_ kv.Bucket, requests []store.PurgeRequest) {
 	for i := range requests {
+		e.purges++
 		requests[i].Err = e.purgeErr
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // overtakenEngine calls beforeRead at the start of each lookup.
@@ -42,7 +43,7 @@ func TestEarlierEpochSeesNoPurgeOfFlush(t *testing.T) {
 		c.IsNewKey = true
 		e.beforeRead = func() {
 			flushed := h.top.Load().Flush()
-			if err := errors.Join(flushed.Seal(), e.Purge(c.Bucket, c.Hash, c.Key, ballot(5))); err != nil {
+			if err := errors.Join(flushed.Seal(), storetest.Purge(e, c.Bucket, c.Hash, c.Key, ballot(5))); err != nil {
 				t.Error(err)
 			}
 			h.top.Store(&flushed)

@@ -136,7 +136,7 @@ func (h *Hints) DeleteCorrupt(b kv.Bucket, beforeDelete func(kv.Bucket)) error {
 	for e, err := range h.engine.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 {
 			beforeDelete(b)
-			err = h.engine.Purge(b, e.Hash, e.Key, 0)
+			err = store.PurgeOne(h.engine, b, store.PurgeRequest{Hash: e.Hash, Key: e.Key})
 		}
 		if err != nil {
 			return fmt.Errorf("delete a corrupt hint: %w", err)

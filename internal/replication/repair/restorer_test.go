@@ -577,7 +577,7 @@ func TestCorruptRecordBelowMinBallotIsRestored(t *testing.T) {
 			high := kv.MakeBallot(1<<40, 1)
 			done := make(chan error, 1)
 			h.Engine.Write(&store.Write{Bucket: c.Bucket, Hash: 1, Key: []byte("other"), Record: store.Record{Promise: high}, Callback: errChanCallback(done)})
-			if err := errors.Join(<-done, h.Purge(c.Bucket, 1, []byte("other"), 0)); err != nil {
+			if err := errors.Join(<-done, storetest.Purge(h, c.Bucket, 1, []byte("other"), 0)); err != nil {
 				t.Fatal(err)
 			}
 			h.corruptKeys(key)
@@ -607,7 +607,8 @@ func TestCorruptTombstoneRaisesMinBallot(t *testing.T) {
 				if o == n {
 					continue
 				}
-				if err := o.Engine.Purge(c.Bucket, c.Hash, c.Key, h.StoredRecord(t, o, "k").Ballot); err != nil {
+				at := h.StoredRecord(t, o, "k").Ballot
+				if err := storetest.Purge(o.Engine, c.Bucket, c.Hash, c.Key, at); err != nil {
 					t.Fatal(err)
 				}
 				minBallot = max(minBallot, o.Engine.MinBallot(c.Bucket))
@@ -618,7 +619,7 @@ func TestCorruptTombstoneRaisesMinBallot(t *testing.T) {
 			if n.Local.Corrupt.Count() != 0 {
 				t.Fatalf("%d nodes: the record is still corrupt", size)
 			}
-			if err := h.Purge(c.Bucket, c.Hash, c.Key, h.StoredRecord(t, n, "k").Ballot); err != nil {
+			if err := storetest.Purge(h, c.Bucket, c.Hash, c.Key, h.StoredRecord(t, n, "k").Ballot); err != nil {
 				t.Fatal(err)
 			}
 			if got := h.MinBallot(c.Bucket); minBallot == 0 || got < minBallot {

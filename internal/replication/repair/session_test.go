@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
+	"unkai/internal/store/storetest"
 )
 
 // The kinds of leaf that node 3 lacks at the start of a session. Each is also the index of the leaf, and a bit of
@@ -125,7 +126,8 @@ func TestPurgedTombstoneExplainsOnlyItself(t *testing.T) {
 			key := c.keyInLeaf(0, 1)
 			c.store(t, key, "v", 6, 2)
 			call := c.NewCall(key)
-			if err := c.Nodes[1].Engine.Purge(0, call.Hash, call.Key, 6); err != nil { // The tree misses that
+			// The tree misses this purge.
+			if err := storetest.Purge(c.Nodes[1].Engine, 0, call.Hash, call.Key, 6); err != nil {
 				t.Fatal(err)
 			}
 		},

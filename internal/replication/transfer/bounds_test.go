@@ -8,6 +8,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/nodetest"
 )
 
@@ -21,7 +22,7 @@ func TestMinBallotIsTransferred(t *testing.T) {
 			call := g.NewCall(string(key(i)))
 			for _, n := range g.Nodes {
 				stored := g.StoredRecord(t, n, string(key(i)))
-				if err := n.Engine.Purge(call.Bucket, call.Hash, call.Key, stored.Ballot); err != nil {
+				if err := storetest.Purge(n.Engine, call.Bucket, call.Hash, call.Key, stored.Ballot); err != nil {
 					t.Fatal(err)
 				}
 				minBallots[call.Bucket] = max(minBallots[call.Bucket], n.Engine.MinBallot(call.Bucket))

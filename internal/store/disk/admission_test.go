@@ -16,6 +16,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/pebblefs"
+	"unkai/internal/store/storetest"
 )
 
 const (
@@ -306,7 +307,7 @@ func TestInvalidWritesAreRejected(t *testing.T) {
 		if isWritten {
 			s.expectRecord(key, c.record)
 			checkCounts(t, s.Engine)
-			check(t, s.Purge(1, testHash(key), []byte(key), c.record.Ballot))
+			check(t, storetest.Purge(s, 1, testHash(key), []byte(key), c.record.Ballot))
 		}
 		err := s.write(newWrite(key, store.Record{}, c.record))
 		if isWritten != c.isValid || (err == nil) != c.isValid {

@@ -349,7 +349,7 @@ func (c *committer) encodeGroup(b *writeBatch, mask uint64) {
 			p.checkEntry(entry)
 		}
 		if entry.hasPurge {
-			c.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
+			c.recordPurge(entry.bucket) // For an always-writable key, this rewrites an unchanged minimum ballot
 		} else if entry.kind == store.KindTombstone && !c.space.hasDeletes.Load() {
 			c.space.hasDeletes.Store(true) // Makes a full store flush its memtable to free space
 		}

@@ -99,7 +99,7 @@ func TestLookupDetectsConcurrentChange(t *testing.T) {
 			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, ExpectedBallot: 1 << 16, ExpectedPromise: 1 << 16, Record: benchRecord(2<<16, []byte("new")), Callback: d})
 			return d.wait()
 		}, 2 << 16},
-		{"purge", func(e *Engine) error { return e.Purge(1, 4, key, 1<<16) }, 0},
+		{"purge", func(e *Engine) error { return storetest.Purge(e, 1, 4, key, 1<<16) }, 0},
 		{"drop", func(e *Engine) error { return e.DropBucket(1) }, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {

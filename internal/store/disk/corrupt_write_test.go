@@ -11,6 +11,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // Only ReplaceCorrupt and a purge with ballot 0 may remove a corrupt record, and only if the store admits them.
@@ -23,9 +24,9 @@ func TestOnlyRepairsRemoveCorruptRecord(t *testing.T) {
 		return s.write(w)
 	}
 	purgeAt := func(ballot kv.Ballot) func(string) error {
-		return func(key string) error { return s.Purge(1, testHash(key), []byte(key), ballot) }
+		return func(key string) error { return storetest.Purge(s, 1, testHash(key), []byte(key), ballot) }
 	}
-	purgeEventual := func(key string) error { return s.PurgeEventual(1, testHash(key), []byte(key), 0, 0) }
+	purgeEventual := func(key string) error { return storetest.PurgeEventual(s, 1, testHash(key), []byte(key), 0, 1) }
 	for key, c := range map[string]struct {
 		run  func(key string) error
 		want error
@@ -132,7 +133,7 @@ func TestCountsSurviveLostValues(t *testing.T) {
 		s.reopen()
 		w := newWrite("0", store.Record{}, itemAt(2, 10))
 		w.ReplaceCorrupt = true
-		check(t, errors.Join(s.write(w), s.Purge(1, testHash("1"), []byte("1"), 0)))
+		check(t, errors.Join(s.write(w), storetest.Purge(s, 1, testHash("1"), []byte("1"), 0)))
 		if got := s.Stats(); got.Items != 2 || got.Bytes != 11+1001 {
 			t.Errorf("split is %t: got %d items with %d bytes", isSplit, got.Items, got.Bytes)
 		}

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -126,10 +127,10 @@ func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
 			t.Fatalf("%s: Head returned %v", h.key, err)
 		}
 		if i%2 == 0 {
-			if err := e.Purge(bucket, hash, h.key, h.original.Ballot+1); !errors.Is(err, store.ErrCorrupt) {
+			if err := storetest.Purge(e, bucket, hash, h.key, h.original.Ballot+1); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("%s: Purge with a ballot returned %v", h.key, err)
 			}
-			if err := e.Purge(bucket, hash, h.key, 0); err != nil {
+			if err := storetest.Purge(e, bucket, hash, h.key, 0); err != nil {
 				t.Fatalf("%s: Purge returned %v", h.key, err)
 			}
 			if f, err := e.Head(bucket, hash, h.key); err != nil || f.Record.Kind() != store.KindNone {

@@ -320,7 +320,7 @@ func TestPowerCutWithPurges(t *testing.T) {
 			if err := d.wait(); err != nil {
 				t.Fatal(err)
 			}
-			if err := e.Purge(bucket, 5, s.key, s.ballot); err != nil {
+			if err := storetest.Purge(e, bucket, 5, s.key, s.ballot); err != nil {
 				t.Fatal(err)
 			}
 			purged = append(purged, s)

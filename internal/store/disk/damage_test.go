@@ -477,7 +477,7 @@ func TestPebbleFileFormatsAreParsed(t *testing.T) {
 	})
 	check(t, s.e.commits.runExclusive(func() error { return s.e.db.exciseRange(layout.BucketRange(droppedBucket)) }))
 	b, hash := locateKey("key2")
-	check(t, s.e.Purge(b, hash, []byte("key2"), s.ballots["key2"]))
+	check(t, storetest.Purge(s.e, b, hash, []byte("key2"), s.ballots["key2"]))
 	var want, got [][]byte
 	for b := range kv.Bucket(storetest.Buckets) {
 		for entry, err := range s.e.Scan(b) {

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -54,7 +55,7 @@ func TestDropWritesOnlyIfBucketIsNotEmpty(t *testing.T) {
 		{"a watermark", func(t *testing.T, e *Engine) { check(t, e.SetWatermark(bucket, historyWatermark)) }, true},
 		{"the minimum ballot of a purge", func(t *testing.T, e *Engine) {
 			write(t, e, benchRecord(at, key))
-			if err := e.Purge(bucket, 7, key, at); err != nil {
+			if err := storetest.Purge(e, bucket, 7, key, at); err != nil {
 				t.Fatal(err)
 			}
 		}, true},

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/storetest"
 )
 
 // dueModel holds the records of bucket 1, and the times of their entries in the due index.
@@ -114,7 +115,7 @@ func TestDueIndexMatchesModel(t *testing.T) {
 			})
 			m.awaitWrites()
 		case n < 85 && m.records[key].Ballot != 0:
-			check(t, m.Purge(1, dueHash(key), []byte(key), m.records[key].Ballot))
+			check(t, storetest.Purge(m, 1, dueHash(key), []byte(key), m.records[key].Ballot))
 			delete(m.records, key)
 			delete(m.entries, key)
 		case n < 85:

@@ -153,7 +153,7 @@ func testFault(t *testing.T, p *faultInjector) {
 		_, head := e.Head(0, 1, []byte("k"))
 		for op, err := range map[string]error{
 			"write": done.wait(), "barrier": barrierDone.wait(), "get": get, "head": head, "snapshot": snap,
-			"drop": e.DropBucket(1), "purge": e.Purge(0, 1, []byte("k"), 0), "close": e.Close(),
+			"drop": e.DropBucket(1), "purge": storetest.Purge(e, 0, 1, []byte("k"), 0), "close": e.Close(),
 		} {
 			if !errors.Is(err, store.ErrFailed) {
 				t.Errorf("%s on a failed store: %v", op, err)
@@ -451,7 +451,7 @@ func TestFullDiskRejectsOnlyGrowth(t *testing.T) {
 	if err := write("gone", 0, store.Record{Ballot: 1, Promise: 1, Tombstone: true}); err != nil {
 		t.Errorf("a tombstone: %v", err)
 	}
-	if err := e.Purge(0, testHash("gone"), []byte("gone"), 1); err != nil {
+	if err := storetest.Purge(e, 0, testHash("gone"), []byte("gone"), 1); err != nil {
 		t.Errorf("a purge: %v", err)
 	}
 	if f, _, err := e.Get(0, testHash("k"), []byte("k"), nil, 0); err != nil || f.Record.Ballot != 2 {

@@ -193,3 +193,12 @@ type quietLogger struct{}
 func (quietLogger) Infof(string, ...any)              {}
 func (quietLogger) Errorf(string, ...any)             {}
 func (quietLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+
+// waiter is a store.WriteCallback that a goroutine can block on.
+type waiter chan error
+
+func newWaiter() waiter { return make(waiter, 1) }
+
+func (d waiter) WriteDone(w *store.Write) { d <- w.Err }
+
+func (d waiter) wait() error { return <-d }

@@ -91,7 +91,7 @@ func (client *testClient) deleteAndPurge(key string) error {
 		return err
 	}
 	client.ballots[key] = b
-	if err := client.e.Purge(bucket, h, []byte(key), b); err != nil {
+	if err := storetest.Purge(client.e, bucket, h, []byte(key), b); err != nil {
 		return err
 	}
 	client.ballots[key] = 0

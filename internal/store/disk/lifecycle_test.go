@@ -18,6 +18,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
+	"unkai/internal/store/storetest"
 )
 
 // The tests in this file close or fail a store while it has work.
@@ -28,7 +29,7 @@ func durableOperations(s *smallStore) map[string]func() error {
 	rewrites := []store.Write{{Bucket: 1, Hash: old.Hash, Key: old.Key}}
 	return map[string]func() error{
 		"Write": func() error { return s.write(newWrite("new", store.Record{}, itemAt(1, 1))) },
-		"Purge": func() error { return s.Purge(1, old.Hash, old.Key, expiringRecord(5).Ballot) },
+		"Purge": func() error { return storetest.Purge(s, 1, old.Hash, old.Key, expiringRecord(5).Ballot) },
 		"PurgeAll": func() error {
 			requests := []store.PurgeRequest{{Hash: old.Hash, Key: old.Key, Ballot: expiringRecord(5).Ballot}}
 			s.PurgeAll(1, requests)

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // awaitSample lets the space monitor take a sample, and finish the work that it starts. It needs virtual time.
@@ -41,7 +42,9 @@ func TestFullStoreFlushesDeletes(t *testing.T) {
 			{"a replacement", writeOver(itemAt(2, 100)), true, false, true},
 			{"a delete", writeOver(tombstoneAt(2)), true, true, true},
 			{"a delete of a new key", deleteNew, true, true, false},
-			{"a purge", func() error { return s.Purge(1, testHash("k"), []byte("k"), old.Ballot) }, true, true, true},
+			{"a purge", func() error {
+				return storetest.Purge(s, 1, testHash("k"), []byte("k"), old.Ballot)
+			}, true, true, true},
 			{"a drop", func() error { return s.DropBucket(1) }, true, true, true},
 			{"RemoveTerms", removeTerms, true, true, true},
 			{"DropIndex", func() error { return s.DropIndex(2) }, true, true, false},

@@ -23,6 +23,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk/layout"
 	"unkai/internal/store/disk/salvage"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -281,7 +282,7 @@ func TestSplitRecordsMatchModel(t *testing.T) {
 			case n < 150:
 				s.remove(key)
 			case n < 155 && r.Ballot != 0:
-				check(t, s.e.Purge(1, s.hashOf(key), []byte(key), r.Ballot))
+				check(t, storetest.Purge(s.e, 1, s.hashOf(key), []byte(key), r.Ballot))
 				delete(s.records, key)
 			case n < 175:
 				f, err := s.e.Head(1, s.hashOf(key), []byte(key))
@@ -378,7 +379,7 @@ func TestHeaderWithoutItsBody(t *testing.T) {
 			}
 			s.losePower()
 		}
-		check(t, s.e.Purge(1, testHash("purged"), []byte("purged"), 0))
+		check(t, storetest.Purge(s.e, 1, testHash("purged"), []byte("purged"), 0))
 		if report := s.rebuild(); report.Records != 2 || report.Unreadable != 1 {
 			t.Errorf("got %+v, want 2 records of which 1 is unreadable", report)
 		}

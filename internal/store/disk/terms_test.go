@@ -272,7 +272,7 @@ func TestOutdatedKeysAreReported(t *testing.T) {
 	s.put("k", itemAt(1, 10))
 	before, touch := extracted, newWrite("k", itemAt(1, 10), itemAt(2, 0))
 	touch.KeepValue = true
-	check(t, errors.Join(s.write(touch), s.Purge(1, touch.Hash, touch.Key, touch.Record.Ballot)))
+	check(t, errors.Join(s.write(touch), storetest.Purge(s, 1, touch.Hash, touch.Key, touch.Record.Ballot)))
 	if extracted != before {
 		t.Errorf("%d values were counted as new", extracted-before)
 	}

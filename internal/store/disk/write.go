@@ -38,17 +38,6 @@ func (e *Engine) Write(w *store.Write) {
 	}
 }
 
-// Purge implements store.Engine.
-func (e *Engine) Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
-	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at}, opPurge)
-}
-
-// PurgeEventual implements store.Engine.
-func (e *Engine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
-	removal := &store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}
-	return e.purgeRecord(removal, opPurgeEventual)
-}
-
 // PurgeAll implements store.Engine. The purges share an fsync.
 func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	writes, done := make([]store.Write, len(requests)), new(writeCounter)
@@ -121,20 +110,6 @@ func (op writeOp) removesCorrupt(w *store.Write) bool {
 
 // keepsValue reports whether the new record gets the value of the one that it replaces.
 func (op writeOp) keepsValue(w *store.Write) bool { return w.KeepValue || op == opRewrite }
-
-// purgeRecord removes a record and waits until the removal is durable.
-func (e *Engine) purgeRecord(w *store.Write, op writeOp) error {
-	done := newWaiter()
-	w.Callback = done
-	err := e.applyWrite(w, op)
-	if err == nil {
-		err = done.wait()
-	}
-	if err != nil {
-		return fmt.Errorf("purging a record: %w", err)
-	}
-	return nil
-}
 
 // applyWrite checks w's conditions and queues it for the next commit group. After an error, w was
 // not applied and its callback is not called.
@@ -272,15 +247,6 @@ func (e *Engine) checkCapacity(w *store.Write, op writeOp, old *recordState) err
 		return nil
 	}
 }
-
-// waiter is a store.WriteCallback that a goroutine can block on.
-type waiter chan error
-
-func newWaiter() waiter { return make(waiter, 1) }
-
-func (d waiter) WriteDone(w *store.Write) { d <- w.Err }
-
-func (d waiter) wait() error { return <-d }
 
 // checkKey returns an error if a user key cannot be stored.
 func checkKey(hash uint64, key []byte) error {

@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // putNew writes a record for a new key.
@@ -158,7 +159,7 @@ func TestCorruptEntrySurvivesTableSplits(t *testing.T) {
 	if e.Write(w); !errors.Is(w.Err, store.ErrCorrupt) {
 		t.Errorf("a write over it: %v", w.Err)
 	}
-	if err := e.Purge(0, hashOf(key), key, 1<<16); !errors.Is(err, store.ErrCorrupt) {
+	if err := storetest.Purge(e, 0, hashOf(key), key, 1<<16); !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("a purge of it: %v", err)
 	}
 	reported := false

@@ -7,6 +7,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -29,7 +30,7 @@ func fillUp(t *testing.T, e *Engine, prefix string, size int) (keys [][]byte) {
 func purgeAll(t *testing.T, e *Engine, keys [][]byte, at kv.Ballot) {
 	t.Helper()
 	for _, key := range keys {
-		if err := e.Purge(0, hashOf(key), key, at); err != nil {
+		if err := storetest.Purge(e, 0, hashOf(key), key, at); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -155,7 +155,7 @@ func TestTablesGrowAndShrinkWithoutLoss(t *testing.T) {
 			if b == 0 || rng.Float64() < keep {
 				continue
 			}
-			if err := e.Purge(0, hashOf(key(i)), key(i), b); err != nil {
+			if err := storetest.Purge(e, 0, hashOf(key(i)), key(i), b); err != nil {
 				t.Fatal(err)
 			}
 			ballots[i] = 0

@@ -15,55 +15,47 @@ import (
 // A snapshot can share a hash table, which unshareTable must copy before a change. A purge can therefore fail for
 // lack of memory.
 
-// Purge implements store.Engine.
-func (e *Engine) Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
-	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at})
+// PurgeAll implements store.Engine.
+func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
+	for i := range requests {
+		requests[i].Err = e.purgeRecord(b, &requests[i])
+	}
 }
 
-// PurgeEventual implements store.Engine.
-func (e *Engine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
-	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at, promise: promised, eventual: true})
-}
+// allowsCorrupt reports whether a purge may remove a corrupt record.
+func allowsCorrupt(r *store.PurgeRequest) bool { return r.Ballot == 0 && r.Digest == 0 }
 
-// purgeTarget describes the record that a purge may remove. The promise field of an always-writable record is a digest,
-// and not a Paxos promise. Its purge compares that field to detect a merge, and does not raise the minimum ballot.
-type purgeTarget struct {
-	ballot   kv.Ballot
-	promise  kv.Ballot // compared only if eventual is set
-	eventual bool
-}
-
-// allowsCorrupt reports whether the purge may remove a corrupt record; see store.Engine.Purge.
-func (target purgeTarget) allowsCorrupt() bool { return target.ballot == 0 && !target.eventual }
-
-func (target purgeTarget) matchesHeader(h *header) bool {
+// matchesHeader reports whether a record is the one that a purge expects. The promise field of an always-writable
+// record is a digest, which reveals a merge.
+func matchesHeader(r *store.PurgeRequest, h *header) bool {
 	isEventual := h.causalMetaLen() > 0
-	if h.ballot() != target.ballot || isEventual != target.eventual {
+	if h.ballot() != r.Ballot || isEventual != (r.Digest != 0) {
 		return false
 	}
-	return !target.eventual || h.promise() == target.promise
+	return !isEventual || h.promise() == r.Digest
 }
 
 // mayPurge reports whether a purge may remove the record with an intact header.
-func (s *shard) mayPurge(target purgeTarget, h *header) bool {
-	if target.matchesHeader(h) {
+func (s *shard) mayPurge(r *store.PurgeRequest, h *header) bool {
+	if matchesHeader(r, h) {
 		return true
 	}
-	return target.allowsCorrupt() && !s.isPayloadIntact(h)
+	return allowsCorrupt(r) && !s.isPayloadIntact(h)
 }
 
-func (e *Engine) purgeRecord(b kv.Bucket, hash uint64, key []byte, target purgeTarget) error {
+func (e *Engine) purgeRecord(b kv.Bucket, r *store.PurgeRequest) error {
+	hash, key := r.Hash, r.Key
 	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ref, status := s.findRecord(p, tag, b, key)
 	switch {
-	case status == keyUnknown && !target.allowsCorrupt():
+	case status == keyUnknown && !allowsCorrupt(r):
 		return corruptError(key, "cannot verify its ballot before the purge")
 	case status == keyUnknown:
 		e.notifyOutdated(hash, key)
 		return s.purgeCorrupt(p, tag, b, hash, key)
-	case status == keyAbsent || !s.mayPurge(target, &ref.header):
+	case status == keyAbsent || !s.mayPurge(r, &ref.header):
 		return fmt.Errorf("memory: purge of %q: %w", key, store.ErrConflict)
 	}
 	if !s.unshareTable(p, ref.t, priorityUnlimited) {
@@ -186,9 +178,4 @@ func (p *partition) hasRecords() bool {
 		forEachTable(p.dir, p.depth, func(t *table, _ uint32) { used = used || t.corrupt || t.used > 0 })
 	}
 	return used
-}
-
-// PurgeAll implements store.Engine.
-func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
-	store.PurgeEach(e, b, requests)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 	"unkai/internal/test/testenv"
 )
 
@@ -122,10 +123,10 @@ func checkReplaceAndPurge(t *testing.T, r store.Record, region string, bit int) 
 	defer func() { _ = h.Close() }()
 	h.regions[region][bit/8] ^= 1 << (bit % 8)
 	_, before := getRecord(h.Engine, 0, h.key)
-	if err := h.Purge(0, hashOf(h.key), h.key, 1); err == nil {
+	if err := storetest.Purge(h, 0, hashOf(h.key), h.key, 1); err == nil {
 		t.Error("purged at another ballot")
 	}
-	err := h.Purge(0, hashOf(h.key), h.key, 0)
+	err := storetest.Purge(h, 0, hashOf(h.key), h.key, 0)
 	f, after := h.Head(0, hashOf(h.key), h.key)
 	switch {
 	case before == nil:
@@ -146,10 +147,10 @@ func TestBucketWithOnlyCorruptEntryIsNotEmpty(t *testing.T) {
 	h := newCorruptionFixture(t, newWrite(0, nil, 0, 1<<16, nil).Record)
 	defer func() { _ = h.Close() }()
 	h.regions["entry"][7] ^= 1
-	if err := h.Purge(0, hashOf(h.key), h.key, 0); !errors.Is(err, store.ErrCorrupt) {
+	if err := storetest.Purge(h, 0, hashOf(h.key), h.key, 0); !errors.Is(err, store.ErrCorrupt) {
 		t.Fatal(err)
 	}
-	if err := h.Purge(0, hashOf(h.other), h.other, 1<<16); err != nil {
+	if err := storetest.Purge(h, 0, hashOf(h.other), h.other, 1<<16); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := getRecord(h.Engine, 0, h.key); !errors.Is(err, store.ErrCorrupt) {

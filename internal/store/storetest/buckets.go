@@ -207,7 +207,7 @@ func churnKeys(e store.Engine, b kv.Bucket, stable contents, stop <-chan struct{
 			}
 		}
 		for _, key := range transient {
-			if err := e.Purge(b, hashOf(key), key, ballotN(n)); err != nil {
+			if err := Purge(e, b, hashOf(key), key, ballotN(n)); err != nil {
 				return err
 			}
 		}
@@ -240,7 +240,7 @@ func testSnapshot(t *testing.T, open OpenFunc) {
 			mustPut(t, e, 3, key, old.Ballot, newTombstone(next))
 			current[string(key)] = newTombstone(next)
 		case 2:
-			if err := e.Purge(3, hashOf(key), key, old.Ballot); err != nil {
+			if err := Purge(e, 3, hashOf(key), key, old.Ballot); err != nil {
 				t.Fatal(err)
 			}
 		case 3:
@@ -351,7 +351,7 @@ func testDrop(t *testing.T, open OpenFunc) {
 	another := fillBucket(t, e, 4, 20)
 	k := []byte("purged")
 	mustPut(t, e, 3, k, 0, newTombstone(ballotN(8)))
-	if err := e.Purge(3, hashOf(k), k, ballotN(8)); err != nil {
+	if err := Purge(e, 3, hashOf(k), k, ballotN(8)); err != nil {
 		t.Fatal(err)
 	}
 	if err := e.DropBucket(3); err != nil {
@@ -382,7 +382,7 @@ func testDrop(t *testing.T, open OpenFunc) {
 func testPurge(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	m := fillBucket(t, e, 3, 40)
-	purge := func(key []byte, b kv.Ballot) error { return e.Purge(3, hashOf(key), key, b) }
+	purge := func(key []byte, b kv.Ballot) error { return Purge(e, 3, hashOf(key), key, b) }
 	// A purge of a changed or absent record has no effect.
 	for _, c := range []struct {
 		key []byte

@@ -96,8 +96,8 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 // unchanged. Purge and PurgeEventual reject each other's records.
 func testPurgeEventual(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
-	k, high := []byte("k"), kv.Ballot(math.MaxUint64)
-	purgeEventual := func(at, promised kv.Ballot) error { return e.PurgeEventual(3, hashOf(k), k, at, promised) }
+	k, high := []byte("k"), kv.Ballot(math.MaxUint64-1)
+	purgeEventual := func(at, promised kv.Ballot) error { return PurgeEventual(e, 3, hashOf(k), k, at, promised) }
 	checkConflict := func(what string, err error, stored store.Record) {
 		t.Helper()
 		if !errors.Is(err, store.ErrConflict) {
@@ -106,13 +106,13 @@ func testPurgeEventual(t *testing.T, open OpenFunc) {
 		checkRecord(t, e, 3, k, stored)
 	}
 	checkConflict("PurgeEventual of an absent key", purgeEventual(ballotN(1), ballotN(1)), store.Record{})
-	checkConflict("PurgeEventual of an absent key at 0", purgeEventual(0, 0), store.Record{})
+	checkConflict("PurgeEventual of an absent key at 0", purgeEventual(0, 1), store.Record{})
 	strong := newItem(ballotN(1), "v")
 	mustPut(t, e, 3, k, 0, strong)
 	checkConflict("PurgeEventual of a strong key", purgeEventual(ballotN(1), ballotN(1)), strong)
 	for _, r := range []store.Record{
 		causalRecord(ballotN(5), high, "v", "tail"),
-		causalRecord(ballotN(6), 0, "", "tail"),
+		causalRecord(ballotN(6), 1, "", "tail"),
 		causalRecord(ballotN(7), ballotN(7), string(make([]byte, 90_000)), "t"),
 		{Ballot: ballotN(9), Promise: 7, Tombstone: true, CausalMeta: []byte("tail")},
 	} {
@@ -121,8 +121,8 @@ func testPurgeEventual(t *testing.T, open OpenFunc) {
 			if synced {
 				awaitBarrier(t, e)
 			}
-			checkConflict("Purge of an always-writable key", e.Purge(3, hashOf(k), k, r.Ballot), r)
-			checkConflict("Purge of an always-writable key at 0", e.Purge(3, hashOf(k), k, 0), r)
+			checkConflict("Purge of an always-writable key", Purge(e, 3, hashOf(k), k, r.Ballot), r)
+			checkConflict("Purge of an always-writable key at 0", Purge(e, 3, hashOf(k), k, 0), r)
 			checkConflict("PurgeEventual at another ballot", purgeEventual(r.Ballot+1, r.Promise), r)
 			checkConflict("PurgeEventual at another promise", purgeEventual(r.Ballot, r.Promise+1), r)
 			if err := purgeEventual(r.Ballot, r.Promise); err != nil {
@@ -159,7 +159,7 @@ func testWatermark(t *testing.T, open OpenFunc) {
 	set(4, kv.Watermark{Counter: 5, Seat: 6})
 	set(3, kv.Watermark{Counter: 7, Seat: 8})
 	mustPut(t, e, 3, keyN(1), 0, newItem(ballotN(1), "v"))
-	if err := e.Purge(3, hashOf(keyN(1)), keyN(1), ballotN(1)); err != nil {
+	if err := Purge(e, 3, hashOf(keyN(1)), keyN(1), ballotN(1)); err != nil {
 		t.Fatal(err)
 	}
 	checkWatermark(3, kv.Watermark{Counter: 7, Seat: 8})

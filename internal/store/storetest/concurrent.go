@@ -203,7 +203,7 @@ func raceStep(e store.Engine, rng *rand.Rand, seat kv.Seat, n uint64, keys int) 
 		promised.Promise = next
 		err = tryWrite(e, newOverwrite(b, key, f.Record, promised))
 	case 1:
-		err = e.Purge(b, hashOf(key), key, f.Record.Ballot)
+		err = Purge(e, b, hashOf(key), key, f.Record.Ballot)
 	case 2:
 		for en, err := range e.Scan(b) {
 			if err != nil {

@@ -57,7 +57,7 @@ func testFull(t *testing.T, open OpenFunc) {
 		t.Errorf("after deleting all: %+v", s)
 	}
 	for i := range n {
-		if err := e.Purge(bucket(i), hashOf(keyN(i)), keyN(i), ballotN(uint64(i+2))); err != nil {
+		if err := Purge(e, bucket(i), hashOf(keyN(i)), keyN(i), ballotN(uint64(i+2))); err != nil {
 			t.Fatalf("purge: %v", err)
 		}
 	}

@@ -46,7 +46,7 @@ func (m *model) drawRecord(t *rapid.T) store.Record {
 		return store.Record{Promise: b, Epoch: r.Epoch}
 	}
 	if rapid.IntRange(0, 2).Draw(t, "always writable") == 0 {
-		r.Promise = kv.Ballot(rapid.Uint64().Draw(t, "sum")) // Such a record keeps a checksum in this field
+		r.Promise = kv.Ballot(rapid.Uint64Range(1, promiseMask-1).Draw(t, "digest")) // Not 0, even if masked
 		r.CausalMeta = m.makeBytes(rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 100_000)).Draw(t, "causal metadata"))
 	}
 	if kind == 0 {
@@ -88,8 +88,8 @@ func (m *model) makeBytes(n int) []byte {
 func (m *model) purgeRecord(t tester, e store.Engine, b int, k []byte) {
 	t.Helper()
 	r, bucket, hash := m.buckets[b][string(k)], kv.Bucket(b), hashOf(k)
-	purge := func() error { return e.Purge(bucket, hash, k, r.Ballot) }
-	wrongPurge := func() error { return e.PurgeEventual(bucket, hash, k, r.Ballot, r.Promise) }
+	purge := func() error { return Purge(e, bucket, hash, k, r.Ballot) }
+	wrongPurge := func() error { return PurgeEventual(e, bucket, hash, k, r.Ballot, max(r.Promise, 1)) }
 	if len(r.CausalMeta) > 0 {
 		purge, wrongPurge = wrongPurge, purge
 	} else {
@@ -158,7 +158,7 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 			b, k := bucket.Draw(t, "bucket"), key.Draw(t, "key")
 			if _, ok := m.buckets[b][string(k)]; ok {
 				m.purgeRecord(t, e, b, k)
-			} else if err := e.Purge(kv.Bucket(b), hashOf(k), k, 1<<16); !errors.Is(err, store.ErrConflict) {
+			} else if err := Purge(e, kv.Bucket(b), hashOf(k), k, 1<<16); !errors.Is(err, store.ErrConflict) {
 				t.Fatalf("purge of an absent key: %v", err)
 			}
 		},

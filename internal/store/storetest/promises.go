@@ -44,7 +44,7 @@ func testHead(t *testing.T, open OpenFunc) {
 	}
 	mustPut(t, e, 0, k, ballotN(1), newTombstone(ballotN(2)))
 	checkRecord(t, e, 0, k, newTombstone(ballotN(2)))
-	if err := e.Purge(0, hashOf(k), k, ballotN(2)); err != nil {
+	if err := Purge(e, 0, hashOf(k), k, ballotN(2)); err != nil {
 		t.Fatal(err)
 	}
 	checkRecord(t, e, 0, k, store.Record{})
@@ -89,10 +89,10 @@ func testPromises(t *testing.T, open OpenFunc) {
 	}
 	// The bucket's minimum ballot preserves a purged promise.
 	for _, i := range []int{5, 4, 0} {
-		if err := e.Purge(3, hashOf(keyN(i)), keyN(i), ballotN(1)); !errors.Is(err, store.ErrConflict) {
+		if err := Purge(e, 3, hashOf(keyN(i)), keyN(i), ballotN(1)); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("purge at a ballot that was not accepted: %v", err)
 		}
-		if err := e.Purge(3, hashOf(keyN(i)), keyN(i), 0); err != nil {
+		if err := Purge(e, 3, hashOf(keyN(i)), keyN(i), 0); err != nil {
 			t.Fatalf("purge of a promise: %v", err)
 		}
 		checkRecord(t, e, 3, keyN(i), store.Record{})
@@ -108,7 +108,7 @@ func testPromises(t *testing.T, open OpenFunc) {
 	high := newTombstone(ballotN(100))
 	high.Promise = ballotN(120)
 	putOver(t, e, 3, keyN(2), m[string(keyN(2))], high)
-	if err := e.Purge(3, hashOf(keyN(2)), keyN(2), ballotN(100)); err != nil {
+	if err := Purge(e, 3, hashOf(keyN(2)), keyN(2), ballotN(100)); err != nil {
 		t.Fatal(err)
 	}
 	delete(m, string(keyN(2)))
@@ -116,7 +116,7 @@ func testPromises(t *testing.T, open OpenFunc) {
 		t.Errorf("the minimum ballot is %v, and %v was promised", got, ballotN(120))
 	}
 	checkCounts(t, e, m)
-	if err := e.Purge(3, hashOf([]byte("absent")), []byte("absent"), 0); !errors.Is(err, store.ErrConflict) {
+	if err := Purge(e, 3, hashOf([]byte("absent")), []byte("absent"), 0); !errors.Is(err, store.ErrConflict) {
 		t.Errorf("purge of an absent key: %v", err)
 	}
 }

@@ -250,7 +250,7 @@ func testCollisions(t *testing.T, open OpenFunc) {
 		for i := range n {
 			if i%3 == 0 {
 				key := fmt.Appendf(nil, "%x %d", hash, i)
-				if err := e.Purge(4, hash, key, ballotN(uint64(i+1))); err != nil {
+				if err := Purge(e, 4, hash, key, ballotN(uint64(i+1))); err != nil {
 					t.Fatalf("purge: %v", err)
 				}
 			}
@@ -295,7 +295,7 @@ func testSeparateBuckets(t *testing.T, open OpenFunc) {
 		mustPut(t, e, b, k, 0, newItem(ballotN(uint64(b)+1), fmt.Sprint(b)))
 	}
 	mustPut(t, e, 5, k, ballotN(6), newTombstone(ballotN(60)))
-	if err := e.Purge(6, hashOf(k), k, ballotN(7)); err != nil {
+	if err := Purge(e, 6, hashOf(k), k, ballotN(7)); err != nil {
 		t.Fatal(err)
 	}
 	for b := range kv.Bucket(Buckets) {

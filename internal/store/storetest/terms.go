@@ -187,9 +187,9 @@ func testTerms(t *testing.T, open OpenFunc) {
 				switch {
 				case r.Kind() == store.KindNone:
 				case len(r.CausalMeta) > 0:
-					err = e.PurgeEventual(bucketOf(collidingHash(n)), collidingHash(n), keyN(n), r.Ballot, r.Promise)
+					err = PurgeEventual(e, bucketOf(collidingHash(n)), collidingHash(n), keyN(n), r.Ballot, r.Promise)
 				default:
-					err = e.Purge(bucketOf(collidingHash(n)), collidingHash(n), keyN(n), r.Ballot)
+					err = Purge(e, bucketOf(collidingHash(n)), collidingHash(n), keyN(n), r.Ballot)
 				}
 				if err != nil {
 					t.Fatalf("purge: %v", err)

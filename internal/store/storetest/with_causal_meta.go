@@ -147,29 +147,28 @@ func (e causalEngine) Snapshot(b kv.Bucket) (store.Snapshot, error) {
 	return causalSnapshot{s}, err
 }
 
-// Purge implements store.Engine. It raises the minimum ballot separately, because PurgeEventual
+// purgeStrong raises the minimum ballot separately, because PurgeEventual
 // does not.
-func (e causalEngine) Purge(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
+func (e causalEngine) purgeStrong(b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
 	f, err := e.Head(b, hash, key)
 	switch {
 	case err != nil || f.Record.Ballot == 0:
-		return errors.Join(err, e.Engine.Purge(b, hash, key, at))
+		return errors.Join(err, Purge(e.Engine, b, hash, key, at))
 	case f.Record.Ballot != at || f.CausalMetaLen > 0:
 		return store.ErrConflict
 	}
-	if err := e.Engine.PurgeEventual(b, hash, key, at, f.Record.Promise^promiseMask); err != nil {
+	if err := PurgeEventual(e.Engine, b, hash, key, at, f.Record.Promise^promiseMask); err != nil {
 		return err
 	}
 	return e.RaiseMinBallot(b, f.Record.Promise)
 }
 
-// PurgeEventual implements store.Engine.
-func (e causalEngine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
+func (e causalEngine) purgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
 	f, err := e.Head(b, hash, key)
 	if err != nil || f.CausalMetaLen == 0 {
 		return errors.Join(err, store.ErrConflict)
 	}
-	return e.Engine.PurgeEventual(b, hash, key, at, promised^promiseMask)
+	return PurgeEventual(e.Engine, b, hash, key, at, promised^promiseMask)
 }
 
 // Stats implements store.Engine.
@@ -191,5 +190,11 @@ func (e causalEngine) PeekHeads(b kv.Bucket, ranges []store.HashRange) iter.Seq2
 
 // PurgeAll implements store.Engine.
 func (e causalEngine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
-	store.PurgeEach(e, b, requests)
+	for i := range requests {
+		if r := &requests[i]; r.Digest != 0 {
+			r.Err = e.purgeEventual(b, r.Hash, r.Key, r.Ballot, r.Digest)
+		} else {
+			r.Err = e.purgeStrong(b, r.Hash, r.Key, r.Ballot)
+		}
+	}
 }

@@ -194,3 +194,13 @@ func quoteBytes(b []byte) string {
 }
 
 func keyN(n int) []byte { return fmt.Appendf(nil, "key:%d", n) }
+
+// Purge removes a strong record, or a corrupt one if at is 0.
+func Purge(e store.Engine, b kv.Bucket, hash uint64, key []byte, at kv.Ballot) error {
+	return store.PurgeOne(e, b, store.PurgeRequest{Hash: hash, Key: key, Ballot: at})
+}
+
+// PurgeEventual removes a record that has causal metadata. digest must not be 0.
+func PurgeEventual(e store.Engine, b kv.Bucket, hash uint64, key []byte, at, digest kv.Ballot) error {
+	return store.PurgeOne(e, b, store.PurgeRequest{Hash: hash, Key: key, Ballot: at, Digest: digest})
+}

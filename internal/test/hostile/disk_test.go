@@ -222,10 +222,6 @@ func (d *disk) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
 	}
 }
 
-func (d *disk) PurgeEventual(b kv.Bucket, hash uint64, key []byte, at, promised kv.Ballot) error {
-	return d.awaitSync(d.Engine.PurgeEventual(b, hash, key, at, promised), false)
-}
-
 func (d *disk) RaiseMinBallot(b kv.Bucket, at kv.Ballot) error {
 	return d.awaitSync(d.Engine.RaiseMinBallot(b, at), true)
 }

@@ -8,26 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
-// Purge implements store.Engine.
-func (e *Engine) Purge(b kv.Bucket, hash uint64, key []byte, ballot kv.Ballot) error {
-	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot}}, false /* allCausal */)[0].Err
-}
-
-// PurgeEventual implements store.Engine.
-func (e *Engine) PurgeEventual(b kv.Bucket, hash uint64, key []byte, ballot, promised kv.Ballot) error {
-	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot, Digest: promised}}, true)[0].Err
-}
-
-// PurgeAll implements store.Engine.
+// PurgeAll implements store.Engine. It sleeps by key hash, so that concurrent calls run in a deterministic order.
 func (e *Engine) PurgeAll(b kv.Bucket, requests []store.PurgeRequest) {
-	e.purgeRecords(b, requests, false /* allCausal */)
-}
-
-// purgeRecords completes and returns the requests. With allCausal, even a Digest of 0 is a digest. It
-// sleeps by key hash, so that concurrent calls run in a deterministic order.
-func (e *Engine) purgeRecords(b kv.Bucket, requests []store.PurgeRequest, allCausal bool) []store.PurgeRequest {
 	if len(requests) == 0 {
-		return nil
+		return
 	}
 	time.Sleep(1 + time.Duration(requests[0].Hash%(1<<14)))
 	done := make(writeSignal, 1)
@@ -35,7 +19,7 @@ func (e *Engine) purgeRecords(b kv.Bucket, requests []store.PurgeRequest, allCau
 	waiter, applied := newWriteWaiter(w, nil, 0, 0), 0
 	err := e.runLocked(func() {
 		for i := range requests {
-			requests[i].Err = e.applyPurge(b, &requests[i], allCausal || requests[i].Digest != 0, waiter)
+			requests[i].Err = e.applyPurge(b, &requests[i], requests[i].Digest != 0, waiter)
 		}
 		applied = waiter.remaining
 	})
@@ -46,7 +30,6 @@ func (e *Engine) purgeRecords(b kv.Bucket, requests []store.PurgeRequest, allCau
 	for i := range requests {
 		requests[i].Err = cmp.Or(requests[i].Err, err)
 	}
-	return requests
 }
 
 // applyPurge removes a record if it matches r. e.mu must be held.
