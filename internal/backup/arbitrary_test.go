@@ -2,12 +2,14 @@ package backup
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
 	"unkai/internal/core/kv"
+	"unkai/internal/core/wire"
 )
 
 // writeChange writes an individually changed or deleted key, as releases up to 0.7.0 do.
@@ -23,7 +25,16 @@ func writeChange(w *Writer, k *kv.Listed, deleted bool) error {
 		return w.flushFrame()
 	}
 	w.startFrame(kindChangesCAS)
-	return errors.Join(w.appendKey(k), w.flushFrame())
+	w.frame = wire.AppendU64(appendHashAndKey(w.frame, k), k.Item.CAS)
+	w.frame = binary.AppendUvarint(w.frame, uint64(1+len(k.Siblings)))
+	for _, it := range slices.Concat([]kv.Item{k.Item}, k.Siblings) {
+		w.frame = wire.AppendU64(wire.AppendU32(w.frame, it.Flags), uint64(it.Expiry))
+		w.frame = append(binary.AppendUvarint(w.frame, uint64(len(it.Value))), it.Value...)
+		w.footer.Bytes += int64(len(it.Value))
+	}
+	w.footer.Keys++
+	w.footer.Bytes += int64(len(k.Key))
+	return w.flushFrame()
 }
 
 func appendHashAndKey(b []byte, k *kv.Listed) []byte {

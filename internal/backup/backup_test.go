@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
-	"unkai/internal/core/terms"
 	"unkai/internal/test/testenv"
 )
 
@@ -477,40 +476,28 @@ func TestUpdateWritesOnlyNewKeys(t *testing.T) {
 	}
 }
 
-// Keys with terms use their own frame kind. The first build of 0.2.0 rejects it instead of treating the
-// terms as part of the value, and can still read all other frames.
-func TestTermsUseSeparateFrameKind(t *testing.T) {
-	for value, kind := range map[string]byte{"value": kindKeys, string(terms.AppendExplicit(nil, []byte("user=joe"))) + "value": kindTerms} {
+// Backups and nodes of earlier releases have frames that the Writer does not produce.
+func TestEarlierKeyFramesAreRead(t *testing.T) {
+	const (
+		key    = "\x01\x00\x00\x00\x00\x00\x00\x00" + "\x01a" // Hash and name
+		unique = "\x05\x00\x00\x00\x00\x00\x00\x00"
+		// One value, with its flags, expiration time and length.
+		values = "\x01" + "\x02\x00\x00\x00" + "\x03\x00\x00\x00\x00\x00\x00\x00" + "\x01v"
+	)
+	for _, test := range []struct {
+		kind byte
+		body string
+		cas  uint64
+	}{{'K', key + values, 0}, {'T', key + values, 0}, {'V', key + unique + values, 5}} {
 		var b bytes.Buffer
 		w, err := NewWriter(&b, &Header{Format: Format})
-		if err == nil {
-			err = errors.Join(w.WriteRange(Range{0, 9}), w.WriteKey(&kv.Listed{Hash: 1, Key: []byte("a"), Item: kv.Item{Value: []byte("alone")}}),
-				w.WriteKey(&kv.Listed{Hash: 2, Key: []byte("b"), Item: kv.Item{Value: []byte(value)}}), w.Close(0))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		all := b.Bytes()
+		must(t, err, w.WriteRange(Range{0, 9}), w.writeFrame(test.kind, []byte(test.body)))
 		r, err := NewReader(&b)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, want := range []string{"alone", value} {
-			if k, err := r.Next(); err != nil || string(k.Item.Value) != want {
-				t.Errorf("%+v, %v, want %q", k, err, want)
-			}
-		}
-		var kinds []byte
-		for f := (&frameReader{r: bytes.NewReader(all)}); ; {
-			kind, body, err := f.peekFrame(maxFrame)
-			if err != nil {
-				break
-			}
-			f.consumeFrame(body)
-			kinds = append(kinds, kind)
-		}
-		if want := []byte{kindHeader, kindRange, kind, kindFooter}; !bytes.Equal(kinds, want) {
-			t.Errorf("%q has the frames %q, want %q", value, kinds, want)
+		must(t, err)
+		got, err := r.Next()
+		item := kv.Item{Value: []byte("v"), Flags: 2, Expiry: 3, CAS: test.cas}
+		if want := (&kv.Listed{Hash: 1, Key: []byte("a"), Item: item, Size: 1}); !reflect.DeepEqual(got, want) {
+			t.Errorf("%c: got %+v, %v, want %+v", test.kind, got, err, want)
 		}
 	}
 }

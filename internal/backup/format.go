@@ -9,11 +9,9 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
-	"slices"
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/observable"
-	"unkai/internal/core/terms"
 	"unkai/internal/core/wire"
 )
 
@@ -23,7 +21,8 @@ import (
 // A range is followed by all of its keys, and replaces that range in older files. Releases up to 0.7.0 also wrote
 // individually changed keys, and digests that no reader needs any more.
 
-// A part is a sequence of frames (see frames.go) of these kinds. A kind must satisfy isFrameKind.
+// A part is a sequence of frames (see frames.go) of these kinds. A kind must satisfy isFrameKind. The Writer puts
+// all keys into X frames. K, T, C, V and W come only from earlier releases.
 const (
 	kindHeader     = 'H' // Header as JSON; the first frame
 	kindDigests    = 'S' // digests of a bucket's Merkle tree; skipped
@@ -118,9 +117,6 @@ func (r Range) Contains(hash uint64) bool { return r.First <= hash && hash <= r.
 
 // Writer writes a part.
 type Writer struct {
-	// ConvertCAS, if set, returns the unique to write for a key, or 0 to omit it.
-	ConvertCAS func(uint64) uint64
-
 	w      io.Writer
 	frame  []byte // the unfinished frame
 	seed   uint32 // of the frames' checksums; see Header.ID
@@ -186,52 +182,11 @@ func (w *Writer) WriteGap(g *Gap) error { return w.writeJSONFrame(kindGap, g) }
 
 // WriteKey adds a key.
 func (w *Writer) WriteKey(k *kv.Listed) error {
-	if err := w.prepareFrame(k); err != nil {
-		return err
+	if len(w.frame) == 0 { // Only a frame of keys can be unfinished
+		w.startFrame(kindKeysStale)
 	}
-	return w.appendKey(k)
-}
-
-func hasCAS(kind byte) bool {
-	return kind == kindKeysCAS || kind == kindChangesCAS || kind == kindKeysStale
-}
-
-func hasStaleValue(k *kv.Listed) bool {
-	return k.Item.Stale || slices.ContainsFunc(k.Siblings, func(it kv.Item) bool { return it.Stale })
-}
-
-func (w *Writer) chooseCAS(k *kv.Listed) uint64 {
-	if w.ConvertCAS == nil {
-		return k.Item.CAS
-	}
-	return w.ConvertCAS(k.Item.CAS)
-}
-
-// prepareFrame starts a frame, unless the unfinished one can hold k.
-func (w *Writer) prepareFrame(k *kv.Listed) error {
-	kind := byte(kindKeys)
-	fits := len(w.frame) > 0
-	switch {
-	case hasStaleValue(k):
-		kind = kindKeysStale
-		fits = fits && w.frame[0] == kindKeysStale
-	case w.chooseCAS(k) != 0:
-		kind = kindKeysCAS
-		fits = fits && hasCAS(w.frame[0])
-	}
-	if fits {
-		return nil
-	}
-	err := w.flushFrame()
-	w.startFrame(kind)
-	return err
-}
-
-func (w *Writer) appendKey(k *kv.Listed) error {
 	w.frame = wire.AppendKey(wire.AppendU64(w.frame, k.Hash), k.Key)
-	if hasCAS(w.frame[0]) {
-		w.frame = wire.AppendU64(w.frame, w.chooseCAS(k))
-	}
+	w.frame = wire.AppendU64(w.frame, k.Item.CAS)
 	w.frame = binary.AppendUvarint(w.frame, uint64(1+len(k.Siblings)))
 	w.appendItem(&k.Item)
 	for i := range k.Siblings {
@@ -247,13 +202,8 @@ func (w *Writer) appendKey(k *kv.Listed) error {
 
 func (w *Writer) appendItem(it *kv.Item) {
 	v, _ := observable.Of(it) // The nodes have removed the placeholders
-	if w.frame[0] == kindKeys && terms.HasMagicPrefix(v.Raw) {
-		w.frame[0] = kindTerms
-	}
 	w.frame = wire.AppendU64(wire.AppendU32(w.frame, v.Flags), uint64(v.Expiry))
-	if w.frame[0] == kindKeysStale {
-		w.frame = append(w.frame, wire.FlagIf(v.Stale, 1))
-	}
+	w.frame = append(w.frame, wire.FlagIf(v.Stale, 1))
 	w.frame = append(binary.AppendUvarint(w.frame, uint64(len(v.Raw))), v.Raw...)
 	w.footer.Bytes += int64(len(v.Raw))
 }
@@ -427,6 +377,10 @@ func (r *Reader) skipToValidFrame() bool {
 	r.keyRange = partRange(r.Header.Part, r.Header.Parts) // a range frame may be lost
 	kind, found := r.frames.scanToFrame()
 	return found && kind != kindHeader
+}
+
+func hasCAS(kind byte) bool {
+	return kind == kindKeysCAS || kind == kindChangesCAS || kind == kindKeysStale
 }
 
 func (r *Reader) decodeKey() (*kv.Listed, error) {

@@ -70,10 +70,8 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 		StartedAt: s.Now(),
 	})
 	if err == nil {
-		// A recovery replaces CAS uniques, but the merge of a backup needs their original counters.
-		out.ConvertCAS = top.Recovery.RevertCAS
 		hashes := q.Hashes(parts)
-		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}
+		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, revertCAS: top.Recovery.RevertCAS}
 		p.position, p.last = hashes.First, hashes.Last
 		err = p.writePart(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
 	}
@@ -101,6 +99,8 @@ type partWriter struct {
 	*backup.Request
 	out   *backup.Writer
 	flush func() error
+	// revertCAS undoes a recovery's change of a CAS unique, because the merge of a backup needs the original counter.
+	revertCAS func(uint64) uint64
 	// The response is complete below the hash position, and ends with the hash last.
 	position, last uint64
 }
@@ -146,7 +146,7 @@ func (p *partWriter) writeDifferences(ctx context.Context) error {
 		}
 		for i := range page.Keys {
 			item := &page.Keys[i].Item
-			item.CAS = p.out.ConvertCAS(item.CAS)
+			item.CAS = p.revertCAS(item.CAS)
 		}
 		for ranges := range slices.Chunk(findDifferences(page.Keys, selectHashes(stored, covered)), kv.MaxOnly) {
 			if err := p.writeRanges(ctx, ranges); err != nil {
@@ -241,6 +241,7 @@ func (p *partWriter) writeKey(k *kv.Listed) error {
 	if !observable.RemovePlaceholders(k) {
 		return nil
 	}
+	k.Item.CAS = p.revertCAS(k.Item.CAS)
 	return p.out.WriteKey(k)
 }
 
