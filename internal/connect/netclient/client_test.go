@@ -237,14 +237,6 @@ func TestExpiryForOldServers(t *testing.T) {
 	})
 }
 
-func TestOldServerDoesNotHideSiblings(t *testing.T) {
-	r := replyReader{Reader: bufio.NewReader(strings.NewReader("VA 1 c9223372036854775809 f0 t-1\r\nx\r\nEND\r\n"))}
-	res, err := r.readResult(&kv.Op{Siblings: true})
-	if err != nil || res.Status != kv.Failed || !errors.Is(res.Err, ErrOldServer) {
-		t.Errorf("got %+v, %v", res, err)
-	}
-}
-
 // A server treats mg as a touch only if it returns no fields. Otherwise the user needs the read
 // permission too.
 func TestTouchRequestsNoFields(t *testing.T) {

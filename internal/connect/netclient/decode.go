@@ -8,9 +8,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"time"
 
-	"unkai/internal/api/clusterid"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 )
@@ -21,8 +19,6 @@ const (
 	maxBlockLen = 4 * kv.MaxValueLen
 	// maxStatsLines ends the reply of a server that never sends END.
 	maxStatsLines = 10_000
-	// mergedCASBit is set in the CAS unique of an always-writable key that has several values.
-	mergedCASBit = 1 << 63
 )
 
 // replyReader parses replies. After any error other than a *ServerError, the connection is unusable.
@@ -93,32 +89,22 @@ func (r *replyReader) readBlock(n uint64) ([]byte, error) {
 	return block[:n:n], nil
 }
 
-// readStats reads the reply to stats, for the server's time and cluster ID.
-func (r *replyReader) readStats() (s serverInfo, err error) {
-	s.cluster = notUnkai
+// readStats reads the reply to a command such as "stats settings".
+func (r *replyReader) readStats() (map[string]string, error) {
+	stats := map[string]string{}
 	for range maxStatsLines {
 		line, err := r.readLine()
-		if _, ok := errors.AsType[*ServerError](err); ok || string(line) == "END" {
-			return s, nil
+		if err != nil || string(line) == "END" {
+			return stats, err
 		}
-		if err != nil {
-			return s, err
+		stat, ok := strings.CutPrefix(string(line), "STAT ")
+		if !ok {
+			return nil, unexpectedReplyError(line)
 		}
-		if s.cluster == notUnkai && bytes.HasPrefix(line, []byte("STAT unkai_")) {
-			s.cluster = 0 // An Unkai server whose cluster is still unknown
-		}
-		// A value that does not parse stays unknown.
-		if value, ok := strings.CutPrefix(string(line), "STAT time "); ok {
-			if seconds, err := strconv.ParseUint(value, 10, 40); err == nil {
-				s.time, s.readAt = int64(seconds)*1000, time.Now()
-			}
-		} else if value, ok := strings.CutPrefix(string(line), "STAT unkai_cluster "); ok {
-			if id, err := strconv.ParseUint(value, 16, 64); err == nil {
-				s.cluster = clusterid.Fingerprint(id)
-			}
-		}
+		name, value, _ := strings.Cut(stat, " ")
+		stats[name] = value
 	}
-	return s, fmt.Errorf("the reply to stats has more than %d lines", maxStatsLines)
+	return nil, fmt.Errorf("the reply to stats has more than %d lines", maxStatsLines)
 }
 
 // readResult reads the reply to op. It must not read the bytes of op's key and values, because the
@@ -131,23 +117,7 @@ func (r *replyReader) readResult(op *kv.Op) (kv.Result, error) {
 	if err != nil {
 		return res, err
 	}
-	// A server without the extensions reports only a TTL in seconds. After a Get with op.Siblings, the client
-	// therefore sends it a stats command, and adds the TTL to the time in that reply.
-	// With an estimated time, every read-modify-write would move the expiration time.
-	var clock serverInfo
-	if r.server.readsClock(op) {
-		if clock, err = r.readStats(); err != nil {
-			return res, err
-		}
-		if res.Item.CAS&mergedCASBit != 0 { // A write with this CAS unique would discard unseen values
-			return kv.Result{Status: kv.Failed, Err: errSiblingsHidden}, nil
-		}
-	}
-	switch {
-	case ttl < 0:
-	case clock.time != 0:
-		res.Item.Expiry = clock.time + ttl
-	default:
+	if ttl >= 0 { // memcached reports only a TTL
 		res.Item.Expiry = r.server.now() + ttl
 	}
 	return res, nil

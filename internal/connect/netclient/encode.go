@@ -38,12 +38,6 @@ func (s *serverInfo) readsAllValues(op *kv.Op) bool {
 	return s.extended && !op.NoValue && (op.Siblings || op.Kept)
 }
 
-// readsClock reports whether stats follows a Get. A server without the extensions reports only a TTL in
-// seconds. With an estimated time, every read-modify-write would move the expiration time.
-func (s *serverInfo) readsClock(op *kv.Op) bool {
-	return !s.extended && op.Kind == kv.Get && op.Siblings
-}
-
 // writesAllValues reports whether a write uses the V flag, which stores siblings, index terms, stale values and
 // restored totals.
 func writesAllValues(op *kv.Op) bool {
@@ -121,9 +115,6 @@ func (s *serverInfo) appendOp(out []byte, op *kv.Op) []byte {
 	out = append(out, "\r\n"...)
 	if isStore {
 		out = append(append(out, value...), "\r\n"...)
-	}
-	if s.readsClock(op) {
-		out = append(out, "stats\r\n"...)
 	}
 	return out
 }

@@ -34,9 +34,8 @@ var (
 	errConnReplaced = errors.New("the connection has stopped responding")
 	errClosed       = errors.New("the client is closed")
 	// errServerClosing guarantees that the server has not run any request that has no reply yet.
-	errServerClosing  = errors.New("the server is shutting down")
-	errUnresponsive   = errors.New("the server does not respond")
-	errSiblingsHidden = fmt.Errorf("the key has siblings, and reading them %w", ErrOldServer)
+	errServerClosing = errors.New("the server is shutting down")
+	errUnresponsive  = errors.New("the server does not respond")
 )
 
 // ServerError is an error reply. The connection remains usable.

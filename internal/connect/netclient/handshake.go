@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -107,11 +108,20 @@ func runHandshake(nc net.Conn, r *replyReader) error {
 	return nc.SetDeadline(time.Time{})
 }
 
+// fetchStats reads the clock of a server that lacks the extensions, and therefore is not Unkai.
 func fetchStats(nc net.Conn, r *replyReader) (serverInfo, error) {
 	if _, err := io.WriteString(nc, "stats\r\n"); err != nil {
 		return serverInfo{}, err
 	}
-	return r.readStats()
+	stats, err := r.readStats()
+	if IsConnectionError(err) { // A server may refuse stats
+		return serverInfo{}, err
+	}
+	s := serverInfo{cluster: notUnkai}
+	if seconds, err := strconv.ParseUint(stats["time"], 10, 40); err == nil {
+		s.time, s.readAt = int64(seconds)*1000, time.Now()
+	}
+	return s, nil
 }
 
 // parseHandshake parses "OK TIME CLUSTER_ID REVISION FINGERPRINT".

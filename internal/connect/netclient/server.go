@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"strings"
 )
 
 // This file has the requests that tools send to one particular server.
@@ -42,18 +41,6 @@ func ReadStats(c net.Conn, r *bufio.Reader, command string) (map[string]string, 
 	if _, err := io.WriteString(c, command+"\r\n"); err != nil {
 		return nil, err
 	}
-	stats, replies := map[string]string{}, replyReader{Reader: r}
-	for range maxStatsLines {
-		line, err := replies.readLine()
-		if err != nil || string(line) == "END" {
-			return stats, err
-		}
-		stat, ok := strings.CutPrefix(string(line), "STAT ")
-		if !ok {
-			return nil, unexpectedReplyError(line)
-		}
-		name, value, _ := strings.Cut(stat, " ")
-		stats[name] = value
-	}
-	return nil, fmt.Errorf("the reply to %s has more than %d lines", command, maxStatsLines)
+	replies := replyReader{Reader: r}
+	return replies.readStats()
 }
