@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -21,9 +20,6 @@ import (
 
 // The parts of the memcached binary protocol that SASL needs.
 const (
-	saslHeaderLen      = 24
-	saslRequestMagic   = 0x80
-	saslResponseMagic  = 0x81
 	saslList           = 0x20
 	saslStart          = 0x21
 	saslUnknownCommand = 0x81
@@ -138,12 +134,12 @@ func (l credentials) authenticate(c net.Conn) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("log in: %w", err)
-	case offer.status == saslUnknownCommand:
+	case offer.Status == saslUnknownCommand:
 		return errNoUsers
-	case offer.status != 0 || !strings.Contains(offer.text, "PLAIN"):
-		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", offer.text)
+	case offer.Status != 0 || !bytes.Contains(offer.Value, []byte("PLAIN")):
+		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", offer.Value)
 	case l.checkCluster != nil:
-		if err := l.checkCluster(offer.fingerprint); err != nil {
+		if err := l.checkCluster(offer.CAS); err != nil { // That field has the fingerprint
 			return err
 		}
 	}
@@ -151,8 +147,8 @@ func (l credentials) authenticate(c net.Conn) error {
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
-	if result.status != 0 {
-		return l.rejectionError(result.text)
+	if result.Status != 0 {
+		return l.rejectionError(string(result.Value))
 	}
 	reply, err := sendTextRequest(c, "mn\r\n")
 	switch {
@@ -186,35 +182,12 @@ func (l credentials) rejectionError(reply string) error {
 		ErrAuth, humanize.ReplaceUnprintable(l.user), humanize.ReplaceUnprintable(reply))
 }
 
-type saslReply struct {
-	status      uint16
-	text        string
-	fingerprint uint64 // In the CAS field
-}
-
-func sendSASLRequest(c net.Conn, opcode byte, key, value string) (saslReply, error) {
-	header := make([]byte, saslHeaderLen)
-	header[0], header[1] = saslRequestMagic, opcode
-	binary.BigEndian.PutUint16(header[2:], uint16(len(key)))
-	binary.BigEndian.PutUint32(header[8:], uint32(len(key)+len(value)))
-	if _, err := c.Write(append(header, key+value...)); err != nil {
-		return saslReply{}, err
+func sendSASLRequest(c net.Conn, opcode byte, key, value string) (BinaryReply, error) {
+	reply, err := SendBinaryRequest(c, opcode, key, value, maxLoginReply)
+	if errors.Is(err, errNotBinary) {
+		err = fmt.Errorf("%w: use the --listen address of a node or gateway", err)
 	}
-	if _, err := io.ReadFull(c, header); err != nil {
-		return saslReply{}, err
-	}
-	size := binary.BigEndian.Uint32(header[8:])
-	if header[0] != saslResponseMagic || size > maxLoginReply {
-		return saslReply{}, errors.New(
-			"the server does not speak the memcached binary protocol: use the --listen address of a node or gateway")
-	}
-	body := make([]byte, size)
-	_, err := io.ReadFull(c, body)
-	return saslReply{
-		status:      binary.BigEndian.Uint16(header[6:]),
-		text:        string(body),
-		fingerprint: binary.BigEndian.Uint64(header[16:]),
-	}, err
+	return reply, err
 }
 
 // sendTextRequest sends a request and reads one line, byte by byte, so that nothing after it is

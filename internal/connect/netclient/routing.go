@@ -1,19 +1,15 @@
 package netclient
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
-	"time"
 
 	"unkai/internal/core/ring"
 	"unkai/internal/core/routes"
@@ -107,26 +103,14 @@ func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
 	return nil
 }
 
-// FetchRoutes returns the routing table of the node at addr. It returns nil for a gateway, and for a server that is not
-// Unkai.
+// FetchRoutes returns the routing table of the node at addr, or nil for a gateway.
 func FetchRoutes(ctx context.Context, cfg *Config, addr string) (*routes.Table, error) {
-	c, err := Connect(ctx, cfg, addr)
-	if err != nil {
-		return nil, err
-	}
-	defer closeWithoutAlert(c)
-	if err := c.SetDeadline(time.Now().Add(connectTimeout)); err != nil {
-		return nil, err
-	}
-	if _, err := io.WriteString(c, "routes\r\n"); err != nil {
-		return nil, err
-	}
-	r := replyReader{Reader: bufio.NewReader(c)}
-	table, err := r.readRoutes()
-	if _, isUnknown := errors.AsType[*ServerError](err); isUnknown {
-		return nil, nil
-	}
-	return table, err
+	c := NewPinned(*cfg, addr)
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	err := c.refreshRoutes(ctx, c.view.Load().nodes[0])
+	return c.view.Load().table, err
 }
 
 // readRoutes reads the reply "VA LENGTH" and the table that follows it. It returns nil if the table is

@@ -3,9 +3,9 @@ package loader
 import (
 	"encoding/binary"
 	"fmt"
-	"io"
 	"time"
 
+	"unkai/internal/connect/netclient"
 	"unkai/internal/core/kv"
 )
 
@@ -15,9 +15,7 @@ import (
 
 // The parts of memcached's binary protocol that a get needs.
 const (
-	packetHeaderLen   = 24
-	magicRequest      = 0x80
-	magicResponse     = 0x81
+	opcodeGet         = 0
 	statusKeyNotFound = 1
 	// maxPacket is memcached's highest item size limit. It bounds the allocation for an invalid response.
 	maxPacket = 1 << 30
@@ -35,34 +33,16 @@ func (m *MemcachedReader) getBinary(k listedKey) error {
 	if err := m.binaryConn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return err
 	}
-	req := make([]byte, packetHeaderLen, packetHeaderLen+len(k.key))
-	req[0] = magicRequest                                   // The opcode that follows is 0, which means get
-	binary.BigEndian.PutUint16(req[2:], uint16(len(k.key))) // Key length
-	binary.BigEndian.PutUint32(req[8:], uint32(len(k.key))) // Body length
-	if _, err := m.binaryConn.Write(append(req, k.key...)); err != nil {
-		return err
-	}
-	head := req[:packetHeaderLen]
-	if _, err := io.ReadFull(m.binaryConn, head); err != nil {
-		return fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
-	}
-	extras := int(head[4]) // The bytes that precede the value; a hit has 4, with the flags
-	status := binary.BigEndian.Uint16(head[6:])
-	size := int(binary.BigEndian.Uint32(head[8:]))
-	if head[0] != magicResponse || size > maxPacket || size < extras {
-		return fmt.Errorf("unexpected response: %x", head)
-	}
-	body := make([]byte, size)
-	if _, err := io.ReadFull(m.binaryConn, body); err != nil {
-		return err
-	}
+	reply, err := netclient.SendBinaryRequest(m.binaryConn, opcodeGet, string(k.key), "", maxPacket)
 	switch {
-	case status == statusKeyNotFound:
+	case err != nil:
+		return fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
+	case reply.Status == statusKeyNotFound:
 		m.addMissing(k)
 		return nil
-	case status != 0 || extras != 4:
-		return fmt.Errorf("key %q: status %d: %q", k.key, status, body)
+	case reply.Status != 0 || len(reply.Extras) != 4: // The extras of a hit are its flags
+		return fmt.Errorf("key %q: status %d: %q", k.key, reply.Status, reply.Value)
 	}
-	m.addItem(k, kv.Item{Value: body[extras:], Flags: binary.BigEndian.Uint32(body), Expiry: 1000 * k.expiry})
+	m.addItem(k, kv.Item{Value: reply.Value, Flags: binary.BigEndian.Uint32(reply.Extras), Expiry: 1000 * k.expiry})
 	return nil
 }

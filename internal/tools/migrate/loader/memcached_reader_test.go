@@ -85,6 +85,7 @@ func serveBinaryGets(l net.Listener, items map[string]string) {
 		return
 	}
 	defer func() { _ = c.Close() }()
+	const packetHeaderLen, magicResponse = 24, 0x81
 	for head := make([]byte, packetHeaderLen); ; {
 		if _, err := io.ReadFull(c, head); err != nil {
 			return
