@@ -227,7 +227,6 @@ func (r *followRun) finish(err error, elapsed time.Duration) error {
 		Stored:          s.Counts.Stored,
 		Removed:         s.Counts.Removed,
 		Bytes:           s.Counts.Bytes,
-		ExpiryExtended:  s.Counts.ExpiryExtended,
 		ExpiryShortened: s.Counts.ExpiryShortened,
 	}
 	summary.addRedisReport(&report)

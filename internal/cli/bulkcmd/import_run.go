@@ -300,7 +300,6 @@ func formatImportSummary(summary *ImportSummary, rejections []loader.Rejection, 
 		{summary.CorruptBytes, "bytes were corrupt or missing; other replicas may have the keys"},
 		{summary.WithoutSiblings, "were stored without their siblings"},
 		{summary.WithoutTerms, "were stored without their index terms"},
-		{summary.ExpiryExtended, "expire on 2106-02-07: the protocol has no dates from 2100 until then"},
 		{summary.InvalidLines, "lines were invalid"},
 		{summary.Rejected, "keys were rejected"},
 	} {

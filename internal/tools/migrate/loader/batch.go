@@ -16,7 +16,8 @@ type batch struct {
 	keys  map[uint64]struct{} // hashes of the keys in it
 }
 
-// request is the write of one record. Not every server can store its siblings and index terms; see serverSupport.
+// request is the write of one record. Not every server can store its siblings and index terms; see
+// Loader.needsAllValues.
 type request struct {
 	op                 kv.Op
 	size               int   // Total size of the key and values
@@ -25,19 +26,10 @@ type request struct {
 	valueCount         int   // 0 if the key has no siblings
 	hasTooManySiblings bool
 	termsDropped       bool // the server cannot store the record's index terms
-	expiryExtended     bool // an expiration time was moved to unwritableEnd
 	expiryDropped      bool // the server cannot store the expiration time
 	isComparing        bool // The next attempt reads the key, to compare it with op
 	keepsTouch         bool // The next attempt replaces only the value; see worker.mayBeTouched
 }
-
-// The text protocol has no way to write the seconds from unwritableStart (the year 2100) up to unwritableEnd
-// (February 2106): Unkai reads them as negative 32-bit numbers. The loader extends an expiration time within this
-// range to unwritableEnd, so that the key does not expire early.
-const (
-	unwritableStart = 4102444800
-	unwritableEnd   = 1 << 32
-)
 
 // lastMemcachedExpiry is in January 2038. memcached reads a later time as negative, and drops the key at once.
 const lastMemcachedExpiry = math.MaxInt32 * 1000
@@ -51,11 +43,9 @@ func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *req
 	}
 	explicitTerms, value := terms.SplitRawValue(r.Value)
 	req.termsDropped = len(explicitTerms) > 0
-	req.expiryExtended = isUnwritableExpiry(r.Expiry)
 	for i := range r.Siblings {
 		explicitTerms, _ := terms.SplitRawValue(r.Siblings[i].Value)
 		req.termsDropped = req.termsDropped || len(explicitTerms) > 0
-		req.expiryExtended = req.expiryExtended || isUnwritableExpiry(r.Siblings[i].Expiry)
 	}
 	req.termsDropped = req.termsDropped && !withAllValues
 	req.op = kv.Op{Kind: kv.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
@@ -105,19 +95,10 @@ func (b *batch) copyBytes(data []byte) []byte {
 
 // toWritableExpiry returns an expiration time that every server accepts.
 func toWritableExpiry(expiry int64) int64 {
-	switch {
-	case expiry < 0: // An operation would read it as a TTL
+	if expiry < 0 { // An operation would read it as a TTL
 		return 1
-	case isUnwritableExpiry(expiry):
-		return unwritableEnd * 1000
-	case (expiry-1)/1000+1 == unwritableStart: // a popular way to write "never"
-		return (unwritableStart - 1) * 1000
 	}
 	return expiry
-}
-
-func isUnwritableExpiry(expiry int64) bool {
-	return expiry > unwritableStart*1000 && expiry <= (unwritableEnd-1)*1000
 }
 
 // dropExpired removes the expired records and reports them. It keeps those that replace a known older value,

@@ -1,7 +1,7 @@
 // Package loader bulk-loads records into a cluster over the memcached meta protocol, and reads all
 // items of a running memcached.
 //
-// [serverSupport] describes which records the server can store whole. [ServerClock] tracks a server's clock.
+// Loader.needsAllValues decides which records the server can store whole. [ServerClock] tracks a server's clock.
 //
 // # Loading
 //

@@ -69,7 +69,7 @@ type Counts struct {
 	ExpiryShortened int64 `json:"shortened,omitempty"` // by the maximum TTL of a namespace
 	WithoutSiblings int64 `json:"several"`             // stored without their siblings
 	WithoutTerms    int64 `json:"no_terms"`            // stored without their index terms
-	ExpiryExtended  int64 `json:"extended"`            // expire in February 2106 instead of between 2100 and then
+	ExpiryExtended  int64 `json:"extended"`            // always 0; keeps a released JSON key
 }
 
 // Total returns the number of records that have an outcome.
@@ -220,7 +220,7 @@ func (l *Loader) Add(r *records.Record) error {
 	req := w.pending.addRecord(r, l.cfg.Overwrite, l.needsAllValues(r))
 	req.isComparing = l.cfg.DryRun
 	if l.memcached != "" && req.op.Expiry > lastMemcachedExpiry {
-		req.op.Expiry, req.expiryDropped, req.expiryExtended = 0, true, false
+		req.op.Expiry, req.expiryDropped = 0, true
 	}
 	if len(w.pending.items) < maxBatchItems && len(w.pending.bytes) < maxBatchBytes {
 		return l.err()

@@ -73,8 +73,7 @@ func TestMemcachedKeysKeepTheirTTLOnAnotherClock(t *testing.T) {
 
 func TestToWritableExpiry(t *testing.T) {
 	for expiry, want := range map[int64]int64{
-		0: 0, -5: 1, 1893456000001: 1893456000001, unwritableStart * 1000: (unwritableStart - 1) * 1000, unwritableStart*1000 + 1: unwritableEnd * 1000,
-		math.MaxUint32 * 1000: unwritableEnd * 1000, 5680281600000: 5680281600000, math.MaxInt64: math.MaxInt64,
+		0: 0, -5: 1, 1893456000001: 1893456000001, 4200000000000: 4200000000000, math.MaxInt64: math.MaxInt64,
 	} {
 		if got := toWritableExpiry(expiry); got != want {
 			t.Errorf("toWritableExpiry(%d) = %d, want %d", expiry, got, want)

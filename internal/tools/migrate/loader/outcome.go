@@ -81,7 +81,6 @@ func (l *Loader) reportStored(req *request, item *kv.Item, lostSiblings bool) {
 	count(&l.counts.WithoutSiblings, lostSiblings)
 	count(&l.counts.WithoutTerms, req.termsDropped)
 	count(&l.counts.WithoutExpiry, req.expiryDropped)
-	count(&l.counts.ExpiryExtended, req.expiryExtended)
 	count(&l.counts.ExpiryShortened, isShortened && item.Exists())
 	l.mu.Unlock()
 	l.report(Outcome{Key: req.op.Key, Kind: Stored, CAS: item.CAS, Expiry: item.Expiry})
