@@ -10,10 +10,11 @@ type opKind uint8
 const (
 	opGet opKind = iota
 	opSet
-	numOpKinds
+	opDelete
+	numOpKinds = opDelete // Counts the kinds that are measured
 )
 
-func (k opKind) String() string { return [...]string{"get", "set"}[k] }
+func (k opKind) String() string { return [...]string{"get", "set", "delete"}[k] }
 
 // requestEncoder builds requests from templates. Only the digits of the key, and the size and value
 // of a set, vary. It is immutable and shared by all sessions.
