@@ -4,9 +4,7 @@ package embedtest
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"testing"
 	"time"
@@ -14,6 +12,7 @@ import (
 	"unkai/embed"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/connect/adminclient"
 )
 
 const (
@@ -62,11 +61,9 @@ func NewCluster(t testing.TB, size int) []*embed.Node {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), clusterTimeout)
 	defer cancel()
-	transport := new(http.Transport)
-	defer transport.CloseIdleConnections()
 	for _, n := range nodes {
 		for {
-			err := checkStable(ctx, &http.Client{Transport: transport}, n.HTTPAddr(), size)
+			err := checkStable(ctx, n.HTTPAddr(), size)
 			if err == nil {
 				break
 			}
@@ -79,19 +76,10 @@ func NewCluster(t testing.TB, size int) []*embed.Node {
 }
 
 // checkStable returns nil if the node at addr reports that size nodes hold data and none is migrating.
-func checkStable(ctx context.Context, c *http.Client, addr string, size int) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/v1/nodes", nil)
+func checkStable(ctx context.Context, addr string, size int) error {
+	list, _, err := adminclient.Client{Address: addr}.Nodes(ctx)
 	if err != nil {
 		return err
-	}
-	resp, err := c.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	var list api.NodeList
-	if err := json.NewDecoder(resp.Body).Decode(&list); err != nil {
-		return fmt.Errorf("list the nodes: %s: %w", resp.Status, err)
 	}
 	attached := slices.DeleteFunc(list.Nodes, func(n api.Node) bool { return n.State != "attached" || n.Replicas == 0 })
 	minority := (min(size, list.Quorum.N) - 1) / 2 // Of a key's replicas
