@@ -12,8 +12,8 @@ import (
 
 // This file reads the settings that a backup saves: namespaces, indexes, users and job settings.
 
-// ReadClusterSettings reads the cluster's settings from the first node that has the current ones, and exports all of
-// them. If no node can confirm its settings, the result has MayBeOutdated set.
+// ReadClusterSettings reads the cluster's settings from the first node that has the current ones. If no node can
+// confirm its settings, the result has MayBeOutdated set.
 func ReadClusterSettings(
 	ctx context.Context, client adminclient.Client, nodes []string,
 ) (best *backup.Settings, firstErr error) {
@@ -24,15 +24,11 @@ func ReadClusterSettings(
 			firstErr = cmp.Or(firstErr, err)
 			continue
 		}
-		if s.IsWhole() {
+		if !s.MayBeOutdated {
 			return s, nil
 		}
-		if best == nil || !s.MayBeOutdated {
-			best = s
-		}
-		if s.MayBeOutdated {
-			unconfirmed++
-		}
+		best = cmp.Or(best, s)
+		unconfirmed++
 		if unconfirmed == maxUnconfirmedNodes {
 			break
 		}

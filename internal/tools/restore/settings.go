@@ -80,7 +80,7 @@ func hasHashTags(s *backup.Settings) bool {
 
 // selectSettings returns the settings that apply to the restored keys.
 func (t *Target) selectSettings(all *backup.Settings, backupPrefix string) *backup.Settings {
-	s := selectSettings(all, backupPrefix, t.Prefix)
+	s := selectByPrefix(all, backupPrefix, t.Prefix)
 	if len(t.Keys) == 0 {
 		return s
 	}
@@ -97,8 +97,8 @@ func (t *Target) selectSettings(all *backup.Settings, backupPrefix string) *back
 	return s
 }
 
-// selectSettings returns the settings that apply to the keys with both prefixes.
-func selectSettings(all *backup.Settings, backupPrefix, restorePrefix string) *backup.Settings {
+// selectByPrefix returns the settings that apply to the keys with both prefixes.
+func selectByPrefix(all *backup.Settings, backupPrefix, restorePrefix string) *backup.Settings {
 	s, prefix := *all, backupPrefix
 	if restorePrefix != "" {
 		s.Users, s.Throttle, s.AutoReplace = nil, 0, 0
@@ -263,36 +263,21 @@ func (t *Target) restoreIndexes(ctx context.Context, want, have *backup.Settings
 
 // restoreJobSettings sets the job throttle and automatic replacement, if they are off in the target.
 func (t *Target) restoreJobSettings(ctx context.Context, want, have *backup.Settings) {
-	for _, s := range []struct {
-		what                 string
-		saved, isSet, differ bool
-		action               api.JobAction
-	}{
-		{
-			what:   fmt.Sprintf("the job throttle (%s per second)", humanize.Bytes(want.Throttle)),
-			saved:  want.Throttle != 0,
-			isSet:  have.Throttle != 0,
-			differ: want.Throttle != have.Throttle,
-			action: api.JobAction{Action: "throttle", Throttle: want.Throttle},
-		},
-		{
-			what:   fmt.Sprintf("auto-replace (after %v)", time.Duration(want.AutoReplace*float64(time.Second))),
-			saved:  want.AutoReplace != 0,
-			isSet:  have.AutoReplace != 0,
-			differ: want.AutoReplace != have.AutoReplace,
-			action: api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &want.AutoReplace},
-		},
-	} {
+	restore := func(what string, saved, current float64, action api.JobAction) {
 		switch {
-		case !s.saved || !s.differ:
-		case s.isSet:
-			t.notef("not restoring %s, because the cluster has its own value", s.what)
+		case saved == 0 || saved == current:
+		case current != 0:
+			t.notef("not restoring %s, because the cluster has its own value", what)
 		default:
-			if err := applySetting(ctx, t, s.what, adminclient.ControlJob, s.action); err != nil {
-				t.skipped = append(t.skipped, err)
-			}
+			t.skipped = append(t.skipped, applySetting(ctx, t, what, adminclient.ControlJob, action))
 		}
 	}
+	throttle := fmt.Sprintf("the job throttle (%s per second)", humanize.Bytes(want.Throttle))
+	restore(throttle, float64(want.Throttle), float64(have.Throttle),
+		api.JobAction{Action: "throttle", Throttle: want.Throttle})
+	autoReplace := fmt.Sprintf("auto-replace (after %v)", time.Duration(want.AutoReplace*float64(time.Second)))
+	restore(autoReplace, want.AutoReplace, have.AutoReplace,
+		api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &want.AutoReplace})
 }
 
 // reportRemovedSettings reports what a restore into the backed-up cluster leaves alone. An operator has
