@@ -10,7 +10,7 @@ import (
 )
 
 // A backup measures the round trip to each node. It prefers the nearest nodes, and reads more parts at a time if
-// the cluster is far away. See docs/decisions/backup-and-import.md.
+// the cluster is far away, because round trips would otherwise determine its duration.
 
 const (
 	// minConcurrency is the number of parts that are read concurrently within one data center. It
@@ -117,11 +117,14 @@ func (s *Source) skipFailedNodes(nodes []string) []string {
 	})
 }
 
-func (s *Source) recordFailure(node string) {
+func (s *Source) recordFailure(node string, isUnreachable bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failedAt == nil {
-		s.failedAt = map[string]time.Time{}
+		s.failedAt, s.unreachableAt = map[string]time.Time{}, map[string]time.Time{}
 	}
 	s.failedAt[node] = time.Now()
+	if isUnreachable {
+		s.unreachableAt[node] = time.Now()
+	}
 }

@@ -104,12 +104,12 @@ func TestFirstAttemptsAvoidFailedNodes(t *testing.T) {
 		s := &Source{Nodes: strings.Split("abcd", "")}
 		s.nearNodes, s.farNodes = s.Nodes[:2], s.Nodes[2:]
 		for i, want := range []string{"b", "cd", "d", "ab"} {
-			if s.recordFailure(s.Nodes[i]); pickedNodes(s, false) != want {
+			if s.recordFailure(s.Nodes[i], false); pickedNodes(s, false) != want {
 				t.Errorf("after the failure of %q: got %s, want %s", s.Nodes[:i+1], pickedNodes(s, false), want)
 			}
 		}
 		time.Sleep(avoidFailedFor)
-		if s.recordFailure("b"); pickedNodes(s, false) != "a" {
+		if s.recordFailure("b", false); pickedNodes(s, false) != "a" {
 			t.Errorf("got %s, want the near node whose failure is old", pickedNodes(s, false))
 		}
 	})

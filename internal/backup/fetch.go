@@ -113,7 +113,6 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 			lastProgress = time.Now()
 			continue
 		}
-		s.recordFailure(node)
 		gaps.recordFailure(node, err, q.FirstHash != from)
 		switch {
 		case q.FirstHash != from:

@@ -72,19 +72,11 @@ func (f *gapFilter) prepareAttempt(isRetry bool) (node string) {
 // A clusterError comes from a node that has responded, but usually cannot read the next keys. After any other
 // error, the node counts as unreachable.
 func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
-	if _, hasResponded := errors.AsType[clusterError](err); hasResponded {
-		if madeProgress || f.failingSince.IsZero() {
-			f.failingSince = time.Now()
-		}
-		return
+	_, hasResponded := errors.AsType[clusterError](err)
+	f.source.recordFailure(node, !hasResponded)
+	if hasResponded && (madeProgress || f.failingSince.IsZero()) {
+		f.failingSince = time.Now()
 	}
-	s := f.source
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.unreachableAt == nil {
-		s.unreachableAt = map[string]time.Time{}
-	}
-	s.unreachableAt[node] = time.Now()
 }
 
 // handleGap writes a Gap to the receiver, or returns errUnconfirmedGap. A single unreadable key needs no

@@ -186,7 +186,7 @@ func TestPartsRecordFailuresConcurrently(t *testing.T) {
 	s := &Source{Nodes: []string{"a", "b"}, nearNodes: []string{"a", "b"}}
 	var parts sync.WaitGroup
 	for range 4 {
-		parts.Go(func() { s.recordFailure("a") })
+		parts.Go(func() { s.recordFailure("a", false) })
 		parts.Go(func() { s.pickNode(false) })
 		parts.Go(func() { (&gapFilter{source: s}).recordFailure("a", errInjected, false) })
 		parts.Go(func() { (&gapFilter{source: s}).pickWitness() })

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"slices"
 
@@ -366,4 +367,16 @@ func mergeRanges(a, b []Range) (out []Range) {
 		out = append(out, r)
 	}
 	return out
+}
+
+// keys yields the readable keys, and closes the Iterator. Any problems are in it.corruption afterwards.
+func (it *Iterator) keys() iter.Seq[*kv.Listed] {
+	return func(yield func(*kv.Listed) bool) {
+		defer func() { _ = it.Close() }() // only read
+		for k, err := it.Next(); err == nil; k, err = it.Next() {
+			if !yield(k) {
+				return
+			}
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"unkai/internal/base/prefixes"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
 )
@@ -74,38 +75,12 @@ func (l *Loss) isLarge() bool {
 	return hasShrunkBy(4, minVanished) || hasShrunkBy(2, 1)
 }
 
-// prefixTable maps a key to the value of its longest prefix.
-type prefixTable[V any] struct {
-	values  map[string]V
-	lengths []int // Of the prefixes, in ascending order
-}
-
-func newPrefixTable[V any](values map[string]V) prefixTable[V] {
-	var lengths []int
-	for prefix := range values {
-		lengths = append(lengths, len(prefix))
-	}
-	slices.Sort(lengths)
-	return prefixTable[V]{values, slices.Compact(lengths)}
-}
-
-// find returns zero values if no prefix matches.
-func (t prefixTable[V]) find(key []byte) (prefix []byte, value V) {
-	for _, n := range slices.Backward(t.lengths) {
-		prefix = key[:min(n, len(key))]
-		if value, exists := t.values[string(prefix)]; exists {
-			return prefix, value
-		}
-	}
-	return nil, value
-}
-
 // lossCounter compares the parts of an earlier backup with those of an update. It is safe for concurrent use.
 type lossCounter struct {
 	earlier *Directory
 	// isCache has the namespaces of both backups, so that a namespace counts even if it was removed with its keys.
-	isCache prefixTable[bool]
-	flushes prefixTable[uint32] // See Settings.Flushes
+	isCache prefixes.Table[bool]
+	flushes prefixes.Table[uint32] // See Settings.Flushes
 
 	mu     sync.Mutex
 	counts map[KeyClass]*Loss
@@ -120,15 +95,15 @@ func newLossCounter(earlier *Directory, current *Settings) *lossCounter {
 	}
 	return &lossCounter{
 		earlier: earlier,
-		isCache: newPrefixTable(isCache),
-		flushes: newPrefixTable(current.flushes()),
+		isCache: prefixes.NewTable(isCache),
+		flushes: prefixes.NewTable(current.flushes()),
 		counts:  map[KeyClass]*Loss{},
 	}
 }
 
 // isFlushed reports whether a flush is known to have covered a key since the earlier backup started.
 func (c *lossCounter) isFlushed(key []byte) bool {
-	_, epoch := c.flushes.find(key)
+	_, epoch := c.flushes.Find(key)
 	started := c.earlier.Manifest.FirstEpoch
 	return started != 0 && epoch > started
 }
@@ -141,7 +116,7 @@ func (c *lossCounter) countPart(part int, dir *Directory, files []manifestEntry,
 	}
 	counts := map[KeyClass]*Loss{}
 	countOf := func(k *kv.Listed) *Loss { // It returns nil for a key that may vanish
-		prefix, isCache := c.isCache.find(k.Key)
+		prefix, isCache := c.isCache.Find(k.Key)
 		hasTTL := k.Item.Expiry != 0
 		if isCache || (hasTTL && k.Item.Expiry <= now) {
 			return nil
@@ -216,9 +191,8 @@ func (c *lossCounter) judge() (large []*Loss, carried []Shrinkage) {
 // visitKeys passes the readable keys of a part's files to visit, which must not keep them.
 func (d *Directory) visitKeys(part int, files []manifestEntry, visit func(*kv.Listed)) {
 	it := d.newPartIterator(part, files)
-	defer func() { _ = it.Close() }() // only read
 	it.reusesKey = true
-	for k, err := it.Next(); err == nil; k, err = it.Next() {
+	for k := range it.keys() {
 		visit(k)
 	}
 }

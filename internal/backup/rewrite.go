@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -62,12 +61,12 @@ func (u *Updater) rewritePart(ctx context.Context, part int, existing []manifest
 		u.stagePart(part, nil)
 		u.counts[part] = KeyCounts{Previous: p.counts.Previous, Total: p.counts.Previous}
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
+	u.manifestMu.Lock()
+	defer u.manifestMu.Unlock()
 	if isReplaced {
-		u.repaired = append(u.repaired, p.problems...)
+		u.Repaired = append(u.Repaired, p.problems...)
 	} else {
-		u.unrepaired = append(u.unrepaired, p.problems...)
+		u.Unrepaired = append(u.Unrepaired, p.problems...)
 	}
 	return nil
 }
@@ -100,13 +99,12 @@ func (p *partWriter) inspectExisting() {
 		return
 	}
 	it := p.dir.newPartIterator(p.part, p.existing)
-	defer func() { _ = it.Close() }() // only read
 	it.OnGap = func(g *Gap) {
 		if !g.HasEarlierData {
 			p.neverSaved = append(p.neverSaved, *g)
 		}
 	}
-	for _, err := it.Next(); err == nil; _, err = it.Next() {
+	for range it.keys() {
 		p.counts.Previous++
 	}
 	p.problems = it.corruption.Problems
@@ -159,18 +157,9 @@ func (p *partWriter) copyEarlierKeys(ranges Ranges) error {
 		return nil
 	}
 	it := p.dir.newPartIterator(p.part, p.existing)
-	defer func() { _ = it.Close() }() // only read
 	it.OnGap = func(*Gap) {}
 	var copied []uint64
-	for {
-		k, err := it.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil { // The files may have become corrupt since inspectExisting
-			p.problems = it.corruption.Problems
-			break
-		}
+	for k := range it.keys() {
 		if _, isSettled := p.settled[k.Hash]; isSettled || !ranges.Contains(k.Hash) {
 			continue
 		}
@@ -179,6 +168,9 @@ func (p *partWriter) copyEarlierKeys(ranges Ranges) error {
 		if err := p.out.WriteKey(k); err != nil {
 			return err
 		}
+	}
+	if len(it.corruption.Problems) > 0 { // The files may have become corrupt since inspectExisting
+		p.problems = it.corruption.Problems
 	}
 	for _, hash := range copied {
 		p.settled[hash] = struct{}{}

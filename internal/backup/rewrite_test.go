@@ -142,13 +142,13 @@ func TestDamagedFileIsKeptForGaps(t *testing.T) {
 			return respond("0..max " + test.response), err
 		}
 		must(t, update(t, u, path))
-		isKept, reported, other := test.want == "", u.Repaired(), u.Unrepaired()
+		isKept, reported, other := test.want == "", u.Repaired, u.Unrepaired
 		if isKept {
 			reported, other = other, reported
 		}
 		if exists(path, firstFile) != isKept || !matchesProblems(reported, firstFile) || len(other) > 0 {
 			t.Errorf("%s: the files are %s; repaired %q but not %q",
-				name, listEntries(t, path), u.Repaired(), u.Unrepaired())
+				name, listEntries(t, path), u.Repaired, u.Unrepaired)
 		}
 		got, _ := listKeysAndGaps(t, path)
 		if counts := u.KeyCounts(); isKept && counts.Total != counts.Previous || !isKept && got != test.want {

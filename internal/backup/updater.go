@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,8 +27,12 @@ type Updater struct {
 	Losses         []*Loss
 	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
 	Workers int
+	// Repaired has the problems that the update has found in the directory and fixed. Unrepaired has those of the parts
+	// that it left unchanged, because their corrupt files may hold the last copy of the keys in a Gap. Read both only
+	// after Update.
+	Repaired, Unrepaired []Problem
 
-	done, parts, keys, bytes atomic.Int64
+	done, keys, bytes atomic.Int64
 
 	startedAt  int64               // Unix milliseconds
 	firstEpoch uint32              // see Manifest.FirstEpoch
@@ -39,16 +42,14 @@ type Updater struct {
 
 	lossCounters []*lossCounter
 
-	mu         sync.Mutex // guards the following, and the manifest while parts are read
+	manifestMu sync.Mutex // guards the following, and the manifest and the problems while parts are read
 	dirty      bool       // the manifest has unsaved changes
 	obsolete   []string   // files to delete once the saved manifest does not list them
-	repaired   []Problem  // see Repaired
-	unrepaired []Problem
 }
 
 // Progress returns how many of the parts are done, and the keys and bytes read from the cluster.
 func (u *Updater) Progress() (done, parts, keys, bytes int64) {
-	return u.done.Load(), u.parts.Load(), u.keys.Load(), u.bytes.Load()
+	return u.done.Load(), int64(u.Parts), u.keys.Load(), u.bytes.Load()
 }
 
 // KeyCounts compares the directory's keys with those that it had before. Call it after Update.
@@ -60,21 +61,6 @@ func (u *Updater) KeyCounts() (sum KeyCounts) {
 		sum.Removed += c.Removed
 	}
 	return sum
-}
-
-// Repaired returns the problems that the update found in the directory and fixed.
-func (u *Updater) Repaired() []Problem {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return slices.Clone(u.repaired)
-}
-
-// Unrepaired returns the problems of the parts that were left unchanged, because their corrupt files may hold the
-// last copy of the keys in a Gap.
-func (u *Updater) Unrepaired() []Problem {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return slices.Clone(u.unrepaired)
 }
 
 const (
@@ -140,9 +126,8 @@ func (u *Updater) startUpdate() error {
 		u.describeUpdate(m)
 		m.FirstEpoch = u.firstEpoch
 	}
-	u.repaired = append(u.repaired, d.problems...)
+	u.Repaired = append(u.Repaired, d.problems...)
 	d.problems = nil
-	u.parts.Store(int64(m.Parts))
 	return d.saveManifest()
 }
 
@@ -180,8 +165,8 @@ func (u *Updater) updateParts(ctx context.Context) error {
 
 // saveCheckpoint saves the manifest, and then deletes the files that it no longer lists.
 func (u *Updater) saveCheckpoint() error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
+	u.manifestMu.Lock()
+	defer u.manifestMu.Unlock()
 	if !u.dirty {
 		return nil
 	}
@@ -196,8 +181,8 @@ func (u *Updater) saveCheckpoint() error {
 // stagePart sets the files that a part will have after the commit. Without files, the part stays as it is. The next
 // saveCheckpoint saves that.
 func (u *Updater) stagePart(part int, files []manifestEntry) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
+	u.manifestMu.Lock()
+	defer u.manifestMu.Unlock()
 	m := &u.Dir.Manifest
 	u.markObsolete(m.Staged[part])
 	m.Staged[part] = files

@@ -248,17 +248,14 @@ func TestUpdaterIsSafeForConcurrentUse(t *testing.T) {
 		must(t, u.startUpdate())
 		var callers sync.WaitGroup
 		var isDone atomic.Bool
-		for _, call := range []func(){
-			func() { u.Repaired() }, func() { u.Unrepaired() }, func() { _ = u.saveCheckpoint() },
-		} {
-			callers.Go(func() {
-				for call(); !isDone.Load(); call() {
-					runtime.Gosched()
-				}
-			})
-		}
+		callers.Go(func() {
+			for !isDone.Load() {
+				_ = u.saveCheckpoint() // Only its accesses matter
+				runtime.Gosched()
+			}
+		})
 		err := u.updateParts(t.Context())
-		problems := slices.Concat(u.Repaired(), u.Unrepaired())
+		problems := slices.Concat(u.Repaired, u.Unrepaired)
 		isDone.Store(true)
 		callers.Wait()
 		must(t, err, u.Dir.Close())

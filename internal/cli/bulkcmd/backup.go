@@ -363,11 +363,11 @@ func updateDirectory(ctx context.Context, app *command.App, run *backup.Updater)
 		ChangedKeys:      counts.Changed,
 		RemovedKeys:      counts.Removed,
 		LostMostKeys:     len(run.Losses) > 0,
-		Repaired:         run.Repaired(),
+		Repaired:         run.Repaired,
 		UsersWithoutHash: run.Settings.UsersWithoutHash(),
 		Gaps:             run.Gaps.Groups(),
 	}
-	for _, p := range run.Unrepaired() {
+	for _, p := range run.Unrepaired {
 		app.PrintNote("%s; its part was not updated, because it may hold the last copy of some keys", p)
 	}
 	for _, p := range summary.Repaired {

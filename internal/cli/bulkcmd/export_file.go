@@ -52,8 +52,9 @@ func checkExportDrop(oldPath, newPath string) error {
 	if err != nil {
 		return err
 	}
-	if err := backup.CheckDrop(before, after); err != nil {
-		return fmt.Errorf("%w\nif that is intended, pass --allow-shrink to replace %s", err, oldPath)
+	if 2*after < before {
+		return fmt.Errorf("most keys have gone: there were %d, and there are %d now\n"+
+			"if that is intended, pass --allow-shrink to replace %s", before, after, oldPath)
 	}
 	return nil
 }

@@ -133,7 +133,7 @@ func (j *backupJob) run(ctx context.Context) (err error) {
 		}
 		return err
 	}
-	if problems := update.Repaired(); len(problems) > 0 {
+	if problems := update.Repaired; len(problems) > 0 {
 		j.sim.fail(fmt.Errorf("an earlier run has left a corrupt backup: %v", problems))
 	}
 	if gaps := from.Gaps.Groups(); len(gaps) > 0 {
