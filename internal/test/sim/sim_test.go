@@ -148,7 +148,8 @@ func checkResult(t *testing.T, r *sim.Result, seed uint64) {
 		if err == nil {
 			err = errors.Join(v.WriteHTML(f), f.Close())
 		}
-		t.Errorf("%d operations are not linearizable (timed out: %v), keys %q; see %s (%v)", r.History.Len(), v.TimedOut, r.History.NonLinearizableKeys(time.Second), path, err)
+		t.Errorf("%d operations are not linearizable (timed out: %v); see %s (%v)",
+			r.History.Len(), v.TimedOut, path, err)
 	}
 }
 

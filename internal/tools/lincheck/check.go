@@ -120,21 +120,6 @@ func (h *History) Check(limit time.Duration) Result {
 	return Result{Linearizable: res == porcupine.Ok, TimedOut: res == porcupine.Unknown, model: m, info: info}
 }
 
-// NonLinearizableKeys returns the keys whose operations are not linearizable. It checks each key
-// for at most limit.
-func (h *History) NonLinearizableKeys(limit time.Duration) (keys []string) {
-	h.mu.Lock()
-	ops := slices.Clone(h.ops)
-	h.mu.Unlock()
-	for _, part := range partitionByKey(ops) {
-		if porcupine.CheckOperationsTimeout(newModel(), part, limit) == porcupine.Illegal {
-			keys = append(keys, string(part[0].Input.(kv.Op).Key))
-		}
-	}
-	slices.Sort(keys)
-	return keys
-}
-
 // WriteHTML writes a visualization of the history and of where linearization fails.
 func (v Result) WriteHTML(w io.Writer) error { return porcupine.Visualize(v.model, v.info, w) }
 
