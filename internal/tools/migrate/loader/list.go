@@ -13,7 +13,7 @@ import (
 // ListPage returns one page of the cluster's keys. It retries for RetryTimeout, and is safe for concurrent use.
 func (l *Loader) ListPage(q *kv.List) (kv.Page, error) {
 	for start := time.Now(); ; {
-		page, err := l.lister().ListPage(l.ctx, q)
+		page, err := l.lister.ListPage(l.ctx, q)
 		isPermanent := errors.Is(err, netclient.ErrDenied) || errors.Is(err, netclient.ErrOldServer) ||
 			errors.Is(err, netclient.ErrOtherCluster)
 		switch {
@@ -33,22 +33,10 @@ func (l *Loader) ListPage(q *kv.List) (kv.Page, error) {
 // IsEmpty reports whether the cluster certainly has no keys.
 func (l *Loader) IsEmpty() bool {
 	for q := (kv.List{Limit: 1}); ; {
-		page, err := l.lister().ListPage(l.ctx, &q)
+		page, err := l.lister.ListPage(l.ctx, &q)
 		if err != nil || len(page.Keys) > 0 || page.Done {
 			return err == nil && len(page.Keys) == 0
 		}
 		q.First = page.Next
 	}
-}
-
-// lister returns the client for listings, which Close closes.
-func (l *Loader) lister() *netclient.Client {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.listClient == nil {
-		cfg := l.cfg.Client
-		cfg.Addrs, cfg.DisableRouting, cfg.Conns = l.cfg.Endpoints, true, l.cfg.Connections
-		l.listClient = netclient.New(cfg)
-	}
-	return l.listClient
 }

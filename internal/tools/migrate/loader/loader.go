@@ -93,6 +93,7 @@ type Loader struct {
 	seed       maphash.Seed
 	workers    []*worker // a key's hash selects its worker
 	batchPool  sync.Pool
+	lister     *netclient.Client // For ListPage and IsEmpty; it connects on first use
 	running    sync.WaitGroup
 	unfinished sync.WaitGroup // The batches that workers have received
 
@@ -109,7 +110,6 @@ type Loader struct {
 	mu             sync.Mutex // Guards the following fields
 	counts         Counts
 	conflicts      []string
-	listClient     *netclient.Client
 	examples       []Rejection
 	fullNamespaces map[string]int
 }
@@ -125,6 +125,9 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 	if err := l.readClusterStats(ctx); err != nil {
 		return nil, err
 	}
+	listing := cfg.Client
+	listing.Addrs, listing.DisableRouting, listing.Conns = cfg.Endpoints, true, cfg.Connections
+	l.lister = netclient.New(listing)
 	l.ctx, l.fail = context.WithCancelCause(ctx)
 	for _, w := range l.workers {
 		l.running.Go(w.run)
@@ -257,9 +260,7 @@ func (l *Loader) Close() error {
 		close(w.queue)
 	}
 	l.running.Wait()
-	if l.listClient != nil {
-		_ = l.listClient.Close() // It only reads
-	}
+	_ = l.lister.Close() // It only reads
 	if err == nil && l.memcached != "" && !l.cfg.DryRun {
 		err = l.countEvictions()
 	}
