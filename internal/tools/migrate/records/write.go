@@ -77,7 +77,8 @@ func appendText(b []byte, name string, text []byte) []byte {
 	return appendString(append(b, `":`...), text)
 }
 
-// appendString appends UTF-8 text as a JSON string.
+// appendString appends UTF-8 text as a JSON string. With jsontext.AppendQuote and api.EscapeControls instead, an export
+// of short values takes about 40 % more CPU time.
 func appendString(b, text []byte) []byte {
 	b = append(b, '"')
 	from := 0 // The start of the text that is not yet appended
