@@ -5,6 +5,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 // sharedServer returns a fake server that holds an application's key, and a workload for it.
@@ -67,6 +69,14 @@ func TestFailedCleanupIsReported(t *testing.T) {
 	l.Endpoints = []string{newFakeServer().start(t)} // rejects delete
 	if r, err := Run(t.Context(), l); r == nil || err == nil || !strings.Contains(err.Error(), "key:unkai-bench-") {
 		t.Errorf("report %v, error %v", r, err)
+	}
+}
+
+func TestRunThatWroteNothingNeedsNoCleanup(t *testing.T) {
+	_, l := sharedServer(t, nil)
+	l.Endpoints = []string{testenv.RefusingAddr(t)}
+	if _, err := Run(t.Context(), l); err == nil || strings.Contains(err.Error(), "failed to delete") {
+		t.Errorf("got the error %v", err)
 	}
 }
 
