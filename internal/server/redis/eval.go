@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/compiled"
 	"unkai/internal/telemetry/activity"
 )
 
@@ -52,7 +53,7 @@ type scriptRunner struct {
 	clock   *microClock
 }
 
-func (r scriptRunner) load(source []byte) (sha string, run Script, err error) {
+func (r scriptRunner) load(source []byte) (*compiled.Script, error) {
 	return r.scripts.Load(source, r.memory)
 }
 
@@ -61,14 +62,14 @@ func (r scriptRunner) load(source []byte) (sha string, run Script, err error) {
 func (r scriptRunner) run(s *scriptCall, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
 	r.running <- struct{}{}
 	defer func() { <-r.running }()
-	run := r.scripts.Lookup(s.sha)
-	if run == nil {
+	script := r.scripts.Lookup(s.sha)
+	if script == nil {
 		var err error
-		if _, run, err = r.load(s.source); err != nil {
+		if script, err = r.load(s.source); err != nil {
 			return resp.Error(err.Error()), false
 		}
 	}
-	return run(s.keys, s.args, r.memory, call)
+	return script.Run(s.keys, s.args, r.memory, call)
 }
 
 // HandleEval handles EVAL, EVALSHA and their read-only variants.
@@ -118,23 +119,13 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 		return nil, resp.Error("ERR Number of keys can't be greater than number of args")
 	}
 	cmd := rediscmd.Lookup(args[0])
-	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: !cmd.Writes()}
-	var usesFirstKey bool // The compiler has found that the script's first command uses KEYS[1]
-	if !strings.HasPrefix(cmd.Name, "evalsha") {
-		var err error
-		s.source = args[1]
-		if s.sha, _, err = c.s.queues.scripts.load(s.source); err != nil {
-			return nil, resp.Error(err.Error())
-		}
-		_, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha)
-	} else {
-		s.sha = strings.ToLower(string(args[1]))
-		s.source, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha)
-		if s.source == nil {
-			return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
-		}
+	script, err := c.findScript(cmd, args[1])
+	if err != nil {
+		return nil, resp.Error(err.Error())
 	}
-	if usesFirstKey && numKeys > 0 {
+	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: !cmd.Writes()}
+	s.sha, s.source, s.ignoresReplies = script.SHA, script.Source, script.IgnoresReplies
+	if script.UsesFirstKey && numKeys > 0 {
 		s.keyName = append([]byte{}, s.keys[0]...)
 		s.keyTime = c.s.readMicros()
 		return s, resp.Null
@@ -147,6 +138,19 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 		return nil, reply
 	}
 	return s, resp.Null
+}
+
+var errNoScript = frontend.ClientError("NOSCRIPT No matching script. Please use EVAL.")
+
+// findScript returns the script that the first argument of EVAL or EVALSHA holds or names.
+func (c *conn) findScript(cmd *rediscmd.Command, arg []byte) (*compiled.Script, error) {
+	if !strings.HasPrefix(cmd.Name, "evalsha") {
+		return c.s.queues.scripts.load(arg)
+	}
+	if script := c.s.Scripts.Lookup(string(arg)); script != nil {
+		return script, nil
+	}
+	return nil, errNoScript
 }
 
 func (s *scriptCall) requiredPermissions() access.Permission {
@@ -263,11 +267,11 @@ func (c *conn) RunScriptCommand(args [][]byte) resp.Value {
 	}
 	switch name := rediscmd.Keyword(args[1]); {
 	case name == "load" && len(args) == 3:
-		sha, _, err := c.s.queues.scripts.load(args[2])
+		script, err := c.s.queues.scripts.load(args[2])
 		if err != nil {
 			return resp.Error(err.Error())
 		}
-		return resp.String(sha)
+		return resp.String(script.SHA)
 	case name == "exists" && len(args) > 2:
 		var found []resp.Value
 		for _, sha := range args[2:] {

@@ -8,6 +8,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/compiled"
 )
 
 const makeLongString = "local s = ('a'):rep(1e6) "
@@ -17,7 +18,7 @@ func TestRunningScriptsCountAgainstAccount(t *testing.T) {
 	charges := make(chan int64, 10)
 	s := newTestServer(t, func(shared *frontend.Config, cfg *Config) {
 		shared.Memory = a
-		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
+		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run compiled.RunFunc) compiled.RunFunc {
 			return func(keys, args [][]byte, h *account.Consumer, call func([][]byte) resp.Value) (resp.Value, bool) {
 				return run(keys, args, h, func(command [][]byte) resp.Value {
 					charges <- a.Used()

@@ -17,30 +17,37 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/compiled"
 	"unkai/internal/telemetry/activity"
 )
 
 // wrappedScripts changes each script that an engine returns.
 type wrappedScripts struct {
 	Scripts
-	wrap func(Script) Script
+	wrap func(compiled.RunFunc) compiled.RunFunc
 }
 
-func (w wrappedScripts) Load(source []byte, memory *account.Consumer) (string, Script, error) {
-	sha, run, err := w.Scripts.Load(source, memory)
-	return sha, w.wrap(run), err
+func (w wrappedScripts) Load(source []byte, memory *account.Consumer) (*compiled.Script, error) {
+	script, err := w.Scripts.Load(source, memory)
+	return w.wrapScript(script), err
 }
 
-func (w wrappedScripts) Lookup(sha string) Script {
-	if run := w.Scripts.Lookup(sha); run != nil {
-		return w.wrap(run)
+func (w wrappedScripts) Lookup(sha string) *compiled.Script {
+	return w.wrapScript(w.Scripts.Lookup(sha))
+}
+
+func (w wrappedScripts) wrapScript(script *compiled.Script) *compiled.Script {
+	if script == nil {
+		return nil
 	}
-	return nil
+	wrapped := *script
+	wrapped.Run = w.wrap(script.Run)
+	return &wrapped
 }
 
 // delayPing makes a script's PING take one second.
 func delayPing(_ *frontend.Config, cfg *Config) {
-	cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
+	cfg.Scripts = wrappedScripts{cfg.Scripts, func(run compiled.RunFunc) compiled.RunFunc {
 		return func(
 			keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value,
 		) (resp.Value, bool) {
@@ -98,10 +105,10 @@ func TestDeadlineStopsScriptsAndTransactions(t *testing.T) {
 }
 
 func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
-	var compiled []weak.Pointer[Script]
+	var loaded []weak.Pointer[compiled.RunFunc]
 	s := newTestServer(t, func(_ *frontend.Config, cfg *Config) {
-		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
-			compiled = append(compiled, weak.Make(&run))
+		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run compiled.RunFunc) compiled.RunFunc {
+			loaded = append(loaded, weak.Make(&run))
 			return func(
 				keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value,
 			) (resp.Value, bool) {
@@ -112,7 +119,7 @@ func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
 	s.setIntercept(func(*kv.Op) *kv.Result {
 		s.server.Scripts.Flush()
 		runtime.GC()
-		for i, p := range compiled {
+		for i, p := range loaded {
 			if p.Value() != nil {
 				t.Errorf("script %d is still in memory", i)
 			}

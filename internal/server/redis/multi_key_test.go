@@ -6,9 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/compiled"
 )
 
 func TestCacheNamespacesAllowSeveralKeys(t *testing.T) {
@@ -210,4 +212,19 @@ func TestTransactionReportsErrorOfSplitCommand(t *testing.T) {
 		t.Errorf("EXEC returns %.200q", got)
 	}
 	c.Want("MGET small large", `*[ $"1" $nil ]`)
+}
+
+// flushedScripts empties its cache after each Load, as a concurrent SCRIPT FLUSH can.
+type flushedScripts struct{ Scripts }
+
+func (f flushedScripts) Load(source []byte, memory *account.Consumer) (*compiled.Script, error) {
+	defer f.Flush()
+	return f.Scripts.Load(source, memory)
+}
+
+func TestScriptWithSeveralKeysSurvivesScriptFlush(t *testing.T) {
+	flush := func(_ *frontend.Config, cfg *Config) { cfg.Scripts = flushedScripts{cfg.Scripts} }
+	c := newTestServer(t, allowNonAtomic, flush).pipe()
+	c.Want("EVAL redis.call('set','a',1);redis.call('set','b',2);return(3) 0", ":3")
+	c.Want("MGET a b", `*[ $"1" $"2" ]`)
 }

@@ -56,26 +56,17 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/compiled"
 	"unkai/internal/telemetry/activity"
 )
-
-// Script runs a compiled script, which sends its commands to call. If ok is false, the script has
-// failed and its changes must be discarded. The script charges memory while it runs.
-type Script = func(
-	keys, args [][]byte, memory *account.Consumer, call func(command [][]byte) resp.Value,
-) (reply resp.Value, ok bool)
 
 // Scripts compiles and caches scripts. It is an interface so that programs which embed a node do
 // not link the interpreter.
 type Scripts interface {
 	// Load returns an error whose text is a Redis error reply.
-	Load(source []byte, memory *account.Consumer) (sha string, run Script, err error)
-	// Lookup returns nil if the script is not cached.
-	Lookup(sha string) Script
-	// Source returns nil if the script is not cached.
-	// ignoresReplies means that its commands and result do not depend on the replies to its commands.
-	// usesFirstKey means that its first command is known to use KEYS[1].
-	Source(sha string) (source []byte, ignoresReplies, usesFirstKey bool)
+	Load(source []byte, memory *account.Consumer) (*compiled.Script, error)
+	// Lookup accepts a SHA-1 in any case. It returns nil if the script is not cached.
+	Lookup(sha string) *compiled.Script
 	Flush()
 }
 

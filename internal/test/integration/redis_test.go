@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/resp"
 	"unkai/internal/node"
 	"unkai/internal/server/redis"
+	"unkai/internal/server/redis/compiled"
 	"unkai/internal/test/redistest"
 )
 
@@ -142,15 +143,21 @@ type slowScripts struct {
 	pause time.Duration
 }
 
-func (s slowScripts) Lookup(sha string) redis.Script {
-	run := s.Scripts.Lookup(sha)
-	return func(keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value) (resp.Value, bool) {
+func (s slowScripts) Lookup(sha string) *compiled.Script {
+	cached := s.Scripts.Lookup(sha)
+	if cached == nil {
+		return nil
+	}
+	script := *cached
+	run := script.Run
+	script.Run = func(keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value) (resp.Value, bool) {
 		reply, ok := run(keys, args, memory, call)
 		if ok && string(keys[0]) == "slow" {
 			time.Sleep(s.pause)
 		}
 		return reply, ok
 	}
+	return &script
 }
 
 // The pipeline's worker leads the rounds of both keys, and another client waits for one of them. That client sends a

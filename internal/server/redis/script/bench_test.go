@@ -68,7 +68,7 @@ var benchmarkScripts = []struct {
 func BenchmarkScript(b *testing.B) {
 	for _, test := range benchmarkScripts {
 		b.Run(test.name, func(b *testing.B) {
-			_, run, err := NewEngine().Load([]byte(test.source), testMemory)
+			run, err := loadRun(NewEngine(), []byte(test.source), testMemory)
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -3,6 +3,8 @@ package script
 import (
 	"container/list"
 	"sync"
+
+	"unkai/internal/server/redis/compiled"
 )
 
 // cache holds compiled scripts up to a total size, and evicts the least recently used. Its key is the SHA-1
@@ -14,16 +16,7 @@ type cache struct {
 	size     int
 	bySHA    map[string]*list.Element
 	bySource map[string]*list.Element
-	recent   list.List // Of *cacheEntry, most recently used first
-}
-
-type cacheEntry struct {
-	sha            string
-	source         []byte
-	run            Script
-	ignoresReplies bool // The script's commands and result do not depend on the replies to its commands
-	usesFirstKey   bool // Its first command is known to use KEYS[1]
-	size           int
+	recent   list.List // Of *program, most recently used first
 }
 
 func newCache(capacity int) *cache {
@@ -34,51 +27,41 @@ func newCache(capacity int) *cache {
 	}
 }
 
-func (c *cache) findBySHA(sha string) *cacheEntry {
+func (c *cache) findBySHA(sha string) *compiled.Script {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.use(c.bySHA[sha])
 }
 
-func (c *cache) findBySource(source []byte) *cacheEntry {
+func (c *cache) findBySource(source []byte) *compiled.Script {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.use(c.bySource[string(source)])
 }
 
-// use marks an element as recently used, and returns its entry. Both may be nil. The caller holds c.mu.
-func (c *cache) use(element *list.Element) *cacheEntry {
+// use marks an element as recently used, and returns its script. Both may be nil. The caller holds c.mu.
+func (c *cache) use(element *list.Element) *compiled.Script {
 	if element == nil {
 		return nil
 	}
 	c.recent.MoveToFront(element)
-	return element.Value.(*cacheEntry)
+	return &element.Value.(*program).Script
 }
 
-func (c *cache) getSource(sha string) (source []byte, ignoresReplies, usesFirstKey bool) {
+func (c *cache) add(p *program) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if element := c.bySHA[sha]; element != nil {
-		entry := element.Value.(*cacheEntry)
-		return entry.source, entry.ignoresReplies, entry.usesFirstKey
-	}
-	return nil, false, false
-}
-
-func (c *cache) add(entry *cacheEntry) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.bySHA[entry.sha] != nil {
+	if c.bySHA[p.SHA] != nil {
 		return
 	}
-	element := c.recent.PushFront(entry)
-	c.bySHA[entry.sha] = element
-	c.bySource[string(entry.source)] = element
-	c.size += entry.size
+	element := c.recent.PushFront(p)
+	c.bySHA[p.SHA] = element
+	c.bySource[string(p.Source)] = element
+	c.size += p.size
 	for c.size > c.capacity {
-		oldest := c.recent.Remove(c.recent.Back()).(*cacheEntry)
-		delete(c.bySHA, oldest.sha)
-		delete(c.bySource, string(oldest.source))
+		oldest := c.recent.Remove(c.recent.Back()).(*program)
+		delete(c.bySHA, oldest.SHA)
+		delete(c.bySource, string(oldest.Source))
 		c.size -= oldest.size
 	}
 }

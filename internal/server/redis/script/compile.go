@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"unkai/internal/base/account"
-
 	"github.com/yuin/gopher-lua/ast"
 	"github.com/yuin/gopher-lua/parse"
+
+	"unkai/internal/base/account"
 )
 
 // The compiler walks gopher-lua's syntax tree and turns each node into a Go closure, which later runs on a machine.
@@ -70,10 +70,8 @@ func compileChunk(source []byte, usage *meter) (p *program, size int, err error)
 	c := &compiler{meter: usage, replies: new(replyUsage), alias: alias}
 	p = &program{budget: usage.budget}
 	p.main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
-	// With ignoresReplies, the server can run a script that uses several records as a transaction. With
-	// usesFirstKey, it can route the script without a trial run to find its key.
-	p.ignoresReplies = c.replies.ignoresReplies()
-	p.usesFirstKey = startsWithFirstKey(chunk)
+	p.IgnoresReplies = c.replies.ignoresReplies()
+	p.UsesFirstKey = startsWithFirstKey(chunk)
 	upvalueBytes := usage.allocated - parsed
 	const emptyScriptBytes = 1024
 	return p, emptyScriptBytes + 2*len(source) + tokens*compiledTokenBytes + upvalueBytes, nil

@@ -26,19 +26,8 @@ import (
 
 	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
+	"unkai/internal/server/redis/compiled"
 )
-
-// Script runs a compiled script. It is safe for concurrent use. It charges memory until it returns, and may
-// wait for other scripts, but never for the account.
-//
-// The function call executes a command. It must not block or run another script. If it returns an
-// error that starts with LimitExceeded, the execution ends even inside pcall.
-// If ok is false, the script failed and the caller must discard the effects of its commands.
-//
-// Script is an alias, so that a caller can declare the type without linking this package.
-type Script = func(
-	keys, args [][]byte, memory *account.Consumer, call func(command [][]byte) resp.Value,
-) (reply resp.Value, ok bool)
 
 // Engine holds the script cache of a process, and limits its concurrent executions. It is safe for concurrent use.
 type Engine struct {
@@ -56,53 +45,31 @@ func NewEngine() *Engine {
 
 // Load compiles and caches a script. It charges memory as an execution does. The text of an error is a Redis error
 // reply.
-func (e *Engine) Load(source []byte, memory *account.Consumer) (sha string, run Script, err error) {
+func (e *Engine) Load(source []byte, memory *account.Consumer) (*compiled.Script, error) {
 	if len(source) > maxSource {
-		return "", nil, errSource
+		return nil, errSource
 	}
-	if entry := e.cache.findBySource(source); entry != nil {
-		return entry.sha, entry.run, nil
+	if script := e.cache.findBySource(source); script != nil {
+		return script, nil
 	}
 	p, size, err := compile(source, e.budget, memory)
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
-	sha = hashSource(source)
-	p.sha = sha
-	e.cache.add(&cacheEntry{
-		sha:            sha,
-		source:         bytes.Clone(source),
-		run:            p.run,
-		ignoresReplies: p.ignoresReplies,
-		usesFirstKey:   p.usesFirstKey,
-		size:           size + 2*len(source), // The key of cache.bySource is a second copy
-	})
-	return sha, p.run, nil
+	p.SHA = hashSource(source)
+	p.Source = bytes.Clone(source)
+	p.Run = p.run
+	p.size = size + 2*len(source) // The key of cache.bySource is a second copy
+	e.cache.add(p)
+	return &p.Script, nil
 }
 
-// Lookup returns the cached script with the given hexadecimal SHA-1, or nil.
-func (e *Engine) Lookup(sha string) Script {
+// Lookup returns the cached script with the given hexadecimal SHA-1 in any case, or nil.
+func (e *Engine) Lookup(sha string) *compiled.Script {
 	if len(sha) != hex.EncodedLen(sha1.Size) {
 		return nil
 	}
-	entry := e.cache.findBySHA(sha)
-	if entry == nil { // Only a client's SHA-1 can have capitals
-		entry = e.cache.findBySHA(strings.ToLower(sha))
-	}
-	if entry == nil {
-		return nil
-	}
-	return entry.run
-}
-
-// Source returns the source of the cached script with the given SHA-1 in lower case, or nil. It also
-// reports whether the script's commands and result are independent of the replies to its commands, and
-// whether its first command is known to use KEYS[1].
-//
-// With ignoresReplies, the server can run a script that uses several records as a transaction. With
-// usesFirstKey, it can route the script without a trial run to find its key.
-func (e *Engine) Source(sha string) (source []byte, ignoresReplies, usesFirstKey bool) {
-	return e.cache.getSource(sha)
+	return e.cache.findBySHA(strings.ToLower(sha))
 }
 
 // Flush empties the cache. Scripts that were returned earlier remain valid.
@@ -116,14 +83,13 @@ func hashSource(source []byte) string {
 // internalError starts the reply for a bug in this package.
 const internalError = "ERR internal error in the script interpreter"
 
-// program is a compiled script.
+// program is a compiled script with its code.
 type program struct {
-	sha            string
-	main           *function
-	ignoresReplies bool
-	usesFirstKey   bool
-	isReadOnly     bool
-	budget         *budget
+	compiled.Script
+	main       *function
+	isReadOnly bool
+	budget     *budget
+	size       int // In the cache, in bytes
 }
 
 func (p *program) run(
@@ -142,7 +108,7 @@ func (p *program) run(
 		case limitError:
 			reply = resp.Error(cause.Error())
 		case luaError:
-			reply = resp.Error(fmt.Sprintf("%s script: %s, on @%s:%d.", m.describeThrown(), p.sha, chunkName, m.line))
+			reply = resp.Error(fmt.Sprintf("%s script: %s, on @%s:%d.", m.describeThrown(), p.SHA, chunkName, m.line))
 		default:
 			reply = resp.Error(fmt.Sprintf("%s: %v", internalError, cause))
 		}

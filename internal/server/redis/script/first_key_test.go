@@ -22,9 +22,8 @@ func TestStartsWithFirstKey(t *testing.T) {
 		`if ARGV[1] and redis.call("GET", KEYS[1]) then return 1 end`: false,
 		`local KEYS = ARGV local n = redis.call("INCR", KEYS[1])`:     false,
 	} {
-		sha, _, err := e.Load([]byte(source), testMemory)
-		if _, _, got := e.Source(sha); got != want || err != nil {
-			t.Errorf("%s: got %t and the error %v, want %t", source, got, err, want)
+		if script, err := e.Load([]byte(source), testMemory); err != nil || script.UsesFirstKey != want {
+			t.Errorf("%s: got %+v and the error %v, want %t", source, script, err, want)
 		}
 	}
 }

@@ -175,7 +175,7 @@ func TestLimitsUnderMemoryCap(t *testing.T) {
 		return
 	}
 	e := NewEngine()
-	_, hold, err := e.Load([]byte("local s = ('a'):rep(16e6) for i = 1, 100 do redis.call('yield') end"), testMemory)
+	hold, err := loadRun(e, []byte("local s = ('a'):rep(16e6) for i = 1, 100 do redis.call('yield') end"), testMemory)
 	if err != nil {
 		t.Fatal(err)
 	}

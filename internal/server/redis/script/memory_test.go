@@ -19,7 +19,7 @@ func TestRunsAreChargedUntilTheyEnd(t *testing.T) {
 	} {
 		a := account.New(0)
 		memory := a.NewConsumer(account.Shared, nil)
-		_, run, err := NewEngine().Load([]byte(source), memory)
+		run, err := loadRun(NewEngine(), []byte(source), memory)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestLargeRunsTakeSpareMemoryOrTakeTurns(t *testing.T) {
 			a.Add(test.used)
 			memory := a.NewConsumer(account.Shared, nil)
 			e := NewEngine()
-			_, large, err := e.Load([]byte(withLongString+"redis.call('hold') return #s:rep(8)"), memory)
+			large, err := loadRun(e, []byte(withLongString+"redis.call('hold') return #s:rep(8)"), memory)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -74,7 +74,7 @@ func TestLargeRunsTakeSpareMemoryOrTakeTurns(t *testing.T) {
 			if admitted.Load() != test.concurrent {
 				t.Errorf("%s: %d large runs hold memory, want %d", test.name, admitted.Load(), test.concurrent)
 			}
-			_, small, err := e.Load([]byte("return #('a'):rep(2e5)"), memory)
+			small, err := loadRun(e, []byte("return #('a'):rep(2e5)"), memory)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,6 +13,7 @@ import (
 
 	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
+	"unkai/internal/server/redis/compiled"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -43,7 +44,7 @@ func executeFake(command [][]byte) resp.Value {
 }
 
 func evaluate(e *Engine, source string) (resp.Value, bool) {
-	_, run, err := e.Load([]byte(source), testMemory)
+	run, err := loadRun(e, []byte(source), testMemory)
 	if err != nil {
 		return resp.Error(err.Error()), false
 	}
@@ -125,7 +126,7 @@ func TestNamesMatchRedis(t *testing.T) {
 func TestIndirectCallsObserveReplies(t *testing.T) {
 	for _, global := range []string{"type", "_G", "load", "loadstring", "xpcall", "coroutine"} {
 		p, _, err := compile([]byte("redis.call('ping') return "+global), newBudget(), testMemory)
-		if err != nil || p.ignoresReplies != (global == "type") {
+		if err != nil || p.IgnoresReplies != (global == "type") {
 			t.Errorf("%s: %+v, %v", global, p, err)
 		}
 	}
@@ -239,7 +240,7 @@ func FuzzSource(f *testing.F) {
 // FuzzLibrary reaches the library directly, because most mutated source does not parse.
 func FuzzLibrary(f *testing.F) {
 	e := NewEngine()
-	_, run, err := e.Load([]byte(`
+	run, err := loadRun(e, []byte(`
 		local a, b, n = ARGV[1], ARGV[2], tonumber(ARGV[3])
 		pcall(function() for _ in a:gmatch(b) do end end)
 		for _, library in ipairs{bit, cmsgpack, struct, math, string, table, {cjson.encode, loadstring, tonumber, select, unpack, next, cjson.decode}} do
@@ -259,4 +260,13 @@ func FuzzLibrary(f *testing.F) {
 		reply, _ := run(nil, [][]byte{[]byte(a), []byte(b), fmt.Append(nil, n)}, testMemory, executeFake)
 		checkNoInternalError(t, e, reply)
 	})
+}
+
+// loadRun compiles a script and returns the function that runs it.
+func loadRun(e *Engine, source []byte, memory *account.Consumer) (compiled.RunFunc, error) {
+	script, err := e.Load(source, memory)
+	if err != nil {
+		return nil, err
+	}
+	return script.Run, nil
 }
