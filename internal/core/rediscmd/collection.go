@@ -11,6 +11,7 @@ import (
 
 // This file holds what the commands for Redis lists, sets, sorted sets and hashes share. Such a collection is a
 // single encoded value (rediskey.Collection). A command addresses members by position, and stores a whole new value.
+// A member's detail is its score in a sorted set, and its field's value in a hash.
 
 // maxRepeatedPicks limits a reply whose size does not depend on the collection.
 // Without it, one short request with a negative count could exhaust the memory.
@@ -170,25 +171,56 @@ func (s span) at(i int, dir direction) int {
 	return s.start + i
 }
 
+// detailAt returns the detail of the member at a position, which may be -1.
+func (c *collection) detailAt(position int) resp.Value {
+	switch {
+	case position < 0:
+		return resp.Null
+	case c.Flags == hashType:
+		return resp.Bulk(c.FieldValue(position))
+	}
+	return resp.Double(c.Score(position))
+}
+
+// countScores returns how many of n details are scores, whose text needs memory.
+func (c *collection) countScores(n int) int {
+	if c.Flags == sortedSetType {
+		return n
+	}
+	return 0
+}
+
+// listEach returns one element for each requested member. describe gets the position -1 for a missing one.
+func (c *collection) listEach(members [][]byte, describe func(position int) resp.Value) resp.Value {
+	if !c.key.reserveElems(len(members), c.countScores(len(members))) {
+		return resp.Null
+	}
+	elems := make([]resp.Value, len(members))
+	for i, position := range c.findEach(members) {
+		elems[i] = describe(position)
+	}
+	return resp.Array(elems...)
+}
+
 // listMembers returns an array of n members, whose positions at supplies.
-func (c *collection) listMembers(n int, withScores bool, at func(int) int) resp.Value {
-	if !withScores {
+func (c *collection) listMembers(n int, withDetails bool, at func(int) int) resp.Value {
+	if !withDetails {
 		return resp.Array(c.listElems(n, 0, func(i int) resp.Value { return resp.Bulk(c.Member(at(i))) })...)
 	}
-	return resp.Pairs(c.listElems(2*n, n, func(i int) resp.Value {
+	return resp.Pairs(c.listElems(2*n, c.countScores(n), func(i int) resp.Value {
 		if i%2 == 0 {
 			return resp.Bulk(c.Member(at(i / 2)))
 		}
-		return resp.Double(c.Score(at(i / 2)))
+		return c.detailAt(at(i / 2))
 	})...)
 }
 
-func (c *collection) listSpan(s span, dir direction, withScores bool) resp.Value {
-	return c.listMembers(s.len(), withScores, func(i int) int { return s.at(i, dir) })
+func (c *collection) listSpan(s span, dir direction, withDetails bool) resp.Value {
+	return c.listMembers(s.len(), withDetails, func(i int) int { return s.at(i, dir) })
 }
 
-func (c *collection) listPositions(positions []int, withScores bool) resp.Value {
-	return c.listMembers(len(positions), withScores, func(i int) int { return positions[i] })
+func (c *collection) listPositions(positions []int, withDetails bool) resp.Value {
+	return c.listMembers(len(positions), withDetails, func(i int) int { return positions[i] })
 }
 
 func firstOrNull(array resp.Value) resp.Value {
@@ -254,16 +286,16 @@ func parsePicks(args [][]byte, hasOption bool) (count int64, failure resp.Value)
 	return count, resp.Null
 }
 
-// runRandMember returns SRANDMEMBER or ZRANDMEMBER.
-func runRandMember(flags uint32) RunFunc {
+// runRandMember returns SRANDMEMBER, ZRANDMEMBER or HRANDFIELD. option requests the details, and is "" for a set.
+func runRandMember(flags uint32, option string) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
-		withScores := flags == sortedSetType && len(args) == 4 && Keyword(args[3]) == "withscores"
-		count, failure := parsePicks(args, withScores)
+		withDetails := option != "" && len(args) == 4 && Keyword(args[3]) == option
+		count, failure := parsePicks(args, withDetails)
 		if failure.IsError() {
 			return failure
 		}
 		return k.withCollection(flags, func(c *collection) resp.Value {
-			picked := c.listPositions(k.pickRandom(c.Len(), count), withScores)
+			picked := c.listPositions(k.pickRandom(c.Len(), count), withDetails)
 			if len(args) == 2 {
 				return firstOrNull(picked)
 			}
@@ -280,4 +312,20 @@ func runRemove(c *collection, args [][]byte) resp.Value {
 	slices.Sort(positions)
 	positions = slices.Compact(positions)
 	return c.removeAt(positions, resp.Int(int64(len(positions))))
+}
+
+// runHasMember is SISMEMBER and HEXISTS.
+func runHasMember(c *collection, args [][]byte) resp.Value { return resp.Bool(c.Find(args[2]) >= 0) }
+
+// runGetDetail is ZSCORE and HGET.
+func runGetDetail(c *collection, args [][]byte) resp.Value { return c.detailAt(c.Find(args[2])) }
+
+// runGetDetails is ZMSCORE and HMGET.
+func runGetDetails(c *collection, args [][]byte) resp.Value { return c.listEach(args[2:], c.detailAt) }
+
+// runScanDetails returns ZSCAN or HSCAN. option omits the details.
+func runScanDetails(flags uint32, option string) RunFunc {
+	return requireType(flags, func(c *collection, args [][]byte) resp.Value {
+		return scanElements(c.listSpan(c.all(), forward, true /* withDetails */).Elems, 2 /* width */, option, args)
+	})
 }

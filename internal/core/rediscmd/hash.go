@@ -16,14 +16,6 @@ func requireHash(run func(*collection, [][]byte) resp.Value) RunFunc {
 	return requireType(hashType, run)
 }
 
-// fieldAt returns the value at a position, which may be -1.
-func (c *collection) fieldAt(position int) resp.Value {
-	if position < 0 {
-		return resp.Null
-	}
-	return resp.Bulk(c.FieldValue(position))
-}
-
 // setField stores a field at its position, or at the end if that is -1. It returns reply or an error.
 func (c *collection) setField(position int, name, value []byte, reply resp.Value) resp.Value {
 	replaced := span{position, position + 1}
@@ -80,76 +72,18 @@ func runHSetNX(c *collection, args [][]byte) resp.Value {
 	return c.setField(-1, args[2], args[3], resp.Int(1))
 }
 
-func runHGet(c *collection, args [][]byte) resp.Value { return c.fieldAt(c.Find(args[2])) }
-
-func runHMGet(c *collection, args [][]byte) resp.Value {
-	names := args[2:]
-	if !c.key.reserveElems(len(names), 0) {
-		return resp.Null
-	}
-	values := make([]resp.Value, len(names))
-	for i, position := range c.findEach(names) {
-		values[i] = c.fieldAt(position)
-	}
-	return resp.Array(values...)
-}
-
-// listFields returns the names of n fields, their values, or both. at supplies their positions.
-func (c *collection) listFields(n int, withNames, withValues bool, at func(int) int) []resp.Value {
-	width := 1
-	if withNames && withValues {
-		width = 2
-	}
-	return c.listElems(n*width, 0, func(i int) resp.Value {
-		if withNames && i%width == 0 {
-			return resp.Bulk(c.Member(at(i / width)))
-		}
-		return c.fieldAt(at(i / width))
-	})
-}
-
-func (c *collection) listAllFields(withNames, withValues bool) []resp.Value {
-	return c.listFields(c.Len(), withNames, withValues, func(i int) int { return i })
-}
-
 func runHGetAll(c *collection, _ [][]byte) resp.Value {
-	return resp.Map(c.asWholeReply().listAllFields(true, true)...)
+	return resp.Map(c.asWholeReply().listSpan(c.all(), forward, true /* withDetails */).Elems...)
 }
 
 func runHKeys(c *collection, _ [][]byte) resp.Value {
-	return resp.Array(c.asWholeReply().listAllFields(true, false)...)
+	return c.asWholeReply().listSpan(c.all(), forward, false /* withDetails */)
 }
 
 func runHVals(c *collection, _ [][]byte) resp.Value {
-	return resp.Array(c.asWholeReply().listAllFields(false, true)...)
+	return resp.Array(c.asWholeReply().listElems(c.Len(), 0, c.detailAt)...)
 }
-
-func runHExists(c *collection, args [][]byte) resp.Value { return resp.Bool(c.Find(args[2]) >= 0) }
 
 func runHStrLen(c *collection, args [][]byte) resp.Value {
-	return resp.Int(int64(len(runHGet(c, args).Bytes)))
-}
-
-func runHScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listAllFields(true, true), 2, "novalues", args)
-}
-
-func runHRandField(k *Key, args [][]byte) resp.Value {
-	withValues := len(args) == 4 && Keyword(args[3]) == "withvalues"
-	count, failure := parsePicks(args, withValues)
-	if failure.IsError() {
-		return failure
-	}
-	return k.withCollection(hashType, func(c *collection) resp.Value {
-		positions := k.pickRandom(c.Len(), count)
-		picked := resp.Array()
-		if withValues {
-			picked = resp.Pairs()
-		}
-		picked.Elems = c.listFields(len(positions), true, withValues, func(i int) int { return positions[i] })
-		if len(args) == 2 {
-			return firstOrNull(picked)
-		}
-		return picked
-	})
+	return resp.Int(int64(len(runGetDetail(c, args).Bytes)))
 }

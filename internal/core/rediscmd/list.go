@@ -49,7 +49,7 @@ func runPop(dir direction) RunFunc {
 		}
 		return k.withCollection(listType, func(c *collection) resp.Value {
 			popped := c.all().takeEnd(count, dir)
-			reply := c.listSpan(popped, dir, false /* withScores */)
+			reply := c.listSpan(popped, dir, false /* withDetails */)
 			if len(args) == 2 {
 				reply = firstOrNull(reply)
 			}
@@ -63,7 +63,7 @@ func runLIndex(c *collection, args [][]byte) resp.Value {
 	if !ok && c.key.Exists {
 		return NotInteger
 	}
-	return firstOrNull(c.listSpan(c.resolveRanks(index, index), forward, false /* withScores */))
+	return firstOrNull(c.listSpan(c.resolveRanks(index, index), forward, false /* withDetails */))
 }
 
 func runLSet(c *collection, args [][]byte) resp.Value {
@@ -81,7 +81,7 @@ func runLSet(c *collection, args [][]byte) resp.Value {
 }
 
 func runLRange(c *collection, s span) resp.Value {
-	return c.asWholeReply().listSpan(s, forward, false /* withScores */)
+	return c.asWholeReply().listSpan(s, forward, false /* withDetails */)
 }
 
 func runLTrim(c *collection, s span) resp.Value { return c.store(c.Slice(s.start, s.end), resp.OK) }

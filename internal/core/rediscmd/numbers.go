@@ -71,7 +71,7 @@ func runHIncrBy(k *Key, args [][]byte) resp.Value {
 	}
 	return k.withCollection(hashType, func(c *collection) resp.Value {
 		position := c.Find(args[2])
-		n, ok := ParseInt(numberText(c.fieldAt(position)))
+		n, ok := ParseInt(numberText(c.detailAt(position)))
 		if !ok {
 			return resp.Error("ERR hash value is not an integer")
 		}
@@ -139,7 +139,7 @@ func runHIncrByFloat(k *Key, args [][]byte) resp.Value {
 	}
 	return k.withCollection(hashType, func(c *collection) resp.Value {
 		position := c.Find(args[2])
-		n := parseFloat(numberText(c.fieldAt(position)))
+		n := parseFloat(numberText(c.detailAt(position)))
 		if n == nil {
 			return resp.Error("ERR hash value is not a float")
 		}

@@ -24,25 +24,16 @@ func runSAdd(c *collection, args [][]byte) resp.Value {
 	return c.splice(span{c.Len(), c.Len()}, encoded, resp.Int(int64(len(added))))
 }
 
-func runSIsMember(c *collection, args [][]byte) resp.Value { return resp.Bool(c.Find(args[2]) >= 0) }
-
 func runSMIsMember(c *collection, args [][]byte) resp.Value {
-	if !c.key.reserveElems(len(args)-2, 0) {
-		return resp.Null
-	}
-	found := make([]resp.Value, 0, len(args)-2)
-	for _, position := range c.findEach(args[2:]) {
-		found = append(found, resp.Bool(position >= 0))
-	}
-	return resp.Array(found...)
+	return c.listEach(args[2:], func(position int) resp.Value { return resp.Bool(position >= 0) })
 }
 
 func runSMembers(c *collection, _ [][]byte) resp.Value {
-	return resp.Set(c.asWholeReply().listSpan(c.all(), forward, false /* withScores */).Elems...)
+	return resp.Set(c.asWholeReply().listSpan(c.all(), forward, false /* withDetails */).Elems...)
 }
 
 func runSScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listSpan(c.all(), forward, false /* withScores */).Elems, 1 /* width */, "", args)
+	return scanElements(c.listSpan(c.all(), forward, false /* withDetails */).Elems, 1 /* width */, "", args)
 }
 
 func runSPop(k *Key, args [][]byte) resp.Value {
@@ -52,7 +43,7 @@ func runSPop(k *Key, args [][]byte) resp.Value {
 	}
 	return k.withCollection(setType, func(c *collection) resp.Value {
 		positions := k.pickRandom(c.Len(), count)
-		reply := resp.Set(c.listPositions(positions, false /* withScores */).Elems...)
+		reply := resp.Set(c.listPositions(positions, false /* withDetails */).Elems...)
 		if len(args) == 2 {
 			reply = firstOrNull(reply)
 		}

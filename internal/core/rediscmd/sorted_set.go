@@ -162,21 +162,6 @@ func (c *collection) mergeScored(inserted []rediskey.Scored, removed []int) []by
 	return bytes.Join(c.appendExcept(parts, rest, removed), nil)
 }
 
-func runZMScore(c *collection, args [][]byte) resp.Value {
-	if !c.key.reserveElems(len(args)-2, len(args)-2) {
-		return resp.Null
-	}
-	scores := make([]resp.Value, len(args)-2)
-	for i, position := range c.findEach(args[2:]) {
-		if position >= 0 {
-			scores[i] = resp.Double(c.Score(position))
-		}
-	}
-	return resp.Array(scores...)
-}
-
-func runZScore(c *collection, args [][]byte) resp.Value { return runZMScore(c, args).Elems[0] }
-
 func runZRank(dir direction) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
 		withScore := len(args) == 4 && Keyword(args[3]) == "withscore"
@@ -193,7 +178,7 @@ func runZRank(dir direction) RunFunc {
 			}
 			rank := resp.Int(int64(c.all().at(position, dir)))
 			if withScore {
-				return resp.Array(rank, runZScore(c, args[:3]))
+				return resp.Array(rank, c.detailAt(position))
 			}
 			return rank
 		})
@@ -208,7 +193,7 @@ func runZPop(dir direction) RunFunc {
 		}
 		return k.withCollection(sortedSetType, func(c *collection) resp.Value {
 			popped := c.all().takeEnd(count, dir)
-			reply := c.listSpan(popped, dir, true /* withScores */)
+			reply := c.listSpan(popped, dir, true /* withDetails */)
 			if len(args) == 2 {
 				// Without a count, the reply is flat. listSpan returns pairs, which RESP3 would nest.
 				reply = resp.Array(reply.Elems...)
@@ -216,8 +201,4 @@ func runZPop(dir direction) RunFunc {
 			return c.splice(popped, nil, reply)
 		})
 	}
-}
-
-func runZScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listSpan(c.all(), forward, true /* withScores */).Elems, 2, "noscores", args)
 }
