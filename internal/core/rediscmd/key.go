@@ -141,16 +141,6 @@ func runType(k *Key, _ [][]byte) resp.Value {
 	return resp.Status(rediskey.TypeName(k.Flags))
 }
 
-// runRename is RENAME of a key to itself.
-func runRename(reply resp.Value) RunFunc {
-	return func(k *Key, _ [][]byte) resp.Value {
-		if !k.Exists {
-			return NoSuchKey
-		}
-		return reply
-	}
-}
-
 // MemoryUsage is MEMORY USAGE without its first word, so that its key is the first argument.
 var MemoryUsage = &Command{Name: "memory|usage", Arity: -2, Permission: read, Run: runMemoryUsage}
 

@@ -201,24 +201,6 @@ func runLPos(k *Key, args [][]byte) resp.Value {
 
 var listEnds = map[string]direction{"left": forward, "right": backward}
 
-// parseListEnds parses the last two arguments of LMOVE.
-func parseListEnds(args [][]byte) (from, to direction, ok bool) {
-	from, fromOK := listEnds[Keyword(args[3])]
-	to, toOK := listEnds[Keyword(args[4])]
-	return from, to, fromOK && toOK
-}
-
-// runLMove handles an LMOVE whose source and destination are the same key. runLMoveOnKeys handles two keys.
-func runLMove(k *Key, args [][]byte) resp.Value {
-	from, to, ok := parseListEnds(args)
-	if !ok {
-		return SyntaxError
-	}
-	return k.rotateList(from, to)
-}
-
-func runRPopLPush(k *Key, _ [][]byte) resp.Value { return k.rotateList(backward, forward) }
-
 // rotateList moves the member at one end of a list to an end of the same list.
 func (k *Key) rotateList(from, to direction) resp.Value {
 	return k.withCollection(listType, func(c *collection) resp.Value {

@@ -58,9 +58,14 @@ func runMSetNXOnKeys(keys []*Key, args [][]byte) resp.Value {
 	return resp.Int(1)
 }
 
-func runRenameOnKeys(keys []*Key, _ [][]byte) resp.Value { return keys[0].moveTo(keys[1], resp.OK) }
+// onSameKey returns the Run of a command whose source and destination are the same key.
+func onSameKey(run func([]*Key, [][]byte) resp.Value) RunFunc {
+	return func(k *Key, args [][]byte) resp.Value { return run([]*Key{k, k}, args) }
+}
 
-func runRenameNXOnKeys(keys []*Key, _ [][]byte) resp.Value {
+func runRename(keys []*Key, _ [][]byte) resp.Value { return keys[0].moveTo(keys[1], resp.OK) }
+
+func runRenameNX(keys []*Key, _ [][]byte) resp.Value {
 	if keys[0].Exists && keys[1].Exists {
 		return resp.Int(0)
 	}
@@ -72,6 +77,9 @@ func (k *Key) moveTo(target *Key, reply resp.Value) resp.Value {
 	if !k.Exists {
 		return NoSuchKey
 	}
+	if k == target {
+		return reply
+	}
 	reply = target.replace(k.Value, 0 /* expiry */, reply)
 	if reply.IsError() {
 		return reply
@@ -82,20 +90,24 @@ func (k *Key) moveTo(target *Key, reply resp.Value) resp.Value {
 	return reply
 }
 
-func runLMoveOnKeys(keys []*Key, args [][]byte) resp.Value {
-	from, to, ok := parseListEnds(args)
-	if !ok {
+func runLMove(keys []*Key, args [][]byte) resp.Value {
+	from, fromOK := listEnds[Keyword(args[3])]
+	to, toOK := listEnds[Keyword(args[4])]
+	if !fromOK || !toOK {
 		return SyntaxError
 	}
 	return keys[0].moveMember(from, keys[1], to)
 }
 
-func runRPopLPushOnKeys(keys []*Key, _ [][]byte) resp.Value {
+func runRPopLPush(keys []*Key, _ [][]byte) resp.Value {
 	return keys[0].moveMember(backward, keys[1], forward)
 }
 
-// moveMember moves the member at one end of the list k to an end of another list.
+// moveMember moves the member at one end of the list k to an end of the list target.
 func (k *Key) moveMember(from direction, target *Key, to direction) resp.Value {
+	if k == target {
+		return k.rotateList(from, to)
+	}
 	if !k.Exists {
 		return resp.Null
 	}
