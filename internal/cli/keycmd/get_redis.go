@@ -32,25 +32,22 @@ func newMemberOutput(value []byte) memberOutput {
 // decodeMembers returns nil unless a value is a valid Redis hash or collection. The client flags of the
 // value name its type.
 func decodeMembers(flags uint32, value []byte) (members []memberOutput) {
-	switch {
-	case flags == rediskey.HashFlags:
-		fields, _ := rediskey.DecodeHash(value) // A malformed hash has none
-		for _, field := range fields {
-			m := newMemberOutput(field.Value)
-			m.Field, m.FieldBase64 = splitTextOrBinary(field.Name)
-			m.line = humanize.Printable(string(field.Name)) + "\t" + m.line
-			members = append(members, m)
+	if rediskey.IsString(flags) {
+		return nil
+	}
+	c, err := rediskey.DecodeCollection(flags, value)
+	for i := 0; err == nil && i < c.Len(); i++ {
+		m := newMemberOutput(c.Member(i))
+		switch flags {
+		case rediskey.HashFlags:
+			m = newMemberOutput(c.FieldValue(i))
+			m.Field, m.FieldBase64 = splitTextOrBinary(c.Member(i))
+			m.line = humanize.Printable(string(c.Member(i))) + "\t" + m.line
+		case rediskey.SortedSetFlags:
+			m.Score = strconv.FormatFloat(c.Score(i), 'f', -1, 64)
+			m.line = m.Score + "\t" + m.line
 		}
-	case rediskey.IsCollection(flags):
-		c, err := rediskey.DecodeCollection(flags, value)
-		for i := 0; err == nil && i < c.Len(); i++ {
-			m := newMemberOutput(c.Member(i))
-			if flags == rediskey.SortedSetFlags {
-				m.Score = strconv.FormatFloat(c.Score(i), 'f', -1, 64)
-				m.line = m.Score + "\t" + m.line
-			}
-			members = append(members, m)
-		}
+		members = append(members, m)
 	}
 	return members
 }

@@ -158,8 +158,9 @@ func (c *Collection) Member(i int) []byte {
 
 // FieldValue returns the value at a position of a hash.
 func (c *Collection) FieldValue(i int) []byte {
-	field, _, _ := CutField(c.value[c.offsets[i]:]) // DecodeCollection has checked it
-	return field.Value
+	_, rest, _ := cutString(c.value[c.offsets[i]:]) // DecodeCollection has checked it
+	value, _, _ := cutString(rest)
+	return value
 }
 
 // Score returns the score at a position of a sorted set.

@@ -27,28 +27,6 @@ func AppendHash(hash []byte, fields ...Field) []byte {
 	return hash
 }
 
-// CutField returns the first field of an encoded hash, and the remaining fields. Both alias hash.
-func CutField(hash []byte) (field Field, rest []byte, err error) {
-	if field.Name, rest, err = cutString(hash); err == nil {
-		field.Value, rest, err = cutString(rest)
-	}
-	return field, rest, err
-}
-
-// DecodeHash returns the fields of an encoded hash in their stored order. They alias hash.
-func DecodeHash(hash []byte) ([]Field, error) {
-	var fields []Field
-	for len(hash) > 0 {
-		field, rest, err := CutField(hash)
-		if err != nil {
-			return nil, err
-		}
-		fields = append(fields, field)
-		hash = rest
-	}
-	return fields, nil
-}
-
 // cutString rejects a length that is not in its shortest form. A string thus has one encoding, which Find compares.
 func cutString(b []byte) (s, rest []byte, err error) {
 	size, n := binary.Uvarint(b)

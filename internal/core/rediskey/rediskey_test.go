@@ -46,7 +46,7 @@ func TestHashFormat(t *testing.T) {
 	if got := AppendHash(nil, Field{[]byte("a"), []byte("bc")}, Field{}); string(got) != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if _, err := DecodeHash([]byte(want[:4])); !errors.Is(err, ErrMalformedHash) {
+	if _, err := DecodeCollection(HashFlags, []byte(want[:4])); !errors.Is(err, ErrMalformedHash) {
 		t.Errorf("truncated hash: got %v", err)
 	}
 }
@@ -55,7 +55,7 @@ func FuzzDecodeHash(f *testing.F) {
 	f.Add([]byte("\x01a\x02bc\x00\x00"))
 	f.Add([]byte("\x81\x00a\x01v")) // An overlong length
 	f.Fuzz(func(t *testing.T, hash []byte) {
-		fields, err := DecodeHash(hash)
+		fields, err := decodeHash(hash)
 		c, collectionErr := DecodeCollection(HashFlags, hash)
 		if !errors.Is(collectionErr, err) {
 			t.Fatalf("the decoders return %v and %v", err, collectionErr)
@@ -66,11 +66,11 @@ func FuzzDecodeHash(f *testing.F) {
 		for i, field := range fields {
 			found := c.Find(field.Name)
 			isFound := found >= 0 && found <= i && bytes.Equal(c.Member(found), field.Name)
-			if !isFound || !bytes.Equal(c.Member(i), field.Name) {
+			if !isFound || !bytes.Equal(c.Member(i), field.Name) || !bytes.Equal(c.FieldValue(i), field.Value) {
 				t.Fatalf("the collection lacks field %d", i)
 			}
 		}
-		if again, err := DecodeHash(AppendHash(nil, fields...)); err != nil || !reflect.DeepEqual(again, fields) {
+		if again, err := decodeHash(AppendHash(nil, fields...)); err != nil || !reflect.DeepEqual(again, fields) {
 			t.Fatalf("got %q, %v, want %q", again, err, fields)
 		}
 	})
@@ -119,4 +119,19 @@ func TestDecodedHashHasItsFields(t *testing.T) {
 			t.Fatalf("%q is valid with a name that has no value", value)
 		}
 	}
+}
+
+// decodeHash is the reference for DecodeCollection.
+func decodeHash(hash []byte) (fields []Field, err error) {
+	for len(hash) > 0 {
+		var field Field
+		if field.Name, hash, err = cutString(hash); err == nil {
+			field.Value, hash, err = cutString(hash)
+		}
+		if err != nil {
+			return nil, err
+		}
+		fields = append(fields, field)
+	}
+	return fields, nil
 }

@@ -31,20 +31,19 @@ var flagsOfType = map[string]uint32{
 
 // decodeMembers returns nil for a string, and for a value that no Redis command can have stored.
 func decodeMembers(flags uint32, value []byte) (members []member) {
-	switch {
-	case flags == rediskey.HashFlags:
-		fields, _ := rediskey.DecodeHash(value) // A malformed hash has none
-		for _, field := range fields {
-			members = append(members, member{name: field.Name, value: field.Value})
+	if rediskey.IsString(flags) {
+		return nil
+	}
+	c, err := rediskey.DecodeCollection(flags, value)
+	for i := 0; err == nil && i < c.Len(); i++ {
+		m := member{name: c.Member(i)}
+		switch flags {
+		case rediskey.HashFlags:
+			m.value = c.FieldValue(i)
+		case rediskey.SortedSetFlags:
+			m.score = c.Score(i)
 		}
-	case rediskey.IsCollection(flags):
-		c, err := rediskey.DecodeCollection(flags, value)
-		for i := 0; err == nil && i < c.Len(); i++ {
-			members = append(members, member{name: c.Member(i)})
-			if flags == rediskey.SortedSetFlags {
-				members[i].score = c.Score(i)
-			}
-		}
+		members = append(members, m)
 	}
 	return members
 }
