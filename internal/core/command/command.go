@@ -229,19 +229,12 @@ func (env Env) applyGet(it *kv.Item, op *kv.Op, res *kv.Result) (kv.Status, Effe
 	if wins {
 		it.Won = true
 	}
-	if op.Retouch && !skipsRetouch(op.Flags, it.Flags) {
+	// Redis's GETEX sets these flags, because it must not change a key that is not a string.
+	hasWrongType := op.Flags == rediskey.HashFlags && !rediskey.IsString(it.Flags)
+	if op.Retouch && !hasWrongType {
 		it.Expiry = op.Expiry
 	}
 	return kv.OK, Effect{Changed: wins || it.Expiry != before}
-}
-
-// skipsRetouch reports whether a Get with opFlags leaves the expiration time of an item with itemFlags
-// unchanged. Redis's GETEX uses this, because it must not change a key that is not a string.
-func skipsRetouch(opFlags, itemFlags uint32) bool {
-	if opFlags == rediskey.HashFlags {
-		return !rediskey.IsString(itemFlags)
-	}
-	return opFlags != 0 && opFlags == itemFlags
 }
 
 func applyTouch(it *kv.Item, op *kv.Op) (kv.Status, Effect) {

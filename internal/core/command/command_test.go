@@ -10,6 +10,7 @@ import (
 
 	"unkai/internal/core/command"
 	"unkai/internal/core/kv"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 )
 
@@ -44,7 +45,11 @@ func TestApply(t *testing.T) {
 		{name: "recache of a long-lived item", old: kv.Item{CAS: 5, Expiry: now + 10}, op: kv.Op{Meta: true, Recache: now + 10}, status: kv.OK, item: kv.Item{CAS: 5, Expiry: now + 10}, unchanged: true},
 		{name: "recache of an item that expires sooner wins", old: kv.Item{CAS: 5, Expiry: now + 9}, op: kv.Op{Meta: true, Recache: now + 10}, status: kv.OK, item: kv.Item{CAS: 5, Expiry: now + 9, Won: true}},
 		{name: "recache of an item without expiration", old: item("x"), op: kv.Op{Meta: true, Recache: math.MaxInt64}, status: kv.OK, item: item("x"), unchanged: true},
-		{name: "gat skips the given flags", old: kv.Item{CAS: 5, Flags: 3}, op: kv.Op{Retouch: true, Flags: 3, Expiry: now + 9}, status: kv.OK, item: kv.Item{CAS: 5, Flags: 3}, unchanged: true},
+		{
+			name: "GETEX skips a list", old: kv.Item{CAS: 5, Flags: rediskey.ListFlags},
+			op:     kv.Op{Retouch: true, Flags: rediskey.HashFlags, Expiry: now + 9},
+			status: kv.OK, item: kv.Item{CAS: 5, Flags: rediskey.ListFlags}, unchanged: true,
+		},
 		{name: "vivify", op: kv.Op{Meta: true, Vivify: true, VivifyExpiry: 8, Retouch: true, Expiry: 9}, status: kv.OK, item: kv.Item{CAS: 77, Expiry: 8, Won: true}},
 
 		{name: "set", op: kv.Op{Kind: kv.Set, Value: []byte("v"), Flags: 3}, status: kv.OK, item: kv.Item{Value: []byte("v"), Flags: 3, CAS: 77}},
