@@ -137,7 +137,7 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 	}
 	for _, request := range requests {
 		var op kv.Op
-		if plan, failure := c.planCommand(&op, cmd, request); plan == planRejected {
+		if _, failure := c.planCommand(&op, cmd, request); failure.IsError() {
 			return reply, failure
 		}
 		switch next := (call{cmd: cmd, args: request, db: c.db}); {

@@ -103,7 +103,7 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	op := new(kv.Op)
 	for _, request := range requests { // Change nothing if any key is invalid or forbidden
 		*op = kv.Op{}
-		if plan, failure := c.planCommand(op, cmd, request); plan == planRejected {
+		if _, failure := c.planCommand(op, cmd, request); failure.IsError() {
 			c.addReply(failure)
 			return
 		}

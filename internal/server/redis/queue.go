@@ -102,13 +102,6 @@ func (qs *queues) enqueue(procedures []*procedure) (created []*queue) {
 	return created
 }
 
-// isBusy reports whether this process is running a key's queue.
-func (qs *queues) isBusy(key []byte) bool {
-	qs.mu.Lock()
-	defer qs.mu.Unlock()
-	return qs.byKey[string(key)] != nil
-}
-
 func (qs *queues) runUntilIdle(q *queue) {
 	for {
 		start := time.Now()

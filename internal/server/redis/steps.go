@@ -65,86 +65,58 @@ func (c *conn) resolveKey(name []byte, required access.Permission) (key []byte, 
 	return key, resp.Null
 }
 
-// plan is the way in which a command with one key runs.
-type plan uint8
-
-const (
-	planRejected plan = iota
-	planOp
-	planProcedure
-	planTouchProcedure // A procedure with the effect of a touch operation
-)
-
-// planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planProcedure.
-func (c *conn) planCommand(op *kv.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
-	isOp := cmd.ToOp(op, args, c.s.timeSource)
+// planCommand checks a command with one key, and fills in a zero Op. If the command needs a procedure, isOp is
+// false and only op.Key is valid.
+func (c *conn) planCommand(op *kv.Op, cmd *rediscmd.Command, args [][]byte) (isOp bool, failure resp.Value) {
+	isOp = cmd.ToOp(op, args, c.s.timeSource)
 	required := cmd.Permission
 	if isOp {
 		required = access.RequiredPermissions(op)
 	}
 	op.Key, failure = c.resolveKey(args[1], required)
 	if failure.IsError() {
-		return planRejected, failure
+		return false, failure
 	}
 	isConditional := !isOp || op.Kind == kv.Add || op.Kind == kv.Replace
 	switch {
 	case len(op.Value) > c.s.shared.MaxValueLen:
 		c.Counts[frontend.StoreTooLarge]++
-		return planRejected, rediscmd.TooLarge
+		return false, rediscmd.TooLarge
 	case isConditional && c.s.isEventual(op.Key): // A condition can hold on both sides of a partition
-		return planRejected, notStrong
-	case !isOp:
-		return planProcedure, resp.Null
-	case (op.Kind == kv.Touch || op.Retouch) && !c.canTouch(op.Key): // Retouch also sets the expiration time
-		return planTouchProcedure, resp.Null
+		return false, notStrong
 	}
-	return planOp, resp.Null
+	return isOp, resp.Null
 }
 
-// canTouch reports whether an expiration time may change without a procedure. A touch would make the key's running
-// queue retry.
-func (c *conn) canTouch(key []byte) bool {
-	if !c.s.queues.isBusy(c.s.recordID(key)) {
-		return true
-	}
-	return c.s.isEventual(key) // It has no procedures that write
-}
-
-// addCommand adds the step for a command with one key.
+// addCommand adds the step for a command with one key. It plans the operation in the batch, because most
+// commands join the current stage. Otherwise it removes the operation again.
 func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	op := c.Batch.Add()
-	plan, failure := c.planCommand(op, cmd, args)
+	isOp, failure := c.planCommand(op, cmd, args)
 	id := c.s.recordID(op.Key)
 	var cached *cachedCollection
-	if plan == planOp && cmd.ParsesValue() {
+	if isOp && cmd.ParsesValue() {
 		cached = c.s.offerCached(op)
 	}
 	// An EXPIRE counts as a part of the preceding command on its record, so that pairs of INCR and EXPIRE share a
 	// stage.
 	followsOnRecord := c.stage.EndsWith(id)
-	if plan == planOp && ((op.Kind == kv.Touch && followsOnRecord) || c.stage.Join(id, frontend.ClassOf(op))) {
+	if isOp && ((op.Kind == kv.Touch && followsOnRecord) || c.stage.Join(id, frontend.ClassOf(op))) {
 		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
 		return
 	}
 	// Take the operation out of the batch, which endStage would run.
 	planned := *op
 	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
-	switch plan {
-	case planRejected:
+	switch {
+	case failure.IsError():
 		c.addReply(failure)
-	case planOp:
+	case isOp:
 		c.endStage()
 		c.stage.Join(id, frontend.ClassOf(&planned))
 		*c.Batch.Add() = planned
 		c.steps = append(c.steps, step{cmd: cmd, args: args, cached: cached})
-	case planTouchProcedure:
-		proc := newProcedure(id, call{cmd: cmd, args: args, db: c.db})
-		if len(c.procedures) > 0 && followsOnRecord {
-			c.appendProcedure(proc)
-		} else {
-			c.addProcedure(proc)
-		}
-	case planProcedure:
+	default:
 		c.addProcedure(newProcedure(id, call{cmd: cmd, args: args, db: c.db}))
 	}
 }
@@ -167,7 +139,8 @@ func (c *conn) addProcedure(proc *procedure) {
 			c.heldScripts++
 		}
 	}
-	c.appendProcedure(proc)
+	c.steps = append(c.steps, step{procedure: proc, args: c.request})
+	c.procedures = append(c.procedures, proc)
 }
 
 func isSameCall(a, b call) bool {
@@ -176,11 +149,6 @@ func isSameCall(a, b call) bool {
 
 // endStage runs the pending steps before one that must wait for them.
 func (c *conn) endStage() { c.RunStage(&c.exchange.replyDelay, c.runSteps) }
-
-func (c *conn) appendProcedure(proc *procedure) {
-	c.steps = append(c.steps, step{procedure: proc, args: c.request})
-	c.procedures = append(c.procedures, proc)
-}
 
 // runSteps runs the pending steps, first the procedures and then the operations, and delivers their
 // replies in order.
