@@ -9,18 +9,7 @@ import (
 )
 
 // This file has the commands that change a connection's state. Package rediscmd's command table calls the
-// Run and Handle methods of conn (see dispatch). The limits on a request depend on whether the client has
-// logged in, so AUTH, HELLO and RESET update them.
-
-func (c *conn) RunAuth(args [][]byte) resp.Value {
-	defer c.updateLimits()
-	return c.Handshake.RunAuth(args)
-}
-
-func (c *conn) RunHello(args [][]byte) resp.Value {
-	defer c.updateLimits()
-	return c.Handshake.RunHello(args)
-}
+// Run and Handle methods of conn (see dispatch).
 
 // deny returns the reply to an action that the client has no permission for.
 func (c *conn) deny(action string) resp.Value { return describeFailure(c.DeniedResult(action)) }
@@ -33,7 +22,6 @@ func (c *conn) RunReset([][]byte) resp.Value {
 	c.db = 0
 	c.name = ""
 	c.Logout()
-	c.updateLimits()
 	return resp.Status("RESET")
 }
 

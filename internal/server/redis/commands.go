@@ -73,6 +73,7 @@ func (c *conn) RunAlone(run func() resp.Value) {
 	c.runSteps()
 	if !c.Quit {
 		c.RunCommand(func() { c.addReply(run()) })
+		c.updateLimits() // They depend on the login, which AUTH, HELLO and RESET change
 	}
 }
 

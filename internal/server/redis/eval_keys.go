@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"unkai/internal/base/account"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -84,15 +83,6 @@ func removesMembers(cmd *rediscmd.Command) bool {
 	return cmd.Name == "zrem" || cmd.Name == "srem" || cmd.Name == "hdel"
 }
 
-// extractError returns the first error among the elements of reply, or else reply.
-// deliverFinished applies it to the reply of each part.
-func extractError(reply resp.Value) resp.Value {
-	if i := slices.IndexFunc(reply.Elems, func(v resp.Value) bool { return v.IsError() }); i >= 0 {
-		return reply.Elems[i]
-	}
-	return reply
-}
-
 // collectCommands runs a script, and queues its commands in tx. It spoils tx if memory runs out.
 //
 // A running script must not wait for memory, and neither may commands that are not charged. If memory is scarce,
@@ -112,12 +102,6 @@ func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value
 	tx.requests = list.requests
 	return list.reply, list.ok
 }
-
-// spareMemory is the budget that never waits, and leaves half of the account free.
-type spareMemory struct{ *account.Consumer }
-
-func (s spareMemory) Reserve(bytes int) bool { return s.TakeSpare(bytes) }
-func (s spareMemory) Release(bytes int)      { s.Add(-bytes) }
 
 // commandList is the outcome of a script that ignores replies.
 type commandList struct {

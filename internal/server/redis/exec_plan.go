@@ -196,18 +196,13 @@ func (p *execPlan) addCall(key []byte, c call) callIndex {
 	return callIndex{part: part, call: len(part.calls) - 1}
 }
 
+// addOp adds a call that runs as an operation, in a part of its own.
 func (p *execPlan) addOp(key []byte, c call) callIndex {
-	p.calls++
-	part := &execPart{
-		procedure:    newProcedure(key, c),
-		isOp:         true,
-		lastCall:     p.calls,
-		firstRequest: len(p.replies),
-		lastRequest:  len(p.replies),
-	}
-	p.parts = append(p.parts, part)
+	delete(p.byKey, string(key)) // It must follow the earlier reads
+	at := p.addCall(key, c)
+	at.part.isOp = true
 	delete(p.byKey, string(key)) // Later reads must follow it
-	return callIndex{part: part}
+	return at
 }
 
 // mergeReplies returns the reply to EXEC, given the reply of each part.

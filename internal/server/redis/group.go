@@ -45,14 +45,7 @@ func (kc *keyContext) resolve(db int, name []byte) ([]byte, error) {
 	if !grant.AllowsKey(access.Read, key) {
 		return nil, errKeyDenied
 	}
-	return kc.addPrefix(key), nil
-}
-
-func (kc *keyContext) addPrefix(stored []byte) []byte {
-	if kc.gatewayPrefix == "" {
-		return stored
-	}
-	return append([]byte(kc.gatewayPrefix), stored...)
+	return withPrefix(kc.gatewayPrefix, key), nil
 }
 
 // loadedGroup is the state on which the procedures of one group run.

@@ -13,7 +13,12 @@ import (
 // small requests work while it is exhausted.
 const freeBytes = 1 << 10
 
-// budget is a connection, an overdraft, or a programMemory.
+// budget is a source of memory. The budgets differ in what they do when memory is short:
+//
+//   - A connection waits.
+//   - An overdraft exceeds the account's limit.
+//   - A spareMemory fails.
+//   - A programMemory (interpreter.go) charges the program's operation, and fails if that gets no more.
 type budget interface {
 	Reserve(bytes int) bool
 	Release(bytes int)
@@ -26,6 +31,12 @@ type overdraft struct{ *account.Consumer }
 
 func (o overdraft) Reserve(bytes int) bool { return o.TryOverdraw(bytes) }
 func (o overdraft) Release(bytes int)      { o.Add(-bytes) }
+
+// spareMemory is the budget that never waits, and leaves half of the account free.
+type spareMemory struct{ *account.Consumer }
+
+func (s spareMemory) Reserve(bytes int) bool { return s.TakeSpare(bytes) }
+func (s spareMemory) Release(bytes int)      { s.Add(-bytes) }
 
 // replyMemory is the rediscmd.Memory of the running command. It never waits, because the command has other memory in
 // use. The zero value has no reservation.

@@ -136,7 +136,7 @@ func (rec *loadedRecord) matchesWatch(proc *procedure) (bool, error) {
 	for _, w := range proc.watched {
 		k := &rec.item
 		if rec.group != nil {
-			member, err := rec.group.use(proc.keyContext.addPrefix(w.key))
+			member, err := rec.group.use(withPrefix(proc.keyContext.gatewayPrefix, w.key))
 			if err != nil {
 				return false, err
 			}

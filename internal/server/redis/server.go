@@ -147,9 +147,12 @@ func (s *Server) allowsNonAtomic(key []byte) bool {
 	return s.NonAtomic || s.Topology().IsEvictable(s.clusterKey(key))
 }
 
-func (s *Server) addKeyPrefix(key []byte) []byte {
-	if s.KeyPrefix == "" {
+func (s *Server) addKeyPrefix(key []byte) []byte { return withPrefix(s.KeyPrefix, key) }
+
+// withPrefix returns key itself if prefix is empty.
+func withPrefix(prefix string, key []byte) []byte {
+	if prefix == "" {
 		return key
 	}
-	return append([]byte(s.KeyPrefix), key...)
+	return append([]byte(prefix), key...)
 }

@@ -241,9 +241,6 @@ func (c *conn) countProcedures(elapsed time.Duration) {
 func (c *conn) deliverFinished(steps []step) []step {
 	for ; len(steps) > 0 && steps[0].cmd == nil; steps = steps[1:] {
 		if proc := steps[0].procedure; proc != nil {
-			if proc.isScriptPart { // Commands collected from a script; their first error is the reply
-				proc.reply = extractError(proc.reply)
-			}
 			c.deliver(steps[0].args, &proc.reply, proc.wrote && proc.status != kv.Failed)
 		} else {
 			c.deliver(steps[0].args, steps[0].reply, false /* mayHaveWritten */)

@@ -30,12 +30,7 @@ const (
 // long, and a node without a Redis port rejects them.
 func hasScripts(program []byte) bool { return len(program) > 0 && program[0] != 0 }
 
-func appendBool(dst []byte, b bool) []byte {
-	if b {
-		return append(dst, 1)
-	}
-	return append(dst, 0)
-}
+func appendBool(dst []byte, b bool) []byte { return append(dst, wire.FlagIf(b, 1)) }
 
 func appendLen(dst []byte, n int) []byte { return binary.AppendUvarint(dst, uint64(n)) }
 

@@ -77,12 +77,7 @@ func parseDirective(m *machine, format string) (d directive, length int) {
 }
 
 // countFlags returns the number of flags at the start of s.
-func countFlags(s string) (count int) {
-	for count < len(s) && strings.IndexByte("-+ #0", s[count]) >= 0 {
-		count++
-	}
-	return count
-}
+func countFlags(s string) int { return len(s) - len(strings.TrimLeft(s, "-+ #0")) }
 
 // countDigits returns the number of digits at the start of s.
 func countDigits(s string) (count int) {
