@@ -30,8 +30,8 @@ func (c *microClock) read(now int64) int64 {
 	}
 }
 
-func (s *Server) readMicros() int64 { return s.queues.scripts.clock.read(s.shared.Now()) }
+func (s *Server) readMicros() int64 { return s.queues.scripts.clock.read(s.frontConfig.Now()) }
 
 func (s *Server) readTime() rediscmd.Time {
-	return rediscmd.Time{Now: s.shared.Now(), TTLLead: s.shared.TTLLead()}
+	return rediscmd.Time{Now: s.frontConfig.Now(), TTLLead: s.frontConfig.TTLLead()}
 }

@@ -110,7 +110,7 @@ func (c *conn) ProcessBatch() frontend.Progress {
 }
 
 func (c *conn) updateLimits() {
-	maxValue := c.s.shared.MaxValueLen
+	maxValue := c.s.frontConfig.MaxValueLen
 	c.parser.Memory = c
 	c.parser.Limits = resp.Limits{
 		Args:       maxArgs,
@@ -135,7 +135,7 @@ func (c *conn) parseRequest() bool {
 		return c.handleParseError(err)
 	case len(args) > 0:
 		c.Counts[frontend.RedisCommands]++
-		if c.s.shared.MaxValueLen < minArgLimit { // Otherwise the parser has enforced it
+		if c.s.frontConfig.MaxValueLen < minArgLimit { // Otherwise the parser has enforced it
 			c.removeIfOversized(args)
 		}
 		c.dispatch(args)

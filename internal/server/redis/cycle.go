@@ -55,7 +55,7 @@ func (qs *queues) runCycle(sender kv.BatchSender, running ...*queue) {
 			read.Delta = groupcmd.LayoutDigest(qs.topology(), read.Key)
 		}
 	}
-	b.reads.Stream(qs.shared.Handler.Do, func(first int) bool {
+	b.reads.Stream(qs.frontConfig.Handler.Do, func(first int) bool {
 		qs.memory.Add(len(b.reads.Values))
 		for i := first; i < len(b.reads.Results); i++ {
 			if read := &b.reads.Results[i]; read.Err != nil {
@@ -88,7 +88,7 @@ var noMemoryResult = kv.Result{Status: kv.Failed, Err: frontend.ErrNoBufferMemor
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *kv.Op, read *kv.Result) {
 	q.hold = read.Hold
-	rec, err := qs.loadRecord(op, &read.Item, qs.shared.MaxValueLen)
+	rec, err := qs.loadRecord(op, &read.Item, qs.frontConfig.MaxValueLen)
 	if err != nil {
 		q.failProcedures(len(q.procedures), &kv.Result{Status: kv.Failed, Err: err})
 		return
@@ -131,7 +131,7 @@ func (qs *queues) applyProcedures(q *queue, rec *loadedRecord) {
 
 // commit runs the prepared writes and finishes their procedures, except after a conflict.
 func (qs *queues) commit(b *cycleBatches) {
-	b.writes.Run(qs.shared.Handler.Do)
+	b.writes.Run(qs.frontConfig.Handler.Do)
 	for i, q := range b.writers {
 		q.hold = hold.Merge(q.hold, b.writes.Results[i].Hold)
 		switch res := &b.writes.Results[i]; {

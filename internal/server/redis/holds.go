@@ -29,7 +29,7 @@ type stageHold struct {
 
 // newStageHold returns nil unless the procedures write several records.
 func (s *Server) newStageHold(procedures []*procedure) *stageHold {
-	if len(procedures) == 1 || s.shared.Holds == nil {
+	if len(procedures) == 1 || s.frontConfig.Holds == nil {
 		return nil
 	}
 	first := slices.IndexFunc(procedures, (*procedure).mayWrite)
@@ -58,7 +58,7 @@ func (h *stageHold) place() error {
 		}
 	}
 	var held int
-	h.hold, held = h.s.shared.Holds.Place(top, keys)
+	h.hold, held = h.s.frontConfig.Holds.Place(top, keys)
 	if held < len(keys) {
 		h.err = errNotHeld
 	}
@@ -120,5 +120,5 @@ func (s *Server) awaitHolds(procedures []*procedure) {
 	for i, proc := range waiting {
 		keys[i] = hold.Locate(top, s.clusterKey(proc.key), new(kv.Placement))
 	}
-	s.shared.Holds.Await(top, keys, func(i int) { waiting[i].loseReply(hold.ErrHeld) })
+	s.frontConfig.Holds.Await(top, keys, func(i int) { waiting[i].loseReply(hold.ErrHeld) })
 }

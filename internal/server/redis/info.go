@@ -63,7 +63,7 @@ func (w *infoWriter) addInt(name string, value int64) { w.add(name, strconv.Form
 // loadStats returns a section of memcached's stats command.
 func (s *Server) loadStats(section string) map[string]string {
 	values := map[string]string{}
-	lines, _ := s.shared.Stats(section)
+	lines, _ := s.frontConfig.Stats(section)
 	for _, line := range lines {
 		values[line.Name] = line.Value
 	}
@@ -81,7 +81,7 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 
 	w.startSection("Server")
 	w.add("redis_version", rediscmd.Version)
-	w.add("unkai_version", c.s.shared.Version)
+	w.add("unkai_version", c.s.frontConfig.Version)
 	w.add("redis_mode", modeStandalone)
 	w.addInt("process_id", int64(os.Getpid()))
 	w.add("tcp_port", port)
@@ -140,12 +140,12 @@ func (c *conn) RunConfig(args [][]byte) resp.Value {
 	for _, parameter := range []struct{ name, value string }{
 		{"appendonly", appendOnly},
 		{"databases", strconv.Itoa(rediskey.Databases)},
-		{"maxclients", strconv.Itoa(c.s.shared.MaxConns)},
+		{"maxclients", strconv.Itoa(c.s.frontConfig.MaxConns)},
 		{"maxmemory", cmp.Or(c.s.loadStats("")["limit_maxbytes"], "0")},
 		{"maxmemory-policy", c.describeEviction()},
-		{"proto-max-bulk-len", strconv.Itoa(c.s.shared.MaxValueLen)},
+		{"proto-max-bulk-len", strconv.Itoa(c.s.frontConfig.MaxValueLen)},
 		{"save", ""},
-		{"timeout", strconv.Itoa(int(c.s.shared.IdleTimeout.Seconds()))},
+		{"timeout", strconv.Itoa(int(c.s.frontConfig.IdleTimeout.Seconds()))},
 	} {
 		matches := func(pattern []byte) bool {
 			return matcher.Matches(bytes.ToLower(pattern), []byte(parameter.name))

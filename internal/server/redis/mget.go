@@ -97,7 +97,7 @@ func (c *conn) addElement(r *mgetReply, res *kv.Result) {
 	needed := len(element.Bytes) + maxElementOverhead
 	fits := needed <= cap(r.encoded)-len(r.encoded)
 	mayStream := c.isIntroduced || c.db == 0
-	if !r.isStreaming && !fits && mayStream && c.s.shared.Memory.IsScarce() {
+	if !r.isStreaming && !fits && mayStream && c.s.frontConfig.Memory.IsScarce() {
 		r.isStreaming = true
 		c.sendEncoded(r)
 		r.memory.release(c.Conn)

@@ -42,7 +42,7 @@ func listOverwrites(args [][]byte) (keys, values [][]byte) {
 
 // removeIfOversized calls removeOldValues if a parsed request will be rejected for the size of a value.
 func (c *conn) removeIfOversized(args [][]byte) {
-	isOversized := func(arg []byte) bool { return len(arg) > c.s.shared.MaxValueLen }
+	isOversized := func(arg []byte) bool { return len(arg) > c.s.frontConfig.MaxValueLen }
 	if !slices.ContainsFunc(args, isOversized) {
 		return
 	}

@@ -104,13 +104,13 @@ func (s *Server) canRunInRound(procedures []*procedure) bool {
 func (s *Server) sendPrograms(b *programBatch) {
 	for i := 0; i < len(b.programs) && len(b.encoded)+i*freeBytes < maxProgramBatch; i++ {
 		p, start := &b.programs[i], len(b.encoded)
-		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.shared.MaxValueLen)
+		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.frontConfig.MaxValueLen)
 		op := b.Add()
 		op.Kind = kv.Program
 		addressRecord(op, p.procedures[0].key)
 		op.Value = b.encoded[start:]
 	}
-	b.Stream(s.shared.Handler.Do, func(first int) bool {
+	b.Stream(s.frontConfig.Handler.Do, func(first int) bool {
 		for i := first; i < len(b.Results); i++ {
 			s.finishProgram(b, &b.programs[i], &b.Results[i])
 		}

@@ -100,7 +100,7 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	}
 	remove := kv.Op{Kind: kv.Delete, Key: m.from, Compare: true, CAS: item.CAS, ReadExpiry: item.Expiry}
 	// If a client has just extended a short TTL, the copy may have expired. The old key must then stay.
-	remove.CompareExpiry = item.Expiry != 0 && item.Expiry < c.s.shared.Now()+minCopyTTL
+	remove.CompareExpiry = item.Expiry != 0 && item.Expiry < c.s.frontConfig.Now()+minCopyTTL
 	switch deleted := c.runOp(remove); {
 	case deleted.Err != nil:
 		return false, describeFailure(&deleted)

@@ -12,19 +12,19 @@ import (
 // procedureRunner applies procedures to items, in a coordinator's round or in a queue. Its apply method is in
 // procedure.go. interpreter.go and queue.go each have a runner.
 type procedureRunner struct {
-	front    *frontend.Server
-	shared   frontend.Config
-	topology func() *topology.View
-	scripts  scriptRunner
-	memory   overdraft // For the running commands, and the values of the running cycles
+	front       *frontend.Server
+	frontConfig frontend.Config
+	topology    func() *topology.View
+	scripts     scriptRunner
+	memory      overdraft // For the running commands, and the values of the running cycles
 }
 
 func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *topology.View) *procedureRunner {
 	return &procedureRunner{
-		front:    front,
-		shared:   front.Config(),
-		topology: top,
-		memory:   overdraft{front.Config().Memory.NewConsumer(account.Shared, nil)},
+		front:       front,
+		frontConfig: front.Config(),
+		topology:    top,
+		memory:      overdraft{front.Config().Memory.NewConsumer(account.Shared, nil)},
 		scripts: scriptRunner{
 			scripts: scripts,
 			memory:  front.Config().Memory.NewConsumer(account.Shared, nil),
@@ -37,9 +37,9 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 func (r *procedureRunner) newEnv() rediscmd.Env {
 	top := r.topology()
 	return rediscmd.Env{
-		Now:          r.shared.Now(),
-		TTLLead:      r.shared.TTLLead(),
-		MaxValueLen:  r.shared.MaxValueLen,
+		Now:          r.frontConfig.Now(),
+		TTLLead:      r.frontConfig.TTLLead(),
+		MaxValueLen:  r.frontConfig.MaxValueLen,
 		Seed:         rand.Uint64(),
 		AwaitsBackup: top.DataLoss.Epoch != 0,
 	}

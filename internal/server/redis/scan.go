@@ -31,7 +31,7 @@ const (
 func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bool) {
 	prefix := append([]byte(rediskey.Prefix(c.db)), pattern.Prefix()...)
 	// A digest replaces the end of a long key, but never the prefix of its database.
-	kept := max(c.s.shared.MaxKeyLen-rediskey.DigestLen, len(rediskey.Prefix(c.db)))
+	kept := max(c.s.frontConfig.MaxKeyLen-rediskey.DigestLen, len(rediskey.Prefix(c.db)))
 	return c.AuthorizeListing(prefix[:min(len(prefix), kept)], false /* withValues */)
 }
 
@@ -83,7 +83,7 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 	query.First = scan.Cursor << cursorShift
 	query.Limit = int(min(max(scan.Count, minScanCount), maxScanCount))
 	query.Brief = true // Ends the page after a fraction of a second, for clients with short timeouts
-	page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
+	page, err := c.s.frontConfig.Lister.ListPage(context.Background(), &query)
 	if err != nil {
 		return notApplied(c.s.front.NameNodes(err))
 	}
@@ -114,7 +114,7 @@ func (c *conn) RunKeys(args [][]byte) resp.Value {
 	}
 	var names []resp.Value
 	for query := c.newListing(prefixes); !c.IsDraining(); {
-		page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
+		page, err := c.s.frontConfig.Lister.ListPage(context.Background(), &query)
 		if err == nil {
 			names, err = c.appendMatches(names, page.Keys, &scan)
 		}
@@ -138,7 +138,7 @@ func (c *conn) RunDBSize([][]byte) resp.Value {
 		return c.deny("read these keys")
 	}
 	listPage := func(ctx context.Context, q *kv.List) (kv.Page, error) {
-		page, err := c.s.shared.Lister.ListPage(ctx, q)
+		page, err := c.s.frontConfig.Lister.ListPage(ctx, q)
 		isInOtherDB := func(k kv.Listed) bool { return c.db == 0 && rediskey.IsReserved(k.Key) }
 		page.Keys = slices.DeleteFunc(page.Keys, isInOtherDB)
 		return page, err

@@ -110,7 +110,7 @@ type Config struct {
 type Server struct {
 	Config
 	front       *frontend.Server
-	shared      frontend.Config
+	frontConfig frontend.Config
 	queues      *queues
 	collections *collectionCache
 	workspaces  sync.Pool            // Of *workspace
@@ -124,10 +124,10 @@ func New(front *frontend.Server, cfg Config) *Server {
 	if cfg.SlowLog == nil {
 		cfg.SlowLog = new(activity.SlowLog)
 	}
-	s := &Server{Config: cfg, front: front, shared: front.Config()}
+	s := &Server{Config: cfg, front: front, frontConfig: front.Config()}
 	s.timeSource = s.readTime
 	s.queues = newQueues(front, cfg)
-	s.collections = newCollectionCache(s.shared.Memory.Size())
+	s.collections = newCollectionCache(s.frontConfig.Memory.Size())
 	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace(), sources: map[string][]byte{}} }
 	return s
 }
@@ -135,7 +135,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 // NewConn returns the protocol state of a new connection.
 func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
 	fc.LimitNotice = limitNotice
-	return &conn{Conn: fc, guard: s.shared.Guard, mode: modeStandalone, version: resp.RESP2, s: s}
+	return &conn{Conn: fc, guard: s.frontConfig.Guard, mode: modeStandalone, version: resp.RESP2, s: s}
 }
 
 // isEventual reports whether a stored key or a record ID is always-writable.

@@ -79,7 +79,7 @@ func (c *conn) planCommand(op *kv.Op, cmd *rediscmd.Command, args [][]byte) (isO
 	}
 	isConditional := !isOp || op.Kind == kv.Add || op.Kind == kv.Replace
 	switch {
-	case len(op.Value) > c.s.shared.MaxValueLen:
+	case len(op.Value) > c.s.frontConfig.MaxValueLen:
 		c.Counts[frontend.StoreTooLarge]++
 		return false, rediscmd.TooLarge
 	case isConditional && c.s.isEventual(op.Key): // A condition can hold on both sides of a partition
