@@ -3,6 +3,9 @@ package memcache
 import (
 	"bytes"
 	"math"
+	"strconv"
+	"strings"
+
 	"unkai/internal/server/frontend"
 )
 
@@ -40,41 +43,16 @@ func splitFields(line []byte, out *[maxFields][]byte) int {
 	}
 }
 
-// parseUint parses a decimal number, which may start with a plus sign. Unlike strconv, it needs no string.
+// parseUint parses a decimal number, which may start with a plus sign. The string of a valid number stays on the stack.
 func parseUint(b []byte) (uint64, bool) {
-	if len(b) > 0 && b[0] == '+' {
-		b = b[1:]
-	}
-	if len(b) == 0 {
-		return 0, false
-	}
-	n := uint64(0)
-	for _, d := range b {
-		d -= '0'
-		if d > 9 || n > (math.MaxUint64-uint64(d))/10 {
-			return 0, false
-		}
-		n = n*10 + uint64(d)
-	}
-	return n, true
+	n, err := strconv.ParseUint(strings.TrimPrefix(string(b), "+"), 10, 64)
+	return n, err == nil
 }
 
+// parseInt parses a decimal number that can be negated.
 func parseInt(b []byte) (int64, bool) {
-	negative := len(b) > 1 && b[0] == '-'
-	if negative {
-		b = b[1:]
-		if b[0] == '+' {
-			return 0, false
-		}
-	}
-	n, ok := parseUint(b)
-	if !ok || n > math.MaxInt64 {
-		return 0, false
-	}
-	if negative {
-		return -int64(n), true
-	}
-	return int64(n), true
+	n, err := strconv.ParseInt(string(b), 10, 64)
+	return n, err == nil && n != math.MinInt64
 }
 
 const (
