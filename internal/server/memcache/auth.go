@@ -90,8 +90,8 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 // hasLoginKey reports whether the arguments of a set have a key that clients commonly use for the
 // text login. A login always gets a reply, so with noreply the key is an application's.
 func hasLoginKey(args []byte) bool {
-	var f [maxFields][]byte
-	return splitFields(args, &f) == 4 && (string(f[0]) == "login" || string(f[0]) == "auth")
+	f, n := splitFields(args)
+	return n == 4 && (string(f[0]) == "login" || string(f[0]) == "auth")
 }
 
 // looksLikeLogin reports whether the first set of a connection is a login, where authentication is
@@ -113,8 +113,7 @@ func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
 
 // peekLoginValue returns, without consuming it, the value of a set short enough to be a login.
 func (c *conn) peekLoginValue(name, rest []byte, lineLen int) (value []byte, isLogin, complete bool) {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	isSet := string(name) == "set" && (n == 4 || n == 5) // The fifth argument is noreply
 	if !isSet {
 		return nil, false, false

@@ -15,8 +15,7 @@ import (
 // parseLRUCrawler parses the lru_crawler command. For metadump and mgdump it returns a deferred command that lists
 // the keys that the client may read. The other subcommands are accepted and do nothing.
 func (c *conn) parseLRUCrawler(rest []byte) func() {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	subcommand, class := string(f[0]), string(f[1])
 	isToggle := n == 1 && (subcommand == "enable" || subcommand == "disable")
 	isTuning := n == 2 && (subcommand == "sleep" || subcommand == "tocrawl" || subcommand == "crawl")

@@ -18,8 +18,7 @@ import (
 // parseRoutes parses "routes [VERSION]", with which a client fetches the routing table unless it
 // already has that version.
 func (c *conn) parseRoutes(rest []byte) func() {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	version, ok := parseUint(f[0])
 	switch {
 	case n > 1 || (n == 1 && !ok):
@@ -52,8 +51,7 @@ func (c *conn) handleRoutes(knownVersion uint64) {
 
 // parseConfig parses "config get cluster", the auto-discovery command of Amazon ElastiCache.
 func (c *conn) parseConfig(rest []byte) func() {
-	var f [maxFields][]byte
-	if n := splitFields(rest, &f); n != 2 || string(f[0]) != "get" || string(f[1]) != "cluster" {
+	if f, n := splitFields(rest); n != 2 || string(f[0]) != "get" || string(f[1]) != "cluster" {
 		c.addLineReply("ERROR")
 		return nil
 	}

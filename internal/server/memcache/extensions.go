@@ -82,8 +82,7 @@ func (c *conn) extendMetaGet(op *kv.Op, f *metaFlags) {
 	op.Meta = f.vivify || f.recache != 0
 	op.Siblings = f.siblings && f.value
 	op.Kept = op.Siblings
-	var tokens [maxFields][]byte
-	numFlags := splitFields(c.requests[len(c.requests)-1].flagTokens, &tokens)
+	_, numFlags := splitFields(c.requests[len(c.requests)-1].flagTokens)
 	if f.base64 { // The flag b only describes the key
 		numFlags--
 	}

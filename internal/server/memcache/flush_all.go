@@ -12,8 +12,7 @@ import (
 // parseFlushAll parses "flush_all [DELAY] [noreply]". It returns a deferred command, or nil for an invalid request.
 // Every attempt is recorded in the audit log.
 func (c *conn) parseFlushAll(rest []byte) func() {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	if n > 2 {
 		c.AuditFlush(frontend.FlushCommand{}, api.OutcomeRejected, "too many arguments")
 		c.addLineReply("ERROR")

@@ -23,8 +23,7 @@ const maxListQueryLen = 64 << 10
 // incomplete.
 // The caller runs deferred, if not nil, after the earlier requests have their replies.
 func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bool) {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	length, ok := parseUint(f[0])
 	if n != 1 || !ok || length > maxDeclaredLen {
 		c.rejectAndClose("ERROR")

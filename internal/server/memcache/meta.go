@@ -64,9 +64,10 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 	f.delta = 1
 	var seen [4]uint32 // One bit for each ASCII character
 	base := c.s.TTLBase()
-	// Each flag needs at least two bytes, so a short line is not counted.
-	if len(flags) > 2*maxMetaFlags && splitFields(flags, &[maxFields][]byte{}) > maxMetaFlags {
-		return f, tooManyFlags
+	if len(flags) > 2*maxMetaFlags { // Each flag needs at least two bytes, so a short line is not counted
+		if _, n := splitFields(flags); n > maxMetaFlags {
+			return f, tooManyFlags
+		}
 	}
 	for {
 		var token []byte

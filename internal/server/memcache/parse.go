@@ -24,20 +24,19 @@ func nextToken(line []byte) (token, rest []byte) {
 	return line[:end], line[end:]
 }
 
-// maxFields is the number of tokens that splitFields stores, which is enough for every caller.
+// maxFields is the number of tokens that splitFields returns, which is enough for every caller.
 const maxFields = 8
 
-// splitFields stores a line's first maxFields tokens in out and returns the total token count.
-func splitFields(line []byte, out *[maxFields][]byte) int {
-	n := 0
+// splitFields returns a line's first maxFields tokens, and the total token count.
+func splitFields(line []byte) (fields [maxFields][]byte, n int) {
 	for {
 		var token []byte
 		token, line = nextToken(line)
 		if len(token) == 0 {
-			return n
+			return fields, n
 		}
 		if n < maxFields {
-			out[n] = token
+			fields[n] = token
 		}
 		n++
 	}

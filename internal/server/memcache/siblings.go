@@ -24,8 +24,7 @@ func (c *conn) parseSiblings(block []byte) (items []kv.Item, errText string) {
 	for len(block) > 0 {
 		line, rest, _ := bytes.Cut(block, []byte("\r\n"))
 		line, isStale := bytes.CutSuffix(line, []byte(" X"))
-		var f [maxFields][]byte
-		n := splitFields(line, &f)
+		f, n := splitFields(line)
 		if n < 3 || n > 4 || len(items) > kv.MaxBeside {
 			return nil, badSiblings
 		}

@@ -131,8 +131,7 @@ func isNoreply(token []byte) bool { return string(token) == "noreply" }
 // parseStorage parses set, add, replace, append, prepend and cas, whose arguments are
 // "KEY FLAGS EXPTIME LENGTH [CAS_UNIQUE] [noreply]". It returns false if the data block is incomplete.
 func (c *conn) parseStorage(kind kv.Kind, cas bool, rest []byte, lineLen int) bool {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	want := 4
 	if cas {
 		want = 5
@@ -200,8 +199,7 @@ const maxDeclaredLen = 1<<31 - 3
 
 // parseArithmetic parses the arguments of incr and decr: "KEY DELTA [noreply]".
 func (c *conn) parseArithmetic(kind kv.Kind, rest []byte) {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	if n != 2 && n != 3 {
 		c.addLineReply("ERROR")
 		return
@@ -228,8 +226,7 @@ func (c *conn) replyUnlessQuiet(quiet bool, text string) {
 
 // parseDelete parses "KEY [0] [noreply]".
 func (c *conn) parseDelete(rest []byte) {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	if n < 1 || n > 3 {
 		c.addLineReply("ERROR")
 		return
@@ -257,8 +254,7 @@ func (c *conn) parseDelete(rest []byte) {
 
 // parseTouch parses "KEY EXPTIME [noreply]".
 func (c *conn) parseTouch(rest []byte) {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	if n != 2 && n != 3 {
 		c.addLineReply("ERROR")
 		return
@@ -279,8 +275,7 @@ func (c *conn) parseTouch(rest []byte) {
 
 // parseVerbosity accepts and ignores the verbosity command. The log has its own level.
 func (c *conn) parseVerbosity(rest []byte) {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
+	f, n := splitFields(rest)
 	if n == 0 || n > 2 {
 		c.addLineReply("ERROR")
 		return
