@@ -226,12 +226,13 @@ const deniedCloseDelay = 2 * time.Second
 
 // checkStatsPermission returns an error if the client may not read a stats section. Every user may
 // run plain "stats", because client libraries use it as a health check.
-func (c *conn) checkStatsPermission(section string) error {
+func (c *conn) checkStatsPermission(section string, args []string) error {
+	togglesDetail := section == "detail" && len(args) > 0 && args[0] != "dump"
 	required := access.Monitor
 	switch {
 	case c.Grant == nil, section == "", section == "namespaces":
 		return nil
-	case section == "reset":
+	case section == "reset", togglesDetail: // Both change the counters that all clients see
 		required = access.Operate
 	}
 	if c.Grant.Has(required) {

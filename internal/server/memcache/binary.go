@@ -42,51 +42,31 @@ type opcodeSpec struct {
 	hasKey      bool
 	allowsValue bool
 	quiet       bool // No reply on success or, for a get, on a miss
+	quietCode   byte // The opcode of the quiet variant, or 0
 	returnsKey  bool
 }
 
 // opcodes is indexed by opcode. The entries with a format of formatItemPacket are the variants of get, and
 // those of gat if they have extras.
-var opcodes = [256]opcodeSpec{
-	0x00: {format: formatItemPacket, hasKey: true},
-	0x09: {format: formatItemPacket, hasKey: true, quiet: true},
-	0x0c: {format: formatItemPacket, hasKey: true, returnsKey: true},
-	0x0d: {format: formatItemPacket, hasKey: true, returnsKey: true, quiet: true},
-	0x1d: {format: formatItemPacket, hasKey: true, extrasLen: 4},
-	0x1e: {format: formatItemPacket, hasKey: true, extrasLen: 4, quiet: true},
-	0x23: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true},
-	0x24: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true, quiet: true},
+var opcodes = addQuietVariants([256]opcodeSpec{
+	0x00: {format: formatItemPacket, hasKey: true, quietCode: 0x09},
+	0x0c: {format: formatItemPacket, hasKey: true, returnsKey: true, quietCode: 0x0d},
+	0x1d: {format: formatItemPacket, hasKey: true, extrasLen: 4, quietCode: 0x1e},
+	0x23: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true, quietCode: 0x24},
 	0x1c: {format: formatTouchedPacket, kind: kv.Touch, hasKey: true, extrasLen: 4},
 
-	0x01: {format: formatChangedPacket, kind: kv.Set, hasKey: true, allowsValue: true, extrasLen: 8},
-	0x11: {format: formatChangedPacket, kind: kv.Set, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
-	0x02: {format: formatChangedPacket, kind: kv.Add, hasKey: true, allowsValue: true, extrasLen: 8},
-	0x12: {format: formatChangedPacket, kind: kv.Add, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
-	0x03: {format: formatChangedPacket, kind: kv.Replace, hasKey: true, allowsValue: true, extrasLen: 8},
-	0x13: {
-		format:      formatChangedPacket,
-		kind:        kv.Replace,
-		hasKey:      true,
-		allowsValue: true,
-		extrasLen:   8,
-		quiet:       true,
-	},
-	0x0e: {format: formatChangedPacket, kind: kv.Append, hasKey: true, allowsValue: true},
-	0x19: {format: formatChangedPacket, kind: kv.Append, hasKey: true, allowsValue: true, quiet: true},
-	0x0f: {format: formatChangedPacket, kind: kv.Prepend, hasKey: true, allowsValue: true},
-	0x1a: {format: formatChangedPacket, kind: kv.Prepend, hasKey: true, allowsValue: true, quiet: true},
-	0x04: {format: formatChangedPacket, kind: kv.Delete, hasKey: true},
-	0x14: {format: formatChangedPacket, kind: kv.Delete, hasKey: true, quiet: true},
+	0x01: {format: formatChangedPacket, kind: kv.Set, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x11},
+	0x02: {format: formatChangedPacket, kind: kv.Add, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x12},
+	0x03: {format: formatChangedPacket, kind: kv.Replace, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x13},
+	0x0e: {format: formatChangedPacket, kind: kv.Append, hasKey: true, allowsValue: true, quietCode: 0x19},
+	0x0f: {format: formatChangedPacket, kind: kv.Prepend, hasKey: true, allowsValue: true, quietCode: 0x1a},
+	0x04: {format: formatChangedPacket, kind: kv.Delete, hasKey: true, quietCode: 0x14},
 
-	0x05: {format: formatNumberPacket, kind: kv.Increment, hasKey: true, extrasLen: 20},
-	0x15: {format: formatNumberPacket, kind: kv.Increment, hasKey: true, extrasLen: 20, quiet: true},
-	0x06: {format: formatNumberPacket, kind: kv.Decrement, hasKey: true, extrasLen: 20},
-	0x16: {format: formatNumberPacket, kind: kv.Decrement, hasKey: true, extrasLen: 20, quiet: true},
+	0x05: {format: formatNumberPacket, kind: kv.Increment, hasKey: true, extrasLen: 20, quietCode: 0x15},
+	0x06: {format: formatNumberPacket, kind: kv.Decrement, hasKey: true, extrasLen: 20, quietCode: 0x16},
 
-	opQuit:      {format: formatPlainPacket},
-	opQuitQ:     {format: formatPlainPacket, quiet: true},
-	opFlush:     {format: formatPlainPacket, extrasLen: 4},
-	opFlushQ:    {format: formatPlainPacket, extrasLen: 4, quiet: true},
+	opQuit:      {format: formatPlainPacket, quietCode: opQuitQ},
+	opFlush:     {format: formatPlainPacket, extrasLen: 4, quietCode: opFlushQ},
 	opNoop:      {format: formatPlainPacket},
 	opVersion:   {format: formatPlainPacket},
 	opStat:      {format: formatPlainPacket, hasKey: true},
@@ -94,6 +74,16 @@ var opcodes = [256]opcodeSpec{
 	opSASLList:  {format: formatPlainPacket},
 	opSASLStart: {format: formatPlainPacket, hasKey: true, allowsValue: true},
 	opSASLStep:  {format: formatPlainPacket, hasKey: true, allowsValue: true},
+})
+
+func addQuietVariants(specs [256]opcodeSpec) [256]opcodeSpec {
+	for _, spec := range specs {
+		if code := spec.quietCode; code != 0 {
+			spec.quiet, spec.quietCode = true, 0
+			specs[code] = spec
+		}
+	}
+	return specs
 }
 
 // allowsLengths reports whether the parts of a request's body have valid lengths for the opcode.

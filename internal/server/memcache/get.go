@@ -47,7 +47,7 @@ func (c *conn) addListedKeys() {
 		op := c.addOp(key)
 		op.Retouch, op.Expiry = l.retouch, l.expiry
 	}
-	c.requests[len(c.requests)-1].format = partialFormat(l.format)
+	c.requests[len(c.requests)-1].isPartial = true
 }
 
 // validateKeys returns the error reply for the keys of a get or gat, or "" if they are valid.
@@ -64,14 +64,6 @@ func (c *conn) validateKeys(keys []byte, allowEmpty bool) string {
 		}
 	}
 	return ""
-}
-
-// partialFormat returns the variant of f without END, for a get that continues in the next batch.
-func partialFormat(f format) format {
-	if f == formatValuesCAS {
-		return formatPartialValuesCAS
-	}
-	return formatPartialValues
 }
 
 // parseGetAndTouch parses "gat EXPTIME KEY..." or gats.

@@ -76,14 +76,15 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			return f, ""
 		}
 		b, arg := token[0], token[1:]
-		if b >= 127 {
+		isExtension := b == 'U' || b == 'X'
+		if b >= 127 || (isExtension && !c.extended) {
 			return f, badFlag
 		}
 		if seen[b/32]&(1<<(b%32)) != 0 {
 			return f, "CLIENT_ERROR duplicate flag"
 		}
 		seen[b/32] |= 1 << (b % 32)
-		ok := true
+		ok, badArg := true, badMetaToken
 		switch b {
 		case 'O':
 			if len(token) > maxOpaqueLen {
@@ -120,14 +121,8 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			f.lastRecache = true
 			f.recache, ok = c.parseExpiry(arg, c.s.cfg.Now()) // A threshold for the remaining TTL
 		case 'U':
-			if !c.extended {
-				return f, badFlag
-			}
 			f.unlessDeleted = true
 		case 'X':
-			if !c.extended {
-				return f, badFlag
-			}
 			f.hasReadExpiry = true
 			f.readExpiry, ok = c.parseExpiry(arg, base)
 		case 'C':
@@ -142,14 +137,10 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			}
 		case 'D':
 			f.delta, ok = parseUint(arg)
-			if !ok {
-				return f, "CLIENT_ERROR invalid numeric delta value"
-			}
+			badArg = "CLIENT_ERROR invalid numeric delta value"
 		case 'J':
 			f.initial, ok = parseUint(arg)
-			if !ok {
-				return f, "CLIENT_ERROR invalid numeric initial value"
-			}
+			badArg = "CLIENT_ERROR invalid numeric initial value"
 		case 'M':
 			if len(arg) != 1 {
 				return f, "CLIENT_ERROR incorrect length for M token"
@@ -159,7 +150,7 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			return f, badFlag
 		}
 		if !ok {
-			return f, badMetaToken
+			return f, badArg
 		}
 	}
 }

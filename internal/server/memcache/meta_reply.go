@@ -1,6 +1,7 @@
 package memcache
 
 import (
+	"fmt"
 	"strconv"
 
 	"unkai/internal/core/kv"
@@ -28,15 +29,10 @@ func metaStatus(req *request, res *kv.Result) string {
 
 // isSuppressedByQuiet reports whether the flag q omits the reply: to a miss of mg, or to a success of the others.
 func isSuppressedByQuiet(req *request, res *kv.Result) bool {
-	if !req.quiet {
-		return false
+	if req.format == formatMetaGet {
+		return req.quiet && res.Status == kv.Miss
 	}
-	switch req.format {
-	case formatMetaGet:
-		return res.Status == kv.Miss
-	default:
-		return res.Status == kv.OK
-	}
+	return req.quiet && res.Status == kv.OK
 }
 
 // wantsValue reports whether the reply to a successful meta command has a data block.
@@ -234,19 +230,14 @@ func (c *conn) appendMetaDebugReply(req *request, op *kv.Op, res *kv.Result) {
 		return
 	}
 	now := c.s.cfg.Now()
-	c.Out = append(append(c.Out, "ME "...), req.key...)
 	exp := remainingTTL(res.Item.Expiry, now)
 	if exp > 0 {
 		exp = -exp
 	}
-	c.Out = strconv.AppendInt(append(c.Out, " exp="...), exp, 10)
-	c.Out = strconv.AppendInt(append(c.Out, " la="...), secondsSinceAccess(res, now), 10)
-	c.Out = strconv.AppendUint(append(c.Out, " cas="...), res.Item.CAS, 10)
-	fetch := " fetch=no"
+	fetched := "no"
 	if res.Fetched {
-		fetch = " fetch=yes"
+		fetched = "yes"
 	}
-	c.Out = append(c.Out, fetch...)
-	c.Out = strconv.AppendInt(append(c.Out, " cls=1 size="...), int64(len(op.Key)+res.Size), 10)
-	c.Out = append(c.Out, '\r', '\n')
+	c.Out = fmt.Appendf(c.Out, "ME %s exp=%d la=%d cas=%d fetch=%s cls=1 size=%d\r\n",
+		req.key, exp, secondsSinceAccess(res, now), res.Item.CAS, fetched, len(op.Key)+res.Size)
 }

@@ -98,14 +98,10 @@ func absoluteExpiry(seconds, now int64) int64 {
 
 // hasFlag reports whether one of the tokens of a meta command starts with the letter f.
 func hasFlag(flags []byte, f byte) bool {
-	for {
-		var token []byte
-		token, flags = nextToken(flags)
-		if len(token) == 0 {
-			return false
-		}
-		if token[0] == f {
+	for token := range bytes.SplitSeq(flags, []byte(" ")) {
+		if len(token) > 0 && token[0] == f {
 			return true
 		}
 	}
+	return false
 }

@@ -17,6 +17,7 @@ type request struct {
 	format     format
 	quiet      bool   // noreply, the meta flag q, or a quiet opcode
 	base64     bool   // key is in base64, because of the meta flag b
+	isPartial  bool   // The get continues in the next batch, so its reply has no END
 	opcode     byte   // Binary protocol only, like status and opaque
 	status     status // Of a reply that is known without an operation
 	opaque     uint32 // The reply echoes it
@@ -27,15 +28,13 @@ type request struct {
 	text       string // Fixed reply of a request without operations
 }
 
-// format is the form of a request's reply. isRead, isBinary and isMeta depend on the order of the values.
+// format is the form of a request's reply. isBinary and isMeta depend on the order of the values.
 type format uint8
 
 const (
-	formatLine          format = iota // A line of text; no operations
-	formatValues                      // get and gat
-	formatValuesCAS                   // gets and gats
-	formatPartialValues               // No END, because the get continues in the next batch
-	formatPartialValuesCAS
+	formatLine      format = iota // A line of text; no operations
+	formatValues                  // get and gat
+	formatValuesCAS               // gets and gats
 	formatStored
 	formatDeleted
 	formatTouched
@@ -66,14 +65,16 @@ func (c *conn) finishReply(req *request) {
 			c.appendLine(req.text)
 		}
 	case formatValues, formatValuesCAS:
-		c.Out = append(c.Out, "END\r\n"...)
+		if !req.isPartial {
+			c.Out = append(c.Out, "END\r\n"...)
+		}
 	case formatPlainPacket:
 		c.appendTextPacket(req, req.status, req.text)
 	}
 }
 
 func (f format) isRead() bool {
-	isTextGet := f >= formatValues && f <= formatPartialValuesCAS
+	isTextGet := f == formatValues || f == formatValuesCAS
 	return isTextGet || f == formatItemPacket || f == formatMetaGet || f == formatMetaDebug
 }
 
@@ -108,9 +109,9 @@ func (c *conn) appendReply(req *request, i int) {
 		return
 	}
 	switch req.format {
-	case formatValues, formatPartialValues:
+	case formatValues:
 		c.appendGetReply(op, res, false)
-	case formatValuesCAS, formatPartialValuesCAS:
+	case formatValuesCAS:
 		c.appendGetReply(op, res, true)
 	case formatStored:
 		c.appendStatusLine(req, op, res.Status, "STORED")

@@ -22,9 +22,8 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 	if c.protocol == binaryProtocol {
 		return c.parsePacket(data)
 	}
-	// Reject a TLS handshake.
-	if protocol := detectProtocolByPrefix(data); protocol != "" {
-		c.rejectProtocol(protocol)
+	if isTLSHandshake(data) {
+		c.rejectProtocol("TLS")
 		return nil, false
 	}
 	// A long line arrives in many reads, so the search for its end continues where it stopped.

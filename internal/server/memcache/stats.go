@@ -27,7 +27,7 @@ func (c *conn) handleStats(request string) {
 		c.handleCachedump(args)
 		return
 	}
-	if err := c.checkStats(name, args); err != nil {
+	if err := c.checkStatsPermission(name, args); err != nil {
 		c.appendLine("CLIENT_ERROR " + err.Error())
 		return
 	}
@@ -63,7 +63,7 @@ func (c *conn) handleStats(request string) {
 // handleBinaryStats replies to the stat opcode: one packet per statistic, then an empty one.
 func (c *conn) handleBinaryStats(req *request, key string) {
 	name, args := splitStats(key)
-	if err := c.checkStats(name, args); err != nil {
+	if err := c.checkStatsPermission(name, args); err != nil {
 		c.appendTextPacket(req, internalError, err.Error())
 		return
 	}
@@ -98,14 +98,6 @@ func splitStats(request string) (section string, args []string) {
 		return words[0], words[1:]
 	}
 	return "", nil
-}
-
-// checkStats returns an error if the client lacks the permission for a stats request.
-func (c *conn) checkStats(section string, args []string) error {
-	if section == "detail" && len(args) > 0 && args[0] != "dump" {
-		section = "reset" // both change the counters that all clients see
-	}
-	return c.checkStatsPermission(section)
 }
 
 // handleStatsDetail runs "stats detail". The reply is nil for on and off; ok is false for an

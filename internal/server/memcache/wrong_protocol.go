@@ -9,12 +9,8 @@ import "bytes"
 // A TLS connection starts with the handshake record type, followed by the major version.
 const tlsHandshake, tlsMajor = 0x16, 0x03
 
-// detectProtocolByPrefix returns the name of the protocol that starts with data, or "" if unknown.
-func detectProtocolByPrefix(data []byte) string {
-	if len(data) > 1 && data[0] == tlsHandshake && data[1] == tlsMajor {
-		return "TLS"
-	}
-	return ""
+func isTLSHandshake(data []byte) bool {
+	return len(data) > 1 && data[0] == tlsHandshake && data[1] == tlsMajor
 }
 
 // detectProtocolByLine returns the name of the protocol of a line that is not a command, or "" if
