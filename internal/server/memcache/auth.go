@@ -44,35 +44,43 @@ const (
 	loginFailed     = "CLIENT_ERROR authentication failure"
 )
 
+// loginOutcome is what parseTextLogin has done with a request.
+type loginOutcome uint8
+
+const (
+	notLogin        loginOutcome = iota // The caller must parse it as a normal command
+	loginNeedsInput                     // Its data block is incomplete
+	loginHandled                        // It was consumed as a login, or rejected for lack of one
+)
+
 // parseTextLogin parses a request that may be a login: in memcached, a set of any key to "USER
 // PASSWORD". If authentication is optional, looksLikeLogin decides. If it is required, any other
-// request closes the connection. handled is false if the caller must parse the request as a normal
-// command.
-func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), complete, handled bool) {
+// request closes the connection.
+func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), _ loginOutcome) {
 	required := c.login == loginRequired
 	loginKey := hasLoginKey(rest)
 	if !required && !loginKey && !c.hasUsers() {
 		c.login = loginDone
-		return nil, false, false
+		return nil, notLogin
 	}
 	if value, isLogin, complete := c.peekLoginValue(name, rest, lineLen); isLogin {
 		if !complete {
-			return nil, false, true
+			return nil, loginNeedsInput
 		}
 		user, password, found := bytes.Cut(value, []byte(" "))
 		if required || (found && c.looksLikeLogin(loginKey, user, password)) {
 			c.Consume(lineLen + len(value) + 2)
 			if !found {
 				c.addLineReply(c.ExplainLogin(badLogin))
-				return nil, true, true
+				return nil, loginHandled
 			}
 			user, password := string(user), string(password)
-			return func() { c.appendLine(c.authenticate(user, password, "STORED", loginFailed)) }, true, true
+			return func() { c.appendLine(c.authenticate(user, password, "STORED", loginFailed)) }, loginHandled
 		}
 	}
 	if !required {
 		c.login = loginDone
-		return nil, false, false
+		return nil, notLogin
 	}
 	c.Consume(lineLen)
 	text := unauthenticated
@@ -84,7 +92,7 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 	case "flush_all":
 		c.auditUnauthenticatedFlush()
 	}
-	return func() { c.rejectUnauthenticated(text) }, true, true
+	return func() { c.rejectUnauthenticated(text) }, loginHandled
 }
 
 // hasLoginKey reports whether the arguments of a set have a key that clients commonly use for the

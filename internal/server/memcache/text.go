@@ -22,8 +22,8 @@ const (
 func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete bool) {
 	name, rest := nextToken(line)
 	if c.login != loginDone {
-		if deferred, complete, handled := c.parseTextLogin(name, rest, lineLen); handled {
-			return deferred, complete
+		if deferred, outcome := c.parseTextLogin(name, rest, lineLen); outcome != notLogin {
+			return deferred, outcome == loginHandled
 		}
 	}
 	switch string(name) {
