@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -75,21 +77,13 @@ func resolveHosts(ctx context.Context, address string) (hosts []string, port int
 	if err != nil {
 		return nil, 0, err
 	}
-	var ipv6 []string
-	seen := map[string]bool{}
+	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
 	for _, ip := range ips {
-		ip = ip.Unmap()
-		text := ip.String()
-		switch {
-		case seen[text]:
-		case ip.Is4():
+		if text := ip.Unmap().String(); !slices.Contains(hosts, text) {
 			hosts = append(hosts, text)
-		default:
-			ipv6 = append(ipv6, text)
 		}
-		seen[text] = true
 	}
-	return append(hosts, ipv6...), port, nil
+	return hosts, port, nil
 }
 
 // Lookup returns the addresses of HOST:PORT, or nil if it cannot be resolved.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -30,12 +31,8 @@ type election struct {
 }
 
 // countVotes returns the votes for a node, including this node's.
-func (e *election) countVotes(id kv.NodeID) (n int) {
-	for _, o := range e.voters {
-		if o.Vote == id {
-			n++
-		}
-	}
+func (e *election) countVotes(id kv.NodeID) int {
+	n := sliceutil.Count(e.voters, func(o offer) bool { return o.Vote == id })
 	if e.own.Vote == id {
 		n++
 	}
@@ -125,12 +122,7 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
 		return err == nil && !response.ReachesAny
 	})
-	supporters := 1 // This node
-	for _, agrees := range agreements {
-		if agrees {
-			supporters++
-		}
-	}
+	supporters := 1 + sliceutil.Count(agreements, func(agrees bool) bool { return agrees }) // With this node
 	if 2*supporters < len(d.cfg.Members()) {
 		return
 	}
