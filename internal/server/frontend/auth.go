@@ -1,6 +1,7 @@
 package frontend
 
 import (
+	"container/list"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -14,11 +15,13 @@ import (
 // identity is the part of a Conn that holds its client's user and permissions. It is unused if Config.Guard is nil.
 // Config.Guard is the authenticator.
 type identity struct {
-	Client        auth.Client
-	Grant         *access.Grant // Permissions for the current batch; nil allows everything
-	user          string        // Client.Username, for other goroutines; written under Server.mu
-	identified    bool          // Client is initialized
-	awaitingLogin bool          // The connection was added to Server.unauthenticated and has not logged in since
+	Client     auth.Client
+	Grant      *access.Grant // Permissions for the current batch; nil allows everything
+	user       string        // Client.Username, for other goroutines; written under Server.mu
+	identified bool          // Client is initialized
+	// loginEntry is set if the connection has joined the login queue, and has not logged in since. The server may
+	// have removed it from the queue. It is written under Server.mu.
+	loginEntry *list.Element
 }
 
 // identify initializes id.Client from a connection's address and TLS certificate.
@@ -47,14 +50,14 @@ func (c *Conn) UpdateGrant() bool {
 	return true
 }
 
-// refreshGrant loads the permissions. A client that has logged in can no longer lose its slot; see loginQueue.
+// refreshGrant loads the permissions. A client that has logged in can no longer lose its slot; see login_queue.go.
 func (c *Conn) refreshGrant() {
 	c.Grant = c.Client.Grant()
 	c.recordUser()
-	if c.awaitingLogin && !c.Client.NeedsLogin() {
-		c.awaitingLogin = false
+	if c.loginEntry != nil && !c.Client.NeedsLogin() {
 		c.s.mu.Lock()
-		c.s.unauthenticated.remove(c)
+		c.leaveLoginQueue()
+		c.loginEntry = nil
 		c.s.mu.Unlock()
 	}
 }

@@ -172,7 +172,7 @@ func (s *Server) evict(o *occupant, cause evictionCause) {
 // giveUpSlot closes an evicted connection and frees its slot at once. s.mu must be held.
 func (c *Conn) giveUpSlot() {
 	c.s.evicted++ // It is still in s.conns, but no longer counts toward MaxConns
-	c.s.unauthenticated.remove(c)
+	c.leaveLoginQueue()
 	if tcp, ok := c.plainConn().(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // The kernel would otherwise keep the unsent replies
 	}

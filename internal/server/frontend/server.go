@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,7 @@ type Server struct {
 	mu              sync.Mutex // Guards the fields below
 	conns           map[*Conn]struct{}
 	sessions        map[*Session]struct{} // Those that can be evicted
-	unauthenticated loginQueue            // Subset of conns, if authentication is required
+	unauthenticated list.List             // Of *Conn, a subset of conns; see login_queue.go
 	lastLogins      map[string]time.Time  // By user
 	evicted         int                   // Members of conns that have lost their slots
 	closing         bool                  // Shutdown has started
@@ -189,7 +190,7 @@ func (s *Server) removeConn(c *Conn) {
 	if c.isEvicted {
 		s.evicted--
 	}
-	s.unauthenticated.remove(c)
+	c.leaveLoginQueue()
 	s.total.commands.add(&c.Counts)
 	s.mu.Unlock()
 	s.open.Add(-1)
