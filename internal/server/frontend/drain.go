@@ -92,7 +92,12 @@ type pauseCheck struct {
 }
 
 // confirmPause reports whether the connection drains and its client is waiting for replies. It is called
-// after the buffered requests have run, because only then is it known whether they were a pipeline.
+// after the buffered requests have run, because only then is it known whether they were a pipeline. There are
+// three kinds of client:
+//
+//   - One that has never pipelined waits as soon as it has a reply to receive.
+//   - One whose first pipeline has just run may still be sending it, so it needs another check.
+//   - One that was known to pipeline waits only if awaitPause has found a pause.
 func (d *drainState) confirmPause(before pauseCheck, hasReplies bool) bool {
 	switch {
 	case !d.IsDraining():

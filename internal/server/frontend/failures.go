@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"unkai/internal/api"
@@ -71,15 +72,8 @@ var clientMistakes = []error{
 func IsClientMistake(err error) bool {
 	_, isDenied := errors.AsType[PermissionError](err)
 	_, isInvalid := errors.AsType[ClientError](err)
-	if isDenied || isInvalid {
-		return true
-	}
-	for _, mistake := range clientMistakes {
-		if errors.Is(err, mistake) {
-			return true
-		}
-	}
-	return errcode.Of(err) == errcode.ValueTooLarge
+	isListed := slices.ContainsFunc(clientMistakes, func(mistake error) bool { return errors.Is(err, mistake) })
+	return isDenied || isInvalid || isListed || errcode.Of(err) == errcode.ValueTooLarge
 }
 
 // meterFailure counts a failed operation. op is nil for flush_all, which FlushKeys counts.

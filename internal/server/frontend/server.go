@@ -114,10 +114,7 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 			}
 			continue
 		}
-		s.mu.Lock()
-		closing := s.closing
-		s.mu.Unlock()
-		if closing {
+		if s.ctx.Err() != nil { // Shutdown cancels it before it closes the listeners
 			return nil
 		}
 		if _, ok := errors.AsType[net.Error](err); !ok {
@@ -231,12 +228,8 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	err = errors.Join(err, fmt.Errorf("%d connections were closed forcibly: %w", n, ctx.Err()))
-	grace := time.NewTimer(forceCloseTimeout)
-	defer grace.Stop()
-	select {
-	case <-done:
+	if wait.Receive(done, forceCloseTimeout) {
 		return err
-	case <-grace.C:
 	}
 	s.mu.Lock()
 	n = len(s.conns)
