@@ -25,6 +25,7 @@ import (
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/testenv"
 	"unkai/internal/test/topologytest"
 )
@@ -219,9 +220,9 @@ func checkCloses(t *testing.T, program []string) {
 			client.expectRecovery("a burst")
 			s.front.DrainClients(s.ln)
 		}
-		opened := s.front.Stats().TotalConnections
+		opened := frontendtest.ReadStats(s.front).TotalConnections
 		harness.Eventually(t, name+" closes the connection", func() error {
-			if s.front.OpenConnections() > 0 && s.front.Stats().TotalConnections == opened { // It may reconnect at once
+			if s.front.OpenConnections() > 0 && frontendtest.ReadStats(s.front).TotalConnections == opened { // It may reconnect at once
 				return harness.ErrNotYet
 			}
 			return nil

@@ -55,7 +55,7 @@ func JoinProblems(s *api.Status) string {
 // Each operation is either a read or a write, even if it failed.
 func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
 	reads, writes = server.CountOperations()
-	return reads, writes, server.Stats().Failures
+	return reads, writes, server.CountFailures()
 }
 
 // Links returns the state of the connections to nodes, in the given order. port may be nil.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai/internal/server/frontend"
+	"unkai/internal/telemetry/stat"
 )
 
 var (
@@ -100,22 +101,31 @@ func TestMetrics(t *testing.T) {
 
 // Every memcached stat maps to exactly one metric.
 func TestEveryCountHasAMetric(t *testing.T) {
-	s := servingStatus()
-	counters := frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Stats()
-	for name := range counters.Commands {
-		counters.Commands[name], s.Stats = -1, nil
-		counters.Report(&s.Stats)
+	var all stat.Set
+	frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&all)
+	counts := 0
+	for _, v := range all {
+		s := servingStatus()
+		s.Stats = stat.Set{v}
+		clients, _ := s.Stats.Object()["clients"].(map[string]any)
+		if clients["counts"] == nil {
+			continue
+		}
+		counts++
+		v.Value = int64(-1)
 		samples, _ := parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())
-		counters.Commands[name] = 0
 		found := 0
-		for _, v := range samples {
-			if v == -1 {
+		for _, sample := range samples {
+			if sample == -1 {
 				found++
 			}
 		}
 		if found != 1 {
-			t.Errorf("%s maps to %d metrics, want 1", name, found)
+			t.Errorf("%v maps to %d metrics, want 1", clients["counts"], found)
 		}
+	}
+	if want := len(frontend.CommandCounts{}); counts != want {
+		t.Errorf("found %d counts, want %d", counts, want)
 	}
 }
 

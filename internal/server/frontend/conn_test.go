@@ -80,7 +80,7 @@ func (c *fakeConn) Write(b []byte) (int, error) {
 // In a process that was paused past its read deadline, a read times out although input has arrived.
 func TestRequestDuringProcessPauseGetsReply(t *testing.T) {
 	nc := &fakeConn{reads: []string{"", "a"}}
-	c := newTestServer().Admit(nc)
+	c, _ := newTestServer().Admit("", nc)
 	c.StartDrain()
 	c.Serve(echo{c})
 	if got := nc.out.String(); got != "a" {
@@ -92,7 +92,7 @@ func TestRequestDuringProcessPauseGetsReply(t *testing.T) {
 func TestRequestAfterEarlierReplyIsServedDuringDrain(t *testing.T) {
 	for _, first := range []string{"small", "large"} {
 		nc := &fakeConn{reads: []string{first, "b"}}
-		c := newTestServer().Admit(nc)
+		c, _ := newTestServer().Admit("", nc)
 		nc.afterWrite = c.StartDrain
 		c.Serve(echo{c})
 		if got := nc.out.String(); got != first+"b" {
@@ -186,7 +186,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		if elapsed := time.Since(start); elapsed < idle || elapsed > 2*idle {
 			t.Errorf("closed after %v", elapsed)
 		}
-		if n := s.Stats().IdleKicks; n != 1 {
+		if n := s.total.idleKicks.Load(); n != 1 {
 			t.Errorf("got %d idle kicks, want 1", n)
 		}
 		if err := errors.Join(s.Shutdown(t.Context()), <-served, nc.Close()); err != nil {

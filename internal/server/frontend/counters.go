@@ -15,7 +15,7 @@ import (
 )
 
 // CommandCounts holds the counters that memcached's "stats" command reports. Each connection has its own,
-// and Server.Stats adds them up. It is not safe for concurrent use.
+// and Server.sumCounts adds them up. It is not safe for concurrent use.
 type CommandCounts [numCounts]int64
 
 // Indexes into CommandCounts, named after memcached's stats.
@@ -160,7 +160,7 @@ type connCounts struct {
 	published CommandCounts // For other goroutines; guarded by publishMu
 }
 
-// PublishCounts makes the connection's counters visible to Stats.
+// PublishCounts makes the connection's counters visible to the server's reports.
 func (c *connCounts) PublishCounts() {
 	c.publishMu.Lock()
 	c.published = c.Counts
@@ -173,12 +173,12 @@ func (c *connCounts) addPublishedTo(sum *CommandCounts) {
 	c.publishMu.Unlock()
 }
 
-// serverCounters holds the totals since the server started. Stats describes them.
+// serverCounters holds the totals since the server started. reportCounters describes them.
 type serverCounters struct {
 	commands CommandCounts // Of sessions and closed connections; guarded by Server.mu
 
 	opened        atomic.Int64
-	rejected      atomic.Int64
+	rejected      atomic.Int64 // At the limit, or closed there because they had not logged in
 	idleKicks     atomic.Int64
 	panics        atomic.Int64
 	noMemory      atomic.Int64
@@ -190,64 +190,26 @@ type serverCounters struct {
 	rejectedAt atomic.Int64 // Server.Uptime plus 1, when a connection last exceeded the limit
 }
 
-// Stats is a snapshot of a Server's counters.
-type Stats struct {
-	Commands            map[string]int64 // Keyed by memcached's stat names
-	OpenConnections     int64
-	MaxConnections      int
-	TotalConnections    int64 // Admitted since the server started
-	RejectedConnections int64 // Rejected at the limit, or closed there because they had not logged in
-	IdleKicks           int64 // Connections closed by Config.IdleTimeout
-	Panics              int64
-	NoMemory            int64 // Requests rejected because the account was exhausted
-	Failures            int64 // Failed operations
-	// FailureCloses counts the connections closed to signal a failed operation.
-	FailureCloses int64
-	InDoubt       int64            // Failed operations that may have been applied
-	BufferBytes   int64            // Charged to the account
-	Evictions     map[string]int64 // Connections, by cause
-}
-
-// Stats returns the server's counters. Commands counts from the last ResetStats.
-func (s *Server) Stats() Stats {
+// sumCounts returns the command counters since the last ResetStats, and the connections that have a slot.
+func (s *Server) sumCounts() (sum CommandCounts, conns int64) {
 	s.mu.Lock()
-	sum := s.total.commands
+	defer s.mu.Unlock()
+	sum = s.total.commands
 	for c := range s.conns {
 		c.addPublishedTo(&sum)
 	}
-	conns := int64(len(s.conns) - s.evicted)
 	for i := range sum {
 		sum[i] -= s.countsAtReset[i]
 	}
-	s.mu.Unlock()
-	t := &s.total
-	out := Stats{
-		Commands:            make(map[string]int64, numCounts),
-		OpenConnections:     conns,
-		MaxConnections:      s.cfg.MaxConns,
-		TotalConnections:    t.opened.Load(),
-		RejectedConnections: t.rejected.Load(),
-		IdleKicks:           t.idleKicks.Load(),
-		Panics:              t.panics.Load(),
-		NoMemory:            t.noMemory.Load(),
-		Failures:            t.failures.Load(),
-		FailureCloses:       t.failureCloses.Load(),
-		InDoubt:             t.inDoubt.Load(),
-		BufferBytes:         s.cfg.Memory.Used(),
-		Evictions:           map[string]int64{},
-	}
-	for i, cause := range evictionCauses {
-		out.Evictions[cause] = t.evictions[i].Load()
-	}
-	for i, name := range countNames {
-		out.Commands[name] = sum[i]
-	}
-	return out
+	return sum, int64(len(s.conns) - s.evicted)
 }
+
+// CountFailures returns the number of failed operations since the server started.
+func (s *Server) CountFailures() int64 { return s.total.failures.Load() }
 
 // Report declares the statistics of the client ports.
 func (s *Server) Report(out *stat.Set) {
-	s.Stats().Report(out)
+	s.reportCounters(out)
 	for kind, durations := range s.Durations() {
 		out.Add(durations).Metric("request_duration_seconds",
 			"Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", "operation", kv.Kind(kind).String())
@@ -255,43 +217,45 @@ func (s *Server) Report(out *stat.Set) {
 	out.Add(s.Refusals()).JSON("clients.redis_refusals")
 }
 
-// Report declares the counters as statistics.
-func (s Stats) Report(out *stat.Set) {
-	out.Add(s.MaxConnections).JSON("clients.max_connections").Stats("max_connections").Info("Clients", "maxclients").
+// reportCounters declares the counters as statistics.
+func (s *Server) reportCounters(out *stat.Set) {
+	t := &s.total
+	commands, conns := s.sumCounts()
+	out.Add(s.cfg.MaxConns).JSON("clients.max_connections").Stats("max_connections").Info("Clients", "maxclients").
 		Metric("connections_limit", "Maximum number of memcached and Redis connections (--max-connections).")
-	out.Add(s.OpenConnections).JSON("clients.connections").Stats("curr_connections").
+	out.Add(conns).JSON("clients.connections").Stats("curr_connections").
 		Info("Clients", "connected_clients").Metric("connections", "Open memcached and Redis connections.")
-	out.Add(s.TotalConnections).JSON("clients.accepted").Stats("total_connections").
+	out.Add(t.opened.Load()).JSON("clients.accepted").Stats("total_connections").
 		Info("Stats", "total_connections_received").
 		Metric("connections_accepted_total", "Memcached and Redis connections accepted.")
-	out.Add(s.RejectedConnections).JSON("clients.rejected").Stats("rejected_connections").
+	out.Add(t.rejected.Load()).JSON("clients.rejected").Stats("rejected_connections").
 		Info("Stats", "rejected_connections").
 		Metric("connections_rejected_total", "Memcached and Redis connections rejected at the connection limit.")
-	out.Add(s.IdleKicks).JSON("clients.idle_closed").Stats("idle_kicks").
+	out.Add(t.idleKicks.Load()).JSON("clients.idle_closed").Stats("idle_kicks").
 		Metric("connections_idle_closed_total", "Memcached and Redis connections closed by the idle timeout.")
-	out.Add(s.FailureCloses).Stats("unkai_failure_closes").Metric("connections_failure_closed_total",
+	out.Add(t.failureCloses.Load()).Stats("unkai_failure_closes").Metric("connections_failure_closed_total",
 		"Memcached client connections closed to signal a failed operation, because the client would misread an error reply.")
-	out.Add(s.Panics).JSON("clients.panics").Metric("connections_panicked_total",
+	out.Add(t.panics.Load()).JSON("clients.panics").Metric("connections_panicked_total",
 		"Memcached and Redis connections closed after a panic, which is a bug in Unkai.")
-	out.Add(s.Failures).JSON("clients.failures").Stats("unkai_failures").
+	out.Add(t.failures.Load()).JSON("clients.failures").Stats("unkai_failures").
 		Metric("operations_failed_total", "Client operations that failed, including those in doubt.")
-	out.Add(s.InDoubt).JSON("clients.in_doubt").Stats("unkai_in_doubt").
+	out.Add(t.inDoubt.Load()).JSON("clients.in_doubt").Stats("unkai_in_doubt").
 		Metric("operations_in_doubt_total", "Failed client operations that may or may not have been applied.")
-	out.Add(s.BufferBytes).JSON("clients.buffer_bytes").
+	out.Add(s.cfg.Memory.Used()).JSON("clients.buffer_bytes").
 		Metric("buffers_bytes", "Bytes of buffer memory in use for large requests, values, replies and peer queues.")
-	out.Add(s.NoMemory).JSON("clients.no_memory").Stats("unkai_no_memory").Metric("buffers_refused_total",
+	out.Add(t.noMemory.Load()).JSON("clients.no_memory").Stats("unkai_no_memory").Metric("buffers_refused_total",
 		"Client requests rejected because the buffer memory for large values was exhausted.")
-	for cause, n := range s.Evictions {
-		out.Add(n).JSON("clients.evicted."+cause).Metric("connections_evicted_total",
+	for i, cause := range evictionCauses {
+		out.Add(t.evictions[i].Load()).JSON("clients.evicted."+cause).Metric("connections_evicted_total",
 			"Client connections closed to protect other clients, by cause: stalled, closed or pipeline. The log names the client.", "cause", cause)
 	}
-	s.reportCommands(out)
+	commands.report(out)
 }
 
-func (s Stats) reportCommands(out *stat.Set) {
+func (t *CommandCounts) report(out *stat.Set) {
 	var counts [numCounts]*stat.Value
 	for i, name := range countNames {
-		counts[i] = out.Add(s.Commands[name]).JSON("clients.counts." + name).Stats(name)
+		counts[i] = out.Add(t[i]).JSON("clients.counts." + name).Stats(name)
 	}
 	counts[BytesRead].Info("Stats", "total_net_input_bytes").
 		Metric("received_bytes_total", "Bytes received from clients.")
@@ -334,7 +298,7 @@ func (s Stats) reportCommands(out *stat.Set) {
 // if the latter does not know the section.
 func (s *Server) ListStats(section string) (lines []Stat, ok bool) {
 	var own stat.Set
-	s.Stats().Report(&own)
+	s.reportCounters(&own)
 	more, ok := s.cfg.Stats(section)
 	return append(own.Sections()[section], more...), ok
 }

@@ -31,7 +31,7 @@ type Server struct {
 	replyQueues   []replyQueue
 	open          atomic.Int64 // Admitted connections whose goroutines have not ended
 	total         serverCounters
-	countsAtReset CommandCounts // What Stats subtracts since ResetStats; guarded by mu
+	countsAtReset CommandCounts // What sumCounts subtracts since ResetStats; guarded by mu
 
 	Detail    DetailStats
 	durations [durationStripes]durations
@@ -105,7 +105,7 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 		nc, err := ln.Accept()
 		if err == nil {
 			backoff.Reset()
-			c, isAdmitted := s.admitAt(port, nc)
+			c, isAdmitted := s.Admit(port, nc)
 			protocol := newProtocol(c) // It sets the LimitNotice that a rejected client gets
 			if isAdmitted {
 				go c.Serve(protocol)
@@ -127,17 +127,6 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 	}
 }
 
-// Admit registers a connection, which the caller must serve. At the connection limit it closes nc
-// and returns nil. A connection accepted during shutdown is drained like the others.
-func (s *Server) Admit(nc net.Conn) *Conn {
-	c, isAdmitted := s.admitAt("", nc)
-	if !isAdmitted {
-		c.rejectAtLimit()
-		return nil
-	}
-	return c
-}
-
 // rejectAtLimit closes a connection beyond the limit. A memcached client gets no error line, which libmemcached
 // would treat as a miss.
 func (c *Conn) rejectAtLimit() {
@@ -152,8 +141,9 @@ func (c *Conn) rejectAtLimit() {
 		"open", c.s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
 }
 
-// admitAt registers a connection of the listener with the given address, if it finds a slot.
-func (s *Server) admitAt(port string, nc net.Conn) (c *Conn, isAdmitted bool) {
+// Admit registers a connection of the listener with the given address, if it finds a slot. The caller must then
+// serve it, and otherwise close it. A connection accepted during shutdown is drained like the others.
+func (s *Server) Admit(port string, nc net.Conn) (c *Conn, isAdmitted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c = newConn(s, nc)

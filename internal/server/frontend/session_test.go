@@ -54,7 +54,7 @@ func TestShutdownWaitsForSessions(t *testing.T) {
 // Sessions stay within the budget and release what they acquire.
 func TestSessionsShareTheBuffers(t *testing.T) {
 	s := newSessionServer(nil, 6<<20)
-	left := func() int64 { return s.cfg.Memory.Size() - s.Stats().BufferBytes }
+	left := func() int64 { return s.cfg.Memory.Size() - s.cfg.Memory.Used() }
 
 	one, other := s.NewSession(), s.NewSession()
 	if value, err := one.ReadValue(bytes.NewReader(make([]byte, 3<<20)), 3<<20); err != nil || len(value) != 3<<20 {

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/topologytest"
 )
 
@@ -105,7 +106,7 @@ func TestLoginByText(t *testing.T) {
 		c.send(request)
 		c.wantThenEOF(want)
 	}
-	if s := h.Stats().Commands; s["auth_cmds"] == 0 || s["auth_errors"] == 0 || len(h.handler.items) != 0 {
+	if s := frontendtest.ReadStats(h.Server).Commands; s["auth_cmds"] == 0 || s["auth_errors"] == 0 || len(h.handler.items) != 0 {
 		t.Errorf("%v, %v", s, h.handler.items)
 	}
 }
@@ -239,7 +240,7 @@ func TestUnauthenticatedConnectionsAreEvicted(t *testing.T) {
 		c.send("get cart:1\r\n")
 		c.want("END\r\n")
 	}
-	if s := h.Stats(); s.OpenConnections > 10 || s.BufferBytes != 0 {
+	if s := frontendtest.ReadStats(h.Server); s.OpenConnections > 10 || s.BufferBytes != 0 {
 		t.Errorf("%d connections, %d bytes in large buffers", s.OpenConnections, s.BufferBytes)
 	}
 	for range 4 {

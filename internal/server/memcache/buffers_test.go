@@ -14,6 +14,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // fixedValueHandler returns the same value for every operation, and pauses at the batch's limit.
@@ -67,7 +68,7 @@ func TestRepliesAreBounded(t *testing.T) {
 					t.Fatalf("%d bytes of values are held", size)
 				}
 				minCharge := cap(c.Out) + cap(c.Batch.Values) - 2*frontend.SmallBuffer - flushThreshold
-				if charged := s.Stats().BufferBytes; charged < int64(minCharge) {
+				if charged := frontendtest.ReadStats(s).BufferBytes; charged < int64(minCharge) {
 					t.Fatalf("%d bytes are charged, for at least %d", charged, minCharge)
 				}
 			}
@@ -76,7 +77,7 @@ func TestRepliesAreBounded(t *testing.T) {
 			if got := w.out.String(); got != want {
 				t.Fatalf("%d bytes, want %d", len(got), len(want))
 			}
-			if left := s.Stats().BufferBytes; left != 0 {
+			if left := frontendtest.ReadStats(s).BufferBytes; left != 0 {
 				t.Errorf("%d bytes were not given back", left)
 			}
 		})
@@ -105,7 +106,7 @@ func TestWriteRejectedAtBufferLimit(t *testing.T) {
 		c.send("mn\r\n" + request + "flush_all\r\nmn\r\n")
 		c.wantThenEOF("MN\r\n")
 	}
-	if n := h.Stats(); n.NoMemory != 5 || n.FailureCloses != 3 || n.Commands["store_no_memory"] != 4 {
+	if n := frontendtest.ReadStats(h.Server); n.NoMemory != 5 || n.FailureCloses != 3 || n.Commands["store_no_memory"] != 4 {
 		t.Errorf("wrong counters: %+v", n)
 	}
 }
@@ -147,7 +148,7 @@ func testWaitingConnection(t *testing.T, otherBytes int) {
 			return // Waiting for the rest of a request
 		}
 		waited++
-		if n := s.Stats().BufferBytes - int64(otherBytes); n != 0 {
+		if n := frontendtest.ReadStats(s).BufferBytes - int64(otherBytes); n != 0 {
 			t.Errorf("the idle connection holds %d bytes", n)
 		}
 		for _, op := range used.Batch.Ops[:cap(used.Batch.Ops)] {
@@ -187,8 +188,8 @@ func TestLongPipelineNeverHangs(t *testing.T) {
 			if err = errors.Join(err, writeErr); err != nil || string(out[served*len(reply):]) != rest || (served == requests) != (rest == "") {
 				t.Errorf("%d of %d requests were served, and then: %q, %v", served, requests, out[served*len(reply):], err)
 			}
-			if synctest.Wait(); s.Stats().BufferBytes != 0 {
-				t.Errorf("%d bytes were not released", s.Stats().BufferBytes)
+			if synctest.Wait(); frontendtest.ReadStats(s).BufferBytes != 0 {
+				t.Errorf("%d bytes were not released", frontendtest.ReadStats(s).BufferBytes)
 			}
 		})
 	}

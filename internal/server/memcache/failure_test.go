@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // startFailingServer starts a server on which every operation on the key "bad" fails.
@@ -45,7 +46,7 @@ func TestFailedReadClosesConnection(t *testing.T) {
 		conn.send(c.send + "mn\r\nget good\r\n")
 		conn.wantThenEOF(c.want)
 	}
-	if s := h.Stats(); s.FailureCloses != 11 {
+	if s := frontendtest.ReadStats(h.Server); s.FailureCloses != 11 {
 		t.Errorf("%d connections were closed for a failure", s.FailureCloses)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // scriptedConn is a connection that delivers fixed chunks of input and records the output.
@@ -70,10 +71,10 @@ func serveInput(t *testing.T, in ...[]byte) string {
 	watchdog := time.AfterFunc(10*time.Second, func() { panic("timed out serving " + text) })
 	c.serve()
 	watchdog.Stop()
-	if n := s.Stats().Panics; n != 0 {
+	if n := frontendtest.ReadStats(s).Panics; n != 0 {
 		t.Fatal("the connection panicked")
 	}
-	if left := s.Stats().BufferBytes; left != 0 {
+	if left := frontendtest.ReadStats(s).BufferBytes; left != 0 {
 		t.Fatalf("%d bytes of the budget were not released", left)
 	}
 	return p.out.String()

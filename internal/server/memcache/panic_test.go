@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // A panic while parsing a request or formatting a reply affects only its connection.
@@ -31,7 +32,7 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 		broken.Store(false)
 		other.send("get k\r\n")
 		other.want("END\r\n")
-		if n := h.Stats().Panics; n != int64(i+1) {
+		if n := frontendtest.ReadStats(h.Server).Panics; n != int64(i+1) {
 			t.Errorf("%d panics", n)
 		}
 	}
@@ -61,7 +62,7 @@ func TestPanicAfterHandlerIsRecovered(t *testing.T) {
 	s := frontend.New(frontend.Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
 	c := newConn(s, &scriptedConn{in: [][]byte{[]byte("delete k\r\n")}})
 	c.serve()
-	if n := s.Stats().Panics; n != 1 {
+	if n := frontendtest.ReadStats(s).Panics; n != 1 {
 		t.Errorf("%d panics", n)
 	}
 }

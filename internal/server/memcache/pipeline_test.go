@@ -13,6 +13,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // slowHandler takes the same time for a batch of any size.
@@ -69,7 +70,7 @@ func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 			if h.batches < tc.minBatches || h.batches > tc.maxBatches {
 				t.Errorf("%s: %d batches, want %d to %d", tc.name, h.batches, tc.minBatches, tc.maxBatches)
 			}
-			if used := s.Stats().BufferBytes; used != int64(tc.usedBudget) {
+			if used := frontendtest.ReadStats(s).BufferBytes; used != int64(tc.usedBudget) {
 				t.Errorf("%s: the idle connection holds %d bytes", tc.name, used-int64(tc.usedBudget))
 			}
 			_ = client.Close()

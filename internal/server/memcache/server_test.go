@@ -21,6 +21,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -112,7 +113,7 @@ func startServer(t testing.TB, configure func(*frontend.Config)) *testServer {
 		if err := errors.Join(h.Shutdown(ctx), <-served); err != nil {
 			t.Error(err)
 		}
-		if n := h.Stats().BufferBytes; n != 0 {
+		if n := frontendtest.ReadStats(h.Server).BufferBytes; n != 0 {
 			t.Errorf("%d bytes of buffers were not given back", n)
 		}
 	})
@@ -290,7 +291,7 @@ func TestTooManyConnections(t *testing.T) {
 			break
 		}
 	}
-	if h.Stats().RejectedConnections == 0 {
+	if frontendtest.ReadStats(h.Server).RejectedConnections == 0 {
 		t.Error("no rejection was counted")
 	}
 }
@@ -337,10 +338,10 @@ func TestFailureRepliesStateTheOutcome(t *testing.T) {
 	}
 	c.send("version\r\n")
 	c.want("VERSION 1.6.18\r\n")
-	if s := h.Stats(); s.Failures != 12 || s.InDoubt != 6 {
+	if s := frontendtest.ReadStats(h.Server); s.Failures != 12 || s.InDoubt != 6 {
 		t.Errorf("%d failures, %d of them in doubt", s.Failures, s.InDoubt)
 	}
-	n := h.Stats().Commands
+	n := frontendtest.ReadStats(h.Server).Commands
 	if n["delete_misses"]+n["incr_misses"] != 0 {
 		t.Errorf("a failure counts as a miss: %v", n)
 	}
@@ -353,7 +354,7 @@ func TestCountsAndReset(t *testing.T) {
 	c.want("STORED\r\nVALUE k 0 1\r\nx\r\nEND\r\nEND\r\nEXISTS\r\nVERSION 1.6.18\r\n")
 	c.send("version\r\n") // Counters are published by the time the next request has its reply
 	c.want("VERSION 1.6.18\r\n")
-	n := h.Stats().Commands
+	n := frontendtest.ReadStats(h.Server).Commands
 	if n["cmd_set"] != 2 || n["get_hits"] != 1 || n["get_misses"] != 1 || n["cas_badval"] != 1 || n["bytes_read"] == 0 {
 		t.Errorf("%v", n)
 	}
@@ -363,12 +364,12 @@ func TestCountsAndReset(t *testing.T) {
 	c.want("STORED\r\nEND\r\nSTORED\r\nHD t-1 W\r\nVALUE k 0 0\r\n\r\nEND\r\nVERSION 1.6.18\r\n")
 	c.send("version\r\n")
 	c.want("VERSION 1.6.18\r\n")
-	if n := h.Stats().Commands["get_expired"]; n != 4 {
+	if n := frontendtest.ReadStats(h.Server).Commands["get_expired"]; n != 4 {
 		t.Errorf("got get_expired %d, want 4", n)
 	}
 	c.send("stats reset\r\n")
 	c.want("RESET\r\n")
-	if n := h.Stats().Commands; n["cmd_set"] != 0 {
+	if n := frontendtest.ReadStats(h.Server).Commands; n["cmd_set"] != 0 {
 		t.Errorf("%v after a reset", n)
 	}
 }
@@ -383,7 +384,7 @@ func TestMetaCommandsAreCounted(t *testing.T) {
 	c.want("HD\r\nHD\r\nHD\r\nHD\r\nCLIENT_ERROR invalid flag\r\nMN\r\n")
 	c.send("version\r\n")
 	c.want("VERSION 1.6.18\r\n")
-	if n := h.Stats().Commands["cmd_meta"]; n != 6 {
+	if n := frontendtest.ReadStats(h.Server).Commands["cmd_meta"]; n != 6 {
 		t.Errorf("got cmd_meta %d, want 6", n)
 	}
 }
@@ -431,7 +432,7 @@ const (
 	gatherWait         = time.Millisecond
 )
 
-func newConn(s *frontend.Server, nc net.Conn) *conn { return New(s)(s.Admit(nc)).(*conn) }
+func newConn(s *frontend.Server, nc net.Conn) *conn { return New(s)(frontendtest.Admit(s, nc)).(*conn) }
 
 func (c *conn) serve() { c.Serve(c) }
 

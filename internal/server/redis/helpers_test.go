@@ -27,6 +27,7 @@ import (
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/redistest"
 )
@@ -83,7 +84,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		for s.hasQueues() { // A cycle releases its memory after it has finished its procedures
 			runtime.Gosched()
 		}
-		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {
+		if stats := frontendtest.ReadStats(s.front); err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {
 			t.Errorf("after shutdown: %v, %d bytes reserved, %d panics", err, stats.BufferBytes, stats.Panics)
 		}
 	})
@@ -125,7 +126,7 @@ func (s *testServer) dial() *redistest.Client {
 // pipe connects in memory. The server gets a small pipeline in one read.
 func (s *testServer) pipe() *redistest.Client {
 	client, server := net.Pipe()
-	c := s.front.Admit(server)
+	c := frontendtest.Admit(s.front, server)
 	go c.Serve(s.server.NewConn(c))
 	return redistest.New(s.t, client)
 }

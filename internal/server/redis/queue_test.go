@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 func TestWaitingProceduresShareOneCommit(t *testing.T) {
@@ -93,7 +94,7 @@ func TestWriteInDoubtIsNotRetried(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		c.Want("GET k", `$"1"`)
-		if stats := s.front.Stats(); stats.InDoubt != 1 || stats.Failures != 2 {
+		if stats := frontendtest.ReadStats(s.front); stats.InDoubt != 1 || stats.Failures != 2 {
 			t.Errorf("wrong counters: %+v", stats)
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 func withMemory(size int64) func(*frontend.Config, *Config) {
@@ -35,7 +36,7 @@ func mustSend(t *testing.T, c io.Writer, requests string) {
 // rawPipe connects without buffers, so each side blocks until the other one reads.
 func (s *testServer) rawPipe() net.Conn {
 	client, server := net.Pipe()
-	c := s.front.Admit(server)
+	c := frontendtest.Admit(s.front, server)
 	go c.Serve(s.server.NewConn(c))
 	s.t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -65,7 +66,7 @@ func TestLongPipelineNeverHangs(t *testing.T) {
 				}
 			}
 			s.pipe().Want("INCR n", fmt.Sprint(":", served+1))
-			if evicted := s.front.Stats().Evictions["pipeline"]; fits != (served == requests) || fits != (evicted == 0) {
+			if evicted := frontendtest.ReadStats(s.front).Evictions["pipeline"]; fits != (served == requests) || fits != (evicted == 0) {
 				t.Errorf("%d of %d requests were served, with %d evictions", served, requests, evicted)
 			}
 		})
@@ -104,7 +105,7 @@ func TestStalledClientsLoseTheirMemory(t *testing.T) {
 				c.Want("SET k "+value, "+OK")
 				go stall(s)
 				time.Sleep(10 * time.Second)
-				if c.Want("SET k "+value, "+OK"); s.front.Stats().Evictions["stalled"] > 0 {
+				if c.Want("SET k "+value, "+OK"); frontendtest.ReadStats(s.front).Evictions["stalled"] > 0 {
 					t.Fatal("a client was evicted without a shortage")
 				}
 				for range 6 {
@@ -115,7 +116,7 @@ func TestStalledClientsLoseTheirMemory(t *testing.T) {
 				synctest.Wait()
 				start := time.Now()
 				c.Want("SET k "+value, "+OK")
-				if took, stats := time.Since(start), s.front.Stats(); took > 3*time.Second || stats.Evictions["stalled"] == 0 {
+				if took, stats := time.Since(start), frontendtest.ReadStats(s.front); took > 3*time.Second || stats.Evictions["stalled"] == 0 {
 					t.Errorf("the write took %v, with the evictions %v", took, stats.Evictions)
 				}
 			})
@@ -146,8 +147,8 @@ func TestClosedConnectionLosesItsSlot(t *testing.T) {
 	if err := errors.Join(tcp.SetLinger(0), c.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if s.dial().Want("PING", "+PONG"); s.front.Stats().Evictions["closed"] != 1 {
-		t.Errorf("the evictions are %v", s.front.Stats().Evictions)
+	if s.dial().Want("PING", "+PONG"); frontendtest.ReadStats(s.front).Evictions["closed"] != 1 {
+		t.Errorf("the evictions are %v", frontendtest.ReadStats(s.front).Evictions)
 	}
 }
 
@@ -234,12 +235,12 @@ func TestSteadyUploaderKeepsItsSlot(t *testing.T) {
 					_, _ = uploader.Write(chunk) // The count of evictions shows a failure
 					time.Sleep(test.interval)
 					client, server := net.Pipe()
-					if c := s.front.Admit(server); c != nil {
+					if c := frontendtest.Admit(s.front, server); c != nil {
 						go c.Serve(s.server.NewConn(c))
 					}
 					_ = client.Close()
 				}
-				if evictions := s.front.Stats().Evictions; test.isEvicted != (evictions["stalled"] > 0) {
+				if evictions := frontendtest.ReadStats(s.front).Evictions; test.isEvicted != (evictions["stalled"] > 0) {
 					t.Errorf("the evictions are %v", evictions)
 				}
 			})

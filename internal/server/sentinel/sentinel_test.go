@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/redistest"
 )
@@ -51,8 +52,8 @@ func newTestPort(t *testing.T) *testPort {
 	p.recordOffer(2, secondOffer)
 	p.setFitness(Fit)
 	t.Cleanup(func() {
-		if err := p.front.Shutdown(context.Background()); err != nil || p.front.Stats().Panics > 0 {
-			t.Errorf("after shutdown: %v, %d panics", err, p.front.Stats().Panics)
+		if err := p.front.Shutdown(context.Background()); err != nil || frontendtest.ReadStats(p.front).Panics > 0 {
+			t.Errorf("after shutdown: %v, %d panics", err, frontendtest.ReadStats(p.front).Panics)
 		}
 	})
 	return p
@@ -65,7 +66,7 @@ func (p *testPort) setFitness(f Fitness) {
 
 func (p *testPort) dial(t *testing.T) *redistest.Client {
 	client, server := net.Pipe()
-	c := p.front.Admit(server)
+	c := frontendtest.Admit(p.front, server)
 	go c.Serve(New(p.front, p.Directory)(c))
 	return redistest.New(t, client)
 }

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/memcache"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/tools/lincheck"
 )
 
@@ -50,7 +51,7 @@ func (sim *Simulation) runLockClient(ctx context.Context, workload *lincheck.Loc
 		}
 		*handler = nodeHandler{n, stopped}
 		clientEnd, serverEnd := net.Pipe()
-		conn := server.Admit(serverEnd)
+		conn := frontendtest.Admit(server, serverEnd)
 		var serving sync.WaitGroup
 		serving.Go(func() { conn.Serve(newProtocol(conn)) })
 		if acquired, err := workload.TryUpdate(clientEnd); acquired && err == nil {
