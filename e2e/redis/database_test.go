@@ -25,6 +25,7 @@ import (
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/telemetry/activity"
 	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/testenv"
 	"unkai/internal/test/topologytest"
@@ -63,7 +64,7 @@ func (s *databaseServer) Do(b *kv.Batch) {
 func startDatabaseServer(t *testing.T, idleTimeout time.Duration) *databaseServer {
 	s := &databaseServer{t: t}
 	s.items = map[string]kv.Item{}
-	s.front = frontend.New(frontend.Config{
+	s.front = frontendtest.New(frontend.Config{
 		Handler:         s,
 		Stats:           func(string) ([]frontend.Stat, bool) { return nil, true },
 		Now:             func() int64 { return time.Now().UnixMilli() },
@@ -75,6 +76,7 @@ func startDatabaseServer(t *testing.T, idleTimeout time.Duration) *databaseServe
 	})
 	top := topologytest.New(topologytest.Shape{ClusterID: 1, Nodes: 1})
 	server := redis.New(s.front, redis.Config{
+		SlowLog:  new(activity.SlowLog),
 		Scripts:  script.NewEngine(),
 		Topology: func() *topology.View { return &top.View },
 		Timeout:  harness.WaitTimeout,

@@ -26,6 +26,8 @@ import (
 	"unkai/internal/server/memcache"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/telemetry/activity"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/testenv"
 	"unkai/internal/test/topologytest"
 )
@@ -79,7 +81,7 @@ func (s *faultyStore) Do(b *kv.Batch) {
 // serve returns the addresses of the Redis port and the memcached port.
 func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 	top := *topologytest.New(topologytest.Shape{ClusterID: 1, Nodes: 1})
-	front := frontend.New(frontend.Config{
+	front := frontendtest.New(frontend.Config{
 		Handler:     s,
 		Stats:       func(string) ([]frontend.Stat, bool) { return nil, true },
 		Now:         func() int64 { return time.Now().UnixMilli() },
@@ -93,6 +95,7 @@ func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 		}
 	})
 	redisServer := redis.New(front, redis.Config{
+		SlowLog:   new(activity.SlowLog),
 		NonAtomic: true, Scripts: script.NewEngine(),
 		Topology: func() *topology.View { return &top.View },
 		Timeout:  harness.WaitTimeout,

@@ -25,6 +25,7 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/testenv"
 )
 
@@ -250,7 +251,7 @@ func generateMetrics(t *testing.T) string {
 	status := fullStatus(t)
 	ofNode := scrapeMetrics(t, status)
 	status.Gateway, status.Stats = true, nil
-	frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&status.Stats)
+	frontendtest.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&status.Stats)
 	router.Stats{}.Report(&status.Stats)
 	ofGateway := scrapeMetrics(t, status)
 	all := maps.Clone(ofGateway)

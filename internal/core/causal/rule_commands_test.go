@@ -21,6 +21,7 @@ import (
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/memcache"
+	"unkai/internal/test/frontendtest"
 )
 
 // This file collects the operations that the protocols can request. It tries every command, opcode and flag that their
@@ -93,7 +94,7 @@ func startRecorder(t *testing.T) *recorder {
 		t.Fatal(err)
 	}
 	r := &recorder{t: t, addr: listener.Addr().String()}
-	server := frontend.New(frontend.Config{
+	server := frontendtest.New(frontend.Config{
 		Handler: r, Now: func() int64 { return ruleStart }, Log: slog.New(slog.DiscardHandler),
 		MaxConns: 100, MaxValueLen: 100,
 		Flush: func(context.Context, bulkdelete.FlushRequest) error { return nil },

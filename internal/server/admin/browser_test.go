@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/crypto/bcrypt"
+
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/core/kv"
@@ -24,9 +26,8 @@ import (
 	"unkai/internal/health/verdict"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/testenv"
-
-	"golang.org/x/crypto/bcrypt"
 )
 
 // longName is the host name of the third node. It is wider than a phone's screen.
@@ -179,7 +180,7 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
 	}}
 	log, items := slog.New(slog.DiscardHandler), newItemStore()
-	clients := frontend.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *kv.Op) kv.Result {
+	clients := frontendtest.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *kv.Op) kv.Result {
 		if op.Kind != kv.Get {
 			t.Errorf("a write to %q reached the store", op.Key)
 		}

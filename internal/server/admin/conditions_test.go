@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 func TestConditionalRequests(t *testing.T) {
@@ -119,7 +120,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	if got, want := sendRequest(s, "GET", keysPath+"k", "").Header().Get(termsHeader), `a="x\u009b\\", b="\u009b", c=1`; got != want {
 		t.Errorf("terms %q, want %q", got, want)
 	}
-	lister := frontend.New(frontend.Config{Now: func() int64 { return 1 }, Lister: oneKey("k\u009b")})
+	lister := frontendtest.New(frontend.Config{Now: func() int64 { return 1 }, Lister: oneKey("k\u009b")})
 	s.cfg.Clients = func() *frontend.Server { return lister }
 	for _, path := range []string{"/v1/keys", "/v1/keys?count=true"} {
 		if got := sendRequest(s, "GET", path, "").Body.String(); !strings.Contains(got, `k\u009b`) {

@@ -18,6 +18,7 @@ import (
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
+	"unkai/internal/test/frontendtest"
 )
 
 // opHandler adapts a function to the batch handler interface.
@@ -29,7 +30,7 @@ func (f opHandler) Do(b *kv.Batch) { b.Results = append(b.Results, f(&b.Ops[len(
 func startKeyServer(t *testing.T, f opHandler) (*Server, *frontend.Server, string) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	clients := frontend.New(frontend.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
+	clients := frontendtest.New(frontend.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
 	s := New(Config{Status: fixedStatus(servingStatus()), Clients: func() *frontend.Server { return clients }, Log: log})
 	addr, served := startServing(t, s)
 	t.Cleanup(func() {

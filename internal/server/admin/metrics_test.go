@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/server/frontend"
 	"unkai/internal/telemetry/stat"
+	"unkai/internal/test/frontendtest"
 )
 
 var (
@@ -102,7 +103,7 @@ func TestMetrics(t *testing.T) {
 // Every memcached stat maps to exactly one metric.
 func TestEveryCountHasAMetric(t *testing.T) {
 	var all stat.Set
-	frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&all)
+	frontendtest.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&all)
 	counts := 0
 	for _, v := range all {
 		s := servingStatus()

@@ -12,6 +12,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/testenv"
 )
 
@@ -22,7 +23,7 @@ func allSeries(t *testing.T) series {
 	t.Helper()
 	node, gateway := servingStatus(), servingStatus()
 	node.Namespaces, gateway.Gateway = []api.Namespace{{}}, true
-	frontend.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&node.Stats)
+	frontendtest.New(frontend.Config{Now: func() int64 { return 0 }}).Report(&node.Stats)
 	node.TLS, node.LastBackupAt = &api.TLSStatus{}, 1
 	node.NodeHealth.Slow = []api.SlowNode{{}}
 	node.NodeHealth.Impaired = []api.Impairment{{Effect: api.EffectDegraded}}

@@ -1,16 +1,11 @@
 package frontend
 
-import (
-	"unkai/internal/api"
-)
+import "unkai/internal/api"
 
 // The client protocols use these helpers to record key listings in the audit log.
 
 // Audit records an event with this connection's user and address.
 func (c *Conn) Audit(e api.Event, outcome string) {
-	if c.s.cfg.Audit == nil {
-		return
-	}
 	addr := c.nc.RemoteAddr()
 	e.Outcome = outcome
 	e.User = c.Client.Username()

@@ -41,7 +41,7 @@ type Lister interface {
 	EstimateCount(ctx context.Context, prefixes [][]byte) (kv.Count, error)
 }
 
-// Config configures a Server. Handler, Flush, Stats and Now are required.
+// Config configures a Server. A function or pointer is required unless its comment says otherwise.
 type Config struct {
 	Handler Handler
 	// Holds orders the writes that a protocol runs in several batches. It may be nil.
@@ -59,14 +59,14 @@ type Config struct {
 	FlushPrefix []byte
 	// DisableFlushAll rejects a flush of keys outside caches, unless FlushPrefix is set.
 	DisableFlushAll bool
-	// Audit, if set, is called once for each flush_all and key listing, whatever its outcome.
+	// Audit is called once for each flush_all and key listing, whatever its outcome.
 	Audit func(api.Event)
 	// Stats returns the node's lines for a section of the stats command, or false if the section
 	// does not exist.
 	Stats func(section string) ([]Stat, bool)
 	// Now returns the time that expiration is checked against, in Unix milliseconds.
 	Now func() int64
-	// TTLLead returns how many milliseconds after Now a TTL starts to count. nil means 0.
+	// TTLLead returns how many milliseconds after Now a TTL starts to count.
 	TTLLead func() int64
 	Log     *slog.Logger
 	// Guard authenticates clients. If it is nil, every client may do everything.
@@ -77,12 +77,12 @@ type Config struct {
 	OnDelay func(op *kv.Op, res *kv.Result, took time.Duration)
 	// NodeAddress, if set, returns the peer address of a node for error messages, or "".
 	NodeAddress func(kv.NodeID) string
-	// Lister lists keys. If it is nil, listing is unavailable.
+	// Lister lists keys.
 	Lister Lister
 	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
 	Routes    func() *routes.Table
 	ClusterID func() uint64
-	// Namespaces, if set, returns the cluster's namespaces. Their prefixes include NamespacePrefix, a gateway's
+	// Namespaces returns the cluster's namespaces. Their prefixes include NamespacePrefix, a gateway's
 	// --prefix.
 	Namespaces      func() *topology.NamespaceTable
 	NamespacePrefix string
@@ -95,8 +95,7 @@ type Config struct {
 	MaxKeyLen int
 	// IdleTimeout closes connections that send nothing for this long. 0 disables it.
 	IdleTimeout time.Duration
-	// Memory is charged with the requests and replies that exceed the connections' small buffers. If it is
-	// nil, the server creates an account.
+	// Memory is charged with the requests and replies that exceed the connections' small buffers.
 	Memory *account.Account
 	// MaxBufferWait is how long a request waits for that memory. With 0 it is rejected at once.
 	MaxBufferWait time.Duration
@@ -122,7 +121,7 @@ func (s *Server) Config() Config { return s.cfg }
 // Limits returns the maximum key and value lengths.
 func (s *Server) Limits() (key, value int) { return s.cfg.MaxKeyLen, s.cfg.MaxValueLen }
 
-// Lister returns the key lister, or nil if listing is unavailable.
+// Lister returns the key lister.
 func (s *Server) Lister() Lister { return s.cfg.Lister }
 
 // Now returns the time that expiration is checked against, in Unix milliseconds.

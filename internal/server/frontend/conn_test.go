@@ -12,7 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"unkai/internal/api"
+	"unkai/internal/base/account"
 	"unkai/internal/core/kv"
+	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
 
@@ -37,7 +40,9 @@ func (e echo) ProcessBatch() Progress {
 	return Progress{Requests: 1, Finished: true, NeedsInput: true}
 }
 
-func newTestServer() *Server { return New(Config{Log: slog.New(slog.DiscardHandler), MaxConns: 2}) }
+func newTestServer() *Server {
+	return newServer(Config{Log: slog.New(slog.DiscardHandler), MaxConns: 2})
+}
 
 // fakeConn is a connection with fixed input. It enforces its write deadline.
 type fakeConn struct {
@@ -239,4 +244,15 @@ func TestOnlyTrickleOfInputIsStalled(t *testing.T) {
 			}
 		})
 	}
+}
+
+// newServer is New with defaults for the required settings that these tests use.
+func newServer(cfg Config) *Server {
+	if cfg.Memory == nil {
+		cfg.Memory = account.New(0)
+	}
+	cfg.TTLLead = func() int64 { return 0 }
+	cfg.Audit = func(api.Event) {}
+	cfg.Namespaces = func() *topology.NamespaceTable { return new(topology.NamespaceTable) }
+	return New(cfg)
 }

@@ -80,7 +80,7 @@ func IsClientMistake(err error) bool {
 func (s *Server) meterFailure(op *kv.Op, err error) {
 	switch {
 	case op == nil || IsClientMistake(err):
-	case IsNamespaceLimit(err) && s.cfg.Namespaces != nil:
+	case IsNamespaceLimit(err):
 		ns := s.cfg.Namespaces().Namespace(append([]byte(s.cfg.NamespacePrefix), op.Key...))
 		if !s.failures.namespaces.Record(ns, err, s.countWrites) {
 			s.failures.writes.Record(err, s.countWrites)

@@ -8,9 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai/internal/query/bulkdelete"
-
 	"unkai/internal/core/kv"
+	"unkai/internal/query/bulkdelete"
 )
 
 type failingLister struct{ err error }
@@ -38,7 +37,7 @@ func TestListingsAndFlushesAreMetered(t *testing.T) {
 		for name, call := range calls {
 			synctest.Test(t, func(t *testing.T) {
 				flush := func(context.Context, bulkdelete.FlushRequest) error { return err }
-				s := New(Config{Lister: failingLister{err}, Flush: flush})
+				s := newServer(Config{Lister: failingLister{err}, Flush: flush})
 				for range 5 {
 					call(s, err)
 					time.Sleep(time.Second)

@@ -96,9 +96,6 @@ func (s *Server) scopeOf(cmd FlushCommand) (topology.FlushScope, bool) {
 // findCaches returns the part of a scope that belongs to caches, or false if there is none. Both scopes are as
 // clients see them.
 func (s *Server) findCaches(scope topology.FlushScope) (topology.FlushScope, bool) {
-	if s.cfg.Namespaces == nil {
-		return scope, false
-	}
 	table, hidden := s.cfg.Namespaces(), []byte(s.cfg.NamespacePrefix)
 	var prefixes [][]byte
 	for i := range table.Namespaces {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestFailuresNameNodesByAddress(t *testing.T) {
-	s := New(Config{NodeAddress: func(id kv.NodeID) string { return map[kv.NodeID]string{1: "db1:11011"}[id] }})
+	s := newServer(Config{NodeAddress: func(id kv.NodeID) string { return map[kv.NodeID]string{1: "db1:11011"}[id] }})
 	res := kv.Result{Err: fmt.Errorf("this node has no quorum: node %v: node %v: %w", kv.NodeID(1), kv.NodeID(2), io.EOF)}
 	s.RecordFailure(new(CommandCounts), nil, &res)
 	if res.Err.Error() != "this node has no quorum: node db1:11011: node 0000000000000002: EOF" || !errors.Is(res.Err, io.EOF) {

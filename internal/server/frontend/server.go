@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
@@ -58,18 +57,10 @@ type Server struct {
 
 // New returns a Server. Call Serve to accept connections.
 func New(cfg Config) *Server {
-	if cfg.Memory == nil {
-		cfg.Memory = account.New(0)
-	}
-	if cfg.TTLLead == nil {
-		cfg.TTLLead = func() int64 { return 0 }
-	}
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, kv.MaxKeyLen)
 	cfg.LingerTime = cmp.Or(cfg.LingerTime, defaultLingerTime)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
-	if cfg.Lister != nil {
-		s.cfg.Lister = meteredLister{cfg.Lister, s}
-	}
+	s.cfg.Lister = meteredLister{cfg.Lister, s}
 	s.sessions = map[*Session]struct{}{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	cfg.Memory.OnShortage(s.reclaimMemory)

@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // hitHandler returns one fixed value for every get and stores nothing.
@@ -53,7 +54,7 @@ func withKey(f frame) string {
 
 // BenchmarkProcessBatch measures a connection's work per operation, without system calls.
 func BenchmarkProcessBatch(b *testing.B) {
-	s := frontend.New(frontend.Config{Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxConns: 100, MaxValueLen: 1 << 20})
+	s := frontendtest.New(frontend.Config{Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxConns: 100, MaxValueLen: 1 << 20})
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
 			run := startRepeater(b, s, pipelineOf16(r.text))

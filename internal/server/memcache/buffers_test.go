@@ -57,7 +57,7 @@ func TestRepliesAreBounded(t *testing.T) {
 	for _, n := range []int{100, 5_000, frontend.SmallBuffer - 1, frontend.SmallBuffer, 1 << 20} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			value := bytes.Repeat([]byte("v"), n)
-			s := frontend.New(frontend.Config{Handler: fixedValueHandler{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+			s := frontendtest.New(frontend.Config{Handler: fixedValueHandler{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
 			w := &hookedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\n", frontend.MaxOps))}}
 			c := newConn(s, w)
 			w.onWrite = func() {
@@ -85,7 +85,7 @@ func TestRepliesAreBounded(t *testing.T) {
 }
 
 func TestSmallRepliesAreOneWrite(t *testing.T) {
-	s := frontend.New(frontend.Config{Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	s := frontendtest.New(frontend.Config{Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
 	p := &scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\nmg k v\r\n", frontend.MaxOps))}}
 	c := newConn(s, p)
 	c.serve()
@@ -132,7 +132,7 @@ func TestWaitingConnectionsHoldNothing(t *testing.T) {
 
 func testWaitingConnection(t *testing.T, otherBytes int) {
 	value := strings.Repeat("v", 100_000)
-	s := frontend.New(frontend.Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+	s := frontendtest.New(frontend.Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
 	w := &hookedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"),
 		[]byte("mg k v\r\n")}}
 	c := newConn(s, w)
@@ -173,7 +173,7 @@ func TestLongPipelineNeverHangs(t *testing.T) {
 	const reply = "VALUE k 0 1\r\nv\r\nEND\r\n"
 	for requests, rest := range map[int]string{20_000: "", 100_000: "SERVER_ERROR not applied: " + frontend.ErrPipelineTooLong.Error() + "\r\n"} {
 		synctest.Test(t, func(t *testing.T) {
-			s := frontend.New(frontend.Config{
+			s := frontendtest.New(frontend.Config{
 				Handler:  fixedValueHandler{[]byte("v")},
 				Now:      func() int64 { return testNow },
 				Log:      slog.New(slog.DiscardHandler),

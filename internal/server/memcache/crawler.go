@@ -24,7 +24,7 @@ func (c *conn) parseLRUCrawler(rest []byte) func() {
 	case isToggle, isTuning:
 		c.addLineReply("OK")
 		return nil
-	case !isDump, c.s.cfg.Lister == nil:
+	case !isDump:
 		c.addLineReply("ERROR")
 		return nil
 	case class != "all" && class != "hash" && class != "1": // All items are reported as slab class 1

@@ -59,7 +59,7 @@ func (p *scriptedConn) SetReadDeadline(at time.Time) error {
 
 // serveInput sends the chunks to a new server and returns its output.
 func serveInput(t *testing.T, in ...[]byte) string {
-	s := frontend.New(frontend.Config{
+	s := frontendtest.New(frontend.Config{
 		Handler: &mapHandler{items: map[string]kv.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16,
 		Flush: func(context.Context, bulkdelete.FlushRequest) error { return nil },

@@ -45,8 +45,6 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 		c.rejectAndClose(badChunk)
 	case err != nil:
 		c.addLineReply(oneLine(fmt.Sprintf("CLIENT_ERROR %v: %v", kv.ErrQuestion, err)))
-	case c.s.cfg.Lister == nil:
-		c.addLineReply("ERROR")
 	default:
 		return func() { c.handleList(&q) }, true
 	}

@@ -11,6 +11,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/frontendtest"
 )
 
 // stageRecorder records the keys of each call. The operations of one call run concurrently.
@@ -26,7 +27,7 @@ func (h *stageRecorder) Do(b *kv.Batch) {
 }
 
 func serveOneConn(h frontend.Handler, nc net.Conn) {
-	s := frontend.New(frontend.Config{
+	s := frontendtest.New(frontend.Config{
 		Handler:     h,
 		Now:         func() int64 { return testNow },
 		Log:         slog.New(slog.DiscardHandler),

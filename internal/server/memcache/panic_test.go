@@ -41,7 +41,7 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 // A panic in the handler may leave work unfinished, so the process must exit.
 func TestHandlerPanicIsNotRecovered(t *testing.T) {
 	for _, request := range []string{"get k\r\n", "flush_all\r\n", "stats\r\n"} {
-		s := frontend.New(frontend.Config{
+		s := frontendtest.New(frontend.Config{
 			Handler: &mapHandler{panic: true}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1,
 			Flush: func(context.Context, bulkdelete.FlushRequest) error { panic("no flush") },
 			Stats: func(string) ([]frontend.Stat, bool) { panic("no stats") },
@@ -59,7 +59,7 @@ func TestHandlerPanicIsNotRecovered(t *testing.T) {
 }
 
 func TestPanicAfterHandlerIsRecovered(t *testing.T) {
-	s := frontend.New(frontend.Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	s := frontendtest.New(frontend.Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
 	c := newConn(s, &scriptedConn{in: [][]byte{[]byte("delete k\r\n")}})
 	c.serve()
 	if n := frontendtest.ReadStats(s).Panics; n != 1 {

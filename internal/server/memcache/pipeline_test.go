@@ -50,7 +50,7 @@ func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 		request := fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", tc.valueLen, strings.Repeat("v", tc.valueLen))
 		synctest.Test(t, func(t *testing.T) {
 			h := &slowHandler{latency: tc.latency}
-			s := frontend.New(frontend.Config{
+			s := frontendtest.New(frontend.Config{
 				Handler:     h,
 				Now:         func() int64 { return testNow },
 				Log:         slog.New(slog.DiscardHandler),

@@ -99,7 +99,7 @@ func startServer(t testing.TB, configure func(*frontend.Config)) *testServer {
 	if configure != nil {
 		configure(&c)
 	}
-	h.Server = frontend.New(c)
+	h.Server = frontendtest.New(c)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

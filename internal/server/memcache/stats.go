@@ -128,8 +128,6 @@ func (c *conn) handleCachedump(args []string) {
 		c.appendLine(badFormat)
 	case class > maxSlabClass:
 		c.appendLine("CLIENT_ERROR Illegal slab id")
-	case c.s.cfg.Lister == nil:
-		c.appendLine("CLIENT_ERROR stats cachedump not allowed")
 	case class != 1:
 		c.appendLine("END")
 	default:
@@ -166,9 +164,7 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 	case "extstore":
 		return nil, true
 	case "namespaces":
-		if c.s.cfg.Namespaces != nil {
-			return c.listNamespaceStats(), true
-		}
+		return c.listNamespaceStats(), true
 	}
 	more, ok := c.s.ListStats(name)
 	stats = append(stats, more...)

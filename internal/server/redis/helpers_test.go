@@ -27,6 +27,7 @@ import (
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/telemetry/activity"
 	"unkai/internal/test/frontendtest"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/redistest"
@@ -74,10 +75,11 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 	}
 	cfg := Config{Scripts: script.NewEngine(), Topology: s.view, Timeout: time.Minute}
 	cfg.Network = new(peertest.Network)
+	cfg.SlowLog = new(activity.SlowLog)
 	for _, option := range options {
 		option(&shared, &cfg)
 	}
-	s.front = frontend.New(shared)
+	s.front = frontendtest.New(shared)
 	s.server = New(s.front, cfg)
 	t.Cleanup(func() {
 		err := s.front.Shutdown(context.Background())

@@ -102,7 +102,7 @@ type Config struct {
 	KeyPrefix string
 	// Timeout limits how long a procedure waits in its queue and runs.
 	Timeout time.Duration
-	// SlowLog, if set, receives slow scripts and procedures.
+	// SlowLog receives slow scripts and procedures.
 	SlowLog *activity.SlowLog
 }
 
@@ -121,9 +121,6 @@ type Server struct {
 
 // New returns a Server. Pass its NewConn to front.Serve.
 func New(front *frontend.Server, cfg Config) *Server {
-	if cfg.SlowLog == nil {
-		cfg.SlowLog = new(activity.SlowLog)
-	}
 	s := &Server{Config: cfg, front: front, frontConfig: front.Config()}
 	s.timeSource = s.readTime
 	s.queues = newQueues(front, cfg)

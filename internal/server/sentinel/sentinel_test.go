@@ -34,7 +34,7 @@ var secondOffer = offer{BootID: 1, Name: "m", Redis: "[::2]:6379", Sentinel: "b:
 
 func newTestPort(t *testing.T) *testPort {
 	log := slog.New(slog.DiscardHandler)
-	p := &testPort{front: frontend.New(frontend.Config{Log: log, MaxConns: 10})}
+	p := &testPort{front: frontendtest.New(frontend.Config{Log: log, MaxConns: 10})}
 	p.bootID.Store(1)
 	p.Directory = NewDirectory(Config{
 		Self:        1,

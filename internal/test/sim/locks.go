@@ -36,7 +36,7 @@ func (sim *Simulation) runLockClients(ctx context.Context) {
 // runLockClient sends each update to a random node, through a memcached server of its own.
 func (sim *Simulation) runLockClient(ctx context.Context, workload *lincheck.LockWorkload, r *rand.Rand) {
 	handler := new(nodeHandler)
-	server := frontend.New(frontend.Config{
+	server := frontendtest.New(frontend.Config{
 		Handler:     handler,
 		Now:         func() int64 { return sim.now().UnixMilli() },
 		Log:         slog.New(slog.DiscardHandler),
