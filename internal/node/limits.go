@@ -7,7 +7,6 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/datapath/limits"
-	"unkai/internal/server/frontend"
 )
 
 // newLimiter creates the component that enforces the limits of namespaces, and evicts keys from those that are caches.
@@ -40,13 +39,6 @@ func (s *clusterServices) fetchAccesses(id kv.NodeID, request []byte) ([]byte, e
 	ctx, cancel := context.WithTimeout(context.Background(), accessTimeout+s.members.Network().RoundTrip(id))
 	defer cancel()
 	return limits.AccessMethod.CallRemote(ctx, s.rpc, id, request)
-}
-
-var _ frontend.CacheChecker = (*keyService)(nil)
-
-// IsEvictable implements frontend.CacheChecker.
-func (k *keyService) IsEvictable(key []byte) bool {
-	return k.cluster.members.Topology().IsEvictable(key)
 }
 
 // IsEvictable reports whether key belongs to a cache namespace.

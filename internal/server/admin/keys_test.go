@@ -86,7 +86,7 @@ func TestKeyErrorsReportWhetherApplied(t *testing.T) {
 			t.Errorf("%s, %v: %d %q, Retry-After %q", test.method, test.err, code, body, retry)
 		}
 	}
-	if s := clients.Stats(); s.Failures != 7 || s.InDoubt != 4 {
+	if s := frontendtest.ReadStats(clients); s.Failures != 7 || s.InDoubt != 4 {
 		t.Errorf("%d failures and %d in doubt are counted", s.Failures, s.InDoubt)
 	}
 }

@@ -29,12 +29,6 @@ type Handler interface {
 	Do(b *kv.Batch)
 }
 
-// CacheChecker is a Handler that knows which keys belong to a cache namespace. Other keys need no
-// command.RemoveOldValue.
-type CacheChecker interface {
-	IsEvictable(key []byte) bool
-}
-
 // Lister lists keys.
 type Lister interface {
 	ListPage(ctx context.Context, q *kv.List) (kv.Page, error)
@@ -130,8 +124,7 @@ func (s *Server) Now() int64 { return s.cfg.Now() }
 // TTLBase returns the time from which a TTL counts. Only Now decides whether a time has passed.
 func (s *Server) TTLBase() int64 { return s.cfg.Now() + s.cfg.TTLLead() }
 
-// IsEvictable reports whether key belongs to a cache namespace.
+// IsEvictable reports whether key belongs to a cache namespace. Other keys need no command.RemoveOldValue.
 func (s *Server) IsEvictable(key []byte) bool {
-	checker, ok := s.cfg.Handler.(CacheChecker)
-	return ok && checker.IsEvictable(key)
+	return s.cfg.Namespaces().IsEvictable(append([]byte(s.cfg.NamespacePrefix), key...))
 }
