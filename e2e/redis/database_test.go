@@ -224,7 +224,8 @@ func checkCloses(t *testing.T, program []string) {
 		}
 		opened := frontendtest.ReadStats(s.front).TotalConnections
 		harness.Eventually(t, name+" closes the connection", func() error {
-			if s.front.OpenConnections() > 0 && frontendtest.ReadStats(s.front).TotalConnections == opened { // It may reconnect at once
+			// It may reconnect at once.
+			if s.front.OpenConnections() > 0 && frontendtest.ReadStats(s.front).TotalConnections == opened {
 				return harness.ErrNotYet
 			}
 			return nil

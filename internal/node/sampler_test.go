@@ -29,7 +29,9 @@ func (failDeletes) Do(b *kv.Batch) {
 // Each sample holds the counts and latencies since the previous sample.
 func TestSamplerRecordsDeltas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &components{Frontend: frontendtest.New(frontend.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
+		p := &components{Frontend: frontendtest.New(frontend.Config{
+			Handler: failDeletes{}, Now: func() int64 { return 0 },
+		})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() }, func(int64) {})

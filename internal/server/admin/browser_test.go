@@ -180,15 +180,18 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 		{Name: "watcher", Permissions: access.Monitor, PasswordHash: string(hash)},
 	}}
 	log, items := slog.New(slog.DiscardHandler), newItemStore()
-	clients := frontendtest.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *kv.Op) kv.Result {
-		if op.Kind != kv.Get {
-			t.Errorf("a write to %q reached the store", op.Key)
-		}
-		if all := items[string(op.Key)]; all != nil {
-			return kv.Result{Item: all[0], Siblings: all[1:], Size: len(all[0].Value)}
-		}
-		return kv.Result{Status: kv.Miss}
-	})})
+	clients := frontendtest.New(frontend.Config{
+		Lister: items, Now: func() int64 { return 1 }, Log: log,
+		Handler: opHandler(func(op *kv.Op) kv.Result {
+			if op.Kind != kv.Get {
+				t.Errorf("a write to %q reached the store", op.Key)
+			}
+			if all := items[string(op.Key)]; all != nil {
+				return kv.Result{Item: all[0], Siblings: all[1:], Size: len(all[0].Value)}
+			}
+			return kv.Result{Status: kv.Miss}
+		}),
+	})
 	return New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Processes: pageProcesses{}, Clients: func() *frontend.Server { return clients },
 		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Hosts: []string{"store.example", "example.com"}, Log: log,

@@ -30,7 +30,9 @@ func (f opHandler) Do(b *kv.Batch) { b.Results = append(b.Results, f(&b.Ops[len(
 func startKeyServer(t *testing.T, f opHandler) (*Server, *frontend.Server, string) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	clients := frontendtest.New(frontend.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
+	clients := frontendtest.New(frontend.Config{
+		Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log,
+	})
 	s := New(Config{Status: fixedStatus(servingStatus()), Clients: func() *frontend.Server { return clients }, Log: log})
 	addr, served := startServing(t, s)
 	t.Cleanup(func() {

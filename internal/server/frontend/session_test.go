@@ -19,7 +19,10 @@ type handlerFunc func(*kv.Batch)
 func (f handlerFunc) Do(b *kv.Batch) { f(b) }
 
 func newSessionServer(f handlerFunc, buffers int64) *Server {
-	return newServer(Config{Handler: f, Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler), MaxValueLen: 8 << 20, Memory: account.New(buffers)})
+	return newServer(Config{
+		Handler: f, Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler),
+		MaxValueLen: 8 << 20, Memory: account.New(buffers),
+	})
 }
 
 // Shutdown waits for a running operation and rejects new ones.

@@ -24,7 +24,9 @@ func (okHandler) Do(b *kv.Batch) {
 
 func TestParsingDoesNotAllocate(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
-	s := frontendtest.New(frontend.Config{Handler: okHandler{}, Now: func() int64 { return testNow }, MaxConns: 100, MaxValueLen: 1 << 20})
+	s := frontendtest.New(frontend.Config{
+		Handler: okHandler{}, Now: func() int64 { return testNow }, MaxConns: 100, MaxValueLen: 1 << 20,
+	})
 	for _, in := range []string{"get key\r\n", "set key 0 0 5\r\nhello\r\n", "incr key 1\r\n", "mg key v t c q\r\n", "delete key\r\n",
 		encodeRequests(frame{op: opGetKQ, key: "key"}), encodeRequests(frame{op: opSet, extras: noExtras, key: "key", value: "hello"}), encodeRequests(frame{op: opIncr, extras: byOne, key: "key"}), encodeRequests(frame{op: opNoop})} {
 		run := startRepeater(t, s, []byte(strings.Repeat(in, 16)))

@@ -106,7 +106,8 @@ func TestLoginByText(t *testing.T) {
 		c.send(request)
 		c.wantThenEOF(want)
 	}
-	if s := frontendtest.ReadStats(h.Server).Commands; s["auth_cmds"] == 0 || s["auth_errors"] == 0 || len(h.handler.items) != 0 {
+	s := frontendtest.ReadStats(h.Server).Commands
+	if s["auth_cmds"] == 0 || s["auth_errors"] == 0 || len(h.handler.items) != 0 {
 		t.Errorf("%v, %v", s, h.handler.items)
 	}
 }

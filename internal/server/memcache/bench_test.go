@@ -54,7 +54,10 @@ func withKey(f frame) string {
 
 // BenchmarkProcessBatch measures a connection's work per operation, without system calls.
 func BenchmarkProcessBatch(b *testing.B) {
-	s := frontendtest.New(frontend.Config{Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxConns: 100, MaxValueLen: 1 << 20})
+	s := frontendtest.New(frontend.Config{
+		Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxConns: 100,
+		MaxValueLen: 1 << 20,
+	})
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
 			run := startRepeater(b, s, pipelineOf16(r.text))

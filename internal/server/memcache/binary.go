@@ -57,7 +57,9 @@ var opcodes = addQuietVariants([256]opcodeSpec{
 
 	0x01: {format: formatChangedPacket, kind: kv.Set, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x11},
 	0x02: {format: formatChangedPacket, kind: kv.Add, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x12},
-	0x03: {format: formatChangedPacket, kind: kv.Replace, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x13},
+	0x03: {
+		format: formatChangedPacket, kind: kv.Replace, hasKey: true, allowsValue: true, extrasLen: 8, quietCode: 0x13,
+	},
 	0x0e: {format: formatChangedPacket, kind: kv.Append, hasKey: true, allowsValue: true, quietCode: 0x19},
 	0x0f: {format: formatChangedPacket, kind: kv.Prepend, hasKey: true, allowsValue: true, quietCode: 0x1a},
 	0x04: {format: formatChangedPacket, kind: kv.Delete, hasKey: true, quietCode: 0x14},

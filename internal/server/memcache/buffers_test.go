@@ -57,7 +57,10 @@ func TestRepliesAreBounded(t *testing.T) {
 	for _, n := range []int{100, 5_000, frontend.SmallBuffer - 1, frontend.SmallBuffer, 1 << 20} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			value := bytes.Repeat([]byte("v"), n)
-			s := frontendtest.New(frontend.Config{Handler: fixedValueHandler{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+			s := frontendtest.New(frontend.Config{
+				Handler: fixedValueHandler{value}, Now: func() int64 { return testNow },
+				Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20,
+			})
 			w := &hookedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\n", frontend.MaxOps))}}
 			c := newConn(s, w)
 			w.onWrite = func() {
@@ -85,7 +88,10 @@ func TestRepliesAreBounded(t *testing.T) {
 }
 
 func TestSmallRepliesAreOneWrite(t *testing.T) {
-	s := frontendtest.New(frontend.Config{Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	s := frontendtest.New(frontend.Config{
+		Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow },
+		Log: slog.New(slog.DiscardHandler), MaxConns: 1,
+	})
 	p := &scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\nmg k v\r\n", frontend.MaxOps))}}
 	c := newConn(s, p)
 	c.serve()
@@ -106,7 +112,8 @@ func TestWriteRejectedAtBufferLimit(t *testing.T) {
 		c.send("mn\r\n" + request + "flush_all\r\nmn\r\n")
 		c.wantThenEOF("MN\r\n")
 	}
-	if n := frontendtest.ReadStats(h.Server); n.NoMemory != 5 || n.FailureCloses != 3 || n.Commands["store_no_memory"] != 4 {
+	n := frontendtest.ReadStats(h.Server)
+	if n.NoMemory != 5 || n.FailureCloses != 3 || n.Commands["store_no_memory"] != 4 {
 		t.Errorf("wrong counters: %+v", n)
 	}
 }
@@ -132,7 +139,10 @@ func TestWaitingConnectionsHoldNothing(t *testing.T) {
 
 func testWaitingConnection(t *testing.T, otherBytes int) {
 	value := strings.Repeat("v", 100_000)
-	s := frontendtest.New(frontend.Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+	s := frontendtest.New(frontend.Config{
+		Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow },
+		Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20,
+	})
 	w := &hookedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"),
 		[]byte("mg k v\r\n")}}
 	c := newConn(s, w)

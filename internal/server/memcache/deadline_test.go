@@ -19,7 +19,10 @@ import (
 // newPipeServer returns a server and an in-memory client connection, for use with synctest.
 func newPipeServer(t *testing.T, h frontend.Handler) (*frontend.Server, net.Conn) {
 	t.Helper()
-	s := frontendtest.New(frontend.Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test", MaxConns: 1, MaxValueLen: 64 << 20})
+	s := frontendtest.New(frontend.Config{
+		Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
+		Version: "test", MaxConns: 1, MaxValueLen: 64 << 20,
+	})
 	client, server := net.Pipe()
 	t.Cleanup(func() { _ = client.Close() })
 	go newConn(s, server).serve()

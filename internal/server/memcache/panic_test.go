@@ -59,7 +59,10 @@ func TestHandlerPanicIsNotRecovered(t *testing.T) {
 }
 
 func TestPanicAfterHandlerIsRecovered(t *testing.T) {
-	s := frontendtest.New(frontend.Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	s := frontendtest.New(frontend.Config{
+		Handler: nilErrorHandler{}, Now: func() int64 { return testNow },
+		Log: slog.New(slog.DiscardHandler), MaxConns: 1,
+	})
 	c := newConn(s, &scriptedConn{in: [][]byte{[]byte("delete k\r\n")}})
 	c.serve()
 	if n := frontendtest.ReadStats(s).Panics; n != 1 {

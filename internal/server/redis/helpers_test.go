@@ -86,7 +86,8 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		for s.hasQueues() { // A cycle releases its memory after it has finished its procedures
 			runtime.Gosched()
 		}
-		if stats := frontendtest.ReadStats(s.front); err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {
+		stats := frontendtest.ReadStats(s.front)
+		if err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {
 			t.Errorf("after shutdown: %v, %d bytes reserved, %d panics", err, stats.BufferBytes, stats.Panics)
 		}
 	})

@@ -66,7 +66,8 @@ func TestLongPipelineNeverHangs(t *testing.T) {
 				}
 			}
 			s.pipe().Want("INCR n", fmt.Sprint(":", served+1))
-			if evicted := frontendtest.ReadStats(s.front).Evictions["pipeline"]; fits != (served == requests) || fits != (evicted == 0) {
+			evicted := frontendtest.ReadStats(s.front).Evictions["pipeline"]
+			if fits != (served == requests) || fits != (evicted == 0) {
 				t.Errorf("%d of %d requests were served, with %d evictions", served, requests, evicted)
 			}
 		})
@@ -116,7 +117,8 @@ func TestStalledClientsLoseTheirMemory(t *testing.T) {
 				synctest.Wait()
 				start := time.Now()
 				c.Want("SET k "+value, "+OK")
-				if took, stats := time.Since(start), frontendtest.ReadStats(s.front); took > 3*time.Second || stats.Evictions["stalled"] == 0 {
+				took, stats := time.Since(start), frontendtest.ReadStats(s.front)
+				if took > 3*time.Second || stats.Evictions["stalled"] == 0 {
 					t.Errorf("the write took %v, with the evictions %v", took, stats.Evictions)
 				}
 			})
@@ -240,7 +242,8 @@ func TestSteadyUploaderKeepsItsSlot(t *testing.T) {
 					}
 					_ = client.Close()
 				}
-				if evictions := frontendtest.ReadStats(s.front).Evictions; test.isEvicted != (evictions["stalled"] > 0) {
+				evictions := frontendtest.ReadStats(s.front).Evictions
+				if test.isEvicted != (evictions["stalled"] > 0) {
 					t.Errorf("the evictions are %v", evictions)
 				}
 			})

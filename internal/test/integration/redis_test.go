@@ -150,7 +150,9 @@ func (s slowScripts) Lookup(sha string) *compiled.Script {
 	}
 	script := *cached
 	run := script.Run
-	script.Run = func(keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value) (resp.Value, bool) {
+	script.Run = func(
+		keys, args [][]byte, memory *account.Consumer, call func([][]byte) resp.Value,
+	) (resp.Value, bool) {
 		reply, ok := run(keys, args, memory, call)
 		if ok && string(keys[0]) == "slow" {
 			time.Sleep(s.pause)
