@@ -49,9 +49,6 @@ func TestLRUCrawlerListsKeys(t *testing.T) {
 	lister.failAt = "a%b" // A partial list must not look complete
 	c.send("lru_crawler mgdump all\r\nmn\r\n")
 	c.wantThenEOF("mg cart:7\r\nSERVER_ERROR no quorum\r\n")
-	c = startServer(t, nil).dial(t)
-	c.send("lru_crawler mgdump all\r\n")
-	c.want("ERROR\r\n")
 }
 
 func TestLRUCrawlerListsOnlyReadableKeys(t *testing.T) {

@@ -65,7 +65,7 @@ func ReadStats(s *frontend.Server) Stats {
 	s.Report(&set)
 	readMetric := func(name string) int64 {
 		for _, v := range set {
-			if v.Name == name {
+			if v.Name == "unkai_"+name {
 				return v.Value.(int64)
 			}
 		}
