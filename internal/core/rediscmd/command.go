@@ -90,12 +90,6 @@ var byName = func() map[string]*Command {
 	return commands
 }()
 
-// The most frequent commands need no lookup.
-var (
-	getCommand = byName["get"]
-	setCommand = byName["set"]
-)
-
 // All iterates over the commands.
 func All(yield func(*Command) bool) {
 	for _, group := range Groups {
@@ -109,12 +103,6 @@ func All(yield func(*Command) bool) {
 
 // Lookup returns the command with a name in any case, or nil.
 func Lookup(name []byte) *Command {
-	switch string(name) {
-	case "GET", "get":
-		return getCommand
-	case "SET", "set":
-		return setCommand
-	}
 	return byName[string(appendKeyword(make([]byte, 0, maxKeywordLen), name))]
 }
 
