@@ -8,6 +8,9 @@ import (
 // A request grows its goroutine's stack to about 16 KiB, which shrinks only over several garbage
 // collections. In a server with many connections, a connection that is rarely used therefore waits for
 // its next request on a new goroutine. That requires a socket.Receiver, which a TLS connection lacks.
+//
+// With 8,000 connections that have each sent a get and a set, this lowers the resident memory of each from 18 KiB
+// to 7 KiB.
 
 const (
 	// manyConns is the number of connections above which stacks are freed.
