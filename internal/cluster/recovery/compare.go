@@ -58,18 +58,24 @@ func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api
 	group.SetLimit(maxConcurrentComparisons)
 	for i, key := range req.Keys {
 		group.Go(func() (err error) {
-			err = ctx.Err()
-			for ctx.Err() == nil { // Buckets migrate after a recovery, so a read may need a retry.
-				out.Results[i], err = o.compareKey(key)
-				if err == nil {
-					break
-				}
-				_ = wait.Sleep(ctx, pollInterval)
-			}
+			out.Results[i], err = o.compareWithRetries(ctx, key)
 			return err
 		})
 	}
 	return out, group.Wait()
+}
+
+// compareWithRetries repeats a comparison that fails until ctx ends, because buckets migrate after a recovery.
+func (o *Operator) compareWithRetries(ctx context.Context, key api.BackupKey) (api.KeyComparison, error) {
+	if err := ctx.Err(); err != nil {
+		return api.KeyComparison{}, err
+	}
+	for {
+		out, err := o.compareKey(key)
+		if err == nil || wait.Sleep(ctx, pollInterval) != nil {
+			return out, err
+		}
+	}
 }
 
 func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {

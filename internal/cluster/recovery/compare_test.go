@@ -346,3 +346,32 @@ func TestCompareKeysWithoutCluster(t *testing.T) {
 		}
 	})
 }
+
+// expiringContext ends after Err has returned nil a number of times.
+type expiringContext struct {
+	context.Context
+	cancel     context.CancelFunc
+	checksLeft int
+}
+
+func (c *expiringContext) Err() error {
+	if c.checksLeft--; c.checksLeft < 0 {
+		c.cancel()
+	}
+	return c.Context.Err()
+}
+
+// A key that was never compared must not get an empty result without an error.
+func TestComparisonFailsWheneverItsContextEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newNode(t, 1, nil, state{}).operator()
+		for checks := range 3 {
+			ctx, cancel := context.WithTimeout(t.Context(), changeTimeout)
+			got, err := o.compareWithRetries(&expiringContext{ctx, cancel, checks}, savedKey("key", 0))
+			if err == nil {
+				t.Errorf("a context that ends after %d checks: got %+v without an error", checks, got)
+			}
+			cancel()
+		}
+	})
+}
