@@ -54,12 +54,7 @@ func (w *Watcher) checkJoinAddresses(ctx context.Context) {
 }
 
 // ForeignAddresses returns the --join addresses at which a node of another cluster answers.
-func (w *Watcher) ForeignAddresses() []string {
-	if addresses := w.foreignAddrs.Load(); addresses != nil {
-		return *addresses
-	}
-	return nil
-}
+func (w *Watcher) ForeignAddresses() []string { return *w.foreignAddrs.Load() }
 
 // FindSplit returns the finding about ForeignAddresses, or nil if there are none.
 func (w *Watcher) FindSplit() *api.Finding {

@@ -56,8 +56,8 @@ type Watcher struct {
 	clusterID    atomic.Uint64            // see ClusterID; written under mu
 	ready        chan struct{}            // closed when there is a topology
 	hasTime      atomic.Bool              // the last measurement of the cluster time was precise
-	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
-	lastError    atomic.Pointer[error]    // see LastError
+	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses; never nil
+	lastError    atomic.Pointer[error]    // see LastError; never nil
 	isSubscribed [numPollers]atomic.Bool  // by poll loop: its last attempt was a successful poll
 
 	mu           sync.Mutex           // guards the fields below
@@ -90,7 +90,10 @@ func NewWatcher(cfg WatcherConfig) *Watcher {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New(func() int64 { return time.Now().UnixMilli() }, cfg.Log)
 	}
-	return &Watcher{cfg: cfg, ready: make(chan struct{}), addrs: map[kv.NodeID]string{}}
+	w := &Watcher{cfg: cfg, ready: make(chan struct{}), addrs: map[kv.NodeID]string{}}
+	w.foreignAddrs.Store(new([]string))
+	w.lastError.Store(new(error))
+	return w
 }
 
 // Topology returns the newest known topology, or nil if there is none yet.
@@ -176,18 +179,13 @@ func (w *Watcher) recordAttempt(id kv.NodeID, err error) {
 		w.lastError.Store(&err)
 		w.cfg.Retries.Record(retries.Subscription, 0, err)
 	case id != 0:
-		w.lastError.Store(nil)
+		w.lastError.Store(new(error))
 		w.cfg.Retries.Record(retries.Subscription, 0, nil)
 	}
 }
 
 // LastError returns why the last attempt to find the cluster or to fetch its topology has failed, or nil.
-func (w *Watcher) LastError() error {
-	if err := w.lastError.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
+func (w *Watcher) LastError() error { return *w.lastError.Load() }
 
 // isUsable reports whether to send a request to a node. Unlike nodestate.View.IsUsable, it accepts a node that the
 // current topology does not list.

@@ -92,7 +92,7 @@ func (st *StartupSteps) awaitEndOfPause(ctx context.Context) error {
 // peers and fetches the newest topology. It fails if the node must stop.
 func (st *StartupSteps) Refresh(ctx context.Context) error {
 	if st.checkWithPeers(ctx) && st.IsQuarantined() {
-		st.heartbeats.leaveQuarantine(st.cfg.Self.ID) // the ID is only logged
+		st.leaveQuarantine(st.cfg.Self.ID) // the ID is only logged
 	}
 	st.FetchNewestTopology(ctx)
 	if _, ok := st.source.KnownTopology().Node(st.cfg.Self.ID); !ok {
@@ -166,11 +166,11 @@ func (st *StartupSteps) checkWithPeer(ctx context.Context, locate peerLocator, f
 	if err != nil || id == st.cfg.Self.ID {
 		return false
 	}
-	req := st.heartbeats.briefHeartbeat()
+	req := st.briefHeartbeat()
 	if full {
-		req = st.heartbeats.fullHeartbeat()
+		req = st.fullHeartbeat()
 	}
-	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, req)
+	h, err := st.exchangeHeartbeats(ctx, id, req)
 	if err != nil || !canConfirmDirectory(st.source.KnownTopology(), id, h) {
 		return false // the peer did not respond, or has no topology and is not a known member
 	}
@@ -180,7 +180,7 @@ func (st *StartupSteps) checkWithPeer(ctx context.Context, locate peerLocator, f
 			return name != st.cfg.Self.ID.String()
 		})
 	}
-	if err := st.heartbeats.applyHeartbeat(id, h); err != nil {
+	if err := st.applyHeartbeat(id, h); err != nil {
 		st.cfg.Log.Warn("failed to persist addresses received from another node",
 			"node", id.String(), "err", err, "hint", diskHint)
 	}

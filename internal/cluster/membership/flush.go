@@ -16,12 +16,7 @@ import (
 
 // Flusher commits flushes, and waits until they are in effect. A node that has not seen a flush would still return
 // the flushed records, so the Flusher sends heartbeats until enough nodes report the new epoch.
-type Flusher struct {
-	*env
-	live       *liveness
-	source     *topologySource
-	heartbeats *Heartbeater
-}
+type Flusher struct{ *Heartbeater }
 
 // stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. Such a node can serve
 // always-writable keys without other nodes. The timeout is well below the one second for which many clients
@@ -73,7 +68,7 @@ func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 func (f *Flusher) awaitEpoch(
 	ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter,
 ) (seats []kv.Seat) {
-	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
+	h := f.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
 	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id kv.NodeID) bool {
 		if id == f.cfg.Self.ID {
@@ -86,7 +81,7 @@ func (f *Flusher) awaitEpoch(
 		}
 		backoff := wait.Backoff{Min: 2 * time.Millisecond, Max: timeout}
 		for {
-			resp, err := f.heartbeats.exchangeHeartbeats(ctx, id, h)
+			resp, err := f.exchangeHeartbeats(ctx, id, h)
 			if err == nil && resp.Epoch >= top.Epoch {
 				return true
 			}

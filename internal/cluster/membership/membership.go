@@ -129,23 +129,10 @@ func connectParts(cfg Config) *Membership {
 		gossiper: m.gossiper,
 		admitter: m.admitter,
 	}
-	m.Flusher = &Flusher{env: m.env, live: m.liveness, source: &m.topologySource, heartbeats: m.Heartbeater}
-	m.SplitDetector = &SplitDetector{
-		env:        m.env,
-		live:       m.liveness,
-		source:     &m.topologySource,
-		addrs:      m.locator,
-		heartbeats: m.Heartbeater,
-	}
-	m.StartupSteps = &StartupSteps{
-		env:        m.env,
-		source:     &m.topologySource,
-		addrs:      m.locator,
-		gossiper:   m.gossiper,
-		admitter:   m.admitter,
-		heartbeats: m.Heartbeater,
-		flusher:    m.Flusher,
-	}
+	m.Flusher = &Flusher{m.Heartbeater}
+	m.SplitDetector = &SplitDetector{Heartbeater: m.Heartbeater}
+	m.SplitDetector.foreignAddrs.Store(new([]string))
+	m.StartupSteps = &StartupSteps{Heartbeater: m.Heartbeater, flusher: m.Flusher}
 	m.newerPeer = make(chan kv.NodeID, 1)
 	m.network.Network = cfg.Network
 	m.network.checkServing = m.CheckServing

@@ -28,13 +28,9 @@ const mergeHint = "to merge the clusters, choose one to keep; save the keys of e
 // separately, so that each created a cluster. The clusters share no keys and cannot merge automatically, so
 // the detector reports them. While IsOutnumbered holds, the node also fails its readiness check.
 type SplitDetector struct {
-	*env
-	live       *liveness
-	source     *topologySource
-	addrs      *locator
-	heartbeats *Heartbeater
+	*Heartbeater
 
-	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
+	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses; never nil
 }
 
 // checkJoinAddresses contacts the --join addresses at which no member is known, until ctx ends.
@@ -56,7 +52,7 @@ func (d *SplitDetector) checkJoinAddresses(ctx context.Context) {
 			case d.live.IsReachable(id):
 				r.id = id
 			case d.cfg.Expect > 0:
-				r.id, r.err = d.heartbeats.callAddress(ctx, addr)
+				r.id, r.err = d.callAddress(ctx, addr)
 			default:
 				r.id, r.err = d.network.Discover(ctx, addr)
 			}
@@ -101,12 +97,7 @@ func (d *SplitDetector) setForeign(addresses []string) {
 }
 
 // ForeignAddresses returns the --join addresses at which a node of another cluster answers.
-func (d *SplitDetector) ForeignAddresses() []string {
-	if addresses := d.foreignAddrs.Load(); addresses != nil {
-		return *addresses
-	}
-	return nil
-}
+func (d *SplitDetector) ForeignAddresses() []string { return *d.foreignAddrs.Load() }
 
 // IsOutnumbered reports whether --join leads to at least as many nodes of other clusters as this
 // cluster has members. Clients should then not be sent here. One stale address does not take a

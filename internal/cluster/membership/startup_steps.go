@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"unkai/internal/cluster/join"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
@@ -18,13 +17,8 @@ import (
 // source.manager once it may vote. source.Topology is nil until then, but source.KnownTopology also uses the
 // opened manager or the stored file.
 type StartupSteps struct {
-	*env
-	source     *topologySource
-	addrs      *locator
-	gossiper   *gossiper
-	admitter   *join.Admitter
-	heartbeats *Heartbeater
-	flusher    *Flusher
+	*Heartbeater
+	flusher *Flusher
 
 	newest newestPeer
 }
@@ -37,15 +31,15 @@ type Greeting struct {
 
 // Greet exchanges full heartbeats with a peer, so that each node knows the other's addresses.
 func (st *StartupSteps) Greet(ctx context.Context, id kv.NodeID) (Greeting, error) {
-	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, st.heartbeats.fullHeartbeat())
+	h, err := st.exchangeHeartbeats(ctx, id, st.fullHeartbeat())
 	if err != nil {
 		return Greeting{}, err
 	}
-	return Greeting{h.Epoch, h.Version}, st.heartbeats.applyHeartbeat(id, h)
+	return Greeting{h.Epoch, h.Version}, st.applyHeartbeat(id, h)
 }
 
 // TakeContact returns the last member that has contacted this node since the previous call, or 0.
-func (st *StartupSteps) TakeContact() kv.NodeID { return kv.NodeID(st.heartbeats.contactedBy.Swap(0)) }
+func (st *StartupSteps) TakeContact() kv.NodeID { return kv.NodeID(st.contactedBy.Swap(0)) }
 
 // FetchSnapshot returns a peer's topology without installing it.
 func (st *StartupSteps) FetchSnapshot(ctx context.Context, id kv.NodeID) (*topology.Topology, error) {
@@ -100,8 +94,8 @@ func (st *StartupSteps) ActivateManager(ctx context.Context) error {
 	// If this node is drained, its later removal is the planned end of a detach.
 	st.source.drained.recordTopology(&top.Placement, st.cfg.Self.ID)
 	st.gossiper.updateConnections(top)
-	st.heartbeats.updateClock() // passes the members to the clock
-	st.heartbeats.leaveQuarantineIfAlone(ctx)
+	st.updateClock() // passes the members to the clock
+	st.leaveQuarantineIfAlone(ctx)
 	return st.source.raiseDirectoryFormat(&top.View)
 }
 
