@@ -51,7 +51,7 @@ func (n *instance) openNetwork() error {
 		return err
 	}
 	n.members = m
-	n.data.starter = n.newStarter()
+	n.data.starter = startup.New(n.members, n.initialTopology, n.cfg.Store == StoreDisk)
 	n.health.SetMembers(slownodes.Members{
 		Topology:    m.Topology,
 		IsAlive:     m.Network().IsAlive,
@@ -135,23 +135,6 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Log:              n.cfg.Log,
 		StoreFaults:      n.storeFaults,
 		Retries:          &n.retries,
-	})
-}
-
-func (n *instance) newStarter() *startup.Starter {
-	return startup.New(n.members, startup.Config{
-		Self:            n.topologyNode(),
-		Version:         n.cfg.Version,
-		Join:            n.cfg.Join,
-		Expect:          n.cfg.Expect,
-		InitialTopology: n.initialTopology,
-		IsDurable:       n.cfg.Store == StoreDisk,
-		DataDir:         n.cfg.DataDir,
-		Dir:             n.data.dir,
-		RPC:             n.rpc,
-		OnPhase:         n.process.setPhase,
-		Rand:            n.cfg.Rand,
-		Log:             n.cfg.Log,
 	})
 }
 

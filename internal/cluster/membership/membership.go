@@ -33,7 +33,8 @@ type Config struct {
 	Hostname string
 	// Join lists the peer addresses of the seed nodes.
 	Join []string
-	// Expect is startup.Config.Expect. If it is set, a seed that has lost its disk may try to create a cluster.
+	// Expect is the number of seed nodes needed to bootstrap a cluster, or 0 to disable bootstrapping with them.
+	// If it is set, a seed that has lost its disk may try to create a cluster.
 	Expect int
 	// Resolve returns all addresses of a host name and port. If it is nil, each name has one
 	// address.
@@ -195,3 +196,6 @@ func (m *Membership) Run(ctx context.Context) {
 
 // CloseHandlers rejects new requests from other nodes' managers and waits for the running ones.
 func (m *Membership) CloseHandlers() { m.managerHandler.Close() }
+
+// Config returns the configuration, including the defaults that New has applied.
+func (m *Membership) Config() Config { return m.cfg }

@@ -170,7 +170,7 @@ func readTopology(text []byte) (*topology.Topology, error) {
 
 // bootstrapper creates a cluster together with the other seed nodes.
 type bootstrapper struct {
-	cfg      Config
+	cfg      config
 	peerAddr func(kv.NodeID) string
 
 	voter bootstrapVoter

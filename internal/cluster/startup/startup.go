@@ -24,8 +24,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 
@@ -33,32 +31,18 @@ import (
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/positions"
-	"unkai/internal/peer/rpc"
-	"unkai/internal/store/datadir"
 )
 
-// Config configures a Starter. The fields without a comment must equal those of membership.Config.
-type Config struct {
-	Self    topology.Node
-	Version string
-	Join    []string
-	// Expect is the number of seed nodes needed to bootstrap a cluster. 0 disables bootstrapping with them.
-	Expect int
-	// InitialTopology returns the topology of a new cluster that contains only this node.
+// config is the configuration of the Membership, and what only a start needs.
+type config struct {
+	membership.Config
 	InitialTopology func() (topology.Topology, error)
-	// IsDurable means that the node keeps its data on a disk.
-	IsDurable bool
-	DataDir   string
-	Dir       *datadir.Directory
-	RPC       *rpc.Endpoint
-	OnPhase   func(string)
-	Rand      func() uint64 // nil means math/rand
-	Log       *slog.Logger
+	IsDurable       bool
 }
 
 // Starter runs the steps of one start.
 type Starter struct {
-	cfg       Config
+	cfg       config
 	members   *membership.Membership
 	steps     *membership.StartupSteps
 	positions *positions.Tracker
@@ -69,10 +53,11 @@ type Starter struct {
 }
 
 // New registers the handler of the votes on the first topology. Call it before the network starts.
-func New(members *membership.Membership, cfg Config) *Starter {
-	if cfg.Rand == nil {
-		cfg.Rand = rand.Uint64
-	}
+//
+// initial returns the topology of a new cluster that contains only this node. isDurable means that the node keeps its
+// data on a disk.
+func New(members *membership.Membership, initial func() (topology.Topology, error), isDurable bool) *Starter {
+	cfg := config{Config: members.Config(), InitialTopology: initial, IsDurable: isDurable}
 	b := &bootstrapper{cfg: cfg, peerAddr: members.PeerAddr, voter: bootstrapVoter{file: cfg.Dir.BootstrapFile()}}
 	bootstrapMethod.Handle(cfg.RPC, b.onBootstrap)
 	return &Starter{
