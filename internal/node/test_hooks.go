@@ -20,7 +20,7 @@ import (
 func (n *Node) Status() api.Status { return n.current.Load().status.Status() }
 
 // ChangeTopology commits the result of change as the cluster's next topology.
-func (n *Node) ChangeTopology(ctx context.Context, change func(*topology.Topology) (topology.Topology, error)) error {
+func (n *Node) ChangeTopology(ctx context.Context, change topology.Edit) error {
 	_, err := n.current.Load().members.ChangeTopology(ctx, change)
 	return err
 }

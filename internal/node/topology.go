@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 
-	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 )
 
@@ -55,8 +54,6 @@ func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
 			"hint", "to change the mode while there are no keys, run 'unkai namespace set' with an empty prefix")
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
-	defer cancel()
 	var quorumErr error
 	_, err := s.members.ChangeTopology(ctx, func(t *topology.Topology) (next topology.Topology, err error) {
 		next, err = t.SetQuorum(s.cfg.N, s.cfg.R, s.cfg.W)

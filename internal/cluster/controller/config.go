@@ -23,7 +23,7 @@ type Managers interface {
 	HasPendingProposal() bool
 	FinishProposal(ctx context.Context) error
 	// ChangeTopology applies f to the newest topology and commits the result.
-	ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+	ChangeTopology(ctx context.Context, f topology.Edit) (*topology.Topology, error)
 }
 
 // Nodes queries the cluster's members, including this node. Calls return when ctx ends.

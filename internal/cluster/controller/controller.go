@@ -28,11 +28,8 @@ const (
 	maxCommitDelay = time.Second
 )
 
-// errNoChange aborts a topology change that is unnecessary or out of date.
-var errNoChange = errors.New("nothing to change")
-
-// changeTimeout limits one topology change, so that polls continue while the managers lack a majority.
-const changeTimeout = 10 * time.Second
+// finishTimeout limits the commit of a pending proposal, so that polls continue while the managers lack a majority.
+const finishTimeout = 10 * time.Second
 
 // Controller advances the topology automatically. Every node runs one, but only the leader's acts.
 type Controller struct {
@@ -166,7 +163,7 @@ func (ctl *Controller) isIdle(top *topology.Topology) bool {
 // reconcile takes the leader's next step. The package comment lists the steps.
 func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 	if ctl.cfg.Managers.HasPendingProposal() {
-		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		ctx, cancel := context.WithTimeout(ctx, finishTimeout)
 		defer cancel()
 		err := ctl.cfg.Managers.FinishProposal(ctx)
 		ctl.cfg.Retries.Record(retries.Jobs, 0, err)
@@ -221,7 +218,7 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	committed := ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
 		if !ok {
-			return topology.Topology{}, errNoChange
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		handoffPending = next.HandoffPending()
 		return next, nil
@@ -280,7 +277,7 @@ func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Top
 	return ctl.changeTopology(ctx, top, "remove nodes", func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.RemoveDrained(unreachable...)
 		if !ok {
-			return topology.Topology{}, errNoChange
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		return next, nil
 	})
@@ -307,18 +304,16 @@ func (ctl *Controller) startAutoJob(
 
 // changeTopology commits f's result and reports success. It does nothing if top is out of date.
 func (ctl *Controller) changeTopology(
-	ctx context.Context, top *topology.Topology, action string, f func(*topology.Topology) (topology.Topology, error),
+	ctx context.Context, top *topology.Topology, action string, f topology.Edit,
 ) bool {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
 	next, err := ctl.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.Epoch != top.Epoch {
-			return topology.Topology{}, errNoChange
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		return f(t)
 	})
 	switch {
-	case errors.Is(err, errNoChange):
+	case errors.Is(err, topology.ErrNoChange):
 	case err != nil:
 		ctl.cfg.Retries.Record(retries.Jobs, 0, err)
 		ctl.cfg.Log.Warn("failed to change the topology; retrying", "change", action, "err", err, "hint", managersHint)

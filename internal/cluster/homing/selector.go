@@ -22,25 +22,18 @@ const (
 	pollInterval = time.Second
 	// callTimeout limits the request for a member's counts.
 	callTimeout = 500 * time.Millisecond
-	// changeTimeout limits one topology change.
-	changeTimeout = 10 * time.Second
 )
 
 // countsMethod returns a member's counts, with the caller as their own origin.
 const countsMethod rpc.Method[struct{}, *counts] = "homing_counts"
-
-// errNoChange aborts a topology change that another one has made unnecessary.
-var errNoChange = errors.New("nothing to change")
 
 // Config connects a Selector to its node.
 type Config struct {
 	Self           kv.NodeID
 	RPC            *rpc.Endpoint
 	Topology       func() *topology.Topology
-	ChangeTopology func(
-		context.Context, func(*topology.Topology) (topology.Topology, error),
-	) (*topology.Topology, error)
-	Peers nodestate.Source
+	ChangeTopology func(context.Context, topology.Edit) (*topology.Topology, error)
+	Peers          nodestate.Source
 	// Faults returns what the running nodes report about themselves.
 	Faults func() api.ClusterFaults
 	// IsReady reports whether the node serves clients and follows the topology.
@@ -188,12 +181,10 @@ func subtractCounts(current, previous map[kv.NodeID]*counts) (added homenode.Sam
 
 // commit stores a claim or a release in the topology. After a failure, decide repeats a decision that still applies.
 func (s *Selector) commit(ctx context.Context, decision homenode.Decision) {
-	changeCtx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
 	isClaim := decision == homenode.Claim
-	_, err := s.cfg.ChangeTopology(changeCtx, func(t *topology.Topology) (topology.Topology, error) {
+	_, err := s.cfg.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if isHome := t.HomeNode == s.cfg.Self; isHome == isClaim {
-			return topology.Topology{}, errNoChange
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		if isClaim {
 			return t.SetHomeNode(s.cfg.Self)
@@ -201,7 +192,7 @@ func (s *Selector) commit(ctx context.Context, decision homenode.Decision) {
 		return t.SetHomeNode(0)
 	})
 	switch {
-	case errors.Is(err, errNoChange), ctx.Err() != nil:
+	case errors.Is(err, topology.ErrNoChange), ctx.Err() != nil:
 	case err != nil:
 		s.cfg.Log.Warn("failed to change the home node; retrying", "err", err,
 			"hint", "check that most managers are reachable; all keys remain available")

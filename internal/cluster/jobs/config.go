@@ -23,7 +23,7 @@ type Managers interface {
 	// LatestTopology returns the newest topology that this node or the managers know.
 	LatestTopology(ctx context.Context) *topology.Topology
 	// ChangeTopology applies f to the newest topology and commits the result.
-	ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+	ChangeTopology(ctx context.Context, f topology.Edit) (*topology.Topology, error)
 }
 
 // Nodes reports the state of the cluster's members, including this node.

@@ -37,7 +37,7 @@ func (o *Operator) ChangeIndexes(ctx context.Context, req api.IndexRequest) (api
 		return api.IndexList{}, fmt.Errorf("%w: unknown action %q: must be add or remove",
 			api.ErrBadRequest, req.Action)
 	}
-	top, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t, []byte(req.Prefix), req.Field)
 		return next, classifyIndexError(err)
 	})

@@ -118,7 +118,7 @@ func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (
 	top, err := o.changeNamespace(ctx, req)
 	// A mode change does not carry the siblings setting, so that setting needs a second topology change.
 	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(&top.View, req.Prefix) != *req.Siblings {
-		top, err = o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		top, err = o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.SetSiblings([]byte(req.Prefix), *req.Siblings)
 			return next, classifyNamespaceError(err)
 		})
@@ -170,7 +170,7 @@ func (o *Operator) changeNamespace(ctx context.Context, req api.NamespaceRequest
 		}
 		countID = o.cfg.Now()
 	}
-	started, err := o.changeTopology(ctx, change)
+	started, err := o.cfg.Managers.ChangeTopology(ctx, change)
 	if err != nil || started.ChangingNamespace() == nil {
 		return started, err
 	}
@@ -200,9 +200,7 @@ func (o *Operator) awaitPropagation(ctx context.Context, top *topology.View) {
 	})
 }
 
-func (o *Operator) parseNamespaceRequest(
-	req api.NamespaceRequest,
-) (func(*topology.Topology) (topology.Topology, error), error) {
+func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (topology.Edit, error) {
 	prefix := []byte(req.Prefix)
 	switch {
 	case strings.ContainsRune(req.Prefix, utf8.RuneError):
@@ -263,7 +261,7 @@ func (o *Operator) commitModeChange(
 			return nil, err
 		}
 		topologyChanged := false
-		next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		next, err := o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			if t.ChangingNamespace() == nil || t.ModeEpoch != started.ModeEpoch {
 				return topology.Topology{}, fmt.Errorf("%w: the change timed out and was cancelled", api.ErrConflict)
 			}
@@ -281,13 +279,13 @@ func (o *Operator) commitModeChange(
 // cancelModeChange restores the namespace's previous mode. If this fails, the controller does so
 // after the deadline.
 func (o *Operator) cancelModeChange(ctx context.Context, started *topology.Topology) error {
-	_, err := o.changeTopology(context.WithoutCancel(ctx), func(t *topology.Topology) (topology.Topology, error) {
+	_, err := o.cfg.Managers.ChangeTopology(context.WithoutCancel(ctx), func(t *topology.Topology) (topology.Topology, error) {
 		if t.ChangingNamespace() == nil || t.ModeEpoch != started.ModeEpoch {
-			return topology.Topology{}, errNoOp
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		return t.CancelModeChange()
 	})
-	if err == nil || errors.Is(err, errNoOp) {
+	if err == nil || errors.Is(err, topology.ErrNoChange) {
 		return nil
 	}
 	return fmt.Errorf("failed to cancel the change, so the namespace rejects writes for up to a minute: %w", err)

@@ -1,7 +1,6 @@
 package jobs
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,9 +9,6 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/topology"
 )
-
-// errNoOp aborts a topology change that would have no effect. Callers report success.
-var errNoOp = errors.New("nothing to do")
 
 // describeNoOp returns a message if c is valid but would move no bucket and change no node.
 // Otherwise it returns "".

@@ -17,9 +17,6 @@ import (
 // The bound keeps the delay far from overflowing a time.Duration.
 const MaxAutoReplace = 365 * 24 * time.Hour
 
-// changeTimeout limits one topology change, so that a request fails while the managers lack a majority.
-const changeTimeout = 10 * time.Second
-
 // ErrNoTopology is returned by a node that has not joined a cluster yet.
 var ErrNoTopology = errors.New("this node is not a member of a cluster yet")
 
@@ -138,7 +135,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 	}
 	loads := o.cfg.FetchLoads(ctx, top)
 	c.EmptyNodes = topology.EmptyNodes(loads)
-	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	next, err := o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		isPlanOutdated := req.Epoch != 0 && uint32(t.Epoch) != req.Epoch
 		canStart := t.Job == nil || t.IsJobSupersededBy(c) // Otherwise the running job is the more useful error
 		if isPlanOutdated && canStart {
@@ -150,7 +147,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 			return topology.Topology{}, err
 		}
 		if describeNoOp(t, c, loads) != "" {
-			return topology.Topology{}, errNoOp
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		next, err := t.StartJob(c, t.EstimateBucketSizes(loads), o.cfg.Now(), topology.UnreachableNodes(loads)...)
 		if err != nil {
@@ -158,7 +155,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		}
 		return next, err
 	})
-	if errors.Is(err, errNoOp) {
+	if errors.Is(err, topology.ErrNoChange) {
 		return o.describeNoOpJob(top, c), nil
 	}
 	if err != nil {
@@ -172,14 +169,6 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 			"job", next.Job.ID, "nodes", api.FormatNodeIDs(next.Job.Nodes))
 	}
 	return o.describeJob(next, next.Job), nil
-}
-
-func (o *Operator) changeTopology(
-	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
-) (*topology.Topology, error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	return o.cfg.Managers.ChangeTopology(ctx, f)
 }
 
 // Jobs implements api.Operator.
@@ -207,7 +196,7 @@ func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.Jo
 		return api.JobList{}, ErrNoTopology
 	}
 	unreachable := slices.DeleteFunc(top.NodeIDs(), o.cfg.Nodes.IsReachable)
-	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	next, err := o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if action.JobID != 0 && (t.Job == nil || t.Job.ID != action.JobID) {
 			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'",
 				api.ErrConflict, action.JobID)

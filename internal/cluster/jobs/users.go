@@ -58,7 +58,7 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 	if err != nil {
 		return api.Users{}, err
 	}
-	top, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t)
 		return next, classifyUserError(err)
 	})
@@ -69,12 +69,9 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 	return describeUsers(&top.UserTable), nil
 }
 
-// userChange derives the next topology.
-type userChange func(*topology.Topology) (topology.Topology, error)
-
 // planUserChange returns the topology change for req. The action "require" makes authentication mandatory, and "open"
 // accepts anonymous clients. Both first need the state of other nodes.
-func (o *Operator) planUserChange(ctx context.Context, req api.UserRequest) (change userChange, err error) {
+func (o *Operator) planUserChange(ctx context.Context, req api.UserRequest) (change topology.Edit, err error) {
 	switch req.Action {
 	case "require":
 		hosts := o.cfg.ListHostsToKeep(ctx)
@@ -97,7 +94,7 @@ func (o *Operator) planUserChange(ctx context.Context, req api.UserRequest) (cha
 	return change, nil
 }
 
-func (o *Operator) parseHostsRequest(ctx context.Context, req api.UserRequest) (userChange, error) {
+func (o *Operator) parseHostsRequest(ctx context.Context, req api.UserRequest) (topology.Edit, error) {
 	var hosts []string
 	for _, text := range req.Hosts {
 		host, err := auth.NormalizeHost(text)
@@ -132,7 +129,7 @@ func revokeHosts(t *topology.Topology, hosts []string) (topology.Topology, error
 // parseUserRequest validates a request about one user, and returns the topology change that applies it. It hashes the
 // password first, so that a retry of the change does not hash it again.
 // The action "allow" replaces a user's permissions or prefixes.
-func parseUserRequest(req api.UserRequest) (userChange, error) {
+func parseUserRequest(req api.UserRequest) (topology.Edit, error) {
 	u := topology.User{Name: req.Name}
 	var err error
 	if req.Action == "add" || req.Action == "allow" {

@@ -30,7 +30,7 @@ const (
 type Cluster interface {
 	// Topology returns nil while this node is not a member.
 	Topology() *topology.Topology
-	ChangeTopology(context.Context, func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+	ChangeTopology(context.Context, topology.Edit) (*topology.Topology, error)
 	InServiceFunc(*topology.Topology) func(kv.NodeID) bool
 }
 
@@ -66,9 +66,6 @@ func (a *Admitter) onJoin(from kv.NodeID, req Request) (*response, error) {
 	}
 	return resp, nil
 }
-
-// errNoChange aborts a topology change that is not needed.
-var errNoChange = errors.New("nothing to change")
 
 // admitNode adds the requesting node to the topology, or starts a new incarnation of it. With req.NeedsCoverage, it
 // refuses a new incarnation while too few other replicas of the node's buckets serve.
@@ -107,11 +104,11 @@ func (a *Admitter) admitNode(req *Request) (*topology.Topology, error) {
 			return topology.Topology{}, errors.New("the node's membership has just changed; try again")
 		}
 		if n, ok := t.Node(node.ID); ok && n.Weight == node.Weight && n.Zone == node.Zone {
-			return topology.Topology{}, errNoChange // it joined in another node's batch, or this is a retry
+			return topology.Topology{}, topology.ErrNoChange // it joined in another node's batch, or this is a retry
 		}
 		return t.Join(node, a.joins.nonMembers(&t.View, node.ID)...)
 	})
-	if errors.Is(err, errNoChange) {
+	if errors.Is(err, topology.ErrNoChange) {
 		return a.cluster.Topology(), nil
 	}
 	return top, err

@@ -22,9 +22,7 @@ import (
 // another change commits first, f is called again. It fails if ctx ends, f fails, the result is
 // invalid or a write fails. After ErrInDoubt the change may or may not be committed. After any other
 // error it is not.
-func (m *Manager) ChangeTopology(
-	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
-) (*topology.Topology, error) {
+func (m *Manager) ChangeTopology(ctx context.Context, f topology.Edit) (*topology.Topology, error) {
 	select {
 	case m.proposing <- struct{}{}:
 		defer func() { <-m.proposing }()

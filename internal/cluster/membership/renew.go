@@ -11,16 +11,14 @@ import (
 // record also held Paxos promises. The replicas reject proposals of earlier epochs, so nothing depends on
 // those promises afterwards, and repair.Restorer may overwrite the record. See docs/decisions/recovery.md.
 func (s *topologySource) RenewEpochs(ctx context.Context, renewals []topology.EpochRenewal) error {
-	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
-	defer cancel()
 	next, err := s.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.RenewEpochs(renewals)
 		if !ok {
-			return topology.Topology{}, errNoChange
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		return next, nil
 	})
-	if errors.Is(err, errNoChange) {
+	if errors.Is(err, topology.ErrNoChange) {
 		return nil
 	}
 	if err == nil {

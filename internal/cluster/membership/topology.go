@@ -72,10 +72,8 @@ func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology 
 
 // ChangeTopology commits the topology that f derives from the newest one; see
 // manager.Manager.ChangeTopology. It refuses to change a topology of an old level, which only package startup may
-// raise.
-func (s *topologySource) ChangeTopology(
-	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
-) (*topology.Topology, error) {
+// raise. It gives up after ChangeTimeout, so that no caller waits long while the managers lack a majority.
+func (s *topologySource) ChangeTopology(ctx context.Context, f topology.Edit) (*topology.Topology, error) {
 	if s.IsQuarantined() {
 		return nil, s.network.reason()
 	}
@@ -86,6 +84,8 @@ func (s *topologySource) ChangeTopology(
 	if err := mgr.Topology().CheckLevel(); err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+	defer cancel()
 	return mgr.ChangeTopology(ctx, f)
 }
 
@@ -106,9 +106,6 @@ func (s *topologySource) UpdateSince(known json.RawMessage) (json.RawMessage, er
 	}
 	return mgr.UpdateSince(known)
 }
-
-// errNoChange aborts a topology change that is not needed.
-var errNoChange = errors.New("nothing to change")
 
 var errNotMember = errors.New("this node is not a member yet")
 

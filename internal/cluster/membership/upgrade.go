@@ -93,11 +93,11 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 			}
 		}
 		if t.FeatureLevel() >= f.FeatureLevel {
-			return topology.Topology{}, errNoChange
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		return t.RaiseFeatureLevel(f.FeatureLevel)
 	})
-	if err != nil && !errors.Is(err, errNoChange) {
+	if err != nil && !errors.Is(err, topology.ErrNoChange) {
 		return u, err
 	}
 	u.FeatureLevel = f.FeatureLevel

@@ -27,7 +27,7 @@ type Operator struct {
 	Replica func(kv.NodeID) KeyReader
 	// ResolveNode returns the current or former member that a name denotes.
 	ResolveNode    func(top *topology.Topology, name string) (kv.NodeID, error)
-	ChangeTopology func(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+	ChangeTopology func(ctx context.Context, f topology.Edit) (*topology.Topology, error)
 }
 
 // PlanRecovery implements api.Recoverer.
@@ -65,8 +65,6 @@ func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err 
 
 // RecordBackupMerged implements api.Recoverer.
 func (o *Operator) RecordBackupMerged(ctx context.Context, req api.MergeProgress) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
 	_, err := o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		loss := t.DataLoss
 		switch at := req.StartsBackupAt; {

@@ -30,9 +30,6 @@ const phaseRaisingLevel = "waiting for the feature level of an earlier release t
 // oldLevelWarnInterval is the time between the log entries of a node that waits for the level.
 const oldLevelWarnInterval = 10 * time.Second
 
-// errLevelRaised aborts a proposal that another node has made unnecessary.
-var errLevelRaised = errors.New("nothing to change")
-
 // RaiseOldLevel returns once the cluster has at least topology.MinFeatureLevel. Call it after EnterCluster.
 // A member that is down does not delay it, as long as a majority of the managers runs.
 // checkEpoch must fail if the stored topology is older than the store. onWaiting is called if the first attempt fails.
@@ -85,7 +82,7 @@ func (st *Starter) proposeMinLevel(ctx context.Context, checkEpoch func() error)
 	defer cancel()
 	_, err := st.manager.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.FeatureLevel() >= topology.MinFeatureLevel {
-			return topology.Topology{}, errLevelRaised
+			return topology.Topology{}, topology.ErrNoChange
 		}
 		return t.RaiseFeatureLevel(topology.MinFeatureLevel)
 	})

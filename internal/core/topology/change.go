@@ -349,3 +349,9 @@ func subtractSeats(a, b []kv.Seat) (out []kv.Seat) {
 
 // FormatError returns the text of an error for an operator, without the name of this package.
 func FormatError(err error) string { return strings.TrimPrefix(err.Error(), "topology: ") }
+
+// Edit derives the successor of a topology. The managers call it again if another change commits first.
+type Edit = func(*Topology) (Topology, error)
+
+// ErrNoChange is the error with which an Edit aborts a change that is not needed.
+var ErrNoChange = errors.New("nothing to change")
