@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
+	"unkai/internal/store/datadir"
 )
 
 // This file is the receiving side of a Manager. handleVote is the Paxos acceptor. The other requests spread
@@ -110,7 +111,7 @@ func (m *Manager) persistPaxosState(next paxos.State) error {
 	if err == nil {
 		err = m.cfg.PaxosFile.Save(append(text, '\n'))
 	}
-	if err == nil || errors.Is(err, ErrUncertain) {
+	if err == nil || errors.Is(err, datadir.ErrSaveInDoubt) {
 		m.state = next // an uncertain write may survive a restart, so honor it but do not acknowledge it
 		m.stateDurable = err == nil
 	}

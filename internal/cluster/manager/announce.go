@@ -2,11 +2,9 @@ package manager
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"slices"
-	"sync"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 )
@@ -37,26 +35,16 @@ func (m *Manager) announceDecision(base *topology.Topology, d *decision) {
 // broadcastUpdate sends upd, which produces t, to nodes in the background. It returns false if the
 // manager is closed.
 func (m *Manager) broadcastUpdate(nodes []kv.NodeID, upd *update, t *topology.Topology) bool {
-	if !m.tryStartTask() {
-		return false
-	}
-	go func() {
-		defer m.running.Done()
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		for _, branch := range splitIntoBranches(nodes, t.Epoch) {
-			wg.Go(func() {
-				if m.sendUpdate(branch[0], branch[1:], upd, t) {
-					return
-				}
-				// The first node is down or does not forward, so send to its branch directly.
-				for _, id := range branch[1:] {
-					m.sendUpdate(id, nil, upd, t)
-				}
-			})
+	sendToBranch := func(_ int, branch []kv.NodeID) {
+		if m.sendUpdate(branch[0], branch[1:], upd, t) {
+			return
 		}
-	}()
-	return true
+		// The first node is down or does not forward, so send to its branch directly.
+		for _, id := range branch[1:] {
+			m.sendUpdate(id, nil, upd, t)
+		}
+	}
+	return m.startTask(func() { wait.ForEach(splitIntoBranches(nodes, t.Epoch), sendToBranch) })
 }
 
 // splitIntoBranches splits nodes into at most announceFanout branches. The first node of a branch forwards to the
@@ -80,24 +68,16 @@ func (m *Manager) sendUpdate(
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Timeout)
 	defer cancel()
 	req := request{Action: actionAnnounce, Update: upd, ForwardTo: others}
-	resp, err := m.sendAnnouncement(ctx, id, req)
+	resp, err := m.cfg.Call.send(ctx, id, req)
 	if err == nil && resp.NeedsUpdateFrom != nil {
 		if req.Update, err = m.catchUpUpdate(*resp.NeedsUpdateFrom, t); err == nil {
-			resp, err = m.sendAnnouncement(ctx, id, req)
+			resp, err = m.cfg.Call.send(ctx, id, req)
 		}
 	}
 	if err != nil {
 		m.cfg.Log.Debug("failed to send a new topology to a node", "node", id.String(), "epoch", t.Epoch, "err", err)
 	}
 	return err == nil && resp.Forwarded
-}
-
-func (m *Manager) sendAnnouncement(ctx context.Context, id kv.NodeID, req request) (response, error) {
-	text, err := json.Marshal(req)
-	if err != nil {
-		return response{}, fmt.Errorf("send a topology: %w", err)
-	}
-	return m.callEncoded(ctx, id, text)
 }
 
 // catchUpUpdate returns an update that brings a node from version known to t or later.

@@ -75,12 +75,10 @@ func (m *Manager) armFlushTimer() {
 
 var errNotDue = errors.New("no flush is due")
 
-// onFlushDue commits a scheduled flush. Every node tries, and the first commit clears the schedule.
-func (m *Manager) onFlushDue() {
-	if !m.tryStartTask() {
-		return
-	}
-	defer m.running.Done()
+func (m *Manager) onFlushDue() { m.startTask(m.runDueFlush) }
+
+// runDueFlush commits a scheduled flush. Every node tries, and the first commit clears the schedule.
+func (m *Manager) runDueFlush() {
 	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
+	"unkai/internal/store/datadir"
 	"unkai/internal/telemetry/retries"
 )
 
@@ -22,7 +23,7 @@ import (
 type File interface {
 	// Load returns the last saved content, or an error that wraps fs.ErrNotExist.
 	Load() ([]byte, error)
-	// Save is durable when it returns.
+	// Save is durable when it returns. Its error wraps datadir.ErrSaveInDoubt if the new content may survive a crash.
 	Save([]byte) error
 }
 
@@ -62,8 +63,6 @@ type Config struct {
 var (
 	// ErrInDoubt means that the change may have been committed, or may be committed later.
 	ErrInDoubt = errors.New("in doubt")
-	// ErrUncertain is wrapped by an error of File.Save if the new content may survive a crash.
-	ErrUncertain = errors.New("may or may not have been saved")
 
 	errClosed       = errors.New("this node is stopping")
 	errOtherCluster = errors.New("the topology belongs to another cluster")
@@ -169,7 +168,7 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 	err := m.cfg.TopologyFile.Save(text)
 	if err != nil {
 		err = fmt.Errorf("write the topology of epoch %d: %w", t.Epoch, err)
-		if !errors.Is(err, ErrUncertain) {
+		if !errors.Is(err, datadir.ErrSaveInDoubt) {
 			if old != nil && !soleManager && m.cfg.OnUnsavedTopology != nil {
 				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error {
 					return m.installTopology(t, deltas, false /* soleManager */)
@@ -222,13 +221,12 @@ func (m *Manager) Close() error {
 	return nil
 }
 
-// tryStartTask registers a task that Close waits for. It returns false if the manager is closed.
-// Otherwise the caller must call m.running.Done.
-func (m *Manager) tryStartTask() bool {
+// startTask runs f in a goroutine that Close waits for. It returns false if the manager is closed.
+func (m *Manager) startTask(f func()) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed {
-		m.running.Add(1)
+		m.running.Go(f)
 	}
 	return !m.closed
 }

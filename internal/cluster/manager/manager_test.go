@@ -17,6 +17,7 @@ import (
 
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
+	"unkai/internal/store/datadir"
 )
 
 // memFile is an in-memory File with fault injection.
@@ -263,7 +264,7 @@ func TestDistantFlushDoesNotSpin(t *testing.T) {
 func TestUncertainSaveIsAdopted(t *testing.T) {
 	f := &memFile{}
 	m := openManager(t, f, func() {})
-	f.failWith(fmt.Errorf("%w: disk", manager.ErrUncertain))
+	f.failWith(fmt.Errorf("%w: disk", datadir.ErrSaveInDoubt))
 	if err := m.Flush(topology.FlushScope{}, 0); err == nil {
 		t.Error("no error")
 	}

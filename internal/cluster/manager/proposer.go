@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
+	"unkai/internal/store/datadir"
 )
 
 // This file is the Paxos proposer for the topology. Each epoch is one Paxos instance, whose acceptors are
@@ -56,7 +57,7 @@ func (m *Manager) ChangeTopology(ctx context.Context, f topology.Edit) (*topolog
 				m.announceDecision(base, d)
 				return d.next, nil
 			}
-			if errors.Is(err, ErrUncertain) {
+			if errors.Is(err, datadir.ErrSaveInDoubt) {
 				return nil, fmt.Errorf("%w: %w", ErrInDoubt, err)
 			}
 			if !errors.Is(err, errContended) {
@@ -244,15 +245,13 @@ func (m *Manager) runPhase(ctx context.Context, p *attempt, req request) (newer 
 		if id == m.cfg.Self {
 			continue
 		}
-		if !m.tryStartTask() {
-			replies <- reply{id, response{}, errClosed}
-			continue
-		}
-		go func() {
-			defer m.running.Done()
+		isStarted := m.startTask(func() {
 			resp, err := m.callManager(ctx, id, req)
 			replies <- reply{id, resp, err}
-		}()
+		})
+		if !isStarted {
+			replies <- reply{id, response{}, errClosed}
+		}
 	}
 	for i := 0; i < len(managers) && !p.HasQuorum() && !p.IsQuorumImpossible() && !newer; i++ {
 		var r reply
@@ -291,28 +290,26 @@ func (m *Manager) runPhase(ctx context.Context, p *attempt, req request) (newer 
 // callManager sends req to another manager. If that manager is behind, callManager retries once
 // with the missing changes attached.
 func (m *Manager) callManager(ctx context.Context, to kv.NodeID, req request) (response, error) {
-	text, err := json.Marshal(req)
-	if err != nil {
-		return response{}, err
-	}
-	resp, err := m.callEncoded(ctx, to, text)
+	resp, err := m.cfg.Call.send(ctx, to, req)
 	if err != nil || resp.NeedsUpdateFrom == nil {
 		return resp, err
 	}
 	m.mu.Lock()
 	req.Update, err = m.updateFor(*resp.NeedsUpdateFrom)
 	m.mu.Unlock()
-	if err == nil {
-		text, err = json.Marshal(req)
-	}
 	if err != nil {
 		return response{}, err
 	}
-	return m.callEncoded(ctx, to, text)
+	return m.cfg.Call.send(ctx, to, req)
 }
 
-func (m *Manager) callEncoded(ctx context.Context, to kv.NodeID, text []byte) (response, error) {
-	reply, err := m.cfg.Call(ctx, to, text)
+// send encodes req, and decodes the response.
+func (call CallFunc) send(ctx context.Context, to kv.NodeID, req request) (response, error) {
+	text, err := json.Marshal(req)
+	if err != nil {
+		return response{}, err
+	}
+	reply, err := call(ctx, to, text)
 	if err != nil {
 		return response{}, err
 	}

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
+	"unkai/internal/store/datadir"
 )
 
 // filteredCluster delivers only the requests and responses that its rule allows.
@@ -181,7 +182,7 @@ func TestUncertainTopologyIsNotServed(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	file.failWith(manager.ErrUncertain)
+	file.failWith(datadir.ErrSaveInDoubt)
 	if err := m.Flush(topology.FlushScope{}, 0); !errors.Is(err, manager.ErrInDoubt) {
 		t.Errorf("got %v, want ErrInDoubt", err)
 	}

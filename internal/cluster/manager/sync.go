@@ -52,13 +52,9 @@ func (m *Manager) confirmNewest(ctx context.Context, base *topology.Topology) er
 	defer cancel()
 	results := make(chan error, len(base.Managers))
 	for _, id := range base.Managers {
-		if !m.tryStartTask() {
+		if !m.startTask(func() { results <- m.confirmWith(ctx, id, base) }) {
 			return errClosed
 		}
-		go func() {
-			defer m.running.Done()
-			results <- m.confirmWith(ctx, id, base)
-		}()
 	}
 	missing := paxos.Majority(len(base.Managers))
 	var errs []error

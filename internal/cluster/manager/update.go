@@ -98,34 +98,40 @@ func (m *Manager) installUpdate(upd *update) error {
 	}
 	m.applyMu.Lock()
 	defer m.applyMu.Unlock()
-	if len(upd.Snapshot) > 0 {
-		t, err := topology.Decode(upd.Snapshot)
-		if err != nil {
-			return fmt.Errorf("apply a topology: %w", err)
-		}
-		return m.installTopology(t, nil /* deltas */, false /* soleManager */)
+	t, deltas, err := upd.applyTo(m.current.Load())
+	if err != nil {
+		return fmt.Errorf("apply a topology: %w", err)
 	}
-	t, deltas := m.current.Load(), []delta(nil)
+	return m.installTopology(t, deltas, false /* soleManager */)
+}
+
+// applyTo returns the topology that upd produces from t, which may be nil, and the deltas that t lacked.
+func (upd *update) applyTo(t *topology.Topology) (_ *topology.Topology, deltas []delta, err error) {
+	if len(upd.Snapshot) > 0 {
+		t, err = topology.Decode(upd.Snapshot)
+		return t, nil, err
+	}
+	if t == nil {
+		return nil, nil, errMissingChanges
+	}
 	for _, encoded := range upd.Deltas {
 		epoch, digest, err := topology.DeltaBase(encoded)
 		if err != nil {
-			return fmt.Errorf("apply a topology: %w", err)
+			return nil, nil, err
 		}
 		if epoch < t.Epoch {
 			continue // already applied
 		}
-		if (version{epoch, digest}) != versionOf(t) {
-			return errMissingChanges
+		base := version{epoch, digest}
+		if base != versionOf(t) {
+			return nil, nil, errMissingChanges
 		}
 		if t, err = applyDelta(t, encoded); err != nil {
-			return fmt.Errorf("apply a topology: %w", err)
+			return nil, nil, err
 		}
-		deltas = append(deltas, delta{version{epoch, digest}, encoded})
+		deltas = append(deltas, delta{base, encoded})
 	}
-	if len(deltas) == 0 {
-		return nil
-	}
-	return m.installTopology(t, deltas, false /* soleManager */)
+	return t, deltas, nil
 }
 
 // applyDelta returns the topology that a delta produces from base. It must have the next epoch.

@@ -41,43 +41,21 @@ func ApplyUpdate(t *topology.Topology, data json.RawMessage) (*topology.Topology
 	if err := json.Unmarshal(data, &upd); err != nil {
 		return nil, fmt.Errorf("apply a topology: %w", err)
 	}
-	if len(upd.Snapshot) > 0 {
-		return topology.Decode(upd.Snapshot)
-	}
-	if t == nil {
-		return nil, errMissingChanges
-	}
-	for _, encoded := range upd.Deltas {
-		epoch, digest, err := topology.DeltaBase(encoded)
-		if err != nil {
-			return nil, fmt.Errorf("apply a topology: %w", err)
-		}
-		if (version{epoch, digest}) != versionOf(t) {
-			return nil, errMissingChanges
-		}
-		if t, err = applyDelta(t, encoded); err != nil {
-			return nil, fmt.Errorf("apply a topology: %w", err)
-		}
+	t, _, err := upd.applyTo(t)
+	if err != nil {
+		return nil, fmt.Errorf("apply a topology: %w", err)
 	}
 	return t, nil
 }
 
 // FetchSnapshot returns another node's topology, for a node that has no Manager yet.
 func FetchSnapshot(ctx context.Context, call CallFunc, from kv.NodeID) (*topology.Topology, error) {
-	text, err := json.Marshal(request{Action: actionFetch})
+	resp, err := call.send(ctx, from, request{Action: actionFetch})
 	if err != nil {
-		return nil, err
-	}
-	reply, err := call(ctx, from, text)
-	if err != nil {
-		return nil, err
-	}
-	var resp response
-	if err := json.Unmarshal(reply, &resp); err != nil {
 		return nil, err
 	}
 	if resp.Update == nil {
-		return nil, fmt.Errorf("node %v returned no topology: %s", from, resp.Error)
+		return nil, fmt.Errorf("node %v returned no topology", from)
 	}
 	return topology.Decode(resp.Update.Snapshot)
 }

@@ -53,7 +53,7 @@ func (f *paxosFile) Save(b []byte) error {
 		return err
 	}
 	if err := f.file.SaveWithMirror(append(text, '\n')); err != nil {
-		return translateSaveError(err)
+		return err
 	}
 	f.votes = next.Votes
 	f.positions.SetVotes(f.votes)

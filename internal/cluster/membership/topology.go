@@ -187,24 +187,10 @@ func newManagerCall(network peer.Network) manager.CallFunc {
 	}
 }
 
-// managerFile adapts datadir.File to manager.File by translating ErrSaveInDoubt.
+// managerFile is a manager.File that keeps a mirror of its content.
 type managerFile struct{ datadir.File }
 
-func (f managerFile) Save(b []byte) error { return translateSaveError(f.SaveWithMirror(b)) }
-
-func translateSaveError(err error) error {
-	if errors.Is(err, datadir.ErrSaveInDoubt) {
-		return uncertainError{err}
-	}
-	return err
-}
-
-// uncertainError wraps an error so that it also matches manager.ErrUncertain.
-type uncertainError struct{ error }
-
-func (u uncertainError) Is(target error) bool { return target == manager.ErrUncertain }
-
-func (u uncertainError) Unwrap() error { return u.error }
+func (f managerFile) Save(b []byte) error { return f.SaveWithMirror(b) }
 
 // KnownTopology is like Topology, but also works while the node does not take part in its cluster.
 func (s *topologySource) KnownTopology() *topology.Topology {
