@@ -42,7 +42,7 @@ type ServerConfig struct {
 	OnReport func(gateway kv.NodeID, report *api.GatewayMessage) api.GatewayReply
 	// BootID returns the boot ID of this process.
 	BootID func() uint64
-	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.
+	// Clock is the cluster time that gateways adopt.
 	Clock *clock.Clock
 }
 
@@ -179,7 +179,7 @@ func (s *Server) Serve(r *peer.Request) {
 	if s.addrs == nil {
 		s.refreshAddrs()
 	}
-	s.waiting[r] = pendingPoll{req, time.Now(), s.clockSteps()}
+	s.waiting[r] = pendingPoll{req, time.Now(), s.cfg.Clock.Steps()}
 	s.respondIfReady(r, map[string]json.RawMessage{})
 }
 
@@ -266,23 +266,14 @@ func (s *Server) respondIfReady(r *peer.Request, updates map[string]json.RawMess
 		resp.StoppingBootID = s.cfg.BootID()
 	}
 	hasChanges := resp.Update != nil || resp.Addrs != nil || s.stopping
-	needsTime := (poll.NoWait && s.cfg.Clock != nil) || poll.clockSteps != s.clockSteps()
+	needsTime := poll.NoWait || poll.clockSteps != s.cfg.Clock.Steps()
 	if !hasChanges && !needsTime && time.Since(poll.receivedAt) < maxPollWait {
 		return
 	}
-	if s.cfg.Clock != nil {
-		resp.WaitedMillis = time.Since(poll.receivedAt).Milliseconds()
-		resp.Clock = s.cfg.Clock.Read()
-	}
+	resp.WaitedMillis = time.Since(poll.receivedAt).Milliseconds()
+	resp.Clock = s.cfg.Clock.Read()
 	delete(s.waiting, r)
 	sendResponse(r, &resp)
-}
-
-func (s *Server) clockSteps() uint64 {
-	if s.cfg.Clock == nil {
-		return 0
-	}
-	return s.cfg.Clock.Steps()
 }
 
 func sendResponse(r *peer.Request, resp *response) {

@@ -5,12 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -37,6 +39,7 @@ type fakeCluster struct {
 
 func (c *fakeCluster) startServer(t *testing.T) *Server {
 	s := NewServer(ServerConfig{
+		Clock: newClock(),
 		UpdateSince: func(known json.RawMessage) (json.RawMessage, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -170,4 +173,8 @@ func TestServerRejections(t *testing.T) {
 			}
 		}
 	})
+}
+
+func newClock() *clock.Clock {
+	return clock.New(func() int64 { return time.Now().UnixMilli() }, slog.New(slog.DiscardHandler))
 }

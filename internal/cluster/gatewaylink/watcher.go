@@ -31,8 +31,7 @@ type WatcherConfig struct {
 	// Peers keeps polls, flushes and listings away from slow nodes. It may be nil.
 	Peers nodestate.Source
 	Log   *slog.Logger
-	// Clock is set to the cluster time that the nodes report. If it is nil, the watcher keeps its
-	// own.
+	// Clock is set to the cluster time that the nodes report.
 	Clock *clock.Clock
 	// Retries receives the result of each fetch. It may be nil.
 	Retries *retries.Tracker
@@ -87,9 +86,6 @@ const (
 
 // NewWatcher returns a Watcher that has no topology until Run fetches one.
 func NewWatcher(cfg WatcherConfig) *Watcher {
-	if cfg.Clock == nil {
-		cfg.Clock = clock.New(func() int64 { return time.Now().UnixMilli() }, cfg.Log)
-	}
 	w := &Watcher{cfg: cfg, ready: make(chan struct{}), addrs: map[kv.NodeID]string{}}
 	w.foreignAddrs.Store(new([]string))
 	w.lastError.Store(new(error))

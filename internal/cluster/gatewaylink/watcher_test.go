@@ -21,7 +21,9 @@ func TestWatcherWarnsOnlyWithoutSubscription(t *testing.T) {
 			network := peertest.New(peertest.Node{Serve: func(r *peer.Request) { polls <- r }}, 1)
 			network.Nodes[2] = &peertest.Node{Serve: func(r *peer.Request) { r.Reject("not a member yet") }}
 			var log strings.Builder
-			w := NewWatcher(WatcherConfig{Network: network, Log: slog.New(slog.NewTextHandler(&log, nil))})
+			w := NewWatcher(WatcherConfig{
+				Network: network, Clock: newClock(), Log: slog.New(slog.NewTextHandler(&log, nil)),
+			})
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
 

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/test/managertest"
 	"unkai/internal/test/peertest"
 )
 
@@ -45,7 +46,7 @@ func newSoleManager(t *testing.T, nodes kv.NodeID) *member {
 
 func openMember(t *testing.T, top topology.Topology) *member {
 	t.Helper()
-	mgr, err := manager.Open(manager.Config{
+	mgr, err := managertest.Open(manager.Config{
 		Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Call: failCall,
 	}, func() (topology.Topology, error) { return top, nil })

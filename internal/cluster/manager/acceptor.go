@@ -171,9 +171,7 @@ func (m *Manager) handleVote(req request) (response, error) {
 		return response{State: paxos.State{Promised: prev.Promised}}, nil
 	}
 	if err := m.persistPaxosState(next); err != nil {
-		if m.cfg.OnUnsavedVote != nil {
-			m.cfg.OnUnsavedVote(err, m.rewritePaxosState)
-		}
+		m.cfg.OnUnsavedVote(err, m.rewritePaxosState)
 		return response{}, fmt.Errorf("persist the promise for the next topology: %w", err)
 	}
 	if req.Action == actionAccept {

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/managertest"
 )
 
 // lossyCluster is a set of managers on a network that delays and drops messages.
@@ -56,7 +57,7 @@ func newLossyCluster(t *testing.T, seed uint64, nodes int) *lossyCluster {
 }
 
 func (c *lossyCluster) startNode(id kv.NodeID, first topology.Topology) {
-	m, err := manager.Open(manager.Config{
+	m, err := managertest.Open(manager.Config{
 		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Call: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.checkAgreement(id) }, Timeout: time.Second,
 		Rand: func() uint64 {
@@ -327,7 +328,7 @@ func FuzzServe(f *testing.F) {
 	f.Add([]byte(`{"do":"fetch"}`))
 	cfg := testConfig(&memFile{})
 	cfg.Call = failCall
-	m, err := manager.Open(cfg, initialTopology)
+	m, err := managertest.Open(cfg, initialTopology)
 	if err != nil {
 		f.Fatal(err)
 	}

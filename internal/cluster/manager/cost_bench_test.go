@@ -17,6 +17,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/managertest"
 )
 
 // diskFile is a File that is written to disk and fsynced.
@@ -107,7 +108,7 @@ func BenchmarkChange(b *testing.B) {
 			for id := kv.NodeID(1); id <= 6; id++ {
 				dir := b.TempDir()
 				first := top
-				m, err := manager.Open(manager.Config{
+				m, err := managertest.Open(manager.Config{
 					Self: id, TopologyFile: diskFile{filepath.Join(dir, "t"), &saves}, PaxosFile: diskFile{filepath.Join(dir, "d"), &saves},
 					Call: connectDirectly(id, ms, &sent), Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
 					OnTopologyChange: func() { mu.Lock(); changed.Broadcast(); mu.Unlock() },

@@ -32,24 +32,16 @@ func (m *Manager) Flush(scope topology.FlushScope, at int64) error {
 	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if at <= m.earliestTime() {
+		if at <= m.cfg.Earliest() {
 			at = 0
 		}
 		next, err := t.FlushKeys(scope, at)
-		if err == nil && m.cfg.PredictLateWrites != nil {
+		if err == nil {
 			t.AddLateWrites(&next, next.Epoch, m.cfg.PredictLateWrites(t))
 		}
 		return next, err
 	})
 	return err
-}
-
-// earliestTime returns a time that has certainly passed, so that no scheduled flush runs early.
-func (m *Manager) earliestTime() int64 {
-	if m.cfg.Earliest != nil {
-		return m.cfg.Earliest()
-	}
-	return m.cfg.Now()
 }
 
 // RescheduleFlush recomputes when a delayed flush is due. Call it after the time has stepped.
@@ -69,7 +61,7 @@ func (m *Manager) armFlushTimer() {
 	if at == 0 || m.closed {
 		return
 	}
-	wait := min(max(at-m.earliestTime(), 0), maxFlushWaitMillis)
+	wait := min(max(at-m.cfg.Earliest(), 0), maxFlushWaitMillis)
 	m.flushTimer = time.AfterFunc(time.Duration(wait)*time.Millisecond, m.onFlushDue)
 }
 
@@ -85,14 +77,11 @@ func (m *Manager) runDueFlush() {
 		if err := t.CheckLevel(); err != nil {
 			return topology.Topology{}, err
 		}
-		now := m.earliestTime()
+		now := m.cfg.Earliest()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.
 			// AnySeatFrom is an epoch, which AddLateWrites raises.
-			late := causal.LateWrites{After: now, AnySeatFrom: 1}
-			if m.cfg.PredictLateWrites != nil {
-				late.Seats = m.cfg.PredictLateWrites(t).Seats
-			}
+			late := causal.LateWrites{After: now, AnySeatFrom: 1, Seats: m.cfg.PredictLateWrites(t).Seats}
 			t.AddLateWrites(&next, next.Epoch, late)
 			return next, nil
 		}

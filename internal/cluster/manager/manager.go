@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,20 +39,20 @@ type Config struct {
 	Now                     func() int64 // milliseconds since 1970
 	Log                     *slog.Logger
 	// Earliest returns a time that has certainly passed, which decides whether a delayed flush
-	// is due. Nil means Now.
+	// is due.
 	Earliest func() int64
-	// PredictLateWrites, if set, returns the writes that a flush must spare if it is committed now.
+	// PredictLateWrites returns the writes that a flush must spare if it is committed now.
 	// They follow the flush but have an earlier epoch, because their coordinators have missed it.
 	PredictLateWrites func(*topology.Topology) causal.LateWrites
 	// OnTopologyChange is called after each new topology is installed, except the first.
 	OnTopologyChange func()
-	// OnUnsavedTopology and OnUnsavedVote, if set, are called when a committed topology or a vote could not
+	// OnUnsavedTopology and OnUnsavedVote are called when a committed topology or a vote could not
 	// be saved. They must not call the manager. retry repeats the write.
 	OnUnsavedTopology func(current kv.Epoch, err error, retry func() error)
 	OnUnsavedVote     func(err error, retry func() error)
 	// Retries receives the failures of scheduled flushes. It may be nil.
 	Retries *retries.Tracker
-	// Rand supplies the jitter of the retry backoff. Nil means math/rand.
+	// Rand supplies the jitter of the retry backoff.
 	Rand func() uint64
 	// Timeout limits one Paxos phase or announcement.
 	Timeout time.Duration
@@ -99,9 +98,6 @@ type Manager struct {
 
 // Open loads the stored topology. If there is none, it stores the one that initial returns.
 func Open(cfg Config, initial func() (topology.Topology, error)) (*Manager, error) {
-	if cfg.Rand == nil {
-		cfg.Rand = rand.Uint64
-	}
 	m := &Manager{cfg: cfg, proposing: make(chan struct{}, 1)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.loadState(initial); err != nil {
@@ -169,7 +165,7 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 	if err != nil {
 		err = fmt.Errorf("write the topology of epoch %d: %w", t.Epoch, err)
 		if !errors.Is(err, datadir.ErrSaveInDoubt) {
-			if old != nil && !soleManager && m.cfg.OnUnsavedTopology != nil {
+			if old != nil && !soleManager {
 				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error {
 					return m.installTopology(t, deltas, false /* soleManager */)
 				})

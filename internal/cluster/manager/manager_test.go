@@ -18,6 +18,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
+	"unkai/internal/test/managertest"
 )
 
 // memFile is an in-memory File with fault injection.
@@ -68,7 +69,7 @@ func openManager(t *testing.T, f *memFile, changed func()) *manager.Manager {
 	t.Helper()
 	cfg := testConfig(f)
 	cfg.OnTopologyChange = changed
-	m, err := manager.Open(cfg, initialTopology)
+	m, err := managertest.Open(cfg, initialTopology)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,12 +192,12 @@ func TestCorruptFileIsRejected(t *testing.T) {
 	for i := range good.b {
 		bad := bytes.Clone(good.b)
 		bad[i] ^= 1
-		if _, err := manager.Open(testConfig(&memFile{b: bad}), initialTopology); err == nil {
+		if _, err := managertest.Open(testConfig(&memFile{b: bad}), initialTopology); err == nil {
 			t.Errorf("opened a file with byte %d flipped", i)
 		}
 	}
 	for _, b := range []string{"", "{", strings.Replace(text, `"epoch":1`, `"epoch":0`, 1), strings.Replace(text, `"buckets":16`, `"buckets":17`, 1)} {
-		if _, err := manager.Open(testConfig(&memFile{b: []byte(b)}), initialTopology); err == nil {
+		if _, err := managertest.Open(testConfig(&memFile{b: []byte(b)}), initialTopology); err == nil {
 			t.Errorf("opened %q", b)
 		}
 	}
@@ -245,7 +246,7 @@ func TestDistantFlushDoesNotSpin(t *testing.T) {
 		var clockReads atomic.Int64
 		cfg := testConfig(&memFile{})
 		cfg.Now = func() int64 { clockReads.Add(1); return now() }
-		m, err := manager.Open(cfg, initialTopology)
+		m, err := managertest.Open(cfg, initialTopology)
 		if err != nil {
 			t.Fatal(err)
 		}

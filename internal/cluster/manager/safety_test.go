@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
+	"unkai/internal/test/managertest"
 )
 
 // filteredCluster delivers only the requests and responses that its rule allows.
@@ -71,7 +72,7 @@ func newFilteredCluster(t *testing.T, nodes kv.NodeID) (*filteredCluster, topolo
 	net := &filteredCluster{all: map[kv.NodeID]*manager.Manager{}, paxosFiles: map[kv.NodeID]*slowFile{}}
 	for id := kv.NodeID(1); id <= nodes; id++ {
 		net.paxosFiles[id] = &slowFile{}
-		m, err := manager.Open(manager.Config{
+		m, err := managertest.Open(manager.Config{
 			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Call: net.connect(id), Now: now,
 			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 		}, func() (topology.Topology, error) { return top, nil })
@@ -170,7 +171,7 @@ func TestMissedFlushIsNotMistakenForOwn(t *testing.T) {
 func TestUncertainTopologyIsNotServed(t *testing.T) {
 	file := &memFile{}
 	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	m, err := manager.Open(manager.Config{
+	m, err := managertest.Open(manager.Config{
 		Self: 1, TopologyFile: file, PaxosFile: &memFile{}, Call: failCall, Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return first, nil })

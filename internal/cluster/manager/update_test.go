@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/managertest"
 )
 
 // message holds the fields of a request or response that the tests inspect.
@@ -95,7 +96,7 @@ func newRecordingCluster(t *testing.T, n kv.NodeID) *recordingCluster {
 
 func (c *recordingCluster) startNode(id kv.NodeID, top topology.Topology) {
 	c.files[id] = &memFile{}
-	m, err := manager.Open(manager.Config{
+	m, err := managertest.Open(manager.Config{
 		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Call: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return top, nil })

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/managertest"
 )
 
 type discardFile struct{}
@@ -34,7 +35,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 			return nil, ctx.Err()
 		})
 		open := func(id kv.NodeID, top topology.Topology) *manager.Manager {
-			m, err := manager.Open(manager.Config{
+			m, err := managertest.Open(manager.Config{
 				Self: id, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Call: net, Now: func() int64 { return time.Now().UnixMilli() },
 				Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 			}, func() (topology.Topology, error) { return top, nil })

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
+	"unkai/internal/test/managertest"
 	"unkai/internal/test/peertest"
 )
 
@@ -54,7 +55,7 @@ func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 			t.Fatal(err)
 		}
 	}
-	mgr, err := manager.Open(manager.Config{
+	mgr, err := managertest.Open(manager.Config{
 		Self: 1, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Call: failCall, Now: func() int64 { return 5 },
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {},
 	}, func() (topology.Topology, error) { return top, nil })
