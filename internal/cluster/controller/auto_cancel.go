@@ -19,12 +19,11 @@ func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topol
 		return false
 	}
 	unreachable := slices.DeleteFunc(top.NodeIDs(), ctl.cfg.Nodes.IsReachable)
-	if _, err := top.AbandonJob(overdue, unreachable...); err != nil {
+	next, err := top.AbandonJob(overdue, unreachable...)
+	if err != nil {
 		return false // the job cannot be cancelled and keeps waiting
 	}
-	committed := ctl.changeTopology(ctx, top, "cancel a job", func(t *topology.Topology) (topology.Topology, error) {
-		return t.AbandonJob(overdue, unreachable...)
-	})
+	committed := ctl.commit(ctx, top, "cancel a job", next)
 	if committed {
 		ctl.cfg.Log.Warn("cancelled an automatic job because nodes stayed unreachable",
 			"job", top.Job.ID, "kind", string(top.Job.Kind), "nodes", api.FormatNodeIDs(overdue),

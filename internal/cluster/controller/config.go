@@ -51,8 +51,8 @@ type Config struct {
 	Peers nodestate.Source
 	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
-	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The
-	// controller raises a shorter delay in a stored topology.
+	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. It
+	// overrides a shorter delay in a stored topology.
 	MinAutoReplace time.Duration
 	Now            func() int64 // Unix time in milliseconds
 	Log            *slog.Logger

@@ -176,7 +176,6 @@ func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 	ctl.addMissingManagers(ctx, top)
 	switch { // Each function reports whether it has acted, which ends this poll.
 	case ctl.cancelExpiredModeChange(ctx, top):
-	case ctl.raiseAutoReplaceDelay(ctx, top):
 	case ctl.cancelReplacement(ctx, top):
 	case ctl.cancelStalledJob(ctx, top):
 	case ctl.summarizeBuckets(top).migrating > 0:
@@ -214,16 +213,11 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	size := top.EstimateBucketSizes(loads)
 	slow := slices.DeleteFunc(top.NodeIDs(), func(id kv.NodeID) bool { return !ctl.isSkipped(id) })
 	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads), slow)
-	var handoffPending []kv.NodeID
-	committed := ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
-		next, ok := t.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
-		if !ok {
-			return topology.Topology{}, topology.ErrNoChange
-		}
-		handoffPending = next.HandoffPending()
-		return next, nil
-	})
-	if committed && len(handoffPending) > 0 {
+	next, ok = top.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
+	if !ok || !ctl.commit(ctx, top, "advance a job", next) {
+		return
+	}
+	if handoffPending := next.HandoffPending(); len(handoffPending) > 0 {
 		ctl.cfg.Log.Warn("retired an unreachable node that may store the only copy of some writes",
 			"nodes", api.FormatNodeIDs(handoffPending),
 			"hint", "restart the node so that it hands off its always-writable keys; if its disk is lost, run 'unkai "+
@@ -241,14 +235,10 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	deleting := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool {
 		return !ctl.isUsable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
 	})
-	for seat, report := range ctl.fetchProgress(ctx, top, deleting) {
-		if len(report.Dropped) > 0 {
-			deleted[seat] = report.Dropped
-		}
-	}
 	confirmed := 0
-	for _, list := range deleted {
-		confirmed += len(list)
+	for seat, report := range ctl.fetchProgress(ctx, top, deleting) {
+		deleted[seat] = report.Dropped
+		confirmed += len(report.Dropped)
 	}
 	pending := 0
 	for _, m := range deleting {
@@ -258,10 +248,7 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	if confirmed == 0 || waitsForMore {
 		return false
 	}
-	const action = "record deleted bucket copies"
-	return ctl.changeTopology(ctx, top, action, func(t *topology.Topology) (topology.Topology, error) {
-		return t.ConfirmDeletes(deleted), nil
-	})
+	return ctl.commit(ctx, top, "record deleted bucket copies", top.ConfirmDeletes(deleted))
 }
 
 // removeDrainedNodes removes the leaving nodes that hold no buckets, once checkDraining allows it. It
@@ -271,16 +258,8 @@ func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Top
 		return false
 	}
 	unreachable, mustWait := ctl.checkDraining(ctx, top)
-	if _, ok := top.RemoveDrained(unreachable...); mustWait || !ok {
-		return false
-	}
-	return ctl.changeTopology(ctx, top, "remove nodes", func(t *topology.Topology) (topology.Topology, error) {
-		next, ok := t.RemoveDrained(unreachable...)
-		if !ok {
-			return topology.Topology{}, topology.ErrNoChange
-		}
-		return next, nil
-	})
+	next, ok := top.RemoveDrained(unreachable...)
+	return ok && !mustWait && ctl.commit(ctx, top, "remove nodes", next)
 }
 
 // startAutoJob starts c as an automatic job, and reports whether it did.
@@ -293,53 +272,50 @@ func (ctl *Controller) startAutoJob(
 			"change", string(c.Kind), "nodes", api.FormatNodeIDs(c.FullNodes),
 			"hint", "free up space on them, then run 'unkai rebalance'")
 	}
-	return ctl.changeTopology(ctx, top, string(c.Kind)+" nodes", func(t *topology.Topology) (topology.Topology, error) {
-		next, err := t.StartJob(c, size, ctl.cfg.Now(), topology.UnreachableNodes(loads)...)
-		if err == nil {
-			next.Job.Auto = true
-		}
-		return next, err
-	})
+	action := string(c.Kind) + " nodes"
+	next, err := top.StartJob(c, size, ctl.cfg.Now(), topology.UnreachableNodes(loads)...)
+	if err != nil {
+		ctl.recordFailure(action, err)
+		return false
+	}
+	next.Job.Auto = true
+	return ctl.commit(ctx, top, action, next)
 }
 
-// changeTopology commits f's result and reports success. It does nothing if top is out of date.
-func (ctl *Controller) changeTopology(
-	ctx context.Context, top *topology.Topology, action string, f topology.Edit,
-) bool {
-	next, err := ctl.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+// commit proposes next as the successor of top, and reports success. It does nothing if top is out of date.
+func (ctl *Controller) commit(ctx context.Context, top *topology.Topology, action string, next topology.Topology) bool {
+	committed, err := ctl.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.Epoch != top.Epoch {
 			return topology.Topology{}, topology.ErrNoChange
 		}
-		return f(t)
+		return next, nil
 	})
 	switch {
 	case errors.Is(err, topology.ErrNoChange):
 	case err != nil:
-		ctl.cfg.Retries.Record(retries.Jobs, 0, err)
-		ctl.cfg.Log.Warn("failed to change the topology; retrying", "change", action, "err", err, "hint", managersHint)
+		ctl.recordFailure(action, err)
 	default:
 		ctl.cfg.Retries.Record(retries.Jobs, 0, nil)
 		level := slog.LevelDebug
-		if isNotable(top, next) {
+		if isNotable(top, committed) {
 			level = slog.LevelInfo
 		}
 		ctl.cfg.Log.Log(ctx, level, "topology changed",
-			"change", action, "epoch", next.Epoch, "nodes", len(next.Nodes), "moving", next.CountMigrating(),
-			"managers", len(next.Managers))
+			"change", action, "epoch", committed.Epoch, "nodes", len(committed.Nodes),
+			"moving", committed.CountMigrating(), "managers", len(committed.Managers))
 	}
 	return err == nil
+}
+
+func (ctl *Controller) recordFailure(action string, err error) {
+	ctl.cfg.Retries.Record(retries.Jobs, 0, err)
+	ctl.cfg.Log.Warn("failed to change the topology; retrying", "change", action, "err", err, "hint", managersHint)
 }
 
 // isNotable reports whether a change affects the nodes, the managers or which job runs. The many
 // steps within a job are not notable.
 func isNotable(before, after *topology.Topology) bool {
-	jobID := func(t *topology.Topology) int {
-		if t.Job == nil {
-			return 0
-		}
-		return t.Job.ID
-	}
-	return jobID(before) != jobID(after) ||
+	return before.LastJobID != after.LastJobID || (before.Job == nil) != (after.Job == nil) ||
 		!slices.Equal(before.Nodes, after.Nodes) ||
 		!slices.Equal(before.Managers, after.Managers)
 }

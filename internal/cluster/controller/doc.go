@@ -5,8 +5,8 @@
 // ([topology.Placement.Leader]) changes the topology. On each poll it does the first of these that applies:
 //
 //  1. It commits a pending proposal.
-//  2. It cancels an expired mode change, raises too short an auto-replace delay, or cancels an
-//     automatic job whose dead node has returned or whose receiver is unreachable.
+//  2. It cancels an expired mode change, or an automatic job whose dead node has returned or whose
+//     receiver is unreachable.
 //  3. It advances migrating buckets.
 //  4. It records the old bucket copies that nodes have deleted.
 //  5. It advances or ends the running job.

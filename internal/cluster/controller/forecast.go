@@ -36,7 +36,7 @@ func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecas
 		switch {
 		case m.State == topology.Attached && unreachable && top.AutoReplaceAfter > 0:
 			p.Action = "replace"
-			p.Seconds = (AutoReplaceDelay(top) - time.Since(since)).Seconds()
+			p.Seconds = (ctl.autoReplaceDelay(top) - time.Since(since)).Seconds()
 			if p.Seconds <= 0 {
 				p.Seconds, p.BlockedReason = 0, cmp.Or(blocked, ctl.replaceBlocked)
 			}

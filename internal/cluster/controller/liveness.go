@@ -95,13 +95,12 @@ func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topolo
 	if len(unreachable) == 0 {
 		return
 	}
-	managers := top.ElectManagers(unreachable...).Managers
-	down := slices.DeleteFunc(slices.Clone(managers), ctl.cfg.Nodes.InServiceFunc(top))
-	if slices.Equal(managers, top.Managers) || 2*len(down) >= len(managers) {
+	next := top.ElectManagers(unreachable...)
+	down := slices.DeleteFunc(slices.Clone(next.Managers), ctl.cfg.Nodes.InServiceFunc(top))
+	if slices.Equal(next.Managers, top.Managers) || 2*len(down) >= len(next.Managers) {
 		return
 	}
-	ctl.changeTopology(ctx, top, "replace managers",
-		func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(unreachable...), nil })
+	ctl.commit(ctx, top, "replace managers", next)
 }
 
 // addMissingManagers elects the managers that an earlier change left out because too many nodes
@@ -116,8 +115,7 @@ func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Top
 	if next.HasTooFewManagers() || slices.ContainsFunc(slices.Concat(top.Managers, next.Managers), isDown) {
 		return
 	}
-	ctl.changeTopology(ctx, top, "add managers",
-		func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(down...), nil })
+	ctl.commit(ctx, top, "add managers", next)
 }
 
 // isSkipped reports whether jobs treat a slow node as down. Slowness never starts a replacement.

@@ -81,9 +81,8 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 		ready+len(top.StartableBuckets(waveSize, unreachable...)) == 0 {
 		return // wait until more buckets are ready
 	}
-	ctl.changeTopology(ctx, top, "migrate buckets", func(t *topology.Topology) (topology.Topology, error) {
-		return t.AdvanceMigrations(copied, released, waveSize, sizes.sizeOf, unreachable...), nil
-	})
+	next := top.AdvanceMigrations(copied, released, waveSize, sizes.sizeOf, unreachable...)
+	ctl.commit(ctx, top, "migrate buckets", next)
 }
 
 // isRebuildJob reports whether the job restores missing replicas. It ignores unreachable nodes that

@@ -14,8 +14,6 @@ func (ctl *Controller) cancelExpiredModeChange(ctx context.Context, top *topolog
 	if ns := top.ChangingNamespace(); ns == nil || ns.Change.Deadline > ctl.cfg.Now() {
 		return false
 	}
-	const action = "cancel a timed-out change of consistency mode"
-	return ctl.changeTopology(ctx, top, action, func(t *topology.Topology) (topology.Topology, error) {
-		return t.CancelModeChange()
-	})
+	next, err := top.CancelModeChange() // It fails only if no mode is changing
+	return err == nil && ctl.commit(ctx, top, "cancel a timed-out change of consistency mode", next)
 }

@@ -34,31 +34,16 @@ func (ctl *Controller) deadNodes(top *topology.Topology) []kv.NodeID {
 	if top.AutoReplaceAfter == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(ctl.unreachableFor(top, AutoReplaceDelay(top)), func(id kv.NodeID) bool {
+	return slices.DeleteFunc(ctl.unreachableFor(top, ctl.autoReplaceDelay(top)), func(id kv.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Attached
 	})
 }
 
-// AutoReplaceDelay returns how long a node may be unreachable before it is treated as dead.
-func AutoReplaceDelay(top *topology.Topology) time.Duration {
-	return time.Duration(top.AutoReplaceAfter) * time.Millisecond
-}
-
-// raiseAutoReplaceDelay raises a delay that is short enough to mistake a stall or restart for a
-// failure. It reports whether the topology changed.
-func (ctl *Controller) raiseAutoReplaceDelay(ctx context.Context, top *topology.Topology) bool {
-	if top.AutoReplaceAfter == 0 || AutoReplaceDelay(top) >= ctl.cfg.MinAutoReplace {
-		return false
-	}
-	committed := ctl.changeTopology(ctx, top, "auto-replace", func(t *topology.Topology) (topology.Topology, error) {
-		return t.SetAutoReplace(ctl.cfg.MinAutoReplace.Milliseconds())
-	})
-	if committed {
-		ctl.cfg.Log.Warn("raised the auto-replace delay to the minimum",
-			"asked", AutoReplaceDelay(top), "after", ctl.cfg.MinAutoReplace)
-	}
-	return committed
+// autoReplaceDelay returns how long a node may be unreachable before it is treated as dead. A topology from before
+// 0.2.0 can have a delay that is short enough to mistake a stall or restart for a failure.
+func (ctl *Controller) autoReplaceDelay(top *topology.Topology) time.Duration {
+	return max(time.Duration(top.AutoReplaceAfter)*time.Millisecond, ctl.cfg.MinAutoReplace)
 }
 
 // planReplacement returns the change that replaces a dead node. It requires that exactly one node

@@ -272,7 +272,7 @@ func TestAttachWaitsForSpaceAndReachability(t *testing.T) {
 	})
 }
 
-func TestShortAutoReplaceDelayIsRaised(t *testing.T) {
+func TestMinimumOverridesShortAutoReplaceDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 4, 0)
 		h.cfg.MinAutoReplace = 30 * time.Second
@@ -282,18 +282,8 @@ func TestShortAutoReplaceDelayIsRaised(t *testing.T) {
 			h.reconcile(t.Context(), &h.top)
 			time.Sleep(pollInterval)
 		}
-		if h.top.AutoReplaceAfter != 30_000 {
-			t.Fatalf("after %d ms", h.top.AutoReplaceAfter)
-		}
 		if after := h.expectChange(topology.KindDetach, 4); after < 29*time.Second {
 			t.Errorf("replaced after %v", after)
-		}
-		epoch := h.top.Epoch
-		for _, after := range []int64{0, 30_000, 60_000} {
-			h.top.AutoReplaceAfter = after
-			if h.raiseAutoReplaceDelay(t.Context(), &h.top); h.top.Epoch != epoch || h.top.AutoReplaceAfter != after {
-				t.Errorf("%d ms become %d", after, h.top.AutoReplaceAfter)
-			}
 		}
 	})
 }

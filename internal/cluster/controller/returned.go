@@ -25,11 +25,11 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 		return false
 	}
 	unreachable := slices.DeleteFunc(top.NodeIDs(), ctl.cfg.Nodes.IsReachable)
-	if _, err := top.CancelAutoReplace(unreachable...); err != nil {
+	next, err := top.CancelAutoReplace(unreachable...)
+	if err != nil {
 		return false // the job can no longer be undone
 	}
-	cancelJob := func(t *topology.Topology) (topology.Topology, error) { return t.CancelAutoReplace(unreachable...) }
-	if ctl.changeTopology(ctx, top, "cancel a job", cancelJob) {
+	if ctl.commit(ctx, top, "cancel a job", next) {
 		ctl.cfg.Log.Warn("cancelled an automatic replacement because the node is up again",
 			"job", top.Job.ID, "kind", string(top.Job.Kind), "node", id.String(),
 			"buckets_moved", top.Job.Migrated.Buckets)
