@@ -20,20 +20,13 @@ const (
 func (w *Watcher) ReportEvent(ctx context.Context, e *api.Event) bool {
 	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
-	attempts := 0
-	for id := range w.cloneAddrs() {
-		if !w.isUsable(id) {
-			continue
-		}
+	nodes := w.listNodes(w.isUsable)
+	for _, id := range nodes[:min(len(nodes), maxEventAttempts)] {
 		// NoWait requests an immediate reply instead of a long poll. If the reply is lost, the next node may
 		// store the event too.
 		resp, err := callNode(ctx, w.cfg.Network, id, request{Event: e, NoWait: true})
 		if err == nil && resp.EventStored {
 			return true
-		}
-		attempts++
-		if attempts == maxEventAttempts {
-			break
 		}
 	}
 	return false

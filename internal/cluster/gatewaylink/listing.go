@@ -147,10 +147,7 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	err = errNoReachableNode
-	for id := range w.cloneAddrs() {
-		if !w.isUsable(id) {
-			continue
-		}
+	for _, id := range w.listNodes(w.isUsable) {
 		var reply []byte
 		if reply, err = peer.CallSyncWithTimeout(ctx, listTimeout, w.cfg.Network, id, peer.MsgWatch, text); err != nil {
 			if ctx.Err() != nil {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"iter"
-	"maps"
-	"slices"
 	"time"
 
 	"unkai/internal/api"
@@ -35,8 +33,7 @@ type ReportResult struct {
 // set the threshold of the gateway's slow log, or request diagnostics for 'unkai debug'.
 func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) iter.Seq[ReportResult] {
 	return func(yield func(ReportResult) bool) {
-		nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
-		nodes = slices.DeleteFunc(nodes, func(id kv.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
+		nodes := w.listNodes(w.cfg.Network.IsAlive)
 		body, err := w.encodeReport(report)
 		if err != nil {
 			yield(ReportResult{Err: err})

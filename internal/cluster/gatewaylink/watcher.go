@@ -361,15 +361,14 @@ func (w *Watcher) applyAddrs(resp *response) {
 
 // Flush implements Flusher.Flush with all members.
 func (w *Watcher) Flush(scope topology.FlushScope, at int64) error {
-	nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
-	return Flusher{w.cfg.Network, slices.DeleteFunc(nodes, w.cfg.Peers.Load().CanSkip)}.Flush(scope, at)
+	nodes := w.listNodes(func(id kv.NodeID) bool { return !w.cfg.Peers.Load().CanSkip(id) })
+	return Flusher{w.cfg.Network, nodes}.Flush(scope, at)
 }
 
 // CheckFlush returns ErrFlushDisabled if any node that responds has --disable-flush-all. It returns ErrNotSent if
 // none responds.
 func (w *Watcher) CheckFlush(ctx context.Context) error {
-	isUnusable := func(id kv.NodeID) bool { return !w.isUsable(id) }
-	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), isUnusable)
+	nodes := w.listNodes(w.isUsable)
 	replies := peer.FanOut(ctx, nodes, flushTimeout, func(ctx context.Context, id kv.NodeID) *response {
 		resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true})
 		if err != nil {
@@ -390,10 +389,12 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 	return result
 }
 
-func (w *Watcher) cloneAddrs() map[kv.NodeID]string {
+// listNodes returns the known nodes that match. Their order varies, which spreads the load.
+func (w *Watcher) listNodes(matches func(kv.NodeID) bool) []kv.NodeID {
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	return maps.Clone(w.addrs)
+	nodes := slices.Collect(maps.Keys(w.addrs))
+	w.mu.Unlock()
+	return slices.DeleteFunc(nodes, func(id kv.NodeID) bool { return !matches(id) })
 }
 
 // PeerAddr returns a member's address, or "".

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"unkai/internal/base/wait"
@@ -38,7 +37,9 @@ type Cluster interface {
 type Admitter struct {
 	cluster Cluster
 
-	joins   joinQueue
+	// joins holds the nodes whose requests are pending. A change that admits one also admits the others, so nodes
+	// that start together need only a few changes.
+	joins   queue[topology.Node]
 	rejoins rejoinQueue
 }
 
@@ -106,7 +107,7 @@ func (a *Admitter) admitNode(req *Request) (*topology.Topology, error) {
 		if n, ok := t.Node(node.ID); ok && n.Weight == node.Weight && n.Zone == node.Zone {
 			return topology.Topology{}, topology.ErrNoChange // it joined in another node's batch, or this is a retry
 		}
-		return t.Join(node, a.joins.nonMembers(&t.View, node.ID)...)
+		return t.Join(node, a.listJoining(&t.View, node.ID)...)
 	})
 	if errors.Is(err, topology.ErrNoChange) {
 		return a.cluster.Topology(), nil
@@ -125,40 +126,13 @@ func (a *Admitter) waitForBatch(ctx context.Context) error {
 		return nil
 	}
 	delay := min(time.Duration(len(top.Nodes))*joinDelayPerNode, maxJoinDelay)
-	if wait.Sleep(ctx, delay) != nil {
-		return ctx.Err()
-	}
-	return nil
+	return wait.Sleep(ctx, delay)
 }
 
-// joinQueue holds the nodes whose join requests are pending. A change that admits one also admits
-// the others, so nodes that start together need only a few changes.
-type joinQueue struct {
-	mu    sync.Mutex
-	nodes []topology.Node
-}
-
-// add queues n until the returned function is called.
-func (j *joinQueue) add(n topology.Node) (remove func()) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.nodes = append(j.nodes, n)
-	return func() {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		i := slices.IndexFunc(j.nodes, func(m topology.Node) bool { return m.ID == n.ID })
-		j.nodes = slices.Delete(j.nodes, i, i+1)
-	}
-}
-
-// nonMembers returns the queued nodes that are not in t, other than except.
-func (j *joinQueue) nonMembers(t *topology.View, except kv.NodeID) (out []topology.Node) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for _, n := range j.nodes {
-		if _, member := t.Node(n.ID); !member && n.ID != except {
-			out = append(out, n)
-		}
-	}
-	return out
+// listJoining returns the nodes that wait to join t, other than except.
+func (a *Admitter) listJoining(t *topology.View, except kv.NodeID) []topology.Node {
+	return slices.DeleteFunc(a.joins.list(), func(n topology.Node) bool {
+		_, isMember := t.Node(n.ID)
+		return isMember || n.ID == except
+	})
 }

@@ -47,8 +47,8 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if n := m.Topology(); len(n.Nodes) != 40 || n.Epoch > 3 || len(m.admitter.joins.nodes) > 0 {
-			t.Errorf("%d nodes in epoch %d, %d wait", len(n.Nodes), n.Epoch, len(m.admitter.joins.nodes))
+		if n := m.Topology(); len(n.Nodes) != 40 || n.Epoch > 3 || len(m.admitter.joins.list()) > 0 {
+			t.Errorf("%d nodes in epoch %d, %d wait", len(n.Nodes), n.Epoch, len(m.admitter.joins.list()))
 		}
 	})
 }

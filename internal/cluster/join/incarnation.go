@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
@@ -22,10 +21,8 @@ import (
 //   - A request is canceled when its process is replaced, because the next one may have its disk
 //     back.
 type rejoinQueue struct {
+	queue[*rejoinRequest]
 	proposing chan struct{} // semaphore held while committing a change; guards rejoinRequest.fulfilled
-
-	mu      sync.Mutex
-	waiting []*rejoinRequest
 }
 
 type rejoinRequest struct {
@@ -88,25 +85,9 @@ func (a *Admitter) StartIncarnation(
 	return top, nil
 }
 
-// add queues req until the returned function is called.
-func (r *rejoinQueue) add(req *rejoinRequest) (remove func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.waiting = append(r.waiting, req)
-	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		i := slices.Index(r.waiting, req)
-		r.waiting = slices.Delete(r.waiting, i, i+1)
-	}
-}
-
 // CancelSuperseded cancels the requests of a node's processes other than bootID.
 func (a *Admitter) CancelSuperseded(id kv.NodeID, bootID uint64) {
-	r := &a.rejoins
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, req := range r.waiting {
+	for _, req := range a.rejoins.list() {
 		if req.id == id && req.bootID != 0 && bootID != 0 && req.bootID != bootID {
 			req.cancel()
 		}
@@ -115,9 +96,7 @@ func (a *Admitter) CancelSuperseded(id kv.NodeID, bootID uint64) {
 
 // validRequests returns the requests that the successor of t can fulfill.
 func (r *rejoinQueue) validRequests(t *topology.View) (out []*rejoinRequest) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, req := range r.waiting {
+	for _, req := range r.list() {
 		if n, ok := t.Node(req.id); ok && (req.lost == 0 || req.lost == n.Incarnation) && req.ctx.Err() == nil {
 			out = append(out, req)
 		}

@@ -28,8 +28,8 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if e := m.Topology().Epoch; e > before+2 || len(m.admitter.rejoins.waiting) > 0 {
-			t.Errorf("it took %d topologies, %d wait", e-before, len(m.admitter.rejoins.waiting))
+		if e := m.Topology().Epoch; e > before+2 || len(m.admitter.rejoins.list()) > 0 {
+			t.Errorf("it took %d topologies, %d wait", e-before, len(m.admitter.rejoins.list()))
 		}
 		for id := kv.NodeID(1); id <= 40; id++ {
 			if got, lost := m.incarnation(id), id >= 11 && id <= 26; lost != (got == 2) {
