@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 // A removed node reports that it was drained, even if it processed the topologies out of order.
@@ -14,7 +15,7 @@ func TestRemovedNodeReportsDrained(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	leaving, err := member.Detach(2)
+	leaving, err := topologytest.Detach(&member, 2)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -174,12 +174,9 @@ func (t *Topology) Attach(ids ...kv.NodeID) (Topology, error) {
 	return next, nil
 }
 
-// Detach starts migrating all buckets off the given nodes. A live node keeps serving until its
-// buckets have migrated. The buckets of a dead node are copied from the other replicas.
-// RemoveDrained then removes the nodes.
-func (t *Topology) Detach(ids ...kv.NodeID) (Topology, error) { return t.detachNodes(ids, false) }
-
-// detachNodes implements Detach. With giveUp, it also accepts nodes that are already leaving.
+// detachNodes starts migrating all buckets off the given nodes. A live node keeps serving until its buckets have
+// migrated. The buckets of a dead node are copied from the other replicas. RemoveDrained then removes the nodes.
+// With giveUp, it also accepts nodes that are already leaving.
 func (t *Topology) detachNodes(ids []kv.NodeID, giveUp bool) (Topology, error) {
 	next, err := t.cloneForMigration()
 	if err != nil {

@@ -68,15 +68,8 @@ func (t *Topology) Flush() Topology {
 	return next
 }
 
-// ScheduleFlush schedules Flush for a time in Unix milliseconds.
-func (t *Topology) ScheduleFlush(at int64) Topology {
-	next := t.cloneNext()
-	next.FlushAt = at
-	return next
-}
-
-// FlushKeys is Flush for the keys in a scope, or ScheduleFlush if at is not 0. It replaces a
-// scheduled flush of the same prefix.
+// FlushKeys is Flush for the keys in a scope. If at is not 0, it schedules the flush for that time in Unix
+// milliseconds. It replaces a scheduled flush of the same prefix.
 func (t *Topology) FlushKeys(scope FlushScope, at int64) (Topology, error) {
 	if err := t.CheckFlush(scope, at, MaxPrefixFlushes); err != nil {
 		return Topology{}, err

@@ -71,7 +71,7 @@ func TestDelayedFlushesAreIndependent(t *testing.T) {
 	top = reload(t)(top.FlushKeys(FlushScope{Prefix: b}, 30))
 	top = reload(t)(top.FlushKeys(FlushScope{Prefix: a}, 20)) // Replaces the first
 	top = reload(t)(top.Flush(), nil)
-	top = reload(t)(top.ScheduleFlush(40), nil)
+	top = reload(t)(top.FlushKeys(FlushScope{}, 40))
 	if _, isDue := top.RunDueFlushes(19); isDue {
 		t.Fatal("a replaced flush is due")
 	}

@@ -31,10 +31,11 @@ func (v *View) KeepsLateWrites(prefix []byte) bool {
 	return hasEventual
 }
 
-// ConfirmFlush is AmendFlush, and also records that the nodes of some seats know the flush. They write
-// in no earlier epoch again.
+// ConfirmFlush adds late writes to the flushes of an earlier epoch, and records that the nodes of some seats know the
+// flush. They write in no earlier epoch again.
 func (t *Topology) ConfirmFlush(flushEpoch kv.Epoch, informed causal.SeatFilter, late causal.LateWrites) Topology {
-	next := t.AmendFlush(flushEpoch, late)
+	next := t.cloneNext()
+	t.AddLateWrites(&next, flushEpoch, late)
 	bounds := next.WriteBounds
 	next.WriteBounds = bounds.Update(informed, func(s kv.Seat) causal.SeatBound {
 		b := bounds.Find(s)
@@ -69,16 +70,9 @@ func (t *FlushTable) raiseWriteBounds(flushEpoch kv.Epoch, late *causal.LateWrit
 	})
 }
 
-// AmendFlush adds late writes to the flushes of an earlier epoch.
-func (t *Topology) AmendFlush(flushEpoch kv.Epoch, late causal.LateWrites) Topology {
-	next := t.cloneNext()
-	t.AddLateWrites(&next, flushEpoch, late)
-	return next
-}
-
-// AddLateWrites is AmendFlush for next, an unsealed successor of v. It raises late.AnySeatFrom to
-// exclude the values that the flushes of v have removed. A delayed flush sets that field in the change that
-// runs it, so v holds just the earlier flushes.
+// AddLateWrites adds late writes to the flushes of an epoch in next, an unsealed successor of v. It raises
+// late.AnySeatFrom to exclude the values that the flushes of v have removed. A delayed flush sets that field in the
+// change that runs it, so v holds just the earlier flushes.
 func (v *View) AddLateWrites(next *Topology, flushEpoch kv.Epoch, late causal.LateWrites) {
 	if late.IsZero() {
 		return

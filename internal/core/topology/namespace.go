@@ -137,14 +137,6 @@ var (
 	errNoModeChange = errors.New("topology: no namespace is changing its consistency mode")
 )
 
-// SetNamespace is UpdateNamespace for R and W alone, which are both required.
-func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, error) {
-	if r == 0 || w == 0 {
-		return Topology{}, t.checkNamespace(&Namespace{Prefix: prefix, R: r, W: w})
-	}
-	return t.UpdateNamespace(prefix, NamespaceUpdate{R: r, W: w}, now)
-}
-
 // UpdateNamespace creates or changes the namespace with prefix. The update takes effect immediately
 // if the keys keep their consistency mode and their records, and otherwise starts a ModeChange. Keys need other
 // records if they enter or leave the groups of a namespace (changesLayout).
@@ -228,19 +220,6 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 	r, w := t.QuorumOf(parent)
 	removal := ModeChange{R: r, W: w, Removed: true, Deadline: now + modeChangeTimeout}
 	return next.startModeChange(pos, &t.Namespaces[pos], removal)
-}
-
-// SetSiblings sets whether a plain get in the namespace returns all conflicting versions or one.
-func (t *Topology) SetSiblings(prefix []byte, all bool) (Topology, error) {
-	next, pos, found, err := t.cloneForNamespaceChange(prefix)
-	if err == nil && !found {
-		err = fmt.Errorf("topology: %q: %w", prefix, ErrNoNamespace)
-	}
-	if err != nil {
-		return Topology{}, err
-	}
-	next.Namespaces[pos].Siblings = all
-	return next, nil
 }
 
 // cloneForNamespaceChange is like cloneNext, but also copies Namespaces. pos is the index of prefix

@@ -29,7 +29,7 @@ type NamespaceSettings struct {
 // unchanged. A pointer to a zero value clears it.
 type NamespaceUpdate struct {
 	R, W int
-	// Siblings is ignored if the update starts a ModeChange. Call SetSiblings after the commit.
+	// Siblings is ignored if the update starts a ModeChange. Set it again after the commit.
 	Siblings         *bool
 	MaxTTL, MaxBytes *int64
 	Evict, Local     *bool

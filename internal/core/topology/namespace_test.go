@@ -325,9 +325,6 @@ func TestSiblingsSettingSurvivesQuorumChanges(t *testing.T) {
 	if top.Namespace(cart).Siblings {
 		t.Error("Siblings is still on")
 	}
-	if _, err := top.SetSiblings([]byte("c"), true); !errors.Is(err, ErrNoNamespace) {
-		t.Error(err)
-	}
 }
 
 // The error messages must say how to fix the request.

@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/topologytest"
 )
 
 func newSingleNode(t *testing.T, n, r, w int) topology.Topology {
@@ -86,7 +87,7 @@ func TestFlushHidesEarlierEpochs(t *testing.T) {
 	if top.IsFlushed(nil, top.Epoch) {
 		t.Error("a new cluster's first epoch is flushed")
 	}
-	later := top.ScheduleFlush(99)
+	later := *topologytest.Seal(top.FlushKeys(topology.FlushScope{}, 99))
 	next := later.Flush()
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)

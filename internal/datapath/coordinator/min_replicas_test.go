@@ -8,6 +8,7 @@ import (
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/nodestate"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/test/peertest"
 )
@@ -15,7 +16,7 @@ import (
 // setNamespaceW requires writes to keys with the prefix to reach w replicas.
 func (c *cluster) setNamespaceW(t *testing.T, prefix string, w int) {
 	t.Helper()
-	next, err := c.Nodes[0].KnownTopology().SetNamespace([]byte(prefix), 1, w, 0)
+	next, err := c.Nodes[0].KnownTopology().UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{R: 1, W: w}, 0)
 	if err == nil {
 		err = next.Seal()
 	}

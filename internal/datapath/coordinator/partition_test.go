@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/nodestate"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/topologytest"
 )
 
 // A coordinator that sees too few live replicas proposes nothing. The operation is definitely not
@@ -79,7 +80,7 @@ func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
 				t.Fatal(res[0])
 			}
 			time.Sleep(time.Second)
-			after, err := after.Detach(1)
+			after, err := topologytest.Detach(&after, 1)
 			if err != nil {
 				t.Fatal(err)
 			}

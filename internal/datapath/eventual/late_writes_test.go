@@ -32,7 +32,7 @@ func TestSweepKeepsLateWriteUntilFlushIsConfirmed(t *testing.T) {
 		for _, reachesManagers := range []bool{false, true} {
 			s.RefreshTopology = func(context.Context) bool {
 				if reachesManagers {
-					install(c.top.AmendFlush(c.top.FlushEpoch, late))
+					install(c.top.ConfirmFlush(c.top.FlushEpoch, 0, late))
 				}
 				return reachesManagers
 			}

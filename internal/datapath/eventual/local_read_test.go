@@ -22,7 +22,7 @@ func TestFormOfReadResult(t *testing.T) {
 		time.Sleep(time.Second)
 		s.plant("winner", 0, 1, 2)
 		for _, isDefault := range []bool{false, true} {
-			s.install(seal(s.top.SetSiblings([]byte("k"), isDefault)))
+			s.install(seal(s.top.UpdateNamespace([]byte("k"), topology.NamespaceUpdate{Siblings: &isDefault}, 0)))
 			for flags := range 32 {
 				op := kv.Op{Siblings: flags&1 != 0, Meta: flags&2 != 0, Kept: flags&4 != 0, NoValue: flags&8 != 0}
 				if s.self.watch.disruptions.Add(1); flags&16 != 0 {

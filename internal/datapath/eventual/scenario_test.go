@@ -320,7 +320,7 @@ func (s *scenario) withReplicaSet(current, joining, leaving []int) *topology.Top
 		}
 		return out
 	}
-	next := s.top.ScheduleFlush(0) // It changes nothing but the epoch
+	next := s.top.ConfirmDeletes(nil) // It changes nothing but the epoch
 	next.ReplicaSets = slices.Clone(next.ReplicaSets)
 	next.ReplicaSets[s.bucket] = topology.ReplicaSet{
 		Epoch: next.Epoch, Replicas: seats(current), Joining: seats(joining), Leaving: seats(leaving),

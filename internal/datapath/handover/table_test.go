@@ -316,7 +316,7 @@ func threeNodes(t *testing.T, buckets int) topology.Topology {
 // withoutNode returns the topology after a job that has removed a node from all buckets.
 func withoutNode(t *testing.T, top topology.Topology, id kv.NodeID) topology.Topology {
 	t.Helper()
-	return *topologytest.FinishMigrations(topologytest.Seal(top.Detach(id)))
+	return *topologytest.FinishMigrations(topologytest.Seal(topologytest.Detach(&top, id)))
 }
 
 // Run requests the permits of exactly the scopes that this node coordinates, at the start and after each change.

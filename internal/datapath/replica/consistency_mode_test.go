@@ -88,7 +88,7 @@ func TestReplicaEnforcesConsistencyMode(t *testing.T) {
 		}
 	}
 	before := strong()
-	next, err := h.top.Load().SetNamespace([]byte("cart:"), 1, 1, 1)
+	next, err := h.top.Load().UpdateNamespace([]byte("cart:"), topology.NamespaceUpdate{R: 1, W: 1}, 1)
 	h.applyTopology(t, next, err)
 	finishModeChange()
 	checkMode(writable, strong, before)

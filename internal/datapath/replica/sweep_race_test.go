@@ -33,7 +33,7 @@ func TestSweepKeepsWriteAfterModeChange(t *testing.T) {
 	hash := top.Space().Hash(key)
 	b := top.Space().Bucket(hash)
 	apply(top.Flush(), nil) // The next sweep scans the bucket
-	apply(top.SetNamespace([]byte("cart:"), 1, 1, 1))
+	apply(top.UpdateNamespace([]byte("cart:"), topology.NamespaceUpdate{R: 1, W: 1}, 1))
 	changeModeAndWrite := func() {
 		apply(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
 		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Done: ignoreDone{}}

@@ -91,7 +91,7 @@ func (remoteWriteCoordinator) Do(b *kv.Batch) {
 // The slow log needs the last node even if the dispatcher runs the operations in another batch.
 func TestDispatcherKeepsLastNode(t *testing.T) {
 	top := topologytest.New(topologytest.Shape{Nodes: 1})
-	top = topologytest.Seal(top.SetNamespace([]byte("c"), 1, 1, 1))
+	top = topologytest.Seal(top.UpdateNamespace([]byte("c"), topology.NamespaceUpdate{R: 1, W: 1}, 1))
 	d := &Dispatcher{
 		Topology: func() *topology.View { return &top.View },
 		Strong:   remoteWriteCoordinator{},

@@ -57,7 +57,7 @@ func TestFlushedCounterAwaitsNextWatermark(t *testing.T) {
 	flushed := topologytest.Seal(baseTopology().Flush(), nil)
 	f := newFixture(t)
 	f.put(testBucket, "cart:1", counterWithLanes(1, aheadOfClock))
-	f.top.Store(topologytest.Seal(flushed.AmendFlush(flushed.Epoch, lateWrites), nil))
+	f.top.Store(topologytest.Seal(flushed.ConfirmFlush(flushed.Epoch, 0, lateWrites), nil))
 	if pending := f.sweepBelow(aheadOfClock + 100); pending != 1 {
 		t.Fatalf("%d records wait, want 1", pending)
 	}

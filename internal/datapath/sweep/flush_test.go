@@ -27,7 +27,7 @@ func writtenAt(millis int64) causal.Version {
 // A record is obsolete only if none of its versions may have followed the flush.
 func TestIsFlushedSparesLateWrites(t *testing.T) {
 	flushed := topologytest.Seal(baseTopology().Flush(), nil)
-	amended := topologytest.Seal(flushed.AmendFlush(flushed.Epoch, lateWrites), nil)
+	amended := topologytest.Seal(flushed.ConfirmFlush(flushed.Epoch, 0, lateWrites), nil)
 	early, late := writtenAt(flushTime-1000), writtenAt(flushTime+1000)
 	undecodable := eventual(writtenAt(flushTime-2000), early)
 	undecodable.CausalMeta = undecodable.CausalMeta[:len(undecodable.CausalMeta)-1]

@@ -206,7 +206,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 func TestDescribeNamespaceTolerance(t *testing.T) {
 	top := applyChanges(t, newFiveNodeTopology(t),
 		func(top *topology.Topology) (topology.Topology, error) {
-			return top.SetNamespace([]byte("cart:"), 1, 2, 1)
+			return top.UpdateNamespace([]byte("cart:"), topology.NamespaceUpdate{R: 1, W: 2}, 1)
 		},
 		func(top *topology.Topology) (topology.Topology, error) {
 			var none []topology.KeyCount

@@ -314,7 +314,9 @@ func TestGCIsProportionalToChanges(t *testing.T) {
 		change(0, 10)
 		f.checkpoint = f.maintainer.Checkpoint()
 		f.openMaintainer(false)
-		f.changeTopology(func(t *topology.Topology) (topology.Topology, error) { return t.ScheduleFlush(1 << 60), nil })
+		f.changeTopology(func(t *topology.Topology) (topology.Topology, error) {
+			return t.FlushKeys(topology.FlushScope{}, 1<<60)
+		})
 		f.buildIndexes()
 		expect("after a graceful restart and a new topology", keys+10, 0, 10)
 		change(100, 300)

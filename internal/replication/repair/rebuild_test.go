@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/telemetry/retries"
 )
@@ -54,7 +55,7 @@ func TestBucketsThatNeedScan(t *testing.T) {
 			wrap := func(e store.Engine) store.Engine { return snapshotEngine{e, tc.stats, countScan} }
 			c, n := newLedCluster(t, wrap)
 			if tc.hasNamespace {
-				top, err := c.Topology.Load().SetNamespace([]byte("a"), 2, 2, 1)
+				top, err := c.Topology.Load().UpdateNamespace([]byte("a"), topology.NamespaceUpdate{R: 2, W: 2}, 1)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -142,7 +142,7 @@ func (c *scriptedCluster) corruptAndRebuild(t *testing.T, key string) {
 func (c *scriptedCluster) makeAlwaysWritable(t *testing.T) {
 	t.Helper()
 	c.Now.Store(time.Now().AddDate(30, 0, 0).UnixMilli())
-	top, err := c.Topology.Load().SetNamespace([]byte("cart"), 1, 1, c.Now.Load())
+	top, err := c.Topology.Load().UpdateNamespace([]byte("cart"), topology.NamespaceUpdate{R: 1, W: 1}, c.Now.Load())
 	var counts []topology.KeyCount
 	for _, n := range top.Nodes {
 		counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})

@@ -63,7 +63,7 @@ func newCluster(s shape) *cluster {
 	c := &cluster{first: topologytest.Seal(next, nil)}
 	target := c.first
 	if s.detaches {
-		target = topologytest.Seal(c.first.Detach(kv.NodeID(s.size)))
+		target = topologytest.Seal(topologytest.Detach(c.first, kv.NodeID(s.size)))
 	} else if s.migrates {
 		target = topologytest.Seal(c.first.Attach(nodeIDs(s.attached, s.size)...))
 	}

@@ -80,7 +80,7 @@ func FinishMigrations(top *topology.Topology) *topology.Topology {
 
 // AddNamespace adds a namespace with the quorums r and w, whose prefix has no keys. now is in Unix milliseconds.
 func AddNamespace(top *topology.Topology, prefix string, r, w int, now int64) *topology.Topology {
-	top = Seal(top.SetNamespace([]byte(prefix), r, w, now))
+	top = Seal(top.UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{R: r, W: w}, now))
 	if top.ChangingNamespace() == nil {
 		return top
 	}
@@ -89,4 +89,9 @@ func AddNamespace(top *topology.Topology, prefix string, r, w int, now int64) *t
 		counts = append(counts, topology.KeyCount{Node: id, Epoch: top.Epoch})
 	}
 	return Seal(top.CommitModeChange(counts))
+}
+
+// Detach starts migrating all buckets off a node.
+func Detach(top *topology.Topology, id kv.NodeID) (topology.Topology, error) {
+	return top.Apply(topology.Change{Kind: topology.KindDetach, Nodes: []kv.NodeID{id}})
 }
