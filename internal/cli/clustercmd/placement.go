@@ -86,7 +86,7 @@ type simulatedNode struct {
 }
 
 func newSimulationStep(s *topology.SimulationStep) SimulationStep {
-	out := SimulationStep{Step: s.Name, Moved: s.Plan.Size.Replicas, ToleratedFailures: s.Plan.ToleranceAfter}
+	out := SimulationStep{Step: s.Name, Moved: s.Plan.Size.Replicas, ToleratedFailures: s.Plan.Tolerance.After}
 	for _, n := range s.Plan.Nodes {
 		out.Gained += max(0, n.ReplicasAfter-n.ReplicasBefore)
 		if n.State == topology.Attached {

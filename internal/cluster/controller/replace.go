@@ -208,9 +208,9 @@ func checkReplacement(top *topology.Topology, c topology.Change, loads []topolog
 	switch {
 	case err != nil:
 		return c, err
-	case plan.ToleranceBefore < 0 || plan.ToleranceDuring < 0:
+	case plan.Tolerance.Before < 0 || plan.Tolerance.During < 0:
 		return c, fmt.Errorf("%d buckets have lost too many replicas to be copied", plan.WaitingBuckets)
-	case plan.ToleranceAfter < 0 || plan.BlockedBuckets > 0:
+	case plan.Tolerance.After < 0 || plan.BlockedBuckets > 0:
 		return c, errors.New("some buckets would have no quorum afterwards")
 	case plan.Shortfall.Buckets > 0: // an unreachable zone may only be partitioned
 		return c, errors.New(plan.DescribeShortfall())

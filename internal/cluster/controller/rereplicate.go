@@ -61,9 +61,9 @@ func (ctl *Controller) planRereplication(
 	if err == nil && len(plan.NoSpace) > 0 {
 		ctl.rereplicateEpoch = 0 // retry, because space may be freed
 	}
-	completesPlacement := wasLastJobAutoCancelled(top) && plan.ToleranceAfter >= plan.ToleranceBefore &&
+	completesPlacement := wasLastJobAutoCancelled(top) && plan.Tolerance.After >= plan.Tolerance.Before &&
 		plan.Size.Replicas > 0
-	better := plan.ToleranceAfter > plan.ToleranceBefore || completesPlacement
+	better := plan.Tolerance.After > plan.Tolerance.Before || completesPlacement
 	if err != nil || !better || plan.BlockedBuckets > 0 || len(plan.NoSpace) > 0 {
 		return c, nil, false
 	}

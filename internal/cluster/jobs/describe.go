@@ -37,11 +37,7 @@ func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads 
 	q := &out.Quorum
 	q.Before.N, q.Before.R, q.Before.W = top.Quorum()
 	q.After.N, q.After.R, q.After.W = p.Quorum()
-	out.NodeTolerance = api.ToleranceChange{
-		Before: p.ToleranceBefore,
-		During: p.ToleranceDuring,
-		After:  p.ToleranceAfter,
-	}
+	out.NodeTolerance = api.ToleranceChange(p.Tolerance)
 	out.ZoneTolerance = (*api.ToleranceChange)(p.Zones)
 	for i, f := range p.Transfers {
 		out.Flows[i] = api.Flow{
@@ -120,10 +116,10 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 	missingNodes := p.Replicas - len(top.AttachedNodes())
 	warn(missingNodes > 0, "each key will have %s until %s",
 		humanize.Plural(after, "replica"), formatJoining(missingNodes))
-	warn(p.ToleranceAfter < p.ToleranceBefore, "fault tolerance after the job drops to %d (from %d) node failures",
-		max(p.ToleranceAfter, 0), max(p.ToleranceBefore, 0))
-	warn(p.ToleranceDuring < p.ToleranceBefore, "fault tolerance during the job drops to %d (from %d) node failures",
-		max(p.ToleranceDuring, 0), max(p.ToleranceBefore, 0))
+	warn(p.Tolerance.After < p.Tolerance.Before, "fault tolerance after the job drops to %d (from %d) node failures",
+		max(p.Tolerance.After, 0), max(p.Tolerance.Before, 0))
+	warn(p.Tolerance.During < p.Tolerance.Before, "fault tolerance during the job drops to %d (from %d) node failures",
+		max(p.Tolerance.During, 0), max(p.Tolerance.Before, 0))
 	if z := p.Zones; z != nil {
 		warn(z.After < z.Before, "fault tolerance after the job drops to %d (from %d) zone failures",
 			max(z.After, 0), max(z.Before, 0))

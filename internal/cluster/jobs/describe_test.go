@@ -66,12 +66,12 @@ func TestUnevenShareWarningGivesReason(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	for _, c := range []struct {
 		kind   topology.ChangeKind
-		zones  *topology.ZoneTolerance
+		zones  *topology.ToleranceChange
 		reason string
 	}{
-		{topology.KindReplace, &topology.ZoneTolerance{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
+		{topology.KindReplace, &topology.ToleranceChange{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
 		{topology.KindReplace, nil, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
-		{topology.KindWeigh, &topology.ZoneTolerance{}, "replicas must be in different zones, and the zones differ in total weight"},
+		{topology.KindWeigh, &topology.ToleranceChange{}, "replicas must be in different zones, and the zones differ in total weight"},
 		{topology.KindWeigh, nil, "some buckets cannot move"},
 	} {
 		p := topology.Plan{Kind: c.kind, Nodes: []topology.NodeChange{share}, Zones: c.zones}

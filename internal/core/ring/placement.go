@@ -290,14 +290,13 @@ func (p *placer) fillByAugmenting(b int) bool {
 	done := make([]bool, len(p.nodes))
 	cost := make([]int, len(p.nodes)) // Path cost plus 1, or 0 if not reached
 	var near, far []int               // Queues for the current cost and the next
+	currentCost := 1
 	reach := func(v, c int, h hop) {
 		if cost[v] != 0 && cost[v] <= c {
 			return
 		}
 		cost[v], reached[v] = c, h
-		hasCurrentCost := len(near) > 0 && cost[near[0]] == c
-		isFirst := len(near) == 0 && len(far) == 0
-		if hasCurrentCost || isFirst {
+		if c == currentCost {
 			near = append(near, v)
 		} else {
 			far = append(far, v)
@@ -309,14 +308,14 @@ func (p *placer) fillByAugmenting(b int) bool {
 			near = append(near, i)
 		}
 	}
-	for currentCost := 1; len(near) > 0 || len(far) > 0; {
+	for len(near) > 0 || len(far) > 0 {
 		if len(near) == 0 {
 			near, far = far, nil
 			currentCost++
 		}
 		i := near[0]
+		near = near[1:]
 		if done[i] || cost[i] != currentCost {
-			near = near[1:]
 			continue
 		}
 		done[i] = true
@@ -339,7 +338,6 @@ func (p *placer) fillByAugmenting(b int) bool {
 				}
 			}
 		}
-		near = near[1:]
 	}
 	return false
 }

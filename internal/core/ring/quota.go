@@ -1,6 +1,10 @@
 package ring
 
-import "slices"
+import (
+	"cmp"
+	"math"
+	"slices"
+)
 
 // This file holds the two steps of PlaceBuckets (placement.go) that balance the load. computeQuotas decides how
 // many replicas each node should hold, before they are placed. balancePrimaries runs last and reorders each
@@ -62,21 +66,13 @@ func apportion(total int, claims []claim) []int {
 		}
 		// A claim that already holds exactly its share is rounded up last, because it needs no move
 		// at all.
-		surplus := func(i int) (exact bool, diff int) {
-			diff = claims[i].current - out[i]
-			return diff == 0, diff
-		}
-		slices.SortStableFunc(roundable, func(a, b int) int {
-			exactA, diffA := surplus(a)
-			exactB, diffB := surplus(b)
-			if exactA != exactB {
-				if exactB {
-					return -1
-				}
-				return 1
+		rank := func(i int) int {
+			if claims[i].current == out[i] {
+				return math.MinInt
 			}
-			return diffB - diffA
-		})
+			return claims[i].current - out[i]
+		}
+		slices.SortStableFunc(roundable, func(a, b int) int { return cmp.Compare(rank(b), rank(a)) })
 		for _, i := range roundable {
 			if remainder > 0 {
 				out[i]++
@@ -138,7 +134,6 @@ func (p *placer) computeQuotas(buckets int) []int {
 // balancePrimaries makes each node the primary for its share of the buckets, changing as few
 // primaries as possible.
 func (p *placer) balancePrimaries(old Placement) {
-	primaries := make([]int, len(p.nodes))
 	for b, set := range p.sets {
 		if old != nil && len(old[b]) > 0 { // Keep the old primary if it is still a replica.
 			if i, ok := p.index[old[b][0]]; ok {
@@ -148,7 +143,6 @@ func (p *placer) balancePrimaries(old Placement) {
 				}
 			}
 		}
-		primaries[set[0]]++
 	}
 	want := make([]int, len(p.nodes))
 	for i := range want {
@@ -159,14 +153,14 @@ func (p *placer) balancePrimaries(old Placement) {
 		p.primaryOf[set[0]] = append(p.primaryOf[set[0]], b)
 	}
 	for i := range p.nodes {
-		for primaries[i] > want[i] && p.shedPrimary(i, primaries, want) {
+		for len(p.primaryOf[i]) > want[i] && p.shedPrimary(i, want) {
 		}
 	}
 }
 
 // shedPrimary makes node i the primary of one bucket fewer. It searches breadth-first for a chain
 // of nodes, each taking a bucket from the previous one, that ends at a node below its target.
-func (p *placer) shedPrimary(i int, primaries, want []int) bool {
+func (p *placer) shedPrimary(i int, want []int) bool {
 	reached := make([]*hop, len(p.nodes))
 	reached[i] = &hop{-1, -1}
 	queue := make([]int, 1, len(p.nodes))
@@ -174,9 +168,7 @@ func (p *placer) shedPrimary(i int, primaries, want []int) bool {
 	for found := 1; len(queue) > 0; {
 		u := queue[0]
 		queue = queue[1:]
-		if primaries[u] < want[u] {
-			primaries[i]--
-			primaries[u]++
+		if len(p.primaryOf[u]) < want[u] {
 			for h := reached[u]; h.from >= 0; h = reached[u] {
 				set := p.sets[h.bucket]
 				k := slices.Index(set, u)

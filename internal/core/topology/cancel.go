@@ -34,9 +34,7 @@ func (t *Topology) cancelJob(
 	}
 	for b := range next.ReplicaSets {
 		if s := &next.ReplicaSets[b]; len(s.Joining) > 0 {
-			*s = ReplicaSet{
-				Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining),
-			}
+			next.settle(s, s.Replicas, s.Joining)
 		} else {
 			s.Queued = nil
 		}

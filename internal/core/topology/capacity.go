@@ -112,37 +112,24 @@ func spaceAmplification(loads []NodeLoad, index int) float64 {
 // idealReplicas returns how many replicas n should hold according to its weight. A node holds at
 // most one replica of each bucket, and any excess is divided among the other nodes.
 func (p *Placement) idealReplicas(n Node) float64 {
-	nodes := p.AttachedNodes()
-	remaining := float64(p.Buckets * min(p.N, len(nodes)))
 	if n.State != Attached {
 		return 0
 	}
-	capped := make([]bool, len(nodes))
-	for {
-		weight, newlyCapped := 0, false
-		for i, m := range nodes {
-			if !capped[i] {
-				weight += m.Weight
-			}
-		}
-		for i, m := range nodes {
-			if !capped[i] && remaining*float64(m.Weight) > float64(p.Buckets*weight) {
-				capped[i], newlyCapped = true, true
-				if m.ID == n.ID {
-					return float64(p.Buckets)
-				}
-			}
-		}
-		if !newlyCapped {
-			return remaining * float64(n.Weight) / float64(weight)
-		}
-		remaining = float64(p.Buckets * min(p.N, len(nodes)))
-		for _, f := range capped {
-			if f {
-				remaining -= float64(p.Buckets)
-			}
-		}
+	nodes := p.AttachedNodes()
+	remaining, weight := p.Buckets*min(p.N, len(nodes)), 0
+	for _, m := range nodes {
+		weight += m.Weight
 	}
+	// The heaviest nodes reach the limit first.
+	slices.SortFunc(nodes, func(a, b Node) int { return b.Weight - a.Weight })
+	for _, m := range nodes {
+		if remaining*m.Weight <= p.Buckets*weight {
+			break
+		}
+		remaining -= p.Buckets
+		weight -= m.Weight
+	}
+	return min(float64(p.Buckets), float64(remaining)*float64(n.Weight)/float64(weight))
 }
 
 // BucketCount counts the buckets of one node.

@@ -107,22 +107,22 @@ func (t *Topology) applyChange(c Change) (Topology, error) {
 			return Topology{}, fmt.Errorf("topology: node %v is listed twice", id)
 		}
 	}
+	needsNodes := c.Kind == KindAttach || c.Kind == KindDetach || c.Kind == KindWeigh
+	if needsNodes && len(c.Nodes) == 0 {
+		return Topology{}, fmt.Errorf("topology: specify the nodes to %s", c.Kind)
+	}
 	switch c.Kind {
 	case KindAttach:
 		return t.applyAttach(c)
 	case KindDetach:
-		if len(c.Nodes) > 0 {
-			return t.detachNodes(c.Nodes, c.GiveUpLost || c.DiskLost)
-		}
+		return t.detachNodes(c.Nodes, c.GiveUpLost || c.DiskLost)
 	case KindReplace:
 		if len(c.Nodes) == 2 {
 			return t.Replace(c.Nodes[0], c.Nodes[1])
 		}
 		return Topology{}, errors.New("topology: specify the node to replace and its replacement")
 	case KindWeigh:
-		if len(c.Nodes) > 0 {
-			return t.SetWeightAndZone(c)
-		}
+		return t.SetWeightAndZone(c)
 	case KindRebalance:
 		return t.Rebalance()
 	case KindReplicas:
@@ -130,7 +130,6 @@ func (t *Topology) applyChange(c Change) (Topology, error) {
 	default:
 		return Topology{}, fmt.Errorf("topology: unknown kind of change %q", c.Kind)
 	}
-	return Topology{}, fmt.Errorf("topology: specify the nodes to %s", c.Kind)
 }
 
 // ErrMigrating reports that a change must wait because buckets are still migrating.
@@ -145,9 +144,6 @@ func (t *Topology) cloneForMigration() (Topology, error) {
 }
 
 func (t *Topology) applyAttach(c Change) (Topology, error) {
-	if len(c.Nodes) == 0 {
-		return Topology{}, errors.New("topology: specify the nodes to attach")
-	}
 	for _, id := range c.Nodes {
 		if n, ok := t.Node(id); ok && n.State != Recognised {
 			return Topology{}, fmt.Errorf("topology: node %v is already %v", id, n.State)

@@ -51,14 +51,9 @@ func (s *ReplicaSet) seatLists() [5]*[]kv.Seat {
 }
 
 func (s *ReplicaSet) equal(o *ReplicaSet) bool {
-	return s.Epoch == o.Epoch && equalSeats(s.Replicas, o.Replicas) && equalSeats(s.Joining, o.Joining) &&
-		equalSeats(s.Leaving, o.Leaving) && equalSeats(s.Queued, o.Queued) &&
-		equalSeats(s.PendingDelete, o.PendingDelete)
-}
-
-// equalSeats is slices.Equal with a fast path for the common case of a shared array.
-func equalSeats(a, b []kv.Seat) bool {
-	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
+	return s.Epoch == o.Epoch && slices.Equal(s.Replicas, o.Replicas) && slices.Equal(s.Joining, o.Joining) &&
+		slices.Equal(s.Leaving, o.Leaving) && slices.Equal(s.Queued, o.Queued) &&
+		slices.Equal(s.PendingDelete, o.PendingDelete)
 }
 
 // changedBuckets returns the buckets whose replica sets differ from base, which must have the same

@@ -31,7 +31,7 @@ const (
 
 // Encode returns the full encoding of a sealed topology. The encoding is deterministic.
 func (t *Topology) Encode() []byte {
-	w := encoder{t: t, b: make([]byte, 0, len(t.seal.head)+3*len(t.ReplicaSets)+64)}
+	w := encoder{t: t, literals: map[uint64]setRef{}, b: make([]byte, 0, len(t.seal.head)+3*len(t.ReplicaSets)+64)}
 	w.b = append(w.b, formatFull)
 	w.b = wire.AppendU64(w.b, t.Digest())
 	w.b = wire.AppendBytes(w.b, t.seal.head)
@@ -53,7 +53,7 @@ func (t *Topology) EncodeDelta(base *Topology) []byte {
 		format, head = formatPatch, p
 	}
 	changed := t.changedBuckets(base.ReplicaSets)
-	w := encoder{t: t, b: make([]byte, 0, len(head)+4*len(changed)+64)}
+	w := encoder{t: t, literals: map[uint64]setRef{}, b: make([]byte, 0, len(head)+4*len(changed)+64)}
 	w.b = append(w.b, format)
 	w.writeUvarint(uint64(base.Epoch))
 	w.b = wire.AppendU64(w.b, base.Digest())
@@ -90,9 +90,6 @@ func (w *encoder) writeSet(b int) {
 	if r, ok := w.literals[h]; ok && w.t.ReplicaSets[r.bucket].equal(s) {
 		w.writeUvarint(uint64(r.number))
 		return
-	}
-	if w.literals == nil {
-		w.literals = map[uint64]setRef{}
 	}
 	w.literalCount++
 	w.literals[h] = setRef{w.literalCount, b}

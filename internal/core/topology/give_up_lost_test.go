@@ -19,12 +19,12 @@ func TestGiveUpLostRestoresAvailability(t *testing.T) {
 	c := Change{Kind: KindDetach, Nodes: []kv.NodeID{1, 2}}
 	loads := []NodeLoad{{Node: 1}, {Node: 2}, {Node: 3, Alive: true}, {Node: 4, Alive: true}, {Node: 5, Alive: true}}
 	p, err := top.Plan(c, loads)
-	if err != nil || p.ToleranceDuring >= 0 || p.GivenUpBuckets != 0 {
-		t.Errorf("without giving up: %d may fail while it runs, %d given up (%v)", p.ToleranceDuring, p.GivenUpBuckets, err)
+	if err != nil || p.Tolerance.During >= 0 || p.GivenUpBuckets != 0 {
+		t.Errorf("without giving up: %d may fail while it runs, %d given up (%v)", p.Tolerance.During, p.GivenUpBuckets, err)
 	}
 	c.GiveUpLost = true
-	if p, err = top.Plan(c, loads); err != nil || p.GivenUpBuckets != 16 || p.ToleranceDuring != 0 {
-		t.Errorf("%d may fail while it runs, %d given up (%v)", p.ToleranceDuring, p.GivenUpBuckets, err)
+	if p, err = top.Plan(c, loads); err != nil || p.GivenUpBuckets != 16 || p.Tolerance.During != 0 {
+		t.Errorf("%d may fail while it runs, %d given up (%v)", p.Tolerance.During, p.GivenUpBuckets, err)
 	}
 	next := mustSeal(t)(top.StartJob(c, nil, 1, UnreachableNodes(loads)...))
 	if next.Epoch != top.Epoch+1 {

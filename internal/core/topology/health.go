@@ -146,7 +146,7 @@ func (p *Placement) HealthWithCorruption(alive func(kv.NodeID) bool, isCorrupt I
 		writable := hc.checkBucket(&writes, bucket, writeGroups)
 		readable := hc.checkBucket(&reads, bucket, readGroups)
 		if !writable || !readable {
-			hc.recordUnavailable(readGroups, writeGroups)
+			hc.recordUnavailable(slices.Concat(readGroups, writeGroups))
 		}
 		hc.includeCorrupt()
 	}
@@ -212,9 +212,6 @@ func (p *Placement) newHealthCheck(alive func(kv.NodeID) bool) *healthCheck {
 	hc := &healthCheck{
 		nodes: make([]Node, size), alive: make([]bool, size), zone: make([]int, size),
 		criticalNodes: make([]bool, size), recoveries: make([]NodeRecovery, size),
-	}
-	for i := range hc.zone {
-		hc.zone[i] = -1
 	}
 	for _, n := range p.Nodes {
 		hc.nodes[n.Seat], hc.alive[n.Seat] = n, alive(n.ID)
@@ -285,7 +282,7 @@ func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int
 	}
 	clear(hc.zoneCounts)
 	for _, s := range g.seats {
-		if z := hc.zone[s]; z >= 0 && hc.alive[s] {
+		if z := hc.zone[s]; hc.alive[s] && z >= 0 {
 			hc.zoneCounts[z]++
 		}
 	}
@@ -304,31 +301,27 @@ func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int
 
 // recordUnavailable records which down nodes could help a bucket regain its quorums, and whether
 // the bucket is lost.
-func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
+func (hc *healthCheck) recordUnavailable(groups []quorumGroup) {
 	var down []kv.Seat
 	lost, tooCorrupt := false, false
-	maxMissing := 0 // The largest shortfall of any quorum group
-	for _, groups := range lists {
-		for _, g := range groups {
-			spare := hc.countSpare(g)
-			if spare >= 0 {
-				continue
-			}
-			maxMissing = max(maxMissing, -spare)
-			canReturn, corrupt := 0, 0
-			for _, s := range g.seats {
-				if slices.Contains(hc.corrupt, s) {
-					corrupt++
-				} else if hc.nodes[s].ID != 0 && !hc.alive[s] {
-					canReturn++
-					if !slices.Contains(down, s) {
-						down = append(down, s)
-					}
+	for _, g := range groups {
+		spare := hc.countSpare(g)
+		if spare >= 0 {
+			continue
+		}
+		canReturn, corrupt := 0, 0
+		for _, s := range g.seats {
+			if slices.Contains(hc.corrupt, s) {
+				corrupt++
+			} else if hc.nodes[s].ID != 0 && !hc.alive[s] {
+				canReturn++
+				if !slices.Contains(down, s) {
+					down = append(down, s)
 				}
 			}
-			lost = lost || canReturn+corrupt+spare < 0
-			tooCorrupt = tooCorrupt || canReturn+spare < 0
 		}
+		lost = lost || canReturn+corrupt+spare < 0
+		tooCorrupt = tooCorrupt || canReturn+spare < 0
 	}
 	if lost {
 		hc.lostBuckets++
@@ -337,23 +330,21 @@ func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 	}
 	for _, s := range down {
 		hc.recoveries[s].Buckets++
-		if maxMissing == 1 && hc.canRecoverAlone(s, lists) {
+		if hc.canRecoverAlone(s, groups) {
 			hc.recoveries[s].Recovered++
 		}
 	}
 }
 
 // canRecoverAlone reports whether every quorum group would have its quorum if seat s were alive.
-func (hc *healthCheck) canRecoverAlone(s kv.Seat, lists [][]quorumGroup) bool {
-	for _, groups := range lists {
-		for _, g := range groups {
-			spare := hc.countSpare(g)
-			if slices.Contains(g.seats, s) {
-				spare++
-			}
-			if spare < 0 {
-				return false
-			}
+func (hc *healthCheck) canRecoverAlone(s kv.Seat, groups []quorumGroup) bool {
+	for _, g := range groups {
+		spare := hc.countSpare(g)
+		if slices.Contains(g.seats, s) {
+			spare++
+		}
+		if spare < 0 {
+			return false
 		}
 	}
 	return true

@@ -140,9 +140,7 @@ func (t *JobTable) finishJob(now int64) {
 	j.PrevNodes = nil
 	j.RetiredSeats = nil
 	t.JobHistory = append(t.JobHistory, *j)
-	if excess := len(t.JobHistory) - maxHistory; excess > 0 {
-		t.JobHistory = t.JobHistory[excess:]
-	}
+	t.JobHistory = t.JobHistory[max(0, len(t.JobHistory)-maxHistory):]
 	t.Job = nil
 }
 

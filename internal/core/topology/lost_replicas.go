@@ -68,7 +68,7 @@ func (t *Topology) handleRetiredSeats() {
 		}
 		if slices.ContainsFunc(s.Joining, t.isRetired) {
 			markDeferred()
-			*s = ReplicaSet{Epoch: t.Epoch, Replicas: s.Replicas, PendingDelete: t.mergePendingDeletes(s, s.Joining)}
+			t.settle(s, s.Replicas, s.Joining)
 		}
 		allRetired := !t.hasActiveSeat(s.Replicas)
 		switch {
@@ -79,9 +79,7 @@ func (t *Topology) handleRetiredSeats() {
 		case allRetired && t.hasActiveSeat(s.Leaving),
 			len(s.Leaving) > 0 && !t.canFormQuorum(s.Replicas) && t.canFormQuorum(s.Leaving):
 			markDeferred()
-			reverted := ReplicaSet{Epoch: t.Epoch, Replicas: s.Leaving, PendingDelete: s.PendingDelete}
-			reverted.PendingDelete = t.mergePendingDeletes(&reverted, s.Replicas)
-			*s = reverted
+			t.settle(s, s.Leaving, s.Replicas)
 		case s.isStable() && t.isQuorumLost(s.Replicas, t.isRetired) && t.hasAllAckedWrites(s.Replicas, t.isRetired):
 			*s = ReplicaSet{
 				Epoch:         t.Epoch,
@@ -174,8 +172,7 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []kv.NodeID) (Topology, int
 		prev := s.Replicas
 		survivors := slices.DeleteFunc(slices.Clone(prev), isGivenUp)
 		// If none survive, the change assigns new ones.
-		*s = ReplicaSet{Epoch: next.Epoch, Replicas: survivors, PendingDelete: s.PendingDelete}
-		s.PendingDelete = next.mergePendingDeletes(s, prev)
+		next.settle(s, survivors, prev)
 	}
 	next.Epoch = t.Epoch // applyChange increments the epoch again, to that of the changed sets.
 	next.addDataLoss(suspect, lost, t.Epoch+1)
@@ -195,8 +192,7 @@ func (p *Placement) resolveStuckMigration(s *ReplicaSet, isGivenUp func(kv.Seat)
 	case leavingOK, !currentOK && countAlive(s.Leaving, isGivenUp) > countAlive(s.Replicas, isGivenUp):
 		keep, discard = discard, keep
 	}
-	*s = ReplicaSet{Epoch: p.Epoch, Replicas: keep, PendingDelete: s.PendingDelete}
-	s.PendingDelete = p.mergePendingDeletes(s, discard)
+	p.settle(s, keep, discard)
 	return true
 }
 
@@ -237,9 +233,7 @@ func (t *Topology) RenewEpochs(renewals []EpochRenewal) (Topology, bool) {
 		case s.isStable():
 			s.Epoch = next.Epoch
 		case len(s.Joining) > 0 && running:
-			*s = ReplicaSet{
-				Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining),
-			}
+			next.settle(s, s.Replicas, s.Joining)
 			next.Job.HasDeferred = true
 		default:
 			continue

@@ -93,9 +93,7 @@ func (t *Topology) RemoveDrained(dead ...kv.NodeID) (Topology, bool) {
 	}
 	next := t.cloneNext()
 	next.Removed = append(next.Removed, drained...)
-	if excess := len(next.Removed) - maxRemoved; excess > 0 {
-		next.Removed = next.Removed[excess:]
-	}
+	next.Removed = next.Removed[max(0, len(next.Removed)-maxRemoved):]
 	next.Nodes = slices.DeleteFunc(next.Nodes, func(n Node) bool { return slices.Contains(drained, n.ID) })
 	for b := range next.ReplicaSets { // Drop the removed seats from PendingDelete.
 		s := &next.ReplicaSets[b]

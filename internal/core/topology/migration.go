@@ -125,9 +125,7 @@ func (t *Topology) AdvanceMigrations(
 	}
 	for _, b := range released {
 		if s := &next.ReplicaSets[b]; len(s.Leaving) > 0 && s.Epoch != next.Epoch {
-			*s = ReplicaSet{
-				Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Leaving),
-			}
+			next.settle(s, s.Replicas, s.Leaving)
 		}
 	}
 	next.startQueued(limit, dead)
@@ -200,6 +198,13 @@ func (p *Placement) IsFenced(informed []kv.Seat) bool {
 	return true
 }
 
+// settle makes s a stable set of the seats in keep, from the current epoch on. The other seats in dropped must delete
+// their copies.
+func (p *Placement) settle(s *ReplicaSet, keep, dropped []kv.Seat) {
+	*s = ReplicaSet{Epoch: p.Epoch, Replicas: keep, PendingDelete: s.PendingDelete}
+	s.PendingDelete = p.mergePendingDeletes(s, dropped)
+}
+
 // mergePendingDeletes returns s.PendingDelete plus dropped, without retired seats and current
 // replicas.
 func (p *Placement) mergePendingDeletes(s *ReplicaSet, dropped []kv.Seat) (out []kv.Seat) {
@@ -235,12 +240,7 @@ func (t *Topology) ConfirmDeletes(buckets map[kv.Seat][]kv.Bucket) Topology {
 	for seat, list := range buckets {
 		for _, b := range list {
 			s := &next.ReplicaSets[b]
-			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x kv.Seat) bool {
-				return x == seat
-			})
-			if len(s.PendingDelete) == 0 {
-				s.PendingDelete = nil
-			}
+			s.PendingDelete = subtractSeats(s.PendingDelete, []kv.Seat{seat})
 		}
 	}
 	return next

@@ -159,7 +159,7 @@ func TestAllKeysAlwaysWritable(t *testing.T) {
 		t.Errorf("no node is alive: %+v", h)
 	}
 	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []kv.NodeID{2, 3, 4}}, nil)
-	if err != nil || p.Shortfall.Buckets != 0 || p.ToleranceBefore != 3 || p.ToleranceAfter != 0 {
+	if err != nil || p.Shortfall.Buckets != 0 || p.Tolerance.Before != 3 || p.Tolerance.After != 0 {
 		t.Errorf("W is 1, and one is left: %+v, %v", p, err)
 	}
 

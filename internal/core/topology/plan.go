@@ -55,10 +55,9 @@ type Plan struct {
 	Size      MigrationSize // Total data to migrate
 	Transfers []Transfer
 	Nodes     []NodeChange // Sorted by ID
-	// These fields count how many more arbitrary nodes can fail before, during and after the change
-	// while every bucket stays readable and writable.
-	ToleranceBefore, ToleranceDuring, ToleranceAfter int
-	Zones                                            *ZoneTolerance // Nil unless there are several zones
+	// Tolerance counts failures of arbitrary nodes, and Zones those of entire zones.
+	Tolerance ToleranceChange
+	Zones     *ToleranceChange // Nil unless there are several zones
 	// WaitingBuckets counts the buckets that cannot migrate until dead replicas or targets return.
 	// BlockedBuckets counts those that are available now but would not be while migrating. They
 	// stay queued while the nodes are known to be dead; see StartableBuckets.
@@ -124,9 +123,9 @@ func (t *Topology) afterMigrations() Topology {
 	return next
 }
 
-// ZoneTolerance counts how many entire zones can fail before, during and after a change while every
+// ToleranceChange counts how many more nodes or zones can fail before, during and after a change while every
 // bucket stays readable and writable.
-type ZoneTolerance struct{ Before, During, After int }
+type ToleranceChange struct{ Before, During, After int }
 
 // computeTolerance sets the plan's fault tolerance. During the change, buckets are read first from
 // their old sets and then from their new ones, so the tolerance is the minimum of both.
@@ -136,11 +135,11 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 	before := t.Health(alive)
 	during := p.next.Health(alive)
 	after := final.Health(alive)
-	var zones ZoneTolerance
-	p.ToleranceBefore, zones.Before = before.FaultTolerance()
-	p.ToleranceDuring, zones.During = during.FaultTolerance()
-	p.ToleranceAfter, zones.After = after.FaultTolerance()
-	p.ToleranceDuring = min(p.ToleranceDuring, p.ToleranceAfter)
+	var zones ToleranceChange
+	p.Tolerance.Before, zones.Before = before.FaultTolerance()
+	p.Tolerance.During, zones.During = during.FaultTolerance()
+	p.Tolerance.After, zones.After = after.FaultTolerance()
+	p.Tolerance.During = min(p.Tolerance.During, p.Tolerance.After)
 	zones.During = min(zones.During, zones.After)
 	if max(len(before.Zones), len(after.Zones)) > 1 {
 		p.Zones = &zones

@@ -221,12 +221,12 @@ func TestPlanReportsZoneTolerance(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change topology.Change
-		zones  topology.ZoneTolerance
+		zones  topology.ToleranceChange
 		uneven []kv.NodeID
 	}{
-		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &zone}, topology.ZoneTolerance{Before: 1, During: 1, After: 1}, nil},
-		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &same}, topology.ZoneTolerance{Before: 1, During: 0, After: 1}, []kv.NodeID{10, 11, 12, 13}},
-		{"one zone less", detachChange(12), topology.ZoneTolerance{Before: 1, During: 0, After: 0}, nil},
+		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &zone}, topology.ToleranceChange{Before: 1, During: 1, After: 1}, nil},
+		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &same}, topology.ToleranceChange{Before: 1, During: 0, After: 1}, []kv.NodeID{10, 11, 12, 13}},
+		{"one zone less", detachChange(12), topology.ToleranceChange{Before: 1, During: 0, After: 0}, nil},
 	} {
 		plan, err := top.Plan(c.change, loads)
 		if err != nil {
