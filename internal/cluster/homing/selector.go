@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/homenode"
 	"unkai/internal/core/kv"
@@ -130,13 +131,7 @@ func mayChange(top *topology.Topology, view *nodestate.View, faults api.ClusterF
 			return false
 		}
 	}
-	voters := 0
-	for _, id := range top.Managers {
-		if view.IsUp(id) {
-			voters++
-		}
-	}
-	return 2*voters > len(top.Managers)
+	return 2*sliceutil.Count(top.Managers, view.IsUp) > len(top.Managers)
 }
 
 func concernsFiles(f api.Finding) bool {

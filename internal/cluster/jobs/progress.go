@@ -13,8 +13,6 @@ const (
 	// minSampleInterval is the minimum time between samples, in milliseconds.
 	// It bounds the samples in speedWindow, however often RecordProgress runs.
 	minSampleInterval = 250
-	// maxSamples is enough for a whole window at that interval, and the sample before it.
-	maxSamples = speedWindow/minSampleInterval + 2
 )
 
 // RecordProgress samples the running job's progress to estimate its speed. Call it periodically.
@@ -28,8 +26,6 @@ type progressTracker struct {
 	mu      sync.Mutex
 	jobID   int
 	samples []progressSample // oldest first
-	// The last two times at which the job was seen to advance.
-	lastAdvanceAt, prevAdvanceAt int64
 }
 
 type progressSample struct {
@@ -51,27 +47,20 @@ func workUnits(j *topology.Job) (moved, planned int) {
 func (p *progressTracker) recordSample(table *topology.JobTable, now int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	j, moved := table.Job, 0
-	if j != nil {
-		moved, _ = workUnits(j)
-	}
-	if j == nil || j.Paused || j.ID != p.jobID || len(p.samples) == 0 {
-		p.samples = p.samples[:0]
-		p.lastAdvanceAt = now
-		p.prevAdvanceAt = now
-		p.jobID = 0
-		if j != nil {
-			p.jobID = j.ID
-			p.samples = append(p.samples, progressSample{now, moved, j.Migrated.Bytes})
-		}
+	j := table.Job
+	if j == nil {
+		p.samples = nil
 		return
 	}
-	if last := p.samples[len(p.samples)-1]; moved > last.moved && now >= last.at+minSampleInterval {
-		p.prevAdvanceAt = p.lastAdvanceAt
-		p.lastAdvanceAt = now
+	if j.Paused || j.ID != p.jobID {
+		p.jobID, p.samples = j.ID, nil
+	}
+	moved, _ := workUnits(j)
+	last := len(p.samples) - 1
+	if last < 0 || (moved > p.samples[last].moved && now >= p.samples[last].at+minSampleInterval) {
 		p.samples = append(p.samples, progressSample{now, moved, j.Migrated.Bytes})
 	}
-	for len(p.samples) > 2 && (p.samples[1].at <= now-speedWindow || len(p.samples) > maxSamples) {
+	for len(p.samples) > 2 && p.samples[1].at <= now-speedWindow {
 		p.samples = append(p.samples[:0], p.samples[1:]...)
 	}
 }
@@ -81,8 +70,11 @@ func (p *progressTracker) recordSample(table *topology.JobTable, now int64) {
 func (p *progressTracker) recentSpeed(j *topology.Job, now int64) (units, bytes float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maxStall := max(speedWindow, 2*(p.lastAdvanceAt-p.prevAdvanceAt))
-	if j.ID != p.jobID || len(p.samples) == 0 || now-p.lastAdvanceAt > maxStall {
+	if j.ID != p.jobID || len(p.samples) == 0 {
+		return 0, 0
+	}
+	last, previous := p.samples[len(p.samples)-1], p.samples[max(0, len(p.samples)-2)]
+	if maxStall := max(speedWindow, 2*(last.at-previous.at)); now-last.at > maxStall {
 		return 0, 0
 	}
 	oldest := p.samples[0]

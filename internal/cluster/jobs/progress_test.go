@@ -79,3 +79,6 @@ func TestSpeedUsesRecentSamples(t *testing.T) {
 		t.Error("samples of an ended job are kept")
 	}
 }
+
+// maxSamples is enough for a whole window at the minimum interval, and the sample before it.
+const maxSamples = speedWindow/minSampleInterval + 2

@@ -129,7 +129,7 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 		Unresponsive: []api.UnresponsiveNode{},
 	}
 	var earliest *repair.Report
-	var differed, busy topology.BucketSet
+	var differed topology.BucketSet
 	for i, m := range top.Nodes {
 		result := results[i]
 		if result.Report == nil {
@@ -173,9 +173,8 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 	}
 	out.Buckets = len(buckets)
 	for _, b := range buckets {
-		o.addBucketOutcome(top, b, results, &out, &busy)
+		o.addBucketOutcome(top, b, results, &out)
 	}
-	out.Busy = busy.Len()
 	for _, u := range out.Unrepaired {
 		out.Compared += u.Buckets // these buckets are finished, though unrepaired
 	}
@@ -190,10 +189,8 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 }
 
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
-// It adds an equal bucket to busy if clients wrote to it during every comparison.
-func (o *Operator) addBucketOutcome(
-	top *topology.View, b kv.Bucket, results []repairResult, out *api.RepairReport, busy *topology.BucketSet,
-) {
+// It also counts an equal bucket as busy if clients wrote to it during every comparison.
+func (o *Operator) addBucketOutcome(top *topology.View, b kv.Bucket, results []repairResult, out *api.RepairReport) {
 	isCorruptThere := func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }
 	if i := slices.IndexFunc(results, isCorruptThere); i >= 0 {
 		if !results[i].Running {
@@ -210,7 +207,7 @@ func (o *Operator) addBucketOutcome(
 		case result.Equal.Has(b):
 			out.Equal++
 			if result.Busy.Has(b) {
-				busy.Add(b)
+				out.Busy++
 			}
 			return
 		default:

@@ -57,21 +57,15 @@ func (l *locator) recordSeeds() error {
 	return nil
 }
 
-// listSilentSeeds returns the new seeds at which a member of this cluster may be down.
-func (hb *Heartbeater) listSilentSeeds(ctx context.Context) []string {
+// haveSeedsResponded is false if a member of this cluster may be down at one of the new seeds.
+func (hb *Heartbeater) haveSeedsResponded(ctx context.Context) bool {
 	names := hb.addrs.ListNewSeeds()
 	hasResponded := peer.FanOut(ctx, names, discoverTimeout, func(ctx context.Context, name string) bool {
 		return !slices.ContainsFunc(hb.addrs.resolveSeed(ctx, name), func(addr string) bool {
 			return !hb.addrs.isOwnAddress(name, addr) && !hb.hasChecked(ctx, addr)
 		})
 	})
-	var silent []string
-	for i, name := range names {
-		if !hasResponded[i] {
-			silent = append(silent, name)
-		}
-	}
-	return silent
+	return !slices.Contains(hasResponded, false)
 }
 
 // hasChecked reports whether the node at addr has shown its evidence about this one, or cannot have any.
@@ -85,7 +79,7 @@ func (hb *Heartbeater) hasChecked(ctx context.Context, addr string) bool {
 
 // leaveQuarantineIfAlone ends the quarantine of a cluster's only member, once its new seeds have responded.
 func (hb *Heartbeater) leaveQuarantineIfAlone(ctx context.Context) {
-	if hb.IsQuarantined() && len(hb.source.KnownTopology().Nodes) == 1 && len(hb.listSilentSeeds(ctx)) == 0 {
+	if hb.IsQuarantined() && len(hb.source.KnownTopology().Nodes) == 1 && hb.haveSeedsResponded(ctx) {
 		hb.leaveQuarantine(hb.cfg.Self.ID)
 	}
 }

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
@@ -45,30 +43,26 @@ func (m *merger) mergeBuckets(ctx context.Context, self kv.NodeID) error {
 			own = append(own, kv.Bucket(b))
 		}
 	}
-	var group errgroup.Group
-	group.SetLimit(maxConcurrentMerges)
 	var done atomic.Int64
 	start := time.Now()
-	for _, b := range own {
-		group.Go(func() error {
-			for ctx.Err() == nil {
-				err := m.mergeBucket(ctx, b)
-				if err == nil {
-					m.onObstacle(nil)
-					m.onPhase(formatProgress("merging", int(done.Add(1)), len(own), start))
-					return nil
-				}
-				m.onPhase(fmt.Sprintf("recovering: retrying the merge of bucket %d: %v", b, err))
-				m.onObstacle(&api.NextStep{
-					Text: fmt.Sprintf("fix this error, or stop the node that has it; the recovery then continues: %v",
-						err),
-				})
-				_ = wait.Sleep(ctx, time.Second)
+	wait.ForEachIndex(len(own), maxConcurrentMerges, func(i int) {
+		b := own[i]
+		for ctx.Err() == nil {
+			err := m.mergeBucket(ctx, b)
+			if err == nil {
+				m.onObstacle(nil)
+				m.onPhase(formatProgress("merging", int(done.Add(1)), len(own), start))
+				return
 			}
-			return ctx.Err()
-		})
-	}
-	return group.Wait()
+			m.onPhase(fmt.Sprintf("recovering: retrying the merge of bucket %d: %v", b, err))
+			m.onObstacle(&api.NextStep{
+				Text: fmt.Sprintf("fix this error, or stop the node that has it; the recovery then continues: %v",
+					err),
+			})
+			_ = wait.Sleep(ctx, time.Second)
+		}
+	})
+	return ctx.Err()
 }
 
 func (m *merger) mergeBucket(ctx context.Context, b kv.Bucket) error {

@@ -89,18 +89,6 @@ func (v *bootstrapVoter) hasSeenClusterLocked() bool {
 func (v *bootstrapVoter) startVoting() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.loadStateLocked()
-}
-
-// stopVoting permanently ends voting and deletes the acceptor state, which a member does not need.
-func (v *bootstrapVoter) stopVoting() error {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.state = nil
-	return v.file.Remove()
-}
-
-func (v *bootstrapVoter) loadStateLocked() error {
 	state := paxos.State{Epoch: 1}
 	text, err := v.file.Load()
 	if err == nil {
@@ -113,6 +101,14 @@ func (v *bootstrapVoter) loadStateLocked() error {
 	}
 	v.state = &state
 	return nil
+}
+
+// stopVoting permanently ends voting and deletes the acceptor state, which a member does not need.
+func (v *bootstrapVoter) stopVoting() error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.state = nil
+	return v.file.Remove()
 }
 
 func (v *bootstrapVoter) handleVote(req *bootstrapRequest) (*bootstrapResponse, error) {
@@ -134,7 +130,7 @@ func (v *bootstrapVoter) handleVote(req *bootstrapRequest) (*bootstrapResponse, 
 	case req.Topology == nil:
 		next, resp.OK = v.state.Prepare(req.Ballot)
 	default:
-		if _, err := readTopology(req.Topology); err != nil {
+		if _, err := topology.Decode(req.Topology); err != nil {
 			return nil, err
 		}
 		next, resp.OK = v.state.Accept(req.Ballot, req.Topology)
@@ -158,14 +154,6 @@ func (v *bootstrapVoter) handleVote(req *bootstrapRequest) (*bootstrapResponse, 
 func (v *bootstrapVoter) hasVoted() bool {
 	_, err := v.file.Load()
 	return err == nil
-}
-
-func readTopology(text []byte) (*topology.Topology, error) {
-	top := new(topology.Topology)
-	if err := json.Unmarshal(text, top); err != nil {
-		return nil, fmt.Errorf("read the first topology: %w", err)
-	}
-	return top, top.Seal()
 }
 
 // bootstrapper creates a cluster together with the other seed nodes.
@@ -284,7 +272,7 @@ func (b *bootstrapper) proposeFirstTopology(
 				b.cfg.Expect, formatList(errs))
 		}
 	}
-	top, err := readTopology(p.Value())
+	top, err := topology.Decode(p.Value())
 	if err != nil {
 		return nil, err
 	}
