@@ -22,7 +22,7 @@ const _ = uint64(clock.SampleLifetime*time.Millisecond - surveyRounds*heartbeatI
 
 // updateClock passes the members to the clock, and reschedules a delayed flush if the time has stepped.
 func (hb *Heartbeater) updateClock() {
-	mgr := hb.source.manager.Load()
+	mgr := hb.source.votingManager.Load()
 	hb.cfg.Clock.SetMembers(hb.cfg.Self.ID, mgr.Topology().NodeIDs())
 	if steps := hb.cfg.Clock.Steps(); hb.clockSteps.Swap(steps) != steps {
 		mgr.RescheduleFlush()

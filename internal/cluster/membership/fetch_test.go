@@ -47,8 +47,8 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		}
 		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 		m := connectParts(Config{Log: slog.New(slog.DiscardHandler)})
-		m.manager.Store(open(1, top))
-		m.opened.Store(m.manager.Load())
+		m.votingManager.Store(open(1, top))
+		m.openManager.Store(m.votingManager.Load())
 		third = open(3, top.Flush())
 		if m.Heartbeater.catchUpWith(t.Context(), 2, 2); m.MayServe() {
 			t.Error("the node may serve although it failed to fetch the flush")

@@ -30,7 +30,7 @@ const fenceRetryDelay = 50 * time.Millisecond
 // It returns once every quorum includes a replica that knows the flush.
 // For always-writable keys, it also protects the later writes of the other nodes; see late_writes.go.
 func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
-	mgr := f.source.manager.Load()
+	mgr := f.source.votingManager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
 		return errNotMember
 	}
@@ -41,13 +41,13 @@ func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 	top := mgr.Topology()
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
-	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0 /* skip */)
+	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0 /* skip */, true /* skipsSlow */)
 	for !top.IsFenced(informed) {
 		if wait.Sleep(ctx, fenceRetryDelay) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far",
 				manager.ErrInDoubt)
 		}
-		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0 /* skip */)
+		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0 /* skip */, false /* skipsSlow */)
 	}
 	// All prefixes of one flush have the same late writes, so the first that can have any stands for all.
 	prefixes := scope.CoveredPrefixes()
@@ -64,9 +64,9 @@ func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 }
 
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of those that do
-// within the timeout. It does not contact the nodes in skip. A slow node counts as unreachable, except in a retry.
+// within the timeout. It does not contact the nodes in skip. With skipsSlow, a slow node counts as unreachable.
 func (f *Flusher) awaitEpoch(
-	ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter,
+	ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter, skipsSlow bool,
 ) (seats []kv.Seat) {
 	h := f.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
@@ -75,8 +75,7 @@ func (f *Flusher) awaitEpoch(
 			return true
 		}
 		n, _ := top.Node(id)
-		isRetry := timeout != stragglerTimeout
-		if skip.Has(n.Seat) || (!isRetry && f.cfg.Peers.Load().CanSkip(id)) {
+		if skip.Has(n.Seat) || (skipsSlow && f.cfg.Peers.Load().CanSkip(id)) {
 			return false
 		}
 		backoff := wait.Backoff{Min: 2 * time.Millisecond, Max: timeout}

@@ -63,8 +63,8 @@ func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = mgr.Close() })
-	m.manager.Store(mgr)
-	m.opened.Store(mgr)
+	m.votingManager.Store(mgr)
+	m.openManager.Store(mgr)
 	return m, p
 }
 

@@ -255,7 +255,7 @@ func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id kv.NodeID, h *
 // onHeartbeat serves a peer's heartbeat, and responds with this node's.
 func (hb *Heartbeater) onHeartbeat(from kv.NodeID, h *heartbeat) (*heartbeat, error) {
 	hb.cfg.Clock.RecordRequest(from, &h.Clock)
-	if h.Epoch > 0 && hb.source.manager.Load() == nil {
+	if h.Epoch > 0 && hb.source.votingManager.Load() == nil {
 		hb.contactedBy.Store(uint64(from))
 	}
 	if err := hb.applyHeartbeat(from, h); err != nil {

@@ -85,7 +85,7 @@ func (f *Flusher) protectLateWrites(
 	if mustAmend {
 		// Wait for the nodes outside missed, so that the managers among them have the amendment. A sweeper
 		// fetches their topology (RefreshTopology) before it drops flushed always-writable values.
-		f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed)
+		f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed, true /* skipsSlow */)
 		flush = amended.FlushOf(prefix)
 	}
 	if missed == 0 {

@@ -18,14 +18,14 @@ func (e *env) Positions() *positions.Tracker { return &e.positions }
 
 // loadHistory reads the history of a node that has a topology.
 func (s *topologySource) loadHistory() error {
-	if s.stored == nil {
+	if s.topologyAtStart == nil {
 		return nil
 	}
 	votes, err := s.paxosFile.countVotes()
 	if err != nil {
 		return fmt.Errorf("read the promise for the next topology: %w", err)
 	}
-	return s.positions.Load(s.cfg.Dir.HistoryFile(), s.stored.Recovery.Number, votes)
+	return s.positions.Load(s.cfg.Dir.HistoryFile(), s.topologyAtStart.Recovery.Number, votes)
 }
 
 // relayPositions stores the positions of members that a peer has passed on. It changes the map.

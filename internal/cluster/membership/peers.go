@@ -20,15 +20,15 @@ type peerTable struct {
 
 // peerState is what this node knows about one node, which may be itself.
 type peerState struct {
-	lastSeen      time.Time // when its last status arrived
-	readiness     readiness
-	storeFull     bool
-	clients       int64
-	faults        faultReport  // not set for this node
-	brokenLinks   []brokenLink // as of its heartbeat at brokenLinksAt
-	brokenLinksAt time.Time
-	oneWaySince   time.Time     // since when its heartbeats arrive although this node cannot connect to it
-	lastSent      [2]sentStatus // the last two statuses sent to the peer, newest first
+	lastSeen        time.Time // when its last status arrived
+	readiness       readiness
+	storeFull       bool
+	clients         int64
+	faults          faultReport  // not set for this node
+	brokenLinks     []brokenLink // as of lastHeartbeatAt
+	lastHeartbeatAt time.Time
+	oneWaySince     time.Time     // since when its heartbeats arrive although this node cannot connect to it
+	lastSent        [2]sentStatus // the last two statuses sent to the peer, newest first
 }
 
 // readiness is a process's report of whether it serves.

@@ -12,10 +12,6 @@ import (
 
 // StartupSteps are the operations on a Membership that only package startup may call. That package decides their
 // order, and calls them from one goroutine at a time.
-//
-// Every node has a manager.Manager, which stores its topology. source.opened holds it once it is open, and
-// source.manager once it may vote. source.Topology is nil until then, but source.KnownTopology also uses the
-// opened manager or the stored file.
 type StartupSteps struct {
 	*Heartbeater
 	flusher *Flusher
@@ -55,7 +51,7 @@ func (st *StartupSteps) StartIncarnation(ctx context.Context) error {
 // OpenManager opens the manager with the stored topology, or else with that of initial. The manager does not vote yet.
 func (st *StartupSteps) OpenManager(initial func() (topology.Topology, error)) (*manager.Manager, error) {
 	file := st.cfg.Dir.TopologyFile()
-	if err := restoreTopologyFile(file, st.source.stored, st.cfg.Log); err != nil {
+	if err := restoreTopologyFile(file, st.source.topologyAtStart, st.cfg.Log); err != nil {
 		return nil, err
 	}
 	mgr, err := manager.Open(manager.Config{
@@ -77,12 +73,12 @@ func (st *StartupSteps) OpenManager(initial func() (topology.Topology, error)) (
 	if err != nil {
 		return nil, err
 	}
-	st.source.opened.Store(mgr)
+	st.source.openManager.Store(mgr)
 	return mgr, nil
 }
 
 // AllowVotes lets the open manager vote and serve requests.
-func (st *StartupSteps) AllowVotes() { st.source.manager.Store(st.source.opened.Load()) }
+func (st *StartupSteps) AllowVotes() { st.source.votingManager.Store(st.source.openManager.Load()) }
 
 // ActivateManager is like AllowVotes, but also prepares the other parts for Run. It fails if this node was removed.
 func (st *StartupSteps) ActivateManager(ctx context.Context) error {

@@ -7,7 +7,7 @@ func (s *topologySource) SyncTopology(ctx context.Context) error {
 	if s.IsQuarantined() {
 		return ErrQuarantined
 	}
-	mgr := s.manager.Load()
+	mgr := s.votingManager.Load()
 	if mgr == nil {
 		return errNotMember
 	}

@@ -27,24 +27,28 @@ const ChangeTimeout = 10 * time.Second
 //
 // Every node has a manager.Manager, but "the managers" are the nodes that vote (Topology.Managers).
 //
-// The methods that use manager without a nil check require that Topology is not nil.
+// A start passes through three sources of the topology. topologyAtStart has the content of the file, openManager holds
+// the manager once that is open, and votingManager holds it once it may vote. Topology is nil until then, whereas
+// KnownTopology uses the latest source that exists.
+//
+// The methods that use votingManager without a nil check require that Topology is not nil.
 type topologySource struct {
 	*env
 	live *liveness
 
-	manager    atomic.Pointer[manager.Manager] // nil while the node must not vote
-	opened     atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
-	stored     *topology.Topology              // see loadStoredTopology
-	newerPeer  chan kv.NodeID                  // a node that knows a newer topology
-	paxosFile  paxosFile
-	onExpected sync.Once    // see StopIfDisplacing
-	drained    drainTracker // distinguishes the end of a detach from other removals
+	votingManager   atomic.Pointer[manager.Manager] // nil while the node must not vote
+	openManager     atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
+	topologyAtStart *topology.Topology              // see loadStoredTopology
+	newerPeer       chan kv.NodeID                  // a node that knows a newer topology
+	paxosFile       paxosFile
+	onExpected      sync.Once    // see StopIfDisplacing
+	drained         drainTracker // distinguishes the end of a detach from other removals
 }
 
 // Topology returns the newest topology that this node knows, or nil if there is none yet. It also returns nil
 // until a node with a stale data directory has rejoined; see KnownTopology.
 func (s *topologySource) Topology() *topology.Topology {
-	if mgr := s.manager.Load(); mgr != nil {
+	if mgr := s.votingManager.Load(); mgr != nil {
 		return mgr.Topology()
 	}
 	return nil
@@ -77,7 +81,7 @@ func (s *topologySource) ChangeTopology(ctx context.Context, f topology.Edit) (*
 	if s.IsQuarantined() {
 		return nil, s.network.reason()
 	}
-	mgr := s.manager.Load()
+	mgr := s.votingManager.Load()
 	if mgr == nil {
 		return nil, errNotMember
 	}
@@ -91,16 +95,18 @@ func (s *topologySource) ChangeTopology(ctx context.Context, f topology.Edit) (*
 
 // HasPendingProposal reports whether this node has accepted a topology whose outcome it does not
 // know.
-func (s *topologySource) HasPendingProposal() bool { return s.manager.Load().HasPendingProposal() }
+func (s *topologySource) HasPendingProposal() bool {
+	return s.votingManager.Load().HasPendingProposal()
+}
 
 // FinishProposal commits an abandoned proposal, if there is one.
 func (s *topologySource) FinishProposal(ctx context.Context) error {
-	return s.manager.Load().FinishProposal(ctx)
+	return s.votingManager.Load().FinishProposal(ctx)
 }
 
 // UpdateSince returns the changes since a gateway's topology; see manager.Manager.UpdateSince.
 func (s *topologySource) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
-	mgr := s.manager.Load()
+	mgr := s.votingManager.Load()
 	if mgr == nil {
 		return nil, errNotMember
 	}
@@ -110,7 +116,7 @@ func (s *topologySource) UpdateSince(known json.RawMessage) (json.RawMessage, er
 var errNotMember = errors.New("this node is not a member yet")
 
 // ReportManager declares the statistics of this node's manager.
-func (s *topologySource) ReportManager(out *stat.Set) { s.manager.Load().Report(out) }
+func (s *topologySource) ReportManager(out *stat.Set) { s.votingManager.Load().Report(out) }
 
 // NotifyNewerTopology triggers a fetch from a node that has a newer topology. It does not block.
 func (s *topologySource) NotifyNewerTopology(from kv.NodeID) {
@@ -159,7 +165,7 @@ func (s *topologySource) followTopology(ctx context.Context) {
 func (s *topologySource) fetchTopology(ctx context.Context, from kv.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	mgr := s.opened.Load()
+	mgr := s.openManager.Load()
 	if err := mgr.FetchTopology(ctx, from); err != nil {
 		s.lag.recordFailedFetch(mgr.Topology().Epoch, err) // reported as the cause if the node stays behind
 		s.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
@@ -174,7 +180,7 @@ func (s *topologySource) onUnsavedTopology(current kv.Epoch, err error, retry fu
 }
 
 func (s *topologySource) serveManagers(from kv.NodeID, request []byte) ([]byte, error) {
-	mgr := s.manager.Load()
+	mgr := s.votingManager.Load()
 	if mgr == nil {
 		return nil, errNotMember
 	}
@@ -194,15 +200,15 @@ func (f managerFile) Save(b []byte) error { return f.SaveWithMirror(b) }
 
 // KnownTopology is like Topology, but also works while the node does not take part in its cluster.
 func (s *topologySource) KnownTopology() *topology.Topology {
-	if mgr := s.opened.Load(); mgr != nil {
+	if mgr := s.openManager.Load(); mgr != nil {
 		return mgr.Topology()
 	}
-	return s.stored
+	return s.topologyAtStart
 }
 
 // Close closes the manager, and saves the evidence about the other nodes.
 func (s *topologySource) Close() error {
-	if mgr := s.opened.Load(); mgr != nil {
+	if mgr := s.openManager.Load(); mgr != nil {
 		err := mgr.Close()
 		if saveErr := s.positions.Save(); saveErr != nil { // The store's notes have the evidence that it relies on
 			s.cfg.Log.Warn("failed to record the last known positions of the other nodes", "err", saveErr, "hint",
@@ -221,7 +227,7 @@ func (s *topologySource) loadStoredTopology() {
 		return // the node is new, or opening the manager reports the error
 	}
 	if top, err := topology.Decode(text); err == nil {
-		s.stored = top
+		s.topologyAtStart = top
 	}
 }
 
@@ -233,7 +239,7 @@ func (s *topologySource) RefreshTopology(ctx context.Context) bool {
 		if id == s.cfg.Self.ID || !s.live.IsReachable(id) || s.cfg.Peers.Load().CanSkip(id) {
 			return id == s.cfg.Self.ID
 		}
-		err := s.manager.Load().FetchTopology(ctx, id)
+		err := s.votingManager.Load().FetchTopology(ctx, id)
 		if err != nil {
 			s.cfg.Log.Debug("failed to fetch the topology from a manager", "node", id.String(), "err", err)
 		}

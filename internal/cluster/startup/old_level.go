@@ -19,7 +19,7 @@ import (
 // have raised that level, so the data path never sees an old one.
 //
 // The level rises by an ordinary change. A node must not rewrite its own topology: the level is part of the digest,
-// and a pending decree is a delta against the stored topology. Until the change is committed, the earlier release
+// and a pending proposal is a delta against the stored topology. Until the change is committed, the earlier release
 // still opens the directory.
 //
 // The nodes raise the level only after a full stop. While the previous release runs, an operator has left its upgrade
@@ -116,6 +116,8 @@ func (st *Starter) checkFullStop(ctx context.Context, top *topology.Topology) er
 
 // checkLevelBeforeJoin returns an error if a member runs another release at an old level. That
 // release would admit this node, which could then not serve.
+//
+// COMPAT(0.9.0): A cluster of that release can still be at level 9.
 func (st *Starter) checkLevelBeforeJoin(ctx context.Context, id kv.NodeID, greeting membership.Greeting) error {
 	if greeting.Epoch == 0 || greeting.Version == st.cfg.Version {
 		return nil
