@@ -66,7 +66,7 @@ func advanceWave(t *Topology) Topology {
 }
 
 func forEachClusterSize(b *testing.B, f func(b *testing.B, prev, cur *Topology)) {
-	for _, s := range []struct{ nodes, buckets int }{{4, 1024}, {4, 65536}, {30, 8192}} {
+	for _, s := range []struct{ nodes, buckets int }{{4, 1024}, {4, 65536}, {30, 8192}, {60, 65536}} {
 		b.Run(fmt.Sprintf("%d nodes/%d buckets", s.nodes, s.buckets), func(b *testing.B) {
 			if len(benchTopologies[s]) == 0 { // Setup is slow, so cache it.
 				prev := newMidMigration(b, s.nodes, s.buckets)
