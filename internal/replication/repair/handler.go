@@ -82,7 +82,7 @@ func (r *Repairer) handleDigests(in *wire.Reader, b kv.Bucket, _ kv.Epoch) ([]by
 
 // handleListVersions returns the versions of the records below some tree nodes, once they are durable.
 // If the list reaches maxListBytes, it responds with StatusTooLarge, so that the caller can request fewer
-// nodes.
+// or deeper nodes.
 //
 // The caller treats a version that a write quorum reports as chosen, so a crash must not lose it. The response
 // also has the bucket's minimum ballot, which a purge raises. If this replica has no record of a key, the caller

@@ -33,15 +33,14 @@ type keyDiff struct {
 	purged  bool   // it is a tombstone that some replica's minimum ballot covers
 }
 
-// repairLeaves makes the replicas equal below some leaves. It adds to purged the leaves with a
+// repairSubtrees makes the replicas equal below some tree nodes. It adds to purged the leaves with a
 // tombstone that other replicas have purged, or that their minimum ballot covers.
 // Such a tombstone is not copied to those replicas. The digests of its leaf still differ, and purged lets the caller
 // treat the replicas as equal.
-func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[uint32]struct{}) error {
-	lists, err := s.fetchVersions(ctx, leaves)
-	if errors.Is(err, bucketrpc.ErrTooLarge) && len(leaves) > 1 {
-		half := len(leaves) / 2
-		return errors.Join(s.repairLeaves(ctx, leaves[:half], purged), s.repairLeaves(ctx, leaves[half:], purged))
+func (s *session) repairSubtrees(ctx context.Context, level int, nodes []uint32, purged map[uint32]struct{}) error {
+	lists, err := s.fetchVersions(ctx, level, nodes)
+	if errors.Is(err, bucketrpc.ErrTooLarge) && (len(nodes) > 1 || level < merkle.MaxDepth) {
+		return s.repairHalves(ctx, level, nodes, purged)
 	}
 	if err != nil {
 		return err
@@ -70,6 +69,21 @@ func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[
 		return err
 	}
 	return s.forEachReplica(ctx, func(w int) error { return s.runRoundsOn(ctx, w, rounds[w]) })
+}
+
+// repairHalves is repairSubtrees for nodes whose list of versions is too large for one response. It splits a single
+// node into its children, even below the leaves. The session has the depth of the shallowest tree, so a replica that
+// has missed nearly all of a bucket would otherwise never catch up.
+func (s *session) repairHalves(ctx context.Context, level int, nodes []uint32, purged map[uint32]struct{}) error {
+	if half := len(nodes) / 2; half > 0 {
+		err := s.repairSubtrees(ctx, level, nodes[:half], purged)
+		return errors.Join(err, s.repairSubtrees(ctx, level, nodes[half:], purged))
+	}
+	// Stop at the first error, or a replica that rejects every list would get a request for each possible node.
+	if err := s.repairSubtrees(ctx, level+1, []uint32{2 * nodes[0]}, purged); err != nil {
+		return err
+	}
+	return s.repairSubtrees(ctx, level+1, []uint32{2*nodes[0] + 1}, purged)
 }
 
 // diffKey finds the newest version of a key and reports whether any replica lacks it.

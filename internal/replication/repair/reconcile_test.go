@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
+	"unkai/internal/core/merkle"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -224,7 +225,9 @@ func TestSessionSplitsLargeVersionLists(t *testing.T) {
 				if x.kind != bucketrpc.MsgListVersions {
 					return
 				}
-				if in := wire.NewReader(x.request[bucketrpc.HeaderLen+1:]); in.U32() > 1 || int(in.U32()) == oversized {
+				in := wire.NewReader(x.request[bucketrpc.HeaderLen:])
+				levelsBelow := in.U8() - merkle.MinDepth
+				if in.U32() > 1 || int(in.U32()>>levelsBelow) == oversized {
 					x.response = []byte{byte(bucketrpc.StatusTooLarge)}
 				}
 			})
@@ -239,6 +242,25 @@ func TestSessionSplitsLargeVersionLists(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A leader that has missed nearly all of a bucket has a shallow tree, so the list for one leaf can be too large.
+func TestSessionSplitsLeavesOfShallowTree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := newLedCluster(t)
+		for _, key := range c.keysIn(0, "missed", 40) {
+			c.store(t, key, "v", 5, 2, 3)
+		}
+		c.RebuildTrees(t)
+		intercept(leader, func(x *exchange) {
+			if x.kind == bucketrpc.MsgListVersions && x.request[bucketrpc.HeaderLen] < merkle.MinDepth+2 {
+				x.response = []byte{byte(bucketrpc.StatusTooLarge)}
+			}
+		})
+		if err := passWithFailure(t.Context(), leader); err != nil || c.DifferingBuckets() != 0 {
+			t.Errorf("%d buckets differ after a pass, which returned %v", c.DifferingBuckets(), err)
+		}
+	})
 }
 
 // One pass copies records that need several messages, at the rate that the operator has set.

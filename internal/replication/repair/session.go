@@ -89,7 +89,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 		allEqual = false
 		onlyBusy = onlyBusy && !stable
 		if stable || !skipBusy {
-			todo = append(todo, leaf) // repairLeaves counts its keys
+			todo = append(todo, leaf) // repairSubtrees counts its keys
 		} else {
 			s.differingKeys++
 			skippedBusy = true
@@ -97,9 +97,9 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 	}
 	bytesPerLeaf := max(1, c.maxRecords>>c.depth) * approxVersionLen
 	keysBefore := s.differingKeys
-	purged := map[uint32]struct{}{} // repairLeaves adds the leaves with a tombstone that some replicas have purged
+	purged := map[uint32]struct{}{} // repairSubtrees adds the leaves with a tombstone that some replicas have purged
 	for chunk := range slices.Chunk(todo, int(max(1, targetListBytes/bytesPerLeaf))) {
-		if err := s.repairLeaves(ctx, chunk, purged); err != nil {
+		if err := s.repairSubtrees(ctx, s.depth, chunk, purged); err != nil {
 			return false, err
 		}
 	}
@@ -224,14 +224,14 @@ type versionList struct {
 	versions  map[string]version // by key
 }
 
-// fetchVersions returns each replica's durable record versions below some leaves.
-func (s *session) fetchVersions(ctx context.Context, leaves []uint32) ([]versionList, error) {
+// fetchVersions returns each replica's durable record versions below some tree nodes.
+func (s *session) fetchVersions(ctx context.Context, level int, nodes []uint32) ([]versionList, error) {
 	out := make([]versionList, len(s.replicas))
 	err := s.forEachReplica(ctx, func(w int) error {
 		out[w].versions = map[string]version{}
 		if w == 0 {
 			out[0].minBallot = s.Replica.DurableMinBallot(s.bucket)
-			err := s.Replica.ScanSubtrees(s.bucket, s.depth, setOf(leaves), func(e *store.Entry) bool {
+			err := s.Replica.ScanSubtrees(s.bucket, level, setOf(nodes), func(e *store.Entry) bool {
 				out[0].versions[string(e.Key)] = version{
 					e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone,
 				}
@@ -239,7 +239,7 @@ func (s *session) fetchVersions(ctx context.Context, leaves []uint32) ([]version
 			})
 			return errors.Join(err, s.Replica.Sync())
 		}
-		listRequest := appendNodes(s.newRequest(bucketrpc.MsgListVersions), s.depth, leaves)
+		listRequest := appendNodes(s.newRequest(bucketrpc.MsgListVersions), level, nodes)
 		in, err := s.callReplica(ctx, s.replicas[w], listRequest)
 		if err != nil {
 			return err
