@@ -89,7 +89,8 @@ func TestLongPollWaitsForChange(t *testing.T) {
 		c := &fakeCluster{epoch: 1, addrs: map[string]string{"a": "1"}}
 		s := c.startServer(t)
 		first := sendRequest(t, s, request{})
-		if want := fmt.Sprintf(`{"since":1,"places":{"a":"1"},"sum":%d}`, digestAddrs(c.addrs)); first.text != want {
+		want := fmt.Sprintf(`{"since":1,"places":{"a":"1"},"sum":%d,%s}`, digestAddrs(c.addrs), startClock)
+		if first.text != want {
 			t.Fatalf("%s, want %s", first.text, want)
 		}
 		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
@@ -128,7 +129,7 @@ func TestLongPollReportsShutdown(t *testing.T) {
 		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
 		pending := sendRequest(t, s, same)
 		s.AnnounceShutdown()
-		if late := sendRequest(t, s, same); pending.text != `{"leaves":42}` || late.text != pending.text {
+		if late := sendRequest(t, s, same); pending.text != `{"leaves":42,`+startClock+`}` || late.text != pending.text {
 			t.Errorf("%q, and later %q", pending.text, late.text)
 		}
 	})
@@ -174,6 +175,9 @@ func TestServerRejections(t *testing.T) {
 		}
 	})
 }
+
+// startClock is the time in a response at the start of a synctest bubble.
+const startClock = `"clock":{"system":946684800000,"latest":946684800000}`
 
 func newClock() *clock.Clock {
 	return clock.New(func() int64 { return time.Now().UnixMilli() }, slog.New(slog.DiscardHandler))

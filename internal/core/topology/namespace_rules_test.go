@@ -49,8 +49,8 @@ func TestDefaultNamespaceExistsOnlyWithAnEffect(t *testing.T) {
 func TestWhatBlocksNamespaceChanges(t *testing.T) {
 	top := clusterOf(3, "123")
 	top.Job = &Job{Kind: KindRebalance}
-	if _, err := top.SetNamespace([]byte("a"), 1, 0, 1); !hasErrorText(err, "from 1 to N") {
-		t.Errorf("without W: %v", err)
+	if _, err := top.SetNamespace([]byte("a"), 1, 4, 1); !hasErrorText(err, "from 1 to N") {
+		t.Errorf("with W above N: %v", err)
 	}
 	top = mustSeal(t)(top.SetNamespace([]byte("a"), 1, 1, 1)) // A job that keeps N does not block it.
 	if _, err := top.SetSiblings([]byte("a"), true); !errors.Is(err, ErrModeChanging) {

@@ -338,7 +338,7 @@ func TestInvalidNamespacesAreRejected(t *testing.T) {
 		{strings.Repeat("x", kv.MaxKeyLen+1), 1, 1, "the maximum key length is"},
 		{"my cart:", 1, 1, "must not contain spaces"},
 		{"cart:\n", 1, 1, "must not contain spaces"},
-		{"cart:", 0, 1, "from 1 to N"},
+		{"cart:", -1, 1, "from 1 to N"},
 		{"cart:", 1, 4, "from 1 to N"},
 	} {
 		if _, err := top.SetNamespace([]byte(c.prefix), c.r, c.w, 1); err == nil || !strings.Contains(err.Error(), c.wantErr) {
