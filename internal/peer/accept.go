@@ -112,9 +112,7 @@ func (t *Transport) acceptLoop() {
 func (t *Transport) startInbound(c net.Conn) {
 	t.mu.Lock()
 	atLimit := t.nodeConns >= t.cfg.MaxIncoming
-	if atLimit {
-		t.total.RejectedConns++
-	} else {
+	if !atLimit {
 		t.nodeConns++
 	}
 	t.mu.Unlock()
@@ -176,9 +174,6 @@ func (t *Transport) handleConn(raw net.Conn) {
 		_ = raw.Close()
 		if t.ctx.Err() == nil {
 			t.logRejection(raw, err)
-			t.mu.Lock()
-			t.total.RejectedConns++
-			t.mu.Unlock()
 		}
 		return
 	}
@@ -339,7 +334,6 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 		_ = hc.SetDeadline(time.Now().Add(t.drainTimeout)) // After a failure, reads fail too
 	}
 	if i.gateway && t.gatewayConns >= t.cfg.MaxGateways {
-		t.total.RejectedConns++
 		t.mu.Unlock()
 		_ = hc.Close()
 		t.logRejection(hc, errTooManyGateways)
@@ -355,7 +349,6 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	t.mu.Lock()
 	delete(t.in, i)
 	t.countGatewayConn(i, -1)
-	i.addStatsTo(&t.total)
 	t.attributeInboundTraffic(i)
 	t.mu.Unlock()
 	if t.ctx.Err() == nil {

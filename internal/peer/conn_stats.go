@@ -1,57 +1,52 @@
 package peer
 
 import (
-	"cmp"
 	"slices"
 
 	"unkai/internal/api"
 	"unkai/internal/core/kv"
 )
 
-// ConnStats describes this node's outbound connections to one other node.
-type ConnStats struct {
-	Node kv.NodeID
-	// Link lacks the round trip and the text of Node. Up may mean presumed reachable; see Transport.IsAlive.
-	api.Link
-}
-
 // remoteCounters holds the statistics of a remote. It is guarded by remote.mu.
 type remoteCounters struct {
 	live     []*outbound // Open or being dialed
-	closed   Stats       // Totals of closed connections
+	closed   api.Link    // Totals of closed connections
 	connects int64
 }
 
-// ConnStats returns the statistics for all known nodes, sorted by ID.
-func (t *Transport) ConnStats() []ConnStats {
-	peers := *t.peers.Load() // The map is copy-on-write
-	out := make([]ConnStats, 0, len(peers))
-	for _, r := range peers {
-		out = append(out, r.connStats())
+// ConnStats describes the outbound connections to each known node. The links have only their counters.
+func (t *Transport) ConnStats() map[kv.NodeID]api.Link {
+	out := map[kv.NodeID]api.Link{}
+	for id, r := range *t.peers.Load() { // The map is copy-on-write
+		out[id] = r.connStats()
 	}
-	slices.SortFunc(out, func(a, b ConnStats) int { return cmp.Compare(a.Node, b.Node) })
 	return out
 }
 
-func (r *remote) connStats() ConnStats {
+func (r *remote) connStats() api.Link {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c := ConnStats{Node: r.id, Up: r.transport.IsAlive(r.id), Connects: r.counters.connects}
-	s := r.counters.closed
+	sum := r.counters.closed
+	sum.Connects = r.counters.connects
+	sum.Rejected += r.unreachableCalls.Load()
 	for _, o := range r.counters.live {
 		o.mu.Lock()
-		s.add(&o.stats)
-		c.InFlight += o.callsInFlight()
-		c.QueuedBytes += o.queuedBytes
+		o.addStatsTo(&sum)
+		sum.InFlight += o.callsInFlight()
+		sum.QueuedBytes += o.queuedBytes
 		o.mu.Unlock()
 	}
-	c.Calls = s.Calls
-	c.Timeouts = s.Timeouts
-	c.Lost = s.Lost
-	c.BytesIn = s.BytesIn
-	c.BytesOut = s.BytesOut
-	c.Rejected = s.Busy + r.unreachableCalls.Load() // Busy counts the calls that met a full queue
-	return c
+	return sum
+}
+
+// addStatsTo adds the connection's cumulative counters to sum. fc.mu must be held.
+func (fc *framedConn) addStatsTo(sum *api.Link) {
+	sum.Calls += fc.stats.Calls
+	sum.Rejected += fc.stats.Rejected
+	sum.Timeouts += fc.stats.Timeouts
+	sum.Lost += fc.stats.Lost
+	sum.BytesIn += fc.stats.BytesIn
+	sum.BytesOut += fc.stats.BytesOut
 }
 
 func (r *remote) trackConn(o *outbound) {
@@ -61,10 +56,12 @@ func (r *remote) trackConn(o *outbound) {
 }
 
 // untrackConn moves a closed connection's statistics to the totals. It holds r.mu for both steps, so
-// connStats counts the connection exactly once. addStatsTo takes o.mu, which follows r.mu in the lock order.
+// connStats counts the connection exactly once. o.mu follows r.mu in the lock order.
 func (r *remote) untrackConn(o *outbound) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.counters.live = slices.DeleteFunc(r.counters.live, func(x *outbound) bool { return x == o })
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	o.addStatsTo(&r.counters.closed)
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/core/kv"
 	"unkai/internal/peer"
 )
@@ -26,23 +27,15 @@ func TestConnStats(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		statsOf := func(id kv.NodeID) (c peer.ConnStats) {
-			for _, c = range a.ConnStats() {
-				if c.Node == id {
-					return c
-				}
-			}
-			t.Fatalf("no connection to %v", id)
-			return c
-		}
-		if all := a.ConnStats(); len(all) != 2 || all[0].Node != 2 || all[1].Node != 3 {
+		statsOf := func(id kv.NodeID) api.Link { return a.ConnStats()[id] }
+		if all := a.ConnStats(); len(all) != 2 {
 			t.Fatalf("%+v", all)
 		}
 		b, c := statsOf(2), statsOf(3)
-		if !b.Up || b.Calls != 3 || b.Connects != 2 || b.InFlight != 0 || b.Rejected != 0 || b.BytesIn == 0 || b.BytesOut == 0 {
+		if !a.IsAlive(2) || b.Calls != 3 || b.Connects != 2 || b.InFlight != 0 || b.Rejected != 0 || b.BytesIn == 0 || b.BytesOut == 0 {
 			t.Errorf("%+v", b)
 		}
-		if !c.Up || c.Calls != 0 || c.Connects != 1 {
+		if !a.IsAlive(3) || c.Calls != 0 || c.Connects != 1 {
 			t.Errorf("%+v", c)
 		}
 		at.freeze()
@@ -61,7 +54,7 @@ func TestConnStats(t *testing.T) {
 		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); !errors.Is(err, peer.ErrUnreachable) {
 			t.Fatal(err)
 		}
-		if b = statsOf(2); b.Up || b.InFlight != 0 || b.Calls != 4 || b.Lost != 1 || b.Rejected != 1 {
+		if b = statsOf(2); a.IsAlive(2) || b.InFlight != 0 || b.Calls != 4 || b.Lost != 1 || b.Rejected != 1 {
 			t.Errorf("frozen: %+v", b)
 		}
 		at.thaw()
@@ -69,7 +62,7 @@ func TestConnStats(t *testing.T) {
 		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
-		if b = statsOf(2); !b.Up || b.Calls != 5 || b.Connects != 3 || b.Lost != 1 {
+		if b = statsOf(2); !a.IsAlive(2) || b.Calls != 5 || b.Connects != 3 || b.Lost != 1 {
 			t.Errorf("thawed: %+v", b)
 		}
 		a.SetAddr(2, "")

@@ -157,7 +157,7 @@ func TestJoiningClusterReconnects(t *testing.T) {
 func TestInvalidConnectionsAreRejected(t *testing.T) {
 	testenv.SkipIfShort(t)
 	var log logBuffer
-	b, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
+	_, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		logTo(&log)(cfg, p)
 		cfg.MaxIncoming = 5
 	})
@@ -214,7 +214,6 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 	if got, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil || a.Stats().Connects != 1 {
 		t.Errorf("a valid connection was affected: %v, %+v", err, a.Stats())
 	}
-	waitFor(t, "the rejections to be counted", func() bool { return b.Stats().RejectedConns >= 7 })
 }
 
 // testCA signs certificates for 127.0.0.1.
@@ -304,7 +303,8 @@ func TestTLS(t *testing.T) {
 
 func TestRepeatedRejectionIsLoggedOnce(t *testing.T) {
 	var log logBuffer
-	b, addr := startOnLoopback(t, 2, logTo(&log))
+	var rejections atomic.Int64
+	_, addr := startOnLoopback(t, 2, countRejections(&log, &rejections))
 	for i := range int64(20) {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -313,7 +313,7 @@ func TestRepeatedRejectionIsLoggedOnce(t *testing.T) {
 		if _, err := io.WriteString(c, "GET / HTTP/1.1\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "a rejection", func() bool { return b.Stats().RejectedConns > i })
+		waitFor(t, "a rejection", func() bool { return rejections.Load() > i })
 		_ = c.Close()
 	}
 	if n := log.lines(); n != 1 {
@@ -324,7 +324,8 @@ func TestRepeatedRejectionIsLoggedOnce(t *testing.T) {
 // A dialer that gives up has no wrong key, so the warning about rejections would mislead.
 func TestAbandonedHandshakeIsNotLogged(t *testing.T) {
 	var log logBuffer
-	b, addr := startOnLoopback(t, 2, logTo(&log))
+	var rejections atomic.Int64
+	_, addr := startOnLoopback(t, 2, countRejections(&log, &rejections))
 	for i, sent := range []string{"", "\xeau"} {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -334,7 +335,7 @@ func TestAbandonedHandshakeIsNotLogged(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = c.Close()
-		waitFor(t, "the end of the handshake", func() bool { return b.Stats().RejectedConns > int64(i) })
+		waitFor(t, "the end of the handshake", func() bool { return rejections.Load() > int64(i) })
 	}
 	if n := log.lines(); n != 0 {
 		t.Errorf("the log has %d lines", n)
@@ -377,5 +378,33 @@ func TestRejectedDuplicateNeverTakesOver(t *testing.T) {
 				t.Errorf("rejected %s: connected %v, withdrawn %v", test.name, isConnected, hasWithdrawn.Load())
 			}
 		})
+	}
+}
+
+// rejectionCounter counts the log entries about rejected connections, at every level.
+type rejectionCounter struct {
+	slog.Handler
+	count *atomic.Int64
+}
+
+func (rejectionCounter) Enabled(context.Context, slog.Level) bool { return true }
+
+func (h rejectionCounter) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == "rejected a peer connection" {
+		defer h.count.Add(1)
+	}
+	if !h.Handler.Enabled(ctx, r.Level) {
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+// countRejections is like logTo, and also counts the rejected connections.
+func countRejections(log *logBuffer, count *atomic.Int64) func(*peer.Config, *peer.Transport) {
+	return func(cfg *peer.Config, transport *peer.Transport) {
+		logTo(log)(cfg, transport)
+		if transport == nil {
+			cfg.Log = slog.New(rejectionCounter{cfg.Log.Handler(), count})
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/base/account"
 	"unkai/internal/base/socket"
 	"unkai/internal/peer/positions"
@@ -78,7 +79,7 @@ type framedConn struct {
 	draining      bool            // Write the queued frames, then close
 	cause         error           // Why the connection closed
 	wg            *sync.WaitGroup // Transport.Close waits for it
-	stats         Stats
+	stats         api.Link
 	attributed    Traffic // The part of stats that Transport.zoneTraffic includes
 
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake

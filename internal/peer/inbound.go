@@ -175,9 +175,6 @@ func (i *inbound) admitRequest(req *Request, f *frame) (err error) {
 	i.open++
 	i.openBytes += len(f.body)
 	i.updateCharge() // Open requests and unsent frames count toward Config.Memory
-	if f.kind != msgEcho {
-		i.stats.Served++
-	}
 	if f.kind == MsgReplica || f.kind == MsgReads || f.kind == MsgHold {
 		i.batching = req
 	} else { // Other kinds may be slow, so do not delay their responses

@@ -157,10 +157,11 @@ func TestBackPressure(t *testing.T) {
 		pending := make(chan *peer.Request, maxCalls)
 		n := newPipeNetwork()
 		a := startOnHost(t, n.addHost("a"), 1, nil)
-		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{
+		var ignored atomic.Int64
+		startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{
 			peer.MsgOperations: handlerFunc(func(req *peer.Request) { pending <- req }),
 			peer.MsgBucketRPC:  handlerFunc(func(req *peer.Request) { pending <- req }),
-			peer.MsgReplica:    handlerFunc(func(*peer.Request) {}),
+			peer.MsgReplica:    handlerFunc(func(*peer.Request) { ignored.Add(1) }),
 		})
 		a.SetAddr(2, "b")
 		leaveRequestsOpen(a, abandoned)
@@ -172,7 +173,7 @@ func TestBackPressure(t *testing.T) {
 			t.Fatalf("call above the limit: got %v, want ErrBusy", c.Err)
 		}
 		time.Sleep(10*time.Second + 3*time.Millisecond) // Between two ticks
-		isAtLimit := len(pending) == maxCalls-abandoned && b.Stats().Served == maxCalls
+		isAtLimit := len(pending) == maxCalls-abandoned && ignored.Load() == abandoned
 		if !isAtLimit || !a.IsAlive(2) || a.Stats().Connects != 1 {
 			t.Fatalf("%d requests are open, alive %v, %+v", len(pending), a.IsAlive(2), a.Stats())
 		}
@@ -203,8 +204,8 @@ func TestBackPressure(t *testing.T) {
 			a.Call(2, &peer.Call{Kind: peer.MsgBucketRPC, Body: make([]byte, 20<<20), Timeout: time.Minute, Done: bulk})
 			synctest.Wait()
 		}
-		if s := b.Stats(); s.Served != abandoned+maxCalls+3 || len(bulk) != 2 {
-			t.Errorf("%d large calls are open, %d were rejected", s.Served-abandoned-maxCalls, len(bulk))
+		if len(pending) != 3 || len(bulk) != 2 {
+			t.Errorf("%d large calls are open, %d were rejected", len(pending), len(bulk))
 		}
 		for range 6 {
 			req := <-pending
@@ -254,7 +255,7 @@ func TestCallTimeout(t *testing.T) {
 		if <-done; string(c.Reply) != "new" || c.Err != nil {
 			t.Errorf("%q, %v", c.Reply, c.Err)
 		}
-		if s := a.Stats(); s.Timeouts != 3 || s.Responses != 1 {
+		if s := a.Stats(); s.Timeouts != 3 {
 			t.Errorf("counted %+v", s)
 		}
 	})

@@ -180,9 +180,6 @@ func checkCallsCompleteOnce(t *testing.T, callers int, wrapConn func(net.Conn) n
 	}
 	close(stop)
 	wg.Wait()
-	if s := a.Stats(); s.Calls != s.Responses+s.Timeouts+s.Lost && s.Calls-s.Responses-s.Timeouts-s.Lost > s.Calls/10 {
-		t.Errorf("calls are missing: %+v", s)
-	}
 	mu.Lock()
 	defer mu.Unlock()
 	for _, req := range delayed {

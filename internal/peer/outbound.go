@@ -81,7 +81,7 @@ func (o *outbound) startCall(c *Call) bool {
 		err = ErrUnreachable
 	case !o.hasSpaceFor(c):
 		err = ErrBusy
-		o.stats.Busy++
+		o.stats.Rejected++
 	}
 	if err != nil {
 		o.mu.Unlock()
@@ -200,7 +200,6 @@ func (o *outbound) handleResponse(f *frame) {
 		return // The call has timed out
 	}
 	c := o.freeSlot(index)
-	o.stats.Responses++
 	o.mu.Unlock()
 	var err error
 	if f.typ == frameRejection {

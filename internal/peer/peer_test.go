@@ -133,7 +133,7 @@ func TestCallsAndResponses(t *testing.T) {
 		t.Errorf("a call to an unknown node ended as %v", err)
 	}
 	s := a.Stats()
-	if s.Calls != 9 || s.Responses != 9 || s.Unreachable != 1 || s.OutgoingConns != 2 || s.Connects != 2 || b.Stats().Served != 9 {
+	if s.Calls != 9 || s.OutgoingConns != 2 || s.Connects != 2 {
 		t.Errorf("counted %+v and %+v", s, b.Stats())
 	}
 	a.SetAddr(2, "")
@@ -170,8 +170,8 @@ func TestOneWayCallHasNoResponse(t *testing.T) {
 	if got, err := callSync(a, 2, peer.MsgReplica, "next", time.Minute); got != "next" || err != nil {
 		t.Errorf("the next call ended with %q, %v", got, err)
 	}
-	if s := a.Stats(); s.Calls != 3 || s.Responses != 2 {
-		t.Errorf("counted %d calls and %d responses, want 3 and 2", s.Calls, s.Responses)
+	if s := a.Stats(); s.Calls != 3 {
+		t.Errorf("counted %d calls, want 3", s.Calls)
 	}
 }
 

@@ -284,9 +284,6 @@ func (r *remote) recordConnect(addr string, class connClass, bootID uint64) {
 	}
 	r.counters.connects++
 	r.mu.Unlock()
-	r.transport.mu.Lock()
-	r.transport.total.Connects++
-	r.transport.mu.Unlock()
 	if shouldLog {
 		r.transport.cfg.Log.Info("connected to a node", "node", r.id, "addr", addr,
 			"away", downtime.Round(time.Millisecond))

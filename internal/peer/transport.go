@@ -104,8 +104,7 @@ type Transport struct {
 
 	onLivenessChange atomic.Pointer[func()] // See WatchLiveness
 	hasWithdrawn     atomic.Bool            // See Duplicate
-	unreachableCalls atomic.Int64
-	lastClientCall   atomic.Int64 // Tick; see recordClientCall
+	lastClientCall   atomic.Int64           // Tick; see recordClientCall
 
 	closeListener func() error  // May be called repeatedly
 	drainTimeout  time.Duration // How long Close waits for pending responses
@@ -123,7 +122,6 @@ type Transport struct {
 	nodeConns    int // Inbound, including all that are still in the handshake
 	gatewayConns int
 	rejectionLog loglimit.Limiter
-	total        Stats              // Excludes the counters of open connections
 	zoneTraffic  map[string]Traffic // By zone; see ZoneTraffic
 
 	ownRejections  rejections // Of this process as a duplicate
@@ -199,7 +197,6 @@ func (t *Transport) Call(to kv.NodeID, c *Call) {
 		c.completeCall(ErrTooLarge)
 	case r != nil && r.routeCall(c):
 	default:
-		t.unreachableCalls.Add(1)
 		if r != nil {
 			r.unreachableCalls.Add(1)
 		}
@@ -360,6 +357,5 @@ func (t *Transport) unregisterOutbound(o *outbound) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.out, o)
-	o.addStatsTo(&t.total)
 	t.attributeTraffic(&o.framedConn, o.remote.id)
 }

@@ -63,11 +63,9 @@ func Links(
 	nodes []kv.NodeID, isReachable func(kv.NodeID) bool, roundTrip func(kv.NodeID) time.Duration,
 	port *peer.Transport,
 ) (out []api.Link) {
-	counters := map[kv.NodeID]api.Link{}
+	var counters map[kv.NodeID]api.Link
 	if port != nil {
-		for _, c := range port.ConnStats() {
-			counters[c.Node] = c.Link
-		}
+		counters = port.ConnStats()
 	}
 	for _, id := range nodes {
 		l := counters[id]
