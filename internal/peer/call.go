@@ -67,15 +67,16 @@ type queuedRequest struct {
 	queuedAt time.Time
 }
 
-// LimitedHandler is a Handler for requests that may block. It handles them in up to MaxConcurrent
+// LimitedHandler is a Handler for requests that may block. It handles them in a limited number of
 // goroutines and queues the rest.
 // An error from handle reaches the caller as a rejection (RemoteError), even if handle has had an effect.
 type LimitedHandler struct {
-	handle  func(from kv.NodeID, body []byte) ([]byte, error)
-	workers *wait.Workers[*Request]
+	handle                func(from kv.NodeID, body []byte) ([]byte, error)
+	workers               *wait.Workers[*Request]
+	maxRunning, maxQueued int
 
 	mu          sync.Mutex      // Guards the fields below
-	running     int             // Busy workers; at most MaxConcurrent
+	running     int             // Busy workers; at most maxRunning
 	queue       []queuedRequest // Oldest first; empty unless all workers are running
 	queuedBytes int             // In the bodies of queue
 	closed      bool
@@ -97,7 +98,15 @@ const overloadedText = "too many concurrent requests; try again"
 
 // NewLimitedHandler returns a LimitedHandler that calls handle for each request. Close ends its idle goroutines.
 func NewLimitedHandler(handle func(from kv.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
-	l := &LimitedHandler{handle: handle}
+	l := NewUnqueuedHandler(MaxConcurrent, handle)
+	l.maxQueued = maxQueuedRequests
+	return l
+}
+
+// NewUnqueuedHandler is like NewLimitedHandler, but rejects a request at once while limit others are running. It suits
+// requests that run for long, because a queued request is rejected only when a running one ends.
+func NewUnqueuedHandler(limit int, handle func(from kv.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
+	l := &LimitedHandler{handle: handle, maxRunning: limit}
 	l.workers = wait.NewWorkers(func() func(*Request) { return l.runWorker })
 	return l
 }
@@ -121,10 +130,10 @@ func (l *LimitedHandler) Serve(req *Request) {
 	switch {
 	case l.closed:
 		req.RejectError(errStopped)
-	case l.running < MaxConcurrent:
+	case l.running < l.maxRunning:
 		l.running++
 		l.workers.Start(req)
-	case len(l.queue) < maxQueuedRequests && l.queuedBytes+len(req.Body) <= maxQueuedRequestBytes:
+	case len(l.queue) < l.maxQueued && l.queuedBytes+len(req.Body) <= maxQueuedRequestBytes:
 		l.queue = append(l.queue, queuedRequest{req, time.Now()})
 		l.queuedBytes += len(req.Body)
 	default:

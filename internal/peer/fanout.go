@@ -2,8 +2,9 @@ package peer
 
 import (
 	"context"
-	"sync"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 // FanOut runs call concurrently for each node ID or address, with a shared timeout, and returns the
@@ -13,10 +14,6 @@ func FanOut[N, T any](ctx context.Context, nodes []N, timeout time.Duration, cal
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	out := make([]T, len(nodes))
-	var wg sync.WaitGroup
-	for i, id := range nodes {
-		wg.Go(func() { out[i] = call(ctx, id) })
-	}
-	wg.Wait()
+	wait.ForEach(nodes, func(i int, id N) { out[i] = call(ctx, id) })
 	return out
 }

@@ -376,7 +376,7 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 		// While the reader is busy or in the middle of a long frame, the other node's ping may be
 		// stuck behind that input. Send heartbeats without waiting for it.
 		if now-fc.lastWrite.Load() >= heartbeatTicks {
-			fc.sendHeartbeat()
+			fc.sendHeartbeat(pingID)
 		}
 		return 1, nil
 	}
@@ -432,10 +432,10 @@ func (fc *framedConn) sendPing() {
 	}
 }
 
-// sendHeartbeat signals that this node is alive. It also requests a heartbeat in return.
-// Unlike sendPing, it does not start a timeout.
-func (fc *framedConn) sendHeartbeat() {
-	f := &frame{typ: frameHeartbeat, id: pingID}
+// sendHeartbeat signals that this node is alive. Queued frames serve that purpose too. With pingID, it also requests
+// a heartbeat in return. Unlike sendPing, it does not start a timeout.
+func (fc *framedConn) sendHeartbeat(id uint64) {
+	f := &frame{typ: frameHeartbeat, id: id}
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	if !fc.closed && fc.queuedBytes == 0 {
@@ -447,20 +447,10 @@ func (fc *framedConn) sendHeartbeat() {
 // handlePing responds to a ping. It postpones this node's own ping, because the other node will
 // ping again first. It wakes the monitor goroutine to reschedule while the process is awake anyway.
 func (fc *framedConn) handlePing() {
-	fc.sendPong()
+	fc.sendHeartbeat(0 /* id */)
 	if !fc.gateway {
 		fc.detector.lastPing.Store(fc.clock.currentTick())
 		fc.clock.wakeMonitor()
-	}
-}
-
-// sendPong responds to a ping, unless queued frames will serve that purpose.
-func (fc *framedConn) sendPong() {
-	fc.mu.Lock()
-	defer fc.mu.Unlock()
-	if !fc.closed && fc.queuedBytes == 0 {
-		fc.queueFrame(&frame{typ: frameHeartbeat}, preparedBody{})
-		fc.flushQueue(true /* direct */)
 	}
 }
 

@@ -22,9 +22,8 @@ type Endpoint struct {
 // pool limits the concurrent requests of one blocking method.
 // Such a method waits for a long time, and would otherwise occupy the workers that all methods share.
 type pool struct {
-	method string
-	prefix []byte        // of every request of the method
-	slots  chan struct{} // one element per running request; Close fills it
+	prefix  []byte // of every request of the method
+	handler *peer.LimitedHandler
 }
 
 // NewEndpoint returns an Endpoint that serves the network's control messages.
@@ -42,29 +41,11 @@ func NewEndpoint(self kv.NodeID, network peer.Network) *Endpoint {
 func (e *Endpoint) Serve(r *peer.Request) {
 	for _, p := range e.pools {
 		if bytes.HasPrefix(r.Body, p.prefix) {
-			e.serveInPool(p, r)
+			p.handler.Serve(r)
 			return
 		}
 	}
 	e.shared.Serve(r)
-}
-
-// serveInPool serves r in a new goroutine, or rejects it at once if p has no free slot.
-func (e *Endpoint) serveInPool(p pool, r *peer.Request) {
-	select {
-	case p.slots <- struct{}{}:
-		go func() {
-			defer func() { <-p.slots }()
-			resp, err := e.dispatch(r.From, r.Body)
-			if err != nil {
-				r.RejectError(err)
-				return
-			}
-			r.Respond(resp)
-		}()
-	default:
-		r.Reject("too many " + p.method + " requests, or this node is stopping; try again")
-	}
 }
 
 // dispatch runs the handler of the method that a request names.
@@ -85,8 +66,6 @@ func (e *Endpoint) dispatch(from kv.NodeID, request []byte) ([]byte, error) {
 func (e *Endpoint) Close() {
 	e.shared.Close()
 	for _, p := range e.pools {
-		for range cap(p.slots) {
-			p.slots <- struct{}{}
-		}
+		p.handler.Close()
 	}
 }
