@@ -79,13 +79,13 @@ func (n *instance) openQuery(p *components, client *bucketrpc.Client) {
 	if n.data.store.discarded {
 		p.Indexes.OnStoreDiscarded()
 	}
-	p.Lister = &listing.Lister{
+	p.Lister = listing.New(listing.Config{
 		Client:   client,
 		RunBatch: p.Router.Do,
 		Now:      n.cfg.Now,
 		Indexes:  p.Indexes,
 		SlowLog:  &p.SlowLog,
-	}
+	})
 	p.Deleter = n.keys.newDeleter()
 }
 

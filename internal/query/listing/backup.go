@@ -44,7 +44,7 @@ func (l *Lister) ListBackupPage(ctx context.Context, q *kv.List, content Content
 	})
 	p.purpose = purpose{isBackup: true, content: content}
 	defer p.slot.release()
-	return p.buildInSlot(ctx, &l.backupPages, backupPageLimits)
+	return p.buildInSlot(ctx, l.backupPages)
 }
 
 // isIdentifiedByCAS reports whether a strong record's CAS unique is the ballot that wrote it. Ballots never repeat,

@@ -95,11 +95,11 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 // acquireQuerySlot returns the pool in which it has taken a slot, or nil. It does not wait, because other replicas may
 // complete the requester's quorum. A query without conditions is a scan.
 func (l *Lister) acquireQuerySlot(q *queryRequest) *slotPool {
-	if len(q.conditions) > 0 && l.lookups.tryAcquire(maxLookups) {
-		return &l.lookups
+	if len(q.conditions) > 0 && l.lookups.tryAcquire() {
+		return l.lookups
 	}
-	if l.scans.tryAcquire(maxScans) {
-		return &l.scans
+	if l.scans.tryAcquire() {
+		return l.scans
 	}
 	return nil
 }
@@ -155,7 +155,10 @@ func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err err
 	}
 	for i := range all {
 		if h := &all[i]; !h.tooMany && h.covered >= best.covered {
-			best.hashes = intersectSorted(best.hashes, h.hashes)
+			best.hashes = slices.DeleteFunc(slices.Clone(best.hashes), func(hash uint64) bool { // It may alias h
+				_, isFound := slices.BinarySearch(h.hashes, hash)
+				return !isFound
+			})
 		}
 	}
 	return best, read, nil
@@ -167,23 +170,6 @@ func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err err
 func (l *Lister) entryBudget(limit int) int {
 	items := float64(l.Replica.StoreStats().Items)
 	return max(hashesPerLookup, int(math.Sqrt(entriesPerKey*items*float64(limit))))
-}
-
-// intersectSorted returns the numbers that occur in both ascending lists.
-func intersectSorted(a, b []uint64) []uint64 {
-	var out []uint64
-	for i, j := 0, 0; i < len(a) && j < len(b); {
-		switch {
-		case a[i] < b[j]:
-			i++
-		case a[i] > b[j]:
-			j++
-		default:
-			out = append(out, a[i])
-			i, j = i+1, j+1
-		}
-	}
-	return out
 }
 
 // hashSet collects the hashes of the keys that may match one condition. It is complete up to the

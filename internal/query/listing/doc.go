@@ -21,7 +21,7 @@
 // pages. Keys with the same hash are always on the same page. For each bucket, the Lister:
 //
 //  1. requests the records from max(R, W) replicas, or from all reachable members if the bucket is
-//     migrating or may hold always-writable keys (quorumCall);
+//     migrating or may hold always-writable keys (quorum_call.go);
 //  2. merges the responses key by key (bucketListing);
 //  3. reads a key as a client would if it is not known to be chosen, is corrupt, or appears expired.
 //

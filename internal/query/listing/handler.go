@@ -44,8 +44,6 @@ const (
 // Scans must leave workers for transfers and repair.
 const _ = uint64(peer.MaxConcurrent - maxScans - maxWaitingScans - maxLookups - 1)
 
-var scanLimits = slotLimits{running: maxScans, waiting: maxWaitingScans, wait: maxYield}
-
 var (
 	errTooManyScans = errors.New("this node is serving too many key scans; try again")
 	errClosed       = errors.New("this node is stopping")
@@ -81,9 +79,9 @@ func (l *Lister) trackRequests(handle bucketrpc.Handler) bucketrpc.Handler {
 
 // fenceScan checks the epoch before and after a scan, during which the bucket may be dropped.
 func (l *Lister) fenceScan(scan func(kv.Bucket, *wire.Reader) ([]byte, error)) bucketrpc.Handler {
-	return l.Fence(l.isMember, func(in *wire.Reader, b kv.Bucket, e kv.Epoch) ([]byte, error) {
+	return l.Fence(l.IsMember, func(in *wire.Reader, b kv.Bucket, e kv.Epoch) ([]byte, error) {
 		out, err := scan(b, in)
-		if err == nil && !l.isMember(b, e) {
+		if err == nil && !l.IsMember(b, e) {
 			return []byte{byte(bucketrpc.StatusFenced)}, nil
 		}
 		return out, err
@@ -113,7 +111,7 @@ func (l *Lister) handleListKeys(b kv.Bucket, in *wire.Reader) ([]byte, error) {
 
 // runScan calls read to fill s, then waits for the throttle and for the records to be durable.
 func (l *Lister) runScan(s *listScan, read func() error) error {
-	if !l.scans.acquire(context.Background(), scanLimits) {
+	if !l.scans.acquire(context.Background()) {
 		return errTooManyScans
 	}
 	defer l.scans.release()
@@ -127,12 +125,6 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 		err = l.Replica.AwaitWrites() // Like a get, a listing reports only what the sync policy has acknowledged
 	}
 	return err
-}
-
-// isMember reports whether this node is a member of the bucket's route in epoch e.
-func (l *Lister) isMember(b kv.Bucket, e kv.Epoch) bool {
-	route := l.View().Route(b)
-	return route.Epoch == e && slices.Contains(route.Members, l.Self)
 }
 
 // listScan builds a replica's response to MsgListKeys.

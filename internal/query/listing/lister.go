@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,10 +20,8 @@ import (
 	"unkai/internal/telemetry/activity"
 )
 
-// Lister lists and queries the keys of the cluster. Set its exported fields before use.
-//
-// A Lister also serves the requests that other nodes send for their pages (handler.go).
-type Lister struct {
+// Config configures a Lister.
+type Config struct {
 	*bucketrpc.Client
 	// RunBatch runs at least one of the batch's operations that have no result yet, through the
 	// same path as client operations.
@@ -34,17 +31,38 @@ type Lister struct {
 	Indexes Indexes
 	// SlowLog receives the slow and failed pages of ListPage. It may be nil.
 	SlowLog *activity.SlowLog
+}
 
-	listingPages   slotPool // Also for broad queries
-	queryPages     slotPool
-	backupPages    slotPool
-	scans          slotPool     // Responses of this replica that read the store
-	lookups        slotPool     // Responses of this replica that read an index
+// Lister lists and queries the keys of the cluster.
+//
+// A Lister also serves the requests that other nodes send for their pages (handler.go).
+type Lister struct {
+	Config
+
+	listingPages   *slotPool // Also for broad queries
+	queryPages     *slotPool
+	backupPages    *slotPool
+	scans          *slotPool    // Responses of this replica that read the store
+	lookups        *slotPool    // Responses of this replica that read an index
 	activeRequests atomic.Int64 // Handler calls in progress
 	closed         atomic.Bool
 	broadQueries   broadQueryCache
 	localMux       bucketrpc.Mux // Serves this node's own requests
-	localMuxOnce   sync.Once
+}
+
+// New returns a Lister. Other nodes can call it after RegisterHandlers.
+func New(cfg Config) *Lister {
+	l := &Lister{
+		Config:       cfg,
+		listingPages: newSlotPool(maxPages, maxWaitingPages, maxWait),
+		queryPages:   newSlotPool(maxPages, maxWaitingPages, maxWait),
+		backupPages:  newSlotPool(MaxBackupPages, maxWaitingPages, maxWait),
+		scans:        newSlotPool(maxScans, maxWaitingScans, maxYield),
+		lookups:      newSlotPool(maxLookups, 0 /* maxWaiting */, 0 /* timeout */),
+		localMux:     bucketrpc.Mux{},
+	}
+	l.RegisterHandlers(l.localMux)
+	return l
 }
 
 const (
@@ -87,7 +105,7 @@ func (l *Lister) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	if len(where) > 0 {
 		page, err = (&queryPager{pager: p, where: where}).buildPage(ctx)
 	} else {
-		page, err = p.buildInSlot(ctx, &l.listingPages, clientPageLimits)
+		page, err = p.buildInSlot(ctx, l.listingPages)
 	}
 	if l.SlowLog != nil {
 		took, waited := time.Since(start), p.slot.waited
@@ -154,8 +172,8 @@ type bucketResult struct {
 }
 
 // buildInSlot waits for a slot in pool, and builds the page. The caller releases the slot.
-func (p *pager) buildInSlot(ctx context.Context, pool *slotPool, limits slotLimits) (kv.Page, error) {
-	if err := p.slot.acquire(ctx, pool, limits); err != nil {
+func (p *pager) buildInSlot(ctx context.Context, pool *slotPool) (kv.Page, error) {
+	if err := p.slot.acquire(ctx, pool); err != nil {
 		return kv.Page{}, err
 	}
 	p.distanceFactor = p.DistanceFactor(p.View().NodeIDs())

@@ -2,6 +2,7 @@ package listing
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,7 +11,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
-	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/core/topology"
 )
 
 const (
@@ -29,21 +30,34 @@ const (
 // With needsAll, every replica must respond. The listing then returns, without an item, each always-writable key
 // that may exist on any replica. A prefix delete uses this (package bulkdelete).
 type bucketListing struct {
-	*quorumCall
-	query *kv.List
-	last  uint64 // Last hash to list
+	*Lister
+	purpose
+	query     *kv.List
+	request   listRequest // With the prefixes of records
+	bucket    kv.Bucket
+	top       *topology.View
+	route     *topology.Route
+	strong    bool        // The request may cover strong keys
+	eventual  bool        // The request may cover always-writable keys
+	needsAll  bool        // Every member must respond
+	tried     quorum.Mask // Members that were called
+	responded quorum.Mask // Those of them that succeeded
+	hasValues bool        // A replica has returned the values
+	replies   [][]byte    // By member, without the status byte
+	errs      []error     // By member
 }
 
 func (l *Lister) newBucketListing(query *kv.List, q *listRequest, use purpose) *bucketListing {
-	request := *q
-	firstBucket := l.View().Space().Bucket(q.hashes.First)
-	call := l.newQuorumCall(bucketrpc.MsgListKeys, firstBucket, q.prefixes, func(values bool) []byte {
-		return request.appendTo(nil, chooseFlags(query, use.content, values))
-	})
-	request.prefixes = call.top.RecordPrefixes(q.prefixes)
-	call.needsAll = query.AllReplicas
-	call.purpose = use
-	return &bucketListing{quorumCall: call, query: query, last: q.hashes.Last}
+	top := l.View()
+	b := top.Space().Bucket(q.hashes.First)
+	bl := &bucketListing{
+		Lister: l, purpose: use, query: query, request: *q,
+		bucket: b, top: top, route: top.Route(b), needsAll: query.AllReplicas,
+	}
+	bl.request.prefixes = top.RecordPrefixes(q.prefixes)
+	bl.strong, bl.eventual = consistencyModes(top, q.prefixes)
+	bl.errs, bl.replies = make([]error, len(bl.route.Members)), make([][]byte, len(bl.route.Members))
+	return bl
 }
 
 // chooseFlags returns the flags of a request. isValueSource is true for the replica that is to return the values.
@@ -98,7 +112,7 @@ func (bl *bucketListing) listKeys(ctx context.Context) ([]kv.Listed, uint64, err
 }
 
 func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
-	m.covered = bl.last
+	m.covered = bl.request.hashes.Last
 	var cursors []*recordCursor
 	mostRecords := 0
 	for i, reply := range bl.replies {
@@ -146,13 +160,7 @@ func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
 }
 
 func (r *record) compare(o *record) int {
-	if r.hash != o.hash {
-		if r.hash < o.hash {
-			return -1
-		}
-		return 1
-	}
-	return bytes.Compare(r.key, o.key)
+	return cmp.Or(cmp.Compare(r.hash, o.hash), bytes.Compare(r.key, o.key))
 }
 
 func (r *record) isNewerThan(o *record) bool {

@@ -89,11 +89,11 @@ func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 // awaitCandidates waits for a slot, and retries fetchCandidates. It releases the slot between attempts, so that a
 // query of an index that is being built does not delay other queries.
 func (f *queryPager) awaitCandidates(ctx context.Context, cursor uint64) (found candidateSet, err error) {
-	if err := f.slot.acquire(ctx, &f.queryPages, clientPageLimits); err != nil {
+	if err := f.slot.acquire(ctx, f.queryPages); err != nil {
 		return found, err
 	}
 	err = withRetries(ctx, func(ctx context.Context) (err error) {
-		if err := f.slot.acquire(ctx, &f.queryPages, clientPageLimits); err != nil {
+		if err := f.slot.acquire(ctx, f.queryPages); err != nil {
 			return err
 		}
 		found, err = f.fetchCandidates(ctx, cursor)
@@ -303,7 +303,7 @@ func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64) (next ui
 		all.Values = true
 		all.Siblings = true
 		p := pager{Lister: f.Lister, query: all, space: f.space, slot: f.slot, limit: min(n, maxLimit), bytes: maxBytes}
-		page, err := p.buildInSlot(ctx, &f.listingPages, clientPageLimits)
+		page, err := p.buildInSlot(ctx, f.listingPages)
 		if err != nil {
 			return 0, err
 		}

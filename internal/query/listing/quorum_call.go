@@ -30,40 +30,11 @@ var (
 	errUnreachable = errors.New("the node appears to be down")
 )
 
-// quorumCall sends one request to the replicas of a bucket, under one topology. Listings and backups use
-// it. It waits for enough replicas that the responses include every acknowledged write of a strong key.
-// Usually only one replica returns the values, and the others return their versions.
+// This file sends a bucketListing's request to the replicas of its bucket, under one topology. It waits for enough
+// replicas that the responses include every acknowledged write of a strong key. Usually only one replica returns the
+// values, and the others return their versions.
 //
 // The members of a bucket are its current replicas, followed by those to or from which it migrates.
-type quorumCall struct {
-	*Lister
-	purpose
-	// body encodes the request after the bucket and its epoch. values is true for the replica that
-	// is to return the values.
-	body      func(values bool) []byte
-	kind      bucketrpc.Kind
-	bucket    kv.Bucket
-	top       *topology.View
-	route     *topology.Route
-	strong    bool        // The request may cover strong keys
-	eventual  bool        // The request may cover always-writable keys
-	needsAll  bool        // Every member must respond
-	tried     quorum.Mask // Members that were called
-	responded quorum.Mask // Those of them that succeeded
-	hasValues bool        // A replica has returned the values
-	replies   [][]byte    // By member, without the status byte
-	errs      []error     // By member
-}
-
-func (l *Lister) newQuorumCall(
-	k bucketrpc.Kind, b kv.Bucket, prefixes [][]byte, body func(values bool) []byte,
-) *quorumCall {
-	top := l.View()
-	p := &quorumCall{Lister: l, kind: k, body: body, bucket: b, top: top, route: top.Route(b)}
-	p.errs, p.replies = make([]error, len(p.route.Members)), make([][]byte, len(p.route.Members))
-	p.strong, p.eventual = consistencyModes(top, prefixes)
-	return p
-}
 
 // withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses. An invalid query
 // (kv.ErrQuestion) is a permanent failure. A context from WithoutRetries allows one attempt.
@@ -105,25 +76,25 @@ func consistencyModes(top *topology.View, prefixes [][]byte) (strong, eventual b
 // collectResponses calls replicas until enough have responded: requiredResponses, or
 // every member with needsAll. It calls and waits for every reachable member not yet
 // tried if callAll is set, the bucket is migrating, or the request may cover always-writable keys.
-func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
+func (bl *bucketListing) collectResponses(ctx context.Context, callAll bool) error {
 	for {
-		members := p.nextTargets(callAll)
+		members := bl.nextTargets(callAll)
 		if members == 0 {
-			return p.checkQuorum()
+			return bl.checkQuorum()
 		}
-		p.tried |= members
+		bl.tried |= members
 		valueSource := -1
-		if callAll || !p.hasValues {
-			valueSource = p.pickReplica(members)
+		if callAll || !bl.hasValues {
+			valueSource = bl.pickReplica(members)
 		}
-		bucketrpc.CallReplicas(p.route.Members, members, func(i int, id kv.NodeID) error {
-			p.replies[i], p.errs[i] = p.callReplica(ctx, id, i == valueSource)
-			return nil // p.errs also keeps the errors of earlier calls
+		bucketrpc.CallReplicas(bl.route.Members, members, func(i int, id kv.NodeID) error {
+			bl.replies[i], bl.errs[i] = bl.callReplica(ctx, id, i == valueSource)
+			return nil // bl.errs also keeps the errors of earlier calls
 		})
-		for i := range p.replies {
-			if members.Has(i) && p.errs[i] == nil {
-				p.responded = p.responded.With(i)
-				p.hasValues = p.hasValues || i == valueSource
+		for i := range bl.replies {
+			if members.Has(i) && bl.errs[i] == nil {
+				bl.responded = bl.responded.With(i)
+				bl.hasValues = bl.hasValues || i == valueSource
 			}
 		}
 		callAll = false
@@ -131,23 +102,23 @@ func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 }
 
 // nextTargets returns the members to call next. It prefers the nearest replicas.
-func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
-	view := p.Peers.Load()
+func (bl *bucketListing) nextTargets(callAll bool) (m quorum.Mask) {
+	view := bl.Peers.Load()
 	var untried quorum.Mask
-	for i, id := range p.route.Members {
-		if !p.tried.Has(i) && view.Responds(id) {
+	for i, id := range bl.route.Members {
+		if !bl.tried.Has(i) && view.Responds(id) {
 			untried = untried.With(i)
 		}
 	}
-	if !p.needsAll {
-		untried &^= view.Replicas(p.route).Optional(p.route, p.tried&^p.responded)
+	if !bl.needsAll {
+		untried &^= view.Replicas(bl.route).Optional(bl.route, bl.tried&^bl.responded)
 	}
-	if callAll || p.needsAll || p.eventual || p.route.Migrating {
+	if callAll || bl.needsAll || bl.eventual || bl.route.Migrating {
 		return untried
 	}
-	current := quorum.FirstN(len(p.route.CurrentReplicas()))
-	for range p.requiredResponses() - (p.responded & current).Count() {
-		if i := p.pickReplica(untried &^ m); i >= 0 {
+	current := quorum.FirstN(len(bl.route.CurrentReplicas()))
+	for range bl.requiredResponses() - (bl.responded & current).Count() {
+		if i := bl.pickReplica(untried &^ m); i >= 0 {
 			m = m.With(i)
 		}
 	}
@@ -157,30 +128,31 @@ func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
 // requiredResponses returns how many current replicas must respond.
 // For strong keys, R responses include every acknowledged write. W matching responses also show that a record is
 // chosen, so that its key needs no further read.
-func (p *quorumCall) requiredResponses() int {
+func (bl *bucketListing) requiredResponses() int {
 	switch {
-	case p.strong:
-		return max(p.route.Read.Current.Required, p.route.Write.Current.Required)
-	case p.isBackup:
-		return (len(p.route.CurrentReplicas()) + 1) / 2
+	case bl.strong:
+		return max(bl.route.Read.Current.Required, bl.route.Write.Current.Required)
+	case bl.isBackup:
+		return (len(bl.route.CurrentReplicas()) + 1) / 2
 	}
 	return 1
 }
 
 // pickReplica returns the index of the nearest current replica in m, or -1 if there is none. Among
 // equally near ones it returns the local replica, or else the first.
-func (p *quorumCall) pickReplica(m quorum.Mask) int {
-	m &= quorum.FirstN(len(p.route.CurrentReplicas()))
-	if i := slices.Index(p.route.Members, p.Self); i >= 0 && m.Has(i) {
+func (bl *bucketListing) pickReplica(m quorum.Mask) int {
+	m &= quorum.FirstN(len(bl.route.CurrentReplicas()))
+	if i := slices.Index(bl.route.Members, bl.Self); i >= 0 && m.Has(i) {
 		return i
 	}
-	return distance.PickByHash(distance.Nearest(p.route.Members, m, p.RoundTripTo), 0)
+	return distance.PickByHash(distance.Nearest(bl.route.Members, m, bl.RoundTripTo), 0)
 }
 
 // callReplica sends the request to one replica and returns the response without its status byte.
-func (p *quorumCall) callReplica(ctx context.Context, id kv.NodeID, values bool) ([]byte, error) {
-	q := append(bucketrpc.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
-	reply, err := p.callNode(ctx, id, q)
+func (bl *bucketListing) callReplica(ctx context.Context, id kv.NodeID, values bool) ([]byte, error) {
+	q := bucketrpc.NewRequest(bucketrpc.MsgListKeys, bl.bucket, bl.route.Epoch)
+	q = bl.request.appendTo(q, chooseFlags(bl.query, bl.content, values))
+	reply, err := bl.callNode(ctx, id, q)
 	if err != nil {
 		return nil, err
 	}
@@ -200,36 +172,32 @@ func (l *Lister) callNode(ctx context.Context, id kv.NodeID, q []byte) ([]byte, 
 	if id != l.Self {
 		return l.Call(ctx, id, q)
 	}
-	l.localMuxOnce.Do(func() {
-		l.localMux = bucketrpc.Mux{}
-		l.RegisterHandlers(l.localMux)
-	})
 	return l.localMux.Dispatch(q)
 }
 
 // checkQuorum returns nil if enough replicas have responded, or else an error that lists the
 // missing ones.
-func (p *quorumCall) checkQuorum() error {
-	replicas, required := p.route.CurrentReplicas(), p.requiredResponses()
-	if p.needsAll {
-		replicas, required = p.route.Members, len(p.route.Members)
+func (bl *bucketListing) checkQuorum() error {
+	replicas, required := bl.route.CurrentReplicas(), bl.requiredResponses()
+	if bl.needsAll {
+		replicas, required = bl.route.Members, len(bl.route.Members)
 	}
-	have := (p.responded & quorum.FirstN(len(replicas))).Count()
+	have := (bl.responded & quorum.FirstN(len(replicas))).Count()
 	if have >= required {
 		return nil
 	}
 	var causes []error
 	for i, id := range replicas {
 		switch {
-		case p.responded.Has(i):
+		case bl.responded.Has(i):
 		case id == 0:
 			causes = append(causes, errors.New("a replica is lost"))
-		case p.errs[i] != nil:
-			causes = append(causes, fmt.Errorf("node %v: %w", id, p.errs[i]))
+		case bl.errs[i] != nil:
+			causes = append(causes, fmt.Errorf("node %v: %w", id, bl.errs[i]))
 		default:
 			causes = append(causes, fmt.Errorf("node %v: %w", id, errUnreachable))
 		}
 	}
 	return fmt.Errorf("cannot list the keys of bucket %d: %d of its %d replicas must respond, but %d did: %w",
-		p.bucket, required, len(replicas), have, errors.Join(causes...))
+		bl.bucket, required, len(replicas), have, errors.Join(causes...))
 }

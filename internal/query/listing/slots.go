@@ -3,9 +3,10 @@ package listing
 import (
 	"context"
 	"errors"
-	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // This file shares a node's capacity among listings, queries and backups. Each kind of work has its own slots, so
@@ -30,86 +31,38 @@ const (
 // ErrBusy means that too many pages are being built.
 var ErrBusy = errors.New("too many concurrent key listings or queries; try again")
 
-// slotLimits are the limits of a slotPool.
-type slotLimits struct {
-	running, waiting int
-	wait             time.Duration
+// slotPool is a first-in, first-out semaphore that limits how many requests wait, and for how long.
+type slotPool struct {
+	slots      *semaphore.Weighted
+	waiting    atomic.Int64
+	maxWaiting int64
+	timeout    time.Duration
 }
 
-var (
-	clientPageLimits = slotLimits{running: maxPages, waiting: maxWaitingPages, wait: maxWait}
-	backupPageLimits = slotLimits{running: MaxBackupPages, waiting: maxWaitingPages, wait: maxWait}
-)
-
-// slotPool is a first-in, first-out semaphore. The zero value is ready to use.
-type slotPool struct {
-	mu      sync.Mutex
-	running int
-	waiting []chan struct{} // Oldest first; release closes one to hand over its slot
+func newSlotPool(slots, maxWaiting int64, timeout time.Duration) *slotPool {
+	return &slotPool{slots: semaphore.NewWeighted(slots), maxWaiting: maxWaiting, timeout: timeout}
 }
 
 // acquire waits for a slot. It returns false if a limit is reached or ctx ends first.
-func (p *slotPool) acquire(ctx context.Context, limits slotLimits) bool {
-	granted, ok := p.enqueue(limits)
-	if granted == nil {
-		return ok
-	}
-	timeout := time.NewTimer(limits.wait)
-	defer timeout.Stop()
-	select {
-	case <-granted:
-		return true
-	case <-timeout.C:
-	case <-ctx.Done():
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	i := slices.Index(p.waiting, granted)
-	if i < 0 { // The slot has just been handed over
+func (p *slotPool) acquire(ctx context.Context) bool {
+	if p.tryAcquire() {
 		return true
 	}
-	p.waiting = slices.Delete(p.waiting, i, i+1)
-	return false
-}
-
-// tryAcquire takes a slot if fewer than limit are in use.
-func (p *slotPool) tryAcquire(limit int) bool {
-	_, ok := p.enqueue(slotLimits{running: limit})
-	return ok
-}
-
-// enqueue takes a free slot, or else returns a channel on which to wait for one. ok is false if the queue is full.
-func (p *slotPool) enqueue(limits slotLimits) (granted chan struct{}, ok bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.running < limits.running {
-		p.running++
-		return nil, true
+	defer p.waiting.Add(-1)
+	if p.waiting.Add(1) > p.maxWaiting {
+		return false
 	}
-	if len(p.waiting) >= limits.waiting {
-		return nil, false
-	}
-	granted = make(chan struct{})
-	p.waiting = append(p.waiting, granted)
-	return granted, true
+	ctx, cancel := context.WithTimeout(ctx, p.timeout)
+	defer cancel()
+	return p.slots.Acquire(ctx, 1) == nil
 }
 
-func (p *slotPool) release() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.waiting) == 0 {
-		p.running--
-		return
-	}
-	close(p.waiting[0])
-	p.waiting = slices.Delete(p.waiting, 0, 1)
-}
+// tryAcquire takes a slot if one is free and no request waits.
+func (p *slotPool) tryAcquire() bool { return p.slots.TryAcquire(1) }
 
-func (p *slotPool) hasWaiters() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.waiting) > 0
-}
+func (p *slotPool) release() { p.slots.Release(1) }
+
+func (p *slotPool) hasWaiters() bool { return p.waiting.Load() > 0 }
 
 // pageSlot is the slot of one page, and decides when that page must end. One goroutine uses it.
 type pageSlot struct {
@@ -121,13 +74,13 @@ type pageSlot struct {
 }
 
 // acquire waits for a slot in pool. It first releases the slot that the page has in another pool.
-func (s *pageSlot) acquire(ctx context.Context, pool *slotPool, limits slotLimits) error {
+func (s *pageSlot) acquire(ctx context.Context, pool *slotPool) error {
 	if s.pool == pool {
 		return nil
 	}
 	s.release()
 	start := time.Now()
-	ok := pool.acquire(ctx, limits)
+	ok := pool.acquire(ctx)
 	s.acquiredAt = time.Now()
 	s.waited += s.acquiredAt.Sub(start)
 	if !ok {

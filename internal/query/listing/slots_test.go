@@ -10,17 +10,18 @@ import (
 	"time"
 
 	"unkai/internal/peer"
+	"unkai/internal/replication/bucketrpc"
 )
 
 // Running and waiting scans must leave workers for transfers and repair, and slots for lookups in an index.
 func TestScansLeaveWorkersAndLookupSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var l Lister
+		l := New(Config{Client: new(bucketrpc.Client)})
 		var scans sync.WaitGroup
 		var rejected, started atomic.Int64
 		for range peer.MaxConcurrent {
 			scans.Go(func() {
-				if l.scans.acquire(t.Context(), scanLimits) {
+				if l.scans.acquire(t.Context()) {
 					started.Add(1)
 				} else {
 					rejected.Add(1)
@@ -47,15 +48,14 @@ func TestScansLeaveWorkersAndLookupSlots(t *testing.T) {
 
 func TestSlotsAreGrantedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var pool slotPool
-		limits := slotLimits{running: 1, waiting: 4, wait: time.Second}
-		pool.tryAcquire(1)
+		pool := newSlotPool(1, 4, time.Second)
+		pool.tryAcquire()
 		canceled, cancel := context.WithCancel(t.Context())
 		var waiters sync.WaitGroup
 		var order []int
 		for i, ctx := range []context.Context{t.Context(), canceled, t.Context(), t.Context(), t.Context()} {
 			waiters.Go(func() {
-				if pool.acquire(ctx, limits) {
+				if pool.acquire(ctx) {
 					order = append(order, i)
 					pool.release()
 				}
@@ -69,7 +69,7 @@ func TestSlotsAreGrantedInOrder(t *testing.T) {
 		if !slices.Equal(order, []int{0, 2, 3}) {
 			t.Errorf("the waiters ran in the order %v", order)
 		}
-		if !pool.tryAcquire(1) || pool.acquire(t.Context(), limits) || pool.hasWaiters() {
+		if !pool.tryAcquire() || pool.acquire(t.Context()) || pool.hasWaiters() {
 			t.Error("want one free slot, and no waiter after a timeout")
 		}
 	})

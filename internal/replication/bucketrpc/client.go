@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +51,12 @@ type Client struct {
 
 // View returns the part of the current topology that locates keys.
 func (c *Client) View() *topology.View { return &c.Topology().View }
+
+// IsMember reports whether this node is a current, joining or leaving replica of a bucket in an epoch.
+func (c *Client) IsMember(b kv.Bucket, epoch kv.Epoch) bool {
+	route := c.View().Route(b)
+	return route.Epoch == epoch && slices.Contains(route.Members, c.Self)
+}
 
 // Throttle limits background copying so that it does not slow clients down.
 type Throttle interface {

@@ -1,9 +1,6 @@
 package transfer
 
 import (
-	"slices"
-
-	"unkai/internal/core/kv"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -37,15 +34,9 @@ import (
 func (m *Migrator) RegisterHandlers(mux bucketrpc.Mux) {
 	mux[bucketrpc.MsgPending] = m.handlePending
 	mux[bucketrpc.MsgSummary] = m.handleSummary
-	mux[bucketrpc.MsgLevelDigests] = m.Fence(m.isMemberInEpoch, m.handleLevelDigests)
-	mux[bucketrpc.MsgWatermark] = m.Fence(m.isMemberInEpoch, m.handleWatermark)
-	mux[bucketrpc.MsgMinBallot] = m.Fence(m.isMemberInEpoch, m.handleMinBallot)
-	mux[bucketrpc.MsgTransfer] = m.Fence(m.isMemberInEpoch, m.handleTransfer)
-	mux[bucketrpc.MsgTransferCompressed] = m.Fence(m.isMemberInEpoch, m.handleTransferCompressed)
-}
-
-// isMemberInEpoch reports whether this node is a current, joining or leaving replica of a bucket in an epoch.
-func (m *Migrator) isMemberInEpoch(b kv.Bucket, epoch kv.Epoch) bool {
-	route := m.Topology().Route(b)
-	return route.Epoch == epoch && slices.Contains(route.Members, m.Self)
+	mux[bucketrpc.MsgLevelDigests] = m.Fence(m.IsMember, m.handleLevelDigests)
+	mux[bucketrpc.MsgWatermark] = m.Fence(m.IsMember, m.handleWatermark)
+	mux[bucketrpc.MsgMinBallot] = m.Fence(m.IsMember, m.handleMinBallot)
+	mux[bucketrpc.MsgTransfer] = m.Fence(m.IsMember, m.handleTransfer)
+	mux[bucketrpc.MsgTransferCompressed] = m.Fence(m.IsMember, m.handleTransferCompressed)
 }

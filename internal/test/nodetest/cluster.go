@@ -234,7 +234,7 @@ func (c *Cluster) addNode(t testing.TB, id kv.NodeID, buckets int) {
 	n.Indexes = indexes.Open(indexes.Config{
 		Engine: n.Engine, Topology: c.Topology.Load, StateFile: &memFile{}, WaitForThrottle: n.WaitForThrottle, CanPurge: n.CanPurge, Log: n.Log,
 	})
-	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, RunBatch: c.runBatch, Indexes: n.Indexes}
+	n.Lister = listing.New(listing.Config{Client: n.Client, Now: c.Now.Load, RunBatch: c.runBatch, Indexes: n.Indexes})
 	c.Nodes = append(c.Nodes, n)
 	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, Hints: n.Eventual})
 }
