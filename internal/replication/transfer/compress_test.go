@@ -18,10 +18,10 @@ func randomBytes(n int) []byte {
 }
 
 func TestCompressionRoundTrip(t *testing.T) {
-	var p compressor
 	for _, n := range []int{0, 100, minCompressLen, 100 << 10, maxRequestBytes + 1<<20} {
 		m := append(bucketrpc.NewRequest(bucketrpc.MsgTransfer, 7, 9), bytes.Repeat([]byte("records "), n/8)...)
-		compressed, ok := p.compressRequest(nil, m)
+		compressed := compressRequest(m)
+		ok := !bytes.Equal(compressed, m)
 		if ok != (len(m) >= minCompressLen) {
 			t.Errorf("%d bytes: %v", len(m), ok)
 		}
@@ -31,40 +31,26 @@ func TestCompressionRoundTrip(t *testing.T) {
 		if len(compressed) > len(m)/2 || bucketrpc.Kind(compressed[0]) != bucketrpc.MsgTransferCompressed || !bytes.Equal(compressed[1:bucketrpc.HeaderLen], m[1:bucketrpc.HeaderLen]) {
 			t.Errorf("%d bytes became %d: % x", len(m), len(compressed), compressed[:bucketrpc.HeaderLen])
 		}
-		if body, err := decompressBody(nil, compressed[bucketrpc.HeaderLen:]); err != nil || !bytes.Equal(body, m[bucketrpc.HeaderLen:]) {
+		if body, err := decompressBody(compressed[bucketrpc.HeaderLen:]); err != nil || !bytes.Equal(body, m[bucketrpc.HeaderLen:]) {
 			t.Errorf("%d bytes came back as %d, %v", len(m)-bucketrpc.HeaderLen, len(body), err)
 		}
 	}
 }
 
-func TestCompressionSkipsAfterIncompressibleMessage(t *testing.T) {
-	var p compressor
+func TestIncompressibleMessageIsSentUnchanged(t *testing.T) {
 	m := append(bucketrpc.NewRequest(bucketrpc.MsgTransfer, 7, 9), randomBytes(64<<10)...)
-	zeros := append(bucketrpc.NewRequest(bucketrpc.MsgTransfer, 7, 9), make([]byte, 64<<10)...)
-	for round := range 3 {
-		if _, ok := p.compressRequest(nil, m); ok {
-			t.Fatal("random bytes were sent compressed")
-		}
-		for i := range incompressibleSkip {
-			if _, ok := p.compressRequest(nil, zeros); ok {
-				t.Fatalf("round %d: tried again after %d messages", round, i)
-			}
-		}
-	}
-	for range 3 {
-		if _, ok := p.compressRequest(nil, zeros); !ok {
-			t.Error("a compressible message was sent uncompressed")
-		}
+	if !bytes.Equal(compressRequest(m), m) {
+		t.Error("random bytes were sent compressed")
 	}
 }
 
 func TestDecompressRejectsInvalidLength(t *testing.T) {
 	for _, b := range [][]byte{nil, {1}, {0xff, 0xff, 0xff, 0xff, 0x0f}, s2.Encode(nil, randomBytes(100))[:50], {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}} {
-		if out, err := decompressBody(nil, b); err == nil {
+		if out, err := decompressBody(b); err == nil {
 			t.Errorf("% x became %d bytes", b, len(out))
 		}
 	}
-	if n := testing.AllocsPerRun(10, func() { _, _ = decompressBody(nil, []byte{0xff, 0xff, 0xff, 0x7f, 0}) }); n > 8 {
+	if n := testing.AllocsPerRun(10, func() { _, _ = decompressBody([]byte{0xff, 0xff, 0xff, 0x7f, 0}) }); n > 8 {
 		t.Errorf("%v allocations for an invalid length", n)
 	}
 }
@@ -72,11 +58,10 @@ func TestDecompressRejectsInvalidLength(t *testing.T) {
 func BenchmarkCompress(b *testing.B) {
 	for name, m := range map[string][]byte{"noise": randomBytes(maxRequestBytes), "text": bytes.Repeat([]byte("some text that comes again, "), maxRequestBytes/28)} {
 		b.Run(name, func(b *testing.B) {
-			var buf []byte
 			m := append(bucketrpc.NewRequest(bucketrpc.MsgTransfer, 7, 9), m...)
 			b.SetBytes(int64(len(m)))
 			for b.Loop() {
-				buf, _ = new(compressor).compressRequest(buf, m)
+				compressRequest(m)
 			}
 		})
 	}

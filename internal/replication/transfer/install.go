@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
-	"sync"
 
 	"unkai/internal/core/kv"
 	"unkai/internal/core/ring"
@@ -33,37 +32,32 @@ func appendRecord(b []byte, e *store.Entry) []byte {
 
 // readRecords decodes and validates a list of records that ends the message. The entries alias the
 // message.
-func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b kv.Bucket) ([]store.Entry, error) {
+func readRecords(in *wire.Reader, space ring.Space, b kv.Bucket) ([]store.Entry, error) {
 	n := in.ListLen(minRecordLen, maxRequestBytes/minRecordLen+1)
-	dst = slices.Grow(dst, n)
+	entries := make([]store.Entry, 0, n)
 	for range n {
 		key := in.Key()
 		raw := in.Bytes()
 		hash := space.Hash(key)
 		if in.Failed() || len(key) == 0 || len(key) > kv.MaxKeyLen || space.Bucket(hash) != b {
-			return dst, wire.ErrMalformed
+			return nil, wire.ErrMalformed
 		}
 		rec, err := store.DecodeRecord(key, raw)
 		if err == nil {
 			err = replica.ValidateBallot(rec.Ballot)
 		}
 		if err != nil {
-			return dst, err
+			return nil, err
 		}
-		dst = append(dst, store.Entry{Hash: hash, Key: key, Record: rec})
+		entries = append(entries, store.Entry{Hash: hash, Key: key, Record: rec})
 	}
-	return dst, in.Finish()
+	return entries, in.Finish()
 }
 
 func (m *Migrator) handleTransferCompressed(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) ([]byte, error) {
-	buf := bufferPool.Get().(*[]byte)
-	defer bufferPool.Put(buf)
-	body, err := decompressBody(*buf, in.Rest())
+	body, err := decompressBody(in.Rest())
 	if err != nil {
 		return nil, err
-	}
-	if cap(body) <= maxPooledBuffer {
-		*buf = body
 	}
 	return m.handleTransfer(wire.NewReader(body), b, epoch)
 }
@@ -76,13 +70,7 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) 
 	if level > maxLevel && level != noDigests {
 		return nil, wire.ErrMalformed
 	}
-	buf := entryPool.Get().(*[]store.Entry)
-	entries, err := readRecords(in, (*buf)[:0], m.Topology().Space(), b)
-	defer func() {
-		clear(entries) // they alias the message
-		*buf = entries
-		entryPool.Put(buf)
-	}()
+	entries, err := readRecords(in, m.Topology().Space(), b)
 	if err != nil {
 		return nil, err
 	}
@@ -119,8 +107,6 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) 
 	}
 	return append([]byte{byte(bucketrpc.StatusOK), failed}, digests...), err
 }
-
-var entryPool = sync.Pool{New: func() any { return new([]store.Entry) }}
 
 // startDigests takes the bucket's digests at level, or at the deepest level that the tree has, and
 // starts an fsync. The returned function waits for the fsync and returns the encoded digests.

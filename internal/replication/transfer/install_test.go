@@ -34,7 +34,7 @@ func TestRecordEncoding(t *testing.T) {
 		}
 	}
 	message = slices.Concat(wire.AppendU32(nil, uint32(len(records))), message)
-	got, err := readRecords(wire.NewReader(message), nil, space, 0)
+	got, err := readRecords(wire.NewReader(message), space, 0)
 	if err != nil || len(got) != len(records) {
 		t.Fatal(len(got), err)
 	}
@@ -47,16 +47,16 @@ func TestRecordEncoding(t *testing.T) {
 		}
 	}
 	for n := range message {
-		if _, err := readRecords(wire.NewReader(message[:n]), nil, space, 0); !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, store.ErrCorrupt) {
+		if _, err := readRecords(wire.NewReader(message[:n]), space, 0); !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("truncated to %d bytes: %v", n, err)
 		}
 		corrupt := slices.Clone(message)
 		corrupt[n] ^= 4
-		if _, err := readRecords(wire.NewReader(corrupt), nil, space, 0); err == nil {
+		if _, err := readRecords(wire.NewReader(corrupt), space, 0); err == nil {
 			t.Fatalf("accepted a message with byte %d corrupted", n)
 		}
 	}
-	if _, err := readRecords(wire.NewReader(message), nil, space, 1); !errors.Is(err, wire.ErrMalformed) {
+	if _, err := readRecords(wire.NewReader(message), space, 1); !errors.Is(err, wire.ErrMalformed) {
 		t.Errorf("records of another bucket: %v", err)
 	}
 }
@@ -78,7 +78,7 @@ func TestRecordWithBallotOutOfRangeIsRejected(t *testing.T) {
 		kv.MakeBallot(1<<48-1, 1):                false,
 	} {
 		message := appendRecord(wire.AppendU32(nil, 1), &store.Entry{Key: []byte("key"), Record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}})
-		if _, err := readRecords(wire.NewReader(message), nil, top.Space(), 0); (err == nil) != valid {
+		if _, err := readRecords(wire.NewReader(message), top.Space(), 0); (err == nil) != valid {
 			t.Errorf("ballot %v: %v", ballot, err)
 		}
 	}

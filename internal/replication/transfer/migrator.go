@@ -49,7 +49,6 @@ type Migrator struct {
 
 	records    atomic.Int64 // see TransferredRecords
 	movedBytes atomic.Int64 // see TransferredBytes
-	compressor compressor
 	// Replaces transferBucket if set.
 	testTransfer func(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch) (int64, error)
 }

@@ -3,7 +3,6 @@ package transfer
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"unkai/internal/core/kv"
@@ -27,12 +26,6 @@ func (s *sender) newRecordPacker() *recordPacker {
 	}
 }
 
-// maxPooledBuffer is the capacity of the largest buffer that is returned to bufferPool.
-// Ordinary messages fit, but one large record does not leave its memory in the pool.
-const maxPooledBuffer = 4 * maxRequestBytes
-
-var bufferPool = sync.Pool{New: func() any { return new([]byte) }}
-
 // addRecord appends a record to the requests of the receivers. It reports whether a request is full
 // and should be sent.
 func (packer *recordPacker) addRecord(receivers quorum.Mask, e *store.Entry) (full bool) {
@@ -41,9 +34,6 @@ func (packer *recordPacker) addRecord(receivers quorum.Mask, e *store.Entry) (fu
 			continue
 		}
 		if packer.counts[i] == 0 {
-			if packer.requests[i] == nil {
-				packer.requests[i] = (*bufferPool.Get().(*[]byte))[:0]
-			}
 			// sendMessage fills in the level of the digests and the number of records.
 			header := bucketrpc.NewRequest(bucketrpc.MsgTransfer, packer.bucket, packer.route.Epoch)
 			packer.requests[i] = append(packer.requests[i], header...)
@@ -100,17 +90,7 @@ func (packer *recordPacker) sendMessage(ctx context.Context, i int, id kv.NodeID
 	}
 	defer release()
 	start := time.Now()
-	buf := bufferPool.Get().(*[]byte)
-	encoded, compressed := packer.compressor.compressRequest(*buf, request)
-	if compressed {
-		request = encoded
-	}
-	response, err := packer.Call(ctx, id, request)
-	if err == nil && cap(encoded) <= maxPooledBuffer { // after an error the buffer may still be in flight
-		*buf = encoded
-		bufferPool.Put(buf)
-	}
-	in, err := bucketrpc.CheckResponse(response, err)
+	in, err := bucketrpc.CheckResponse(packer.Call(ctx, id, compressRequest(request)))
 	rejected := err == nil && in.U8() != 0
 	packer.RecordResponse(id, time.Since(start), rejected)
 	switch {
@@ -126,17 +106,4 @@ func (packer *recordPacker) sendMessage(ctx context.Context, i int, id kv.NodeID
 		return packer.receiverDigests.readMember(i, in)
 	}
 	return nil
-}
-
-// releaseBuffers returns the request buffers to the pool. After an error it does not, because a
-// request may still be in flight.
-func (packer *recordPacker) releaseBuffers(err error) {
-	if err != nil {
-		return
-	}
-	for _, request := range packer.requests {
-		if cap(request) > 0 && cap(request) <= maxPooledBuffer {
-			bufferPool.Put(&request)
-		}
-	}
 }

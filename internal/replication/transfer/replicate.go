@@ -119,6 +119,5 @@ func (s *sender) replicateKeys(ctx context.Context, unresolved []unresolvedKey) 
 	if flushErr == nil {
 		flushErr = packer.sendRecords(ctx, true /* isLast */)
 	}
-	packer.releaseBuffers(flushErr)
 	return flushErr
 }

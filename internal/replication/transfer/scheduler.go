@@ -171,9 +171,7 @@ func (m *Migrator) acquireSlot(ctx context.Context, b kv.Bucket) bool {
 		if free {
 			return true
 		}
-		select {
-		case <-m.ended:
-		case <-ctx.Done():
+		if !m.ended.Wait(ctx.Done(), nil /* timer */) {
 			return false
 		}
 	}

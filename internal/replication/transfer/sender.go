@@ -199,7 +199,6 @@ func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests)
 	if err == nil && sendErr == nil {
 		sendErr = packer.sendRecords(ctx, true /* isLast */)
 	}
-	packer.releaseBuffers(sendErr)
 	return errors.Join(err, sendErr)
 }
 

@@ -19,19 +19,13 @@ const stopCheckInterval = 100 * time.Millisecond
 // because many buckets start migrating together and their first messages would form a burst.
 func (s *sender) waitToSend(ctx context.Context, bytes int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
-	done := make(chan struct{})
-	defer close(done)
+	defer cancel(nil)
 	watcher.Go(func() {
-		for {
+		for range wait.Ticks(ctx.Done(), stopCheckInterval) {
 			if _, err := s.rateLimit(); err != nil {
 				cancel(err)
-				return
-			}
-			if wait.Receive(done, stopCheckInterval) {
-				return
 			}
 		}
 	})
