@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/nodestate"
@@ -147,13 +148,9 @@ func New(cfg Config) *Coordinator {
 // Run runs the background loops until ctx is done. They start once the hint store is open; see
 // Config.OpenHintStore.
 func (c *Coordinator) Run(ctx context.Context, client WatermarkClient) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for !c.cfg.Topology().MayHaveEventualRecords() || !c.OpenHints() {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Second) != nil {
 			return
-		case <-tick.C:
 		}
 	}
 	var wg sync.WaitGroup

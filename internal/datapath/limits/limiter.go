@@ -232,10 +232,8 @@ func newPlan(top *topology.View, self kv.NodeID, prev *plan) *plan {
 		}
 	}
 	for b := 0; p.hasLimits && b < top.Buckets; b++ {
-		for _, id := range top.Route(kv.Bucket(b)).CurrentReplicas() {
-			if id == self {
-				p.buckets = append(p.buckets, kv.Bucket(b))
-			}
+		if slices.Contains(top.Route(kv.Bucket(b)).CurrentReplicas(), self) {
+			p.buckets = append(p.buckets, kv.Bucket(b))
 		}
 	}
 	if len(p.buckets) > 0 { // Replicas that scanned in the same order would evict the same keys.

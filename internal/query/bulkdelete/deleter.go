@@ -18,6 +18,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
@@ -69,9 +71,8 @@ type Deleter struct {
 	ctx    context.Context // Canceled by Close
 	cancel func()
 
-	mu      sync.Mutex // Orders the start of a delete with Close
-	running sync.WaitGroup
-	slots   chan struct{} // Holds one element per running delete
+	slots     *semaphore.Weighted // One for each running delete; Close takes all of them
+	closeOnce sync.Once
 }
 
 // Progress describes a running or finished delete.
@@ -111,17 +112,15 @@ var errStopping = errors.New("this server is stopping")
 
 // New returns a Deleter.
 func New(cfg Config) *Deleter {
-	d := &Deleter{cfg: cfg, slots: make(chan struct{}, maxRunning)}
+	d := &Deleter{cfg: cfg, slots: semaphore.NewWeighted(maxRunning)}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	return d
 }
 
 // Close interrupts the running deletes, waits for them, and rejects new ones.
 func (d *Deleter) Close() {
-	d.mu.Lock()
 	d.cancel()
-	d.mu.Unlock()
-	d.running.Wait()
+	d.closeOnce.Do(func() { _ = d.slots.Acquire(context.Background(), maxRunning) }) // Only a context makes it fail
 }
 
 // Delete deletes the keys with a prefix, and calls report after each step. After an error some keys
@@ -143,25 +142,15 @@ func (d *Deleter) addKeyPrefix(prefix []byte) []byte {
 	return slices.Concat([]byte(d.cfg.KeyPrefix), prefix)
 }
 
-// acquireSlot registers a delete, without waiting. After a success, the caller must call releaseSlot.
+// acquireSlot registers a delete, without waiting. After a success, the caller must release its slot.
 func (d *Deleter) acquireSlot() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	if d.ctx.Err() != nil {
 		return errStopping
 	}
-	select {
-	case d.slots <- struct{}{}:
-		d.running.Add(1)
-		return nil
-	default:
+	if !d.slots.TryAcquire(1) {
 		return errors.New("too many prefixes are being deleted; try again")
 	}
-}
-
-func (d *Deleter) releaseSlot() {
-	<-d.slots
-	d.running.Done()
+	return nil
 }
 
 // untilClosed returns a context that Close cancels too.
@@ -179,7 +168,7 @@ func (d *Deleter) runDelete(ctx context.Context, scope topology.FlushScope, repo
 	if err := d.acquireSlot(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
-	defer d.releaseSlot()
+	defer d.slots.Release(1)
 	ctx, cancel := d.untilClosed(ctx)
 	defer cancel()
 
@@ -261,14 +250,6 @@ func listPrefix(prefix []byte) kv.List {
 		q.Prefixes = [][]byte{prefix}
 	}
 	return q
-}
-
-func listWithRetries(ctx context.Context, c Cluster, q *kv.List) (page kv.Page, err error) {
-	err = withRetries(ctx, func() (err error) {
-		page, err = c.ListPage(ctx, q)
-		return err
-	})
-	return page, err
 }
 
 // withRetries calls step until it succeeds, ctx ends or retryTimeout has passed.

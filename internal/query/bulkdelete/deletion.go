@@ -74,7 +74,11 @@ func (d *deletion) deletePages(ctx context.Context, allReplicas bool) (err error
 }
 
 func (d *deletion) deletePage(ctx context.Context) error {
-	page, err := listWithRetries(ctx, d.Cluster, &d.query)
+	var page kv.Page
+	err := withRetries(ctx, func() (err error) {
+		page, err = d.Cluster.ListPage(ctx, &d.query)
+		return err
+	})
 	if err != nil {
 		return err
 	}

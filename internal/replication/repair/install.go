@@ -59,10 +59,6 @@ func (r *Repairer) installLocally(calls []replica.Call) []bucketrpc.InstallResul
 		}
 	}
 	pending.Wait()
-	return r.recordInstalls(calls)
-}
-
-func (r *Repairer) recordInstalls(calls []replica.Call) []bucketrpc.InstallResult {
 	results := make([]bucketrpc.InstallResult, len(calls))
 	for i := range calls {
 		results[i] = r.RecordInstall(&calls[i])

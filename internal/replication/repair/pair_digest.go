@@ -120,7 +120,7 @@ func (r *Repairer) HandlePairDigest(from kv.NodeID, digest uint64) bool {
 // comparePairs compares digests with the peers whose last match is missing or out of date. It skips
 // pairs whose buckets are being written to, which only a comparison of roots can verify.
 func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
-	timestamp := r.currentTimestamp()
+	timestamp := r.Timestamp()
 	now := time.Now()
 	var due []*nodePair
 	var digests []uint64

@@ -133,7 +133,7 @@ func TestEventsThatVoidPairDigest(t *testing.T) {
 			c, leader := newLedCluster(t)
 			c.RebuildTrees(t)
 			var digests, roots atomic.Int64
-			leader.Timestamp = nil
+			leader.Timestamp = func() uint64 { return 0 }
 			leader.ComparePairDigest = func(_ context.Context, to kv.NodeID, digest uint64) (bool, error) {
 				digests.Add(1)
 				return c.Nodes[to-1].HandlePairDigest(1, digest), nil

@@ -16,29 +16,32 @@ import (
 
 // comparison is the work of one pass on one bucket. Normally only the bucket's leader compares it.
 type comparison struct {
-	bucket          kv.Bucket
-	route           *topology.Route
-	peers           []kv.NodeID      // the replicas that responded
-	rootsDiffer     bool             // one of peers has another root digest than this node
-	depth           int              // of the shallowest tree
-	maxRecords      int64            // the highest record count of any replica
-	complete        bool             // every replica took part
-	missedReachable bool             // a reachable replica took no part
-	differingKeys   int64            // a skipped leaf counts as one key
-	local           replica.TreeInfo // this node's tree at the start
+	// These fields are known before any request is sent.
+	bucket    kv.Bucket
+	route     *topology.Route
+	local     replica.TreeInfo // this node's tree at the start
+	timestamp uint64           // Repairer.Timestamp at the start
+	follower  bool             // another replica leads the bucket; see Repairer.NeedsComparison
+	onlyRoots bool             // run no session; see roleObserver
+	requested bool             // a requested repair includes the bucket
+	thorough  bool             // repair leaves even if they keep changing
 
-	timestamp   uint64 // Repairer.Timestamp at the start
-	follower    bool   // another replica leads the bucket; see Repairer.NeedsComparison
-	onlyRoots   bool   // run no session; see roleObserver
-	requested   bool   // a requested repair includes the bucket
-	thorough    bool   // repair leaves even if they keep changing
-	skipReason  reason // set if complete is false
-	skipMessage string
+	// These fields describe the replicas that take part, and their roots.
+	peers           []kv.NodeID // the replicas that responded
+	rootsDiffer     bool        // one of peers has another root digest than this node
+	depth           int         // of the shallowest tree
+	maxRecords      int64       // the highest record count of any replica
+	complete        bool        // every replica took part
+	missedReachable bool        // a reachable replica took no part
+	skipReason      reason      // set if complete is false
+	skipMessage     string
+
 	// The session's result. provedEqual means that it found no difference after all. onlyBusy means
 	// that all differing leaves were being written to, and were repaired.
 	provedEqual, onlyBusy       bool
 	err                         error
 	sent, rounds, failed, bytes int64 // see session.totals
+	differingKeys               int64 // a skipped leaf counts as one key
 }
 
 // runPass compares and repairs the buckets that this node leads, or only those in a requested repair. Unless
@@ -169,16 +172,9 @@ func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []co
 }
 
 func (r *Repairer) newComparison(b kv.Bucket, route *topology.Route) comparison {
-	timestamp := r.currentTimestamp()
+	timestamp := r.Timestamp()
 	t := r.Replica.Trees.TreeInfo(b)
 	return comparison{
 		bucket: b, route: route, complete: true, local: t, depth: t.Depth, maxRecords: t.Records, timestamp: timestamp,
 	}
-}
-
-func (r *Repairer) currentTimestamp() uint64 {
-	if r.Timestamp == nil {
-		return 0
-	}
-	return r.Timestamp()
 }

@@ -29,7 +29,7 @@ type Repairer struct {
 	// OnBucketEqual is called when a comparison finds all reachable replicas equal. It is not called if one
 	// of them takes no part, as during a rebuild of its Merkle tree. The next pass then retries. The timestamp is
 	// the value of Timestamp when the comparison started, and all is true if every replica took
-	// part. Both functions may be nil.
+	// part. OnBucketEqual may be nil.
 	// Timestamp is a logical time. It changes when the replicas must be compared again, as after a failover.
 	OnBucketEqual func(b kv.Bucket, at kv.Epoch, timestamp uint64, all bool)
 	Timestamp     func() uint64

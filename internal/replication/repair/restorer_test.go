@@ -444,7 +444,10 @@ func TestScrubFindsCorruptionAtLimitedRate(t *testing.T) {
 		}
 		h.RebuildTrees(t)
 		h.corruptKeys("key7", "key300")
-		s := &scrub.Scrubber{Replica: n.Local, OnError: func(b kv.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
+		s := &scrub.Scrubber{
+			Replica: n.Local, Position: noPosition{},
+			OnError: func(b kv.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) },
+		}
 		start := time.Now()
 		for b := range kv.Bucket(16) {
 			if err := s.Scrub(t.Context(), b, 0); err != nil {
@@ -661,3 +664,9 @@ func TestScannedCorruptionIsRestoredWithoutReads(t *testing.T) {
 		}
 	})
 }
+
+// noPosition is a scrub.PositionFile that stays empty.
+type noPosition struct{}
+
+func (noPosition) Load() ([]byte, error) { return nil, nil }
+func (noPosition) Save([]byte) error     { return nil }

@@ -42,7 +42,7 @@ func newRepairers(t *testing.T, peerCount int) func() *Repairer {
 	local := replica.New(engine, 1, func() *topology.View { return &top.View })
 	return func() *Repairer {
 		client := &bucketrpc.Client{Self: 1, Replica: local, Topology: func() *topology.Topology { return &top }}
-		r := &Repairer{Client: client, Now: func() int64 { return 1 }}
+		r := &Repairer{Client: client, Now: func() int64 { return 1 }, Timestamp: func() uint64 { return 0 }}
 		r.init()
 		return r
 	}

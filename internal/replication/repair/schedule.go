@@ -35,7 +35,7 @@ type passSchedule struct {
 // advanceSchedule is called on each tick. It reports whether a pass is due, and whether replicas
 // are likely to differ.
 func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
-	s, timestamp := &r.schedule, r.currentTimestamp()
+	s, timestamp := &r.schedule, r.Timestamp()
 	reachable := slices.DeleteFunc(r.listPeers(top), func(id kv.NodeID) bool { return !r.Peers.Load().Responds(id) })
 	if top.Epoch != s.epoch || timestamp != s.timestamp || !slices.Equal(reachable, s.reachable) {
 		s.epoch = top.Epoch

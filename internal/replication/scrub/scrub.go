@@ -27,7 +27,7 @@ type Scrubber struct {
 	Replica *replica.Local
 	// Hints, if set, returns the hint store, or nil while that is closed.
 	Hints func() *replica.Hints
-	// Position stores the next bucket, so that a pass continues after a restart. It may be nil.
+	// Position stores the next bucket, so that a pass continues after a restart. Only Run uses it.
 	Position PositionFile
 	// OnError is called when the scrub of a bucket fails, or its position cannot be saved.
 	OnError func(kv.Bucket, error)
@@ -127,9 +127,6 @@ func (s *Scrubber) Run(ctx context.Context) {
 // loadPosition returns the bucket at which the last run stopped. A missing or corrupt file only
 // restarts the pass.
 func (s *Scrubber) loadPosition() int {
-	if s.Position == nil {
-		return 0
-	}
 	text, err := s.Position.Load()
 	if err != nil {
 		return 0
@@ -142,9 +139,6 @@ func (s *Scrubber) loadPosition() int {
 }
 
 func (s *Scrubber) savePosition(b int) {
-	if s.Position == nil {
-		return
-	}
 	if err := s.Position.Save(fmt.Appendln(nil, b)); err != nil {
 		s.OnError(kv.Bucket(b), fmt.Errorf("save the position of the scrub: %w", err))
 	}

@@ -87,9 +87,10 @@ func withScrubber(t *testing.T, test func(*testing.T, *fixture)) {
 		f := &fixture{main: &scriptedEngine{Engine: engine}, hints: &scriptedEngine{Engine: engine}}
 		f.hintStore = replica.NewHints(f.hints, 1, view, 1<<20)
 		f.Scrubber = &Scrubber{
-			Replica: replica.New(f.main, 1, view),
-			Retries: new(retries.Tracker),
-			OnError: func(_ kv.Bucket, err error) { f.errs = append(f.errs, err) },
+			Position: new(memoryFile),
+			Replica:  replica.New(f.main, 1, view),
+			Retries:  new(retries.Tracker),
+			OnError:  func(_ kv.Bucket, err error) { f.errs = append(f.errs, err) },
 		}
 		test(t, f)
 	})

@@ -2,7 +2,6 @@ package throttle
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,10 +31,8 @@ type Pacer struct {
 	// service of the reads that gateways run. The Pacer only reads them.
 	Latencies, GatewayReads *latency.Recorder
 
-	sawClientRead atomic.Bool // since the last sample
-
-	clientMu     sync.Mutex
-	lastClientAt time.Time // guarded by clientMu
+	sawClientRead atomic.Bool               // since the last sample
+	lastClientAt  atomic.Pointer[time.Time] // nil until there is a client
 }
 
 const (
@@ -115,9 +112,8 @@ func (p *Pacer) ReportedRatios() Ratios {
 // HasClients reports whether this node had clients within idleAfter, whether or not a copy was
 // running.
 func (p *Pacer) HasClients() bool {
-	p.clientMu.Lock()
-	defer p.clientMu.Unlock()
-	return !p.lastClientAt.IsZero() && time.Since(p.lastClientAt) < idleAfter
+	at := p.lastClientAt.Load()
+	return at != nil && time.Since(*at) < idleAfter
 }
 
 // RecordClientRead records a read that a gateway sent to this node's replica.
@@ -185,9 +181,7 @@ func (p *Pacer) applySample(s *sample, receivers Ratios) float64 {
 	hasClients := p.adjustRate(s)
 	sawClientRead := p.sawClientRead.Swap(false)
 	if hasClients || sawClientRead {
-		p.clientMu.Lock()
-		p.lastClientAt = time.Now()
-		p.clientMu.Unlock()
+		p.lastClientAt.Store(new(time.Now()))
 	}
 	return ordinary + rebuild
 }

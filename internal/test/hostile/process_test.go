@@ -173,7 +173,7 @@ func (p *process) startReplication() {
 		EnsureReplicated: p.strong.EnsureReplicated,
 		Log:              discardLog,
 	}
-	p.repairer = &repair.Repairer{Client: client, Now: p.now}
+	p.repairer = &repair.Repairer{Client: client, Now: p.now, Timestamp: func() uint64 { return 0 }}
 	p.migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.local, p}}
 	if p.eventual != nil {
 		client.EnsureReplicated = p.eventual.EnsureReplicated
