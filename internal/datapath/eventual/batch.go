@@ -20,6 +20,15 @@ const (
 	maxPooledBuffer = 64 << 10
 )
 
+// purpose is the reason for which a batch runs.
+type purpose uint8
+
+const (
+	forClient       purpose = iota
+	forRepair               // EnsureReplicated: merge the replicas' records and apply no operation
+	forPrefixDelete         // DeleteEverywhere: read and wait for every replica
+)
+
 // batch is the coordinator's state for one kv.Batch. Batches are pooled.
 //
 // Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes. Responses
@@ -36,9 +45,8 @@ type batch struct {
 	pendingNodes []pendingNode // The nodes that owe a response to a fetch
 	budget       coordinator.Budget
 
-	repairOnly  bool // EnsureReplicated: merge the replicas' records and apply no operation
-	allReplicas bool // DeleteEverywhere: read and wait for every replica
-	isStarting  bool // This node has just started, so a replica that appears down may only lack a connection
+	purpose    purpose
+	isStarting bool // This node has just started, so a replica that appears down may only lack a connection
 
 	wake       wait.Signal // Notified when a request joins completed
 	timer      *time.Timer
@@ -170,8 +178,7 @@ func (bt *batch) returnToPool() {
 	}
 	bt.client = nil
 	bt.top = nil
-	bt.repairOnly = false
-	bt.allReplicas = false
+	bt.purpose = forClient
 	bt.isStarting = false
 	bt.coord.batches.Put(bt)
 }
@@ -202,7 +209,7 @@ func (bt *batch) runOps(ops []kv.Op, results []kv.Result) {
 	// Wait for the write quorums, then send hints in place of the replicas that did not confirm.
 	done := func() bool { return !slices.ContainsFunc(states, (*opState).shouldWait) }
 	timeout := bt.coord.peerTimeout() + replica.TransferTime(valueBytes, bt.coord.farthestRoundTrip())
-	if bt.allReplicas {
+	if bt.purpose == forPrefixDelete {
 		timeout = max(timeout, bt.coord.cfg.Timeout/2)
 	}
 	bt.awaitMerges(states, timeout, done)

@@ -113,7 +113,7 @@ func (c *Coordinator) NeedsComparison(b kv.Bucket) bool {
 // canSkipFetch reports whether the local record is enough for the operation.
 // Otherwise the operation first fetches the key's record from the other nodes.
 func (o *opState) canSkipFetch() bool {
-	return !o.batch.repairOnly && o.readQuorum <= 1 && o.trustsLocalRecord
+	return o.batch.purpose != forRepair && o.readQuorum <= 1 && o.trustsLocalRecord
 }
 
 // canTrustLocalRecord reports whether this replica counts as up to date for the key. For a local

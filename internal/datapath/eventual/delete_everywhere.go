@@ -28,7 +28,7 @@ func (c *Coordinator) DeleteEverywhere(keys [][]byte) (deleted int64, err error)
 	}
 	bt.self = self
 	bt.now = c.cfg.Now()
-	bt.allReplicas = true
+	bt.purpose = forPrefixDelete
 	c.observeOrder(bt.top)
 	for chunk := range slices.Chunk(keys, maxConcurrentOps) {
 		bt.client = &kv.Batch{Results: make([]kv.Result, len(chunk))}

@@ -23,8 +23,8 @@
 //   - Local keys are those of a local namespace ([topology.NamespaceSettings]). Each zone has a coordinator for them.
 //   - A preferred replica is one that routers choose before this node as the key's coordinator.
 //   - coordinator_order.go describes the transition that follows a change in the order of coordinators.
-//   - An [opState] is the state of one operation. With allReplicas, a prefix delete reads and waits for every
-//     replica. With repairOnly, the operation only merges the replicas' records.
+//   - An [opState] is the state of one operation. A prefix delete reads and waits for every
+//     replica. Repair only merges the replicas' records.
 //   - A bucket is verified if repair has found its reachable replicas identical since the last possible failover
 //     (peer_watch.go).
 //

@@ -16,7 +16,7 @@ import (
 
 // fetchFromPeers requests the key's record from the live replicas and fallback nodes. It reports
 // whether any response is outstanding.
-// It skips slow replicas, unless failed fetches leave too few others (slow_replicas.go). A repairOnly batch merges
+// It skips slow replicas, unless failed fetches leave too few others (slow_replicas.go). A batch for repair merges
 // the replicas' records and applies no operation.
 func (bt *batch) fetchFromPeers(o *opState) bool {
 	c := bt.coord
@@ -25,12 +25,12 @@ func (bt *batch) fetchFromPeers(o *opState) bool {
 	for _, id := range o.route.Members {
 		if o.shouldFetchFrom(id) {
 			bt.sendFetch(o, id)
-		} else if c.isLivePeer(id) && !bt.repairOnly {
+		} else if c.isLivePeer(id) && bt.purpose != forRepair {
 			o.skipped = append(o.skipped, id)
 		}
 	}
 	o.fetchSkippedIfNeeded() // A fetch can fail before the loop reaches the slow replica
-	if !bt.repairOnly {
+	if bt.purpose != forRepair {
 		for _, id := range bt.top.Fallbacks(o.bucket, numFallbacks, c.isFastPeer) {
 			bt.sendFetch(o, id)
 		}

@@ -71,7 +71,7 @@ func (o *opState) applyLocally() {
 		return // Nothing was written, though the call may still wait for the old record's fsync
 	}
 	o.publishResult()
-	isFetchingRead := o.fetched && o.op.Kind == kv.Get && !bt.repairOnly
+	isFetchingRead := o.fetched && o.op.Kind == kv.Get && bt.purpose != forRepair
 	if isFetchingRead && len(o.outcome.Record.Versions) > 1 {
 		o.reportConflict(o.visibleSiblings())
 	}
@@ -140,7 +140,7 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 		record = record.WithWatermark(watermark)
 	}
 	env := o.newEnv(&record)
-	if bt.repairOnly {
+	if bt.purpose == forRepair {
 		o.outcome = causal.Outcome{Record: record, Result: kv.Result{Status: kv.OK}}
 	} else if !o.applyOp(&env, &record) {
 		return old, false
@@ -150,7 +150,7 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 	// The corrupt record may be the newest copy, and its file may still be restored. A read or repair therefore
 	// replaces it only after enough other replicas have responded.
 	if req.args.WasCorrupt && !o.written && !o.isCoveredByPeers() {
-		if bt.repairOnly {
+		if bt.purpose == forRepair {
 			o.err = errOnlyCorruptCopies
 		}
 		return old, false

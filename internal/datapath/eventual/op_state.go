@@ -97,7 +97,7 @@ func (o *opState) resolveRoute() {
 	o.readQuorum, o.writeQuorum = bt.top.QuorumOf(place.Namespace)
 	o.home = bt.top.HomeZone(place.Namespace)
 	o.isLocal = place.IsLocal()
-	o.trustsLocalRecord = !bt.allReplicas && o.canTrustLocalRecord()
+	o.trustsLocalRecord = bt.purpose != forPrefixDelete && o.canTrustLocalRecord()
 	o.localStore = c.cfg.Local
 	if slices.Contains(o.route.Members, c.cfg.Self) {
 		return
@@ -106,7 +106,7 @@ func (o *opState) resolveRoute() {
 	if hints := c.hints.Load(); hints != nil && !bt.top.IsDrained(c.cfg.Self) {
 		o.localStore = hints.Local
 	}
-	if o.localStore == nil || bt.allReplicas || slices.ContainsFunc(o.route.CurrentReplicas(), c.isLivePeer) {
+	if o.localStore == nil || bt.purpose == forPrefixDelete || slices.ContainsFunc(o.route.CurrentReplicas(), c.isLivePeer) {
 		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.ErrNotReplica}
 	}
 }
@@ -162,7 +162,7 @@ func (o *opState) setFinalStatus() {
 		// The read has its result.
 	case o.local == localDurable:
 		// The key is always-writable, so a durable local write succeeds even with fewer than W copies.
-		if !o.batch.repairOnly && o.written && o.countCopies() < o.writeQuorum {
+		if o.batch.purpose != forRepair && o.written && o.countCopies() < o.writeQuorum {
 			c.counters.underReplicated.Add(1)
 		}
 	case o.local == localPending && command.IsReadOnly(o.op):

@@ -38,7 +38,7 @@ func (c *Coordinator) replicateChunk(keys [][]byte) error {
 	bt.client = &b
 	bt.top = c.cfg.Topology()
 	bt.now = c.cfg.Now()
-	bt.repairOnly = true // runOps merges the replicas' records, and does not apply the gets
+	bt.purpose = forRepair // runOps merges the replicas' records, and does not apply the gets
 	b.Results = make([]kv.Result, len(keys))
 	bt.runOps(b.Ops, b.Results)
 	for i := range keys {

@@ -36,9 +36,9 @@ func (o *opState) sendMerge(id kv.NodeID, reason causal.MergeReason, watermark k
 	req.args.Record = o.localReq.args.Record
 	req.args.Reason = reason
 	req.args.Watermark = watermark
-	isLocalCopyEnough := o.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas
+	isLocalCopyEnough := o.writeQuorum <= 1 && bt.purpose == forClient
 	req.args.Relaxed = reason == causal.MergeWrite && isLocalCopyEnough // The receiver may delay its fsync
-	req.Optional = !bt.repairOnly && !o.needsSlowReplicas && o.isOptional(id, o.writeQuorum, 0)
+	req.Optional = bt.purpose != forRepair && !o.needsSlowReplicas && o.isOptional(id, o.writeQuorum, 0)
 	o.pendingMerges++
 	req.isPreferred = o.isPreferred(id)
 	if req.isPreferred {
@@ -88,11 +88,11 @@ func (o *opState) countCopies() int {
 }
 
 // shouldWait reports whether the operation needs a response that is still outstanding.
-// EnsureReplicated (repairOnly) and DeleteEverywhere (allReplicas) wait for every merge. A write waits for W copies,
+// EnsureReplicated and DeleteEverywhere wait for every merge. A write waits for W copies,
 // and also for the preferred replicas. Routers choose those before this node, so one of them may serve the next read
 // from its own copy.
 func (o *opState) shouldWait() bool {
-	if (o.batch.repairOnly || o.batch.allReplicas) && o.pendingMerges > 0 {
+	if o.batch.purpose != forClient && o.pendingMerges > 0 {
 		return true
 	}
 	if o.local == localPending {

@@ -24,11 +24,11 @@ const (
 
 // awaitNewerTopology waits for the topology with which other nodes have fenced the fetches. It reports
 // whether the batch has adopted it, so that the operations must start again. EnsureReplicated
-// (repairOnly) and DeleteEverywhere (allReplicas) do not wait. They return an error if they miss a required
+// and DeleteEverywhere do not wait. They return an error if they miss a required
 // replica, so their callers can retry.
 func (bt *batch) awaitNewerTopology(states []*opState) bool {
 	sawNewerEpoch := func(o *opState) bool { return o.newerEpoch != 0 }
-	if bt.repairOnly || bt.allReplicas || !slices.ContainsFunc(states, sawNewerEpoch) {
+	if bt.purpose != forClient || !slices.ContainsFunc(states, sawNewerEpoch) {
 		return false
 	}
 	deadline := time.Now().Add(bt.coord.peerTimeout())

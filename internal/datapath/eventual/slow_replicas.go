@@ -28,11 +28,11 @@ func (c *Coordinator) coordinates(top *topology.View, zone string, route *topolo
 // The members in failed supply no copy.
 func (o *opState) isOptional(id kv.NodeID, copies int, failed quorum.Mask) bool {
 	view := o.batch.coord.cfg.Peers.Load()
-	if !view.IsSlow(id) || o.batch.allReplicas {
+	if !view.IsSlow(id) || o.batch.purpose == forPrefixDelete {
 		return false
 	}
 	// Repair must reach a slow replica, and a migration its new replicas.
-	if o.batch.repairOnly && (!o.route.Migrating || !slices.Contains(o.route.CurrentReplicas(), id)) {
+	if o.batch.purpose == forRepair && (!o.route.Migrating || !slices.Contains(o.route.CurrentReplicas(), id)) {
 		return false
 	}
 	i := slices.Index(o.route.Members, id) // A fallback node gets a hint only if copies are missing

@@ -81,7 +81,7 @@ func (bt *batch) waitForFetches(start time.Time, done func() bool) {
 func (bt *batch) awaitFirstFetches(states []*opState) {
 	start := time.Now()
 	done := func() bool { return !slices.ContainsFunc(states, (*opState).needsFetchResponse) }
-	if bt.allReplicas { // In DeleteEverywhere, no other node can stand in for a slow replica
+	if bt.purpose == forPrefixDelete { // In DeleteEverywhere, no other node can stand in for a slow replica
 		bt.waitUntil(bt.coord.cfg.Timeout, done)
 	}
 	bt.waitForFetches(start, done)
@@ -109,7 +109,7 @@ func (bt *batch) awaitFetches(o *opState) {
 // key needs only R replicas, including this one, if its record here is up to date (canTrustLocalRecord).
 // Any other key needs every response, and so does a repair.
 func (o *opState) needsFetchResponse() bool {
-	if o.pendingFetches == 0 || !o.isLocal || !o.trustsLocalRecord || o.batch.repairOnly {
+	if o.pendingFetches == 0 || !o.isLocal || !o.trustsLocalRecord || o.batch.purpose == forRepair {
 		return o.pendingFetches > 0
 	}
 	replicas := 1

@@ -103,7 +103,8 @@ func (p *sampler) pickVictims(s *search, wanted int64) (victims []candidate, exh
 	return victims, exhausted, err
 }
 
-// rankNextSample advances the scan, and fills p.victims if it has a sample.
+// rankNextSample advances the scan, and fills p.victims if it has a sample. The sample comes from the key set once a
+// cycle has filled it, from the incomplete set if writes are waiting, and otherwise from the scan.
 func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	if len(s.buckets) == 0 {
 		return true, nil
