@@ -102,7 +102,7 @@ func TestLongPollWaitsForChange(t *testing.T) {
 		c.withLock(func() { c.epoch = 2 })
 		s.NotifyChange()
 		synctest.Wait()
-		if pending.text != `{"since":2}` || time.Since(start) != 20*time.Second {
+		if !strings.HasPrefix(pending.text, `{"since":2,"clock":`) || time.Since(start) != 20*time.Second {
 			t.Errorf("after %v: %q", time.Since(start), pending.text)
 		}
 		c.withLock(func() { c.addrs = map[string]string{"a": "2"} })
@@ -115,7 +115,7 @@ func TestLongPollWaitsForChange(t *testing.T) {
 		same.AddrsDigest = digestAddrs(c.addrs)
 		pending = sendRequest(t, s, same)
 		synctest.Sleep(maxPollWait + 2*checkInterval)
-		if pending.text != "{}" || len(s.waiting) != 0 {
+		if !strings.HasPrefix(pending.text, `{"clock":`) || len(s.waiting) != 0 {
 			t.Errorf("after maxPollWait: response %q, %d polls pending", pending.text, len(s.waiting))
 		}
 	})
