@@ -129,7 +129,8 @@ func TestLongPollReportsShutdown(t *testing.T) {
 		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
 		pending := sendRequest(t, s, same)
 		s.AnnounceShutdown()
-		if late := sendRequest(t, s, same); pending.text != `{"leaves":42,`+startClock+`}` || late.text != pending.text {
+		late := sendRequest(t, s, same)
+		if pending.text != `{"leaves":42,`+startClock+`}` || late.text != pending.text {
 			t.Errorf("%q, and later %q", pending.text, late.text)
 		}
 	})

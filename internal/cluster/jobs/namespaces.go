@@ -280,7 +280,8 @@ func (o *Operator) commitModeChange(
 // cancelModeChange restores the namespace's previous mode. If this fails, the controller does so
 // after the deadline.
 func (o *Operator) cancelModeChange(ctx context.Context, started *topology.Topology) error {
-	_, err := o.cfg.Managers.ChangeTopology(context.WithoutCancel(ctx), func(t *topology.Topology) (topology.Topology, error) {
+	ctx = context.WithoutCancel(ctx)
+	_, err := o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.ChangingNamespace() == nil || t.ModeEpoch != started.ModeEpoch {
 			return topology.Topology{}, topology.ErrNoChange
 		}

@@ -106,7 +106,8 @@ func (o *opState) resolveRoute() {
 	if hints := c.hints.Load(); hints != nil && !bt.top.IsDrained(c.cfg.Self) {
 		o.localStore = hints.Local
 	}
-	if o.localStore == nil || bt.purpose == forPrefixDelete || slices.ContainsFunc(o.route.CurrentReplicas(), c.isLivePeer) {
+	if o.localStore == nil || bt.purpose == forPrefixDelete ||
+		slices.ContainsFunc(o.route.CurrentReplicas(), c.isLivePeer) {
 		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.ErrNotReplica}
 	}
 }

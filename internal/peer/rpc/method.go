@@ -48,7 +48,9 @@ func (m Method[Req, Resp]) Handle(e *Endpoint, f func(from kv.NodeID, req Req) (
 // The endpoint rejects further requests from other nodes at once.
 func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from kv.NodeID, req Req) (Resp, error)) {
 	m.Handle(e, f)
-	e.pools = append(e.pools, pool{prefix: []byte(`{"` + m + `":`), handler: peer.NewUnqueuedHandler(limit, e.dispatch)})
+	e.pools = append(e.pools, pool{
+		prefix: []byte(`{"` + m + `":`), handler: peer.NewUnqueuedHandler(limit, e.dispatch),
+	})
 }
 
 // Call sends a request to a node and waits for the response. If the node is this one, Call runs

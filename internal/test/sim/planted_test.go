@@ -259,8 +259,8 @@ var plantedBugs = []plantedBug{
 	}, degraded("backlog")},
 	{"a listing skips a slow replica while another starts", 20, []edit{{
 		"internal/query/listing/quorum_call.go",
-		"	if !p.needsAll {\n",
-		"	if PLANTED {\n		untried &^= view.Replicas(p.route).Slow\n	}\n	if !p.needsAll {\n",
+		"	if !bl.needsAll {\n",
+		"	if PLANTED {\n		untried &^= view.Replicas(bl.route).Slow\n	}\n	if !bl.needsAll {\n",
 	}}, degraded("restarts")},
 	{"a round does not wait for the permit of a slow replica that it needs", 20, []edit{{
 		"internal/core/nodestate/roles.go",
