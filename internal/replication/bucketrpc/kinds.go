@@ -26,7 +26,7 @@ const (
 	MsgTransfer
 	MsgMinBallot
 	MsgPending
-	MsgSummary
+	_ // a comparison of roots; a sender of 0.9.0 falls back to an ordinary transfer
 	MsgTransferCompressed
 	MsgWatermark // sent only if there are always-writable keys
 	MsgListKeys

@@ -50,8 +50,6 @@ type transferTask struct {
 	bucket     kv.Bucket
 	startEpoch kv.Epoch // identifies the migration
 	rank       int      // see rankAsSender
-	// needsOnlyBounds means that the joining replicas already have the records.
-	needsOnlyBounds bool
 }
 
 // runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
@@ -87,7 +85,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 		top = m.Topology()
 		ready := m.skipPendingElsewhere(ctx, &top.View, others)
 		pending = len(ready) < len(others)
-		others = m.skipUpToDate(ctx, &top.View, ready)
+		others = ready
 	}
 	m.startTransfers(ctx, others)
 	return pending
@@ -188,11 +186,8 @@ func (m *Migrator) releaseSlot(b kv.Bucket) {
 func (m *Migrator) attemptTransfer(ctx context.Context, task transferTask) {
 	b, startEpoch := task.bucket, task.startEpoch
 	send := m.transferBucket
-	switch {
-	case m.testTransfer != nil:
+	if m.testTransfer != nil {
 		send = m.testTransfer
-	case task.needsOnlyBounds:
-		send = m.transferBounds
 	}
 	bytes, err := send(ctx, b, startEpoch)
 	if !errors.Is(err, errStopped) {
