@@ -87,10 +87,6 @@ func (s *fakeCluster) handleRequest(r *bufio.Reader, w io.Writer) bool {
 		_, err = io.WriteString(w, "ERROR\r\n")
 		return err == nil
 	}
-	if strings.HasPrefix(line, "mg ") { // Every key differs from its record
-		_, err = io.WriteString(w, "VA 5 c1 f0 t-1\r\nother\r\n")
-		return err == nil
-	}
 	// Sort the flags, and drop those that do not affect what is stored.
 	words := strings.Fields(line)
 	if len(words) > 3 {

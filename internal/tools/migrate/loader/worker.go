@@ -1,9 +1,11 @@
 package loader
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -179,11 +181,7 @@ func (w *worker) sendBatch(b *batch) error {
 // An earlier attempt that ended in doubt may have made it fail.
 func (w *worker) needsComparison(req *request, res *kv.Result) bool {
 	mayHaveReplaced := res.Status == kv.Exists && req.inDoubt && req.op.Kind == kv.Set
-	if w.l.cfg.Compares {
-		return res.Status == kv.NotStored || mayHaveReplaced
-	}
-	// A write of large siblings can take effect although it times out.
-	return res.Status == kv.NotStored && req.inDoubt && req.valueCount > 1
+	return w.l.cfg.Compares && (res.Status == kv.NotStored || mayHaveReplaced)
 }
 
 // mayBeTouched reports whether the write of a merge may have failed only because a client has touched the key.
@@ -201,10 +199,6 @@ func (w *worker) countComparison(req *request, res *kv.Result) error {
 		return nil
 	case res.Err != nil:
 		return w.classifyFailure(req, res.Err)
-	case !w.l.cfg.Compares && (res.Status == kv.Miss || !w.l.isSameAs(req, res)):
-		w.l.recordRejection(req.op.Key,
-			"the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
-		return nil
 	case res.Status == kv.Miss:
 		outcome.Kind = Absent
 	case !w.l.isSameAs(req, res):
@@ -227,6 +221,9 @@ func (w *worker) countResult(req *request, res *kv.Result) error {
 	case req.op.Kind == kv.Delete && (res.Status == kv.OK || res.Status == kv.Miss):
 		outcome.Kind = Removed
 		w.l.report(outcome)
+	case res.Status == kv.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
+		w.l.recordRejection(req.op.Key,
+			"the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
 	case res.Status == kv.OK && req.hasTooManySiblings:
 		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
 	case res.Status == kv.OK, res.Status == kv.NotStored && req.inDoubt: // an earlier attempt may have stored it
@@ -261,6 +258,37 @@ func (w *worker) classifyFailedCondition(req *request, status kv.Status) Outcome
 		return Expired
 	}
 	return Absent
+}
+
+// confirmAttempts is how often a worker tries to read a key whose write has ended in doubt.
+// If all reads fail, the worker counts the record as rejected, so that the operator checks the key.
+const confirmAttempts = 3
+
+// hasAllValues reads a key, and reports whether it has every value of the record. A write of large siblings
+// can take effect although it times out.
+func (w *worker) hasAllValues(req *request) bool {
+	if w.client == nil {
+		return false
+	}
+	for range confirmAttempts {
+		ctx, cancel := context.WithTimeout(w.l.ctx, maxBatchTimeout)
+		read := kv.Batch{
+			Ops: []kv.Op{{Kind: kv.Get, Key: req.op.Key, Siblings: true, Kept: true, NoBump: true}},
+		}
+		w.client.Do(ctx, &read)
+		cancel()
+		if res := &read.Results[0]; res.Err == nil {
+			stored := slices.Concat([]kv.Item{res.Item}, res.Siblings)
+			isMissing := func(want kv.Item) bool {
+				return !slices.ContainsFunc(stored, func(it kv.Item) bool {
+					return bytes.Equal(it.Value, want.Value)
+				})
+			}
+			hasFirstValue := !isMissing(kv.Item{Value: req.op.Value})
+			return len(stored) >= req.valueCount && hasFirstValue && !slices.ContainsFunc(req.op.Beside, isMissing)
+		}
+	}
+	return false
 }
 
 // classifyFailure returns a fatalError, an error that calls for a retry, or nil after it has counted
