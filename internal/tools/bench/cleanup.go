@@ -1,11 +1,17 @@
 package bench
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net"
+	"strconv"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 // A shared server also holds an application's keys. A run on such a server gives its keys a unique
@@ -22,8 +28,8 @@ const (
 
 	// cleanupConns limits the load that the deletes put on one endpoint.
 	cleanupConns = 16
-	// cleanupAttempts lets the deletes survive a lost connection. After this many passes, the remaining keys are left
-	// to expire.
+	// cleanupAttempts lets a burst survive a lost connection. After this many failures, a deleter returns the error
+	// and leaves its remaining keys to expire.
 	cleanupAttempts = 3
 )
 
@@ -51,15 +57,6 @@ func (s keySet) add(id uint64) {
 
 func (s keySet) has(id uint64) bool { return s[id/64].Load()&(1<<(id%64)) != 0 }
 
-func (s keySet) isEmpty() bool {
-	for i := range s {
-		if s[i].Load() != 0 {
-			return false
-		}
-	}
-	return true
-}
-
 // deleteKeys deletes every key that the run tried to set. It does so at each endpoint, because
 // endpoints may be independent servers.
 func (l *Workload) deleteKeys() (firstErr error) {
@@ -73,26 +70,89 @@ func (l *Workload) deleteKeys() (firstErr error) {
 	return firstErr
 }
 
-func (l *Workload) deleteAt(endpoint string) (err error) {
-	cleanup := *l
-	cleanup.Endpoints = []string{endpoint}
-	cleanup.Connections = min(cleanupConns, l.Connections)
-	cleanup.MinValueLen, cleanup.MaxValueLen = 0, 0 // Large values would shorten the bursts
-	for range cleanupAttempts {
-		if err = cleanup.runDeletes(); err == nil {
-			break
-		}
-	}
-	return err
+func (l *Workload) deleteAt(endpoint string) error {
+	conns := uint64(min(cleanupConns, l.Connections))
+	errs := make([]error, conns)
+	wait.ForEachIndex(len(errs), cleanupConns, func(i int) {
+		d := deleter{workload: l, endpoint: endpoint}
+		defer d.close()
+		part, keys := uint64(i), uint64(l.Keys)
+		errs[i] = d.deleteRange(part*keys/conns, (part+1)*keys/conns)
+	})
+	return cmp.Or(errs...)
 }
 
-// runDeletes visits the keys as the preload does, on new connections. It also runs after an interruption.
-func (l *Workload) runDeletes() error {
-	ctx := context.Background()
-	r, err := newRunner(ctx, l)
-	if err != nil {
+// deleter deletes keys over one connection, which it opens on first use.
+type deleter struct {
+	workload *Workload
+	endpoint string
+	conn     net.Conn
+	replies  *bufio.Reader
+}
+
+func (d *deleter) close() {
+	if d.conn != nil {
+		_ = d.conn.Close()
+		d.conn = nil
+	}
+}
+
+// deleteRange deletes the written keys with IDs in [id, end).
+func (d *deleter) deleteRange(id, end uint64) error {
+	l, depth := d.workload, preloadDepth
+	if l.TLS != nil {
+		depth = preloadDepthTLS
+	}
+	digits := len(strconv.Itoa(l.Keys - 1))
+	for id < end {
+		var burst []byte
+		n := 0
+		for ; id < end && n < depth; id++ {
+			if l.written.has(id) {
+				burst = fmt.Appendf(burst, "delete %s%0*d\r\n", l.Prefix, digits, id)
+				n++
+			}
+		}
+		for attempt := 1; n > 0; attempt++ {
+			err := d.sendDeletes(burst, n)
+			if err == nil {
+				break
+			}
+			d.close() // The next attempt uses a new connection
+			if attempt == cleanupAttempts {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// sendDeletes sends a burst of n deletes, and reads their replies.
+func (d *deleter) sendDeletes(burst []byte, n int) error {
+	if d.conn == nil {
+		conn, err := d.workload.dial(context.Background(), d.endpoint, d.workload.Timeout)
+		if err != nil {
+			return err
+		}
+		d.conn, d.replies = conn, bufio.NewReader(conn)
+	}
+	if err := d.conn.SetWriteDeadline(time.Now().Add(d.workload.Timeout)); err != nil {
 		return err
 	}
-	defer r.close()
-	return r.visitKeys(ctx, opDelete)
+	if _, err := d.conn.Write(burst); err != nil {
+		return err
+	}
+	for range n {
+		if err := d.conn.SetReadDeadline(time.Now().Add(d.workload.Timeout)); err != nil {
+			return err
+		}
+		line, err := d.replies.ReadSlice('\n')
+		if err != nil {
+			return err
+		}
+		if reply := string(line); reply != "DELETED\r\n" && reply != "NOT_FOUND\r\n" {
+			return unexpectedReplyError("DELETED", line)
+		}
+	}
+	return nil
 }

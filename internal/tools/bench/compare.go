@@ -155,8 +155,8 @@ func loadServer(ctx context.Context, l *Workload, srv *server, profile func() er
 		return nil, 0, err
 	}
 	defer r.close()
-	if err := r.visitKeys(ctx, opSet); err != nil {
-		return nil, 0, fmt.Errorf("preload: %w", err)
+	if err := r.preloadKeys(ctx); err != nil {
+		return nil, 0, err
 	}
 	if warm := l.WarmUp; warm > 0 { // Run it as a phase of its own, so that the CPU time excludes it
 		measured := l.Duration

@@ -103,8 +103,6 @@ func (r *replyParser) parseLine(k opKind, id uint64, line []byte) (outcome, erro
 		return replyOK, nil
 	case k == opGet && len(line) > 2 && line[0] == 'V' && line[1] == 'A': // VALUE, or VA in the meta protocol
 		return replyIncomplete, r.parseValueHeader(id, line)
-	case k == opDelete && (string(line) == "DELETED" || string(line) == "NOT_FOUND"):
-		return replyOK, nil
 	case k == opGet && (string(line) == "END" || string(line) == "EN"):
 		return replyMiss, nil
 	case isError(line):

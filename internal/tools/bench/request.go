@@ -10,11 +10,10 @@ type opKind uint8
 const (
 	opGet opKind = iota
 	opSet
-	opDelete
-	numOpKinds = opDelete // Counts the kinds that are measured
+	numOpKinds
 )
 
-func (k opKind) String() string { return [...]string{"get", "set", "delete"}[k] }
+func (k opKind) String() string { return [...]string{"get", "set"}[k] }
 
 // requestEncoder builds requests from templates. Only the digits of the key, and the size and value
 // of a set, vary. It is immutable and shared by all sessions.

@@ -30,7 +30,7 @@ func Run(ctx context.Context, l Workload) (*Report, error) {
 		l.isolateKeys() // Adds a key prefix and a TTL, and creates l.written unless the keys are to be kept
 	}
 	report, err := runLoad(ctx, &l)
-	if !l.written.isEmpty() {
+	if l.written != nil {
 		err = errors.Join(err, l.deleteKeys())
 	}
 	return report, err
@@ -43,9 +43,8 @@ func runLoad(ctx context.Context, l *Workload) (*Report, error) {
 	}
 	defer r.close()
 	if l.Preload {
-		// Missing keys would distort the measurement.
-		if err := r.visitKeys(ctx, opSet); err != nil {
-			return nil, fmt.Errorf("preload: %w", err)
+		if err := r.preloadKeys(ctx); err != nil {
+			return nil, err
 		}
 	}
 	return r.measure(ctx)
@@ -157,15 +156,18 @@ func (r *runner) runPhase(ctx context.Context, sched *schedule) error {
 	return errors.Join(errs...)
 }
 
-// visitKeys sets every key once, or deletes every written one. It fails if any request fails.
-func (r *runner) visitKeys(ctx context.Context, kind opKind) error {
-	err := r.runPhase(ctx, &schedule{start: r.clock(), visitsKeys: true, kind: kind})
-	if err := cmp.Or(err, ctx.Err()); err != nil {
-		return err
+// preloadKeys sets every key once. It fails if any set fails, because missing keys would distort
+// the measurement.
+func (r *runner) preloadKeys(ctx context.Context) error {
+	if err := r.runPhase(ctx, &schedule{start: r.clock(), preload: true}); err != nil {
+		return fmt.Errorf("preload: %w", err)
+	}
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("preload: %w", err)
 	}
 	for _, w := range r.workers {
 		for text, n := range w.stats.errors {
-			return fmt.Errorf("%d of %d keys: %s", n, r.workload.Keys, text)
+			return fmt.Errorf("preload: %d of %d keys: %s", n, r.workload.Keys, text)
 		}
 	}
 	return nil

@@ -17,10 +17,7 @@ type schedule struct {
 	measureFrom  int64 // End of the warm-up
 	end          int64 // A closed loop stops sending at this time; 0 for no limit
 	sendDeadline int64 // An open loop abandons unsent requests at this time; 0 for no limit
-
-	// The preload and the cleanup visit the keys in order, each with one request of this kind.
-	visitsKeys bool
-	kind       opKind
+	preload      bool
 
 	// In an open loop, request n is due at start + n/rate.
 	rate                 float64
@@ -36,7 +33,7 @@ func (s *schedule) isOpenLoop() bool { return s.rate > 0 }
 func (s *schedule) dueTime(n int64) int64 { return s.start + int64(float64(n)*(1e9/s.rate)) }
 
 // isMeasured reports whether a closed-loop request sent at now is measured.
-func (s *schedule) isMeasured(now int64) bool { return !s.visitsKeys && now >= s.measureFrom }
+func (s *schedule) isMeasured(now int64) bool { return !s.preload && now >= s.measureFrom }
 
 // hasEnded reports whether sessions must stop sending.
 func (s *schedule) hasEnded(now int64) bool {

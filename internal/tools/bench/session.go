@@ -45,10 +45,10 @@ type session struct {
 	replied      int   // Number of requests in burst that have a reply
 	lastActivity int64 // Time of the last send or receive
 
-	nextArrival         int64  // Number of the next open-loop request
-	nextKeyID, endKeyID uint64 // The key IDs that this session has yet to preload or delete
-	disconnected        bool   // The connection is lost, and no redial has replaced it
-	gotReply            bool   // The current connection has delivered a reply
+	nextArrival             int64  // Number of the next open-loop request
+	preloadNext, preloadEnd uint64 // The key IDs that this session has yet to preload
+	disconnected            bool   // The connection is lost, and no redial has replaced it
+	gotReply                bool   // The current connection has delivered a reply
 }
 
 func newSession(l *Workload, number int, r *requestEncoder, z *zipf, w *worker) *session {
@@ -64,7 +64,7 @@ func newSession(l *Workload, number int, r *requestEncoder, z *zipf, w *worker) 
 func (s *session) startPhase() {
 	n, conns := uint64(s.number), uint64(s.workload.Connections)
 	keys := uint64(s.workload.Keys)
-	s.nextKeyID, s.endKeyID = n*keys/conns, (n+1)*keys/conns
+	s.preloadNext, s.preloadEnd = n*keys/conns, (n+1)*keys/conns
 	s.nextArrival = int64(n)
 	s.resetBurst()
 }
@@ -85,16 +85,13 @@ func (s *session) buildBurst(now int64) bool {
 		return false
 	}
 	switch {
-	case sched.kind == opDelete && len(s.worker.stats.errors) > 0: // End the pass, because failures can be slow
-	case sched.visitsKeys:
+	case sched.preload:
 		depth := min(preloadDepth, max(1, preloadBytes/max(1, s.workload.MaxValueLen)))
 		if s.workload.TLS != nil {
 			depth = min(depth, preloadDepthTLS)
 		}
-		for ; len(s.burst) < depth && s.nextKeyID < s.endKeyID; s.nextKeyID++ {
-			if sched.kind == opSet || s.workload.written.has(s.nextKeyID) {
-				s.addRequest(sched.kind, s.nextKeyID, now, false /* measured */)
-			}
+		for ; len(s.burst) < depth && s.preloadNext < s.preloadEnd; s.preloadNext++ {
+			s.addRequest(opSet, s.preloadNext, now, false /* measured */)
 		}
 	case sched.isOpenLoop():
 		for ; len(s.burst) < s.workload.Pipeline && s.nextArrival < sched.limit; s.nextArrival += int64(s.workload.Connections) {
@@ -119,15 +116,12 @@ func (s *session) buildBurst(now int64) bool {
 }
 
 func (s *session) addRequest(k opKind, id uint64, due int64, measured bool) {
-	switch k {
-	case opSet:
+	if k == opSet {
 		if s.workload.written != nil {
 			s.workload.written.add(id)
 		}
 		s.out = s.appendSet(s.out, id, s.generator.nextSize())
-	case opDelete:
-		s.out = fmt.Appendf(s.out, "delete %s%0*d\r\n", s.workload.Prefix, s.digits, id)
-	default:
+	} else {
 		s.out = s.appendGet(s.out, id)
 	}
 	s.burst = append(s.burst, request{id: id, due: due, kind: k, measured: measured})
