@@ -92,9 +92,10 @@ if the export is incomplete, or has fewer than half of that file's keys.`,
 func (e *exportOptions) run(
 	ctx context.Context, app *command.App, export func(context.Context, io.Writer) error,
 ) error {
-	ctx, interrupted, release := app.WithSignals(ctx)
-	defer release()
 	write := func(w io.Writer) error {
+		// A signal after the export ends the process, which leaves the previous file.
+		ctx, interrupted, release := app.WithSignals(ctx)
+		defer release()
 		err := export(ctx, w)
 		if ctx.Err() != nil {
 			return interrupted("interrupted: the export is incomplete")
