@@ -165,7 +165,8 @@ func (s *shard) recountPartition(p *partition, b kv.Bucket) {
 	p.counts = c
 }
 
-// isPayloadIntact verifies the payload checksum of an intact header.
+// isPayloadIntact verifies the payload checksum of an intact header. It copies the value under the shard's lock, which
+// is acceptable because only the removal of a corrupt record calls it.
 func (s *shard) isPayloadIntact(h *header) bool {
 	_, isIntact := s.appendPayload(nil, h)
 	return isIntact

@@ -3,6 +3,7 @@ package memory
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"slices"
 
 	"unkai/internal/core/kv"
 	"unkai/internal/store"
@@ -351,9 +352,7 @@ func (v *memoryView) appendPayload(dst []byte, h *header) ([]byte, bool) {
 		if len(mem) < l {
 			return dst[:start], false
 		}
-		if start == len(dst) && cap(dst)-start < h.payloadLen {
-			dst = append(make([]byte, 0, start+h.payloadLen), dst...)
-		}
+		dst = slices.Grow(dst, n) // Only the first fragment can make it allocate
 		dst = append(dst, mem[:l]...)
 		n -= l
 	}
