@@ -38,11 +38,9 @@ func seedCount(all, quick int) int {
 	return testenv.Reduce(testenv.BySize(quick, min(all, 3*quick), all), (quick+2)/3)
 }
 
-// faultStride returns the step between injected faults: quick in the gate, half of that in the full tier, and 1 in a
-// long run. Under the race detector it takes a longer, odd step.
-func faultStride(quick int) int64 {
-	return int64(testenv.Reduce(testenv.BySize(quick, (quick+1)/2, 1), 2*quick+1))
-}
+// faultStride returns the step between injected faults: 1 in the full test tier and quick
+// otherwise. Under the race detector it takes a longer, odd step.
+func faultStride(quick int) int64 { return int64(testenv.Reduce(testenv.ByTier(quick, 1), 2*quick+1)) }
 
 // twoStepReuseFS implements ReuseForWrite as a rename and an open. Pebble's in-memory version takes
 // a lock twice, and deadlocks if the file system is cloned in between.
