@@ -95,7 +95,8 @@ type pauseCheck struct {
 // after the buffered requests have run, because only then is it known whether they were a pipeline. There are
 // three kinds of client:
 //
-//   - One that has never pipelined waits as soon as it has a reply to receive.
+//   - One that has never pipelined waits as soon as it has a reply to receive, unless the drain began during this
+//     batch.
 //   - One whose first pipeline has just run may still be sending it, so it needs another check.
 //   - One that was known to pipeline waits only if awaitPause has found a pause.
 func (d *drainState) confirmPause(before pauseCheck, hasReplies bool) bool {

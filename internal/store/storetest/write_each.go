@@ -30,7 +30,7 @@ func WriteEach(e store.Engine, b kv.Bucket, entries []store.Entry, skipped []int
 // multiWrite completes w when all of its entry writes have completed.
 type multiWrite struct {
 	w       *store.Write
-	pending atomic.Int64          // store.Entry writes that have not completed, plus one until WriteEach returns
+	pending atomic.Int64          // Entry writes that have not completed, plus one until WriteEach returns
 	failure atomic.Pointer[error] // Only store.ErrFailed; WriteEach reports other errors as skipped entries
 }
 
