@@ -23,7 +23,8 @@ import (
 
 var errCannotFollowMemcached = command.UsageErrorf(
 	"--follow would lose writes, because memcached's watch does not report incr, decr, touch or flush_all\n" +
-		"stop the writes and import without --follow; for sessions, see docs/reference/IMPORT.md")
+		"stop the writes and import without --follow\n" +
+		"for sessions, see docs/reference/IMPORT.md#migrate-sessions-without-downtime")
 
 func newImportMemcachedCommand(app *command.App) *cobra.Command {
 	var source sourceOptions

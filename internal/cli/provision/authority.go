@@ -47,7 +47,7 @@ func (r *run) openAuthority() (err error) {
 	if err != nil {
 		return err
 	}
-	const advice = "see 'Change the CA' in docs/reference/ACCESS.md"
+	const advice = "see docs/reference/ACCESS.md#change-the-ca"
 	caExpires := r.ca.cert.NotAfter
 	if !caExpires.After(r.Now) {
 		return fmt.Errorf("%s expired on %s: %s", r.pathOf(caCertFile), caExpires.Format(time.DateOnly), advice)

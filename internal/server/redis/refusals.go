@@ -50,9 +50,9 @@ var refusals = []refusal{
 		rediscmd.MissingInScript(""), "missing_in_script",
 		"change the script; docs/reference/REDIS-PROTOCOL.md lists what scripts cannot use",
 	},
-	{stopScript, "script_limit", "see the script limits in docs/reference/REDIS-PROTOCOL.md"},
+	{stopScript, "script_limit", "see docs/reference/REDIS-PROTOCOL.md#script-limits"},
 	{rediscmd.Unsupported(frontend.ErrNoCache.Error()), frontend.ReasonNoCache, frontend.FlushRemedy},
-	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/reference/REDIS-PROTOCOL.md"},
+	{rediscmd.Unsupported(""), "limit", "see docs/reference/REDIS-PROTOCOL.md#differences-from-redis"},
 }
 
 // recordRefusal reports an error reply to the operator if Redis would have served the request. It also gives such a
