@@ -26,6 +26,10 @@ var (
 	dottedNumber = regexp.MustCompile(`\d+(?:\.\d+)+`)
 	// docsPath matches a page in the repository or in an installed package.
 	docsPath = regexp.MustCompile(`(?:\bdocs|/usr/share/doc/unkai)/([\w/-]+\.md(?:#[\w-]+)?)`)
+	pageName = regexp.MustCompile(`[A-Z-]+\.md\b`)
+
+	// sourceFiles matches the files whose messages and comments may refer to the manual.
+	sourceFiles = []string{"*.go", "*.rb", "*.html", "*.js", "*.yaml", "*.yml", "monitoring/*", "packaging/*", ".ci/*"}
 )
 
 func TestDocsLinksResolve(t *testing.T) {
@@ -40,10 +44,31 @@ func TestDocsLinksResolve(t *testing.T) {
 }
 
 func TestDocsPathsInSourcesExist(t *testing.T) {
-	for _, name := range listFiles(t, "*.go", "*.rb", "*.html", "*.js", "monitoring/*", "packaging/*", ".ci/*") {
+	references := 0
+	for _, name := range listFiles(t, sourceFiles...) {
 		for _, match := range docsPath.FindAllStringSubmatch(readText(t, name), -1) {
+			references++
 			if err := checkLink(t, ".", "docs/"+match[1]); err != nil {
 				t.Errorf("%s: broken reference %s: %v", name, match[0], err)
+			}
+		}
+	}
+	if references == 0 {
+		t.Error("found no reference to the manual")
+	}
+}
+
+// TestDocsPathsInSourcesExist would miss a page without its directory, or a path that is split between two strings.
+// Only the pages in the repository's root need no directory.
+func TestSourcesNamePagesByPath(t *testing.T) {
+	for _, name := range listFiles(t, sourceFiles...) {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		unchecked := docsPath.ReplaceAllString(readText(t, name), "")
+		for _, page := range pageName.FindAllString(unchecked, -1) {
+			if _, err := fs.Stat(repository, page); err != nil {
+				t.Errorf("%s: write the whole path of %s in one string, starting with docs/", name, page)
 			}
 		}
 	}
