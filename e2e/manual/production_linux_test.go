@@ -136,9 +136,21 @@ func TestProductionGuide(t *testing.T) {
 		s.run(t, readShellBlocks(t, "BACKUP.md", "## Restore a backup")[0])
 		s.expect(t, redis+"get cart:2", "pears")
 	})
+	// These steps follow the backup, which expects an exact number of keys.
+	t.Run("inspect and rebalance", s.testInspection)
+	t.Run("connect with pymemcache", s.testPythonClient)
+	t.Run("remove a gateway", func(t *testing.T) {
+		s.run(t, "ssh root@app1 systemctl stop unkai-gateway")
+		remove := readShellBlocks(t, "CONNECTING.md", "### Stop or remove a gateway")[0]
+		s.await(t, strings.ReplaceAll(remove, "app7", "app1"), "removed ")
+		s.run(t, "ssh root@app1 systemctl start unkai-gateway")
+		s.await(t, redis+"get cart:1", "apples")
+	})
+	t.Run("recover from a lost password", s.testLostPassword)
 	if !testenv.IsThorough() {
 		return
 	}
+	t.Run("configure Prometheus by hand", s.testPrometheusByHand)
 	s.runUnderLoad(t, "change the CA", redis, func(t *testing.T) {
 		for _, step := range readShellBlocks(t, "reference/ACCESS.md", "## Change the CA") {
 			s.run(t, step+`unkai init ~/cluster
@@ -152,6 +164,36 @@ func TestProductionGuide(t *testing.T) {
 	})
 }
 
+// testInspection runs the commands that docs/TROUBLESHOOTING.md mentions in its text.
+func (s *site) testInspection(t *testing.T) {
+	s.expect(t, "unkai top", "db4")
+	s.expect(t, "unkai nodes --verbose", "db4")
+	s.run(t, "unkai rebalance --yes --wait")
+}
+
+func (s *site) testPythonClient(t *testing.T) {
+	if err := exec.Command("/usr/bin/python3", "-c", "import pymemcache").Run(); err != nil {
+		testenv.SkipOrFailInCI(t, "the Debian package python3-pymemcache is missing: %v", err)
+	}
+	program := readBlocks(t, "CONNECTING.md", "## memcached clients", "python")[0]
+	s.expect(t, "ssh root@app1 /usr/bin/python3 - <<'END'\n"+program+"END", "b'hello'")
+}
+
+func (s *site) testLostPassword(t *testing.T) {
+	s.run(t, "rm ~/cluster/admin.login")
+	s.run(t, readShellBlocks(t, "SECURITY.md", "### Recover from a lost password")[0])
+	s.await(t, "unkai status", "healthy: 3 nodes")
+}
+
+// testPrometheusByHand waits for a whole scrape interval, which is too long for the quick tier.
+func (s *site) testPrometheusByHand(t *testing.T) {
+	config := readBlocks(t, "TROUBLESHOOTING.md", "## Set up Prometheus", "yaml")[0]
+	s.run(t, "cat >prometheus.yml <<'END'\n"+config+"END")
+	s.run(t, "scp prometheus.yml $SOURCE/monitoring/alerts.yml root@mon:/etc/prometheus/")
+	s.run(t, "ssh root@mon systemctl restart prometheus")
+	s.awaitTargets(t, "db1:11090", "db2:11090", "db4:11090", s.ipOf("app1")+":11091")
+}
+
 // awaitCertificate waits until an address presents a certificate of the cluster's directory.
 func (s *site) awaitCertificate(t *testing.T, file, address string) {
 	t.Helper()
@@ -160,7 +202,13 @@ func (s *site) awaitCertificate(t *testing.T, file, address string) {
 }
 
 // readShellBlocks returns the sh blocks of the section of a page that starts with heading.
-func readShellBlocks(t *testing.T, page, heading string) (blocks []string) {
+func readShellBlocks(t *testing.T, page, heading string) []string {
+	t.Helper()
+	return readBlocks(t, page, heading, "sh")
+}
+
+// readBlocks returns the code blocks in one language of the section of a page that starts with heading.
+func readBlocks(t *testing.T, page, heading, language string) (blocks []string) {
 	t.Helper()
 	text, err := os.ReadFile(harness.RepoPath("docs/" + page))
 	if err != nil {
@@ -169,11 +217,12 @@ func readShellBlocks(t *testing.T, page, heading string) (blocks []string) {
 	_, section, _ := strings.Cut("\n"+string(text), "\n"+heading)
 	level, _, _ := strings.Cut(heading, " ")
 	section, _, _ = strings.Cut(section, "\n"+level+" ")
-	for _, match := range regexp.MustCompile("(?s)```sh\n(.*?) *```").FindAllStringSubmatch(section, -1) {
+	fenced := regexp.MustCompile("(?s)```" + language + "\n(.*?) *```")
+	for _, match := range fenced.FindAllStringSubmatch(section, -1) {
 		blocks = append(blocks, match[1])
 	}
 	if len(blocks) == 0 {
-		t.Fatalf("%s has no commands under %q", page, heading)
+		t.Fatalf("%s has no %s block under %q", page, language, heading)
 	}
 	return blocks
 }
