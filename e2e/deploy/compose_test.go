@@ -52,4 +52,13 @@ func TestCompose(t *testing.T) {
 			awaitHealthy(t)
 		})
 	})
+	// This step comes last, because Compose would not build an image that already exists.
+	runStep(t, "without Compose", func(t *testing.T) {
+		run(t, compose+"down")
+		run(t, `cd "$REPO"; docker build -f packaging/Containerfile -t unkai .`)
+		run(t, "docker run -d --name unkai -v unkai:/data -p 127.0.0.1:11211:11211 unkai")
+		awaitOutput(t, "docker exec unkai unkai health", "ready")
+		expectOutput(t, "docker exec unkai unkai user add app | cut -d : -f 1", "app")
+		run(t, "docker rm -f unkai")
+	})
 }

@@ -37,6 +37,7 @@ func TestKubernetes(t *testing.T) {
 	runStep(t, "first start", d.testFirstStart)
 	runStep(t, "rolling update", d.withoutFailures(testRollingUpdate))
 	runStep(t, "gateway rollout", d.testGatewayRollout)
+	runStep(t, "login", d.testLogin)
 	runStep(t, "eviction", d.withoutFailures(testEviction))
 	runStep(t, "update while a pod is down", d.withoutFailures(testUpdateWhilePodIsDown))
 	runStep(t, "broken update", d.withoutFailures(testBrokenUpdate))
@@ -135,6 +136,13 @@ func (d *deployment) testGatewayRollout(t *testing.T) {
 	expectOutput(t, "redis-cli -h "+strings.TrimSuffix(d.gateway, ":11211")+" set greeting hello", "OK")
 }
 
+// The test's gateways also serve anonymous clients, so only the reply to AUTH shows that a login works.
+func (d *deployment) testLogin(t *testing.T) {
+	login := run(t, unkai+"user add app")
+	host := strings.TrimSuffix(d.gateway, ":11211")
+	awaitOutput(t, "redis-cli -h "+host+" auth "+login+" | grep -x OK", "OK")
+}
+
 func expectClosedPort(t *testing.T, address string) {
 	t.Helper()
 	expectFailure(t, "curl -v -m 5 http://"+address, "Connection refused")
@@ -185,9 +193,12 @@ func testLostVolume(t *testing.T) {
 	expectFailure(t, evictPod("unkai-2"), "disruption budget")
 
 	t.Log(run(t, unkai+"nodes"))
-	run(t, unkai+"replace unkai-1 unkai-1 --disk-lost --yes")
+	// The command runs in the background, so that only the disruption budget delays the eviction.
+	const replace = unkai + "replace unkai-1 unkai-1 --disk-lost --yes --wait"
+	startDaemon(t, "replace", "bash -c '"+replace+"; echo exit code $?'")
 	awaitOutput(t, evictPod("unkai-2"), "Success")
 	awaitCluster(t, 3)
+	awaitOutput(t, "cat replace.log", "exit code 0")
 }
 
 func testScaling(t *testing.T) {

@@ -125,4 +125,23 @@ func TestSystemd(t *testing.T) {
 			systemctl reload unkai`))
 		awaitOutput(t, inContainer("journalctl -o cat -t unkai"), "reloaded the certificate")
 	})
+	runStep(t, "data on another disk", testDataOnAnotherDisk)
+}
+
+// testDataOnAnotherDisk moves the data of the node from "unkai init", as docs/INSTALLING.md describes.
+func testDataOnAnotherDisk(t *testing.T) {
+	const asOperator = " --config /root/cluster/operator.toml"
+	run(t, inContainer("unkai set greeting hello"+asOperator))
+	run(t, inContainer(`systemctl stop unkai
+		install -d -o unkai -g unkai -m 700 /srv/unkai
+		cp -a /var/lib/unkai/. /srv/unkai
+		rm -r /var/lib/unkai
+		sed -i 's,^data = .*,data = "/srv/unkai",' /etc/unkai/node.toml
+		mkdir -p /etc/systemd/system/unkai.service.d
+		printf '[Unit]\nRequiresMountsFor=/srv/unkai\n' >/etc/systemd/system/unkai.service.d/override.conf
+		systemctl daemon-reload
+		systemctl start unkai
+		timeout 120 unkai nodes --wait 1`+asOperator))
+	run(t, showUnit("unkai", "RequiresMountsFor")+" | grep /srv/unkai")
+	expectOutput(t, inContainer("unkai get greeting"+asOperator), "hello")
 }
