@@ -203,7 +203,8 @@ func TestNodeWithoutClientPortsAppearsInReports(t *testing.T) {
 	second := openSmall(t, t.TempDir(), Options{Peer: anyPort, Join: []string{first.PeerAddr()}})
 	must(t, second.Set(t.Context(), newItem("k", "v")))
 	for _, route := range []string{"nodes", "status?confirm", "users", "targets/nodes", "history", "hot", "slow"} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+first.HTTPAddr()+"/v1/"+route, nil)
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+first.HTTPAddr()+"/v1/"+route,
+			nil)
 		must(t, err)
 		req.Close = true
 		resp, err := http.DefaultClient.Do(req)

@@ -32,7 +32,8 @@ func TestRestartSafeFailsUnlessKnownToBeSafe(t *testing.T) {
 		{startRestartNode(t, always, false).address, exitConflict, "does not respond"},
 		{startNode(t).HTTPAddr().String(), exitConflict, `"restart_safe": false`},
 		{serveRoute(t, "/v1/status", http.StatusOK, `{}`), exitFailed, "cannot tell"},
-		{serveRoute(t, "/v1/status", http.StatusOK, `{"state": "serving", "gateway": true}`), exitUsage, "is a gateway"},
+		{serveRoute(t, "/v1/status", http.StatusOK, `{"state": "serving", "gateway": true}`), exitUsage,
+			"is a gateway"},
 	} {
 		checkContains(t, "the output", runExpecting(t, c.code, "status", "--restart-safe", "--json", "--http", c.address), c.want)
 	}

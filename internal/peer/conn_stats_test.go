@@ -32,7 +32,8 @@ func TestConnStats(t *testing.T) {
 			t.Fatalf("%+v", all)
 		}
 		b, c := statsOf(2), statsOf(3)
-		if !a.IsAlive(2) || b.Calls != 3 || b.Connects != 2 || b.InFlight != 0 || b.Rejected != 0 || b.BytesIn == 0 || b.BytesOut == 0 {
+		if !a.IsAlive(2) || b.Calls != 3 || b.Connects != 2 || b.InFlight != 0 || b.Rejected != 0 || b.BytesIn == 0 ||
+			b.BytesOut == 0 {
 			t.Errorf("%+v", b)
 		}
 		if !a.IsAlive(3) || c.Calls != 0 || c.Connects != 1 {

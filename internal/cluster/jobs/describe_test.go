@@ -69,9 +69,11 @@ func TestUnevenShareWarningGivesReason(t *testing.T) {
 		zones  *topology.ToleranceChange
 		reason string
 	}{
-		{topology.KindReplace, &topology.ToleranceChange{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
+		{topology.KindReplace, &topology.ToleranceChange{},
+			"only the old node's buckets move; run 'unkai rebalance' to even out the data"},
 		{topology.KindReplace, nil, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
-		{topology.KindWeigh, &topology.ToleranceChange{}, "replicas must be in different zones, and the zones differ in total weight"},
+		{topology.KindWeigh, &topology.ToleranceChange{},
+			"replicas must be in different zones, and the zones differ in total weight"},
 		{topology.KindWeigh, nil, "some buckets cannot move"},
 	} {
 		p := topology.Plan{Kind: c.kind, Nodes: []topology.NodeChange{share}, Zones: c.zones}

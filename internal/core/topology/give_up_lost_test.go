@@ -20,7 +20,8 @@ func TestGiveUpLostRestoresAvailability(t *testing.T) {
 	loads := []NodeLoad{{Node: 1}, {Node: 2}, {Node: 3, Alive: true}, {Node: 4, Alive: true}, {Node: 5, Alive: true}}
 	p, err := top.Plan(c, loads)
 	if err != nil || p.Tolerance.During >= 0 || p.GivenUpBuckets != 0 {
-		t.Errorf("without giving up: %d may fail while it runs, %d given up (%v)", p.Tolerance.During, p.GivenUpBuckets, err)
+		t.Errorf("without giving up: %d may fail while it runs, %d given up (%v)", p.Tolerance.During,
+			p.GivenUpBuckets, err)
 	}
 	c.GiveUpLost = true
 	if p, err = top.Plan(c, loads); err != nil || p.GivenUpBuckets != 16 || p.Tolerance.During != 0 {

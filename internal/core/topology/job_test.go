@@ -391,11 +391,13 @@ func TestPlanReportsRisks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if plan.Tolerance.Before != 0 || plan.Tolerance.During != 0 || plan.Tolerance.After != 0 || plan.WaitingBuckets != 0 || plan.Size.Replicas != 0 || plan.ExpectedMillis != 0 {
+	if plan.Tolerance.Before != 0 || plan.Tolerance.During != 0 || plan.Tolerance.After != 0 ||
+		plan.WaitingBuckets != 0 || plan.Size.Replicas != 0 || plan.ExpectedMillis != 0 {
 		t.Errorf("two of three: %+v", plan)
 	}
 	loads[1].Alive = false
-	if plan, err = top.Plan(detachChange(12), loads); err != nil || plan.WaitingBuckets != 16 || plan.Tolerance.During != -1 {
+	if plan, err = top.Plan(detachChange(12), loads); err != nil || plan.WaitingBuckets != 16 ||
+		plan.Tolerance.During != -1 {
 		t.Errorf("one of three: %+v, %v", plan, err)
 	}
 	loads[1].Alive, loads[2].Alive = true, true
@@ -404,7 +406,8 @@ func TestPlanReportsRisks(t *testing.T) {
 	top = mustFinishJob(t, top, nil)
 	loads = append(loads, topology.NodeLoad{Node: 13, Alive: true, Bytes: 1200})
 	plan, err = top.Plan(detachChange(11), loads)
-	if err != nil || !reflect.DeepEqual(plan.NoSpace, []kv.NodeID{10}) || plan.Tolerance.Before != 1 || plan.Tolerance.After != 1 {
+	if err != nil || !reflect.DeepEqual(plan.NoSpace, []kv.NodeID{10}) || plan.Tolerance.Before != 1 ||
+		plan.Tolerance.After != 1 {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }

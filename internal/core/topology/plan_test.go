@@ -224,8 +224,10 @@ func TestPlanReportsZoneTolerance(t *testing.T) {
 		zones  topology.ToleranceChange
 		uneven []kv.NodeID
 	}{
-		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &zone}, topology.ToleranceChange{Before: 1, During: 1, After: 1}, nil},
-		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &same}, topology.ToleranceChange{Before: 1, During: 0, After: 1}, []kv.NodeID{10, 11, 12, 13}},
+		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &zone},
+			topology.ToleranceChange{Before: 1, During: 1, After: 1}, nil},
+		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []kv.NodeID{13}, Zone: &same},
+			topology.ToleranceChange{Before: 1, During: 0, After: 1}, []kv.NodeID{10, 11, 12, 13}},
 		{"one zone less", detachChange(12), topology.ToleranceChange{Before: 1, During: 0, After: 0}, nil},
 	} {
 		plan, err := top.Plan(c.change, loads)

@@ -196,8 +196,10 @@ func TestJoiningSetNeedsReadQuorum(t *testing.T) {
 	loads := []NodeLoad{{Node: 1, Alive: true}, {Node: 2, Alive: true}, {Node: 3, Alive: true}, {Node: 4}}
 	c := Change{Kind: KindReplace, Nodes: []kv.NodeID{1, 4}}
 	p, err := top.Plan(c, loads)
-	if err != nil || p.Tolerance.Before != 0 || p.Tolerance.During != -1 || p.Tolerance.After != -1 || p.WaitingBuckets != 16 || p.BlockedBuckets != 16 {
-		t.Errorf("tolerance %d before, %d during, %d after; %d waiting, %d blocked; %v", p.Tolerance.Before, p.Tolerance.During, p.Tolerance.After, p.WaitingBuckets, p.BlockedBuckets, err)
+	if err != nil || p.Tolerance.Before != 0 || p.Tolerance.During != -1 || p.Tolerance.After != -1 ||
+		p.WaitingBuckets != 16 || p.BlockedBuckets != 16 {
+		t.Errorf("tolerance %d before, %d during, %d after; %d waiting, %d blocked; %v", p.Tolerance.Before,
+			p.Tolerance.During, p.Tolerance.After, p.WaitingBuckets, p.BlockedBuckets, err)
 	}
 	next := mustSeal(t)(top.StartJob(c, nil, 1))
 	countUnavailable := func(top *Topology) int {

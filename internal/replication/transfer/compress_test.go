@@ -31,7 +31,8 @@ func TestCompressionRoundTrip(t *testing.T) {
 		if len(compressed) > len(m)/2 || bucketrpc.Kind(compressed[0]) != bucketrpc.MsgTransferCompressed || !bytes.Equal(compressed[1:bucketrpc.HeaderLen], m[1:bucketrpc.HeaderLen]) {
 			t.Errorf("%d bytes became %d: % x", len(m), len(compressed), compressed[:bucketrpc.HeaderLen])
 		}
-		if body, err := decompressBody(compressed[bucketrpc.HeaderLen:]); err != nil || !bytes.Equal(body, m[bucketrpc.HeaderLen:]) {
+		if body, err := decompressBody(compressed[bucketrpc.HeaderLen:]); err != nil ||
+			!bytes.Equal(body, m[bucketrpc.HeaderLen:]) {
 			t.Errorf("%d bytes came back as %d, %v", len(m)-bucketrpc.HeaderLen, len(body), err)
 		}
 	}

@@ -47,7 +47,8 @@ func TestRecordEncoding(t *testing.T) {
 		}
 	}
 	for n := range message {
-		if _, err := readRecords(wire.NewReader(message[:n]), space, 0); !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, store.ErrCorrupt) {
+		if _, err := readRecords(wire.NewReader(message[:n]), space, 0); !errors.Is(err, wire.ErrMalformed) &&
+			!errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("truncated to %d bytes: %v", n, err)
 		}
 		corrupt := slices.Clone(message)
