@@ -26,7 +26,7 @@ const (
 	MsgTransfer
 	MsgMinBallot
 	MsgPending
-	_ // a comparison of roots; a sender of 0.9.0 falls back to an ordinary transfer
+	MsgSummary
 	MsgTransferCompressed
 	MsgWatermark // sent only if there are always-writable keys
 	MsgListKeys

@@ -27,7 +27,7 @@ func TestEveryKindHasOneHandler(t *testing.T) {
 		}
 	}
 	for k := bucketrpc.MsgRoots; k <= bucketrpc.MsgPurge; k++ {
-		isUnused := k == bucketrpc.MsgQuery-1 || k == bucketrpc.MsgQuery+1 || k == bucketrpc.MsgPending+1
+		isUnused := k == bucketrpc.MsgQuery-1 || k == bucketrpc.MsgQuery+1
 		if isUnused && handlers[k] == 0 {
 			continue
 		}

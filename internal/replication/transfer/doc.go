@@ -5,7 +5,7 @@
 // version, is durable on a quorum of the joining set. Once enough replicas have confirmed that
 // (Topology.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first:
 // the first live one, or one in the receiver's zone if zones are far apart. The others wait for it
-// and then usually only have to compare digests.
+// and then usually only have to compare root digests.
 //
 // Package topology describes the steps of a migration. The new replicas are the members of the joining set that are
 // not current replicas. In this package, a node of a Merkle tree is called a tree node.

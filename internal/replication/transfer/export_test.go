@@ -14,8 +14,12 @@ func (m *Migrator) Pass(ctx context.Context) {
 }
 
 // Transfer runs one attempt of a transfer that a pass has scheduled in the given migration.
-func (m *Migrator) Transfer(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch) error {
-	_, err := m.transferBucket(ctx, b, startEpoch)
+func (m *Migrator) Transfer(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch, onlyBounds bool) (err error) {
+	if onlyBounds {
+		_, err = m.transferBounds(ctx, b, startEpoch)
+	} else {
+		_, err = m.transferBucket(ctx, b, startEpoch)
+	}
 	return err
 }
 

@@ -228,7 +228,10 @@ func TestOutdatedTransferDoesNotStart(t *testing.T) {
 		withFaultyTransfer(t, 1, "v", purge.Bounds{MinBallot: 5}, func(t *testing.T, f *faultyTransfer) {
 			startEpoch := f.View().Route(0).ChangedEpoch
 			change(t, f)
-			err := f.sender.Transfer(t.Context(), 0, startEpoch)
+			err := f.sender.Transfer(t.Context(), 0, startEpoch, false /* onlyBounds */)
+			if name == "new migration" && errors.Is(err, transfer.ErrStopped) {
+				err = f.sender.Transfer(t.Context(), 0, startEpoch, true /* onlyBounds */)
+			}
 			if !errors.Is(err, transfer.ErrStopped) || f.Requests.Load() > 0 {
 				t.Errorf("%s: got error %v after %d requests", name, err, f.Requests.Load())
 			}
@@ -244,7 +247,7 @@ func TestPauseRefundsRateLimit(t *testing.T) {
 		f.change(t, func(top *topology.Topology) { top.Throttle = rate })
 		startEpoch := f.View().Route(0).ChangedEpoch
 		time.AfterFunc(time.Second, func() { f.pause(t) })
-		if err := f.sender.Transfer(t.Context(), 0, startEpoch); !errors.Is(err, transfer.ErrStopped) {
+		if err := f.sender.Transfer(t.Context(), 0, startEpoch, false); !errors.Is(err, transfer.ErrStopped) {
 			t.Errorf("got error %v after a pause", err)
 		}
 		f.change(t, func(top *topology.Topology) { top.Job = nil })
@@ -252,7 +255,7 @@ func TestPauseRefundsRateLimit(t *testing.T) {
 			f.store(t, key, "short", 30, 1, 2)
 		}
 		start := time.Now()
-		if err := f.sender.Transfer(t.Context(), 0, startEpoch); err != nil || time.Since(start) > time.Second {
+		if err := f.sender.Transfer(t.Context(), 0, startEpoch, false); err != nil || time.Since(start) > time.Second {
 			t.Errorf("two short records took %v; error %v", time.Since(start), err)
 		}
 	})
@@ -307,7 +310,7 @@ func TestThrottledSenderStopsWithItsMigration(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		time.AfterFunc(time.Second, func() { f.migrate(t) })
-		err := f.sender.Transfer(ctx, 0, f.View().Route(0).ChangedEpoch)
+		err := f.sender.Transfer(ctx, 0, f.View().Route(0).ChangedEpoch, false /* onlyBounds */)
 		if !errors.Is(err, transfer.ErrStopped) || slices.Contains(f.calls(), call{"MsgTransfer", 4, 1}) {
 			t.Errorf("got error %v after calls %v", err, f.calls())
 		}

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
@@ -94,16 +95,41 @@ func TestTransferRequestChecksKeys(t *testing.T) {
 func TestRequestsAboutManyBucketsCheckTheirLists(t *testing.T) {
 	withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
 		ref := bucketrpc.AppendBucketRef(nil, 15, 1)
-		const kind = bucketrpc.MsgPending
-		for name, refs := range map[string][]byte{
-			"longest":        bytes.Repeat(ref, bucketrpc.MaxBuckets),
-			"too long":       bytes.Repeat(ref, bucketrpc.MaxBuckets+1),
-			"no such bucket": bucketrpc.AppendBucketRef(nil, 16, 1),
-			"truncated":      ref[:len(ref)-1],
+		for _, kind := range []bucketrpc.Kind{bucketrpc.MsgPending, bucketrpc.MsgSummary} {
+			for name, refs := range map[string][]byte{
+				"longest":        bytes.Repeat(ref, bucketrpc.MaxBuckets),
+				"too long":       bytes.Repeat(ref, bucketrpc.MaxBuckets+1),
+				"no such bucket": bucketrpc.AppendBucketRef(nil, 16, 1),
+				"truncated":      ref[:len(ref)-1],
+			} {
+				_, err := c.Dispatch(1, append([]byte{byte(kind)}, refs...))
+				if errors.Is(err, wire.ErrMalformed) == (name == "longest") {
+					t.Errorf("kind %d, %s: got error %v", kind, name, err)
+				}
+			}
+		}
+	})
+}
+
+func TestSummaryStatuses(t *testing.T) {
+	withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
+		c.RebuildTrees(t)
+		c.place(t, 0, seats{1, 2}, seats{1, 4})
+		c.Nodes[1].Replica = replica.New(c.Nodes[1].Engine, 2, c.View)
+		epoch := c.View().Epoch
+		for _, tc := range []struct {
+			to    kv.NodeID
+			epoch kv.Epoch
+			want  bucketrpc.Status
+		}{
+			{4, epoch, bucketrpc.StatusOK},
+			{4, epoch - 1, bucketrpc.StatusFenced},
+			{3, epoch, bucketrpc.StatusFenced},
+			{2, epoch, bucketrpc.StatusUnknown},
 		} {
-			_, err := c.Dispatch(1, append([]byte{byte(kind)}, refs...))
-			if errors.Is(err, wire.ErrMalformed) == (name == "longest") {
-				t.Errorf("kind %d, %s: got error %v", kind, name, err)
+			got, err := c.Dispatch(tc.to, bucketrpc.NewRequest(bucketrpc.MsgSummary, 0, tc.epoch))
+			if err != nil || bucketrpc.Status(got[0]) != tc.want {
+				t.Errorf("%+v: got %x, %v", tc, got, err)
 			}
 		}
 	})

@@ -166,6 +166,17 @@ func (m *Migrator) transferBucket(
 	return s.bytes, err
 }
 
+// transferBounds replaces transferBucket if the joining replicas already have the records. Their sender may have had
+// lower bounds, or may have stopped before it sent them.
+func (m *Migrator) transferBounds(ctx context.Context, b kv.Bucket, startEpoch kv.Epoch) (int64, error) {
+	route := m.Topology().Route(b)
+	if route.ChangedEpoch != startEpoch {
+		return 0, errStopped
+	}
+	s := &sender{Migrator: m, bucket: b, route: route}
+	return unknownSize, s.sendBounds(ctx)
+}
+
 // isUp reports whether a member of a route is this node or usable.
 func (m *Migrator) isUp(id kv.NodeID) bool { return id == m.Self || m.Peers.Load().IsUsable(id) }
 

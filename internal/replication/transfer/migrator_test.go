@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/core/kv"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -339,8 +340,9 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 		t.Fatal(err)
 	}
 	var list []transferTask
+	var indexes []int
 	for b := range 2*bucketrpc.MaxBuckets + 1 {
-		list = append(list, transferTask{bucket: kv.Bucket(b)})
+		list, indexes = append(list, transferTask{bucket: kv.Bucket(b)}), append(indexes, b)
 	}
 	m := &Migrator{Client: &bucketrpc.Client{Send: func(_ context.Context, _ kv.NodeID, request []byte) (reply []byte, _ error) {
 		n := (len(request) - 1) / 6
@@ -348,11 +350,18 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 			t.Errorf("got %d buckets in one request", n)
 		}
 		for range n {
-			reply = append(reply, byte(sendPending))
+			if bucketrpc.Kind(request[0]) == bucketrpc.MsgPending {
+				reply = append(reply, byte(sendPending))
+			} else {
+				reply = wire.AppendU64(wire.AppendU64(append(reply, byte(bucketrpc.StatusOK)), 7), 8)
+			}
 		}
 		return reply, nil
 	}}}
 	if got := m.fetchSendStatuses(t.Context(), 2, &top.View, list); string(got) != strings.Repeat(string(rune(sendPending)), len(list)) {
 		t.Errorf("got %d statuses, want %d that are all pending", len(got), len(list))
+	}
+	if all := m.fetchSummaries(t.Context(), 2, &top.View, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, purge.Bounds{MinBallot: 8}}) {
+		t.Errorf("got %d summaries, want %d", len(all), len(list))
 	}
 }

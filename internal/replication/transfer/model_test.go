@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/kv"
 	"unkai/internal/core/nodestate"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/test/peertest"
@@ -180,7 +181,7 @@ func (bc bucketCase) want(nodes [5]int) (reachable []kv.NodeID, sendsRecord, fin
 }
 
 // A bucket is transferred exactly if its new replica, a quorum and all reachable members of the joining set have its
-// records and bounds. The sender measures the bucket only if it is the first live replica or has sent records.
+// records and bounds. The sender measures the bucket only if it is the first replica or has sent records.
 func TestTransferNeedsQuorumAndNewReplica(t *testing.T) {
 	const buckets = 64
 	for nodes, minBallot := range map[[5]int]kv.Ballot{
@@ -224,8 +225,7 @@ func TestTransferNeedsQuorumAndNewReplica(t *testing.T) {
 				bc := caseOf(b)
 				reachable, sendsRecord, finishes := bc.want(nodes)
 				size, ok := transferred(c.sender, b)
-				isPreferred := bc.isFirst || nodes[2] == down
-				if ok != finishes || (ok && (size > 0) != (isPreferred || sendsRecord)) {
+				if ok != finishes || (ok && (size > 0) != (bc.isFirst || sendsRecord)) {
 					t.Errorf("nodes %v, %+v: transferred is %t with size %d", nodes[1:], bc, ok, size)
 				}
 				for _, id := range reachable {
@@ -254,6 +254,59 @@ func TestBoundsNeedQuorumAndNewReplica(t *testing.T) {
 			c.sender.Pass(t.Context())
 			if _, ok := transferred(c.sender, 0); ok != (failing < 0b011) {
 				t.Errorf("failing nodes %03b: transferred is %t", failing, ok)
+			}
+		})
+	}
+}
+
+// A second replica skips a bucket only on the basis of complete, durable trees of the current migration. The bucket
+// is empty, so a missing tree has the same root as the others.
+func TestEqualRootsMustBeValid(t *testing.T) {
+	discardTree := func(id kv.NodeID) func(*testing.T, *scriptedCluster) {
+		return func(_ *testing.T, c *scriptedCluster) {
+			c.Nodes[id-1].Replica = replica.New(c.Nodes[id-1].Engine, id, c.View)
+		}
+	}
+	failSync := func(id kv.NodeID) func(*testing.T, *scriptedCluster) {
+		return func(_ *testing.T, c *scriptedCluster) { c.arm(call{"Sync", id, 1}) }
+	}
+	corrupt := func(t *testing.T, c *scriptedCluster) { c.corruptAndRebuild(t, c.keyInLeaf(0)) }
+	restore := func(t *testing.T, c *scriptedCluster) { c.corruptAndRebuild(t, "") }
+	pause := func(t *testing.T, c *scriptedCluster) { c.pause(t) }
+	migrate := func(t *testing.T, c *scriptedCluster) { c.place(t, 0, seats{2, 1, 3}, seats{1, 2, 4}) }
+	for name, tc := range map[string]struct {
+		before func(*testing.T, *scriptedCluster)
+		after  bucketrpc.Kind // The request after which change runs
+		change func(*testing.T, *scriptedCluster)
+	}{
+		"valid":                 {},
+		"no local tree":         {before: discardTree(1)},
+		"no remote tree":        {before: discardTree(4)},
+		"local fsync fails":     {before: failSync(1)},
+		"remote fsync fails":    {before: failSync(4)},
+		"corruption appears":    {after: bucketrpc.MsgSummary, change: corrupt},
+		"corruption disappears": {before: corrupt, after: bucketrpc.MsgSummary, change: restore},
+		"new migration":         {after: bucketrpc.MsgPending, change: migrate},
+		"paused":                {after: bucketrpc.MsgSummary, change: pause},
+	} {
+		withScriptedCluster(t, 16, func(t *testing.T, c *scriptedCluster) {
+			c.RebuildTrees(t)
+			migrate(t, c)
+			c.disablePreferredSender()
+			if tc.before != nil {
+				tc.before(t, c)
+			}
+			intercept(c.sender, func(x *exchange) {
+				if x.kind == tc.after && x.to == 2 {
+					tc.change(t, c)
+				}
+				if x.kind == bucketrpc.MsgLevelDigests { // Only the roots can finish the transfer
+					x.err = errInjected
+				}
+			})
+			c.sender.Pass(t.Context())
+			if _, ok := transferred(c.sender, 0); ok != (name == "valid") {
+				t.Errorf("%s: transferred is %t", name, ok)
 			}
 		})
 	}

@@ -7,14 +7,17 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/core/kv"
+	"unkai/internal/core/purge"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
 )
 
 // This file keeps the current replicas of a migrating bucket from all sending the same records. The
-// preferred sender goes first. The others wait for it (skipPendingElsewhere), and then run an ordinary
-// transfer, which usually finds equal digests and sends no record.
+// preferred sender goes first. The others wait for it (skipPendingElsewhere), and then compare root
+// digests with the joining replicas (skipUpToDate).
 // They cannot just skip the bucket: reads switch to the joining set once enough current replicas have each confirmed
 // that their records are durable on a quorum of it (Topology.IsCopied).
 
@@ -58,6 +61,17 @@ func (m *Migrator) rankAsSender(top *topology.View, r *topology.Route) int {
 	return position + 1
 }
 
+// fetchFromEach calls fetch concurrently for each node in requests. It returns the nodes in order
+// with their results.
+func fetchFromEach[Request, Result any](
+	requests map[kv.NodeID]Request, fetch func(kv.NodeID, Request) Result,
+) ([]kv.NodeID, []Result) {
+	ids := slices.Sorted(maps.Keys(requests))
+	results := make([]Result, len(ids))
+	wait.ForEach(ids, func(i int, id kv.NodeID) { results[i] = fetch(id, requests[id]) })
+	return ids, results
+}
+
 // skipPendingElsewhere returns todo without the buckets that their preferred senders are about to
 // send.
 func (m *Migrator) skipPendingElsewhere(
@@ -70,9 +84,9 @@ func (m *Migrator) skipPendingElsewhere(
 		}
 	}
 	statuses := map[kv.Bucket]sendStatus{}
-	senders := slices.Sorted(maps.Keys(bySender))
-	responses := make([][]byte, len(senders))
-	wait.ForEach(senders, func(i int, id kv.NodeID) { responses[i] = m.fetchSendStatuses(ctx, id, top, bySender[id]) })
+	senders, responses := fetchFromEach(bySender, func(id kv.NodeID, list []transferTask) []byte {
+		return m.fetchSendStatuses(ctx, id, top, list)
+	})
 	for n, id := range senders {
 		for i, status := range responses[n] {
 			statuses[bySender[id][i].bucket] = sendStatus(status)
@@ -131,4 +145,113 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 		out = append(out, byte(status))
 	}
 	return out, nil
+}
+
+// skipUpToDate marks as transferred the buckets that need no copying, and returns the rest. A
+// bucket needs none if each member of the joining set that is new or reachable durably has the same
+// root digest as this node. It remains with needsOnlyBounds unless their bounds also cover this node's. One request
+// per node covers many buckets.
+func (m *Migrator) skipUpToDate(
+	ctx context.Context, top *topology.View, todo []transferTask,
+) (remaining []transferTask) {
+	local := make([]replica.TreeInfo, len(todo))
+	matching := make([]quorum.Mask, len(todo)) // the members that are up to date
+	required := make([]quorum.Mask, len(todo)) // the members that must be
+	lacksBounds := make([]bool, len(todo))
+	joining := map[kv.NodeID][]int{} // by member, the indexes in todo to ask it about
+	for i, task := range todo {
+		route := top.Route(task.bucket)
+		local[i] = m.Replica.Trees.TreeInfo(task.bucket)
+		for j, id := range route.Members {
+			switch {
+			case !route.Write.Joining.Members.Has(j):
+			case id == m.Self:
+				matching[i], required[i] = matching[i].With(j), required[i].With(j)
+			case id != 0 && m.isUp(id):
+				required[i] = required[i].With(j)
+				joining[id] = append(joining[id], i)
+			case !route.Write.Current.Members.Has(j):
+				required[i] = required[i].With(j)
+			}
+		}
+	}
+	if err := m.Replica.Sync(); err != nil {
+		return todo // the transfers will report the error
+	}
+	members, summaries := fetchFromEach(joining, func(id kv.NodeID, indexes []int) []bucketSummary {
+		return m.fetchSummaries(ctx, id, top, todo, indexes)
+	})
+	for k, id := range members {
+		for n, r := range summaries[k] {
+			if i := joining[id][n]; r.valid && r.root == local[i].Root {
+				lacksBounds[i] = lacksBounds[i] || !r.bounds.Covers(m.Replica.Bounds(todo[i].bucket))
+				matching[i] = matching[i].With(slices.Index(top.Route(todo[i].bucket).Members, id))
+			}
+		}
+	}
+	for i, task := range todo {
+		route := top.Route(task.bucket)
+		rule := quorum.Rule{Current: route.Write.Joining}
+		wasTreeComplete := local[i].Built && !local[i].SkippedCorrupt
+		isValid := route.ChangedEpoch == task.startEpoch && wasTreeComplete &&
+			!m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
+		isUpToDate := matching[i] == required[i] && rule.IsMet(matching[i])
+		_, err := m.jobRateLimit(task.bucket, task.startEpoch) // Fails if the migration is paused or has ended
+		switch {
+		case err != nil || !isValid || !isUpToDate:
+			remaining = append(remaining, task)
+		case lacksBounds[i]:
+			task.needsOnlyBounds = true
+			remaining = append(remaining, task)
+		default:
+			m.markTransferred(task.bucket, unknownSize)
+		}
+	}
+	return remaining
+}
+
+// bucketSummary is one entry of a MsgSummary response. It describes durable data.
+type bucketSummary struct {
+	valid  bool
+	root   uint64
+	bounds purge.Bounds // A lower bound, because the message omits the watermark
+}
+
+// fetchSummaries returns another member's summaries of the buckets at the given indexes of list.
+// The result ends early if a call fails.
+func (m *Migrator) fetchSummaries(
+	ctx context.Context, to kv.NodeID, top *topology.View, list []transferTask, indexes []int,
+) (out []bucketSummary) {
+	const entryLen = 1 + 8 + 8
+	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgSummary, entryLen, indexes,
+		func(i int) (kv.Bucket, kv.Epoch) {
+			return list[i].bucket, top.Route(list[i].bucket).Epoch
+		})
+	for in.Len() > 0 {
+		status := bucketrpc.Status(in.U8())
+		root := in.U64()
+		bounds := purge.Bounds{MinBallot: kv.Ballot(in.U64())}
+		out = append(out, bucketSummary{valid: status == bucketrpc.StatusOK, root: root, bounds: bounds})
+	}
+	return out
+}
+
+func (m *Migrator) handleSummary(in *wire.Reader) ([]byte, error) {
+	var out []byte
+	top := m.Topology()
+	for n := 0; in.Len() > 0; n++ {
+		b, epoch := bucketrpc.ReadBucketRef(in)
+		if in.Failed() || int(b) >= top.Buckets || n >= bucketrpc.MaxBuckets {
+			return nil, wire.ErrMalformed
+		}
+		t, s := m.Replica.Trees.TreeInfo(b), bucketrpc.StatusOK
+		switch route := top.Route(b); {
+		case route.Epoch != epoch || !slices.Contains(route.Members, m.Self):
+			s = bucketrpc.StatusFenced
+		case !t.Built:
+			s = bucketrpc.StatusUnknown
+		}
+		out = wire.AppendU64(wire.AppendU64(append(out, byte(s)), t.Root), uint64(m.Replica.DurableMinBallot(b)))
+	}
+	return out, m.Replica.Sync() // the summaries must describe durable data
 }

@@ -50,6 +50,8 @@ type transferTask struct {
 	bucket     kv.Bucket
 	startEpoch kv.Epoch // identifies the migration
 	rank       int      // see rankAsSender
+	// needsOnlyBounds means that the joining replicas already have the records.
+	needsOnlyBounds bool
 }
 
 // runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
@@ -85,7 +87,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 		top = m.Topology()
 		ready := m.skipPendingElsewhere(ctx, &top.View, others)
 		pending = len(ready) < len(others)
-		others = ready
+		others = m.skipUpToDate(ctx, &top.View, ready)
 	}
 	m.startTransfers(ctx, others)
 	return pending
@@ -186,8 +188,11 @@ func (m *Migrator) releaseSlot(b kv.Bucket) {
 func (m *Migrator) attemptTransfer(ctx context.Context, task transferTask) {
 	b, startEpoch := task.bucket, task.startEpoch
 	send := m.transferBucket
-	if m.testTransfer != nil {
+	switch {
+	case m.testTransfer != nil:
 		send = m.testTransfer
+	case task.needsOnlyBounds:
+		send = m.transferBounds
 	}
 	bytes, err := send(ctx, b, startEpoch)
 	if !errors.Is(err, errStopped) {

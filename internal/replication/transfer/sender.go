@@ -202,12 +202,8 @@ func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests)
 	return errors.Join(err, sendErr)
 }
 
-// measureBucket returns the total size of the bucket's local keys and values, or unknownSize. That reads the whole
-// bucket, so the other replicas leave it to the preferred sender.
+// measureBucket returns the total size of the bucket's local keys and values, or unknownSize.
 func (s *sender) measureBucket() (bytes int64) {
-	if _, isOtherNode := s.preferredSender(s.View(), s.route); isOtherNode {
-		return unknownSize
-	}
 	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
 		bytes += int64(len(e.Key) + len(e.Record.Item.Value))
 		return true

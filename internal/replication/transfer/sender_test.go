@@ -72,8 +72,7 @@ func TestChosenRecordsAreSentInBulk(t *testing.T) {
 		g.StartAttach(t)
 		digestRequests := g.countDigestRequests(4)
 		g.RunMigrators(t, 3*time.Second)
-		// Each of the three replicas compares once. Later digests come with the last request's response.
-		if n := digestRequests.Load(); int(n) != 3*len(g.MigratingBuckets()) {
+		if n := digestRequests.Load(); int(n) != len(g.MigratingBuckets()) { // later digests come with the last request's response
 			t.Errorf("got %d digest requests for %d buckets", n, len(g.MigratingBuckets()))
 		}
 		if finished := g.CheckTransferred(t); finished != 3 {
@@ -121,7 +120,7 @@ func TestCoarseDigestsAreFetchedAgain(t *testing.T) {
 			}
 		}
 		g.RunMigrators(t, 3*time.Second)
-		if n := digestRequests.Load(); int(n) != 3*len(g.MigratingBuckets())+1 {
+		if n := digestRequests.Load(); int(n) != len(g.MigratingBuckets())+1 {
 			t.Errorf("got %d digest requests for %d buckets, want one more for the folded tree", n, len(g.MigratingBuckets()))
 		}
 		if finished := g.CheckTransferred(t); finished != 3 {
