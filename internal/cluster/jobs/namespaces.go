@@ -119,6 +119,9 @@ func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (
 	// A mode change does not carry the siblings setting, so that setting needs a second topology change.
 	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(&top.View, req.Prefix) != *req.Siblings {
 		top, err = o.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+			if ns := t.Namespace([]byte(req.Prefix)); ns == nil || string(ns.Prefix) != req.Prefix {
+				return topology.Topology{}, classifyNamespaceError(topology.ErrNoNamespace) // It has just been removed
+			}
 			update := topology.NamespaceUpdate{Siblings: req.Siblings}
 			next, err := t.UpdateNamespace([]byte(req.Prefix), update, o.cfg.Now())
 			return next, classifyNamespaceError(err)
