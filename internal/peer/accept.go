@@ -242,6 +242,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 	if t.cfg.Lineage != nil {
 		local.lineage = t.cfg.Lineage(remote.self, remote.class.isGateway())
 	}
+	// gateway means that the dialer has a gateway's credentials, whereas the class is only what it claims to be.
 	if remote.class.isGateway() {
 		local.class = remote.class
 	} else if gateway && remote.class != classDiscover {

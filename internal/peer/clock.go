@@ -28,7 +28,8 @@ type clock struct {
 // pause is a time in which the monitor goroutine was due, but did not run. Both values are on the scale of clock.now.
 type pause struct{ start, end int64 }
 
-// findPause returns the pause that lasts until now, or nil unless the peers may have closed their connections by then.
+// findPause returns the time from the monitor goroutine's planned wakeup until now. It returns nil if that is shorter
+// than maxTimeoutTicks, the longest silence that a peer tolerates before it closes its connections.
 func (s *clockState) findPause(now int64) *pause {
 	due := s.wokeAt + s.sleepTicks*int64(tick)
 	if now-due < maxTimeoutTicks*int64(tick) {

@@ -109,8 +109,8 @@ func exchangeEcho(c net.Conn, r *frameReader, size int) error {
 // ProbeNodes exchanges a large message with up to MaxProbedNodes of nodes on new connections, and returns the first
 // failure. It selects those whose IDs follow its own, so all processes together probe each node about equally often.
 //
-// restarting is the node that is about to restart, or 0. It fails only if its link loses large messages. The restart
-// may cure any other failure, but it would make the peers use that link again.
+// restarting is the node that is about to restart, or 0. A failed probe of that node is ignored, because the restart
+// may cure it. The exception is a link that loses large messages: it would remain, and the peers would use it again.
 func (t *Transport) ProbeNodes(
 	ctx context.Context, nodes []kv.NodeID, restarting kv.NodeID, timeout time.Duration,
 ) error {

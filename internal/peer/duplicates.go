@@ -88,8 +88,9 @@ func (t *Transport) onRejectedAsDuplicate(accepted string) {
 	})
 }
 
-// mustYield reports whether this process has lost the ID. If each process has connected to some nodes, their evidence
-// decides.
+// mustYield reports whether this process has lost the ID to the other one. That is so if it is connected to no node.
+// Each of the two processes may be connected to some nodes, however. This one then yields only if it has been shown
+// to run on an old copy of the data (package positions).
 func (t *Transport) mustYield() bool {
 	if tracker := t.tracker(); tracker != nil && tracker.IsOldCopy() {
 		return true

@@ -69,6 +69,7 @@ func (d *failureDetector) recordReconnect(now int64, bootID uint64) {
 	d.timedOutBootID = 0
 	d.mu.Unlock()
 	if wasSlow {
+		// The process was silent for at least this long, so the timeout becomes at least timeoutFactor times as long.
 		d.recordSilence(now, minTimeoutTicks)
 	}
 }

@@ -45,7 +45,8 @@ func (t *Transport) reportForeignDial(c net.Conn, usesTLS bool, local, remote *h
 	isRejected := local.status == helloWrongCluster || local.status == helloWrongNode
 	switch {
 	case isRejected && remote.cluster != local.cluster:
-		// A node without a cluster accepts every host, so that it can create one. That is no reason to trust this one.
+		// Until this node has a cluster, Config.Admit accepts every host, so that the nodes can create one. Its result
+		// then proves nothing, and a plaintext dialer is admitted only if it is on this machine.
 		host, _ := netip.ParseAddr(remoteHost(c))
 		isUnknownHost := local.cluster == 0 && !usesTLS && host.IsValid() && !host.IsLoopback()
 		d.IsAdmitted = !isUnknownHost && t.checkTrust(c, usesTLS, 0 /* id */) == nil

@@ -141,8 +141,8 @@ func (fc *framedConn) isQueueFull(n int) bool {
 	return fc.queuedBytes > 0 && fc.queuedBytes+n > fc.queueLimit
 }
 
-// queueFrame queues f. body is the result of prepareBody for f.body. Frames may be sent in any
-// order. fc.mu must be held.
+// queueFrame queues f. body is the result of prepareBody for f.body. The large frames of a burst are sent after its
+// small ones, so frames may be sent out of order. fc.mu must be held.
 func (fc *framedConn) queueFrame(f *frame, body preparedBody) {
 	if fc.link != nil {
 		f.advance = fc.queuePosition(f.kind, body.b != nil)

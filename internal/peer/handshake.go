@@ -250,6 +250,8 @@ func (t *Transport) clientHandshake(c net.Conn, class connClass, want kv.NodeID)
 	if status == helloOK && want != 0 && remote.self != want {
 		status = helloWrongNode
 	}
+	// A third node has rejected this process in favor of another with the same ID, which runs at remote.address. If
+	// the IDs are equal instead, the listener is that other process itself.
 	isRejectedByThird := status == helloDuplicateID && remote.self != local.self && !t.cfg.Gateway
 	if isRejectedByThird {
 		t.onRejectedAsDuplicate(remote.address)

@@ -175,6 +175,8 @@ func (i *inbound) admitRequest(req *Request, f *frame) (err error) {
 	i.open++
 	i.openBytes += len(f.body)
 	i.updateCharge() // Open requests and unsent frames count toward Config.Memory
+	// If the handler of one of these kinds responds while the reader is still at this request, SendResponse only
+	// queues the response. The reader flushes it at the next request, or at the end of the read (flushResponses).
 	if f.kind == MsgReplica || f.kind == MsgReads || f.kind == MsgHold {
 		i.batching = req
 	} else { // Other kinds may be slow, so do not delay their responses

@@ -12,9 +12,13 @@ import (
 	"unkai/internal/peer/positions"
 )
 
-// Two nodes of one cluster check each other's history in their handshake (package positions). Each frame then carries
-// the commits that its sender has made since its previous frame. A position frame replaces that number at the start of
-// a connection, and if the number does not describe the change.
+// This file detects a node that runs on an old copy of its data (package positions). A node's position is its current
+// run and its progress in that run, such as the number of commits. Its peers remember the positions as evidence. In a
+// handshake, each side checks that its own history contains the other's evidence.
+//
+// Each frame then carries an advance: the number of commits that its sender has made since its previous frame. A
+// position frame carries the whole position. It is sent at the start of a connection, and whenever the advance is too
+// large or more than the commit has changed.
 
 // tracker returns nil unless this node tracks positions.
 func (t *Transport) tracker() *positions.Tracker {
@@ -51,8 +55,9 @@ func (t *Transport) checkTrust(c net.Conn, usesTLS bool, id kv.NodeID) error {
 	return t.cfg.Admit(id, false /* isGateway */, host)
 }
 
-// checkEvidence checks a dialer's evidence. It rejects a dialer that this node cannot trust, because that dialer would
-// take this node's next position as proof of the check.
+// checkEvidence checks a dialer's evidence. This node must not act on the evidence of a dialer that it cannot trust,
+// but cannot just ignore it either: the dialer would take this node's next position as proof that the check has
+// passed. Such a dialer is therefore rejected.
 func (t *Transport) checkEvidence(hc *establishedConn, usesTLS bool) error {
 	evidence := hc.remoteHello.evidence
 	if len(evidence) > 0 {
@@ -65,8 +70,9 @@ func (t *Transport) checkEvidence(hc *establishedConn, usesTLS bool) error {
 }
 
 // queuePosition returns the advance of the frame that is queued next, after it has queued a position frame if
-// necessary. A large frame leaves the order of the others, so it cannot carry an advance. Control messages are rare,
-// and keep history.Position.Received current. fc.mu must be held.
+// necessary. A large frame is sent out of order, so it cannot carry an advance. A control message always gets a
+// position frame: such messages are rare, and only a whole position updates history.Position.Received at the other
+// node. fc.mu must be held.
 func (fc *framedConn) queuePosition(next Kind, isLarge bool) (advance uint8) {
 	if !isLarge && next != MsgControl {
 		if commits, ok := fc.link.Advance(maxAdvance); ok {

@@ -23,7 +23,7 @@ type Link struct {
 	subject *subject
 	shown   []history.Position
 
-	sentVersion  uint64 // Tracker.version of the last full position, plus 1
+	sentVersion  uint64 // Tracker.version of the last full position, plus 1; 0 before the first one
 	sentCommit   uint64
 	sendsCommits bool // The last full position was in a run of this process
 
@@ -88,7 +88,7 @@ func (l *Link) Position() history.Position {
 func (l *Link) Receive(p history.Position) error {
 	l.tracker.mu.Lock()
 	defer l.tracker.mu.Unlock()
-	if !l.subject.isDropped { // The count must not pass Tracker.maxDropped
+	if !l.subject.isDropped { // A later subject for this node starts at Tracker.maxDropped, which must cover this count
 		l.subject.received++
 	}
 	l.received = p
@@ -120,10 +120,13 @@ func (l *Link) record() error {
 		heard := s.evidence.Heard
 		isSameRun := len(heard) == 1 && heard[0].Run == l.received.Run
 		hasProgress := !isSameRun || l.received.Commit > heard[0].Commit || l.received.Votes > heard[0].Votes
+		// Record fails if the evidence has gained a position of another run that this connection's handshake did not
+		// show, for example because a second process of that node has run since.
 		if !s.evidence.Record(l.received, l.shown) {
 			return ErrUnchecked
 		}
 		if !isSameRun {
+			// The node's other connections must repeat that test at their next message, even one without an advance.
 			s.version.Add(1)
 		}
 		if hasProgress {

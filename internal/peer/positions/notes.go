@@ -75,8 +75,9 @@ func (t *Tracker) NextNote(buf []byte) (page byte, note []byte, ok bool) {
 // OnSynced implements store.CommitObserver.
 func (t *Tracker) OnSynced(commit uint64) { atomicutil.StoreMax(&t.synced, commit) }
 
-// RestoreNotes adds the evidence about members that a crash has kept from the file. It returns the nodes that must
-// connect again, to check it. The caller must save the file before the next commit replaces the notes.
+// RestoreNotes adds the evidence about members from the store's notes, which are newer than the file after a crash. It
+// returns the nodes that must connect again, to check that evidence. The caller must save the file before the next
+// commit replaces the notes.
 func (t *Tracker) RestoreNotes(notes [][]byte, isMember func(kv.NodeID) bool) (unchecked []kv.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -194,7 +194,8 @@ func (t *Tracker) Watch(onOldCopy func()) (isOldCopy bool) {
 	return t.self.IsOldCopy()
 }
 
-// update calls change with t.mu held. It returns ErrOldCopy if the node uses its state and is an old copy.
+// update calls change with t.mu held. If the node is then an old copy, and has started to use its state (Watch), it
+// calls Watch's callback and returns ErrOldCopy.
 func (t *Tracker) update(change func()) error {
 	t.mu.Lock()
 	t.self.Progress.Commit = t.synced.Load()
@@ -208,8 +209,9 @@ func (t *Tracker) update(change func()) error {
 	return ErrOldCopy
 }
 
-// SetVotes must be called after a vote is durable, and before another node learns of it. It waits for BeginRun,
-// because the run that ends must not report a vote beyond its end.
+// SetVotes must be called after a vote on the topology is durable, and before another node learns of it. It blocks
+// while BeginRun saves the file, which records the votes at which the previous run has ended. A position of that run
+// with more votes would later make this node appear to be an old copy.
 func (t *Tracker) SetVotes(votes uint64) {
 	t.saveMu.Lock()
 	defer t.saveMu.Unlock()
@@ -220,7 +222,7 @@ func (t *Tracker) SetVotes(votes uint64) {
 }
 
 // BeginRun begins this process's run, unless it has one. The store has opened with the commit openedAt. BeginRun
-// needs Watch.
+// needs an earlier call of Watch, without which it returns no error for an old copy.
 func (t *Tracker) BeginRun(incarnation kv.Incarnation, id uint32, openedAt uint64) error {
 	next, err := t.saveNewRun(incarnation, id, openedAt)
 	if err != nil {
@@ -282,7 +284,7 @@ func (t *Tracker) Relay(self kv.NodeID, latest map[kv.NodeID]history.Position) e
 	return t.update(func() {
 		for id, p := range latest {
 			if id == self {
-				t.self.Check(p, p.Received)
+				t.self.Check(p, p.Received) // Received concerns only the node that heard p, so it passes here
 			} else if s := t.subjectOf(id); s != nil {
 				s.evidence.Relay(p)
 			}

@@ -26,7 +26,7 @@ type Members struct {
 // verdicts is the immutable result of one step.
 type verdicts struct {
 	findings  []slowness.Finding
-	absentees []kv.NodeID // See slowness.Detector.Absentees
+	absentees []kv.NodeID // Were late when they disconnected, and so count as slow as soon as they return
 	busy      []kv.NodeID // Sorted; see slowness.Detector.BusyPeers
 	awareness slowness.Awareness
 }
@@ -76,7 +76,8 @@ func (m *Monitor) refreshView() *nodestate.View {
 	next := &publishedView{View: old.View, changes: m.changes.Load(), top: m.members.Topology()}
 	if next.top != nil {
 		list := m.describeMembers(next.top)
-		if next.top != old.top || !slices.Equal(list, old.Peers()) { // Beside a slow node, New visits every bucket
+		// Reuse an unchanged view, because nodestate.New visits every bucket while a node is slow.
+		if next.top != old.top || !slices.Equal(list, old.Peers()) {
 			next.View = nodestate.New(&next.top.Placement, list)
 		}
 	}
