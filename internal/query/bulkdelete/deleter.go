@@ -6,7 +6,7 @@
 // where that is possible, and otherwise fails. A [Survey] supplies the facts for that check. The check is needed
 // because a single replica or hint may hold the only copy of such a key.
 //
-// The package starts no goroutines. Deleter.mu is never held during a call to another package.
+// The package starts no goroutines.
 package bulkdelete
 
 import (
@@ -179,7 +179,9 @@ func (d *Deleter) runDelete(ctx context.Context, scope topology.FlushScope, repo
 		report:   report,
 		query:    listPrefix(scope.Prefix),
 	}
-	if n := len(scope.Parts); n > 0 && scope.Parts[n-1].IsSpared { // No other part lies within the last
+	// A scope can spare the keys under some longer prefixes, and deletePage filters those out. The listing can omit one
+	// such prefix itself. The last part is safe to omit: the parts are sorted, so no other one lies within it.
+	if n := len(scope.Parts); n > 0 && scope.Parts[n-1].IsSpared {
 		del.query.Except = scope.Parts[n-1].Prefix
 	}
 	var err error
@@ -188,6 +190,7 @@ func (d *Deleter) runDelete(ctx context.Context, scope topology.FlushScope, repo
 	} else if err := del.deletePages(ctx, false /* allReplicas */); err != nil {
 		return err
 	}
+	// From here on, err means that some keys may remain, which a flush can still hide.
 	if err == nil && awaitsMerge(d.cfg.Topology()) {
 		err = errBackupMayHoldKeys
 	}

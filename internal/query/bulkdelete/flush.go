@@ -36,8 +36,9 @@ func (d *Deleter) Flush(ctx context.Context, req FlushRequest) error {
 	return d.cfg.Flush(scope, req.At)
 }
 
-// isEmptyDatabase reports whether a prefix lies in a Redis database and certainly has no keys. Replicas
-// can usually tell without a scan, whereas a flush makes every node scan its store.
+// isEmptyDatabase reports whether a prefix lies in a Redis database other than 0 and certainly has no keys. Replicas
+// track the databases in each bucket and can usually tell without a scan, whereas a flush makes every node scan its
+// store. It returns false while any flush of a prefix is scheduled, because the client's flush may have to replace it.
 func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
 	top := d.cfg.Topology()
 	_, hasEventual := top.ModesOfPrefix(prefix) // A listing can miss such keys

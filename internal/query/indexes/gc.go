@@ -141,7 +141,8 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 	m.collecting = dirty.count.Load()
 	m.mu.Unlock()
 	fullScan := before.LostSets > 0 && before.Collected+dirty.count.Load() >= items/before.LostSets
-	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
+	// The throttle is lifted once the dirty records, including those taken here, outnumber the entries (throttleGC).
+	// The entries were counted by the last collection, if any, so the number of items replaces a count that is lower.
 	m.maxDirty = max(before.Entries, items, gcChunkSize) - dirty.count.Load()
 	m.entries = 0
 	space := m.Topology().Space()
@@ -316,7 +317,7 @@ func (m *Maintainer) findStaleEntries(
 	var terms []store.Term
 	read := len(ranges) * m.SeekCost
 	for e, err := range m.Engine.ScanRanges(b, ranges) {
-		if errors.Is(err, store.ErrCorrupt) {
+		if errors.Is(err, store.ErrCorrupt) { // Its terms are unknown, so leave the chunk to a later collection
 			for _, c := range chunk {
 				m.dirty.setBit(c.Hash)
 			}
@@ -331,7 +332,7 @@ func (m *Maintainer) findStaleEntries(
 		for _, t := range terms {
 			live[store.Candidate{Term: t, Hash: e.Hash}] = true
 		}
-		// Always-writable records merge, so they need no check.
+		// Always-writable records merge, so they need no check. A record with ballot 0 holds only a promise.
 		if len(e.Record.CausalMeta) == 0 && e.Record.Ballot != 0 {
 			records = append(records, sweep.Tombstone{
 				Hash:   e.Hash,

@@ -44,7 +44,10 @@ func (s indexSet) unreadableCounter(number uint32) *atomic.Int64 {
 }
 
 // countUnreadable counts a new value that the indexes of its key cannot read. found are its terms.
-// It reports whether the value is unreadable. terms.OverflowTerm marks a value that is too large to index.
+// It reports whether the value is unreadable, which means that it is not JSON and has no explicit terms.
+//
+// appendValue normally gives such a value a terms.UnreadableTerm. A value that is too large to index may get
+// terms.OverflowTerm without being parsed, so it is parsed here.
 func (s indexSet) countUnreadable(e *store.Entry, found []store.Term) bool {
 	isMarked := slices.ContainsFunc(found, func(t store.Term) bool { return terms.Term(t.Value).IsUnreadable() })
 	isUnparsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value == terms.OverflowTerm })
@@ -91,7 +94,7 @@ func (x *index) appendRecord(dst []store.Term, key []byte, r *store.Record) []st
 			dst = x.appendValue(dst, key, it.Value)
 		}
 		return dst
-	case r.Tombstone || r.Ballot == 0:
+	case r.Tombstone || r.Ballot == 0: // With ballot 0, the record holds only a promise
 		return dst
 	}
 	return x.appendValue(dst, key, r.Item.Value)

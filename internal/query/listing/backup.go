@@ -114,6 +114,6 @@ func (l *Lister) ListReadable(
 		return !k.Item.Exists() && !unreadable[string(k.Key)]
 	})
 	keys, err = expandGroups(bl.top, query, RawValues, keys)
-	bl.isBackup = true
+	bl.isBackup = true // The listing ran with a client's quorum. Doubt reports whether it also met that of a backup.
 	return ReadablePage{Keys: keys, Covered: m.covered, Doubt: bl.checkQuorum()}, err
 }

@@ -113,7 +113,8 @@ func (l *Lister) encodeCandidates(resp *queryResponse, e kv.Epoch) []byte {
 }
 
 // appendChangedBuckets appends the buckets for which a requester with the topology of epoch e must
-// not count this node. A node that has rejoined empty may have left buckets whose epochs are unchanged.
+// not count this node: those that have changed since e, and those of which this node is not a member. The epoch alone
+// is not enough, because a node that rejoins without its data can lose a bucket whose epoch stays the same.
 func (l *Lister) appendChangedBuckets(dst []kv.Bucket, e kv.Epoch) []kv.Bucket {
 	top := l.View()
 	if top.Epoch <= e {
@@ -167,6 +168,8 @@ func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err err
 // entryBudget returns how many index entries a range condition may read for a page of limit keys.
 // Each page rereads the whole range. Above the budget enough keys match that a full scan is
 // cheaper.
+// With m matches, a page reads m entries, whereas a scan lists about limit*items/m keys to fill it. The square root is
+// the m at which both cost the same.
 func (l *Lister) entryBudget(limit int) int {
 	items := float64(l.Replica.StoreStats().Items)
 	return max(hashesPerLookup, int(math.Sqrt(entriesPerKey*items*float64(limit))))

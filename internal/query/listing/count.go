@@ -50,6 +50,7 @@ func Estimate(
 			q.First = p.Next
 		}
 		if sample.isSufficient() || time.Now().After(deadline) {
+			// The subtraction wraps around as the scan does, so it yields the number of hashes covered.
 			return sample.extrapolate(float64(q.First-start) / math.Pow(2, 64)), nil
 		}
 	}
@@ -76,13 +77,15 @@ func (s *countSample) add(keys []kv.Listed) {
 	}
 }
 
+// isSufficient reports whether the sample is as accurate as sampleSize independent keys, or has reached its limit.
+// keys*keys/squares is the equivalent number of independent keys: 100 hashes with 50 keys each count as 100.
 func (s *countSample) isSufficient() bool {
 	isAccurate := s.keys > 0 && s.keys*s.keys >= sampleSize*s.squares
 	return isAccurate || s.keys >= maxSampleKeys
 }
 
 // extrapolate estimates the total from a sample of a fraction of the hash space. The margin is two standard
-// deviations, and allows for one more hash.
+// deviations. It assumes one more hash with as many keys as the largest, so that an empty sample has a margin too.
 func (s *countSample) extrapolate(fraction float64) kv.Count {
 	next := max(s.largest, 1)
 	margin := 2 * math.Sqrt((s.squares+next*next)*(1-fraction)) / fraction

@@ -117,7 +117,7 @@ func (l *Lister) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 			page.Keys[i].Size = 0 // Some replicas report it anyway.
 		}
 	}
-	if q.Values && !q.Kept {
+	if q.Values && !q.Kept { // Kept requests the raw values, with their index terms
 		for i := range page.Keys {
 			stripTerms(&page.Keys[i])
 		}

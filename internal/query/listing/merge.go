@@ -183,6 +183,7 @@ func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *kv.Listed) 
 	}
 	for _, r := range cursors {
 		if r.isAt(listed) && r.current.flags&flagCorrupt != 0 {
+			// A corrupt record leaves the key uncertain. A key that must not be read is listed, because it may exist.
 			skipsRead := bl.listsWithoutItem(listed.Key)
 			return skipsRead, skipsRead
 		}
@@ -282,6 +283,7 @@ func (bl *bucketListing) fillItem(listed *kv.Listed, items []item) (exists, cert
 	}
 	listed.Item, listed.Size = items[0].Item, items[0].size
 	if !bl.query.Siblings {
+		// The client gets only the first sibling, so its CAS unique must differ from the one that covers all of them.
 		listed.Item.CAS = causal.SiblingCAS(listed.Item.CAS, 0, len(items))
 	}
 	for i := 1; i < len(items) && bl.query.Siblings; i++ {
@@ -336,10 +338,10 @@ func (bl *bucketListing) readKeys(keys []kv.Listed, indexes []int, onFailure fun
 	for _, i := range indexes {
 		op := b.Add()
 		op.Key = keys[i].Key
-		op.NoBump = true
+		op.NoBump = true // A listing does not count as an access of the item
 		op.NoValue = !bl.query.Values
 		op.Siblings = bl.query.Siblings
-		op.Kept = bl.query.Values
+		op.Kept = bl.query.Values // Read the raw value with its index terms, as the replicas' responses have it
 		readWholeGroup(bl.top, op)
 	}
 	b.Run(bl.RunBatch)

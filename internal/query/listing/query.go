@@ -32,7 +32,7 @@ const (
 type queryPager struct {
 	pager
 	where         []terms.Condition
-	hasUnreadable bool // See kv.Page.HasUnindexed
+	hasUnreadable bool // The query covers a value that no index can read, and so may miss a match
 }
 
 func (f *queryPager) buildPage(ctx context.Context) (kv.Page, error) {
@@ -150,7 +150,7 @@ func missingIndexError(table *topology.IndexTable, field string, prefixes [][]by
 		return fmt.Errorf("%w: field %q is indexed only for keys that start with %s; query that prefix",
 			kv.ErrQuestion, field, strings.Join(others, " or "))
 	}
-	if strings.HasSuffix(field, "!") {
+	if strings.HasSuffix(field, "!") { // The condition a!=1 is parsed as an equality on the field "a!"
 		return fmt.Errorf("%w: != is not supported, and field %q has no index; use one query with < and one with >",
 			kv.ErrQuestion, field)
 	}
@@ -263,7 +263,8 @@ func (f *queryPager) addIfMatches(listed *kv.Listed) {
 		c := &f.where[i]
 		siblingMatches := func(it kv.Item) bool { return c.Matches(it.Value) }
 		if !c.Matches(listed.Item.Value) && !slices.ContainsFunc(listed.Siblings, siblingMatches) {
-			// A full scan asks no index, and an index does not parse a long value.
+			// The replicas report the unreadable values that their indexes know of. That misses some, because a full
+			// scan uses no index, and an index does not parse a long value.
 			isUnreadable := func(it kv.Item) bool { return !terms.IsIndexable(it.Value) }
 			f.hasUnreadable = f.hasUnreadable || isUnreadable(listed.Item) ||
 				slices.ContainsFunc(listed.Siblings, isUnreadable)
@@ -281,8 +282,8 @@ func (f *queryPager) addIfMatches(listed *kv.Listed) {
 	f.addKey(listed)
 }
 
-// keepMatchingSibling reduces a key to the first of its values that satisfies all conditions. It keeps the winner
-// if the conditions match different values.
+// keepMatchingSibling reduces a key to the first of its values that satisfies all conditions. Each condition may match
+// a different sibling, so that none satisfies all. It then keeps listed.Item, which a plain get would return.
 func (f *queryPager) keepMatchingSibling(listed *kv.Listed) {
 	all := slices.Concat([]kv.Item{listed.Item}, listed.Siblings)
 	matchesAll := func(it kv.Item) bool {

@@ -100,7 +100,7 @@ type queryResponse struct {
 	covered       uint64      // keys is complete up to this hash
 	tooMany       bool        // The query is too broad for the index, and keys is empty
 	hasUnreadable bool        // The node stores a value that the query covers and its indexes cannot read
-	excluded      []kv.Bucket // Buckets with corrupt data, which other replicas must cover; sorted
+	excluded      []kv.Bucket // Corrupt or changed buckets, which other replicas must cover; sorted
 	keys          []candidate
 }
 

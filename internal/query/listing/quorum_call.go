@@ -110,6 +110,7 @@ func (bl *bucketListing) nextTargets(callAll bool) (m quorum.Mask) {
 			untried = untried.With(i)
 		}
 	}
+	// Leave out the slow replicas, provided that the others, without those that have failed, still form the quorums.
 	if !bl.needsAll {
 		untried &^= view.Replicas(bl.route).Optional(bl.route, bl.tried&^bl.responded)
 	}

@@ -63,7 +63,8 @@ func (p *pager) searchNodes(ctx context.Context, cursor uint64) (next uint64, er
 	return next, nil
 }
 
-// findDatabases returns the Redis databases that can have matching keys.
+// findDatabases returns the Redis databases that can have matching keys, so that the search can skip the buckets that
+// hold none of them. The keys of all databases but 0 start with rediskey.ReservedPrefix.
 func (q *queryRequest) findDatabases() (databases rediskey.DatabaseSet) {
 	switch {
 	case string(q.except) == rediskey.ReservedPrefix:

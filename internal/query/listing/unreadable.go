@@ -21,7 +21,7 @@ const maxUnreadableChecks = 256
 // hasUnreadable reports whether this node stores a live value that the query covers and its indexes cannot read.
 func (l *Lister) hasUnreadable(q *queryRequest) (bool, error) {
 	top := l.Topology()
-	// All indexes of a query cover all its keys, and cannot read the same values.
+	// Any one of the query's indexes will do. Each covers all its keys, and the same values are unreadable for each.
 	i := slices.IndexFunc(top.Indexes, func(x topology.Index) bool { return x.Number == q.conditions[0].index })
 	if i < 0 {
 		return false, nil

@@ -166,7 +166,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 }
 
 // isInNamespace reports whether a key belongs to the namespace with this prefix, or would if it
-// existed.
+// existed. The longest prefix wins, so a key in a namespace with a longer prefix does not.
 func isInNamespace(top *topology.View, key, prefix []byte) bool {
 	if !bytes.HasPrefix(key, prefix) {
 		return false
@@ -176,7 +176,8 @@ func isInNamespace(top *topology.View, key, prefix []byte) bool {
 }
 
 // countMembers returns how many readable keys of a group belong to the namespace with this prefix, or would if
-// it existed. The record itself belongs to another namespace if that one is being created inside its own.
+// it existed. It tests each member instead of the record's key: if the namespace is being created inside one with hash
+// tags, the record belongs to the outer namespace although some members have the prefix.
 func countMembers(top *topology.View, e *store.Entry, prefix []byte, now int64) (count int64) {
 	if !hasVisibleValue(top, e, now) {
 		return 0
