@@ -170,7 +170,8 @@ func (r *Repairer) skipMatchedBuckets(ctx context.Context, top *topology.View, c
 	var out, same []comparison
 	r.pairs.mu.Lock()
 	for _, c := range comparisons {
-		equal := !c.requested && len(c.route.CurrentReplicas()) > 1 // a sole replica needs no RPC
+		// No pair digest covers the bucket of a sole replica. It stays in the pass, which verifies it without an RPC.
+		equal := !c.requested && len(c.route.CurrentReplicas()) > 1
 		matchedNow := false
 		for _, id := range c.route.CurrentReplicas() {
 			if id == r.Self {

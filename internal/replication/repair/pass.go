@@ -73,7 +73,8 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 		if c.onlyRoots {
 			continue
 		}
-		// At most maxSessions sessions hold version lists of the full size.
+		// A small bucket takes one slot, and one whose version list reaches targetListBytes takes factor slots. At most
+		// maxSessions sessions therefore hold version lists of the full size.
 		weight := min(1+factor*c.maxRecords*approxVersionLen/targetListBytes, factor)
 		if slots.Acquire(ctx, weight) != nil {
 			break

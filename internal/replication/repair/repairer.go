@@ -142,9 +142,9 @@ type role uint8
 const (
 	roleNone role = iota
 	roleLeader
-	// roleObserver is the role of a slow node that would otherwise lead. It compares the roots, because a watermark
-	// advances only after its first replica has found the bucket equal. It runs no session, whose rounds would delay
-	// the bucket's clients.
+	// roleObserver is the role of a slow node that would otherwise lead. It still compares the roots, because a
+	// bucket's watermark advances only after the bucket's first replica has found it equal (OnBucketEqual). It runs no
+	// session, whose rounds would delay the bucket's clients.
 	roleObserver
 )
 

@@ -209,6 +209,7 @@ func (s *session) forEachReplica(ctx context.Context, call func(w int) error) er
 	return errors.Join(append(errs, errors.Join(throttleErr, limiterErr))...)
 }
 
+// rateLimit returns maxRate, or the operator's limit for jobs if that is lower.
 func (s *session) rateLimit() (int64, error) {
 	limit := int64(maxRate)
 	if t := s.Topology().Throttle; t > 0 {

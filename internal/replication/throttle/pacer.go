@@ -84,7 +84,7 @@ func (p *Pacer) State() State {
 	}
 	if busier.isActive() {
 		s.RateLimit = int64(busier.rate)
-		s.LatencyRatio = ordinary.latencyRatio
+		s.LatencyRatio = ordinary.latencyRatio // the ratio of rebuilds is lower, because its baseline includes slack
 		s.SlowReceiver = busier.slowReceiver
 		s.Rebuilding = busier == &rebuild
 	}

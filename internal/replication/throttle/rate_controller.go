@@ -91,7 +91,8 @@ func (c *rateController) adjustRate(s *sample) {
 	currentRatio := max(c.trackLatency(s), s.receiverRatio)
 	switch {
 	case s.slowReceiver && c.slowRemaining <= slowRateDuration-slowResponseTime:
-		// Ignore messages sent before the last decrease.
+		// The condition allows one such decrease per slowResponseTime. A slow response that arrives sooner belongs to
+		// a message that was sent before the last decrease.
 		c.slowRemaining = slowRateDuration
 		c.decreaseRate(s.throughput, 0.5)
 	case !c.hasClients && c.receiverRatio == 0:
@@ -99,6 +100,7 @@ func (c *rateController) adjustRate(s *sample) {
 			c.rate = 0
 		}
 	case !s.copying || c.rate == 0:
+		// There are clients. Limit the next copy from its start, or the running one that had no limit so far.
 		c.rate, c.step = startRate, 0
 	case s.isOverloaded && s.throughput > 0:
 		c.decreaseRate(s.throughput, 0.5)
@@ -162,6 +164,8 @@ func (c *rateController) reportedRatio() float64 {
 	return min(c.localRatio, limit)
 }
 
+// hasSlowReceiver reports whether a slow receiver has lowered the rate within receiverReportTTL. Such a decrease sets
+// slowRemaining to slowRateDuration, from which it counts down.
 func (c *rateController) hasSlowReceiver() bool {
 	return c.slowRemaining > slowRateDuration-receiverReportTTL
 }

@@ -167,6 +167,8 @@ const (
 func (m *Migrator) ensureTree(ctx context.Context, b kv.Bucket, level int) (replica.TreeInfo, error) {
 	for {
 		tree := m.Replica.Trees.TreeInfo(b)
+		// A bucket is small if it has at most 8 records for each tree node at level. Shallow means that the bucket has
+		// outgrown its tree.
 		isTooCostlyToDeepen := tree.Records > 8<<level && !tree.Shallow
 		if tree.Built && (tree.Depth >= level || isTooCostlyToDeepen) {
 			return tree, nil

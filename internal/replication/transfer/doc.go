@@ -3,7 +3,7 @@
 //
 // Every current replica of a migrating bucket tries to confirm that each of its records, or a later
 // version, is durable on a quorum of the joining set. Once enough replicas have confirmed that
-// (Topology.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first:
+// (topology.Placement.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first:
 // the first live one, or one in the receiver's zone if zones are far apart. The others wait for it
 // and then usually only have to compare root digests.
 //

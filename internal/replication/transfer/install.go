@@ -96,8 +96,9 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b kv.Bucket, epoch kv.Epoch) 
 		case result == bucketrpc.InstallFailed && !errors.Is(c.Err, store.ErrCorrupt):
 			failed = 1
 		case result == bucketrpc.InstallRejected && c.Causal == nil && c.RecordEpoch >= changedEpoch:
-			// A round rewrites a chosen value if it predates the migration, or if the round's own replica
-			// lacks it (needsReplication in package round). Neither holds for the sender, so the round runs here.
+			// A round rewrites a chosen value only if it predates the migration, or if the round's own replica lacks
+			// it (needsReplication in package round). This value is from the migration and the sender has it, so a
+			// round on the sender would write nothing. The round therefore runs here.
 			rejected = append(rejected, slices.Clone(c.Key))
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // preferred sender goes first. The others wait for it (skipPendingElsewhere), and then compare root
 // digests with the joining replicas (skipUpToDate).
 // They cannot just skip the bucket: reads switch to the joining set once enough current replicas have each confirmed
-// that their records are durable on a quorum of it (Topology.IsCopied).
+// that their records are durable on a quorum of it (topology.Placement.IsCopied).
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.
@@ -149,8 +149,8 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 
 // skipUpToDate marks as transferred the buckets that need no copying, and returns the rest. A
 // bucket needs none if each member of the joining set that is new or reachable durably has the same
-// root digest as this node. It remains with needsOnlyBounds unless their bounds also cover this node's. One request
-// per node covers many buckets.
+// root digest as this node. If such a member may have lower purge.Bounds than this node, the bucket is still returned,
+// with needsOnlyBounds set. One request per node covers many buckets.
 func (m *Migrator) skipUpToDate(
 	ctx context.Context, top *topology.View, todo []transferTask,
 ) (remaining []transferTask) {
@@ -170,7 +170,7 @@ func (m *Migrator) skipUpToDate(
 			case id != 0 && m.isUp(id):
 				required[i] = required[i].With(j)
 				joining[id] = append(joining[id], i)
-			case !route.Write.Current.Members.Has(j):
+			case !route.Write.Current.Members.Has(j): // A new replica is required even while it is unreachable
 				required[i] = required[i].With(j)
 			}
 		}
