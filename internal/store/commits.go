@@ -10,6 +10,10 @@ type CommitCounter interface {
 }
 
 // CommitObserver follows the commits of a CommitCounter. Its methods must not block.
+//
+// It also supplies notes: opaque bytes that the engine stores with its commits, and returns after a restart. The
+// engine keeps one note under each of 256 numbers, called pages. Package peer/positions uses them to record how far the
+// other nodes' stores had advanced.
 type CommitObserver interface {
 	// NextNote appends the note that changed first to buf, or returns false if none has changed. A note replaces the
 	// earlier one of its page. The engine stores the changed notes with each commit. A note is therefore durable no

@@ -132,6 +132,7 @@ func CutHeader(b []byte) (header, rest []byte) {
 // headerLen returns the length that the header of a split record declares. It exceeds len(b) if b is truncated.
 func headerLen(b []byte) int64 {
 	n := int64(recordHeaderSize + optionalLen(b[0], b[1]))
+	// The last of those fields is the length of the causal metadata or of the patch. No header has both.
 	switch {
 	case n > int64(len(b)):
 	case HasCausalMeta(b):

@@ -26,7 +26,7 @@ func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 	r.Promise = max(r.Ballot, 1) // The record exists, so its kind is not KindNone
 	inlineLen := max(0, len(rest)-optionalLen(b[0], b[1]))
 	bodyLen := int(min(peekExtension(b).ValueLen, kv.MaxValueLen))
-	if HasPatch(b) {
+	if HasPatch(b) { // The inline bytes are then the patch, whose effect bodyLen already includes
 		inlineLen = 0
 	}
 	return r.Kind(), inlineLen + bodyLen

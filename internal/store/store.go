@@ -123,8 +123,8 @@ type Write struct {
 	// strong items. An engine may store it in place of the value. A corrupt value may then stay corrupt.
 	Patch  []byte
 	Record Record
-	// Fetched and LastAccess set the key's access metadata. A LastAccess of 0 means the time of the
-	// write.
+	// Fetched and LastAccess set the key's access metadata: whether the item has been read, and its last access
+	// in Unix seconds. A LastAccess of 0 means the time of the write.
 	Fetched    bool
 	LastAccess uint32
 	// LazySync marks a write that no client waits for. The engine may delay it by a few
@@ -314,8 +314,8 @@ type Engine interface {
 	Close() error
 }
 
-// DiskEngine is an Engine with all the optional methods. They have no meaning for an engine whose data
-// ends with the process.
+// DiskEngine is an Engine with the optional methods, except those of CommitCounter. They have no meaning for an engine
+// whose data ends with the process.
 type DiskEngine interface {
 	Engine
 	Checkpointer
@@ -359,7 +359,8 @@ type Snapshot interface {
 	Close() error
 }
 
-// AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
+// AccessTimeOf returns the last access time that op sets on its key, or NoAccess. now is in Unix milliseconds.
+// op.NoBump means that the client has asked to leave that time unchanged.
 func AccessTimeOf(op *kv.Op, now int64) AccessTime {
 	isAccess := op.Kind == kv.Get || op.Kind == kv.Touch || op.Kind == kv.Program
 	if op.NoBump || !isAccess {

@@ -160,7 +160,9 @@ func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
 // mergePeerLocked stores another node's address if it is newer than the known one. The caller holds b.mu.
 func (b *AddressBook) mergePeerLocked(id kv.NodeID, a Address) {
 	old, isKnown := b.addrs[id]
-	if isKnown && old == a { // the network may have reached the node at another address since
+	// Report an unchanged announcement again, because the network may have switched to another address of the node
+	// since (peer.Network.Discover).
+	if isKnown && old == a {
 		b.onAddress(id, a.Peer)
 	}
 	isOutdated := isKnown && old.AnnouncedAt >= a.AnnouncedAt
@@ -242,8 +244,8 @@ func (b *AddressBook) Lookup(ids ...kv.NodeID) map[string]Address {
 	return out
 }
 
-// NewerThan returns the addresses that are missing or older in owner's book. It always includes
-// owner's own address, so that owner can replace another process's announcement.
+// NewerThan returns the addresses that are missing or older in other, which is the book of the node owner. It always
+// includes owner's own address, so that owner can replace another process's announcement.
 func (b *AddressBook) NewerThan(other map[string]Address, owner kv.NodeID) map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -271,10 +273,11 @@ func (b *AddressBook) PeerAddr(id kv.NodeID) string {
 	return b.addrs[id].Peer
 }
 
-// ResetAddressBook sets the given addresses, so that none of those nodes counts as an older copy. It
-// drops the other nodes' timestamps. This node's own rises to now, because a node that waits to join
-// may still report an earlier one. The book must not be open.
-// A disaster recovery calls it with the addresses of the surviving nodes.
+// ResetAddressBook sets the addresses of the nodes that survive a disaster recovery. The book must not be open.
+//
+// A node counts as an older copy if a peer has a later timestamp for it than its own directory records. So that no
+// survivor does, the other survivors' timestamps are cleared. This node's own rises to now, because a node that waits
+// to join may still report an earlier one.
 func (d *Directory) ResetAddressBook(addresses map[kv.NodeID]string, now int64) error {
 	b, err := d.OpenAddressBook("", func(kv.NodeID, string) {})
 	if err != nil {

@@ -72,7 +72,8 @@ func (d *Directory) CheckFiles(hasStore bool) error {
 	return nil
 }
 
-// CheckAddress returns an error if the directory's node would announce the address of another member. It takes no lock.
+// CheckAddress returns an error if the directory's node would announce the address of another member. It accepts an
+// address that the node has announced last, even if the book also lists it for another member. It takes no lock.
 func CheckAddress(path, kind, address string) error {
 	d := &Directory{path: path}
 	if err := d.loadOrCreateIdentity(kind, func() (uint64, error) { return 0, errIsNew }); err != nil {

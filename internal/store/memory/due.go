@@ -197,7 +197,8 @@ func (d *dueScan) readCell(s *shard, p *partition, b kv.Bucket, cell dueItem) {
 			}
 			due := h.dueTime()
 			exact.addRecord(due)
-			// A record that is due before the cell was written after the scan began.
+			// cell.due was a lower bound when the scan began, so a record with an earlier time was written since.
+			// Yielding it now could break the scan's order.
 			if due >= max(d.from, cell.due) && due <= d.to && h.isIntact(b) {
 				d.queue = append(d.queue, dueItem{due: due, ref: h.hash(), at: uint32(len(d.keys))})
 				d.keys = append(append(d.keys, byte(h.keyLen)), h.key()...)
@@ -205,6 +206,7 @@ func (d *dueScan) readCell(s *shard, p *partition, b kv.Bucket, cell dueItem) {
 			}
 		}
 	}
+	// The cells may have been split or merged since this one was queued. exact then describes another range.
 	if p.due != nil && p.due.tagShift() == int(cell.shift) {
 		p.due[cell.ref>>cell.shift] = exact
 	}

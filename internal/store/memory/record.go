@@ -272,6 +272,7 @@ func (h *header) kind() store.Kind {
 
 // dueTime returns the record's store.DueTime.
 func (h *header) dueTime() int64 {
+	// The optional fields are stored in the order of their bits, so a field follows those with lower bits.
 	readField := func(field uint16) int64 {
 		return int64(binary.LittleEndian.Uint64(h.slot[fixedLen+int(optionalLen[h.fields&(field-1)]):]))
 	}

@@ -173,6 +173,7 @@ func (sc *scanner) collectEntries(es []entry, t *table, first, last uint64) (nex
 		to = len(es)
 	}
 	next = min(next, last+1)
+	// Linear probing can place an entry beyond its home index, so continue to the first empty entry from index to on.
 	for n := range len(es) {
 		i := from + n
 		if i >= len(es) {

@@ -109,7 +109,9 @@ func (s *shard) sizeOf(loc uint32) int { return int(classSizes[s.slabs[loc>>offs
 // allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger classes. prio
 // determines how much of the memory limit a new page may use.
 func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc uint32, ok bool) {
-	if prio == priorityRewrite { // It exceeds the limit only as a last resort
+	// A rewrite exceeds the limit only as a last resort, so it first tries a lower priority. Without allowLarger, as
+	// for a leaf of index entries, it gets only that priority.
+	if prio == priorityRewrite {
 		loc, ok = s.allocSlot(size, priorityRepair, allowLarger)
 		if ok || !allowLarger {
 			return loc, ok
@@ -123,7 +125,7 @@ func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc u
 		return 0, false
 	}
 	for c := int(class) + 1; c < len(classSizes)-1; c++ {
-		if prio == priorityGrow && int(classSizes[c]) > 2*size {
+		if prio == priorityGrow && int(classSizes[c]) > 2*size { // An ordinary write may waste at most half a slot
 			break
 		}
 		if s.openSlabs[c] != 0 {

@@ -97,6 +97,8 @@ func (update *termUpdate) diffAgainst(w *store.Write, old *header) {
 	if !mayHaveTerms {
 		return
 	}
+	// Comparing the terms is impossible for a corrupt record, too slow under the lock for a long one, and pointless if
+	// the new record has none. All new terms are then inserted, and the old ones count as outdated.
 	isLong := old.isFragmented() || old.payloadLen > store.MaxTermDiffLen
 	if isCorrupt || isLong || len(update.terms) == 0 {
 		update.indexer.OnOutdated(w.Hash, w.Key)
@@ -227,7 +229,7 @@ func (s *shard) insertTerm(x store.TermEntry, prio allocPriority) bool {
 }
 
 // splitLeaf splits a full leaf to make space for x. If x sorts last, the first leaf stays nearly
-// full.
+// full, so that ascending terms do not leave a series of half-empty leaves.
 func (s *shard) splitLeaf(leafIndex int, x *store.TermEntry, prio allocPriority) bool {
 	loc, ok := s.allocSlot(leafSlot, prio, false /* allowLarger */)
 	if !ok {

@@ -58,7 +58,8 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	update := termUpdatePool.Get().(*termUpdate)
 	defer termUpdatePool.Put(update)
 	for {
-		// The last argument reports whether the value is new to the index.
+		// The last argument reports whether the value is new to the index. A write that keeps the ballot, such as a
+		// promise, repeats the stored value.
 		e.extractTerms(update, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot && !w.KeepValue)
 		err := e.writeWithTerms(w, update)
 		if err == errFull && len(update.terms) > 0 { //nolint:errorlint // an unwrapped sentinel
@@ -135,7 +136,8 @@ func priorityOf(w *store.Write, fitsOldPayload bool) allocPriority {
 		return priorityDelete
 	case !w.UseReserve:
 		return priorityGrow
-	case w.Record.Ballot == w.ExpectedBallot: // the promise that a delete needs
+	case w.Record.Ballot == w.ExpectedBallot:
+		// A write that keeps the ballot stores a promise, which a delete needs before it can write its tombstone.
 		return priorityDelete
 	case fitsOldPayload:
 		return priorityRewrite
