@@ -95,7 +95,8 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 		d.space.requestSample()
 		return
 	case err == nil:
-		// After exciseRange, an SSTable still pins the values that were cut from it.
+		// The rewrite freed nothing, so pause as after an error. That happens after exciseRange, because an SSTable
+		// still pins the values that were cut from it.
 	case errors.Is(err, pebblefs.ErrBlobUnreadable) && r.output == nil:
 		r.corruptFile.Store(uint64(info.Input.BlobFileID))
 		d.onBackgroundError(err)
@@ -105,6 +106,7 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 	default:
 		d.onBackgroundError(err)
 	}
+	// Pebble reports the output's number only if it has finished the file, and then removes it after an error.
 	if err != nil && r.output != nil && info.Output.DiskFileNum == 0 {
 		_ = r.output.Close()
 		_ = d.guard.Remove(r.output.name) // Otherwise Pebble removes it at the next Open

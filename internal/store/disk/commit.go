@@ -137,7 +137,8 @@ func (c *committer) commitLoop() {
 func (c *committer) commitPending() bool {
 	c.delay.awaitWriters()
 	c.yieldToWriters()
-	// A compaction can free replaced records only after this commit.
+	// A compaction can free replaced records only after this commit. Their size is therefore read now, and counted as
+	// garbage on return.
 	defer c.space.garbage.Add(c.mem.replacedBytes.Swap(0))
 	// Take the barriers and ops before the writes, so that the commit groups include every write that
 	// precedes them.

@@ -96,7 +96,8 @@ func (c *commitDelay) awaitWriters() {
 		return
 	}
 	c.awaitPending(last.queued+expected, limit)
-	// Independent writes arrive as fast during the delay as during the commit.
+	// Writes that are independent of the acknowledgments arrive as fast during the delay as during the commit, so they
+	// add about last.queued at most. More than twice as many show that the acknowledged writers have written again.
 	arrived := c.pending.Load() - last.queued
 	writersReturned := arrived >= expected || arrived > max(2*last.queued, expected/2)
 	if writersReturned {

@@ -128,6 +128,7 @@ func (x *dueWriter) moveRecentEntry(batch *writeBatch, entry *pendingEntry, key 
 	if old.Due == next.Due {
 		return
 	}
+	// An entry that is added or removed in memory needs no change in Pebble. NeverDue makes moveEntry skip it.
 	if next.Due != store.NeverDue && next.Due <= horizon && x.recent.tryAddEntry(entry.bucket, next) {
 		next.Due = store.NeverDue
 	}
@@ -199,6 +200,7 @@ func (x *dueIndex) ScanDue(b kv.Bucket, from, to int64) iter.Seq2[store.DueEntry
 			yield(store.DueEntry{}, err)
 			return
 		}
+		// Resume near the last visited entry. Both scans are ordered by due time and then by hash.
 		storedEntries := plainEntries(x.scanStored(b, allHashes, false /* withBodies */))
 		for entry, err := range store.SortByDue(storedEntries, last.Due, to) {
 			wasVisited := err == nil && entry.Due <= last.Due && entry.Hash < last.Hash
@@ -230,6 +232,7 @@ func (x *dueIndex) mergeEntries(b kv.Bucket, from, to int64, visit func(store.Du
 		}
 		return more
 	}
+	// A dueHead bounds only expiration times, so the entries with store.DueNow need their own iterator.
 	if from == store.DueNow && to >= store.DueNow {
 		if err := x.iterateDue(b, store.DueNow, store.DueNow, visitStored); err != nil {
 			return err
@@ -260,6 +263,7 @@ func (x *dueIndex) iterateExpiring(b kv.Bucket, from, to int64, visit func(store
 			return visit(entry)
 		})
 	}
+	// If the scan is still seeking, it has found no entry. Unless it failed, the bound can then move past its range.
 	switch {
 	case !seeking:
 	case err != nil:

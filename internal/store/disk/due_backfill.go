@@ -153,6 +153,7 @@ func (x *dueIndex) BackfillDue(b kv.Bucket) error {
 				x.commits.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due)
 			}
 			entries = entries[:0]
+			// A reset of the index during the backfill has deleted the earlier batches, so the bucket is not complete.
 			if isLast && s.backfilled == int64(b) && resets == x.resets {
 				s.backfilled++
 			}
@@ -210,8 +211,9 @@ func (e *Engine) RemoveStaleDue(b kv.Bucket, entries []store.DueEntry) error {
 	return e.removeOrphans(b, others)
 }
 
-// removeOrphans removes the entries of no record. It compares each entry with the record in
-// Pebble while no batch is in flight. Pending writes move the entry of that same record.
+// removeOrphans removes those entries that do not match their record. It compares each entry with the record in
+// Pebble while no batch is in flight. It can ignore a pending write, whose commit later moves the entry of that same
+// record to the new due time.
 func (x *dueIndex) removeOrphans(b kv.Bucket, entries []store.DueEntry) error {
 	for chunk := range slices.Chunk(entries, staleDueBatch) {
 		err := x.commits.runExclusive(func() error {

@@ -82,7 +82,8 @@ func (d *database) appendHeader(l lookup, dst []byte) (_ []byte, err error) {
 	if seeks {
 		dst, found, err = d.seekValue(layout.AppendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
 	}
-	// A restored record shadows a corrupt block below it, but seekValue reads all levels.
+	// seekValue reads all levels, so it fails on a corrupt block even if a restored record shadows that block. readKey
+	// stops at the newest version, so it may succeed after such an error.
 	if !seeks || err != nil {
 		dst, found, err = readKey(d.DB, layout.AppendRecordKey(dst[:start], l.Bucket, l.Hash, l.Key), start)
 	}

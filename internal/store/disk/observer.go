@@ -24,8 +24,10 @@ func (e *Engine) ObserveCommits(o store.CommitObserver) {
 	o.OnSynced(t.synced.Load())
 }
 
-// addNotes adds the observer's changed notes to a batch. Notes can change as fast as it takes them. They come in the
-// order of their changes, so one call for each page reaches all that changed before the batch.
+// addNotes adds the observer's changed notes to a batch ([store.CommitObserver] defines notes and pages).
+//
+// Notes can change as fast as the loop takes them, so the loop is bounded. NextNote returns them in the order of their
+// changes, so as many calls as there are pages reach every note that changed before the batch.
 func (t *positionTracker) addNotes(b *writeBatch) {
 	o := t.observer.Load()
 	if o == nil {

@@ -165,7 +165,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 // lockAndInspect creates the directory and its lock file only if the store is not damaged. With acceptLoss, it
 // always takes the lock, because a damaged store may be opened.
 func (e *Engine) lockAndInspect(acceptLoss bool) (in *salvage.Inspection, err error) {
-	hasLockFile, _ := e.dir.Exists(layout.LockFile) // After an error, the store is only inspected twice
+	// Taking the lock would create the lock file, so a store without one is also inspected before that.
+	hasLockFile, _ := e.dir.Exists(layout.LockFile) // An error only causes that extra inspection
 	if !acceptLoss && !hasLockFile {
 		if in, err := salvage.Inspect(e.cfg.Files()); err != nil {
 			return in, err
@@ -199,12 +200,14 @@ func (e *Engine) prepareFiles(in *salvage.Inspection) error {
 			return fmt.Errorf("removing the checkpoint: %w", err)
 		}
 	}
-	// The file is torn, or will not match the store's new ID.
+	// Remove the synced file if it is torn, or if the store has no ID yet. The first commit then picks a random ID,
+	// which an old file would not match.
 	if in.Meta.StoreID == 0 || in.Synced == (layout.SyncedState{}) {
 		if err := e.commits.position.location.Remove(); err != nil {
 			return err
 		}
 	}
+	// After a power failure, the old marker is the evidence for it, and must stay until finishRecovery.
 	if e.cfg.Sync == SyncAlways || in.LostPower {
 		return nil
 	}

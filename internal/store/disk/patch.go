@@ -10,9 +10,10 @@ import (
 // exceed the header's space stores a new body. See docs/decisions/redis.md#large-collections.
 
 const (
-	// maxPatchLen keeps a header in its SSTable.
+	// maxPatchLen keeps a header below minSeparatedBytes, so that it stays in its SSTable and out of the blob files.
 	maxPatchLen = minSeparatedBytes - store.MaxHeaderLen - 1
-	// A body may exceed its value by a part of this divisor. No count includes the excess.
+	// A patch can shorten the value while the body keeps its length, and the store's counts omit that excess. A write
+	// therefore stores a new body once the excess is more than an eighth of the value.
 	maxExcessDivisor = 8
 )
 
@@ -37,6 +38,7 @@ func (n *replacement) tryPatch(w *store.Write, old *recordState) {
 	n.extension = store.Extension{
 		ValueLen: uint32(valueLen), BodyChecksum: x.BodyChecksum, Patch: composed, BodyLen: uint32(x.StoredLen()),
 	}
+	// Pebble has the body of every cached record. Any other body may not be committed yet, so the write carries it.
 	if !old.isCached {
 		n.pendingBody = body
 	}

@@ -102,7 +102,7 @@ func (t *positionTracker) writeState() error {
 		t.file = f
 	}
 	t.buf = t.state.Encode(t.buf)
-	t.buf = append(t.buf, t.buf...)
+	t.buf = append(t.buf, t.buf...) // The file holds two copies, in case a write is torn
 	_, err := t.file.WriteAt(t.buf, 0)
 	return err
 }

@@ -227,7 +227,7 @@ func (r *reclaimer) rewriteNextRange() {
 			err = r.resumeRewrites()
 		}
 		if pebblefs.IsDiskFull(err) {
-			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
+			space.garbage.Add(space.usage.Load()) // Overstate the garbage, so that another pass retries this range
 		}
 		return err
 	})

@@ -128,6 +128,8 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 	raw, readErr := e.db.loadStored(lookup{at, w.ExpectedBallot == 0 /* expectMiss */}, append(*scratch, header...), 0)
 	defer e.releaseScratch(scratch, raw)
 	state, err := decodeState(w.Key, raw, !at.HeadOnly)
+	// The write removes a record that Pebble cannot read. If that record is in a blob file, its SSTable still has its
+	// length, by which the write corrects the counts.
 	if readErr != nil && len(raw) == 0 && op.removesCorrupt(w) {
 		state.mayHaveBody = true
 		if n := e.db.separatedLen(w); n > 0 {
@@ -135,6 +137,7 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 		}
 	}
 	state.raw = nil // It aliases the scratch buffer
+	// A write that keeps or patches the value builds the new record from the old one, so it needs a copy.
 	if op.keepsValue(w) || len(w.Patch) > 0 {
 		state.raw = bytes.Clone(raw)
 	}
@@ -175,7 +178,8 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 		n.record = r
 	}
 	n.extension = x
-	n.extension.IndexedDue = 0
+	n.extension.IndexedDue = 0 // placeDueEntry sets it again if the due index entry stays in place
+	// Pebble has the body of every cached record. Any other body may not be committed yet, so the write carries it.
 	if !old.isCached {
 		n.pendingBody = body
 	}

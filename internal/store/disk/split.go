@@ -27,8 +27,9 @@ import (
 
 const minSplitBytes = minSeparatedBytes // Of the value; every body then goes to a blob file
 
-// shouldSplit reports whether r has a large value. A record with siblings stays whole, because its
-// due time cannot be derived from a header.
+// shouldSplit reports whether r has a large value. A record with siblings, or with other causal metadata that the
+// sweeper must visit (causal.NeedsSweep), stays whole, because its due time cannot be derived from a header. So does
+// the record of an empty key, whose body layout.IsBodyKey would not recognize.
 func shouldSplit(key []byte, r *store.Record) bool {
 	return len(key) > 0 && len(r.Item.Value) >= minSplitBytes && !causal.NeedsSweep(r.CausalMeta)
 }

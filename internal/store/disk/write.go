@@ -119,9 +119,11 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	terms := termSet{indexer: e.indexer.Load()}
 	if op == opReplace && !w.KeepValue {
+		// A write that keeps the ballot, such as a promise, repeats a value that the indexer has already seen.
 		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* isNew */)
 	}
-	// An extension describes how a record is stored, for example apart from its value.
+	// next collects the new record and the decisions on how to store it. Its extension has a ValueLen if the write
+	// keeps the body of a split record.
 	var next replacement // A composite literal would be copied
 	next.record = w.Record
 	next.lastAccess = w.LastAccess
@@ -198,7 +200,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	return nil
 }
 
-// admitWrite returns an error if w may not replace old. The caller holds the shard's lock.
+// admitWrite returns an error if w may not replace old, which is readable or absent. The caller holds the shard's lock.
 func (e *Engine) admitWrite(w *store.Write, op writeOp, old *recordState) error {
 	if err := e.health.checkOpen(); err != nil {
 		return err

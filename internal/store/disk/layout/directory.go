@@ -84,7 +84,8 @@ func (d Directory) Sync() error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// Lock creates the directory if necessary, and locks it.
+// Lock creates the directory if necessary, and locks it. It reports every failure to lock as ErrInUse, except a lack
+// of permissions or space and a read-only file system.
 func (d Directory) Lock() (*pebble.Lock, error) {
 	if err := d.Create(); err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ func (p Position) IsBefore(q Position) bool {
 // PositionKey holds the store's ID and its last commit number.
 var PositionKey = MetaKey("position")
 
-// SyncedState is the content of Config.SyncedFile. The zero value requires nothing of a store.
+// SyncedState is the content of disk.Config.SyncedFile. The zero value requires nothing of a store.
 type SyncedState struct {
 	StoreID uint64   // Random; 0 before the first counted commit
 	Boot    uint64   // Hash of the writer's boot ID; 0 if unknown
@@ -49,7 +49,8 @@ func (s *SyncedState) Encode(buf []byte) []byte {
 		s.Durable.Generation, s.Durable.Commit)
 }
 
-// RequiredPosition returns the position that an intact store has reached.
+// RequiredPosition returns the position that an intact store has reached. If the system has not rebooted since the
+// state was written, no power failure can have lost an acknowledged write.
 func (s *SyncedState) RequiredPosition(bootID []byte) Position {
 	if s.Boot != 0 && s.Boot == HashBootID(bootID) {
 		return s.Acked
@@ -60,7 +61,7 @@ func (s *SyncedState) RequiredPosition(bootID []byte) Position {
 // HashBootID returns the value of SyncedState.Boot.
 func HashBootID(id []byte) uint64 { return uint64(crc32.Checksum(id, Castagnoli)) }
 
-// SyncedFile is the location of Config.SyncedFile. The zero value means that there is none.
+// SyncedFile is the location of disk.Config.SyncedFile. The zero value means that there is none.
 type SyncedFile struct {
 	Dir  Directory
 	Name string

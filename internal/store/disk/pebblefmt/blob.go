@@ -32,8 +32,9 @@ func ParseBlobFooter(footer []byte) (block.Handle, bool) {
 type BlobIndex struct {
 	// Offsets holds the start of each value block, and the end of the last one.
 	Offsets []uint64
-	// virtual maps the blocks of a rewritten file's original. The low half of an element is a block,
-	// and the high half is added to the value's number.
+	// virtual is empty unless the file results from a rewrite, after which the SSTables still use the original's block
+	// numbers. It is indexed by those. The low half of an element is the block in this file, and the high half is added
+	// to the value's number.
 	virtual []uint64
 }
 

@@ -88,7 +88,7 @@ func (f Log) chunkAt(at int) (chunk, bool) {
 
 // nextOffset returns the offset of the following chunk. The writer pads a block if no header fits.
 func (c chunk) nextOffset() int {
-	if left := -c.end & (chunkBlock - 1); left < c.header {
+	if left := -c.end & (chunkBlock - 1); left < c.header { // left is the distance to the end of the block
 		return c.end + left
 	}
 	return c.end
@@ -138,6 +138,8 @@ func (f Log) FindEnd() (end LogEnd) {
 	ownEnd := at // the end of what this file's writer is known to have written
 	sectorEnd := (at/sectorSize + 1) * sectorSize
 	_, recycled := f.trailerAt(at) // the file has content from its previous use
+	// Find out whether this file's writer wrote the unreadable chunk. A chunk with another log number is its own if the
+	// checksum matches, because then only that number is corrupt. Without a valid header, the chunk's end is unknown.
 	if c, ok := f.headerAt(at); ok && !recycled && (f.hasOwnNumber(at) || f.checksumMatches(at, c)) {
 		ownEnd = c.end
 		end.Continued = c.nextOffset() < sectorEnd && f.hasOwnTrailerAt(c.nextOffset())
@@ -157,7 +159,7 @@ func (f Log) FindEnd() (end LogEnd) {
 			end.Continued = end.Continued || (isOwnTrailer && at < sectorEnd)
 		}
 	}
-	if !recycled {
+	if !recycled { // Otherwise the remaining bytes may be from the file's previous use
 		ownEnd = max(ownEnd, used)
 	}
 	end.Dropped = ownEnd - end.Intact

@@ -47,7 +47,7 @@ type Blob struct{ File uint64 }
 // It skips corrupt records without an error. Use Log.FindEnd to detect them.
 func ParseManifest(data []byte) (*Manifest, error) {
 	m := &Manifest{Tables: map[uint64]Table{}, Blobs: map[uint64]Blob{}, Sizes: map[uint64]int64{}}
-	err := io.ErrUnexpectedEOF
+	err := io.ErrUnexpectedEOF // The result if there is no readable edit
 	for edit := range (Log{Data: data}).Records() {
 		if err = m.applyEdit(edit); err != nil {
 			break
@@ -144,7 +144,7 @@ func (m *Manifest) applyEdit(edit []byte) error {
 			m.Blobs[n[0]] = Blob{File: n[1]}
 			m.Sizes[n[1]] = int64(n[2])
 		case tagDeletedBlobFile:
-			if m.Blobs[n[0]].File == n[1] {
+			if m.Blobs[n[0]].File == n[1] { // After a rewrite, the ID may already belong to the new file
 				delete(m.Blobs, n[0])
 			}
 		}

@@ -150,7 +150,7 @@ func (s *Scanner) Next() []Version {
 			case v.SeqNum < deletedBelow:
 			case v.kind == pebble.InternalKeyKindSet || v.kind == pebble.InternalKeyKindSetWithDelete:
 				s.versions = append(s.versions, v)
-			default:
+			default: // A deletion of this key
 				deletedBelow = v.SeqNum
 			}
 		}
@@ -225,6 +225,8 @@ func (s *Scanner) ReadValue(v *Version, accept func(value []byte) bool) {
 	if guess.failures > searchInterval && guess.failures%searchInterval != 0 {
 		return
 	}
+	// If the manifest has named the value's file, search only the files that it does not know, such as the output of a
+	// rewrite whose edit is lost. Otherwise any file may have the value.
 	for _, number := range s.cfg.Files.Blobs {
 		if (!isListed || !s.cfg.Manifest.Mentions(number)) && offer(number) {
 			guess.files = append(guess.files, number)

@@ -164,8 +164,8 @@ func (b *Ballast) reclaimRemainder() {
 	b.addFile(n)
 }
 
-// Refill creates missing ballast files within the given number of free bytes. It stops after a file
-// that had to be written in full.
+// Refill creates missing ballast files within the given number of free bytes, and leaves at least one file's size of
+// them free. If the file system cannot preallocate, each file must be written in full, and a call creates only one.
 func (b *Ballast) Refill(free uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -57,7 +57,7 @@ type readAges [readSlots]struct {
 	firstSeen time.Time
 }
 
-// findOldest returns for how long its calls have seen the oldest running read.
+// findOldest returns the age of the oldest running read, counted from the first call that saw it.
 func (a *readAges) findOldest(r *readTracker, now time.Time) (age time.Duration) {
 	for i := range a {
 		seen := &a[i]
@@ -77,7 +77,8 @@ func (g *Guard) CheckStalledReads() bool {
 	return g.checkedAges.findOldest(&g.reads, g.checkTime) >= ReadStallTimeout
 }
 
-// SampleReadAge returns for how long its calls have seen the oldest running read. Only one goroutine may call it.
+// SampleReadAge returns the age of the oldest running read, counted from the first call that saw it. Only one
+// goroutine may call it.
 func (g *Guard) SampleReadAge() time.Duration { return g.sampledAges.findOldest(&g.reads, time.Now()) }
 
 // Open implements vfs.FS.

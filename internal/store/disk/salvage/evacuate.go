@@ -119,7 +119,7 @@ func (e *Evacuator) CopyRecords(keys [][]byte, id uint64, replaceCorrupt bool) (
 func encodePlaceholder(pebbleKey []byte, encodedLen int) []byte {
 	_, key, _ := layout.SplitRecordKey(pebbleKey)
 	r := store.Record{Ballot: 1, Promise: 1}
-	r.Item.CAS = 1
+	r.Item.CAS = 1 // Equal to the ballot, so that the encoding has no optional field
 	r.Item.Value = make([]byte, layout.GuessPayloadLen(encodedLen))
 	raw := store.AppendRecord(nil, key, &r)
 	raw[len(raw)-1] ^= 0xff // The checksum is the last field

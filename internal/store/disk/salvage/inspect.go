@@ -71,7 +71,7 @@ type Inspection struct {
 
 	IsNew        bool       // There is no store yet
 	IsConsistent bool       // The files are one state of a store, but maybe not the expected one
-	LostPower    bool       // The last run did not sync the WAL, and ended with its boot
+	LostPower    bool       // The last run did not sync the WAL, and the system may have rebooted since
 	hasBatches   bool       // The WAL is not empty
 	Tails        []TornTail // Must be dropped before Pebble opens the store
 	LostBlobs    []string   // Blob files that are missing or have the wrong size
@@ -329,7 +329,9 @@ func (in *Inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, erro
 // that release 0.3.0 or earlier created has neither an ID nor commit numbers until a later release writes to it.
 func (in *Inspection) checkPosition(minGeneration uint64) error {
 	have, want := in.Meta.Position, in.Synced.RequiredPosition(in.BootID)
-	// After a rollback, release 0.3.0 or earlier may have replaced the store without updating the file.
+	// After a rollback, release 0.3.0 or earlier may have replaced the store without updating the synced file. There
+	// are two signs of that. With isOutdated, the file lacks a generation that the node has stored. With isRecreated,
+	// the store has the file's generation, but its writes have neither an ID nor commit numbers.
 	isOutdated := in.Synced.Acked.Generation < minGeneration
 	isRecreated := in.Meta.StoreID == 0 && in.hasBatches && have.Generation == in.Synced.Acked.Generation
 	lacksCommits := have.IsBefore(want) && !isRecreated

@@ -211,6 +211,8 @@ func ownerKey(versions []pebblefmt.Version) []byte {
 // versions has the highest sequence number first. An older version is no substitute for an unreadable one.
 func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (extension store.Extension) {
 	rec.encodedLen = versions[0].ValueLen()
+	// Sequence numbers cannot order all candidates: some are equal or reset, and several blob files may offer a value.
+	// The first valid one therefore stays, unless another has a higher ballot and no earlier epoch.
 	acceptNewer := func(value []byte) bool {
 		var found store.Record
 		x, err := found.DecodeExtended(rec.Key, value)
@@ -257,7 +259,7 @@ func (r *Reader) readBody(rec *StoredRecord, x store.Extension, versions []pebbl
 // Losses returns the unreadable parts of SSTables, at least up to the last record of Next.
 func (r *Reader) Losses() (losses []Loss) {
 	for _, l := range r.scanner.Losses() {
-		if bytes.Compare(l.First, []byte{layout.TermSpace}) >= 0 {
+		if bytes.Compare(l.First, []byte{layout.TermSpace}) >= 0 { // Only index entries are lost, and no records
 			continue
 		}
 		loss := Loss{

@@ -110,7 +110,7 @@ func (s *salvager) makeConsistent() error {
 	in, err := Inspect(s.files)
 	if err == nil && s.mustRebuild {
 		err = damaged("the store has unreadable blocks")
-		in.IsConsistent = false
+		in.IsConsistent = false // Rules out a salvage in place
 	}
 	damage, ok := errors.AsType[*DamageError](err)
 	if !ok {
@@ -163,7 +163,8 @@ func (s *salvager) advanceStep(from, to string) error {
 	return s.dir.Sync()
 }
 
-// buildStore copies the readable records into a new store in a subdirectory.
+// buildStore copies the readable records into a new store in a subdirectory. It first deletes the ballast, whose space
+// the copy may need.
 func (s *salvager) buildStore() error {
 	if err := errors.Join(s.removeTemp(), s.dir.RemoveByPrefix(pebblefs.BallastPrefix)); err != nil {
 		return err

@@ -52,7 +52,9 @@ func moveFilesAside(dir layout.Directory) (setAsideIn string, err error) {
 	target := dir.Child(SetAsideTemp)
 	for _, name := range names {
 		isTaken, err := target.Exists(name)
-		if isTaken { // Another store has arrived since a crash
+		if isTaken {
+			// A crash has left the files of an earlier store in target. They get their own damaged-N, so that the
+			// files of this store do not overwrite them.
 			_, err = setAsideDirectory(dir, target)
 		}
 		if err != nil {
