@@ -79,6 +79,7 @@ func (c *Coordinator) resumeAction(w *worker, d *driver) bool {
 	case awaitsTally:
 		return d.onTally()
 	}
+	// The driver has waited for its turn or for a backoff (awaitsRestart). A new try starts with the topology.
 	if d.state.Action() == round.BackOff && d.serving == nil { // All tasks have timed out
 		return d.abort(nil)
 	}
@@ -128,7 +129,7 @@ func (c *Coordinator) readLocal(d *driver) bool {
 	d.awaited = awaitsLocalRead
 	view := d.state.View()
 	call := &d.call
-	if view.Self < 0 {
+	if view.Self < 0 { // This node is not in the key's route
 		call.Status = replica.Failed
 		call.Err = ErrNotReplica
 		return true

@@ -106,6 +106,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	if t.op.UnlessDeleted {
 		env.ChangedSinceLoss = a.effect.IsChanged() || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
 	}
+	// If the base was read without its value, the namespace's size limit must still count the bytes that op replaces.
 	if a.effect.KeepsValue() {
 		env.UnseenBytes = a.base.ValueLen - len(a.item.Value)
 	}
@@ -138,7 +139,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 			d.expired++
 		}
 		a.isFlushed = false
-		if len(*buffer) > 0 {
+		if len(*buffer) > 0 { // The item may now alias this buffer, so the next task must use the other one
 			a.freeBuffer = 1 - a.freeBuffer
 		}
 	}
@@ -183,7 +184,7 @@ func (a *application) completeResult(t *task) {
 	res := t.result
 	res.Flushed = a.isFlushed
 	switch {
-	case res.Created:
+	case res.Created: // The operation has created the item (Op.Vivify), so it has no earlier access
 	case t.hasSavedAccess: // The task first tried a read without a round, which may have recorded its own access
 		res.Fetched = t.fetched
 		res.Accessed = t.accessed

@@ -94,7 +94,7 @@ func (b *Budget) Defer(op *kv.Op, size int) kv.Result {
 	if op.Kind != kv.Program || size == 0 {
 		return DeferredResult(size)
 	}
-	if size > command.MaxProgramBytes {
+	if size > command.MaxProgramBytes { // The output might not fit into a message, so the sender runs the program
 		return kv.Result{Status: kv.CannotRun}
 	}
 	return DeferredResult(size + 2*len(op.Value)) // Most programs add no more than their arguments
@@ -103,7 +103,8 @@ func (b *Budget) Defer(op *kv.Op, size int) kv.Result {
 // take is safe for concurrent use.
 func (b *Budget) take(size int) bool { return size <= 0 || b.left.Add(-int64(size)) >= 0 }
 
-// Cover implements command.Budget. The round's leader calls it, on any goroutine.
+// Cover implements command.Budget. It reports whether the task may hold this many bytes in total, and takes the
+// increase from its batch's budget. The round's leader calls it, on any goroutine.
 func (t *task) Cover(bytes int) bool {
 	if t.op.Quota > 0 && !t.worker.budget.take(bytes-t.covered) {
 		return false
@@ -112,9 +113,12 @@ func (t *task) Cover(bytes int) bool {
 	return true
 }
 
-// mayDeferLate reports whether a round may defer a get whose value has grown since Admit. A later write of the
-// batch could overtake it, and a repetition would not win the right to recache. The router charges such a value
-// afterwards.
+// mayDeferLate reports whether a round may defer a get whose value has grown since Admit. It may not in two cases:
+//
+//   - The get has won the right to recache the item (Result.Won). Its repetition would not win it again.
+//   - A later operation of the batch is a write, which could overtake the get.
+//
+// The get then returns its value despite the budget, and the router charges the memory afterwards.
 func (t *task) mayDeferLate() bool {
 	if t.result.Won {
 		return false

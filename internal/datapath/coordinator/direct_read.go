@@ -46,7 +46,7 @@ func (w *worker) startDirectRead(t *task) bool {
 		w.beginDirectRead(t, &read)
 		return true
 	}
-	if t.op.NoValue {
+	if t.op.NoValue { // The read may have loaded the value anyway, but the batch need not keep it
 		call.Buf = call.Buf[:len(w.batch.Values)]
 	}
 	w.batch.Values = call.Buf
@@ -200,6 +200,8 @@ func (w *worker) startQuorumRead(t *task, read *round.Read) bool {
 	avoided := findOptional(replicas, route)
 	live := replicas.Up &^ avoided
 	source := c.pickValueSource(route, live&route.Write.Current.Members)
+	// If no live replica can supply the value, a replica of the key tries a round. Any other process fails the read,
+	// and its router then sends it to a replica.
 	if source < 0 && c.selfIndex(route) >= 0 {
 		return false
 	}

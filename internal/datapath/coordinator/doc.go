@@ -6,7 +6,7 @@
 //
 //   - Package round defines rounds, tries, attempts, bases, rivals, shortcuts and beliefs, and the [round.Tally] of a
 //     phase. Package handover defines turns and permits, and package register volatile promises and their ceiling.
-//   - A task is one operation of an [kv.Batch] (queue.go).
+//   - A task is one operation of a [kv.Batch] (queue.go).
 //   - A worker is the goroutine that runs a batch (worker.go). It detaches, or stops handling events, if its batch
 //     times out.
 //   - A driver runs the rounds of one key, one at a time. Each round serves the tasks that were queued when it

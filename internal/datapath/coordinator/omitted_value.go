@@ -62,7 +62,8 @@ func (d *driver) mustReadAgain() bool {
 		access := store.AccessTimeOf(t.op, d.place.now)
 		isRecorded := access == store.NoAccess || (found.Fetched && found.LastAccess == uint32(access))
 		lacksValue := t.needsValue() && !t.knowsValueOf(found)
-		// Only a get, a touch or a program can have an unrecorded access.
+		// Only a get, a touch or a program can have an unrecorded access. If it sets the expiration time that the item
+		// already has, no write records the access, so a read of the value must.
 		losesAccess := !isRecorded && t.op.Expiry == found.Record.Item.Expiry
 		if lacksValue || losesAccess {
 			return true

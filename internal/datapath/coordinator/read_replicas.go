@@ -103,7 +103,8 @@ func (w *worker) awaitResponse(roundTrip time.Duration) {
 	}
 }
 
-// hedgeReads sends the direct reads that are overdue to the remaining replicas.
+// hedgeReads sends the direct reads that are overdue to the remaining replicas. The first call for a deadline only
+// extends it by the time that the missing values need to arrive. The versions that have arrived reveal their sizes.
 func (w *worker) hedgeReads() {
 	if !w.awaitsTransfer {
 		w.awaitsTransfer = true

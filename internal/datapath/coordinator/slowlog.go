@@ -31,7 +31,7 @@ func (tm *timings) recordRoundTrip(lastNode kv.NodeID) {
 // onTaskDone records that one of the worker's own tasks has its final result.
 func (w *worker) onTaskDone(t *task) {
 	w.pendingTasks--
-	w.batch.Last = t.timings.lastNode
+	w.batch.Last = t.timings.lastNode // For the slow log: the node that the batch has last waited for
 	if w.slow {
 		w.logSlowTask(t)
 	}

@@ -192,6 +192,8 @@ func (w *worker) waitForTasks(started int) bool {
 			w.hedgeReads()
 			w.flushMessages()
 		}
+		// The first timeout is Config.Timeout alone, so most batches never compute the extended one. A write that
+		// times out is in doubt, so the timeout also starts again, up to MaxExtensions times, while a replica is busy.
 		if waited >= timeout {
 			timeout = w.extendedTimeout(started) + time.Duration(extensions)*w.c.cfg.Timeout
 			if waited >= timeout && !timedOut && extensions < nodestate.MaxExtensions && w.awaitsBusyReplica(started) {

@@ -35,7 +35,7 @@ const (
 // arrive on other goroutines, which queue them. The batch's goroutine processes them while it waits (waitUntil).
 type batch struct {
 	coord        *Coordinator
-	client       *kv.Batch
+	client       *kv.Batch // The caller's operations and results
 	top          *topology.View
 	self         topology.Node
 	now          int64         // When the batch arrived, in Unix milliseconds

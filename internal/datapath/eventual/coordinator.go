@@ -42,9 +42,11 @@ type Config struct {
 	// Remote returns the client for another node.
 	Remote func(kv.NodeID) Peer
 	Peers  nodestate.Source
-	// SlowDisruptions is slownodes.Monitor.Disruptions. It may be nil.
+	// SlowDisruptions returns a counter that rises when requests start or stop avoiding a slow node, which can
+	// change a key's coordinator (slownodes.Monitor.Disruptions). It may be nil.
 	SlowDisruptions func() uint32
-	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.
+	// RoundTrip and Silence are the methods of peer.Network. Silence is the time since the last byte from a node
+	// arrived. Nil means that the values are unknown.
 	RoundTrip func(kv.NodeID) time.Duration
 	Silence   func(kv.NodeID) (d time.Duration, connected bool)
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
@@ -221,11 +223,16 @@ func (c *Coordinator) OnRecordsDropped(b kv.Bucket) {
 	state.completeSince = max(state.completeSince, state.maxCounter)
 }
 
-// nextDot returns the dot for the next write to target, and the causal.Env.CompleteSince
-// for it. The dot exceeds the counter seen, the promised watermark, and the dots of writes
-// that target may lack. So do the numSiblings counters before it. They become the dots of the siblings
-// that the write also stores (kv.Op.Beside), for example to restore a backup. mayRenew is the result of
-// causal.Record.MayRenew.
+// nextDot returns the dot for the next write to target, and the bucket's completeSince for that write. The argument
+// seen is the highest counter that the key is known to have used. The dot's counter is above seen, above the promised
+// watermark, and above the counters of this node's writes that target may lack.
+//
+// A write can store numSiblings further values (kv.Op.Beside), for example to restore a backup. Their dots take the
+// counters just before the returned one, and are above the same bounds.
+//
+// mayRenew means that the write may create a new version of an existing value, as a touch does. Its counter then has
+// the parity of the seat. Otherwise two nodes could renew one value with dots that give their records equal digests,
+// and repair would miss the difference.
 func (c *Coordinator) nextDot(
 	b kv.Bucket, target *replica.Local, seat kv.Seat, now int64, seen uint64, numSiblings int, mayRenew bool,
 ) (dot causal.Dot, since uint64) {
@@ -237,7 +244,8 @@ func (c *Coordinator) nextDot(
 		state.lastStore = target
 		state.completeSince = max(state.completeSince, state.maxCounter)
 	}
-	// ReserveBallot rejects the maximum.
+	// The cap keeps the counter from overflowing the dot. A capped counter may not be above the bounds, but it is never
+	// stored: the caller must reserve the dot first, and Config.ReserveBallot fails for a counter this high.
 	n = min(max(n, state.completeSince+1), register.MaxCounter) + uint64(numSiblings)
 	if mayRenew {
 		n = causal.RenewalCounter(n, seat)

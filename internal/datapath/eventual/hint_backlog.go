@@ -60,6 +60,7 @@ func (m *handoffMeter) advance() {
 		return
 	}
 	m.previous, m.current = m.current, deliveries{since: time.Now()}
+	// After an idle window, the rate starts afresh, so that the idle time does not lower it.
 	if age >= 2*rateWindow || m.previous.count == 0 {
 		m.previous = m.current
 	}

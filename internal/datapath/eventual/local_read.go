@@ -126,7 +126,8 @@ func (o *opState) publishResult() {
 	}
 }
 
-// narrowCAS gives a result that omits siblings the CAS unique of the winner alone.
+// narrowCAS gives a result that omits siblings the CAS unique of the winner alone. A later compare-and-swap then
+// replaces only the value that its client has seen. A write that supplies the siblings (op.Beside) has seen them all.
 func (o *opState) narrowCAS() {
 	if len(o.outcome.Record.Versions) < 2 || o.result.Status != kv.OK {
 		return
@@ -138,6 +139,7 @@ func (o *opState) narrowCAS() {
 }
 
 // wantsSiblings reports whether a read returns all siblings, because the operation or its namespace asks for them.
+// A get of memcached's meta protocol (op.Meta) ignores the namespace's setting.
 func (o *opState) wantsSiblings() bool {
 	ns := o.batch.top.Locate(o.op).Namespace
 	isDefault := ns != nil && ns.Siblings && !o.op.Meta

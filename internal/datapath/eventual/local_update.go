@@ -37,6 +37,7 @@ func (o *opState) applyLocally() {
 		o.localReq, o.local = req, localPending
 		req.Access = store.AccessTimeOf(o.op, bt.now)
 		req.args.Mutate = o.mutateFn
+		// A corrupt local record may be replaced only after another node has responded to a fetch.
 		req.args.ReplaceCorrupt = o.countFetched() > 0
 		// A merge of hints has a lower size limit (replica/sibling_limits.go). A write that supplies its own
 		// siblings in op.Beside, as a restore does, keeps the full limit.

@@ -153,10 +153,11 @@ func (o *opState) handleResponse(req *request) bool {
 
 // setFinalStatus turns the result into Failed or InDoubt if the local read or update did not
 // succeed.
+// An error that matches coordinator.ErrTooFewReplicas makes the router try another node.
 func (o *opState) setFinalStatus() {
 	c := o.batch.coord
 	switch {
-	case o.err != nil && o.local != localFailed:
+	case o.err != nil && o.local != localFailed: // The store worked, but the operation was refused or could not decode
 		*o.result = kv.Result{Status: kv.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
 	case o.localReq == nil: // resolveRoute has already failed the operation
 	case command.IsReadOnly(o.op) && o.local != localFailed && o.result.Status != kv.Unanswered:

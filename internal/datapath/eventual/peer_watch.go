@@ -33,7 +33,7 @@ const (
 // peerWatch holds what WatchPeers observes.
 type peerWatch struct {
 	disruptions atomic.Uint32 // Pauses of this node and liveness changes of other nodes
-	roundTrip   atomic.Int64  // to the farthest reachable node, as a time.Duration
+	roundTrip   atomic.Int64  // To the farthest reachable node, as a time.Duration
 	// recoveredMisses is the last value of Local.MissedWrites that lasted for missedWritesRecovery.
 	recoveredMisses atomic.Uint32
 }

@@ -18,13 +18,14 @@ func (c *Coordinator) isFastPeer(id kv.NodeID) bool {
 	return c.isLivePeer(id) && !c.cfg.Peers.Load().IsSlow(id)
 }
 
-// coordinates reports whether routers send this node the keys with a home zone, and it is not slow.
+// coordinates reports whether this node is the coordinator of the route's keys whose home is zone, and is not slow.
+// zone is empty for keys without a home zone.
 func (c *Coordinator) coordinates(top *topology.View, zone string, route *topology.Route) bool {
 	view := c.cfg.Peers.Load()
 	return view.Coordinator(top, topology.Home{Zone: zone}, route, nil) == c.cfg.Self && !view.IsSlow(c.cfg.Self)
 }
 
-// isOptional reports whether the operation gets a number of copies without a node, which is slow.
+// isOptional reports whether node id is slow, and the other replicas can supply the given number of copies without it.
 // The members in failed supply no copy.
 func (o *opState) isOptional(id kv.NodeID, copies int, failed quorum.Mask) bool {
 	view := o.batch.coord.cfg.Peers.Load()

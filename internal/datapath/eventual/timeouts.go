@@ -17,7 +17,7 @@ const (
 	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
 	// continues as if that node were unreachable.
 	peerGrace = 250 * time.Millisecond
-	// silentGrace replaces peerGrace for a fetch from a node that has sent nothing at all since. Such a
+	// silentGrace replaces peerGrace for a fetch from a node that has sent nothing at all for that long. Such a
 	// node is paused or partitioned rather than busy.
 	silentGrace = 100 * time.Millisecond
 )

@@ -66,6 +66,8 @@ func (s *watermarkState) needsPromises(placement kv.Epoch) bool {
 	return s.leader.NeedsPromises(placement)
 }
 
+// startRound records that all nodes have promised the round's watermark. It returns the watermark of an earlier round
+// that the replicas may store now, or zero.
 func (s *watermarkState) startRound(round purge.Round, seq uint32) (store kv.Watermark) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,6 +145,7 @@ func (c *Coordinator) newPromiseRequest(top *topology.View) *WatermarkRequest {
 		hasTombstones := c.cfg.Local.Sweeps.PendingTombstones(b) > 0
 		if hasTombstones && c.isWatermarkLeader(top.Route(b)) && c.watermarks[b].needsPromises(top.PlacementEpoch(b)) {
 			req.addBucket(b, top.Route(b).Epoch)
+			// A restarted node skips all counters that it may have used, so a tombstone can be far ahead of the clock.
 			if n := c.cfg.Local.Sweeps.MaxTombstoneCounter(b); n > now && n <= sweep.MaxPurgedCounter {
 				req.Counter = max(req.Counter, n) // The clock may take hours to reach n
 			}
