@@ -239,7 +239,9 @@ func (r *Local) CheckRecord(b kv.Bucket, hash uint64, key []byte) {
 // ballot, a round that resolves the outcome of an earlier proposal would conclude from this replica
 // that no value ever existed.
 func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch kv.Epoch, promised kv.Ballot) error {
-	if promised != 0 && promised.Counter() <= sweep.MaxPurgedCounter { // Such a round reads only the minimum ballot
+	// If a replica has no value, such a round looks at its minimum ballot and not at the record's promise. The minimum
+	// ballot must therefore rise too, unless it would be too high to leave ballots for new keys.
+	if promised != 0 && promised.Counter() <= sweep.MaxPurgedCounter {
 		if err := r.RaiseMinBallot(corrupt.Bucket, promised); err != nil {
 			return err
 		}
@@ -259,6 +261,7 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch kv.Epoch
 		return err
 	}
 	done := make(store.Result, 1)
+	// The promise is at least 1, because a record with neither a ballot nor a promise is no record.
 	write := store.Write{
 		Bucket: corrupt.Bucket, Hash: hash, Key: c.Key, ReplaceCorrupt: true, Callback: done,
 		Record: store.Record{Promise: max(r.engine.MinBallot(corrupt.Bucket), promised, 1)},

@@ -137,7 +137,9 @@ func (r *Local) tryUpdate(c *Call) bool {
 // Rejected if the record arrives too late.
 func (r *Local) Merge(c *Call) bool {
 	c.Causal.Mutate = nil
-	if c.Causal.Reason.NeedsSync() && r.hints == nil { // The sender to a hint store keeps its own copy
+	// After a handoff, the sender deletes its hint, which may be the only fsynced copy. A replica therefore fsyncs the
+	// record whatever its sync policy. A hint store need not, because its sender keeps its own copy.
+	if c.Causal.Reason.NeedsSync() && r.hints == nil {
 		return r.mergeAndSync(c)
 	}
 	return r.Update(c)
@@ -154,7 +156,7 @@ func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, boo
 	receiver := causal.Receiver{Watermark: r.engine.Watermark(c.Bucket), Promised: r.PromisedWatermark(c.Bucket)}
 	receiver.IsHintStore = r.hints != nil
 	needsFlush := len(stored.Versions) == 0 || stored.HasCounters() || incoming.HasCounters()
-	if needsFlush { // The lookup searches the prefixes
+	if needsFlush { // FlushOf searches the flushed prefixes, so other merges skip it
 		receiver.Flush = r.topology().FlushOf(c.Key)
 	}
 	in := causal.Incoming{Record: incoming, Reason: c.Causal.Reason, Compared: c.Causal.Watermark}

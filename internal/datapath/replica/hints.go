@@ -101,6 +101,7 @@ func (h *Hints) EventualEntries(b kv.Bucket) iter.Seq2[store.Entry, error] {
 }
 
 // DeleteHints removes always-writable records with one fsync. It skips those that have changed.
+// The store detects a change by the record's digest, which such a record keeps in Promise.
 func (h *Hints) DeleteHints(b kv.Bucket, entries []store.Entry) error {
 	requests := make([]store.PurgeRequest, len(entries))
 	for i := range entries {

@@ -170,7 +170,8 @@ func (r *Local) loadRecord(c *Call) (buf []byte, err error) {
 	isTight := c.MaxValueLen > 0 && c.MaxValueLen < tightLimit
 	if c.NoValue || isTight || !c.ValueOf.IsZero() {
 		c.Found, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
-		// Only a read of the value records an access. That is due once per second.
+		// Only a read of the value records an access. Access times are in seconds, so a caller that already has the
+		// value still causes one such read per second.
 		isRecorded := c.Access == store.NoAccess || (c.Found.Fetched && c.Found.LastAccess == uint32(c.Access))
 		isHeadEnough := c.NoValue || c.exceedsLimit() || (c.HasKnownValue() && isRecorded)
 		if err != nil || isHeadEnough {
@@ -316,7 +317,9 @@ func (r *Local) tryAccept(c *Call) bool {
 	}
 	if !ok {
 		l.Unlock()
-		return r.rejectBallot(c, max(old.Promised, c.Ballot)) // A lower ballot would not make the coordinator retry
+		// A conditional accept can fail although the promise is below its ballot. The response then reports that
+		// ballot, because a lower one would not make the coordinator retry.
+		return r.rejectBallot(c, max(old.Promised, c.Ballot))
 	}
 	c.HighestBallot = s.Promised
 	if s == old { // A duplicate request, but the first write may not be durable yet
@@ -360,7 +363,9 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 	restore := w.ReplaceCorrupt
 	if w.KeepValue {
 		valueLen = f.ValueLen
-	} else if f.ValueLen > len(f.Record.Item.Value) && r.Corrupt.Count() > 0 { // Head misses a corrupt value
+	} else if f.ValueLen > len(f.Record.Item.Value) && r.Corrupt.Count() > 0 {
+		// f was read without its value, so the read has not noticed if that is corrupt. Replacing a value that is known
+		// to be corrupt restores the key.
 		restore = restore || r.Corrupt.hasKey(c.Bucket, c.Key)
 	}
 	if invariants.Enabled {
@@ -443,7 +448,7 @@ func (r *Local) Drop(b kv.Bucket, changed kv.Epoch) error {
 	r.dropping[b].Store(true)
 	defer r.dropping[b].Store(false)
 	// A node admits no writes for buckets of which it is not a replica, so one wait per epoch
-	// covers all of them.
+	// covers all of them. A hint store does admit such writes, so it waits every time.
 	if epoch := uint64(r.topology().Epoch); r.hints != nil || r.drainedEpoch.Load() != epoch {
 		r.WaitForInFlight()
 		r.drainedEpoch.Store(epoch)

@@ -25,6 +25,7 @@ func scanSelected(
 		// In records; negative once the lookups cost more than a scan with values.
 		credit := freeLookups * recordsPerLookup
 		for head, err := range engine.ScanHeads(b, ranges) {
+			// Switch only where the hash changes, so that the new scan repeats no record.
 			if err == nil && credit < 0 && head.Hash > e.Hash {
 				rest = store.ClipRanges(ranges, head.Hash, math.MaxUint64)
 				break

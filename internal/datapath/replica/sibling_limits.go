@@ -128,6 +128,8 @@ func (c *crowdedKeys) add(k CrowdedKey) {
 // RecordSiblings adds the call's key to CrowdedKeys if it is crowded. encoded is record as it is stored.
 func (r *Local) RecordSiblings(c *Call, record *causal.Record, encoded *store.Record) {
 	threshold := r.hintLimit(c.Bucket).dividedBy(2)
+	// This bound spares most records the measurement. The encoding shares equal values, so each version can be as
+	// large as the whole encoded record.
 	upperBound := RecordSize{encoded.Len() * len(record.Versions), len(record.Versions), len(record.Versions)}
 	if !upperBound.exceeds(threshold) {
 		return

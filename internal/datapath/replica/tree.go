@@ -72,7 +72,7 @@ type tree struct {
 	rebuilding  atomic.Bool  // Admits one rebuild at a time
 	hasOmitted  atomic.Bool  // Lets a promise skip mu when omitted is empty
 	usage       bucketUsage
-	surveyed    rediskey.DatabaseSet // The databases that were written during that scan
+	surveyed    rediskey.DatabaseSet // The databases that were written while isSurveyed is set (scan_databases.go)
 	_           [54]byte             // Pads the struct to whole cache lines
 }
 

@@ -15,9 +15,10 @@ import (
 // ledger with one counter per bucket, and a layout assigns the ledgers (usage_layout.go). Writes and purges keep the
 // counters current. Their starting values come from a scan (tree_rebuild.go) or a checkpoint (checkpoint.go).
 //
-// A counter that still waits for its starting value has only the changes, so it is a lower bound. After a flush of
-// some of a namespace's keys, the earlier value stands in. After a flush that a node may miss, it stands in for the
-// tombstones. A namespace therefore has a size at all times.
+// A counter that still waits for its starting value has only the changes, so it is a lower bound. In two cases it
+// starts from an estimate instead of zero. After a flush of only some of a namespace's keys, it keeps its earlier
+// value. After a flush of always-writable keys that a node may have missed, the earlier keys count as tombstones,
+// because the store keeps their records. A namespace therefore has a size at all times.
 
 // Usage is the data that a namespace holds. An expired item counts until it is replaced by a
 // tombstone. Tombstones and flushed items do not count.
@@ -170,6 +171,7 @@ func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record
 // tombstone. The caller must hold t.mu.
 func (t *tree) countPurge(g *sweep.Tombstone) {
 	old := store.ReadResult{Record: store.Record{Ballot: g.Ballot, Epoch: g.Epoch, Tombstone: true}}
+	// Only an always-writable record has a digest. countChange recognizes such a record by its causal metadata.
 	if g.Digest != 0 {
 		old.CausalMetaLen = 1
 	}
@@ -243,6 +245,8 @@ func (t *tree) setUsageLayout(b kv.Bucket, l *usageLayout, added []newLedger, is
 	}
 	u.layout = l
 	u.index = int32(int(b) / l.stride)
+	// The bucket is counted if all its counters are exact. If every ledger is new, the old state is irrelevant, and the
+	// loop alone decides.
 	u.counted = u.counted || len(added) == len(l.ledgers)
 	hasNoRecord := t.built && t.digests.Records() == 0
 	for _, next := range added {
@@ -324,7 +328,7 @@ func (ts *Trees) NamespaceUsage(include func(kv.Bucket) bool) (byPrefix map[stri
 		switch {
 		case sum.Usage == (Usage{}):
 		case slot == 0:
-			byPrefix[""] = sum.Usage // There is no default namespace, or this slot would be empty
+			byPrefix[""] = sum.Usage // If a namespace has the empty prefix too, slot 0 is empty and was skipped
 		default:
 			byPrefix[string(l.top.Namespaces[slot-1].Prefix)] = sum.Usage
 		}

@@ -192,7 +192,8 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 	if !isDeleted && !sweep.IsFlushed(l.top, key, rec) {
 		return tally{Keys: 1, Bytes: int64(len(key) + valueLen), keyBytes: int64(len(key))}
 	}
-	// A flushed record needs no confirmation, unless it is always writable and some node has missed the flush.
+	// The sweeper purges a flushed record without waiting for other nodes, so it does not count as a tombstone. The
+	// exception is an always-writable record, if some node has missed the flush.
 	if l.top.IsFlushed(key, rec.Epoch) && (!isCausal || l.top.FlushOf(key).Late.IsZero()) {
 		return tally{}
 	}

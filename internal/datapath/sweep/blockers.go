@@ -104,7 +104,9 @@ func (s *Sweeper) isCleared(b kv.Bucket, blocker PurgeBlocker) bool {
 		return !route.Migrating
 	case BlockedByDataLoss:
 		return !s.Schedule.topology().DataLoss.RecordsDeletes(b)
-	default: // Replicas can differ for a long time, because the stale one drives the repair
+	default:
+		// The other blockers count until their node leaves the route, or the next sweep checks again. Replicas can
+		// differ for a long time, because the stale one drives the repair.
 		return !member
 	}
 }

@@ -108,6 +108,7 @@ func (s *Sweeper) runExpiryCycle(ctx context.Context) (worked, more bool) {
 	for i := range s.Schedule.buckets {
 		if b := kv.Bucket(i); s.isReadyToExpire(b, now) {
 			buckets = append(buckets, b)
+			// A due time up to MinExpiry is a marker and not a real time, so it does not show the backlog's age.
 			if due := s.Schedule.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
 				lowerDueTime(&s.cycleOldest, due)
 			}

@@ -48,7 +48,8 @@ func (w *sweepPass) confirmFlush(key []byte, rec *causal.Record) bool {
 	if w.RefreshTopology == nil || isConfirmed() {
 		return true
 	}
-	// An amendment also decides whether the tombstones must describe the flushed counters.
+	// If the flush may still be amended, wait briefly for that before the refresh. An amendment also decides whether
+	// the tombstones must describe the flushed counters.
 	deadline := time.Now().Add(maxAmendmentWait)
 	for !w.refreshFailed && w.top.AwaitsConfirmation(w.top.FlushOf(key)) && time.Now().Before(deadline) {
 		time.Sleep(maxAmendmentWait / 20)

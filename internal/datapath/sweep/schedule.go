@@ -126,6 +126,7 @@ func lowerDueTime(v *atomic.Int64, to int64) {
 	}
 }
 
+// isDue reports whether a due time has come. store.DueNow is due however low now is.
 func isDue(due, now int64) bool { return due != store.NeverDue && due <= max(now, store.DueNow) }
 
 // DelayPurge delays the next purge of a bucket that another replica has just purged. Only one replica
