@@ -87,6 +87,8 @@ func (g *Gate) TryOverdraw(c *Client, bytes int) bool {
 	return true
 }
 
+// chargeFor returns the memory to reserve for values of the given size, including their copies. If the copies would
+// take the client beyond the size of the whole account, the charge ends there. It always covers one copy.
 func (g *Gate) chargeFor(c *Client, bytes int) int {
 	bytes = max(bytes-FreeBytes, 0)
 	available := int(g.Memory.Size() - c.Memory.Balance())

@@ -86,6 +86,7 @@ func (l *Limiter) Run(c *Client, b *kv.Batch, age time.Duration, run Runner) {
 		g.RecordSmallRequest()
 	}
 	var t *ticket // nil if the slice starts without queueing
+	// A pipeline with large writes always takes a ticket, because only await applies the limit on bulk writes.
 	mayBeBulk := len(all) > 1 && slice.writeBytes() > 0
 	if mayBeBulk || !l.tryAdmit(slice) {
 		t = l.await(c, b, slice, age)

@@ -41,6 +41,10 @@ func (c *Client) await(top *topology.View, m message, keys []Key) []int {
 }
 
 // awaitOnce also returns a node that has reported the wait as outdated, or 0.
+//
+// The wait for a strong key needs a quorum of its replicas, and fails without one. For an always-writable key, it needs
+// only the coordinator, and never fails. A key of a local namespace needs no wait, because its reads can be stale at
+// any time.
 func (c *Client) awaitOnce(
 	top *topology.View, m message, keys []Key, timeout time.Duration,
 ) (failed []int, newer kv.NodeID) {

@@ -173,9 +173,11 @@ func (h *Hold) Release() (isIntact bool) {
 		x.requests = append(x.requests, request{to: r.to})
 	}
 	x.start()
+	// A node that had not confirmed the hold before the writes gets the release too, but must not count. find skips a
+	// request to node 0, so no quorum includes its response.
 	for i, r := range h.placed.requests {
 		if r.status != statusOK {
-			x.requests[i].to = 0 // No route finds its response
+			x.requests[i].to = 0
 		}
 	}
 	for _, key := range h.keys {

@@ -40,7 +40,7 @@ var (
 type Table struct {
 	topology func() *topology.View // Returns nil until the node is a member
 	index    index
-	// holdsEveryKey is set for one lease after a restart, because the holds of the previous process may still last.
+	// holdsEveryKey is set for minLease after a restart, because the holds of the previous process may still last.
 	holdsEveryKey atomic.Bool
 
 	mu      sync.Mutex // Guards the fields below, and the entries
@@ -89,7 +89,7 @@ func NewTable(top func() *topology.View) *Table {
 	}
 }
 
-// RecordRestart makes every key count as held for one lease. Call it before the node serves.
+// RecordRestart makes every key count as held for minLease. Call it before the node serves.
 func (t *Table) RecordRestart() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,7 +113,8 @@ func (t *Table) Lookup(hash uint64) Tag {
 }
 
 // HasOlderHolds reports whether a hold may be missing from the replicas that a topology has added. A migration must
-// not switch to those replicas yet.
+// not switch to those replicas yet. Like a wait, the check breaks such a hold if its lease has ended. The holds from
+// before a restart are unknown, so they count as older.
 func (t *Table) HasOlderHolds(top *topology.View) bool {
 	isOlder := false
 	t.update(func() (ended []*wait) {

@@ -55,7 +55,8 @@ func (e accessEntry) accessAt(now uint32) access {
 		return unknownAccess
 	}
 	idle := now - uint32(e>>32)
-	if -idle < uint32(time.Minute/tick) { // Another goroutine has read the clock since.
+	// Another goroutine may have stored a time slightly after now. The subtraction has then wrapped around.
+	if -idle < uint32(time.Minute/tick) {
 		idle = 0
 	}
 	return access{idle: idle, reads: uint8(e>>tagBits) & maxReads}

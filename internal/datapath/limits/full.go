@@ -6,8 +6,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A namespace is full whether or not its clients still write. That is the case if no byte fits, and from a write that
-// has failed for lack of space until that write would fit or another has grown the namespace.
+// This file decides which namespaces to report as full, even if their clients have stopped writing. A namespace is full
+// if it has used its whole share, but writes usually start to fail before that. With 8 of 10 MiB in use, a write of
+// 3 MiB fails. The namespace then counts as full until that write would fit, or until a smaller one has grown it.
 
 // ListFullNamespaces returns the prefixes of the full namespaces that are no caches.
 func (l *Limiter) ListFullNamespaces() (prefixes []string) {

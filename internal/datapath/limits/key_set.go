@@ -60,7 +60,7 @@ func (k *keySet) putKey(hash uint64, v keyVersion) {
 		v.key = bytes.Clone(v.key)
 		k.usedBytes += len(v.key) + keySetOverhead
 	}
-	if k.usedBytes > k.maxBytes || k.keys == nil {
+	if k.usedBytes > k.maxBytes || k.keys == nil { // Nil if another goroutine has just deactivated the set
 		k.keys = nil
 		k.isActive.Store(false)
 		return

@@ -116,6 +116,7 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	if p.bucketsLeft <= 0 {
 		if sample := p.known.sampleKeys(s, maxSample); len(sample) > 0 {
 			p.chooseVictims(s, sample, samplesPerVictim)
+			// Continue the scan slowly, in proportion to the evictions, to find keys that were installed in bulk.
 			err = p.scanKeys(s, len(p.victims))
 			p.discardScanned()
 			return false, err

@@ -18,7 +18,8 @@ import (
 // small, busy cache outlast the restart of a node.
 const maxTombstoneFloor = 1 << 30
 
-// updateTombstoneFloor divides that space equally among the caches. They must leave twice as much free.
+// updateTombstoneFloor divides maxTombstoneFloor equally among the caches. If half of the store's free space is less,
+// it divides that instead.
 func (l *Limiter) updateTombstoneFloor(stats *store.Stats, caches int) {
 	floor := int64(maxTombstoneFloor)
 	if stats.LimitBytes > 0 {

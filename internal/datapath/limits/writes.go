@@ -80,7 +80,8 @@ func (l *Limiter) paceWrites(p *plan, growth, cacheGrowth int64, deadline *time.
 	}
 }
 
-// findExcessGrowth returns what programs have added to the store and to its caches beyond maxGrowth.
+// findExcessGrowth returns what programs have added to the store and to its caches beyond maxGrowth, which is only an
+// estimate for them. The Result.Size of a program is the number of bytes by which its value has grown.
 func findExcessGrowth(p *plan, ops []kv.Op, results []kv.Result) (growth, cacheGrowth int64) {
 	for i := range ops {
 		op := &ops[i]
@@ -113,7 +114,7 @@ func (l *Limiter) attachLimits(p *plan, ops []kv.Op) (growth, cacheGrowth int64,
 		if ns.Evict {
 			cacheGrowth += maxGrowth(op)
 		}
-		op.Limits = &p.limits[op.Placement.Namespace-1]
+		op.Limits = &p.limits[op.Placement.Namespace-1] // Locate has stored 1 + the index of the namespace
 		if ns.MaxBytes == 0 || maxGrowth(op) == 0 {
 			continue
 		}

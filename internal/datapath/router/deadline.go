@@ -61,7 +61,7 @@ func (c localClock) now() timestamp {
 	return c.bootID | timestamp(elapsed.Milliseconds())&timeMask
 }
 
-// startDeadline converts a request's timestamp to an kv.Op.Until.
+// startDeadline converts a request's timestamp to a kv.Op.Until, the uptime after which the write must not start.
 // The router adds the same slack to its wait before a retry (handleCallFailure).
 func (c localClock) startDeadline(ts timestamp) int64 {
 	if ts&^timeMask != c.bootID {

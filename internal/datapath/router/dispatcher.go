@@ -55,7 +55,7 @@ func (d *Dispatcher) Do(b *kv.Batch) {
 	for i := first; i < len(b.Ops) && !mayWrite; i++ {
 		mayWrite = !command.IsReadOnly(&b.Ops[i])
 	}
-	b.Last = 0
+	b.Last = 0 // The coordinator sets it to the node that the batch has last waited for
 	timer := d.Latencies.Start(mayWrite)
 	d.Dispatch(b)
 	if mayWrite && d.Reclaim != nil {

@@ -10,7 +10,7 @@
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise send each node one request with its operations, concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxPasses or the timeout.
-//  5. Hold the results behind an operation that its coordinator has deferred. Reserve its size, and
+//  5. Park the results behind an operation that its coordinator has deferred. Reserve its size, and
 //     repeat it (quota.go).
 //
 // A hold covers these steps for writes that must become visible in order, and a result that reveals another

@@ -472,7 +472,7 @@ func (nc *nodeCall) setTimeout() {
 	if f.readOnly {
 		return
 	}
-	nc.Peers = cfg.Peers
+	nc.Peers = cfg.Peers // Lets the transport extend the timeout while the node is busy
 	if f.peers.IsBusy(nc.to) {
 		nc.Timeout = max(nc.Timeout, cfg.Timeout)
 	}

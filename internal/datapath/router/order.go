@@ -26,6 +26,7 @@ func (r *Router) runInOrder(c *admission.Client, b *kv.Batch) {
 	for _, h := range holds {
 		r.releaseHold(h, b, first)
 	}
+	// With either of these orders, the caller waits for the holds in the results itself.
 	if b.Order != kv.CallerOrdered && b.Order != kv.CallerHolding {
 		r.awaitHolds(b, first)
 	}
@@ -42,7 +43,8 @@ func (r *Router) reserve(c *admission.Client, bytes int, isHolding bool) bool {
 }
 
 // isTouchingRead reports whether op is a read that changes at most the TTL or the right to recache. Such reads have
-// no order among themselves, because any number of their values may wait for memory.
+// no order among themselves, because any number of their values may wait for memory. A get with Vivify is not one,
+// because it creates a missing item.
 func isTouchingRead(op *kv.Op) bool { return op.Kind == kv.Get && !op.Vivify }
 
 // isPendingWrite reports whether the ith pending operation of b is a write that has yet to run.
@@ -71,9 +73,12 @@ func needsHold(b *kv.Batch, ops []kv.Op) bool {
 	return hasSeveralKeys && hasOrder
 }
 
-// deferBySize returns false unless a hold on the pending operations of b might have to keep values, because a write
-// can overtake their reads. It then defers all operations instead of running them, and looks up the sizes of those
-// values. Each following pass reserves their memory before its hold begins, and covers only as many as fit.
+// deferBySize limits the values that a hold must keep in memory. If a read is deferred and a later write overtakes it,
+// the read must be repeated before the hold ends, and the client cannot take its value until then.
+//
+// If that could happen to the pending operations of b, deferBySize looks up the sizes of those values, defers all
+// operations instead of running them, and returns true. Each following pass reserves their memory before its hold
+// begins, and covers only as many as fit.
 func (r *Router) deferBySize(top *topology.View, b *kv.Batch) bool {
 	ops := b.Ops[len(b.Results):]
 	hasValues := slices.ContainsFunc(ops, func(op kv.Op) bool { return returnsValue(&op) })
@@ -107,7 +112,8 @@ func countWritten(ops []kv.Op, key []byte) (n int) {
 }
 
 // placeHold returns a hold on the pending writes before index end, or nil if they need none. It also returns the end
-// of the operations that may run. That is the first write that is not held, unless it is the first write of all.
+// of the operations that may run. If only some keys could be held, they end before the first write that is not held.
+// One write can always run, because it needs no hold on its own.
 func (r *Router) placeHold(top *topology.View, b *kv.Batch, end int) (*hold.Hold, int) {
 	ops := b.Ops[len(b.Results):end]
 	if !needsHold(b, ops) || r.cfg.Holds == nil {
@@ -132,8 +138,12 @@ func (r *Router) placeHold(top *topology.View, b *kv.Batch, end int) (*hold.Hold
 }
 
 // findOvertaken returns the indexes of the parked results that must be repeated before their hold ends. They are the
-// writes that precede a write which has run, and the earlier operations on their keys. If held is nil, it returns every
-// operation to which that could happen.
+// writes that precede a write which has run, and the earlier operations on their keys. held has the parked result of
+// each operation. If it is nil, nothing has run yet, and findOvertaken returns every operation to which that could
+// happen.
+//
+// The loop runs backwards. precedesTouch means that some write follows, and precedesWrite that one follows which is
+// more than a touching read. A touching read is overtaken only by the latter.
 func findOvertaken(ops []kv.Op, held []kv.Result) (indexes []int) {
 	keys := map[string]bool{}
 	precedesWrite, precedesTouch := false, false
@@ -185,7 +195,7 @@ func (r *Router) repeatOvertaken(c *admission.Client, b *kv.Batch, values int) {
 	releaseResults(b, func(int) bool { return false })
 }
 
-// resultOf returns the result of operation i, which may be held.
+// resultOf returns the result of operation i, which may be parked.
 func resultOf(b *kv.Batch, i int) *kv.Result {
 	if i < len(b.Results) {
 		return &b.Results[i]
@@ -193,7 +203,8 @@ func resultOf(b *kv.Batch, i int) *kv.Result {
 	return &b.Parked[i-len(b.Results)]
 }
 
-// releaseHold ends a hold on the operations from index first on.
+// releaseHold ends a hold on the operations from index first on. Their results need not wait for that hold. If it may
+// have been broken, the writes to strong keys are in doubt, because a reader may have seen them out of order.
 func (r *Router) releaseHold(h *hold.Hold, b *kv.Batch, first int) {
 	isIntact, tag := h.Release(), h.Tag()
 	for i := first; i < len(b.Results)+len(b.Parked); i++ {
@@ -210,7 +221,8 @@ func (r *Router) releaseHold(h *hold.Hold, b *kv.Batch, first int) {
 	}
 }
 
-// awaitHolds delays the results from index first on that may reveal a held write.
+// awaitHolds delays the results from index first on that may reveal a held write. The result of a plain set does not
+// depend on the earlier value, so it reveals nothing.
 func (r *Router) awaitHolds(b *kv.Batch, first int) {
 	var indexes []int
 	for i := first; i < len(b.Results)+len(b.Parked); i++ {

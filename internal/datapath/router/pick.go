@@ -26,6 +26,7 @@ func (r *Router) pickNode(
 	if !place.IsEventual {
 		return top.Coordinator(place, func(id kv.NodeID) bool { return !slices.Contains(tried, id) })
 	}
+	// Prefer a fallback node that is healthy or starting. The second try accepts any node that is not down.
 	for _, worst := range [...]nodestate.State{nodestate.Starting, nodestate.Stalled} {
 		isUsable := func(id kv.NodeID) bool { return view.State(id) <= worst && !slices.Contains(tried, id) }
 		if fallbacks := top.Fallbacks(place.Bucket, 1, isUsable); len(fallbacks) > 0 {

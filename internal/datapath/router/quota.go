@@ -16,7 +16,7 @@ import (
 
 // The router sends all operations of a batch at once, before it knows the sizes of their values. It reserves a part
 // of the account (admission.Gate.FairShare), and divides it among them (kv.Op.Quota). The coordinator defers an
-// operation whose value does not fit (coordinator.Budget). The router returns the results before it, and holds the
+// operation whose value does not fit (coordinator.Budget). The router returns the results before it, and parks the
 // later ones in kv.Batch.Parked. The next call reserves the known sizes and repeats the operations; see
 // Router.admitBatch.
 
@@ -60,6 +60,8 @@ func (r *Router) assignQuotas(c *admission.Client, b *kv.Batch, ops []kv.Op) {
 		return
 	}
 	bytes, maxValue := r.cfg.Gate.FairShare(loads), r.cfg.Gate.MaxValue()
+	// If memory is plentiful, a single operation reserves the largest possible value. It then needs no quota, and is
+	// never deferred. b.Room, if not 0, is the caller's limit on the values of this call.
 	isAlone := len(b.Results) == len(b.Ops)-1 && b.Room == 0
 	if isAlone && isBounded(&ops[0]) && bytes >= maxValue && c.TryReserve(maxValue) {
 		return

@@ -38,6 +38,8 @@ func needsDeadline(top *topology.View, op *kv.Op) bool {
 func isAtMostOnce(top *topology.View, op *kv.Op) bool {
 	switch op.Kind {
 	case kv.Set, kv.Append, kv.Prepend, kv.Increment, kv.Decrement, kv.Delete:
+		// With these options, a second attempt could still take effect. NewCAS lets the client choose the next unique,
+		// Vivify creates a missing item, and Invalidate lets a set with an older unique store a stale value.
 		isPlainSwap := op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate
 		return isPlainSwap && coordinator.IsGeneratedCAS(top, op.CAS)
 	}
@@ -62,7 +64,9 @@ func (f *fanout) handleResult(i int, node kv.NodeID, res kv.Result) bool {
 			f.inDoubt = map[int]kv.Result{}
 		}
 		f.inDoubt[i] = res
-		for j := range f.batch.Ops[:i+1] { // A deferral would leave the retry in doubt
+		// A deferred retry would count as failed, and leave the write in doubt. An operation without a quota is not
+		// deferred, unless an earlier one on its key is, so those lose their quotas too.
+		for j := range f.batch.Ops[:i+1] {
 			if bytes.Equal(f.batch.Ops[j].Key, op.Key) {
 				f.batch.Ops[j].Quota = 0
 			}

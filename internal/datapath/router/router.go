@@ -161,7 +161,7 @@ func (r *Router) admitBatch(c *admission.Client, b *kv.Batch) (holds []*hold.Hol
 			}
 		}
 		// This pass covers the first n parked results, and their repeated operations need bytes of memory.
-		// If no result is held, n is 0 and the pass runs new operations.
+		// If no result is parked, n is 0 and the pass runs new operations.
 		n, bytes := planRepetition(b.Parked, cmp.Or(b.Room, window))
 		if !r.reserve(c, bytes, len(holds) > 0 || b.Order == kv.CallerHolding) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)

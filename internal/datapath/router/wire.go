@@ -294,8 +294,8 @@ var errorFlags = [...]struct {
 // Every result of a batch can carry a text, so long texts would inflate the response.
 const maxErrorText = 200
 
-// The outcomes of a program have no numbers of their own in a message. They use the statuses and the field
-// that a program does not need otherwise.
+// Two outcomes of a program have no encoding of their own, and use statuses that a program does not need otherwise.
+// CannotRun travels as NotStored, with Result.NodeWithoutScripts in place of Number. A deferral travels as TooLarge.
 
 // encodeOutcome returns the status and the number that stand for res in a message.
 func encodeOutcome(res *kv.Result) (status kv.Status, number uint64) {
