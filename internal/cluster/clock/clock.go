@@ -139,6 +139,8 @@ func (c *Clock) Update() {
 }
 
 func (c *Clock) updateLocked() {
+	// The lower bound now, minus the upper bound at the start, never overstates the suspension. The maximum keeps
+	// Monotonic from going back.
 	total, _ := c.suspension()
 	c.suspended.Store(max(c.suspended.Load(), total-c.suspendedAtStart))
 	own := c.measureSystem()

@@ -51,8 +51,9 @@ func (c *Counter) Record(sender kv.BatchSender, ops []kv.Op) {
 	c.byOrigin[origin] += n
 }
 
-// followsHomeNode reports whether routers would send a client's operation to the home node. They send a read to its
-// coordinator if its batch has a write, and then set NoRedirect.
+// followsHomeNode reports whether routers would send a client's operation to the home node. A read normally runs on
+// the node that has received it. If its batch has a write, routers send the read to its coordinator instead, and mark
+// it with NoRedirect.
 func followsHomeNode(top *topology.View, op *kv.Op) bool {
 	isDirectRead := command.IsReadOnly(op) && !op.NoRedirect
 	if isDirectRead || op.Background {

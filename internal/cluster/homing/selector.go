@@ -141,7 +141,7 @@ func concernsFiles(f api.Finding) bool {
 // poll returns the operations that the members have coordinated since the last poll.
 func (s *Selector) poll(ctx context.Context, top *topology.Topology, view *nodestate.View) (added homenode.Sample) {
 	current := activity{s.Counter.countsFor(s.cfg.Self), s.cfg.Forwarded()}
-	if current == s.activity { // The home node would not affect any client
+	if current == s.activity { // This node has been idle since the last poll, so no client would gain from a change
 		return added
 	}
 	s.activity = current

@@ -142,7 +142,8 @@ func (l *locator) WarnAddressReused() {
 
 // pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
 // would otherwise be dialed forever. It records in since when it first saw each one. A node that is
-// about to join announces its address again. The evidence about a node goes with its address.
+// about to join announces its address again. Once a non-member has no address, this node also drops the positions
+// that it knows of it (old_copy.go).
 func (l *locator) pruneAddresses(top *topology.View, since map[kv.NodeID]time.Time) {
 	for _, id := range l.KnownPeers() {
 		at, tracked := since[id]

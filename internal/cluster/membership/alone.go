@@ -22,6 +22,8 @@ import (
 //     to no removed member.
 //   - A node that it does not know expects a member at its address. If that dialer is admitted, this node stops.
 //     Otherwise it only pauses while the dials continue, because any host could send them.
+//
+// A dialer is admitted if it has credentials, or runs on a host that this node accepts without them.
 
 // ErrAddressExpected means that this node would run a second cluster at the address of a member of the first.
 var ErrAddressExpected = errors.New("a running cluster expects another node at this node's peer address")
@@ -84,7 +86,8 @@ func (hb *Heartbeater) leaveQuarantineIfAlone(ctx context.Context) {
 	}
 }
 
-// Expect implements peer.Config.Expect.
+// Expect implements peer.Config.Expect. When this node dials a member, the handshake states that it expects one at that
+// address, and lists the managers that it reaches. A listener that does not know this node sees a peer.ForeignDial.
 func (s *topologySource) Expect(listener kv.NodeID) (e peer.Expectation) {
 	top := s.KnownTopology()
 	if top == nil {
@@ -111,7 +114,7 @@ func (s *topologySource) IsAlone() bool {
 }
 
 // IsDisplacing reports whether this node is alone at the address of another node, which belongs to the dialer's
-// cluster. That member's disk is probably not mounted.
+// cluster. d.Want is the ID of that member, whose disk is probably not mounted.
 func (s *topologySource) IsDisplacing(d peer.ForeignDial) bool {
 	return d.Want != s.cfg.Self.ID && len(s.cfg.Join) == 0 && s.IsAlone()
 }
@@ -141,8 +144,8 @@ func (s *topologySource) PauseIfAlone(d peer.ForeignDial) {
 	}
 }
 
-// StopIfDisplacing must get an admitted dialer. The evidence is durable, so that a restart at this address does not
-// serve while the other nodes are unreachable.
+// StopIfDisplacing stops this node if IsDisplacing holds. The dialer must be admitted. The node saves a sentence about
+// the dial (the evidence), so that a restart at this address does not serve while the other nodes are unreachable.
 func (s *topologySource) StopIfDisplacing(d peer.ForeignDial) {
 	if !s.IsDisplacing(d) {
 		return

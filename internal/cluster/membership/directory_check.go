@@ -49,6 +49,8 @@ func (st *StartupSteps) confirmDirectory(ctx context.Context) (isStale bool, _ e
 	st.cfg.OnPhase("checking with other nodes whether the data directory is current")
 	others := len(st.addrs.KnownPeers()) + len(st.cfg.Join)
 	isConfirmed := others == 0 || st.checkWithPeers(ctx)
+	// The handshakes have delivered the peers' evidence. Watch returns the result, and calls onOldCopy if later
+	// evidence reveals an old copy.
 	isStale = st.positions.Watch(st.onOldCopy)
 	switch {
 	case isStale:
@@ -88,8 +90,8 @@ func (st *StartupSteps) awaitEndOfPause(ctx context.Context) error {
 	return nil
 }
 
-// Refresh replaces Run on a node that waits with a damaged store. It exchanges heartbeats with all
-// peers and fetches the newest topology. It fails if the node must stop.
+// Refresh replaces Run on a node that waits before it serves, for example with a damaged store. It exchanges
+// heartbeats with all peers and fetches the newest topology. It fails if the node must stop.
 func (st *StartupSteps) Refresh(ctx context.Context) error {
 	if st.checkWithPeers(ctx) && st.IsQuarantined() {
 		st.leaveQuarantine(st.cfg.Self.ID) // the ID is only logged

@@ -42,6 +42,7 @@ func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
 	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0 /* skip */, true /* skipsSlow */)
+	// IsFenced holds once the informed replicas keep every bucket from reaching a quorum under an earlier topology.
 	for !top.IsFenced(informed) {
 		if wait.Sleep(ctx, fenceRetryDelay) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far",

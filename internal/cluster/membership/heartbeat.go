@@ -267,6 +267,7 @@ func (hb *Heartbeater) onHeartbeat(from kv.NodeID, h *heartbeat) (*heartbeat, er
 		resp.OldGateways = hb.countOldGateways()
 		resp.Positions = hb.positions.ListLatest()
 	}
+	// A nil AddressBook comes from a flush or a query of the release, which need none of the other addresses.
 	if h.Brief || h.AddressBook == nil {
 		resp.AddressBook = hb.addrs.book.Lookup(hb.cfg.Self.ID, from)
 	} else {

@@ -57,6 +57,7 @@ func isSearchDue(self kv.NodeID, reachable, peers, round int) bool {
 	if 2*reachable < peers { // the others may not search on this node's behalf
 		factor = 1
 	}
+	// The node searches once in searchRounds*factor heartbeat rounds. Its ID selects which, to spread the searches.
 	return round%(searchRounds*factor) == searchRounds*int(uint64(self)%uint64(factor))
 }
 

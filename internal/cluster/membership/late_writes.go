@@ -67,7 +67,7 @@ func (f *Flusher) protectLateWrites(
 	// Seats can share a bit of a SeatFilter. A bit is confirmed if none of its nodes has missed the flush.
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
 	flush := top.FlushOf(prefix)
-	mustAmend := missed&^flush.Late.Seats != 0
+	mustAmend := missed&^flush.Late.Seats != 0 // A node that predictLateWrites did not list has missed the flush
 	amended, err := f.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		var late causal.LateWrites
 		if mustAmend {

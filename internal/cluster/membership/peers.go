@@ -65,6 +65,9 @@ func (t *peerTable) get(id kv.NodeID) peerState {
 }
 
 // recordStatus stores a node's status and reports whether its process has just stopped serving.
+//
+// Reports can arrive out of order, so the readiness of one process only advances: not serving, serving, stopping.
+// A repeated report keeps the epoch of the first, so isServing stays true while the peer is ahead of this node.
 func (t *peerTable) recordStatus(id kv.NodeID, status readiness, full bool, clients int64) (stopped bool) {
 	t.updatePeer(id, func(p *peerState) {
 		p.lastSeen = time.Now()

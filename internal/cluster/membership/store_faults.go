@@ -25,7 +25,8 @@ type faultReport struct {
 // Without the limit, all members would keep polling a node that has failed permanently.
 const faultPollTime = time.Minute
 
-// encodedFaults is the form of api.StoreFaults in a heartbeat.
+// encodedFaults is the form of api.StoreFaults in a heartbeat. JSON omits StoreFaults.Findings, which travel as
+// Impairments instead. recordFaults converts them back.
 type encodedFaults struct {
 	api.StoreFaults
 	Impairments []api.Impairment `json:"impairments,omitempty"`

@@ -68,7 +68,8 @@ func (s *topologySource) View() *topology.View {
 // LatestTopology is like Topology, but first fetches from the reachable managers, so that an
 // operator sees the changes that were committed through other nodes.
 func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology {
-	if s.Topology() != nil && !s.cfg.Peers.Load().CanSkip(s.cfg.Self.ID) { // a newer topology would wait for the disk
+	// A slow node skips the fetch, because it would have to wait for its disk to save a newer topology.
+	if s.Topology() != nil && !s.cfg.Peers.Load().CanSkip(s.cfg.Self.ID) {
 		s.RefreshTopology(ctx)
 	}
 	return s.Topology()
@@ -210,7 +211,8 @@ func (s *topologySource) KnownTopology() *topology.Topology {
 func (s *topologySource) Close() error {
 	if mgr := s.openManager.Load(); mgr != nil {
 		err := mgr.Close()
-		if saveErr := s.positions.Save(); saveErr != nil { // The store's notes have the evidence that it relies on
+		// A failure is only logged, because the store's commits include the evidence that its data relies on.
+		if saveErr := s.positions.Save(); saveErr != nil {
 			s.cfg.Log.Warn("failed to record the last known positions of the other nodes", "err", saveErr, "hint",
 				diskHint)
 		}

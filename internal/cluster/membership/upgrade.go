@@ -110,8 +110,11 @@ func (m *Membership) HasOldLevel() bool {
 	return top != nil && top.CheckLevel() != nil
 }
 
-// offeredLevel returns the highest level to which an operator may raise the cluster with this node in it. The previous
-// release finishes its upgrade only if no node offers more than its own level.
+// offeredLevel returns the highest level to which an operator may raise the cluster with this node in it.
+//
+// 'unkai upgrade finish' aims at the highest level that any node offers, and the previous release supports none above
+// MinFeatureLevel. A node that waits at an older level therefore offers only MinFeatureLevel, so that the previous
+// release can still finish its upgrade.
 func (s *topologySource) offeredLevel() int {
 	if top := s.KnownTopology(); top != nil && top.CheckLevel() != nil {
 		return topology.MinFeatureLevel

@@ -26,7 +26,10 @@ func (st *Starter) startEmpty(top *topology.Topology) error {
 }
 
 // BeginRun must be called when the store is open, before anything writes to it. counter is nil for a store that ends
-// with its process. BeginRun returns the nodes that must connect again.
+// with its process.
+//
+// The store's commits also save this node's evidence about its peers, as notes. After a crash, the notes may be newer
+// than the history file. BeginRun restores them, and returns the peers that must connect again to check that evidence.
 func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []kv.NodeID, err error) {
 	top := st.members.Topology()
 	var openedAt uint64
@@ -47,7 +50,8 @@ func (st *Starter) BeginRun(counter store.CommitCounter) (unchecked []kv.NodeID,
 	return unchecked, nil
 }
 
-// withEmptyHistory wraps the function that returns the first topology of a node without data.
+// withEmptyHistory wraps the function that returns the first topology of a node without data, so that it also starts
+// the node's history. The result fails if a running cluster expects another node at this node's address.
 func (st *Starter) withEmptyHistory(initial func() (topology.Topology, error)) func() (topology.Topology, error) {
 	return func() (topology.Topology, error) {
 		top, err := initial()

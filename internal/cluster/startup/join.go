@@ -104,6 +104,7 @@ func (st *Starter) joinAt(ctx context.Context, id kv.NodeID, rejoin bool) (*topo
 		return nil, err
 	}
 	rejoin = rejoin || st.positions.IsOldCopy() // The directory may be a copy from before the first topology
+	// With NeedsCoverage, the member refuses the rejoin while too few other replicas of the lost data are serving.
 	top, err := st.sendJoinRequest(ctx, id, join.Request{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
 	if err != nil {
 		// A peer with an epoch belongs to a cluster. Suspend voting, so that this node does not bootstrap a second one.

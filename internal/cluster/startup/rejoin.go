@@ -55,7 +55,8 @@ func (st *Starter) rejoinStale(ctx context.Context) error {
 		anyUnfetched := slices.ContainsFunc(top.Nodes, func(n topology.Node) bool {
 			return n.ID != st.cfg.Self.ID && !slices.Contains(fetchedFrom, n.ID)
 		})
-		lacksMembers := len(top.Nodes) == 1 && st.positions.IsOldCopy() // The evidence has come from another node
+		// Only another node can show that this one is an old copy. A topology without other nodes is then incomplete.
+		lacksMembers := len(top.Nodes) == 1 && st.positions.IsOldCopy()
 		if slices.Equal(top.Managers, []kv.NodeID{st.cfg.Self.ID}) && !anyUnfetched && !lacksMembers {
 			// This node is the only manager, and has fetched its past decisions from every other
 			// node.
