@@ -106,6 +106,9 @@ func (ctl *Controller) checkAttach(
 
 // planWithoutFullNodes plans c and excludes receivers that lack free space, as long as other nodes
 // can take their buckets. It never excludes c.Nodes. One full node thus does not block the job.
+//
+// Each pass adds the receivers that lack space (plan.NoSpace) to the excluded ones (c.FullNodes), and plans again. If
+// one of them cannot be avoided, the returned plan still lists it.
 func planWithoutFullNodes(
 	top *topology.Topology, c topology.Change, loads []topology.NodeLoad,
 ) (topology.Change, topology.Plan, error) {

@@ -54,6 +54,7 @@ func (ctl *Controller) overdueNodes(top *topology.Topology) []kv.NodeID {
 // If the node is empty, it blocks neither the replacement of a dead node nor re-replication.
 func (ctl *Controller) jobAbandonedFor(top *topology.Topology, id kv.NodeID) *topology.Job {
 	j, since := top.AbandonedJob(id), ctl.unreachableSince[id]
+	// The subtraction converts since to Unix milliseconds. An outage that began after the job had ended is a new one.
 	if j == nil || since.IsZero() || ctl.cfg.Now()-time.Since(since).Milliseconds() > j.EndedAt {
 		return nil
 	}

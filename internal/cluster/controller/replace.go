@@ -90,7 +90,7 @@ func (ctl *Controller) confirmSingleFailure(
 			// This empty node was up when a job started, and its failure cancelled that job. It was therefore up
 			// when the other node was found dead, or it failed separately.
 		case slices.Contains(top.HandoffPending(), m.ID):
-			// This node's buckets have already moved to others.
+			// This node is retired: its buckets have already moved to others.
 		case m.State == topology.Recognised:
 			return fmt.Errorf("node %v, which is empty, is also unreachable; restart it or run 'unkai detach'", m.ID)
 		default:

@@ -23,7 +23,7 @@ func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) 
 
 // planRereplication returns the change for rereplicate, if one is needed and safe. It plans once per epoch. It
 // waits while a node that has buckets is unreachable, or while an empty node is about to be attached. A retired
-// node has no buckets, so it may be unreachable.
+// node (Topology.HandoffPending) has no buckets, so it may be unreachable.
 func (ctl *Controller) planRereplication(
 	ctx context.Context, top *topology.Topology,
 ) (c topology.Change, loads []topology.NodeLoad, ok bool) {
@@ -61,6 +61,7 @@ func (ctl *Controller) planRereplication(
 	if err == nil && len(plan.NoSpace) > 0 {
 		ctl.rereplicateEpoch = 0 // retry, because space may be freed
 	}
+	// A cancelled job may have left nodes without their share. Moving those replicas need not improve fault tolerance.
 	completesPlacement := wasLastJobAutoCancelled(top) && plan.Tolerance.After >= plan.Tolerance.Before &&
 		plan.Size.Replicas > 0
 	better := plan.Tolerance.After > plan.Tolerance.Before || completesPlacement

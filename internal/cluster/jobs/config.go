@@ -67,7 +67,8 @@ type Config struct {
 	NewRepairID func() uint64
 	// CheckMayOpen returns an error if the settings of a node require authentication.
 	CheckMayOpen func(ctx context.Context) error
-	// ListGatewayHosts returns the hosts of the running gateways. ListHostsToKeep omits them if they have credentials.
+	// ListGatewayHosts returns the hosts of the running gateways. ListHostsToKeep returns those that must be admitted
+	// before the cluster requires authentication: all of them, or none if the peer port demands credentials.
 	ListGatewayHosts, ListHostsToKeep func(ctx context.Context) []string
 	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration

@@ -256,6 +256,7 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 
 // waitReasons lists what the running job is waiting for. stuck is true if the job needs a node or
 // an operator to act, and not just more time or to be resumed.
+// waitsForDownNode is true if some buckets cannot migrate until an unreachable node returns.
 func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck, waitsForDownNode bool) {
 	addReason := func(cond bool, format string, args ...any) {
 		if cond {
@@ -303,6 +304,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck, wai
 				liveJoining++
 			}
 		}
+		// Members lists the current replicas first, and then the nodes that are only in the joining set.
 		receivers := r.Members[r.Write.Current.Members.Count():]
 		receiverDown := slices.ContainsFunc(receivers, func(id kv.NodeID) bool {
 			return !o.cfg.Nodes.IsReachable(id)

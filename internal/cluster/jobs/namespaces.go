@@ -54,7 +54,7 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 			totals[prefix] = total
 		}
 	}
-	if oldest > 0 {
+	if oldest > 0 { // CountedAt is 0 on a node whose count is incomplete
 		ago := float64(o.cfg.Now()-oldest) / 1000
 		out.CountAgeSeconds = &ago
 	}
@@ -331,7 +331,7 @@ func (o *Operator) countExpectingEmpty(
 	for _, m := range top.Nodes {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
 			detachFlag := ""
-			if slices.Contains(top.HandoffPending(), m.ID) {
+			if slices.Contains(top.HandoffPending(), m.ID) { // The node is retired, so a plain detach would keep it
 				detachFlag = " --disk-lost"
 			}
 			return nil, fmt.Errorf(

@@ -56,7 +56,8 @@ func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (
 	if c.Nodes, err = o.resolveNodes(top, req); err != nil {
 		return c, err
 	}
-	if c.Kind == topology.KindDetach && !isAlreadyRemoved(&top.View, c) { // skip nodes that were already removed
+	// A detach skips the nodes that were already removed. If all were, they stay in c, which then counts as applied.
+	if c.Kind == topology.KindDetach && !isAlreadyRemoved(&top.View, c) {
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(id kv.NodeID) bool { return slices.Contains(top.Removed, id) })
 	}
 	return c, nil
@@ -81,7 +82,7 @@ func (o *Operator) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, e
 // with a NoOpReason, and no error.
 func (o *Operator) planChange(ctx context.Context, top *topology.Topology, c topology.Change) (api.Plan, error) {
 	loads := o.cfg.FetchLoads(ctx, top)
-	c.EmptyNodes = topology.EmptyNodes(loads)
+	c.EmptyNodes = topology.EmptyNodes(loads) // They run without a store; GiveUpLost gives up their data too
 	p, err := top.Plan(c, loads)
 	if err != nil {
 		if reason := describeAlreadyApplied(top, c); reason != "" {

@@ -44,6 +44,8 @@ func (o *Operator) ResolveNode(top *topology.Topology, name string) (kv.NodeID, 
 // also match nodes in different domains or on different ports, and then only the operator can choose.
 func (o *Operator) isOneAddress(found []kv.NodeID, name string) bool {
 	nodes := o.cfg.Nodes
+	// Look for a node that differs from found[0], in its address if name is an IP address, and otherwise in its host
+	// name. An address that equals name needs no comparison.
 	return !slices.ContainsFunc(found, func(id kv.NodeID) bool {
 		if !o.hasAddress(id, name) {
 			return true
@@ -112,6 +114,7 @@ func (o *Operator) findMembers(top *topology.View, name string) []kv.NodeID {
 			byPrefix = append(byPrefix, m.ID)
 		}
 	}
+	// The address of a removed node also takes precedence over an ID prefix. requireOneNode then finds that node.
 	hadAddress := func(id kv.NodeID) bool { return o.hasAddress(id, name) }
 	if len(byAddr) > 0 || slices.ContainsFunc(top.Removed, hadAddress) {
 		return byAddr

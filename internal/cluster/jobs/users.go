@@ -71,6 +71,9 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 
 // planUserChange returns the topology change for req. The action "require" makes authentication mandatory, and "open"
 // accepts anonymous clients. Both first need the state of other nodes.
+//
+// An admitted host may run a node or gateway without credentials. Unless the peer port demands credentials, "require"
+// admits the hosts of the running gateways, so that they keep their access.
 func (o *Operator) planUserChange(ctx context.Context, req api.UserRequest) (change topology.Edit, err error) {
 	switch req.Action {
 	case "require":

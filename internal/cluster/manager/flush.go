@@ -11,9 +11,10 @@ import (
 )
 
 // This file commits flushes ([topology.FlushTable]). A scheduled flush is stored in the topology until it is due.
-// It must not remove late writes ([causal.LateWrites]); see docs/decisions/deletes-and-expiration.md#late-writes.
 //
-// Config.PredictLateWrites selects the unreachable nodes.
+// A node that misses a flush keeps writing always-writable keys in the old epoch. The flush must not remove these late
+// writes ([causal.LateWrites]), so it lists the nodes that are expected to miss it, which are the unreachable ones
+// (Config.PredictLateWrites). See docs/decisions/deletes-and-expiration.md#late-writes.
 
 const (
 	// FlushTimeout limits the attempts to commit one flush while the managers lack a majority.
@@ -74,13 +75,16 @@ func (m *Manager) runDueFlush() {
 	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		// The flush waits while the feature level is that of a much older release. Any change would raise that level,
+		// and so prevent a rollback.
 		if err := t.CheckLevel(); err != nil {
 			return topology.Topology{}, err
 		}
 		now := m.cfg.Earliest()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.
-			// AnySeatFrom is an epoch, which AddLateWrites raises.
+			// AnySeatFrom is the first epoch of such writes. AddLateWrites raises it, so that the values that earlier
+			// flushes have removed stay hidden.
 			late := causal.LateWrites{After: now, AnySeatFrom: 1, Seats: m.cfg.PredictLateWrites(t).Seats}
 			t.AddLateWrites(&next, next.Epoch, late)
 			return next, nil
