@@ -90,7 +90,7 @@ func (s *Server) handleList(_ kv.NodeID, body []byte) ([]byte, error) {
 		resp.Page, err = lister.ListPage(ctx, req.List)
 	}
 	switch {
-	case errors.Is(err, kv.ErrQuestion):
+	case errors.Is(err, kv.ErrQuestion): // The query is invalid
 		resp.Wrong = err.Error()
 	case err != nil && req.List.AllReplicas:
 		resp.ReplicaError = err.Error()

@@ -11,14 +11,13 @@ import (
 // Above the limit, the watcher drops the oldest ID.
 const maxFormerIDs = 64
 
-// OnMismatch follows a recovery of the cluster, which disconnects the nodes that it has fenced.
+// OnMismatch follows a recovery, which gives the cluster a new ID. The network calls it when a node presents another
+// ID in the handshake, together with the IDs that this one has replaced (m.Fences). If the watcher's ID is among them,
+// the watcher adopts the new one, which disconnects the nodes that the recovery has fenced.
 //
-// A restore of snapshots replaces the ID in the snapshots, which may be older than the watcher's. Such
-// a node, or one at a --join address, may also belong to a copy of the cluster. Both therefore count only
-// while no member is connected. The watcher never returns to an ID that was replaced.
-//
-// The network calls OnMismatch when a node presents another cluster ID in the handshake, together with the IDs that
-// it has replaced.
+// Two kinds of node may instead belong to a copy of the cluster: one that is not a member at its known address, and
+// one that has replaced only an earlier ID, as a restore of older snapshots does. The watcher follows them only while
+// no member is connected. It never returns to an ID that was replaced.
 func (w *Watcher) OnMismatch(m peer.Mismatch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -33,7 +32,7 @@ func (w *Watcher) OnMismatch(m peer.Mismatch) {
 	if !isSuccessor || slices.Contains(known, m.Cluster) {
 		return
 	}
-	w.formerIDs = known[:min(1+len(w.formerIDs), maxFormerIDs)]
+	w.formerIDs = known[:min(1+len(w.formerIDs), maxFormerIDs)] // The current ID, followed by the former ones
 	w.clusterID.Store(m.Cluster)
 	w.cfg.Log.Info("following a recovery of the cluster", "node", m.Node.String())
 }

@@ -53,7 +53,7 @@ type Server struct {
 	changed    wait.Signal
 	flushSlots chan struct{} // semaphore
 	lists      *peer.LimitedHandler
-	queries    *peer.LimitedHandler // separate from lists, whose workers can all be waiting for their turn
+	queries    *peer.LimitedHandler // index queries (List.Where); the workers of lists can all be waiting to scan
 	ctx        context.Context      // canceled by Close
 	cancel     func()
 

@@ -318,7 +318,7 @@ func (w *Watcher) applyUpdate(known *topology.Topology, resp *response, sent int
 	if next == nil {
 		return nil
 	}
-	if err := next.CheckLevel(); err != nil {
+	if err := next.CheckLevel(); err != nil { // the cluster's feature level is too old for this release
 		return err
 	}
 	w.clusterID.CompareAndSwap(0, next.HandshakeID()) // The first response chooses the cluster.

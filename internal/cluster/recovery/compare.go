@@ -186,6 +186,7 @@ func compareAbsent(top *topology.View, key []byte, e kv.Epoch) api.KeyComparison
 
 // compareRemoval returns the state of a key that a change in epoch e has left absent, before the loss. isLater reports
 // whether that change follows the write of the backup's value, if the backup's unique identifies a write.
+// It identifies none if a client has chosen it, or if the key has siblings, each of which has an entry in Expiries.
 func compareRemoval(top *topology.View, key api.BackupKey, e kv.Epoch, isLater bool) api.KeyComparison {
 	switch {
 	case !coordinator.IsGeneratedCAS(top, key.CAS) || len(key.Expiries) > 1: // Siblings have a hash as unique
@@ -235,8 +236,10 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 		case out.State == api.KeyDeleted:
 		case r.Tombstone:
 			return compareRemoval(top, key, r.Epoch, r.Ballot > kv.Ballot(key.CAS))
-		case r.Item.Flags != hashtag.Flags:
-			isUntouched := r.Item.CAS == uint64(r.Ballot) || top.IsFlushed(key.Key, r.Epoch) // The merge orders a flush
+		case r.Item.Flags != hashtag.Flags: // An expired or flushed value; compareMember examines an expired group
+			// A write uses its ballot as the unique, and a touch raises only the ballot. A flushed value counts as
+			// untouched, because the merge itself compares the epoch of the flush with those of the backup.
+			isUntouched := r.Item.CAS == uint64(r.Ballot) || top.IsFlushed(key.Key, r.Epoch)
 			return compareExpired(top, key, r.Epoch, r.Item.CAS, isUntouched)
 		}
 		return out
@@ -368,6 +371,9 @@ func isLastChange(r *store.Record, member []byte) bool {
 
 // compareEventual reports KeyOutdated only for a touch, because a write that the record has not seen may be
 // concurrent with its versions. The CAS unique of a single value identifies its write.
+//
+// That unique is the dot of the write, and r.Seen holds the dots that the record reflects. A touch gives a version a
+// new Dot, but keeps its ValueDot.
 func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it kv.Item) bool {
 		return hasExpired(it, now)

@@ -46,7 +46,10 @@ func (p *Participant) wasKnown(id kv.NodeID) bool {
 // Only a member at its known address can fence this node, so a copy of the cluster cannot stop the original.
 func (p *Participant) OnMismatch(m peer.Mismatch) {
 	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
+	// A snapshot that starts at another address than the one that it records is a copy, whose original may be running.
 	isCopy := p.isRestoring && p.cfg.Members.Addresses()[p.cfg.Self].Peer != p.cfg.Address()
+	// A node that gathers snapshots presents the restore's ID. If it meets the ID that its snapshot has, the cluster
+	// is still running without --restored.
 	isGathering := p.isRestoring && s.Request == nil
 	switch {
 	case top == nil || p.isInterrupted.Load():
@@ -59,7 +62,7 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 		p.interruptAfter(nil, fmt.Errorf("%w at the --join address %s; to rejoin it, remove --restored; "+
 			"to start a separate copy, pass --join with an address of the copy", ErrClusterIsRunning, m.Address))
 	case !m.IsMember || isCopy:
-	case !m.Fences(top.HandshakeID()):
+	case !m.Fences(top.HandshakeID()): // No recovery of the listener has replaced this node's ID.
 	case m.Alias != 0 && s.Request == nil: // The restored cluster awaits this node's snapshot.
 		p.interruptAfter(nil, ErrRestartRestored)
 	default:
@@ -83,6 +86,7 @@ func (p *Participant) OnForeignDial(d peer.ForeignDial) {
 
 // IsOutlivedBy reports whether a dialer belongs to the cluster from which this node was recovered, and that cluster
 // has a majority of managers that the recovery did not know.
+// d.Want is the node that the dialer expects here, and d.Managers are the managers that it reaches.
 func (p *Participant) IsOutlivedBy(d peer.ForeignDial) bool {
 	top := p.cfg.Members.KnownTopology()
 	if top == nil || d.Want != p.cfg.Self || !slices.Contains(top.Recovery.Fenced, d.Cluster) {

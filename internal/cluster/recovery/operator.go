@@ -64,6 +64,8 @@ func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err 
 }
 
 // RecordBackupMerged implements api.Recoverer.
+// The merge of a backup calls it when it starts, with the time of the backup in StartsBackupAt, and with 0 when it has
+// completed. Both are recorded only while a loss is unacknowledged.
 func (o *Operator) RecordBackupMerged(ctx context.Context, req api.MergeProgress) error {
 	_, err := o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		loss := t.DataLoss
@@ -118,7 +120,7 @@ func (o *Operator) prepareRequest(
 	out.Number = after.Recovery.Number
 	out.FinishesUpgrade = out.Needed && s.top.FeatureLevel() < topology.MinFeatureLevel
 	out.DataLoss = api.NewDataLoss(after.DataLoss)
-	out.Exact = after.Buckets - len(out.Suspect) - len(out.Lost)
+	out.Exact = after.Buckets - len(out.Suspect) - len(out.Lost) // Both lists are part of out.DataLoss
 	for _, id := range s.top.NodeIDs() {
 		n := s.describeNode(id, req)
 		if n.Condition == api.ConditionLost && !in.Force && !out.Resumes {

@@ -174,6 +174,7 @@ func (p *Participant) acceptRequest(req *disaster.Request) error {
 	err := p.cfg.Journal.update(func(s *state) bool {
 		accepted = req.IsLaterThan(s.Request) && req.IsLaterThan(s.Cancelled) && !s.Committed
 		s.setRequest(req)
+		// An operator's recovery that includes a fenced node lifts the fence.
 		s.Fenced = false
 		if status.Condition == disaster.Outdated { // Opening the store reveals the other conditions.
 			s.Condition = max(s.Condition, disaster.Outdated)

@@ -177,6 +177,7 @@ func (s *servedStore) replaceRecord(w *writer, b kv.Bucket, e *store.Entry) erro
 			ExpectedPromise: old.Record.Promise,
 		})
 	case old.CausalMetaLen > 0:
+		// An always-writable record has no Paxos promise, and stores its digest in that field.
 		r := store.PurgeRequest{Hash: e.Hash, Key: e.Key, Ballot: old.Record.Ballot, Digest: old.Record.Promise}
 		return store.PurgeOne(s, b, r)
 	}

@@ -100,6 +100,7 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	if err != nil {
 		return blockedError{err, &api.NextStep{Text: err.Error()}}
 	}
+	// Only an operator may give up lost buckets, unless all stores are memory stores, which always start empty.
 	if len(plan.Lost) > 0 && s.find(func(r *report) bool { return !r.IsMemory }) != 0 {
 		return blockedError{
 			fmt.Errorf("no snapshot holds %d of the buckets", len(plan.Lost)), verdict.NewRecoverStep(nil, absent),

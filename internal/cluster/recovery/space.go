@@ -21,6 +21,7 @@ type Space struct {
 }
 
 // measureSpace reports a CopyShortfall only if the store is known to need a copy.
+// An open store needs one if its corruption hides even the keys, because the recovery must then rebuild it.
 func (p *Participant) measureSpace(status StoreStatus) *Space {
 	space, served := p.cfg.MeasureSpace(), p.Records.store.Load()
 	if space == nil || space.CopyShortfall == 0 || status.NeedsCopy {

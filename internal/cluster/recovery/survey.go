@@ -64,7 +64,8 @@ type report struct {
 	// NeedsNewRequest means that the node's inventory no longer describes its store.
 	NeedsNewRequest bool   `json:"needs_new_request,omitempty"`
 	Space           *Space `json:"space,omitempty"`
-	// HeardAt replaces the times in Book that other nodes have only passed on.
+	// HeardAt replaces the times in Book for the nodes that this process has not heard from directly. It has the times
+	// from the start of the process, because a later announcement that a third node has passed on is not a contact.
 	HeardAt map[kv.NodeID]int64 `json:"heard_at,omitempty"`
 
 	Reachable []kv.NodeID                   `json:"reachable,omitempty"` // From this node
