@@ -54,7 +54,7 @@ func isEmptyFlag(f *pflag.Flag) bool {
 // although the user may have meant both. pflag keeps no count, so this parses the command line again, without setting a
 // value.
 func rejectRepeatedFlags(cmd *cobra.Command, args []string) error {
-	if cmd.DisableFlagParsing { // The shell completes the flags of another command
+	if cmd.DisableFlagParsing { // Cobra's hidden completion command, whose args belong to another command
 		return nil
 	}
 	flags := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)

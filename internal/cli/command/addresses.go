@@ -45,7 +45,7 @@ func selectAddresses(ctx context.Context, app *App, client adminclient.Client, a
 		return nil, err
 	}
 	if len(usable) == 0 {
-		usable, skipped = addresses[:1], skipped[1:]
+		usable, skipped = addresses[:1], skipped[1:] // skipped has an error for each address, in order
 	}
 	for _, err := range skipped {
 		app.PrintNote("skipping an address: %v", err)

@@ -119,7 +119,7 @@ func (a *App) Run(root *cobra.Command, args []string) int {
 		}
 		a.PrintErr("%s\n", line)
 	}
-	// Memcached clients only: adminclient adds its own advice.
+	// This advice is for memcached connections. For HTTP, adminclient replaces ECONNREFUSED with its own advice.
 	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" {
 		a.PrintErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
 	}

@@ -23,7 +23,7 @@ import (
 // ConnectionSettings are the settings that a client command takes from its --config file.
 var ConnectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "tls-ca", "tls-cert", "tls-key"}
 
-// addressSettings are the settings that select the server of a client command.
+// addressSettings are the settings that select the server of a client command. Only 'unkai health' has "metrics".
 var addressSettings = []string{"http", "endpoint", "endpoints", "metrics"}
 
 // BindConnection adds the flags that every client command shares, except for the address. It wraps
@@ -55,7 +55,7 @@ func (o *Options) BindConnection(app *App, cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// LoadSettings fills the flags of a client command from the environment and the --config file.
+// loadSettings fills the flags of a client command from the environment and the --config file.
 // The commands get, set, delete and bench use o.ConnectionOnly, so that no variable changes what they write.
 func (o *Options) loadSettings(app *App, flags *pflag.FlagSet) (SettingSources, error) {
 	file, err := loadConnectionFile(app, flags)
@@ -99,9 +99,11 @@ func leadsToDefault(list, defaultAddress string) bool {
 	return list == "" || slices.Contains(splitAddresses(strings.ReplaceAll(list, "localhost:", ":")), defaultAddress)
 }
 
-// loadConnectionFile returns the settings of the --config file, if any. UNKAI_CONFIG may be set for
-// a server on this machine, and may not be meant for client commands. Such a file therefore applies only if the
-// command would otherwise miss that server. It also applies to 'unkai health' without --http.
+// loadConnectionFile returns the settings of the file that --config or UNKAI_CONFIG names, if any.
+//
+// UNKAI_CONFIG may be set for a server on this machine, and may not be meant for client commands. A server's file from
+// that variable therefore applies only if the command would otherwise miss that server: the command was given no
+// address, and the file's addresses are not the defaults.
 func loadConnectionFile(app *App, flags *pflag.FlagSet) (map[string]FileSetting, error) {
 	path := ConfigPath(flags, app.Env)
 	if path == "" {
@@ -119,9 +121,12 @@ func loadConnectionFile(app *App, flags *pflag.FlagSet) (map[string]FileSetting,
 	defaults := node.DefaultConfig()
 	usesDefaults := leadsToDefault(file["http"].Text, defaults.HTTP) &&
 		leadsToDefault(file["endpoint"].Text, defaults.Listen)
+	// Of the client commands, only 'unkai health' has a --metrics flag. It is an exception: unless it has --http,
+	// it always applies a server's file, which supplies the metrics address and the TLS settings.
 	isHealthCheck := flags.Lookup("metrics") != nil && !flags.Changed("http")
 	switch {
-	// Without an address, an unreadable file must not send the command to the default address.
+	// A command that has its own address can do without the file. Any other command fails in the next case, because it
+	// would fall back to the default address, which may belong to another cluster.
 	case hasAddress && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)):
 		app.PrintErr("Warning: ignoring %s: %v\n", EnvName(ConfigFlag), err)
 		return nil, nil
@@ -156,15 +161,19 @@ func readConnectionFile(app *App, path string) (settings map[string]FileSetting,
 			isServerFile = true
 		}
 	}
+	// A server's file may move the memcached port (listen) from its default. If the file also moves the HTTP port,
+	// FindEndpoints asks the server there for its memcached address. If HTTP is off or at its default, listen becomes
+	// the endpoint, so that no command sends keys to the default memcached port.
 	listen, hasListen := all["listen"]
 	if hasListen && settings["endpoint"].Text == "" && !leadsToDefault(listen.Text, node.DefaultConfig().Listen) {
-		// Commands find the memcached port through any other HTTP address.
 		if http := settings["http"].Text; http == Off || leadsToDefault(http, node.DefaultConfig().HTTP) {
 			listen.Text = ReplaceWildcard(listen.Text)
-			listen.isImplied = true
+			listen.isImplied = true // The operator has not set an endpoint, so checkUnusedEndpoint ignores this one
 			settings["endpoint"], settings["endpoints"] = listen, listen
 		}
 	}
+	// In a server's file, the certificate and key are the server's own. The command presents them only if the server
+	// requires a client certificate.
 	if cert, ok := settings["tls-cert"]; ok && isServerFile {
 		if _, ok := settings["tls-ca"]; !ok {
 			settings["tls-ca"] = cert // Trust exactly the server's certificate

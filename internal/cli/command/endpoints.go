@@ -39,6 +39,7 @@ func (o *Options) BindMemcached(app *App, cmd *cobra.Command, endpointFlag strin
 		for i, address := range o.HTTPAddrs {
 			o.HTTPAddrs[i] = ReplaceWildcard(address)
 		}
+		// Client.Address stays empty unless the operator has set an HTTP address other than "off".
 		if o.Sources["http"] != "" && len(o.HTTPAddrs) > 0 && o.HTTPAddrs[0] != Off {
 			o.Client.Address = o.HTTPAddrs[0]
 		}
@@ -47,9 +48,9 @@ func (o *Options) BindMemcached(app *App, cmd *cobra.Command, endpointFlag strin
 	return o.BindConnection(app, cmd)
 }
 
-// FindEndpoints replaces endpoints by the memcached addresses of the --http servers, if --http takes
-// precedence over the endpoint setting, which name identifies. A flag outranks an environment variable, so
-// UNKAI_HTTP never overrides an --endpoint flag.
+// FindEndpoints replaces endpoints by the memcached addresses of the --http servers. name is the command's endpoint
+// flag. It does nothing unless the http setting comes from a source of higher precedence than the endpoint setting.
+// For example, --http overrides UNKAI_ENDPOINT, but UNKAI_HTTP overrides neither that variable nor --endpoint.
 func (o *Options) FindEndpoints(ctx context.Context, app *App, name string, endpoints *[]string) error {
 	source := o.Sources["http"]
 	switch {
@@ -91,7 +92,8 @@ func (o *Options) InheritTLS() {
 // findEndpoint returns the memcached address of the node or gateway that client leads to.
 func (o *Options) findEndpoint(ctx context.Context, client adminclient.Client) (string, error) {
 	server, _, err := adminclient.Identify.Get(ctx, client)
-	if err != nil && client.Login != nil { // On an open cluster, restore may have yet to create the user
+	if err != nil && client.Login != nil {
+		// A restore may log in as a user that it has yet to create, while the cluster still accepts anonymous clients.
 		if anonymous, _, retryErr := adminclient.Identify.Get(ctx, client.WithLogin(nil)); retryErr == nil {
 			server, err = anonymous, nil
 		}
@@ -103,7 +105,8 @@ func (o *Options) findEndpoint(ctx context.Context, client adminclient.Client) (
 	if err != nil || server.Gateway {
 		return endpoint, err
 	}
-	// With port forwarding, another server may listen at the reported address.
+	// With port forwarding, another server may listen at the reported address. Compare the node ID in its statistics
+	// (kai_node), and send it the credentials only if it demands them.
 	access, err := o.MemcachedAccess("http", []string{endpoint})
 	if err != nil {
 		return "", err

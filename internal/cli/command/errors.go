@@ -86,7 +86,7 @@ func UsageError(err error) error { return usageError{err} }
 func UsageErrorf(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
 // ErrAfterSave marks the failure of a run that has saved its snapshot. A scheduled job must not repeat that run,
-// because each repetition would push out an earlier backup.
+// because --keep would then delete an earlier backup for each repetition.
 var ErrAfterSave = errors.New("the backup was saved, so do not repeat it; the next run deletes the old backups")
 
 // ErrSiblings reports that a key has more than one value.

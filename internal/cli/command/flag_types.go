@@ -47,7 +47,8 @@ func AddEnumFlag(cmd *cobra.Command, value *string, name, usage string, allowed 
 }
 
 // RegisterEnumCompletions adds shell completion to the enum flags of cmd and its subcommands. Cobra keeps these flags
-// in a global map forever, so AddEnumFlag must not do it: each restart check declares a new command.
+// in a global map forever. AddEnumFlag therefore must not register them: a running node builds a new serve command for
+// each 'unkai status --restart-safe', and would leak its flags.
 func RegisterEnumCompletions(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		enum, isEnum := f.Value.(enumFlag)

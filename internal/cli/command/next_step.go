@@ -40,7 +40,8 @@ func FindRunningNode(ctx context.Context, nodes []api.RecoveryNode, timeout time
 	return cmp.Or(running...)
 }
 
-// CheckNextStep returns a step, corrected by what this machine can see. Its command addresses the same node.
+// CheckNextStep returns step, which may be nil. If step would give up a node that this machine can reach, it returns
+// other advice instead. If the operator has passed --http, the step's command gets that flag too.
 func CheckNextStep(ctx context.Context, opts *Options, step *api.NextStep) *api.NextStep {
 	if step == nil {
 		return nil

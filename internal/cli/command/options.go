@@ -25,7 +25,7 @@ type Options struct {
 	Sources        SettingSources
 	HTTPAddrs      []string // --http of a command that uses memcached ports
 	AdminAddrs     []string // --http of an admin command; Client uses one of them
-	alwaysTLS      bool     // Use TLS on those ports even without --tls-ca
+	alwaysTLS      bool     // Use TLS on memcached ports even without --tls-ca
 	// warnNoUsers reports that the server has no users, so that --login is not used.
 	warnNoUsers func()
 }

@@ -138,14 +138,16 @@ func applySettings(
 		case f.Changed:
 			from[name] = "--" + name
 			continue
-		case ok && text != "":
+		case ok && text != "": // The variable applies; text and where already describe it
 		case inFile:
 			text, where = e.Text, e.Location
 		case ok && slices.Contains(prefixSettings, name):
 			errs = append(errs,
 				fmt.Errorf("%s: %s is empty, which would select all keys; set a prefix, or unset it", name, where))
 			continue
-		case !ok && defaultText != "": // The container image sets these, so that a file can override its addresses
+		// A variable such as UNKAI_DEFAULT_LISTEN ranks below the file. The container image sets its addresses that
+		// way, so that a file can override them.
+		case !ok && defaultText != "":
 			text, where = defaultText, EnvName("default-"+name)
 		default:
 			continue
@@ -309,8 +311,8 @@ func formatTOMLValue(value any) (string, error) {
 	return "", fmt.Errorf("must be a string, a number, a boolean or a list of strings")
 }
 
-// IsCommaSeparated reports whether a flag takes a list. The values of a flag that can only be repeated, such as
-// keys and paths, may have any bytes.
+// IsCommaSeparated reports whether a flag takes a comma-separated list. Other list flags are repeated for each value,
+// because their values, such as keys and paths, may contain commas and spaces.
 func IsCommaSeparated(f *pflag.Flag) bool { return f.Value.Type() == "stringSlice" }
 
 // IfNotExistsFlag names the flag that makes a command which creates an object safe to repeat.

@@ -127,7 +127,8 @@ func (r *run) createKey(name string) (crypto.Signer, error) {
 func (r *run) addCertificate(base, role string, hosts ...string) error {
 	certFile, keyFile := base+".crt", base+".key"
 	template := &x509.Certificate{
-		// A common name logs a client in as that user. No username has a space.
+		// A client certificate logs in as the user in its common name. This one matches no user, because no username
+		// has a space.
 		Subject:               pkix.Name{CommonName: "Unkai " + role},
 		NotBefore:             r.Now.Add(-backdating),
 		NotAfter:              r.result.Expires,

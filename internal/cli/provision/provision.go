@@ -94,7 +94,7 @@ type state struct {
 type run struct {
 	Request
 	state state
-	// earlier holds the hosts of the last run, and edits their settings files' changes by host.
+	// earlier holds the hosts of the last run. edits maps each of them to the operator's changes of its settings file.
 	earlier state
 	edits   map[string]settings
 	ca      *authority
@@ -205,6 +205,7 @@ func (r *run) addGateways() error {
 		if err != nil {
 			return err
 		}
+		// Unlike a node's certificate, this one omits the host's name; see the invariants in the package comment.
 		if err := r.addCertificate(filepath.Join(host, "gateway"), gatewayName); err != nil {
 			return err
 		}
@@ -239,7 +240,7 @@ func (r *run) addUser(name, file string, permissions access.Permission) (line, p
 			file, name, r.pathOf(file))
 	case err != nil:
 		return "", "", err
-	case !auth.MatchesHash(hash, password):
+	case !auth.MatchesHash(hash, password): // This is the first run, or the login file has a new password
 		hash, err = auth.HashPassword(password)
 		if err != nil {
 			return "", "", fmt.Errorf("%s: %w", r.pathOf(file), err)

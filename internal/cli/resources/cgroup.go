@@ -80,7 +80,8 @@ func listMemoryLimitFiles(cgroups, mountTable string) (files []string) {
 		} else if fileSystem[0] != "cgroup2" {
 			continue
 		}
-		// A container's mount often shows only a subtree of the hierarchy.
+		// A container's mount often shows only a subtree of the hierarchy. A cgroup whose path starts with /.. lies
+		// outside the process's cgroup namespace, so the mount does not show it either.
 		subtree, mountPoint := mountPathDecoder.Replace(mount[3]), mountPathDecoder.Replace(mount[4])
 		if group == "" || !mounts.IsWithin(group, subtree) || mounts.IsWithin(group, "/..") {
 			continue

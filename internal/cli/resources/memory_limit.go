@@ -32,9 +32,9 @@ const (
 	// A growing buffer holds a value twice, and its reply needs space too.
 	minBufferedValues = 4
 
-	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
-	// writeBufferFactor more. Its file metadata grows with the data, to as much as fileMetadataFactor more. That is
-	// 5.2 for the SSTables' references to blob files, and the rest for the readers of the open files.
+	// These three are multiples of the size of a memtable. The disk store has up to memTableCount memtables, and its
+	// write buffers use writeBufferFactor. Its file metadata grows with the data, up to fileMetadataFactor: 5.2 for
+	// the SSTables' references to blob files, and the rest for the readers of the open files.
 	// See docs/decisions/storage.md#memory-beyond-the-cache.
 	memTableCount      = 4
 	writeBufferFactor  = 5

@@ -25,12 +25,13 @@ func checkDataDirLasts(dataDir string) error {
 		"choose a directory outside /tmp and /var/tmp, such as /var/lib/unkai", dataDir)
 }
 
-// checkDataVariable returns an error if UNKAI_DATA would create a node elsewhere than the configuration file says. The
-// image sets that variable, and its directory is then usually not the volume that outlives the container.
+// checkDataVariable returns an error if UNKAI_DATA overrides the data directory of the configuration file, and would
+// create a new node. The container image sets that variable. If the file names another directory, the variable's is
+// usually not on the volume that outlives the container.
 func checkDataVariable(app *command.App, flags *pflag.FlagSet, sources command.SettingSources, dataDir string) error {
 	path := command.ConfigPath(flags, app.Env)
 	info, err := os.Stat(path)
-	canReadAgain := err == nil && info.Mode().IsRegular()
+	canReadAgain := err == nil && info.Mode().IsRegular() // A pipe was drained when the settings were loaded
 	if sources.Precedence("data") != command.FromEnv || !canReadAgain || holdsFiles(dataDir) {
 		return nil
 	}

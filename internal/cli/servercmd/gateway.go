@@ -86,6 +86,8 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 			log.Info("starting a gateway",
 				"version", command.CurrentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
 			describeMemory(app, nil).FitGateway(log, &cfg.ClientLimits)
+			// By default, a gateway's ports also accept clients without TLS, but only from trusted hosts. An explicit
+			// --tls-optional applies to all hosts.
 			cfg.PlaintextIsLocal = shared.sources.Precedence("tls-optional") == command.FromDefault
 			return nil
 		}

@@ -128,7 +128,7 @@ func formatInit(dir string, r *provision.Result) string {
 	}
 	addList("nodes", r.Nodes)
 	addList("gateways", r.Gateways)
-	if !r.CreatedCA {
+	if !r.CreatedCA { // Only the first run creates the CA, and all its files are new
 		addList("created", r.Created)
 		addList("updated", r.Updated)
 		addList("has edits", r.Edited)

@@ -138,8 +138,8 @@ func (c *serveCommand) checkStart(ctx context.Context, log *slog.Logger) (*api.T
 	return cert, errors.Join(filesErr, listenErr, err)
 }
 
-// checkRestart implements node.Config.CheckStart. A new command parses the arguments of this process, and reads the
-// files as they are now.
+// checkRestart returns an error if this running node could not start again, for 'unkai status --restart-safe'. It
+// builds a new serve command, which parses the arguments of this process and reads the files as they are now.
 func checkRestart(ctx context.Context, app *command.App, running *node.Config) error {
 	root := &cobra.Command{}
 	c := declareServe(app)
@@ -199,7 +199,8 @@ func (c *serveCommand) prepare(log *slog.Logger) error {
 	cfg.GivenFlags = slices.Sorted(maps.Keys(shared.sources))
 	readsPipe := c.readsPipe()
 	cfg.CheckStart = func(ctx context.Context) error {
-		if readsPipe { // The program that starts the next process supplies its input
+		// A pipe cannot be read again, and the next process gets a new one, so its settings cannot be checked now.
+		if readsPipe {
 			return nil
 		}
 		return checkRestart(ctx, app, cfg)
