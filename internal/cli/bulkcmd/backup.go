@@ -122,7 +122,7 @@ func rejectPrefixVariable(opts *command.Options) error {
 // remotePath matches URLs and scp targets.
 var remotePath = regexp.MustCompile(`^[^/]+:/|^[^/@:]+@[^/:]+:|^(s3|gs):`)
 
-// BackupSummary is the JSON summary of a backup. Its names are released.
+// BackupSummary is the JSON summary of a backup. Its JSON names are stable.
 type BackupSummary struct {
 	Keys    int64   `json:"keys"`  // read from the cluster; an update skips unchanged keys
 	Bytes   int64   `json:"bytes"` // of those keys
@@ -133,7 +133,7 @@ type BackupSummary struct {
 	TotalKeys    int64 `json:"total_keys"`
 	ChangedKeys  int64 `json:"changed_keys"`
 	RemovedKeys  int64 `json:"removed_keys"`
-	LostMostKeys bool  `json:"lost_most_keys,omitempty"`
+	LostMostKeys bool  `json:"lost_most_keys,omitempty"` // Too many keys have vanished; see backup.Loss
 	// SavedAs and Deleted are the snapshots that --keep created and deleted.
 	SavedAs string   `json:"saved_as,omitempty"`
 	Deleted []string `json:"deleted,omitempty"`
@@ -229,6 +229,8 @@ func writeStream(
 		return err
 	}
 	app.PrintErr("%s in total\n", humanize.Plural(from.StreamedKeys(), "key"))
+	// A stream starts with its settings, so they cannot be replaced now. Fail if they have changed during the backup.
+	// If they may have been outdated from the start, the caller reports that instead.
 	fresh, err := rereadSettings(ctx, b.Client, from, settings)
 	if err != nil || settings.MayBeOutdated {
 		return err
@@ -237,7 +239,7 @@ func writeStream(
 		return checkSettings(fresh)
 	}
 	fresh.Throttle, fresh.AutoReplace = settings.Throttle, settings.AutoReplace // They affect neither keys nor logins
-	fresh.Epoch, fresh.Flushes = settings.Epoch, settings.Flushes
+	fresh.Epoch, fresh.Flushes = settings.Epoch, settings.Flushes               // A restore does not recreate these
 	if !reflect.DeepEqual(fresh, settings) {
 		return errors.New("the stream starts with settings that have changed since: repeat the backup")
 	}
@@ -337,6 +339,7 @@ func updateDirectory(ctx context.Context, app *command.App, run *backup.Updater)
 		}
 	}
 	app.ShowProgress("")
+	// The directory has a backup of another cluster or prefix, so the advice to resume does not apply.
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return nil, err
 	}

@@ -58,8 +58,9 @@ func manageSeries(app *command.App, b *backupOptions) error {
 	return app.PrintResult(b.JSON, result, table.String())
 }
 
-// keepBackups saves a whole backup of a series, deletes the backups that are no longer needed, and records both in
-// summary. series is nil for a single backup.
+// keepBackups saves current as a snapshot of series, deletes the backups that are no longer needed, and records both
+// in summary. It does neither if current lacks keys or settings. Without --keep, series is nil, and keepBackups only
+// deletes the held backups that the operator has released.
 func keepBackups(
 	app *command.App, series *backup.Series, current *backup.Directory, keep int, summary *BackupSummary,
 ) (err error) {

@@ -20,8 +20,9 @@ func readSettings(ctx context.Context, client adminclient.Client, from *backup.S
 	return s, nil
 }
 
-// rereadSettings reads the settings after the keys. If no node can confirm its own, it prefers those from the start
-// of the run, which the managers may have confirmed.
+// rereadSettings reads the settings again, after the keys. If no majority of the managers confirms them, it prefers
+// those from the start of the run (first), which may have been confirmed, and marks them MayBeOutdated. It keeps the
+// new ones if a change of --hash-tags has moved keys since (HasSameLayout).
 func rereadSettings(
 	ctx context.Context, client adminclient.Client, from *backup.Source, first *backup.Settings,
 ) (*backup.Settings, error) {

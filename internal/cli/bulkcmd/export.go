@@ -93,7 +93,8 @@ func (e *exportOptions) run(
 	ctx context.Context, app *command.App, export func(context.Context, io.Writer) error,
 ) error {
 	write := func(w io.Writer) error {
-		// A signal after the export ends the process, which leaves the previous file.
+		// Catch signals only during the export. One that arrives later, before the new --output file is renamed,
+		// ends the process and leaves the previous file in place.
 		ctx, interrupted, release := app.WithSignals(ctx)
 		defer release()
 		err := export(ctx, w)

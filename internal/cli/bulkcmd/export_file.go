@@ -31,6 +31,7 @@ func replaceFileOnSuccess(path string, allowShrink bool, write func(io.Writer) e
 	if writeErr == nil && err == nil && exists && !allowShrink {
 		err = checkExportDrop(path, f.Name())
 	}
+	// An offline export that may lack the latest writes can create the file, but must not replace an earlier export.
 	isUsable := writeErr == nil || (!exists && errors.Is(writeErr, errMaybeStale))
 	if isUsable && err == nil {
 		return errors.Join(writeErr, os.Rename(f.Name(), path), atomicfile.SyncDir(dir))

@@ -165,6 +165,7 @@ func newLoadCommand(
 				return err
 			}
 		}
+		// An import rejects the records that no client could change, whereas a restore must store all that it has.
 		cfg.IsImport = cmd.Name() != "restore"
 		if isSet("follow") { // A signal starts the cutover, so open handles the signals and does all the work
 			_, err := open(cmd.Context(), &cfg, args)

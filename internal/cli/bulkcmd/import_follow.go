@@ -110,7 +110,7 @@ func (r *followRun) supervise(ended <-chan struct{}) {
 
 func (r *followRun) checkCutoverProgress(s *follow.Status) {
 	switch {
-	case s.Steps != r.last.Steps || r.isPrompting.Load():
+	case s.Steps != r.last.Steps || r.isPrompting.Load(): // Steps grows as long as the follower makes progress
 		r.lastProgressAt = time.Now()
 	case !r.cutoverAt.IsZero() && time.Since(r.lastProgressAt) > cutoverStallTimeout:
 		reason := "the source or Unkai does not respond"
@@ -121,6 +121,7 @@ func (r *followRun) checkCutoverProgress(s *follow.Status) {
 	}
 }
 
+// printLine prints a line on standard error. It drops the line while a prompt holds r.output.
 func (r *followRun) printLine(text string) {
 	if r.output.TryLock() {
 		defer r.output.Unlock()
@@ -223,7 +224,8 @@ func (r *followRun) finish(err error, elapsed time.Duration) error {
 		Seconds:   elapsed.Seconds(),
 		Extra:     s.Extra.Count,
 		KeptExtra: s.Kept,
-		// The other counts describe single attempts, whereas the report has each key's last state.
+		// The other fields of s.Counts are omitted, because they count single attempts, and a key may be copied
+		// several times. The report below has each key's last state instead.
 		Stored:          s.Counts.Stored,
 		Removed:         s.Counts.Removed,
 		Bytes:           s.Counts.Bytes,
@@ -251,7 +253,7 @@ func explainFollowError(err error, s *follow.Status) error {
 	switch {
 	case err == nil:
 		return nil
-	case s.Evicted > 0 && len(s.Obstacles) == 1 && errors.Is(err, s.Obstacles[0]):
+	case s.Evicted > 0 && len(s.Obstacles) == 1 && errors.Is(err, s.Obstacles[0]): // Evictions are the only obstacle
 		return fmt.Errorf("%w\nAll other keys are equal. Switch only if the application can recompute the evicted ones",
 			err)
 	case errors.Is(err, redis.ErrOtherRun):

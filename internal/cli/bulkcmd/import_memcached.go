@@ -100,7 +100,7 @@ func (o *sourceOptions) loadConfig() (cfg netclient.Config, err error) {
 	}
 	if o.useTLS || o.tlsName != "" || o.tls != (certs.Files{}) {
 		if cfg.TLS, err = certs.ClientConfig(o.tls); err != nil {
-			return cfg, errors.New("source-" + explainSourceTLS(err))
+			return cfg, errors.New("source-" + explainSourceTLS(err)) // The text starts with a name such as tls-ca
 		}
 	}
 	if o.tlsName != "" {

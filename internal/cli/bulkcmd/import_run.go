@@ -48,7 +48,7 @@ type ImportSummary struct {
 	InvalidLines int64   `json:"wrong"`     // JSON lines that could not be parsed
 	Seconds      float64 `json:"seconds"`
 
-	DeletedSinceLoss int64 `json:"deleted_since_loss,omitempty"` // See api.KeyDeleted
+	DeletedSinceLoss int64 `json:"deleted_since_loss,omitempty"` // Keys that restore --merge leaves deleted
 
 	Problems []backup.Problem  `json:"problems,omitempty"` // the bad files of a backup
 	Gaps     []backup.GapGroup `json:"gaps,omitempty"`     // what an incomplete backup lacks
@@ -150,7 +150,7 @@ func printRecords(
 		if err != nil {
 			return errors.Join(w.Flush(), err)
 		}
-		rec.CAS = 0 // It would not be stored
+		rec.CAS = 0 // Print only what an import would store, which excludes the CAS unique
 		line = records.AppendJSON(line[:0], rec)
 		if _, err := w.Write(line); err != nil {
 			return fmt.Errorf("write output: %w", err)
@@ -196,7 +196,8 @@ func loadRecords(
 	}
 	summary.Counts, summary.Conflicts, summary.Seconds = to.Counts(), to.Conflicts(), time.Since(start).Seconds()
 	from.CountSkipped(&summary)
-	// A restore sets the limits of namespaces only after all keys are stored.
+	// A restore sets the limits of namespaces only after all keys are stored, because the limits could reject keys or
+	// shorten their TTLs.
 	b, isRestore := from.(*restoreSource)
 	if isRestore && b.target != nil && b.corruption == nil && err == nil {
 		b.target.ApplyLimits(ctx)

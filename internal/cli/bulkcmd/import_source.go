@@ -39,21 +39,22 @@ type liveSource interface {
 type memcachedSource struct {
 	*loader.MemcachedReader
 	// copies is set with --keep-existing, which means that the application has switched. Its clients may then still
-	// delete keys on both servers.
+	// delete keys on both servers. It holds the CAS unique of each key that the import has stored.
 	copies    *ledger.Ledger
 	copiesErr error
 }
 
 func (m *memcachedSource) UseDestination(to *loader.Loader) { m.UseClock(to.Clock()) }
 
-// recordCopy is a loader.Config.OnOutcome.
+// recordCopy adds a stored key to m.copies. The loader calls it for each record (Config.OnOutcome).
 func (m *memcachedSource) recordCopy(o loader.Outcome) {
 	if o.Kind == loader.Stored && m.copiesErr == nil {
 		m.copiesErr = m.copies.Put(o.Key, ledger.Entry{CAS: o.CAS})
 	}
 }
 
-// removeDeleted runs after the last record.
+// removeDeleted runs after the last record. A client may have deleted a key on both servers just before its copy
+// arrived. removeDeleted deletes the copies of the keys that memcached no longer has, unless they were written since.
 func (m *memcachedSource) removeDeleted(to *loader.Loader) error {
 	if m.copies == nil {
 		return nil
@@ -105,7 +106,7 @@ type jsonLinesSource struct {
 	bytesDone  int64 // Total size of the finished files
 	totalBytes int64 // 0 if unknown
 
-	isConditional bool // See records.Reader
+	isConditional bool // --if-unchanged: a record replaces only the version that its line names with "cas"
 }
 
 func openJSONLines(ctx context.Context, paths []string, in io.Reader, isConditional bool) (*jsonLinesSource, error) {

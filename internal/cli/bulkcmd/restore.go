@@ -133,6 +133,7 @@ func startRestore(
 	if err := rejectPrefixVariable(&r.Options); err != nil {
 		return nil, err
 	}
+	// If the directory has a held backup, the operator must choose one, except with --dry-run or --key.
 	from, err := openBackup(ctx, app, path, !r.dryRun && len(r.keys) == 0)
 	if err != nil {
 		return nil, err
@@ -151,6 +152,8 @@ func startRestore(
 			return nil, errors.Join(err, from.Close())
 		}
 	}
+	// from.selected is set if the restore only fills the buckets that a recovery has damaged. It then neither reports
+	// the existing keys that differ from the backup (Compares), nor restores settings.
 	cfg.Compares = !r.keepExisting && from.selected == nil
 	if r.keysOnly || from.selected != nil {
 		from.Settings = nil
@@ -179,7 +182,8 @@ func startRestore(
 // order if the endpoints are gateways, which have no routing table.
 func (b *restoreSource) sortForTarget(ctx context.Context, app *command.App, cfg *loader.Config) {
 	table := loader.FindRoutes(ctx, cfg)
-	if table == nil || fmt.Sprintf("%016x", table.Seed) == b.Cluster { // The backup has the order of its own cluster
+	// The seed of the key hash is the cluster's ID. A backup already has the order of its own cluster.
+	if table == nil || fmt.Sprintf("%016x", table.Seed) == b.Cluster {
 		return
 	}
 	unsorted, lastProgress := b.read, time.Now()
@@ -208,7 +212,8 @@ func newRestoreTarget(app *command.App, r *restoreOptions, cfg *loader.Config) *
 		Keys:   r.keys,
 		Report: func(line string) { app.PrintErr("%s\n", render.Wrap(line, "  ")) },
 	}
-	// UNKAI_HTTP may name the backed-up cluster. An --endpoint from a higher-ranking source may override it.
+	// UNKAI_HTTP may still name the backed-up cluster, while --endpoint names the target. If the endpoint has the
+	// higher precedence and the HTTP address does not work for it, the restore asks the endpoint for another one.
 	target.AddressIsOptional = r.Sources["http"] != "" &&
 		r.Sources.Precedence("http") < r.Sources.Precedence("endpoint")
 	return target
@@ -274,7 +279,8 @@ func openBackup(ctx context.Context, app *command.App, path string, mustChoose b
 			"%q is not a local path: pipe a download command, such as 'aws s3 cp URL -', into 'unkai restore -'",
 			path)
 	case errors.Is(err, fs.ErrNotExist) && filepath.Base(path) == backup.CurrentName:
-		// The name selects a single backup itself, instead of one that it holds.
+		// A directory without --keep has no "current" subdirectory. DIR/current then selects the backup in DIR itself,
+		// instead of one of its held backups.
 		it, err := backup.OpenIterator(filepath.Dir(filepath.Clean(path)))
 		return &restoreSource{Iterator: it, path: path}, err
 	case err != nil:
@@ -359,6 +365,8 @@ type restoreSource struct {
 func (b *restoreSource) recordGap(g *backup.Gap) {
 	switch {
 	case b.selected != nil && g.HasEarlierData:
+	// A gap outside the selected buckets does not matter, unless a change of --hash-tags has moved keys between
+	// buckets since the backup.
 	case b.selected != nil && !b.placement.HasChanged && !b.selected.Contains(g.First):
 	case g.Cause == backup.GapUnreadableKey && !b.keys.mayContain(g.Key):
 	default:
@@ -398,6 +406,7 @@ func (b *restoreSource) readBackup(ctx context.Context) (*records.Record, error)
 func (b *restoreSource) Progress() (done, all int64) {
 	part, parts := b.Iterator.Progress()
 	if b.sorter != nil {
+		// Multiply the fraction of the backup that was read by the fraction of those keys that the sorter has returned.
 		returned, read := b.sorter.Progress()
 		return int64(part) * returned, int64(parts) * read
 	}
@@ -415,7 +424,7 @@ func (b *restoreSource) CountSkipped(summary *ImportSummary) {
 			"repeat the command with only --key", humanize.Plural(b.unselected, "named key")))
 	}
 	if b.merger != nil {
-		summary.Existing += b.merger.Skipped
+		summary.Existing += b.merger.Skipped // Keys that keep their values; the loader has not seen them
 		summary.DeletedSinceLoss = b.merger.Deleted
 	}
 	if b.corruption != nil {

@@ -39,8 +39,8 @@ func (s *keySelection) contains(key []byte) bool {
 	return bytes.HasPrefix(key, s.prefix) && (isNamed || !s.namesKeys())
 }
 
-// mayContain reports whether an unreadable record may hold a selected key. The record may be a group, whose name
-// shows only the scope of its keys.
+// mayContain reports whether an unreadable record may hold a selected key. The record may be the group of a hash tag.
+// Its name then reveals only the scope of its keys, which is the prefix of their namespace or Redis database.
 func (s *keySelection) mayContain(record []byte) bool {
 	scope, isGroup := hashtag.CutScope(record)
 	if !isGroup {
@@ -49,7 +49,7 @@ func (s *keySelection) mayContain(record []byte) bool {
 	return bytes.HasPrefix(scope, s.prefix) || bytes.HasPrefix(s.prefix, scope)
 }
 
-// take is contains for a key that the backup has.
+// take reports whether a key of the backup is selected, and if so, records that it was found.
 func (s *keySelection) take(key []byte) bool {
 	if !s.contains(key) {
 		return false
