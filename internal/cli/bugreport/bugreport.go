@@ -88,7 +88,7 @@ func (c *Collector) Write(ctx context.Context, w io.Writer) (*Summary, error) {
 	if status.Gateway {
 		return nil, fmt.Errorf("%s is a gateway: pass a node's HTTP address with --http", c.Client.Address)
 	}
-	// This route has the same permission as the diagnostics, and is quick.
+	// Fail early if the user may not read the diagnostics. The list of users needs the same permission, and is quick.
 	if _, _, err := adminclient.Users.Get(ctx, c.Client); errcode.Of(err) == errcode.PermissionDenied {
 		return nil, err
 	}
@@ -129,11 +129,12 @@ func (c *Collector) addMissing(what, why string) {
 	c.summary.Missing = append(c.summary.Missing, what+": "+why)
 }
 
-// listProcesses returns the nodes and gateways. A node that responds at a given address collects itself.
+// listProcesses returns the nodes and gateways. The node of c.Client relays their diagnostics, except that a node
+// which responds at one of c.Others is asked directly.
 func (c *Collector) listProcesses(ctx context.Context, status *api.Status) []process {
 	nodes := map[string]process{status.Node: {id: status.Node, name: status.Addresses.Peer, client: c.Client}}
 	var all []process
-	if list, _, err := c.Client.Nodes(ctx); err == nil { // addRoute has reported an error
+	if list, _, err := c.Client.Nodes(ctx); err == nil { // addRoute has already reported a failure of this route
 		for _, n := range slices.Concat(list.Nodes, list.Retired) {
 			p := process{id: n.ID, name: n.Address(), client: c.Client}
 			if !n.Alive {

@@ -14,8 +14,8 @@ import (
 
 const redacted = "[redacted]"
 
-// safeTargets start the audit actions whose target is not a key. The target of a namespace or index action is
-// its configured key prefix, which stays in the report.
+// safeTargets are the prefixes of the audit actions whose target is not a key. The target of a namespace or index
+// action is its configured key prefix, which stays in the report.
 var safeTargets = []string{
 	"user ", "job ", "namespace ", "index ", "repair", "recover", "restore ", "upgrade ", "slow ", "backup ",
 	"auto-replace",

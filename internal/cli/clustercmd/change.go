@@ -94,6 +94,7 @@ var changeSpecs = []changeSpec{
 		example: "  unkai rezone 10.0.0.2:11011 rack7",
 		args:    cobra.ExactArgs(2),
 		parseArgs: func(args []string) (api.JobRequest, error) {
+			// A job of the kind "weigh" changes the weight or the zone of a node.
 			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Zone: &args[1]}, nil
 		},
 	},
@@ -221,7 +222,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 		if s.force {
 			blocking = nil
 		}
-		// The error below reports them.
+		// Omit the blocking warnings from the printed plan, because the error below reports them.
 		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(blocking, w) })
 		if !s.JSON {
 			if err := s.app.Printf("%s", render.Plan(&p, false /* verbose */)); err != nil {

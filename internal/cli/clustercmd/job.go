@@ -120,12 +120,12 @@ func sendJobAction(ctx context.Context, app *command.App, opts *command.Options,
 	if err != nil {
 		return err
 	}
-	j.Ended = nil
+	j.Ended = nil // Omit the job history from the text
 	before, next := "", ""
 	switch {
 	case action.Action == "cancel":
 		next = render.AfterCancel
-	case action.Action == "throttle" && j.Throttle == 0:
+	case action.Action == "throttle" && j.Throttle == 0: // JobList shows the throttle only if one is set
 		before = "throttle: none\n"
 	}
 	return opts.PrintResponse(app, body, before+render.JobList(&j, nil /* names */, false /* verbose */)+next)

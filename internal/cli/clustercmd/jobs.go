@@ -65,6 +65,7 @@ func newJobsCommand(app *command.App) *cobra.Command {
 
 // waitForAttach returns once a job runs, or no node waits to be attached automatically.
 func waitForAttach(ctx context.Context, app *command.App, client adminclient.Client) error {
+	// A "recognised" node has joined, but has no buckets yet. A Manual one waits for an operator instead.
 	isWaiting := func(n api.Node) bool { return n.Alive && n.State == "recognised" && !n.Manual }
 	for isFirst := true; ; isFirst = false {
 		list, _, err := client.Nodes(ctx)
@@ -120,6 +121,7 @@ func waitForJob(ctx context.Context, app *command.App, client adminclient.Client
 			app.ShowProgress(strings.Split(strings.TrimSuffix(render.RunningJob(j, names), "\n"), "\n")...)
 			return false, nil
 		}
+		// The history holds only recent jobs, oldest first. If all are newer, this job ended before them.
 		hasLeftHistory := len(jobs.Ended) > 0 && jobs.Ended[0].ID > id
 		return hasLeftHistory, nil
 	})

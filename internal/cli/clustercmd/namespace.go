@@ -100,8 +100,10 @@ func newSetNamespaceCommand(app *command.App) *cobra.Command {
 			return command.UsageErrorf(text, before+after)
 		case cmd.Flags().Changed("r") && req.R < 1, cmd.Flags().Changed("w") && req.W < 1:
 			return command.UsageErrorf("--r and --w must be at least 1")
+		// UNKAI_R and UNKAI_W also configure a node. A command that sets a limit, the placement or --hash-tags
+		// therefore ignores them, unless it also has the flag --r or --w.
 		case req.HasSettings() && opts.Sources["r"] != "--r" && opts.Sources["w"] != "--w":
-			req.R, req.W = 0, 0 // UNKAI_R and UNKAI_W also configure a node, so they must not change a namespace unasked.
+			req.R, req.W = 0, 0 // 0 leaves a quorum unchanged
 		case req.R == 0 && req.W == 0 && req.Siblings == nil && !req.HasSettings():
 			return command.UsageErrorf("name a setting to change, such as --r and --w, --max-ttl or --evict")
 		}
@@ -185,7 +187,7 @@ func confirmSetNamespace(
 	if req.Prefix != "" {
 		return nil
 	}
-	// The empty prefix may come from an unset shell variable.
+	// The empty prefix may come from an unset shell variable, so confirm the settings that could remove its keys.
 	var before api.NamespaceSettings
 	if current, _ := findNamespace(all, ""); current != nil {
 		before = current.NamespaceSettings
@@ -253,6 +255,7 @@ func newRemoveNamespaceCommand(app *command.App) *cobra.Command {
 			return err
 		}
 		if ns, parent := findNamespace(&all, req.Prefix); ns != nil && parent != nil {
+			// The cluster refuses to move keys into a cache without this consent, which the prompt below obtains.
 			req.AllowEviction = !ns.Evict && parent.Evict
 			keys := fmt.Sprintf("in namespace %q, %s", parent.Prefix, describeKeys(req.Prefix))
 			if err := confirmLossOfKeys(app, opts, keys, ns.NamespaceSettings, parent.NamespaceSettings); err != nil {
@@ -284,7 +287,7 @@ func formatNamespaces(all *api.NamespaceList) string {
 			mode += ", get returns siblings"
 		}
 		keys, bytes := "-", "-"
-		if all.CountAgeSeconds != nil {
+		if all.CountAgeSeconds != nil { // It is nil until all keys have been counted
 			keys, bytes = strconv.FormatInt(ns.Keys, 10), humanize.Bytes(ns.Bytes)
 		}
 		t.AddRow(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, mode)

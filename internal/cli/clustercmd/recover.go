@@ -186,6 +186,7 @@ func awaitRecovery(ctx context.Context, app *command.App, opts *command.Options,
 		} else if err != nil {
 			continue
 		}
+		// Recoveries are numbered. The status has the numbers of a cancelled one and of the last finished one.
 		if s.CancelledRecovery >= plan.Number {
 			return errors.New("the recovery was cancelled")
 		}

@@ -91,7 +91,7 @@ func (c *restartCheck) waitUntilSafe(ctx context.Context, app *command.App, opts
 		if wait.Sleep(ctx, restartRetryInterval) != nil {
 			return ctx.Err()
 		}
-		if !command.IsConflict(err) {
+		if !command.IsConflict(err) { // A conflict means that the node works, and reports that a restart is unsafe
 			next := slices.Index(opts.AdminAddrs, client.Address) + 1
 			client = client.At(opts.AdminAddrs[next%len(opts.AdminAddrs)])
 		}
@@ -119,7 +119,8 @@ func (c *restartCheck) check(ctx context.Context, client adminclient.Client) err
 	if err != nil {
 		return fmt.Errorf("%s: %w", unknown, err)
 	}
-	// A rolling upgrade runs this check with the new binary, whose first node could not serve at an old level.
+	// A rolling upgrade runs this check with the new binary. If the cluster's feature level is too old for this
+	// release, the first node that restarts with it could not serve.
 	features := topology.Features{RaisedLevel: list.FeatureLevel}
 	if err := features.CheckLevel(); err != nil {
 		return command.ConflictErrorf("a restart with this release is not safe: %w", err)
@@ -134,14 +135,14 @@ func (c *restartCheck) check(ctx context.Context, client adminclient.Client) err
 func (c *restartCheck) explainUnsafeRestart(s *api.Status, list *api.NodeList) string {
 	ft, names := s.FaultTolerance, render.NamesOf(list.Nodes)
 	switch {
-	case ft.RestartUnconfirmed != "":
+	case ft.RestartUnconfirmed != "": // It names the node or gateway that has not confirmed, and the reason
 		return names.ReplaceIDs(ft.RestartUnconfirmed)
 	case !ft.RestartSafe && s.Healthy:
 		return "the cluster " + ft.DescribeTolerance()
 	case !ft.RestartSafe:
 		const advice = "; run 'unkai status' for details; if restarting one node is the remedy, name it with --node"
 		return names.ReplaceIDs(s.Headline) + advice
-	case c.node != "": // Its report may be missing because it hangs
+	case c.node != "": // Skip the check below, because the node to restart may hang and not respond
 		return ""
 	}
 	for i := range list.Nodes {

@@ -62,7 +62,9 @@ func newFinishUpgradeCommand(app *command.App) *cobra.Command {
 			}
 		}
 		if isPending && !opts.Yes {
-			if !ready { // If a blocking node has returned since, the server would finish without a confirmation.
+			// Do not leave the refusal to the server. If the blocking node has returned since, the server would
+			// finish the upgrade, although the operator has not confirmed it.
+			if !ready {
 				return command.ConflictErrorf("%w: %s", api.ErrConflict, strings.Join(u.Blockers(), "\n"))
 			}
 			if err := app.Confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {

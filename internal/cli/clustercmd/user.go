@@ -143,7 +143,7 @@ change also applies to open connections.`,
 			if given("prefix") {
 				req.Prefixes = prefixes
 			} else if allKeys {
-				req.Prefixes = []string{}
+				req.Prefixes = []string{} // An empty list means all keys, whereas nil keeps the prefixes
 			}
 			return changeAndPrintUsers(ctx, app, opts, &req)
 		})

@@ -88,7 +88,7 @@ func confirmDeletePrefix(
 		count = "about " + count
 	}
 	app.PrintErr("The prefix %s has %s.\n", humanize.Printable(prefix), count)
-	if opts.Yes { // The result has the warning.
+	if opts.Yes { // deletePrefix prints the warning with the result.
 		return nil
 	}
 	printDeleteWarning(app, n.DeleteWarning)

@@ -96,11 +96,12 @@ Exit codes:
 	return cmd
 }
 
-// printValue prints one value. app.printf escapes control characters, so raw output bypasses it.
+// printValue prints one value. app.Printf escapes control characters, so raw output bypasses it.
 func printValue(app *command.App, flags uint32, value []byte) error {
 	out, isFile := app.Out.(*os.File)
 	onTerminal := isFile && command.IsTerminal(out)
-	// Scripts rely on the stored bytes of a hash.
+	// Print the members of a Redis collection. Do so for a hash only on a terminal, because scripts rely on its stored
+	// bytes.
 	if members := decodeMembers(flags, value); members != nil && (onTerminal || flags != rediskey.HashFlags) {
 		return app.Printf("%s", formatMembers(members))
 	}

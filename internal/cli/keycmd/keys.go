@@ -96,7 +96,8 @@ func listSuspectKeys(ctx context.Context, app *command.App, opts *command.Option
 }
 
 // listKeys prints all pages of a listing. After the first page it fails over to other nodes. where
-// holds encoded conditions to append to the query. If ranges is not empty, it selects the hashes.
+// holds encoded conditions to append to the query. If ranges is not empty, it lists only the keys whose hashes are in
+// those ranges, one range at a time.
 func listKeys(
 	ctx context.Context, app *command.App, opts *command.Options, query url.Values, where string, ranges backup.Ranges,
 ) error {
@@ -115,7 +116,7 @@ func listKeys(
 		fetchPage := func(client adminclient.Client) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
 			defer cancel()
-			client.KeysOnly = !opts.JSON
+			client.KeysOnly = !opts.JSON // Faster, because it omits the sizes of values, which only --json shows
 			p, _, err = client.ListKeys(ctx, query.Encode()+where)
 			return err
 		}
@@ -159,7 +160,7 @@ func printKeys(app *command.App, p *api.KeyPage, asJSON bool) error {
 	for i := range p.Keys {
 		k := &p.Keys[i]
 		if !asJSON {
-			name := humanize.Printable(k.Key + string(k.KeyBase64))
+			name := humanize.Printable(k.Key + string(k.KeyBase64)) // Only one of them is set
 			b.WriteString(name)
 			if k.Value != nil {
 				b.WriteString(" " + humanize.Printable(string(*k.Value)))

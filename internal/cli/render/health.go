@@ -27,10 +27,11 @@ func formatCause(v *api.Verdict, names Names) string {
 	return strings.Join(lines, "\n")
 }
 
-// maxConsequences is the number of consequences that the folded line names.
+// maxConsequences is the number of consequences that formatConsequences names. It only counts the others.
 const maxConsequences = 2
 
-// formatConsequences returns one line that stands for the findings with a cause, or "".
+// formatConsequences folds the consequences, which are the findings that another finding has caused, into one line.
+// It returns "" if there are none.
 func formatConsequences(v *api.Verdict, names Names) string {
 	if len(v.Consequences) == 0 {
 		return ""
@@ -42,7 +43,8 @@ func formatConsequences(v *api.Verdict, names Names) string {
 	return "as a result: " + names.ReplaceIDs(humanize.Printable(text))
 }
 
-// addSubjectNames returns names with those of the findings' nodes, for a node that cannot list the members.
+// addSubjectNames returns names unless it is nil, as it is when the node cannot list the members. It then takes the
+// names from the nodes that the findings are about.
 func addSubjectNames(names Names, findings []api.Finding) Names {
 	if names != nil {
 		return names

@@ -25,6 +25,7 @@ func formatStep(step *api.NextStep, names Names, indent string, wrap bool) strin
 		all[n.Node] = humanize.Printable(n.Peer)
 	}
 	maps.Copy(all, names)
+	// If the step has an alternative, Action and Fallback are the two parts of Text, and Command belongs to Fallback.
 	text := indent + "next step: " + all.ReplaceIDs(humanize.Printable(cmp.Or(step.Action, step.Text)))
 	if step.Fallback != "" {
 		text += "\n  " + all.ReplaceIDs(humanize.Printable(step.Fallback))

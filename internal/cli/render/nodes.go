@@ -41,7 +41,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 		if m.Manual {
 			nodeNotes = append(nodeNotes, "waiting for 'unkai attach'")
 		}
-		if names[m.ID] == "" && m.Peer != "" {
+		if names[m.ID] == "" && m.Peer != "" { // The table shows its ID, because another node has the same address
 			nodeNotes = slices.Insert(nodeNotes, 0, "at "+m.Address())
 		}
 		if len(nodeNotes) > 0 {

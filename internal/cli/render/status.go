@@ -133,12 +133,13 @@ func (w *statusWriter) addProcess(s *api.Status) {
 // addFindings omits what the verdict has already said, unless w.All is set.
 func (w *statusWriter) addFindings(s *api.Status) {
 	for _, f := range s.Findings {
+		// The verdict summarizes the consequences (CausedBy), and names the nodes that are down if they are its cause.
 		isInVerdict := f.CausedBy != "" || (f.Code == s.Cause && finding.NodeDown.Matches(f))
 		if isInVerdict && !w.All {
 			continue
 		}
 		if step := s.NextStep; step != nil && f.Remedy == cmp.Or(step.Action, step.Text) {
-			f.Remedy = ""
+			f.Remedy = "" // The verdict has shown it as the next step
 		}
 		w.write(finding.Label(f), w.names.ReplaceIDs(f.Describe())+" ["+f.Code+"]")
 	}
@@ -169,7 +170,8 @@ func (w *statusWriter) addSettings(s *api.Status) {
 	}
 	w.detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d",
 		s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
-	// A small cluster with the default replication factor keeps its one-line summary.
+	// A cluster with fewer nodes than its replication factor has fewer replicas (Quorum.N). With the default factor,
+	// only --verbose reports that, so that the status of a small, healthy cluster stays one line.
 	if s.ConfiguredN > s.Quorum.N && (w.Verbose || s.ConfiguredN != node.DefaultConfig().N) {
 		w.write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join",
 			s.ConfiguredN, s.Quorum.N))

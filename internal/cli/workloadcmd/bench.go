@@ -24,6 +24,7 @@ var errBenchFailed = errors.New("the benchmark had errors")
 
 func newBenchCommand(app *command.App) *cobra.Command {
 	load := bench.DefaultWorkload()
+	// Applications may use the servers too. SharedServers gives the keys their own prefix and a TTL.
 	load.SharedServers, load.Prefix = true, ""
 	size, opts := "", &command.Options{ConnectionOnly: true}
 	c := &cobra.Command{
@@ -146,6 +147,8 @@ error.`,
 func cancelOnSignal(ctx context.Context) (context.Context, func()) {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancel(ctx)
+	// stop restores the default handling of signals. Delay it, or a duplicate of the first signal would kill the
+	// process.
 	context.AfterFunc(ctx, func() { time.AfterFunc(command.DuplicateSignalWindow, stop) })
 	return ctx, cancel
 }

@@ -96,7 +96,7 @@ func newVerifyCommand(app *command.App) *cobra.Command {
 		cfg.Seed = cmp.Or(cfg.Seed, rand.Uint64())
 		if given["namespace"] != "" {
 			if given["endpoints"] == "" {
-				cfg.Endpoints = nil
+				cfg.Endpoints = nil // Drop the default: counters are tested only if the operator has set endpoints
 			}
 			return verifyNamespace(cmd.Context(), app, opts, cfg, namespace)
 		}
