@@ -12,8 +12,8 @@ import (
 	"unkai/internal/security/auth"
 )
 
-// identity is the part of a Conn that holds its client's user and permissions. It is unused if Config.Guard is nil.
-// Config.Guard is the authenticator.
+// identity is the part of a Conn that holds its client's user and permissions. It is unused if the server has no
+// authenticator (Config.Guard).
 type identity struct {
 	Client     auth.Client
 	Grant      *access.Grant // Permissions for the current batch; nil allows everything
@@ -95,7 +95,8 @@ func (c *Conn) reportLockout(user string) {
 }
 
 // ExplainLogin returns the text that rejects a client which needs a login. If the cause is not obvious, it appends
-// the reason to text. It logs the reason too, because some replies cannot carry it.
+// the reason to text. It logs the reason too, because some replies cannot carry it. A caller with such a reply passes
+// an empty text, which stays empty.
 func (c *Conn) ExplainLogin(text string) string {
 	if user := c.Client.RecordRejection(); user != "" {
 		c.reportLockout(user)

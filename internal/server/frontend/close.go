@@ -26,7 +26,7 @@ const (
 type closeState struct {
 	Quit        bool          // Close after the current batch
 	isAborted   bool          // An operation has failed; later requests get no reply
-	lostFraming bool          // The start of the next request is unknown
+	lostFraming bool          // No more input may be parsed, as when the start of the next request is unknown
 	CloseDelay  time.Duration // How long to wait before closing after a failure
 	lingerUntil time.Time     // See CloseAndLinger
 }
@@ -111,6 +111,7 @@ func (c *Conn) halfClose() {
 	if !c.writer.closeWrite() {
 		return
 	}
+	// First wait until the client's host has received all replies. The server may evict a client that stalls here.
 	c.stall.start(c.s.Uptime())
 	deadline := time.Now().Add(writeTimeout)
 	for c.hasUnsentReplies() && time.Now().Before(deadline) {
@@ -119,6 +120,7 @@ func (c *Conn) halfClose() {
 		}
 	}
 	c.stall.stop()
+	// Then give the client time to read them: one LingerTime, or until lingerUntil after CloseAndLinger.
 	for c.discardInput(c.s.cfg.LingerTime) {
 		if c.IsDraining() || time.Now().After(c.lingerUntil) {
 			return

@@ -46,7 +46,8 @@ type Config struct {
 	// Flush runs a client's flush. It returns when the flush is done or durably scheduled. After any error other
 	// than NotAppliedError, bulkdelete.ErrNotStarted and gatewaylink.ErrNotSent, the outcome is in doubt.
 	Flush func(context.Context, bulkdelete.FlushRequest) error
-	// CheckFlush, if set, returns gatewaylink.ErrFlushDisabled if a node has DisableFlushAll. A gateway obeys that too.
+	// CheckFlush is set only at a gateway, which also obeys the DisableFlushAll of the nodes. It returns
+	// gatewaylink.ErrFlushDisabled if a node has that setting.
 	CheckFlush func(context.Context) error
 	// FlushPrefix, if not nil, is the prefix to which flushes are restricted, as clients see it.
 	// It omits the key prefix that a gateway adds.
@@ -124,7 +125,8 @@ func (s *Server) Now() int64 { return s.cfg.Now() }
 // TTLBase returns the time from which a TTL counts. Only Now decides whether a time has passed.
 func (s *Server) TTLBase() int64 { return s.cfg.Now() + s.cfg.TTLLead() }
 
-// IsEvictable reports whether key belongs to a cache namespace. Other keys need no command.RemoveOldValue.
+// IsEvictable reports whether key, as a client sees it, belongs to a cache namespace. Only such a key loses its old
+// value when a set is rejected for its size (command.RemoveOldValue).
 func (s *Server) IsEvictable(key []byte) bool {
 	return s.cfg.Namespaces().IsEvictable(append([]byte(s.cfg.NamespacePrefix), key...))
 }

@@ -183,7 +183,8 @@ func (c *Conn) readOnce() (int, error) {
 }
 
 // onRead is the receiver's callback. It processes n new bytes and prepares the next read.
-// The receiver skips an empty read only if written is set, because a write detects a connection reset too.
+// If no more input is waiting, the receiver can skip the read that would return EAGAIN. It does so only if written is
+// set, because either that read or a write is needed to detect a connection reset.
 func (c *Conn) onRead(n int) (written bool, err error) {
 	before := c.Counts[BytesWritten]
 	if !c.processInput(n, nil) || !c.prepareRead() {
@@ -256,6 +257,7 @@ func (c *Conn) runInput() (isLast bool) {
 	}
 	if (isDrained || c.Quit) && c.CloseDelay == 0 {
 		// The close must arrive with the last reply. Otherwise the client can send a request in between, which fails.
+		// A corked socket holds back the end of that reply until the close.
 		socket.SetCork(c.plainConn(), true)
 	}
 	// The queue sends small replies of several connections back to back, which saves CPU time (reply_queue.go).

@@ -95,7 +95,7 @@ func (t *CommandCounts) RecordResult(op *kv.Op, res *kv.Result) {
 		countHitOrMiss(DeleteHits, DeleteMisses)
 	default:
 		t[CmdSet]++
-		if hit && !res.Created {
+		if hit && !res.Created { // A created item was counted above
 			t[TotalItems]++
 		}
 		if op.Compare {
@@ -289,6 +289,7 @@ func (t *CommandCounts) report(out *stat.Set) {
 		counts[results[1]].Metric("results_total", resultsHelp, "command", command, "result", "miss")
 	}
 	counts[CasBadval].Metric("results_total", resultsHelp, "command", "cas", "result", "exists")
+	// "stats slabs" reports all items as slab class 1.
 	for _, i := range []int{GetHits, CmdSet, DeleteHits, IncrHits, DecrHits, CasHits, CasBadval, TouchHits} {
 		counts[i].StatsIn("slabs", "1:"+countNames[i])
 	}

@@ -104,7 +104,8 @@ func (d *drainState) confirmPause(before pauseCheck, hasReplies bool) bool {
 	case !d.IsDraining():
 		return false
 	case !d.hasPipelined: // Until the client has its reply, it sends no other request
-		mayStartPipeline := !before.wasDraining && !d.ResendsUnanswered // Nothing has looked for further requests
+		// If the drain began during the batch, awaitPause has not run, and the request may be the first of a pipeline.
+		mayStartPipeline := !before.wasDraining && !d.ResendsUnanswered
 		return before.hasPaused || (hasReplies && !mayStartPipeline)
 	case !before.hadPipelined && !d.ResendsUnanswered: // awaitPause was too brief for a pipeline
 		return false
@@ -155,7 +156,7 @@ func (c *Conn) checkForPause() pauseCheck {
 // A trickle that outlasts pauseTimeout consists of independent requests, so it counts as a pause too.
 // collectInput returns true if no more input is waiting, and false if the buffer can hold no more.
 func (c *Conn) awaitPause() bool {
-	if c.ResendsUnanswered {
+	if c.ResendsUnanswered { // A close amid its pipeline repeats no request that has run, so no pause is needed
 		return true
 	}
 	gap := finalReadTimeout

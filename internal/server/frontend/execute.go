@@ -89,6 +89,7 @@ func (c *Conn) callHandler(b *kv.Batch) {
 
 // HasEnded reports whether a request may have been skipped, and then sets Quit. No later one may run,
 // because it could release a client's lock although a write that the lock protects was skipped.
+// HasLeft means that admission control has found the connection closed.
 func (c *Conn) HasEnded() bool {
 	hasEnded := c.writer.hasFailed || c.isAborted || c.admission.HasLeft
 	if hasEnded {

@@ -29,7 +29,8 @@ type callMeter struct {
 	total atomic.Int64
 }
 
-// record counts a call, whether or not it has failed.
+// record counts a call, and its failure if err is set. It ignores a call that was invalid or canceled, which says
+// nothing about the server's health.
 func (m *callMeter) record(err error) {
 	if err != nil && (IsClientMistake(err) || errors.Is(err, context.Canceled)) {
 		return
@@ -63,7 +64,7 @@ type ClientError string
 
 func (e ClientError) Error() string { return string(e) }
 
-// clientMistakes holds the errors of other packages that a [ClientError] would describe.
+// clientMistakes holds the errors of other packages that count as a [ClientError]. kv.ErrQuestion is an invalid query.
 var clientMistakes = []error{
 	resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, kv.ErrQuestion,
 }
@@ -81,6 +82,8 @@ func (s *Server) meterFailure(op *kv.Op, err error) {
 	switch {
 	case op == nil || IsClientMistake(err):
 	case IsNamespaceLimit(err):
+		// A namespace at its limit has its own meter, so that it does not make the server look unhealthy. Those
+		// meters are few, and without a free one the failure counts as an ordinary failed write.
 		ns := s.cfg.Namespaces().Namespace(append([]byte(s.cfg.NamespacePrefix), op.Key...))
 		if !s.failures.namespaces.Record(ns, err, s.countWrites) {
 			s.failures.writes.Record(err, s.countWrites)

@@ -81,11 +81,14 @@ func (s *Server) scopeOf(cmd FlushCommand) (topology.FlushScope, bool) {
 	if cmd.DB == AllDatabases {
 		return topology.FlushScope{Prefix: allowed}, true
 	}
+	// The scope is the intersection of the database and --flush-prefix. If one prefix starts with the other, that is
+	// the longer one. Otherwise the intersection is empty, which the last line reports.
 	prefix := []byte(rediskey.Prefix(cmd.DB))
 	if bytes.HasPrefix(allowed, prefix) {
 		prefix = allowed
 	}
 	scope := topology.FlushScope{Prefix: prefix}
+	// The other databases lie under the empty prefix of database 0, so a flush of that database must spare them.
 	if reserved := []byte(rediskey.ReservedPrefix); bytes.HasPrefix(reserved, prefix) {
 		scope.Parts = []topology.FlushPart{{Prefix: reserved, IsSpared: true}}
 	}
@@ -131,7 +134,7 @@ func (c *Conn) authorizeFlush(cmd FlushCommand) (_ topology.FlushScope, err erro
 
 // checkDurableFlush returns an error unless a command may remove keys outside caches.
 func (s *Server) checkDurableFlush(cmd FlushCommand) error {
-	switch _, hasCache := s.findCaches(topology.FlushScope{}); {
+	switch _, hasCache := s.findCaches(topology.FlushScope{}); { // The zero scope covers all keys
 	case s.cfg.FlushPrefix != nil: // The operator has chosen these keys
 		return nil
 	case s.cfg.DisableFlushAll:

@@ -63,7 +63,8 @@ func (c *Conn) ensureReadSpace() {
 	// Double the buffer as data arrives. Allocating the declared length up front would let a client
 	// reserve memory without sending anything.
 	size := 2 * c.in.size()
-	// With scarce memory, wait once for the whole request, so that partial requests cannot fill the account.
+	// Grow to the request's known length instead if that is less than double, or if memory is scarce. The connection
+	// then waits once for the whole request, so that partial requests cannot fill the account.
 	if c.Need > 0 && (c.Need < size || c.s.cfg.Memory.IsScarce()) {
 		size = max(c.Need, c.in.size()+SmallBuffer)
 	}

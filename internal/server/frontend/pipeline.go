@@ -57,7 +57,8 @@ func (c *Conn) collectInput(limit int) (isExhausted bool) {
 
 // AwaitInput extends Input during a batch, without moving it. It returns false if nothing arrives before the
 // deadline, or if the buffer is full. It sleeps between polls, because a poll with a socket.Receiver does not block.
-// Package redis uses it to see the rest of a StackExchange.Redis handshake before it replies to INFO.
+// Package redis uses it to see the rest of a StackExchange.Redis handshake before it replies to INFO, and to see
+// whether a client sends another request after a failed EXEC.
 func (c *Conn) AwaitInput(deadline time.Time) bool {
 	for !c.in.isFull() && time.Now().Before(deadline) {
 		n := c.ahead.backlog.take(c.in.space())

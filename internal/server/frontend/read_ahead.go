@@ -104,7 +104,7 @@ func (c *Conn) fillBacklog() {
 func (c *Conn) ensureBacklogSpace() bool {
 	b := &c.ahead.backlog
 	switch {
-	case b.isEmpty():
+	case b.isEmpty(): // The first chunk is granted even if the account is full
 		b.memory.Add(SmallBuffer)
 	case len(b.space()) > 0:
 		return true

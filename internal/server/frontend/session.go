@@ -145,12 +145,14 @@ func (sess *Session) Do(op *kv.Op) kv.Result {
 			s.RecordFailure(t, op, res)
 		}
 	})
-	// The progress of the response is not visible, so it gets the time for a slow link in advance.
+	// The session cannot see how fast its client reads the response. The stall clock therefore starts in the future,
+	// when a link with four times minTransferRate would have delivered the value.
 	sess.stall.start(s.Uptime() + transferTime(res.ValueBytes())/4)
 	return *res
 }
 
-// RemoveOldValue runs command.RemoveOldValue after a set was rejected with ErrTooLarge.
+// RemoveOldValue deletes the key of a set that was rejected with ErrTooLarge, if the key belongs to a cache. Readers
+// then miss instead of getting an outdated value.
 func (sess *Session) RemoveOldValue(key []byte) {
 	if sess.s.IsEvictable(key) {
 		sess.Do(new(command.RemoveOldValue(key)))

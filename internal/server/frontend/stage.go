@@ -11,6 +11,9 @@ import (
 // reads that it protects must follow its acquisition, and its release must not start before the other requests have a
 // result. A connection therefore divides a pipeline into stages, and runs one stage at a time. The steps of a stage
 // run concurrently, and can share an fsync.
+//
+// A step is an operation or a Redis procedure. For example, "add lock, get a, set b, delete lock" has three stages.
+// The get waits for the add, the set joins the get, and the delete waits for both.
 
 // AlreadyExpired is an expiration time in the past on every clock. 0 would mean never.
 const AlreadyExpired = 1
@@ -36,9 +39,9 @@ const (
 func ClassOf(op *kv.Op) StepClass {
 	isGet := op.Kind == kv.Get
 	switch {
-	case op.Evict: // Stands for a rejected set
+	case op.Evict: // The delete that takes the place of a rejected set in a cache (command.RemoveOldValue)
 		return classSet
-	case op.Compare && !isGet: // With a CAS unique, each kind has a second class
+	case op.Compare && !isGet: // Each kind has one conditional class without a CAS unique, and a higher one with it
 		return classFirstConditional << (kv.Kinds + op.Kind)
 	case op.Vivify || op.Recache != 0: // It may create the item, or win the right to recache it
 		return classFirstConditional << op.Kind
@@ -54,6 +57,7 @@ func ClassOf(op *kv.Op) StepClass {
 
 // waitsFor returns the classes of the earlier steps that a step must wait for. Procedures run apart from operations,
 // so a hold cannot order the two.
+// A delete, a conditional operation or a procedure may release a lock, so it waits for all classes but its own.
 func (class StepClass) waitsFor() StepClass {
 	switch class {
 	case classSet:

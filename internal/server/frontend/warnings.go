@@ -98,7 +98,7 @@ func (s *Server) ListFindings() []api.Finding {
 func (s *Server) listWarnings() (out []api.Finding) {
 	at := s.total.rejectedAt.Load()
 	hasRejected := at != 0 && s.Uptime()-time.Duration(at) < rejectionTTL
-	if hasRejected && !s.failures.connections.IsFailing() { // listFailures reports the present
+	if hasRejected && !s.failures.connections.IsFailing() { // While the rejections continue, listFailures reports them
 		const fact = "clients were rejected at the limit of %d connections in the last minute"
 		out = append(out, finding.ConnectionLimitReached.New(fact, s.cfg.MaxConns))
 	}

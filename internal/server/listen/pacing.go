@@ -87,19 +87,21 @@ func (q *acceptQueue) accept() (net.Conn, pace, error) {
 	if err := q.recordAccept(conn, next.isPaced); err != nil {
 		return nil, pace{}, errors.Join(err, conn.Close())
 	}
-	if waited >= maxAcceptWait { // Otherwise every new client times out in the queue
+	if waited >= maxAcceptWait { // The queue is already slow, and a delay would make every new client time out in it
 		next.delay = 0
 	}
 	return conn, next, nil
 }
 
-// recordAccept shortens the queue if the server is overloaded.
+// recordAccept counts an accept, and checks for overload once per waitCheckInterval, or at once when pacing starts.
+// There are three signs: the Pacer reports it, the short queue is still full, or connections have waited too long at
+// several checks in a row. Any of them keeps the queue short for another shortBacklogTime.
 func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	q.accepted++
 	elapsed := time.Since(q.checkedAt)
 	backlog := minBacklog
 	switch {
-	case isPaced && !q.isShort: // The rate before the pacing is too high
+	case isPaced && !q.isShort: // Pacing has just begun. The accept rate so far is too high, so use minBacklog.
 	case elapsed >= waitCheckInterval:
 		backlog = max(int(2*time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
 	default:
