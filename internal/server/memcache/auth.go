@@ -31,7 +31,7 @@ func (c *conn) updateLoginState() {
 	switch {
 	case c.Client.NeedsLogin():
 		c.login = loginRequired
-	case c.Client.HasLoggedIn() || c.login == loginRequired:
+	case c.Client.HasLoggedIn() || c.login == loginRequired: // In the second case, a login is no longer required
 		c.login = loginDone
 	}
 }

@@ -99,9 +99,8 @@ func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
 	return extras == o.extrasLen && (key > 0) == o.hasKey && (value == 0 || o.allowsValue)
 }
 
-// parsePacket parses one binary request. Its results are those of parseRequest. In a cache namespace, a set without
-// a CAS unique deletes the old value if the new one is too large. complete is false if more input is needed.
-// deferred, if not nil, must run after the earlier requests have their replies.
+// parsePacket parses one binary request. complete is false if more input is needed. deferred, if not nil, must run
+// after the earlier requests have their replies.
 func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	if data[0] != requestMagic {
 		c.Quit = true // The next request cannot be located; memcached closes too
@@ -135,13 +134,15 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 		// This closes the connection, because client libraries would ignore an error reply or treat it as a miss.
 		return c.rejectUnauthenticatedPacket(o), true
 	case needsLogin, isSASL && bodyLen > maxLoginLen:
-		c.ExplainLogin("")
+		c.ExplainLogin("") // Only logs the reason, because the reply has a fixed text
 		c.rejectPacket(req, authFailure, int(bodyLen))
 		return nil, true
 	case o.format == formatLine, isSASL && !c.hasUsers():
 		c.rejectPacket(req, unknownOpcode, int(bodyLen))
 		return nil, true
 	case valueLen > c.s.cfg.MaxValueLen:
+		// In a cache namespace, a rejected set without a CAS unique deletes the old value, so that readers miss instead
+		// of getting it. The rejection of such a set therefore waits until its key has arrived.
 		keyEnd := headerLen + extrasLen + keyLen
 		isSet := o.kind == kv.Set && binary.BigEndian.Uint64(data[16:]) == 0
 		if isSet && len(data) < keyEnd {

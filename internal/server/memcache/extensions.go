@@ -81,7 +81,7 @@ func (c *conn) extendMetaGet(op *kv.Op, f *metaFlags) {
 	// A get needs op.Meta to win that right.
 	op.Meta = f.vivify || f.recache != 0
 	op.Siblings = f.siblings && f.value
-	op.Kept = op.Siblings
+	op.Kept = op.Siblings // Each value then includes the index terms that its client has supplied
 	_, numFlags := splitFields(c.requests[len(c.requests)-1].flagTokens)
 	if f.base64 { // The flag b only describes the key
 		numFlags--

@@ -70,7 +70,8 @@ func resemblesStorageCommand(line []byte) bool {
 	return false
 }
 
-// removeOldValue makes the last request, a rejected set with a fixed reply, first run command.RemoveOldValue.
+// removeOldValue deletes the key of a set that was too large, if the key belongs to a cache. Readers then miss instead
+// of getting an outdated value. The delete joins the last request, which is that set and keeps its error reply.
 func (c *conn) removeOldValue(key []byte) {
 	if c.s.IsEvictable(key) {
 		*c.addOp(key) = command.RemoveOldValue(key)

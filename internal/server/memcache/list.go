@@ -102,7 +102,7 @@ func (c *conn) handleList(q *listQuery) {
 		return
 	}
 	page, err := c.s.cfg.Lister.ListPage(context.Background(), &q.List)
-	if errors.Is(err, kv.ErrQuestion) {
+	if errors.Is(err, kv.ErrQuestion) { // The query is invalid
 		c.appendLine("CLIENT_ERROR " + oneLine(err.Error()))
 		return
 	}
@@ -135,6 +135,7 @@ func (c *conn) handleList(q *listQuery) {
 			return
 		}
 	}
+	// A query with conditions may have missed keys whose values are not JSON and have no index terms.
 	if page.HasUnindexed && q.reportsUnindexed {
 		c.appendLine("UNINDEXED")
 	}

@@ -27,6 +27,9 @@ const (
 
 // metaFlags holds the flags of a meta command that affect the operation. appendMetaFlags parses the
 // flags again for those that select fields of the reply.
+//
+// The order of some flags matters. A T after N also sets the expiration time of a created item. An R after T compares
+// the new expiration time, and an R before T the old one.
 type metaFlags struct {
 	value         bool // v: return the value
 	size          bool // s: return the size
@@ -200,6 +203,7 @@ func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*kv
 		return nil, metaFlags{}
 	}
 	f, errText := c.parseMetaFlags(flags)
+	// Of the commands that are parsed here, only mg accepts V, and only on an extended connection.
 	if f.siblings && errText == "" && (!c.extended || fm != formatMetaGet) {
 		errText = badFlag
 	}

@@ -182,9 +182,9 @@ func (c *conn) appendMetaFlags(req *request, op *kv.Op, res *kv.Result, ok bool)
 	}
 }
 
-// applyMaxTTL caps the expiration time of a T or N flag. The cap is known only if it took effect, in
-// which case the stored expiration time differs from the one that op requested.
-// The cap is the maximum TTL of the key's namespace.
+// applyMaxTTL caps the expiration time of a T or N flag at the maximum TTL of the key's namespace, so that a later t
+// flag reports the real TTL. The result does not state that maximum. If the stored expiration time differs from the
+// one that op requested, however, the maximum took effect and the stored time is the cap.
 func applyMaxTTL(op *kv.Op, res *kv.Result, expiry int64) int64 {
 	requested, stored := op.Expiry, res.Item.Expiry
 	if res.Created {

@@ -73,6 +73,7 @@ func startsWithValue(data []byte, length uint64) bool {
 
 // setSiblings makes op store the items from parseSiblings. op.Kind must be set.
 // op.Beside holds the siblings after the first. op.Kept marks the value as raw: it includes its index terms.
+// op.Restored marks a counter's value as a total from a backup, to which later increments on other nodes are added.
 func setSiblings(op *kv.Op, items []kv.Item) {
 	op.Value = items[0].Value
 	op.Flags = items[0].Flags

@@ -26,6 +26,7 @@ func (c *conn) listNamespaceStats() []frontend.Stat {
 	return stats
 }
 
+// mayUseKeysUnder reports whether the client may use any key with a prefix. A grant without prefixes covers all keys.
 func (c *conn) mayUseKeysUnder(prefix []byte) bool {
 	overlaps := func(own []byte) bool { return bytes.HasPrefix(own, prefix) || bytes.HasPrefix(prefix, own) }
 	return c.Grant == nil || len(c.Grant.Prefixes) == 0 || slices.ContainsFunc(c.Grant.Prefixes, overlaps)

@@ -281,7 +281,7 @@ func (c *conn) parseVerbosity(rest []byte) {
 		return
 	}
 	quiet := isNoreply(f[n-1])
-	if _, ok := parseUint(f[0]); !ok && (!quiet || n > 1) {
+	if _, ok := parseUint(f[0]); !ok && (!quiet || n > 1) { // "verbosity noreply" needs no level
 		c.replyUnlessQuiet(quiet, badFormat)
 		return
 	}

@@ -54,6 +54,7 @@ func (e *election) selectCandidate(members []member) offer {
 			incumbent = m.offer
 		}
 	}
+	// own has no vote yet, so only the others are counted. The 1 is the vote that this node would add.
 	otherVotes := e.countVotes(e.current)
 	hasMajority := otherVotes > 0 && 2*(otherVotes+1) > e.eligible
 	if hasMajority && incumbent.rank() == best.rank() {
@@ -64,6 +65,7 @@ func (e *election) selectCandidate(members []member) offer {
 
 // decide returns the master to name, or 0. A majority of all eligible sentinels decides. Without one, the
 // reachable sentinels switch if they are unanimous, and if witnesses confirm that any rivals are down.
+// If their votes are split, the current master stays as long as it has a vote.
 func (e *election) decide() (master kv.NodeID, needsWitnesses bool) {
 	if e.own.Vote == 0 {
 		return 0, false
@@ -82,7 +84,9 @@ func (e *election) decide() (master kv.NodeID, needsWitnesses bool) {
 	case e.countVotes(e.current) > 0:
 		return e.current, false
 	}
-	for _, o := range e.voters { // It may have votes from nodes that this one cannot reach
+	// No reachable sentinel votes for the current master. If one already names its own choice as the master, follow
+	// it, because it may have counted the votes of nodes that this one cannot reach.
+	for _, o := range e.voters {
 		if o.Master == o.Vote {
 			return o.Master, false
 		}
@@ -107,9 +111,8 @@ func serveWitnessRequests(c Cluster) {
 	})
 }
 
-// askWitnesses lets the other members confirm that the rivals are down.
-// d.unconfirmed holds the rivals for which decide needs witnesses. updateView calls decide again, with its
-// arguments as election.witnessed.
+// askWitnesses asks the other members about d.unconfirmed, the rivals for which decide needs witnesses. If at least
+// half of the cluster's members reach none of them, it runs decide again, with those rivals as election.witnessed.
 func (d *Directory) askWitnesses(ctx context.Context) {
 	d.mu.Lock()
 	rivals := d.unconfirmed

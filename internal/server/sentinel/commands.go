@@ -58,7 +58,7 @@ func (c *conn) runPing(args [][]byte) resp.Value {
 	switch {
 	case len(args) > 2:
 		return rediscmd.WrongArity("ping")
-	case len(c.subscriptions) > 0 && c.Version() == resp.RESP2:
+	case len(c.subscriptions) > 0 && c.Version() == resp.RESP2: // A subscriber gets "pong" and its message, or ""
 		return resp.Array(resp.String("pong"), resp.Bulk(append(args, nil)[1]))
 	case len(args) == 2:
 		return resp.Bulk(args[1])

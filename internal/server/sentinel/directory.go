@@ -205,7 +205,9 @@ func (d *Directory) Announce(ctx context.Context) {
 		d.hasAsked = true
 	}
 	d.updateView()
-	hasSentFitness := d.own.Since == sent.Since // Otherwise the next call notifies the other nodes first
+	// The other nodes must learn of this node's fitness before its clients are drained. If the fitness has changed
+	// during the exchange, the demotion therefore waits for the next call.
+	hasSentFitness := d.own.Since == sent.Since
 	isDemoted := d.wasMaster && !d.view.isMaster() && hasSentFitness
 	if isDemoted {
 		d.wasMaster = false
@@ -216,7 +218,9 @@ func (d *Directory) Announce(ctx context.Context) {
 	}
 }
 
-// recordOffer ignores a missing or delayed offer. The caller holds d.mu.
+// recordOffer stores a node's offer if it comes from the node's current process and is newer than the known one. A
+// repetition of a lapsed offer makes that offer valid again. After a failed call, o is the zero value and is ignored.
+// The caller holds d.mu.
 func (d *Directory) recordOffer(from kv.NodeID, o offer) {
 	known := d.offers[from]
 	isNewer := o.BootID != known.BootID || o.Since > known.Since || o.Sequence > known.Sequence

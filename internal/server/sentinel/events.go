@@ -50,7 +50,7 @@ func (c *conn) publishDifferences(old, v view, isReminder bool) {
 	defer c.mu.Unlock()
 	name := c.directory.cfg.Name
 	hasSwitched := old.master.Redis != v.master.Redis
-	if hasSwitched { // node-redis does not subscribe to the other channel
+	if hasSwitched { // node-redis does not subscribe to +switch-master, so the old master is also reported as down
 		c.publishEvent(downChannel, "master", name, c.formatAddress(old.master.Redis))
 	}
 	if hasSwitched || isReminder {

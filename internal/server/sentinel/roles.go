@@ -87,6 +87,8 @@ func (m *multiplexers) set(c *frontend.Conn, state multiplexerConn) {
 	m.conns[c] = state
 }
 
+// describe reports on the connections of one multiplexer. If drainsWritable is set, it also drains those that see a
+// master here. A connection whose drain has run out of time (MustInterrupt) counts as closed.
 func (m *multiplexers) describe(id string, drainsWritable bool) multiplexerState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
