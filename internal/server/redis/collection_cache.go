@@ -152,9 +152,10 @@ func (s *Server) updateCache(e *cachedCollection, key []byte, res *kv.Result) {
 		}
 		return
 	}
-	if res.Ballot == 0 {
+	if res.Ballot == 0 { // The value has no ID, for example because its key is always-writable or in a group
 		return
 	}
+	// The first read of a value caches only its ID. A second read that finds the same ID adds the decoded collection.
 	next := &cachedCollection{id: valueID{res.Ballot, res.Epoch, s.sumBootIDs(key)}}
 	latest := s.collections.acquire(key)
 	defer latest.release()

@@ -15,7 +15,7 @@ func (c *conn) dispatch(args [][]byte) {
 	case cmd == nil && isStackExchangeFeatureTest(args): // Its older releases do not send their name
 		c.library = stackExchange
 		c.reject(unknownCommand(args[0]))
-	case cmd == nil && rediscmd.FindMissingFeature(rediscmd.Keyword(args[0])) != "":
+	case cmd == nil && rediscmd.FindMissingFeature(rediscmd.Keyword(args[0])) != "": // Redis has it, but Unkai does not
 		c.rejectValid(unknownCommand(args[0]))
 	case cmd == nil:
 		c.reject(unknownCommand(args[0]))
@@ -98,7 +98,7 @@ func (c *conn) RunWait(args [][]byte) resp.Value {
 		return resp.Error("ERR timeout is negative")
 	}
 	n, _, w := c.s.Topology().Quorum()
-	return resp.Int(int64(max(min(n/2, w-1), 0)))
+	return resp.Int(int64(max(min(n/2, w-1), 0))) // A majority is n/2+1, and the first replica stands for the master
 }
 
 // HandleCommandList handles COMMAND.
@@ -146,8 +146,8 @@ func describeCommand(name []byte) resp.Value {
 	if cmd.Class == rediscmd.Keyed && keys.Step == 0 {
 		keys = rediscmd.Keys{Step: 1, Last: 1}
 	}
-	firstKey := resp.Bool(keys.Step > 0)
-	none := resp.Array() // ACL categories, tips, key specifications and subcommands
+	firstKey := resp.Bool(keys.Step > 0) // The integer 1, which is the position of the first key, or 0 without keys
+	none := resp.Array()                 // ACL categories, tips, key specifications and subcommands
 	return resp.Array(resp.String(cmd.Name), resp.Int(int64(cmd.Arity)), resp.Array(flags...),
 		firstKey, resp.Int(int64(keys.Last)), resp.Int(int64(keys.Step)), none, none, none, none)
 }

@@ -135,7 +135,9 @@ func (c *conn) parseRequest() bool {
 		return c.handleParseError(err)
 	case len(args) > 0:
 		c.Counts[frontend.RedisCommands]++
-		if c.s.frontConfig.MaxValueLen < minArgLimit { // Otherwise the parser has enforced it
+		// The parser accepts arguments of up to minArgLimit bytes, even if the limit on values is lower. With a higher
+		// limit, an oversized value is a parse error, and handleParseError removes the old value.
+		if c.s.frontConfig.MaxValueLen < minArgLimit {
 			c.removeIfOversized(args)
 		}
 		c.dispatch(args)
@@ -179,6 +181,9 @@ func (c *conn) handleParseError(err error) (complete bool) {
 
 // RejectRequest discards an incomplete request that does not fit in the account. If it returns false, as for
 // an inline request, package frontend closes the connection.
+//
+// After Reject, parseRequest only drops the buffered part of the request, and reports that the request is still
+// incomplete. A later call sends the error reply, once the rest has been dropped too.
 func (c *conn) RejectRequest() bool {
 	c.Skip = 1
 	return c.parser.Reject(frontend.ErrNoBufferMemory) && !c.parseRequest()

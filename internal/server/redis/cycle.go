@@ -37,6 +37,8 @@ type cycleBatches struct {
 func (qs *queues) runCycle(sender kv.BatchSender, running ...*queue) {
 	b := qs.batches.Get().(*cycleBatches)
 	b.reads.Sender = sender
+	// The connections place and await the holds of their procedures themselves (holds.go), so the router must not.
+	// While a procedure's hold is in place, other clients wait for it, so the batches must not wait for memory.
 	b.reads.Order, b.writes.Order = kv.CallerOrdered, kv.CallerOrdered
 	start := time.Now()
 	for _, q := range running {
@@ -114,6 +116,8 @@ func (qs *queues) applyProcedures(q *queue, rec *loadedRecord) {
 	var elapsed time.Duration
 	for q.applied = 0; q.applied < len(q.procedures) && elapsed <= coordinator.MaxApplyTime; {
 		proc := q.procedures[q.applied]
+		// For the slow log, a procedure has waited until the cycle started, and while the earlier procedures ran after
+		// its arrival. The read does not count, because the data path logs a slow one.
 		proc.waited = max(q.cycleStart.Sub(proc.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(proc.arrival))
 		qs.apply(proc, rec, proc.budget)
 		proc.ran = time.Since(start) - elapsed
@@ -141,7 +145,7 @@ func (qs *queues) commit(b *cycleBatches) {
 			q.failProcedures(q.applied, res)
 		case res.Status == kv.TooLarge:
 			q.failProcedures(q.applied, &kv.Result{Status: kv.Failed, Err: resp.ErrArgTooLarge})
-		default:
+		default: // The key has changed since the read, so the procedures stay queued for the next cycle
 			for _, proc := range q.procedures[:q.applied] {
 				proc.conflicts++
 			}
@@ -172,7 +176,7 @@ func (q *queue) failProcedures(n int, res *kv.Result) {
 		} else {
 			proc.fail(res.Err)
 		}
-		proc.logged = res.Noted
+		proc.logged = res.Noted // A node has already put the operation into its slow log
 	}
 	q.finish(n)
 }

@@ -132,6 +132,7 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	}
 	start := c.s.front.Uptime()
 	if reply := s.findKey(c.s.queues.scripts, c.s.readMicros()); s.keyName == nil {
+		// The script has used no key, so the dry run was its only execution and no later step can log it as slow.
 		if took := c.s.front.Uptime() - start; took >= c.s.SlowLog.Threshold() {
 			c.s.SlowLog.Record(new(kv.Op), new(kv.Result), took, activity.Timings{})
 		}
@@ -217,7 +218,9 @@ func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord,
 	switch {
 	case violation == nil:
 		return reply
-	case errors.Is(violation, errOtherRecord) && !usedKey && now != s.keyTime: // The key's name may depend on the time
+	case errors.Is(violation, errOtherRecord) && !usedKey && now != s.keyTime:
+		// The script's first key is not the one that it chose before, perhaps because it derives the name from TIME.
+		// Run it once more with the time of that choice.
 		return proc.runScript(runner, c, rec, s.keyTime)
 	}
 	return describeViolation(violation)

@@ -33,6 +33,8 @@ type execPart struct {
 	results      []resp.Value // One per call
 }
 
+// isOneProcedure reports whether each request is exactly one call of the same procedure. That procedure's reply is
+// then the reply to EXEC, and needs no merging.
 func (p *execPlan) isOneProcedure() bool {
 	return len(p.parts) == 1 && p.calls == len(p.replies) && !p.hasSplit && !p.parts[0].isOp
 }

@@ -45,7 +45,7 @@ func (c *conn) flushKeys(args [][]byte, cmd frontend.FlushCommand) resp.Value {
 		return rediscmd.Unsupported(err.Error() + "; " + frontend.FlushRemedy)
 	case errors.As(err, new(frontend.NotAppliedError)):
 		return notApplied(err)
-	default:
+	default: // describeFailure replies NOPERM to a denied flush, and reports any other error as in doubt
 		return describeFailure(&kv.Result{Status: kv.InDoubt, Err: err})
 	}
 }

@@ -79,7 +79,8 @@ func (c *Handshake) authenticate(user, password string) resp.Value {
 	if c.guard == nil || (!c.hasUsers() && user == defaultUser) {
 		return resp.OK // As in Redis, a default user without a password accepts any
 	}
-	// Some libraries have no setting for a username.
+	// Some libraries have no setting for a username, so the password may have the form NAME:PASSWORD. WasPassword
+	// recognizes that form for a user who has since been removed.
 	name, rest, ok := strings.Cut(password, ":")
 	if ok && user == defaultUser && (c.guard.IsUser(name) || c.guard.WasPassword(name, rest)) {
 		user, password = name, rest

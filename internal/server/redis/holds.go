@@ -70,6 +70,8 @@ func (h *stageHold) place() error {
 
 func (h *stageHold) hasFailed() bool { return h != nil && h.err != nil }
 
+// release ends the hold, if it was placed. If the hold broke before that, another client may have seen the writes out
+// of order, so they are reported as in doubt.
 func (h *stageHold) release() {
 	if h == nil || h.hold == nil {
 		return
@@ -77,7 +79,7 @@ func (h *stageHold) release() {
 	isIntact := h.hold.Release()
 	for _, proc := range h.procedures {
 		proc.isHolding = false
-		if proc.hold == h.hold.Tag() {
+		if proc.hold == h.hold.Tag() { // Only this hold has delayed the reply, so nothing is left to wait for
 			proc.hold = 0
 		}
 		if !isIntact && proc.wrote && proc.err == nil {
@@ -96,6 +98,7 @@ func (s *Server) runInOrder(sender kv.BatchSender, procedures []*procedure) {
 		if !h.hasFailed() {
 			break
 		}
+		// The hold has failed, so no procedure has had an effect. Run the first alone, and try a hold on the others.
 		for _, proc := range rest {
 			proc.outcome = outcome{}
 		}

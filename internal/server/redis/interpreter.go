@@ -39,11 +39,12 @@ func NewInterpreter(front *frontend.Server, cfg InterpreterConfig) *Interpreter 
 // MayRunLong implements command.Interpreter.
 func (*Interpreter) MayRunLong(op *kv.Op) bool { return hasScripts(op.Value) }
 
-// Run implements command.Interpreter. The output has the outcomes of the first procedures, and at least one.
+// Run implements command.Interpreter. The output, res.Item.Value, has the outcomes of the first procedures, and at
+// least one. res.Number counts the transactions that WATCH has aborted, and res.Size is the growth of the value.
 func (in *Interpreter) Run(
 	op *kv.Op, item kv.Item, budget command.Budget,
 ) (res kv.Result, write kv.Op, hasWrite bool) {
-	if hasScripts(op.Value) && in.Listen == "" {
+	if hasScripts(op.Value) && in.Listen == "" { // This node has no Redis port
 		return kv.Result{Status: kv.CannotRun, NodeWithoutScripts: in.Self}, write, false
 	}
 	procedures, maxValueLen, err := decodeProgram(op.Value, op.WholeGroup)
@@ -99,6 +100,7 @@ func (m *programMemory) cover(bytes int) bool {
 	return bytes <= freeBytes || m.budget == nil || m.budget.Cover(bytes)
 }
 
+// The output of a program must fit into one message between nodes.
 const _ = uint64(peer.MaxBodyLen - 2*command.MaxProgramBytes)
 
 // requestMemory returns the result of a program that has stopped at a need of this many bytes. It asks for twice as

@@ -74,7 +74,7 @@ func (c *conn) readElements(r *mgetReply, keys [][]byte) {
 		op, res := &c.Batch.Ops[i], &c.Batch.Results[i]
 		c.Counts.RecordResult(op, res)
 		if res.Err != nil {
-			res.Status = kv.Failed
+			res.Status = kv.Failed // A read changes nothing, so it is never reported as in doubt
 			c.s.front.RecordFailure(&c.Counts, op, res)
 		}
 		switch {
@@ -96,7 +96,7 @@ func (c *conn) addElement(r *mgetReply, res *kv.Result) {
 	}
 	needed := len(element.Bytes) + maxElementOverhead
 	fits := needed <= cap(r.encoded)-len(r.encoded)
-	mayStream := c.isIntroduced || c.db == 0
+	mayStream := c.isIntroduced || c.db == 0 // The client is not phpredis, or has no database to forget
 	if !r.isStreaming && !fits && mayStream && c.s.frontConfig.Memory.IsScarce() {
 		r.isStreaming = true
 		c.sendEncoded(r)

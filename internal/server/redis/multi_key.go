@@ -89,7 +89,7 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	case group != nil:
 		c.addProcedure(newProcedure(group, call{cmd: cmd, args: args, db: c.db}))
 		return
-	case cmd.Handle != nil:
+	case cmd.Handle != nil: // RENAME and RENAMENX
 		cmd.Handle(c, args)
 		return
 	case cmd.Name == "mget":

@@ -73,7 +73,7 @@ func (c *conn) fixRoleOfMultiplexer() {
 	for !tail.isComplete && c.AwaitInput(deadline) {
 		tail = scanHandshake(c.Input())
 	}
-	if tail.id == nil {
+	if tail.id == nil { // Without ECHO, all connections from one host count as one multiplexer
 		tail.id = []byte(c.Host())
 	}
 	switch {

@@ -13,6 +13,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// When a write to a cache is rejected for its size, the port deletes the key's old value, so that readers miss instead
+// of getting an outdated one. This file does that for requests (conn) and for the commands of scripts (loadedRecord).
+
 // listOverwrites returns the keys that a request would have overwritten, whatever their values. It also returns the
 // new values. The request may be invalid or truncated.
 func listOverwrites(args [][]byte) (keys, values [][]byte) {
@@ -70,6 +73,7 @@ func (rec *loadedRecord) listRejectedOverwrites(args [][]byte, reply resp.Value,
 	if !isTooLarge && !errors.Is(err, hashtag.ErrTooLarge) {
 		return nil
 	}
+	// A single key lacks a gateway's prefix, which front adds. The name of a group already includes that prefix.
 	isEvictable := rec.group == nil && rec.front.IsEvictable(rec.key)
 	if !isEvictable && (rec.group == nil || !rec.group.top.IsEvictable(rec.key)) {
 		return nil

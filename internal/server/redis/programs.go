@@ -41,6 +41,7 @@ func (s *Server) runProcedures(sender kv.BatchSender, procedures []*procedure, h
 	b.Sender = sender
 	b.Order = kv.CallerOrdered
 	if h != nil {
+		// The hold is placed only when admission control lets the batch start, because other clients wait for it.
 		b.OnAdmit = func() error {
 			b.Order = kv.CallerHolding
 			return h.place()
@@ -95,6 +96,7 @@ func (s *Server) canRunInRound(procedures []*procedure) bool {
 		return false
 	}
 	id := s.Peers.Load().KeyCoordinator(top, place)
+	// A node without a Redis port refuses scripts. The refusal is remembered until that node restarts.
 	bootID, ok := s.withoutScripts.Load(id)
 	lacksScripts := ok && bootID == s.Network.BootID(id)
 	return !lacksScripts || !slices.ContainsFunc(procedures, (*procedure).hasScript)
@@ -157,8 +159,9 @@ func (s *Server) readOutput(res *kv.Result, sent []*procedure) int {
 		return len(sent)
 	}
 	for _, proc := range sent[:n] {
-		proc.logged = res.Noted
+		proc.logged = res.Noted // A node has already put the program into its slow log
 		proc.hold = res.Hold
+		// The reply is already in memory, so it is charged even if the account is full.
 		proc.memory.bytes = sizeOf(proc.reply)
 		proc.budget.Add(proc.memory.charged())
 	}

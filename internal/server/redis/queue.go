@@ -145,6 +145,7 @@ func (qs *queues) removeIfIdle(q *queue) bool {
 	return idle
 }
 
+// hasSeveralSenders reports whether the procedures come from several connections. Those of one call of run share done.
 func (q *queue) hasSeveralSenders() bool {
 	return slices.ContainsFunc(q.procedures, func(proc *procedure) bool { return proc.done != q.procedures[0].done })
 }

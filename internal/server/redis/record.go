@@ -37,7 +37,7 @@ func (k *loadedKey) rawValue() []byte {
 	switch {
 	case k.keepsTerms():
 		return append(terms.AppendExplicit(nil, k.explicitTerms), k.Value...)
-	case terms.HasMagicPrefix(k.Value):
+	case terms.HasMagicPrefix(k.Value): // It would be mistaken for a value with terms, so it gets an empty list of them
 		return append(terms.AppendExplicit(nil, nil), k.Value...)
 	}
 	return k.Value
@@ -64,7 +64,7 @@ func (k *loadedKey) newWrite() (op kv.Op) {
 	case !k.Exists:
 		op = kv.Op{Kind: kv.Delete}
 	case k.keepsTerms():
-		op.Value, op.Kept = k.rawValue(), true
+		op.Value, op.Kept = k.rawValue(), true // Kept marks a value that includes its index terms
 	}
 	if existed {
 		op.Compare, op.CAS = true, k.loaded.cas

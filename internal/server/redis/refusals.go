@@ -29,7 +29,7 @@ type refusal struct {
 	remedy string
 }
 
-// refusals is searched in order.
+// refusals is searched in order. The last entry matches every other reply with the code UNSUPPORTED.
 var refusals = []refusal{
 	{resp.Error(unknownCommandText), reasonUnknown, remedyUnknown},
 	{resp.Error(unknownSubcommandText), reasonUnknown, remedyUnknown},
@@ -60,6 +60,7 @@ var refusals = []refusal{
 // It skips feature tests, which libraries send when they connect and whose errors they ignore.
 func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	i := slices.IndexFunc(refusals, func(r refusal) bool {
+		// The hint at the end of a CROSSSLOT error may already have been replaced, so it is not compared.
 		return bytes.HasPrefix(reply.Bytes, bytes.TrimSuffix(r.start.Bytes, []byte(hashTagHint)))
 	})
 	if i < 0 || c.Client.NeedsLogin() {

@@ -55,7 +55,7 @@ func (c *conn) moveKey(from, to []byte, kind kv.Kind, success resp.Value) resp.V
 	deadline := c.s.front.Uptime() + c.s.Timeout
 	for range maxRenameAttempts {
 		isMoved, failure := m.tryMove()
-		switch hasCopy := m.write.Compare; {
+		switch hasCopy := m.write.Compare; { // storeCopy sets Compare once it has written the new key
 		case isMoved:
 			return success
 		case failure.IsError() && hasCopy:
@@ -104,7 +104,7 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	switch deleted := c.runOp(remove); {
 	case deleted.Err != nil:
 		return false, describeFailure(&deleted)
-	case deleted.Status == kv.Exists:
+	case deleted.Status == kv.Exists: // The old key has changed since the read, so moveKey copies it again
 		return false, resp.Null
 	case deleted.Status != kv.OK: // A delete or another rename has come first
 		return false, oldKeyChanged

@@ -93,7 +93,8 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 		if next == 0 { // The client would take it for the end
 			return notApplied(errors.New("the listing made no progress; try again"))
 		}
-		// The next page repeats the keys that share its cursor.
+		// A cursor omits the low bits of a hash, so the next page starts a little before this one ends. Leave the keys
+		// in that overlap to the next page.
 		page.Keys = slices.DeleteFunc(page.Keys, func(key kv.Listed) bool { return key.Hash>>cursorShift == next })
 	}
 	names, err := c.appendMatches(nil, page.Keys, &scan)
@@ -139,6 +140,7 @@ func (c *conn) RunDBSize([][]byte) resp.Value {
 	}
 	listPage := func(ctx context.Context, q *kv.List) (kv.Page, error) {
 		page, err := c.s.frontConfig.Lister.ListPage(ctx, q)
+		// A listing may omit the keys of other databases (List.Except), but need not.
 		isInOtherDB := func(k kv.Listed) bool { return c.db == 0 && rediskey.IsReserved(k.Key) }
 		page.Keys = slices.DeleteFunc(page.Keys, isInOtherDB)
 		return page, err

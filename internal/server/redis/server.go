@@ -9,7 +9,7 @@
 // (frontend.Stage). A step is one of these:
 //
 //   - A fixed reply.
-//   - An kv.Op, if one operation has the command's effect, as for GET, SET and DEL.
+//   - A kv.Op, if one operation has the command's effect, as for GET, SET and DEL.
 //   - A [procedure], for any other command, a script or a transaction. Each of its commands or scripts is a call.
 //     It runs in its record's round on the coordinator, which receives it in an operation called a program
 //     (programs.go, interpreter.go).

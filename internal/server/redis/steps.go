@@ -18,7 +18,7 @@ import (
 // step produces one reply. Exactly one of cmd, procedure and reply is set.
 //
 // A connection turns each request into a step and appends it to c.steps. runSteps runs the pending steps
-// together, and sends their replies in order. A command becomes an kv.Op if one operation has its
+// together, and sends their replies in order. A command becomes a kv.Op if one operation has its
 // effect, and a procedure (procedure.go) otherwise. A frontend.Stage decides which steps may run
 // together. Its keys are record IDs. If it rejects a step, endStage runs the pending ones first.
 type step struct {
@@ -126,6 +126,8 @@ func (c *conn) addProcedure(proc *procedure) {
 	// Earlier writes to an always-writable key cannot become procedures, so they must finish first.
 	waitsForOps := proc.isEventual && len(c.Batch.Ops) > 0
 	isHoldFull := c.heldScripts >= maxHeldScripts && c.stage.HasOtherKey(proc.key)
+	// Procedures on different records share a stage only if they have the same commands, as in a series of HSETs. A
+	// different one may release a lock, so it must wait for them.
 	class := frontend.FirstProcedure
 	if len(c.procedures) > 0 && !slices.EqualFunc(proc.calls, c.procedures[0].calls, isSameCall) {
 		class = frontend.OtherProcedure
@@ -201,7 +203,7 @@ func (c *conn) convertOpsToProcedures() {
 	}
 	queued := make(map[string]bool, len(c.procedures))
 	for _, proc := range c.procedures {
-		queued[string(proc.key)] = !proc.isEventual
+		queued[string(proc.key)] = !proc.isEventual // A procedure cannot write an always-writable key
 	}
 	c.Batch.Ops, c.procedures = ops[:0], c.procedures[:0]
 	for i := range c.steps {
@@ -256,13 +258,13 @@ func (c *conn) deliverResult(s *step, op *kv.Op, res *kv.Result) {
 	if res.Err == nil {
 		reply = c.buildReply(s, op, res)
 	} else {
-		if !s.cmd.Writes() {
+		if !s.cmd.Writes() { // A read changes nothing, so it is never reported as in doubt
 			res.Status = kv.Failed
 		}
 		c.s.front.RecordFailure(&c.Counts, op, res)
 		reply = describeFailure(res)
 	}
-	if c.listing.Len > 0 {
+	if c.listing.Len > 0 { // buildReply has left the elements of a long reply there
 		c.writeListing(reply)
 	} else {
 		c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == kv.OK || res.Status == kv.InDoubt))
@@ -279,11 +281,12 @@ func (c *conn) buildReply(s *step, op *kv.Op, res *kv.Result) resp.Value {
 	if c.merger == nil {
 		options.Listing = &c.listing
 	}
-	if res.HasKnownValue && s.cached != nil {
+	if res.HasKnownValue && s.cached != nil { // The cached collection is current, so the replicas have sent no value
 		options.Decoded = s.cached.decoded
 	} else if s.cmd.ParsesValue() {
 		c.s.updateCache(s.cached, op.Key, res)
 	}
+	// Reply must not wait for memory. If it runs short, wait here for the missing bytes and build the reply again.
 	m.consumer, m.mayWait = c.Admission().Memory, true
 	for {
 		reply := s.cmd.Reply(res, s.args, c.s.queues.newEnv, options)

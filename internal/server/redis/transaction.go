@@ -31,7 +31,7 @@ type transaction struct {
 	queued   int        // The number of QUEUED replies
 	memory   reservation
 
-	isPipelined bool // One of its requests was, perhaps in an earlier batch
+	isPipelined bool // The client has pipelined one of the requests, perhaps in an earlier batch
 	isOrdered   bool // A request runs only after the earlier ones have succeeded; only for scripts
 }
 
@@ -168,7 +168,9 @@ func (c *conn) HandleExec([][]byte) {
 	}
 	c.multi, c.watch = nil, nil
 	defer tx.memory.release(c.Conn)
-	if !tx.spoiled { // Otherwise Redis sends no results either
+	// If EXEC fails, phpredis still waits for one result per queued request (exchange.go). That does not apply to a
+	// spoiled transaction, for which Redis sends no results either.
+	if !tx.spoiled {
 		c.exchange.execResults = tx.queued
 		c.exchange.isPipelined = c.exchange.isPipelined || tx.isPipelined
 	}

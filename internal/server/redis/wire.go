@@ -181,7 +181,8 @@ func readCall(r *wire.Reader, loaded *[]scriptCall) (c call) {
 	return c
 }
 
-// procedureErrors are the errors with which a procedure can fail in a round. An outcome holds the index.
+// procedureErrors are the errors with which a procedure can fail in a round. An outcome holds the index. Any other
+// error is sent as the first, which is an internal error.
 var procedureErrors = []error{errPanic, errTooMuchWork, errRunTimeout, hashtag.ErrTooLarge, errOtherRecord}
 
 // appendOutcome encodes the outcome of procedureRunner.apply, which has an error exactly if its status is Failed.

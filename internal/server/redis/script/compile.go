@@ -317,6 +317,8 @@ func (c *compiler) compileClosure(node *ast.FunctionExpr) computation {
 	}
 	p := inner.compileBody(node.ParList, node.Stmts)
 	captured := inner.upvalues
+	// An upvalue is a local variable of the enclosing function, or one of that function's own upvalues. inherited holds
+	// its index among those, or -1 for a local variable.
 	inherited := make([]int, len(captured))
 	for i, v := range captured {
 		inherited[i] = slices.Index(c.upvalues, v)

@@ -202,6 +202,7 @@ func (c *compiler) compileList(nodes []ast.Expr) expressionList {
 }
 
 // isMultiple reports whether an expression yields any number of values at the end of a list.
+// The parser sets AdjustRet on an expression in parentheses, such as (f()), which yields exactly one.
 func isMultiple(node ast.Expr) bool {
 	switch node := node.(type) {
 	case *ast.FuncCallExpr:

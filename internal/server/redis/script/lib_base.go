@@ -91,6 +91,8 @@ func baseAssert(m *machine, args arguments) {
 	m.pushAll(args.values...)
 }
 
+// baseError implements error(message, level). A string or number gets the current line as a prefix, unless the level
+// is 0 or less. Any other value is thrown unchanged.
 func baseError(m *machine, args arguments) {
 	if message, ok := m.toText(args.at(0)); ok && args.integerOr(1, 1) > 0 {
 		m.fail(string(message))

@@ -146,7 +146,7 @@ func (d *directive) formatInteger(prefix, digits string) text {
 	case d.has("0") && !d.has("-"):
 		minDigits = max(parseWidth(d.width)-len(prefix), 1)
 	}
-	digits = strings.TrimPrefix(digits, "0")
+	digits = strings.TrimPrefix(digits, "0") // Zero consists only of padding, so "%.0d" prints nothing for it
 	if d.verb == "o" && d.has("#") {
 		minDigits = max(minDigits, len(digits)+1)
 	}

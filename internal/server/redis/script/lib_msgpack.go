@@ -55,7 +55,7 @@ func describeOperand(tag byte) binaryField {
 	case tag >= tagString8 && tag < tagArray16:
 		f.size = 1 << (tag - tagString8)
 	case tag >= tagArray16 && tag < tagFixNegative:
-		f.size = 2 << (tag % 2)
+		f.size = 2 << (tag % 2) // The length of an array or a map has 2 bytes after an even tag, and 4 after an odd one
 	}
 	return f
 }

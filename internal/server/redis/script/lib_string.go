@@ -132,7 +132,7 @@ func stringMatch(m *machine, args arguments) {
 
 func stringGmatch(m *machine, args arguments) {
 	p := newMatcher(args)
-	p.anchored = false
+	p.anchored = false // In Lua 5.1, a ^ at the start of gmatch's pattern is an ordinary character
 	offset := 0
 	m.chargeMemory(objectBytes)
 	m.push((&function{body: func(*machine, arguments) {

@@ -21,7 +21,8 @@ var structLibrary = newLibrary(map[string]functionBody{
 // maxIntegerBytes is the widest integer that a format may name, as in Redis's struct library.
 const maxIntegerBytes = 32
 
-// structSizes holds the default size of each option, as on x86-64.
+// structSizes holds the default size of each option, as on x86-64. x is a byte of padding, c a string of fixed length,
+// and s a string that ends with a zero byte. f and d are floats, and the others integers, signed if in lower case.
 var structSizes = map[byte]int{
 	'x': 1,
 	'c': 1,
@@ -132,7 +133,7 @@ func (f binaryField) decodeNumber(data text) number {
 		return number(math.Float32frombits(uint32(x)))
 	case f.option == 'd':
 		return number(math.Float64frombits(x))
-	case isLower(f.option):
+	case isLower(f.option): // A signed integer, whose sign the shifts extend
 		unused := 64 - 8*min(f.size, 8)
 		return number(int64(x) << unused >> unused)
 	}
@@ -177,7 +178,7 @@ func structUnpack(m *machine, args arguments) {
 	base := len(m.stack)
 	for f := range parseFields(args) {
 		offset += f.measurePadding(offset)
-		if f.option == 'c' && f.size == 0 {
+		if f.option == 'c' && f.size == 0 { // "c0" removes the previous result, and uses it as the length
 			size, ok := m.toNumber(m.popFirst(max(len(m.stack)-1, base)))
 			if !ok {
 				m.fail("format 'c0' needs a previous size")

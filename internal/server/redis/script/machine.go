@@ -165,7 +165,8 @@ func (m *machine) throw(v value) {
 	panic(luaError{})
 }
 
-// try runs f and reports whether it succeeded. If not, the error is in m.thrown.
+// try runs f and reports whether it succeeded. If not, the error is in m.thrown. It recovers only while m.throwing is
+// set, so any other panic, such as an exceeded limit, passes through.
 func (m *machine) try(f func()) (ok bool) {
 	caller := m.frame
 	size := len(m.stack)

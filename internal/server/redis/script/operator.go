@@ -151,6 +151,8 @@ func (m *machine) isEqual(a, b value) bool {
 	return holds
 }
 
+// isLessOrEqual implements <=. As in Lua 5.1, tables without __le use not (b < a). The last line compares strings, and
+// throws the error for any other operands.
 func (m *machine) isLessOrEqual(a, b value) bool {
 	if a.isNumber() && b.isNumber() {
 		return a.number() <= b.number()
@@ -194,6 +196,7 @@ func (m *machine) isLess(a, b value) bool {
 func (c *compiler) compileConcat(node *ast.StringConcatOpExpr) computation {
 	var operands []*expression
 	var last ast.Expr
+	// The operator is right-associative, so the chain continues as long as the right operand is a concatenation.
 	for more := true; more; node, more = last.(*ast.StringConcatOpExpr) {
 		operands = append(operands, c.compileOperand(node.Lhs))
 		last = node.Rhs

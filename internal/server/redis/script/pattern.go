@@ -30,8 +30,8 @@ type span struct {
 }
 
 const (
-	spanOpen     = -1
-	spanPosition = -2
+	spanOpen     = -1 // The closing parenthesis has not been matched yet
+	spanPosition = -2 // The capture is (), which yields its position instead of a string
 )
 
 func newMatcher(args arguments) *matcher {
@@ -60,6 +60,7 @@ func (p *matcher) simplifyLiteral() {
 		if isEscaped {
 			i++
 		}
+		// Only an escaped special character, such as "%.", or an unescaped ordinary one is literal. "%a" is a class.
 		if isSpecial := strings.IndexByte(special, p.pattern[i]) >= 0; isSpecial != isEscaped {
 			return
 		}

@@ -36,6 +36,9 @@ func (a wide) divide(b float64) wide {
 }
 
 // exp returns e**a as a fraction and a power of two.
+//
+// It subtracts a multiple of ln 2, which becomes the exponent, and halves the rest until a short Taylor series is
+// precise enough. It then undoes each halving by squaring: if s is e**x - 1, then s*(s+2) is e**(2x) - 1.
 func (a wide) exp() (fraction wide, exponent int) {
 	const halvings, terms = 8, 8
 	doublings := math.Round(a.hi / math.Ln2)

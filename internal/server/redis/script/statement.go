@@ -230,7 +230,7 @@ func (c *compiler) compileFieldTarget(node *ast.AttrGetExpr, position int) targe
 func (c *compiler) compileVariableTarget(name string) target {
 	local, upvalue := c.resolve(name)
 	switch {
-	case local == nil:
+	case local == nil: // A global variable, which scripts cannot assign
 		return func(m *machine, _ []value, _ value) { m.fail(readOnlyMessage) }
 	case upvalue >= 0:
 		return func(m *machine, _ []value, v value) { m.upvalues[upvalue].value = v }

@@ -44,7 +44,8 @@ func (m *machine) newTableWithFields(fields []value) *table {
 	return t
 }
 
-// arrayIndex returns the index that key would have in an array, or math.MaxInt.
+// arrayIndex returns the index that key would have in an array, or math.MaxInt if it can have none. No array can have
+// more elements than an execution has bytes (maxMemory).
 func arrayIndex(key value) int {
 	if n := key.number(); key.isNumber() && n >= 1 && n <= maxMemory && n == number(int(n)) {
 		return int(n) - 1
@@ -138,7 +139,8 @@ func (t *table) extend(m *machine, v value) {
 	}
 }
 
-// length implements the # operator.
+// length implements the # operator. If the array has holes, Lua allows any n such that t[n+1] is nil and t[n] is not,
+// or 0 if t[1] is nil. A binary search finds such an n even though the array is not sorted.
 func (t *table) length() int {
 	n := len(t.array)
 	if n == 0 || !t.array[n-1].isNil() {

@@ -54,6 +54,7 @@ func (t *table) addEntry(key, v value) {
 	case 2*count <= len(t.index):
 		t.indexEntry(count - 1)
 	default:
+		// Rebuild the index with twice the capacity of entries, rounded up to a power of two.
 		t.index = make([]int32, 2<<bits.Len(uint(cap(t.entries)-1)))
 		for i := range count {
 			t.indexEntry(i)

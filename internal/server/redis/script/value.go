@@ -96,6 +96,7 @@ func (v value) kind() kind {
 
 func typeOf(v value) string { return typeNames[v.kind()] }
 
+// isTrue reports whether v is neither nil nor false. Only those two have no pointer and bits of at most falseBits.
 func isTrue(v value) bool { return v.pointer != nil || v.bits > falseBits }
 
 func (v value) isNil() bool    { return v.pointer == nil && v.bits == 0 }
