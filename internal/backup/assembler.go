@@ -12,6 +12,9 @@ type receiver interface {
 // assembler joins the responses to one request. A response may break off anywhere, so the assembler passes on a
 // hash only once the response has moved beyond it. The keys of a hash tag share a hash, and therefore always come
 // from one state of their group. Its errors are permanent.
+//
+// A hash is settled once the receiver has its keys, or once it is known to have none or to be unchanged. A retry
+// resumes at the first hash that is not settled.
 type assembler struct {
 	to   receiver
 	next uint64 // The lowest hash that is not settled, unless isDone

@@ -67,7 +67,8 @@ func (c *changeWriter) compare(ctx context.Context, from *Source, q Request, sto
 		if err != nil {
 			return err
 		}
-		// A LastHash of 0 would mean the end of the part.
+		// A full window ends just below the next hash, so that the keys of one hash stay together. It cannot end below
+		// the hash 1, because a LastHash of 0 means the end of the part.
 		endsWindow := len(window) >= from.windowSize() && k.Hash > window[len(window)-1].Hash && k.Hash > 1
 		if endsWindow {
 			q.LastHash = k.Hash - 1
@@ -113,7 +114,7 @@ func (c *changeWriter) replace(hashes Range, keys []*kv.Listed) error {
 		c.progress.addKey(k)
 		current[i] = newStoredKey(k)
 	}
-	if slices.Equal(old, current) {
+	if slices.Equal(old, current) { // The pending range must end before unchanged keys, or it would delete them
 		return c.flush()
 	}
 	c.count(old, current)
@@ -158,7 +159,7 @@ func (c *changeWriter) count(old, current []storedKey) {
 		case k == nil:
 			c.counts.Removed++
 		case k.headWithoutCAS == old[i].headWithoutCAS && k.Values == old[i].Values:
-			c.counts.Changed--
+			c.counts.Changed-- // It was counted above, but differs at most in its CAS unique
 		}
 	}
 }

@@ -53,7 +53,7 @@
 // An update runs Workers + maxSyncing
 // goroutines, each of which handles one part at a time. A semaphore lets only Workers of them write a
 // file at once, while the others may wait for fsync. The calling goroutine saves the manifest every
-// checkpointInterval. Updater.mu guards the manifest during that time. Source.mu guards the record
+// checkpointInterval. Updater.manifestMu guards the manifest during that time. Source.mu guards the record
 // of failed nodes. The two are never held together.
 //
 // Source.WriteParts starts one goroutine per part in flight, and the calling goroutine writes their

@@ -29,10 +29,13 @@ func (f *Fingerprint) Matches(k *kv.Listed) bool {
 	if f.Hash != k.Hash || f.Head != digestHead(k, k.Item.CAS) {
 		return false
 	}
-	if k.Item.Won && !k.Item.Stale { // Only the value shows whether the item is a placeholder
+	// Won means that a client is computing the item's next value. The item may then be an empty placeholder, which a
+	// backup omits (package observable). Only the value itself shows that, so the key must be read.
+	if k.Item.Won && !k.Item.Stale {
 		return false
 	}
-	if len(k.Item.Value) == 0 { // The CAS unique identifies the value
+	// The listing omits the digest if the CAS unique identifies the value. Head has already compared that unique.
+	if len(k.Item.Value) == 0 {
 		return k.Item.CAS != 0
 	}
 	digests := slices.Clip(k.Item.Value)

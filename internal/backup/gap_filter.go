@@ -97,7 +97,7 @@ func (f *gapFilter) handleGap(node string, g *Gap) error {
 		return PermanentError{err}
 	}
 	last := f.request.Hashes(f.source.Parts).Last
-	f.request.FirstHash = min(g.Last, last-1) + 1 // stay within the request
+	f.request.FirstHash = min(g.Last, last-1) + 1 // a retry starts after the Gap, but within the request
 	return nil
 }
 

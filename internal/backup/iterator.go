@@ -119,8 +119,9 @@ func (it *Iterator) Next() (*kv.Listed, error) {
 			}
 		case it.replacedRanges.Contains(k.Hash) || it.isReplaced(k.Key):
 		default:
-			// A corrupt change file's ranges will not hide older values, so its keys must.
-			// A name with after > 0 is that of a change file. IsChange describes the key: it changed individually.
+			// The ranges of a change file (after > 0) hide older values only if the whole file proves intact. With
+			// AllowStale the older files are read even if it does not, so each key is remembered, to return it only
+			// once. So is a key that an earlier release wrote outside of a range (IsChange).
 			mayPrecedeStaleFile := it.AllowStale && parseName(it.reader.Header.Name).after > 0
 			if it.reader.IsChange || mayPrecedeStaleFile {
 				it.replacedKeys[string(k.Key)] = struct{}{}

@@ -61,6 +61,8 @@ func (l *Loss) shrinkage() int64 { return l.EarlierShrinkage + l.Vanished - l.ad
 // Other keys are meant to last. A smaller loss also counts if no new keys make up for it.
 func (l *Loss) isLarge() bool {
 	isMany, isShrinking := l.Vanished >= minVanished, l.Vanished > l.added
+	// hasShrunkBy reports whether the class has lost more than 1/divisor of the keys that it had when it began to
+	// shrink, and at least minKeys. For example, 1000 keys that fall to 850 and then to 700 have shrunk by over 1/4.
 	hasShrunkBy := func(divisor, minKeys int64) bool {
 		return isShrinking && l.shrinkage() >= minKeys && divisor*l.shrinkage() > l.Expected+l.EarlierShrinkage
 	}

@@ -31,6 +31,7 @@ func (u *Updater) startLossCounters() {
 	if !u.PinsBeforeLoss {
 		return
 	}
+	// replaced is the backup as it was before this update. startUpdate has already raised the update number.
 	replaced := &Directory{path: u.Dir.path, Manifest: u.Dir.Manifest}
 	m := &replaced.Manifest
 	m.Update, m.Files, m.Staged = m.Update-1, slices.Clone(m.Files), nil
@@ -74,8 +75,9 @@ func (u *Updater) pinBeforeLosses() (carried []Shrinkage, _ error) {
 	return carried, nil
 }
 
-// findStartsOfLosses returns, for each loss that spans several updates, the last snapshot before it or else the oldest
-// one during it. The search ends at a pinned snapshot, which may be much older than the others.
+// findStartsOfLosses returns the snapshots that have the keys of the losses that span several updates. For each such
+// loss, it walks back to the last snapshot in which the class had not shrunk yet, or else to the oldest one. The search
+// ends at a pinned snapshot, which may be much older than the others.
 func (u *Updater) findStartsOfLosses(losses []*Loss) (starts []*Directory) {
 	for _, l := range losses {
 		var start *Directory

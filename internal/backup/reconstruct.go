@@ -101,6 +101,7 @@ func (m *Manifest) checkFound(f *foundFile, backup identity) error {
 		return fmt.Errorf("contains part %d instead of part %d", h.Part, f.part)
 	case h.ID != 0 && h.Name != f.name:
 		return errForeign
+	// The file was started after the backup had ended, or before the update that is supposed to have written it.
 	case m.Complete && h.StartedAt > m.EndedAt, f.update == m.Update && h.StartedAt < m.StartedAt:
 		return errWrongTime
 	}

@@ -65,7 +65,8 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 
 // DecodeRequest decodes a request that Encode produced.
 func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
-	if !query.Has("stale") { // The command could not read a stale value
+	// With "stale", the command confirms that it can read the frames that mark invalidated values (kindKeysStale).
+	if !query.Has("stale") {
 		return q, errors.New("the backup command is too old for this node: use the command of the node's release")
 	}
 	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {

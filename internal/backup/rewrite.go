@@ -84,7 +84,7 @@ type partWriter struct {
 	neverSaved []Gap     // gaps of the existing files that have no earlier data
 
 	gaps []Gap
-	// copiedGaps is the length of Gaps when preferEarlierKeys last copied.
+	// copiedGaps is len(gaps) when preferEarlierKeys last copied, so that it copies each Gap only once.
 	copiedGaps int
 	// settled has the hashes whose keys are in the new file, from the first Gap on. The keys of a hash come from
 	// the cluster or from the existing files, so that a group has one of its real states.
@@ -112,7 +112,9 @@ func (p *partWriter) inspectExisting() {
 
 func (p *partWriter) WriteGap(g *Gap) error {
 	p.gaps = append(p.gaps, *g)
-	if p.accepted != nil { // A gap in an old file can start at the hash of the last key
+	// WriteKey settles no hashes before the first Gap. If the Gap starts at the hash of the last key, copyEarlierKeys
+	// would otherwise write that key a second time.
+	if p.accepted != nil {
 		p.settled[p.accepted.Hash] = struct{}{}
 	}
 	return nil
@@ -130,7 +132,7 @@ func (p *partWriter) WriteKey(k *kv.Listed) error {
 	p.accepted = k
 	p.counts.Total++
 	p.counts.Changed++
-	if len(p.gaps) > 0 { // A gap precedes its keys
+	if len(p.gaps) > 0 { // A Gap arrives before the keys within it, so earlier keys need no entry
 		p.settled[k.Hash] = struct{}{}
 	}
 	return p.out.WriteKey(k)

@@ -145,7 +145,9 @@ func (s *Series) saveSnapshot(d *Directory, isPinned bool) (string, error) {
 	scratch := s.pathOf(scratchName)
 	path := s.findFreePath(cmp.Or(d.Manifest.EndedAt, d.Manifest.StartedAt), "")
 	err = linkBackup(d, scratch)
-	if err == nil && isPinned { // The files of the manifest describe the update in progress
+	// A backup is pinned during an update, so the linked manifest files may describe that update. The snapshot needs
+	// d.Manifest, which describes the backup before it.
+	if err == nil && isPinned {
 		pinned := &Directory{path: scratch, Manifest: d.Manifest}
 		err = errors.Join(pinned.saveManifest(), addMark(scratch, pinnedName))
 	}

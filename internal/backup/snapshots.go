@@ -22,7 +22,7 @@ type Snapshot struct {
 }
 
 // ListSnapshots returns the snapshots in a directory, oldest first. It omits those that Open rejects, and the
-// incomplete ones that were never held. It does not verify their keys.
+// incomplete ones that were never pinned. It does not verify their keys.
 func ListSnapshots(path string) ([]Snapshot, error) {
 	all, _, err := scanSnapshots(path)
 	return all, err

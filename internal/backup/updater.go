@@ -122,7 +122,7 @@ func (u *Updater) startUpdate() error {
 	if m.Staged == nil {
 		m.Staged = make([][]manifestEntry, m.Parts)
 	}
-	if countPartsWithoutFiles(m.Files) == m.Parts {
+	if countPartsWithoutFiles(m.Files) == m.Parts { // A new backup lists its parts before the commit; see stagePart
 		u.describeUpdate(m)
 		m.FirstEpoch = u.firstEpoch
 	}
@@ -187,7 +187,8 @@ func (u *Updater) stagePart(part int, files []manifestEntry) {
 	u.markObsolete(m.Staged[part])
 	m.Staged[part] = files
 	u.dirty = true
-	// Some keys are better than none. The last such part waits for the commit, so a restore reports a missing one.
+	// A part without committed files gets them at once, so that an interrupted first update leaves some keys to
+	// restore. The last such part waits for the commit, so that a restore of the unfinished backup reports it missing.
 	if len(m.Files[part]) == 0 && countPartsWithoutFiles(m.Files) > 1 {
 		m.Files[part] = files
 	}
@@ -220,8 +221,8 @@ func (u *Updater) updatePart(ctx context.Context, part int) error {
 	}
 	err := u.writeChanges(ctx, part, newest)
 	if errors.Is(err, errMustRewrite) || errors.Is(err, errHasGaps) {
-		// The staged files may be from an update that could not have committed, so they cannot supply the keys of a
-		// Gap.
+		// The keys of a Gap must come from the committed files. An interrupted update may have staged its files after
+		// a change of the hash tags, which moves keys to other parts (ErrKeysMoved).
 		return u.rewritePart(ctx, part, committed)
 	}
 	return err
@@ -271,7 +272,7 @@ func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifes
 	switch {
 	case err != nil:
 		return errors.Join(err, file.discard())
-	case isTooLong || changes.hidesKeys:
+	case isTooLong || changes.hidesKeys: // A deleted or replaced value must not stay in an older file
 		merged, err := u.mergeFiles(part, withDraft)
 		if err == nil {
 			u.stagePart(part, []manifestEntry{merged})

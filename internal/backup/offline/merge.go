@@ -38,6 +38,7 @@ func (k *keyCopies) reset() {
 func (k *keyCopies) resolveStrong(flush causal.Flush) ([]kv.Item, disaster.Verdict) {
 	versions := make([]register.State, len(k.records))
 	for i := range k.records {
+		// A record with CausalMeta belongs to an always-writable key, and counts as absent here.
 		if r := &k.records[i]; len(r.CausalMeta) == 0 {
 			versions[i] = register.State{Accepted: r.Ballot, Epoch: r.Epoch}
 		}

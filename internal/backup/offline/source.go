@@ -93,7 +93,7 @@ func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
 		// These bound the tombstones that the store may have purged, which helps to tell a delete from a missed write.
 		c.Summary = disaster.Summary{Bounds: store.ReadBounds(s.reader, s.bucket)}
 	}
-	if c.Condition <= disaster.Outdated && s.dir.top != nil {
+	if c.Condition <= disaster.Outdated && s.dir.top != nil { // Intact or Outdated: complete up to some time
 		c.WitnessUpTo = s.dir.top.Epoch // The last epoch for which a missing record can prove a delete
 	}
 	copies.Copies = append(copies.Copies, c)

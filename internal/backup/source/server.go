@@ -48,7 +48,8 @@ type Server struct {
 	// DataLoss, if set, returns the buckets that a recovery left suspect or lost. A part with such a bucket
 	// ends with an error, unless the request sets KnowsDataLoss.
 	DataLoss func() *api.DataLoss
-	// Holds delays a page that could reveal a part of a pipeline, because an export prints keys at once. It may be nil.
+	// Holds delays a page while a hold covers its keys. An export prints keys as they arrive, so it must not reveal a
+	// write of a client's pipeline before the earlier ones are visible. It may be nil.
 	Holds *hold.Client
 }
 
@@ -99,7 +100,8 @@ type partWriter struct {
 	*backup.Request
 	out   *backup.Writer
 	flush func() error
-	// revertCAS undoes a recovery's change of a CAS unique, because the merge of a backup needs the original counter.
+	// revertCAS restores the ballot counter in a CAS unique that a recovery has replaced. 'unkai restore --merge'
+	// compares these counters to tell whether the backup or the cluster has the newer value.
 	revertCAS func(uint64) uint64
 	// The response is complete below the hash position, and ends with the hash last.
 	position, last uint64
@@ -248,7 +250,8 @@ func (p *partWriter) writeKey(k *kv.Listed) error {
 // writeRanges writes at most kv.MaxOnly ranges with their keys, throttled to protect client latency.
 // It flushes each page.
 func (p *partWriter) writeRanges(ctx context.Context, ranges []backup.Range) error {
-	// A List.Last of 0 would mean no bound. List.Only still excludes the hash 1.
+	// A List.Last of 0 would mean no bound, so a range that ends at the hash 0 uses 1. That adds no keys, because
+	// List.Only restricts the listing to the ranges.
 	list := kv.List{First: ranges[0].First, Last: max(1, ranges[len(ranges)-1].Last)}
 	for _, r := range ranges {
 		list.Only = append(list.Only, [2]uint64{r.First, r.Last})
