@@ -183,7 +183,8 @@ func (d *epollDriver) startDueBursts(now int64) (more bool, err error) {
 	if !sched.isOpenLoop() || sched.hasEnded(now) || d.connected == 0 {
 		return false, nil
 	}
-	// Requests are assigned to sessions round-robin.
+	// The run's requests are assigned to its connections round-robin, and this worker has only some of those. With 8
+	// connections, a worker that has the connections 1 and 5 sends the requests 1, 5, 9, 13 and so on.
 	for n := int64(len(w.sessions)); ; d.arrivals++ {
 		i := int(d.arrivals % n)
 		s := w.sessions[i]

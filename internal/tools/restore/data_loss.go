@@ -62,6 +62,7 @@ func (t *Target) ReadDataLoss(ctx context.Context, from *backup.Iterator) (*Data
 // always-writable key's new value, which a restored value would hide.
 func (t *Target) checkReplicasAreUp(ctx context.Context) error {
 	all, _, err := t.admin.Nodes(ctx)
+	// Present counts the buckets of which a node is a current replica.
 	if i := slices.IndexFunc(all.Nodes, func(n api.Node) bool { return !n.Alive && n.Present > 0 }); i >= 0 {
 		return fmt.Errorf("node %s is down and may have newer values of always-writable keys: start or replace it first, or select strong keys with --prefix",
 			all.Nodes[i].ID)

@@ -56,6 +56,7 @@ type Merger struct {
 
 // Start must be called before a record is stored. It records the time of the backup in the cluster, because the merge
 // of a newer one cannot tell the restored values from clients' writes.
+// The cluster keeps only the oldest such time. backupAt is 0 if the time is unknown.
 func (m *Merger) Start(ctx context.Context, backupAt int64) error {
 	if _, err := m.compareKeys(ctx, api.CompareRequest{}); err != nil { // COMPAT(0.9.0): Refuse before any change
 		return err
@@ -102,6 +103,10 @@ func (m *Merger) readChunk() (chunk []*records.Record) {
 
 // selectRecords asks the cluster how each key compares with the backup's version, and selects the records
 // to store.
+//
+// If the cluster's state stays although it may be older than the backup's, the key is noted for Finish to report.
+// MayPrecedeLoss marks such a delete or expiration time. IsWrittenSince marks another value that was written since
+// the loss, which may have come from the merge of an older backup.
 func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) error {
 	var req api.CompareRequest
 	for _, r := range chunk {
@@ -158,6 +163,9 @@ func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.C
 
 // applyFlush corrects the comparison of a key whose last flush has removed the backup's value, or may have. The
 // cluster alone cannot tell that, because the sweeper removes flushed records.
+//
+// The backup was read between two epochs, for example 10 and 12. A flush in epoch 13 has certainly removed its value.
+// A flush in epoch 11 or 12 may have come before or after that value, so a missing key stays deleted and is reported.
 func (m *Merger) applyFlush(c api.KeyComparison) api.KeyComparison {
 	isAfterBackup := m.Epochs.Last != 0 && c.FlushEpoch > m.Epochs.Last
 	switch {
@@ -177,8 +185,10 @@ func hasExpired(r *records.Record, now int64) bool {
 	return !isLive(r.Item) && !slices.ContainsFunc(r.Siblings, isLive)
 }
 
-// RecordDeleted is loader.Config.OnDeleted. It reports the key, because a repair or migration since the
-// comparison looks like a client's delete. So does an expiration in a record that has changed since the loss.
+// RecordDeleted is loader.Config.OnDeleted. It receives a selected key that the cluster has refused to store, because
+// the key seems to have been deleted since the loss. That is not certain, so Finish reports the key. A repair or
+// migration since the comparison looks like a client's delete. So does an expiration in a record that has changed since
+// the loss.
 func (m *Merger) RecordDeleted(key []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

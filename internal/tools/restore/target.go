@@ -106,7 +106,7 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 	if err != nil {
 		return "", err
 	}
-	prefix, isGateway := stats["prefix"]
+	prefix, isGateway := stats["prefix"] // Only a gateway reports this setting, even if it is empty
 	switch {
 	case prefix != "":
 		return "", fmt.Errorf(
@@ -119,7 +119,8 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 		t.Client.Address = stats["http"]
 	}
 	t.admin = t.Client
-	// On an open cluster, --login may name a user that this restore has yet to create.
+	// On an open cluster, --login may name a user that this restore has yet to create. That does not apply to the login
+	// file of a data directory (IsSingleNode), which names no user.
 	if l := t.Client.Login; l != nil && !l.IsSingleNode() {
 		users, _, err := adminclient.Users.Get(ctx, t.Client.WithLogin(nil))
 		isLoginUser := func(u api.User) bool { return u.Name == l.Name }

@@ -139,7 +139,7 @@ func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *ra
 		return
 	}
 	w := lincheck.CartWrite{Replaces: values}
-	if cas == 0 || r.IntN(20) > 0 {
+	if cas == 0 || r.IntN(20) > 0 { // A delete without a CAS unique would also remove values that were not read
 		tokens := []string{strconv.FormatInt(v.lastToken.Add(1), 10)}
 		for token := range strings.FieldsSeq(strings.Join(values, " ")) {
 			if r.IntN(4) > 0 && !slices.Contains(tokens, token) {
@@ -239,6 +239,7 @@ func (v *eventualVerifier) findViolations(values map[string][]string) (violation
 			continue
 		}
 		key, c := v.counterKey(slot), &v.counters[slot]
+		// A counter must have exactly one value. With none or several, the joined text is not a number.
 		value, err := strconv.ParseInt(strings.Join(values[key], " and "), 10, 64)
 		if err != nil {
 			addViolations(key, []string{fmt.Sprintf("the counter has invalid value %q", values[key])})

@@ -101,7 +101,7 @@ func (op MixedOp) summarize(replies []string) string {
 	}
 	last := replies[len(replies)-1]
 	switch {
-	case isNotApplied(last), last == "*nil":
+	case isNotApplied(last), last == "*nil": // EXEC replies with nil if a watched key has changed
 		return replyNotApplied
 	case slices.ContainsFunc(replies, IsFailure):
 		return replyInDoubt
@@ -109,6 +109,7 @@ func (op MixedOp) summarize(replies []string) string {
 		return last
 	}
 	expiry := replies[1]
+	// EXEC has returned the result of INCRBY. If that equals the increment in the request, INCRBY has created the key.
 	if strings.HasSuffix(op.Request, " "+strings.Trim(last, "*[:] ")+"; EXEC") {
 		expiry = ":-2" // The key was absent, and WATCH does not notice if it existed in between
 	}

@@ -30,7 +30,7 @@ type audit struct {
 	number    int
 	cursor    uint64
 	isRunning bool
-	isUrgent  bool // The follower has not caught up before it ends
+	isUrgent  bool // It runs at full speed, and the follower does not count as caught up until it ends
 	resumeAt  time.Time
 	found     Findings // So far
 }
@@ -111,7 +111,7 @@ func (f *Follower) auditAtOnce() error {
 			found := &f.audit.found
 			before := found.Extra.Count + found.Kept
 			if err = f.auditKey(&keys[i]); err == nil && found.Extra.Count+found.Kept > before {
-				err = extra.Put(keys[i].Key, ledger.Entry{CAS: 1})
+				err = extra.Put(keys[i].Key, ledger.Entry{CAS: 1}) // extra is a set: any CAS but 0 adds the key
 			}
 		}
 		return err
@@ -139,6 +139,7 @@ func (f *Follower) auditAtOnce() error {
 	return f.finishAudit()
 }
 
+// auditKey compares a listed key with its entry in the ledger. An entry with a CAS of 0 means that there is none.
 func (f *Follower) auditKey(k *kv.Listed) error {
 	var entry ledger.Entry
 	err := f.ledger.Update(k.Key, func(e *ledger.Entry) {
@@ -154,14 +155,17 @@ func (f *Follower) auditKey(k *kv.Listed) error {
 		f.audit.found.Extra.Add(k.Key, maxExamples)
 	case entry.CAS != k.Item.CAS || entry.Expiry != k.Item.Expiry:
 		return &ConflictError{k.Key}
-	case !entry.IsScanned:
+	case !entry.IsScanned: // The source no longer has the key. A write without a record deletes it
 		return f.submit(&write{key: redis.Key{Stored: k.Key}, old: entry})
 	}
 	return nil
 }
 
-// finishAudit handles the entries whose keys the listing lacked. The ledger has no names, so it starts a scan, whose
-// write of such a key fails with the name.
+// finishAudit handles the entries whose keys the listing lacked. Such a key may have expired, be gone from the source
+// too, or have been evicted. Otherwise a client has deleted it, which is a conflict.
+//
+// The ledger has no names for the error message. finishAudit therefore inverts the entry's digest and starts a scan.
+// The scan treats the key as changed, and its conditional write fails with a ConflictError that has the name.
 func (f *Follower) finishAudit() error {
 	hasLostKeys := false
 	err := f.ledger.UpdateAll(func(e *ledger.Entry) {

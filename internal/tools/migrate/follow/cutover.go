@@ -20,7 +20,8 @@ func (f *Follower) cutOver(ctx context.Context) error {
 	if !f.isCuttingOver() {
 		f.cutoverAt, f.scan.starts = time.Now(), 0
 	}
-	if f.shortened.key != nil { // Such keys may have expired. A new copy starts their TTLs at the cutover
+	// If a namespace has shortened TTLs, those keys may have expired. A new copy starts their TTLs at the cutover.
+	if f.shortened.key != nil {
 		f.startScan()
 	}
 	for {
@@ -28,7 +29,8 @@ func (f *Follower) cutOver(ctx context.Context) error {
 			return err
 		}
 		before, start := f.activity, time.Now()
-		// The previous round read its counters after it took the names. This one copies the writes in between.
+		// A round takes the changed names first, and then reads the source's counters. A write between the two is
+		// counted in before, but is not copied yet. Copy it now, or it would look like a write during the audit.
 		if err := f.copyChanges(); err != nil {
 			return err
 		}
@@ -48,7 +50,8 @@ func (f *Follower) cutOver(ctx context.Context) error {
 		if err := f.copyChanges(); err != nil {
 			return err
 		}
-		// The counters also show a write that leaves a key as it was, but they cover all databases.
+		// Unlike f.sourceWrites, the source's counters also show a write that leaves a key as it was. They cover all
+		// databases, so they apply only if all are followed.
 		isCounted := f.cfg.Source.Database == redis.AllDatabases && f.activity.HasWritesSince(before)
 		if isCounted || f.sourceWrites != writes {
 			return ErrSourceIsWritten

@@ -9,6 +9,9 @@
 //   - The ledger holds the version of each key that the follower has stored, or that the operator has handed over
 //     to it (plan.go).
 //
+//   - A round copies the keys that the source has named since the previous round. A step is a round, followed by some
+//     pages of the scan or the audit.
+//
 //   - A scan reads every key of the source (scan.go). An audit compares a listing of the cluster with the ledger
 //     (audit.go). The audit after a scan deletes the keys that the scan has not seen. Further audits run slowly,
 //     to notice other writers.
@@ -209,6 +212,7 @@ func (f *Follower) runSession(ctx context.Context, cutover <-chan struct{}) erro
 		if !f.isCaughtUp() {
 			continue
 		}
+		// A cutover would have had time to finish since the last scan started, so the restarts are no obstacle.
 		if time.Since(f.scan.startedAt) > f.estimateCutover() {
 			f.scan.starts = 0
 		}
@@ -284,8 +288,9 @@ func (f *Follower) copyChanges() error {
 	return nil
 }
 
-// mayBeFlushed reports whether a flush can have emptied a followed database. It has spared a database that still has
-// a key from before, which is one that the tracker has not named. taken has the names that came with the flush.
+// mayBeFlushed reports whether a flush can have emptied a followed database. The source does not say which database it
+// has flushed. A key that exists although the tracker has not named it is older than the flush, and so proves that its
+// database was spared. taken has the names that the tracker has returned together with the flush.
 func (f *Follower) mayBeFlushed(taken []string) (bool, error) {
 	for db := range f.usedDatabases {
 		names, _, err := f.source.Scan(db, redis.FirstCursor)

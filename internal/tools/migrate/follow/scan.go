@@ -19,7 +19,9 @@ type scan struct {
 	cursor    string
 	isFresh   bool // No page has been read yet
 
-	starts    int // Since the cutover has begun, or else since there was time for one between two scans
+	// starts counts the scans that have started, to detect endless restarts (maxScans). It is reset when the cutover
+	// begins, and whenever a cutover would have had time to finish since the last start.
+	starts    int
 	startedAt time.Time
 	duration  time.Duration // Of the latest complete pass
 }
@@ -68,13 +70,14 @@ func (f *Follower) advanceScan() (err error) {
 		if db, names, err = f.nextPage(); err == nil {
 			err = f.copyKeys(db, names, false /* isTracked */)
 		}
-		count += len(names) + 1
+		count += len(names) + 1 // SCAN can return empty pages, which must count too
 	}
 	if err := f.settleAfter(err); err != nil || f.scan.isRunning() {
 		return err
 	}
 	f.scan.duration = time.Since(f.scan.startedAt)
-	// Only an audit shows that a cache is too small. The operator must learn that before the application stops.
+	// The audit is urgent if it has keys to delete. Before the cutover, it is also urgent if some keys are in a cache.
+	// Only an audit shows that the cache is too small, and the operator must learn that before the application stops.
 	isUrgent := false
 	err = f.ledger.UpdateAll(func(e *ledger.Entry) {
 		isUrgent = isUrgent || !e.IsScanned || (e.Evictable && !f.isCuttingOver())

@@ -59,7 +59,7 @@ func (f *Follower) deferUncopied(db int, names []string) []string {
 	}
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		key := f.uncopied[identify(db, name)]
-		if key == nil || key.Name != name {
+		if key == nil || key.Name != name { // A retry could not read a key whose name was cut at maxNameBytes
 			return false
 		}
 		key.hasChanged = true

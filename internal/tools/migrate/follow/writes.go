@@ -51,7 +51,7 @@ func (f *Follower) copyKey(key *redis.Key, isTracked bool) error {
 	if record != nil {
 		w.content = records.DigestContent(record.Item)
 	}
-	isUnchanged := record == nil
+	isUnchanged := record == nil // Applies if the ledger has no entry (CAS 0): there is nothing to delete
 	err := f.ledger.Update(key.Stored, func(e *ledger.Entry) {
 		w.old = *e
 		if e.CAS != 0 {
@@ -118,7 +118,8 @@ func (f *Follower) settle() error {
 func (f *Follower) recordOutcome(w *write, o *loader.Outcome) error {
 	switch o.Kind {
 	case loader.Stored:
-		// If the write does not change the expiration time, the cluster keeps one that a client has set.
+		// A touch does not change the CAS unique. A write with an unchanged expiration time therefore succeeds, and
+		// keeps the time that the client has set. A maximum TTL can also explain a different time.
 		keptTouch := w.old.CAS != 0 && w.key.Record.Expiry == w.old.Expiry && o.Expiry != w.old.Expiry
 		if keptTouch && !f.to.Namespace(o.Key).HasMaxTTL {
 			return &ConflictError{o.Key}
@@ -131,6 +132,7 @@ func (f *Follower) recordOutcome(w *write, o *loader.Outcome) error {
 		if w.old.CAS == 0 || !f.mayVanish(&w.old) {
 			return &ConflictError{o.Key}
 		}
+		// The old version has expired or was evicted, so repeat the write as an add.
 		w.old = ledger.Entry{}
 		return errors.Join(f.ledger.Put(o.Key, w.old), f.submit(w))
 	case loader.Rejected:
@@ -157,7 +159,8 @@ type shortenedKey struct {
 // noteShortened records whether a stored key expires before the source's expiration time.
 func (f *Follower) noteShortened(o *loader.Outcome, wanted int64) {
 	expiresEarlier := o.Expiry != 0 && (wanted == 0 || o.Expiry < wanted)
-	// The loader does not know a namespace that was set after its start.
+	// The loader does not know a namespace that was set after its start. A difference that the clocks cannot explain
+	// therefore counts as a limit too.
 	isLimited := f.to.Namespace(o.Key).HasMaxTTL || !f.to.HasSameExpiry(o.Key, o.Expiry, wanted)
 	if !expiresEarlier || !isLimited {
 		return

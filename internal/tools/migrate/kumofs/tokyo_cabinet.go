@@ -281,7 +281,7 @@ func (t *table) findRecord(key []byte) (b block, found bool, err error) {
 		switch {
 		case order == 0:
 			return b, true, nil
-		case order > 0:
+		case order > 0: // Tokyo Cabinet keeps the greater keys on the left
 			offset = b.left
 		default:
 			offset = b.right

@@ -57,7 +57,7 @@ func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *req
 	switch {
 	case r.Delete:
 		req.op.Kind, req.op.Compare = kv.Delete, true
-	case req.op.Compare && r.HasReadExpiry:
+	case req.op.Compare && r.HasReadExpiry: // A touch leaves the CAS unique unchanged, and the write must not undo it
 		req.op.DetectTouch, req.op.ReadExpiry = true, r.ReadExpiry
 	}
 	if !withAllValues {
@@ -65,6 +65,8 @@ func (b *batch) addRecord(r *records.Record, overwrite, withAllValues bool) *req
 		b.items = append(b.items, req)
 		return &b.items[len(b.items)-1]
 	}
+	// Kept marks the value as raw, so it includes its index terms. Beside has the siblings. Restored marks a number as
+	// the copied total of an always-writable counter.
 	req.op.Kept, req.op.Value = true, b.copyBytes(r.Value)
 	req.op.Restored = true
 	neverExpires := r.Expiry == 0

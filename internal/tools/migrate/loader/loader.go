@@ -56,7 +56,7 @@ type Config struct {
 // Counts are the outcomes of the records that were added to a Loader.
 type Counts struct {
 	Stored   int64 `json:"stored"`
-	Existing int64 `json:"kept"`    // the key existed and was left unchanged
+	Existing int64 `json:"kept"`    // the key was left as it was: the outcomes Equal, Different and Absent
 	Expired  int64 `json:"expired"` // before they could be stored
 	Rejected int64 `json:"refused"`
 	Bytes    int64 `json:"bytes"` // of the stored keys and values
@@ -165,7 +165,7 @@ func (l *Loader) readEndpointStats(ctx context.Context, endpoint string) error {
 	l.clock = parseClock(stats)
 	l.lacksStale = lacksStale(stats)
 	_, l.isUnkai = stats["unkai_version"]
-	if stats["libevent"] != "" && !l.isUnkai {
+	if stats["libevent"] != "" && !l.isUnkai { // memcached reports the version of its event library
 		l.memcached, l.evictions = endpoint, parseStat(stats, "evictions")
 	}
 	if !l.isUnkai {

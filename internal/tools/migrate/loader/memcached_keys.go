@@ -62,7 +62,7 @@ func (m *MemcachedReader) listKeys() error {
 // crawlLRUs lists the keys of a memcached before 1.6.9. Its crawl misses the items that move in the LRUs, as they do
 // after a read. The listing is complete after a crawl in which none has moved, or if it has as many keys as the server.
 func (m *MemcachedReader) crawlLRUs(save func(listedKey) error) error {
-	seen := ledger.New()
+	seen := ledger.New() // A set of keys in bounded memory. Any CAS but 0 adds a key
 	defer seen.Close()
 	saveOnce := func(k listedKey) error {
 		before := seen.Len()

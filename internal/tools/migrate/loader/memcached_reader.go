@@ -107,7 +107,7 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 	if err := m.listKeys(); err != nil {
 		return m, err
 	}
-	line, err := m.sendCommand("mn")
+	line, err := m.sendCommand("mn") // The no-op of the meta protocol
 	if err != nil {
 		return m, err
 	}
@@ -272,6 +272,7 @@ func appendMetaCommand(out []byte, command string, key []byte, flags string) []b
 func (m *MemcachedReader) readWithMeta(keys []listedKey) error {
 	var requests, giveBack []byte
 	for _, k := range keys {
+		// Leave the item's place in the LRU alone, and return its TTL, flags, CAS unique and value.
 		requests = appendMetaCommand(requests, "mg", k.key, "u t f c v")
 	}
 	if err := m.send(requests); err != nil {
@@ -335,7 +336,7 @@ func (m *MemcachedReader) readMetaResponse(k listedKey) (cas string, hasWon bool
 			cas = w[1:]
 		case w == "X":
 			it.Stale = true
-		case w == "W", w == "Z":
+		case w == "W", w == "Z": // This request (W) or an earlier one (Z) has won the right to recache the item
 			it.Won, hasWon = true, w == "W"
 		}
 	}
@@ -400,7 +401,9 @@ func (m *MemcachedReader) RemoveDeleted(to *Loader, copies *ledger.Ledger) error
 	defer func() { m.Missing, m.onMissing = missing, nil }()
 	err := m.Rewind()
 	m.onMissing = func(k listedKey) {
-		if err != nil || m.clock.MayHaveExpired(1000*k.expiry) { // A client may have extended the copy's TTL
+		// A key that may simply have expired keeps its copy. A client may have extended the copy's TTL with a touch,
+		// which the CAS unique would not show.
+		if err != nil || m.clock.MayHaveExpired(1000*k.expiry) {
 			return
 		}
 		var entry ledger.Entry

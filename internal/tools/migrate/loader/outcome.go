@@ -50,6 +50,8 @@ func (l *Loader) report(o Outcome) {
 	case Equal:
 		l.counts.Existing++
 	case Different, Absent:
+		// An absent key is also not what the record expects, and stays as it is. It therefore counts like a different
+		// one, and Counts.Different is a part of Existing.
 		l.counts.Existing++
 		if l.cfg.Compares {
 			l.counts.Different++
@@ -112,6 +114,8 @@ func (l *Loader) HasSameExpiry(key []byte, stored, wanted int64) bool {
 func (l *Loader) isSameAs(req *request, read *kv.Result) bool {
 	op := &req.op
 	first := records.Record{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}
+	// The read has returned raw values, which include their index terms. Kept means that op.Value is raw too.
+	// Otherwise it is a plain value, and must be converted. op.Beside has the siblings that the request would write.
 	if !op.Kept {
 		first.SetPlainValue(op.Value)
 	}

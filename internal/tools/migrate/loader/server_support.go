@@ -23,7 +23,8 @@ func fitsOneRequest(r *records.Record) bool {
 // needsAllValues reports whether a record is written with its siblings and explicit index terms. memcached accepts
 // only one value. The Loader omits what the server cannot store, and reports that in Counts.
 //
-// The same request marks the number of an always-writable key as a restored total (kv.Op.Restored).
+// A plain number in an always-writable namespace needs this kind of write too, because no other marks the number as the
+// restored total of a counter (kv.Op.Restored).
 func (l *Loader) needsAllValues(r *records.Record) bool {
 	isPlainValue := len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value)
 	_, isNumber := command.ParseNumber(r.Value)

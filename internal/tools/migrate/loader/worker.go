@@ -125,7 +125,7 @@ func (w *worker) sendBatch(b *batch) error {
 	w.sent.Ops, w.sent.Results = w.sent.Ops[:0], w.sent.Results[:0]
 	for i := range b.items {
 		op := &b.items[i].op
-		if b.items[i].isComparing {
+		if b.items[i].isComparing { // Kept requests the raw values, with their index terms
 			w.sent.Ops = append(w.sent.Ops, kv.Op{Kind: kv.Get, Key: op.Key, Siblings: true, Kept: true})
 			continue
 		}
@@ -151,7 +151,8 @@ func (w *worker) sendBatch(b *batch) error {
 			continue
 		}
 		if w.mayBeTouched(req, res) {
-			req.keepsTouch, req.op.Expiry = true, req.op.ReadExpiry // See kv.Op.DetectTouch
+			// If Expiry equals ReadExpiry, the write keeps the key's current expiration time (kv.Op.DetectTouch).
+			req.keepsTouch, req.op.Expiry = true, req.op.ReadExpiry
 			keep = append(keep, *req)
 			continue
 		}
@@ -229,6 +230,7 @@ func (w *worker) countResult(req *request, res *kv.Result) error {
 	case res.Status == kv.OK, res.Status == kv.NotStored && req.inDoubt: // an earlier attempt may have stored it
 		lostSiblings := req.valueCount > 0 && res.Status == kv.OK && 1+len(res.Siblings) != req.valueCount
 		w.l.reportStored(req, &res.Item, lostSiblings)
+	// In a merge, Miss means that the key was deleted since the loss of data (kv.Op.UnlessDeleted).
 	case res.Status == kv.Miss && w.l.isMerge() && !w.l.clock.hasExpired(req.expiry):
 		w.l.cfg.OnDeleted(req.op.Key)
 	case res.Status == kv.Miss && w.l.isMerge():
@@ -248,6 +250,8 @@ func (w *worker) countResult(req *request, res *kv.Result) error {
 	return nil
 }
 
+// classifyFailedCondition returns the outcome of a failed add (NotStored) or compare-and-swap (Exists or Miss). A
+// failed add gets here only without Config.Compares, and Equal then means just that the key exists.
 func (w *worker) classifyFailedCondition(req *request, status kv.Status) OutcomeKind {
 	switch {
 	case status == kv.NotStored:

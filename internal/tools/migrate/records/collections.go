@@ -113,7 +113,7 @@ func appendCollection(b []byte, flags uint32, value []byte) (_ []byte, ok bool) 
 		out = append(out, ',')
 	}
 	out[len(out)-1] = brackets[1]
-	if len(out)-len(b) > maxContent-1<<20 {
+	if len(out)-len(b) > maxContent-1<<20 { // A Reader could reject the line, whose other fields get 1 MiB
 		return b, false
 	}
 	return out, true

@@ -25,7 +25,7 @@ var addCommands = map[uint32]string{
 // CommandEncoder encodes records as Redis commands, which 'redis-cli --pipe' reads. The commands of each key start
 // with DEL. The output of several encoders can be concatenated. The zero value is ready for use.
 type CommandEncoder struct {
-	selected rediskey.DatabaseSet // 0 before the first SELECT
+	selected rediskey.DatabaseSet // Has only bit N set for database N; 0 before the first SELECT
 }
 
 // Append appends the commands that store a record. loss names what Redis cannot hold of it, or is empty.

@@ -221,7 +221,9 @@ func parseLine(b []byte) (*Record, error) {
 		return nil, err
 	}
 	rec.CAS, rec.ReadExpiry = uint64(l.CAS), int64(l.CASExpires)
-	rec.HasReadExpiry = rec.CAS != 0 && (rec.ReadExpiry != 0 || rec.Expiry == 0) // Otherwise an edit has added a TTL
+	// An export omits "cas_expires" for a key that never expires. If such a line has "expires", an edit has added a
+	// TTL, and a conditional write compares only the CAS unique.
+	rec.HasReadExpiry = rec.CAS != 0 && (rec.ReadExpiry != 0 || rec.Expiry == 0)
 	for i := range l.Siblings {
 		it, err := l.Siblings[i].toItem()
 		if err != nil {

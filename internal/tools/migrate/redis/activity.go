@@ -45,6 +45,7 @@ func mayWrite(name string) bool {
 	if cmd := rediscmd.Lookup([]byte(command)); cmd != nil {
 		return strings.HasPrefix(command, "flush") || (cmd.Class == rediscmd.Keyed && cmd.Writes())
 	}
+	// A command that Unkai lacks counts as a write, unless it is a subcommand, or is for administration or pub/sub.
 	feature := rediscmd.FindMissingFeature(name)
 	return !hasSubcommand && feature != rediscmd.Administration && feature != rediscmd.PubSub
 }
@@ -53,6 +54,9 @@ func mayWrite(name string) bool {
 func (a Activity) IsKnown() bool { return a.changes != "" || a.hasCalls }
 
 // HasWritesSince reports whether the server may have changed a key since an earlier reading.
+//
+// The count of changes decides, unless it is missing or a save has reset it. The calls of write commands then decide.
+// If a server without call counts has saved, a write cannot be ruled out.
 func (a Activity) HasWritesSince(earlier Activity) bool {
 	hasWriteCalls := a.allCalls < earlier.allCalls || !maps.Equal(a.writeCalls, earlier.writeCalls)
 	if a.changes == "" || a.saves != earlier.saves {

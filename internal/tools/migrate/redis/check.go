@@ -68,7 +68,7 @@ type NeededFlag struct {
 	Reason string `json:"reason"`
 }
 
-// Assess reads the source's command statistics and a sample of its keys. It replaces the calls of Read.
+// Assess reads the source's command statistics and a sample of its keys. Call it instead of Read.
 func (r *Reader) Assess(ctx context.Context, defaultMaxValue, defaultMaxConns int) (*Assessment, error) {
 	a := &Assessment{
 		Run:          r.Run(),
@@ -118,6 +118,7 @@ func (info serverInfo) countCalls() map[string]int64 {
 			calls[name] = n
 		}
 	}
+	// Each Tracker sends trackerSignature, CLIENT TRACKING and SUBSCRIBE once. No application needs the first.
 	trackers := calls[trackerSignature]
 	for _, name := range []string{trackerSignature, "client|tracking", "subscribe"} {
 		calls[name] -= trackers

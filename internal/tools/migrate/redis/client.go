@@ -72,7 +72,7 @@ func (c *Client) start() error {
 			return err
 		}
 	}
-	_, err := c.conn.do("PEXPIRETIME", "unkai")
+	_, err := c.conn.do("PEXPIRETIME", "unkai") // Any key shows whether the server has the command
 	if isFatal(err) {
 		return err
 	}
