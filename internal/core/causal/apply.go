@@ -85,9 +85,11 @@ func (env Env) Apply(r Record, op *kv.Op, scratch []byte) (Outcome, []byte) {
 	out, scratch := itemEnv.Apply(b.target.item, op, scratch)
 	outcome := Outcome{Replaced: out.Replaced, Result: out.Result}
 	w := write{op: op, basis: b, item: out.Item}
+	// A result that has already expired is a removal, unless a restore stores siblings with it, which may outlive it.
 	if env.hasExpired(&out.Item) && len(op.Beside) == 0 {
 		w.item = kv.Item{}
 	}
+	// With RecordsDeletes, the delete of an absent key reports a miss, but still writes a tombstone.
 	recordsMiss := out.Changed && itemEnv.RecordsDeletes && op.Kind == kv.Delete && len(live) == 0
 	keepsValue := w.item.Exists() && out.KeepsValue(op)
 	switch {
@@ -99,13 +101,14 @@ func (env Env) Apply(r Record, op *kv.Op, scratch []byte) (Outcome, []byte) {
 		env.writeValue(&r, &w, &outcome.Result)
 		changed = true
 	case out.Changed || (len(live) > 1 && !command.IsReadOnly(op)):
+		// A touch that leaves its target unchanged can still change the expiration times of the other siblings.
 		changed = env.renewValues(&r, &w, live, itemEnv) || changed
 	}
 	if changed {
 		r.Seen = r.Seen.withDot(env.Dot, env.CompleteSince)
 	}
 	if changed && w.item.Exists() && len(r.Versions) > 1 {
-		outcome.Result.Item.CAS = r.CAS()
+		outcome.Result.Item.CAS = r.CAS() // The record's unique covers all of its values, not only the new one
 	}
 	outcome.Record, outcome.Changed = r, changed
 	return outcome, scratch
@@ -153,6 +156,8 @@ func (env *Env) writeValue(r *Record, w *write, res *kv.Result) {
 	}
 	kept = append(kept, v)
 	r.Versions = kept
+	// If v does not list the target as an ancestor, the target and its ancestors count as overwritten. The other
+	// siblings must then drop them from their lineages, or a late touch could bring them back (edit.go).
 	if w.keepsOthers && len(v.Lineage) == 0 {
 		r.reduceLineages(func(*Version) []Interval { return w.target.newest.family() })
 	}

@@ -47,6 +47,9 @@ func (env *Env) findBasis(op *kv.Op, before, live []sibling) (b basis) {
 		return b
 	}
 	b = basis{target: live[0], exists: true, lastWrittenAt: live[0].writtenAt}
+	// Every sibling carries the record's CAS unique, so a command with that unique is based on all of them. A client
+	// that has received only one sibling has a unique that is derived from it (SiblingCAS). The loop below looks for
+	// that sibling. If there is none, the unique is outdated, and the comparison with the winner finds a mismatch.
 	namesOne := isConditional(op) && op.CAS != b.target.item.CAS
 	b.keepsOthers = len(live) > 1 && (namesOne || isDerived(op))
 	if !namesOne || len(before) == 1 {
@@ -56,7 +59,7 @@ func (env *Env) findBasis(op *kv.Op, before, live []sibling) (b basis) {
 		isRead := SiblingCAS(before[i].item.CAS, i, len(before)) == op.CAS
 		if isRead && !env.hasExpired(&before[i].item) {
 			b.target = before[i]
-			b.target.item.CAS = op.CAS
+			b.target.item.CAS = op.CAS // Lets the command's comparison succeed
 		}
 	}
 	return b

@@ -82,7 +82,8 @@ func (c *Counter) digest() uint64 {
 // total returns the counter's value. It is negative if concurrent decrements have exceeded the value.
 func (c *Counter) total() int64 {
 	var sum saturatingSum
-	if c.Origin != restoredOrigin || c.Start != 0 { // A removal observes a restored total, as it would its increments
+	// A restored total stands for increments. Like them, it no longer counts once a removal has observed it.
+	if c.Origin != restoredOrigin || c.Start != 0 {
 		sum.add(c.Base)
 	}
 	for i := range c.Lanes {

@@ -17,6 +17,9 @@ import (
 //  4. No rule applies to a counter that has expired before the other started.
 //
 // The rules compare only stored times, so all nodes read the same.
+//
+// A remainder is a counter whose start was removed, which sets Counter.Start to 0. A counter's window is the time from
+// its start to its expiration.
 
 // counterGroup is the versions that add up to one sibling.
 type counterGroup struct {
@@ -96,7 +99,8 @@ func joinSameFirstValues(groups []counterGroup) []counterGroup {
 	for _, g := range groups {
 		if len(out) > 0 {
 			last := &out[len(out)-1]
-			isNewWindow := g.counter.Origin == 0 && last.precedes(&g) // A set has only one window
+			// Counters that continue the same set or restored total (Origin) share one window, so rule 4 skips them.
+			isNewWindow := g.counter.Origin == 0 && last.precedes(&g)
 			if last.counter.hasSameFirstValue(&g.counter) && !isNewWindow {
 				last.addGroup(&g)
 				continue
@@ -107,8 +111,8 @@ func joinSameFirstValues(groups []counterGroup) []counterGroup {
 	return out
 }
 
-// absorbRemainders applies rule 2, in place. The groups are sorted, so an absorbing group precedes the absorbed one.
-// The nearest has the highest first value.
+// absorbRemainders applies rule 2, in place. The groups are sorted by origin and first value, so the fresh starts
+// come before the remainder. It joins the nearest one, which has the highest first value.
 func absorbRemainders(groups []counterGroup) []counterGroup {
 	for i := len(groups) - 1; i > 0; i-- {
 		remainder := &groups[i]

@@ -71,6 +71,8 @@ func (env *Env) applyArithmetic(v *Version, r *Record, w *write, res *kv.Result)
 		}
 		c.Start = env.Dot
 	}
+	// If the counter is the record's only version, the write keeps all of its lanes and has nothing to remove. Only
+	// then may it combine the lanes that have ended.
 	if len(r.Versions) == 1 && r.Versions[0].Counter != nil {
 		c.Lanes = c.Lanes.compact(r.Seen.Watermark)
 	} else {

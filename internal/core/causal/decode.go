@@ -320,7 +320,8 @@ func (v *Version) isCanonical(seen *Context) bool {
 	return v.LegacyRemoval == nil || areCanonical(v.LegacyRemoval.Entries)
 }
 
-// isCanonical reports whether a counter is valid in a record with the given context.
+// isCanonical reports whether a counter is valid in a record with the given context. isExpired means that its version
+// is a tombstone, because only the tombstone of an expiration keeps a counter.
 func (c *Counter) isCanonical(isExpired bool, seen *Context) bool {
 	for n := range c.Lanes {
 		l, previous := &c.Lanes[n], &c.Lanes[max(n-1, 0)]

@@ -61,6 +61,7 @@ func (env *Env) addToLineage(lineage []Interval, seen *Context) []Interval {
 }
 
 // dropRemovedAncestors removes the values that one side of a merge has removed from the lineages of the result.
+// If that side has a copy of the version, they are the ancestors that the copy no longer lists.
 func (r *Record) dropRemovedAncestors(side *Record) {
 	r.reduceLineages(func(v *Version) []Interval {
 		isCopy := func(o Version) bool { return compareVersions(&o, v) == 0 }

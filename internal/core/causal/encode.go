@@ -300,7 +300,7 @@ func (v *Version) stampFlags() byte {
 		wire.FlagIf(v.LegacyRemoval != nil, versionRemoval)
 }
 
-// appendStamp appends the version's attempt, clock and removal, each only if it is set.
+// appendStamp appends the version's attempt, clock and legacy removal, each only if it is set.
 func (v *Version) appendStamp(dst []byte) []byte {
 	if v.Attempt != 0 {
 		dst = wire.AppendU64(dst, uint64(v.Attempt))

@@ -42,6 +42,8 @@ func (l LateWrites) IsZero() bool { return l.Seats == 0 && l.AnySeatFrom == 0 }
 func (l LateWrites) includesVersion(v *Version) bool {
 	isAfter := func(millis int64) bool { return v.writtenAt() > register.ClockCounter(millis) }
 	if seat := v.ValueDot.Seat(); l.Seats.Has(seat) {
+		// A value that an earlier flush has removed is never late. A write must therefore have the epoch of the last
+		// flush that its node confirmed. It must also follow the flushes since, by its epoch or by its time.
 		bound := l.Bounds.Find(seat)
 		followsEarlierFlushes := v.Epoch >= bound.Epoch && (v.Epoch >= bound.MissedEpoch || isAfter(bound.After))
 		return followsEarlierFlushes && isAfter(l.After)

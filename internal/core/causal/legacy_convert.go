@@ -12,7 +12,10 @@ import "slices"
 func (v *Version) isLegacy() bool { return v.Legacy != nil || v.LegacyRemoval != nil }
 
 // convertCounter returns the counter that has the value of old. Each entry becomes a lane. valueDot stands in for the
-// start if old does not name it.
+// start if the origin of old is a hash instead of a dot.
+//
+// An entry of startSeat is no increment. It holds the start time of a counter that has started on an absent key. Such a
+// counter gets the origin 0, like one that has started at 0.
 func convertCounter(old *LegacyCounter, valueDot Dot) *Counter {
 	c := &Counter{Origin: old.Origin, Base: old.Base, Start: valueDot, StartedAt: old.startedAt()}
 	if old.Origin&hashBit == 0 {

@@ -3,10 +3,12 @@ package causal
 import "slices"
 
 // Release 0.7.0 added up counters with different first values, which could count an increment twice. This file keeps
-// the values of the records that it wrote. It applies only to counters without a mark (legacy_start.go).
+// the values of the records that it wrote. It skips the counters that release 0.8.0 has started, which have a mark in
+// their start entry (legacy_start.go).
 
 // family identifies the counters that have started on the same absent key, whatever their first values.
-// Any other counter is alone in its family.
+// Any other counter is alone in its family. The origin of the former is a hash plus Base times baseStride, so family
+// subtracts that product.
 func (c *LegacyCounter) family() Dot {
 	if c.Origin&hashBit == 0 {
 		return c.Origin

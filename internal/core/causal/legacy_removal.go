@@ -9,9 +9,12 @@ import (
 
 // This file reads the increments of a legacy counter (legacy_convert.go) that are concurrent with its delete or flush.
 
-// LegacyRemoval describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
-// and then the next number. If a partitioned node has continued such a counter, the increments that the
-// removal lacks add up with that number.
+// LegacyRemoval describes the counters that deletes and flushes have removed from a key. It is stored in the key's
+// tombstone, and passes to a new counter that replaces that tombstone.
+//
+// A partitioned node may have continued a removed counter. The increments that the removal lacks then add up with the
+// new counter. For example, a client deletes a counter at 60 and starts it again at 0, while that node raises it to 67.
+// The removal holds the increments up to 60, so the key reads as 7.
 type LegacyRemoval struct {
 	// Until is a ballot counter. Once the watermark reaches it, the replicas have all of those increments, and
 	// the removal is no longer needed.
@@ -20,7 +23,7 @@ type LegacyRemoval struct {
 	Entries []LegacyEntry // Of all origins
 }
 
-// maxRemovedOrigins bounds the size of a Removal. A key that is removed more often before the watermark advances
+// maxRemovedOrigins bounds the size of a LegacyRemoval. A key that is removed more often before the watermark advances
 // drops its earlier counters. Their late increments become siblings instead of adding up.
 const maxRemovedOrigins = 64
 
@@ -67,9 +70,12 @@ func (m *LegacyRemoval) subtractFrom(c *LegacyCounter) (rest []LegacyEntry) {
 // canAbsorb reports whether the counter c of s may take over the concurrent increments of a removed one. It must not
 // if the client may have reloaded c from a total that includes them. A first value counts as a fresh start if it is
 // 0, 1 or the old first value, and the old counter has only moved away from it.
+//
+// Release 0.8.0 introduced this check, and marks the counters that it starts (legacy_start.go). A counter without a
+// mark always takes the increments, so that its record keeps the value that it had in earlier releases.
 func (s *sibling) canAbsorb(c, old *LegacyCounter) bool {
 	if !c.isMarked() {
-		return true // The record keeps the value that it had in earlier releases
+		return true
 	}
 	hasRisen, hasFallen := directions(slices.Concat(s.removal.Entries, old.Entries, s.removal.subtractFrom(old)))
 	isUsualStart := c.Base <= 1 || c.Base == old.Base

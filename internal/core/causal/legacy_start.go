@@ -27,8 +27,8 @@ func withBase(zeroOrigin Dot, base int64) Dot {
 // this seat, so the earliest start is the first entry.
 const startSeat kv.Seat = 0
 
-// A mark is the difference between Last and First in an entry of startSeat. It tells what the origin derives from.
-// Releases before 0.8.0 write none, and keep those that they read.
+// A mark is the difference between Last and First in an entry of startSeat. It records whether the origin derives from
+// the key's last delete or from its last flush. Releases before 0.8.0 write none, and keep those that they read.
 const markAfterDelete = 2 // The mark 1 means a flush
 
 // startedAt returns the counter's earliest start time, or 0 if it has none.
@@ -39,7 +39,8 @@ func (c *LegacyCounter) startedAt() uint64 {
 	return c.Entries[0].First
 }
 
-// isMarked reports whether one of the counter's starts has the mark.
+// isMarked reports whether one of the counter's starts has a mark, and so was written by release 0.8.0. A record
+// without marks is read by the rules of the earlier releases, so that it keeps its value.
 func (c *LegacyCounter) isMarked() bool {
 	for _, e := range c.Entries {
 		if e.Seat != startSeat {
@@ -61,7 +62,7 @@ func (f Flush) counterOf(v *Version) *LegacyCounter {
 		return c
 	}
 	if start := c.Entries[0]; start.Last-start.First == markAfterDelete {
-		return c
+		return c // Its origin does not depend on the flush
 	}
 	return &LegacyCounter{Origin: withBase(f.zeroOrigin(), c.Base), Base: c.Base, Entries: c.Entries}
 }

@@ -96,7 +96,7 @@ func mergeCopies(a, b *Record, v, w *Version) *Version {
 		return v
 	}
 	c := *v.Counter
-	c.Start = min(c.Start, w.Counter.Start)
+	c.Start = min(c.Start, w.Counter.Start) // A removed start is 0, so it stays removed
 	c.StartedAt = min(c.StartedAt, w.Counter.StartedAt)
 	// The removal of a lane may have left the context, and the other copy may be older than that.
 	isRemoved := func(l Lane) bool { return a.hasRemovedLane(l) || b.hasRemovedLane(l) }
@@ -117,6 +117,9 @@ func compareVersions(v, w *Version) int {
 
 // isNewVersion reports whether r should adopt v, which it does not hold. hasCounters means that the merged record may
 // use the rules of a Counter. Between legacy records, the merge must equal that of earlier releases.
+//
+// If r has seen the value of v but not v itself, v is a renewal, such as a touch. r adopts it only if it still has that
+// value, or an edit or a counter that continues it.
 func (r *Record) isNewVersion(v *Version, hasCounters bool) bool {
 	switch {
 	case r.Seen.Has(v.Dot):

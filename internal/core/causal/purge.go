@@ -62,6 +62,8 @@ func (r Record) Purge(w kv.Watermark, flush Flush) (Record, bool) {
 	}
 	// If no live value remains, flushed values become tombstones. That frees their space before w covers them.
 	shouldStrip := func(v *Version) bool { return !hasLive && !v.Tombstone }
+	// The sweeper visits a record while its removals or lanes await a watermark (NeedsSweep). If w ends that wait, the
+	// record must be stored again, even if it keeps all of its versions.
 	endsWait := hasCounters && r.AwaitedCounter() != 0 && out.AwaitedCounter() == 0
 	changed = changed || purgeable > 0 || endsWait
 	for i := range r.Versions {

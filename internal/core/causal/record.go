@@ -149,7 +149,8 @@ func (r *Record) Digest() uint64 {
 	return h | hashBit
 }
 
-// MayRenew reports whether op may create a new version of an existing value (renewal.go).
+// MayRenew reports whether op may create a new version of an existing value (renewal.go). Any operation may do so if
+// the record has several versions or an expired one, because Env.Apply first replaces superseded and expired versions.
 func (r *Record) MayRenew(op *kv.Op, now int64) bool {
 	keepsValue := op.Kind == kv.Get || op.Kind == kv.Touch || op.Invalidate
 	return keepsValue || len(r.Versions) > 1 || r.HasExpiredVersion(Flush{}, now)

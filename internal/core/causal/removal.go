@@ -200,7 +200,9 @@ func (r Record) withoutFlushed(flush Flush, replaced []Version, until Dot) Recor
 		for _, l := range c.Lanes {
 			removals = append(removals, removalOf(l, until))
 		}
-		if len(c.Lanes) == 0 { // An empty removal keeps the record, whose context shows that the start was removed
+		// A number without increments gets an empty removal. It keeps Purge from dropping the record, whose context
+		// shows that the start was removed.
+		if len(c.Lanes) == 0 {
 			n := v.ValueDot.Counter()
 			removals = append(removals, Removal{v.ValueDot.Seat(), n, Prefix{Last: n}, until})
 		}

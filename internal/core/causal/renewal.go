@@ -9,8 +9,9 @@ import (
 // A touch, an invalidation or an expiration creates a new version of the same value: it has a new Dot and the old
 // ValueDot. Tombstones and flushed values are not renewed, because another node may still touch their values.
 
-// mapValues lets replace substitute one version for those of each live value. It passes the value, and the position
-// of its sibling in live.
+// mapValues calls replace for each live value. If replace returns true, its version takes the place of all versions of
+// that value. replace gets those versions both combined (value) and as a record (of). live[i] is the sibling to which
+// the value belongs, and which includes other values too if it is a sum of counters.
 func (env *Env) mapValues(
 	versions []Version, live []sibling, replace func(value *sibling, of *Record, i int) (Version, bool),
 ) []Version {
@@ -88,7 +89,8 @@ func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 	})
 }
 
-// expiredVersion returns the tombstone of a single value with the first version first.
+// expiredVersion returns the tombstone of a single value that has expired. first is the value's oldest version. The
+// tombstone keeps the lineage and the counter, because a concurrent touch can still extend the value.
 func (env *Env) expiredVersion(value *sibling, first *Version, expiry int64) Version {
 	tombstone := first.asTombstone()
 	tombstone.Dot = env.Dot
