@@ -120,7 +120,7 @@ func (c *collection) findEach(members [][]byte) []int {
 	for _, member := range members {
 		found[string(member)] = -1
 	}
-	for i := range c.Len() {
+	for i := range c.Len() { // A member that was not requested reads as 0, and is skipped
 		if member := c.Member(i); found[string(member)] < 0 {
 			found[string(member)] = i
 		}
@@ -193,7 +193,7 @@ func (c *collection) countScores(n int) int {
 // listEach returns one element for each requested member. describe gets the position -1 for a missing one.
 func (c *collection) listEach(members [][]byte, describe func(position int) resp.Value) resp.Value {
 	if !c.key.reserveElems(len(members), c.countScores(len(members))) {
-		return resp.Null
+		return resp.Null // The caller's Memory has refused, so the caller discards this reply
 	}
 	elems := make([]resp.Value, len(members))
 	for i, position := range c.findEach(members) {
@@ -260,6 +260,7 @@ func (e *Env) pickRandom(n int, count int64) (positions []int) {
 	if count == 1 && n > 0 {
 		return []int{e.nextRandom(n)}
 	}
+	// Selection sampling: with count picks left for n-i positions, the next one has the probability count/(n-i).
 	for i := 0; i < n && count > 0; i++ {
 		if int64(e.nextRandom(n-i)) < count {
 			positions = append(positions, i)

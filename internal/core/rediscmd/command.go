@@ -176,7 +176,8 @@ func NewMetadataRead(key []byte) kv.Op {
 // ReplyOptions are the optional inputs of Command.Reply.
 type ReplyOptions struct {
 	Memory Memory
-	// Decoded is the item's value. It requires ParsesValue.
+	// Decoded is the item's value, if the caller has it in a cache. The result may then omit the value. Only a command
+	// for which ParsesValue holds can use it.
 	Decoded *rediskey.Collection
 	// Listing receives the elements of a long reply, which then has none of its own.
 	Listing *Listing

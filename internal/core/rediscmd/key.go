@@ -24,7 +24,8 @@ type Env struct {
 }
 
 // Time is a reading of the cluster time, in milliseconds. Now decides whether a time has passed. A TTL counts from
-// Now + TTLLead.
+// Now + TTLLead. TTLLead is 0 unless the system clock of a single node has jumped ahead. That node adopts the jump when
+// it restarts, which must not shorten the TTLs that were set since.
 type Time struct{ Now, TTLLead int64 }
 
 func (e *Env) time() Time { return Time{e.Now, e.TTLLead} }
@@ -122,6 +123,7 @@ func delToOp(op *kv.Op, _ [][]byte, _ func() Time) bool {
 
 func replyCount(res *kv.Result, _ [][]byte) resp.Value { return resp.Bool(res.Status == kv.OK) }
 
+// runExists counts a key as often as the request names it. All keys of the request are equal.
 func runExists(k *Key, args [][]byte) resp.Value {
 	if !k.Exists {
 		return resp.Int(0)

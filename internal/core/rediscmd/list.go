@@ -14,7 +14,8 @@ import (
 // collection. The methods splice and store write the list, and delete the key if no member is left. They return the
 // given reply, or an error if they refuse the write.
 
-// runPush returns LPUSH for the direction forward, and RPUSH for backward.
+// runPush returns LPUSH for the direction forward, and RPUSH for backward. LPUSH puts each argument before the previous
+// one, so it encodes them in reverse. takeEnd(0, dir) is the empty span at the end that receives them.
 func runPush(dir direction) RunFunc {
 	return requireType(listType, func(c *collection, args [][]byte) resp.Value {
 		pushed := span{2, len(args)}
@@ -60,7 +61,7 @@ func runPop(dir direction) RunFunc {
 
 func runLIndex(c *collection, args [][]byte) resp.Value {
 	index, ok := ParseInt(args[2])
-	if !ok && c.key.Exists {
+	if !ok && c.key.Exists { // For an absent key, Redis returns null before it parses the index
 		return NotInteger
 	}
 	return firstOrNull(c.listSpan(c.resolveRanks(index, index), forward, false /* withDetails */))
@@ -186,7 +187,7 @@ func runLPos(k *Key, args [][]byte) resp.Value {
 	return k.withCollection(listType, func(c *collection) resp.Value {
 		positions := search.find(c, args[2])
 		if !k.reserveElems(len(positions), 0) {
-			return resp.Null
+			return resp.Null // The caller's Memory has refused, so the caller discards this reply
 		}
 		reply := resp.Array(make([]resp.Value, len(positions))...)
 		for i, position := range positions {

@@ -37,6 +37,7 @@ const offsetBytes = 4
 func (c *collection) listElems(n, scores int, at func(i int) resp.Value) []resp.Value {
 	k := c.key
 	if c.isWholeReply && k.listing != nil && n > freeElems {
+		// The Listing keeps the collection's offsets in memory. They need no reservation if the caller supplied them.
 		if k.decoded != nil || k.Memory == nil || k.Memory.Reserve(offsetBytes*c.Len()) {
 			*k.listing = Listing{Len: n, At: at}
 		}

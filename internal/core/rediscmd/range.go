@@ -101,7 +101,7 @@ type rangeQuery struct {
 }
 
 func (q *rangeQuery) parse(options [][]byte) (failure resp.Value) {
-	isZRange := q.kind == byRank && q.dir == forward
+	isZRange := q.kind == byRank && q.dir == forward // The names of the older variants set the kind or the direction
 	for ; len(options) > 0; options = options[1:] {
 		switch name := Keyword(options[0]); {
 		case name == "withscores":

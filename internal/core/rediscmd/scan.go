@@ -78,7 +78,7 @@ func scanElements(elems []resp.Value, width int, onlyNames string, args [][]byte
 		}
 		if matcher.Matches(scan.Pattern, entry[0].Bytes) {
 			for _, elem := range entry {
-				matches = append(matches, resp.Bulk(elem.Bytes))
+				matches = append(matches, resp.Bulk(elem.Bytes)) // A scan returns scores as strings, even in RESP3
 			}
 		}
 	}

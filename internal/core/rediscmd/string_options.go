@@ -174,6 +174,7 @@ func setExToOp(unit timeUnit) opFunc {
 	}
 }
 
+// runSetNX is SETNX, and MSETNX on one key. That request can repeat the key, and the last value then wins, as in MSET.
 func runSetNX(k *Key, args [][]byte) resp.Value {
 	if k.Exists {
 		return resp.Int(0)

@@ -24,7 +24,7 @@ func runGet(k *Key, _ [][]byte) resp.Value {
 	return resp.Bulk(k.Value)
 }
 
-// replyValue returns the reply to a GET or GETEX that has run as an kv.Op.
+// replyValue returns the reply to a GET or GETEX that has run as a kv.Op.
 func replyValue(res *kv.Result, _ [][]byte) resp.Value {
 	switch {
 	case res.Status != kv.OK:
@@ -114,7 +114,7 @@ func runSetRange(k *Key, args [][]byte) resp.Value {
 	case offset < 0:
 		return resp.Error("ERR offset is out of range")
 	case !k.isString(), len(patch) == 0:
-		return runStrLen(k, args)
+		return runStrLen(k, args) // The error for a wrong type, or the unchanged length
 	case offset > int64(k.MaxValueLen-len(patch)):
 		return TooLarge
 	}

@@ -149,7 +149,7 @@ func (c *Collection) Slice(start, end int) []byte {
 // Member returns the member at a position.
 func (c *Collection) Member(i int) []byte {
 	encoded := c.value[c.offsets[i]:]
-	if end := 1 + int(encoded[0]); end <= 0x80 {
+	if end := 1 + int(encoded[0]); end <= 0x80 { // The length takes one byte
 		return encoded[1:end:end]
 	}
 	member, _, _ := cutString(encoded) // DecodeCollection has checked it

@@ -8,7 +8,8 @@ const (
 	maxKeptBytes = 16 << 10
 )
 
-// discardedRequest keeps the short arguments of a request that the parser discards as it arrives.
+// discardedRequest keeps the short arguments of a request that the parser discards as it arrives. The server
+// needs the command's name and keys, because a SET whose value is too large still removes the old value from a cache.
 type discardedRequest struct {
 	args      [][]byte // Each ends with CRLF, or is nil if it was too long
 	keptBytes int

@@ -65,6 +65,8 @@ type Parser struct {
 //
 // A request with too many arguments gets its error at its header. The rest of it counts as an empty request.
 func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err error) {
+	// parseArgs collects the arguments itself if the request starts in this call and has few of them. Otherwise it only
+	// checks them, and listArgs collects them once the request is complete.
 	collect := false
 	if p.argsLeft == 0 {
 		if len(input) == 0 {
@@ -96,6 +98,7 @@ func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err erro
 	if p.rejected == nil {
 		return all, n, nil
 	}
+	// The request is rejected. The caller drops its bytes as they arrive, and gets the reason when the request ends.
 	isReported := errors.Is(p.rejected, errReported)
 	if !isReported {
 		p.discarded.consume(input[:n])
