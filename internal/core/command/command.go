@@ -166,7 +166,8 @@ func restoreTerms(it *kv.Item, op *kv.Op, res *kv.Result, raw, explicit, scratch
 	return scratch
 }
 
-// IsBlindWrite reports whether op's outcome is independent of the existing record.
+// IsBlindWrite reports whether op's outcome is independent of the existing record. A plain set in a group is not,
+// because the record also holds the group's other keys.
 func IsBlindWrite(op *kv.Op) bool { return IsPlainSet(op) && !op.UsesGroup() }
 
 // IsPlainSet reports whether op replaces its key's item, whatever that is.
@@ -196,7 +197,7 @@ func NeedsValue(op *kv.Op) bool {
 
 // KeepsValue reports whether op, which had this effect and left an item, left its value unchanged.
 func (e Effect) KeepsValue(op *kv.Op) bool {
-	// It can change a value without replacing the item.
+	// An increment or decrement changes the value without replacing the item, unless the number gets longer.
 	isArithmetic := op.Kind == kv.Increment || op.Kind == kv.Decrement
 	return !e.Changed || (!e.Replaced && !isArithmetic)
 }
@@ -361,6 +362,7 @@ func (env Env) applyArithmetic(
 	if op.Retouch {
 		it.Expiry = op.Expiry
 	}
+	// As in memcached, a number that fits is updated in place, and a longer one becomes a new item.
 	grown := len(*scratch)-start > len(it.Value)
 	if grown {
 		it.Stale, it.Won = false, false

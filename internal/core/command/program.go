@@ -23,7 +23,7 @@ type Interpreter interface {
 	MayRunLong(op *kv.Op) bool
 }
 
-// ApplyProgram is ApplyInPlace for an kv.Program. in may be nil.
+// ApplyProgram is ApplyInPlace for a kv.Program. If in is nil, the status is kv.CannotRun.
 func (env Env) ApplyProgram(
 	in Interpreter, it *kv.Item, op *kv.Op, res *kv.Result, scratch []byte,
 ) (Effect, []byte) {

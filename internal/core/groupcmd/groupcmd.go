@@ -260,7 +260,7 @@ func (a *application) applyToWhole(op *kv.Op, res *kv.Result) (err error) {
 	if err != nil {
 		return err
 	}
-	a.recordDelete() // The new value does not show a delete of an absent key
+	a.recordDelete() // Even if no member is missing, the client may have deleted a key that was already absent
 	a.storeGroup()
 	return nil
 }

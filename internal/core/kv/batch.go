@@ -108,8 +108,8 @@ func (b *Batch) ParkedBytes() (n int) {
 	return n
 }
 
-// Reject fails the pending operations with err, as not applied. A held write keeps its result,
-// because it has already run.
+// Reject fails the pending operations with err, as not applied. A parked operation that has already run keeps its
+// result. One that has yet to run is parked with the status Failed.
 func (b *Batch) Reject(err error) {
 	for i := 0; len(b.Results) < len(b.Ops); i++ {
 		res := Result{Status: Failed, Err: err}

@@ -91,8 +91,8 @@ type Op struct {
 	// Changes to the item.
 
 	// Retouch applies Expiry during a Get (gat, mg T), an Increment or Decrement (ma T), or an
-	// invalidating Delete (md I T). A Get with Flags other than 0 skips an item with those flags.
-	// The flags of a Redis hash also skip lists, sets and sorted sets.
+	// invalidating Delete (md I T). Redis's GETEX must change only strings. It sets Flags to rediskey.HashFlags, and
+	// such a Get keeps the expiration time of a hash, list, set or sorted set.
 	Retouch bool
 
 	// Invalidate makes a Delete mark the item stale instead of removing it (md I). It also makes a
@@ -160,7 +160,9 @@ type Op struct {
 	// Background marks an operation that a node started itself, such as an eviction. It is not
 	// counted as client traffic. Either all operations of a batch have it, or none.
 	Background bool
-	// NoRedirect lets another replica run the round that a read needs, because the key's coordinator has not.
+	// NoRedirect lets any replica run the round that a read needs, instead of redirecting the read to the key's
+	// coordinator. The router sets it if the coordinator has not served the read, or if the batch also has writes,
+	// which would overtake a redirected read.
 	NoRedirect bool
 
 	// Member is the caller's key, if that key is stored in a group. The router sets it, and replaces Key

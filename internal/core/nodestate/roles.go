@@ -24,7 +24,7 @@ func (v *View) Coordinator(
 	top *topology.View, home topology.Home, route *topology.Route, tried []kv.NodeID,
 ) kv.NodeID {
 	var best kv.NodeID
-	bestState, isBestAtHome := Down, true
+	bestState, isBestAtHome := Down, true // A node that is down cannot beat this, even at home
 	for _, id := range route.CurrentReplicas() {
 		state := v.State(id).asCoordinator()
 		if state > bestState || slices.Contains(tried, id) {

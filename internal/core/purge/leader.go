@@ -36,6 +36,9 @@ func (l *Leader) NeedsPromises(placement kv.Epoch) bool {
 
 // OnPromised starts a watermark round. The requests for its promises must have been sent after NeedsPromises
 // returned true. OnPromised returns the watermark that the replicas may store now, or zero.
+//
+// A watermark needs two rounds, and the promises of each round confirm the comparison of the one before. The promises
+// of round 3 therefore release the watermark of round 1.
 func (l *Leader) OnPromised(next Round) (store kv.Watermark) {
 	last := *l
 	*l = Leader{round: next}

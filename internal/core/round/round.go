@@ -128,7 +128,8 @@ func (r *Round) MayTakeEffect() bool { return r.IsInDoubt() || r.isProposing() }
 
 // isProposing reports whether the action sends accept requests or awaits further responses. Offer requires
 // that the replica has no value. AcceptAlone requires that the sole replica still holds the base.
-// CompleteAccept sends the current accept to more replicas.
+// CompleteAccept sends the current accept to more replicas. An Await can also follow a prepare, but only in doubt, so
+// MayTakeEffect holds in either case.
 func (r *Round) isProposing() bool {
 	switch r.action {
 	case Offer, Accept, CompleteAccept, AcceptAlone:

@@ -404,6 +404,7 @@ func (d *Detector) ReportFor(now Millis, to kv.NodeID) Report {
 	for _, p := range d.peers {
 		switch {
 		case p.id == to && !d.isCutOff:
+			// The peer may have restarted since the last step. The verdict on its old process then does not apply.
 			if (Version{BootID: p.bootID}).matches(d.describe(to).BootID) {
 				r.Receiver = p.measuredVerdict()
 			}

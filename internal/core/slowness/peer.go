@@ -75,7 +75,8 @@ func newPeerState(now Millis, id kv.NodeID, bootID uint64) peerState {
 
 // observe applies the state of the connection, and the passing of time.
 func (p *peerState) observe(now, elapsed Millis, conn Peer) {
-	// After a partition between zones, each side would otherwise accuse the other's healthy nodes.
+	// A peer that disconnects with a score above 0 counts as late, and is slow if it returns soon. That applies only
+	// within a zone. After a partition between zones, each side would otherwise accuse the other's healthy nodes.
 	if p.isUp && conn.BootID == 0 && conn.SameZone && p.gauge.score > 0 {
 		p.lateBootID = p.bootID
 	}

@@ -38,7 +38,7 @@ func (b *checkBudget) refill(elapsed Millis, isStarved bool) {
 	if isStarved {
 		rate = starvedCheckRate
 	}
-	b.spent = max(b.spent-rate*elapsed, (checkRate-rate)*1000)
+	b.spent = max(b.spent-rate*elapsed, (checkRate-rate)*1000) // At most rate health checks are left for a burst
 }
 
 // take returns how many of the wanted health checks may be sent.

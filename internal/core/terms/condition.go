@@ -49,8 +49,10 @@ func ParseConditions(texts []string) ([]Condition, error) {
 		}
 		out[at].intersectWith(&c)
 	}
+	// An inequality whose bounds are all numbers still has two ranges, one of numbers and one of strings. It keeps the
+	// first, so that it compares numerically. Any other inequality has only a range of strings.
 	for i := range out {
-		if c := &out[i]; !c.isEquality { // compare numerically if all bounds are numbers
+		if c := &out[i]; !c.isEquality {
 			c.ranges = c.ranges[:1]
 		}
 	}
