@@ -120,6 +120,8 @@ func (c *Client) CompareAndSwap(ctx context.Context, item Item) error {
 		return errors.New("invalid CAS 0: pass an item that Get returned, or create the key with Add")
 	}
 	op := kv.Op{Kind: kv.Set, Compare: true, CAS: item.CAS, ReadExpiry: item.readExpiry}
+	// A Touch does not change the CAS unique. If the caller has left the expiration time as it was read, DetectTouch
+	// makes the key keep its current one.
 	op.DetectTouch = item.TTL == 0 && encodeTime(item.Expires) == item.readExpiry
 	_, err := c.storeItem(ctx, &item, op)
 	return err
@@ -131,7 +133,8 @@ func (c *Client) storeItem(ctx context.Context, item *Item, op kv.Op) (kv.Item, 
 	if err != nil {
 		return kv.Item{}, err
 	}
-	// Every node rejects a value of this length too, and a cache then removes the old one.
+	// A value that no node can accept is cut to one byte over the limit, so the node still rejects it. It is sent
+	// anyway, because a cache namespace removes the key's old value when it rejects a Set.
 	op.Value = item.Value[:min(len(item.Value), kv.MaxValueLen+1)]
 	op.Flags = item.Flags
 	op.Expiry = expiry

@@ -41,6 +41,8 @@ func (c *Client) addSiblings(ctx context.Context, item Item) (Item, error) {
 	if len(all) < 2 {
 		return item, nil
 	}
+	// The first read returned one sibling, with a CAS unique that identifies only that one. Compute that unique for
+	// each sibling, to find the item among them.
 	for i := range all {
 		all[i].CAS = causal.SiblingCAS(all[i].CAS, i, len(all))
 	}

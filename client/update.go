@@ -46,6 +46,8 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 			return Item{}, err
 		}
 		item.Key = key
+		// A Touch does not change the CAS unique, so the comparison alone would miss it. With DetectTouch, the write
+		// keeps the time that a Touch has set, or fails with ErrConflict if modify has changed Expires too.
 		removesExpiry := item.Expires.IsZero() && op.ReadExpiry != 0
 		replacesExpiry := item.TTL != 0 || removesExpiry
 		op.DetectTouch = op.Compare && !replacesExpiry

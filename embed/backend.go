@@ -50,7 +50,8 @@ func (b *backend) Do(ctx context.Context, batch *kv.Batch) {
 	readOnly := true
 	for i := range batch.Ops {
 		op := &batch.Ops[i]
-		if len(op.Value) > b.maxValue { // A Client sends each write in its own batch
+		if len(op.Value) > b.maxValue { // A Client sends each write in its own batch, so no other operation fails
+			// As in memcached, a cache drops the old value, so that readers miss instead of getting an outdated one.
 			if command.IsPlainSet(op) && b.node.IsEvictable(op.Key) {
 				b.Do(ctx, &kv.Batch{Ops: []kv.Op{command.RemoveOldValue(op.Key)}})
 			}
@@ -66,8 +67,8 @@ func (b *backend) Do(ctx context.Context, batch *kv.Batch) {
 		failBatch(batch, kv.Failed, b.stopReason())
 		return
 	}
-	// The node cannot abandon a batch, so cancellation needs a second goroutine. That would cost
-	// more than a local read itself.
+	// The node cannot abandon a batch, so Do can return when ctx ends only if a second goroutine runs the batch. Do
+	// omits that goroutine if ctx cannot end, and for a local read, which costs less than the goroutine would.
 	if ctx.Done() == nil || (readOnly && b.isStandalone()) {
 		b.runAndUnlock(batch)
 		return

@@ -138,6 +138,8 @@ func (e optionError) Unwrap() error { return e.cause }
 
 func (e optionError) Error() string {
 	text := e.cause.Error()
+	// A setting.Error starts with its flag's name without the dashes, as in "weight: ...". Add them, so that
+	// optionNames matches that name too.
 	for _, invalid := range setting.Find(e.cause) {
 		text = strings.Replace(text, invalid.Error(), strings.TrimSpace(optionNames.Replace(" --"+invalid.Error())), 1)
 	}

@@ -75,7 +75,8 @@ func NewCluster(t testing.TB, size int) []*embed.Node {
 	return nodes
 }
 
-// checkStable returns nil if the node at addr reports that size nodes hold data and none is migrating.
+// checkStable returns nil if the node at addr reports that size nodes hold data and no bucket is migrating. All keys
+// must also be available, and tolerate the failure of a minority of their replicas.
 func checkStable(ctx context.Context, addr string, size int) error {
 	list, _, err := adminclient.Client{Address: addr}.Nodes(ctx)
 	if err != nil {
