@@ -29,7 +29,9 @@ const DefaultSize = 512 << 20
 // reclaimInterval is the time between two calls of the function that OnShortage sets.
 const reclaimInterval = 100 * time.Millisecond
 
-// Class is a kind of consumer. A consumer may wait for the work of a lower class, so each has its own overdraft.
+// Class is a kind of consumer. Each class has its own queue and debtor, because a consumer may wait for the work of a
+// class that is listed before its own. With only one debtor, a Client could hold the overdraft while it waits for
+// Forwarded work that needs memory too.
 type Class int
 
 // The classes.
@@ -100,7 +102,8 @@ func (a *Account) LongestWait() (longest time.Duration) {
 	return longest
 }
 
-// OnShortage sets a function that runs repeatedly while consumers wait.
+// OnShortage sets a function that runs repeatedly while consumers wait, and tries to free memory. The server's
+// function closes stalled connections.
 func (a *Account) OnShortage(reclaim func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -11,7 +11,7 @@ type Consumer struct {
 	class   Class
 	done    <-chan struct{}
 	balance atomic.Int64
-	taken   int64 // By Acquire, since Rest
+	taken   int64 // Bytes requested from Acquire with a timeout since Rest, even if released; sets the headroom
 }
 
 // NewConsumer returns an empty consumer. Closing done, which may be nil, ends its waits.
@@ -81,7 +81,8 @@ func (c *Consumer) TryAcquire(n int) bool {
 // TakeSpare acquires n bytes that would only save work, if that leaves half of the account free.
 func (c *Consumer) TakeSpare(n int) bool { return c.takeIfLeft(int64(n), c.account.size/2) }
 
-// TryOverdraw acquires n bytes for work that has started and cannot wait.
+// TryOverdraw acquires n bytes for work that has started and cannot wait. It fails only if the consumer alone would
+// exceed the account, or if all consumers together would hold more than twice its size.
 func (c *Consumer) TryOverdraw(n int) bool {
 	return c.Balance()+int64(n) <= c.account.size && c.takeIfLeft(int64(n), -c.account.size)
 }

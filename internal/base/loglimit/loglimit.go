@@ -1,5 +1,5 @@
 // Package loglimit limits how often a repeated event is logged. It is not a slog.Handler, because each
-// caller has its own key for repeats and its own released attribute for their count.
+// caller decides which events are repeats, and logs their count under its own attribute name, which must not change.
 package loglimit
 
 import (

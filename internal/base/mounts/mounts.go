@@ -1,4 +1,5 @@
-// Package mounts finds out whether a directory's files last. It reads Linux's /proc.
+// Package mounts finds out whether a directory's files survive a reboot or a restart of the service. It reads Linux's
+// /proc.
 package mounts
 
 import (

@@ -1,4 +1,4 @@
-// Package prefixes finds the longest prefix of a key.
+// Package prefixes finds the longest of a set of prefixes that matches a key.
 package prefixes
 
 import "slices"
@@ -9,7 +9,7 @@ type Table[V any] struct {
 	lengths []int // Of the prefixes, in ascending order
 }
 
-// NewTable returns the table of values, which are by prefix. It keeps the map.
+// NewTable returns the table for a map from prefixes to values. It keeps the map instead of copying it.
 func NewTable[V any](values map[string]V) Table[V] {
 	var lengths []int
 	for prefix := range values {
@@ -19,7 +19,7 @@ func NewTable[V any](values map[string]V) Table[V] {
 	return Table[V]{values, slices.Compact(lengths)}
 }
 
-// Find returns zero values if no prefix matches.
+// Find returns the longest prefix that matches key, and its value. It returns zero values if none matches.
 func (t Table[V]) Find(key []byte) (prefix []byte, value V) {
 	for _, n := range slices.Backward(t.lengths) {
 		prefix = key[:min(n, len(key))]

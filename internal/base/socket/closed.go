@@ -29,6 +29,7 @@ func CheckPeer(c net.Conn) PeerState {
 		fds[0].Fd = int32(fd)
 		_, _ = unix.Poll(fds, 0) // After an error, there are no events
 	})
+	// poll also reports events that were not requested, but only for a hangup or an error.
 	switch {
 	case err != nil, fds[0].Revents&^pollHalfClosed != 0:
 		return Closed

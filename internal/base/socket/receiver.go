@@ -18,8 +18,9 @@ import (
 // to onRead, until a read or onRead fails.
 //
 // If the socket is drained and onRead reports that it wrote to c, ReadLoop skips the read that
-// would return EAGAIN. The write is required because the kernel neither reports a reset that
-// arrived with the last bytes nor signals it again; after a reset, the write would have failed.
+// would return EAGAIN. Without a write, that read is needed to detect a reset. If a reset arrives together with the
+// last bytes, the read of those bytes does not report it, and the kernel does not signal it again. A successful write
+// shows that there was no such reset.
 //
 // Closing c blocks until onRead returns, so onRead must never wait for a goroutine that closes c.
 func ReadLoop(c net.Conn, nextBuf func() []byte, onRead func(n int) (written bool, err error)) error {

@@ -26,7 +26,9 @@ func NewReader(file io.Reader) io.Reader {
 
 var errIncompleteChar = errors.New("the file is UTF-16 and contains an incomplete character: save it as UTF-8")
 
-// strictDecoder marks the places where its Transformer has replaced input by U+FFFD.
+// strictDecoder turns invalid UTF-16 into invalid UTF-8. Its Transformer replaces such input by U+FFFD, which a valid
+// file can contain too. strictDecoder tells the two apart by encoding the output again and comparing it with the input.
+// If they differ, it overwrites the three bytes of each U+FFFD with 0xff, or fails at the end of the file.
 type strictDecoder struct {
 	transform.Transformer
 	encoding encoding.Encoding

@@ -73,7 +73,7 @@ func (k *KeyTracker) RecordOps(ops []kv.Op, results []kv.Result) {
 func countConflicts(op *kv.Op, res *kv.Result) uint64 {
 	switch {
 	case op.Kind == kv.Program && res.Status == kv.OK:
-		return res.Number
+		return res.Number // For a program, this counts the Redis transactions that WATCH has aborted
 	case op.Kind != kv.Get && res.Status == kv.Exists:
 		return 1
 	}
@@ -106,6 +106,8 @@ func (k *KeyTracker) rotateWindow(now time.Time) {
 	if age < window {
 		return
 	}
+	// Choose the highest sampling rate at which the same load yields at most targetSamples. After a whole window
+	// without a sample, the old load is irrelevant, and every operation is sampled.
 	k.sampleMask.Store(0)
 	for k.current.operations/uint64(k.sampleMask.Load()+1) > targetSamples && age < 2*window {
 		k.sampleMask.Store(2*k.sampleMask.Load() + 1)

@@ -1,5 +1,8 @@
 // Package failures detects that a process keeps failing its clients' requests, whatever the cause. A request
 // that succeeds does not touch a [Meter].
+//
+// A Meter groups failures into slots of up to a second. A series is a sequence of slots whose failures have lasted for
+// several seconds and have not ended. Only a series is reported.
 package failures
 
 import (
@@ -15,8 +18,8 @@ import (
 const (
 	// Window is how long a failure counts.
 	Window = 15 * time.Second
-	// A failure counts beyond Window while no request has succeeded since, and each next one follows within maxPause.
-	// That covers a client that sends a request every minute.
+	// A client that sends one request a minute would never have enough failures within Window. An older failure
+	// therefore still counts if no request has succeeded since, and the failures are at most maxPause apart.
 	maxPause = 90 * time.Second
 	// Failures are lasting if they fall into minSlots slots that span minSpan. The errors of a failover end
 	// sooner, because requests time out after two seconds by default.
@@ -69,7 +72,8 @@ func (m *Meter) Record(err error, total func() int64) {
 	}
 }
 
-// dropOldSlots makes room for a new slot. It keeps enough slots beyond the window for that one to complete a series.
+// dropOldSlots removes the slots that are older than Window, before a new one is added. Unless maxPause has passed, it
+// keeps at least minSlots-1 slots, so that the new one can complete a series of infrequent failures.
 func (m *Meter) dropOldSlots(now time.Time) {
 	if n := len(m.slots); n > 0 && now.Sub(m.slots[n-1].last) > maxPause {
 		m.slots = nil
@@ -117,7 +121,8 @@ func (m *Meter) findSeries(now time.Time) []slot {
 	return nil
 }
 
-// hasEnded expects the next failure within twice the longest pause between the slots.
+// hasEnded reports whether there has been no failure for twice the longest pause between the slots, and for at least
+// minQuiet.
 func hasEnded(slots []slot, now time.Time) bool {
 	quiet := minQuiet
 	for i := 1; i < len(slots); i++ {

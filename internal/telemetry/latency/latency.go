@@ -1,6 +1,6 @@
 // Package latency measures durations. It has two histograms:
 //
-//   - Histogram has the coarse, released buckets of the Prometheus metrics.
+//   - Histogram has the coarse buckets of the Prometheus metrics, which are released and must not change.
 //   - Recorder times client batches in slots that are fine enough for a p99. The status, the
 //     history and the throttle read it.
 //

@@ -44,7 +44,8 @@ type Queue struct {
 // New returns a queue in front of out.
 func New(out io.Writer) *Queue { return &Queue{out: out} }
 
-// Write queues one line.
+// Write queues one line, even beyond maxBytes. The handler of Logger enforces that limit, because it knows which lines
+// are important.
 func (q *Queue) Write(line []byte) (int, error) {
 	q.bytes.Add(int64(len(line)))
 	q.mu.Lock()

@@ -159,7 +159,8 @@ func (s Set) Terms() Terms {
 }
 
 // Combine returns the statistics of s that have a sum, with the cluster's values. keysPerCopy is the number of buckets
-// divided by their replicas on the given nodes. Keys are spread evenly over the buckets, so it counts each key once.
+// divided by the number of bucket replicas on the given nodes: 1/3 if all nodes are given and each bucket has three
+// replicas. Keys are spread evenly over the buckets, so multiplying a sum by it counts each key once.
 func (s Set) Combine(nodes []Terms, keysPerCopy float64) (out Set) {
 	for _, v := range s {
 		if v.sumKey != "" {
