@@ -47,7 +47,7 @@ type Client struct {
 	// KeysOnly makes listings faster by omitting the sizes of values.
 	KeysOnly bool
 
-	isDiscovered bool // At has replaced the address
+	isDiscovered bool // At has replaced the original address, so this one may lead to another cluster
 
 	// These fields are set by KeepConnections.
 	transport *http.Transport
@@ -213,7 +213,9 @@ func (c Client) sendWithHeader(
 	return resp, nil
 }
 
-// verifyAddress sends a request without credentials. A client that keeps its connections does so once for each address.
+// verifyAddress sends a request without credentials, which fails if the server is unreachable, requires TLS or belongs
+// to another cluster. The server's health does not matter. A client that keeps its connections verifies each address
+// only once.
 func (c Client) verifyAddress(ctx context.Context, baseURL string) error {
 	if c.verified != nil {
 		if _, ok := c.verified.Load(baseURL); ok {

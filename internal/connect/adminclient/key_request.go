@@ -119,8 +119,9 @@ func (c Client) requestKey(
 	}
 	path := keysPath + strings.ReplaceAll(url.PathEscape(key), ".", "%2E") // A proxy would remove the segment ".."
 	resp, err := c.sendWithHeader(ctx, method, path, body, header)
-	// A notHTTPError is a response in another protocol or a closed connection. The latter is replaced here, so that
-	// the write counts as in doubt. After a handshakeError (TLS), the server has not read the request.
+	// A notHTTPError has two causes. A server that responds in another protocol has not applied the request. A closed
+	// connection, however, may be a node that crashed after it applied a write. That case gets its own message here,
+	// and the write counts as in doubt below. After a handshakeError (TLS), the server has not read the request.
 	notHTTP, isNotHTTP := errors.AsType[notHTTPError](err)
 	isOtherProtocol := isNotHTTP && strings.Contains(notHTTP.cause.Error(), "malformed HTTP")
 	if isNotHTTP && !isOtherProtocol { // The node may have crashed
@@ -152,7 +153,9 @@ func (c Client) requestKey(
 	return r, resp.Header, nil
 }
 
-// explainKeyStatus also uses the status, because the response may come from a proxy.
+// explainKeyStatus returns the error for an unsuccessful response. It uses the HTTP status as well as Unkai's error
+// code, because a proxy's response has no code. temporary is the error for a failure that is safe to retry. After a
+// server error, a write is in doubt unless the node's message starts with "not applied".
 func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) error {
 	message := strings.TrimSpace(string(r.Body))
 	switch {

@@ -89,8 +89,8 @@ func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
 	return c.getStatus(ctx, "/v1/status")
 }
 
-// ConfirmedStatus is like Status, but a node first collects the findings of the other nodes, and their view of a
-// restart.
+// ConfirmedStatus is like Status, but a node first collects the findings of the other nodes, and has them confirm
+// that it is safe to restart a node.
 func (c Client) ConfirmedStatus(ctx context.Context) (api.Status, []byte, error) {
 	return c.getStatus(ctx, "/v1/status?confirm")
 }

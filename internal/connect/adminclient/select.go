@@ -25,7 +25,8 @@ const selectGracePeriod = time.Second
 func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable []string, skipped []error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
-	gracePeriod := time.AfterFunc(2*ReadTimeout, cancel) // It cannot fire in time unless it is reset
+	// The timer's first duration outlasts ctx, so it has no effect until the first ready server resets it.
+	gracePeriod := time.AfterFunc(2*ReadTimeout, cancel)
 	defer gracePeriod.Stop()
 	startGracePeriod := sync.OnceFunc(func() { gracePeriod.Reset(selectGracePeriod) })
 	isReady := make([]bool, len(addresses))

@@ -218,14 +218,14 @@ func (c *Client) Do(ctx context.Context, b *kv.Batch) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	var pending []int // Indexes of the operations that need an attempt
-	p := readPool
+	p := readPool     // One write moves the whole batch to writePool
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		b.Results = append(b.Results, kv.Result{Status: kv.Failed, Err: ctx.Err()})
 		if key := b.Ops[i].Key; len(key) == 0 || len(key) > kv.MaxKeyLen {
 			b.Results[i].Err = fmt.Errorf("invalid key of %d bytes", len(key))
 		} else if hasUnsupportedOption(&b.Ops[i]) {
 			b.Results[i].Err = errUnsupportedOption
-		} else if b.Results[i].Err == nil {
+		} else if b.Results[i].Err == nil { // ctx has not ended
 			pending = append(pending, i)
 		}
 		if !isRead(&b.Ops[i]) {
@@ -270,11 +270,14 @@ type nodeShare struct {
 // groupByNode picks a node for each pending operation, and returns one share per node.
 func (c *Client) groupByNode(b *kv.Batch, pending []int, p pool, tried []*node) (shares []*nodeShare) {
 	v := c.view.Load()
-	var picked map[uint64]*node // Keeps the writes of a key together if a node changes its state
+	// A node can go down or come up during the loop. picked remembers the node for each key's hash, so that the
+	// operations on one key still go to one node, in order.
+	var picked map[uint64]*node
 	if p == writePool && len(pending) > 1 {
 		picked = make(map[uint64]*node, len(pending))
 	}
 	for _, i := range pending {
+		// Keys with the same hash tag share a record, and are routed by its name. RecordOf accepts a nil table.
 		hash := v.space.Hash(v.table.RecordOf(b.Ops[i].Key))
 		n := picked[hash]
 		if n == nil {

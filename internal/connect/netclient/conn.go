@@ -67,8 +67,8 @@ type conn struct {
 	mu     sync.Mutex // Guards the fields below
 	queued []*request // Not yet encoded, oldest first
 	sent   []*request // Awaiting their replies, which arrive in this order
-	// oldest is the request that the monitor last saw waiting first, and oldestSince is when it
-	// first did.
+	// oldest is the request that was first in line at the monitor's last check. oldestSince is when the monitor
+	// first saw it there.
 	oldest      *request
 	oldestSince time.Time
 }
@@ -134,6 +134,7 @@ func (req *request) await(ctx context.Context) (results []kv.Result, mayHaveRun 
 		return req.results, req.mayHaveRun, req.err
 	default:
 	}
+	// A request that was already sent stays in c.sent and keeps its slot, because the reader must consume its reply.
 	if i := slices.Index(c.queued, req); i >= 0 {
 		c.queued = slices.Delete(c.queued, i, i+1)
 		<-c.slots

@@ -150,6 +150,7 @@ func (r *replyReader) readMetaReply(op *kv.Op) (res kv.Result, ttl int64, err er
 		return res, -1, unexpectedReplyError(line)
 	}
 	res.Status = kv.OK
+	// Assume the expiration time that op has requested. A t flag in the reply overrides it.
 	res.Item.Expiry = max(op.Expiry, 0)
 	ttl = -1
 	if op.Expiry < 0 { // A negative Expiry is a TTL
@@ -204,7 +205,8 @@ func (r *replyReader) readMetaReply(op *kv.Op) (res kv.Result, ttl int64, err er
 	return res, ttl, err
 }
 
-// toRequestedValue returns the raw value if op asks for it, and otherwise the plain value.
+// toRequestedValue returns the plain value, or the raw value if op.Kept requests it. A raw value starts with a header
+// that holds the explicit index terms. Without terms it has no header, unless the value itself looks like one.
 func toRequestedValue(op *kv.Op, explicit, value []byte) []byte {
 	if op.Kept && (len(explicit) > 0 || terms.HasMagicPrefix(value)) {
 		return append(terms.AppendExplicit(nil, explicit), value...)

@@ -12,7 +12,10 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// This file encodes operations as memcached meta commands.
+// This file encodes operations as memcached meta commands: mg (get), ms (set), md (delete) and ma (arithmetic). Their
+// flags c, f, t and v request the CAS unique, client flags, expiration time and value. C compares the CAS unique, D is
+// the delta, F and T set the client flags and the expiration time, M selects a mode, and b marks a key in base64.
+// U, V and X are Unkai's extensions (docs/reference/PROTOCOL.md).
 
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
@@ -33,13 +36,14 @@ func (s *serverInfo) now() int64 {
 	return s.time + time.Since(s.readAt).Milliseconds()
 }
 
-// readsAllValues reports whether a Get uses the V flag, which returns siblings and index terms.
+// readsAllValues reports whether a Get uses the V flag, which returns siblings and index terms. op.Kept means that
+// the operation uses the raw value, which includes the explicit index terms.
 func (s *serverInfo) readsAllValues(op *kv.Op) bool {
 	return s.extended && !op.NoValue && (op.Siblings || op.Kept)
 }
 
-// writesAllValues reports whether a write uses the V flag, which stores siblings, index terms, stale values and
-// restored totals.
+// writesAllValues reports whether a write uses the V flag. Only that flag can store siblings (op.Beside), a stale
+// value, a counter's total from a backup (op.Restored), or the index terms in the header of a raw value.
 func writesAllValues(op *kv.Op) bool {
 	return len(op.Beside) > 0 || op.Stale || op.Restored || (op.Kept && terms.HasMagicPrefix(op.Value))
 }
@@ -72,7 +76,7 @@ func (s *serverInfo) appendOp(out []byte, op *kv.Op) []byte {
 		}
 	case kv.Touch:
 		appendKey("mg ")
-		hasExpiry = true // A return flag would make the server require the read permission
+		hasExpiry = true // T is the only flag; one that returns data would require the read permission
 	case kv.Delete:
 		appendKey("md ")
 	case kv.Increment, kv.Decrement:
@@ -109,7 +113,8 @@ func (s *serverInfo) appendOp(out []byte, op *kv.Op) []byte {
 	if hasExpiry {
 		out = s.appendExpiry(append(out, " T"...), op.Expiry)
 	}
-	if op.Kind == kv.Get || (isStore && s.extended) { // A maximum TTL can change any expiration time
+	// A write also requests the expiration time, because the namespace's maximum TTL may have shortened it.
+	if op.Kind == kv.Get || (isStore && s.extended) {
 		out = append(out, " t"...)
 	}
 	out = append(out, "\r\n"...)
@@ -126,7 +131,7 @@ func appendNumber(out []byte, prefix string, n uint64) []byte {
 // Boundaries in memcached's exptime, in seconds.
 const (
 	maxTTLSeconds = 30 * 24 * 60 * 60 // A larger exptime is a Unix time
-	year2100      = 4102444800        // From here to math.MaxUint32, an exptime counts as negative
+	year2100      = 4102444800        // From here to math.MaxUint32, an exptime counts as a negative 32-bit number
 )
 
 // appendExpiry appends an Op.Expiry: a Unix time in milliseconds, or a TTL if it is negative. Without the
@@ -160,7 +165,7 @@ func (s *serverInfo) encodeValues(op *kv.Op) []byte {
 	var block []byte
 	for i, it := range slices.Concat([]kv.Item{first}, op.Beside) {
 		explicit, value := []byte(nil), it.Value
-		if i > 0 || op.Kept {
+		if i > 0 || op.Kept { // The siblings in op.Beside are always raw values
 			explicit, value = terms.SplitRawValue(it.Value)
 		}
 		block = s.appendExpiry(fmt.Appendf(block, "%d %d ", len(explicit)+len(value), it.Flags), it.Expiry)

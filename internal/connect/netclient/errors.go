@@ -31,6 +31,8 @@ var deniedReply = regexp.MustCompile(
 	`^(SERVER_ERROR not applied:|CLIENT_ERROR) (user \S+|an unauthenticated client) may not `)
 
 var (
+	// errConnReplaced means that the client has closed a connection that may be dead. Unlike errUnresponsive, it does
+	// not mark the node as down.
 	errConnReplaced = errors.New("the connection has stopped responding")
 	errClosed       = errors.New("the client is closed")
 	// errServerClosing guarantees that the server has not run any request that has no reply yet.
@@ -72,7 +74,7 @@ func (e *ServerError) toResult() kv.Result {
 	case strings.HasPrefix(e.Reply, "SERVER_ERROR object too large"):
 		return kv.Result{Status: kv.TooLarge}
 	case strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot increment"),
-		strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot append"):
+		strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot append"): // The key holds a Redis collection
 		return kv.Result{Status: kv.NotNumber}
 	case !strings.HasPrefix(e.Reply, "SERVER_ERROR"), strings.HasPrefix(e.Reply, "SERVER_ERROR not applied:"),
 		strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory"):

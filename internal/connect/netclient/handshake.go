@@ -21,7 +21,8 @@ var ErrOtherCluster = errors.New("the server belongs to another cluster")
 
 var errUnidentified = errors.New("the server does not identify itself as a node of the cluster")
 
-// notUnkai is the fingerprint of all other memcached servers. That of a cluster is odd.
+// notUnkai is the fingerprint that the client assigns to every memcached server other than Unkai. It matches no
+// cluster, because a cluster's fingerprint is always odd.
 const notUnkai = 2
 
 // ClusterPin remembers the first cluster that a client reaches. The zero value is ready for use.
@@ -47,8 +48,8 @@ func (p *ClusterPin) Check(addr string, fingerprint uint64) error {
 	return nil
 }
 
-// connect opens an authenticated connection. After rejected logins a server limits their rate, so
-// connect then reports the rejection as the cause.
+// connect opens an authenticated connection. After several wrong passwords, a server refuses further logins without
+// checking them (errLoginDeferred). That error would hide the real cause, so connect returns the earlier rejection.
 func (n *node) connect(ctx context.Context) (net.Conn, error) {
 	nc, err := n.client.cfg.connect(ctx, n.addr, n.checkBeforeLogin)
 	switch {
@@ -133,7 +134,7 @@ func parseHandshake(line []byte) (serverInfo, error) {
 	var p numberParser
 	s := serverInfo{extended: true, time: p.parseTime(f[1]), readAt: time.Now()}
 	s.cluster = p.parseUint(f[4], 64)
-	if id := p.parseUint(f[2], 64); id != 0 {
+	if id := p.parseUint(f[2], 64); id != 0 { // A gateway sends 0 as the cluster ID
 		s.isNode = true
 		s.cluster = clusterid.Fingerprint(id)
 	}

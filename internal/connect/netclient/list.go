@@ -25,6 +25,7 @@ const (
 // so that they do not delay reads and writes.
 func (c *Client) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 	limitsHashes := len(q.Only) > 0 || q.Last != 0
+	// The list command cannot select keys by their hashes, or return siblings or raw values (q.Kept).
 	if len(q.Prefixes) > 1 || limitsHashes || q.Siblings || q.Kept {
 		return kv.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values",
 			kv.ErrQuestion)

@@ -59,7 +59,7 @@ func (c *Client) monitorNodes() {
 		for _, n := range c.view.Load().nodes {
 			isLate := n.checkStalls(now)
 			n.isLate.Store(isLate)
-			if isLate { // The cluster may have marked the node as slow
+			if isLate { // If the cluster has marked the node as slow, a new table routes around it
 				c.wakePoller.Notify()
 			}
 			// isWanted means that a request has avoided the node because it was down.
@@ -111,8 +111,8 @@ func (n *node) closeIdleConns() {
 // open, has shown that the server responds. A slow server gets more time.
 func gracePeriod(openTime time.Duration) time.Duration { return livenessTimeout + openTime }
 
-// closeOvertakenConns closes the connections that the control connection has overtaken; see
-// [conn.closeIfOvertaken].
+// closeOvertakenConns runs after a successful ping. It closes the connections that are still being opened, although
+// the control connection, which is no older, has been ready for a while; see [conn.closeIfOvertaken].
 func (n *node) closeOvertakenConns() {
 	if n.client.cfg.DisableRetries {
 		return // The requests would fail, although their connection may only be slow
@@ -121,8 +121,8 @@ func (n *node) closeOvertakenConns() {
 	n.visitConns(func(_ pool, c *conn) { c.closeIfOvertaken(control, now) })
 }
 
-// replaceDeadConns tells dead connections from a slow server. If a new connection works and the
-// control connection still does not, it closes all the node's connections of that age.
+// replaceDeadConns runs after a ping has timed out, and tells dead connections from a slow server. If a new connection
+// works and the control connection still does not, it closes all connections that existed when it started.
 func (n *node) replaceDeadConns() {
 	defer n.isRedialing.Store(false)
 	control := n.pickConn(controlPool)
@@ -177,7 +177,7 @@ func (n *node) checkLiveness() {
 		return
 	}
 	i := slices.Index(v.members, n)
-	isConfirmed := i >= 0 && !v.table.Nodes[i].Live
+	isConfirmed := i >= 0 && !v.table.Nodes[i].Live // The cluster also considers the node down or slow
 	n.visitConns(func(p pool, c *conn) {
 		switch {
 		case p == controlPool:

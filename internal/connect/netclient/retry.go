@@ -36,7 +36,7 @@ func (r *retrier) recordFailure(n *node, err error) bool {
 	if !slices.Contains(r.tried, n) {
 		r.tried = append(r.tried, n)
 	}
-	if errors.Is(err, ErrOldServer) {
+	if errors.Is(err, ErrOldServer) { // This server lacks the extensions, so only another one can succeed
 		return len(r.tried) < len(r.client.view.Load().nodes)
 	}
 	if errors.Is(err, ErrLoginRequired) { // The users have changed, and a new connection logs in again

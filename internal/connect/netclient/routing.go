@@ -37,8 +37,8 @@ func (v *view) pickNode(key []byte, hash uint64, tried []*node) *node {
 	return v.pickInNamespace(ns, hash, tried)
 }
 
-// pickInNamespace implements pickNode. A key in a local namespace prefers a configured address, because only those
-// indicate the client's zone.
+// pickInNamespace implements pickNode. In a local namespace, each zone has its own coordinator for a key. The client
+// does not know its zone, so it prefers the configured addresses, which it assumes to be in that zone.
 func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) *node {
 	if v.table != nil {
 		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {
