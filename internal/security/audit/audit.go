@@ -88,7 +88,7 @@ func (l *Log) RecordIfNew(e api.Event) bool {
 	if !ok {
 		return true
 	}
-	e.HideKeyPrefix()
+	e.HideKeyPrefix() // A prefix can be a whole key, which must not reach the server log; the stored event keeps it
 	r := slog.NewRecord(time.Now(), slog.LevelInfo, logqueue.AuditMessage, 0)
 	r.Add("action", e.Action, "target", e.Target, "outcome", e.Outcome, "user", e.User, "client", e.Client)
 	for _, attr := range [][2]string{{"detail", e.Detail}, {"gateway", e.Gateway}, {"err", e.Error}} {

@@ -34,7 +34,8 @@ type readFilter struct {
 	targets     map[reader][]string // The prefixes that were logged since windowStart
 }
 
-// admit reports whether to record a bulk read. Denied requests have their own limit.
+// admit reports whether to record a bulk read. It admits all denied and rejected requests, because Log limits those
+// itself (maxRejectedPerSecond).
 func (f *readFilter) admit(e *api.Event, now int64) bool {
 	if e.Outcome == api.OutcomeDenied || e.Outcome == api.OutcomeRejected {
 		return true

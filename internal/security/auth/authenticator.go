@@ -76,7 +76,7 @@ type Authenticator struct {
 	// compare is bcrypt.CompareHashAndPassword, except in tests.
 	compare func(hash, password []byte) error
 
-	admitted atomic.Pointer[parsedHosts]
+	admitted atomic.Pointer[parsedHosts] // Caches the hosts from which AdmitPeer accepts nodes and gateways
 
 	mu       sync.Mutex
 	verified map[string]credentialDigest // The correct credentials, by username

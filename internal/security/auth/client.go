@@ -88,13 +88,16 @@ func (c *Client) Login(name, password string) error {
 	return nil
 }
 
-// MayBePassword returns false if password is certainly not that of a user. A mismatch counts as a failed login unless
-// the client has all permissions anyway, because any other client could use these checks to guess a password.
+// MayBePassword returns false if password is certainly not that of a user. memcached's text login has the syntax of a
+// set, so the server calls it to tell whether the value of a connection's first set is a login.
+//
+// A client could use these checks to guess a password, so a mismatch counts as a failed login unless the client has all
+// permissions anyway. A client that already acts as a user, such as the default user, has a separate limit for them.
 func (c *Client) MayBePassword(name, password string) bool {
 	source := c.source
 	if c.grant == nil {
 		source = unlimitedSource
-	} else if c.authenticated { // The values of a default user must not use up the attempts of real logins
+	} else if c.authenticated { // Its ordinary sets must not use up the attempts of real logins
 		source += " values"
 	}
 	_, err := c.auth.checkPassword(source, name, password)
@@ -169,6 +172,7 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 		c.name = c.certificate
 		c.auth.recordAccepted(c.name, byCertificate, "")
 	}
+	// If neither case applies, the client is anonymous on a trusted host, and the nil grant leaves it unrestricted.
 	name := cmp.Or(c.name, c.defaultUser)
 	switch u := top.User(name); {
 	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):

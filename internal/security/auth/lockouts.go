@@ -15,8 +15,8 @@ import (
 // A client is locked out if an operator has changed the password with which it logs in, or has removed its user. Only
 // credentials that this process has once accepted count, so a stranger's failed logins cannot cause a finding.
 
-// ErrRevokedLogin is an [ErrInvalidCredentials] for credentials that were valid earlier. A client cannot tell the two
-// apart.
+// ErrRevokedLogin is an [ErrInvalidCredentials] for credentials that were valid earlier. It has the same text, so only
+// the server can tell the two apart.
 var ErrRevokedLogin = fmt.Errorf("%w", ErrInvalidCredentials)
 
 // maxAccepted limits the credentials that a process remembers. It forgets all of them at the limit.
@@ -28,7 +28,9 @@ const maxLockout = 24 * time.Hour
 
 // lockouts holds the credentials that were accepted, and meters their later rejections.
 type lockouts struct {
-	// accepted holds the time of each one's first rejection since, or the zero Time. Authenticator.mu guards it.
+	// accepted maps credentials to the time of their first rejection since they were last accepted, or to the zero Time
+	// if there was none. Their digest covers the kind in place of the stored hash, so it survives a password change.
+	// Authenticator.mu guards it.
 	accepted   map[credentialDigest]time.Time
 	rejections failures.Meter
 	count      atomic.Int64
@@ -50,7 +52,8 @@ func (a *Authenticator) recordAccepted(name, kind, password string) {
 	a.lockouts.accepted[digest] = time.Time{}
 }
 
-// wasAccepted reports whether rejected credentials are those of a locked-out client.
+// wasAccepted reports whether rejected credentials are those of a locked-out client. The first call for them starts
+// the period of maxLockout.
 func (a *Authenticator) wasAccepted(name, kind, password string) bool {
 	digest := a.digestCredentials(name, kind, password)
 	a.mu.Lock()
@@ -68,6 +71,8 @@ func (a *Authenticator) WasPassword(name, password string) bool {
 	return a.wasAccepted(name, byPassword, password)
 }
 
+// recordLockout counts one rejection. The username is recorded as its error, so that the meter's most frequent cause
+// is the user who is rejected most often.
 func (a *Authenticator) recordLockout(name string) {
 	a.lockouts.count.Add(1)
 	a.lockouts.rejections.Record(errors.New(name), a.lockouts.count.Load)

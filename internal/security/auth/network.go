@@ -11,8 +11,8 @@ import (
 )
 
 // A process trusts its own host, which it recognizes by a loopback address or a Unix socket. It trusts other hosts
-// only with Config.TrustedNetwork. An open cluster serves anonymous clients only on trusted hosts. A request that a
-// proxy has forwarded may come from any host, so it counts as remote.
+// only with Config.TrustedNetwork. An open cluster, which is one that does not require authentication, serves anonymous
+// clients only on trusted hosts. A request that a proxy has forwarded may come from any host, so it counts as remote.
 
 // ErrUntrustedHost is why an open cluster rejects an anonymous client.
 var ErrUntrustedHost = errors.New("clients on other hosts must log in: run 'unkai user add' on a node's host, " +

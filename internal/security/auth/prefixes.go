@@ -7,7 +7,9 @@ import (
 )
 
 // DeclaredPrefix returns the longest start of a client's key that is the prefix of a namespace, an index, a user or a
-// Redis database. Such a prefix is configuration, and so is no secret. a may be nil.
+// Redis database. Such a prefix is configuration, so the audit log can show it while it hides the rest of the key.
+// The topology's prefixes include the one that a gateway prepends (Config.Prefix); key and the result do not.
+// a may be nil.
 func (a *Authenticator) DeclaredPrefix(key string) string {
 	if a == nil || a.cfg.Topology() == nil {
 		return ""

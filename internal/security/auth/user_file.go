@@ -12,7 +12,8 @@ import (
 )
 
 // This file reads and writes a text file that lists users with their permissions and password hashes.
-// 'unkai serve' reads it at startup (--initial-users). Only an open cluster gets these users.
+// 'unkai serve' reads it at startup (--initial-users). Only a cluster that does not yet require authentication gets
+// these users.
 
 // FormatUser returns a user's line for ParseUsers.
 func FormatUser(name string, permissions access.Permission, hash string) string {

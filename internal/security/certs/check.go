@@ -46,8 +46,10 @@ func (s *Store) CheckFiles(host string, otherHosts []string) error {
 	return s.checkHost(b, host, otherHosts)
 }
 
-// CheckHost returns an error if the current certificate was issued for one of otherHosts instead of host. Nodes may
-// share a certificate that names none of them, so it applies only if the first certificate named host. s may be nil.
+// CheckHost detects that a node has been given another node's certificate. It returns an error if the current
+// certificate is valid for one of otherHosts, but not for this node's host. Nodes may also share a certificate
+// that names none of their hosts, so the check applies only if the process started with one that named host.
+// s may be nil.
 func (s *Store) CheckHost(host string, otherHosts []string) error {
 	if s == nil {
 		return nil

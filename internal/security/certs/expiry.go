@@ -21,7 +21,8 @@ func findFirstToExpire(own, authorities []*x509.Certificate) *x509.Certificate {
 	if len(authorities) == 0 {
 		return first
 	}
-	// The CAs may be only for the certificates of others. Without a valid CA, none of those is accepted.
+	// Even if no configured CA has issued the leaf, the process needs one to verify the certificates of others. It
+	// accepts none of those once its last CA has expired.
 	return earlier(first, slices.MaxFunc(authorities, compareExpiry))
 }
 

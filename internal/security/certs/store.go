@@ -77,7 +77,8 @@ func (s *Store) pollFiles(ctx context.Context) {
 }
 
 // reloadIfChanged reloads the files if they have changed and are valid. Files that are being
-// replaced one at a time do not match, so only a repeated failure is reported.
+// replaced one at a time do not match, so an error is reported only if the previous poll had the same one, and then
+// only once.
 func (s *Store) reloadIfChanged() {
 	previous := s.lastError
 	if _, err := s.reload(); err != nil && s.lastError == previous && previous != *s.problem.Load() {
@@ -164,6 +165,8 @@ func (s *Store) checkTrust(old, next *bundle) error {
 	if !s.usedForPeers.Load() {
 		return nil
 	}
+	// Other nodes may still have the old files. If neither the old CAs accept the new certificate nor the new CAs the
+	// old one, the operator has skipped the step in which every node trusts both CAs.
 	if old.verifyChain(next.chain, x509.ExtKeyUsageAny) != nil &&
 		next.verifyChain(old.chain, x509.ExtKeyUsageAny) != nil {
 		return setting.Errorf("tls-ca", "%s and the certificate both changed to the CA %s, which other nodes may not "+
@@ -181,8 +184,9 @@ func (s *Store) checkTrust(old, next *bundle) error {
 // A month outlasts an operator's vacation.
 const expiryWarningPeriod = 30 * 24 * time.Hour
 
-// Status describes the current certificate. It returns nil for a nil Store. ExcludesClients disregards
-// Settings.RequiresTLS, because the Store does not know which hosts can reach the client port.
+// Status describes the current certificate. It returns nil for a nil Store. ExcludesClients means that the certificate
+// has expired and the client port accepts no plaintext. It disregards Settings.RequiresTLS, because the Store does not
+// know which hosts can reach that port.
 func (s *Store) Status() *api.TLSStatus {
 	if s == nil {
 		return nil
