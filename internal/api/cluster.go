@@ -106,6 +106,8 @@ type Node struct {
 	// Finding is the code of the first finding that Problem describes, if there is one.
 	Finding string `json:"finding,omitempty"`
 
+	// ClientAddresses are the addresses that the node advertises. Listen is the address to which its memcached port
+	// is bound, which can be a wildcard.
 	ClientAddresses ClientAddresses `json:"client_addresses,omitzero"`
 	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
 	RedisProblems []string `json:"redis_problems,omitempty"`

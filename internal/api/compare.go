@@ -17,7 +17,12 @@ type CompareRequest struct {
 	Keys []BackupKey `json:"keys"`
 }
 
-// BackupKey describes a key in a backup.
+// BackupKey describes a key in a backup. It has two digests, because a comparison needs two tests:
+//
+//   - Digest helps to recognize the same write. After a recovery, a node may know only the counter of a value's CAS
+//     unique, and then confirms a match with Digest. It covers only the values and flags, because a touch changes the
+//     expiration time of a write and keeps its unique.
+//   - Observed shows whether a client could see any difference. It also covers the expiration times and stale flags.
 type BackupKey struct {
 	Key    []byte `json:"key"`
 	CAS    uint64 `json:"cas,omitempty"` // 0 if the backup has none

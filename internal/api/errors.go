@@ -9,8 +9,8 @@ import (
 // CodeHeader is the response header that carries the code of every HTTP error.
 const CodeHeader = "Unkai-Error"
 
-// Errors of cluster operations. Wrap them with %w at the start of a message: the CLI of every
-// release strips the first two as prefixes.
+// Errors of cluster operations. Wrap them with %w at the start of a message, because the CLI of every
+// release removes a leading "bad request: " or "not now: " before it prints the message.
 var (
 	// ErrBadRequest means that the request is invalid, whatever the state of the cluster.
 	ErrBadRequest = errcode.New(errcode.BadRequest, "bad request")

@@ -23,7 +23,8 @@ type Event struct {
 	Action string `json:"action"`
 	// Target is the object of the action, such as a username, a key prefix, a node or a job.
 	Target string `json:"target,omitempty"`
-	// DeclaredPrefix is the start of a target that is no secret; see [Event.HideKeyPrefix].
+	// DeclaredPrefix is the longest start of Target that is the prefix of a namespace, an index, a user or a Redis
+	// database. Such a prefix is configuration, so [Event.HideKeyPrefix] leaves it visible.
 	DeclaredPrefix string `json:"declared_prefix,omitempty"`
 	// Detail holds the parameters of the action. It never holds a password or its hash.
 	Detail string `json:"detail,omitempty"`

@@ -70,7 +70,8 @@ type GatewayReport struct {
 	// Ephemeral means that the nodes should not expect the gateway to return after a graceful shutdown.
 	Ephemeral bool `json:"ephemeral,omitempty"`
 
-	// Findings is never nil in a report of a later gateway. It holds at most [MaxProcessFindings].
+	// Findings holds the gateway's most urgent findings, at most [MaxProcessFindings]. A gateway that has none sends
+	// an empty list, not nil.
 	Findings []Finding `json:"findings,omitzero"`
 	// Users holds the connections of each user with clients. Nodes show it only in /v1/users.
 	Users map[string]int `json:"users,omitempty"`
@@ -98,7 +99,7 @@ type GatewayReply struct {
 	// SlowThreshold is the threshold of the slow log, if an operator has set it on this node.
 	SlowThreshold    time.Duration `json:"slow_above,omitempty"`
 	WantsDiagnostics bool          `json:"wants_diagnostics,omitempty"`
-	// Probe is sent only to a gateway that reports Findings.
+	// Probe and WantsDiagnostics are requests to the gateway. They travel in a reply because a node cannot call it.
 	Probe *ProbeRequest `json:"probe,omitempty"`
 }
 

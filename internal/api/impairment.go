@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// Impairment is the released encoding of a [Finding] that has an [Effect], in heartbeats and in
-// [NodeHealth.Impaired]. No check creates one.
+// Impairment is the encoding of a [Finding] that has an [Effect], in heartbeats and in [NodeHealth.Impaired]. That
+// JSON predates findings and must not change. Health checks create only findings, which package health/finding
+// converts to and from this form.
 type Impairment struct {
 	Node string `json:"node"`
 	// Task is a stable name for what the node cannot do, such as "topology" or "repair".

@@ -10,8 +10,8 @@ type SlowNode struct {
 	Stalled bool `json:"stalled"`
 }
 
-// NodeHealth describes the nodes that run but do not serve requests well. finding.NewNodeHealth derives the released
-// lists from Findings.
+// NodeHealth describes the nodes that run but do not serve requests well. The JSON predates findings, so it has
+// separate lists in their place, which finding.NewNodeHealth derives from Findings.
 type NodeHealth struct {
 	Findings []Finding `json:"-"`
 	// Impaired lists what running nodes cannot do, most severe first.

@@ -24,7 +24,8 @@ type Process struct {
 	Settings map[string]string `json:"settings,omitempty"`
 }
 
-// ReplySettings are the flags that change the replies to clients. Only gateways have the prefix.
+// ReplySettings are the flags that change the replies to clients. The status warns if processes that serve the same
+// clients differ in them. Only gateways have the flag "prefix".
 var ReplySettings = []string{"redis-non-atomic", "max-value", "disable-flush-all", "flush-prefix", "prefix"}
 
 // Setting is the value of a flag in a running process. No flag holds a secret.

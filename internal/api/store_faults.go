@@ -33,7 +33,8 @@ func (f StoreFaults) IsZero() bool {
 // IsCorrupt reports whether the node has unreadable records.
 func (f StoreFaults) IsCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
 
-// affectsBucket reports whether the node counts as down for a bucket.
+// affectsBucket reports whether the node counts as down for a bucket. Damage or corruption that is reported without
+// a list of buckets affects all of them.
 func (f StoreFaults) affectsBucket(b kv.Bucket) bool {
 	if len(f.Buckets) == 0 {
 		return f.Damage != "" || f.IsCorrupt()

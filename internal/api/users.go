@@ -32,8 +32,8 @@ type User struct {
 	Clients []UserClients `json:"clients,omitempty"`
 }
 
-// UserClients counts a user's memcached and Redis connections to one node or gateway. Without any, the user has logged
-// in there within the last five minutes.
+// UserClients counts a user's memcached and Redis connections to one node or gateway. An entry with 0 connections
+// means that the user has logged in there within the last five minutes.
 type UserClients struct {
 	Process     Subject `json:"process"`
 	Connections int     `json:"connections"`
