@@ -47,6 +47,7 @@ func (v *View) IsChangedSinceLoss(key []byte, lastWrite kv.Epoch) bool {
 }
 
 // addDataLoss records a loss that takes effect in epoch e. A bucket in both lists counts as lost.
+// It keeps the buckets of earlier losses, but resets BackupMerged and OldestBackupAt.
 func (v *View) addDataLoss(suspect, lost []kv.Bucket, e kv.Epoch) {
 	l := v.DataLoss
 	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= backupMergeLevel {
@@ -116,7 +117,7 @@ func (v *View) CoveringReplicas(b kv.Bucket) int {
 // UncoveredBuckets returns the buckets for which node id may hold the last or the newest copy of a
 // key. isIntact reports whether another node's replica of a bucket is known to be intact.
 //
-// Node ID 0 marks a retired seat.
+// A route lists a retired seat as node ID 0, which never counts as intact.
 func (p *Placement) UncoveredBuckets(
 	id kv.NodeID, isIntact func(kv.NodeID, kv.Bucket) bool,
 ) (out []kv.Bucket) {

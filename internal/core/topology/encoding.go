@@ -21,7 +21,8 @@ import (
 //	patch   3, then as delta, but with a patch against the base's head
 //
 // The head is length-prefixed JSON. A replica set is either 0 followed by a literal set, or the 1-based index of an
-// earlier literal. Digests are 8 bytes and other numbers are varints.
+// earlier literal. A literal holds the topology's epoch minus the set's, and then the set's five length-prefixed lists
+// of seats. Digests are 8 bytes and other numbers are varints.
 const (
 	formatFull  = 1
 	formatDelta = 2
@@ -237,7 +238,8 @@ func (r *decoder) readUvarint(limit uint64) uint64 {
 	return n
 }
 
-// decodeHead decodes a topology without its replica sets.
+// decodeHead decodes a topology without its replica sets. The field Sets shadows ReplicaSets, so that a head cannot
+// supply any.
 func decodeHead(head []byte) (*Topology, error) {
 	if len(head) == 0 || len(head) > maxHeadSize {
 		return nil, errCorrupt

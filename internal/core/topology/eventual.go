@@ -16,7 +16,8 @@ import (
 // topology must be sealed.
 func (t *NamespaceTable) HasNamespaces() bool { return t.lookup != nil }
 
-// hasStrongKeys reports whether any key can be strong. Keys without a namespace are.
+// hasStrongKeys reports whether any key can be strong. Without a default namespace, some keys have no namespace, and
+// those are strong.
 func (t *NamespaceTable) hasStrongKeys() bool {
 	isStrong := func(ns Namespace) bool { return t.Mode(&ns) == Strong }
 	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, isStrong)
@@ -91,6 +92,7 @@ func (t *NamespaceTable) KeyQuorum(key []byte) (r, w int) { return t.QuorumOf(t.
 
 // MinWriteReplicas returns how many current replicas must store a write to a strong key before it
 // is acknowledged, if the key's namespace requires more than Route.Write. Otherwise it returns 0.
+// A bucket with fewer than N replicas uses majorities, so the namespace's W does not apply to it.
 func (t *NamespaceTable) MinWriteReplicas(p Place) int {
 	ns, r := p.Namespace, p.Route
 	if ns == nil || len(r.CurrentReplicas()) < t.N || ns.W <= r.Write.Current.Required {

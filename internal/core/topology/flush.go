@@ -162,7 +162,8 @@ func (v *View) cancelFlushesOfCaches(before []Namespace) {
 	}
 }
 
-// unschedule cancels the delayed flush of a scope. That of another scope may be another user's.
+// unschedule cancels the delayed flush of exactly this scope. It keeps those of other scopes, even within this one,
+// because another user may have scheduled them.
 func (t *FlushTable) unschedule(scope FlushScope) {
 	hasScope := func(s ScheduledFlush) bool { return s.Equals(scope) }
 	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), hasScope)
@@ -250,6 +251,7 @@ func (t *FlushTable) FlushEpochOf(key []byte) kv.Epoch { return t.FlushOf(key).E
 // IsFlushed reports whether a record of key that was accepted in epoch e has been flushed. For an
 // always-writable key it ignores late writes; see FlushOf.
 func (t *FlushTable) IsFlushed(key []byte, e kv.Epoch) bool {
+	// The first comparison saves the lookup of the key for a record that is newer than all flushes.
 	return e < max(t.FlushEpoch, t.PrefixFlushEpoch) && e < t.FlushEpochOf(key)
 }
 

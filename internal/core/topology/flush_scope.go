@@ -63,6 +63,7 @@ func (s FlushScope) steps() []FlushPart {
 	if s.Covers(s.Prefix) {
 		return slices.Concat([]FlushPart{{Prefix: s.Prefix}}, s.Parts)
 	}
+	// Parts[0] spares s.Prefix itself, so the flush covers only what the later parts select.
 	return s.Parts[1:]
 }
 

@@ -46,7 +46,7 @@ func hasHashTags(ns *Namespace) bool { return ns != nil && ns.HashTags }
 func (t *NamespaceTable) IsGrouped(key []byte) bool { return t.groupingNamespace(key) != nil }
 
 // GroupOf returns the name of the group in which key is stored, or nil if key has its own record. A client's
-// key that looks like a name is no exception, so no client can address a group's record.
+// key that has the form of a group's name is stored in a group too, so no client can address a group's record.
 func (t *NamespaceTable) GroupOf(key []byte) []byte {
 	ns := t.groupingNamespace(key)
 	if ns == nil {
@@ -149,7 +149,8 @@ func (t *NamespaceTable) enclosingGroupings(prefix []byte) (out []*Namespace) {
 // checkFlushOfGroups returns an error if a flush would cover only a part of a group.
 func (t *NamespaceTable) checkFlushOfGroups(scope FlushScope) error {
 	for _, step := range scope.steps() {
-		if step.IsSpared && string(step.Prefix) == rediskey.ReservedPrefix { // No group spans two databases
+		// Such a step spares all Redis databases except 0. It splits no group, because none spans two databases.
+		if step.IsSpared && string(step.Prefix) == rediskey.ReservedPrefix {
 			continue
 		}
 		for _, ns := range t.enclosingGroupings(step.Prefix) {

@@ -320,6 +320,7 @@ func (hc *healthCheck) recordUnavailable(groups []quorumGroup) {
 				}
 			}
 		}
+		// The group is -spare members short of its quorum. Retired seats can never make up for that.
 		lost = lost || canReturn+corrupt+spare < 0
 		tooCorrupt = tooCorrupt || canReturn+spare < 0
 	}

@@ -41,7 +41,7 @@ func (t *Topology) ConfirmFlush(flushEpoch kv.Epoch, informed causal.SeatFilter,
 		b := bounds.Find(s)
 		b.Epoch = max(b.Epoch, flushEpoch)
 		if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) {
-			// The epoch excludes all that any flush has removed.
+			// This is the latest flush, so b.Epoch alone excludes every write that a flush has removed.
 			b.After = 0
 			b.MissedEpoch = 0
 		}
@@ -50,7 +50,9 @@ func (t *Topology) ConfirmFlush(flushEpoch kv.Epoch, informed causal.SeatFilter,
 	return next
 }
 
-// AwaitsConfirmation reports whether a flush may still be amended. That stays true if its node has failed.
+// AwaitsConfirmation reports whether the node that requested flush f may still add late writes to it (ConfirmFlush).
+// That never holds for a delayed flush, which has AnySeatFrom set. If the node fails before it confirms, the result
+// stays true until a later flush is confirmed.
 func (v *View) AwaitsConfirmation(f causal.Flush) bool {
 	isConfirmed := slices.ContainsFunc(v.WriteBounds, func(b causal.SeatBound) bool { return b.Epoch >= f.Epoch })
 	return f.Late.AnySeatFrom == 0 && !isConfirmed
@@ -87,6 +89,7 @@ func (v *View) AddLateWrites(next *Topology, flushEpoch kv.Epoch, late causal.La
 				to.Seats |= v.FlushOf(prefix).Late.Seats
 				to.AnySeatFrom = max(late.AnySeatFrom, v.findUnflushedEpoch(prefix, to.After))
 			}
+			// Only the newly added seats get a copy of their bounds. This flush has already raised the others'.
 			to.Bounds = to.Bounds.Update(to.Seats&^known, v.WriteBounds.Find)
 			next.raiseWriteBounds(flushEpoch, to)
 			next.LateWritesEpoch = next.Epoch // The set of flushed records changes; see LastFlushEpoch

@@ -124,6 +124,7 @@ func (t *Topology) AdvanceMigrations(
 		}
 	}
 	for _, b := range released {
+		// A set with next.Epoch has only just switched. Its old replicas must see that before it can be released.
 		if s := &next.ReplicaSets[b]; len(s.Leaving) > 0 && s.Epoch != next.Epoch {
 			next.settle(s, s.Replicas, s.Leaving)
 		}
@@ -159,7 +160,8 @@ func (p *Placement) CanJoiningSetServe(b kv.Bucket, available []kv.Seat) bool {
 
 // CanRelease reports whether bucket b's leaving set can be dropped. informed are the seats that
 // have seen the epoch of the switch. The other old replicas must be too few for a read or write
-// quorum. The leaving set is kept if the new replicas have permanently lost their quorum.
+// quorum. If the new replicas have permanently lost their quorum, the leaving set is kept for its data, unless all
+// its seats are retired too.
 func (p *Placement) CanRelease(b kv.Bucket, informed []kv.Seat) bool {
 	s := &p.ReplicaSets[b]
 	return len(s.Leaving) > 0 && p.canBlockQuorum(s.Leaving, informed) &&

@@ -149,6 +149,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	if pos, found := t.findPrefix(prefix); found {
 		prev, ns = &t.Namespaces[pos], t.Namespaces[pos]
 	} else {
+		// A new namespace starts with its parent's quorums. It inherits Siblings only if the update sets no quorum.
 		ns.R, ns.W = t.QuorumOf(prev)
 		ns.ClusterQuorum = prev == nil || prev.ClusterQuorum
 		ns.Siblings = prev != nil && prev.Siblings && u.R == 0 && u.W == 0
@@ -169,7 +170,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	hasClusterDefaults := ns.R == t.R && ns.W == t.W && ns.NamespaceSettings == (NamespaceSettings{})
 	enablesSiblings := u.Siblings != nil && *u.Siblings
 	if len(prefix) == 0 && hasClusterDefaults && !enablesSiblings {
-		// This default namespace would have no effect.
+		// This default namespace would have no effect. It is created only if the operator has specified a quorum.
 		if found {
 			return t.RemoveNamespace(prefix, now)
 		}

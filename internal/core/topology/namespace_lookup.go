@@ -25,6 +25,8 @@ func (t *NamespaceTable) NamespaceNumber(key []byte) int {
 	if t.lookup == nil {
 		return 0
 	}
+	// findPrefix does not count the default namespace, which comes first. If there is one, the lengths differ by 1.
+	// That shifts each index, and turns the 0 of a key without a matching prefix into the default namespace.
 	return t.lookup.findPrefix(key) + len(t.Namespaces) - len(t.lookup.prefixed)
 }
 

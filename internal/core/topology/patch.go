@@ -39,7 +39,7 @@ func makePatch(base, target []byte) (out []byte) {
 		for end < len(target) && j+end-start < len(base) && target[end] == base[j+end-start] {
 			end++
 		}
-		if start > 0 {
+		if start > 0 { // Otherwise the pending entry is empty.
 			emit(from, length, target[emitted:start])
 		}
 		from = j

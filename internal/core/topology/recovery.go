@@ -59,7 +59,8 @@ func (r *Recovery) IsReplacement(visible uint64) bool {
 }
 
 // RevertCAS returns a unique with the counter of the write that created a value, if that is known.
-// Otherwise it returns visible.
+// Otherwise it returns visible. The write's seat cannot be restored. Seat 1 takes its place, because seat 0 would mark
+// the result as a replacement.
 func (r *Recovery) RevertCAS(visible uint64) uint64 {
 	if !r.IsReplacement(visible) || visible == r.CAS {
 		return visible
@@ -124,6 +125,8 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 	next := t.cloneNext()
 	next.prevSeal = nil
 	next.Epoch += epochGap
+	// cloneNext has raised the level to this release's minimum. Undo that, because every survivor must compute the same
+	// topology, even if an earlier release has begun the recovery.
 	level := max(t.RaisedLevel, RecoveryLevel)
 	next.RaisedLevel = level
 	next.Recovery = s.Recovery
@@ -145,14 +148,14 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 		set.PendingDelete = next.mergePendingDeletes(&set, formerReplicas)
 		next.ReplicaSets[b] = set
 	}
-	next.chooseManagers(awaited)
+	next.chooseManagers(awaited) // The awaited nodes count as dead.
 	if len(awaited) == 0 && (t.Job != nil || next.hasSmallReplicaSets()) {
 		var err error
 		if next, err = next.StartJob(Change{Kind: KindRebalance}, nil, s.Now); err != nil {
 			return nil, err
 		}
 		next.Job.Auto = true
-		next.RaisedLevel = level
+		next.RaisedLevel = level // StartJob has called cloneNext again.
 	}
 	return &next, next.Seal()
 }
