@@ -206,6 +206,10 @@ func holdOver(current Estimate, own int64, samples []Sample) Estimate {
 }
 
 // adoptEstimate converts another node's estimate, which includes the measurement error, into a local one.
+//
+// The node read its clock at an unknown moment of the round trip. Its lower bound therefore lies somewhere in earliest,
+// and its upper bound in latest. A verified estimate stays verified only if the round trip was short enough to pick a
+// precise offset in each.
 func adoptEstimate(reference int64, s Sample) Estimate {
 	e := s.Cluster
 	earliest, latest := Interval{e.Lo, e.Lo + s.RoundTrip}, Interval{e.Hi - s.RoundTrip, e.Hi}

@@ -175,7 +175,9 @@ func (s *survivor) hasNewerTopology(other *survivor) bool {
 	return other.Accepted != decided && (s.Accepted == decided || other.Accepted.Less(s.Accepted))
 }
 
-// snapshot returns the time and the epoch up to which s has seen the original cluster.
+// snapshot returns the time and the epoch up to which s has seen the original cluster. If its topology still awaits
+// nodes, s has already been restored. Its own time and epoch then belong to the restored cluster, so the result is
+// that of the newest snapshot in that restore.
 func (s *survivor) snapshot() (int64, kv.Epoch) {
 	switch {
 	case s.top == nil:

@@ -41,7 +41,9 @@ func (b *Bucket) ResolveStrong(versions []register.State) (newest int, _ Verdict
 			holders = append(holders, &b.Copies[i])
 		}
 	}
-	// No tombstone is purged before every replica has it, so an intact holder calls for more evidence.
+	// An intact copy that lacks the key is a witness, and b.Quorum witnesses cannot all have missed an acknowledged
+	// write. However, no tombstone is purged before every replica has it, so an intact holder speaks against a delete.
+	// If there is one, a copy is a witness only if its minimum ballot also suggests a purge.
 	hasIntactHolder := slices.ContainsFunc(holders, func(c *Copy) bool { return c.Condition == Intact })
 	verdict, witnesses := NotDeleted, 0
 	for i := range b.Copies {
@@ -71,8 +73,9 @@ func (c *Copy) mayHavePurged(version register.State) bool {
 	return c.WitnessUpTo >= version.Epoch && c.MinBallot > version.Accepted
 }
 
-// isLaterThan reports whether all holders are snapshots of nodes that ran on, and so could have
-// confirmed a purge to c, or if c has purged without them.
+// isLaterThan reports whether c can have purged a tombstone that none of the holders shows. A purge needs the
+// confirmation of every replica, so each holder must be one of two kinds. Either it is a snapshot whose node c saw
+// running later, when it may have confirmed the purge, or its node was no longer a replica (HasMissedPurges).
 func (c *Copy) isLaterThan(holders []*Copy) bool {
 	return !slices.ContainsFunc(holders, func(h *Copy) bool {
 		hasRunOn := h.Condition == Outdated && slices.Contains(h.SeenLaterBy, c.Node)

@@ -10,6 +10,8 @@ import (
 // one that is missing. The accusations of two members make it a suspect, which is declared dead unless it
 // refutes them in time. Step also broadcasts the changed entries of the member table. gossip.go holds the
 // intervals, which are in milliseconds, and handles incoming messages.
+//
+// A member has Version 0 until its first entry arrives. Such a neighbour is pinged, but never accused.
 
 // Step does the work that is due and returns the messages to send. Call it again at NextStepAt.
 func (g *Gossip) Step(now int64) []Message {
@@ -94,6 +96,7 @@ func (g *Gossip) chooseTargets() {
 		from := wire.Mix64(uint64(g.cfg.Self) + i)
 		var next *member
 		for _, m := range g.ring {
+			// The unsigned differences wrap around, so next becomes the first member at or after from.
 			if m.State != Dead && (next == nil || m.hash-from < next.hash-from) {
 				next = m
 			}

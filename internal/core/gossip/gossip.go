@@ -341,7 +341,7 @@ func (g *Gossip) mergeMessage(now int64, from kv.NodeID, msg *message) *member {
 		g.newerPeer = from
 	}
 	switch {
-	case msg.digest == g.digest || msg.fullSync:
+	case msg.digest == g.digest || msg.fullSync: // the response to a full sync supplies what the sender lacks
 		m.divergedAt = 0
 	case m.divergedAt == 0:
 		m.divergedAt = now

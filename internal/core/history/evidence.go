@@ -70,7 +70,8 @@ func (e *Evidence) Relay(p Position) {
 }
 
 // Restore adds a position that this node has heard before it crashed, and reports whether that is new evidence.
-// saved is the latest position with which this process has started. The subject has accounted for earlier runs.
+// saved is the subject's latest run in the evidence that this process loaded at its start. The subject has already
+// accounted for the runs before that one, so their positions are ignored.
 func (e *Evidence) Restore(p Position, saved Run) bool {
 	if p.precedes(saved) {
 		return false

@@ -96,6 +96,7 @@ func (s *Self) Check(p Position, received uint64) {
 	case s.isRunning:
 		isContained = s.Progress.covers(p.Progress) && received >= p.Received
 	default:
+		// The store is not open yet, so only the votes can be compared. BeginRun compares the commit.
 		isContained = s.Progress.Votes >= p.Votes
 		s.required = p.merge(s.required)
 	}

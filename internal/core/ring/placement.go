@@ -99,7 +99,7 @@ func (p *placer) indexZones() {
 	}
 	slices.Sort(names)
 	p.zoneCount = len(names)
-	p.maxPerZone = max(1, p.n-p.zoneCount+1)
+	p.maxPerZone = max(1, p.n-p.zoneCount+1) // Leaves one replica for each other zone
 	p.zone = make([]int, len(p.nodes))
 	for i, n := range p.nodes {
 		p.zone[i] = slices.Index(names, n.Zone)
@@ -154,6 +154,7 @@ func (p *placer) canPlace(b, i, leaving int) bool {
 		return false
 	}
 	left := p.n - size - 1 // Free slots after adding i
+	// A complete set spans min(zoneCount, n) zones. Each zone that would still be missing needs a free slot.
 	missing := min(p.zoneCount, p.n) - len(otherZones) - 1
 	return left >= 0 && sameZone < p.maxPerZone && missing <= left
 }
@@ -235,7 +236,7 @@ func (p *placer) fillSets() {
 // slot. Each step picks the most constrained node: the one with the highest ratio of unused quota
 // to slots that it could fill.
 func (p *placer) fillHoles(holes []int) {
-	uses := make([]int, len(p.nodes))
+	uses := make([]int, len(p.nodes)) // By node: the empty slots that it could fill
 	adjustUses := func(b, delta int) {
 		for v := range p.nodes {
 			if p.canPlace(b, v, -1) {
@@ -361,7 +362,7 @@ func (p *placer) walkRing(b int) []int {
 	if p.ring == nil {
 		p.ring = buildRing(p.nodes)
 	}
-	start := uint64(b) * (^uint64(0)/uint64(len(p.sets)) + 1)
+	start := uint64(b) * (^uint64(0)/uint64(len(p.sets)) + 1) // The bucket's first hash: b * 2^64 / buckets
 	byHash := func(x virtualNode, hash uint64) int { return cmp.Compare(x.hash, hash) }
 	first, _ := slices.BinarySearchFunc(p.ring, start, byHash)
 	out := make([]int, 0, len(p.nodes))

@@ -114,7 +114,7 @@ func (p *placer) computeQuotas(buckets int) []int {
 			capacity += p.maxReplicas(i, buckets)
 		}
 		zones[z].maxShare = min(capacity, p.maxPerZone*buckets)
-		if p.zoneCount <= p.n {
+		if p.zoneCount <= p.n { // Every bucket then needs a replica in each zone.
 			zones[z].minShare = min(capacity, buckets)
 		}
 	}

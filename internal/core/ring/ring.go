@@ -21,7 +21,7 @@ type Space struct {
 	shift uint
 }
 
-// Bounds on the number of buckets in a cluster. An kv.Bucket has 16 bits.
+// Bounds on the number of buckets in a cluster. A kv.Bucket has 16 bits.
 const (
 	MinBuckets = 16
 	MaxBuckets = 65536
