@@ -19,8 +19,8 @@ import (
 // counters to the data directory before it uses them. That bound is the ballot reservation.
 
 // lostBallotsMargin covers the ballots that this node may have sent to other replicas without storing
-// them: 64 of the largest reservations that a stored file can hold.
-// loadBallots skips this many counters when it rebuilds a reservation, so that none of them is used again.
+// them. loadBallots skips this many counters when it rebuilds a reservation, so that none of them is used again.
+// A reservation grows in steps of 2^26 counters, or 2^30 in early releases, so the margin spans at least 64 steps.
 const lostBallotsMargin = 1 << 36
 
 // loadBallots returns a counter above which this node has used no ballot. It rebuilds a reservation

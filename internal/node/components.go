@@ -57,7 +57,8 @@ func (k *keyService) statusSources() *status.Sources {
 	return nil
 }
 
-// storeFaults returns the damage or the unrestored corruption of the store. A missing file does not
+// storeFaults returns the faults that this node's heartbeats spread: the damage or the unrestored corruption of the
+// store, lost hints, a shortage of ballots, rejected logins and the findings of the self-check. A missing file does not
 // count once its records are restored, although the store refers to it until a compaction.
 func (n *instance) storeFaults() api.StoreFaults {
 	out := api.StoreFaults{Damage: n.process.Damage(), HintLoss: n.hintLoss.Reason()}

@@ -71,6 +71,8 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Rand:            n.cfg.Rand,
 		SlowLog:         &p.SlowLog,
 	})
+	// For a key without a record, the replica may keep a promise in memory if the ballot reservation covers it.
+	// After a restart, it treats all ballots up to minCounter as promised for such keys.
 	p.Replica.EnableVolatilePromises(minCounter, p.Coordinator.IsReserved)
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,

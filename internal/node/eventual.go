@@ -26,8 +26,8 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		RoundTrip:       n.members.Network().RoundTrip,
 		Silence:         n.members.Network().Silence,
 		OnNewerTopology: n.members.NotifyNewerTopology,
-		Now:             n.process.clock.Earliest,
-		WriteTime:       n.process.clock.Now,
+		Now:             n.process.clock.Earliest, // A lower bound, so that no item expires early
+		WriteTime:       n.process.clock.Now,      // The best estimate, which orders siblings
 		MaxValue:        n.cfg.MaxValue,
 		Timeout:         n.cfg.RequestTimeout * 3 / 4, // Shorter than the calling router's timeout
 		MinCounter:      minCounter,

@@ -20,8 +20,8 @@ func (s *clusterServices) countsKeys(b kv.Bucket) bool {
 // findExpiryLeader returns the node that expires the items of a bucket. It follows the cluster's home, because
 // a tombstone from another node would cost the coordinator's next write a prepare.
 //
-// The leader expires always-writable keys itself, so it does not follow the home node if the cluster has such keys.
-// It then redirects the strong keys (expireKeys).
+// The home node coordinates only strong keys, but the leader expires always-writable keys itself. If the cluster has
+// such keys, the choice therefore ignores the home node, and expireKeys redirects the strong keys to their coordinator.
 func (s *clusterServices) findExpiryLeader(b kv.Bucket) nodestate.Peer {
 	top, view := s.members.View(), s.health.Peers()
 	home := top.HomeOf(topology.Place{IsEventual: top.HasEventualKeys()})

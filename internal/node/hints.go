@@ -161,7 +161,8 @@ func (n *instance) logHintSpace(hints *replica.Hints, wasFull bool) (isFull bool
 	return isFull
 }
 
-// canRestart reports whether a restart is safe, or at least cannot become safer.
+// canRestart reports whether a restart is safe, or at least cannot become safer. If no node is unreachable, corrupt or
+// at risk, there is nothing to wait for. A single node, for example, can never restart without an outage.
 func (n *instance) canRestart() bool {
 	ft := n.status.Status().FaultTolerance
 	if ft == nil {

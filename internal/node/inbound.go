@@ -83,6 +83,7 @@ func (n *instance) admitPeers(p *components) {
 	in.bucketRPCs.open(in.bucketServer)
 	in.operationServer = router.NewServer(p.Gate, in.local, n.storedSizeFunc(p.Replica))
 	in.operations.open(in.operationServer)
+	// Without the ID of a recovery request, other nodes can only have this one verify that its buckets are readable.
 	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0 /* requestID */)
 	in.isOpen.Store(true)
 }

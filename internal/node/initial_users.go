@@ -46,7 +46,8 @@ func (c *Config) validateInitialUsers() error {
 	return addInitialUsers(&top, c.InitialUsers)
 }
 
-// enforceInitialUsers calls closeCluster until ctx ends. A node that has missed the setting can open the cluster again.
+// enforceInitialUsers calls closeCluster until ctx ends. One success is not enough: checkMayOpen sees only the nodes
+// that respond, so 'unkai user open' can open the cluster again while this node is unreachable.
 func (n *instance) enforceInitialUsers(ctx context.Context) {
 	if len(n.cfg.InitialUsers) == 0 {
 		return
@@ -70,7 +71,8 @@ func (n *instance) commitInitialUsers(ctx context.Context) error {
 	defer cancel()
 	hosts := n.listHostsToKeep(ctx)
 	_, err := n.members.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if t.AuthRequired { // Another node was first, and an operator may have removed a user since
+		// If another node was first, leave the users as they are, because an operator may have removed one since.
+		if t.AuthRequired {
 			return t.SetAuthRequired(true)
 		}
 		next, err := t.RequireAuthWith(n.cfg.InitialUsers)

@@ -206,6 +206,8 @@ func (e *env) randomID() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
+// raiseOldLevel handles a cluster from an earlier release, whose feature level is below topology.MinFeatureLevel. It
+// waits until the managers have raised the level, because this release cannot serve at the old one.
 func (n *instance) raiseOldLevel(ctx context.Context) error {
 	if !n.members.HasOldLevel() {
 		return nil

@@ -142,6 +142,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 func (n *instance) openHolds() {
 	n.holdTable = hold.NewTable(n.members.View)
 	if top := n.members.Topology(); top != nil && len(top.Nodes) > 1 {
+		// The holds that the previous process had accepted may still last, so every key counts as held for one lease.
 		n.holdTable.RecordRestart()
 	}
 	n.members.Network().Handle(peer.MsgHold, n.holdTable)

@@ -55,6 +55,8 @@ func (n *instance) listHostsToKeep(ctx context.Context) []string {
 	return n.status.ListGatewayHosts(ctx)
 }
 
+// checkPeerPort warns of an unprotected peer port that other hosts can reach. It omits the warning if the cluster
+// serves those hosts without credentials anyway.
 func (s *servers) checkPeerPort() []api.Finding {
 	if !s.isPeerPortUnprotected() || !auth.IsRemote(s.peer.Addr().String()) || s.Auth.ServesAnonymousHosts() {
 		return nil

@@ -78,7 +78,11 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 	return nil
 }
 
-// onForeignDial lets only an admitted dialer stop this node.
+// onForeignDial handles a dial from a node that expects a member of its own cluster at this address. This node may then
+// be a second cluster by mistake, for example because it has started without the member's disk.
+//
+// Only an admitted dialer, which has credentials or an accepted host, can stop this node. Any host could send the other
+// dials, so they at most pause a node that has no other member.
 func (n *instance) onForeignDial(d peer.ForeignDial) {
 	switch {
 	case d.IsAdmitted:
@@ -97,8 +101,9 @@ func (n *instance) trackedPositions() *positions.Tracker {
 	return n.members.Positions()
 }
 
-// awaitCallers delays a node that would serve alone, until the members of a cluster that expects a node at its address
-// have dialed it. Their evidence stops the node at any time, but it should arrive before the first client.
+// awaitCallers briefly delays a node that would serve alone. If a cluster expects a member at this address, its nodes
+// dial within that time, and onForeignDial stops or pauses this node before it has served a client. A later dial still
+// has that effect.
 func (n *instance) awaitCallers(ctx context.Context) error {
 	_, port, _ := net.SplitHostPort(n.cfg.Peer)
 	if n.port == nil || port == "0" || !n.members.IsAlone() || n.recovery.Pending() != nil {
@@ -148,6 +153,7 @@ func (s *servers) checkPeerKey() error {
 	if err != nil {
 		return fmt.Errorf("read the peer key: %w", err)
 	}
+	// An operator rotates the key while the nodes run with --tls-optional peer, so the file may then hold a new one.
 	isRotating := s.cfg.TLS.AllowsPlaintext(certs.PortPeers)
 	if !isRotating && !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(s.peerKey)) {
 		return fmt.Errorf("the peer key in %s has changed", s.cfg.PeerKeyFile)

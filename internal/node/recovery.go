@@ -113,7 +113,9 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 	case hasNoData:
 		s.Condition, s.Reason = disaster.Empty, "the node has restarted without its data"
 	default:
-		s.IsUnchecked = !s.IsMemory && !n.members.HasOldLevel() // Without a majority, such a node never opens its store
+		// The store is not open yet, and a recovery waits for a node that reports that. It must not wait for one with
+		// an old feature level, which never opens its store without a majority of the managers (raiseOldLevel).
+		s.IsUnchecked = !s.IsMemory && !n.members.HasOldLevel()
 	}
 	return s
 }

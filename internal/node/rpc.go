@@ -115,6 +115,8 @@ func (k *keyService) handleProgress(
 	if top == nil || p == nil || top.Epoch < req.Epoch {
 		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)
 	}
+	// A bucket's new replicas lack the holds from before they were added. The leader must not switch to them while
+	// such a hold lasts, so this node reports no progress until then.
 	if k.cluster.holdTable.HasOlderHolds(&top.View) {
 		return nil, errors.New("a pipeline that began before the last change of replicas is still running")
 	}

@@ -50,7 +50,8 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 		return err
 	}
 	if d.starter.IsStale() {
-		// Before the store was replaced, a new announcement would have made the old copy look recent.
+		// The node has started on an old copy, which it has now replaced. It could not announce its address earlier,
+		// because the announcement's timestamp would have made that copy look recent in a recovery.
 		return d.cluster.members.AnnounceAddress()
 	}
 	return nil
@@ -80,6 +81,9 @@ func (d *localData) openMemoryStore(ctx context.Context) error {
 }
 
 // beginRun adds this process to the node's history. The store must be open and unchanged.
+//
+// After a crash, the store can hold later positions of other nodes than the earlier handshakes have presented. Those
+// nodes are unchecked: they must connect again, to compare that evidence with their own history.
 func (d *localData) beginRun() error {
 	counter, _ := d.store.engine.(store.CommitCounter)
 	unchecked, err := d.starter.BeginRun(counter)
@@ -413,7 +417,8 @@ func (d *localData) advanceGeneration() error {
 	if d.cfg.Sync != "off" {
 		return nil
 	}
-	// The node's position counts only fsynced commits, so a copy of any age could otherwise pass as current.
+	// Peers detect an old copy by the node's position, which counts only fsynced commits. With --sync off, a copy of
+	// any age could pass as current without this fsync.
 	done := make(store.Result, 1)
 	d.store.engine.Barrier(&store.Write{ForceSync: true, Callback: done})
 	return <-done

@@ -43,7 +43,7 @@ func (s *Reporter) locateRecord(top *topology.View, key []byte) api.Location {
 	out := api.Location{Key: string(key), Hash: fmt.Sprintf("%016x", hash), Bucket: int(bucket), Epoch: uint32(r.Epoch)}
 	place := top.LocateKey(key, new(kv.Placement))
 	home := top.HomeOf(place)
-	if place.IsLocal() {
+	if place.IsLocal() { // Such a key has a coordinator in each zone, so show that of this node's zone
 		home = topology.Home{Zone: top.ZoneOf(s.Self)}
 	}
 	if id := s.Health.Peers().Coordinator(top, home, r, nil); id != 0 {
@@ -92,7 +92,7 @@ func (s *Reporter) readReplicaState(
 	out := api.ReplicaState{Node: id.String()}
 	var reader keyReader
 	switch sources := s.Sources(); {
-	case id == 0:
+	case id == 0: // A route lists a retired seat as node 0
 		out.Error = "the replica was lost"
 		return out
 	case id != s.Self:

@@ -21,7 +21,8 @@ func (s *Reporter) listOwnFindings(status *api.Status) []api.Finding {
 	if status.Ready {
 		out = append(out, s.ListFindings()...)
 		out = append(out, s.checkDiskLag(status)...)
-		out = append(out, s.SelfCheck.probes.list()...) // A heartbeat omits their severity
+		// Heartbeats spread the prober's findings too, but omit their severity, which the prober may have raised.
+		out = append(out, s.SelfCheck.probes.list()...)
 	}
 	return finding.Attribute(status.Subject(), out)
 }
@@ -118,7 +119,7 @@ func (s *Reporter) listGatewayFindings() (out []api.Finding) {
 		settings = append(settings, processSettings{g.subject(), cmp.Or(g.Process, &api.Process{}).Settings})
 	}
 	out = append(out, compareSettings(settings)...)
-	var grace time.Duration
+	var grace time.Duration // While this process was paused, it missed reports through no fault of the gateways
 	if start, length := s.findRecentPause(); length > 0 {
 		grace = time.Since(start)
 	}

@@ -48,7 +48,8 @@ func (r *gatewayRequest) isAnsweredBy(m *api.GatewayMessage) bool {
 	return m.Stopping || (m.ProbeResult != nil && m.ProbeResult.ID == r.probe.ID)
 }
 
-// call returns a gateway's response to a probe, or its diagnostics if probe is nil. An error follows its name.
+// call returns a gateway's response to a probe, or its diagnostics if probe is nil. The text of an error has no
+// subject, as in "does not respond", because the caller puts the gateway's name before it.
 func (q *gatewayRequests) call(
 	ctx context.Context, id kv.NodeID, probe *api.ProbeRequest,
 ) (*api.GatewayMessage, error) {

@@ -90,7 +90,8 @@ func (r *gatewayRoster) record(id kv.NodeID, report *api.GatewayReport, findAddr
 	r.add(id, g)
 }
 
-// add ignores a gateway beyond maxGateways. r.mu must be held.
+// add inserts a gateway. At maxGateways, it first drops the processes that have stopped or were replaced, and ignores
+// the gateway if the roster is still full. r.mu must be held.
 func (r *gatewayRoster) add(id kv.NodeID, g *knownGateway) {
 	if len(r.byID) >= maxGateways {
 		latest := r.findLatest()
@@ -156,8 +157,9 @@ func (r *gatewayRoster) merge(other map[kv.NodeID]knownGateway) {
 	}
 }
 
-// merge applies a peer's entry. A later report undoes a removal, but two entries of about the same age may describe
-// the same report.
+// merge applies a peer's entry. If one entry has a clearly later report, its flags apply, so a gateway that reports
+// again undoes its removal. Two entries of about the same age may describe the same report, so a shutdown or removal in
+// either one is kept.
 func (g *knownGateway) merge(other *knownGateway) {
 	lead := other.heardAt.Sub(g.heardAt)
 	switch {

@@ -109,7 +109,7 @@ func (s *Reporter) SyncGateways(ctx context.Context) {
 	if s.Port == nil {
 		return
 	}
-	peers := prober{SelfCheck: s.SelfCheck}
+	peers := prober{SelfCheck: s.SelfCheck} // Only selects the peers in turn, and probes nothing
 	for range startupRosters {
 		s.mergePeerRoster(ctx, &peers)
 	}

@@ -152,7 +152,7 @@ func (t *gatewayTable) list(connected map[kv.NodeID]string) []api.Gateway {
 	for id, address := range connected {
 		g := api.Gateway{ID: id.String(), Address: address}
 		if r, ok := t.reports[id]; ok && time.Since(r.at) < reportTTL {
-			r.Users = nil
+			r.Users = nil // Only /v1/users shows them, and it requires the operate permission
 			g.Report = &r.GatewayReport
 		}
 		out = append(out, g)

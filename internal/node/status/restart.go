@@ -70,6 +70,8 @@ func (s *Reporter) Confirm(ctx context.Context, status *api.Status, c api.Confir
 	ids := top.NodeIDs()
 	reports := processMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{})
 	findings := s.judge(status, s.collectFindings(ids, reports))
+	// So far, RestartSafe means that any one node may restart. A particular node, such as one that is already down, may
+	// be safe to restart even if it is false.
 	if req.Node != 0 || ft.RestartSafe {
 		ft.RestartUnconfirmed = s.findObjection(ctx, top, ft, verdict.Merge(findings), req)
 		ft.RestartSafe = ft.RestartUnconfirmed == ""
@@ -82,7 +84,7 @@ func (s *Reporter) findObjection(
 	ctx context.Context, top *topology.Topology, ft *api.FaultTolerance, findings []api.Finding, req restartRequest,
 ) string {
 	down := slices.Concat(ft.Unreachable, ft.HandoffPending)
-	var up, skip []kv.NodeID
+	var up, skip []kv.NodeID // The nodes that must confirm the restart, and those that the gateways need not probe
 	for _, id := range top.NodeIDs() {
 		isDown := slices.Contains(down, id.String())
 		if !isDown || id == s.Self {
@@ -215,7 +217,12 @@ func (s *Reporter) viewRestart(req restartRequest) restartView {
 	return view
 }
 
-// checkRestart returns this node's objection to a restart.
+// checkRestart returns this node's objection to a restart, or nil. It checks, in this order, that:
+//
+//   - this node could start again, if it may be the one that restarts;
+//   - the gateways reach the remaining nodes, which are those that would keep serving;
+//   - the remaining nodes have the quorums (for a restart of any one node, the caller has checked ft.RestartSafe);
+//   - new connections to the nodes work, if the request has Probe.
 func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, req restartRequest) error {
 	isServing := s.servingFunc(top, s.Members.StoreFaults())
 	if req.Node == 0 || req.Node == s.Self {
@@ -254,8 +261,9 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 	return s.Port.ProbeNodes(context.Background(), probed, req.Node, nodeProbeTimeout)
 }
 
-// probeOutOfServiceNode objects to the restart of a node that serves nothing only if its own link loses large messages.
-// A successful probe of the remaining nodes shows that this node's link is not the cause.
+// probeOutOfServiceNode checks the restart of a node that serves nothing. It objects only if that node's link loses
+// large messages, because the peers would use the link again after the restart. ProbeNodes ignores any other failure of
+// the restarting node. A successful probe of the remaining nodes shows that this node's link is not the cause.
 func (s *Reporter) probeOutOfServiceNode(req restartRequest, remaining []kv.NodeID) error {
 	others := slices.DeleteFunc(remaining, func(id kv.NodeID) bool { return id == s.Self })
 	if !req.Probe || s.Port == nil || len(others) == 0 {

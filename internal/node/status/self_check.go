@@ -90,7 +90,9 @@ func (c *SelfCheck) checkStart(isThorough bool) error {
 		return err
 	}
 	host, others := c.listHosts()
-	if c.probes.hasWrongAddress.Load() { // The certificate should not name that host
+	// The check rejects a certificate that names one of the other hosts instead of host. If this node advertises
+	// another node's address, its certificate need not name that host, so skip the comparison.
+	if c.probes.hasWrongAddress.Load() {
 		others = nil
 	}
 	if err := cmp.Or(c.Certs.CheckFiles(host, others), c.CheckPeerKey()); err != nil || !isThorough {

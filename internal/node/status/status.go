@@ -267,9 +267,10 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 	if top.HasNamespaces() {
 		out.Namespaces = jobs.DescribeNamespaces(&top.View, out.FaultTolerance, sources.KeyCounter.Report().Stats)
 	} else {
-		out.Eventual = nil
+		out.Eventual = nil // Without namespaces all keys are strong, so omit the statistics of always-writable keys
 	}
 	if t := sources.Throttle.State(); out.Job != nil && t.RateLimit > 0 {
+		// SlowReceiver is also set if a receiver rejects messages, so it indicates a slow disk only if none is full.
 		out.Job.Throttled = []api.ThrottledNode{{
 			Node:         out.Node,
 			Rate:         t.RateLimit,
@@ -290,7 +291,8 @@ func (s *Reporter) fillProblems(out *api.Status) {
 		out.RejectReason = out.Split.Text()
 	}
 	out.NodeHealth = finding.NewNodeHealth(verdict.ListLoadFindings(s.Health.Findings()))
-	// If the quorums need a stalled node, writes fail through every node. Its clients then stay, because reads work.
+	// A stalled node sends its clients elsewhere only if the quorums can do without it (CanSkip). Otherwise writes fail
+	// through every node, and its clients stay, because reads work.
 	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) && s.Health.Peers().CanSkip(s.Self) {
 		out.RejectReason = "this node is slow: " + out.NodeHealth.Findings[0].Text() // Its own entry is first
 	}
