@@ -21,7 +21,8 @@ var (
 	badCredentials = []*Kind{CertificateUnusable, CertificateMisplaced}
 )
 
-// These causes have a later rank than their consequences.
+// These lists include causes that have a later rank than their consequence. If the declaration named such a cause, Go
+// would initialize the cause first, which would change the ranks.
 func init() {
 	LinkBroken.Causes.Peer = slices.Concat(badCredentials, []*Kind{NewConnectionsFail})
 	RequestsFailing.Causes.Own = []*Kind{TopologyStale, GatewayLinkBroken, HintStoreFull, Overloaded}

@@ -122,7 +122,8 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 		return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == ""
 	})
 	switch {
-	// Any other job may be re-replicating the data of a node that is down, and must not be cancelled.
+	// Advise cancelling only a job that cannot finish until a node returns. Any other job may be re-replicating the
+	// data of a node that is down.
 	case s.Job.WaitsForDownNode && s.Job.State != api.JobCancelling:
 		return newGiveUpStep(down, "cancel the job that waits", "unkai job cancel")
 	case s.Job.State == api.JobPaused:

@@ -47,7 +47,9 @@ func (x problemIndex) findRoot(f api.Finding) api.Finding {
 // faults, because they affect every process.
 func (x problemIndex) listCauses(f api.Finding) []api.Finding {
 	switch {
-	case finding.NodeDown.Matches(f): // It is running if another node reaches it, or hears from it
+	case finding.NodeDown.Matches(f):
+		// A node that counts as down may still be running. A finding shows that if it names the node as the peer of a
+		// failed link, or is the node's own report of a broken link. The link is then the cause.
 		return x.selectFirst(kinds{finding.LinkBroken, finding.NewConnectionsFail}, func(c api.Finding) bool {
 			return c.Peer == f.Subject.ID || (finding.LinkBroken.Matches(c) && c.Subject.Equals(f.Subject))
 		})

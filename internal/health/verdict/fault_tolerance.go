@@ -41,6 +41,8 @@ func NewFaultTolerance(
 		isReliable := func(id kv.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id) }
 		discountNodes(ft, api.FormatNodeIDs(atRisk), computeFaultTolerance(top, isReliable, isFull, faults))
 	}
+	// The counts above treat a stalled node as down. It still serves reads, so count the unreadable buckets again with
+	// it. If there are none, the tolerance must not stay negative, which would mean that reads fail now.
 	if ft.Reads.WithoutQuorum > 0 && ft.Slow != nil {
 		reads := computeFaultTolerance(top, isReadable, isFull, faults).Reads
 		ft.Reads.WithoutQuorum, ft.Reads.Buckets = reads.WithoutQuorum, reads.Buckets
@@ -91,7 +93,7 @@ func computeFaultTolerance(
 			})
 		}
 		switch {
-		case !alive && slices.Contains(retired, n.ID):
+		case !alive && slices.Contains(retired, n.ID): // It has no buckets left, so it does not count as a failure
 			ft.HandoffPending = append(ft.HandoffPending, n.ID.String())
 			ft.Nodes--
 		case !alive:

@@ -28,6 +28,8 @@ func describe(v *api.Verdict, ft *api.FaultTolerance, problems []group) {
 		nodes = ft.Nodes
 	}
 	v.Headline = problems[0].describe(nodes)
+	// If the root cause leaves keys without a quorum or without space, the headline includes that consequence, as in
+	// "2 of 3 nodes are down (a, b), so no key has a quorum". impact is its index in problems, or -1.
 	impact := slices.IndexFunc(problems, func(g group) bool {
 		affectsKeys := ft != nil && (g.kind() == finding.NoQuorum || (g.kind() == finding.NoSpace && ft.LacksSpace()))
 		return affectsKeys && g[0].CausedBy == v.Cause

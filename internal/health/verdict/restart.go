@@ -10,9 +10,13 @@ import (
 // FindRestartBlocker returns a finding that makes a restart unsafe although the quorums allow it. node is the ID of the
 // node that would restart, or "" for any one.
 //
-// Failing requests show that the checks have missed something, unless that node has a fault which may explain them.
-// Its own failures do not block its restart, but they explain no others. Its clients will reconnect to the other nodes,
-// so these must accept connections. The gateways must be able to connect to it again.
+// Three findings block a restart:
+//
+//   - Another process fails requests, which shows that the checks have missed something. This does not apply if the
+//     node has a fault that may explain those failures, because the restart may be the remedy. The kinds in
+//     explainNothing, such as the node's own failing requests, do not count as such a fault.
+//   - Another node rejects connections, although the node's clients will have to reconnect to the other nodes.
+//   - A gateway cannot use its certificate, so it could not connect to the node again.
 func FindRestartBlocker(findings []api.Finding, node string) (blocker api.Finding, isBlocked bool) {
 	isOwn := func(f api.Finding) bool { return f.Subject.Equals(api.NodeSubject(node)) }
 	explainNothing := kinds{

@@ -54,6 +54,9 @@ func New(in Input) api.Verdict {
 
 // Merge returns a new list with one finding for each code and subject. That finding has the highest severity, and
 // the facts of all.
+//
+// A brief finding adds little to its code, for example because it comes from one flag in another node's health report.
+// Merge drops it if a detailed finding describes the same fault.
 func Merge(findings []api.Finding) []api.Finding {
 	type key struct{ code, subject string }
 	isDetailed := map[key]bool{}
@@ -124,6 +127,7 @@ func groupByCode(findings []api.Finding) []group {
 		return cmp.Or(a.Severity.Rank()-b.Severity.Rank(),
 			cmp.Compare(a.Subject.Name, b.Subject.Name), cmp.Compare(a.Process, b.Process))
 	})
+	// impacts maps the code of each root cause to the urgency of its worst consequence.
 	byKey, impacts := map[key]group{}, map[string]int{}
 	for _, f := range findings {
 		k := key{f.Code, f.CausedBy, f.Severity.IsProblem()}

@@ -38,7 +38,7 @@ func listBallotFindings(used float64) []api.Finding {
 	switch {
 	case used >= 1:
 		return []api.Finding{finding.BallotsLow.New("the ballot counter is used up, so writes can fail")}
-	case used >= 0.7: // Clocks alone stay below this
+	case used >= 0.7: // Counters also follow the clock (register.ClockCounter), but no clock raises them this far
 		const fact = "%d%% of the ballot counter is used; above 85%%, tombstones are not purged"
 		return []api.Finding{finding.BallotsLow.New(fact, int(100*used))}
 	}
