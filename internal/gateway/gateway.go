@@ -161,7 +161,8 @@ func newGateway(cfg Config) *Gateway {
 // open binds the listeners, waits for the first topology from the cluster, and starts serving
 // clients. It does not clean up after an error.
 func (gw *Gateway) open(ctx context.Context) error {
-	if gw.cfg.PlaintextIsLocal { // No port serves before the authenticator exists
+	if gw.cfg.PlaintextIsLocal {
+		// ports.Auth is still nil, but it is set below before any port serves a client.
 		gw.cfg.TLS.RequiresTLS = func(client net.Addr) bool { return gw.ports.Auth.Distrusts(client) }
 	}
 	if err := gw.ports.Bind(&gw.cfg.Shared, gw.process); err != nil {
@@ -258,7 +259,8 @@ func (gw *Gateway) openWatcher() error {
 
 // openRouter creates the router that sends client requests to the nodes.
 func (gw *Gateway) openRouter() {
-	// A local coordinator reads directly from the replicas, which saves a hop.
+	// The gateway has a coordinator of its own, which can only read. It reads directly from the replicas, which saves
+	// a hop. The router forwards all other operations to a node.
 	replicas := &replica.Remotes{
 		Network: gw.health.Sample(gw.network),
 		Timeout: gw.cfg.RequestTimeout / 4,
@@ -384,7 +386,7 @@ func (gw *Gateway) Do(b *kv.Batch) {
 	for i := range originalKeys {
 		op := &b.Ops[first+i]
 		originalKeys[i] = op.Key
-		if op.WholeGroup { // The name of a group already covers the prefix
+		if op.WholeGroup { // Key names a hash tag's record, and the Redis server has already applied the prefix
 			continue
 		}
 		start := len(keys)

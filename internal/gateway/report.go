@@ -83,8 +83,10 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 	return r
 }
 
-// sendReport adds the new entries of the slow log to r, and acts on the nodes' replies. A node forgets
-// its threshold when it restarts, so the lowest one that any node has applies.
+// sendReport adds the new entries of the slow log to r, sends it to the nodes, and acts on their replies.
+//
+// A reply carries the slow log's threshold if an operator has set one. A node loses that setting when it restarts, so
+// the replies can differ, and the gateway uses the lowest threshold that any node has.
 func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
 	message := &api.GatewayMessage{GatewayReport: *r, SlowOperations: gw.slowLog.Since(&gw.slowLogReported)}
 	var threshold time.Duration // For the slow log; 0 selects the default
@@ -129,4 +131,6 @@ func (gw *Gateway) serveDiagnostics(ctx context.Context) {
 	}
 }
 
+// describeOverload returns nil unless the gateway is overloaded. It names the nodes as the probable limit, unless the
+// gateway lacks memory.
 func (gw *Gateway) describeOverload() *api.Overload { return stats.Overload(gw.ports.Gate, "nodes") }

@@ -39,7 +39,7 @@ func newStatsCache() *statsCache {
 	return &statsCache{wake: wait.NewSignal(), next: make(chan struct{})}
 }
 
-// run serves get until ctx ends. fetch returns nil when it fails.
+// run fetches the statistics whenever a call of get wakes it, until ctx ends. fetch returns nil when it fails.
 func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *stats.Cluster) {
 	for c.wake.Wait(ctx.Done(), nil) {
 		c.mu.Lock()

@@ -140,6 +140,7 @@ func (gw *Gateway) status() api.Status {
 	if s.Ready {
 		load := verdict.ListLoadFindings(gw.health.Findings())
 		s.NodeHealth = finding.NewNodeHealth(load)
+		// Impaired and Problem are older forms of the findings in the JSON. They repeat the gateway's failing tasks.
 		for _, f := range findings {
 			if finding.TaskFailing.Matches(f) {
 				s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, finding.ToImpairment(f))
@@ -166,7 +167,8 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 	gw.ports.Router.Stats().Report(&all)
 	s.SetStats(all)
 	s.Links = gw.listLinks()
-	// A node stays ready at its limit. A load balancer would close its connections, and overload the other nodes.
+	// A RejectReason makes /readyz fail. Only a gateway sets it at the connection limit. A node stays ready there,
+	// because a load balancer would close its connections, and overload the other nodes.
 	if gw.ports.Frontend.IsRejectingClients() {
 		s.RejectReason = "new clients are rejected at the connection limit; raise --max-connections"
 	}
