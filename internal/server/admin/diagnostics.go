@@ -25,7 +25,8 @@ const CPUProfileTime = 2 * time.Second
 // Another node must be able to wait for the profile.
 const _ = uint64(peer.DefaultCallTimeout - CPUProfileTime)
 
-// CollectDiagnostics returns this process's part of a bug report. It takes CPUProfileTime, and changes events.
+// CollectDiagnostics returns this process's part of a bug report. It takes CPUProfileTime. It modifies the
+// caller's events, to hide their key prefixes.
 func CollectDiagnostics(
 	ctx context.Context, status func() api.Status, settings []api.Setting, events []api.Event,
 ) *api.Diagnostics {

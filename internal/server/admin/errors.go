@@ -57,7 +57,9 @@ func toHTTPError(err error) httpError {
 	switch {
 	case isResponse:
 		return httpErr
-	case code == errcode.StoreFull, code == errcode.Overloaded: // The API uses these codes only for requests on one key
+	case code == errcode.StoreFull, code == errcode.Overloaded:
+		// The API uses these codes only for requests on one key, whose handler returns an httpError. On any other
+		// route, they become errcode.Unavailable.
 	case statusByCode[code] != 0:
 		return httpError{code, err.Error()}
 	case errors.Is(err, kv.ErrQuestion):

@@ -124,7 +124,9 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	if err != nil {
 		return err
 	}
-	conditionsInOp := true // Otherwise they need a separate read. The response to a get checks them.
+	// A write carries its conditions in op if it can, and otherwise needs a separate read below. A get needs neither,
+	// because writeGetResponse checks the conditions against its result.
+	conditionsInOp := true
 	if op.Kind != kv.Get {
 		conditionsInOp = conds.applyTo(&op)
 	}
@@ -140,7 +142,8 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	s.setDeadlines(w, timeout, 2*timeout)
 	session := clients.NewSession()
 	defer session.Close()
-	// A deadline in the past interrupts the transfer.
+	// If the client stalls while others wait for memory, the frontend calls this function. A deadline in the past
+	// interrupts the transfer.
 	session.AllowEviction(r.RemoteAddr, func() { s.setDeadlines(w, -time.Second, -time.Second) })
 	if r.Method == http.MethodPut {
 		// op.Value already holds the explicit index terms, if any. The body follows them.
@@ -152,6 +155,8 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		if err != nil {
 			isPlainSet := conditionsInOp && op.Kind == kv.Set && !op.Compare
 			if errors.Is(err, frontend.ErrTooLarge) && isPlainSet {
+				// This affects only a cache namespace. As in memcached, readers then miss instead of getting the
+				// value that the client has tried to replace.
 				session.RemoveOldValue(op.Key)
 			}
 			return readValueError(err, maxValue)

@@ -30,8 +30,10 @@ func badRequestf(format string, args ...any) error {
 }
 
 // parseOperation returns the operation for a request, without reading the body. Its Expiry is relative; the caller
-// adds the current time. The request is a GET, HEAD, PUT or DELETE of /v1/keys/KEY. Op.Kept is set if a client has
-// supplied index terms with termsHeader.
+// adds the current time. The request is a GET, HEAD, PUT or DELETE of /v1/keys/KEY.
+//
+// Op.Kept selects the raw value, which starts with the explicit index terms. A read always sets it, so that the
+// response can return those terms in termsHeader. A PUT sets it if the client has supplied terms in that header.
 func parseOperation(r *http.Request, key string, maxKey int) (op kv.Op, err error) {
 	switch {
 	case r.URL.RawQuery != "" || r.URL.ForceQuery:

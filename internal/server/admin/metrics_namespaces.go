@@ -34,6 +34,8 @@ func reportNamespaces(out *stat.Set, all []api.Namespace) {
 			*out, previous = append(*out, values...), values
 			continue
 		}
+		// The first namespace beyond the limit has declared the series for otherNamespaces. previous points to those
+		// values in out, and each further namespace is added to them.
 		for j, sum := range previous {
 			sum.Value = sum.Number() + values[j].Number()
 		}

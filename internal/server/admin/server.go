@@ -54,7 +54,7 @@ type Config struct {
 	Status func() api.Status
 	// Confirm, if set, completes a status with requests to the other nodes.
 	Confirm func(context.Context, *api.Status, api.Confirmation) error
-	// Cluster is called under the same conditions. If it is nil, the cluster routes do not exist.
+	// Cluster is called under the same conditions as Status. If it is nil, the cluster routes do not exist.
 	Cluster api.ClusterInspector
 	// Processes is called under the same conditions. If it is nil, its routes do not exist.
 	Processes api.ProcessInspector

@@ -14,6 +14,8 @@ import (
 func (s *Server) handleUpgradeStatus(ctx context.Context) (api.UpgradeStatus, error) {
 	u, err := s.cfg.Operator.UpgradeStatus(ctx)
 	if s.cfg.Processes != nil {
+		// Remove the gateways that are up to date: they support the next level, and no node runs a later release. The
+		// release of a gateway without a recent report is unknown, so it counts as old until the upgrade is finished.
 		u.OldGateways = slices.DeleteFunc(s.cfg.Processes.ConnectedGateways(), func(g api.Gateway) bool {
 			if g.Report == nil {
 				return u.FeatureLevel == u.NextLevel
