@@ -46,13 +46,16 @@ func TestLogsHoldNoKeyNames(t *testing.T) {
 		}
 		return nil
 	})
+	// An export requests its parts concurrently. It has a second event if another part overtakes the first.
+	_, allEvents := get(t, "http://"+node.HTTPAddr+"/v1/events", "")
+	exports := strings.Count(allEvents, `"export keys"`)
 	for _, test := range []struct {
 		flags []string
 		want  int // The events that show the token
 	}{
 		{[]string{"--can", "operate"}, 0},
 		{[]string{"--can", "operate,read", "--prefix", "user:"}, 1}, // The gateway's keys have another prefix
-		{[]string{"--can", "operate,read"}, 11},
+		{[]string{"--can", "operate,read"}, 10 + exports},
 	} {
 		file := filepath.Join(t.TempDir(), "login")
 		c.MustRunCLI(node, append([]string{"user", "add", "ops", "--save", file}, test.flags...)...)
