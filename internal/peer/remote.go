@@ -25,7 +25,9 @@ const (
 	// maxAwaitBackoff applies to a node whose host refuses the connection or does not respond. A process that starts
 	// at its address must be dialed soon.
 	maxAwaitBackoff = 200 * time.Millisecond
-	// CallerDelay is the time after which the nodes that expect a member at a new listener's address have dialed it.
+	// CallerDelay is how long a node that would serve alone waits after it starts to listen. If a cluster expects a
+	// member at that address, its nodes dial within this time, which stops or pauses the new node before it serves a
+	// client. maxAwaitBackoff must therefore be shorter.
 	CallerDelay = 500 * time.Millisecond
 	// RemoteCallerDelay replaces CallerDelay for callers on other hosts. The listener's host may have just booted, and
 	// their last dial must then time out first.
@@ -253,6 +255,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], class
 		if !predatesCluster {
 			r.logOutage(addr, err)
 		} else if errors.Is(err, ErrOtherCluster) {
+			// This node has joined a cluster since the handshake, so it dials again at once with that cluster's ID.
 			r.redial.Notify()
 		}
 		r.transport.cfg.OnConnChange()

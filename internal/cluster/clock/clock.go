@@ -75,9 +75,10 @@ func New(system func() int64, log *slog.Logger) *Clock {
 // expiration time that is computed from it is never too early.
 func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
 
-// TTLBase returns the time from which a TTL counts. It equals Now, unless the system clock of a single node has
-// jumped ahead. That node ignores the jump, but adopts it when it restarts, which must not shorten the TTLs set
-// since the jump. It must not decide whether a time has passed, because the jump may be wrong.
+// TTLBase returns the time from which a TTL counts. It equals Now, except in a one-node cluster whose system clock has
+// jumped ahead. Now ignores the jump until a restart adopts it. TTLBase includes it at once, so that the restart does
+// not shorten the TTLs set in between. Never use TTLBase to decide whether a time has passed, because the jump may be
+// wrong.
 func (c *Clock) TTLBase() int64 { return c.Now() + c.TTLLead() }
 
 // TTLLead returns how far TTLBase is ahead of Now.

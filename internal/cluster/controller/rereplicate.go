@@ -21,9 +21,19 @@ func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) 
 	return ok
 }
 
+// isAboutToAttach reports whether m is an empty node that will be attached automatically, which also restores the
+// replicas. It is not if its job was cancelled for an outage that still lasts.
+func (ctl *Controller) isAboutToAttach(top *topology.Topology, m topology.Node) bool {
+	return m.State == topology.Recognised && !m.ManualAttach && ctl.jobAbandonedFor(top, m.ID) == nil
+}
+
+// mayHaveBuckets reports whether m is neither waiting to be attached, nor retired and only handing off its hints.
+func mayHaveBuckets(top *topology.Topology, m topology.Node) bool {
+	return m.State != topology.Recognised && !slices.Contains(top.HandoffPending(), m.ID)
+}
+
 // planRereplication returns the change for rereplicate, if one is needed and safe. It plans once per epoch. It
-// waits while a node that has buckets is unreachable, or while an empty node is about to be attached. A retired
-// node (Topology.HandoffPending) has no buckets, so it may be unreachable.
+// waits while a node that has buckets is unreachable, or while an empty node is about to be attached.
 func (ctl *Controller) planRereplication(
 	ctx context.Context, top *topology.Topology,
 ) (c topology.Change, loads []topology.NodeLoad, ok bool) {
@@ -36,12 +46,10 @@ func (ctl *Controller) planRereplication(
 	if j := lastJob(top); j != nil && j.Kind == topology.KindRebalance && isAutoJobCancelledByOperator(j) {
 		return c, nil, false // an operator cancelled the last attempt
 	}
-	if slices.ContainsFunc(top.Nodes, func(m topology.Node) bool {
-		if m.State == topology.Recognised {
-			return !m.ManualAttach && ctl.jobAbandonedFor(top, m.ID) == nil // the attach job will restore the replicas
-		}
-		return !ctl.cfg.Nodes.IsReachable(m.ID) && !slices.Contains(top.HandoffPending(), m.ID)
-	}) {
+	isAwaited := func(m topology.Node) bool {
+		return ctl.isAboutToAttach(top, m) || (mayHaveBuckets(top, m) && !ctl.cfg.Nodes.IsReachable(m.ID))
+	}
+	if slices.ContainsFunc(top.Nodes, isAwaited) {
 		return c, nil, false
 	}
 	if !ctl.rereplicateCooldown.isOver() {
@@ -50,9 +58,10 @@ func (ctl *Controller) planRereplication(
 	defer ctl.rereplicateCooldown.recordAttempt(time.Now())
 	c.Kind = topology.KindRebalance
 	loads = ctl.cfg.Nodes.FetchLoads(ctx, top)
+	// A node that counts as reachable may still have failed to report its load.
 	if slices.ContainsFunc(topology.UnreachableNodes(loads), func(id kv.NodeID) bool {
-		m, _ := top.Node(id)
-		return m.State != topology.Recognised && !slices.Contains(top.HandoffPending(), id)
+		m, _ := top.Node(id) // FetchLoads asks only the members of top
+		return mayHaveBuckets(top, m)
 	}) {
 		return c, nil, false // retry on a later poll
 	}

@@ -57,13 +57,15 @@ func (st *StartupSteps) DiscoverSeeds(ctx context.Context) []Seed {
 // NAT may be unable to connect to that address.
 func (l *locator) isOwnAddress(name, addr string) bool {
 	own := l.cfg.Address()
-	machine := l.seedAddrs.lookup(name) // Empty unless the name belongs to one machine
-	isOwnName := strings.EqualFold(name, own) && len(machine) > 0
-	return strings.EqualFold(addr, own) || isOwnName || slices.Contains(machine, own)
+	// A name of one machine has at most one IPv4 and one IPv6 address. Both are this node's if it advertises the name
+	// or either address. A name of several machines has no entry.
+	machineAddrs := l.seedAddrs.lookup(name)
+	isOwnMachine := len(machineAddrs) > 0 && (strings.EqualFold(name, own) || slices.Contains(machineAddrs, own))
+	return strings.EqualFold(addr, own) || isOwnMachine
 }
 
 // resolveSeed returns the addresses of name, or name itself unless it has several. It records them
-// for HostName.
+// for HostName and isOwnAddress.
 func (l *locator) resolveSeed(ctx context.Context, name string) []string {
 	if l.cfg.Resolve != nil {
 		all := l.cfg.Resolve(ctx, name)

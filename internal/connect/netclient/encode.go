@@ -15,7 +15,9 @@ import (
 // This file encodes operations as memcached meta commands: mg (get), ms (set), md (delete) and ma (arithmetic). Their
 // flags c, f, t and v request the CAS unique, client flags, expiration time and value. C compares the CAS unique, D is
 // the delta, F and T set the client flags and the expiration time, M selects a mode, and b marks a key in base64.
-// U, V and X are Unkai's extensions (docs/reference/PROTOCOL.md).
+// Unkai adds three flags (docs/reference/PROTOCOL.md). V transfers all of a key's values. U refuses to store a key that
+// was deleted since a loss of data. X carries the expiration time that the client has read, so that a compare-and-swap
+// does not undo a touch. Inside a V block, X marks a stale value.
 
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
@@ -131,7 +133,9 @@ func appendNumber(out []byte, prefix string, n uint64) []byte {
 // Boundaries in memcached's exptime, in seconds.
 const (
 	maxTTLSeconds = 30 * 24 * 60 * 60 // A larger exptime is a Unix time
-	year2100      = 4102444800        // From here to math.MaxUint32, an exptime counts as a negative 32-bit number
+	// Unkai treats an exptime from here to math.MaxUint32 as expired, because some clients print negative numbers as
+	// unsigned. appendExpiry skips that range.
+	year2100 = 4102444800
 )
 
 // appendExpiry appends an Op.Expiry: a Unix time in milliseconds, or a TTL if it is negative. Without the

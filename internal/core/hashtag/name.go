@@ -49,9 +49,10 @@ func NamePrefix(scope []byte) []byte { return append(bytes.Clone(scope), separat
 
 // GroupName returns the name of the group of a key whose namespace has a prefix of prefixLen bytes.
 //
-// The name omits the namespace's prefix from the tag. A gateway's prefix is part of the stored key, and so
-// of the tag of a key without braces. The keys "name" and "{name}:value" still share a group if that prefix
-// is the namespace's.
+// The name is the scope, a space, and the tag in braces. The tag omits a leading namespace prefix, because a gateway
+// may prepend that prefix to every key. With the prefix "app:", a client's keys "name" and "{name}:value" are stored as
+// "app:name" and "app:{name}:value". Their tags, "app:name" and "name", differ, but both keys must belong to the group
+// "app: {name}".
 func GroupName(key []byte, prefixLen int) []byte {
 	scope := Scope(key, prefixLen)
 	databaseLen := rediskey.PrefixLen(key)

@@ -16,6 +16,7 @@ type Batch struct {
 	Values []byte
 	// Parked is the router's state for the operations that directly follow those in Results. They may have
 	// run, but their results wait behind an operation whose value did not fit into memory.
+	// An entry with the status Failed had no effect, and may still have to run.
 	Parked []Result
 	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
@@ -109,7 +110,7 @@ func (b *Batch) ParkedBytes() (n int) {
 }
 
 // Reject fails the pending operations with err, as not applied. A parked operation that has already run keeps its
-// result. One that has yet to run is parked with the status Failed.
+// result.
 func (b *Batch) Reject(err error) {
 	for i := 0; len(b.Results) < len(b.Ops); i++ {
 		res := Result{Status: Failed, Err: err}
