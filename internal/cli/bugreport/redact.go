@@ -21,8 +21,8 @@ var safeTargets = []string{
 	"auto-replace",
 }
 
-// redactJSON removes the names of keys from a report. They occur in fields named "key", in quotes within
-// messages, and in audit events.
+// redactJSON removes the names of keys from a report. They occur in fields named "key", in "key_base64" if they are
+// binary, in quotes within messages, and in audit events.
 func redactJSON(text []byte) ([]byte, error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber() // Keeps large integers exact
@@ -59,9 +59,9 @@ func listKeyFields(object map[string]any) []string {
 	action, _ := object["action"].(string)
 	isSafe := slices.ContainsFunc(safeTargets, func(prefix string) bool { return strings.HasPrefix(action, prefix) })
 	if object["kind"] == api.EventAudit && !isSafe && object["target"] != api.AllKeys {
-		return []string{"key", "target", "detail", "error"}
+		return []string{"key", "key_base64", "target", "detail", "error"}
 	}
-	return []string{"key"}
+	return []string{"key", "key_base64"}
 }
 
 // redactText replaces everything from the first to the last double quote. A message may be truncated, so

@@ -9,6 +9,7 @@ import (
 func TestRedactJSON(t *testing.T) {
 	got, err := redactJSON([]byte(`{"id": 18446744073709551615, "operations": [{"key": "SECRET", "failed": "record \"SECRET\" is corrupt"}],
 		"events": [{"kind": "audit", "action": "delete prefix", "target": "SECRET"}, {"kind": "audit", "action": "a later action", "detail": "SECRET"},
+		{"key": "?", "key_base64": "SECRET"},
 		{"kind": "audit", "action": "user add", "target": "app"}, {"kind": "node", "action": "node down", "target": "db1"}]}`))
 	if err != nil || strings.Contains(string(got), "SECRET") {
 		t.Fatalf("%s (%v)", got, err)
