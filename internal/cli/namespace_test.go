@@ -28,6 +28,8 @@ func TestSetNamespaceSettings(t *testing.T) {
 		t.Errorf("after clearing:\n%s", out)
 	}
 	checkContains(t, "local", set(exitOK, "cart:", "--r=1", "--w=1", "--local", "--siblings", "--yes"), "get returns siblings", "cart: has --local")
+	set(exitOK, "cart:", "--r=1", "--w=1", "--if-not-exists") // A setting that is not named cannot conflict
+	set(exitConflict, "cart:", "--siblings=false", "--if-not-exists")
 	checkContains(t, "nothing", set(exitUsage, "x"), "name a setting")
 	checkContains(t, "strong", set(exitUsage, "x", "--local"), "always-writable")
 	checkContains(t, "zone", set(exitUsage, "x", "--home=b"), `zone "b" has no nodes`)

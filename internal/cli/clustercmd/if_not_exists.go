@@ -87,8 +87,7 @@ func acceptExistingIndex(
 
 // checkExistingNamespace reports whether the namespace of req is already in effect. It returns a
 // conflict if the namespace exists with other settings.
-// siblings is the value of --siblings, or its default. req.Siblings is nil if the flag is not set.
-func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, siblings bool) (exists bool, err error) {
+func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest) (exists bool, err error) {
 	ns, _ := findNamespace(all, req.Prefix)
 	if ns == nil {
 		return false, nil
@@ -101,7 +100,7 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 	}
 	// R and W are 0 in a request that does not set them.
 	quorumDiffers := ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W)
-	siblingsDiffer := ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil)
+	siblingsDiffer := differs(req.Siblings, ns.Siblings)
 	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) ||
 		differs(req.Evict, ns.Evict)
 	placementDiffers := differs(req.Home, ns.Home) || differs(req.Local, ns.Local) || differs(req.HashTags, ns.HashTags)

@@ -113,7 +113,7 @@ func newSetNamespaceCommand(app *command.App) *cobra.Command {
 		}
 		// An existing namespace must already have the requested settings. Any difference is a conflict.
 		if ifNotExists {
-			exists, err := checkExistingNamespace(&all, &req, siblings)
+			exists, err := checkExistingNamespace(&all, &req)
 			if err != nil {
 				return err
 			}
