@@ -106,7 +106,7 @@ func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
 // FetchRoutes returns the routing table of the node at addr, or nil for a gateway.
 func FetchRoutes(ctx context.Context, cfg *Config, addr string) (*routes.Table, error) {
 	c := NewPinned(*cfg, addr)
-	defer c.Close()
+	defer func() { _ = c.Close() }() // The client has only read
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	err := c.refreshRoutes(ctx, c.view.Load().nodes[0])

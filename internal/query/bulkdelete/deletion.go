@@ -76,7 +76,7 @@ func (d *deletion) deletePages(ctx context.Context, allReplicas bool) (err error
 func (d *deletion) deletePage(ctx context.Context) error {
 	var page kv.Page
 	err := withRetries(ctx, func() (err error) {
-		page, err = d.Cluster.ListPage(ctx, &d.query)
+		page, err = d.ListPage(ctx, &d.query)
 		return err
 	})
 	if err != nil {
