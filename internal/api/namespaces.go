@@ -16,7 +16,8 @@ type NamespaceList struct {
 	// counted yet or there are no namespaces. Unresponsive lists the nodes that reported no counts.
 	CountAgeSeconds *float64 `json:"counted_seconds"`
 	Unresponsive    []string `json:"silent"`
-	// Flushes has the last flush of each prefix that was flushed or spared. The longest prefix of a key applies.
+	// Flushes has the last flush of each prefix that was flushed, or that the flush of a shorter prefix left out.
+	// The longest prefix of a key applies.
 	// It is empty unless the client has the backup permission.
 	Flushes []Flush `json:"flushes,omitempty"`
 }

@@ -201,7 +201,8 @@ func (w *Writer) WriteKey(k *kv.Listed) error {
 }
 
 func (w *Writer) appendItem(it *kv.Item) {
-	v, _ := observable.Of(it) // The nodes have removed the placeholders
+	// Of also detects the empty placeholder that 'mg KEY N30' creates, but the nodes have already left those out.
+	v, _ := observable.Of(it)
 	w.frame = wire.AppendU64(wire.AppendU32(w.frame, v.Flags), uint64(v.Expiry))
 	w.frame = append(w.frame, wire.FlagIf(v.Stale, 1))
 	w.frame = append(binary.AppendUvarint(w.frame, uint64(len(v.Raw))), v.Raw...)

@@ -23,7 +23,7 @@ type Duplicate struct {
 
 const (
 	// duplicatePeriod is how long the rejections must continue. A restarted node is rejected for a
-	// shorter time, until its old connections have closed. A rejected process redials more often.
+	// shorter time, until its old connections have closed. A rejected process redials several times in this period.
 	duplicatePeriod = 4 * time.Second
 	// A rejected process looks for the other one after twinCheckDelay, and so has withdrawn when it is reported. After
 	// maxRejectedPeriod it withdraws without a response, because no connection outlives its process for that long.

@@ -51,7 +51,8 @@ const (
 type frame struct {
 	typ  frameType
 	kind Kind
-	// advance is the number of commits since the sender's previous frame.
+	// advance is the number of commits that the sender's store has made since its previous frame. Peers track that
+	// number to detect a node that later restarts from an old copy of its data.
 	advance uint8
 	id      uint64
 	body    []byte

@@ -44,6 +44,7 @@ func (ctl *Controller) overdueNodes(top *topology.Topology) []kv.NodeID {
 	if len(down) == 0 {
 		return nil
 	}
+	// The job waits for the nodes that are to receive buckets. This is unrelated to the awaited nodes of a restore.
 	awaited := top.AwaitedNodes()
 	return slices.DeleteFunc(down, func(id kv.NodeID) bool { return !slices.Contains(awaited, id) })
 }

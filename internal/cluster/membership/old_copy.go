@@ -16,7 +16,8 @@ import (
 // Positions returns the tracker that the peer network must use.
 func (e *env) Positions() *positions.Tracker { return &e.positions }
 
-// loadHistory reads the history of a node that has a topology.
+// loadHistory reads the history of a node that has a topology. The node's position includes the number of votes on the
+// topology that it has saved, so a copy that lacks only a vote is old too.
 func (s *topologySource) loadHistory() error {
 	if s.topologyAtStart == nil {
 		return nil
@@ -28,7 +29,7 @@ func (s *topologySource) loadHistory() error {
 	return s.positions.Load(s.cfg.Dir.HistoryFile(), s.topologyAtStart.Recovery.Number, votes)
 }
 
-// relayPositions stores the positions of members that a peer has passed on. It changes the map.
+// relayPositions stores the positions of members that a peer has passed on. It removes non-members from latest.
 func (s *topologySource) relayPositions(latest map[kv.NodeID]history.Position) error {
 	top := s.KnownTopology()
 	if top == nil || len(latest) == 0 {
@@ -54,7 +55,8 @@ func (st *StartupSteps) onOldCopy() {
 	st.cfg.OnStale()
 }
 
-// WatchHistory must precede the use of the node's votes and data.
+// WatchHistory fails if the peers have already shown that this node is an old copy. Otherwise any later evidence calls
+// onOldCopy. It must precede the use of the node's votes and data.
 func (st *StartupSteps) WatchHistory() error {
 	if st.positions.Watch(st.onOldCopy) {
 		st.onOldCopy()

@@ -85,7 +85,8 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 	}
 }
 
-// isRefusal reports whether another node does not admit this one, which has no credentials.
+// isRefusal reports whether another node has refused to admit this one. Only a node that connects without a peer key or
+// certificate needs that admission (auth.Authenticator.AdmitPeer).
 func isRefusal(err error) bool { return errcode.Of(err) == errcode.PermissionDenied }
 
 // joinAt exchanges addresses with one node, and sends it a join request. It returns the sealed topology.

@@ -58,7 +58,9 @@ func (r Record) Purge(w kv.Watermark, flush Flush) (Record, bool) {
 		if len(out.Seen.Intervals) == 0 && len(out.Seen.Removals) == 0 {
 			return Record{}, true
 		}
-		purgeable = 0 // The record replaced a change that may still arrive
+		// The context still lists dots or removals above w. A change that the record has replaced may therefore yet
+		// arrive, and the record must stay to override it.
+		purgeable = 0
 	}
 	// If no live value remains, flushed values become tombstones. That frees their space before w covers them.
 	shouldStrip := func(v *Version) bool { return !hasLive && !v.Tombstone }

@@ -235,6 +235,9 @@ func (p *planner) describeRecovery() topology.Recovery {
 
 // listCopies returns the copies of b on its surviving replicas, and those that other survivors
 // still hold.
+//
+// Conditions are ordered from best to worst: Intact, Outdated (a complete snapshot), Damaged and Empty. A copy whose
+// condition is at most Outdated is therefore complete. A Digest of 0 means that the copy has no records.
 func (p *planner) listCopies(b kv.Bucket) (out Bucket) {
 	route := p.base.Route(b)
 	for i := range p.survivors {

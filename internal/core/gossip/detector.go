@@ -12,6 +12,10 @@ import (
 // intervals, which are in milliseconds, and handles incoming messages.
 //
 // A member has Version 0 until its first entry arrives. Such a neighbour is pinged, but never accused.
+//
+// The timeouts are multiplied by a timeout factor, which is normally 1. It is maxTimeoutFactor where a silence proves
+// little: after this process has stalled, while nearly all neighbours are missing, or for a neighbour that has made no
+// direct contact since its start or its last refutation (hadContact).
 
 // Step does the work that is due and returns the messages to send. Call it again at NextStepAt.
 func (g *Gossip) Step(now int64) []Message {

@@ -12,6 +12,7 @@ import (
 // of its seats are retired, the bucket restarts empty on the next replicas that it is assigned.
 //
 // PendingDelete lists former replicas, which cannot rejoin the set until they have deleted their copies.
+// settle(s, keep, dropped) ends a migration: keep becomes the only set, and the rest of dropped joins PendingDelete.
 
 // StartNewIncarnation records that nodes have lost their data. Each gets a new incarnation and a
 // new seat without buckets. The old seat counts as a down replica until its buckets have been

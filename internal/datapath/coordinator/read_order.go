@@ -104,11 +104,12 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 		return false
 	}
 	next.state = taskDone
+	// Unless it has NoBump, t counts as an access, so next reports that the item was read before, and when.
 	if next.result.Status == kv.OK && !t.op.NoBump {
 		next.result.Fetched = true
 		next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
 	}
-	if size := len(next.result.Item.Value); !next.Cover(size) { // Each reply copies it
+	if size := len(next.result.Item.Value); !next.Cover(size) { // Each reply copies the value, so it needs budget
 		*next.result = w.budget.Defer(next.op, size)
 	}
 	w.onTaskDone(next)
@@ -117,7 +118,8 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 
 // isSimilarRead reports whether b is a plain read of the same record as the plain read a, with the same options.
 // For a group, Key names the record and Op.Member holds the client's key, which may differ. Kept requests the value
-// with its index terms, and Meta marks a get of memcached's meta protocol.
+// with its index terms, and Meta marks a get of memcached's meta protocol. KnownBallot and KnownEpoch identify a record
+// whose value the caller already has.
 func isSimilarRead(a, b *kv.Op) bool {
 	hasSameRecord := bytes.Equal(a.Key, b.Key) && a.UsesGroup() == b.UsesGroup()
 	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize &&

@@ -12,6 +12,7 @@ import (
 
 // Reads and writes do not wait for an optional replica ([nodestate.Replicas.Optional]). A read sends it no fetch, and
 // the transport may drop a write's merge. Both turn to that replica if the required ones fail.
+// Neither does so while the batch is draining, which means that it handles its last responses and sends nothing more.
 
 // isFastPeer reports whether another node is up and not slow.
 func (c *Coordinator) isFastPeer(id kv.NodeID) bool {

@@ -158,7 +158,8 @@ func (c *call) CallDone(*peer.Call) {
 }
 
 // receive records the next response. If the deadline passes or a wait is outdated, all pending requests fail, and none
-// is repeated.
+// is repeated. A wait is outdated if this process has missed a change of the replicas. A hold may then exist only at
+// nodes that the exchange does not include.
 func (x *exchange) receive(deadline <-chan time.Time) {
 	select {
 	case r := <-x.responses:

@@ -249,7 +249,8 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *kv.Batch, first int, d
 		}
 		c.next.Do(&again)
 		for j, i := range retry {
-			b.Results[i] = again.Results[j] // Only a get that creates an item has a value, which again keeps alive.
+			// The result of a get that creates an item may point into again.Values, which is never reused.
+			b.Results[i] = again.Results[j]
 		}
 		rejected = findRejections(b, first)
 	}

@@ -116,7 +116,7 @@ func (r *Local) TrimRecord(b kv.Bucket, hash uint64, key []byte, flush causal.Fl
 	if isDone := r.Update(c); !isDone {
 		return true // Applied, but not durable yet
 	}
-	// A node that is not a replica drops the whole bucket.
+	// A failure counts as success on a node that is no longer a replica, because that node drops the whole bucket.
 	return c.Status == OK || !r.isMember(r.topology().Route(b))
 }
 

@@ -62,6 +62,7 @@ func (ts *Trees) endTreeCheck(c *treeCheck) bool {
 	defer t.mu.Unlock()
 	after := t.digests.Leaves()
 	isSameTree := c.digests != nil && t.generation == c.generation && len(after) == len(c.before)
+	// A running purge may have removed a record from the store, but not yet from the tree.
 	if !isSameTree || t.activePurges > 0 {
 		return true
 	}

@@ -19,6 +19,9 @@ import (
 // starts from an estimate instead of zero. After a flush of only some of a namespace's keys, it keeps its earlier
 // value. After a flush of always-writable keys that a node may have missed, the earlier keys count as tombstones,
 // because the store keeps their records. A namespace therefore has a size at all times.
+//
+// A slot is the index of a ledger: 0 for the keys without a namespace, and i+1 for namespace i. If the counters would
+// take too much memory, only a sample of the buckets has them: those whose number is a multiple of the layout's stride.
 
 // Usage is the data that a namespace holds. An expired item counts until it is replaced by a
 // tombstone. Tombstones and flushed items do not count.

@@ -14,6 +14,7 @@ import (
 func addressGroups(top *topology.View, ops []kv.Op) (keys [][]byte) {
 	for i := range ops {
 		op := &ops[i]
+		// The key of such an operation is already the name of a group.
 		if op.WholeGroup {
 			continue
 		}

@@ -39,6 +39,8 @@ func (d *Deleter) Flush(ctx context.Context, req FlushRequest) error {
 // isEmptyDatabase reports whether a prefix lies in a Redis database other than 0 and certainly has no keys. Replicas
 // track the databases in each bucket and can usually tell without a scan, whereas a flush makes every node scan its
 // store. It returns false while any flush of a prefix is scheduled, because the client's flush may have to replace it.
+// It also does so after a loss of data (awaitsMerge), because the merge of a backup may restore keys that no listing
+// finds. That merge obeys a flush.
 func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
 	top := d.cfg.Topology()
 	_, hasEventual := top.ModesOfPrefix(prefix) // A listing can miss such keys

@@ -130,7 +130,8 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 // listScan builds a replica's response to MsgListKeys.
 //
 // The flag wantValues includes the values in the response. countValues counts them against the byte limit even if
-// they are omitted. omitSizes allows the response to report their sizes as 0.
+// they are omitted. omitSizes allows the response to report their sizes as 0. wantDigests replaces each value with its
+// digest, which a backup compares with its own copy.
 type listScan struct {
 	listRequest
 	top     *topology.View
@@ -164,6 +165,7 @@ func (s *listScan) selectValue(e *store.HeadEntry) bool {
 }
 
 // omitsDigest reports whether the sender has asked for digests, and needs none of this strong record.
+// That is so if the record's CAS unique is its ballot. Ballots never repeat, so the unique identifies the value.
 func (s *listScan) omitsDigest(r *store.Record) bool {
 	return s.flags&wantDigests != 0 && isIdentifiedByCAS(r, s.top.VisibleCAS(r.Epoch, r.Item.CAS))
 }

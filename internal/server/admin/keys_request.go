@@ -70,6 +70,7 @@ func parsePutHeaders(r *http.Request, op *kv.Op) error {
 		}
 	case h.Get("Content-Range") != "":
 		return badRequestf("Content-Range is not supported; send the whole value")
+	// HTTP/1.0 has no chunked encoding, so net/http would take a body without a length for an empty value.
 	case r.ContentLength == 0 && h.Get("Content-Length") == "" && !r.ProtoAtLeast(1, 1):
 		return httpError{errcode.LengthRequired, "Content-Length is required"}
 	}

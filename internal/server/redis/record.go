@@ -29,7 +29,8 @@ func (k *loadedKey) load(item *kv.Item) {
 	}
 }
 
-// keepsTerms reports whether the loaded index terms stay with the value.
+// keepsTerms reports whether the loaded index terms stay with the value. They do if commands have only modified it, and
+// not overwritten or deleted it.
 func (k *loadedKey) keepsTerms() bool { return len(k.explicitTerms) > 0 && !k.Replaced }
 
 // rawValue returns the value as it is stored; see package terms.
@@ -70,7 +71,7 @@ func (k *loadedKey) newWrite() (op kv.Op) {
 		op.Compare, op.CAS = true, k.loaded.cas
 		op.CompareExpiry, op.ReadExpiry = true, k.loaded.expiry
 		if k.AwaitsBackup && k.Exists && !k.Updated {
-			op.NewCAS = k.loaded.cas // As with a touch, a merge must not treat the value as new
+			op.NewCAS = k.loaded.cas // Only the expiration time has changed, so a merge must not treat the value as new
 		}
 	}
 	return op

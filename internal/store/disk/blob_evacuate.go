@@ -30,6 +30,7 @@ func (r *reclaimer) runEvacuation(id uint64) error {
 	if state.fileID != id {
 		*state = evacuation{fileID: id}
 	}
+	// remains means that some records are still in the file, so a pass could not free it yet.
 	remains, err := r.newEvacuator().Evacuate(r.ctx, id, state.attempts >= maxEvacuations)
 	if err != nil {
 		return err

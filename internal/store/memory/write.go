@@ -72,6 +72,8 @@ func (e *Engine) applyWrite(w *store.Write) error {
 }
 
 // writeWithTerms writes a record and its index entries under the shard's lock.
+// The status keyUnknown means that corruption hides whether the key has a record. Only a write with ReplaceCorrupt
+// continues then. It adds a new entry, and removes the corrupt ones.
 func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	p, s, tag := e.locateKey(w.Bucket, w.Hash)
 	l := layoutOf(w.Key, &w.Record)

@@ -29,7 +29,7 @@ const (
 	kindFunction
 	kindCoroutine
 	kindJSONNull
-	kindCell
+	kindCell // Holds a local variable that a closure captures
 )
 
 var typeNames = [...]string{

@@ -186,7 +186,7 @@ func (w *worker) needsComparison(req *request, res *kv.Result) bool {
 }
 
 // mayBeTouched reports whether the write of a merge may have failed only because a client has touched the key.
-// The backup's value is then still the newer one, and so is the client's expiration time.
+// The key should then get the backup's value, but keep the expiration time that the client has set.
 func (w *worker) mayBeTouched(req *request, res *kv.Result) bool {
 	return w.l.isMerge() && res.Status == kv.Exists && req.op.DetectTouch && req.op.Expiry != req.op.ReadExpiry
 }
@@ -297,6 +297,7 @@ func (w *worker) hasAllValues(req *request) bool {
 
 // classifyFailure returns a fatalError, an error that calls for a retry, or nil after it has counted
 // the record as rejected.
+// A reply that contains " may not " means that the user lacks a permission for the key.
 func (w *worker) classifyFailure(req *request, err error) error {
 	reply, isReply := errors.AsType[*netclient.ServerError](err)
 	switch {

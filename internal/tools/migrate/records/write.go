@@ -41,7 +41,8 @@ func AppendJSON(b []byte, r *Record) []byte {
 }
 
 func appendItem(b []byte, it *kv.Item) []byte {
-	v, _ := observable.Of(it) // The source of a record omits placeholders
+	// Of also detects the empty placeholder that 'mg KEY N30' creates, but the source of a record leaves those out.
+	v, _ := observable.Of(it)
 	explicitTerms, value := terms.SplitRawValue(v.Raw)
 	b, isCollection := appendCollection(b, v.Flags, value)
 	if !isCollection {
