@@ -18,8 +18,9 @@ type Series struct {
 	Reads    []int64 `json:"reads"`
 	Writes   []int64 `json:"writes"`
 	Failures []int64 `json:"failures"`
-	// The highest p99 latency, in microseconds, of those operations and of the ones that a node coordinated. It is 0
-	// if there were none.
+	// ReadP99 and WriteP99 are the p99 latencies in microseconds, or 0 without operations. A node reports the higher of
+	// two values: that of its clients' operations, and that of the operations that it coordinated. A series of several
+	// processes has their maximum.
 	ReadP99  []int64 `json:"read_p99_us"`
 	WriteP99 []int64 `json:"write_p99_us"`
 }

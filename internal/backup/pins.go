@@ -56,12 +56,13 @@ func (u *Updater) recountLosses() {
 	wait.ForEachIndex(u.Parts, u.Workers, u.countLosses)
 }
 
-// pinBeforeLosses pins each earlier backup whose keys the update has found lost. It returns the Shrinkage of the
-// update.
+// pinBeforeLosses pins each earlier backup whose keys the update has found lost. It returns the Shrinkage for the new
+// manifest: the vanished keys of each KeyClass that are still too few to be a loss. The next update adds to those
+// counts, so that it notices a delete that spans several updates.
 func (u *Updater) pinBeforeLosses() (carried []Shrinkage, _ error) {
 	for _, c := range u.lossCounters {
 		var losses []*Loss
-		losses, carried = c.judge() // The last counter has the longest history
+		losses, carried = c.judge() // With two counters, the snapshot's has the longer history
 		if len(losses) == 0 {
 			continue
 		}

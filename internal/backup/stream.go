@@ -166,6 +166,8 @@ func (in *streamInput) acceptHeader(it *Iterator, h *Header) bool {
 			return false
 		}
 		if h.ID != 0 {
+			// The stream starts with a part, so its manifest is lost. The header of each part repeats AuthRequired,
+			// which is then the only known setting.
 			h.Settings = &Settings{ManifestLost: true, AuthRequired: h.AuthRequired}
 			it.addProblem(in.name, "the manifest is missing")
 		}

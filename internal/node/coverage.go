@@ -81,6 +81,7 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 // may be on this node alone, so it first hands off the readable records and then checks again.
 func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Coverage, damage *storeDamage) error {
 	top := d.cluster.members.KnownTopology()
+	// A handoff reads the built-in memory store or the store's files, so it skips a replacement (Config.Engine).
 	needsHandoff := damage.condition != disaster.Empty && top.HasEventualKeys() && d.cfg.Engine == nil
 	err := coverage.Check(ctx, top)
 	if err != nil || !needsHandoff {

@@ -209,6 +209,7 @@ func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 		r.CausalMeta = rest[valueLen:]
 		rest = rest[:valueLen:valueLen]
 	}
+	// The rest is the patch if it has the declared length. Otherwise x.Patch stays empty, and isValidFor rejects it.
 	if version&extendedPatch != 0 && headerLen(b) == int64(len(b)) {
 		x.Patch, rest = rest, nil
 	}

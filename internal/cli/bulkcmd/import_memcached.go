@@ -58,11 +58,14 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 			return nil, explainSourceError(args[0], err)
 		}
 		from := &memcachedSource{MemcachedReader: m}
+		// With --keep-existing, the application already uses Unkai, and may delete a key on both servers just before
+		// its copy arrives. The import records its copies, so that it can remove those of such keys at the end.
 		if keepExisting, _ := cmd.Flags().GetBool("keep-existing"); keepExisting {
 			from.copies, cfg.OnOutcome = ledger.New(), from.recordCopy
 		}
 		return from, nil
 	})
+	// The flag exists only so that checkImportFlags can reject it with errCannotFollowMemcached.
 	cmd.Flags().Bool("follow", false, "not supported, because memcached does not report all changes")
 	command.MarkCommandLineOnly(cmd.Flags(), "follow")
 	source.bind(cmd, "memcached")
@@ -119,7 +122,8 @@ func explainSourceTLS(err error) string {
 }
 
 // explainSourceError adds advice to an error from opening the source. It does not wrap the errors for
-// which the CLI would print advice about Unkai.
+// which the CLI would print advice about Unkai. certs.ExplainError returns a different error only for a failed TLS
+// handshake.
 func explainSourceError(address string, err error) error {
 	switch reason := certs.ExplainError(err); {
 	case errors.Is(err, syscall.ECONNREFUSED):

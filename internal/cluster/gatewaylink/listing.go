@@ -21,6 +21,8 @@ import (
 //
 // A prefix delete (package bulkdelete) runs on the gateway, but has a node take each [bulkdelete.Survey] and delete
 // its always-writable keys.
+//
+// The Server recognizes all these requests by their List, so even one that lists nothing has a List.
 
 // Lister lists the keys of the cluster.
 type Lister interface {

@@ -54,7 +54,7 @@ func (st *StartupSteps) confirmDirectory(ctx context.Context) (isStale bool, _ e
 	isStale = st.positions.Watch(st.onOldCopy)
 	switch {
 	case isStale:
-		// An old copy needs the network to rejoin, so PauseIfAlone no longer applies.
+		// An old copy needs the network to rejoin, so end any quarantine that a pause has started (awaitEndOfPause).
 		st.network.state.CompareAndSwap(quarantineOn, quarantineOff)
 		return true, st.positions.Save() // the node announces its address after it has dropped its data
 	case isConfirmed:
@@ -74,7 +74,9 @@ func (st *StartupSteps) confirmDirectory(ctx context.Context) (isStale bool, _ e
 	return false, nil // A new announcement would make an old copy look recent in a recovery
 }
 
-// awaitEndOfPause keeps a paused node on an empty directory from creating a cluster.
+// awaitEndOfPause keeps a paused node on an empty directory from creating a cluster. A node without other members is
+// paused, by a quarantine, while a node on another host expects a member of its cluster at this address (PauseIfAlone).
+// The evidence of that is an objection, which expires when the other node stops dialing.
 func (st *StartupSteps) awaitEndOfPause(ctx context.Context) error {
 	for st.source.KnownTopology() == nil && st.network.state.Load() == quarantineOn {
 		o := st.network.currentObjection()

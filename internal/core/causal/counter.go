@@ -157,7 +157,8 @@ func (v *Version) asCounter() *Counter {
 	return c
 }
 
-// writeID identifies the write of a value. A retried set has a dot per attempt, but one ID.
+// writeID identifies the write of a value. A retried set has a dot per attempt, but one ID. That ID is a hash, and
+// hashBit keeps it apart from real dots.
 func (v *Version) writeID() Dot {
 	if v.Attempt == 0 {
 		return v.ValueDot

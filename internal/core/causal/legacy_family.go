@@ -6,9 +6,9 @@ import "slices"
 // the values of the records that it wrote. It skips the counters that release 0.8.0 has started, which have a mark in
 // their start entry (legacy_start.go).
 
-// family identifies the counters that have started on the same absent key, whatever their first values.
-// Any other counter is alone in its family. The origin of the former is a hash plus Base times baseStride, so family
-// subtracts that product.
+// family identifies the counters that have started on the same absent key, whatever their first values. The origin of
+// such a counter has hashBit set, and is a hash plus Base times baseStride, so family subtracts that product. The
+// origin of any other counter is a dot, and is its own family.
 func (c *LegacyCounter) family() Dot {
 	if c.Origin&hashBit == 0 {
 		return c.Origin
@@ -16,7 +16,8 @@ func (c *LegacyCounter) family() Dot {
 	return (c.Origin - Dot(uint64(c.Base)*baseStride)) | hashBit
 }
 
-// hasCounted reports whether the number was incremented or decremented.
+// hasCounted reports whether the number was incremented or decremented. An entry with startSeat does not count, because
+// it only records when the counter started. Such entries sort first.
 func (c *LegacyCounter) hasCounted() bool {
 	return len(c.Entries) > 0 && c.Entries[len(c.Entries)-1].Seat != startSeat
 }

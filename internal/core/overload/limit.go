@@ -46,8 +46,9 @@ func NewLimit(scale, maxUnits int64) Limit {
 	return Limit{scale: scale, units: scale * MinUnits, maxUnits: min(max(maxUnits, scale*MinUnits), MaxUnits)}
 }
 
-// AllowFor raises the limit to one more unit than its minimum for each millisecond of base latency. Work
-// that waits for a disk or a distant node uses no CPU time, and shares the commit.
+// AllowFor raises the limit to at least scale times the sum of MinUnits and one unit per millisecond of base latency.
+// With a scale of 1 and a base of 50 ms, that is 178 units. More work may be in flight, because work that waits for a
+// disk or a distant node uses no CPU time, and shares the commit.
 func (l *Limit) AllowFor(base Micros) { l.units = max(l.units, l.scale*(MinUnits+base/1000)) }
 
 // Units returns the current limit.
@@ -68,7 +69,9 @@ func (l *Limit) Record(s Sample) {
 	latency := s.End - s.Start
 	target := l.scale*maxQueueing + s.Base
 	growBelow := target - l.scale*maxQueueing/2
-	if !s.HasWaiters { // Only a clearly fast limiter gets headroom
+	// If no request waits for admission, a higher limit would only be headroom. It then takes a lower latency to grow,
+	// so that the limit does not rise during an overload.
+	if !s.HasWaiters {
 		growBelow -= l.scale * maxQueueing / 4
 	}
 	isLimitUsed := s.InFlight+s.Units > l.units/2

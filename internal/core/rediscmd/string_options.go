@@ -218,6 +218,6 @@ func getExToOp(op *kv.Op, args [][]byte, now func() Time) bool {
 	}
 	expiry, failure := o.parseExpiry(args[0], now())
 	op.Retouch, op.Expiry = o.given != 0, expiry
-	op.Flags = rediskey.HashFlags // In a Get, this value restricts Retouch to strings
+	op.Flags = rediskey.HashFlags // Tells the Get to leave the TTL of a hash or other collection alone
 	return !failure.IsError()
 }

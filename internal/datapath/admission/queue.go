@@ -43,7 +43,8 @@ type ticket struct {
 const (
 	// trafficPeriod is the time over which a queue counts its arrivals and grants.
 	trafficPeriod = 250 * time.Millisecond
-	// attempts is how often libraries send a request. The next one of that client is a new request.
+	// attempts is how many times client libraries send one request before they give up. After one or two rejections in
+	// a row, a client's next batch therefore counts as a retry. After the third, it counts as a new request.
 	attempts = 3
 )
 

@@ -125,6 +125,7 @@ func (w *worker) finishSoleRead(t *task, read *round.Read, call *replica.Call) b
 
 // applyRead applies a direct read to the chosen record. The other replicas have reported the holds of tag.
 func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, tag hold.Tag) bool {
+	// A replica omits a value that the caller already has (isKnown), or that exceeds the read's budget (isOmitted).
 	isKnown := t.knowsValueOf(found)
 	isOmitted := len(found.Record.Item.Value) < found.ValueLen && !isKnown
 	if isOmitted && t.op.Quota > 0 {
@@ -154,6 +155,7 @@ func (w *worker) applyRead(t *task, read *round.Read, found *store.ReadResult, t
 	if t.op.NoValue {
 		t.result.Item.Value = nil // The batch does not keep the value
 	}
+	// The later reads of this group look up their own keys in the same record, so keep it for them.
 	if t.follower != nil && t.op.UsesGroup() {
 		t.group = newSharedGroup(groupcmd.Env{Env: env, Topology: read.Topology()}, item, t)
 	}

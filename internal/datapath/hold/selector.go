@@ -23,6 +23,7 @@ func (t *Table) matching(matches func(*entry) bool) selector {
 }
 
 // inPage selects the holds on keys that have a hash from first to last, and may have one of the encoded prefixes.
+// For each hash, a hold has the name of the record, with which every key in that record starts.
 func (t *Table) inPage(first, last uint64, prefixes []byte) selector {
 	return t.matching(func(e *entry) bool {
 		names := wire.NewReader(e.names)
@@ -61,7 +62,8 @@ func (t *Table) onKeys(hashes []uint64) selector {
 	}
 }
 
-// indexEntries completes t.byHash. t.mu must be held.
+// indexEntries moves the holds from t.unindexed to t.byHash. That is put off until a wait needs it, so a hold that ends
+// earlier costs no map operation per key. t.mu must be held.
 func (t *Table) indexEntries() {
 	for e := range t.unindexed {
 		delete(t.unindexed, e)

@@ -21,8 +21,11 @@ import (
 // remembers the keys if they fit in memory. After one cycle it samples those, and scans only slowly
 // for keys that a migration has installed in bulk.
 //
-// A cycle is one scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last,
-// because they may list the entries of a cache tag (keyVersion.goesLast).
+// A cycle is one scan of all of this node's buckets.
+//
+// Redis lists, sets and sorted sets without a TTL are evicted last (keyVersion.goesLast). Frameworks such as Laravel
+// use one to list the cache entries that have a tag. If it were evicted, those entries would survive a flush of the
+// tag.
 type sampler struct {
 	// known holds the remembered keys. The scan fills it, and Limiter.OnWrite keeps it current. It empties and
 	// deactivates itself if the keys do not fit. It is the only field that other goroutines use.

@@ -175,6 +175,7 @@ func (in *inbound) decodeNext(r *wire.Reader) (err error) {
 func (in *inbound) prefetchRecords(r wire.Reader, budget int) {
 	c, next := in.call, in.next[:0]
 	for len(next) < cap(next) && r.Len() > 0 && in.decodeNext(&r) == nil {
+		// With a budget below tightLimit, a read looks up the size first, because its value may not fit.
 		isHeadEnough := c.NoValue || budget < tightLimit
 		next = append(next, store.Location{Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, HeadOnly: isHeadEnough})
 	}

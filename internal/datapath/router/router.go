@@ -163,6 +163,7 @@ func (r *Router) admitBatch(c *admission.Client, b *kv.Batch) (holds []*hold.Hol
 		// This pass covers the first n parked results, and their repeated operations need bytes of memory.
 		// If no result is parked, n is 0 and the pass runs new operations.
 		n, bytes := planRepetition(b.Parked, cmp.Or(b.Room, window))
+		// Readers wait for a hold, so a batch under one, its own or its caller's, may overdraw the memory account.
 		if !r.reserve(c, bytes, len(holds) > 0 || b.Order == kv.CallerHolding) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)
 			return holds
@@ -239,7 +240,8 @@ func (r *Router) IsDistant(key []byte) bool {
 	return !distance.IsSimilar(0, roundTrip)
 }
 
-// farthestReplica returns the round trip to the farthest replica of a key.
+// farthestReplica returns the round trip to the farthest replica of a key. It uses the current round trips, whereas
+// Distance uses their minimums.
 func (r *Router) farthestReplica(place topology.Place) time.Duration {
 	members := place.Route.Members
 	return distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.RoundTrip)

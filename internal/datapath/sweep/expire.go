@@ -197,6 +197,8 @@ func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []kv.Bucket) (m
 	return more && x.progressed
 }
 
+// markExpiring counts the cycles that are working on the buckets. A cycle resets expireDue before it has expired the
+// items, so Schedule.MayHaveExpired also needs this count.
 func (x *expiryCycle) markExpiring(buckets []kv.Bucket, delta int32) {
 	for _, b := range buckets {
 		x.Schedule.buckets[b].expiring.Add(delta)

@@ -27,7 +27,9 @@ type Kind struct {
 	FailsClients bool
 	// Causes lists the kinds that can explain this one. They must not form a cycle.
 	Causes Causes
-	// Effect and Tasks are set if heartbeats spread the findings. The first task is the default.
+	// Effect and Tasks are set if heartbeats spread the findings. Effect says how the node then counts in the quorums.
+	// A task names what the node cannot do, such as "repair". A heartbeat carries the task instead of the code, so the
+	// receiver finds the kind by it. New uses the first task.
 	Effect api.Effect
 	Tasks  []string
 
@@ -105,7 +107,9 @@ func Attribute(subject api.Subject, findings []api.Finding) []api.Finding {
 	return findings
 }
 
-// SelectShared returns the findings that only the process self can detect, most severe first. The result is not nil.
+// SelectShared returns the findings that the process self reports to others, because only it can detect them. They
+// concern self, or a namespace, such as one that rejects its clients' writes. The most severe come first. The result is
+// not nil.
 func SelectShared(self api.Subject, findings []api.Finding) []api.Finding {
 	out := slices.DeleteFunc(append([]api.Finding{}, findings...), func(f api.Finding) bool {
 		return !f.Subject.Equals(self) && f.Subject.Kind != api.SubjectNamespace

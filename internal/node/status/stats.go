@@ -80,6 +80,8 @@ func (s *Reporter) ClusterStats(ctx context.Context) ([]byte, error) {
 	if replicas == 0 {
 		return nil, errors.New("no node that stores data responded")
 	}
+	// The factor scales a sum over the responding replicas to one copy of each key. It is 1/3 if all nodes have
+	// responded and N is 3.
 	sums := s.Report().Combine(nodes, float64(top.Buckets)/float64(replicas))
 	var shared stat.Set
 	s.reportCluster(&shared, top)

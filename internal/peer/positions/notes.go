@@ -16,7 +16,8 @@ import (
 // evidence of that state must survive a crash whenever the commit does. The Tracker therefore implements
 // store.CommitObserver. A note holds the number of the last recovery, and then a list of node IDs with positions.
 
-// subjectsPerPage keeps a commit of a large cluster from storing the evidence that has not changed.
+// subjectsPerPage is the number of other nodes (subjects) that share one note. Each note has a page, which is its place
+// in the store. A commit rewrites only the changed pages, so in a large cluster it skips most of the evidence.
 const subjectsPerPage = 8
 
 // notePages assigns the other nodes to the pages of the store's notes.

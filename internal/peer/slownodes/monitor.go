@@ -138,8 +138,9 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	// overdue fires if a step is delayed by slowness.MinDelay, as when this goroutine waits for a CPU. It is armed only
-	// during the Gosched below.
+	// overdue fires if a step is delayed by slowness.MinDelay, as when this goroutine waits for a CPU. It then marks
+	// all members as busy, which extends their timeouts, because the step would report the shortage only after writes
+	// have timed out. It is armed only during the Gosched below.
 	overdue := time.AfterFunc(idleInterval, m.assumeShortage)
 	overdue.Stop()
 	in := slowness.Input{RequestTimeout: src.RequestTimeout.Milliseconds()}

@@ -86,8 +86,9 @@ type Maintainer struct {
 type indexState struct {
 	topology.Index
 	BuiltBuckets int `json:"built"`
-	// HasUnreadable means that the built buckets include the entries of unreadable values. Earlier releases omitted
-	// those entries, so an index without this flag is backfilled again.
+	// HasUnreadable means that the built buckets include the entries of unreadable values, which are not JSON and have
+	// no explicit terms (terms.UnreadableTerm). Earlier releases omitted those entries, so an index without this flag
+	// is backfilled again.
 	HasUnreadable bool `json:"has_unreadable,omitempty"`
 	// WasBuilt means that the index serves queries during that backfill.
 	WasBuilt bool `json:"was_built,omitempty"`

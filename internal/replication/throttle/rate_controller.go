@@ -63,7 +63,7 @@ func (s *sample) batchCount() (n int) {
 // rateController sets the copy rate by slow start, additive increase and multiplicative decrease
 // (AIMD). It has no clock and no lock. The zero value is ready to use.
 type rateController struct {
-	slack time.Duration // added to the latency baseline
+	slack time.Duration // added to the latency baseline; only rebuilds have it, and so may delay clients more
 
 	rate float64 // bytes per second; 0 means unlimited
 	step float64 // the additive increase; 0 during slow start

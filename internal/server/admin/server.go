@@ -182,7 +182,8 @@ const processRouteList = `/v1/settings   the settings of each node, JSON
 ` + targetRouteList
 
 // newMux registers the routes. A route's timeout is the write deadline of its response.
-// noPermission marks a route that is public, or whose handler checks the client's permissions itself.
+// noPermission marks a route that is public, or whose handler checks the client's permissions itself. anyUser requires
+// only authentication, and monitorOrBackup either of those two permissions.
 func (s *Server) newMux() http.Handler {
 	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Status), promhttp.HandlerOpts{
 		MaxRequestsInFlight: maxScrapes,

@@ -26,8 +26,9 @@ func IsNamespaceLimit(err error) bool {
 	return errors.Is(err, store.ErrNamespaceFull) || errors.Is(err, store.ErrTooManyTombstones)
 }
 
-// Record counts a write that ns has rejected. ns is nil if it has been removed since. Record returns false if too many
-// other namespaces reject writes, and the caller must count the failure.
+// Record counts a write that ns has rejected. ns is nil if it has been removed since. total returns the number of all
+// writes so far. Record returns false if it has no meter for ns, because too many other namespaces reject writes. The
+// caller must then count an ordinary failed write.
 func (m *NamespaceMeters) Record(ns *topology.Namespace, err error, total func() int64) bool {
 	meters := &m.full
 	switch {

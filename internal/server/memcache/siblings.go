@@ -11,7 +11,8 @@ import (
 // Siblings are the conflicting versions of an always-writable key.
 // A restore uses ms with the V flag to write a key that has siblings. For each value, the data
 // block has a line "LENGTH FLAGS EXPIRY" followed by the value. Client-supplied index terms precede
-// the value, and their length is a fourth token on the line. The line of a stale value ends with X.
+// the value, and their length is a fourth token on the line. LENGTH includes them. The line of a stale value
+// ends with X.
 const (
 	maxSiblingsBlockLen = kv.MaxValueLen // Bytes, including the header lines
 	badSiblings         = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY TERMS"

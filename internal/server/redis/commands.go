@@ -12,7 +12,7 @@ import (
 // c.multi is the open transaction. It rejects Exclusive commands, and queues all others except Immediate ones.
 func (c *conn) dispatch(args [][]byte) {
 	switch cmd := rediscmd.Lookup(args[0]); {
-	case cmd == nil && isStackExchangeFeatureTest(args): // Its older releases do not send their name
+	case cmd == nil && isStackExchangeFeatureTest(args): // That library's older releases do not send their name
 		c.library = stackExchange
 		c.reject(unknownCommand(args[0]))
 	case cmd == nil && rediscmd.FindMissingFeature(rediscmd.Keyword(args[0])) != "": // Redis has it, but Unkai does not

@@ -129,7 +129,8 @@ func (c *conn) RunConfig(args [][]byte) resp.Value {
 		return rediscmd.WrongArity("config|get")
 	}
 	if parameter := string(args[2]); parameter == "slave-read-only" || parameter == "replica-read-only" {
-		c.library = cmp.Or(c.library, stackExchange) // Its earliest releases have no other distinctive request
+		// This request identifies StackExchange.Redis, whose earliest releases send no other distinctive one.
+		c.library = cmp.Or(c.library, stackExchange)
 	}
 	appendOnly := "yes"
 	if c.s.loadStats("settings")["store"] == "memory" {

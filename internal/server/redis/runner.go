@@ -34,6 +34,8 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 	}
 }
 
+// newEnv returns the inputs of a procedure's commands. AwaitsBackup is set while the topology records a loss of data. A
+// delete then leaves a tombstone even for an absent key, so that the merge of a backup does not restore the key.
 func (r *procedureRunner) newEnv() rediscmd.Env {
 	top := r.topology()
 	return rediscmd.Env{

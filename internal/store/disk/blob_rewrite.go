@@ -101,7 +101,7 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 		r.corruptFile.Store(uint64(info.Input.BlobFileID))
 		d.onBackgroundError(err)
 	case errors.Is(err, pebblefs.ErrBlobUnreadable): // The input became unreadable after it was verified
-		d.health.pebbleStuck.Store(true)
+		d.health.pebbleStuck.Store(true) // Engine.Close must not close Pebble, which would panic
 		d.health.fail(fmt.Errorf("rewriting a blob file: %w", err))
 	default:
 		d.onBackgroundError(err)

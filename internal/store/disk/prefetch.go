@@ -33,8 +33,9 @@ func (e *Engine) Prefetch(keys []store.Location) {
 	}
 }
 
-// guessEntry returns the ring from the first entry with the tag, if that entry is near its home
-// slot.
+// guessEntry returns the cache's ring buffer from the entry that probably holds a key, or nil. tag is the low half of
+// the key's mixed hash. It selects the home slot, where probing of the index starts, and a used slot has the tag in its
+// high half. guessEntry probes only one CPU cache line's worth of slots, and compares no keys.
 func (c *cache) guessEntry(tag uint32) []byte {
 	if len(c.index) == 0 {
 		return nil

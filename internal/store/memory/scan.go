@@ -158,6 +158,9 @@ func (sc *scanner) copyChunk(s *shard, p *partition, b kv.Bucket, first, last ui
 
 // collectEntries collects and sorts a table's entries with tags in [first, next), where next is at
 // most last+1.
+//
+// The table holds the tags that share their first t.depth bits: span tags, starting at base. Their home indexes, at
+// which probing starts, rise in proportion to the tag. A range of tags therefore maps to a range of indexes.
 func (sc *scanner) collectEntries(es []entry, t *table, first, last uint64) (next uint64) {
 	sc.entries = sc.entries[:0]
 	span := uint64(1) << (tagBits - t.depth)

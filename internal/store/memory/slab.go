@@ -109,8 +109,9 @@ func (s *shard) sizeOf(loc uint32) int { return int(classSizes[s.slabs[loc>>offs
 // allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger classes. prio
 // determines how much of the memory limit a new page may use.
 func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc uint32, ok bool) {
-	// A rewrite exceeds the limit only as a last resort, so it first tries a lower priority. Without allowLarger, as
-	// for a leaf of index entries, it gets only that priority.
+	// priorityRewrite may exceed the memory limit, because the write frees a record that is no shorter. That is a last
+	// resort, so first try priorityRepair, which stays within the limit. Without allowLarger, as for a leaf of index
+	// entries, that is the only attempt.
 	if prio == priorityRewrite {
 		loc, ok = s.allocSlot(size, priorityRepair, allowLarger)
 		if ok || !allowLarger {

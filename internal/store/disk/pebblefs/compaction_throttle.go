@@ -13,8 +13,8 @@ import (
 // is full. This file has the places where they can be made to sleep.
 
 // ThrottleTables returns a policy that builds the same filters as p, and that throttles the writer of
-// each SSTable. Pebble passes every key to the filter. The file's writes would be too rare, because
-// blob files and compression keep most bytes out of it.
+// each SSTable. The filter is the place to sleep, because Pebble passes every key to it. Writes to the SSTable's
+// file are too rare for that, because blob files and compression keep most bytes out of the file.
 func (g *Guard) ThrottleTables(p pebble.FilterPolicy) pebble.FilterPolicy {
 	return throttledPolicy{FilterPolicy: p, g: g}
 }

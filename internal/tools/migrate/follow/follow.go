@@ -99,10 +99,10 @@ type Follower struct {
 	pending       map[string]*write // By stored key
 	pendingBytes  int
 	uncopied      map[keyID]*uncopiedKey
-	retryAt       time.Time // Of the uncopied keys
-	sourceWrites  int64     // The tracked changes that were not expirations
-	shortened     shortenedKey
-	cutoverAt     time.Time // Zero before the cutover
+	retryAt       time.Time    // Of the uncopied keys
+	sourceWrites  int64        // The tracked changes that were not expirations
+	shortened     shortenedKey // The key with the shortest TTL among those that a namespace has shortened
+	cutoverAt     time.Time    // Zero before the cutover
 
 	mu       sync.Mutex // Guards the following fields
 	outcomes []loader.Outcome
@@ -212,7 +212,8 @@ func (f *Follower) runSession(ctx context.Context, cutover <-chan struct{}) erro
 		if !f.isCaughtUp() {
 			continue
 		}
-		// A cutover would have had time to finish since the last scan started, so the restarts are no obstacle.
+		// A scan that keeps starting again would keep a cutover from ending, so too many starts are an obstacle
+		// (maxScans). Forget them once a cutover would have had time to finish since the last one.
 		if time.Since(f.scan.startedAt) > f.estimateCutover() {
 			f.scan.starts = 0
 		}

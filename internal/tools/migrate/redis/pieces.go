@@ -51,7 +51,9 @@ func (c *Client) readStringInPieces(key *Key) (resp.Value, error) {
 	return resp.Bulk(value), nil
 }
 
-// readMembersInPieces returns what the type's readCommand would. It drops the members that a scan repeats.
+// readMembersInPieces returns what the type's readCommand would. It drops the members that a scan repeats. It fails if
+// even one member exceeds the source's free memory, unless the source already evicts keys (isFullCache). More memory
+// would not help such a source, because its clients would fill it.
 func (c *Client) readMembersInPieces(key *Key) (resp.Value, error) {
 	memberSize := key.size/max(key.length, 1) + 1
 	count := min(max(c.pacing.chunkBytes()/memberSize, minMembersPerPiece), maxMembersPerPiece)

@@ -138,7 +138,7 @@ func (t *Tracker) startTracking() error {
 	if _, err := t.conn.do("CLIENT", "TRACKING", "ON", "REDIRECT", formatInt(id.Int), "BCAST"); err != nil {
 		return err
 	}
-	if _, err := t.conn.do(trackerSignature, "VERSION", "0"); isFatal(err) { // That version draws nothing
+	if _, err := t.conn.do(trackerSignature, "VERSION", "0"); isFatal(err) { // Version 0 draws no picture
 		return err
 	}
 	_, err = t.conn.do("SUBSCRIBE", invalidationChannel)
