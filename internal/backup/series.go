@@ -74,8 +74,9 @@ func (s *Series) Close() error { return s.lock.Close() }
 
 func (s *Series) pathOf(name string) string { return filepath.Join(s.path, name) }
 
-// OpenCurrent opens the backup that an update changes, and first saves it if it is complete and has no
-// snapshot. If it belongs to another cluster, OpenCurrent keeps it and starts an empty one.
+// OpenCurrent opens the backup that an update changes, and first saves it if it is complete and has no snapshot. If it
+// belongs to another cluster, OpenCurrent starts an empty one. The old backup then remains as its snapshot, or is
+// renamed with incompleteSuffix if it is incomplete or contains pinned backups.
 func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 	d, err := s.openBackupOf(cluster)
 	if err != nil {

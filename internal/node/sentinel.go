@@ -48,7 +48,7 @@ func (n *instance) openSentinel() {
 }
 
 // openHoming creates the component that makes the Sentinel master the home node. Every node needs it, because the
-// master requests the counts of all members.
+// master asks all members how many operations they have coordinated for each origin.
 func (n *instance) openHoming() {
 	cfg := homing.Config{
 		Self:           n.id,
@@ -84,6 +84,7 @@ func (s *servers) redisRoles() redis.Roles {
 }
 
 // assessFitness reports how well this node could serve as the master.
+// The node is outnumbered if --join leads to at least as many nodes of other clusters as its own cluster has.
 func (n *instance) assessFitness() sentinel.Fitness {
 	if !n.listeners.servesStrongKeys() || n.servers.Redis.IsPaused() || n.members.SplitDetector.IsOutnumbered() {
 		return sentinel.Unfit

@@ -46,6 +46,8 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 		return fmt.Errorf("open the store: %w", err)
 	}
 	d.process.damage.Store(nil)
+	// Record whether this run has --restored, so that the next start recognizes a flag that was left in the
+	// configuration.
 	if err := d.restoredFlag.RecordStart(); err != nil {
 		return err
 	}

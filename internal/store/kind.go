@@ -6,7 +6,8 @@ import (
 	"unkai/internal/core/kv"
 )
 
-// Kind classifies a record by its content. With CausalMeta, the key is always-writable and Promise is a digest instead.
+// Kind classifies a record by its content. A record with CausalMeta belongs to an always-writable key. Its Promise
+// field holds a digest of the record instead of a Paxos promise, and so may be below its Ballot.
 type Kind uint8
 
 // The kinds of records.

@@ -64,8 +64,9 @@ type report struct {
 	// NeedsNewRequest means that the node's inventory no longer describes its store.
 	NeedsNewRequest bool   `json:"needs_new_request,omitempty"`
 	Space           *Space `json:"space,omitempty"`
-	// HeardAt replaces the times in Book for the nodes that this process has not heard from directly. It has the times
-	// from the start of the process, because a later announcement that a third node has passed on is not a contact.
+	// HeardAt corrects Book for the estimate of the last contact with a lost node. Book also takes the announcements
+	// that third nodes pass on, which prove no contact. For each node that this process has not heard from directly,
+	// HeardAt therefore holds the time that the book had when the process started.
 	HeardAt map[kv.NodeID]int64 `json:"heard_at,omitempty"`
 
 	Reachable []kv.NodeID                   `json:"reachable,omitempty"` // From this node
@@ -156,8 +157,9 @@ func (p *Participant) handleSurvey(from kv.NodeID, addr string) (*report, error)
 	return r, nil
 }
 
-// isUnchanged returns this node's vote on disaster.Request.Unchanged. A node that is not restoring repeats the
-// result of its last recovery.
+// isUnchanged returns this node's vote on disaster.Request.Unchanged, which means that the directories are not
+// snapshots: the nodes have crashed with --restored still in their configuration. A node that is not restoring repeats
+// the result of its last recovery.
 func (p *Participant) isUnchanged() bool {
 	if p.isRestoring {
 		return p.cfg.Unchanged

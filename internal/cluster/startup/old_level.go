@@ -119,7 +119,7 @@ func (st *Starter) checkFullStop(ctx context.Context, top *topology.Topology) er
 //
 // COMPAT(0.9.0): A cluster of that release can still be at level 9.
 func (st *Starter) checkLevelBeforeJoin(ctx context.Context, id kv.NodeID, greeting membership.Greeting) error {
-	if greeting.Epoch == 0 || greeting.Version == st.cfg.Version {
+	if greeting.Epoch == 0 || greeting.Version == st.cfg.Version { // Epoch is 0 if the peer has no topology yet
 		return nil
 	}
 	top, err := st.steps.FetchSnapshot(ctx, id)

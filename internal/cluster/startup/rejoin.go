@@ -126,6 +126,7 @@ func (st *Starter) rejoinCurrent(ctx context.Context) error {
 
 // requestIncarnation makes one attempt to start a new incarnation of this node. In a large cluster all nodes try
 // the managers in the same order, so that one manager can combine their requests.
+// If this node comes to its own place in that order, or no manager succeeds, it proposes the change itself.
 func (st *Starter) requestIncarnation(ctx context.Context) error {
 	if top := st.manager.Topology(); join.IsBatched(top) {
 		for _, id := range top.Managers {

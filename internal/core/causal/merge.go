@@ -98,7 +98,8 @@ func mergeCopies(a, b *Record, v, w *Version) *Version {
 	c := *v.Counter
 	c.Start = min(c.Start, w.Counter.Start) // A removed start is 0, so it stays removed
 	c.StartedAt = min(c.StartedAt, w.Counter.StartedAt)
-	// The removal of a lane may have left the context, and the other copy may be older than that.
+	// A context drops a removal once its watermark covers it, but the other copy may still hold the removed lane. A
+	// lane therefore counts as removed if either record has seen its increments and holds none of them.
 	isRemoved := func(l Lane) bool { return a.hasRemovedLane(l) || b.hasRemovedLane(l) }
 	c.Lanes = slices.DeleteFunc(slices.Clone(c.Lanes.Join(w.Counter.Lanes)), isRemoved)
 	joined := v.withRevision(c)

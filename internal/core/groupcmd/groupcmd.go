@@ -40,8 +40,9 @@ func Handles(top *topology.View, op *kv.Op) bool {
 	return op.UsesGroup() || (top.HasHashTags() && !op.Background && top.IsGrouped(op.Key))
 }
 
-// Env holds the inputs of an operation other than the record. ChangedSinceLoss refers to the record, and is
-// needed for all operations while RecordsDeletes is set.
+// Env holds the inputs of an operation other than the record. ChangedSinceLoss means that the record of the whole group
+// has changed since a loss of data. Package command needs it only for the merge of a backup, but here the caller must
+// set it for every operation while RecordsDeletes is set.
 //
 // RecordsDeletes is set if the record's bucket may have lost data. A group must then record its deletes, so that
 // the merge of a backup does not restore deleted members.
@@ -121,8 +122,9 @@ type application struct {
 }
 
 // loadGroup decodes the record, and removes what has expired.
-// A record that has expired, or was deleted since a loss of data, passes that delete on to the group that replaces it.
-// The exception is an expiration that the merge of a backup finds first.
+// After a loss of data, an expiration counts as a delete, which the merge of a backup must not undo. If the whole
+// record has expired or was deleted since the loss, the group that replaces it records that delete. The exception is an
+// expiration that the merge itself finds in an unchanged record, because that expiration time was set before the loss.
 func (a *application) loadGroup(op *kv.Op) (err error) {
 	isExpirationDelete := !a.IsMergeOfUnchangedKey(op)
 	// An expired record may be an ordinary item from before the namespace had hash tags.

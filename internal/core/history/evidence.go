@@ -26,12 +26,13 @@ func (e *Evidence) Positions() []Position {
 }
 
 // Latest returns the position to pass on to other nodes.
+// Position.Received counts the positions that the subject has received from this node, so other nodes cannot use it.
 func (e *Evidence) Latest() Position {
 	latest := e.Relayed
 	for _, p := range e.Heard {
 		latest = later(latest, p)
 	}
-	latest.Received = 0 // It concerns only this node
+	latest.Received = 0
 	return latest
 }
 

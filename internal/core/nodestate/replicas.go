@@ -15,6 +15,7 @@ type Replicas struct {
 }
 
 // Replicas returns the states of a route's members.
+// A full store that still accepts the values that fit into its free slots (ReusesSpace) does not count as Full.
 func (v *View) Replicas(route *topology.Route) (r Replicas) {
 	for i, id := range route.Members {
 		p := v.Peer(id)

@@ -26,8 +26,10 @@ func (r *Round) omissibleVersion() Version {
 	return r.local.Version
 }
 
-// omittedVersion returns Request.ValueOf for an accept. A write-back sends a value that the driver has, because some
-// replica lacks it.
+// omittedVersion returns Request.ValueOf for an accept: the version whose value the replicas reuse, or the zero Version
+// if the accept carries the value. The operations must have kept the value of the base. The accept then omits it if the
+// driver has not read it (lacksValue), or if the operations have changed only the metadata, as a touch does. A
+// write-back sends a value that the driver has read, because some replica lacks it.
 func (r *Round) omittedVersion() Version {
 	isOmissible := r.effect.isChanged && r.base.Version == r.omissibleVersion()
 	if r.effect.keepsValue && (r.effect.lacksValue || isOmissible) {

@@ -76,6 +76,7 @@ func (p *Plan) estimateSpace(loads []NodeLoad) {
 		}
 		l := loads[k]
 		amplification := spaceAmplification(loads, k)
+		// A node that has data but reports a Used of 0 does not know the size of its store, so its fields stay 0.
 		if l.Used > 0 || l.Bytes == 0 {
 			s.UsedBefore = l.Used
 			s.UsedPeak = l.Used + int64(amplification*float64(s.BytesPeak-s.BytesBefore))

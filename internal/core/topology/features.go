@@ -22,8 +22,9 @@ func (t *Topology) RaiseFeatureLevel(level int) (Topology, error) {
 	return next, nil
 }
 
-// CheckLevel returns an error if no process of this release may serve the cluster yet. Every change would raise such a
-// level, and so end the chance to roll back.
+// CheckLevel returns an error if the feature level is below MinFeatureLevel. No process of this release may serve such
+// a cluster yet: any change of the topology would raise the level to that minimum (cloneNext), and so end the chance to
+// roll back.
 func (f *Features) CheckLevel() error {
 	if f.FeatureLevel() >= MinFeatureLevel {
 		return nil

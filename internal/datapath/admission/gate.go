@@ -131,6 +131,7 @@ func (g *Gate) Timeout() time.Duration { return g.cfg.Timeout }
 
 // Tick lets the state of an earlier load expire.
 func (g *Gate) Tick() {
+	// The call converts a pending sawSmall into a deadline, which can then pass.
 	g.hasSmallRequests()
 	g.Clients.relax()
 	g.Forwarded.relax()

@@ -59,6 +59,7 @@ func (p *pressure) recordClient(now time.Duration, c kv.BatchSender, units int64
 
 // hasStandingQueue reports whether a request has waited for standingWait. A stalled limiter grants nothing,
 // so it records no waits. l.mu must be held.
+// The bulk queue does not count, because the limiter delays those writes on purpose (admitsBulk).
 func (l *Limiter) hasStandingQueue(now time.Duration) bool {
 	for _, c := range []class{light, streaming, heavy} {
 		q := &l.queues[c]

@@ -13,6 +13,7 @@ import (
 
 // mayOmitValue reports whether the replicas are likely to have the value of the write. The new
 // replicas of a migrating bucket would lack it.
+// A coordinator that is not a replica writes to its hint store (o.localStore), and always sends the value.
 func (o *opState) mayOmitValue() bool {
 	if o.localReq.args.UnchangedValue.IsZero() {
 		return false

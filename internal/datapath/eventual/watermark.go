@@ -15,7 +15,10 @@ import (
 	"unkai/internal/datapath/sweep"
 )
 
-// This file sends the messages of a [purge.Leader] for each bucket of which this node is the first replica.
+// This file sends the messages of a [purge.Leader] for each bucket of which this node is the first replica. In a
+// watermark round, every node promises a watermark, and repair must then find the replicas identical. The promises of
+// the next round confirm that comparison. After two confirmed rounds, the replicas store the watermark of the first,
+// and may purge the tombstones that it covers.
 
 const (
 	// watermarkInterval is how often a bucket's first replica tries to advance its watermark. It is
@@ -55,7 +58,9 @@ type WatermarkClient interface {
 type watermarkState struct {
 	mu     sync.Mutex
 	leader purge.Leader
-	// The Coordinator.promiseSeq and the placement epoch of the current watermark round.
+	// The Coordinator.promiseSeq and the placement epoch of the current watermark round. That sequence number rises
+	// after each collection of promises, and a comparison notes it when it starts. A comparison with a lower number has
+	// therefore started too early.
 	promiseSeq uint32
 	placement  kv.Epoch
 }

@@ -15,7 +15,7 @@ import (
 // Writes also update the set of keys from which each target samples its candidates for eviction (keySet).
 
 // AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte fingerprint of
-// each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are little-endian.
+// each key (tagOf). The response has 4 bytes of idle time and 1 byte of reads for each. Integers are little-endian.
 const AccessMethod rpc.Method[[]byte, []byte] = "cache_accesses"
 
 // The bytes per key in a request and in a response of AccessMethod.
@@ -74,7 +74,7 @@ func (l *Limiter) fetchAccesses(sample []candidate) {
 		c := &sample[i]
 		c.access = l.accesses.lookUp(tagOf(c.hash), now)
 		for _, id := range top.Route(c.bucket).CurrentReplicas() {
-			if id != l.cfg.Self && id != 0 {
+			if id != l.cfg.Self && id != 0 { // 0 stands for a retired seat
 				byNode[id] = append(byNode[id], c)
 			}
 		}

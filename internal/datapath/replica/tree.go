@@ -70,7 +70,7 @@ type tree struct {
 
 	corrections atomic.Int64 // Rebuilds that found the tree or the counters wrong
 	rebuilding  atomic.Bool  // Admits one rebuild at a time
-	hasOmitted  atomic.Bool  // Lets a promise skip mu when omitted is empty
+	hasOmitted  atomic.Bool  // While unset, a write that keeps the version, such as a promise, skips mu
 	usage       bucketUsage
 	surveyed    rediskey.DatabaseSet // The databases that were written while isSurveyed is set (scan_databases.go)
 	_           [54]byte             // Pads the struct to whole cache lines

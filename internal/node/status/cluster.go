@@ -100,6 +100,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 			n.Link = &links[at]
 		}
 	}
+	// HandoffPending lists the retired nodes.
 	members := out.Nodes
 	out.Nodes = nil
 	for _, n := range members {

@@ -11,7 +11,8 @@ import (
 // The peers close their connections to a process that is paused, as by SIGSTOP or the migration of a virtual machine.
 // When it continues, it knows nothing about them until it has connected again.
 
-// reconnectTime is how long after a pause a node attributes missing peers and reports to itself.
+// reconnectTime is how long after a pause a node assumes that the pause, and not a failure elsewhere, explains
+// unreachable peers and missing reports of gateways.
 const reconnectTime = 10 * time.Second
 
 // findRecentPause returns when a pause of this process began and how long it was, or 0 if none has ended within

@@ -54,8 +54,9 @@ type Tracker struct {
 	subjects map[kv.NodeID]*subject
 	// hasCluster is false for a joining node, whose connections may lead to any cluster. It records no evidence.
 	hasCluster bool
-	// maxDropped is the highest subject.received that Retain has dropped. A new subject starts there, because its
-	// node may remember the count of a dropped one.
+	// maxDropped is the highest subject.received that Retain has dropped. A new subject starts there, because its node
+	// may remember the count of a dropped one (history.Position.Received). A lower count would make this process appear
+	// to be an old copy.
 	maxDropped uint64
 	onOldCopy  func() // Nil unless Watch has set it
 }
@@ -284,7 +285,9 @@ func (t *Tracker) Relay(self kv.NodeID, latest map[kv.NodeID]history.Position) e
 	return t.update(func() {
 		for id, p := range latest {
 			if id == self {
-				t.self.Check(p, p.Received) // Received concerns only the node that heard p, so it passes here
+				// Check's second argument is the number of positions that this process has received from the holder of
+				// p. That count does not apply to a relayed position, so p's own value makes that test pass.
+				t.self.Check(p, p.Received)
 			} else if s := t.subjectOf(id); s != nil {
 				s.evidence.Relay(p)
 			}

@@ -88,6 +88,8 @@ func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 
 // awaitCandidates waits for a slot, and retries fetchCandidates. It releases the slot between attempts, so that a
 // query of an index that is being built does not delay other queries.
+// The first wait is outside the retries, so ErrBusy fails the page at once. The acquire in the loop does nothing while
+// the page has its slot.
 func (f *queryPager) awaitCandidates(ctx context.Context, cursor uint64) (found candidateSet, err error) {
 	if err := f.slot.acquire(ctx, f.queryPages); err != nil {
 		return found, err
@@ -194,7 +196,7 @@ func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (n
 		maxKeys := min(len(keys), maxRead, max(f.limit, 1))
 		for n < maxKeys && keys[n].hash <= found.covered && size < maxReadBytes {
 			size += keys[n].size
-			if f.View().IsGroupName(keys[n].key) { // A sparse search reports no size for the value
+			if f.View().IsGroupName(keys[n].key) { // Its value is read, but a sparse listing reports no size
 				size += maxReadBytes / valueBatchSize
 			}
 			n++

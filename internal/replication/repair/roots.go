@@ -66,6 +66,7 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 
 // verifyRepaired compares the roots of the fully repaired buckets again, so that they are verified
 // without waiting for the next pass.
+// It skips a bucket whose session has found no difference after all (provedEqual), or that had no session (onlyRoots).
 func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison) {
 	var repaired []comparison
 	for i := range comparisons {
@@ -86,6 +87,8 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 	}
 }
 
+// fetchRoots returns the roots that a replica has for the comparisons with the given indexes, in that order. The result
+// ends early if a call fails.
 func (r *Repairer) fetchRoots(
 	ctx context.Context, id kv.NodeID, comparisons []comparison, indexes []int,
 ) []rootInfo {

@@ -13,8 +13,9 @@ var errNameNotStored = errors.New("the pattern depends on the end of a name that
 
 // matchName reports whether a pattern matches a stored key of the connection's database, and returns the key's name.
 //
-// Of a long key, only the start of the name is stored (rediskey.Encode). If the result depends on the rest, matchName
-// returns an error, because a client that invalidates keys by a pattern must not miss one.
+// Of a long key, only the start of the name is stored, followed by a digest of rediskey.DigestLen bytes
+// (rediskey.Encode). If the result depends on the rest, matchName returns an error, because a client that invalidates
+// keys by a pattern must not miss one.
 func (c *conn) matchName(m *rediscmd.Matcher, p rediscmd.Pattern, stored []byte) (name []byte, ok bool, err error) {
 	name, ok = rediskey.Decode(c.db, stored)
 	if !ok {

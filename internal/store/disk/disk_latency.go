@@ -73,7 +73,8 @@ func (e *Engine) DiskLatency() time.Duration {
 	return max(latency, e.db.guard.SampleReadAge())
 }
 
-// MeasureDisk implements store.DiskMeter. It stores the record counts again.
+// MeasureDisk implements store.DiskMeter. Unless a recent commit has measured the latency, it commits a test write.
+// That write stores the current record counts again, so it changes no data.
 func (e *Engine) MeasureDisk() {
 	c := e.commits
 	latency, isRecent := c.timer.read()

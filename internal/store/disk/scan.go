@@ -199,7 +199,8 @@ func (c *recordCursor) decodeEntry() error {
 		e.extension, err = e.Record.DecodeExtended(e.Key, raw)
 		return err
 	}
-	// Copy the header and the key before the iterator moves.
+	// The record is split. Copy its header and key before the iterator moves. The key of the body is that of the header
+	// followed by the hash, so it is usually the next key.
 	c.buf = append(c.buf[:0], raw...)
 	c.buf = append(c.buf, c.it.Key()...)
 	c.buf = binary.BigEndian.AppendUint64(c.buf, e.Hash)

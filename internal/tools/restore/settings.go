@@ -19,6 +19,7 @@ import (
 // their password protection. Other failures go to t.skipped.
 //
 // If the target is the backed-up cluster, or the restore is partial, it restores only namespaces and indexes.
+// The last argument of checkAuth means that a node has reported that the target requires authentication.
 func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) error {
 	want := t.selectSettings(from.Settings, string(from.Prefix))
 	t.placeholders = map[string]int64{}
@@ -73,7 +74,8 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	return t.checkAuth(ctx, want, have.AuthRequired)
 }
 
-// hasHashTags reports whether some keys would be stored in the wrong records if their namespace had been removed.
+// hasHashTags reports whether a namespace of the backup has hash tags. A restore must then read the target's settings:
+// if that namespace has been removed, its keys would be stored in the wrong records.
 func hasHashTags(s *backup.Settings) bool {
 	return slices.ContainsFunc(s.Namespaces, func(ns backup.Namespace) bool { return ns.HashTags })
 }
@@ -163,7 +165,7 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		case !fits:
 			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2",
 				formatNamespace(saved)))
-		// The target's default is the same.
+		// The default namespace need not be created if it has the target's quorums and no other setting.
 		case hasDefaultMode(ns, have) && ns.NamespaceSettings == (backup.NamespaceSettings{}):
 		default:
 			missing = append(missing, ns)

@@ -107,6 +107,7 @@ func (c *compiler) compileName(name string) *expression {
 		e := computed(func(m *machine) value { return *local.locate(m) })
 		e.isInSlot = !local.captured
 		e.slot = uint8(local.slot)
+		// If a later closure captures the variable, variable.capture clears isInSlot in all its readers.
 		local.readers = append(local.readers, e)
 		return e
 	case name == "KEYS":

@@ -66,7 +66,7 @@ type functionBody func(m *machine, args arguments)
 func (m *machine) reserveSlots(count int) {
 	m.chargeInstructions(count)
 	if need := len(m.stack) + count; need > cap(m.stack) {
-		need = max(need, 8) // The stack of a lock or a rate limiter fits in twice that
+		need = max(need, 8) // 16 slots suffice for a typical script, such as a lock or a rate limiter
 		m.chargeMemory(need * slotBytes)
 		m.stack = append(make([]value, 0, 2*need), m.stack...)
 	}
@@ -114,6 +114,7 @@ func (m *machine) popFirst(base int) (first value) {
 }
 
 // call replaces the arguments in stack[base:] with the results of the callee.
+// origin describes the callee in the error for a value that cannot be called; see failOperand.
 func (m *machine) call(callee value, origin string, base int) {
 	f := callee.function()
 	if f == nil {

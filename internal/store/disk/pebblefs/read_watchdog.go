@@ -33,7 +33,8 @@ type readTracker struct {
 	slots  [readSlots]atomic.Uint64 // Read ID, or 0 if free
 }
 
-// startRead registers a read and returns the slot to pass to finishRead, or -1 if none is free.
+// startRead registers a read and returns the slot to pass to finishRead, or -1 if none of the eight slots that it tries
+// is free.
 func (r *readTracker) startRead() (slot int) {
 	n := r.lastID.Add(1)
 	for i := range uint64(8) {

@@ -46,7 +46,8 @@ type MemcachedReader struct {
 	dial       func() (net.Conn, error)
 	binaryConn net.Conn // speaks the binary protocol; opened on first use
 
-	// Missing counts keys that expired or were deleted after they were listed, and placeholders.
+	// Missing counts keys that expired or were deleted after they were listed, and placeholders. A placeholder is the
+	// empty item that "mg KEY N30" creates while a client computes the value.
 	Missing int64
 	// The following fields are valid after Read has returned io.EOF.
 	MayLackKeys bool // The listing may have missed keys
