@@ -89,6 +89,8 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 // fetch sends q to nodes until one completes its response. A retry is the same request from a later hash.
 func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 	hashes := q.Hashes(s.Parts)
+	// keys passes the responses on to the receiver. A hash is settled once the receiver needs nothing more for it, and
+	// keys.next is the first one that is not.
 	keys := &assembler{to: to, next: hashes.First, last: hashes.Last}
 	q.FirstHash = hashes.First
 	gaps := &gapFilter{source: s, request: &q, to: to}

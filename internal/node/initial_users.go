@@ -57,7 +57,8 @@ func (n *instance) enforceInitialUsers(ctx context.Context) {
 	}
 }
 
-// closeCluster makes one attempt to apply --initial-users to an open cluster. A failure that persists is a finding.
+// closeCluster makes one attempt to apply --initial-users to an open cluster, which is one that does not require
+// authentication. A failure that persists is a finding.
 func (n *instance) closeCluster(ctx context.Context) {
 	var err error
 	if len(n.cfg.InitialUsers) > 0 && !n.members.Topology().AuthRequired {

@@ -133,6 +133,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if n.port != nil {
 		n.port.Start()
 	}
+	// A node that would serve alone first waits briefly, in case a running cluster expects a member at its address.
 	if err := n.awaitCallers(ctx); err != nil {
 		return err
 	}
@@ -156,7 +157,9 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.applyConfiguredQuorum(ctx); err != nil {
 		return err
 	}
-	if len(n.members.Topology().Nodes) == 1 { // A larger cluster may lack a majority, which must not delay the start
+	// With --initial-users, closeCluster makes an open cluster require authentication. A larger cluster may lack a
+	// majority, which must not delay the start, so enforceInitialUsers does it there in the background.
+	if len(n.members.Topology().Nodes) == 1 {
 		n.closeCluster(ctx)
 	}
 	n.warnIgnoredSettings()

@@ -60,6 +60,7 @@ func (k *keyService) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) 
 	}
 	page, err := k.components.Load().Lister.ListPage(ctx, q)
 	if err == nil {
+		// The page may reveal a write of an unfinished pipeline, so wait for the holds on the keys that it covers.
 		start := time.Now()
 		err = k.cluster.holds.AwaitPage(q, &page)
 		k.recordListing(ctx, q, time.Since(start), err)

@@ -26,8 +26,9 @@ func (n *instance) openJournal() error {
 	}
 	n.data.journal = journal
 	n.hintLoss = recovery.OpenHintLoss(n.data.dir.HintLossFile(), n.cfg.Log)
-	// The directory is unchanged if the node last served with --restored, on these files and at this address. A copy
-	// for staging has another address. The flag is left over if that run also ended with a graceful shutdown.
+	// An operator may forget to remove --restored after a restore. RestoredFlag considers the directory unchanged if
+	// the node last served with that flag, on these files and at this address; a copy for staging has another address.
+	// If that run also ended with a graceful shutdown, the flag is left over, and the node ignores it.
 	n.data.restoredFlag = recovery.RestoredFlag{
 		Journal: journal,
 		Dir:     n.data.dir,

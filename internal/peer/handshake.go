@@ -49,8 +49,9 @@ func (c connClass) isGateway() bool { return c == classGatewaySmall || c == clas
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
 // protocol from others on the same port.
 //
-// Of the IDs in the lineage, Lineage.Admits accepts only an alias that the listener has set for this dialer. The
-// others tell a rejected dialer that a recovery has fenced it.
+// The lineage lists the cluster IDs that recoveries have replaced, which tell a rejected dialer that it is fenced. It
+// can also hold an alias that the listener has set for this dialer, and Lineage.Admits accepts only that. The history
+// consists of the fields evidence and expectation.
 type hello struct {
 	minVersion, maxVersion uint8
 	class                  connClass
@@ -63,9 +64,10 @@ type hello struct {
 	// address is the dialer's peer address. With helloDuplicateID, the listener sends that of the process
 	// that keeps the ID.
 	address string
-	// evidence holds the positions that the sender knows of the receiver.
+	// evidence holds the positions that the sender knows of the receiver. The receiver checks them against its own
+	// history, to detect that it runs on an old copy of its data (positions.go).
 	evidence    []history.Position
-	expectation Expectation // Sent only by the dialer
+	expectation Expectation // The dialer's claim that this address belongs to a member of its cluster
 }
 
 const (
@@ -256,7 +258,7 @@ func (t *Transport) clientHandshake(c net.Conn, class connClass, want kv.NodeID)
 	if isRejectedByThird {
 		t.onRejectedAsDuplicate(remote.address)
 	}
-	if status == helloOK && t.hasWithdrawn.Load() {
+	if status == helloOK && t.hasWithdrawn.Load() { // This process has yielded its ID to a duplicate
 		return hc, errWithdrawn
 	}
 	if status == helloOK && link != nil && sharesHistory(local, remote) {

@@ -38,8 +38,8 @@ type liveSource interface {
 // memcachedSource is the recordSource of a running memcached.
 type memcachedSource struct {
 	*loader.MemcachedReader
-	// copies is set with --keep-existing, which means that the application has switched. Its clients may then still
-	// delete keys on both servers. It holds the CAS unique of each key that the import has stored.
+	// copies holds the CAS unique of each key that the import has stored. It is nil without --keep-existing. That flag
+	// means that the application already uses the cluster, and its clients may still delete keys on both servers.
 	copies    *ledger.Ledger
 	copiesErr error
 }

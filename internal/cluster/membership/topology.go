@@ -238,6 +238,7 @@ func (s *topologySource) loadStoredTopology() {
 func (s *topologySource) RefreshTopology(ctx context.Context) bool {
 	managers := s.Topology().Managers
 	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id kv.NodeID) bool {
+		// This node counts as a response without a fetch. A slow manager (CanSkip) is treated as unreachable.
 		if id == s.cfg.Self.ID || !s.live.IsReachable(id) || s.cfg.Peers.Load().CanSkip(id) {
 			return id == s.cfg.Self.ID
 		}

@@ -88,6 +88,7 @@ func (p *Participant) NextStep() *api.NextStep {
 			return verdict.NewRecoverStep(api.FormatNodeIDs(down), api.FormatNodeIDs(p.listLostNodes()))
 		}
 	}
+	// pollSurvivors copies the ownObstacle of any survivor, including this node, to anyObstacle.
 	if step := p.anyObstacle.Load(); step != nil {
 		return new(*step)
 	}

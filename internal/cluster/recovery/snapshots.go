@@ -67,6 +67,8 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id kv.NodeID) bool {
 		return s.reports[id] != nil
 	}))
+	// If the snapshot has only one node, ListNewSeeds returns the --join addresses that are new to it. The cluster may
+	// have grown since the snapshot, so the node must not continue alone while one of them does not respond.
 	silentSeeds := slices.DeleteFunc(p.cfg.Members.ListNewSeeds(), func(name string) bool {
 		err := s.dialed[name].err
 		return err == nil || errors.Is(err, peer.ErrOtherCluster)

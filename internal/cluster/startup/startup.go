@@ -105,6 +105,7 @@ func (st *Starter) openManager(ctx context.Context) error {
 			}
 			initial = func() (topology.Topology, error) { return *top, nil }
 		}
+		// A node without a topology has no data, so it also starts a new history of its runs.
 		initial = st.withEmptyHistory(initial)
 	}
 	var err error

@@ -45,8 +45,10 @@ func splitFirstValue(versions []Version) (first, others []Version) {
 // has changed.
 func (env *Env) renewValues(r *Record, w *write, live []sibling, itemEnv command.Env) (changed bool) {
 	invalidates := w.invalidates()
+	// onOthers is the operation for the siblings other than w.target. Only the target's CAS unique is compared, and
+	// only for the target can a meta command win the right to recache (kv.Item.Won).
 	onOthers := *w.op
-	onOthers.Compare, onOthers.Meta = false, false // Only the target is compared, and only it can be won
+	onOthers.Compare, onOthers.Meta = false, false
 	versions := env.mapValues(r.Versions, live, func(value *sibling, _ *Record, i int) (Version, bool) {
 		old, it := live[i].item, w.item
 		if !w.target.hasVersion(value.newest, env.Flush) {

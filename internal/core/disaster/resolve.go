@@ -67,8 +67,9 @@ func (b *Bucket) ResolveStrong(versions []register.State) (newest int, _ Verdict
 	return newest, verdict
 }
 
-// mayHavePurged reports whether c's minimum ballot is above a version's, as after a purge of its
-// tombstone. Purged promises raise it too, so that alone proves nothing.
+// mayHavePurged reports whether c's minimum ballot is above a version's, as after a purge of its tombstone. Purged
+// promises raise it too, so that alone proves nothing. c is a witness only for versions up to the epoch WitnessUpTo,
+// which is 0 if c may lack records for other reasons, such as damage.
 func (c *Copy) mayHavePurged(version register.State) bool {
 	return c.WitnessUpTo >= version.Epoch && c.MinBallot > version.Accepted
 }

@@ -41,7 +41,7 @@ func (k *Key) withCollection(flags uint32, run func(c *collection) resp.Value) r
 	if k.Exists && k.Flags != flags {
 		return wrongType
 	}
-	if k.decoded != nil {
+	if k.decoded != nil { // The caller of a read has supplied the collection from its cache
 		return run(&collection{Collection: *k.decoded, key: k})
 	}
 	decoded, err := rediskey.DecodeCollection(flags, k.Value)

@@ -14,6 +14,7 @@ import (
 // This file implements ZADD and the other commands for Redis sorted sets, except those on ranges (range.go). A
 // sorted set is a collection (collection.go) that is stored in the order of its scores.
 
+// parseScore rejects NaN and underscores, which strconv.ParseFloat accepts but Redis does not.
 func parseScore(arg []byte) (float64, bool) {
 	score, err := strconv.ParseFloat(string(arg), 64)
 	return score, err == nil && !math.IsNaN(score) && bytes.IndexByte(arg, '_') < 0
@@ -21,12 +22,12 @@ func parseScore(arg []byte) (float64, bool) {
 
 // zaddOptions are the options of ZADD.
 type zaddOptions struct {
-	nx   bool
-	xx   bool
-	gt   bool
-	lt   bool
-	ch   bool
-	incr bool
+	nx   bool // Only add new members
+	xx   bool // Only update existing members
+	gt   bool // Update a score only if it rises
+	lt   bool // Update a score only if it falls
+	ch   bool // Count the changed members as well as the added ones
+	incr bool // Add to the score, and return the new one
 }
 
 // parse returns the arguments that follow the options.
@@ -145,7 +146,8 @@ func (o *zaddOptions) addMembers(c *collection, members [][]byte, scores []float
 	return c.store(c.mergeScored(inserted, removed), reply)
 }
 
-// mergeScored returns the encoding of the sorted set after a change. It ignores the position -1.
+// mergeScored returns the encoding of the sorted set after a change. removed holds the old positions of the inserted
+// members. A new member has the position -1, which is ignored.
 func (c *collection) mergeScored(inserted []rediskey.Scored, removed []int) []byte {
 	slices.SortFunc(inserted, rediskey.Scored.Compare)
 	slices.Sort(removed)

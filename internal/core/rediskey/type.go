@@ -8,7 +8,8 @@ const (
 	SortedSetFlags uint32 = 0x525a5331 // "RZS1"
 )
 
-// IsCollection reports whether flags mark a list, a set or a sorted set.
+// IsCollection reports whether flags mark a list, a set or a sorted set. It excludes a hash, although the type
+// Collection can decode one too.
 func IsCollection(flags uint32) bool {
 	return flags == ListFlags || flags == SetFlags || flags == SortedSetFlags
 }

@@ -87,8 +87,8 @@ func (c *Coordinator) observeOrder(top *topology.View) *coordinatorOrder {
 	return next
 }
 
-// endTransitionIfDue ends a transition that has lasted for orderTransition. It invalidates all
-// earlier comparisons, because the previous coordinator may have written after them.
+// endTransitionIfDue ends a transition that has lasted for orderTransition. The previous coordinator may have written
+// after repair verified a bucket, so the end counts as a disruption, after which no bucket is verified.
 func (c *Coordinator) endTransitionIfDue() {
 	w := &c.order
 	w.mu.Lock()

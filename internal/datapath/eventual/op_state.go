@@ -116,9 +116,9 @@ func (c *Coordinator) isLivePeer(id kv.NodeID) bool {
 	return id != c.cfg.Self && c.cfg.Peers.Load().IsUp(id)
 }
 
-// handleResponse processes a completed request and reports whether the caller may return it to the
-// pool.
-// req.to is 0 for a request to the local store.
+// handleResponse processes a completed request and reports whether the caller may return it to the pool. That holds
+// only for a merge, because the operation keeps its fetches and its local request until reset. req.to is 0 for a
+// request to the local store.
 func (o *opState) handleResponse(req *request) bool {
 	if req.Status == replica.Fenced && req.to != 0 && req.Epoch > o.route.Epoch {
 		o.newerEpoch = max(o.newerEpoch, req.Epoch)

@@ -88,9 +88,9 @@ func (o *opState) countCopies() int {
 }
 
 // shouldWait reports whether the operation needs a response that is still outstanding.
-// EnsureReplicated and DeleteEverywhere wait for every merge. A write waits for W copies,
-// and also for the preferred replicas. Routers choose those before this node, so one of them may serve the next read
-// from its own copy.
+// A repair (EnsureReplicated) and a prefix delete (DeleteEverywhere) wait for every merge. A client's write waits for W
+// copies, and also for the preferred replicas. Routers choose those before this node, so one of them may serve the next
+// read from its own copy.
 func (o *opState) shouldWait() bool {
 	if o.batch.purpose != forClient && o.pendingMerges > 0 {
 		return true

@@ -97,7 +97,8 @@ func (bt *batch) awaitFirstFetches(states []*opState) {
 	bt.abandonRequests()
 }
 
-// awaitFetches waits for the responses to o's fetches. All operations of one runOps share one timeout.
+// awaitFetches waits for the fetches that o sends after awaitFirstFetches: if its CAS unique may refer to another
+// node's value, or if the local record is corrupt. All operations of one runOps share one timeout for these.
 func (bt *batch) awaitFetches(o *opState) {
 	if bt.refetchStart.IsZero() {
 		bt.refetchStart = time.Now()

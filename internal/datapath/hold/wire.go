@@ -82,6 +82,7 @@ func readMessage(b []byte) (m message, err error) {
 	for i := range m.hashes {
 		m.hashes[i] = r.U64()
 	}
+	// Only a wait has no ID. restartID is 0, and is reserved for the holds of the receiver's previous process.
 	lacksID := m.id == restartID && !m.kind.isWait()
 	if m.kind < msgPlace || m.kind > msgAwaitBuckets || lacksID {
 		r.Fail()

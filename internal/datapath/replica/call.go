@@ -148,8 +148,9 @@ func (c *Call) LimitValue(budget int) {
 	c.NoValue = c.NoValue || budget <= 0
 }
 
-// ValueCost returns what a local Read takes from the budget of LimitValue. A value that was too large counts too, so
-// that smaller ones do not pass it. A read that is not done has its value, and only waits for the fsync.
+// ValueCost returns what a local Read takes from the budget of LimitValue. A value that was omitted as too large counts
+// too, so that later, smaller values do not overtake it. A read that is not done already has its value and only waits
+// for the fsync, so it counts as well.
 func (c *Call) ValueCost(isDone bool) int {
 	if c.NoValue || (isDone && c.Status != OK) || c.HasKnownValue() {
 		return 0
@@ -238,7 +239,7 @@ func (a *writeCallback) WriteDone(w *store.Write) {
 	if c.Status == OK && w.Record.Kind() != store.KindNone { // A barrier has no record
 		c.replica.Sweeps.AddRecord(w.Bucket, w.Key, &w.Record)
 	}
-	if c.Status != OK && c.Causal != nil {
+	if c.Status != OK && c.Causal != nil { // Other replicas may have this always-writable write; see MissedWrites
 		c.replica.missedWrites.Add(1)
 	}
 	c.signalDone()

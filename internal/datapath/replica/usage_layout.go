@@ -134,6 +134,7 @@ func describeSlots(top *topology.View) []ledgerScope {
 		s.emptiedAt = s.flushedAt
 		addFlush(slot, prefix, top.FlushOf(prefix))
 	}
+	// A slot does not count the keys of the namespaces within it, so their prefixes are part of its description.
 	for i := range top.Namespaces {
 		prefix, parent := top.Namespaces[i].Prefix, 0
 		if len(prefix) > 0 {

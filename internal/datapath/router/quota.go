@@ -81,8 +81,8 @@ func (r *Router) assignQuotas(c *admission.Client, b *kv.Batch, ops []kv.Op) {
 // isBounded reports whether op needs no more memory than the largest value. A program's output can be larger.
 func isBounded(op *kv.Op) bool { return op.Kind != kv.Program }
 
-// runWithinQuotas completes or defers the pending operations of b. An operation that has a quota also has the memory
-// for it. If the first one does, it loses its quota, so that it cannot be deferred again.
+// runWithinQuotas completes or defers the pending operations of b. If an operation already has a quota, the memory for
+// it is already reserved. The first operation then runs without its quota, so that it cannot be deferred again.
 func (r *Router) runWithinQuotas(top *topology.View, c *admission.Client, b *kv.Batch) {
 	ops := b.Ops[len(b.Results):]
 	if ops[0].Quota > 0 && isBounded(&ops[0]) {
@@ -106,8 +106,9 @@ func parkResults(b *kv.Batch, first int) {
 	releaseResults(b, func(int) bool { return true })
 }
 
-// releaseResults returns the parked results up to the next operation that must be repeated. The caller
-// reuses b.Values, so only returned values may be there. isNew reports whether a parked result refers to it.
+// releaseResults moves the parked results to b.Results, up to the next operation that must be repeated. isNew reports
+// whether the values of parked result i are in b.Values. The router's caller reuses that buffer between calls, so a
+// result that stays parked gets its own copy of such values. An older result is copied into the buffer on its release.
 func releaseResults(b *kv.Batch, isNew func(i int) bool) {
 	keepKeyOrder(b.Ops[len(b.Results):], b.Parked)
 	done := slices.IndexFunc(b.Parked, mustRepeat)

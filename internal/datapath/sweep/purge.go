@@ -119,7 +119,8 @@ type sweepPass struct {
 	blockers      map[PurgeBlocker]BlockedTombstones
 	// bucketBlocker, once set, blocks all tombstones of the bucket.
 	bucketBlocker PurgeBlocker
-	// Number and highest counter of the always-writable tombstones and retry entries that wait for a watermark.
+	// The number of always-writable tombstones and causal.Retry entries that wait for a watermark, and the highest
+	// counter among them.
 	pendingTombstones int64
 	maxCounter        uint64
 }

@@ -56,6 +56,8 @@ func (x problemIndex) listCauses(f api.Finding) []api.Finding {
 	case finding.ClockWrong.Matches(f) && f.Subject.Kind == api.SubjectCluster: // Too few clocks can be compared
 		return x.selectFirst(kinds{finding.NodeDown}, isShared)
 	}
+	// Each kind lists its possible causes in three groups. Own causes must have f's subject, Peer causes must concern
+	// f's peer, and Shared causes may concern any node or the whole cluster.
 	e := finding.KindOf(f).Causes
 	if slices.Contains(e.Shared, finding.NoQuorum) && x[finding.NoQuorum.Code] != nil {
 		return slices.Clone(x[finding.NoQuorum.Code])
@@ -70,6 +72,7 @@ func (x problemIndex) listCauses(f api.Finding) []api.Finding {
 	return x.selectFirst(e.Shared, isShared)
 }
 
+// isShared reports whether a cause can affect other processes. A gateway's fault affects only that gateway.
 func isShared(cause api.Finding) bool { return cause.Subject.Kind != api.SubjectGateway }
 
 // selectFirst returns the matching findings of the first kind that has any, or nil.

@@ -83,6 +83,7 @@ func (s *Reporter) Confirm(ctx context.Context, status *api.Status, c api.Confir
 func (s *Reporter) findObjection(
 	ctx context.Context, top *topology.Topology, ft *api.FaultTolerance, findings []api.Finding, req restartRequest,
 ) string {
+	// ft.HandoffPending lists the retired nodes that are unreachable, which ft.Unreachable omits.
 	down := slices.Concat(ft.Unreachable, ft.HandoffPending)
 	var up, skip []kv.NodeID // The nodes that must confirm the restart, and those that the gateways need not probe
 	for _, id := range top.NodeIDs() {

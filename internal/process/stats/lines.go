@@ -16,6 +16,7 @@ import (
 
 // Cluster is what a gateway fetches from a node to respond to "stats". The two may run different releases.
 type Cluster struct {
+	// Total holds the cluster-wide values, under keys such as "items" (stat.Value.Sum).
 	Total stat.Terms `json:"total"`
 	// Sums holds the lines that show Total, by section.
 	Sums map[string][]stat.Line `json:"sums"`

@@ -70,7 +70,7 @@ func (r *Repairer) Stats() Stats {
 	top := r.View()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {
-		if r.findRole(top, top.Route(kv.Bucket(b)), false) != roleLeader {
+		if r.findRole(top, top.Route(kv.Bucket(b)), false /* isRequested */) != roleLeader {
 			continue
 		}
 		v := &r.verified[b]

@@ -157,6 +157,7 @@ func (m *Migrator) handOffCopy(ctx context.Context, b kv.Bucket, route *topology
 func (m *Migrator) compareWithReplica(
 	ctx context.Context, b kv.Bucket, route *topology.Route, level int,
 ) (isReplicated func(hash uint64) bool, err error) {
+	// The current replicas are the first of route.Members, so they have the same indexes. ID 0 is a retired seat.
 	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id kv.NodeID) bool { return id != 0 && m.isUp(id) })
 	if reachable < 0 {
 		return nil, errUnreachable

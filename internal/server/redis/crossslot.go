@@ -20,8 +20,9 @@ func (c *conn) explainError(request [][]byte, reply resp.Value) resp.Value {
 	return c.explainCrossSlot(reply, listKeyNames(request))
 }
 
-// explainCrossSlot replaces hashTagHint in an error by what these keys of the current database lack. Only the
-// connection can do that, because the error may come from a script on another node.
+// explainCrossSlot makes a CROSSSLOT error specific. Such an error ends with generic advice (hashTagHint), which
+// explainCrossSlot replaces by what these keys of the current database lack: a common tag, a namespace with hash tags,
+// or both. Only the connection can do that, because the error may come from a script on another node.
 func (c *conn) explainCrossSlot(reply resp.Value, names [][]byte) resp.Value {
 	if !bytes.Contains(reply.Bytes, []byte(hashTagHint)) || len(names) == 0 {
 		return reply

@@ -20,9 +20,9 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // that has unfinished procedures, so that the clients of one process do not conflict. A connection waits for its
 // procedures, so the connection limit bounds their number.
 //
-// Most procedures that write run in a round on the record's coordinator instead (programs.go). After a conflict,
-// the procedures stay queued for the next cycle. A queue gets the procedures that only read, are very large, or use
-// an always-writable key; see canRunInRound.
+// Most procedures that write run in a round on the record's coordinator instead (programs.go). A queue gets the
+// procedures that only read, are very large, or use an always-writable key; see canRunInRound. If the conditional write
+// finds that the key has changed, which is a conflict, its procedures stay queued for the next cycle.
 type queues struct {
 	*procedureRunner
 	timeout time.Duration

@@ -16,8 +16,9 @@ import (
 // positionTracker numbers the commits, and records the last one in the synced file. Only the
 // committer uses it while the store is open.
 //
-// The file is never ahead of the store. A failed write leaves an earlier position or a torn file, so
-// it weakens the detection but does not stop the store.
+// The next start compares the store with that file, to detect lost writes. The file holds the last acknowledged
+// position (state.Acked) and the last one that is known to be fsynced (state.Durable). It is never ahead of the store.
+// A failed write leaves an earlier position or a torn file, so it weakens the detection but does not stop the store.
 type positionTracker struct {
 	location layout.SyncedFile
 	policy   SyncPolicy

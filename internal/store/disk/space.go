@@ -16,8 +16,8 @@ import (
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
 // and after every few megabytes written, so a write never waits for a sample.
 //
-// Free space includes the ballast. Its target size is half of the reserve, up to 128 MiB, and Ballast.MinFree is a
-// quarter of that. As free space falls, the monitor restricts writes in these steps:
+// Free space includes the ballast. The ballast's target size is half of the reserve, up to 128 MiB, and
+// Ballast.MinFree is a quarter of that. As free space falls, the monitor restricts writes in these steps:
 //
 //  1. Below the reserve, the store is full. It rejects writes that need more space.
 //  2. At half of the reserve, it rejects all values. Deletes still work.

@@ -40,7 +40,8 @@ const (
 	tagFixNegative = 0xe0
 )
 
-// describeOperand returns the encoding of the number that follows a tag. Its size is 0 if none does.
+// describeOperand returns the encoding of the number that follows a tag. Its size is 0 if none does. The options are
+// those of struct.pack: 'I' is unsigned, 'i' signed, 'f' a float32 and 'd' a float64.
 func describeOperand(tag byte) binaryField {
 	f := binaryField{option: 'I', isBigEndian: true}
 	switch {

@@ -73,7 +73,8 @@ func (f *Follower) visitClusterKeys(withValues bool, visit func(*kv.Listed) erro
 	}
 }
 
-// compareSource scans the source, and marks the entries whose keys it has.
+// compareSource scans the source, and adds the keys that differ or are new to plan. It sets IsScanned in the ledger
+// entry of each key that the source has, so that findDeletedKeys can find the others.
 func (f *Follower) compareSource(plan *Plan) error {
 	f.startScan()
 	f.updateStatus(func(s *Status) { s.Phase = Comparing })
@@ -97,7 +98,7 @@ func (f *Follower) compareSource(plan *Plan) error {
 
 func (f *Follower) compareKey(key *redis.Key, plan *Plan) error {
 	return f.ledger.Update(key.Stored, func(e *ledger.Entry) {
-		if e.CAS == 0 {
+		if e.CAS == 0 { // The ledger has no entry, so the cluster lacks the key
 			plan.Added.Add(key.Stored, maxExamples)
 		}
 		if e.CAS == 0 || e.IsScanned { // SCAN can repeat a key

@@ -35,7 +35,9 @@ func (f *Follower) startScan() {
 	f.scan.startedAt = time.Now()
 	f.ledger.ClearScanned()
 	clear(f.uncopied)
-	f.shortened = shortenedKey{} // The scan writes each such key again, because its expiration time differs
+	// f.shortened is a key whose TTL its namespace has shortened. The scan writes each such key again, because its
+	// expiration time differs from the source's.
+	f.shortened = shortenedKey{}
 	f.updateStatus(func(s *Status) { s.Phase, s.Scanned = Copying, 0 })
 }
 

@@ -68,7 +68,9 @@ func (c ServerClock) MinTTL(expiry int64) time.Duration {
 // hasExpired reports whether an expiration time has certainly passed. Uncertain cases are left to
 // the server.
 func (c ServerClock) hasExpired(expiry int64) bool {
-	const maxTTL = 30 * 24 * 60 * 60 * 1000 // the server would read an earlier time as a TTL
+	// The memcached protocol reads a time of up to 30 days as a TTL. An expiration time in January 1970 must therefore
+	// count as passed even if the server's clock is unknown.
+	const maxTTL = 30 * 24 * 60 * 60 * 1000
 	if expiry == 0 {
 		return false
 	}

@@ -32,9 +32,9 @@ type Client struct {
 	dial     func() (*conn, error) // Opens another connection to the source
 	source   Source
 	info     serverInfo // From the latest call of Refresh
-	pacing   pacing
-	selected int   // The connection's database
-	existing []int // The databases that the server is known to have, in order
+	pacing   pacing     // The server's free memory, which is limited only if it has a maxmemory
+	selected int        // The connection's database
+	existing []int      // The databases that the server is known to have, in order
 
 	hasExpireTime bool          // The server has PEXPIRETIME, which is exact
 	clockLag      time.Duration // How far the server's clock is behind the local one
@@ -76,6 +76,7 @@ func (c *Client) start() error {
 	if isFatal(err) {
 		return err
 	}
+	// PEXPIRETIME returns a time on the server's clock, which cannot be converted without clockLag.
 	c.hasExpireTime = hasClock && err == nil
 	return c.discoverDatabases()
 }

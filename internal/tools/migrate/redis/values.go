@@ -245,8 +245,9 @@ func (c *Client) finishRecord(key *Key, value resp.Value) error {
 	return nil
 }
 
-// convertExpiry returns the expiration time on the destination's clock. A TTL counts from the arrival of its reply,
-// so that the key does not expire early.
+// convertExpiry returns the expiration time on the destination's clock, or 0 for none. millis is the reply that
+// queueExpiry has requested: a time on the source's clock if c.hasExpireTime is set, and otherwise a TTL. A TTL counts
+// from the arrival of its reply, so that the key does not expire early.
 func (c *Client) convertExpiry(millis int64) int64 {
 	const lastExpiry = 253402300799000 // The end of the year 9999, the last that an export can show
 	if millis < 0 {
