@@ -117,6 +117,8 @@ func (s *Source) skipFailedNodes(nodes []string) []string {
 	})
 }
 
+// recordFailure makes pickNode avoid a node. isUnreachable is false if the node has responded with an error of its own.
+// Only an unreachable node is also avoided as the witness of a Gap (gapFilter).
 func (s *Source) recordFailure(node string, isUnreachable bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -41,6 +41,7 @@ func (gw *Gateway) serveProbes(ctx context.Context) {
 }
 
 func (gw *Gateway) probeNodes(ctx context.Context, req *api.ProbeRequest) error {
+	// There is no transport to probe with if Config.Network replaces it.
 	if gw.transport == nil {
 		return nil
 	}

@@ -45,6 +45,7 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 		flushEpoch = max(flushEpoch, f.Epoch)
 	}
 	ids := top.NodeIDs()
+	// CanSkip means that a node is slow, and that none of its buckets needs it. It is then treated as unreachable.
 	isFast := func(id kv.NodeID) bool { return !k.cluster.health.Peers().CanSkip(id) }
 	reports := controller.ReportMethod.CallAll(ctx, k.cluster.rpc, ids, isFast,
 		k.cfg.RequestTimeout, controller.NodeReport{})

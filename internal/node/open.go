@@ -52,8 +52,10 @@ func (n *instance) openComponents(ctx context.Context) error {
 	})
 	n.data.store.checkpoint = checkpoint{} // Frees its memory
 	n.keys.components.Store(p)
-	// Nodes request permits from each other, so that they take turns running a bucket's rounds.
-	n.inbound.handovers.open(p.Turns) // Before the first round, because a rejection counts as a permit
+	// Nodes request permits from each other, so that they take turns running a bucket's rounds. Until this handler is
+	// open, such requests are rejected, and their senders treat a rejection as a permit. It must therefore open before
+	// this node runs its first round.
+	n.inbound.handovers.open(p.Turns)
 	n.startTasks(p)
 	n.admitPeers(p)
 	// The first heartbeat must report that this node serves. Otherwise its peers count it as down

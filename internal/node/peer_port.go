@@ -82,7 +82,9 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 // be a second cluster by mistake, for example because it has started without the member's disk.
 //
 // Only an admitted dialer, which has credentials or an accepted host, can stop this node. Any host could send the other
-// dials, so they at most pause a node that has no other member.
+// dials, so they at most pause a node that has no other member. That happens in three cases: the dialer belongs to this
+// node's cluster; it expects another node here, and this one has no --join (IsDisplacing); or this node was recovered
+// from the dialer's cluster, which still has a majority of managers (IsOutlivedBy).
 func (n *instance) onForeignDial(d peer.ForeignDial) {
 	switch {
 	case d.IsAdmitted:

@@ -14,7 +14,9 @@ func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	src := slownodes.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,
 		Load:           n.keys.describeLoad,
-		// Writes wait for the handover permits of a busy node. Requesting them all at once keeps that period short.
+		// When a busy node becomes slow, this node may take over its keys. The first write to each bucket then waits
+		// for that node's permit (package handover). NotifyChange requests the permits of all buckets in advance, which
+		// keeps that period short.
 		OnBusyFailover: p.Turns.NotifyChange,
 	}
 	if disk, ok := p.Engine.(store.DiskMeter); ok {

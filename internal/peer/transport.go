@@ -125,7 +125,7 @@ type Transport struct {
 	zoneTraffic  map[string]Traffic // By zone; see ZoneTraffic
 
 	ownRejections  rejections // Of this process as a duplicate
-	isCheckingTwin bool       // Stays true after a withdrawal
+	isCheckingTwin bool       // A goroutine looks for another process with this ID; stays true after a withdrawal
 }
 
 var _ Network = (*Transport)(nil)

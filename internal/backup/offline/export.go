@@ -209,6 +209,9 @@ func (x *exporter) writeMembers(record *store.Entry, item *kv.Item) error {
 	return nil
 }
 
+// writeIfWanted writes a key if it has the export's prefix, and a value other than a placeholder. A placeholder is the
+// empty item that 'mg KEY N30' creates while its client computes the value. After an import, clients would take it for
+// a value.
 func (x *exporter) writeIfWanted(key *kv.Listed) error {
 	if !bytes.HasPrefix(key.Key, x.opts.Prefix) || !observable.RemovePlaceholders(key) {
 		return nil

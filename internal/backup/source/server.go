@@ -239,6 +239,8 @@ func (p *partWriter) prefixes() [][]byte {
 	return [][]byte{p.Prefix}
 }
 
+// writeKey writes a key, unless it has only placeholders. A placeholder is the empty item that 'mg KEY N30' creates
+// while its client computes the value. After a restore, clients would take it for a value.
 func (p *partWriter) writeKey(k *kv.Listed) error {
 	if !observable.RemovePlaceholders(k) {
 		return nil

@@ -10,7 +10,8 @@ import (
 // A process withdraws if the members keep rejecting it in favor of another one with its ID (peer.Duplicate). Its
 // directory records that, because the next process on it might otherwise connect while the other one restarts.
 
-// OnWithdraw implements peer.Config.OnWithdraw. accepted is the address of the process that the members have kept.
+// OnWithdraw implements peer.Config.OnWithdraw. accepted is the address of the process that the members have kept. This
+// process enters a quarantine that no peer can end (quarantineFinal), and the objection gives the reason for it.
 func (e *env) OnWithdraw(accepted string) {
 	o := e.describeDuplicate(accepted)
 	e.network.objection.Store(o)

@@ -29,7 +29,8 @@ func (r *Record) hasDescendant(v *Version) bool {
 	return slices.ContainsFunc(r.Versions, func(o Version) bool { return o.descendsFrom(v) })
 }
 
-// lineageOf returns the lineage of the value that this change computes from parent.
+// lineageOf returns the lineage of the value that this change computes from parent. There is none while the cluster's
+// feature level still admits a release that cannot read lineages (LacksLineages).
 func (env *Env) lineageOf(parent *sibling, seen *Context) []Interval {
 	if parent.item.Expiry == 0 || env.LacksLineages { // No touch can extend a value that never expires
 		return nil
@@ -54,7 +55,8 @@ func limitLineage(all []Interval) []Interval {
 }
 
 // addToLineage returns a copy of lineage with this change. It extends the proposer's last interval only if the proposer
-// has made no other change of the key since, so that a lineage never includes the value of a sibling.
+// has made no other change of the key since, so that a lineage never includes the value of a sibling. The record may
+// lack the proposer's changes up to CompleteSince, so that counter is treated as a change too.
 func (env *Env) addToLineage(lineage []Interval, seen *Context) []Interval {
 	lastChange := max(env.CompleteSince, seen.lastCounter(env.Dot.Seat()))
 	return Context{Intervals: lineage}.withDot(env.Dot, lastChange).Intervals

@@ -50,7 +50,8 @@ func (s *sibling) asCounter() *Counter {
 	return s.newest.asCounter()
 }
 
-// removedRank is 1 for the remainder of a removed counter, and 0 for any other sibling.
+// removedRank is 1 for the remainder of a removed counter, and 0 for any other sibling. Counter.Start is 0 once a
+// delete, a flush or an overwrite has observed the counter's first value.
 func (s *sibling) removedRank() int {
 	if s.counter != nil && s.counter.Start == 0 {
 		return 1
@@ -84,6 +85,8 @@ func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 		return visible.appendWithCounters(dst, flush)
 	}
 	out := visible.combineVersions(dst, flush, visible.lastRestart(flush))
+	// Two further rules add up legacy counters. joinFamilies sums those that release 0.7.0 started on the same absent
+	// key. absorbRemoved adds the continuation of a removed counter to the number that has replaced it.
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
 	added = absorbRemoved(added)
 	return out[:len(dst)+len(added)]

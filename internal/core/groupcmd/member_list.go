@@ -33,6 +33,8 @@ func (a *application) deleteMembers(op *kv.Op, res *kv.Result) error {
 	before := len(a.group.Members)
 	a.group.Members = slices.DeleteFunc(a.group.Members, func(m hashtag.Member) bool { return isListed[string(m.Key)] })
 	*res = kv.Result{Status: kv.OK, Number: uint64(before - len(a.group.Members))}
+	// RecordsDeletes means that the bucket may have lost data. The delete is then recorded even if no key existed, so
+	// that the merge of a backup does not restore the keys.
 	if res.Number > 0 || a.RecordsDeletes {
 		a.recordDelete()
 		a.storeGroup()

@@ -66,8 +66,8 @@ func (s *Self) IsOldCopy() bool { return s.Missing != Position{} }
 // IsRunning reports whether this process has begun a run.
 func (s *Self) IsRunning() bool { return s.isRunning }
 
-// Position returns the position to report to a node from which this process has received that many positions.
-// An old copy reports none, so it cannot replace the evidence against it.
+// Position returns the position to report to another node. received is the number of positions that this process has
+// received from that node. An old copy reports none, so it cannot replace the evidence against it.
 func (s *Self) Position(received uint64) Position {
 	if len(s.Runs) == 0 || s.IsOldCopy() {
 		return Position{}
@@ -81,8 +81,8 @@ func (s *Self) Position(received uint64) Position {
 	return p
 }
 
-// Check compares the history with a position that another node knows. This process has received that many positions
-// from that node.
+// Check compares the history with a position that another node knows, and marks this node as an old copy if the history
+// lacks it. received is as for Position.
 func (s *Self) Check(p Position, received uint64) {
 	if p.Incarnation < s.Incarnation || p == (Position{}) || s.startsAfter(p.Run) {
 		return
@@ -137,8 +137,9 @@ func (s *Self) BeginRun(incarnation kv.Incarnation, id uint32, openedAt uint64) 
 	s.isRunning = true
 }
 
-// Adopt installs the history of a copy on which BeginRun has succeeded. It repeats the checks that were made on s
-// while the copy was saved.
+// Adopt completes the start of a run. The caller has called BeginRun on a duplicate of s, and has saved the resulting
+// history, which s now takes. Check may have raised s.required during the save, so Adopt checks that position against
+// the new history.
 func (s *Self) Adopt(saved *Self) {
 	required := s.required
 	s.Incarnation, s.Runs = saved.Incarnation, saved.Runs

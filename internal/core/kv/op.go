@@ -241,7 +241,7 @@ type Result struct {
 	// Flushed is true if the key had an item that a flush_all invalidated.
 	Flushed bool
 	// Hold, if not 0, means that the reply must wait for another pipeline (see internal/datapath/hold). The router
-	// waits and clears it, unless the batch is CallerOrdered.
+	// waits and clears it, unless the batch is CallerOrdered or CallerHolding.
 	Hold uint32
 	// Ballot and Epoch identify the record that a Get has found, if this process has read it without a round. They are
 	// otherwise 0, and always for a key in a group or an always-writable key.

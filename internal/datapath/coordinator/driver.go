@@ -69,7 +69,7 @@ type runningRound struct {
 	lastPhase *quorumCall // Nil once its responses are no longer needed
 	failure   failure
 
-	sendsValue bool // See stripe.laggingKey
+	sendsValue bool // A replica has lacked the key's value, so accepts carry it even if it is unchanged
 	rereads    bool // The local read is repeated with the value
 	expired    int  // Items that the last Apply has found expired and removed
 

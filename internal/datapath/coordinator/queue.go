@@ -75,14 +75,16 @@ func (d *driver) enqueueTask(t *task) {
 type localReadNeeds struct {
 	access     store.AccessTime
 	needsValue bool
-	valueLen   int // As the budget has found it, or 0
+	valueLen   int // The expected size of the value, from task.covered, or 0
 }
 
 func (needs *localReadNeeds) addTask(t *task, now int64) {
 	if needs.access == store.NoAccess {
 		needs.access = store.AccessTimeOf(t.op, now)
 	}
-	if t.needsValue() && t.op.KnownBallot == 0 { // See mustReadAgain for a router that has the value
+	// KnownBallot means that the task's sender already has the value of that ballot. If the record turns out to have
+	// another version, the driver repeats the local read with the value (mustReadAgain).
+	if t.needsValue() && t.op.KnownBallot == 0 {
 		needs.needsValue = true
 		needs.valueLen = max(needs.valueLen, t.covered)
 	}

@@ -14,7 +14,8 @@ import (
 // A listing of a database skips the buckets that lack it. The set is part of the bucket's tree (tree.go). It may
 // omit a database that is absent, which costs only a scan.
 
-// markPresent records that the bucket may have keys of some databases. The caller must hold t.mu.
+// markPresent records that the bucket may have keys of some databases. While a survey runs (isSurveyed), t.surveyed
+// collects them, because the scan may miss those writes. The caller must hold t.mu.
 func (t *tree) markPresent(databases rediskey.DatabaseSet) {
 	t.absent &^= databases
 	if t.isSurveyed {

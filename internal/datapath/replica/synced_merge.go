@@ -17,7 +17,8 @@ type syncedMerge struct {
 	pending atomic.Int32
 }
 
-// mergeAndSync is Merge, but fsyncs the record whatever the sync policy, even if the merge changes nothing.
+// mergeAndSync is Merge, but fsyncs the record whatever the sync policy, even if the merge changes nothing. Like
+// Update, it returns true if the call has already completed. Otherwise c.Done is notified later.
 func (r *Local) mergeAndSync(c *Call) bool {
 	m := &syncedMerge{call: c, done: c.Done}
 	m.pending.Store(3)

@@ -68,7 +68,9 @@ func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b kv.Bucket, minDepth i
 	if err != nil {
 		t.mu.Lock()
 		t.afterSnapshot = nil
-		t.listed = maxListedWhileShallow // If the tree is shallow, retry in the background
+		// A shallow tree is rebuilt in the background once repair has listed enough of its records (t.listed). Setting
+		// the count to its limit therefore retries the rebuild of such a tree.
+		t.listed = maxListedWhileShallow
 		t.updateTracking()
 		t.mu.Unlock()
 		return fmt.Errorf("rebuild the Merkle tree of bucket %d: %w", b, err)

@@ -165,9 +165,9 @@ func findOvertaken(ops []kv.Op, held []kv.Result) (indexes []int) {
 	return indexes
 }
 
-// repeatOvertaken completes the operations of findOvertaken. The client cannot take their values in the meantime. They
-// fit into one window (deferBySize), unless other clients have just enlarged them. The operations then fail once the
-// values fill a quarter of the account. This call's values begin at b.Values[values].
+// repeatOvertaken completes the operations of findOvertaken. The client cannot take their values in the meantime, so
+// deferBySize has kept them within window, the limit on the values of one call. If other clients have just enlarged the
+// values, the operations fail once those fill a quarter of the account. This call's values begin at b.Values[values].
 func (r *Router) repeatOvertaken(c *admission.Client, b *kv.Batch, values int) {
 	ops := b.Ops[len(b.Results):]
 	indexes := findOvertaken(ops[:len(b.Parked)], b.Parked)

@@ -33,7 +33,9 @@ func ListProcessFindings(s *api.Status) []api.Finding {
 	return finding.Attribute(s.Subject(), out)
 }
 
-// listServingFindings reports why the process does not serve, unless another finding gives the cause.
+// listServingFindings reports why the process does not serve, unless another finding gives the cause. RejectReason is
+// why a process that is ready sends new clients elsewhere. A split and a stall also set it, but have their own
+// findings.
 func listServingFindings(s *api.Status) []api.Finding {
 	hasDownImpairment := len(s.NodeHealth.ImpairedNodes(api.EffectDown)) > 0
 	switch {

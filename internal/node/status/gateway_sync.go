@@ -116,6 +116,7 @@ func (s *Reporter) SyncGateways(ctx context.Context) {
 	syncedAt := time.Now()
 	for range wait.Ticks(ctx.Done(), time.Second) {
 		isDue := slices.ContainsFunc(s.roster.listExpected(), func(g expectedGateway) bool {
+			// From doubtAfter on, a peer may have a later report. From missingAfter on, the gateway counts as lost.
 			// A roster from before the gateway went missing may predate its last report.
 			isInDoubt := !g.HasStopped && g.Age >= doubtAfter && syncedAt.Sub(g.heardAt) < missingAfter
 			return isInDoubt || (g.Age >= missingAfter && time.Since(syncedAt) >= rosterSyncInterval)

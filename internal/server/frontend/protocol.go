@@ -20,8 +20,8 @@ type Protocol interface {
 	// returns true if it has appended a reply and will discard the request.
 	// Otherwise the connection closes with ErrNoBufferMemory.
 	RejectRequest() bool
-	// NewRejecter is called if the rest of a pipeline must not run. The connection writes the input that it drops
-	// to the result, sends what it reads from it, and closes.
+	// NewRejecter is called if the rest of a pipeline must not run. The connection writes the remaining input to the
+	// rejecter, reads the error replies for those requests from it, sends them to the client, and closes.
 	NewRejecter(cause error) io.ReadWriter
 	// Close releases what the protocol has reserved.
 	Close()

@@ -14,8 +14,8 @@ import (
 
 // Under Sentinel, a multiplexer of StackExchange.Redis connects to the master and to all replicas, and reads
 // each role once per connection. If it sees two masters, it alternates between them and reorders its
-// commands. The nodes therefore tell only one of its connections that it has a master, and close a connection
-// whose role is outdated.
+// commands. Among all connections of a multiplexer, only those to one node may therefore see the role of a master. A
+// node closes a connection whose role is outdated.
 
 const (
 	// roleTimeout is how long a handshake waits for the multiplexer's connections to other nodes to open or close.

@@ -100,6 +100,7 @@ func (t *table) set(m *machine, key, v value) {
 			t.entries[i].value = v
 		} else if !v.isNil() {
 			m.chargeMemory(entryBytes)
+			// The first entry costs double, because addEntry allocates space for several.
 			if len(t.entries) == 0 {
 				m.chargeMemory(entryBytes)
 			}

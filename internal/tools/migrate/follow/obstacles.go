@@ -15,8 +15,8 @@ var errEndlessScans = errors.New("the scan of the source keeps starting again: "
 	"stop the clients that flush or swap its databases, and check the connection to it")
 
 // listObstacles returns the reasons why a cutover would fail now, even if the source accepted no more writes. Each
-// round publishes them, so that the operator learns of them before the application stops. The cutover's last round
-// yields its result.
+// round publishes them, so that the operator learns of them before the application stops. A cutover fails with the
+// obstacles that its last round has found.
 func (f *Follower) listObstacles() (obstacles []error) {
 	add := func(format string, args ...any) { obstacles = append(obstacles, fmt.Errorf(format, args...)) }
 	for _, caveat := range f.source.Caveats() {

@@ -43,6 +43,8 @@ func (f *Follower) copyKey(key *redis.Key, isTracked bool) error {
 	if key.Record != nil && f.isKept(key.Stored) {
 		key.Record, key.Err = nil, errKeptPrefix
 	}
+	// key.Err means that the key cannot be copied, which noteUncopied records. It then has no Record, so any older copy
+	// is deleted. Stored is nil if the cluster cannot have a key of that name at all.
 	if err := f.noteUncopied(key); err != nil || key.Stored == nil {
 		return err
 	}
@@ -81,7 +83,8 @@ func (f *Follower) submit(w *write) error {
 	return f.to.Add(&record)
 }
 
-// settleAfter is settle for a step that may have failed. The ledger must learn of its writes even then.
+// settleAfter is settle for a step that may have failed. After a sourceError, the follower reconnects and continues, so
+// the ledger must still learn of the step's writes. Any other error is returned at once.
 func (f *Follower) settleAfter(stepErr error) error {
 	if stepErr != nil && !errors.As(stepErr, new(sourceError)) {
 		return stepErr
