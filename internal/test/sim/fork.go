@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
 
@@ -85,12 +86,17 @@ func (sim *Simulation) disconnect(e *endpoint) {
 }
 
 // resumeOriginal destroys the copy and reconnects the original, if the cluster can tolerate that loss. Like a restore,
-// it needs a peer with evidence to be reachable.
+// it needs a peer with evidence to be reachable. An original that was the only replica of a bucket consults no peer
+// before it responds, so nothing could keep it from serving old data.
 func (sim *Simulation) resumeOriginal() bool {
 	f := sim.fork
 	h := f.host
 	sim.healPartitions()
 	if h.endpoint == nil || h.endpoint.id != f.endpoint.id || !sim.isFullyConnected() || !sim.canLoseHost() {
+		return false
+	}
+	hasOneReplica := func(s topology.ReplicaSet) bool { return len(s.Replicas) == 1 }
+	if slices.ContainsFunc(f.node.Topology().ReplicaSets, hasOneReplica) {
 		return false
 	}
 	sim.logf("RESUMED the original of host %d", h.number)
