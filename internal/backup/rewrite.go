@@ -132,7 +132,7 @@ func (p *partWriter) WriteKey(k *kv.Listed) error {
 	p.accepted = k
 	p.counts.Total++
 	p.counts.Changed++
-	if len(p.gaps) > 0 { // A Gap arrives before the keys within it, so earlier keys need no entry
+	if len(p.gaps) > 0 { // A Gap arrives before the keys within it, so the keys before the first Gap need no entry
 		p.settled[k.Hash] = struct{}{}
 	}
 	return p.out.WriteKey(k)

@@ -254,6 +254,8 @@ func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifes
 		}
 		changes.out = out
 		err = changes.compare(ctx, u.Source, Request{Part: part, Prefix: u.Prefix}, stored)
+		// hasRange means that the draft records a change. hidesKeys means that one of the part's files, including the
+		// draft, replaces a key of an older one.
 		if err == nil && !changes.hasRange && !changes.hidesKeys {
 			return errUnchanged
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 // Check runs the steps of Start that read the settings' files. It binds no port and contacts no node.
-// It returns nil as the status without a certificate.
+// The status is nil if the gateway has no certificate.
 func Check(cfg Config) (*api.TLSStatus, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err

@@ -90,7 +90,8 @@ func (i *inbound) readRequests() error {
 	})
 }
 
-// checkSender applies Config.Admit. The requests of one read have arrived together, so they share a success.
+// checkSender calls Config.Admit, which decides whether a host may send requests without TLS. The requests of one read
+// have arrived together, so the check is skipped for the rest of a read once it has passed.
 func (i *inbound) checkSender() (err error) {
 	if admit := i.transport.cfg.Admit; !i.isTrusted && i.isPlaintext && admit != nil {
 		err = admit(i.from, i.gateway, i.remoteIP)
@@ -151,7 +152,8 @@ func (i *inbound) dispatchRequest(f *frame) error {
 }
 
 // admitRequest blocks until the connection is below its limits, then counts the request as open.
-// After errStalled the request is open too, and the caller must reject it.
+// On a stalled node, it blocks only while the send queue is full. Otherwise a request beyond the limits gets
+// errStalled, unless it is diagnostic. After errStalled the request is open too, and the caller must reject it.
 func (i *inbound) admitRequest(req *Request, f *frame) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -120,7 +120,8 @@ func (t *Transport) Reconnect(ids []kv.NodeID) {
 // maxHistoryLen is the maximum length that appendHistory adds.
 const maxHistoryLen = 1 + 2*4 + history.MaxEvidence*history.MaxPositionLen + 8*maxManagers
 
-// appendHistory appends the evidence, the majority (1) and the managers. Each list starts with its length (4).
+// appendHistory appends the evidence, and then the dialer's [Expectation]. That is the number of managers that form a
+// majority (1 byte), and the managers that the dialer can reach. Each list starts with its length (4 bytes).
 func (h *hello) appendHistory(b []byte) []byte {
 	b = wire.AppendList(b, h.evidence, history.AppendPosition)
 	b = append(b, byte(h.expectation.Majority))

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// maxWorkerIdleTime is the longest time for which a worker waits for another job.
+// maxWorkerIdleTime is the longest time for which a worker waits for another job. One timer ends all idle workers
+// together, so most of them wait less.
 const maxWorkerIdleTime = 10 * time.Second
 
 // Workers starts each job at once, on a goroutine that has finished an earlier job if there is one. A new goroutine

@@ -290,7 +290,7 @@ func writeDirectory(
 	text := formatBackupSummary(summary) + formatPrefix(b.prefix) + formatClusterSettings(run.Settings)
 	err = errors.Join(err, app.PrintResult(b.JSON, summary, text))
 	if err != nil && summary.SavedAs != "" {
-		err = errors.Join(err, command.ErrAfterSave)
+		err = errors.Join(err, command.ErrAfterSave) // With --keep, each repetition would delete an earlier backup
 	}
 	return run.Settings, err
 }

@@ -32,7 +32,8 @@ type request struct {
 	// Both serve a prefix delete: Survey requests the state of all nodes, and Delete removes keys on all replicas.
 	Survey bool     `json:"survey,omitempty"`
 	Delete [][]byte `json:"delete,omitempty"`
-	// NoWait requests an immediate reply, because the gateway needs the time.
+	// NoWait requests an immediate reply instead of a long poll. A gateway sets it until it has the cluster time, and
+	// with an Event.
 	NoWait bool `json:"no_wait,omitempty"`
 	// Stats, sent with Count, requests the cluster's statistics.
 	Stats bool `json:"stats,omitempty"`

@@ -31,7 +31,8 @@ const (
 	maxClockSpread = 1000
 )
 
-// readFlushClock returns the bounds of the time. If they are far apart, it prefers to keep writes.
+// readFlushClock returns a lower and an upper bound on the cluster time. If they are more than maxClockSpread apart, it
+// lowers the upper one. LateWrites.After is then earlier, so the flush errs toward keeping writes.
 func (f *Flusher) readFlushClock() (earliest, latest int64) {
 	r := f.cfg.Clock.Read()
 	if r.Earliest == 0 { // The clock has no lower bound

@@ -54,8 +54,9 @@ func (p *Participant) handleCancel(_ kv.NodeID, req *disaster.Request) (bool, er
 	return p.dropRequest(req, func(s *state) bool { return s.Inventory == nil })
 }
 
-// dropRequest cancels req and restarts the node, if req is pending and isSafe holds. Otherwise it changes
-// nothing, because Journal.update discards the edits of a callback that returns false.
+// dropRequest cancels req and restarts the node, if req is pending and isSafe holds. Otherwise it changes nothing,
+// because Journal.update discards the edits of a callback that returns false. s.Corrupt lists the buckets that had
+// corrupt records before a salvage. A cancellation drops that list, and marks the whole store as damaged instead.
 func (p *Participant) dropRequest(req *disaster.Request, isSafe func(*state) bool) (dropped bool, err error) {
 	err = p.cfg.Journal.update(func(s *state) bool {
 		dropped = s.Request != nil && s.Request.ID == req.ID && isSafe(s)

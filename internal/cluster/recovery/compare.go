@@ -186,7 +186,9 @@ func compareAbsent(top *topology.View, key []byte, e kv.Epoch) api.KeyComparison
 
 // compareRemoval returns the state of a key that a change in epoch e has left absent, before the loss. isLater reports
 // whether that change follows the write of the backup's value, if the backup's unique identifies a write.
-// It identifies none if a client has chosen it, or if the key has siblings, each of which has an entry in Expiries.
+// It identifies none if a client has chosen it, or if the key has siblings, each of which has an entry in Expiries. A
+// recovery skips many epochs, so MayFollowRecovery can tell from e whether the change may have followed an earlier
+// recovery.
 func compareRemoval(top *topology.View, key api.BackupKey, e kv.Epoch, isLater bool) api.KeyComparison {
 	switch {
 	case !coordinator.IsGeneratedCAS(top, key.CAS) || len(key.Expiries) > 1: // Siblings have a hash as unique
@@ -373,7 +375,8 @@ func isLastChange(r *store.Record, member []byte) bool {
 // concurrent with its versions. The CAS unique of a single value identifies its write.
 //
 // That unique is the dot of the write, and r.Seen holds the dots that the record reflects. A touch gives a version a
-// new Dot, but keeps its ValueDot.
+// new Dot, but keeps its ValueDot. If the record has seen the backup's write and has another unique now, it is newer
+// than the backup. If both have the same writes, only their touches can differ.
 func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it kv.Item) bool {
 		return hasExpired(it, now)

@@ -12,8 +12,8 @@ import (
 )
 
 // This file decides what a node does when it meets a node of its cluster that has another handshake ID. A recovery
-// stops only the members that it knew of. It yields to a cluster that has continued without those members, because
-// its own nodes were then old copies.
+// stops only the members that it knew of. If the original cluster is still running under managers that the recovery did
+// not know, the recovered nodes were old copies. In that case they stop instead (IsOutlivedBy).
 
 // ErrClusterIsRunning means that a node with --restored has found the cluster running at a --join address.
 var ErrClusterIsRunning = errors.New("the cluster of this snapshot is running")

@@ -58,7 +58,8 @@ func (all Lanes) Join(others Lanes) Lanes {
 	return normalizeLanes(slices.Concat(all, others))
 }
 
-// normalizeLanes turns any list into Lanes, in place.
+// normalizeLanes turns any list into Lanes, in place. It first joins the lanes of the same name. If one lane then spans
+// all live increments of a neighbor with the same seat, only that lane remains.
 func normalizeLanes(all []Lane) Lanes {
 	slices.SortFunc(all, compareLanes)
 	joined := all[:0]

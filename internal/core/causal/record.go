@@ -123,9 +123,9 @@ const hashBit = 1 << 63
 // contexts can differ only by changes that no longer matter. The digest is usually the newest dot,
 // and otherwise a hash. Records store it and releases compare it, so it must not change.
 //
-// A single version that is not revised has the same digest before and after a flush has turned it into a tombstone. No
-// client sees either.
-// The hash relies on RenewalCounter.
+// A single version that is not revised has the same digest before and after a flush has turned it into a tombstone.
+// That is harmless, because the flush hides it from clients in both forms. RenewalCounter prevents a collision of the
+// hash between two renewals.
 func (r *Record) Digest() uint64 {
 	if len(r.Versions) == 0 {
 		return 0

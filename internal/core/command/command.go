@@ -253,6 +253,8 @@ func (env Env) IsMergeOfUnchangedKey(op *kv.Op) bool {
 	return op.UnlessDeleted && env.RecordsDeletes && !env.ChangedSinceLoss
 }
 
+// applyStore runs a Set, Add or Replace. A compare-and-swap with an older CAS unique normally fails. With op.Invalidate
+// (ms I), such an outdated write stores its value as stale instead.
 func (env Env) applyStore(it *kv.Item, op *kv.Op) (kv.Status, Effect) {
 	outdated := false
 	expiry := op.Expiry
@@ -300,6 +302,8 @@ func (env Env) applyStore(it *kv.Item, op *kv.Op) (kv.Status, Effect) {
 	return kv.OK, replaced
 }
 
+// applyConcat appends or prepends to a value. It rejects a Redis hash, list, set or sorted set with NotNumber, which
+// also stands for a wrong type.
 func (env Env) applyConcat(it *kv.Item, op *kv.Op, scratch *[]byte) (kv.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
@@ -407,6 +411,8 @@ func ParseNumber(v []byte) (uint64, bool) {
 
 func isSpace(c byte) bool { return c == ' ' || (c >= '\t' && c <= '\r') }
 
+// applyDelete removes an item. Two options of the meta protocol keep the key instead, with a new CAS unique:
+// op.Invalidate marks the item as stale, and op.DropValue replaces it with an empty one.
 func (env Env) applyDelete(it *kv.Item, op *kv.Op) (kv.Status, Effect) {
 	if !it.Exists() {
 		return kv.Miss, Effect{Changed: env.RecordsDeletes && (!op.Compare || op.CAS == 0)}

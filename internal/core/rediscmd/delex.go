@@ -15,7 +15,8 @@ import (
 // digestLen is the number of hexadecimal digits in a digest.
 const digestLen = 16
 
-// formatDigest returns the XXH3 hash with seed 0, which clients also compute themselves.
+// formatDigest returns the XXH3 hash with seed 0, which clients also compute themselves. Package ring supplies that
+// hash function, and its bucket count has no effect on the result.
 func formatDigest(value []byte) []byte {
 	return fmt.Appendf(nil, "%0*x", digestLen, ring.NewSpace(0, ring.MinBuckets).Hash(value))
 }

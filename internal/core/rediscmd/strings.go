@@ -10,9 +10,10 @@ import (
 )
 
 // This file implements GET and other simple commands for Redis strings; string_options.go has SET and its variants.
-// All keys of such a request are equal, which is why runMGet repeats one value. Key.isString is also true for an
-// absent key. Key.update and Key.replace store a value, and return their last argument or an error. update keeps
-// the flags and the expiration time, and replace resets them.
+// A run function sees only one key. MGET with different keys is split before it runs, so runMGet gets only requests
+// such as MGET a a, and repeats one value. Key.isString is also true for an absent key. Key.update and Key.replace
+// store a value, and return their last argument or an error. update keeps the flags and the expiration time, and
+// replace resets them.
 
 func runGet(k *Key, _ [][]byte) resp.Value {
 	switch {
@@ -91,7 +92,7 @@ func runGetRange(k *Key, args [][]byte) resp.Value {
 		return NotInteger
 	case !k.isString():
 		return wrongType
-	case last < first && first < 0:
+	case last < first && first < 0: // Both positions could otherwise be clamped to 0, which selects one byte
 		return resp.Bulk(nil)
 	}
 	length := int64(len(k.Value))

@@ -25,6 +25,7 @@ const (
 )
 
 var (
+	// These locate a request's further keys: every argument (DEL), the first two (RENAME), or every other one (MSET).
 	allKeys    = Keys{Step: 1, Last: -1}
 	twoKeys    = Keys{Step: 1, Last: 2}
 	pairedKeys = Keys{Step: 2, Last: -1}

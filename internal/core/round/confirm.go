@@ -29,7 +29,8 @@ func (r *Round) onVersions(t *Tally) Action {
 }
 
 // needsReplication reports whether Operations.Replicates requires phase 2, because the local replica or the
-// joining set may lack the newest value.
+// joining set may lack the newest value. Repair and migration set that flag. If no response has a value, only a local
+// value needs to be replaced. Otherwise the joining set may lack a value that was accepted before the migration began.
 func (r *Round) needsReplication(t *Tally) bool {
 	if !r.ops.Replicates {
 		return false

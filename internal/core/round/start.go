@@ -156,7 +156,8 @@ func (r *Round) expectsQuorum() bool {
 }
 
 // acceptAlone writes to the key's only replica. If the request omits an unchanged value, ValueOf names the stored
-// version that has it.
+// version that has it. A write without a new value, such as a touch, may use the space that a full store reserves for
+// deletes (deservesReserve).
 //
 // Safety: that replica is a prepare quorum, and accepts only if it still holds the base. That is both phases in
 // one step. The condition is needed because a previous owner of the bucket may be resolving an attempt.

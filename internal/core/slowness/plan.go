@@ -7,9 +7,8 @@ import (
 	"unkai/internal/core/kv"
 )
 
-// The more a verdict depends on a peer, the more often a Detector checks that peer.
-
-// The times between two health checks of a peer. The nodes of a healthy cluster send no health check.
+// These are the times between two health checks of a peer. The more a verdict depends on a peer, the more often a
+// Detector checks it. The nodes of a healthy cluster send no health check.
 // watchInterval follows a suspect or a slow node. relaxedInterval repeats reports and notices before they
 // expire. pollInterval lets an active gateway fetch notices.
 const (
@@ -100,8 +99,8 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 			require(p.delay() > MinDelay, watchInterval)
 		}
 	}
-	// An unhealthy node sends health checks to spread its notice. So does a node that a peer accuses of being slow,
-	// because its responses may be too late to report the cause.
+	// A node that is slow, or whose Load shows a problem such as an overload, sends health checks to spread its notice.
+	// So does a node that a peer accuses of being slow, because its responses may be too late to report the cause.
 	require(len(d.accusations) > 0 || d.verdict.IsSlow() || d.load != Load{}, relaxedInterval)
 	isGateway := !d.isMember(d.self)
 	require(isGateway && isActive, pollInterval) // Nodes cannot call a gateway

@@ -10,7 +10,8 @@ import (
 // holds no replica, is replacing another node, or is being refilled after it lost its data. A node
 // that only receives additional buckets is not awaiting replicas.
 //
-// A node counts as being refilled if it receives a bucket that still lists a retired seat, even another node's.
+// A node is a replacement if it is the second node of a replace job, which lists the old node first. It counts as being
+// refilled if it receives a bucket that still lists a retired seat, even another node's.
 func (t *Topology) IsAwaitingReplicas(id kv.NodeID) bool {
 	node, ok := t.Node(id)
 	isReplacement := t.Job != nil && t.Job.Kind == KindReplace && slices.Index(t.Job.Nodes, id) == 1

@@ -127,8 +127,9 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 	return next, true
 }
 
-// runDueFlush performs a delayed flush in next. A cache that was declared during the delay restricts the flush, as
-// it would a new one. The flush is dropped if the topology cannot record it then.
+// runDueFlush performs a delayed flush in next. If its scope includes cache namespaces, it removes only their keys, as
+// a new flush would. That includes the caches that were declared during the delay. The flush is dropped if the topology
+// cannot record the resulting scope.
 func (v *View) runDueFlush(next *FlushTable, epoch kv.Epoch, scope FlushScope) {
 	next.unschedule(scope)
 	if caches, hasCache := v.RestrictToCaches(scope); hasCache {

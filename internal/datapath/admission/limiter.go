@@ -160,7 +160,8 @@ func (l *Limiter) classify(c *Client, b *kv.Batch, t *ticket, age time.Duration)
 }
 
 // await waits until at most the given slice of b may start. It returns nil if the batch is rejected.
-// A retry of a rejected request is already late, so it queues as the oldest ticket.
+// A retry of a rejected request is already late, so it queues as the oldest ticket. A request counts as a retry if it
+// follows a rejection, unless the client's consecutive rejections (c.rejections) have used up all attempts.
 func (l *Limiter) await(c *Client, b *kv.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{
@@ -394,7 +395,8 @@ func (l *Limiter) finish(t *ticket) {
 	l.grantTickets(now)
 }
 
-// recordLatency adapts the limits to a ticket that has finished. l.mu must be held.
+// recordLatency adapts the limits to a ticket that has finished. The limit on units changes only if more than half of
+// it was in use once the ticket had started. l.mu must be held.
 func (l *Limiter) recordLatency(now time.Duration, t *ticket) {
 	if t.class == bulk {
 		// Track a minimum that rises by at most 1/32 per slice. An average would include the queueing that the

@@ -29,6 +29,8 @@ func (d *driver) saveAttempt() bool {
 	return true
 }
 
+// restoreAttempt makes the round's base the proposal, and gives each task its result from the attempt that the round
+// has selected. Restores excludes a task only if a flush has hidden an attempt on a cache key (round/eviction.go).
 func (d *driver) restoreAttempt() bool {
 	if d.serving == nil { // All tasks have timed out
 		return d.abort(nil)

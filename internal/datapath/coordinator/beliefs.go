@@ -79,9 +79,10 @@ func (c *Coordinator) peerCounter(b kv.Bucket) uint64 {
 	return counter
 }
 
-// observeRejection keeps later ballots above a replica's ceiling; see register.VolatilePromises. The other replicas
-// form a quorum, so a replica that has restarted would otherwise miss every new key. A ceiling above
-// MaxSharedCounter is ignored, so that a replica that runs out of ballots does not use up this node's.
+// observeRejection keeps later ballots above a replica's ceiling. After a restart, a replica rejects the ballots below
+// that ceiling for all new keys (register.VolatilePromises). Rounds would still succeed on the other replicas, so that
+// replica would otherwise miss every new key. A ceiling above MaxSharedCounter is ignored, so that a replica that runs
+// out of ballots does not use up this node's.
 func (c *Coordinator) observeRejection(promised kv.Ballot) {
 	if register.IsCeiling(promised) && promised.Counter() <= register.MaxSharedCounter {
 		atomicutil.StoreMax(&c.peerCeiling, promised.Counter())

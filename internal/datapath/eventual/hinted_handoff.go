@@ -196,8 +196,8 @@ func (c *Coordinator) AwaitBatches(ctx context.Context, epoch kv.Epoch) error {
 	return nil
 }
 
-// HandOffCopy delivers records of a former copy, and stores those that are left as hints. The copy can be far larger
-// than the hint store.
+// HandOffCopy delivers records from a bucket of which this node is no longer a replica. It stores only the undelivered
+// ones as hints, because such a former copy can be far larger than the hint store.
 func (c *Coordinator) HandOffCopy(b kv.Bucket, batch *replica.HintBatch) error {
 	_, left, _ := c.deliver(b, batch.Entries) // The handoff of the hints reports a lasting failure
 	if len(left) == 0 {

@@ -11,8 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// Each eviction leaves a tombstone, and tombstones cannot be purged while a node is down. A cache would then fill the
-// store, however small it is. Only a new key adds a record, so a cache with too many tombstones accepts no new keys.
+// Each eviction leaves a tombstone, and tombstones cannot be purged while a node is down. Even a small cache would then
+// fill the store. Only a new key adds a record, so a cache with too many tombstones accepts no new keys.
 
 // maxTombstoneFloor is what the caches' tombstones may always take together, if the store has the space. It lets a
 // small, busy cache outlast the restart of a node.
@@ -28,7 +28,9 @@ func (l *Limiter) updateTombstoneFloor(stats *store.Stats, caches int) {
 	l.tombstoneFloor.Store(floor / int64(caches))
 }
 
-// checkTombstones returns an error if a write would add a record to a cache that has too many tombstones.
+// checkTombstones returns an error if a write would add a record to a cache that has too many tombstones. They may take
+// as much space as the largest of the cache's local data, this node's share of its limit, and the floor. Beyond that, a
+// write fails only if its key has no record yet and a missing node blocks the key's purges.
 func (l *Limiter) checkTombstones(top *topology.View, ns *topology.Namespace, key []byte) error {
 	local := l.cfg.NamespaceBytes(ns.Prefix)
 	allowed := max(local.Bytes+local.UncountedBytes, shareOf(top, ns, local), l.tombstoneFloor.Load())
@@ -52,7 +54,7 @@ func (l *Limiter) checkTombstones(top *topology.View, ns *topology.Namespace, ke
 }
 
 // isPurgeBlocked reports whether a node is missing that must confirm the purge of a key. For an always-writable key,
-// that is every node.
+// that is every node. A member with ID 0 is a retired seat, whose node was removed or has lost its data.
 func (l *Limiter) isPurgeBlocked(place topology.Place) bool {
 	view := l.cfg.Peers.Load()
 	isMissing := func(id kv.NodeID) bool { return id == 0 || !view.Responds(id) }

@@ -129,7 +129,8 @@ func (m *Reads) Reset() {
 	m.budget = 0
 }
 
-// An accept shares a message if its value is small. Few share one, because the response waits for the last of them.
+// An accept shares a message if its value is small. A message holds only a few accepts, because its response waits for
+// the last of them.
 const (
 	maxSharedValue       = 4 << 10
 	maxAcceptsPerMessage = 32
@@ -151,7 +152,8 @@ func (r *Remotes) NewAccepts(to kv.NodeID) *Accepts {
 	return m
 }
 
-// MayShareMessage reports whether an accept may be added to Accepts. The network drops optional calls one by one.
+// MayShareMessage reports whether an accept may be added to Accepts. An optional call needs its own message, so that a
+// busy connection can drop it without the others.
 func (c *Call) MayShareMessage() bool {
 	return !c.Optional && len(c.Item.Value) <= maxSharedValue && len(c.Patch) <= maxSharedValue
 }

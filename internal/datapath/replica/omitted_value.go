@@ -57,7 +57,8 @@ func (r *Local) isKnownCorrupt(c *Call) bool {
 func (c *Call) HasKnownValue() bool { return !c.ValueOf.IsZero() && ItemVersion(&c.Found) == c.ValueOf }
 
 // resolveValue decides how the store gets the value of an Accept that replaces f. It returns the fields KeepValue and
-// Patch of the write. ok is false if the replica lacks a value that the call refers to.
+// Patch of the write. ok is false if the replica lacks a value that the call refers to. restore means that the stored
+// record is corrupt, so it cannot supply the value. A call that carries the whole value as well always succeeds.
 func (r *Local) resolveValue(c *Call, f *store.ReadResult, restore bool) (keepValue bool, diff []byte, ok bool) {
 	if c.ValueOf.IsZero() {
 		return false, nil, true
@@ -117,8 +118,8 @@ func decodeIncoming(c *Call, stored *causal.Record) (causal.Record, error) {
 // outdated or not yet durable. Without a readable item, it returns the zero Version.
 // A router uses the value if the coordinator confirms its version, which saves a transfer (router/known_value.go).
 //
-// A device-bound store also returns the zero Version. If only a key's coordinator reads its value, the
-// nodes' caches hold different values.
+// A device-bound store also returns the zero Version. Only the key's coordinator then reads and caches the value, so
+// the nodes' caches together hold more values.
 func (r *Local) PeekValue(b kv.Bucket, hash uint64, key, dst []byte) (Version, []byte) {
 	if r.engine.IsDeviceBound() {
 		return Version{}, dst

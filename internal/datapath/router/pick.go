@@ -10,8 +10,8 @@ import (
 
 // pickNode returns the node to send op to, or 0 if no candidate remains. That is normally the key's coordinator in
 // view. If all replicas are down, a strong key still goes to one of them, and an always-writable key to a fallback
-// node. In a read-only batch, a strong key first goes to this node if it is a current replica. The nodes in tried
-// are not candidates.
+// node. In a read-only batch, a strong key first goes to this node if it is a current replica, because a plain read
+// needs no coordinator. The nodes in tried are not candidates.
 func (r *Router) pickNode(
 	top *topology.View, view *nodestate.View, op *kv.Op, tried []kv.NodeID, readOnly bool,
 ) kv.NodeID {

@@ -68,6 +68,9 @@ func (s *sampler) measureLateness() int64 {
 	return 0
 }
 
+// appendLateRequests appends the highest latency of each member that has had a late request since the last step,
+// including one that is still in flight. A step calls it only if hasSamples was set, and clears that flag first. A
+// request in flight therefore sets the flag again, so that the next step examines it too.
 func (m *Monitor) appendLateRequests(late []slowness.LateRequest, members []kv.NodeID) []slowness.LateRequest {
 	samplers := *m.samplers.Load()
 	for _, id := range members {

@@ -73,6 +73,8 @@ func (d *deletion) deletePages(ctx context.Context, allReplicas bool) (err error
 	return err
 }
 
+// deletePage lists and deletes one page, except for the keys under a prefix that the scope spares. If many of the keys
+// share a hash tag, deleteLargeGroups removes them together, because each single delete would rewrite their record.
 func (d *deletion) deletePage(ctx context.Context) error {
 	var page kv.Page
 	err := withRetries(ctx, func() (err error) {

@@ -31,7 +31,7 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		return api.Event{
 			Action:       api.ActionExportKeys,
 			Target:       cmp.Or(q.Get("prefix"), api.AllKeys),
-			StartsExport: q.Get("part") == "0" && q.Get("from") == "0",
+			StartsExport: q.Get("part") == "0" && q.Get("from") == "0", // The log never omits it as a repetition
 		}
 	case "POST /v1/backup/completed":
 		return api.Event{Action: "backup completed", Target: wholeCluster}

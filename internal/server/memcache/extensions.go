@@ -38,7 +38,8 @@ func (c *conn) parseExtensions(rest []byte) func() {
 }
 
 // parseExpiry parses a time of a meta command into Unix milliseconds. The extensions add the forms
-// @UNIX_MILLISECONDS and 1500ms. A TTL counts from base.
+// @UNIX_MILLISECONDS and 1500ms. A TTL counts from base. Unlike a plain 0, which means never, @0 and 0ms have already
+// passed.
 func (c *conn) parseExpiry(b []byte, base int64) (int64, bool) {
 	if c.extended {
 		if digits, found := bytes.CutPrefix(b, []byte("@")); found {

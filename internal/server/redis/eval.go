@@ -125,6 +125,7 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	}
 	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: !cmd.Writes()}
 	s.sha, s.source, s.ignoresReplies = script.SHA, script.Source, script.IgnoresReplies
+	// The dry run is unnecessary if the compiler has found that the script's first command uses KEYS[1].
 	if script.UsesFirstKey && numKeys > 0 {
 		s.keyName = append([]byte{}, s.keys[0]...)
 		s.keyTime = c.s.readMicros()

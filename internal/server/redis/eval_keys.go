@@ -45,7 +45,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		return true
 	}
 	for _, args := range tx.requests {
-		c.removeIfOversized(args)
+		c.removeIfOversized(args) // A value that is too large removes the old one from a cache
 	}
 	// In an ordered transaction, a request runs after the earlier ones have succeeded. An unordered one is faster,
 	// but can reorder its keys and continue after a failed command.
@@ -86,7 +86,8 @@ func removesMembers(cmd *rediscmd.Command) bool {
 // collectCommands runs a script, and queues its commands in tx. It spoils tx if memory runs out.
 //
 // A running script must not wait for memory, and neither may commands that are not charged. If memory is scarce,
-// collectCommands therefore drops the commands, waits for their size, and runs the script again.
+// collectCommands therefore drops the commands, waits for their size, and runs the script again. Of the three budgets,
+// only c.Conn waits for memory.
 func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value, ok bool) {
 	memory := c.Admission().Memory
 	list := c.listCommands(s)

@@ -153,7 +153,7 @@ func (d *database) openPebble() (*pebble.DB, error) {
 	defer blockCache.Unref()
 	o := d.newPebbleOptions(d.blobFiles, blockCache)
 	if isSmallDisk {
-		o.Cleaner = pebblefs.NoRecycleCleaner{}
+		o.Cleaner = pebblefs.NoRecycleCleaner{} // Pebble would otherwise keep five obsolete WALs for reuse
 	}
 	o.EnsureDefaults()
 	// Open flushes the replayed WAL, and would then wait for the compaction that the flush starts.

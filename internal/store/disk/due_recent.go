@@ -61,8 +61,9 @@ type duePage struct {
 	bytes int // Includes the removed entries, so that the limit also bounds the work of Open
 }
 
-// duePageKey returns a key that sorts before all entries. Its value is a sequence of 2 bytes of bucket,
-// 8 of due time, 8 of hash, 1 of key length, and the key.
+// duePageKey returns the Pebble key of a page. It has the form of an entry with bucket 0 and due time 0 (NeverDue), so
+// it sorts before all entries. Its value is a sequence of 2 bytes of bucket, 8 of due time, 8 of hash, 1 of key length,
+// and the key.
 func duePageKey(id uint64) []byte {
 	return appendDueKey(make([]byte, 0, dueKeyPrefixLen), 0, store.NeverDue, id, nil)
 }

@@ -103,7 +103,7 @@ func (r *recordRead) copySplit(header, body []byte) (err error) {
 // compactPayload replaces the stored record in r.buf with its value and causal metadata.
 func (r *recordRead) compactPayload() {
 	rec := &r.result.Record
-	if r.extension.ValueLen > 0 && len(rec.CausalMeta) > 0 { // Move it out of the value's way
+	if r.extension.ValueLen > 0 && len(rec.CausalMeta) > 0 { // A split record's value would overwrite the metadata
 		r.buf = append(r.buf, rec.CausalMeta...)
 		rec.CausalMeta = r.buf[len(r.buf)-len(rec.CausalMeta):]
 	}

@@ -76,7 +76,8 @@ type termUpdate struct {
 	oldTerms []store.Term // terms of the replaced record
 }
 
-// extractTerms fills update with a record's terms, reusing its buffers.
+// extractTerms fills update with a record's terms, reusing its buffers. isNew means that the value is stored or indexed
+// for the first time, so that the indexer may count it.
 func (e *Engine) extractTerms(update *termUpdate, hash uint64, key []byte, r *store.Record, isNew bool) {
 	update.terms = update.terms[:0]
 	update.indexer = e.indexer.Load()
@@ -228,8 +229,8 @@ func (s *shard) insertTerm(x store.TermEntry, prio allocPriority) bool {
 	return true
 }
 
-// splitLeaf splits a full leaf to make space for x. If x sorts last, the first leaf stays nearly
-// full, so that ascending terms do not leave a series of half-empty leaves.
+// splitLeaf splits a full leaf to make space for x. If x sorts last, only the last entry moves to the new leaf, so that
+// ascending terms do not leave a series of half-empty leaves.
 func (s *shard) splitLeaf(leafIndex int, x *store.TermEntry, prio allocPriority) bool {
 	loc, ok := s.allocSlot(leafSlot, prio, false /* allowLarger */)
 	if !ok {

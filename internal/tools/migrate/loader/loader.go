@@ -28,8 +28,9 @@ const (
 )
 
 // Config configures a Loader. Its fields select the mode together. An import sets IsImport, and DryRun for its check
-// before a repeat. A follower sets IsImport and never Overwrite. A restore sets Compares, unless it keeps existing keys
-// or fills only some buckets. A merge sets only OnDeleted, because each record names the value that it may replace.
+// before a repeat. An import with --follow sets IsImport and never Overwrite. A restore sets Compares, unless it keeps
+// existing keys or fills only some buckets. 'unkai restore --merge' sets only OnDeleted, because each record names the
+// value that it may replace.
 type Config struct {
 	Client    netclient.Config // TLS and credentials
 	Endpoints []string         // each can store every key; the next is tried when one fails
@@ -111,7 +112,7 @@ type Loader struct {
 
 	mu             sync.Mutex // Guards the following fields
 	counts         Counts
-	conflicts      []string
+	conflicts      []string // Some of the keys that Counts.Different counts
 	examples       []Rejection
 	fullNamespaces map[string]int
 }

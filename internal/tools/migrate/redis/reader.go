@@ -53,7 +53,7 @@ type Reader struct {
 	done      int64
 	total     int64
 
-	maxPages int // Per database; 0 means all
+	maxPages int // Limits the SCAN pages of each database when an Assessment samples the keys; 0 means all
 	pages    int
 }
 
